@@ -42,6 +42,14 @@ func (a account) own(path string) error {
 	return os.Chown(path, int(a.credential.Uid), int(a.credential.Gid))
 }
 
+// mkdir creates a folder that only the account can enter.
+func (a account) mkdir(path string) error {
+	if err := os.Mkdir(path, 0o700); err != nil {
+		return err
+	}
+	return a.own(path)
+}
+
 // reaches reports whether the account may enter dir, judging by the permissions of dir and its parents. Folders that do
 // not exist yet count as open: this package makes them so.
 func (a account) reaches(dir string) bool {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -73,6 +74,14 @@ func (f *folder) remove() error {
 		return err
 	}
 	return f.lock.Close()
+}
+
+// copyFolder copies a folder with its owners and permissions.
+func copyFolder(ctx context.Context, from, to string) error {
+	if out, err := exec.CommandContext(ctx, "cp", "-Rp", from, to).CombinedOutput(); err != nil {
+		return fmt.Errorf("%w: %s", err, strings.TrimSpace(string(out)))
+	}
+	return nil
 }
 
 // sweep removes the folders in base whose owner is dead. A folder that it cannot remove is left for the next call.

@@ -2,7 +2,6 @@ package sandbox
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -68,25 +67,22 @@ type Postgres struct {
 // StartPostgres creates and starts a PostgreSQL with logical decoding, without fsync, and with scram-sha-256
 // passwords on all connections. ctx bounds only the start. The error is [ErrNoPostgres] if no PostgreSQL is
 // installed or can be downloaded.
+//
+// Under [Run], servers of one version are copies of one cluster: they share the password and the system identifier.
 func StartPostgres(ctx context.Context, cfg PostgresConfig) (*Postgres, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	acc, err := serverAccount()
+	create := initPostgres
+	if shared.templates != nil {
+		create = shared.templates.clone
+	}
+	p, err := create(ctx, cfg)
 	if err != nil {
 		return nil, err
 	}
-	bin, err := findBinaries(ctx, cfg.Major, acc, cfg.Logger)
-	if err != nil {
-		return nil, err
-	}
-	dir, err := newFolder(ctx, acc, cfg.Logger)
-	if err != nil {
-		return nil, err
-	}
-	p := &Postgres{bin: bin, acc: acc, folder: dir, password: rand.Text(), log: cfg.Logger}
-	if err := p.create(ctx, cfg); err != nil {
-		return nil, errors.Join(fmt.Errorf("create a PostgreSQL %s: %w", bin.version, err), p.Close())
+	if err := p.configure(cfg); err != nil {
+		return nil, errors.Join(fmt.Errorf("configure a PostgreSQL %s: %w", p.bin.version, err), p.Close())
 	}
 	if err := p.startAnywhere(ctx); err != nil {
 		return nil, errors.Join(err, p.Close())
@@ -94,27 +90,11 @@ func StartPostgres(ctx context.Context, cfg PostgresConfig) (*Postgres, error) {
 	return p, nil
 }
 
-// create runs initdb and writes the settings.
-func (p *Postgres) create(ctx context.Context, cfg PostgresConfig) error {
-	for _, name := range []string{dataFolder, socketFolder} {
-		if err := os.Mkdir(p.folder.join(name), 0o700); err != nil {
-			return err
-		}
-		if err := p.acc.own(p.folder.join(name)); err != nil {
-			return err
-		}
-	}
-	pwfile := p.folder.join(passwordFile)
-	if err := os.WriteFile(pwfile, []byte(p.password), 0o600); err != nil {
+// configure writes the settings.
+func (p *Postgres) configure(cfg PostgresConfig) error {
+	if err := p.acc.mkdir(p.SocketDir()); err != nil {
 		return err
 	}
-	if err := p.acc.own(pwfile); err != nil {
-		return err
-	}
-	if err := p.initdb(ctx, pwfile); err != nil {
-		return err
-	}
-
 	merged := map[string]string{
 		"wal_level":                "logical",
 		"max_wal_senders":          "50",
@@ -147,28 +127,6 @@ func (p *Postgres) create(ctx context.Context, cfg PostgresConfig) error {
 	}
 	_, err = conf.WriteString(text.String())
 	return errors.Join(err, conf.Close())
-}
-
-func (p *Postgres) initdb(ctx context.Context, pwfile string) error {
-	proc, err := StartProcess(ctx, ProcessConfig{
-		Path: filepath.Join(p.bin.dir, "initdb"),
-		Args: []string{
-			"-D", p.data(), "-U", Superuser, "--pwfile", pwfile, "-A", "scram-sha-256", "-E", "UTF8", "--locale=C",
-			"-T", "english", "--no-sync", "--no-instructions",
-		},
-		Env: serverEnv(), onlyEnv: true, Dir: p.folder.path, credential: p.acc.credential,
-	})
-	if err != nil {
-		return err
-	}
-	code, err := proc.Wait(ctx)
-	if err != nil {
-		return errors.Join(err, proc.Close())
-	}
-	if code != 0 {
-		return fmt.Errorf("initdb: exit code %d: %s", code, strings.TrimSpace(proc.Tail()))
-	}
-	return nil
 }
 
 // serverEnv is the whole environment of the server's programs. It has none of the user's PG* and LC_* variables.

@@ -5,9 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"strings"
 )
 
 const backupFolder = "backup"
@@ -30,9 +28,8 @@ func (p *Postgres) copyData(ctx context.Context) error {
 	if err := os.RemoveAll(to); err != nil {
 		return err
 	}
-	out, err := exec.CommandContext(ctx, "cp", "-Rp", p.data(), to).CombinedOutput() // keeps owner and permissions
-	if err != nil {
-		return fmt.Errorf("%w: %s", err, strings.TrimSpace(string(out)))
+	if err := copyFolder(ctx, p.data(), to); err != nil {
+		return err
 	}
 	slots, err := filepath.Glob(filepath.Join(to, "pg_replslot", "*"))
 	for _, slot := range slots {

@@ -21,6 +21,8 @@ var shared sharedServers
 
 // sharedServers start when they are first asked for, and end once. It is safe for concurrent use.
 type sharedServers struct {
+	templates *templates // nil outside [Run], which removes them
+
 	pgOnce sync.Once
 	pg     *Postgres
 	pgErr  error
@@ -68,7 +70,7 @@ func (s *sharedServers) close() error {
 	if s.nats != nil {
 		err = errors.Join(err, s.nats.Close())
 	}
-	return err
+	return errors.Join(err, s.templates.close())
 }
 
 // MoreParallel has three parallel tests run at a time for each processor instead of one. It is for packages whose tests mostly
@@ -83,6 +85,7 @@ func MoreParallel() {
 // looks for leaked goroutines. The result is the exit code.
 func Run(m *testing.M, options ...goleak.Option) int {
 	Main()
+	shared.templates = &templates{byMajor: map[int]*Postgres{}}
 	code := m.Run()
 	err := shared.close()
 	if code == 0 {
