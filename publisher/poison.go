@@ -58,7 +58,8 @@ func (p *Publisher) Poison(commit pglogrepl.LSN) []*outbox.PoisonError {
 
 // told reports whether the operator has told relay to leave out the poison events of the event's transaction.
 func (p *Publisher) told(ev *outbox.Event) bool {
-	return len(p.cfg.Skip) > 0 && p.cfg.Skip[outbox.FormatTransaction(p.origin, ev.Position, ev.CommitTime)]
+	return len(p.cfg.Skip) > 0 && (p.cfg.Skip[outbox.FormatTransaction(p.origin, ev.Position, ev.CommitTime)] ||
+		p.cfg.Skip[outbox.FormatPosition(p.origin, ev.Position)])
 }
 
 // parks reports whether relay leaves out an event if it is a poison event, although nobody has named its transaction. If

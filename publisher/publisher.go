@@ -35,7 +35,8 @@ type Config struct {
 	// AckTimeout ends an epoch when events are in flight and no answer arrives for so long; 0: DefaultAckTimeout.
 	AckTimeout time.Duration
 	Tail       int // most ids of the stream's tail in memory: a longer tail is read in pieces; 0: DefaultTail
-	// Skip holds transactions, in the form of outbox.FormatTransaction, whose poison events are left out.
+	// Skip holds transactions, in the form of outbox.FormatTransaction, whose poison events are left out. A position,
+	// in the form of outbox.FormatPosition, names a single poison event.
 	Skip map[string]bool
 	Park bool // leave out every poison event, unless its id is used twice
 }
@@ -56,6 +57,9 @@ func (c Config) Validate() error {
 		bad("ack-timeout", c.AckTimeout, "want a positive duration")
 	}
 	for transaction := range c.Skip {
+		if _, _, err := outbox.ParsePosition(transaction); err == nil {
+			continue
+		}
 		if _, err := outbox.ParseTransaction(transaction); err != nil {
 			bad("skip-event", transaction, outbox.ErrTransaction.Error())
 		}

@@ -64,7 +64,7 @@ func TestUsageErrorsNameEachMistake(t *testing.T) {
 		{args: "run --confirm-delay soon", wants: []string{`--confirm-delay "soon"`}},
 		{args: "run --on-poison skip", wants: []string{`--on-poison "skip"`, "want halt or park"}},
 		{args: "run --skip-event 0/1", wants: []string{`--skip-event "0/1"`}},
-		{args: "run --skip-event", more: []string{"outbox_relay@1 0/1A2B 3"}, wants: []string{"after a failover a position alone can be another event's"}},
+		{args: "run --skip-event", more: []string{"other@1 0/1A2B 3"}, wants: []string{`"other"`, `"outbox_relay"`}},
 		{args: "run --skip-event", more: []string{"other@1 0/1A2B 2026-12-17T15:04:05.123456Z"}, wants: []string{`"other"`, `"outbox_relay"`}},
 		{args: "run --slot", more: []string{""}, wants: []string{"--slot: the value is empty"}},
 		{args: "run --stream=", wants: []string{"--stream: the value is empty"}},

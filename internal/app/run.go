@@ -92,15 +92,18 @@ func readListen(r *reader, s *setting) (address string, given bool) {
 	return address, given
 }
 
-// readSkip reads transactions. It refuses those of another slot: this relay would never meet them.
+// readSkip reads transactions, and positions as the first release printed them. It refuses those of another slot: this relay
+// would never meet them.
 func readSkip(r *reader, s *setting, slot string) map[string]bool {
 	skip := map[string]bool{}
 	for _, text := range r.texts(s) {
 		origin, err := outbox.ParseTransaction(text)
+		if of, position, malformed := outbox.ParsePosition(text); malformed == nil {
+			origin, text, err = of, outbox.FormatPosition(of, position), nil
+		}
 		switch {
 		case err != nil:
-			r.wrong(s, text, outbox.ErrTransaction.Error()+
-				", as the halted relay printed it: after a failover a position alone can be another event's")
+			r.wrong(s, text, outbox.ErrTransaction.Error()+", as the halted relay printed it")
 		case origin.Slot != slot:
 			r.wrong(s, text, fmt.Sprintf("the transaction is of slot %q, this relay's is %q", origin.Slot, slot))
 		default:
