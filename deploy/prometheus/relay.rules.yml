@@ -38,7 +38,7 @@ groups:
           summary: The leader does not deliver ({{ $labels.instance }})
           description: >-
             It holds the slot and is not ready.
-            {{ with printf "topk(1, increase(relay_publish_failures_total{job='%s', instance='%s'}[1h]) > 0)" $labels.job $labels.instance | query }}Publishing ended with {{ . | first | label "code" }}. {{ end -}}
+            {{ with printf "topk(1, increase(relay_publish_failures_total{job='%s', instance='%s', code!='duplicate'}[1h]) > 0)" $labels.job $labels.instance | query }}Publishing ended with {{ . | first | label "code" }}. {{ end -}}
             GET /readyz on it says what it waits for.
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#stalled
 
@@ -71,7 +71,7 @@ groups:
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#consumer-stuck
 
       - alert: RelayInterrupted
-        expr: sum by (job, code) (increase(relay_publish_failures_total[15m])) > 5
+        expr: sum by (job, code) (increase(relay_publish_failures_total{code!="duplicate"}[15m])) > 5
         for: 5m
         labels: {severity: warning}
         annotations:

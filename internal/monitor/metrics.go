@@ -163,7 +163,8 @@ func figures() []metric {
 			prometheus.NewDesc("relay_publish_failures_total", "How epochs of publishing ended.", []string{"code"}, nil),
 			prometheus.CounterValue,
 			func(s pump.Status, _ time.Time) map[string]float64 {
-				all := map[string]float64{}
+				// A duplicate ends an epoch without a pause. The series is deprecated for relay_events_duplicate_total.
+				all := map[string]float64{"duplicate": float64(s.Counts.Duplicates)}
 				for _, r := range publisher.Pauses() {
 					all[string(r)] = float64(s.Failures[r])
 				}

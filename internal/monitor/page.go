@@ -65,13 +65,13 @@ func (p *page) head(rw http.ResponseWriter) {
 
 // historyReport is the answer of /status/history. Its keys are stable; unknown is null.
 type historyReport struct {
-	At       time.Time `json:"at"`
-	Every    float64   `json:"every_seconds"`
-	Verdict  verdict   `json:"verdict"`
-	Danger   danger    `json:"slot_danger"`
-	Rates    WALRates  `json:"slot_rates"`
-	Failures []Failure `json:"failures"` // the last kinds of failures, the newest first
-	Samples  []sample  `json:"samples"`  // oldest first
+	At       time.Time    `json:"at"`
+	Every    float64      `json:"every_seconds"`
+	Verdict  verdict      `json:"verdict"`
+	Danger   dangerReport `json:"slot_danger"`
+	Rates    WALRates     `json:"slot_rates"`
+	Failures []Failure    `json:"failures"` // the last kinds of failures, the newest first
+	Samples  []sample     `json:"samples"`  // oldest first
 }
 
 func (p *page) serveJSON(rw http.ResponseWriter, _ *http.Request) {
@@ -79,7 +79,7 @@ func (p *page) serveJSON(rw http.ResponseWriter, _ *http.Request) {
 	p.json.serve(rw, func(b *bytes.Buffer) error {
 		v := p.view(p.now())
 		return json.NewEncoder(b).Encode(historyReport{
-			At: v.Now, Every: sampleEvery.Seconds(), Verdict: v.Verdict, Danger: v.Danger, Rates: v.Rates,
+			At: v.Now, Every: sampleEvery.Seconds(), Verdict: v.Verdict, Danger: reportDanger(v.Danger), Rates: v.Rates,
 			Failures: v.Failures, Samples: v.samples,
 		})
 	})

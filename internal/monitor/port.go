@@ -127,13 +127,15 @@ func (c *crowd) changed(conn net.Conn, state http.ConnState) {
 }
 
 // guarded protects a loopback address from DNS rebinding: a website can point its own name at this host, and a browser
-// here would let it read the answers. So a request must name an IP address or localhost.
+// here would let it read the answers. So a request must name an IP address or localhost. Probes and metrics
+// are exempt: scrapers and local proxies ask by host name, and neither answer has a payload.
 func guarded(h http.Handler, at net.Addr) http.Handler {
 	address, err := netip.ParseAddrPort(at.String())
 	local := err == nil && address.Addr().IsLoopback()
 	return http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		rw.Header().Set("X-Content-Type-Options", "nosniff")
-		if local && !localName(r.Host) {
+		exempt := slices.Contains([]string{"/livez", "/readyz", "/metrics"}, r.URL.Path)
+		if local && !exempt && !localName(r.Host) {
 			http.Error(rw, "ask by address or as localhost", http.StatusForbidden)
 			return
 		}

@@ -80,7 +80,7 @@ func TestPortWithManyIdleClients(t *testing.T) {
 	})
 }
 
-// A page of the internet that gives this host's address a name of its own gets nothing.
+// A page of the internet that gives this host's address a name of its own gets probes and metrics only.
 func TestPortAnswersToItsOwnNamesOnly(t *testing.T) {
 	t.Parallel()
 	address := startPort(t, "127.0.0.1:0")
@@ -89,7 +89,7 @@ func TestPortAnswersToItsOwnNamesOnly(t *testing.T) {
 		"evil.example": http.StatusForbidden, "evil.example:9464": http.StatusForbidden, "localhost.evil.example": http.StatusForbidden,
 		"127.0.0.1.evil.example": http.StatusForbidden,
 	} {
-		for _, path := range []string{"/livez", "/metrics"} {
+		for path, want := range map[string]int{"/livez": http.StatusOK, "/metrics": http.StatusOK, "/status": want, "/runbook": want} {
 			response, err := get(t, address, path, host)
 			if err != nil {
 				t.Fatal(err)

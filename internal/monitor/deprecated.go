@@ -1,0 +1,20 @@
+package monitor
+
+import "github.com/relay/relay/finding"
+
+// dangerReport is slot_danger of /status/history. level is the deprecated form of status, on the first release's scale.
+type dangerReport struct {
+	danger
+	OldLevel string `json:"level"`
+}
+
+func reportDanger(d danger) dangerReport {
+	switch d.Level {
+	case finding.Unknown:
+		return dangerReport{d, "rest"}
+	case finding.Fail:
+		return dangerReport{d, "bad"}
+	default:
+		return dangerReport{d, d.Level.String()}
+	}
+}
