@@ -43,6 +43,9 @@ type Created struct {
 	EarlierRows *int64
 	// EarlierUnknown is the reason why the rows could not be counted, for example the missing right to SELECT.
 	EarlierUnknown error
+	// ResendSQL reinserts the next batch of earlier rows, oldest first, so that the slot delivers them: repeat it until it
+	// inserts none. Unlike a repair it also sends rows that the stream has. Empty without such rows, or with several tables.
+	ResendSQL string
 	// MarkSQL is a statement for the publication's owner, which notes the slot's begin in the comment of the
 	// publication. Until then retention deletes nothing. Empty if Create has noted it.
 	MarkSQL string

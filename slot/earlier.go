@@ -15,15 +15,15 @@ import (
 func (c *creation) countEarlier(ctx context.Context, snapshot string, created *Created) {
 	ctx, cancel := context.WithTimeout(ctx, c.opts.Timeout)
 	defer cancel()
-	n, err := c.countIn(ctx, snapshot)
+	n, resend, err := c.countIn(ctx, snapshot)
 	if err != nil {
 		created.EarlierUnknown = err
 		return
 	}
-	created.EarlierRows = &n
+	created.EarlierRows, created.ResendSQL = &n, resend
 }
 
-func (c *creation) countIn(ctx context.Context, snapshot string) (n int64, err error) {
+func (c *creation) countIn(ctx context.Context, snapshot string) (n int64, resend string, err error) {
 	options := pgx.TxOptions{IsoLevel: pgx.RepeatableRead, AccessMode: pgx.ReadOnly}
 	err = pgx.BeginTxFunc(ctx, c.conn, options, func(tx pgx.Tx) error {
 		// With row security the count would leave out rows in silence; without it, it fails.
@@ -31,10 +31,12 @@ func (c *creation) countIn(ctx context.Context, snapshot string) (n int64, err e
 			return err
 		}
 		served, _ := c.state.names(c.cfg)
-		n, err = c.countRows(ctx, served)
+		if n, err = c.countRows(ctx, served); err == nil && n > 0 {
+			resend, err = c.resendSQL(ctx, tx)
+		}
 		return err
 	})
-	return n, err
+	return n, resend, err
 }
 
 // countRows counts the rows of some tables.

@@ -31,7 +31,7 @@ func newLogger(w io.Writer, paper human.Paper, level, format string, typed func(
 	switch format {
 	case logJSON:
 		opts.ReplaceAttr = readable
-		h.Handler, h.said = slog.NewJSONHandler(w, opts), nil // a program may look at any line alone
+		h.Handler, h.said = deprecatedKeys{slog.NewJSONHandler(w, opts)}, nil // a program may look at any line alone
 	case logPeople:
 		h.Handler = newPeopleHandler(w, paper, l)
 	default:

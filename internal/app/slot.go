@@ -73,9 +73,10 @@ func (a *app) slotCreate(ctx context.Context, c common, opts slot.CreateOptions)
 			Joined             []string `json:"joined"` // tables that an existing slot delivers from now on
 			EarlierRows        *int64   `json:"earlier_rows"`
 			OwnerSQL           *string  `json:"owner_sql"`
+			ResendSQL          *string  `json:"resend_sql"` // superseded by relay repair
 		}{
 			c.Slot.Slot, c.Slot.Publication, !made.Existed, made.PublicationCreated, made.StartLSN.String(), joined, made.EarlierRows,
-			human.OrNil(made.MarkSQL),
+			human.OrNil(made.MarkSQL), human.OrNil(made.ResendSQL),
 		})
 	}
 	b := &strings.Builder{}

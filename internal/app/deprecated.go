@@ -1,0 +1,42 @@
+package app
+
+import (
+	"context"
+	"log/slog"
+
+	"github.com/relay/relay/finding"
+)
+
+// deprecatedKeys repeats reason and fix in the JSON log under the keys that the first release had for them.
+type deprecatedKeys struct{ slog.Handler }
+
+// Handle adds err or problem beside reason, and advice beside fix.
+func (h deprecatedKeys) Handle(ctx context.Context, r slog.Record) error {
+	if r.Level < slog.LevelWarn {
+		return h.Handler.Handle(ctx, r)
+	}
+	reason := "problem"
+	if code := codeOf(r); r.Level >= slog.LevelError || code == finding.PortTaken || code == finding.ConfirmationLost {
+		reason = "err"
+	}
+	both := r.Clone()
+	for a := range r.Attrs {
+		switch a.Key {
+		case "reason":
+			both.AddAttrs(slog.Attr{Key: reason, Value: a.Value})
+		case "fix":
+			both.AddAttrs(slog.Attr{Key: "advice", Value: a.Value})
+		}
+	}
+	return h.Handler.Handle(ctx, both)
+}
+
+// WithAttrs implements slog.Handler.
+func (h deprecatedKeys) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return deprecatedKeys{h.Handler.WithAttrs(attrs)}
+}
+
+// WithGroup implements slog.Handler.
+func (h deprecatedKeys) WithGroup(name string) slog.Handler {
+	return deprecatedKeys{h.Handler.WithGroup(name)}
+}
