@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/urfave/cli/v2"
 
+	"github.com/relay/relay/balance"
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/servers"
@@ -43,6 +44,7 @@ type pruned struct {
 	Partitions []string `json:"partitions"`
 	Busy       []string `json:"partitions_busy"`
 	Earlier    int64    `json:"rows_from_before_the_slot"`
+	NeverSent  int64    `json:"rows_never_sent"` // the deprecated name of rows_from_before_the_slot
 	Parked     int64    `json:"rows_parked"`
 	DryRun     bool     `json:"dry_run"`
 }
@@ -53,7 +55,7 @@ func (a *app) prune(ctx context.Context, c common, cfg retention.Config) error {
 	}
 	var result retention.Result
 	err := c.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
-		result, err = retention.Prune(ctx, conn, cfg)
+		result, err = c.prune(ctx, conn, cfg)
 		return err
 	})
 	var failed error
@@ -66,12 +68,29 @@ func (a *app) prune(ctx context.Context, c common, cfg retention.Config) error {
 	if c.json {
 		err = human.PrintJSON(a.stdout, pruned{
 			Rows: result.Rows, Partitions: append([]string{}, result.Partitions...), Busy: append([]string{}, result.Busy...),
-			Earlier: result.Earlier, Parked: result.Parked, DryRun: cfg.DryRun,
+			Earlier: result.Earlier, NeverSent: result.Earlier, Parked: result.Parked, DryRun: cfg.DryRun,
 		})
 	} else {
 		_, err = fmt.Fprint(a.stdout, pruneText(c, cfg, result))
 	}
 	return cmp.Or(err, failed)
+}
+
+// prune runs one pass. The first release did not record where its slots begin, so there the stream is the evidence: a repair
+// that may send nothing records it, provided that no event is missing.
+func (c common) prune(ctx context.Context, conn *pgx.Conn, cfg retention.Config) (retention.Result, error) {
+	result, err := retention.Prune(ctx, conn, cfg)
+	if !errors.Is(err, retention.ErrUnmarked) || cfg.DryRun || result.Rows > 0 || len(result.Partitions) > 0 {
+		return result, err
+	}
+	compare := balance.Repair{
+		Config: balance.Config{Config: c.Config, Wait: cfg.Wait}, Log: c.log,
+		Agree: func(balance.Plan) (bool, error) { return false, nil },
+	}
+	if _, _, failed := compare.Run(ctx); failed != nil {
+		return result, fmt.Errorf("%w The comparison with the stream failed: %w", err, failed)
+	}
+	return retention.Prune(ctx, conn, cfg)
 }
 
 // longEnough refuses an age below the stream's duplicate window. Within the window JetStream drops an event that is

@@ -113,7 +113,7 @@ func (w *retentionWorker) prune(ctx context.Context) {
 	if err == nil {
 		var result retention.Result
 		err = c.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
-			result, err = retention.Prune(ctx, conn, retention.Config{Slot: c.Slot, OlderThan: w.cfg.retention, Wait: retentionWait})
+			result, err = c.prune(ctx, conn, retention.Config{Slot: c.Slot, OlderThan: w.cfg.retention, Wait: retentionWait})
 			w.deleted.Add(uint64(result.Rows))
 			if result.Rows > 0 || len(result.Partitions) > 0 {
 				log.Info("old events are deleted", "rows", result.Rows, "partitions", result.Partitions, "older_than", w.cfg.retention)
