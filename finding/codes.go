@@ -62,6 +62,7 @@ const (
 	PublicationWider          Code = "publication_wider"           // the publication has more tables than the outbox
 	PublicationForeign        Code = "publication_foreign"         // relay may not note parked events in the publication's comment
 	TableNotPublished         Code = "table_not_published"         // this very table (its OID) is not in the publication
+	ChildNotPublished         Code = "child_not_published"         // an inheritance child of the table is not in the publication
 	PartitionWithoutRoot      Code = "partition_without_root"      // rows are published under the names of the partitions
 	PartitionUnderParent      Code = "partition_under_parent"      // rows are published under the name of the table's parent
 	RowFilter                 Code = "row_filter"                  // a row filter hides events
@@ -72,6 +73,7 @@ const (
 const (
 	TableMissing     Code = "table_missing"       // no relation has the name
 	TableWaits       Code = "table_waits"         // a table that --table stands for is not in the publication yet
+	TableUnlisted    Code = "table_unlisted"      // the slot serves a table that --table lacks
 	TableUnfit       Code = "table_unfit"         // the relation is no table, or its rows are not in the WAL
 	TableNotReadable Code = "table_not_readable"  // the role may not read the table, which only counts and samples need
 	TableUnchecked   Code = "table_unchecked"     // the table takes rows that can never be stored
@@ -189,7 +191,7 @@ func (c Code) Section() string {
 		return "slot-danger"
 	case SlotCatalogOld:
 		return "catalogue-held"
-	case SlotUnreadable:
+	case SlotUnreadable, TableUnlisted, ChildNotPublished:
 		return "table-or-publication"
 	case EventsLeft, ConfirmationLost:
 		return "exit-0"
