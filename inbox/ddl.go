@@ -1,5 +1,12 @@
 package inbox
 
+// The names of the inbox's tables.
+const (
+	Table          = "processed_events"
+	SequencesTable = "inbox_sequences"
+	DeadTable      = "inbox_dead"
+)
+
 // DDL returns the statements that create the inbox's tables unless they exist. [Once] needs the first table only. Each
 // connection finds the tables by its search_path.
 func DDL() string {

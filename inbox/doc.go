@@ -1,5 +1,5 @@
 // Package inbox is the consuming side of the outbox pattern: an event takes effect once in a database, however often it is
-// delivered. The package is stable, and made for other programs to import.
+// delivered. The package is made for other programs to import: what a release has exported stays (docs/upgrading.md).
 //
 // [Once] is the core: it writes the event's id into processed_events, in the transaction of the event's effect. A second
 // delivery finds the id there and does nothing. [Run] is a whole consumer around it, for services without one of their own.

@@ -43,6 +43,13 @@ func (l *lanes) put(d *delivery) {
 	if slices.ContainsFunc(at.queue, func(q *delivery) bool { return q.StreamSequence == d.StreamSequence }) {
 		return // delivered twice: one ack is enough for both
 	}
+	if at.taken == 0 && len(at.queue) > 0 && at.queue[0].waitsFor(d) {
+		at.queue = slices.Insert(at.queue, 0, d)
+		if at.timer != nil && at.timer.Stop() { // otherwise the lane is offered already, or is about to be
+			l.offer(at)
+		}
+		return
+	}
 	place := len(at.queue) // in the order of the stream, even if later messages came first
 	for place > at.taken && at.queue[place-1].StreamSequence > d.StreamSequence {
 		place--
@@ -96,13 +103,19 @@ func (l *lanes) done(batch ...*delivery) {
 }
 
 // retry takes back a message, which is now the front of its lane, and those of the lane that were handed out behind it. The
-// lane is offered again after a pause.
+// lane is offered again after a pause, or at once with the message in front that d waits for.
 func (l *lanes) retry(d *delivery, pause time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	at := l.lanes[d.key()]
 	at.taken = 0
 	if l.stopped {
+		return
+	}
+	if i := slices.IndexFunc(at.queue, d.waitsFor); i >= 0 {
+		earlier := at.queue[i]
+		at.queue = slices.Insert(slices.Delete(at.queue, i, i+1), 0, earlier)
+		l.offer(at)
 		return
 	}
 	at.timer = time.AfterFunc(pause, func() {

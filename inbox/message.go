@@ -50,6 +50,8 @@ type delivery struct {
 	pauses     *backoff.ExponentialBackOff
 	asked      bool // the database was asked for ends
 	ends       int  // how many processes ended while they handled the event
+
+	waitingSince time.Time // for an event with a lower number; zero: it has never waited
 }
 
 func receive(msg jetstream.Msg) (*delivery, error) {

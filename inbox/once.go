@@ -9,7 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-var errArgument = errors.New("want a consumer and an event id")
+// ErrArgument is the error of an empty consumer or event id.
+var ErrArgument = errors.New("want a consumer and an event id")
 
 const claim = `INSERT INTO processed_events (consumer, event_id) VALUES ($1, $2) ON CONFLICT DO NOTHING`
 
@@ -48,7 +49,7 @@ func OnceSQL(ctx context.Context, tx *sql.Tx, consumer, eventID string, effect f
 
 func claimed(consumer, eventID string, insert func() (int64, error)) (first bool, err error) {
 	if consumer == "" || eventID == "" {
-		return false, fmt.Errorf("consumer %q, event id %q: %w", consumer, eventID, errArgument)
+		return false, fmt.Errorf("consumer %q, event id %q: %w", consumer, eventID, ErrArgument)
 	}
 	n, err := insert()
 	if err != nil {

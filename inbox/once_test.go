@@ -91,7 +91,7 @@ func TestOnce(t *testing.T) {
 		t.Errorf("%d effects of two consumers", n)
 	}
 	for _, args := range [][2]string{{"", "e"}, {"c", ""}} {
-		if _, err := process(args[0], args[1], book("x")); !errors.Is(err, errArgument) {
+		if _, err := process(args[0], args[1], book("x")); !errors.Is(err, ErrArgument) {
 			t.Errorf("%q: %v", args, err)
 		}
 	}

@@ -13,7 +13,8 @@ import (
 // ErrTooYoung refuses a [Prune] that could let an event take effect twice.
 var ErrTooYoung = errors.New("refused: an event could take effect twice")
 
-var errOtherStream = errors.New("refused: want the consumer's own stream")
+// ErrOtherStream refuses a [Prune] whose stream is not the consumer's.
+var ErrOtherStream = errors.New("refused: want the consumer's own stream")
 
 // PruneConfig tells a [Prune] what it may delete.
 type PruneConfig struct {
@@ -91,7 +92,7 @@ func (cfg PruneConfig) before(ctx context.Context) (before time.Time, err error)
 		return before, fmt.Errorf("ask for the consumer: %w", err)
 	}
 	if consumer.Stream != stream.Config.Name {
-		return before, fmt.Errorf("the consumer is of stream %q, not of %q: %w", consumer.Stream, stream.Config.Name, errOtherStream)
+		return before, fmt.Errorf("the consumer is of stream %q, not of %q: %w", consumer.Stream, stream.Config.Name, ErrOtherStream)
 	}
 	again, cause := stream.Config.MaxAge, "the stream keeps its messages for"
 	if cfg.NoReplay {

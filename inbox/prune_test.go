@@ -85,7 +85,7 @@ func TestPruneRefuses(t *testing.T) {
 func TestPruneOtherStream(t *testing.T) {
 	t.Parallel()
 	m, other := openMarket(t), openMarket(t)
-	if _, err := m.prune(PruneConfig{Stream: other.stream, OlderThan: 2 * time.Hour}); !errors.Is(err, errOtherStream) {
+	if _, err := m.prune(PruneConfig{Stream: other.stream, OlderThan: 2 * time.Hour}); !errors.Is(err, ErrOtherStream) {
 		t.Error(err)
 	}
 }

@@ -21,6 +21,16 @@ type DB interface {
 	Begin(ctx context.Context) (pgx.Tx, error)
 }
 
+// Defaults of a [Config].
+const (
+	DefaultConcurrency = 8
+	DefaultAttempts    = 20
+	DefaultFirstPause  = 100 * time.Millisecond
+	DefaultMaxPause    = time.Minute
+	DefaultGapPatience = time.Minute
+	DefaultStopTimeout = 10 * time.Second
+)
+
 // Config configures a runner.
 type Config struct {
 	// Consumer is a durable pull consumer with explicit acks, a limited MaxAckPending and no MaxDeliver; see
@@ -48,18 +58,32 @@ type Config struct {
 	// comes late. Without RefuseGaps the event is handled, and the log has a warning. An event that relay repair sent may
 	// come late, and is always handled.
 	RefuseGaps bool
+	// OnGap also offers to wait for a missing event. GapFail is the same as RefuseGaps, and GapWait takes precedence over it.
+	OnGap       Gap
+	GapPatience time.Duration // how long an event waits under GapWait; 0: a minute
+
+	// Shared lets several processes work on one consumer at the same time. The consumer must not be pinned: clear its
+	// PriorityPolicy, PriorityGroups and PinnedTTL. The events of an aggregate then have no order, unless OnGap is GapWait and
+	// they are numbered from 1.
+	//
+	// Deprecated: Give each process a pinned consumer for a part of the subjects, which keeps the order without numbers.
+	Shared bool
 
 	StopTimeout time.Duration // how long a stopping runner waits for its handlers; 0: 10 s
 	Log         *slog.Logger  // nil: slog.Default
 }
 
 func (cfg Config) withDefaults() Config {
-	cfg.Concurrency = cmp.Or(max(cfg.Concurrency, 0), 8)
+	cfg.Concurrency = cmp.Or(max(cfg.Concurrency, 0), DefaultConcurrency)
 	cfg.Batch = max(cfg.Batch, 1)
-	cfg.Attempts = cmp.Or(max(cfg.Attempts, 0), 20)
-	cfg.FirstPause = cmp.Or(max(cfg.FirstPause, 0), 100*time.Millisecond)
-	cfg.MaxPause = cmp.Or(max(cfg.MaxPause, 0), time.Minute)
-	cfg.StopTimeout = cmp.Or(max(cfg.StopTimeout, 0), 10*time.Second)
+	cfg.Attempts = cmp.Or(max(cfg.Attempts, 0), DefaultAttempts)
+	cfg.FirstPause = cmp.Or(max(cfg.FirstPause, 0), DefaultFirstPause)
+	cfg.MaxPause = cmp.Or(max(cfg.MaxPause, 0), DefaultMaxPause)
+	cfg.StopTimeout = cmp.Or(max(cfg.StopTimeout, 0), DefaultStopTimeout)
+	cfg.GapPatience = cmp.Or(max(cfg.GapPatience, 0), DefaultGapPatience)
+	if cfg.RefuseGaps && cfg.OnGap == GapAccept {
+		cfg.OnGap = GapFail
+	}
 	cfg.Log = cmp.Or(cfg.Log, slog.Default()).With("consumer", cfg.Name)
 	return cfg
 }
@@ -76,13 +100,13 @@ type runner struct {
 }
 
 // Run consumes until ctx ends. Then it waits for the handlers and returns nil. It returns an error earlier only if trying
-// again would not help: an incomplete Config, ErrConsumer, ErrTables, a consumer that was deleted, a connection that was
+// again would not help: ErrConfig, ErrConsumer, ErrTables, a consumer that was deleted, a connection that was
 // closed; or if the broker does not answer at the start. It waits for a database that is unreachable.
 //
 // Run needs pgx. A service on database/sql writes its own loop around [OnceSQL]; the example there keeps the order as well.
 func Run(ctx context.Context, cfg Config) error {
 	if cfg.Consumer == nil || cfg.DB == nil || cfg.Name == "" || cfg.Handle == nil {
-		return errConfig
+		return ErrConfig
 	}
 	cfg = cfg.withDefaults()
 	r := &runner{Config: cfg}
@@ -178,7 +202,7 @@ func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext) e
 		// here.
 		d.attempts = max(0, min(d.attempts, r.Attempts-2))
 		d.pauses = newPauses(r.FirstPause, r.MaxPause)
-		if d.number > last+1 {
+		if d.number > last+1 && !r.Shared {
 			r.missedDelivery()
 		}
 		last, pin = d.number, d.pin()
@@ -235,12 +259,14 @@ func (r *runner) extendAcks(ctx context.Context, every time.Duration) error {
 		if len(old) == 0 {
 			continue
 		}
-		info, err := r.Consumer.Info(ctx)
-		if err != nil {
-			continue // an extension would not arrive either: the events are delivered again, and have no second effect
-		}
-		if len(info.PriorityGroups) == 0 || info.PriorityGroups[0].PinnedClientID != old[0].pin() {
-			return errReplaced
+		if !r.Shared {
+			info, err := r.Consumer.Info(ctx)
+			if err != nil {
+				continue // an extension would not arrive either: the events are delivered again, and have no second effect
+			}
+			if len(info.PriorityGroups) == 0 || info.PriorityGroups[0].PinnedClientID != old[0].pin() {
+				return errReplaced
+			}
 		}
 		for _, d := range old {
 			d.extended = now

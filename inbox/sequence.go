@@ -2,12 +2,9 @@ package inbox
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
-
-	"github.com/relay/relay/outbox"
 )
 
 // advanceSQL takes the aggregates in their order, so that two transactions never deadlock.
@@ -47,26 +44,4 @@ func advance(ctx context.Context, tx pgx.Tx, consumer string, events ...*deliver
 		return nil, fmt.Errorf("note the number in inbox_sequences: %w", err)
 	}
 	return last, nil
-}
-
-// errGap is the error of an event whose number is not the next one of its aggregate.
-var errGap = errors.New("an event before it is missing, or it comes late")
-
-// checkNumber compares an event's number with the last one of its aggregate, and notes it in last. The first event that this
-// consumer gets of an aggregate may have any number.
-func (r *runner) checkNumber(d *delivery, last map[string]int64) error {
-	if !d.numbered() {
-		return nil
-	}
-	before := last[d.AggregateID]
-	last[d.AggregateID] = max(before, d.Sequence)
-	if before == 0 || d.Sequence == before+1 || d.Header.Get(outbox.HeaderRepaired) != "" { // a repair may send an event late
-		return nil
-	}
-	gap := fmt.Errorf("aggregate %q: number %d comes after %d: %w", d.AggregateID, d.Sequence, before, errGap)
-	if r.RefuseGaps {
-		return gap
-	}
-	r.eventLog(d).Warn("the numbers of an aggregate's events are not one after the other", "reason", gap)
-	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/relay/relay/outbox"
 )
@@ -25,6 +26,13 @@ func TestRunGap(t *testing.T) {
 		"no numbers":           {Config{RefuseGaps: true}, []string{"a:0", "b:0"}, []string{"a", "b"}, nil},
 		"a repaired event":     {Config{RefuseGaps: true}, []string{"a:1", "b:2", "d:4", "c:3!", "e:5"}, []string{"a", "b", "c", "e"}, []string{"d"}},
 		"a number twice":       {Config{RefuseGaps: true}, []string{"a:1", "b:1", "c:2"}, []string{"a", "c"}, []string{"b"}},
+		"fail":                 {Config{OnGap: GapFail}, []string{"a:1", "c:3", "d:4", "b:2"}, []string{"a", "d"}, []string{"c", "b"}},
+		"wait, and it comes":   {Config{OnGap: GapWait}, []string{"a:1", "c:3", "d:4", "b:2"}, []string{"a", "b", "c", "d"}, nil},
+		"wait, in vain":        {Config{OnGap: GapWait, GapPatience: 50 * time.Millisecond}, []string{"a:1", "c:3", "d:4"}, []string{"a", "d"}, []string{"c"}},
+		"wait, in a batch":     {Config{OnGap: GapWait, Batch: 10}, []string{"a:1", "c:3", "d:4", "b:2"}, []string{"a", "b", "c", "d"}, nil},
+		"wait, reversed":       {Config{OnGap: GapWait}, []string{"a:1", "e:5", "d:4", "c:3", "b:2"}, []string{"a", "b", "c", "d", "e"}, nil},
+		"wait for a repair":    {Config{OnGap: GapWait, RefuseGaps: true}, []string{"a:1", "d:4", "c:3!", "b:2!"}, []string{"a", "b", "c", "d"}, nil},
+		"wait, a number twice": {Config{OnGap: GapWait}, []string{"a:1", "b:1", "c:2"}, []string{"a", "c"}, []string{"b"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -59,5 +67,24 @@ func TestRunGap(t *testing.T) {
 				t.Errorf("a gap is told: %t", said)
 			}
 		})
+	}
+}
+
+// An event that waits for another one holds up nobody else, and goes on when the other one comes much later.
+func TestRunGapLate(t *testing.T) {
+	t.Parallel()
+	m := openMarket(t)
+	r := m.start(Config{OnGap: GapWait, FirstPause: time.Minute, MaxPause: time.Minute, GapPatience: time.Hour})
+	m.publish("a", "a0", 1)
+	m.publish("c", "a0", 3)
+	r.log.wait(t, "an event waits for one before it")
+	m.publish("x", "a1", 1)
+	m.publish("b", "a0", 2)
+	m.settled()
+	if got := m.effects("a0"); !slices.Equal(got, []string{"a", "b", "c"}) {
+		t.Errorf("effects of %v", got)
+	}
+	if got := m.effects("a1"); !slices.Equal(got, []string{"x"}) {
+		t.Errorf("effects of %v", got)
 	}
 }

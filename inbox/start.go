@@ -14,11 +14,10 @@ import (
 
 // Errors of [Run] that somebody has to mend.
 var (
+	ErrConfig   = errors.New("want Consumer, DB, Name and Handle")
 	ErrConsumer = errors.New("the consumer is not safe to use: create it with inbox.ConsumerConfig")
 	ErrTables   = errors.New("the inbox's tables do not exist, or this role may not use them: relay outbox ddl --inbox prints them")
 )
-
-var errConfig = errors.New("want Consumer, DB, Name and Handle")
 
 // ConsumerConfig returns the configuration of a consumer for [Run]. It is durable, has explicit acks, and no limit on
 // deliveries, after which JetStream would skip an event without a word.
@@ -56,7 +55,9 @@ func (r *runner) checkConsumer(ctx context.Context) (c jetstream.ConsumerConfig,
 			"set that to 0, after taking it out of the stream's consumer_limits if it comes from there", c.InactiveThreshold)
 	case c.MaxAckPending <= 0:
 		fault = "max_ack_pending has no limit, so memory would have none"
-	case c.PriorityPolicy != jetstream.PriorityPolicyPinned || c.PinnedTTL < shortestPin:
+	case r.Shared && c.PriorityPolicy == jetstream.PriorityPolicyPinned:
+		fault = "it is pinned to one process (priority_policy), and Shared is set"
+	case !r.Shared && (c.PriorityPolicy != jetstream.PriorityPolicyPinned || c.PinnedTTL < shortestPin):
 		fault = fmt.Sprintf("it is not pinned to one process at a time (priority_policy, and priority_timeout of at least %s): "+
 			"several would break the order", shortestPin)
 	default:
@@ -98,9 +99,14 @@ func (r *runner) checkTables(ctx context.Context) error {
 
 // pullOptions returns the options of the requests for messages.
 func (r *runner) pullOptions(consumer jetstream.ConsumerConfig) []jetstream.PullMessagesOpt {
-	return []jetstream.PullMessagesOpt{
+	options := []jetstream.PullMessagesOpt{
 		jetstream.PullMaxMessages(min(consumer.MaxAckPending, max(100, 2*r.Concurrency*r.Batch))), // so that no worker waits for the next
-		jetstream.PullPriorityGroup(consumer.PriorityGroups[0]),
-		jetstream.PullExpiry(min(consumer.PinnedTTL/2, jetstream.DefaultExpires)), // each request renews the pin
 	}
+	if len(consumer.PriorityGroups) > 0 {
+		options = append(options, jetstream.PullPriorityGroup(consumer.PriorityGroups[0]))
+	}
+	if !r.Shared { // each request renews the pin
+		options = append(options, jetstream.PullExpiry(min(consumer.PinnedTTL/2, jetstream.DefaultExpires)))
+	}
+	return options
 }

@@ -123,7 +123,7 @@ func TestRunRefuses(t *testing.T) {
 			}
 		})
 	}
-	if err := Run(t.Context(), Config{}); !errors.Is(err, errConfig) {
+	if err := Run(t.Context(), Config{}); !errors.Is(err, ErrConfig) {
 		t.Error(err)
 	}
 }

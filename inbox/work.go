@@ -67,7 +67,9 @@ func (r *runner) attempt(ctx context.Context, d *delivery) (pause time.Duration,
 	}
 	log := r.eventLog(d).With("reason", err)
 	switch {
-	case errors.Is(err, errNoID), errors.Is(err, errGap): // trying again changes nothing
+	case errors.Is(err, errEarly):
+		return d.pauses.NextBackOff(), true
+	case errors.Is(err, errNoID), errors.As(err, new(*GapError)): // trying again changes nothing
 	case errors.Is(err, ErrPermanent):
 		d.attempts++
 	default:

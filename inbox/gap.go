@@ -1,0 +1,80 @@
+package inbox
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/relay/relay/outbox"
+)
+
+// Gap is the policy for an event whose number is not the next one of its aggregate.
+type Gap uint8
+
+// The policies. An event whose number was passed already is a warning under GapAccept, and dead under the others. None of
+// them gives up an event that relay repair sent.
+const (
+	GapAccept Gap = iota // handle the event, and log a warning
+	GapWait              // wait up to Config.GapPatience for the missing events; then the event is dead
+	GapFail              // the event is dead at once
+)
+
+// GapError reports that the numbers of an aggregate's events are not consecutive.
+type GapError struct {
+	AggregateID  string
+	Sequence     int64 // of this event
+	LastSequence int64 // the highest that was processed
+}
+
+// Missing reports whether earlier events are missing. Otherwise the event's number was passed already.
+func (e *GapError) Missing() bool { return e.Sequence > e.LastSequence }
+
+func (e *GapError) Error() string {
+	return fmt.Sprintf("aggregate %q: number %d comes after %d: an event before it is missing, or it comes late",
+		e.AggregateID, e.Sequence, e.LastSequence)
+}
+
+// errEarly postpones an event under GapWait. It does not count as a failed attempt.
+var errEarly = errors.New("the event waits for its predecessor")
+
+// checkNumber compares an event's number with the last one of its aggregate, and notes it in last. The first event that this
+// consumer gets of an aggregate may have any number.
+func (r *runner) checkNumber(d *delivery, last map[string]int64) error {
+	if !d.numbered() {
+		return nil
+	}
+	before := last[d.AggregateID]
+	last[d.AggregateID] = max(before, d.Sequence)
+	if d.Sequence == before+1 {
+		return nil
+	}
+	gap := &GapError{AggregateID: d.AggregateID, Sequence: d.Sequence, LastSequence: before}
+	switch {
+	case r.waits(d, gap):
+		return errEarly
+	case before == 0, d.Header.Get(outbox.HeaderRepaired) != "": // a repair may send an event late
+		return nil
+	case r.OnGap != GapAccept:
+		return gap
+	}
+	r.eventLog(d).Warn("the numbers of an aggregate's events are not one after the other", "reason", gap)
+	return nil
+}
+
+// waits reports whether an event is to wait for the missing ones. On a shared consumer even the first event of an aggregate
+// waits: its predecessors may be with another process.
+func (r *runner) waits(d *delivery, gap *GapError) bool {
+	if r.OnGap != GapWait || !gap.Missing() || gap.LastSequence == 0 && !r.Shared {
+		return false
+	}
+	if d.waitingSince.IsZero() {
+		d.waitingSince = time.Now()
+		r.eventLog(d).Warn("an event waits for one before it", "reason", gap, "patience", r.GapPatience)
+	}
+	return time.Since(d.waitingSince) < r.GapPatience
+}
+
+// waitsFor reports whether other is one of the events that d waits for.
+func (d *delivery) waitsFor(other *delivery) bool {
+	return !d.waitingSince.IsZero() && other.numbered() && other.Sequence < d.Sequence
+}
