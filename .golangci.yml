@@ -86,9 +86,10 @@ linters:
             - github.com/relay/relay/finding$
             - github.com/relay/relay/internal/human$
             - github.com/relay/relay/internal/quote$
+            - github.com/relay/relay/internal/state$
             - github.com/relay/relay/outbox$
           deny:
-            - {pkg: "github.com/relay/relay", desc: "slot and stream import finding, human, outbox and quote only"}
+            - {pkg: "github.com/relay/relay", desc: "slot and stream import finding, human, outbox, quote and state only"}
 
         # The flow: from PostgreSQL, into NATS. The pump brings the two together.
         replication:
@@ -113,10 +114,11 @@ linters:
           files: ["${config-path}/retention/**", "!$test"]
           list-mode: lax
           allow:
+            - github.com/relay/relay/internal/state$
             - github.com/relay/relay/outbox$
             - github.com/relay/relay/slot$
           deny:
-            - {pkg: "github.com/relay/relay", desc: "retention imports outbox and slot only"}
+            - {pkg: "github.com/relay/relay", desc: "retention imports outbox, slot and state only"}
 
         pump:
           files: ["${config-path}/pump/**", "!$test"]
@@ -124,13 +126,14 @@ linters:
           allow:
             - github.com/relay/relay/checkpoint$
             - github.com/relay/relay/finding$
+            - github.com/relay/relay/internal/state$
             - github.com/relay/relay/outbox$
             - github.com/relay/relay/publisher$
             - github.com/relay/relay/replication$
             - github.com/relay/relay/slot$
             - github.com/relay/relay/stream$
           deny:
-            - {pkg: "github.com/relay/relay", desc: "pump imports no internal package"}
+            - {pkg: "github.com/relay/relay", desc: "pump imports no internal package but state"}
 
         balance:
           files: ["${config-path}/balance/**", "!$test"]
@@ -139,6 +142,7 @@ linters:
             - github.com/relay/relay/finding$
             - github.com/relay/relay/internal/quote$
             - github.com/relay/relay/internal/servers$
+            - github.com/relay/relay/internal/state$
             - github.com/relay/relay/outbox$
             - github.com/relay/relay/publisher$
             - github.com/relay/relay/replication$
@@ -159,11 +163,12 @@ linters:
           allow:
             - github.com/relay/relay/finding$
             - github.com/relay/relay/internal/quote$
+            - github.com/relay/relay/internal/state$
             - github.com/relay/relay/outbox$
             - github.com/relay/relay/slot$
             - github.com/relay/relay/stream$
           deny:
-            - {pkg: "github.com/relay/relay", desc: "servers imports finding, outbox, quote, slot and stream only"}
+            - {pkg: "github.com/relay/relay", desc: "servers imports finding, outbox, quote, slot, state and stream only"}
 
         monitor:
           files: ["${config-path}/internal/monitor/**", "!$test"]
@@ -172,12 +177,13 @@ linters:
             - github.com/relay/relay/docs$
             - github.com/relay/relay/finding$
             - github.com/relay/relay/internal/human$
+            - github.com/relay/relay/internal/state$
             - github.com/relay/relay/publisher$
             - github.com/relay/relay/pump$
             - github.com/relay/relay/slot$
             - github.com/relay/relay/stream$
           deny:
-            - {pkg: "github.com/relay/relay", desc: "monitor imports docs, finding, human, publisher, pump, slot and stream only"}
+            - {pkg: "github.com/relay/relay", desc: "monitor imports docs, finding, human, publisher, pump, slot, state and stream only"}
 
         checkup:
           files: ["${config-path}/internal/checkup/**", "!$test"]
@@ -188,12 +194,73 @@ linters:
             - github.com/relay/relay/internal/monitor$
             - github.com/relay/relay/internal/quote$
             - github.com/relay/relay/internal/servers$
+            - github.com/relay/relay/internal/setup$
+            - github.com/relay/relay/internal/state$
             - github.com/relay/relay/outbox$
             - github.com/relay/relay/pump$
             - github.com/relay/relay/slot$
             - github.com/relay/relay/stream$
           deny:
             - {pkg: "github.com/relay/relay", desc: "checkup imports the two states, what the leader says, and no command"}
+
+        state:
+          files: ["${config-path}/internal/state/**", "!$test"]
+          list-mode: lax
+          deny:
+            - {pkg: "github.com/relay/relay", desc: "state imports no package of ours"}
+
+        setup:
+          files: ["${config-path}/internal/setup/**", "!$test"]
+          list-mode: lax
+          allow:
+            - github.com/relay/relay/finding$
+            - github.com/relay/relay/internal/quote$
+            - github.com/relay/relay/internal/servers$
+            - github.com/relay/relay/internal/state$
+            - github.com/relay/relay/outbox$
+            - github.com/relay/relay/publisher$
+            - github.com/relay/relay/slot$
+          deny:
+            - {pkg: "github.com/relay/relay", desc: "setup describes and stores; it runs nothing"}
+
+        workflow:
+          files: ["${config-path}/internal/workflow/**", "!$test"]
+          list-mode: lax
+          allow:
+            - github.com/relay/relay/balance$
+            - github.com/relay/relay/finding$
+            - github.com/relay/relay/internal/human$
+            - github.com/relay/relay/internal/monitor$
+            - github.com/relay/relay/internal/quote$
+            - github.com/relay/relay/internal/servers$
+            - github.com/relay/relay/internal/setup$
+            - github.com/relay/relay/internal/state$
+            - github.com/relay/relay/outbox$
+            - github.com/relay/relay/publisher$
+            - github.com/relay/relay/pump$
+            - github.com/relay/relay/retention$
+            - github.com/relay/relay/slot$
+            - github.com/relay/relay/stream$
+          deny:
+            - {pkg: "github.com/relay/relay", desc: "workflow imports neither of its callers, app and pipeline"}
+
+        pipeline:
+          files: ["${config-path}/pipeline/**", "!$test"]
+          list-mode: lax
+          allow:
+            - github.com/relay/relay/balance$
+            - github.com/relay/relay/finding$
+            - github.com/relay/relay/internal/checkup$
+            - github.com/relay/relay/internal/servers$
+            - github.com/relay/relay/internal/setup$
+            - github.com/relay/relay/internal/workflow$
+            - github.com/relay/relay/publisher$
+            - github.com/relay/relay/pump$
+            - github.com/relay/relay/retention$
+            - github.com/relay/relay/slot$
+            - github.com/relay/relay/stream$
+          deny:
+            - {pkg: "github.com/relay/relay", desc: "pipeline is a facade of workflow and checkup"}
 
         app:
           files: ["${config-path}/internal/app/**", "!$test"]
@@ -208,6 +275,9 @@ linters:
             - github.com/relay/relay/internal/monitor$
             - github.com/relay/relay/internal/quote$
             - github.com/relay/relay/internal/servers$
+            - github.com/relay/relay/internal/setup$
+            - github.com/relay/relay/internal/state$
+            - github.com/relay/relay/internal/workflow$
             - github.com/relay/relay/outbox$
             - github.com/relay/relay/publisher$
             - github.com/relay/relay/pump$
@@ -266,7 +336,11 @@ linters:
             - "!${config-path}/internal/quote/**"
             - "!${config-path}/internal/sandbox/**"
             - "!${config-path}/internal/servers/**"
+            - "!${config-path}/internal/setup/**"
+            - "!${config-path}/internal/state/**"
+            - "!${config-path}/internal/workflow/**"
             - "!${config-path}/outbox/**"
+            - "!${config-path}/pipeline/**"
             - "!${config-path}/publisher/**"
             - "!${config-path}/pump/**"
             - "!${config-path}/replication/**"
@@ -290,6 +364,7 @@ linters:
             - "!${config-path}/internal/checkup/**"
             - "!${config-path}/internal/sandbox/**"
             - "!${config-path}/internal/servers/**"
+            - "!${config-path}/internal/workflow/**"
             - "!${config-path}/publisher/**"
             - "!${config-path}/stream/**"
             - "!${config-path}/test/**"

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/workflow"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
@@ -144,6 +145,8 @@ type common struct {
 
 	argument string // "" for a command that takes none
 }
+
+func (c common) pipeline() workflow.Pipeline { return workflow.Pipeline{Config: c.Config, Log: c.log} }
 
 // next returns a line with the command to type next.
 func (c common) next(command string) string {

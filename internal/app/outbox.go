@@ -2,19 +2,16 @@ package app
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/urfave/cli/v2"
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/inbox"
 	"github.com/relay/relay/internal/human"
-	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/workflow"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/retention"
 )
@@ -53,12 +50,9 @@ func (a *app) outboxCommand() *cli.Command {
 	)
 }
 
-// eachTable makes one table after the other. Nobody can make a table for all schemas, so relay setup takes those that exist.
+// eachTable makes one table after the other. Nobody can make a table for all schemas.
 func (c common) eachTable(create func(common) error) error {
 	for _, c.Slot.Table = range c.Slot.Tables {
-		if c.Slot.Table.Schema == "" && c.setup {
-			continue
-		}
 		if c.Slot.Table.Schema == "" {
 			return usage([]complaint{{key: "--table", value: c.Slot.Table.String(), text: "want the name of one table to create"}})
 		}
@@ -78,54 +72,28 @@ func (a *app) ddlOptions(c common, payload, partition, message *setting) outbox.
 }
 
 func (a *app) outboxCreate(ctx context.Context, c common, opts outbox.DDLOptions) error {
-	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
-	defer cancel()
-	var existed bool
-	var partitions []string
-	err := c.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
-		existed, err = outbox.Create(ctx, conn, c.Slot.Table, opts)
-		if errors.Is(err, outbox.ErrNotOutbox) {
-			return &finding.Error{Err: err, Fix: "choose another name with --table, or compare with: relay outbox ddl"}
-		}
-		if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok && pgErr.Code == "3F000" {
-			return &finding.Error{
-				Err: err, Text: fmt.Sprintf("the schema of table %s does not exist on %s", c.Slot.Table, c.Where()),
-				Fix: "CREATE SCHEMA " + pgx.Identifier{c.Slot.Table.Schema}.Sanitize() + ";",
-			}
-		}
-		if err != nil {
-			return servers.Explain(fmt.Sprintf("cannot create table %s on %s", c.Slot.Table, c.Where()), err)
-		}
-		made, partitioned, err := retention.KeepAhead(ctx, conn, c.Slot.Table, time.Now())
-		switch {
-		case err != nil:
-			return servers.Explain(fmt.Sprintf("cannot make the partitions of table %s on %s", c.Slot.Table, c.Where()), err)
-		case opts.PartitionByDay && !partitioned:
-			return &finding.Error{
-				Err: fmt.Errorf("table %s exists on %s and is not partitioned by created_at", c.Slot.Table, c.Where()),
-				Fix: "choose another name with --table, or leave --partition-by out",
-			}
-		}
-		partitions = made
-		return nil
-	})
+	made, err := c.pipeline().CreateTable(ctx, c.Slot.Table, opts)
 	if err != nil {
 		return err
 	}
+	return a.printTable(c, made)
+}
+
+func (a *app) printTable(c common, made workflow.Table) (err error) {
 	if c.json {
 		return human.PrintJSON(a.stdout, struct {
 			Table      string   `json:"table"`
 			Created    bool     `json:"created"`
 			Partitions []string `json:"partitions"`
-		}{c.Slot.Table.String(), !existed, append([]string{}, partitions...)})
+		}{made.Name.String(), !made.Existed, append([]string{}, made.Partitions...)})
 	}
-	if existed {
-		_, err = fmt.Fprintf(a.stdout, "table %s exists on %s and can be an outbox\n%s", c.Slot.Table, c.Where(),
-			partitionsMade(partitions))
+	if made.Existed {
+		_, err = fmt.Fprintf(a.stdout, "table %s exists on %s and can be an outbox\n%s", made.Name, c.Where(),
+			partitionsMade(made.Partitions))
 		return err
 	}
-	_, err = fmt.Fprintf(a.stdout, "table %s created on %s\n%s%s", c.Slot.Table, c.Where(),
-		partitionsMade(partitions), c.next("relay setup  # makes stream, publication and slot"))
+	_, err = fmt.Fprintf(a.stdout, "table %s created on %s\n%s%s", made.Name, c.Where(),
+		partitionsMade(made.Partitions), c.next("relay setup  # makes stream, publication and slot"))
 	return err
 }
 

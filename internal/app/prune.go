@@ -3,20 +3,13 @@ package app
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/urfave/cli/v2"
 
-	"github.com/relay/relay/balance"
-	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/human"
-	"github.com/relay/relay/internal/servers"
-	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/retention"
 )
 
@@ -28,8 +21,7 @@ func (a *app) pruneCommand() *cli.Command {
 		groupPostgres|groupTable|groupSlot|groupNATS|groupStream|groupSubject|groupOutput,
 		[]*setting{older, dry, wait}, func(c common) work {
 			cfg := retention.Config{
-				Slot: c.Slot, OlderThan: a.reader.duration(older, time.Nanosecond), DryRun: a.reader.flag(dry), Wait: a.reader.duration(wait,
-					0),
+				OlderThan: a.reader.duration(older, time.Nanosecond), DryRun: a.reader.flag(dry), Wait: a.reader.duration(wait, 0),
 			}
 			if cfg.OlderThan == 0 && len(a.reader.complaints) == 0 {
 				a.reader.complain(complaint{key: "--older-than", text: "is required: the age from which rows are deleted, for example 72h"})
@@ -50,21 +42,11 @@ type pruned struct {
 }
 
 func (a *app) prune(ctx context.Context, c common, cfg retention.Config) error {
-	if err := longEnough(ctx, c, cfg.OlderThan); err != nil {
-		return err
-	}
-	var result retention.Result
-	err := c.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
-		result, err = c.prune(ctx, conn, cfg)
-		return err
-	})
-	var failed error
-	if err != nil {
-		failed = pruneError(c, result.Failed, err)
-	}
+	result, failed := c.pipeline().Prune(ctx, cfg)
 	if failed != nil && result.Rows == 0 && len(result.Partitions) == 0 {
 		return failed
 	}
+	var err error
 	if c.json {
 		err = human.PrintJSON(a.stdout, pruned{
 			Rows: result.Rows, Partitions: append([]string{}, result.Partitions...), Busy: append([]string{}, result.Busy...),
@@ -74,42 +56,6 @@ func (a *app) prune(ctx context.Context, c common, cfg retention.Config) error {
 		_, err = fmt.Fprint(a.stdout, pruneText(c, cfg, result))
 	}
 	return cmp.Or(err, failed)
-}
-
-// prune runs one pass. The first release did not record where its slots begin, so there the stream is the evidence: a repair
-// that may send nothing records it, provided that no event is missing.
-func (c common) prune(ctx context.Context, conn *pgx.Conn, cfg retention.Config) (retention.Result, error) {
-	result, err := retention.Prune(ctx, conn, cfg)
-	if !errors.Is(err, retention.ErrUnmarked) || cfg.DryRun || result.Rows > 0 || len(result.Partitions) > 0 {
-		return result, err
-	}
-	compare := balance.Repair{
-		Config: balance.Config{Config: c.Config, Wait: cfg.Wait}, Log: c.log,
-		Agree: func(balance.Plan) (bool, error) { return false, nil },
-	}
-	if _, _, failed := compare.Run(ctx); failed != nil {
-		return result, fmt.Errorf("%w The comparison with the stream failed: %w", err, failed)
-	}
-	return retention.Prune(ctx, conn, cfg)
-}
-
-// longEnough refuses an age below the stream's duplicate window. Within the window JetStream drops an event that is
-// inserted again with the same id, and only the old row shows an operator why.
-func longEnough(ctx context.Context, c common, age time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
-	defer cancel()
-	stream, err := c.InspectStream(ctx)
-	if err != nil {
-		return err
-	}
-	if age >= stream.DuplicateWindow {
-		return nil
-	}
-	return &finding.Error{
-		Code: finding.RetentionShort, Fix: fmt.Sprintf("give an age of at least %s", stream.DuplicateWindow),
-		Err: fmt.Errorf("rows must stay for the duplicate window of stream %s, %s, not only for %s",
-			stream.Name, human.Span(stream.DuplicateWindow), human.Span(age)),
-	}
 }
 
 func pruneText(c common, cfg retention.Config, r retention.Result) string {
@@ -135,24 +81,4 @@ func pruneText(c common, cfg retention.Config, r retention.Result) string {
 			human.Plural(int(r.Parked), "row stays", "rows stay"))
 	}
 	return b.String()
-}
-
-func pruneError(c common, table outbox.Table, err error) *finding.Error {
-	const doing = "cannot prune"
-	if denied, ok := errors.AsType[*pgconn.PgError](err); ok && denied.Code == "42501" {
-		return &finding.Error{
-			Code: finding.RetentionFailed, Err: err, Text: fmt.Sprintf("%s table %s: %s", doing, table, denied.Message),
-			Fix: "GRANT SELECT, DELETE ON " + table.SQL() + " TO " + pgx.Identifier{c.Database.User}.Sanitize() +
-				";\nor, where partitions are dropped, connect as the table's owner",
-		}
-	}
-	for known, fix := range map[error]string{
-		retention.ErrUnmarked: "relay repair", retention.ErrNotConfirmed: "relay status",
-		retention.ErrNoCreatedAt: "delete by hand what the application no longer needs",
-	} {
-		if errors.Is(err, known) {
-			return &finding.Error{Code: finding.RetentionFailed, Err: fmt.Errorf("%s: %w", doing, err), Fix: fix}
-		}
-	}
-	return servers.Explain(doing, err)
 }

@@ -3,14 +3,14 @@ package app
 import (
 	"context"
 	"errors"
+	"net/http"
 	"runtime"
 	"runtime/debug"
-
-	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/monitor"
 	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/workflow"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/pump"
 	"github.com/relay/relay/slot"
@@ -18,46 +18,26 @@ import (
 
 // run publishes events until a signal, or until an error that a retry cannot mend.
 func (cfg runConfig) run(ctx context.Context) error {
-	config := cfg.pump
-	if err := config.Validate(); err != nil {
+	opts := workflow.RunOptions{
+		Pump: cfg.pump, Retention: cfg.retention, Version: readVersion().Version, Listen: cfg.listen, Payloads: cfg.payloads,
+		Find: func(ctx context.Context, in servers.Config, id string) finding.List {
+			return common{Config: in}.find(ctx, id)
+		},
+	}
+	if err := cfg.pipeline().Validate(opts); err != nil {
 		return &exitError{code: exitUsage, err: err}
 	}
 	port, err := monitor.OpenPort(ctx, cfg.listen, cfg.listenGiven, cfg.log)
 	if err != nil {
 		return runError(err)
 	}
-	facts := cfg.facts()
-	m := monitor.New(facts, cfg.log)
-	cfg.log, config.Observe, m.Find = m.Log, m.Observe, cfg.find
-	relay := pump.New(config, cfg.CurrentDatabase, cfg.log)
-	retention := &retentionWorker{cfg: cfg, status: relay.Status}
-	retention.register(m.Metrics.Registry)
-	defer m.Watch(ctx, relay, func(ctx context.Context) (monitor.Viewer, error) { return cfg.ViewStream(ctx) })()
-	defer port.Serve(ctx, m.Handler())()
+	opts.Serve = func(h http.Handler) func() { return port.Serve(ctx, h) }
 	ctx, stop := withSignals(ctx, func() {
 		cfg.log.Warn("a second signal: ending at once, the next relay sends the rest", "code", finding.SecondSignal)
 		exitNow()
 	})
 	defer stop()
-	cfg.log.Info("relay starts", "version", facts.Version, "slot", facts.Slot, "table", facts.Table,
-		"stream", facts.Stream, "subject", facts.Subject, "postgres", facts.Postgres, "nats", facts.NATS)
-	defer retention.start(ctx)()
-	return runError(relay.Run(ctx))
-}
-
-// keep notes that the rows of events which are left out stay in the table.
-func (c common) keep(ctx context.Context, ids []string) error {
-	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
-	defer cancel()
-	return c.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error { return slot.Park(ctx, conn, c.Slot, ids) })
-}
-
-func (cfg runConfig) facts() monitor.Facts {
-	return monitor.Facts{
-		Version: readVersion().Version, Slot: cfg.Slot.Slot, Table: cfg.Slot.TableNames(), Postgres: cfg.Where(),
-		Stream: cfg.Stream, Subject: cfg.Subject.String(), NATS: cfg.NATS.Servers(), Listen: cfg.listen, Payloads: cfg.payloads,
-		Window: cfg.pump.Publisher.Window, WindowBytes: cfg.pump.Publisher.WindowBytes,
-	}
+	return runError(cfg.pipeline().Run(ctx, opts))
 }
 
 // lastWord logs why relay ends if the log is JSON: programs that read it could not parse a printed error. Otherwise the

@@ -18,7 +18,6 @@ import (
 	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/outbox"
-	"github.com/relay/relay/slot"
 )
 
 func (a *app) repairCommand() *cli.Command {
@@ -35,8 +34,7 @@ func (a *app) repairCommand() *cli.Command {
 			r := &repair{
 				app: a, c: c, yes: a.reader.flag(yes), Repair: balance.Repair{
 					DryRun: a.reader.flag(dry),
-					Config: balance.Config{Config: c.Config, Wait: a.reader.duration(wait, 0)}, Where: a.reader.text(where), Log: c.log,
-					Create: slot.CreateOptions{OnWait: tellWaiting(c)},
+					Config: balance.Config{Wait: a.reader.duration(wait, 0)}, Where: a.reader.text(where),
 				},
 			}
 			return func(ctx context.Context) error {
@@ -88,7 +86,7 @@ func (r *repair) run(ctx context.Context) error {
 		progress("", 0, 0)
 		return r.agree(ctx, p)
 	}
-	report, done, err := r.Run(ctx)
+	report, done, err := r.c.pipeline().Repair(ctx, r.Repair)
 	progress("", 0, 0)
 	switch {
 	case err != nil:

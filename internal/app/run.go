@@ -58,15 +58,13 @@ func (a *app) runCommand() *cli.Command {
 		func(c common) work {
 			r := a.reader
 			cfg := runConfig{common: c, pump: pump.Config{
-				Slot: c.Slot,
 				Publisher: publisher.Config{
-					Conn: c.NATS, Stream: c.Stream, Template: c.Subject,
 					Window: r.number(window, 1, 1<<20), WindowBytes: int(r.bytes(windowBytes, 1)),
 					AckTimeout: r.duration(ackTimeout, time.Nanosecond), Skip: readSkip(r, skip, c.Slot.Slot),
 					Park: r.oneOf(onPoison) == "park",
 				},
 				DrainTimeout: r.duration(drainTimeout, time.Nanosecond), SessionTimeout: r.duration(sessionTimeout, time.Second),
-				YieldAfter: r.duration(yieldAfter, 0), ConfirmDelay: r.duration(confirmDelay, 0), Keep: c.keep,
+				YieldAfter: r.duration(yieldAfter, 0), ConfirmDelay: r.duration(confirmDelay, 0),
 			}}
 			if cfg.pump.YieldAfter == 0 {
 				cfg.pump.YieldAfter = -1 // never; 0 is the pump's default

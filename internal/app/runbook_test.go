@@ -21,6 +21,7 @@ import (
 	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/monitor"
 	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/workflow"
 )
 
 // Every warning and error that a relay can log has a code, by which its reader finds the runbook.
@@ -207,7 +208,7 @@ func TestLogNamesTheRunbook(t *testing.T) {
 func TestDeployedMetrics(t *testing.T) {
 	t.Parallel()
 	m := monitor.New(monitor.Facts{}, slog.New(slog.DiscardHandler)).Metrics
-	(&retentionWorker{}).register(m.Registry)
+	workflow.RegisterMetrics(m.Registry)
 	there := metricNames(t, m.Registry)
 	asked := 0
 	err := filepath.WalkDir("../../deploy", func(path string, d fs.DirEntry, err error) error {

@@ -2,14 +2,12 @@ package app
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"text/tabwriter"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/urfave/cli/v2"
 
 	"github.com/relay/relay/internal/checkup"
@@ -28,11 +26,9 @@ func (a *app) slotCommand() *cli.Command {
 	return a.family("slot", "the replication slot and its publication",
 		a.command("create", "create the publication and the slot, unless they exist", groupPostgres|groupTable|groupSlot|groupOutput,
 			[]*setting{failover, timeout}, func(c common) work {
-				opts := slot.CreateOptions{Failover: a.reader.flag(failover), Timeout: a.reader.duration(timeout, time.Second)}
-				return func(ctx context.Context) error {
-					_, err := a.slotCreate(ctx, c, opts)
-					return err
-				}
+				c.Failover = a.reader.flag(failover)
+				limit := a.reader.duration(timeout, time.Second)
+				return func(ctx context.Context) error { return a.slotCreate(ctx, c, limit) }
 			}),
 		a.command("list", "list the server's logical slots and the WAL that they hold back", groupPostgres|groupOutput, nil,
 			func(c common) work {
@@ -46,25 +42,24 @@ func (a *app) slotCommand() *cli.Command {
 			}))
 }
 
-func (a *app) slotCreate(ctx context.Context, c common, opts slot.CreateOptions) (created bool, err error) {
+func (a *app) slotCreate(ctx context.Context, c common, timeout time.Duration) error {
 	// An interrupted creation removes what it made, so it must see the signal.
 	ctx, stop := withSignals(ctx, exitNow)
 	defer stop()
-	opts.OnWait = tellWaiting(c)
-	where := c.Where()
-	made, err := slot.Create(ctx, c.Database.Copy(), c.Slot, opts)
+	made, err := c.pipeline().CreateSlot(ctx, timeout)
 	if err != nil {
-		if _, ok := errors.AsType[*pgconn.ConnectError](err); ok {
-			return false, c.ConnectError(err)
-		}
-		return false, servers.Explain(fmt.Sprintf("cannot create slot %q on %s", c.Slot.Slot, where), err)
+		return err
 	}
+	return a.printSlot(c, made)
+}
+
+func (a *app) printSlot(c common, made slot.Created) (err error) {
 	if c.json {
 		joined := make([]string, len(made.Joined))
 		for i, table := range made.Joined {
 			joined[i] = table.String()
 		}
-		return !made.Existed, human.PrintJSON(a.stdout, struct {
+		return human.PrintJSON(a.stdout, struct {
 			Slot               string   `json:"slot"`
 			Publication        string   `json:"publication"`
 			Created            bool     `json:"created"`
@@ -82,7 +77,7 @@ func (a *app) slotCreate(ctx context.Context, c common, opts slot.CreateOptions)
 	b := &strings.Builder{}
 	if made.Existed {
 		fmt.Fprintf(b, "slot %q and publication %q exist on %s and fit (confirmed up to %s)\n",
-			c.Slot.Slot, c.Slot.Publication, where, made.StartLSN)
+			c.Slot.Slot, c.Slot.Publication, c.Where(), made.StartLSN)
 		for _, table := range made.Joined {
 			fmt.Fprintf(b, "  table %s joins: the slot delivers every event that commits there from now on\n", table)
 		}
@@ -99,22 +94,7 @@ func (a *app) slotCreate(ctx context.Context, c common, opts slot.CreateOptions)
 		b.WriteString(c.next("relay run  # after relay stream create, if there is no stream yet"))
 	}
 	_, err = fmt.Fprint(a.stdout, b.String())
-	return !made.Existed, err
-}
-
-// tellWaiting returns a function that logs the transactions which a new slot waits for.
-func tellWaiting(c common) func([]slot.Transaction) {
-	var told string
-	return func(waiting []slot.Transaction) {
-		texts := make([]string, len(waiting))
-		for i, t := range waiting {
-			texts[i] = t.String()
-		}
-		if text := strings.Join(texts, "; "); text != told {
-			told = text
-			c.log.Info("waiting for running transactions", "slot", c.Slot.Slot, "transactions", text)
-		}
-	}
+	return err
 }
 
 func slotCreated(b *strings.Builder, c common, made slot.Created) {

@@ -1,6 +1,7 @@
 package app
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,10 +11,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/human"
-	"github.com/relay/relay/internal/quote"
-	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/workflow"
 	"github.com/relay/relay/stream"
 )
 
@@ -39,19 +38,17 @@ func (a *app) streamCommand() *cli.Command {
 							strings.TrimLeft(opts.SubjectTemplate, "."))
 				}
 				return func(ctx context.Context) error {
-					_, _, err := a.streamCreate(ctx, c, opts)
-					return err
+					made, err := c.pipeline().EnsureStream(ctx, opts)
+					if err != nil {
+						return err
+					}
+					return cmp.Or(a.printStream(c, made), made.Unfit())
 				}
 			}))
 }
 
-func (a *app) streamCreate(ctx context.Context, c common, opts stream.Options) (created bool, newest *stream.Message, err error) {
-	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
-	defer cancel()
-	created, s, newest, diff, err := c.CreateStream(ctx, opts)
-	if err != nil {
-		return false, nil, err
-	}
+func (a *app) printStream(c common, made workflow.Stream) (err error) {
+	created, s, newest, diff := made.Created, made.State, made.Newest, made.Differences
 	writer := ""
 	if newest != nil && newest.FromRelay() {
 		writer = newest.Origin.String()
@@ -78,13 +75,7 @@ func (a *app) streamCreate(ctx context.Context, c common, opts stream.Options) (
 		}
 		_, err = io.WriteString(a.stdout, text)
 	}
-	if err != nil || len(diff) == 0 {
-		return created, newest, err
-	}
-	return false, nil, &finding.Error{
-		Err: fmt.Errorf("stream %s exists and does not fit: %s", s.Name, strings.Join(diff, "; ")),
-		Fix: "nothing was changed: edit it (nats stream edit " + quote.Shell(s.Name) + "), or choose another name with --stream",
-	}
+	return err
 }
 
 func describeStream(s stream.State) string {

@@ -13,7 +13,6 @@ import (
 
 	"github.com/relay/relay/balance"
 	"github.com/relay/relay/internal/human"
-	"github.com/relay/relay/internal/servers"
 )
 
 func (a *app) verifyCommand() *cli.Command {
@@ -22,7 +21,7 @@ func (a *app) verifyCommand() *cli.Command {
 	return a.command("verify", "compare the outbox with the stream: is every event there? Changes nothing; exit code 3 when events are missing",
 		groupPostgres|groupTable|groupSlot|groupNATS|groupStream|groupSubject|groupOutput,
 		[]*setting{since, wait}, func(c common) work {
-			cfg := balance.Config{Config: c.Config, Since: a.readTime(since), Wait: a.reader.duration(wait, 0)}
+			cfg := balance.Config{Since: a.readTime(since), Wait: a.reader.duration(wait, 0)}
 			return func(ctx context.Context) error {
 				ctx, stop := a.untilSignal(ctx)
 				defer stop()
@@ -60,10 +59,10 @@ func (a *app) collectOften() {
 func (a *app) verify(ctx context.Context, c common, cfg balance.Config) error {
 	a.collectOften()
 	cfg.Progress = a.progress()
-	report, err := balance.Compare(ctx, cfg)
+	report, err := c.pipeline().Verify(ctx, cfg)
 	cfg.Progress("", 0, 0)
 	if err != nil {
-		return servers.Explain("cannot compare table "+c.Slot.TableNames()+" with stream "+c.Stream, err)
+		return err
 	}
 	if c.json {
 		err = human.PrintJSON(a.stdout, balanceOf(report))

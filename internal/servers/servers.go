@@ -33,18 +33,26 @@ type Config struct {
 	DatabaseURL string          // holds secrets
 	// DatabaseGiven: the address comes from --database-url or its variables, not from libpq's defaults.
 	DatabaseGiven bool
+	// BeforeConnect may change the settings of each connection to PostgreSQL. May be nil.
+	BeforeConnect func(context.Context, *pgx.ConnConfig) error
 
-	Slot    slot.Config
-	NATS    stream.ConnConfig
-	Stream  string
-	Subject outbox.Template
+	Slot     slot.Config
+	NATS     stream.ConnConfig
+	Stream   string
+	Subject  outbox.Template
+	Failover bool // a slot is created as a failover slot
 
 	Flags []Flag // on the command line, for commands that relay prints; none with a secret
 }
 
-// CurrentDatabase parses the database URL again. Each connection needs that, because a password file, a service file or
-// a certificate may have changed since the start.
+// CurrentDatabase is DatabaseFor without a context.
 func (s Config) CurrentDatabase() (*pgx.ConnConfig, error) {
+	return s.DatabaseFor(context.Background())
+}
+
+// DatabaseFor parses the database URL again. Each connection needs that, because a password file, a service file or
+// a certificate may have changed since the start.
+func (s Config) DatabaseFor(ctx context.Context) (*pgx.ConnConfig, error) {
 	config, err := ParseDatabase(s.DatabaseURL)
 	if fault, ok := errors.AsType[*fs.PathError](err); ok {
 		return nil, fmt.Errorf("a file that the database URL names can no longer be read: %w", fault)
@@ -52,6 +60,13 @@ func (s Config) CurrentDatabase() (*pgx.ConnConfig, error) {
 	if err != nil { // other errors may quote a password
 		return nil, errors.New("the database URL can no longer be used: " +
 			"a file that it names has changed; check the service file and the certificates")
+	}
+	if s.BeforeConnect != nil {
+		ctx, cancel := context.WithTimeout(ctx, config.ConnectTimeout)
+		defer cancel()
+		if err := s.BeforeConnect(ctx, config); err != nil {
+			return nil, fmt.Errorf("BeforeConnect: %w", err)
+		}
 	}
 	return config, nil
 }
@@ -98,7 +113,7 @@ func settingsOnly(params map[string]string) bool {
 
 // WithPostgres runs do with a connection and closes it, even if ctx has ended.
 func (s Config) WithPostgres(ctx context.Context, do func(ctx context.Context, conn *pgx.Conn) error) error {
-	config, err := s.CurrentDatabase()
+	config, err := s.DatabaseFor(ctx)
 	if err != nil {
 		return s.ConnectError(err)
 	}

@@ -1,4 +1,4 @@
-package app
+package workflow
 
 import (
 	"context"
@@ -24,7 +24,8 @@ import (
 // --retention it deletes events that are old and delivered. It logs a failure and tries again later; a failure never
 // stops the relay.
 type retentionWorker struct {
-	cfg    runConfig
+	Pipeline
+	age    time.Duration // 0: delete nothing
 	status func() pump.Status
 
 	deleted     atomic.Uint64 // rows; those of dropped partitions are not counted
@@ -42,6 +43,9 @@ const (
 	aheadWarning   = 3 * 24 * time.Hour // of partitions
 	retentionLimit = 15 * time.Minute   // of a pass
 )
+
+// RegisterMetrics adds the metrics that Run has beside the monitor's, without values. It serves to check alert rules and dashboards.
+func RegisterMetrics(registry *prometheus.Registry) { (&retentionWorker{}).register(registry) }
 
 // register adds the metrics.
 func (w *retentionWorker) register(registry *prometheus.Registry) {
@@ -69,8 +73,8 @@ func (w *retentionWorker) register(registry *prometheus.Registry) {
 // start begins the passes. The result ends them.
 func (w *retentionWorker) start(ctx context.Context) (stop func()) {
 	every := retentionLeast
-	if w.cfg.retention > 0 {
-		every = max(retentionMostOften, min(w.cfg.retention/10, retentionLeast))
+	if w.age > 0 {
+		every = max(retentionMostOften, min(w.age/10, retentionLeast))
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	var owner sync.WaitGroup
@@ -95,7 +99,7 @@ func (w *retentionWorker) pass(ctx context.Context) {
 		return
 	}
 	w.keepAhead(ctx)
-	if w.cfg.retention > 0 {
+	if w.age > 0 {
 		w.lastSuccess.CompareAndSwap(0, time.Now().Unix()) // an alert counts from here
 		w.prune(ctx)
 	}
@@ -105,31 +109,22 @@ func (w *retentionWorker) pass(ctx context.Context) {
 func (w *retentionWorker) prune(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, retentionLimit)
 	defer cancel()
-	log, c := w.cfg.log, w.cfg.common
+	log := w.Log
+	var result retention.Result
 	err := noted(w.status())
 	if err == nil {
-		err = longEnough(ctx, c, w.cfg.retention)
+		result, err = w.Prune(ctx, retention.Config{OlderThan: w.age, Wait: retentionWait})
 	}
-	if err == nil {
-		var result retention.Result
-		err = c.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
-			result, err = c.prune(ctx, conn, retention.Config{Slot: c.Slot, OlderThan: w.cfg.retention, Wait: retentionWait})
-			w.deleted.Add(uint64(result.Rows))
-			if result.Rows > 0 || len(result.Partitions) > 0 {
-				log.Info("old events are deleted", "rows", result.Rows, "partitions", result.Partitions, "older_than", w.cfg.retention)
-			}
-			if result.Earlier > 0 {
-				log.Warn("old rows stay: they may be older than the slot, which then has not sent them",
-					"code", finding.RowsBeforeSlot, "rows", result.Earlier, "fix", "relay repair")
-			}
-			if result.Parked > 0 {
-				log.Warn("old rows stay: their events are parked", "code", finding.EventsParked, "rows", result.Parked, "fix", "relay repair")
-			}
-			return err
-		})
-		if err != nil {
-			err = pruneError(c, result.Failed, err)
-		}
+	w.deleted.Add(uint64(result.Rows))
+	if result.Rows > 0 || len(result.Partitions) > 0 {
+		log.Info("old events are deleted", "rows", result.Rows, "partitions", result.Partitions, "older_than", w.age)
+	}
+	if result.Earlier > 0 {
+		log.Warn("old rows stay: they may be older than the slot, which then has not sent them",
+			"code", finding.RowsBeforeSlot, "rows", result.Earlier, "fix", "relay repair")
+	}
+	if result.Parked > 0 {
+		log.Warn("old rows stay: their events are parked", "code", finding.EventsParked, "rows", result.Parked, "fix", "relay repair")
 	}
 	switch {
 	case ctx.Err() != nil:
@@ -160,12 +155,12 @@ func (w *retentionWorker) keepAhead(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
 	defer cancel()
 	first := time.Time{} // when the first table has no partition any more
-	err := w.cfg.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		state, err := slot.Inspect(ctx, conn, w.cfg.Slot)
+	err := w.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		state, err := slot.Inspect(ctx, conn, w.Slot)
 		if err != nil {
 			return err
 		}
-		for cfg := range state.Each(w.cfg.Slot) {
+		for cfg := range state.Each(w.Slot) {
 			if until := w.keepTable(ctx, conn, cfg.Table); !until.IsZero() && (first.IsZero() || until.Before(first)) {
 				first = until
 			}
@@ -176,7 +171,7 @@ func (w *retentionWorker) keepAhead(ctx context.Context) {
 		w.until.Store(first.Unix())
 	}
 	if err != nil && ctx.Err() == nil {
-		w.cfg.log.Debug("the partitions could not be checked", "reason", human.OneLine(err.Error()))
+		w.Log.Debug("the partitions could not be checked", "reason", human.OneLine(err.Error()))
 	}
 }
 
@@ -188,7 +183,7 @@ func (w *retentionWorker) keepTable(ctx context.Context, conn *pgx.Conn, table o
 		return until
 	}
 	if len(made) > 0 {
-		w.cfg.log.Info("partitions are made", "partitions", made)
+		w.Log.Info("partitions are made", "partitions", made)
 	}
 	until, errAhead := retention.Ahead(ctx, conn, table, now)
 	if ctx.Err() == nil {
@@ -201,14 +196,14 @@ func (w *retentionWorker) keepTable(ctx context.Context, conn *pgx.Conn, table o
 func (w *retentionWorker) warnAhead(table outbox.Table, err error, until time.Time, soon bool) {
 	reason, fix := "the table is not partitioned by day, so relay makes no partitions", "make the partitions of the days to come"
 	if err != nil {
-		explained := pruneError(w.cfg.common, table, err)
+		explained := w.pruneError(table, err)
 		reason, fix = human.OneLine(explained.Error()), explained.Fix
 	}
 	attrs := []any{"code", finding.PartitionsEnd, "table", table.String(), "until", until, "reason", reason, "fix", fix}
 	switch {
 	case soon:
-		w.cfg.log.Error("the partitions end soon: rows of a later day will be refused", attrs...)
+		w.Log.Error("the partitions end soon: rows of a later day will be refused", attrs...)
 	case err != nil:
-		w.cfg.log.Warn("partitions could not be made, trying again later", attrs...)
+		w.Log.Warn("partitions could not be made, trying again later", attrs...)
 	}
 }

@@ -1,0 +1,91 @@
+// Package setup describes how a slot's rows become messages, and where they go.
+package setup
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/publisher"
+	"github.com/relay/relay/slot"
+)
+
+// Debezium is the layout of the table for Debezium's outbox event router.
+const Debezium = "debezium"
+
+// ErrStreamName is the error of a name that JetStream refuses.
+var ErrStreamName = errors.New("want a name without blanks, dots, wildcards and slashes, of 255 bytes at most")
+
+// Setup holds the values in the syntax of their flags. A zero field is unspecified.
+type Setup struct {
+	Publication string   `json:"publication,omitzero"`
+	Tables      []string `json:"tables,omitzero"`
+	Layout      string   `json:"layout,omitzero"`
+	Columns     []string `json:"columns,omitzero"`
+	Headers     []string `json:"headers,omitzero"`
+	Subject     string   `json:"subject,omitzero"`
+	Stream      string   `json:"stream,omitzero"`
+	Failover    bool     `json:"failover,omitzero"`
+}
+
+// Apply returns c with this set-up, and with defaults for what is unspecified.
+func (s Setup) Apply(c servers.Config) (servers.Config, error) {
+	tables, badTables := s.tables()
+	layout, badLayout := s.layout()
+	c.Slot.Publication, c.Slot.Tables, c.Slot.Layout = cmp.Or(s.Publication, slot.DefaultPublication), tables, layout
+	c.Stream, c.Subject, c.Failover = cmp.Or(s.Stream, publisher.DefaultStream), layout.Subject, s.Failover
+	var badStream error
+	if !ValidStream(c.Stream) {
+		badStream = fmt.Errorf("stream %q: %w", c.Stream, ErrStreamName)
+	}
+	return c, errors.Join(badTables, badLayout, badStream)
+}
+
+// ValidStream reports whether JetStream accepts the name.
+func ValidStream(name string) bool {
+	return !strings.ContainsAny(name, " \t\r\n.*>/\\") && len(name) <= 255
+}
+
+func (s Setup) tables() (tables []outbox.Table, err error) {
+	if len(s.Tables) == 0 {
+		s.Tables = []string{outbox.DefaultTable}
+	}
+	for _, text := range s.Tables {
+		table, err := outbox.ParseTable(text)
+		if err != nil {
+			return nil, err
+		}
+		if !slices.Contains(tables, table) {
+			tables = append(tables, table)
+		}
+	}
+	return tables, nil
+}
+
+func (s Setup) layout() (l outbox.Layout, err error) {
+	switch s.Layout {
+	case "":
+	case Debezium:
+		l = outbox.DebeziumLayout()
+	default:
+		return l, fmt.Errorf("layout %q: want %s", s.Layout, Debezium)
+	}
+	if l.Subject, err = outbox.ParseTemplate(cmp.Or(s.Subject, l.Subject.String(), outbox.DefaultTemplate)); err != nil {
+		return l, err
+	}
+	for _, text := range s.Columns {
+		if l, err = l.WithColumn(text); err != nil {
+			return l, fmt.Errorf("column %q: %w", text, err)
+		}
+	}
+	for _, text := range s.Headers {
+		if l, err = l.WithHeader(text); err != nil {
+			return l, fmt.Errorf("header %q: %w", text, err)
+		}
+	}
+	return l, nil
+}

@@ -1,0 +1,124 @@
+package workflow
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/quote"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/retention"
+	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
+)
+
+// Table is the result of CreateTable.
+type Table struct {
+	Name       outbox.Table
+	Existed    bool
+	Partitions []string // created
+}
+
+// CreateTable creates an outbox table and its next partitions, unless they exist.
+func (p Pipeline) CreateTable(ctx context.Context, table outbox.Table, opts outbox.DDLOptions) (Table, error) {
+	t := Table{Name: table}
+	err := p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+		t.Existed, err = outbox.Create(ctx, conn, table, opts)
+		if errors.Is(err, outbox.ErrNotOutbox) {
+			return &finding.Error{Err: err, Fix: "choose another name with --table, or compare with: relay outbox ddl"}
+		}
+		if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok && pgErr.Code == "3F000" {
+			return &finding.Error{
+				Err: err, Text: fmt.Sprintf("the schema of table %s does not exist on %s", table, p.Where()),
+				Fix: "CREATE SCHEMA " + pgx.Identifier{table.Schema}.Sanitize() + ";",
+			}
+		}
+		if err != nil {
+			return servers.Explain(fmt.Sprintf("cannot create table %s on %s", table, p.Where()), err)
+		}
+		made, partitioned, err := retention.KeepAhead(ctx, conn, table, time.Now())
+		switch {
+		case err != nil:
+			return servers.Explain(fmt.Sprintf("cannot make the partitions of table %s on %s", table, p.Where()), err)
+		case opts.PartitionByDay && !partitioned:
+			return &finding.Error{
+				Err: fmt.Errorf("table %s exists on %s and is not partitioned by created_at", table, p.Where()),
+				Fix: "choose another name with --table, or leave --partition-by out",
+			}
+		}
+		t.Partitions = made
+		return nil
+	})
+	return t, err
+}
+
+// Stream is the result of EnsureStream.
+type Stream struct {
+	State       stream.State
+	Created     bool
+	Newest      *stream.Message // of an existing stream, or nil
+	Differences []string        // between an existing stream and the options
+}
+
+// EnsureStream creates the stream unless it exists. It never changes one: see [Stream.Unfit].
+func (p Pipeline) EnsureStream(ctx context.Context, opts stream.Options) (s Stream, err error) {
+	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
+	defer cancel()
+	s.Created, s.State, s.Newest, s.Differences, err = p.CreateStream(ctx, opts)
+	return s, err
+}
+
+// Unfit returns the differences as an error, or nil.
+func (s Stream) Unfit() error {
+	if len(s.Differences) == 0 {
+		return nil
+	}
+	return &finding.Error{
+		Err: fmt.Errorf("stream %s exists and does not fit: %s", s.State.Name, strings.Join(s.Differences, "; ")),
+		Fix: "nothing was changed: edit it (nats stream edit " + quote.Shell(s.State.Name) + "), or choose another name with --stream",
+	}
+}
+
+// CreateSlot creates the publication and the slot unless they exist, and lets new tables join. A zero timeout is the default.
+func (p Pipeline) CreateSlot(ctx context.Context, timeout time.Duration) (slot.Created, error) {
+	database, err := p.DatabaseFor(ctx)
+	if err != nil {
+		return slot.Created{}, p.ConnectError(err)
+	}
+	opts := p.createOptions()
+	opts.Timeout = timeout
+	made, err := slot.Create(ctx, database, p.Slot, opts)
+	if _, ok := errors.AsType[*pgconn.ConnectError](err); ok {
+		return made, p.ConnectError(err)
+	}
+	if err != nil {
+		return made, servers.Explain(fmt.Sprintf("cannot create slot %q on %s", p.Slot.Slot, p.Where()), err)
+	}
+	return made, nil
+}
+
+func (p Pipeline) createOptions() slot.CreateOptions {
+	return slot.CreateOptions{Failover: p.Failover, OnWait: p.tellWaiting()}
+}
+
+// tellWaiting returns a function that logs the transactions which a new slot waits for.
+func (p Pipeline) tellWaiting() func([]slot.Transaction) {
+	var told string
+	return func(waiting []slot.Transaction) {
+		texts := make([]string, len(waiting))
+		for i, t := range waiting {
+			texts[i] = t.String()
+		}
+		if text := strings.Join(texts, "; "); text != told {
+			told = text
+			p.Log.Info("waiting for running transactions", "slot", p.Slot.Slot, "transactions", text)
+		}
+	}
+}

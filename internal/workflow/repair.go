@@ -1,0 +1,13 @@
+package workflow
+
+import (
+	"context"
+
+	"github.com/relay/relay/balance"
+)
+
+// Repair sends the missing events, and recreates the slot if it is gone. It fills in the servers, r.Log and r.Create.
+func (p Pipeline) Repair(ctx context.Context, r balance.Repair) (report *balance.Report, done bool, err error) {
+	r.Config.Config, r.Log, r.Create = p.Config, p.Log, p.createOptions()
+	return r.Run(ctx)
+}

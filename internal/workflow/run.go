@@ -1,0 +1,82 @@
+package workflow
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/monitor"
+	"github.com/relay/relay/internal/quote"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/publisher"
+	"github.com/relay/relay/pump"
+	"github.com/relay/relay/slot"
+)
+
+// RunOptions configure Run.
+type RunOptions struct {
+	Pump      pump.Config   // limits and timeouts; Run fills in names, connections and hooks
+	Retention time.Duration // delivered rows older than this are deleted; 0: never
+
+	Version  string
+	Listen   string // the address of the page, if the caller knows it
+	Payloads bool   // the page shows headers and bodies
+	// Serve receives the handler of page, probes and metrics. Run calls stop before it returns.
+	Serve func(http.Handler) (stop func())
+	// Find answers the page's search for an event. May be nil.
+	Find func(ctx context.Context, in servers.Config, id string) finding.List
+}
+
+// Validate checks the options without a connection.
+func (p Pipeline) Validate(o RunOptions) error { return p.pumpConfig(o).Validate() }
+
+// Run delivers events until ctx ends, then drains and returns nil. It returns an error only if a retry cannot help.
+func (p Pipeline) Run(ctx context.Context, o RunOptions) error {
+	config := p.pumpConfig(o)
+	facts := monitor.Facts{
+		Version: o.Version, Slot: p.Slot.Slot, Table: p.Slot.TableNames(), Postgres: p.Where(),
+		Stream: p.Stream, Subject: p.Subject.String(), NATS: p.NATS.Servers(), Listen: o.Listen, Payloads: o.Payloads,
+		Window: config.Publisher.Window, WindowBytes: config.Publisher.WindowBytes,
+	}
+	m := monitor.New(facts, p.Log)
+	p.Log, config.Observe = m.Log, m.Observe
+	m.Find = referToTrace
+	if o.Find != nil {
+		m.Find = func(ctx context.Context, id string) finding.List { return o.Find(ctx, p.Config, id) }
+	}
+	draining := context.WithoutCancel(ctx) // a relay that drains still connects, and still answers
+	relay := pump.New(config, func() (*pgx.ConnConfig, error) { return p.DatabaseFor(draining) }, p.Log)
+	worker := &retentionWorker{Pipeline: p, age: o.Retention, status: relay.Status}
+	worker.register(m.Metrics.Registry)
+	defer m.Watch(draining, relay, func(ctx context.Context) (monitor.Viewer, error) { return p.ViewStream(ctx) })()
+	defer o.Serve(m.Handler())()
+	p.Log.Info("relay starts", "version", facts.Version, "slot", facts.Slot, "table", facts.Table,
+		"stream", facts.Stream, "subject", facts.Subject, "postgres", facts.Postgres, "nats", facts.NATS)
+	defer worker.start(ctx)()
+	return relay.Run(ctx)
+}
+
+func (p Pipeline) pumpConfig(o RunOptions) pump.Config {
+	c := o.Pump
+	c.Slot, c.Keep = p.Slot, p.keep
+	c.Publisher.Conn, c.Publisher.Stream, c.Publisher.Template = p.NATS, p.Stream, p.Subject
+	c.Publisher.Window = cmp.Or(c.Publisher.Window, publisher.DefaultWindow)
+	c.Publisher.WindowBytes = cmp.Or(c.Publisher.WindowBytes, publisher.DefaultWindowBytes)
+	return c
+}
+
+// referToTrace answers the page's search where the caller has none.
+func referToTrace(_ context.Context, id string) (l finding.List) {
+	l.Unknown(id, "not searched")
+	l.Add(finding.OK, "next", "", "relay trace "+quote.Shell(id), "")
+	return l
+}
+
+// keep records parked events, so that retention keeps their rows.
+func (p Pipeline) keep(ctx context.Context, ids []string) error {
+	return p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error { return slot.Park(ctx, conn, p.Slot, ids) })
+}

@@ -1,0 +1,71 @@
+package workflow
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
+)
+
+// Steps are the steps that Setup has completed; the others are nil.
+type Steps struct {
+	Tables []Table
+	Stream *Stream
+	Slot   *slot.Created
+}
+
+// Setup creates what is missing of tables, stream, publication and slot. It is idempotent.
+func (p Pipeline) Setup(ctx context.Context) (done Steps, err error) {
+	limit, err := p.MaxPayload(ctx)
+	if err != nil {
+		return done, err
+	}
+	for _, name := range p.Slot.Tables {
+		if name.Schema == "" { // a pattern stands for the tables that exist
+			continue
+		}
+		table, err := p.CreateTable(ctx, name, outbox.DDLOptions{Check: outbox.CheckOptions{Layout: p.Slot.Layout, MessageBytes: limit}})
+		if err != nil {
+			return done, err
+		}
+		done.Tables = append(done.Tables, table)
+	}
+	s, err := p.EnsureStream(ctx, stream.Options{Name: p.Stream, SubjectTemplate: p.Subject.String()})
+	if err != nil {
+		return done, err
+	}
+	done.Stream = &s
+	if err := s.Unfit(); err != nil {
+		return done, err
+	}
+	if err := p.refuseGap(ctx, s.Newest != nil && s.Newest.Of(p.Slot.Slot)); err != nil {
+		return done, err
+	}
+	made, err := p.CreateSlot(ctx, 0)
+	if err == nil {
+		done.Slot = &made
+	}
+	return done, err
+}
+
+// refuseGap returns an error if the slot is gone and has served the table before. Supervisors run setup at each start, and
+// a new slot would leave out the events since the old one. streamed: the stream has events of the slot.
+func (p Pipeline) refuseGap(ctx context.Context, streamed bool) error {
+	var state slot.State
+	err := p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+		state, err = slot.Inspect(ctx, conn, p.Slot)
+		return err
+	})
+	if state.Streamed = streamed; err != nil || state.Slot != nil || !state.Served(p.Slot) {
+		return err
+	}
+	return &finding.Error{
+		Code: finding.SlotMissing, Fix: "relay repair",
+		Err: fmt.Errorf("slot %q is gone: a new one would not deliver the events since then", p.Slot.Slot),
+	}
+}

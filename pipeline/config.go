@@ -1,0 +1,89 @@
+package pipeline
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"runtime/debug"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/setup"
+	"github.com/relay/relay/internal/workflow"
+	"github.com/relay/relay/publisher"
+	"github.com/relay/relay/pump"
+	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
+)
+
+// Config describes a pipeline. Only the addresses of the two servers are usually needed.
+type Config struct {
+	// DatabaseURL is a URL or a key=value string; libpq's PG* variables add what it leaves out. It must not lead to a pooler.
+	DatabaseURL string
+	// BeforeConnect may change the settings before relay connects to PostgreSQL, for example to set a short-lived password.
+	// It is called concurrently and as often as once a second, so it should cache. Run retries after an error.
+	BeforeConnect func(context.Context, *pgx.ConnConfig) error
+	NATS          stream.ConnConfig
+	Slot          string // unique in the PostgreSQL cluster; default outbox_relay
+
+	// The set-up, in the syntax of the flags with the same names.
+	Publication string   // default outbox_relay
+	Tables      []string // as in SQL, or "*.outbox" for all schemas; default public.outbox
+	Layout      string   // "debezium" for the table of its outbox event router
+	Columns     []string // "topic=event_type"
+	Headers     []string // "Tenant={tenant_id}"
+	Subject     string   // default outbox.{topic}
+	Stream      string   // default OUTBOX
+	Failover    bool     // create a failover slot (PostgreSQL 17 and later)
+
+	Retention    time.Duration // Run deletes delivered rows of this age; 0: never
+	Park         bool          // Run leaves out an event that can never be stored and keeps its row, instead of halting
+	Window       int           // limit of pending events in memory; default 8192
+	WindowBytes  int           // limit of their size; default 64 MiB
+	DrainTimeout time.Duration // for storing pending events after Run's context has ended; default 10 s
+	ConfirmDelay time.Duration // between storing and confirming, for NATS servers that can lose acked messages
+
+	Log *slog.Logger // default slog.Default()
+}
+
+func (c Config) servers() (servers.Config, error) {
+	database, badURL := servers.ParseDatabase(c.DatabaseURL)
+	if badURL != nil {
+		badURL = errors.New("DatabaseURL is malformed or names an unreadable file (not shown, it may hold a password)")
+	}
+	broker, badNATS := c.NATS.Resolve()
+	s, badSetup := setup.Setup{
+		Publication: c.Publication, Tables: slices.Clone(c.Tables), Layout: c.Layout, Columns: slices.Clone(c.Columns),
+		Headers: slices.Clone(c.Headers), Subject: c.Subject, Stream: c.Stream, Failover: c.Failover,
+	}.Apply(servers.Config{
+		Database: database, DatabaseURL: c.DatabaseURL, DatabaseGiven: c.DatabaseURL != "", BeforeConnect: c.BeforeConnect,
+		NATS: broker, Slot: slot.Config{Slot: cmp.Or(c.Slot, slot.DefaultSlot)},
+	})
+	return s, errors.Join(badURL, badNATS, badSetup)
+}
+
+func (c Config) runOptions() workflow.RunOptions {
+	return workflow.RunOptions{
+		Retention: c.Retention, Version: version(),
+		Pump: pump.Config{
+			Publisher:    publisher.Config{Window: c.Window, WindowBytes: c.WindowBytes, Park: c.Park},
+			DrainTimeout: c.DrainTimeout, ConfirmDelay: c.ConfirmDelay,
+		},
+	}
+}
+
+// version returns the version of this module in the host program.
+func version() string {
+	if info, ok := debug.ReadBuildInfo(); ok {
+		for _, module := range info.Deps {
+			if module.Path == "github.com/relay/relay" {
+				return module.Version
+			}
+		}
+	}
+	return "(devel)"
+}

@@ -1,0 +1,77 @@
+// Package pipeline runs relay inside a Go program.
+//
+// A [Pipeline] is one outbox with its stream, and its methods run the same code as the commands of the same names. It handles
+// no signals, opens no port and leaves the runtime's settings alone, so a process can have any number of pipelines.
+// [finding.Fix] returns the advice that belongs to an error.
+package pipeline
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"sync/atomic"
+	"time"
+
+	"github.com/relay/relay/internal/workflow"
+)
+
+// ErrRunning is returned by Run while another call of Run on the same Pipeline is active.
+var ErrRunning = errors.New("the pipeline is already running")
+
+// defaultWait is how long a comparison waits for pending events.
+const defaultWait = 30 * time.Second
+
+// Pipeline is one outbox with its stream. It is safe for concurrent use, and holds connections only during a call.
+type Pipeline struct {
+	flow    workflow.Pipeline
+	options workflow.RunOptions
+	running atomic.Bool
+	handler workflow.Switch
+}
+
+// New checks the configuration. It does not connect.
+func New(c Config) (*Pipeline, error) {
+	s, err := c.servers()
+	if err != nil {
+		return nil, err
+	}
+	if c.Retention < 0 {
+		return nil, fmt.Errorf("retention %s: must not be negative", c.Retention)
+	}
+	p := &Pipeline{flow: workflow.Pipeline{Config: s, Log: cmp.Or(c.Log, slog.Default())}, options: c.runOptions()}
+	p.options.Serve = p.handler.Serve
+	if err := p.flow.Validate(p.options); err != nil {
+		return nil, err
+	}
+	return p, nil
+}
+
+// Setup creates what is missing of tables, stream, publication and slot, and may be called at every start. It refuses to
+// recreate a lost slot, which would skip events: use Repair.
+func (p *Pipeline) Setup(ctx context.Context) error {
+	_, err := p.flow.Setup(ctx)
+	return err
+}
+
+// Run delivers events until ctx ends, then drains and returns nil. It stands by while another process holds the slot, and
+// outlasts outages of both servers. It returns an error only if a retry cannot help; after the fix it can be called again.
+func (p *Pipeline) Run(ctx context.Context) error {
+	if !p.running.CompareAndSwap(false, true) {
+		return ErrRunning
+	}
+	defer p.running.Store(false)
+	return p.flow.Run(ctx, p.options)
+}
+
+// Handler serves the page (/), /livez, /readyz, /status and /metrics, without authentication. It answers 503 unless Run is
+// active. Use [http.StripPrefix] to mount it below a path.
+func (p *Pipeline) Handler() http.Handler { return &p.handler }
+
+// reading returns the workflows for a call that changes nothing.
+func (p *Pipeline) reading(context.Context) (workflow.Pipeline, error) { return p.flow, nil }
+
+// writing returns the workflows for a call that sends events or deletes rows.
+func (p *Pipeline) writing(context.Context) (workflow.Pipeline, error) { return p.flow, nil }

@@ -1,0 +1,30 @@
+package pipeline
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/relay/relay/balance"
+)
+
+// RepairOptions configure Repair.
+type RepairOptions struct {
+	Where  string        // SQL condition, as for relay repair --where; it is executed, so it must be trusted
+	Wait   time.Duration // for pending events to be stored; default 30 s
+	DryRun bool          // only compare
+}
+
+// Repair sends the missing events, recreates the slot if it is gone, and returns the comparison after that.
+func (p *Pipeline) Repair(ctx context.Context, o RepairOptions) (*balance.Report, error) {
+	flow, err := p.writing(ctx)
+	if err != nil {
+		return nil, err
+	}
+	report, _, err := flow.Repair(ctx, balance.Repair{
+		Config: balance.Config{Wait: cmp.Or(o.Wait, defaultWait)}, Where: o.Where, DryRun: o.DryRun,
+		Agree:  func(balance.Plan) (bool, error) { return !o.DryRun, nil },
+		Paused: func(reason string) { flow.Log.Info("sending pauses, trying again", "reason", reason) },
+	})
+	return report, err
+}
