@@ -53,6 +53,7 @@ type Decoder struct {
 	topical bool                  // the subject has the topic
 	headers []headerTemplate      // with their columns
 
+	resolver  func(Source) (Table, error)
 	relations map[uint32]*relation
 	cells     [][]byte // of the current row, as names; nil is NULL
 	subjects  map[string]subject
@@ -62,11 +63,15 @@ type Decoder struct {
 }
 
 type relation struct {
-	table  Table
+	table  *Table   // events share it
 	fields []uint16 // by column: 1 + its index in names, 0 if no event needs the column
 	own    []cell   // {schema} and {table}, if the table has no such columns
 	bytea  bool     // the payload is bytea
 	fault  error    // why its rows cannot be decoded
+
+	source     *Source // nil for one of the decoder's tables
+	unresolved bool    // the resolver decides at the next row
+	skipped    bool    // its last decision
 }
 
 // cell is a value that all rows of a table have.
@@ -134,14 +139,12 @@ func (d *Decoder) Relation(data []byte) error {
 	if r.bad {
 		return fmt.Errorf("relation: %w", ErrMessage)
 	}
-	if !slices.ContainsFunc(d.tables, func(t Table) bool { return t.Includes(table) }) {
-		delete(d.relations, oid)
-		if old, known := d.known[oid]; known {
-			d.relations[oid] = &relation{fault: &TableError{Table: old, Reason: fmt.Sprintf("it was renamed to %s", table)}}
-		}
+	listed := slices.ContainsFunc(d.tables, func(t Table) bool { return t.Includes(table) })
+	if old, known := d.known[oid]; known && !listed {
+		d.relations[oid] = &relation{fault: &TableError{Table: old, Reason: fmt.Sprintf("it was renamed to %s", table)}}
 		return nil
 	}
-	rel := &relation{fields: make([]uint16, columns), table: table}
+	rel := &relation{fields: make([]uint16, columns)}
 	missing := d.layout.Required()
 	for i := range columns {
 		r.bytes(1) // flags
@@ -160,18 +163,27 @@ func (d *Decoder) Relation(data []byte) error {
 	if len(missing) > 0 {
 		rel.fault = &TableError{Table: table, Reason: fmt.Sprintf("the column %q is missing", missing[0])}
 	}
+	if !listed {
+		rel.source, rel.unresolved = &Source{Name: table, OID: oid, Fits: len(missing) == 0}, true
+	}
+	d.assign(rel, table)
+	d.relations[oid] = rel
+	return nil
+}
+
+// assign makes the rows of a relation events of a table.
+func (d *Decoder) assign(rel *relation, table Table) {
+	rel.table, rel.own = &table, nil
 	for _, name := range ownNames() {
 		if field := slices.Index(d.names, name); field >= 0 && !slices.Contains(rel.fields, uint16(field+1)) {
 			rel.own = append(rel.own, cell{field, []byte(table.own(name))})
 		}
 	}
-	d.relations[oid] = rel
-	return nil
 }
 
 // Insert decodes an Insert message into ev, except for position and commit time. It reports false for a row of another
-// table. The error is a *TableError or wraps ErrMessage. An event that can never be stored is no error here: Event.Check
-// finds it.
+// table. The error is a *TableError, the resolver's, or wraps ErrMessage. An event that can never be stored is no error
+// here: Event.Check finds it.
 func (d *Decoder) Insert(data []byte, ev *Event) (bool, error) {
 	r := reader{b: data}
 	r.bytes(1)
@@ -179,7 +191,12 @@ func (d *Decoder) Insert(data []byte, ev *Event) (bool, error) {
 	if r.bad {
 		return false, fmt.Errorf("insert: %w", ErrMessage)
 	}
-	if rel == nil {
+	if rel != nil && rel.unresolved {
+		if err := d.resolve(rel); err != nil {
+			return false, err
+		}
+	}
+	if rel == nil || rel.skipped {
 		return false, nil
 	}
 	if rel.fault != nil {
@@ -218,7 +235,7 @@ func (d *Decoder) Insert(data []byte, ev *Event) (bool, error) {
 // MostBytes returns the longest text that a column can have if the event can be stored, 0 for a column that no event needs.
 func (d *Decoder) MostBytes(oid uint32, column int) int {
 	rel := d.relations[oid]
-	if rel == nil || column >= len(rel.fields) || rel.fields[column] == 0 {
+	if rel == nil || !d.mayDeliver(rel) || column >= len(rel.fields) || rel.fields[column] == 0 {
 		return 0
 	}
 	switch int(rel.fields[column]) - 1 {
@@ -235,7 +252,7 @@ func (d *Decoder) MostBytes(oid uint32, column int) int {
 
 func (d *Decoder) fill(rel *relation, ev *Event, fault string) error {
 	*ev = Event{
-		Table:       &rel.table,
+		Table:       rel.table,
 		fault:       fault,
 		ID:          d.text.string(d.cells[d.event[fieldID]]),
 		AggregateID: d.text.string(d.cells[d.event[fieldAggregateID]]),

@@ -61,6 +61,7 @@ func (s *Session) walData(data []byte, ev *outbox.Event) (Message, error) {
 		}
 		s.keepalives = 0
 		s.tx = transaction{open: true, commitLSN: lsn(data[1:]), commitTime: pgTime(binary.BigEndian.Uint64(data[9:]))}
+		s.tx.xid = binary.BigEndian.Uint32(data[17:])
 		return Message{Kind: Begin}, nil
 	case 'C':
 		if len(data) < commitLength || !s.tx.open {
@@ -81,6 +82,9 @@ func (s *Session) insert(data []byte, ev *outbox.Event) (Message, error) {
 		return Message{}, fmt.Errorf("insert outside a transaction: %w", errProtocol)
 	}
 	ours, err := s.decoder.Insert(data, ev)
+	if errors.Is(err, outbox.ErrUnresolved) {
+		s.held = data
+	}
 	if err != nil {
 		return Message{}, fmt.Errorf("transaction with commit LSN %s: %w", s.tx.commitLSN, err)
 	}

@@ -58,6 +58,7 @@ type Session struct {
 	status     status
 	stopping   stopDetector
 	tx         transaction
+	held       []byte // an unresolved Insert message, valid until frames reads on
 	lowWater   lowWater
 	keepalives int  // since the last transaction or request for an answer
 	backlog    bool // the server sends rows that were committed a while ago
@@ -67,6 +68,7 @@ type Session struct {
 // transaction is the state of the transaction that is being read.
 type transaction struct {
 	open       bool
+	xid        uint32
 	commitLSN  pglogrepl.LSN
 	commitTime time.Time
 	events     uint32
@@ -145,8 +147,13 @@ func (s *Session) Transaction() pglogrepl.LSN {
 	return s.tx.commitLSN
 }
 
+// XID returns the id of the open transaction.
+func (s *Session) XID() uint32 { return s.tx.xid }
+
 // Buffered reports whether bytes have arrived that Next has not read.
-func (s *Session) Buffered() bool { return s.frames.Buffered()+s.records.buffered() > 0 }
+func (s *Session) Buffered() bool {
+	return s.held != nil || s.frames.Buffered()+s.records.buffered() > 0
+}
 
 // Wake ends the current call of Next, or else the next one. Any goroutine may call it until Close has returned.
 func (s *Session) Wake() {
@@ -177,8 +184,13 @@ type Message struct {
 }
 
 // Next reads one message, until the deadline, and decodes an event into ev. A *outbox.TableError means that a row of
-// the outbox table cannot be decoded; the session still works. Every other error ends the session.
+// the outbox table cannot be decoded; the session still works. After outbox.ErrUnresolved the next call decodes the same
+// row again. Every other error ends the session.
 func (s *Session) Next(deadline time.Time, ev *outbox.Event) (Message, error) {
+	if row := s.held; row != nil {
+		s.held = nil
+		return s.decoded(s.insert(row, ev))
+	}
 	s.setDeadline(s.setLowWater(deadline))
 	if s.woken.Load() {
 		s.woken.Store(false)
@@ -194,10 +206,14 @@ func (s *Session) Next(deadline time.Time, ev *outbox.Event) (Message, error) {
 		s.broken = true
 		return Message{}, fmt.Errorf("receive: %w", err)
 	}
-	m, err := s.dispatch(kind, body, ev)
+	return s.decoded(s.dispatch(kind, body, ev))
+}
+
+// decoded marks the session as broken after an error that is not about a row's table.
+func (s *Session) decoded(m Message, err error) (Message, error) {
 	if err != nil {
 		_, unfit := errors.AsType[*outbox.TableError](err)
-		s.broken = !unfit
+		s.broken = !unfit && s.held == nil
 	}
 	return m, err
 }
