@@ -90,21 +90,39 @@ func (p *Pump) fit(state slot.State) error {
 	}
 	found := state.Bearable(p.cfg.Slot, state.JudgeOutbox(p.cfg.Slot))
 	if state.Unpublished(p.cfg.Slot) {
-		p.gap = "the publication did not contain the table for some time"
+		p.gap = "the publication withheld rows of the table for some time"
 	}
 	if p.cfg.Publisher.Park {
 		found = append(found, state.JudgePark(p.cfg.Slot, p.established)...)
 	}
 	for _, f := range found {
-		if key := string(f.Code) + f.Fix; f.Level == finding.Warn && !p.warned[key] {
-			p.warned[key] = true
-			p.log.Warn("the set-up in PostgreSQL needs a look", "code", f.Code, "reason", f.Text, "fix", f.Fix)
+		if f.Level == finding.Warn {
+			p.warn(f)
 		}
 	}
 	if err := found.Err(); err != nil {
 		return &FinalError{err}
 	}
 	return nil
+}
+
+// fitToLead is fit for a relay that does not lead yet, which must also have all tables that the slot serves.
+func (p *Pump) fitToLead(state slot.State) error {
+	if err := p.fit(state); err != nil {
+		return err
+	}
+	if err := state.JudgeServed(p.cfg.Slot).Err(); err != nil {
+		return &FinalError{err}
+	}
+	return nil
+}
+
+// warn logs a finding once.
+func (p *Pump) warn(f finding.Finding) {
+	if key := string(f.Code) + f.Fix; !p.warned[key] {
+		p.warned[key] = true
+		p.log.Warn("the set-up in PostgreSQL needs a look", "code", f.Code, "reason", f.Text, "fix", f.Fix)
+	}
 }
 
 // server returns an error if the server cannot be used. It is final for a relay that has just started, unless it can
@@ -140,8 +158,14 @@ func (p *Pump) unreadable(ctx context.Context, err error) error {
 func (l *leader) checkCatalogue(work context.Context, now time.Time) error {
 	if l.check == nil {
 		if !now.Before(l.checkAt) {
-			l.checkAt = now.Add(checkEvery)
-			l.check = startTask(work, l.wake, l.inspect)
+			l.checkedAt, l.checkAt = now, now.Add(checkEvery)
+			l.check = startTask(work, l.wake, func(ctx context.Context) (slot.State, error) {
+				state, err := l.inspect(ctx)
+				if err == nil {
+					l.claim(ctx, state)
+				}
+				return state, err
+			})
 		}
 		return nil
 	}
@@ -155,10 +179,18 @@ func (l *leader) checkCatalogue(work context.Context, now time.Time) error {
 			l.blind = false
 			l.log.Info("the catalogue can be read again")
 		}
+		for _, f := range state.JudgeServed(l.cfg.Slot) { // the leader delivers up to the first row of such a table
+			l.warn(f)
+			l.decoder.Resolve(l.resolve)
+		}
+		l.unresolved = false
 		return l.fit(state)
 	}
 	if replication.ServerStopping(err) {
 		return fmt.Errorf("read the catalogue: %w", errors.Join(replication.ErrServerStopping, err))
+	}
+	if l.unresolved {
+		return fmt.Errorf("read the catalogue for a row of another table: %w", err)
 	}
 	if slot.Permanent(err) && !l.blind {
 		l.blind = true

@@ -34,6 +34,9 @@ type leader struct {
 	still   standstill        // the last one
 	parking parking
 
+	checkedAt  time.Time // when the last check began
+	unresolved bool      // the next row waits for a check
+
 	halt    error     // the fault that the relay ends with; nil: somebody asked it to stop
 	drain   time.Time // the end of the drain timeout; zero: the relay does not drain
 	blocked bool      // the next event to be sent is poison, and all events before it are stored
@@ -61,6 +64,7 @@ func (p *Pump) lead(ctx context.Context, held *lease) error {
 		origin: outbox.Origin{Slot: p.cfg.Slot.Slot, System: session.System()},
 	}
 	session.Confirm(confirmed)
+	p.decoder.Resolve(l.resolve)
 	p.publisher.Begin(l.origin, l.wake)
 	if held.visit { // its public status stays that of a standby
 		l.visit = now.Add(visitMost)

@@ -15,7 +15,7 @@ func (l *leader) wait(now time.Time) error {
 		return nil
 	}
 	until := l.deadline(now)
-	if (l.drains() || l.publisher.Full()) && l.surveying() == nil {
+	if l.unresolved || (l.drains() || l.publisher.Full()) && l.surveying() == nil {
 		l.paused = true
 		l.idle(until)
 		return nil
@@ -119,16 +119,23 @@ func (l *leader) read(deadline time.Time) error {
 }
 
 // readFailed takes an error of the session. At an undecodable row the relay ends, once the events before it are stored.
-// Any other error ends the session.
+// At an unresolved row it waits for the catalogue. Any other error ends the session.
 func (l *leader) readFailed(err error) error {
+	if errors.Is(err, outbox.ErrUnresolved) {
+		l.awaitCatalogue()
+		return nil
+	}
 	if _, unfit := errors.AsType[*outbox.TableError](err); !unfit {
 		return err
 	}
-	if l.halt == nil {
-		l.halted(&finding.Error{
+	if _, explained := errors.AsType[*finding.Error](err); !explained {
+		err = &finding.Error{
 			Code: finding.ColumnMissing, Err: err, Fix: "give the column its old name back; then relay repair makes a new slot, " +
 				"and sends the rows that were written meanwhile",
-		}, time.Now())
+		}
+	}
+	if l.halt == nil {
+		l.halted(err, time.Now())
 	}
 	return nil
 }

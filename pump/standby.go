@@ -112,7 +112,7 @@ func (p *Pump) try(ctx context.Context) (*lease, error) {
 		_ = p.publishable(ctx, false) // the stream tells whether there was a slot before
 	}
 	if err == nil {
-		err = p.fit(state)
+		err = p.fitToLead(state)
 	}
 	if err == nil {
 		err = p.server(state.JudgeRole())
@@ -196,7 +196,7 @@ func (p *Pump) acquire(ctx context.Context) (*lease, error) {
 	// Nobody else can move the slot now: its confirmed LSN is the start of this session.
 	state, err := p.inspect(ctx)
 	if err == nil {
-		err = p.fit(state)
+		err = p.fitToLead(state)
 	}
 	s := state.Slot
 	if err == nil && (s.ActivePID == nil || uint32(*s.ActivePID) != session.PID() || s.ConfirmedFlushLSN == nil) {
@@ -206,6 +206,7 @@ func (p *Pump) acquire(ctx context.Context) (*lease, error) {
 		// If the server has ended the session already, its reason explains the missing slot.
 		return nil, p.unreadable(ctx, errors.Join(err, p.closeSession(ctx, session)))
 	}
+	p.claim(ctx, state)
 	p.silence.began(state.FlushLSN)
 	return &lease{session: session, confirmed: *state.Slot.ConfirmedFlushLSN}, nil
 }

@@ -94,6 +94,7 @@ func Create(ctx context.Context, cc *pgx.ConnConfig, cfg Config, o CreateOptions
 	if c.state, err = Inspect(bounded, c.conn, cfg); err != nil { // another call of Create finds the slot and notes its begin
 		return created, fmt.Errorf("note where the new slot begins: %w", err)
 	}
+	c.state.accounted = true
 	begin := c.state.beginAt(ready.consistent, served)
 	created.MarkSQL = c.state.mark(ctx, c.conn, cfg, begin, true) // before the count, which can take long: the comment may describe an earlier slot
 	c.countEarlier(ctx, ready.snapshot, &created)

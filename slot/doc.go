@@ -4,11 +4,12 @@
 //	Inspect  -> State           slot, publication, table and server, as they are now
 //	State.Findings              what is wrong with them
 //	Create   -> Created         publication and slot, the number of older rows, and a note of the slot's begin (Mark)
+//	State.Resolve, State.Claim  which tables the slot serves, whatever tables the configuration has
 //	List     -> []Slot          all logical slots of the cluster, and the WAL that they hold back
 //	Drop                        the slot, if it is a relay's and nobody holds it
 //	Explain  -> *finding.Error  an error of PostgreSQL in one line, with a fix
 //
-// Only Create and Drop change anything. Nothing here retries, logs, or keeps a connection.
+// Inspect and List change nothing. Nothing here retries, logs, or keeps a connection.
 //
 // # Publication first
 //

@@ -28,7 +28,7 @@ const slotDocument = `to_jsonb(s) || jsonb_build_object(
 // version does not have is absent and no error. The end of the WAL comes first: if it were read after the slot, a busy
 // slot would look further behind than it is.
 var inspectSQL = `
-WITH s AS MATERIALIZED (SELECT * FROM pg_replication_slots WHERE slot_name = $1::name),
+WITH RECURSIVE s AS MATERIALIZED (SELECT * FROM pg_replication_slots WHERE slot_name = $1::name),
 p AS MATERIALIZED (SELECT xmin, * FROM pg_publication WHERE pubname = $2::name),
 t AS MATERIALIZED (
 	SELECT n.nspname, c.* FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -36,15 +36,23 @@ t AS MATERIALIZED (
 		WHERE c.relname = given.name AND (n.nspname = given.schema OR given.schema = ''
 			AND c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND NOT c.relispartition))),
 listed AS MATERIALIZED (
-	SELECT c.oid AS relid, format('%I.%I', n.nspname, c.relname) AS name, to_jsonb(v) AS doc
+	SELECT c.oid AS relid, format('%I.%I', n.nspname, c.relname) AS name, n.nspname, c.relname, to_jsonb(v) AS doc
 	FROM pg_publication_tables v
 	JOIN pg_namespace n ON n.nspname = v.schemaname JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = v.tablename
 	WHERE v.pubname = $2::name),
 parts AS MATERIALIZED (
 	SELECT oid AS of, oid::oid AS relid FROM t UNION SELECT t.oid, pt.relid FROM t, pg_partition_tree(t.oid) pt),
-parents AS MATERIALIZED (SELECT t.oid AS of, a.relid::oid FROM t, pg_partition_ancestors(t.oid) a WHERE a.relid <> t.oid)
+parents AS MATERIALIZED (SELECT t.oid AS of, a.relid::oid FROM t, pg_partition_ancestors(t.oid) a WHERE a.relid <> t.oid),
+family (of, relid) AS (
+	SELECT oid, oid FROM t WHERE relkind = 'r'
+	UNION SELECT f.of, i.inhrelid FROM family f JOIN pg_inherits i ON i.inhparent = f.relid WHERE i.inhrelid NOT IN (SELECT oid FROM t)),
+children AS MATERIALIZED (SELECT * FROM family WHERE relid <> of),
+other AS MATERIALIZED (
+	SELECT * FROM listed
+	WHERE relid NOT IN (SELECT relid FROM parts UNION ALL SELECT relid FROM parents UNION ALL SELECT relid FROM children))
 SELECT jsonb_build_object(
 	'flush_lsn', ` + flushLSN + `,
+	'snapshot', ` + snapshotDocument + `,
 	'at', clock_timestamp(),
 	'version', current_setting('server_version_num')::int,
 	'provider', ` + providerSQL() + `,
@@ -74,14 +82,20 @@ SELECT jsonb_build_object(
 	'publication', (SELECT to_jsonb(p) || jsonb_build_object(
 			'comment', obj_description(p.oid, 'pg_publication'), 'may_comment', pg_has_role(p.pubowner, 'USAGE'),
 			'older_than_slot', (SELECT ` + publicationOlder("s.catalog_xmin") + ` FROM s),
-			'others', (SELECT count(*) FROM listed WHERE relid NOT IN (SELECT relid FROM parts UNION ALL SELECT relid FROM parents)))
+			'others', (SELECT count(*) FROM other))
 		FROM p),
+	'other_tables', (SELECT jsonb_agg(jsonb_build_object(
+			'name', jsonb_build_object('schema', nspname, 'name', relname), 'oid', relid::bigint,
+			'fits', $5::name[] <@ ARRAY(SELECT attname FROM pg_attribute WHERE attrelid = relid)) ORDER BY nspname, relname)
+		FROM other),
 	'tables', (SELECT jsonb_agg(jsonb_build_object(
 			'name', jsonb_build_object('schema', t.nspname, 'name', t.relname), 'rights', ` + rightsOf + `,
 			'published', row.doc IS NOT NULL, 'published_columns', row.doc -> 'attnames', 'row_filter', row.doc -> 'rowfilter',
 			'member', EXISTS (SELECT FROM listed WHERE relid IN (
 					SELECT relid FROM parts WHERE of = t.oid UNION ALL SELECT relid FROM parents WHERE of = t.oid))
 				OR EXISTS (SELECT FROM pg_publication_rel pr JOIN p ON p.oid = pr.prpubid WHERE pr.prrelid = t.oid),
+			'partitions', (SELECT jsonb_agg(relid::oid::bigint) FROM parts WHERE of = t.oid AND relid <> t.oid),
+			'children', ` + childrenOf + `,
 			'via_parent', (SELECT l.name FROM listed l JOIN parents USING (relid) WHERE of = t.oid LIMIT 1),
 			'oid', t.oid::bigint, 'kind', t.relkind, 'unlogged', t.relpersistence <> 'p', 'is_partition', t.relispartition,
 			'has_identity', CASE t.relreplident WHEN 'f' THEN true WHEN 'n' THEN false
@@ -137,7 +151,7 @@ func inspectOnce(ctx context.Context, conn *pgx.Conn, cfg Config) (s State, err 
 	for i, t := range cfg.Tables {
 		schemas[i], names[i] = t.Schema, t.Name
 	}
-	err = conn.QueryRow(ctx, inspectSQL, pgx.QueryExecModeExec, cfg.Slot, cfg.Publication, schemas, names).Scan(&doc)
+	err = conn.QueryRow(ctx, inspectSQL, pgx.QueryExecModeExec, cfg.Slot, cfg.Publication, schemas, names, cfg.Layout.Required()).Scan(&doc)
 	if err == nil {
 		err = json.Unmarshal(doc, &s)
 	}

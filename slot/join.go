@@ -36,6 +36,9 @@ func (c *creation) publish(ctx context.Context) (added []outbox.Table, err error
 			}
 			if sqlState(err) == codeInsufficientPrivilege {
 				failed.Fix = statement + ";  -- as the owner of both\n" + c.cfg.Command("relay slot create")
+				if claim := c.state.claimSQL(c.cfg, c.state.Publication.Comment); claim != "" && !c.state.Publication.MayComment {
+					failed.Fix = claim + "\n" + failed.Fix
+				}
 			}
 			return nil, failed
 		}
@@ -48,6 +51,9 @@ func (c *creation) publish(ctx context.Context) (added []outbox.Table, err error
 // already may never come through the slot: until somebody has looked after them, retention keeps all rows that were created
 // before.
 func (c *creation) join(ctx context.Context, created *Created) error {
+	if err := c.announce(ctx); err != nil {
+		return err
+	}
 	added, err := c.publish(ctx)
 	if err != nil {
 		return err
@@ -79,10 +85,49 @@ func (c *creation) join(ctx context.Context, created *Created) error {
 	if created.MarkSQL = c.state.mark(ctx, c.conn, c.cfg, begin, marked); len(created.Joined) == 0 {
 		return nil
 	}
+	if created.MarkSQL != "" {
+		created.MarkSQL += "\n" + c.invalidateSQL()
+	}
 	if created.EarlierUnknown = err; err == nil {
 		created.EarlierRows = &rows
 	}
 	return nil
+}
+
+// announce records the tables before they are published, so that a running leader finds the record at their first row. If
+// one is published already, the leader may have decided to skip its rows, and must decide again.
+func (c *creation) announce(ctx context.Context) error {
+	if !c.state.Publication.MayComment { // the owner gets the statements
+		return nil
+	}
+	if err := c.state.Claim(ctx, c.conn, c.cfg); err != nil {
+		return err
+	}
+	mark := c.state.Publication.Mark()
+	served, _ := mark.serves(c.cfg.Slot)
+	skipped := slices.ContainsFunc(c.state.Tables, func(t Table) bool {
+		_, claimed := served[t.Name.String()]
+		_, joined := mark.Tables[t.Name.String()]
+		return t.Published && (!claimed || !joined)
+	})
+	if !skipped {
+		return nil
+	}
+	leader, err := HolderPID(ctx, c.conn, c.cfg.Slot)
+	if err == nil && leader != 0 {
+		_, err = c.conn.Exec(ctx, c.invalidateSQL())
+	}
+	if err != nil {
+		return fmt.Errorf("announce the tables to the leader: %w", err)
+	}
+	return nil
+}
+
+// invalidateSQL returns a statement that sets an option of the publication to its present value. That invalidates pgoutput's
+// cache, so a Relation message precedes the next row of each table.
+func (c *creation) invalidateSQL() string {
+	return fmt.Sprintf("ALTER PUBLICATION %s SET (publish_via_partition_root = %t);",
+		pgx.Identifier{c.cfg.Publication}.Sanitize(), c.state.Publication.ViaRoot)
 }
 
 // outlast waits until all transactions have ended that run now.

@@ -260,7 +260,8 @@ func (j *judge) membership(alter, name string) {
 			add(about, level, finding.ColumnNotPublished, j.publishWhole(alter), "leaves out the column %s of %s", name, j.cfg.Table)
 		}
 	}
-	if !j.Has(about) {
+	j.children(alter, name)
+	if !j.Has(about) && !j.Has("children") {
 		j.OK(about, "all rows and needed columns of %s", j.cfg.Table)
 	}
 }

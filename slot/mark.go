@@ -19,6 +19,8 @@ import (
 type Mark struct {
 	Tables map[string]time.Time `json:"tables"` // since when relay serves each table, by outbox.Table.String
 	Slots  map[string]Begin     `json:"slots"`  // by name
+	// Serves has the tables of each slot, by its name. No relay confirms past a row of one without delivering it.
+	Serves map[string]Relations `json:"serves,omitempty"`
 	// Parked has the ids of events that relay has left out because they can never be stored: see [Park]. It is the last
 	// part of the text, which the statements of this package rely on, also those of earlier versions.
 	Parked []string `json:"parked,omitempty"`
@@ -143,20 +145,32 @@ func (s State) make(cfg Config) string {
 // MarkSQL returns the statement that notes the begin of the slot. It keeps the notes on other slots and tables, and the
 // ids of the events that are parked when it runs.
 func (s State) MarkSQL(cfg Config, b Begin) string {
-	var m Mark
-	var others string
+	var comment string
 	if s.Publication != nil {
-		m, others = parseMark(s.Publication.Comment)
+		comment = s.Publication.Comment
 	}
-	if m.Tables == nil || m.Slots == nil {
-		m = Mark{Tables: map[string]time.Time{}, Slots: map[string]Begin{}}
-	}
+	m, others := editMark(comment)
+	s.claim(cfg, &m)
 	for cfg := range s.Each(cfg) {
 		if since, served := m.Tables[cfg.Table.String()]; !served || b.At.Before(since) {
 			m.Tables[cfg.Table.String()] = b.At
 		}
 	}
-	m.Slots[cfg.Slot], m.Parked = b, nil
+	m.Slots[cfg.Slot] = b
+	return m.sql(cfg, others)
+}
+
+// editMark is parseMark for a caller that changes the mark.
+func editMark(comment string) (m Mark, others string) {
+	if m, others = parseMark(comment); m.Tables == nil || m.Slots == nil {
+		m.Tables, m.Slots = map[string]time.Time{}, map[string]Begin{}
+	}
+	return m, others
+}
+
+// sql returns the statement that writes the mark behind other text, with the ids that are parked when it runs.
+func (m Mark) sql(cfg Config, others string) string {
+	m.Parked = nil
 	head := strings.TrimSuffix(others+m.String(), "}")
 	return commentSQL(cfg, quote.SQL(head)+` || coalesce(substring(c FROM ',"parked":[[].*'), '}')`)
 }

@@ -57,6 +57,9 @@ func Replace(
 	if _, err := c.precheck(); err != nil {
 		return created, err
 	}
+	if lacking := c.state.lacking(cfg); len(lacking) > 0 { // the new slot would begin behind the unsent rows of the other tables
+		return created, c.state.unlisted(cfg, "relay repair", lacking...)
+	}
 	if old != nil && c.state.Publication == nil {
 		// Version 18 lets a relay lead with an old slot and a new publication. It would store events beside fill, and hold the
 		// slot.
@@ -87,6 +90,7 @@ func Replace(
 		c.state, err = Inspect(ctx, c.conn, cfg)
 	}
 	if err == nil {
+		c.state.accounted = true
 		// The note comes first: a relay can take the slot as soon as it exists, and would find a gap.
 		created.MarkSQL = c.state.mark(ctx, c.conn, cfg, c.state.filled(ctx, c.conn, cfg, ready.consistent, filled), true)
 		err = c.copySlot(ctx, first.cfg.Slot, old)
@@ -125,7 +129,14 @@ func (s State) Repaired(ctx context.Context, conn *pgx.Conn, cfg Config, f Fille
 		begin.LSN = JSONLSN(*s.Slot.ConfirmedFlushLSN)
 	}
 	next := s.filled(ctx, conn, cfg, pglogrepl.LSN(begin.LSN), f)
-	if !marked || f.Replaced || begin.Gap || !next.Stream.Is(begin.Stream) || next.Settled != begin.Settled || next.At.After(begin.At) {
+	s.accounted = true
+	if len(s.lacking(cfg)) > 0 { // the slot's begin stands for all of its tables, and only some were compared
+		if next, _ = s.Begin(cfg); !marked {
+			return ""
+		}
+	}
+	if !marked || f.Replaced || begin.Gap || !next.Stream.Is(begin.Stream) || next.Settled != begin.Settled || next.At.After(begin.At) ||
+		s.unaccounted(cfg) {
 		ownerSQL = s.mark(ctx, conn, cfg, next, true)
 	}
 	if ownerSQL == "" && Unpark(ctx, conn, cfg, f.Stored) != nil {

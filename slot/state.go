@@ -50,7 +50,11 @@ type State struct {
 	Tables      []Table      `json:"tables"` // all whose names the configuration has, or stands for
 	Table       *Table       `json:"-"`      // the one that this state is about: see [State.Each]
 
-	joining bool // the tables that wait to be served count as served
+	Others   []outbox.Source `json:"other_tables"` // the tables that Publication.OtherTables counts
+	Snapshot *Snapshot       `json:"snapshot"`
+
+	joining   bool // the tables that wait to be served count as served
+	accounted bool // earlier rows of all children are stored, or count as rows from before the slot
 }
 
 // Slot is a replication slot. Columns that a version does not have are nil.
@@ -145,7 +149,7 @@ type Publication struct {
 	// package comment.
 	OlderThanSlot bool `json:"older_than_slot"`
 
-	OtherTables int `json:"others"` // published tables that are neither an outbox nor a partition of one
+	OtherTables int `json:"others"` // published tables that are neither an outbox nor a partition or child of one
 
 	Comment    string `json:"comment"`     // see [Mark]
 	MayComment bool   `json:"may_comment"` // this role has the rights of the publication's owner
@@ -161,6 +165,8 @@ type Table struct {
 	Rights      Rights       `json:"rights"`
 	HasIdentity bool         `json:"has_identity"` // UPDATE and DELETE can be published, by a primary key or a replica identity
 	Columns     []Column     `json:"columns"`      // in the table's order
+	Partitions  []uint32     `json:"partitions"`   // their OIDs, at any depth
+	Children    []Child      `json:"children"`     // by inheritance
 
 	Member    bool     `json:"member"`            // the publication has the table, one of its partitions or one of its ancestors
 	Published bool     `json:"published"`         // rows of the table are published under the table's own name

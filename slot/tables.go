@@ -86,18 +86,24 @@ func (s State) renamed(given outbox.Table) (names []outbox.Table) {
 	return names
 }
 
-// Unpublished reports whether the publication lacks a table that a relay has served.
+// Unpublished reports whether the publication withholds rows of a table that a relay has served.
 func (s State) Unpublished(cfg Config) bool {
 	if s.Publication == nil {
 		return false
 	}
 	mark := s.Publication.Mark()
 	for cfg, s := range s.Each(cfg) {
-		if _, served := mark.Tables[cfg.Table.String()]; served && s.Table.HoldsRows() && !s.Table.Published {
+		_, served := mark.Tables[cfg.Table.String()]
+		if served && s.Table.HoldsRows() && (!s.Publication.Insert || s.Table.hidden()) {
 			return true
 		}
 	}
 	return false
+}
+
+// hidden reports whether the table can have rows that the slot does not send.
+func (t *Table) hidden() bool {
+	return !t.Published || t.RowFilter != nil || slices.ContainsFunc(t.Children, Child.hidden)
 }
 
 // fits reports whether the table has the columns that each event needs.

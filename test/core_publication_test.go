@@ -222,3 +222,24 @@ func TestUnneededReplicationMessagesAreIgnored(t *testing.T) {
 	stopped(t, relay)
 	oneHolder(t, watch)
 }
+
+// The slot never gets rows that the publication withholds. Correcting the publication is not enough: status fails until a
+// repair has sent them.
+func TestWithheldRowsLeaveAGap(t *testing.T) {
+	t.Parallel()
+	ways := [][2]string{{`SET (publish = 'update')`, `SET (publish = 'insert')`}}
+	if sandbox.PG(t).Major() >= 15 {
+		ways = append(ways, [2]string{`SET TABLE outbox WHERE (topic = 'none')`, `SET TABLE outbox`})
+	}
+	w := harness.New(t, harness.Config{Stream: window100ms})
+	for i, way := range ways {
+		w.Exec(`ALTER PUBLICATION ` + ident(w.Publication) + ` ` + way[0])
+		insert(w, i+1, i+1)
+		exits(t, w.Start(), 6)
+		w.Exec(`ALTER PUBLICATION ` + ident(w.Publication) + ` ` + way[1])
+		_, out, _ := w.Do("status", "--json")
+		says(t, "status", out, string(finding.SlotGap))
+		w.MustDo("repair", "--yes", "--wait=0s")
+		w.ExpectIDs(eventIDs(1, i+1))
+	}
+}

@@ -35,6 +35,7 @@ func (e Postgres) Findings(cfg slot.Config) finding.List {
 	j.replication()
 	j.settings()
 	j.List = append(j.List, e.JudgeOutbox(cfg)...)
+	j.List = append(j.List, e.JudgeServed(cfg)...)
 	j.each((*postgresJudge).columns)
 	j.onlyBad("columns") // the slot's own judge looks at fewer columns, and may have found them fine
 	j.failover()

@@ -20,6 +20,10 @@ func (r *StatusReport) addPostgres(c servers.Config, state *slot.State, next fin
 		}
 		r.Reasons = append(r.Reasons, f)
 	}
+	for _, f := range state.JudgeServed(c.Slot) {
+		f.Level = finding.Warn // these are the flags of status: the leader may have all tables
+		r.Reasons = append(r.Reasons, f)
+	}
 	s := state.Slot
 	if s == nil {
 		return

@@ -1,0 +1,46 @@
+package pump
+
+import (
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/slot"
+)
+
+// resolve decides about a row of a table that is not in --table. Skipping it is irreversible, so that takes a catalogue
+// snapshot which sees the row's transaction: the table may have joined the slot, or become a child, just before.
+// Tables of a wider publication that lack the columns of an outbox do not make the relay wait.
+func (l *leader) resolve(source outbox.Source) (outbox.Table, error) {
+	state := l.catalogue
+	candidate := source.Fits || state.Publication.OtherTables == 0
+	if candidate && state.Snapshot != nil && !state.Snapshot.Sees(l.session.XID()) {
+		return outbox.Table{}, outbox.ErrUnresolved
+	}
+	return state.Resolve(l.cfg.Slot, source)
+}
+
+// resolvePace is the least time between the starts of two catalogue checks.
+const resolvePace = 50 * time.Millisecond
+
+// awaitCatalogue stops reading until the next check of the catalogue has ended, and brings that check forward.
+func (l *leader) awaitCatalogue() {
+	l.unresolved, l.caughtUp = true, false
+	l.checkAt = l.checkedAt.Add(resolvePace)
+}
+
+// claim records the tables that this relay delivers. In a wider publication it can get a table that slot create never saw.
+// A failure is no reason to stop delivering: the next check of the catalogue tries again.
+func (p *Pump) claim(ctx context.Context, state slot.State) {
+	if p.cfg.Inspect != nil || !state.Unclaimed(p.cfg.Slot) || !state.Publication.MayComment {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, p.cfg.SessionTimeout/3)
+	defer cancel()
+	err := p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error { return state.Claim(ctx, conn, p.cfg.Slot) })
+	if err != nil {
+		p.log.Debug("the slot's tables could not be recorded", "err", err)
+	}
+}

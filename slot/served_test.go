@@ -1,0 +1,65 @@
+package slot
+
+import (
+	"testing"
+
+	"github.com/relay/relay/outbox"
+)
+
+func TestServedTables(t *testing.T) {
+	t.Parallel()
+	const (
+		early, late = `"2020-01-01T00:00:00Z"`, `"2021-01-01T00:00:00Z"`
+		tables      = `relay: {"tables":{"public.a":` + early + `,"public.b":` + late + `},`
+		oneSlot     = tables + `"slots":{"s":{"at":` + early + `}}`
+		twoSlots    = tables + `"slots":{"s":{"at":` + early + `},"other":{"at":` + late + `}}`
+	)
+	for name, c := range map[string]struct {
+		comment      string
+		fits, served bool
+	}{
+		"earlier version":                  {oneSlot + `}`, true, true},
+		"earlier version, another slot's":  {twoSlots + `}`, true, false},
+		"joined by an earlier version":     {oneSlot + `,"serves":{"s":{"public.a":[1]}}}`, true, true},
+		"another slot's":                   {twoSlots + `,"serves":{"other":{"public.b":[2]}}}`, true, false},
+		"of both slots":                    {twoSlots + `,"serves":{"other":{"public.b":[2]},"s":{"public.b":[2]}}}`, true, true},
+		"renamed":                          {twoSlots + `,"serves":{"s":{"public.old":[2]}}}`, true, true},
+		"OID reassigned by a restore":      {twoSlots + `,"serves":{"s":{"public.old":[2]}}}`, false, false},
+		"no comment, only outbox tables":   {"", true, true},
+		"no comment, a user's publication": {"", false, false},
+	} {
+		b := outbox.Source{Name: outbox.Table{Schema: "public", Name: "b"}, OID: 2, Fits: c.fits}
+		cfg := Config{Slot: "s", Publication: "p", Tables: []outbox.Table{{Schema: "public", Name: "a"}}}
+		s := State{Slot: &Slot{}, Publication: &Publication{Insert: true, ViaRoot: true, Comment: c.comment}, Others: []outbox.Source{b}}
+		_, atRow := s.Resolve(cfg, b)
+		if atStart := s.JudgeServed(cfg).Err(); (atRow != nil) != c.served || (atStart != nil) != c.served {
+			t.Errorf("%s: at the row: %v; at the start: %v", name, atRow, atStart)
+		}
+	}
+}
+
+func TestSnapshotSeesOnlyFinishedTransactions(t *testing.T) {
+	t.Parallel()
+	b := newBed(t)
+	writer := connect(t, b.cc)
+	tx, err := writer.Begin(b.ctx())
+	if err != nil {
+		t.Fatal(err)
+	}
+	var xid uint32
+	if err := tx.QueryRow(b.ctx(), `SELECT pg_current_xact_id()::xid`).Scan(&xid); err != nil {
+		t.Fatal(err)
+	}
+	newest := b.inspect().Snapshot
+	b.insert(1)
+	overtaken := b.inspect().Snapshot
+	if err := tx.Commit(b.ctx()); err != nil {
+		t.Fatal(err)
+	}
+	if after := b.inspect().Snapshot; newest.Sees(xid) || overtaken.Sees(xid) || !after.Sees(xid) {
+		t.Errorf("xid %d: snapshots %v and %v before its commit, %v after", xid, newest, overtaken, after)
+	}
+	if wrapped := (Snapshot{Xmax: 1<<32 + 5}); !wrapped.Sees(1<<32-1) || wrapped.Sees(5) {
+		t.Error("wrong across a wraparound")
+	}
+}
