@@ -30,7 +30,12 @@ func CheckSQL(types map[string]string, o CheckOptions) string {
 	}
 	for _, part := range []string{ColumnID, ColumnAggregateID, ColumnSequence} {
 		if column := o.Layout.Column(part); c.free(column) {
-			c.add("%s !~ %s", c.text(column), literal("^["+blanks+"]|["+blanks+"]$|[\r\n]"))
+			c.value(c.text(column))
+		}
+	}
+	for _, h := range o.Layout.headers {
+		if slices.ContainsFunc(h.parts, func(p templatePart) bool { return c.free(o.Layout.named(p.column)) }) {
+			c.value(c.render(h.parts))
 		}
 	}
 	c.subject(o.Layout.Subject.orDefault())
@@ -53,7 +58,7 @@ func AddCheck(t Table, types map[string]string, o CheckOptions) string {
 
 const conditionBreak = "\n    AND "
 
-// blanks are the bytes that the client library trims.
+// blanks are the bytes that clients trim from a header value. nats.go trims only the first two.
 const blanks = " \t\v\f"
 
 type conditions struct {
@@ -111,8 +116,20 @@ func (c *conditions) subject(t Template) {
 			c.add("%s ~ '^[^.]+$'", c.text(column))
 		}
 	}
+	subject := c.render(t.parts)
+	c.add("%s !~ %s", subject, literal(`[`+blanks+"\r\n"+`]|^[$]|^_INBOX([.]|$)|^[.]|[.][.]|[.]$|(^|[.])[*>]([.]|$)`))
+	c.add("octet_length%s <= %d", subject, maxSubjectBytes)
+}
+
+// value adds the rules for an expression that becomes the value of a header.
+func (c *conditions) value(expression string) {
+	c.add("%s !~ %s", expression, literal("^["+blanks+"]|["+blanks+"]$|[\r\n]"))
+}
+
+// render returns a template as an expression in parentheses.
+func (c *conditions) render(template []templatePart) string {
 	var parts []string
-	for _, p := range t.parts {
+	for _, p := range template {
 		switch column := c.layout.named(p.column); {
 		case p.column == "":
 			parts = append(parts, literal(p.text))
@@ -122,9 +139,7 @@ func (c *conditions) subject(t Template) {
 			parts = append(parts, c.text(column))
 		}
 	}
-	subject := "(" + strings.Join(parts, " || ") + ")"
-	c.add("%s !~ %s", subject, literal(`[`+blanks+"\r\n"+`]|^[$]|^_INBOX([.]|$)|^[.]|[.][.]|[.]$|(^|[.])[*>]([.]|$)`))
-	c.add("octet_length%s <= %d", subject, maxSubjectBytes)
+	return "(" + strings.Join(parts, " || ") + ")"
 }
 
 func (c *conditions) headers(column string) {
@@ -135,7 +150,7 @@ func (c *conditions) headers(column string) {
 	case "jsonb":
 		c.add("jsonb_typeof(%s) = 'object'", headers)
 		c.add("NOT jsonb_path_exists(%s, %s)", headers,
-			literal(`$.keyvalue() ? (@.key like_regex "^(nats|relay)-" flag "i" || !(@.key like_regex "^[!-9;-~]+$"))`))
+			literal(`$.keyvalue() ? (@.key like_regex "^(nats|relay)-" flag "i" || !(@.key like_regex "^[!#-'*+.0-9A-Z^-z|~-]+$"))`))
 		c.add("NOT jsonb_path_exists(%s, %s)", headers, // jsonpath looks into an array
 			literal(`$.* ? (@.type() != "string" || @ like_regex "^[ \t\v\f]|[ \t\v\f]$|[\r\n]")`))
 	case "json": // a cast to jsonb could fail for a legal header

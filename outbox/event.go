@@ -152,13 +152,16 @@ func valueFault(what, v string) string {
 
 func blank(c byte) bool { return c == ' ' || c == '\t' || c == '\v' || c == '\f' }
 
+// headerDelimiters are the printable bytes that the client library refuses in a header name: it wants an HTTP token.
+const headerDelimiters = `"(),/:;<=>?@[\]{}`
+
 func headerNameFault(name string) string {
 	if name == "" {
 		return "it has a header without a name"
 	}
 	for i := 0; i < len(name); i++ {
-		if c := name[i]; c <= ' ' || c >= 0x7f || c == ':' {
-			return fmt.Sprintf("the header name %q has a byte that is not allowed", name)
+		if c := name[i]; c <= ' ' || c >= 0x7f || strings.IndexByte(headerDelimiters, c) >= 0 {
+			return fmt.Sprintf("the header name %q has a byte that is not allowed: %q", name, name[i:i+1])
 		}
 	}
 	if prefix := strings.ToLower(name[:min(len("relay-"), len(name))]); strings.HasPrefix(prefix, "nats-") || prefix == "relay-" {

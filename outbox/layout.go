@@ -66,6 +66,13 @@ func (l Layout) WithHeader(text string) (Layout, error) {
 	if !ok {
 		return l, errHeader
 	}
+	var example strings.Builder // with an x for each column: its faults are those of every row
+	for _, p := range parts {
+		example.WriteString(cmp.Or(p.text, "x"))
+	}
+	if fault := valueFault(`the header "`+name+`"`, example.String()); fault != "" {
+		return l, errors.New(fault)
+	}
 	l.headers = append(slices.Clone(l.headers), headerTemplate{name: name, parts: parts})
 	return l, nil
 }

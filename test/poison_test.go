@@ -10,6 +10,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/test/harness"
 )
 
@@ -100,6 +101,37 @@ func TestSkipEvent_WholeTransaction(t *testing.T) {
 	}
 	if slices.Contains(strings.Fields(relay.Log()), "broken") {
 		t.Error("the order counts as broken")
+	}
+}
+
+// The constraint of earlier releases accepts header names that the client library refuses. Every command names such a
+// header, the printed line gets past it, and doctor's statement updates the constraint.
+func TestPoisonHeaderName(t *testing.T) {
+	t.Parallel()
+	w := harness.New(t, harness.Config{})
+	w.Exec(takeAnything + `, ADD CONSTRAINT relay_can_store CHECK (NOT jsonb_path_exists(headers,
+		'$.keyvalue() ? (@.key like_regex "^(nats|relay)-" flag "i" || !(@.key like_regex "^[!-9;-~]+$"))'))`)
+	const sql = `INSERT INTO outbox (id, topic, payload, headers) VALUES ($1, 'h', '{}', '{"@type": "x"}')`
+	const named = `header name "@type"`
+	r := &rows{t: t, w: w}
+	id := r.id()
+	w.Exec(sql, id)
+	r.halted(w.Start(), id, named)
+	_, doctor, _ := w.Do("doctor")
+	says(t, "doctor", strings.Join(strings.Fields(doctor), " "), named, "of an earlier release")
+	r.put(insertSQL)
+	relay := w.Start(r.flags()...)
+	w.ExpectIDs(r.good)
+	_, verify, _ := w.Do("verify")
+	says(t, "verify", strings.Join(strings.Fields(verify), " "), named)
+	stopped(t, relay)
+
+	typeInto(t, w, regexp.MustCompile(`ALTER TABLE .* DROP CONSTRAINT .*`).FindString(doctor))
+	if _, err := w.Conn.Exec(t.Context(), sql, r.id()); err == nil || !strings.Contains(err.Error(), outbox.CheckName) {
+		t.Errorf("the updated constraint accepts the header: %v", err)
+	}
+	if _, doctor, _ = w.Do("doctor"); strings.Contains(doctor, "ADD CONSTRAINT") {
+		t.Errorf("doctor still wants an update:\n%s", doctor)
 	}
 }
 

@@ -44,8 +44,10 @@ type Postgres struct {
 
 // TableFacts has the answers about one table.
 type TableFacts struct {
-	Check bool `json:"check"`  // the table refuses poison events
-	IDKey bool `json:"id_key"` // a unique index on id, or with id in a partitioned table
+	Check bool `json:"check"` // the table refuses poison events
+	// CheckOutdated: the constraint is that of an earlier release, whose pattern for header names is too wide.
+	CheckOutdated bool `json:"check_outdated"`
+	IDKey         bool `json:"id_key"` // a unique index on id, or with id in a partitioned table
 
 	Payload    *PayloadSample `json:"-"` // nil if it could not be read
 	PayloadErr error          `json:"-"`
@@ -92,6 +94,8 @@ SELECT jsonb_build_object(
 		FROM pg_settings WHERE name = 'synchronized_standby_slots'),
 	'check', EXISTS (SELECT FROM t JOIN pg_constraint k ON k.conrelid = t.oid
 		WHERE k.contype = 'c' AND k.conname = '` + outbox.CheckName + `'),
+	'check_outdated', EXISTS (SELECT FROM t JOIN pg_constraint k ON k.conrelid = t.oid
+		WHERE k.conname = '` + outbox.CheckName + `' AND strpos(pg_get_constraintdef(k.oid), '^[!-9;-~]+$') > 0),
 	'id_key', EXISTS (SELECT FROM t JOIN pg_index i ON i.indrelid = t.oid JOIN pg_attribute a ON a.attrelid = t.oid
 		WHERE a.attname = $4::name AND i.indisunique AND i.indisvalid AND i.indpred IS NULL
 		AND (i.indnkeyatts = 1 OR t.relkind = 'p' OR t.relispartition) AND a.attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1])))`

@@ -55,6 +55,9 @@ func (e Postgres) JudgeCheck(cfg slot.Config, o outbox.CheckOptions) (l finding.
 	for cfg, e := range e.each(cfg) {
 		switch {
 		case e.InRecovery || !checkable(e.Table, o) || e.Table.IsPartition:
+		case e.CheckOutdated:
+			l.Add(finding.Warn, "table_check", finding.TableUnchecked, replaceCheck(cfg.Table, e.Table.Types(), o),
+				"%s has the %s of an earlier release: it accepts header names like @type, which halt the relay", cfg.Table, outbox.CheckName)
 		case e.Check:
 			l.OK("table_check", "%s refuses rows that can never be stored", outbox.CheckName)
 		default:
@@ -63,6 +66,12 @@ func (e Postgres) JudgeCheck(cfg slot.Config, o outbox.CheckOptions) (l finding.
 		}
 	}
 	return l
+}
+
+// replaceCheck drops and adds the constraint in one statement, so that the table is never without it.
+func replaceCheck(t outbox.Table, types map[string]string, o outbox.CheckOptions) string {
+	alter := "ALTER TABLE " + t.SQL()
+	return alter + " DROP CONSTRAINT " + outbox.CheckName + "," + strings.TrimPrefix(outbox.AddCheck(t, types, o), alter)
 }
 
 // checkable reports whether the table has all columns that the check constraint needs.
