@@ -2,8 +2,6 @@ package publisher
 
 import (
 	"errors"
-	"strings"
-	"unicode/utf8"
 
 	"github.com/jackc/pglogrepl"
 
@@ -38,6 +36,14 @@ func (p *Publisher) check(ordinal uint64) error {
 	return err
 }
 
+// reject records that the client library has refused an event which obeys the rules. From then on it is judged like any
+// other poison event, and so can be left out. reject returns what check now does.
+func (p *Publisher) reject(ordinal uint64, reason string) error {
+	p.window.at(ordinal).event.Refuse("the NATS client refuses it: " + reason)
+	p.checked = ordinal - 1
+	return p.check(ordinal)
+}
+
 // Judge returns an *outbox.PoisonError if an event can never be stored, as far as relay can tell without sending it.
 func (p *Publisher) Judge(ev *outbox.Event) error { return p.rules.Judge(ev) }
 
@@ -62,19 +68,9 @@ func (p *Publisher) told(ev *outbox.Event) bool {
 		p.cfg.Skip[outbox.FormatPosition(p.origin, ev.Position)])
 }
 
-// parks reports whether relay leaves out an event if it is a poison event, although nobody has named its transaction. If
-// the id is used twice, a person has to decide. If the id itself may be wrong, it cannot name the row: somebody would
-// correct the id, and the row would have no note.
-func (p *Publisher) parks(s *entry) bool {
-	const longest = 1000 // bytes of an id
-	id := s.event.ID
-	return p.cfg.Park && !s.reused && id != "" && len(id) <= longest && utf8.ValidString(id) && strings.TrimSpace(id) == id &&
-		!strings.ContainsAny(id, "\r\n")
-}
-
 // leaves reports whether an event may have been left out before, and so need not be in the stream.
 func (p *Publisher) leaves(s *entry) bool {
-	return p.told(&s.event) || p.parks(s) && p.Judge(&s.event) != nil
+	return p.told(&s.event) || p.cfg.Park && p.Judge(&s.event) != nil
 }
 
 // Unstorable returns the pending events that can never be stored and that relay leaves out, once somebody has noted that
@@ -89,7 +85,7 @@ func (p *Publisher) Unstorable() (events []*outbox.PoisonError, told bool) {
 		if !is {
 			continue
 		}
-		if kind := p.told(&s.event); (kind || p.parks(s)) && (kind == told || len(events) == 0) {
+		if kind := p.told(&s.event); (kind || p.cfg.Park) && (kind == told || len(events) == 0) {
 			events, told = append(events, poison), kind
 		}
 	}

@@ -62,3 +62,23 @@ func TestSkipEvent(t *testing.T) {
 		d.expectCounts(Counts{Published: 4, Dropped: 1})
 	})
 }
+
+// An event that obeys relay's rules and that only the client library refuses can be left out like any other.
+func TestPoisonByTheClient(t *testing.T) {
+	for name, want := range map[string]Counts{"park": {Published: 9, Parked: 1}, "skip": {Published: 9, Dropped: 1}} {
+		t.Run(name, func(t *testing.T) {
+			eachMode(t, nil, func(t *testing.T, d *driver) {
+				events, ids := series(1, 10)
+				bad := &events[5]
+				bad.Headers = []outbox.Header{{Name: "@type", Value: "x"}} // no decoder has judged it
+				d.p.cfg.Park = name == "park"
+				d.p.cfg.Skip = map[string]bool{outbox.FormatTransaction(testOrigin, bad.Position, bad.CommitTime): name == "skip"}
+				d.begin(0)
+				d.read(events...)
+				d.mustRun()
+				d.expect(slices.Delete(ids, 5, 6))
+				d.expectCounts(want)
+			})
+		})
+	}
+}

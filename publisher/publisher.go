@@ -38,7 +38,7 @@ type Config struct {
 	// Skip holds transactions, in the form of outbox.FormatTransaction, whose poison events are left out. A position,
 	// in the form of outbox.FormatPosition, names a single poison event.
 	Skip map[string]bool
-	Park bool // leave out every poison event, unless its id is used twice
+	Park bool // leave out every poison event
 }
 
 // Validate joins all errors of the configuration, apart from those of Conn, which has its own Validate.

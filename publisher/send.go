@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/stream"
 )
 
@@ -54,6 +55,9 @@ func (p *Publisher) send(e *epoch, now time.Time) error {
 				p.progress = now
 			}
 			err = e.send(&s.event, !e.follows(&s.event) || !p.sendable(w.sent+2))
+			if poison, is := errors.AsType[*outbox.PoisonError](err); is {
+				err = p.reject(w.sent+1, poison.Reason)
+			}
 		}
 		switch {
 		case err == nil:

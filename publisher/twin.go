@@ -74,7 +74,6 @@ func (p *Publisher) decide(t *twin) {
 	switch {
 	case t.reason != "":
 		s.event.Refuse(t.reason)
-		s.reused = true
 	case t.gone && (!t.known || p.before != 0): // the event is sent, and JetStream's duplicate window decides
 		p.remembered = t.known
 	default:

@@ -132,9 +132,13 @@ func (c Config) MendSQL(t *Table, id string) string {
 		return ""
 	}
 	list, overriding := t.written()
+	column := c.Column(outbox.ColumnID)
+	if id == "" { // or NULL
+		column = "format('%s', " + column + ")"
+	}
 	return fmt.Sprintf("WITH old AS (DELETE FROM %[1]s WHERE %[5]s = %[2]s RETURNING *) INSERT INTO %[1]s (%[3]s)%[4]s "+
 		"SELECT /* put the right value in place of the wrong column */ %[3]s FROM old;",
-		plain(c.Table.Schema)+"."+plain(c.Table.Name), quote.SQL(id), list, overriding, c.Column(outbox.ColumnID))
+		plain(c.Table.Schema)+"."+plain(c.Table.Name), quote.SQL(id), list, overriding, column)
 }
 
 // written lists the columns that an INSERT writes, and returns what the INSERT needs after them.

@@ -1,0 +1,38 @@
+package test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/relay/relay/test/harness"
+)
+
+// An event is parked even if the fault is its id. The statement in the log finds the row, and sends it under a new id.
+func TestPark_BadIDs(t *testing.T) {
+	t.Parallel()
+	w := harness.New(t, harness.Config{DDL: []string{`CREATE TABLE outbox (id text, topic text, payload text)`}})
+	relay := w.Start(parks, "--log-format=json")
+	w.Exec(`INSERT INTO outbox VALUES ('1', 't', 'before the restore'), ('2', 't', 'before the restore')`)
+	w.ExpectIDs([]string{"1", "2"})
+	w.Exec(`TRUNCATE outbox`)
+	bad := []string{"", "1", "2", "two\nlines", "x7 "}
+	for i, id := range bad {
+		w.Exec(`INSERT INTO outbox VALUES (nullif($1, ''), 't', $2)`, id, eventID(i+1))
+	}
+	w.Exec(`INSERT INTO outbox VALUES ('3', 't', '')`)
+	w.ExpectIDs([]string{"1", "2", "3"})
+	expectParked(t, w, bad...)
+	w.WaitConfirmed()
+
+	told := coded(relay, "events_parked")
+	for _, id := range bad {
+		i := slices.IndexFunc(told, func(line map[string]any) bool { return line["event_id"] == id })
+		if i < 0 {
+			t.Fatalf("the log does not name %q", id)
+		}
+		typeInto(t, w, strings.Replace(told[i]["fix"].(string), "*/ id,", "*/ payload,", 1))
+	}
+	w.ExpectIDs(append([]string{"1", "2", "3"}, eventIDs(1, len(bad))...))
+	stopped(t, relay)
+}
