@@ -4,7 +4,11 @@ import (
 	"os"
 	"testing"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
 
-func TestMain(m *testing.M) { os.Exit(harness.Run(m)) }
+func TestMain(m *testing.M) {
+	sandbox.MoreServers()
+	os.Exit(harness.Run(m))
+}

@@ -109,6 +109,9 @@ func (p *Postgres) configure(cfg PostgresConfig) error {
 		// Shared memory is in files of the data folder, because POSIX segments would outlive a killed server.
 		"dynamic_shared_memory_type": "mmap",
 	}
+	if onlyTests() { // a test's server is small and short-lived: touching fresh pages is much of its cost
+		maps.Copy(merged, map[string]string{"shared_buffers": "16MB", "wal_init_zero": "off", "full_page_writes": "off"})
+	}
 	if cfg.TLS {
 		encryption, err := p.encrypt()
 		if err != nil {
@@ -129,8 +132,15 @@ func (p *Postgres) configure(cfg PostgresConfig) error {
 	return errors.Join(err, conf.Close())
 }
 
-// serverEnv is the whole environment of the server's programs. It has none of the user's PG* and LC_* variables.
-func serverEnv() []string { return []string{"LC_ALL=C", "PATH=" + os.Getenv("PATH")} }
+// serverEnv is the whole environment of the server's programs. It has none of the user's PG* and LC_* variables. initdb
+// takes the server's time zone from TZ, so TZ reproduces a machine in that zone.
+func serverEnv() []string {
+	env := []string{"LC_ALL=C", "PATH=" + os.Getenv("PATH")}
+	if zone := os.Getenv("TZ"); zone != "" {
+		env = append(env, "TZ="+zone)
+	}
+	return env
+}
 
 // literal quotes a value for SQL and for the configuration file.
 func literal(value string) string { return "'" + strings.ReplaceAll(value, "'", "''") + "'" }

@@ -25,8 +25,12 @@ func (p *Postgres) admin(ctx context.Context, f func(*pgx.Conn) error) error {
 
 // CreateDatabase creates an empty database.
 func (p *Postgres) CreateDatabase(ctx context.Context, name string) error {
+	command := "CREATE DATABASE " + pgx.Identifier{name}.Sanitize()
+	if p.Major() >= 15 { // the default writes the template into the WAL, which every walsender then reads
+		command += " STRATEGY file_copy"
+	}
 	err := p.admin(ctx, func(conn *pgx.Conn) error {
-		_, err := conn.Exec(ctx, "CREATE DATABASE "+pgx.Identifier{name}.Sanitize())
+		_, err := conn.Exec(ctx, command)
 		return err
 	})
 	if err != nil {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"flag"
-	"fmt"
 	"io"
 	"os"
 	"runtime"
@@ -16,37 +15,17 @@ import (
 )
 
 // shared holds the servers of this test program. It is the one package variable: tests of one program have nothing else in
-// common that could carry them, and a server per test would cost a second each.
+// common that could carry them.
 var shared sharedServers
 
 // sharedServers start when they are first asked for, and end once. It is safe for concurrent use.
 type sharedServers struct {
 	templates *templates // nil outside [Run], which removes them
-
-	pgOnce sync.Once
-	pg     *Postgres
-	pgErr  error
+	postgres  pool
 
 	natsOnce sync.Once
 	nats     *NATS
 	natsErr  error
-}
-
-func (s *sharedServers) postgres() (*Postgres, error) {
-	s.pgOnce.Do(func() {
-		cfg := PostgresConfig{}
-		if text := os.Getenv(majorEnv); text != "" {
-			cfg.Major, s.pgErr = strconv.Atoi(text)
-			if s.pgErr != nil {
-				s.pgErr = fmt.Errorf("%s: %w", majorEnv, s.pgErr)
-				return
-			}
-		}
-		ctx, cancel := context.WithTimeout(context.Background(), downloadLimit)
-		defer cancel()
-		s.pg, s.pgErr = StartPostgres(ctx, cfg)
-	})
-	return s.pg, s.pgErr
 }
 
 func (s *sharedServers) jetStream() (*NATS, error) {
@@ -58,26 +37,33 @@ func (s *sharedServers) jetStream() (*NATS, error) {
 	return s.nats, s.natsErr
 }
 
-// close ends the servers that were started. Those that were not can not be started any more.
+// close ends the servers that were started.
 func (s *sharedServers) close() error {
-	errClosed := errors.New("the shared servers are closed")
-	s.pgOnce.Do(func() { s.pgErr = errClosed })
-	s.natsOnce.Do(func() { s.natsErr = errClosed })
-	var err error
-	if s.pg != nil {
-		err = s.pg.Close()
-	}
+	s.natsOnce.Do(func() { s.natsErr = errors.New("the shared servers are closed") })
+	err := s.postgres.close()
 	if s.nats != nil {
 		err = errors.Join(err, s.nats.Close())
 	}
 	return errors.Join(err, s.templates.close())
 }
 
-// MoreParallel has three parallel tests run at a time for each processor instead of one. It is for packages whose tests mostly
-// wait for servers, and do not mind what others do on the shared ones. Call it before [Run]. The flag -parallel overrides it.
+// parallelTests stops growing with the processors, because go test also runs one package for each of them.
+func parallelTests() int { return Scale(8, 5) * min(runtime.GOMAXPROCS(0), 3) }
+
+// MoreParallel runs eight parallel tests at a time for each of up to three processors, or five if [Thorough]: those need more
+// CPU. It is for packages whose tests mostly wait for servers, and do not mind what others do on the shared ones.
+// Call it before [Run]. The flag -parallel overrides it.
 func MoreParallel() {
-	if err := flag.Set("test.parallel", strconv.Itoa(3*runtime.GOMAXPROCS(0))); err != nil {
+	if err := flag.Set("test.parallel", strconv.Itoa(parallelTests())); err != nil {
 		panic(err)
+	}
+}
+
+// MoreServers makes [PG] spread the tests over as many servers as [MoreParallel] runs tests. It pays in a package with many
+// tests that run relays. Call it before [Run].
+func MoreServers() {
+	if runtime.GOOS == "linux" { // each server takes a System V segment, and macOS has only 32
+		shared.postgres.size = parallelTests()
 	}
 }
 
@@ -96,6 +82,12 @@ func Run(m *testing.M, options ...goleak.Option) int {
 		return max(code, 1)
 	}
 	return code
+}
+
+// onlyTests reports whether this program runs tests and no benchmarks, whose figures need a server's usual settings.
+func onlyTests() bool {
+	bench := flag.Lookup("test.bench")
+	return bench != nil && bench.Value.String() == ""
 }
 
 // unavailable ends a test that needs PostgreSQL: on CI, or when one is there but does not work, it fails.

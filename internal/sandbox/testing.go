@@ -26,12 +26,12 @@ const (
 	tagBytes  = 8 // the part of a name that makes it unique
 )
 
-// PG is the PostgreSQL that all tests of this program share. It starts with the first test that asks and ends in [Run]. A
-// test that stops it or changes its settings starts its own instead. Without a PostgreSQL the test is skipped, or fails
-// when CI=true.
+// PG is the shared PostgreSQL of a test, and from then on of its subtests. Other tests may use it at the same time or later,
+// so a test that stops it or changes its settings starts its own instead. It ends in [Run]. Without a PostgreSQL the test is
+// skipped, or fails when CI=true.
 func PG(t testing.TB) *Postgres {
 	t.Helper()
-	pg, err := shared.postgres()
+	pg, err := shared.postgres.assign(t).get()
 	if err != nil {
 		unavailable(t, err)
 	}
@@ -144,13 +144,10 @@ func (w *testWriter) close() {
 	w.t = nil
 }
 
-// WaitFor calls cond every 10 ms until it reports true. The test fails when limit has passed, with what was waited for and
-// cond's last error. A busy machine gets more time, see [Stretch].
+// WaitFor calls cond until it reports true, with pauses that grow from 10 ms to 100 ms. The test fails when limit has passed,
+// with what was waited for and cond's last error. A busy machine gets more time, see [Stretch].
 func WaitFor(t testing.TB, limit time.Duration, what string, cond func() (done bool, err error)) {
 	t.Helper()
-	const every = 10 * time.Millisecond
-	tick := time.NewTicker(every)
-	defer tick.Stop()
 	start := time.Now()
 	for {
 		done, err := cond()
@@ -160,7 +157,7 @@ func WaitFor(t testing.TB, limit time.Duration, what string, cond func() (done b
 		if took := time.Since(start); took > limit && took > Stretch(limit) {
 			t.Fatalf("%s: not within %v; last error: %v", what, took, err)
 		}
-		<-tick.C
+		<-time.After(min(pollInterval+time.Since(start)/10, 10*pollInterval))
 	}
 }
 
@@ -190,6 +187,14 @@ func Long(t testing.TB) {
 	if !Thorough() {
 		t.Skipf("takes long: run it with %s=1", longEnv)
 	}
+}
+
+// Scale returns the size of a test: thorough if [Thorough], otherwise quick.
+func Scale[T any](quick, thorough T) T {
+	if Thorough() {
+		return thorough
+	}
+	return quick
 }
 
 // Thorough reports whether RELAY_TEST_LONG asks for the tests that take long, as .ci/run does.

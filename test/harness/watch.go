@@ -75,7 +75,11 @@ func (x *Watch) look(ctx context.Context) {
 	if err != nil {
 		return
 	}
-	s := sample{confirmed: lsn, sequence: x.lastSequence(ctx)}
+	s := sample{confirmed: lsn}
+	moved := len(x.samples) == 0 || x.samples[len(x.samples)-1].confirmed != lsn // only this goroutine appends
+	if moved {
+		s.sequence = x.lastSequence(ctx)
+	}
 
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -88,7 +92,7 @@ func (x *Watch) look(ctx context.Context) {
 	if pid != nil && (len(x.pids) == 0 || x.pids[len(x.pids)-1] != *pid) {
 		x.pids = append(x.pids, *pid)
 	}
-	if n := len(x.samples); n == 0 || x.samples[n-1].confirmed != lsn {
+	if moved {
 		x.samples = append(x.samples, s)
 	}
 }
