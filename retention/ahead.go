@@ -36,7 +36,7 @@ func KeepAhead(ctx context.Context, conn *pgx.Conn, table outbox.Table, today ti
 		return nil, true, wrap("prepare the session", err)
 	}
 	for day := range AheadDays + 1 {
-		at := today.AddDate(0, 0, day)
+		at := today.UTC().AddDate(0, 0, day) // a local day can have 23 or 25 hours
 		name := table.Partition(at)
 		var there bool
 		if err := conn.QueryRow(ctx, `SELECT to_regclass($1) IS NOT NULL`, name.SQL()).Scan(&there); err != nil {

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+	_ "time/tzdata" // for machines without a zone database
 
 	"github.com/jackc/pgx/v5"
 
@@ -23,9 +24,34 @@ func TestRunKeepsPartitionsAhead(t *testing.T) {
 	t.Parallel()
 	w := harness.New(t, harness.Config{Stream: window100ms, NoSlot: true, DDL: []string{"SELECT 1"}})
 	w.MustDo("outbox", "create", "--partition-by=day")
-	w.Exec(`DROP TABLE ` + outbox.Table{Schema: "public", Name: "outbox"}.Partition(time.Now().AddDate(0, 0, retention.AheadDays)).SQL())
+	w.Exec(`DROP TABLE ` + slices.Max(dayPartitions(t, w)))
 	w.MustDo("slot", "create")
 	w.Start().WaitLog(`msg="partitions are made"`)
+}
+
+// Partitions are days of UTC. A local day of 23 or 25 hours must not repeat or skip one.
+func TestPartitionsAheadAcrossDaylightSavingTime(t *testing.T) {
+	t.Parallel()
+	zone, err := time.LoadLocation("America/New_York")
+	if err != nil {
+		t.Fatal(err)
+	}
+	conn := connectTo(t, sandbox.Database(t))
+	for name, now := range map[string]time.Time{
+		"spring": time.Date(2025, 3, 5, 0, 30, 0, 0, time.UTC), "autumn": time.Date(2025, 10, 30, 23, 30, 0, 0, time.UTC),
+	} {
+		table := outbox.Table{Schema: "public", Name: name}
+		if _, err := conn.Exec(t.Context(), `CREATE TABLE `+name+` (id uuid, created_at timestamptz) PARTITION BY RANGE (created_at)`); err != nil {
+			t.Fatal(err)
+		}
+		var want []string
+		for day := range retention.AheadDays + 1 {
+			want = append(want, "public."+name+now.AddDate(0, 0, day).Format("_p20060102"))
+		}
+		if got, _, err := retention.KeepAhead(t.Context(), conn, table, now.In(zone)); err != nil || !slices.Equal(got, want) {
+			t.Errorf("created %v, want %v (%v)", got, want, err)
+		}
+	}
 }
 
 // Partitions that somebody else makes are left alone: one of ours would be in their way.
@@ -64,10 +90,15 @@ func TestPartitionsByDay(t *testing.T) {
 	if !strings.Contains(out, "15 partitions made") {
 		t.Error(out)
 	}
-	if out := w.MustDo("outbox", "create", "--partition-by=day"); strings.Contains(out, "made") {
-		t.Errorf("again: %s", out)
+	// All times count from the first partition's day, so neither the hour nor midnight during the test matters.
+	today, err := time.Parse("20060102", strings.TrimPrefix(dayPartitions(t, w)[0], "outbox_p"))
+	if err != nil {
+		t.Fatal(err)
 	}
-	today := time.Now().UTC().Truncate(24 * time.Hour)
+	if out := w.MustDo("outbox", "create", "--partition-by=day"); strings.Contains(out, "made") && time.Since(today) < 24*time.Hour {
+		t.Errorf("again on the same day: %s", out)
+	}
+	hoursSinceNoon := func(daysAgo int) int { return int(time.Since(today).Hours()) + 24*daysAgo - 12 }
 	add := func(ago int) {
 		day := today.AddDate(0, 0, -ago)
 		w.Exec(fmt.Sprintf(`CREATE TABLE outbox_p%s PARTITION OF outbox FOR VALUES FROM ('%s') TO ('%s')`, day.Format("20060102"),
@@ -80,8 +111,8 @@ func TestPartitionsByDay(t *testing.T) {
 	insert(w, 1, 1)
 	w.WaitCount(1)
 	add(3) // while it runs
-	insertOld(w, 2, 100, 72)
-	insertOld(w, 101, 200, 48)
+	insertOld(w, 2, 100, hoursSinceNoon(3))
+	insertOld(w, 101, 200, hoursSinceNoon(2))
 	w.WaitCount(200)
 	waitOlder(t, w)
 
@@ -101,29 +132,33 @@ func TestPartitionsByDay(t *testing.T) {
 			slowest = max(slowest, time.Since(began))
 		}
 	})
-	out = w.MustDo("outbox", "prune", "--older-than=49h")
+	out = w.MustDo("outbox", "prune", fmt.Sprintf("--older-than=%dh", hoursSinceNoon(2)+6))
 	stop.Store(true)
 	writers.Wait()
-	if n := strings.Count(out, " dropped"); n < 1 || strings.Contains(out, "stays") {
+	if n := strings.Count(out, " dropped"); n != 1 || strings.Contains(out, "stays") {
 		t.Error(out)
 	}
-	var tables []string
-	rows, err := w.Conn.Query(t.Context(), `SELECT relname::text FROM pg_class WHERE relname LIKE 'outbox_p2%' AND relkind = 'r' ORDER BY 1`)
-	if err != nil {
-		t.Fatal(err)
+	if tables, oldest := dayPartitions(t, w), "outbox_p"+today.AddDate(0, 0, -2).Format("20060102"); tables[0] != oldest {
+		t.Errorf("partitions %v, want %s first", tables, oldest)
 	}
-	if tables, err = pgx.CollectRows(rows, pgx.RowTo[string]); err != nil {
-		t.Fatal(err)
-	}
-	if gone := "outbox_p" + today.AddDate(0, 0, -3).Format("20060102"); slices.Contains(tables, gone) {
-		t.Errorf("%s is there: %v", gone, tables)
-	}
+	expectKept(t, w, append(eventIDs(1, 1), eventIDs(101, written)...)...)
 	t.Logf("%d rows were written meanwhile, the slowest in %s", written-200, slowest)
 	if slowest > sandbox.Stretch(2*time.Second) {
 		t.Errorf("a writer waited for %s", slowest)
 	}
 	w.ExpectIDs(eventIDs(1, written))
 	stopped(t, relay)
+}
+
+// dayPartitions returns the names of the outbox's daily partitions, the oldest first.
+func dayPartitions(t *testing.T, w *harness.World) []string {
+	t.Helper()
+	rows, _ := w.Conn.Query(t.Context(), `SELECT relname::text FROM pg_class WHERE relname LIKE 'outbox_p2%' AND relkind = 'r' ORDER BY 1`)
+	names, err := pgx.CollectRows(rows, pgx.RowTo[string])
+	if err != nil || len(names) == 0 {
+		t.Fatalf("partitions %v, %v", names, err)
+	}
+	return names
 }
 
 // What an earlier pass has left half done is finished: a partition that is half detached, and one that is detached and not
@@ -186,7 +221,8 @@ func TestPartitionInUse(t *testing.T) {
 		answer <- stdout + stderr
 	}()
 	sandbox.WaitFor(t, harness.Limit, "a second attempt", func() (again bool, err error) {
-		err = w.Conn.QueryRow(t.Context(), `SELECT EXISTS (SELECT FROM pg_stat_activity WHERE state = 'active' AND query LIKE 'ALTER TABLE%FINALIZE')`).Scan(&again)
+		err = w.Conn.QueryRow(t.Context(), `SELECT EXISTS (SELECT FROM pg_stat_activity
+			WHERE datname = current_database() AND state = 'active' AND query LIKE 'ALTER TABLE%FINALIZE')`).Scan(&again)
 		return again, err
 	})
 	if err := reader.Rollback(t.Context()); err != nil {
