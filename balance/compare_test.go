@@ -153,9 +153,10 @@ func TestVerifySince(t *testing.T) {
 	}})
 	w.Start()
 	w.Exec(insert, 3, "x")
+	since := time.Now().Add(10 * time.Second)
 	w.Exec(`INSERT INTO outbox VALUES (gen_random_uuid(), 'x', '{}', now() + interval '20 s')`)
 	w.WaitConfirmed()
-	got, _ := counts(t, w, 0, "--since="+time.Now().Add(10*time.Second).Format(time.RFC3339))
+	got, _ := counts(t, w, 0, "--since="+since.Format(time.RFC3339))
 	expect(t, got, map[string]int{"table_rows": 1, "stored": 1})
 }
 

@@ -117,6 +117,9 @@ func answers(t *testing.T, w *harness.World, subject, text string) (halt func())
 			t.Error(err)
 		}
 	})
+	if err == nil {
+		err = w.NC.Flush() // the server knows the subscription before a relay publishes
+	}
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,8 +1,10 @@
 package test
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -68,6 +70,26 @@ func (f *forgetful) start() {
 	f.w.Stream() // waits until the broker answers the test, too
 }
 
+// waitAcked waits until a relay that listens knows that n events are stored. The stream has an event before the relay has its
+// ack. Where the relay is free to confirm, WaitConfirmed proves the same.
+func waitAcked(t *testing.T, r *harness.Relay, n int) {
+	t.Helper()
+	ask := asks(t, r.Log)
+	counters := regexp.MustCompile(`(?m)^relay_events_(?:published|skipped|duplicate)_total (\d+)$`)
+	sandbox.WaitFor(t, harness.Limit, fmt.Sprintf("the relay counts %d events as stored", n), func() (bool, error) {
+		_, metrics := ask("/metrics")
+		sum := 0
+		for _, m := range counters.FindAllStringSubmatch(metrics, -1) {
+			count, err := strconv.Atoi(m[1])
+			if err != nil {
+				return false, err
+			}
+			sum += count
+		}
+		return sum >= n, fmt.Errorf("it counts %d", sum)
+	})
+}
+
 // expectLoss fails the test unless the relay has said, once, as an error, which sequences are gone.
 func expectLoss(t *testing.T, r *harness.Relay, first, last int) {
 	t.Helper()
@@ -108,7 +130,7 @@ func TestBrokerLosesWhatIsNotConfirmed(t *testing.T) {
 	t.Parallel()
 	f := startForgetful(t)
 	w := f.w
-	relay := w.Start("--session-timeout=20s", "--ack-timeout=1s")
+	relay := w.Start("--listen=127.0.0.1:0", "--session-timeout=20s", "--ack-timeout=1s")
 	insert(w, 1, 10)
 	w.WaitCount(10)
 	w.WaitConfirmed()
@@ -120,7 +142,7 @@ func TestBrokerLosesWhatIsNotConfirmed(t *testing.T) {
 		return sandbox.Forward
 	})
 	insert(w, 11, 20)
-	w.WaitCount(20)
+	waitAcked(t, relay, 20)
 	f.forget()
 	relay.WaitLog("session ended, a new one follows") // until it has seen the loss it goes on confirming
 	w.PGProxy.OnPg(nil)
@@ -140,21 +162,23 @@ func TestBrokerLosesLessThanTheConfirmDelay(t *testing.T) {
 	w := f.w
 	watch := w.Watch()
 	defer watch.Stop()
-	relay := w.Start(sessionTimeout(3*time.Second), "--ack-timeout=1s", "--confirm-delay=8s")
+	relay := w.Start("--listen=127.0.0.1:0", sessionTimeout(3*time.Second), "--ack-timeout=1s", "--confirm-delay=1h")
 	insert(w, 1, 10)
 	w.WaitCount(10)
 	f.keep()
 	insert(w, 11, 20)
 	watch.Limit(walLSN(w))
-	w.WaitCount(20)
+	waitAcked(t, relay, 20)
 	f.forget()
 	w.ExpectIDs(eventIDs(1, 20))
-	watch.Limit(0)
 	insert(w, 21, 30)
 	w.ExpectIDs(eventIDs(1, 30))
-	w.WaitConfirmed()
+	watch.Limit(0)
 	expectLoss(t, relay, 11, 20)
-	stopped(t, relay)
+	stopped(t, relay) // a drain does not wait for the delay
+	if now, last := w.ConfirmedLSN(), committed(t, w, eventID(30)); now <= last {
+		t.Errorf("after the stop %s is confirmed, not the event at %s", now, last)
+	}
 	w.ExpectIDs(eventIDs(1, 30))
 }
 

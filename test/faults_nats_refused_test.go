@@ -102,7 +102,10 @@ func TestRelayWaitsWhileStreamIsFull(t *testing.T) {
 			}
 			watch.Limit(0)
 			c.raise(t, w)
-			left := w.Count()
+			left := len(before) // not counted now: the relay may have continued already
+			if name == "purged" {
+				left = 0
+			}
 			w.WaitCount(left + 101 - len(before))
 			goesOn(t, w, relay)
 			stopped(t, relay)

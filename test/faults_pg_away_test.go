@@ -99,15 +99,16 @@ func TestPausesGrowWhenSessionsEndAtOnce(t *testing.T) {
 		return sandbox.CutConnection
 	})
 	insert(w, 2, 3)
-	passes(t, 8*time.Second)
+	sandbox.WaitFor(t, harness.Limit, "a pause of a second between two sessions", func() (bool, error) {
+		mu.Lock()
+		defer mu.Unlock()
+		n := len(ends)
+		if n > 9 {
+			t.Fatalf("sessions ended at %v", ends)
+		}
+		return n >= 6 && ends[n-1].Sub(ends[n-2]) >= time.Second, nil
+	})
 	w.PGProxy.OnPg(nil)
-	mu.Lock()
-	n := len(ends)
-	t.Logf("%d sessions in 8 s", n)
-	if n < 4 || n > 9 || ends[n-1].Sub(ends[n-2]) < time.Second {
-		t.Errorf("sessions ended at %v", ends)
-	}
-	mu.Unlock()
 	w.ExpectIDs(eventIDs(1, 3))
 	w.WaitConfirmed()
 	stopped(t, relay)

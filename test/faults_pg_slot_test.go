@@ -14,7 +14,7 @@ func loseSlot(t *testing.T, w *harness.World) {
 	t.Helper()
 	w.Exec(`CREATE TABLE IF NOT EXISTS noise (text text)`)
 	sandbox.WaitFor(t, harness.Limit, "the slot is lost", func() (bool, error) {
-		w.Exec(`INSERT INTO noise SELECT repeat('x', 1000) FROM generate_series(1, 20000)`)
+		w.Exec(`INSERT INTO noise VALUES ('x')`) // an empty segment is not switched
 		w.Exec(`SELECT pg_switch_wal()`)
 		w.Exec(`CHECKPOINT`)
 		var status *string
@@ -71,8 +71,8 @@ func TestLostSlotStopsRunningRelay(t *testing.T) {
 	w.WaitConfirmed()
 	w.NATSProxy.Freeze() // what follows cannot be stored, so nothing moves the slot
 	insert(w, 2, 4)
-	confirmed := w.ConfirmedLSN()
 	loseSlot(t, w)
+	confirmed := w.ConfirmedLSN()
 	began := time.Now()
 	exits(t, relay, 5, "is lost", confirmed.String(), "relay repair")
 	if took := time.Since(began); took > sandbox.Stretch(5*time.Second) {

@@ -23,9 +23,9 @@ func TestNoCommandCallsAStrangersFunction(t *testing.T) {
 	}
 	w.MustDo("outbox", "create")
 	w.MustDo("slot", "create")
-	relay := w.Start("--retention=24h")
 	insertOld(w, 1, 3, 48)
 	waitOlder(t, w)
+	relay := w.Start("--retention=24h")
 	relay.WaitLog(`msg="old events are deleted" rows=3`)
 	w.MustDo("status")
 	w.MustDo("doctor")
