@@ -12,6 +12,7 @@ import (
 )
 
 func TestDemo(t *testing.T) {
+	t.Parallel()
 	for _, events := range []string{"1", "400"} {
 		t.Run(events, func(t *testing.T) {
 			t.Parallel()
@@ -59,6 +60,9 @@ func TestDemoCrash(t *testing.T) {
 			continue // TestDemo
 		}
 		t.Run(s.name, func(t *testing.T) {
+			if s.name != "transaction" {
+				sandbox.Long(t)
+			}
 			t.Parallel()
 			var stdout, stderr bytes.Buffer
 			if code := command(t.Context(), []string{"demo", "--events", "60", "--crash", s.name}, &stdout, &stderr); code != exitOK {

@@ -14,5 +14,6 @@ func run(m *testing.M) int {
 	if os.Getenv(childEnv) != "" {
 		return program(os.Args, os.Stdout, os.Stderr)
 	}
+	sandbox.MoreParallel()
 	return sandbox.Run(m)
 }

@@ -103,7 +103,6 @@ func TestSecondRunWaitsAndTakesOver(t *testing.T) {
 // reset, at any moment of a load.
 func TestI4_BrokerRestartAndCutUnderLoad(t *testing.T) {
 	t.Parallel()
-	const seconds = 8
 	server, err := sandbox.StartNATS(t.Context(), sandbox.NATSConfig{})
 	if err != nil {
 		t.Fatal(err)
@@ -133,8 +132,7 @@ func TestI4_BrokerRestartAndCutUnderLoad(t *testing.T) {
 			}
 		})
 	}
-	began := time.Now()
-	for round := 0; time.Since(began) < seconds*time.Second; round++ {
+	for round := range sandbox.Scale(8, 20) {
 		moment(t, 50*time.Millisecond, 600*time.Millisecond)
 		switch round % 4 {
 		case 0:

@@ -76,8 +76,8 @@ func connect(t *testing.T, w *harness.World) *pgx.Conn {
 	return conn
 }
 
-// unhurried returns a session timeout of d, and on a busy machine a longer one: up to 10 s, as a relay has by default.
-func unhurried(d time.Duration) time.Duration { return min(sandbox.Stretch(d), 10*time.Second) }
+// unhurried returns a session timeout of d, and on a busy machine up to 3 s more. Some tests sit out several timeouts.
+func unhurried(d time.Duration) time.Duration { return min(sandbox.Stretch(d), d+3*time.Second) }
 
 // sessionTimeout returns the flag for a session that has to outlive a test's faults.
 func sessionTimeout(d time.Duration) string { return "--session-timeout=" + unhurried(d).String() }

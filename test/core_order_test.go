@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/test/harness"
 )
@@ -66,32 +67,22 @@ func TestRowInsertedEarlyAndCommittedLate(t *testing.T) {
 // stream gets each event once.
 func TestI5_KillsLoseAndDoubleNothing(t *testing.T) {
 	t.Parallel()
-	const events = 2000
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()
-	writer := connect(t, w)
-	var writing sync.WaitGroup
-	writing.Go(func() { insertPaced(t, writer, 1, events, 2*time.Millisecond) }) // or it were drained before the fifth kill
-	defer writing.Wait()
-
-	kills := 0
-	for w.Count() < events {
+	halt := pace(t, w, 1)
+	for kills := range sandbox.Scale(6, 12) {
 		before := w.Count()
 		relay := w.Start("--window=" + []string{"8192", "16"}[kills%2])
 		leads(t, relay)
 		if kills%3 == 2 { // right after it has begun to catch up
-			w.WaitCount(min(before+1, events))
+			w.WaitCount(before + 1)
 		} else {
 			moment(t, 300*time.Millisecond, 700*time.Millisecond)
 		}
 		relay.Crash()
-		kills++
 	}
-	writing.Wait()
-	if kills < 5 {
-		t.Errorf("only %d kills", kills)
-	}
+	events := halt()
 	relay := w.Start()
 	w.ExpectIDs(eventIDs(1, events))
 	w.WaitConfirmed()
@@ -104,7 +95,7 @@ func TestI5_KillsLoseAndDoubleNothing(t *testing.T) {
 // A full stream refuses an event. The events behind the refused event wait, so the order stays.
 func TestRefusedEventIsNotOvertaken(t *testing.T) {
 	t.Parallel()
-	const events = 100
+	events := sandbox.Scale(20, 100)
 	w := harness.New(t, harness.Config{Stream: func(c *jetstream.StreamConfig) { c.MaxMsgs = 2; window100ms(c) }})
 	watch := w.Watch()
 	relay := w.Start()

@@ -52,7 +52,7 @@ func pace(t *testing.T, w *harness.World, first int) (halt func() int) {
 	return halt
 }
 
-// Relay is stopped 20 times while events are written. Each stop takes at most 5 s, and no event is lost or doubled.
+// Relay is stopped repeatedly while events are written. Each stop takes at most 5 s, and no event is lost or doubled.
 func TestStopsUnderLoadLoseNothing(t *testing.T) {
 	t.Parallel()
 	w := harness.New(t, harness.Config{Stream: window100ms})
@@ -60,7 +60,8 @@ func TestStopsUnderLoadLoseNothing(t *testing.T) {
 	defer watch.Stop()
 	halt := pace(t, w, 1)
 	var slowest time.Duration
-	for range 20 {
+	stops := sandbox.Scale(5, 20)
+	for range stops {
 		relay := w.Start()
 		leads(t, relay)
 		moment(t, 0, 300*time.Millisecond)
@@ -76,8 +77,8 @@ func TestStopsUnderLoadLoseNothing(t *testing.T) {
 	w.ExpectIDs(eventIDs(1, last))
 	w.WaitConfirmed()
 	stopped(t, relay)
-	if pids := watch.Holders(); len(pids) > 21 {
-		t.Errorf("%d sessions of 21 relays", len(pids))
+	if pids := watch.Holders(); len(pids) > stops+1 {
+		t.Errorf("%d sessions of %d relays", len(pids), stops+1)
 	}
 }
 
@@ -147,6 +148,7 @@ func TestStopWithoutBroker(t *testing.T) {
 	refuse(t, w.NATSProxy, true)
 	insert(w, 2, 6)
 	waitPause(t, relay, "no connection", attempt(2, "connect to NATS at "))
+	relay.WaitLog("events_waiting=5 ")
 	began := time.Now()
 	stopped(t, relay)
 	if took := time.Since(began); took > sandbox.Stretch(3*time.Second) {
@@ -260,7 +262,7 @@ func TestConfirmDelay(t *testing.T) {
 	sandbox.WaitFor(t, harness.Limit, "the event is confirmed", func() (bool, error) { return w.ConfirmedLSN() > first, nil })
 	mu.Lock()
 	i := slices.IndexFunc(updates, func(u update) bool { return u.lsn > first })
-	if at := updates[i].at; at.Sub(began) < delay || at.Sub(stored) > delay+2*time.Second {
+	if at := updates[i].at; at.Sub(began) < delay || at.Sub(stored) > delay+sandbox.Stretch(2*time.Second) {
 		t.Errorf("confirmed %s after the insert and %s after it was seen stored, the delay is %s", at.Sub(began), at.Sub(stored), delay)
 	}
 	mu.Unlock()

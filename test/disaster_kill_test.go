@@ -69,6 +69,7 @@ func (d *disaster) publish(n int) <-chan struct{} {
 // A repair that has to make a lost slot anew is killed at each of its steps. The next one begins anew.
 func TestRepairKilledBesideNoSlot(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	pg := ownPostgres(t, map[string]string{"max_slot_wal_keep_size": "16MB"})
 	d := startDisaster(t, harness.New(t, harness.Config{Postgres: pg, Stream: batched}))
 	defer d.stop()
@@ -220,6 +221,7 @@ func TestRepairCut(t *testing.T) {
 // Relays take the new slot at once, and confirm nothing for long. The repair does not wait for them.
 func TestRepairBesideSlowRelays(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	const slow = "--confirm-delay=1h"
 	d := startDisaster(t, harness.New(t, harness.Config{Stream: batched}), slow)
 	defer d.stop()

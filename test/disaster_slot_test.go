@@ -104,6 +104,9 @@ func TestDisaster(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name != "slot dropped" && name != "publication dropped" && name != "stream made again" {
+				sandbox.Long(t)
+			}
 			t.Parallel()
 			d := startDisaster(t, harness.New(t, harness.Config{Postgres: pg, Stream: batched}))
 			defer d.stop()
@@ -143,7 +146,7 @@ func TestDisasterNothingLeft(t *testing.T) {
 // prints the command that sends the missing ones. Whoever makes a slot by hand all the same loses none either.
 func TestDisasterNothingLeftInPostgres(t *testing.T) {
 	t.Parallel()
-	for _, name := range []string{"as printed", "by hand"} {
+	for _, name := range variants("as printed", "by hand") {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			d := startDisaster(t, harness.New(t, harness.Config{Stream: batched}))

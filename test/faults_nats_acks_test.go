@@ -83,6 +83,7 @@ func TestEventsAreStoredAlthoughNoAckArrives(t *testing.T) {
 // breaks, and no event stays in flight.
 func TestBrokenConnectionsCostNoMemory(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	const events, cuts = 20_000, 5
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()

@@ -82,7 +82,7 @@ func stepDown(t *testing.T, w *harness.World) {
 	}
 }
 
-// A stream on three servers loses its leader again and again, twice because the leader is killed. No event is lost,
+// A stream on three servers loses its leader again and again, also because the leader is killed. No event is lost,
 // doubled or reordered.
 func TestStreamLeaderChanges(t *testing.T) {
 	t.Parallel()
@@ -97,7 +97,7 @@ func TestStreamLeaderChanges(t *testing.T) {
 	relay := w.Start(sessionTimeout(3*time.Second), "--ack-timeout=1s")
 	leads(t, relay)
 	w.WaitCount(50)
-	for range 2 {
+	for range sandbox.Scale(1, 2) {
 		for range 3 {
 			moment(t, 400*time.Millisecond, 600*time.Millisecond)
 			stepDown(t, w)

@@ -15,7 +15,8 @@ import (
 // once and in order.
 func TestCutsInsideLargeTransaction(t *testing.T) {
 	t.Parallel()
-	const events, cuts, every = 20_000, 5, 1500
+	const every = 1500
+	events, cuts := sandbox.Scale(6000, 20_000), sandbox.Scale(2, 5)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()

@@ -2,7 +2,9 @@ package test
 
 import (
 	"fmt"
+	"runtime"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go/jetstream"
@@ -86,6 +88,7 @@ func TestSizeLimitLoweredWhileRelayRuns(t *testing.T) {
 // over it. What no event needs may be as large as it likes.
 func TestHugeRows(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	const mb = 1 << 20
 	w := harness.New(t, harness.Config{Stream: window100ms, DDL: []string{
 		`CREATE TABLE outbox (document text, payload bytea, headers json, topic text, id uuid)`,
@@ -109,6 +112,14 @@ func TestHugeRows(t *testing.T) {
 	r.good, all = all, r.good
 	for i := range len(bad) + 1 {
 		relay := w.Start(r.flags()...)
+		// Sampled while the relay runs: for a process that has ended, Linux reports its parent's peak if that is higher.
+		var peak int64
+		stop := repeat(time.Millisecond, func() {
+			if usage, err := sandbox.UsageOf(relay.PID()); err == nil {
+				peak = max(peak, usage.PeakRSSBytes)
+			}
+		})
+		t.Cleanup(stop)
 		if i < len(bad) {
 			r.halted(relay, bad[i].id, bad[i].text)
 		} else {
@@ -117,17 +128,14 @@ func TestHugeRows(t *testing.T) {
 			w.WaitConfirmed()
 			stopped(t, relay)
 		}
-		usage, err := relay.Usage()
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Logf("relay %d: resident at most %d MiB", i+1, usage.PeakRSSBytes/mb)
+		stop()
+		t.Logf("relay %d: resident at most %d MiB", i+1, peak/mb)
 		limit := uint64(256)
 		if harness.Race {
 			limit *= 4 // what the race detector takes
 		}
-		if uint64(usage.PeakRSSBytes/mb) > limit {
-			t.Errorf("relay %d: %d MiB were resident, deploy/kubernetes gives %d", i+1, usage.PeakRSSBytes/mb, limit)
+		if peak == 0 && runtime.GOOS == "linux" || uint64(peak/mb) > limit {
+			t.Errorf("relay %d: %d MiB were resident, deploy/kubernetes gives %d", i+1, peak/mb, limit)
 		}
 	}
 }

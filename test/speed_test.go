@@ -151,6 +151,9 @@ func TestI8_MemoryIsBoundedByTheWindow(t *testing.T) {
 		"one large transaction": largeTransaction, "outage with writers at full speed": outage, "large payloads": largePayloads,
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name != "one large transaction" {
+				sandbox.Long(t)
+			}
 			t.Parallel()
 			test(t, relay)
 		})

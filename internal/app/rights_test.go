@@ -37,7 +37,7 @@ func TestRights(t *testing.T) {
 		t.Run(strings.Trim(cells[1], " "), func(t *testing.T) {
 			t.Parallel()
 			w := newRestricted(t, quoted(cells[1]), quoted(cells[2]), quoted(cells[3]))
-			for _, u := range w.users[1:] {
+			for _, u := range sandbox.Scale(w.users[1:2], w.users[1:]) { // a missing NATS permission costs a timeout
 				w.lacks(u)
 			}
 			for _, command := range w.commands {

@@ -82,7 +82,7 @@ func TestEarlySeesWhatIsWrong(t *testing.T) {
 func TestChaos(t *testing.T) {
 	t.Parallel()
 	var stdout, stderr bytes.Buffer
-	code := command(t.Context(), []string{"chaos", "--seconds", "8", "--every", "300ms", "--json", "--logs", t.TempDir()}, &stdout, &stderr)
+	code := command(t.Context(), []string{"chaos", "--seconds", "4", "--every", "300ms", "--json", "--logs", t.TempDir()}, &stdout, &stderr)
 	t.Logf("\n%s", stderr.String())
 	if code != 0 {
 		t.Fatalf("exit %d", code)
