@@ -112,7 +112,7 @@ func (a *app) outboxDDL(c common, opts outbox.DDLOptions) error {
 	}
 	if opts.PartitionByDay {
 		for day := range retention.AheadDays + 1 {
-			statements, err := outbox.PartitionDDL(c.Slot.Table, time.Now().AddDate(0, 0, day))
+			statements, err := outbox.PartitionDDL(c.Slot.Table, time.Now().UTC().AddDate(0, 0, day))
 			if err != nil {
 				return &finding.Error{Err: err, Fix: "choose a shorter name with --table"}
 			}
