@@ -179,8 +179,7 @@ func TestPark_PartitionStays(t *testing.T) {
 	w.Exec(takeAnything)
 	for _, days := range []string{"5", "4"} {
 		w.Exec(`DO $$ BEGIN EXECUTE format('CREATE TABLE old_` + days + ` PARTITION OF outbox FOR VALUES FROM (%L) TO (%L)',
-			date_trunc('day', now() AT TIME ZONE 'UTC') AT TIME ZONE 'UTC' - interval '` + days + ` days',
-			date_trunc('day', now() AT TIME ZONE 'UTC') AT TIME ZONE 'UTC' - interval '` + days + ` days' + interval '1 day'); END $$`)
+			now() - interval '` + days + ` days 6 hours', now() - interval '` + days + ` days' + interval '6 hours'); END $$`)
 	}
 	w.MustDo("slot", "create")
 	w.Start(parks)
