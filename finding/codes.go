@@ -166,6 +166,8 @@ const (
 	ConfirmationLost   Code = "confirmation_lost"    // the last confirmation did not reach PostgreSQL
 	SecondSignal       Code = "second_signal"        // the relay ended at once
 	SettingUnknown     Code = "setting_unknown"      // relay has no setting with the name of an environment variable
+	SetupConflict      Code = "setup_conflict"       // the settings contradict the set-up that is stored with the slot
+	StateUnavailable   Code = "state_unavailable"    // the role cannot use the schema relay_state
 	PortTaken          Code = "port_taken"           // health and metrics have no port, or trouble with it
 )
 
@@ -197,7 +199,9 @@ func (c Code) Section() string {
 		return "exit-0"
 	case SecondSignal:
 		return "exit-1"
-	case SettingUnknown:
+	case StateUnavailable:
+		return "state-unavailable"
+	case SettingUnknown, SetupConflict:
 		return "exit-2"
 	case StreamRegressed, StreamRemade:
 		return "stream-regressed"

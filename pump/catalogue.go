@@ -39,6 +39,9 @@ func (p *Pump) inspect(ctx context.Context) (state slot.State, err error) {
 	}
 	err = p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		state, err = slot.Inspect(ctx, conn, p.cfg.Slot)
+		if err == nil && p.cfg.Inspected != nil {
+			err = p.cfg.Inspected(ctx, conn, state)
+		}
 		return err
 	})
 	return state, err

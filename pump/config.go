@@ -7,6 +7,8 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/relay/relay/publisher"
 	"github.com/relay/relay/replication"
 	"github.com/relay/relay/slot"
@@ -24,6 +26,14 @@ type Config struct {
 	// Keep notes the ids of events that are left out, since their rows must stay in the table: slot.Park. Nil: nobody
 	// deletes rows, as in the simulation.
 	Keep func(ctx context.Context, ids []string) error
+
+	// Inspected is called with each state that is read from the catalogue, on the same connection. An error counts as a failed
+	// inspection, so no session begins. Calls can overlap. May be nil.
+	Inspected func(context.Context, *pgx.Conn, slot.State) error
+
+	// Leading is called when the relay has taken the slot in order to publish, before it reads an event. Its context ends
+	// after a sixth of the session timeout. May be nil.
+	Leading func(context.Context)
 
 	// Observe gets a latency each time that events were stored: the time since the oldest of them was committed. It
 	// must not block. May be nil.

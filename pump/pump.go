@@ -74,6 +74,11 @@ func (p *Pump) Run(ctx context.Context) error {
 		if err != nil {
 			return p.stopped(ctx, err)
 		}
+		if p.cfg.Leading != nil && !held.visit {
+			brief, cancel := context.WithTimeout(ctx, p.cfg.SessionTimeout/6)
+			p.cfg.Leading(brief)
+			cancel()
+		}
 		began := time.Now()
 		err = p.lead(ctx, held)
 		if errors.Is(err, errVisited) {
