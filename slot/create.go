@@ -28,6 +28,9 @@ type CreateOptions struct {
 	// OnWait gets, about once a second, the transactions that the slot waits for, oldest first. It runs on Create's
 	// goroutine and must not block. May be nil.
 	OnWait func(waitingFor []Transaction)
+	// OnFirstServed gets the tables that no relay has served before, and a connection that sees their pre-existing rows. Its
+	// error becomes Created.EarlierUnknown. May be nil.
+	OnFirstServed func(ctx context.Context, rows *pgx.Conn, tables []outbox.Table) error
 }
 
 // Created is the result of Create.
@@ -82,6 +85,8 @@ func Create(ctx context.Context, cc *pgx.ConnConfig, cfg Config, o CreateOptions
 		return Created{}, err
 	}
 	served := c.state.Served(cfg)
+	all, _ := c.state.names(cfg)
+	c.unserved = c.state.unserved(all)
 	ready, err := c.makeSlot(bounded)
 	if sqlState(err) == codeDuplicateObject {
 		return c.overtaken(bounded, created.PublicationCreated)
@@ -114,6 +119,7 @@ type creation struct {
 	conn      *pgx.Conn // not for replication
 	state     State     // from the last Inspect
 	waiting   []Transaction
+	unserved  []outbox.Table // before this call
 }
 
 // begin connects and looks. bounded ends after the timeout of the options, and done closes the connection.

@@ -3,6 +3,7 @@ package slot
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -39,7 +40,16 @@ func (c *creation) countIn(ctx context.Context, snapshot string) (n int64, resen
 	return n, resend, err
 }
 
-// countRows counts the rows of some tables.
+// unserved returns those of the tables that no relay has served.
+func (s State) unserved(tables []outbox.Table) []outbox.Table {
+	if s.Publication == nil {
+		return tables
+	}
+	served := s.Publication.Mark().Tables
+	return slices.DeleteFunc(slices.Clone(tables), func(t outbox.Table) bool { return !served[t.String()].IsZero() })
+}
+
+// countRows counts the rows of some tables, and shows them to OnFirstServed.
 func (c *creation) countRows(ctx context.Context, tables []outbox.Table) (all int64, err error) {
 	for _, table := range tables {
 		var n int64
@@ -48,5 +58,8 @@ func (c *creation) countRows(ctx context.Context, tables []outbox.Table) (all in
 		}
 		all += n
 	}
-	return all, nil
+	if c.opts.OnFirstServed != nil && len(c.unserved) > 0 {
+		err = c.opts.OnFirstServed(ctx, c.conn, c.unserved)
+	}
+	return all, err
 }

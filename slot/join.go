@@ -65,6 +65,7 @@ func (c *creation) join(ctx context.Context, created *Created) error {
 			created.Joined = append(created.Joined, cfg.Table)
 		}
 	}
+	c.unserved = c.state.unserved(created.Joined)
 	switch {
 	case !marked: // somebody else created the slot: present rows may be older
 		begin = c.state.beginAt(created.StartLSN, c.state.Served(c.cfg))
@@ -79,7 +80,10 @@ func (c *creation) join(ctx context.Context, created *Created) error {
 	if c.state, err = Inspect(ctx, c.conn, c.cfg); err != nil {
 		return err
 	}
-	rows, err := c.countRows(ctx, created.Joined)
+	var rows int64
+	if _, err = c.conn.Exec(ctx, "SET row_security = off"); err == nil { // a policy must not hide rows from the count
+		rows, err = c.countRows(ctx, created.Joined)
+	}
 	begin.Gap = begin.Gap && !begin.Settled // somebody has looked after the gap
 	begin.At, begin.Settled = c.state.At, begin.Settled && err == nil && rows == 0
 	if created.MarkSQL = c.state.mark(ctx, c.conn, c.cfg, begin, marked); len(created.Joined) == 0 {

@@ -21,6 +21,8 @@ type Mark struct {
 	Slots  map[string]Begin     `json:"slots"`  // by name
 	// Serves has the tables of each slot, by its name. No relay confirms past a row of one without delivering it.
 	Serves map[string]Relations `json:"serves,omitempty"`
+	// Ledgers has the slots that keep a ledger.
+	Ledgers []string `json:"ledgers,omitempty"`
 	// Parked has the ids of events that relay has left out because they can never be stored: see [Park]. It is the last
 	// part of the text, which the statements of this package rely on, also those of earlier versions.
 	Parked []string `json:"parked,omitempty"`

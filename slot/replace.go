@@ -32,6 +32,8 @@ type Filled struct {
 	Unsent []string
 	// Stored has the ids of parked events whose rows nobody needs any more.
 	Stored []string
+	// Incomplete means that events may still be missing, so the new slot begins after a gap.
+	Incomplete bool
 }
 
 // Replace makes a slot, also in place of one that can no longer deliver. Before the slot exists, fill stores the events
@@ -106,8 +108,8 @@ func Replace(
 // filled parks the events that can never be stored, and returns the begin of a slot before which all others are stored,
 // apart from rows that are older than relay's service for the table.
 func (s State) filled(ctx context.Context, conn *pgx.Conn, cfg Config, begin pglogrepl.LSN, f Filled) Begin {
-	b := s.beginAt(begin, false)
-	if Park(ctx, conn, cfg, f.Unsent) != nil { // then retention has to keep all rows of today
+	b := s.beginAt(begin, f.Incomplete)
+	if Park(ctx, conn, cfg, f.Unsent) != nil || f.Incomplete { // then retention has to keep all rows of today
 		return b
 	}
 	old, _ := s.Begin(cfg)
