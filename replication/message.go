@@ -97,6 +97,9 @@ func (s *Session) insert(data []byte, ev *outbox.Event) (Message, error) {
 	return Message{Kind: Event}, nil
 }
 
+// XID returns the id of the open transaction.
+func (s *Session) XID() uint32 { return s.tx.xid }
+
 func lsn(b []byte) pglogrepl.LSN { return pglogrepl.LSN(binary.BigEndian.Uint64(b)) }
 
 // pgEpoch is 2000-01-01 UTC, from which PostgreSQL counts, in microseconds of Unix time.

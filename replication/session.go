@@ -147,9 +147,6 @@ func (s *Session) Transaction() pglogrepl.LSN {
 	return s.tx.commitLSN
 }
 
-// XID returns the id of the open transaction.
-func (s *Session) XID() uint32 { return s.tx.xid }
-
 // Buffered reports whether bytes have arrived that Next has not read.
 func (s *Session) Buffered() bool {
 	return s.held != nil || s.frames.Buffered()+s.records.buffered() > 0
