@@ -1,8 +1,10 @@
 package slot
 
 import (
+	"strings"
 	"testing"
 
+	"github.com/relay/relay/finding"
 	"github.com/relay/relay/outbox"
 )
 
@@ -61,5 +63,34 @@ func TestSnapshotSeesOnlyFinishedTransactions(t *testing.T) {
 	}
 	if wrapped := (Snapshot{Xmax: 1<<32 + 5}); !wrapped.Sees(1<<32-1) || wrapped.Sees(5) {
 		t.Error("wrong across a wraparound")
+	}
+}
+
+// A role that does not own the publication gets statements for the owner, which record the table for relays without it.
+func TestOwnerRecordsJoiningTable(t *testing.T) {
+	t.Parallel()
+	for _, published := range []bool{false, true} {
+		b := newBed(t)
+		b.create()
+		cc := b.cc.Copy()
+		cc.RuntimeParams["role"] = "pg_read_all_data"
+		b.exec(`CREATE TABLE second (LIKE outbox)`)
+		if published {
+			b.exec(`ALTER PUBLICATION ` + b.cfg.Publication + ` ADD TABLE second`)
+		}
+		both := b.cfg
+		both.Tables = []outbox.Table{b.cfg.Tables[0], {Schema: b.cfg.Tables[0].Schema, Name: "second"}}
+		created, err := Create(b.ctx(), cc, both, CreateOptions{})
+		if (err == nil) != published {
+			t.Fatalf("published = %t: %v", published, err)
+		}
+		for line := range strings.Lines(created.MarkSQL + finding.Fix(err)) {
+			if !strings.HasPrefix(line, "relay ") {
+				b.exec(line)
+			}
+		}
+		if b.inspect().JudgeServed(b.cfg).Err() == nil {
+			t.Errorf("published = %t: a relay without the table could lead", published)
+		}
 	}
 }
