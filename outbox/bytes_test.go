@@ -103,7 +103,7 @@ func natsVerdict(t *testing.T) func(*Draft) bool {
 // relayVerdicts returns a function that asks each check which the draft's odd text can reach.
 func relayVerdicts(t *testing.T) func(d *Draft, text string) map[string]bool {
 	conn, decoder := ddlConn(t), newDecoder(t, DefaultTemplate, standard(typeText))
-	writer := &Writer{Template: mustTemplate(t, DefaultTemplate), MaxBytes: defaultMessageBytes}
+	writer := &Writer{Template: mustTemplate(t, DefaultTemplate), MaxBytes: DefaultMessageBytes}
 	types := map[string]string{ColumnID: "text", ColumnTopic: "text", ColumnPayload: "text", ColumnAggregateID: "text", ColumnHeaders: "jsonb"}
 	templated, err := Layout{}.WithHeader("n={payload}")
 	if err != nil {

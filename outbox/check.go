@@ -118,7 +118,7 @@ func (c *conditions) subject(t Template) {
 	}
 	subject := c.render(t.parts)
 	c.add("%s !~ %s", subject, literal(`[`+blanks+"\r\n"+`]|^[$]|^_INBOX([.]|$)|^[.]|[.][.]|[.]$|(^|[.])[*>]([.]|$)`))
-	c.add("octet_length%s <= %d", subject, maxSubjectBytes)
+	c.add("octet_length%s <= %d", subject, MaxSubjectBytes)
 }
 
 // value adds the rules for an expression that becomes the value of a header.

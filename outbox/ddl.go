@@ -15,7 +15,8 @@ import (
 // DefaultPayloadType is the type of the payload column if [DDLOptions] has none.
 const DefaultPayloadType = "jsonb"
 
-var errPayloadType = errors.New("want jsonb, json, text or bytea")
+// ErrPayloadType is the error of a payload type that an outbox cannot have.
+var ErrPayloadType = errors.New("want jsonb, json, text or bytea")
 
 // ErrNotOutbox is the error of a relation that has the outbox's name and cannot be an outbox.
 var ErrNotOutbox = errors.New("not an outbox table")
@@ -37,7 +38,7 @@ func PayloadTypes() []string { return []string{"jsonb", "json", "text", "bytea"}
 func DDL(t Table, o DDLOptions) (string, error) {
 	payload := cmp.Or(o.PayloadType, DefaultPayloadType)
 	if !slices.Contains(PayloadTypes(), payload) {
-		return "", fmt.Errorf("payload type %q: %w", payload, errPayloadType)
+		return "", fmt.Errorf("payload type %q: %w", payload, ErrPayloadType)
 	}
 	id, key, by := "PRIMARY KEY", "", ""
 	if o.PartitionByDay {

@@ -24,7 +24,7 @@ func TestDDL(t *testing.T) {
 	if !strings.HasPrefix(ddl, "CREATE TABLE public.outbox (\n  id           uuid        PRIMARY KEY DEFAULT") || !strings.Contains(ddl, "jsonb       NOT NULL") {
 		t.Error(ddl)
 	}
-	if _, err := DDL(Table{Schema: "public", Name: "outbox"}, DDLOptions{PayloadType: "jsonb); DROP TABLE x; --"}); !errors.Is(err, errPayloadType) {
+	if _, err := DDL(Table{Schema: "public", Name: "outbox"}, DDLOptions{PayloadType: "jsonb); DROP TABLE x; --"}); !errors.Is(err, ErrPayloadType) {
 		t.Errorf("error = %v", err)
 	}
 }

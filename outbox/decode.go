@@ -247,7 +247,7 @@ func (d *Decoder) MostBytes(oid uint32, column int) int {
 	case d.event[fieldHeaders]:
 		return maxHeadersText
 	}
-	return maxHeaderBytes
+	return MaxHeaderBytes
 }
 
 func (d *Decoder) fill(rel *relation, ev *Event, fault string) error {

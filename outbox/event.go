@@ -18,8 +18,8 @@ const (
 	HeaderRepaired    = "Relay-Repaired" // the event may come behind later ones of its aggregate
 )
 
-// maxHeaderBytes is the server's limit for the whole header block of a message (nats-server: error 10097).
-const maxHeaderBytes = 65535
+// MaxHeaderBytes is the server's limit for the whole header block of a message (nats-server: error 10097).
+const MaxHeaderBytes = 65535
 
 // EventOverhead is an estimate of the memory of an event without payload, headers and id, in bytes.
 const EventOverhead = 200
@@ -106,8 +106,8 @@ func (e *Event) Check(l Limits) error {
 		return e.Poison(e.fault)
 	}
 	header := e.wireHeaderBytes(l.OriginBytes)
-	if header > maxHeaderBytes {
-		return e.Poison(fmt.Sprintf("its headers have up to %d bytes, over the server's limit of %d", header, maxHeaderBytes))
+	if header > MaxHeaderBytes {
+		return e.Poison(fmt.Sprintf("its headers have up to %d bytes, over the server's limit of %d", header, MaxHeaderBytes))
 	}
 	if size := header + len(e.Payload); l.MessageBytes > 0 && size > l.MessageBytes {
 		return e.Poison(fmt.Sprintf("headers and payload have up to %d bytes, over the limit of %d (the smaller of the server's "+

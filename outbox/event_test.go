@@ -92,7 +92,7 @@ func TestEvent_CheckLimits(t *testing.T) {
 	}
 
 	// The limit for headers applies even if no other limit is known.
-	room := maxHeaderBytes - ev.wireHeaderBytes(10) + len(ev.AggregateID)
+	room := MaxHeaderBytes - ev.wireHeaderBytes(10) + len(ev.AggregateID)
 	for extra, legal := range []bool{true, false} {
 		ev := decode(t, d, "the-id", "t", nil, strings.Repeat("a", room+extra), "1", `{"a": "b"}`, nil)
 		if err := ev.Check(Limits{OriginBytes: 10}); (err == nil) != legal {

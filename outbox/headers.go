@@ -9,7 +9,7 @@ import (
 )
 
 // maxHeadersText is the longest text of the headers column: JSON needs at most six bytes for one byte of a header.
-const maxHeadersText = 6 * maxHeaderBytes
+const maxHeadersText = 6 * MaxHeaderBytes
 
 // parseHeaders reads the headers column: a JSON object of strings or arrays of strings. fault is why the event can never be
 // stored, or "". The names are sorted, so that the same row always makes the same message.

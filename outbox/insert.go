@@ -37,8 +37,8 @@ func (c Carrier) Set(key, value string) { c[key] = value }
 // Keys returns the names of the headers.
 func (c Carrier) Keys() []string { return slices.Collect(maps.Keys(c)) }
 
-// defaultMessageBytes is the default limit of NATS for the headers and payload of a message.
-const defaultMessageBytes = 1 << 20
+// DefaultMessageBytes is the default limit of NATS for the headers and payload of a message.
+const DefaultMessageBytes = 1 << 20
 
 // Writer writes events into an outbox table, in the caller's transaction. It checks them by the relay's own rules: an event
 // that could never be stored is an error before the commit. The zero value fits a table that `relay outbox create` made
@@ -196,14 +196,14 @@ func (w *Writer) settings() (*Writer, error) {
 	s := *w
 	s.Table = cmp.Or(s.Table, Table{Schema: "public", Name: "outbox"})
 	s.PayloadType = cmp.Or(s.PayloadType, DefaultPayloadType)
-	s.MaxBytes = cmp.Or(s.MaxBytes, defaultMessageBytes)
+	s.MaxBytes = cmp.Or(s.MaxBytes, DefaultMessageBytes)
 	s.Template = s.Template.orDefault()
 	if !slices.Contains(PayloadTypes(), s.PayloadType) {
-		return nil, fmt.Errorf("payload type %q: %w", s.PayloadType, errPayloadType)
+		return nil, fmt.Errorf("payload type %q: %w", s.PayloadType, ErrPayloadType)
 	}
 	for _, c := range s.Template.Columns() {
 		if _, known := s.column(&Draft{}, c); !known {
-			return nil, fmt.Errorf("subject template %q: a writer does not fill the column %q: %w", s.Template, c, errTemplate)
+			return nil, fmt.Errorf("subject template %q: a writer does not fill the column %q: %w", s.Template, c, ErrTemplate)
 		}
 	}
 	return &s, nil

@@ -157,7 +157,7 @@ func TestInsertRefusesPoison(t *testing.T) {
 		{func(d *Draft) { d.Headers = Carrier{"Nats-Rollup": "all"} }, "reserved"},
 		{func(d *Draft) { d.Headers = Carrier{"a": "b\r\nc: d"} }, "line break"},
 		{func(d *Draft) { d.Headers = Carrier{"a": "\xff"} }, "not UTF-8"},
-		{func(d *Draft) { d.Payload = []byte(`"` + strings.Repeat("x", defaultMessageBytes) + `"`) }, "over the limit"},
+		{func(d *Draft) { d.Payload = []byte(`"` + strings.Repeat("x", DefaultMessageBytes) + `"`) }, "over the limit"},
 	} {
 		bad := ok
 		test.spoil(&bad)
@@ -219,7 +219,7 @@ func TestInsertKnowsTheSizeOfJSONB(t *testing.T) {
 func TestInsertSettings(t *testing.T) {
 	t.Parallel()
 	for _, w := range []Writer{{PayloadType: "xml"}, {Template: mustTemplate(t, "x.{region}")}} {
-		if _, err := w.insert(t.Context(), []Draft{{Topic: "t"}}, nil); !errors.Is(err, errPayloadType) && !errors.Is(err, errTemplate) {
+		if _, err := w.insert(t.Context(), []Draft{{Topic: "t"}}, nil); !errors.Is(err, ErrPayloadType) && !errors.Is(err, ErrTemplate) {
 			t.Errorf("%+v: %v", w, err)
 		}
 	}

@@ -11,7 +11,8 @@ import (
 	"github.com/jackc/pglogrepl"
 )
 
-var errPosition = errors.New("want <slot>@<system identifier> <commit LSN> <index>")
+// ErrPosition is the error of a malformed position.
+var ErrPosition = errors.New("want <slot>@<system identifier> <commit LSN> <index>")
 
 // Origin is where positions come from: a slot, and the system identifier of its cluster. Positions of different origins
 // cannot be compared.
@@ -69,7 +70,7 @@ func ParsePosition(s string) (Origin, Position, error) {
 	lo, err2 := strconv.ParseUint(low, 16, 32)
 	i, err3 := strconv.ParseUint(index, 10, 32)
 	if !ok1 || !ok2 || !ok3 || !ok4 || slot == "" || system == "" || errors.Join(err1, err2, err3) != nil {
-		return Origin{}, Position{}, fmt.Errorf("position %q: %w", s, errPosition)
+		return Origin{}, Position{}, fmt.Errorf("position %q: %w", s, ErrPosition)
 	}
 	return Origin{Slot: slot, System: system}, Position{CommitLSN: pglogrepl.LSN(hi<<32 | lo), Index: uint32(i)}, nil
 }

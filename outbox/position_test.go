@@ -51,7 +51,7 @@ func TestParsePosition_Errors(t *testing.T) {
 		" s@1 0/0 1", "s@1  0/0 1", "s@1 00 1", "s@1 / 1", "s@1 0/ 1", "s@1 /0 1", "s@1 0/0/0 1", "s@1 G/0 1", "s@1 0/100000000 1",
 		"s@1 100000000/0 1", "s@1 -1/0 1", "s@1 0x1/0 1", "s@1 1_0/0 1", "s 0/0 1", "@1 0/0 1", "s@ 0/0 1", "@ 0/0 1", "0/0 1", "s@1\t0/0\t1",
 	} {
-		if origin, position, err := ParsePosition(text); !errors.Is(err, errPosition) || origin != (Origin{}) || position != (Position{}) {
+		if origin, position, err := ParsePosition(text); !errors.Is(err, ErrPosition) || origin != (Origin{}) || position != (Position{}) {
 			t.Errorf("%q parsed as %v %v, %v", text, origin, position, err)
 		}
 	}

@@ -12,11 +12,12 @@ import (
 // DefaultTemplate is the subject template of a relay that is given none.
 const DefaultTemplate = "outbox.{topic}"
 
-// maxSubjectBytes is the longest subject. NATS closes the connection when a whole protocol line has more than 4096 bytes,
+// MaxSubjectBytes is the longest subject. NATS closes the connection when a whole protocol line has more than 4096 bytes,
 // and would do so at each attempt. A subject of more than a few dozen bytes is a mistake anyway.
-const maxSubjectBytes = 1024
+const MaxSubjectBytes = 1024
 
-var errTemplate = errors.New("want a subject with {column} in it, like " + DefaultTemplate)
+// ErrTemplate is the error of a subject template that cannot be used.
+var ErrTemplate = errors.New("want a subject with {column} in it, like " + DefaultTemplate)
 
 // Template makes the subject of a row from constant text and columns. Make one with ParseTemplate.
 type Template struct {
@@ -35,14 +36,14 @@ func ParseTemplate(s string) (Template, error) {
 	t := Template{text: s}
 	var ok bool
 	if t.parts, ok = parseParts(s); !ok || len(t.Columns()) == 0 {
-		return Template{}, fmt.Errorf("subject template %q: %w", s, errTemplate)
+		return Template{}, fmt.Errorf("subject template %q: %w", s, ErrTemplate)
 	}
 	example := "" // a subject with an x for each column: its faults are those of every subject
 	for _, p := range t.parts {
 		example += cmp.Or(p.text, "x")
 	}
 	if fault := subjectFault(example); fault != "" {
-		return Template{}, fmt.Errorf("subject template %q: %s: %w", s, fault, errTemplate)
+		return Template{}, fmt.Errorf("subject template %q: %s: %w", s, fault, ErrTemplate)
 	}
 	return t, nil
 }
@@ -123,8 +124,8 @@ func subjectFault(s string) string {
 	switch {
 	case s == "":
 		return "the subject is empty"
-	case len(s) > maxSubjectBytes:
-		return fmt.Sprintf("the subject has %d bytes, over the limit of %d", len(s), maxSubjectBytes)
+	case len(s) > MaxSubjectBytes:
+		return fmt.Sprintf("the subject has %d bytes, over the limit of %d", len(s), MaxSubjectBytes)
 	case strings.HasPrefix(s, "$"), s == "_INBOX", strings.HasPrefix(s, "_INBOX."):
 		return "the subject starts with $ or _INBOX, which belong to NATS itself"
 	case !utf8.ValidString(s):

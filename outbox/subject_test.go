@@ -24,9 +24,9 @@ func TestDecoder_InvalidSubjects(t *testing.T) {
 		{"a\x7fb", true, true},
 		{"_INBOXES.x", true, true},
 		{"Outbox.{topic}", true, true},
-		{strings.Repeat("a", maxSubjectBytes-len("outbox.")), true, true},
-		{strings.Repeat("a", maxSubjectBytes), true, false},
-		{strings.Repeat("a", maxSubjectBytes+1), false, false},
+		{strings.Repeat("a", MaxSubjectBytes-len("outbox.")), true, true},
+		{strings.Repeat("a", MaxSubjectBytes), true, false},
+		{strings.Repeat("a", MaxSubjectBytes+1), false, false},
 
 		{"a b", false, false},
 		{"a\nb", false, false},
@@ -127,9 +127,9 @@ func TestParseTemplate(t *testing.T) {
 	for _, text := range []string{
 		"", "outbox", "outbox.", "{}", "o.{}", "o.{topic", "o.topic}", "o.{to{pic}", "o.{topic}}", "}{topic}", "{{topic}}",
 		".{topic}", "{topic}.", "a..{topic}", "a b.{topic}", "a.\n{topic}", "*.{topic}", "{topic}.>", "$JS.{topic}", "_INBOX.{topic}",
-		"a\x00.{topic}", "\xff.{topic}", strings.Repeat("a", maxSubjectBytes) + ".{topic}",
+		"a\x00.{topic}", "\xff.{topic}", strings.Repeat("a", MaxSubjectBytes) + ".{topic}",
 	} {
-		if template, err := ParseTemplate(text); !errors.Is(err, errTemplate) {
+		if template, err := ParseTemplate(text); !errors.Is(err, ErrTemplate) {
 			t.Errorf("%.60q is the template %v, %v", text, template, err)
 		}
 	}
@@ -178,7 +178,7 @@ func FuzzSubject(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text, topic string) {
 		template, err := ParseTemplate(text)
 		if err != nil {
-			if !errors.Is(err, errTemplate) {
+			if !errors.Is(err, ErrTemplate) {
 				t.Fatal(err)
 			}
 			template = mustTemplate(t, DefaultTemplate)
@@ -202,7 +202,7 @@ func FuzzSubject(f *testing.F) {
 		if ev.Subject != rendered {
 			t.Fatalf("%q with %q is %q, want %q", template, topic, ev.Subject, rendered)
 		}
-		legal := topic != "" && utf8.ValidString(rendered) && len(rendered) <= maxSubjectBytes &&
+		legal := topic != "" && utf8.ValidString(rendered) && len(rendered) <= MaxSubjectBytes &&
 			!strings.ContainsAny(rendered, " \t\r\n\f\v\x00") && rendered[0] != '$'
 		tokens := strings.Split(rendered, ".")
 		legal = legal && tokens[0] != "_INBOX" && !slices.Contains(tokens, "") && !slices.Contains(tokens, "*") && !slices.Contains(tokens, ">")
