@@ -110,7 +110,8 @@ func (c *conditions) subject(t Template) {
 			continue
 		}
 		c.add("%s IS NOT NULL", c.name(column))
-		if name == ColumnTopic {
+		inner := slices.ContainsFunc(t.parts[:len(t.parts)-1], func(p templatePart) bool { return p.column == name })
+		if name == ColumnTopic || !inner {
 			c.add("%s <> ''", c.text(column))
 		} else {
 			c.add("%s ~ '^[^.]+$'", c.text(column))

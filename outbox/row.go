@@ -143,12 +143,13 @@ const maxOriginBytes = 63 + 1 + 20
 
 func (w *Writer) subject(d *Draft) (text, fault string) {
 	subject := make([]byte, 0, 64)
-	for _, p := range w.Template.parts {
+	parts := w.Template.parts
+	for i, p := range parts {
 		subject = append(subject, p.text...)
 		if p.column != "" {
 			value, _ := w.column(d, p.column)
 			subject = append(subject, value...)
-			fault = cmp.Or(fault, tokenFault(p.column, value))
+			fault = cmp.Or(fault, tokenFault(p.column, i == len(parts)-1, value))
 		}
 	}
 	return string(subject), fault

@@ -101,19 +101,22 @@ func (t Template) Prefix() string {
 	return ""
 }
 
-// tokenFault returns why a column's value cannot be part of a subject, or "". Only the topic may have dots: with a dot in
-// another column a writer could publish to the subject of somebody else.
-func tokenFault[T string | []byte](column string, value T) string {
+// tokenFault returns why a column's value cannot be part of a subject, or "". last means that the column ends the template.
+func tokenFault[T string | []byte](column string, last bool, value T) string {
 	if column == ColumnTopic {
 		return ""
 	}
+	if len(value) == 0 {
+		return fmt.Sprintf("its column %q is NULL or empty, but part of the subject", column)
+	}
+	if last {
+		return ""
+	}
+	// A dot would shift the tokens that follow, so a writer could publish to the subject of somebody else.
 	for i := range len(value) {
 		if value[i] == '.' {
 			return fmt.Sprintf("its column %q has a dot, but is one token of the subject", column)
 		}
-	}
-	if len(value) == 0 {
-		return fmt.Sprintf("its column %q is NULL or empty, but part of the subject", column)
 	}
 	return ""
 }
@@ -149,13 +152,13 @@ func subjectFault(s string) string {
 func (d *Decoder) subject(ev *Event) string {
 	d.scratch = d.scratch[:0]
 	fault := ""
-	for _, p := range d.parts {
+	for i, p := range d.parts {
 		if p.field < 0 {
 			d.scratch = append(d.scratch, p.text...)
 			continue
 		}
 		d.scratch = append(d.scratch, d.cells[p.field]...)
-		fault = cmp.Or(fault, tokenFault(p.column, d.cells[p.field]))
+		fault = cmp.Or(fault, tokenFault(p.column, i == len(d.parts)-1, d.cells[p.field]))
 	}
 	s, ok := d.subjects[string(d.scratch)]
 	if !ok {

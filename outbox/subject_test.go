@@ -138,8 +138,8 @@ func TestParseTemplate(t *testing.T) {
 	}
 }
 
-// TestTemplate_Columns renders several columns. Each of them except the topic is a token or a part of one: with a dot in it
-// a writer could publish to the subject of another.
+// TestTemplate_Columns renders several columns. Each of them except the topic and a final one is a token or a part of one:
+// with a dot in it a writer could publish to the subject of another.
 func TestTemplate_Columns(t *testing.T) {
 	t.Parallel()
 	columns := append(standard(typeText), column{"region", typeText})
@@ -157,7 +157,9 @@ func TestTemplate_Columns(t *testing.T) {
 		{"{region}.{topic}", "$JS", "$JS.t", false},
 		{"o.{region}.{topic}", "*", "o.*.t", false},
 		{"o.{region}{region}.{topic}", "*", "o.**.t", true},
-		{"o.{topic}.{region}", "a.b", "o.t.a.b", false},
+		{"o.{topic}.{region}", "a.b", "o.t.a.b", true},
+		{"o.{topic}.{region}", "a..b", "o.t.a..b", false},
+		{"o.{region}.{topic}", "a.b", "o.a.b.t", false},
 		{"o.{payload}.{id}.{sequence}", "-", "o.p.1.7", true},
 	} {
 		d := newDecoder(t, test.template, columns)
