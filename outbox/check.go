@@ -33,7 +33,7 @@ func CheckSQL(types map[string]string, o CheckOptions) string {
 			c.value(c.text(column))
 		}
 	}
-	for _, h := range o.Layout.headers {
+	for _, h := range o.Layout.headers.all() {
 		if slices.ContainsFunc(h.parts, func(p templatePart) bool { return c.free(o.Layout.named(p.column)) }) {
 			c.value(c.render(h.parts))
 		}
@@ -104,20 +104,21 @@ func (c *conditions) own(column string) bool {
 }
 
 func (c *conditions) subject(t Template) {
+	parts := t.parts.all()
 	for _, name := range t.Columns() {
 		column := c.layout.named(name)
 		if c.own(column) {
 			continue
 		}
 		c.add("%s IS NOT NULL", c.name(column))
-		inner := slices.ContainsFunc(t.parts[:len(t.parts)-1], func(p templatePart) bool { return p.column == name })
+		inner := slices.ContainsFunc(parts[:len(parts)-1], func(p templatePart) bool { return p.column == name })
 		if name == ColumnTopic || !inner {
 			c.add("%s <> ''", c.text(column))
 		} else {
 			c.add("%s ~ '^[^.]+$'", c.text(column))
 		}
 	}
-	subject := c.render(t.parts)
+	subject := c.render(parts)
 	c.add("%s !~ %s", subject, literal(`[`+blanks+"\r\n"+`]|^[$]|^_INBOX([.]|$)|^[.]|[.][.]|[.]$|(^|[.])[*>]([.]|$)`))
 	c.add("octet_length%s <= %d", subject, MaxSubjectBytes)
 }

@@ -79,7 +79,7 @@ func Create(ctx context.Context, conn *pgx.Conn, t Table, o DDLOptions) (existed
 		return existed, err
 	}
 	other := func(column string) bool { return !slices.Contains(Parts(), column) }
-	if l := o.Check.Layout; len(l.columns) > 0 || slices.ContainsFunc(l.Required(), other) {
+	if l := o.Check.Layout; len(l.columns.all()) > 0 || slices.ContainsFunc(l.Required(), other) {
 		return false, fmt.Errorf("%s does not exist, and relay creates no tables with other columns than its own: %w", t, ErrNotOutbox)
 	}
 	if _, err = conn.Exec(ctx, ddl); err == nil {

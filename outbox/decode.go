@@ -89,8 +89,8 @@ func NewDecoder(tables []Table, layout Layout) *Decoder {
 	for i, part := range eventColumns() {
 		d.event[i] = d.need(layout.Column(part))
 	}
-	d.parts = d.needAll(layout.Subject.parts)
-	for _, h := range layout.headers {
+	d.parts = d.needAll(layout.Subject.parts.all())
+	for _, h := range layout.headers.all() {
 		d.headers = append(d.headers, headerTemplate{name: h.name, parts: d.needAll(h.parts)})
 	}
 	d.cells = make([][]byte, len(d.names))

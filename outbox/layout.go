@@ -3,17 +3,19 @@ package outbox
 import (
 	"cmp"
 	"errors"
-	"maps"
 	"slices"
 	"strings"
 )
 
 // Layout tells how the rows of an outbox table become messages. The zero value fits relay's own table.
 type Layout struct {
-	Subject Template          // zero: DefaultTemplate
-	columns map[string]string // the columns of parts that have another name; "": the table has none
-	headers []headerTemplate
+	Subject Template // zero: DefaultTemplate
+	columns list[renamed]
+	headers list[headerTemplate]
 }
+
+// renamed is the column of a part that has another name; "": the table has none.
+type renamed struct{ part, column string }
 
 // headerTemplate makes a message header from constant text and columns. A row with NULL in one of the columns gets no such
 // header.
@@ -33,8 +35,8 @@ func Parts() []string { return append(eventColumns(), ColumnCreatedAt) }
 // DebeziumLayout is the layout of a table for the outbox event router of Debezium.
 func DebeziumLayout() Layout {
 	return Layout{
-		Subject: Template{text: "outbox.event.{topic}", parts: []templatePart{{text: "outbox.event."}, {column: ColumnTopic}}},
-		columns: map[string]string{ColumnTopic: "aggregatetype", ColumnAggregateID: "aggregateid"},
+		Subject: Template{text: "outbox.event.{topic}", parts: listOf(templatePart{text: "outbox.event."}, templatePart{column: ColumnTopic})},
+		columns: listOf(renamed{ColumnTopic, "aggregatetype"}, renamed{ColumnAggregateID, "aggregateid"}),
 	}
 }
 
@@ -44,12 +46,7 @@ func (l Layout) WithColumn(text string) (Layout, error) {
 	if !given || !slices.Contains(Parts(), part) || column == "" && slices.Contains(RequiredColumns(), part) && part != ColumnTopic {
 		return l, ErrLayout
 	}
-	columns := maps.Clone(l.columns)
-	if columns == nil {
-		columns = map[string]string{}
-	}
-	columns[part] = column
-	l.columns = columns
+	l.columns = l.columns.with(renamed{part, column})
 	return l, nil
 }
 
@@ -73,14 +70,16 @@ func (l Layout) WithHeader(text string) (Layout, error) {
 	if fault := valueFault(`the header "`+name+`"`, example.String()); fault != "" {
 		return l, errors.New(fault)
 	}
-	l.headers = append(slices.Clone(l.headers), headerTemplate{name: name, parts: parts})
+	l.headers = l.headers.with(headerTemplate{name: name, parts: parts})
 	return l, nil
 }
 
 // Column returns the table's column for a part of an event, "" if the table has none.
 func (l Layout) Column(part string) string {
-	if column, other := l.columns[part]; other {
-		return column
+	for _, r := range slices.Backward(l.columns.all()) { // the last one given wins
+		if r.part == part {
+			return r.column
+		}
 	}
 	return part
 }
@@ -91,7 +90,7 @@ func (l Layout) named(name string) string { return cmp.Or(l.Column(name), name) 
 // templated returns the names in the templates of subject and headers.
 func (l Layout) templated() []string {
 	all := l.Subject.orDefault().Columns()
-	for _, h := range l.headers {
+	for _, h := range l.headers.all() {
 		for _, p := range h.parts {
 			if p.column != "" {
 				all = append(all, p.column)

@@ -143,7 +143,7 @@ const maxOriginBytes = 63 + 1 + 20
 
 func (w *Writer) subject(d *Draft) (text, fault string) {
 	subject := make([]byte, 0, 64)
-	parts := w.Template.parts
+	parts := w.Template.parts.all()
 	for i, p := range parts {
 		subject = append(subject, p.text...)
 		if p.column != "" {

@@ -21,7 +21,7 @@ var ErrTemplate = errors.New("want a subject with {column} in it, like " + Defau
 
 // Template makes the subject of a row from constant text and columns. Make one with ParseTemplate.
 type Template struct {
-	parts []templatePart
+	parts list[templatePart]
 	text  string
 }
 
@@ -33,13 +33,13 @@ type templatePart struct {
 
 // ParseTemplate reads a template like "orders.{topic}.{aggregate_id}". Its constant text must be legal in a subject.
 func ParseTemplate(s string) (Template, error) {
-	t := Template{text: s}
-	var ok bool
-	if t.parts, ok = parseParts(s); !ok || len(t.Columns()) == 0 {
+	parts, ok := parseParts(s)
+	t := Template{text: s, parts: listOf(parts...)}
+	if !ok || len(t.Columns()) == 0 {
 		return Template{}, fmt.Errorf("subject template %q: %w", s, ErrTemplate)
 	}
 	example := "" // a subject with an x for each column: its faults are those of every subject
-	for _, p := range t.parts {
+	for _, p := range t.parts.all() {
 		example += cmp.Or(p.text, "x")
 	}
 	if fault := subjectFault(example); fault != "" {
@@ -74,7 +74,7 @@ func parseParts(s string) (parts []templatePart, ok bool) {
 // orDefault returns DefaultTemplate for the zero value.
 func (t Template) orDefault() Template {
 	if t.text == "" {
-		return Template{text: DefaultTemplate, parts: []templatePart{{text: "outbox."}, {column: ColumnTopic}}}
+		return Template{text: DefaultTemplate, parts: listOf(templatePart{text: "outbox."}, templatePart{column: ColumnTopic})}
 	}
 	return t
 }
@@ -85,7 +85,7 @@ func (t Template) String() string { return t.text }
 // Columns returns the template's columns, each once.
 func (t Template) Columns() []string {
 	var names []string
-	for _, p := range t.parts {
+	for _, p := range t.parts.all() {
 		if p.column != "" && !slices.Contains(names, p.column) {
 			names = append(names, p.column)
 		}
@@ -95,8 +95,8 @@ func (t Template) Columns() []string {
 
 // Prefix returns the constant text before the first column: "outbox." for "outbox.{topic}".
 func (t Template) Prefix() string {
-	if len(t.parts) > 0 && t.parts[0].column == "" {
-		return t.parts[0].text
+	if parts := t.parts.all(); len(parts) > 0 && parts[0].column == "" {
+		return parts[0].text
 	}
 	return ""
 }
