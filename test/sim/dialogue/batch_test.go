@@ -94,6 +94,13 @@ var batchScripts = []script{
 		x.batch("b1", "a 1", "b 1", "end")
 		x.info()
 	}},
+	{"batch whose duplicate has the place of a foreign message", limits{}, func(x *talk) {
+		x.send("s.a", msgID, "a")
+		x.batch("b1", "a 0", "b 1", "c 2")
+		x.send("s.b")
+		x.batch("b2", "a 3", "d 4")
+		x.info()
+	}},
 	{"batch with a duplicate in the middle", limits{}, func(x *talk) {
 		x.send("s.a", msgID, "b", expected, "0")
 		x.batch("b1", "a 1", "b 2", "c 3", "end")

@@ -136,6 +136,11 @@ var clusterScripts = []struct {
 		x.send("s.a", msgID, "b", expected, "0")
 		x.batch("b1", "a 1", "b 2", "end")
 	}},
+	{"batch with a duplicate of a proposed message", func(x *talk) { x.batch("b1", "a 0", "a 1", "b 1") }},
+	{"batch whose duplicate has the place of a foreign message", func(x *talk) {
+		x.send("s.a", msgID, "a")
+		x.batch("b1", "a 0", "b 1", "c 2")
+	}},
 	{"what is stored is there", func(x *talk) {
 		x.send("s.a", msgID, "a", expected, "0")
 		x.send("s.b", msgID, "b", expected, "1")

@@ -75,7 +75,7 @@ func (s *Server) ingestBatch(c *client, m message, op operation) {
 	}
 }
 
-// batchMessage stores a message of a batch, skips a message whose id is stored already, or ends the batch.
+// batchMessage stores a message of a batch, skips a message whose id is stored or proposed already, or ends the batch.
 func (s *Server) batchMessage(c *client, b *batch, m message) {
 	old, refused := s.judge(m, true)
 	switch {
@@ -85,8 +85,8 @@ func (s *Server) batchMessage(c *client, b *batch, m message) {
 	case old != nil && b.ends && b.size == 1:
 		delete(s.batches, b.id)
 		s.ack(c, m, fmt.Sprintf(`{"stream":%q,"seq":%d,"duplicate":true,"batch":%q,"count":1}`, s.cfg.Stream, old.seq, b.id))
-	case old != nil:
-		s.log.Add("nats", "has %s of %s already, at %d: its batch continues", m.head("Nats-Msg-Id"), c.name, old.seq)
+	case old != nil, refused == inProcess && (!b.ends || b.size > 1):
+		s.log.Add("nats", "has %s of %s already: its batch continues", m.head("Nats-Msg-Id"), c.name)
 		if b.ends {
 			s.endBatch(b)
 		}

@@ -48,6 +48,9 @@ var refusals = map[int]*refusal{
 	10071: {400, 10071, "wrong last sequence: 0"},
 }
 
+// inProcess refuses an id that is proposed and not stored yet.
+var inProcess = &refusal{409, 10158, "duplicate message id is in process"}
+
 // Codes are the possible values of Faults.Code.
 var Codes = []int{10077, 10167, 10023}
 
@@ -78,7 +81,7 @@ func (s *Server) duplicate(id string) (*stored, *refusal) {
 	}
 	for _, p := range s.pending {
 		if p.head("Nats-Msg-Id") == id {
-			return nil, &refusal{409, 10158, "duplicate message id is in process"}
+			return nil, inProcess
 		}
 	}
 	return nil, nil
