@@ -33,6 +33,8 @@ type EpochError struct {
 	rival    rival  // who took the event's place, if that is the fault
 	known    bool   // the stream knows the id already
 	original uint64 // the sequence of the message that has the id; 0: the server did not tell
+	disputed uint64 // the last sequence of a batch whose audit failed
+	stray    bool   // an ack from another JetStream domain
 	cause    error
 }
 
@@ -114,6 +116,7 @@ func (e *EpochError) full() bool {
 // ackParser reads JetStream's answers to messages. Nearly all are acks: one prefix and a number.
 type ackParser struct {
 	stream string
+	domain string // as the stream's server tells it
 	prefix []byte
 }
 
@@ -122,10 +125,10 @@ func newAckParser(stream, domain string) *ackParser {
 	if domain != "" {
 		prefix = fmt.Sprintf(`{"stream":%q,"domain":%q,"seq":`, stream, domain)
 	}
-	return &ackParser{stream: stream, prefix: []byte(prefix)}
+	return &ackParser{stream: stream, domain: domain, prefix: []byte(prefix)}
 }
 
-// parse returns the sequence in an ack. Any other answer ends the epoch.
+// parse returns the sequence in an ack. Any other answer ends the epoch, unless it is stray.
 func (p *ackParser) parse(m *nats.Msg) (uint64, *EpochError) {
 	if rest, ok := bytes.CutPrefix(m.Data, p.prefix); ok {
 		const digits = 19 // any number of 19 digits fits into a uint64; a longer one is left to the decoder below
@@ -144,6 +147,7 @@ func (p *ackParser) parse(m *nats.Msg) (uint64, *EpochError) {
 	var answer struct {
 		Type      string           `json:"type"` // only in reports about a batch
 		Stream    string           `json:"stream"`
+		Domain    string           `json:"domain"`
 		Seq       uint64           `json:"seq"`
 		Duplicate bool             `json:"duplicate"`
 		Error     *stream.APIError `json:"error"`
@@ -156,6 +160,12 @@ func (p *ackParser) parse(m *nats.Msg) (uint64, *EpochError) {
 		return 0, &EpochError{Code: finding.Answer, Text: "something answered that is not JetStream", cause: err}
 	case answer.Error != nil:
 		return 0, &EpochError{Code: finding.Refused, Refusal: answer.Error.ErrCode, Text: answer.Error.Description, cause: answer.Error}
+	case answer.Domain != p.domain: // domains separate names and the API, not subjects
+		return 0, &EpochError{
+			Code: finding.OtherStream, stray: true,
+			Text: fmt.Sprintf("stream %s in JetStream domain %q stores the events of stream %s in domain %q",
+				answer.Stream, answer.Domain, p.stream, p.domain),
+		}
 	case answer.Stream != p.stream:
 		return 0, &EpochError{
 			Code: finding.OtherStream,

@@ -33,13 +33,14 @@ func FuzzAnswer(f *testing.F) {
 			}
 			var twin struct {
 				Stream    string
+				Domain    string
 				Seq       uint64
 				Duplicate bool
 				Error     any
 			}
 			plain := zeros.ReplaceAll(data, []byte(":$1")) // JSON has no 07, and nobody sends it
 			err := json.Unmarshal(plain, &twin)
-			if err != nil || twin.Stream != "S" || twin.Seq != seq || twin.Duplicate || twin.Error != nil {
+			if err != nil || twin.Stream != "S" || twin.Domain != domain || twin.Seq != seq || twin.Duplicate || twin.Error != nil {
 				t.Errorf("%q counts as stored at %d: %+v, %v", data, seq, twin, err)
 			}
 		}

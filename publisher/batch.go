@@ -14,7 +14,7 @@ import (
 // batches writes the reply subjects of an epoch's messages where the stream takes fast-ingest batches. An epoch sends
 // the pending events as one batch. The server stops at the first message that it cannot store, so nothing can be stored
 // behind a gap, whoever else writes. One batch is in flight at a time, and it has one ack, with the sequence of its
-// last message. That is the predicted one only if each message of the batch is at its own place.
+// last message. The predicted sequence proves the place of that message; for the others see claim.
 //
 // The last message of a batch is marked as the last. The protocol also has a separate message that ends a batch, but
 // only the stream's leader sees that message: the other servers keep the batch open for ten seconds, and a server that

@@ -26,6 +26,9 @@ func (p *Publisher) Resume(confirmed pglogrepl.LSN) *Resume {
 		acked: p.acked, anchor: p.anchor, heard: p.progress,
 		pending: map[stream.Key]uint64{}, room: p.cfg.Tail - len(p.tail.ids), read: p.window.read,
 	}
+	if p.suspect != 0 {
+		r.disputed = p.ended.failed.Load().disputed
+	}
 	if p.tail.next != 0 { // the rest of the tail has not been compared with any event
 		r.from = p.tail.next
 	}
@@ -112,7 +115,8 @@ func (p *Publisher) beginEpoch(s stream.State) error {
 	if p.lost >= mostLost {
 		base = anyPlace
 	}
-	epoch, err := newEpoch(p.link, base, p.originText, batchBytes, p.parser, p.wake)
+	reader := &stream.Reader{Conn: p.link.nc, Domain: p.cfg.Conn.JSDomain, Stream: s}
+	epoch, err := newEpoch(p.link, base, p.originText, batchBytes, reader, p.wake)
 	if err != nil {
 		p.link.dead.Store(true)
 		return &finding.Error{Code: finding.Connection, Err: &EpochError{Code: finding.Connection, Text: err.Error(), cause: err}}

@@ -2,7 +2,6 @@ package publisher
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -13,46 +12,6 @@ import (
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/stream"
 )
-
-// link is one connection to NATS. Its handlers run on goroutines of the client library and reach the epoch that uses it
-// through an atomic pointer.
-type link struct {
-	nc    *nats.Conn
-	epoch atomic.Pointer[epoch]
-	dead  atomic.Bool
-}
-
-func dialLink(ctx context.Context, cfg stream.ConnConfig) (*link, error) {
-	l := &link{}
-	// outbox.Event.Check has checked subjects and headers by stricter rules.
-	nc, err := stream.Dial(ctx, cfg, nats.SkipSubjectValidation(),
-		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { l.fault(err) }),
-		nats.DisconnectErrHandler(func(_ *nats.Conn, err error) { l.fault(err) }),
-		nats.ClosedHandler(func(*nats.Conn) { l.fault(nats.ErrConnectionClosed) }))
-	if err != nil {
-		return nil, err
-	}
-	l.nc = nc
-	return l, nil
-}
-
-// fault takes an error of the connection. Unless the server only refused a subject, messages may be lost on the way,
-// and the connection is not used again.
-func (l *link) fault(err error) {
-	code := finding.Connection
-	switch {
-	case errors.Is(err, nats.ErrPermissionViolation):
-		code = finding.Permission
-	default:
-		l.dead.Store(true)
-	}
-	if err == nil {
-		err = nats.ErrConnectionClosed
-	}
-	if e := l.epoch.Load(); e != nil {
-		e.fail(&EpochError{Code: code, Text: err.Error(), cause: err})
-	}
-}
 
 // epoch is one unbroken run of publishing on one connection, from the stream's last sequence L. The fields up to heard
 // belong to the loop. Answers arrive on a goroutine of the client library, which only moves the counters further down.
@@ -65,8 +24,13 @@ type epoch struct {
 	sent    uint64   // messages
 	asked   uint64   // answers that the server owes for them
 	counted uint64   // acked messages that the loop has taken out of the window
+	probed  uint64   // events up to this ordinal were read before the last batch was sent
+	claims  []claim  // of the open batch
+	warned  bool     // the log has stray
 	heard   uint64   // answers that the loop knew of when it last looked
 
+	reader *stream.Reader
+	cancel context.CancelFunc // ends an audit
 	parser *ackParser
 	wake   func()
 	wakeAt atomic.Uint64 // wake the loop when so many messages are acked
@@ -74,9 +38,12 @@ type epoch struct {
 	// acked counts the messages that were acked in order, each at its predicted sequence. It never moves once failed is
 	// set.
 	acked    atomic.Uint64
-	due      atomic.Uint64 // the value of acked after the ack of the batch in flight
-	answered atomic.Uint64 // acks and refusals, out of asked
-	reports  atomic.Uint64 // reports about the progress of a batch
+	placed   atomic.Uint64              // like acked, but moves before the audit of a batch
+	unproven atomic.Pointer[[]claim]    // of the batch in flight
+	stray    atomic.Pointer[EpochError] // the first ack from another JetStream domain
+	due      atomic.Uint64              // the value of acked after the ack of the batch in flight
+	answered atomic.Uint64              // acks and refusals, out of asked
+	reports  atomic.Uint64              // reports about the progress of a batch
 	failed   atomic.Pointer[EpochError]
 	done     uint64 // the last batch that had its answer; only receive uses it
 
@@ -90,9 +57,10 @@ const never = ^uint64(0)
 // L.
 const anyPlace = ^uint64(0)
 
-// newEpoch begins an epoch. batchBytes bounds a batch; 0: the stream takes none.
-func newEpoch(l *link, base uint64, origin string, batchBytes int, parser *ackParser, wake func()) (*epoch, error) {
-	e := &epoch{link: l, base: base, parser: parser, wake: wake}
+// newEpoch begins an epoch in the stream of r. batchBytes bounds a batch; 0: the stream takes none.
+func newEpoch(l *link, base uint64, origin string, batchBytes int, r *stream.Reader, wake func()) (*epoch, error) {
+	ctx, cancel := context.WithCancel(context.Background())
+	e := &epoch{link: l, base: base, reader: r, cancel: cancel, parser: newAckParser(r.Stream.Name, r.Stream.Domain), wake: wake}
 	e.wakeAt.Store(never)
 	inbox := l.nc.NewInbox() // of this epoch alone: answers to an earlier epoch cannot arrive here
 	answers := inbox
@@ -100,11 +68,12 @@ func newEpoch(l *link, base uint64, origin string, batchBytes int, parser *ackPa
 		e.batches = newBatches(inbox, batchBytes)
 		answers = inbox + ".>"
 	}
-	sub, err := l.nc.Subscribe(answers, e.receive)
+	sub, err := l.nc.Subscribe(answers, func(m *nats.Msg) { e.receive(ctx, m) })
 	if err == nil {
 		err = sub.SetPendingLimits(-1, -1)
 	}
 	if err != nil {
+		cancel()
 		return nil, fmt.Errorf("subscribe to the answers: %w", err)
 	}
 	e.sub = sub
@@ -119,16 +88,17 @@ func newEpoch(l *link, base uint64, origin string, batchBytes int, parser *ackPa
 // room reports whether a message may be sent now. At first one message is in flight, then twice as many at each turn:
 // so a wrong base costs one refusal, and a full stream refuses few messages.
 func (e *epoch) room() bool {
-	flight := e.sent - e.counted
 	if e.batches != nil {
-		return flight == 0 || e.batches.size > 0
+		return e.placed.Load() == e.sent || e.batches.size > 0
 	}
-	return flight <= e.counted
+	return e.sent-e.counted <= e.counted
 }
 
-// follows reports whether the batch has room for a message behind this event.
-func (e *epoch) follows(ev *outbox.Event) bool {
-	return e.batches != nil && e.batches.room(ev, e.counted+1)
+// follows reports whether the batch may have a message behind the event with this ordinal. An event that is newer than
+// the last batch goes alone: another writer may have used its id since, and only a batch of one reports a duplicate
+// before later events are stored.
+func (e *epoch) follows(ev *outbox.Event, ordinal uint64) bool {
+	return e.batches != nil && (e.batches.size > 0 || ordinal <= e.probed) && e.batches.room(ev, e.placed.Load()+1)
 }
 
 // send publishes an event at the next predicted sequence. last ends the batch; without batches it is true for each
@@ -145,7 +115,7 @@ func (e *epoch) send(ev *outbox.Event, last bool) error {
 		m.Reply = e.batches.next(last)
 	}
 	if last {
-		e.due.Store(e.sent + 1)
+		e.await(e.sent + 1)
 	}
 	if err := e.link.nc.PublishMsg(m); err != nil {
 		return publishError(err, ev)
@@ -160,13 +130,22 @@ func (e *epoch) send(ev *outbox.Event, last bool) error {
 	return nil
 }
 
+// await tells receive what the next ack of a batch stands for. Call it before the end of the batch is sent.
+func (e *epoch) await(due uint64) {
+	if len(e.claims) > 0 {
+		e.unproven.Store(new(e.claims))
+		e.claims = nil
+	}
+	e.due.Store(due)
+}
+
 // flush ends an open batch whose next message could not be sent.
 func (e *epoch) flush() error {
 	if e.batches == nil || e.batches.size == 0 {
 		return nil
 	}
 	e.batches.size = 0
-	e.due.Store(e.sent)
+	e.await(e.sent)
 	e.asked++
 	return e.ask()
 }
@@ -187,15 +166,23 @@ func (e *epoch) progressed() bool {
 }
 
 // receive takes an answer of the server, on a goroutine of the client library.
-func (e *epoch) receive(m *nats.Msg) {
+func (e *epoch) receive(ctx context.Context, m *nats.Msg) {
+	if underway(m.Data) {
+		e.reports.Add(1)
+		return
+	}
+	seq, failure := e.parser.parse(m)
+	if failure != nil && failure.stray { // no answer of this stream, which may still give one
+		if e.stray.CompareAndSwap(nil, failure) {
+			e.wake()
+		}
+		return
+	}
 	acked := e.acked.Load()
 	next := acked + 1
 	if e.batches != nil {
 		batch := e.batches.of(m.Subject)
 		switch {
-		case underway(m.Data):
-			e.reports.Add(1)
-			return
 		case batch <= e.done: // a second answer: the epoch asked more than once
 			return
 		case !premature(m.Data):
@@ -203,7 +190,6 @@ func (e *epoch) receive(m *nats.Msg) {
 		}
 		next = e.due.Load()
 	}
-	seq, failure := e.parser.parse(m)
 	if failure == nil && e.base == anyPlace { // the loop does not look at base before it knows of this ack
 		e.base = seq - next
 	}
@@ -213,7 +199,7 @@ func (e *epoch) receive(m *nats.Msg) {
 			Text: fmt.Sprintf("stored at sequence %d, predicted was %d", seq, e.base+next),
 		}
 	}
-	if failure == nil && e.failed.Load() == nil {
+	if failure == nil && e.prove(ctx, next) {
 		acked = next
 		e.acked.Store(acked)
 	}
@@ -227,6 +213,17 @@ func (e *epoch) receive(m *nats.Msg) {
 		e.wakeAt.Store(never)
 		e.wake()
 	}
+}
+
+// prove reports whether the predicted ack of message n counts. The loop sends the next batch while this one is audited.
+func (e *epoch) prove(ctx context.Context, n uint64) bool {
+	claims := e.unproven.Swap(nil)
+	e.placed.Store(n)
+	if claims != nil {
+		e.wake()
+		e.audit(ctx, *claims, e.base+n)
+	}
+	return e.failed.Load() == nil
 }
 
 func (e *epoch) fail(failure *EpochError) {
@@ -276,4 +273,7 @@ func (e *epoch) still() bool {
 }
 
 // end detaches the epoch from its connection. Answers still arrive until the epoch has settled.
-func (e *epoch) end() { e.link.epoch.CompareAndSwap(e, nil) }
+func (e *epoch) end() {
+	e.cancel()
+	e.link.epoch.CompareAndSwap(e, nil)
+}

@@ -31,7 +31,7 @@ func TestSettleTakesTheAnswersThatAreOut(t *testing.T) {
 	}
 	t.Cleanup(l.nc.Close)
 	woken := make(chan struct{}, 10)
-	e, err := newEpoch(l, 0, testOrigin.String(), 0, newAckParser("S", ""), func() { woken <- struct{}{} })
+	e, err := newEpoch(l, 0, testOrigin.String(), 0, &stream.Reader{Stream: stream.State{Name: "S"}}, func() { woken <- struct{}{} })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,7 +83,7 @@ func TestSettleWaitsOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(l.nc.Close)
-	e, err := newEpoch(l, 0, testOrigin.String(), 0, newAckParser("S", ""), func() {})
+	e, err := newEpoch(l, 0, testOrigin.String(), 0, &stream.Reader{Stream: stream.State{Name: "S"}}, func() {})
 	if err != nil {
 		t.Fatal(err)
 	}

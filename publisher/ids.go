@@ -42,6 +42,8 @@ type identity struct {
 
 func identityOf(ev *outbox.Event) identity { return identity{ev.Position, ev.CommitTime.UnixMicro()} }
 
+func identityIn(m *stream.Message) identity { return identity{m.Position, m.CommittedAt.UnixMicro()} }
+
 // passed forgets the ids that PostgreSQL will not send again in this session: it sends events in the order of their
 // positions.
 func (t *tail) passed(p outbox.Position) {

@@ -101,7 +101,7 @@ type Publisher struct {
 	rules      stream.Rules
 	checked    uint64 // events up to this ordinal obey the rules
 	judged     uint64 // events up to this ordinal were read before relay asked for the rules
-	parser     *ackParser
+	scope      auditScope
 
 	link     *link
 	epoch    *epoch
@@ -130,10 +130,7 @@ func New(cfg Config, log *slog.Logger) *Publisher {
 	if cfg.Tail == 0 {
 		cfg.Tail = DefaultTail
 	}
-	return &Publisher{
-		cfg: cfg, log: log, window: newWindow(cfg.Window, cfg.WindowBytes),
-		parser: newAckParser(cfg.Stream, cfg.Conn.JSDomain),
-	}
+	return &Publisher{cfg: cfg, log: log, window: newWindow(cfg.Window, cfg.WindowBytes)}
 }
 
 // Begin starts a session with an empty window: PostgreSQL sends again what is not confirmed. The publisher calls wake,

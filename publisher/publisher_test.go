@@ -1,6 +1,7 @@
 package publisher
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -172,16 +173,17 @@ func TestStreamFullIsWaitedFor(t *testing.T) {
 		events, ids := series(1, 6)
 		d.read(events...)
 		now := time.Now()
-		for d.p.Stored() < 3 {
-			if err := d.p.Collect(now); err != nil {
-				t.Fatal(err)
-			}
+		var end *EpochError
+		for !errors.As(d.p.Collect(now), &end) {
 			if err := d.p.Publish(now); err != nil {
 				t.Fatal(err)
 			}
 			if d.p.WakeWhen() {
 				<-d.awake
 			}
+		}
+		if !end.full() || d.p.Stored() != 3 {
+			t.Fatalf("%d events are stored, want 3; the epoch ended with %v", d.p.Stored(), end)
 		}
 		cfg := d.stream.CachedInfo().Config
 		cfg.MaxMsgs = 100

@@ -45,6 +45,7 @@ type Resume struct {
 	session   bool // the first Resume of a session: it reads the whole tail
 	confirmed pglogrepl.LSN
 	before    pglogrepl.LSN // see tailReader
+	disputed  uint64        // see tailReader
 	ended     *epoch
 	link      *link
 	twin      *twin                 // the only question, if it is set: then the tail is not read
@@ -109,7 +110,7 @@ func (r *Resume) reader(l *link, s stream.State) *tailReader {
 	}
 	return &tailReader{
 		Reader: stream.Reader{Conn: l.nc, Domain: r.cfg.Conn.JSDomain, Stream: s, Subjects: subjects},
-		origin: r.origin, confirmed: r.confirmed, before: r.before, room: r.room,
+		origin: r.origin, confirmed: r.confirmed, before: r.before, disputed: r.disputed, room: r.room,
 	}
 }
 

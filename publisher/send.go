@@ -51,13 +51,7 @@ func (p *Publisher) send(e *epoch, now time.Time) error {
 		}
 		err := p.check(w.sent + 1)
 		if err == nil {
-			if e.sent == e.counted {
-				p.progress = now
-			}
-			err = e.send(&s.event, !e.follows(&s.event) || !p.sendable(w.sent+2))
-			if poison, is := errors.AsType[*outbox.PoisonError](err); is {
-				err = p.reject(w.sent+1, poison.Reason)
-			}
+			err = p.sendEvent(e, w.sent+1, now)
 		}
 		switch {
 		case err == nil:
@@ -72,6 +66,25 @@ func (p *Publisher) send(e *epoch, now time.Time) error {
 		}
 	}
 	return nil
+}
+
+// sendEvent sends the event with this ordinal, which obeys the rules.
+func (p *Publisher) sendEvent(e *epoch, ordinal uint64, now time.Time) error {
+	if e.sent == e.counted {
+		p.progress = now
+	}
+	ev := &p.window.at(ordinal).event
+	last := !e.follows(ev, ordinal) || !p.sendable(ordinal+1)
+	audited := !last && (e.batches.size == 0 || p.scope.covers(ev.Size(), p.window.bytes, now))
+	err := e.send(ev, last)
+	if poison, is := errors.AsType[*outbox.PoisonError](err); is {
+		return p.reject(ordinal, poison.Reason)
+	}
+	if audited && err == nil {
+		e.claims = append(e.claims, claim{e.base + e.sent, ev.ID, identityOf(ev)})
+	}
+	e.probed = p.window.read
+	return err
 }
 
 // sendable reports whether there is an event with this ordinal that can be sent in the same batch as the event before
@@ -134,8 +147,21 @@ func (p *Publisher) Collect(now time.Time) error {
 		e.fail(&EpochError{Code: finding.Timeout, Text: fmt.Sprintf("no answer within %s", p.cfg.AckTimeout)})
 	}
 	p.askAgain(now)
+	if stray := e.stray.Load(); stray != nil && !e.warned {
+		e.warned = true
+		p.log.Warn("a stream in another JetStream domain acks events: its acks do not count",
+			"code", stray.Code, "reason", stray.Text, "fix", stray.fix())
+	}
 	if failure == nil {
 		return nil
+	}
+	return p.abort(e, failure, now)
+}
+
+// abort ends an epoch that has failed, and returns the error of Collect.
+func (p *Publisher) abort(e *epoch, failure *EpochError, now time.Time) error {
+	if failure.taken() || failure.known {
+		p.scope.contended = now.Add(contendedFor)
 	}
 	report := *failure
 	if e.counted == 0 { // else the rival may have gone since

@@ -16,6 +16,7 @@ type tailReader struct {
 	origin    outbox.Origin
 	confirmed pglogrepl.LSN
 	before    pglogrepl.LSN // the events of a repair committed before this LSN; 0: this is no repair
+	disputed  uint64        // up to this sequence, a message of another writer may have made the server skip a pending event
 	room      int           // for ids
 
 	short bool // the stream begins behind messages that the confirmed LSN may not cover; start sets it
@@ -76,12 +77,11 @@ func (r *tailReader) read(ctx context.Context, from uint64, pending map[stream.K
 		case m.Origin.Repair():
 			t.rival = rivalRepair
 		}
-		if !r.matters(&m) {
-			return true
-		}
-		k, at := stream.KeyOf(m.EventID), place{m.Sequence, identity{m.Position, m.CommittedAt.UnixMicro()}}
+		k, at := stream.KeyOf(m.EventID), place{m.Sequence, identityIn(&m)}
 		ordinal, isPending := pending[k]
 		switch {
+		case !r.matters(&m) && (!isPending || m.Sequence > r.disputed):
+			return true
 		case isPending:
 			found[ordinal] = at
 		case len(t.ids) < r.room:

@@ -52,7 +52,7 @@ func (t *twin) compare(ctx context.Context, r *tailReader) error {
 	if err != nil {
 		return err
 	}
-	if r.own(&m) && (identity{m.Position, m.CommittedAt.UnixMicro()}) == identityOf(&t.event) {
+	if r.own(&m) && identityIn(&m) == identityOf(&t.event) {
 		return nil
 	}
 	if bytes.Equal(m.Payload, t.event.Payload) && (m.Subject == t.event.Subject || r.Stream.SubjectTransform) {

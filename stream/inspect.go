@@ -17,6 +17,7 @@ const BatchAPILevel = 4
 // as the server has it.
 type State struct {
 	Name     string
+	Domain   string // the JetStream domain of the server that answered; empty if it has none
 	Subjects []string
 
 	Storage         string // file or memory
@@ -91,6 +92,7 @@ func InspectNewest(ctx context.Context, nc *nats.Conn, domain, name string) (Sta
 // streamInfo is the server's answer. Enumerations stay strings, so that a new value of a later server is no error.
 type streamInfo struct {
 	Config  streamConfig `json:"config"`
+	Domain  string       `json:"domain"`
 	Created time.Time    `json:"created"`
 	State   struct {
 		Messages uint64    `json:"messages"`
@@ -139,7 +141,7 @@ type streamConfig struct {
 func (i streamInfo) stream() State {
 	c := i.Config
 	s := State{
-		Name: c.Name, Subjects: c.Subjects,
+		Name: c.Name, Domain: i.Domain, Subjects: c.Subjects,
 		Storage: c.Storage, Retention: c.Retention, Discard: c.Discard, PersistMode: c.PersistMode,
 		Replicas: c.Replicas, DuplicateWindow: c.DuplicateWindow,
 		MaxMsgs: c.MaxMsgs, MaxBytes: c.MaxBytes, MaxAge: c.MaxAge, MaxMsgSize: c.MaxMsgSize,

@@ -1,0 +1,52 @@
+package publisher
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/stream"
+)
+
+// link is one connection to NATS. Its handlers run on goroutines of the client library and reach the epoch that uses it
+// through an atomic pointer.
+type link struct {
+	nc    *nats.Conn
+	epoch atomic.Pointer[epoch]
+	dead  atomic.Bool
+}
+
+func dialLink(ctx context.Context, cfg stream.ConnConfig) (*link, error) {
+	l := &link{}
+	// outbox.Event.Check has checked subjects and headers by stricter rules.
+	nc, err := stream.Dial(ctx, cfg, nats.SkipSubjectValidation(),
+		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { l.fault(err) }),
+		nats.DisconnectErrHandler(func(_ *nats.Conn, err error) { l.fault(err) }),
+		nats.ClosedHandler(func(*nats.Conn) { l.fault(nats.ErrConnectionClosed) }))
+	if err != nil {
+		return nil, err
+	}
+	l.nc = nc
+	return l, nil
+}
+
+// fault takes an error of the connection. Unless the server only refused a subject, messages may be lost on the way,
+// and the connection is not used again.
+func (l *link) fault(err error) {
+	code := finding.Connection
+	switch {
+	case errors.Is(err, nats.ErrPermissionViolation):
+		code = finding.Permission
+	default:
+		l.dead.Store(true)
+	}
+	if err == nil {
+		err = nats.ErrConnectionClosed
+	}
+	if e := l.epoch.Load(); e != nil {
+		e.fail(&EpochError{Code: code, Text: err.Error(), cause: err})
+	}
+}
