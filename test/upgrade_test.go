@@ -2,12 +2,12 @@ package test
 
 import (
 	"archive/zip"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -18,24 +18,32 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-// oldVersion is the commit to upgrade from: the first whose relay sends batches. Those before it work beside the present
-// one, too.
-const oldVersion = "21fb3a11ddfd6b9061b4393ea97676ded11f8f6b"
-
+// TestUpgrade builds each release that test/compat has recorded, and upgrades from it.
 func TestUpgrade(t *testing.T) {
 	sandbox.Long(t)
 	t.Parallel()
-	old := relayOf(t, oldVersion)
-	for name, stream := range map[string]func(*jetstream.StreamConfig){"in batches": batched, "one by one": window100ms} {
-		t.Run(name, func(t *testing.T) {
+	records, err := filepath.Glob("compat/testdata/*.txt")
+	if err != nil || len(records) == 0 {
+		t.Fatalf("no release is recorded: %v", err)
+	}
+	present := buildPrograms(t, "..")
+	for _, record := range records {
+		release := strings.TrimSuffix(filepath.Base(record), ".txt")
+		t.Run(release, func(t *testing.T) {
 			t.Parallel()
-			upgradeAndBack(t, oldWorld(t, old, stream), old)
+			old := buildPrograms(t, sourceOf(t, release))
+			for name, stream := range map[string]func(*jetstream.StreamConfig){"in batches": batched, "one by one": window100ms} {
+				t.Run(name, func(t *testing.T) {
+					t.Parallel()
+					upgradeAndBack(t, oldWorld(t, old.relay, stream), old.relay)
+				})
+			}
+			t.Run("data", func(t *testing.T) {
+				t.Parallel()
+				inheritsData(t, old, present)
+			})
 		})
 	}
-	t.Run("interface", func(t *testing.T) {
-		t.Parallel()
-		keepsInterface(t, oldWorld(t, old, batched), old)
-	})
 }
 
 // oldWorld has a table and a slot that an old version has made.
@@ -108,68 +116,48 @@ func upgradeAndBack(t *testing.T, w *harness.World, old string) {
 	}
 }
 
-// keepsInterface fails the test unless the present version has all commands, flags, variables, JSON keys and metrics of an
-// old one.
-func keepsInterface(t *testing.T, w *harness.World, old string) {
-	commands := regexp.MustCompile(`(?m)^  ([a-z]+(?: [a-z]+)?)  `).FindAllStringSubmatch(output(t, w, old, "help"), -1)
-	if len(commands) < 10 {
-		t.Fatalf("the old version has the commands %q", commands)
-	}
-	settings := regexp.MustCompile(`--[a-z][a-z-]+|\$[A-Z_]+`)
-	answers := regexp.MustCompile(`(?m)"[a-z_]+":|^relay_[a-z_]+`)
-	names := [2]map[string][]string{{}, {}} // what each version names, and where
-	for i, version := range []string{old, ""} {
-		for _, c := range commands {
-			names[i][c[1]] = settings.FindAllString(output(t, w, version, append(strings.Fields(c[1]), "--help")...), -1)
-		}
-		leader := w.StartProgram(version, "run", "--listen=127.0.0.1:0")
-		leads(t, leader)
-		insert(w, i+1, i+1)
-		w.WaitCount(i + 1)
-		w.WaitConfirmed()
-		ask := asks(t, leader.Log)
-		for _, path := range []string{"/status", "/metrics"} {
-			_, text := ask(path)
-			names[i][path] = answers.FindAllString(text, -1)
-		}
-		names[i]["status --json"] = answers.FindAllString(output(t, w, version, "status", "--json", "--relay="), -1)
-		names[i]["doctor --json"] = answers.FindAllString(output(t, w, version, "doctor", "--json"), -1)
-		stopped(t, leader)
-	}
-	for where, before := range names[0] {
-		if len(before) == 0 {
-			t.Errorf("%s: the old version names nothing", where)
-		}
-		for _, name := range before {
-			if !slices.Contains(names[1][where], name) {
-				t.Errorf("%s no longer has %s", where, name)
-			}
-		}
-	}
+// programs are the paths of relay and of testdata/service, built from one version.
+type programs struct{ relay, service string }
+
+func buildPrograms(t *testing.T, source string) programs {
+	t.Helper()
+	dir := t.TempDir()
+	execute(t, source, "go", "build", "-ldflags=-s", "-o", dir, ".", "./test/testdata/service")
+	return programs{filepath.Join(dir, "relay"), filepath.Join(dir, "service")}
 }
 
-// relayOf builds the relay of a commit and returns its path. The test needs a whole clone, and the modules of that commit.
-func relayOf(t *testing.T, commit string) string {
+func execute(t *testing.T, dir, name string, args ...string) string {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), name, args...)
+	cmd.Dir = dir
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s", cmd, err, out)
+	}
+	return string(out)
+}
+
+// sourceOf unpacks a release, with today's testdata/service. Without the release in the clone the test is skipped, but not
+// in CI.
+func sourceOf(t *testing.T, release string) string {
 	t.Helper()
 	source := filepath.Join(t.TempDir(), "source")
-	run := func(otherwise func(string, ...any), dir, name string, args ...string) {
-		t.Helper()
-		cmd := exec.CommandContext(t.Context(), name, args...)
-		cmd.Dir = dir
-		if out, err := cmd.CombinedOutput(); err != nil {
-			otherwise("the relay of an earlier commit: %s: %v\n%s", cmd, err, out)
+	git := exec.CommandContext(t.Context(), "git", "-C", "..", "archive", "--format=zip", "--output="+source+".zip", release, ":!test")
+	if out, err := git.CombinedOutput(); err != nil {
+		end := t.Skipf
+		if os.Getenv("CI") == "true" {
+			end = t.Fatalf
 		}
+		end("release %s needs a clone with history (git fetch --unshallow --tags): %v\n%s", release, err, out)
 	}
-	run(t.Skipf, "..", "git", "archive", "--format=zip", "--output="+source+".zip", commit)
 	archive, err := zip.OpenReader(source + ".zip")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = archive.Close() }()
-	if err := os.CopyFS(source, archive); err != nil {
+	defer archive.Close()
+	service := filepath.Join(source, "test/testdata/service")
+	if err := errors.Join(os.CopyFS(source, archive), os.CopyFS(service, os.DirFS("testdata/service"))); err != nil {
 		t.Fatal(err)
 	}
-	run(t.Skipf, source, "go", "mod", "download")
-	run(t.Fatalf, source, "go", "build", "-trimpath", "-o", "relay", ".")
-	return filepath.Join(source, "relay")
+	return source
 }
