@@ -40,6 +40,9 @@ func TestRights(t *testing.T) {
 			for _, u := range sandbox.Scale(w.users[1:2], w.users[1:]) { // a missing NATS permission costs a timeout
 				w.lacks(u)
 			}
+			if w.commands[0] == "relay verify" { // it exits with 0 only after the repair
+				slices.Reverse(w.commands)
+			}
 			for _, command := range w.commands {
 				w.enough(command)
 			}
