@@ -28,3 +28,8 @@ const (
 //
 // Deprecated: Use finding.Fix on the error of Run.
 func (e *HaltError) Advice() string { return e.fix() }
+
+// Advice returns what to do.
+//
+// Deprecated: Use finding.Fix.
+func (e *FinalError) Advice() string { return finding.Fix(e.Err) }
