@@ -109,7 +109,7 @@ func newSharedSettings() *sharedSettings {
 
 		stream: add(groupStream, "stream", "OUTBOX", "`name` of the stream"),
 		subject: add(groupSubject, "subject", outbox.DefaultTemplate,
-			"`template` of the subjects, with columns in braces; each column but topic becomes one token"),
+			"`template` of the subjects, with columns in braces; only topic and a column at the end may have dots"),
 
 		json:     add(groupOutput, "json", "", "answer in JSON"),
 		logLevel: add(groupLog, "log-level", "info", "lowest `level` that is logged: debug, info, warn or error"),
