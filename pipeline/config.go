@@ -30,7 +30,8 @@ type Config struct {
 	NATS          stream.ConnConfig
 	Slot          string // unique in the PostgreSQL cluster; default outbox_relay
 
-	// The set-up, in the syntax of the flags with the same names.
+	// The set-up, in the syntax of the flags with the same names. It is stored with the slot: a zero field means the
+	// stored value, or else the default. Columns and Headers that are empty but not nil mean none.
 	Publication string   // default outbox_relay
 	Tables      []string // as in SQL, or "*.outbox" for all schemas; default public.outbox
 	Layout      string   // "debezium" for the table of its outbox event router
@@ -39,6 +40,8 @@ type Config struct {
 	Subject     string   // default outbox.{topic}
 	Stream      string   // default OUTBOX
 	Failover    bool     // create a failover slot (PostgreSQL 17 and later)
+	// ChangeSetup lets Setup, Run and Repair replace the stored set-up even where that can lose or duplicate events.
+	ChangeSetup bool
 
 	Retention    time.Duration // Run deletes delivered rows of this age; 0: never
 	Park         bool          // Run leaves out an event that can never be stored and keeps its row, instead of halting
@@ -50,16 +53,24 @@ type Config struct {
 	Log *slog.Logger // default slog.Default()
 }
 
+func (c Config) setup() setup.Setup {
+	s := setup.Setup{
+		Publication: c.Publication, Tables: append([]string(nil), c.Tables...), Layout: c.Layout,
+		Columns: slices.Clone(c.Columns), Headers: slices.Clone(c.Headers), Subject: c.Subject, Stream: c.Stream,
+	}
+	if c.Failover {
+		s.Failover = new(true)
+	}
+	return s
+}
+
 func (c Config) servers() (servers.Config, error) {
 	database, badURL := servers.ParseDatabase(c.DatabaseURL)
 	if badURL != nil {
 		badURL = errors.New("DatabaseURL is malformed or names an unreadable file (not shown, it may hold a password)")
 	}
 	broker, badNATS := c.NATS.Resolve()
-	s, badSetup := setup.Setup{
-		Publication: c.Publication, Tables: slices.Clone(c.Tables), Layout: c.Layout, Columns: slices.Clone(c.Columns),
-		Headers: slices.Clone(c.Headers), Subject: c.Subject, Stream: c.Stream, Failover: c.Failover,
-	}.Apply(servers.Config{
+	s, badSetup := c.setup().Apply(servers.Config{
 		Database: database, DatabaseURL: c.DatabaseURL, DatabaseGiven: c.DatabaseURL != "", BeforeConnect: c.BeforeConnect,
 		NATS: broker, Slot: slot.Config{Slot: cmp.Or(c.Slot, slot.DefaultSlot)},
 	})

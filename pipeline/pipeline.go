@@ -21,6 +21,9 @@ import (
 // ErrRunning is returned by Run while another call of Run on the same Pipeline is active.
 var ErrRunning = errors.New("the pipeline is already running")
 
+// ErrSetupConflict means that the Config contradicts the set-up that is stored with the slot: see Config.ChangeSetup.
+var ErrSetupConflict = workflow.ErrSetupConflict
+
 // defaultWait is how long a comparison waits for pending events.
 const defaultWait = 30 * time.Second
 
@@ -41,7 +44,10 @@ func New(c Config) (*Pipeline, error) {
 	if c.Retention < 0 {
 		return nil, fmt.Errorf("retention %s: must not be negative", c.Retention)
 	}
-	p := &Pipeline{flow: workflow.Pipeline{Config: s, Log: cmp.Or(c.Log, slog.Default())}, options: c.runOptions()}
+	p := &Pipeline{
+		flow:    workflow.Pipeline{Config: s, Given: c.setup(), ChangeSetup: c.ChangeSetup, Log: cmp.Or(c.Log, slog.Default())},
+		options: c.runOptions(),
+	}
 	p.options.Serve = p.handler.Serve
 	if err := p.flow.Validate(p.options); err != nil {
 		return nil, err
@@ -52,7 +58,10 @@ func New(c Config) (*Pipeline, error) {
 // Setup creates what is missing of tables, stream, publication and slot, and may be called at every start. It refuses to
 // recreate a lost slot, which would skip events: use Repair.
 func (p *Pipeline) Setup(ctx context.Context) error {
-	_, err := p.flow.Setup(ctx)
+	flow, err := p.flow.Resolve(ctx)
+	if err == nil {
+		_, err = flow.Setup(ctx)
+	}
 	return err
 }
 
@@ -71,7 +80,15 @@ func (p *Pipeline) Run(ctx context.Context) error {
 func (p *Pipeline) Handler() http.Handler { return &p.handler }
 
 // reading returns the workflows for a call that changes nothing.
-func (p *Pipeline) reading(context.Context) (workflow.Pipeline, error) { return p.flow, nil }
+func (p *Pipeline) reading(ctx context.Context) (workflow.Pipeline, error) {
+	return p.flow.Resolve(ctx)
+}
 
-// writing returns the workflows for a call that sends events or deletes rows.
-func (p *Pipeline) writing(context.Context) (workflow.Pipeline, error) { return p.flow, nil }
+// writing returns the workflows for a call that deletes or gives up rows.
+func (p *Pipeline) writing(ctx context.Context) (workflow.Pipeline, error) {
+	flow, err := p.flow.Resolve(ctx)
+	if err != nil {
+		return flow, err
+	}
+	return flow, flow.CheckSetup(ctx)
+}

@@ -17,7 +17,7 @@ type RepairOptions struct {
 
 // Repair sends the missing events, recreates the slot if it is gone, and returns the comparison after that.
 func (p *Pipeline) Repair(ctx context.Context, o RepairOptions) (*balance.Report, error) {
-	flow, err := p.writing(ctx)
+	flow, err := p.flow.Resolve(ctx)
 	if err != nil {
 		return nil, err
 	}

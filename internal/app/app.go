@@ -69,8 +69,8 @@ func (a *app) run(ctx context.Context, args []string) error {
 type work func(ctx context.Context) error
 
 // command returns a command that does something. It shows and reads the shared settings of the groups, and its own.
-// read reads its own settings. The work that it returns runs only if there was no mistake, so nothing connects to a
-// server before.
+// read reads its own settings, twice: to find mistakes before anything connects to a server, and again with the stored
+// set-up. The work of the second call runs.
 func (a *app) command(name, usageText string, groups group, own []*setting, read func(c common) work) *cli.Command {
 	a.own = append(a.own, own...)
 	groups |= groupLog
@@ -93,6 +93,14 @@ func (a *app) command(name, usageText string, groups group, own []*setting, read
 		warnUnknown(log, a.reader.env, a.envNames())
 		common := a.shared.read(a.reader, groups)
 		common.log, common.logJSON, common.Flags, common.argument = log, format == logJSON, given.Flags, argument
+		common.given = a.shared.readSetup(a.reader.env, groups)
+		read(common)
+		if err := usage(a.reader.complaints); err != nil {
+			return err
+		}
+		if common, err = a.resolve(c.Context, name, groups, common); err != nil {
+			return err
+		}
 		do := read(common)
 		if err := usage(a.reader.complaints); err != nil {
 			return err

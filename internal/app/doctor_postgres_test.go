@@ -29,7 +29,7 @@ func TestDoctorPostgres(t *testing.T) {
 		{"pooler", func(p *patient) { p.database = refuseReplication(p.T, p.database, "08P01") }, "!connection_pooled"},
 		{"no replication", func(p *patient) { p.database = refuseReplication(p.T, p.database, "28000") }, "!replication_refused"},
 
-		{"role", func(p *patient) { p.become(idle) }, "!role_without_replication"},
+		{"role", func(p *patient) { p.become(idle) }, "!role_without_replication state_unavailable"},
 		{"superuser", func(p *patient) { p.become(chief) }, "role_superuser"},
 		{"select", func(p *patient) { p.sql(`REVOKE SELECT ON outbox FROM ` + role.Username()) }, "table_not_readable"},
 		{"usage", func(p *patient) { p.sql(`REVOKE USAGE ON SCHEMA ` + p.name + ` FROM ` + role.Username()) }, "table_not_readable"},

@@ -16,6 +16,7 @@ import (
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/checkup"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/internal/state"
 )
 
 // patient is a relay's surroundings that doctor finds healthy, for a case to break one thing of.
@@ -113,6 +114,7 @@ func afterwards(t *testing.T, database, sql string) {
 func (p *patient) settle() *patient {
 	p.Helper()
 	p.relay("slot create")
+	p.sql("SELECT pg_advisory_xact_lock(1); " + state.GrantSQL(p.role.Username())) // concurrent GRANTs on one object fail
 	p.relay("stream create")
 	return p
 }

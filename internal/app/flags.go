@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/setup"
 	"github.com/relay/relay/internal/workflow"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
@@ -80,7 +81,7 @@ func newSharedSettings() *sharedSettings {
 		table: add(groupTable, "table", outbox.DefaultTable, "`name` of an outbox table, as in SQL, or '*.outbox' for those of all schemas; "+
 			"can be given several times"),
 		layout: add(groupTable, "layout", "", "`debezium` for the table of its outbox event router, which also sets the subject: "+
-			outbox.DebeziumLayout().Subject.String()),
+			outbox.DebeziumLayout().Subject.String()+"; default for relay's own"),
 		column: add(groupTable, "column", "", "`part=name` of a column with another name, for example topic=event_type; the parts are "+
 			strings.Join(outbox.Parts(), ", ")+"; can be given several times"),
 		header: add(groupTable, "header", "", "`Name=text` of a further message header, with columns in braces, for example 'Tenant={tenant_id}'; "+
@@ -117,7 +118,7 @@ func newSharedSettings() *sharedSettings {
 			"people if that is a terminal, and else text, if not given"),
 	}
 	s.all = all
-	s.layout.optional, s.layout.choices = true, []string{"debezium"}
+	s.layout.optional, s.layout.choices = true, []string{setup.Debezium, setup.DefaultLayout}
 	s.table.repeat = true
 	s.column.repeat, s.column.optional, s.header.repeat, s.header.optional = true, true, true, true
 	s.help = &setting{name: "help", names: []string{"help", "h"}, help: "show this help", group: groupLog, bool: true}
@@ -143,16 +144,23 @@ type common struct {
 	logJSON bool // programs read the log
 	setup   bool // the command is a step of relay setup
 
+	given       setup.Setup
+	stored      setup.Stored
+	changeSetup bool
+
 	argument string // "" for a command that takes none
 }
 
-func (c common) pipeline() workflow.Pipeline { return workflow.Pipeline{Config: c.Config, Log: c.log} }
+func (c common) pipeline() workflow.Pipeline {
+	return workflow.Pipeline{Config: c.Config, Given: c.given, Stored: c.stored, ChangeSetup: c.changeSetup, Log: c.log}
+}
 
 // next returns a line with the command to type next.
 func (c common) next(command string) string {
 	if c.setup {
 		return ""
 	}
+	c.Flags = c.neededFlags()
 	return "  next: " + c.Typed(command) + "\n"
 }
 
@@ -253,17 +261,17 @@ func (s *sharedSettings) readName(r *reader, set *setting) string {
 
 func (s *sharedSettings) readStream(r *reader) string {
 	name := r.text(s.stream)
-	if strings.ContainsAny(name, " \t\r\n.*>/\\") || len(name) > 255 {
-		r.wrong(s.stream, name, "want a name without blanks, dots, wildcards and slashes, of 255 bytes at most")
+	if !setup.ValidStream(name) {
+		r.wrong(s.stream, name, setup.ErrStreamName.Error())
 	}
 	return name
 }
 
 func (s *sharedSettings) readLayout(r *reader) (layout outbox.Layout) {
-	if r.oneOf(s.layout) != "" {
+	if r.oneOf(s.layout) == setup.Debezium {
 		layout = outbox.DebeziumLayout()
 	}
-	if _, given := r.raw(s.subject); given || r.text(s.layout) == "" {
+	if _, given := r.raw(s.subject); given || r.text(s.layout) != setup.Debezium {
 		layout.Subject = s.readSubject(r)
 	}
 	for _, more := range []struct {

@@ -75,6 +75,8 @@ func runError(err error) error {
 	code := exitFailed
 	unfit, is := errors.AsType[*finding.UnfitError](err)
 	switch {
+	case errors.Is(err, workflow.ErrSetupConflict):
+		code = exitUsage
 	case errors.As(err, new(*pump.HaltError)):
 		code = exitPoison
 	case errors.As(err, new(*outbox.TableError)):

@@ -28,9 +28,11 @@ func (a *app) repairCommand() *cli.Command {
 		`"status = 'pending'"`)
 	where.env = nil // and its own events
 	wait := newSetting("wait", "30s", "`time` for the relay to store the pending events first")
+	change := newChangeSetup("repair with these flags although the set-up was another, and store them")
 	return a.command("repair", "send the events that are missing in the stream, and make the slot again if it is gone",
 		groupPostgres|groupTable|groupSlot|groupNATS|groupStream|groupSubject|groupOutput,
-		[]*setting{dry, yes, where, wait}, func(c common) work {
+		[]*setting{dry, yes, where, wait, change}, func(c common) work {
+			c.changeSetup = a.reader.flag(change)
 			r := &repair{
 				app: a, c: c, yes: a.reader.flag(yes), Repair: balance.Repair{
 					DryRun: a.reader.flag(dry),

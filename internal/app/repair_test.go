@@ -73,7 +73,7 @@ func TestRepairRefuses(t *testing.T) {
 	}
 	b.sql(refused(b.few, "verify", "GRANT SELECT"))
 	refused(b.owner, "repair --yes --slot typo", `publication "`+b.name+`" is used with slot "`+b.name+`"`, "--slot "+b.name)
-	refused(b.owner, "repair --yes --publication typo", `slot "`+b.name+`" is used with publication "`+b.name+`"`, "--publication "+b.name)
+	refused(b.owner, "repair --yes --change-setup --publication typo", `slot "`+b.name+`" is used with publication "`+b.name+`"`, "--publication "+b.name)
 	b.sql(`SELECT pg_drop_replication_slot('`+b.name+`')`, `DROP PUBLICATION `+b.name)
 	b.sql(refused(b.few, "repair --yes", "cannot make the publication", "CREATE PUBLICATION"))
 	if got := relay(t, b.few, "repair --yes"); got.code != exitOK || !strings.Contains(got.stdout, `slot "`+b.name+`" is made`) {

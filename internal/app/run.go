@@ -49,14 +49,16 @@ func (a *app) runCommand() *cli.Command {
 		"`address` of the page (/), the probes and the metrics (/livez, /readyz, /status, /metrics); empty = none")
 	listen.optional = true
 	payloads := newSwitch("show-payloads", "let the page show headers and bodies of the last events: it has no login")
+	change := newChangeSetup("confirm another stream or id column than the stored one, which can lose or duplicate events")
 	groups := groupPostgres | groupTable | groupSlot | groupNATS | groupStream | groupSubject
 	return a.command("run", "publish the events of the outbox until stopped", groups,
 		[]*setting{
 			window, windowBytes, ackTimeout, drainTimeout, sessionTimeout, yieldAfter, confirmDelay,
-			retain, onPoison, skip, listen, payloads,
+			retain, onPoison, skip, listen, payloads, change,
 		},
 		func(c common) work {
 			r := a.reader
+			c.changeSetup = r.flag(change)
 			cfg := runConfig{common: c, pump: pump.Config{
 				Publisher: publisher.Config{
 					Window: r.number(window, 1, 1<<20), WindowBytes: int(r.bytes(windowBytes, 1)),

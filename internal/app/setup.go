@@ -11,9 +11,13 @@ import (
 )
 
 func (a *app) setupCommand() *cli.Command {
+	failover := newFailover()
+	change := newChangeSetup("replace the stored set-up with these flags now; running relays without such flags follow")
 	groups := groupPostgres | groupTable | groupSlot | groupNATS | groupStream | groupSubject | groupOutput
-	return a.command("setup", "create what is missing of table, stream, publication and slot; can be repeated", groups, nil,
-		func(c common) work {
+	return a.command("setup", "create what is missing of table, stream, publication and slot; can be repeated", groups,
+		[]*setting{failover, change}, func(c common) work {
+			a.readFailover(&c, failover)
+			c.changeSetup = a.reader.flag(change)
 			return func(ctx context.Context) error {
 				ctx, stop := withSignals(ctx, exitNow) // an interrupted slot creation cleans up
 				defer stop()
@@ -25,7 +29,7 @@ func (a *app) setupCommand() *cli.Command {
 				if done.Stream.Created && done.Slot.Existed {
 					next = "relay repair  # sends what the new stream lacks"
 				}
-				_, err = io.WriteString(a.stdout, c.next(next))
+				_, err = io.WriteString(a.stdout, c.reloaded(ctx).next(next))
 				return err
 			}
 		})

@@ -17,7 +17,7 @@ import (
 )
 
 func (a *app) slotCommand() *cli.Command {
-	failover := newSwitch("failover", "let PostgreSQL copy the slot to its standbys (17 and later)")
+	failover := newFailover()
 	timeout := newSetting("timeout", fmt.Sprintf("%.0fs", slot.DefaultCreateTimeout.Seconds()),
 		"longest `time` to wait for write transactions that already run")
 	publication := newSwitch("drop-publication", "drop the publication too")
@@ -26,7 +26,7 @@ func (a *app) slotCommand() *cli.Command {
 	return a.family("slot", "the replication slot and its publication",
 		a.command("create", "create the publication and the slot, unless they exist", groupPostgres|groupTable|groupSlot|groupOutput,
 			[]*setting{failover, timeout}, func(c common) work {
-				c.Failover = a.reader.flag(failover)
+				a.readFailover(&c, failover)
 				limit := a.reader.duration(timeout, time.Second)
 				return func(ctx context.Context) error { return a.slotCreate(ctx, c, limit) }
 			}),
@@ -50,7 +50,7 @@ func (a *app) slotCreate(ctx context.Context, c common, timeout time.Duration) e
 	if err != nil {
 		return err
 	}
-	return a.printSlot(c, made)
+	return a.printSlot(c.reloaded(ctx), made)
 }
 
 func (a *app) printSlot(c common, made slot.Created) (err error) {
@@ -119,11 +119,7 @@ func tellEarlier(b *strings.Builder, made slot.Created) {
 }
 
 func (a *app) slotDrop(ctx context.Context, c common, opts slot.DropOptions) error {
-	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
-	defer cancel()
-	err := c.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		return slot.Drop(ctx, conn, c.Slot, opts)
-	})
+	err := c.pipeline().DropSlot(ctx, opts)
 	if err != nil {
 		return servers.Explain(fmt.Sprintf("cannot drop slot %q on %s", c.Slot.Slot, c.Where()), err)
 	}

@@ -13,13 +13,16 @@ import (
 	"github.com/relay/relay/internal/sandbox"
 )
 
+// setupTrips read the stored set-up, on a connection of their own.
+const setupTrips = 4
+
 // Status asks each server in few round trips, whatever it has to find out.
 func TestStatusRoundTrips(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.relayed(3)
 	w.insert(3)
-	trips := w.countTrips(16) // without a leader, status also reads the first pending event
+	trips := w.countTrips(setupTrips + 16) // without a leader, status also reads the first pending event
 	r, got := w.status("")
 	if r.Pending.Source == nil || *r.Pending.Source != checkup.PendingRows {
 		t.Errorf("it did not ask for everything: %s", got.stdout)
@@ -45,7 +48,7 @@ func TestStatusOfAStuckLeader(t *testing.T) {
 		r, got := w.status("")
 		return r.Verdict == checkup.VerdictBehind, errors.New(got.stdout)
 	})
-	trips := w.countTrips(11)
+	trips := w.countTrips(setupTrips + 11)
 	r, got := w.status("")
 	trips()
 	if got.code != exitVerdict || r.Verdict != checkup.VerdictBehind || !has(r, finding.NoProgress) || *r.Pending.Events != 3 {

@@ -1,4 +1,4 @@
-// Package setup describes how a slot's rows become messages, and where they go.
+// Package setup describes how a slot's rows become messages, and where they go, and stores that with the slot.
 package setup
 
 import (
@@ -14,13 +14,16 @@ import (
 	"github.com/relay/relay/slot"
 )
 
-// Debezium is the layout of the table for Debezium's outbox event router.
-const Debezium = "debezium"
+// The layouts.
+const (
+	DefaultLayout = "default"
+	Debezium      = "debezium" // the table of its outbox event router
+)
 
 // ErrStreamName is the error of a name that JetStream refuses.
 var ErrStreamName = errors.New("want a name without blanks, dots, wildcards and slashes, of 255 bytes at most")
 
-// Setup holds the values in the syntax of their flags. A zero field is unspecified.
+// Setup holds the values in the syntax of their flags. A zero field is unspecified; an empty list that is not nil means none.
 type Setup struct {
 	Publication string   `json:"publication,omitzero"`
 	Tables      []string `json:"tables,omitzero"`
@@ -29,7 +32,44 @@ type Setup struct {
 	Headers     []string `json:"headers,omitzero"`
 	Subject     string   `json:"subject,omitzero"`
 	Stream      string   `json:"stream,omitzero"`
-	Failover    bool     `json:"failover,omitzero"`
+	Failover    *bool    `json:"failover,omitzero"`
+}
+
+// Over returns s with its unspecified fields taken from base.
+func (s Setup) Over(base Setup) Setup {
+	list := func(own, base []string) []string {
+		if own == nil {
+			return base
+		}
+		return own
+	}
+	return Setup{
+		Publication: cmp.Or(s.Publication, base.Publication), Tables: list(s.Tables, base.Tables),
+		Layout: cmp.Or(s.Layout, base.Layout), Columns: list(s.Columns, base.Columns), Headers: list(s.Headers, base.Headers),
+		Subject: cmp.Or(s.Subject, base.Subject), Stream: cmp.Or(s.Stream, base.Stream), Failover: cmp.Or(s.Failover, base.Failover),
+	}
+}
+
+// With returns s with those of the tables that it does not include yet.
+func (s Setup) With(more []outbox.Table) Setup {
+	tables, err := s.tables()
+	if err != nil {
+		return s // Apply reports it
+	}
+	for _, table := range more {
+		if !slices.ContainsFunc(tables, func(t outbox.Table) bool { return t.Includes(table) }) {
+			tables = append(slices.DeleteFunc(tables, table.Includes), table)
+		}
+	}
+	s.Tables = names(tables)
+	return s
+}
+
+func names(tables []outbox.Table) (all []string) {
+	for _, t := range tables {
+		all = append(all, t.String())
+	}
+	return all
 }
 
 // Apply returns c with this set-up, and with defaults for what is unspecified.
@@ -37,7 +77,7 @@ func (s Setup) Apply(c servers.Config) (servers.Config, error) {
 	tables, badTables := s.tables()
 	layout, badLayout := s.layout()
 	c.Slot.Publication, c.Slot.Tables, c.Slot.Layout = cmp.Or(s.Publication, slot.DefaultPublication), tables, layout
-	c.Stream, c.Subject, c.Failover = cmp.Or(s.Stream, publisher.DefaultStream), layout.Subject, s.Failover
+	c.Stream, c.Subject, c.Failover = cmp.Or(s.Stream, publisher.DefaultStream), layout.Subject, s.Failover != nil && *s.Failover
 	var badStream error
 	if !ValidStream(c.Stream) {
 		badStream = fmt.Errorf("stream %q: %w", c.Stream, ErrStreamName)
@@ -68,11 +108,11 @@ func (s Setup) tables() (tables []outbox.Table, err error) {
 
 func (s Setup) layout() (l outbox.Layout, err error) {
 	switch s.Layout {
-	case "":
+	case "", DefaultLayout:
 	case Debezium:
 		l = outbox.DebeziumLayout()
 	default:
-		return l, fmt.Errorf("layout %q: want %s", s.Layout, Debezium)
+		return l, fmt.Errorf("layout %q: want %s or %s", s.Layout, Debezium, DefaultLayout)
 	}
 	if l.Subject, err = outbox.ParseTemplate(cmp.Or(s.Subject, l.Subject.String(), outbox.DefaultTemplate)); err != nil {
 		return l, err

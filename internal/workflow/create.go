@@ -13,6 +13,7 @@ import (
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/quote"
 	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/retention"
 	"github.com/relay/relay/slot"
@@ -88,6 +89,14 @@ func (s Stream) Unfit() error {
 
 // CreateSlot creates the publication and the slot unless they exist, and lets new tables join. A zero timeout is the default.
 func (p Pipeline) CreateSlot(ctx context.Context, timeout time.Duration) (slot.Created, error) {
+	made, err := p.createSlot(ctx, timeout)
+	if err != nil {
+		return made, err
+	}
+	return made, p.remember(ctx, made, false)
+}
+
+func (p Pipeline) createSlot(ctx context.Context, timeout time.Duration) (slot.Created, error) {
 	database, err := p.DatabaseFor(ctx)
 	if err != nil {
 		return slot.Created{}, p.ConnectError(err)
@@ -121,4 +130,17 @@ func (p Pipeline) tellWaiting() func([]slot.Transaction) {
 			p.Log.Info("waiting for running transactions", "slot", p.Slot.Slot, "transactions", text)
 		}
 	}
+}
+
+// DropSlot drops the slot. Its state stays for a repair, unless the publication goes, too.
+func (p Pipeline) DropSlot(ctx context.Context, opts slot.DropOptions) error {
+	return p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		if err := slot.Drop(ctx, conn, p.Slot, opts); err != nil || !opts.Publication {
+			return err
+		}
+		if err := state.Forget(ctx, conn, p.Slot.Slot); !errors.Is(err, state.ErrUnavailable) {
+			return err
+		}
+		return nil
+	})
 }

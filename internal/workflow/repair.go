@@ -9,5 +9,11 @@ import (
 // Repair sends the missing events, and recreates the slot if it is gone. It fills in the servers, r.Log and r.Create.
 func (p Pipeline) Repair(ctx context.Context, r balance.Repair) (report *balance.Report, done bool, err error) {
 	r.Config.Config, r.Log, r.Create = p.Config, p.Log, p.createOptions()
-	return r.Run(ctx)
+	if err := p.checkRepair(ctx); err != nil {
+		return nil, false, err
+	}
+	if report, done, err = r.Run(ctx); err == nil && p.ChangeSetup && !r.DryRun {
+		err = p.bearable(p.storeSetup(ctx))
+	}
+	return report, done, err
 }

@@ -3,7 +3,9 @@ package workflow
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net/http"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -12,6 +14,7 @@ import (
 	"github.com/relay/relay/internal/monitor"
 	"github.com/relay/relay/internal/quote"
 	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/setup"
 	"github.com/relay/relay/publisher"
 	"github.com/relay/relay/pump"
 	"github.com/relay/relay/slot"
@@ -36,7 +39,45 @@ func (p Pipeline) Validate(o RunOptions) error { return p.pumpConfig(o).Validate
 
 // Run delivers events until ctx ends, then drains and returns nil. It returns an error only if a retry cannot help.
 func (p Pipeline) Run(ctx context.Context, o RunOptions) error {
+	// This only saves a restart. If PostgreSQL does not answer, the follower stops the relay before it acts on defaults.
+	quick, cancel := context.WithTimeout(ctx, time.Second)
+	p, _ = p.Resolve(quick)
+	cancel()
+
+	var handler Switch
+	serve, unserve := o.Serve, func() {}
+	defer func() { unserve() }()
+	begin := sync.OnceFunc(func() { unserve = serve(&handler) })
+	o.Serve = func(h http.Handler) func() {
+		handler.Serve(h)
+		begin()
+		return func() {} // probes are answered between two relays, too
+	}
+	for f := (&follower{Pipeline: p, known: p.Stored}); ; {
+		running, stop := context.WithCancelCause(ctx)
+		f.stop = stop
+		err := f.relay(running, o, f)
+		cause := context.Cause(running)
+		stop(nil)
+		if ctx.Err() != nil {
+			return err
+		}
+		if !errors.Is(cause, errSetupChanged) {
+			return cmp.Or(cause, err)
+		}
+		next, err := f.next()
+		if err != nil {
+			return err
+		}
+		p.Log.Info("restarting with the stored set-up", "changes", setup.Diff(f.effective(), next.effective()).String())
+		f.Pipeline = next
+	}
+}
+
+// relay assembles and runs a relay for one set-up.
+func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 	config := p.pumpConfig(o)
+	config.Inspected, config.Leading = f.inspected, f.leading
 	facts := monitor.Facts{
 		Version: o.Version, Slot: p.Slot.Slot, Table: p.Slot.TableNames(), Postgres: p.Where(),
 		Stream: p.Stream, Subject: p.Subject.String(), NATS: p.NATS.Servers(), Listen: o.Listen, Payloads: o.Payloads,
@@ -50,6 +91,7 @@ func (p Pipeline) Run(ctx context.Context, o RunOptions) error {
 	}
 	draining := context.WithoutCancel(ctx) // a relay that drains still connects, and still answers
 	relay := pump.New(config, func() (*pgx.ConnConfig, error) { return p.DatabaseFor(draining) }, p.Log)
+	f.status = relay.Status
 	worker := &retentionWorker{Pipeline: p, age: o.Retention, status: relay.Status}
 	worker.register(m.Metrics.Registry)
 	defer m.Watch(draining, relay, func(ctx context.Context) (monitor.Viewer, error) { return p.ViewStream(ctx) })()

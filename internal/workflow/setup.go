@@ -46,11 +46,12 @@ func (p Pipeline) Setup(ctx context.Context) (done Steps, err error) {
 	if err := p.refuseGap(ctx, s.Newest != nil && s.Newest.Of(p.Slot.Slot)); err != nil {
 		return done, err
 	}
-	made, err := p.CreateSlot(ctx, 0)
-	if err == nil {
-		done.Slot = &made
+	made, err := p.createSlot(ctx, 0)
+	if err != nil {
+		return done, err
 	}
-	return done, err
+	done.Slot = &made
+	return done, p.remember(ctx, made, true)
 }
 
 // refuseGap returns an error if the slot is gone and has served the table before. Supervisors run setup at each start, and

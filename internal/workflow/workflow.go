@@ -11,12 +11,16 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/setup"
 )
 
 // Pipeline is one outbox with its stream. It holds no connection and may be copied.
 type Pipeline struct {
-	servers.Config
-	Log *slog.Logger
+	servers.Config              // with the set-up in effect: Given, else Stored, else the defaults
+	Given          setup.Setup  // what the caller has specified
+	Stored         setup.Stored // as of Resolve
+	ChangeSetup    bool         // the caller confirms that Given replaces Stored
+	Log            *slog.Logger
 }
 
 // ask runs a short exchange with PostgreSQL.

@@ -1,0 +1,46 @@
+package checkup
+
+import (
+	"context"
+	"errors"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/setup"
+	"github.com/relay/relay/internal/state"
+	"github.com/relay/relay/slot"
+)
+
+// judgeState reports whether the role can use relay's state, and whether the slot's set-up is stored there.
+func judgeState(ctx context.Context, c servers.Config, hasSlot bool) (l finding.List) {
+	const about, effect = "state", "relay delivers, but stores neither its set-up nor evidence of delivery"
+	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
+	defer cancel()
+	var access setup.Access
+	var stored setup.Stored
+	err := c.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+		if access, err = setup.CheckAccess(ctx, conn); err == nil && access.Read {
+			stored, err = setup.Load(ctx, conn, c.Slot.Slot)
+		}
+		return err
+	})
+	switch {
+	case errors.Is(err, state.ErrUnavailable):
+		l.Add(finding.Warn, about, finding.StateUnavailable, "relay explain state_unavailable", "%s", err)
+	case err != nil:
+		l.Unknown(about, "not checked: %s", slot.Explain(err))
+	case !access.Exists && !hasSlot:
+		l.OK(about, "none yet: schema relay_state is created with the slot")
+	case !access.Exists:
+		l.Add(finding.Warn, about, finding.StateUnavailable, access.Fix(), "schema relay_state does not exist: without it %s", effect)
+	case !access.Write:
+		l.Add(finding.Warn, about, finding.StateUnavailable, access.Fix(), "role %s lacks privileges on relay_state: %s", access.Role, effect)
+	case !stored.Complete:
+		l.OK(about, "available in relay_state; the next leader stores its set-up")
+	default:
+		l.OK(about, "available in relay_state; the set-up is stored")
+	}
+	return l
+}

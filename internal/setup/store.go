@@ -1,0 +1,56 @@
+package setup
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/state"
+	"github.com/relay/relay/slot"
+)
+
+// Stored is the set-up that is stored with a slot. The zero value means that nothing is known.
+type Stored struct {
+	Setup
+	// Complete means that an unspecified field has its default. Otherwise it is unknown until a relay leads.
+	Complete bool `json:"complete,omitzero"`
+}
+
+// Found reports whether anything is stored.
+func (s Stored) Found() bool { return s.Tables != nil }
+
+func section() state.Section[Stored] { return state.Section[Stored]{Name: "setup", Version: 1} }
+
+// Load reads a slot's set-up. The error can be state.ErrUnavailable.
+func Load(ctx context.Context, conn *pgx.Conn, slot string) (Stored, error) {
+	// Relays call this every few seconds, and each refused query would be a line in the server's log.
+	access, err := CheckAccess(ctx, conn)
+	switch {
+	case err != nil || !access.Exists:
+		return Stored{}, err
+	case !access.Read:
+		return Stored{}, fmt.Errorf("%w: %w", state.ErrUnavailable, state.ErrDenied)
+	}
+	r, err := section().Load(ctx, conn, slot)
+	if _, invalid := r.Value.Apply(servers.Config{}); invalid != nil {
+		return Stored{}, fmt.Errorf("%w: the stored set-up is damaged: %w", state.ErrUnavailable, invalid)
+	}
+	return r.Value, err
+}
+
+// Update changes a slot's set-up. It creates the schema if the role may.
+func Update(ctx context.Context, conn *pgx.Conn, of slot.Config, change func(*Stored)) error {
+	if err := state.Ensure(ctx, conn, of.Publication); err != nil {
+		return err
+	}
+	return section().Update(ctx, conn, of.Slot, func(r *state.Record[Stored]) error {
+		if _, invalid := r.Value.Apply(servers.Config{}); invalid != nil {
+			r.Value = Stored{}
+		}
+		change(&r.Value)
+		r.Value.Setup = r.Value.With(nil) // spells out the default table
+		return nil
+	})
+}

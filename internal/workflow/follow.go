@@ -1,0 +1,134 @@
+package workflow
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/setup"
+	"github.com/relay/relay/internal/state"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/pump"
+	"github.com/relay/relay/slot"
+)
+
+// errSetupChanged stops a relay so that Run can start one with the present set-up.
+var errSetupChanged = errors.New("the stored set-up has changed")
+
+// follower keeps one relay and the stored set-up in agreement. The pump consults it at every inspection of the catalog,
+// also after it has taken the slot and before it reads an event, so no session begins with a stale or guessed set-up.
+type follower struct {
+	Pipeline // as the relay runs
+	stop     context.CancelCauseFunc
+	status   func() pump.Status
+
+	mu       sync.Mutex
+	known    setup.Stored   // outlives a state that is erased or revoked
+	joined   []outbox.Table // served by the slot, and not stored yet
+	failover bool           // the slot's property
+	failed   error          // of the last attempt to store
+}
+
+// inspected is for pump.Config.Inspected.
+func (f *follower) inspected(ctx context.Context, conn *pgx.Conn, catalog slot.State) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	stored, err := setup.Load(ctx, conn, f.Slot.Slot)
+	if err != nil && !errors.Is(err, state.ErrUnavailable) {
+		return err
+	}
+	if stored.Found() {
+		f.known = stored
+	}
+	f.failover = catalog.Slot != nil && catalog.Slot.Failover != nil && *catalog.Slot.Failover
+	if err := f.judge(catalog); err != nil {
+		f.stop(err)
+		return err
+	}
+	if s := f.status(); s.Leading() && (f.failed != nil || !stored.Complete) {
+		if access, err := setup.CheckAccess(ctx, conn); err == nil && (access.Write || !errors.Is(f.failed, state.ErrUnavailable)) {
+			ctx, cancel := context.WithTimeout(ctx, time.Second) // a row may be waiting for this inspection
+			defer cancel()
+			f.save(ctx)
+		}
+	}
+	return nil
+}
+
+// judge returns the reason why the relay must not go on as it is.
+func (f *follower) judge(catalog slot.State) error {
+	next, err := f.next()
+	if err != nil {
+		return err
+	}
+	if setup.Diff(f.effective(), next.effective()) != nil {
+		return errSetupChanged
+	}
+	unsafe := f.known.Changes(f.Given).Unsafe()
+	if len(unsafe) == 0 {
+		unsafe = next.otherStream(catalog)
+	}
+	if len(unsafe) > 0 && !f.ChangeSetup {
+		return conflict("check the settings and the database URL; if the change is intended:\nrelay run --change-setup",
+			"slot %q has another set-up: events would be lost or duplicated with %s", f.Slot.Slot, unsafe)
+	}
+	if tables := f.unlisted(catalog); tables != nil {
+		f.joined = append(f.joined, tables...)
+		return errSetupChanged
+	}
+	return nil
+}
+
+// unlisted returns the tables that have joined the slot. Their rows can arrive before the stored set-up names them.
+func (f *follower) unlisted(catalog slot.State) (tables []outbox.Table) {
+	if f.Given.Tables != nil || !f.known.Found() || catalog.Bearable(f.Slot, catalog.JudgeOutbox(f.Slot)).Err() != nil {
+		return nil
+	}
+	for _, other := range catalog.Others {
+		if _, err := catalog.Resolve(f.Slot, other); err != nil && !slices.Contains(f.joined, other.Name) {
+			tables = append(tables, other.Name)
+		}
+	}
+	return tables
+}
+
+// next returns the pipeline with all that is known by now.
+func (f *follower) next() (Pipeline, error) {
+	stored := f.known
+	if f.joined != nil {
+		stored.Setup = stored.With(f.joined)
+	}
+	return f.with(stored)
+}
+
+// leading is for pump.Config.Leading.
+func (f *follower) leading(ctx context.Context) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.save(ctx)
+}
+
+func (f *follower) save(ctx context.Context) {
+	var saved setup.Stored
+	err := f.store(ctx, func(s *setup.Stored) {
+		f.replace(s)
+		s.Setup = s.With(f.joined)
+		if f.failover {
+			s.Failover = new(true)
+		}
+		saved = *s
+	})
+	switch {
+	case err == nil:
+		f.known, f.joined = saved, nil
+	case errors.Is(err, state.ErrUnavailable) && !errors.Is(f.failed, state.ErrUnavailable):
+		f.warnUnstored(err)
+	default:
+		f.Log.Debug("the set-up could not be stored, trying again", "err", err)
+	}
+	f.failed = err
+}

@@ -1,0 +1,88 @@
+package workflow
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/setup"
+	"github.com/relay/relay/internal/state"
+	"github.com/relay/relay/slot"
+)
+
+// storeSetup makes the set-up in effect the slot's own, and logs what that changes.
+func (p Pipeline) storeSetup(ctx context.Context) error {
+	return p.store(ctx, p.replace)
+}
+
+func (p Pipeline) replace(s *setup.Stored) {
+	if !s.Found() { // erased meanwhile
+		*s = p.Stored
+	}
+	s.Setup, s.Complete = p.Given.Over(s.Setup), true
+}
+
+// remember stores what the creation of a slot has established. It only adds: a relay with other settings may be leading.
+// whole means that the caller has also set up the stream.
+func (p Pipeline) remember(ctx context.Context, made slot.Created, whole bool) error {
+	if p.ChangeSetup {
+		return p.bearable(p.storeSetup(ctx))
+	}
+	var ignored setup.Changes
+	err := p.store(ctx, func(s *setup.Stored) {
+		if !made.Existed && cmp.Or(s.Publication, slot.DefaultPublication) != p.Slot.Publication {
+			s.Publication, s.Tables = p.Slot.Publication, p.effective().Tables
+		}
+		if !s.Complete {
+			tables := setup.Setup{Tables: s.Tables}
+			s.Setup, s.Complete = tables.Over(p.Given.Over(s.Setup)), whole && !made.Existed
+		}
+		s.Setup = s.With(p.Slot.Tables)
+		s.Failover = cmp.Or(p.Given.Failover, s.Failover)
+		ignored = s.Contradictions(p.Given)
+	})
+	if ignored != nil {
+		p.Log.Info("the stored set-up stays until a relay leads with these settings", "differences", ignored.String())
+	}
+	return p.bearable(err)
+}
+
+// bearable turns the error of an unavailable state into a warning.
+func (p Pipeline) bearable(err error) error {
+	if errors.Is(err, state.ErrUnavailable) {
+		p.warnUnstored(err)
+		return nil
+	}
+	return err
+}
+
+func (p Pipeline) store(ctx context.Context, change func(*setup.Stored)) error {
+	var changes setup.Changes
+	err := p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		return setup.Update(ctx, conn, p.Slot, func(s *setup.Stored) {
+			before := *s
+			change(s)
+			changes = before.Changes(s.Setup)
+		})
+	})
+	if err != nil {
+		return servers.Explain("cannot store the set-up", err)
+	}
+	if changes != nil {
+		p.Log.Info("the stored set-up is changed", "slot", p.Slot.Slot, "changes", changes.String())
+	}
+	return nil
+}
+
+func (p Pipeline) warnUnstored(err error) {
+	if errors.Is(err, state.ErrDenied) {
+		err = state.ErrDenied
+	}
+	p.Log.Warn("the set-up cannot be stored, so every command needs its flags",
+		"code", finding.StateUnavailable, "reason", human.OneLine(err.Error()), "fix", "relay doctor")
+}

@@ -1,0 +1,189 @@
+package workflow
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgtype"
+	"github.com/nats-io/nats.go"
+
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
+)
+
+// checkRepair is CheckSetup for a repair, whose messages cannot be taken back. Where no set-up is stored, the settings must
+// reproduce the stream's newest message from its row.
+func (p Pipeline) checkRepair(ctx context.Context) error {
+	if p.ChangeSetup {
+		return nil
+	}
+	if err := p.CheckSetup(ctx); err != nil || p.Stored.Complete {
+		return err
+	}
+	newest, err := p.newest(ctx)
+	if err != nil || newest == nil {
+		return err
+	}
+	var difference string
+	err = p.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+		difference, err = p.reproduce(ctx, conn, newest)
+		return err
+	})
+	if denied, is := errors.AsType[*pgconn.PgError](err); is && denied.Code == "42501" {
+		return nil // then the repair cannot read rows either, and names the privilege
+	}
+	if err != nil {
+		return servers.Explain("cannot compare the newest message with its row", err)
+	}
+	if difference == "" {
+		return nil
+	}
+	return conflict("give the --layout, --column, --header and --subject that relay runs with; if these are right, add --change-setup",
+		"these settings do not reproduce message %d of stream %s (event %q): %s", newest.Sequence, p.Stream, newest.EventID, difference)
+}
+
+// newest returns the stream's newest message if it is this slot's and unaltered.
+func (p Pipeline) newest(ctx context.Context) (newest *stream.Message, err error) {
+	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
+	defer cancel()
+	err = p.WithNATS(ctx, func(ctx context.Context, nc *nats.Conn) error {
+		s, m, err := stream.InspectNewest(ctx, nc, p.NATS.JSDomain, p.Stream)
+		if m != nil && m.Of(p.Slot.Slot) && !s.SubjectTransform {
+			newest = m
+		}
+		if errors.Is(err, stream.ErrStreamMissing) {
+			return nil // the repair has advice for that
+		}
+		return err
+	})
+	return newest, err
+}
+
+// reproduce returns how the message differs from the event of its row; "" if it does not, or if the row is gone.
+func (p Pipeline) reproduce(ctx context.Context, conn *pgx.Conn, m *stream.Message) (difference string, err error) {
+	if err := slot.Unlimited(ctx, conn.PgConn()); err != nil {
+		return "", err
+	}
+	catalog, err := slot.Inspect(ctx, conn, p.Slot)
+	if err != nil {
+		return "", err
+	}
+	if !strings.HasPrefix(m.Subject, p.Subject.Prefix()) {
+		difference = fmt.Sprintf("its subject %q does not match %q", m.Subject, p.Subject)
+	}
+	for _, table := range catalog.Tables {
+		events, err := p.candidates(ctx, conn, table, m.EventID)
+		if err != nil {
+			return "", err
+		}
+		for _, ev := range events {
+			if ev.ID != m.EventID && !bytes.Equal(ev.Payload, m.Payload) {
+				continue // it only refers to the event
+			}
+			found := differ(&ev, m)
+			if found == "" {
+				return "", nil
+			}
+			difference = cmp.Or(difference, found)
+		}
+	}
+	return difference, nil
+}
+
+// differ leaves the payload out: applications erase it in rows that are delivered.
+func differ(ev *outbox.Event, m *stream.Message) string {
+	var names []string
+	for _, h := range ev.Headers {
+		names = append(names, h.Name)
+	}
+	for _, part := range []struct{ name, stored, made string }{
+		{"id", m.EventID, ev.ID},
+		{"subject", m.Subject, ev.Subject},
+		{"aggregate id", m.AggregateID, strings.TrimSpace(ev.AggregateID)},
+		{"sequence", m.Header.Get(outbox.HeaderSequence), ev.Sequence},
+		{"headers", userHeaders(slices.Collect(maps.Keys(m.Header))), userHeaders(names)},
+	} {
+		if part.stored != part.made {
+			return fmt.Sprintf("they give %s %q instead of %q", part.name, part.made, part.stored)
+		}
+	}
+	return ""
+}
+
+func userHeaders(names []string) string {
+	names = slices.DeleteFunc(names, func(name string) bool { return strings.HasPrefix(name, "Nats-") || strings.HasPrefix(name, "Relay-") })
+	slices.Sort(names)
+	return strings.Join(slices.Compact(names), ", ")
+}
+
+// candidates decodes a few rows that have the id in the id column or in an unmapped one, which may be the real
+// id column. The former come first.
+func (p Pipeline) candidates(ctx context.Context, conn *pgx.Conn, table slot.Table, id string) ([]outbox.Event, error) {
+	layout := p.Slot.Layout
+	own := pgx.Identifier{layout.Column(outbox.ColumnID)}.Sanitize() + "::text"
+	var columns []slot.Column
+	var selected []string
+	keys := []string{own}
+	for _, c := range table.Columns {
+		name := pgx.Identifier{c.Name}.Sanitize()
+		if slices.Contains(layout.Required(), c.Name) || slices.Contains(layout.Optional(), c.Name) {
+			columns, selected = append(columns, c), append(selected, name)
+		} else {
+			keys = append(keys, name+"::text")
+		}
+	}
+	decoder := outbox.NewDecoder([]outbox.Table{table.Name}, layout)
+	lacks := func(name string) bool { return table.Column(name) == nil }
+	if slices.ContainsFunc(layout.Required(), lacks) {
+		return nil, nil // the repair refuses such a table
+	}
+	if err := decoder.Relation(relationMessage(table.Name, columns)); err != nil {
+		return nil, err
+	}
+	if _, err := conn.Exec(ctx, "SET bytea_output = hex"); err != nil {
+		return nil, err
+	}
+	rows, _ := conn.Query(ctx, fmt.Sprintf("SELECT %s FROM %s WHERE $1::text IN (%s) ORDER BY (%s = $1) IS NOT TRUE LIMIT 4",
+		strings.Join(selected, ", "), table.Name.SQL(), strings.Join(keys, ", "), own), pgx.QueryExecModeExec, id)
+	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (ev outbox.Event, err error) {
+		_, err = decoder.Insert(insertMessage(row.RawValues()), &ev)
+		return ev, err
+	})
+}
+
+// relationMessage and insertMessage encode a row as pgoutput does, for relation 1, so that the relay's own decoder maps it.
+func relationMessage(name outbox.Table, columns []slot.Column) []byte {
+	b := binary.BigEndian.AppendUint16([]byte("R\x00\x00\x00\x01"+name.Schema+"\x00"+name.Name+"\x00d"), uint16(len(columns)))
+	for _, c := range columns {
+		oid := uint32(pgtype.TextOID)
+		if c.Type == "bytea" {
+			oid = pgtype.ByteaOID
+		}
+		b = binary.BigEndian.AppendUint32(append(b, "\x00"+c.Name+"\x00"...), oid)
+		b = append(b, 0xff, 0xff, 0xff, 0xff) // no type modifier
+	}
+	return b
+}
+
+func insertMessage(values [][]byte) []byte {
+	b := binary.BigEndian.AppendUint16([]byte("I\x00\x00\x00\x01N"), uint16(len(values)))
+	for _, value := range values {
+		if value == nil {
+			b = append(b, 'n')
+		} else {
+			b = append(binary.BigEndian.AppendUint32(append(b, 't'), uint32(len(value))), value...)
+		}
+	}
+	return b
+}
