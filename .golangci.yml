@@ -312,8 +312,10 @@ linters:
             - github.com/relay/relay/examples/
             - github.com/relay/relay/inbox$
             - github.com/relay/relay/outbox$
+            - github.com/relay/relay/pipeline$
+            - github.com/relay/relay/stream$
           deny:
-            - {pkg: "github.com/relay/relay", desc: "examples import inbox and outbox only"}
+            - {pkg: "github.com/relay/relay", desc: "examples import inbox, outbox, pipeline and stream only"}
 
         # A folder that no rule above names may not import anything of ours before it has a rule. demo and test are programs
         # and tests of the whole: they may import everything.

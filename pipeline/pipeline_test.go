@@ -1,0 +1,173 @@
+package pipeline_test
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/pipeline"
+	"github.com/relay/relay/stream"
+	"github.com/relay/relay/test/harness"
+)
+
+func TestMain(m *testing.M) { os.Exit(harness.Run(m)) }
+
+func TestNewNamesTheMistake(t *testing.T) {
+	t.Parallel()
+	for want, c := range map[string]pipeline.Config{
+		"DatabaseURL":   {DatabaseURL: "postgres://u:secret%zz@/x"},
+		`slot "A"`:      {Slot: "A"},
+		`table "a.b.c"`: {Tables: []string{"a.b.c"}},
+		`layout "x"`:    {Layout: "x"},
+		`column "x=y"`:  {Columns: []string{"x=y"}},
+		`header "x"`:    {Headers: []string{"x"}},
+		`template "x"`:  {Subject: "x"},
+		`stream "a.b"`:  {Stream: "a.b"},
+		"retention":     {Retention: -1},
+		"window":        {Window: -1},
+	} {
+		if _, err := pipeline.New(c); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
+			t.Errorf("got %v, want %s", err, want)
+		}
+	}
+}
+
+func TestNoInternalTypeIsExposed(t *testing.T) {
+	t.Parallel()
+	seen := map[reflect.Type]bool{}
+	var visit func(reflect.Type)
+	visit = func(of reflect.Type) {
+		if seen[of] {
+			return
+		}
+		if seen[of] = true; strings.Contains(of.PkgPath(), "relay/internal/") {
+			t.Errorf("other modules cannot name %s", of)
+		}
+		switch of.Kind() {
+		case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
+			visit(of.Elem())
+		case reflect.Struct:
+			for field := range of.Fields() {
+				if field.IsExported() {
+					visit(field.Type)
+				}
+			}
+		case reflect.Func:
+			for _, part := range slices.AppendSeq(slices.Collect(of.Ins()), of.Outs()) {
+				visit(part)
+			}
+		default:
+		}
+	}
+	visit(reflect.TypeFor[pipeline.Config]())
+	for method := range reflect.TypeFor[*pipeline.Pipeline]().Methods() {
+		visit(method.Type)
+	}
+}
+
+// The URL has no password, so each step also proves that its connections go through BeforeConnect.
+func TestLifecycleWithRotatingCredentials(t *testing.T) {
+	t.Parallel()
+	ctx, w := t.Context(), harness.New(t, harness.Config{DDL: []string{}, NoSlot: true})
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	var password atomic.Value
+	password.Store("first")
+	w.Exec("CREATE ROLE " + w.Slot + " LOGIN SUPERUSER PASSWORD 'first'")
+	u, err := url.Parse(w.Database)
+	check(err)
+	u.User = url.User(w.Slot)
+	config := pipeline.Config{
+		DatabaseURL: u.String(), NATS: stream.ConnConfig{URL: sandbox.JetStream(t).URL()},
+		Slot: w.Slot, Stream: w.StreamName, Subject: w.Subject("{topic}"), Log: sandbox.Logger(t),
+		BeforeConnect: func(_ context.Context, c *pgx.ConnConfig) error {
+			c.Password = password.Load().(string)
+			return nil
+		},
+	}
+	p, err := pipeline.New(config)
+	check(err)
+	check(p.Setup(ctx))
+	run := func() (stop func()) {
+		ctx, cancel := context.WithCancel(ctx)
+		ended := make(chan error, 1)
+		go func() { ended <- p.Run(ctx) }()
+		return func() {
+			cancel()
+			check(<-ended)
+		}
+	}
+	answers := func(path string, want int) {
+		t.Helper()
+		got := httptest.NewRecorder()
+		if p.Handler().ServeHTTP(got, httptest.NewRequestWithContext(ctx, http.MethodGet, path, nil)); got.Code != want {
+			t.Errorf("%s: %d, want %d", path, got.Code, want)
+		}
+	}
+	const insert = `INSERT INTO outbox (topic, payload) VALUES ('x', '{}')`
+
+	stop := run()
+	w.Exec(insert)
+	w.WaitCount(1)
+	answers("/metrics", http.StatusOK)
+	answers("/trace?id=1", http.StatusOK)
+	if err := p.Run(ctx); !errors.Is(err, pipeline.ErrRunning) {
+		t.Errorf("a second Run: %v", err)
+	}
+	w.Exec("ALTER ROLE " + w.Slot + " PASSWORD 'second'")
+	password.Store("second")
+	w.Exec("SELECT pg_terminate_backend(active_pid, 10000) FROM pg_replication_slots WHERE slot_name = $1", w.Slot)
+	w.Exec(insert)
+	w.WaitCount(2)
+	if status, err := p.Status(ctx); err != nil || !status.OK || !status.Active {
+		t.Errorf("%+v, %v", status, err)
+	}
+	stop()
+	answers("/livez", http.StatusServiceUnavailable)
+
+	w.Exec(insert)
+	sandbox.WaitFor(t, harness.Limit, "the slot is released", func() (bool, error) {
+		_, err := w.Conn.Exec(ctx, "SELECT pg_drop_replication_slot($1)", w.Slot)
+		return err == nil, err
+	})
+	if err := p.Setup(ctx); finding.Fix(err) != "relay repair" {
+		t.Errorf("Setup without the slot: %v", err)
+	}
+	for i, dry := range []bool{true, false} {
+		if report, err := p.Repair(ctx, pipeline.RepairOptions{DryRun: dry}); err != nil || report.Balanced() == dry || w.Count() != 2+i {
+			t.Fatalf("dry run %t: %+v, %v", dry, report, err)
+		}
+	}
+
+	defer run()()
+	w.Exec("UPDATE outbox SET created_at = now() - interval '1 day'")
+	config.Columns = []string{"id=topic"}
+	other, err := pipeline.New(config)
+	check(err)
+	if _, err := other.Prune(ctx, pipeline.PruneOptions{OlderThan: time.Hour}); !errors.Is(err, pipeline.ErrSetupConflict) {
+		t.Errorf("Prune with another id column: %v", err)
+	}
+	sandbox.WaitFor(t, harness.Limit, "the rows are pruned", func() (empty bool, err error) { // older transactions delay that
+		_, err = p.Prune(ctx, pipeline.PruneOptions{OlderThan: time.Hour})
+		check(err)
+		err = w.Conn.QueryRow(ctx, "SELECT count(*) = 0 FROM outbox").Scan(&empty)
+		return empty, err
+	})
+}
