@@ -15,6 +15,7 @@ func TestDemo(t *testing.T) {
 	t.Parallel()
 	for _, events := range []string{"1", "400"} {
 		t.Run(events, func(t *testing.T) {
+			sandbox.LongExcept(t, "400")
 			t.Parallel()
 			var stdout, stderr bytes.Buffer
 			if code := command(t.Context(), []string{"demo", "--json", "--events", events}, &stdout, &stderr); code != exitOK {
@@ -60,9 +61,7 @@ func TestDemoCrash(t *testing.T) {
 			continue // TestDemo
 		}
 		t.Run(s.name, func(t *testing.T) {
-			if s.name != "transaction" {
-				sandbox.Long(t)
-			}
+			sandbox.LongExcept(t, "transaction")
 			t.Parallel()
 			var stdout, stderr bytes.Buffer
 			if code := command(t.Context(), []string{"demo", "--events", "60", "--crash", s.name}, &stdout, &stderr); code != exitOK {

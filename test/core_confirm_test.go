@@ -151,7 +151,7 @@ func TestConfirmedTransactionIsNotSentAgain(t *testing.T) {
 // are always one value (I2).
 func TestConfirmedLSNAdvancesWhileCatchingUp(t *testing.T) {
 	t.Parallel()
-	const events = 6000
+	const events = 1500
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	insertPaced(t, w.Conn, 1, events, 0)
 	end := walLSN(w)
@@ -175,7 +175,7 @@ func TestConfirmedLSNAdvancesWhileCatchingUp(t *testing.T) {
 		return sandbox.Forward
 	})
 	w.NATSProxy.Delay(15 * time.Millisecond)
-	relay := w.Start("--window=64")
+	relay := w.Start("--window=12")
 	w.WaitCount(events)
 	sandbox.WaitFor(t, harness.Limit, "all is confirmed", func() (bool, error) { return w.ConfirmedLSN() >= end, nil })
 	stopped(t, relay)

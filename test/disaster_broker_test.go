@@ -6,6 +6,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
 
@@ -54,6 +55,7 @@ func TestDisasterPurgeRemembered(t *testing.T) {
 // Poison events are parked beside the others. Once somebody has mended them in the table, a repair sends them.
 func TestDisasterPoisonParked(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	d := startDisaster(t, harness.New(t, harness.Config{Stream: batched}), parks)
 	defer d.stop()
 	d.Exec(takeAnything)

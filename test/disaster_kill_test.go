@@ -183,6 +183,7 @@ func TestRepairKilledWhileItWaits(t *testing.T) {
 // The connections of a repair break. Without NATS it tries again; without PostgreSQL it ends, and the next one begins anew.
 func TestRepairCut(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for _, slot := range variants("with the slot", "without the slot") {
 		t.Run(slot, func(t *testing.T) {
 			t.Parallel()

@@ -18,6 +18,7 @@ import (
 // NATS is unreachable for so long that PostgreSQL invalidates the slot.
 func TestDisasterSlotLost(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for _, major := range sandbox.Majors(t) {
 		t.Run(fmt.Sprint(major), func(t *testing.T) {
 			pg := postgresOf(t, major, map[string]string{"max_slot_wal_keep_size": "16MB", "track_commit_timestamp": "on"})

@@ -104,9 +104,7 @@ func TestDisaster(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if name != "slot dropped" && name != "publication dropped" && name != "stream made again" {
-				sandbox.Long(t)
-			}
+			sandbox.LongExcept(t, "slot dropped", "publication dropped", "stream made again")
 			t.Parallel()
 			d := startDisaster(t, harness.New(t, harness.Config{Postgres: pg, Stream: batched}))
 			defer d.stop()
@@ -130,6 +128,7 @@ func TestDisaster(t *testing.T) {
 // events.
 func TestDisasterNothingLeft(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	d := startDisaster(t, harness.New(t, harness.Config{Stream: batched}))
 	defer d.stop()
 	d.WaitCount(100)

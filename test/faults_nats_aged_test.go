@@ -32,6 +32,7 @@ func TestForgottenByDesign(t *testing.T) {
 		"purge":     {func(*jetstream.StreamConfig) {}, purge, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
+			sandbox.LongExcept(t, "max_age")
 			t.Parallel()
 			server, err := sandbox.StartNATSProcess(t.Context(), sandbox.NATSConfig{StoreDir: t.TempDir()})
 			if err != nil {

@@ -68,20 +68,21 @@ func TestKnownEventsAreNoFault(t *testing.T) {
 	w := harness.New(t, harness.Config{Stream: func(c *jetstream.StreamConfig) {
 		c.Retention, c.Duplicates = jetstream.WorkQueuePolicy, time.Hour
 	}})
+	events := sandbox.Scale(30, 300)
 	first := w.Start("--confirm-delay=1h")
-	insertAtOnce(w, 1, 300)
-	w.WaitCount(300)
+	insertAtOnce(w, 1, events)
+	w.WaitCount(events)
 	first.Crash()
 	if err := w.Stream().Purge(t.Context()); err != nil { // a quick consumer
 		t.Fatal(err)
 	}
-	insert(w, 301, 301)
+	insert(w, events+1, events+1)
 	second := w.Start()
 	w.WaitCount(1)
 	w.WaitConfirmed()
 	stopped(t, second)
-	if n := known(t, second); n != 300 || strings.Count(second.Log(), "count as stored") != 1 {
-		t.Errorf("the log says of %d events that they count as stored, want 300 in one line", n)
+	if n := known(t, second); n != events || strings.Count(second.Log(), "count as stored") != 1 {
+		t.Errorf("the log says of %d events that they count as stored, want %d in one line", n, events)
 	}
 	if n := strings.Count(second.Log(), "publishing is paused"); n > 0 {
 		t.Errorf("publishing was paused %d times", n)
@@ -145,6 +146,7 @@ func TestWrongAnswersConfirmNothing(t *testing.T) {
 		"no sequence":          {`{"stream":"STREAM"}`, "sequence", "predicted was 2"},
 	} {
 		t.Run(name, func(t *testing.T) {
+			sandbox.LongExcept(t, "not JetStream", "another stream", "another sequence")
 			t.Parallel()
 			w := harness.New(t, harness.Config{Stream: window100ms})
 			watch := w.Watch()

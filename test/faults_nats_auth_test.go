@@ -147,6 +147,7 @@ func TestRelayWaitsForMissingNATSPermission(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			sandbox.LongExcept(t, "read the stream back")
 			t.Parallel()
 			s, w := startSignIn(t, &server.User{Username: "relay", Password: "pw", Permissions: c.denied})
 			watch := w.Watch()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
 
@@ -81,6 +82,7 @@ func TestRelayWaitsWhileStreamIsFull(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			sandbox.LongExcept(t, "messages")
 			t.Parallel()
 			w := harness.New(t, harness.Config{Stream: func(s *jetstream.StreamConfig) {
 				window100ms(s)

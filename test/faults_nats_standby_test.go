@@ -36,6 +36,7 @@ func TestStandbyThatCouldNotPublish(t *testing.T) {
 		"other subjects": {[]string{"--subject=elsewhere.{topic}"}, "the relay's subjects are elsewhere.>"},
 	} {
 		t.Run(name, func(t *testing.T) {
+			sandbox.LongExcept(t, "no broker", "no right")
 			t.Parallel()
 			reader := &server.User{Username: "reader", Password: "pw", Permissions: &server.Permissions{
 				Publish: &server.SubjectPermission{Allow: []string{"$JS.API.>", "$SYS.REQ.USER.INFO"}},

@@ -7,6 +7,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
 
@@ -63,6 +64,7 @@ func TestStreamDeletedAndCreatedAgain(t *testing.T) {
 		}, "is sealed", "stream_sealed"},
 	} {
 		t.Run(name, func(t *testing.T) {
+			sandbox.LongExcept(t, "deleted")
 			t.Parallel()
 			w := harness.New(t, harness.Config{Stream: window100ms})
 			watch := w.Watch()

@@ -34,6 +34,7 @@ func TestPausesGrowWhenNATSClosesEachConnection(t *testing.T) {
 		"after hello": "INFO {\"server_id\":\"x\",\"version\":\"2.15.3\",\"headers\":true,\"max_payload\":1048576}\r\n",
 	} {
 		t.Run(name, func(t *testing.T) {
+			sandbox.LongExcept(t, "after hello")
 			t.Parallel()
 			w := harness.New(t, harness.Config{Stream: window100ms})
 			watch := w.Watch()
@@ -92,6 +93,7 @@ func closesAtOnce(t *testing.T, hello string, connections *atomic.Int32) (addr s
 // of the connection to NATS.
 func TestNATSFrozenWithFullBuffers(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for name, c := range map[string]struct{ events, bytes int }{"few": {10, 10}, "more than the buffers hold": {1500, 10_000}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

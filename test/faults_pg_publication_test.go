@@ -62,7 +62,7 @@ func (u unpublished) unpublish(t *testing.T, w *harness.World) {
 // way out.
 func TestUnpublishedTableStopsRelayAtStart(t *testing.T) {
 	t.Parallel()
-	for _, way := range unpublishedWays() {
+	for _, way := range sandbox.Scale(unpublishedWays()[:1], unpublishedWays()) {
 		w := harness.New(t, harness.Config{Stream: window100ms})
 		insert(w, 1, 2)
 		relay := w.Start()
@@ -102,7 +102,7 @@ func TestUnpublishedTableStopsRelayAtStart(t *testing.T) {
 // Relay checks the publication before each session, not only when it starts.
 func TestUnpublishedTableStopsRelayAtReconnect(t *testing.T) {
 	t.Parallel()
-	for _, way := range unpublishedWays() {
+	for _, way := range sandbox.Scale(unpublishedWays()[:1], unpublishedWays()) {
 		w := harness.New(t, harness.Config{Stream: window100ms})
 		relay := w.Start()
 		insert(w, 1, 2)

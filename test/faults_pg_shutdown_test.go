@@ -55,7 +55,7 @@ func shutdowns(t *testing.T, cases []shutdown) {
 	w := harness.New(t, harness.Config{Postgres: pg, Stream: window100ms})
 	noise := neighbours(w)
 	last := 0
-	for _, c := range cases {
+	for _, c := range sandbox.Scale(cases[:2], cases) {
 		w.PGProxy.Delay(c.delay)
 		relay := w.Start(append([]string{"--ack-timeout=1s"}, c.flags...)...)
 		leads(t, relay)

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
 
@@ -71,6 +72,7 @@ func TestForbiddenHeadersStopRelay(t *testing.T) {
 		{`["a"]`, "not a JSON object"},
 		{`{"break": "a\r\nNats-Rollup: all"}`, "break"},
 	}
+	bad = sandbox.Scale(bad[:3], bad) // each costs a relay
 	ids := make([]string, len(bad))
 	for i, b := range bad {
 		ids[i] = r.id()

@@ -45,6 +45,7 @@ func TestInvalidTopicsStopRelay(t *testing.T) {
 		{"_INBOX.x", "belong to NATS itself"},
 		{w.Subject(strings.Repeat("x", 1024)), "over the limit of 1024"},
 	}
+	bad = sandbox.Scale(bad[len(bad)-4:], bad) // each costs a relay
 	ids := make([]string, len(bad))
 	good := []string{w.Subject("über.straße"), w.Subject("a*b"), w.Subject("order.created")}
 	for i, b := range bad {

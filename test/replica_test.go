@@ -22,7 +22,7 @@ import (
 // none.
 func TestWaitForReplica(t *testing.T) {
 	t.Parallel()
-	events, delays := 300, []time.Duration{time.Second}
+	events, delays := 100, []time.Duration{time.Second}
 	if sandbox.Thorough() {
 		events, delays = 1_000, []time.Duration{0, 5 * time.Millisecond, 100 * time.Millisecond, 2 * time.Second}
 	}
@@ -38,6 +38,12 @@ func TestWaitForReplica(t *testing.T) {
 	relay := w.Start()
 	for i, delay := range delays {
 		replayAfter(t, hasty, delay)
+		paused := delay >= time.Second // until the hasty consumer is done: a busy machine can be later than any delay
+		if paused {
+			if _, err := hasty.Exec(t.Context(), `SELECT pg_wal_replay_pause()`); err != nil {
+				t.Fatal(err)
+			}
+		}
 		share := events / len(delays)
 		without := readOrders(t, w, hasty, share, false)
 		with := readOrders(t, w, patient, share, true)
@@ -45,9 +51,13 @@ func TestWaitForReplica(t *testing.T) {
 			w.Exec(`WITH placed AS (INSERT INTO orders VALUES ($1) RETURNING id)
 				INSERT INTO outbox (topic, payload) SELECT 'order.created', to_jsonb(id) FROM placed`, i*share+order)
 		}
-		a, b := <-without, <-with
+		a := <-without
+		if _, err := hasty.Exec(t.Context(), `SELECT pg_wal_replay_resume()`); err != nil {
+			t.Fatal(err)
+		}
+		b := <-with
 		t.Logf("%d events, replayed %s late: %d stale reads without WaitFor, %d with WaitFor", share, delay, a.stale, b.stale)
-		if err := errors.Join(a.err, b.err); err != nil || b.stale > 0 || delay >= time.Second && a.stale < share/2 {
+		if err := errors.Join(a.err, b.err); err != nil || b.stale > 0 || paused && a.stale < share/2 {
 			t.Errorf("%d stale reads without WaitFor, %d with WaitFor, %v", a.stale, b.stale, err)
 		}
 	}

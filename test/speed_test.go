@@ -151,9 +151,7 @@ func TestI8_MemoryIsBoundedByTheWindow(t *testing.T) {
 		"one large transaction": largeTransaction, "outage with writers at full speed": outage, "large payloads": largePayloads,
 	} {
 		t.Run(name, func(t *testing.T) {
-			if name != "one large transaction" {
-				sandbox.Long(t)
-			}
+			sandbox.LongExcept(t, "one large transaction")
 			t.Parallel()
 			test(t, relay)
 		})

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
 
@@ -63,6 +64,7 @@ func TestOtherTables(t *testing.T) {
 	t.Parallel()
 	for _, o := range otherTables() {
 		t.Run(o.name, func(t *testing.T) {
+			sandbox.LongExcept(t, "debezium", "active_outbox")
 			t.Parallel()
 			table := regexp.MustCompile(`CREATE TABLE (\S+)`).FindStringSubmatch(o.ddl)[1]
 			w := harness.New(t, harness.Config{DDL: []string{o.ddl}, Table: table, NoSlot: true})

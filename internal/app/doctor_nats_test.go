@@ -92,6 +92,7 @@ func TestDoctorNATS(t *testing.T) {
 			name = strings.TrimLeft(c.want, "!")
 		}
 		t.Run(name, func(t *testing.T) {
+			c.longIfWarning(t)
 			t.Parallel()
 			p := newStream(t, healthy, c.stream)
 			if c.sick != nil {

@@ -122,6 +122,9 @@ func TestStatusOfAStalledLeader(t *testing.T) {
 	var r checkup.StatusReport
 	var got result
 	sandbox.WaitFor(t, 30*time.Second, "the leader is not ready", func() (bool, error) {
+		if code, text := probe(t, address+"/readyz"); code == http.StatusOK { // far cheaper than a status
+			return false, errors.New(text)
+		}
 		r, got = w.status("--max-lag-seconds 1 --relay " + address)
 		return has(r, finding.LeaderNotReady), errors.New(got.stdout)
 	})

@@ -18,6 +18,7 @@ func TestStatusEstimates(t *testing.T) {
 	t.Parallel()
 	for name, flags := range map[string][]string{"one table": nil, "partitions": {"--partition-by=day"}} {
 		t.Run(name, func(t *testing.T) {
+			sandbox.LongExcept(t, "one table")
 			t.Parallel()
 			w := newWorld(t, flags...)
 			w.relayed(3)

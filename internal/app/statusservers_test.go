@@ -61,7 +61,7 @@ func TestStatusOfLostSlotAndStandbyServer(t *testing.T) {
 		}
 	}
 	w.env = env
-	for i := range 20 { // the end of WAL and the slot's confirmed LSN are read at a time
+	for i := range sandbox.Scale(4, 20) { // the end of WAL and the slot's confirmed LSN are read at a time
 		w.exec(`INSERT INTO noise SELECT repeat('x', 900) FROM generate_series(1, 100)`)
 		if i%2 == 0 {
 			w.exec(`SELECT pg_replication_slot_advance($1, pg_current_wal_insert_lsn())`, w.slot)

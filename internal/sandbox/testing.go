@@ -189,6 +189,14 @@ func Long(t testing.TB) {
 	}
 }
 
+// LongExcept is [Long] for the cases of a table test, except for the subtests with these names.
+func LongExcept(t testing.TB, quick ...string) {
+	t.Helper()
+	if !slices.ContainsFunc(quick, func(name string) bool { return strings.HasSuffix(t.Name(), "/"+strings.ReplaceAll(name, " ", "_")) }) {
+		Long(t)
+	}
+}
+
 // Scale returns the size of a test: thorough if [Thorough], otherwise quick.
 func Scale[T any](quick, thorough T) T {
 	if Thorough() {
