@@ -19,10 +19,13 @@ type link struct {
 	dead  atomic.Bool
 }
 
+// requestAnswers bounds the queued answers to one request. The library's default allocates half a megabyte for each.
+const requestAnswers = 64
+
 func dialLink(ctx context.Context, cfg stream.ConnConfig) (*link, error) {
 	l := &link{}
 	// outbox.Event.Check has checked subjects and headers by stricter rules.
-	nc, err := stream.Dial(ctx, cfg, nats.SkipSubjectValidation(),
+	nc, err := stream.Dial(ctx, cfg, nats.SkipSubjectValidation(), nats.SyncQueueLen(requestAnswers),
 		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { l.fault(err) }),
 		nats.DisconnectErrHandler(func(_ *nats.Conn, err error) { l.fault(err) }),
 		nats.ClosedHandler(func(*nats.Conn) { l.fault(nats.ErrConnectionClosed) }))
