@@ -31,7 +31,7 @@ func TestStandbyThatCouldNotPublish(t *testing.T) {
 	}{
 		"wrong password": {[]string{"--nats-password=wrong"}, "nats: Authorization Violation"},
 		"no broker":      {[]string{"--nats-url=nats://127.0.0.1:1"}, "connection refused"},
-		"no stream":      {[]string{"--stream=NOPE"}, `ask for stream "NOPE": stream not found`},
+		"no stream":      {[]string{"--stream=NOPE", "--change-setup"}, `ask for stream "NOPE": stream not found`},
 		"no right":       {[]string{"--nats-user=reader"}, "may not publish to"},
 		"other subjects": {[]string{"--subject=elsewhere.{topic}"}, "the relay's subjects are elsewhere.>"},
 	} {

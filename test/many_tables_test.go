@@ -86,7 +86,7 @@ func TestTwoTables(t *testing.T) {
 		w.Exec(`UPDATE ` + schema + `.outbox SET created_at = created_at - interval '1 day' WHERE id < '` + eventID(51) + `'`)
 	}
 	waitOlder(t, w)
-	says(t, "prune", w.MustDo("outbox", "prune", "--older-than=1h"), "50 rows")
+	says(t, "prune", w.MustDo("outbox", "prune", "--older-than=1h", subject), "50 rows")
 	write(w, "orders", all+1)
 	w.WaitCount(all + 1)
 	stopped(t, relay)

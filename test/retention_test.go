@@ -272,6 +272,7 @@ func TestPruneRefuses(t *testing.T) {
 	t.Parallel()
 	w := harness.New(t, harness.Config{Stream: func(c *jetstream.StreamConfig) { c.Duplicates = time.Hour }})
 	w.Exec(`CREATE TABLE elsewhere (id int); CREATE PUBLICATION other FOR TABLE elsewhere`)
+	w.Exec(`DELETE FROM relay_state.slots WHERE section = 'setup'`) // it would refuse another publication first
 	for name, c := range map[string]struct {
 		args []string
 		code int

@@ -75,8 +75,8 @@ func TestOtherTables(t *testing.T) {
 			}
 			flags := strings.Fields(o.flags)
 			out = w.MustDo(append([]string{"setup"}, flags...)...)
-			says(t, "setup", out, "can be an outbox", "stream", "slot", "next: relay run", o.flags)
-			relay := w.Start(flags...)
+			says(t, "setup", out, "can be an outbox", "stream", "slot", "next: relay run")
+			relay := w.Start() // with the stored columns
 			w.Exec(o.insert, 1)
 			w.WaitCount(1)
 			for _, sql := range o.then { // relay sends inserts only
