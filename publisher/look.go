@@ -15,27 +15,33 @@ import (
 // none. The next epoch uses the connection. Look blocks for as long as the servers do, until ctx ends. Its errors are those of
 // [Resume.Run].
 func (p *Publisher) Look(ctx context.Context) (created time.Time, newest *stream.Message, err error) {
-	l, err := dialLink(ctx, p.cfg.Conn)
-	if err != nil {
-		return created, nil, err
-	}
-	if created, newest, err = p.cfg.usable(ctx, l.nc); err != nil {
-		p.drop(l)
-		return created, nil, err
-	}
-	p.adopt(l)
-	return created, newest, nil
+	s, newest, err := p.Probe(ctx)
+	return s.Created, newest, err
 }
 
-func (c Config) usable(ctx context.Context, nc *nats.Conn) (created time.Time, newest *stream.Message, err error) {
-	if err := c.permitted(ctx, nc); err != nil {
-		return created, nil, err
-	}
-	s, newest, err := stream.InspectNewest(ctx, nc, c.Conn.JSDomain, c.Stream)
+// Probe is [Publisher.Look] with the whole state of the stream.
+func (p *Publisher) Probe(ctx context.Context) (s stream.State, newest *stream.Message, err error) {
+	l, err := dialLink(ctx, p.cfg.Conn)
 	if err != nil {
-		return created, nil, err
+		return s, nil, err
 	}
-	return s.Created, newest, s.Findings(c.Template.String()).Err()
+	if s, newest, err = p.cfg.usable(ctx, l.nc); err != nil {
+		p.drop(l)
+		return s, nil, err
+	}
+	p.adopt(l)
+	return s, newest, nil
+}
+
+func (c Config) usable(ctx context.Context, nc *nats.Conn) (s stream.State, newest *stream.Message, err error) {
+	if err := c.permitted(ctx, nc); err != nil {
+		return s, nil, err
+	}
+	s, newest, err = stream.InspectNewest(ctx, nc, c.Conn.JSDomain, c.Stream)
+	if err != nil {
+		return s, nil, err
+	}
+	return s, newest, s.Findings(c.Template.String()).Err()
 }
 
 // permitted returns an error if the server says that this user lacks a right which relay needs. If the server does not

@@ -97,7 +97,7 @@ func (s *Session) insert(data []byte, ev *outbox.Event) (Message, error) {
 	return Message{Kind: Event}, nil
 }
 
-// XID returns the id of the open transaction.
+// XID returns the id of the open transaction, or else of the last one.
 func (s *Session) XID() uint32 { return s.tx.xid }
 
 func lsn(b []byte) pglogrepl.LSN { return pglogrepl.LSN(binary.BigEndian.Uint64(b)) }

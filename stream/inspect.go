@@ -47,14 +47,15 @@ type State struct {
 	DenyDelete       bool
 	DenyPurge        bool
 
-	APILevel int       // of the server that answered; 0: older than 2.11
-	Created  time.Time // changes when somebody deletes the stream and makes it again
-	FirstSeq uint64
-	LastSeq  uint64
-	Messages uint64
-	Bytes    uint64
-	LastTime time.Time // when the last message was stored; zero if there was none
-	Leader   string    // name of the leading server; empty without a cluster
+	APILevel  int       // of the server that answered; 0: older than 2.11
+	Created   time.Time // changes when somebody deletes the stream and makes it again
+	FirstSeq  uint64
+	LastSeq   uint64
+	Messages  uint64
+	Bytes     uint64
+	FirstTime time.Time // when the oldest present message was stored; zero if there is none
+	LastTime  time.Time // when the last message was stored; zero if there was none
+	Leader    string    // name of the leading server; empty without a cluster
 }
 
 // Mode returns "batched" if relay writes batches to the stream, else "single".
@@ -95,11 +96,12 @@ type streamInfo struct {
 	Domain  string       `json:"domain"`
 	Created time.Time    `json:"created"`
 	State   struct {
-		Messages uint64    `json:"messages"`
-		Bytes    uint64    `json:"bytes"`
-		FirstSeq uint64    `json:"first_seq"`
-		LastSeq  uint64    `json:"last_seq"`
-		LastTime time.Time `json:"last_ts"`
+		Messages  uint64    `json:"messages"`
+		Bytes     uint64    `json:"bytes"`
+		FirstSeq  uint64    `json:"first_seq"`
+		LastSeq   uint64    `json:"last_seq"`
+		FirstTime time.Time `json:"first_ts"`
+		LastTime  time.Time `json:"last_ts"`
 	} `json:"state"`
 	Cluster *struct {
 		Leader string `json:"leader"`
@@ -154,6 +156,9 @@ func (i streamInfo) stream() State {
 		Messages: i.State.Messages, Bytes: i.State.Bytes, LastTime: i.State.LastTime,
 	}
 	s.APILevel, _ = strconv.Atoi(c.Metadata["_nats.level"]) // absent before 2.11: level 0
+	if s.Messages > 0 {
+		s.FirstTime = i.State.FirstTime
+	}
 	if i.Cluster != nil {
 		s.Leader = i.Cluster.Leader
 	}
