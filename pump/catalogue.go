@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/history"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/replication"
 	"github.com/relay/relay/slot"
@@ -81,11 +82,13 @@ func (p *Pump) fit(state slot.State) error {
 	for _, t := range state.Tables {
 		p.decoder.Know(t.OID, t.Name)
 	}
-	state.Streamed = p.newest != nil && p.newest.Of(p.cfg.Slot.Slot) || p.Status().Counts.Published > 0
+	if state.Slot == nil || state.Publication == nil { // else noteGap judges the stream, when its facts are fresh
+		history.Observe(&state, p.cfg.Slot, p.stream, p.newest)
+	}
 	p.note(func(s *Status) {
 		s.Slot, s.Provider, s.SlotAt, s.Parked = state.Slot, state.Provider, time.Now(), state.Parked()
-		if begin, marked := state.Begin(p.cfg.Slot); marked && begin.LSN != p.outdated {
-			s.GapSQL = ""
+		if begin, marked := state.Begin(p.cfg.Slot); s.UnrecordedGap != "" && marked && begin.LSN != p.outdated {
+			p.gap, s.UnrecordedGap, s.GapSQL = "", "", ""
 		}
 	})
 	if err := p.server(state.JudgeServer()); err != nil {
@@ -94,6 +97,9 @@ func (p *Pump) fit(state slot.State) error {
 	found := state.Bearable(p.cfg.Slot, state.JudgeOutbox(p.cfg.Slot))
 	if state.Unpublished(p.cfg.Slot) {
 		p.gap = "the publication withheld rows of the table for some time"
+	}
+	if !slices.ContainsFunc(found, func(f finding.Finding) bool { return f.Code == finding.SlotGap }) {
+		delete(p.warned, string(finding.SlotGap)+p.cfg.Slot.Command("relay repair")) // the next gap is news
 	}
 	if p.cfg.Publisher.Park {
 		found = append(found, state.JudgePark(p.cfg.Slot, p.established)...)
@@ -165,7 +171,7 @@ func (l *leader) checkCatalogue(work context.Context, now time.Time) error {
 			l.check = startTask(work, l.wake, func(ctx context.Context) (slot.State, error) {
 				state, err := l.inspect(ctx)
 				if err == nil {
-					l.claim(ctx, state)
+					_ = l.record(ctx, state, "") // the next check tries again
 				}
 				return state, err
 			})
@@ -187,7 +193,10 @@ func (l *leader) checkCatalogue(work context.Context, now time.Time) error {
 			l.decoder.Resolve(l.resolve)
 		}
 		l.unresolved = false
-		return l.fit(state)
+		if err = l.fit(state); err == nil && l.Status().UnrecordedGap != "" && state.Publication.MayRecord() {
+			l.noteGap(work, state)
+		}
+		return err
 	}
 	if replication.ServerStopping(err) {
 		return fmt.Errorf("read the catalogue: %w", errors.Join(replication.ErrServerStopping, err))

@@ -1,52 +1,58 @@
 package pump
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/history"
 	"github.com/relay/relay/slot"
 )
 
-// noteGap notes in the publication's comment that events may be in the table only. Until a repair has sent them, retention
-// keeps their rows, and status names the gap. It also notes which stream the relay writes to, so that the next relay
-// recognises another one.
+// noteGap records that events may be in the table only, before publishing destroys the evidence. It also records the stream,
+// so that the next relay recognises another one. A gap that cannot be written stays in p.gap for the next attempt.
 func (p *Pump) noteGap(ctx context.Context, state slot.State) {
-	if p.cfg.Inspect != nil || state.Publication == nil || state.Slot == nil || state.Slot.ConfirmedFlushLSN == nil {
+	if state.Publication == nil || state.Slot == nil || state.Slot.ConfirmedFlushLSN == nil {
 		return
 	}
-	why, newest := p.gap, p.newest
-	begin, marked := state.Begin(p.cfg.Slot)
-	if !p.stream.IsZero() {
-		state.Stream = slot.Stream{Name: p.cfg.Publisher.Stream, Created: p.stream}
-	}
-	switch {
-	case why != "":
-	case marked && begin.Stream.Name == state.Stream.Name && !begin.Stream.Created.Equal(state.Stream.Created):
-		why = "the stream was made again"
-	case newest != nil && state.Replaced(p.cfg.Slot, newest.Origin, newest.Position, newest.CommittedAt):
-		why = "somebody has made the slot again"
-	case marked && begin.Stream.Name != state.Stream.Name && !p.stream.IsZero():
-		begin.Stream = state.Stream
-		_ = p.write(ctx, state.MarkSQL(p.cfg.Slot, begin)) // another role may own the publication
-		return
-	default:
+	history.Observe(&state, p.cfg.Slot, p.stream, p.newest)
+	why := cmp.Or(p.gap, state.NewGap(p.cfg.Slot))
+	err := p.record(ctx, state, why)
+	if why == "" {
 		return
 	}
-	p.gap = ""
-	note, fix := state.RenewSQL(p.cfg.Slot), p.cfg.Slot.Command("relay repair")
-	if err := p.write(ctx, note); err != nil { // another role owns the publication
-		fix, p.outdated = note, begin.LSN
-		p.note(func(s *Status) { s.GapSQL = note })
+	fix, statement := p.cfg.Slot.Command("relay repair"), ""
+	if p.gap = ""; err != nil {
+		begin, _ := state.Begin(p.cfg.Slot)
+		p.gap, p.outdated, statement = why, begin.LSN, state.RenewSQL(p.cfg.Slot) //nolint:staticcheck // for Status.GapSQL
 	}
+	if !state.Publication.MayRecord() {
+		fix = state.GrantAdvice(p.cfg.Slot) + "\n" + fix
+	}
+	p.note(func(s *Status) { s.UnrecordedGap, s.GapSQL = p.gap, statement })
 	p.log.Error("events may be in the table only", "code", finding.SlotGap, "reason", why, "slot", p.cfg.Slot.Slot,
-		"slot_begins_at", state.Slot.ConfirmedFlushLSN, "fix", fix)
+		"slot_begins_at", state.Slot.ConfirmedFlushLSN, "recorded", err == nil, "fix", fix)
 }
 
-func (p *Pump) write(ctx context.Context, statement string) error {
-	return p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		_, err := conn.Exec(ctx, statement)
-		return err
-	})
+// record brings the slot's mark up to date. It is safe for concurrent use.
+func (p *Pump) record(ctx context.Context, state slot.State, gap string) (err error) {
+	if state.Publication == nil {
+		return nil
+	}
+	if _, write := state.Recorded(p.cfg.Slot, gap); !write && gap == "" {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, p.cfg.SessionTimeout/3)
+	defer cancel()
+	if p.cfg.Record != nil {
+		err = p.cfg.Record(ctx, state, gap)
+	} else {
+		err = p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error { return state.Record(ctx, conn, p.cfg.Slot, gap) })
+	}
+	if err != nil {
+		p.log.Debug("the slot's state could not be recorded", "err", err)
+	}
+	return err
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/outbox"
@@ -24,6 +25,7 @@ type parking struct {
 type leftOut struct {
 	events []*outbox.PoisonError
 	told   bool
+	lost   map[string]bool // the ids that are known to have no row
 }
 
 // park begins to leave out the next event, and with it all others that are pending. It reports false if the relay has to
@@ -36,7 +38,12 @@ func (l *leader) park(work context.Context, next *outbox.PoisonError) bool {
 	if all.events, all.told = l.publisher.Unstorable(); len(all.events) == 0 || all.events[0].Position != next.Position {
 		return false
 	}
-	l.parking.task = startTask(work, l.wake, func(ctx context.Context) (leftOut, error) { return all, l.keep(ctx, all.events) })
+	catalogue, xid := l.catalogue, l.session.XID()
+	l.parking.task = startTask(work, l.wake, func(ctx context.Context) (leftOut, error) {
+		err := l.keep(ctx, all.events)
+		all.lost = l.rowless(ctx, catalogue, xid, all.events)
+		return all, err
+	})
 	return true
 }
 
@@ -64,6 +71,34 @@ func (p *Pump) keep(ctx context.Context, events []*outbox.PoisonError) error {
 	}
 }
 
+// rowless returns the ids of the events whose rows are gone, as far as the role can tell. xid is the last transaction that was
+// read: a commit is decoded before it becomes visible, and until then an absent row proves nothing.
+func (p *Pump) rowless(ctx context.Context, catalogue slot.State, xid uint32, events []*outbox.PoisonError) map[string]bool {
+	ids, lost := map[outbox.Table][]string{}, map[string]bool{}
+	for _, event := range events {
+		if event.ID != "" {
+			ids[*event.Table] = append(ids[*event.Table], event.ID)
+		}
+	}
+	for table, ids := range ids {
+		cfg, state := catalogue.Of(p.cfg.Slot, table)
+		if state.Table == nil || !state.Table.Rights.Select {
+			continue
+		}
+		err := p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+			absent, err := state.Absent(ctx, conn, cfg, xid, ids)
+			for _, id := range absent {
+				lost[id] = true
+			}
+			return err
+		})
+		if err != nil {
+			p.log.Debug("the rows of parked events could not be looked up", "err", err)
+		}
+	}
+	return lost
+}
+
 // parked passes over the events whose ids are noted. If the server does not take the note, the relay halts, unless the
 // operator has said that these events need not be delivered.
 func (l *leader) parked(now time.Time) {
@@ -81,8 +116,8 @@ func (l *leader) parked(now time.Time) {
 	l.publisher.LeaveOut(all.events)
 	l.tellParked(all)
 	if refused, is := errors.AsType[*slot.ParkError](err); is {
-		l.log.Error("nothing notes that the rows of the skipped events stay: retention will delete them",
-			"code", finding.EventLeftOut, "reason", refused, "fix", refused.SQL)
+		l.log.Error("the skipped events are not recorded as parked: status does not count them",
+			"code", finding.EventLeftOut, "reason", refused, "fix", l.cfg.Slot.Command("relay verify"))
 	}
 }
 
@@ -94,6 +129,12 @@ func (l *leader) tellParked(all leftOut) {
 	}
 	more := 0
 	for _, event := range all.events {
+		if all.lost[event.ID] { // each one is named: no row is left to ask
+			l.log.Error("event lost: it can never be stored as it is, and its row is no longer in the table",
+				"code", finding.EventLeftOut, "event_id", event.ID, "subject", event.Subject,
+				"position", outbox.FormatPosition(l.origin, event.Position), "reason", event.Reason, "fix", "write the event again")
+			continue
+		}
 		if commit := event.Position.CommitLSN; commit != l.parking.commit {
 			l.parking.commit, l.parking.named = commit, 0
 		}

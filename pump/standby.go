@@ -109,7 +109,7 @@ func (p *Pump) try(ctx context.Context) (*lease, error) {
 	p.taken, p.lookAt = nil, time.Now().Add(wholeLook)
 	state, err := p.inspect(ctx)
 	if err == nil && (state.Slot == nil || state.Publication == nil) {
-		_ = p.publishable(ctx, false) // the stream tells whether there was a slot before
+		_ = p.publishable(ctx, !state.InRecovery) // the stream tells whether there was a slot before
 	}
 	if err == nil {
 		err = p.fitToLead(state)
@@ -154,7 +154,7 @@ func (p *Pump) publishable(ctx context.Context, now bool) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, brokerPatience)
 	defer cancel()
-	p.stream, p.newest, p.broker = p.publisher.Look(ctx)
+	p.stream, p.newest, p.broker = p.publisher.Probe(ctx)
 	every := brokerLook
 	if p.broker != nil {
 		every = brokerLookAgain
@@ -206,7 +206,7 @@ func (p *Pump) acquire(ctx context.Context) (*lease, error) {
 		// If the server has ended the session already, its reason explains the missing slot.
 		return nil, p.unreadable(ctx, errors.Join(err, p.closeSession(ctx, session)))
 	}
-	p.claim(ctx, state)
+	_ = p.record(ctx, state, "") // the leader's checks of the catalog try again
 	p.silence.began(state.FlushLSN)
 	return &lease{session: session, confirmed: *state.Slot.ConfirmedFlushLSN}, nil
 }

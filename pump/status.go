@@ -46,8 +46,11 @@ type Status struct {
 	Provider   slot.Provider // the service that runs the server, from the last inspect
 	Parked     int           // events that are parked, from the last inspect
 	SlotAt     time.Time     // the time of that inspect; zero: there was none
-	// GapSQL is the statement with which the publication's owner has to note that somebody made the slot again. Empty if
-	// the note is there, or if this process does not know that it is missing: only an unused slot shows that.
+	// UnrecordedGap is the reason for a gap that only this process knows, since it could not write the slot's mark.
+	UnrecordedGap string
+	// GapSQL is a statement with which the publication's owner records that gap. It fails if the comment has changed.
+	//
+	// Deprecated: Use UnrecordedGap. The relay records the gap once its role is granted schema relay_state.
 	GapSQL string
 }
 

@@ -1,13 +1,9 @@
 package pump
 
 import (
-	"context"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/relay/relay/outbox"
-	"github.com/relay/relay/slot"
 )
 
 // resolve decides about a row of a table that is not in --table. Skipping it is irreversible, so that takes a catalogue
@@ -29,18 +25,4 @@ const resolvePace = 50 * time.Millisecond
 func (l *leader) awaitCatalogue() {
 	l.unresolved, l.caughtUp = true, false
 	l.checkAt = l.checkedAt.Add(resolvePace)
-}
-
-// claim records the tables that this relay delivers. In a wider publication it can get a table that slot create never saw.
-// A failure is no reason to stop delivering: the next check of the catalogue tries again.
-func (p *Pump) claim(ctx context.Context, state slot.State) {
-	if p.cfg.Inspect != nil || !state.Unclaimed(p.cfg.Slot) || !state.Publication.MayComment {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, p.cfg.SessionTimeout/3)
-	defer cancel()
-	err := p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error { return state.Claim(ctx, conn, p.cfg.Slot) })
-	if err != nil {
-		p.log.Debug("the slot's tables could not be recorded", "err", err)
-	}
 }

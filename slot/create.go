@@ -49,8 +49,11 @@ type Created struct {
 	// ResendSQL reinserts the next batch of earlier rows, oldest first, so that the slot delivers them: repeat it until it
 	// inserts none. Unlike a repair it also sends rows that the stream has. Empty without such rows, or with several tables.
 	ResendSQL string
-	// MarkSQL is a statement for the publication's owner, which notes the slot's begin in the comment of the
-	// publication. Until then retention deletes nothing. Empty if Create has noted it.
+	// Unrecorded is set if the slot's begin could not be recorded. It says how to get the privilege for that.
+	Unrecorded string
+	// MarkSQL is set with Unrecorded: a statement with which the publication's owner records the begin.
+	//
+	// Deprecated: Follow Unrecorded, and call Create again.
 	MarkSQL string
 }
 
@@ -84,7 +87,7 @@ func Create(ctx context.Context, cc *pgx.ConnConfig, cfg Config, o CreateOptions
 	if created.PublicationCreated, err = c.ensurePublication(bounded); err != nil {
 		return Created{}, err
 	}
-	served := c.state.Served(cfg)
+	served, started := c.state.Served(cfg), c.state.At
 	all, _ := c.state.names(cfg)
 	c.unserved = c.state.unserved(all)
 	ready, err := c.makeSlot(bounded)
@@ -100,13 +103,29 @@ func Create(ctx context.Context, cc *pgx.ConnConfig, cfg Config, o CreateOptions
 		return created, fmt.Errorf("note where the new slot begins: %w", err)
 	}
 	c.state.accounted = true
+	if since := c.state.ServedSince(cfg); !since.IsZero() && since.Before(started) { // the mark has outlived a publication
+		served, c.unserved = true, c.state.unserved(all)
+	}
 	begin := c.state.beginAt(ready.consistent, served)
-	created.MarkSQL = c.state.mark(ctx, c.conn, cfg, begin, true) // before the count, which can take long: the comment may describe an earlier slot
+	// Before the count, which can take long: the mark may describe an earlier slot.
+	c.mark(ctx, &created, func(m *Mark) { c.state.setBegin(cfg, m, begin) })
 	c.countEarlier(ctx, ready.snapshot, &created)
 	if begin.Settled = !served && created.EarlierRows != nil && *created.EarlierRows == 0; begin.Settled {
-		created.MarkSQL = c.state.mark(ctx, c.conn, cfg, begin, true)
+		c.mark(ctx, &created, func(m *Mark) {
+			if !m.Slots[cfg.Slot].open() {
+				c.state.setBegin(cfg, m, begin)
+			}
+		})
 	}
 	return created, nil
+}
+
+// mark applies a change, or says in created that it could not.
+func (c *creation) mark(ctx context.Context, created *Created, change func(*Mark)) {
+	created.MarkSQL, created.Unrecorded = c.state.mark(ctx, c.conn, c.cfg, change), ""
+	if created.MarkSQL != "" {
+		created.Unrecorded = c.state.GrantAdvice(c.cfg)
+	}
 }
 
 // creation is one call of Create or Replace; owned by its goroutine.

@@ -45,6 +45,7 @@ func Drop(ctx context.Context, conn *pgx.Conn, cfg Config, o DropOptions) error 
 		if _, err := conn.Exec(ctx, "DROP PUBLICATION "+name); err != nil {
 			return fmt.Errorf("drop publication %s (the slot is dropped): %w", name, err)
 		}
+		return forgetMark(ctx, conn, cfg, state.Publication)
 	}
 	return nil
 }

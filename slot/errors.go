@@ -28,7 +28,10 @@ var (
 // ParkError means that the server does not take the note on parked events.
 type ParkError struct {
 	Err error
-	SQL string // the statement, for the publication's owner
+	// SQL parks the events, for the publication's owner. It fails if the comment has changed.
+	//
+	// Deprecated: See [State.GrantAdvice].
+	SQL string
 }
 
 func (e *ParkError) Error() string { return reason(e.Err) }

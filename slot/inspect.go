@@ -84,6 +84,7 @@ SELECT jsonb_build_object(
 			'older_than_slot', (SELECT ` + publicationOlder("s.catalog_xmin") + ` FROM s),
 			'others', (SELECT count(*) FROM other))
 		FROM p),
+	'catalog', (SELECT ` + catalogDocument + ` FROM p),
 	'other_tables', (SELECT jsonb_agg(jsonb_build_object(
 			'name', jsonb_build_object('schema', nspname, 'name', relname), 'oid', relid::bigint,
 			'fits', $5::name[] <@ ARRAY(SELECT attname FROM pg_attribute WHERE attrelid = relid)) ORDER BY nspname, relname)
@@ -123,7 +124,7 @@ func publicationOlder(xid string) string {
 const systemSQL = `SELECT system_identifier::text FROM pg_catalog.pg_control_system()`
 
 // Inspect reads the state of the slot, the publication and the tables of cfg, and of the server they are on. It changes
-// nothing. It works on primaries and standbys of version 14 and later, in three round trips at most, over a normal
+// nothing. It works on primaries and standbys of version 14 and later, in four round trips at most, over a normal
 // connection (also through a pooler) whose role needs no right but to connect.
 func Inspect(ctx context.Context, conn *pgx.Conn, cfg Config) (State, error) {
 	if err := cfg.Validate(); err != nil {
@@ -152,8 +153,16 @@ func inspectOnce(ctx context.Context, conn *pgx.Conn, cfg Config) (s State, err 
 		schemas[i], names[i] = t.Schema, t.Name
 	}
 	err = conn.QueryRow(ctx, inspectSQL, pgx.QueryExecModeExec, cfg.Slot, cfg.Publication, schemas, names, cfg.Layout.Required()).Scan(&doc)
+	all := struct {
+		*State
+		Catalog *catalog `json:"catalog"`
+	}{State: &s}
 	if err == nil {
-		err = json.Unmarshal(doc, &s)
+		err = json.Unmarshal(doc, &all)
+	}
+	if err == nil && s.Publication != nil {
+		s.Publication.details = all.Catalog
+		err = s.Publication.load(ctx, conn, cfg)
 	}
 	if err != nil || s.Slot == nil {
 		return s, err

@@ -56,7 +56,7 @@ func TestRecreatedTableIsNotPublished(t *testing.T) {
 	b.wantFindings("!table_not_published")
 
 	b.exec(`ALTER PUBLICATION ` + b.cfg.Publication + ` ADD TABLE outbox`)
-	b.wantFindings()
+	b.wantFindings("slot_gap")
 	b.exec(`ALTER PUBLICATION ` + b.cfg.Publication + ` DROP TABLE outbox`)
 	b.wantFindings("!table_not_published")
 	b.exec(`DROP PUBLICATION ` + b.cfg.Publication)
@@ -196,10 +196,11 @@ func TestColumnsAndFilters(t *testing.T) {
 	b.create()
 	if b.inspect().ServerVersion >= 150000 {
 		b.exec(`ALTER PUBLICATION ` + b.cfg.Publication + ` SET TABLE outbox WHERE (topic <> 'x')`)
-		b.wantFindings("!row_filter")
+		b.wantFindings("!row_filter", "slot_gap")
 		b.exec(`ALTER PUBLICATION ` + b.cfg.Publication + ` SET TABLE outbox (id, topic, created_at, headers, aggregate_id)`)
-		b.wantFindings("!column_not_published", "column_not_published")
+		b.wantFindings("!column_not_published", "column_not_published", "slot_gap")
 		b.exec(`ALTER PUBLICATION ` + b.cfg.Publication + ` SET TABLE outbox`)
+		b.repaired(b.inspect())
 	}
 	b.exec(`ALTER TABLE outbox DROP COLUMN payload`)
 	b.wantFindings("!column_missing")

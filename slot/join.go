@@ -36,8 +36,8 @@ func (c *creation) publish(ctx context.Context) (added []outbox.Table, err error
 			}
 			if sqlState(err) == codeInsufficientPrivilege {
 				failed.Fix = statement + ";  -- as the owner of both\n" + c.cfg.Command("relay slot create")
-				if claim := c.state.claimSQL(c.cfg, c.state.Publication.Comment); claim != "" && !c.state.Publication.MayComment {
-					failed.Fix = claim + "\n" + failed.Fix
+				if !c.state.Publication.MayRecord() { // a leader must find the record before the table's first row
+					failed.Fix = c.cfg.Command("relay slot create") + "  # as the owner of both"
 				}
 			}
 			return nil, failed
@@ -84,13 +84,28 @@ func (c *creation) join(ctx context.Context, created *Created) error {
 	if _, err = c.conn.Exec(ctx, "SET row_security = off"); err == nil { // a policy must not hide rows from the count
 		rows, err = c.countRows(ctx, created.Joined)
 	}
-	begin.Gap = begin.Gap && !begin.Settled // somebody has looked after the gap
-	begin.At, begin.Settled = c.state.At, begin.Settled && err == nil && rows == 0
-	if created.MarkSQL = c.state.mark(ctx, c.conn, c.cfg, begin, marked); len(created.Joined) == 0 {
+	empty := err == nil && rows == 0
+	c.mark(ctx, created, func(m *Mark) {
+		b, has := m.Slots[c.cfg.Slot]
+		switch {
+		case !has:
+			b = begin
+		case !marked:
+			return // the slot's creator was faster
+		}
+		b.Gap, b.At, b.Settled = b.open(), c.state.At, b.Settled && empty
+		for _, table := range added {
+			if empty { // a table that returns without rows leaves no gap
+				delete(b.Identity.Members, table.String())
+			}
+		}
+		c.state.setBegin(c.cfg, m, b)
+	})
+	if len(created.Joined) == 0 {
 		return nil
 	}
 	if created.MarkSQL != "" {
-		created.MarkSQL += "\n" + c.invalidateSQL()
+		created.MarkSQL += "\n" + invalidateSQL(c.cfg, c.state.Publication)
 	}
 	if created.EarlierUnknown = err; err == nil {
 		created.EarlierRows = &rows
@@ -101,25 +116,26 @@ func (c *creation) join(ctx context.Context, created *Created) error {
 // announce records the tables before they are published, so that a running leader finds the record at their first row. If
 // one is published already, the leader may have decided to skip its rows, and must decide again.
 func (c *creation) announce(ctx context.Context) error {
-	if !c.state.Publication.MayComment { // the owner gets the statements
+	if !c.state.Publication.MayRecord() {
 		return nil
-	}
-	if err := c.state.Claim(ctx, c.conn, c.cfg); err != nil {
-		return err
 	}
 	mark := c.state.Publication.Mark()
 	served, _ := mark.serves(c.cfg.Slot)
 	skipped := slices.ContainsFunc(c.state.Tables, func(t Table) bool {
 		_, claimed := served[t.Name.String()]
 		_, joined := mark.Tables[t.Name.String()]
-		return t.Published && (!claimed || !joined)
+		return t.Published && (!claimed || !joined && c.state.Publication.MayComment)
 	})
-	if !skipped {
-		return nil
+	if err := c.state.Record(ctx, c.conn, c.cfg, ""); err != nil || !skipped {
+		return err
 	}
 	leader, err := HolderPID(ctx, c.conn, c.cfg.Slot)
-	if err == nil && leader != 0 {
-		_, err = c.conn.Exec(ctx, c.invalidateSQL())
+	switch {
+	case err != nil || leader == 0:
+	case c.state.Publication.MayComment:
+		err = update(ctx, c.conn, c.cfg, func(p *Publication, m *Mark) error { return c.invalidate(ctx, p, m) })
+	default: // the leader decides again only at its next check of the catalog
+		err = c.state.Record(ctx, c.conn, c.cfg, "a table joined while the leader was skipping its rows")
 	}
 	if err != nil {
 		return fmt.Errorf("announce the tables to the leader: %w", err)
@@ -127,11 +143,29 @@ func (c *creation) announce(ctx context.Context) error {
 	return nil
 }
 
+// invalidate runs invalidateSQL, and carries the publication's new xmin over to each slot that knew the previous one.
+func (c *creation) invalidate(ctx context.Context, before *Publication, m *Mark) error {
+	if _, err := c.conn.Exec(ctx, invalidateSQL(c.cfg, before)); err != nil {
+		return err
+	}
+	after, err := readPublication(ctx, c.conn, c.cfg)
+	if err != nil {
+		return err
+	}
+	for slot, b := range m.Slots {
+		if b.Identity.Options == before.details.Xmin {
+			b.Identity.Options = after.details.Xmin
+			m.Slots[slot] = b
+		}
+	}
+	return nil
+}
+
 // invalidateSQL returns a statement that sets an option of the publication to its present value. That invalidates pgoutput's
 // cache, so a Relation message precedes the next row of each table.
-func (c *creation) invalidateSQL() string {
+func invalidateSQL(cfg Config, p *Publication) string {
 	return fmt.Sprintf("ALTER PUBLICATION %s SET (publish_via_partition_root = %t);",
-		pgx.Identifier{c.cfg.Publication}.Sanitize(), c.state.Publication.ViaRoot)
+		pgx.Identifier{cfg.Publication}.Sanitize(), p.ViaRoot)
 }
 
 // outlast waits until all transactions have ended that run now.

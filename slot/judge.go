@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -147,19 +146,13 @@ func (j *judge) slot() {
 	}
 }
 
-// mark judges the note of the slot's begin in the publication's comment.
+// mark judges the record of the slot's begin.
 func (j *judge) mark(add func(finding.Level, finding.Code, string, string, ...any)) {
-	b, marked := j.Begin(j.cfg)
-	switch {
-	case j.Publication == nil:
-	case !marked:
-		add(finding.Warn, finding.SlotUnmarked, j.cfg.repair(),
-			"has no note of its begin in the comment of its publication: retention deletes nothing, "+
-				"and events from before the slot may be missing in the stream")
-	case b.Gap && !b.Settled:
-		add(finding.Warn, finding.SlotGap, j.cfg.repair(),
-			"begins at %s, and another slot served the table before: events between the two may be missing in the stream",
-			b.At.Format(time.RFC3339))
+	if _, marked := j.Begin(j.cfg); !marked && j.Publication != nil {
+		add(finding.Warn, finding.SlotUnmarked, j.cfg.repair(), "has no record of its begin: events from before it may be missing in the stream")
+	}
+	if why := j.Gap(j.cfg); why != "" {
+		add(finding.Warn, finding.SlotGap, j.cfg.repair(), "has a gap, so events may be missing in the stream: %s", why)
 	}
 }
 

@@ -21,6 +21,9 @@ func (s State) JudgeNames(ctx context.Context, conn *pgx.Conn, cfg Config) error
 	var found finding.List
 	_, err := pgx.ForEachRow(rows, []any{&publication, &comment}, func() error {
 		m, _ := parseMark(comment)
+		if publication == cfg.Publication && s.Publication != nil {
+			m = s.Publication.Mark()
+		}
 		_, own := m.Slots[cfg.Slot]
 		switch {
 		case s.Publication == nil && own && s.Slot != nil:

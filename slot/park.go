@@ -2,7 +2,6 @@ package slot
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -14,7 +13,7 @@ import (
 	"github.com/relay/relay/outbox"
 )
 
-// The bounds of [Mark.Parked]: every look at the catalogue reads the comment, and so many events are more than a few bad
+// The bounds of [Mark.Parked]: every look at the catalogue reads the mark, and so many events are more than a few bad
 // ones.
 const (
 	maxParked      = 10_000
@@ -26,18 +25,18 @@ const (
 // written.
 func Park(ctx context.Context, conn *pgx.Conn, cfg Config, ids []string) error {
 	var statement string
-	err := remark(ctx, conn, cfg, func(comment string) (string, error) {
-		m, others := parseMark(comment)
+	err := update(ctx, conn, cfg, func(p *Publication, m *Mark) error {
 		more := without(ids, m.Parked)
 		if len(more) == 0 {
-			return "", nil
+			return nil
 		}
-		statement = parkSQL(cfg, others != comment, more)
-		if n := len(m.Parked) + len(more); n > maxParked || len(comment)+len(statement) > maxParkedBytes {
-			return "", &ParkError{Err: fmt.Errorf("%d events would be parked, more than the comment of publication %q may hold: "+
-				"so many are not a few bad events", n, cfg.Publication), SQL: statement}
+		m.Parked = append(m.Parked, more...)
+		statement = p.ownerSQL(cfg, *m)
+		if len(m.Parked) > maxParked || len(m.String()) > maxParkedBytes {
+			return &ParkError{SQL: statement, Err: fmt.Errorf("%d events would be parked, and the list holds %d ids or %d MiB: "+
+				"correct the parked rows, then relay repair sends them and makes room", len(m.Parked), maxParked, maxParkedBytes>>20)}
 		}
-		return statement, nil
+		return nil
 	})
 	passing := []string{"08", "25", "40", "53", "55", "57"} // classes of errors after which another attempt can succeed
 	if code := sqlState(err); code != "" && !slices.Contains(passing, code[:2]) {
@@ -47,47 +46,50 @@ func Park(ctx context.Context, conn *pgx.Conn, cfg Config, ids []string) error {
 }
 
 // without returns the ids that are not among others.
-func without(ids, others []string) []string {
-	known := make(map[string]bool, len(others))
+func without[T comparable](ids, others []T) []T {
+	known := make(map[T]bool, len(others))
 	for _, id := range others {
 		known[id] = true
 	}
-	return slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return known[id] })
-}
-
-// parkSQL returns the statement that adds ids to the mark.
-func parkSQL(cfg Config, marked bool, ids []string) string {
-	list, err := json.Marshal(ids)
-	if err != nil {
-		panic(err) // strings can always be encoded
-	}
-	present := "c"
-	if !marked {
-		present = "(coalesce(c, '') || " + quote.SQL(Mark{}.String()) + ")"
-	}
-	return commentSQL(cfg, fmt.Sprintf(`regexp_replace(%[1]s, ']?}$', '') || CASE right(%[1]s, 2) WHEN ']}' THEN ',' ELSE ',"parked":[' END || %[2]s`,
-		present, quote.SQL(strings.TrimPrefix(string(list), "[")+"}")))
+	return slices.DeleteFunc(slices.Clone(ids), func(id T) bool { return known[id] })
 }
 
 // Unpark forgets the note on events that are stored by now, or that nobody misses.
 func Unpark(ctx context.Context, conn *pgx.Conn, cfg Config, ids []string) error {
-	return remark(ctx, conn, cfg, func(comment string) (string, error) {
-		m, others := parseMark(comment)
-		rest := without(m.Parked, ids)
-		if len(rest) == len(m.Parked) {
-			return "", nil
-		}
-		m.Parked = rest
-		return commentSQL(cfg, quote.SQL(others+m.String())), nil
+	return update(ctx, conn, cfg, func(_ *Publication, m *Mark) error {
+		m.Parked = without(m.Parked, ids)
+		return nil
 	})
 }
 
 // Parked returns the ids of the parked events.
 func Parked(ctx context.Context, conn *pgx.Conn, cfg Config) ([]string, error) {
-	var comment string
-	err := conn.QueryRow(ctx, commentOf, cfg.Publication).Scan(&comment)
-	m, _ := parseMark(comment)
-	return m.Parked, err
+	p, err := readPublication(ctx, conn, cfg)
+	if err == nil {
+		err = p.load(ctx, conn, cfg)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return p.Mark().Parked, nil
+}
+
+// Absent returns the ids that s.Table has no row for; none while the transaction xid is not yet visible.
+func (s State) Absent(ctx context.Context, conn *pgx.Conn, cfg Config, xid uint32, ids []string) (absent []string, err error) {
+	id := s.Table.Column(cfg.Layout.Column(outbox.ColumnID))
+	if id == nil {
+		return nil, fmt.Errorf("table %s has no id column", cfg.Table)
+	}
+	var snapshot Snapshot
+	err = pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{BeginQuery: "BEGIN READ ONLY; SET LOCAL row_security = off"}, func(tx pgx.Tx) error {
+		return tx.QueryRow(ctx, `SELECT `+snapshotDocument+`, ARRAY(SELECT given.id FROM unnest($1::text[]) AS given (id)
+			WHERE NOT EXISTS (SELECT FROM `+cfg.Table.SQL()+` t WHERE t.`+plain(id.Name)+` = given.id::`+id.Type+`))`,
+			pgx.QueryExecModeExec, ids).Scan(&snapshot, &absent)
+	})
+	if err != nil || !snapshot.Sees(xid) {
+		return nil, err
+	}
+	return absent, nil
 }
 
 // IsParked returns an SQL condition: the id of a row is in an array of texts. format writes an id as PostgreSQL sends it.
@@ -117,10 +119,9 @@ func (s State) JudgePark(cfg Config, runs bool) (l finding.List) {
 	if runs {
 		level = finding.Warn
 	}
-	if s.Publication != nil && !s.Publication.MayComment {
-		l.Add(level, "publication_owner", finding.PublicationForeign,
-			"ALTER PUBLICATION "+plain(cfg.Publication)+" OWNER TO "+plain(s.Role)+";  -- as a superuser",
-			"publication %s belongs to another role: relay notes parked events in its comment, which only the owner may change", cfg.Publication)
+	if s.Publication != nil && !s.Publication.MayRecord() {
+		l.Add(level, "publication_owner", finding.PublicationForeign, s.GrantAdvice(cfg),
+			"parked events cannot be recorded: role %s cannot write relay_state, and publication %s belongs to another role", s.Role, cfg.Publication)
 	}
 	return l
 }

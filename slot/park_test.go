@@ -28,7 +28,7 @@ func (b *bed) wantParked(want ...string) {
 	}
 }
 
-// The notes on parked events and on slots do not lose each other, also if a person runs a statement late.
+// The notes on parked events and on slots do not lose each other.
 func TestParkAndOtherNotes(t *testing.T) {
 	t.Parallel()
 	b := bedAt(t, sandbox.Database(t))
@@ -51,7 +51,7 @@ func TestParkAndOtherNotes(t *testing.T) {
 
 	begin, _ := before.Begin(b.cfg)
 	begin.Settled, begin.Gap = true, true
-	b.exec(before.MarkSQL(b.cfg, begin)) // printed before the events were parked
+	b.exec(b.inspect().MarkSQL(b.cfg, begin))
 	b.wantParked(all...)
 	after := b.inspect()
 	if now, marked := after.Begin(b.cfg); !marked || !now.Gap || !after.Served(b.cfg) {
@@ -91,37 +91,18 @@ func TestParkWithoutMark(t *testing.T) {
 	b.wantParked("a", "b")
 }
 
-// Who may not comment gets the statement for the owner. Statements that are run late and in another order add up.
+// A role without privileges gets a statement for the owner, and the GRANT that lets it park.
 func TestParkByAnotherRole(t *testing.T) {
 	t.Parallel()
-	b := newBed(t)
-	b.create()
-	role := sandbox.Name(t)
-	b.exec(`CREATE ROLE ` + role + ` LOGIN PASSWORD 'pw'`)
-	t.Cleanup(func() { b.exec(`DROP OWNED BY `+role, `DROP ROLE `+role) })
-	cc := b.cc.Copy()
-	cc.User, cc.Password = role, "pw"
-	conn := connect(t, cc)
-	var statements []string
-	for _, ids := range [][]string{hostileIDs, {"a", "b"}} {
-		refused, is := errors.AsType[*ParkError](Park(b.ctx(), conn, b.cfg, ids))
-		if !is {
-			t.Fatal("another role may comment")
-		}
-		statements = append(statements, refused.SQL)
+	b := stateBed(t)
+	other := b.stranger()
+	refused, is := errors.AsType[*ParkError](Park(b.ctx(), other.conn, b.cfg, hostileIDs))
+	if !is {
+		t.Fatal("another role may park")
 	}
-	slices.Reverse(statements)
-	b.exec(statements...)
-	b.wantParked(slices.Concat([]string{"a", "b"}, hostileIDs)...)
-
-	state, err := Inspect(b.ctx(), conn, b.cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	b.exec(state.JudgePark(b.cfg, false)[0].Fix)
-	if err := Park(b.ctx(), conn, b.cfg, []string{"c"}); err != nil {
-		t.Errorf("the new owner: %v", err)
-	}
+	b.exec(refused.SQL, other.inspect().JudgePark(b.cfg, false)[0].Fix)
+	b.must(Park(b.ctx(), other.conn, b.cfg, []string{"c"}))
+	b.wantParked(slices.Concat(hostileIDs, []string{"c"})...)
 }
 
 // So many events are not a few bad ones.
@@ -142,6 +123,8 @@ func TestParkIsBounded(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.wantParked(ids[1:]...)
+	b.must(Unpark(b.ctx(), b.conn, b.cfg, ids[1:2]))
+	b.must(Park(b.ctx(), b.conn, b.cfg, ids[:1]))
 }
 
 // The statement that mends a row moves nothing but this row, whatever its id is.

@@ -24,7 +24,7 @@ type Before struct {
 // Filled tells what the stream has when nothing is missing any more.
 type Filled struct {
 	Left uint64 // rows from before relay's service, which were never sent
-	// Since is the time from which on each row was sent. Zero: not known, so the publication's comment keeps its note.
+	// Since is the time from which on each row was sent. Zero: not known, so the mark keeps its time.
 	Since time.Time
 	// Replaced is the result of [State.Replaced] before the repair.
 	Replaced bool
@@ -87,14 +87,16 @@ func Replace(
 	if err != nil {
 		return created, first.undo(ctx, created.PublicationCreated, err)
 	}
-	filled, err := fill(ctx, Before{Begin: ready.consistent, Snapshot: ready.snapshot, System: ready.system})
+	var filled Filled
+	c.state, err = Inspect(ctx, c.conn, cfg) // before fill, which does not cover a later change of the publication
 	if err == nil {
-		c.state, err = Inspect(ctx, c.conn, cfg)
+		filled, err = fill(ctx, Before{Begin: ready.consistent, Snapshot: ready.snapshot, System: ready.system})
 	}
 	if err == nil {
 		c.state.accounted = true
 		// The note comes first: a relay can take the slot as soon as it exists, and would find a gap.
-		created.MarkSQL = c.state.mark(ctx, c.conn, cfg, c.state.filled(ctx, c.conn, cfg, ready.consistent, filled), true)
+		b := c.state.filled(ctx, c.conn, cfg, ready.consistent, filled)
+		c.mark(ctx, &created, func(m *Mark) { c.state.setBegin(cfg, m, b) })
 		err = c.copySlot(ctx, first.cfg.Slot, old)
 	}
 	closeConn(ctx, ready.repl)
@@ -123,28 +125,29 @@ func (s State) filled(ctx context.Context, conn *pgx.Conn, cfg Config, begin pgl
 	return b
 }
 
-// Repaired notes that the stream has every event that relay had to send. If this role may not comment on the publication,
-// Repaired returns the statement for the owner.
+// Repaired records that the stream has every event that relay had to send. s must predate the comparison: a later gap stays.
+// If the role cannot write the mark, Repaired returns a statement for the publication's owner; prefer [State.GrantAdvice].
 func (s State) Repaired(ctx context.Context, conn *pgx.Conn, cfg Config, f Filled) (ownerSQL string) {
 	begin, marked := s.Begin(cfg)
-	if (!marked || f.Replaced) && s.Slot != nil && s.Slot.ConfirmedFlushLSN != nil {
-		begin.LSN = JSONLSN(*s.Slot.ConfirmedFlushLSN)
+	lsn := pglogrepl.LSN(begin.LSN)
+	if (!marked || f.Replaced || s.NewGap(cfg) != "" || begin.Timeline != s.Timeline) && s.Slot != nil && s.Slot.ConfirmedFlushLSN != nil {
+		lsn = *s.Slot.ConfirmedFlushLSN
 	}
-	next := s.filled(ctx, conn, cfg, pglogrepl.LSN(begin.LSN), f)
+	next := s.filled(ctx, conn, cfg, lsn, f)
+	_, broken := s.Continuity(cfg)
+	renew := broken != "" || f.Replaced || begin.Gap || !next.Stream.Is(begin.Stream) || next.Settled != begin.Settled || next.At.After(begin.At)
+	whole := len(s.lacking(cfg)) == 0 // the slot's begin stands for all of its tables
 	s.accounted = true
-	if len(s.lacking(cfg)) > 0 { // the slot's begin stands for all of its tables, and only some were compared
-		if next, _ = s.Begin(cfg); !marked {
-			return ""
+	return s.mark(ctx, conn, cfg, func(m *Mark) {
+		m.Parked = without(m.Parked, f.Stored)
+		switch now := m.Slots[cfg.Slot]; {
+		case !renew, !now.At.Equal(begin.At), now.open() && !begin.open():
+		case whole:
+			s.setBegin(cfg, m, next)
+		case marked:
+			s.claim(cfg, m)
 		}
-	}
-	if !marked || f.Replaced || begin.Gap || !next.Stream.Is(begin.Stream) || next.Settled != begin.Settled || next.At.After(begin.At) ||
-		s.unaccounted(cfg) {
-		ownerSQL = s.mark(ctx, conn, cfg, next, true)
-	}
-	if ownerSQL == "" && Unpark(ctx, conn, cfg, f.Stored) != nil {
-		ownerSQL = s.MarkSQL(cfg, next)
-	}
-	return ownerSQL
+	})
 }
 
 // temporaryName returns the name of the temporary slot. Two calls for the same slot meet there, and the second fails.

@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/quote"
 	"github.com/relay/relay/outbox"
 )
 
@@ -73,8 +75,8 @@ func (m Mark) claimed(table string) bool {
 	return false
 }
 
-// claim adds the tables of cfg to the slot's record, and reports whether it lacked any.
-func (s State) claim(cfg Config, m *Mark) (changed bool) {
+// claim adds the tables of cfg to the slot's record. It removes none.
+func (s State) claim(cfg Config, m *Mark) {
 	all := map[string]Relations{}
 	maps.Copy(all, m.Serves)
 	for slot := range m.Slots { // before a second slot makes an earlier version's record ambiguous
@@ -91,54 +93,72 @@ func (s State) claim(cfg Config, m *Mark) (changed bool) {
 				oids = append(oids, c.OID)
 			}
 		}
-		for _, oid := range oids {
-			if !slices.Contains(served[name], oid) {
-				served[name], changed = append(served[name], oid), true
-			}
-		}
+		served[name] = append(served[name], without(oids, served[name])...)
 	}
 	all[cfg.Slot], m.Serves = served, all
-	return changed
-}
-
-// claimSQL returns the statement that records the tables of cfg in a comment, "" if it has them.
-func (s State) claimSQL(cfg Config, comment string) string {
-	m, others := editMark(comment)
-	if !s.claim(cfg, &m) {
-		return ""
+	if b, marked := m.Slots[cfg.Slot]; marked {
+		m.Slots[cfg.Slot] = s.withMembers(b)
 	}
-	return m.sql(cfg, others)
 }
 
-// Unclaimed reports whether [State.Claim] has anything to record.
-func (s State) Unclaimed(cfg Config) bool {
-	return s.Publication != nil && s.claimSQL(cfg, s.Publication.Comment) != ""
-}
-
-// Claim records in the publication's comment that the slot serves the published tables of cfg. It removes no table.
-func (s State) Claim(ctx context.Context, conn *pgx.Conn, cfg Config) error {
-	err := remark(ctx, conn, cfg, func(comment string) (string, error) { return s.claimSQL(cfg, comment), nil })
+// Release makes the slot stop serving tables, each given by name or OID. A relay that does not list them then skips their rows.
+func Release(ctx context.Context, conn *pgx.Conn, cfg Config, relations []string) error {
+	s, err := Inspect(ctx, conn, cfg)
 	if err != nil {
-		return fmt.Errorf("record the tables of slot %q: %w", cfg.Slot, err)
+		return err
 	}
-	return nil
+	sources := make([]outbox.Source, len(relations))
+	for i, relation := range relations {
+		if sources[i], err = s.source(relation); err != nil {
+			return err
+		}
+		if !s.serves(cfg).has(sources[i]) {
+			return fmt.Errorf("slot %q does not serve %q", cfg.Slot, relation)
+		}
+	}
+	err = update(ctx, conn, cfg, func(_ *Publication, m *Mark) error {
+		s.claim(cfg, m)
+		for name := range s.serves(cfg) { // also those that are served only for want of a record
+			if _, has := m.Serves[cfg.Slot][name]; !has {
+				m.Serves[cfg.Slot][name] = nil
+			}
+		}
+		for _, source := range sources {
+			m.release(cfg.Slot, source)
+		}
+		return nil
+	})
+	if sqlState(err) == codeInsufficientPrivilege {
+		return &finding.Error{Code: finding.PublicationForeign, Err: err, Fix: s.GrantAdvice(cfg)}
+	}
+	return err
 }
 
-// releaseSQL returns the statement after which the slot no longer serves some tables.
-func (s State) releaseSQL(cfg Config, sources []outbox.Source) string {
-	m, others := editMark(s.Publication.Comment)
-	s.claim(cfg, &m)
-	served := m.Serves[cfg.Slot]
-	for _, source := range sources {
-		delete(served, source.Name.String())
-		if !m.claimed(source.Name.String()) {
-			delete(m.Tables, source.Name.String())
-		}
-		for name, oids := range served {
-			served[name] = slices.DeleteFunc(oids, func(oid uint32) bool { return oid == source.OID })
-		}
+// source resolves a name or an OID.
+func (s State) source(relation string) (outbox.Source, error) {
+	source := outbox.Source{Fits: true}
+	oid, err := strconv.ParseUint(relation, 10, 32)
+	if err == nil {
+		source.OID = uint32(oid)
+	} else {
+		source.Name, err = outbox.ParseTable(relation)
 	}
-	return m.sql(cfg, others)
+	if i := slices.IndexFunc(s.Others, func(o outbox.Source) bool { return o.Name == source.Name || o.OID == source.OID }); i >= 0 {
+		source = s.Others[i]
+	}
+	return source, err
+}
+
+func (m *Mark) release(slot string, source outbox.Source) {
+	served, table := m.Serves[slot], source.Name.String()
+	delete(served, table)
+	delete(m.Slots[slot].Identity.Members, table)
+	if !m.claimed(table) {
+		delete(m.Tables, table)
+	}
+	for name, oids := range served {
+		served[name] = without(oids, []uint32{source.OID})
+	}
 }
 
 // JudgeServed fails if the slot serves a published table that cfg lacks. It is not a part of Findings: a relay needs all
@@ -170,15 +190,20 @@ func (s State) Resolve(cfg Config, source outbox.Source) (outbox.Table, error) {
 
 func (s State) unlisted(cfg Config, command string, sources ...outbox.Source) error {
 	names := make([]outbox.Table, len(sources))
+	release, served := "relay slot release", s.serves(cfg)
 	for i, source := range sources {
 		names[i] = source.Name
+		relation := source.Name.String()
+		if _, named := served[relation]; !named {
+			relation = strconv.FormatUint(uint64(source.OID), 10)
+		}
+		release += " --relation " + quote.Shell(relation)
 	}
 	whole := cfg
 	whole.Tables = slices.Concat(cfg.Tables, names)
 	return &finding.Error{
 		Code: finding.TableUnlisted, Err: &outbox.TableError{Table: names[0], Reason: "it is not in --table"},
 		Text: fmt.Sprintf("slot %q also serves %s, which --table lacks", cfg.Slot, join(names)),
-		Fix: whole.Command(command) + "\nor, if this slot is not to deliver these events, as the publication's owner:\n" +
-			s.releaseSQL(cfg, sources),
+		Fix:  whole.Command(command) + "\nor, if this slot is not to deliver these events:\n" + cfg.Command(release),
 	}
 }

@@ -1,10 +1,8 @@
 package slot
 
 import (
-	"strings"
 	"testing"
 
-	"github.com/relay/relay/finding"
 	"github.com/relay/relay/outbox"
 )
 
@@ -66,7 +64,7 @@ func TestSnapshotSeesOnlyFinishedTransactions(t *testing.T) {
 	}
 }
 
-// A role that does not own the publication gets statements for the owner, which record the table for relays without it.
+// A role that does not own the publication leaves it to the owner to record the table for relays without it.
 func TestOwnerRecordsJoiningTable(t *testing.T) {
 	t.Parallel()
 	for _, published := range []bool{false, true} {
@@ -84,10 +82,12 @@ func TestOwnerRecordsJoiningTable(t *testing.T) {
 		if (err == nil) != published {
 			t.Fatalf("published = %t: %v", published, err)
 		}
-		for line := range strings.Lines(created.MarkSQL + finding.Fix(err)) {
-			if !strings.HasPrefix(line, "relay ") {
-				b.exec(line)
-			}
+		if published {
+			b.exec(created.MarkSQL)
+		} else {
+			wantFix(t, err, true, "as the owner")
+			_, err := Create(b.ctx(), b.cc, both, CreateOptions{})
+			b.must(err)
 		}
 		if b.inspect().JudgeServed(b.cfg).Err() == nil {
 			t.Errorf("published = %t: a relay without the table could lead", published)

@@ -40,10 +40,11 @@ type State struct {
 	MaxWALSenders       int            `json:"max_wal_senders"`         // the setting
 	Synchronous         Synchronous    `json:"synchronous"`
 
-	// Streamed means that the stream has events of this slot. PostgreSQL cannot know that once slot and publication are
-	// gone, so the caller sets it.
-	Streamed bool   `json:"-"`
-	Stream   Stream `json:"-"` // the caller sets it, too
+	// PostgreSQL cannot know these, so the caller sets them.
+	Streamed     bool      `json:"-"` // the stream has events of this slot
+	Stream       Stream    `json:"-"`
+	OldestStored time.Time `json:"-"` // when the stream stored its oldest message; zero if it has none
+	Newest       Sent      `json:"-"` // the stream's newest message, if it is of this slot
 
 	Slot        *Slot        `json:"slot"`
 	Publication *Publication `json:"publication"`
@@ -153,6 +154,9 @@ type Publication struct {
 
 	Comment    string `json:"comment"`     // see [Mark]
 	MayComment bool   `json:"may_comment"` // this role has the rights of the publication's owner
+
+	details *catalog
+	stored  string // the state's copy of the mark, as JSON
 }
 
 // Table is a relation with the name of an outbox table, and the publication's effect on it.

@@ -195,11 +195,11 @@ func TestPark_PartitionStays(t *testing.T) {
 
 // A role that may not write the note is refused with the line that mends that. If it loses the right later, the relay
 // halts instead.
-func TestPark_NeedsThePublication(t *testing.T) {
+func TestPark_NeedsAGrant(t *testing.T) {
 	t.Parallel()
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	w.Exec(takeAnything)
-	_, as := leastRole(t, w)
+	role, as := leastRole(t, w)
 	relay := w.Start(parks, as, "--log-format=json")
 	exits(t, relay, 6, "belongs to another role")
 	last := map[string]any{}
@@ -213,7 +213,7 @@ func TestPark_NeedsThePublication(t *testing.T) {
 	w.ExpectIDs(eventIDs(2, 2))
 	expectParked(t, w, eventID(1))
 
-	w.Exec(`ALTER PUBLICATION ` + w.Publication + ` OWNER TO CURRENT_USER`)
+	w.Exec(`REVOKE USAGE ON SCHEMA relay_state FROM ` + role)
 	w.Exec(poisonSQL, eventID(3))
 	exits(t, relay, 4, "it could not be parked", "must be owner of publication", "relay run --skip-event")
 	w.ExpectIDs(eventIDs(2, 2))
@@ -270,4 +270,22 @@ func TestSkipEvent_RowStays(t *testing.T) {
 		expectKept(t, w, []string{eventID(2), eventID(5)}[:i+1]...)
 		stopped(t, relay)
 	}
+}
+
+// An application can delete the row in the transaction that inserts it.
+func TestPark_EventWithoutRowIsLost(t *testing.T) {
+	t.Parallel()
+	w := harness.New(t, harness.Config{Stream: window100ms})
+	w.Exec(takeAnything)
+	relay := w.Start(parks, "--log-format=json")
+	w.Exec(`BEGIN`)
+	w.Exec(poisonSQL, eventID(1))
+	w.Exec(`DELETE FROM outbox`)
+	w.Exec(poisonSQL, eventID(2))
+	w.Exec(`COMMIT`)
+	relay.WaitLog("its row stays")
+	if lost := coded(relay, "event_left_out"); len(lost) != 1 || lost[0]["event_id"] != eventID(1) {
+		t.Errorf("lost: %v", lost)
+	}
+	says(t, "the log", relay.Log(), "event lost")
 }

@@ -52,6 +52,7 @@ func TestShortTableListIsRefused(t *testing.T) {
 	write(w, "orders", 2)
 	exits(t, w.Start(), 6, "--table billing.outbox")
 	w.Exec(`COMMENT ON PUBLICATION ` + ident(w.Publication) + ` IS NULL`)
+	w.Exec(`DELETE FROM relay_state.slots WHERE section = 'mark'`)
 	exits(t, w.Start(), 6, "--table billing.outbox")
 	leader = w.Start(withBilling)
 	w.ExpectIDs(eventIDs(1, 2))
@@ -62,7 +63,12 @@ func TestShortTableListIsRefused(t *testing.T) {
 	if code == 0 {
 		t.Errorf("doctor: exit 0\n%s", out)
 	}
-	pasteStatement(t, w, out, "DO $relay$")
+	_, release, _ := strings.Cut(out, "relay slot release ")
+	release, _, _ = strings.Cut(release, "\n")
+	w.MustDo(strings.Fields("slot release " + release)...)
+	if code, _, errs := w.Do("slot", "release", "--relation=billing.typo"); code != 1 || !strings.Contains(errs, "does not serve") {
+		t.Errorf("a table that is not served: exit %d, %s", code, errs)
+	}
 	write(w, "billing", 100)
 	write(w, "orders", 3)
 	leader = w.Start()

@@ -109,8 +109,8 @@ func TestDoctorPostgres(t *testing.T) {
 		newPatient(t, ascii, role).settle().diagnose(ailment{want: "database_encoding"}, wellKnown)
 	})
 	for _, c := range []ailment{ // column lists and row filters came with 15
-		{"row filter", func(p *patient) { p.alter(`SET TABLE outbox WHERE (topic <> 'x')`) }, "!row_filter"},
-		{"column list", func(p *patient) { p.alter(`SET TABLE outbox (id, topic, aggregate_id, sequence, headers)`) }, "!column_not_published"},
+		{"row filter", func(p *patient) { p.alter(`SET TABLE outbox WHERE (topic <> 'x')`) }, "!row_filter slot_gap"},
+		{"column list", func(p *patient) { p.alter(`SET TABLE outbox (id, topic, aggregate_id, sequence, headers)`) }, "!column_not_published slot_gap"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()

@@ -51,7 +51,7 @@ func TestPrintedLinesMend(t *testing.T) {
 		{"publication_without_insert", alter + ` SET (publish = '')`},
 		{"publication_more_operations", alter + ` SET (publish = 'insert, delete')`},
 		{"table_not_published", alter + ` DROP TABLE ` + table.SQL()},
-		{"slot_unmarked", `COMMENT ON PUBLICATION ` + quoted(odd) + ` IS NULL`},
+		{"slot_unmarked", `COMMENT ON PUBLICATION ` + quoted(odd) + ` IS NULL; DELETE FROM relay_state.slots WHERE section = 'mark'`},
 		{"slot_missing", `SELECT pg_drop_replication_slot('` + p.name + `')`},
 		{"column_nullable", `ALTER TABLE ` + table.SQL() + ` ALTER topic DROP NOT NULL`},
 		{"id_not_unique", `ALTER TABLE ` + table.SQL() + ` DROP CONSTRAINT outbox_pkey`},

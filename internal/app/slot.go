@@ -34,6 +34,7 @@ func (a *app) slotCommand() *cli.Command {
 			func(c common) work {
 				return func(ctx context.Context) error { return a.slotList(ctx, c) }
 			}),
+		a.slotReleaseCommand(),
 		a.command("drop", "drop the slot; events that it has not delivered remain only in the table",
 			groupPostgres|groupTable|groupSlot|groupOutput,
 			[]*setting{publication, force}, func(c common) work {
@@ -71,7 +72,7 @@ func (a *app) printSlot(c common, made slot.Created) (err error) {
 			ResendSQL          *string  `json:"resend_sql"` // superseded by relay repair
 		}{
 			c.Slot.Slot, c.Slot.Publication, !made.Existed, made.PublicationCreated, made.StartLSN.String(), joined, made.EarlierRows,
-			human.OrNil(made.MarkSQL), human.OrNil(made.ResendSQL),
+			human.OrNil(made.MarkSQL), human.OrNil(made.ResendSQL), //nolint:staticcheck // owner_sql is a stable key
 		})
 	}
 	b := &strings.Builder{}
@@ -85,10 +86,9 @@ func (a *app) printSlot(c common, made slot.Created) (err error) {
 	} else {
 		slotCreated(b, c, made)
 	}
-	if made.MarkSQL != "" {
-		fmt.Fprintf(b, "  publication %q belongs to another role. "+
-			"Retention deletes nothing until the owner notes where the slot begins:\n\n%s\n\n",
-			c.Slot.Publication, made.MarkSQL)
+	if made.Unrecorded != "" {
+		fmt.Fprintf(b, "  the slot's begin is not recorded: publication %q belongs to another role, and this one cannot write relay_state. "+
+			"Run this command again after:\n\n%s\n\n", c.Slot.Publication, made.Unrecorded)
 	}
 	if !made.Existed {
 		b.WriteString(c.next("relay run  # after relay stream create, if there is no stream yet"))

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/history"
 	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/outbox"
@@ -44,7 +45,9 @@ func Examine(ctx context.Context, c servers.Config, retention time.Duration) (*D
 	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
 	defer cancel()
 	nats := AskNATS(ctx, c.NATS, c.Stream, c.Subject, origin)
-	pg.Streamed = nats.Tail != nil && nats.Tail.Read > nats.Tail.Foreign
+	if nats.Stream != nil {
+		history.Observe(&pg.State, c.Slot, *nats.Stream, nats.Newest)
+	}
 	if asked != nil {
 		report.add(c, onPostgres, finding.Of("connection", asked))
 	} else {

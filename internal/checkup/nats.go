@@ -26,6 +26,7 @@ type NATS struct {
 	Account    *stream.Account
 	AccountErr error
 	Stream     *stream.State
+	Newest     *stream.Message // nil if there is none, or it cannot be read
 	StreamErr  error
 	User       *stream.User // nil if the server did not answer
 	UserErr    error
@@ -63,12 +64,12 @@ func AskNATS(ctx context.Context, cfg stream.ConnConfig, name string, template o
 		return n
 	}
 	n.Account, n.AccountErr = stream.AskAccount(ctx, nc, cfg.JSDomain)
-	s, err := stream.Inspect(ctx, nc, cfg.JSDomain, name)
+	s, newest, err := stream.InspectNewest(ctx, nc, cfg.JSDomain, name)
 	if err != nil {
 		n.StreamErr = err
 		return n
 	}
-	n.Stream = &s
+	n.Stream, n.Newest = &s, newest
 	if origin.System != "" {
 		n.Tail, n.TailErr = writers(ctx, &stream.Reader{Conn: nc, Domain: cfg.JSDomain, Stream: s, Subjects: ">"}, origin)
 	}

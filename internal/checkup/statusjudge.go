@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/history"
 	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/monitor"
 	"github.com/relay/relay/internal/servers"
@@ -153,12 +154,8 @@ func (r *StatusReport) addLeaderUnknown(address Relay, err error) {
 }
 
 func (q Status) addState(r *StatusReport, a *answers) {
-	a.state.Streamed = a.last != nil && a.last.Of(q.Slot.Slot)
+	history.Observe(a.state, q.Slot, a.stream, a.last)
 	r.addPostgres(q.Config, a.state, a.next)
-	if m := a.last; m != nil && a.state.Replaced(q.Slot, m.Origin, m.Position, m.CommittedAt) {
-		r.Reasons.Add(finding.Fail, slot.AboutSlot, finding.SlotGap, q.Slot.Command("relay repair"),
-			"somebody has made slot %q again: events that committed before may be missing in the stream", q.Slot.Slot)
-	}
 	r.Reasons = append(r.Reasons, a.next...)
 	s := a.state.Slot
 	if s == nil || s.Type != "logical" {

@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/history"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
@@ -43,7 +44,7 @@ func (p Pipeline) Setup(ctx context.Context) (done Steps, err error) {
 	if err := s.Unfit(); err != nil {
 		return done, err
 	}
-	if err := p.refuseGap(ctx, s.Newest != nil && s.Newest.Of(p.Slot.Slot)); err != nil {
+	if err := p.refuseGap(ctx, s); err != nil {
 		return done, err
 	}
 	made, err := p.createSlot(ctx, 0)
@@ -55,14 +56,15 @@ func (p Pipeline) Setup(ctx context.Context) (done Steps, err error) {
 }
 
 // refuseGap returns an error if the slot is gone and has served the table before. Supervisors run setup at each start, and
-// a new slot would leave out the events since the old one. streamed: the stream has events of the slot.
-func (p Pipeline) refuseGap(ctx context.Context, streamed bool) error {
+// a new slot would leave out the events since the old one.
+func (p Pipeline) refuseGap(ctx context.Context, s Stream) error {
 	var state slot.State
 	err := p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
 		state, err = slot.Inspect(ctx, conn, p.Slot)
 		return err
 	})
-	if state.Streamed = streamed; err != nil || state.Slot != nil || !state.Served(p.Slot) {
+	history.Observe(&state, p.Slot, s.State, s.Newest)
+	if err != nil || state.Slot != nil || !state.Served(p.Slot) {
 		return err
 	}
 	return &finding.Error{

@@ -165,7 +165,7 @@ func (w *World) flagsFor(command []string) []string {
 	switch strings.Join(command[:min(len(command), 2)], " ") {
 	case "outbox create":
 		groups = [][]string{database, table[2:]}
-	case "slot create", "slot drop":
+	case "slot create", "slot release", "slot drop":
 		groups = [][]string{database, slot, table}
 	case "slot list":
 		groups = [][]string{database}

@@ -124,8 +124,11 @@ func (w *world) pumpConfig(r *relay, number int) pump.Config {
 			}
 			return nil
 		},
-		Random:         w.plan.random(1000 + uint64(number)).Float64,
-		Inspect:        func(ctx context.Context) (slot.State, error) { return w.pg.Inspect(ctx, r.proc) },
+		Random:  w.plan.random(1000 + uint64(number)).Float64,
+		Inspect: func(ctx context.Context) (slot.State, error) { return w.pg.Inspect(ctx, r.proc) },
+		Record: func(ctx context.Context, state slot.State, gap string) error {
+			return w.pg.Record(ctx, r.proc, state, gap)
+		},
 		SessionTimeout: set.Session, YieldAfter: set.Yield, VisitEvery: set.Visit, ConfirmDelay: set.ConfirmDelay,
 	}
 }

@@ -1,6 +1,8 @@
 package pgmodel
 
 import (
+	"cmp"
+	"context"
 	"slices"
 	"time"
 
@@ -9,6 +11,7 @@ import (
 
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
+	"github.com/relay/relay/test/sim/simnet"
 )
 
 func pgError(code, message string) error {
@@ -18,10 +21,11 @@ func pgError(code, message string) error {
 // catalogue returns the state of slot, publication and table, like slot.Inspect. The caller holds the lock.
 func (s *Server) catalogue() slot.State {
 	flush := s.end
+	created := slot.Mark{Slots: map[string]slot.Begin{s.cfg.Slot.Slot: {Settled: true}}}
 	st := slot.State{
 		Where: "model", At: time.Now(), ServerVersion: 170000, SystemID: System, WALLevel: "logical", Database: "app",
 		Role: "relay", CanReplicate: true, FlushLSN: &flush, Slots: 1, MaxSlots: 10, MaxWALSenders: 10,
-		Publication: &slot.Publication{Insert: true, ViaRoot: true, OlderThanSlot: true, MayComment: true},
+		Publication: &slot.Publication{Insert: true, ViaRoot: true, OlderThanSlot: true, MayComment: true, Comment: cmp.Or(s.comment, created.String())},
 	}
 	table := slot.Table{Name: s.cfg.Slot.Tables[0], OID: OutboxOID, Kind: "r", HasIdentity: true, Member: true, Published: true}
 	for _, name := range shapes[s.shape] {
@@ -44,6 +48,19 @@ func (s *Server) catalogue() slot.State {
 		st.Slot.Active, st.Slot.ActivePID = true, &pid
 	}
 	return st
+}
+
+// Record changes the mark, like slot.State.Record.
+func (s *Server) Record(ctx context.Context, p *simnet.Process, state slot.State, gap string) error {
+	if _, err := s.Inspect(ctx, p); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	state.Publication = s.catalogue().Publication
+	mark, _ := state.Recorded(s.cfg.Slot, gap)
+	s.comment = mark.String()
+	return nil
 }
 
 // Table returns what a client reads from the outbox table: the transactions with their rows, and then the end of the

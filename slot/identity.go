@@ -1,0 +1,141 @@
+package slot
+
+import (
+	"maps"
+	"strconv"
+
+	"github.com/relay/relay/outbox"
+)
+
+// Identity identifies the cluster and the catalog rows that a slot has read through since its begin. A change that is
+// reverted still leaves another OID or xmin.
+type Identity struct {
+	System      string `json:"system,omitempty"`
+	Publication uint32 `json:"publication"` // its OID
+	Options     uint32 `json:"options"`     // the xmin of its row; 0 if that has changed
+	// Members has the OID of the row that publishes each table, 0 if that has changed. Outbox tables go by name, and
+	// inheritance children by OID.
+	Members map[string]uint32 `json:"members,omitempty"`
+	// Unproven means that a table may have left the publication before this record was made.
+	Unproven bool `json:"unproven,omitempty"`
+}
+
+// catalog has the catalog rows of a publication. Ages are those of xmin.
+type catalog struct {
+	OID, Xmin       uint32
+	Age, CommentAge uint32
+	Entries         []entry
+	Access          access
+}
+
+// entry is a row of pg_publication_rel or, without a table's name, of pg_publication_namespace.
+type entry struct {
+	Table    outbox.Table
+	OID, Age uint32
+}
+
+// catalogDocument is the catalog of publication p. Version 14 lacks pg_publication_namespace, so pg_depend stands in for it.
+const catalogDocument = `jsonb_build_object('oid', p.oid::bigint, 'xmin', p.xmin::text::bigint, 'age', age(p.xmin) & 4294967295,
+		'commentage', (SELECT age(d.xmin) & 4294967295 FROM pg_description d
+			WHERE d.objoid = p.oid AND d.classoid = 'pg_publication'::regclass),
+		'entries', (SELECT jsonb_agg(jsonb_build_object('table', jsonb_build_object('schema', n.nspname, 'name', e.name),
+				'oid', e.oid::bigint, 'age', age(e.written) & 4294967295))
+			FROM (SELECT r.oid, r.xmin, c.relnamespace, c.relname
+				FROM pg_publication_rel r JOIN pg_class c ON c.oid = r.prrelid WHERE r.prpubid = p.oid
+				UNION ALL SELECT d.objid, d.xmin, d.refobjid, NULL FROM pg_depend own JOIN pg_depend d USING (classid, objid)
+				WHERE own.refclassid = 'pg_publication'::regclass AND own.refobjid = p.oid AND d.refclassid = 'pg_namespace'::regclass
+			) AS e (oid, written, namespace, name) JOIN pg_namespace n ON n.oid = e.namespace),
+		'access', ` + accessDocument + `)`
+
+// catalog is zero for a Publication that was not read from a server.
+func (p *Publication) catalog() catalog {
+	if p.details == nil {
+		return catalog{}
+	}
+	return *p.details
+}
+
+// entry returns the row that publishes a table, zero if there is none.
+func (c catalog) entry(table outbox.Table) (found entry) {
+	for _, e := range c.Entries {
+		if e.Table == table {
+			return e
+		}
+		if e.Table == (outbox.Table{Schema: table.Schema}) {
+			found = e
+		}
+	}
+	return found
+}
+
+// migrate derives from transaction ids the Identity that an earlier release did not record. The comment's xmin is a part of
+// that evidence, so every write stores the result.
+func (c catalog) migrate(m *Mark) {
+	for slot, b := range m.Slots {
+		id := &b.Identity
+		if id.Publication != 0 || c.OID == 0 {
+			continue
+		}
+		id.Publication, id.Members = c.OID, map[string]uint32{}
+		if c.Age >= c.CommentAge {
+			id.Options = c.Xmin
+		}
+		served, _ := m.serves(slot)
+		for name := range served {
+			table, err := outbox.ParseTable(name)
+			switch e := c.entry(table); {
+			case err != nil || e.OID == 0:
+			case e.Age < c.CommentAge:
+				id.Members[name] = 0
+			default: // the comment may have been rewritten or restored after the table came back
+				id.Members[name], id.Unproven = e.OID, id.Unproven || e.Age < c.Age && !m.joinedLater(name)
+			}
+		}
+		m.Slots[slot] = b
+	}
+}
+
+func (m Mark) joinedLater(table string) bool {
+	for _, since := range m.Tables {
+		if since.Before(m.Tables[table]) {
+			return true
+		}
+	}
+	return false
+}
+
+// identity returns the present Identity.
+func (s State) identity() Identity {
+	if s.Publication == nil {
+		return Identity{}
+	}
+	c := s.Publication.catalog()
+	id := Identity{System: s.SystemID, Publication: c.OID, Options: c.Xmin, Members: map[string]uint32{}}
+	for _, t := range s.Tables {
+		id.Members[t.Name.String()] = c.entry(t.Name).OID
+		for _, child := range t.Children {
+			id.Members[strconv.FormatUint(uint64(child.OID), 10)] = c.entry(child.Name).OID
+		}
+	}
+	maps.DeleteFunc(id.Members, func(_ string, oid uint32) bool { return oid == 0 })
+	return id
+}
+
+// readded reports whether a table is published by another row than the recorded one.
+func (id Identity) readded(now Identity) bool {
+	for table, oid := range now.Members {
+		if recorded, has := id.Members[table]; has && recorded != oid {
+			return true
+		}
+	}
+	return id.Publication != now.Publication
+}
+
+// withMembers adds the tables that have joined to a begin's Identity. It overwrites none.
+func (s State) withMembers(b Begin) Begin {
+	if members := s.identity().Members; len(members) > 0 {
+		maps.Copy(members, b.Identity.Members)
+		b.Identity.Members = members
+	}
+	return b
+}

@@ -1,0 +1,108 @@
+package slot
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// storedMark is the state's copy of the mark.
+type storedMark struct {
+	Mark    Mark   `json:"mark"`
+	Comment string `json:"comment"` // the digest of the comment that Mark incorporates
+}
+
+func digest(comment string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(comment))) }
+
+func (p *Publication) storedMark() (s storedMark, valid bool) {
+	valid = json.Unmarshal([]byte(p.stored), &s) == nil && s.Comment != "" && s.Mark.Tables != nil && s.Mark.Slots != nil
+	return s, valid
+}
+
+// Mark returns the publication's mark, merged from the copies that the role can read. The caller may change it.
+func (p *Publication) Mark() Mark {
+	stored, valid := p.storedMark()
+	m, _ := parseMark(p.Comment)
+	p.catalog().migrate(&m)
+	switch {
+	case !valid:
+	case m.Revision >= stored.Mark.Revision:
+		m.absorb(stored.Mark)
+	case stored.Comment == digest(p.Comment): // a role that cannot comment has moved on from here
+		return stored.Mark
+	default:
+		stored.Mark.absorb(m)
+		return stored.Mark
+	}
+	return m
+}
+
+// absorb adds what another copy has. Either may be stale, so no table, parked id or gap is dropped. The exception is a gap
+// that a writer of the comment closed on top of the same revision, and therefore knew.
+func (m *Mark) absorb(other Mark) {
+	m.Parked = append(m.Parked, without(other.Parked, m.Parked)...)
+	m.Ledgers = append(m.Ledgers, without(other.Ledgers, m.Ledgers)...)
+	for table, since := range other.Tables {
+		m.serveSince(table, since)
+	}
+	for slot, served := range other.Serves {
+		if m.Serves == nil {
+			m.Serves = map[string]Relations{}
+		}
+		if m.Serves[slot] == nil {
+			m.Serves[slot] = Relations{}
+		}
+		for table, oids := range served {
+			own := m.Serves[slot][table]
+			m.Serves[slot][table] = slices.Concat(own, without(oids, own))
+		}
+	}
+	knew := m.Revision == other.Revision && m.Revision != 0
+	for slot, theirs := range other.Slots {
+		b, has := m.Slots[slot]
+		switch {
+		case !has:
+			b = theirs
+		case knew && (b.Settled || !b.At.Equal(theirs.At)):
+		case theirs.open() && !b.open():
+			b.Gap, b.Settled, b.Reason, b.At = true, false, theirs.Reason, theirs.At
+		case theirs.At.After(b.At): // a table has joined
+			b.Gap, b.Settled, b.At = b.open(), b.Settled && theirs.Settled, theirs.At
+		}
+		m.Slots[slot] = b
+	}
+}
+
+// markWord begins the mark in a comment.
+const markWord = "relay: "
+
+// parseMark splits a comment into the mark and the owner's text around it. Earlier releases appended another mark if text
+// followed theirs, so there can be several.
+func parseMark(comment string) (m Mark, others string) {
+	m.init()
+	for at := 0; ; {
+		next := strings.Index(comment[at:], markWord+"{")
+		if next < 0 {
+			return m, comment
+		}
+		at += next + len(markWord)
+		var found Mark
+		decoder := json.NewDecoder(strings.NewReader(comment[at:]))
+		if decoder.Decode(&found) != nil {
+			continue
+		}
+		if end := at + int(decoder.InputOffset()); strings.Contains(comment[at:end], `"slots"`) {
+			found.init()
+			found.absorb(m)
+			m, comment, at = found, comment[:at-len(markWord)]+comment[end:], 0
+		}
+	}
+}
+
+// commentWith returns the comment with m at its end, where earlier releases expect it.
+func (p *Publication) commentWith(m Mark) string {
+	_, others := parseMark(p.Comment)
+	return others + m.String()
+}

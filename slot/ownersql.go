@@ -1,0 +1,54 @@
+package slot
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/relay/relay/internal/quote"
+)
+
+// MarkSQL returns a statement for the publication's owner that records the slot's begin. It fails if the comment has changed.
+//
+// Deprecated: Grant the role schema relay_state, and use [Create] or [State.Repaired].
+func (s State) MarkSQL(cfg Config, b Begin) string {
+	p := s.Publication
+	if p == nil {
+		p = &Publication{}
+	}
+	m := p.Mark()
+	s.setBegin(cfg, &m, b)
+	return p.ownerSQL(cfg, m)
+}
+
+// RenewSQL is MarkSQL for a gap before the slot's present position.
+//
+// Deprecated: Use [State.Record].
+func (s State) RenewSQL(cfg Config) string {
+	return s.MarkSQL(cfg, s.beginAt(*s.Slot.ConfirmedFlushLSN, true))
+}
+
+// SettledSQL is MarkSQL for the declaration that no row from before the slot must be sent. It is empty if that is recorded,
+// or if the slot's begin is not known.
+//
+// Deprecated: Use relay accept.
+func (s State) SettledSQL(cfg Config) string {
+	b, marked := s.Begin(cfg)
+	if !marked || b.Settled {
+		return ""
+	}
+	b.Settled = true
+	return s.MarkSQL(cfg, b)
+}
+
+// ownerSQL returns a compare-and-swap of the comment. If only the state's copy has changed, its higher revision prevails.
+func (p *Publication) ownerSQL(cfg Config, m Mark) string {
+	body := fmt.Sprintf(" BEGIN PERFORM pg_advisory_xact_lock(%d); PERFORM FROM pg_publication WHERE pubname = %s AND "+
+		"encode(sha256(convert_to(coalesce(obj_description(oid, 'pg_publication'), ''), 'UTF8')), 'hex') = '%s'; "+
+		"IF NOT FOUND THEN RAISE 'the state of relay has changed since this statement was generated'; END IF; %s; END ",
+		markLock, quote.SQL(cfg.Publication), digest(p.Comment), commentSQL(cfg, p.commentWith(m)))
+	tag := "$relay$"
+	for strings.Contains(body, tag) {
+		tag = "$x" + tag[1:]
+	}
+	return "DO " + tag + body + tag + ";"
+}

@@ -1,0 +1,66 @@
+package slot
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// Record stores what a relay that is about to lead, or leads, has learned: its tables, its stream, the timeline, and the
+// reason for a gap unless that is "". It also migrates or restores a copy of the mark. The slot must be ready.
+func (s State) Record(ctx context.Context, conn *pgx.Conn, cfg Config, gap string) error {
+	err := update(ctx, conn, cfg, func(_ *Publication, m *Mark) error {
+		s.record(cfg, m, gap)
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("record the state of slot %q: %w", cfg.Slot, err)
+	}
+	return nil
+}
+
+// Recorded returns the mark as [State.Record] would leave it, and whether that takes a write.
+func (s State) Recorded(cfg Config, gap string) (m Mark, write bool) {
+	m = s.Publication.Mark()
+	s.record(cfg, &m, gap)
+	return m, !s.Publication.inStep(m)
+}
+
+func (s State) record(cfg Config, m *Mark, gap string) {
+	s.claim(cfg, m)
+	b, marked := m.Slots[cfg.Slot]
+	switch {
+	case gap != "":
+		next := s.beginAt(*s.Slot.ConfirmedFlushLSN, true)
+		if next.Reason = gap; marked { // only a repair vouches for a changed publication
+			next.Identity = b.Identity
+			next.Identity.System = s.SystemID
+		}
+		s.setBegin(cfg, m, next)
+	case marked:
+		if s.Stream.Name != "" && s.streamChange(b) == "" {
+			b.Stream, b.Identity.System = s.Stream, cmp.Or(b.Identity.System, s.SystemID)
+		}
+		if s.Timeline != cmp.Or(b.Promotion.Timeline, b.Timeline) {
+			b.Promotion = Promotion{Timeline: s.Timeline, At: s.At}
+		}
+		m.Slots[cfg.Slot] = b
+	}
+}
+
+// HadLedger reports whether [NoteLedger] was called for the slot.
+func (s State) HadLedger(cfg Config) bool {
+	return s.Publication != nil && slices.Contains(s.Publication.Mark().Ledgers, cfg.Slot)
+}
+
+// NoteLedger records that the slot has a ledger. For the publication's owner that goes into the comment, which outlives an
+// erased state.
+func NoteLedger(ctx context.Context, conn *pgx.Conn, cfg Config) error {
+	return update(ctx, conn, cfg, func(_ *Publication, m *Mark) error {
+		m.Ledgers = append(m.Ledgers, without([]string{cfg.Slot}, m.Ledgers)...)
+		return nil
+	})
+}

@@ -1,0 +1,150 @@
+package slot
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/quote"
+	"github.com/relay/relay/internal/state"
+)
+
+// markSection holds a storedMark. It is decoded in this package, so that a damaged one can be overwritten.
+var markSection = state.Section[json.RawMessage]{Name: "mark", Version: 1}
+
+// markKey stands in for the slot's name: the slots of a publication share one mark. No slot name contains a space.
+func (c Config) markKey() string { return "publication " + c.Publication }
+
+// markLock is the advisory lock that every release takes to change the mark.
+const markLock = 0x72656c6179 // "relay"
+
+// access is what the role can do with the state's table.
+type access struct {
+	Exists, Read, Write bool
+	Delegated           bool // some role can write the table but not the comment
+}
+
+// accessDocument asks the catalog about publication p, because a denied statement would abort the caller's transaction.
+const accessDocument = `(SELECT jsonb_build_object('exists', true, 'read', readable,
+			'write', readable AND has_table_privilege(c.oid, 'INSERT') AND has_table_privilege(c.oid, 'UPDATE'),
+			'delegated', EXISTS (SELECT FROM aclexplode(coalesce(c.relacl, acldefault('r', c.relowner))) a
+				WHERE a.privilege_type = 'UPDATE' AND (a.grantee = 0 OR NOT pg_has_role(a.grantee, p.pubowner, 'USAGE'))))
+		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace,
+			LATERAL (SELECT has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT')) AS r (readable)
+		WHERE n.nspname = 'relay_state' AND c.relname = 'slots')`
+
+// MayRecord reports whether the role can write at least one copy of the mark.
+func (p *Publication) MayRecord() bool { return p.MayComment || p.catalog().Access.Write }
+
+// GrantAdvice returns what lets the role write the mark.
+func (s State) GrantAdvice(cfg Config) string {
+	if s.Publication != nil && s.Publication.catalog().Access.Exists {
+		return state.GrantSQL(s.Role)
+	}
+	return cfg.Command("relay doctor") + "  # prints the statements that create and grant schema relay_state"
+}
+
+// readPublication reads the catalog's part of what [Publication.Mark] needs.
+func readPublication(ctx context.Context, conn *pgx.Conn, cfg Config) (*Publication, error) {
+	p := &Publication{details: &catalog{}}
+	var doc []byte
+	err := conn.QueryRow(ctx, `SELECT coalesce(obj_description(p.oid, 'pg_publication'), ''), pg_has_role(p.pubowner, 'USAGE'),
+		p.pubviaroot, `+catalogDocument+` FROM pg_publication p WHERE p.pubname = $1::name`,
+		pgx.QueryExecModeExec, cfg.Publication).Scan(&p.Comment, &p.MayComment, &p.ViaRoot, &doc)
+	if err != nil {
+		return nil, err
+	}
+	return p, json.Unmarshal(doc, p.details)
+}
+
+// load adds the state's copy of the mark, if the role can read it.
+func (p *Publication) load(ctx context.Context, conn *pgx.Conn, cfg Config) error {
+	a := &p.details.Access
+	if !a.Read {
+		return nil
+	}
+	r, err := markSection.Load(ctx, conn, cfg.markKey())
+	if errors.Is(err, state.ErrUnavailable) {
+		a.Read, a.Write = false, false
+		return nil
+	}
+	p.stored = string(r.Value)
+	return err
+}
+
+// update is the only write path. In one transaction and under markLock it merges both copies of the mark, lets change edit
+// the result, and writes each copy that the role can write.
+func update(ctx context.Context, conn *pgx.Conn, cfg Config, change func(*Publication, *Mark) error) error {
+	p, err := readPublication(ctx, conn, cfg)
+	if err == nil && !p.MayComment && !p.details.Access.Exists && state.Ensure(ctx, conn, cfg.Publication) == nil {
+		p, err = readPublication(ctx, conn, cfg)
+	}
+	if err != nil {
+		return err
+	}
+	if p.details.Access.Write {
+		err := markSection.Update(ctx, conn, cfg.markKey(), func(r *state.Record[json.RawMessage]) error {
+			return rewrite(ctx, conn, cfg, &r.Value, change)
+		})
+		if !errors.Is(err, state.ErrUnavailable) {
+			return err
+		}
+	}
+	return state.Write(ctx, conn, func(pgx.Tx) error { return rewrite(ctx, conn, cfg, nil, change) })
+}
+
+// rewrite is the body of update's transaction. section receives the state's copy; if it is nil, the comment must take the change.
+func rewrite(ctx context.Context, conn *pgx.Conn, cfg Config, section *json.RawMessage, change func(*Publication, *Mark) error) error {
+	if _, err := conn.Exec(ctx, fmt.Sprintf("SELECT pg_advisory_xact_lock(%d)", markLock)); err != nil {
+		return err
+	}
+	p, err := readPublication(ctx, conn, cfg)
+	if err == nil {
+		err = p.load(ctx, conn, cfg)
+	}
+	if err != nil {
+		return err
+	}
+	m := p.Mark()
+	before := m.String()
+	if err := change(p, &m); err != nil || m.String() == before && p.inStep(m) {
+		return err
+	}
+	if section != nil { // the clock keeps revisions apart even after both copies were erased
+		m.Revision = max(m.Revision+1, time.Now().UnixMicro())
+	}
+	if p.MayComment || section == nil {
+		p.Comment = p.commentWith(m)
+		_, err = conn.Exec(ctx, commentSQL(cfg, p.Comment))
+	}
+	if err == nil && section != nil {
+		*section, err = json.Marshal(storedMark{Mark: m, Comment: digest(p.Comment)})
+	}
+	return err
+}
+
+// inStep reports whether each copy that the role can write has m.
+func (p *Publication) inStep(m Mark) bool {
+	stored, _ := p.storedMark()
+	return (!p.MayComment || p.Comment == p.commentWith(m)) &&
+		(!p.catalog().Access.Write || stored.Comment == digest(p.Comment) && stored.Mark.String() == m.String())
+}
+
+func commentSQL(cfg Config, comment string) string {
+	return "COMMENT ON PUBLICATION " + pgx.Identifier{cfg.Publication}.Sanitize() + " IS " + quote.SQL(comment)
+}
+
+// forgetMark deletes the state's copy. One that the role cannot delete makes the next slot begin with a gap.
+func forgetMark(ctx context.Context, conn *pgx.Conn, cfg Config, p *Publication) error {
+	if p.stored == "" {
+		return nil
+	}
+	if err := state.Forget(ctx, conn, cfg.markKey()); !errors.Is(err, state.ErrUnavailable) {
+		return err
+	}
+	return nil
+}
