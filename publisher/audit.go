@@ -28,20 +28,23 @@ type claim struct {
 // another one, a writer must interleave with the batch. Those are read while there are signs of such a writer, and
 // otherwise as far as a budget allows.
 type auditScope struct {
-	contended time.Time // until then every message is read
+	contended int       // so many messages are read whatever the budget
 	renewal   time.Time // of the budget
 	budget    int
 }
 
 const (
-	contendedFor = 10 * time.Second // after a duplicate or an unexpected sequence
-	auditBudget  = 128 << 10        // bytes a second, as outbox.Event.Size counts them
-	auditors     = 32               // concurrent requests
+	// contendedFor messages are read after a duplicate or an unexpected sequence: all of them beside a busy writer, while
+	// a rare one costs about as much as the pause that it causes anyway.
+	contendedFor = 2048
+	auditBudget  = 128 << 10 // bytes a second, as outbox.Event.Size counts them
+	auditors     = 32        // concurrent requests
 )
 
 // covers reports whether a message of this size is read back. A backlog of pending bytes does not draw on the budget.
 func (a *auditScope) covers(size, pending int, now time.Time) bool {
-	if now.Before(a.contended) {
+	if a.contended > 0 {
+		a.contended--
 		return true
 	}
 	if now.After(a.renewal) {

@@ -90,7 +90,7 @@ func TestForeignMessageInsideABatch(t *testing.T) {
 			d.start("nats://" + proxy.Addr())
 			before := d.warm()
 			if c.contended {
-				d.p.scope.contended = time.Now().Add(time.Hour)
+				d.p.scope.contended = contendedFor
 			}
 			events, ids := series(warmUp+1, warmUp+c.size)
 			ev, body := &events[c.at], "other"
@@ -140,15 +140,16 @@ func TestTakenSequenceWidensTheAudit(t *testing.T) {
 	t.Parallel()
 	d := newDriver(t, func(s *jetstream.StreamConfig) { s.AllowBatchPublish = true })
 	d.warm()
-	began := time.Now()
-	covered := func(at time.Time) bool { return d.p.scope.covers(1, 2*auditBudget, at) }
-	if covered(began) {
+	covered := func() bool { return d.p.scope.covers(1, 2*auditBudget, time.Now()) }
+	if covered() {
 		t.Error("the only writer reads a backlog back")
 	}
 	d.foreign("")
 	d.read(event("next", 0x10000))
 	d.mustRun()
-	if !covered(began) || covered(time.Now().Add(contendedFor)) {
-		t.Errorf("a foreign message does not widen the audit for %s", contendedFor)
+	for i := range contendedFor + 1 {
+		if got := covered(); got != (i < contendedFor) {
+			t.Fatalf("message %d after a foreign one is read back: %t", i+1, got)
+		}
 	}
 }

@@ -155,13 +155,13 @@ func (p *Publisher) Collect(now time.Time) error {
 	if failure == nil {
 		return nil
 	}
-	return p.abort(e, failure, now)
+	return p.abort(e, failure)
 }
 
 // abort ends an epoch that has failed, and returns the error of Collect.
-func (p *Publisher) abort(e *epoch, failure *EpochError, now time.Time) error {
+func (p *Publisher) abort(e *epoch, failure *EpochError) error {
 	if failure.taken() || failure.known {
-		p.scope.contended = now.Add(contendedFor)
+		p.scope.contended = contendedFor
 	}
 	report := *failure
 	if e.counted == 0 { // else the rival may have gone since
