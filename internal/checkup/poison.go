@@ -23,7 +23,7 @@ func judgeNextEvent(ctx context.Context, c servers.Config, s *slot.State, to str
 	}
 	ctx, cancel := context.WithTimeout(ctx, poisonPatience)
 	defer cancel()
-	database, err := c.CurrentDatabase()
+	database, err := c.DatabaseFor(ctx)
 	if err != nil {
 		return nil
 	}
