@@ -126,6 +126,7 @@ linters:
           allow:
             - github.com/relay/relay/checkpoint$
             - github.com/relay/relay/finding$
+            - github.com/relay/relay/internal/history$
             - github.com/relay/relay/internal/state$
             - github.com/relay/relay/outbox$
             - github.com/relay/relay/publisher$
@@ -133,7 +134,7 @@ linters:
             - github.com/relay/relay/slot$
             - github.com/relay/relay/stream$
           deny:
-            - {pkg: "github.com/relay/relay", desc: "pump imports no internal package but state"}
+            - {pkg: "github.com/relay/relay", desc: "pump imports no internal package but history and state"}
 
         balance:
           files: ["${config-path}/balance/**", "!$test"]
@@ -190,6 +191,7 @@ linters:
           list-mode: lax
           allow:
             - github.com/relay/relay/finding$
+            - github.com/relay/relay/internal/history$
             - github.com/relay/relay/internal/human$
             - github.com/relay/relay/internal/monitor$
             - github.com/relay/relay/internal/quote$
@@ -208,6 +210,15 @@ linters:
           list-mode: lax
           deny:
             - {pkg: "github.com/relay/relay", desc: "state imports no package of ours"}
+
+        history:
+          files: ["${config-path}/internal/history/**", "!$test"]
+          list-mode: lax
+          allow:
+            - github.com/relay/relay/slot$
+            - github.com/relay/relay/stream$
+          deny:
+            - {pkg: "github.com/relay/relay", desc: "history imports only slot and stream"}
 
         setup:
           files: ["${config-path}/internal/setup/**", "!$test"]
@@ -229,6 +240,7 @@ linters:
           allow:
             - github.com/relay/relay/balance$
             - github.com/relay/relay/finding$
+            - github.com/relay/relay/internal/history$
             - github.com/relay/relay/internal/human$
             - github.com/relay/relay/internal/monitor$
             - github.com/relay/relay/internal/quote$
@@ -333,6 +345,7 @@ linters:
             - "!${config-path}/inbox/**"
             - "!${config-path}/internal/app/**"
             - "!${config-path}/internal/checkup/**"
+            - "!${config-path}/internal/history/**"
             - "!${config-path}/internal/human/**"
             - "!${config-path}/internal/monitor/**"
             - "!${config-path}/internal/quote/**"
