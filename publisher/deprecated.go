@@ -9,20 +9,50 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// These types moved to package stream.
+// APIError is the former name of [stream.APIError].
 //
-// Deprecated: Use the types there.
-type (
-	APIError      = stream.APIError
-	Account       = stream.Account
-	ConfigError   = stream.ConfigError
-	ConnConfig    = stream.ConnConfig
-	FollowConfig  = stream.FollowConfig
-	Message       = stream.Message
-	User          = stream.User
-	Stream        = stream.State
-	StreamOptions = stream.Options
-)
+// Deprecated: Use stream.APIError.
+type APIError = stream.APIError
+
+// Account is the former name of [stream.Account].
+//
+// Deprecated: Use stream.Account.
+type Account = stream.Account
+
+// ConfigError is the former name of [stream.ConfigError].
+//
+// Deprecated: Use stream.ConfigError.
+type ConfigError = stream.ConfigError
+
+// ConnConfig is the former name of [stream.ConnConfig].
+//
+// Deprecated: Use stream.ConnConfig.
+type ConnConfig = stream.ConnConfig
+
+// FollowConfig is the former name of [stream.FollowConfig].
+//
+// Deprecated: Use stream.FollowConfig.
+type FollowConfig = stream.FollowConfig
+
+// Message is the former name of [stream.Message].
+//
+// Deprecated: Use stream.Message.
+type Message = stream.Message
+
+// User is the former name of [stream.User].
+//
+// Deprecated: Use stream.User.
+type User = stream.User
+
+// Stream is the former name of [stream.State].
+//
+// Deprecated: Use stream.State.
+type Stream = stream.State
+
+// StreamOptions is the former name of [stream.Options].
+//
+// Deprecated: Use stream.Options.
+type StreamOptions = stream.Options
 
 // These constants moved to package stream.
 //
@@ -44,14 +74,20 @@ var (
 	ErrSubjectPrefix     = stream.ErrSubjectPrefix
 )
 
-// These types moved to package finding.
+// Check is the former name of [finding.Finding].
 //
-// Deprecated: Use the types there.
-type (
-	Check      = finding.Finding
-	Reason     = finding.Code
-	UnfitError = finding.UnfitError
-)
+// Deprecated: Use finding.Finding.
+type Check = finding.Finding
+
+// Reason is the former name of [finding.Code].
+//
+// Deprecated: Use finding.Code.
+type Reason = finding.Code
+
+// UnfitError is the former name of [finding.UnfitError].
+//
+// Deprecated: Use finding.UnfitError.
+type UnfitError = finding.UnfitError
 
 // The names of the levels.
 //
