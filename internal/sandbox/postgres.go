@@ -23,6 +23,7 @@ type PostgresConfig struct {
 	Major    int               // 14 to 18; 0: any installed version, or else a download of the newest
 	Settings map[string]string // server settings, which override the defaults of this package
 	TLS      bool              // accept encrypted connections as well, see [Postgres.URLWithTLS]
+	Fresh    bool              // run initdb even under [Run], for a system identifier of its own
 	Logger   *slog.Logger      // nil: discard
 }
 
@@ -74,7 +75,7 @@ func StartPostgres(ctx context.Context, cfg PostgresConfig) (*Postgres, error) {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	create := initPostgres
-	if shared.templates != nil {
+	if shared.templates != nil && !cfg.Fresh {
 		create = shared.templates.clone
 	}
 	p, err := create(ctx, cfg)

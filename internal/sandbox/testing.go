@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
+	"flag"
 	"log/slog"
 	"os"
 	"slices"
@@ -181,10 +182,10 @@ func Majors(t testing.TB) []int {
 	return slices.Compact(majors)
 }
 
-// Long skips a test that takes long, unless [Thorough].
+// Long skips a test that takes long, unless [Thorough] or -run has selected it.
 func Long(t testing.TB) {
 	t.Helper()
-	if !Thorough() {
+	if !Thorough() && flag.Lookup("test.run").Value.String() == "" {
 		t.Skipf("takes long: run it with %s=1", longEnv)
 	}
 }
