@@ -85,6 +85,12 @@ const (
 	IDNotUnique      Code = "id_not_unique"       // nothing keeps an id from being used twice
 	PoisonWaits      Code = "poison_waits"        // a pending row can never be stored, and no relay runs
 	EventsParked     Code = "events_parked"       // events that can never be stored were left out, and their rows stay
+	EventsMissing    Code = "events_missing"      // events are in the table, and should be in the stream
+	EventsUnknown    Code = "events_unknown"      // there is no evidence of whether events were stored
+	EventsRolledBack Code = "events_rolled_back"  // a failover or a restore has undone the transactions of stored events
+	AuditUnavailable Code = "audit_unavailable"   // the leader cannot compare table and stream, or write receipts
+	RowSecurity      Code = "row_security"        // a policy hides rows from the role
+	TimeWithoutZone  Code = "time_without_zone"   // the column for a row's age has no time zone
 	PayloadTooLarge  Code = "payload_too_large"   // the table has payloads that the server or the stream refuses
 	RetentionShort   Code = "retention_too_short" // rows leave the outbox before the stream has forgotten their ids
 	RetentionFailed  Code = "retention_failed"    // old rows could not be deleted
@@ -217,6 +223,8 @@ func (c Code) Section() string {
 		return "poison"
 	case RetentionFailed, RowsBeforeSlot, PartitionsEnd:
 		return "retention"
+	case EventsMissing, EventsUnknown, EventsRolledBack, AuditUnavailable:
+		return "events-missing"
 	case PortTaken:
 		return "no-health-and-no-metrics"
 	default:

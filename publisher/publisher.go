@@ -39,6 +39,9 @@ type Config struct {
 	// in the form of outbox.FormatPosition, names a single poison event.
 	Skip map[string]bool
 	Park bool // leave out every poison event
+	// Stored gets each event that was acked or found in the stream, with its sequence, before the event can be confirmed. It
+	// must neither block nor keep the pointers. May be nil.
+	Stored func(ev *outbox.Event, in *stream.State, sequence uint64)
 }
 
 // Validate joins all errors of the configuration, apart from those of Conn, which has its own Validate.
@@ -242,7 +245,7 @@ func (p *Publisher) found(s *entry, at place) bool {
 		}
 		return false
 	}
-	s.done, s.twin = true, 0
+	s.done, s.twin, s.sequence = true, 0, at.seq
 	p.counts.Skipped++
 	if p.absent {
 		p.counts.Reorders++

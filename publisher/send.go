@@ -101,8 +101,16 @@ func (p *Publisher) sendable(ordinal uint64) bool {
 func (p *Publisher) pass() {
 	w := p.window
 	for w.stored < w.sent && w.at(w.stored+1).done {
-		w.pop()
+		p.pop(w.at(w.stored + 1).sequence)
 	}
+}
+
+// pop takes the oldest event out of the window. It is stored at the sequence, unless that is 0.
+func (p *Publisher) pop(sequence uint64) {
+	if sequence != 0 && p.cfg.Stored != nil {
+		p.cfg.Stored(p.Oldest(), &p.stream, sequence)
+	}
+	p.window.pop()
 }
 
 // passFound takes the oldest events out of the window as long as they need not be sent.
@@ -137,7 +145,7 @@ func (p *Publisher) Collect(now time.Time) error {
 			if e.counted+1 == acked {
 				p.anchor = anchor{seq: e.base + acked, key: stream.KeyOf(p.window.at(p.window.stored + 1).event.ID)}
 			}
-			p.window.pop()
+			p.pop(e.base + e.counted + 1)
 		}
 		p.pass()
 		p.last = e.base + acked

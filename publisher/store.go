@@ -118,7 +118,7 @@ func (p *Publisher) storeMore(ctx context.Context, s *Supply, more *bool) (pause
 		plan := p.Resume(0)
 		resumed, err := plan.Run(ctx)
 		if err == nil {
-			err = p.Apply(plan, resumed) //nolint:contextcheck // the epoch cancels its own audits when it ends
+			err = p.Apply(plan, resumed)
 		}
 		if err != nil && (p.link == nil || errors.As(err, new(*RegressedError))) {
 			return nil, err

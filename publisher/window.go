@@ -25,6 +25,7 @@ type entry struct {
 	done      bool   // the event is stored already, or is left out: it is not sent
 	unchecked bool   // the event has not been compared with the whole tail: it is not sent yet
 	noted     bool   // it is left out if it can never be stored: its row stays in the table
+	sequence  uint64 // at which an event that is done was found; 0 if it is left out
 	twin      uint64 // the sequence of a message with the event's id, to be compared before the event is sent; 0: none
 }
 

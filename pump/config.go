@@ -38,6 +38,9 @@ type Config struct {
 	// after a sixth of the session timeout. May be nil.
 	Leading func(context.Context)
 
+	// Receipts delays each confirmation until its events are recorded. May be nil.
+	Receipts Receipts
+
 	// Observe gets a latency each time that events were stored: the time since the oldest of them was committed. It
 	// must not block. May be nil.
 	Observe func(time.Duration)

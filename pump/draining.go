@@ -32,7 +32,7 @@ func (l *leader) draining(now time.Time) (bool, error) {
 	}
 	events, _ := l.publisher.Pending()
 	switch {
-	case l.surveying() != nil && now.Before(l.drain):
+	case (l.surveying() != nil || l.gated) && now.Before(l.drain):
 		return false, nil
 	case events == 0, l.blocked:
 	case l.halt == nil && l.resume.unreachable: // do not wait: another relay may have a better network

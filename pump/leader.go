@@ -20,6 +20,8 @@ type leader struct {
 	session   *replication.Session
 	watermark *checkpoint.Watermark
 	delay     *checkpoint.Delay
+	gate      receiptGate
+	gated     bool // receipts hold back a confirmation
 	origin    outbox.Origin
 	start     pglogrepl.LSN // the slot's confirmed LSN when the session began
 	awake     chan struct{}
@@ -64,6 +66,9 @@ func (p *Pump) lead(ctx context.Context, held *lease) error {
 		origin: outbox.Origin{Slot: p.cfg.Slot.Slot, System: session.System()},
 	}
 	session.Confirm(confirmed)
+	if l.gate = (receiptGate{receipts: p.cfg.Receipts, open: confirmed, held: confirmed}); p.cfg.Receipts != nil {
+		p.cfg.Receipts.Notify(l.wake)
+	}
 	p.decoder.Resolve(l.resolve)
 	p.publisher.Begin(l.origin, l.wake)
 	if held.visit { // its public status stays that of a standby
@@ -79,6 +84,7 @@ func (p *Pump) lead(ctx context.Context, held *lease) error {
 	work, cancel := context.WithCancel(context.WithoutCancel(ctx)) // a stopping leader still needs its tasks
 	unhook := context.AfterFunc(ctx, l.wake)
 	defer func() {
+		p.passed.Store(0)
 		unhook()
 		cancel()
 		l.endTasks()
@@ -170,7 +176,10 @@ func (l *leader) stateOr(state State) State {
 // confirm tells PostgreSQL what it may forget.
 func (l *leader) confirm(now time.Time) error {
 	l.watermark.Stored(l.publisher.Stored())
-	l.delay.Put(l.watermark.Low(), now)
+	low := l.gate.pass(l.watermark.Low())
+	l.gated = low < l.watermark.Low()
+	l.passed.Store(uint64(low))
+	l.delay.Put(low, now)
 	if l.confirmable() {
 		l.session.Confirm(l.delay.Low(now))
 	}

@@ -43,7 +43,8 @@ type Pump struct {
 	silence     silence
 	warned      map[string]bool // codes with their fixes
 	status      atomic.Pointer[Status]
-	turned      atomic.Int64 // Unix nanoseconds
+	passed      atomic.Uint64 // an LSN
+	turned      atomic.Int64  // Unix nanoseconds
 }
 
 // New returns a relay. It calls database before each connection to PostgreSQL. cfg must be valid.

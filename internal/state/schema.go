@@ -65,11 +65,10 @@ func Ensure(ctx context.Context, conn *pgx.Conn, publication string) error {
 	})
 }
 
-// Forget deletes everything that is stored for a slot.
+// Forget deletes what is stored for a slot, but for its ledger: that is evidence about rows, which outlive the slot.
 func Forget(ctx context.Context, conn *pgx.Conn, slot string) error {
 	return Write(ctx, conn, func(tx pgx.Tx) error {
-		_, err := tx.Exec(ctx, `WITH ledger AS (DELETE FROM relay_state.ledger WHERE slot = $1)
-			DELETE FROM relay_state.slots WHERE slot = $1`, pgx.QueryExecModeExec, slot)
+		_, err := tx.Exec(ctx, `DELETE FROM relay_state.slots WHERE slot = $1 AND section <> 'ledger'`, pgx.QueryExecModeExec, slot)
 		return err
 	})
 }

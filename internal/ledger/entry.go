@@ -1,0 +1,81 @@
+// Package ledger records which events a stream has stored, so that the evidence outlives the message.
+//
+// The ledger is a list of chunks in relay_state.ledger. A chunk holds entries, keyed by event id, and accounts for a range
+// of stream sequences: if a row's event was stored at one of them, the ledger has an entry for the row. Because the
+// range is stored with the entries, losing a chunk also loses the claim, and the result is "unknown".
+package ledger
+
+import (
+	"encoding/binary"
+	"hash/crc32"
+	"time"
+
+	"github.com/relay/relay/stream"
+)
+
+// Kind is what an entry says about an event. The values are stored.
+type Kind uint8
+
+// The kinds of entries.
+const (
+	Receipt  Kind = 1 // the stream acked the event, or a comparison read it there
+	Removed  Kind = 2 // it was stored, and then purged, deleted or lost
+	Earlier  Kind = 3 // its row existed before relay served the table
+	Accepted Kind = 4 // the operator has given it up
+	Unknown  Kind = 5 // it may have been at a sequence that no chunk accounted for
+	Presumed Kind = 6 // the slot passed it before there was a ledger
+	Reused   Kind = 7 // another event was stored under its id
+)
+
+// Entry is one statement about an event id.
+type Entry struct {
+	Key       stream.Key
+	Sequence  uint64 // of a Receipt or Removed
+	Committed int64  // Unix microseconds, 0 if not known; of Accepted and Presumed: the row's created_at
+	Content   Content
+	Kind      Kind
+	Orphan    bool // the last compaction found no row, so the next may drop the entry
+}
+
+// Content tells apart events that share an id. The zero value means that it is not known.
+type Content struct {
+	Payload uint32
+	Subject uint16
+}
+
+// ContentOf returns the checksums of a message.
+func ContentOf(subject string, payload []byte) Content {
+	sum := uint16(0)
+	for i := range len(subject) {
+		sum = sum*31 + uint16(subject[i])
+	}
+	return Content{Payload: crc32.Checksum(payload, crc32.MakeTable(crc32.Castagnoli)), Subject: max(sum, 1)}
+}
+
+// StreamID identifies a stream across its deletion and recreation.
+type StreamID int64
+
+// IDOf returns the identity of a stream that was created at a time.
+func IDOf(created time.Time) StreamID { return StreamID(created.UnixMicro()) }
+
+// EntryBytes is the stored size of an entry.
+const EntryBytes = 40
+
+func (e Entry) appendTo(b []byte) []byte {
+	b = append(b, e.Key[:]...)
+	b = binary.BigEndian.AppendUint64(b, e.Sequence)
+	b = binary.BigEndian.AppendUint64(b, uint64(e.Committed))
+	b = binary.BigEndian.AppendUint32(b, e.Content.Payload)
+	b = binary.BigEndian.AppendUint16(b, e.Content.Subject)
+	if e.Orphan {
+		return append(b, byte(e.Kind), 1)
+	}
+	return append(b, byte(e.Kind), 0)
+}
+
+func decode(b []byte) Entry {
+	return Entry{
+		Key: stream.Key(b), Sequence: binary.BigEndian.Uint64(b[16:]), Committed: int64(binary.BigEndian.Uint64(b[24:])),
+		Content: Content{binary.BigEndian.Uint32(b[32:]), binary.BigEndian.Uint16(b[36:])}, Kind: Kind(b[38]), Orphan: b[39] == 1,
+	}
+}

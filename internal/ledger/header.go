@@ -1,0 +1,75 @@
+package ledger
+
+import (
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/relay/relay/internal/state"
+)
+
+// Header says how to read a slot's ledger.
+type Header struct {
+	// Since is when the first baseline was taken. An event of the slot from before proves that the slot was not new.
+	Since time.Time `json:"since,omitzero"`
+	// Inherited means that the slot is older than its ledger, so the publication's comment stands in for a baseline.
+	Inherited bool `json:"inherited"`
+	// UnrecordedThrough is the last sequence that was stored before a leader wrote receipts. Only up to there can the slot
+	// stand in for them.
+	UnrecordedThrough uint64 `json:"unrecorded_through"`
+	// Stale means that state was lost or restored since the last observation.
+	Stale   bool      `json:"stale"`
+	Streams []History `json:"streams"` // the most recently observed last
+}
+
+// Unrecorded is the UnrecordedThrough of a slot whose leaders have never written receipts.
+const Unrecorded = math.MaxInt64
+
+const mostStreams = 8
+
+func section() state.Section[Header] { return state.Section[Header]{Name: "ledger", Version: 1} }
+
+// Header reads the header. had tells whether the slot is known to have had a ledger. The result is also valid beside
+// [state.ErrUnavailable].
+func (l Ledger) Header(ctx context.Context, had bool) (Header, error) {
+	r, err := section().Load(ctx, l.Conn, l.Slot)
+	return trusted(r, had && !errors.Is(err, state.ErrDenied)), err
+}
+
+// Update changes the header. change runs inside the transaction, and may write chunks.
+func (l Ledger) Update(ctx context.Context, had bool, change func(*Header) error) error {
+	return section().Update(ctx, l.Conn, l.Slot, func(r *state.Record[Header]) error {
+		r.Value = trusted(*r, had)
+		return change(&r.Value)
+	})
+}
+
+// trusted returns what a record can be trusted for. Lost or restored state never lets the slot stand in for evidence.
+func trusted(r state.Record[Header], had bool) Header {
+	switch {
+	case r.Restored, !r.Found && had:
+		return Header{Since: r.Value.Since, Streams: r.Value.Streams, Stale: true}
+	case !r.Found:
+		return Header{Inherited: true, UnrecordedThrough: Unrecorded}
+	}
+	return r.Value
+}
+
+// Observe adds an observation to the history of its stream.
+func (h *Header) Observe(o Observation) {
+	next := h.History(IDOf(o.Created)).observe(o, h.Stale)
+	others := slices.DeleteFunc(h.Streams, func(old History) bool { return old.Stream == next.Stream })
+	h.Streams, h.Stale = slices.Concat(others[len(others)/mostStreams:], []History{next}), false
+}
+
+// History returns the history of a stream, the zero value if it was never observed.
+func (h *Header) History(id StreamID) History {
+	for i := range h.Streams {
+		if h.Streams[i].Stream == id {
+			return h.Streams[i]
+		}
+	}
+	return History{}
+}

@@ -1,0 +1,98 @@
+package ledger
+
+import (
+	"time"
+
+	"github.com/relay/relay/stream"
+)
+
+// History explains which messages a stream has removed by its own rules. JetStream does not say why a message is gone, and
+// limits change, so the explanation is accumulated from observations.
+type History struct {
+	Stream StreamID `json:"stream"`
+
+	// The last observation.
+	Limits   Limits `json:"limits"`
+	FirstSeq uint64 `json:"first_seq"`
+	LastSeq  uint64 `json:"last_seq"`
+	Bytes    uint64 `json:"bytes"`
+
+	Limited         bool   `json:"limited"`          // the stream may have removed messages by itself
+	ExpiredThrough  uint64 `json:"expired_through"`  // an absent message up to this sequence has expired
+	ExpiredBefore   int64  `json:"expired_before"`   // so has one that committed earlier, in Unix microseconds
+	DoubtfulThrough uint64 `json:"doubtful_through"` // one up to this sequence may have
+}
+
+// Limits are the rules by which a stream removes messages.
+type Limits struct {
+	Age        time.Duration `json:"age"`
+	Messages   uint64        `json:"messages"`
+	Bytes      uint64        `json:"bytes"`
+	DiscardOld bool          `json:"discard_old"`
+	Anywhere   bool          `json:"anywhere"` // not only the oldest: a work queue, interest, or a limit for each subject
+}
+
+// Remove reports whether the limits ever remove a message.
+func (l Limits) Remove() bool { return l.Age > 0 || l.DiscardOld || l.Anywhere }
+
+// LimitsOf returns the limits of a stream.
+func LimitsOf(s stream.State) Limits {
+	return Limits{
+		Age: s.MaxAge, Messages: uint64(max(s.MaxMsgs, 0)), Bytes: uint64(max(s.MaxBytes, 0)),
+		DiscardOld: s.Discard == "old" && (s.MaxMsgs > 0 || s.MaxBytes > 0),
+		Anywhere:   s.Retention != "limits" || s.MaxMsgsPerSubject > 0,
+	}
+}
+
+// Observation is the state of a stream at one moment.
+type Observation struct {
+	stream.State
+	At         time.Time
+	MaxPayload int64 // of the server
+}
+
+// Head returns the sequence up to which the stream has removed every message.
+func (o Observation) Head() uint64 {
+	if o.Messages == 0 {
+		return o.LastSeq
+	}
+	return o.FirstSeq - 1
+}
+
+// Deleted returns the number of messages that were removed after the head.
+func (o Observation) Deleted() uint64 { return o.LastSeq - o.Head() - o.Messages }
+
+// observe returns the history after an observation. stale means that observations were lost in between.
+func (h History) observe(o Observation, stale bool) History {
+	limits, head := LimitsOf(o.State), o.Head()
+	changed := h.Stream != 0 && limits != h.Limits
+	moved := head+1 > max(h.FirstSeq, 1)
+	const overhead = 2048 // of a stored message, with its subject
+	largest := uint64(o.MaxPayload) + overhead
+	bySize := limits.DiscardOld && limits.Bytes > 0
+
+	switch {
+	case limits.Anywhere || h.Limits.Anywhere && !stale:
+		h.ExpiredThrough = o.LastSeq
+	case !moved:
+	case bySize && o.Messages > 0 && o.Bytes+largest > limits.Bytes, changed && !stale:
+		h.ExpiredThrough = max(h.ExpiredThrough, head)
+	case stale, bySize && h.Bytes+(o.LastSeq-min(h.LastSeq, o.LastSeq))*largest > limits.Bytes: // it may have been full
+		h.DoubtfulThrough = head
+	}
+	if limits.DiscardOld && limits.Messages > 0 && o.LastSeq > limits.Messages {
+		h.ExpiredThrough = max(h.ExpiredThrough, min(head, o.LastSeq-limits.Messages))
+	}
+	if limits.Age > 0 && moved {
+		skew := min(limits.Age/10, time.Minute) // between the clocks of relay, PostgreSQL and NATS
+		h.ExpiredBefore = max(h.ExpiredBefore, o.At.Add(skew-limits.Age).UnixMicro())
+	}
+	h.Limited = h.Limited || stale || changed || limits.Remove() || h.Stream == 0 && head > 0 // earlier limits are not known
+	h.Stream, h.Limits, h.FirstSeq, h.LastSeq, h.Bytes = IDOf(o.Created), limits, head+1, o.LastSeq, o.Bytes
+	return h
+}
+
+// Expired reports whether the stream's own rules explain the absence of a receipt's message.
+func (h History) Expired(receipt Entry) bool {
+	return receipt.Sequence <= h.ExpiredThrough || receipt.Sequence < h.FirstSeq && receipt.Committed < h.ExpiredBefore
+}

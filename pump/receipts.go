@@ -1,0 +1,37 @@
+package pump
+
+import "github.com/jackc/pglogrepl"
+
+// Receipts is the progress of whatever records the calls of publisher.Config.Stored.
+type Receipts interface {
+	// Progress returns how many receipts were taken, and how many of them no longer hold back a confirmation. It must
+	// release each within seconds, written or not.
+	Progress() (taken, released uint64)
+	// Notify sets a function to call when receipts were released.
+	Notify(wake func())
+}
+
+// receiptGate holds an LSN back until the receipts of its events are written. After a crash PostgreSQL then sends again
+// every event that lacks one.
+type receiptGate struct {
+	receipts   Receipts // nil: the gate is open
+	open, held pglogrepl.LSN
+	awaited    uint64 // the receipts of held
+}
+
+// pass returns how much of low may be confirmed.
+func (g *receiptGate) pass(low pglogrepl.LSN) pglogrepl.LSN {
+	if g.receipts == nil {
+		return low
+	}
+	switch taken, released := g.receipts.Progress(); {
+	case released >= taken:
+		g.open, g.held, g.awaited = low, low, taken
+	case released >= g.awaited:
+		g.open, g.held, g.awaited = g.held, low, taken
+	}
+	return g.open
+}
+
+// Passed returns the LSN that a leader would confirm without a confirm delay, else 0. It is safe for concurrent use.
+func (p *Pump) Passed() pglogrepl.LSN { return pglogrepl.LSN(p.passed.Load()) }
