@@ -139,6 +139,7 @@ func (b *bed) openTransaction() (end func()) {
 // Both places in which Create can wait: before the slot, since the publication is younger than the transaction, and for
 // the slot itself, when the publication is an old one.
 func TestCreateTimesOutOnAnOpenTransaction(t *testing.T) { // not parallel: see openTransaction
+	sandbox.Long(t)
 	for name, before := range map[string]string{"new publication": "", "old publication": "yes"} {
 		t.Run(name, func(t *testing.T) {
 			b := newBed(t)
@@ -209,6 +210,7 @@ func TestCreateWaitsAndGoesOn(t *testing.T) { // not parallel: see openTransacti
 
 func TestCreateWaitsForPreparedTransactions(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := bedAt(t, sandbox.DatabaseOn(t, server(t, map[string]string{"max_prepared_transactions": "2"})))
 	b.table()
 	b.exec(`BEGIN`, `INSERT INTO outbox (id, topic, payload) VALUES (gen_random_uuid(), 'x', '{}')`,

@@ -66,6 +66,11 @@ func (c *creation) join(ctx context.Context, created *Created) error {
 		}
 	}
 	c.unserved = c.state.unserved(created.Joined)
+	// Such a publication is another program's. With one like relay's own, the slot may only have lost its record.
+	if !marked && c.state.Publication.moreOperations() != "" {
+		all, _ := c.state.names(c.cfg)
+		c.unserved = c.state.unserved(all)
+	}
 	switch {
 	case !marked: // somebody else created the slot: present rows may be older
 		begin = c.state.beginAt(created.StartLSN, c.state.Served(c.cfg))

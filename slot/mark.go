@@ -16,13 +16,13 @@ import (
 type Mark struct {
 	// Revision rises with each write of the state's copy. A writer of the comment alone leaves it as it is.
 	Revision int64 `json:"revision,omitempty"`
+	// Ledgers has the slots that keep a ledger. It must not be last: earlier releases append parked ids to a final array.
+	Ledgers []string `json:"ledgers,omitempty"`
 
 	Tables map[string]time.Time `json:"tables"` // since when relay serves each table, by outbox.Table.String
 	Slots  map[string]Begin     `json:"slots"`  // by name
 	// Serves has the tables of each slot, by its name. No relay confirms past a row of one without delivering it.
 	Serves map[string]Relations `json:"serves,omitempty"`
-	// Ledgers has the slots that keep a ledger.
-	Ledgers []string `json:"ledgers,omitempty"`
 	// Parked has the ids of events that relay has left out because they can never be stored: see [Park]. It is the last
 	// part of the text, which the statements of earlier releases rely on.
 	Parked []string `json:"parked,omitempty"`

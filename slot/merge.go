@@ -21,8 +21,7 @@ func (p *Publication) storedMark() (s storedMark, valid bool) {
 	return s, valid
 }
 
-// Mark returns the publication's mark, merged from the copies that the role can read. The caller may change it.
-func (p *Publication) Mark() Mark {
+func (p *Publication) merge() Mark {
 	stored, valid := p.storedMark()
 	m, _ := parseMark(p.Comment)
 	p.catalog().migrate(&m)

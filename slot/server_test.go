@@ -104,6 +104,7 @@ func TestCreateWithoutFreeSlotOrWalsender(t *testing.T) {
 // With a signal file a server starts as a standby, although it has no primary. Promotion makes it a primary again.
 func TestInspectStandbyAndPromotedServer(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	pg := server(t, nil)
 	url := sandbox.DatabaseOn(t, pg)
 	b := bedAt(t, url)
@@ -155,6 +156,7 @@ func TestInspectStandbyAndPromotedServer(t *testing.T) {
 
 func TestLagIsNeverNegative(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := newBed(t)
 	b.create()
 	writer := connect(t, b.cc)

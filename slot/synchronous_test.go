@@ -17,6 +17,7 @@ import (
 // from Synchronous.
 func TestSynchronousCounts(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	pg, err := sandbox.StartPostgres(t.Context(), sandbox.PostgresConfig{Major: sandbox.PG(t).Major()})
 	if err != nil {
 		t.Fatal(err)
