@@ -114,11 +114,16 @@ linters:
           files: ["${config-path}/retention/**", "!$test"]
           list-mode: lax
           allow:
+            - github.com/relay/relay/internal/extsort$
+            - github.com/relay/relay/internal/quote$
+            - github.com/relay/relay/internal/reconcile$
+            - github.com/relay/relay/internal/servers$
             - github.com/relay/relay/internal/state$
             - github.com/relay/relay/outbox$
             - github.com/relay/relay/slot$
+            - github.com/relay/relay/stream$
           deny:
-            - {pkg: "github.com/relay/relay", desc: "retention imports outbox, slot and state only"}
+            - {pkg: "github.com/relay/relay", desc: "retention takes its verdicts from reconcile"}
 
         pump:
           files: ["${config-path}/pump/**", "!$test"]
@@ -141,7 +146,9 @@ linters:
           list-mode: lax
           allow:
             - github.com/relay/relay/finding$
+            - github.com/relay/relay/internal/extsort$
             - github.com/relay/relay/internal/quote$
+            - github.com/relay/relay/internal/reconcile$
             - github.com/relay/relay/internal/servers$
             - github.com/relay/relay/internal/state$
             - github.com/relay/relay/outbox$
@@ -178,13 +185,14 @@ linters:
             - github.com/relay/relay/docs$
             - github.com/relay/relay/finding$
             - github.com/relay/relay/internal/human$
+            - github.com/relay/relay/internal/reconcile$
             - github.com/relay/relay/internal/state$
             - github.com/relay/relay/publisher$
             - github.com/relay/relay/pump$
             - github.com/relay/relay/slot$
             - github.com/relay/relay/stream$
           deny:
-            - {pkg: "github.com/relay/relay", desc: "monitor imports docs, finding, human, publisher, pump, slot, state and stream only"}
+            - {pkg: "github.com/relay/relay", desc: "monitor shows what a relay knows, and runs no workflow"}
 
         checkup:
           files: ["${config-path}/internal/checkup/**", "!$test"]
@@ -193,8 +201,10 @@ linters:
             - github.com/relay/relay/finding$
             - github.com/relay/relay/internal/history$
             - github.com/relay/relay/internal/human$
+            - github.com/relay/relay/internal/ledger$
             - github.com/relay/relay/internal/monitor$
             - github.com/relay/relay/internal/quote$
+            - github.com/relay/relay/internal/reconcile$
             - github.com/relay/relay/internal/servers$
             - github.com/relay/relay/internal/setup$
             - github.com/relay/relay/internal/state$
@@ -234,6 +244,60 @@ linters:
           deny:
             - {pkg: "github.com/relay/relay", desc: "setup describes and stores; it runs nothing"}
 
+        extsort:
+          files: ["${config-path}/internal/extsort/**", "!$test"]
+          list-mode: lax
+          deny:
+            - {pkg: "github.com/relay/relay", desc: "extsort imports no package of ours"}
+
+        ledger:
+          files: ["${config-path}/internal/ledger/**", "!$test"]
+          list-mode: lax
+          allow:
+            - github.com/relay/relay/finding$
+            - github.com/relay/relay/internal/state$
+            - github.com/relay/relay/outbox$
+            - github.com/relay/relay/stream$
+          deny:
+            - {pkg: "github.com/relay/relay", desc: "ledger stores evidence, and judges no row"}
+
+        reconcile:
+          files: ["${config-path}/internal/reconcile/**", "!$test"]
+          list-mode: lax
+          allow:
+            - github.com/relay/relay/finding$
+            - github.com/relay/relay/internal/extsort$
+            - github.com/relay/relay/internal/history$
+            - github.com/relay/relay/internal/human$
+            - github.com/relay/relay/internal/ledger$
+            - github.com/relay/relay/internal/quote$
+            - github.com/relay/relay/internal/servers$
+            - github.com/relay/relay/internal/state$
+            - github.com/relay/relay/outbox$
+            - github.com/relay/relay/replication$
+            - github.com/relay/relay/slot$
+            - github.com/relay/relay/stream$
+          deny:
+            - {pkg: "github.com/relay/relay", desc: "reconcile imports none of its callers, and publishes nothing"}
+
+        audit:
+          files: ["${config-path}/internal/audit/**", "!$test"]
+          list-mode: lax
+          allow:
+            - github.com/relay/relay/finding$
+            - github.com/relay/relay/internal/extsort$
+            - github.com/relay/relay/internal/human$
+            - github.com/relay/relay/internal/ledger$
+            - github.com/relay/relay/internal/reconcile$
+            - github.com/relay/relay/internal/servers$
+            - github.com/relay/relay/internal/setup$
+            - github.com/relay/relay/internal/state$
+            - github.com/relay/relay/pump$
+            - github.com/relay/relay/slot$
+            - github.com/relay/relay/stream$
+          deny:
+            - {pkg: "github.com/relay/relay", desc: "audit only schedules comparisons"}
+
         workflow:
           files: ["${config-path}/internal/workflow/**", "!$test"]
           list-mode: lax
@@ -241,9 +305,11 @@ linters:
             - github.com/relay/relay/balance$
             - github.com/relay/relay/finding$
             - github.com/relay/relay/internal/history$
+            - github.com/relay/relay/internal/audit$
             - github.com/relay/relay/internal/human$
             - github.com/relay/relay/internal/monitor$
             - github.com/relay/relay/internal/quote$
+            - github.com/relay/relay/internal/reconcile$
             - github.com/relay/relay/internal/servers$
             - github.com/relay/relay/internal/setup$
             - github.com/relay/relay/internal/state$
@@ -351,6 +417,10 @@ linters:
             - "!${config-path}/internal/quote/**"
             - "!${config-path}/internal/sandbox/**"
             - "!${config-path}/internal/servers/**"
+            - "!${config-path}/internal/extsort/**"
+            - "!${config-path}/internal/ledger/**"
+            - "!${config-path}/internal/reconcile/**"
+            - "!${config-path}/internal/audit/**"
             - "!${config-path}/internal/setup/**"
             - "!${config-path}/internal/state/**"
             - "!${config-path}/internal/workflow/**"
@@ -381,6 +451,9 @@ linters:
             - "!${config-path}/internal/servers/**"
             - "!${config-path}/internal/workflow/**"
             - "!${config-path}/publisher/**"
+            - "!${config-path}/internal/audit/**"
+            - "!${config-path}/internal/reconcile/**"
+            - "!${config-path}/retention/**"
             - "!${config-path}/stream/**"
             - "!${config-path}/test/**"
           list-mode: lax
@@ -470,7 +543,10 @@ linters:
         source: \.Close\(
       # io.Closer has no context: what a Close waits for, it bounds itself.
       - linters: [contextcheck]
-        text: "Function `Close` should pass the context parameter"
+        text: "Close` should pass the context parameter"
+      # An epoch outlives the call that begins it, and ends its own context.
+      - linters: [contextcheck]
+        text: "newEpoch` should pass the context parameter"
       # The logger that the sandbox gives to the NATS server passes on the server's own sentences.
       - linters: [sloglint]
         path: ^internal/sandbox/nats\.go$

@@ -45,7 +45,7 @@ type Config struct {
 	Flags []Flag // on the command line, for commands that relay prints; none with a secret
 }
 
-// CurrentDatabase is DatabaseFor without a context.
+// CurrentDatabase is DatabaseFor without a context. It is part of the API of balance.Config.
 func (s Config) CurrentDatabase() (*pgx.ConnConfig, error) {
 	return s.DatabaseFor(context.Background())
 }

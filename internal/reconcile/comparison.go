@@ -1,0 +1,219 @@
+package reconcile
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go"
+
+	"github.com/relay/relay/internal/extsort"
+	"github.com/relay/relay/internal/ledger"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/state"
+	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
+)
+
+// Depth is how much of the stream a comparison reads.
+type Depth int
+
+// The depths. Each includes the ones before it.
+const (
+	Unaccounted Depth = iota // the sequences that the ledger does not account for
+	Receipted                // the messages for which the selected rows have receipts
+	Everything
+)
+
+// Options select the rows and the evidence.
+type Options struct {
+	servers.Config
+	Depth Depth
+
+	// Filter returns an SQL condition on the rows of a table. Nil or "": all rows.
+	Filter func(Table) string
+	// Extra are tables that held rows of an outbox table, such as detached partitions.
+	Extra []Table
+	// ID says that Filter selects one event id. Hint is the sequence of its message, if the caller has found it.
+	ID   string
+	Hint uint64
+	// After says that all selected rows committed after a Position, so that older evidence is not read.
+	After Position
+	// MessagesSince replaces Everything by the messages that were stored since then.
+	MessagesSince time.Time
+	Most          uint64 // messages to read before the comparison fails with ErrMost; 0: any number
+
+	// Consistent reads all rows from one snapshot, Snapshot if that names an exported one. Otherwise each piece of a table
+	// has its own snapshot, and a row that is updated meanwhile can be left out.
+	Consistent bool
+	Snapshot   string
+
+	Wait     time.Duration        // for the slot to confirm the end of the WAL
+	Passed   func() pglogrepl.LSN // what the leader would confirm without its delay; may be nil
+	Peek     bool                 // read the pending events from a slot that stays idle, which keeps relays from taking it meanwhile
+	NoLeader bool                 // do not wait for a standby before that
+	SlotGone bool                 // the slot is being replaced
+	New      bool                 // an earlier comparison has found that no relay ever served the tables
+
+	Gap string // a gap that only the caller knows of
+
+	SkipHidden bool // leave out tables under row level security, instead of failing
+	Background bool // fail rather than use more memory
+	// Progress is called between pieces of work, and may pause for up to a second. May be nil.
+	Progress func(doing string, done, of uint64)
+}
+
+// Position is a moment in the ledger and the stream.
+type Position struct {
+	Chunk    int64
+	Sequence uint64
+}
+
+// ErrMost is the error of a comparison that would have to read more than Options.Most messages.
+var ErrMost = errors.New("the event may be behind the messages that were read")
+
+// Comparison holds the rows and the evidence about them. It belongs to one goroutine.
+type Comparison struct {
+	Options
+	State    slot.State
+	Observed ledger.Observation // the stream, after it was read
+	Tables   []Table
+	Skipped  []Skipped
+
+	Now         time.Time     // by PostgreSQL's clock; all transactions that committed before are compared
+	End         pglogrepl.LSN // the commit records of all rows lie before
+	CommitTimes bool          // track_commit_timestamp is on
+	Unconfirmed int64         // bytes of WAL before End that the slot has not confirmed
+	Late        bool          // it is not known which events that WAL holds
+	Newest      stream.Message
+	// NoLedger and Unreadable are why one of the two kinds of evidence cannot be had, nil if it can.
+	NoLedger, Unreadable error
+
+	conn   *pgx.Conn // holds the snapshot, if there is one
+	nc     *nats.Conn
+	ledger ledger.Ledger // outside the snapshot
+	header ledger.Header
+	parked map[stream.Key]string
+
+	rows     *extsort.Sorter[Row]
+	proofs   *extsort.Sorter[proof]
+	selected keyFilter
+	nextXID  uint32 // newer than every row
+	passed   uint32 // the slot has confirmed all transactions that are older; 0 if not known
+
+	chunks    []int64 // of the ledger before the rows were read
+	before    ledger.Observation
+	accounted ledger.Ranges
+	baselines []string // tables
+	messages
+	slotRule
+}
+
+// Run compares, and calls do while the rows can still be fetched. nc may be nil: then only the ledger and the slot count.
+func Run(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, o Options, do func(context.Context, *Comparison) error) error {
+	c := &Comparison{Options: o, conn: conn, nc: nc, ledger: ledger.Ledger{Conn: conn, Slot: o.Slot.Slot}}
+	c.rows = extsort.New(func(a, b Row) int { return bytes.Compare(a.Key[:], b.Key[:]) }, o.Background)
+	defer c.rows.Close()
+	c.proofs = extsort.New(func(a, b proof) int {
+		if by := bytes.Compare(a.Key[:], b.Key[:]); by != 0 {
+			return by
+		}
+		return cmp.Compare(a.Sequence, b.Sequence)
+	}, o.Background)
+	defer c.proofs.Close()
+	if err := c.inspect(ctx); err != nil {
+		return err
+	}
+	defer func() { _, _ = conn.Exec(ctx, "RESET row_security") }() // conn can be an application's; a broken one needs no reset
+	return c.inSnapshot(ctx, func(ctx context.Context) error {
+		for _, step := range []func(context.Context) error{c.readRows, c.catchUp, c.readLedger, c.readStream} {
+			if err := step(ctx); err != nil {
+				return err
+			}
+		}
+		return do(ctx, c)
+	})
+}
+
+func (c *Comparison) inspect(ctx context.Context) (err error) {
+	if err := prepare(ctx, c.conn); err != nil {
+		return err
+	}
+	if c.State, err = slot.Inspect(ctx, c.conn, c.Slot); err != nil {
+		return err
+	}
+	if err := c.findTables(ctx); err != nil {
+		return err
+	}
+	if c.chunks, err = c.ledger.IDs(ctx); err != nil && !errors.Is(err, state.ErrUnavailable) {
+		return err
+	}
+	if err := c.observe(ctx); err != nil {
+		return err
+	}
+	c.before = c.Observed
+	return nil
+}
+
+// prepare sets up a session for reading rows. With row_security on, a query would silently omit rows. JIT compilation for
+// each partition takes far longer than the query.
+func prepare(ctx context.Context, conn *pgx.Conn) error {
+	if err := slot.Unlimited(ctx, conn.PgConn()); err != nil {
+		return err
+	}
+	_, err := conn.Exec(ctx, "SET row_security = off; SET bytea_output = hex; SET jit = off; SET max_parallel_workers_per_gather = 0")
+	return err
+}
+
+// Observe inspects the stream.
+func Observe(ctx context.Context, nc *nats.Conn, cfg servers.Config) (ledger.Observation, error) {
+	s, err := stream.Inspect(ctx, nc, cfg.NATS.JSDomain, cfg.Stream)
+	return ledger.Observation{State: s, At: time.Now(), MaxPayload: nc.MaxPayload()}, err
+}
+
+func (c *Comparison) observe(ctx context.Context) (err error) {
+	if c.nc == nil {
+		return nil
+	}
+	if c.Observed, err = Observe(ctx, c.nc, c.Config); err != nil {
+		return err
+	}
+	if !c.before.At.IsZero() && !c.before.Created.Equal(c.Observed.Created) {
+		return fmt.Errorf("stream %s was recreated during the comparison: try again", c.Stream)
+	}
+	return nil
+}
+
+// Rows returns the number of selected rows.
+func (c *Comparison) Rows() uint64 { return uint64(c.rows.Len()) }
+
+// Complete reports whether every row that the slot is responsible for was selected.
+func (c *Comparison) Complete() bool {
+	for _, s := range c.Skipped {
+		if s.Served {
+			return false
+		}
+	}
+	return c.Filter == nil && len(c.State.JudgeServed(c.Slot)) == 0
+}
+
+// progressEvery is the number of rows or messages between two calls of Progress.
+const progressEvery = 10_000
+
+// Tell reports progress, if done is a round number.
+func (c *Comparison) Tell(doing string, done, of uint64) {
+	if done%progressEvery == 0 {
+		c.progress(doing, done, of)
+	}
+}
+
+func (c *Comparison) progress(doing string, done, of uint64) {
+	if c.Progress != nil {
+		c.Progress(doing, done, of)
+	}
+}

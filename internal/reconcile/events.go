@@ -1,0 +1,211 @@
+package reconcile
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
+)
+
+// EventReader reads whole rows as events. It hands them to relay's own decoder in the form of pgoutput, so an event is the
+// same on both paths.
+type EventReader struct {
+	c       *Comparison
+	decoder *outbox.Decoder
+	query   string
+	columns int
+
+	wanted  []Row
+	rows    pgx.Rows
+	message []byte
+}
+
+// Order tells the order in which rows were committed. Without track_commit_timestamp the transaction's age stands in for
+// the commit time, and concurrent transactions can swap places.
+type Order struct {
+	Committed int64 // Unix microseconds; 0 if not known
+	age       int32 // of the subtransaction, in transactions
+	command   int32 // counts through all subtransactions
+}
+
+// Compare orders two rows.
+func (o Order) Compare(p Order) int {
+	if o.Committed != 0 && o.Committed == p.Committed {
+		return cmp.Compare(o.command, p.command)
+	}
+	return cmp.Or(cmp.Compare(o.Committed, p.Committed), cmp.Compare(p.age, o.age), cmp.Compare(o.command, p.command))
+}
+
+const eventOID = 1 // of the first outbox table, in the messages for the decoder
+
+// NewEventReader returns a reader of the rows that meet an SQL condition; "" for all.
+func (c *Comparison) NewEventReader(where string) (*EventReader, error) {
+	needed := append(c.Slot.Layout.Required(), c.Slot.Layout.Optional()...)
+	r := &EventReader{c: c, decoder: outbox.NewDecoder(c.Slot.Tables, c.Slot.Layout), columns: len(needed)}
+	committed := "0"
+	if c.CommitTimes {
+		committed = "coalesce((extract(epoch FROM pg_xact_commit_timestamp(o.xmin)) * 1000000)::bigint, 0)"
+	}
+	if where != "" {
+		where = " AND (" + where + "\n)" // the line feed ends a comment
+	}
+	selects := make([]string, len(c.Tables))
+	for i, from := range c.Tables {
+		selected, err := r.columnsOf(from, eventOID+uint32(i), needed)
+		if err != nil {
+			return nil, err
+		}
+		selects[i] = fmt.Sprintf(`SELECT %s, %s, age(o.xmin), o.cmin, %d
+			FROM %s AS o WHERE o.ctid = wanted.place::tid AND o.tableoid = wanted.partition::oid%s`,
+			selected, committed, eventOID+i, from.From.SQL(), where)
+	}
+	// OFFSET keeps PostgreSQL from any other plan than to fetch the rows one by one, in the order of the places.
+	r.query = `SELECT fetched.*, wanted.number FROM unnest($1::text[], $2::text[]) WITH ORDINALITY AS wanted (place, partition, number)
+		CROSS JOIN LATERAL (` + strings.Join(selects, " UNION ALL ") + ` OFFSET 0) AS fetched`
+	return r, nil
+}
+
+// columnsOf tells the decoder the columns of a table, and returns what to select: the text of each needed column, and its
+// length. A column that the table does not have is not there for the decoder, and NULL in the rows.
+func (r *EventReader) columnsOf(from Table, oid uint32, needed []string) (selected string, err error) {
+	columns := make([]slot.Column, len(needed))
+	for i, name := range needed {
+		if column := from.Catalog.Column(name); column != nil {
+			columns[i] = *column
+		}
+	}
+	if err := r.decoder.Relation(relationMessage(oid, from.Table, columns)); err != nil {
+		return "", err
+	}
+	all := make([]string, len(columns))
+	for i, column := range columns {
+		value := "o." + pgx.Identifier{column.Name}.Sanitize()
+		length := "octet_length(" + value + "::text)::bigint"
+		switch column.Type {
+		case "":
+			all[i] = "NULL::text, NULL::bigint"
+			continue
+		case "bytea":
+			length = "2 + 2 * octet_length(" + value + ")::bigint"
+		}
+		all[i] = fmt.Sprintf("CASE WHEN %s <= %d THEN format('%%s', %s) END, %[1]s", length, r.decoder.MostBytes(oid, i), value)
+	}
+	return strings.Join(all, ", "), nil
+}
+
+// FetchRows is a good number of rows for one query.
+const FetchRows = 1000
+
+// Ask starts reading rows, in this order. The connection is busy until Next has reported the end, or Close is called.
+func (r *EventReader) Ask(ctx context.Context, rows []Row) {
+	places, heaps := make([]string, len(rows)), make([]string, len(rows))
+	for i, row := range rows {
+		places[i], heaps[i] = row.TID(), strconv.FormatUint(uint64(row.Heap), 10)
+	}
+	r.wanted = rows
+	r.rows, _ = r.c.conn.Query(ctx, r.query, pgx.QueryExecModeExec, places, heaps) // all values as text; rows has the error
+}
+
+// Next reads the next row into ev, and returns its index in the rows of Ask. Outside a consistent comparison it omits rows
+// that have changed.
+func (r *EventReader) Next(ev *outbox.Event) (index int, o Order, more bool, err error) {
+	n := func(text []byte) int64 {
+		number, _ := strconv.ParseInt(string(text), 10, 64) // PostgreSQL writes integers
+		return number
+	}
+	for r.rows != nil && r.rows.Next() {
+		values := r.rows.RawValues()
+		rest := values[2*r.columns:]
+		index, o = int(n(rest[4]))-1, Order{Committed: n(rest[0]), age: int32(n(rest[1])), command: int32(n(rest[2]))}
+		_, err = r.decoder.Insert(r.insertMessage(uint32(n(rest[3])), values), ev)
+		if err != nil || r.c.Consistent || stream.KeyOf(ev.ID) == r.wanted[index].Key {
+			return index, o, true, err
+		}
+	}
+	if r.rows != nil && r.rows.Err() != nil {
+		err = fmt.Errorf("read rows of the outbox: %w", r.rows.Err())
+	}
+	return 0, Order{}, false, err
+}
+
+// Close ends the present query.
+func (r *EventReader) Close() {
+	if r.rows != nil {
+		r.rows.Close()
+	}
+}
+
+// Fetch passes those of the rows that meet an SQL condition to visit, each with its index. A condition is checked by
+// PostgreSQL even if there is no row.
+func (c *Comparison) Fetch(ctx context.Context, rows []Row, where string, visit func(int, Order, *outbox.Event) error) error {
+	if len(rows) == 0 && where == "" || len(c.Tables) == 0 {
+		return nil
+	}
+	r, err := c.NewEventReader(where)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	r.Ask(ctx, rows)
+	var ev outbox.Event
+	for read := 0; ; read++ {
+		i, order, more, err := r.Next(&ev)
+		if err == nil && more {
+			err = visit(i, order, &ev)
+		}
+		if err == nil && !more && c.Consistent && where == "" && read < len(rows) { // a verdict would omit them
+			err = fmt.Errorf("PostgreSQL has returned only %d of %d rows", read, len(rows))
+		}
+		if err != nil || !more {
+			return err
+		}
+	}
+}
+
+// The messages of pgoutput: https://www.postgresql.org/docs/current/protocol-logicalrep-message-formats.html
+
+func relationMessage(table uint32, name outbox.Table, columns []slot.Column) []byte {
+	text := func(b []byte, s string) []byte { return append(append(b, s...), 0) }
+	b := binary.BigEndian.AppendUint32([]byte{'R'}, table)
+	b = text(text(b, name.Schema), name.Name)
+	b = binary.BigEndian.AppendUint16(append(b, 'd'), uint16(len(columns)))
+	for _, c := range columns {
+		oid := uint32(pgtype.TextOID)
+		if c.Type == "bytea" {
+			oid = pgtype.ByteaOID
+		}
+		b = binary.BigEndian.AppendUint32(text(append(b, 0), c.Name), oid)
+		b = append(b, 0xff, 0xff, 0xff, 0xff) // no type modifier
+	}
+	return b
+}
+
+// insertMessage writes the values of a row: for each column its text and the length of the text.
+func (r *EventReader) insertMessage(table uint32, values [][]byte) []byte {
+	b := binary.BigEndian.AppendUint32(append(r.message[:0], 'I'), table)
+	b = binary.BigEndian.AppendUint16(append(b, 'N'), uint16(r.columns))
+	for i := range r.columns {
+		value, length := values[2*i], values[2*i+1]
+		switch {
+		case value != nil:
+			b = binary.BigEndian.AppendUint32(append(b, 't'), uint32(len(value)))
+			b = append(b, value...)
+		case length != nil:
+			n, _ := strconv.ParseUint(string(length), 10, 32)
+			b = binary.BigEndian.AppendUint32(append(b, outbox.LeftOut), uint32(n))
+		default:
+			b = append(b, 'n')
+		}
+	}
+	r.message = b
+	return b
+}

@@ -1,0 +1,167 @@
+package reconcile
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/quote"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/stream"
+)
+
+// Row is one version of a row of an outbox table.
+type Row struct {
+	Key     stream.Key
+	Created int64 // Unix microseconds; 0 for NULL or an infinite time
+	Heap    uint32
+	Block   uint32
+	Xmin    uint32
+	Source  uint32 // index in Comparison.Tables
+	Line    uint16
+	uuid    bool
+}
+
+// ByLocation orders rows as they lie on disk.
+func ByLocation(a, b Row) int {
+	return cmp.Or(cmp.Compare(a.Heap, b.Heap), cmp.Compare(a.Block, b.Block), cmp.Compare(a.Line, b.Line))
+}
+
+// TID returns the row's ctid as text.
+func (r Row) TID() string { return fmt.Sprintf("(%d,%d)", r.Block, r.Line) }
+
+// Timestamp returns an SQL literal of type timestamptz.
+func Timestamp(at time.Time) string {
+	return "'" + at.UTC().Format(time.RFC3339Nano) + "'::timestamptz"
+}
+
+// ErrRewritten is the error of a comparison during which a table was rewritten: its rows have moved, and an older snapshot
+// sees none of them.
+var ErrRewritten = errors.New("it was rewritten during the comparison: try again")
+
+// pieceBlocks is the number of blocks that one statement reads.
+const pieceBlocks = 4096
+
+func (c *Comparison) inSnapshot(ctx context.Context, do func(context.Context) error) error {
+	if !c.Consistent {
+		return do(ctx)
+	}
+	return c.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		if err := prepare(ctx, conn); err != nil {
+			return err
+		}
+		c.conn = conn
+		begin := "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY"
+		if c.Snapshot != "" {
+			begin += "; SET TRANSACTION SNAPSHOT " + quote.SQL(c.Snapshot)
+		}
+		for _, t := range c.Tables { // LOCK takes no snapshot, so a rewrite in progress ends first
+			begin += "; LOCK TABLE " + t.From.SQL() + " IN ACCESS SHARE MODE"
+		}
+		return pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{BeginQuery: begin}, func(pgx.Tx) error { return do(ctx) })
+	})
+}
+
+func (c *Comparison) readRows(ctx context.Context) error {
+	err := c.conn.QueryRow(ctx, `SELECT statement_timestamp(), current_setting('track_commit_timestamp')::bool`).Scan(&c.Now, &c.CommitTimes)
+	if err != nil {
+		return fmt.Errorf("take a snapshot: %w", err)
+	}
+	if c.Filter != nil && c.Depth != Everything {
+		c.selected = newKeyFilter()
+	}
+	for i := range c.Tables {
+		if err := c.readTable(ctx, i); err != nil {
+			return fmt.Errorf("read table %s: %w", c.Tables[i].From, err)
+		}
+	}
+	return c.conn.QueryRow(ctx, `SELECT pg_current_wal_insert_lsn()::text, pg_snapshot_xmax(pg_current_snapshot())::xid`).
+		Scan(&c.End, &c.nextXID)
+}
+
+func (c *Comparison) readTable(ctx context.Context, source int) error {
+	t, filter := &c.Tables[source], "true"
+	if err := t.findHeaps(ctx, c.conn); err != nil {
+		return err
+	}
+	if c.Filter != nil {
+		filter = cmp.Or(c.Filter(*t), filter)
+	}
+	var longest, all int64
+	oids, files := make([]uint32, len(t.Heaps)), make([]uint32, len(t.Heaps))
+	for i, h := range t.Heaps {
+		longest, all, oids[i], files[i] = max(longest, h.Blocks), all+h.Blocks, h.OID, h.File
+	}
+	// A piece is the same range of blocks in every heap: reading through the parent needs no privilege on the others.
+	step := max(1, pieceBlocks*longest/max(all, 1))
+	if c.ID != "" {
+		step = longest
+	}
+	for at := int64(0); at < longest; at += step {
+		c.progress("reading the table", uint64(at), uint64(longest))
+		piece := fmt.Sprintf("ctid >= '(%d,0)' AND ctid < '(%d,0)' AND (%s)", at, at+step, filter)
+		err := t.Scan(ctx, c.conn, piece, func(r Row) error {
+			r.Source = uint32(source)
+			c.rows.Add(r)
+			c.selected.add(r.Key)
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	var rewritten bool
+	err := c.conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM unnest($1::oid[], $2::oid[]) AS h (relid, file)
+		WHERE pg_relation_filenode(relid) <> file)`, oids, files).Scan(&rewritten)
+	if rewritten {
+		return ErrRewritten
+	}
+	return err
+}
+
+// Scan passes the rows that meet an SQL condition to visit.
+func (t *Table) Scan(ctx context.Context, conn *pgx.Conn, where string, visit func(Row) error) error {
+	query := "SELECT " + t.Column(outbox.ColumnID) + ", " + cmp.Or(t.Created, "NULL::timestamptz") + ", tableoid, ctid, xmin FROM " +
+		t.From.SQL() + " WHERE " + where
+	const text, raw = pgx.TextFormatCode, pgx.BinaryFormatCode // the id as pgoutput sends it
+	rows, _ := conn.Query(ctx, query, pgx.QueryExecModeDescribeExec, pgx.QueryResultFormats{text, raw, raw, raw, raw})
+	defer rows.Close()
+	for rows.Next() {
+		v := rows.RawValues()
+		err := visit(Row{
+			Key: stream.KeyOf(string(v[0])), uuid: len(v[0]) == 36 && v[0][8] == '-', Created: microseconds(v[1]),
+			Heap: binary.BigEndian.Uint32(v[2]), Block: binary.BigEndian.Uint32(v[3]), Line: binary.BigEndian.Uint16(v[3][4:]),
+			Xmin: binary.BigEndian.Uint32(v[4]),
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return rows.Err()
+}
+
+// microseconds converts a binary timestamptz. Times that RFC 3339 cannot express count as NULL.
+func microseconds(v []byte) int64 {
+	const year, epoch = 365 * 24 * 3600 * 1_000_000, 946_684_800 * 1_000_000 // PostgreSQL counts from 2000
+	if v == nil {
+		return 0
+	}
+	if t := int64(binary.BigEndian.Uint64(v)); t > -1999*year && t < 7999*year {
+		return t + epoch
+	}
+	return 0
+}
+
+// older reports whether a transaction began before another. An id from before the last wraparound can seem younger than
+// it is.
+func (c *Comparison) older(xid, than uint32) bool {
+	const firstNormal = 3
+	reference := c.nextXID + math.MaxInt32/16 // than may have begun after the rows were read
+	return than != 0 && (xid < firstNormal || reference-xid > reference-than)
+}
