@@ -3,19 +3,16 @@ package balance
 import (
 	"context"
 	"errors"
-	"fmt"
-	"slices"
 	"time"
 
-	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/quote"
+	"github.com/relay/relay/internal/extsort"
+	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/outbox"
-	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
 )
 
@@ -29,218 +26,128 @@ type Config struct {
 	Progress func(doing string, done, of uint64)
 }
 
-// Errors of a comparison that cannot be made.
+// Errors of comparisons that could not be made without a ledger.
+//
+// Deprecated: They are no longer returned.
 var (
 	ErrForgetful = errors.New("the stream removes messages by other rules than age and size: nothing can be compared")
 	ErrNoRows    = errors.New("the table is empty and the stream is not: rows that are deleted at once cannot be compared")
+	ErrWhere     = errors.New("the table has no created_at: nothing tells which events are older than relay's service")
 )
 
-// comparison is one comparison of table and stream.
-type comparison struct {
-	Config
-	nc     *nats.Conn
-	stream stream.State
-	state  slot.State
-	report *Report
-
-	tx     pgx.Tx // has the snapshot
-	tables []source
-	table  *table
-	times  bool           // PostgreSQL keeps the times of commits
-	now    time.Time      // by PostgreSQL's clock; the snapshot has all transactions that committed before
-	end    pglogrepl.LSN  // all commit records of the snapshot lie before
-	served time.Time      // since when relay serves the table that came last; zero: not known
-	last   stream.Message // the last stored event of this slot
-	late   bool           // the relay has not stored all of them in time
-	alone  bool           // the slot was made just now: no relay is to be expected
-	gone   bool           // the slot can never deliver what it has not delivered
-
-	absent []absent
-	unsent []string // ids of events that can never be stored, or whose id another event has
-}
-
-// source is an outbox table, with configuration and state of the relay for this table.
-type source struct {
-	slot.Config
-	slot.State
-}
-
-// created returns the column that tells when a row was written; "" if the table has none.
-func (s source) created() string { return s.CreatedAt(s.Config) }
-
 // Compare compares tables and stream, and changes nothing.
-func Compare(ctx context.Context, cfg Config) (report *Report, err error) {
-	err = cfg.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		c := newComparison(cfg)
-		report = c.report
-		return c.inSnapshot(ctx, conn, "", c.compare)
+func Compare(ctx context.Context, cfg Config) (*Report, error) {
+	report := &Report{}
+	err := cfg.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		return compare(ctx, conn, cfg.options(), func(_ context.Context, c *comparison) error {
+			report = c.report
+			return nil
+		})
 	})
 	return report, err
 }
 
-func newComparison(cfg Config) *comparison { return &comparison{Config: cfg, report: &Report{}} }
+func (cfg Config) options() reconcile.Options {
+	o := reconcile.Options{
+		Config: cfg.Config, Depth: reconcile.Everything, Consistent: true, Wait: cfg.Wait, Peek: true, Progress: cfg.Progress,
+		MessagesSince: cfg.Since,
+	}
+	if cfg.Since.IsZero() {
+		return o
+	}
+	o.Filter = func(t reconcile.Table) string {
+		since := cfg.Since
+		switch {
+		case t.Created == "":
+			return ""
+		case t.Zoneless:
+			since = since.Add(-12 * time.Hour) // the column may hold the local time of any zone
+		}
+		return t.Created + " >= " + reconcile.Timestamp(since) + " OR " + t.Created + " IS NULL"
+	}
+	return o
+}
 
-// inSnapshot runs do with a connection to NATS, in a transaction that only reads. snapshot is the name of an exported
-// snapshot; empty: a new one.
-func (c *comparison) inSnapshot(ctx context.Context, conn *pgx.Conn, snapshot string, do func(context.Context) error) error {
-	return c.WithNATS(ctx, func(ctx context.Context, nc *nats.Conn) error {
-		c.nc = nc
-		return c.begin(ctx, conn, snapshot, func(ctx context.Context) error {
-			if err := c.comparable(ctx); err != nil {
+// comparison is a comparison with its report.
+type comparison struct {
+	*reconcile.Comparison
+	report *Report
+	rules  stream.Rules
+	absent *extsort.Sorter[absent] // by location
+	unsent []string                // ids of events that can never be stored, or whose id another event has
+	oldest int64                   // the lowest created_at, in Unix microseconds
+}
+
+// absent is a row whose event is neither settled nor pending.
+type absent struct {
+	reconcile.Row
+	sequence uint64
+	kind     reconcile.Kind
+	parked   bool
+}
+
+func absentOf(v reconcile.Verdict) absent { return absent{v.Row, v.Sequence(), v.Kind, v.Parked} }
+
+// compare writes the report, and calls do while the rows can still be read.
+func compare(ctx context.Context, conn *pgx.Conn, o reconcile.Options, do func(context.Context, *comparison) error) error {
+	return o.WithNATS(ctx, func(ctx context.Context, nc *nats.Conn) error {
+		return reconcile.Run(ctx, conn, nc, o, func(ctx context.Context, base *reconcile.Comparison) error {
+			c := newComparison(base)
+			defer c.absent.Close()
+			// With the wrong subjects every missing event would look unstorable.
+			if err := reconcile.Failed(c.Observed.Findings(c.Subject.String()).From(finding.Fail), finding.StreamSubjects); err != nil {
 				return err
 			}
-			return do(ctx)
+			if c.Unreadable != nil && c.NoLedger != nil {
+				return c.Unreadable
+			}
+			if err := c.reportRows(ctx); err != nil {
+				return err
+			}
+			if err := c.reportMessages(ctx, conn); err != nil {
+				return err
+			}
+			return do(ctx, c)
 		})
 	})
 }
 
-func (c *comparison) begin(ctx context.Context, conn *pgx.Conn, snapshot string, do func(context.Context) error) (err error) {
-	if err := slot.Unlimited(ctx, conn.PgConn()); err != nil {
-		return err
+func newComparison(base *reconcile.Comparison) *comparison {
+	return &comparison{
+		Comparison: base, report: &Report{Rows: base.Rows(), WaitingWAL: base.Unconfirmed},
+		rules:  base.Observed.Rules(base.Subject, base.Observed.MaxPayload, len(repairOrigin(base).String())),
+		absent: extsort.New(func(a, b absent) int { return reconcile.ByLocation(a.Row, b.Row) }, false),
 	}
-	if c.state, err = slot.Inspect(ctx, conn, c.Slot); err != nil {
-		return err
-	}
-	if err := c.fit(); err != nil {
-		return err
-	}
-	return pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{IsoLevel: pgx.RepeatableRead, AccessMode: pgx.ReadOnly}, func(tx pgx.Tx) error {
-		if snapshot != "" {
-			if _, err := tx.Exec(ctx, "SET TRANSACTION SNAPSHOT "+quote.SQL(snapshot)); err != nil {
-				return err
+}
+
+// repairOrigin is the origin of a repair beside the relay: no position of the slot would be right between its messages.
+func repairOrigin(c *reconcile.Comparison) outbox.Origin {
+	return outbox.Origin{Slot: c.Slot.Slot + outbox.RepairSuffix, System: c.State.SystemID}
+}
+
+// fetch reads those of the absent rows that are wanted and meet an SQL condition.
+func (c *comparison) fetch(ctx context.Context, wanted func(absent) bool, where string, visit func(absent, reconcile.Order, *outbox.Event)) error {
+	done := uint64(0)
+	return c.absent.Batches(reconcile.FetchRows, func(batch []absent) error {
+		c.Tell("reading the rows that the stream lacks", done, uint64(c.absent.Len()))
+		done += reconcile.FetchRows
+		var chosen []absent
+		for _, a := range batch {
+			if wanted(a) {
+				chosen = append(chosen, a)
 			}
 		}
-		c.tx = tx
-		// With row security a SELECT could leave out rows in silence; without it, it fails.
-		// Compiling a query for each partition takes far longer than the query.
-		_, err := tx.Exec(ctx, "SET LOCAL row_security = off; SET LOCAL bytea_output = hex; SET LOCAL jit = off; "+
-			"SET LOCAL max_parallel_workers_per_gather = 0")
-		if err != nil {
-			return err
-		}
-		// The snapshot comes first, then the end of the WAL.
-		err = tx.QueryRow(ctx, `SELECT clock_timestamp(), current_setting('track_commit_timestamp')::bool`).Scan(&c.now, &c.times)
-		if err == nil {
-			err = tx.QueryRow(ctx, `SELECT pg_current_wal_insert_lsn()::text`).Scan(&c.end)
-		}
-		if err != nil {
-			return fmt.Errorf("take a snapshot: %w", err)
-		}
-		return do(ctx)
+		return c.fetchAll(ctx, chosen, where, visit)
 	})
 }
 
-// comparable asks for the stream, and returns an error if a comparison with the stream says nothing.
-func (c *comparison) comparable(ctx context.Context) (err error) {
-	c.stream, err = stream.Inspect(ctx, c.nc, c.NATS.JSDomain, c.Stream)
-	if err == nil && c.forgetful() {
-		err = fmt.Errorf("stream %s: %w", c.stream.Name, ErrForgetful)
+func (c *comparison) fetchAll(ctx context.Context, all []absent, where string, visit func(absent, reconcile.Order, *outbox.Event)) error {
+	rows := make([]reconcile.Row, len(all))
+	for i, a := range all {
+		rows[i] = a.Row
 	}
-	if err == nil { // no event would fit, and none could be missing
-		err = failed(c.stream.Findings(c.Subject.String()).From(finding.Fail), finding.StreamSubjects)
-	}
-	return err
-}
-
-// forgetful reports whether the stream removes messages by other rules than age and size.
-func (c *comparison) forgetful() bool {
-	return c.stream.Retention != "limits" || c.stream.MaxMsgsPerSubject > 0
-}
-
-// fit finds the tables, and returns an error if they cannot be read as outbox tables.
-func (c *comparison) fit() error {
-	found := slices.DeleteFunc(c.state.Bearable(c.Slot, c.state.JudgeOutbox(c.Slot)), func(f finding.Finding) bool {
-		return f.Level != finding.Fail && f.Code != finding.SlotUnfinished
+	return c.Fetch(ctx, rows, where, func(i int, order reconcile.Order, ev *outbox.Event) error {
+		visit(all[i], order, ev)
+		return nil
 	})
-	err := failed(append(found, c.state.JudgeRights(c.Slot)...),
-		finding.TableMissing, finding.TableUnfit, finding.TableNotReadable, finding.ColumnMissing, finding.IDNotUUID,
-		finding.SlotPhysical, finding.SlotWrongPlugin, finding.SlotWrongDatabase, finding.SlotUnfinished)
-	if err != nil {
-		return err
-	}
-	for cfg, state := range c.state.Each(c.Slot) {
-		if state.Table == nil {
-			c.report.Untold = append(c.report.Untold, fmt.Sprintf("what became of the events of %s: the table does not exist", cfg.Table))
-			continue
-		}
-		c.tables = append(c.tables, source{cfg, state})
-	}
-	return nil
-}
-
-// failed returns an error if one of these codes was found.
-func failed(found finding.List, codes ...finding.Code) error {
-	var l finding.List
-	for _, f := range found {
-		if slices.Contains(codes, f.Code) {
-			f.Level = finding.Fail
-			l = append(l, f)
-		}
-	}
-	return l.Err()
-}
-
-// compare does the steps of the package comment.
-func (c *comparison) compare(ctx context.Context) (err error) {
-	c.table, err = c.readTable(ctx, c.progress("reading the table"))
-	if err != nil {
-		return err
-	}
-	c.report.Rows = uint64(len(c.table.rows))
-	if err := c.awaitRelay(ctx); err != nil {
-		return err
-	}
-	m, err := c.readStream(ctx)
-	if err != nil {
-		return err
-	}
-	if c.report.Rows == 0 && c.Since.IsZero() && c.stream.Messages > 0 && !m.first.IsZero() {
-		return fmt.Errorf("table %s: %w", c.Slot.TableNames(), ErrNoRows)
-	}
-	if err := c.judge(ctx, m); err != nil {
-		return err
-	}
-	return c.lookAgain(ctx, m)
-}
-
-// clocksDiffer is how far the clocks of applications, PostgreSQL and NATS may be apart.
-const clocksDiffer = time.Minute
-
-// progressEvery is the number of rows or messages between two calls of Progress.
-const progressEvery = 20_000
-
-func (c *comparison) progress(doing string) func(done, of uint64) {
-	return func(done, of uint64) {
-		if c.Progress != nil {
-			c.Progress(doing, done, of)
-		}
-	}
-}
-
-// readStream passes all messages by, up to the end of the stream as it is now.
-func (c *comparison) readStream(ctx context.Context) (*messages, error) {
-	m := &messages{comparison: c, firsts: make([]time.Time, len(c.tables)), origin: outbox.Origin{Slot: c.Slot.Slot}}
-	state, err := stream.Inspect(ctx, c.nc, c.NATS.JSDomain, c.Stream)
-	if err != nil {
-		return nil, err
-	}
-	c.stream = state
-	reader := stream.Reader{Conn: c.nc, Domain: c.NATS.JSDomain, Stream: state, Subjects: ">"}
-	from := max(state.FirstSeq, 1)
-	if !c.Since.IsZero() {
-		if from, err = reader.Since(ctx, c.Since.Add(-clocksDiffer)); err != nil {
-			return nil, err
-		}
-	}
-	progress, begin := c.progress("reading the stream"), from
-	progress(0, state.LastSeq+1-begin)
-	err = reader.Scan(ctx, from, state.LastSeq, func(msg stream.Message) bool {
-		m.take(msg)
-		if msg.Sequence%progressEvery == 0 {
-			progress(msg.Sequence+1-begin, state.LastSeq+1-begin)
-		}
-		return true
-	})
-	c.last = m.highest
-	return m, err
 }

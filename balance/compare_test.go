@@ -16,7 +16,7 @@ import (
 )
 
 // counts returns the numbers of relay verify that are not zero.
-func counts(t *testing.T, w *harness.World, wantCode int, flags ...string) (numbers map[string]int, untold string) {
+func counts(t *testing.T, w *harness.World, wantCode int, flags ...string) (numbers map[string]int) {
 	t.Helper()
 	code, out, errs := w.Do(append([]string{"verify", "--json"}, flags...)...)
 	var all map[string]any
@@ -32,8 +32,7 @@ func counts(t *testing.T, w *harness.World, wantCode int, flags ...string) (numb
 			numbers[key] = int(n)
 		}
 	}
-	_, untold, _ = strings.Cut(out, `"untold"`)
-	return numbers, strings.Join(strings.Fields(untold), " ")
+	return numbers
 }
 
 func expect(t *testing.T, got, want map[string]int) {
@@ -57,7 +56,7 @@ func TestVerifyTellsTheKinds(t *testing.T) {
 	w.WaitCount(10)
 	w.WaitConfirmed()
 	want := map[string]int{"table_rows": 13, "stored": 10, "earlier": 3}
-	got, _ := counts(t, w, 0)
+	got := counts(t, w, 0)
 	expect(t, got, want)
 	if code := relay.Stop(); code != 0 {
 		t.Fatalf("exit %d", code)
@@ -65,7 +64,7 @@ func TestVerifyTellsTheKinds(t *testing.T) {
 
 	w.Exec(insert, 2, "pending")
 	maps.Copy(want, map[string]int{"table_rows": 15, "waiting": 2})
-	got, _ = counts(t, w, 1, "--wait=0s")
+	got = counts(t, w, 1, "--wait=0s")
 	expect(t, got, want)
 
 	all := w.Messages()
@@ -81,32 +80,26 @@ func TestVerifyTellsTheKinds(t *testing.T) {
 		t.Fatal(err)
 	}
 	again(all[3], func(m *nats.Msg) { m.Header.Set("Nats-Msg-Id", "an event without a row") }) // and out of order
-	w.Exec(`UPDATE outbox SET created_at = clock_timestamp(), payload = '{"another": "event"}' WHERE id = $1`, all[4].ID)
+	w.Exec(`UPDATE outbox SET created_at = clock_timestamp(), payload = '{"the same": "event"}' WHERE id = $1`, all[4].ID)
 	w.Exec(insert, 1, "a b")
 	w.MustDo("slot", "drop", "--force")
-	got, _ = counts(t, w, 3)
+	got = counts(t, w, 3)
 	expect(t, got, map[string]int{
-		"table_rows": 16, "stored": 8, "earlier": 3, "missing": 3, "unstorable": 1, "id_reused": 1, "out_of_order": 1, "without_row": 1,
+		"table_rows": 16, "stored": 9, "earlier": 3, "missing": 3, "removed": 1, "unstorable": 1, "out_of_order": 1, "without_row": 1,
 	})
-	got, _ = counts(t, w, 0, "--since=2999-01-01")
+	got = counts(t, w, 0, "--since=2999-01-01")
 	expect(t, got, map[string]int{})
 }
 
-// Without created_at nothing tells which events are too old, and a repair has to be told what to send.
+// Without created_at a comparison is as exact as with it.
 func TestVerifyWithoutCreatedAt(t *testing.T) {
 	t.Parallel()
 	w := harness.New(t, harness.Config{DDL: []string{`CREATE TABLE outbox (id bigserial PRIMARY KEY, topic text, payload bytea)`}})
 	w.Exec(`INSERT INTO outbox (topic, payload) SELECT 'x', '\x00ff' FROM generate_series(1, 5)`)
 	w.MustDo("slot", "drop", "--force")
-	got, untold := counts(t, w, 3)
+	got := counts(t, w, 3)
 	expect(t, got, map[string]int{"table_rows": 5, "missing": 5})
-	if !strings.Contains(untold, "created_at") {
-		t.Errorf("it does not say what it cannot tell: %s", untold)
-	}
-	if code, _, errs := w.Do("repair", "--yes"); code != 1 || !strings.Contains(errs, "--where") {
-		t.Errorf("repair without --where: exit %d, %s", code, errs)
-	}
-	if code, _, errs := w.Do("repair", "--yes", "--where", "id > 2 -- not all"); code != 3 { // two are still missing
+	if code, _, errs := w.Do("repair", "--yes", "--only", "id > 2 -- not all"); code != 3 { // two are still missing
 		t.Errorf("exit %d, %s", code, errs)
 	}
 	if got := w.IDs(); !cmp.Equal(got, []string{"3", "4", "5"}) || w.Messages()[0].Body != "\x00\xff" {
@@ -120,47 +113,32 @@ func TestVerifyWithoutCreatedAt(t *testing.T) {
 // What cannot be compared is an error, and never a verdict.
 func TestVerifyRefuses(t *testing.T) {
 	t.Parallel()
-	for want, change := range map[string]func(*jetstream.StreamConfig){
-		"removes messages":                func(c *jetstream.StreamConfig) { c.Retention = jetstream.WorkQueuePolicy },
-		"removes messages by other rules": func(c *jetstream.StreamConfig) { c.MaxMsgsPerSubject = 1 },
-	} {
-		w := harness.New(t, harness.Config{Stream: change})
-		if code, _, errs := w.Do("verify"); code != 1 || !strings.Contains(errs, want) {
-			t.Errorf("exit %d, %s", code, errs)
-		}
-	}
 	w := harness.New(t, harness.Config{})
-	w.Start()
-	w.Exec(insert, 1, "x")
-	w.WaitCount(1)
-	w.Exec(`DELETE FROM outbox`)
-	if code, _, errs := w.Do("verify"); code != 1 || !strings.Contains(errs, "deleted at once") {
-		t.Errorf("exit %d, %s", code, errs)
-	}
 	w.Table = "other"
 	if code, _, errs := w.Do("verify"); code != 1 || !strings.Contains(errs, "does not exist") {
 		t.Errorf("exit %d, %s", code, errs)
 	}
 }
 
-// --since goes by created_at, whatever the type and the time zone of that are, and although the clocks differ.
+// --since omits no row of a column without a time zone, although it holds a local time west of UTC.
 func TestVerifySince(t *testing.T) {
 	t.Parallel()
 	w := harness.New(t, harness.Config{DDL: []string{
 		`CREATE TABLE outbox (id uuid, topic text, payload jsonb, created_at timestamp DEFAULT now())`,
-		`DO $$ BEGIN EXECUTE format('ALTER DATABASE %I SET timezone = %L', current_database(), 'Europe/Berlin'); END $$`,
-		`SET timezone = 'Europe/Berlin'`,
+		`SET timezone = 'America/Los_Angeles'`,
 	}})
 	w.Start()
 	w.Exec(insert, 3, "x")
-	since := time.Now().Add(10 * time.Second)
-	w.Exec(`INSERT INTO outbox VALUES (gen_random_uuid(), 'x', '{}', now() + interval '20 s')`)
+	w.Exec(`INSERT INTO outbox VALUES (gen_random_uuid(), 'x', '{}', now() - interval '2 days')`)
 	w.WaitConfirmed()
-	got, _ := counts(t, w, 0, "--since="+since.Format(time.RFC3339))
-	expect(t, got, map[string]int{"table_rows": 1, "stored": 1})
+	got := counts(t, w, 0, "--since=1h")
+	expect(t, got, map[string]int{"table_rows": 3, "stored": 3})
+	if out := w.MustDo("outbox", "prune", "--older-than=1h"); !strings.HasPrefix(out, "0 rows") {
+		t.Errorf("the events committed just now: %s", out)
+	}
 }
 
-// Several events have the same id: each of them counts once.
+// Several events have the same id: their payloads tell which of them are stored.
 func TestVerifyOneIDForAll(t *testing.T) {
 	t.Parallel()
 	w := harness.New(t, harness.Config{
@@ -175,6 +153,7 @@ func TestVerifyOneIDForAll(t *testing.T) {
 		})
 	}
 	w.MustDo("slot", "drop", "--force")
-	got, _ := counts(t, w, 3)
-	expect(t, got, map[string]int{"table_rows": 3, "doubled": 2, "id_reused": 3})
+	w.Exec(`INSERT INTO outbox VALUES (1, 'x', 'never sent')`)
+	got := counts(t, w, 3)
+	expect(t, got, map[string]int{"table_rows": 4, "stored": 3, "doubled": 2, "id_reused": 1})
 }

@@ -2,45 +2,49 @@ package balance
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/slot"
 )
 
-// filled returns what to note once nothing is missing. left is the number of rows from before relay's service that were
-// never sent.
-func (c *comparison) filled(left uint64) slot.Filled {
-	f := slot.Filled{Left: left, Since: c.served, Unsent: c.unsent}
-	if left > 0 {
-		return f
-	}
-	for _, r := range c.table.rows { // each of them was sent
-		if at := time.UnixMicro(r.created); r.created != 0 && (f.Since.IsZero() || at.Before(f.Since)) {
-			f.Since = at
-		}
+// filled returns what to note with the slot, given the rows that stay unsent.
+func (c *comparison) filled(earlier, open uint64) slot.Filled {
+	f := slot.Filled{Left: earlier, Unsent: c.unsent, Incomplete: open > 0 || reconcile.Hidden(c.Skipped) != nil}
+	if earlier == 0 && c.oldest != 0 && c.oldest < c.Now.UnixMicro() {
+		f.Since = time.UnixMicro(c.oldest)
 	}
 	return f
 }
 
-// note writes into the publication's comment that nothing is missing any more.
-func (c *comparison) note(ctx context.Context, conn *pgx.Conn) {
-	if c.state.Publication == nil || c.report.Counts[Missing]+c.report.Counts[Pending] > 0 || !c.Since.IsZero() {
-		return
+// record stores what the comparison has found. If nothing is missing, it closes the slot's gap.
+func (c *comparison) record(ctx context.Context, conn *pgx.Conn) error {
+	if c.State.Publication == nil || c.Filter != nil {
+		return nil
 	}
-	c.state.Stream = slot.Stream{Name: c.stream.Name, Created: c.stream.Created}
-	f := c.filled(c.report.Counts[Earlier])
-	f.Replaced = c.state.Replaced(c.Slot, c.last.Origin, c.last.Position, c.last.CommittedAt)
-	for _, id := range c.state.Publication.Mark().Parked {
-		if from, to := c.table.find(id); from == to || c.table.kinds[from] == Stored {
-			f.Stored = append(f.Stored, id)
-		}
+	tally, err := c.Record(ctx)
+	if err != nil {
+		return err
 	}
-	c.report.NoteSQL = c.state.Repaired(ctx, conn, c.Slot, f)
-	if f.Left > 0 && c.report.NoteSQL == "" {
-		if state, err := slot.Inspect(ctx, conn, c.Slot); err == nil { // the note has changed
-			c.report.SettledSQL = state.SettledSQL(c.Slot)
-		}
+	r := c.report
+	if len(tally.Lost) > 0 {
+		r.Untold = append(r.Untold, fmt.Sprintf("what became of %d parked events whose rows were deleted, such as %q: they are lost",
+			len(tally.Lost), tally.Lost[0]))
 	}
+	f := c.filled(r.Counts[Earlier], r.Counts[Missing]+r.Count(Unknown))
+	f.Stored = slices.Concat(tally.Resolved, tally.Lost)
+	_ = slot.Unpark(ctx, conn, c.Slot, f.Stored) // makes room for Unsent; Repaired reports a missing privilege
+	if !f.Incomplete && !r.Undecided && !c.SlotGone {
+		r.NoteSQL = c.State.Repaired(ctx, conn, c.Slot, f)
+	}
+	if !c.Complete() {
+		return nil
+	}
+	summary := tally.Summary(c.Now)
+	summary.Missing = min(summary.Missing, r.Counts[Missing]) // the unstorable ones count as parked
+	return summary.Save(ctx, conn, c.Slot.Slot)
 }

@@ -1,17 +1,15 @@
 package balance
 
-import "slices"
-
 // Kind is the result of the comparison for one event.
 type Kind uint8
 
-// The kinds. An event has one of the first seven. A message can add one of the others.
+// The kinds. Doubled, OutOfOrder and WithoutRow are those of messages. Each row has one of the others.
 const (
 	Missing    Kind = iota // the stream should have the event, and does not
 	Stored                 // the stream has the event
 	Pending                // relay still has to store the event
 	Unstorable             // no stream can store the event as it is
-	Expired                // the stream has removed the event by its own limits
+	Expired                // the event was stored, and the stream has removed it by its own rules
 	Earlier                // the event is older than relay's service for the table, and the stream does not have it
 	IDReused               // the stream has another event with the same id
 
@@ -20,14 +18,17 @@ const (
 	WithoutRow // the stream has the event, and the table does not
 	kinds
 
-	Unknown = kinds // of a trace: neither table nor stream has the event
+	// These have no place in Report.Counts and Report.Examples: see [Report.Count].
+	Unknown  = kinds     // there is no evidence either way; of a trace also: neither table nor stream has the event
+	Accepted = kinds + 1 // the operator has given the event up
+	Presumed = kinds + 2 // the slot passed the event before a leader wrote receipts
 )
 
 // String returns the name of the kind in JSON.
 func (k Kind) String() string {
 	return [...]string{
 		"missing", "stored", "waiting", "unstorable", "expired", "earlier", "id_reused", "doubled", "out_of_order", "without_row",
-		"unknown",
+		"unknown", "accepted", "presumed",
 	}[k]
 }
 
@@ -50,22 +51,57 @@ type Report struct {
 	WaitingWAL int64    // bytes of WAL that the slot has not confirmed, if events are pending
 	Untold     []string // what the comparison could not find out, and why
 	MendSQL    string   // inserts the first unstorable event again, once a person has corrected the statement
-	// NoteSQL is set after a repair if the publication belongs to another role. Its owner notes with it that nothing is
-	// missing, so that retention works and status no longer warns.
+	// NoteSQL is set after a repair that may not record with the slot that nothing is missing.
 	NoteSQL string
-	// SettledSQL is set after a repair if rows from before relay's service are left, which retention keeps. With this
-	// statement a person notes that nobody needs them.
+	// Deprecated: SettledSQL is always empty. [Accept] gives up the rows from before relay's service.
 	SettledSQL string
+
+	Removed    uint64   // of the missing events: they were stored, and then purged, deleted or lost
+	RolledBack uint64   // of the messages without a row: a failover or a restore has undone their transactions
+	Undecided  bool     // the slot did not catch up in time, so some of the pending events may be missing
+	Uncompared []string // for each table with rows that was not compared, the command or statement that changes that
+
+	further [Presumed + 1 - kinds]struct {
+		count    uint64
+		examples []Example
+	}
 }
 
-// Balanced reports whether the stream has all that it can have. The other kinds need no action, or nothing can mend them.
-func (r *Report) Balanced() bool {
-	return r.Counts[Missing] == 0 && r.Counts[Unstorable] == 0 && r.Counts[IDReused] == 0
+// Balanced reports whether every event is known to be delivered, pending, or not relay's to deliver.
+func (r *Report) Balanced() bool { return !r.Faulty() && !r.Undecided }
+
+// Faulty reports whether the operator has to act.
+func (r *Report) Faulty() bool {
+	return r.Counts[Missing]+r.Counts[Unstorable]+r.Counts[IDReused]+r.Count(Unknown) > 0 || len(r.Uncompared) > 0
 }
 
-func (r *Report) add(k Kind, e Example) {
-	r.Counts[k]++
-	if k != Stored && len(r.Examples[k]) < mostExamples {
-		r.Examples[k] = append(slices.Grow(r.Examples[k], 1), e)
+// Count returns the number of events of any kind.
+func (r *Report) Count(k Kind) uint64 {
+	count, _ := r.of(k)
+	return *count
+}
+
+// ExamplesOf returns up to 100 events of any kind.
+func (r *Report) ExamplesOf(k Kind) []Example {
+	_, examples := r.of(k)
+	return *examples
+}
+
+func (r *Report) of(k Kind) (*uint64, *[]Example) {
+	if k < kinds {
+		return &r.Counts[k], &r.Examples[k]
+	}
+	return &r.further[k-kinds].count, &r.further[k-kinds].examples
+}
+
+func (r *Report) count(k Kind) uint64 {
+	count, _ := r.of(k)
+	*count++
+	return *count
+}
+
+func (r *Report) example(k Kind, e Example) {
+	if _, examples := r.of(k); len(*examples) < mostExamples {
+		*examples = append(*examples, e)
 	}
 }

@@ -1,125 +1,118 @@
 package balance
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/binary"
+	"errors"
 	"fmt"
-	"math"
-	"slices"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
+	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/outbox"
-	"github.com/relay/relay/stream"
 )
 
-// row is a row of an outbox table.
-type row struct {
-	id      stream.Key
-	created int64 // microseconds since 1970; 0: not known
-	at      place
+// mostUnsent is more ids than can be parked.
+const mostUnsent = 20_000
+
+func kindOf(k reconcile.Kind) Kind {
+	return [reconcile.Kinds]Kind{
+		reconcile.Unknown: Unknown, reconcile.Stored: Stored, reconcile.Expired: Expired, reconcile.Accepted: Accepted,
+		reconcile.Presumed: Presumed, reconcile.Pending: Pending, reconcile.Missing: Missing, reconcile.Removed: Missing,
+		reconcile.Reused: IDReused, reconcile.Earlier: Earlier,
+	}[k]
 }
 
-// place finds a row again in the same snapshot, without an index.
-type place struct {
-	block     uint32
-	line      uint16
-	partition uint16 // number in table.partitions
+// owed reports whether relay owes the event for certain. Such a row is read whole, since it may be unstorable.
+func (a absent) owed() bool {
+	return a.kind == reconcile.Missing || a.kind == reconcile.Removed || a.kind == reconcile.Reused
 }
 
-// table has the rows of all outbox tables in one snapshot, sorted by id. The kind of a row is Missing until the row is found
-// elsewhere.
-type table struct {
-	rows       []row
-	kinds      []Kind
-	partitions []uint32 // OIDs of the tables that hold the rows
-	sources    []int    // of the partitions, as indexes of comparison.tables
-}
-
-// source returns the outbox table of a row, as an index of comparison.tables.
-func (t *table) source(row int) int { return t.sources[t.rows[row].at.partition] }
-
-// readTable reads the ids of all rows that were created since a time.
-func (c *comparison) readTable(ctx context.Context, progress func(done, of uint64)) (*table, error) {
-	t := &table{}
-	for i := range c.tables {
-		filter := ""
-		if created := c.tables[i].created(); !c.Since.IsZero() && created != "" {
-			filter = " WHERE " + created + "::timestamptz >= '" + c.Since.UTC().Format(time.RFC3339Nano) + "'"
+// reportRows counts the verdicts, and reads the examples.
+func (c *comparison) reportRows(ctx context.Context) error {
+	r := c.report
+	var examples []absent
+	err := c.Each(ctx, func(v reconcile.Verdict) {
+		a := absentOf(v)
+		if !v.Kind.Settled() && v.Kind != reconcile.Pending {
+			c.absent.Add(a)
 		}
-		if err := c.readSource(ctx, t, i, filter, progress); err != nil {
-			return nil, err
+		if v.Created != 0 && (c.oldest == 0 || v.Created < c.oldest) {
+			c.oldest = v.Created
 		}
-	}
-	slices.SortFunc(t.rows, func(a, b row) int { return bytes.Compare(a.id[:], b.id[:]) })
-	t.kinds = make([]Kind, len(t.rows))
-	return t, nil
-}
-
-// readSource adds the rows of a table that meet a WHERE clause.
-func (c *comparison) readSource(ctx context.Context, t *table, source int, filter string, progress func(done, of uint64)) error {
-	name, created := c.tables[source].Config.Table, cmp.Or(c.tables[source].created(), "NULL")+"::timestamptz"
-	var count uint64
-	if err := c.tx.QueryRow(ctx, "SELECT count(*) FROM "+name.SQL()+filter, pgx.QueryExecModeExec).Scan(&count); err != nil {
-		return fmt.Errorf("count the rows of %s: %w", name, err)
-	}
-	count += uint64(len(t.rows))
-	t.rows = slices.Grow(t.rows, int(count)-len(t.rows))
-	// The id as text, as the relay gets it; the rest as numbers.
-	rows, err := c.tx.Query(ctx, "SELECT "+c.Slot.Column(outbox.ColumnID)+", "+created+", tableoid, ctid FROM "+name.SQL()+filter, pgx.QueryExecModeDescribeExec,
-		pgx.QueryResultFormats{pgx.TextFormatCode, pgx.BinaryFormatCode, pgx.BinaryFormatCode, pgx.BinaryFormatCode})
+		if !a.owed() && r.count(kindOf(a.kind)) <= mostExamples && a.kind != reconcile.Stored {
+			examples = append(examples, a)
+		}
+	})
 	if err != nil {
-		return fmt.Errorf("read the ids of %s: %w", name, err)
+		return err
 	}
-	defer rows.Close()
-	for rows.Next() {
-		v := rows.RawValues()
-		r := row{id: stream.KeyOf(string(v[0])), created: microseconds(v[1])}
-		partition := t.partition(binary.BigEndian.Uint32(v[2]), source)
-		r.at = place{binary.BigEndian.Uint32(v[3]), binary.BigEndian.Uint16(v[3][4:]), partition}
-		t.rows = append(t.rows, r)
-		if len(t.rows)%progressEvery == 0 {
-			progress(uint64(len(t.rows)), count)
+	r.Undecided = c.Late && r.Counts[Pending] > 0
+	for _, s := range c.Skipped {
+		if r.Untold = append(r.Untold, s.Text); s.Rows {
+			r.Uncompared = append(r.Uncompared, s.Fix)
 		}
 	}
-	if err := rows.Err(); err != nil {
-		return fmt.Errorf("read the ids of %s: %w", name, err)
+	if c.Unreadable != nil {
+		r.Untold = append(r.Untold, "whether single messages were deleted, since only receipts were compared: "+c.Unreadable.Error())
 	}
-	return nil
+	err = c.fetchAll(ctx, examples, "", func(a absent, _ reconcile.Order, ev *outbox.Event) {
+		r.example(kindOf(a.kind), Example{ID: ev.ID, Subject: ev.Subject, Reason: c.reason(a)})
+	})
+	if err != nil {
+		return err
+	}
+	return c.fetch(ctx, absent.owed, "", c.reportOwed)
 }
 
-// microseconds converts a binary timestamptz into microseconds since 1970.
-func microseconds(v []byte) int64 {
-	const epoch = 946_684_800 * 1_000_000 // PostgreSQL counts from 2000 on
-	if v == nil {
-		return 0
+func (c *comparison) reportOwed(a absent, _ reconcile.Order, ev *outbox.Event) {
+	r, kind, reason := c.report, kindOf(a.kind), ""
+	if poison, is := errors.AsType[*outbox.PoisonError](c.rules.Judge(ev)); is {
+		kind, reason = Unstorable, poison.Reason
+		if t := c.Tables[a.Source]; r.MendSQL == "" {
+			r.MendSQL = t.MendSQL(t.Catalog, ev.ID)
+		}
 	}
-	return min(int64(binary.BigEndian.Uint64(v)), math.MaxInt64-epoch) + epoch // infinity is the highest number
+	switch {
+	case kind == Missing && a.kind == reconcile.Removed:
+		r.Removed++
+	case kind != Missing && len(c.unsent) < mostUnsent:
+		c.unsent = append(c.unsent, ev.ID)
+	}
+	if r.count(kind) <= mostExamples {
+		r.example(kind, Example{ID: ev.ID, Subject: ev.Subject, Reason: cmp.Or(reason, c.reason(a))})
+	}
 }
 
-func (t *table) partition(oid uint32, source int) uint16 {
-	if n := len(t.partitions); n > 0 && t.partitions[n-1] == oid {
-		return uint16(n - 1)
+// reason says why the stream lacks an event.
+func (c *comparison) reason(a absent) string {
+	switch a.kind {
+	case reconcile.Pending:
+		return "PostgreSQL has not been told that it is stored"
+	case reconcile.Expired:
+		return fmt.Sprintf("it was stored at sequence %d", a.sequence)
+	case reconcile.Removed:
+		return fmt.Sprintf("it was stored at sequence %d, and then purged, deleted or lost", a.sequence)
+	case reconcile.Reused:
+		return fmt.Sprintf("the stream has another event with this id at sequence %d", a.sequence)
+	case reconcile.Earlier:
+		return "its row existed before relay served the table"
+	case reconcile.Accepted:
+		return "the operator has given it up"
+	case reconcile.Presumed:
+		return "the slot passed it while no leader wrote receipts"
+	case reconcile.Unknown:
+		return c.Doubt()
+	default:
 	}
-	i := slices.Index(t.partitions, oid)
-	if i < 0 {
-		i, t.partitions, t.sources = len(t.partitions), append(t.partitions, oid), append(t.sources, source)
+	reason := "the slot has passed it, and nothing records that it was stored"
+	switch {
+	case a.parked:
+		reason = "relay has left it out, because it could not be stored"
+	case c.SlotGone:
+		reason = fmt.Sprintf("slot %q is gone, and had not delivered it", c.Slot.Slot)
 	}
-	return uint16(i)
-}
-
-// find returns the numbers of the rows with an id: from and the ones before to. An id is in the table twice only if
-// nothing keeps it unique.
-func (t *table) find(id string) (from, to int) {
-	key := stream.KeyOf(id)
-	from, found := slices.BinarySearchFunc(t.rows, key, func(r row, k stream.Key) int { return bytes.Compare(r.id[:], k[:]) })
-	if !found {
-		return 0, 0
+	if a.Created != 0 {
+		reason += "; created at " + time.UnixMicro(a.Created).UTC().Format(time.RFC3339)
 	}
-	for to = from + 1; to < len(t.rows) && t.rows[to].id == key; to++ {
-	}
-	return from, to
+	return reason
 }

@@ -1,26 +1,29 @@
 package balance
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgtype"
 	"github.com/nats-io/nats.go"
 
 	"github.com/relay/relay/internal/quote"
+	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
 )
 
 // Trace tells where one event is.
 type Trace struct {
 	ID        string
-	Kind      Kind            // one of the first seven, or Unknown
+	Kind      Kind            // of a row
 	Reason    string          // why the stream does not have the event; empty also if the search did not end
 	Read      bool            // the tables were read
 	Table     *outbox.Table   // that has the row; nil: none has
@@ -31,138 +34,141 @@ type Trace struct {
 }
 
 // ErrMost is the error of Find if the event may be behind the messages that it was allowed to read.
-var ErrMost = errors.New("the event may be behind the messages that were read")
+var ErrMost = reconcile.ErrMost
 
-// Find looks for one event in the tables and in the stream, and changes nothing. It finds the message by the time when the
-// event was written, since JetStream has no index of ids. With a row that time is known, and with a UUIDv7, too; otherwise
-// Since has it, or Find looks at the newest messages only. Beside an error the trace is valid as far as it goes: without
-// NATS it has the row, and without the right to read the tables it has the message.
+// Find looks for one event in the tables and in the stream, and changes nothing. A row gets the verdict of [Compare].
+// Without a row it seeks the message by time, since JetStream has no index of ids: by that of a UUIDv7, from Since, or else
+// among the newest messages. Beside an error the trace is valid as far as it goes: without NATS it has the row, and without
+// the right to read the tables it has the message.
 func Find(ctx context.Context, cfg Config, id string) (t *Trace, err error) {
 	t = &Trace{ID: id, Kind: Unknown}
-	c := newComparison(cfg)
 	err = cfg.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		return c.begin(ctx, conn, "", func(ctx context.Context) error {
-			if err := c.findRow(ctx, t); err != nil {
-				return err
-			}
-			t.Read = true
-			return c.traceStream(ctx, t)
-		})
+		row, err := cfg.findRow(ctx, conn, t)
+		if t.Read = err == nil; err != nil {
+			return err
+		}
+		return cfg.traceStream(ctx, conn, t, row)
 	})
 	if !t.Read && ctx.Err() == nil {
-		c.table = &table{}
-		err = errors.Join(err, c.traceStream(ctx, t))
+		err = errors.Join(err, cfg.traceStream(ctx, nil, t, tracedRow{}))
 	}
 	return t, err
 }
 
-func (c *comparison) traceStream(ctx context.Context, t *Trace) error {
-	if id, err := uuid.Parse(t.ID); err == nil && id.Version() == 7 && t.CreatedAt.IsZero() {
-		t.CreatedAt = time.Unix(id.Time().UnixTime())
-	}
-	return c.WithNATS(ctx, func(ctx context.Context, nc *nats.Conn) (err error) {
-		c.nc = nc
-		if c.stream, err = stream.Inspect(ctx, nc, c.NATS.JSDomain, c.Stream); err != nil {
-			return err
-		}
-		return c.trace(ctx, t)
-	})
+type tracedRow struct {
+	id        string    // as PostgreSQL writes it
+	committed time.Time // or else created
 }
 
-// findRow looks for the row by its id.
-func (c *comparison) findRow(ctx context.Context, t *Trace) error {
-	c.table = &table{}
-	for i, from := range c.tables {
-		filter := " WHERE " + from.Column(outbox.ColumnID) + " = " + quote.SQL(t.ID)
-		outer := c.tx
-		err := pgx.BeginFunc(ctx, outer, func(tx pgx.Tx) error { // a savepoint
-			c.tx = tx
-			return c.readSource(ctx, c.table, i, filter, c.progress("reading the table"))
-		})
-		c.tx = outer
-		if refusal, is := errors.AsType[*pgconn.PgError](err); is && refusal.Code[:2] == "22" { // no id of this type
+func (cfg Config) hasID(id string) string {
+	return cfg.Slot.Column(outbox.ColumnID) + " = " + quote.SQL(id)
+}
+
+func (cfg Config) findRow(ctx context.Context, conn *pgx.Conn, t *Trace) (row tracedRow, err error) {
+	state, err := slot.Inspect(ctx, conn, cfg.Slot)
+	if err != nil {
+		return row, err
+	}
+	tables, skipped, err := reconcile.Readable(ctx, conn, cfg.Slot, state)
+	if err != nil {
+		return row, err
+	}
+	for _, table := range tables {
+		var created, committed pgtype.Timestamptz
+		err := conn.QueryRow(ctx, "SELECT format('%s', "+cfg.Slot.Column(outbox.ColumnID)+"), "+cmp.Or(table.Created, "NULL::timestamptz")+
+			", CASE WHEN current_setting('track_commit_timestamp')::bool THEN pg_xact_commit_timestamp(xmin) END FROM "+table.From.SQL()+
+			" WHERE "+cfg.hasID(t.ID)+" LIMIT 1").Scan(&row.id, &created, &committed)
+		refusal, refused := errors.AsType[*pgconn.PgError](err)
+		if errors.Is(err, pgx.ErrNoRows) || refused && refusal.Code[:2] == "22" { // no id of this type
 			continue
 		}
 		if err != nil {
-			return err
+			return row, err
 		}
-	}
-	c.table.kinds = make([]Kind, len(c.table.rows))
-	if len(c.table.rows) > 0 {
-		t.Table = &c.tables[c.table.source(0)].Config.Table
-		if created := c.table.rows[0].created; created != 0 {
-			t.CreatedAt = time.UnixMicro(created)
+		if year := created.Time.Year(); year > 1 && year < 9999 { // JSON has no other times
+			t.CreatedAt = created.Time
 		}
+		t.Table, row.committed = &table.Table, cmp.Or(committed.Time, t.CreatedAt)
+		return row, nil
 	}
-	return nil
+	return row, reconcile.Hidden(skipped)
 }
 
-// trace finds the message, or the reason why there is none.
-func (c *comparison) trace(ctx context.Context, t *Trace) error {
-	pending, err := c.findMessage(ctx, t)
-	switch {
-	case err != nil:
-		return err
-	case t.Message != nil:
-		t.Kind = Stored
-		if len(c.table.rows) > 0 {
-			err = c.compareTwins(ctx, []twin{{0, t.Message.Sequence}})
-		}
-		if reused := c.report.Examples[IDReused]; len(reused) > 0 {
-			t.Kind, t.Reason, t.Message = IDReused, reused[0].Reason, nil
+func (cfg Config) traceStream(ctx context.Context, conn *pgx.Conn, t *Trace, row tracedRow) error {
+	if id, err := uuid.Parse(t.ID); err == nil && id.Version() == 7 && t.CreatedAt.IsZero() {
+		t.CreatedAt = time.Unix(id.Time().UnixTime())
+	}
+	return cfg.WithNATS(ctx, func(ctx context.Context, nc *nats.Conn) (err error) {
+		r := &stream.Reader{Conn: nc, Domain: cfg.NATS.JSDomain, Subjects: ">"}
+		if r.Stream, err = stream.Inspect(ctx, nc, r.Domain, cfg.Stream); err != nil {
 			return err
 		}
+		switch err = cfg.seek(ctx, r, t, row.committed); {
+		case err != nil:
+		case t.Table != nil:
+			err = cfg.judgeRow(ctx, conn, nc, t, row.id)
+		case t.Message != nil:
+			t.Kind = Stored
+		default:
+			t.Reason = cfg.whyUnknown(t)
+		}
+		if err == nil && t.Message != nil {
+			t.Consumers, err = r.Consumers(ctx)
+		}
+		return err
+	})
+}
+
+// judgeRow never takes the slot, since anybody may search on the page.
+func (cfg Config) judgeRow(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, t *Trace, id string) error {
+	o := reconcile.Options{
+		Config: cfg.Config, Depth: reconcile.Receipted, ID: id, Most: cfg.Most, Wait: time.Second, Progress: cfg.Progress,
+		Filter: func(reconcile.Table) string { return cfg.hasID(id) },
+	}
+	if o.Slot.Tables = []outbox.Table{*t.Table}; t.Message != nil {
+		o.Hint, o.Wait = t.Message.Sequence, 0
+	}
+	return reconcile.Run(ctx, conn, nc, o, func(ctx context.Context, base *reconcile.Comparison) error {
+		var worst []absent // of the rows with the id
+		err := base.Each(ctx, func(v reconcile.Verdict) {
+			if worst == nil || !v.Kind.Settled() {
+				worst = []absent{absentOf(v)}
+			}
+		})
+		if err != nil || worst == nil {
+			return cmp.Or(err, errors.New("its row was deleted during the search: try again"))
+		}
+		c := newComparison(base)
+		defer c.absent.Close()
+		return c.describe(ctx, t, worst[0])
+	})
+}
+
+func (c *comparison) describe(ctx context.Context, t *Trace, a absent) error {
+	if t.Message = nil; a.kind == reconcile.Stored {
+		m, err := c.Reader().At(ctx, a.sequence)
 		if err == nil {
-			t.Consumers, err = c.reader(">").Consumers(ctx)
+			m.Payload, m.Header = nil, nil
+			t.Kind, t.Message = Stored, &m
 		}
-		return err
-	case len(c.table.rows) == 0:
-		t.Reason = c.whyUnknown(t)
+		if !errors.Is(err, stream.ErrNoMessage) {
+			return err
+		}
+		a.kind = reconcile.Expired // consumed
+	}
+	if t.Kind, t.Reason = kindOf(a.kind), c.reason(a); !a.owed() && t.Kind != Pending {
 		return nil
 	}
-	return c.whyAbsent(ctx, t, pending)
-}
-
-// whyAbsent judges a row that the stream lacks.
-func (c *comparison) whyAbsent(ctx context.Context, t *Trace, pending bool) error {
-	m := &messages{comparison: c, firsts: make([]time.Time, len(c.tables)), origin: outbox.Origin{Slot: c.Slot.Slot}}
-	first, err := c.reader(">").Next(ctx, c.stream.FirstSeq)
-	if err == nil {
-		m.take(first)
-	} else if !errors.Is(err, stream.ErrNoMessage) {
-		return err
+	err := c.fetchAll(ctx, []absent{a}, "", c.reportOwed)
+	if found := c.report.Examples[Unstorable]; len(found) > 0 {
+		t.Kind, t.Reason, t.MendSQL = Unstorable, found[0].Reason, c.report.MendSQL
 	}
-	if err := c.judge(ctx, m); err != nil {
-		return err
-	}
-	for kind := range kinds {
-		if found := c.report.Examples[kind]; len(found) > 0 {
-			t.Kind, t.Reason, t.MendSQL = kind, found[0].Reason, c.report.MendSQL
-			break
-		}
-	}
-	if t.Kind != Missing && t.Kind != Expired {
-		return nil
-	}
-	if !t.CreatedAt.IsZero() && t.Kind == Missing {
-		t.Reason = "the slot has passed it: somebody has removed it, the broker has lost it, or the table was not published"
-	}
-	switch {
-	case c.state.Publication != nil && slices.Contains(c.state.Publication.Mark().Parked, t.ID):
-		t.Kind, t.Reason = Missing, "relay has left it out, because it could not be stored"
-	case pending:
-		t.Kind, t.Reason = Pending, "PostgreSQL has not been told that it is stored"
-	case c.lost():
-		t.Kind, t.Reason = Missing, fmt.Sprintf("slot %q is gone, and had not delivered it", c.Slot.Slot)
-	case c.forgetful():
-		t.Kind, t.Reason = Expired, "the stream removes messages by other rules than age and size"
-	}
-	return nil
+	return err
 }
 
 // whyUnknown says what can be told about an id that nobody knows.
-func (c *comparison) whyUnknown(t *Trace) string {
-	if t.CreatedAt.IsZero() && c.Since.IsZero() {
+func (cfg Config) whyUnknown(t *Trace) string {
+	if t.CreatedAt.IsZero() && cfg.Since.IsZero() {
 		return fmt.Sprintf("nothing tells when the event was written, so only the newest %d messages were looked at; "+
 			"--since looks at more", newest)
 	}

@@ -107,8 +107,8 @@ func TestTraceTellsThePlaces(t *testing.T) {
 		t.Fatal(err)
 	}
 	trace(t, w, ids[2], "missing", 3)
-	w.Exec(`UPDATE outbox SET payload = '{"another": "event"}' WHERE id = $1`, ids[3])
-	trace(t, w, ids[3], "id_reused", 3)
+	w.Exec(`UPDATE outbox SET payload = '{"the same": "event"}' WHERE id = $1`, ids[3])
+	trace(t, w, ids[3], "stored", 0)
 
 	// A transaction that took long: its event is far behind those that were written at that time.
 	w.Exec(`BEGIN`)
@@ -191,7 +191,7 @@ func TestFindReadsLittle(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = pg.Close() })
 	w := harness.New(t, harness.Config{Postgres: pg})
-	w.Start()
+	w.Start("--audit-every=0")
 	w.Exec(`INSERT INTO outbox (topic, payload) SELECT 'x', '{}' FROM generate_series(1, 50)`)
 	w.Exec(`SELECT pg_sleep(0.3)`) // the times of two commits that are closer say little about their order
 	id := uuid.NewString()
@@ -215,6 +215,10 @@ func TestFindReadsLittle(t *testing.T) {
 	if err := w.Stream().DeleteMsg(t.Context(), 51); err != nil {
 		t.Fatal(err)
 	}
+	if found, err := balance.Find(t.Context(), cfg, id); err != nil || found.Kind != balance.Missing {
+		t.Errorf("the receipt tells where to look: %v %+v", err, found)
+	}
+	w.Exec(`DROP SCHEMA relay_state CASCADE`)
 	if found, err := balance.Find(t.Context(), cfg, id); !errors.Is(err, balance.ErrMost) || found.Kind != balance.Unknown || found.Table == nil {
 		t.Errorf("the message is gone: %v %+v", err, found)
 	}

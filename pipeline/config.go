@@ -44,6 +44,7 @@ type Config struct {
 	ChangeSetup bool
 
 	Retention    time.Duration // Run deletes delivered rows of this age; 0: never
+	AuditEvery   time.Duration // least pause between two passes of Run's audit; default 10 s; negative: no audit
 	Park         bool          // Run leaves out an event that can never be stored and keeps its row, instead of halting
 	Window       int           // limit of pending events in memory; default 8192
 	WindowBytes  int           // limit of their size; default 64 MiB
@@ -79,7 +80,7 @@ func (c Config) servers() (servers.Config, error) {
 
 func (c Config) runOptions() workflow.RunOptions {
 	return workflow.RunOptions{
-		Retention: c.Retention, Version: version(),
+		Retention: c.Retention, AuditEvery: c.AuditEvery, Version: version(),
 		Pump: pump.Config{
 			Publisher:    publisher.Config{Window: c.Window, WindowBytes: c.WindowBytes, Park: c.Park},
 			DrainTimeout: c.DrainTimeout, ConfirmDelay: c.ConfirmDelay,

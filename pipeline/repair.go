@@ -11,6 +11,7 @@ import (
 // RepairOptions configure Repair.
 type RepairOptions struct {
 	Where  string        // SQL condition, as for relay repair --where; it is executed, so it must be trusted
+	Only   string        // SQL condition, as for relay repair --only; likewise
 	Wait   time.Duration // for pending events to be stored; default 30 s
 	DryRun bool          // only compare
 }
@@ -22,7 +23,7 @@ func (p *Pipeline) Repair(ctx context.Context, o RepairOptions) (*balance.Report
 		return nil, err
 	}
 	report, _, err := flow.Repair(ctx, balance.Repair{
-		Config: balance.Config{Wait: cmp.Or(o.Wait, defaultWait)}, Where: o.Where, DryRun: o.DryRun,
+		Config: balance.Config{Wait: cmp.Or(o.Wait, defaultWait)}, Where: o.Where, Only: o.Only, DryRun: o.DryRun,
 		Agree:  func(balance.Plan) (bool, error) { return !o.DryRun, nil },
 		Paused: func(reason string) { flow.Log.Info("sending pauses, trying again", "reason", reason) },
 	})

@@ -1,25 +1,12 @@
-// Package retention deletes old events from the outbox table, and only events that are delivered.
+// Package retention deletes old rows from the outbox table, on evidence that their events were stored.
 //
-// # What is delivered
+// A pass compares the rows that are old by created_at with relay's ledger and the stream, as relay verify does. It deletes
+// those whose events are stored, have expired after being stored, or were given up by the operator. All others stay, and are
+// counted. Where no leader has written receipts, the slot stands in for them as long as system, timeline, publication and
+// stream are unchanged: see [Result.Rule].
 //
-// The slot tells which events are delivered, not the rows. So a pass takes a snapshot, reads the end of the WAL, and waits
-// until the slot has confirmed that LSN. Then the relay has delivered every event in the snapshot. The pass deletes only
-// those, if they are old enough. A row is certainly in the snapshot if its transaction is older than all transactions that
-// ran at that time.
+// Rows are deleted in small transactions, and only in the version that was compared. A partition by created_at is detached
+// concurrently and dropped once all its rows may go.
 //
-// The slot may never have sent the rows that were created before it. They stay, and are counted, until somebody declares
-// that they can go. The publication's comment holds that declaration, and where the slot begins: see slot.Mark. Without such
-// a comment nothing is deleted.
-//
-// The rows of parked events stay, however old they are: see slot.Park.
-//
-// # How rows are deleted
-//
-// A statement deletes the rows of one piece of the table, so writers do not wait. If the table is partitioned by created_at,
-// whole partitions are detached concurrently and then dropped, when all their rows are old and delivered.
-//
-// # What is left when it dies
-//
-// Old rows, a partition that is half detached, or one that is detached and not dropped. The next pass finishes the work. No
-// event is lost.
+// A pass that dies leaves old rows, or a partition that is half or wholly detached. The next pass compares them again.
 package retention

@@ -1,163 +1,205 @@
 package retention
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/relay/relay/internal/quote"
+	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/outbox"
-	"github.com/relay/relay/slot"
 )
 
-// part is a table that holds rows: the outbox itself, or a partition.
-type part struct {
-	table    outbox.Table
-	until    *time.Time // end of a partition by created_at; nil: its rows are deleted one by one
-	detached bool       // an earlier pass did not finish detaching it
+// partition is a partition by created_at, or a leftover: one that an earlier pass began to detach.
+type partition struct {
+	parent, table outbox.Table
+	bound         string // FOR VALUES ...; empty once it is detached
+	young         bool   // its range reaches past the age
+	pending       bool   // it is half detached
+	besideDefault bool   // a default partition forbids detaching it concurrently
+	settled       digest // of the rows that may go
 }
 
-// partsSQL finds the leaves. Only a partition directly under the outbox, by ranges of created_at alone, can be dropped as a
-// whole.
-const partsSQL = `
-	SELECT n.nspname::text, c.relname::text,
-		CASE WHEN i.inhparent = $1::regclass AND pt.partstrat = 'r' AND pt.partnatts = 1 AND a.attname = 'created_at'
-			THEN (regexp_match(pg_get_expr(c.relpartbound, c.oid), 'TO \(''([^'']+)''\)'))[1]::timestamptz END,
-		false
-	FROM pg_partition_tree($1::regclass) t JOIN pg_class c ON c.oid = t.relid JOIN pg_namespace n ON n.oid = c.relnamespace
-	LEFT JOIN pg_inherits i ON i.inhrelid = c.oid
-	LEFT JOIN pg_partitioned_table pt ON pt.partrelid = i.inhparent
-	LEFT JOIN pg_attribute a ON a.attrelid = pt.partrelid AND a.attnum = pt.partattrs[0]
-	WHERE t.isleaf AND NOT coalesce(i.inhdetachpending, false)
-	UNION ALL
-	SELECT n.nspname::text, c.relname::text, NULL, true
-	FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid JOIN pg_namespace n ON n.oid = c.relnamespace
-	WHERE i.inhparent = $1::regclass AND i.inhdetachpending
-	ORDER BY 3, 2`
+// digest stands for a set of row versions. An insert or an update changes it.
+type digest struct{ rows, xmins int64 }
 
-// parts returns the tables that hold the outbox's rows, the oldest first. It first detaches what an earlier pass left half
-// detached.
-func (p *pruner) parts(ctx context.Context) ([]part, error) {
-	if !p.parted {
-		return []part{{table: p.Slot.Table}}, nil
+func (d *digest) add(r reconcile.Row) { d.rows, d.xmins = d.rows+1, d.xmins+int64(r.Xmin) }
+
+// detaching begins the comment of a partition while relay removes it. The rest names parent and partition, so a table that
+// somebody has renamed or copied is not relay's. An earlier release wrote only this part: on a detached table that counts
+// only with a name that relay gives.
+const detaching = "relay: detached from the outbox, to be dropped"
+
+func (q *partition) comment() string {
+	return detaching + ": " + q.parent.String() + " " + q.table.Name
+}
+
+// partitionsSQL finds the leaves directly under an outbox that is partitioned by ranges of created_at alone, and the
+// leftovers. A bound without a time zone is read as UTC.
+const partitionsSQL = `
+	WITH marked AS (SELECT c.oid FROM pg_description d JOIN pg_class c ON c.oid = d.objoid AND d.classoid = 'pg_class'::regclass
+		JOIN pg_class parent ON parent.oid = $1::oid
+		WHERE d.objsubid = 0 AND (d.description = $3::text || ': ' || $4::text || ' ' || c.relname OR d.description = $3::text
+			AND (c.relispartition OR c.relnamespace = parent.relnamespace AND regexp_replace(c.relname, '_p[0-9]{8}$', '') = parent.relname)))
+	SELECT c.oid, n.nspname::text, c.relname::text, coalesce(bound, ''), coalesce(until > $5, false),
+		coalesce(i.inhdetachpending, false), pt.partdefid <> 0
+	FROM pg_partitioned_table pt JOIN pg_attribute a ON a.attrelid = pt.partrelid AND a.attnum = pt.partattrs[0],
+		pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace LEFT JOIN pg_inherits i ON i.inhrelid = c.oid,
+		pg_get_expr(CASE WHEN i.inhparent = $1::oid THEN c.relpartbound END, c.oid) AS bound,
+		substring(bound FROM 'TO \(''([^'']+)''\)') AS upper,
+		LATERAL (SELECT CASE a.atttypid WHEN 'timestamptz'::regtype THEN upper::timestamptz
+			WHEN 'timestamp'::regtype THEN upper::timestamp AT TIME ZONE 'UTC' END) AS u (until)
+	WHERE pt.partrelid = $1::oid AND pt.partstrat = 'r' AND pt.partnatts = 1 AND a.attname = $2 AND c.relkind = 'r'
+		AND (i.inhparent = $1::oid AND NOT i.inhdetachpending AND until IS NOT NULL
+			OR c.oid IN (SELECT oid FROM marked) AND (i.inhparent IS NULL OR i.inhparent = $1::oid AND i.inhdetachpending))`
+
+func (p *pruner) findPartitions(ctx context.Context, t reconcile.Table) error {
+	if t.Catalog.Kind != "p" || t.Layout.Column(outbox.ColumnCreatedAt) != outbox.ColumnCreatedAt {
+		return nil
 	}
-	rows, _ := p.conn.Query(ctx, partsSQL, p.Slot.Table.SQL()) // rows has its error
-	all, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (q part, err error) {
-		err = row.Scan(&q.table.Schema, &q.table.Name, &q.until, &q.detached)
-		return q, err
+	rows, _ := p.conn.Query(ctx, partitionsSQL, t.Catalog.OID, outbox.ColumnCreatedAt, detaching, t.Table.String(), p.before)
+	oid, q := uint32(0), partition{parent: t.Table}
+	_, err := pgx.ForEachRow(rows, []any{&oid, &q.table.Schema, &q.table.Name, &q.bound, &q.young, &q.pending, &q.besideDefault}, func() error {
+		p.partitions[oid] = new(q)
+		if t.From = q.table; q.pending || q.bound == "" {
+			p.leftovers = append(p.leftovers, t)
+		}
+		return nil
 	})
-	if err != nil {
-		return nil, wrap("look at the partitions", err)
-	}
-	whole := all[:0]
-	for _, q := range all {
-		if !q.detached {
-			whole = append(whole, q)
-		} else if !p.DryRun {
-			if err := p.detach(ctx, q.table); err != nil {
-				return nil, err
+	return wrap("list the partitions", err)
+}
+
+// errNeeded means that a partition has a row that must stay.
+var errNeeded = errors.New("the partition is still needed")
+
+// dropPartitions begins with the one that is half detached, since PostgreSQL allows only one at a time.
+func (p *pruner) dropPartitions(ctx context.Context) {
+	all := slices.SortedFunc(maps.Values(p.partitions), func(a, b *partition) int { return cmp.Compare(a.bound, b.bound) })
+	for _, pending := range []bool{true, false} {
+		for _, q := range all {
+			if q.pending != pending || q.young {
+				continue
+			}
+			err := p.unchanged(ctx, q)
+			if err == nil && !p.DryRun {
+				err = p.drop(ctx, q)
+			}
+			switch {
+			case err == nil:
+				p.result.Partitions = append(p.result.Partitions, q.table.String())
+			case errors.Is(err, errNeeded):
+				p.result.Busy = append(p.result.Busy, q.table.String())
+				p.fail(q.parent, wrap("attach "+q.table.String()+" again", p.restore(ctx, q)))
+			default:
+				p.fail(q.parent, wrap("drop "+q.table.String(), err))
 			}
 		}
 	}
-	return whole, nil
 }
 
-// needed reports whether a partition holds a row that may not be delivered, or whose event is parked, and notes that in
-// the result.
-func (p *pruner) needed(ctx context.Context, table outbox.Table) (needed bool, err error) {
-	name := table.SQL()
-	var earlier, parked int64
-	err = p.conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM ONLY `+name+` WHERE NOT (`+slot.Older("xmin", "$1::xid")+`)),
-		(SELECT count(*) FROM ONLY `+name+` WHERE `+p.created+` < $2::timestamptz),
-		(SELECT count(*) FROM ONLY `+name+` WHERE `+p.created+` >= $2::timestamptz AND `+p.Slot.IsParked("$3")+`)`, p.fence, p.begin, p.parked).
-		Scan(&needed, &earlier, &parked)
-	p.result.Earlier += earlier
-	p.result.Parked += parked
-	if needed = needed || earlier > 0 || parked > 0; needed {
-		p.result.Busy = append(p.result.Busy, table.String())
+// unchanged returns errNeeded unless the partition holds exactly the rows that may go.
+func (p *pruner) unchanged(ctx context.Context, q *partition) error {
+	var now digest
+	var hidden bool
+	err := p.conn.QueryRow(ctx, `SELECT count(*), coalesce(sum(xmin::text::bigint), 0)::bigint, row_security_active($1::text)
+		FROM ONLY `+q.table.SQL(), q.table.SQL()).Scan(&now.rows, &now.xmins, &hidden)
+	if err == nil && (now != q.settled || hidden) {
+		return errNeeded
 	}
-	return needed, wrap("look into "+table.String(), err)
+	return err
 }
 
-// removed is the comment of a partition that is to be dropped when it is detached.
-const removed = "relay: detached from the outbox, to be dropped"
-
-// detachOld detaches an old partition if all its rows are delivered. dropDetached drops it.
-func (p *pruner) detachOld(ctx context.Context, table outbox.Table) error {
-	if needed, err := p.needed(ctx, table); needed || err != nil {
-		return err
-	}
-	if p.DryRun {
-		p.result.Partitions = append(p.result.Partitions, table.String())
-		return nil
-	}
-	if _, err := p.conn.Exec(ctx, "COMMENT ON TABLE "+table.SQL()+" IS '"+removed+"'"); err != nil {
-		return wrap("mark "+table.String(), err)
-	}
-	return p.detach(ctx, table)
-}
-
-// detach detaches a partition, or finishes an earlier attempt. It waits for all transactions that have used the table.
-func (p *pruner) detach(ctx context.Context, table outbox.Table) error {
-	return wrap("detach "+table.String(), p.retryLocked(func() error {
-		how := " CONCURRENTLY"
-		var pending bool
-		err := p.conn.QueryRow(ctx, `SELECT inhdetachpending FROM pg_inherits WHERE inhrelid = $1::regclass`, table.SQL()).Scan(&pending)
-		if err != nil {
+// drop checks the rows once more under a lock. Beside a default partition the DROP itself detaches, and so locks the whole
+// outbox: it waits only briefly, since writers queue behind it.
+func (p *pruner) drop(ctx context.Context, q *partition) error {
+	patience := 100 * time.Millisecond
+	if !q.besideDefault || q.pending {
+		if err := p.detach(ctx, q); err != nil {
 			return err
 		}
-		if pending {
-			how = " FINALIZE"
-		}
-		_, err = p.conn.Exec(ctx, "ALTER TABLE "+p.Slot.Table.SQL()+" DETACH PARTITION "+table.SQL()+how)
-		return err
-	}))
+		patience = lockTimeout
+	}
+	begin := fmt.Sprintf("BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = %d", patience.Milliseconds())
+	return p.retryLocked(ctx, func() error {
+		return pgx.BeginTxFunc(ctx, p.conn, pgx.TxOptions{BeginQuery: begin}, func(tx pgx.Tx) error {
+			_, err := tx.Exec(ctx, "LOCK TABLE ONLY "+q.table.SQL()+" IN SHARE MODE")
+			if err == nil {
+				err = p.unchanged(ctx, q)
+			}
+			if err == nil {
+				_, err = tx.Exec(ctx, "DROP TABLE "+q.table.SQL())
+			}
+			return err
+		})
+	})
 }
 
-// retryLocked tries again while somebody else holds a lock. One attempt waits for lockTimeout, all together for Config.Wait.
-func (p *pruner) retryLocked(do func() error) error {
+// membership reports whether a partition is still in the outbox, and whether it is half detached.
+func (p *pruner) membership(ctx context.Context, q *partition) (member, pending bool, err error) {
+	err = p.conn.QueryRow(ctx, `SELECT count(*) > 0, coalesce(bool_or(inhdetachpending), false) FROM pg_inherits
+		WHERE inhrelid = $1::text::regclass`, q.table.SQL()).Scan(&member, &pending)
+	return member, pending, err
+}
+
+// detach waits for all transactions that have used the outbox. A partition that stays attached keeps no comment.
+func (p *pruner) detach(ctx context.Context, q *partition) error {
+	if q.bound == "" {
+		return nil
+	}
+	if _, err := p.conn.Exec(ctx, "COMMENT ON TABLE "+q.table.SQL()+" IS "+quote.SQL(q.comment())); err != nil {
+		return err
+	}
+	failed := p.retryLocked(ctx, func() error {
+		_, pending, err := p.membership(ctx, q)
+		if err == nil {
+			how := map[bool]string{false: " CONCURRENTLY", true: " FINALIZE"}[pending]
+			_, err = p.conn.Exec(ctx, "ALTER TABLE "+q.parent.SQL()+" DETACH PARTITION "+q.table.SQL()+how)
+		}
+		return err
+	})
+	if failed == nil {
+		return nil
+	}
+	_, pending, err := p.membership(ctx, q)
+	if err == nil && !pending {
+		_, err = p.conn.Exec(ctx, "COMMENT ON TABLE "+q.table.SQL()+" IS NULL")
+	}
+	return errors.Join(failed, err)
+}
+
+// restore puts a partition that is still needed back into the outbox, where verify and repair see its rows.
+func (p *pruner) restore(ctx context.Context, q *partition) error {
+	member, pending, err := p.membership(ctx, q)
+	if err != nil || p.DryRun || q.bound == "" || member && !pending {
+		return err
+	}
+	if pending {
+		if err := p.detach(ctx, q); err != nil {
+			return err
+		}
+	}
+	_, err = p.conn.Exec(ctx, "ALTER TABLE "+q.parent.SQL()+" ATTACH PARTITION "+q.table.SQL()+" "+q.bound+
+		"; COMMENT ON TABLE "+q.table.SQL()+" IS NULL")
+	return err
+}
+
+// retryLocked tries again while somebody else holds a lock, for Config.Wait. The pause lets the queue behind it drain.
+func (p *pruner) retryLocked(ctx context.Context, do func() error) error {
 	for began := time.Now(); ; {
 		err := do()
 		refused, ok := errors.AsType[*pgconn.PgError](err)
 		if !ok || refused.Code != "55P03" || time.Since(began) > p.Wait {
 			return err
 		}
-	}
-}
-
-// dropDetached drops the partitions that this pass or an earlier one has detached. Somebody may have written into a
-// partition until it was detached, and those events have to be delivered first.
-func (p *pruner) dropDetached(ctx context.Context) error {
-	if p.DryRun {
-		return nil
-	}
-	rows, _ := p.conn.Query(ctx, `SELECT c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-		WHERE n.nspname = $1 AND c.relkind = 'r' AND NOT c.relispartition AND obj_description(c.oid, 'pg_class') = $2 ORDER BY 1`,
-		p.Slot.Table.Schema, removed)
-	names, err := pgx.CollectRows(rows, pgx.RowTo[string])
-	if err != nil {
-		return wrap("look for detached partitions", err)
-	}
-	for _, name := range names {
-		table := outbox.Table{Schema: p.Slot.Table.Schema, Name: name}
-		if err := p.awaitDelivery(ctx); err != nil {
+		if err := reconcile.Pause(ctx, 500*time.Millisecond); err != nil {
 			return err
 		}
-		if needed, err := p.needed(ctx, table); err != nil {
-			return err
-		} else if needed {
-			continue
-		}
-		err = p.retryLocked(func() error {
-			_, err := p.conn.Exec(ctx, "DROP TABLE "+table.SQL())
-			return err
-		})
-		if err != nil {
-			return wrap("drop "+table.String(), err)
-		}
-		p.result.Partitions = append(p.result.Partitions, table.String())
 	}
-	return nil
 }

@@ -1,56 +1,81 @@
 package retention
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
-	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go"
 
+	"github.com/relay/relay/internal/extsort"
+	"github.com/relay/relay/internal/reconcile"
+	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
 )
 
 // Config tells a pass what it may delete.
 type Config struct {
 	Slot      slot.Config
 	OlderThan time.Duration // by created_at
-	Wait      time.Duration // for the slot to confirm the end of the WAL, and for a lock that somebody else holds
+	Wait      time.Duration // for old events that are pending, and for a lock that somebody else holds
 	DryRun    bool          // only count
+
+	// NATS leads to the stream. Without it a receipt suffices, even if its message was purged or lost since.
+	NATS             *nats.Conn
+	Stream, JSDomain string
+	// Gap is a gap that could not be recorded with the slot. It rules out RuleSlot.
+	Gap string
 }
+
+// The rules by which a pass deletes.
+const (
+	RuleEvidence = "evidence" // a message, a receipt, or the operator's word
+	RuleSlot     = "slot"     // also the slot's position, for events from before a leader wrote receipts
+)
 
 // Result is what a pass did, or would do.
 type Result struct {
 	Rows       int64    // deleted one by one
 	Partitions []string // dropped
-	Busy       []string // old partitions that stay, because a row may not be delivered yet; the next pass looks again
-	Earlier    int64    // old rows that stay: they may be from before the slot, which has then not sent them
-	Parked     int64    // old rows that stay, because their events are parked
+	Busy       []string // old partitions that stay, because one of their rows must
+	Rule       string   // RuleSlot if a row had no other evidence, else RuleEvidence
+
+	// Old rows that stay.
+	Earlier int64  // they existed before relay served the table
+	Parked  int64  // their events are parked
+	Missing int64  // the stream should have their events
+	Unknown int64  // there is no evidence either way
+	Doubt   string // why not, if Unknown is not 0
 
 	Failed outbox.Table // the table of the error
 }
 
-// Errors of a pass that has deleted nothing.
+// Errors of a pass.
 var (
 	ErrNoCreatedAt  = errors.New("the table has no column created_at: nothing tells how old a row is")
-	ErrUnmarked     = errors.New("the publication's comment does not say where the slot begins for the table: which rows are sent?")
 	ErrNotConfirmed = errors.New("the relay has not delivered everything yet: is one running?")
+	// Deprecated: Prune no longer needs the publication's comment, and never returns this error.
+	ErrUnmarked = errors.New("the publication's comment does not say where the slot begins for the table: which rows are sent?")
 )
 
-// pruner is one pass through all tables, one after the other.
+// pruner is one pass through all tables.
 type pruner struct {
 	Config
-	conn    *pgx.Conn
-	created string    // the column
-	parted  bool      // the table has partitions
-	begin   time.Time // rows that were created earlier may be from before the slot; zero if there are none
-	before  time.Time // rows that were created earlier may be deleted
-	fence   string    // all transactions older than this one are delivered, or their ids are in parked
-	parked  []string
-	result  Result
+	conn       *pgx.Conn
+	before     time.Time             // rows that were created earlier may be deleted
+	partitions map[uint32]*partition // that are dropped as a whole, by OID
+	leftovers  []reconcile.Table
+	result     Result
+	err        error // of the last table that failed
 }
+
+// lockTimeout bounds the wait of a statement for a lock. Others wait behind the statement.
+const lockTimeout = 2 * time.Second
 
 // Prune deletes old rows that are delivered. conn must not be in a transaction. If the slot, the publication or the tables
 // cannot be used, the error is a *finding.UnfitError. The result tells what was deleted, even after an error. An error of one
@@ -64,150 +89,120 @@ func Prune(ctx context.Context, conn *pgx.Conn, cfg Config) (Result, error) {
 	if err := state.Bearable(cfg.Slot, found).Err(); err != nil {
 		return Result{}, err
 	}
-	err = found.Err() // of a table that is gone
-	p := &pruner{Config: cfg, conn: conn}
+	// A crash of the server can undo a deletion, and the next pass repeats it. So these commits need not wait for the disk.
+	_, err = conn.Exec(ctx, fmt.Sprintf("SET synchronous_commit = off; SET lock_timeout = %d", lockTimeout.Milliseconds()))
+	if err != nil {
+		return Result{}, wrap("prepare the session", err)
+	}
+	p := &pruner{Config: cfg, conn: conn, before: state.At.Add(-cfg.OlderThan), partitions: map[uint32]*partition{}, err: found.Err()}
+	p.Slot.Tables = nil
 	for one, state := range state.Each(cfg.Slot) {
-		if state.Table == nil || !state.Table.Published {
-			continue
-		}
-		p.Slot = one
-		if failed := p.pass(ctx, state); failed != nil {
-			err, p.result.Failed = failed, one.Table
-		}
-		if ctx.Err() != nil || errors.Is(err, ErrNotConfirmed) {
-			break
+		if state.Table != nil && state.Table.Published {
+			p.fail(one.Table, p.include(ctx, one, state))
 		}
 	}
-	return p.result, err
+	if len(p.Slot.Tables) == 0 {
+		return p.result, p.err
+	}
+	// Old rows are rarely pending, and under --confirm-delay waiting for the slot would be in vain.
+	if err = p.pass(ctx, 0); errors.Is(err, ErrNotConfirmed) && p.Wait > 0 {
+		err = p.pass(ctx, p.Wait)
+	}
+	return p.result, cmp.Or(err, p.err)
 }
 
-func (p *pruner) pass(ctx context.Context, state slot.State) error {
-	if err := p.look(state); err != nil {
-		return err
-	}
-	// A crash of the server can undo a deletion, and the next pass repeats it. So these commits need not wait for the disk.
-	_, err := p.conn.Exec(ctx, fmt.Sprintf("SET synchronous_commit = off; SET lock_timeout = %d", lockTimeout.Milliseconds()),
-		pgx.QueryExecModeSimpleProtocol)
+func (p *pruner) fail(table outbox.Table, err error) {
 	if err != nil {
-		return wrap("prepare the session", err)
+		p.err, p.result.Failed = err, table
 	}
-	parts, err := p.parts(ctx)
-	if err != nil {
+}
+
+// include adds a table to the pass.
+func (p *pruner) include(ctx context.Context, one slot.Config, state slot.State) error {
+	t := reconcile.TableOf(one, state)
+	if t.Created == "" {
+		return fmt.Errorf("table %s: %w", one.Table, ErrNoCreatedAt)
+	}
+	if _, err := p.conn.Exec(ctx, "SELECT FROM "+one.Table.SQL()+" LIMIT 0"); err != nil {
+		return wrap("read "+one.Table.String(), err)
+	}
+	if err := p.findPartitions(ctx, t); err != nil {
 		return err
 	}
-	if err := p.awaitDelivery(ctx); err != nil {
-		return err
+	p.Slot.Tables = append(p.Slot.Tables, one.Table)
+	return nil
+}
+
+// pass compares the old rows, and deletes. If some are pending and it may still wait longer, it deletes nothing.
+func (p *pruner) pass(ctx context.Context, wait time.Duration) error {
+	o := reconcile.Options{
+		Config: servers.Config{Slot: p.Slot, Stream: p.Stream, NATS: stream.ConnConfig{JSDomain: p.JSDomain}},
+		Depth:  reconcile.Receipted, Filter: p.old, Extra: p.leftovers, Wait: wait, SkipHidden: true, Gap: p.Gap,
 	}
-	for _, part := range parts {
-		switch {
-		case part.until == nil:
-			err = p.deleteRows(ctx, part.table)
-		case !part.until.After(p.before):
-			err = p.detachOld(ctx, part.table)
-		}
+	return reconcile.Run(ctx, p.conn, p.NATS, o, func(ctx context.Context, c *reconcile.Comparison) error {
+		rows := extsort.New(reconcile.ByLocation, false)
+		defer rows.Close()
+		tally, err := p.sort(ctx, c, rows)
 		if err != nil {
 			return err
 		}
-	}
-	return p.dropDetached(ctx)
-}
-
-// look finds out which rows of a table the slot has sent.
-func (p *pruner) look(state slot.State) error {
-	if p.created = state.CreatedAt(p.Slot); p.created == "" {
-		return fmt.Errorf("table %s: %w", p.Slot.Table, ErrNoCreatedAt)
-	}
-	p.parted = state.Table.Kind == "p"
-	begin, marked := state.Begin(p.Slot)
-	if _, served := state.Publication.Mark().Tables[p.Slot.Table.String()]; !marked || !served {
-		return fmt.Errorf("table %s, publication %q: %w", p.Slot.Table, p.Slot.Publication, ErrUnmarked)
-	}
-	if !begin.Settled {
-		p.begin = begin.At
-	}
-	return nil
-}
-
-// lockTimeout bounds the wait of a statement for a lock. Others wait behind the statement.
-const lockTimeout = 2 * time.Second
-
-// awaitDelivery sets the fence, and waits until the slot has confirmed the present end of the WAL: then the relay has
-// delivered all rows of transactions that are older than the fence.
-func (p *pruner) awaitDelivery(ctx context.Context) error {
-	var now time.Time
-	var end, confirmed pglogrepl.LSN
-	err := p.conn.QueryRow(ctx, `SELECT now(), pg_snapshot_xmin(pg_current_snapshot())::xid::text, pg_current_wal_insert_lsn()::text`).
-		Scan(&now, &p.fence, &end)
-	if err != nil {
-		return wrap("look at the WAL", err)
-	}
-	p.before = now.Add(-p.OlderThan)
-	limit := time.After(p.Wait)
-	for {
-		err := p.conn.QueryRow(ctx, `SELECT confirmed_flush_lsn::text FROM pg_replication_slots WHERE slot_name = $1`, p.Slot.Slot).
-			Scan(&confirmed)
-		if err != nil {
-			return wrap("look at the slot", err)
-		}
-		if slot.Reached(confirmed, end) { // relay notes the ids before it confirms
-			p.parked, err = slot.Parked(ctx, p.conn, p.Slot)
-			return wrap("look for parked events", err)
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-limit:
-			return fmt.Errorf("slot %q has confirmed %s and has to confirm %s: %w", p.Slot.Slot, confirmed, end, ErrNotConfirmed)
-		case <-time.After(200 * time.Millisecond):
-		}
-	}
-}
-
-// The pace of a deletion.
-const (
-	pieceBlocks = 32 // of the table, for one statement
-	restFactor  = 2  // the pause after a statement is so many times as long as the statement
-)
-
-// rolePath gives the role's search path to the user's triggers, which may name tables without a schema. PostgreSQL has
-// already parsed the statement with relay's own path, and the setting ends with the statement.
-const rolePath = `(SELECT set_config('search_path', reset_val, true) FROM pg_settings WHERE name = 'search_path') IS NOT NULL`
-
-// deleteRows reads a table once, and deletes its old rows.
-func (p *pruner) deleteRows(ctx context.Context, table outbox.Table) error {
-	name := table.SQL()
-	var blocks int64
-	err := p.conn.QueryRow(ctx, `SELECT pg_relation_size($1::regclass) / current_setting('block_size')::int`, name).Scan(&blocks)
-	if err != nil {
-		return wrap("measure "+table.String(), err)
-	}
-	piece := ` WHERE ctid >= format('(%s,0)', $1::bigint)::tid AND ctid < format('(%s,0)', $2::bigint)::tid AND ` + p.created + ` < $3::timestamptz`
-	sent, parked := p.created+` >= $5::timestamptz AND `+slot.Older("xmin", "$4::xid"), p.Slot.IsParked("$6")
-	statement := `WITH gone AS (DELETE FROM ONLY ` + name + piece + ` AND ` + sent + ` AND NOT ` + parked + ` AND ` + rolePath + ` RETURNING 1)`
-	if p.DryRun {
-		statement = `WITH gone AS (SELECT 1 FROM ONLY ` + name + piece + ` AND ` + sent + ` AND NOT ` + parked + `)`
-	}
-	statement += ` SELECT (SELECT count(*) FROM gone), count(*) FILTER (WHERE ` + p.created + ` < $5::timestamptz),
-		count(*) FILTER (WHERE ` + sent + ` AND ` + parked + `) FROM ONLY ` + name + piece
-	for at := int64(0); at < blocks; at += pieceBlocks {
-		began := time.Now()
-		var gone, earlier, parked int64
-		err := p.conn.QueryRow(ctx, statement, at, at+pieceBlocks, p.before, p.fence, p.begin, p.parked).Scan(&gone, &earlier, &parked)
-		if err != nil {
-			return wrap(fmt.Sprintf("delete from %s, after %d rows", table, p.result.Rows), err)
-		}
-		p.result.Rows += gone
-		p.result.Earlier += earlier
-		p.result.Parked += parked
-		if gone > 0 && !p.DryRun {
-			select {
-			case <-ctx.Done():
-				return ctx.Err()
-			case <-time.After(restFactor * min(time.Since(began), time.Second)):
+		if pending := tally.Counts[reconcile.Pending]; pending > 0 {
+			if err = fmt.Errorf("slot %q has not confirmed %d old rows: %w", p.Slot.Slot, pending, ErrNotConfirmed); wait < p.Wait {
+				return err
 			}
 		}
+		p.report(c, tally)
+		if err := p.deleteRows(ctx, c, rows); err != nil {
+			return err
+		}
+		p.dropPartitions(ctx)
+		return cmp.Or(err, reconcile.Hidden(c.Skipped))
+	})
+}
+
+// old selects the rows that are old enough, without those of partitions that are not.
+func (p *pruner) old(t reconcile.Table) string {
+	condition := t.Created + " < " + reconcile.Timestamp(p.before)
+	if t.Catalog.Kind != "p" { // an inheritance child may be an archive
+		condition += fmt.Sprintf(" AND tableoid = %d", t.Catalog.OID)
 	}
-	return nil
+	for oid, part := range p.partitions {
+		if part.parent == t.Table && part.young {
+			condition += fmt.Sprintf(" AND tableoid <> %d", oid)
+		}
+	}
+	return condition
+}
+
+// sort adds each row that may go to its partition, or else to rows.
+func (p *pruner) sort(ctx context.Context, c *reconcile.Comparison, rows *extsort.Sorter[reconcile.Row]) (tally reconcile.Tally, err error) {
+	for _, part := range p.partitions {
+		part.settled = digest{}
+	}
+	err = c.Each(ctx, func(v reconcile.Verdict) {
+		tally.Add(v)
+		switch part := p.partitions[v.Heap]; {
+		case !v.Kind.Settled():
+		case c.Tables[v.Source].Zoneless && v.Committed() > p.before.UnixMicro(): // a local time west of UTC only looks old
+		case part != nil:
+			part.settled.add(v.Row)
+		default:
+			rows.Add(v.Row)
+		}
+	})
+	return tally, err
+}
+
+func (p *pruner) report(c *reconcile.Comparison, tally reconcile.Tally) {
+	r, summary := &p.result, tally.Summary(c.Now)
+	r.Earlier, r.Parked = int64(tally.Counts[reconcile.Earlier]), int64(tally.Parked)
+	r.Missing, r.Unknown, r.Rule = int64(summary.Missing), int64(summary.Unknown), RuleEvidence
+	if tally.Counts[reconcile.Presumed] > 0 {
+		r.Rule = RuleSlot
+	}
+	if r.Unknown > 0 {
+		r.Doubt = c.Doubt()
+	}
 }
 
 func wrap(doing string, err error) error {

@@ -19,6 +19,7 @@ import (
 // to nothing else. What the page says of such a role is true all the same: a slot shows it tables that it may not read.
 func TestAddressRules(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	page, err := os.ReadFile(securityPage)
 	if err != nil {
 		t.Fatal(err)

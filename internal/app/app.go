@@ -53,7 +53,7 @@ func (a *app) run(ctx context.Context, args []string) error {
 	root := &cli.App{
 		Name: "relay", Usage: "store the events of a transactional outbox in NATS JetStream, in order and without loss",
 		Commands: []*cli.Command{
-			a.runCommand(), a.statusCommand(), a.doctorCommand(), a.setupCommand(), a.verifyCommand(), a.repairCommand(),
+			a.runCommand(), a.statusCommand(), a.doctorCommand(), a.setupCommand(), a.verifyCommand(), a.repairCommand(), a.acceptCommand(),
 			a.traceCommand(), a.tailCommand(), a.explainCommand(), a.outboxCommand(), a.inboxCommand(),
 			a.slotCommand(), a.streamCommand(), a.completionCommand(), a.versionCommand(),
 		},

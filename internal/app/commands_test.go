@@ -88,7 +88,7 @@ func TestStatusWithoutServers(t *testing.T) {
 	if err := json.Unmarshal([]byte(got.stdout), &report); err != nil || got.code != exitFailed {
 		t.Fatalf("%v: %+v", err, got)
 	}
-	keys := []string{"consumers", "lag", "last_error", "last_failure", "leader", "pending", "reasons", "slot", "stream", "verdict"}
+	keys := []string{"audit", "consumers", "lag", "last_error", "last_failure", "leader", "pending", "reasons", "slot", "stream", "verdict"}
 	for _, key := range keys {
 		if _, ok := report[key]; !ok {
 			t.Errorf("%s is missing in %s", key, got.stdout)
@@ -192,6 +192,7 @@ func TestSignals(t *testing.T) {
 // printed then makes a slot with another name: relay setup, or relay repair where a relay has served the table.
 func TestSlotOfAnotherDatabase(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	name, nats := sandbox.Name(t), sandbox.JetStream(t).URL()
 	place := func() (database string, run func(line string) result) {
 		database, stream := sandbox.Database(t), sandbox.Name(t)

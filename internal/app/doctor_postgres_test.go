@@ -18,6 +18,7 @@ import (
 // TestDoctorPostgres breaks one thing in PostgreSQL at a time.
 func TestDoctorPostgres(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	pg := sandbox.PG(t)
 	role, idle, chief := newRole(t, pg, "REPLICATION"), newRole(t, pg, ""), newRole(t, pg, "SUPERUSER")
 	database, elsewhere := sandbox.Database(t), sandbox.Database(t)

@@ -40,6 +40,7 @@ func startPostgres(t *testing.T, settings map[string]string) *sandbox.Postgres {
 // TestDoctorSmallServer uses up what a server has few of, one thing after the other.
 func TestDoctorSmallServer(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	pg := startPostgres(t, map[string]string{
 		"max_replication_slots": "2", "max_wal_senders": "1", "max_slot_wal_keep_size": "1GB", "max_wal_size": "32MB", "min_wal_size": "32MB",
 	})
@@ -149,6 +150,7 @@ func TestDoctorOfALeader(t *testing.T) {
 // TestDoctorOtherServer asks one that is not set up for logical replication, and then makes it a standby of nobody.
 func TestDoctorOtherServer(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	pg := startPostgres(t, map[string]string{"wal_level": "replica", "max_slot_wal_keep_size": "1GB"})
 	role := newRole(t, pg, "REPLICATION")
 	p := newPatient(t, sandbox.DatabaseOn(t, pg), role)

@@ -18,6 +18,7 @@ import (
 // names that a stranger might have chosen. Each line has to mend what it is printed for.
 func TestPrintedLinesMend(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	const odd = `It's "$(exit 9)"; \ `
 	quoted := func(name string) string { return pgx.Identifier{name}.Sanitize() }
 	pg := sandbox.PG(t)

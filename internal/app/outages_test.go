@@ -17,6 +17,7 @@ import (
 // ready again within 15 s of the end.
 func TestNotReadyDuringOutages(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	away := func(t *testing.T, p *sandbox.Proxy, is bool) {
 		t.Helper()
 		if err := p.Refuse(t.Context(), is); err != nil {

@@ -5,12 +5,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/outbox"
 )
 
 // After a halt doctor reports why no relay runs: it checks the pending rows.
 func TestDoctorSeesPoison(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for _, more := range []string{"", "--partition-by day"} {
 		w := newWorld(t, strings.Fields(more)...)
 		w.insert(3)

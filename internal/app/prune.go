@@ -38,6 +38,9 @@ type pruned struct {
 	Earlier    int64    `json:"rows_from_before_the_slot"`
 	NeverSent  int64    `json:"rows_never_sent"` // the deprecated name of rows_from_before_the_slot
 	Parked     int64    `json:"rows_parked"`
+	Missing    int64    `json:"rows_missing"`
+	Unknown    int64    `json:"rows_unknown"`
+	Rule       string   `json:"rule"` // evidence or slot
 	DryRun     bool     `json:"dry_run"`
 }
 
@@ -51,6 +54,7 @@ func (a *app) prune(ctx context.Context, c common, cfg retention.Config) error {
 		err = human.PrintJSON(a.stdout, pruned{
 			Rows: result.Rows, Partitions: append([]string{}, result.Partitions...), Busy: append([]string{}, result.Busy...),
 			Earlier: result.Earlier, NeverSent: result.Earlier, Parked: result.Parked, DryRun: cfg.DryRun,
+			Missing: result.Missing, Unknown: result.Unknown, Rule: result.Rule,
 		})
 	} else {
 		_, err = fmt.Fprint(a.stdout, pruneText(c, cfg, result))
@@ -66,19 +70,29 @@ func pruneText(c common, cfg retention.Config, r retention.Result) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s older than %s %s from %s\n", human.Plural(int(r.Rows), "row", "rows"),
 		human.Span(cfg.OlderThan), did, c.Slot.TableNames())
+	if r.Rule == retention.RuleSlot {
+		b.WriteString("  rule: slot. Some events have neither message nor receipt; system, timeline, publication and stream are unchanged\n")
+	} else {
+		b.WriteString("  rule: evidence. Each event was stored or given up\n")
+	}
 	for _, name := range r.Partitions {
 		fmt.Fprintf(&b, "  partition %s %s\n", name, strings.Replace(did, "deleted", "dropped", 1))
 	}
 	for _, name := range r.Busy {
-		fmt.Fprintf(&b, "  partition %s stays: it has rows that are not delivered yet\n", name)
+		fmt.Fprintf(&b, "  partition %s stays: it has rows that must stay\n", name)
 	}
-	if r.Earlier > 0 {
-		fmt.Fprintf(&b, "  %s: they may be older than slot %s, which then has not sent them. relay repair finds out\n",
-			human.Plural(int(r.Earlier), "row stays", "rows stay"), c.Slot.Slot)
-	}
-	if r.Parked > 0 {
-		fmt.Fprintf(&b, "  %s as parked: relay repair sends what can be stored by now, and says why the others cannot\n",
-			human.Plural(int(r.Parked), "row stays", "rows stay"))
+	for _, stay := range []struct {
+		rows int64
+		why  string
+	}{
+		{r.Missing, "as missing: relay repair sends such events"},
+		{r.Unknown, "as unknown: " + r.Doubt + ". relay verify says what to do"},
+		{r.Earlier, "from before relay served the table: relay accept gives such events up"},
+		{r.Parked, "as parked: relay repair sends what can be stored by now, and says why the others cannot"},
+	} {
+		if stay.rows > 0 {
+			fmt.Fprintf(&b, "  %s %s\n", human.Plural(int(stay.rows), "row stays", "rows stay"), stay.why)
+		}
 	}
 	return b.String()
 }

@@ -1,17 +1,14 @@
 package app
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
-	"golang.org/x/term"
 
 	"github.com/relay/relay/balance"
 	"github.com/relay/relay/finding"
@@ -24,18 +21,19 @@ func (a *app) repairCommand() *cli.Command {
 	dry := newSwitch("dry-run", "only say what is missing and what would be sent")
 	yes := newSwitch("yes", "do not ask")
 	yes.env = nil // each repair needs its own --yes
-	where := newSetting("where", "", "`condition` in SQL: also send those events from before relay's service that meet it, for example "+
+	where := newSetting("where", "", "`condition` in SQL: also send the earlier and the unknown events that meet it, for example "+
 		`"status = 'pending'"`)
-	where.env = nil // and its own events
+	only := newSetting("only", "", "`condition` in SQL: send no event that does not meet it")
+	where.env, only.env = nil, nil // and its own events
 	wait := newSetting("wait", "30s", "`time` for the relay to store the pending events first")
 	change := newChangeSetup("repair with these flags although the set-up was another, and store them")
 	return a.command("repair", "send the events that are missing in the stream, and make the slot again if it is gone",
 		groupPostgres|groupTable|groupSlot|groupNATS|groupStream|groupSubject|groupOutput,
-		[]*setting{dry, yes, where, wait, change}, func(c common) work {
+		[]*setting{dry, yes, where, only, wait, change}, func(c common) work {
 			c.changeSetup = a.reader.flag(change)
 			r := &repair{
 				app: a, c: c, yes: a.reader.flag(yes), Repair: balance.Repair{
-					DryRun: a.reader.flag(dry),
+					DryRun: a.reader.flag(dry), Only: a.reader.text(only),
 					Config: balance.Config{Wait: a.reader.duration(wait, 0)}, Where: a.reader.text(where),
 				},
 			}
@@ -65,10 +63,7 @@ type repaired struct {
 	Balance     map[string]any `json:"balance"`      // after the repair, as verify --json has it
 }
 
-var errDeclined = errors.New("nothing was changed")
-
 func (r *repair) run(ctx context.Context) error {
-	r.collectOften()
 	progress := r.progress()
 	r.Progress = progress
 	told, since := "", time.Time{}
@@ -99,15 +94,11 @@ func (r *repair) run(ctx context.Context) error {
 		text := balanceText(human.PaperOf(r.stdout, r.reader.env), r.c, report, false) + r.doneText(report, done)
 		_, err = io.WriteString(r.stdout, text+noteText(r.c, report))
 	}
-	if err != nil || r.DryRun || report.Balanced() { // events can be pending: the relay stores them
+	if err != nil || r.DryRun || !report.Faulty() { // events can be pending: the relay stores them
 		return err
 	}
 	return verdictOf(report)
 }
-
-// answerTime bounds the question: meanwhile the repair has a lock on the table, and writers would wait behind an ALTER TABLE
-// that waits for it.
-const answerTime = 2 * time.Minute
 
 // sent returns the number of events that were sent, or that would be.
 func (r *repair) sent(report *balance.Report) int {
@@ -129,27 +120,7 @@ func (r *repair) agree(ctx context.Context, p balance.Plan) (bool, error) {
 	if r.DryRun || r.yes {
 		return r.yes && !r.DryRun, nil
 	}
-	if !r.ownsProcess || !term.IsTerminal(int(os.Stdin.Fd())) {
-		return false, &finding.Error{Err: errors.New("there is nobody to ask, so nothing was changed"), Fix: "add --yes"}
-	}
-	forgetTyped(int(os.Stdin.Fd()))
-	_, _ = io.WriteString(r.stderr, "Do this? [y/N] ")
-	answers := make(chan string, 1)
-	go func() {
-		answer, _ := bufio.NewReader(os.Stdin).ReadString('\n') // without an answer: no
-		answers <- strings.ToLower(strings.TrimSpace(answer))
-	}()
-	select {
-	case answer := <-answers:
-		if answer == "y" || answer == "yes" {
-			return true, nil
-		}
-	case <-ctx.Done(): // the process ends, and with it the question
-		_, _ = io.WriteString(r.stderr, "\n")
-	case <-time.After(answerTime):
-		_, _ = io.WriteString(r.stderr, "\nno answer for "+human.Span(answerTime)+"\n")
-	}
-	return false, errDeclined
+	return r.confirm(ctx)
 }
 
 // doneText tells what a repair has changed, and what to type next.
@@ -159,7 +130,8 @@ func (r *repair) doneText(report *balance.Report, done bool) string {
 	}
 	text := fmt.Sprintf("  %s sent\n", human.Plural(r.sent(report), "event was", "events were"))
 	if r.plan.Slot {
-		return text + fmt.Sprintf("  slot %q is made\n%s", r.c.Slot.Slot, r.c.next("relay run  # unless a supervisor starts it"))
+		return text + fmt.Sprintf("  slot %q is made\n%s", r.c.Slot.Slot, r.c.next("relay run  # unless a supervisor starts it")) +
+			openText(r.c, report)
 	}
 	return text + nextText(r.c, report)
 }
@@ -167,12 +139,10 @@ func (r *repair) doneText(report *balance.Report, done bool) string {
 func noteText(c common, r *balance.Report) string {
 	switch {
 	case r.NoteSQL != "":
-		return fmt.Sprintf("  publication %q belongs to another role. Its owner can note that nothing is missing, so that retention works:\n\n%s\n",
-			c.Slot.Publication, r.NoteSQL)
-	case r.SettledSQL != "":
-		return fmt.Sprintf("  %s from before relay's service, and retention keeps them. "+
-			"relay repair --where true sends them. If another program has sent them, this lets retention delete them:\n\n%s\n",
-			human.Plural(int(r.Counts[balance.Earlier]), "row is", "rows are"), r.SettledSQL)
+		return "  this role cannot record the result, so relay status may still warn\n" + c.next("relay doctor  # prints the GRANT")
+	case r.Counts[balance.Earlier] > 0:
+		return fmt.Sprintf("  %s from before relay's service, and retention keeps them. To send them, or to give them up:\n    %s\n    %s\n",
+			human.Plural(int(r.Counts[balance.Earlier]), "row is", "rows are"), c.Typed("relay repair --where true"), c.Typed("relay accept"))
 	}
 	return ""
 }
@@ -185,6 +155,16 @@ func planText(paper human.Paper, c common, p balance.Plan) string {
 	b.WriteString("relay repair will:\n")
 	if p.Send > 0 {
 		line("send %s to stream %s, in the order of the commits", human.Plural(p.Send, "event", "events"), c.Stream)
+	}
+	if p.Removed > 0 {
+		line("restore %s of them that the stream had before a purge, a deletion or a loss: exclude an erased one with --only, "+
+			"or for good with relay accept", human.Count(uint64(p.Removed)))
+	}
+	if p.Unknown > 0 {
+		line("include %s that consumers may have had already", human.Plural(p.Unknown, "unknown event", "unknown events"))
+	}
+	if p.Evicts {
+		line("perhaps push older messages out of the stream: it discards them at its limits")
 	}
 	if p.Late > 0 {
 		line("put %s of them behind later events that the stream has already: consumers get them late, with the header %s",
@@ -211,7 +191,6 @@ func repairError(c common, err error) error {
 	for known, fix := range map[error]string{
 		balance.ErrBusy:    "wait for the other repair",
 		balance.ErrPending: "relay status",
-		balance.ErrWhere:   `name the events to send with --where, for example --where "status = 'pending'", or --where true for all of them`,
 	} {
 		if errors.Is(err, known) {
 			return &finding.Error{Err: err, Fix: fix}

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/internal/state"
 )
 
 // repairBed is a database with an outbox that relay serves, and a role with few rights.
@@ -76,25 +77,27 @@ func TestRepairRefuses(t *testing.T) {
 	refused(b.owner, "repair --yes --change-setup --publication typo", `slot "`+b.name+`" is used with publication "`+b.name+`"`, "--publication "+b.name)
 	b.sql(`SELECT pg_drop_replication_slot('`+b.name+`')`, `DROP PUBLICATION `+b.name)
 	b.sql(refused(b.few, "repair --yes", "cannot make the publication", "CREATE PUBLICATION"))
-	if got := relay(t, b.few, "repair --yes"); got.code != exitOK || !strings.Contains(got.stdout, `slot "`+b.name+`" is made`) {
+	// The mark went with the publication, and the role cannot read the ledger: nothing says whether the row is owed.
+	if got := relay(t, b.few, "repair --yes"); got.code != exitVerdict || !strings.Contains(got.stdout, `slot "`+b.name+`" is made`) {
 		t.Errorf("repair: %+v", got)
 	}
 }
 
-// A role that owns nothing repairs a lost slot. It may not note that nothing is missing, and prints the statement for the
-// publication's owner.
+// A role that owns nothing repairs a lost slot. It may not note that nothing is missing, until it is granted relay's state.
 func TestRepairWithoutOwnership(t *testing.T) {
 	t.Parallel()
 	b := newRepairBed(t)
 	b.sql(`GRANT SELECT ON outbox TO `+b.role, `INSERT INTO outbox (id, topic, payload) VALUES (gen_random_uuid(), 'x', '{}')`,
 		`SELECT pg_drop_replication_slot('`+b.name+`')`)
 	got := relay(t, b.few, "repair --yes")
-	_, statement, found := strings.Cut(got.stdout, "belongs to another role")
-	if _, statement, _ = strings.Cut(statement, "\n\n"); got.code != exitOK || !found {
+	if got.code != exitOK || !strings.Contains(got.stdout, "cannot record") || strings.Contains(got.stdout, "DO $") {
 		t.Fatalf("repair: %+v", got)
 	}
-	b.sql(statement)
+	b.sql(state.GrantSQL(b.role))
+	if got := relay(t, b.few, "repair --yes"); got.code != exitOK || strings.Contains(got.stdout, "cannot record") {
+		t.Fatalf("repair with the grant: %+v", got)
+	}
 	if status := relay(t, b.owner, "status --relay="); strings.Contains(status.stdout, "another slot served the table") {
-		t.Errorf("after the owner's statement:\n%s", status.stdout)
+		t.Errorf("after the second repair:\n%s", status.stdout)
 	}
 }

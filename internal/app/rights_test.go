@@ -17,6 +17,7 @@ const securityPage = "../../docs/security.md"
 // missing a command names that one. NATS wants TLS first, and answers come below a prefix of the relay's own.
 func TestRights(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	page, err := os.ReadFile(securityPage)
 	if err != nil {
 		t.Fatal(err)

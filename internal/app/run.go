@@ -1,6 +1,7 @@
 package app
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -20,6 +21,7 @@ type runConfig struct {
 
 	pump        pump.Config
 	retention   time.Duration // delivered rows older than this are deleted; 0 = never
+	auditEvery  time.Duration // negative = never
 	listen      string        // address of the page, the probes and the metrics; "" = none
 	listenGiven bool          // the operator chose it
 	payloads    bool          // the page shows headers and bodies of events
@@ -38,6 +40,8 @@ func (a *app) runCommand() *cli.Command {
 		"`time` between storing an event and confirming it, for NATS servers that can lose acked messages in a crash: "+
 			"their sync_interval and 10 s more")
 	retain := newSetting("retention", "0s", "`age` by created_at from which delivered rows are deleted; 0 = never")
+	audit := newSetting("audit-every", "10s",
+		"least `time` between two comparisons of the outbox with the stream, longer on large tables; 0 = never")
 	onPoison := newSetting("on-poison", "halt",
 		"`action` at an event that can never be stored: halt, or park, which leaves the event out and keeps its row in the table")
 	onPoison.choices = []string{"halt", "park"}
@@ -54,7 +58,7 @@ func (a *app) runCommand() *cli.Command {
 	return a.command("run", "publish the events of the outbox until stopped", groups,
 		[]*setting{
 			window, windowBytes, ackTimeout, drainTimeout, sessionTimeout, yieldAfter, confirmDelay,
-			retain, onPoison, skip, listen, payloads, change,
+			retain, audit, onPoison, skip, listen, payloads, change,
 		},
 		func(c common) work {
 			r := a.reader
@@ -71,7 +75,7 @@ func (a *app) runCommand() *cli.Command {
 			if cfg.pump.YieldAfter == 0 {
 				cfg.pump.YieldAfter = -1 // never; 0 is the pump's default
 			}
-			cfg.retention = r.duration(retain, 0)
+			cfg.retention, cfg.auditEvery = r.duration(retain, 0), cmp.Or(r.duration(audit, 0), -1)
 			cfg.listen, cfg.listenGiven = readListen(r, listen)
 			cfg.payloads = r.flag(payloads)
 			return func(ctx context.Context) error {

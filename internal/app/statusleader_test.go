@@ -109,6 +109,7 @@ func TestStatusAsksTheLeader(t *testing.T) {
 // A leader that cannot store events reports what is pending, since when, and what failed.
 func TestStatusOfAStalledLeader(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := newWorld(t)
 	b, address := w.startRelay("--drain-timeout=100ms")
 	w.insert(1)

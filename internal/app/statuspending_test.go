@@ -49,6 +49,7 @@ func TestStatusEstimates(t *testing.T) {
 // Nonsense in rows and rows that may not be read are no error.
 func TestStatusWithOddTimesAndMissingRights(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := newWorld(t)
 	w.relayed(1)
 	for _, at := range []string{"infinity", "-infinity", "2999-01-01", "1999-01-01"} {

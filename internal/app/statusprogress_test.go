@@ -22,7 +22,7 @@ func TestStatusRoundTrips(t *testing.T) {
 	w := newWorld(t)
 	w.relayed(3)
 	w.insert(3)
-	trips := w.countTrips(setupTrips + 16) // without a leader, status also reads the first pending event
+	trips := w.countTrips(setupTrips + 17) // without a leader, status also reads the first pending event
 	r, got := w.status("")
 	if r.Pending.Source == nil || *r.Pending.Source != checkup.PendingRows {
 		t.Errorf("it did not ask for everything: %s", got.stdout)
@@ -34,6 +34,7 @@ func TestStatusRoundTrips(t *testing.T) {
 // has.
 func TestStatusOfAStuckLeader(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := newWorld(t)
 	cut := proxy(t, sandbox.JetStream(t).Addr())
 	b, _ := w.startRelay("--drain-timeout=100ms", "--nats-url=nats://"+cut.Addr())
@@ -48,7 +49,7 @@ func TestStatusOfAStuckLeader(t *testing.T) {
 		r, got := w.status("")
 		return r.Verdict == checkup.VerdictBehind, errors.New(got.stdout)
 	})
-	trips := w.countTrips(setupTrips + 11)
+	trips := w.countTrips(setupTrips + 13)
 	r, got := w.status("")
 	trips()
 	if got.code != exitVerdict || r.Verdict != checkup.VerdictBehind || !has(r, finding.NoProgress) || *r.Pending.Events != 3 {

@@ -16,6 +16,7 @@ import (
 // The slot is fresh, missing, physical, lost; then the server is a standby, and promoted.
 func TestStatusOfLostSlotAndStandbyServer(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	pg, err := sandbox.StartPostgres(t.Context(), sandbox.PostgresConfig{
 		Major: sandbox.PG(t).Major(), Settings: map[string]string{
 			"max_slot_wal_keep_size": "64MB", "max_wal_size": "32MB",

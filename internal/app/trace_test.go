@@ -17,6 +17,7 @@ const tracedID = "0192f3a1-7c0e-7b1c-9d4e-000000000001"
 // A consumer can be done with an event because it has given it up. trace tells that, with the line that asks for a retry.
 func TestTraceTellsOfDeadEvents(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := newWorld(t)
 	w.exec(inbox.DDL())
 	_, page := w.startRelay()
@@ -62,6 +63,7 @@ func TestTraceTellsOfDeadEvents(t *testing.T) {
 // The page tells where an event is with the rights that a relay has, and shows nothing of its payload.
 func TestPageTraces(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := newWorld(t)
 	role := newRole(t, sandbox.PG(t), "REPLICATION")
 	database, err := url.Parse(w.database)

@@ -26,7 +26,7 @@ func (t *traced) lines(c common) (l finding.List) {
 		level, name = finding.Unknown, "not known"
 	}
 	for _, known := range balanceLines {
-		if known.kind.String() == t.State {
+		if known.kind.String() == t.State && (known.kind != balance.Unknown || t.Table != nil && t.Reason != nil) {
 			name = known.name
 		}
 	}
@@ -79,6 +79,8 @@ func (t *traced) next() string {
 		return "relay status  # says why events are pending"
 	case t.State == balance.Missing.String():
 		return "relay repair  # sends what is missing"
+	case t.State == balance.Unknown.String() && t.Table != nil && t.Reason != nil:
+		return "relay verify  # lists all such events"
 	}
 	return ""
 }
@@ -125,7 +127,7 @@ func (c common) find(ctx context.Context, id string) finding.List {
 	switch {
 	case t.MendSQL != nil:
 		next = command + "  # prints the statement that mends it"
-	case t.State == balance.Unknown.String() && t.Reason != nil && t.CreatedAt == nil:
+	case t.State == balance.Unknown.String() && t.Reason != nil && t.CreatedAt == nil && t.Table == nil:
 		next = command + " --since 24h  # looks at more messages"
 	}
 	for _, one := range unjoin(err) {

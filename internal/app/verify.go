@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"runtime/debug"
+	"slices"
 	"strings"
 	"time"
 
@@ -18,7 +18,7 @@ import (
 func (a *app) verifyCommand() *cli.Command {
 	since := newSetting("since", "", "`age or time` by created_at from which events are compared, for example 24h or 2006-01-02T15:04:05Z; all if not given")
 	wait := newSetting("wait", "10s", "`time` for the relay to store the pending events first")
-	return a.command("verify", "compare the outbox with the stream: is every event there? Changes nothing; exit code 3 when events are missing",
+	return a.command("verify", "compare the outbox with the stream: is every event there? Changes nothing; exit code 3 when events are missing or unknown",
 		groupPostgres|groupTable|groupSlot|groupNATS|groupStream|groupSubject|groupOutput,
 		[]*setting{since, wait}, func(c common) work {
 			cfg := balance.Config{Since: a.readTime(since), Wait: a.reader.duration(wait, 0)}
@@ -48,16 +48,7 @@ func (a *app) readTime(s *setting) time.Time {
 	return time.Time{}
 }
 
-// collectOften keeps the memory of a comparison small. Nearly all of it has no pointers, so the garbage collector needs
-// little time.
-func (a *app) collectOften() {
-	if a.ownsProcess && a.reader.env["GOGC"] == "" {
-		debug.SetGCPercent(25)
-	}
-}
-
 func (a *app) verify(ctx context.Context, c common, cfg balance.Config) error {
-	a.collectOften()
 	cfg.Progress = a.progress()
 	report, err := c.pipeline().Verify(ctx, cfg)
 	cfg.Progress("", 0, 0)
@@ -78,7 +69,7 @@ func (a *app) verify(ctx context.Context, c common, cfg balance.Config) error {
 // verdictOf returns the exit code of a comparison.
 func verdictOf(r *balance.Report) error {
 	switch {
-	case !r.Balanced():
+	case r.Faulty():
 		return &exitError{code: exitVerdict}
 	case r.Counts[balance.Pending] > 0:
 		return &exitError{code: exitFailed}
@@ -110,13 +101,14 @@ func balanceOf(r *balance.Report) map[string]any {
 	examples := map[string][]balance.Example{} // at most 100 of each kind
 	answer := map[string]any{
 		"balanced": r.Balanced(), "table_rows": r.Rows, "waiting_wal_bytes": r.WaitingWAL, "examples": examples,
-		"untold": append([]string{}, r.Untold...), // what could not be found out
+		"untold":  append([]string{}, r.Untold...), // what could not be found out
+		"removed": r.Removed, "rolled_back": r.RolledBack,
 	}
-	for kind, n := range r.Counts {
-		name := balance.Kind(kind).String()
-		answer[name] = n
-		if len(r.Examples[kind]) > 0 {
-			examples[name] = r.Examples[kind]
+	for _, line := range balanceLines {
+		name := line.kind.String()
+		answer[name] = r.Count(line.kind)
+		if found := r.ExamplesOf(line.kind); len(found) > 0 {
+			examples[name] = found
 		}
 	}
 	return answer
@@ -128,7 +120,7 @@ func balanceText(p human.Paper, c common, r *balance.Report, all bool) string {
 	var b strings.Builder
 	verdict, colour := "BALANCED", human.Green
 	switch {
-	case !r.Balanced():
+	case r.Faulty():
 		verdict, colour = "NOT BALANCED", human.Red
 	case r.Counts[balance.Pending] > 0:
 		verdict, colour = "EVENTS ARE PENDING", human.Yellow
@@ -139,21 +131,21 @@ func balanceText(p human.Paper, c common, r *balance.Report, all bool) string {
 	}
 	row(r.Rows, "in the table", "")
 	for _, line := range balanceLines {
-		if !all && r.Counts[line.kind] == 0 {
+		if (!all || line.kind > balance.Unknown) && r.Count(line.kind) == 0 {
 			continue
 		}
 		text := line.text
 		if line.kind == balance.Pending {
 			text += ", from " + human.Size(r.WaitingWAL) + " of WAL"
 		}
-		if examples := r.Examples[line.kind]; len(examples) > 0 {
+		if examples := r.ExamplesOf(line.kind); len(examples) > 0 {
 			first := examples[0]
 			text += fmt.Sprintf("; for example %.100s: %.300s", first.ID, first.Reason)
 		}
-		if r.Counts[line.kind] == 0 {
+		if r.Count(line.kind) == 0 {
 			text = ""
 		}
-		row(r.Counts[line.kind], line.name, text)
+		row(r.Count(line.kind), line.name, text)
 	}
 	for _, text := range r.Untold {
 		fmt.Fprintf(&b, "  not known: %s\n", p.Fit(text, 13))
@@ -166,8 +158,22 @@ func nextText(c common, r *balance.Report) (text string) {
 	switch {
 	case r.Counts[balance.Missing] > 0:
 		text = c.next("relay repair  # sends what is missing")
+	case r.Undecided:
+		text = c.next("relay status  # says why events are pending; beside --confirm-delay, compare with a longer --wait")
 	case r.Counts[balance.Pending] > 0:
 		text = c.next("relay status  # says why events are pending")
+	}
+	return text + openText(c, r)
+}
+
+// openText tells what to do about the events that no repair sends by itself.
+func openText(c common, r *balance.Report) (text string) {
+	if r.Count(balance.Unknown) > 0 {
+		text += "  to send the unknown and the earlier events, or to give them up:\n    " +
+			c.Typed("relay repair --where true") + "\n    " + c.Typed("relay accept") + "\n"
+	}
+	for _, fix := range slices.Compact(slices.Clone(r.Uncompared)) {
+		text += c.next(fix)
 	}
 	if r.MendSQL != "" {
 		text += "  to mend an unstorable event (relay verify --json names up to 100), type this in psql, with the right value in place of the wrong column:\n" + r.MendSQL + "\n"
@@ -183,11 +189,14 @@ var balanceLines = []struct { //nolint:gochecknoglobals // constant
 	{balance.Stored, "stored", ""},
 	{balance.Pending, "pending", "relay still has to store them"},
 	{balance.Missing, "missing", "the stream should have them"},
+	{balance.Unknown, "unknown", "no evidence either way"},
 	{balance.Unstorable, "unstorable", "no stream can store them as they are"},
 	{balance.IDReused, "id reused", "the stream has another event with the id"},
 	{balance.Doubled, "doubled", "in the stream twice; consumers that look at the id are right all the same"},
 	{balance.OutOfOrder, "out of order", "in the stream behind a later event"},
-	{balance.Expired, "expired", "removed by the stream's own limits"},
-	{balance.Earlier, "earlier", "from before relay served the table, as far as it knows, and not in the stream"},
+	{balance.Expired, "expired", "stored, then consumed or removed by the stream's limits"},
+	{balance.Presumed, "presumed", "delivered by the slot's position only"},
+	{balance.Accepted, "accepted", "given up with relay accept"},
+	{balance.Earlier, "earlier", "from before relay served the table, and not in the stream"},
 	{balance.WithoutRow, "without a row", "in the stream, but not in the table"},
 }

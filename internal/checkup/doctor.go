@@ -57,6 +57,7 @@ func Examine(ctx context.Context, c servers.Config, retention time.Duration) (*D
 			encryption(pg.TLS, pg.Address, "add sslmode=verify-full and sslrootcert to --database-url"))...)
 		report.add(c, onPostgres, pg.Findings(c.Slot)...)
 		report.add(c, onPostgres, judgeState(ctx, c, pg.Slot != nil)...)
+		report.add(c, onPostgres, judgeEvidence(ctx, c, pg.State)...)
 	}
 	report.add(c, onNATS, nats.Findings()...)
 	limits := outbox.CheckOptions{Layout: c.Slot.Layout, MessageBytes: int(nats.MessageBytes())}

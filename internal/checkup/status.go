@@ -10,6 +10,7 @@ import (
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/monitor"
+	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
@@ -38,6 +39,7 @@ type answers struct {
 	leader     *monitor.Self
 	standby    *monitor.Self // of a relay that runs while there is no leader
 	rows       *rowEstimate
+	audit      *reconcile.Summary // as stored
 	stream     stream.State
 	consumers  []stream.Consumer
 	maxPayload int64           // of the server
@@ -59,6 +61,10 @@ func (q Status) Look(ctx context.Context) (*StatusReport, *slot.State, error) {
 		report.Reasons = append(report.Reasons, finding.Of("connection", a.stateErr))
 	} else {
 		q.addState(report, a)
+		if report.Audit = a.audit; a.leader != nil {
+			report.Audit = reconcile.Latest(a.audit, a.leader.Audit)
+		}
+		report.Reasons = append(report.Reasons, report.Audit.Findings()...)
 	}
 	report.addStream(q.Config, a.stream, a.streamErr)
 	if a.streamErr == nil {
@@ -110,6 +116,9 @@ func (q Status) askPostgres(ctx context.Context, conn *pgx.Conn, a *answers, nat
 	}
 	a.state = &state
 	a.wal = lookAtWAL(limited, conn, state)
+	if a.audit, err = reconcile.LoadSummary(limited, conn, q.Slot.Slot); err != nil {
+		return servers.Explain("cannot read the result of the audit", err)
+	}
 	s := state.Slot
 	if q.Relay.URL != nil && s != nil && !state.InRecovery {
 		asked, err := q.Relay.ask(limited, s)

@@ -6,6 +6,7 @@ import (
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/monitor"
+	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
 )
@@ -29,6 +30,8 @@ type StatusReport struct {
 	LastError   *monitor.Failure `json:"last_error"`   // of the leader: the last failure that needs a human
 	Verdict     string           `json:"verdict"`
 	Reasons     finding.List     `json:"reasons"` // the reasons for the verdict, and for values that are null
+
+	Audit *reconcile.Summary `json:"audit"` // the last complete comparison, by the leader or a repair
 }
 
 // SlotReport is a slot in the answers of status and slot list.

@@ -50,6 +50,9 @@ func PrintStatus(w io.Writer, p human.Paper, c servers.Config, r *StatusReport, 
 		statusRow(b, p, "stream", fmt.Sprintf("%s, %s, %s", s.Name, s.Storage, human.Plural(s.Replicas, "replica", "replicas")),
 			messages)
 	}
+	if r.Audit != nil {
+		statusRow(b, p, "verified", verifiedText(r.Audit), "")
+	}
 	if len(r.Consumers) > 0 {
 		statusRow(b, p, "read by", consumersText(r.Consumers), "")
 	}

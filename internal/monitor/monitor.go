@@ -12,6 +12,7 @@ import (
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/pump"
 )
 
@@ -40,6 +41,8 @@ type Monitor struct {
 
 	// Find looks for an event, over connections of its own: first the verdict about the id, then what was found at each place.
 	Find func(ctx context.Context, id string) finding.List
+	// Audit returns the result of the audit, or nil. May be nil.
+	Audit func() *reconcile.Summary
 
 	Metrics  *metrics
 	history  *history
@@ -52,6 +55,7 @@ func New(f Facts, log *slog.Logger) *Monitor {
 	m := &Monitor{facts: f, plain: log, now: time.Now, Metrics: newMetrics(f.Version), history: &history{}, failures: &failures{}}
 	m.Log = m.failures.watch(log)
 	m.Metrics.ofConsumers(m.consumers)
+	m.Metrics.ofAudit(m.audited)
 	return m
 }
 

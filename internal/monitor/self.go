@@ -2,6 +2,8 @@ package monitor
 
 import (
 	"time"
+
+	"github.com/relay/relay/internal/reconcile"
 )
 
 // Self is a relay's answer at /status, with the slot's holder, by which `relay status` recognizes the leader. Its keys
@@ -30,6 +32,8 @@ type Self struct {
 	LastError   *Failure   `json:"last_error"` // the last failure that needs a human
 	Version     string     `json:"version"`
 	At          *time.Time `json:"at"`
+
+	Audit *reconcile.Summary `json:"audit"`
 }
 
 // Holder is a session of PostgreSQL, identified by its process and its start.
@@ -45,7 +49,7 @@ func (m *Monitor) self(now time.Time) Self {
 		State: string(s.State), Since: s.Since, Ready: true, Events: s.Events, Bytes: s.Bytes,
 		Published: s.Counts.Published, Skipped: s.Counts.Skipped,
 		Slot: m.facts.Slot, Rates: RatesOf(looks), Look: firstLook(looks), Version: m.facts.Version, At: new(now.UTC()),
-		Full: s.Events >= m.facts.Window || s.Bytes >= m.facts.WindowBytes, LastError: m.failures.lastError(),
+		Full: s.Events >= m.facts.Window || s.Bytes >= m.facts.WindowBytes, LastError: m.failures.lastError(), Audit: m.audited(),
 	}
 	if text := unready(s, now); text != "" {
 		r.Ready, r.Reason = false, &text

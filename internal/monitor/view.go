@@ -9,6 +9,7 @@ import (
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/pump"
 	"github.com/relay/relay/stream"
 )
@@ -21,6 +22,7 @@ type pageView struct {
 	Verdict  verdict
 	Danger   danger
 	Rates    WALRates
+	Audit    *reconcile.Summary
 	Fix      string // of the present trouble, as the log gave it
 	Failures []Failure
 	Figures  []figure
@@ -81,7 +83,8 @@ func (p *page) view(now time.Time) pageView {
 		v.Fix = "" // that of the trouble is more exact
 	}
 	v.Path = v.path(v.Verdict, stuck)
-	v.Verdict, v.Trouble = v.Verdict.with(v.Danger).withStuck(stuck), append(v.Trouble, stuck...)
+	v.Audit = p.audited()
+	v.Verdict, v.Trouble = v.Verdict.with(v.Danger).withAudit(v.Audit).withStuck(stuck), slices.Concat(v.Trouble, v.Audit.Findings(), stuck)
 	if s.State == pump.StateStandby && s.WaitingFor == "" {
 		v.Leader = leaderPage(s.Slot, p.facts.Listen)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/quote"
+	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/outbox"
@@ -114,7 +115,12 @@ func (p Pipeline) createSlot(ctx context.Context, timeout time.Duration) (slot.C
 }
 
 func (p Pipeline) createOptions() slot.CreateOptions {
-	return slot.CreateOptions{Failover: p.Failover, OnWait: p.tellWaiting()}
+	return slot.CreateOptions{
+		Failover: p.Failover, OnWait: p.tellWaiting(),
+		OnFirstServed: func(ctx context.Context, rows *pgx.Conn, tables []outbox.Table) error {
+			return reconcile.Baseline(ctx, p.Config, rows, tables)
+		},
+	}
 }
 
 // tellWaiting returns a function that logs the transactions which a new slot waits for.

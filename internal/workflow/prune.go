@@ -8,8 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/nats-io/nats.go"
 
-	"github.com/relay/relay/balance"
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/servers"
@@ -17,37 +17,22 @@ import (
 	"github.com/relay/relay/retention"
 )
 
-// Prune deletes old rows that are delivered. It fills in cfg.Slot. The result is valid even with an error.
+// Prune deletes old rows that are delivered. It fills in slot and stream. The result is valid even with an error.
 func (p Pipeline) Prune(ctx context.Context, cfg retention.Config) (result retention.Result, err error) {
 	if err := p.longEnough(ctx, cfg.OlderThan); err != nil {
 		return result, err
 	}
-	cfg.Slot = p.Slot
-	err = p.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
-		result, err = p.prune(ctx, conn, cfg)
-		return err
+	err = p.WithNATS(ctx, func(ctx context.Context, nc *nats.Conn) error {
+		cfg.Slot, cfg.NATS, cfg.Stream, cfg.JSDomain = p.Slot, nc, p.Stream, p.NATS.JSDomain
+		return p.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+			result, err = retention.Prune(ctx, conn, cfg)
+			return err
+		})
 	})
 	if err != nil {
 		return result, p.pruneError(result.Failed, err)
 	}
 	return result, nil
-}
-
-// prune runs one pass. The first release did not record where its slots begin, so there the stream is the evidence: a repair
-// that may send nothing records it, provided that no event is missing.
-func (p Pipeline) prune(ctx context.Context, conn *pgx.Conn, cfg retention.Config) (retention.Result, error) {
-	result, err := retention.Prune(ctx, conn, cfg)
-	if !errors.Is(err, retention.ErrUnmarked) || cfg.DryRun || result.Rows > 0 || len(result.Partitions) > 0 {
-		return result, err
-	}
-	compare := balance.Repair{
-		Config: balance.Config{Config: p.Config, Wait: cfg.Wait}, Log: p.Log,
-		Agree: func(balance.Plan) (bool, error) { return false, nil },
-	}
-	if _, _, failed := compare.Run(ctx); failed != nil {
-		return result, fmt.Errorf("%w The comparison with the stream failed: %w", err, failed)
-	}
-	return retention.Prune(ctx, conn, cfg)
 }
 
 // longEnough refuses an age below the stream's duplicate window. Within the window JetStream drops an event that is
@@ -79,8 +64,8 @@ func (p Pipeline) pruneError(table outbox.Table, err error) *finding.Error {
 		}
 	}
 	for known, fix := range map[error]string{
-		retention.ErrUnmarked: "relay repair", retention.ErrNotConfirmed: "relay status",
-		retention.ErrNoCreatedAt: "delete by hand what the application no longer needs",
+		retention.ErrNotConfirmed: "relay status",
+		retention.ErrNoCreatedAt:  "delete by hand what the application no longer needs",
 	} {
 		if errors.Is(err, known) {
 			return &finding.Error{Code: finding.RetentionFailed, Err: fmt.Errorf("%s: %w", doing, err), Fix: fix}

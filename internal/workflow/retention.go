@@ -2,7 +2,6 @@ package workflow
 
 import (
 	"context"
-	"errors"
 	"math"
 	"sync"
 	"sync/atomic"
@@ -41,7 +40,7 @@ const (
 
 	retentionWait  = 30 * time.Second   // for the confirmed LSN
 	aheadWarning   = 3 * 24 * time.Hour // of partitions
-	retentionLimit = 15 * time.Minute   // of a pass
+	retentionLimit = 6 * time.Hour      // of a pass
 )
 
 // RegisterMetrics adds the metrics that Run has beside the monitor's, without values. It serves to check alert rules and dashboards.
@@ -110,18 +109,21 @@ func (w *retentionWorker) prune(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, retentionLimit)
 	defer cancel()
 	log := w.Log
-	var result retention.Result
-	err := noted(w.status())
-	if err == nil {
-		result, err = w.Prune(ctx, retention.Config{OlderThan: w.age, Wait: retentionWait})
-	}
+	result, err := w.Prune(ctx, retention.Config{OlderThan: w.age, Wait: retentionWait, Gap: w.status().UnrecordedGap})
 	w.deleted.Add(uint64(result.Rows))
 	if result.Rows > 0 || len(result.Partitions) > 0 {
-		log.Info("old events are deleted", "rows", result.Rows, "partitions", result.Partitions, "older_than", w.age)
+		log.Info("old events are deleted", "rows", result.Rows, "partitions", result.Partitions, "older_than", w.age, "rule", result.Rule)
 	}
 	if result.Earlier > 0 {
-		log.Warn("old rows stay: they may be older than the slot, which then has not sent them",
-			"code", finding.RowsBeforeSlot, "rows", result.Earlier, "fix", "relay repair")
+		log.Warn("old rows stay: they existed before relay served the table",
+			"code", finding.RowsBeforeSlot, "rows", result.Earlier, "fix", "relay accept  # if nobody needs their events")
+	}
+	if result.Missing > 0 {
+		log.Warn("old rows stay: their events are missing", "code", finding.EventsMissing, "rows", result.Missing, "fix", "relay repair")
+	}
+	if result.Unknown > 0 {
+		log.Warn("old rows stay: nothing proves that their events were stored",
+			"code", finding.EventsUnknown, "rows", result.Unknown, "reason", result.Doubt, "fix", "relay verify")
 	}
 	if result.Parked > 0 {
 		log.Warn("old rows stay: their events are parked", "code", finding.EventsParked, "rows", result.Parked, "fix", "relay repair")
@@ -133,19 +135,6 @@ func (w *retentionWorker) prune(ctx context.Context) {
 			"code", finding.RetentionFailed, "reason", human.OneLine(err.Error()), "fix", finding.Fix(err))
 	default:
 		w.lastSuccess.Store(time.Now().Unix())
-	}
-}
-
-// noted returns an error if the publication's comment has the start of an earlier slot. Retention would then delete
-// rows that the present slot has never sent.
-func noted(s pump.Status) error {
-	if s.GapSQL == "" {
-		return nil
-	}
-	return &finding.Error{
-		Code: finding.SlotGap, Fix: s.GapSQL,
-		Err: errors.New("somebody has made the slot again, and the publication's comment does not say so: " +
-			"nothing tells which rows the slot has sent"),
 	}
 }
 

@@ -11,8 +11,10 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/audit"
 	"github.com/relay/relay/internal/monitor"
 	"github.com/relay/relay/internal/quote"
+	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/setup"
 	"github.com/relay/relay/publisher"
@@ -22,8 +24,9 @@ import (
 
 // RunOptions configure Run.
 type RunOptions struct {
-	Pump      pump.Config   // limits and timeouts; Run fills in names, connections and hooks
-	Retention time.Duration // delivered rows older than this are deleted; 0: never
+	Pump       pump.Config   // limits and timeouts; Run fills in names, connections and hooks
+	Retention  time.Duration // delivered rows older than this are deleted; 0: never
+	AuditEvery time.Duration // the least pause between two passes of the audit; 0: the default; negative: no audit
 
 	Version  string
 	Listen   string // the address of the page, if the caller knows it
@@ -90,14 +93,22 @@ func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 		m.Find = func(ctx context.Context, id string) finding.List { return o.Find(ctx, p.Config, id) }
 	}
 	draining := context.WithoutCancel(ctx) // a relay that drains still connects, and still answers
+	recorder := reconcile.NewRecorder(p.Config, true)
+	config.Publisher.Stored, config.Receipts = recorder.Stored, recorder
 	relay := pump.New(config, func() (*pgx.ConnConfig, error) { return p.DatabaseFor(draining) }, p.Log)
 	f.status = relay.Status
+	auditor := &audit.Auditor{
+		Config: p.Config, Every: cmp.Or(o.AuditEvery, audit.DefaultEvery), Relay: relay, Recorder: recorder, Log: p.Log,
+	}
+	m.Audit = auditor.Summary
 	worker := &retentionWorker{Pipeline: p, age: o.Retention, status: relay.Status}
 	worker.register(m.Metrics.Registry)
 	defer m.Watch(draining, relay, func(ctx context.Context) (monitor.Viewer, error) { return p.ViewStream(ctx) })()
 	defer o.Serve(m.Handler())()
 	p.Log.Info("relay starts", "version", facts.Version, "slot", facts.Slot, "table", facts.Table,
 		"stream", facts.Stream, "subject", facts.Subject, "postgres", facts.Postgres, "nats", facts.NATS)
+	defer recorder.Start(ctx, p.Log)()
+	defer auditor.Start(ctx)()
 	defer worker.start(ctx)()
 	return relay.Run(ctx)
 }
@@ -118,7 +129,7 @@ func referToTrace(_ context.Context, id string) (l finding.List) {
 	return l
 }
 
-// keep records parked events, so that retention keeps their rows.
+// keep records parked events.
 func (p Pipeline) keep(ctx context.Context, ids []string) error {
 	return p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error { return slot.Park(ctx, conn, p.Slot, ids) })
 }

@@ -37,7 +37,7 @@ func TestCommandsUseTheStoredSetup(t *testing.T) {
 	s.expect(id, "acme.paid", "acme")
 	s.do("trace "+id, 0, "STORED")
 	s.do("slot drop --force --drop-publication", 0, `publication "shop"`)
-	if left := s.text("SELECT count(*)::text FROM relay_state.slots"); left != "0" {
+	if left := s.text("SELECT count(*)::text FROM relay_state.slots WHERE section <> 'ledger'"); left != "0" {
 		t.Errorf("%s documents outlive slot and publication", left)
 	}
 }

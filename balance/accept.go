@@ -1,0 +1,63 @@
+package balance
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/extsort"
+	"github.com/relay/relay/internal/reconcile"
+	"github.com/relay/relay/internal/state"
+	"github.com/relay/relay/outbox"
+)
+
+// Accept gives up events for good: no repair sends them, and retention may delete their rows.
+type Accept struct {
+	Config
+	// Only is a condition in SQL that selects among all undelivered events that are not pending. Empty: the unknown and the
+	// earlier ones.
+	Only string
+	// Agree decides whether so many events are given up. It is not asked if there is none.
+	Agree func(before *Report, events int) (bool, error)
+}
+
+// Run returns the last comparison, and the number of events that it has given up.
+func (a Accept) Run(ctx context.Context) (report *Report, accepted int, err error) {
+	err = a.exclusively(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		err := compare(ctx, conn, a.options(), func(ctx context.Context, c *comparison) (err error) {
+			report = c.report
+			accepted, err = a.accept(ctx, conn, c)
+			return err
+		})
+		if err != nil || accepted == 0 {
+			return err
+		}
+		after := a.options()
+		after.NoLeader = true
+		return compare(ctx, conn, after, func(ctx context.Context, c *comparison) error {
+			report = c.report
+			return c.record(ctx, conn)
+		})
+	})
+	return report, accepted, err
+}
+
+func (a Accept) accept(ctx context.Context, conn *pgx.Conn, c *comparison) (int, error) {
+	rows := extsort.New(reconcile.ByLocation, false)
+	defer rows.Close()
+	err := c.fetch(ctx, func(row absent) bool { return a.Only != "" || !row.owed() }, a.Only,
+		func(row absent, _ reconcile.Order, _ *outbox.Event) { rows.Add(row.Row) })
+	if err != nil || rows.Len() == 0 {
+		return 0, err
+	}
+	if agreed, err := a.Agree(c.report, rows.Len()); err != nil || !agreed {
+		return 0, err
+	}
+	if err := state.Ensure(ctx, conn, a.Slot.Publication); err != nil {
+		return 0, err
+	}
+	if err := c.Accept(ctx, rows); err != nil {
+		return 0, err
+	}
+	return rows.Len(), nil
+}

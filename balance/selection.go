@@ -1,0 +1,103 @@
+package balance
+
+import (
+	"cmp"
+	"context"
+	"hash/maphash"
+	"strconv"
+
+	"github.com/relay/relay/internal/extsort"
+	"github.com/relay/relay/internal/reconcile"
+	"github.com/relay/relay/outbox"
+)
+
+// selection is the events that a repair sends.
+type selection struct {
+	events *extsort.Sorter[event] // in the order of sending
+	counts [reconcile.Kinds]uint64
+	late   int
+	bytes  uint64
+}
+
+// event is a row with its turn. The events of an aggregate trade turns.
+type event struct {
+	row       reconcile.Row
+	committed int64 // Unix microseconds; 0 if not known
+	turn      turn
+	aggregate uint64 // a hash of its id
+	number    int64  // the column sequence
+}
+
+type turn struct {
+	order    reconcile.Order
+	created  int64
+	location uint64
+}
+
+func byTurn(a, b event) int {
+	return cmp.Or(a.turn.order.Compare(b.turn.order), cmp.Compare(a.turn.created, b.turn.created), cmp.Compare(a.turn.location, b.turn.location))
+}
+
+// choose selects the missing events, and the earlier and unknown ones that meet where. All must meet only. The caller closes
+// the events.
+func (c *comparison) choose(ctx context.Context, where, only string) (*selection, error) {
+	s := &selection{events: extsort.New(byTurn, false)}
+	turns := extsort.New(func(a, b event) int { return cmp.Or(cmp.Compare(a.aggregate, b.aggregate), byTurn(a, b)) }, false)
+	defer turns.Close()
+	numbered := extsort.New(func(a, b event) int {
+		return cmp.Or(cmp.Compare(a.aggregate, b.aggregate), cmp.Compare(a.number, b.number), byTurn(a, b))
+	}, false)
+	defer numbered.Close()
+	seed := maphash.MakeSeed()
+	add := func(a absent, order reconcile.Order, ev *outbox.Event) {
+		if c.rules.Judge(ev) != nil {
+			return
+		}
+		s.counts[a.kind]++
+		s.bytes += uint64(ev.Size())
+		// A row is a little older than its commit, so without commit times too many are counted.
+		if cmp.Or(order.Committed, a.Created) < c.Newest.CommittedAt.UnixMicro() {
+			s.late++
+		}
+		e := event{row: a.Row, committed: order.Committed, turn: turn{order, a.Created, uint64(a.Block)<<16 | uint64(a.Line)}}
+		if e.number, _ = strconv.ParseInt(ev.Sequence, 10, 64); e.number == 0 {
+			s.events.Add(e)
+			return
+		}
+		e.aggregate = maphash.String(seed, ev.AggregateID)
+		turns.Add(e)
+		numbered.Add(e)
+	}
+	err := c.fetch(ctx, func(a absent) bool { return kindOf(a.kind) == Missing }, only, add)
+	if err == nil && where != "" {
+		err = c.fetch(ctx, func(a absent) bool { return !a.owed() }, "("+where+"\n) AND ("+cmp.Or(only, "true")+"\n)", add)
+	}
+	// An UPDATE hides when a row was committed, so inside an aggregate the numbers decide.
+	free, events := turns.Sorted(), numbered.Sorted()
+	for free.Peek() != nil && events.Peek() != nil {
+		e := events.Pop()
+		e.turn = free.Pop().turn
+		s.events.Add(e)
+	}
+	if err = cmp.Or(err, free.Err(), events.Err()); err != nil {
+		s.events.Close()
+		return nil, err
+	}
+	return s, nil
+}
+
+func (c *comparison) plan(s *selection) Plan {
+	o := c.Observed
+	p := Plan{
+		Report: c.report, Send: s.events.Len(), Late: s.late, Slot: c.SlotGone, Exact: c.CommitTimes, Single: !c.SlotGone && !o.AllowBatched,
+		Removed: int(s.counts[reconcile.Removed]), Unknown: int(s.counts[reconcile.Unknown]),
+	}
+	if o.Messages < o.LastSeq {
+		p.Window = o.DuplicateWindow
+	}
+	const headerBytes = 400
+	full := o.MaxMsgs > 0 && o.Messages+uint64(p.Send) > uint64(o.MaxMsgs) ||
+		o.MaxBytes > 0 && o.Bytes+s.bytes+uint64(p.Send)*headerBytes > uint64(o.MaxBytes)
+	p.Evicts = p.Send > 0 && (o.Discard == "old" && full || o.MaxMsgsPerSubject > 0 && !o.DiscardNewPerSubject)
+	return p
+}

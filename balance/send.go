@@ -1,0 +1,82 @@
+package balance
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pglogrepl"
+
+	"github.com/relay/relay/internal/reconcile"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/publisher"
+	"github.com/relay/relay/stream"
+)
+
+// send stores the selected events, and writes their receipts. They committed before an LSN.
+func (r *Repair) send(ctx context.Context, c *comparison, s *selection, origin outbox.Origin, before pglogrepl.LSN) error {
+	total := uint64(s.events.Len())
+	if total == 0 {
+		return nil
+	}
+	reader, err := c.NewEventReader("")
+	if err != nil {
+		return err
+	}
+	defer reader.Close()
+	recorder := reconcile.NewRecorder(r.Config.Config, false)
+	defer recorder.Start(ctx, r.Log)()
+	stored := func(ev *outbox.Event, in *stream.State, sequence uint64) {
+		sent := *ev
+		sent.CommitTime = time.Now() // its age in the stream counts from here
+		recorder.Stored(&sent, in, sequence)
+	}
+	p := publisher.New(publisher.Config{Conn: r.NATS, Stream: r.Stream, Template: r.Subject, Stored: stored}, r.Log)
+	defer p.Close()
+
+	sorted, batch, read := s.events.Sorted(), make([]event, 0, reconcile.FetchRows), uint64(0)
+	next := func(ctx context.Context, ev *outbox.Event) (bool, error) {
+		i, _, more, err := reader.Next(ev)
+		for err == nil && !more && sorted.Peek() != nil {
+			batch = sorted.Fill(batch)
+			rows := make([]reconcile.Row, len(batch))
+			for i, e := range batch {
+				rows[i] = e.row
+			}
+			reader.Ask(ctx, rows)
+			i, _, more, err = reader.Next(ev)
+		}
+		if err != nil || !more {
+			return false, cmp.Or(err, sorted.Err())
+		}
+		now := c.Now.UnixMicro()
+		ev.CommitTime = time.UnixMicro(min(cmp.Or(batch[i].committed, batch[i].row.Created, now), now))
+		read++
+		c.Tell("sending the missing events", read, total)
+		return true, nil
+	}
+	err = p.Store(ctx, publisher.Supply{
+		Origin: origin, Before: before, Behind: c.ReadThrough(), Paused: r.Paused, Next: next,
+		Passed: func(*outbox.PoisonError) {}, // the comparison after this names the event
+	})
+	counts := p.Counts()
+	n := counts.Published + counts.Skipped // an ack can get lost when the relay stores events in between
+	if r.sent += n; err != nil {
+		return &StoppedError{Sent: n, Of: total, Err: err}
+	}
+	return nil
+}
+
+// StoppedError means that a repair has sent only a part of the missing events.
+type StoppedError struct {
+	Sent, Of uint64
+	Err      error
+}
+
+func (e *StoppedError) Error() string {
+	return fmt.Sprintf("%d of %d missing events were sent: %s", e.Sent, e.Of, e.Err)
+}
+
+// Unwrap returns the cause.
+func (e *StoppedError) Unwrap() error { return e.Err }

@@ -1,0 +1,65 @@
+package app
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/relay/relay/balance"
+	"github.com/relay/relay/internal/human"
+)
+
+func (a *app) acceptCommand() *cli.Command {
+	yes := newSwitch("yes", "do not ask")
+	only := newSetting("only", "", "`condition` in SQL: give up the undelivered events that meet it, missing ones included; "+
+		"the unknown and the earlier ones if not given")
+	yes.env, only.env = nil, nil // each call needs its own
+	wait := newSetting("wait", "30s", "`time` for the relay to store the pending events first")
+	return a.command("accept", "give up events for good: no repair sends them, and retention may delete their rows",
+		groupPostgres|groupTable|groupSlot|groupNATS|groupStream|groupSubject|groupOutput,
+		[]*setting{yes, only, wait}, func(c common) work {
+			request, sure := balance.Accept{Config: balance.Config{Wait: a.reader.duration(wait, 0)}, Only: a.reader.text(only)}, a.reader.flag(yes)
+			return func(ctx context.Context) error {
+				ctx, stop := a.untilSignal(ctx)
+				defer stop()
+				return a.accept(ctx, c, request, sure)
+			}
+		})
+}
+
+// accepted is the answer of accept. Its keys are stable.
+type accepted struct {
+	Accepted int            `json:"accepted"`
+	Balance  map[string]any `json:"balance"` // afterwards, as verify --json has it
+}
+
+func (a *app) accept(ctx context.Context, c common, request balance.Accept, yes bool) error {
+	paper, progress := human.PaperOf(a.stdout, a.reader.env), a.progress()
+	request.Progress = progress
+	request.Agree = func(before *balance.Report, events int) (bool, error) {
+		progress("", 0, 0)
+		if !c.json {
+			plan := "give up " + human.Plural(events, "event", "events") + " for good: no repair sends them, and retention may delete their rows"
+			if _, err := fmt.Fprintf(a.stdout, "%srelay accept will:\n  - %s\n", balanceText(paper, c, before, false), paper.Fit(plan, 4)); err != nil {
+				return false, err
+			}
+		}
+		if yes {
+			return true, nil
+		}
+		return a.confirm(ctx)
+	}
+	report, n, err := c.pipeline().Accept(ctx, request)
+	progress("", 0, 0)
+	switch {
+	case err != nil:
+		return err
+	case c.json:
+		return human.PrintJSON(a.stdout, accepted{n, balanceOf(report)})
+	}
+	_, err = io.WriteString(a.stdout, balanceText(paper, c, report, false)+
+		"  "+human.Plural(n, "event was", "events were")+" given up\n"+nextText(c, report))
+	return err
+}

@@ -1,0 +1,73 @@
+package checkup
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/ledger"
+	"github.com/relay/relay/internal/reconcile"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/state"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/slot"
+)
+
+// judgeEvidence tells whether rows can be compared, by which rule retention deletes, and what the audit has found.
+func judgeEvidence(ctx context.Context, c servers.Config, s slot.State) (l finding.List) {
+	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
+	defer cancel()
+	err := c.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		tables, skipped, err := reconcile.Readable(ctx, conn, c.Slot, s)
+		if err != nil {
+			return err
+		}
+		for _, t := range skipped {
+			if t.Served {
+				l.Add(finding.Warn, "row_security", finding.RowSecurity, t.Fix, "%s: events are delivered, but not audited, repaired or pruned", t.Text)
+			}
+		}
+		for _, t := range tables {
+			if t.Zoneless {
+				l.Add(finding.Warn, "created_at", finding.TimeWithoutZone, "", "column %s of %s has no time zone: retention and --since read it as UTC",
+					t.Column(outbox.ColumnCreatedAt), t.Table)
+			}
+		}
+		if s.Slot == nil {
+			return nil
+		}
+		header, err := ledger.Ledger{Conn: conn, Slot: c.Slot.Slot}.Header(ctx, s.HadLedger(c.Slot))
+		if err != nil && !errors.Is(err, state.ErrUnavailable) {
+			return err
+		}
+		switch _, broken := s.Continuity(c.Slot); {
+		case header.UnrecordedThrough == 0:
+			l.OK("retention_rule", "evidence: a row is deleted only with a message or a receipt")
+		case broken == "":
+			l.OK("retention_rule", "slot: until a leader writes receipts, the slot's position counts for messages that are gone")
+		default:
+			l.OK("retention_rule", "evidence: the slot's position does not count, because %s", broken)
+		}
+		summary, err := reconcile.LoadSummary(ctx, conn, c.Slot.Slot)
+		for _, f := range summary.Findings() {
+			f.Level = finding.Warn // the relay can run
+			l = append(l, f)
+		}
+		return err
+	})
+	if err != nil && !errors.As(err, new(*finding.UnfitError)) { // other checks report that
+		l.Unknown("retention_rule", "not checked: %s", slot.Explain(err))
+	}
+	return l
+}
+
+func verifiedText(s *reconcile.Summary) string {
+	if s.VerifiedAt == nil {
+		return "nothing yet"
+	}
+	return "up to " + s.VerifiedAt.Format(time.RFC3339) + ", " + human.Span(max(0, time.Since(*s.VerifiedAt))) + " ago"
+}

@@ -1,0 +1,52 @@
+package monitor
+
+import (
+	"math"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/reconcile"
+)
+
+// audited returns the result of this relay's audit, nil if it has none.
+func (m *Monitor) audited() *reconcile.Summary {
+	if m.Audit == nil {
+		return nil
+	}
+	return m.Audit()
+}
+
+func (m *metrics) ofAudit(audited func() *reconcile.Summary) {
+	gauge := func(name, help string, of func(*reconcile.Summary) float64) {
+		m.Registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help + " NaN unless this relay audits."},
+			func() float64 {
+				if s := audited(); s != nil {
+					return of(s)
+				}
+				return math.NaN()
+			}))
+	}
+	gauge("relay_missing_events", "Events that are in the outbox and should be in the stream, parked ones apart.",
+		func(s *reconcile.Summary) float64 { return float64(s.Missing) })
+	gauge("relay_unknown_events", "Events in the outbox without evidence of whether they were stored.",
+		func(s *reconcile.Summary) float64 { return float64(s.Unknown) })
+	gauge("relay_verified_timestamp_seconds", "Up to when no event was missing, unknown or pending.", func(s *reconcile.Summary) float64 {
+		if s.VerifiedAt == nil {
+			return math.NaN()
+		}
+		return float64(s.VerifiedAt.Unix())
+	})
+}
+
+// withAudit puts missing events above a verdict that is otherwise good.
+func (v verdict) withAudit(s *reconcile.Summary) verdict {
+	switch {
+	case s == nil || v.Level != finding.OK:
+	case s.Missing > 0:
+		v.Level, v.Text = finding.Fail, "Delivering, but events are missing."
+	case s.Unknown > 0:
+		v.Level, v.Text = finding.Warn, "Delivering, but some events are unverified."
+	}
+	return v
+}

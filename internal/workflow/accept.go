@@ -1,0 +1,24 @@
+package workflow
+
+import (
+	"context"
+	"errors"
+
+	"github.com/relay/relay/balance"
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/state"
+)
+
+// Accept gives up events. It fills in the servers.
+func (p Pipeline) Accept(ctx context.Context, a balance.Accept) (*balance.Report, int, error) {
+	a.Config.Config = p.Config
+	report, n, err := a.Run(ctx)
+	switch {
+	case errors.Is(err, state.ErrUnavailable):
+		err = &finding.Error{Code: finding.StateUnavailable, Err: err, Fix: "relay doctor  # prints the statements that make it available"}
+	case err != nil:
+		err = servers.Explain("cannot give up events", err)
+	}
+	return report, n, err
+}
