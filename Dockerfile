@@ -13,10 +13,13 @@ ARG TARGETOS
 ARG TARGETARCH
 RUN CGO_ENABLED=0 GOOS=${TARGETOS} GOARCH=${TARGETARCH} \
   go build -trimpath -ldflags "-s -w -X github.com/relay/relay/internal/app.version=${VERSION}" -o /out/relay .
+# The audit, verify, repair and prune sort in temporary files.
+RUN mkdir /out/tmp
 
 FROM scratch
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /out/relay /relay
+COPY --from=build --chown=65532:65532 /out/tmp /tmp
 USER 65532:65532
 ENTRYPOINT ["/relay"]
 CMD ["run"]

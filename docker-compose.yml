@@ -23,6 +23,7 @@ x-relay: &relay
     RELAY_STREAM: OUTBOX
     RELAY_SUBJECT: outbox.{topic}
   read_only: true
+  tmpfs: ["/tmp:mode=1777"] # the audit sorts in temporary files
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
 

@@ -96,6 +96,9 @@ spec:
             - name: nats
               mountPath: /etc/relay
               readOnly: true
+            # A comparison sorts here: up to 250 bytes for each row of the outbox.
+            - name: tmp
+              mountPath: /tmp
       volumes:
         - name: nats
           secret:
@@ -103,6 +106,8 @@ spec:
             defaultMode: 0440
             items:
               - {key: nats.creds, path: nats.creds}
+        - name: tmp
+          emptyDir: {}
 ---
 # A drain of a node evicts one relay at a time. Relays that wait for NATS are not ready, and do not hold up the drain: a relay
 # keeps nothing that could be lost.

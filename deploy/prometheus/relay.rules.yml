@@ -191,6 +191,22 @@ groups:
           description: Remove the flag when it has done its work, and tell the consumers what they will not see.
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#poison
 
+      - alert: RelayEventsMissing
+        expr: max by (job) (relay_missing_events) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} events are in the outbox and not in the stream ({{ $labels.job }})"
+          description: Retention keeps their rows. relay verify names them, and relay repair sends them.
+          runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#events-missing
+
+      - alert: RelayEventsUnknown
+        expr: max by (job) (relay_unknown_events) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "There is no evidence that {{ $value }} events were stored ({{ $labels.job }})"
+          description: Retention keeps their rows. relay verify names them, and says how to send them or give them up.
+          runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#events-missing
+
       - alert: RelayEventsParked
         expr: max by (job) (relay_parked_events) > 0
         labels: {severity: warning}
