@@ -6,7 +6,6 @@ package mutant
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -56,7 +55,12 @@ func parse(name, text string) (Mutant, error) {
 
 // Read returns all mutants of a repository, or those with the given names. An unknown name is an error.
 func Read(root string, names ...string) ([]Mutant, error) {
-	paths, err := filepath.Glob(filepath.Join(root, Folder, "*.txt"))
+	return ReadDir(filepath.Join(root, Folder), names...)
+}
+
+// ReadDir is like Read, for the mutants in dir.
+func ReadDir(dir string, names ...string) ([]Mutant, error) {
+	paths, err := filepath.Glob(filepath.Join(dir, "*.txt"))
 	if err != nil {
 		return nil, err
 	}
@@ -73,7 +77,7 @@ func Read(root string, names ...string) ([]Mutant, error) {
 		all = append(all, m)
 	}
 	if len(all) == 0 {
-		return nil, errors.New("no mutants: run this inside the repository")
+		return nil, fmt.Errorf("no mutants in %s: run this inside the repository", dir)
 	}
 	if len(names) == 0 {
 		return all, nil
@@ -82,7 +86,7 @@ func Read(root string, names ...string) ([]Mutant, error) {
 	for _, name := range names {
 		i := slices.IndexFunc(all, func(m Mutant) bool { return m.Name == name })
 		if i < 0 {
-			return nil, fmt.Errorf("mutant %q: not found in %s", name, Folder)
+			return nil, fmt.Errorf("mutant %q: not found in %s", name, dir)
 		}
 		chosen = append(chosen, all[i])
 	}
