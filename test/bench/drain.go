@@ -117,7 +117,7 @@ type drained struct {
 // CPU and allocations are measured from the first tenth of the backlog to its end, so that the
 // cost of the start is left out.
 func (w *world) drain(ctx context.Context) (d drained, err error) {
-	var env []string
+	env := w.cfg.env
 	if w.cfg.profile != "" {
 		env = append(env, profileEnv+"="+w.cfg.profile)
 	}

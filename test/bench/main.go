@@ -12,6 +12,7 @@
 //     go run ./test/bench            everything
 //     go run ./test/bench --quick    without the growth part, in less than a minute
 //     go run ./test/bench --repair   relay verify and relay repair
+//     go run ./test/bench --evidence the audit, and comparisons of a large table
 //
 // The speed of a machine drifts: compare the ratios inside one run. docs/performance.md has the
 // figures of a run, and the goals.
@@ -101,9 +102,11 @@ type config struct {
 	growth  bool
 	outage  time.Duration // of the broker, in the growth part
 
-	pg, nats string // URLs of the user's own servers; "": temporary ones
-	relay    string // the program to measure; "": this one
-	profile  string // file for the CPU profile of the draining relay
+	pg, nats string   // URLs of the user's own servers; "": temporary ones
+	relay    string   // the program to measure; "": this one
+	profile  string   // file for the CPU profile of the draining relay
+	env      []string // of a draining relay
+	turns    int      // of each compared set-up; 0: three
 	progress io.Writer
 }
 
@@ -119,8 +122,8 @@ func (c config) validate() error {
 
 func command(out io.Writer) *cli.App {
 	cfg := config{progress: os.Stderr}
-	var quick, repair, asJSON, markdown bool
-	var svg string
+	var quick, repair, evidence, asJSON, markdown bool
+	var svg, against string
 	return &cli.App{
 		Name: "bench", HelpName: "go run ./test/bench", HideHelpCommand: true,
 		Usage: "measure the speed and the cost of a relay on this machine",
@@ -150,6 +153,9 @@ func command(out io.Writer) *cli.App {
 			&cli.StringFlag{Name: "relay", Usage: "`program` to measure, instead of the relay in this one", Destination: &cfg.relay},
 			&cli.StringFlag{Name: "profile", Usage: "write a CPU profile of the draining relay to `file`", Destination: &cfg.profile},
 			&cli.BoolFlag{Name: "repair", Usage: "only compare a table with its stream, and repair the stream", Destination: &repair},
+			&cli.BoolFlag{Name: "evidence", Usage: "only measure the audit, verify, repair and prune with --events rows", Destination: &evidence},
+			&cli.StringFlag{Name: "against", Usage: "only compare backlog throughput with `program`, and without the audit", Destination: &against},
+			&cli.IntFlag{Name: "turns", Value: 3, Usage: "`number` of backlogs for each compared set-up", Destination: &cfg.turns},
 			&cli.BoolFlag{Name: "json", Usage: "print one JSON object", Destination: &asJSON},
 			&cli.BoolFlag{Name: "markdown", Usage: "print the tables of docs/performance.md", Destination: &markdown},
 			&cli.StringFlag{Name: "svg", Usage: "write a chart to `file`", Destination: &svg},
@@ -164,6 +170,18 @@ func command(out io.Writer) *cli.App {
 			}
 			if err := cfg.validate(); err != nil {
 				return err
+			}
+			if evidence || against != "" {
+				s, err := startServers(c.Context, cfg)
+				if err != nil {
+					return err
+				}
+				if evidence {
+					err = measureEvidence(c.Context, s, cfg, out)
+				} else {
+					err = measurePaired(c.Context, s, cfg, against, out)
+				}
+				return errors.Join(err, s.close(context.WithoutCancel(c.Context)))
 			}
 			if repair {
 				f, err := measureRepair(c.Context, cfg)

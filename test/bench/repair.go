@@ -152,47 +152,54 @@ func (w *world) repairBeside(ctx context.Context, f *repairFigures) error {
 	return err
 }
 
-// balance runs relay verify or relay repair in a process of its own.
-func (w *world) balance(ctx context.Context, command ...string) (seconds, rss figure, sent int, err error) {
+// cost is what one command took.
+type cost struct{ seconds, cpu, rss figure }
+
+// command runs a relay command in a process of its own, and returns its JSON.
+func (w *world) command(ctx context.Context, command ...string) (c cost, answer []byte, err error) {
 	out, err := os.CreateTemp("", "relay-bench-*.json")
 	if err != nil {
-		return 0, 0, 0, err
+		return c, nil, err
 	}
 	defer func() { _ = errors.Join(out.Close(), os.Remove(out.Name())) }()
-	args := append(append([]string{command[0]}, w.runArgs()[1:]...), "--json")
 	began := time.Now()
 	p, err := sandbox.StartProcess(ctx, sandbox.ProcessConfig{
-		Path: w.cfg.relay, Args: append(args, command[1:]...), Env: []string{childEnv + "=" + childRelay}, Stdout: out,
+		Path: w.cfg.relay, Args: append(append(w.runArgs()[1:], "--json"), command...), Env: []string{childEnv + "=" + childRelay}, Stdout: out,
 	})
 	if err != nil {
-		return 0, 0, 0, err
+		return c, nil, err
 	}
 	defer func() { _ = p.Close() }()
 	for p.Running() {
 		if usage, err := p.Usage(); err == nil {
-			rss = max(rss, figure(usage.PeakRSSBytes)/(1<<20))
+			c.rss, c.cpu = max(c.rss, figure(usage.PeakRSSBytes)/(1<<20)), max(c.cpu, figure(usage.CPU.Seconds()))
 		}
 		if err := pause(ctx, 20*time.Millisecond); err != nil {
-			return 0, 0, 0, err
+			return c, nil, err
 		}
 	}
-	seconds = figure(time.Since(began).Seconds())
+	c.seconds = figure(time.Since(began).Seconds())
+	if answer, err = os.ReadFile(out.Name()); err == nil && !json.Valid(answer) {
+		err = fmt.Errorf("relay %s: %s%s", command[0], answer, p.Tail())
+	}
+	return c, answer, err
+}
+
+// balance runs a command after which no event may be missing.
+func (w *world) balance(ctx context.Context, command ...string) (seconds, rss figure, sent int, err error) {
 	var answer struct {
 		Sent    int
 		Balance struct{ Missing int }
 		Missing int
 	}
-	text, err := os.ReadFile(out.Name())
+	c, text, err := w.command(ctx, command...)
 	if err == nil {
 		err = json.Unmarshal(text, &answer)
 	}
 	if err == nil && answer.Missing+answer.Balance.Missing > 0 {
-		err = errors.New("events are still missing")
+		err = fmt.Errorf("relay %s: events are still missing: %s", command[0], text)
 	}
-	if err != nil {
-		err = fmt.Errorf("relay %s: %w: %s%s", command[0], err, text, p.Tail())
-	}
-	return seconds, rss, answer.Sent, err
+	return c.seconds, c.rss, answer.Sent, err
 }
 
 // slowest returns the longest time from the commit of an ordinary event to the stream.

@@ -8,11 +8,11 @@ import (
 )
 
 // inTurns drains backlogs in n worlds, which prepare makes different. The speed of a machine drifts, so the worlds take
-// turns: each drains once, then each drains again. For each world, the median of three drains counts.
+// turns: each drains once, then each drains again. For each world, the median of its drains counts.
 func inTurns(
 	ctx context.Context, s *servers, cfg config, n int, prepare func(w *world, i int) error,
 ) (middle []drained, err error) {
-	const turns = 3
+	turns := cmp.Or(cfg.turns, 3)
 	worlds, drains := make([]*world, n), make([][]drained, n)
 	defer func() {
 		for _, w := range worlds {
