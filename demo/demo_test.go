@@ -79,6 +79,7 @@ func TestDemoCrash(t *testing.T) {
 // The demo passes only if the command that relay prints has mended the damage.
 func TestDemoDisaster(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for i, s := range disasters() {
 		t.Run(s.name, func(t *testing.T) {
 			if i > 0 {
@@ -104,6 +105,7 @@ func TestDemoDisaster(t *testing.T) {
 // What --keep prints must be what a person can use; an interrupt then ends it in good order.
 func TestDemoKeep(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
 	stdout := &watched{text: "go run . run", seen: interrupt}
@@ -120,6 +122,7 @@ func TestDemoKeep(t *testing.T) {
 
 func TestDemoInterrupted(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
 	stdout := &watched{text: "relay 1 holds the slot", seen: interrupt}

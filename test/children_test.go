@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
 
@@ -34,6 +35,9 @@ func TestChildrenAreDelivered(t *testing.T) {
 	}
 	w.WaitConfirmed()
 	w.MustDo("status", subject)
+	w.Exec(`UPDATE outbox SET created_at = created_at - interval '2 hours'`)
+	w.MustDo("outbox", "prune", "--older-than=1h", subject)
+	expectKept(t, w, eventIDs(1, 2)...)
 	stopped(t, relay)
 }
 
@@ -68,6 +72,7 @@ func TestUnpublishedChildStopsRelay(t *testing.T) {
 // No relay has seen the child while it was unpublished. status fails all the same, until a repair.
 func TestChildPublishedLateIsAGap(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	w.Exec(`CREATE TABLE chunk () INHERITS (outbox)`)
 	insertInto(w, "chunk", 2)
@@ -91,6 +96,7 @@ func TestChildPublishedLateIsAGap(t *testing.T) {
 // Rows that were written while publish_via_partition_root was off arrive under the name of their partition.
 func TestRowsUnderPartitionNameAreDelivered(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms, DDL: []string{
 		`CREATE TABLE outbox (id uuid, topic text, payload jsonb) PARTITION BY LIST (topic)`,
 		`CREATE TABLE rest PARTITION OF outbox DEFAULT`,

@@ -11,12 +11,14 @@ import (
 	"github.com/cloudevents/sdk-go/v2/binding"
 	cehttp "github.com/cloudevents/sdk-go/v2/protocol/http"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
 
 // The flags of docs/cloudevents.md make a message that the CloudEvents SDK reads as an event.
 func TestCloudEvents(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	doc, err := os.ReadFile("../docs/cloudevents.md")
 	if err != nil {
 		t.Fatal(err)

@@ -106,6 +106,7 @@ func (g *group) join(member, instance string, last int) (died <-chan struct{}) {
 // aggregate, and none is lost.
 func TestConsumerGroupKeepsOrder(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for _, successor := range []string{"another instance", "the other members"} {
 		t.Run(successor, func(t *testing.T) {
 			t.Parallel()

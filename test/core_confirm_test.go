@@ -109,6 +109,7 @@ func TestKeepaliveDoesNotConfirmUnackedEvent(t *testing.T) {
 // after a restart.
 func TestConfirmedTransactionIsNotSentAgain(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	write := neighbours(w)
 	watch := w.Watch()
@@ -151,6 +152,7 @@ func TestConfirmedTransactionIsNotSentAgain(t *testing.T) {
 // are always one value (I2).
 func TestConfirmedLSNAdvancesWhileCatchingUp(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	const events = 1500
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	insertPaced(t, w.Conn, 1, events, 0)

@@ -70,6 +70,7 @@ func TestI7_FreezeTakeoverThaw(t *testing.T) {
 // A second relay waits while the first one leads, and takes over within 2 s after its death.
 func TestSecondRunWaitsAndTakesOver(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()

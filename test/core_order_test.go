@@ -22,6 +22,7 @@ import (
 // same.
 func TestRowInsertedEarlyAndCommittedLate(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()
@@ -154,6 +155,7 @@ func takeOldest(t *testing.T, stream jetstream.Stream) (harness.Message, bool) {
 // All rows of one COPY or INSERT share an LSN. A relay that resumes between two such rows leaves none out.
 func TestResumeBetweenRowsWithTheSameLSN(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: func(c *jetstream.StreamConfig) { c.MaxMsgs = 200; window100ms(c) }})
 	watch := w.Watch()
 	defer watch.Stop()

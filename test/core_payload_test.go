@@ -56,6 +56,7 @@ func TestJSONPayloadIsUnchanged(t *testing.T) {
 // A bytea payload reaches the stream byte for byte, whatever bytea_output is set to.
 func TestByteaPayloadIsUnchanged(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	random := make([]byte, 100_000)
 	for i := range random {
 		random[i] = byte(rand.Uint32())
@@ -90,6 +91,7 @@ func TestByteaPayloadIsUnchanged(t *testing.T) {
 // A session that is idle for several session timeouts stays open, logs no warning, and delivers the next event at once.
 func TestIdleSessionStaysOpen(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()

@@ -55,6 +55,7 @@ func pace(t *testing.T, w *harness.World, first int) (halt func() int) {
 // Relay is stopped repeatedly while events are written. Each stop takes at most 5 s, and no event is lost or doubled.
 func TestStopsUnderLoadLoseNothing(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()
@@ -86,6 +87,7 @@ func TestStopsUnderLoadLoseNothing(t *testing.T) {
 // signal ends relay at once.
 func TestStopWhileNATSIsFrozen(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()
@@ -139,6 +141,7 @@ func TestStopWhileNATSIsFrozen(t *testing.T) {
 // A relay that knows of no broker does not wait for one when it is asked to stop: the next relay may start.
 func TestStopWithoutBroker(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	relay := w.Start("--drain-timeout=1h")
 	leads(t, relay)
@@ -165,6 +168,7 @@ func TestStopWithoutBroker(t *testing.T) {
 // After a restart relay continues at the slot's LSN, not at the server's current one.
 func TestRestartContinuesAtTheSlotsLSN(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()
@@ -202,6 +206,7 @@ func starts(t *testing.T, w *harness.World, n int) {
 // The slot survives SIGTERM, SIGINT and SIGKILL, and the next relay delivers what was committed in between.
 func TestSlotSurvivesEveryKindOfExit(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/test/harness"
 )
@@ -13,6 +14,7 @@ import (
 // A position names one event, not its transaction, and never makes relay skip an event that it can store.
 func TestSkipEventByPosition(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{DDL: []string{`CREATE TABLE outbox (id text, topic text, payload text)`}})
 	w.Exec(`INSERT INTO outbox VALUES ('0', 'good', ''), ('1', 'a b', ''), ('2', 'good', ''), ('3', 'a b', ''), ('4', 'good', '')`)
 	exits(t, w.Start(), 4)
@@ -27,6 +29,7 @@ func TestSkipEventByPosition(t *testing.T) {
 
 func TestResendSQL(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	const columns = `id uuid, topic text, payload jsonb`
 	for name, ddl := range map[string][]string{
 		"default": nil,
@@ -66,6 +69,7 @@ func TestResendSQL(t *testing.T) {
 // that the stream lacks.
 func TestPruneOnSlotOfFirstRelease(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	// Events 1 to earlier predate the slot, and the others up to 6 are delivered.
 	world := func(t *testing.T, earlier int) *harness.World {
 		t.Helper()

@@ -13,6 +13,7 @@ import (
 // The broker comes back with an older copy of its store: what it had acked since then is gone, and PostgreSQL was told of it.
 func TestDisasterBrokerRestored(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	f := startForgetful(t)
 	d := startDisaster(t, f.w)
 	defer d.stop()
@@ -33,6 +34,7 @@ func TestDisasterBrokerRestored(t *testing.T) {
 // passed, and takes no answer for an ack.
 func TestDisasterPurgeRemembered(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for _, name := range variants("in batches", "one by one") {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

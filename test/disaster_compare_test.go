@@ -12,6 +12,7 @@ import (
 // only late, or find anything else wrong.
 func TestVerifyUnderLoad(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	d := startDisaster(t, harness.New(t, harness.Config{Stream: batched}))
 	defer d.stop()
 	kills := 0

@@ -92,6 +92,7 @@ func TestRepairKilledBesideNoSlot(t *testing.T) {
 // The same beside a relay that runs, with streams of both kinds.
 func TestRepairKilledBesideTheRelay(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for _, batches := range variants("in batches", "one by one") {
 		t.Run(batches, func(t *testing.T) {
 			t.Parallel()
@@ -117,6 +118,7 @@ func TestRepairKilledBesideTheRelay(t *testing.T) {
 // Two people repair at once: one of them is refused, and nothing is sent twice.
 func TestRepairTwiceAtOnce(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for _, slot := range variants("without the slot", "with the slot") {
 		t.Run(slot, func(t *testing.T) {
 			t.Parallel()
@@ -148,6 +150,7 @@ func TestRepairTwiceAtOnce(t *testing.T) {
 // what to do.
 func TestRepairKilledWhileItWaits(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: batched})
 	w.Exec(`SELECT pg_drop_replication_slot($1)`, w.Slot)
 	insert(w, 1, 10)

@@ -40,6 +40,7 @@ func TestDisasterSlotLost(t *testing.T) {
 // A standby is promoted that lacks the last transactions. Without a copy of the slot a repair is needed, with one it is not.
 func TestDisasterFailover(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for _, major := range sandbox.Majors(t) {
 		for _, flags := range [][]string{nil, {"--failover"}} {
 			if flags != nil && major < 17 {
@@ -122,6 +123,7 @@ func (r *restorable) change(w *harness.World, do func(context.Context) error) {
 // has the slot, the relay copes by itself. A base backup has none, and needs a repair. A comparison tells of the lost events.
 func TestDisasterRestore(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for _, copied := range variants("data folder", "base backup") {
 		t.Run(copied, func(t *testing.T) {
 			t.Parallel()
@@ -199,6 +201,7 @@ func TestDisasterRestoreWithNumbers(t *testing.T) {
 // The database has another encoding than the messages. A repair sends an event as the relay did.
 func TestRepairFromLatin1(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Postgres: ownPostgres(t, nil), Stream: window100ms, NoSlot: true})
 	w.Exec(`CREATE DATABASE latin ENCODING 'LATIN1' LC_COLLATE 'C' LC_CTYPE 'C' TEMPLATE template0`)
 	login, err := url.Parse(w.Database)

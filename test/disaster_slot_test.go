@@ -47,6 +47,7 @@ func (d *disaster) purge() {
 // Disasters on one server that keeps the times of commits, each in a database of its own.
 func TestDisaster(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	pg := ownPostgres(t, map[string]string{"track_commit_timestamp": "on"})
 	for name, harm := range map[string]func(*disaster){
 		"slot dropped":        (*disaster).dropSlot,
@@ -104,7 +105,6 @@ func TestDisaster(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			sandbox.LongExcept(t, "slot dropped", "publication dropped", "stream made again")
 			t.Parallel()
 			d := startDisaster(t, harness.New(t, harness.Config{Postgres: pg, Stream: batched}))
 			defer d.stop()
@@ -145,6 +145,7 @@ func TestDisasterNothingLeft(t *testing.T) {
 // prints the command that sends the missing ones. Whoever makes a slot by hand all the same loses none either.
 func TestDisasterNothingLeftInPostgres(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for _, name := range variants("as printed", "by hand") {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -180,6 +181,7 @@ func TestDisasterNothingLeftInPostgres(t *testing.T) {
 // Whoever starts a relay with its set-up, as a container does, makes no new slot in silence.
 func TestSetupRefusesAGap(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	d := startDisaster(t, harness.New(t, harness.Config{}))
 	defer d.stop()
 	d.WaitCount(100)

@@ -14,6 +14,7 @@ import (
 // What a stream forgets by its own limits, or because somebody purges it, is no loss by the broker: also if the broker dies then.
 func TestForgottenByDesign(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	purge := func(t *testing.T, w *harness.World) {
 		t.Helper()
 		if err := w.Stream().Purge(t.Context()); err != nil {
@@ -32,7 +33,6 @@ func TestForgottenByDesign(t *testing.T) {
 		"purge":     {func(*jetstream.StreamConfig) {}, purge, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			sandbox.LongExcept(t, "max_age")
 			t.Parallel()
 			server, err := sandbox.StartNATSProcess(t.Context(), sandbox.NATSConfig{StoreDir: t.TempDir()})
 			if err != nil {
@@ -68,6 +68,7 @@ func TestForgottenByDesign(t *testing.T) {
 // The broker comes back with an older state, and what it lacks had expired: nothing is lost.
 func TestBrokerForgetsWhatHadExpired(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	f := startForgetful(t)
 	w := f.w
 	reconfigure(t, w, func(c *jetstream.StreamConfig) { c.MaxAge = time.Second })

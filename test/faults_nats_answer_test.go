@@ -65,6 +65,7 @@ func known(t *testing.T, r *harness.Relay) (events int) {
 // of each by sending it. That is progress, no fault: nothing is paused, and the log has one line for all of them.
 func TestKnownEventsAreNoFault(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: func(c *jetstream.StreamConfig) {
 		c.Retention, c.Duplicates = jetstream.WorkQueuePolicy, time.Hour
 	}})
@@ -134,6 +135,7 @@ func answers(t *testing.T, w *harness.World, subject, text string) (halt func())
 // Only an ack of relay's own stream confirms an event. After any other answer relay tries again.
 func TestWrongAnswersConfirmNothing(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for name, c := range map[string]struct{ text, code, says string }{
 		"duplicate in process": {`{"error":{"code":409,"err_code":10158,"description":"duplicate message id is in process"},"stream":"STREAM","seq":0}`, "refused", "10158"},
 		"not JetStream":        {`hello`, "answer", "something answered"},
@@ -146,7 +148,6 @@ func TestWrongAnswersConfirmNothing(t *testing.T) {
 		"no sequence":          {`{"stream":"STREAM"}`, "sequence", "predicted was 2"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			sandbox.LongExcept(t, "not JetStream", "another stream", "another sequence")
 			t.Parallel()
 			w := harness.New(t, harness.Config{Stream: window100ms})
 			watch := w.Watch()

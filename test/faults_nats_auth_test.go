@@ -57,6 +57,7 @@ func flagsOf(w *harness.World, password string) []string {
 // never shows the password.
 func TestRelayWaitsWhileNATSRefusesThePassword(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	const right, wrong = "the-right-password", "another-password"
 	for name, atStart := range map[string]bool{"at start": true, "later": false} {
 		t.Run(name, func(t *testing.T) {
@@ -104,6 +105,7 @@ func TestRelayWaitsWhileNATSRefusesThePassword(t *testing.T) {
 // NATS gets another password while a relay runs. The relay reads its password file again, and continues without a restart.
 func TestNATSPasswordFileChanges(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	const first, second = "the-first-password", "the-second-password"
 	file := filepath.Join(t.TempDir(), "password")
 	write := func(password string) {
@@ -132,6 +134,7 @@ func TestNATSPasswordFileChanges(t *testing.T) {
 // The NATS user lacks a permission that publishing needs. Relay names the permission and waits for it.
 func TestRelayWaitsForMissingNATSPermission(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for name, c := range map[string]struct {
 		denied *server.Permissions
 		says   string
@@ -147,7 +150,6 @@ func TestRelayWaitsForMissingNATSPermission(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			sandbox.LongExcept(t, "read the stream back")
 			t.Parallel()
 			s, w := startSignIn(t, &server.User{Username: "relay", Password: "pw", Permissions: c.denied})
 			watch := w.Watch()

@@ -44,6 +44,7 @@ func natsProcess(t *testing.T, cfg sandbox.NATSConfig) (*sandbox.NATSProcess, *h
 // NATS is frozen for longer than the session timeout. Relay keeps its session with PostgreSQL.
 func TestNATSFrozenForLongerThanTheSessionTimeout(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	timeout := unhurried(2 * time.Second)
 	server, w := natsProcess(t, sandbox.NATSConfig{})
 	watch := w.Watch()

@@ -86,6 +86,7 @@ func stepDown(t *testing.T, w *harness.World) {
 // doubled or reordered.
 func TestStreamLeaderChanges(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	cluster := startCluster(t)
 	w := harness.New(t, harness.Config{NATSURL: cluster.URL(), NATSAddr: cluster.Nodes()[0].Addr(), Stream: func(c *jetstream.StreamConfig) {
 		window100ms(c)

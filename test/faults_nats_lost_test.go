@@ -106,6 +106,7 @@ func expectLoss(t *testing.T, r *harness.Relay, first, last int) {
 // loudly, with their sequences. It goes on with what comes.
 func TestBrokerLosesWhatIsConfirmed(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	f := startForgetful(t)
 	w := f.w
 	relay := w.Start(sessionTimeout(3*time.Second), "--ack-timeout=1s")
@@ -158,6 +159,7 @@ func TestBrokerLosesWhatIsNotConfirmed(t *testing.T) {
 // each event once, and only then confirmed.
 func TestBrokerLosesLessThanTheConfirmDelay(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	f := startForgetful(t)
 	w := f.w
 	watch := w.Watch()
@@ -186,6 +188,7 @@ func TestBrokerLosesLessThanTheConfirmDelay(t *testing.T) {
 // A restart with nothing that was stored before is no cause to say anything.
 func TestPurgeOfWhatIsNotConfirmed(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	const line = "the stream does not reach back to the slot's confirmed LSN"
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	first := w.Start("--confirm-delay=1h")

@@ -16,6 +16,7 @@ import (
 // answer to the message. Relay waits for the permission.
 func TestRelayWaitsForPermissionOnSubject(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	const user, password = "relay", "pw-of-the-user"
 	var options *server.Options
 	deny := func(o *server.Options, subjects ...string) *server.Options {
@@ -65,6 +66,7 @@ func TestRelayWaitsForPermissionOnSubject(t *testing.T) {
 // A stream with no_ack never acks a message. Relay counts no event as stored, and waits until the setting is changed.
 func TestRelayWaitsWhileStreamSendsNoAcks(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: func(c *jetstream.StreamConfig) {
 		window100ms(c)
 		c.NoAck = true

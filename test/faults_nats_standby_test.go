@@ -25,6 +25,7 @@ import (
 // the next good one, which takes it as fast as ever.
 func TestStandbyThatCouldNotPublish(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for name, c := range map[string]struct {
 		flags  []string
 		reason string
@@ -36,7 +37,6 @@ func TestStandbyThatCouldNotPublish(t *testing.T) {
 		"other subjects": {[]string{"--subject=elsewhere.{topic}"}, "the relay's subjects are elsewhere.>"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			sandbox.LongExcept(t, "no broker", "no right")
 			t.Parallel()
 			reader := &server.User{Username: "reader", Password: "pw", Permissions: &server.Permissions{
 				Publish: &server.SubjectPermission{Allow: []string{"$JS.API.>", "$SYS.REQ.USER.INFO"}},
@@ -110,6 +110,7 @@ func TestBrokerComesBackToStandbys(t *testing.T) {
 // While no relay finds a broker, an outbox without events does not hold back the WAL of other tables. An event stops that.
 func TestIdleOutboxWithoutBroker(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	template, err := outbox.ParseTemplate(w.Subject("{topic}"))
 	if err != nil {

@@ -53,6 +53,7 @@ func TestRelayWaitsForMissingStream(t *testing.T) {
 // what was not confirmed.
 func TestStreamDeletedAndCreatedAgain(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for name, c := range map[string]struct {
 		damage       func(*testing.T, *harness.World)
 		says, reason string
@@ -64,7 +65,6 @@ func TestStreamDeletedAndCreatedAgain(t *testing.T) {
 		}, "is sealed", "stream_sealed"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			sandbox.LongExcept(t, "deleted")
 			t.Parallel()
 			w := harness.New(t, harness.Config{Stream: window100ms})
 			watch := w.Watch()

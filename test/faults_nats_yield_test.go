@@ -29,12 +29,12 @@ func refuse(t *testing.T, p *sandbox.Proxy, on bool) {
 // line.
 func TestPausesGrowWhenNATSClosesEachConnection(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for name, hello := range map[string]string{
 		"at once":     "",
 		"after hello": "INFO {\"server_id\":\"x\",\"version\":\"2.15.3\",\"headers\":true,\"max_payload\":1048576}\r\n",
 	} {
 		t.Run(name, func(t *testing.T) {
-			sandbox.LongExcept(t, "after hello")
 			t.Parallel()
 			w := harness.New(t, harness.Config{Stream: window100ms})
 			watch := w.Watch()
@@ -147,6 +147,7 @@ func TestNATSFrozenWithFullBuffers(t *testing.T) {
 // Only the leader cannot reach NATS. The leader gives the slot to a standby that can, and becomes a standby itself.
 func TestLeaderWithoutNATSYieldsToStandby(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()
@@ -185,6 +186,7 @@ func TestLeaderWithoutNATSYieldsToStandby(t *testing.T) {
 // A relay without NATS gives up its slot, and no standby takes it. The relay takes the slot again once NATS is back.
 func TestLoneRelayTakesItsSlotBack(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()

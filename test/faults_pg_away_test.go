@@ -55,12 +55,13 @@ func (d *doorman) visits() []time.Time {
 // PostgreSQL closes each connection at once. The pauses between relay's attempts grow up to a limit.
 func TestPausesGrowWhenPostgresClosesEachConnection(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	const tries = 8 // 0.1 s, 0.2 s, ... 3.2 s, 5 s: the cap is reached
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	d := startDoorman(t)
 	relay := w.Start("--database-url=postgres://someone:secret@"+d.listener.Addr().String()+"/shop?sslmode=disable", "--log-level=info")
-	sandbox.WaitFor(t, harness.Limit, "the relay has tried often enough", func() (bool, error) { return len(d.visits()) >= tries, nil })
-	visits := d.visits()
+	sandbox.WaitFor(t, harness.Limit, "the relay has tried often enough", func() (bool, error) { return len(d.visits()) > tries, nil })
+	visits := d.visits()[1:] // the first asks for the stored set-up
 	for i, want := range []time.Duration{100, 200, 400, 800, 1600, 3200, 5000} {
 		want *= time.Millisecond
 		if gap := visits[i+1].Sub(visits[i]); gap < want*3/4 || gap > sandbox.Stretch(want*5/4+time.Second) {
@@ -82,6 +83,7 @@ func TestPausesGrowWhenPostgresClosesEachConnection(t *testing.T) {
 // grow.
 func TestPausesGrowWhenSessionsEndAtOnce(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	relay := w.Start()
 	insert(w, 1, 1)

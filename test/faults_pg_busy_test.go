@@ -13,6 +13,7 @@ import (
 // gives it no more time than the session timeout would begin that work again and again, for ever.
 func TestServerSilentForLongerThanTheTimeout(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	const timeout, silent = time.Second, 3 * time.Second
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()

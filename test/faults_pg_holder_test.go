@@ -35,6 +35,7 @@ func vanish(p *sandbox.Proxy) {
 // opens a new one.
 func TestHalfOpenConnectionIsReplaced(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	timeout := unhurried(2 * time.Second)
 	for _, busy := range []bool{false, true} {
 		w := harness.New(t, harness.Config{Stream: window100ms})
@@ -77,6 +78,7 @@ func TestHalfOpenConnectionIsReplaced(t *testing.T) {
 // Another program holds the slot. Relay waits, and takes the slot as soon as it is free.
 func TestRelayWaitsForSlotHeldByAnotherProgram(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()
@@ -139,6 +141,7 @@ func hold(t *testing.T, w *harness.World) *pgconn.PgConn {
 // A frozen relay holds the slot until its session timeout has passed. Then a new relay takes over.
 func TestNewRelayReplacesFrozenRelay(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	timeout := unhurried(3 * time.Second)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	old := w.Start("--session-timeout=" + timeout.String())

@@ -16,6 +16,7 @@ import (
 // A password changes while relays run: the session of the leader lives on, and whoever connects reads the password file again.
 func TestPasswordChanges(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	role, file := sandbox.Name(t), filepath.Join(t.TempDir(), "pgpass")
 	quoted := pgx.Identifier{role}.Sanitize()

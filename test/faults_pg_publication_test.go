@@ -62,6 +62,7 @@ func (u unpublished) unpublish(t *testing.T, w *harness.World) {
 // way out.
 func TestUnpublishedTableStopsRelayAtStart(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for _, way := range sandbox.Scale(unpublishedWays()[:1], unpublishedWays()) {
 		w := harness.New(t, harness.Config{Stream: window100ms})
 		insert(w, 1, 2)
@@ -163,6 +164,7 @@ func TestUnpublishedTableStopsRunningRelay(t *testing.T) {
 // Relay checks the catalogue every 5 s while publishing is paused, too.
 func TestUnpublishedTableStopsPausedRelay(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	relay := w.Start("--ack-timeout=1s", "--drain-timeout=1s")
 	insert(w, 1, 2)

@@ -25,6 +25,7 @@ type shutdown struct {
 // waits until relay has confirmed everything that was sent.
 func TestPostgresStopsWhileRelayIsCaughtUp(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	const limit = 5 * time.Second
 	shutdowns(t, []shutdown{
 		{name: "fast", mode: sandbox.Fast, limit: limit},

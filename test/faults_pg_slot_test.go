@@ -27,6 +27,7 @@ func loseSlot(t *testing.T, w *harness.World) {
 // out.
 func TestLostSlotStopsRelayAtStart(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	pg := ownPostgres(t, map[string]string{"max_slot_wal_keep_size": "32MB"})
 	w := harness.New(t, harness.Config{Postgres: pg, Stream: window100ms})
 	relay := w.Start()
@@ -158,6 +159,7 @@ func TestSlotUnfit(t *testing.T) {
 // status does until somebody has looked.
 func TestSlotMadeAgainByOthers(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	first := w.Start()
 	insert(w, 1, 1)

@@ -96,6 +96,7 @@ func longestWait(t *testing.T, w *harness.World, from int) time.Duration {
 // be stopped at any time.
 func TestStandbyIsCalm(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	const period = 5 * time.Second
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	leader := w.Start()

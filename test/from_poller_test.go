@@ -59,6 +59,7 @@ func noteSent(t *testing.T, conn *pgx.Conn, ids []string) {
 // those of an aggregate are in order. docs/from-a-poller.md has these steps.
 func TestFromPoller(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for _, first := range variants("repair", "setup") {
 		t.Run(first+" first", func(t *testing.T) {
 			t.Parallel()

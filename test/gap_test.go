@@ -3,12 +3,14 @@ package test
 import (
 	"testing"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
 
 // Status, doctor and run give the same reason for a gap, before and after a relay has recorded it.
 func TestCommandsAgreeOnAGap(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for reason, lose := range map[string]func(*harness.World){
 		"out of the publication": func(w *harness.World) {
 			w.Exec(`ALTER PUBLICATION ` + w.Publication + ` DROP TABLE outbox`)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
 
@@ -85,7 +86,6 @@ func TestTwoTables(t *testing.T) {
 	for _, schema := range schemas {
 		w.Exec(`UPDATE ` + schema + `.outbox SET created_at = created_at - interval '1 day' WHERE id < '` + eventID(51) + `'`)
 	}
-	waitOlder(t, w)
 	says(t, "prune", w.MustDo("outbox", "prune", "--older-than=1h", subject), "50 rows")
 	write(w, "orders", all+1)
 	w.WaitCount(all + 1)
@@ -99,6 +99,7 @@ func TestTwoTables(t *testing.T) {
 // A table that comes later is named until relay slot create has added it. Other tables of the name are nobody's business.
 func TestLateTable(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := tenants(t, []string{"orders"}, "*.outbox")
 	relay := w.Start()
 	write(w, "orders", 1)
@@ -112,7 +113,7 @@ func TestLateTable(t *testing.T) {
 	if strings.Contains(out, "legacy") {
 		t.Errorf("status names a table that is no outbox:\n%s", out)
 	}
-	w.MustDo("verify")
+	sceneOf(t, w).expect(3, reply{"missing": 0}, "verify")
 
 	says(t, "slot create", w.MustDo("slot", "create"), "table late.outbox joins", "1 row was committed before that")
 	if out := w.MustDo("slot", "create"); strings.Contains(out, "joins") {
@@ -128,11 +129,10 @@ func TestLateTable(t *testing.T) {
 	}
 	w.Exec(`UPDATE late.outbox SET created_at = created_at - interval '1 day'`)
 	w.WaitConfirmed()
-	says(t, "prune", w.MustDo("outbox", "prune", "--older-than=1h"), "0 rows", "may be older than slot")
+	says(t, "prune", w.MustDo("outbox", "prune", "--older-than=1h"), "4 rows", "from before relay served")
 	w.MustDo("repair", "--yes", "--where=true")
 	w.ExpectIDs(slices.Concat(eventIDs(1, 1), eventIDs(3, 10), eventIDs(2, 2)))
-	waitOlder(t, w)
-	says(t, "prune", w.MustDo("outbox", "prune", "--older-than=1h"), "5 rows")
+	says(t, "prune", w.MustDo("outbox", "prune", "--older-than=1h"), "1 row older")
 	stopped(t, relay)
 }
 
@@ -176,6 +176,7 @@ func TestNumberedTables(t *testing.T) {
 // A table that is dropped keeps no other waiting. A renamed one does: its rows still come, and would be passed over.
 func TestTableGone(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for i, gone := range []string{`DROP TABLE billing.outbox`, `ALTER TABLE billing.outbox RENAME TO old`} {
 		for _, tables := range [][]string{{"orders.outbox", "billing.outbox"}, {"*.outbox"}} {
 			t.Run(fmt.Sprint(gone, tables), func(t *testing.T) {

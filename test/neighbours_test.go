@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
 
@@ -11,6 +12,7 @@ import (
 // prefers a function whose types fit better to its own, wherever the search path leads; these three fit better than its own.
 func TestNoCommandCallsAStrangersFunction(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{NoSlot: true, Stream: window100ms})
 	w.Exec(`CREATE SEQUENCE public.called`)
 	for _, signature := range []string{
@@ -24,7 +26,6 @@ func TestNoCommandCallsAStrangersFunction(t *testing.T) {
 	w.MustDo("outbox", "create")
 	w.MustDo("slot", "create")
 	insertOld(w, 1, 3, 48)
-	waitOlder(t, w)
 	relay := w.Start("--retention=24h")
 	relay.WaitLog(`msg="old events are deleted" rows=3`)
 	w.MustDo("status")

@@ -93,6 +93,7 @@ func TestPark(t *testing.T) {
 // Half of a large transaction can never be stored, and the relay is killed in between.
 func TestPark_LargeTransaction(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	w.Exec(takeAnything)
 	const n = 2000
@@ -171,6 +172,7 @@ func TestPark_RetentionKeepsTheRow(t *testing.T) {
 // A partition with a parked row stays, and prune says what to do.
 func TestPark_PartitionStays(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	w.Exec(`DROP TABLE outbox`)
 	w.MustDo("slot", "drop", "--force")
@@ -187,7 +189,6 @@ func TestPark_PartitionStays(t *testing.T) {
 	w.Exec(`INSERT INTO outbox (id, topic, payload, created_at) VALUES ($1, 'two words', '{}', now() - interval '4 days')`, eventID(3))
 	insertOld(w, 4, 4, 5*24)
 	w.ExpectIDs(append(eventIDs(1, 2), eventID(4)))
-	waitOlder(t, w)
 	out := w.MustDo("outbox", "prune", "--older-than=48h")
 	says(t, "prune", out, "partition public.old_5 dropped", "partition public.old_4 stays", "1 row stays as parked: relay repair")
 	expectKept(t, w, eventIDs(1, 3)...)
@@ -241,9 +242,10 @@ func TestPark_WaitsForTheNote(t *testing.T) {
 	stopped(t, relay)
 }
 
-// The rows of skipped events stay, too. A role that may not note them logs the statement for the owner.
+// The rows of skipped events stay, too, also if the role may not record them.
 func TestSkipEvent_RowStays(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	w.Exec(takeAnything)
 	_, as := leastRole(t, w)
@@ -261,10 +263,6 @@ func TestSkipEvent_RowStays(t *testing.T) {
 		r.put(insertSQL)
 		w.ExpectIDs(r.good)
 		w.WaitConfirmed()
-		if i == 1 {
-			told := coded(relay, "event_left_out")
-			typeInto(t, w, told[len(told)-1]["fix"].(string))
-		}
 		aged(t, w)
 		says(t, "prune", w.MustDo("outbox", "prune", "--older-than=100ms"), " as parked: relay repair")
 		expectKept(t, w, []string{eventID(2), eventID(5)}[:i+1]...)

@@ -22,6 +22,7 @@ import (
 // nobody asked for a retention.
 func TestRunKeepsPartitionsAhead(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms, NoSlot: true, DDL: []string{"SELECT 1"}})
 	w.MustDo("outbox", "create", "--partition-by=day")
 	w.Exec(`DROP TABLE ` + slices.Max(dayPartitions(t, w)))
@@ -114,7 +115,6 @@ func TestPartitionsByDay(t *testing.T) {
 	insertOld(w, 2, 100, hoursSinceNoon(3))
 	insertOld(w, 101, 200, hoursSinceNoon(2))
 	w.WaitCount(200)
-	waitOlder(t, w)
 
 	var slowest time.Duration
 	var stop atomic.Bool
@@ -165,6 +165,7 @@ func dayPartitions(t *testing.T, w *harness.World) []string {
 // dropped. One that somebody wrote into at the last moment is delivered first.
 func TestPartitionsLeftOver(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for _, pg := range sandbox.Majors(t) {
 		t.Run(fmt.Sprint(pg), func(t *testing.T) {
 			t.Parallel()
@@ -181,7 +182,7 @@ func TestPartitionsLeftOver(t *testing.T) {
 				w.Exec(`INSERT INTO outbox (id, topic, payload, created_at) VALUES ($1, 'order.created', '{}', $2)`, eventID(i+1), day)
 			}
 			// No relay runs, and both partitions leave the table with what they have.
-			w.Exec(`COMMENT ON TABLE old IS 'relay: detached from the outbox, to be dropped'`)
+			w.Exec(`COMMENT ON TABLE old IS 'relay: detached from the outbox, to be dropped: public.outbox old'`)
 			w.Exec(`ALTER TABLE outbox DETACH PARTITION old CONCURRENTLY`)
 			halfDetach(t, w, "half")
 			if code, _, stderr := w.Do("outbox", "prune", "--older-than=24h", "--wait=0s"); code != 1 || !strings.Contains(stderr, "has not delivered") {

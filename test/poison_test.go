@@ -10,6 +10,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/test/harness"
 )
@@ -18,6 +19,7 @@ import (
 // may have learned the subject, or a larger size, while the relay runs.
 func TestPoisonIsJudgedByThePresentStream(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{
 		DDL: textOutbox(), Flags: []string{"--subject={topic}"}, Stream: func(s *jetstream.StreamConfig) { window100ms(s); s.MaxMsgSize = 10_000 },
 	})
@@ -50,6 +52,7 @@ func TestPoisonIsJudgedByThePresentStream(t *testing.T) {
 // as it is printed.
 func TestSkipEvent_WholeTransaction(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms, DDL: []string{`CREATE TABLE outbox (id text, topic text, payload text)`}})
 	hostile := []string{`it's "quoted"`, "two\nlines", "$(touch /tmp/owned) `false` $HOME", "a  b; exit 9", `\`}
 	w.Exec(`INSERT INTO outbox SELECT 'good-1', 'a', ''`)
@@ -108,6 +111,7 @@ func TestSkipEvent_WholeTransaction(t *testing.T) {
 // header, the printed line gets past it, and doctor's statement updates the constraint.
 func TestPoisonHeaderName(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{})
 	w.Exec(takeAnything + `, ADD CONSTRAINT relay_can_store CHECK (NOT jsonb_path_exists(headers,
 		'$.keyvalue() ? (@.key like_regex "^(nats|relay)-" flag "i" || !(@.key like_regex "^[!-9;-~]+$"))'))`)

@@ -11,6 +11,7 @@ import (
 // A NULL or empty payload becomes an empty message. An event without an id or a topic stops relay.
 func TestNullAndEmptyColumns(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms, DDL: []string{`CREATE TABLE outbox (id text, topic text, payload text, headers jsonb)`}})
 	r := &rows{t: t, w: w}
 	const sql = `INSERT INTO outbox (id, topic, payload, headers) VALUES ($1, $2, $3, $4)`
@@ -53,6 +54,7 @@ func TestNullAndEmptyColumns(t *testing.T) {
 // Headers that would control NATS, or that a message cannot carry, stop relay.
 func TestForbiddenHeadersStopRelay(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	w.Exec(takeAnything)
 	r := &rows{t: t, w: w}

@@ -3,6 +3,7 @@ package test
 import (
 	"testing"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
 
@@ -29,6 +30,7 @@ func reshape() (sql []string, events int) {
 // Columns are added, dropped, moved and given another type. Relay reads each row in the shape in which it was written.
 func TestTableShapeChanges(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for _, how := range []string{"while the relay is stopped", "while it runs", "in one transaction"} {
 		w := harness.New(t, harness.Config{Stream: window100ms})
 		watch := w.Watch()
@@ -64,6 +66,7 @@ func TestTableShapeChanges(t *testing.T) {
 // comes before that row.
 func TestRenamedColumnStopsRelay(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()

@@ -23,6 +23,7 @@ func textOutbox() []string {
 // A payload over the limit of the server or of the stream stops relay. The smaller limit counts.
 func TestTooLargePayloadStopsRelay(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	const kb = 1024
 	for _, c := range []struct {
 		name  string
@@ -64,6 +65,7 @@ func TestTooLargePayloadStopsRelay(t *testing.T) {
 // Somebody lowers the size limit of the stream while relay runs. Relay stops at the first event that is too large.
 func TestSizeLimitLoweredWhileRelayRuns(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms, DDL: textOutbox()})
 	r := &rows{t: t, w: w}
 	relay := w.Start()

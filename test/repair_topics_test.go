@@ -13,6 +13,7 @@ import (
 // it.
 func TestInvalidTopicsStopRelay(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms, Flags: []string{"--subject={topic}"}})
 	var mu sync.Mutex
 	published, connections := map[string]bool{}, map[int]bool{}

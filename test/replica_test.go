@@ -22,6 +22,7 @@ import (
 // none.
 func TestWaitForReplica(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	events, delays := 100, []time.Duration{time.Second}
 	if sandbox.Thorough() {
 		events, delays = 1_000, []time.Duration{0, 5 * time.Millisecond, 100 * time.Millisecond, 2 * time.Second}

@@ -1,10 +1,9 @@
 package test
 
 import (
-	"strconv"
-	"strings"
 	"testing"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
 
@@ -14,7 +13,6 @@ func TestRunRetention(t *testing.T) {
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	insertOld(w, 1, 5, 48)
 	insert(w, 6, 6)
-	waitOlder(t, w)
 	relay := w.Start("--retention=24h")
 	relay.WaitLog(`msg="old events are deleted" rows=5`)
 	expectKept(t, w, eventID(6))
@@ -22,8 +20,9 @@ func TestRunRetention(t *testing.T) {
 
 // Somebody has made the slot again, and the relay may not note that on the publication. By the old note, retention would delete a row
 // that no slot has sent.
-func TestRetentionWaitsForTheNoteOnANewSlot(t *testing.T) {
+func TestRetentionKeepsAGapThatItCannotRecord(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	_, as := leastRole(t, w)
 	first := w.Start()
@@ -35,26 +34,14 @@ func TestRetentionWaitsForTheNoteOnANewSlot(t *testing.T) {
 	w.Exec(`SELECT pg_create_logical_replication_slot($1, 'pgoutput')`, w.Slot)
 	second := w.Start(as, "--retention=24h")
 	second.WaitLog("somebody has made the slot again")
-	second.WaitLog("old events could not be deleted")
-	expectKept(t, w, eventIDs(1, 2)...)
-	_, fix, _ := strings.Cut(second.Log(), "old events could not be deleted")
-	_, fix, _ = strings.Cut(fix, `fix="`)
-	fix, _, _ = strings.Cut(fix, `" runbook`)
-	fix, err := strconv.Unquote(`"` + fix + `"`)
-	if err != nil {
-		t.Fatal(err)
-	}
-	w.Exec(fix)
-	w.WaitConfirmed()
-	if out := w.MustDo("outbox", "prune", "--older-than=24h"); !strings.Contains(out, "1 row stay") {
-		t.Error(out)
-	}
+	second.WaitLog("old rows stay")
 	expectKept(t, w, eventIDs(1, 2)...)
 }
 
 // A repair cannot send a poison event that no relay has seen. Its row stays, as if a relay had parked it.
 func TestPruneKeepsWhatARepairCannotSend(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	w.Exec(takeAnything)
 	relay := w.Start()

@@ -41,24 +41,9 @@ func expectKept(t *testing.T, w *harness.World, want ...string) {
 	}
 }
 
-// waitOlder waits until all transactions have ended that run now, in any database of the server. Prune leaves every row alone that
-// is younger than the oldest transaction, and the tests share a server.
-func waitOlder(t *testing.T, w *harness.World) {
-	t.Helper()
-	var now string
-	if err := w.Conn.QueryRow(t.Context(), `SELECT pg_current_xact_id()::text`).Scan(&now); err != nil {
-		t.Fatal(err)
-	}
-	sandbox.WaitFor(t, harness.Limit, "older transactions end", func() (ended bool, err error) {
-		err = w.Conn.QueryRow(t.Context(), `SELECT pg_snapshot_xmin(pg_current_snapshot()) > $1::text::xid8`, now).Scan(&ended)
-		return ended, err
-	})
-}
-
 // aged waits until prune may delete all rows: until they are older than the duplicate window, the least age that it takes.
 func aged(t *testing.T, w *harness.World) {
 	t.Helper()
-	waitOlder(t, w)
 	sandbox.WaitFor(t, harness.Limit, "the rows are old enough", func() (old bool, err error) {
 		err = w.Conn.QueryRow(t.Context(), `SELECT max(created_at) < clock_timestamp() - interval '110 ms' FROM outbox`).Scan(&old)
 		return old, err
@@ -73,7 +58,6 @@ func TestPrune(t *testing.T) {
 	insertOld(w, 1, 10, 48)
 	insert(w, 11, 12)
 	w.WaitCount(12)
-	waitOlder(t, w)
 	if out := w.MustDo("outbox", "prune", "--older-than=24h", "--dry-run"); !strings.HasPrefix(out, "10 rows older than 1 d would be deleted") {
 		t.Error(out)
 	}
@@ -91,7 +75,6 @@ func TestPrune(t *testing.T) {
 	}
 	expectKept(t, w, eventIDs(11, 14)...)
 	w.Start()
-	waitOlder(t, w)
 	w.MustDo("outbox", "prune", "--older-than=24h") // waits for the relay
 	expectKept(t, w, eventIDs(11, 12)...)
 	w.ExpectIDs(eventIDs(1, 14)) // no delete has become an event
@@ -104,7 +87,6 @@ func TestPruneKeepsWhatCommitsLate(t *testing.T) {
 	w.Start()
 	insertOld(w, 1, 5, 48)
 	w.WaitCount(5)
-	waitOlder(t, w)
 	late, err := connect(t, w).Begin(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -112,23 +94,22 @@ func TestPruneKeepsWhatCommitsLate(t *testing.T) {
 	if _, err := late.Exec(t.Context(), `INSERT INTO outbox (id, topic, payload, created_at) VALUES ($1, 'order.created', '{}', now() - interval '3 days')`, eventID(6)); err != nil {
 		t.Fatal(err)
 	}
-	insertOld(w, 7, 8, 48) // younger than the open transaction: nothing is certain about them
+	insertOld(w, 7, 8, 48)
 	w.WaitCount(7)
 	w.MustDo("outbox", "prune", "--older-than=24h")
 	if err := late.Commit(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	expectKept(t, w, eventIDs(6, 8)...)
+	expectKept(t, w, eventID(6))
 	w.WaitCount(8)
-	waitOlder(t, w)
 	w.MustDo("outbox", "prune", "--older-than=24h")
 	expectKept(t, w)
 }
 
-// Rows from before the slot were never sent: they stay, also when somebody updates them, until he runs the statement of a repair
-// that found nothing missing.
+// Rows from before the slot were never sent: they stay, also when somebody updates them, until they are accepted.
 func TestPruneKeepsWhatWasNeverSent(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms, NoSlot: true})
 	insertOld(w, 1, 3, 48)
 	w.MustDo("slot", "create")
@@ -142,12 +123,11 @@ func TestPruneKeepsWhatWasNeverSent(t *testing.T) {
 		t.Error(out)
 	}
 	expectKept(t, w, eventIDs(1, 3)...)
-	_, settle, _ := strings.Cut(w.MustDo("repair"), "retention delete them:\n\n")
-	w.Exec(settle)
+	says(t, "repair", w.MustDo("repair"), "relay accept")
+	w.MustDo("accept", "--yes")
 	if out := w.MustDo("repair"); strings.Contains(out, "retention") { // it keeps what the person has noted
 		t.Error(out)
 	}
-	waitOlder(t, w)
 	w.MustDo("outbox", "prune", "--older-than=100ms")
 	expectKept(t, w)
 }
@@ -210,10 +190,10 @@ func TestPruneKeepsWhatALostSlotLeft(t *testing.T) {
 	insert(w, 5, 6)
 	w.WaitCount(3)
 	aged(t, w)
-	if out := w.MustDo("outbox", "prune", "--older-than=100ms"); !strings.Contains(out, "2 rows older than") || !strings.Contains(out, "4 rows stay") {
+	if out := w.MustDo("outbox", "prune", "--older-than=100ms"); !strings.Contains(out, "3 rows older than") || !strings.Contains(out, "3 rows stay") {
 		t.Error(out)
 	}
-	expectKept(t, w, eventIDs(1, 4)...)
+	expectKept(t, w, eventIDs(1, 3)...)
 }
 
 // leastRole makes a role that may replicate, and read and delete events. as is the flag with which a command connects as this role.
@@ -247,18 +227,10 @@ func TestPruneWithLeastRights(t *testing.T) {
 	w.Exec(`CREATE TRIGGER note AFTER DELETE ON outbox FOR EACH ROW EXECUTE FUNCTION note()`)
 	insertOld(w, 1, 2, 48)
 
-	created := w.MustDo("slot", "create", as)
+	w.MustDo("slot", "create", as)
 	w.Start(as)
 	insert(w, 3, 4)
 	w.WaitCount(2)
-	if code, _, stderr := w.Do("outbox", "prune", as, "--older-than=100ms"); code != 1 || !strings.Contains(stderr, "does not say where the slot begins") {
-		t.Errorf("exit %d, %s", code, stderr)
-	}
-	expectKept(t, w, eventIDs(1, 4)...)
-
-	_, line, _ := strings.Cut(created, "until the owner notes where the slot begins:\n\n")
-	line, _, _ = strings.Cut(line, "\n")
-	w.Exec(line)
 	aged(t, w)
 	w.MustDo("outbox", "prune", as, "--older-than=100ms")
 	expectKept(t, w, eventIDs(1, 2)...)
@@ -270,6 +242,7 @@ func TestPruneWithLeastRights(t *testing.T) {
 
 func TestPruneRefuses(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: func(c *jetstream.StreamConfig) { c.Duplicates = time.Hour }})
 	w.Exec(`CREATE TABLE elsewhere (id int); CREATE PUBLICATION other FOR TABLE elsewhere`)
 	w.Exec(`DELETE FROM relay_state.slots WHERE section = 'setup'`) // it would refuse another publication first

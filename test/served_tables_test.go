@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
 
@@ -39,6 +40,7 @@ func pasteStatement(t *testing.T, w *harness.World, output, prefix string) {
 
 func TestShortTableListIsRefused(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := besideBilling(t, "")
 	w.MustDo("slot", "create", withBilling)
 	w.MustDo("slot", "create") // as the init container of an old pod would: it removes no table
@@ -79,6 +81,7 @@ func TestShortTableListIsRefused(t *testing.T) {
 // The leader stops before the first row of a table that has just joined, also if it has skipped rows of it in this session.
 func TestTableJoinsBesideLeader(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for name, publication := range map[string]string{
 		"own": "", "wider": "FOR TABLE orders.outbox, billing.outbox", "all tables": "FOR ALL TABLES",
 	} {
@@ -139,6 +142,7 @@ func TestPendingRowOfUnlistedTable(t *testing.T) {
 // In a wider publication a relay can deliver a table without slot create. From then on the slot serves it.
 func TestLeaderRecordsItsTables(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := besideBilling(t, "FOR ALL TABLES")
 	relay := w.Start("--table=*.outbox")
 	leads(t, relay)
@@ -148,6 +152,7 @@ func TestLeaderRecordsItsTables(t *testing.T) {
 
 func TestRepairNeedsAllTablesForNewSlot(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := besideBilling(t, "")
 	w.MustDo("slot", "create", withBilling)
 	write(w, "billing", 1)

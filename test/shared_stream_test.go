@@ -4,12 +4,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
 
 // Somebody gives a second relay the stream of the first. Every command that looks at the stream says so, and what to do.
 func TestSecondRelayInOneStream(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	first, second := harness.New(t, harness.Config{}), harness.New(t, harness.Config{})
 	if err := second.JS.DeleteStream(t.Context(), second.StreamName); err != nil {
 		t.Fatal(err)

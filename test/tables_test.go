@@ -62,9 +62,9 @@ func otherTables() []otherTable {
 // doctor proposes the flags for the tables of other programs, and its line leads to the first event.
 func TestOtherTables(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for _, o := range otherTables() {
 		t.Run(o.name, func(t *testing.T) {
-			sandbox.LongExcept(t, "debezium", "active_outbox")
 			t.Parallel()
 			table := regexp.MustCompile(`CREATE TABLE (\S+)`).FindStringSubmatch(o.ddl)[1]
 			w := harness.New(t, harness.Config{DDL: []string{o.ddl}, Table: table, NoSlot: true})

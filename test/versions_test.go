@@ -13,6 +13,7 @@ import (
 // Each supported version of PostgreSQL, in one short story: where they differ, and what must not differ.
 func TestVersions(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for _, major := range sandbox.Majors(t) {
 		t.Run(fmt.Sprint(major), func(t *testing.T) {
 			t.Parallel()

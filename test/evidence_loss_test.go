@@ -1,0 +1,178 @@
+package test
+
+import (
+	"regexp"
+	"testing"
+	"time"
+
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/internal/state"
+	"github.com/relay/relay/test/harness"
+)
+
+func TestLostEventsAreKeptAndRepaired(t *testing.T) {
+	t.Parallel()
+	for name, lose := range map[string]func(*scene){
+		"unpublished until relay exits": func(s *scene) {
+			s.alterPublication("DROP")
+			exits(s.t, s.relay, 6)
+			s.stop()
+			s.write(3)
+			s.alterPublication("ADD")
+			s.awaitAge(110 * time.Millisecond)
+			s.run("--retention=100ms")
+			s.await(`SELECT count(*) < 8 FROM outbox`)
+		},
+		"unpublished within a transaction": func(s *scene) { s.writeUnpublished(3) },
+		"unpublished for a moment": func(s *scene) {
+			s.must(s.relay.Freeze(s.t.Context())) // so that it cannot notice
+			s.alterPublication("DROP")
+			s.write(3)
+			s.alterPublication("ADD")
+			s.must(s.relay.Thaw())
+		},
+		"slot advanced": func(s *scene) {
+			s.stop()
+			s.write(3)
+			s.Exec(`SELECT pg_replication_slot_advance($1, pg_current_wal_lsn())`, s.Slot)
+		},
+		"backdated": func(s *scene) {
+			s.createdAt = "now() - interval '2 h'"
+			s.loseSlot(3)
+			s.expect(3, reply{"missing": 3}, "verify")
+			s.MustDo("slot", "create")
+		},
+		"state from before the loss restored": func(s *scene) {
+			restore := s.dumpState()
+			s.loseSlot(3)
+			s.MustDo("slot", "create")
+			s.run()
+			s.Exec(restore)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			sandbox.LongExcept(t, "slot advanced", "backdated")
+			s := newScene(t, harness.Config{})
+			s.deliver(5)
+			lose(s)
+			s.recovers(6)
+		})
+	}
+}
+
+func TestSlotRecreatedAfterPromotionLosesNothing(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	pg := ownPostgres(t, nil)
+	s := newScene(t, harness.Config{Postgres: pg})
+	s.deliver(3)
+	s.stop()
+	s.must(pg.Promote(t.Context()))
+	s.Conn = connect(t, s.World)
+	s.deliver(2)
+	s.loseSlot(3)
+	s.createSlotBySQL()
+	s.recovers(6)
+}
+
+func TestMoveToAnotherClusterLosesNothing(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	old := newScene(t, harness.Config{})
+	old.deliver(5)
+	old.stop()
+	old.write(3)
+
+	pg, err := sandbox.StartPostgres(t.Context(), sandbox.PostgresConfig{Major: sandbox.PG(t).Major(), Fresh: true})
+	old.must(err)
+	t.Cleanup(func() { old.must(pg.Close()) })
+	s := newScene(t, harness.Config{Postgres: pg, NoSlot: true})
+	s.must(s.JS.DeleteStream(t.Context(), s.StreamName))
+	s.Slot, s.Publication, s.StreamName, s.written = old.Slot, old.Publication, old.StreamName, old.written
+	s.Exec(state.DDL + `CREATE PUBLICATION ` + s.Publication + ` FOR TABLE outbox WITH (publish = 'insert');`)
+	s.Exec(old.dumpRows("outbox") + old.dumpState())
+	s.createSlotBySQL()
+	s.recovers(6)
+}
+
+func TestLostEventsAreMissingInAnyTimeZone(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"Asia/Tokyo", "Europe/Berlin"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := zonelessScene(t, name)
+			s.MustDo("slot", "create")
+			s.deliver(2)
+			s.loseSlot(3)
+			s.expect(3, reply{"missing": 3, "earlier": 0}, "verify")
+			s.repairs(3)
+			s.ExpectIDs(eventIDs(1, 5))
+		})
+	}
+}
+
+func TestEarlierRowsWestOfUTCAreNotPruned(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := zonelessScene(t, "America/New_York")
+	s.write(1)
+	s.MustDo("slot", "create")
+	// Hours before the set-up as UTC, and just after it in the database's zone.
+	s.Exec(`UPDATE outbox SET created_at = now() AT TIME ZONE 'America/New_York'`)
+	s.deliver(1)
+	s.pruneKeeps(1, 1)
+	s.expect(0, reply{"state": "stored"}, "trace", "--relay=", eventID(2))
+}
+
+func TestParkedRowSurvivesStaleComment(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{})
+	s.Exec(takeAnything)
+	s.deliver(2, "--on-poison=park")
+	restore := s.dumpComment()
+	s.writeTo("outbox", "bad topic", 1)
+	s.run()
+	s.Exec(restore)
+	s.pruneKeeps(3, 3)
+	s.expect(3, reply{"unstorable": 1}, "verify")
+}
+
+func TestRowsLeftOutAreKeptHoweverMany(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{})
+	s.Exec(takeAnything)
+	s.writeTo("outbox", "bad topic", 10_000)
+	s.run("--on-poison=park")
+	s.stop()
+	s.writeTo("outbox", "bad topic", 7)
+	halted := s.Start("--on-poison=halt")
+	exits(t, halted, 4)
+	skip := regexp.MustCompile(`--skip-event '([^']+)'`).FindStringSubmatch(halted.Log())
+	if skip == nil {
+		t.Fatal("relay printed no --skip-event")
+	}
+	s.run("--on-poison=park", "--skip-event="+skip[1])
+	s.pruneKeeps(1, 10_007)
+}
+
+func TestErasedStateIsUnknownUntilAccepted(t *testing.T) {
+	t.Parallel()
+	s := newScene(t, harness.Config{Stream: limitMessages(2)})
+	s.deliver(5)
+	s.stop()
+	s.Exec(`DROP SCHEMA IF EXISTS relay_state CASCADE; COMMENT ON PUBLICATION ` + s.Publication + ` IS NULL`)
+	s.run()
+	s.expect(3, reply{"unknown": 3, "stored": 2, "expired": 0, "balanced": false}, "verify")
+	s.expect(3, reply{"sent": 0}, "repair", "--yes")
+	s.expect(0, reply{"rows": 2, "rows_unknown": 3}, s.pruneAll()...)
+	expectKept(t, s.World, eventIDs(1, 3)...)
+
+	s.expect(0, nil, "accept", "--yes")
+	s.expect(0, reply{"unknown": 0, "accepted": 3}, "verify")
+	s.repairs(0, "--where=true")
+	s.expect(0, reply{"rows": 3}, s.pruneAll()...)
+	expectKept(t, s.World)
+}

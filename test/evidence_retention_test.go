@@ -1,0 +1,111 @@
+package test
+
+import (
+	"testing"
+
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
+)
+
+// eachForgetfulStream runs a test for each way in which a stream removes messages by itself, after five deliveries.
+func eachForgetfulStream(t *testing.T, test func(*scene)) {
+	t.Helper()
+	for name, c := range map[string]struct {
+		stream func(*jetstream.StreamConfig)
+		left   int
+	}{
+		"max_age":              {limitAge, 0},
+		"max_msgs":             {limitMessages(3), 3},
+		"max_msgs_per_subject": {limitBySubject, 1},
+		"work queue":           {asWorkQueue, 0},
+		"interest":             {asInterest, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newScene(t, harness.Config{Stream: c.stream})
+			s.consume(0) // an interest stream stores only what a consumer waits for
+			s.deliver(5)
+			s.consume(c.left)
+			test(s)
+		})
+	}
+}
+
+func TestPruneDeletesRowsThatOutliveTheirMessages(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	eachForgetfulStream(t, func(s *scene) {
+		s.writeUnpublished(2)
+		s.expect(0, reply{"rows": 5, "rows_missing": 2}, s.pruneAll()...)
+		expectKept(s.t, s.World, eventIDs(6, 7)...)
+	})
+}
+
+func TestPruneWorksForAUserThatCannotReadTheStream(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	_, w := startSignIn(t, &server.User{Username: "pruner", Password: "pw", Permissions: &server.Permissions{
+		Publish: &server.SubjectPermission{Allow: []string{"$JS.API.STREAM.INFO.*"}},
+	}})
+	s := sceneOf(t, w)
+	s.deliver(5)
+	s.writeUnpublished(2)
+	s.expect(0, reply{"rows": 5}, s.pruneAll("--nats-url=nats://"+w.NATSProxy.Addr(), "--nats-user=pruner", "--nats-password=pw")...)
+	expectKept(t, w, eventIDs(6, 7)...)
+}
+
+func TestPruneWithoutStateTrustsOnlyAnUnchangedSlot(t *testing.T) {
+	t.Parallel()
+	s := newScene(t, harness.Config{Stream: limitMessages(1)})
+	_, as := leastRole(t, s.World)
+	s.deliver(5, as)
+	s.expect(0, reply{"rows": 5, "rule": "slot"}, s.pruneAll(as)...)
+	expectKept(t, s.World)
+
+	s.writeUnpublished(2)
+	s.deliver(2)
+	s.pruneKeeps(6, 7, as)
+}
+
+// partitionedScene has an old partition and a DEFAULT partition. The next events go to the old one.
+func partitionedScene(t *testing.T) *scene {
+	t.Helper()
+	s := newScene(t, harness.Config{DDL: []string{
+		`CREATE TABLE outbox (id uuid, topic text NOT NULL, payload jsonb NOT NULL, created_at timestamptz, PRIMARY KEY (id, created_at))
+			PARTITION BY RANGE (created_at)`,
+		`CREATE TABLE old_month PARTITION OF outbox FOR VALUES FROM (now() - interval '60 d') TO (now() - interval '30 d')`,
+		`CREATE TABLE rest PARTITION OF outbox DEFAULT`,
+	}})
+	s.createdAt = "now() - interval '45 d'"
+	return s
+}
+
+func TestPruneWorksBesideADefaultPartition(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := partitionedScene(t)
+	s.write(2)
+	s.createdAt = "now() - interval '10 d'"
+	s.deliver(2)
+	s.writeUnpublished(1)
+	s.expect(0, nil, s.pruneAll()...)
+	expectKept(t, s.World, eventID(5))
+	s.deliver(1) // needs the DEFAULT partition
+}
+
+func TestPruneLeavesAPartitionThatTheOperatorDetached(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := partitionedScene(t)
+	s.deliver(1)
+	s.writeUnpublished(1)
+	s.pruneKeeps(2, 2)
+	s.Exec(`ALTER TABLE outbox DETACH PARTITION old_month; ALTER TABLE old_month RENAME TO archive`)
+	s.expect(0, reply{"rows": 0, "partitions": []string{}}, "outbox", "prune", "--older-than=8760h")
+	if s.text(`SELECT count(*) FROM archive WHERE id = $1`, eventID(2)) != "1" {
+		t.Error("the archive has lost its row")
+	}
+}

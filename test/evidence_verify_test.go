@@ -1,0 +1,121 @@
+package test
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
+)
+
+func TestVerifyAndTraceFindStoredEvents(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	const ahead = "now() + interval '5 min'"
+	for name, c := range map[string]struct{ createdAt, payload, subject string }{
+		"payload updated":     {ahead, "'{}'", "{topic}"},
+		"subject changed":     {ahead, "payload", "v2.{topic}"},
+		"created_at ahead":    {ahead, "payload", "{topic}"},
+		"created_at infinity": {"'infinity'", "payload", "{topic}"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newScene(t, harness.Config{})
+			s.write(1)
+			s.createdAt = c.createdAt
+			s.deliver(1)
+			s.Exec(`UPDATE outbox SET payload = ` + c.payload + ` WHERE payload <> ` + c.payload)
+			subject := "--subject=" + s.Subject(c.subject)
+			s.expect(0, reply{"stored": 2, "id_reused": 0}, "verify", subject)
+			for _, id := range eventIDs(1, 2) {
+				s.expect(0, reply{"state": "stored"}, "trace", "--relay=", subject, id)
+			}
+		})
+	}
+}
+
+func TestForeignMessageWithTheSameIDIsNoEvidence(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{})
+	s.deliver(2)
+	_, err := s.JS.Publish(t.Context(), s.Subject("a"), []byte("other"), jetstream.WithMsgID(eventID(3)))
+	s.must(err)
+	s.writeUnpublished(1)
+	s.run()
+	s.expect(3, reply{"stored": 2, "id_reused": 1}, "verify")
+	s.expect(3, reply{"state": "id_reused"}, "trace", "--relay=", eventID(3))
+	s.pruneKeeps(3, 3)
+}
+
+func outboxInSchema(schema string) string {
+	return fmt.Sprintf(`CREATE SCHEMA %[1]s;
+		CREATE TABLE %[1]s.outbox (id uuid PRIMARY KEY, topic text NOT NULL, payload jsonb NOT NULL, created_at timestamptz)`, schema)
+}
+
+func TestVerifyFailsForAMatchingTableOutsideThePublication(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{Table: "*.outbox", DDL: []string{outboxInSchema("a")}})
+	s.writeTo("a.outbox", "a", 3)
+	s.run()
+	s.stop()
+	s.Exec(outboxInSchema("late"))
+	s.expect(0, reply{"stored": 3}, "verify")
+	s.writeTo("late.outbox", "a", 2)
+	s.expect(3, reply{"balanced": false}, "verify")
+	_, stdout, _ := s.Do("verify", "--json")
+	says(t, "verify", stdout, "late.outbox")
+}
+
+// A rewritten table looks empty to a snapshot that was taken before the rewrite committed.
+func TestComparisonBesideARewriteSeesAllRows(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	for name, c := range map[string]struct {
+		command        []string
+		code, messages int
+	}{
+		"verify": {[]string{"verify", "--since=1h"}, 3, 2},
+		"repair": {[]string{"repair", "--yes"}, 0, 5},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newScene(t, harness.Config{Table: "*.outbox", DDL: []string{outboxInSchema("a"), outboxInSchema("b")}})
+			s.Exec(`SET search_path = b`)
+			s.writeTo("a.outbox", "a", 2)
+			s.run()
+			s.loseSlot(3)
+			s.MustDo("slot", "create")
+
+			s.Exec(`BEGIN; ALTER TABLE outbox ALTER topic TYPE varchar(80)`)
+			command := s.StartCommand(c.command...)
+			s.await(`EXISTS (SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid)))`)
+			s.Exec(`COMMIT`)
+			exits(t, command, c.code)
+			if got := s.Count(); got != c.messages {
+				t.Errorf("the stream has %d messages, want %d", got, c.messages)
+			}
+		})
+	}
+}
+
+func TestConfirmDelayDoesNotHideConfirmedEvents(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{})
+	s.createdAt = "now() - interval '2 h'"
+	s.deliver(5)
+	s.stop()
+	s.Start("--confirm-delay=130s")
+	s.createdAt = "now()"
+	s.write(1)
+	s.WaitCount(6)
+	s.must(s.Stream().DeleteMsg(t.Context(), 3))
+
+	s.expect(3, reply{"missing": 1, "balanced": false}, "verify", "--wait=200ms")
+	s.expect(0, reply{"rows": 4}, "outbox", "prune", "--older-than=1h", "--wait=200ms")
+	expectKept(t, s.World, eventID(3), eventID(6))
+}
