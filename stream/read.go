@@ -155,6 +155,7 @@ func (r *Reader) failed(err error) error {
 
 const (
 	shortScan    = 8               // for so few messages, single requests are faster than a consumer
+	firstPiece   = 64              // messages that are read singly after a consumer has stalled
 	scanPatience = 3 * time.Second // for the creation of the consumer, and for each message
 )
 
@@ -168,18 +169,28 @@ func (r *Reader) Scan(ctx context.Context, from, to uint64, visit func(Message) 
 		from, enough = m.Sequence+1, !visit(m)
 		return !enough
 	}
-	var err error
 	// Other streams may allow no second consumer.
-	if !r.Bodies && r.Stream.Retention == "limits" && to >= from && to-from >= shortScan {
-		if err = r.consume(ctx, from, to, take); err == nil || enough || ctx.Err() != nil {
+	if r.Bodies || r.Stream.Retention != "limits" || to < from || to-from < shortScan {
+		return r.singly(ctx, from, to, take)
+	}
+	for piece := uint64(firstPiece); ; piece *= 4 {
+		err := r.consume(ctx, from, to, take)
+		if err == nil || enough || ctx.Err() != nil {
 			return err
 		}
+		// Some users may not create a consumer. A stall, as after the death of a node, passes: single requests are far too
+		// slow for the whole rest of a large stream.
+		end := to
+		if errors.Is(err, errScanStalled) && to-from > piece {
+			end = from + piece
+		}
+		if singly := r.singly(ctx, from, end, take); singly != nil {
+			return errors.Join(singly, err)
+		}
+		if from = end + 1; enough || end == to {
+			return nil
+		}
 	}
-	// After the death of a node the creation of a consumer can take long, and some users may not create one.
-	if singly := r.singly(ctx, from, to, take); singly != nil {
-		return errors.Join(singly, err)
-	}
-	return nil
 }
 
 // singly reads each message with a request.

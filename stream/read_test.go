@@ -2,6 +2,8 @@ package stream
 
 import (
 	"context"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -39,6 +41,40 @@ func TestScanWithLeastRights(t *testing.T) {
 	r, read := &Reader{Conn: nc, Stream: state, Subjects: ">"}, 0
 	if err := r.Scan(ctx, 1, stored, func(Message) bool { read++; return true }); err != nil || read != stored {
 		t.Errorf("%d messages, %v", read, err)
+	}
+}
+
+func TestScanReturnsToAConsumerAfterAStall(t *testing.T) {
+	t.Parallel()
+	proxy, err := sandbox.StartProxy(t.Context(), sandbox.JetStream(t).Addr())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer proxy.Close()
+	var creations, requests atomic.Int64
+	proxy.OnNATS(func(m sandbox.NATSMessage) sandbox.Action {
+		if strings.Contains(m.Subject, ".MSG.GET.") {
+			requests.Add(1)
+		}
+		if strings.Contains(m.Subject, ".CONSUMER.CREATE.") && creations.Add(1) == 1 {
+			return sandbox.Drop
+		}
+		return sandbox.Forward
+	})
+	nc, name := dial(t, ConnConfig{URL: "nats://" + proxy.Addr()}), sandbox.Name(t)
+	if _, _, _, err := Create(t.Context(), nc, "", Options{Name: name, SubjectTemplate: name + ".{topic}"}); err != nil {
+		t.Fatal(err)
+	}
+	const stored = 500
+	for range stored {
+		if _, err := nc.RequestWithContext(t.Context(), name+".x", nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	r, read := &Reader{Conn: nc, Stream: State{Name: name, Retention: "limits"}, Subjects: ">"}, uint64(0)
+	err = r.Scan(t.Context(), 1, stored, func(m Message) bool { read++; return m.Sequence == read })
+	if err != nil || read != stored || requests.Load() >= stored {
+		t.Errorf("%d messages by %d single requests, %v", read, requests.Load(), err)
 	}
 }
 
