@@ -43,6 +43,9 @@ func (a Accept) Run(ctx context.Context) (report *Report, accepted int, err erro
 }
 
 func (a Accept) accept(ctx context.Context, conn *pgx.Conn, c *comparison) (int, error) {
+	if err := c.CheckCondition(ctx, a.Only); err != nil {
+		return 0, err
+	}
 	rows := extsort.New(reconcile.ByLocation, false)
 	defer rows.Close()
 	err := c.fetch(ctx, func(row absent) bool { return a.Only != "" || !row.owed() }, a.Only,

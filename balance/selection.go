@@ -41,6 +41,9 @@ func byTurn(a, b event) int {
 // choose selects the missing events, and the earlier and unknown ones that meet where. All must meet only. The caller closes
 // the events.
 func (c *comparison) choose(ctx context.Context, where, only string) (*selection, error) {
+	if err := cmp.Or(c.CheckCondition(ctx, where), c.CheckCondition(ctx, only)); err != nil {
+		return nil, err
+	}
 	s := &selection{events: extsort.New(byTurn, false)}
 	turns := extsort.New(func(a, b event) int { return cmp.Or(cmp.Compare(a.aggregate, b.aggregate), byTurn(a, b)) }, false)
 	defer turns.Close()

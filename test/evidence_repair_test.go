@@ -112,6 +112,24 @@ func TestErasedMessageCanStayErased(t *testing.T) {
 	s.expect(0, reply{"stored": 8, "accepted": 1}, "verify")
 }
 
+func TestMalformedConditionIsRefused(t *testing.T) {
+	t.Parallel()
+	s := newScene(t, harness.Config{})
+	refused := func(condition string) {
+		for _, use := range [][2]string{{"accept", "--only"}, {"repair", "--only"}, {"repair", "--where"}} {
+			code, _, stderr := s.Do(use[0], "--yes", "--wait=0s", use[1], condition)
+			if code != 1 {
+				t.Errorf("%s %s: exit %d", use, condition, code)
+			}
+			says(t, use[0], stderr, condition)
+		}
+	}
+	refused("no_such_column = 1") // although there is no row to try it on
+	s.loseSlot(2)
+	refused("false) OR (true")
+	s.expect(3, reply{"missing": 2}, "verify")
+}
+
 func TestRepairRecreatesTheSlotOfAnEmptyTable(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 
+	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
@@ -47,7 +48,21 @@ func (o Order) Compare(p Order) int {
 
 const eventOID = 1 // of the first outbox table, in the messages for the decoder
 
-// NewEventReader returns a reader of the rows that meet an SQL condition; "" for all.
+// CheckCondition has PostgreSQL parse a user's condition, without running it. It is parsed without parentheses: an unbalanced
+// one would escape those of a query, and select other rows.
+func (c *Comparison) CheckCondition(ctx context.Context, condition string) error {
+	if condition == "" {
+		return nil
+	}
+	for _, t := range c.Tables {
+		if _, err := c.conn.PgConn().Prepare(ctx, "", "SELECT FROM "+t.From.SQL()+" AS o WHERE "+condition+"\nAND true", nil); err != nil {
+			return servers.Explain(fmt.Sprintf("cannot use condition %q on %s", condition, t.Table), err)
+		}
+	}
+	return nil
+}
+
+// NewEventReader returns a reader of the rows that meet a checked SQL condition; "" for all.
 func (c *Comparison) NewEventReader(where string) (*EventReader, error) {
 	needed := append(c.Slot.Layout.Required(), c.Slot.Layout.Optional()...)
 	r := &EventReader{c: c, decoder: outbox.NewDecoder(c.Slot.Tables, c.Slot.Layout), columns: len(needed)}
@@ -144,10 +159,9 @@ func (r *EventReader) Close() {
 	}
 }
 
-// Fetch passes those of the rows that meet an SQL condition to visit, each with its index. A condition is checked by
-// PostgreSQL even if there is no row.
+// Fetch passes those of the rows that meet an SQL condition to visit, each with its index.
 func (c *Comparison) Fetch(ctx context.Context, rows []Row, where string, visit func(int, Order, *outbox.Event) error) error {
-	if len(rows) == 0 && where == "" || len(c.Tables) == 0 {
+	if len(rows) == 0 || len(c.Tables) == 0 {
 		return nil
 	}
 	r, err := c.NewEventReader(where)
