@@ -55,22 +55,25 @@ func (l *load) start(t *testing.T) {
 	for range writers {
 		l.writers.Go(func() {
 			for !l.stopping.Load() {
-				l.write(t.Context())
+				l.write(t)
 				passes(t, 20*time.Millisecond)
 			}
 		})
 	}
 }
 
-// write commits transactions until the connection breaks.
-func (l *load) write(ctx context.Context) {
+// write commits transactions until the connection breaks. It slows down: at a fixed rate, a slow machine would give each
+// comparison more rows than the last, and the test would not end.
+func (l *load) write(t *testing.T) {
+	ctx := t.Context()
 	const pause = 150 * time.Millisecond // of a busy application: several transactions run at any time
 	conn, err := pgx.Connect(ctx, *l.url.Load())
 	if err != nil {
 		return
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
-	for err == nil && !l.stopping.Load() {
+	for rest := time.Duration(0); err == nil && !l.stopping.Load(); rest += 4 * time.Millisecond {
+		passes(t, rest)
 		_, err = conn.Exec(ctx, `SELECT act($1)`, pause.Seconds())
 	}
 }

@@ -50,7 +50,7 @@ func TestDoctorPostgres(t *testing.T) {
 		{"publication", func(p *patient) { p.sql(`DROP PUBLICATION ` + p.name) }, "!publication_missing role_cannot_publish"},
 		{"younger publication", func(p *patient) {
 			p.sql(`DROP PUBLICATION `+p.name, `CREATE PUBLICATION `+p.name+` FOR TABLE outbox WITH (publish = 'insert')`)
-		}, "publication_maybe_younger slot_unmarked"},
+		}, "publication_maybe_younger slot_gap"},
 		{"no insert", func(p *patient) { p.alter(`SET (publish = '')`) }, "!publication_without_insert"},
 		{"operations", func(p *patient) { p.alter(`SET (publish = 'insert, delete')`) }, "publication_more_operations"},
 		{"width", func(p *patient) { p.sql(`CREATE TABLE orders (id int)`); p.alter(`ADD TABLE orders`) }, "publication_wider"},
