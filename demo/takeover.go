@@ -87,7 +87,7 @@ func (d *demo) lookAround(ctx context.Context, at step, l *leftBehind) error {
 	d.story.say("%s", d.story.paint(bold, things(unconfirmed, "event")+" stored, not yet confirmed; "+
 		things(len(again)-unconfirmed, "event")+" committed, not yet stored"))
 	d.story.more("%s", at.left)
-	d.story.more("The dead relay leaves nothing else: it keeps no file and no table of its own.")
+	d.story.more("The dead relay leaves nothing else: the next one resumes from slot and stream alone.")
 	d.world.proxy.OnPg(func(m sandbox.PgMessage) sandbox.Action {
 		if m.Copy == 'w' && m.Pgoutput == 'I' {
 			l.passed.Add(1)

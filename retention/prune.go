@@ -147,7 +147,7 @@ func (p *pruner) pass(ctx context.Context, wait time.Duration) error {
 			return err
 		}
 		if pending := tally.Counts[reconcile.Pending]; pending > 0 {
-			if err = fmt.Errorf("slot %q has not confirmed %d old rows: %w", p.Slot.Slot, pending, ErrNotConfirmed); wait < p.Wait {
+			if err = fmt.Errorf("slot %q has not confirmed %d of the old rows: %w", p.Slot.Slot, pending, ErrNotConfirmed); wait < p.Wait {
 				return err
 			}
 		}

@@ -39,6 +39,7 @@ func (a *app) slotRelease(ctx context.Context, c common, relations []string) err
 			Released []string `json:"released"`
 		}{c.Slot.Slot, relations})
 	}
-	_, err = fmt.Fprintf(a.stdout, "slot %q no longer serves %s\n", c.Slot.Slot, strings.Join(relations, ", "))
+	_, err = fmt.Fprintf(a.stdout, "slot %q no longer serves %s, unless --table or the stored set-up still lists it\n",
+		c.Slot.Slot, strings.Join(relations, ", "))
 	return err
 }
