@@ -28,14 +28,17 @@ func TestVerifyUnderLoad(t *testing.T) {
 	if sandbox.Thorough() {
 		comparisons = 8
 	}
-	compare := func() {
-		b, code := d.verify()
+	compare := func(flags ...string) balanceOf {
+		b, code := d.verify(flags...)
 		if b.Waiting > 0 {
 			pending++
 		}
-		if code == 3 || !b.Balanced || b.Missing+b.Unstorable+b.Doubled+b.OutOfOrder+b.Expired+b.Earlier+b.WithoutRow+b.IDReused > 0 {
+		// A relay that holds the slot and is still behind when the wait ends leaves its events pending, and the verdict open.
+		wrong := b.Missing + b.Unstorable + b.Doubled + b.OutOfOrder + b.Expired + b.Earlier + b.WithoutRow + b.IDReused
+		if code == 3 || wrong > 0 || !b.Balanced && b.Waiting == 0 {
 			t.Errorf("exit %d, %+v", code, b)
 		}
+		return b
 	}
 	for range comparisons {
 		compare()
@@ -48,7 +51,9 @@ func TestVerifyUnderLoad(t *testing.T) {
 	for range min(comparisons, 3) {
 		d.more(50)
 		d.Exec(`DELETE FROM outbox WHERE created_at < clock_timestamp() - interval '200 ms'`)
-		compare()
+		if b := compare("--wait=" + sandbox.Stretch(harness.Limit).String()); !b.Balanced {
+			t.Errorf("not balanced beside a relay that keeps running: %+v", b)
+		}
 	}
 	d.settle()
 }

@@ -124,8 +124,7 @@ func TestDisaster(t *testing.T) {
 	}
 }
 
-// Publication and stream are lost at once, and with them all notes on what was ever sent. The comparison says so, and how to send all
-// events.
+// The publication is dropped and the stream purged. The ledger still tells which events are owed.
 func TestDisasterNothingLeft(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
@@ -135,9 +134,9 @@ func TestDisasterNothingLeft(t *testing.T) {
 	d.Exec(`DROP PUBLICATION ` + ident(d.Publication))
 	d.purge()
 	d.more(100)
-	says(t, "verify", answer(d.World, "verify"), "since when relay serves the table", "relay repair --where true")
+	says(t, "verify", answer(d.World, "verify"), "NOT BALANCED", "next: relay repair")
 	d.late = 1 << 20
-	d.repair("--where=true")
+	d.repair()
 	d.settle()
 }
 

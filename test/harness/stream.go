@@ -76,7 +76,7 @@ func newMessage(sequence uint64, subject string, data []byte, h nats.Header) Mes
 // Messages reads the whole stream.
 func (w *World) Messages() []Message {
 	w.t.Helper()
-	ctx, cancel := context.WithTimeout(w.t.Context(), Limit)
+	ctx, cancel := context.WithTimeout(w.t.Context(), sandbox.Stretch(Limit))
 	defer cancel()
 	stream := w.Stream()
 	last := stream.CachedInfo().State.LastSeq
