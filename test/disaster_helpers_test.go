@@ -20,9 +20,14 @@ type disaster struct {
 	late     int  // events that the plans of all repairs put behind later ones
 }
 
+// disasters bounds how many run at once. Their writers do not wait for anybody, so ten at once slow each other down tenfold.
+var disasters = make(chan struct{}, 4)
+
 // startDisaster starts writers and a relay. The caller has to call stop.
 func startDisaster(t *testing.T, w *harness.World, flags ...string) *disaster {
 	t.Helper()
+	disasters <- struct{}{}
+	t.Cleanup(func() { <-disasters })
 	d := &disaster{World: w, t: t}
 	if err := w.Conn.QueryRow(t.Context(), `SELECT current_setting('track_commit_timestamp')::bool`).Scan(&d.exact); err != nil {
 		t.Fatal(err)
@@ -180,14 +185,11 @@ func (d *disaster) compare() {
 	d.t.Logf("%d rows, %d messages: %d missing, %d doubled, %d without a row, %d repaired ones behind later events (%d planned), "+
 		"%d repaired ones behind later repaired ones, %d others behind later ones",
 		len(known), len(messages), len(known)-len(seen), doubled, strange, behind, d.late, disordered, broken)
-	few := 0
-	if !d.Stream().CachedInfo().Config.AllowBatchPublish { // two writers can then cost some events their places
-		few = len(known) / 100
-	}
-	if len(seen) < len(known) || doubled > 0 || broken > few || strange > 0 && !d.phantoms {
+	if len(seen) < len(known) || doubled > 0 || strange > 0 && !d.phantoms {
 		d.t.Error("not balanced")
 	}
-	if behind > d.late+few || disordered > few {
+	// Without batches, a repair and a relay that write at the same time have no guarantee of order.
+	if d.Stream().CachedInfo().Config.AllowBatchPublish && (broken > 0 || behind > d.late || disordered > 0) {
 		d.t.Error("the order is not as promised")
 	}
 }
