@@ -54,7 +54,11 @@ func inheritsData(t *testing.T, old, present programs) {
 	w.MustDo("outbox", "prune", "--older-than=100ms")
 	expectKept(t, w, eventIDs(3, 4)...)
 	w.Exec(`UPDATE outbox SET topic = 'order.created'`)
-	w.MustDo("repair", "--yes")
+	repair := []string{"repair", "--yes"}
+	if strings.Contains(t.Name(), "/e240eea/") { // it recorded neither what it skipped nor where the slot begins, so event 3 is unknown
+		repair = append(repair, "--where", whereEvent("=", 3))
+	}
+	w.MustDo(repair...)
 	w.ExpectIDs(slices.Concat(delivered, eventIDs(3, 4)))
 
 	of := []string{"--inbox-url=" + w.Database, "--consumer=service"}
