@@ -88,7 +88,7 @@ func TestBrokenConnectionsCostNoMemory(t *testing.T) {
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()
-	relay := w.Start(sessionTimeout(3*time.Second), "--ack-timeout=2s", "--window=2048")
+	relay := w.Start(sessionTimeout(3*time.Second), "--ack-timeout=2s", "--window=2048", "--audit-every=0") // a pass has its own memory
 	leads(t, relay)
 	insertAtOnce(w, 1, events)
 	w.WaitCount(events)

@@ -52,10 +52,10 @@ func program(t testing.TB) string {
 	return path
 }
 
-// startProgram starts a relay with a small window; it is killed at the end of the test.
+// startProgram starts a relay with a small window and without the audit's buffers; it is killed at the end of the test.
 func startProgram(t testing.TB, w *harness.World, path string, flags ...string) *sandbox.Process {
 	t.Helper()
-	command := append([]string{"run", "--listen=", "--window-bytes", fmt.Sprint(smallWindow)}, flags...)
+	command := append([]string{"run", "--listen=", "--audit-every=0", "--window-bytes", fmt.Sprint(smallWindow)}, flags...)
 	p, err := sandbox.StartProcess(t.Context(), sandbox.ProcessConfig{Path: path, Args: w.Args(command...)})
 	if err != nil {
 		t.Fatal(err)

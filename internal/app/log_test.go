@@ -60,6 +60,7 @@ func TestLastWord(t *testing.T) {
 // Whoever watches a relay reads what it does and what helps, and the same advice not each time.
 func TestLogForPeople(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := newWorld(t)
 	nc, err := nats.Connect(sandbox.JetStream(t).URL())
 	if err != nil {

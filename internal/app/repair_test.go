@@ -86,6 +86,7 @@ func TestRepairRefuses(t *testing.T) {
 // A role that owns nothing repairs a lost slot. It may not note that nothing is missing, until it is granted relay's state.
 func TestRepairWithoutOwnership(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := newRepairBed(t)
 	b.sql(`GRANT SELECT ON outbox TO `+b.role, `INSERT INTO outbox (id, topic, payload) VALUES (gen_random_uuid(), 'x', '{}')`,
 		`SELECT pg_drop_replication_slot('`+b.name+`')`)

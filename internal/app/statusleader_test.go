@@ -70,6 +70,7 @@ func TestStatusAsksAStandby(t *testing.T) {
 // The leader's own figures are taken where it can be asked, and no other relay's.
 func TestStatusAsksTheLeader(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w, other := newWorld(t), newWorld(t)
 	_, address := w.startRelay()
 	_, elsewhere := other.startRelay()

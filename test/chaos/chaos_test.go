@@ -81,6 +81,7 @@ func TestEarlySeesWhatIsWrong(t *testing.T) {
 // A short run with a fresh seed: `go run ./test/chaos` is the long one.
 func TestChaos(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	var stdout, stderr bytes.Buffer
 	code := command(t.Context(), []string{"chaos", "--seconds", "4", "--every", "300ms", "--json", "--logs", t.TempDir()}, &stdout, &stderr)
 	t.Logf("\n%s", stderr.String())
