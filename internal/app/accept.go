@@ -12,12 +12,12 @@ import (
 )
 
 func (a *app) acceptCommand() *cli.Command {
-	yes := newSwitch("yes", "do not ask")
-	only := newSetting("only", "", "`condition` in SQL: give up the undelivered events that meet it, missing ones included; "+
-		"the unknown and the earlier ones if not given")
+	yes := newSwitch("yes", "skip the confirmation prompt")
+	only := newSetting("only", "", "SQL `condition`: abandon matching undelivered events, missing ones included; "+
+		"by default the unknown and pre-existing (earlier) ones")
 	yes.env, only.env = nil, nil // each call needs its own
-	wait := newSetting("wait", "30s", "`time` for the relay to store the pending events first")
-	return a.command("accept", "give up events for good: no repair sends them, and retention may delete their rows",
+	wait := newSetting("wait", "30s", "maximum `time` to wait for pending events")
+	return a.command("accept", "abandon undelivered events permanently: repair skips them, and retention may delete their rows",
 		groupPostgres|groupTable|groupSlot|groupNATS|groupStream|groupSubject|groupOutput,
 		[]*setting{yes, only, wait}, func(c common) work {
 			request, sure := balance.Accept{Config: balance.Config{Wait: a.reader.duration(wait, 0)}, Only: a.reader.text(only)}, a.reader.flag(yes)

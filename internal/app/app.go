@@ -51,7 +51,7 @@ func (a *app) run(ctx context.Context, args []string) error {
 		a.args[1] = "version"
 	}
 	root := &cli.App{
-		Name: "relay", Usage: "store the events of a transactional outbox in NATS JetStream, in order and without loss",
+		Name: "relay", Usage: "publish a PostgreSQL transactional outbox to NATS JetStream, in commit order",
 		Commands: []*cli.Command{
 			a.runCommand(), a.statusCommand(), a.doctorCommand(), a.setupCommand(), a.verifyCommand(), a.repairCommand(), a.acceptCommand(),
 			a.traceCommand(), a.tailCommand(), a.explainCommand(), a.outboxCommand(), a.inboxCommand(),

@@ -60,7 +60,7 @@ func (a *app) completionCommand() *cli.Command {
 			}
 		})
 	}
-	return a.family("completion", "print a script that lets a shell complete relay's commands and flags",
+	return a.family("completion", "print a shell completion script",
 		shell("bash", "source <(relay completion bash)", bashScript),
 		shell("zsh", "source <(relay completion zsh)", zshScript),
 		shell("fish", "relay completion fish | source", fishScript))

@@ -13,10 +13,10 @@ import (
 
 func (a *app) doctorCommand() *cli.Command {
 	retention := newSetting("retention", "",
-		"`time` for which rows stay in the outbox, to compare with the stream's duplicate window; not checked if not given")
+		"retention `time` of outbox rows, to check against the stream's duplicate window")
 	groups := groupPostgres | groupTable | groupSlot | groupNATS | groupStream | groupSubject | groupOutput
 	return a.command("doctor",
-		"check every precondition and print the fix for each failed one; changes nothing; exit code 3 when a check fails", groups,
+		"check the prerequisites and print a fix for each failure; read-only; exit code 3 when a check fails", groups,
 		[]*setting{retention}, func(c common) work {
 			keep := a.reader.duration(retention, time.Nanosecond)
 			return func(ctx context.Context) error {

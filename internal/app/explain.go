@@ -13,7 +13,7 @@ import (
 
 // explainCommand prints the runbook's section about a code. It takes the code as its argument, unlike the other commands.
 func (a *app) explainCommand() *cli.Command {
-	return a.node("explain", "print what the runbook of this version says about a CODE of the log or of relay status",
+	return a.node("explain", "print the runbook entry for a CODE from the log or relay status",
 		a.flags(nil, 0), func(c *cli.Context) error {
 			if len(a.shared.help.given) > 0 {
 				printHelp(a.stdout, c.Command)

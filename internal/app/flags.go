@@ -77,45 +77,45 @@ func newSharedSettings() *sharedSettings {
 	}
 	s := &sharedSettings{
 		databaseURL: add(groupPostgres, "database-url", "",
-			"`URL` or key=value string of the database; libpq's PG* variables add what it leaves out"),
-		table: add(groupTable, "table", outbox.DefaultTable, "`name` of an outbox table, as in SQL, or '*.outbox' for those of all schemas; "+
-			"can be given several times"),
-		layout: add(groupTable, "layout", "", "`debezium` for the table of its outbox event router, which also sets the subject: "+
-			outbox.DebeziumLayout().Subject.String()+"; default for relay's own"),
-		column: add(groupTable, "column", "", "`part=name` of a column with another name, for example topic=event_type; the parts are "+
-			strings.Join(outbox.Parts(), ", ")+"; can be given several times"),
-		header: add(groupTable, "header", "", "`Name=text` of a further message header, with columns in braces, for example 'Tenant={tenant_id}'; "+
-			"can be given several times"),
+			"PostgreSQL `URL` or connection string; libpq's PG* variables supply the defaults"),
+		table: add(groupTable, "table", outbox.DefaultTable, "`name` of an outbox table, as in SQL, or '*.outbox' for that table in every schema; "+
+			"repeatable"),
+		layout: add(groupTable, "layout", "", "table `layout`: default, or debezium for its outbox event router, which also sets the subject to "+
+			outbox.DebeziumLayout().Subject.String()),
+		column: add(groupTable, "column", "", "column mapping as `part=name`, for example topic=event_type; the parts are "+
+			strings.Join(outbox.Parts(), ", ")+"; repeatable"),
+		header: add(groupTable, "header", "", "additional message header as `Name=text`, with columns in braces, for example 'Tenant={tenant_id}'; "+
+			"repeatable"),
 		slot: add(groupSlot, "slot", slot.DefaultSlot, "`name` of the replication slot"),
 		publication: add(groupSlot, "publication", slot.DefaultPublication,
-			"`name` of the publication, as it is (not folded to lower case)"),
+			"`name` of the publication, case-sensitive"),
 
-		natsURL:      nats("NATS_URL", "nats-url", "`URL` of the NATS server, or several, separated by commas"),
+		natsURL:      nats("NATS_URL", "nats-url", "`URL` of the NATS server, or a comma-separated list"),
 		natsCreds:    nats("NATS_CREDS", "nats-creds", "credentials `file`"),
 		natsNkey:     nats("NATS_NKEY", "nats-nkey", "`file` with an nkey seed"),
 		natsUser:     nats("NATS_USER", "nats-user", "user `name`"),
 		natsPassword: nats("NATS_PASSWORD", "nats-password", "`password`; the variable is safer than the command line"),
 		natsToken:    nats("NATS_TOKEN", "nats-token", "`token`; the variable is safer than the command line"),
 		natsPasswordFile: nats("NATS_PASSWORD_FILE", "nats-password-file",
-			"`file` with the password, which relay reads again for each connection"),
-		natsTokenFile: nats("NATS_TOKEN_FILE", "nats-token-file", "`file` with the token, which relay reads again for each connection"),
-		natsContext:   nats("NATS_CONTEXT", "nats-context", "`name` of a context of the nats CLI; flags and variables win over it"),
-		natsCA:        nats("NATS_CA", "nats-tls-ca", "`file` with the certificate authorities to trust"),
-		natsCert:      nats("NATS_CERT", "nats-tls-cert", "`file` with the client's certificate"),
-		natsKey:       nats("NATS_KEY", "nats-tls-key", "`file` with the client's key"),
-		natsTLSFirst:  nats("RELAY_NATS_TLS_FIRST", "nats-tls-first", "begin with TLS, for servers with handshake_first"),
+			"`file` with the password, reread for each connection"),
+		natsTokenFile: nats("NATS_TOKEN_FILE", "nats-token-file", "`file` with the token, reread for each connection"),
+		natsContext:   nats("NATS_CONTEXT", "nats-context", "`name` of a nats CLI context; flags and variables override it"),
+		natsCA:        nats("NATS_CA", "nats-tls-ca", "CA certificate `file`"),
+		natsCert:      nats("NATS_CERT", "nats-tls-cert", "client certificate `file`"),
+		natsKey:       nats("NATS_KEY", "nats-tls-key", "client key `file`"),
+		natsTLSFirst:  nats("RELAY_NATS_TLS_FIRST", "nats-tls-first", "start with the TLS handshake, for servers with handshake_first"),
 		natsInboxPrefix: nats("RELAY_NATS_INBOX_PREFIX", "nats-inbox-prefix",
-			"`prefix` of the subjects for replies, instead of _INBOX, so that NATS can keep other users from reading them"),
+			"`prefix` of reply subjects instead of _INBOX, so that permissions can keep replies private"),
 		jsDomain: nats("RELAY_JS_DOMAIN", "js-domain", "`name` of the JetStream domain"),
 
 		stream: add(groupStream, "stream", "OUTBOX", "`name` of the stream"),
 		subject: add(groupSubject, "subject", outbox.DefaultTemplate,
-			"`template` of the subjects, with columns in braces; only topic and a column at the end may have dots"),
+			"subject `template` with columns in braces; only topic and a final column may contain dots"),
 
-		json:     add(groupOutput, "json", "", "answer in JSON"),
-		logLevel: add(groupLog, "log-level", "info", "lowest `level` that is logged: debug, info, warn or error"),
+		json:     add(groupOutput, "json", "", "print JSON"),
+		logLevel: add(groupLog, "log-level", "info", "minimum log `level`: debug, info, warn or error"),
 		logFormat: add(groupLog, "log-format", "", "`format` of the log on stderr: people, text or json; "+
-			"people if that is a terminal, and else text, if not given"),
+			"by default people on a terminal, otherwise text"),
 	}
 	s.all = all
 	s.layout.optional, s.layout.choices = true, []string{setup.Debezium, setup.DefaultLayout}

@@ -61,12 +61,12 @@ func (i consumerInbox) retry(id string) string {
 }
 
 func (a *app) inboxCommand() *cli.Command {
-	address := newInboxURL("`URL` of the consumer's database, which has its table inbox_dead")
-	consumer := newSetting("consumer", "", "`name` of the consumer, as the service gives it to inbox.Run")
-	limit := newSetting("limit", "100", "largest `number` of events to show, the oldest first")
-	event := newSetting("event", "", "`id` of an event to retry; can be given several times")
+	address := newInboxURL("`URL` of the consumer's database, with the dead-letter table inbox_dead")
+	consumer := newSetting("consumer", "", "`name` of the consumer, as passed to inbox.Run")
+	limit := newSetting("limit", "100", "maximum `number` of events to show, oldest first")
+	event := newSetting("event", "", "`id` of an event to retry; repeatable")
 	event.repeat = true
-	all := newSwitch("all", "retry all dead events of the consumer")
+	all := newSwitch("all", "retry all dead letters of the consumer")
 	read := func(c common) consumerInbox {
 		i := a.readInbox(c, address)
 		i.consumer = a.reader.text(consumer)
@@ -77,14 +77,14 @@ func (a *app) inboxCommand() *cli.Command {
 		}
 		return i
 	}
-	return a.family("inbox", "the events that a consumer has given up",
-		a.command("dead", "list the events that a consumer has given up, with the reason", groupOutput,
+	return a.family("inbox", "manage consumers' dead letters",
+		a.command("dead", "list dead letters with their errors", groupOutput,
 			[]*setting{address, consumer, limit},
 			func(c common) work {
 				i, most := read(c), a.reader.number(limit, 1, 1<<20)
 				return func(ctx context.Context) error { return a.inboxDead(ctx, i, most) }
 			}),
-		a.command("retry", "have the running service handle dead events once more", groupOutput,
+		a.command("retry", "ask the running consumer to retry dead letters", groupOutput,
 			[]*setting{address, consumer, event, all},
 			func(c common) work {
 				i, ids, every := read(c), a.reader.texts(event), a.reader.flag(all)

@@ -22,14 +22,14 @@ func (a *app) outboxCommand() *cli.Command {
 	payload.choices = outbox.PayloadTypes()
 	partition := newSetting("partition-by", "",
 		"`day`: a partition for each day of created_at, so that old rows can be dropped at once. "+
-			"The table can then no longer refuse an id that is used twice")
+			"The table then cannot enforce unique ids")
 	partition.choices, partition.optional = []string{"day"}, true
 	message := newSetting("message-bytes", "32MiB",
-		"largest `size` of a message that NATS takes (the smaller of max_payload and the stream's max_msg_size): "+
-			"the table refuses larger events")
-	consumers := newSwitch("inbox", "print the tables of the consumers instead")
+		"maximum message `size` in NATS (the smaller of max_payload and the stream's max_msg_size): "+
+			"a CHECK constraint rejects larger events")
+	consumers := newSwitch("inbox", "print the consumers' inbox tables instead")
 	return a.family(
-		"outbox", "the outbox table",
+		"outbox", "manage the outbox table",
 		a.command("create", "create the outbox table and its next partitions, unless they exist",
 			groupPostgres|groupTable|groupSubject|groupOutput,
 			[]*setting{payload, partition, message}, func(c common) work {

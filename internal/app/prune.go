@@ -14,10 +14,10 @@ import (
 )
 
 func (a *app) pruneCommand() *cli.Command {
-	older := newSetting("older-than", "", "`age` by created_at from which rows are deleted, for example 72h; required")
-	dry := newSwitch("dry-run", "only say what would be deleted")
-	wait := newSetting("wait", "30s", "`time` for the relay to deliver the pending events first")
-	return a.command("prune", "delete old events that are delivered, and no others",
+	older := newSetting("older-than", "", "delete rows of this `age` by created_at, for example 7d; required")
+	dry := newSwitch("dry-run", "report what would be deleted")
+	wait := newSetting("wait", "30s", "maximum `time` to wait for pending events")
+	return a.command("prune", "delete old rows whose events were delivered or accepted",
 		groupPostgres|groupTable|groupSlot|groupNATS|groupStream|groupSubject|groupOutput,
 		[]*setting{older, dry, wait}, func(c common) work {
 			cfg := retention.Config{

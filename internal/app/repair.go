@@ -18,16 +18,16 @@ import (
 )
 
 func (a *app) repairCommand() *cli.Command {
-	dry := newSwitch("dry-run", "only say what is missing and what would be sent")
-	yes := newSwitch("yes", "do not ask")
+	dry := newSwitch("dry-run", "print the plan and change nothing")
+	yes := newSwitch("yes", "skip the confirmation prompt")
 	yes.env = nil // each repair needs its own --yes
-	where := newSetting("where", "", "`condition` in SQL: also send the earlier and the unknown events that meet it, for example "+
+	where := newSetting("where", "", "SQL `condition`: also publish matching pre-existing (earlier) and unknown events, for example "+
 		`"status = 'pending'"`)
-	only := newSetting("only", "", "`condition` in SQL: send no event that does not meet it")
+	only := newSetting("only", "", "SQL `condition`: publish only matching events")
 	where.env, only.env = nil, nil // and its own events
-	wait := newSetting("wait", "30s", "`time` for the relay to store the pending events first")
-	change := newChangeSetup("repair with these flags although the set-up was another, and store them")
-	return a.command("repair", "send the events that are missing in the stream, and make the slot again if it is gone",
+	wait := newSetting("wait", "30s", "maximum `time` to wait for pending events")
+	change := newChangeSetup("override the stored set-up with these flags, and store them")
+	return a.command("repair", "republish events missing from the stream, and recreate a dropped or invalidated slot",
 		groupPostgres|groupTable|groupSlot|groupNATS|groupStream|groupSubject|groupOutput,
 		[]*setting{dry, yes, where, only, wait, change}, func(c common) work {
 			c.changeSetup = a.reader.flag(change)

@@ -28,34 +28,34 @@ type runConfig struct {
 }
 
 func (a *app) runCommand() *cli.Command {
-	window := newSetting("window", "8192", "largest `number` of pending events in memory")
-	windowBytes := newSetting("window-bytes", "64MiB", "largest `size` of the pending events in memory")
+	window := newSetting("window", "8192", "maximum `number` of pending events in memory")
+	windowBytes := newSetting("window-bytes", "64MiB", "maximum `size` of pending events in memory")
 	ackTimeout := newSetting("ack-timeout", "10s", "`time` without an ack after which relay pauses and reads the stream back")
-	drainTimeout := newSetting("drain-timeout", "10s", "`time` to store the pending events after SIGTERM")
+	drainTimeout := newSetting("drain-timeout", "10s", "`time` allowed for publishing pending events after SIGTERM")
 	sessionTimeout := newSetting("session-timeout", "10s",
-		"`time` after which PostgreSQL drops a silent relay, so that a standby can take over")
+		"`time` after which PostgreSQL disconnects an unresponsive relay, so that a standby can take over")
 	yieldAfter := newSetting("yield-after", "60s",
 		"`time` without NATS after which relay releases the slot for a standby; 0 = never")
 	confirmDelay := newSetting("confirm-delay", "0s",
 		"`time` between storing an event and confirming it, for NATS servers that can lose acked messages in a crash: "+
-			"their sync_interval and 10 s more")
-	retain := newSetting("retention", "0s", "`age` by created_at from which delivered rows are deleted; 0 = never")
+			"their sync_interval plus 10 s")
+	retain := newSetting("retention", "0s", "delete delivered rows of this `age` by created_at, for example 7d; 0 = never")
 	audit := newSetting("audit-every", "10s",
-		"least `time` between two comparisons of the outbox with the stream, longer on large tables; 0 = never")
+		"minimum `time` between reconciliations of the outbox with the stream, longer on large tables; 0 = never")
 	onPoison := newSetting("on-poison", "halt",
-		"`action` at an event that can never be stored: halt, or park, which leaves the event out and keeps its row in the table")
+		"`action` on a poison event: halt, or park, which skips the event and keeps its row")
 	onPoison.choices = []string{"halt", "park"}
 	skip := newSetting("skip-event", "",
-		"`transaction` whose events are left out if they can never be stored, as the halted relay printed it; "+
-			"can be given several times")
+		"`transaction` whose poison events are skipped, as printed by the halted relay; "+
+			"repeatable")
 	skip.repeat = true
 	listen := newSetting("listen", monitor.DefaultListen,
-		"`address` of the page (/), the probes and the metrics (/livez, /readyz, /status, /metrics); empty = none")
+		"HTTP listen `address` for the status page, probes and metrics; empty = none")
 	listen.optional = true
-	payloads := newSwitch("show-payloads", "let the page show headers and bodies of the last events: it has no login")
-	change := newChangeSetup("confirm another stream or id column than the stored one, which can lose or duplicate events")
+	payloads := newSwitch("show-payloads", "show headers and payloads of recent events on the status page, which has no authentication")
+	change := newChangeSetup("confirm a change of the stored stream or id column, which can lose or duplicate events")
 	groups := groupPostgres | groupTable | groupSlot | groupNATS | groupStream | groupSubject
-	return a.command("run", "publish the events of the outbox until stopped", groups,
+	return a.command("run", "publish outbox events until stopped", groups,
 		[]*setting{
 			window, windowBytes, ackTimeout, drainTimeout, sessionTimeout, yieldAfter, confirmDelay,
 			retain, audit, onPoison, skip, listen, payloads, change,

@@ -14,7 +14,7 @@ func (a *app) setupCommand() *cli.Command {
 	failover := newFailover()
 	change := newChangeSetup("replace the stored set-up with these flags now; running relays without such flags follow")
 	groups := groupPostgres | groupTable | groupSlot | groupNATS | groupStream | groupSubject | groupOutput
-	return a.command("setup", "create what is missing of table, stream, publication and slot; can be repeated", groups,
+	return a.command("setup", "create the table, stream, publication and slot if missing; idempotent", groups,
 		[]*setting{failover, change}, func(c common) work {
 			a.readFailover(&c, failover)
 			c.changeSetup = a.reader.flag(change)

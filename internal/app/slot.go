@@ -19,18 +19,18 @@ import (
 func (a *app) slotCommand() *cli.Command {
 	failover := newFailover()
 	timeout := newSetting("timeout", fmt.Sprintf("%.0fs", slot.DefaultCreateTimeout.Seconds()),
-		"longest `time` to wait for write transactions that already run")
+		"maximum `time` to wait for running write transactions")
 	publication := newSwitch("drop-publication", "drop the publication too")
-	force := newSwitch("force", "drop the slot even if it has events to deliver")
+	force := newSwitch("force", "drop the slot even if it has undelivered events")
 	force.env = nil // each drop needs its own --force
-	return a.family("slot", "the replication slot and its publication",
+	return a.family("slot", "manage the replication slot and its publication",
 		a.command("create", "create the publication and the slot, unless they exist", groupPostgres|groupTable|groupSlot|groupOutput,
 			[]*setting{failover, timeout}, func(c common) work {
 				a.readFailover(&c, failover)
 				limit := a.reader.duration(timeout, time.Second)
 				return func(ctx context.Context) error { return a.slotCreate(ctx, c, limit) }
 			}),
-		a.command("list", "list the server's logical slots and the WAL that they hold back", groupPostgres|groupOutput, nil,
+		a.command("list", "list the server's logical slots and the WAL that they retain", groupPostgres|groupOutput, nil,
 			func(c common) work {
 				return func(ctx context.Context) error { return a.slotList(ctx, c) }
 			}),

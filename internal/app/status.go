@@ -16,21 +16,21 @@ import (
 )
 
 func (a *app) statusCommand() *cli.Command {
-	relay := newSetting("relay", "http://"+monitor.DefaultListen, "`URL` of the leader, which knows its own figures best. "+
-		"By default status tries the local port, and says nothing if the leader does not answer there; empty = do not ask")
+	relay := newSetting("relay", "http://"+monitor.DefaultListen, "`URL` of the leader's HTTP listener. "+
+		"An unreachable default is ignored; empty = do not query")
 	relay.optional = true
 	watch := newSwitch("watch",
 		"repeat until stopped: a live view on a terminal, otherwise a line (with --json a document) each time")
-	interval := newSetting("interval", "2s", "`time` between two updates of --watch")
+	interval := newSetting("interval", "2s", "`time` between updates of --watch")
 	lagSeconds := newSetting("max-lag-seconds", "",
-		"largest lag to accept, in `seconds`. If the lag is not known at once, status waits this long for relay to catch up")
-	lagBytes := newSetting("max-lag-bytes", "", "largest lag to accept, in `bytes` of WAL, for example 64MiB")
+		"maximum lag in `seconds`. If the lag is unknown, status waits this long for relay to catch up")
+	lagBytes := newSetting("max-lag-bytes", "", "maximum lag in `bytes` of WAL, for example 64MiB")
 	still := newSetting("max-consumer-still", "",
-		"longest `time` for which a consumer of the stream may ack nothing while messages wait for it. "+
-			"Without this limit such a consumer is only a warning, after "+human.Span(stream.StuckAfter))
+		"maximum `time` that a consumer may stall (no acks while messages are pending). "+
+			"By default a stalled consumer is only a warning, after "+human.Span(stream.StuckAfter))
 	groups := groupPostgres | groupTable | groupSlot | groupNATS | groupStream | groupSubject | groupOutput
 	return a.command("status",
-		"show whether events are delivered, what is pending and why; exit code 3 when the verdict is not ok", groups,
+		"show delivery health, lag and its cause; exit code 3 when the verdict is not ok", groups,
 		[]*setting{relay, watch, interval, lagSeconds, lagBytes, still}, func(c common) work {
 			q := checkup.Status{Config: c.Config, JSON: c.json, Relay: a.readRelay(relay)}
 			if seconds, given := a.reader.raw(lagSeconds); given {

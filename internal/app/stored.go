@@ -19,7 +19,7 @@ func newChangeSetup(help string) *setting {
 }
 
 func newFailover() *setting {
-	return newSwitch("failover", "let PostgreSQL copy the slot to its standbys (17 and later); a repair keeps this property")
+	return newSwitch("failover", "create a failover slot, which PostgreSQL 17 and later synchronize to standbys; repair preserves this")
 }
 
 // readFailover adds the flag to the set-up if it is given.

@@ -17,10 +17,10 @@ import (
 )
 
 func (a *app) streamCommand() *cli.Command {
-	replicas := newSetting("replicas", "", "`number` of servers that store the stream, 1 to 5; 1 if not given")
-	maxAge := newSetting("max-age", "", "`time` after which messages are deleted, for example 168h; never if not given")
-	window := newSetting("duplicate-window", "", "`time` for which the stream remembers message ids; 2m if not given")
-	return a.family("stream", "the JetStream stream",
+	replicas := newSetting("replicas", "", "`number` of stream replicas, 1 to 5; 1 by default")
+	maxAge := newSetting("max-age", "", "maximum `age` of messages, for example 7d; unlimited by default")
+	window := newSetting("duplicate-window", "", "`time` for which the stream deduplicates by message id; 2m by default")
+	return a.family("stream", "manage the JetStream stream",
 		a.command("create", "create the stream, unless it exists", groupNATS|groupStream|groupSubject|groupOutput,
 			[]*setting{replicas, maxAge, window},
 			func(c common) work {

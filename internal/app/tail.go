@@ -25,12 +25,12 @@ const tailPause = time.Second
 
 func (a *app) tailCommand() *cli.Command {
 	since := newSetting("since", "",
-		fmt.Sprintf("`duration or sequence` to begin at, for example 10m or 1204331; the last %d messages if not given", tailLast))
-	limit := newSetting("limit", "", "`number` of messages to show before tail stops")
-	noFollow := newSwitch("no-follow", "stop after the newest message")
+		fmt.Sprintf("`duration or sequence` to start at, for example 10m or 1204331; the last %d messages by default", tailLast))
+	limit := newSetting("limit", "", "exit after this `number` of messages")
+	noFollow := newSwitch("no-follow", "exit after the newest message")
 	body := newSwitch("body", "show the payload, too")
 	groups := groupSlot | groupNATS | groupStream | groupSubject | groupOutput
-	return a.command("tail", "show the published events, one a line, as they come; only reads the stream", groups,
+	return a.command("tail", "follow the stream and print one event per line; read-only", groups,
 		[]*setting{since, limit, noFollow, body},
 		func(c common) work {
 			t := tail{c: c, out: a.stdout, limit: a.reader.number(limit, 1, 1<<40)}

@@ -23,12 +23,12 @@ import (
 
 func (a *app) traceCommand() *cli.Command {
 	since := newSetting("since", "", "`age or time` to search from, for example 24h or 2006-01-02T15:04:05Z, "+
-		"if the row is gone and the id has no time (a UUIDv7 has one)")
-	relay := newSetting("relay", "http://"+monitor.DefaultListen, "`URL` of the leader, which knows best why an event is pending; "+
-		"empty = do not ask")
+		"if the row was deleted and the id has no timestamp (a UUIDv7 has one)")
+	relay := newSetting("relay", "http://"+monitor.DefaultListen, "`URL` of the leader's HTTP listener, which reports why an event is pending; "+
+		"empty = do not query")
 	relay.optional = true
-	address := newInboxURL("`URL` of a consumer's database, to tell whether the event is dead there (inbox_dead)")
-	c := a.command("trace", "tell where one event is: in the table, in the stream, with each consumer, or why not yet; "+
+	address := newInboxURL("`URL` of a consumer's database, to check its dead-letter table (inbox_dead)")
+	c := a.command("trace", "locate an event in the table, the stream and each consumer; "+
 		"exit code 1 while it is pending, 3 when the stream does not have it",
 		groupPostgres|groupTable|groupSlot|groupNATS|groupStream|groupSubject|groupOutput,
 		[]*setting{since, relay, address}, func(c common) work {

@@ -16,9 +16,9 @@ import (
 )
 
 func (a *app) verifyCommand() *cli.Command {
-	since := newSetting("since", "", "`age or time` by created_at from which events are compared, for example 24h or 2006-01-02T15:04:05Z; all if not given")
-	wait := newSetting("wait", "10s", "`time` for the relay to store the pending events first")
-	return a.command("verify", "compare the outbox with the stream: is every event there? Changes nothing; exit code 3 when events are missing or unknown",
+	since := newSetting("since", "", "`age or time` by created_at from which events are compared, for example 24h or 2006-01-02T15:04:05Z; all by default")
+	wait := newSetting("wait", "10s", "maximum `time` to wait for pending events")
+	return a.command("verify", "reconcile the outbox with the stream; read-only; exit code 3 when events are missing or unknown",
 		groupPostgres|groupTable|groupSlot|groupNATS|groupStream|groupSubject|groupOutput,
 		[]*setting{since, wait}, func(c common) work {
 			cfg := balance.Config{Since: a.readTime(since), Wait: a.reader.duration(wait, 0)}

@@ -27,11 +27,11 @@ func (m *metrics) ofAudit(audited func() *reconcile.Summary) {
 				return math.NaN()
 			}))
 	}
-	gauge("relay_missing_events", "Events that are in the outbox and should be in the stream, parked ones apart.",
+	gauge("relay_missing_events", "Outbox events missing from the stream, excluding parked ones.",
 		func(s *reconcile.Summary) float64 { return float64(s.Missing) })
 	gauge("relay_unknown_events", "Events in the outbox without evidence of whether they were stored.",
 		func(s *reconcile.Summary) float64 { return float64(s.Unknown) })
-	gauge("relay_verified_timestamp_seconds", "Up to when no event was missing, unknown or pending.", func(s *reconcile.Summary) float64 {
+	gauge("relay_verified_timestamp_seconds", "Unix time up to which no event was missing, unknown or pending.", func(s *reconcile.Summary) float64 {
 		if s.VerifiedAt == nil {
 			return math.NaN()
 		}

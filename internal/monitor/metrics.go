@@ -40,7 +40,7 @@ func newMetrics(version string) *metrics {
 		}),
 	}
 	build := prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "relay_build_info", Help: "1, with the version.",
+		Name: "relay_build_info", Help: "Always 1, labelled with the versions of relay and Go.",
 		ConstLabels: prometheus.Labels{"version": version, "go": runtime.Version()},
 	})
 	build.Set(1)
@@ -69,10 +69,10 @@ func (m *metrics) ofConsumers(consumers func() (all []stream.Consumer, known boo
 			return most
 		}))
 	}
-	most("relay_consumer_behind_messages", "Messages that the consumer which is behind most has not acked; NaN while unknown.",
+	most("relay_consumer_behind_messages", "Unacknowledged messages of the consumer with the largest backlog; NaN while unknown.",
 		func(c stream.Consumer) float64 { return float64(c.Behind) })
 	most("relay_consumer_still_seconds",
-		"Longest time for which a consumer has acked nothing while messages wait; NaN while unknown.",
+		"Longest current stall of a consumer (no acks while messages are pending); NaN while unknown.",
 		func(c stream.Consumer) float64 { return c.Still().Seconds() })
 }
 
@@ -124,10 +124,10 @@ func figures() []metric {
 	return []metric{
 		gauge("relay_leader", "1 while this relay holds the slot.",
 			func(s pump.Status, _ time.Time) float64 { return truth(s.Leading()) }),
-		gauge("relay_ready", "1 while /readyz says ok.",
+		gauge("relay_ready", "1 while /readyz returns 200.",
 			func(s pump.Status, now time.Time) float64 { return truth(unready(s, now) == "") }),
 		{
-			prometheus.NewDesc("relay_state", "1 for the present state.", []string{"state"}, nil), prometheus.GaugeValue,
+			prometheus.NewDesc("relay_state", "1 for the current state.", []string{"state"}, nil), prometheus.GaugeValue,
 			func(s pump.Status, _ time.Time) map[string]float64 {
 				all := map[string]float64{}
 				for _, state := range []pump.State{
@@ -140,27 +140,27 @@ func figures() []metric {
 		},
 		counter("relay_events_published_total", "Events that the stream has acked.",
 			func(s pump.Status) uint64 { return s.Counts.Published }),
-		counter("relay_events_skipped_total", "Events that the stream had already.",
+		counter("relay_events_skipped_total", "Events deduplicated by relay: found in the stream and not republished.",
 			func(s pump.Status) uint64 { return s.Counts.Skipped }),
-		counter("relay_events_duplicate_total", "Events that the stream knew already when they were sent.",
+		counter("relay_events_duplicate_total", "Events that JetStream acked as duplicates.",
 			func(s pump.Status) uint64 { return s.Counts.Duplicates }),
-		counter("relay_events_dropped_total", "Events that were left out with --skip-event.",
+		counter("relay_events_dropped_total", "Poison events dropped by --skip-event.",
 			func(s pump.Status) uint64 { return s.Counts.Dropped }),
-		counter("relay_events_parked_total", "Events that were left out with --on-poison park.",
+		counter("relay_events_parked_total", "Poison events parked by --on-poison park.",
 			func(s pump.Status) uint64 { return s.Counts.Parked }),
-		gauge("relay_parked_events", "Events that are parked, when the publication was last looked at.",
+		gauge("relay_parked_events", "Parked poison events, as of the last poll.",
 			func(s pump.Status, _ time.Time) float64 { return float64(s.Parked) }),
-		counter("relay_order_broken_total", "Events found in the stream before an earlier one.",
+		counter("relay_order_broken_total", "Events found in the stream out of commit order.",
 			func(s pump.Status) uint64 { return s.Counts.Reorders }),
-		counter("relay_foreign_messages_total", "Messages of other writers found in the stream.",
+		counter("relay_foreign_messages_total", "Messages from other publishers found in the stream.",
 			func(s pump.Status) uint64 { return s.Counts.Foreign }),
-		counter("relay_stream_regressions_total", "Times that the broker had lost acked events.",
+		counter("relay_stream_regressions_total", "Times that NATS lost acked events.",
 			func(s pump.Status) uint64 { return s.Regressed }),
-		counter("relay_epochs_total", "Epochs of publishing that began.", func(s pump.Status) uint64 { return s.Counts.Epochs }),
-		counter("relay_sessions_total", "Sessions with PostgreSQL in which this relay held the slot.",
+		counter("relay_epochs_total", "Publishing epochs (uninterrupted runs of publishing) started.", func(s pump.Status) uint64 { return s.Counts.Epochs }),
+		counter("relay_sessions_total", "Replication sessions in which this relay held the slot.",
 			func(s pump.Status) uint64 { return s.Sessions }),
 		{
-			prometheus.NewDesc("relay_publish_failures_total", "How epochs of publishing ended.", []string{"code"}, nil),
+			prometheus.NewDesc("relay_publish_failures_total", "Publishing epochs that failed, by cause.", []string{"code"}, nil),
 			prometheus.CounterValue,
 			func(s pump.Status, _ time.Time) map[string]float64 {
 				// A duplicate ends an epoch without a pause. The series is deprecated for relay_events_duplicate_total.
@@ -182,25 +182,25 @@ func figures() []metric {
 				}
 				return math.NaN()
 			}),
-		gauge("relay_last_stored_timestamp_seconds", "When an event was last stored by this process; NaN before the first.",
+		gauge("relay_last_stored_timestamp_seconds", "Unix time at which this process last stored an event; NaN before the first.",
 			func(s pump.Status, _ time.Time) float64 {
 				if s.LastStored.IsZero() {
 					return math.NaN()
 				}
 				return float64(s.LastStored.UnixNano()) / 1e9
 			}),
-		gauge("relay_lag_bytes", "WAL that is not confirmed, when the slot was last looked at.",
+		gauge("relay_lag_bytes", "WAL past the slot's confirmed_flush_lsn, as of the last poll.",
 			ofSlot(func(s *slot.Slot) *int64 { return s.UnconfirmedBytes })),
-		gauge("relay_slot_retained_bytes", "WAL that the slot holds back, when it was last looked at.",
+		gauge("relay_slot_retained_bytes", "WAL retained by the slot, as of the last poll.",
 			ofSlot(func(s *slot.Slot) *int64 { return s.RetainedBytes })),
-		gauge("relay_slot_safe_bytes", "WAL until the slot is lost, when it was last looked at; NaN without a limit.",
+		gauge("relay_slot_safe_bytes", "WAL that can be written before the slot risks invalidation (safe_wal_size); NaN without a limit.",
 			ofSlot(func(s *slot.Slot) *int64 { return s.SafeWALBytes })),
 		gauge("relay_slot_catalog_age_transactions",
-			"Transactions since which VACUUM removes nothing from any catalogue because of the slot, when it was last looked at.",
+			"Age of the slot's catalog_xmin, which limits VACUUM of the system catalogs, as of the last poll.",
 			ofSlot(func(s *slot.Slot) *int64 { return s.CatalogAge })),
 		{
 			prometheus.NewDesc("relay_slot_status",
-				"1 for the status of the slot's WAL (wal_status), when it was last looked at.", []string{"status"}, nil),
+				"1 for the slot's wal_status, as of the last poll.", []string{"status"}, nil),
 			prometheus.GaugeValue,
 			func(s pump.Status, _ time.Time) map[string]float64 {
 				all := map[string]float64{}
