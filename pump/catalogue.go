@@ -21,16 +21,23 @@ import (
 func (p *Pump) ask(ctx context.Context, question func(context.Context, *pgx.Conn) error) error {
 	ctx, cancel := context.WithTimeout(ctx, min(p.cfg.SessionTimeout, 5*time.Second))
 	defer cancel()
-	database, err := p.database()
-	if err != nil {
-		return err
-	}
-	conn, err := pgx.ConnectConfig(ctx, database)
+	conn, err := p.connect(ctx)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = conn.Close(context.WithoutCancel(ctx)) }()
 	return question(ctx, conn)
+}
+
+func (p *Pump) connect(ctx context.Context) (*pgx.Conn, error) {
+	if p.cfg.Connect != nil {
+		return p.cfg.Connect(ctx)
+	}
+	database, err := p.database()
+	if err != nil {
+		return nil, err
+	}
+	return pgx.ConnectConfig(ctx, database)
 }
 
 // inspect reads the state of slot, publication and tables in the catalogue.
@@ -163,14 +170,14 @@ func (p *Pump) unreadable(ctx context.Context, err error) error {
 }
 
 // checkCatalogue inspects the catalogue from time to time: the replication stream does not show that somebody dropped
-// the table or the publication.
+// the table or the publication, or that another server has become the primary.
 func (l *leader) checkCatalogue(work context.Context, now time.Time) error {
 	if l.check == nil {
 		if !now.Before(l.checkAt) {
 			l.checkedAt, l.checkAt = now, now.Add(checkEvery)
 			l.check = startTask(work, l.wake, func(ctx context.Context) (slot.State, error) {
 				state, err := l.inspect(ctx)
-				if err == nil {
+				if err == nil && holderIn(state) == l.holder {
 					_ = l.record(ctx, state, "") // the next check tries again
 				}
 				return state, err
@@ -184,6 +191,9 @@ func (l *leader) checkCatalogue(work context.Context, now time.Time) error {
 	state, err := l.check.value, l.check.err
 	l.check = nil
 	if err == nil {
+		if holderIn(state) != l.holder {
+			return fmt.Errorf("this session does not hold the slot on %s: the primary has changed, or has ended the session", state.Where)
+		}
 		if l.blind {
 			l.blind = false
 			l.log.Info("the catalogue can be read again")

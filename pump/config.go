@@ -19,6 +19,9 @@ type Config struct {
 	Slot      slot.Config
 	Publisher publisher.Config
 
+	// Connect opens an ordinary connection. Nil: the pump connects with the settings that New's database function returns.
+	Connect func(context.Context) (*pgx.Conn, error)
+
 	// Inspect returns the state of the slot, the publication and the table. Nil: slot.Inspect reads it from the catalogue.
 	// The simulation gives the state of its model.
 	Inspect func(ctx context.Context) (slot.State, error)

@@ -18,6 +18,7 @@ import (
 type leader struct {
 	*Pump
 	session   *replication.Session
+	holder    holder
 	watermark *checkpoint.Watermark
 	delay     *checkpoint.Delay
 	gate      receiptGate
@@ -60,7 +61,7 @@ const checkEvery = 5 * time.Second
 func (p *Pump) lead(ctx context.Context, held *lease) error {
 	now, session, confirmed := time.Now(), held.session, held.confirmed
 	l := &leader{
-		Pump: p, session: session, watermark: checkpoint.New(confirmed), delay: checkpoint.NewDelay(p.cfg.ConfirmDelay),
+		Pump: p, session: session, holder: held.holder, watermark: checkpoint.New(confirmed), delay: checkpoint.NewDelay(p.cfg.ConfirmDelay),
 		start: confirmed, awake: make(chan struct{}, 1), checkAt: now.Add(checkEvery),
 		resume: resume{retry: newRetry(p.cfg.Random), at: now},
 		origin: outbox.Origin{Slot: p.cfg.Slot.Slot, System: session.System()},

@@ -27,6 +27,7 @@ type Pump struct {
 	decoder     *outbox.Decoder
 	publisher   *publisher.Publisher
 	retry       *retry          // for PostgreSQL
+	warnAt      time.Time       // when a failure of PostgreSQL is logged again
 	established bool            // this process has led or stood by once: errors of PostgreSQL are no longer final
 	refusedAt   time.Time       // the first refused login since the last accepted one; zero: PostgreSQL accepts the login
 	taken       *takenError     // who held the slot at the last inspect

@@ -25,8 +25,23 @@ const (
 // lease is a session that holds the slot.
 type lease struct {
 	session   *replication.Session
+	holder    holder
 	confirmed pglogrepl.LSN // the slot's confirmed LSN, read while the session held the slot
 	visit     bool          // this relay cannot publish
+}
+
+// holder identifies the walsender that holds the slot. A pid alone can recur on another server.
+type holder struct {
+	timeline string
+	where    string
+	pid      int32
+}
+
+func holderIn(state slot.State) holder {
+	if state.Slot == nil || state.Slot.ActivePID == nil {
+		return holder{}
+	}
+	return holder{state.Timeline, state.Where, *state.Slot.ActivePID}
 }
 
 // standby waits until this relay holds the slot. It does not take the slot while it could not publish.
@@ -85,10 +100,17 @@ func (p *Pump) standsBy(reason error) (time.Duration, error) {
 		explained.Text = "cannot use PostgreSQL: " + explained.Error()
 		return 0, &FinalError{explained}
 	}
-	wait := p.retry.next()
 	p.setState(StateStandby, "PostgreSQL: "+explained.Error())
-	attrs := append(finding.Attrs(explained), "backoff", wait.Round(time.Millisecond))
-	p.log.Warn("PostgreSQL cannot be used, trying again", attrs...)
+	backoff := p.retry.next()
+	wait := backoff
+	if !slot.Permanent(reason) { // a failover can end at any moment: only the log backs off further
+		wait = min(wait, standbyLook)
+	}
+	if now := time.Now(); !now.Before(p.warnAt) {
+		p.warnAt = now.Add(backoff)
+		attrs := append(finding.Attrs(explained), "backoff", wait.Round(time.Millisecond))
+		p.log.Warn("PostgreSQL cannot be used, trying again", attrs...)
+	}
 	return wait, nil
 }
 
@@ -208,7 +230,7 @@ func (p *Pump) acquire(ctx context.Context) (*lease, error) {
 	}
 	_ = p.record(ctx, state, "") // the leader's checks of the catalog try again
 	p.silence.began(state.FlushLSN)
-	return &lease{session: session, confirmed: *state.Slot.ConfirmedFlushLSN}, nil
+	return &lease{session: session, holder: holderIn(state), confirmed: *state.Slot.ConfirmedFlushLSN}, nil
 }
 
 // refusedFor is the time after which a relay without a session ends because PostgreSQL refuses its login. The relay

@@ -56,13 +56,13 @@ func (d *doorman) visits() []time.Time {
 func TestPausesGrowWhenPostgresClosesEachConnection(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	const tries = 8 // 0.1 s, 0.2 s, ... 3.2 s, 5 s: the cap is reached
+	const tries = 8 // 0.1 s, 0.2 s, ... 0.8 s, 1 s: the cap is reached
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	d := startDoorman(t)
 	relay := w.Start("--database-url=postgres://someone:secret@"+d.listener.Addr().String()+"/shop?sslmode=disable", "--log-level=info")
 	sandbox.WaitFor(t, harness.Limit, "the relay has tried often enough", func() (bool, error) { return len(d.visits()) > tries, nil })
 	visits := d.visits()[1:] // the first asks for the stored set-up
-	for i, want := range []time.Duration{100, 200, 400, 800, 1600, 3200, 5000} {
+	for i, want := range []time.Duration{100, 200, 400, 800, 1000, 1000, 1000} {
 		want *= time.Millisecond
 		if gap := visits[i+1].Sub(visits[i]); gap < want*3/4 || gap > sandbox.Stretch(want*5/4+time.Second) {
 			t.Errorf("gap %d is %s, want about %s", i+1, gap, want)

@@ -77,7 +77,7 @@ func examinePostgres(ctx context.Context, c servers.Config) (e Postgres, err err
 	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
 	defer cancel()
 	err = c.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		if e, err = AskPostgres(ctx, conn, &c.Database.Config, c.Slot); err != nil {
+		if e, err = AskPostgres(ctx, conn, &conn.Config().Config, c.Slot); err != nil {
 			return servers.Explain("cannot ask PostgreSQL", err)
 		}
 		return nil

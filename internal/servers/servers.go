@@ -4,11 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
-	"net"
 	"regexp"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -33,7 +29,7 @@ type Config struct {
 	DatabaseURL string          // holds secrets
 	// DatabaseGiven: the address comes from --database-url or its variables, not from libpq's defaults.
 	DatabaseGiven bool
-	// BeforeConnect may change the settings of each connection to PostgreSQL. May be nil.
+	// BeforeConnect may change the settings of each connection to PostgreSQL, which have one host. May be nil.
 	BeforeConnect func(context.Context, *pgx.ConnConfig) error
 
 	Slot     slot.Config
@@ -43,32 +39,6 @@ type Config struct {
 	Failover bool // a slot is created as a failover slot
 
 	Flags []Flag // on the command line, for commands that relay prints; none with a secret
-}
-
-// CurrentDatabase is DatabaseFor without a context. It is part of the API of balance.Config.
-func (s Config) CurrentDatabase() (*pgx.ConnConfig, error) {
-	return s.DatabaseFor(context.Background())
-}
-
-// DatabaseFor parses the database URL again. Each connection needs that, because a password file, a service file or
-// a certificate may have changed since the start.
-func (s Config) DatabaseFor(ctx context.Context) (*pgx.ConnConfig, error) {
-	config, err := ParseDatabase(s.DatabaseURL)
-	if fault, ok := errors.AsType[*fs.PathError](err); ok {
-		return nil, fmt.Errorf("a file that the database URL names can no longer be read: %w", fault)
-	}
-	if err != nil { // other errors may quote a password
-		return nil, errors.New("the database URL can no longer be used: " +
-			"a file that it names has changed; check the service file and the certificates")
-	}
-	if s.BeforeConnect != nil {
-		ctx, cancel := context.WithTimeout(ctx, config.ConnectTimeout)
-		defer cancel()
-		if err := s.BeforeConnect(ctx, config); err != nil {
-			return nil, fmt.Errorf("BeforeConnect: %w", err)
-		}
-	}
-	return config, nil
 }
 
 // ParseDatabase parses a database URL. Its errors may quote parts of a password.
@@ -109,46 +79,6 @@ func settingsOnly(params map[string]string) bool {
 		}
 	}
 	return true
-}
-
-// WithPostgres runs do with a connection and closes it, even if ctx has ended.
-func (s Config) WithPostgres(ctx context.Context, do func(ctx context.Context, conn *pgx.Conn) error) error {
-	config, err := s.DatabaseFor(ctx)
-	if err != nil {
-		return s.ConnectError(err)
-	}
-	conn, err := pgx.ConnectConfig(ctx, config)
-	if err != nil {
-		return s.ConnectError(err)
-	}
-	defer func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
-		defer cancel()
-		_ = conn.Close(ctx) // the work is done
-	}()
-	return do(ctx, conn)
-}
-
-// ConnectError explains why there is no connection to PostgreSQL.
-func (s Config) ConnectError(err error) error {
-	e := Explain("cannot connect to PostgreSQL at "+s.Where(), err)
-	if !s.DatabaseGiven {
-		e.Fix = strings.TrimPrefix(e.Fix+"\nno --database-url was given: these are libpq's defaults and PG* variables", "\n")
-	}
-	return e
-}
-
-// Where returns host:port/database, never a user or a password.
-func (s Config) Where() string {
-	c := s.Database
-	database := c.Database
-	if database == "" {
-		database = c.User // PostgreSQL's own default
-	}
-	if strings.HasPrefix(c.Host, "/") {
-		return fmt.Sprintf("%s:%d/%s", c.Host, c.Port, database)
-	}
-	return net.JoinHostPort(c.Host, strconv.Itoa(int(c.Port))) + "/" + database
 }
 
 // Explain adds what relay was doing when PostgreSQL failed, unless the error is explained already.

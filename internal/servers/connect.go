@@ -1,0 +1,119 @@
+package servers
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// Connect connects to PostgreSQL: to the primary, if the database URL has several hosts.
+func (s Config) Connect(ctx context.Context) (*pgx.Conn, error) {
+	config, err := s.reparse()
+	if err != nil {
+		return nil, err
+	}
+	if len(addresses(config)) > 1 {
+		return s.connectPrimary(ctx, config)
+	}
+	return s.dial(ctx, config)
+}
+
+// CurrentDatabase is DatabaseFor without a context. It is part of the API of balance.Config.
+func (s Config) CurrentDatabase() (*pgx.ConnConfig, error) {
+	return s.DatabaseFor(context.Background())
+}
+
+// DatabaseFor returns the settings of the one host that Connect would use, for a caller that connects by itself.
+func (s Config) DatabaseFor(ctx context.Context) (*pgx.ConnConfig, error) {
+	config, err := s.reparse()
+	if err != nil {
+		return nil, err
+	}
+	if len(addresses(config)) == 1 {
+		return config, s.beforeConnect(ctx, config)
+	}
+	ctx, cancel := context.WithTimeout(ctx, QuestionTimeout)
+	defer cancel()
+	conn, err := s.connectPrimary(ctx, config)
+	if err != nil {
+		return nil, err
+	}
+	defer hangUp(ctx, conn)
+	return conn.Config(), nil
+}
+
+// WithPostgres runs do with a connection and closes it, even if ctx has ended.
+func (s Config) WithPostgres(ctx context.Context, do func(ctx context.Context, conn *pgx.Conn) error) error {
+	conn, err := s.Connect(ctx)
+	if err != nil {
+		return s.ConnectError(err)
+	}
+	defer hangUp(ctx, conn)
+	return do(ctx, conn)
+}
+
+// reparse parses the database URL again. Each connection needs that, because a password file, a service file or
+// a certificate may have changed since the start.
+func (s Config) reparse() (*pgx.ConnConfig, error) {
+	config, err := ParseDatabase(s.DatabaseURL)
+	if fault, ok := errors.AsType[*fs.PathError](err); ok {
+		return nil, fmt.Errorf("a file that the database URL names can no longer be read: %w", fault)
+	}
+	if err != nil { // other errors may quote a password
+		return nil, errors.New("the database URL can no longer be used: " +
+			"a file that it names has changed; check the service file and the certificates")
+	}
+	return config, nil
+}
+
+func (s Config) beforeConnect(ctx context.Context, config *pgx.ConnConfig) error {
+	if s.BeforeConnect == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, config.ConnectTimeout)
+	defer cancel()
+	if err := s.BeforeConnect(ctx, config); err != nil {
+		return fmt.Errorf("BeforeConnect: %w", err)
+	}
+	return nil
+}
+
+// dial connects to a single host.
+func (s Config) dial(ctx context.Context, config *pgx.ConnConfig) (*pgx.Conn, error) {
+	if err := s.beforeConnect(ctx, config); err != nil {
+		return nil, err
+	}
+	return pgx.ConnectConfig(ctx, config)
+}
+
+func hangUp(ctx context.Context, conn *pgx.Conn) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
+	_ = conn.Close(ctx) // the work is done
+}
+
+// ConnectError explains why there is no connection to PostgreSQL.
+func (s Config) ConnectError(err error) error {
+	e := Explain("cannot connect to PostgreSQL at "+s.Where(), err)
+	if !s.DatabaseGiven {
+		e.Fix = strings.TrimPrefix(e.Fix+"\nno --database-url was given: these are libpq's defaults and PG* variables", "\n")
+	}
+	return e
+}
+
+// Where returns host:port/database, with all hosts, and never a user or a password.
+func (s Config) Where() string { return where(s.Database) }
+
+func where(c *pgx.ConnConfig) string {
+	var hosts []string
+	for _, at := range addresses(c) {
+		hosts = append(hosts, at.String())
+	}
+	return strings.Join(hosts, ",") + "/" + cmp.Or(c.Database, c.User) // PostgreSQL's own default
+}

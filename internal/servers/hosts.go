@@ -1,0 +1,90 @@
+package servers
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/relay/relay/slot"
+)
+
+// Host is the answer of one host of the database URL.
+type Host struct {
+	Address  string     // host:port
+	Err      error      // the host could not be asked, and the fields below are zero
+	Writable bool       // neither in recovery nor read-only by default
+	State    slot.State // State.Slot is nil if the host has no slot of that name
+}
+
+// Hosts inspects all hosts of the database URL at once, whatever its target_session_attrs, and returns them in its order.
+// A silent host delays the answer by the connect timeout, or until ctx ends.
+func (s Config) Hosts(ctx context.Context) ([]Host, error) {
+	all, err := s.reparse()
+	if err != nil {
+		return nil, err
+	}
+	list := addresses(all)
+	hosts := make([]Host, len(list))
+	var asking sync.WaitGroup
+	for i, at := range list {
+		asking.Go(func() {
+			config := narrow(all, at)
+			config.ValidateConnect = nil
+			h := &hosts[i]
+			h.Address = at.String()
+			conn, err := s.dial(ctx, config)
+			if h.Err = err; err != nil {
+				return
+			}
+			defer hangUp(ctx, conn)
+			ctx, cancel := context.WithTimeout(ctx, QuestionTimeout)
+			defer cancel()
+			h.State, h.Err = slot.Inspect(ctx, conn, s.Slot)
+			h.Writable = h.Err == nil && roleOf(conn) == writable
+		})
+	}
+	asking.Wait()
+	return hosts, nil
+}
+
+// address is one host of the database URL.
+type address struct {
+	host string
+	port uint16
+}
+
+func (a address) String() string {
+	if strings.HasPrefix(a.host, "/") {
+		return fmt.Sprintf("%s:%d", a.host, a.port)
+	}
+	return net.JoinHostPort(a.host, strconv.Itoa(int(a.port)))
+}
+
+// attempts returns all that the driver would try: with sslmode=prefer, each host twice.
+func attempts(c *pgx.ConnConfig) []*pgconn.FallbackConfig {
+	return append([]*pgconn.FallbackConfig{{Host: c.Host, Port: c.Port, TLSConfig: c.TLSConfig}}, c.Fallbacks...)
+}
+
+func addresses(c *pgx.ConnConfig) (list []address) {
+	for _, f := range attempts(c) {
+		if at := (address{f.Host, f.Port}); !slices.Contains(list, at) {
+			list = append(list, at)
+		}
+	}
+	return list
+}
+
+// narrow returns the settings for one of the hosts.
+func narrow(all *pgx.ConnConfig, to address) *pgx.ConnConfig {
+	c := all.Copy()
+	own := slices.DeleteFunc(attempts(c), func(f *pgconn.FallbackConfig) bool { return to != address{f.Host, f.Port} })
+	c.Host, c.Port, c.TLSConfig, c.Fallbacks = to.host, to.port, own[0].TLSConfig, own[1:]
+	return c
+}

@@ -1,0 +1,179 @@
+package servers
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/slot"
+)
+
+const (
+	// headStart is how long only the preferred host is dialled, so that a healthy cluster costs one connection.
+	headStart = 250 * time.Millisecond
+	// precedence is how long a silent host keeps a later one from being chosen. Two hosts can be writable, and then the
+	// choice must not depend on which is faster.
+	precedence = 2 * time.Second
+)
+
+// lastPrimary maps a list of hosts to the address that was last found writable. Like a resolver's cache it belongs to the
+// process, so that all connections turn to a new primary together.
+var lastPrimary sync.Map
+
+// role is what a host has turned out to be.
+type role int
+
+const (
+	silent role = iota // no answer yet
+	failed
+	standby
+	readOnly // not in recovery, with default_transaction_read_only
+	writable
+)
+
+// roleOf needs no query: since version 14 the server reports both settings at login.
+func roleOf(conn *pgx.Conn) role {
+	switch reported := conn.PgConn().ParameterStatus; {
+	case reported("in_hot_standby") == "on":
+		return standby
+	case reported("default_transaction_read_only") == "on":
+		return readOnly
+	}
+	return writable
+}
+
+// candidate is one host in the search for the primary.
+type candidate struct {
+	address
+	last bool // it was the primary at the last search
+	role role
+	conn *pgx.Conn
+	err  error
+}
+
+// candidates are in the order of preference: the last primary, then as in the URL.
+type candidates []candidate
+
+// connectPrimary connects to the primary among several hosts. The driver would try one after the other, so that a silent
+// host uses up the caller's time, and would settle for a standby.
+func (s Config) connectPrimary(ctx context.Context, all *pgx.ConnConfig) (*pgx.Conn, error) {
+	last, _ := lastPrimary.Load(where(all))
+	var hosts candidates
+	for _, at := range addresses(all) {
+		if at == last {
+			hosts = slices.Insert(hosts, 0, candidate{address: at, last: true})
+		} else {
+			hosts = append(hosts, candidate{address: at})
+		}
+	}
+	chosen := hosts.search(ctx, func(ctx context.Context, at address) (*pgx.Conn, error) { return s.dial(ctx, narrow(all, at)) })
+	for i, h := range hosts {
+		if i != chosen && h.conn != nil {
+			hangUp(ctx, h.conn)
+		}
+	}
+	if chosen < 0 {
+		return nil, hosts.noPrimary()
+	}
+	if h := hosts[chosen]; h.role == writable && !h.last {
+		lastPrimary.Store(where(all), h.address)
+	}
+	return hosts[chosen].conn, nil
+}
+
+// search dials until a host can be chosen, and returns its index, or -1. No dial outlasts it.
+func (hosts candidates) search(ctx context.Context, dial func(context.Context, address) (*pgx.Conn, error)) int {
+	patience := precedence
+	if deadline, ok := ctx.Deadline(); ok {
+		patience = min(patience, time.Until(deadline)/2)
+	}
+	var dialling sync.WaitGroup
+	defer dialling.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	answered := make(chan *candidate, len(hosts))
+	start := func(some candidates) {
+		for i := range some {
+			h := &some[i]
+			dialling.Go(func() {
+				h.conn, h.err = dial(ctx, h.address)
+				answered <- h
+			})
+		}
+	}
+	start(hosts[:1])
+	startRest := sync.OnceFunc(func() { start(hosts[1:]) })
+	headStartOver, patienceOver := time.After(min(headStart, patience)), time.After(patience)
+	for patient := true; hosts.first(silent) >= 0; startRest() {
+		select {
+		case h := <-answered:
+			if h.role = failed; h.err == nil {
+				h.role = roleOf(h.conn)
+			}
+		case <-headStartOver:
+		case <-patienceOver:
+			patient = false
+		}
+		if i := hosts.choose(patient); i >= 0 {
+			return i
+		}
+	}
+	return -1
+}
+
+// first returns the index of the first host with one of the roles, or -1.
+func (hosts candidates) first(roles ...role) int {
+	for i := range hosts { // no copy: a dial may be writing the other fields
+		if slices.Contains(roles, hosts[i].role) {
+			return i
+		}
+	}
+	return -1
+}
+
+// choose returns the index of the host to use, or -1 if there is none so far.
+func (hosts candidates) choose(patient bool) int {
+	if i := hosts.first(silent, writable); patient && i >= 0 && hosts[i].role == silent {
+		return -1
+	}
+	if i := hosts.first(writable); i >= 0 {
+		return i
+	}
+	// A role may be read-only everywhere. But an outage of the primary must not lead back to a retired one.
+	if i := hosts.first(readOnly); i == 0 || i > 0 && !hosts[0].last {
+		return i
+	}
+	if hosts.first(silent, failed, readOnly) < 0 {
+		return 0 // only standbys, which the caller reports as it does a single one
+	}
+	return -1
+}
+
+// noPrimary names the answer of each host. It wraps one error only, since callers act on its SQLSTATE: that of the last
+// primary, or else one that needs a person.
+func (hosts candidates) noPrimary() error {
+	e := &finding.Error{Code: finding.PostgresUnreachable}
+	answers := make([]string, len(hosts))
+	for i, h := range hosts {
+		switch h.role {
+		case standby:
+			answers[i] = h.String() + " is a standby"
+		case readOnly:
+			answers[i] = h.String() + " is read-only"
+		default:
+			explained := slot.Explain(h.err)
+			answers[i] = h.String() + ": " + explained.Error()
+			if e.Err == nil || !hosts[0].last && slot.Permanent(h.err) {
+				e.Err, e.Fix = h.err, explained.Fix
+			}
+		}
+	}
+	e.Text = "no primary among the hosts of the database URL: " + strings.Join(answers, "; ")
+	return e
+}
