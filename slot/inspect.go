@@ -21,12 +21,15 @@ const slotDocument = `to_jsonb(s) || jsonb_build_object(
 			'restart_lsn', s.restart_lsn - '0/0'::pg_lsn, 'confirmed_flush_lsn', s.confirmed_flush_lsn - '0/0'::pg_lsn,
 			'holder', (SELECT jsonb_build_object('pid', a.pid, 'application_name', a.application_name,
 					'address', CASE WHEN a.client_addr IS NOT NULL THEN host(a.client_addr) WHEN a.backend_start IS NOT NULL THEN 'local' END,
-					'since', a.backend_start, 'state', r.state)
-				FROM pg_stat_activity a LEFT JOIN pg_stat_replication r USING (pid) WHERE a.pid = s.active_pid LIMIT 1))`
+					'since', a.backend_start, 'state', (SELECT r.state FROM pg_stat_get_wal_senders() r WHERE r.pid = a.pid))
+				FROM pg_stat_get_activity(s.active_pid) a WHERE a.pid = s.active_pid LIMIT 1))`
 
 // inspectSQL reads everything as one JSON document. It takes rows of catalogue views whole, so that a column which a
 // version does not have is absent and no error. The end of the WAL comes first: if it were read after the slot, a busy
 // slot would look further behind than it is.
+//
+// Each connection runs it once, so planning is most of its cost. That is why it calls the functions behind the wide
+// statistics views, and why OFFSET 0 keeps pg_publication_tables out of the join search.
 var inspectSQL = `
 WITH RECURSIVE s AS MATERIALIZED (SELECT * FROM pg_replication_slots WHERE slot_name = $1::name),
 p AS MATERIALIZED (SELECT xmin, * FROM pg_publication WHERE pubname = $2::name),
@@ -37,9 +40,8 @@ t AS MATERIALIZED (
 			AND c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND NOT c.relispartition))),
 listed AS MATERIALIZED (
 	SELECT c.oid AS relid, format('%I.%I', n.nspname, c.relname) AS name, n.nspname, c.relname, to_jsonb(v) AS doc
-	FROM pg_publication_tables v
-	JOIN pg_namespace n ON n.nspname = v.schemaname JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = v.tablename
-	WHERE v.pubname = $2::name),
+	FROM (SELECT * FROM pg_publication_tables WHERE pubname = $2::name OFFSET 0) v
+	JOIN pg_namespace n ON n.nspname = v.schemaname JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = v.tablename),
 parts AS MATERIALIZED (
 	SELECT oid AS of, oid::oid AS relid FROM t UNION SELECT t.oid, pt.relid FROM t, pg_partition_tree(t.oid) pt),
 parents AS MATERIALIZED (SELECT t.oid AS of, a.relid::oid FROM t, pg_partition_ancestors(t.oid) a WHERE a.relid <> t.oid),
@@ -63,21 +65,21 @@ SELECT jsonb_build_object(
 	'role', current_user,
 	'can_replicate', (SELECT r.rolreplication OR r.rolsuper FROM pg_roles r WHERE r.rolname = current_user)
 		OR EXISTS (SELECT FROM pg_roles r WHERE r.rolname = 'rds_replication' AND pg_has_role(current_user, r.oid, 'MEMBER')),
-	'max_slot_wal_keep_bytes', (SELECT nullif(setting::bigint, -1) * 1048576 FROM pg_settings WHERE name = 'max_slot_wal_keep_size'),
-	'slots', (SELECT count(*) FROM pg_replication_slots),
+	'max_slot_wal_keep_bytes', nullif(pg_size_bytes(current_setting('max_slot_wal_keep_size')), -1),
+	'slots', (SELECT count(*) FROM pg_get_replication_slots()),
 	'max_slots', current_setting('max_replication_slots')::int,
 	'max_wal_senders', current_setting('max_wal_senders')::int,
 	'synchronous', jsonb_build_object(
 		'names', current_setting('synchronous_standby_names'), 'application', current_setting('application_name'),
 		'standbys', CASE WHEN current_setting('synchronous_standby_names') <> '' THEN (
-			SELECT jsonb_agg(DISTINCT r.application_name) FROM pg_stat_replication r JOIN pg_stat_activity a USING (pid)
-			WHERE a.datid IS NULL AND a.usesysid IS NOT NULL AND r.application_name NOT IN ('', 'pg_basebackup')) END),
+			SELECT jsonb_agg(DISTINCT a.application_name) FROM pg_stat_get_wal_senders() r, pg_stat_get_activity(r.pid) a
+			WHERE a.datid IS NULL AND a.usesysid IS NOT NULL AND a.application_name NOT IN ('', 'pg_basebackup')) END),
 	'may_read_system', has_function_privilege('pg_catalog.pg_control_system()', 'EXECUTE') AND NOT ` + auroraWithoutWAL + `,
 	'timeline', CASE WHEN NOT (` + aurora + ` OR pg_is_in_recovery()) THEN left(pg_walfile_name(pg_current_wal_flush_lsn()), 8) END,
 	'slot', (SELECT ` + slotDocument + ` || jsonb_build_object(
 			'catalog_age', age(s.catalog_xmin),
-			'unused_since', (SELECT greatest(r.stats_reset, b.stats_reset) FROM pg_stat_replication_slots r, pg_stat_bgwriter b
-				WHERE r.slot_name = s.slot_name AND r.total_txns = 0))
+			'unused_since', (SELECT greatest(r.stats_reset, pg_stat_get_bgwriter_stat_reset_time())
+				FROM pg_stat_get_replication_slot(s.slot_name::text) r WHERE s.datoid IS NOT NULL AND r.total_txns = 0))
 		FROM s),
 	'publication', (SELECT to_jsonb(p) || jsonb_build_object(
 			'comment', obj_description(p.oid, 'pg_publication'), 'may_comment', pg_has_role(p.pubowner, 'USAGE'),
