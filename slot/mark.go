@@ -86,8 +86,8 @@ func (s State) Begin(cfg Config) (Begin, bool) {
 	if s.Publication == nil {
 		return Begin{}, false
 	}
-	b, marked := s.Publication.Mark().Slots[cfg.Slot]
-	return b, marked
+	b, marked := s.Publication.sharedMark().Slots[cfg.Slot]
+	return b.clone(), marked
 }
 
 func (s State) beginAt(lsn pglogrepl.LSN, gap bool) Begin {
@@ -99,7 +99,7 @@ func (s State) ServedSince(cfg Config) (last time.Time) {
 	if s.Publication == nil {
 		return last
 	}
-	mark := s.Publication.Mark()
+	mark := s.Publication.sharedMark()
 	for cfg := range s.Each(cfg) {
 		if since := mark.Tables[cfg.Table.String()]; since.After(last) {
 			last = since

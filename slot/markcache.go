@@ -18,7 +18,10 @@ type mergedMark struct {
 }
 
 // Mark returns the publication's mark, merged from the copies that the role can read. The caller may change it.
-func (p *Publication) Mark() Mark {
+func (p *Publication) Mark() Mark { return p.sharedMark().clone() }
+
+// sharedMark is Mark for callers that only read it.
+func (p *Publication) sharedMark() Mark {
 	last := lastMark.Load()
 	if last == nil || last.comment != p.Comment || last.stored != p.stored || !reflect.DeepEqual(last.catalog, p.details) {
 		last = &mergedMark{comment: p.Comment, stored: p.stored, mark: p.merge()}
@@ -28,15 +31,14 @@ func (p *Publication) Mark() Mark {
 		}
 		lastMark.Store(last)
 	}
-	return last.mark.clone()
+	return last.mark
 }
 
 func (m Mark) clone() Mark {
 	m.Ledgers, m.Parked = slices.Clone(m.Ledgers), slices.Clone(m.Parked)
 	m.Tables, m.Slots, m.Serves, m.later = maps.Clone(m.Tables), maps.Clone(m.Slots), maps.Clone(m.Serves), maps.Clone(m.later)
 	for slot, b := range m.Slots {
-		b.Identity.Members, b.later = maps.Clone(b.Identity.Members), maps.Clone(b.later)
-		m.Slots[slot] = b
+		m.Slots[slot] = b.clone()
 	}
 	for slot, served := range m.Serves {
 		m.Serves[slot] = maps.Clone(served)
@@ -45,4 +47,9 @@ func (m Mark) clone() Mark {
 		}
 	}
 	return m
+}
+
+func (b Begin) clone() Begin {
+	b.Identity.Members, b.later = maps.Clone(b.Identity.Members), maps.Clone(b.later)
+	return b
 }

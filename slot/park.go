@@ -102,7 +102,7 @@ func (s State) Parked() int {
 	if s.Publication == nil {
 		return 0
 	}
-	return len(s.Publication.Mark().Parked)
+	return len(s.Publication.sharedMark().Parked)
 }
 
 // parked reports the events that relay has left out.

@@ -42,7 +42,7 @@ func (s State) serves(cfg Config) Relations {
 	if p == nil {
 		return nil
 	}
-	served, recorded := p.Mark().serves(cfg.Slot)
+	served, recorded := p.sharedMark().serves(cfg.Slot)
 	if !recorded && s.Slot != nil && !p.AllTables && p.ViaRoot && p.moreOperations() == "" &&
 		!slices.ContainsFunc(s.Others, func(o outbox.Source) bool { return !o.Fits }) {
 		for _, other := range s.Others {

@@ -27,6 +27,9 @@ func (s Synchronous) counts() (counts, everybody bool) {
 
 // members returns the names in the setting. It is a list, or a list in parentheses after FIRST n, ANY n or n.
 func (s Synchronous) members() (names []string) {
+	if s.Names == "" {
+		return nil
+	}
 	for _, word := range regexp.MustCompile(`"(?:[^"]|"")*"|[(),]|[^\s(),"]+`).FindAllString(s.Names, -1) {
 		switch {
 		case word == "(":

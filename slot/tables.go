@@ -91,7 +91,7 @@ func (s State) Unpublished(cfg Config) bool {
 	if s.Publication == nil {
 		return false
 	}
-	mark := s.Publication.Mark()
+	mark := s.Publication.sharedMark()
 	for cfg, s := range s.Each(cfg) {
 		_, served := mark.Tables[cfg.Table.String()]
 		if served && s.Table.HoldsRows() && (!s.Publication.Insert || s.Table.hidden()) {
