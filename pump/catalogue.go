@@ -58,8 +58,12 @@ func (p *Pump) inspect(ctx context.Context) (state slot.State, err error) {
 // stillTaken reports whether the same walsender holds the slot as at the last inspect. This question costs PostgreSQL a
 // fifth of an inspect.
 func (p *Pump) stillTaken(ctx context.Context) bool {
-	if p.taken == nil || p.taken.pid == 0 || p.cfg.Inspect != nil || !time.Now().Before(p.lookAt) {
+	if p.taken == nil || p.taken.pid == 0 || !time.Now().Before(p.lookAt) {
 		return false
+	}
+	if p.cfg.Inspect != nil {
+		state, err := p.cfg.Inspect(ctx)
+		return err == nil && state.Slot != nil && state.Slot.ActivePID != nil && *state.Slot.ActivePID == p.taken.pid
 	}
 	var pid int32
 	err := p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {

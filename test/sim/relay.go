@@ -45,7 +45,8 @@ func (w *world) start(i int) {
 	r.proc = simnet.NewProcess(fmt.Sprintf("relay%d.%d", i, number), nil)
 	w.trapMu.Unlock()
 	log := slog.New(logHandler{log: w.log, who: r.proc.Name, muted: &r.muted})
-	r.pump = pump.New(w.pumpConfig(r, number), func() (*pgx.ConnConfig, error) { return w.database(r), nil }, log)
+	database := w.database(r)
+	r.pump = pump.New(w.pumpConfig(r, number), func() (*pgx.ConnConfig, error) { return database.Copy(), nil }, log)
 	w.trapMu.Lock()
 	w.relays[i] = r
 	w.all = append(w.all, r)

@@ -1,7 +1,6 @@
 package pgmodel
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -21,11 +20,13 @@ func pgError(code, message string) error {
 // catalogue returns the state of slot, publication and table, like slot.Inspect. The caller holds the lock.
 func (s *Server) catalogue() slot.State {
 	flush := s.end
-	created := slot.Mark{Slots: map[string]slot.Begin{s.cfg.Slot.Slot: {Settled: true}}}
+	if s.comment == "" {
+		s.comment = slot.Mark{Slots: map[string]slot.Begin{s.cfg.Slot.Slot: {Settled: true}}}.String()
+	}
 	st := slot.State{
 		Where: "model", At: time.Now(), ServerVersion: 170000, SystemID: System, WALLevel: "logical", Database: "app",
 		Role: "relay", CanReplicate: true, FlushLSN: &flush, Slots: 1, MaxSlots: 10, MaxWALSenders: 10,
-		Publication: &slot.Publication{Insert: true, ViaRoot: true, OlderThanSlot: true, MayComment: true, Comment: cmp.Or(s.comment, created.String())},
+		Publication: &slot.Publication{Insert: true, ViaRoot: true, OlderThanSlot: true, MayComment: true, Comment: s.comment},
 	}
 	table := slot.Table{Name: s.cfg.Slot.Tables[0], OID: OutboxOID, Kind: "r", HasIdentity: true, Member: true, Published: true}
 	for _, name := range shapes[s.shape] {

@@ -76,7 +76,7 @@ type Server struct {
 	nextPID  uint32
 
 	missing, lost bool
-	comment       string // of the publication, once a relay has written it
+	comment       string // of the publication
 	confirmed     pglogrepl.LSN
 	durable       pglogrepl.LSN // the value of confirmed after a crash
 	holder        *session
