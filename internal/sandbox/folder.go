@@ -30,9 +30,20 @@ type folder struct {
 	lock *os.File
 }
 
+// folderBase returns the parent of new folders. Tests keep their servers in memory if there is ample room, unless TMPDIR is set.
+func folderBase() string {
+	const memory, ample, writable = "/dev/shm", 6 << 30, 2
+	var fs syscall.Statfs_t
+	if onlyTests() && os.Getenv("TMPDIR") == "" && syscall.Access(memory, writable) == nil &&
+		syscall.Statfs(memory, &fs) == nil && float64(fs.Bavail)*float64(fs.Bsize) >= ample {
+		return memory
+	}
+	return os.TempDir()
+}
+
 // newFolder makes a folder that acc can enter. Before that it removes the folders of dead processes.
 func newFolder(ctx context.Context, acc account, log *slog.Logger) (*folder, error) {
-	base := os.TempDir()
+	base := folderBase()
 	if len(base) > maxFolderBase {
 		base = "/tmp"
 	}

@@ -137,6 +137,9 @@ func (p *Postgres) configure(cfg PostgresConfig) error {
 // takes the server's time zone from TZ, so TZ reproduces a machine in that zone.
 func serverEnv() []string {
 	env := []string{"LC_ALL=C", "PATH=" + os.Getenv("PATH")}
+	if onlyTests() { // most backends run one query, and with small pages a third of its time is page faults
+		env = append(env, "GLIBC_TUNABLES=glibc.malloc.hugetlb=1:glibc.malloc.top_pad=16777216")
+	}
 	if zone := os.Getenv("TZ"); zone != "" {
 		env = append(env, "TZ="+zone)
 	}

@@ -137,7 +137,7 @@ func (m Mutant) Build(ctx context.Context, root, dir, pkg string) (string, error
 	if err := os.WriteFile(overlay, b, 0o600); err != nil {
 		return "", err
 	}
-	cmd := exec.CommandContext(ctx, "go", "build", "-overlay", overlay, "-o", program, pkg) //nolint:gosec // our own paths
+	cmd := exec.CommandContext(ctx, "go", "build", "-ldflags=-s", "-overlay", overlay, "-o", program, pkg) //nolint:gosec // our own paths
 	cmd.Dir = root
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build mutant %s: %w\n%s", m.Name, err, out)
