@@ -87,9 +87,10 @@ linters:
             - github.com/relay/relay/internal/human$
             - github.com/relay/relay/internal/quote$
             - github.com/relay/relay/internal/state$
+            - github.com/relay/relay/internal/typed$
             - github.com/relay/relay/outbox$
           deny:
-            - {pkg: "github.com/relay/relay", desc: "slot and stream import finding, human, outbox, quote and state only"}
+            - {pkg: "github.com/relay/relay", desc: "slot and stream import finding, human, outbox, quote, state and typed only"}
 
         # The flow: from PostgreSQL, into NATS. The pump brings the two together.
         replication:
@@ -165,18 +166,26 @@ linters:
           deny:
             - {pkg: "github.com/relay/relay", desc: "human imports no package of ours"}
 
+        typed-dburl:
+          files: ["${config-path}/internal/typed/**", "${config-path}/internal/dburl/**", "!$test"]
+          list-mode: lax
+          allow: ["github.com/relay/relay/internal/typed$"]
+          deny:
+            - {pkg: "github.com/relay/relay", desc: "typed and dburl only parse"}
+
         servers:
           files: ["${config-path}/internal/servers/**", "!$test"]
           list-mode: lax
           allow:
             - github.com/relay/relay/finding$
+            - github.com/relay/relay/internal/dburl$
             - github.com/relay/relay/internal/quote$
             - github.com/relay/relay/internal/state$
             - github.com/relay/relay/outbox$
             - github.com/relay/relay/slot$
             - github.com/relay/relay/stream$
           deny:
-            - {pkg: "github.com/relay/relay", desc: "servers imports finding, outbox, quote, slot, state and stream only"}
+            - {pkg: "github.com/relay/relay", desc: "servers imports dburl, finding, outbox, quote, slot, state and stream only"}
 
         monitor:
           files: ["${config-path}/internal/monitor/**", "!$test"]
@@ -356,6 +365,7 @@ linters:
             - github.com/relay/relay/internal/setup$
             - github.com/relay/relay/internal/state$
             - github.com/relay/relay/internal/workflow$
+            - github.com/relay/relay/internal/typed$
             - github.com/relay/relay/outbox$
             - github.com/relay/relay/publisher$
             - github.com/relay/relay/pump$
@@ -413,6 +423,8 @@ linters:
             - "!${config-path}/internal/checkup/**"
             - "!${config-path}/internal/history/**"
             - "!${config-path}/internal/human/**"
+            - "!${config-path}/internal/typed/**"
+            - "!${config-path}/internal/dburl/**"
             - "!${config-path}/internal/monitor/**"
             - "!${config-path}/internal/quote/**"
             - "!${config-path}/internal/sandbox/**"

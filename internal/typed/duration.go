@@ -1,0 +1,102 @@
+package typed
+
+import (
+	"errors"
+	"math"
+	"regexp"
+	"strings"
+	"time"
+)
+
+// ErrDuration is the error of a text that does not resemble a duration. Other errors name a more specific cause.
+var ErrDuration = errors.New("want a duration with its unit, for example 10s, 1h30m or 7d")
+
+var (
+	errCalendar = errors.New("months and years have no fixed length: use days, for example 30d")
+	errCapitalM = errors.New("a capital M can mean minutes or months: use min, or days")
+	errComma    = errors.New("the comma can be a decimal or a thousands separator: use a point, or no separator")
+	errTooLong  = errors.New("exceeds the limit of 292 years")
+
+	term     = regexp.MustCompile(`^(\d+(?:[.,]\d+)?|\.\d+) ?(\pL+),? ?(?:and )?`)
+	iso8601  = regexp.MustCompile(`^p((?:[\d.,]+[ymwd])*)(?:t((?:[\d.,]+[hms])+))?$`)
+	capitalM = regexp.MustCompile(`^[\d.,]+ ?M($| ?[\d.,]+ ?[DdWw])`)
+)
+
+// Duration reads what time.ParseDuration does, and also days of 24 hours, weeks, blanks, unit names and ISO 8601.
+func Duration(s string) (time.Duration, error) {
+	if d, err := time.ParseDuration(s); err == nil {
+		return d, nil
+	}
+	s, negative := strings.CutPrefix(strings.Join(strings.Fields(s), " "), "-")
+	if capitalM.MatchString(s) { // a wrong guess would let retention delete rows months early
+		return 0, errCapitalM
+	}
+	s = strings.ToLower(s)
+	if m := iso8601.FindStringSubmatch(s); m != nil {
+		s = strings.ReplaceAll(m[1], "m", "mo") + m[2]
+	}
+	var sum time.Duration
+	for more := true; more; more = s != "" {
+		m := term.FindStringSubmatch(s)
+		if m == nil {
+			return 0, ErrDuration
+		}
+		unit, times, err := unitOf(m[2])
+		if err != nil {
+			return 0, err
+		}
+		if thousands.MatchString(m[1]) {
+			return 0, errComma
+		}
+		d, err := time.ParseDuration(strings.Replace(m[1], ",", ".", 1) + unit)
+		if err != nil || d > (math.MaxInt64-sum)/times {
+			return 0, errTooLong
+		}
+		sum, s = sum+d*times, s[len(m[0]):]
+	}
+	if negative {
+		return -sum, nil
+	}
+	return sum, nil
+}
+
+// unitOf returns a unit as a multiple of one that package time knows.
+func unitOf(name string) (unit string, times time.Duration, err error) {
+	if len(name) > 2 && name != "µs" && name != "μs" {
+		name = strings.TrimSuffix(name, "s")
+	}
+	switch name {
+	case "ns", "us", "µs", "μs":
+		return name, 1, nil
+	case "ms", "msec", "milli", "millisecond":
+		return "ms", 1, nil
+	case "s", "sec", "second":
+		return "s", 1, nil
+	case "m", "min", "minute":
+		return "m", 1, nil
+	case "h", "hr", "hour":
+		return "h", 1, nil
+	case "d", "day":
+		return "h", 24, nil
+	case "w", "wk", "week":
+		return "h", 7 * 24, nil
+	case "mo", "mon", "month", "y", "yr", "year":
+		return "", 0, errCalendar
+	}
+	return "", 0, ErrDuration
+}
+
+// Time reads a point in time in the forms of RFC 3339 and of psql. Without a zone it is UTC.
+func Time(s string) (t time.Time, ok bool) {
+	s = strings.TrimSuffix(strings.ToUpper(s), " UTC")
+	s = strings.ReplaceAll(strings.Replace(s, "T", " ", 1), " +", "+")
+	s = strings.ReplaceAll(s, " -", "-")
+	for _, clock := range []string{"", " 15:04", " 15:04:05"} {
+		for _, zone := range []string{"", "Z07:00", "Z0700", "Z07"} {
+			if t, err := time.Parse(time.DateOnly+clock+zone, s); err == nil && (clock != "" || zone == "") {
+				return t, true
+			}
+		}
+	}
+	return t, false
+}
