@@ -103,7 +103,10 @@ func natsVerdict(t *testing.T) func(*Draft) bool {
 // relayVerdicts returns a function that asks each check which the draft's odd text can reach.
 func relayVerdicts(t *testing.T) func(d *Draft, text string) map[string]bool {
 	conn, decoder := ddlConn(t), newDecoder(t, DefaultTemplate, standard(typeText))
-	writer := &Writer{Template: mustTemplate(t, DefaultTemplate), MaxBytes: DefaultMessageBytes}
+	writer, err := (&Writer{}).encoder()
+	if err != nil {
+		t.Fatal(err)
+	}
 	types := map[string]string{ColumnID: "text", ColumnTopic: "text", ColumnPayload: "text", ColumnAggregateID: "text", ColumnHeaders: "jsonb"}
 	templated, err := Layout{}.WithHeader("n={payload}")
 	if err != nil {

@@ -1,16 +1,15 @@
 package outbox
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
 )
@@ -23,6 +22,11 @@ type Draft struct {
 	AggregateID string // the scope of ordering; "": none
 	Sequence    int64  // number inside the aggregate, from 1; 0: none
 	Headers     Carrier
+
+	// Columns holds values for further columns, by their exact names: those that a template of the subject or of a header
+	// uses, and those without a default. The driver converts them like any argument of a query. A value for the column of
+	// a field above applies only if that field is empty; the columns of ID and Payload cannot be set here.
+	Columns map[string]any
 }
 
 // Carrier holds the headers of a draft by name. It implements OpenTelemetry's propagation.TextMapCarrier.
@@ -44,9 +48,9 @@ const DefaultMessageBytes = 1 << 20
 // that could never be stored is an error before the commit. The zero value fits a table that `relay outbox create` made
 // without options, and a relay with its defaults. A Writer is safe for concurrent use if nobody changes its fields.
 type Writer struct {
-	Table       Table    // zero: public.outbox
+	Table       Table    // zero: public.outbox; without a Schema the search_path decides
 	PayloadType string   // of the table's payload column; "": jsonb
-	Template    Template // of the relay's subjects; zero: DefaultTemplate. May name topic, id, aggregate_id and sequence
+	Template    Template // of the relay's subjects; zero: that of Layout
 	MaxBytes    int      // of a message: the smaller of NATS' max_payload and the stream's max_msg_size; 0: 1 MiB, NATS' default
 
 	// DefaultID is for a table that numbers its events (bigserial, identity) or has another default for id: an event without an
@@ -58,6 +62,9 @@ type Writer struct {
 	//
 	//	func(ctx context.Context, c outbox.Carrier) { otel.GetTextMapPropagator().Inject(ctx, c) }
 	Inject func(ctx context.Context, c Carrier)
+
+	// Layout is the relay's --layout, --column and --header; zero: relay's own table.
+	Layout Layout
 }
 
 // Insert writes events with the zero Writer.
@@ -68,6 +75,11 @@ func Insert(ctx context.Context, tx pgx.Tx, events ...Draft) ([]string, error) {
 // InsertSQL writes events with the zero Writer.
 func InsertSQL(ctx context.Context, tx *sql.Tx, events ...Draft) ([]string, error) {
 	return (&Writer{}).InsertSQL(ctx, tx, events...)
+}
+
+// InsertTx writes events with the zero Writer.
+func InsertTx(ctx context.Context, tx any, events ...Draft) ([]string, error) {
+	return (&Writer{}).InsertTx(ctx, tx, events...)
 }
 
 // Insert writes events in their order, in one round trip, and returns their ids. A *PoisonError names the first event that
@@ -89,8 +101,35 @@ func (w *Writer) Insert(ctx context.Context, tx pgx.Tx, events ...Draft) ([]stri
 	})
 }
 
-// InsertSQL is Insert for database/sql, with any driver of PostgreSQL. It takes a round trip for each 100 events.
+// InsertSQL is Insert for database/sql, with any driver of PostgreSQL. It takes a round trip for each 100 consecutive events
+// that fill the same columns.
 func (w *Writer) InsertSQL(ctx context.Context, tx *sql.Tx, events ...Draft) ([]string, error) {
+	return w.insertSQL(ctx, tx, events)
+}
+
+// ErrNoTransaction is the error of [Writer.InsertTx] for a pool, a connection, or anything else that is not a transaction.
+var ErrNoTransaction = errors.New("want a transaction, so that the event commits with the data it describes")
+
+// InsertTx is Insert for a transaction behind an interface that a pool satisfies too, like sqlc's DBTX or GORM's
+// tx.Statement.ConnPool. tx must be a [pgx.Tx], or have ExecContext, QueryContext, Commit and Rollback like [sql.Tx].
+// Otherwise nothing is written, and the error wraps [ErrNoTransaction].
+func (w *Writer) InsertTx(ctx context.Context, tx any, events ...Draft) ([]string, error) {
+	switch tx := tx.(type) {
+	case pgx.Tx:
+		return w.Insert(ctx, tx, events...)
+	case sqlTx:
+		return w.insertSQL(ctx, tx, events)
+	}
+	return nil, fmt.Errorf("got %T: %w (GORM: pass tx.Statement.ConnPool inside Transaction; sqlc: use WithTx)", tx, ErrNoTransaction)
+}
+
+type sqlTx interface {
+	driver.Tx // never called: a pool lacks these methods
+	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
+}
+
+func (w *Writer) insertSQL(ctx context.Context, tx sqlTx, events []Draft) ([]string, error) {
 	return w.insert(ctx, events, func(all []statement) error {
 		for _, s := range all {
 			if s.ids == nil {
@@ -151,14 +190,14 @@ func (s *statement) read(rows interface {
 const statementEvents = 100
 
 func (w *Writer) insert(ctx context.Context, drafts []Draft, exec func([]statement) error) ([]string, error) {
-	settings, err := w.settings()
+	e, err := w.encoder()
 	if err != nil {
 		return nil, err
 	}
 	rows := make([]written, len(drafts))
 	ids := make([]string, len(drafts))
 	for i, d := range drafts {
-		if rows[i], err = settings.row(ctx, &d); err != nil {
+		if rows[i], err = e.row(ctx, &d); err != nil {
 			return nil, fmt.Errorf("event %d of %d: %w", i+1, len(drafts), err)
 		}
 		ids[i] = d.ID
@@ -168,12 +207,12 @@ func (w *Writer) insert(ctx context.Context, drafts []Draft, exec func([]stateme
 	}
 	var statements []statement
 	for from, to := 0, 0; from < len(rows); from = to {
-		for to = from; to < len(rows) && to < from+statementEvents && (ids[to] == "") == (ids[from] == ""); to++ {
+		for to = from; to < len(rows) && to < from+statementEvents && slices.Equal(rows[to].columns, rows[from].columns); to++ {
 		}
-		statements = append(statements, settings.statement(rows[from:to], ids[from:to]))
+		statements = append(statements, e.statement(rows[from:to], ids[from:to]))
 	}
 	if err := exec(statements); err != nil {
-		return nil, settings.explain(drafts, err)
+		return nil, e.explain(drafts, err)
 	}
 	return ids, nil
 }
@@ -188,49 +227,36 @@ func (w *Writer) explain(drafts []Draft, err error) error {
 			}
 		}
 	}
-	return fmt.Errorf("insert into %s: %w", w.Table, err)
+	return fmt.Errorf("insert into %s: %w", w.tableSQL(), err)
 }
 
-// settings returns the writer with its defaults filled in.
-func (w *Writer) settings() (*Writer, error) {
-	s := *w
-	s.Table = cmp.Or(s.Table, Table{Schema: "public", Name: "outbox"})
-	s.PayloadType = cmp.Or(s.PayloadType, DefaultPayloadType)
-	s.MaxBytes = cmp.Or(s.MaxBytes, DefaultMessageBytes)
-	s.Template = s.Template.orDefault()
-	if !slices.Contains(PayloadTypes(), s.PayloadType) {
-		return nil, fmt.Errorf("payload type %q: %w", s.PayloadType, ErrPayloadType)
+func (w *Writer) tableSQL() string {
+	if w.Table.Schema == "" {
+		return pgx.Identifier{w.Table.Name}.Sanitize()
 	}
-	for _, c := range s.Template.Columns() {
-		if _, known := s.column(&Draft{}, c); !known {
-			return nil, fmt.Errorf("subject template %q: a writer does not fill the column %q: %w", s.Template, c, ErrTemplate)
-		}
-	}
-	return &s, nil
+	return w.Table.statementName()
 }
 
-// statement makes one INSERT of the rows. It names a column only if a row has a value for it: the table may not have the
-// column, and gives an id itself.
+// statement makes one INSERT of rows that have the same columns.
 func (w *Writer) statement(rows []written, ids []string) statement {
-	var names []string
-	var used []int
-	for c, name := range eventColumns() {
-		if slices.ContainsFunc(rows, func(r written) bool { return r[c] != nil }) {
-			names, used = append(names, name), append(used, c)
+	args := make([]any, 0, len(rows)*len(rows[0].columns))
+	text := fmt.Appendf(make([]byte, 0, 128+8*cap(args)), "INSERT INTO %s (", w.tableSQL())
+	for i, column := range rows[0].columns {
+		if i > 0 {
+			text = append(text, ", "...)
 		}
+		text = append(text, pgx.Identifier{column}.Sanitize()...)
 	}
-	args := make([]any, 0, len(rows)*len(used))
-	text := fmt.Appendf(make([]byte, 0, 100+8*cap(args)), "INSERT INTO %s (%s) VALUES ", w.Table.statementName(), strings.Join(names, ", "))
 	for i := range rows {
-		for j, c := range used {
-			args = append(args, rows[i][c])
+		for j, value := range rows[i].values {
+			args = append(args, value)
 			switch {
 			case j > 0:
 				text = append(text, ", $"...)
 			case i > 0:
 				text = append(text, "), ($"...)
 			default:
-				text = append(text, "($"...)
+				text = append(text, ") VALUES ($"...)
 			}
 			text = strconv.AppendInt(text, int64(len(args)), 10)
 		}
@@ -239,5 +265,5 @@ func (w *Writer) statement(rows []written, ids []string) statement {
 	if ids[0] != "" {
 		return statement{sql: string(text), args: args}
 	}
-	return statement{sql: string(text) + " RETURNING " + ColumnID + "::text", args: args, ids: ids}
+	return statement{sql: string(text) + " RETURNING " + pgx.Identifier{w.Layout.Column(ColumnID)}.Sanitize() + "::text", args: args, ids: ids}
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"database/sql/driver"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -14,90 +15,176 @@ import (
 	"github.com/google/uuid"
 )
 
-// written is a draft as a row of the table: a value for each of eventColumns, nil for NULL.
-type written [fieldHeaders + 1]any
-
-// column returns the text of a column that a subject can name.
-func (w *Writer) column(d *Draft, name string) (text string, known bool) {
-	switch name {
-	case ColumnID:
-		return d.ID, true
-	case ColumnTopic:
-		return d.Topic, true
-	case ColumnAggregateID:
-		return d.AggregateID, true
-	case ColumnSequence:
-		return d.sequence(), true
-	}
-	return w.Table.own(name), slices.Contains(ownNames(), name)
+// written is a draft as a row. It names only the columns that have a value: the table may lack the others, or have defaults.
+type written struct {
+	columns []string
+	values  []any
 }
 
-func (d *Draft) sequence() string {
-	if d.Sequence == 0 {
-		return ""
+func (r *written) add(column string, value any) {
+	r.columns, r.values = append(r.columns, column), append(r.values, value)
+}
+
+// encoder turns the drafts of one call into rows. It checks them with the relay's decoder, so the two cannot disagree.
+type encoder struct {
+	Writer  // with its defaults filled in
+	decoder *Decoder
+}
+
+func (w *Writer) encoder() (*encoder, error) {
+	e := &encoder{Writer: *w}
+	e.Table = cmp.Or(e.Table, Table{Schema: "public", Name: "outbox"})
+	e.PayloadType = cmp.Or(e.PayloadType, DefaultPayloadType)
+	e.MaxBytes = cmp.Or(e.MaxBytes, DefaultMessageBytes)
+	e.Layout.Subject = cmp.Or(e.Template, e.Layout.Subject)
+	if e.Table.Name == "" {
+		return nil, fmt.Errorf("schema %q without a table: %w", e.Table.Schema, ErrTable)
 	}
-	return strconv.FormatInt(d.Sequence, 10)
+	if !slices.Contains(PayloadTypes(), e.PayloadType) {
+		return nil, fmt.Errorf("payload type %q: %w", e.PayloadType, ErrPayloadType)
+	}
+	e.decoder = NewDecoder(nil, e.Layout)
+	e.decoder.text.b.Grow(128 * len(e.decoder.headers)) // a whole arena would be wasted on a few events
+	return e, nil
 }
 
 // row completes a draft, checks it, and returns it as a row.
-func (w *Writer) row(ctx context.Context, d *Draft) (r written, err error) {
-	switch {
-	case d.ID == "" && w.DefaultID:
-		d.ID = uuid.Max.String() // for the check
-		defer func() { d.ID, r[fieldID] = "", nil }()
-	case d.ID == "":
+func (e *encoder) row(ctx context.Context, d *Draft) (written, error) {
+	if d.ID == "" && !e.DefaultID {
 		id, err := uuid.NewV7()
 		if err != nil {
-			return r, fmt.Errorf("make an id: %w", err)
+			return written{}, fmt.Errorf("make an id: %w", err)
 		}
 		d.ID = id.String()
 	}
-	if w.Inject != nil {
+	if e.Inject != nil {
 		all := Carrier{}
-		w.Inject(ctx, all)
+		e.Inject(ctx, all)
 		maps.Copy(all, d.Headers)
 		d.Headers = all
 	}
-	var headers []byte
-	if len(d.Headers) > 0 {
-		headers, _ = json.Marshal(d.Headers) // a map of strings has no error
-	}
-	if err := w.check(d, headers); err != nil {
+	clear(e.decoder.cells)
+	most := len(e.decoder.event) + len(d.Columns)
+	r := written{make([]string, 0, most), make([]any, 0, most)}
+	if err := e.addFields(&r, d); err != nil {
 		return r, err
 	}
-	r = written{d.ID, d.Topic, d.Payload, orNull(d.AggregateID), orNull(d.sequence()), orNull(string(headers))}
-	if w.PayloadType != "bytea" {
-		r[fieldPayload] = string(d.Payload)
+	if err := e.addColumns(&r, d); err != nil {
+		return r, err
 	}
-	return r, nil
+	return r, e.check(d)
 }
 
-func orNull(s string) any {
-	if s == "" {
-		return nil
+// addFields puts the parts of the event into the row, and into the decoder's cells.
+func (e *encoder) addFields(r *written, d *Draft) error {
+	texts := [fieldHeaders + 1]string{fieldID: d.ID, fieldTopic: d.Topic, fieldAggregateID: d.AggregateID}
+	if d.Sequence != 0 {
+		texts[fieldSequence] = strconv.FormatInt(d.Sequence, 10)
 	}
-	return s
-}
-
-// check applies the relay's rules to the event that the relay will decode from the row.
-func (w *Writer) check(d *Draft, headers []byte) error {
-	subject, fault := w.subject(d)
-	e := Event{ID: d.ID, Subject: subject, AggregateID: d.AggregateID, Sequence: d.sequence(), Payload: d.Payload}
-	for name, value := range d.Headers {
-		if !utf8.ValidString(name + value) { // JSON has replaced the bad bytes
-			e.fault = fmt.Sprintf("the header %q is not UTF-8", name)
+	if len(d.Headers) > 0 {
+		headers, _ := json.Marshal(d.Headers) // a map of strings has no error
+		texts[fieldHeaders] = string(headers)
+	}
+	cells := e.decoder.cells
+	for field, at := range e.decoder.event {
+		switch column, text := e.decoder.names[at], texts[field]; {
+		case field == fieldPayload:
+			if cells[at] = d.Payload; e.PayloadType == "bytea" {
+				r.add(column, d.Payload)
+			} else {
+				r.add(column, string(d.Payload))
+			}
+		case text == "":
+		case column == "":
+			return fmt.Errorf("the layout has no column for its %s", eventColumns()[field])
+		case cells[at] == nil:
+			cells[at] = []byte(text)
+			r.add(column, text)
+		case string(cells[at]) != text: // one column for two parts
+			return fmt.Errorf("column %q cannot hold both %q and its %s %q", column, cells[at], eventColumns()[field], text)
 		}
 	}
-	fault = cmp.Or(fault, subjectFault(subject))
-	if d.Topic == "" {
-		fault = "its topic is NULL or empty"
+	if id := &cells[e.decoder.event[fieldID]]; *id == nil {
+		*id = []byte(uuid.Max.String()) // in place of the table's default
 	}
-	e.judge(fault, headers)
-	most := w.MaxBytes
-	if w.PayloadType == "jsonb" {
+	return nil
+}
+
+// addColumns does the same for Draft.Columns.
+func (e *encoder) addColumns(r *written, d *Draft) error {
+	if len(d.Columns) == 0 {
+		return nil
+	}
+	for _, column := range slices.Sorted(maps.Keys(d.Columns)) {
+		if column == e.Layout.Column(ColumnID) || column == e.Layout.Column(ColumnPayload) {
+			return fmt.Errorf("column %q is set by Draft.ID or Draft.Payload, not by Draft.Columns", column)
+		}
+		if slices.Contains(r.columns, column) {
+			continue
+		}
+		r.add(column, d.Columns[column])
+		if at := slices.Index(e.decoder.names, column); at >= 0 {
+			text, err := argumentText(d.Columns[column])
+			if err != nil {
+				return fmt.Errorf("column %q: %w", column, err)
+			}
+			e.decoder.cells[at] = text
+		}
+	}
+	return nil
+}
+
+// argumentText returns what the relay will read for an argument, nil for NULL. It is exact for strings, integers and UUIDs;
+// the text of other values depends on the column's type.
+func argumentText(argument any) ([]byte, error) {
+	value, err := driver.DefaultParameterConverter.ConvertValue(argument)
+	if err != nil { // a map or a struct, which pgx sends as JSON
+		return json.Marshal(argument)
+	}
+	if raw, is := value.([]byte); is || value == nil {
+		return raw, nil
+	}
+	return fmt.Append([]byte{}, value), nil
+}
+
+// unsetColumnError is the name of a column that the subject needs and a draft does not set.
+type unsetColumnError string
+
+func (e unsetColumnError) Error() string {
+	return fmt.Sprintf("the subject needs column %q: set it in Draft.Columns", string(e))
+}
+
+func (unsetColumnError) Unwrap() error { return ErrTemplate }
+
+// check applies the relay's rules to the event in the decoder's cells.
+func (e *encoder) check(d *Draft) error {
+	dec := e.decoder
+	for at, column := range dec.names {
+		_, given := d.Columns[column]
+		switch {
+		case given, slices.Contains(dec.event[:], at):
+		case slices.Contains(ownNames(), column):
+			dec.cells[at] = []byte(cmp.Or(e.Table.own(column), "public")) // only the server knows the search_path
+		case slices.ContainsFunc(dec.parts, func(p templatePart) bool { return p.field == at }):
+			return unsetColumnError(column)
+		}
+	}
+	text := func(field int) string { return string(dec.cells[dec.event[field]]) }
+	ev := Event{ID: text(fieldID), AggregateID: text(fieldAggregateID), Sequence: text(fieldSequence), Payload: d.Payload}
+	for name, value := range d.Headers {
+		if !utf8.ValidString(name + value) { // JSON has replaced the bad bytes
+			ev.fault = fmt.Sprintf("the header %q is not UTF-8", name)
+		}
+	}
+	ev.judge(dec.subject(&ev), dec.cells[dec.event[fieldHeaders]])
+	for _, h := range dec.headers {
+		dec.header(&ev, h)
+	}
+	most := e.MaxBytes
+	if e.PayloadType == "jsonb" {
 		most -= jsonbGrowth(d.Payload)
 	}
-	return e.Check(Limits{MessageBytes: max(most, 1), OriginBytes: maxOriginBytes})
+	return ev.Check(Limits{MessageBytes: max(most, 1), OriginBytes: maxOriginBytes})
 }
 
 // jsonbGrowth returns by how many bytes a JSON text may grow in a column of type jsonb. PostgreSQL adds a blank after each
@@ -140,17 +227,3 @@ func stringBytes(text []byte) int {
 
 // maxOriginBytes is the length of the longest origin: a slot's name, an @, and a system identifier.
 const maxOriginBytes = 63 + 1 + 20
-
-func (w *Writer) subject(d *Draft) (text, fault string) {
-	subject := make([]byte, 0, 64)
-	parts := w.Template.parts.all()
-	for i, p := range parts {
-		subject = append(subject, p.text...)
-		if p.column != "" {
-			value, _ := w.column(d, p.column)
-			subject = append(subject, value...)
-			fault = cmp.Or(fault, tokenFault(p.column, i == len(parts)-1, value))
-		}
-	}
-	return string(subject), fault
-}
