@@ -385,7 +385,7 @@ linters:
         quote:
           files: ["${config-path}/internal/quote/**", "!$test"]
           list-mode: strict
-          allow: ["strings$"]
+          allow: ["fmt$", "strings$", "unicode"]
 
         main:
           files: ["${config-path}/*.go", "!$test"]

@@ -15,12 +15,26 @@ import (
 	"golang.org/x/term"
 )
 
-// PrintJSON writes v as one indented JSON document with a line feed at the end.
+// PrintJSON writes v as one indented JSON document with a line feed at the end. It also escapes DEL and the C1 controls,
+// which JSON allows and a terminal may obey.
 func PrintJSON(w io.Writer, v any) error {
-	encoder := json.NewEncoder(w)
+	var document strings.Builder
+	encoder := json.NewEncoder(&document)
 	encoder.SetIndent("", "  ")
 	encoder.SetEscapeHTML(false)
-	return encoder.Encode(v)
+	if err := encoder.Encode(v); err != nil {
+		return err
+	}
+	escaped := make([]byte, 0, document.Len())
+	for _, r := range document.String() {
+		if r != '\n' && unicode.IsControl(r) {
+			escaped = fmt.Appendf(escaped, `\u%04x`, r)
+		} else {
+			escaped = utf8.AppendRune(escaped, r)
+		}
+	}
+	_, err := w.Write(escaped)
+	return err
 }
 
 // Size writes a number of bytes for people: 1.2 MiB.

@@ -2,17 +2,36 @@
 // command. pgx.Identifier quotes SQL identifiers.
 package quote
 
-import "strings"
+import (
+	"fmt"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
 
-// Shell returns s as one word of a POSIX shell.
+// Shell returns s as one word of a POSIX shell. The word has only printable characters.
 func Shell(s string) string {
-	plain := s != "" && !strings.ContainsFunc(s, func(r rune) bool {
-		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && !strings.ContainsRune("_-./=:,@%+", r)
-	})
-	if plain {
+	if s != "" && !strings.ContainsFunc(s, func(r rune) bool { return !alphanumeric(r) && !strings.ContainsRune("_-./=:,@%+", r) }) {
 		return s
 	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
+	if utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsPrint(r) }) {
+		return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
+	}
+	// dash lacks $'...', so it is used only for final line feeds, which a command substitution drops.
+	body := strings.TrimRight(s, "\n")
+	var format []byte
+	for _, c := range []byte(body) {
+		if alphanumeric(rune(c)) {
+			format = append(format, c)
+		} else {
+			format = fmt.Appendf(format, `\%03o`, c)
+		}
+	}
+	return `"$(printf '` + string(format) + `')"` + strings.Repeat(`$'\n'`, len(s)-len(body))
+}
+
+func alphanumeric(r rune) bool {
+	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9'
 }
 
 // SQL returns s as a string of SQL, whatever standard_conforming_strings is. It has no control characters, which a

@@ -3,7 +3,9 @@ package quote_test
 import (
 	"os"
 	"os/exec"
+	"strings"
 	"testing"
+	"unicode"
 
 	"github.com/jackc/pgx/v5"
 
@@ -47,6 +49,21 @@ func TestQuoted(t *testing.T) {
 			if err != nil || text != name {
 				t.Errorf("PostgreSQL reads %q as %q, %v", name, text, err)
 			}
+		}
+	}
+}
+
+func TestShellIsPrintable(t *testing.T) {
+	t.Parallel()
+	var every []byte
+	for c := 1; c < 256; c++ {
+		every = append(every, byte(c), '7')
+	}
+	for name, shell := range map[string]string{string(every): "sh", "-%s\u009b\u202e": "sh", "a\n\n": "bash"} {
+		word := quote.Shell(name)
+		got, err := exec.CommandContext(t.Context(), shell, "-c", "printf %s "+word).Output()
+		if err != nil || string(got) != name || strings.ContainsFunc(word, func(r rune) bool { return !unicode.IsPrint(r) }) {
+			t.Errorf("%s reads %q as %q, want %q: %v", shell, word, got, name, err)
 		}
 	}
 }
