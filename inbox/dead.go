@@ -22,15 +22,18 @@ type DeadEvent struct {
 	Reason   string // the last error
 	Attempts int
 	FailedAt time.Time
-	Asked    bool // somebody has asked for a retry, which comes soon
+	Asked    bool   // somebody has asked for a retry, which comes soon
+	Consumer string // its Config.Name
 }
 
 const (
 	deadInsert = `INSERT INTO inbox_dead (consumer, event_id, stream, stream_sequence, subject, headers, payload, reason, attempts)
 		VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9)
 		ON CONFLICT (consumer, event_id) DO UPDATE SET reason = excluded.reason, attempts = excluded.attempts, failed_at = now()`
-	deadSelect = `SELECT event_id, stream, stream_sequence, subject, headers, payload, reason, attempts, failed_at
-		FROM inbox_dead WHERE consumer = $1 `
+	deadSelect = `SELECT event_id, stream, stream_sequence, subject, headers, payload, reason, attempts, failed_at, consumer
+		FROM inbox_dead `
+	deadList = `SELECT d.* FROM (SELECT $1::text UNION SELECT DISTINCT consumer FROM inbox_dead WHERE $1 = '') c (name),
+		LATERAL (` + deadSelect + `WHERE consumer = c.name ORDER BY failed_at LIMIT $2) d ORDER BY consumer, failed_at`
 	deadDelete = `DELETE FROM inbox_dead WHERE consumer = $1 AND event_id = $2`
 )
 
@@ -55,7 +58,8 @@ func (r *runner) bury(ctx context.Context, d *delivery, reason error) error {
 // the event's number, so that the next event of the aggregate is no gap. An event that another delivery has processed
 // meanwhile is not dead.
 func (r *runner) moveToDead(ctx context.Context, d *delivery, id, reason string) error {
-	return r.transaction(ctx, func(tx pgx.Tx) error {
+	outcome := Duplicate
+	err := r.transaction(ctx, func(tx pgx.Tx) error {
 		tag, err := tx.Exec(ctx, claim, r.Name, id)
 		if err != nil || tag.RowsAffected() == 0 {
 			return err
@@ -65,8 +69,13 @@ func (r *runner) moveToDead(ctx context.Context, d *delivery, id, reason string)
 				return err
 			}
 		}
+		outcome = DeadLettered
 		return r.insertDead(ctx, tx, d, id, reason, d.attempts)
 	})
+	if err == nil {
+		r.Observe(d.Message, outcome)
+	}
+	return err
 }
 
 func (r *runner) insertDead(ctx context.Context, tx pgx.Tx, d *delivery, id, reason string, attempts int) error {
@@ -86,10 +95,11 @@ func clean(s string) string {
 	return strings.ReplaceAll(strings.ToValidUTF8(s, "\uFFFD"), "\x00", "\uFFFD")
 }
 
-// Dead returns up to limit events that a consumer has given up, the oldest first.
+// Dead returns up to limit events that a consumer has given up, the oldest first. If consumer is "", it returns up to limit
+// events of each consumer, grouped by consumer.
 func Dead(ctx context.Context, db DB, consumer string, limit int) (all []DeadEvent, err error) {
 	err = pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
-		rows, err := tx.Query(ctx, deadSelect+`ORDER BY failed_at LIMIT $2`, consumer, limit)
+		rows, err := tx.Query(ctx, deadList, consumer, limit)
 		if err != nil {
 			return err
 		}
@@ -115,7 +125,7 @@ func FindDead(ctx context.Context, db DB, consumer, eventID string) (e DeadEvent
 }
 
 func findDead(ctx context.Context, tx pgx.Tx, consumer, eventID, lock string) (e DeadEvent, err error) {
-	rows, err := tx.Query(ctx, deadSelect+`AND event_id = $2 `+lock, consumer, eventID)
+	rows, err := tx.Query(ctx, deadSelect+`WHERE consumer = $1 AND event_id = $2 `+lock, consumer, eventID)
 	if err != nil {
 		return e, err
 	}
@@ -129,29 +139,31 @@ func findDead(ctx context.Context, tx pgx.Tx, consumer, eventID, lock string) (e
 // Retry handles a dead event once more. The same transaction deletes it from inbox_dead and marks it as processed; if handle
 // fails, the event stays dead. The error wraps ErrNotDead if there is no such event.
 func Retry(ctx context.Context, db DB, consumer, eventID string, handle func(context.Context, pgx.Tx, Message) error) error {
-	err := pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
-		dead, err := findDead(ctx, tx, consumer, eventID, "FOR UPDATE")
-		if err != nil {
-			return err
-		}
-		if _, err := tx.Exec(ctx, claim, consumer, eventID); err != nil { // an event that was given up is claimed already
-			return err
-		}
-		if err := handle(ctx, tx, dead.Message); err != nil {
-			return err
-		}
-		_, err = tx.Exec(ctx, deadDelete, consumer, eventID)
-		return err
-	})
+	err := pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error { return retryIn(ctx, tx, consumer, eventID, handle) })
 	if err != nil {
 		return fmt.Errorf("retry event %q of consumer %q: %w", eventID, consumer, err)
 	}
 	return nil
 }
 
+func retryIn(ctx context.Context, tx pgx.Tx, consumer, eventID string, handle func(context.Context, pgx.Tx, Message) error) error {
+	dead, err := findDead(ctx, tx, consumer, eventID, "FOR UPDATE")
+	if err != nil {
+		return err
+	}
+	if _, err := tx.Exec(ctx, claim, consumer, eventID); err != nil { // an event that was given up is claimed already
+		return err
+	}
+	if err := handle(ctx, tx, dead.Message); err != nil {
+		return err
+	}
+	_, err = tx.Exec(ctx, deadDelete, consumer, eventID)
+	return err
+}
+
 func scanDead(row pgx.CollectableRow) (e DeadEvent, err error) {
 	var id string
-	err = row.Scan(&id, &e.Stream, &e.StreamSequence, &e.Subject, &e.Header, &e.Data, &e.Reason, &e.Attempts, &e.FailedAt)
+	err = row.Scan(&id, &e.Stream, &e.StreamSequence, &e.Subject, &e.Header, &e.Data, &e.Reason, &e.Attempts, &e.FailedAt, &e.Consumer)
 	e.readHeaders()
 	e.ID = id
 	if e.Asked = e.Attempts < 0; e.Asked {

@@ -12,7 +12,8 @@
 // behind it. Events without an aggregate have no order.
 //
 // Run as many processes as you like: JetStream pins the consumer to one of them ([ConsumerConfig]), and the others stand by.
-// If they are to work at the same time, give each a consumer of its own for a part of the subjects.
+// If they are to work at the same time, give each a consumer of its own for a part of the subjects. Pinning needs NATS 2.11;
+// on 2.10 Run takes a consumer with a MaxAckPending of 1.
 //
 // A process that stalls, or loses its connection, for longer than its pin lasts is replaced, and nobody tells it. So it asks
 // JetStream before it extends the ack deadline of an event. A replaced process gives its events back, and the next process

@@ -48,6 +48,7 @@ type delivery struct {
 	extended   time.Time // when its ack deadline was extended last; only extendAcks uses it
 	attempts   int       // that failed
 	pauses     *backoff.ExponentialBackOff
+	handled    bool // the last attempt called the handler; otherwise the event is a duplicate
 	asked      bool // the database was asked for ends
 	ends       int  // how many processes ended while they handled the event
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -41,10 +42,11 @@ func TestAskRetry(t *testing.T) {
 		t.Errorf("an event that is not dead: %v", err)
 	}
 	again := func() {
-		for range 2 { // to ask twice is to ask once
-			if err := AskRetry(t.Context(), m.pool, m.name, "e1"); err != nil {
-				t.Error(err)
-			}
+		err := pgx.BeginFunc(t.Context(), m.pool, func(tx pgx.Tx) error { // to ask twice is to ask once
+			return errors.Join(AskRetry(t.Context(), tx, m.name, "e1"), AskRetry(t.Context(), tx, m.name, "e1"))
+		})
+		if err != nil {
+			t.Error(err)
 		}
 	}
 	again()
@@ -57,5 +59,47 @@ func TestAskRetry(t *testing.T) {
 	sandbox.WaitFor(t, limit, "it is handled", func() (bool, error) { return len(m.dead()) == 0, nil })
 	if got := m.effects(""); !slices.Equal(got, []string{"e0", "e2", "e1"}) || attempts.Load() != 4 {
 		t.Errorf("effects of %v after %d attempts", got, attempts.Load())
+	}
+}
+
+// A stop uses up neither the request that it interrupts nor those that wait.
+func TestRetryRequestsSurviveARestart(t *testing.T) {
+	t.Parallel()
+	m := openMarket(t)
+	_, err := m.pool.Exec(t.Context(), `INSERT INTO inbox_dead SELECT c, 'e' || n, 'S', n, 's', '{}', '', 'r', 7
+		FROM generate_series(11, 8, -1) n, unnest(ARRAY[$1, 'other']) c`, m.name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if n, err := AskRetryAll(t.Context(), m.pool, m.name, nil); n != 4 || err != nil {
+		t.Fatal(n, err)
+	}
+	var busy atomic.Bool
+	first := m.start(Config{StopTimeout: time.Millisecond, Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {
+		if msg.ID == "e9" {
+			busy.Store(true)
+			<-ctx.Done()
+			return ctx.Err()
+		}
+		return effect(ctx, tx, msg)
+	}})
+	sandbox.WaitFor(t, limit, "the second retry begins", func() (bool, error) { return busy.Load(), nil })
+	for _, e := range m.dead() { // what a crash would leave
+		if e.Asked == (e.ID == "e9") {
+			t.Errorf("during the retry of e9: %+v", e)
+		}
+	}
+	if err := first.stop(); err != nil {
+		t.Fatal(err)
+	}
+	for _, e := range m.dead() {
+		if !e.Asked || e.Attempts != 7 || e.Reason != "r" {
+			t.Errorf("after the stop: %+v", e)
+		}
+	}
+	m.start(Config{})
+	sandbox.WaitFor(t, limit, "all are handled", func() (bool, error) { return len(m.dead()) == 0, nil })
+	if got := m.effects(""); !slices.Equal(got, []string{"e8", "e9", "e10", "e11"}) {
+		t.Errorf("effects of %v", got)
 	}
 }

@@ -71,6 +71,10 @@ type Config struct {
 
 	StopTimeout time.Duration // how long a stopping runner waits for its handlers; 0: 10 s
 	Log         *slog.Logger  // nil: slog.Default
+
+	// Observe, if set, is told the outcome of each attempt after its transaction has ended, for metrics. It is called
+	// concurrently and must not block. A crash can lose a call, so alert on the rows of [DeadTable].
+	Observe func(m Message, outcome Outcome)
 }
 
 func (cfg Config) withDefaults() Config {
@@ -85,12 +89,16 @@ func (cfg Config) withDefaults() Config {
 		cfg.OnGap = GapFail
 	}
 	cfg.Log = cmp.Or(cfg.Log, slog.Default()).With("consumer", cfg.Name)
+	if cfg.Observe == nil {
+		cfg.Observe = func(Message, Outcome) {}
+	}
 	return cfg
 }
 
 // runner is one session of Run: it lasts until JetStream serves another process.
 type runner struct {
 	Config
+	pinned     bool // JetStream serves one process at a time
 	lanes      *lanes
 	ending     <-chan struct{} // closed when the session ends
 	missed     chan struct{}   // a delivery did not reach this runner
@@ -122,7 +130,7 @@ func Run(ctx context.Context, cfg Config) error {
 	defer handlers.Wait()
 	defer stop()
 	for {
-		r = &runner{Config: cfg, lanes: newLanes(), missed: make(chan struct{}, 1)}
+		r = &runner{Config: cfg, pinned: pinned(consumer), lanes: newLanes(), missed: make(chan struct{}, 1)}
 		err := r.session(ctx, consumer, &handlers)
 		if ctx.Err() != nil {
 			return nil
@@ -202,7 +210,7 @@ func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext) e
 		// here.
 		d.attempts = max(0, min(d.attempts, r.Attempts-2))
 		d.pauses = newPauses(r.FirstPause, r.MaxPause)
-		if d.number > last+1 && !r.Shared {
+		if d.number > last+1 && r.pinned {
 			r.missedDelivery()
 		}
 		last, pin = d.number, d.pin()
@@ -259,7 +267,7 @@ func (r *runner) extendAcks(ctx context.Context, every time.Duration) error {
 		if len(old) == 0 {
 			continue
 		}
-		if !r.Shared {
+		if r.pinned {
 			info, err := r.Consumer.Info(ctx)
 			if err != nil {
 				continue // an extension would not arrive either: the events are delivered again, and have no second effect

@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,7 +25,9 @@ var (
 //
 // JetStream pins the consumer to one runner while others stand by. It serves the next one when it has heard nothing from the
 // first for PinnedTTL. AckWait is how long the events of a killed runner wait for the next one; a live runner extends it. Up
-// to MaxAckPending messages are in memory.
+// to MaxAckPending messages are in memory; lower it if the server, the account or the stream allows fewer than 1000.
+//
+// Pinning needs NATS 2.11. On 2.10 set MaxAckPending to 1, which keeps the order by having one event in flight.
 func ConsumerConfig(name string) jetstream.ConsumerConfig {
 	return jetstream.ConsumerConfig{
 		Durable: name, AckPolicy: jetstream.AckExplicitPolicy, AckWait: 10 * time.Second, MaxAckPending: 1000, MaxDeliver: -1,
@@ -32,8 +35,23 @@ func ConsumerConfig(name string) jetstream.ConsumerConfig {
 	}
 }
 
-// shortestPin is twice the shortest expiry of a pull request.
-const shortestPin = 2 * time.Second
+const (
+	shortestPull = time.Second // the shortest expiry of a pull request that the client library accepts
+	shortestPin  = 2 * shortestPull
+)
+
+func pinned(c jetstream.ConsumerConfig) bool {
+	return c.PriorityPolicy == jetstream.PriorityPolicyPinned
+}
+
+// oldServerError is an ErrConsumer for which ConsumerConfig alone does not help.
+type oldServerError struct{}
+
+func (oldServerError) Error() string {
+	return "pinning it to one process needs NATS 2.11 or later: upgrade the server, or set MaxAckPending to 1 to keep the order without"
+}
+
+func (oldServerError) Unwrap() error { return ErrConsumer }
 
 // checkConsumer refuses a consumer that would lose events without a word, or use memory without a limit.
 func (r *runner) checkConsumer(ctx context.Context) (c jetstream.ConsumerConfig, err error) {
@@ -55,9 +73,15 @@ func (r *runner) checkConsumer(ctx context.Context) (c jetstream.ConsumerConfig,
 			"set that to 0, after taking it out of the stream's consumer_limits if it comes from there", c.InactiveThreshold)
 	case c.MaxAckPending <= 0:
 		fault = "max_ack_pending has no limit, so memory would have none"
-	case r.Shared && c.PriorityPolicy == jetstream.PriorityPolicyPinned:
+	case c.MaxRequestExpires > 0 && c.MaxRequestExpires < shortestPull:
+		fault = fmt.Sprintf("max_expires is below %s, so JetStream would refuse every pull request", shortestPull)
+	case r.Shared && pinned(c):
 		fault = "it is pinned to one process (priority_policy), and Shared is set"
-	case !r.Shared && (c.PriorityPolicy != jetstream.PriorityPolicyPinned || c.PinnedTTL < shortestPin):
+	case !pinned(c) && (r.Shared || c.MaxAckPending == 1):
+		return c, nil
+	case !pinned(c) && c.Metadata["_nats.level"] == "": // 2.10 reports no API level, and silently drops the priority settings
+		return c, fmt.Errorf("consumer %q: %w", info.Name, oldServerError{})
+	case !pinned(c) || c.PinnedTTL < shortestPin:
 		fault = fmt.Sprintf("it is not pinned to one process at a time (priority_policy, and priority_timeout of at least %s): "+
 			"several would break the order", shortestPin)
 	default:
@@ -97,16 +121,20 @@ func (r *runner) checkTables(ctx context.Context) error {
 	return nil
 }
 
-// pullOptions returns the options of the requests for messages.
+// pullOptions returns the options of the requests for messages. JetStream refuses a request beyond the consumer's limits,
+// which include those of the server.
 func (r *runner) pullOptions(consumer jetstream.ConsumerConfig) []jetstream.PullMessagesOpt {
+	batch := min(consumer.MaxAckPending, max(100, 2*r.Concurrency*r.Batch)) // so that no worker waits for the next
+	expiry := jetstream.DefaultExpires
+	if r.pinned { // each request renews the pin
+		expiry = min(expiry, consumer.PinnedTTL/2)
+	}
 	options := []jetstream.PullMessagesOpt{
-		jetstream.PullMaxMessages(min(consumer.MaxAckPending, max(100, 2*r.Concurrency*r.Batch))), // so that no worker waits for the next
+		jetstream.PullMaxMessages(min(batch, cmp.Or(consumer.MaxRequestBatch, batch))),
+		jetstream.PullExpiry(min(expiry, cmp.Or(consumer.MaxRequestExpires, expiry))),
 	}
 	if len(consumer.PriorityGroups) > 0 {
 		options = append(options, jetstream.PullPriorityGroup(consumer.PriorityGroups[0]))
-	}
-	if !r.Shared { // each request renews the pin
-		options = append(options, jetstream.PullExpiry(min(consumer.PinnedTTL/2, jetstream.DefaultExpires)))
 	}
 	return options
 }

@@ -107,6 +107,7 @@ func TestRunRefuses(t *testing.T) {
 			c.PriorityPolicy, c.PriorityGroups, c.PinnedTTL = jetstream.PriorityPolicyNone, nil, 0
 		},
 		"at least 2s": func(c *jetstream.ConsumerConfig) { c.PinnedTTL = time.Second },
+		"max_expires": func(c *jetstream.ConsumerConfig) { c.MaxRequestExpires = time.Second / 2 },
 		"expires":     func(c *jetstream.ConsumerConfig) { c.InactiveThreshold = time.Hour },
 		"not durable": func(c *jetstream.ConsumerConfig) { c.Name, c.Durable = c.Durable, "" },
 	} {

@@ -19,7 +19,7 @@ const (
 
 const (
 	noteSelect = `SELECT EXISTS (SELECT FROM processed_events WHERE consumer = $1 AND event_id = $2),
-		coalesce((SELECT attempts FROM inbox_dead WHERE consumer = $1 AND event_id = $2), 0)`
+		coalesce((SELECT greatest(attempts, -1 - attempts) FROM inbox_dead WHERE consumer = $1 AND event_id = $2), 0)`
 	noteDelete = deadDelete + ` AND NOT EXISTS (SELECT FROM processed_events WHERE consumer = $1 AND event_id = $2)`
 )
 

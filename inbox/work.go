@@ -24,7 +24,7 @@ func (r *runner) worker(ctx context.Context) {
 		if len(batch) > 1 {
 			err := r.together(ctx, batch)
 			if err == nil {
-				r.ack(ctx, batch)
+				r.succeeded(ctx, batch...)
 				r.lanes.done(batch...)
 				continue
 			}
@@ -54,9 +54,10 @@ func (r *runner) singly(ctx context.Context, batch []*delivery) {
 // attempt handles an event. If again is true the event is not done, and is to be tried again after the pause.
 func (r *runner) attempt(ctx context.Context, d *delivery) (pause time.Duration, again bool) {
 	began := time.Now()
+	d.handled = false
 	err := r.process(ctx, d)
 	if err == nil {
-		r.ack(ctx, []*delivery{d})
+		r.succeeded(ctx, d)
 		return 0, false
 	}
 	if ctx.Err() != nil {
@@ -75,12 +76,14 @@ func (r *runner) attempt(ctx context.Context, d *delivery) (pause time.Duration,
 	default:
 		if d.attempts++; d.attempts < r.Attempts {
 			pause = d.pauses.NextBackOff()
+			r.Observe(d.Message, Failed)
 			log.Warn("an event failed, trying again", "attempt", d.attempts, "pause", pause)
 			return pause, true
 		}
 	}
 	if err := r.bury(ctx, d, err); err != nil {
 		pause = d.pauses.NextBackOff()
+		r.Observe(d.Message, Failed)
 		log.Warn("an event failed for good and could not be moved to inbox_dead, trying again", "err", err, "pause", pause)
 		return pause, true
 	}
@@ -194,6 +197,7 @@ func (r *runner) call(ctx context.Context, tx pgx.Tx, d *delivery) (err error) {
 			err = fmt.Errorf("the handler panics: %v\n%s", p, debug.Stack())
 		}
 	}()
+	d.handled = true
 	return r.Handle(ctx, tx, d.Message)
 }
 
@@ -204,6 +208,7 @@ const claimAll = `INSERT INTO processed_events (consumer, event_id)
 func (r *runner) together(ctx context.Context, batch []*delivery) error {
 	ids := make([]string, len(batch))
 	for i, d := range batch {
+		d.handled = false
 		if ids[i] = d.ID; d.ID == "" {
 			return errNoID
 		}

@@ -1,0 +1,27 @@
+package inbox
+
+import "context"
+
+// Outcome is the result of an attempt to handle an event, as Config.Observe gets it. Its text suits a metric's label.
+type Outcome string
+
+// The outcomes. An attempt that a stop or a database outage interrupts has none, nor has a batch that fails: its events are
+// tried again one by one.
+const (
+	Handled      Outcome = "handled"       // the handler's transaction has committed
+	Duplicate    Outcome = "duplicate"     // the event was processed before, and has no second effect
+	Failed       Outcome = "failed"        // the event will be tried again, or stays dead after a requested retry
+	DeadLettered Outcome = "dead_lettered" // the event was moved to inbox_dead
+)
+
+// succeeded reports and acks events whose transaction has committed.
+func (r *runner) succeeded(ctx context.Context, batch ...*delivery) {
+	for _, d := range batch {
+		if d.handled {
+			r.Observe(d.Message, Handled)
+		} else {
+			r.Observe(d.Message, Duplicate)
+		}
+	}
+	r.ack(ctx, batch)
+}
