@@ -1,6 +1,8 @@
 package app
 
 import (
+	"bufio"
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -57,20 +59,20 @@ func (i consumerInbox) flags() string { return " --consumer " + quote.Shell(i.co
 
 // retry returns the line that asks for a retry of an event.
 func (i consumerInbox) retry(id string) string {
-	return "relay inbox retry" + i.flags() + " --event " + quote.Shell(id) + "  # when the cause is mended"
+	return "relay inbox retry" + i.flags() + " --event " + quote.Shell(id) + "  # when the cause is fixed"
 }
 
 func (a *app) inboxCommand() *cli.Command {
 	address := newInboxURL("`URL` of the consumer's database, with the dead-letter table inbox_dead")
-	consumer := newSetting("consumer", "", "`name` of the consumer, as passed to inbox.Run")
-	limit := newSetting("limit", "100", "maximum `number` of events to show, oldest first")
+	consumer := newSetting("consumer", "", "`name` of the consumer, as passed to inbox.Run; without it, inbox dead lists all consumers")
+	limit := newSetting("limit", "100", "maximum `number` of events to show for each consumer, oldest first")
 	event := newSetting("event", "", "`id` of an event to retry; repeatable")
 	event.repeat = true
 	all := newSwitch("all", "retry all dead letters of the consumer")
-	read := func(c common) consumerInbox {
+	read := func(c common, required ...*setting) consumerInbox {
 		i := a.readInbox(c, address)
 		i.consumer = a.reader.text(consumer)
-		for _, missing := range []*setting{address, consumer} {
+		for _, missing := range required {
 			if a.reader.text(missing) == "" {
 				a.reader.wrong(missing, "", "is missing")
 			}
@@ -81,13 +83,13 @@ func (a *app) inboxCommand() *cli.Command {
 		a.command("dead", "list dead letters with their errors", groupOutput,
 			[]*setting{address, consumer, limit},
 			func(c common) work {
-				i, most := read(c), a.reader.number(limit, 1, 1<<20)
+				i, most := read(c, address), a.reader.number(limit, 1, 1<<20)
 				return func(ctx context.Context) error { return a.inboxDead(ctx, i, most) }
 			}),
 		a.command("retry", "ask the running consumer to retry dead letters", groupOutput,
 			[]*setting{address, consumer, event, all},
 			func(c common) work {
-				i, ids, every := read(c), a.reader.texts(event), a.reader.flag(all)
+				i, ids, every := read(c, address, consumer), a.reader.texts(event), a.reader.flag(all)
 				if every == (len(ids) > 0) {
 					a.reader.complain(complaint{text: "want either --event, once or several times, or --all"})
 				}
@@ -99,6 +101,11 @@ func (a *app) inboxCommand() *cli.Command {
 func (i consumerInbox) with(ctx context.Context, do func(ctx context.Context, conn *pgx.Conn) error) error {
 	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
 	defer cancel()
+	return i.withoutTimeout(ctx, do)
+}
+
+// withoutTimeout is with for work that grows with the table. Connecting has a timeout of its own.
+func (i consumerInbox) withoutTimeout(ctx context.Context, do func(ctx context.Context, conn *pgx.Conn) error) error {
 	where := servers.Config{Database: i.config}.Where()
 	conn, err := pgx.ConnectConfig(ctx, i.config)
 	if err != nil {
@@ -117,6 +124,7 @@ func (i consumerInbox) with(ctx context.Context, do func(ctx context.Context, co
 
 // deadReport is a dead event. Its keys are stable.
 type deadReport struct {
+	Consumer       string    `json:"consumer"` // name of the consumer in the inbox's tables
 	EventID        string    `json:"event_id"`
 	Subject        string    `json:"subject"`
 	AggregateID    *string   `json:"aggregate_id"`
@@ -129,7 +137,7 @@ type deadReport struct {
 
 func deadReportOf(e inbox.DeadEvent) deadReport {
 	return deadReport{
-		e.ID, e.Subject, human.OrNil(e.AggregateID), e.StreamSequence, e.Reason, e.Attempts, e.FailedAt.UTC(), e.Asked,
+		e.Consumer, e.ID, e.Subject, human.OrNil(e.AggregateID), e.StreamSequence, e.Reason, e.Attempts, e.FailedAt.UTC(), e.Asked,
 	}
 }
 
@@ -143,8 +151,11 @@ func (a *app) inboxDead(ctx context.Context, i consumerInbox, most int) error {
 		return err
 	}
 	report, text := []deadReport{}, &strings.Builder{}
-	for _, e := range dead {
+	for n, e := range dead {
 		report = append(report, deadReportOf(e))
+		if i.consumer == "" && (n == 0 || dead[n-1].Consumer != e.Consumer) {
+			fmt.Fprintf(text, "consumer %s:\n", human.Printable(e.Consumer))
+		}
 		state := ""
 		if e.Asked {
 			state = ", a retry is asked for"
@@ -155,9 +166,12 @@ func (a *app) inboxDead(ctx context.Context, i consumerInbox, most int) error {
 	switch {
 	case i.json:
 		return human.PrintJSON(a.stdout, report)
+	case len(dead) == 0 && i.consumer == "":
+		text.WriteString("no consumer has dead events\n")
 	case len(dead) == 0:
-		fmt.Fprintf(text, "consumer %s has no dead events\n", i.consumer)
+		fmt.Fprintf(text, "consumer %s has no dead events\n", human.Printable(i.consumer))
 	default:
+		i.consumer = dead[0].Consumer
 		fmt.Fprintf(text, "  next: %s\n", i.retry(dead[0].ID))
 	}
 	_, err = fmt.Fprint(a.stdout, text)
@@ -172,34 +186,56 @@ func firstLine(text string) string {
 
 // inboxRetry asks for a retry of some events, or without ids of all.
 func (a *app) inboxRetry(ctx context.Context, i consumerInbox, ids []string) error {
-	err := i.with(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		if len(ids) == 0 {
-			dead, err := inbox.Dead(ctx, conn, i.consumer, 1<<30)
-			if err != nil {
-				return err
-			}
-			for _, e := range dead {
-				ids = append(ids, e.ID)
-			}
+	out, asked := bufio.NewWriter(a.stdout), 0 // Flush returns the first error of a write
+	if i.json {
+		_, _ = out.WriteString("{\n  \"retry_asked\": [")
+	}
+	var quoted bytes.Buffer
+	each := func(id string) error { // streams the document: there may be millions
+		if asked++; !i.json {
+			return nil
 		}
+		quoted.Reset()
+		if asked > 1 {
+			quoted.WriteString(",")
+		}
+		quoted.WriteString("\n    ")
+		if err := human.PrintJSON(&quoted, id); err != nil {
+			return err
+		}
+		_, err := out.Write(bytes.TrimSuffix(quoted.Bytes(), []byte("\n")))
+		return err
+	}
+	if err := i.askRetry(ctx, ids, each); err != nil {
+		return err
+	}
+	if i.json {
+		_, _ = out.WriteString("\n  ]\n}\n")
+	} else {
+		_, _ = fmt.Fprintf(out, "asked for a retry of %s: the running service begins within seconds\n"+
+			"  next: relay inbox dead%s  # what failed again is still there\n", human.Plural(asked, "event", "events"), i.flags())
+	}
+	return out.Flush()
+}
+
+func (i consumerInbox) askRetry(ctx context.Context, ids []string, each func(id string) error) error {
+	if len(ids) == 0 {
+		return i.withoutTimeout(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+			_, err := inbox.AskRetryAll(ctx, conn, i.consumer, each)
+			return err
+		})
+	}
+	return i.with(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		for _, id := range ids {
 			if err := inbox.AskRetry(ctx, conn, i.consumer, id); errors.Is(err, inbox.ErrNotDead) {
 				return &finding.Error{Err: err, Fix: "relay inbox dead" + i.flags()}
 			} else if err != nil {
 				return err
 			}
+			if err := each(id); err != nil {
+				return err
+			}
 		}
 		return nil
 	})
-	if err != nil {
-		return err
-	}
-	if i.json {
-		return human.PrintJSON(a.stdout, struct {
-			Asked []string `json:"retry_asked"`
-		}{append([]string{}, ids...)})
-	}
-	_, err = fmt.Fprintf(a.stdout, "asked for a retry of %s: the running service handles them within seconds\n"+
-		"  next: relay inbox dead%s  # what failed again is still there\n", human.Plural(len(ids), "event", "events"), i.flags())
-	return err
 }

@@ -2,11 +2,15 @@ package app
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
+	"os/exec"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
+	"unicode"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -77,6 +81,55 @@ func TestInboxRetry(t *testing.T) {
 	} {
 		if got := relay(t, w.env, args); got.code != exitUsage || !strings.Contains(got.stderr, says) {
 			t.Errorf("relay %s: %+v", args, got)
+		}
+	}
+}
+
+// Without a name each consumer is listed. No stored text controls the terminal, and the printed command works when pasted.
+func TestInboxOfAllConsumers(t *testing.T) {
+	t.Parallel()
+	url := sandbox.Database(t)
+	conn, err := pgx.Connect(t.Context(), url)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close(t.Context())
+	_, err = conn.Exec(t.Context(), inbox.DDL()+`
+		INSERT INTO inbox_dead SELECT x, x, 'S', 1, x, '{}', '', x, 1 FROM (VALUES (E'a\x1b]0;T\x07\u009b2Jb')) v (x);
+		INSERT INTO inbox_dead SELECT 'mail', n, 'S', n, 's', '{}', '', 'r', 1, '2020-01-01' FROM generate_series(1, 3) n`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	run := func(args string, more ...string) string {
+		t.Helper()
+		got := relay(t, []string{"RELAY_INBOX_URL=" + url}, args, more...)
+		if got.code != exitOK || strings.ContainsFunc(got.stdout, func(r rune) bool { return r != '\n' && unicode.IsControl(r) }) {
+			t.Fatalf("%s: %#v", args, got)
+		}
+		return got.stdout
+	}
+	list, line, _ := strings.Cut(run("inbox dead --limit 1"), "next: relay ")
+	if !strings.Contains(list, "consumer mail:\n") || strings.Count(list, "1 attempt") != 2 {
+		t.Errorf("want one event of each consumer:\n%s", list)
+	}
+	words, err := exec.CommandContext(t.Context(), "sh", "-c", `printf '%s\n' `+line).Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	run(string(words))
+	var dead []deadReport
+	if err := json.Unmarshal([]byte(run("inbox dead --json")), &dead); err != nil || len(dead) != 4 ||
+		dead[0].Consumer != "a\x1b]0;T\a\u009b2Jb" || !dead[0].RetryAsked || dead[1].RetryAsked {
+		t.Errorf("%#v, %v", dead, err)
+	}
+	for consumer, want := range map[string][]string{"mail": {"1", "2", "3"}, "no\x1bne": nil} {
+		var got map[string][]string
+		err := json.Unmarshal([]byte(run("inbox retry --all --json --consumer", consumer)), &got)
+		if slices.Sort(got["retry_asked"]); err != nil || !slices.Equal(got["retry_asked"], want) {
+			t.Errorf("%q: %v, %v", consumer, got, err)
+		}
+		if text := run("inbox dead --consumer", consumer); strings.Count(text, "a retry is asked for") != len(want) {
+			t.Error(text)
 		}
 	}
 }
