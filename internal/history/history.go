@@ -9,7 +9,7 @@ import (
 
 // Observe completes s. The stream is zero if it is not known, and newest is nil if no message could be read.
 func Observe(s *slot.State, cfg slot.Config, of stream.State, newest *stream.Message) {
-	s.Stream, s.OldestStored, s.Newest = slot.Stream{Name: of.Name, Created: of.Created}, of.FirstTime, slot.Sent{}
+	s.Stream, s.OldestStored, s.Newest = slot.Stream{Name: of.Name, Created: of.Created}, of.Oldest(), slot.Sent{}
 	if s.Streamed = newest != nil && newest.Of(cfg.Slot); s.Streamed {
 		s.Newest = slot.Sent{Origin: newest.Origin, Position: newest.Position, CommittedAt: newest.CommittedAt}
 	}

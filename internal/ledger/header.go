@@ -59,15 +59,19 @@ func trusted(r state.Record[Header], had bool) Header {
 
 // Observe adds an observation to the history of its stream.
 func (h *Header) Observe(o Observation) {
-	next := h.History(IDOf(o.Created)).observe(o, h.Stale)
-	others := slices.DeleteFunc(h.Streams, func(old History) bool { return old.Stream == next.Stream })
+	known := h.History(IDOf(o.Created))
+	if n := len(h.Streams); known.Stream == 0 && n > 0 && h.Streams[n-1].continuedBy(o) {
+		known = h.Streams[n-1]
+	}
+	next := known.observe(o, h.Stale)
+	others := slices.DeleteFunc(h.Streams, func(old History) bool { return next.of(old.Stream) })
 	h.Streams, h.Stale = slices.Concat(others[len(others)/mostStreams:], []History{next}), false
 }
 
 // History returns the history of a stream, the zero value if it was never observed.
 func (h *Header) History(id StreamID) History {
 	for i := range h.Streams {
-		if h.Streams[i].Stream == id {
+		if h.Streams[i].of(id) {
 			return h.Streams[i]
 		}
 	}

@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"slices"
 	"time"
 
 	"github.com/relay/relay/stream"
@@ -10,6 +11,9 @@ import (
 // limits change, so the explanation is accumulated from observations.
 type History struct {
 	Stream StreamID `json:"stream"`
+	// Former are the ids that the stream had before NATS reset its creation time. Their receipts expire by this history, but
+	// do not prove that a message is still there: a comparison reads the stream again.
+	Former []StreamID `json:"former,omitempty"`
 
 	// The last observation.
 	Limits   Limits `json:"limits"`
@@ -62,6 +66,14 @@ func (o Observation) Head() uint64 {
 // Deleted returns the number of messages that were removed after the head.
 func (o Observation) Deleted() uint64 { return o.LastSeq - o.Head() - o.Messages }
 
+// of reports whether the stream has or had an id.
+func (h History) of(id StreamID) bool { return h.Stream == id || slices.Contains(h.Former, id) }
+
+// continuedBy reports whether an observation with an unknown id is of this stream.
+func (h History) continuedBy(o Observation) bool {
+	return o.CreatedWasReset() && IDOf(o.Created) > h.Stream && o.LastSeq >= h.LastSeq && o.Head()+1 >= h.FirstSeq
+}
+
 // observe returns the history after an observation. stale means that observations were lost in between.
 func (h History) observe(o Observation, stale bool) History {
 	limits, head := LimitsOf(o.State), o.Head()
@@ -88,6 +100,9 @@ func (h History) observe(o Observation, stale bool) History {
 		h.ExpiredBefore = max(h.ExpiredBefore, o.At.Add(skew-limits.Age).UnixMicro())
 	}
 	h.Limited = h.Limited || stale || changed || limits.Remove() || h.Stream == 0 && head > 0 // earlier limits are not known
+	if h.Stream != 0 && h.Stream != IDOf(o.Created) && !slices.Contains(h.Former, h.Stream) {
+		h.Former = slices.Concat(h.Former, []StreamID{h.Stream})
+	}
 	h.Stream, h.Limits, h.FirstSeq, h.LastSeq, h.Bytes = IDOf(o.Created), limits, head+1, o.LastSeq, o.Bytes
 	return h
 }

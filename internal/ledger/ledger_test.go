@@ -77,3 +77,28 @@ func TestHistoryExplainsRemovals(t *testing.T) {
 		}
 	}
 }
+
+// A stream that was created at second 1 held 5 to 10. Now it claims to be from second 100.
+func TestHistoryAcrossANewCreationTime(t *testing.T) {
+	early, late := time.Unix(50, 0), time.Unix(150, 0)
+	for name, c := range map[string]struct {
+		now  stream.State
+		same bool
+	}{
+		"reset":                 {stream.State{FirstSeq: 7, LastSeq: 12, Messages: 6, FirstTime: early}, true},
+		"reset and emptied":     {stream.State{FirstSeq: 11, LastSeq: 10, LastTime: early}, true},
+		"recreated":             {stream.State{}, false},
+		"recreated at sequence": {stream.State{FirstSeq: 11, LastSeq: 10, LastTime: time.Unix(0, 0)}, false},
+		"refilled":              {stream.State{FirstSeq: 7, LastSeq: 12, Messages: 6, FirstTime: late}, false},
+		"refilled, then reset":  {stream.State{FirstSeq: 1, LastSeq: 12, Messages: 12, FirstTime: early}, false},
+	} {
+		var h Header
+		before := stream.State{Created: time.Unix(1, 0), FirstSeq: 5, LastSeq: 10, Messages: 6}
+		c.now.Created = time.Unix(100, 0)
+		h.Observe(Observation{State: before})
+		h.Observe(Observation{State: c.now})
+		if same := h.History(IDOf(before.Created)).Stream == IDOf(c.now.Created); same != c.same || same != (len(h.Streams) == 1) {
+			t.Errorf("%s: %+v", name, h.Streams)
+		}
+	}
+}

@@ -93,7 +93,7 @@ func (c *Comparison) keep(v Verdict, proofs []proof, entries *extsort.Sorter[pro
 	for _, p := range proofs {
 		switch {
 		case p.from != fromLedger:
-		case p.Kind == entry.Kind && p.Sequence == entry.Sequence:
+		case p.Kind == entry.Kind && p.Sequence == entry.Sequence && (p.Kind != ledger.Receipt || p.stream == entry.stream):
 			news, entry.Content = false, cmp.Or(p.Content, entry.Content)
 		case v.Kind == Pending, p.Kind == ledger.Accepted, v.Kind == Reused && (p.Kind == ledger.Receipt || p.Kind == ledger.Removed):
 			entries.Add(p)
