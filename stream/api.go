@@ -36,7 +36,8 @@ func explain(err error) error {
 	case errors.Is(err, ErrStreamMissing):
 		e.Code, e.Fix = finding.StreamMissing, "create it (relay setup), or check --stream and the account"
 	case errors.Is(err, ErrNoJetStream):
-		e.Code, e.Fix = finding.JetStreamOff, "enable it (nats-server -js, or jetstream {} in its configuration), or check --js-domain"
+		e.Code, e.Fix = finding.JetStreamOff, "enable it (nats-server -js, or jetstream {} in its configuration), "+
+			"or check --js-domain and --js-api-prefix"
 	case errors.Is(err, ErrNoPermission):
 		e.Code, e.Fix = finding.NATSPermission, PermissionFix
 	case errors.Is(err, ErrStreamUnavailable):
@@ -99,13 +100,6 @@ func apiRequest(ctx context.Context, nc *nats.Conn, domain, subject string, requ
 		return fmt.Errorf("answer to %s: %w", prefix+subject, err)
 	}
 	return nil
-}
-
-func apiPrefix(domain string) string {
-	if domain == "" {
-		return "$JS.API."
-	}
-	return "$JS." + domain + ".API."
 }
 
 func onlyReads(subject string) bool {

@@ -43,6 +43,10 @@ type ConnConfig struct {
 	InboxPrefix string // prefix of the subjects for answers; default _INBOX
 	Name        string // name of the connection on the server; default relay
 
+	// JSAPIPrefix is the subject under which the account imports another account's JetStream API, instead of JSDomain.
+	// Resolve copies it to JSDomain with a final dot, the form in which every domain parameter accepts a prefix.
+	JSAPIPrefix string
+
 	// WriteTimeout bounds each write: after that the connection counts as lost. 0: two seconds.
 	WriteTimeout time.Duration
 
@@ -55,6 +59,7 @@ type ConnConfig struct {
 	userJWT    string
 
 	given *ConnConfig // what Resolve was given, if files have a part in the result
+	peers *peers      // shared by all copies of a resolved configuration
 }
 
 // ConfigError is the error of one setting. It never contains a secret.
@@ -81,6 +86,9 @@ func (c ConnConfig) Validate() error {
 // Resolve fills empty fields from the files of the secrets and from the context, and then from the defaults. If the result is
 // resolved again, Resolve reads these files again: a password can change. The errors are those of Validate.
 func (c ConnConfig) Resolve() (ConnConfig, error) {
+	if c.peers == nil {
+		c.peers = &peers{}
+	}
 	if c.given != nil {
 		given := *c.given
 		given.WriteTimeout, given.Dial = c.WriteTimeout, c.Dial
@@ -111,7 +119,7 @@ func (c ConnConfig) Resolve() (ConnConfig, error) {
 	errs = append(errs, checkURLs(c.URL), c.checkTLS(),
 		checkFile("nats-creds", c.Creds), checkFile("nats-nkey", c.Nkey), checkFile("nats-tls-ca", c.TLSCA),
 		checkFile("nats-tls-cert", c.TLSCert), checkFile("nats-tls-key", c.TLSKey),
-		checkToken("js-domain", c.JSDomain), checkInboxes(c.InboxPrefix))
+		c.resolveAPI(), checkInboxes(c.InboxPrefix))
 	return c, errors.Join(errs...)
 }
 
@@ -157,6 +165,9 @@ func (c *ConnConfig) merge(s natscontext.Settings) {
 	default:
 		c.Token = s.Token
 	}
+	if c.JSDomain == "" && c.JSAPIPrefix == "" {
+		c.JSDomain, c.JSAPIPrefix = s.JSDomain, s.JSAPIPrefix
+	}
 	if c.TLSCert == "" && c.TLSKey == "" {
 		c.TLSCert, c.TLSKey = expandHome(s.Cert), expandHome(s.Key)
 	}
@@ -164,7 +175,7 @@ func (c *ConnConfig) merge(s natscontext.Settings) {
 		to   *string
 		from string
 	}{
-		{&c.TLSCA, expandHome(s.CA)}, {&c.JSDomain, s.JSDomain}, {&c.InboxPrefix, s.InboxPrefix},
+		{&c.TLSCA, expandHome(s.CA)}, {&c.InboxPrefix, s.InboxPrefix},
 	} {
 		if *f.to == "" {
 			*f.to = f.from
@@ -251,19 +262,6 @@ func parseServer(s string) (*url.URL, error) {
 		return nil, errors.New("the URL has no host: want nats://host:4222")
 	}
 	return u, nil
-}
-
-func checkInboxes(prefix string) error {
-	if prefix == "" {
-		return nil
-	}
-	for token := range strings.SplitSeq(prefix, ".") {
-		if token == "" || strings.ContainsAny(token, " \t\r\n*>") {
-			reason := "want a subject without wildcards, for example _INBOX_relay"
-			return &ConfigError{Key: "nats-inbox-prefix", Value: prefix, Reason: reason}
-		}
-	}
-	return nil
 }
 
 func checkToken(key, s string) error {

@@ -30,33 +30,68 @@ const (
 // Dial makes a connection that never reconnects by itself: after a reconnection the client library would send its
 // buffer, out of order. ctx bounds only the dialling. The error is a *finding.Error, without
 // secrets. The options in extra override the others.
+//
+// If no configured server accepts the connection, Dial tries those that the cluster has announced to earlier connections
+// with the same result of [ConnConfig.Resolve].
 func Dial(ctx context.Context, cfg ConnConfig, extra ...nats.Option) (*nats.Conn, error) {
 	cfg, err := cfg.Resolve()
 	if err != nil { // a file has changed since the start
 		return nil, &finding.Error{Code: finding.NATSUnreachable, Err: err}
 	}
-	dialer, err := newDialer(ctx, cfg.socksProxy)
-	if err != nil {
-		return nil, cfg.unreachable(err, "")
+	nc, err := cfg.connect(ctx, cfg.URL, "", extra)
+	if err == nil {
+		cfg.peers.watch(nc, "")
+		return nc, nil
 	}
-	if cfg.Dial != nil {
-		dialer.dial = cfg.Dial
+	for _, p := range cfg.peers.all() {
+		server := p.url(cfg.URL)
+		if server == "" || ctx.Err() != nil {
+			continue
+		}
+		if nc, err := cfg.connect(ctx, server, p.address, extra); err == nil {
+			if nc.ConnectedClusterName() == p.cluster { // an address can be reassigned
+				cfg.peers.watch(nc, p.seed)
+				return nc, nil
+			}
+			nc.SetDisconnectErrHandler(nil) // the caller's handlers are about the connection that it gets
+			nc.SetClosedHandler(nil)
+			nc.Close()
+		}
 	}
-	opts, err := cfg.options()
+	return nil, err
+}
+
+// DialAPI is [Dial] for a connection that only makes requests. Its synchronous subscriptions queue few messages: the
+// library's default allocates 512 KiB for each request.
+func DialAPI(ctx context.Context, cfg ConnConfig) (*nats.Conn, error) {
+	return Dial(ctx, cfg, nats.SyncQueueLen(64))
+}
+
+// connect connects to one of urls. address, unless it is empty, is dialled in place of their hosts.
+func (c ConnConfig) connect(ctx context.Context, urls, address string, extra []nats.Option) (*nats.Conn, error) {
+	dialer, err := newDialer(ctx, c.socksProxy)
 	if err != nil {
-		return nil, cfg.unreachable(err, signInFix)
+		return nil, c.unreachable(err, "")
+	}
+	dialer.address = address
+	if c.Dial != nil {
+		dialer.dial = c.Dial
+	}
+	opts, err := c.options()
+	if err != nil {
+		return nil, c.unreachable(err, signInFix)
 	}
 	opts = append(opts, nats.SetCustomDialer(dialer), nats.SkipHostLookup())
-	nc, err := nats.Connect(cfg.URL, append(opts, extra...)...)
+	nc, err := nats.Connect(urls, append(opts, extra...)...)
 	dialer.release()
 	if cause := context.Cause(ctx); cause != nil {
 		if nc != nil {
 			nc.Close()
 		}
-		return nil, cfg.unreachable(cause, "")
+		return nil, c.unreachable(cause, "")
 	}
 	if err != nil {
-		return nil, cfg.explain(err, dialer.lastErr())
+		return nil, c.explain(err, dialer.lastErr())
 	}
 	return nc, nil
 }
@@ -168,6 +203,8 @@ type dialer struct {
 	ctx  context.Context //nolint:containedctx // nats.CustomDialer takes none
 	dial func(ctx context.Context, network, addr string) (net.Conn, error)
 
+	address string // overrides the one that nats.go asks for
+
 	mu    sync.Mutex
 	err   error         // of the last attempt
 	stops []func() bool // each keeps ctx from closing one connection
@@ -200,7 +237,7 @@ func newDialer(ctx context.Context, socksProxy string) (*dialer, error) {
 
 // Dial implements nats.CustomDialer.
 func (d *dialer) Dial(network, addr string) (net.Conn, error) {
-	conn, err := d.dial(d.ctx, network, addr)
+	conn, err := d.dial(d.ctx, network, cmp.Or(d.address, addr))
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.err = err

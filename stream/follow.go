@@ -24,7 +24,10 @@ const lookEvery = 250 * time.Millisecond
 // Follow calls visit for a stream's messages in order, until visit returns an error, the connection breaks, or ctx
 // ends. It returns that error, or the cause of ctx. With Once it returns nil after the last message.
 func Follow(ctx context.Context, conn ConnConfig, cfg FollowConfig, visit func(Message) error) error {
-	nc, err := Dial(ctx, conn)
+	if resolved, err := conn.Resolve(); err == nil { // DialAPI reports the error
+		conn = resolved
+	}
+	nc, err := DialAPI(ctx, conn)
 	if err != nil {
 		return err
 	}

@@ -50,8 +50,6 @@ func checkContext(s natscontext.Settings) error {
 		return errors.New("it reads its credentials with nsc: export them to a file, and use that as nats-creds")
 	case s.WinCertStoreType != "":
 		return errors.New("it reads its certificates from a Windows store: use files instead")
-	case s.JSAPIPrefix != "":
-		return errors.New("it sets jetstream_api_prefix: use jetstream_domain")
 	case s.UserJwt != "" && s.NKey == "":
 		return errors.New("it sets user_jwt without nkey")
 	}

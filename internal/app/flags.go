@@ -52,6 +52,7 @@ type sharedSettings struct {
 	natsURL, natsCreds, natsNkey, natsUser, natsPassword, natsToken, natsContext *setting
 	natsPasswordFile, natsTokenFile                                              *setting
 	natsCA, natsCert, natsKey, natsTLSFirst, natsInboxPrefix, jsDomain           *setting
+	jsAPIPrefix                                                                  *setting
 
 	stream, subject *setting
 
@@ -106,7 +107,8 @@ func newSharedSettings() *sharedSettings {
 		natsTLSFirst:  nats("RELAY_NATS_TLS_FIRST", "nats-tls-first", "start with the TLS handshake, for servers with handshake_first"),
 		natsInboxPrefix: nats("RELAY_NATS_INBOX_PREFIX", "nats-inbox-prefix",
 			"`prefix` of reply subjects instead of _INBOX, so that permissions can keep replies private"),
-		jsDomain: nats("RELAY_JS_DOMAIN", "js-domain", "`name` of the JetStream domain"),
+		jsDomain:    nats("RELAY_JS_DOMAIN", "js-domain", "`name` of the JetStream domain"),
+		jsAPIPrefix: nats("RELAY_JS_API_PREFIX", "js-api-prefix", "`subject` under which the account imports the JetStream API"),
 
 		stream: add(groupStream, "stream", "OUTBOX", "`name` of the stream"),
 		subject: add(groupSubject, "subject", outbox.DefaultTemplate,

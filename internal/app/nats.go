@@ -13,6 +13,7 @@ func (s *sharedSettings) readNATS(r *reader) stream.ConnConfig {
 		PasswordFile: r.text(s.natsPasswordFile), TokenFile: r.text(s.natsTokenFile),
 		TLSCA: r.text(s.natsCA), TLSCert: r.text(s.natsCert), TLSKey: r.text(s.natsKey),
 		TLSFirst: r.flag(s.natsTLSFirst), InboxPrefix: r.text(s.natsInboxPrefix), JSDomain: r.text(s.jsDomain),
+		JSAPIPrefix: r.text(s.jsAPIPrefix),
 	}
 	if urls, given := r.raw(s.natsURL); given {
 		cfg.URL = urls[len(urls)-1]

@@ -92,7 +92,7 @@ func Explain(doing string, err error) *finding.Error {
 
 // WithNATS runs do with a connection and closes it.
 func (s Config) WithNATS(ctx context.Context, do func(ctx context.Context, nc *nats.Conn) error) error {
-	nc, err := stream.Dial(ctx, s.NATS)
+	nc, err := stream.DialAPI(ctx, s.NATS)
 	if err != nil {
 		return err
 	}
@@ -111,16 +111,19 @@ func (s Config) InspectStream(ctx context.Context) (state stream.State, err erro
 
 // MaxPayload returns the largest message that the NATS server takes.
 func (s Config) MaxPayload(ctx context.Context) (bytes int, err error) {
-	err = s.WithNATS(ctx, func(_ context.Context, nc *nats.Conn) error {
+	err = s.WithNATS(ctx, func(ctx context.Context, nc *nats.Conn) error {
+		ctx, cancel := context.WithTimeout(ctx, QuestionTimeout)
+		defer cancel()
+		err := nc.FlushWithContext(ctx) // the limit of an account follows the handshake
 		bytes = int(nc.MaxPayload())
-		return nil
+		return err
 	})
 	return bytes, err
 }
 
 // ViewStream connects to the stream for many looks.
 func (s Config) ViewStream(ctx context.Context) (*stream.Viewer, error) {
-	nc, err := stream.Dial(ctx, s.NATS)
+	nc, err := stream.DialAPI(ctx, s.NATS)
 	if err != nil {
 		return nil, err
 	}

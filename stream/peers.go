@@ -1,0 +1,96 @@
+package stream
+
+import (
+	"net"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/nats-io/nats.go"
+)
+
+// keptPeers is the number of peers above which those that are no longer announced are forgotten. Some are kept because a
+// cluster does not announce a server while it restarts.
+const keptPeers = 8
+
+// peer is a server of a cluster.
+type peer struct {
+	address   string // host:port
+	seed      string // host:port of the configured server through which it was discovered
+	cluster   string
+	encrypted bool
+}
+
+// peers remembers the servers that a cluster announces. nats.go does so only within a connection, and relay's connections
+// never reconnect. It is safe for concurrent use.
+type peers struct {
+	mu    sync.Mutex
+	known []peer // the most recently announced first; replaced, never modified
+}
+
+func (p *peers) all() []peer {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.known
+}
+
+// watch records what a connection learns, now and later. seed is empty if it leads to a configured server.
+func (p *peers) watch(nc *nats.Conn, seed string) {
+	if seed == "" {
+		seed = hostOf(nc.ConnectedUrl())
+	}
+	_, plain := nc.TLSConnectionState()
+	found := peer{seed: seed, cluster: nc.ConnectedClusterName(), encrypted: plain == nil}
+	if !nc.IsConnected() { // the three facts may be empty
+		return
+	}
+	learn := func(nc *nats.Conn) { p.add(found, nc.DiscoveredServers()) }
+	if nc.DiscoveredServersHandler() == nil {
+		nc.SetDiscoveredServersHandler(learn)
+	}
+	learn(nc)
+}
+
+func (p *peers) add(like peer, urls []string) {
+	var known []peer
+	for _, u := range urls {
+		like.address = hostOf(u)
+		known = append(known, like)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, old := range p.known {
+		if len(known) < keptPeers && !slices.ContainsFunc(known, func(k peer) bool { return k.address == old.address }) {
+			known = append(known, old)
+		}
+	}
+	p.known = known
+}
+
+func hostOf(server string) string {
+	u, err := url.Parse(server)
+	if err != nil {
+		return ""
+	}
+	return u.Host
+}
+
+// url returns the seed's URL, with its credentials, adapted to the peer; "" if the seed is no longer configured. A peer that
+// is announced by its IP address must have a certificate for the seed's name, as in nats.go.
+func (p peer) url(configured string) string {
+	for server := range strings.SplitSeq(configured, ",") {
+		u, err := parseServer(server)
+		if err != nil || p.seed != u.Host && !strings.HasPrefix(p.seed, u.Host+":") {
+			continue
+		}
+		if host, _, _ := net.SplitHostPort(p.address); net.ParseIP(host) == nil || net.ParseIP(u.Hostname()) != nil {
+			u.Host = p.address
+		}
+		if p.encrypted && u.Scheme == "nats" {
+			u.Scheme = "tls"
+		}
+		return u.String()
+	}
+	return ""
+}
