@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/relay/relay/finding"
@@ -23,6 +24,7 @@ type Consumer struct {
 	Asked       bool      // a process asks it for messages
 	Paused      bool
 	At          time.Time // of this answer
+	Unavailable bool      // its servers do not answer, so only Name is known
 
 	info consumerInfo
 }
@@ -32,6 +34,7 @@ type consumerInfo struct {
 	Name    string    `json:"name"`
 	Created time.Time `json:"created"`
 	Config  struct {
+		Name           string    `json:"name"`
 		Durable        string    `json:"durable_name"`
 		AckPolicy      string    `json:"ack_policy"`     // none, all or explicit
 		DeliverPolicy  string    `json:"deliver_policy"` // where it began
@@ -56,22 +59,41 @@ type consumerPlace struct {
 	Last     time.Time `json:"last_active"`
 }
 
-// Consumers returns the durable consumers of the stream, the one that stands still for longest first. Others end by
-// themselves.
-func (r *Reader) Consumers(ctx context.Context) (all []Consumer, err error) {
-	for offset := 0; ; {
-		var page struct {
-			Total     int            `json:"total"`
-			Consumers []consumerInfo `json:"consumers"`
+// consumerPage is one page of the list. A consumer that does not answer is in Missing. If its servers are known to be down,
+// it also has an entry with its configuration and without a name.
+type consumerPage struct {
+	Total     int            `json:"total"`
+	Limit     int            `json:"limit"`
+	Consumers []consumerInfo `json:"consumers"`
+	Missing   []string       `json:"missing"`
+}
+
+// unavailable returns the missing consumers, except those known to be ephemeral.
+func (p consumerPage) unavailable() (all []Consumer) {
+	for _, name := range slices.Sorted(slices.Values(p.Missing)) {
+		ephemeral := func(i consumerInfo) bool { return i.Config.Name == name && i.Config.Durable == "" }
+		if !strings.HasPrefix(name, scanPrefix) && !slices.ContainsFunc(p.Consumers, ephemeral) {
+			all = append(all, Consumer{Name: name, Unavailable: true})
 		}
+	}
+	return all
+}
+
+// Consumers returns the durable consumers of the stream, first the unavailable ones, then the one that stands still for
+// longest. Others end by themselves.
+func (r *Reader) Consumers(ctx context.Context) (all []Consumer, err error) {
+	var unavailable []Consumer
+	for offset := 0; ; {
+		var page consumerPage
 		request := struct {
 			Offset int `json:"offset"`
 		}{offset}
 		if err := apiRequest(ctx, r.Conn, r.Domain, "CONSUMER.LIST."+r.Stream.Name, request, &page); err != nil {
 			return nil, explain(fmt.Errorf("ask for the consumers of stream %q: %w", r.Stream.Name, err))
 		}
+		unavailable = append(unavailable, page.unavailable()...)
 		for _, info := range page.Consumers {
-			if info.Config.Durable == "" {
+			if info.Config.Durable == "" || info.Name == "" {
 				continue
 			}
 			c := info.consumer()
@@ -82,9 +104,9 @@ func (r *Reader) Consumers(ctx context.Context) (all []Consumer, err error) {
 			}
 			all = append(all, c)
 		}
-		if offset += len(page.Consumers); len(page.Consumers) == 0 || offset >= page.Total {
+		if offset += page.Limit; page.Limit <= 0 || offset >= page.Total {
 			slices.SortStableFunc(all, func(a, b Consumer) int { return cmp.Compare(b.Still(), a.Still()) })
-			return all, nil
+			return append(unavailable, all...), nil
 		}
 	}
 }
@@ -137,14 +159,18 @@ func (c Consumer) Still() time.Duration {
 // StuckAfter is the time after which a consumer that stands still counts as stuck. A handler may work for some minutes.
 const StuckAfter = 5 * time.Minute
 
-// JudgeConsumers finds the consumers of a stream that have stood still for as long, each at the given level.
+// JudgeConsumers finds the consumers of a stream that are unavailable or have stood still for as long, each at the given level.
 func JudgeConsumers(stream string, all []Consumer, after time.Duration, level finding.Level) (l finding.List) {
 	for _, c := range all {
+		name := quote.Shell(stream) + " " + quote.Shell(c.Name)
+		if c.Unavailable {
+			l.Add(level, "consumer "+c.Name, finding.ConsumerStuck, "start the NATS servers that hold it\nnats consumer info "+name,
+				"consumer %s is unavailable: its servers do not answer, and its backlog is unknown", c.Name)
+		}
 		if c.Behind == 0 || c.Still() < after {
 			continue
 		}
-		why, name := "its processes ask for messages and ack none", quote.Shell(stream)+" "+quote.Shell(c.Name)
-		fix := "see the log of its service"
+		why, fix := "its processes ask for messages and ack none", "see the log of its service"
 		switch {
 		case c.Paused:
 			why, fix = "somebody has paused it", "if that should end: nats consumer resume "+name

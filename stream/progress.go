@@ -10,6 +10,7 @@ const (
 	NotDelivered Progress = "not_delivered" // still to come
 	BeganLater   Progress = "began_later"   // the consumer begins behind the message
 	OtherSubject Progress = "other_subject" // the consumer's filter leaves it out
+	Unavailable  Progress = "unavailable"   // the consumer's servers do not answer
 )
 
 // Progress returns how far the consumer is with a message.
@@ -22,6 +23,8 @@ func (c *Consumer) Progress(m *Message) Progress {
 	later := config.StartSequence > m.Sequence || config.StartTime.After(m.StoredAt) ||
 		config.DeliverPolicy == "new" && i.Created.After(m.StoredAt)
 	switch {
+	case c.Unavailable:
+		return Unavailable
 	case len(filters) > 0 && !Covered(filters, m.Subject):
 		return OtherSubject
 	case later:

@@ -3,6 +3,7 @@ package stream
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"strconv"
@@ -157,6 +158,8 @@ const (
 	shortScan    = 8               // for so few messages, single requests are faster than a consumer
 	firstPiece   = 64              // messages that are read singly after a consumer has stalled
 	scanPatience = 3 * time.Second // for the creation of the consumer, and for each message
+	scanBatch    = 5000            // messages in one pull request
+	scanPrefix   = "relay-scan-"   // of the names of the consumers
 )
 
 var errScanStalled = fmt.Errorf("the consumer delivered nothing for %s", scanPatience)
@@ -226,11 +229,20 @@ func (r *Reader) consume(ctx context.Context, from, to uint64, take func(Message
 	patience := time.AfterFunc(scanPatience, func() { cancel(errScanStalled) })
 	defer patience.Stop()
 	create, created := refusable(ctx, r.Conn)
-	messages, err := r.messages(create, from)
+	consumer, err := r.createConsumer(create, from)
 	cause := context.Cause(create)
 	created()
 	if err != nil {
 		return r.failed(cmp.Or(cause, err))
+	}
+	defer r.deleteConsumer(ctx, consumer)
+	batch := scanBatch
+	if most := consumer.CachedInfo().Config.MaxRequestBatch; most > 0 { // the server's max_request_batch
+		batch = min(batch, most)
+	}
+	messages, err := consumer.Messages(jetstream.PullMaxMessages(batch))
+	if err != nil {
+		return r.failed(err)
 	}
 	defer messages.Stop()
 	for {
@@ -252,21 +264,24 @@ func (r *Reader) consume(ctx context.Context, from, to uint64, take func(Message
 	}
 }
 
-func (r *Reader) messages(ctx context.Context, from uint64) (jetstream.MessagesContext, error) {
-	js, err := jetstream.New(r.Conn)
-	if r.Domain != "" {
-		js, err = jetstream.NewWithDomain(r.Conn, r.Domain)
-	}
+func (r *Reader) createConsumer(ctx context.Context, from uint64) (jetstream.Consumer, error) {
+	js, err := jetstream.NewWithAPIPrefix(r.Conn, apiPrefix(r.Domain))
 	if err != nil {
 		return nil, err
 	}
-	consumer, err := js.OrderedConsumer(ctx, r.Stream.Name, jetstream.OrderedConsumerConfig{
-		HeadersOnly: true, FilterSubjects: []string{r.Subjects},
+	return js.OrderedConsumer(ctx, r.Stream.Name, jetstream.OrderedConsumerConfig{
+		NamePrefix: scanPrefix + rand.Text()[:11], HeadersOnly: true, FilterSubjects: []string{r.Subjects},
 		DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: from,
 		InactiveThreshold: 10 * time.Second, MaxResetAttempts: 2,
 	})
-	if err != nil {
-		return nil, err
-	}
-	return consumer.Messages(jetstream.PullMaxMessages(5000)) // the broker deletes the consumer after InactiveThreshold
+}
+
+// deleteConsumer frees the consumer's place in the account's quota. After the end of ctx it still sends the request.
+func (r *Reader) deleteConsumer(ctx context.Context, c jetstream.Consumer) {
+	ctx, cancel := context.WithTimeout(ctx, askEvery)
+	defer cancel()
+	ctx, stop := refusable(ctx, r.Conn)
+	defer stop()
+	// After a failure the consumer expires by its InactiveThreshold.
+	_ = apiRequest(ctx, r.Conn, r.Domain, "CONSUMER.DELETE."+r.Stream.Name+"."+c.CachedInfo().Name, nil, &struct{}{})
 }

@@ -113,6 +113,7 @@ func (t *traced) text(p human.Paper, c common) string {
 var progressTexts = map[stream.Progress]string{ //nolint:gochecknoglobals // constant
 	stream.Done: "done", stream.InWork: "in work", stream.NotDelivered: "not delivered yet",
 	stream.BeganLater: "never gets it, it began behind it", stream.OtherSubject: "never gets it, its filter has other subjects",
+	stream.Unavailable: "unavailable, its servers do not answer",
 }
 
 // pageMessages is the largest number of messages that relay reads because somebody asks its page for an event.

@@ -17,6 +17,7 @@ type consumerReport struct {
 	StillSeconds float64    `json:"still_seconds"`
 	Redelivered  int        `json:"redelivered"`
 	LastAckAt    *time.Time `json:"last_ack_at"`
+	Unavailable  bool       `json:"unavailable"` // its servers do not answer: the figures are zero, and mean nothing
 }
 
 // addConsumers reports who reads the stream. relay delivers whether they do or not: a consumer that stands still changes
@@ -30,7 +31,7 @@ func (r *StatusReport) addConsumers(name string, all []stream.Consumer, unknown 
 	for _, c := range all {
 		r.Consumers = append(r.Consumers, consumerReport{
 			Name: c.Name, Behind: c.Behind, BehindSince: timeOrNil(c.Since), StillSeconds: c.Still().Seconds(),
-			Redelivered: c.Redelivered, LastAckAt: timeOrNil(c.LastAck),
+			Redelivered: c.Redelivered, LastAckAt: timeOrNil(c.LastAck), Unavailable: c.Unavailable,
 		})
 	}
 	level, after := finding.Warn, stream.StuckAfter
@@ -50,13 +51,23 @@ func timeOrNil(t time.Time) *time.Time {
 // consumersText names the consumer that is behind most.
 func consumersText(all []consumerReport) string {
 	text, most := human.Plural(len(all), "consumer", "consumers"), consumerReport{}
+	unavailable := 0
 	for _, c := range all {
+		if c.Unavailable {
+			unavailable++
+		}
 		if c.Behind > most.Behind {
 			most = c
 		}
 	}
-	if most.Behind == 0 {
-		return text + ", none is behind"
+	if unavailable > 0 {
+		text += fmt.Sprintf(", %d unavailable", unavailable)
 	}
-	return text + fmt.Sprintf(", %s is %s behind", most.Name, human.Plural(int(min(most.Behind, 1<<62)), "message", "messages"))
+	switch {
+	case most.Behind > 0:
+		text += fmt.Sprintf(", %s is %s behind", most.Name, human.Plural(int(min(most.Behind, 1<<62)), "message", "messages"))
+	case unavailable == 0:
+		text += ", none is behind"
+	}
+	return text
 }

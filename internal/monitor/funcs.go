@@ -31,7 +31,7 @@ func pageFuncs() template.FuncMap {
 		"left":  func(until *time.Time, now time.Time) string { return human.Span(until.Sub(now)) },
 		"text":  func(s *string) string { return human.ValueOr(s, "") },
 		"lines": human.Lines,
-		"worst": worst, "stuck": func(c stream.Consumer) bool { return c.Still() >= stream.StuckAfter },
+		"worst": worst, "stuck": func(c stream.Consumer) bool { return c.Unavailable || c.Still() >= stream.StuckAfter },
 		"reason": func(err error) string { return human.OneLine(err.Error()) }, "fix": finding.Fix,
 		"took": took, "headers": headers, "body": body,
 		"typed": human.Typed,

@@ -65,6 +65,10 @@ func (m *metrics) ofConsumers(consumers func() (all []stream.Consumer, known boo
 			}
 			for _, c := range all {
 				most = max(most, of(c))
+				known = known && !c.Unavailable
+			}
+			if most == 0 && !known {
+				return math.NaN()
 			}
 			return most
 		}))
