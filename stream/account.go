@@ -2,6 +2,8 @@ package stream
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"time"
 
@@ -19,6 +21,53 @@ type Account struct {
 	API struct {
 		Level int `json:"level"`
 	} `json:"api"`
+
+	details *accountDetails // a pointer keeps Account comparable
+}
+
+// accountDetails has either limits for all streams, or a tier for each number of replicas.
+type accountDetails struct {
+	tier
+	Tiers map[string]tier `json:"tiers"`
+}
+
+type tier struct {
+	Memory  int64 `json:"memory"`
+	Storage int64 `json:"storage"`
+	Limits  struct {
+		MaxMemory        int64 `json:"max_memory"`
+		MaxStorage       int64 `json:"max_storage"`
+		MaxBytesRequired bool  `json:"max_bytes_required"`
+	} `json:"limits"`
+}
+
+// Quota is the part of an account's limits that applies to a stream.
+type Quota struct {
+	Tier             string // R1, R3 and so on; empty if the account has no tiers
+	Used, Limit      int64  // bytes; a limit that is not set is -1 or 0
+	MaxBytesRequired bool   // a stream must have max_bytes
+}
+
+// Quota returns the quota for streams with the replicas and the storage of s. ok is false if the account has no tier for them.
+func (a *Account) Quota(s State) (q Quota, ok bool) {
+	t, copies := tier{Memory: a.Memory, Storage: a.Storage}, int64(1)
+	t.Limits.MaxMemory, t.Limits.MaxStorage = a.Limits.MaxMemory, a.Limits.MaxStorage
+	switch d := a.details; {
+	case d == nil:
+	case len(d.Tiers) == 0:
+		t = d.tier
+	default:
+		copies = int64(max(s.Replicas, 1)) // a tier's usage counts every replica, its limit one
+		q.Tier = fmt.Sprint("R", copies)
+		if t = d.Tiers[q.Tier]; t.Limits == (tier{}).Limits {
+			return q, false
+		}
+	}
+	q.Used, q.Limit, q.MaxBytesRequired = t.Storage/copies, t.Limits.MaxStorage, t.Limits.MaxBytesRequired
+	if s.Storage == "memory" {
+		q.Used, q.Limit = t.Memory/copies, t.Limits.MaxMemory
+	}
+	return q, true
 }
 
 // accountPatience bounds the wait for the answer: JetStream answers at once or never.
@@ -29,7 +78,12 @@ func AskAccount(ctx context.Context, nc *nats.Conn, domain string) (*Account, er
 	ctx, cancel := context.WithTimeout(ctx, accountPatience)
 	defer cancel()
 	var account Account
-	if err := apiRequest(ctx, nc, domain, "INFO", nil, &account); err != nil {
+	var answer json.RawMessage
+	err := apiRequest(ctx, nc, domain, "INFO", nil, &answer)
+	if err == nil {
+		err = errors.Join(json.Unmarshal(answer, &account), json.Unmarshal(answer, &account.details))
+	}
+	if err != nil {
 		return nil, explain(fmt.Errorf("ask JetStream about the account: %w", err))
 	}
 	return &account, nil

@@ -48,7 +48,7 @@ type State struct {
 	DenyPurge        bool
 
 	APILevel  int       // of the server that answered; 0: older than 2.11
-	Created   time.Time // changes when somebody deletes the stream and makes it again
+	Created   time.Time // changes when the stream is recreated, but see CreatedWasReset
 	FirstSeq  uint64
 	LastSeq   uint64
 	Messages  uint64
@@ -104,6 +104,7 @@ type streamInfo struct {
 		LastTime  time.Time `json:"last_ts"`
 	} `json:"state"`
 	Cluster *struct {
+		Name   string `json:"name"`
 		Leader string `json:"leader"`
 	} `json:"cluster"`
 }
@@ -159,7 +160,7 @@ func (i streamInfo) stream() State {
 	if s.Messages > 0 {
 		s.FirstTime = i.State.FirstTime
 	}
-	if i.Cluster != nil {
+	if i.Cluster != nil && i.Cluster.Name != "" { // a single 2.12 server calls itself the leader
 		s.Leader = i.Cluster.Leader
 	}
 	return s

@@ -3,6 +3,7 @@ package stream
 import (
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/human"
@@ -55,10 +56,11 @@ func (s State) Findings(subjectTemplate string) (l finding.List) {
 		"drops its oldest messages when it is full, whether consumed or not")
 	warn(s.DuplicateWindow < DefaultDuplicateWindow, "duplicate_window", finding.StreamDuplicateWindow, edit("--dupe-window 2m"),
 		"remembers message ids for "+human.Span(s.DuplicateWindow)+" only")
-	warn(s.APILevel >= BatchAPILevel && !s.AllowBatched && !s.Mirror, "batches", finding.StreamNotBatched, newStream,
+	warn(s.APILevel >= BatchAPILevel && !s.AllowBatched && !s.Mirror, "batches", finding.StreamNotBatched,
+		`set "allow_batched": true in the configuration of the existing stream`,
 		"takes no batches (allow_batched is off): a foreign writer could cost order, not only time")
 
-	batches := "not known to this server"
+	batches := "need nats-server 2.14"
 	if s.AllowBatched {
 		batches = "allowed"
 	}
@@ -111,6 +113,26 @@ func (s State) JudgeLimits() (l finding.List) {
 		}
 		l.Add(level, "limits", finding.StreamFull, fmt.Sprintf("nats stream edit %s --max-%s=-1", quote.Shell(s.Name), limit.flag),
 			"stream %s is "+text, s.Name, limit.text(int64(min(limit.used, 1<<62))), limit.text(limit.most)+limit.unit)
+	}
+	return l
+}
+
+// shortMaxAge is the max_age below which an ordinary outage outlasts the messages.
+const shortMaxAge = time.Hour
+
+// JudgeExpiry warns of a limit for each subject and of a short max_age.
+func (s State) JudgeExpiry() (l finding.List) {
+	if s.MaxMsgsPerSubject > 0 && s.Discard != "old" { // otherwise it is reported under discard
+		does := fmt.Sprintf("keeps %d messages of a subject and drops older ones, whether consumed or not", s.MaxMsgsPerSubject)
+		if s.DiscardNewPerSubject {
+			does = fmt.Sprintf("refuses more than %d messages of a subject: then the relay waits", s.MaxMsgsPerSubject)
+		}
+		l.Add(finding.Warn, "limits", finding.StreamSubjectLimit, "nats stream edit "+quote.Shell(s.Name)+" --max-msgs-per-subject=-1",
+			"it %s", does)
+	}
+	if s.MaxAge > 0 && s.MaxAge < shortMaxAge {
+		l.Add(finding.Warn, "max_age", finding.StreamMaxAge, "nats stream edit "+quote.Shell(s.Name)+" --max-age 7d",
+			"messages are deleted after %s: a consumer or a relay that is unreachable for longer misses them", human.Span(s.MaxAge))
 	}
 	return l
 }

@@ -49,17 +49,19 @@ const tailMessages = 20
 // are part of the result. It does not read the tail if the origin has no system identifier.
 func AskNATS(ctx context.Context, cfg stream.ConnConfig, name string, template outbox.Template, origin outbox.Origin) NATS {
 	n := NATS{Servers: cfg.Servers(), StreamName: name, Template: template.String(), Domain: cfg.JSDomain, Inboxes: cfg.Answers()}
-	nc, err := stream.Dial(ctx, cfg)
+	nc, err := stream.DialAPI(ctx, cfg)
 	if err != nil {
 		n.ConnectErr = err
 		return n
 	}
 	defer nc.Close()
-	n.ServerVersion, n.MaxPayload, n.Address = nc.ConnectedServerVersion(), nc.MaxPayload(), nc.ConnectedAddr()
+	n.ServerVersion, n.Address = nc.ConnectedServerVersion(), nc.ConnectedAddr()
 	if state, err := nc.TLSConnectionState(); err == nil {
 		n.TLS = &state
 	}
-	if n.User, n.UserErr = stream.AskUser(ctx, nc); errors.Is(n.UserErr, stream.ErrNoPermission) {
+	n.User, n.UserErr = stream.AskUser(ctx, nc)
+	n.MaxPayload = nc.MaxPayload() // after a round trip: the limit of an account follows the handshake
+	if errors.Is(n.UserErr, stream.ErrNoPermission) {
 		n.StreamErr = n.UserErr // no question would be answered
 		return n
 	}

@@ -20,6 +20,7 @@ func TestDoctorFindings(t *testing.T) {
 	}{
 		"well":              {func(*NATS) {}, ""},
 		"old server":        {func(e *NATS) { e.ServerVersion = "2.9.25" }, "nats_version"},
+		"old cluster":       {func(e *NATS) { e.Stream.APILevel = 1 }, "nats_version"},
 		"unreadable":        {func(e *NATS) { e.ServerVersion = "dev" }, ""},
 		"credentials end":   {func(e *NATS) { e.User.Expires = time.Hour }, "nats_credentials_expire"},
 		"credentials last":  {func(e *NATS) { e.User.Expires = 1000 * time.Hour }, ""},

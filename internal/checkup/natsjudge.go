@@ -3,7 +3,6 @@ package checkup
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -13,12 +12,8 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// Limits below which doctor warns.
-const (
-	shortMaxAge   = time.Hour
-	headerRoom    = 512 // bytes: more than the headers of an event take
-	testedVersion = "2.10"
-)
+// headerRoom is more bytes than the headers of an event take.
+const headerRoom = 512
 
 // Findings judges the answers, in the order in which a person would mend things. It is pure.
 func (e NATS) Findings() finding.List {
@@ -54,12 +49,7 @@ func (j *natsJudge) server() {
 	j.OK("connection", "%s", j.Servers)
 	j.List = append(j.List, encryption(j.TLS, j.Address,
 		"use a tls:// URL, and --nats-tls-ca if you have a certificate authority of your own"))
-	if older(j.ServerVersion, testedVersion) {
-		j.Add(finding.Warn, "nats_version", finding.NATSVersion, "", "nats-server %s is older than %s: relay is not tested with it",
-			j.ServerVersion, testedVersion)
-	} else {
-		j.OK("nats_version", "nats-server %s", j.ServerVersion)
-	}
+	j.version()
 	switch a := j.Account; {
 	case errors.Is(j.AccountErr, stream.ErrNoJetStream):
 		j.Add(finding.Fail, "jetstream", finding.JetStreamOff, finding.Fix(j.AccountErr),
@@ -75,11 +65,28 @@ func (j *natsJudge) server() {
 }
 
 func (j *natsJudge) account(a *stream.Account) {
-	used, limit, what := a.Storage, a.Limits.MaxStorage, "file storage"
-	if j.Stream != nil && j.Stream.Storage == "memory" {
-		used, limit, what = a.Memory, a.Limits.MaxMemory, "memory"
+	var s stream.State // relay setup would create one replica in files
+	if j.Stream != nil {
+		s = *j.Stream
+	}
+	q, ok := a.Quota(s)
+	if !ok {
+		j.Add(finding.Fail, "account_storage", finding.AccountStorage,
+			"give the stream the replicas of a tier that the account has (nats account info)", "the account has no tier %s", q.Tier)
+		return
+	}
+	used, limit, what := q.Used, q.Limit, "file storage"
+	if s.Storage == "memory" {
+		what = "memory"
+	}
+	if q.Tier != "" {
+		what += " in tier " + q.Tier
 	}
 	text := fmt.Sprintf("%s of %s of %s are used", human.Size(used), human.Size(limit), what)
+	if q.MaxBytesRequired && errors.Is(j.StreamErr, stream.ErrStreamMissing) {
+		j.Add(finding.Fail, "account_storage", finding.AccountStorage, "add --max-bytes to relay setup, for example --max-bytes 1GiB",
+			"the account requires a size limit for each stream")
+	}
 	const fix = "raise the account's limit, or remove streams and messages"
 	switch {
 	case limit <= 0:
@@ -124,14 +131,7 @@ func (j *natsJudge) replicas() {
 func (j *natsJudge) limits() {
 	s := j.Stream
 	j.List = append(j.List, s.JudgeLimits()...)
-	if s.MaxMsgsPerSubject > 0 && s.Discard != "old" { // otherwise it is reported under discard
-		does := fmt.Sprintf("keeps %d messages of a subject and drops older ones, whether consumed or not", s.MaxMsgsPerSubject)
-		if s.DiscardNewPerSubject {
-			does = fmt.Sprintf("refuses more than %d messages of a subject: then the relay waits", s.MaxMsgsPerSubject)
-		}
-		j.Add(finding.Warn, "limits", finding.StreamSubjectLimit, "nats stream edit "+quote.Shell(s.Name)+" --max-msgs-per-subject=-1",
-			"it %s", does)
-	}
+	j.List = append(j.List, s.JudgeExpiry()...)
 	switch {
 	case j.Has("limits"):
 	case s.Limited():
@@ -142,9 +142,7 @@ func (j *natsJudge) limits() {
 	switch {
 	case s.MaxAge <= 0:
 		j.OK("max_age", "messages are kept for ever")
-	case s.MaxAge < shortMaxAge:
-		j.Add(finding.Warn, "max_age", finding.StreamMaxAge, "nats stream edit "+quote.Shell(s.Name)+" --max-age 7d",
-			"messages are deleted after %s: a consumer or a relay that is unreachable for longer misses them", human.Span(s.MaxAge))
+	case j.Has("max_age"):
 	default:
 		j.OK("max_age", "messages are kept for %s", human.Span(s.MaxAge))
 	}
@@ -218,14 +216,4 @@ func (e NATS) JudgeRetention(retention time.Duration) (l finding.List) {
 		l.OK(about, "%s, longer than the stream's duplicate window of %s", human.Span(retention), human.Span(window))
 	}
 	return l
-}
-
-// older compares the first two numbers of versions like 2.15.3. A version that cannot be read is not older.
-func older(version, than string) bool {
-	var have, want [2]int
-	if n, _ := fmt.Sscanf(version, "%d.%d", &have[0], &have[1]); n != 2 {
-		return false
-	}
-	_, _ = fmt.Sscanf(than, "%d.%d", &want[0], &want[1])
-	return slices.Compare(have[:], want[:]) < 0
 }
