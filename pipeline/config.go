@@ -43,6 +43,8 @@ type Config struct {
 	// ChangeSetup lets Setup, Run and Repair replace the stored set-up even where that can lose or duplicate events.
 	ChangeSetup bool
 
+	MaxBytes int64 // size limit of a stream that Setup creates, which some accounts require; 0: none
+
 	Retention    time.Duration // Run deletes delivered rows of this age; 0: never
 	AuditEvery   time.Duration // least pause between two passes of Run's audit; default 10 s; negative: no audit
 	Park         bool          // Run leaves out an event that can never be stored and keeps its row, instead of halting

@@ -44,10 +44,14 @@ func New(c Config) (*Pipeline, error) {
 	if c.Retention < 0 {
 		return nil, fmt.Errorf("retention %s: must not be negative", c.Retention)
 	}
+	if c.MaxBytes < 0 {
+		return nil, fmt.Errorf("MaxBytes %d: must not be negative", c.MaxBytes)
+	}
 	p := &Pipeline{
 		flow:    workflow.Pipeline{Config: s, Given: c.setup(), ChangeSetup: c.ChangeSetup, Log: cmp.Or(c.Log, slog.Default())},
 		options: c.runOptions(),
 	}
+	p.flow.MaxBytes = c.MaxBytes
 	p.options.Serve = p.handler.Serve
 	if err := p.flow.Validate(p.options); err != nil {
 		return nil, err
@@ -59,8 +63,14 @@ func New(c Config) (*Pipeline, error) {
 // recreate a lost slot, which would skip events: use Repair.
 func (p *Pipeline) Setup(ctx context.Context) error {
 	flow, err := p.flow.Resolve(ctx)
-	if err == nil {
-		_, err = flow.Setup(ctx)
+	if err != nil {
+		return err
+	}
+	done, err := flow.Setup(ctx)
+	if done.Stream != nil {
+		for _, f := range done.Stream.Warnings {
+			flow.Log.Warn("a setting of the stream is a risk", "code", f.Code, "reason", f.Text, "fix", f.Fix)
+		}
 	}
 	return err
 }

@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,7 +30,8 @@ type Options struct {
 	SubjectTemplate string        // relay's subject template, for example outbox.{topic}
 	Replicas        int           // 0: one for a new stream; an existing stream may have any number
 	MaxAge          time.Duration // 0: no limit for a new stream; an existing stream may have any
-	DuplicateWindow time.Duration // 0: DefaultDuplicateWindow for a new stream; an existing stream may have a longer one
+	DuplicateWindow time.Duration // 0: DefaultDuplicateWindow, or less if MaxAge or the server limit it; an existing stream may have any
+	MaxBytes        int64         // 0: no limit for a new stream; an existing stream may have any
 }
 
 // Subjects returns what a stream has to listen to for the template. The error wraps ErrSubjectPrefix.
@@ -42,7 +44,7 @@ func (o Options) Subjects() ([]string, error) {
 }
 
 // Create creates the stream, unless a stream of that name exists. A new stream is stored in files and has no limits but
-// MaxAge. If somebody sets limits, it refuses new messages rather than dropping old ones. It takes batches if the
+// MaxAge and MaxBytes. When full, it refuses new messages rather than dropping old ones. It takes batches if the
 // server can. Create does not change an existing stream: diff lists the differences, one line each.
 func Create(ctx context.Context, nc *nats.Conn, domain string, opts Options) (created bool, s State, diff []string, err error) {
 	subjects, err := opts.Subjects()
@@ -64,28 +66,39 @@ func Create(ctx context.Context, nc *nats.Conn, domain string, opts Options) (cr
 		Name: opts.Name, Subjects: subjects, Description: "events of a transactional outbox, written by relay alone",
 		Storage: "file", Retention: "limits", Discard: "new",
 		Replicas: max(opts.Replicas, 1), MaxAge: opts.MaxAge, DuplicateWindow: opts.DuplicateWindow,
-		MaxMsgs: -1, MaxBytes: -1, MaxMsgsPerSubject: -1, MaxMsgSize: -1, MaxConsumers: -1,
+		MaxMsgs: -1, MaxBytes: cmp.Or(opts.MaxBytes, -1), MaxMsgsPerSubject: -1, MaxMsgSize: -1, MaxConsumers: -1,
 		AllowDirect: true, AllowBatched: account.API.Level >= BatchAPILevel,
 	}
-	if config.DuplicateWindow == 0 {
-		config.DuplicateWindow = DefaultDuplicateWindow
-		if opts.MaxAge > 0 {
-			config.DuplicateWindow = min(DefaultDuplicateWindow, opts.MaxAge) // the server refuses a longer one
-		}
-	}
 	var info streamInfo
-	err = apiRequest(ctx, nc, domain, "STREAM.CREATE."+opts.Name, config, &info)
-	if refusal, is := errors.AsType[*APIError](err); is && refusal.ErrCode == codeOverlap {
-		return false, State{}, nil, &finding.Error{
-			Code: finding.StreamSubjects, Err: err,
-			Text: fmt.Sprintf("cannot create stream %q: another stream listens to %s already", opts.Name, strings.Join(subjects, ", ")),
-			Fix:  "nats stream ls --subject " + quote.Shell(subjects[0]) + "  # names it\ngive each stream subjects of its own: --subject",
-		}
-	}
-	if err != nil {
-		return false, State{}, nil, explain(fmt.Errorf("create stream %q: %w", opts.Name, err))
+	if err := apiRequest(ctx, nc, domain, "STREAM.CREATE."+opts.Name, config, &info); err != nil {
+		return false, State{}, nil, config.refused(err)
 	}
 	return true, info.stream(), nil, nil
+}
+
+// refused explains why the stream could not be created.
+func (c streamConfig) refused(err error) error {
+	err = fmt.Errorf("create stream %q: %w", c.Name, err)
+	refusal, is := errors.AsType[*APIError](err)
+	if !is {
+		return explain(err)
+	}
+	e := &finding.Error{Code: finding.AccountStorage, Err: err}
+	switch refusal.ErrCode {
+	case codeOverlap:
+		e.Code = finding.StreamSubjects
+		e.Text = fmt.Sprintf("cannot create stream %q: another stream listens to %s already", c.Name, strings.Join(c.Subjects, ", "))
+		e.Fix = "nats stream ls --subject " + quote.Shell(c.Subjects[0]) + "  # names it\ngive each stream subjects of its own: --subject"
+	case codeMaxBytesRequired:
+		e.Fix = "give relay setup or relay stream create a size, for example --max-bytes 1GiB"
+	case codeNoStorage, codeMaxBytesTooLarge:
+		e.Fix = "choose a smaller --max-bytes, or raise the storage limit of the account or the server"
+	case codeNoTier:
+		e.Fix = fmt.Sprintf("the account has no tier R%d: give relay stream create the --replicas of one that it has (nats account info)", c.Replicas)
+	default:
+		return explain(err)
+	}
+	return e
 }
 
 func (o Options) diff(s State) []string {
@@ -102,13 +115,8 @@ func (o Options) diff(s State) []string {
 	differs(s.Discard != "new" && s.Limited(), "discard", s.Discard, "new")
 	differs(o.Replicas > 0 && s.Replicas != o.Replicas, "replicas", s.Replicas, o.Replicas)
 	differs(o.MaxAge > 0 && s.MaxAge != o.MaxAge, "max age", limit(s.MaxAge), o.MaxAge)
-	switch {
-	case o.DuplicateWindow > 0:
-		differs(s.DuplicateWindow != o.DuplicateWindow, "duplicate window", s.DuplicateWindow, o.DuplicateWindow)
-	case s.MaxAge == 0 || s.MaxAge > s.DuplicateWindow:
-		differs(s.DuplicateWindow < DefaultDuplicateWindow, "duplicate window",
-			s.DuplicateWindow, "at least "+DefaultDuplicateWindow.String())
-	}
+	differs(o.MaxBytes > 0 && s.MaxBytes != o.MaxBytes, "max bytes", s.MaxBytes, o.MaxBytes)
+	differs(o.DuplicateWindow > 0 && s.DuplicateWindow != o.DuplicateWindow, "duplicate window", s.DuplicateWindow, o.DuplicateWindow)
 	for _, flag := range []struct {
 		set bool
 		key string
@@ -127,8 +135,14 @@ func (o Options) diff(s State) []string {
 	return diff
 }
 
-// codeOverlap is JetStream's err_code for subjects that another stream has.
-const codeOverlap = 10065
+// JetStream's err_codes for a stream that it does not create.
+const (
+	codeNoStorage        = 10047
+	codeOverlap          = 10065 // another stream has the subjects
+	codeMaxBytesRequired = 10113
+	codeNoTier           = 10120
+	codeMaxBytesTooLarge = 10122
+)
 
 // Limited reports whether the stream has a limit on messages or bytes.
 func (s State) Limited() bool { return s.MaxMsgs > 0 || s.MaxBytes > 0 || s.MaxMsgsPerSubject > 0 }

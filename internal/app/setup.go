@@ -11,17 +11,20 @@ import (
 )
 
 func (a *app) setupCommand() *cli.Command {
-	failover := newFailover()
+	failover, maxBytes := newFailover(), newMaxBytes()
 	change := newChangeSetup("replace the stored set-up with these flags now; running relays without such flags follow")
 	groups := groupPostgres | groupTable | groupSlot | groupNATS | groupStream | groupSubject | groupOutput
 	return a.command("setup", "create the table, stream, publication and slot if missing; idempotent", groups,
-		[]*setting{failover, change}, func(c common) work {
+		[]*setting{failover, maxBytes, change}, func(c common) work {
 			a.readFailover(&c, failover)
 			c.changeSetup = a.reader.flag(change)
+			size := a.reader.bytes(maxBytes, leastMaxBytes)
 			return func(ctx context.Context) error {
 				ctx, stop := withSignals(ctx, exitNow) // an interrupted slot creation cleans up
 				defer stop()
-				done, err := c.pipeline().Setup(ctx)
+				p := c.pipeline()
+				p.MaxBytes = size
+				done, err := p.Setup(ctx)
 				if err = cmp.Or(err, a.printSteps(c, done)); err != nil || c.json {
 					return err
 				}

@@ -11,23 +11,31 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/workflow"
 	"github.com/relay/relay/stream"
 )
 
+const leastMaxBytes = 1 << 10
+
+func newMaxBytes() *setting {
+	return newSetting("max-bytes", "", "maximum `size` of a new stream, for example 10GiB; a full stream pauses delivery; unlimited by default")
+}
+
 func (a *app) streamCommand() *cli.Command {
 	replicas := newSetting("replicas", "", "`number` of stream replicas, 1 to 5; 1 by default")
 	maxAge := newSetting("max-age", "", "maximum `age` of messages, for example 7d; unlimited by default")
 	window := newSetting("duplicate-window", "", "`time` for which the stream deduplicates by message id; 2m by default")
+	maxBytes := newMaxBytes()
 	return a.family("stream", "manage the JetStream stream",
 		a.command("create", "create the stream, unless it exists", groupNATS|groupStream|groupSubject|groupOutput,
-			[]*setting{replicas, maxAge, window},
+			[]*setting{replicas, maxAge, maxBytes, window},
 			func(c common) work {
 				opts := stream.Options{
 					Name: c.Stream, SubjectTemplate: c.Subject.String(),
 					Replicas: a.reader.number(replicas, 1, 5), MaxAge: a.reader.duration(maxAge, time.Second),
-					DuplicateWindow: a.reader.duration(window, 100*time.Millisecond),
+					DuplicateWindow: a.reader.duration(window, 100*time.Millisecond), MaxBytes: a.reader.bytes(maxBytes, leastMaxBytes),
 				}
 				if opts.MaxAge > 0 && opts.DuplicateWindow > opts.MaxAge {
 					a.reader.wrong(window, opts.DuplicateWindow.String(), "must not be longer than --max-age "+opts.MaxAge.String())
@@ -55,18 +63,30 @@ func (a *app) printStream(c common, made workflow.Stream) (err error) {
 	}
 	if c.json {
 		err = human.PrintJSON(a.stdout, struct {
-			Stream   string   `json:"stream"`
-			Subjects []string `json:"subjects"`
-			Created  bool     `json:"created"`
-			Writer   string   `json:"writer,omitempty"` // the slot of the relay that wrote the newest message
-			Diff     []string `json:"differences"`
-		}{s.Name, s.Subjects, created, writer, append([]string{}, diff...)})
-	} else if len(diff) == 0 {
+			Stream   string       `json:"stream"`
+			Subjects []string     `json:"subjects"`
+			Created  bool         `json:"created"`
+			Writer   string       `json:"writer,omitempty"` // the slot of the relay that wrote the newest message
+			Diff     []string     `json:"differences"`
+			Warnings finding.List `json:"warnings"` // the findings of doctor about the stream's settings
+		}{s.Name, s.Subjects, created, writer, append([]string{}, diff...), append(finding.List{}, made.Warnings...)})
+	} else if len(diff) == 0 || c.setup {
 		what := "exists and fits"
 		if created {
 			what = "created"
+		} else if len(diff) > 0 {
+			what = "exists"
 		}
 		text := fmt.Sprintf("stream %s %s: %s\n", s.Name, what, describeStream(s))
+		for _, d := range diff {
+			text += "  left as it is: " + d + "\n"
+		}
+		for _, f := range made.Warnings {
+			text += "  warning: " + f.Text + "\n"
+			for line := range strings.Lines(f.Fix) {
+				text += "    " + strings.TrimSpace(line) + "\n"
+			}
+		}
 		if writer != "" && !newest.Of(c.Slot.Slot) {
 			text += fmt.Sprintf("  the relay of slot %s wrote its newest message; if yours is another, %s\n", writer, stream.OwnStream)
 		}
@@ -85,6 +105,9 @@ func describeStream(s stream.State) string {
 	}
 	if s.MaxAge > 0 {
 		parts = append(parts, "messages are kept for "+human.Span(s.MaxAge))
+	}
+	if s.MaxBytes > 0 {
+		parts = append(parts, "at most "+human.Size(s.MaxBytes))
 	}
 	return strings.Join(append(parts, s.Mode()), "; ")
 }

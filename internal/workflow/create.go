@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -67,6 +68,7 @@ type Stream struct {
 	Created     bool
 	Newest      *stream.Message // of an existing stream, or nil
 	Differences []string        // between an existing stream and the options
+	Warnings    finding.List    // what a relay can run with; that includes a full stream, for which it waits
 }
 
 // EnsureStream creates the stream unless it exists. It never changes one: see [Stream.Unfit].
@@ -74,7 +76,12 @@ func (p Pipeline) EnsureStream(ctx context.Context, opts stream.Options) (s Stre
 	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
 	defer cancel()
 	s.Created, s.State, s.Newest, s.Differences, err = p.CreateStream(ctx, opts)
-	return s, err
+	if err != nil {
+		return s, err
+	}
+	settings := slices.DeleteFunc(s.State.Findings(opts.SubjectTemplate), func(f finding.Finding) bool { return f.Level != finding.Warn })
+	s.Warnings = slices.Concat(settings, s.State.JudgeLimits(), s.State.JudgeExpiry())
+	return s, nil
 }
 
 // Unfit returns the differences as an error, or nil.

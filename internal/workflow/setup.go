@@ -36,12 +36,12 @@ func (p Pipeline) Setup(ctx context.Context) (done Steps, err error) {
 		}
 		done.Tables = append(done.Tables, table)
 	}
-	s, err := p.EnsureStream(ctx, stream.Options{Name: p.Stream, SubjectTemplate: p.Subject.String()})
+	s, err := p.EnsureStream(ctx, stream.Options{Name: p.Stream, SubjectTemplate: p.Subject.String(), MaxBytes: p.MaxBytes})
 	if err != nil {
 		return done, err
 	}
 	done.Stream = &s
-	if err := s.Unfit(); err != nil {
+	if err := s.State.Findings(p.Subject.String()).Err(); err != nil {
 		return done, err
 	}
 	if err := p.refuseGap(ctx, s); err != nil {

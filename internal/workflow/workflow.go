@@ -20,6 +20,7 @@ type Pipeline struct {
 	Given          setup.Setup  // what the caller has specified
 	Stored         setup.Stored // as of Resolve
 	ChangeSetup    bool         // the caller confirms that Given replaces Stored
+	MaxBytes       int64        // of a stream that Setup creates; 0: no limit
 	Log            *slog.Logger
 }
 
