@@ -22,6 +22,9 @@ type NATSConfig struct {
 	Username    string        // empty: no authentication
 	Password    string
 
+	// Binary is a nats-server executable to run instead of the embedded version. Not for [StartNATS].
+	Binary string
+
 	Node *Node `json:",omitempty"` // set by [StartNATSCluster]
 
 	// Configure may change the server's options before each start. Only for [StartNATS].

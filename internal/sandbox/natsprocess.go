@@ -118,21 +118,18 @@ func (n *NATSProcess) Start(ctx context.Context) error {
 	if n.proc != nil && n.proc.Running() {
 		return nil
 	}
-	config, err := json.Marshal(n.cfg)
+	command, ready, err := n.cfg.command()
 	if err != nil {
 		return fmt.Errorf("start NATS process: %w", err)
 	}
-	ready := &lineSignal{line: []byte(readyLine), seen: make(chan struct{})}
-	proc, err := StartProcess(ctx, ProcessConfig{
-		Env: []string{childEnv + "=" + natsChild, configEnv + "=" + string(config)}, Stdout: ready, HoldStdin: true,
-	})
+	proc, err := StartProcess(ctx, command)
 	if err != nil {
 		return fmt.Errorf("start NATS process: %w", err)
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, natsReadyLimit, errLimit)
 	defer cancel()
 	select {
-	case <-ready.seen:
+	case <-ready:
 		n.proc = proc
 		return nil
 	case <-proc.Done():

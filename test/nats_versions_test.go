@@ -1,0 +1,96 @@
+package test
+
+import (
+	"errors"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
+)
+
+// The commands and a kill on each supported version of NATS.
+func TestNATSVersions(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	for _, binary := range append(sandbox.NATSBinaries(), "") {
+		t.Run(natsName(binary), func(t *testing.T) {
+			t.Parallel()
+			broker, err := sandbox.StartNATSProcess(t.Context(), sandbox.NATSConfig{Binary: binary})
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { broker.Close() })
+			s := newScene(t, harness.Config{NATSURL: broker.URL(), NATSAddr: broker.Addr(), NoSlot: true})
+			s.must(s.JS.DeleteStream(t.Context(), s.StreamName))
+			s.MustDo("stream", "create", "--duplicate-window=100ms")
+			s.MustDo("setup")
+			release := s.NC.ConnectedServerVersion()
+			says(t, "doctor", s.MustDo("doctor", "--json"), "nats-server "+release+map[string]string{
+				"2.10": "; inbox.Run needs 2.11", "2.11": "; atomic batches need 2.12", "2.12": "; fast-ingest batches need 2.14",
+			}[release[:4]])
+
+			s.killBeforeConfirm(30)
+			s.ExpectIDs(eventIDs(1, 31))
+			says(t, "tail", s.MustDo("tail", "--since=1", "--no-follow", "--json"), eventID(1), eventID(31))
+			s.MustDo("trace", eventID(7))
+			s.repairs(0)
+			s.stop()
+
+			s.editBetweenRestarts(broker)
+			s.must(s.Stream().DeleteMsg(t.Context(), 25))
+			s.expect(3, reply{"missing": 1}, "verify")
+			s.repairs(1)
+			s.expect(0, reply{"rows_missing": 0}, s.pruneAll()...)
+			expectKept(t, s.World)
+		})
+	}
+}
+
+func natsName(binary string) string {
+	if binary == "" {
+		return "embedded"
+	}
+	return filepath.Base(filepath.Dir(binary))
+}
+
+// killBeforeConfirm kills a relay with n events stored and unconfirmed. After the duplicate window the next one delivers one more.
+func (s *scene) killBeforeConfirm(n int) {
+	s.t.Helper()
+	relay := s.Start("--confirm-delay=1h")
+	s.write(n)
+	s.WaitCount(s.written)
+	relay.Crash()
+	s.awaitActive(false)
+	s.awaitAge(200 * time.Millisecond)
+	s.deliver(1)
+}
+
+// editBetweenRestarts makes NATS 2.10 to 2.12 reset the stream's creation time. The edit lets all but 20 messages expire.
+func (s *scene) editBetweenRestarts(broker *sandbox.NATSProcess) {
+	s.t.Helper()
+	restart := func() {
+		s.must(broker.Stop(s.t.Context()))
+		s.must(broker.Start(s.t.Context()))
+	}
+	created := s.Stream().CachedInfo().Created
+	restart()
+	reconfigure(s.t, s.World, func(c *jetstream.StreamConfig) { c.MaxMsgs, c.Discard = 20, jetstream.DiscardOld })
+	restart()
+	s.t.Logf("the creation time moved by %s", s.Stream().CachedInfo().Created.Sub(created))
+	s.expect(0, reply{"missing": 0, "unknown": 0}, "verify", "--wait=0s")
+	s.run()
+	if log := s.relay.Log(); strings.Contains(log, "slot_gap") {
+		s.t.Errorf("a gap is reported:\n%s", log)
+	}
+	sandbox.WaitFor(s.t, harness.Limit, "status is ok", func() (bool, error) {
+		code, stdout, _ := s.Do("status")
+		return code == 0, errors.New(stdout)
+	})
+	s.repairs(0)
+	s.expect(0, reply{"rows_missing": 0}, s.pruneAll("--dry-run")...) // goes by the receipts alone
+}
