@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nkeys"
 	"golang.org/x/net/proxy"
 
 	"github.com/relay/relay/finding"
@@ -79,7 +78,7 @@ func (c ConnConfig) connect(ctx context.Context, urls, address string, extra []n
 	}
 	opts, err := c.options()
 	if err != nil {
-		return nil, c.unreachable(err, signInFix)
+		return nil, c.unreachable(err, c.loginFix())
 	}
 	opts = append(opts, nats.SetCustomDialer(dialer), nats.SkipHostLookup())
 	nc, err := nats.Connect(urls, append(opts, extra...)...)
@@ -104,35 +103,19 @@ func (c ConnConfig) options() ([]nats.Option, error) {
 		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}), // the default writes to stderr
 	}
 	switch {
-	case c.userJWT != "":
-		seed, err := os.ReadFile(c.Nkey)
-		if err != nil {
-			return nil, err
-		}
-		defer clear(seed)
-		pair, err := nkeys.ParseDecoratedNKey(seed)
-		if err != nil {
-			return nil, fmt.Errorf("read the seed in %s: %w", c.Nkey, err)
-		}
-		opts = append(opts, nats.UserJWT(func() (string, error) { return c.userJWT, nil }, pair.Sign))
-	case c.Nkey != "":
-		opt, err := nats.NkeyOptionFromSeed(c.Nkey)
+	case c.Nkey != "", c.Creds != "":
+		opt, err := c.keyOption()
 		if err != nil {
 			return nil, err
 		}
 		opts = append(opts, opt)
-	case c.Creds != "":
-		opts = append(opts, nats.UserCredentials(c.Creds))
 	case c.User != "":
 		opts = append(opts, nats.UserInfo(c.User, c.Password))
 	case c.Token != "":
 		opts = append(opts, nats.Token(c.Token))
 	}
-	if c.TLSCert != "" {
-		opts = append(opts, nats.ClientCert(c.TLSCert, c.TLSKey))
-	}
-	if c.TLSCA != "" {
-		opts = append(opts, nats.RootCAs(c.TLSCA))
+	if c.TLSCert != "" || c.TLSCA != "" {
+		opts = append(opts, c.tlsOption())
 	}
 	if c.TLSFirst {
 		opts = append(opts, nats.TLSHandshakeFirst())
@@ -174,7 +157,7 @@ func (c ConnConfig) explain(err, dialErr error) error {
 		err, fix = dialErr, "start the server, or check --nats-url"
 	case errors.Is(err, nats.ErrAuthorization), errors.Is(err, nats.ErrAuthExpired), errors.Is(err, nats.ErrAuthRevoked),
 		errors.Is(err, nats.ErrAccountAuthExpired), errors.Is(err, nats.ErrNkeysNotSupported):
-		fix = signInFix
+		fix = c.loginFix()
 	case errors.Is(err, nats.ErrSecureConnWanted):
 		fix = "the server has no TLS: use a nats:// URL and no --nats-tls-* flags"
 	case errors.As(err, &authority), errors.As(err, &hostname), errors.As(err, &invalid), errors.As(err, &record),

@@ -5,6 +5,8 @@ import (
 	"io/fs"
 	"os"
 	"strings"
+
+	"github.com/relay/relay/internal/typed"
 )
 
 // readSecret reads a secret from a file, without the line feed at its end.
@@ -12,7 +14,7 @@ func readSecret(key, path string, secret *string) error {
 	if path == "" {
 		return nil
 	}
-	text, err := os.ReadFile(path) //nolint:gosec // the operator names the file
+	text, err := typed.ReadFile(path)
 	if err != nil {
 		return fileError(key, path, err)
 	}

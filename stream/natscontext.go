@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"github.com/synadia-io/orbit.go/natscontext"
+
+	"github.com/relay/relay/internal/typed"
 )
 
 // readContext reads a context of the nats CLI, by its name or by the absolute path of its file.
@@ -29,7 +31,7 @@ func readContext(name string) (natscontext.Settings, error) {
 		}
 		path = filepath.Join(parent, "nats", "context", name+".json")
 	}
-	data, err := os.ReadFile(path) //nolint:gosec // the operator names the file
+	data, err := typed.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return natscontext.Settings{}, fmt.Errorf("there is no such context (looked for %s)", path)
 	}

@@ -1,0 +1,82 @@
+package stream
+
+import (
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nkeys"
+
+	"github.com/relay/relay/internal/typed"
+)
+
+// keyOption authenticates with the seed or credentials file. The library's own readers fail at a BOM or a trailing blank.
+func (c ConnConfig) keyOption() (nats.Option, error) {
+	path := cmp.Or(c.Nkey, c.Creds)
+	text, err := typed.ReadLines(path)
+	if err != nil {
+		return nil, err
+	}
+	pair, err := nkeys.ParseDecoratedUserNKey(text)
+	if err != nil {
+		return nil, fmt.Errorf("read the seed in %s: %w", path, err)
+	}
+	jwt := c.userJWT
+	if c.Nkey == "" {
+		// Without a JWT block the parser returns the whole text, and the seed would be sent to the server.
+		if jwt, err = nkeys.ParseDecoratedJWT(text); err != nil || jwt == string(text) {
+			return nil, fmt.Errorf("%s has no user JWT: a bare seed belongs in --nats-nkey", path)
+		}
+	}
+	if jwt != "" {
+		return nats.UserJWT(func() (string, error) { return jwt, nil }, pair.Sign), nil
+	}
+	public, err := pair.PublicKey()
+	return nats.Nkey(public, pair.Sign), err
+}
+
+// tlsOption loads the client certificate and the CA, of which at least one is configured.
+func (c ConnConfig) tlsOption() nats.Option {
+	var (
+		client nats.TLSCertHandler
+		roots  nats.RootCAsHandler
+	)
+	if c.TLSCert != "" {
+		client = func() (tls.Certificate, error) {
+			cert, badCert := typed.ReadLines(c.TLSCert)
+			key, badKey := typed.ReadLines(c.TLSKey)
+			pair, badPair := tls.X509KeyPair(cert, key)
+			if err := cmp.Or(badCert, badKey, badPair); err != nil {
+				return pair, fmt.Errorf("%w: %s and %s: %w", nats.ErrTLS, c.TLSCert, c.TLSKey, err)
+			}
+			return pair, nil
+		}
+	}
+	if c.TLSCA != "" {
+		roots = func() (*x509.CertPool, error) {
+			pool := x509.NewCertPool()
+			if text, err := typed.ReadLines(c.TLSCA); !pool.AppendCertsFromPEM(text) {
+				return nil, fmt.Errorf("%w: %s: %w", nats.ErrTLS, c.TLSCA, cmp.Or(err, errors.New("no PEM certificate")))
+			}
+			return pool, nil
+		}
+	}
+	return nats.ClientTLSConfig(client, roots)
+}
+
+// loginFix names the source of the credentials that were refused.
+func (c ConnConfig) loginFix() string {
+	fix, given := signInFix, cmp.Or(c.given, &c)
+	if file := cmp.Or(c.Creds, c.Nkey, given.PasswordFile, given.TokenFile); file != "" {
+		fix = "check the credentials in " + file
+	} else if given.Context != "" && given.User == "" && given.Token == "" && !urlSignsIn(given.URL) {
+		fix = "check the credentials in the context " + given.Context
+	}
+	if stray := typed.Stray(cmp.Or(c.Password, c.Token)); stray != "" {
+		fix += ": the secret " + stray + ", and is sent as it is"
+	}
+	return fix
+}
