@@ -250,6 +250,7 @@ linters:
             - github.com/relay/relay/outbox$
             - github.com/relay/relay/publisher$
             - github.com/relay/relay/slot$
+            - github.com/relay/relay/stream$
           deny:
             - {pkg: "github.com/relay/relay", desc: "setup describes and stores; it runs nothing"}
 

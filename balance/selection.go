@@ -9,6 +9,7 @@ import (
 	"github.com/relay/relay/internal/extsort"
 	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/stream"
 )
 
 // selection is the events that a repair sends.
@@ -92,7 +93,8 @@ func (c *comparison) choose(ctx context.Context, where, only string) (*selection
 func (c *comparison) plan(s *selection) Plan {
 	o := c.Observed
 	p := Plan{
-		Report: c.report, Send: s.events.Len(), Late: s.late, Slot: c.SlotGone, Exact: c.CommitTimes, Single: !c.SlotGone && !o.AllowBatched,
+		Report: c.report, Send: s.events.Len(), Late: s.late, Slot: c.SlotGone, Exact: c.CommitTimes,
+		Single:  !c.SlotGone && !o.AllowBatched && o.Fence(c.Fence, c.Subject.String()) == stream.FenceStream,
 		Removed: int(s.counts[reconcile.Removed]), Unknown: int(s.counts[reconcile.Unknown]),
 	}
 	if o.Messages < o.LastSeq {

@@ -32,7 +32,7 @@ func (r *Repair) send(ctx context.Context, c *comparison, s *selection, origin o
 		sent.CommitTime = time.Now() // its age in the stream counts from here
 		recorder.Stored(&sent, in, sequence)
 	}
-	p := publisher.New(publisher.Config{Conn: r.NATS, Stream: r.Stream, Template: r.Subject, Stored: stored}, r.Log)
+	p := publisher.New(publisher.Config{Conn: r.NATS, Stream: r.Stream, Template: r.Subject, Fence: r.Fence, Stored: stored}, r.Log)
 	defer p.Close()
 
 	sorted, batch, read := s.events.Sorted(), make([]event, 0, reconcile.FetchRows), uint64(0)

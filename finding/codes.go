@@ -124,6 +124,8 @@ const (
 	StreamDiscardOld      Code = "stream_discard_old"       // a full stream drops its oldest messages
 	StreamDuplicateWindow Code = "stream_duplicate_window"  // the stream forgets message ids early
 	StreamNotBatched      Code = "stream_not_batched"       // the stream takes no batches, though the server could
+	StreamFence           Code = "stream_fence"             // the fence does not suit the stream
+	StreamRepublish       Code = "stream_republish"         // the stream republishes events with their fence
 	StreamReplicas        Code = "stream_replicas"          // one server holds the only copy
 	StreamFull            Code = "stream_full"              // the stream refuses messages, now or soon
 	StreamSubjectLimit    Code = "stream_subject_limit"     // the stream keeps only some messages of each subject

@@ -32,14 +32,15 @@ type Config struct {
 
 	// The set-up, in the syntax of the flags with the same names. It is stored with the slot: a zero field means the
 	// stored value, or else the default. Columns and Headers that are empty but not nil mean none.
-	Publication string   // default outbox_relay
-	Tables      []string // as in SQL, or "*.outbox" for all schemas; default public.outbox
-	Layout      string   // "debezium" for the table of its outbox event router
-	Columns     []string // "topic=event_type"
-	Headers     []string // "Tenant={tenant_id}"
-	Subject     string   // default outbox.{topic}
-	Stream      string   // default OUTBOX
-	Failover    bool     // create a failover slot (PostgreSQL 17 and later)
+	Publication string       // default outbox_relay
+	Tables      []string     // as in SQL, or "*.outbox" for all schemas; default public.outbox
+	Layout      string       // "debezium" for the table of its outbox event router
+	Columns     []string     // "topic=event_type"
+	Headers     []string     // "Tenant={tenant_id}"
+	Subject     string       // default outbox.{topic}
+	Stream      string       // default OUTBOX
+	Fence       stream.Fence // default auto
+	Failover    bool         // create a failover slot (PostgreSQL 17 and later)
 	// ChangeSetup lets Setup, Run and Repair replace the stored set-up even where that can lose or duplicate events.
 	ChangeSetup bool
 
@@ -59,7 +60,7 @@ type Config struct {
 func (c Config) setup() setup.Setup {
 	s := setup.Setup{
 		Publication: c.Publication, Tables: append([]string(nil), c.Tables...), Layout: c.Layout,
-		Columns: slices.Clone(c.Columns), Headers: slices.Clone(c.Headers), Subject: c.Subject, Stream: c.Stream,
+		Columns: slices.Clone(c.Columns), Headers: slices.Clone(c.Headers), Subject: c.Subject, Stream: c.Stream, Fence: c.Fence,
 	}
 	if c.Failover {
 		s.Failover = new(true)

@@ -33,7 +33,8 @@ type EpochError struct {
 	rival    rival  // who took the event's place, if that is the fault
 	known    bool   // the stream knows the id already
 	original uint64 // the sequence of the message that has the id; 0: the server did not tell
-	disputed uint64 // the last sequence of a batch whose audit failed
+	routine  bool   // it needs no pause, unless it repeats
+	final    bool   // no further answer will come
 	stray    bool   // an ack from another JetStream domain
 	cause    error
 }
@@ -60,7 +61,7 @@ func (e *EpochError) fix() string {
 	case e.taken() && e.rival == rivalRepair:
 		return ""
 	case e.taken() && e.rival == rivalStranger:
-		return "somebody else writes into the stream: " + stream.OwnStream
+		return "somebody else writes into the stream: " + stream.OwnStream + "; relay doctor tells how to share it"
 	case e.taken():
 		return "relay doctor" // says who writes into the stream
 	}
@@ -87,6 +88,9 @@ const (
 	codeHeaderTooLarge  = 10097
 	codeWrongSequence   = 10071 // the place is taken
 	codeStoreFailed     = 10077 // has many causes; one is a record over the store's own limit
+	codeFenceBusy       = 10164 // a cluster has a proposal with the same subject fence
+	codeAtomicTooLarge  = 10199
+	codeAtomicDuplicate = 10201 // does not say which message
 )
 
 // Repair reports whether a repair of the slot has taken the place. It leaves the stream to the relay soon.
@@ -94,7 +98,7 @@ func (e *EpochError) Repair() bool { return e.taken() && e.rival == rivalRepair 
 
 // taken reports whether another message has the place where the event should go.
 func (e *EpochError) taken() bool {
-	return e.Refusal == codeWrongSequence || e.Code == finding.Sequence
+	return e.Refusal == codeWrongSequence || e.Refusal == codeFenceBusy || e.Code == finding.Sequence
 }
 
 // poison reports whether the refusal means that this message can never be stored.
@@ -159,7 +163,11 @@ func (p *ackParser) parse(m *nats.Msg) (uint64, *EpochError) {
 	case err != nil || answer.Error == nil && answer.Stream == "":
 		return 0, &EpochError{Code: finding.Answer, Text: "something answered that is not JetStream", cause: err}
 	case answer.Error != nil:
-		return 0, &EpochError{Code: finding.Refused, Refusal: answer.Error.ErrCode, Text: answer.Error.Description, cause: answer.Error}
+		code := answer.Error.ErrCode
+		return 0, &EpochError{
+			Code: finding.Refused, Refusal: code, Text: answer.Error.Description, cause: answer.Error,
+			routine: code == codeAtomicTooLarge || code == codeAtomicDuplicate,
+		}
 	case answer.Domain != p.domain: // domains separate names and the API, not subjects
 		return 0, &EpochError{
 			Code: finding.OtherStream, stray: true,

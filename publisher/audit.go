@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"sort"
 	"sync"
 	"time"
 
@@ -22,6 +24,8 @@ type claim struct {
 	event identity
 }
 
+func claimOf(m *stream.Message) claim { return claim{m.Sequence, m.EventID, identityIn(m)} }
+
 // auditScope decides which messages of a batch are read back: reading all of a backlog would cost more than publishing it.
 //
 // Whatever is stored between two batches takes the sequence of the first message, so that one is always read. To take
@@ -38,7 +42,7 @@ const (
 	// a rare one costs about as much as the pause that it causes anyway.
 	contendedFor = 2048
 	auditBudget  = 128 << 10 // bytes a second, as outbox.Event.Size counts them
-	auditors     = 32        // concurrent requests
+	auditors     = 128       // concurrent requests
 )
 
 // covers reports whether a message of this size is read back. A backlog of pending bytes does not draw on the budget.
@@ -57,15 +61,36 @@ func (a *auditScope) covers(size, pending int, now time.Time) bool {
 	return true
 }
 
-// audit reads back the claims of the acked batch that ends at the sequence last, and fails the epoch unless all hold. A
-// message that the stream has removed counts as stored, as it does after a duplicate ack.
-func (e *epoch) audit(ctx context.Context, claims []claim, last uint64) {
+// prove acks the placed messages once their claims hold. The loop sends on during an audit, of which one runs at a time.
+func (b *batches) prove() {
+	placed := b.placed.Load()
+	if b.auditing.Load() || placed == b.acked.Load() {
+		return
+	}
+	n := sort.Search(len(b.claims), func(i int) bool { return b.claims[i].seq > b.base+placed })
+	if n == 0 {
+		b.ack(placed)
+		return
+	}
+	claims := slices.Clone(b.claims[:n])
+	b.claims = slices.Delete(b.claims, 0, n)
+	b.auditing.Store(true)
+	b.spawn(func(ctx context.Context) {
+		b.audit(ctx, claims)
+		b.ack(placed)
+		b.auditing.Store(false)
+		b.wake()
+	})
+}
+
+// audit fails the epoch unless all claims hold. A message that the stream has removed counts as stored, as it does after
+// a duplicate ack.
+func (e *epoch) audit(ctx context.Context, claims []claim) {
 	var readers sync.WaitGroup
 	for first := range min(len(claims), auditors) {
 		readers.Go(func() {
 			for i := first; i < len(claims) && e.failed.Load() == nil; i += auditors {
 				if failure := claims[i].check(ctx, e.reader); failure != nil {
-					failure.disputed = last
 					e.fail(failure)
 				}
 				e.reports.Add(1)
@@ -83,7 +108,7 @@ func (c claim) check(ctx context.Context, r *stream.Reader) *EpochError {
 		return &EpochError{Code: finding.Permission, Text: err.Error(), cause: err}
 	case err != nil:
 		return &EpochError{Code: finding.Timeout, Text: "an acked batch could not be read back: " + err.Error(), cause: err}
-	case m.EventID != c.id || identityIn(&m) != c.event:
+	case claimOf(&m) != c:
 		return &EpochError{
 			Code: finding.Sequence,
 			Text: fmt.Sprintf("the server skipped event %q as a duplicate, and another message has its sequence %d", c.id, c.seq),

@@ -31,6 +31,9 @@ func (d *driver) warm() []string {
 	return ids
 }
 
+// pause lets the publisher believe that nothing has been in flight for a while.
+func (d *driver) pause() { d.p.progress = d.p.progress.Add(-lapse) }
+
 // expectReused checks that publishing has halted at an event because of its id, with so many events counted as stored.
 func (d *driver) expectReused(err error, id string, stored int) {
 	d.t.Helper()
@@ -50,11 +53,10 @@ func TestForeignIDBeforeTheEvent(t *testing.T) {
 				events, ids := series(warmUp+1, warmUp+c.size)
 				d.forge(ids[c.at], "other")
 				d.read(events...)
+				d.pause()
 				err := d.run()
 				d.expectReused(err, ids[c.at], warmUp+c.at)
-				if d.stream.CachedInfo().Config.AllowBatchPublish { // else a foreign writer can break the order
-					d.expect(slices.Concat(before, ids[c.at:c.at+1], ids[:c.at]))
-				}
+				d.expect(slices.Concat(before, ids[c.at:c.at+1], ids[:c.at]))
 			})
 		})
 	}
@@ -82,12 +84,7 @@ func TestForeignMessageInsideABatch(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			d := newDriver(t, func(s *jetstream.StreamConfig) { longWindow(s); s.AllowBatchPublish = true })
-			proxy, err := sandbox.StartProxy(t.Context(), d.js.Conn().ConnectedAddr())
-			if err != nil {
-				t.Fatal(err)
-			}
-			t.Cleanup(func() { _ = proxy.Close() })
-			d.start("nats://" + proxy.Addr())
+			proxy := d.viaProxy()
 			before := d.warm()
 			if c.contended {
 				d.p.scope.contended = contendedFor
@@ -102,7 +99,8 @@ func TestForeignMessageInsideABatch(t *testing.T) {
 				ev.ID, ids[c.at] = before[0], ""
 			}
 			d.read(events...)
-			err = d.runAround(proxy, ev, warmUp+c.at, func() { d.forge(ids[c.at], body) })
+			d.pause()
+			err := d.runAround(proxy, ev, warmUp+c.at, func() { d.forge(ids[c.at], body) })
 			if !c.same {
 				d.expectReused(err, ev.ID, warmUp+c.at)
 				return

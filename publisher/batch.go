@@ -1,124 +1,177 @@
 package publisher
 
 import (
-	"bytes"
-	"fmt"
-	"strconv"
-	"strings"
+	"sync/atomic"
+	"time"
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/finding"
 )
 
-// batches writes the reply subjects of an epoch's messages where the stream takes fast-ingest batches. An epoch sends
-// the pending events as one batch. The server stops at the first message that it cannot store, so nothing can be stored
-// behind a gap, whoever else writes. One batch is in flight at a time, and it has one ack, with the sequence of its
-// last message. The predicted sequence proves the place of that message; for the others see claim.
+// batches is the protocol for a stream fence with fast-ingest batches. The server stops a batch at the first message that
+// it cannot store, so nothing is stored behind a gap, whoever else writes. That does not hold between two batches, so only
+// one is in flight.
 //
-// The last message of a batch is marked as the last. The protocol also has a separate message that ends a batch, but
-// only the stream's leader sees that message: the other servers keep the batch open for ten seconds, and a server that
-// becomes the leader with a thousand open batches takes no more.
-//
-// The protocol: https://github.com/nats-io/nats-architecture-and-design/blob/main/adr/ADR-50.md
+// Near the server a batch ends with the pending events, and its ack has the sequence of the last one. Far from it, waiting
+// for that ack would empty the pipe: the batch stays open, and a witness takes the place of the ack. Either proves the
+// sequence of one message; for those before it see claim.
 type batches struct {
-	inbox string // the reply subjects up to the number of the batch
-	begun uint64 // counts the batches
+	*epoch
+	scope    *auditScope
+	maxBytes int
+	replies  batchReplies
+	witness  witness
 
 	size     uint64 // messages in the open batch; 0: none is open
-	bytes    int    // in the open batch
-	maxBytes int
+	bytes    int
+	standing bool      // the open batch waits for further events
+	probed   uint64    // events up to this ordinal were read before the last message was sent
+	subject  string    // of the last message
+	endedAt  time.Time // when the last message of the batch in flight was sent; zero once its round trip is taken
+	askedAt  time.Time
+	claims   []claim
 
-	number uint64 // of the last message in its batch
-	op     int64  // the last one written into reply
-	reply  []byte // the reply subject of a message; the first prefix bytes are the same for the whole batch
-	prefix int
-	end    nats.Msg // the message that ask returns
+	due      atomic.Uint64 // the value of placed after the ack of the batch in flight
+	placed   atomic.Uint64 // like acked, but moves before the audit
+	auditing atomic.Bool
+	refused  atomic.Pointer[EpochError] // fails the epoch once the placed messages are audited
+	done     uint64                     // the last batch that had its answer; only receive uses it
 }
 
 const (
-	maxBatch  = 2048 // messages: a quarter of the default window, so that relay reads the next ones meanwhile
-	batchPart = 16   // a batch has at most this part of the window's bytes: a slow network must not look like a dead one
-	batchFlow = 500  // messages between two reports of the server; it accepts no larger number
+	maxBatch = 4096 // messages: half the default window, so that relay reads the next ones meanwhile
+	// lapse is the pause after which an open batch is left to expire; servers keep it for 10 s by default. To end it
+	// would take an empty message, which plain subscribers see.
+	lapse         = 5 * time.Second
+	batchPatience = 250 * time.Millisecond
 )
 
-// Operations on a batch.
-const (
-	opStart  = 0
-	opAppend = 1
-	opLast   = 2
-	opEnd    = 3 // this message is not stored, and only the stream's leader sees it
-)
-
-func newBatches(inbox string, maxBytes int) *batches {
-	// The last token of the inbox and a number name a batch: no other writer uses the same name.
-	return &batches{inbox: inbox + inbox[strings.LastIndexByte(inbox, '.'):] + "-", maxBytes: maxBytes}
+func (b *batches) room() bool {
+	return b.refused.Load() == nil && (b.size > 0 || b.placed.Load() == b.sent)
 }
 
-// room reports whether a batch of up to limit messages has room for a message behind next.
-func (b *batches) room(next *outbox.Event, limit uint64) bool {
-	return b.size+1 < min(limit, maxBatch) && b.bytes+next.Size() < b.maxBytes
-}
-
-// next returns the reply subject of the next message. last marks it as the last of its batch.
-func (b *batches) next(last bool) string {
-	if b.size == 0 {
-		b.begun++
-		b.bytes = 0
-		b.reply = fmt.Appendf(b.reply[:0], "%s%d.%d.fail.", b.inbox, b.begun, batchFlow)
-		b.prefix = len(b.reply)
-	}
-	switch {
-	case last:
-		return b.operation(b.size+1, opLast)
-	case b.size == 0:
-		return b.operation(1, opStart)
-	}
-	return b.operation(b.size+1, opAppend)
-}
-
-func (b *batches) operation(number uint64, op int64) string {
-	b.op = op
-	b.reply = strconv.AppendUint(b.reply[:b.prefix], number, 10)
-	b.reply = append(b.reply, '.')
-	b.reply = strconv.AppendInt(b.reply, op, 10)
-	b.reply = append(b.reply, ".$FI"...)
-	return text(b.reply)
-}
-
-// add notes that the message was sent.
-func (b *batches) add(ev *outbox.Event, last bool) {
-	b.end.Subject = ev.Subject
-	b.size++
-	b.number = b.size
-	b.bytes += ev.Size()
-	if last {
+func (b *batches) send(o outgoing) error {
+	if o.idle >= lapse {
 		b.size = 0
 	}
-}
-
-// ask returns the message that ends the last batch. The server answers it when the whole batch is stored; if the batch
-// had its ack already, the server no longer knows the batch and answers with an error.
-func (b *batches) ask() *nats.Msg {
-	if b.op != opEnd {
-		b.operation(b.number+1, opEnd)
+	if b.size == 0 {
+		b.replies.begin(b.reply, b.name)
+		b.bytes, b.endedAt = 0, time.Time{}
 	}
-	b.end.Reply = text(b.reply)
-	return &b.end
+	// An event that is newer than the last batch goes alone: another writer may have used its id since, and only a batch of
+	// one reports a duplicate before later events are stored.
+	ev, probe := o.event, b.size == 0 && o.ordinal > b.probed
+	standing := !probe && b.witnessed(ev)
+	// Batches double from one message on: a wrong base costs one refusal, and a full stream refuses few messages.
+	last := probe || !standing && (!o.more || b.size >= min(b.placed.Load(), maxBatch-1) || b.bytes+ev.Size() >= b.maxBytes)
+	m := b.fenced(ev)
+	if m.Reply = b.replies.message(b.size+1, last); last {
+		b.due.Store(b.sent + 1)
+	}
+	if err := b.publish(m, ev, last); err != nil {
+		return err
+	}
+	b.replies.last, b.subject, b.probed, b.standing = b.size+1, ev.Subject, o.read, standing
+	if last {
+		b.size, b.endedAt, b.witness.unseen = 0, o.now, nil
+		return nil
+	}
+	c := claim{b.base + b.sent, ev.ID, identityOf(ev)}
+	if b.size == 0 || b.scope.covers(ev.Size(), o.pendingBytes, o.now) {
+		b.claims = append(b.claims, c)
+	}
+	if standing {
+		b.witness.unseen = append(b.witness.unseen, c)
+	}
+	b.disputed = c.seq
+	b.size++
+	b.bytes += ev.Size()
+	return nil
 }
 
-// of returns the number of the batch that an answer belongs to, from the answer's subject. It is safe beside the loop.
-func (b *batches) of(subject string) uint64 {
-	number, _, _ := strings.Cut(subject[min(len(b.inbox), len(subject)):], ".")
-	n, _ := strconv.ParseUint(number, 10, 64) // next wrote the number
-	return n
+func (b *batches) flush() error {
+	if b.size == 0 || b.standing {
+		return nil
+	}
+	return b.ask()
 }
 
-// underway reports whether an answer only reports progress with a batch.
-func underway(answer []byte) bool { return bytes.HasPrefix(answer, []byte(`{"type":"ack"`)) }
+// ask ends the batch in flight, or asks once more for its ack. If that was sent already, the server no longer knows the
+// batch and answers with an error.
+func (b *batches) ask() error {
+	if b.size > 0 {
+		b.size, b.standing, b.witness.unseen = 0, false, nil
+		b.due.Store(b.sent)
+		b.asked++
+	}
+	if err := b.link.nc.PublishMsg(&nats.Msg{Subject: b.subject, Reply: b.replies.end()}); err != nil {
+		return &EpochError{Code: finding.Connection, Text: err.Error(), cause: err}
+	}
+	return nil
+}
 
-// premature reports whether an answer tells why a batch ends early. The final answer follows, and until then the server
-// may still store messages of the batch.
-func premature(answer []byte) bool {
-	return bytes.HasPrefix(answer, []byte(`{"type":"err"`)) || bytes.HasPrefix(answer, []byte(`{"type":"gap"`))
+func (b *batches) receive(m *nats.Msg) {
+	if underway(m.Data) {
+		b.reports.Add(1)
+		return
+	}
+	seq, failure := b.parser.parse(m)
+	batch := batchOf(m.Subject)
+	if b.strayed(failure) || batch <= b.done { // a batch that was asked about has several answers
+		return
+	}
+	due := b.due.Load()
+	if failure == nil {
+		failure = b.misplaced(due, seq)
+	}
+	if !premature(m.Data) {
+		b.done = batch
+		b.answered.Add(1)
+	}
+	if b.refused.CompareAndSwap(nil, failure) && failure == nil {
+		b.placed.Store(due)
+	}
+	b.wake()
+}
+
+// time takes the round trip of a batch that has had its ack.
+func (b *batches) time(now time.Time) {
+	if !b.endedAt.IsZero() && now.After(b.endedAt) && b.placed.Load() == b.sent {
+		b.witness.measured(now.Sub(b.endedAt))
+		b.endedAt = time.Time{}
+	}
+}
+
+func (b *batches) tend(now, heard time.Time) error {
+	b.time(now)
+	if b.watch(now) {
+		heard = now
+	}
+	b.prove()
+	if failure := b.refused.Load(); failure != nil && b.acked.Load() == b.placed.Load() {
+		b.fail(failure)
+		return nil
+	}
+	if b.placed.Load() == b.sent || now.Before(b.askAt(heard)) {
+		return nil
+	}
+	// A new leader of the stream does not know that a batch has ended, and an open batch does not report a skipped duplicate.
+	b.askedAt = now
+	return b.ask()
+}
+
+func (b *batches) askAt(heard time.Time) time.Time {
+	return later(heard, b.askedAt).Add(batchPatience + 2*b.witness.roundTrip)
+}
+
+func (b *batches) tendAt(heard time.Time) time.Time {
+	if b.placed.Load() == b.sent {
+		return time.Time{}
+	}
+	at := b.askAt(heard)
+	if next, due := b.witness.next(); due && next.Before(at) {
+		return next
+	}
+	return at
 }

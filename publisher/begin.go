@@ -27,7 +27,7 @@ func (p *Publisher) Resume(confirmed pglogrepl.LSN) *Resume {
 		pending: map[stream.Key]uint64{}, room: p.cfg.Tail - len(p.tail.ids), read: p.window.read,
 	}
 	if p.suspect != 0 {
-		r.disputed = p.ended.failed.Load().disputed
+		r.disputed = p.ended.disputed
 	}
 	if p.tail.next != 0 { // the rest of the tail has not been compared with any event
 		r.from = p.tail.next
@@ -76,10 +76,10 @@ func (p *Publisher) Apply(r *Resume, res *Resumed) error {
 
 // readBack takes the tail, and marks the pending events that are in it.
 func (p *Publisher) readBack(r *Resume, res *Resumed) {
-	p.anchor = res.anchor
+	p.anchor, p.own, p.thinned = res.anchor, res.own, res.thinned
 	p.counts.Foreign += res.tail.foreign
 	p.rival = res.tail.rival
-	if r.session && res.tail.foreign > 0 {
+	if r.session && res.tail.foreign > 0 && p.cfg.Fence != stream.FenceNone {
 		p.log.Warn("the stream holds messages of others among this slot's events: they cost time and can cost order",
 			"code", finding.StreamForeign, "messages", res.tail.foreign)
 	}
@@ -107,16 +107,13 @@ func (p *Publisher) readBack(r *Resume, res *Resumed) {
 }
 
 func (p *Publisher) beginEpoch(s stream.State) error {
-	batchBytes := 0
-	if s.AllowBatched {
-		batchBytes = max(1, p.cfg.WindowBytes/batchPart)
-	}
+	p.tellFence(s)
 	base := s.LastSeq
 	if p.lost >= mostLost {
 		base = anyPlace
 	}
-	reader := &stream.Reader{Conn: p.link.nc, Domain: p.cfg.Conn.JSDomain, Stream: s}
-	epoch, err := newEpoch(p.link, base, p.originText, batchBytes, reader, p.wake)
+	reader := &stream.Reader{Conn: p.link.nc, Domain: p.cfg.Conn.JSDomain, Stream: s, Subjects: ">"}
+	epoch, err := newEpoch(p.link, base, p.originText, reader, p.wake, func(e *epoch) protocol { return p.protocolFor(e, s) })
 	if err != nil {
 		p.link.dead.Store(true)
 		return &finding.Error{Code: finding.Connection, Err: &EpochError{Code: finding.Connection, Text: err.Error(), cause: err}}

@@ -3,13 +3,12 @@
 //
 // # Order and fence
 //
-// All writers of one slot map stream sequence to event identically (I7). Every message carries the last sequence that
-// the stream must have for it. So an event can be stored at its own place only, and a replaced leader that wakes up can
-// store at most the very event that comes next.
+// A message carries the last sequence that the stream must have for it, or in a shared stream the last sequence of relay's
+// subjects. So a replaced leader that wakes up can store at most the events that come next (I7). A protocol (singles,
+// batches or lockstep) decides how many messages are in flight, and what counts as their ack.
 //
-// That header refuses a message whose place is not free, but not the message after it. So the publisher works in
-// epochs. An epoch starts when the stream's last sequence L is known. It sends one message, then twice as many at each
-// turn, and ends at the first answer that differs from the predicted one:
+// The publisher works in epochs. An epoch starts when the stream's last sequence L is known, and ends at the first answer
+// that differs from the predicted one:
 //
 //	           Resume.Run: settle, dial, ask the leader for L, read the ids up to L
 //	no epoch ------------------------------------------------------------------> Apply: epoch(L)

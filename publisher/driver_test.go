@@ -59,7 +59,12 @@ func dial(t *testing.T, cfg stream.ConnConfig) *nats.Conn {
 // newDriver starts a publisher with its own server and stream.
 func newDriver(t *testing.T, change func(*jetstream.StreamConfig)) *driver {
 	t.Helper()
-	srv := sandbox.NATSServer(t, &server.Options{JetStream: true})
+	return newDriverOn(t, &server.Options{JetStream: true}, change)
+}
+
+func newDriverOn(t *testing.T, opts *server.Options, change func(*jetstream.StreamConfig)) *driver {
+	t.Helper()
+	srv := sandbox.NATSServer(t, opts)
 	nc := dial(t, stream.ConnConfig{URL: srv.ClientURL()})
 	js, err := jetstream.New(nc)
 	if err != nil {
@@ -167,6 +172,7 @@ func (d *driver) run() error {
 		}
 		select {
 		case <-d.awake:
+		case <-time.After(time.Until(d.p.AckDeadline())):
 		case <-limit.C:
 			return fmt.Errorf("stuck with %d of %d stored", d.p.Stored(), d.p.Read())
 		}
@@ -249,4 +255,21 @@ func (d *driver) awaitEnd() (reason error) {
 		return reason != nil, nil
 	})
 	return reason
+}
+
+// viaProxy replaces the publisher by one that connects through a proxy.
+func (d *driver) viaProxy() *sandbox.Proxy {
+	d.t.Helper()
+	proxy, err := sandbox.StartProxy(d.t.Context(), d.js.Conn().ConnectedAddr())
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	d.t.Cleanup(func() { _ = proxy.Close() })
+	d.start("nats://" + proxy.Addr())
+	return proxy
+}
+
+func (d *driver) until(done func() bool) {
+	d.t.Helper()
+	sandbox.WaitFor(d.t, 20*time.Second, "the publisher's next step", func() (bool, error) { return done(), nil })
 }

@@ -2,7 +2,9 @@ package publisher
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -16,36 +18,34 @@ import (
 // epoch is one unbroken run of publishing on one connection, from the stream's last sequence L. The fields up to heard
 // belong to the loop. Answers arrive on a goroutine of the client library, which only moves the counters further down.
 type epoch struct {
-	link    *link
-	sub     *nats.Subscription
-	base    uint64 // L; message i of the epoch is stored at L + i, or not at all; or anyPlace
-	message message
-	batches *batches // nil: each message has its own ack
-	sent    uint64   // messages
-	asked   uint64   // answers that the server owes for them
-	counted uint64   // acked messages that the loop has taken out of the window
-	probed  uint64   // events up to this ordinal were read before the last batch was sent
-	claims  []claim  // of the open batch
-	warned  bool     // the log has stray
-	heard   uint64   // answers that the loop knew of when it last looked
+	link     *link
+	sub      *nats.Subscription
+	protocol protocol
+	// base places the messages: one that is acked and not counted is at base + its number in the epoch. It begins as L or
+	// anyPlace. receive may set it before an ack that the loop has to wait for.
+	base     uint64
+	message  message
+	sent     uint64 // messages
+	asked    uint64 // answers that the server owes for them
+	counted  uint64 // acked messages that the loop has taken out of the window
+	disputed uint64 // up to this sequence the server may have skipped a duplicate silently
+	warned   bool   // the log has stray
+	heard    uint64 // answers that the loop knew of when it last looked
 
+	reply  string // the subject of answers, or its prefix
+	name   string // a prefix for the ids of batches, which no other epoch has
 	reader *stream.Reader
-	cancel context.CancelFunc // ends an audit
+	spawn  func(request func(context.Context)) // runs a request beside the loop, until the epoch ends
+	cancel context.CancelFunc
 	parser *ackParser
 	wake   func()
 	wakeAt atomic.Uint64 // wake the loop when so many messages are acked
 
-	// acked counts the messages that were acked in order, each at its predicted sequence. It never moves once failed is
-	// set.
-	acked    atomic.Uint64
-	placed   atomic.Uint64              // like acked, but moves before the audit of a batch
-	unproven atomic.Pointer[[]claim]    // of the batch in flight
+	acked    atomic.Uint64              // messages that are known to be stored, in order
 	stray    atomic.Pointer[EpochError] // the first ack from another JetStream domain
-	due      atomic.Uint64              // the value of acked after the ack of the batch in flight
 	answered atomic.Uint64              // acks and refusals, out of asked
-	reports  atomic.Uint64              // reports about the progress of a batch
+	reports  atomic.Uint64              // other signs of progress
 	failed   atomic.Pointer[EpochError]
-	done     uint64 // the last batch that had its answer; only receive uses it
 
 	settled bool // no answer can arrive any more; only settle uses it
 }
@@ -57,18 +57,19 @@ const never = ^uint64(0)
 // L.
 const anyPlace = ^uint64(0)
 
-// newEpoch begins an epoch in the stream of r. batchBytes bounds a batch; 0: the stream takes none.
-func newEpoch(l *link, base uint64, origin string, batchBytes int, r *stream.Reader, wake func()) (*epoch, error) {
+// newEpoch begins an epoch in the stream of r, with the protocol that choose returns.
+func newEpoch(l *link, base uint64, origin string, r *stream.Reader, wake func(), choose func(*epoch) protocol) (*epoch, error) {
 	ctx, cancel := context.WithCancel(context.Background())
-	e := &epoch{link: l, base: base, reader: r, cancel: cancel, parser: newAckParser(r.Stream.Name, r.Stream.Domain), wake: wake}
-	e.wakeAt.Store(never)
 	inbox := l.nc.NewInbox() // of this epoch alone: answers to an earlier epoch cannot arrive here
-	answers := inbox
-	if batchBytes > 0 {
-		e.batches = newBatches(inbox, batchBytes)
-		answers = inbox + ".>"
+	e := &epoch{
+		link: l, base: base, reply: inbox + ".a", name: inbox[strings.LastIndexByte(inbox, '.')+1:] + "-",
+		reader: r, parser: newAckParser(r.Stream.Name, r.Stream.Domain), wake: wake,
+		spawn: func(request func(context.Context)) { go request(ctx) }, cancel: cancel,
 	}
-	sub, err := l.nc.Subscribe(answers, func(m *nats.Msg) { e.receive(ctx, m) })
+	e.wakeAt.Store(never)
+	e.message.init(e.reply, origin)
+	e.protocol = choose(e)
+	sub, err := l.nc.Subscribe(inbox+".>", e.protocol.receive)
 	if err == nil {
 		err = sub.SetPendingLimits(-1, -1)
 	}
@@ -77,7 +78,6 @@ func newEpoch(l *link, base uint64, origin string, batchBytes int, r *stream.Rea
 		return nil, fmt.Errorf("subscribe to the answers: %w", err)
 	}
 	e.sub = sub
-	e.message.init(inbox, origin)
 	l.epoch.Store(e)
 	if l.dead.Load() { // the fault came before the link knew of the epoch
 		e.fail(&EpochError{Code: finding.Connection, Text: nats.ErrConnectionClosed.Error(), cause: nats.ErrConnectionClosed})
@@ -85,75 +85,22 @@ func newEpoch(l *link, base uint64, origin string, batchBytes int, r *stream.Rea
 	return e, nil
 }
 
-// room reports whether a message may be sent now. At first one message is in flight, then twice as many at each turn:
-// so a wrong base costs one refusal, and a full stream refuses few messages.
-func (e *epoch) room() bool {
-	if e.batches != nil {
-		return e.placed.Load() == e.sent || e.batches.size > 0
+// fenced returns the next message, with the stream fence.
+func (e *epoch) fenced(ev *outbox.Event) *nats.Msg {
+	if e.base != anyPlace {
+		e.message.expect(e.base + e.sent)
 	}
-	return e.sent-e.counted <= e.counted
+	return e.message.of(ev)
 }
 
-// follows reports whether the batch may have a message behind the event with this ordinal. An event that is newer than
-// the last batch goes alone: another writer may have used its id since, and only a batch of one reports a duplicate
-// before later events are stored.
-func (e *epoch) follows(ev *outbox.Event, ordinal uint64) bool {
-	return e.batches != nil && (e.batches.size > 0 || ordinal <= e.probed) && e.batches.room(ev, e.placed.Load()+1)
-}
-
-// send publishes an event at the next predicted sequence. last ends the batch; without batches it is true for each
-// message. The error is an *outbox.PoisonError or an *EpochError.
-func (e *epoch) send(ev *outbox.Event, last bool) error {
-	m := e.message.of(ev, e.base+e.sent)
-	switch {
-	case e.base == anyPlace:
-		delete(m.Header, nats.ExpectedLastSeqHdr)
-	case e.sent == 1:
-		m.Header[nats.ExpectedLastSeqHdr] = e.message.expected
-	}
-	if e.batches != nil {
-		m.Reply = e.batches.next(last)
-	}
-	if last {
-		e.await(e.sent + 1)
-	}
+// publish sends the next message. answered means that the server owes an answer to it.
+func (e *epoch) publish(m *nats.Msg, ev *outbox.Event, answered bool) error {
 	if err := e.link.nc.PublishMsg(m); err != nil {
 		return publishError(err, ev)
 	}
 	e.sent++
-	if last {
+	if answered {
 		e.asked++
-	}
-	if e.batches != nil {
-		e.batches.add(ev, last)
-	}
-	return nil
-}
-
-// await tells receive what the next ack of a batch stands for. Call it before the end of the batch is sent.
-func (e *epoch) await(due uint64) {
-	if len(e.claims) > 0 {
-		e.unproven.Store(new(e.claims))
-		e.claims = nil
-	}
-	e.due.Store(due)
-}
-
-// flush ends an open batch whose next message could not be sent.
-func (e *epoch) flush() error {
-	if e.batches == nil || e.batches.size == 0 {
-		return nil
-	}
-	e.batches.size = 0
-	e.await(e.sent)
-	e.asked++
-	return e.ask()
-}
-
-// ask asks for the answer to the batch in flight, for the first time or once more.
-func (e *epoch) ask() error {
-	if err := e.link.nc.PublishMsg(e.batches.ask()); err != nil {
-		return &EpochError{Code: finding.Connection, Text: err.Error(), cause: err}
 	}
 	return nil
 }
@@ -165,67 +112,60 @@ func (e *epoch) progressed() bool {
 	return e.heard > before
 }
 
-// receive takes an answer of the server, on a goroutine of the client library.
-func (e *epoch) receive(ctx context.Context, m *nats.Msg) {
-	if underway(m.Data) {
-		e.reports.Add(1)
-		return
+// strayed reports whether an answer is from another JetStream domain. This stream may still give its own.
+func (e *epoch) strayed(failure *EpochError) bool {
+	stray := failure != nil && failure.stray
+	if stray && e.stray.CompareAndSwap(nil, failure) {
+		e.wake()
 	}
-	seq, failure := e.parser.parse(m)
-	if failure != nil && failure.stray { // no answer of this stream, which may still give one
-		if e.stray.CompareAndSwap(nil, failure) {
-			e.wake()
-		}
-		return
+	return stray
+}
+
+// misplaced returns a failure unless message n was acked at its predicted sequence.
+func (e *epoch) misplaced(n, seq uint64) *EpochError {
+	if e.base == anyPlace {
+		e.base = seq - n
 	}
-	acked := e.acked.Load()
-	next := acked + 1
-	if e.batches != nil {
-		batch := e.batches.of(m.Subject)
-		switch {
-		case batch <= e.done: // a second answer: the epoch asked more than once
-			return
-		case !premature(m.Data):
-			e.done = batch
-		}
-		next = e.due.Load()
+	if seq != e.base+n {
+		return &EpochError{Code: finding.Sequence, Text: fmt.Sprintf("stored at sequence %d, predicted was %d", seq, e.base+n)}
 	}
-	if failure == nil && e.base == anyPlace { // the loop does not look at base before it knows of this ack
-		e.base = seq - next
+	return nil
+}
+
+// answer takes the answer that the server owed for the messages up to n.
+func (e *epoch) answer(n uint64, failure *EpochError) {
+	if failure == nil {
+		e.ack(n)
 	}
-	if failure == nil && seq != e.base+next {
-		failure = &EpochError{
-			Code: finding.Sequence,
-			Text: fmt.Sprintf("stored at sequence %d, predicted was %d", seq, e.base+next),
-		}
-	}
-	if failure == nil && e.prove(ctx, next) {
-		acked = next
-		e.acked.Store(acked)
-	}
-	if e.batches == nil || !premature(m.Data) {
-		e.answered.Add(1)
-	}
+	e.answered.Add(1)
 	if failure != nil {
-		e.fail(failure) // only the first one counts
+		e.fail(failure)
 	}
-	if acked >= e.wakeAt.Load() {
+}
+
+// ack counts the messages up to n as stored, unless the epoch has failed.
+func (e *epoch) ack(n uint64) {
+	if e.failed.Load() != nil {
+		return
+	}
+	e.acked.Store(n)
+	if n >= e.wakeAt.Load() {
 		e.wakeAt.Store(never)
 		e.wake()
 	}
 }
 
-// prove reports whether the predicted ack of message n counts. The loop sends the next batch while this one is audited.
-func (e *epoch) prove(ctx context.Context, n uint64) bool {
-	claims := e.unproven.Swap(nil)
-	e.placed.Store(n)
-	if claims != nil {
-		e.wake()
-		e.audit(ctx, *claims, e.base+n)
+// broken fails the epoch if err is an error of the connection, and returns any other error.
+func (e *epoch) broken(err error) error {
+	if failure, is := errors.AsType[*EpochError](err); is {
+		e.link.dead.Store(true) // a part of the message may have been written
+		e.fail(failure)
+		return nil
 	}
-	return e.failed.Load() == nil
+	return err
 }
 
+// fail ends the epoch. Only the first failure counts.
 func (e *epoch) fail(failure *EpochError) {
 	if e.failed.CompareAndSwap(nil, failure) {
 		e.wake()
@@ -244,7 +184,8 @@ func (e *epoch) settle(ctx context.Context) {
 	defer limit.Stop()
 	tick := time.NewTicker(poll)
 	defer tick.Stop()
-	for over := false; !over && e.answered.Load() < e.asked && !e.link.dead.Load(); {
+	failure := e.failed.Load()
+	for over := failure != nil && failure.final; !over && e.answered.Load() < e.asked && !e.link.dead.Load(); {
 		select {
 		case <-ctx.Done():
 			return // the next Resume continues

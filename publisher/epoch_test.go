@@ -31,14 +31,14 @@ func TestSettleTakesTheAnswersThatAreOut(t *testing.T) {
 	}
 	t.Cleanup(l.nc.Close)
 	woken := make(chan struct{}, 10)
-	e, err := newEpoch(l, 0, testOrigin.String(), 0, &stream.Reader{Stream: stream.State{Name: "S"}}, func() { woken <- struct{}{} })
+	e, err := newEpoch(l, 0, testOrigin.String(), &stream.Reader{Stream: stream.State{Name: "S"}}, func() { woken <- struct{}{} }, singly)
 	if err != nil {
 		t.Fatal(err)
 	}
 	messages := make([]*nats.Msg, 2)
 	for i := range messages {
 		ev := event(strings.Repeat("e", i+1), 1)
-		if err := e.send(&ev, true); err != nil {
+		if err := e.protocol.send(outgoing{event: &ev}); err != nil {
 			t.Fatal(err)
 		}
 		if messages[i], err = requests.NextMsg(5 * time.Second); err != nil {
@@ -83,12 +83,12 @@ func TestSettleWaitsOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(l.nc.Close)
-	e, err := newEpoch(l, 0, testOrigin.String(), 0, &stream.Reader{Stream: stream.State{Name: "S"}}, func() {})
+	e, err := newEpoch(l, 0, testOrigin.String(), &stream.Reader{Stream: stream.State{Name: "S"}}, func() {}, singly)
 	if err != nil {
 		t.Fatal(err)
 	}
 	ev := event("e", 1)
-	if err := e.send(&ev, true); err != nil {
+	if err := e.protocol.send(outgoing{event: &ev}); err != nil {
 		t.Fatal(err)
 	}
 	e.end()
@@ -129,8 +129,10 @@ func TestFoundIsStoredAtOnce(t *testing.T) {
 	})
 }
 
-// acked waits, without Collect, until so many of the epoch's messages are acked.
+// acked waits, without Collect, until the epoch has so many answers.
 func (d *driver) acked(n uint64) {
 	d.t.Helper()
-	sandbox.WaitFor(d.t, 5*time.Second, "answers", func() (bool, error) { return d.p.epoch.acked.Load() >= n, nil })
+	sandbox.WaitFor(d.t, 5*time.Second, "answers", func() (bool, error) { return d.p.epoch.answered.Load() >= n, nil })
 }
+
+func singly(e *epoch) protocol { return &singles{epoch: e} }

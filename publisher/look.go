@@ -41,7 +41,7 @@ func (c Config) usable(ctx context.Context, nc *nats.Conn) (s stream.State, newe
 	if err != nil {
 		return s, nil, err
 	}
-	return s, newest, s.Findings(c.Template.String()).Err()
+	return s, newest, c.fit(s)
 }
 
 // permitted returns an error if the server says that this user lacks a right which relay needs. If the server does not

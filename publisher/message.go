@@ -17,66 +17,62 @@ type message struct {
 	origin string
 
 	// The values of the headers in msg, one each, so that an event costs no allocation for them.
-	id, expected, position, committedAt, aggregateID, sequence []string
+	id, expected, position, committedAt, aggregateID, sequence [1]string
 
 	committed      time.Time // the time in committedAt
 	number, places []byte    // the bytes of expected and position
-	extra          []string  // names of the row's own headers in msg
+	extra          []string  // names of the headers that only this event has
 }
 
 func (m *message) init(reply, origin string) {
 	m.origin = origin
 	m.msg = nats.Msg{Reply: reply, Header: nats.Header{}}
-	for name, value := range map[string]*[]string{
-		outbox.HeaderMsgID: &m.id, nats.ExpectedLastSeqHdr: &m.expected, outbox.HeaderPosition: &m.position,
-		outbox.HeaderCommittedAt: &m.committedAt, outbox.HeaderAggregateID: &m.aggregateID, outbox.HeaderSequence: &m.sequence,
-	} {
-		*value = []string{""}
-		m.msg.Header[name] = *value
-	}
 }
 
-// of fills the message for an event that is to be stored behind the sequence expected. The message is valid until the
-// next call.
-func (m *message) of(ev *outbox.Event, expected uint64) *nats.Msg {
-	header := m.msg.Header
+// expect sets the stream fence.
+func (m *message) expect(last uint64) {
+	m.number = strconv.AppendUint(m.number[:0], last, 10)
+	m.set(nats.ExpectedLastSeqHdr, &m.expected, text(m.number))
+}
+
+// of fills the message for an event. The message is valid until the next call.
+func (m *message) of(ev *outbox.Event) *nats.Msg {
 	for _, name := range m.extra {
-		delete(header, name)
+		delete(m.msg.Header, name)
 	}
 	m.extra = m.extra[:0]
 
-	m.id[0] = ev.ID
-	m.number = strconv.AppendUint(m.number[:0], expected, 10)
-	m.expected[0] = text(m.number)
+	m.set(outbox.HeaderMsgID, &m.id, ev.ID)
 	m.places = outbox.AppendPosition(m.places[:0], m.origin, ev.Position)
-	m.position[0] = text(m.places)
+	m.set(outbox.HeaderPosition, &m.position, text(m.places))
 	if !ev.CommitTime.Equal(m.committed) {
 		m.committed = ev.CommitTime
-		m.committedAt[0] = ev.CommitTime.Format(time.RFC3339Nano)
+		m.set(outbox.HeaderCommittedAt, &m.committedAt, ev.CommitTime.Format(time.RFC3339Nano))
 	}
-	m.optional(outbox.HeaderAggregateID, &m.aggregateID, ev.AggregateID)
-	m.optional(outbox.HeaderSequence, &m.sequence, ev.Sequence)
+	m.set(outbox.HeaderAggregateID, &m.aggregateID, ev.AggregateID)
+	m.set(outbox.HeaderSequence, &m.sequence, ev.Sequence)
 	for _, h := range ev.Headers {
-		header[h.Name] = append(header[h.Name], h.Value)
-		m.extra = append(m.extra, h.Name)
+		m.add(h.Name, h.Value)
 	}
 	m.msg.Subject, m.msg.Data = ev.Subject, ev.Payload
 	return &m.msg
 }
 
-// optional sets a header that not every event has. Without a value the message does not have the header.
-func (m *message) optional(name string, values *[]string, value string) {
-	have, want := len(*values), 0
-	if value != "" {
-		want = 1
+// add adds a header to the present event.
+func (m *message) add(name, value string) {
+	m.msg.Header[name] = append(m.msg.Header[name], value)
+	m.extra = append(m.extra, name)
+}
+
+// set sets a header whose value is kept in field; an empty value removes it. The map changes only if the header comes or goes.
+func (m *message) set(name string, field *[1]string, value string) {
+	switch {
+	case field[0] == "" && value != "":
+		m.msg.Header[name] = field[:]
+	case field[0] != "" && value == "":
+		delete(m.msg.Header, name)
 	}
-	if have != want {
-		*values = (*values)[:want]
-		m.msg.Header[name] = *values
-	}
-	if want == 1 {
-		(*values)[0] = value
-	}
+	field[0] = value
 }
 
 // text returns a string over bytes that will change. Use it only in a message for PublishMsg, which copies it.

@@ -16,7 +16,11 @@ var errOutdated = errors.New("the stream was asked before the event was read")
 // learn takes the stream's rules at the beginning of an epoch. The stream was asked after the event with the ordinal
 // read had been read.
 func (p *Publisher) learn(s stream.State, read uint64) {
-	p.rules = s.Rules(p.cfg.Template, p.link.nc.MaxPayload(), len(p.originText))
+	overhead := len(p.originText)
+	if p.cfg.fence(s) != stream.FenceStream {
+		overhead += lockstepBytes + len(p.cfg.subjects(s))
+	}
+	p.rules = s.Rules(p.cfg.Template, p.link.nc.MaxPayload(), overhead)
 	p.checked, p.judged = p.window.stored, read
 }
 

@@ -28,7 +28,8 @@ type Config struct {
 	Conn     stream.ConnConfig
 	Stream   string
 	Template outbox.Template
-	Window   int // most pending events; 0: DefaultWindow
+	Fence    stream.Fence // the same for all writers of a slot
+	Window   int          // most pending events; 0: DefaultWindow
 	// WindowBytes bounds the bytes of the pending events: payload, headers and outbox.EventOverhead each; 0:
 	// DefaultWindowBytes.
 	WindowBytes int
@@ -46,7 +47,7 @@ type Config struct {
 
 // Validate joins all errors of the configuration, apart from those of Conn, which has its own Validate.
 func (c Config) Validate() error {
-	var errs []error
+	errs := []error{c.Fence.Validate()}
 	bad := func(key string, value any, reason string) {
 		errs = append(errs, &stream.ConfigError{Key: key, Value: fmt.Sprint(value), Reason: reason})
 	}
@@ -105,6 +106,10 @@ type Publisher struct {
 	checked    uint64 // events up to this ordinal obey the rules
 	judged     uint64 // events up to this ordinal were read before relay asked for the rules
 	scope      auditScope
+	fence      stream.Fence // of the last epoch
+	maxAtomic  uint64       // messages in an atomic batch
+	retried    bool         // a routine refusal was retried without a pause, and nothing was acked since
+	thinned    bool         // the stream may have removed messages of the tail by its own rules, so absence tells nothing about order
 
 	link     *link
 	epoch    *epoch
@@ -112,10 +117,10 @@ type Publisher struct {
 	suspect  uint64       // ordinal of the oldest event that the last epoch had in flight; 0: none, or a new session has begun
 	stream   stream.State // when the epoch began
 	last     uint64       // relay knows the stream up to this sequence
+	own      uint64       // the last sequence of relay's subjects, for a subject fence
 	acked    uint64       // the highest sequence acked in this process
 	anchor   anchor       // the message at the sequence last
 	progress time.Time    // when the epoch's first message was sent, or its last answer arrived
-	asked    time.Time    // when relay last asked again about a batch
 	closing  sync.WaitGroup
 }
 
@@ -133,7 +138,9 @@ func New(cfg Config, log *slog.Logger) *Publisher {
 	if cfg.Tail == 0 {
 		cfg.Tail = DefaultTail
 	}
-	return &Publisher{cfg: cfg, log: log, window: newWindow(cfg.Window, cfg.WindowBytes)}
+	return &Publisher{
+		cfg: cfg, log: log, window: newWindow(cfg.Window, cfg.WindowBytes), fence: stream.FenceStream, maxAtomic: defaultMaxAtomic,
+	}
 }
 
 // Begin starts a session with an empty window: PostgreSQL sends again what is not confirmed. The publisher calls wake,
@@ -206,7 +213,7 @@ func (p *Publisher) Flight() int {
 }
 
 // Blocked reports whether nothing can be sent before an answer arrives.
-func (p *Publisher) Blocked() bool { return p.epoch != nil && !p.epoch.room() }
+func (p *Publisher) Blocked() bool { return p.epoch != nil && !p.epoch.protocol.room() }
 
 // Publishing reports whether an epoch runs.
 func (p *Publisher) Publishing() bool { return p.epoch != nil }
@@ -247,7 +254,7 @@ func (p *Publisher) found(s *entry, at place) bool {
 	}
 	s.done, s.twin, s.sequence = true, 0, at.seq
 	p.counts.Skipped++
-	if p.absent {
+	if p.absent && !p.thinned {
 		p.counts.Reorders++
 		p.log.Error("order broken: an event is in the stream and an earlier one is not", "code", finding.OrderBroken,
 			"event_id", s.event.ID, "position", outbox.FormatPosition(p.origin, s.event.Position))

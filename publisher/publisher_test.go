@@ -194,3 +194,30 @@ func TestStreamFullIsWaitedFor(t *testing.T) {
 		d.expect(ids)
 	})
 }
+
+// A repair, or any other publisher, has stored a message while relay was idle.
+func TestForeignMessageDuringAPauseKeepsOrder(t *testing.T) {
+	eachMode(t, nil, func(t *testing.T, d *driver) {
+		before := d.warm()
+		d.foreign("repaired")
+		d.pause()
+		events, ids := series(warmUp+1, warmUp+5)
+		d.read(events...)
+		d.mustRun()
+		d.expect(slices.Concat(before, []string{"repaired"}, ids))
+	})
+}
+
+func TestLimitPerSubjectIsNoBrokenOrder(t *testing.T) {
+	eachMode(t, func(s *jetstream.StreamConfig) { longWindow(s); s.MaxMsgsPerSubject = 5 }, func(t *testing.T, d *driver) {
+		events, ids := series(1, 10)
+		events[0].Subject = "s.kept"
+		for range 2 {
+			d.begin(0)
+			d.read(events...)
+			d.mustRun()
+		}
+		d.expect(slices.Delete(ids, 1, 5))
+		d.expectCounts(Counts{Published: 10, Skipped: 6, Duplicates: 4})
+	})
+}

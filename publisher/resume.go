@@ -62,12 +62,14 @@ type Resume struct {
 
 // Resumed is the result of a Resume.
 type Resumed struct {
-	link   *link
-	stream stream.State // as the stream's leader told it; LastSeq is L
-	tail   tail
-	anchor anchor           // the message at L
-	found  map[uint64]place // the messages with the ids of pending events, by the events' ordinals
-	short  bool
+	link    *link
+	stream  stream.State // as the stream's leader told it; LastSeq is L
+	tail    tail
+	anchor  anchor           // the message at L
+	found   map[uint64]place // the messages with the ids of pending events, by the events' ordinals
+	own     uint64           // see Publisher
+	thinned bool             // see Publisher
+	short   bool
 }
 
 // Short reports whether the stream has removed messages that the slot's confirmed LSN may not cover. Then nobody can
@@ -104,12 +106,8 @@ func (r *Resume) Run(ctx context.Context) (*Resumed, error) {
 }
 
 func (r *Resume) reader(l *link, s stream.State) *tailReader {
-	subjects, err := stream.Pattern(r.cfg.Template.String()) // relay does not read what others store under other subjects
-	if err != nil || s.SubjectTransform {
-		subjects = ">"
-	}
 	return &tailReader{
-		Reader: stream.Reader{Conn: l.nc, Domain: r.cfg.Conn.JSDomain, Stream: s, Subjects: subjects},
+		Reader: stream.Reader{Conn: l.nc, Domain: r.cfg.Conn.JSDomain, Stream: s, Subjects: r.cfg.subjects(s)},
 		origin: r.origin, confirmed: r.confirmed, before: r.before, disputed: r.disputed, room: r.room,
 	}
 }
@@ -122,7 +120,7 @@ func (r *Resume) inspect(ctx context.Context, l *link) (*Resumed, error) {
 	if s.LastSeq < r.acked {
 		return nil, r.regressed(s, &RegressedError{Last: s.LastSeq, Acked: r.acked})
 	}
-	if err := s.Findings(r.cfg.Template.String()).Err(); err != nil {
+	if err := r.cfg.fit(s); err != nil {
 		return nil, err
 	}
 	reader := r.reader(l, s)
@@ -135,13 +133,20 @@ func (r *Resume) inspect(ctx context.Context, l *link) (*Resumed, error) {
 			return nil, r.regressed(s, &RegressedError{Last: r.anchor.seq - 1, Acked: r.anchor.seq, Replaced: true})
 		}
 	}
+	var own uint64
+	if r.cfg.fence(s) == stream.FenceSubject {
+		if own, err = reader.extend(ctx); err != nil {
+			return nil, err
+		}
+		s = reader.Stream
+	}
 	from := r.from
 	if r.session {
 		if from, err = reader.start(ctx); err != nil {
 			return nil, err
 		}
 	}
-	res := &Resumed{link: l, stream: s, short: reader.short}
+	res := &Resumed{link: l, stream: s, short: reader.short, own: own, thinned: reader.thinned(from)}
 	if res.tail, res.found, err = reader.read(ctx, from, r.pending); err != nil {
 		return nil, err
 	}

@@ -21,16 +21,11 @@ func (p *Publisher) Publish(now time.Time) error {
 	}
 	defer p.pass()
 	before := e.sent
-	err := errors.Join(p.send(e, now), e.flush())
+	err := errors.Join(p.send(e, now), e.protocol.flush())
 	if e.sent > before {
 		runtime.Gosched() // lets the client library's flusher run: on one processor it could wait long for the loop
 	}
-	if failure, is := errors.AsType[*EpochError](err); is {
-		e.link.dead.Store(true) // a part of the message may have been written
-		e.fail(failure)
-		return nil
-	}
-	return err
+	return e.broken(err)
 }
 
 func (p *Publisher) send(e *epoch, now time.Time) error {
@@ -46,7 +41,7 @@ func (p *Publisher) send(e *epoch, now time.Time) error {
 		case s.done:
 			w.sent++
 			continue
-		case !e.room():
+		case !e.protocol.room():
 			return nil
 		}
 		err := p.check(w.sent + 1)
@@ -70,20 +65,15 @@ func (p *Publisher) send(e *epoch, now time.Time) error {
 
 // sendEvent sends the event with this ordinal, which obeys the rules.
 func (p *Publisher) sendEvent(e *epoch, ordinal uint64, now time.Time) error {
+	w := p.window
+	o := outgoing{event: &w.at(ordinal).event, ordinal: ordinal, read: w.read, more: p.sendable(ordinal + 1), pendingBytes: w.bytes, now: now}
 	if e.sent == e.counted {
-		p.progress = now
+		o.idle, p.progress = now.Sub(p.progress), now
 	}
-	ev := &p.window.at(ordinal).event
-	last := !e.follows(ev, ordinal) || !p.sendable(ordinal+1)
-	audited := !last && (e.batches.size == 0 || p.scope.covers(ev.Size(), p.window.bytes, now))
-	err := e.send(ev, last)
+	err := e.protocol.send(o)
 	if poison, is := errors.AsType[*outbox.PoisonError](err); is {
 		return p.reject(ordinal, poison.Reason)
 	}
-	if audited && err == nil {
-		e.claims = append(e.claims, claim{e.base + e.sent, ev.ID, identityOf(ev)})
-	}
-	e.probed = p.window.read
 	return err
 }
 
@@ -123,8 +113,7 @@ func (p *Publisher) passFound() {
 }
 
 // Collect takes the answers that have arrived. If a fault has ended the epoch, Collect returns an *EpochError in a
-// *finding.Error, once. An epoch that ended because the stream knows an event's id is no fault: a Resume finds out
-// more.
+// *finding.Error, once. A duplicate or a routine refusal is no fault: a Resume finds out more.
 func (p *Publisher) Collect(now time.Time) error {
 	e := p.epoch
 	if e == nil {
@@ -132,6 +121,9 @@ func (p *Publisher) Collect(now time.Time) error {
 	}
 	if e.progressed() {
 		p.progress = now
+	}
+	if e.failed.Load() == nil {
+		_ = e.broken(e.protocol.tend(now, p.progress)) // it has no other errors
 	}
 	failure := e.failed.Load() // read before the acks, so that the failure is about the oldest event without an ack
 	acked := e.acked.Load()
@@ -149,12 +141,11 @@ func (p *Publisher) Collect(now time.Time) error {
 		}
 		p.pass()
 		p.last = e.base + acked
-		p.acked = max(p.acked, p.last)
+		p.own, p.acked, p.progress, p.retried = p.last, max(p.acked, p.last), now, false
 	}
 	if e.sent > e.counted && now.Sub(p.progress) >= p.cfg.AckTimeout {
 		e.fail(&EpochError{Code: finding.Timeout, Text: fmt.Sprintf("no answer within %s", p.cfg.AckTimeout)})
 	}
-	p.askAgain(now)
 	if stray := e.stray.Load(); stray != nil && !e.warned {
 		e.warned = true
 		p.log.Warn("a stream in another JetStream domain acks events: its acks do not count",
@@ -183,6 +174,13 @@ func (p *Publisher) abort(e *epoch, failure *EpochError) error {
 		report.Subject, report.EventID = ev.Subject, ev.ID
 	}
 	p.endEpoch()
+	if failure.Refusal == codeAtomicTooLarge {
+		p.maxAtomic = max(1, (e.sent-e.counted)/2)
+	}
+	if failure.routine && !p.retried {
+		p.retried = true
+		return nil
+	}
 	if !failure.known {
 		return &finding.Error{Code: report.Code, Err: &report, Fix: report.fix()}
 	}
@@ -190,29 +188,6 @@ func (p *Publisher) abort(e *epoch, failure *EpochError) error {
 		p.window.at(p.suspect).twin = failure.original
 	}
 	return nil
-}
-
-// askAgain asks about a batch without an answer. A new leader of the stream does not know that the batch has ended, and
-// may lack messages that only the old leader had.
-func (p *Publisher) askAgain(now time.Time) {
-	e := p.epoch
-	if e.batches == nil || e.sent == e.counted || e.failed.Load() != nil || now.Before(p.askAt()) {
-		return
-	}
-	p.asked = now
-	if failure, is := errors.AsType[*EpochError](e.ask()); is {
-		e.link.dead.Store(true)
-		e.fail(failure)
-	}
-}
-
-// askAt returns when askAgain is due.
-func (p *Publisher) askAt() time.Time {
-	const patience = 250 * time.Millisecond
-	if p.asked.After(p.progress) {
-		return p.asked.Add(patience)
-	}
-	return p.progress.Add(patience)
 }
 
 // oldestSent returns the ordinal of the oldest event in flight, 0 if there is none.
@@ -249,7 +224,7 @@ func (p *Publisher) AckDeadline() time.Time {
 		return time.Time{}
 	}
 	timeout := p.progress.Add(p.cfg.AckTimeout)
-	if again := p.askAt(); e.batches != nil && again.Before(timeout) {
+	if again := e.protocol.tendAt(p.progress); !again.IsZero() && again.Before(timeout) {
 		return again
 	}
 	return timeout

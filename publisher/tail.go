@@ -64,6 +64,24 @@ func (r *tailReader) start(ctx context.Context) (uint64, error) {
 	}
 }
 
+// extend returns the last sequence of relay's subjects, 0 if they have no message, and moves L there if that is later: a
+// fence must not vouch for a message that relay has not read (I9).
+func (r *tailReader) extend(ctx context.Context) (uint64, error) {
+	m, err := r.Last(ctx)
+	if errors.Is(err, stream.ErrNoMessage) {
+		return 0, nil
+	}
+	r.Stream.LastSeq = max(r.Stream.LastSeq, m.Sequence)
+	return m.Sequence, err
+}
+
+// thinned reports whether the stream's own rules may have removed messages of the tail that begins at a sequence.
+func (r *tailReader) thinned(from uint64) bool {
+	s := r.Stream
+	holes := s.Messages+s.FirstSeq <= s.LastSeq
+	return r.short || s.FirstSeq > from || holes && (s.MaxMsgsPerSubject > 0 || s.Retention != "limits")
+}
+
 // read reads the tail from a sequence to L. It compares the pending events, given with their ordinals, with the whole
 // tail, and returns the messages that have their ids. It keeps the other ids as far as there is room; the rest of the
 // tail is read later.

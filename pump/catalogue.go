@@ -83,6 +83,11 @@ func (p *Pump) shared(own outbox.Origin) {
 	if m == nil || !m.FromRelay() || m.From(own) || time.Since(m.StoredAt) > lately {
 		return
 	}
+	template := p.cfg.Publisher.Template.String()
+	if subjects, _ := stream.Pattern(template); !stream.Covered([]string{subjects}, m.Subject) &&
+		p.stream.Fence(p.cfg.Publisher.Fence, template) != stream.FenceStream {
+		return
+	}
 	p.log.Warn("another relay writes into the stream, unless this one has taken its place", "code", finding.StreamForeign,
 		"stream", p.cfg.Publisher.Stream, "slot_there", m.Origin, "slot_here", own, "stored_at", m.StoredAt, "fix", stream.OwnStream)
 }

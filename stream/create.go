@@ -67,7 +67,7 @@ func Create(ctx context.Context, nc *nats.Conn, domain string, opts Options) (cr
 		Storage: "file", Retention: "limits", Discard: "new",
 		Replicas: max(opts.Replicas, 1), MaxAge: opts.MaxAge, DuplicateWindow: opts.DuplicateWindow,
 		MaxMsgs: -1, MaxBytes: cmp.Or(opts.MaxBytes, -1), MaxMsgsPerSubject: -1, MaxMsgSize: -1, MaxConsumers: -1,
-		AllowDirect: true, AllowBatched: account.API.Level >= BatchAPILevel,
+		AllowDirect: true, AllowBatched: account.API.Level >= BatchAPILevel, AllowAtomic: account.API.Level >= atomicAPILevel,
 	}
 	var info streamInfo
 	if err := apiRequest(ctx, nc, domain, "STREAM.CREATE."+opts.Name, config, &info); err != nil {

@@ -39,6 +39,8 @@ type State struct {
 	Mirror           bool
 	Sources          bool
 	SubjectTransform bool
+	Republish        bool
+	AllowAtomic      bool
 	AllowBatched     bool
 	AllowDirect      bool
 	AllowMsgTTL      bool
@@ -136,6 +138,8 @@ type streamConfig struct {
 	AllowDirect       bool              `json:"allow_direct"`
 	AllowMsgTTL       bool              `json:"allow_msg_ttl,omitempty"`
 	AllowMsgCounter   bool              `json:"allow_msg_counter,omitempty"`
+	Republish         json.RawMessage   `json:"republish,omitempty"`
+	AllowAtomic       bool              `json:"allow_atomic,omitempty"`
 	AllowBatched      bool              `json:"allow_batched,omitempty"`
 	PersistMode       string            `json:"persist_mode,omitempty"`
 	Metadata          map[string]string `json:"metadata,omitempty"`
@@ -152,7 +156,7 @@ func (i streamInfo) stream() State {
 		NoAck: c.NoAck, Sealed: c.Sealed, Mirror: present(c.Mirror), Sources: len(c.Sources) > 0,
 		SubjectTransform: present(c.SubjectTransform), AllowBatched: c.AllowBatched, AllowDirect: c.AllowDirect,
 		AllowMsgTTL: c.AllowMsgTTL, AllowMsgCounter: c.AllowMsgCounter, AllowRollup: c.AllowRollup,
-		DenyDelete: c.DenyDelete, DenyPurge: c.DenyPurge,
+		DenyDelete: c.DenyDelete, DenyPurge: c.DenyPurge, Republish: present(c.Republish), AllowAtomic: c.AllowAtomic,
 		Created: i.Created, FirstSeq: i.State.FirstSeq, LastSeq: i.State.LastSeq,
 		Messages: i.State.Messages, Bytes: i.State.Bytes, LastTime: i.State.LastTime,
 	}

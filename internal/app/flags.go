@@ -54,7 +54,7 @@ type sharedSettings struct {
 	natsCA, natsCert, natsKey, natsTLSFirst, natsInboxPrefix, jsDomain           *setting
 	jsAPIPrefix                                                                  *setting
 
-	stream, subject *setting
+	stream, subject, fence *setting
 
 	json, logLevel, logFormat *setting
 
@@ -113,6 +113,8 @@ func newSharedSettings() *sharedSettings {
 		stream: add(groupStream, "stream", "OUTBOX", "`name` of the stream"),
 		subject: add(groupSubject, "subject", outbox.DefaultTemplate,
 			"subject `template` with columns in braces; only topic and a final column may contain dots"),
+		fence: add(groupStream, "fence", string(stream.FenceAuto), "`fence` against a replaced leader: stream, subject (for a shared stream), "+
+			"none (only the duplicate window), or auto, which chooses between the first two"),
 
 		json:     add(groupOutput, "json", "", "print JSON"),
 		logLevel: add(groupLog, "log-level", "info", "minimum log `level`: debug, info, warn or error"),
@@ -121,6 +123,7 @@ func newSharedSettings() *sharedSettings {
 	}
 	s.all = all
 	s.layout.optional, s.layout.choices = true, []string{setup.Debezium, setup.DefaultLayout}
+	s.fence.choices = []string{string(stream.FenceAuto), string(stream.FenceStream), string(stream.FenceSubject), string(stream.FenceNone)}
 	s.table.repeat = true
 	s.column.repeat, s.column.optional, s.header.repeat, s.header.optional = true, true, true, true
 	s.help = &setting{name: "help", names: []string{"help", "h"}, help: "show this help", group: groupLog, bool: true}
@@ -183,7 +186,7 @@ func (s *sharedSettings) read(r *reader, groups group) common {
 		c.NATS = s.readNATS(r)
 	}
 	if groups&groupStream != 0 {
-		c.Stream = s.readStream(r)
+		c.Stream, c.Fence = s.readStream(r), stream.Fence(r.oneOf(s.fence))
 	}
 	if groups&groupSubject != 0 {
 		c.Subject = s.readLayout(r).Subject

@@ -63,8 +63,8 @@ func (cfg runConfig) tune(env map[string]string) {
 	// The limit makes the garbage collector run in time: with large payloads, two or three windows of garbage could pile
 	// up.
 	if env["GOMEMLIMIT"] == "" {
-		const base = 64 << 20 // everything but the window
-		debug.SetMemoryLimit(int64(cfg.pump.Publisher.WindowBytes) + base)
+		const least = 88 << 20 // room for a long tail or an audit beside a window of small events
+		debug.SetMemoryLimit(max(least, int64(cfg.pump.Publisher.WindowBytes)*11/8))
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/setup"
+	"github.com/relay/relay/stream"
 )
 
 // newChangeSetup returns the confirmation of a change. It has no variable, which a copied environment would carry along.
@@ -51,6 +52,9 @@ func (s *sharedSettings) readSetup(env map[string]string, groups group) setup.Se
 	}
 	if name := text(s.stream); setup.ValidStream(name) {
 		given.Stream = name
+	}
+	if fence := stream.Fence(r.oneOf(s.fence)); text(s.fence) != "" && fence.Validate() == nil {
+		given.Fence = fence
 	}
 	return given
 }
@@ -104,6 +108,6 @@ func (c common) neededFlags() []servers.Flag {
 		return c.Flags
 	}
 	return slices.DeleteFunc(slices.Clone(c.Flags), func(f servers.Flag) bool {
-		return slices.Contains([]string{"publication", "table", "layout", "column", "header", "subject", "stream"}, f.Name)
+		return slices.Contains([]string{"publication", "table", "layout", "column", "header", "subject", "stream", "fence"}, f.Name)
 	})
 }

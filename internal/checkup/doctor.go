@@ -44,7 +44,7 @@ func Examine(ctx context.Context, c servers.Config, retention time.Duration) (*D
 	origin := outbox.Origin{Slot: c.Slot.Slot, System: cmp.Or(pg.SystemID, pg.ReplicationSystemID)}
 	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
 	defer cancel()
-	nats := AskNATS(ctx, c.NATS, c.Stream, c.Subject, origin)
+	nats := AskNATS(ctx, c.NATS, c.Stream, c.Subject, c.Fence, origin)
 	if nats.Stream != nil {
 		history.Observe(&pg.State, c.Slot, *nats.Stream, nats.Newest)
 	}

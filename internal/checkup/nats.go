@@ -14,6 +14,7 @@ type NATS struct {
 	Servers    string // their addresses, without secrets
 	StreamName string
 	Template   string // of the subjects
+	Fence      stream.Fence
 	Domain     string
 	Inboxes    string // filter of the subjects for replies
 
@@ -47,8 +48,8 @@ const tailMessages = 20
 
 // AskNATS checks every precondition in NATS and changes nothing: it publishes no event and makes no consumer. Failures
 // are part of the result. It does not read the tail if the origin has no system identifier.
-func AskNATS(ctx context.Context, cfg stream.ConnConfig, name string, template outbox.Template, origin outbox.Origin) NATS {
-	n := NATS{Servers: cfg.Servers(), StreamName: name, Template: template.String(), Domain: cfg.JSDomain, Inboxes: cfg.Answers()}
+func AskNATS(ctx context.Context, cfg stream.ConnConfig, name string, template outbox.Template, fence stream.Fence, origin outbox.Origin) NATS {
+	n := NATS{Servers: cfg.Servers(), StreamName: name, Template: template.String(), Fence: fence, Domain: cfg.JSDomain, Inboxes: cfg.Answers()}
 	nc, err := stream.DialAPI(ctx, cfg)
 	if err != nil {
 		n.ConnectErr = err
@@ -73,7 +74,11 @@ func AskNATS(ctx context.Context, cfg stream.ConnConfig, name string, template o
 	}
 	n.Stream, n.Newest = &s, newest
 	if origin.System != "" {
-		n.Tail, n.TailErr = writers(ctx, &stream.Reader{Conn: nc, Domain: cfg.JSDomain, Stream: s, Subjects: ">"}, origin)
+		subjects := ">"
+		if own, err := stream.Pattern(n.Template); err == nil && s.Fence(fence, n.Template) == stream.FenceSubject {
+			subjects = own
+		}
+		n.Tail, n.TailErr = writers(ctx, &stream.Reader{Conn: nc, Domain: cfg.JSDomain, Stream: s, Subjects: subjects}, origin)
 	}
 	return n
 }

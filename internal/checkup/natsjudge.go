@@ -33,6 +33,7 @@ func (e NATS) Findings() finding.List {
 	}
 	j.OK("stream", "%s, %d messages, %s", e.Stream.Name, e.Stream.Messages, human.Size(int64(min(e.Stream.Bytes, 1<<62))))
 	j.List = append(j.List, e.Stream.Findings(e.Template)...)
+	j.List = append(j.List, e.Stream.JudgeFence(e.Fence, e.Template)...)
 	j.replicas()
 	j.limits()
 	j.writers()
@@ -151,19 +152,24 @@ func (j *natsJudge) limits() {
 // writers reports other writers in the stream.
 func (j *natsJudge) writers() {
 	switch t := j.Tail; {
+	case j.Fence == stream.FenceNone:
+		j.OK("writers", "without a fence other publishers do not delay relay")
 	case j.TailErr != nil:
 		j.Unknown("writers", "not checked: %v", j.TailErr)
 	case t == nil:
 		j.Unknown("writers", "not checked: PostgreSQL's system identifier is not known")
 	case t.Foreign > 0:
 		from := "has no origin"
-		fix := "find who else publishes to " + strings.Join(j.Stream.Subjects, ", ") + ", or use a stream of this relay's own"
+		fix := "find who else publishes to " + strings.Join(j.Stream.Subjects, ", ") + ", or use a stream of this relay's own; " +
+			"if an application must publish to relay's subjects: --fence none"
 		if t.LastWrote != "" {
 			from, fix = "was written by the relay of slot "+t.LastWrote, stream.OwnStream
 		}
 		j.Add(finding.Warn, "writers", finding.StreamForeign, fix,
 			"%d of the last %d messages are not of this slot (sequence %d %s): they cost the relay time, and can cost order",
 			t.Foreign, t.Read, t.Last, from)
+	case t.Read == 0 && j.Stream.Messages > 0:
+		j.OK("writers", "the last messages are all on other subjects")
 	case t.Read == 0:
 		j.OK("writers", "the stream is empty")
 	default:

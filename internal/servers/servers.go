@@ -36,6 +36,7 @@ type Config struct {
 	NATS     stream.ConnConfig
 	Stream   string
 	Subject  outbox.Template
+	Fence    stream.Fence
 	Failover bool // a slot is created as a failover slot
 
 	Flags []Flag // on the command line, for commands that relay prints; none with a secret

@@ -40,7 +40,7 @@ func (s Setup) effect() map[string]string {
 	set := func(texts []string) string { return strings.Join(slices.Sorted(slices.Values(texts)), ", ") }
 	all := map[string]string{
 		"publication": c.Slot.Publication, settingTables: set(names(c.Slot.Tables)), "headers": set(s.Headers),
-		"subject": c.Subject.String(), settingStream: c.Stream,
+		"subject": c.Subject.String(), settingStream: c.Stream, "fence": string(c.Fence),
 	}
 	for _, part := range outbox.Parts() {
 		all["column "+part] = c.Slot.Layout.Column(part)

@@ -12,6 +12,7 @@ import (
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/publisher"
 	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
 )
 
 // The layouts.
@@ -25,14 +26,15 @@ var ErrStreamName = errors.New("want a name without blanks, dots, wildcards and 
 
 // Setup holds the values in the syntax of their flags. A zero field is unspecified; an empty list that is not nil means none.
 type Setup struct {
-	Publication string   `json:"publication,omitzero"`
-	Tables      []string `json:"tables,omitzero"`
-	Layout      string   `json:"layout,omitzero"`
-	Columns     []string `json:"columns,omitzero"`
-	Headers     []string `json:"headers,omitzero"`
-	Subject     string   `json:"subject,omitzero"`
-	Stream      string   `json:"stream,omitzero"`
-	Failover    *bool    `json:"failover,omitzero"`
+	Publication string       `json:"publication,omitzero"`
+	Tables      []string     `json:"tables,omitzero"`
+	Layout      string       `json:"layout,omitzero"`
+	Columns     []string     `json:"columns,omitzero"`
+	Headers     []string     `json:"headers,omitzero"`
+	Subject     string       `json:"subject,omitzero"`
+	Stream      string       `json:"stream,omitzero"`
+	Fence       stream.Fence `json:"fence,omitzero"`
+	Failover    *bool        `json:"failover,omitzero"`
 }
 
 // Over returns s with its unspecified fields taken from base.
@@ -47,6 +49,7 @@ func (s Setup) Over(base Setup) Setup {
 		Publication: cmp.Or(s.Publication, base.Publication), Tables: list(s.Tables, base.Tables),
 		Layout: cmp.Or(s.Layout, base.Layout), Columns: list(s.Columns, base.Columns), Headers: list(s.Headers, base.Headers),
 		Subject: cmp.Or(s.Subject, base.Subject), Stream: cmp.Or(s.Stream, base.Stream), Failover: cmp.Or(s.Failover, base.Failover),
+		Fence: cmp.Or(s.Fence, base.Fence),
 	}
 }
 
@@ -78,11 +81,12 @@ func (s Setup) Apply(c servers.Config) (servers.Config, error) {
 	layout, badLayout := s.layout()
 	c.Slot.Publication, c.Slot.Tables, c.Slot.Layout = cmp.Or(s.Publication, slot.DefaultPublication), tables, layout
 	c.Stream, c.Subject, c.Failover = cmp.Or(s.Stream, publisher.DefaultStream), layout.Subject, s.Failover != nil && *s.Failover
+	c.Fence = cmp.Or(s.Fence, stream.FenceAuto)
 	var badStream error
 	if !ValidStream(c.Stream) {
 		badStream = fmt.Errorf("stream %q: %w", c.Stream, ErrStreamName)
 	}
-	return c, errors.Join(badTables, badLayout, badStream)
+	return c, errors.Join(badTables, badLayout, badStream, c.Fence.Validate())
 }
 
 // ValidStream reports whether JetStream accepts the name.

@@ -116,7 +116,7 @@ func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 func (p Pipeline) pumpConfig(o RunOptions) pump.Config {
 	c := o.Pump
 	c.Slot, c.Keep, c.Connect = p.Slot, p.keep, p.Connect
-	c.Publisher.Conn, c.Publisher.Stream, c.Publisher.Template = p.NATS, p.Stream, p.Subject
+	c.Publisher.Conn, c.Publisher.Stream, c.Publisher.Template, c.Publisher.Fence = p.NATS, p.Stream, p.Subject, p.Fence
 	c.Publisher.Window = cmp.Or(c.Publisher.Window, publisher.DefaultWindow)
 	c.Publisher.WindowBytes = cmp.Or(c.Publisher.WindowBytes, publisher.DefaultWindowBytes)
 	return c

@@ -7,6 +7,8 @@ import (
 	"os"
 	"slices"
 	"time"
+
+	"github.com/relay/relay/stream"
 )
 
 // Plan is a schedule: the settings of servers and relays, and the steps with their times. The seed alone determines it.
@@ -39,9 +41,14 @@ type Set struct {
 	AckDelay   time.Duration `json:"ack_delay"`
 	Quorum     time.Duration `json:"quorum"`
 	DupWindow  time.Duration `json:"duplicate_window"`
-	Batched    bool          `json:"batched"` // the stream accepts batches
-	Park       bool          `json:"park"`    // relays leave out poison events
+	Batched    bool          `json:"batched"`            // the stream accepts batches
+	Fence      stream.Fence  `json:"fence,omitempty"`    // if set, the stream is shared with a busy publisher
+	Distance   time.Duration `json:"distance,omitempty"` // least latency to NATS
+	Park       bool          `json:"park"`               // relays leave out poison events
 }
+
+// singles reports whether relays pipeline single messages, whose order another publisher can break.
+func (s Set) singles() bool { return !s.Batched && s.Fence == "" }
 
 // Step is a commit, a fault or another event in a schedule.
 type Step struct {
@@ -80,6 +87,10 @@ func draw(seed uint64) Plan {
 	p.Set.Batched = seed%2 == 0
 	p.Set.Park = seed%5 < 2
 	p.Set.Tail = [...]int{0, 1, 3, 8}[seed/2%4]
+	p.Set.Fence = [...]stream.Fence{"", stream.FenceSubject, stream.FenceNone}[seed/3%3]
+	if seed%7 < 3 {
+		p.Set.Distance = 3 * time.Millisecond
+	}
 	if seed%3 == 0 {
 		p.Set.Visit = 2 * time.Second
 	}
@@ -120,6 +131,14 @@ func draw(seed uint64) Plan {
 	}
 	if d.IntN(4) == 0 && !slices.Contains(slotFaults, special) {
 		p.Step = append(p.Step, d.repairs(&p.Set, span)...)
+	}
+	if seed%11 < 5 && !p.Set.singles() {
+		for range 5 {
+			p.Step = append(p.Step, d.fault("foreign", p.Set, d.within(span)))
+		}
+	}
+	if p.Set.Fence == stream.FenceNone { // its contract: no leader is frozen for longer than the duplicate window
+		p.Set.DupWindow = 2 * time.Minute
 	}
 	sortSteps(p.Step)
 	return p

@@ -104,6 +104,7 @@ func (w *world) publisherConfig(proc *simnet.Process) publisher.Config {
 			return proc.Dial(ctx, w.js.Proc, w.natsLink())
 		}},
 		Stream: "OUTBOX", Template: template, Window: set.Window, WindowBytes: set.WindowBytes, AckTimeout: set.AckTimeout, Tail: set.Tail,
+		Fence: set.Fence,
 	}
 }
 

@@ -31,8 +31,12 @@ func (w *world) natsFault(s Step) bool {
 		if s.Lose {
 			row.Payload = "forged"
 		}
+		inBatch := w.js.InBatch()
 		if w.js.Foreign(row.ID, "outbox."+row.Topic, row.Payload) {
 			w.check.Foreign(row.ID, s.Lose)
+			if inBatch && s.Lose {
+				w.check.ForgedInBatch(row.ID)
+			}
 		}
 	default:
 		return false

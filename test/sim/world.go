@@ -75,14 +75,14 @@ func newWorld(plan Plan) *world {
 	}
 	w.check = history.NewChecker(w.log, slotName+"@"+pgmodel.System)
 	w.check.Repairs = slotName + outbox.RepairSuffix + "@" + pgmodel.System
-	w.check.Reorders = !plan.Set.Batched && (plan.has("foreign") || plan.has("foreign-id") || plan.has("repair"))
+	w.check.Reorders = plan.Set.singles() && (plan.has("foreign") || plan.has("foreign-id") || plan.has("repair"))
 	set := plan.Set
 	w.pg = pgmodel.New(pgmodel.Config{
 		Slot: w.slot, Major: set.Major, Chatter: set.Chatter, Ahead: set.Ahead, Pace: set.Pace, ReleaseTime: set.Release,
 	}, observer{w}, w.log, plan.random(2))
 	w.js = jsmodel.New(jsmodel.Config{
 		Stream: "OUTBOX", Prefix: "outbox.", Refused: "outbox." + refusedTopic, Replicated: set.Replicated, Batched: set.Batched,
-		Terse: true, Window: set.DupWindow, AckDelay: set.AckDelay, Quorum: set.Quorum,
+		Atomic: set.Batched, Shared: set.Fence != "", Terse: true, Window: set.DupWindow, AckDelay: set.AckDelay, Quorum: set.Quorum,
 	}, observer{w}, w.log, plan.random(3))
 	w.relays = make([]*relay, set.Relays)
 	for i := range w.relays {
@@ -106,6 +106,8 @@ func (w *world) link() simnet.Link {
 func (w *world) natsLink() simnet.Link {
 	l := w.link()
 	l.Buffer, l.NeverWait = max(16*l.Buffer, 32<<10), true
+	jitter := l.Latency
+	l.Latency = func() time.Duration { return w.plan.Set.Distance + jitter() }
 	return l
 }
 

@@ -87,6 +87,7 @@ func (c *realCluster) reset(t *testing.T, window time.Duration) {
 		}
 		_, err = js.CreateStream(ctx, jetstream.StreamConfig{
 			Name: "S", Subjects: []string{"s.>"}, Discard: jetstream.DiscardNew, Replicas: 3, Duplicates: window, AllowBatchPublish: true,
+			AllowAtomicPublish: true,
 		})
 		return err == nil, err
 	})
@@ -141,6 +142,8 @@ var clusterScripts = []struct {
 		x.send("s.a", msgID, "a")
 		x.batch("b1", "a 0", "b 1", "c 2")
 	}},
+	{"atomic batches", unfencedAtomicBatches},
+	{"subject fences", subjectFences},
 	{"what is stored is there", func(x *talk) {
 		x.send("s.a", msgID, "a", expected, "0")
 		x.send("s.b", msgID, "b", expected, "1")

@@ -44,7 +44,7 @@ type modelBroker struct {
 }
 
 func newModelBroker(l limits) *modelBroker {
-	s := jsmodel.New(jsmodel.Config{Stream: "S", Prefix: "s.", Window: l.window, MaxMsgs: l.messages, Replicated: l.replicated, Batched: true, Quorum: time.Millisecond}, jsmodel.Quiet{},
+	s := jsmodel.New(jsmodel.Config{Stream: "S", Prefix: "s.", Window: l.window, MaxMsgs: l.messages, Replicated: l.replicated, Batched: true, Atomic: true, Quorum: time.Millisecond}, jsmodel.Quiet{},
 		history.NewLog(), rand.New(rand.NewPCG(1, 1))) //nolint:gosec // repeatable on purpose
 	return &modelBroker{server: s, client: simnet.NewProcess("client", nil)}
 }
@@ -109,7 +109,7 @@ func (b *realBroker) create(t *testing.T) {
 	b.manage(t, func(js jetstream.JetStream) error {
 		_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{
 			Name: "S", Subjects: []string{"s.>"}, Discard: jetstream.DiscardNew, MaxMsgs: int64(b.limits.messages), Duplicates: b.limits.window,
-			AllowBatchPublish: true,
+			AllowBatchPublish: true, AllowAtomicPublish: true,
 		})
 		return err
 	})
@@ -273,7 +273,7 @@ func (x *talk) get(body string) {
 
 func TestNATS(t *testing.T) {
 	t.Parallel()
-	for _, s := range slices.Concat(natsScripts, batchScripts) {
+	for _, s := range slices.Concat(natsScripts, batchScripts, atomicScripts) {
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()
 			if s.limits.window == 0 {

@@ -56,11 +56,12 @@ type Checker struct {
 	// restored is the last sequence at which an event was stored again that the stream had lost after its confirmation.
 	// This happens when PostgreSQL has forgotten the confirmation, too. Positions are out of order there, so a relay that
 	// starts later can miss events before this sequence.
-	restored int
-	repairs  repairs
-	system   string
-	foreign  map[string]bool      // ids that a foreign writer has stored; true if the content is forged
-	knows    map[string]time.Time // by relay: when it has last learned where the stream ends
+	restored  int
+	repairs   repairs
+	system    string
+	skippable []string             // see ForgedInBatch
+	foreign   map[string]bool      // ids that a foreign writer has stored; true if the content is forged
+	knows     map[string]time.Time // by relay: when it has last learned where the stream ends
 }
 
 type commit struct {
@@ -177,6 +178,14 @@ func (c *Checker) Foreign(id string, forged bool) {
 	}
 }
 
+// ForgedInBatch notes that the forged message with an id came in the middle of a batch. If the event is the next of that
+// batch, the server skips it and stores later ones. It still must not be confirmed.
+func (c *Checker) ForgedInBatch(id string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.skippable = append(c.skippable, id)
+}
+
 func (e *event) claim(forged bool) {
 	if e.forged = forged; !forged {
 		e.foreign, e.stored = true, time.Now()
@@ -241,7 +250,7 @@ func (c *Checker) Store(id, position string) {
 	c.reach()
 	if c.reached < len(c.commits) && !c.Reorders {
 		for _, earlier := range c.commits[c.reached].events {
-			if earlier.stored.IsZero() && earlier.order < e.order {
+			if earlier.stored.IsZero() && earlier.order < e.order && !slices.Contains(c.skippable, earlier.id) {
 				c.fail(NotReordered, "event %s is stored at sequence %d before event %s, which committed earlier and is not stored yet",
 					id, len(c.stream), earlier.id)
 			}

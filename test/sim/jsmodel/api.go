@@ -60,19 +60,23 @@ func apiError(code, errCode int, text string) string {
 func (s *Server) info() string {
 	replicas, cluster := 1, ""
 	if s.cfg.Replicated {
-		replicas, cluster = 3, `,"cluster":{"name":"c","leader":"n1"}`
+		replicas, cluster = 3, fmt.Sprintf(`,"cluster":{"name":"c","leader":"n%d"}`, 1+s.term%3)
+	}
+	subjects := `"` + s.cfg.Prefix + `>"`
+	if s.cfg.Shared {
+		subjects += `,"others.>"`
 	}
 	first, count := s.bounds()
 	last := "0001-01-01T00:00:00Z"
 	if n := len(s.messages); n > 0 {
 		last = s.messages[n-1].at.UTC().Format(time.RFC3339Nano)
 	}
-	return fmt.Sprintf(`{"type":"io.nats.jetstream.api.v1.stream_info_response","config":{"name":%q,"subjects":[%q],"retention":"limits",`+
+	return fmt.Sprintf(`{"type":"io.nats.jetstream.api.v1.stream_info_response","config":{"name":%q,"subjects":[%s],"retention":"limits",`+
 		`"max_consumers":-1,"max_msgs":-1,"max_bytes":-1,"max_age":0,"max_msgs_per_subject":-1,"max_msg_size":-1,"discard":"new",`+
 		`"storage":"file","num_replicas":%d,"duplicate_window":%d,"allow_direct":false,"sealed":false,"deny_delete":false,"deny_purge":false,`+
-		`"allow_rollup_hdrs":false,"allow_batched":%t,"metadata":{"_nats.level":"5"}},"created":%q,"state":{"messages":%d,"bytes":%d,"first_seq":%d,"last_seq":%d,`+
+		`"allow_rollup_hdrs":false,"allow_batched":%t,"allow_atomic":%t,"metadata":{"_nats.level":"5"}},"created":%q,"state":{"messages":%d,"bytes":%d,"first_seq":%d,"last_seq":%d,`+
 		`"last_ts":%q,"consumer_count":%d}%s}`,
-		s.cfg.Stream, s.cfg.Prefix+">", replicas, s.cfg.Window, s.cfg.Batched, s.created.UTC().Format(time.RFC3339Nano),
+		s.cfg.Stream, subjects, replicas, s.cfg.Window, s.cfg.Batched, s.cfg.Atomic, s.created.UTC().Format(time.RFC3339Nano),
 		count, count, first, len(s.messages), last, len(s.consumers), cluster)
 }
 

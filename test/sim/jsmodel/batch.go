@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // batch is an open fast-ingest batch. Its messages are stored up to the first one that the stream refuses.
@@ -11,12 +12,28 @@ import (
 type batch struct {
 	id      string
 	client  *client
-	from    message // the latest message: the answer goes to its reply subject
-	size    int     // number of accepted messages
-	pending int     // number of accepted messages that a quorum has not seen yet
-	stored  int     // sequence of the last stored message
-	ends    bool    // no more messages are accepted
-	closed  bool    // the last message has ended the batch: every server that has this message knows it
+	from    message   // the latest message: the answer goes to its reply subject
+	heard   time.Time // when that message came
+	size    int       // number of accepted messages
+	pending int       // number of accepted messages that a quorum has not seen yet
+	stored  int       // sequence of the last stored message
+	ends    bool      // no more messages are accepted
+	closed  bool      // the last message has ended the batch: every server that has this message knows it
+}
+
+// batchTimeout is the pause after which the server forgets an open batch.
+const batchTimeout = 10 * time.Second
+
+// InBatch reports whether a batch is open whose next message would be the stream's next.
+func (s *Server) InBatch() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, b := range s.batches {
+		if !b.ends && b.stored == len(s.messages) && time.Since(b.heard) <= batchTimeout {
+			return true
+		}
+	}
+	return false
 }
 
 // operation is the part of a message's reply subject that concerns its batch:
@@ -49,7 +66,7 @@ func (s *Server) ingestBatch(c *client, m message, op operation) {
 		return
 	}
 	b := s.batches[op.id]
-	if b == nil {
+	if b == nil || !b.ends && time.Since(b.heard) > batchTimeout {
 		if op.number != 1 || op.ping {
 			s.refuse(c, m, &refusal{400, 10208, "batch publish ID unknown"})
 			return
@@ -57,7 +74,7 @@ func (s *Server) ingestBatch(c *client, m message, op operation) {
 		b = &batch{id: op.id, client: c}
 		s.batches[op.id] = b
 	}
-	b.from = m
+	b.from, b.heard = m, time.Now()
 	switch {
 	case b.ends: // the answer follows when the batch is stored
 	case op.number != b.size+1:

@@ -52,7 +52,9 @@ func (s *Server) newTerm() {
 	if n := len(s.pending); n > 0 {
 		keep := s.rng.IntN(n + 1)
 		for _, p := range s.pending[:keep] {
-			s.store(p.message)
+			for _, m := range p.messages() {
+				s.store(m)
+			}
 			if p.batch != nil {
 				p.batch.pending--
 				p.batch.stored = len(s.messages)
@@ -61,6 +63,7 @@ func (s *Server) newTerm() {
 		s.log.Add("nats", "%d proposals are lost", n-keep)
 	}
 	s.pending = nil
+	clear(s.staged)
 	if !s.cfg.Replicated {
 		s.batches = map[string]*batch{}
 	}
@@ -98,6 +101,7 @@ func (s *Server) Delete() {
 	s.term++
 	s.exists, s.pending, s.batches = false, nil, map[string]*batch{}
 	s.consumers = map[string]*consumer{}
+	clear(s.staged)
 	s.truncate(0, false)
 }
 

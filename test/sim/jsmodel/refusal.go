@@ -1,6 +1,7 @@
 package jsmodel
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"time"
@@ -28,14 +29,14 @@ func (s *Server) judge(m message, idFirst bool) (*stored, *refusal) {
 	case want != "" && want != s.cfg.Stream:
 		return nil, &refusal{400, 10060, "expected stream does not match"}
 	}
-	misplaced := s.sequence(m)
+	misplaced := cmp.Or(s.sequence(m), s.subjectSequence(m))
 	if misplaced != nil && !idFirst {
 		return nil, misplaced
 	}
 	if old, refused := s.duplicate(m.head("Nats-Msg-Id")); old != nil || refused != nil {
 		return old, refused
 	}
-	if n := s.cfg.MaxMsgs; misplaced == nil && (s.faults.Full || n > 0 && len(s.messages)+len(s.pending) >= n) {
+	if n := s.cfg.MaxMsgs; misplaced == nil && (s.faults.Full || n > 0 && s.proposed() >= n) {
 		return nil, refusals[10077]
 	}
 	return nil, misplaced
@@ -64,7 +65,7 @@ func (s *Server) refuse(c *client, m message, r *refusal) {
 func (s *Server) sequence(m message) *refusal {
 	want := m.head("Nats-Expected-Last-Sequence")
 	n, err := strconv.Atoi(want)
-	last := len(s.messages) + len(s.pending)
+	last := s.proposed()
 	if want == "" || err == nil && n == last {
 		return nil
 	}
@@ -79,10 +80,8 @@ func (s *Server) duplicate(id string) (*stored, *refusal) {
 	if old, ok := s.ids[id]; ok && time.Since(old.at) < s.cfg.Window {
 		return &old, nil
 	}
-	for _, p := range s.pending {
-		if p.head("Nats-Msg-Id") == id {
-			return nil, inProcess
-		}
+	if s.proposes("Nats-Msg-Id", id) {
+		return nil, inProcess
 	}
 	return nil, nil
 }

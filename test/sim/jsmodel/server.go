@@ -5,6 +5,7 @@ package jsmodel
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -19,6 +20,8 @@ type Config struct {
 	Prefix     string        // the stream's subjects begin with it, for example "outbox."
 	Replicated bool          // a message counts only when a quorum has it: acks come later, refusals at once
 	Batched    bool          // the stream accepts fast-ingest batches
+	Atomic     bool          // the stream accepts atomic batches
+	Shared     bool          // the stream also takes others.>, where a busy publisher writes between any two messages
 	Terse      bool          // half of the answers before the end of a batch are lost
 	Window     time.Duration // duplicate window
 	Refused    string        // messages with this subject are always too large
@@ -54,6 +57,7 @@ type Server struct {
 	ids       map[string]stored
 	pending   []proposal
 	batches   map[string]*batch
+	staged    map[string][]message // atomic batches
 	consumers map[string]*consumer
 
 	faults Faults
@@ -75,7 +79,25 @@ type stored struct {
 type proposal struct {
 	client *client
 	message
-	batch *batch // nil: the message gets an answer of its own
+	batch  *batch    // nil: the message gets an answer of its own
+	before []message // the rest of the atomic batch that the message commits
+}
+
+func (p proposal) messages() []message { return append(slices.Clip(p.before), p.message) }
+
+// proposed returns the last sequence once all proposals are stored.
+func (s *Server) proposed() int {
+	last := len(s.messages)
+	for _, p := range s.pending {
+		last += len(p.before) + 1
+	}
+	return last
+}
+
+// proposes reports whether a proposed message has a header with this value.
+func (s *Server) proposes(header, value string) bool {
+	has := func(m message) bool { return m.head(header) == value }
+	return slices.ContainsFunc(s.pending, func(p proposal) bool { return has(p.message) || slices.ContainsFunc(p.before, has) })
 }
 
 // Faults change what happens to the next messages and requests. A number counts down to 0; the other
@@ -112,7 +134,7 @@ func (Quiet) Knows(string, time.Time) {}
 func New(cfg Config, obs Observer, log *history.Log, rng *rand.Rand) *Server {
 	s := &Server{
 		cfg: cfg, obs: obs, log: log, rng: rng, exists: true, leader: true, created: time.Now(),
-		ids: map[string]stored{}, batches: map[string]*batch{}, consumers: map[string]*consumer{},
+		ids: map[string]stored{}, batches: map[string]*batch{}, staged: map[string][]message{}, consumers: map[string]*consumer{},
 	}
 	s.Proc = simnet.NewProcess("nats", s.serve)
 	return s
@@ -164,6 +186,13 @@ func (s *Server) delay() time.Duration {
 
 // ingest stores or refuses a message of the stream.
 func (s *Server) ingest(c *client, m message) {
+	if s.cfg.Shared && s.rng.IntN(4) == 0 {
+		s.propose(proposal{message: message{subject: "others.busy"}})
+	}
+	if m.head(headerBatchID) != "" {
+		s.ingestAtomic(c, m)
+		return
+	}
 	if op, ok := parseOperation(m.reply); ok {
 		s.ingestBatch(c, m, op)
 		return
@@ -193,12 +222,17 @@ func (s *Server) propose(p proposal) {
 
 // accept stores a message and acks it.
 func (s *Server) accept(p proposal) {
-	s.store(p.message)
-	if p.batch != nil {
-		s.batchStored(p.batch)
-		return
+	for _, m := range p.messages() {
+		s.store(m)
 	}
-	s.ack(p.client, p.message, fmt.Sprintf(`{"stream":%q,"seq":%d}`, s.cfg.Stream, len(s.messages)))
+	switch id := p.head(headerBatchID); {
+	case p.batch != nil:
+		s.batchStored(p.batch)
+	case id != "":
+		s.ack(p.client, p.message, fmt.Sprintf(`{"stream":%q,"seq":%d,"batch":%q,"count":%d}`, s.cfg.Stream, len(s.messages), id, len(p.before)+1))
+	case p.client != nil:
+		s.ack(p.client, p.message, fmt.Sprintf(`{"stream":%q,"seq":%d}`, s.cfg.Stream, len(s.messages)))
+	}
 }
 
 // commit accepts the oldest proposal, because a quorum has it now.

@@ -1,0 +1,140 @@
+package publisher
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/stream"
+)
+
+// lockstep is the protocol for a stream with other publishers: one message or one atomic batch is in flight. Either is
+// stored whole, at consecutive sequences, or not at all, so the order needs no prediction and the ack places each event.
+//
+// A subject fence cannot be pipelined: it needs the sequence in the previous ack.
+type lockstep struct {
+	*epoch
+	filter   string // of the subject fence; empty: none
+	expected uint64 // the last sequence of the filter's subjects before the epoch
+	maxSize  uint64
+	maxBytes int
+
+	id      string // of the open batch
+	size    uint64 // messages in the open batch
+	bytes   int
+	due     atomic.Uint64 // the value of acked after the next ack
+	checked time.Time     // when the stream's leader was last asked for
+}
+
+const (
+	headerSubjectSequence = "Nats-Expected-Last-Subject-Sequence"
+	headerSubjectFilter   = "Nats-Expected-Last-Subject-Sequence-Subject"
+	headerBatchID         = "Nats-Batch-Id"
+	headerBatchSequence   = "Nats-Batch-Sequence"
+	headerBatchCommit     = "Nats-Batch-Commit"
+
+	// lockstepBytes bounds what these headers need beyond a stream fence, without the filter.
+	lockstepBytes = 160
+
+	defaultMaxAtomic = 1000 // the server's default; it does not announce a lower limit
+	leaderPatience   = 500 * time.Millisecond
+)
+
+func (l *lockstep) room() bool { return l.size > 0 || l.counted == l.sent }
+
+func (l *lockstep) send(o outgoing) error {
+	m := l.message.of(o.event)
+	if l.size == 0 {
+		l.id, l.bytes = l.name+strconv.FormatUint(l.asked, 10), 0
+		l.fence()
+	}
+	// Batches double from one message on, which also singles out the cause of a refusal.
+	last := !o.more || l.size+1 >= min(l.counted+1, l.maxSize) || l.bytes+o.event.Size() >= l.maxBytes
+	if l.size > 0 || !last { // a lone event is a plain message: a single server stages even the smallest batch in files
+		l.message.add(headerBatchID, l.id)
+		l.message.add(headerBatchSequence, strconv.FormatUint(l.size+1, 10))
+		if last {
+			l.message.add(headerBatchCommit, "1")
+		}
+	}
+	if m.Reply = ""; last { // after any refusal the commit is refused, too
+		m.Reply = l.reply
+		l.due.Store(l.sent + 1)
+	}
+	if err := l.publish(m, o.event, last); err != nil {
+		return err
+	}
+	l.bytes += o.event.Size()
+	if l.size++; last {
+		l.size = 0
+	}
+	return nil
+}
+
+func (l *lockstep) fence() {
+	if l.filter == "" || l.base == anyPlace {
+		return
+	}
+	if l.sent > 0 {
+		l.expected = l.base + l.sent
+	}
+	l.message.add(headerSubjectSequence, strconv.FormatUint(l.expected, 10))
+	l.message.add(headerSubjectFilter, l.filter)
+}
+
+// flush gives up a batch without a commit, which the server discards.
+func (l *lockstep) flush() error {
+	if l.size > 0 {
+		l.fail(&EpochError{Code: finding.Gap, Text: "the client library refused a message of a batch", routine: true})
+	}
+	return nil
+}
+
+func (l *lockstep) receive(m *nats.Msg) {
+	seq, failure := l.parser.parse(m)
+	if l.strayed(failure) {
+		return
+	}
+	due := l.due.Load()
+	switch size := due - l.acked.Load(); {
+	case failure != nil:
+		// The last own message has expired, or a cluster has not yet released the fence of the previous batch.
+		failure.routine = failure.routine || failure.taken()
+	case size == 0, size > 1 && !bytes.Contains(m.Data, fmt.Appendf(nil, `"count":%d`, size)):
+		failure = &EpochError{Code: finding.Answer, Text: fmt.Sprintf("the ack is not for the %d messages in flight", size)}
+	case l.base != anyPlace && seq < l.base+due:
+		failure = &EpochError{Code: finding.Sequence, Text: fmt.Sprintf("stored at sequence %d, but the stream was longer before", seq)}
+	default:
+		l.base = seq - due
+	}
+	l.answer(due, failure)
+}
+
+// tend ends the epoch if a silent stream has a new leader, which knows nothing of the batch and will never answer.
+func (l *lockstep) tend(now, heard time.Time) error {
+	if at := l.tendAt(heard); at.IsZero() || now.Before(at) {
+		return nil
+	}
+	l.checked = now
+	due, r := l.sent, l.reader
+	l.spawn(func(ctx context.Context) {
+		s, err := stream.Inspect(ctx, r.Conn, r.Domain, r.Stream.Name)
+		if err == nil && s.Leader != r.Stream.Leader && l.acked.Load() < due {
+			l.fail(&EpochError{Code: finding.Timeout, Text: "no answer, and the stream has a new leader", final: true})
+		}
+	})
+	return nil
+}
+
+func (l *lockstep) tendAt(heard time.Time) time.Time {
+	if l.reader.Stream.Replicas <= 1 || l.acked.Load() == l.sent {
+		return time.Time{}
+	}
+	return later(heard, l.checked).Add(leaderPatience)
+}

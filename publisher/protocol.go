@@ -1,0 +1,90 @@
+package publisher
+
+import (
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/stream"
+)
+
+// protocol is how an epoch keeps its messages in order and learns that they are stored. It reports through epoch.ack and
+// epoch.fail. receive runs on a goroutine of the client library, all other methods on the loop.
+type protocol interface {
+	// room reports whether a message may be sent now.
+	room() bool
+	// send publishes an event. The error is an *outbox.PoisonError or an *EpochError.
+	send(o outgoing) error
+	// flush ends a turn of sending, in which a message that outgoing.more announced may not have come.
+	flush() error
+	// receive takes an answer of the server.
+	receive(m *nats.Msg)
+	// tend does what is due at each turn of the loop. The server was last heard at the time heard.
+	tend(now, heard time.Time) error
+	// tendAt returns when tend is due without an answer; zero: never.
+	tendAt(heard time.Time) time.Time
+}
+
+// outgoing is the next event, and what a protocol needs to know about the window.
+type outgoing struct {
+	event         *outbox.Event
+	ordinal, read uint64 // of the event, and of the newest one in the window
+	more          bool   // the next event can follow at once
+	pendingBytes  int
+	now           time.Time
+	idle          time.Duration // for which nothing has been in flight
+}
+
+// batchPart is the part of the window's bytes that a batch may have: a slow network must not look like a dead one.
+const batchPart = 16
+
+// protocolFor chooses the protocol of an epoch.
+func (p *Publisher) protocolFor(e *epoch, s stream.State) protocol {
+	batchBytes := max(1, p.cfg.WindowBytes/batchPart)
+	switch fence := p.cfg.fence(s); {
+	case fence != stream.FenceStream:
+		l := &lockstep{epoch: e, expected: p.own, maxSize: 1, maxBytes: batchBytes}
+		if fence == stream.FenceSubject {
+			l.filter = p.cfg.subjects(s)
+		}
+		if s.AllowAtomic && !s.Republish { // republished batch headers would steer the next stream
+			l.maxSize = p.maxAtomic
+		}
+		return l
+	case s.AllowBatched:
+		return &batches{epoch: e, scope: &p.scope, maxBytes: batchBytes, witness: witness{sightings: make(chan sighting, witnesses)}}
+	}
+	return &singles{epoch: e}
+}
+
+func (c Config) fence(s stream.State) stream.Fence { return s.Fence(c.Fence, c.Template.String()) }
+
+// subjects returns a filter for the stored messages of this slot.
+func (c Config) subjects(s stream.State) string {
+	subjects, err := stream.Pattern(c.Template.String())
+	if err != nil || s.SubjectTransform {
+		return ">"
+	}
+	return subjects
+}
+
+// fit returns a *finding.UnfitError if no epoch can begin in the stream.
+func (c Config) fit(s stream.State) error {
+	return append(s.Findings(c.Template.String()), s.JudgeFence(c.Fence, c.Template.String())...).Err()
+}
+
+// tellFence logs each change of the fence. The default of a private stream goes without saying.
+func (p *Publisher) tellFence(s stream.State) {
+	if fence := p.cfg.fence(s); fence != p.fence {
+		p.fence = fence
+		p.log.Info("publishing", "fence", fence, "contract", s.JudgeFence(fence, p.cfg.Template.String())[0].Text)
+	}
+}
+
+func later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}

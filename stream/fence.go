@@ -1,0 +1,102 @@
+package stream
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/quote"
+)
+
+// Fence is the condition under which the server stores a relay's message. It keeps a replaced leader, or bytes from a
+// dead connection, from storing an event twice.
+type Fence string
+
+// The fences. The zero value means FenceAuto.
+const (
+	FenceAuto    Fence = "auto"    // FenceSubject in a shared stream that supports it, else FenceStream
+	FenceStream  Fence = "stream"  // the stream's last sequence; every foreign message interrupts relay
+	FenceSubject Fence = "subject" // the last sequence of relay's subjects; one batch is in flight
+	FenceNone    Fence = "none"    // only the duplicate window stops a replaced leader; one batch is in flight
+)
+
+// JetStream API levels. NATS 2.10 silently ignores the filter of a subject fence.
+const (
+	subjectFenceAPILevel = 1 // 2.11
+	atomicAPILevel       = 2 // 2.12
+)
+
+// Validate returns an error for an unknown fence.
+func (f Fence) Validate() error {
+	if !slices.Contains([]Fence{"", FenceAuto, FenceStream, FenceSubject, FenceNone}, f) {
+		return &ConfigError{Key: "fence", Value: string(f), Reason: "want auto, stream, subject or none"}
+	}
+	return nil
+}
+
+// Fence resolves FenceAuto. The result depends on the configuration alone, so all writers of a slot agree.
+func (s State) Fence(want Fence, subjectTemplate string) Fence {
+	switch {
+	case want != "" && want != FenceAuto:
+		return want
+	case s.AllowAtomic && s.shared(subjectTemplate) && s.noSubjectFence(subjectTemplate) == "":
+		return FenceSubject
+	}
+	return FenceStream
+}
+
+// shared reports whether the stream takes other messages beside the template's.
+func (s State) shared(subjectTemplate string) bool {
+	own, err := Pattern(subjectTemplate)
+	other := func(subject string) bool { return !Covered([]string{own}, subject) }
+	return s.Sources || err == nil && touched(s.Subjects, own) && slices.ContainsFunc(s.Subjects, other)
+}
+
+// noSubjectFence returns why a subject fence would not hold, or "".
+func (s State) noSubjectFence(subjectTemplate string) string {
+	_, err := Pattern(subjectTemplate)
+	switch {
+	case s.APILevel < subjectFenceAPILevel:
+		return "the server is older than 2.11"
+	case err != nil:
+		return "the subject template has no constant prefix"
+	case s.SubjectTransform:
+		return "the stream transforms subjects"
+	case s.Retention != "limits":
+		return fmt.Sprintf("the stream removes consumed messages (%s)", s.Retention)
+	}
+	return ""
+}
+
+// JudgeFence judges whether a fence suits the stream. It is pure.
+func (s State) JudgeFence(want Fence, subjectTemplate string) (l finding.List) {
+	const about, unfenced = "fence", "run relay with --fence none"
+	fence, obstacle := s.Fence(want, subjectTemplate), s.noSubjectFence(subjectTemplate)
+	allowAtomic := "nats stream edit " + quote.Shell(s.Name) + " --allow-batch"
+	if s.APILevel < atomicAPILevel {
+		allowAtomic = "upgrade to NATS 2.12, or run relay with --fence subject"
+	}
+	flight := "one message in flight"
+	if s.AllowAtomic && !s.Republish {
+		flight = "one atomic batch in flight"
+	}
+	const starves = "stream %s takes other messages too, and a busy publisher would starve relay: %s"
+	switch shared := want != FenceStream && s.shared(subjectTemplate); {
+	case fence == FenceNone:
+		l.OK(about, "none, %s: no loss and commit order, but a leader that was frozen for longer than the duplicate window can store duplicates", flight)
+	case fence == FenceSubject && obstacle != "":
+		l.Add(finding.Fail, about, finding.StreamFence, unfenced, "stream %s cannot have a subject fence: %s", s.Name, obstacle)
+	case s.Republish:
+		l.Add(finding.Warn, about, finding.StreamRepublish, "give the other stream this one as a source, or "+unfenced,
+			"stream %s republishes events with their fence: a stream on those subjects would drop them silently", s.Name)
+	case fence == FenceSubject:
+		l.OK(about, "subject, %s: publishers on other subjects do not delay relay", flight)
+	case shared && obstacle != "":
+		l.Add(finding.Warn, about, finding.StreamFence, "give relay a stream of its own, or "+unfenced, starves, s.Name, obstacle)
+	case shared:
+		l.Add(finding.Warn, about, finding.StreamFence, allowAtomic, starves, s.Name, "it allows no atomic batches (allow_atomic)")
+	default:
+		l.OK(about, "stream: relay must be the only regular publisher")
+	}
+	return l
+}
