@@ -35,6 +35,11 @@ type market struct {
 
 func openMarket(t testing.TB, change ...func(*jetstream.ConsumerConfig)) *market {
 	t.Helper()
+	return openMarketOn(t, sandbox.JetStream(t).Addr(), change...)
+}
+
+func openMarketOn(t testing.TB, natsAddr string, change ...func(*jetstream.ConsumerConfig)) *market {
+	t.Helper()
 	m := &market{t: t, name: sandbox.Name(t), url: sandbox.Database(t)}
 	ok := func(err error) {
 		t.Helper()
@@ -42,9 +47,8 @@ func openMarket(t testing.TB, change ...func(*jetstream.ConsumerConfig)) *market
 			t.Fatal(err)
 		}
 	}
-	server := sandbox.JetStream(t)
 	var err error
-	m.nc, err = nats.Connect(server.URL())
+	m.nc, err = nats.Connect(natsAddr)
 	ok(err)
 	t.Cleanup(m.nc.Close)
 	m.js, err = jetstream.New(m.nc)
@@ -67,7 +71,7 @@ func openMarket(t testing.TB, change ...func(*jetstream.ConsumerConfig)) *market
 	m.pgProxy, err = sandbox.StartProxy(t.Context(), sandbox.PG(t).Addr())
 	ok(err)
 	t.Cleanup(func() { _ = m.pgProxy.Close() })
-	m.natsProxy, err = sandbox.StartProxy(t.Context(), server.Addr())
+	m.natsProxy, err = sandbox.StartProxy(t.Context(), natsAddr)
 	ok(err)
 	t.Cleanup(func() { _ = m.natsProxy.Close() })
 	return m
