@@ -350,6 +350,22 @@ linters:
           deny:
             - {pkg: "github.com/relay/relay", desc: "pipeline is a facade of workflow and checkup"}
 
+        # Users' tests link it, so it brings no server and no test library.
+        relaytest:
+          files: ["${config-path}/relaytest/**", "!$test"]
+          list-mode: strict
+          allow:
+            - $gostd
+            - github.com/jackc/pgx/v5$
+            - github.com/nats-io/nats.go
+            - github.com/relay/relay/finding$
+            - github.com/relay/relay/inbox$
+            - github.com/relay/relay/internal/servers$
+            - github.com/relay/relay/outbox$
+            - github.com/relay/relay/pipeline$
+            - github.com/relay/relay/publisher$
+            - github.com/relay/relay/stream$
+
         app:
           files: ["${config-path}/internal/app/**", "!$test"]
           list-mode: lax
@@ -441,6 +457,7 @@ linters:
             - "!${config-path}/pipeline/**"
             - "!${config-path}/publisher/**"
             - "!${config-path}/pump/**"
+            - "!${config-path}/relaytest/**"
             - "!${config-path}/replication/**"
             - "!${config-path}/retention/**"
             - "!${config-path}/slot/**"
@@ -466,6 +483,7 @@ linters:
             - "!${config-path}/publisher/**"
             - "!${config-path}/internal/audit/**"
             - "!${config-path}/internal/reconcile/**"
+            - "!${config-path}/relaytest/**"
             - "!${config-path}/retention/**"
             - "!${config-path}/stream/**"
             - "!${config-path}/test/**"
@@ -481,6 +499,7 @@ linters:
             - "!$test"
             - "!${config-path}/demo/**"
             - "!${config-path}/internal/sandbox/**"
+            - "!${config-path}/relaytest/**"
             - "!${config-path}/test/**"
           list-mode: lax
           deny:
