@@ -8,6 +8,9 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/relay/relay/examples/orders/order"
+	"github.com/relay/relay/examples/orders/shipping"
+	"github.com/relay/relay/inbox"
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
@@ -17,8 +20,10 @@ const (
 	nodeEnv   = "RELAY_TEST_NODE_MODULES" // the folder node_modules that has the packages of shipping.mts
 )
 
-// python returns the command that runs shipping.py.
-func python(t *testing.T) []string {
+// language has the paths of an interpreter and of both programs.
+type language struct{ interpreter, order, shipping string }
+
+func python(t *testing.T) language {
 	t.Helper()
 	interpreter := os.Getenv(pythonEnv)
 	if interpreter == "" {
@@ -27,42 +32,44 @@ func python(t *testing.T) []string {
 			t.Skipf("no python3 with nats-py and psycopg (%s names one): %v", pythonEnv, err)
 		}
 	}
-	return []string{interpreter, "shipping.py"}
+	return language{interpreter, "order.py", "shipping.py"}
 }
 
-// typescript checks the types of shipping.mts and returns the command that runs it. The compiler also makes JavaScript of
-// it, for a Node.js that does not run TypeScript yet, and refuses what a newer one could not run as it is.
-func typescript(t *testing.T) []string {
+// typescript checks the types of both programs. The compiler also makes JavaScript of
+// them, for a Node.js that does not run TypeScript yet, and refuses what a newer one could not run as it is.
+func typescript(t *testing.T) language {
 	t.Helper()
 	modules := os.Getenv(nodeEnv)
 	if modules == "" {
 		t.Skipf("no packages for Node.js (%s names their folder; .ci/run makes one)", nodeEnv)
 	}
-	source, err := os.ReadFile("shipping.mts")
-	if err != nil {
-		t.Fatal(err)
-	}
 	dir := t.TempDir() // Node.js looks for packages beside the program
-	if err := os.WriteFile(filepath.Join(dir, "shipping.mts"), source, 0o600); err != nil {
-		t.Fatal(err)
+	for _, name := range []string{"order.mts", "shipping.mts", "tables.sql"} {
+		source, err := os.ReadFile(name)
+		if err == nil {
+			err = os.WriteFile(filepath.Join(dir, name), source, 0o600)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
 	}
 	if err := os.Symlink(modules, filepath.Join(dir, "node_modules")); err != nil {
 		t.Fatal(err)
 	}
 	compiler := exec.CommandContext(t.Context(), filepath.Join(modules, ".bin", "tsc"),
-		"--strict", "--module", "nodenext", "--erasableSyntaxOnly", "--verbatimModuleSyntax", "shipping.mts")
+		"--strict", "--module", "nodenext", "--erasableSyntaxOnly", "--verbatimModuleSyntax", "order.mts", "shipping.mts")
 	compiler.Dir = dir
 	if out, err := compiler.CombinedOutput(); err != nil {
 		t.Fatalf("tsc: %v\n%s", err, out)
 	}
-	return []string{"node", filepath.Join(dir, "shipping.mjs")}
+	return language{"node", filepath.Join(dir, "order.mjs"), filepath.Join(dir, "shipping.mjs")}
 }
 
 // The shipping service in other languages gives each event its one effect, in order, although the first event fails for
-// some time, and the service is killed in between. An event that always fails does not end it, but SIGTERM does.
+// some time, and the service is killed in between. An event that always fails is dead-lettered, and the next one handled.
 func TestShippingInOtherLanguages(t *testing.T) {
 	t.Parallel()
-	for name, command := range map[string]func(*testing.T) []string{"python": python, "typescript": typescript} {
+	for name, command := range map[string]func(*testing.T) language{"python": python, "typescript": typescript} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			testShipping(t, "shipping-"+name, command(t))
@@ -70,13 +77,13 @@ func TestShippingInOtherLanguages(t *testing.T) {
 	}
 }
 
-func testShipping(t *testing.T, consumer string, command []string) {
+func testShipping(t *testing.T, consumer string, programs language) {
 	t.Helper()
-	s := openShop(t)
-	start := func() *sandbox.Process {
+	s := openShopWithoutTables(t)
+	start := func(attempts string) *sandbox.Process {
 		p, err := sandbox.StartProcess(t.Context(), sandbox.ProcessConfig{
-			Path: command[0], Args: command[1:],
-			Env: []string{"DATABASE_URL=" + s.Database, "NATS_URL=" + s.NC.ConnectedUrl(), "STREAM=" + s.StreamName},
+			Path: programs.interpreter, Args: []string{programs.shipping},
+			Env: []string{"DATABASE_URL=" + s.Database, "NATS_URL=" + s.NC.ConnectedUrl(), "STREAM=" + s.StreamName, "ATTEMPTS=" + attempts},
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -94,8 +101,22 @@ func testShipping(t *testing.T, consumer string, command []string) {
 			return strings.Contains(p.Tail(), "trying again"), nil
 		})
 	}
+	place := func(traceparent string) (string, error) {
+		writer := exec.CommandContext(t.Context(), programs.interpreter, programs.order, "ann", "1250")
+		writer.Env, writer.Stderr = append(os.Environ(), "DATABASE_URL="+s.Database, "TRACEPARENT="+traceparent), t.Output()
+		out, err := writer.Output()
+		return strings.TrimSpace(string(out)), err
+	}
+	if _, err := place("no\nheader"); err == nil {
+		t.Error("the writer commits an event that cannot be stored")
+	}
+	var orders int
+	if err := s.db.QueryRow(t.Context(), `SELECT count(*) FROM orders`).Scan(&orders); orders != 0 || err != nil {
+		t.Fatalf("%d orders without an event, %v", orders, err)
+	}
+	s.Exec(`DROP TABLE processed_events, inbox_dead`) // the consumer creates its tables, too
 	s.Exec(`ALTER TABLE shipments ADD CONSTRAINT closed CHECK (false)`)
-	first := start()
+	first := start("1000000")
 	open := s.place(t, 30)
 	waitForFailure(first)
 	s.Exec(`ALTER TABLE shipments DROP CONSTRAINT closed`)
@@ -109,14 +130,34 @@ func testShipping(t *testing.T, consumer string, command []string) {
 	for id := range s.place(t, 30) {
 		open[id] = true
 	}
-	second := start()
+	second := start("2")
 	s.expectShipped(t, consumer, 80, open)
 	s.Exec(`INSERT INTO outbox (topic, payload) VALUES ('order.placed', 'null')`)
-	waitForFailure(second)
+	id, err := place("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01")
+	if err != nil {
+		t.Fatal(err)
+	}
+	open[id] = true
+	s.expectShipped(t, consumer, 82, open)
+	dead, err := inbox.Dead(t.Context(), s.db, consumer, 10)
+	if err != nil || len(dead) != 1 || string(dead[0].Data) != "null" || dead[0].Attempts < 2 || dead[0].Position == "" ||
+		!strings.Contains(dead[0].Reason, "TypeError") {
+		t.Errorf("dead letters: %+v, %v", dead, err)
+	}
 	if err := second.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
 	if code, err := second.Wait(t.Context()); code != 0 || err != nil {
 		t.Errorf("asked to stop, it ends with exit code %d, %v", code, err)
+	}
+}
+
+func TestAllLanguagesHaveTheSameTables(t *testing.T) {
+	t.Parallel()
+	file, err := os.ReadFile("tables.sql")
+	for _, ddl := range []string{order.Tables, shipping.Tables, inbox.DDL()} {
+		if !strings.Contains(string(file), ddl) {
+			t.Errorf("tables.sql lacks this (%v):\n%s", err, ddl)
+		}
 	}
 }

@@ -7,7 +7,7 @@
 //	go run ./examples/orders order      takes orders: POST /orders and DELETE /orders/{id} on LISTEN (127.0.0.1:8080)
 //	go run ./examples/orders ship       ships them
 //
-// shipping.py and shipping.mts are the second service once more, in Python and in TypeScript.
+// order.py, shipping.py, order.mts and shipping.mts are a producer and a consumer in Python and in TypeScript.
 package main
 
 import (

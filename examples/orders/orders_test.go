@@ -30,10 +30,16 @@ type shop struct {
 
 func openShop(t *testing.T) *shop {
 	t.Helper()
-	w := harness.New(t, harness.Config{})
-	for _, ddl := range []string{order.Tables, inbox.DDL(), shipping.Tables} {
-		w.Exec(ddl)
+	s := openShopWithoutTables(t)
+	if err := tables(t.Context(), s.db); err != nil {
+		t.Fatal(err)
 	}
+	return s
+}
+
+func openShopWithoutTables(t *testing.T) *shop {
+	t.Helper()
+	w := harness.New(t, harness.Config{})
 	pool, err := pgxpool.New(t.Context(), w.Database)
 	if err != nil {
 		t.Fatal(err)
