@@ -1,4 +1,4 @@
-package embedded
+package integrations
 
 import (
 	"context"
@@ -15,22 +15,20 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+	"go.uber.org/goleak"
 
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/pipeline"
 	"github.com/relay/relay/stream"
 )
 
-func TestMain(m *testing.M) { os.Exit(sandbox.Run(m)) }
+func TestMain(m *testing.M) {
+	// GORM has no way to stop the goroutine of its statement cache.
+	os.Exit(sandbox.Run(m, goleak.IgnoreTopFunction("gorm.io/gorm/internal/lru.NewLRU[...].func1"))) //nolint:forbidigo // TestMain
+}
 
 func TestTwoPipelinesInOneProcess(t *testing.T) {
 	const events, limit = 20, 30 * time.Second
-	check := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	natsURL, mux := sandbox.JetStream(t).URL(), http.NewServeMux()
 	get := func(path string) *httptest.ResponseRecorder {
 		answer := httptest.NewRecorder()
@@ -52,30 +50,30 @@ func TestTwoPipelinesInOneProcess(t *testing.T) {
 	for name, url := range databases {
 		sandbox.WaitFor(t, limit, name+" is ready", func() (bool, error) { return get("/"+name+"/readyz").Code == http.StatusOK, nil })
 		conn, err := pgx.Connect(ctx, url)
-		check(err)
+		check(t, err)
 		_, err = conn.Exec(ctx, `INSERT INTO outbox (topic, payload) SELECT 'x', to_jsonb($1::text || n) FROM generate_series(1, $2::int) n`,
 			name, events)
-		check(errors.Join(err, conn.Close(ctx)))
+		check(t, errors.Join(err, conn.Close(ctx)))
 	}
 
 	nc, err := nats.Connect(natsURL)
-	check(err)
+	check(t, err)
 	defer nc.Close()
 	js, err := jetstream.New(nc)
-	check(err)
+	check(t, err)
 	for name, url := range databases {
 		p, err := pipeline.New(pipeline.Config{DatabaseURL: url, NATS: stream.ConnConfig{URL: natsURL}, Slot: name})
-		check(err)
+		check(t, err)
 		report, err := p.Verify(ctx, pipeline.VerifyOptions{})
-		check(err)
+		check(t, err)
 		s, err := js.Stream(ctx, name)
-		check(err)
+		check(t, err)
 		if stored := s.CachedInfo().State.Msgs; !report.Balanced() || report.Rows != events || stored != events {
 			t.Fatalf("%d messages, %+v", stored, report)
 		}
 		for n := uint64(1); n <= events; n++ {
 			m, err := s.GetMsg(ctx, n)
-			check(err)
+			check(t, err)
 			if want := fmt.Sprintf(`"%s%d"`, name, n); string(m.Data) != want {
 				t.Errorf("got %s, want %s", m.Data, want)
 			}
@@ -83,17 +81,5 @@ func TestTwoPipelinesInOneProcess(t *testing.T) {
 		if status := get("/" + name + "/status").Body.String(); !strings.Contains(status, name) {
 			t.Errorf("the status of %s: %s", name, status)
 		}
-	}
-}
-
-func TestTheManualShowsThisCode(t *testing.T) {
-	source, errSource := os.ReadFile("embedded.go")
-	page, errPage := os.ReadFile("../../docs/embedding.md")
-	if err := errors.Join(errSource, errPage); err != nil {
-		t.Fatal(err)
-	}
-	_, code, found := strings.Cut(string(source), "\nfunc ")
-	if !found || !strings.Contains(string(page), code) || strings.Count(code, "\n") >= 20 {
-		t.Errorf("want this in the manual, and under 20 lines:\n%s", code)
 	}
 }

@@ -1,5 +1,4 @@
-// Package embedded runs relay inside a service. It is a module of its own, like the service that copies it.
-package embedded
+package integrations
 
 import (
 	"context"

@@ -1,0 +1,15 @@
+# For services that consume with package inbox and export the metrics of examples/integrations/metrics.go.
+groups:
+  - name: inbox
+    rules:
+      - alert: InboxDeadLetters
+        # Each replica reports the same table.
+        expr: max by (job, consumer) (inbox_dead_letters) > 0
+        # A message that was redelivered twice also has a row while it is being handled.
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Consumer {{ $labels.consumer }} has {{ $value }} dead letters"
+          description: "relay inbox dead lists them with their errors. Fix the cause, then run relay inbox retry."
+          runbook_url: https://github.com/relay/relay/blob/main/docs/consuming.md#dead-letters

@@ -1,0 +1,99 @@
+package integrations
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+	"github.com/prometheus/client_golang/prometheus"
+	"go.opentelemetry.io/otel"
+	"go.opentelemetry.io/otel/codes"
+	"go.opentelemetry.io/otel/propagation"
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/sdk/trace/tracetest"
+
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/relaytest"
+)
+
+// A good and a malformed event go from the writer through relay to inbox.Run.
+func TestConsumer(t *testing.T) {
+	spans := tracetest.NewSpanRecorder()
+	otel.SetTracerProvider(sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(spans)))
+	otel.SetTextMapPropagator(propagation.TraceContext{})
+	db, config := servers(t)
+	relay := relaytest.Start(t, config)
+	nc, err := nats.Connect(config.NATS.URL)
+	check(t, err)
+	defer nc.Close()
+	js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(time.Minute))
+	check(t, err)
+
+	request, writer := otel.Tracer("orders").Start(t.Context(), "POST /orders")
+	check(t, pgx.BeginFunc(request, db, func(tx pgx.Tx) error {
+		_, err := Events.Insert(request, tx, placed(1), outbox.Draft{Topic: "order.placed", Payload: []byte(`"no order"`)})
+		return err
+	}))
+	writer.End()
+
+	registry := prometheus.NewRegistry()
+	observe := Metrics(registry, db, "shipping")
+	ctx, stop := context.WithCancel(t.Context())
+	var consumer sync.WaitGroup
+	defer consumer.Wait()
+	defer stop()
+	consumer.Go(func() {
+		if err := Consume(ctx, js, db, observe); err != nil {
+			t.Error(err)
+		}
+	})
+	sandbox.WaitFor(t, time.Minute, "the metrics count both events", func() (bool, error) {
+		families, err := registry.Gather()
+		check(t, err)
+		got := map[string]float64{}
+		for _, family := range families {
+			for _, m := range family.Metric {
+				got[family.GetName()+" "+m.Label[len(m.Label)-1].GetValue()] = m.GetCounter().GetValue() + m.GetGauge().GetValue()
+			}
+		}
+		return got["inbox_attempts_total handled"] == 1 && got["inbox_attempts_total dead_lettered"] == 1 && got["inbox_dead_letters shipping"] == 1,
+			fmt.Errorf("%v", got)
+	})
+
+	t.Run("one trace", func(t *testing.T) {
+		got := map[codes.Code]bool{}
+		for _, span := range spans.Ended()[1:] {
+			got[span.Status().Code] = true
+			if !span.Parent().Equal(writer.SpanContext().WithRemote(true)) {
+				t.Errorf("the parent of %q is %v", span.Name(), span.Parent().SpanID())
+			}
+		}
+		if !maps.Equal(got, map[codes.Code]bool{codes.Unset: true, codes.Error: true}) {
+			t.Errorf("the handler's spans: %v", got)
+		}
+	})
+	t.Run("forwarding", func(t *testing.T) {
+		name, m := sandbox.Name(t), relay.Published(t)[0]
+		target, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: name})
+		check(t, err)
+		_, err = js.Publish(ctx, name, nil) // now the sequences of the two streams differ
+		check(t, err)
+		if _, err := js.PublishMsg(ctx, &nats.Msg{Subject: name, Header: m.Header}); err == nil {
+			t.Errorf("the stream takes the original headers: %v", m.Header)
+		}
+		check(t, Forward(ctx, js, name, m))
+		check(t, Forward(ctx, js, name, m))
+		last, err := target.GetLastMsgForSubject(ctx, name)
+		check(t, err)
+		if last.Sequence != 2 || last.Header.Get("traceparent") == "" {
+			t.Errorf("%+v", last)
+		}
+	})
+}

@@ -1,0 +1,44 @@
+package integrations
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// snippets returns a page's code blocks in one language.
+func snippets(t *testing.T, page, language string) (blocks []string) {
+	t.Helper()
+	text, err := os.ReadFile("../../docs/" + page)
+	check(t, err)
+	for _, match := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllSubmatch(text, -1) {
+		blocks = append(blocks, string(match[1]))
+	}
+	if len(blocks) == 0 {
+		t.Fatalf("%s has no %s", page, language)
+	}
+	return blocks
+}
+
+func TestTheManualShowsThisCode(t *testing.T) {
+	files, err := filepath.Glob("*.go")
+	check(t, err)
+	words := func(code string) string { return strings.Join(strings.Fields(code), " ") }
+	source := ""
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		check(t, err)
+		source += words(string(text))
+	}
+	for _, page := range []string{"producing.md", "consuming.md", "embedding.md"} {
+		for _, block := range snippets(t, page, "go") {
+			for paragraph := range strings.SplitSeq(block, "\n\n") {
+				if !strings.Contains(source, words(paragraph)) {
+					t.Errorf("%s has code that this module lacks:\n%s", page, paragraph)
+				}
+			}
+		}
+	}
+}

@@ -1,0 +1,37 @@
+package integrations
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/relay/relay/inbox"
+)
+
+// Metrics registers the metrics of a consumer, and returns its inbox.Config.Observe. deploy/prometheus/inbox.rules.yml has
+// the alert.
+func Metrics(registry prometheus.Registerer, db *pgxpool.Pool, consumer string) func(inbox.Message, inbox.Outcome) {
+	labels := prometheus.Labels{"consumer": consumer}
+	attempts := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "inbox_attempts_total", Help: "Attempts to handle an event, by outcome.", ConstLabels: labels,
+	}, []string{"outcome"})
+	for _, outcome := range []inbox.Outcome{inbox.Handled, inbox.Duplicate, inbox.Failed, inbox.DeadLettered} {
+		attempts.WithLabelValues(string(outcome)) // increase() misses the first step of a series that does not start at 0
+	}
+	// Read from the table, so that it survives restarts and falls after a retry.
+	dead := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "inbox_dead_letters", Help: "Rows in inbox_dead; NaN if the query fails.", ConstLabels: labels,
+	}, func() (n float64) {
+		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		if db.QueryRow(ctx, `SELECT count(*) FROM inbox_dead WHERE consumer = $1`, consumer).Scan(&n) != nil {
+			return math.NaN()
+		}
+		return n
+	})
+	registry.MustRegister(attempts, dead)
+	return func(_ inbox.Message, outcome inbox.Outcome) { attempts.WithLabelValues(string(outcome)).Inc() }
+}

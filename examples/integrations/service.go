@@ -1,0 +1,64 @@
+package integrations
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/inbox"
+	"github.com/relay/relay/outbox"
+)
+
+// Schema creates the tables of the examples.
+const Schema = `CREATE TABLE orders (id bigserial PRIMARY KEY, customer text NOT NULL);
+CREATE TABLE shipments (order_id bigint NOT NULL);`
+
+// Order is a row of orders.
+type Order struct {
+	ID       int64
+	Customer string
+}
+
+func placed(id int64) outbox.Draft {
+	return outbox.Draft{Topic: "order.placed", AggregateID: fmt.Sprint(id), Payload: fmt.Appendf(nil, `{"id": %d}`, id)}
+}
+
+// Place writes an order and its event with pgx.
+func Place(ctx context.Context, tx pgx.Tx, customer string) error {
+	var id int64
+	if err := tx.QueryRow(ctx, `INSERT INTO orders (customer) VALUES ($1) RETURNING id`, customer).Scan(&id); err != nil {
+		return err
+	}
+	_, err := outbox.Insert(ctx, tx, placed(id))
+	return err
+}
+
+// PlaceInDebeziumTable writes an event into a table with other columns.
+func PlaceInDebeziumTable(ctx context.Context, tx pgx.Tx, payload []byte) error {
+	w := outbox.Writer{Table: outbox.Table{Name: "outboxevent"}, Layout: outbox.DebeziumLayout()}
+	_, err := w.Insert(ctx, tx, outbox.Draft{Topic: "order", Payload: payload, Columns: map[string]any{"type": "Placed"}})
+	return err
+}
+
+// Ship handles an event.
+func Ship(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
+	var order Order
+	if err := json.Unmarshal(m.Data, &order); err != nil {
+		return errors.Join(err, inbox.ErrPermanent)
+	}
+	_, err := tx.Exec(ctx, `INSERT INTO shipments (order_id) VALUES ($1)`, order.ID)
+	return err
+}
+
+// Consume ships orders until ctx ends, in the trace of their writer. observe may be nil; see [Metrics].
+func Consume(ctx context.Context, js jetstream.JetStream, db inbox.DB, observe func(inbox.Message, inbox.Outcome)) error {
+	consumer, err := js.CreateOrUpdateConsumer(ctx, "OUTBOX", inbox.ConsumerConfig("shipping"))
+	if err != nil {
+		return err
+	}
+	return inbox.Run(ctx, inbox.Config{Consumer: consumer, DB: db, Name: "shipping", Handle: Traced(Ship), Observe: observe})
+}
