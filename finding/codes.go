@@ -43,6 +43,9 @@ const (
 	SlotTwoPhase      Code = "slot_two_phase"        // the slot sends prepared transactions, which relay does not read
 	SlotTemporary     Code = "slot_temporary"        // the slot ends with the session that made it
 	SlotLost          Code = "slot_lost"             // PostgreSQL invalidated the slot
+	SlotStale         Code = "slot_stale"            // a later slot of this name has taken over, on another node
+	SlotRepaired      Code = "slot_repaired"         // a relay has recreated the slot, and sent what was missing
+	RepairRefused     Code = "repair_refused"        // sending the missing events could do harm
 	SlotFailover      Code = "slot_without_failover" // the slot is not copied to the standbys
 	SlotUnfinished    Code = "slot_unfinished"       // somebody is making the slot right now
 	SlotUnreserved    Code = "slot_unreserved"       // the slot is lost at the next checkpoint unless it moves
@@ -195,7 +198,7 @@ func (c Code) Section() string {
 		return "synchronous-standby"
 	case Halted:
 		return "the-relay-does-not-run"
-	case SlotMissing, SlotLost, SlotGap:
+	case SlotMissing, SlotLost, SlotStale, SlotRepaired, RepairRefused, SlotGap:
 		return "the-slot-is-lost"
 	case SlotDanger, SlotUnreserved:
 		return "slot-danger"

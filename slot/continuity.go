@@ -93,6 +93,14 @@ func (s State) streamChange(b Begin) string {
 	return ""
 }
 
+// Stale reports whether the slot predates the last one that relay created, as one that a former primary has kept does.
+// Reading it would replay what its successor has delivered.
+func (s State) Stale(cfg Config) bool {
+	begin, _ := s.Begin(cfg)
+	return s.Slot != nil && s.Slot.ConfirmedFlushLSN != nil && JSONLSN(*s.Slot.ConfirmedFlushLSN) < begin.Start &&
+		begin.Identity.System == s.SystemID && begin.Identity.Publication == s.identity().Publication
+}
+
 // Replaced reports whether somebody has dropped the slot and made it again, which PostgreSQL does not tell. The proof is
 // an event in the stream that another slot of this name has sent. Either it is older than the note of the slot's begin:
 // the publication was made again, too. Or it is younger, but by the server's statistics the slot has not sent any

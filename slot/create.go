@@ -107,6 +107,7 @@ func Create(ctx context.Context, cc *pgx.ConnConfig, cfg Config, o CreateOptions
 		served, c.unserved = true, c.state.unserved(all)
 	}
 	begin := c.state.beginAt(ready.consistent, served)
+	begin.Start = begin.LSN
 	// Before the count, which can take long: the mark may describe an earlier slot.
 	c.mark(ctx, &created, func(m *Mark) { c.state.setBegin(cfg, m, begin) })
 	c.countEarlier(ctx, ready.snapshot, &created)

@@ -94,7 +94,7 @@ func (j *judge) slot() {
 	otherName := j.make(j.cfg.renamed(j.Database))
 	switch {
 	case s == nil:
-		add(finding.Fail, finding.SlotMissing, j.make(j.cfg), "does not exist (a running relay never creates it)")
+		add(finding.Fail, finding.SlotMissing, j.make(j.cfg), "does not exist")
 		return
 	case s.Type != "logical":
 		add(finding.Fail, finding.SlotPhysical, otherName, "is a physical slot: it belongs to a standby or a backup")
@@ -115,6 +115,10 @@ func (j *judge) slot() {
 		}
 		add(finding.Fail, finding.SlotLost, j.cfg.repair(), "is lost: PostgreSQL invalidated it%s; the last confirmed LSN is %s, "+
 			"and later events are only in the table until a repair sends them", reason, confirmed)
+		return
+	case j.Stale(j.cfg):
+		add(finding.Fail, finding.SlotStale, j.cfg.repair(), "is stale: a later slot of this name has taken over, and this one would "+
+			"replay events from %s on", s.ConfirmedFlushLSN)
 		return
 	}
 	before := len(j.List)

@@ -42,7 +42,7 @@ func (m Mark) MarshalJSON() ([]byte, error) {
 func (b *Begin) UnmarshalJSON(text []byte) error {
 	type known Begin
 	return errors.Join(json.Unmarshal(text, (*known)(b)),
-		b.later.read(text, "lsn", "timeline", "at", "stream", "gap", "reason", "settled", "identity", "promotion"))
+		b.later.read(text, "lsn", "timeline", "at", "stream", "gap", "reason", "settled", "start", "dropped", "identity", "promotion"))
 }
 
 // MarshalJSON writes the begin.

@@ -42,6 +42,10 @@ type Begin struct {
 	// Settled means that no row from before the slot must be sent: there was none, or a person has looked after them.
 	Settled bool `json:"settled,omitempty"`
 
+	// Start is the consistent point of the last slot that relay created. Unlike LSN, no gap or repair advances it.
+	Start   JSONLSN `json:"start,omitempty"`
+	Dropped bool    `json:"dropped,omitempty"` // by [Drop]
+
 	Identity  Identity  `json:"identity,omitzero"`
 	Promotion Promotion `json:"promotion,omitzero"`
 
@@ -124,6 +128,9 @@ func (s State) setBegin(cfg Config, m *Mark, b Begin) {
 	s.claim(cfg, m)
 	for cfg := range s.Each(cfg) {
 		m.serveSince(cfg.Table.String(), b.At)
+	}
+	if old := m.Slots[cfg.Slot]; old.Identity.System == b.Identity.System {
+		b.Start = cmp.Or(b.Start, old.Start)
 	}
 	m.Slots[cfg.Slot] = s.withMembers(b)
 }

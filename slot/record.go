@@ -47,6 +47,7 @@ func (s State) record(cfg Config, m *Mark, gap string) {
 		if s.Timeline != cmp.Or(b.Promotion.Timeline, b.Timeline) {
 			b.Promotion = Promotion{Timeline: s.Timeline, At: s.At}
 		}
+		b.Dropped = b.Dropped && (s.Slot == nil || !s.Slot.Active) // a slot in use is wanted
 		m.Slots[cfg.Slot] = b
 	}
 }

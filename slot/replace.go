@@ -68,7 +68,6 @@ func Replace(
 		if err := c.dropOld(bounded); err != nil {
 			return created, err
 		}
-		old = nil
 	}
 	if created.PublicationCreated, err = c.ensurePublication(bounded); err != nil {
 		return created, err
@@ -96,8 +95,9 @@ func Replace(
 		c.state.accounted = true
 		// The note comes first: a relay can take the slot as soon as it exists, and would find a gap.
 		b := c.state.filled(ctx, c.conn, cfg, ready.consistent, filled)
+		b.Start = b.LSN
 		c.mark(ctx, &created, func(m *Mark) { c.state.setBegin(cfg, m, b) })
-		err = c.copySlot(ctx, first.cfg.Slot, old)
+		err = c.copySlot(ctx, first.cfg.Slot)
 	}
 	closeConn(ctx, ready.repl)
 	if err != nil {
@@ -156,6 +156,13 @@ func temporaryName(slot string) string {
 	return slot[:min(len(slot), maxNameBytes-len(end))] + end
 }
 
+// AbortReplace terminates the session of a [Replace] whose process is dead or frozen, and waits until its temporary slot is gone.
+func AbortReplace(ctx context.Context, conn *pgx.Conn, cfg Config) error {
+	_, err := conn.Exec(ctx, `SELECT pg_terminate_backend(active_pid, 5000) FROM pg_replication_slots
+		WHERE slot_name = $1::name AND temporary AND database = current_database()`, pgx.QueryExecModeExec, temporaryName(cfg.Slot))
+	return err
+}
+
 // enoughSlots makes sure that there is room for the temporary slot and its copy.
 func (c *creation) enoughSlots(old *Slot) error {
 	need := 2
@@ -177,7 +184,7 @@ func (c *creation) enoughSlots(old *Slot) error {
 // each, so dropOld waits for the moment when it is free.
 func (c *creation) dropOld(ctx context.Context) error {
 	for {
-		err := Drop(ctx, c.conn, c.cfg, DropOptions{Force: true})
+		err := discard(ctx, c.conn, c.cfg)
 		if !errors.Is(err, ErrSlotActive) {
 			return err
 		}
@@ -189,14 +196,12 @@ func (c *creation) dropOld(ctx context.Context) error {
 	}
 }
 
-// copySlot makes the lasting slot.
-func (c *creation) copySlot(ctx context.Context, from string, old *Slot) error {
+// copySlot makes the lasting slot, in place of the old one or of one that a failover manager has created meanwhile.
+func (c *creation) copySlot(ctx context.Context, from string) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	if old != nil {
-		if err := c.dropOld(ctx); err != nil {
-			return err
-		}
+	if err := c.dropOld(ctx); err != nil {
+		return err
 	}
 	_, err := c.conn.Exec(ctx, `SELECT pg_copy_logical_replication_slot($1::name, $2::name, false)`, pgx.QueryExecModeExec, from, c.cfg.Slot)
 	if err == nil && c.opts.Failover {

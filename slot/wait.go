@@ -254,7 +254,7 @@ func (c *creation) sweep(ctx context.Context, backend uint32, stop, cancelErr er
 		case state.Slot == nil:
 			return stop
 		case !state.Slot.Active && state.Slot.ConfirmedFlushLSN != nil:
-			if err := Drop(ctx, conn, c.cfg, DropOptions{Force: true}); err != nil && !errors.Is(err, ErrSlotMissing) {
+			if err := discard(ctx, conn, c.cfg); err != nil {
 				return left
 			}
 			return stop
