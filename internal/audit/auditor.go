@@ -4,7 +4,7 @@
 // rows lead to an incremental pass, which compares the rows of recent transactions with recent receipts. Anything that such a
 // pass cannot explain, and any removal that the stream's limits do not explain, leads to a full pass.
 //
-// The auditor keeps its place in memory only. The next leader begins with a full pass.
+// Each leader begins with a full pass. The horizon of the last pass is stored only for the automatic repair.
 package audit
 
 import (

@@ -29,6 +29,11 @@ type facts struct {
 	xmin, xmax uint64 // of a snapshot taken after the rest
 }
 
+// horizon bounds the rows that a pass after this check has seen.
+func (f facts) horizon() *reconcile.Horizon {
+	return &reconcile.Horizon{Xmin: f.xmin, Relations: f.relations, Stream: f.history.Stream, Sequence: f.stream.LastSeq}
+}
+
 // mostUncompacted bounds the entries of a ledger that cannot be compacted.
 const mostUncompacted = 10_000_000
 

@@ -3,7 +3,6 @@ package audit
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"time"
 
@@ -103,10 +102,21 @@ func (a *Auditor) pass(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, now f
 	a.faulty = summary.Missing+summary.Unknown > 0
 	a.publish(&summary)
 	if now.hasLedger {
-		err = summary.Save(ctx, conn, a.Slot.Slot)
+		err = a.save(ctx, conn, summary, now)
 	}
 	a.Log.Debug("audit pass", "full", full, "took", time.Since(began).Round(time.Millisecond))
 	return err
+}
+
+// save stores the result of a pass, and the horizon from which an automatic repair compares.
+func (a *Auditor) save(ctx context.Context, conn *pgx.Conn, summary reconcile.Summary, now facts) (err error) {
+	switch {
+	case a.faulty:
+		err = reconcile.SaveHorizon(ctx, conn, a.Slot.Slot, nil)
+	case summary.VerifiedAt != nil:
+		err = reconcile.SaveHorizon(ctx, conn, a.Slot.Slot, now.horizon())
+	}
+	return cmp.Or(err, summary.Save(ctx, conn, a.Slot.Slot))
 }
 
 // incremental compares the rows that the last pass may not have seen. It clears sound unless all are stored or pending.
@@ -114,14 +124,7 @@ func (a *Auditor) incremental(
 	ctx context.Context, conn *pgx.Conn, nc *nats.Conn, o reconcile.Options, now facts,
 ) (tally reconcile.Tally, err error) {
 	before := a.passes[len(a.passes)-1]
-	// age counts from an id that its first call in a transaction fixes, so no recent row has a negative one.
-	recent := fmt.Sprintf("age(xmin) BETWEEN 0 AND (SELECT age('%d'::xid))", uint32(before.xmin))
-	for _, oid := range now.relations {
-		if !slices.Contains(before.relations, oid) { // an attached partition brings rows of any age
-			recent += fmt.Sprintf(" OR tableoid = %d", oid)
-		}
-	}
-	o.Filter = func(reconcile.Table) string { return recent }
+	o.Filter = before.horizon().Unverified
 	for _, p := range slices.Backward(a.passes) {
 		if p.xmax <= before.xmin { // none of these transactions had committed at that check
 			o.After = reconcile.Position{Chunk: p.size.NewestChunk, Sequence: p.stream.LastSeq}

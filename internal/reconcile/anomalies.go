@@ -27,8 +27,8 @@ func (c *Comparison) survey(g group) error {
 			continue
 		}
 		lowest(&c.firstOfSlot, p.Sequence)
-		if c.fork.lsn != 0 && p.lsn >= c.fork.lsn && (g.row != nil && g.row.uuid || g.has(ledger.Receipt)) {
-			lowest(&c.fork.sequence, p.Sequence)
+		if forks := c.forksFrom(p.lsn); forks != nil && (g.row != nil && g.row.uuid || g.has(ledger.Receipt)) {
+			lowest(&forks[0].sequence, p.Sequence)
 		}
 		if g.row == nil {
 			continue

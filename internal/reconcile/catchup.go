@@ -24,7 +24,7 @@ const (
 // catchUp waits until the slot has confirmed all rows, or finds out which of them are pending.
 func (c *Comparison) catchUp(ctx context.Context) error {
 	s := c.State
-	if c.SlotGone = c.SlotGone || s.Slot == nil || s.Slot.Lost() || s.Publication == nil; c.SlotGone {
+	if c.SlotGone = c.SlotGone || s.Slot == nil || s.Slot.Lost() || s.Stale(c.Slot) || s.Publication == nil; c.SlotGone {
 		return nil
 	}
 	patience := takeover

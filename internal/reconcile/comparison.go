@@ -37,6 +37,8 @@ type Options struct {
 
 	// Filter returns an SQL condition on the rows of a table. Nil or "": all rows.
 	Filter func(Table) string
+	// Horizon replaces Filter by the rows that the audit has not verified. All messages without a receipt are read.
+	Horizon *Horizon
 	// Extra are tables that held rows of an outbox table, such as detached partitions.
 	Extra []Table
 	// ID says that Filter selects one event id. Hint is the sequence of its message, if the caller has found it.
@@ -116,6 +118,9 @@ type Comparison struct {
 
 // Run compares, and calls do while the rows can still be fetched. nc may be nil: then only the ledger and the slot count.
 func Run(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, o Options, do func(context.Context, *Comparison) error) error {
+	if o.Horizon != nil {
+		o.Filter = o.Horizon.Unverified
+	}
 	c := &Comparison{Options: o, conn: conn, nc: nc, ledger: ledger.Ledger{Conn: conn, Slot: o.Slot.Slot}}
 	c.rows = extsort.New(func(a, b Row) int { return bytes.Compare(a.Key[:], b.Key[:]) }, o.Background)
 	defer c.rows.Close()
@@ -131,7 +136,7 @@ func Run(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, o Options, do func(
 	}
 	defer func() { _, _ = conn.Exec(ctx, "RESET row_security") }() // conn can be an application's; a broken one needs no reset
 	return c.inSnapshot(ctx, func(ctx context.Context) error {
-		for _, step := range []func(context.Context) error{c.readRows, c.catchUp, c.readLedger, c.readStream} {
+		for _, step := range []func(context.Context) error{c.readRows, c.catchUp, c.readLedger, c.checkHorizon, c.readStream} {
 			if err := step(ctx); err != nil {
 				return err
 			}

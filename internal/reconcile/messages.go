@@ -89,7 +89,7 @@ func (c *Comparison) needed(ctx context.Context) (needed ledger.Ranges, err erro
 		return ledger.Ranges{all}, nil
 	}
 	var receipted ledger.Range
-	unproved := c.Filter == nil // Record accounts for every sequence
+	unproved := c.Filter == nil || c.Horizon != nil // Record accounts for every sequence
 	err = c.join(ctx, func(g group) error {
 		if g.row == nil {
 			return nil
@@ -185,6 +185,6 @@ func (c *Comparison) conclude(ctx context.Context) error {
 	if c.count == 0 {
 		return nil
 	}
-	c.findFork(ctx)
+	c.findForks(ctx)
 	return c.join(ctx, c.survey)
 }

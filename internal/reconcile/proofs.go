@@ -39,7 +39,7 @@ const (
 )
 
 func (c *Comparison) add(p proof) {
-	if c.selected.mayHave(p.Key) {
+	if c.selected.mayHave(p.Key) || c.Horizon != nil && p.from == fromStream {
 		c.proofs.Add(p)
 	}
 }

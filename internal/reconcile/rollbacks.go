@@ -19,8 +19,9 @@ import (
 // rollbacks finds the messages whose transactions a failover or a restore has undone.
 type rollbacks struct {
 	resets []reset
-	// fork is where the present timeline branched off, and the first message from there on that the database knows of.
-	fork reset
+	// forks are where this server's timelines branched off, oldest first, each with the first message of that timeline which
+	// the database knows of.
+	forks []reset
 }
 
 // reset is a point at which the WAL was cut back: earlier messages with this commit LSN or a later one are rolled back.
@@ -44,8 +45,8 @@ func (c *Comparison) follow(m stream.Message) (outOfOrder bool) {
 	return false
 }
 
-// findFork reads the timeline history. That needs REPLICATION; without it rollbacks show only where positions go back.
-func (c *Comparison) findFork(ctx context.Context) {
+// findForks reads the timeline history. That needs REPLICATION; without it rollbacks show only where positions go back.
+func (c *Comparison) findForks(ctx context.Context) {
 	timeline, _ := strconv.ParseInt(c.State.Timeline, 16, 32) // 0 if it is not known
 	if timeline < 2 || !c.State.CanReplicate {
 		return
@@ -61,10 +62,20 @@ func (c *Comparison) findFork(ctx context.Context) {
 	for line := range strings.Lines(string(history.Content)) { // parent timeline, switch point, reason
 		if fields := strings.Fields(line); len(fields) > 1 {
 			if lsn, err := pglogrepl.ParseLSN(fields[1]); err == nil {
-				c.fork = reset{lsn, c.before.LastSeq + 1}
+				c.forks = append(c.forks, reset{lsn, c.before.LastSeq + 1})
 			}
 		}
 	}
+}
+
+// forksFrom returns the last fork at or before an LSN and all later ones, nil if the LSN is on the first timeline.
+func (c *Comparison) forksFrom(lsn pglogrepl.LSN) []reset {
+	for i, f := range slices.Backward(c.forks) {
+		if f.lsn <= lsn {
+			return c.forks[i:]
+		}
+	}
+	return nil
 }
 
 // rolledBack reports whether the transaction of a message was undone. Its receipt would have been undone with it.
@@ -73,33 +84,49 @@ func (c *Comparison) rolledBack(g group, message *proof) bool {
 	if g.has(ledger.Receipt) {
 		return false
 	}
-	// Retention also leaves messages without row and receipt, but only from the start of the stream.
-	unpruned := message.Sequence > c.firstWithRow && c.firstWithRow > 0 ||
-		c.header.UnrecordedThrough == 0 && len(c.baselines) > 0 && !c.accounted.Has(message.Sequence)
-	return undoes(c.fork) && unpruned || slices.ContainsFunc(c.resets, undoes)
+	forks := c.forksFrom(message.lsn)
+	forked := len(forks) > 0 && !slices.ContainsFunc(forks, func(f reset) bool { return f.sequence <= message.Sequence })
+	return forked && c.unpruned(message) || slices.ContainsFunc(c.resets, undoes)
 }
+
+// unpruned reports whether retention cannot explain a message without row and receipt. It leaves those only from the start of
+// the stream, and at sequences that the ledger accounts for.
+func (c *Comparison) unpruned(message *proof) bool {
+	return message.Sequence > c.firstWithRow && c.firstWithRow > 0 ||
+		c.header.UnrecordedThrough == 0 && len(c.baselines) > 0 && !c.accounted.Has(message.Sequence)
+}
+
+// mostNamed bounds the ids in a line of the log.
+const mostNamed = 100
 
 // LogRollbacks names the events that were rolled back, among the messages that were read.
 func (c *Comparison) LogRollbacks(ctx context.Context, log *slog.Logger) error {
-	const mostNamed = 100
-	if c.fork.lsn == 0 && len(c.resets) == 0 {
+	if len(c.forks) == 0 && len(c.resets) == 0 {
 		return nil
 	}
-	var ids []string
-	events := 0
+	var sequences []uint64
+	var events uint64
 	err := c.Anomalies(ctx, func(a Anomaly, sequence uint64) {
 		if a != RolledBack || c.accounted.Has(sequence) { // else an earlier comparison has named it
 			return
 		}
 		if events++; events <= mostNamed {
-			if m, err := c.Reader().At(ctx, sequence); err == nil {
-				ids = append(ids, m.EventID)
-			}
+			sequences = append(sequences, sequence)
 		}
 	})
+	c.logRolledBack(ctx, log, events, sequences)
+	return err
+}
+
+func (c *Comparison) logRolledBack(ctx context.Context, log *slog.Logger, events uint64, sequences []uint64) {
+	var ids []string
+	for _, sequence := range sequences {
+		if m, err := c.Reader().At(ctx, sequence); err == nil {
+			ids = append(ids, m.EventID)
+		}
+	}
 	if events > 0 {
 		log.Warn("the stream has events whose transactions a failover or a restore has rolled back", "code", finding.EventsRolledBack,
 			"events", events, "event_ids", ids, "fix", "relay verify --json")
 	}
-	return err
 }

@@ -1,0 +1,105 @@
+package reconcile
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/relay/relay/internal/ledger"
+	"github.com/relay/relay/stream"
+)
+
+// Divergence describes the slot's messages of which the database knows nothing: no row, no receipt, and no comparison that
+// has accounted for them. They were committed on a history that this server does not share.
+type Divergence struct {
+	Events   uint64
+	Span     time.Duration // from their first commit to their last
+	Promoted bool          // the timeline has changed since the slot's begin
+	Reusable bool          // the newest has an id that a sequence can issue again
+	// Concurrent means that one was committed while this server was a primary already. A failover or a restore only loses
+	// earlier transactions, so this server is a copy, or one of two primaries.
+	Concurrent bool
+
+	sequences []uint64 // the first mostNamed
+}
+
+// Divergence needs a comparison that is complete, or begins at a horizon. Where it cannot tell since when this server is a
+// primary, it watches the stream for further events, for up to watch.
+func (c *Comparison) Divergence(ctx context.Context, watch time.Duration) (d Divergence, err error) {
+	if c.count == 0 || !c.Complete() && c.Horizon == nil {
+		return d, nil
+	}
+	var first int64
+	var last proof
+	known := c.State.ServedSince(c.Slot).UnixMicro() // the last time at which this database is known to have had the slot
+	err = c.join(ctx, func(g group) error {
+		for _, p := range g.proofs {
+			switch {
+			case p.Kind != ledger.Receipt || p.foreign || g.further:
+			case g.has(ledger.Receipt) || c.accounted.Has(p.Sequence) || g.row != nil:
+				known = max(known, p.Committed)
+			default:
+				d.Events++
+				at, _ := slices.BinarySearch(d.sequences, p.Sequence)
+				d.sequences = slices.Insert(d.sequences, at, p.Sequence)[:min(d.Events, mostNamed)]
+				if lowest(&first, p.Committed); p.Committed >= last.Committed {
+					last = p
+				}
+			}
+		}
+		return nil
+	})
+	if err != nil || d.Events == 0 {
+		return d, err
+	}
+	d.Span, d.Promoted = time.Duration(last.Committed-first)*time.Microsecond, c.marked && c.begin.Timeline != c.State.Timeline
+	newest, err := c.Reader().At(ctx, last.Sequence)
+	if err != nil && !errors.Is(err, stream.ErrNoMessage) {
+		return d, err
+	}
+	_, noNumber := strconv.ParseInt(newest.EventID, 10, 64)
+	if d.Reusable = noNumber == nil; !c.SlotGone && c.State.Slot.Active {
+		return d, nil // its own relay may have stored them since the snapshot
+	}
+	since, err := c.primarySince(ctx, d.Promoted)
+	switch {
+	case err != nil:
+	case since != nil && newest.Origin.System == c.State.SystemID:
+		d.Concurrent = known < since.UnixMicro() && since.UnixMicro() < last.Committed && c.unpruned(&last)
+	case c.SlotGone && c.Now.Sub(time.UnixMicro(last.Committed)) < ClockSkew:
+		d.Concurrent, err = c.stillDelivered(ctx, watch)
+	}
+	return d, err
+}
+
+// primarySince returns since when the server takes writes, nil if the role cannot tell. The WAL writer starts at the end of
+// recovery, which only members of pg_read_all_stats see.
+func (c *Comparison) primarySince(ctx context.Context, promoted bool) (since *time.Time, err error) {
+	err = c.ledger.Conn.QueryRow(ctx, `SELECT coalesce((SELECT backend_start FROM pg_stat_activity WHERE backend_type = 'walwriter'),
+		CASE WHEN NOT $1 THEN pg_postmaster_start_time() END)`, promoted || c.State.Timeline == "" || !c.marked).Scan(&since)
+	return since, err
+}
+
+// stillDelivered reports whether an event of the slot arrives that was committed after this server was seen without the slot.
+func (c *Comparison) stillDelivered(ctx context.Context, watch time.Duration) (bool, error) {
+	for began := time.Now(); ; {
+		m, err := c.Reader().Last(ctx)
+		if err != nil && !errors.Is(err, stream.ErrNoMessage) {
+			return false, err
+		}
+		if arrived := m.Of(c.Slot.Slot) && m.CommittedAt.After(c.State.At); arrived || time.Since(began) > watch {
+			return arrived, nil
+		}
+		if err := Pause(ctx, pollEvery); err != nil {
+			return false, err
+		}
+	}
+}
+
+// LogDivergence names the events as rolled back.
+func (c *Comparison) LogDivergence(ctx context.Context, log *slog.Logger, d Divergence) {
+	c.logRolledBack(ctx, log, d.Events, d.sequences)
+}

@@ -1,0 +1,104 @@
+package reconcile
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/extsort"
+	"github.com/relay/relay/internal/ledger"
+	"github.com/relay/relay/internal/state"
+)
+
+// Horizon divides the rows that an audit pass has verified from those that it may not have seen. It is stored in the outbox's
+// database, so a promoted standby has one that is true of its own history.
+type Horizon struct {
+	Xmin      uint64          `json:"xmin"`      // older transactions had ended before the pass
+	Relations []uint32        `json:"relations"` // the tables and partitions that it read
+	Stream    ledger.StreamID `json:"stream"`
+	Sequence  uint64          `json:"sequence"` // the ledger accounted for the stream up to here
+}
+
+// ErrHorizon is the error of a comparison whose Options.Horizon the ledger or the stream no longer supports.
+var ErrHorizon = errors.New("the audit's last result no longer holds")
+
+// Unverified is a filter for the rows beyond the horizon. An attached partition brings rows of any age.
+func (h *Horizon) Unverified(t Table) string {
+	// age counts from an id that its first call in a transaction fixes, so no recent row has a negative one.
+	recent := fmt.Sprintf("age(xmin) BETWEEN 0 AND (SELECT age('%d'::xid))", uint32(h.Xmin))
+	for _, heap := range t.Heaps {
+		if !slices.Contains(h.Relations, heap.OID) {
+			recent += fmt.Sprintf(" OR tableoid = %d", heap.OID)
+		}
+	}
+	return recent
+}
+
+func horizonSection() state.Section[*Horizon] {
+	return state.Section[*Horizon]{Name: "horizon", Version: 1}
+}
+
+// SaveHorizon stores a horizon. Nil withdraws the last one.
+func SaveHorizon(ctx context.Context, conn *pgx.Conn, slot string, h *Horizon) error {
+	return optional(horizonSection().Update(ctx, conn, slot, func(r *state.Record[*Horizon]) error {
+		r.Value = h
+		return nil
+	}))
+}
+
+// LoadHorizon returns the stored horizon, nil if there is none to trust.
+func LoadHorizon(ctx context.Context, conn *pgx.Conn, slot string) (*Horizon, error) {
+	r, err := horizonSection().Load(ctx, conn, slot)
+	if err != nil || r.Restored || r.Value == nil {
+		return nil, optional(err)
+	}
+	var next uint64
+	err = conn.QueryRow(ctx, `SELECT pg_snapshot_xmax(pg_current_snapshot())`).Scan(&next)
+	if err != nil || next-r.Value.Xmin > math.MaxInt32/2 { // age() would soon wrap around
+		return nil, err
+	}
+	return r.Value, nil
+}
+
+func (c *Comparison) checkHorizon(context.Context) error {
+	h := c.Horizon
+	if h != nil && (h.Stream != c.streamID() || h.Sequence > c.bound || !c.accounted.Lacks(ledger.Range{First: 1, Last: h.Sequence}).Empty()) {
+		return ErrHorizon
+	}
+	return nil
+}
+
+// RecordTail writes the receipts that a failover or a crash has lost, and accounts for the stream as far as it was read. It is
+// [Comparison.Record] for a comparison beyond a horizon in which no row is unknown or pending.
+func (c *Comparison) RecordTail(ctx context.Context) error {
+	tail := c.accounted.Lacks(ledger.Range{First: 1, Last: c.bound})
+	if tail.Empty() {
+		return nil
+	}
+	found := extsort.New(func(a, b ledger.Entry) int { return cmp.Compare(a.Sequence, b.Sequence) }, c.Background)
+	defer found.Close()
+	err := c.Each(ctx, func(v Verdict) {
+		if v.Kind == Stored && !c.accounted.Has(v.Sequence()) {
+			found.Add(v.by.Entry)
+		}
+	})
+	if err != nil {
+		return err
+	}
+	return Update(ctx, c.ledger, c.Slot, c.State, func(*ledger.Header) error {
+		err := found.Batches(ledger.ChunkEntries, func(receipts []ledger.Entry) error {
+			chunk := ledger.Chunk{Stream: c.streamID()}
+			for _, e := range receipts {
+				chunk.Range = chunk.With(e.Sequence)
+				chunk.Add(e)
+			}
+			return c.ledger.Append(ctx, chunk)
+		})
+		return cmp.Or(err, c.ledger.Append(ctx, ledger.Chunk{Stream: c.streamID(), Range: tail}))
+	})
+}
