@@ -71,11 +71,12 @@ func (cfg Config) options() reconcile.Options {
 // comparison is a comparison with its report.
 type comparison struct {
 	*reconcile.Comparison
-	report *Report
-	rules  stream.Rules
-	absent *extsort.Sorter[absent] // by location
-	unsent []string                // ids of events that can never be stored, or whose id another event has
-	oldest int64                   // the lowest created_at, in Unix microseconds
+	report  *Report
+	rules   stream.Rules
+	absent  *extsort.Sorter[absent] // by location
+	unsent  []string                // ids of events that can never be stored, or whose id another event has
+	oldest  int64                   // the lowest created_at, in Unix microseconds
+	writers writers
 }
 
 // absent is a row whose event is neither settled nor pending.
@@ -104,8 +105,10 @@ func compare(ctx context.Context, conn *pgx.Conn, o reconcile.Options, do func(c
 			if err := c.reportRows(ctx); err != nil {
 				return err
 			}
-			if err := c.reportMessages(ctx, conn); err != nil {
-				return err
+			if o.Depth == reconcile.Everything {
+				if err := c.reportMessages(ctx, conn); err != nil {
+					return err
+				}
 			}
 			return do(ctx, c)
 		})
@@ -116,7 +119,7 @@ func newComparison(base *reconcile.Comparison) *comparison {
 	return &comparison{
 		Comparison: base, report: &Report{Rows: base.Rows(), WaitingWAL: base.Unconfirmed},
 		rules:  base.Observed.Rules(base.Subject, base.Observed.MaxPayload, len(repairOrigin(base).String())),
-		absent: extsort.New(func(a, b absent) int { return reconcile.ByLocation(a.Row, b.Row) }, false),
+		absent: extsort.New(func(a, b absent) int { return reconcile.ByLocation(a.Row, b.Row) }, false), writers: writers{},
 	}
 }
 

@@ -30,6 +30,8 @@ type Repair struct {
 	// Paused gets the reason when publishing pauses.
 	Paused func(reason string)
 	Log    *slog.Logger
+	// TakeOver confirms that this database succeeds another one that has delivered to the stream beside it.
+	TakeOver bool
 
 	sent uint64 // events, so far
 }
@@ -40,8 +42,8 @@ type Plan struct {
 	Send   int  // events
 	Late   int  // of them, those that were committed before the last stored event, and come behind it
 	Slot   bool // the slot is gone, and is made again behind the events
-	// Exact means that the events keep the order of their commits. Else PostgreSQL does not keep the times of commits, and
-	// transactions that ran at the same time can change places, apart from those inside an aggregate whose events have numbers.
+	// Exact means that the events keep the order of their commits. Otherwise some have no commit timestamp or were rewritten,
+	// and the events of concurrent transactions or of savepoints can swap places.
 	Exact bool
 	// Single means that the stream takes no batches. Then events that the relay stores meanwhile can change places, and
 	// those of the repair, too.
@@ -52,12 +54,15 @@ type Plan struct {
 	Removed int  // of the events to send, those that the stream has had before
 	Unknown int  // and those that it may have had
 	Evicts  bool // the stream may discard older messages to make room
+
+	Sequenced bool // every event has a sequence, so each aggregate keeps its order even without Exact
 }
 
 // Errors of a repair.
 var (
 	ErrBusy    = errors.New("somebody else repairs this slot at the moment")
 	ErrPending = errors.New("the relay has not stored all pending events, so nothing tells which events are missing")
+	ErrRefused = errors.New("a repair could do harm")
 )
 
 // Run compares table and stream, sends what is missing, and compares again. It returns the last comparison, and reports
@@ -132,6 +137,9 @@ func (r *Repair) decide(ctx context.Context, conn *pgx.Conn, c *comparison) (agr
 		return false, err
 	}
 	defer chosen.events.Close()
+	if err := r.refuseCopy(ctx, c); err != nil {
+		return false, err
+	}
 	switch err = c.LogRollbacks(ctx, r.Log); {
 	case err != nil:
 		return false, err
@@ -156,6 +164,24 @@ func (r *Repair) decide(ctx context.Context, conn *pgx.Conn, c *comparison) (agr
 	}
 	return true, r.send(ctx, c, chosen, repairOrigin(c.Comparison), c.End)
 }
+
+// refuseCopy keeps a clone from sending its events into the original's stream.
+func (r *Repair) refuseCopy(ctx context.Context, c *comparison) error {
+	if r.TakeOver {
+		return nil
+	}
+	d, err := c.Divergence(ctx, 3*time.Second)
+	if err != nil || !d.Concurrent {
+		return err
+	}
+	return &finding.Error{
+		Code: finding.RepairRefused, Err: ErrRefused, Text: textConcurrent,
+		Fix: "give a clone its own stream; if this database is to succeed the other one, stop that one's relays, then:\nrelay repair --take-over",
+	}
+}
+
+const textConcurrent = "the stream has events of this slot that another server committed while this one was running as a primary: " +
+	"this is a clone or a second primary"
 
 // replaceable returns an error if this role cannot make what is missing, or if its names are wrong.
 func (c *comparison) replaceable(ctx context.Context, conn *pgx.Conn) error {

@@ -33,6 +33,7 @@ func (c *comparison) reportRows(ctx context.Context) error {
 	var examples []absent
 	err := c.Each(ctx, func(v reconcile.Verdict) {
 		a := absentOf(v)
+		c.writers.add(v)
 		if !v.Kind.Settled() && v.Kind != reconcile.Pending {
 			c.absent.Add(a)
 		}

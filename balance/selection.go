@@ -18,6 +18,29 @@ type selection struct {
 	counts [reconcile.Kinds]uint64
 	late   int
 	bytes  uint64
+
+	untimed, unnumbered int // events without a commit time of their own, and without a sequence
+}
+
+// writers maps the xmin of delivered rows to the commit time of their events, or to rewritten if they have several. Such a
+// transaction has rewritten the table or updated rows, so its commit time orders no event.
+type writers map[uint32]int64
+
+const (
+	rewritten   = -1
+	mostWriters = 1 << 14 // rows come in the order of their ids, and a rewrite has written many
+)
+
+func (w writers) add(v reconcile.Verdict) {
+	if v.Kind != reconcile.Stored && v.Kind != reconcile.Expired {
+		return
+	}
+	switch committed, seen := w[v.Xmin]; {
+	case !seen && len(w) < mostWriters:
+		w[v.Xmin] = v.Committed()
+	case seen && committed != v.Committed():
+		w[v.Xmin] = rewritten
+	}
 }
 
 // event is a row with its turn. The events of an aggregate trade turns.
@@ -63,8 +86,12 @@ func (c *comparison) choose(ctx context.Context, where, only string) (*selection
 		if cmp.Or(order.Committed, a.Created) < c.Newest.CommittedAt.UnixMicro() {
 			s.late++
 		}
+		if order.Committed == 0 || c.writers[a.Xmin] == rewritten {
+			s.untimed++
+		}
 		e := event{row: a.Row, committed: order.Committed, turn: turn{order, a.Created, uint64(a.Block)<<16 | uint64(a.Line)}}
 		if e.number, _ = strconv.ParseInt(ev.Sequence, 10, 64); e.number == 0 {
+			s.unnumbered++
 			s.events.Add(e)
 			return
 		}
@@ -93,7 +120,8 @@ func (c *comparison) choose(ctx context.Context, where, only string) (*selection
 func (c *comparison) plan(s *selection) Plan {
 	o := c.Observed
 	p := Plan{
-		Report: c.report, Send: s.events.Len(), Late: s.late, Slot: c.SlotGone, Exact: c.CommitTimes,
+		Report: c.report, Send: s.events.Len(), Late: s.late, Slot: c.SlotGone,
+		Exact: s.untimed == 0 || s.events.Len() == 1, Sequenced: s.unnumbered == 0,
 		Single:  !c.SlotGone && !o.AllowBatched && o.Fence(c.Fence, c.Subject.String()) == stream.FenceStream,
 		Removed: int(s.counts[reconcile.Removed]), Unknown: int(s.counts[reconcile.Unknown]),
 	}

@@ -1,0 +1,249 @@
+package balance
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/reconcile"
+	"github.com/relay/relay/internal/state"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/slot"
+)
+
+// Heal is the repair that a relay runs unattended before it takes its slot. It compares only the rows that the audit has not
+// verified, and returns [ErrRefused] wherever [Repair] would need an operator's judgement.
+type Heal struct {
+	Config
+	Create    slot.CreateOptions
+	Park      bool          // unstorable events may be parked
+	Retention time.Duration // after which the relay deletes delivered rows; 0: never
+	Timeout   time.Duration // after which a silent server or a silent relay counts as dead
+	Log       *slog.Logger
+}
+
+// journal is what one relay leaves to the next.
+type journal struct {
+	// Open means that a relay has begun to examine or replace the slot. Reading a slot erases the sign that it is new.
+	Open   bool        `json:"open"`
+	Server string      `json:"server"` // timeline and start time
+	Healed []time.Time `json:"healed"` // recently, on that server
+}
+
+func journalSection() state.Section[journal] { return state.Section[journal]{Name: "heal", Version: 1} }
+
+// healing is one call of Heal.Run.
+type healing struct {
+	Heal
+	conn    *pgx.Conn
+	state   slot.State
+	journal journal
+}
+
+// Run replaces a slot that is missing, invalidated or stale, or that somebody has recreated past undelivered events. seen is
+// the relay's last inspection, with the stream's facts. Run returns what it has carried out, nil if the slot stays.
+func (h Heal) Run(ctx context.Context, seen slot.State) (done *Plan, err error) {
+	if due, err := h.due(ctx, seen); !due || err != nil {
+		return nil, err
+	}
+	var served []outbox.Table // a pattern must not make further tables join
+	for one := range seen.Each(h.Slot) {
+		served = append(served, one.Table)
+	}
+	h.Slot.Tables = served
+	err = h.leased(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		s, err := slot.Inspect(ctx, conn, h.Slot)
+		if err != nil || s.InRecovery || s.Slot != nil && s.Slot.Active {
+			return err
+		}
+		s.Stream, s.OldestStored, s.Newest = seen.Stream, seen.OldestStored, seen.Newest
+		done, err = (&healing{Heal: h, conn: conn, state: s}).run(ctx)
+		if err = asRefusal(err); errors.Is(err, ErrRefused) && !h.gone(s) { // the audit reports what such a slot has skipped
+			h.Log.Warn("the slot may have been recreated, and is read as it is", finding.Attrs(err)...)
+			return nil
+		}
+		return err
+	})
+	return done, err
+}
+
+func (h Heal) gone(s slot.State) bool { return s.Slot == nil || s.Slot.Lost() || s.Stale(h.Slot) }
+
+func (h Heal) recreated(s slot.State) bool {
+	return s.Replaced(h.Slot, s.Newest.Origin, s.Newest.Position, s.Newest.CommittedAt)
+}
+
+// fresh reports whether the slot stands where relay created it.
+func (h Heal) fresh(s slot.State) bool {
+	begin, _ := s.Begin(h.Slot)
+	return s.Slot.ConfirmedFlushLSN != nil && slot.JSONLSN(*s.Slot.ConfirmedFlushLSN) == begin.Start
+}
+
+// due reports whether the slot must be examined. One that has moved without decoding a transaction is a standby's copy, has
+// lost its statistics in a crash, or was recreated. A failover slot is exempt: reading it can wait for a standby.
+func (h Heal) due(ctx context.Context, s slot.State) (due bool, err error) {
+	if h.gone(s) || h.recreated(s) || s.Slot.UnusedSince != nil && !h.fresh(s) && (s.Slot.Failover == nil || !*s.Slot.Failover) {
+		return true, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, h.Timeout)
+	defer cancel()
+	err = h.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		r, err := journalSection().Load(ctx, conn, h.Slot.Slot)
+		if due = r.Value.Open; errors.Is(err, state.ErrUnavailable) {
+			return nil
+		}
+		return err
+	})
+	return due, err
+}
+
+// leased is exclusively for a process that nobody watches. PostgreSQL releases the lock of a relay that falls silent, and do's
+// context ends when the server does.
+func (h Heal) leased(ctx context.Context, do func(context.Context, *pgx.Conn) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	watchdog := time.AfterFunc(h.Timeout, func() { cancel(errors.New("no answer during the repair of the slot")) })
+	defer watchdog.Stop()
+	err := h.exclusively(ctx, func(ctx context.Context, lock *pgx.Conn) error {
+		done := make(chan error, 1)
+		go func() { done <- h.WithPostgres(ctx, do) }()
+		for {
+			if _, err := lock.Exec(ctx, fmt.Sprint("SET idle_session_timeout = ", h.Timeout.Milliseconds())); err != nil {
+				cancel(err)
+				return <-done
+			}
+			watchdog.Reset(h.Timeout)
+			select {
+			case err := <-done:
+				return err
+			case <-time.After(h.Timeout / 10):
+			}
+		}
+	})
+	if err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	return nil
+}
+
+func (h *healing) run(ctx context.Context) (done *Plan, err error) {
+	interrupted, err := h.open(ctx)
+	if err != nil {
+		return nil, err
+	}
+	// An interrupted repair may have left its slot without the failover property.
+	replace := h.gone(h.state) || h.recreated(h.state) || interrupted && h.fresh(h.state)
+	if !replace {
+		err = h.compare(ctx, reconcile.Options{Peek: true, NoLeader: true}, func(_ context.Context, c *comparison) error {
+			replace = c.report.Counts[Missing] > c.report.Removed
+			return nil
+		})
+	}
+	if err == nil && replace {
+		done, err = h.replace(ctx)
+	}
+	if err != nil && !errors.Is(asRefusal(err), ErrRefused) {
+		return nil, err
+	}
+	return done, cmp.Or(err, h.note(ctx, func(j *journal) {
+		if j.Open = false; done != nil {
+			j.Healed = append(j.Healed, h.state.At)
+		}
+	}))
+}
+
+// open begins the journal's entry, and reports whether the last one was left open.
+func (h *healing) open(ctx context.Context) (interrupted bool, err error) {
+	var started time.Time
+	if err := h.conn.QueryRow(ctx, `SELECT pg_postmaster_start_time()`).Scan(&started); err != nil {
+		return false, err
+	}
+	server := h.state.Timeline + " " + started.UTC().Format(time.RFC3339Nano)
+	err = h.note(ctx, func(j *journal) {
+		j.Healed = slices.DeleteFunc(j.Healed, func(at time.Time) bool { return j.Server != server || h.state.At.Sub(at) > loopWindow })
+		interrupted, j.Open, j.Server = j.Open, true, server
+	})
+	return interrupted, err
+}
+
+func (h *healing) note(ctx context.Context, change func(*journal)) error {
+	return journalSection().Update(ctx, h.conn, h.Slot.Slot, func(r *state.Record[journal]) error {
+		change(&r.Value)
+		h.journal = r.Value
+		return nil
+	})
+}
+
+// compare compares the rows beyond the audit's horizon, or else all rows.
+func (h *healing) compare(ctx context.Context, o reconcile.Options, do func(context.Context, *comparison) error) (err error) {
+	o.Config, o.Consistent = h.Config.Config, true
+	if o.Horizon, err = reconcile.LoadHorizon(ctx, h.conn, h.Slot.Slot); err != nil {
+		return err
+	}
+	if err = compare(ctx, h.conn, o, do); errors.Is(err, reconcile.ErrHorizon) {
+		o.Horizon = nil
+		return compare(ctx, h.conn, o, do)
+	}
+	return err
+}
+
+func (h *healing) replace(ctx context.Context) (*Plan, error) {
+	if err := h.checkRecord(); err != nil {
+		return nil, err
+	}
+	if err := h.checkHosts(ctx); err != nil {
+		return nil, err
+	}
+	h.Log.Info("repairing the slot", "slot", h.Slot.Slot, "postgres", h.state.Where)
+	database, err := h.DatabaseFor(ctx)
+	if err = cmp.Or(err, slot.AbortReplace(ctx, h.conn, h.Slot)); err != nil {
+		return nil, err
+	}
+	var plan Plan
+	_, err = slot.Replace(ctx, database, h.Slot, h.Create, func(ctx context.Context, b slot.Before) (f slot.Filled, err error) {
+		err = h.compare(ctx, reconcile.Options{SlotGone: true, Snapshot: b.Snapshot}, func(ctx context.Context, c *comparison) error {
+			// Rows from before relay's service may lie behind the horizon, so the mark keeps what it says of them.
+			f = slot.Filled{Left: max(1, c.report.Counts[Earlier]), Unsent: c.unsent}
+			plan, err = h.fill(ctx, c, b)
+			return err
+		})
+		return f, err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &plan, nil
+}
+
+// fill sends what the new slot will not deliver.
+func (h *healing) fill(ctx context.Context, c *comparison, b slot.Before) (Plan, error) {
+	diverged, err := h.checkComparison(ctx, c)
+	if err != nil {
+		return Plan{}, err
+	}
+	c.LogDivergence(ctx, h.Log, diverged) // once recorded, no comparison logs them again
+	if c.Horizon != nil {
+		err = c.RecordTail(ctx)
+	} else {
+		_, err = c.Record(ctx)
+	}
+	if err != nil {
+		return Plan{}, err
+	}
+	chosen, err := c.choose(ctx, "", "")
+	if err != nil {
+		return Plan{}, err
+	}
+	defer chosen.events.Close()
+	r := Repair{Config: h.Config, Log: h.Log, Paused: func(reason string) { h.Log.Info("sending pauses, trying again", "reason", reason) }}
+	err = r.send(ctx, c, chosen, outbox.Origin{Slot: h.Slot.Slot, System: b.System}, b.Begin-1)
+	c.report.Sent, c.report.RolledBack = r.sent, diverged.Events
+	return c.plan(chosen), err
+}

@@ -1,0 +1,144 @@
+package balance
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/reconcile"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/state"
+	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
+)
+
+const (
+	// A slot that is lost this often without a restart or a failover is being dropped on purpose.
+	loopRepairs = 10
+	loopWindow  = 10 * time.Minute
+
+	mostLag     = time.Minute // of a promoted standby; a server that is further behind counts as a restore or a clone
+	hostTimeout = time.Second // after a failover the old primary is often silent
+)
+
+func refusal(format string, args ...any) error {
+	return &finding.Error{
+		Code: finding.RepairRefused, Err: ErrRefused, Text: fmt.Sprintf(format, args...),
+		Fix: "relay repair  # shows its plan, and asks",
+	}
+}
+
+// asRefusal turns the errors that no retry removes into refusals.
+func asRefusal(err error) error {
+	if err == nil {
+		return nil
+	}
+	switch f := finding.Of("", err); {
+	case errors.Is(err, state.ErrUnavailable), errors.Is(err, stream.ErrNoPermission), errors.Is(err, slot.ErrFailoverVersion),
+		reconcile.Unprivileged(err), f.Code == finding.SlotsExhausted, f.Code == finding.TableMissing, f.Code == finding.RoleCannotPublish:
+		return &finding.Error{Code: finding.RepairRefused, Err: ErrRefused, Text: f.Text, Fix: cmp.Or(f.Fix, "relay doctor")}
+	}
+	return err
+}
+
+// checkRecord requires that nothing but the slot has changed, and that nobody wants it gone.
+func (h *healing) checkRecord() error {
+	others := h.state
+	others.Slot = nil
+	begin, marked := others.Begin(h.Slot)
+	switch gap := others.Gap(h.Slot); {
+	case !marked:
+		return refusal("nothing records that the slot has existed")
+	case begin.Dropped:
+		return refusal("it was dropped with relay slot drop")
+	case gap != "":
+		return refusal("%s", gap)
+	case others.Unpublished(h.Slot):
+		return refusal("the publication withholds rows")
+	case len(h.journal.Healed) >= loopRepairs:
+		return refusal("it was recreated %d times within %s, without a restart or a failover: something keeps dropping or invalidating it "+
+			"(under Patroni, see ignore_slots)", len(h.journal.Healed), loopWindow)
+	}
+	return nil
+}
+
+// checkHosts refuses if another host of the URL is a primary, too. A deposed one gets some time to be demoted.
+func (h *healing) checkHosts(ctx context.Context) error {
+	for began := time.Now(); ; {
+		brief, cancel := context.WithTimeout(ctx, hostTimeout)
+		hosts, err := h.Hosts(brief)
+		cancel()
+		rival := slices.IndexFunc(hosts, func(host servers.Host) bool { // two addresses can lead to one server
+			s := host.State
+			return host.Writable && (s.SystemID != h.state.SystemID || s.Timeline != h.state.Timeline || h.state.Slot == nil && s.Slot != nil && s.Slot.Active)
+		})
+		switch {
+		case err != nil || rival < 0:
+			return err
+		case time.Since(began) > 3*h.Timeout:
+			return refusal("%s is a primary, too", hosts[rival].Address)
+		}
+		if err := reconcile.Pause(ctx, hostTimeout); err != nil {
+			return err
+		}
+	}
+}
+
+// checkComparison requires that the database continues the stream's history, and that the table can stand in for the slot.
+func (h *healing) checkComparison(ctx context.Context, c *comparison) (d reconcile.Divergence, err error) {
+	if err := cmp.Or(c.NoLedger, c.Unreadable); err != nil {
+		return d, err
+	}
+	if d, err = c.Divergence(ctx, time.Second); err != nil {
+		return d, err
+	}
+	if err := cmp.Or(judgeDivergence(d), judgeRows(c.report, h.Park || c.parkedAlready())); err != nil {
+		return d, err
+	}
+	kept, err := c.KeepsRows(ctx, h.Retention)
+	if err == nil && !kept {
+		err = refusal("the row of the last delivered event was deleted, so the table is no full record of the events")
+	}
+	return d, err
+}
+
+// parkedAlready reports whether all unstorable events were skipped before.
+func (c *comparison) parkedAlready() bool {
+	if c.State.Publication == nil {
+		return false
+	}
+	parked := c.State.Publication.Mark().Parked
+	return !slices.ContainsFunc(c.unsent, func(id string) bool { return !slices.Contains(parked, id) })
+}
+
+func judgeDivergence(d reconcile.Divergence) error {
+	switch {
+	case d.Events == 0:
+	case d.Concurrent:
+		return refusal(textConcurrent)
+	case !d.Promoted || d.Span > mostLag:
+		return refusal("the stream has %d events that this database lacks, and no failover explains them: this is a restore or a clone, "+
+			"or their rows were deleted", d.Events)
+	case d.Reusable:
+		return refusal("the failover has rolled back %d stored events, whose numeric ids can be issued again", d.Events)
+	}
+	return nil
+}
+
+func judgeRows(r *Report, park bool) error {
+	switch {
+	case r.Removed > 0:
+		return refusal("the stream has lost %d events that it had stored", r.Removed)
+	case r.Count(Unknown) > 0:
+		return refusal("there is no evidence of whether %d events were stored", r.Count(Unknown))
+	case r.Counts[IDReused] > 0:
+		return refusal("%d events have the id of another stored event", r.Counts[IDReused])
+	case r.Counts[Unstorable] > 0 && !park:
+		return refusal("%d events can never be stored, and --on-poison is halt", r.Counts[Unstorable])
+	}
+	return nil
+}
