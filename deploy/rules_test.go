@@ -90,6 +90,10 @@ func alertTests() []alertTest {
 		{"RelayForeignWriter", "foreign messages", []string{"relay_foreign_messages_total" + one + " 0x20 3x240"}, 9, 15, 90},
 		{"RelayEventDropped", "as told", []string{"relay_events_dropped_total" + one + " 0x20 1x240"}, 9, 15, 90},
 		{"RelayEventsMissing", "until a repair", []string{"relay_missing_events" + one + " 0x20 5x60 0x60"}, 9, 12, 45},
+		{"RelaySlotRepaired", "for a quarter of an hour", []string{
+			`relay_slot_repairs_total{job="relay", instance="a", order="exact"} 0x20 1x100`,
+			"relay_slot_repair_timestamp_seconds" + one + " 0x20 600x100",
+		}, 9, 12, 30},
 		{"RelayEventsUnknown", "until they are accepted", []string{"relay_unknown_events" + one + " 0x20 5x60 0x60"}, 9, 12, 45},
 		{"RelayEventsParked", "until somebody has mended it", []string{"relay_parked_events" + one + " 0x20 1x60 0x60"}, 9, 12, 45},
 		{"RelayPoison", "exit 4", []string{`kube_pod_container_status_last_terminated_exitcode{container="relay", namespace="n", pod="p"} 0x20 4x100`}, 9, 11, 0},

@@ -43,6 +43,8 @@ type Config struct {
 	Failover    bool         // create a failover slot (PostgreSQL 17 and later)
 	// ChangeSetup lets Setup, Run and Repair replace the stored set-up even where that can lose or duplicate events.
 	ChangeSetup bool
+	// RepairLostSlot is --on-slot-lost repair: Run sends what a lost slot had not delivered and recreates it, where that is safe.
+	RepairLostSlot bool
 
 	MaxBytes int64 // size limit of a stream that Setup creates, which some accounts require; 0: none
 

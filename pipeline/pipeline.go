@@ -48,7 +48,9 @@ func New(c Config) (*Pipeline, error) {
 		return nil, fmt.Errorf("MaxBytes %d: must not be negative", c.MaxBytes)
 	}
 	p := &Pipeline{
-		flow:    workflow.Pipeline{Config: s, Given: c.setup(), ChangeSetup: c.ChangeSetup, Log: cmp.Or(c.Log, slog.Default())},
+		flow: workflow.Pipeline{
+			Config: s, Given: c.setup(), ChangeSetup: c.ChangeSetup, RepairLostSlot: c.RepairLostSlot, Log: cmp.Or(c.Log, slog.Default()),
+		},
 		options: c.runOptions(),
 	}
 	p.flow.MaxBytes = c.MaxBytes
@@ -60,7 +62,7 @@ func New(c Config) (*Pipeline, error) {
 }
 
 // Setup creates what is missing of tables, stream, publication and slot, and may be called at every start. It refuses to
-// recreate a lost slot, which would skip events: use Repair.
+// recreate a lost slot, which would skip events: use Repair. With Config.RepairLostSlot it leaves such a slot to Run.
 func (p *Pipeline) Setup(ctx context.Context) error {
 	flow, err := p.flow.Resolve(ctx)
 	if err != nil {

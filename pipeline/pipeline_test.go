@@ -171,3 +171,39 @@ func TestLifecycleWithRotatingCredentials(t *testing.T) {
 		return empty, err
 	})
 }
+
+func TestRunRepairsALostSlot(t *testing.T) {
+	t.Parallel()
+	w := harness.New(t, harness.Config{})
+	w.Exec(`INSERT INTO outbox (topic, payload, aggregate_id, sequence) VALUES ('x', '{}', 'a', 1), ('x', '{}', 'a', 2)`)
+	w.Exec("SELECT pg_drop_replication_slot($1)", w.Slot)
+	p, err := pipeline.New(pipeline.Config{
+		DatabaseURL: w.Database, NATS: stream.ConnConfig{URL: sandbox.JetStream(t).URL()},
+		Slot: w.Slot, Stream: w.StreamName, Subject: w.Subject("{topic}"), Log: sandbox.Logger(t), RepairLostSlot: true,
+	})
+	if err == nil {
+		err = p.Setup(t.Context())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	ended := make(chan error, 1)
+	go func() { ended <- p.Run(t.Context()) }()
+	t.Cleanup(func() {
+		if err := <-ended; err != nil {
+			t.Error(err)
+		}
+	})
+	w.WaitCount(2)
+	for want, path := range map[string]string{
+		`relay_slot_repairs_total{order="per_aggregate"} 1`: "/metrics",
+		"relay_slot_repair_sent_events_total 2":             "/metrics",
+		"events sent from the table: 2":                     "/",
+	} {
+		sandbox.WaitFor(t, harness.Limit, want, func() (bool, error) {
+			got := httptest.NewRecorder()
+			p.Handler().ServeHTTP(got, httptest.NewRequestWithContext(t.Context(), http.MethodGet, path, nil))
+			return strings.Contains(got.Body.String(), want), nil
+		})
+	}
+}

@@ -125,10 +125,11 @@ func (p *Pump) fit(state slot.State) error {
 			p.warn(f)
 		}
 	}
-	if err := found.Err(); err != nil {
-		return &FinalError{err}
+	err := found.Err()
+	if err == nil || p.cfg.Heal != nil && healable(found) {
+		return err
 	}
-	return nil
+	return &FinalError{err}
 }
 
 // fitToLead is fit for a relay that does not lead yet, which must also have all tables that the slot serves.

@@ -41,6 +41,10 @@ type Config struct {
 	// after a sixth of the session timeout. May be nil.
 	Leading func(context.Context)
 
+	// Heal is called before the relay takes a free slot, and instead of exiting if the slot is missing, invalidated or stale.
+	// It may replace the slot. busy means that another process is doing so. Any error but a *FinalError is retried. May be nil.
+	Heal func(context.Context, slot.State) (busy bool, err error)
+
 	// Receipts delays each confirmation until its events are recorded. May be nil.
 	Receipts Receipts
 

@@ -130,6 +130,9 @@ func (p *Pump) try(ctx context.Context) (*lease, error) {
 	}
 	p.taken, p.lookAt = nil, time.Now().Add(wholeLook)
 	state, err := p.inspect(ctx)
+	if err == nil && p.cfg.Heal != nil {
+		state, err = p.heal(ctx, state)
+	}
 	if err == nil && (state.Slot == nil || state.Publication == nil) {
 		_ = p.publishable(ctx, !state.InRecovery) // the stream tells whether there was a slot before
 	}

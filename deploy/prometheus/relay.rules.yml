@@ -207,6 +207,20 @@ groups:
           description: Retention keeps their rows. relay verify names them, and says how to send them or give them up.
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#events-missing
 
+      # By the timestamp, since a new process can repair before the first scrape of its counters.
+      - alert: RelaySlotRepaired
+        expr: relay_slot_repairs_total > 0 and ignoring (order) time() - relay_slot_repair_timestamp_seconds < 900
+        labels: {severity: warning}
+        annotations:
+          summary: "The slot was lost and recreated, with {{ $labels.order }} order of events ({{ $labels.job }})"
+          description: >-
+            Since this relay started, repairs have sent
+            {{ with printf "relay_slot_repair_sent_events_total{job=%q,instance=%q}" $labels.job $labels.instance | query }}{{ . | first | value }}{{ end }}
+            events, and found
+            {{ with printf "relay_slot_repair_rolled_back_events_total{job=%q,instance=%q}" $labels.job $labels.instance | query }}{{ . | first | value }}{{ end }}
+            rolled back by a failover. The log has the ids of the latter.
+          runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#the-slot-is-lost
+
       - alert: RelayEventsParked
         expr: max by (job) (relay_parked_events) > 0
         labels: {severity: warning}

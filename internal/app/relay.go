@@ -38,7 +38,9 @@ func (cfg runConfig) run(ctx context.Context) error {
 		exitNow()
 	})
 	defer stop()
-	return runError(cfg.pipeline().Run(ctx, opts))
+	flow := cfg.pipeline()
+	flow.RepairLostSlot = cfg.repair
+	return runError(flow.Run(ctx, opts))
 }
 
 // lastWord logs why relay ends if the log is JSON: programs that read it could not parse a printed error. Otherwise the

@@ -26,14 +26,16 @@ func (a *app) repairCommand() *cli.Command {
 	only := newSetting("only", "", "SQL `condition`: publish only matching events")
 	where.env, only.env = nil, nil // and its own events
 	wait := newSetting("wait", "30s", "maximum `time` to wait for pending events")
+	takeOver := newSwitch("take-over", "repair although another copy of this database has delivered to the stream; stop its relays first")
+	takeOver.env = nil
 	change := newChangeSetup("override the stored set-up with these flags, and store them")
 	return a.command("repair", "republish events missing from the stream, and recreate a dropped or invalidated slot",
 		groupPostgres|groupTable|groupSlot|groupNATS|groupStream|groupSubject|groupOutput,
-		[]*setting{dry, yes, where, only, wait, change}, func(c common) work {
+		[]*setting{dry, yes, where, only, wait, takeOver, change}, func(c common) work {
 			c.changeSetup = a.reader.flag(change)
 			r := &repair{
 				app: a, c: c, yes: a.reader.flag(yes), Repair: balance.Repair{
-					DryRun: a.reader.flag(dry), Only: a.reader.text(only),
+					DryRun: a.reader.flag(dry), Only: a.reader.text(only), TakeOver: a.reader.flag(takeOver),
 					Config: balance.Config{Wait: a.reader.duration(wait, 0)}, Where: a.reader.text(where),
 				},
 			}
@@ -174,8 +176,8 @@ func planText(paper human.Paper, c common, p balance.Plan) string {
 		line("make slot %q, which delivers every later event; a relay can run from then on", c.Slot.Slot)
 	}
 	if p.Send > 0 && !p.Exact {
-		line("perhaps swap events whose transactions ran at the same time: PostgreSQL does not keep the times of commits " +
-			"(track_commit_timestamp is off); events of one aggregate keep the order of the column sequence, if that has their numbers")
+		line("perhaps swap events of concurrent transactions or of savepoints: their commit times are not known (track_commit_timestamp " +
+			"was off, or the rows were rewritten); events of one aggregate keep the order of the column sequence, if that has their numbers")
 	}
 	if p.Send > 0 && p.Single {
 		line("perhaps swap a few events that the relay stores meanwhile: the stream takes no batches (relay doctor)")

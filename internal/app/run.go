@@ -25,6 +25,7 @@ type runConfig struct {
 	listen      string        // address of the page, the probes and the metrics; "" = none
 	listenGiven bool          // the operator chose it
 	payloads    bool          // the page shows headers and bodies of events
+	repair      bool          // a lost slot is recreated
 }
 
 func (a *app) runCommand() *cli.Command {
@@ -45,6 +46,8 @@ func (a *app) runCommand() *cli.Command {
 	onPoison := newSetting("on-poison", "halt",
 		"`action` on a poison event: halt, or park, which skips the event and keeps its row")
 	onPoison.choices = []string{"halt", "park"}
+	onSlotLost := newOnSlotLost("`action` on a missing, invalidated or stale slot: halt, or repair, which sends the missing events from the " +
+		"table and recreates the slot; rows must stay in the table until they are delivered")
 	skip := newSetting("skip-event", "",
 		"`transaction` whose poison events are skipped, as printed by the halted relay; "+
 			"repeatable")
@@ -58,7 +61,7 @@ func (a *app) runCommand() *cli.Command {
 	return a.command("run", "publish outbox events until stopped", groups,
 		[]*setting{
 			window, windowBytes, ackTimeout, drainTimeout, sessionTimeout, yieldAfter, confirmDelay,
-			retain, audit, onPoison, skip, listen, payloads, change,
+			retain, audit, onPoison, onSlotLost, skip, listen, payloads, change,
 		},
 		func(c common) work {
 			r := a.reader
@@ -77,7 +80,7 @@ func (a *app) runCommand() *cli.Command {
 			}
 			cfg.retention, cfg.auditEvery = r.duration(retain, 0), cmp.Or(r.duration(audit, 0), -1)
 			cfg.listen, cfg.listenGiven = readListen(r, listen)
-			cfg.payloads = r.flag(payloads)
+			cfg.payloads, cfg.repair = r.flag(payloads), r.oneOf(onSlotLost) == "repair"
 			return func(ctx context.Context) error {
 				if a.ownsProcess {
 					cfg.tune(a.reader.env)
@@ -85,6 +88,12 @@ func (a *app) runCommand() *cli.Command {
 				return cfg.lastWord(cfg.run(ctx))
 			}
 		})
+}
+
+func newOnSlotLost(usage string) *setting {
+	s := newSetting("on-slot-lost", "halt", usage)
+	s.choices = []string{"halt", "repair"}
+	return s
 }
 
 // readListen reads an address. An empty one means that relay does not listen.

@@ -37,6 +37,7 @@ func judgeEvidence(ctx context.Context, c servers.Config, s slot.State) (l findi
 					t.Column(outbox.ColumnCreatedAt), t.Table)
 			}
 		}
+		l = append(l, judgeRepairOrder(ctx, conn, tables)...)
 		if s.Slot == nil {
 			return nil
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/setup"
 	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/outbox"
@@ -103,6 +104,13 @@ func (f *follower) next() (Pipeline, error) {
 		stored.Setup = stored.With(f.joined)
 	}
 	return f.with(stored)
+}
+
+// wantsFailover reports whether a new slot must be a failover slot.
+func (f *follower) wantsFailover() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return human.ValueOr(f.Given.Over(f.known.Setup).Failover, false)
 }
 
 // leading is for pump.Config.Leading.

@@ -44,7 +44,10 @@ const (
 )
 
 // RegisterMetrics adds the metrics that Run has beside the monitor's, without values. It serves to check alert rules and dashboards.
-func RegisterMetrics(registry *prometheus.Registry) { (&retentionWorker{}).register(registry) }
+func RegisterMetrics(registry *prometheus.Registry) {
+	(&retentionWorker{}).register(registry)
+	(&healer{}).register(registry)
+}
 
 // register adds the metrics.
 func (w *retentionWorker) register(registry *prometheus.Registry) {

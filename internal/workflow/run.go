@@ -95,6 +95,11 @@ func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 	draining := context.WithoutCancel(ctx) // a relay that drains still connects, and still answers
 	recorder := reconcile.NewRecorder(p.Config, true)
 	config.Publisher.Stored, config.Receipts = recorder.Stored, recorder
+	healer := &healer{Pipeline: p, options: o}
+	healer.register(m.Metrics.Registry)
+	if p.RepairLostSlot {
+		config.Heal = func(ctx context.Context, s slot.State) (bool, error) { return healer.heal(ctx, s, f.wantsFailover()) }
+	}
 	relay := pump.New(config, func() (*pgx.ConnConfig, error) { return p.DatabaseFor(draining) }, p.Log)
 	f.status = relay.Status
 	auditor := &audit.Auditor{

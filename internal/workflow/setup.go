@@ -44,7 +44,7 @@ func (p Pipeline) Setup(ctx context.Context) (done Steps, err error) {
 	if err := s.State.Findings(p.Subject.String()).Err(); err != nil {
 		return done, err
 	}
-	if err := p.refuseGap(ctx, s); err != nil {
+	if lost, err := p.checkLost(ctx, s); lost || err != nil {
 		return done, err
 	}
 	made, err := p.createSlot(ctx, 0)
@@ -55,19 +55,25 @@ func (p Pipeline) Setup(ctx context.Context) (done Steps, err error) {
 	return done, p.remember(ctx, made, true)
 }
 
-// refuseGap returns an error if the slot is gone and has served the table before. Supervisors run setup at each start, and
-// a new slot would leave out the events since the old one.
-func (p Pipeline) refuseGap(ctx context.Context, s Stream) error {
+// checkLost reports whether the slot is gone and has served the table before, which is an error unless Run repairs it.
+// Supervisors run setup at each start, and a new slot would leave out the events since the old one.
+func (p Pipeline) checkLost(ctx context.Context, s Stream) (bool, error) {
 	var state slot.State
 	err := p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
 		state, err = slot.Inspect(ctx, conn, p.Slot)
 		return err
 	})
 	history.Observe(&state, p.Slot, s.State, s.Newest)
-	if err != nil || state.Slot != nil || !state.Served(p.Slot) {
-		return err
+	switch {
+	case err != nil || !state.Served(p.Slot):
+		return false, err
+	case p.RepairLostSlot && !state.InRecovery && (state.Slot == nil || state.Slot.Lost() || state.Stale(p.Slot)):
+		p.Log.Info("the slot is lost, and left to the relay's repair", "slot", p.Slot.Slot)
+		return true, nil
+	case state.Slot != nil:
+		return false, nil
 	}
-	return &finding.Error{
+	return true, &finding.Error{
 		Code: finding.SlotMissing, Fix: "relay repair",
 		Err: fmt.Errorf("slot %q is gone: a new one would not deliver the events since then", p.Slot.Slot),
 	}

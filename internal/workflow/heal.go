@@ -1,0 +1,92 @@
+package workflow
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/relay/relay/balance"
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/pump"
+	"github.com/relay/relay/slot"
+)
+
+// healer recreates a lost slot for a running relay, and reports that.
+type healer struct {
+	Pipeline
+	options RunOptions
+
+	repairs          *prometheus.CounterVec
+	sent, rolledBack prometheus.Counter
+	last             prometheus.Gauge
+}
+
+// How far a repair has kept the order of its events.
+const (
+	orderExact       = "exact"
+	orderAggregate   = "per_aggregate"
+	orderApproximate = "approximate"
+)
+
+func (h *healer) register(registry *prometheus.Registry) {
+	h.repairs = prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "relay_slot_repairs_total",
+		Help: "Slots recreated by --on-slot-lost repair, by the order of the events sent: exact, per_aggregate or approximate.",
+	}, []string{"order"})
+	for _, order := range []string{orderExact, orderAggregate, orderApproximate} {
+		h.repairs.WithLabelValues(order)
+	}
+	h.sent = prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "relay_slot_repair_sent_events_total", Help: "Events that automatic repairs sent from the table.",
+	})
+	h.rolledBack = prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "relay_slot_repair_rolled_back_events_total", Help: "Stored events that automatic repairs found rolled back by a failover.",
+	})
+	h.last = prometheus.NewGauge(prometheus.GaugeOpts{
+		Name: "relay_slot_repair_timestamp_seconds", Help: "When this relay last recreated the slot; 0 if it never has.",
+	})
+	registry.MustRegister(h.repairs, h.sent, h.rolledBack, h.last)
+}
+
+// heal is for pump.Config.Heal. failover is the stored property, which can change while the relay runs.
+func (h *healer) heal(ctx context.Context, seen slot.State, failover bool) (busy bool, err error) {
+	began, create := time.Now(), h.createOptions()
+	create.Failover = failover
+	done, err := balance.Heal{
+		Config: balance.Config{Config: h.Config}, Create: create, Log: h.Log,
+		Park: h.options.Pump.Publisher.Park, Retention: h.options.Retention, Timeout: cmp.Or(h.options.Pump.SessionTimeout, 10*time.Second),
+	}.Run(ctx, seen)
+	if done != nil {
+		h.report(done, time.Since(began))
+	}
+	switch {
+	case errors.Is(err, balance.ErrBusy):
+		return true, nil
+	case errors.Is(err, balance.ErrRefused):
+		f := finding.Of(slot.AboutSlot, err)
+		f.Text = fmt.Sprintf("slot %q on %s is lost, and relay does not recreate it: %s", h.Slot.Slot, seen.Where, f.Text)
+		return false, &pump.FinalError{Err: finding.List{f}.Err()}
+	}
+	return false, err
+}
+
+func (h *healer) report(done *balance.Plan, took time.Duration) {
+	order, r := orderApproximate, done.Report
+	switch {
+	case done.Exact:
+		order = orderExact
+	case done.Sequenced:
+		order = orderAggregate
+	}
+	h.repairs.WithLabelValues(order).Inc()
+	h.sent.Add(float64(r.Sent))
+	h.rolledBack.Add(float64(r.RolledBack))
+	h.last.SetToCurrentTime()
+	h.Log.Warn("the slot was lost, and is recreated", "code", finding.SlotRepaired,
+		"reason", fmt.Sprintf("events sent from the table: %d; rolled back by a failover: %d; order: %s", r.Sent, r.RolledBack, order),
+		"sent", r.Sent, "rolled_back", r.RolledBack, "order", order, "rows_compared", r.Rows, "took", took.Round(time.Millisecond))
+}

@@ -1,0 +1,56 @@
+package pump
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/history"
+	"github.com/relay/relay/slot"
+)
+
+// healable reports whether a new slot would remove all failures.
+func healable(found finding.List) bool {
+	return !slices.ContainsFunc(found.From(finding.Fail), func(f finding.Finding) bool {
+		return f.Code != finding.SlotMissing && f.Code != finding.SlotLost && f.Code != finding.SlotStale
+	})
+}
+
+// heal calls Config.Heal if nothing but the slot could keep this relay from leading, and returns the state after that.
+func (p *Pump) heal(ctx context.Context, state slot.State) (slot.State, error) {
+	cfg := p.cfg.Slot
+	found := state.Bearable(cfg, state.JudgeOutbox(cfg))
+	if state.Slot != nil && state.Slot.Active || !healable(slices.Concat(state.JudgeServer(), found)) {
+		return state, nil
+	}
+	if err := cmp.Or(p.server(state.JudgeRole()), p.fitToLead(state)); final(err) {
+		return state, err
+	}
+	lost := found.Err() != nil
+	if err := p.publishable(ctx, true); err != nil {
+		if lost {
+			return state, &brokerError{err} // a new slot would only retain WAL
+		}
+		return state, nil
+	}
+	p.established = true
+	history.Observe(&state, cfg, p.stream, p.newest)
+	healing := startTask(ctx, func() {}, func(ctx context.Context) (bool, error) { return p.cfg.Heal(ctx, state) })
+	for !healing.ended() {
+		select {
+		case <-healing.done:
+		case now := <-time.After(standbyLook):
+			p.turn(now)
+			p.setState(StateStandby, "the repair of the slot")
+		}
+	}
+	switch {
+	case healing.err != nil:
+		return state, healing.err
+	case healing.value:
+		return state, &takenError{holder: "a repair"}
+	}
+	return p.inspect(ctx)
+}

@@ -1,0 +1,106 @@
+package test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
+)
+
+// exits5 checks that a relay ends for a reason, and has sent nothing.
+func (s *scene) exits5(reason string, flags ...string) {
+	s.t.Helper()
+	before, relay := s.lastSequence(), s.Start(flags...)
+	if code := relay.Exit(); code != 5 || s.lastSequence() != before {
+		s.t.Fatalf("exit %d after %d events, want 5 and none", code, s.lastSequence()-before)
+	}
+	says(s.t, "relay run", relay.Log(), reason)
+}
+
+func TestHealRefuses(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	pg := ownPostgres(t, nil)
+	for reason, cause := range map[string]func(*scene){
+		"relay slot drop": func(s *scene) {
+			s.createSlotBySQL()
+			s.MustDo("slot", "drop")
+		},
+		"the stream was recreated": func(s *scene) {
+			config := s.Stream().CachedInfo().Config
+			s.must(s.JS.DeleteStream(s.t.Context(), s.StreamName))
+			_, err := s.JS.CreateStream(s.t.Context(), config)
+			s.must(err)
+		},
+		"out of the publication": func(s *scene) { s.writeUnpublished(1) },
+		"state is not available": func(s *scene) { s.Exec(`DROP SCHEMA relay_state CASCADE`) },
+		"has lost 2 events":      func(s *scene) { s.must(s.Stream().Purge(s.t.Context())) },
+		"no full record":         func(s *scene) { s.Exec(`DELETE FROM outbox WHERE id = $1`, eventID(2)) },
+		"can never be stored": func(s *scene) {
+			s.Exec(`ALTER TABLE outbox DROP CONSTRAINT relay_can_store`)
+			s.writeTo("outbox", "bad topic", 1)
+		},
+	} {
+		t.Run(reason, func(t *testing.T) {
+			s := newScene(t, harness.Config{Postgres: pg})
+			s.deliver(2, "--audit-every=1h")
+			s.loseSlot(1)
+			s.Exec(`DELETE FROM relay_state.slots WHERE section = 'horizon'`)
+			cause(s)
+			s.exits5(reason, healing)
+			s.await(`NOT EXISTS (SELECT FROM pg_replication_slots WHERE database = current_database())`)
+		})
+	}
+	t.Run("a loop, until a restart", func(t *testing.T) {
+		s := newScene(t, harness.Config{Postgres: pg})
+		s.loseSlot(1)
+		s.heals()
+		s.loseSlot(1)
+		s.Exec(`UPDATE relay_state.slots SET value = jsonb_set(value, '{healed}', to_jsonb(array_fill(value->'healed'->0, '{10}')))
+			WHERE section = 'heal'`)
+		s.exits5("was recreated 10 times", healing)
+		stopPostgres(t, pg, sandbox.Fast, harness.Limit)
+		startPostgres(t, pg, s.World)
+		s.heals()
+	})
+}
+
+// A standby is promoted beside its primary, which goes on delivering.
+func TestCloneIsKeptFromTheStream(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	p := startPair(t, sandbox.PG(t).Major())
+	s := sceneOf(t, p.world(t))
+	s.MustDo("slot", "create")
+	s.deliver(2)
+	production, end := s.Conn, s.text(`pg_current_wal_flush_lsn()`)
+	clone := p.connect(t, s.Database)
+	s.Conn = clone
+	s.await(`pg_last_wal_replay_lsn() >= $1::text::pg_lsn`, end)
+	p.promote(t, s.World, clone)
+	s.await(`EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'walwriter')`)
+	s.write(1)
+	s.Conn = production
+	s.deliver(2)
+	s.stop()
+	s.Conn = clone
+
+	there := "--database-url=" + p.on(s.Database)
+	s.exits5("this is a clone or a second primary", healing, there)
+	if code, _, errs := s.Do("repair", "--yes", there); code != 1 || !strings.Contains(errs, "--take-over") || s.Count() != 4 {
+		t.Fatalf("repair: exit %d, %d messages\n%s", code, s.Count(), errs)
+	}
+	s.expect(0, reply{"sent": 1}, "repair", "--dry-run", "--take-over", there)
+	s.exits5("is a primary, too", healing, "--session-timeout=2s", strings.Replace(there, p.standby.Addr(), p.standby.Addr()+","+p.primary.Addr(), 1))
+
+	// With a stream of its own it begins from now.
+	s.StreamName += "_clone"
+	s.MustDo("slot", "create", there)
+	s.MustDo("setup", "--change-setup", there)
+	s.MustDo("accept", "--only=true", "--yes", there)
+	s.deliver(1, there)
+	s.ExpectIDs(eventIDs(6, 6))
+	s.expect(0, nil, "status", "--relay=", there)
+	s.expect(0, reply{"accepted": 3}, "verify", there)
+}

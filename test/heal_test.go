@@ -1,0 +1,177 @@
+package test
+
+import (
+	"fmt"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
+)
+
+const healing = "--on-slot-lost=repair"
+
+// heals starts a relay, and checks that the stream then has every event once and in order, a new one included.
+func (s *scene) heals(logged ...string) {
+	s.t.Helper()
+	s.relay = s.Start(healing)
+	s.relay.WaitLog("code=slot_repaired")
+	s.deliver(1)
+	s.ExpectIDs(eventIDs(1, s.written))
+	says(s.t, "the log", s.relay.Log(), logged...)
+}
+
+// deliverAudited delivers events, and waits until the audit's horizon has passed them.
+func (s *scene) deliverAudited(n int) {
+	s.t.Helper()
+	s.write(n)
+	s.await(`pg_snapshot_xmin(pg_current_snapshot()) > $1::text::xid8`, s.text(`pg_current_xact_id()`))
+	s.run()
+	s.stop()
+	s.run("--audit-every=100ms")
+	s.await(`EXISTS (SELECT FROM relay_state.slots WHERE section = 'horizon' AND (value->>'sequence')::int = $1)`, s.written)
+	s.stop()
+}
+
+// The cases follow each other, since they share a server: a new slot waits for the transactions of all databases.
+func TestHeal(t *testing.T) {
+	t.Parallel()
+	pg := ownPostgres(t, map[string]string{"track_commit_timestamp": "on"})
+	for name, play := range map[string]func(*scene){
+		"beyond the horizon": func(s *scene) {
+			s.deliverAudited(20)
+			s.loseSlot(2)
+			for _, statement := range []string{"BEGIN", "SAVEPOINT a", "RELEASE a", "COMMIT"} {
+				s.Exec(statement)
+				s.write(1)
+			}
+			s.heals("sent=6 rolled_back=0 order=exact rows_compared=6")
+			s.expect(0, reply{"stored": s.written}, "verify")
+			s.expect(0, nil, "status", "--relay=")
+			says(s.t, "doctor", answer(s.World, "doctor"), "exact: track_commit_timestamp is on")
+		},
+		"a horizon without its receipts": func(s *scene) {
+			s.deliverAudited(3)
+			s.Exec(`DELETE FROM relay_state.ledger WHERE baseline = ''`)
+			s.loseSlot(2)
+			s.heals("sent=2", "rows_compared=5")
+		},
+		"a rewritten table": func(s *scene) {
+			s.write(1)
+			s.deliver(1)
+			s.loseSlot(2)
+			s.Exec(`ALTER TABLE outbox ADD extra float DEFAULT random()`)
+			says(s.t, "the plan", s.MustDo("repair", "--dry-run"), "perhaps swap events")
+			s.heals("order=approximate")
+		},
+		"a stale slot": func(s *scene) {
+			s.Exec(`SELECT pg_copy_logical_replication_slot($1, 'kept')`, s.Slot)
+			s.loseSlot(2)
+			s.heals()
+			s.loseSlot(2)
+			s.Exec(`SELECT pg_copy_logical_replication_slot('kept', $1), pg_drop_replication_slot('kept')`, s.Slot)
+			s.exits5("is stale")
+			s.expect(0, reply{"sent": 2, "slot_created": true}, "repair", "--dry-run")
+			s.heals("sent=2")
+		},
+		"recreated by a failover manager": func(s *scene) {
+			for range 2 { // at first the stream has no message that would give the new slot away
+				s.loseSlot(2)
+				s.createSlotBySQL()
+				s.write(1)
+				s.heals("sent=3")
+			}
+		},
+		"a copy of the slot stays": func(s *scene) {
+			s.Exec(`CREATE TABLE other ()`)
+			s.Exec(`SELECT pg_replication_slot_advance($1, pg_current_wal_lsn())`, s.Slot)
+			s.Exec(`BEGIN`)
+			s.write(2)
+			s.Exec(`DELETE FROM outbox; COMMIT`) // only this slot can deliver them
+			s.deliver(1, healing)
+			s.ExpectIDs(eventIDs(1, 3))
+		},
+		"killed at each step": func(s *scene) {
+			s.loseSlot(20)
+			d := &disaster{World: s.World, t: s.t}
+			for _, moment := range []func() <-chan struct{}{
+				func() <-chan struct{} { return d.statement("r") },
+				func() <-chan struct{} { return d.publish(10) },
+				func() <-chan struct{} { return d.statement("s") },
+			} {
+				s.healUntil(moment()).Crash()
+				s.PGProxy.OnPg(nil)
+				s.NATSProxy.OnNATS(nil)
+				s.PGProxy.Cut()
+				s.NATSProxy.Cut()
+				s.write(1)
+			}
+			s.relay = s.Start(healing)
+			s.WaitCount(s.written)
+			s.ExpectIDs(eventIDs(1, s.written))
+		},
+		"frozen": func(s *scene) {
+			s.loseSlot(20)
+			frozen := s.healUntil((&disaster{World: s.World, t: s.t}).publish(10), sessionTimeout(2*time.Second))
+			s.must(frozen.Signal(syscall.SIGSTOP))
+			s.NATSProxy.Release()
+			s.heals()
+			s.must(frozen.Signal(syscall.SIGCONT))
+			frozen.WaitLog("standing by")
+			s.deliver(1)
+			s.ExpectIDs(eventIDs(1, s.written))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if name != "beyond the horizon" {
+				sandbox.Long(t)
+			}
+			play(newScene(t, harness.Config{Postgres: pg}))
+		})
+	}
+}
+
+// healUntil starts a relay, and returns at a moment of its repair.
+func (s *scene) healUntil(moment <-chan struct{}, flags ...string) *harness.Relay {
+	s.t.Helper()
+	relay := s.Start(append(flags, healing)...)
+	select {
+	case <-moment:
+	case <-relay.Done():
+		s.t.Fatal("the relay has ended")
+	case <-time.After(sandbox.Stretch(harness.Limit)):
+		s.t.Fatal("the repair has not come that far")
+	}
+	return relay
+}
+
+// A promoted standby lacks the slot, the last stored events, and the receipts of some others.
+func TestHealAfterFailover(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	majors := sandbox.Majors(t)
+	pg := &restorable{Postgres: postgresOf(t, majors[len(majors)-1], nil), t: t}
+	s := newScene(t, harness.Config{Postgres: pg.Postgres})
+	failover := pg.Major() >= 17
+	s.MustDo("slot", "create", fmt.Sprint("--failover=", failover))
+	s.deliverAudited(3)
+	s.write(2)
+	pg.change(s.World, pg.Backup)
+	s.Exec(`SELECT pg_switch_wal()`) // the next commits lie beyond the fork
+	s.deliver(2)
+	s.stop()
+	pg.change(s.World, pg.Restore)
+	s.exits5("this is a restore or a clone", healing)
+
+	pg.change(s.World, pg.Promote)
+	s.Exec(`SELECT pg_switch_wal(); CREATE TABLE other (); SELECT pg_switch_wal()`) // and positions do not go back
+	s.write(2)
+	s.heals("sent=2 rolled_back=2", "rows_compared=4", eventID(6)+" "+eventID(7))
+	s.await(`SELECT to_jsonb(s) @> '{"failover": true}' = $1 FROM pg_replication_slots s`, failover)
+
+	s.loseSlot(1)
+	pg.change(s.World, pg.Promote)
+	s.heals("sent=1 rolled_back=0")
+	s.expect(0, reply{"stored": 10, "rolled_back": 2}, "verify")
+}
