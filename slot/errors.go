@@ -2,7 +2,6 @@ package slot
 
 import (
 	"context"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
@@ -118,66 +117,4 @@ func last(err error) error {
 		}
 		return err
 	}
-}
-
-// classify decides by SQLSTATE and type, never by text. A fix contains no names and no secrets.
-func classify(err error) (permanent bool, fix string) {
-	if code := sqlState(err); code != "" {
-		return classifyCode(code)
-	}
-	switch {
-	case err == nil, errors.Is(err, context.Canceled):
-		return false, ""
-	case errors.Is(err, ErrConfig):
-		return true, "correct the name"
-	case errors.Is(err, ErrFailoverVersion):
-		return true, "leave --failover out, or upgrade the server"
-	case errors.As(err, new(*pgconn.ParseConfigError)):
-		return true, "check the database URL and the PG* variables"
-	case errors.As(err, new(x509.UnknownAuthorityError)), errors.As(err, new(x509.HostnameError)):
-		return false, "the server's certificate is not trusted: check sslmode and sslrootcert of the database URL"
-	case errors.As(err, new(net.Error)), errors.Is(err, context.DeadlineExceeded):
-		return false, "the server cannot be reached: check host, port and network, and that it is up"
-	}
-	return false, ""
-}
-
-func classifyCode(code string) (permanent bool, fix string) {
-	switch code {
-	case "28000", "28P01":
-		return true, "the server refuses the login: check user and password, and that pg_hba.conf has a line " +
-			"for this user, address and database"
-	case "3D000":
-		return true, "the database does not exist: check the database URL"
-	case codeInsufficientPrivilege:
-		return true, "the role lacks a right: streaming and slots need REPLICATION (ALTER ROLE ... REPLICATION), " +
-			"a new publication needs CREATE on the database and the table's ownership; superuser is never needed"
-	case "08P01":
-		return true, "a pooler or another proxy before the server does not support replication: connect directly to PostgreSQL"
-	case "55000":
-		return true, "the server is not ready for logical replication: check wal_level = logical (needs a restart), " +
-			"and the slot with relay doctor"
-	case "53400":
-		return true, "all replication slots are taken: drop an unused one (relay slot list), " +
-			"or raise max_replication_slots (needs a restart)"
-	case "53300":
-		return false, "no free connection: raise max_wal_senders or max_connections, or the limit of the role or database"
-	case codeObjectInUse:
-		return false, "another relay holds the slot"
-	case codeUndefinedObject, "42P01":
-		return false, "the slot, the publication or the table is missing: relay doctor says which"
-	case "25006":
-		return false, "the server is a standby or read-only: connect to the primary"
-	case "57P01", "57P02", "57P03", "57P05":
-		return false, "the server is starting, stopping or has ended the connection"
-	case "53100":
-		return false, "the server's disk is full"
-	}
-	switch code[:min(2, len(code))] {
-	case "28":
-		return true, "the server refuses the login: check user, password and pg_hba.conf"
-	case "08":
-		return false, "the connection to the server failed: check host, port and network, and that it is up"
-	}
-	return false, ""
 }
