@@ -177,6 +177,7 @@ const (
 	ConfirmationLost   Code = "confirmation_lost"    // the last confirmation did not reach PostgreSQL
 	SecondSignal       Code = "second_signal"        // the relay ended at once
 	SettingUnknown     Code = "setting_unknown"      // relay has no setting with the name of an environment variable
+	SettingAmbiguous   Code = "setting_ambiguous"    // a value is valid, but probably not what was meant
 	SetupConflict      Code = "setup_conflict"       // the settings contradict the set-up that is stored with the slot
 	StateUnavailable   Code = "state_unavailable"    // the role cannot use the schema relay_state
 	PortTaken          Code = "port_taken"           // health and metrics have no port, or trouble with it
@@ -212,7 +213,7 @@ func (c Code) Section() string {
 		return "exit-1"
 	case StateUnavailable:
 		return "state-unavailable"
-	case SettingUnknown, SetupConflict:
+	case SettingUnknown, SettingAmbiguous, SetupConflict:
 		return "exit-2"
 	case StreamRegressed, StreamRemade:
 		return "stream-regressed"

@@ -43,7 +43,7 @@ func ParseTemplate(s string) (Template, error) {
 		example += cmp.Or(p.text, "x")
 	}
 	if fault := subjectFault(example); fault != "" {
-		return Template{}, fmt.Errorf("subject template %q: %s: %w", s, fault, ErrTemplate)
+		return Template{}, fmt.Errorf("subject template %q: %w", s, fmt.Errorf("%s: %w", fault, ErrTemplate))
 	}
 	return t, nil
 }

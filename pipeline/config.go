@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"runtime/debug"
 	"slices"
@@ -22,7 +23,7 @@ import (
 
 // Config describes a pipeline. Only the addresses of the two servers are usually needed.
 type Config struct {
-	// DatabaseURL is a URL or a key=value string; libpq's PG* variables add what it leaves out. It must not lead to a pooler.
+	// DatabaseURL is in the syntax of libpq, JDBC or Npgsql; the PG* variables supply defaults. It must not lead to a pooler.
 	DatabaseURL string
 	// BeforeConnect may change the settings before relay connects to PostgreSQL, for example to set a short-lived password.
 	// It is called concurrently and as often as once a second, so it should cache. Run retries after an error.
@@ -73,7 +74,7 @@ func (c Config) setup() setup.Setup {
 func (c Config) servers() (servers.Config, error) {
 	database, badURL := servers.ParseDatabase(c.DatabaseURL)
 	if badURL != nil {
-		badURL = errors.New("DatabaseURL is malformed or names an unreadable file (not shown, it may hold a password)")
+		badURL = fmt.Errorf("DatabaseURL: %w", badURL)
 	}
 	broker, badNATS := c.NATS.Resolve()
 	s, badSetup := c.setup().Apply(servers.Config{

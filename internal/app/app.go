@@ -7,6 +7,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/servers"
 )
@@ -52,17 +53,21 @@ func (a *app) run(ctx context.Context, args []string) error {
 	}
 	root := &cli.App{
 		Name: "relay", Usage: "publish a PostgreSQL transactional outbox to NATS JetStream, in commit order",
-		Commands: []*cli.Command{
-			a.runCommand(), a.statusCommand(), a.doctorCommand(), a.setupCommand(), a.verifyCommand(), a.repairCommand(), a.acceptCommand(),
-			a.traceCommand(), a.tailCommand(), a.explainCommand(), a.outboxCommand(), a.inboxCommand(),
-			a.slotCommand(), a.streamCommand(), a.completionCommand(), a.versionCommand(),
-		},
-		Flags: a.flags(nil, 0), Action: a.noCommand, OnUsageError: wrongFlag, BashComplete: a.complete, EnableBashCompletion: true,
+		Commands: a.commands(),
+		Flags:    a.flags(nil, 0), Action: a.noCommand, OnUsageError: wrongFlag, BashComplete: a.complete, EnableBashCompletion: true,
 		Writer: a.stdout, ErrWriter: a.stderr, HideVersion: true,
 		HideHelp:       true, // the library's own flag is a global variable, which invocations would share
 		ExitErrHandler: func(*cli.Context, error) {},
 	}
 	return root.RunContext(ctx, a.args)
+}
+
+func (a *app) commands() []*cli.Command {
+	return []*cli.Command{
+		a.runCommand(), a.statusCommand(), a.doctorCommand(), a.setupCommand(), a.verifyCommand(), a.repairCommand(), a.acceptCommand(),
+		a.traceCommand(), a.tailCommand(), a.explainCommand(), a.outboxCommand(), a.inboxCommand(),
+		a.slotCommand(), a.streamCommand(), a.completionCommand(), a.versionCommand(),
+	}
 }
 
 // work is what a command does once all settings are right.
@@ -95,6 +100,9 @@ func (a *app) command(name, usageText string, groups group, own []*setting, read
 		common.log, common.logJSON, common.Flags, common.argument = log, format == logJSON, given.Flags, argument
 		common.given = a.shared.readSetup(a.reader.env, groups)
 		read(common)
+		for _, doubt := range a.reader.doubts {
+			log.Warn("a setting may not mean what was intended", "code", finding.SettingAmbiguous, "reason", doubt.Error())
+		}
 		if err := usage(a.reader.complaints); err != nil {
 			return err
 		}

@@ -25,7 +25,7 @@ func (c complaint) Error() string {
 	case c.value == "":
 		return c.key + ": " + c.text
 	}
-	return fmt.Sprintf("%s %q: %s", c.key, c.value, c.text)
+	return fmt.Sprintf("%s %.200q: %s", c.key, c.value, c.text)
 }
 
 // flagOf makes a setting a flag of a command.

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/typed"
 )
 
 const envPrefix = "RELAY_"
@@ -16,7 +17,7 @@ func parseEnviron(environ []string) map[string]string {
 	env := make(map[string]string, len(environ))
 	for _, entry := range environ {
 		if name, value, ok := strings.Cut(entry, "="); ok {
-			env[name] = value
+			env[typed.Trim(name)] = value // the first line of an env file may have a BOM
 		}
 	}
 	return env

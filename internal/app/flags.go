@@ -1,9 +1,8 @@
 package app
 
 import (
-	"fmt"
+	"errors"
 	"log/slog"
-	"net/url"
 	"slices"
 	"strings"
 
@@ -78,7 +77,7 @@ func newSharedSettings() *sharedSettings {
 	}
 	s := &sharedSettings{
 		databaseURL: add(groupPostgres, "database-url", "",
-			"PostgreSQL `URL` or connection string; libpq's PG* variables supply the defaults"),
+			"PostgreSQL `URL`, or a libpq, JDBC or Npgsql connection string; libpq's PG* variables supply the defaults"),
 		table: add(groupTable, "table", outbox.DefaultTable, "`name` of an outbox table, as in SQL, or '*.outbox' for that table in every schema; "+
 			"repeatable"),
 		layout: add(groupTable, "layout", "", "table `layout`: default, or debezium for its outbox event router, which also sets the subject to "+
@@ -125,6 +124,9 @@ func newSharedSettings() *sharedSettings {
 	s.layout.optional, s.layout.choices = true, []string{setup.Debezium, setup.DefaultLayout}
 	s.fence.choices = []string{string(stream.FenceAuto), string(stream.FenceStream), string(stream.FenceSubject), string(stream.FenceNone)}
 	s.table.repeat = true
+	s.table.syntax, s.publication.syntax, s.column.syntax, s.header.syntax = tableSyntax, nameSyntax, columnSyntax, headerSyntax
+	s.databaseURL.syntax, s.natsPassword.syntax, s.natsToken.syntax = literalSyntax, literalSyntax, literalSyntax
+	s.logLevel.aliases = map[string]string{"warning": "warn", "information": "info"}
 	s.column.repeat, s.column.optional, s.header.repeat, s.header.optional = true, true, true, true
 	s.help = &setting{name: "help", names: []string{"help", "h"}, help: "show this help", group: groupLog, bool: true}
 	s.databaseURL.env = append(s.databaseURL.env, "DATABASE_URL")
@@ -197,39 +199,6 @@ func (s *sharedSettings) read(r *reader, groups group) common {
 	return c
 }
 
-// given returns the settings of a relay that are on the command line, apart from secrets.
-func (s *sharedSettings) given() (flags []servers.Flag) {
-	for _, set := range s.all {
-		values := set.given
-		if len(values) == 0 || set.group&(groupOutput|groupLog) != 0 || set.secret && holdsPassword(values[len(values)-1]) {
-			continue
-		}
-		if !set.repeat {
-			values = values[len(values)-1:] // the last one counts
-		}
-		for _, value := range values {
-			flag := servers.Flag{Name: set.name, Value: value}
-			if set.bool {
-				flag = servers.Flag{Name: set.name + "=" + value}
-			}
-			if !slices.Contains(flags, flag) {
-				flags = append(flags, flag)
-			}
-		}
-	}
-	return flags
-}
-
-// holdsPassword reports whether a secret setting may hold a password: all may but a URL without one.
-func holdsPassword(text string) bool {
-	u, err := url.Parse(text)
-	if err != nil || u.Host == "" || u.Query().Has("password") {
-		return true
-	}
-	_, has := u.User.Password()
-	return has || u.User != nil && u.Scheme != "postgres" && u.Scheme != "postgresql" // nats://token@host
-}
-
 // readTables reads the names of the tables, each once.
 func (s *sharedSettings) readTables(r *reader) (tables []outbox.Table) {
 	texts := r.texts(s.table)
@@ -297,7 +266,7 @@ func (s *sharedSettings) readSubject(r *reader) outbox.Template {
 	text := r.text(s.subject)
 	template, err := outbox.ParseTemplate(text)
 	if err != nil {
-		r.wrong(s.subject, text, strings.TrimPrefix(err.Error(), fmt.Sprintf("subject template %q: ", text)))
+		r.wrong(s.subject, text, errors.Unwrap(err).Error())
 	}
 	return template
 }

@@ -30,7 +30,7 @@ type consumerInbox struct {
 
 func newInboxURL(help string) *setting {
 	s := newSetting("inbox-url", "", help)
-	s.secret = true
+	s.secret, s.syntax = true, literalSyntax
 	return s
 }
 
@@ -41,7 +41,7 @@ func (a *app) readInbox(c common, address *setting) consumerInbox {
 	}
 	config, err := servers.ParseDatabase(text)
 	if err != nil {
-		a.reader.wrong(address, "", databaseFault(text, err))
+		a.reader.wrong(address, "", err.Error())
 		return i
 	}
 	config.AfterConnect = nil // the tables are where the search_path finds them

@@ -2,14 +2,13 @@ package app
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
-	"github.com/dustin/go-humanize"
-
 	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/typed"
 )
 
 // setting is one flag with its environment variables. Several commands can share a setting, so its flag can stand
@@ -20,10 +19,12 @@ type setting struct {
 	env      []string // in order of precedence
 	help     string   // a `name` in backquotes stands for the value
 	def      string
-	choices  []string // all permitted values; nil: not limited to a few
-	group    group    // 0: a setting of one command
-	optional bool     // an empty value counts as not given
-	secret   bool     // the value is never shown
+	choices  []string          // all permitted values; nil: not limited to a few
+	aliases  map[string]string // other names of choices
+	syntax   syntax
+	group    group // 0: a setting of one command
+	optional bool  // an empty value counts as not given
+	secret   bool  // the value is never shown
 	bool     bool
 	repeat   bool // can be given several times; a variable has commas between the values
 
@@ -47,43 +48,49 @@ type reader struct {
 	env        map[string]string
 	sources    map[string]string // setting -> the flag or variable that it came from
 	complaints []complaint
+	doubts     []complaint // about valid values; only logged
+}
+
+// lookUp returns a setting's clean values, nil for the default, and the flag or variable that they come from.
+func (r *reader) lookUp(s *setting) (values []string, source string) {
+	for _, text := range s.given {
+		if !s.repeat {
+			values = nil // the last one counts
+		}
+		values = append(values, s.fromFlag(text))
+	}
+	for _, name := range s.env {
+		if text, ok := r.env[name]; ok && values == nil {
+			// An empty variable of another program means none.
+			if found := s.fromVariable(text); found[0] != "" || strings.HasPrefix(name, envPrefix) {
+				return found, name
+			}
+		}
+	}
+	return values, "--" + s.name
 }
 
 // raw returns a setting's text and whether anything but the default gave it.
 func (r *reader) raw(s *setting) (values []string, given bool) {
-	if n := len(s.given); n > 0 {
-		r.sources[s.name] = "--" + s.name
-		if s.repeat {
-			return r.nonEmpty(s, "--"+s.name, s.given)
+	values, r.sources[s.name] = r.lookUp(s)
+	if slices.Contains(values, "") {
+		if !s.optional {
+			r.wrong(s, "", `the value is empty ("")`)
 		}
-		return r.nonEmpty(s, "--"+s.name, s.given[n-1:]) // the last one counts
+		return nil, false
 	}
-	for _, name := range s.env {
-		value, ok := r.env[name]
-		if !ok || (value == "" && !strings.HasPrefix(name, envPrefix)) {
-			continue // an empty variable of another program means none
+	for _, value := range values {
+		if why := s.doubt(value); why != "" {
+			r.warn(s, value, why)
 		}
-		r.sources[s.name] = name
-		if s.repeat {
-			return r.nonEmpty(s, name, strings.Split(value, ","))
-		}
-		return r.nonEmpty(s, name, []string{value})
 	}
-	r.sources[s.name] = "--" + s.name
-	return nil, false
+	return values, values != nil
 }
 
 // none reports whether an optional setting was given an empty value. That differs from the default.
 func (r *reader) none(s *setting) bool {
-	if len(s.given) > 0 {
-		return s.given[len(s.given)-1] == ""
-	}
-	for _, name := range s.env {
-		if value, ok := r.env[name]; ok {
-			return value == ""
-		}
-	}
-	return false
+	values, _ := r.lookUp(s)
+	return slices.Contains(values, "")
 }
 
 // textOrNone reads an optional setting in which an empty value means none, which differs from the default.
@@ -98,17 +105,18 @@ func (r *reader) textOrNone(s *setting) (text string, given bool) {
 	return s.def, false
 }
 
-func (r *reader) nonEmpty(s *setting, source string, values []string) ([]string, bool) {
-	if !slices.Contains(values, "") {
-		return values, true
+// complain adds a mistake once, however often its setting is read.
+func (r *reader) complain(c complaint) {
+	if !slices.Contains(r.complaints, c) {
+		r.complaints = append(r.complaints, c)
 	}
-	if !s.optional {
-		r.complain(complaint{key: source, text: `the value is empty ("")`})
-	}
-	return nil, false
 }
 
-func (r *reader) complain(c complaint) { r.complaints = append(r.complaints, c) }
+func (r *reader) warn(s *setting, value, text string) {
+	if c := (complaint{key: r.sources[s.name], value: value, text: text}); !slices.Contains(r.doubts, c) {
+		r.doubts = append(r.doubts, c)
+	}
+}
 
 // wrong adds a mistake in a setting's value.
 func (r *reader) wrong(s *setting, value, text string) {
@@ -128,9 +136,6 @@ func (r *reader) text(s *setting) string {
 
 func (r *reader) texts(s *setting) []string {
 	values, _ := r.raw(s)
-	for i := range values {
-		values[i] = strings.TrimSpace(values[i])
-	}
 	return values
 }
 
@@ -139,7 +144,7 @@ func (r *reader) flag(s *setting) bool {
 	if text == "" {
 		return false
 	}
-	on, err := strconv.ParseBool(text)
+	on, err := typed.Bool(text)
 	if err != nil {
 		r.wrong(s, text, "want true or false")
 	}
@@ -164,16 +169,16 @@ func oneOfMany(choices []string) string {
 	return strings.Join(choices[:last], ", ") + " or " + choices[last]
 }
 
-// duration reads a time like 10s or 1m30s of at least least.
+// duration reads a time like 10s or 7d of at least least.
 func (r *reader) duration(s *setting, least time.Duration) time.Duration {
 	text := r.text(s)
 	if text == "" {
 		return 0
 	}
-	d, err := time.ParseDuration(text)
+	d, err := typed.Duration(text)
 	switch {
 	case err != nil:
-		r.wrong(s, text, "want a time with its unit, for example 10s or 1m30s")
+		r.wrong(s, text, err.Error())
 	case d < least && least == 0:
 		r.wrong(s, text, "must not be negative")
 	case d < least && least == 1:
@@ -189,7 +194,7 @@ func (r *reader) number(s *setting, least, most int) int {
 	if text == "" {
 		return 0
 	}
-	n, err := strconv.Atoi(text)
+	n, err := typed.Int(text)
 	if err != nil {
 		r.wrong(s, text, "want a whole number")
 		return 0
@@ -200,19 +205,31 @@ func (r *reader) number(s *setting, least, most int) int {
 	return n
 }
 
+const maxSize = 1 << 50
+
+var (
+	unitForgotten = regexp.MustCompile(`^\d{1,3}(\.\d+)?$`)
+	eitherComma   = regexp.MustCompile(`^[1-9]\d{0,2},\d{3} *[^\d\s.,Bb]`) // 1,500GB
+)
+
 // bytes reads a size: a number of bytes, or one with a unit like 64MiB.
 func (r *reader) bytes(s *setting, least int64) int64 {
 	text := r.text(s)
 	if text == "" {
 		return 0
 	}
-	n, err := humanize.ParseBytes(text)
+	n, err := typed.Size(text)
 	switch {
-	case err != nil || n > 1<<50:
+	case n > maxSize:
+		r.wrong(s, text, "exceeds the limit of "+human.Size(maxSize))
+		return 0
+	case err != nil:
 		r.wrong(s, text, "want a size in bytes, for example 67108864 or 64MiB")
 		return 0
 	case int64(n) < least:
 		r.wrong(s, text, "want at least "+human.Size(least))
+	case least > 0 && unitForgotten.MatchString(text), eitherComma.MatchString(text):
+		r.warn(s, text, "read as "+human.Size(int64(n))+": write it with a unit and without a comma, for example 1.5GiB")
 	}
 	return int64(n)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/relay/relay/internal/checkup"
 	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/monitor"
+	"github.com/relay/relay/internal/typed"
 	"github.com/relay/relay/stream"
 )
 
@@ -59,9 +60,9 @@ func (a *app) statusCommand() *cli.Command {
 
 // readSeconds reads a number of seconds, 30 or 0.5, or a time like 30s.
 func (a *app) readSeconds(s *setting, text string) *time.Duration {
-	d, err := time.ParseDuration(text)
-	if err != nil {
-		d, err = time.ParseDuration(text + "s")
+	d, err := typed.Duration(text)
+	if err != nil && strings.Trim(text, "+-0123456789.,") == "" {
+		d, err = typed.Duration(text + "s")
 	}
 	if err != nil || d < 0 {
 		a.reader.wrong(s, text, "want a number of seconds, 0 or more")

@@ -13,6 +13,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/typed"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/stream"
 )
@@ -61,11 +62,11 @@ func (a *app) readSince(s *setting, cfg *stream.FollowConfig) {
 		return
 	}
 	cfg.Last = 0
-	if n, err := strconv.ParseUint(text, 10, 64); err == nil && n > 0 {
-		cfg.From = n
+	if n, err := typed.Int(text); err == nil && n > 0 {
+		cfg.From = uint64(n)
 		return
 	}
-	d, err := time.ParseDuration(text)
+	d, err := typed.Duration(text)
 	if err != nil || d <= 0 {
 		a.reader.wrong(s, text, "want a time with its unit, for example 10m, or a sequence of the stream from 1 on")
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/relay/relay/balance"
 	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/typed"
 )
 
 func (a *app) verifyCommand() *cli.Command {
@@ -36,13 +37,11 @@ func (a *app) readTime(s *setting) time.Time {
 	if text == "" {
 		return time.Time{}
 	}
-	if d, err := time.ParseDuration(text); err == nil && d > 0 {
+	if d, err := typed.Duration(text); err == nil && d > 0 {
 		return time.Now().Add(-d)
 	}
-	for _, form := range []string{time.RFC3339, time.DateTime, time.DateOnly} {
-		if t, err := time.Parse(form, text); err == nil {
-			return t
-		}
+	if t, ok := typed.Time(text); ok {
+		return t
 	}
 	a.reader.wrong(s, text, "want an age with its unit, for example 24h, or a time of UTC, for example 2006-01-02T15:04:05Z")
 	return time.Time{}

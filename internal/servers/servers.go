@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -12,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/dburl"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
@@ -42,14 +42,11 @@ type Config struct {
 	Flags []Flag // on the command line, for commands that relay prints; none with a secret
 }
 
-// ParseDatabase parses a database URL. Its errors may quote parts of a password.
+// ParseDatabase parses a database URL. Its errors contain no password.
 func ParseDatabase(text string) (*pgx.ConnConfig, error) {
-	config, err := pgx.ParseConfig(text)
+	config, err := dburl.Parse(text)
 	if err != nil {
 		return nil, err
-	}
-	if !settingsOnly(config.RuntimeParams) {
-		return nil, errors.New("this is neither a URL nor a list of settings")
 	}
 	delete(config.RuntimeParams, "replication")      // each connection decides this itself
 	config.RuntimeParams["client_encoding"] = "UTF8" // else a repair would send the text in that of the database
@@ -68,18 +65,6 @@ func ParseDatabase(text string) (*pgx.ConnConfig, error) {
 // their schemas.
 func catalogOnly(ctx context.Context, conn *pgconn.PgConn) error {
 	return conn.Exec(ctx, "SET search_path = pg_catalog").Close()
-}
-
-// settingsOnly reports whether all names can be server settings. The driver takes a URL without slashes, for example
-// postgres:user@host/db?sslmode=disable, for one setting with a strange name, and would connect to the default server.
-func settingsOnly(params map[string]string) bool {
-	name := regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.$-]*$`)
-	for key := range params {
-		if !name.MatchString(key) {
-			return false
-		}
-	}
-	return true
 }
 
 // Explain adds what relay was doing when PostgreSQL failed, unless the error is explained already.

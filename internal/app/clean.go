@@ -1,0 +1,116 @@
+package app
+
+import (
+	"regexp"
+	"strings"
+
+	"github.com/relay/relay/internal/typed"
+	"github.com/relay/relay/outbox"
+)
+
+// syntax says which blanks, quotes and commas belong to the value of a setting.
+type syntax int
+
+const (
+	plainSyntax   syntax = iota // outer blanks do not count, nor do quotes around a variable
+	literalSyntax               // all counts but a final line end: secrets, and texts with a parser of their own
+	nameSyntax                  // a name in the catalog, which an earlier release may have created with its quotes
+	tableSyntax                 // double quotes are those of SQL
+	columnSyntax                // part=name
+	headerSyntax                // Name=text, and the text may contain commas
+)
+
+var (
+	listItem   = regexp.MustCompile(`[^,\n]+`)
+	tableItem  = regexp.MustCompile(`(?:"[^"]*"|[^,\n])+`)
+	nextHeader = regexp.MustCompile(`[,\n][,\s]*("?[^\s,;/=]+ *=|$)`)
+)
+
+// fromFlag returns the value that a flag stands for. A shell has removed its quotes, so any that are left are meant.
+func (s *setting) fromFlag(text string) string {
+	switch s.syntax {
+	case literalSyntax:
+		return strings.TrimRight(text, "\r\n")
+	case nameSyntax:
+		return text
+	case columnSyntax, headerSyntax:
+		if name, value, ok := strings.Cut(text, "="); ok {
+			if s.syntax == columnSyntax {
+				name = strings.ToLower(name)
+			}
+			return typed.Trim(name) + "=" + typed.Trim(value)
+		}
+	default:
+	}
+	text = typed.Trim(text)
+	for _, choice := range s.choices {
+		if strings.EqualFold(text, choice) || choice == s.aliases[strings.ToLower(text)] {
+			return choice
+		}
+	}
+	return text
+}
+
+// fromVariable returns the values that a variable stands for, at least one.
+func (s *setting) fromVariable(text string) (values []string) {
+	if text = s.unquote(text); !s.repeat {
+		return []string{s.fromFlag(text)}
+	}
+	for _, item := range s.items(text) {
+		if item = s.fromFlag(s.unquote(item)); item != "" {
+			values = append(values, item)
+		}
+	}
+	if values == nil {
+		return []string{""}
+	}
+	return values
+}
+
+func (s *setting) unquote(text string) string {
+	switch s.syntax {
+	case literalSyntax:
+		return text
+	case nameSyntax:
+		return typed.Trim(text)
+	case tableSyntax:
+		if _, err := outbox.ParseTable(typed.Trim(text)); err == nil && !strings.Contains(text, ",") {
+			return text
+		}
+	default:
+	}
+	return typed.Unquote(text)
+}
+
+func (s *setting) items(list string) (items []string) {
+	switch s.syntax {
+	case tableSyntax:
+		return tableItem.FindAllString(list, -1)
+	case headerSyntax:
+		start := 0
+		for _, at := range nextHeader.FindAllStringSubmatchIndex(list, -1) {
+			items, start = append(items, list[start:at[0]]), at[2]
+		}
+		return append(items, list[start:])
+	default:
+		return listItem.FindAllString(list, -1)
+	}
+}
+
+// doubt returns why a valid value is probably not what was meant, or "". Releases have accepted these values, so they
+// keep their meaning.
+func (s *setting) doubt(value string) string {
+	quoted := typed.Unquote(value) != typed.Trim(value)
+	switch {
+	case s.secret, s.syntax == literalSyntax:
+	case strings.Contains(value, "${") && s.env != nil:
+		return "the $ is literal: relay expands no variables, and a column is written {name}"
+	case quoted && s.syntax == tableSyntax:
+		if strings.Contains(value, ".") {
+			return "in quotes this is one table of schema public, with a dot in its name: remove them for schema.table"
+		}
+	case quoted && s.env != nil:
+		return "the quotes are part of the value"
+	}
+	return ""
+}
