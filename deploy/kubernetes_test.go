@@ -1,21 +1,23 @@
 package deploy
 
 import (
-	"bytes"
 	"errors"
-	"io"
 	"os"
-	"path/filepath"
+	"os/exec"
+	"reflect"
+	"strings"
 	"testing"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	policyv1 "k8s.io/api/policy/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/apimachinery/pkg/util/yaml"
+	"sigs.k8s.io/kustomize/api/krusty"
+	"sigs.k8s.io/kustomize/kyaml/filesys"
 	strict "sigs.k8s.io/yaml"
 )
 
@@ -26,35 +28,37 @@ type manifests struct {
 	accounts    []corev1.ServiceAccount
 	secrets     []corev1.Secret
 	policies    []networkingv1.NetworkPolicy
+	configs     []corev1.ConfigMap
+	jobs        []batchv1.Job
+	templates   []batchv1.CronJob
+	monitors    []podMonitor
 }
 
+type podMonitor struct {
+	APIVersion, Kind string
+	Metadata         metav1.ObjectMeta
+	Spec             struct {
+		Selector            metav1.LabelSelector
+		PodMetricsEndpoints []struct{ Port string }
+	}
+}
+
+// readManifests renders the folder as kubectl apply -k does, with the example's Secret and the optional PodMonitor.
 func readManifests(t *testing.T) (m manifests) {
 	t.Helper()
-	var files []string
-	for _, pattern := range []string{"kubernetes/*.yaml", "kubernetes/*/*.yaml"} {
-		found, err := filepath.Glob(pattern)
-		if err != nil {
-			t.Fatal(err)
-		}
-		files = append(files, found...)
+	rendered, err := krusty.MakeKustomizer(krusty.MakeDefaultOptions()).Run(filesys.MakeFsOnDisk(), "kubernetes")
+	if err != nil {
+		t.Fatal(err)
 	}
-	for _, file := range files {
+	for _, resource := range rendered.Resources() {
+		m.add(t, resource.GetName(), []byte(resource.MustYaml()))
+	}
+	for _, file := range []string{"kubernetes/example/secret.yaml", "kubernetes/parts/podmonitor.yaml"} {
 		text, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
 		}
-		documents := yaml.NewDocumentDecoder(io.NopCloser(bytes.NewReader(text)))
-		buffer := make([]byte, len(text)+1)
-		for {
-			n, err := documents.Read(buffer)
-			if errors.Is(err, io.EOF) {
-				break
-			}
-			if err != nil {
-				t.Fatalf("%s: %v", file, err)
-			}
-			m.add(t, file, buffer[:n])
-		}
+		m.add(t, file, text)
 	}
 	return m
 }
@@ -77,6 +81,14 @@ func (m *manifests) add(t *testing.T, file string, document []byte) {
 		err = decode(document, &m.secrets)
 	case "networking.k8s.io/v1 NetworkPolicy":
 		err = decode(document, &m.policies)
+	case "v1 ConfigMap":
+		err = decode(document, &m.configs)
+	case "batch/v1 Job":
+		err = decode(document, &m.jobs)
+	case "batch/v1 CronJob":
+		err = decode(document, &m.templates)
+	case "monitoring.coreos.com/v1 PodMonitor":
+		err = decode(document, &m.monitors)
 	default:
 		t.Fatalf("%s: no test for %q %q", file, kind.APIVersion, kind.Kind)
 	}
@@ -126,6 +138,9 @@ func TestKubernetes(t *testing.T) {
 		"the policy finds the pods":              guarded.Matches(labels.Set(d.Spec.Template.Labels)) && reached.PolicyTypes[0] == networkingv1.PolicyTypeIngress,
 		"some may ask at the port, not all":      len(reached.Ingress) == 1 && len(reached.Ingress[0].From) == 1 && reached.Ingress[0].Ports[0].Port.String() == c.Ports[0].Name,
 		"a rollout waits for readiness":          d.Spec.Strategy.RollingUpdate.MaxUnavailable.IntValue() == 0,
+		"the settings reach the pods":            c.EnvFrom[0].ConfigMapRef.Name == m.configs[0].Name,
+		"the annotation names the port":          ":"+d.Spec.Template.Annotations["prometheus.io/port"] == env["RELAY_LISTEN"],
+		"the monitor finds the port":             reflect.DeepEqual(m.monitors[0].Spec.Selector, *d.Spec.Selector) && m.monitors[0].Spec.PodMetricsEndpoints[0].Port == c.Ports[0].Name,
 		"two relays":                             *d.Spec.Replicas == 2,
 		"the selector finds the pods":            d.Spec.Selector.MatchLabels["app.kubernetes.io/name"] == d.Spec.Template.Labels["app.kubernetes.io/name"],
 		"the budget finds the pods":              budget.Matches(labels.Set(d.Spec.Template.Labels)) && m.budgets[0].Spec.MaxUnavailable.IntValue() == 1,
@@ -148,5 +163,49 @@ func TestKubernetes(t *testing.T) {
 		if !holds {
 			t.Errorf("not so: %s", what)
 		}
+	}
+}
+
+func TestJobsRunLikeTheDeployment(t *testing.T) {
+	t.Parallel()
+	m := readManifests(t)
+	d := m.deployments[0].Spec
+	pods := map[string]corev1.PodTemplateSpec{m.jobs[0].Name: m.jobs[0].Spec.Template}
+	for _, job := range m.templates {
+		if job.Spec.Suspend == nil || !*job.Spec.Suspend {
+			t.Errorf("%s would run on its schedule", job.Name)
+		}
+		pods[job.Name] = job.Spec.JobTemplate.Spec.Template
+	}
+	for name, args := range map[string]string{"relay-setup": "setup", "relay-repair-plan": "repair --dry-run", "relay-repair": "repair --yes"} {
+		want := d.Template.Spec.DeepCopy()
+		want.RestartPolicy, want.TerminationGracePeriodSeconds, want.TopologySpreadConstraints = corev1.RestartPolicyNever, nil, nil
+		c := &want.Containers[0]
+		c.Args, c.Ports, c.LivenessProbe, c.ReadinessProbe = strings.Fields(args), nil, nil, nil
+		if got := pods[name].Spec; !reflect.DeepEqual(&got, want) {
+			t.Errorf("%s:\n got %v\nwant %v", name, &got, want)
+		}
+		if labels.SelectorFromSet(d.Selector.MatchLabels).Matches(labels.Set(pods[name].Labels)) {
+			t.Errorf("%s counts as a relay", name)
+		}
+	}
+}
+
+func TestPrometheusRuleHasTheRules(t *testing.T) {
+	t.Parallel()
+	printed, err := exec.CommandContext(t.Context(), "sh", "prometheus/prometheusrule.sh").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	rules, err := os.ReadFile("prometheus/relay.rules.yml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got, want map[string]any
+	if err := errors.Join(strict.Unmarshal(printed, &got), strict.Unmarshal(rules, &want)); err != nil {
+		t.Fatal(err)
+	}
+	if got["kind"] != "PrometheusRule" || !reflect.DeepEqual(got["spec"], want) {
+		t.Errorf("printed:\n%s", printed)
 	}
 }

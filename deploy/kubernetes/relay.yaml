@@ -1,8 +1,5 @@
 # Two relays: one leads, the other waits for the slot and takes over when the leader ends. More than two gain nothing.
-# Create the table, the stream and the slot once before: relay setup.
-#
-#   kubectl apply -f deploy/kubernetes/example/secret.yaml   (put your passwords into it first)
-#   kubectl apply -f deploy/kubernetes/relay.yaml
+# The settings and the image are in kustomization.yaml.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -27,6 +24,7 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: relay}
+      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "9464"}
     spec:
       serviceAccountName: relay
       automountServiceAccountToken: false
@@ -47,8 +45,10 @@ spec:
             matchLabels: {app.kubernetes.io/name: relay}
       containers:
         - name: relay
-          image: relay:local # your registry's name and a version
+          image: relay:local
           args: [run]
+          envFrom:
+            - configMapRef: {name: relay, optional: true}
           env:
             - name: RELAY_LISTEN
               value: ":9464"
@@ -64,8 +64,8 @@ spec:
             - name: NATS_URL
               valueFrom:
                 secretKeyRef: {name: relay, key: nats-url}
-            # Instead of credentials, a user has NATS_USER and NATS_PASSWORD_FILE, and a token has NATS_TOKEN_FILE. Add the
-            # file's key to the volume below. relay reads the file again for each connection: a new secret needs no restart.
+            # Instead of credentials, a user has NATS_USER and NATS_PASSWORD_FILE, and a token has NATS_TOKEN_FILE. Each key
+            # of the Secret is a file in /etc/relay. relay rereads it for each connection: a new secret needs no restart.
             - name: NATS_CREDS
               value: /etc/relay/nats.creds
           ports:
@@ -93,19 +93,17 @@ spec:
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
           volumeMounts:
-            - name: nats
+            - name: secret
               mountPath: /etc/relay
               readOnly: true
             # A comparison sorts here: up to 250 bytes for each row of the outbox.
             - name: tmp
               mountPath: /tmp
       volumes:
-        - name: nats
+        - name: secret
           secret:
             secretName: relay
             defaultMode: 0440
-            items:
-              - {key: nats.creds, path: nats.creds}
         - name: tmp
           emptyDir: {}
 ---

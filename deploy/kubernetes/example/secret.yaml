@@ -7,7 +7,9 @@ metadata:
 type: Opaque
 stringData:
   # PostgreSQL itself, not a pooler. Verify the server: sslmode=verify-full.
-  database-url: postgres://relay:CHANGE-ME@postgres.example:5432/shop?sslmode=verify-full&sslrootcert=system
+  database-url: postgres://relay@postgres.example:5432/shop?sslmode=verify-full&sslrootcert=system&passfile=/etc/relay/pgpass
+  pgpass: "*:*:shop:relay:CHANGE-ME"
+  # For a private CA add a key ca.crt, and name /etc/relay/ca.crt in sslrootcert or NATS_CA.
   nats-url: tls://nats.example:4222
   nats.creds: |
     (the file that nsc generate creds prints)

@@ -1,0 +1,23 @@
+# Sets relay up, runs two replicas and has them scraped: see docs/deploying.md.
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+resources:
+  - relay.yaml
+  - parts/jobs.yaml
+  # With the Prometheus Operator, which ignores scrape annotations:
+  # - parts/podmonitor.yaml
+images:
+  - name: relay
+    newName: ghcr.io/relay/relay
+    newTag: CHANGE-ME # a release's tag
+# Shared by the relays and the Jobs. A change rolls the Deployment.
+configMapGenerator:
+  - name: relay
+    literals:
+      - RELAY_SLOT=outbox_relay
+      # - RELAY_TABLE=public.outbox
+      # - RELAY_RETENTION=72h
+      # - RELAY_ON_SLOT_LOST=repair
+      # - NATS_CA=/etc/relay/ca.crt
+replacements:
+  - path: parts/inherit.yaml
