@@ -1,0 +1,54 @@
+//go:build linux
+
+package main
+
+import (
+	"os"
+	"strings"
+	"testing"
+)
+
+func TestLedgerFindsEachFault(t *testing.T) {
+	for _, tt := range []struct {
+		table, stream string
+		want          tally
+		fails         bool
+	}{
+		{"a b c d", "a b c d", tally{}, false},
+		{"a b d", "a b d", tally{}, false},
+		{"a b c d", "a b d c", tally{}, false},
+		{"d", "a b d", tally{rolledBack: 2}, false},
+		{"a b c d", "a b d", tally{lost: 1}, true},
+		{"a b d", "a b d a", tally{duplicated: 1}, true},
+		{"a b d", "b a d", tally{reordered: 1}, true},
+		{"a b c d", "c a b d", tally{reordered: 2}, true},
+		{"a b d", "a b x d", tally{uncommitted: 1}, true},
+	} {
+		var l ledger
+		l.committing("", []string{"a", "b"})
+		l.committed()
+		l.committing("", []string{"c"}) // in doubt
+		l.committing("", []string{"d"})
+		l.committed()
+		table, stream := strings.Fields(tt.table), strings.Fields(tt.stream)
+		for _, id := range stream {
+			l.received(id)
+		}
+		tt.want.rows, tt.want.messages = len(table), len(stream)
+		if got := l.compare(table); got != tt.want || (got.err() != nil) != tt.fails {
+			t.Errorf("table %q, stream %q: %+v (%v), want %+v", tt.table, tt.stream, got, got.err(), tt.want)
+		}
+	}
+}
+
+func TestManualHasTheTestedRecipes(t *testing.T) {
+	manual, err := os.ReadFile("../../docs/high-availability.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, recipe := range []string{ignoreSlot, permanentSlot, syncSlots, strictMode, dropStaleSlot} {
+		if !strings.Contains(string(manual), recipe) {
+			t.Errorf("the manual lacks:\n%s", recipe)
+		}
+	}
+}

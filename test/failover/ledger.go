@@ -1,0 +1,133 @@
+//go:build linux
+
+package main
+
+import (
+	"fmt"
+	"sync"
+	"time"
+)
+
+// commit is a transaction for which the writer has sent COMMIT.
+type commit struct {
+	ids    []string
+	server string
+	acked  time.Time // zero: the outcome is in doubt
+}
+
+// ledger records what the writer and a consumer saw, without any code of relay. It is safe for concurrent use.
+type ledger struct {
+	mu      sync.Mutex
+	commits []commit // in commit order: the writer sends one COMMIT at a time
+	stream  []string
+	arrived map[string]time.Time
+}
+
+// committing records a transaction before its COMMIT is sent.
+func (l *ledger) committing(server string, ids []string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.commits = append(l.commits, commit{ids: ids, server: server})
+}
+
+// committed records the acknowledgement of the latest COMMIT.
+func (l *ledger) committed() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.commits[len(l.commits)-1].acked = time.Now()
+}
+
+func (l *ledger) received(id string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.arrived == nil {
+		l.arrived = map[string]time.Time{}
+	}
+	l.stream = append(l.stream, id)
+	l.arrived[id] = time.Now()
+}
+
+func (l *ledger) arrival(id string) time.Time {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.arrived[id]
+}
+
+func (l *ledger) size() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.commits)
+}
+
+// server returns the server of the latest commit.
+func (l *ledger) server() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.commits[len(l.commits)-1].server
+}
+
+// acknowledged returns the acknowledged commits, skipping the ledger's first from entries.
+func (l *ledger) acknowledged(from int) (acked []commit) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, c := range l.commits[from:] {
+		if !c.acked.IsZero() {
+			acked = append(acked, c)
+		}
+	}
+	return acked
+}
+
+// tally counts events.
+type tally struct {
+	rows, messages int
+
+	lost        int // in the table, not in the stream
+	duplicated  int
+	reordered   int // stored behind an event that committed later
+	uncommitted int // in the stream, though no COMMIT was sent
+	rolledBack  int // in the stream, then undone by a failover: the price of asynchronous replication
+}
+
+func (t tally) err() error {
+	if t.lost+t.duplicated+t.reordered+t.uncommitted == 0 {
+		return nil
+	}
+	return fmt.Errorf("%d events lost, %d duplicated, %d reordered, %d never committed", t.lost, t.duplicated, t.reordered, t.uncommitted)
+}
+
+// compare checks the stream against the commits, and against the ids in the last primary's table.
+func (l *ledger) compare(table []string) tally {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	t := tally{rows: len(table), messages: len(l.stream)}
+	rank, inDoubt, inTable := map[string]int{}, map[string]bool{}, map[string]bool{}
+	for _, c := range l.commits {
+		for _, id := range c.ids {
+			rank[id], inDoubt[id] = len(rank)+1, c.acked.IsZero()
+		}
+	}
+	for _, id := range table {
+		inTable[id] = true
+		if l.arrived[id].IsZero() {
+			t.lost++
+		}
+	}
+	seen, last := map[string]bool{}, 0
+	for _, id := range l.stream {
+		switch {
+		case seen[id]:
+			t.duplicated++
+		case rank[id] == 0:
+			t.uncommitted++
+		case !inTable[id]:
+			t.rolledBack++
+		case rank[id] > last:
+			last = rank[id]
+		case !inDoubt[id]: // a COMMIT that timed out can take effect after the next one
+			t.reordered++
+		}
+		seen[id] = true
+	}
+	return t
+}

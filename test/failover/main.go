@@ -1,0 +1,144 @@
+//go:build linux
+
+// Command failover runs two relays against a two-node Patroni cluster, fails the primary over under load, and compares
+// the stream with the writer's own ledger.
+//
+//	go run ./test/failover
+//	go run ./test/failover --setups permanent --faults kill,freeze --rounds 3 --rows 1000000
+//
+// It fails if an event is lost, duplicated or reordered, if a relay exits, if delivery does not resume, or if a commit is
+// acknowledged without its synchronous standby. Times are reported, not judged.
+// It needs Linux, Patroni, etcd and a full PostgreSQL installation, and says how to get what is missing.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+
+	"github.com/relay/relay/internal/app"
+)
+
+// roleEnv tells this executable which child process it is.
+const roleEnv = "FAILOVER_ROLE"
+
+func main() {
+	var err error
+	switch os.Getenv(roleEnv) {
+	case "relay":
+		os.Exit(app.Main(append([]string{"relay"}, os.Args[1:]...), os.Stdout, os.Stderr, os.Environ()))
+	case "init":
+		err = runInit(context.Background(), os.Args[1:])
+	default:
+		err = command(os.Args[1:], os.Stdout)
+	}
+	if err != nil && !errors.Is(err, flag.ErrHelp) {
+		_, _ = fmt.Fprintln(os.Stderr, "failover:", err)
+		os.Exit(1)
+	}
+}
+
+type options struct {
+	setups       []setup
+	faults       []fault
+	rounds, rows int
+	major        int
+	relay, logs  string
+}
+
+func parse(args []string) (o options, err error) {
+	flags := flag.NewFlagSet("go run ./test/failover", flag.ContinueOnError)
+	setupNames := flags.String("setups", names(setups), "the clusters, which run concurrently")
+	faultNames := flags.String("faults", "restart,switchover,switchover,kill,freeze", "one round; a second switchover switches back")
+	flags.IntVar(&o.rounds, "rounds", 1, "rounds for each cluster")
+	flags.IntVar(&o.rows, "rows", 1000, "delivered rows in the outbox before the first fault")
+	flags.IntVar(&o.major, "postgres", 0, "major version, except for failover-slots, which uses 17 (default: any installed)")
+	flags.StringVar(&o.relay, "relay", "", "the relay binary to test (default: this source)")
+	flags.StringVar(&o.logs, "logs", "", "a folder that receives the logs of all processes")
+	if err := flags.Parse(args); err != nil {
+		return o, err
+	}
+	if flags.NArg() > 0 {
+		return o, fmt.Errorf("unexpected argument %q", flags.Arg(0))
+	}
+	if o.rounds < 1 || o.rows < 0 {
+		return o, errors.New("--rounds must be at least 1, and --rows at least 0")
+	}
+	if o.setups, err = choose(setups, *setupNames); err != nil {
+		return o, fmt.Errorf("--setups: %w", err)
+	}
+	if o.faults, err = choose(faults, *faultNames); err != nil {
+		return o, fmt.Errorf("--faults: %w", err)
+	}
+	return o, nil
+}
+
+func names[T fmt.Stringer](all []T) string {
+	var list []string
+	for _, one := range all {
+		list = append(list, one.String())
+	}
+	return strings.Join(list, ",")
+}
+
+func choose[T fmt.Stringer](all []T, list string) (chosen []T, _ error) {
+	for name := range strings.SplitSeq(list, ",") {
+		i := slices.IndexFunc(all, func(one T) bool { return one.String() == name })
+		if i < 0 {
+			return nil, fmt.Errorf("%q is not one of %s", name, names(all))
+		}
+		chosen = append(chosen, all[i])
+	}
+	return chosen, nil
+}
+
+func command(args []string, out io.Writer) error {
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	defer stop()
+	o, err := parse(args)
+	if err != nil {
+		return err
+	}
+	if err := isolate(); err != nil {
+		return err
+	}
+	runs := make([]*run, len(o.setups))
+	for i, s := range o.setups {
+		runs[i] = &run{options: o, setup: s, out: out}
+		if err := runs[i].findTools(ctx); err != nil {
+			return err
+		}
+	}
+	errs := make([]error, len(runs))
+	var all sync.WaitGroup
+	for i, r := range runs {
+		all.Go(func() {
+			if err := r.play(ctx); err != nil {
+				errs[i] = fmt.Errorf("%s: %w", r.setup, err)
+			}
+		})
+	}
+	all.Wait()
+	return errors.Join(report(out, runs), errors.Join(errs...))
+}
+
+// isolate removes the variables that could point a child process at one of the user's own servers.
+func isolate() (err error) {
+	for _, pair := range os.Environ() {
+		name, _, _ := strings.Cut(pair, "=")
+		for _, prefix := range []string{"PG", "PATRONI", "DCS_", "ETCD", "NATS_", "DATABASE_", "RELAY_"} {
+			if strings.HasPrefix(name, prefix) && !strings.HasPrefix(name, "RELAY_SANDBOX_") {
+				err = errors.Join(err, os.Unsetenv(name))
+			}
+		}
+	}
+	return err
+}

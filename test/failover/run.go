@@ -1,0 +1,133 @@
+//go:build linux
+
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/internal/sandbox"
+)
+
+// run is one set-up under test. Apart from the ledger it belongs to the goroutine that plays it.
+type run struct {
+	options
+	setup        setup
+	out          io.Writer
+	bin, version string // of PostgreSQL
+
+	dir              string
+	primary, standby *node
+	relays           []string // their HTTP addresses
+	stream           jetstream.Stream
+	logFiles         []string
+
+	fail    context.CancelCauseFunc
+	workers sync.WaitGroup
+	closers []func() error
+
+	ledger   ledger
+	outcomes []outcome
+	tally    *tally // nil: the run did not get that far
+}
+
+func (r *run) play(caller context.Context) error {
+	site, err := sandbox.NewSite(caller)
+	if err != nil {
+		return err
+	}
+	ctx, fail := context.WithCancelCause(caller)
+	r.dir, r.fail, r.closers = site.Dir, fail, []func() error{site.Close}
+	if err = r.plot(ctx); err != nil && caller.Err() == nil {
+		r.say("FAILED: %v\n%s", err, r.logTails())
+	}
+	fail(nil)
+	for _, closer := range slices.Backward(r.closers) {
+		err = errors.Join(err, closer())
+	}
+	r.workers.Wait()
+	return err
+}
+
+func (r *run) plot(ctx context.Context) error {
+	for _, step := range []func(context.Context) error{r.startCluster, r.startRelays, r.preload} {
+		if err := step(ctx); err != nil {
+			return err
+		}
+	}
+	if err := r.configure(ctx, r.setup.after); err != nil {
+		return err
+	}
+	if err := r.underLoad(ctx); err != nil {
+		return err
+	}
+	return r.count(ctx)
+}
+
+func (r *run) underLoad(ctx context.Context) error {
+	var writing sync.WaitGroup
+	defer writing.Wait()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	nodes := []*node{r.primary, r.standby}
+	writing.Go(func() { write(ctx, &r.ledger, nodes...) })
+	if err := r.settle(ctx); err != nil {
+		return err
+	}
+	r.say("PostgreSQL %s is up, %d rows are delivered", r.version, r.rows)
+	for range r.rounds {
+		if r.setup.strict {
+			if err := r.loseStandby(ctx); err != nil {
+				return err
+			}
+		}
+		for _, f := range r.faults {
+			if err := r.survive(ctx, f); err != nil {
+				return fmt.Errorf("%s: %w", f, err)
+			}
+		}
+	}
+	return nil
+}
+
+func (r *run) createLog(name string) (*os.File, error) {
+	dir := cmp.Or(r.logs, r.dir)
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return nil, err
+	}
+	log, err := os.Create(filepath.Join(dir, r.setup.name+"-"+name+".log"))
+	if err != nil {
+		return nil, err
+	}
+	r.closers, r.logFiles = append(r.closers, log.Close), append(r.logFiles, log.Name())
+	return log, nil
+}
+
+// spawn starts a process whose exit fails the run: nobody is there to restart it.
+func (r *run) spawn(ctx context.Context, name string, cfg sandbox.ProcessConfig) error {
+	log, err := r.createLog(name)
+	if err != nil {
+		return err
+	}
+	cfg.Stdout, cfg.Stderr = log, log
+	p, err := sandbox.StartProcess(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	r.closers = append(r.closers, p.Close)
+	r.workers.Go(func() {
+		if code, err := p.Wait(ctx); err == nil {
+			r.fail(fmt.Errorf("%s exited with code %d", name, code))
+		}
+	})
+	return nil
+}

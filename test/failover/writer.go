@@ -1,0 +1,98 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+)
+
+const (
+	writeEvery = 100 * time.Millisecond
+	writeLimit = 3 * time.Second // then the writer gives up its connections
+
+	// serverSQL identifies one run of one postmaster.
+	serverSQL = "SELECT inet_server_port() || ' ' || pg_postmaster_start_time()"
+)
+
+// write plays the application until ctx ends. It watches each node separately, so that a frozen one does not delay the
+// first commit on the other, which would flatter relay's times.
+func write(ctx context.Context, l *ledger, nodes ...*node) {
+	var turn sync.Mutex
+	var all sync.WaitGroup
+	for _, n := range nodes {
+		all.Go(func() {
+			for pause(ctx, writeEvery) == nil {
+				w := writer{ledger: l, turn: &turn}
+				_ = w.session(ctx, n.url("shop")) // the faults end sessions
+			}
+		})
+	}
+	all.Wait()
+}
+
+// writer writes to one node while that is the primary.
+type writer struct {
+	ledger *ledger
+	turn   *sync.Mutex // held during a COMMIT
+	conns  [2]*pgx.Conn
+	server string
+}
+
+func (w *writer) session(ctx context.Context, url string) (err error) {
+	for i := range w.conns {
+		if w.conns[i], err = pgx.Connect(ctx, url+"&connect_timeout=5"); err != nil {
+			return err
+		}
+		defer w.conns[i].Close(ctx) //nolint:errcheck // the session has failed or is over
+	}
+	for err == nil {
+		if err = w.step(ctx); err == nil {
+			err = pause(ctx, writeEvery)
+		}
+	}
+	return err
+}
+
+// step commits two overlapping transactions in the reverse order of their start, so that neither transaction ids nor
+// created_at give the commit order. One has a released and a rolled-back savepoint.
+func (w *writer) step(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), writeLimit)
+	defer cancel()
+	outer, inner := w.conns[0], w.conns[1]
+	var standby bool
+	if err := outer.QueryRow(ctx, serverSQL+", pg_is_in_recovery()").Scan(&w.server, &standby); err != nil || standby {
+		return err
+	}
+	var ids, insert [5]string
+	for i := range ids {
+		ids[i] = uuid.NewString()
+		insert[i] = "INSERT INTO outbox (id, topic, payload) VALUES ('" + ids[i] + "', 'live', '{}');"
+	}
+	sql := "BEGIN;" + insert[0] + "SAVEPOINT s;" + insert[1] + "RELEASE s;" + insert[2] + "SAVEPOINT s;" + insert[3] + "ROLLBACK TO s"
+	if _, err := outer.Exec(ctx, sql); err != nil {
+		return err
+	}
+	if _, err := inner.Exec(ctx, "BEGIN;"+insert[4]); err != nil {
+		return err
+	}
+	if err := w.commit(ctx, inner, ids[4:]); err != nil {
+		return err
+	}
+	return w.commit(ctx, outer, ids[:3])
+}
+
+func (w *writer) commit(ctx context.Context, conn *pgx.Conn, ids []string) error {
+	w.turn.Lock()
+	defer w.turn.Unlock()
+	w.ledger.committing(w.server, ids)
+	_, err := conn.Exec(ctx, "COMMIT")
+	if err == nil {
+		w.ledger.committed()
+	}
+	return err
+}
