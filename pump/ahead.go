@@ -3,7 +3,6 @@ package pump
 import (
 	"context"
 	"errors"
-	"strings"
 
 	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
@@ -42,6 +41,6 @@ func Ahead(
 	if err != nil || halt.Count == 0 {
 		return nil, err
 	}
-	text := strings.Replace(halt.Error(), "halted at", "a relay halts at", 1)
+	text := "a relay halts at " + halt.events()
 	return &finding.Error{Code: finding.PoisonWaits, Err: &halt, Text: text, Fix: halt.fix()}, nil
 }

@@ -24,10 +24,13 @@ type HaltError struct {
 
 const namedEvents = 10
 
-func (e *HaltError) Error() string {
+func (e *HaltError) Error() string { return "halted at " + e.events() }
+
+// events describes the poison events.
+func (e *HaltError) events() string {
 	first := e.Events[0]
 	var b strings.Builder
-	fmt.Fprintf(&b, "halted at event id=%.200q subject=%.200q position %q: it can never be stored: %s",
+	fmt.Fprintf(&b, "event id=%.200q subject=%.200q position %q: it can never be stored: %s",
 		first.ID, first.Subject, outbox.FormatPosition(e.Origin, first.Position), first.Reason)
 	if e.Count > 1 {
 		fmt.Fprintf(&b, " (%d events of its transaction cannot", e.Count)
