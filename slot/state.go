@@ -110,9 +110,9 @@ func (s *Slot) HeldBy() string {
 	case s.Unfinished():
 		return "slot create, which waits for running transactions"
 	case h != nil && h.Address != "":
-		return fmt.Sprintf("pid %d (%s on %s)", h.PID, h.ApplicationName, h.Address)
+		return fmt.Sprintf("walsender pid %d (for %s on %s)", h.PID, h.ApplicationName, h.Address)
 	case s.ActivePID != nil:
-		return fmt.Sprintf("pid %d", *s.ActivePID)
+		return fmt.Sprintf("walsender pid %d", *s.ActivePID)
 	case s.Active:
 		return "another relay"
 	}

@@ -149,7 +149,7 @@ func TestStatusOfALeader(t *testing.T) {
 		*report.Pending.Events != 0 || report.Stream.LastStoredAt == nil {
 		t.Errorf("%s", got.stdout)
 	}
-	if got := relay(t, env, "status"); !regexp.MustCompile(`leading for .* \(pid \d+ on .*\) +OK\n`).MatchString(got.stdout) {
+	if got := relay(t, env, "status"); !regexp.MustCompile(`leading for .* \(walsender \d+ for .*\) +OK\n`).MatchString(got.stdout) {
 		t.Errorf("%+v", got)
 	}
 	if got := relay(t, env, "slot drop"); got.code != exitFailed || !strings.Contains(got.stderr, "in use") {

@@ -138,7 +138,9 @@ func TestDoctorOfALeader(t *testing.T) {
 		t.Errorf("found %q, exit %d", found, code)
 	}
 	if !slices.ContainsFunc(report.Checks,
-		func(c checkup.DoctorCheck) bool { return c.About == "slot" && strings.Contains(c.Text, "held by pid ") }) {
+		func(c checkup.DoctorCheck) bool {
+			return c.About == "slot" && strings.Contains(c.Text, "held by walsender pid ")
+		}) {
 		t.Errorf("%+v", report)
 	}
 	cancel(errors.New("the test is over"))

@@ -83,7 +83,7 @@ func TestStatusAsksTheLeader(t *testing.T) {
 	if got.code != exitOK || *r.Leader.URL != address || *r.Lag.Seconds != 0 || *r.Pending.Events != 0 || r.LastFailure != nil {
 		t.Errorf("%+v", got)
 	}
-	if text := relay(t, w.env, "status --relay "+address); !strings.Contains(text.stdout, ", publishing  (pid ") {
+	if text := relay(t, w.env, "status --relay "+address); !strings.Contains(text.stdout, ", publishing  (walsender ") {
 		t.Errorf("%+v", text)
 	}
 	bystander := httptest.NewServer(http.NotFoundHandler())

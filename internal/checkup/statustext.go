@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -59,7 +60,7 @@ func PrintStatus(w io.Writer, p human.Paper, c servers.Config, r *StatusReport, 
 	if f := r.LastFailure; f != nil {
 		statusRow(b, p, "last failure", failureText(f), "")
 	}
-	if f := r.LastError; f != nil && *f != *r.LastFailure {
+	if f := r.LastError; f != nil && !reflect.DeepEqual(f, r.LastFailure) {
 		statusRow(b, p, "last error", failureText(f), "")
 	}
 	printReasons(b, p, r)
@@ -118,9 +119,9 @@ func leaderText(r *StatusReport, state *slot.State) string {
 	if r.Leader.URL != nil && r.Leader.State != nil {
 		text += ", " + *r.Leader.State
 	}
-	text += fmt.Sprintf("  (pid %d", r.Leader.PID)
+	text += fmt.Sprintf("  (walsender %d", r.Leader.PID)
 	if r.Leader.Address != nil {
-		text += " on " + *r.Leader.Address
+		text += " for " + *r.Leader.Address
 	}
 	return text + ")"
 }

@@ -52,6 +52,11 @@ func TestStatusOnPaper(t *testing.T) {
 			t.Errorf("sticks out: %s", line)
 		}
 	}
+	r.LastError = new(*r.LastFailure)
+	r.LastError.Reason = new(reason) // decoded from JSON, the two share no pointer
+	if got := text(human.Paper{}); strings.Count(got, r.LastError.Message) != 1 {
+		t.Errorf("want the failure once:\n%s", got)
+	}
 	coloured := text(human.Paper{Coloured: true})
 	if !strings.Contains(coloured, "\x1b[1;31mBROKEN\x1b[0m") || strings.Contains(whole, "\x1b") {
 		t.Errorf("%q", coloured)

@@ -140,13 +140,13 @@ func TestSlotDanger(t *testing.T) {
 		"fresh":                   {of("reserved", 0, 2*gib), WALRates{}, finding.OK, ""},
 		"busy and healthy":        {of("reserved", gib/10, 2*gib), rates(1e9, 0), finding.OK, ""},
 		"without a limit":         {unlimited, rates(1e9, 0), finding.OK, ""},
-		"most is used":            {of("extended", 8*gib, 2*gib), rates(0, 0), finding.Warn, "most of the WAL"},
-		"nearly all is used":      {of("extended", 19*gib, gib), rates(0, -5), finding.Fail, "nearly as much"},
+		"most is used":            {of("extended", 8*gib, 2*gib), rates(0, 0), finding.Warn, "used most"},
+		"nearly all is used":      {of("extended", 19*gib, gib), rates(0, -5), finding.Fail, "nearly reached"},
 		"shrinks, hours are left": {of("reserved", gib, 8*gib), rates(1e6, 1e6), finding.Warn, "2 h 23 m"},
 		"shrinks, minutes left":   {of("reserved", gib, 2*gib), rates(1e6, 1e6), finding.Fail, "35 m"},
 		"a burst":                 {of("reserved", gib/10, 2*gib), rates(1e9, 1e9), finding.OK, ""},
 		"at the next checkpoint":  {of("unreserved", 3*gib, -1), rates(1, 1), finding.Fail, "next checkpoint"},
-		"lost":                    {of("lost", 0, 0), WALRates{}, finding.Fail, "is lost"},
+		"lost":                    {of("lost", 0, 0), WALRates{}, finding.Fail, "is invalidated"},
 	} {
 		got := JudgeSlot(test.slot, "", test.rates)
 		if got.Level != test.level || !strings.Contains(got.Text, test.says) || (test.says == "") != (got.Text == "") {

@@ -34,7 +34,7 @@ func judgeSelf(s pump.Status, turned, now time.Time) verdict {
 	lastStored := latest(s.LastStored, s.Oldest, s.Since)
 	switch {
 	case hung(turned, now) != "":
-		return verdict{finding.Fail, "Hanging", &turned, "the relay's loop does not turn", "Restart relay: no event is lost by that."}
+		return verdict{finding.Fail, "Unresponsive", &turned, "the main loop is blocked", "Restart relay: no event is lost by that."}
 	case s.State == pump.StateStopped:
 		return verdict{finding.Fail, "Stopped", &s.Since, "", "The last lines of the log say why."}
 	case s.State == pump.StateDraining && s.WaitingFor != "":
@@ -47,14 +47,14 @@ func judgeSelf(s pump.Status, turned, now time.Time) verdict {
 	case s.State == pump.StateStandby && s.WaitingFor != "":
 		return verdict{
 			paused, "Not relaying", &s.WaitingSince, s.WaitingFor,
-			"relay tries again by itself. PostgreSQL keeps the events meanwhile.",
+			"relay keeps retrying. PostgreSQL keeps the events meanwhile.",
 		}
 	case s.State == pump.StateStandby:
 		return verdict{finding.OK, "Standing by", nil, "", standsBy(s.Slot)}
 	case s.WaitingFor != "":
 		return verdict{
 			paused, "Paused", &s.WaitingSince, s.WaitingFor,
-			pending(s, now) + " relay tries again by itself; PostgreSQL keeps new events meanwhile.",
+			pending(s, now) + " relay keeps retrying; PostgreSQL keeps new events meanwhile.",
 		}
 	case s.State == pump.StateResuming:
 		return verdict{finding.Warn, "Starting", &s.Since, "", "It reads the end of the stream back, then it delivers."}
@@ -83,13 +83,13 @@ func (v verdict) with(d danger) verdict {
 }
 
 // withStuck adds the consumers that stand still. The events are delivered, so nothing is worse than a warning.
-func (v verdict) withStuck(stuck finding.List) verdict {
-	if len(stuck) == 0 || v.Level != finding.OK || !strings.HasPrefix(v.Text, "Delivering") {
+func (v verdict) withStuck(stuck finding.List, leading bool) verdict {
+	if len(stuck) == 0 || v.Level != finding.OK || !leading {
 		return v
 	}
-	v.Level, v.Text = finding.Warn, "Delivering, but "+stuck[0].About+" stands still."
+	v.Level, v.Text = finding.Warn, "Delivering, but "+stuck[0].About+" is stalled."
 	if len(stuck) > 1 {
-		v.Text = fmt.Sprintf("Delivering, but %d consumers stand still.", len(stuck))
+		v.Text = fmt.Sprintf("Delivering, but %d consumers are stalled.", len(stuck))
 	}
 	return v
 }
@@ -156,17 +156,17 @@ func JudgeSlot(s *slot.Slot, on slot.Provider, rates WALRates) danger {
 	}
 	switch used := human.ValueOr(d.UsedPart, 0); {
 	case s.Lost():
-		d.Level, d.Text = finding.Fail, "The slot is lost: PostgreSQL has removed WAL that it needs."
+		d.Level, d.Text = finding.Fail, "The slot is invalidated: PostgreSQL has removed WAL that it needs."
 	case s.WALStatus == "unreserved":
-		d.Level, d.Text = finding.Fail, "The slot is lost at the next checkpoint unless it moves: it holds more WAL than it may."
+		d.Level, d.Text = finding.Fail, "The slot is invalidated at the next checkpoint unless it advances: it exceeds max_slot_wal_keep_size."
 	case left < dangerLeft:
-		d.Level, d.Text = finding.Fail, "The slot is lost in about "+human.Span(left)+" at this rate."
+		d.Level, d.Text = finding.Fail, "The slot is invalidated in about "+human.Span(left)+" at this rate."
 	case used >= dangerPart:
-		d.Level, d.Text = finding.Fail, "The slot holds nearly as much WAL as it may."
+		d.Level, d.Text = finding.Fail, "The slot has nearly reached max_slot_wal_keep_size."
 	case left < warningLeft:
-		d.Level, d.Text = finding.Warn, "The slot's room shrinks: it is lost in about "+human.Span(left)+" at this rate."
+		d.Level, d.Text = finding.Warn, "The slot's safe_wal_size is shrinking: it is invalidated in about "+human.Span(left)+" at this rate."
 	case used >= warningPart:
-		d.Level, d.Text = finding.Warn, "The slot holds most of the WAL that it may."
+		d.Level, d.Text = finding.Warn, "The slot has used most of max_slot_wal_keep_size."
 	}
 	if d.Level != finding.OK {
 		d.Code = finding.SlotDanger

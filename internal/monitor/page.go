@@ -49,8 +49,9 @@ func newPage(m *Monitor) *page {
 	return p
 }
 
-func (p *page) serveHTML(rw http.ResponseWriter, _ *http.Request) {
+func (p *page) serveHTML(rw http.ResponseWriter, r *http.Request) {
 	p.stream.wanted(newestMessages)
+	p.stream.awaitFresh(r.Context())
 	p.head(rw)
 	p.html.serve(rw, func(b *bytes.Buffer) error { return p.template.Execute(b, p.view(p.now())) })
 }

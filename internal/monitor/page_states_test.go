@@ -110,14 +110,14 @@ func scenes(now time.Time) []scene {
 			status: at(leadingStatus(now), func(*pump.Status) {}), past: busy, stream: goodStream(now), consumers: consumersAt(now, 0)[1:],
 		},
 		{
-			name: "consumer", level: finding.Warn, says: "Delivering, but consumer billing stands still.", also: []string{
+			name: "consumer", level: finding.Warn, says: "Delivering, but consumer billing is stalled.", also: []string{
 				"consumer billing has acked nothing for 12 m, and 1 204 messages wait: no process asks for them", "see that its service runs", "1 204 behind: billing",
 			},
 			status: leadingStatus, past: busy, stream: goodStream(now), consumers: consumersAt(now, 12*time.Minute), payloads: true,
 		},
 		{
 			name: "standby", level: finding.OK, says: "Standing by", also: []string{
-				"Pid 4711 (relay on 10.0.0.7) holds the slot.",
+				"Walsender pid 4711 (for relay on 10.0.0.7) holds the slot.",
 				"takes over",
 			},
 			status: at(leadingStatus(now), func(s *pump.Status) {
@@ -127,7 +127,7 @@ func scenes(now time.Time) []scene {
 		},
 		{
 			name: "paused", level: finding.Fail, says: "Paused since", also: []string{
-				"the stream is full: maximum bytes exceeded (10077)", "8 192 events are pending, the oldest for 4 m", "unless events flow again", "--max-bytes=-1", "make room", "47 times since", "is full, 1.0 GiB of 1.0 GiB",
+				"the stream is full: maximum bytes exceeded (10077)", "8 192 events are pending, the oldest for 4 m", "unless events flow again", "--max-bytes=-1", "make room", "47 times since", "relay paused", "is full, 1.0 GiB of 1.0 GiB",
 			},
 			status: at(leadingStatus(now), func(s *pump.Status) {
 				s.State, s.Since, s.WaitingSince, s.WaitingFor = pump.StateResuming, now.Add(-3*time.Second), now.Add(-4*time.Minute), "the stream is full: maximum bytes exceeded (10077)"
@@ -192,7 +192,7 @@ func scenes(now time.Time) []scene {
 		{
 			name: "danger", level: finding.Fail, says: "Delivering, but the slot is in danger.", also: []string{
 				"pg_stat_activity",
-				"The slot is lost in about 18 m", "For the oldest transaction", "85 %",
+				"The slot is invalidated in about 18 m", "For the oldest transaction", "85 %",
 			},
 			status: at(leadingStatus(now), func(s *pump.Status) {
 				s.Slot.WALStatus = "extended"
@@ -212,7 +212,7 @@ func scenes(now time.Time) []scene {
 		{
 			name: "unreachable", level: finding.Fail, says: "Not relaying since", also: []string{
 				"connection refused",
-				"PostgreSQL could not be asked yet",
+				"PostgreSQL has not responded yet",
 			},
 			status: func(time.Time) pump.Status {
 				return pump.Status{

@@ -36,10 +36,10 @@ func (v pageView) path(judged verdict, stuck finding.List) []station {
 	s := v.Status
 	p := []station{
 		atTable:     {Kind: "table", Name: v.Table, Figure: human.Unknown, Unit: "oldest pending"},
-		atSlot:      {Kind: "slot", Name: v.Slot, Figure: human.Unknown, Unit: "WAL held", Level: v.Danger.Level},
+		atSlot:      {Kind: "slot", Name: v.Slot, Figure: human.Unknown, Unit: "WAL retained", Level: v.Danger.Level},
 		atRelay:     {Kind: "relay", Name: string(s.State), Figure: v.Figures[0].Now, Unit: v.Figures[0].Suffix, Level: judged.Level},
 		atStream:    {Kind: "stream", Name: v.Stream, Figure: human.Unknown, Unit: "messages", Level: v.Trouble.Worst()},
-		atConsumers: {Kind: "consumers", Name: "not known yet", Figure: human.Unknown, Level: stuck.Worst(), Cut: len(stuck) > 0},
+		atConsumers: {Kind: "consumers", Name: "unknown", Figure: human.Unknown, Level: stuck.Worst(), Cut: len(stuck) > 0},
 	}
 	if lag, known := s.Lag(v.Now); known {
 		p[atTable].Figure = human.ShortSpan(lag.Seconds())
@@ -54,7 +54,7 @@ func (v pageView) path(judged verdict, stuck finding.List) []station {
 	case s.Leading() && s.Events > 0 && judged.Level >= finding.Warn:
 		p[atRelay].Figure, p[atRelay].Unit = human.Count(uint64(s.Events)), "pending"
 	case !s.Leading():
-		p[atRelay].Figure, p[atRelay].Unit = "", "does not lead"
+		p[atRelay].Figure, p[atRelay].Unit = "", "not the leader"
 	}
 	if v.Live != nil {
 		p[atStream].Figure = human.Count(v.Live.Messages)
@@ -62,6 +62,12 @@ func (v pageView) path(judged verdict, stuck finding.List) []station {
 	}
 	if cut := cutAt(s, judged.Level); cut != 0 {
 		p[cut].Cut = true
+		if cut == atStream && s.WaitingFor != "" { // the fault is on the side of NATS
+			p[atStream].Level, p[atRelay].Level = max(p[atStream].Level, judged.Level), finding.Warn
+			if s.State == pump.StateResuming {
+				p[atRelay].Name = "paused"
+			}
+		}
 	}
 	return p
 }
@@ -82,7 +88,7 @@ func (s *station) consumers(live *stream.View) {
 	s.Name = fmt.Sprint(len(live.Consumers))
 	switch {
 	case live.Unknown != nil:
-		s.Name = "not known"
+		s.Name = "unknown"
 		return
 	case len(live.Consumers) == 0:
 		s.Name, s.Figure = "none yet", ""

@@ -15,7 +15,7 @@ import (
 )
 
 // otherPages finds the links of the runbook to its neighbours, which the binary does not have.
-var otherPages = regexp.MustCompile(`\]\(([a-z-]+\.md)`)
+var otherPages = regexp.MustCompile(`\]\(([a-z/-]+\.md)`)
 
 // runbookHTML makes the runbook once, when somebody first reads it.
 var runbookHTML = sync.OnceValues(func() (template.HTML, error) {

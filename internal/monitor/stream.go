@@ -15,14 +15,15 @@ type Viewer interface {
 }
 
 // streamWatch looks at the stream while somebody looks at this relay: a person at the page, a program that asks for
-// metrics, or the leader's own log. It keeps the connection between two looks. Whoever asks gets the last answer, and never waits for the next.
+// metrics, or the leader's own log. It keeps the connection between two looks. Only the page ever waits for an answer.
 type streamWatch struct {
 	ctx  context.Context // ends the looks
 	open func(ctx context.Context) (Viewer, error)
 
 	mu      sync.Mutex
 	looking bool
-	wish    chan int // the number of messages that the next look reads
+	wish    chan int      // the number of messages that the next look reads
+	told    chan struct{} // closed and replaced at each answer
 	askedAt time.Time
 	answer  *stream.View
 	err     error
@@ -42,7 +43,7 @@ const (
 // newStreamWatch returns a watch and the function that ends it. Without open it never looks.
 func newStreamWatch(ctx context.Context, open func(context.Context) (Viewer, error)) (w *streamWatch, stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
-	w = &streamWatch{ctx: ctx, open: open, wish: make(chan int, 1)}
+	w = &streamWatch{ctx: ctx, open: open, wish: make(chan int, 1), told: make(chan struct{})}
 	return w, func() {
 		w.mu.Lock()
 		cancel() // no look begins from here on
@@ -127,8 +128,24 @@ func (w *streamWatch) tell(view *stream.View, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.askedAt, w.answer, w.err = time.Now(), view, err
+	close(w.told)
+	w.told = make(chan struct{})
 	if err != nil {
 		w.answer, w.looking = nil, false
+	}
+}
+
+// awaitFresh waits briefly for a running request if there is no answer to show, so that a first visit gets a whole page.
+func (w *streamWatch) awaitFresh(ctx context.Context) {
+	w.mu.Lock()
+	told, coming := w.told, w.looking && time.Since(w.askedAt) > streamFresh
+	w.mu.Unlock()
+	if coming {
+		select {
+		case <-told:
+		case <-ctx.Done():
+		case <-time.After(time.Second):
+		}
 	}
 }
 

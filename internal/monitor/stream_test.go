@@ -3,6 +3,8 @@ package monitor
 import (
 	"context"
 	"errors"
+	"log/slog"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -80,5 +82,22 @@ func TestLeaderPage(t *testing.T) {
 		if got := leaderPage(&slot.Slot{Holder: &slot.Holder{Address: test.holder}}, test.listen); got != test.want {
 			t.Errorf("%+v: %q", test, got)
 		}
+	}
+}
+
+func TestFirstVisitWaitsBrieflyForNATS(t *testing.T) {
+	t.Parallel()
+	for delay, whole := range map[time.Duration]bool{100 * time.Millisecond: true, 5 * time.Second: false} {
+		synctest.Test(t, func(t *testing.T) {
+			m := New(Facts{}, slog.New(slog.DiscardHandler))
+			stop := m.Watch(t.Context(), &told{status: leadingStatus(time.Now()), turned: time.Now()}, func(context.Context) (Viewer, error) {
+				<-time.After(delay)
+				return &broker{}, nil
+			})
+			defer stop()
+			if got := strings.Contains(ask(t, m.Handler(), "/").Body.String(), "The stream is empty"); got != whole {
+				t.Errorf("NATS answers after %s: the page has its answer: %t", delay, got)
+			}
+		})
 	}
 }

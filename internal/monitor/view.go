@@ -84,7 +84,7 @@ func (p *page) view(now time.Time) pageView {
 	}
 	v.Path = v.path(v.Verdict, stuck)
 	v.Audit = p.audited()
-	v.Verdict, v.Trouble = v.Verdict.with(v.Danger).withAudit(v.Audit).withStuck(stuck), slices.Concat(v.Trouble, v.Audit.Findings(), stuck)
+	v.Verdict, v.Trouble = v.Verdict.with(v.Danger).withAudit(v.Audit).withStuck(stuck, s.Leading()), slices.Concat(v.Trouble, v.Audit.Findings(), stuck)
 	if s.State == pump.StateStandby && s.WaitingFor == "" {
 		v.Leader = leaderPage(s.Slot, p.facts.Listen)
 	}
@@ -130,13 +130,13 @@ func (v pageView) LostIn() string {
 	s := v.Status.Slot
 	switch {
 	case s == nil || s.RetainedBytes == nil:
-		return "not known"
+		return "unknown"
 	case s.Lost():
-		return "lost"
+		return "invalidated"
 	case s.SafeWALBytes == nil:
 		return "until the disk is full"
 	case v.Rates.Written == nil:
-		return "not known yet"
+		return "unknown"
 	case v.Danger.LostIn == nil:
 		return "no WAL is written"
 	}
@@ -159,7 +159,7 @@ func (v pageView) BarWidth() string {
 // WALRate returns how much WAL the server writes.
 func (v pageView) WALRate() string {
 	if v.Rates.Written == nil {
-		return "not known yet"
+		return "unknown"
 	}
 	return human.Size(int64(*v.Rates.Written)) + "/s"
 }
