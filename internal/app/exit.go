@@ -11,15 +11,15 @@ import (
 	"github.com/relay/relay/internal/servers"
 )
 
-// Exit codes. They are part of the program's interface.
+// Exit codes. They are part of the program's interface, and their comments are its reference.
 const (
-	exitOK      = 0
-	exitFailed  = 1 // failed; a second signal; a question that could not be asked
-	exitUsage   = 2 // usage or configuration
-	exitVerdict = 3 // status, doctor: the verdict is not ok
-	exitPoison  = 4 // run: halted at a poison event
-	exitSlot    = 5 // run: slot lost, missing, or of another plugin or database
-	exitTable   = 6 // run: table or publication unfit
+	exitOK      = 0 // success; `run`: stopped by a signal, with a warning if it left pending events to the next relay
+	exitFailed  = 1 // an error, an unreachable server or a second signal; `verify`, `trace`: events are pending
+	exitUsage   = 2 // invalid usage or configuration
+	exitVerdict = 3 // `status`, `doctor`: a check failed; `verify`, `repair`: missing, unknown or poison events; `trace`: not in the stream
+	exitPoison  = 4 // `run`: halted at a poison event
+	exitSlot    = 5 // `run`: the slot is invalidated, missing or otherwise unusable
+	exitTable   = 6 // `run`: the table or the publication is unusable
 )
 
 // exitError is an error with its exit code. Any other error exits 1.

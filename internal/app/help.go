@@ -3,6 +3,7 @@ package app
 import (
 	"fmt"
 	"io"
+	"iter"
 	"slices"
 	"strings"
 
@@ -36,16 +37,27 @@ func printHelp(w io.Writer, c *cli.Command) {
 // helpWidth is where a line of help ends.
 const helpWidth = 80
 
+// leaves yields the commands that can be run, with their full names.
+func leaves(commands []*cli.Command) iter.Seq2[string, *cli.Command] {
+	return func(yield func(string, *cli.Command) bool) {
+		for _, c := range commands {
+			if len(c.Subcommands) == 0 && !yield(c.Name, c) {
+				return
+			}
+			for _, leaf := range c.Subcommands {
+				if !yield(c.Name+" "+leaf.Name, leaf) {
+					return
+				}
+			}
+		}
+	}
+}
+
 // printCommands lists what can be run below a command.
 func printCommands(w io.Writer, c *cli.Command) {
 	var names, usages []string
-	for _, sub := range c.Subcommands {
-		if len(sub.Subcommands) == 0 {
-			names, usages = append(names, sub.Name), append(usages, sub.Usage)
-		}
-		for _, leaf := range sub.Subcommands {
-			names, usages = append(names, sub.Name+" "+leaf.Name), append(usages, leaf.Usage)
-		}
+	for name, leaf := range leaves(c.Subcommands) {
+		names, usages = append(names, name), append(usages, leaf.Usage)
 	}
 	width := 0
 	for _, name := range names {
@@ -58,9 +70,8 @@ func printCommands(w io.Writer, c *cli.Command) {
 	}
 }
 
-// String returns the help of a flag: its name and where else it may stand, and below what it is for.
-func (f flagOf) String() string {
-	s := f.setting
+// usage returns the flag with a placeholder for its value, and its help as plain text.
+func (s *setting) usage() (synopsis, help string) {
 	value, help := "", s.help
 	if before, rest, ok := strings.Cut(s.help, "`"); ok {
 		name, after, _ := strings.Cut(rest, "`")
@@ -72,6 +83,13 @@ func (f flagOf) String() string {
 	if s.bool {
 		value = ""
 	}
+	return "--" + s.name + value, help
+}
+
+// String returns the help of a flag: its name and where else it may stand, and below what it is for.
+func (f flagOf) String() string {
+	s := f.setting
+	synopsis, help := s.usage()
 	var notes []string
 	if s.def != "" {
 		notes = append(notes, "default "+s.def)
@@ -84,5 +102,5 @@ func (f flagOf) String() string {
 		note = "  (" + strings.Join(notes, "; ") + ")"
 	}
 	const indent = "        "
-	return fmt.Sprintf("  --%s%s%s\n%s%s\n", s.name, value, note, indent, strings.Join(human.Wrap(help, helpWidth-len(indent)), "\n"+indent))
+	return fmt.Sprintf("  %s%s\n%s%s\n", synopsis, note, indent, strings.Join(human.Wrap(help, helpWidth-len(indent)), "\n"+indent))
 }

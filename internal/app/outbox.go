@@ -79,13 +79,16 @@ func (a *app) outboxCreate(ctx context.Context, c common, opts outbox.DDLOptions
 	return a.printTable(c, made)
 }
 
+// createdTable is the output of outbox create. Its keys are stable.
+type createdTable struct {
+	Table      string   `json:"table"`
+	Created    bool     `json:"created"`
+	Partitions []string `json:"partitions"`
+}
+
 func (a *app) printTable(c common, made workflow.Table) (err error) {
 	if c.json {
-		return human.PrintJSON(a.stdout, struct {
-			Table      string   `json:"table"`
-			Created    bool     `json:"created"`
-			Partitions []string `json:"partitions"`
-		}{made.Name.String(), !made.Existed, append([]string{}, made.Partitions...)})
+		return human.PrintJSON(a.stdout, createdTable{made.Name.String(), !made.Existed, append([]string{}, made.Partitions...)})
 	}
 	if made.Existed {
 		_, err = fmt.Fprintf(a.stdout, "table %s exists on %s and can be an outbox\n%s", made.Name, c.Where(),
@@ -122,11 +125,14 @@ func (a *app) outboxDDL(c common, opts outbox.DDLOptions) error {
 	return a.printDDL(c, ddl)
 }
 
+// printedDDL is the output of outbox ddl. Its keys are stable.
+type printedDDL struct {
+	DDL string `json:"ddl"`
+}
+
 func (a *app) printDDL(c common, ddl string) error {
 	if c.json {
-		return human.PrintJSON(a.stdout, struct {
-			DDL string `json:"ddl"`
-		}{ddl})
+		return human.PrintJSON(a.stdout, printedDDL{ddl})
 	}
 	_, err := fmt.Fprint(a.stdout, ddl)
 	return err

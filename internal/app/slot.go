@@ -54,23 +54,26 @@ func (a *app) slotCreate(ctx context.Context, c common, timeout time.Duration) e
 	return a.printSlot(c.reloaded(ctx), made)
 }
 
+// createdSlot is the output of slot create. Its keys are stable.
+type createdSlot struct {
+	Slot               string   `json:"slot"`
+	Publication        string   `json:"publication"`
+	Created            bool     `json:"created"`
+	PublicationCreated bool     `json:"publication_created"`
+	StartLSN           string   `json:"start_lsn"`
+	Joined             []string `json:"joined"` // tables that an existing slot delivers from now on
+	EarlierRows        *int64   `json:"earlier_rows"`
+	OwnerSQL           *string  `json:"owner_sql"`
+	ResendSQL          *string  `json:"resend_sql"` // superseded by relay repair
+}
+
 func (a *app) printSlot(c common, made slot.Created) (err error) {
 	if c.json {
 		joined := make([]string, len(made.Joined))
 		for i, table := range made.Joined {
 			joined[i] = table.String()
 		}
-		return human.PrintJSON(a.stdout, struct {
-			Slot               string   `json:"slot"`
-			Publication        string   `json:"publication"`
-			Created            bool     `json:"created"`
-			PublicationCreated bool     `json:"publication_created"`
-			StartLSN           string   `json:"start_lsn"`
-			Joined             []string `json:"joined"` // tables that an existing slot delivers from now on
-			EarlierRows        *int64   `json:"earlier_rows"`
-			OwnerSQL           *string  `json:"owner_sql"`
-			ResendSQL          *string  `json:"resend_sql"` // superseded by relay repair
-		}{
+		return human.PrintJSON(a.stdout, createdSlot{
 			c.Slot.Slot, c.Slot.Publication, !made.Existed, made.PublicationCreated, made.StartLSN.String(), joined, made.EarlierRows,
 			human.OrNil(made.MarkSQL), human.OrNil(made.ResendSQL), //nolint:staticcheck // owner_sql is a stable key
 		})
@@ -118,6 +121,12 @@ func tellEarlier(b *strings.Builder, made slot.Created) {
 	}
 }
 
+// droppedSlot is the output of slot drop. Its keys are stable.
+type droppedSlot struct {
+	Slot        string  `json:"slot"`
+	Publication *string `json:"publication"`
+}
+
 func (a *app) slotDrop(ctx context.Context, c common, opts slot.DropOptions) error {
 	err := c.pipeline().DropSlot(ctx, opts)
 	if err != nil {
@@ -129,10 +138,7 @@ func (a *app) slotDrop(ctx context.Context, c common, opts slot.DropOptions) err
 		publication, also = &c.Slot.Publication, fmt.Sprintf(" and publication %q", c.Slot.Publication)
 	}
 	if c.json {
-		return human.PrintJSON(a.stdout, struct {
-			Slot        string  `json:"slot"`
-			Publication *string `json:"publication"`
-		}{c.Slot.Slot, publication})
+		return human.PrintJSON(a.stdout, droppedSlot{c.Slot.Slot, publication})
 	}
 	_, err = fmt.Fprintf(a.stdout, "slot %q%s dropped on %s\n", c.Slot.Slot, also, c.Where())
 	return err

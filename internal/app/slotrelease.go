@@ -26,6 +26,12 @@ func (a *app) slotReleaseCommand() *cli.Command {
 		})
 }
 
+// releasedTables is the output of slot release. Its keys are stable.
+type releasedTables struct {
+	Slot     string   `json:"slot"`
+	Released []string `json:"released"`
+}
+
 func (a *app) slotRelease(ctx context.Context, c common, relations []string) error {
 	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
 	defer cancel()
@@ -34,10 +40,7 @@ func (a *app) slotRelease(ctx context.Context, c common, relations []string) err
 		return servers.Explain("cannot release tables on "+c.Where(), err)
 	}
 	if c.json {
-		return human.PrintJSON(a.stdout, struct {
-			Slot     string   `json:"slot"`
-			Released []string `json:"released"`
-		}{c.Slot.Slot, relations})
+		return human.PrintJSON(a.stdout, releasedTables{c.Slot.Slot, relations})
 	}
 	_, err = fmt.Fprintf(a.stdout, "slot %q no longer serves %s, unless --table or the stored set-up still lists it\n",
 		c.Slot.Slot, strings.Join(relations, ", "))

@@ -55,6 +55,16 @@ func (a *app) streamCommand() *cli.Command {
 			}))
 }
 
+// createdStream is the output of stream create. Its keys are stable.
+type createdStream struct {
+	Stream   string       `json:"stream"`
+	Subjects []string     `json:"subjects"`
+	Created  bool         `json:"created"`
+	Writer   string       `json:"writer,omitempty"` // the slot of the relay that wrote the newest message
+	Diff     []string     `json:"differences"`
+	Warnings finding.List `json:"warnings"` // the findings of doctor about the stream's settings
+}
+
 func (a *app) printStream(c common, made workflow.Stream) (err error) {
 	created, s, newest, diff := made.Created, made.State, made.Newest, made.Differences
 	writer := ""
@@ -62,14 +72,7 @@ func (a *app) printStream(c common, made workflow.Stream) (err error) {
 		writer = newest.Origin.String()
 	}
 	if c.json {
-		err = human.PrintJSON(a.stdout, struct {
-			Stream   string       `json:"stream"`
-			Subjects []string     `json:"subjects"`
-			Created  bool         `json:"created"`
-			Writer   string       `json:"writer,omitempty"` // the slot of the relay that wrote the newest message
-			Diff     []string     `json:"differences"`
-			Warnings finding.List `json:"warnings"` // the findings of doctor about the stream's settings
-		}{s.Name, s.Subjects, created, writer, append([]string{}, diff...), append(finding.List{}, made.Warnings...)})
+		err = human.PrintJSON(a.stdout, createdStream{s.Name, s.Subjects, created, writer, append([]string{}, diff...), append(finding.List{}, made.Warnings...)})
 	} else if len(diff) == 0 || c.setup {
 		what := "exists and fits"
 		if created {

@@ -114,6 +114,19 @@ func every(ctx context.Context, interval time.Duration, do func(now time.Time)) 
 // Handler answers probes, Prometheus, people and programs.
 func (m *Monitor) Handler() http.Handler {
 	mux := http.NewServeMux()
+	for _, r := range m.routes() {
+		mux.HandleFunc("GET "+r.pattern, r.serve)
+	}
+	return mux
+}
+
+type route struct {
+	pattern string
+	serve   http.HandlerFunc
+	help    string // for the reference
+}
+
+func (m *Monitor) routes() []route {
 	probe := func(fault, well func() string) http.HandlerFunc {
 		return func(rw http.ResponseWriter, _ *http.Request) {
 			rw.Header().Set("Content-Type", "text/plain; charset=utf-8")
@@ -126,20 +139,24 @@ func (m *Monitor) Handler() http.Handler {
 			_, _ = fmt.Fprintln(rw, text) // the client may be gone
 		}
 	}
-	page := newPage(m)
-	mux.HandleFunc("GET /{$}", page.serveHTML)
-	mux.HandleFunc("GET /runbook", page.serveRunbook)
-	mux.HandleFunc("GET /trace", page.serveTrace)
-	mux.HandleFunc("GET /livez", probe(func() string { return hung(m.relay.Turned(), m.now()) }, func() string { return "ok" }))
-	mux.HandleFunc("GET /readyz", probe(func() string { return unready(m.relay.Status(), m.now()) }, m.ready))
-	mux.HandleFunc("GET /status", func(rw http.ResponseWriter, _ *http.Request) {
+	live := probe(func() string { return hung(m.relay.Turned(), m.now()) }, func() string { return "ok" })
+	ready := probe(func() string { return unready(m.relay.Status(), m.now()) }, m.ready)
+	status := func(rw http.ResponseWriter, _ *http.Request) {
 		rw.Header().Set("Content-Type", "application/json")
 		_ = human.PrintJSON(rw, m.self(m.now())) // the client may be gone
-	})
-	mux.HandleFunc("GET /status/history", page.serveJSON)
-	mux.Handle("GET /metrics", promhttp.HandlerFor(m.Metrics.Registry,
-		promhttp.HandlerOpts{EnableOpenMetrics: true, MaxRequestsInFlight: portScrapes}))
-	return mux
+	}
+	metrics := promhttp.HandlerFor(m.Metrics.Registry, promhttp.HandlerOpts{EnableOpenMetrics: true, MaxRequestsInFlight: portScrapes})
+	page := newPage(m)
+	return []route{
+		{"/{$}", page.serveHTML, "the status page"},
+		{"/runbook", page.serveRunbook, "the runbook of this version, as HTML"},
+		{"/trace", page.serveTrace, "locates the event `?id=ID`, as an HTML fragment; 503 while another search runs"},
+		{"/livez", live, "liveness probe: 503 if the main loop is blocked for " + human.Span(hungAfter)},
+		{"/readyz", ready, "readiness probe: 200 from a leader that delivers and a standby that could take over, else 503 with the reason"},
+		{"/status", status, "the state of this process, as JSON"},
+		{"/status/history", page.serveJSON, "the verdict, recent failures and the samples of the last " + human.Span(historySpan) + ", as JSON"},
+		{"/metrics", metrics.ServeHTTP, "metrics in the Prometheus or OpenMetrics text format"},
+	}
 }
 
 // watched is a running relay.

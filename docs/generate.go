@@ -1,0 +1,3 @@
+package docs
+
+//go:generate go test ../internal/app ../internal/monitor -run ^TestReference -update-reference

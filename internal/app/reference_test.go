@@ -1,0 +1,86 @@
+package app
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/relay/relay/balance"
+	"github.com/relay/relay/internal/checkup"
+	"github.com/relay/relay/test/reference"
+)
+
+func TestReferenceOfCommands(t *testing.T) {
+	t.Parallel()
+	a, p := &app{shared: newSharedSettings()}, reference.New(t, "Commands, flags and exit codes")
+	table := func(settings []*setting) {
+		p.Table("flag", "variable", "default", "meaning")
+		for _, s := range settings {
+			synopsis, help := s.usage()
+			p.Row(reference.Code(synopsis), reference.Code(s.env...), reference.Code(s.def), help)
+		}
+	}
+	p.Text("[settings.md](settings.md) has the syntax of values, and [json.md](json.md) the output of `--json`.")
+	p.Text("## Exit codes")
+	p.Table("code", "meaning")
+	p.Constants("exit.go")
+	p.Text("## Shared flags")
+	p.Text("Every command accepts these; its `--help` shows those that it uses.")
+	table(a.shared.all)
+	for name, c := range leaves(a.commands()) {
+		p.Text(strings.TrimSpace("## relay " + name + " " + c.ArgsUsage))
+		p.Text(strings.ToUpper(c.Usage[:1]) + c.Usage[1:] + ".")
+		var own []*setting
+		for _, f := range c.Flags {
+			if s := f.(flagOf).setting; s.group == 0 {
+				own = append(own, s)
+			}
+		}
+		if own != nil {
+			table(own)
+		}
+	}
+	p.Check("cli.md")
+}
+
+func TestReferenceOfJSON(t *testing.T) {
+	t.Parallel()
+	documents := map[string]any{
+		"status": checkup.StatusReport{}, "doctor": checkup.DoctorReport{}, "verify": balanceOf(&balance.Report{}),
+		"repair": repaired{}, "accept": accepted{}, "trace": traced{}, "tail": tailEvent{}, "version": buildVersion{},
+		"outbox create": createdTable{}, "outbox ddl": printedDDL{}, "outbox prune": pruned{}, "stream create": createdStream{},
+		"slot create": createdSlot{}, "slot list": []listedSlot{}, "slot release": releasedTables{}, "slot drop": droppedSlot{},
+		"inbox dead": []deadReport{}, "inbox retry": map[string]any{"retry_asked": []string{}},
+		"setup": "The documents of `outbox create`, `stream create` and `slot create`, one after the other.",
+	}
+	notes := map[string]string{
+		"retry_asked": "event ids", "balanced": "the table and the stream are consistent", "table_rows": "rows compared",
+		"examples": "up to 100 events for each count, under its key", "untold": "what could not be determined",
+		"waiting_wal_bytes": "WAL that the slot has not confirmed", "removed": "missing events that the stream once had",
+		"rolled_back": "stored events whose transactions a failover or restore undid",
+	}
+	for _, line := range balanceLines {
+		notes[line.kind.String()] = "events: " + cmp.Or(line.text, "in the stream")
+	}
+	a, p := &app{shared: newSharedSettings()}, reference.New(t, "JSON output")
+	p.Text("With `--json` a command prints these keys on stdout; `tail` and `status --watch` print one document per line.",
+		"Releases add keys and never remove one.", "`null` means unknown or none, and a time is an RFC 3339 string.")
+	for name, c := range leaves(a.commands()) {
+		if !slices.Contains(c.VisibleFlags(), cli.Flag(flagOf{a.shared.json, true})) {
+			continue
+		}
+		p.Text("## relay " + name)
+		switch document := documents[name].(type) {
+		case nil:
+			t.Errorf("relay %s has --json: add its document to this test", name)
+		case string:
+			p.Text(document)
+		default:
+			p.Keys(document, notes)
+		}
+	}
+	p.Check("json.md")
+}
