@@ -5,6 +5,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -53,4 +54,22 @@ func TestPasswordChanges(t *testing.T) {
 	insert(w, 11, 20)
 	w.ExpectIDs(eventIDs(1, 20))
 	stopped(t, standby)
+}
+
+// Every kind of connection takes the password from the command: slot create's, doctor's and the session.
+func TestPasswordCommand(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	w := harness.New(t, harness.Config{Stream: window100ms, NoSlot: true})
+	password := sandbox.PG(t).Password()
+	database := "--database-url=" + strings.Replace(w.Database, ":"+password, "", 1) + "&connect_timeout=60"
+	command := "--database-password-command=echo " + password
+	w.MustDo("slot", "create", database, command)
+	w.MustDo("doctor", database, command)
+	relay := w.Start(database, command)
+	insert(w, 1, 3)
+	w.ExpectIDs(eventIDs(1, 3))
+	stopped(t, relay)
+	_, _, errs := w.Do("verify", database, "--database-password-command=echo logged out >&2; false")
+	says(t, "verify", errs, "--database-password-command: exit status 1: logged out")
 }

@@ -46,6 +46,7 @@ func (g group) category() string {
 // sharedSettings are the settings that more than one command has.
 type sharedSettings struct {
 	databaseURL, slot, publication, table *setting
+	passwordCommand                       *setting
 	layout, column, header                *setting // how the table is made
 
 	natsURL, natsCreds, natsNkey, natsUser, natsPassword, natsToken, natsContext *setting
@@ -78,6 +79,8 @@ func newSharedSettings() *sharedSettings {
 	s := &sharedSettings{
 		databaseURL: add(groupPostgres, "database-url", "",
 			"PostgreSQL `URL`, or a libpq, JDBC or Npgsql connection string; libpq's PG* variables supply the defaults"),
+		passwordCommand: add(groupPostgres, "database-password-command", "",
+			"`command` that prints a short-lived password for $PGUSER at $PGHOST:$PGPORT; cached for 5 minutes"),
 		table: add(groupTable, "table", outbox.DefaultTable, "`name` of an outbox table, as in SQL, or '*.outbox' for that table in every schema; "+
 			"repeatable"),
 		layout: add(groupTable, "layout", "", "table `layout`: default, or debezium for its outbox event router, which also sets the subject to "+
@@ -129,6 +132,7 @@ func newSharedSettings() *sharedSettings {
 	s.logLevel.aliases = map[string]string{"warning": "warn", "information": "info"}
 	s.column.repeat, s.column.optional, s.header.repeat, s.header.optional = true, true, true, true
 	s.help = &setting{name: "help", names: []string{"help", "h"}, help: "show this help", group: groupLog, bool: true}
+	s.passwordCommand.syntax, s.passwordCommand.optional, s.passwordCommand.secret = literalSyntax, true, true
 	s.databaseURL.env = append(s.databaseURL.env, "DATABASE_URL")
 	s.databaseURL.optional, s.databaseURL.secret = true, true
 	s.natsURL.def, s.natsURL.optional = stream.DefaultURL, false
@@ -177,6 +181,9 @@ func (s *sharedSettings) read(r *reader, groups group) common {
 	if groups&groupPostgres != 0 {
 		c.Database, c.DatabaseURL = s.readDatabase(r), r.text(s.databaseURL)
 		_, c.DatabaseGiven = r.raw(s.databaseURL)
+		if command := strings.TrimSpace(r.text(s.passwordCommand)); command != "" {
+			c.BeforeConnect = servers.PasswordCommand(command)
+		}
 	}
 	if groups&groupTable != 0 {
 		c.Slot.Tables, c.Slot.Layout = s.readTables(r), s.readLayout(r)

@@ -23,7 +23,7 @@ import (
 // consumerInbox is the inbox of one consumer, in the consumer's own database.
 type consumerInbox struct {
 	common
-	config   *pgx.ConnConfig // nil: no address was given
+	config   *servers.Config // nil: no address was given
 	consumer string
 	address  string // the flag that leads here, for a line to paste; "" if a variable did
 }
@@ -44,8 +44,11 @@ func (a *app) readInbox(c common, address *setting) consumerInbox {
 		a.reader.wrong(address, "", err.Error())
 		return i
 	}
-	config.AfterConnect = nil // the tables are where the search_path finds them
-	if i.config = config; len(address.given) > 0 {
+	i.config = &servers.Config{Database: config, DatabaseURL: text, BeforeConnect: func(_ context.Context, c *pgx.ConnConfig) error {
+		c.AfterConnect = nil // the tables are where the search_path finds them
+		return nil
+	}}
+	if len(address.given) > 0 {
 		if holdsPassword(text) {
 			text = "URL"
 		}
@@ -106,8 +109,8 @@ func (i consumerInbox) with(ctx context.Context, do func(ctx context.Context, co
 
 // withoutTimeout is with for work that grows with the table. Connecting has a timeout of its own.
 func (i consumerInbox) withoutTimeout(ctx context.Context, do func(ctx context.Context, conn *pgx.Conn) error) error {
-	where := servers.Config{Database: i.config}.Where()
-	conn, err := pgx.ConnectConfig(ctx, i.config)
+	where := i.config.Where()
+	conn, err := i.config.Connect(ctx)
 	if err != nil {
 		return servers.Explain("cannot connect to the consumer's database at "+where, err)
 	}

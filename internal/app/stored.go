@@ -73,7 +73,7 @@ func (a *app) resolve(ctx context.Context, name string, groups group, c common) 
 		if !db.DatabaseGiven || db.Database == nil || c.given.Stream != "" && c.given.Subject != "" {
 			return c, nil
 		}
-		p.Database, p.DatabaseURL, p.DatabaseGiven = db.Database, db.DatabaseURL, true
+		p.Database, p.DatabaseURL, p.DatabaseGiven, p.BeforeConnect = db.Database, db.DatabaseURL, true, db.BeforeConnect
 	}
 	p, err := p.Resolve(ctx)
 	switch {

@@ -10,6 +10,9 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/dburl"
+	"github.com/relay/relay/slot"
 )
 
 // Connect connects to PostgreSQL: to the primary, if the database URL has several hosts.
@@ -89,7 +92,15 @@ func (s Config) dial(ctx context.Context, config *pgx.ConnConfig) (*pgx.Conn, er
 	if err := s.beforeConnect(ctx, config); err != nil {
 		return nil, err
 	}
-	return pgx.ConnectConfig(ctx, config)
+	conn, err := pgx.ConnectConfig(ctx, config)
+	if slot.IsRefused(err) {
+		if advice := dburl.PassfileAdvice(config); advice != "" {
+			e := Explain("cannot connect to PostgreSQL at "+where(config), err)
+			e.Fix += "\n" + advice
+			return nil, e
+		}
+	}
+	return conn, err
 }
 
 func hangUp(ctx context.Context, conn *pgx.Conn) {

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/relay/relay/internal/dburl"
 	"github.com/relay/relay/slot"
 )
 
@@ -25,12 +26,22 @@ type Host struct {
 
 // Hosts inspects all hosts of the database URL at once, whatever its target_session_attrs, and returns them in its order.
 // A silent host delays the answer by the connect timeout, or until ctx ends.
-func (s Config) Hosts(ctx context.Context) ([]Host, error) {
+func (s Config) Hosts(ctx context.Context) ([]Host, error) { return s.hostsExcept(ctx, address{}) }
+
+// OtherHosts is Hosts without the host of conn.
+func (s Config) OtherHosts(ctx context.Context, conn *pgx.Conn) ([]Host, error) {
+	if len(addresses(s.Database)) == 1 { // BeforeConnect may have given it another name
+		return nil, nil
+	}
+	return s.hostsExcept(ctx, addresses(conn.Config())[0])
+}
+
+func (s Config) hostsExcept(ctx context.Context, known address) ([]Host, error) {
 	all, err := s.reparse()
 	if err != nil {
 		return nil, err
 	}
-	list := addresses(all)
+	list := slices.DeleteFunc(addresses(all), func(at address) bool { return at == known })
 	hosts := make([]Host, len(list))
 	var asking sync.WaitGroup
 	for i, at := range list {
@@ -86,5 +97,6 @@ func narrow(all *pgx.ConnConfig, to address) *pgx.ConnConfig {
 	c := all.Copy()
 	own := slices.DeleteFunc(attempts(c), func(f *pgconn.FallbackConfig) bool { return to != address{f.Host, f.Port} })
 	c.Host, c.Port, c.TLSConfig, c.Fallbacks = to.host, to.port, own[0].TLSConfig, own[1:]
+	c.Password = dburl.Password(c) // the driver has looked up the first host only
 	return c
 }

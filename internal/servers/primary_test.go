@@ -69,7 +69,17 @@ func twoHosts(t *testing.T) (Config, [2]*sandbox.Proxy) {
 		hosts[i] = proxy
 	}
 	url := strings.Replace(pg.URL("postgres"), pg.Addr(), hosts[0].Addr()+","+hosts[1].Addr(), 1)
-	return Config{DatabaseURL: url + "&connect_timeout=3600"}, hosts
+	return configFor(t, url), hosts
+}
+
+func configFor(t *testing.T, url string) Config {
+	t.Helper()
+	url += "&connect_timeout=3600"
+	database, err := ParseDatabase(url)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return Config{Database: database, DatabaseURL: url, DatabaseGiven: true}
 }
 
 func TestSilentFirstHost(t *testing.T) {
@@ -85,7 +95,7 @@ func TestSilentFirstHost(t *testing.T) {
 	if got, want := where(config), hosts[1].Addr()+"/postgres"; got != want {
 		t.Errorf("the settings lead to %s, want %s", got, want)
 	}
-	if last, _ := lastPrimary.Load(hosts[0].Addr() + "," + where(config)); last != addresses(config)[0] {
+	if last, _ := lastPrimary.Load(s.Where()); last != addresses(config)[0] {
 		t.Errorf("the next search begins at %v", last)
 	}
 }

@@ -1,0 +1,160 @@
+package servers
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/slot"
+)
+
+const (
+	renewAfter     = 5 * time.Minute  // the old password serves while the command runs, or fails
+	expireAfter    = 10 * time.Minute // a token of RDS lasts 15
+	rerunAfter     = 2 * time.Second  // the least pause between two runs
+	commandTimeout = 30 * time.Second
+	maxOutput      = 64 << 10
+)
+
+// PasswordCommand returns a hook for Config.BeforeConnect that takes the password from a command's output. It is cached
+// for each host, until it is old or the server refuses it. The command must not be blank.
+func PasswordCommand(command string) func(context.Context, *pgx.ConnConfig) error {
+	return (&passwords{command: command, now: time.Now, cache: map[login]*password{}}).set
+}
+
+type passwords struct {
+	command string
+	now     func() time.Time
+
+	mu    sync.Mutex
+	cache map[login]*password
+}
+
+type login struct {
+	address
+	user, database string
+}
+
+type password struct {
+	value   string
+	issued  time.Time // zero once the server has refused value
+	ran     time.Time // the end of the last run
+	err     error     // of that run
+	running chan struct{}
+}
+
+func (p *passwords) set(ctx context.Context, config *pgx.ConnConfig) error {
+	l := login{address{config.Host, config.Port}, config.User, config.Database}
+	value, err := p.get(ctx, l)
+	if err != nil {
+		return &finding.Error{
+			Code: finding.LoginRefused, Err: err, Text: "--database-password-command: " + err.Error(),
+			Fix: "the command must print the password on one line and exit with 0, within the URL's connect_timeout (default 5 s)",
+		}
+	}
+	config.Password = value
+	next := config.OnPgError
+	config.OnPgError = func(conn *pgconn.PgConn, err *pgconn.PgError) bool {
+		if slot.IsRefused(err) {
+			p.refused(l, value)
+		}
+		return next(conn, err)
+	}
+	return nil
+}
+
+func (p *passwords) refused(l login, value string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if c := p.cache[l]; c.value == value {
+		c.issued = time.Time{}
+	}
+}
+
+func (p *passwords) get(ctx context.Context, l login) (string, error) {
+	p.mu.Lock()
+	c, now := p.cache[l], p.now()
+	if c == nil {
+		c = &password{}
+		p.cache[l] = c
+	}
+	age := now.Sub(c.issued)
+	if c.running == nil && age >= renewAfter && now.Sub(c.ran) >= rerunAfter {
+		c.running = make(chan struct{})
+		go p.renew(context.WithoutCancel(ctx), l, c) // others share the run, so it outlasts a caller that gives up
+	}
+	value, running := c.value, c.running
+	p.mu.Unlock()
+	if age < expireAfter {
+		return value, nil
+	}
+	if running != nil {
+		select {
+		case <-running:
+		case <-ctx.Done():
+			return "", fmt.Errorf("still running: %w", ctx.Err())
+		}
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return c.value, c.err
+}
+
+func (p *passwords) renew(ctx context.Context, l login, c *password) {
+	value, err := runPasswordCommand(ctx, p.command, l)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if c.ran, c.err = p.now(), err; err == nil {
+		c.value, c.issued = value, c.ran
+	}
+	close(c.running)
+	c.running = nil
+}
+
+// runPasswordCommand never quotes the command's standard output.
+func runPasswordCommand(ctx context.Context, command string, l login) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	args := strings.Fields(command) // plain words need no shell, and the image has none
+	if strings.ContainsAny(command, "|&;<>()$`\\\"'*?[#~\n") || strings.Contains(args[0], "=") {
+		args = []string{"sh", "-c", command}
+	}
+	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
+	cmd.Env = append(os.Environ(), "PGHOST="+l.host, "PGPORT="+strconv.Itoa(int(l.port)), "PGUSER="+l.user, "PGDATABASE="+l.database)
+	var stdout, stderr head
+	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &stdout, &stderr, 5*time.Second
+	if err := cmd.Run(); err != nil {
+		if said := strings.Join(strings.Fields(string(stderr)), " "); said != "" {
+			err = fmt.Errorf("%w: %.500s", err, said)
+		}
+		return "", err
+	}
+	switch value := strings.TrimRight(string(stdout), "\r\n"); {
+	case value == "":
+		return "", errors.New("it printed nothing")
+	case len(stdout) == maxOutput:
+		return "", errors.New("its output is too long for a password")
+	case strings.ContainsAny(value, "\n\x00"):
+		return "", errors.New("its output is not one line of text")
+	default:
+		return value, nil
+	}
+}
+
+// head keeps the first maxOutput bytes that are written to it.
+type head []byte
+
+func (h *head) Write(b []byte) (int, error) {
+	*h = append(*h, b[:min(len(b), maxOutput-len(*h))]...)
+	return len(b), nil
+}
