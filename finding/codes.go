@@ -31,7 +31,9 @@ const (
 	WALKeepUnlimited     Code = "wal_keep_unlimited"          // a slot that nobody reads fills the disk
 	IdleSlotTimeout      Code = "idle_slot_timeout"           // the server drops the slot when no relay runs for a time
 	StandbySlotsUnset    Code = "standby_slots_unset"         // a failover can leave events in the stream whose transaction is gone
-	StandbySlotsBlocking Code = "standby_slots_blocking"      // logical replication waits for a standby that does not exist
+	StandbySlotsBlocking Code = "standby_slots_blocking"      // logical replication waits for a standby that is down or behind
+	SecondPrimary        Code = "second_primary"              // several hosts of the database URL are writable
+	SlotLeftBehind       Code = "slot_left_behind"            // another host has kept the slot from its time as the primary
 )
 
 // The slot.
@@ -195,6 +197,10 @@ func (c Code) Section() string {
 		return "standby-not-ready"
 	case LoginRefused:
 		return "login-refused"
+	case StandbySlotsBlocking:
+		return "held-back"
+	case NoProgress:
+		return "lag"
 	case SynchronousStandby:
 		return "synchronous-standby"
 	case Halted:

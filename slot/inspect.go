@@ -74,6 +74,7 @@ SELECT jsonb_build_object(
 		'standbys', CASE WHEN current_setting('synchronous_standby_names') <> '' THEN (
 			SELECT jsonb_agg(DISTINCT a.application_name) FROM pg_stat_get_wal_senders() r, pg_stat_get_activity(r.pid) a
 			WHERE a.datid IS NULL AND a.usesysid IS NOT NULL AND a.application_name NOT IN ('', 'pg_basebackup')) END),
+	'standby_slots', ` + standbySlotsDocument + `,
 	'may_read_system', has_function_privilege('pg_catalog.pg_control_system()', 'EXECUTE') AND NOT ` + auroraWithoutWAL + `,
 	'timeline', CASE WHEN NOT (` + aurora + ` OR pg_is_in_recovery()) THEN left(pg_walfile_name(pg_current_wal_flush_lsn()), 8) END,
 	'slot', (SELECT ` + slotDocument + ` || jsonb_build_object(

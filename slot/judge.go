@@ -94,7 +94,11 @@ func (j *judge) slot() {
 	otherName := j.make(j.cfg.renamed(j.Database))
 	switch {
 	case s == nil:
-		add(finding.Fail, finding.SlotMissing, j.make(j.cfg), "does not exist")
+		hint := ""
+		if _, existed := j.Begin(j.cfg); existed && j.Provider == "" {
+			hint = " (a failover can lose it, and Patroni drops it unless ignore_slots or slots lists it)"
+		}
+		add(finding.Fail, finding.SlotMissing, j.make(j.cfg), "does not exist%s", hint)
 		return
 	case s.Type != "logical":
 		add(finding.Fail, finding.SlotPhysical, otherName, "is a physical slot: it belongs to a standby or a backup")

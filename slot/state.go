@@ -39,6 +39,7 @@ type State struct {
 	MaxSlots            int            `json:"max_slots"`               // the setting max_replication_slots
 	MaxWALSenders       int            `json:"max_wal_senders"`         // the setting
 	Synchronous         Synchronous    `json:"synchronous"`
+	StandbySlots        []StandbySlot  `json:"standby_slots"` // the setting synchronized_standby_slots (17+)
 
 	// PostgreSQL cannot know these, so the caller sets them.
 	Streamed     bool      `json:"-"` // the stream has events of this slot
