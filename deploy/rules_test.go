@@ -44,6 +44,7 @@ func alertTests() []alertTest {
 		{"RelayTwoLeaders", "two slots in one job", []string{"relay_leader" + one + " 1x120", "relay_leader" + two + " 1x120"}, 1, 5, 0},
 		{"RelayStalled", "a standby that is not ready is no stall", []string{"relay_leader" + one + " 0x120", "relay_ready" + one + " 0x120"}, 10, 0, 0},
 		{"RelayStalled", "the broker is away", []string{"relay_leader" + one + " 1x120", "relay_ready" + one + " 1x20 0x40 1x60"}, 10, 13, 35},
+		{"RelayHeldBack", "a standby is down", []string{`relay_held_back{job="relay", standby_slots="n2"} _x20 1x40 stale`}, 9, 11, 35},
 		{"RelayStandbyNotReady", "PostgreSQL is away", []string{"relay_leader" + two + " 0x120", "relay_ready" + two + " 1x20 0x100"}, 13, 17, 0},
 		{"RelayLag", "not known is not late", []string{"relay_lag_seconds" + one + nans, "relay_lag_seconds" + two + " 0x120"}, 30, 0, 0},
 		{"RelayLag", "late", []string{"relay_lag_seconds" + one + " 0x20 0+30x60 0x40", "relay_lag_seconds" + two + nans}, 10, 20, 45},

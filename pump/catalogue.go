@@ -216,6 +216,8 @@ func (l *leader) checkCatalogue(work context.Context, now time.Time) error {
 		if err = l.fit(state); err == nil && l.Status().UnrecordedGap != "" && state.Publication.MayRecord() {
 			l.noteGap(work, state)
 		}
+		l.watchWalsender(state, now)
+		l.publishStatus()
 		return err
 	}
 	if replication.ServerStopping(err) {

@@ -32,7 +32,7 @@ func (l *leader) draining(now time.Time) (bool, error) {
 	}
 	events, _ := l.publisher.Pending()
 	switch {
-	case (l.surveying() != nil || l.gated) && now.Before(l.drain):
+	case (l.surveying() != nil || l.gated || l.awaitsPoll(l.watermark.Low())) && now.Before(l.drain):
 		return false, nil
 	case events == 0, l.blocked:
 	case l.halt == nil && l.resume.unreachable: // do not wait: another relay may have a better network
@@ -45,7 +45,7 @@ func (l *leader) draining(now time.Time) (bool, error) {
 	}
 	if l.confirmable() {
 		l.delay.Flush()
-		l.session.Confirm(l.delay.Low(now))
+		l.session.Confirm(l.replicated(l.delay.Low(now)))
 	}
 	if err := l.session.Flush(now); err != nil {
 		l.log.Warn("the last confirmation did not reach PostgreSQL: the next relay finds the events in the stream",

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pglogrepl"
 
 	"github.com/relay/relay/checkpoint"
+	"github.com/relay/relay/finding"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/replication"
 	"github.com/relay/relay/slot"
@@ -23,6 +24,7 @@ type leader struct {
 	delay     *checkpoint.Delay
 	gate      receiptGate
 	gated     bool // receipts hold back a confirmation
+	commits   commitGate
 	origin    outbox.Origin
 	start     pglogrepl.LSN // the slot's confirmed LSN when the session began
 	awake     chan struct{}
@@ -36,6 +38,9 @@ type leader struct {
 	blind   bool              // PostgreSQL refuses the login for a check
 	still   standstill        // the last one
 	parking parking
+
+	readTo pglogrepl.LSN // the server has sent everything up to here
+	behind finding.Code  // why the walsender is behind, as logged
 
 	checkedAt  time.Time // when the last check began
 	unresolved bool      // the next row waits for a check
@@ -63,6 +68,7 @@ func (p *Pump) lead(ctx context.Context, held *lease) error {
 	l := &leader{
 		Pump: p, session: session, holder: held.holder, watermark: checkpoint.New(confirmed), delay: checkpoint.NewDelay(p.cfg.ConfirmDelay),
 		start: confirmed, awake: make(chan struct{}, 1), checkAt: now.Add(checkEvery),
+		readTo: confirmed, commits: commitGate{open: confirmed, pollAt: now},
 		resume: resume{retry: newRetry(p.cfg.Random), at: now},
 		origin: outbox.Origin{Slot: p.cfg.Slot.Slot, System: session.System()},
 	}
@@ -93,6 +99,7 @@ func (p *Pump) lead(ctx context.Context, held *lease) error {
 		_ = p.closeSession(ctx, session) // logs its error
 	}()
 	p.turn(now)
+	l.watchWalsender(p.catalogue, now)
 	return p.unreadable(ctx, l.blame(l.loop(ctx, work)))
 }
 
@@ -105,6 +112,9 @@ func (l *leader) endTasks() {
 	}
 	if l.check != nil {
 		l.check.stop()
+	}
+	if l.commits.poll != nil {
+		l.commits.poll.stop()
 	}
 	if l.parking.task != nil {
 		l.parking.task.stop()
@@ -148,6 +158,7 @@ func (l *leader) loop(ctx, work context.Context) error {
 		if err := l.publishing(work, now); err != nil {
 			return err
 		}
+		l.pollCommits(work, now)
 		if err := l.confirm(now); err != nil {
 			return err
 		}
@@ -182,7 +193,7 @@ func (l *leader) confirm(now time.Time) error {
 	l.passed.Store(uint64(low))
 	l.delay.Put(low, now)
 	if l.confirmable() {
-		l.session.Confirm(l.delay.Low(now))
+		l.session.Confirm(l.replicated(l.delay.Low(now)))
 	}
 	settled := l.watermark.Settled()
 	due, err := l.session.Report(now, settled)
@@ -207,12 +218,19 @@ const statusPace = 100 * time.Millisecond
 func (l *leader) publishStatus() {
 	events, bytes := l.publisher.Pending()
 	now, confirmed, counts := l.status.Load(), l.session.Confirmed(), l.publisher.Counts()
-	if now.Events == events && now.Confirmed == confirmed && now.Counts == counts && now.CaughtUp == l.caughtUp {
+	due := l.overdue()
+	heldBackBy := ""
+	if due.lsn > 0 {
+		heldBackBy = l.catalogue.HeldBackBy(due.lsn)
+	}
+	if now.Events == events && now.Confirmed == confirmed && now.Counts == counts && now.CaughtUp == l.caughtUp &&
+		now.UnreadSince.Equal(due.at) && now.HeldBackBy == heldBackBy {
 		return
 	}
 	l.note(func(s *Status) {
 		s.Events, s.Bytes, s.Oldest = events, bytes, l.oldest()
 		s.Confirmed, s.Counts, s.CaughtUp = confirmed, counts, l.caughtUp
+		s.UnreadSince, s.HeldBackBy = due.at, heldBackBy
 		if !l.storedAt.IsZero() {
 			s.LastStored = l.storedAt
 		}

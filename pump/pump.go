@@ -42,6 +42,7 @@ type Pump struct {
 	catalogue   slot.State      // from the last inspect
 	outdated    slot.JSONLSN    // the begin of an earlier slot in the mark, while Status.UnrecordedGap is set
 	silence     silence
+	unread      unread
 	warned      map[string]bool // codes with their fixes
 	status      atomic.Pointer[Status]
 	passed      atomic.Uint64 // an LSN

@@ -56,7 +56,7 @@ func (l *leader) deadline(now time.Time) time.Time {
 	if !l.confirmable() {
 		delayed = time.Time{}
 	}
-	for _, t := range []time.Time{delayed, l.publisher.AckDeadline(), l.drain} {
+	for _, t := range []time.Time{delayed, l.publisher.AckDeadline(), l.drain, l.nextPoll()} {
 		if !t.IsZero() && t.Before(at) {
 			at = t
 		}
@@ -98,14 +98,14 @@ func (l *leader) read(deadline time.Time) error {
 			l.publisher.Admit()
 		case replication.Commit:
 			l.watermark.Commit(m.EndLSN)
-			l.silence.read(m.EndLSN)
+			l.reached(m.EndLSN)
 			if halt := l.surveying(); halt != nil {
 				halt.Partly = false
 				return nil
 			}
 		case replication.Keepalive:
 			l.watermark.Keepalive(m.WALEnd)
-			l.silence.read(m.WALEnd)
+			l.reached(m.WALEnd)
 			l.caughtUp = true
 		case replication.None:
 			return nil

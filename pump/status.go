@@ -46,6 +46,10 @@ type Status struct {
 	Provider   slot.Provider // the service that runs the server, from the last inspect
 	Parked     int           // events that are parked, from the last inspect
 	SlotAt     time.Time     // the time of that inspect; zero: there was none
+	// UnreadSince is when the relay first saw flushed WAL that it has still not read a check later; zero if there is none.
+	UnreadSince time.Time
+	// HeldBackBy lists the slots of synchronized_standby_slots that have not flushed that WAL, separated by commas.
+	HeldBackBy string
 	// UnrecordedGap is the reason for a gap that only this process knows, since it could not write the slot's mark.
 	UnrecordedGap string
 	// GapSQL is a statement with which the publication's owner records that gap. It fails if the comment has changed.
@@ -72,15 +76,17 @@ func (s *Status) Leading() bool {
 	return s.State == StateResuming || s.State == StatePublishing || s.State == StateDraining
 }
 
-// Lag returns the age of the oldest pending event, 0 if there is none. It reports false while the lag is not known:
-// this relay does not lead, or the server has not said yet that it had nothing more to send. The two times come from
-// the clocks of two machines, so a negative age counts as 0.
+// Lag returns the age of the oldest pending event, or else of the unread WAL, which may hold events; 0 if there is
+// neither. It reports false while the lag is not known: this relay does not lead, or the server has not said yet that
+// it had nothing more to send. A commit time comes from another machine's clock, so a negative age counts as 0.
 func (s *Status) Lag(now time.Time) (time.Duration, bool) {
 	switch {
 	case !s.Leading():
 		return 0, false
 	case !s.Oldest.IsZero():
 		return max(0, now.Sub(s.Oldest)), true
+	case !s.UnreadSince.IsZero():
+		return max(0, now.Sub(s.UnreadSince)), true
 	}
 	return 0, s.CaughtUp
 }
@@ -124,6 +130,7 @@ func (p *Pump) setState(state State, waitingFor string) {
 	next.WaitingFor = waitingFor
 	if !next.Leading() {
 		next.Events, next.Bytes, next.Oldest, next.CaughtUp = 0, 0, time.Time{}, false
+		next.UnreadSince, next.HeldBackBy = time.Time{}, ""
 	}
 	p.status.Store(&next)
 }

@@ -42,6 +42,14 @@ groups:
             GET /readyz on it says what it waits for.
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#stalled
 
+      - alert: RelayHeldBack
+        expr: max by (job, standby_slots) (relay_held_back) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: PostgreSQL holds events back for {{ $labels.standby_slots }} ({{ $labels.job }})
+          description: A standby in synchronized_standby_slots is down or behind. Restore it, or remove its slot from the setting.
+          runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#held-back
+
       - alert: RelayStandbyNotReady
         expr: relay_leader == 0 and relay_ready == 0
         for: 5m
@@ -57,7 +65,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The oldest pending event is {{ $value | humanizeDuration }} old ({{ $labels.job }})
-          description: Events are committed faster than the stream takes them, or the stream takes none.
+          description: Events are committed faster than the stream takes them, the stream takes none, or the walsender is behind.
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#lag
 
       - alert: RelayConsumerStuck

@@ -58,11 +58,13 @@ func judgeSelf(s pump.Status, turned, now time.Time) verdict {
 		}
 	case s.State == pump.StateResuming:
 		return verdict{finding.Warn, "Starting", &s.Since, "", "It reads the end of the stream back, then it delivers."}
+	case heldBack(s, now) != "":
+		return verdict{finding.Fail, "Held back", &s.UnreadSince, heldBack(s, now), "Restore the standby, or remove its slot from the setting."}
 	case s.Events > 0 && now.Sub(lastStored) >= stalledAfter:
 		return verdict{finding.Fail, "Stalled", &lastStored, "events are pending and nothing is stored", pending(s, now)}
 	case known && lag >= behindAfter:
 		return verdict{finding.Warn, "Delivering, but behind.", nil, "", pending(s, now)}
-	case s.Events > 0:
+	case s.Events > 0, !s.UnreadSince.IsZero():
 		return verdict{finding.OK, "Delivering.", nil, "", pending(s, now)}
 	case !known:
 		return verdict{finding.OK, "Delivering.", nil, "", "PostgreSQL has not reported yet that it has nothing more to send."}
@@ -95,6 +97,9 @@ func (v verdict) withStuck(stuck finding.List, leading bool) verdict {
 }
 
 func pending(s pump.Status, now time.Time) string {
+	if s.Events == 0 && !s.UnreadSince.IsZero() {
+		return "Events may be waiting in WAL that PostgreSQL has not sent for " + human.Span(now.Sub(s.UnreadSince)) + "."
+	}
 	if s.Events == 0 {
 		return "No event is pending."
 	}

@@ -1,6 +1,7 @@
 package monitor
 
 import (
+	"cmp"
 	"math"
 	"runtime"
 	"time"
@@ -179,13 +180,20 @@ func figures() []metric {
 			func(s pump.Status, _ time.Time) float64 { return float64(s.Events) }),
 		gauge("relay_window_bytes", "Bytes of the pending events in memory.",
 			func(s pump.Status, _ time.Time) float64 { return float64(s.Bytes) }),
-		gauge("relay_lag_seconds", "Age of the oldest pending event, 0 when none is pending; NaN while unknown.",
+		gauge("relay_lag_seconds", "Age of the oldest pending event, or else of flushed WAL that is overdue; 0 without either, NaN while unknown.",
 			func(s pump.Status, now time.Time) float64 {
 				if lag, known := s.Lag(now); known {
 					return lag.Seconds()
 				}
 				return math.NaN()
 			}),
+		{
+			prometheus.NewDesc("relay_held_back", "1 while PostgreSQL withholds WAL for these slots of synchronized_standby_slots.",
+				[]string{"standby_slots"}, nil), prometheus.GaugeValue,
+			func(s pump.Status, _ time.Time) map[string]float64 {
+				return map[string]float64{cmp.Or(s.HeldBackBy, "none"): truth(s.HeldBackBy != "")}
+			},
+		},
 		gauge("relay_last_stored_timestamp_seconds", "Unix time at which this process last stored an event; NaN before the first.",
 			func(s pump.Status, _ time.Time) float64 {
 				if s.LastStored.IsZero() {

@@ -33,11 +33,21 @@ func unready(s pump.Status, now time.Time) string {
 		return fmt.Sprintf("waiting for %s: %s", now.Sub(s.WaitingSince).Round(time.Second), s.WaitingFor)
 	case s.State == pump.StateResuming && now.Sub(s.Since) >= unreadyAfter:
 		return fmt.Sprintf("has been reading the stream back for %s", now.Sub(s.Since).Round(time.Second))
+	case heldBack(s, now) != "":
+		return heldBack(s, now)
 	case s.Events > 0 && now.Sub(latest(s.LastStored, s.Oldest, s.Since)) >= stalledAfter:
 		return fmt.Sprintf("%d events are pending, and nothing was stored for %s", s.Events,
 			now.Sub(latest(s.LastStored, s.Oldest, s.Since)).Round(time.Second))
 	}
 	return ""
+}
+
+// heldBack names the standbys for which delivery has stopped. One that is merely slow shows in the lag.
+func heldBack(s pump.Status, now time.Time) string {
+	if s.HeldBackBy == "" || now.Sub(s.LastStored) < unreadyAfter {
+		return ""
+	}
+	return "PostgreSQL holds events back for " + s.HeldBackBy + " (synchronized_standby_slots)"
 }
 
 // ready returns what a relay that is ready says. It names the consumers that stand still: they are no reason to replace

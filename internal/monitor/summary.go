@@ -79,6 +79,9 @@ func (s *summary) attributes(status pump.Status, now time.Time) []any {
 	if status.WaitingFor != "" {
 		add("waiting_for", human.OneLine(status.WaitingFor))
 	}
+	if status.HeldBackBy != "" {
+		add("held_back_by", status.HeldBackBy)
+	}
 	if status.Confirmed > 0 {
 		add("confirmed_lsn", status.Confirmed.String())
 	}

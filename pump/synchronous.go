@@ -1,0 +1,91 @@
+package pump
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/slot"
+)
+
+// commitGate keeps confirmations behind every COMMIT that still waits for a synchronous standby.
+//
+// The flush position that advances the slot also releases those commits as soon as synchronous_standby_names matches the
+// walsender, and Patroni sets it to * when the last standby is gone. Checking the setting first would race with that
+// change. So wherever the setting is in use, relay confirms only what would be harmless if it did count.
+type commitGate struct {
+	open pglogrepl.LSN // no commit up to here waits for a standby
+
+	held    pglogrepl.LSN // opens when none of writers runs any more
+	writers []uint32
+
+	poll   *task[slot.Commits]
+	pollAt time.Time     // the earliest start of the next poll
+	asking pglogrepl.LSN // was read before the running poll began
+	asked  pglogrepl.LSN // the same for the last poll that has ended
+}
+
+// commitPace is the least time between two polls. There are none while the gate holds nothing back.
+const commitPace = 500 * time.Millisecond
+
+// observe takes the result of a poll that began after lsn was read. The standbys' positions can be hidden from relay's
+// role, and commits with synchronous_commit = local go on without any standby. So the gate also opens by transaction ids:
+// a commit that waits still has its id.
+func (g *commitGate) observe(lsn pglogrepl.LSN, c slot.Commits) {
+	g.open = max(g.open, c.Replicated)
+	if g.held <= g.open || !slices.ContainsFunc(g.writers, func(xid uint32) bool { return slices.Contains(c.Writers, xid) }) {
+		g.open, g.held, g.writers = max(g.open, g.held), lsn, c.Writers
+	}
+	if len(g.writers) == 0 {
+		g.open = max(g.open, g.held)
+	}
+}
+
+// replicated returns how much of low the gate lets pass.
+func (l *leader) replicated(low pglogrepl.LSN) pglogrepl.LSN {
+	if l.catalogue.Synchronous.Names == "" {
+		return low
+	}
+	return min(low, l.commits.open)
+}
+
+// awaitsPoll reports whether the gate holds lsn back only because nobody has asked yet.
+func (l *leader) awaitsPoll(lsn pglogrepl.LSN) bool {
+	return l.replicated(lsn) < lsn && l.commits.asked < lsn
+}
+
+// nextPoll returns when a poll is due, zero if none is.
+func (l *leader) nextPoll() time.Time {
+	if low := l.watermark.Low(); l.commits.poll != nil || l.replicated(low) == low {
+		return time.Time{}
+	}
+	return l.commits.pollAt
+}
+
+// pollCommits moves the gate, by a task beside the loop.
+func (l *leader) pollCommits(work context.Context, now time.Time) {
+	g := &l.commits
+	if t := g.poll; t != nil && t.ended() {
+		g.poll, g.asked = nil, g.asking
+		if v := t.value; t.err == nil && v.Where == l.holder.where && v.HolderPID == l.holder.pid {
+			g.observe(g.asked, v)
+		} else { // the check of the catalog reports both causes
+			l.log.Debug("the standbys' positions could not be read", "err", t.err)
+			g.pollAt = now.Add(checkEvery / 2)
+		}
+	}
+	if at := l.nextPoll(); at.IsZero() || now.Before(at) {
+		return
+	}
+	g.asking, g.pollAt = l.watermark.Low(), now.Add(commitPace)
+	g.poll = startTask(work, l.wake, func(ctx context.Context) (c slot.Commits, err error) {
+		err = l.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+			c, err = slot.InspectCommits(ctx, conn, l.cfg.Slot.Slot)
+			return err
+		})
+		return c, err
+	})
+}

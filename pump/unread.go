@@ -1,0 +1,102 @@
+package pump
+
+import (
+	"slices"
+	"time"
+
+	"github.com/jackc/pglogrepl"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/slot"
+)
+
+// unread dates the flushed WAL that has not been read. An empty window does not mean that no event waits: a walsender
+// keeps the session alive while it waits for a standby, or decodes the WAL of other tables.
+type unread struct {
+	ends    []walEnd // ascending
+	sampled time.Time
+}
+
+// walEnd is the end of the flushed WAL at a check of the catalog.
+type walEnd struct {
+	lsn pglogrepl.LSN
+	at  time.Time
+}
+
+const (
+	maxEnds    = 1024
+	walPage    = 8192
+	longRecord = 1 << 20
+)
+
+// sample notes the present end of the WAL.
+func (u *unread) sample(end pglogrepl.LSN, now time.Time) {
+	u.sampled = now
+	u.ends = slices.DeleteFunc(u.ends, func(e walEnd) bool { return e.lsn > end }) // lost in a failover
+	// The WAL writer flushes whole pages, so the flushed WAL can end inside a record, which nobody can read yet.
+	if end%walPage == 0 {
+		end -= min(end, longRecord)
+	}
+	if len(u.ends) == maxEnds { // halve the resolution
+		for i := range maxEnds / 2 {
+			u.ends[i] = u.ends[2*i]
+		}
+		u.ends = u.ends[:maxEnds/2]
+	}
+	if n := len(u.ends); n == 0 || u.ends[n-1].lsn < end {
+		u.ends = append(u.ends, walEnd{end, now})
+	}
+}
+
+// read notes that all WAL up to lsn was read.
+func (u *unread) read(lsn pglogrepl.LSN) {
+	for len(u.ends) > 0 && u.ends[0].lsn <= lsn {
+		u.ends = u.ends[1:]
+	}
+}
+
+// overdue returns the oldest end that a later sample found unread, or zero. The latest one may simply be on its way.
+func (u *unread) overdue() walEnd {
+	if len(u.ends) == 0 || !u.ends[0].at.Before(u.sampled) {
+		return walEnd{}
+	}
+	return u.ends[0]
+}
+
+// reached notes that the server has sent everything up to lsn.
+func (l *leader) reached(lsn pglogrepl.LSN) {
+	l.silence.read(lsn)
+	l.readTo = max(l.readTo, lsn)
+}
+
+// overdue returns the oldest end of the WAL that this session should have read, or zero.
+func (l *leader) overdue() walEnd {
+	l.unread.read(l.readTo)
+	return l.unread.overdue()
+}
+
+// slowAfter is how far a walsender may fall behind for no known reason before the log says so.
+const slowAfter = time.Minute
+
+// watchWalsender samples the end of the WAL, and logs why the walsender stays behind it.
+func (l *leader) watchWalsender(state slot.State, now time.Time) {
+	if state.FlushLSN == nil || now.Sub(l.unread.sampled) < checkEvery/2 { // unresolved rows bring checks forward
+		return
+	}
+	l.unread.sample(*state.FlushLSN, now)
+	switch due := l.overdue(); {
+	case due.at.IsZero():
+		if l.behind != "" {
+			l.behind = ""
+			l.log.Info("the walsender has caught up")
+		}
+	case l.behind != finding.StandbySlotsBlocking && state.HeldBackBy(due.lsn) != "":
+		f := state.JudgeStandbySlots(due.lsn)[0]
+		l.behind = f.Code
+		l.log.Warn("PostgreSQL waits for a standby", "code", f.Code, "reason", f.Text, "fix", f.Fix)
+	case l.behind == "" && l.watermark.Settled() && now.Sub(due.at) >= slowAfter:
+		l.behind = finding.NoProgress
+		l.log.Warn("the walsender is behind: events may be waiting in the WAL", "code", l.behind, "since", due.at,
+			"walsender_pid", l.holder.pid, "fix", "pg_stat_activity shows whether it waits for a lock, or decodes a large transaction")
+	}
+}
