@@ -64,9 +64,48 @@ func TestSynchronousStandbyNames(t *testing.T) {
 		t.Fatal(err)
 	}
 	setStandbyNames(t, p, "ANY 1 ("+standbySlot+")")
-	w.ExpectIDs(eventIDs(1, 21))
+	// An open transaction does not keep relay from confirming what the standby has.
+	if _, err := connect(t, w).Exec(t.Context(), `BEGIN; INSERT INTO orders VALUES (2)`); err != nil {
+		t.Fatal(err)
+	}
+	insert(w, 22, 22)
+	w.ExpectIDs(eventIDs(1, 22))
 	w.WaitConfirmed()
 	stopped(t, relay)
+}
+
+// The last synchronous standby is gone, a COMMIT waits, and the setting becomes *, as under Patroni's
+// synchronous_mode_strict. That COMMIT must keep waiting.
+func TestRelayReleasesNoCommit(t *testing.T) {
+	t.Parallel()
+	pg := ownPostgres(t, map[string]string{"synchronous_standby_names": "gone", "synchronous_commit": "local"})
+	w := harness.New(t, harness.Config{Postgres: pg, Stream: window100ms})
+	relay := w.Start()
+	insert(w, 1, 1)
+	w.WaitConfirmed() // no commit waits, so the missing standby holds nothing back
+
+	writer, done := connect(t, w), make(chan error, 1)
+	pid := writer.PgConn().PID()
+	go func() {
+		_, err := writer.Exec(t.Context(), `SET synchronous_commit = on; CREATE TABLE orders ()`)
+		done <- err
+	}()
+	sandbox.WaitFor(t, harness.Limit, "the COMMIT waits", func() (waits bool, err error) {
+		err = w.Conn.QueryRow(t.Context(), `SELECT count(*) = 1 FROM pg_stat_activity WHERE pid = $1 AND wait_event = 'SyncRep'`, pid).Scan(&waits)
+		return waits, err
+	})
+	insert(w, 2, 2)
+	w.WaitCount(2)
+	setPostgres(t, pg, "synchronous_standby_names", "*")
+	relay.WaitLog("a synchronous standby")
+	stopped(t, relay)
+	if len(done) > 0 {
+		t.Error("a COMMIT was acknowledged without a standby")
+	}
+	w.Exec(`SELECT pg_cancel_backend($1)`, pid)
+	if err := <-done; err != nil {
+		t.Error(err)
+	}
 }
 
 // setStandbyNames changes the setting once the standby that it means is there: a server without one commits nothing.

@@ -80,7 +80,8 @@ func examinePostgres(ctx context.Context, c servers.Config) (e Postgres, err err
 		if e, err = AskPostgres(ctx, conn, &conn.Config().Config, c.Slot); err != nil {
 			return servers.Explain("cannot ask PostgreSQL", err)
 		}
-		return nil
+		e.OtherHosts, err = c.OtherHosts(ctx, conn)
+		return err
 	})
 	return e, err
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
 )
@@ -27,13 +28,15 @@ type Postgres struct {
 
 	// The answers of examineSQL. Pooled: another server process answers than the connection was told, so there is a
 	// pooler.
-	Pooled                 bool           `json:"pooled"`
-	Superuser              bool           `json:"superuser"`     // of the connection's role
-	Encoding               string         `json:"encoding"`      // of the database
-	Senders                int            `json:"senders"`       // walsenders at work, for any purpose
-	Standbys               int            `json:"standbys"`      // physical slots, and walsenders without a slot
-	IdleSlotTimeoutSeconds *int64         `json:"idle_seconds"`  // the setting idle_replication_slot_timeout; nil before 18
-	StandbySlots           *[]StandbySlot `json:"standby_slots"` // the setting synchronized_standby_slots; nil before 17
+	Pooled                 bool   `json:"pooled"`
+	Superuser              bool   `json:"superuser"`    // of the connection's role
+	Encoding               string `json:"encoding"`     // of the database
+	Senders                int    `json:"senders"`      // walsenders at work, for any purpose
+	Standbys               int    `json:"standbys"`     // physical slots, and walsenders without a slot
+	IdleSlotTimeoutSeconds *int64 `json:"idle_seconds"` // the setting idle_replication_slot_timeout; nil before 18
+	Patroni                bool   `json:"patroni"`      // cluster_name is on the command line, where Patroni puts it
+
+	OtherHosts []servers.Host `json:"-"` // of the database URL
 
 	ReplicationTried bool  // false if the role may not, or on a standby
 	Replication      error // of a replication connection; nil if it works
@@ -66,12 +69,6 @@ func (e Postgres) each(cfg slot.Config) iter.Seq2[slot.Config, Postgres] {
 	}
 }
 
-// StandbySlot is a slot that logical replication waits for.
-type StandbySlot struct {
-	Name  string `json:"name"`
-	Ready bool   `json:"ready"` // a physical slot of that name exists and a standby holds it
-}
-
 // examineSQL asks for everything that slot.Inspect does not need, in one row for each table.
 const examineSQL = `
 WITH t AS MATERIALIZED (
@@ -87,11 +84,7 @@ SELECT jsonb_build_object(
 			WHERE a.datid IS NULL AND a.usesysid IS NOT NULL AND pid NOT IN (SELECT active_pid FROM pg_replication_slots WHERE active_pid IS NOT NULL)),
 	'idle_seconds', (SELECT setting::bigint * CASE unit WHEN 'min' THEN 60 ELSE 1 END
 		FROM pg_settings WHERE name = 'idle_replication_slot_timeout'),
-	'standby_slots', (SELECT CASE WHEN setting = '' THEN '[]'::jsonb ELSE (
-			SELECT jsonb_agg(jsonb_build_object('name', n.name, 'ready', coalesce(s.slot_type = 'physical' AND s.active, false)))
-			FROM (SELECT btrim(part, ' "') AS name FROM unnest(string_to_array(setting, ',')) part) n
-			LEFT JOIN pg_replication_slots s ON s.slot_name = n.name::name) END
-		FROM pg_settings WHERE name = 'synchronized_standby_slots'),
+	'patroni', (SELECT source = 'command line' FROM pg_settings WHERE name = 'cluster_name'),
 	'check', EXISTS (SELECT FROM t JOIN pg_constraint k ON k.conrelid = t.oid
 		WHERE k.contype = 'c' AND k.conname = '` + outbox.CheckName + `'),
 	'check_outdated', EXISTS (SELECT FROM t JOIN pg_constraint k ON k.conrelid = t.oid

@@ -14,6 +14,7 @@ import (
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
 )
@@ -27,6 +28,7 @@ func wellExamined() Postgres {
 	s := slot.State{
 		Where: "h:5432/d", ServerVersion: 180001, SystemID: "7", WALLevel: "logical", Database: "d", Role: "relay", CanReplicate: true,
 		Slots: 2, MaxSlots: 10, MaxWALSenders: 10, MaxSlotWALKeepBytes: &keep,
+		StandbySlots: []slot.StandbySlot{{Name: "standby", Active: true}},
 		Slot: &slot.Slot{
 			Name: "s", Plugin: "pgoutput", Type: "logical", Database: "d", ConfirmedFlushLSN: &lsn, WALStatus: "reserved", Failover: &failover,
 		},
@@ -40,8 +42,9 @@ func wellExamined() Postgres {
 	}
 	s.Publication.Comment = `relay: {"tables":{"public.outbox":"2026-12-01T00:00:00Z"},"slots":{"s":{"lsn":"0/64","at":"2026-12-01T00:00:00Z"}}}`
 	return Postgres{
-		State: s, Encoding: "UTF8", Senders: 1, Standbys: 1, IdleSlotTimeoutSeconds: &off,
-		StandbySlots: &[]StandbySlot{{Name: "standby", Ready: true}}, TableFacts: TableFacts{IDKey: true},
+		State: s, Encoding: "UTF8", Senders: 1, IdleSlotTimeoutSeconds: &off,
+		OtherHosts:       []servers.Host{{State: slot.State{InRecovery: true, Slot: &slot.Slot{ConfirmedFlushLSN: &lsn, Synced: new(true)}}}},
+		TableFacts:       TableFacts{IDKey: true},
 		ReplicationTried: true, ReplicationSystemID: "7",
 	}
 }
@@ -54,20 +57,33 @@ func TestDoctorChecks(t *testing.T) {
 		sick func(*Postgres)
 		want string // "!" before a failure, "?" alone where nothing could be looked at
 	}{
-		"well":              {func(*Postgres) {}, ""},
-		"too old":           {func(e *Postgres) { e.ServerVersion = 130010 }, "!postgres_version"},
-		"too new":           {func(e *Postgres) { e.ServerVersion = 190000 }, "postgres_version"},
-		"decoding breaks":   {func(e *Postgres) { e.ServerVersion = 170005 }, "postgres_version"},
-		"decoding mended":   {func(e *Postgres) { e.ServerVersion = 170006 }, ""},
-		"idle timeout":      {func(e *Postgres) { e.IdleSlotTimeoutSeconds = &day }, "idle_slot_timeout"},
-		"before 18":         {func(e *Postgres) { e.ServerVersion, e.IdleSlotTimeoutSeconds = 170000, nil }, ""},
-		"standbys unset":    {func(e *Postgres) { e.StandbySlots = &[]StandbySlot{} }, "standby_slots_unset"},
-		"standby away":      {func(e *Postgres) { (*e.StandbySlots)[0].Ready = false }, "!standby_slots_blocking"},
-		"no failover":       {func(e *Postgres) { e.Slot.Failover = nil }, "slot_without_failover"},
-		"no failover at 16": {func(e *Postgres) { e.ServerVersion, e.Slot.Failover, e.StandbySlots = 160000, nil, nil }, "slot_without_failover"},
-		"no standby":        {func(e *Postgres) { e.Standbys, e.Slot.Failover = 0, nil }, ""},
-		"session pooler":    {func(e *Postgres) { e.Pooled = true }, "connection_pooled"},
-		"refusing pooler":   {func(e *Postgres) { e.Pooled, e.Replication = true, &pgconn.PgError{Code: "08P01"} }, "!connection_pooled"},
+		"well":             {func(*Postgres) {}, ""},
+		"too old":          {func(e *Postgres) { e.ServerVersion = 130010 }, "!postgres_version"},
+		"too new":          {func(e *Postgres) { e.ServerVersion = 190000 }, "postgres_version"},
+		"decoding breaks":  {func(e *Postgres) { e.ServerVersion = 170005 }, "postgres_version"},
+		"decoding mended":  {func(e *Postgres) { e.ServerVersion = 170006 }, ""},
+		"idle timeout":     {func(e *Postgres) { e.IdleSlotTimeoutSeconds = &day }, "idle_slot_timeout"},
+		"before 18":        {func(e *Postgres) { e.ServerVersion, e.IdleSlotTimeoutSeconds = 170000, nil }, ""},
+		"standbys unset":   {func(e *Postgres) { e.StandbySlots = nil }, "standby_slots_unset"},
+		"standby away":     {func(e *Postgres) { e.StandbySlots[0].Active = false }, "!standby_slots_blocking"},
+		"no failover":      {func(e *Postgres) { e.Standbys, e.Slot.Failover, e.OtherHosts = 1, nil, nil }, "? slot_without_failover"},
+		"no standby":       {func(e *Postgres) { e.Slot.Failover, e.OtherHosts = nil, nil }, ""},
+		"patroni":          {func(e *Postgres) { e.Patroni = true }, "?"},
+		"standby unlisted": {func(e *Postgres) { e.OtherHosts = nil }, "?"},
+		"standby silent":   {func(e *Postgres) { e.OtherHosts[0] = servers.Host{Err: errors.New("reset")} }, "?"},
+		"second primary":   {func(e *Postgres) { e.OtherHosts = append(e.OtherHosts, servers.Host{Writable: true}) }, "second_primary"},
+		"no copy":          {func(e *Postgres) { e.OtherHosts[0].State.Slot = nil }, "slot_without_failover"},
+		"temporary copy":   {func(e *Postgres) { e.OtherHosts[0].State.Slot.Temporary = true }, "slot_without_failover"},
+		"invalidated copy": {func(e *Postgres) { e.OtherHosts[0].State.Slot.WALStatus = "lost" }, "slot_without_failover"},
+		"slot blocks copy": {func(e *Postgres) { e.OtherHosts[0].State.Slot.Synced = nil }, "slot_left_behind"},
+		"permanent slot":   {func(e *Postgres) { e.Slot.Failover, e.OtherHosts[0].State.Slot.Synced = nil, nil }, ""},
+		"earlier slot": {func(e *Postgres) {
+			e.Slot.Failover, e.OtherHosts[0].State.Slot = nil, &slot.Slot{ConfirmedFlushLSN: new(pglogrepl.LSN(99))}
+			mark := slot.Mark{Slots: map[string]slot.Begin{"s": {Start: 100}}}
+			e.OtherHosts[0].State.Publication = &slot.Publication{Comment: mark.String()}
+		}, "slot_left_behind"},
+		"session pooler":  {func(e *Postgres) { e.Pooled = true }, "connection_pooled"},
+		"refusing pooler": {func(e *Postgres) { e.Pooled, e.Replication = true, &pgconn.PgError{Code: "08P01"} }, "!connection_pooled"},
 		"provider's pooler": {func(e *Postgres) {
 			e.Provider, e.Where, e.Replication = "Neon", "ep-a-b-pooler.eu.aws.neon.tech:5432/d", errors.New("reset")
 		}, "!connection_pooled"},

@@ -153,7 +153,7 @@ func (j *postgresJudge) replication() {
 			"normal connections work, replication connections do not: %s", slot.Explain(err))
 	case j.SystemID != "" && j.SystemID != j.ReplicationSystemID:
 		j.Add(finding.Fail, "replication_connection", finding.ReplicationElsewhere,
-			"give --database-url one host, or target_session_attrs=read-write",
+			"give --database-url the servers' own addresses, not a load balancer's",
 			"it reached another cluster (%s) than the normal connection (%s)", j.ReplicationSystemID, j.SystemID)
 	case j.Pooled:
 		j.Add(finding.Warn, "replication_connection", finding.Pooled, direct,

@@ -45,6 +45,7 @@ type answers struct {
 	maxPayload int64           // of the server
 	last       *stream.Message // of the stream
 	next       finding.List    // about the next event
+	standbys   finding.List    // that hold events back
 	overdue    bool
 	still      time.Duration // for so long nothing has moved; 0 if something has, or if it was not checked
 	stateErr   error
@@ -114,7 +115,7 @@ func (q Status) askPostgres(ctx context.Context, conn *pgx.Conn, a *answers, nat
 	if err != nil {
 		return servers.Explain("cannot ask PostgreSQL", err)
 	}
-	a.state = &state
+	a.state, a.standbys = &state, state.JudgeStandbySlots(0)
 	a.wal = lookAtWAL(limited, conn, state)
 	if a.audit, err = reconcile.LoadSummary(limited, conn, q.Slot.Slot); err != nil {
 		return servers.Explain("cannot read the result of the audit", err)
@@ -145,6 +146,15 @@ func (q Status) askPostgres(ctx context.Context, conn *pgx.Conn, a *answers, nat
 		a.overdue, err = waitForLag(ctx, conn, &state, *q.Limits.Lag)
 	case q.rates == nil: // --watch shows by itself that nothing moves
 		a.still = q.askProgress(limited, conn, a)
+	}
+	if (a.overdue || a.still > 0) && state.StandbySlots != nil { // a connected standby has had that time, too
+		ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
+		defer cancel()
+		later, err := slot.Inspect(ctx, conn, q.Slot)
+		if err != nil {
+			return servers.Explain("cannot ask PostgreSQL", err)
+		}
+		a.standbys = later.JudgeStandbySlots(*state.FlushLSN)
 	}
 	return err
 }

@@ -157,6 +157,7 @@ func (q Status) addState(r *StatusReport, a *answers) {
 	history.Observe(a.state, q.Slot, a.stream, a.last)
 	r.addPostgres(q.Config, a.state, a.next)
 	r.Reasons = append(r.Reasons, a.next...)
+	r.Reasons = append(r.Reasons, a.standbys...)
 	s := a.state.Slot
 	if s == nil || s.Type != "logical" {
 		return
