@@ -14,7 +14,10 @@ builds:
 # With the times of the commit, the same commit and the same Go make the same archives again.
 archives:
   - builds_info: {mtime: "{{ .CommitDate }}"}
-    files: [{src: "{LICENSE,README.md,CHANGELOG.md}", info: {mtime: "{{ .CommitDate }}"}}]
+    files:
+      - {src: "{LICENSE,README.md,CHANGELOG.md,SECURITY.md}", info: {mtime: "{{ .CommitDate }}"}}
+      - {src: "docs/**.{md,png,svg}", info: {mtime: "{{ .CommitDate }}"}}
+      - {src: "deploy/*/**", info: {mtime: "{{ .CommitDate }}"}}
 
 checksum:
   name_template: checksums.txt

@@ -46,11 +46,11 @@ func (l *Level) UnmarshalText(text []byte) error {
 
 // Finding is the result of one check.
 type Finding struct {
-	About string `json:"check"` // the subject of the check, for example "wal_level"
-	Level Level  `json:"status"`
-	Code  Code   `json:"code"` // null in JSON if the level is OK or Unknown
-	Text  string `json:"text"` // the evidence or the fault, in one sentence
-	Fix   string `json:"fix"`  // the commands to type, or what to do; empty if there is no fix
+	About string `json:"check"`  // the subject of the check, for example "wal_level"
+	Level Level  `json:"status"` // ok, unknown, warn, behind or fail
+	Code  Code   `json:"code"`   // for relay explain; null in JSON if there is none
+	Text  string `json:"text"`   // the evidence or the fault, in one sentence
+	Fix   string `json:"fix"`    // the commands to type, or what to do; empty if there is no fix
 }
 
 // List has findings in the order in which a person would correct them.

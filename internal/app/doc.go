@@ -4,7 +4,7 @@
 // An invocation has four steps. Only the last one connects to a server:
 //
 //	scan       find unknown commands, flags and arguments                                 args.go
-//	settings   read flags, else variables, else defaults; parse and bound each value      setting.go, flags.go
+//	settings   read flags, else variables, else defaults; parse and bound each value      setting.go, clean.go, flags.go
 //	check      validate values that depend on each other, in the packages' own Validate
 //	run        connect, do the work, answer on stdout                                     the command's file
 //

@@ -32,15 +32,15 @@ func (a *app) pruneCommand() *cli.Command {
 
 // pruned is the answer of prune. Its keys are stable.
 type pruned struct {
-	Rows       int64    `json:"rows"`
-	Partitions []string `json:"partitions"`
-	Busy       []string `json:"partitions_busy"`
-	Earlier    int64    `json:"rows_from_before_the_slot"`
-	NeverSent  int64    `json:"rows_never_sent"` // the deprecated name of rows_from_before_the_slot
-	Parked     int64    `json:"rows_parked"`
-	Missing    int64    `json:"rows_missing"`
-	Unknown    int64    `json:"rows_unknown"`
-	Rule       string   `json:"rule"` // evidence or slot
+	Rows       int64    `json:"rows"`                      // deleted, or to be deleted in a dry run
+	Partitions []string `json:"partitions"`                // dropped
+	Busy       []string `json:"partitions_busy"`           // kept, because a row in them must stay
+	Earlier    int64    `json:"rows_from_before_the_slot"` // pre-existing rows, kept
+	NeverSent  int64    `json:"rows_never_sent"`           // the deprecated name of rows_from_before_the_slot
+	Parked     int64    `json:"rows_parked"`               // kept
+	Missing    int64    `json:"rows_missing"`              // kept
+	Unknown    int64    `json:"rows_unknown"`              // kept
+	Rule       string   `json:"rule"`                      // evidence or slot
 	DryRun     bool     `json:"dry_run"`
 }
 

@@ -61,10 +61,10 @@ type createdSlot struct {
 	Created            bool     `json:"created"`
 	PublicationCreated bool     `json:"publication_created"`
 	StartLSN           string   `json:"start_lsn"`
-	Joined             []string `json:"joined"` // tables that an existing slot delivers from now on
-	EarlierRows        *int64   `json:"earlier_rows"`
-	OwnerSQL           *string  `json:"owner_sql"`
-	ResendSQL          *string  `json:"resend_sql"` // superseded by relay repair
+	Joined             []string `json:"joined"`       // tables that an existing slot delivers from now on
+	EarlierRows        *int64   `json:"earlier_rows"` // pre-existing rows, which the slot does not deliver
+	OwnerSQL           *string  `json:"owner_sql"`    // for the publication's owner, if relay could not record the slot's start
+	ResendSQL          *string  `json:"resend_sql"`   // superseded by relay repair
 }
 
 func (a *app) printSlot(c common, made slot.Created) (err error) {

@@ -53,16 +53,16 @@ type traced struct {
 	Message   *tailEvent       `json:"message"`    // as in tail --json
 	Consumers []tracedConsumer `json:"consumers"`
 	Findings  finding.List     `json:"findings"` // of status, if the event is pending
-	MendSQL   *string          `json:"mend_sql"`
+	MendSQL   *string          `json:"mend_sql"` // template of the statement that corrects a poison event
 
 	read bool // the tables were read
 }
 
 type tracedConsumer struct {
 	Name     string          `json:"name"`
-	Progress stream.Progress `json:"progress"`
+	Progress stream.Progress `json:"progress"`        // done, in_work, not_delivered, began_later, other_subject or unavailable
 	Dead     *deadReport     `json:"dead,omitempty"`  // as in inbox dead --json, if --inbox-url tells so
-	Retry    string          `json:"retry,omitempty"` // the line that asks for a retry, unless somebody has
+	Retry    string          `json:"retry,omitempty"` // the command that requests a retry
 }
 
 func (a *app) trace(ctx context.Context, c common, cfg balance.Config, leader checkup.Relay, dead consumerInbox) error {

@@ -20,16 +20,16 @@ const (
 
 // StatusReport is the answer of status. Its keys are stable. What is not known is null, never 0.
 type StatusReport struct {
-	Slot        *SlotReport      `json:"slot"`
-	Lag         lagReport        `json:"lag"`
-	Pending     pendingReport    `json:"pending"`
+	Slot        *SlotReport      `json:"slot"`    // from pg_replication_slots
+	Lag         lagReport        `json:"lag"`     // unconfirmed WAL, and the age of the oldest pending event
+	Pending     pendingReport    `json:"pending"` // committed events that are not yet stored
 	Leader      *LeaderReport    `json:"leader"`
 	Stream      *streamReport    `json:"stream"`
-	Consumers   []consumerReport `json:"consumers"`    // the one that stands still for longest first; null if nobody may know
-	LastFailure *monitor.Failure `json:"last_failure"` // of the leader
-	LastError   *monitor.Failure `json:"last_error"`   // of the leader: the last failure that needs a human
-	Verdict     string           `json:"verdict"`
-	Reasons     finding.List     `json:"reasons"` // the reasons for the verdict, and for values that are null
+	Consumers   []consumerReport `json:"consumers"`    // durable consumers, the longest stalled first; null if they cannot be listed
+	LastFailure *monitor.Failure `json:"last_failure"` // the leader's latest warning or error
+	LastError   *monitor.Failure `json:"last_error"`   // the leader's latest error
+	Verdict     string           `json:"verdict"`      // ok, behind (a --max-* limit is exceeded) or broken
+	Reasons     finding.List     `json:"reasons"`      // the reasons for the verdict, and for values that are null
 
 	Audit *reconcile.Summary `json:"audit"` // the last complete comparison, by the leader or a repair
 }
@@ -47,12 +47,12 @@ type SlotReport struct {
 	RetainedBytes      *int64  `json:"retained_bytes"`
 	Failover           *bool   `json:"failover"`
 	InvalidationReason *string `json:"invalidation_reason"`
-	CatalogAge         *int64  `json:"catalog_age_transactions"` // VACUUM keeps what these transactions deleted in the catalogues
+	CatalogAge         *int64  `json:"catalog_age_transactions"` // age of catalog_xmin
 
-	TransactionBytes  *int64   `json:"transaction_bytes"`    // of the retained ones: kept for the oldest running transaction
+	TransactionBytes  *int64   `json:"transaction_bytes"`    // WAL retained only for the oldest running transaction
 	MaxRetainedBytes  *int64   `json:"max_retained_bytes"`   // max_slot_wal_keep_size; null without limit
-	WALBytesPerSecond *float64 `json:"wal_bytes_per_second"` // that the server writes
-	LostInSeconds     *float64 `json:"lost_in_seconds"`      // at that rate, if nothing is confirmed; null if never or not known
+	WALBytesPerSecond *float64 `json:"wal_bytes_per_second"` // the server's WAL rate
+	LostInSeconds     *float64 `json:"lost_in_seconds"`      // time to invalidation at that rate, if nothing is confirmed
 }
 
 type lagReport struct {
@@ -62,7 +62,7 @@ type lagReport struct {
 
 type pendingReport struct {
 	Events           *int64   `json:"events"`
-	Exact            *bool    `json:"exact"`
+	Exact            *bool    `json:"exact"` // false for an estimate
 	OldestAgeSeconds *float64 `json:"oldest_age_seconds"`
 	AtLeast          *bool    `json:"at_least"` // there may be more
 	Source           *string  `json:"source"`   // confirmed, leader, or rows for an estimate
@@ -70,14 +70,14 @@ type pendingReport struct {
 
 // LeaderReport is the holder of the slot.
 type LeaderReport struct {
-	PID             int32      `json:"pid"`
+	PID             int32      `json:"pid"` // of the walsender
 	Address         *string    `json:"address"`
 	ApplicationName *string    `json:"application_name"`
 	Since           *time.Time `json:"since"`
 	State           *string    `json:"state"`
-	WaitingFor      *string    `json:"waiting_for"`
+	WaitingFor      *string    `json:"waiting_for"` // why delivery is paused
 	WaitingSince    *time.Time `json:"waiting_since"`
-	URL             *string    `json:"url"` // of the leader; null if it was not asked: then the state is that of its session
+	URL             *string    `json:"url"` // the leader's HTTP listener; if null, state is that of the walsender
 }
 
 type streamReport struct {

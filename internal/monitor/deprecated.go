@@ -5,7 +5,7 @@ import "github.com/relay/relay/finding"
 // dangerReport is slot_danger of /status/history. level is the deprecated form of status, on the first release's scale.
 type dangerReport struct {
 	danger
-	OldLevel string `json:"level"`
+	OldLevel string `json:"level"` // superseded by status
 }
 
 func reportDanger(d danger) dangerReport {

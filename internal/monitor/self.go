@@ -9,27 +9,27 @@ import (
 // Self is a relay's answer at /status, with the slot's holder, by which `relay status` recognizes the leader. Its keys
 // are stable; unknown is null.
 type Self struct {
-	State        string     `json:"state"`
+	State        string     `json:"state"` // standby, resuming, publishing, draining or stopped
 	Since        time.Time  `json:"since"`
 	Ready        bool       `json:"ready"`
-	Reason       *string    `json:"reason"` // why it is not ready
-	WaitingFor   *string    `json:"waiting_for"`
+	Reason       *string    `json:"reason"`      // why it is not ready
+	WaitingFor   *string    `json:"waiting_for"` // why delivery is paused
 	WaitingSince *time.Time `json:"waiting_since"`
-	LagSeconds   *float64   `json:"lag_seconds"`
-	Events       int        `json:"events"` // pending, in memory
-	Bytes        int        `json:"bytes"`
+	LagSeconds   *float64   `json:"lag_seconds"` // age of the oldest pending event
+	Events       int        `json:"events"`      // pending, in memory
+	Bytes        int        `json:"bytes"`       // size of those events
 	ConfirmedLSN *string    `json:"confirmed_lsn"`
 	LastStoredAt *time.Time `json:"last_stored_at"`
-	Published    uint64     `json:"published"`
-	Skipped      uint64     `json:"skipped"`
+	Published    uint64     `json:"published"` // events acked since the start
+	Skipped      uint64     `json:"skipped"`   // events found in the stream and not republished
 
 	Slot        string     `json:"slot"`
-	Holder      *Holder    `json:"holder"` // of the slot, when this relay last looked; null if there was none
+	Holder      *Holder    `json:"holder"` // the slot's walsender, as of the last poll
 	Full        bool       `json:"full"`   // the window is full: relay reads no more until an event is stored
 	Rates       WALRates   `json:"slot_rates"`
-	Look        *WALLook   `json:"slot_look"` // the start of the rates; null before the first look
-	LastFailure *Failure   `json:"last_failure"`
-	LastError   *Failure   `json:"last_error"` // the last failure that needs a human
+	Look        *WALLook   `json:"slot_look"`    // the sample from which the rates are measured
+	LastFailure *Failure   `json:"last_failure"` // the latest warning or error
+	LastError   *Failure   `json:"last_error"`   // the latest error
 	Version     string     `json:"version"`
 	At          *time.Time `json:"at"`
 

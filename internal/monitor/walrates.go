@@ -25,7 +25,7 @@ func LookAt(s *slot.State) WALLook {
 // WALRates are changes in bytes a second. Unknown is nil.
 type WALRates struct {
 	Written *float64 `json:"wal_bytes_per_second"`         // WAL that the server writes
-	Shrinks *float64 `json:"safe_bytes_shrink_per_second"` // of the slot's room, negative when it grows; nil without a limit
+	Shrinks *float64 `json:"safe_bytes_shrink_per_second"` // decline of safe_wal_size; null without a limit
 }
 
 // walSpan is the time over which rates are measured: long enough for several checkpoints on a busy server, short enough
