@@ -48,10 +48,11 @@ func ship(databaseURL, natsURL string) error {
 
 // consumer runs the shipping service and kills it once, between a commit and the ack.
 type consumer struct {
-	world   *world
-	durable jetstream.Consumer
-	dieAt   int    // the service is killed before it sends this ack, counted from 1
-	died    func() // called after the kill
+	world    *world
+	database string // URL
+	durable  jetstream.Consumer
+	dieAt    int    // the service is killed before it sends this ack, counted from 1
+	died     func() // called after the kill
 }
 
 func newConsumer(ctx context.Context, w *world, dieAt int, died func()) (*consumer, error) {
@@ -61,7 +62,8 @@ func newConsumer(ctx context.Context, w *world, dieAt int, died func()) (*consum
 	if err != nil {
 		return nil, fmt.Errorf("create the consumer: %w", err)
 	}
-	return &consumer{world: w, durable: durable, dieAt: dieAt, died: died}, nil
+	url := w.via(w.pg.Addr()) + "&target_session_attrs=read-write"
+	return &consumer{world: w, database: url, durable: durable, dieAt: dieAt, died: died}, nil
 }
 
 // run runs the service until ctx ends: first the instance that is killed, then its successor.
@@ -107,7 +109,7 @@ func (c *consumer) run(ctx context.Context) error {
 func (c *consumer) start(ctx context.Context) (*sandbox.Process, error) {
 	natsURL := strings.Replace(c.world.nats.URL(), c.world.nats.Addr(), c.world.shippingProxy.Addr(), 1)
 	return sandbox.StartProcess(ctx, sandbox.ProcessConfig{
-		Args: []string{c.world.url(), natsURL}, Env: []string{childEnv + "=" + childShipping},
+		Args: []string{c.database, natsURL}, Env: []string{childEnv + "=" + childShipping},
 	})
 }
 

@@ -23,6 +23,7 @@ type step struct {
 	storing bool // the relay continues to store events at this step: the demo waits for some before the kill
 	term    bool // the relay is asked to stop before it is killed
 	second  bool // only a second relay comes here: the first one is killed at the default step
+	standby bool // PostgreSQL has a standby and fails over; no relay is killed
 
 	// strike takes the slot, around n orders, and returns a relay that ends for that reason. Only disasters have it.
 	strike func(d *demo, ctx context.Context, r *relay, n int) (*relay, error)
@@ -30,7 +31,7 @@ type step struct {
 
 // subject names what the demo is about.
 func (s step) subject() string {
-	if s.strike != nil {
+	if s.strike != nil || s.standby {
 		return s.title
 	}
 	return "a relay that is killed"
@@ -78,7 +79,7 @@ func steps() []step {
 }
 
 func stepNamed(name string) (step, error) {
-	all := slices.Concat(steps(), disasters())
+	all := slices.Concat(steps(), disasters(), []step{failover})
 	for _, s := range all {
 		if s.name == name {
 			return s, nil

@@ -102,6 +102,20 @@ func TestDemoDisaster(t *testing.T) {
 	}
 }
 
+func TestDemoFailover(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	var stdout, stderr bytes.Buffer
+	if code := command(t.Context(), []string{"demo", "--events", "60", "--crash", "failover"}, &stdout, &stderr); code != exitOK {
+		t.Fatalf("exit %d\n%s%s", code, stdout.String(), stderr.String())
+	}
+	for _, text := range []string{"the standby was promoted", "20 events are in the outbox table only", "Nothing lost"} {
+		if !strings.Contains(stdout.String(), text) {
+			t.Errorf("the story does not say %q\n%s", text, stdout.String())
+		}
+	}
+}
+
 // What --keep prints must be what a person can use; an interrupt then ends it in good order.
 func TestDemoKeep(t *testing.T) {
 	t.Parallel()

@@ -2,7 +2,8 @@
 // events. A relay delivers the events, is killed at the worst moment, and a second relay takes over. A
 // shipping service is killed, too, and still ships each order once. At the end the demo draws the balance.
 // The two services are those of examples/orders. With --crash slot-lost or restored a disaster takes the replication slot
-// as well, and the demo runs the command that the relay prints.
+// as well, and the demo runs the command that the relay prints. With --crash failover a standby is promoted, and the
+// relay recovers unattended.
 //
 //	go run ./demo
 //
@@ -99,7 +100,8 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 			&cli.StringFlag{
 				Name: "crash", Value: defaultStep, Destination: &opts.crash,
 				Usage: "kill the relay at this `step` on the path of an event: " + namesOf(steps()) +
-					"; or let a disaster take the slot, and run what relay prints: " + namesOf(disasters()),
+					"; or let a disaster take the slot, and run what relay prints: " + namesOf(disasters()) +
+					"; or promote a standby of PostgreSQL: " + failover.name,
 			},
 			&cli.BoolFlag{
 				Name: "json", Usage: "print the balance as one JSON object on stdout, and the story on stderr", Destination: &opts.json,

@@ -32,8 +32,12 @@ func (d *demo) startRelay(ctx context.Context) (*relay, error) {
 
 // launch starts a relay. expected means that the relay may end by itself.
 func (d *demo) launch(ctx context.Context, expected bool) (*relay, error) {
+	args := []string{"run", "--listen=", "--database-url=" + d.world.proxied(), "--nats-url=" + d.world.proxiedNATS()}
+	if d.step.standby {
+		args = append(args, "--on-slot-lost=repair")
+	}
 	process, err := sandbox.StartProcess(ctx, sandbox.ProcessConfig{
-		Args: []string{"run", "--listen=", "--database-url=" + d.world.proxied(), "--nats-url=" + d.world.proxiedNATS()},
+		Args: args,
 		Env:  []string{childEnv + "=" + childRelay},
 	})
 	if err != nil {

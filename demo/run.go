@@ -90,8 +90,11 @@ func (d *demo) perform(ctx context.Context) (*balance, error) {
 		return nil, err
 	}
 	next := d.replace
-	if d.step.strike != nil {
+	switch {
+	case d.step.strike != nil:
 		next = d.survive
+	case d.step.standby:
+		next = d.failOver
 	}
 	if err := next(ctx, first, before); err != nil {
 		return nil, err
@@ -114,6 +117,12 @@ func (d *demo) setScene(ctx context.Context) error {
 	d.world = w
 	d.story.say("PostgreSQL %s and NATS %s with JetStream are running. Both are temporary: the demo removes them at the end.",
 		w.pg.Version(), server.VERSION)
+	if d.step.standby {
+		if err := w.addStandby(ctx); err != nil {
+			return err
+		}
+		d.story.more("PostgreSQL has a streaming standby. relay gets both hosts in its URL, and --on-slot-lost repair.")
+	}
 	if err := w.setUp(ctx, d.story); err != nil {
 		return err
 	}

@@ -36,8 +36,9 @@ const closeLimit = 10 * time.Second // for closing a connection, and for stoppin
 
 // world holds the servers, the proxies and the demo's own connections. It belongs to the goroutine that plays the demo.
 type world struct {
-	pg   *sandbox.Postgres
-	nats *sandbox.NATS
+	pg      *sandbox.Postgres
+	standby *sandbox.Postgres // nil except with --crash failover
+	nats    *sandbox.NATS
 
 	proxy     *sandbox.Proxy // between relays and PostgreSQL
 	natsProxy *sandbox.Proxy // between relays and NATS
@@ -124,7 +125,15 @@ func closeConn(ctx context.Context, conn *pgx.Conn) error {
 // url is the database URL for the demo itself. Its relays use proxied and proxiedNATS.
 func (w *world) url() string { return w.pg.URL(database) }
 
-func (w *world) proxied() string { return strings.Replace(w.url(), w.pg.Addr(), w.proxy.Addr(), 1) }
+func (w *world) proxied() string { return w.via(w.proxy.Addr()) }
+
+// via returns the database URL with addr as its first host, and the standby, if any, as its second.
+func (w *world) via(addr string) string {
+	if w.standby != nil {
+		addr += "," + w.standby.Addr()
+	}
+	return strings.Replace(w.url(), w.pg.Addr(), addr, 1)
+}
 
 func (w *world) proxiedNATS() string {
 	return strings.Replace(w.nats.URL(), w.nats.Addr(), w.natsProxy.Addr(), 1)
