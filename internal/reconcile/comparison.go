@@ -152,6 +152,7 @@ func (c *Comparison) inspect(ctx context.Context) (err error) {
 	if c.State, err = slot.Inspect(ctx, c.conn, c.Slot); err != nil {
 		return err
 	}
+	c.begin, c.marked = c.State.Begin(c.Slot)
 	if err := c.findTables(ctx); err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -38,7 +39,7 @@ func (c *Comparison) Divergence(ctx context.Context, watch time.Duration) (d Div
 	err = c.join(ctx, func(g group) error {
 		for _, p := range g.proofs {
 			switch {
-			case p.Kind != ledger.Receipt || p.foreign || g.further:
+			case p.Kind != ledger.Receipt || p.from == fromStream && !p.ofLineage || g.further:
 			case g.has(ledger.Receipt) || c.accounted.Has(p.Sequence) || g.row != nil:
 				known = max(known, p.Committed)
 			default:
@@ -86,17 +87,35 @@ func (c *Comparison) primarySince(ctx context.Context, promoted bool) (since *ti
 // stillDelivered reports whether an event of the slot arrives that was committed after this server was seen without the slot.
 func (c *Comparison) stillDelivered(ctx context.Context, watch time.Duration) (bool, error) {
 	for began := time.Now(); ; {
-		m, err := c.Reader().Last(ctx)
-		if err != nil && !errors.Is(err, stream.ErrNoMessage) {
+		m, err := c.lastOfLineage(ctx)
+		if err != nil {
 			return false, err
 		}
-		if arrived := m.Of(c.Slot.Slot) && m.CommittedAt.After(c.State.At); arrived || time.Since(began) > watch {
+		if arrived := m.CommittedAt.After(c.State.At); arrived || time.Since(began) > watch {
 			return arrived, nil
 		}
 		if err := Pause(ctx, pollEvery); err != nil {
 			return false, err
 		}
 	}
+}
+
+// ofLineage tells the slot's messages from those of an unrelated cluster that shares the stream and the slot's name.
+func (c *Comparison) ofLineage(m *stream.Message) bool {
+	return m.Of(c.Slot.Slot) && (m.Origin.System == cmp.Or(c.State.SystemID, m.Origin.System) || m.Origin.System == c.begin.Identity.System)
+}
+
+// lastOfLineage returns the newest message under relay's subjects, the zero Message unless that is the slot's.
+func (c *Comparison) lastOfLineage(ctx context.Context) (stream.Message, error) {
+	reader := c.Reader()
+	if own, err := stream.Pattern(c.Subject.String()); err == nil && !c.Observed.SubjectTransform {
+		reader.Subjects = own
+	}
+	m, err := reader.Last(ctx)
+	if errors.Is(err, stream.ErrNoMessage) || err == nil && !c.ofLineage(&m) {
+		return stream.Message{}, nil
+	}
+	return m, err
 }
 
 // LogDivergence names the events as rolled back.

@@ -14,23 +14,12 @@ import (
 // KeepsRows reports whether the tables still have the row of the last delivered event, unless that is older than a retention
 // (0: none). An application that deletes its rows at once leaves nothing to send in a slot's place.
 func (c *Comparison) KeepsRows(ctx context.Context, retention time.Duration) (kept bool, err error) {
-	last, err := c.ledger.LastReceipt(ctx, c.streamID(), ledger.Range{First: 1, Last: c.bound})
-	if err != nil {
-		return false, err
-	}
-	at, id := c.Observed.LastTime, ""
-	if last.Sequence != 0 {
-		m, err := c.Reader().At(ctx, last.Sequence)
-		if err != nil && !errors.Is(err, stream.ErrNoMessage) {
-			return false, err
-		}
-		at, id = time.UnixMicro(last.Committed), m.EventID
-	}
-	if len(c.accounted) == 0 || retention > 0 && c.Now.Sub(at) > retention {
-		return true, nil
+	at, id, err := c.lastDelivered(ctx)
+	if err != nil || at.IsZero() || retention > 0 && c.Now.Sub(at) > retention {
+		return err == nil, err
 	}
 	for _, t := range c.Tables {
-		where := "true" // without its message the id is not known, so any row counts
+		where := "true" // without an id any row counts
 		if id != "" {
 			where = t.Column(outbox.ColumnID) + " = " + quote.SQL(id)
 		}
@@ -40,4 +29,25 @@ func (c *Comparison) KeepsRows(ctx context.Context, retention time.Duration) (ke
 		}
 	}
 	return false, nil
+}
+
+// lastDelivered returns the commit time of the last event that the ledger accounts for, zero if there is none, and its id if
+// both receipt and message are left.
+func (c *Comparison) lastDelivered(ctx context.Context) (at time.Time, id string, err error) {
+	receipt, err := c.ledger.LastReceipt(ctx, c.streamID(), ledger.Range{First: 1, Last: c.bound})
+	if err != nil {
+		return at, "", err
+	}
+	if receipt.Sequence == 0 { // compaction drops the receipts of deleted rows
+		m, err := c.lastOfLineage(ctx)
+		if c.accounted.Has(m.Sequence) {
+			at = m.CommittedAt
+		}
+		return at, "", err
+	}
+	m, err := c.Reader().At(ctx, receipt.Sequence)
+	if errors.Is(err, stream.ErrNoMessage) {
+		err = nil
+	}
+	return time.UnixMicro(receipt.Committed), m.EventID, err
 }

@@ -155,6 +155,7 @@ func (c *Comparison) take(m stream.Message) {
 	p := proof{from: fromStream, stream: c.streamID(), foreign: !m.Of(c.Slot.Slot), Entry: ledger.Entry{
 		Key: stream.KeyOf(m.EventID), Kind: ledger.Receipt, Sequence: m.Sequence, Committed: cmp.Or(m.CommittedAt, m.StoredAt).UnixMicro(),
 	}}
+	p.ofLineage = c.ofLineage(&m)
 	if m.Repaired { // its commit time may be no more than created_at
 		p.Committed = m.StoredAt.UnixMicro()
 	}

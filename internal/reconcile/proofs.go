@@ -26,6 +26,7 @@ type proof struct {
 
 	own        bool // a message of this slot's relay
 	foreign    bool // a message that no relay or repair of this slot wrote
+	ofLineage  bool // a message of this slot from this cluster, or from the one that the database was copied from
 	outOfOrder bool
 	replaced   bool // an entry of a chunk that Record replaces
 }

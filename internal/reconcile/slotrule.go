@@ -37,7 +37,6 @@ func (c *Comparison) Doubt() string {
 }
 
 func (c *Comparison) inspectSlotRule(ctx context.Context) error {
-	c.begin, c.marked = c.State.Begin(c.Slot)
 	c.horizon = c.Now.UnixMicro()
 	if c.nc != nil {
 		var newest *stream.Message
