@@ -26,6 +26,7 @@ func (r *Repair) send(ctx context.Context, c *comparison, s *selection, origin o
 	}
 	defer reader.Close()
 	recorder := reconcile.NewRecorder(r.Config.Config, false)
+	recorder.From(c.State.Timeline)
 	defer recorder.Start(ctx, r.Log)()
 	stored := func(ev *outbox.Event, in *stream.State, sequence uint64) {
 		sent := *ev

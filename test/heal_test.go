@@ -159,8 +159,11 @@ func TestHealAfterFailover(t *testing.T) {
 	s.write(2)
 	pg.change(s.World, pg.Backup)
 	s.Exec(`SELECT pg_switch_wal()`) // the next commits lie beyond the fork
-	s.deliver(2)
-	s.stop()
+	_, err := connect(t, s.World).Exec(t.Context(), `BEGIN; LOCK relay_state.ledger IN SHARE MODE`)
+	s.must(err)
+	s.deliver(2, healing)
+	old := s.relay // it still has the receipts, and must not write them to the new primary
+	s.must(old.Signal(syscall.SIGSTOP))
 	pg.change(s.World, pg.Restore)
 	s.exits5("this is a restore or a clone", healing)
 
@@ -169,6 +172,9 @@ func TestHealAfterFailover(t *testing.T) {
 	s.write(2)
 	s.heals("sent=2 rolled_back=2", "rows_compared=4", eventID(6)+" "+eventID(7))
 	s.await(`SELECT to_jsonb(s) @> '{"failover": true}' = $1 FROM pg_replication_slots s`, failover)
+	s.must(old.Signal(syscall.SIGCONT))
+	old.WaitLog("standing by")
+	old.Stop()
 
 	s.loseSlot(1)
 	pg.change(s.World, pg.Promote)

@@ -25,6 +25,7 @@ type Chunk struct {
 	Acked    bool   // a publisher wrote the chunk: it accounts only for the sequences of its receipts
 	Baseline string // a table all of whose pre-existing rows have entries
 	packed   []byte
+	last     source // the commit of a recorder's newest receipt; not stored
 }
 
 // Add adds an entry.

@@ -36,12 +36,14 @@ type Recorder struct {
 	// These belong to the goroutine of Start.
 	conn   *pgx.Conn
 	opened StreamID
+	fork   source // where the timeline of conn's server begins
 
 	added, released atomic.Uint64
 	off, failing    atomic.Bool
 
 	mu       sync.Mutex
 	stream   stream.State // of the newest receipt
+	timeline string
 	chunks   []Chunk
 	buffered int
 	wake     func()
@@ -73,13 +75,14 @@ func (r *Recorder) Stored(ev *outbox.Event, in *stream.State, sequence uint64) {
 		return
 	}
 	last := len(r.chunks) - 1
-	if last < 0 || r.chunks[last].Stream != id || r.chunks[last].Last >= sequence || r.chunks[last].Len() == ChunkEntries {
+	if last < 0 || r.chunks[last].Stream != id || r.chunks[last].Last >= sequence || r.chunks[last].Len() == ChunkEntries ||
+		r.chunks[last].last.timeline != r.timeline {
 		r.chunks, last = append(r.chunks, Chunk{Stream: id, Acked: true, Range: Range{First: sequence}}), last+1
 		r.stream = *in
 		r.signal()
 	}
 	r.chunks[last].Add(e)
-	r.chunks[last].Last = sequence
+	r.chunks[last].Last, r.chunks[last].last = sequence, source{r.timeline, ev.Position.CommitLSN}
 	r.buffered++
 	r.added.Add(1)
 }
@@ -201,6 +204,9 @@ func (r *Recorder) write(ctx context.Context, in stream.State, chunks []Chunk) (
 		err = r.open(ctx, r.conn, in, chunks[0].First)
 	}
 	if err == nil {
+		chunks, err = r.surviving(ctx, chunks)
+	}
+	if err == nil {
 		r.opened = IDOf(in.Created)
 		err = state.Write(ctx, r.conn, func(pgx.Tx) error { return Ledger{r.conn, r.slot}.Append(ctx, chunks...) })
 	}
@@ -215,6 +221,6 @@ func (r *Recorder) disconnect(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		_ = r.conn.Close(ctx) // nothing is in flight
-		r.conn = nil
+		r.conn, r.fork = nil, source{}
 	}
 }

@@ -31,7 +31,8 @@ type follower struct {
 	known    setup.Stored   // outlives a state that is erased or revoked
 	joined   []outbox.Table // served by the slot, and not stored yet
 	failover bool           // the slot's property
-	failed   error          // of the last attempt to store
+	timeline string
+	failed   error // of the last attempt to store
 }
 
 // inspected is for pump.Config.Inspected.
@@ -45,6 +46,7 @@ func (f *follower) inspected(ctx context.Context, conn *pgx.Conn, catalog slot.S
 	if stored.Found() {
 		f.known = stored
 	}
+	f.timeline = catalog.Timeline
 	f.failover = catalog.Slot != nil && catalog.Slot.Failover != nil && *catalog.Slot.Failover
 	if err := f.judge(catalog); err != nil {
 		f.stop(err)
@@ -113,11 +115,12 @@ func (f *follower) wantsFailover() bool {
 	return human.ValueOr(f.Given.Over(f.known.Setup).Failover, false)
 }
 
-// leading is for pump.Config.Leading.
-func (f *follower) leading(ctx context.Context) {
+// leading is for pump.Config.Leading. It returns the timeline on which the slot was taken.
+func (f *follower) leading(ctx context.Context) (timeline string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.save(ctx)
+	return f.timeline
 }
 
 func (f *follower) save(ctx context.Context) {

@@ -80,7 +80,7 @@ func (p Pipeline) Run(ctx context.Context, o RunOptions) error {
 // relay assembles and runs a relay for one set-up.
 func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 	config := p.pumpConfig(o)
-	config.Inspected, config.Leading = f.inspected, f.leading
+	config.Inspected = f.inspected
 	facts := monitor.Facts{
 		Version: o.Version, Slot: p.Slot.Slot, Table: p.Slot.TableNames(), Postgres: p.Where(),
 		Stream: p.Stream, Subject: p.Subject.String(), NATS: p.NATS.Servers(), Listen: o.Listen, Payloads: o.Payloads,
@@ -95,6 +95,7 @@ func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 	draining := context.WithoutCancel(ctx) // a relay that drains still connects, and still answers
 	recorder := reconcile.NewRecorder(p.Config, true)
 	config.Publisher.Stored, config.Receipts = recorder.Stored, recorder
+	config.Leading = func(ctx context.Context) { recorder.From(f.leading(ctx)) }
 	healer := &healer{Pipeline: p, options: o}
 	healer.register(m.Metrics.Registry)
 	if p.RepairLostSlot {
