@@ -82,13 +82,13 @@ func Database(t testing.TB) string {
 func DatabaseOn(t testing.TB, pg *Postgres) string {
 	t.Helper()
 	name := Name(t)
-	ctx, cancel := context.WithTimeout(context.Background(), testLimit)
+	ctx, cancel := context.WithTimeout(context.Background(), Stretch(testLimit))
 	defer cancel()
 	if err := pg.CreateDatabase(ctx, name); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), testLimit)
+		ctx, cancel := context.WithTimeout(context.Background(), Stretch(testLimit))
 		defer cancel()
 		if err := pg.DropDatabase(ctx, name); err != nil {
 			t.Error(err)
@@ -158,7 +158,7 @@ func WaitFor(t testing.TB, limit time.Duration, what string, cond func() (done b
 		if took := time.Since(start); took > limit && took > Stretch(limit) {
 			t.Fatalf("%s: not within %v; last error: %v", what, took, err)
 		}
-		<-time.After(min(pollInterval+time.Since(start)/10, 10*pollInterval))
+		<-time.After(backoff(time.Since(start)))
 	}
 }
 
