@@ -138,6 +138,17 @@ func (l link) Refuse(ctx context.Context, on bool) error {
 
 const askLimit = 3 * time.Second // for one request to NATS: the node that knows the answer may have died
 
+// connect returns a connection that outlasts all faults.
+func (w *world) connect(ctx context.Context) (nc *nats.Conn, err error) {
+	err = persist(ctx, "NATS answers", func() error {
+		nc, err = nats.Connect(w.broker.url, nats.MaxReconnects(-1), nats.ReconnectWait(100*time.Millisecond),
+			nats.PingInterval(time.Second), nats.MaxPingsOutstanding(2), nats.Timeout(time.Second), nats.IgnoreDiscoveredServers(),
+			nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {})) // its users notice them
+		return err
+	})
+	return nc, err
+}
+
 // withNATS calls f with a new connection.
 func (w *world) withNATS(ctx context.Context, f func(context.Context, *nats.Conn) error) error {
 	return w.withNATSWithin(ctx, askLimit, f)

@@ -112,8 +112,7 @@ func TestSpare(t *testing.T) {
 	}
 }
 
-// With a deliberate fault in the relay a run must fail, and by the right check. On a slow machine a run can have too few
-// moments that expose the fault: then the next seeds have their turn.
+// With a deliberate fault in the relay a run must fail, and by the right check.
 func TestChaosSeesMutants(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
@@ -121,16 +120,13 @@ func TestChaosSeesMutants(t *testing.T) {
 		t.Run(s.mutant, func(t *testing.T) {
 			t.Parallel()
 			var story bytes.Buffer
-			for seed := range uint64(3) {
-				r, err := wreak(t.Context(), s.options(seed+1, t.TempDir()), &story)
-				if err != nil {
-					t.Fatalf("%v\n%s", err, story.String())
-				}
-				if s.count(r) > 0 && r.verdict() != nil {
-					return
-				}
+			r, err := wreak(t.Context(), s.options(t.TempDir()), &story)
+			if err != nil {
+				t.Fatalf("%v\n%s", err, story.String())
 			}
-			t.Errorf("nothing is %s\n%s", s.check, story.String())
+			if s.count(r) == 0 || r.verdict() == nil {
+				t.Errorf("nothing is %s: %v\n%s", s.check, r.verdict(), story.String())
+			}
 		})
 	}
 }
@@ -151,6 +147,7 @@ func TestVerdictNamesTheFaultsAround(t *testing.T) {
 func TestChaosUsage(t *testing.T) {
 	t.Parallel()
 	for args, says := range map[string]string{
+		"--fence x": `--fence "x"`, "--shared --single": "starves",
 		"--seconds 0": "--seconds", "--mutant no-tail --relay x": "exclude each other", "--only nothing": `--only "nothing"`, "--nope": "nope", "more": `unexpected argument "more"`,
 	} {
 		var stdout, stderr bytes.Buffer

@@ -178,15 +178,15 @@ func (w *world) watch(ctx context.Context) *watcher {
 	x := &watcher{cancel: cancel}
 	x.all.Go(func() {
 		for sleep(ctx, usageEvery) {
-			x.used = append(x.used, w.usage(ctx))
+			x.measure(ctx, w)
 		}
 	})
 	x.all.Go(func() {
 		for sleep(ctx, sampleEvery) {
 			forgets := w.forgets.Load()
 			confirmed, _, err := w.confirmed(ctx)
-			if err != nil {
-				continue // PostgreSQL is unreachable
+			if err != nil || w.forgets.Load() != forgets {
+				continue // PostgreSQL is unreachable, or the LSN may be from either side of a stop
 			}
 			// NATS may be unreachable, too: then there is no sample.
 			_ = w.withStreamWithin(ctx, sampleLimit, func(_ context.Context, _ jetstream.JetStream, stream jetstream.Stream) error {
@@ -196,6 +196,15 @@ func (w *world) watch(ctx context.Context) *watcher {
 		}
 	})
 	return x
+}
+
+// measure samples the relays' usage, and reports whether one of them has answered.
+func (x *watcher) measure(ctx context.Context, w *world) bool {
+	u := w.usage(ctx)
+	if u.rss > 0 {
+		x.used = append(x.used, u)
+	}
+	return u.rss > 0
 }
 
 func (x *watcher) stop() *watcher {

@@ -35,9 +35,7 @@ var errGap = errors.New("a message is missing")
 
 // copyStream starts the copy. Call it before the first event commits.
 func (w *world) copyStream(ctx context.Context) (*streamCopy, error) {
-	nc, err := nats.Connect(w.broker.url, nats.MaxReconnects(-1), nats.ReconnectWait(100*time.Millisecond),
-		nats.PingInterval(time.Second), nats.MaxPingsOutstanding(2), nats.Timeout(time.Second), nats.IgnoreDiscoveredServers(),
-		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {})) // the reader notices them itself
+	nc, err := w.connect(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -142,14 +140,17 @@ func (c *streamCopy) hole(text string) {
 
 // complete waits until the copy has reached the end of the stream.
 func (c *streamCopy) complete(ctx context.Context) error {
-	return sandbox.Until(ctx, settleLimit, "the stream is read", func() (bool, error) {
-		end := uint64(0)
-		err := c.world.withStream(ctx, func(_ context.Context, _ jetstream.JetStream, stream jetstream.Stream) error {
+	var end uint64
+	err := persist(ctx, "the stream answers", func() error {
+		return c.world.withStream(ctx, func(_ context.Context, _ jetstream.JetStream, stream jetstream.Stream) error {
 			end = stream.CachedInfo().State.LastSeq
 			return nil
 		})
-		return err == nil && c.last() >= end, nil
 	})
+	if err != nil {
+		return err
+	}
+	return sandbox.Until(ctx, settleLimit, "the stream is read", func() (bool, error) { return c.last() >= end, nil })
 }
 
 // got returns the copied messages and the holes.

@@ -167,10 +167,9 @@ func (w *world) withLeader(ctx context.Context, f func(*member) error) error {
 // kill kills relays and starts them again after a random pause.
 func (w *world) kill(ctx context.Context, rng *rand.Rand, members ...*member) error {
 	for _, m := range members {
-		if err := m.proc().Kill(); err != nil {
+		if err := m.kill(); err != nil {
 			return err
 		}
-		m.cut()
 	}
 	sleep(ctx, between(rng, 0, time.Second))
 	for _, m := range members {
@@ -183,10 +182,14 @@ func (w *world) kill(ctx context.Context, rng *rand.Rand, members ...*member) er
 
 func stopLeader(ctx context.Context, w *world, _ *load, _ *rand.Rand) error {
 	return w.withLeader(ctx, func(m *member) error {
+		// The walsender may be that of a killed predecessor, and a process that has only just started handles no signal.
+		if err := persist(ctx, "the relay is up", func() error { _, err := m.url(); return err }); err != nil {
+			return err
+		}
 		if err := m.proc().Signal(syscall.SIGTERM); err != nil {
 			return err
 		}
-		limit, cancel := context.WithTimeoutCause(ctx, leadLimit, fmt.Errorf("no end within %v after SIGTERM", leadLimit))
+		limit, cancel := context.WithTimeoutCause(ctx, sandbox.Stretch(leadLimit), fmt.Errorf("no end within %v after SIGTERM", leadLimit))
 		defer cancel()
 		code, err := m.proc().Wait(limit)
 		if err != nil {
@@ -227,14 +230,14 @@ func stopPostgres(ctx context.Context, w *world, l *load, rng *rand.Rand, mode s
 			return err
 		}
 	}
-	if mode == sandbox.Immediate || w.pg.Major() < savesSlots {
-		w.forgets.Add(1)
-	}
 	began := time.Now()
-	limit, cancel := context.WithTimeout(ctx, leadLimit)
+	limit, cancel := context.WithTimeout(ctx, sandbox.Stretch(leadLimit))
 	defer cancel()
 	if err := w.pg.Stop(limit, mode); err != nil {
 		return fmt.Errorf("postgres does not stop: %w", err)
+	}
+	if mode == sandbox.Immediate || w.pg.Major() < savesSlots {
+		w.forgets.Add(1)
 	}
 	w.out.say("  postgres has stopped after %.1f s", time.Since(began).Seconds())
 	sleep(ctx, between(rng, 0, 2*time.Second))

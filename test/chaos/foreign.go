@@ -15,7 +15,33 @@ import (
 	"github.com/relay/relay/internal/sandbox"
 )
 
-// foreigner publishes into the stream now and then, although only relays should do that.
+// The subjects of foreign messages.
+const (
+	ownSubject   = "outbox.foreign" // among the relays'
+	otherSubject = "other.foreign"
+)
+
+func foreignMessage(subject string) *nats.Msg {
+	return &nats.Msg{Subject: subject, Header: nats.Header{foreignHeader: {"yes"}, jetstream.MsgIDHeader: {uuid.NewString()}}}
+}
+
+// neighbour publishes 200 messages a second on another subject of the stream.
+func (w *world) neighbour(ctx context.Context) (stop func(), err error) {
+	nc, err := w.connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var all sync.WaitGroup
+	all.Go(func() {
+		for tick := time.Tick(5 * time.Millisecond); ctx.Err() == nil; <-tick {
+			_ = nc.PublishMsg(foreignMessage(otherSubject)) // NATS may be unreachable
+		}
+	})
+	return func() { cancel(); nc.Close(); all.Wait() }, nil
+}
+
+// foreigner publishes under the relays' prefix now and then, although only they should do that.
 func (w *world) foreigner(ctx context.Context, seed uint64) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var all sync.WaitGroup
@@ -31,10 +57,7 @@ func (w *world) foreigner(ctx context.Context, seed uint64) (stop func()) {
 // publishForeign stores a message that comes from no relay.
 func (w *world) publishForeign(ctx context.Context) error {
 	return w.withNATS(ctx, func(ctx context.Context, nc *nats.Conn) error {
-		m := nats.NewMsg("outbox.foreign")
-		m.Header.Set(foreignHeader, "yes")
-		m.Header.Set(jetstream.MsgIDHeader, uuid.NewString())
-		_, err := nc.RequestMsgWithContext(ctx, m)
+		_, err := nc.RequestMsgWithContext(ctx, foreignMessage(ownSubject))
 		return err
 	})
 }
@@ -52,14 +75,10 @@ func foreignFaults() []fault {
 // appended ends the reply subject of a message in the middle of a batch.
 const appended = ".1.$FI"
 
-// refuseBatches makes the stream refuse batches, like the streams of older servers.
-func (w *world) refuseBatches(ctx context.Context) error {
-	return w.withStream(ctx, func(ctx context.Context, js jetstream.JetStream, s jetstream.Stream) error {
-		cfg := s.CachedInfo().Config
-		cfg.AllowBatchPublish = false
-		_, err := js.UpdateStream(ctx, cfg)
-		return err
-	})
+// followed reports whether a publish is in the middle of a batch of either kind.
+func followed(msg sandbox.NATSMessage) bool {
+	body := string(msg.Body)
+	return strings.HasSuffix(msg.Reply, appended) || strings.Contains(body, "Nats-Batch-Id") && !strings.Contains(body, "Nats-Batch-Commit")
 }
 
 // overtake stores a foreign message in the place of the leader's next event, while more events follow that
@@ -74,7 +93,7 @@ func (w *world) overtake(ctx context.Context, rng *rand.Rand, m *member) error {
 		case sandbox.IsPublish(msg):
 			// If the stream takes batches, nothing follows an event that is published alone.
 			n := published.Add(1)
-			if n >= settled && (w.single || strings.HasSuffix(msg.Reply, appended)) && place.CompareAndSwap(0, n) {
+			if n >= settled && (w.single || followed(msg)) && place.CompareAndSwap(0, n) {
 				return sandbox.Hold
 			}
 		case free.Load() && strings.HasSuffix(msg.Op, "MSG"): // no answer of any kind
@@ -91,10 +110,9 @@ func (w *world) overtake(ctx context.Context, rng *rand.Rand, m *member) error {
 	free.Store(true)
 	m.natsProxy.Release()
 	sleep(ctx, between(rng, 50*time.Millisecond, 300*time.Millisecond))
-	if err := m.proc().Kill(); err != nil {
+	if err := m.kill(); err != nil {
 		return err
 	}
-	m.cut()
 	return w.resumeBeforeRows(ctx, rng, m)
 }
 

@@ -67,6 +67,10 @@ type options struct {
 	single  bool
 	purge   bool
 	spare   bool
+	shared  bool
+	fence   string
+
+	script func(*world, context.Context) error // replaces the load and the random faults
 }
 
 var errUsage = errors.New("see: go run ./test/chaos --help")
@@ -76,7 +80,7 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	cmd := &cli.App{
 		Name: "chaos", HelpName: "go run ./test/chaos",
 		UsageText: "go run ./test/chaos [--seconds N] [--seed S] [--every D] [--rate N] [--cluster] [--foreign] [--single] [--purge] " +
-			"[--only TEXT] [--spare] [--relay PATH | --mutant NAME | --mutants] [--json]",
+			"[--shared] [--fence MODE] [--only TEXT] [--spare] [--relay PATH | --mutant NAME | --mutants] [--json]",
 		Usage: "kill, freeze and cut off relays and servers, then check that no event is lost, doubled or out of order",
 		Flags: []cli.Flag{
 			&cli.IntFlag{Name: "seconds", Value: 60, Usage: "cause faults for this `number` of seconds", Destination: &opts.seconds},
@@ -107,11 +111,13 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 			&cli.BoolFlag{Name: "cluster", Usage: "use a cluster of three NATS servers", Destination: &opts.cluster},
 			&cli.BoolFlag{
 				Name: "foreign", Destination: &opts.foreign,
-				Usage: "another program writes into the stream, too; with --single this may break the order, and a relay must report it",
+				Usage: "another program writes on the relays' subjects; with --single this may break the order, and a relay must report it",
 			},
+			&cli.BoolFlag{Name: "shared", Usage: "another program writes steadily on other subjects of the stream", Destination: &opts.shared},
+			&cli.StringFlag{Name: "fence", Usage: "the relays' `mode`: auto, stream, subject or none", Destination: &opts.fence},
 			&cli.BoolFlag{
 				Name: "single", Destination: &opts.single,
-				Usage: "the stream refuses batches, like all streams before NATS 2.14",
+				Usage: "the stream refuses batches, like all streams before NATS 2.12",
 			},
 			&cli.BoolFlag{
 				Name: "purge", Destination: &opts.purge,
@@ -139,6 +145,9 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 			case len(opts.faults()) == 0:
 				return errors.Join(fmt.Errorf("--only %q: no fault has this text in its name", opts.only), errUsage)
 			}
+			if err := opts.validateMode(); err != nil {
+				return errors.Join(err, errUsage)
+			}
 			if opts.seed == 0 {
 				opts.seed = rand.Uint64() //nolint:gosec // any will do
 			}
@@ -147,7 +156,7 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 				out = stderr
 			}
 			if opts.mutants {
-				return playScripts(c.Context, opts, out)
+				return playScripts(c.Context, out)
 			}
 			result, err := wreak(c.Context, opts, out)
 			if err != nil {

@@ -22,7 +22,7 @@ type member struct {
 
 	mu        sync.Mutex
 	process   *sandbox.Process
-	url       string         // serves its metrics
+	logStart  int64          // where the process begins in the log
 	confirmed []confirmation // all that have passed the proxy
 }
 
@@ -39,13 +39,17 @@ func (m *member) start(ctx context.Context) error {
 	if m.process != nil && m.process.Running() {
 		return nil
 	}
+	info, err := m.log.Stat()
+	if err != nil {
+		return err
+	}
 	p, err := sandbox.StartProcess(ctx, sandbox.ProcessConfig{
 		Path: m.path, Args: m.args, Env: []string{childEnv + "=" + childKind}, Stdout: m.log, Stderr: m.log,
 	})
 	if err != nil {
 		return err
 	}
-	m.process = p
+	m.process, m.logStart = p, info.Size()
 	return nil
 }
 
@@ -54,6 +58,12 @@ func (m *member) close() error {
 		return p.Close()
 	}
 	return nil
+}
+
+// kill ends the relay and its connections.
+func (m *member) kill() error {
+	defer m.cut()
+	return m.proc().Kill()
 }
 
 // cut removes the hooks of the member's proxies and cuts its connections. Messages that the proxies hold are lost.

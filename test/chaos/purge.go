@@ -37,10 +37,9 @@ func (w *world) purge(ctx context.Context, c *streamCopy) error {
 	if err != nil {
 		return err
 	}
-	if err := m.proc().Kill(); err != nil {
+	if err := m.kill(); err != nil {
 		return err
 	}
-	m.cut()
 	if _, err := w.waitLeader(ctx, leadLimit, func(now *member) bool { return now != m }); err != nil {
 		return err
 	}

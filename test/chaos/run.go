@@ -51,19 +51,19 @@ func wreak(ctx context.Context, opts options, out io.Writer) (_ *result, err err
 	if opts.foreign {
 		defer w.foreigner(ctx, opts.seed)()
 	}
+	if opts.shared {
+		stop, err := w.neighbour(ctx)
+		if err != nil {
+			return nil, err
+		}
+		defer stop()
+	}
 	record := w.keepRecord(ctx)
 	defer record.stop()
-	l := startLoad(ctx, w.url(), opts.rate, opts.seed)
-	defer l.stop()
 	x := w.watch(ctx)
 	defer x.stop()
-	play := w.play
-	if opts.purge {
-		r.again = true
-		play = func(ctx context.Context, _ options, _ *load, _ *result) error { return w.purge(ctx, c) }
-	}
-	if err := play(ctx, opts, l, r); err != nil {
-		if ctx.Err() != nil {
+	if err := w.scenario(ctx, opts, c, r); err != nil {
+		if ctx.Err() != nil || opts.script != nil {
 			return nil, err
 		}
 		r.find(&r.Failures, time.Now(), "%v", err)
@@ -71,7 +71,6 @@ func wreak(ctx context.Context, opts options, out io.Writer) (_ *result, err err
 			return nil, errors.Join(err, r.verdict())
 		}
 	}
-	l.stop()
 	s.say("no more faults: waiting until everything is delivered")
 	if err := w.settle(ctx); err != nil {
 		r.find(&r.Failures, time.Now(), "%v", err) // the balance shows what is missing
@@ -107,6 +106,20 @@ func (o options) program(ctx context.Context, dir string) (string, error) {
 		return "", err
 	}
 	return mutants[0].Build(ctx, root, dir, ".")
+}
+
+// scenario plays what the options ask for.
+func (w *world) scenario(ctx context.Context, opts options, c *streamCopy, r *result) error {
+	if opts.script != nil {
+		return opts.script(w, ctx)
+	}
+	l := startLoad(ctx, w.url(), opts.rate, opts.seed)
+	defer l.stop()
+	if opts.purge {
+		r.again = true
+		return w.purge(ctx, c)
+	}
+	return w.play(ctx, opts, l, r)
 }
 
 // play plays one fault after the other, until the time is over.
@@ -178,6 +191,11 @@ func (w *world) settle(ctx context.Context) error {
 			return err
 		}
 	}
+	return w.awaitConfirmed(ctx)
+}
+
+// awaitConfirmed waits until the slot has passed the present end of the WAL.
+func (w *world) awaitConfirmed(ctx context.Context) error {
 	_, target, err := w.confirmed(ctx)
 	if err != nil {
 		return err
@@ -211,7 +229,7 @@ func (w *world) judge(ctx context.Context, opts options, r *result, kept *record
 	for _, line := range said.never {
 		r.find(&r.Crashes, time.Time{}, "a relay said: %s", line)
 	}
-	if !(opts.foreign && opts.single) && len(said.broken) > 0 {
+	if !(opts.foreign && opts.single && !opts.lockstep()) && len(said.broken) > 0 {
 		r.find(&r.Crashes, time.Time{}, "a relay reported a broken order: %v", slices.Sorted(maps.Keys(said.broken)))
 		said.broken = nil // nothing excuses it
 	}
@@ -225,6 +243,9 @@ func (w *world) judge(ctx context.Context, opts options, r *result, kept *record
 	for _, m := range w.relays {
 		r.earlyOnWire(record, stream, m.confirmations())
 	}
-	r.took(append(x.used, w.usage(ctx)))
+	if err := sandbox.Until(ctx, leadLimit, "a relay serves its metrics", func() (bool, error) { return x.measure(ctx, w), nil }); err != nil {
+		return err
+	}
+	r.took(x.used)
 	return nil
 }

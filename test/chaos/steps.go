@@ -83,10 +83,9 @@ func (w *world) killAt(ctx context.Context, s step) error {
 	if s.late { // the standby will come there
 		next := w.other(m)
 		reached := s.arm(next)
-		if err := m.proc().Kill(); err != nil {
+		if err := m.kill(); err != nil {
 			return err
 		}
-		m.cut()
 		defer m.start(ctx) //nolint:errcheck // settle starts all relays
 		return w.killReached(ctx, next, reached, s)
 	}
@@ -102,9 +101,8 @@ func (w *world) killReached(ctx context.Context, m *member, reached <-chan struc
 		}
 		sleep(ctx, 50*time.Millisecond)
 	}
-	if err := m.proc().Kill(); err != nil {
+	if err := m.kill(); err != nil {
 		return err
 	}
-	m.cut()
 	return m.start(ctx)
 }

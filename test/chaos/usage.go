@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/relay/relay/internal/sandbox"
 )
 
 // usage is the memory and the number of goroutines of a relay at one moment.
@@ -36,29 +38,39 @@ func (w *world) usage(ctx context.Context) (most usage) {
 
 var listens = regexp.MustCompile(`msg="health and metrics" url=(\S+)`)
 
+// url returns where the present process serves its metrics, which is among the first things that it logs.
+func (m *member) url() (string, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	head := make([]byte, 32<<10)
+	n, _ := m.log.ReadAt(head, m.logStart) // mostly short
+	found := listens.FindSubmatch(head[:n])
+	if found == nil {
+		return "", fmt.Errorf("%s does not listen yet", m.name)
+	}
+	return string(found[1]), nil
+}
+
 func (m *member) usage(ctx context.Context) (u usage, err error) {
-	p := m.proc()
-	used, err := p.Usage()
+	if u.goroutines, err = m.goroutines(ctx); err != nil {
+		return u, err
+	}
+	used, err := m.proc().Usage()
 	if err != nil {
 		return u, err
 	}
 	u.rss = float64(used.RSSBytes) / (1 << 20)
-	if url := listens.FindStringSubmatch(p.Tail()); url != nil { // the relay has started since the last time
-		m.mu.Lock()
-		m.url = url[1]
-		m.mu.Unlock()
-	}
-	u.goroutines, err = m.goroutines(ctx)
-	return u, err
+	return u, nil
 }
 
 // goroutines reads the number of goroutines from the relay's own metrics.
 func (m *member) goroutines(ctx context.Context) (n float64, err error) {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	ctx, cancel := context.WithTimeout(ctx, sandbox.Stretch(time.Second))
 	defer cancel()
-	m.mu.Lock()
-	url := m.url
-	m.mu.Unlock()
+	url, err := m.url()
+	if err != nil {
+		return 0, err
+	}
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url+"/metrics", nil)
 	if err != nil {
 		return 0, err

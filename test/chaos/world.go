@@ -61,11 +61,11 @@ func newWorld(ctx context.Context, program string, opts options, out *story) (w 
 	if err = w.pg.CreateDatabase(ctx, database); err != nil {
 		return w, err
 	}
-	if err = w.setUp(ctx); err != nil {
+	if err = w.setUp(ctx, opts); err != nil {
 		return w, err
 	}
 	for i := range w.relays {
-		if err = w.addRelay(ctx, i, program, opts.logs); err != nil {
+		if err = w.addRelay(ctx, i, program, opts); err != nil {
 			return w, err
 		}
 	}
@@ -76,7 +76,7 @@ func (w *world) url() string { return w.pg.URL(database) }
 
 // setUp creates the outbox, the stream and the slot with relay's own commands, and the record of the commits. The
 // stream forgets message ids at once, so that JetStream's own deduplication cannot hide a mistake of a relay.
-func (w *world) setUp(ctx context.Context) error {
+func (w *world) setUp(ctx context.Context, opts options) error {
 	for _, args := range [][]string{
 		{"outbox", "create", "--database-url", w.url()},
 		{
@@ -89,10 +89,8 @@ func (w *world) setUp(ctx context.Context) error {
 			return err
 		}
 	}
-	if w.single {
-		if err := w.refuseBatches(ctx); err != nil {
-			return err
-		}
+	if err := persist(ctx, "the stream is configured", func() error { return w.withStream(ctx, opts.configureStream) }); err != nil {
+		return err
 	}
 	return w.do(ctx, func(conn *pgx.Conn) error {
 		_, err := conn.Exec(ctx, "CREATE PUBLICATION "+recordName+" FOR TABLE outbox WITH (publish = 'insert')")
@@ -113,7 +111,7 @@ func relayCommand(ctx context.Context, args []string) error {
 }
 
 // addRelay starts a relay that connects to each server through a proxy of its own.
-func (w *world) addRelay(ctx context.Context, i int, program, logs string) error {
+func (w *world) addRelay(ctx context.Context, i int, program string, opts options) error {
 	m := &member{name: fmt.Sprintf("relay%d", i), path: program}
 	var err error
 	if m.pgProxy, err = sandbox.StartProxy(ctx, w.pg.Addr()); err != nil {
@@ -130,7 +128,7 @@ func (w *world) addRelay(ctx context.Context, i int, program, logs string) error
 		m.natsProxy = append(m.natsProxy, p)
 		natsURL = strings.Replace(natsURL, n.Addr(), p.Addr(), 1)
 	}
-	if m.log, err = os.CreateTemp(logs, "relay-chaos-"+m.name+"-*.log"); err != nil {
+	if m.log, err = os.CreateTemp(opts.logs, "relay-chaos-"+m.name+"-*.log"); err != nil {
 		return err
 	}
 	w.closers = append(w.closers, m.log.Close)
@@ -141,14 +139,13 @@ func (w *world) addRelay(ctx context.Context, i int, program, logs string) error
 	query := u.Query()
 	query.Set("application_name", m.name) // shows which relay holds the slot
 	u.RawQuery = query.Encode()
-	m.args = []string{
-		"run", "--listen=127.0.0.1:0", "--database-url=" + u.String(), "--nats-url=" + natsURL,
-		"--session-timeout=" + sessionTimeout.String(), "--ack-timeout=2s", "--yield-after=5s", "--drain-timeout=5s",
-		"--log-level=debug",
-	}
+	m.args = append(opts.relayArgs(), "--database-url="+u.String(), "--nats-url="+natsURL)
 	m.onPg(nil)
 	w.relays[i] = m
 	w.closers = append(w.closers, m.close)
+	if opts.script != nil {
+		return nil
+	}
 	return m.start(ctx)
 }
 
@@ -176,7 +173,7 @@ func (w *world) do(ctx context.Context, f func(*pgx.Conn) error) error {
 }
 
 func (w *world) doWithin(ctx context.Context, limit time.Duration, f func(*pgx.Conn) error) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
+	ctx, cancel := context.WithTimeout(ctx, sandbox.Stretch(limit))
 	defer cancel()
 	conn, err := pgx.Connect(ctx, w.url())
 	if err != nil {
