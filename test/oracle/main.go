@@ -28,6 +28,7 @@ type options struct {
 	relay   string
 	without []string
 	verbose bool
+	script  func(*round) // replaces the random steps, and every choice is the plain one
 }
 
 func main() { os.Exit(program(os.Args[1:], os.Stdout, os.Stderr)) }

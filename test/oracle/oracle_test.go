@@ -2,7 +2,6 @@ package main
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"testing"
 
@@ -25,7 +24,36 @@ func TestOracle(t *testing.T) {
 	}
 }
 
-// Each check has a mutant of its name, whose description begins with the first of two seeds that catch it: "Seed 12: ...".
+// skipEvents leaves rows that the slot has passed and the stream never got.
+func skipEvents(r *round) {
+	r.damaged = true
+	r.advanceSlot()
+	r.catchUp()
+}
+
+// awaitOld waits until all rows are older than the duplicate window.
+func awaitOld(r *round) {
+	r.await("the rows are old", func() bool {
+		return len(column[int](r, "SELECT 1 FROM outbox WHERE created_at > now() - $1::interval", window)) == 0
+	})
+}
+
+// scripts expose the mutant of each check, whatever the timing.
+var scripts = map[check]func(*round){
+	noLoss:      func(r *round) { skipEvents(r); awaitOld(r); r.prune(); r.checkNoLoss() },
+	trueVerdict: func(r *round) { skipEvents(r); r.verify("") },
+	noResend: func(r *round) {
+		r.stop()
+		cfg := r.streamInfo().Config
+		cfg.MaxMsgs = 1
+		get(r.js.UpdateStream(r.ctx, cfg))
+		r.insert("order", 3)
+		r.catchUp()
+		r.await("the duplicate window lets a resent event in", func() bool { r.repairTwice(); return r.repaired > 0 })
+	},
+}
+
+// Each check has a mutant of its name.
 func TestOracleCatchesMutants(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
@@ -33,16 +61,13 @@ func TestOracleCatchesMutants(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, c := range []check{noLoss, trueVerdict, noResend} {
+	for c, script := range scripts {
 		t.Run(string(c), func(t *testing.T) {
 			mutants, err := mutant.ReadDir("testdata/mutants", string(c))
 			if err != nil {
 				t.Fatal(err)
 			}
-			o := options{rounds: 2}
-			if _, err := fmt.Sscanf(mutants[0].About, "Seed %d:", &o.seed); err != nil {
-				t.Fatalf("the description names no seed: %v", err)
-			}
+			o := options{rounds: 1, script: script}
 			if o.relay, err = mutants[0].Build(t.Context(), root, t.TempDir(), "."); err != nil {
 				t.Fatal(err)
 			}

@@ -20,7 +20,7 @@ func (r *round) spawn(line string, stdout io.Writer) *sandbox.Process {
 
 func (r *round) wait(p *sandbox.Process) int {
 	defer func() { _ = p.Close() }()
-	ctx, cancel := context.WithTimeout(r.ctx, patience)
+	ctx, cancel := context.WithTimeout(r.ctx, sandbox.Stretch(patience))
 	defer cancel()
 	return get(p.Wait(ctx))
 }

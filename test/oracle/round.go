@@ -76,7 +76,7 @@ func (r *round) play() (err error) {
 	broker := get(sandbox.StartNATS(r.ctx, sandbox.NATSConfig{}))
 	defer func() { must(broker.Close()) }()
 	r.natsURL = broker.URL()
-	nc := get(nats.Connect(r.natsURL))
+	nc := get(nats.Connect(r.natsURL, nats.Timeout(patience)))
 	defer nc.Close()
 	must(r.pg.DropDatabase(r.ctx, database))
 	must(r.pg.CreateDatabase(r.ctx, database))
@@ -87,6 +87,10 @@ func (r *round) play() (err error) {
 	r.rand = rand.New(rand.NewPCG(r.seed, 0))
 	r.createStream(nc)
 	r.createOutbox()
+	if r.script != nil {
+		r.script(r)
+		return nil
+	}
 	for i, s := range r.plan() {
 		if slices.Contains(r.without, s.name) {
 			continue
@@ -102,7 +106,7 @@ func (r *round) play() (err error) {
 }
 
 func (r *round) createStream(nc *nats.Conn) {
-	r.js, r.subscriber = get(jetstream.New(nc)), get(nc.SubscribeSync("stored.>"))
+	r.js, r.subscriber = get(jetstream.New(nc, jetstream.WithDefaultTimeout(patience))), get(nc.SubscribeSync("stored.>"))
 	cfg := jetstream.StreamConfig{
 		Name: "OUTBOX", Subjects: []string{"outbox.>"}, Duplicates: window, AllowBatchPublish: r.oneIn(2),
 		RePublish: &jetstream.RePublish{Source: "outbox.>", Destination: "stored.>"},
@@ -161,6 +165,11 @@ func (r *round) logf(format string, args ...any) {
 	fmt.Fprintf(&r.log, "%7.2f %s\n", time.Since(r.began).Seconds(), text)
 }
 
-func (r *round) oneIn(n int) bool { return r.rand.IntN(n) == 0 }
+func (r *round) oneIn(n int) bool { return r.script == nil && r.rand.IntN(n) == 0 }
 
-func pick[T any](r *round, choices ...T) T { return choices[r.rand.IntN(len(choices))] }
+func pick[T any](r *round, choices ...T) T {
+	if r.script != nil {
+		return choices[0]
+	}
+	return choices[r.rand.IntN(len(choices))]
+}
