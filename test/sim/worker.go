@@ -66,21 +66,20 @@ func tidy(i int) {
 	}
 }
 
-// hang bounds the real time of a schedule. A longer schedule means that simulated time stands still.
-const hang = 15 * time.Second
-
-// watch ends the process, with the stacks of all goroutines, when a schedule hangs. It runs outside of every bubble.
+// watch ends the process, with the stacks of all goroutines, when simulated time stands still. It runs outside of every bubble.
+// It counts its own turns instead of reading the clock: it shares one processor with the schedule, so a starved or suspended
+// process delays both.
 func watch(present *atomic.Uint64) {
-	last := present.Load()
-	for range time.Tick(hang) {
-		if now := present.Load(); now == last {
-			fmt.Fprintln(os.Stderr, "sim: simulated time stands still")
-			_ = pprof.Lookup("goroutine").WriteTo(os.Stderr, 2)
-			os.Exit(exitError) //nolint:forbidigo // the bubble cannot be ended
-		} else {
-			last = now
+	const turn, mostTurns = 100 * time.Millisecond, 300
+	for last, turns := present.Load(), 0; turns < mostTurns; turns++ {
+		<-time.After(turn)
+		if now := present.Load(); now != last {
+			last, turns = now, 0
 		}
 	}
+	fmt.Fprintln(os.Stderr, "sim: simulated time stands still")
+	_ = pprof.Lookup("goroutine").WriteTo(os.Stderr, 2)
+	os.Exit(exitError) //nolint:forbidigo // the bubble cannot be ended
 }
 
 // play runs a plan. It prints the plan and its history, or only the outcome as JSON.
