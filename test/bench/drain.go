@@ -1,174 +1,126 @@
 package main
 
 import (
-	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"net"
-	"net/http"
-	"os"
-	"strconv"
-	"strings"
-	"time"
+	"path/filepath"
+	"slices"
 
-	"github.com/relay/relay/internal/sandbox"
+	"github.com/nats-io/nats.go/jetstream"
 )
-
-// relayProcess is a running relay.
-type relayProcess struct {
-	*sandbox.Process
-	address string // serves its metrics
-}
-
-func (w *world) startRelay(ctx context.Context, env ...string) error {
-	address, err := freeAddress(ctx)
-	if err != nil {
-		return err
-	}
-	p, err := sandbox.StartProcess(ctx, sandbox.ProcessConfig{
-		Path: w.cfg.relay, Args: append(w.runArgs(), "--listen", address), Env: append([]string{childEnv + "=" + childRelay}, env...),
-	})
-	if err == nil {
-		w.relay = &relayProcess{Process: p, address: address}
-	}
-	return err
-}
-
-// stopRelay asks the relay to stop and waits for its end.
-func (w *world) stopRelay(ctx context.Context) error {
-	if err := w.relay.Signal(os.Interrupt); err != nil {
-		return fmt.Errorf("the relay has ended: %w: %s", err, w.relay.Tail())
-	}
-	code, err := w.relay.Wait(ctx)
-	if err == nil && code != 0 {
-		err = fmt.Errorf("the relay exited with %d: %s", code, w.relay.Tail())
-	}
-	w.relay = nil
-	return err
-}
-
-func freeAddress(ctx context.Context) (string, error) {
-	var lc net.ListenConfig
-	l, err := lc.Listen(ctx, "tcp", "127.0.0.1:0")
-	if err != nil {
-		return "", err
-	}
-	return l.Addr().String(), l.Close()
-}
-
-// sample holds the totals at one moment: seconds of CPU, and the relay's own counts of allocations and events.
-type sample struct {
-	relay, broker, walsender figure
-	allocs, published        figure
-}
-
-const (
-	metricAllocs    = "go_memstats_mallocs_total"
-	metricPublished = "relay_events_published_total"
-)
-
-// scrape reads two of the relay's own metrics.
-func (p *relayProcess) scrape(ctx context.Context) (allocs, published figure, err error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+p.address+"/metrics", http.NoBody)
-	if err != nil {
-		return 0, 0, err
-	}
-	res, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return 0, 0, err
-	}
-	defer res.Body.Close() //nolint:errcheck // the body was read
-	found := map[string]figure{}
-	for lines := bufio.NewScanner(res.Body); lines.Scan(); {
-		name, text, _ := strings.Cut(lines.Text(), " ")
-		if value, err := strconv.ParseFloat(text, 64); err == nil {
-			found[name] = figure(value)
-		}
-	}
-	for _, name := range []string{metricAllocs, metricPublished} {
-		if _, ok := found[name]; !ok {
-			return 0, 0, fmt.Errorf("the relay has no metric %s", name)
-		}
-	}
-	return found[metricAllocs], found[metricPublished], nil
-}
-
-func (w *world) sample(ctx context.Context) (s sample, err error) {
-	var errs [4]error
-	s.allocs, s.published, errs[0] = w.relay.scrape(ctx)
-	s.relay, errs[1] = cpuOf(w.relay.PID())
-	s.broker, errs[2] = w.brokerCPU()
-	s.walsender, errs[3] = w.walsenderCPU(ctx, w.name)
-	return s, errors.Join(errs[:]...)
-}
 
 // drained is the cost of draining a backlog.
 type drained struct {
-	Rate                     figure // events a second, from the first stored event to the last
-	Seconds                  figure // from the start of the relay to the last stored event
-	Relay, Broker, Walsender figure // microseconds of CPU per event, without the start
-	Allocs                   figure // per event
-	PeakRSS                  figure // MiB
+	rate                     figure // events a second, from the first stored event to the last
+	foreign                  figure // stored messages a second of the other writer
+	relay, broker, walsender figure // microseconds of CPU per event, including the start
+	load                     figure // mean number of their threads that ran or waited for a processor
+	allocs                   figure // per event
+	rss                      figure // peak, in MiB
 }
 
-// drain starts a relay and waits until the backlog is stored. The relay continues to run.
-//
-// CPU and allocations are measured from the first tenth of the backlog to its end, so that the
-// cost of the start is left out.
-func (w *world) drain(ctx context.Context) (d drained, err error) {
-	env := w.cfg.env
-	if w.cfg.profile != "" {
-		env = append(env, profileEnv+"="+w.cfg.profile)
-	}
-	start := time.Now()
-	if err := w.startRelay(ctx, env...); err != nil {
+// drain runs a relay until the backlog is stored.
+func (l *lane) drain(ctx context.Context) (d drained, err error) {
+	if err := l.open(ctx); err != nil {
 		return d, err
 	}
-	if _, err := w.until(ctx, w.cfg.events/10); err != nil {
+	before := l.brokerSpent()
+	if err := l.startRelay(ctx); err != nil {
 		return d, err
 	}
-	first, err := w.sample(ctx)
+	state, err := l.until(ctx, l.cfg.events)
 	if err != nil {
 		return d, err
 	}
-	state, err := w.until(ctx, w.cfg.events)
-	if err != nil {
+	relay, broker := spentBy(l.relay.PID()), l.brokerSpent()
+	broker = spent{broker.cpu - before.cpu, broker.queued - before.queued}
+	usage, errUsage := l.relay.Usage()
+	walsender, err := l.walsenderSpent(ctx, l.name)
+	first, errFirst := l.into.GetMsg(ctx, 1, jetstream.WithGetMsgSubject(l.subject()))
+	last, errLast := l.into.GetLastMsgForSubject(ctx, l.subject())
+	if err := errors.Join(err, errUsage, errFirst, errLast); err != nil {
 		return d, err
 	}
-	// The relay counts an event only after it has read the ack.
-	var last sample
-	err = poll(ctx, 10*time.Second, func() (bool, error) {
-		last, err = w.sample(ctx)
-		return err != nil || last.published >= figure(w.cfg.events), err
-	})
-	if err != nil {
-		return d, err
+	n, seconds := figure(l.cfg.events), figure(last.Time.Sub(first.Time).Seconds())
+	d = drained{
+		rate: n / seconds, foreign: (figure(state.Msgs) - n) / figure(state.LastTime.Sub(state.FirstTime).Seconds()),
+		relay: 1e6 * relay.cpu / n, broker: 1e6 * broker.cpu / n, walsender: 1e6 * walsender.cpu / n, rss: mebibytes(usage.PeakRSSBytes),
 	}
-	usage, err := w.relay.Usage()
-	n := last.published - first.published
-	d.Rate = figure(state.Msgs) / figure(state.LastTime.Sub(state.FirstTime).Seconds())
-	d.Seconds = figure(state.LastTime.Sub(start).Seconds())
-	d.Relay, d.Broker = 1e6*(last.relay-first.relay)/n, 1e6*(last.broker-first.broker)/n
-	d.Walsender = 1e6 * (last.walsender - first.walsender) / n
-	d.Allocs = (last.allocs - first.allocs) / n
-	d.PeakRSS = figure(usage.PeakRSSBytes) / (1 << 20)
-	return d, err
+	for _, s := range []spent{relay, broker, walsender} {
+		d.load += (s.cpu + s.queued) / seconds
+	}
+	if l.debezium {
+		d.relay = 1e6 * figure(usage.CPU.Seconds()) / n // includes the JVM's threads that have ended
+		return d, nil
+	}
+	err = retry(ctx, "the relay serves its metrics", func() (err error) { d.allocs, err = l.allocations(ctx); return err })
+	d.allocs /= n
+	return d, errors.Join(err, l.stopRelay(ctx))
 }
 
-// drainFresh makes a slot and a backlog, drains the backlog with a new relay, and drops the slot.
-func (w *world) drainFresh(ctx context.Context, neighbours int) (d drained, err error) {
-	steps := []func() error{
-		func() error { return w.makeSlot(ctx) },
-		func() error { return w.backlog(ctx, neighbours) },
-		func() (err error) { d, err = w.drain(ctx); return err },
-		func() error { return w.stopRelay(ctx) },
-		func() error { return w.dropSlot(ctx) },
+// surroundings is what a database has besides the backlog.
+type surroundings struct {
+	oldRows    int // in the outbox, from before the slots
+	neighbours int // rows of another table, for each event
+}
+
+// compare drains one backlog with each set-up. A machine's speed drifts, so they take turns, and the median turn counts.
+func compare(ctx context.Context, s *servers, cfg config, around surroundings, setups ...setup) (medians []drained, err error) {
+	w, err := newWorld(ctx, s, cfg)
+	if err != nil {
+		return nil, err
 	}
-	for _, step := range steps {
-		if err := step(); err != nil {
-			return d, err
+	defer closing(ctx, &err, w.close)
+	if err := w.fill(ctx, around.oldRows); err != nil {
+		return nil, err
+	}
+	for _, setup := range slices.Repeat(setups, cfg.turns) {
+		if _, err := w.newLane(ctx, setup); err != nil {
+			return nil, err
 		}
 	}
-	return d, nil
+	if err := w.backlog(ctx, around.neighbours); err != nil {
+		return nil, err
+	}
+	turns := make([][]drained, len(setups))
+	for i, l := range w.lanes {
+		d, err := l.drain(ctx)
+		if err := errors.Join(err, l.close(ctx)); err != nil {
+			return nil, err
+		}
+		turns[i%len(setups)] = append(turns[i%len(setups)], d)
+	}
+	for _, all := range turns {
+		slices.SortFunc(all, func(a, b drained) int { return cmp.Compare(a.rate, b.rate) })
+		medians = append(medians, all[len(all)/2])
+	}
+	return medians, nil
+}
+
+func (c config) backlogText() string {
+	turns := "one turn"
+	if c.turns > 1 {
+		turns = fmt.Sprintf("the median of %d turns", c.turns)
+	}
+	return fmt.Sprintf("%d events of %d bytes, %d in a transaction; %s.", c.events, c.payload, c.perTx, turns)
+}
+
+func measureBacklog(ctx context.Context, s *servers, cfg config) (*table, error) {
+	setups := cfg.distances()
+	if cfg.against != "" {
+		setups = slices.Insert(setups, 1, setup{label: filepath.Base(cfg.against) + ", loopback", program: cfg.against})
+	}
+	if s.pg != nil { // else the user's URL decides
+		setups = append(setups, setup{label: "TLS to PostgreSQL", tls: true})
+	}
+	t := &table{Caption: cfg.backlogText(), columns: []column{
+		{"events/s", 0}, {"of the first", 2}, {"relay µs", 1}, {"NATS µs", 1}, {"walsender µs", 1}, {"load", 1}, {"allocations", 1}, {"peak MiB", 0},
+	}}
+	all, err := compare(ctx, s, cfg, surroundings{}, setups...)
+	for i, d := range all {
+		t.add(setups[i].label, d.rate, d.rate/all[0].rate, d.relay, d.broker, d.walsender, d.load, d.allocs, d.rss)
+	}
+	return t, err
 }

@@ -3,50 +3,43 @@ package main
 import (
 	"encoding/json"
 	"errors"
+	"os"
 	"os/exec"
-	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/relay/relay/internal/sandbox"
 )
 
-// TestGuard fails when the relay has become much dearer than it was. Only ratios inside one run and the relay's own counts are
-// looked at, so a slow or busy machine does not matter; the bounds are far from the goals, which a quiet machine is for.
+// TestGuard fails when the relay has become much more expensive. It judges counts and CPU times, which hold on a busy machine.
 //
-// Relay and bench are built anew: the race detector of this test would be most of what is measured.
+// bench is built anew: the race detector of this test would be most of what is measured.
 func TestGuard(t *testing.T) {
 	sandbox.Long(t)
-	dir := t.TempDir()
-	bench, relay := filepath.Join(dir, "bench"), filepath.Join(dir, "relay")
-	run(t, "go", "build", "-o", bench, ".")
-	run(t, "go", "build", "-o", relay, "../..")
-	out := run(t, bench, "--quick", "--json", "--events", "50000", "--steady", "1s", "--idle", "1s", "--relay", relay)
-	// A figure that was not measured is null, and stays below zero here.
-	f := struct {
-		Share  float64 `json:"relay_cpu_share"`
-		Allocs float64 `json:"allocs_per_event"`
-		RSS    float64 `json:"rss_peak_mib"`
-		TLS    float64 `json:"tls_drain_vs_plain"`
-	}{-1, -1, -1, -1}
-	if err := json.Unmarshal(out, &f); err != nil {
+	var tables map[string]table
+	if err := json.Unmarshal(run(t, "go", "run", ".", "--json", "--parts=backlog", "--events=50000", "--rtt=0"), &tables); err != nil {
 		t.Fatal(err)
 	}
-	for _, figure := range []struct {
+	t.Log(tables)
+	if setup := tables["setup"].Caption; !strings.Contains(setup, "fsync=on") || !strings.Contains(setup, "wal_level=logical") {
+		t.Errorf("want default durability, and the changed settings: %s", setup)
+	}
+	plain, encrypted := tables["backlog"].Rows[0].Figures, tables["backlog"].Rows[1].Figures
+	for _, f := range []struct {
 		name       string
-		got, limit float64
+		got, limit figure
 	}{
-		{"relay_cpu_share", f.Share, 0.45},
-		{"allocs_per_event", f.Allocs, 6},
-		{"rss_peak_mib", f.RSS, 64},
+		{"relay's share of the CPU", plain["relay µs"] / (plain["relay µs"] + plain["NATS µs"] + plain["walsender µs"]), 0.45},
+		{"allocations per event", plain["allocations"], 6},
+		{"peak RSS in MiB", plain["peak MiB"], 64},
 	} {
-		t.Logf("%s %.2f", figure.name, figure.got)
-		if figure.got <= 0 || figure.got > figure.limit {
-			t.Errorf("%s %.2f, want more than 0 and at most %.2f", figure.name, figure.got, figure.limit)
+		if !(f.got > 0 && f.got <= f.limit) {
+			t.Errorf("%s: %.2f, want more than 0 and at most %.2f", f.name, f.got, f.limit)
 		}
 	}
-	t.Logf("tls_drain_vs_plain %.2f", f.TLS)
-	if least := 0.3; f.TLS < least { // a relay that rests after each message has 0.1 to 0.2
-		t.Errorf("tls_drain_vs_plain %.2f, want at least %.2f", f.TLS, least)
+	// A relay that pauses between TLS records leaves all three processes asleep. Other work on the machine only raises their load.
+	if load := encrypted["load"]; spentBy(os.Getpid()).queued.known() && load < 0.7 {
+		t.Errorf("load with TLS: %.2f, want at least 0.7", load)
 	}
 }
 

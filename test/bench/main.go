@@ -1,32 +1,21 @@
-// Command bench measures a relay between a real PostgreSQL and a real JetStream. All run on this machine, each in a
-// process of its own, with fresh data. It measures
+// Command bench measures a relay between a real PostgreSQL and a real JetStream, each in a process of its own and with its
+// default durability. docs/performance.md explains the method, and bench writes its tables.
 //
-//   - how fast a backlog drains, and at what cost,
-//
-//   - how long an event takes from its commit to the stream,
-//
-//   - what an idle relay costs,
-//
-//   - and how all this changes with larger transactions, payloads, tables and outages.
-//
-//     go run ./test/bench            everything
-//     go run ./test/bench --quick    without the growth part, in less than a minute
-//     go run ./test/bench --repair   relay verify and relay repair
-//     go run ./test/bench --evidence the audit, and comparisons of a large table
-//
-// The speed of a machine drifts: compare the ratios inside one run. docs/performance.md has the
-// figures of a run, and the goals.
+//	go run ./test/bench --quick
+//	go run ./test/bench --parts backlog,latency --rtt 5ms
+//	go run ./test/bench --against RELEASED_BINARY --debezium DIR --write docs/performance.md
 package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/signal"
 	"runtime/pprof"
+	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -37,18 +26,16 @@ import (
 )
 
 const (
-	childEnv   = "RELAY_TEST_CHILD" // tells this executable which child process of bench it is
+	childEnv   = "RELAY_TEST_CHILD" // tells this executable that it is a relay
 	profileEnv = "RELAY_TEST_PROFILE"
 
-	childRelay   = "relay"
-	childDecode  = "decode"
-	childPublish = "publish"
-	childWoken   = "woken"
+	childRelay = "relay"
 )
 
 func main() {
-	if isChild, code := child(); isChild {
-		os.Exit(code)
+	sandbox.Main()
+	if os.Getenv(childEnv) == childRelay {
+		os.Exit(relay())
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	err := command(os.Stdout).RunContext(ctx, os.Args)
@@ -57,22 +44,6 @@ func main() {
 		fmt.Fprintln(os.Stderr, "bench:", err)
 		os.Exit(1)
 	}
-}
-
-// child runs a child process of bench. isChild is false if this process is bench itself.
-func child() (isChild bool, code int) {
-	sandbox.Main()
-	switch os.Getenv(childEnv) {
-	case childRelay:
-		return true, relay()
-	case childDecode:
-		return true, childReport(decodeOnly)
-	case childPublish:
-		return true, childReport(publishOnly)
-	case childWoken:
-		return true, woken(os.Args[1])
-	}
-	return false, 0
 }
 
 // relay runs a relay in this process, with a CPU profile if one was requested.
@@ -93,122 +64,103 @@ func relay() int {
 
 // config are the values of the flags.
 type config struct {
-	events  int // of the backlog
+	parts   []string
+	events  int // of a backlog
 	payload int // bytes
 	perTx   int
-	headers int           // number in each event, besides the relay's own
-	steady  time.Duration // length of the steady part, at each rate
-	idle    time.Duration // length of each of the two idle parts
-	growth  bool
-	outage  time.Duration // of the broker, in the growth part
+	headers int // in each event, besides the relay's own
+	turns   int
+	rtts    []time.Duration
+	foreign int // messages a second
 
-	pg, nats string   // URLs of the user's own servers; "": temporary ones
-	relay    string   // the program to measure; "": this one
-	profile  string   // file for the CPU profile of the draining relay
-	env      []string // of a draining relay
-	turns    int      // of each compared set-up; 0: three
-	progress io.Writer
+	steady, idle, outage time.Duration
+
+	pg, nats       string // URLs of the user's own servers; "": temporary ones
+	relay, against string // programs; relay "": this one
+	debezium       string // folder
+	profile, page  string // files to write
+	json           bool
+}
+
+// third returns the configuration for parts with many or slow backlogs.
+func (c config) third() config {
+	c.events /= 3
+	return c
 }
 
 func (c config) validate() error {
-	if c.events < 1000 || c.perTx < 1 || c.payload < 0 || c.headers < 0 || c.steady < time.Second || c.idle < time.Second {
-		return errors.New("choose at least 1000 events, 1 event per transaction, and 1s for each part")
+	for _, name := range c.parts {
+		if !slices.Contains(partNames(), name) {
+			return fmt.Errorf("--parts %q: want some of %s", name, strings.Join(partNames(), ","))
+		}
 	}
-	if c.profile != "" && c.relay != "" {
+	switch {
+	case c.events < 1000 || min(c.perTx, c.turns, c.foreign) < 1 || min(c.payload, c.headers) < 0 || min(c.steady, c.idle, c.outage) < time.Second:
+		return errors.New("choose at least 1000 events, 1 for --per-tx, --turns and --foreign, and 1s for each time")
+	case c.profile != "" && c.relay != "":
 		return errors.New("--profile works only for the relay in this program: leave out --relay")
+	case slices.Contains(c.parts, "debezium") && c.debezium == "":
+		return errors.New("the part debezium needs --debezium")
+	}
+	for _, path := range []string{c.against, c.debezium, c.page} {
+		if _, err := os.Stat(path); path != "" && err != nil {
+			return err
+		}
 	}
 	return nil
 }
 
 func command(out io.Writer) *cli.App {
-	cfg := config{progress: os.Stderr}
-	var quick, repair, evidence, asJSON, markdown bool
-	var svg, against string
+	var cfg config
 	return &cli.App{
 		Name: "bench", HelpName: "go run ./test/bench", HideHelpCommand: true,
 		Usage: "measure the speed and the cost of a relay on this machine",
 		Flags: []cli.Flag{
-			&cli.IntFlag{Name: "events", Value: 500_000, Usage: "`number` of events in the backlog", Destination: &cfg.events},
+			&cli.StringSliceFlag{Name: "parts", Usage: "measure only these `parts`: " + strings.Join(partNames(), ",")},
+			&cli.BoolFlag{Name: "quick", Usage: "at most 100 000 events, one turn, short times; by default only backlog and latency"},
+			&cli.IntFlag{Name: "events", Value: 300_000, Usage: "`number` of events in a backlog; some parts take a third", Destination: &cfg.events},
 			&cli.IntFlag{Name: "payload", Value: 250, Usage: "`bytes` of an event's payload", Destination: &cfg.payload},
-			&cli.IntFlag{Name: "per-tx", Value: 10, Usage: "`number` of events in a transaction", Destination: &cfg.perTx},
+			&cli.IntFlag{Name: "per-tx", Value: 10, Usage: "`number` of events in a backlog's transaction", Destination: &cfg.perTx},
 			&cli.IntFlag{Name: "headers", Usage: "`number` of headers in each event, besides the relay's own", Destination: &cfg.headers},
-			&cli.DurationFlag{
-				Name: "steady", Value: 10 * time.Second, Destination: &cfg.steady,
-				Usage: "`time` for each rate of the steady part",
-			},
-			&cli.DurationFlag{Name: "idle", Value: 10 * time.Second, Usage: "`time` for each idle part", Destination: &cfg.idle},
-			&cli.DurationFlag{
-				Name: "outage", Value: time.Minute, Destination: &cfg.outage,
-				Usage: "`time` without a broker in the growth part",
-			},
-			&cli.BoolFlag{Name: "quick", Usage: "at most 100 000 events, short parts, no growth", Destination: &quick},
-			&cli.StringFlag{
-				Name: "pg", Destination: &cfg.pg,
-				Usage: "`URL` of a PostgreSQL to use: bench creates a database there and drops it at the end",
-			},
-			&cli.StringFlag{
-				Name: "nats", Destination: &cfg.nats,
-				Usage: "`URL` of a NATS server to use: bench creates streams there and deletes them at the end",
-			},
-			&cli.StringFlag{Name: "relay", Usage: "`program` to measure, instead of the relay in this one", Destination: &cfg.relay},
-			&cli.StringFlag{Name: "profile", Usage: "write a CPU profile of the draining relay to `file`", Destination: &cfg.profile},
-			&cli.BoolFlag{Name: "repair", Usage: "only compare a table with its stream, and repair the stream", Destination: &repair},
-			&cli.BoolFlag{Name: "evidence", Usage: "only measure the audit, verify, repair and prune with --events rows", Destination: &evidence},
-			&cli.StringFlag{Name: "against", Usage: "only compare backlog throughput with `program`, and without the audit", Destination: &against},
-			&cli.IntFlag{Name: "turns", Value: 3, Usage: "`number` of backlogs for each compared set-up", Destination: &cfg.turns},
-			&cli.BoolFlag{Name: "json", Usage: "print one JSON object", Destination: &asJSON},
-			&cli.BoolFlag{Name: "markdown", Usage: "print the tables of docs/performance.md", Destination: &markdown},
-			&cli.StringFlag{Name: "svg", Usage: "write a chart to `file`", Destination: &svg},
+			&cli.IntFlag{Name: "turns", Value: 3, Usage: "`number` of drains for each compared set-up", Destination: &cfg.turns},
+			&cli.StringSliceFlag{Name: "rtt", Value: cli.NewStringSlice("20ms", "70ms"), Usage: "round-trip `times` to NATS, besides loopback; 0: none"},
+			&cli.IntFlag{Name: "foreign", Value: 2000, Usage: "`messages` a second of the other writer in a shared stream", Destination: &cfg.foreign},
+			&cli.DurationFlag{Name: "steady", Value: 8 * time.Second, Usage: "`time` for each steady flow", Destination: &cfg.steady},
+			&cli.DurationFlag{Name: "idle", Value: 5 * time.Second, Usage: "`time` for each idle measurement", Destination: &cfg.idle},
+			&cli.DurationFlag{Name: "outage", Value: 5 * time.Second, Usage: "`time` for which NATS is frozen", Destination: &cfg.outage},
+			&cli.StringFlag{Name: "pg", Usage: "`URL` of a PostgreSQL to use: bench creates and drops databases there", Destination: &cfg.pg},
+			&cli.StringFlag{Name: "nats", Usage: "`URL` of a NATS server to use: bench creates and deletes streams there", Destination: &cfg.nats},
+			&cli.StringFlag{Name: "relay", Usage: "`program` to measure; default: build the working tree", Destination: &cfg.relay},
+			&cli.StringFlag{Name: "against", Usage: "also drain the backlog with this relay `program`", Destination: &cfg.against},
+			&cli.StringFlag{Name: "debezium", Usage: "compare with the Debezium Server in this `folder`", Destination: &cfg.debezium},
+			&cli.StringFlag{Name: "profile", Usage: "write a CPU profile of each set-up's relay to `file`.SET-UP", Destination: &cfg.profile},
+			&cli.StringFlag{Name: "write", Usage: "replace the measured parts between their markers in this `page`", Destination: &cfg.page},
+			&cli.BoolFlag{Name: "json", Usage: "print one JSON object instead of Markdown", Destination: &cfg.json},
 		},
 		Action: func(c *cli.Context) error {
 			if c.Args().Present() {
 				return fmt.Errorf("unexpected argument %q", c.Args().First())
 			}
-			cfg.growth = !quick
-			if quick {
-				cfg.events, cfg.steady, cfg.idle = min(cfg.events, 100_000), min(cfg.steady, 3*time.Second), min(cfg.idle, 5*time.Second)
+			for _, text := range c.StringSlice("rtt") {
+				rtt, err := time.ParseDuration(text)
+				if err != nil || rtt < 0 {
+					return fmt.Errorf("--rtt %q: want a time like 70ms", text)
+				}
+				if rtt > 0 {
+					cfg.rtts = append(cfg.rtts, rtt)
+				}
+			}
+			cfg.parts = c.StringSlice("parts")
+			if c.Bool("quick") {
+				cfg.events, cfg.turns, cfg.steady, cfg.idle = min(cfg.events, 100_000), 1, min(cfg.steady, 2*time.Second), time.Second
+				if len(cfg.parts) == 0 {
+					cfg.parts = []string{"backlog", "latency"}
+				}
 			}
 			if err := cfg.validate(); err != nil {
 				return err
 			}
-			if evidence || against != "" {
-				s, err := startServers(c.Context, cfg)
-				if err != nil {
-					return err
-				}
-				if evidence {
-					err = measureEvidence(c.Context, s, cfg, out)
-				} else {
-					err = measurePaired(c.Context, s, cfg, against, out)
-				}
-				return errors.Join(err, s.close(context.WithoutCancel(c.Context)))
-			}
-			if repair {
-				f, err := measureRepair(c.Context, cfg)
-				if err != nil {
-					return err
-				}
-				if asJSON {
-					return json.NewEncoder(out).Encode(f)
-				}
-				return f.print(out)
-			}
-			f, err := measure(c.Context, cfg)
-			if err != nil {
-				return err
-			}
-			if svg != "" {
-				if err := os.WriteFile(svg, chart(f), 0o644); err != nil {
-					return err
-				}
-			}
-			switch {
-			case asJSON:
-				return json.NewEncoder(out).Encode(f)
-			case markdown:
-				return f.markdown(out)
-			}
-			return f.print(out)
+			return measure(c.Context, cfg, out)
 		},
 	}
 }

@@ -2,126 +2,123 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
-	"strconv"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"time"
 )
 
-// measure runs all measurements.
-func measure(ctx context.Context, cfg config) (f *figures, err error) {
-	s, err := startServers(ctx, cfg)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, s.close(context.WithoutCancel(ctx))) }()
-	f = &figures{
-		Events: cfg.events, Payload: cfg.payload, PerTx: cfg.perTx,
-		Latency: map[string]latency{}, SteadyCPU: map[string]figure{}, Written: map[string]figure{},
-	}
-	if err := f.describe(ctx, s); err != nil {
-		return nil, err
-	}
-	if err := measureBacklog(ctx, s, cfg, f); err != nil {
-		return nil, err
-	}
-	if err := measureTLS(ctx, s, cfg, f); err != nil {
-		return nil, err
-	}
-	if cfg.growth {
-		if f.Growth, err = grow(ctx, s, cfg); err != nil {
-			return nil, err
-		}
-	}
-	return f, nil
+// part measures one table of docs/performance.md.
+type part struct {
+	name    string
+	measure func(context.Context, *servers, config) (*table, error)
 }
 
-// measureBacklog measures how one backlog is read alone, published alone, and drained. Then it measures the same
-// relay idle and in a steady flow.
-func measureBacklog(ctx context.Context, s *servers, cfg config, f *figures) (err error) {
-	w, err := newWorld(ctx, s, cfg)
-	if err != nil {
-		return err
+func parts() []part {
+	return []part{
+		{"setup", describe},
+		{"backlog", measureBacklog},
+		{"latency", measureLatency},
+		{"shared", measureShared},
+		{"shapes", measureShapes},
+		{"audit", measureAudit},
+		{"commands", measureCommands},
+		{"debezium", measureDebezium},
 	}
-	defer func() { err = errors.Join(err, w.close(context.WithoutCancel(ctx))) }()
-	if err := measureDrain(ctx, w, f); err != nil {
-		return err
+}
+
+func partNames() (names []string) {
+	for _, p := range parts() {
+		names = append(names, p.name)
 	}
-	if f.IdleCPU, err = w.idle(ctx, false); err != nil {
-		return err
-	}
-	if f.IdleBusyCPU, err = w.idle(ctx, true); err != nil {
-		return err
-	}
-	if f.WakeCPU, err = wakeCost(ctx, cfg.idle); err != nil {
-		return err
-	}
-	if f.PublishLatency, err = w.yardstick(ctx); err != nil {
-		return err
-	}
-	for _, l := range loads() {
-		cfg.report("steady: %d events/s", l.rate)
-		r, err := w.steady(ctx, l)
+	return names
+}
+
+func (c config) selects(part string) bool {
+	return part == "setup" || slices.Contains(c.parts, part) || len(c.parts) == 0 && (part != "debezium" || c.debezium != "")
+}
+
+// measure runs the selected parts. It reports each at once, so that a later failure does not lose it.
+func measure(ctx context.Context, cfg config, out io.Writer) (err error) {
+	if cfg.relay == "" && cfg.profile == "" { // this program contains a NATS server, whose pages would count as relay's
+		dir, err := os.MkdirTemp("", "relay-bench-")
 		if err != nil {
 			return err
 		}
-		key := strconv.Itoa(l.rate)
-		f.Latency[key], f.SteadyCPU[key], f.Written[key] = r.Latency, r.CPU, r.Written
+		defer func() { _ = os.RemoveAll(dir) }()
+		cfg.relay = filepath.Join(dir, "relay")
+		build := exec.CommandContext(ctx, "go", "build", "-ldflags=-s", "-o", cfg.relay, "github.com/relay/relay")
+		if text, err := build.CombinedOutput(); err != nil {
+			return fmt.Errorf("build relay: %w: %s", err, text)
+		}
 	}
-	return w.stopRelay(ctx)
-}
-
-// measureDrain measures the drain and its two halves. It leaves the relay running.
-func measureDrain(ctx context.Context, w *world, f *figures) error {
-	decodeSlot := w.name + "_decode"
-	if err := w.makeSlot(ctx); err != nil {
-		return err
-	}
-	if _, err := w.conn.Exec(ctx, `SELECT pg_create_logical_replication_slot($1, 'pgoutput')`, decodeSlot); err != nil {
-		return err
-	}
-	w.cfg.report("backlog: %d events", w.cfg.events)
-	if err := w.backlog(ctx, 0); err != nil {
-		return err
-	}
-	in := input{
-		Database: w.database, Slot: decodeSlot, Publication: w.name, NATS: w.natsURL, Subject: w.name + ".{topic}",
-		Events: w.cfg.events, Payload: w.cfg.payload, PerTx: w.cfg.perTx, Headers: w.cfg.headers,
-	}
-	w.cfg.report("decode only")
-	decode, err := runAlone(ctx, childDecode, in)
+	s, err := startServers(ctx, cfg)
 	if err != nil {
 		return err
 	}
-	w.cfg.report("publish only")
-	publish, err := w.publishAlone(ctx, in)
-	if err != nil {
-		return err
+	defer closing(ctx, &err, s.close)
+	tables := map[string]*table{}
+	for _, p := range parts() {
+		if !cfg.selects(p.name) {
+			continue
+		}
+		began := time.Now()
+		t, err := p.measure(ctx, s, cfg)
+		if err == nil && !cfg.json {
+			_, err = fmt.Fprintf(out, "## %s (%.0f s)\n\n%s\n", p.name, time.Since(began).Seconds(), t)
+		}
+		if err == nil && cfg.page != "" {
+			err = t.writeInto(cfg.page, p.name)
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", p.name, err)
+		}
+		tables[p.name] = t
 	}
-	w.cfg.report("drain")
-	d, err := w.drain(ctx)
-	if err != nil {
-		return err
+	if cfg.json {
+		return json.NewEncoder(out).Encode(tables)
 	}
-	f.set(decode, publish, d)
-	// Otherwise the server would decode the WAL of the following parts for this slot, too.
-	_, err = w.conn.Exec(ctx, `SELECT pg_drop_replication_slot($1)`, decodeSlot)
-	return err
+	return nil
 }
 
-// publishAlone publishes into a stream of its own, and deletes the stream.
-func (w *world) publishAlone(ctx context.Context, in input) (a alone, err error) {
-	in.Stream = newName()
-	in.Subject = in.Stream + ".{topic}"
-	if err := w.makeStream(ctx, in.Stream); err != nil {
-		return a, err
-	}
-	defer func() { err = errors.Join(err, w.js.DeleteStream(context.WithoutCancel(ctx), in.Stream)) }()
-	return runAlone(ctx, childPublish, in)
+// closing is for a deferred cleanup that runs after an interrupt too.
+func closing(ctx context.Context, err *error, cleanup func(context.Context) error) {
+	*err = errors.Join(*err, cleanup(context.WithoutCancel(ctx)))
 }
 
-// report tells a person which part is measured.
-func (c config) report(format string, args ...any) {
-	if c.progress != nil {
-		_, _ = fmt.Fprintf(c.progress, "bench: "+format+"\n", args...)
+// describe tells the machine, the versions, and each setting that differs from its default according to the server.
+func describe(ctx context.Context, s *servers, _ config) (*table, error) {
+	var version, durability, changed string
+	err := s.admin.QueryRow(ctx, `SELECT split_part(current_setting('server_version'), ' ', 1),
+		string_agg(line, ', ') FILTER (WHERE name IN ('fsync', 'synchronous_commit', 'full_page_writes')),
+		coalesce(string_agg(line, ', ') FILTER (WHERE source = 'configuration file' AND setting <> boot_val
+			AND category !~ 'Locale' AND name !~ '_(file|directories|timezone)$'), 'none')
+		FROM pg_settings, concat(chr(96), name, '=', current_setting(name), chr(96)) AS line`).Scan(&version, &durability, &changed)
+	broker := "default settings"
+	if s.nats == nil {
+		broker = "its owner's settings"
 	}
+	return &table{Caption: fmt.Sprintf("%d cores%s, %s/%s, %s.\nnats-server %s with %s; streams as `relay stream create` makes them.\n"+
+		"PostgreSQL %s with %s.\nChanged settings, apart from paths and locale: %s.\n"+
+		"Only the session that prepares a backlog has `synchronous_commit=off`.",
+		runtime.NumCPU(), processor(), runtime.GOOS, runtime.GOARCH, runtime.Version(),
+		s.js.Conn().ConnectedServerVersion(), broker, version, durability, changed)}, err
+}
+
+// processor returns the name of the machine's processor, on Linux.
+func processor() string {
+	text, _ := os.ReadFile("/proc/cpuinfo")
+	for line := range strings.Lines(string(text)) {
+		if name, value, ok := strings.Cut(line, ":"); ok && strings.TrimSpace(name) == "model name" {
+			return " of " + strings.TrimSpace(value)
+		}
+	}
+	return ""
 }

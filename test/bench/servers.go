@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/url"
 	"strings"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go"
@@ -35,11 +34,9 @@ func startServers(ctx context.Context, cfg config) (_ *servers, err error) {
 		}
 	}()
 	if s.pgURL == "" {
-		// A checkpoint or a vacuum would distort the part in which it runs. So would the WAL writer's pause of 200 ms:
-		// transactions with synchronous_commit = off reach the relay only after it.
 		s.pg, err = sandbox.StartPostgres(ctx, sandbox.PostgresConfig{TLS: true, Settings: map[string]string{
-			"max_wal_size": "8GB", "wal_writer_delay": "1ms", "autovacuum": "off", "shared_buffers": "256MB",
-			"log_connections": "off", "log_replication_commands": "off",
+			"fsync": "on", "log_connections": "off", "log_replication_commands": "off", "log_line_prefix": "%m [%p] ",
+			"max_connections": "100", "max_wal_senders": "10", // all of these undo the sandbox's settings
 		}})
 		if err != nil {
 			return nil, err
@@ -47,8 +44,7 @@ func startServers(ctx context.Context, cfg config) (_ *servers, err error) {
 		s.pgURL = s.pg.URL("postgres")
 	}
 	if s.natsURL == "" {
-		// The server's sync of all files, every two minutes, would distort the part in which it runs.
-		if s.nats, err = sandbox.StartNATSProcess(ctx, sandbox.NATSConfig{SyncEvery: time.Hour}); err != nil {
+		if s.nats, err = sandbox.StartNATSProcess(ctx, sandbox.NATSConfig{}); err != nil {
 			return nil, err
 		}
 		s.natsURL = s.nats.URL()
@@ -73,11 +69,11 @@ func (s *servers) connect(ctx context.Context) (err error) {
 	if s.admin, err = pgx.Connect(ctx, s.pgURL); err != nil {
 		return err
 	}
-	nc, err := nats.Connect(s.natsURL, nats.MaxReconnects(-1))
+	nc, err := nats.Connect(s.natsURL, nats.MaxReconnects(-1), nats.Timeout(patience))
 	if err != nil {
 		return fmt.Errorf("connect to NATS: %w", err)
 	}
-	s.js, err = jetstream.New(nc)
+	s.js, err = jetstream.New(nc, jetstream.WithDefaultTimeout(patience))
 	return err
 }
 
@@ -101,25 +97,24 @@ func (s *servers) close(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// brokerCPU returns the CPU time of the NATS server so far. It is unknown for the user's own server.
-func (s *servers) brokerCPU() (figure, error) {
+// brokerSpent is unknown for a cluster and for the user's own server.
+func (s *servers) brokerSpent() spent {
 	if s.nats == nil {
-		return unknown(), nil
+		return unmeasured()
 	}
-	return cpuOf(s.nats.PID())
+	return spentBy(s.nats.PID())
 }
 
-// walsenderCPU returns the CPU time of a slot's walsender so far. It is unknown for the user's own server.
-func (s *servers) walsenderCPU(ctx context.Context, slot string) (figure, error) {
+// walsenderSpent is unknown for the user's own server.
+func (s *servers) walsenderSpent(ctx context.Context, slot string) (spent, error) {
 	if s.pg == nil {
-		return unknown(), nil
+		return unmeasured(), nil
 	}
 	var pid int
-	err := s.admin.QueryRow(ctx, `SELECT active_pid FROM pg_replication_slots WHERE slot_name = $1 AND active`, slot).Scan(&pid)
-	if err != nil {
-		return 0, fmt.Errorf("nobody holds slot %s: %w", slot, err)
-	}
-	return cpuOf(pid)
+	err := retry(ctx, "a walsender holds the slot", func() error {
+		return s.admin.QueryRow(ctx, `SELECT active_pid FROM pg_replication_slots WHERE slot_name = $1 AND active`, slot).Scan(&pid)
+	})
+	return spentBy(pid), err
 }
 
 // databaseURL returns the URL of another database on the same server.

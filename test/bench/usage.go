@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
-	"strings"
 
 	"github.com/relay/relay/internal/sandbox"
 )
@@ -27,33 +26,28 @@ func (f figure) MarshalJSON() ([]byte, error) {
 	return json.Marshal(math.Round(float64(f)*1000) / 1000)
 }
 
-func (f figure) text(format string) string {
-	if !f.known() {
-		return "not measured"
-	}
-	return fmt.Sprintf(format, float64(f))
-}
+// spent is the time in seconds for which a process has run, and has waited for a processor.
+type spent struct{ cpu, queued figure }
 
-// cpuOf returns the CPU time of a running process, in seconds. It prefers the scheduler's statistics, which count
-// nanoseconds: the usual ones count ticks of 10 ms, too coarse for an idle relay.
-func cpuOf(pid int) (figure, error) {
+// spentBy prefers the scheduler's statistics, which count nanoseconds: ticks of 10 ms are too coarse for an idle relay.
+func spentBy(pid int) (s spent) {
 	paths, _ := filepath.Glob("/proc/" + strconv.Itoa(pid) + "/task/*/schedstat") // the pattern is valid
-	var sum int64
 	for _, path := range paths {
-		text, err := os.ReadFile(path)
-		if err != nil {
-			continue // the thread has just ended
-		}
-		first, _, _ := strings.Cut(string(text), " ")
-		ns, err := strconv.ParseInt(first, 10, 64)
-		if err != nil {
-			return 0, fmt.Errorf("%s: %w", path, err)
-		}
-		sum += ns
+		text, _ := os.ReadFile(path) // the thread may have just ended
+		var cpu, queued figure
+		_, _ = fmt.Sscan(string(text), &cpu, &queued)
+		s = spent{s.cpu + cpu/1e9, s.queued + queued/1e9}
 	}
-	if sum > 0 {
-		return figure(float64(sum) / 1e9), nil
+	if s.cpu > 0 {
+		return s
 	}
 	u, err := sandbox.UsageOf(pid)
-	return figure(u.CPU.Seconds()), err
+	if err != nil {
+		return unmeasured()
+	}
+	return spent{figure(u.CPU.Seconds()), unknown()}
 }
+
+func unmeasured() spent { return spent{unknown(), unknown()} }
+
+func mebibytes(n int64) figure { return figure(n) / (1 << 20) }

@@ -1,0 +1,69 @@
+package main
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestPageTakesEveryPart(t *testing.T) {
+	page, err := os.ReadFile("../../docs/performance.md")
+	path := filepath.Join(t.TempDir(), "page.md")
+	if err := errors.Join(err, os.WriteFile(path, page, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	result := &table{Caption: "Caption.", columns: []column{{"a", 1}, {"b", 0}}}
+	result.add("row", 1.26, unknown())
+	for _, part := range slices.Repeat(partNames(), 2) {
+		if err := result.writeInto(path, part); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if result.writeInto(path, "absent") == nil {
+		t.Error("wrote a part without markers")
+	}
+	want := regexp.MustCompile(`(?s)(<!-- bench:\w+ -->\n).*?(<!--)`).
+		ReplaceAllString(string(page), "${1}Caption.\n\n| | a | b |\n|---|---:|---:|\n| row | 1.3 | |\n$2")
+	if got, err := os.ReadFile(path); err != nil || string(got) != want {
+		t.Errorf("%v\n%s", err, got)
+	}
+}
+
+// A burst of any size arrives one delay later.
+func TestDelayDoesNotLimitThroughput(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const delay = 35 * time.Millisecond
+		client, from := net.Pipe()
+		to, server := net.Pipe()
+		go forward(t.Context(), from, to, delay)
+		sent, began := bytes.Repeat([]byte("0123456"), 1<<20), time.Now()
+		for piece := range slices.Chunk(sent, 1000) {
+			if _, err := client.Write(piece); err != nil {
+				t.Fatal(err)
+			}
+		}
+		client.Close()
+		if got, err := io.ReadAll(server); err != nil || !bytes.Equal(got, sent) || time.Since(began) != delay {
+			t.Errorf("%d of %d bytes after %v: %v", len(got), len(sent), time.Since(began), err)
+		}
+	})
+}
+
+func TestUsage(t *testing.T) {
+	for arg, want := range map[string]string{
+		"--parts=x": `--parts "x"`, "--parts=debezium": "needs --debezium", "--rtt=70": `--rtt "70"`, "--turns=0": "--turns", "--write=absent": "absent",
+	} {
+		if err := command(io.Discard).RunContext(t.Context(), []string{"bench", arg}); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v, want %s", arg, err, want)
+		}
+	}
+}

@@ -1,0 +1,88 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/sandbox"
+)
+
+// measureCommands measures the commands that compare table and stream, before and after a purge.
+func measureCommands(ctx context.Context, s *servers, cfg config) (*table, error) {
+	const window = "1s" // the stream must have forgotten the ids that a repair sends again
+	t := &table{
+		Caption: fmt.Sprintf("%d small rows, `--duplicate-window %s`.", cfg.events, window),
+		columns: []column{{"seconds", 1}, {"CPU seconds", 1}, {"peak MiB", 0}},
+	}
+	return t, withDelivered(ctx, s, cfg, setup{label: "commands", stream: []string{"--duplicate-window", window}}, func(l *lane) error {
+		run := func(label, want string, args ...string) func() error {
+			return func() error { return l.command(ctx, t, label, want, args) }
+		}
+		all := func(key string) string { return fmt.Sprintf(`"%s": %d,`, key, cfg.events) }
+		return inOrder(
+			func() error { return pause(ctx, 2*time.Second) }, // the window passes
+			run("`verify`", all("stored"), "verify"),
+			run("`outbox prune --dry-run`", all("rows"), "outbox", "prune", "--older-than", window, "--dry-run"),
+			run("`trace`", `"sequence"`, "trace", fmt.Sprintf("00000000-0000-0000-0000-%012x", cfg.events/2)),
+			func() error { return l.into.Purge(ctx) },
+			run("`verify`, all purged", all("missing"), "verify"),
+			func() error {
+				return l.underLoad(ctx, load{500, 1}, run("`repair`, all purged, beside 500 events/s", all("sent"), "repair", "--yes"))
+			},
+			func() error { return l.longestWait(ctx, t) },
+		)
+	})
+}
+
+// command adds the cost of a relay command to the table. Its JSON must contain want, which shows that it did the work.
+func (l *lane) command(ctx context.Context, t *table, label, want string, args []string) error {
+	var out strings.Builder
+	cfg, began := l.process(append(args, "--json")...), time.Now()
+	cfg.Stdout = &out
+	p, err := sandbox.StartProcess(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = p.Close() }()
+	rss := unknown()
+	for p.Running() { // for an ended process Linux tells the larger of its own peak and its parent's
+		if usage, err := p.Usage(); err == nil && usage.RSSBytes > 0 {
+			rss = mebibytes(usage.PeakRSSBytes)
+		}
+		if err := pause(ctx, 20*time.Millisecond); err != nil {
+			return err
+		}
+	}
+	if !strings.Contains(out.String(), want) {
+		return fmt.Errorf("%s does not report %s: %s", label, want, p.Tail())
+	}
+	usage, err := p.Usage()
+	t.add(label, figure(time.Since(began).Seconds()), figure(usage.CPU.Seconds()), rss)
+	return err
+}
+
+// longestWait adds the highest latency among the events in the stream.
+func (l *lane) longestWait(ctx context.Context, t *table) error {
+	var n int
+	err := pgx.BeginFunc(ctx, l.conn, func(tx pgx.Tx) error {
+		_, err := tx.Exec(ctx, "LOCK outbox IN SHARE MODE") // an interrupted writer may still commit
+		return errors.Join(err, tx.QueryRow(ctx, "SELECT count(*) FROM outbox").Scan(&n))
+	})
+	if err == nil {
+		_, err = l.until(ctx, n)
+	}
+	if err != nil {
+		return err
+	}
+	all, err := l.latencies(ctx, n)
+	if len(all) > 0 {
+		t.add("longest wait of a new event meanwhile", slices.Max(all)/1000, unknown(), unknown())
+	}
+	return err
+}

@@ -1,0 +1,74 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"os"
+	"strings"
+
+	"github.com/relay/relay/internal/sandbox"
+)
+
+// measureDebezium drains the same WAL with relay and with Debezium Server, on loopback and at the last round-trip time.
+func measureDebezium(ctx context.Context, s *servers, cfg config) (*table, error) {
+	const prefix, suffix = "debezium-server-dist-", "-runner.jar"
+	jars, _ := fs.Glob(os.DirFS(cfg.debezium), prefix+"*"+suffix) // the pattern is valid
+	if len(jars) != 1 {
+		return nil, fmt.Errorf("--debezium: %s is no unpacked debezium-server-dist", cfg.debezium)
+	}
+	cfg = cfg.third()
+	cfg.turns, cfg.rtts = 1, cfg.rtts[max(0, len(cfg.rtts)-1):]
+	var setups []setup
+	for _, d := range cfg.distances() {
+		setups = append(setups, setup{label: "Debezium, " + d.label, rtt: d.rtt, debezium: true}, setup{label: "relay, " + d.label, rtt: d.rtt})
+	}
+	t := &table{
+		Caption: "Debezium Server " + strings.TrimSuffix(strings.TrimPrefix(jars[0], prefix), suffix) + "; " + cfg.backlogText(),
+		columns: []column{{"events/s", 0}, {"of Debezium", 1}, {"CPU µs", 0}, {"peak MiB", 0}},
+	}
+	all, err := compare(ctx, s, cfg, surroundings{}, setups...)
+	for i, d := range all {
+		t.add(setups[i].label, d.rate, d.rate/all[i-i%2].rate, d.relay, d.rss)
+	}
+	return t, err
+}
+
+// startDebezium sets only what makes Debezium do relay's work: read the lane's slot, and publish bare payloads with a
+// Nats-Msg-Id. Batching, queues and the JVM keep their defaults.
+func (l *lane) startDebezium(ctx context.Context) (err error) {
+	db := l.conn.Config()
+	env := []string{"QUARKUS_HTTP_HOST=127.0.0.1", "QUARKUS_HTTP_PORT=0", "DEBEZIUM_SOURCE_DATABASE_PASSWORD=" + db.Password, "BENCH_NATS=" + l.via}
+	properties := []string{
+		"sink.type=nats-jetstream",
+		"sink.nats-jetstream.url=${BENCH_NATS}",
+		"source.connector.class=io.debezium.connector.postgresql.PostgresConnector",
+		"source.offset.storage=org.apache.kafka.connect.storage.MemoryOffsetBackingStore",
+		"source.database.hostname=" + db.Host,
+		"source.database.port=" + fmt.Sprint(db.Port),
+		"source.database.user=" + db.User,
+		"source.database.dbname=" + db.Database,
+		"source.plugin.name=pgoutput",
+		"source.slot.name=" + l.name,
+		"source.publication.name=" + l.name,
+		"source.publication.autocreate.mode=disabled",
+		"source.snapshot.mode=no_data",
+		"source.topic.prefix=" + l.name,
+		"source.table.include.list=public.outbox",
+		"format.schemas.enable=false",
+		"transforms=outbox",
+		"transforms.outbox.type=io.debezium.transforms.outbox.EventRouter",
+		"transforms.outbox.route.by.field=topic",
+		"transforms.outbox.route.topic.replacement=" + l.name + ".$1",
+		"transforms.outbox.table.field.event.key=aggregate_id",
+		"transforms.outbox.table.fields.additional.placement=id:header:Nats-Msg-Id",
+	}
+	if db.TLSConfig == nil { // its driver would prefer TLS
+		properties = append(properties, "source.database.sslmode=disable")
+	}
+	l.relay, err = sandbox.StartProcess(ctx, sandbox.ProcessConfig{
+		Path: "bash", Args: []string{"run.sh"}, Dir: l.cfg.debezium,
+		Env: append(env, "DEBEZIUM_OPTS=-Ddebezium."+strings.Join(properties, " -Ddebezium.")),
+	})
+	return err
+}

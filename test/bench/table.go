@@ -1,0 +1,70 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"strings"
+)
+
+// table is the result of a part.
+type table struct {
+	Caption string `json:"caption"`
+	Rows    []row  `json:"rows,omitempty"`
+	columns []column
+}
+
+type column struct {
+	name   string
+	digits int
+}
+
+type row struct {
+	Name    string            `json:"name"`
+	Figures map[string]figure `json:"figures"` // by column
+}
+
+func (t *table) add(name string, figures ...figure) {
+	r := row{name, map[string]figure{}}
+	for i, c := range t.columns {
+		r.Figures[c.name] = figures[i]
+	}
+	t.Rows = append(t.Rows, r)
+}
+
+// String returns Markdown. An unknown figure leaves its cell empty.
+func (t *table) String() string {
+	if len(t.Rows) == 0 {
+		return t.Caption + "\n"
+	}
+	var b strings.Builder
+	b.WriteString(t.Caption + "\n\n| |")
+	for _, c := range t.columns {
+		b.WriteString(" " + c.name + " |")
+	}
+	b.WriteString("\n|---|" + strings.Repeat("---:|", len(t.columns)))
+	for _, r := range t.Rows {
+		b.WriteString("\n| " + r.Name + " |")
+		for _, c := range t.columns {
+			if f := r.Figures[c.name]; f.known() {
+				fmt.Fprintf(&b, " %.*f", c.digits, f)
+			}
+			b.WriteString(" |")
+		}
+	}
+	return b.String() + "\n"
+}
+
+// writeInto replaces the text between a part's markers in a page.
+func (t *table) writeInto(path, part string) error {
+	page, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	begin, end := "<!-- bench:"+part+" -->", "<!-- /bench:"+part+" -->"
+	before, rest, _ := strings.Cut(string(page), begin)
+	_, after, found := strings.Cut(rest, end)
+	if !found {
+		return fmt.Errorf("%s lacks the markers %s and %s", path, begin, end)
+	}
+	return os.WriteFile(path, []byte(before+begin+"\n"+t.String()+end+after), 0o644)
+}
