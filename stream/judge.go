@@ -56,8 +56,7 @@ func (s State) Findings(subjectTemplate string) (l finding.List) {
 		"drops its oldest messages when it is full, whether consumed or not")
 	warn(s.DuplicateWindow < DefaultDuplicateWindow, "duplicate_window", finding.StreamDuplicateWindow, edit("--dupe-window 2m"),
 		"remembers message ids for "+human.Span(s.DuplicateWindow)+" only")
-	warn(s.APILevel >= BatchAPILevel && !s.AllowBatched && !s.Mirror, "batches", finding.StreamNotBatched,
-		`set "allow_batched": true in the configuration of the existing stream`,
+	warn(s.APILevel >= BatchAPILevel && !s.AllowBatched && !s.Mirror, "batches", finding.StreamNotBatched, edit("--allow-fast"),
 		"takes no batches (allow_batched is off): a foreign writer could cost order, not only time")
 
 	batches := "need nats-server 2.14"

@@ -79,9 +79,14 @@ func (p Pipeline) EnsureStream(ctx context.Context, opts stream.Options) (s Stre
 	if err != nil {
 		return s, err
 	}
-	settings := slices.DeleteFunc(s.State.Findings(opts.SubjectTemplate), func(f finding.Finding) bool { return f.Level != finding.Warn })
+	settings := slices.DeleteFunc(p.judgeStream(s.State), func(f finding.Finding) bool { return f.Level != finding.Warn })
 	s.Warnings = slices.Concat(settings, s.State.JudgeLimits(), s.State.JudgeExpiry())
 	return s, nil
+}
+
+// judgeStream returns the findings by which a relay accepts or refuses a stream.
+func (p Pipeline) judgeStream(s stream.State) finding.List {
+	return append(s.Findings(p.Subject.String()), s.JudgeFence(p.Fence, p.Subject.String())...)
 }
 
 // Unfit returns the differences as an error, or nil.

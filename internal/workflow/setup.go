@@ -41,7 +41,7 @@ func (p Pipeline) Setup(ctx context.Context) (done Steps, err error) {
 		return done, err
 	}
 	done.Stream = &s
-	if err := s.State.Findings(p.Subject.String()).Err(); err != nil {
+	if err := p.judgeStream(s.State).Err(); err != nil {
 		return done, err
 	}
 	if lost, err := p.checkLost(ctx, s); lost || err != nil {
