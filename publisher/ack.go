@@ -32,7 +32,8 @@ type EpochError struct {
 
 	rival    rival  // who took the event's place, if that is the fault
 	known    bool   // the stream knows the id already
-	original uint64 // the sequence of the message that has the id; 0: the server did not tell
+	original uint64 // the sequence of the message that has the id
+	staged   bool   // a cluster has the id, but no message with it
 	routine  bool   // it needs no pause, unless it repeats
 	final    bool   // no further answer will come
 	stray    bool   // an ack from another JetStream domain
@@ -67,6 +68,9 @@ func (e *EpochError) fix() string {
 	}
 	switch e.Code {
 	case finding.Refused:
+		if e.Refusal == codeAccountFull {
+			return "raise the account's storage limit, or remove streams and messages: relay doctor shows the usage"
+		}
 		if e.Refusal == codeStoreFailed {
 			return "make room: relay status names what is full; if it names nothing, look at the server's disk and log"
 		}
@@ -84,10 +88,12 @@ func (e *EpochError) fix() string {
 
 // JetStream error codes, https://github.com/nats-io/nats-server/blob/main/server/errors.json
 const (
+	codeAccountFull     = 10002
 	codeMessageTooLarge = 10054 // over the stream's max_msg_size
 	codeHeaderTooLarge  = 10097
 	codeWrongSequence   = 10071 // the place is taken
 	codeStoreFailed     = 10077 // has many causes; one is a record over the store's own limit
+	codeIDInProcess     = 10158
 	codeFenceBusy       = 10164 // a cluster has a proposal with the same subject fence
 	codeAtomicTooLarge  = 10199
 	codeAtomicDuplicate = 10201 // does not say which message
@@ -166,7 +172,7 @@ func (p *ackParser) parse(m *nats.Msg) (uint64, *EpochError) {
 		code := answer.Error.ErrCode
 		return 0, &EpochError{
 			Code: finding.Refused, Refusal: code, Text: answer.Error.Description, cause: answer.Error,
-			routine: code == codeAtomicTooLarge || code == codeAtomicDuplicate,
+			routine: code == codeAtomicTooLarge || code == codeAtomicDuplicate, staged: code == codeIDInProcess,
 		}
 	case answer.Domain != p.domain: // domains separate names and the API, not subjects
 		return 0, &EpochError{
@@ -179,6 +185,8 @@ func (p *ackParser) parse(m *nats.Msg) (uint64, *EpochError) {
 			Code: finding.OtherStream,
 			Text: fmt.Sprintf("stream %s took it at sequence %d, not %s", answer.Stream, answer.Seq, p.stream),
 		}
+	case answer.Duplicate && answer.Seq == 0: // how NATS 2.10 says codeIDInProcess
+		return 0, &EpochError{Code: finding.Refused, Text: "duplicate message id is in process", staged: true}
 	case answer.Duplicate:
 		return 0, &EpochError{
 			known: true, original: answer.Seq,

@@ -34,6 +34,7 @@ func TestOnlyAckOfOwnStreamCounts(t *testing.T) {
 		{text: `{"stream":"S","seq":2`, ends: finding.Answer},
 		{text: `{"stream":"S","seq":2}}`, ends: finding.Answer},
 		{text: `{"stream":"S","seq":2,"duplicate":true}`, known: 2},
+		{text: `{"stream":"S","seq":0,"duplicate": true}`, ends: finding.Refused},
 		{text: `{"stream":"T","seq":2}`, ends: finding.OtherStream},
 		{text: `{"stream":"T","seq":2,"duplicate":true}`, ends: finding.OtherStream},
 		{text: `{"error":{"code":409,"err_code":10158},"stream":"S","seq":2}`, ends: finding.Refused, refusal: 10158},

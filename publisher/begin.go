@@ -23,7 +23,7 @@ func (p *Publisher) Resume(confirmed pglogrepl.LSN) *Resume {
 	r := &Resume{
 		cfg: p.cfg, origin: p.origin, ended: p.ended, link: p.link, stream: p.stream, closing: &p.closing,
 		session: p.fresh, confirmed: confirmed, before: p.before, from: p.last + 1,
-		acked: p.acked, anchor: p.anchor, heard: p.progress,
+		acked: p.acked, anchor: p.anchor, heard: p.progress, stepDown: p.stepDown(),
 		pending: map[stream.Key]uint64{}, room: p.cfg.Tail - len(p.tail.ids), read: p.window.read,
 	}
 	if p.suspect != 0 {

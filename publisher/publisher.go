@@ -106,6 +106,7 @@ type Publisher struct {
 	checked    uint64 // events up to this ordinal obey the rules
 	judged     uint64 // events up to this ordinal were read before relay asked for the rules
 	scope      auditScope
+	staged     staged
 	fence      stream.Fence // of the last epoch
 	maxAtomic  uint64       // messages in an atomic batch
 	retried    bool         // a routine refusal was retried without a pause, and nothing was acked since
@@ -126,6 +127,9 @@ type Publisher struct {
 
 // New returns a publisher without a session.
 func New(cfg Config, log *slog.Logger) *Publisher {
+	if conn, err := cfg.Conn.Resolve(); err == nil { // each dial reports the error
+		cfg.Conn = conn
+	}
 	if cfg.Window == 0 {
 		cfg.Window = DefaultWindow
 	}

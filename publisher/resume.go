@@ -58,6 +58,8 @@ type Resume struct {
 	room      int                   // for ids of the tail
 	read      uint64                // the number of events that were read before the stream is asked
 	closing   *sync.WaitGroup
+
+	stepDown func(context.Context, *link) error // nil unless the stream needs another leader first
 }
 
 // Resumed is the result of a Resume.
@@ -113,6 +115,11 @@ func (r *Resume) reader(l *link, s stream.State) *tailReader {
 }
 
 func (r *Resume) inspect(ctx context.Context, l *link) (*Resumed, error) {
+	if r.stepDown != nil {
+		if err := r.stepDown(ctx, l); err != nil {
+			return nil, err
+		}
+	}
 	s, err := stream.Inspect(ctx, l.nc, r.cfg.Conn.JSDomain, r.cfg.Stream)
 	if err != nil {
 		return nil, err
@@ -157,7 +164,7 @@ func (r *Resume) inspect(ctx context.Context, l *link) (*Resumed, error) {
 // regressed completes the error with the cause.
 func (r *Resume) regressed(s stream.State, err *RegressedError) error {
 	err.Stream = s.Name
-	err.Remade = !s.Created.Equal(r.stream.Created)
+	err.Remade = !s.Created.Equal(r.stream.Created) && !s.CreatedWasReset()
 	err.Expired = s.MaxAge > 0 && time.Since(r.heard) > s.MaxAge
 	return err
 }

@@ -174,6 +174,9 @@ func (p *Publisher) abort(e *epoch, failure *EpochError) error {
 		report.Subject, report.EventID = ev.Subject, ev.ID
 	}
 	p.endEpoch()
+	if err := p.noteStaged(&report); err != nil {
+		return err
+	}
 	if failure.Refusal == codeAtomicTooLarge {
 		p.maxAtomic = max(1, (e.sent-e.counted)/2)
 	}

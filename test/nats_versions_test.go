@@ -3,6 +3,7 @@ package test
 import (
 	"errors"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -93,4 +94,34 @@ func (s *scene) editBetweenRestarts(broker *sandbox.NATSProcess) {
 	})
 	s.repairs(0)
 	s.expect(0, reply{"rows_missing": 0}, s.pruneAll("--dry-run")...) // goes by the receipts alone
+}
+
+// Before 2.12 the leader of a replicated stream keeps the id of a refused message, here for an hour.
+func TestRefusedIDOnOlderClusters(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	for _, binary := range sandbox.NATSBinaries() {
+		t.Run(natsName(binary), func(t *testing.T) {
+			t.Parallel()
+			cluster, err := sandbox.StartNATSCluster(t.Context(), sandbox.NATSConfig{Binary: binary})
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { cluster.Close() })
+			awaitCluster(t, cluster.URL())
+			s := newScene(t, harness.Config{NATSURL: cluster.URL(), NATSAddr: cluster.Nodes()[0].Addr(), Stream: func(c *jetstream.StreamConfig) {
+				c.Replicas, c.Duplicates = 3, time.Hour
+			}})
+			s.deliver(5)
+			sandbox.WaitFor(t, harness.Limit, "a foreign message", func() (bool, error) {
+				_, err := s.JS.Publish(t.Context(), s.Subject("x"), nil, jetstream.WithMsgID("foreign"))
+				return err == nil, err
+			})
+			s.write(5)
+			began := time.Now()
+			sandbox.WaitFor(t, 4*harness.Limit, "delivery resumes", func() (bool, error) { return s.Count() >= 11, nil })
+			t.Logf("stalled for %s, %d step-downs", time.Since(began), strings.Count(s.relay.Log(), "leader to step down"))
+			expectMessages(t, slices.Concat(eventIDs(1, 5), []string{"foreign"}, eventIDs(6, 10)), s.MessagesByGet(11))
+		})
+	}
 }

@@ -9,11 +9,7 @@ import (
 	"github.com/relay/relay/internal/human"
 )
 
-const (
-	testedVersion = "2.10"
-	// checksFirstLevel is the API level of NATS 2.12, from which a cluster checks a message before it records the id.
-	checksFirstLevel = 2
-)
+const testedVersion = "2.10"
 
 // version names what the server is too old for.
 func (j *natsJudge) version() {
@@ -33,10 +29,11 @@ func (j *natsJudge) version() {
 	}
 	j.OK(about, "%s", strings.Join(parts, "; "))
 	// The stream's servers count here, and behind a leaf node they are not the connected one.
-	if s := j.Stream; s != nil && s.Replicas > 1 && s.APILevel < checksFirstLevel {
+	if s := j.Stream; s != nil && s.KeepsRefusedIDs() {
 		j.Add(finding.Warn, about, finding.NATSVersion, "upgrade the cluster to nats-server 2.12 or later",
 			"before 2.12 a replicated stream keeps the id of a message that it refused: "+
-				"a repair, another publisher or a full stream can stall delivery for the duplicate window (%s)", human.Span(s.DuplicateWindow))
+				"after a repair, another publisher or a full stream, relay needs a leader election or waits for the duplicate window (%s)",
+			human.Span(s.DuplicateWindow))
 	}
 }
 

@@ -1,0 +1,58 @@
+package publisher
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/stream"
+)
+
+const (
+	stagedTries   = 3                // refusals of one id before a step-down: a message that awaits its quorum gets the same answer
+	stepDownEvery = 30 * time.Second // at most: an election interrupts every client of the stream
+)
+
+// staged tracks an id that the stream's leader has recorded without storing its message: see [stream.State.KeepsRefusedIDs].
+// The event cannot be sent without its id, which consumers need, so only another leader ends the stall early.
+type staged struct {
+	id          string
+	refusals    int  // in a row
+	due         bool // the last epoch ended with one too many
+	steppedDown time.Time
+}
+
+// noteStaged counts the failure of an epoch. If a staged id explains it, noteStaged returns the error to report.
+func (p *Publisher) noteStaged(e *EpochError) error {
+	if e.EventID != p.staged.id || !e.staged {
+		p.staged.id, p.staged.refusals = e.EventID, 0
+	}
+	if !e.staged || !p.stream.KeepsRefusedIDs() {
+		return nil
+	}
+	p.staged.refusals++
+	if full := p.stream.JudgeLimits().Err(); full != nil { // the next leader would refuse it, too
+		e.Text = full.Error()
+		return &finding.Error{Code: e.Code, Err: e, Fix: finding.Fix(full)}
+	}
+	p.staged.due = p.staged.refusals >= stagedTries
+	e.Text = fmt.Sprintf("the stream's leader has the id without a message: before NATS 2.12 it keeps the id of a refused message "+
+		"for the duplicate window (%s)", p.stream.DuplicateWindow)
+	fix := "upgrade to NATS 2.12; until then a new stream leader ends the stall (nats stream cluster step-down)"
+	return &finding.Error{Code: e.Code, Err: e, Fix: fix}
+}
+
+// stepDown returns the request for an election if one is due, else nil. Should the message be in the log after all, only
+// a fence keeps a new leader from storing the retry as well.
+func (p *Publisher) stepDown() func(context.Context, *link) error {
+	due := p.staged.due
+	p.staged.due = false
+	if !due || p.fence == stream.FenceNone || time.Since(p.staged.steppedDown) < stepDownEvery {
+		return nil
+	}
+	p.staged.refusals, p.staged.steppedDown = 0, time.Now()
+	p.log.Info("asking the stream's leader to step down: it keeps the id of a refused event", "leader", p.stream.Leader)
+	domain, name := p.cfg.Conn.JSDomain, p.cfg.Stream
+	return func(ctx context.Context, l *link) error { return stream.StepDown(ctx, l.nc, domain, name) }
+}

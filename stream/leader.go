@@ -1,0 +1,20 @@
+package stream
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/nats-io/nats.go"
+)
+
+// KeepsRefusedIDs reports whether the stream's leader may treat the retry of a refused message as a duplicate. Before NATS
+// 2.12 a cluster records the id first and checks the message afterwards. The followers do not have such ids.
+func (s State) KeepsRefusedIDs() bool { return s.Replicas > 1 && s.APILevel < atomicAPILevel }
+
+// StepDown asks the leader of a stream to hand over to a follower. It does not wait for the election.
+func StepDown(ctx context.Context, nc *nats.Conn, domain, name string) error {
+	if err := apiRequest(ctx, nc, domain, "STREAM.LEADER.STEPDOWN."+name, nil, &struct{}{}); err != nil {
+		return explain(fmt.Errorf("ask the leader of stream %q to step down: %w", name, err))
+	}
+	return nil
+}
