@@ -27,7 +27,7 @@ func TestCredentialsAsEditorsSaveThem(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "saved")
 	password := ConnConfig{URL: url, User: "u", PasswordFile: file}
 	for text, cfg := range map[string]ConnConfig{
-		"s3cr3t\r\n":                          password,
+		"s3cr3t\r\n \r\n":                     password,
 		"  " + string(seed) + " \r\n":         {URL: url, Nkey: file},
 		`{"user": "u", "password": "s3cr3t"}`: {URL: url, Context: file},
 	} {

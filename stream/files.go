@@ -4,12 +4,14 @@ import (
 	"errors"
 	"io/fs"
 	"os"
-	"strings"
+	"regexp"
 
 	"github.com/relay/relay/internal/typed"
 )
 
-// readSecret reads a secret from a file, without the line feed at its end.
+var blankLines = regexp.MustCompile(`[\r\n]\s*$`)
+
+// readSecret reads a secret from a file, without the line end and any blank lines after it.
 func readSecret(key, path string, secret *string) error {
 	if path == "" {
 		return nil
@@ -18,7 +20,7 @@ func readSecret(key, path string, secret *string) error {
 	if err != nil {
 		return fileError(key, path, err)
 	}
-	if *secret = strings.TrimRight(string(text), "\r\n"); *secret == "" {
+	if *secret = blankLines.ReplaceAllString(string(text), ""); *secret == "" {
 		return &ConfigError{Key: key, Value: path, Reason: "the file is empty"}
 	}
 	return nil

@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -40,7 +41,10 @@ func readContext(name string) (natscontext.Settings, error) {
 	}
 	var settings natscontext.Settings
 	if err := json.Unmarshal(data, &settings); err != nil {
-		return natscontext.Settings{}, fmt.Errorf("%s is not a context file: it has no valid JSON", path)
+		if syntax, ok := errors.AsType[*json.SyntaxError](err); ok { // its text may quote a character of the password
+			err = fmt.Errorf("invalid JSON in line %d", 1+bytes.Count(data[:syntax.Offset], []byte("\n")))
+		}
+		return natscontext.Settings{}, fmt.Errorf("%s is not a context file: %w", path, err)
 	}
 	return settings, checkContext(settings)
 }

@@ -16,6 +16,7 @@ func (a *app) acceptCommand() *cli.Command {
 	only := newSetting("only", "", "SQL `condition`: abandon matching undelivered events, missing ones included; "+
 		"by default the unknown and pre-existing (earlier) ones")
 	yes.env, only.env = nil, nil // each call needs its own
+	only.syntax = textSyntax
 	wait := newSetting("wait", "30s", "maximum `time` to wait for pending events")
 	return a.command("accept", "abandon undelivered events permanently: repair skips them, and retention may delete their rows",
 		groupPostgres|groupTable|groupSlot|groupNATS|groupStream|groupSubject|groupOutput,

@@ -13,6 +13,7 @@ type syntax int
 
 const (
 	plainSyntax   syntax = iota // outer blanks do not count, nor do quotes around a variable
+	textSyntax                  // the same for a variable, but a flag is exact
 	literalSyntax               // all counts but a final line end: secrets, and texts with a parser of their own
 	nameSyntax                  // a name in the catalog, which an earlier release may have created with its quotes
 	tableSyntax                 // double quotes are those of SQL
@@ -31,7 +32,7 @@ func (s *setting) fromFlag(text string) string {
 	switch s.syntax {
 	case literalSyntax:
 		return strings.TrimRight(text, "\r\n")
-	case nameSyntax:
+	case nameSyntax, textSyntax:
 		return text
 	case columnSyntax, headerSyntax:
 		if name, value, ok := strings.Cut(text, "="); ok {
@@ -102,14 +103,16 @@ func (s *setting) items(list string) (items []string) {
 func (s *setting) doubt(value string) string {
 	quoted := typed.Unquote(value) != typed.Trim(value)
 	switch {
-	case s.secret, s.syntax == literalSyntax:
-	case strings.Contains(value, "${") && s.env != nil:
+	case s.secret, s.env == nil, s.syntax == literalSyntax:
+	case strings.Contains(value, " #") && s.given == nil:
+		return "the # and what follows are part of the value: put a comment on a line of its own"
+	case strings.Contains(value, "${"):
 		return "the $ is literal: relay expands no variables, and a column is written {name}"
 	case quoted && s.syntax == tableSyntax:
 		if strings.Contains(value, ".") {
 			return "in quotes this is one table of schema public, with a dot in its name: remove them for schema.table"
 		}
-	case quoted && s.env != nil:
+	case quoted:
 		return "the quotes are part of the value"
 	}
 	return ""

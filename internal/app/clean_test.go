@@ -69,6 +69,7 @@ func TestEachCauseIsNamedOnceBeforeConnecting(t *testing.T) {
 		"RELAY_SUBJECT=outbox.${topic}":               "the $ is literal",
 		`RELAY_TABLE="public.outbox"`:                 "with a dot in its name",
 		`RELAY_PUBLICATION="p"`:                       "quotes are part of the value",
+		"RELAY_HEADER=A=b # note":                     "comment on a line of its own",
 		"RELAY_WINDOW_BYTES=64":                       "read as 64 B",
 		"RELAY_WINDOW_BYTES=1,500GiB":                 "read as 1.5 TiB",
 		"RELAY_WINDOW_BYTES=2PiB":                     "limit of 1.0 PiB",

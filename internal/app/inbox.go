@@ -68,6 +68,7 @@ func (i consumerInbox) retry(id string) string {
 func (a *app) inboxCommand() *cli.Command {
 	address := newInboxURL("`URL` of the consumer's database, with the dead-letter table inbox_dead")
 	consumer := newSetting("consumer", "", "`name` of the consumer, as passed to inbox.Run; without it, inbox dead lists all consumers")
+	consumer.syntax = textSyntax
 	limit := newSetting("limit", "100", "maximum `number` of events to show for each consumer, oldest first")
 	event := newSetting("event", "", "`id` of an event to retry; repeatable")
 	event.repeat = true

@@ -25,6 +25,7 @@ func (a *app) repairCommand() *cli.Command {
 		`"status = 'pending'"`)
 	only := newSetting("only", "", "SQL `condition`: publish only matching events")
 	where.env, only.env = nil, nil // and its own events
+	where.syntax, only.syntax = textSyntax, textSyntax
 	wait := newSetting("wait", "30s", "maximum `time` to wait for pending events")
 	takeOver := newSwitch("take-over", "repair although another copy of this database has delivered to the stream; stop its relays first")
 	takeOver.env = nil

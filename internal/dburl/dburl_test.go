@@ -102,6 +102,7 @@ func TestRefusalsNameTheCause(t *testing.T) {
 			"jdbc:postgresql:shop?password=hunter2", "jdbc:postgresql:///shop", "jdbc:postgresql://:5432/shop",
 		},
 		"preceded by DATABASE_URL=": {"DATABASE_URL=" + shop, `DATABASE_URL="` + shop + `"`},
+		"comment or another line":   {shop + "?application_name=a # staging", `"` + shop + `" # staging`, shop + "\rA=b"},
 		`keyword "Hots"`:            {"Hots=db;Password=hunter2"},
 		"keyword after Password":    {"Host=db;Password=a;hunter2=b"},
 		"Npgsql connection string":  {"Host=db;Password=a;hunter2"},

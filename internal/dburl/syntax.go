@@ -38,9 +38,10 @@ const keyPattern = `[A-Za-z_][\w.$-]*`
 
 var (
 	// As in libpq, the user part ends at the first @ before a slash, and may contain a question mark.
-	urlForm = regexp.MustCompile(`(?s)^(?P<scheme>[A-Za-z][\w+:-]*)://(?P<user>[^@/]*@)?(?P<hosts>[^/?]*)(?P<path>[^?]*)\??(?P<query>.*)$`)
-	schemes = regexp.MustCompile(`^((jdbc|r2dbc):([\w-]+:)?)?(postgres|postgresql|postgis|pgsql|psql|pg|pgx5?|ecto)(\+\w+)?$`)
-	keyForm = regexp.MustCompile(`^` + keyPattern + `$`)
+	urlForm     = regexp.MustCompile(`(?s)^(?P<scheme>[A-Za-z][\w+:-]*)://(?P<user>[^@/]*@)?(?P<hosts>[^/?]*)(?P<path>[^?]*)\??(?P<query>.*)$`)
+	schemes     = regexp.MustCompile(`^((jdbc|r2dbc):([\w-]+:)?)?(postgres|postgresql|postgis|pgsql|psql|pg|pgx5?|ecto)(\+\w+)?$`)
+	urlThenMore = regexp.MustCompile(`^["']?[\w+:-]+://\S*(\s+[#;]|\s*[\r\n])`)
+	keyForm     = regexp.MustCompile(`^` + keyPattern + `$`)
 
 	keywordPair = regexp.MustCompile(`(?s)^\s*(` + keyPattern + `)\s*=\s*(?:'((?:\\.|[^\\'])*)'|((?:\\.?|[^\\\s'])(?:\\.?|[^\\\s])*)|$)\s*`)
 	escaped     = regexp.MustCompile(`(?s)\\(.?)`)
@@ -52,6 +53,9 @@ func split(text string) (s source, err error) {
 	plain := typed.Unquote(text)
 	if strings.HasSuffix(plain, `\`) { // the blank that it escapes is part of a password
 		plain = text
+	}
+	if urlThenMore.MatchString(plain) {
+		return s, errors.New("the URL is followed by a comment or another line: remove that")
 	}
 	if m := urlForm.FindStringSubmatch(plain); m != nil {
 		s, err = splitURL(strings.ToLower(m[1]), m[2]+m[3]+m[4], m[5])
