@@ -104,6 +104,9 @@ func (c *conditions) own(column string) bool {
 }
 
 func (c *conditions) subject(t Template) {
+	if len(t.Columns()) == 0 {
+		return
+	}
 	parts := t.parts.all()
 	for _, name := range t.Columns() {
 		column := c.layout.named(name)
@@ -150,13 +153,15 @@ func (c *conditions) headers(column string) {
 	case "":
 		return
 	case "jsonb":
-		c.add("jsonb_typeof(%s) = 'object'", headers)
-		c.add("NOT jsonb_path_exists(%s, %s)", headers,
+		const altered = `@ like_regex "^[ \t\v\f]|[ \t\v\f]$|[\r\n]"`
+		const none = "NOT jsonb_path_exists(%s, %s, silent => true)" // NULL for what is not an object
+		c.add("(jsonb_typeof(%s) = 'object' OR %[1]s IN ('null', '[]'))", headers)
+		c.add(none, headers,
 			literal(`$.keyvalue() ? (@.key like_regex "^(nats|relay)-" flag "i" || !(@.key like_regex "^[!#-'*+.0-9A-Z^-z|~-]+$"))`))
-		c.add("NOT jsonb_path_exists(%s, %s)", headers, // jsonpath looks into an array
-			literal(`$.* ? (@.type() != "string" || @ like_regex "^[ \t\v\f]|[ \t\v\f]$|[\r\n]")`))
+		c.add(none, headers,
+			literal(`strict $.* ? (`+altered+` || exists(@[*] ? (`+altered+`)) && !exists(@[*] ? (@.type() != "string")))`))
 	case "json": // a cast to jsonb could fail for a legal header
-		c.add("json_typeof(%s) = 'object'", headers)
+		c.add("json_typeof(%s) IN ('object', 'null', 'array')", headers)
 	}
 	c.add("octet_length(%s) <= %d", c.text(column), maxHeadersText)
 }

@@ -8,7 +8,7 @@ const (
 	ColumnPayload     = "payload"      // the body of the message
 	ColumnAggregateID = "aggregate_id" // the scope inside which consumers need the order, for example the id of a purchase
 	ColumnSequence    = "sequence"     // the event's number inside its aggregate
-	ColumnHeaders     = "headers"      // further message headers: a JSON object of strings, or of arrays of strings
+	ColumnHeaders     = "headers"      // further message headers: a JSON object
 	ColumnCreatedAt   = "created_at"   // when the application inserted the event, not the commit time
 )
 

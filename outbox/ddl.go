@@ -56,7 +56,7 @@ func DDL(t Table, o DDLOptions) (string, error) {
 		{ColumnPayload, "NOT NULL", "the message's body, sent as it is stored"},
 		{ColumnAggregateID, "", "scope of ordering, for example the order's id"},
 		{ColumnSequence, "", "number inside the aggregate, if the application numbers its events"},
-		{ColumnHeaders, "", "further message headers: an object of strings, or of arrays of strings"},
+		{ColumnHeaders, "", "further message headers: a JSON object"},
 		{ColumnCreatedAt, "NOT NULL DEFAULT clock_timestamp()", "when the application wrote the event"},
 	} {
 		ddl += fmt.Sprintf("  %-12s %-51s -- %s\n", c.name, strings.TrimSpace(fmt.Sprintf("%-11s %s", types[c.name], c.constraint))+",", c.comment)

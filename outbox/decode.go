@@ -2,7 +2,6 @@ package outbox
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -20,7 +19,7 @@ type TableError struct {
 
 func (e *TableError) Error() string { return fmt.Sprintf("outbox table %s: %s", e.Table, e.Reason) }
 
-const byteaOID = 17 // pg_type.dat
+const byteaOID, oidOID = 17, 26 // pg_type.dat
 
 // LeftOut replaces the type of a column in an Insert message if the column has more than [Decoder.MostBytes]. Its length
 // follows, and its value is left out.
@@ -67,6 +66,7 @@ type relation struct {
 	fields []uint16 // by column: 1 + its index in names, 0 if no event needs the column
 	own    []cell   // {schema} and {table}, if the table has no such columns
 	bytea  bool     // the payload is bytea
+	poison string   // why none of its events can be stored
 	fault  error    // why its rows cannot be decoded
 
 	source     *Source // nil for one of the decoder's tables
@@ -154,6 +154,9 @@ func (d *Decoder) Relation(data []byte) error {
 		if field := slices.Index(d.names, column); field >= 0 {
 			rel.fields[i] = uint16(field + 1)
 			rel.bytea = rel.bytea || field == d.event[fieldPayload] && typ == byteaOID
+			if field == d.event[fieldPayload] && typ == oidOID {
+				rel.poison = "its payload is a large object, of which PostgreSQL publishes only the OID"
+			}
 		}
 		missing = slices.DeleteFunc(missing, func(m string) bool { return m == column })
 	}
@@ -206,7 +209,7 @@ func (d *Decoder) Insert(data []byte, ev *Event) (bool, error) {
 	for _, own := range rel.own {
 		d.cells[own.field] = own.value
 	}
-	fault := ""
+	fault := rel.poison
 	r.bytes(1) // 'N'
 	if int(r.uint16()) != len(rel.fields) {
 		return false, fmt.Errorf("insert into %s: %w", rel.table, ErrMessage)
@@ -276,23 +279,4 @@ func (d *Decoder) fill(rel *relation, ev *Event, fault string) error {
 		return fmt.Errorf("bytea: %w", ErrMessage)
 	}
 	return nil
-}
-
-// header adds a header of the layout, unless one of its columns is NULL.
-func (d *Decoder) header(ev *Event, h headerTemplate) {
-	d.scratch = d.scratch[:0]
-	for _, p := range h.parts {
-		if p.field < 0 {
-			d.scratch = append(d.scratch, p.text...)
-			continue
-		}
-		if d.cells[p.field] == nil {
-			return
-		}
-		d.scratch = append(d.scratch, d.cells[p.field]...)
-	}
-	value := d.text.string(d.scratch)
-	ev.fault = cmp.Or(ev.fault, valueFault("the header \""+h.name+"\"", value))
-	ev.Headers = append(ev.Headers, Header{Name: h.name, Value: value})
-	ev.headerBytes += len(h.name) + len(value) + len(": \r\n")
 }

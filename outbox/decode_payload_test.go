@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -185,5 +186,14 @@ func TestDecoder_OwnMemory(t *testing.T) {
 				t.Fatalf("event %d: %s", i, diff)
 			}
 		}
+	}
+}
+
+// The catalog may have changed since the row was written, so the decoder has to refuse it, too.
+func TestDecoder_LargeObjectIsPoison(t *testing.T) {
+	t.Parallel()
+	ev := decode(t, newDecoder(t, DefaultTemplate, standard(oidOID)), "1", "t", "16947", nil, nil, nil, nil)
+	if why := reason(t, &ev); !strings.Contains(why, "large object") {
+		t.Errorf("reason %q", why)
 	}
 }

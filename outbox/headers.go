@@ -1,6 +1,8 @@
 package outbox
 
 import (
+	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -11,8 +13,8 @@ import (
 // maxHeadersText is the longest text of the headers column: JSON needs at most six bytes for one byte of a header.
 const maxHeadersText = 6 * MaxHeaderBytes
 
-// parseHeaders reads the headers column: a JSON object of strings or arrays of strings. fault is why the event can never be
-// stored, or "". The names are sorted, so that the same row always makes the same message.
+// parseHeaders reads the headers column: a JSON object, or null or [] (PHP's empty map) for none. fault is why the event can
+// never be stored, or "". The names are sorted, so that the same row always makes the same message.
 func parseHeaders(data []byte) (headers []Header, fault string) {
 	if len(data) == 0 || string(data) == "{}" {
 		return nil, ""
@@ -23,8 +25,8 @@ func parseHeaders(data []byte) (headers []Header, fault string) {
 	if !utf8.Valid(data) { // the JSON decoder would replace the bad bytes
 		return nil, "its headers are not UTF-8"
 	}
-	var object map[string]any
-	if err := json.Unmarshal(data, &object); err != nil || object == nil {
+	var object map[string]json.RawMessage
+	if err := json.Unmarshal(data, &object); err != nil && compact(data) != "[]" {
 		return nil, "its headers are not a JSON object"
 	}
 	headers = make([]Header, 0, len(object))
@@ -32,20 +34,65 @@ func parseHeaders(data []byte) (headers []Header, fault string) {
 		if fault := headerNameFault(name); fault != "" {
 			return nil, fault
 		}
-		values, ok := object[name].([]any)
-		if !ok {
-			values = []any{object[name]}
-		}
-		for _, v := range values {
-			s, ok := v.(string)
-			if !ok {
-				return nil, fmt.Sprintf("the header %q is not a string or an array of strings", name)
-			}
-			if fault := valueFault(fmt.Sprintf("the header %q", name), s); fault != "" {
-				return nil, fault
-			}
-			headers = append(headers, Header{Name: name, Value: s})
+		headers = appendHeader(headers, name, object[name])
+	}
+	for _, h := range headers {
+		if fault := valueFault("", h.Value); fault != "" {
+			return nil, fmt.Sprintf("the header %q%s", h.Name, fault)
 		}
 	}
 	return headers, ""
+}
+
+// appendHeader adds the lines for a valid JSON value: none for null, one for each element of an array of strings, and else
+// one, with the string or the JSON text.
+func appendHeader(headers []Header, name string, value []byte) []Header {
+	switch value[0] {
+	case 'n':
+		return headers
+	case '"':
+		if bytes.IndexByte(value, '\\') < 0 {
+			return append(headers, Header{name, string(value[1 : len(value)-1])})
+		}
+		var text string
+		_ = json.Unmarshal(value, &text) // it is valid
+		return append(headers, Header{name, text})
+	case '[':
+		var texts []*string
+		if json.Unmarshal(value, &texts) == nil && !slices.Contains(texts, nil) {
+			for _, text := range texts {
+				headers = append(headers, Header{name, *text})
+			}
+			return headers
+		}
+	}
+	return append(headers, Header{name, compact(value)})
+}
+
+// compact returns JSON without insignificant white space, "" if it is malformed. Numbers keep their digits.
+func compact(value []byte) string {
+	var b bytes.Buffer
+	if json.Compact(&b, value) != nil {
+		return ""
+	}
+	return b.String()
+}
+
+// header adds a header of the layout, unless one of its columns is NULL.
+func (d *Decoder) header(ev *Event, h headerTemplate) {
+	d.scratch = d.scratch[:0]
+	for _, p := range h.parts {
+		if p.field < 0 {
+			d.scratch = append(d.scratch, p.text...)
+			continue
+		}
+		if d.cells[p.field] == nil {
+			return
+		}
+		d.scratch = append(d.scratch, d.cells[p.field]...)
+	}
+	value := d.text.string(d.scratch)
+	ev.fault = cmp.Or(ev.fault, valueFault("the header \""+h.name+"\"", value))
+	ev.Headers = append(ev.Headers, Header{Name: h.name, Value: value})
+	ev.headerBytes += len(h.name) + len(value) + len(": \r\n")
 }

@@ -20,6 +20,7 @@ type renamed struct{ part, column string }
 // headerTemplate makes a message header from constant text and columns. A row with NULL in one of the columns gets no such
 // header.
 type headerTemplate struct {
+	text  string // as it was given
 	name  string
 	parts []templatePart
 }
@@ -70,8 +71,16 @@ func (l Layout) WithHeader(text string) (Layout, error) {
 	if fault := valueFault(`the header "`+name+`"`, example.String()); fault != "" {
 		return l, errors.New(fault)
 	}
-	l.headers = l.headers.with(headerTemplate{name: name, parts: parts})
+	l.headers = l.headers.with(headerTemplate{text: text, name: name, parts: parts})
 	return l, nil
+}
+
+// Headers returns the layout's headers as [Layout.WithHeader] takes them.
+func (l Layout) Headers() (texts []string) {
+	for _, h := range l.headers.all() {
+		texts = append(texts, h.text)
+	}
+	return texts
 }
 
 // Column returns the table's column for a part of an event, "" if the table has none.

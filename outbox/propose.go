@@ -1,68 +1,99 @@
 package outbox
 
 import (
+	"maps"
+	"path"
 	"slices"
 	"strings"
 )
 
-// guesses lists, for each part of an event, what its column is often called, the likeliest first. Case and underscores do not
-// count.
-func guesses() map[string][]string {
-	return map[string][]string{
-		ColumnID:          {"eventid", "messageid", "uuid", "identifier", "id"},
-		ColumnTopic:       {"topic", "eventtype", "messagetype", "eventname", "event", "type", "destination", "name", "recordtype", "aggregatetype"},
-		ColumnPayload:     {"payload", "body", "data", "content", "message", "serializedevent", "eventdata"},
-		ColumnAggregateID: {"aggregateid", "aggregateidentifier", "aggregatekey", "entityid", "eventkey", "recordkey", "partitionkey", "key"},
-		ColumnSequence:    {"sequence", "aggregateversion"},
-		ColumnHeaders:     {"headers", "metadata"},
-		ColumnCreatedAt:   {"createdat", "occurredat", "createdon", "senttime", "created", "timestamp", "publicationdate", "creationtime"},
+// usualNames returns patterns for the name of a part's column, the likeliest first, and patterns that rule a name out unless
+// it is listed literally. Case and underscores do not count.
+func usualNames(part string) (patterns, except string) {
+	switch part {
+	case ColumnID:
+		return "eventid messageid uuid identifier eventidentifier eventuuid messageuuid guid ulid id", ""
+	case ColumnTopic:
+		return "topic eventtype messagetype eventname event payloadtype type destination name recordtype subject routingkey " +
+				"messagename typename channel queue queuename kind *topic* *eventtype* *messagetype* *class *classname *typename aggregatetype",
+			"*error* *exception*"
+	case ColumnPayload:
+		return "payload body data content message serializedevent eventdata event value *payload* *body *data *content *json *properties",
+			"*meta* *header* *error* *type *id"
+	case ColumnAggregateID:
+		return "aggregateid aggregateidentifier aggregatekey aggregateuuid aggregaterootid entityid streamid eventkey recordkey " +
+			"messagekey partitionkey key", ""
+	case ColumnSequence:
+		return "sequence aggregateversion", ""
+	case ColumnHeaders:
+		return "headers metadata *headers *metadata", ""
+	case ColumnCreatedAt:
+		return "createdat occurredat createdon senttime created timestamp publicationdate creationtime " +
+			"*creat* insert* *occur* added* *added enqueued* recorded* raised* emitted* *timestamp* eventtime eventdate time date ts", "*by *id *last* *update*"
 	}
+	return "", ""
 }
 
 // suits reports whether a column of a type, as PostgreSQL spells it, can hold a part of an event.
 func suits(part, typ string) bool {
-	text := strings.HasPrefix(typ, "character") || typ == "text"
+	name, _, _ := strings.Cut(typ, "(")
+	is := func(names ...string) bool { return slices.Contains(names, name) }
+	text, number := is("text", "character", "character varying"), is("smallint", "integer", "bigint", "numeric")
 	switch part {
 	case ColumnID:
-		return typ == "uuid" || text || strings.HasSuffix(typ, "int") || typ == "integer"
-	case ColumnTopic:
-		return text
+		return text || number || is("uuid", "bytea")
+	case ColumnTopic: // an enum can have any name
+		return !is("uuid", "json", "jsonb", "bytea", "oid", "boolean", "date", "xml") && !strings.HasPrefix(typ, "time") && !strings.HasSuffix(typ, "[]")
 	case ColumnPayload:
-		return text || slices.Contains([]string{"jsonb", "json", "bytea"}, typ)
+		return text || is("jsonb", "json", "bytea", "xml", "oid")
 	case ColumnHeaders:
-		return slices.Contains([]string{"jsonb", "json"}, typ)
+		return text || is("jsonb", "json")
 	case ColumnCreatedAt:
-		return strings.HasPrefix(typ, "timestamp")
+		return strings.HasPrefix(typ, "timestamp") || text || number || is("double precision")
 	}
 	return true
 }
 
+// Candidates returns the columns that may hold a part of an event, judging by their names and types, the likeliest first.
+// types has the type of each column as PostgreSQL spells it.
+func Candidates(types map[string]string, part string) (columns []string) {
+	patterns, except := usualNames(part)
+	names := slices.Sorted(maps.Keys(types))
+	for pattern := range strings.FieldsSeq(patterns) {
+		for _, column := range names {
+			name := strings.ToLower(strings.ReplaceAll(column, "_", ""))
+			matches := func(pattern string) bool {
+				matched, _ := path.Match(pattern, name) // the patterns are well-formed
+				return matched
+			}
+			likely := name == pattern || matches(pattern) && !slices.ContainsFunc(strings.Fields(except), matches)
+			if likely && suits(part, types[column]) && !slices.Contains(columns, column) {
+				columns = append(columns, column)
+			}
+		}
+	}
+	return columns
+}
+
 // Propose returns the flags of relay for a table of another program, each with its value, judged by the names and types of
 // the columns. It returns nil if no column can be the id, the topic or the payload.
+//
+// Deprecated: The flags may not work for the table's rows. relay doctor tests the [Candidates] against them.
 func Propose(types map[string]string) (flags [][2]string) {
 	if types["aggregatetype"] != "" && types["aggregateid"] != "" && types[ColumnPayload] != "" && types[ColumnID] != "" {
 		return [][2]string{{"--layout", "debezium"}}
 	}
-	byName := map[string]string{}
-	for column := range types {
-		byName[strings.ToLower(strings.ReplaceAll(column, "_", ""))] = column
-	}
+	certain := map[string]string{ColumnHeaders: "json", ColumnCreatedAt: "timestamp"} // other types need a sample
 	for _, part := range Parts() {
-		column := ""
-		for _, guess := range guesses()[part] {
-			found := byName[guess]
-			if found == "" || !suits(part, types[found]) {
-				continue
-			}
-			if column == "" || part == ColumnID && types[found] == "uuid" && types[column] != "uuid" { // a number may come twice
-				column = found
-			}
+		all := slices.DeleteFunc(Candidates(types, part), func(c string) bool { return !strings.HasPrefix(types[c], certain[part]) })
+		if i := slices.IndexFunc(all, func(c string) bool { return types[c] == "uuid" }); part == ColumnID && i > 0 {
+			all = all[i:] // a number may come twice
 		}
 		switch {
-		case column == "" && (part == ColumnID || part == ColumnPayload || part == ColumnTopic):
+		case len(all) == 0 && slices.Contains(RequiredColumns(), part):
 			return nil
-		case column != "" && column != part:
-			flags = append(flags, [2]string{"--column", part + "=" + column})
+		case len(all) > 0 && all[0] != part:
+			flags = append(flags, [2]string{"--column", part + "=" + all[0]})
 		}
 	}
 	return flags

@@ -17,7 +17,7 @@ const DefaultTemplate = "outbox.{topic}"
 const MaxSubjectBytes = 1024
 
 // ErrTemplate is the error of a subject template that cannot be used.
-var ErrTemplate = errors.New("want a subject with {column} in it, like " + DefaultTemplate)
+var ErrTemplate = errors.New("want a subject, with any columns in braces, like " + DefaultTemplate)
 
 // Template makes the subject of a row from constant text and columns. Make one with ParseTemplate.
 type Template struct {
@@ -32,10 +32,11 @@ type templatePart struct {
 }
 
 // ParseTemplate reads a template like "orders.{topic}.{aggregate_id}". Its constant text must be legal in a subject.
+// It needs no column.
 func ParseTemplate(s string) (Template, error) {
 	parts, ok := parseParts(s)
 	t := Template{text: s, parts: listOf(parts...)}
-	if !ok || len(t.Columns()) == 0 {
+	if !ok {
 		return Template{}, fmt.Errorf("subject template %q: %w", s, ErrTemplate)
 	}
 	example := "" // a subject with an x for each column: its faults are those of every subject

@@ -107,6 +107,7 @@ func TestParseTemplate(t *testing.T) {
 	}{
 		{"outbox.{topic}", "outbox.", []string{"topic"}},
 		{"{topic}", "", []string{"topic"}},
+		{"orders.created", "orders.created", nil},
 		{"{topic}.x", "", []string{"topic"}},
 		{"orders.{region}.{topic}", "orders.", []string{"region", "topic"}},
 		{"{a}{b}", "", []string{"a", "b"}},
@@ -125,7 +126,7 @@ func TestParseTemplate(t *testing.T) {
 		}
 	}
 	for _, text := range []string{
-		"", "outbox", "outbox.", "{}", "o.{}", "o.{topic", "o.topic}", "o.{to{pic}", "o.{topic}}", "}{topic}", "{{topic}}",
+		"", "outbox.", "{}", "o.{}", "o.{topic", "o.topic}", "o.{to{pic}", "o.{topic}}", "}{topic}", "{{topic}}",
 		".{topic}", "{topic}.", "a..{topic}", "a b.{topic}", "a.\n{topic}", "*.{topic}", "{topic}.>", "$JS.{topic}", "_INBOX.{topic}",
 		"a\x00.{topic}", "\xff.{topic}", strings.Repeat("a", MaxSubjectBytes) + ".{topic}",
 	} {
@@ -204,7 +205,7 @@ func FuzzSubject(f *testing.F) {
 		if ev.Subject != rendered {
 			t.Fatalf("%q with %q is %q, want %q", template, topic, ev.Subject, rendered)
 		}
-		legal := topic != "" && utf8.ValidString(rendered) && len(rendered) <= MaxSubjectBytes &&
+		legal := (topic != "" || template.Columns() == nil) && utf8.ValidString(rendered) && len(rendered) <= MaxSubjectBytes &&
 			!strings.ContainsAny(rendered, " \t\r\n\f\v\x00") && rendered[0] != '$'
 		tokens := strings.Split(rendered, ".")
 		legal = legal && tokens[0] != "_INBOX" && !slices.Contains(tokens, "") && !slices.Contains(tokens, "*") && !slices.Contains(tokens, ">")

@@ -68,9 +68,6 @@ func TestForbiddenHeadersStopRelay(t *testing.T) {
 		{`{"a key": "x"}`, "a key"},
 		{`{"a:key": "x"}`, "a:key"},
 		{`{"": "x"}`, "header"},
-		{`{"number": 1}`, "not a string"},
-		{`{"null": null}`, "not a string"},
-		{`{"deep": {"a": "b"}}`, "not a string"},
 		{`["a"]`, "not a JSON object"},
 		{`{"break": "a\r\nNats-Rollup: all"}`, "break"},
 	}
