@@ -208,6 +208,7 @@ linters:
           list-mode: lax
           allow:
             - github.com/relay/relay/finding$
+            - github.com/relay/relay/internal/fit$
             - github.com/relay/relay/internal/history$
             - github.com/relay/relay/internal/human$
             - github.com/relay/relay/internal/ledger$
@@ -290,6 +291,19 @@ linters:
           deny:
             - {pkg: "github.com/relay/relay", desc: "reconcile imports none of its callers, and publishes nothing"}
 
+        fit:
+          files: ["${config-path}/internal/fit/**", "!$test"]
+          list-mode: lax
+          allow:
+            - github.com/relay/relay/finding$
+            - github.com/relay/relay/internal/human$
+            - github.com/relay/relay/internal/quote$
+            - github.com/relay/relay/internal/reconcile$
+            - github.com/relay/relay/outbox$
+            - github.com/relay/relay/slot$
+          deny:
+            - {pkg: "github.com/relay/relay", desc: "fit only reads tables"}
+
         audit:
           files: ["${config-path}/internal/audit/**", "!$test"]
           list-mode: lax
@@ -314,6 +328,7 @@ linters:
           allow:
             - github.com/relay/relay/balance$
             - github.com/relay/relay/finding$
+            - github.com/relay/relay/internal/fit$
             - github.com/relay/relay/internal/history$
             - github.com/relay/relay/internal/audit$
             - github.com/relay/relay/internal/human$
@@ -438,6 +453,7 @@ linters:
             - "!${config-path}/inbox/**"
             - "!${config-path}/internal/app/**"
             - "!${config-path}/internal/checkup/**"
+            - "!${config-path}/internal/fit/**"
             - "!${config-path}/internal/history/**"
             - "!${config-path}/internal/human/**"
             - "!${config-path}/internal/typed/**"

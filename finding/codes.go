@@ -83,6 +83,10 @@ const (
 	TableNotReadable Code = "table_not_readable"  // the role may not read the table, which only counts and samples need
 	TableUnchecked   Code = "table_unchecked"     // the table takes rows that can never be stored
 	ColumnMissing    Code = "column_missing"      // the table lacks a column that relay needs
+	ColumnUnknown    Code = "column_unknown"      // an optional part is mapped to a column that does not exist
+	RowsUnstorable   Code = "rows_unstorable"     // sampled rows make no valid event with this layout
+	RowsMove         Code = "rows_move"           // a row that moves between partitions is sent again
+	TimeMissing      Code = "time_missing"        // no mapped column tells a row's age
 	ColumnGenerated  Code = "column_generated"    // the column is generated and not published
 	ColumnNullable   Code = "column_nullable"     // a row could lack what every event must have
 	ColumnType       Code = "column_type"         // the column's type makes a message that nobody expects

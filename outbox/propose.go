@@ -18,7 +18,7 @@ func usualNames(part string) (patterns, except string) {
 				"messagename typename channel queue queuename kind *topic* *eventtype* *messagetype* *class *classname *typename aggregatetype",
 			"*error* *exception*"
 	case ColumnPayload:
-		return "payload body data content message serializedevent eventdata event value *payload* *body *data *content *json *properties",
+		return "payload body data content *payload message serializedevent eventdata *body *data *content *json *payload* *properties value",
 			"*meta* *header* *error* *type *id"
 	case ColumnAggregateID:
 		return "aggregateid aggregateidentifier aggregatekey aggregateuuid aggregaterootid entityid streamid eventkey recordkey " +
@@ -29,7 +29,7 @@ func usualNames(part string) (patterns, except string) {
 		return "headers metadata *headers *metadata", ""
 	case ColumnCreatedAt:
 		return "createdat occurredat createdon senttime created timestamp publicationdate creationtime " +
-			"*creat* insert* *occur* added* *added enqueued* recorded* raised* emitted* *timestamp* eventtime eventdate time date ts", "*by *id *last* *update*"
+			"*creat* insert* *occur* added* *added enqueued* recorded* raised* emitted* *timestamp* eventtime eventdate time date ts", "*by creator* *id *last* *update*"
 	}
 	return "", ""
 }

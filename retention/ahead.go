@@ -100,19 +100,24 @@ type partitionRange struct {
 // ranges returns the table's partitions, the oldest first. PostgreSQL prints their bounds like this: FOR VALUES FROM
 // ('2026-01-02 00:00:00+00') TO ('2026-01-03 00:00:00+00').
 func ranges(ctx context.Context, conn *pgx.Conn, table outbox.Table) ([]partitionRange, error) {
-	var byDay bool
-	err := conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_partitioned_table pt
+	var zoned bool
+	err := conn.QueryRow(ctx, `SELECT a.atttypid = 'timestamptz'::regtype FROM pg_partitioned_table pt
 		JOIN pg_attribute a ON a.attrelid = pt.partrelid AND a.attnum = pt.partattrs[0]
-		WHERE pt.partrelid = to_regclass($1) AND pt.partstrat = 'r' AND pt.partnatts = 1 AND a.attname = 'created_at')`, table.SQL()).Scan(&byDay)
+		WHERE pt.partrelid = to_regclass($1) AND pt.partstrat = 'r' AND pt.partnatts = 1 AND a.attname = 'created_at'
+			AND a.atttypid = ANY ('{timestamptz, timestamp, date}'::regtype[])`, table.SQL()).Scan(&zoned)
+	if errors.Is(err, pgx.ErrNoRows) {
+		return nil, errNotByDay
+	}
 	if err != nil {
 		return nil, wrap("look at the partitions", err)
 	}
-	if !byDay {
-		return nil, errNotByDay
+	cast := "::timestamp AT TIME ZONE 'UTC'"
+	if zoned {
+		cast = "::timestamptz"
 	}
 	rows, _ := conn.Query(ctx, `SELECT c.relname::text,
-		coalesce(substring(bound FROM 'FROM \(''([^'']+)''\)')::timestamptz, now() - interval '100 years') AS since,
-		coalesce(substring(bound FROM 'TO \(''([^'']+)''\)')::timestamptz, now() + interval '100 years')
+		coalesce(substring(bound FROM 'FROM \(''([^'']+)''\)')`+cast+`, now() - interval '100 years') AS since,
+		coalesce(substring(bound FROM 'TO \(''([^'']+)''\)')`+cast+`, now() + interval '100 years')
 		FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid, pg_get_expr(c.relpartbound, c.oid) AS bound
 		WHERE i.inhparent = $1::regclass AND NOT i.inhdetachpending ORDER BY since`, table.SQL())
 	all, err := pgx.CollectRows(rows, pgx.RowToStructByPos[partitionRange])

@@ -57,7 +57,7 @@ type Result struct {
 
 // Errors of a pass.
 var (
-	ErrNoCreatedAt  = errors.New("the table has no column created_at: nothing tells how old a row is")
+	ErrNoCreatedAt  = errors.New("the table has no column created_at with a time: nothing tells how old a row is")
 	ErrNotConfirmed = errors.New("the relay has not delivered everything yet: is one running?")
 	// Deprecated: Prune no longer needs the publication's comment, and never returns this error.
 	ErrUnmarked = errors.New("the publication's comment does not say where the slot begins for the table: which rows are sent?")

@@ -106,6 +106,7 @@ SELECT jsonb_build_object(
 				WHEN 'i' THEN EXISTS (SELECT FROM pg_index i WHERE i.indrelid = t.oid AND i.indisreplident)
 				ELSE EXISTS (SELECT FROM pg_index i WHERE i.indrelid = t.oid AND i.indisprimary) END,
 			'columns', (SELECT jsonb_agg(jsonb_build_object('name', a.attname, 'type', format_type(a.atttypid, a.atttypmod),
+					'base', (SELECT format_type(typbasetype, typtypmod) FROM pg_type WHERE oid = a.atttypid AND typtype = 'd'),
 					'not_null', a.attnotnull, 'generated', a.attgenerated <> '', 'identity', a.attidentity = 'a') ORDER BY a.attnum)
 				FROM pg_attribute a WHERE a.attrelid = t.oid AND a.attnum > 0 AND NOT a.attisdropped)) ORDER BY t.nspname, t.relname)
 		FROM t LEFT JOIN listed row ON row.relid = t.oid))`

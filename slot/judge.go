@@ -38,6 +38,7 @@ func (s State) JudgeOutbox(cfg Config) finding.List {
 	j := newJudge(s, cfg)
 	if !s.InRecovery {
 		j.each((*judge).table)
+		j.mapped()
 		j.together()
 		j.publication()
 		j.parked()

@@ -60,10 +60,40 @@ func (j *judge) together() {
 	}
 }
 
-// HoldsUUIDs reports whether the column can have ids that no other table has.
-func (c *Column) HoldsUUIDs() bool {
-	name, _, _ := strings.Cut(c.Type, "(")
-	return slices.Contains([]string{"uuid", "text", "character varying"}, name)
+// mapped names optional columns that the layout maps and no table has. Events are delivered without them.
+func (j *judge) mapped() {
+	for _, part := range outbox.Parts() {
+		name := j.cfg.Layout.Column(part)
+		implied := name == part || name == outbox.DebeziumLayout().Column(part)
+		if implied || name == "" || len(j.Tables) == 0 || slices.Contains(j.cfg.Layout.Required(), name) ||
+			slices.ContainsFunc(j.Tables, func(t Table) bool { return t.Column(name) != nil }) {
+			continue
+		}
+		t := &j.Tables[0]
+		j.Add(finding.Warn, "columns", finding.ColumnUnknown, "correct --column "+quote.Shell(part+"="+name),
+			"table %s%s %s", t.Name, j.on, t.lacks(name))
+	}
+}
+
+// lacks describes missing columns.
+func (t *Table) lacks(names ...string) string {
+	texts := slices.Clone(names)
+	for i, name := range names {
+		if nearest := t.Nearest(name); nearest != "" {
+			texts[i] += " (nearest: " + nearest + ")"
+		}
+	}
+	return "has no column " + strings.Join(texts, ", ") + "; it has " + strings.Join(t.names(), ", ")
+}
+
+// LargeObjects returns the failure of a payload column that refers to large objects.
+func (t *Table) LargeObjects(payload *Column) finding.Finding {
+	return finding.Finding{
+		About: "columns", Level: finding.Fail, Code: finding.ColumnType,
+		Text: fmt.Sprintf("column %s of %s refers to large objects: PostgreSQL publishes only their OIDs, not their bytes", payload.Name, t.Name),
+		Fix: fmt.Sprintf("ALTER TABLE %s ALTER COLUMN %s TYPE bytea USING lo_get(%[2]s::oid);  -- once the application writes bytea (Hibernate: no @Lob)",
+			t.Name.SQL(), plain(payload.Name)),
+	}
 }
 
 func (j *judge) table() {
@@ -106,21 +136,19 @@ func (j *judge) table() {
 		case c == nil:
 		case c.Generated && !j.publishesGenerated(column):
 			add("columns", level, finding.ColumnGenerated, "", "generates the column %s, so PostgreSQL does not publish it", column)
+		case c.Is("oid") && column == j.cfg.Layout.Column(outbox.ColumnPayload):
+			j.List = append(j.List, t.LargeObjects(c))
 		default:
 			there = append(there, column+" "+c.Type)
 		}
 	}
 	if len(missing) > 0 {
-		fix := "if it was renamed: ALTER TABLE " + j.cfg.Table.SQL() + " RENAME ... TO " + missing[0] + ";  -- then: relay repair"
-		if flags := outbox.Propose(t.Types()); flags != nil {
-			fix = j.cfg.Command("relay setup")
-			for _, flag := range flags {
-				fix += " " + flag[0] + " " + quote.Shell(flag[1])
-			}
-			fix += "  # if these are the right columns"
+		fix := "if it was renamed: ALTER TABLE " + j.cfg.Table.SQL() + " RENAME ... TO " + plain(missing[0]) + ";  -- then: relay repair\n" +
+			"otherwise map the columns with --column or --layout"
+		if j.Slot == nil && !j.Served(j.cfg) {
+			fix = j.cfg.Command("relay doctor") + "  # prints the flags for this table"
 		}
-		add("columns", finding.Fail, finding.ColumnMissing, fix, "has no column %s; it has %s", strings.Join(missing, ", "),
-			strings.Join(t.names(), ", "))
+		add("columns", finding.Fail, finding.ColumnMissing, fix, "%s", t.lacks(missing...))
 	}
 	if !j.Has("columns") {
 		j.OK("columns", "%s", strings.Join(there, ", "))

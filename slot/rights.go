@@ -14,10 +14,12 @@ type Rights struct {
 	Schema  bool   `json:"schema"`  // USAGE on the table's schema
 	Select  bool   `json:"select"`  // SELECT on the table
 	Publish bool   `json:"publish"` // it may make the publication: owner of the table, with CREATE on the database
+
+	RowSecurity bool `json:"row_security"` // policies apply to it
 }
 
 // rightsOf is the document of [Rights] on a table t.
-const rightsOf = `jsonb_build_object('owner', pg_get_userbyid(t.relowner),
+const rightsOf = `jsonb_build_object('owner', pg_get_userbyid(t.relowner), 'row_security', row_security_active(t.oid),
 				'schema', has_schema_privilege(t.relnamespace, 'USAGE'), 'select', has_table_privilege(t.oid, 'SELECT'),
 				'publish', pg_has_role(t.relowner, 'USAGE') AND has_database_privilege(current_database(), 'CREATE'))`
 

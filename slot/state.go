@@ -184,6 +184,7 @@ type Table struct {
 type Column struct {
 	Name      string `json:"name"`
 	Type      string `json:"type"` // as format_type writes it
+	Base      string `json:"base"` // the underlying type of a domain, else empty
 	NotNull   bool   `json:"not_null"`
 	Generated bool   `json:"generated"` // GENERATED ALWAYS AS (...)
 	Identity  bool   `json:"identity"`  // GENERATED ALWAYS AS IDENTITY

@@ -130,6 +130,11 @@ func TestPoisonHeaderName(t *testing.T) {
 	says(t, "verify", strings.Join(strings.Fields(verify), " "), named)
 	stopped(t, relay)
 
+	if strings.Contains(doctor, "ADD CONSTRAINT") {
+		t.Errorf("doctor recommends a constraint that a row violates:\n%s", doctor)
+	}
+	w.Exec(`UPDATE outbox SET headers = NULL`)
+	_, doctor, _ = w.Do("doctor")
 	typeInto(t, w, regexp.MustCompile(`ALTER TABLE .* DROP CONSTRAINT .*`).FindString(doctor))
 	if _, err := w.Conn.Exec(t.Context(), sql, r.id()); err == nil || !strings.Contains(err.Error(), outbox.CheckName) {
 		t.Errorf("the updated constraint accepts the header: %v", err)

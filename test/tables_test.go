@@ -1,99 +1,261 @@
 package test
 
 import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
 	"fmt"
+	"maps"
+	"net/url"
+	"os/exec"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/app"
+	"github.com/relay/relay/internal/quote"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/retention"
 	"github.com/relay/relay/test/harness"
 )
 
-// otherTable is an outbox table of another program, made from that program's documentation.
-type otherTable struct {
-	name    string
-	ddl     string
-	insert  string   // one event with the text n in its payload
-	then    []string // what the program does with its rows afterwards
-	flags   string   // that doctor has to propose
-	subject string   // of the message, behind the first word
+// newcomer has an existing table, a role that owns it, and an empty NATS server.
+type newcomer struct {
+	*harness.World
+	otherTable
+	t    *testing.T
+	role string
+	env  []string
 }
 
-func otherTables() []otherTable {
-	return []otherTable{
-		{
-			name: "debezium", flags: "--layout debezium", subject: "order",
-			ddl: `CREATE TABLE outboxevent (id uuid NOT NULL PRIMARY KEY, aggregatetype varchar(255) NOT NULL, aggregateid varchar(255) NOT NULL,
-				type varchar(255) NOT NULL, payload jsonb)`,
-			insert: `INSERT INTO outboxevent VALUES (gen_random_uuid(), 'order', '42', 'OrderCreated', jsonb_build_object('n', $1::int))`,
-			then:   []string{`DELETE FROM outboxevent`},
-		},
-		{
-			name: "pg-transactional-outbox", flags: "--column topic=message_type --column headers=metadata", subject: "movie_created",
-			ddl: `CREATE TABLE outbox (id uuid PRIMARY KEY, aggregate_type text NOT NULL, aggregate_id text NOT NULL, message_type text NOT NULL,
-				segment text, concurrency text NOT NULL DEFAULT 'sequential', payload jsonb NOT NULL, metadata jsonb,
-				locked_until timestamptz NOT NULL DEFAULT to_timestamp(0), created_at timestamptz NOT NULL DEFAULT clock_timestamp(),
-				processed_at timestamptz, abandoned_at timestamptz, started_attempts smallint NOT NULL DEFAULT 0, finished_attempts smallint NOT NULL DEFAULT 0)`,
-			insert: `INSERT INTO outbox (id, aggregate_type, aggregate_id, message_type, payload, metadata)
-				VALUES (gen_random_uuid(), 'movie', '7', 'movie_created', jsonb_build_object('n', $1::int), '{"trace": "abc"}')`,
-			then: []string{`UPDATE outbox SET started_attempts = 1`, `UPDATE outbox SET processed_at = now()`, `DELETE FROM outbox WHERE processed_at < now()`},
-		},
-		{
-			name: "active_outbox", subject: "ORDER_CREATED",
-			flags: "--column id=identifier --column topic=event --column aggregate_id=aggregate_identifier",
-			ddl: `CREATE TABLE outboxes (id bigserial PRIMARY KEY, identifier uuid NOT NULL UNIQUE, event varchar NOT NULL, payload jsonb,
-				aggregate varchar NOT NULL, aggregate_identifier uuid NOT NULL, created_at timestamp(6) NOT NULL, updated_at timestamp(6) NOT NULL)`,
-			insert: `INSERT INTO outboxes (identifier, event, payload, aggregate, aggregate_identifier, created_at, updated_at)
-				VALUES (gen_random_uuid(), 'ORDER_CREATED', jsonb_build_object('n', $1::int), 'Order', gen_random_uuid(), now(), now())`,
-		},
-		{
-			name: "MassTransit", subject: "order-created",
-			flags: "--column id=MessageId --column topic=MessageType --column payload=Body --column created_at=SentTime",
-			ddl: `CREATE TABLE "OutboxMessage" ("SequenceNumber" bigserial PRIMARY KEY, "SentTime" timestamptz NOT NULL, "MessageId" uuid NOT NULL,
-				"ContentType" varchar(256) NOT NULL, "MessageType" text NOT NULL, "Body" text NOT NULL)`,
-			insert: `INSERT INTO "OutboxMessage" ("SentTime", "MessageId", "ContentType", "MessageType", "Body")
-				VALUES (now(), gen_random_uuid(), 'application/json', 'order-created', jsonb_build_object('n', $1::int)::text)`,
-			then: []string{`DELETE FROM "OutboxMessage"`},
-		},
+func newNewcomer(t *testing.T, o otherTable) *newcomer {
+	server, err := sandbox.StartNATS(t.Context(), sandbox.NATSConfig{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = server.Close() })
+	w := harness.New(t, harness.Config{DDL: []string{}, NoSlot: true, NATSURL: server.URL(), NATSAddr: server.Addr()})
+	w.StreamName, o.table = "OUTBOX", cmp.Or(o.table, "outbox")
+	n := &newcomer{World: w, otherTable: o, t: t, role: sandbox.Name(t)}
+	address, err := url.Parse(w.Database)
+	if err != nil {
+		t.Fatal(err)
+	}
+	address.User = url.UserPassword(n.role, "secret")
+	n.env = []string{"DATABASE_URL=" + address.String(), "NATS_URL=" + server.URL(), "RELAY_SLOT=" + w.Slot}
+	w.Exec(fmt.Sprintf(`CREATE ROLE %s LOGIN REPLICATION PASSWORD 'secret'; ALTER DATABASE %s OWNER TO %[1]s;
+		ALTER DATABASE %[2]s SET timezone = '%[3]s'; SET timezone = '%[3]s'; SET ROLE %[1]s;
+		CREATE TYPE kind AS ENUM ('ORDER'); CREATE TABLE %[4]s %[5]s`, n.role, w.Conn.Config().Database, cmp.Or(o.zone, "UTC"), o.table, o.ddl))
+	return n
+}
+
+func (n *newcomer) id(i int) string {
+	if n.number {
+		return fmt.Sprint(i)
+	}
+	return eventID(i)
+}
+
+func (n *newcomer) write(i int) {
+	n.t.Helper()
+	values := strings.NewReplacer("$id", "'"+n.id(i)+"'", "$body", fmt.Sprintf(`'{"n": %d}'`, i)).Replace(n.values)
+	n.Exec("INSERT INTO " + n.table + " VALUES (" + values + ")")
+}
+
+// paste runs a line as a shell splits it.
+func (n *newcomer) paste(line string, more ...string) (code int, stdout, stderr string) {
+	n.t.Helper()
+	words, err := exec.CommandContext(n.t.Context(), "sh", "-c", `printf '%s\n' `+line).Output()
+	if err != nil {
+		n.t.Fatalf("a shell refuses %s: %v", line, err)
+	}
+	var out, errs bytes.Buffer
+	code = app.Run(n.t.Context(), append(strings.Split(strings.TrimSpace(string(words)), "\n"), more...), &out, &errs, n.env)
+	return code, out.String(), errs.String()
+}
+
+func (n *newcomer) expect(want int, line string, more ...string) string {
+	n.t.Helper()
+	code, stdout, stderr := n.paste(line, more...)
+	if code != want {
+		n.t.Fatalf("%s: exit %d, want %d\n%s%s", line, code, want, stdout, stderr)
+	}
+	return stdout + stderr
+}
+
+// fixes returns doctor's advice by code.
+func (n *newcomer) fixes(want int, doctor string) map[finding.Code]string {
+	n.t.Helper()
+	var report struct{ Checks finding.List }
+	if err := json.NewDecoder(strings.NewReader(n.expect(want, doctor, "--json"))).Decode(&report); err != nil {
+		n.t.Fatal(err)
+	}
+	all := map[finding.Code]string{}
+	for _, f := range report.Checks {
+		all[f.Code] = f.Fix
+	}
+	return all
+}
+
+// deliver runs a relay until it has confirmed all that is committed.
+func (n *newcomer) deliver() {
+	n.t.Helper()
+	ctx, stop := context.WithCancel(n.t.Context())
+	var log bytes.Buffer
+	done := make(chan int)
+	go func() { done <- app.Run(ctx, []string{"relay", "run", "--listen="}, &log, &log, n.env) }()
+	defer func() {
+		if stop(); <-done != 0 {
+			n.t.Fatalf("relay run:\n%s", &log)
+		}
+		sandbox.WaitFor(n.t, harness.Limit, "the slot is released", func() (free bool, err error) {
+			err = n.Conn.QueryRow(n.t.Context(), `SELECT NOT active FROM pg_replication_slots WHERE slot_name = $1`, n.Slot).Scan(&free)
+			return free, err
+		})
+	}()
+	n.WaitConfirmed()
+}
+
+func (n *newcomer) rows() (count int) {
+	n.t.Helper()
+	if err := n.Conn.QueryRow(n.t.Context(), "SELECT count(*) FROM "+n.table).Scan(&count); err != nil {
+		n.t.Fatal(err)
+	}
+	return count
+}
+
+func (n *newcomer) setUp() {
+	fixes := n.fixes(3, "relay doctor --table "+quote.Shell(n.table))
+	if other := fixes[finding.RowsMove]; strings.HasPrefix(other, "relay ") {
+		fixes = n.fixes(3, other)
+	}
+	if _, found := fixes[finding.Code(n.warns)]; !found {
+		n.t.Errorf("doctor does not report %s: %q", n.warns, fixes)
+	}
+	if n.refused != "" {
+		says(n.t, "setup", n.expect(1, fixes[finding.SlotMissing]), n.refused)
+		n.Exec(fixes[finding.ColumnType])
+		n.values = n.after
+	}
+	says(n.t, "setup", n.expect(0, fixes[finding.SlotMissing]), n.warns, "next: relay run")
+	fixes = n.fixes(0, "relay doctor")
+	if _, hidden := fixes[finding.RowSecurity]; hidden {
+		says(n.t, "status", n.expect(3, "relay status --json --relay="), "BYPASSRLS")
+	}
+	n.Exec("RESET ROLE")
+	for _, code := range []finding.Code{finding.RowSecurity, finding.TableUnchecked} {
+		n.Exec(fixes[code])
+	}
+	n.Exec("SET ROLE " + n.role)
+	config := n.Stream().CachedInfo().Config
+	config.Duplicates = 100 * time.Millisecond // the least age for retention
+	if _, err := n.JS.UpdateStream(n.t.Context(), config); err != nil {
+		n.t.Fatal(err)
 	}
 }
 
-// doctor proposes the flags for the tables of other programs, and its line leads to the first event.
+func (n *newcomer) keepsYoungRows() {
+	before := n.rows()
+	if code, _, advice := n.paste("relay outbox prune --older-than 30m"); code != 0 {
+		n.Exec(regexp.MustCompile(`ALTER TABLE .*`).FindString(advice))
+	}
+	if n.rows() != before {
+		n.t.Error("young rows were deleted")
+	}
+}
+
+func (n *newcomer) prune() {
+	want := max(0, n.rows()-3) // the row from before the slot stays, if the program has left it
+	if n.kept {
+		want = n.rows()
+	}
+	sandbox.WaitFor(n.t, harness.Limit, "delivered rows are deleted", func() (bool, error) {
+		n.expect(0, "relay outbox prune --older-than 100ms")
+		return n.rows() == want, nil
+	})
+}
+
+func (n *newcomer) expectEvents(numbers ...int) {
+	n.t.Helper()
+	all := n.Messages()
+	same := slices.EqualFunc(all, numbers, func(m harness.Message, i int) bool {
+		headers := map[string]string{}
+		for name, values := range m.Header {
+			if !strings.HasPrefix(name, "Nats-") && !strings.HasPrefix(name, "Relay-") {
+				headers[name] = strings.Join(values, "|")
+			}
+		}
+		return m.ID == n.id(i) && m.Subject == n.subject && m.Body == fmt.Sprintf(`{"n": %d}`, i) && maps.Equal(headers, n.headers)
+	})
+	if !same {
+		n.t.Fatalf("want events %v, the stream has %+v", numbers, all)
+	}
+}
+
+// An existing table gets through every command with no other flags and statements than those that relay prints.
 func TestOtherTables(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
 	for _, o := range otherTables() {
 		t.Run(o.name, func(t *testing.T) {
 			t.Parallel()
-			table := regexp.MustCompile(`CREATE TABLE (\S+)`).FindStringSubmatch(o.ddl)[1]
-			w := harness.New(t, harness.Config{DDL: []string{o.ddl}, Table: table, NoSlot: true})
-			_, out, _ := w.Do("doctor")
-			line := regexp.MustCompile(`relay (setup .*)  # if these`).FindStringSubmatch(out)
-			if line == nil || !strings.Contains(line[1], o.flags) {
-				t.Fatalf("doctor does not propose %s:\n%s", o.flags, out)
-			}
-			flags := strings.Fields(o.flags)
-			out = w.MustDo(append([]string{"setup"}, flags...)...)
-			says(t, "setup", out, "can be an outbox", "stream", "slot", "next: relay run")
-			relay := w.Start() // with the stored columns
-			w.Exec(o.insert, 1)
-			w.WaitCount(1)
-			for _, sql := range o.then { // relay sends inserts only
-				w.Exec(sql)
-			}
-			w.Exec(o.insert, 2)
-			w.WaitCount(2)
-			w.WaitConfirmed()
-			stopped(t, relay)
-			for i, m := range w.Messages() {
-				if m.Subject != w.Subject(o.subject) || !strings.Contains(m.Body, fmt.Sprint(i+1)) || len(m.ID) != 36 {
-					t.Errorf("message %d: %+v", i+1, m)
-				}
-			}
-			if len(o.then) == 0 {
-				w.MustDo(append([]string{"verify"}, flags...)...)
-			}
+			sandbox.LongExcept(t, "EntityFramework")
+			n := newNewcomer(t, o)
+			n.write(0) // never sent, unless a move makes it an event
+			n.setUp()
+			n.write(1)
+			n.Exec(o.then)
+			n.write(2)
+			n.deliver()
+			n.expectEvents(1, 2)
+			says(t, "trace", n.expect(0, "relay trace", n.id(2)), o.subject)
+			n.keepsYoungRows()
+
+			n.Exec(`SELECT pg_drop_replication_slot($1)`, n.Slot)
+			n.write(3)
+			missing := n.expect(3, "relay verify --since 10m")
+			n.expect(0, regexp.MustCompile(`relay repair.*# sends`).FindString(missing), "--yes")
+			n.expectEvents(1, 2, 3)
+			n.prune()
 		})
+	}
+}
+
+// An empty table gives no evidence. If its first row halts relay, doctor's next line delivers it.
+func TestOtherTables_FirstRowDisprovesLayout(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	all := otherTables()
+	n := newNewcomer(t, all[slices.IndexFunc(all, func(o otherTable) bool { return o.name == "EntityFramework" })])
+	says(t, "doctor", n.expect(3, "relay doctor --table OutboxMessages"), `'public."OutboxMessages"'?`)
+	line := regexp.MustCompile(`relay setup.*`).FindString(n.expect(1, "relay setup --table "+quote.Shell(n.table)))
+	says(t, "the line", line, "not tested")
+	says(t, "setup", n.expect(1, line, "--column", "created_at=OccuredOnUtc"), "nearest: OccurredOnUtc")
+	n.expect(0, line)
+	n.write(1)
+	n.expect(4, "relay run --listen=")
+	n.expect(0, n.fixes(3, "relay doctor")[finding.RowsUnstorable])
+	n.deliver()
+	n.expectEvents(1)
+}
+
+func TestOtherTables_PartitionBounds(t *testing.T) {
+	t.Parallel()
+	w := harness.New(t, harness.Config{NoSlot: true, DDL: []string{`SET timezone = 'Asia/Tokyo';
+		CREATE TABLE zoneless (created_at timestamp) PARTITION BY RANGE (created_at);
+		CREATE TABLE january PARTITION OF zoneless FOR VALUES FROM ('2020-01-01') TO ('2020-02-01');
+		CREATE TABLE epoch (created_at bigint) PARTITION BY RANGE (created_at);
+		CREATE TABLE first PARTITION OF epoch FOR VALUES FROM (0) TO (1700000000000)`}})
+	day := time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)
+	until, err := retention.Ahead(t.Context(), w.Conn, outbox.Table{Schema: "public", Name: "zoneless"}, day)
+	if err != nil || !until.Equal(day.AddDate(0, 1, 0)) {
+		t.Errorf("the partitions end at %v, %v", until, err)
+	}
+	if made, _, err := retention.KeepAhead(t.Context(), w.Conn, outbox.Table{Schema: "public", Name: "epoch"}, day); err != nil || made != nil {
+		t.Errorf("by a number: %q, %v", made, err)
 	}
 }

@@ -59,7 +59,7 @@ func TestDoctorPostgres(t *testing.T) {
 			p.relay("outbox create")
 			p.sql(`GRANT SELECT ON outbox TO ` + role.Username())
 		}, "!table_not_published"},
-		{"partitions", func(p *patient) { p.partition(); p.alter(`SET (publish_via_partition_root = false)`) }, "!partition_without_root table_unchecked"},
+		{"partitions", func(p *patient) { p.partition(); p.alter(`SET (publish_via_partition_root = false)`) }, "!partition_without_root rows_move table_unchecked"},
 		{"partition", func(p *patient) {
 			p.partition()
 			p.sql(`GRANT SELECT ON outbox_1 TO ` + role.Username())

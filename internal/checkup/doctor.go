@@ -42,9 +42,9 @@ func Examine(ctx context.Context, c servers.Config, retention time.Duration) (*D
 	report := &DoctorReport{Verdict: VerdictOK}
 	pg, asked := examinePostgres(ctx, c)
 	origin := outbox.Origin{Slot: c.Slot.Slot, System: cmp.Or(pg.SystemID, pg.ReplicationSystemID)}
-	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
+	asking, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
 	defer cancel()
-	nats := AskNATS(ctx, c.NATS, c.Stream, c.Subject, c.Fence, origin)
+	nats := AskNATS(asking, c.NATS, c.Stream, c.Subject, c.Fence, origin)
 	if nats.Stream != nil {
 		history.Observe(&pg.State, c.Slot, *nats.Stream, nats.Newest)
 	}
@@ -55,13 +55,11 @@ func Examine(ctx context.Context, c servers.Config, retention time.Duration) (*D
 		connection.OK("connection", "%s as %s", pg.Where, pg.Role)
 		report.add(c, onPostgres, append(connection,
 			encryption(pg.TLS, pg.Address, "add sslmode=verify-full and sslrootcert to --database-url"))...)
-		report.add(c, onPostgres, pg.Findings(c.Slot)...)
+		report.add(c, onPostgres, report.judgeTables(ctx, c, &pg, int(nats.MessageBytes()), retention)...)
 		report.add(c, onPostgres, judgeState(ctx, c, pg.Slot != nil)...)
 		report.add(c, onPostgres, judgeEvidence(ctx, c, pg.State)...)
 	}
 	report.add(c, onNATS, nats.Findings()...)
-	limits := outbox.CheckOptions{Layout: c.Slot.Layout, MessageBytes: int(nats.MessageBytes())}
-	report.add(c, onPostgres, pg.JudgeCheck(c.Slot, limits)...)
 	if asked == nil && nats.Stream != nil {
 		report.add(c, onPostgres, judgeNextEvent(ctx, c, &pg.State, *nats.Stream, nats.MaxPayload)...)
 	}

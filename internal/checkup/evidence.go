@@ -13,29 +13,17 @@ import (
 	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/state"
-	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
 )
 
-// judgeEvidence tells whether rows can be compared, by which rule retention deletes, and what the audit has found.
+// judgeEvidence tells by which rule retention deletes, and what the audit has found.
 func judgeEvidence(ctx context.Context, c servers.Config, s slot.State) (l finding.List) {
 	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
 	defer cancel()
 	err := c.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		tables, skipped, err := reconcile.Readable(ctx, conn, c.Slot, s)
+		tables, _, err := reconcile.Readable(ctx, conn, c.Slot, s)
 		if err != nil {
 			return err
-		}
-		for _, t := range skipped {
-			if t.Served {
-				l.Add(finding.Warn, "row_security", finding.RowSecurity, t.Fix, "%s: events are delivered, but not audited, repaired or pruned", t.Text)
-			}
-		}
-		for _, t := range tables {
-			if t.Zoneless {
-				l.Add(finding.Warn, "created_at", finding.TimeWithoutZone, "", "column %s of %s has no time zone: retention and --since read it as UTC",
-					t.Column(outbox.ColumnCreatedAt), t.Table)
-			}
 		}
 		l = append(l, judgeRepairOrder(ctx, conn, tables)...)
 		if s.Slot == nil {

@@ -33,6 +33,17 @@ func (e Postgres) payloads() (all *PayloadSample, err error) {
 	return all, err
 }
 
+// measurePayloads samples each table whose rows the role can see.
+func (e Postgres) measurePayloads(ctx context.Context, conn *pgx.Conn, cfg slot.Config) {
+	for cfg, one := range e.each(cfg) {
+		t, payload := one.Table, cfg.Layout.Column(outbox.ColumnPayload)
+		if t.HoldsRows() && t.Column(payload) != nil && t.Rights.Schema && t.Rights.Select && !t.Rights.RowSecurity {
+			one.Payload, one.PayloadErr = samplePayloads(ctx, conn, cfg, t.Column(payload).Type)
+			e.Facts[cfg.Table] = one.TableFacts
+		}
+	}
+}
+
 // beginBrief begins a transaction that only reads, and gives up early in a large or locked table.
 const beginBrief = "BEGIN READ ONLY; SET LOCAL statement_timeout = '3s'; SET LOCAL lock_timeout = '1s'"
 

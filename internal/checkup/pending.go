@@ -9,6 +9,7 @@ import (
 
 	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/quote"
+	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
@@ -59,7 +60,10 @@ func estimateRows(
 func estimateTable(ctx context.Context, conn *pgx.Conn, state slot.State, cfg slot.Config, last *stream.Message) rowEstimate {
 	name := cfg.Layout.Column(outbox.ColumnCreatedAt)
 	switch created := state.Table.Column(name); {
-	case created == nil || created.Type != "timestamp with time zone":
+	case state.Table.Rights.RowSecurity:
+		hidden := reconcile.RowSecurity(cfg.Table, state.Role)
+		return rowEstimate{reason: hidden.Text, fix: hidden.Fix}
+	case created == nil || !created.Is("timestamp with time zone"):
 		return rowEstimate{reason: fmt.Sprintf("%s has no timestamptz column created_at", cfg.Table)}
 	case last == nil:
 		return rowEstimate{reason: "the stream has no message to count from"}

@@ -48,7 +48,7 @@ type Postgres struct {
 // TableFacts has the answers about one table.
 type TableFacts struct {
 	Check bool `json:"check"` // the table refuses poison events
-	// CheckOutdated: the constraint is that of an earlier release, whose pattern for header names is too wide.
+	// CheckOutdated: the constraint is that of an earlier release, which has other rules for headers.
 	CheckOutdated bool `json:"check_outdated"`
 	IDKey         bool `json:"id_key"` // a unique index on id, or with id in a partitioned table
 
@@ -88,7 +88,8 @@ SELECT jsonb_build_object(
 	'check', EXISTS (SELECT FROM t JOIN pg_constraint k ON k.conrelid = t.oid
 		WHERE k.contype = 'c' AND k.conname = '` + outbox.CheckName + `'),
 	'check_outdated', EXISTS (SELECT FROM t JOIN pg_constraint k ON k.conrelid = t.oid
-		WHERE k.conname = '` + outbox.CheckName + `' AND strpos(pg_get_constraintdef(k.oid), '^[!-9;-~]+$') > 0),
+		WHERE k.conname = '` + outbox.CheckName + `' AND pg_get_constraintdef(k.oid) ~ 'json_typeof|jsonb_path_exists'
+		AND pg_get_constraintdef(k.oid) !~ '''null'''),
 	'id_key', EXISTS (SELECT FROM t JOIN pg_index i ON i.indrelid = t.oid JOIN pg_attribute a ON a.attrelid = t.oid
 		WHERE a.attname = $4::name AND i.indisunique AND i.indisvalid AND i.indpred IS NULL
 		AND (i.indnkeyatts = 1 OR t.relkind = 'p' OR t.relispartition) AND a.attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1])))`
@@ -107,17 +108,14 @@ func AskPostgres(ctx context.Context, conn *pgx.Conn, base *pgconn.Config, cfg s
 	if state.InRecovery {
 		return e, nil // doctor judges nothing else on a standby
 	}
-	for cfg, state := range state.Each(cfg) {
+	for cfg := range state.Each(cfg) {
 		e.TableFacts = TableFacts{}
 		if err := e.ask(ctx, conn, cfg); err != nil {
 			return e, err
 		}
-		t, payload := state.Table, cfg.Layout.Column(outbox.ColumnPayload)
-		if t.HoldsRows() && t.Column(payload) != nil && t.Rights.Schema && t.Rights.Select {
-			e.Payload, e.PayloadErr = samplePayloads(ctx, conn, cfg, t.Column(payload).Type)
-		}
 		e.Facts[cfg.Table] = e.TableFacts
 	}
+	e.measurePayloads(ctx, conn, cfg)
 	if state.CanReplicate {
 		e.ReplicationTried = true
 		e.ReplicationSystemID, e.Replication = tryReplication(ctx, base)

@@ -1,11 +1,15 @@
 package checkup
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/fit"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
 )
@@ -27,7 +31,7 @@ func (j *postgresJudge) column(part string) *slot.Column {
 
 func (j *postgresJudge) nullable() {
 	for _, part := range []string{outbox.ColumnID, outbox.ColumnTopic} {
-		if column := j.column(part); column != nil && !column.NotNull {
+		if column := j.column(part); column != nil && !column.NotNull && slices.Contains(j.cfg.Layout.Required(), column.Name) {
 			j.Add(finding.Warn, "columns", finding.ColumnNullable,
 				"ALTER TABLE "+j.cfg.Table.SQL()+" ALTER COLUMN "+j.cfg.Column(part)+" SET NOT NULL;",
 				"%s may be NULL: a row without it halts the relay", column.Name)
@@ -37,32 +41,34 @@ func (j *postgresJudge) nullable() {
 
 func (j *postgresJudge) types() {
 	if column := j.column(outbox.ColumnPayload); column != nil &&
-		!typeIn(column, "jsonb", "json", "text", "bytea", "character varying") {
+		!typeIn(column, "jsonb", "json", "text", "bytea", "character varying", "oid") { // slot refuses the last
 		j.Add(finding.Warn, "columns", finding.ColumnType, "", "%s is %s: consumers get the text that PostgreSQL makes of it",
 			column.Name, column.Type)
 	}
 	if column := j.column(outbox.ColumnHeaders); column != nil &&
-		!typeIn(column, "jsonb", "json", "text", "character varying") {
+		!column.Is("jsonb", "json") && !column.HoldsText() {
 		j.Add(finding.Fail, "columns", finding.ColumnType,
 			fmt.Sprintf("ALTER TABLE %s ALTER COLUMN %[2]s TYPE jsonb USING to_jsonb(%[2]s);", j.cfg.Table.SQL(), j.cfg.Column(outbox.ColumnHeaders)),
 			"%s is %s, not a JSON object: the first row that has some halts the relay", column.Name, column.Type)
 	}
 }
 
-// JudgeCheck reports whether the tables refuse poison events; the fix adds the constraint. A table that cannot have one is
+// judgeCheck reports whether the tables refuse poison events; the fix adds the constraint. A table that cannot have one is
 // left out.
-func (e Postgres) JudgeCheck(cfg slot.Config, o outbox.CheckOptions) (l finding.List) {
+func (e Postgres) judgeCheck(ctx context.Context, conn *pgx.Conn, cfg slot.Config, o outbox.CheckOptions) (l finding.List) {
 	for cfg, e := range e.each(cfg) {
 		switch {
-		case e.InRecovery || !checkable(e.Table, o) || e.Table.IsPartition:
+		case !checkable(e.Table, o) || e.Table.IsPartition:
 		case e.CheckOutdated:
-			l.Add(finding.Warn, "table_check", finding.TableUnchecked, replaceCheck(cfg.Table, e.Table.Types(), o),
-				"%s has the %s of an earlier release: it accepts header names like @type, which halt the relay", cfg.Table, outbox.CheckName)
+			fix, remark := fit.Recommend(ctx, conn, e.Table, o, replaceCheck(cfg.Table, e.Table.Types(), o))
+			l.Add(finding.Warn, "table_check", finding.TableUnchecked, fix, "%s has the %s of an earlier release, which refuses JSON null "+
+				"and numbers in headers and may accept names like @type: update it once all relays are upgraded%s", cfg.Table, outbox.CheckName, remark)
 		case e.Check:
 			l.OK("table_check", "%s refuses rows that can never be stored", outbox.CheckName)
 		default:
-			l.Add(finding.Warn, "table_check", finding.TableUnchecked, outbox.AddCheck(cfg.Table, e.Table.Types(), o),
-				"%s takes rows that can never be stored, and one of them halts the relay for all", cfg.Table)
+			fix, remark := fit.Recommend(ctx, conn, e.Table, o, outbox.AddCheck(cfg.Table, e.Table.Types(), o))
+			l.Add(finding.Warn, "table_check", finding.TableUnchecked, fix,
+				"%s takes rows that can never be stored, and one of them halts the relay for all%s", cfg.Table, remark)
 		}
 	}
 	return l

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
 
@@ -46,9 +45,10 @@ type Skipped struct {
 
 // TableOf returns the table of one step of slot.State.Each.
 func TableOf(cfg slot.Config, s slot.State) Table {
-	t := Table{Config: cfg, Catalog: s.Table, From: cfg.Table, Created: s.CreatedAt(cfg)}
-	if t.Created != "" && strings.HasSuffix(s.Table.Column(cfg.Layout.Column(outbox.ColumnCreatedAt)).Type, "without time zone") {
-		t.Created, t.Zoneless = "("+t.Created+" AT TIME ZONE 'UTC')", true
+	t := Table{Config: cfg, Catalog: s.Table, From: cfg.Table}
+	if s.Table != nil {
+		created := s.Table.Column(cfg.Layout.Column(outbox.ColumnCreatedAt))
+		t.Created, t.Zoneless = created.Instant(), created.Zoneless()
 	}
 	if s.Publication != nil {
 		if since, noted := s.Publication.Mark().Tables[cfg.Table.String()]; noted {
@@ -65,7 +65,7 @@ func Readable(ctx context.Context, conn *pgx.Conn, cfg slot.Config, s slot.State
 		return f.Level != finding.Fail && f.Code != finding.SlotUnfinished
 	})
 	err = Failed(append(found, s.JudgeRights(cfg)...), finding.InRecovery,
-		finding.TableMissing, finding.TableUnfit, finding.TableNotReadable, finding.ColumnMissing, finding.IDNotUUID,
+		finding.TableMissing, finding.TableUnfit, finding.TableNotReadable, finding.ColumnMissing, finding.ColumnType, finding.IDNotUUID,
 		finding.SlotPhysical, finding.SlotWrongPlugin, finding.SlotWrongDatabase, finding.SlotUnfinished)
 	if err != nil {
 		return nil, nil, err
@@ -75,23 +75,28 @@ func Readable(ctx context.Context, conn *pgx.Conn, cfg slot.Config, s slot.State
 			skipped = append(skipped, Skipped{Text: fmt.Sprintf("what became of the events of %s: the table does not exist", cfg.Table)})
 			continue
 		}
-		t, hidden := TableOf(cfg, s), false
-		err := conn.QueryRow(ctx, `SELECT row_security_active($1::oid), coalesce((SELECT coalesce(r.xmin, p.xmin) FROM pg_publication p
+		t := TableOf(cfg, s)
+		err := conn.QueryRow(ctx, `SELECT coalesce((SELECT coalesce(r.xmin, p.xmin) FROM pg_publication p
 			LEFT JOIN pg_publication_rel r ON r.prpubid = p.oid AND r.prrelid = $1::oid WHERE p.pubname = $2), '0')`,
-			s.Table.OID, cfg.Publication).Scan(&hidden, &t.joined)
+			s.Table.OID, cfg.Publication).Scan(&t.joined)
 		switch {
 		case err != nil:
 			return nil, nil, fmt.Errorf("inspect table %s: %w", cfg.Table, err)
-		case hidden:
-			skipped = append(skipped, Skipped{
-				Text: fmt.Sprintf("row level security hides rows of %s from role %s", cfg.Table, s.Role), Served: true, Rows: true,
-				Fix: "ALTER ROLE " + pgx.Identifier{s.Role}.Sanitize() + " BYPASSRLS;  -- as a superuser",
-			})
+		case s.Table.Rights.RowSecurity:
+			skipped = append(skipped, RowSecurity(cfg.Table, s.Role))
 		default:
 			tables = append(tables, t)
 		}
 	}
 	return tables, skipped, nil
+}
+
+// RowSecurity describes a table whose policies apply to a role.
+func RowSecurity(table outbox.Table, role string) Skipped {
+	return Skipped{
+		Text: fmt.Sprintf("row level security hides rows of %s from role %s", table, role), Served: true, Rows: true,
+		Fix: "ALTER ROLE " + pgx.Identifier{role}.Sanitize() + " BYPASSRLS;  -- as a superuser",
+	}
 }
 
 // Hidden returns an error if the slot delivers one of the skipped tables.

@@ -1,6 +1,7 @@
 package workflow
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,7 +27,7 @@ func (p Pipeline) Prune(ctx context.Context, cfg retention.Config) (result reten
 		cfg.Slot, cfg.NATS, cfg.Stream, cfg.JSDomain = p.Slot, nc, p.Stream, p.NATS.JSDomain
 		return p.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
 			result, err = retention.Prune(ctx, conn, cfg)
-			return err
+			return p.adviseAge(ctx, conn, err)
 		})
 	})
 	if err != nil {
@@ -65,7 +66,7 @@ func (p Pipeline) pruneError(table outbox.Table, err error) *finding.Error {
 	}
 	for known, fix := range map[error]string{
 		retention.ErrNotConfirmed: "relay status",
-		retention.ErrNoCreatedAt:  "delete by hand what the application no longer needs",
+		retention.ErrNoCreatedAt:  cmp.Or(finding.Fix(err), "relay doctor"),
 	} {
 		if errors.Is(err, known) {
 			return &finding.Error{Code: finding.RetentionFailed, Err: fmt.Errorf("%s: %w", doing, err), Fix: fix}

@@ -26,6 +26,9 @@ func (p Pipeline) Setup(ctx context.Context) (done Steps, err error) {
 	if err != nil {
 		return done, err
 	}
+	if err := p.checkTables(ctx); err != nil {
+		return done, err
+	}
 	for _, name := range p.Slot.Tables {
 		if name.Schema == "" { // a pattern stands for the tables that exist
 			continue

@@ -1,0 +1,51 @@
+package checkup
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/fit"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/outbox"
+)
+
+// judgeTables returns the findings of pg together with those that depend on the tables' rows. A layout that it proposes
+// becomes the report's setup line, and decides which payloads pg has measured.
+func (r *DoctorReport) judgeTables(ctx context.Context, c servers.Config, pg *Postgres, messageBytes int, retention time.Duration) finding.List {
+	l := pg.Findings(c.Slot)
+	if pg.InRecovery {
+		return l
+	}
+	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
+	defer cancel()
+	err := c.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		found := fit.Examine(ctx, conn, c.Slot, pg.State)
+		l = append(found.Amend(l), found.Findings...)
+		has := func(code finding.Code) int {
+			return slices.IndexFunc(l, func(f finding.Finding) bool { return f.Code == code })
+		}
+		if retention > 0 && found.AgeFix != "" && has(finding.TimeMissing) < 0 {
+			l.Add(finding.Warn, outbox.ColumnCreatedAt, finding.TimeMissing, found.AgeFix, "retention needs a column that tells the age of rows")
+		}
+		if found.Fresh && found.Setup != "" { // a constraint has to wait until the layout is settled
+			r.setup, c.Slot.Layout = servers.SetupFix(c.Typed(found.Setup)), found.Layout
+			pg.measurePayloads(ctx, conn, c.Slot)
+			return nil
+		}
+		l = append(l, pg.judgeCheck(ctx, conn, c.Slot, outbox.CheckOptions{Layout: c.Slot.Layout, MessageBytes: messageBytes})...)
+		if i := has(finding.TableMissing); i >= 0 && found.Fresh && len(c.Slot.Tables) == 1 {
+			hint, err := fit.Similar(ctx, conn, c.Slot.Tables[0])
+			l[i].Text += hint
+			return err
+		}
+		return nil
+	})
+	if err != nil {
+		l.Unknown("rows", "not checked: %s", err)
+	}
+	return l
+}

@@ -1,0 +1,58 @@
+package workflow
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/fit"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/retention"
+	"github.com/relay/relay/slot"
+)
+
+// checkTables refuses a first set-up with the wrong columns before anything is created, and logs what else doctor would say
+// about the rows. Supervisors repeat setup at each start, so it leaves an established one alone.
+func (p Pipeline) checkTables(ctx context.Context) error {
+	return p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		state, err := slot.Inspect(ctx, conn, p.Slot)
+		if err != nil {
+			return servers.Explain("cannot inspect the tables on "+p.Where(), err)
+		}
+		if state.Slot != nil && !p.ChangeSetup {
+			return nil
+		}
+		report := fit.Examine(ctx, conn, p.Slot, state)
+		wrong := slices.DeleteFunc(append(report.Amend(state.JudgeOutbox(p.Slot)), report.Findings...), func(f finding.Finding) bool {
+			return f.About != "columns"
+		})
+		if err := wrong.Err(); err != nil {
+			return fmt.Errorf("%w: %w", err, outbox.ErrNotOutbox)
+		}
+		for _, f := range report.Findings.From(finding.Warn) {
+			if strings.HasPrefix(f.Fix, "relay ") { // that line is for a table without a slot
+				f.Fix = p.Typed("relay doctor")
+			}
+			p.Log.Warn("check the table before relay runs", "code", f.Code, "reason", f.Text, "fix", f.Fix)
+		}
+		return nil
+	})
+}
+
+// adviseAge adds the flag or the statement that helps to retention.ErrNoCreatedAt. Other errors pass.
+func (p Pipeline) adviseAge(ctx context.Context, conn *pgx.Conn, failed error) error {
+	if !errors.Is(failed, retention.ErrNoCreatedAt) {
+		return failed
+	}
+	state, err := slot.Inspect(ctx, conn, p.Slot)
+	if err != nil {
+		return errors.Join(failed, err)
+	}
+	return &finding.Error{Err: failed, Fix: fit.Examine(ctx, conn, p.Slot, state).AgeFix}
+}
