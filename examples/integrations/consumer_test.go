@@ -79,8 +79,9 @@ func TestConsumer(t *testing.T) {
 			t.Errorf("the handler's spans: %v", got)
 		}
 	})
+	m := relay.Published(t)[0]
 	t.Run("forwarding", func(t *testing.T) {
-		name, m := sandbox.Name(t), relay.Published(t)[0]
+		name := sandbox.Name(t)
 		target, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: name})
 		check(t, err)
 		_, err = js.Publish(ctx, name, nil) // now the sequences of the two streams differ

@@ -31,7 +31,7 @@ func TestWriters(t *testing.T) {
 		check(t, err)
 		check(t, PlaceWithGORM(ctx, orm, &Order{Customer: "ann"}))
 		err = orm.Transaction(func(tx *gorm.DB) error {
-			check(t, PlaceWithGORM(ctx, tx, &Order{Customer: "bob"}))
+			check(t, PlaceWithGORM(t.Context(), tx, &Order{Customer: "bob"}))
 			relaytest.RequireEvent(t, tx.Statement.ConnPool, "order.placed")
 			return rollback
 		})
