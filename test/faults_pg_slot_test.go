@@ -100,7 +100,7 @@ func TestDroppedSlotStopsRunningRelay(t *testing.T) {
 		}
 		return err == nil, err // the walsender ends a moment later
 	})
-	exits(t, relay, 5, "slot \""+w.Slot+"\"", "does not exist", "relay repair")
+	exits(t, relay, 5, "slot \""+w.Slot+"\"", "does not exist", "ignore_slots", "relay repair")
 	took := time.Since(began)
 	t.Logf("the relay ended %s after the first terminate", took.Round(time.Millisecond))
 	if took > sandbox.Stretch(5*time.Second) {

@@ -80,7 +80,8 @@ func TestRelayReleasesNoCommit(t *testing.T) {
 	t.Parallel()
 	pg := ownPostgres(t, map[string]string{"synchronous_standby_names": "gone", "synchronous_commit": "local"})
 	w := harness.New(t, harness.Config{Postgres: pg, Stream: window100ms})
-	relay := w.Start()
+	w.Exec(`CREATE ROLE unprivileged LOGIN REPLICATION PASSWORD '` + pg.Password() + `'`)
+	relay := w.Start("--database-url=" + w.Database + "&user=unprivileged")
 	insert(w, 1, 1)
 	w.WaitConfirmed() // no commit waits, so the missing standby holds nothing back
 

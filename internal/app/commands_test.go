@@ -141,11 +141,10 @@ func TestStatusOfALeader(t *testing.T) {
 		if err := json.Unmarshal([]byte(got.stdout), &report); err != nil {
 			return false, err
 		}
-		known := report.Pending.Events != nil && report.Lag.Seconds != nil // not while other tests' WAL is unconfirmed
+		known := report.Pending.Events != nil && report.Lag.Seconds != nil && *report.Lag.Seconds == 0 // not while other tests' WAL is unconfirmed
 		return got.code == exitOK && report.Stream.Messages == 1 && known, errors.New(got.stdout)
 	})
 	if report.Verdict != checkup.VerdictOK || report.Leader == nil || !report.Slot.Active || *report.Lag.Bytes < 0 ||
-		*report.Lag.Seconds != 0 ||
 		*report.Pending.Events != 0 || report.Stream.LastStoredAt == nil {
 		t.Errorf("%s", got.stdout)
 	}

@@ -78,9 +78,10 @@ func TestStatusAsksTheLeader(t *testing.T) {
 	var got result
 	sandbox.WaitFor(t, 20*time.Second, "the leader publishes", func() (bool, error) {
 		r, got = w.status("--max-lag-seconds 5 --relay " + address)
-		return r.Leader != nil && r.Leader.URL != nil && *r.Leader.State == "publishing" && r.Lag.Seconds != nil, errors.New(got.stdout)
+		caughtUp := r.Lag.Seconds != nil && *r.Lag.Seconds == 0 // also with the WAL of other tests
+		return r.Leader != nil && r.Leader.URL != nil && *r.Leader.State == "publishing" && caughtUp, errors.New(got.stdout)
 	})
-	if got.code != exitOK || *r.Leader.URL != address || *r.Lag.Seconds != 0 || *r.Pending.Events != 0 || r.LastFailure != nil {
+	if got.code != exitOK || *r.Leader.URL != address || *r.Pending.Events != 0 || r.LastFailure != nil {
 		t.Errorf("%+v", got)
 	}
 	if text := relay(t, w.env, "status --relay "+address); !strings.Contains(text.stdout, ", publishing  (walsender ") {
