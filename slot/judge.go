@@ -77,7 +77,8 @@ func (j *judge) server() {
 	}
 	fix := "give the relay a name that is not in the list: application_name=... in its database URL"
 	if everybody {
-		fix = j.Provider.Set("synchronous_standby_names", j.Synchronous.withStandbys())
+		fix = "Patroni's strict mode sets * while no standby is left: then restore one. Without a cluster manager:\n" +
+			j.Provider.Set("synchronous_standby_names", j.Synchronous.withStandbys())
 	}
 	j.Add(finding.Fail, "synchronous_standby", finding.SynchronousStandby, fix,
 		"synchronous_standby_names is '%s'%s, which makes a relay (application_name %q) a synchronous standby: "+

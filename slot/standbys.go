@@ -26,7 +26,8 @@ func (s State) JudgeStandbySlots(due pglogrepl.LSN) (l finding.List) {
 	if names != "" {
 		rest := s.standbySlots(func(b StandbySlot) bool { return b.Active && b.Flushed >= due })
 		l.Add(finding.Fail, "standby_slots", finding.StandbySlotsBlocking,
-			"restore the standby, or accept that a failover can roll back delivered events:\n"+
+			"restore the standby, or remove its slot from the setting: then a failover can roll back delivered events. "+
+				"Without a cluster manager:\n"+
 				s.Provider.Set("synchronized_standby_slots", rest),
 			"synchronized_standby_slots names %s, whose standby is disconnected or behind: PostgreSQL holds events back for it", names)
 	}
