@@ -40,6 +40,7 @@ type Recorder struct {
 
 	added, released atomic.Uint64
 	off, failing    atomic.Bool
+	newSession      atomic.Bool // conn may lead to a former primary
 
 	mu       sync.Mutex
 	stream   stream.State // of the newest receipt
@@ -103,8 +104,9 @@ func (r *Recorder) Progress() (taken, released uint64) {
 	return taken, r.released.Load()
 }
 
-// Notify sets the function to call after Progress has released receipts.
+// Notify sets the function to call after Progress has released receipts. A leader calls it as each session begins.
 func (r *Recorder) Notify(wake func()) {
+	r.newSession.Store(true)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.wake = wake
@@ -191,6 +193,9 @@ func (r *Recorder) release(taken uint64, failing bool) {
 func (r *Recorder) write(ctx context.Context, in stream.State, chunks []Chunk) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
+	if r.newSession.Swap(false) {
+		r.disconnect(ctx)
+	}
 	if r.conn == nil {
 		config, err := r.database(ctx)
 		if err != nil {
