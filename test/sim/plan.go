@@ -161,6 +161,14 @@ func (d drawer) repairs(set *Set, span time.Duration) []Step {
 	return steps
 }
 
+// reorders reports whether the plan has a fault for which its protocol does not guarantee the order.
+func (p Plan) reorders() bool {
+	if p.Set.Fence == stream.FenceNone {
+		return p.has("recreate") || p.has("power-cut")
+	}
+	return p.Set.singles() && (p.has("foreign") || p.has("foreign-id") || p.has("repair"))
+}
+
 // has reports whether the plan has a step of this kind.
 func (p Plan) has(kind string) bool {
 	return slices.ContainsFunc(p.Step, func(s Step) bool { return s.Kind == kind })

@@ -75,7 +75,7 @@ func newWorld(plan Plan) *world {
 	}
 	w.check = history.NewChecker(w.log, slotName+"@"+pgmodel.System)
 	w.check.Repairs = slotName + outbox.RepairSuffix + "@" + pgmodel.System
-	w.check.Reorders = plan.Set.singles() && (plan.has("foreign") || plan.has("foreign-id") || plan.has("repair"))
+	w.check.Reorders = plan.reorders()
 	set := plan.Set
 	w.pg = pgmodel.New(pgmodel.Config{
 		Slot: w.slot, Major: set.Major, Chatter: set.Chatter, Ahead: set.Ahead, Pace: set.Pace, ReleaseTime: set.Release,

@@ -37,7 +37,7 @@ func (v *Violation) Error() string { return fmt.Sprintf("%s: %s", v.Rule, v.Text
 // report everything in the order in which it happens: a commit before it is sent, a message when it is
 // stored. It is safe for concurrent use.
 type Checker struct {
-	// Reorders allows a broken order. Set it if a foreign writer uses the stream and the stream refuses batches. An event
+	// Reorders allows a broken order. Set it for the faults that the documented guarantee excepts. An event
 	// that was stored before an earlier one can then be stored twice, see hidden.
 	Reorders bool
 	// Repairs is the origin in the positions of events that a repair stores.
