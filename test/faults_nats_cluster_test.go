@@ -2,6 +2,7 @@ package test
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -56,9 +57,10 @@ func awaitCluster(t *testing.T, urls string) {
 		_, err := js.CreateOrUpdateStream(ctx, probe)
 		return err == nil, err
 	})
-	if err := js.DeleteStream(t.Context(), probe.Name); err != nil {
-		t.Fatal(err)
-	}
+	sandbox.WaitFor(t, harness.Limit, "the cluster deletes the stream", func() (bool, error) {
+		err := js.DeleteStream(t.Context(), probe.Name)
+		return err == nil || errors.Is(err, jetstream.ErrStreamNotFound), err
+	})
 }
 
 // streamLeader returns the name of the server that leads the world's stream, "" if none does.

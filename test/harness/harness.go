@@ -136,9 +136,10 @@ func (w *World) setUp(cfg Config) {
 	if cfg.Stream != nil {
 		cfg.Stream(&stream)
 	}
-	if _, err := w.JS.CreateStream(w.t.Context(), stream); err != nil {
-		w.t.Fatal(err)
-	}
+	sandbox.WaitFor(w.t, Limit, "the stream is created", func() (bool, error) { // a first election can outlast the request
+		_, err := w.JS.CreateStream(w.t.Context(), stream)
+		return err == nil, err
+	})
 	w.t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), Limit)
 		defer cancel()
