@@ -53,7 +53,7 @@ func TestDoctorNATS(t *testing.T) {
 		}},
 		{ailment{want: "!stream_subjects"}, func(s *jetstream.StreamConfig) { s.Subjects = []string{"other." + s.Name} }},
 		{ailment{want: "stream_subjects_partial"}, func(s *jetstream.StreamConfig) { s.Subjects[0] = strings.Replace(s.Subjects[0], ">", "order", 1) }},
-		{ailment{want: "stream_sources"}, func(s *jetstream.StreamConfig) {
+		{ailment{want: "stream_fence stream_sources"}, func(s *jetstream.StreamConfig) {
 			s.Sources = []*jetstream.StreamSource{{Name: healthy.stream}}
 		}},
 		{ailment{want: "stream_subject_transform"}, func(s *jetstream.StreamConfig) {
