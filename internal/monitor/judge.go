@@ -197,5 +197,5 @@ func rescue(s *slot.Slot, on slot.Provider) string {
 		return "an old transaction holds most of it: end it\n" +
 			"SELECT pid, state, xact_start, query FROM pg_stat_activity WHERE backend_xid IS NOT NULL ORDER BY xact_start LIMIT 3;"
 	}
-	return "fix what stops the relay. If the disk has room, a higher limit wins time:\n" + on.Set("max_slot_wal_keep_size", "20GB")
+	return "restore delivery. If the disk has room, a higher limit buys time:\n" + on.Set("max_slot_wal_keep_size", "20GB")
 }

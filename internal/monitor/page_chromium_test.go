@@ -65,7 +65,6 @@ func TestPageInChromium(t *testing.T) {
 				b.shot(filepath.Join(shots, name+".png"))
 			}
 		}
-		server.Close()
 	}
 	for _, line := range b.complaints {
 		t.Errorf("the browser complains: %s", line)

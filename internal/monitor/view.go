@@ -66,7 +66,7 @@ func (p *page) view(now time.Time) pageView {
 	}
 	var stuck finding.List
 	live, at, err := p.stream.last()
-	if time.Since(at) > streamFresh {
+	if now.Sub(at) > streamFresh {
 		live = nil
 	}
 	v.LiveAt = at
