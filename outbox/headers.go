@@ -27,6 +27,10 @@ func parseHeaders(data []byte) (headers []Header, fault string) {
 	}
 	var object map[string]json.RawMessage
 	if err := json.Unmarshal(data, &object); err != nil && compact(data) != "[]" {
+		const maxDepth = 10_000 // of encoding/json, whose error for it has no type
+		if bytes.Count(data, []byte("["))+bytes.Count(data, []byte("{")) > maxDepth {
+			return nil, fmt.Sprintf("its headers are not a JSON object of at most %d levels", maxDepth)
+		}
 		return nil, "its headers are not a JSON object"
 	}
 	headers = make([]Header, 0, len(object))

@@ -122,3 +122,12 @@ func TestEvent_Values(t *testing.T) {
 		}
 	}
 }
+
+func TestHeadersNestingLimit(t *testing.T) {
+	t.Parallel()
+	for arrays, want := range map[int]string{9_999: "", 10_000: "its headers are not a JSON object of at most 10000 levels"} {
+		if _, fault := parseHeaders([]byte(`{"a":` + strings.Repeat("[", arrays) + strings.Repeat("]", arrays) + "}")); fault != want {
+			t.Errorf("%d arrays in an object: %q", arrays, fault)
+		}
+	}
+}

@@ -15,7 +15,7 @@ import (
 const maxParams = 256
 
 var errSyntax = errors.New("cannot be read (not shown, it may hold a password): want postgres://user:password@host:5432/database " +
-	"with special characters percent-encoded, or host=... user=... password='...' dbname=...")
+	"with special characters percent-encoded, or host=... dbname=... user=... password='...'")
 
 type dialect string
 
