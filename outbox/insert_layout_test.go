@@ -47,6 +47,12 @@ func TestInsertWithLayouts(t *testing.T) {
 			[]Draft{{ID: "a", AggregateID: "a", Payload: body, Columns: map[string]any{"tenant": 3}}},
 			`(a,3,1)`,
 		},
+		"constant_subject": {
+			`id text, "Type" text, payload json, headers jsonb`,
+			Writer{Template: mustTemplate(t, "orders.created"), Layout: layoutOf(t, Layout{}, []string{"topic=Type"}, []string{"Type={Type}"})},
+			[]Draft{{ID: "a", Topic: "Shop.Placed, Shop", Payload: body, Columns: map[string]any{"headers": map[string]any{"n": 1}}}},
+			`(a,"Shop.Placed, Shop",1,"{""n"": 1}")`,
+		},
 		"defaults": {
 			`id text, topic text, payload jsonb, aggregate_id text NOT NULL DEFAULT 'none'`,
 			Writer{},
