@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/internal/sandbox"
 )
@@ -24,18 +25,19 @@ func measureCommands(ctx context.Context, s *servers, cfg config) (*table, error
 		run := func(label, want string, args ...string) func() error {
 			return func() error { return l.command(ctx, t, label, want, args) }
 		}
-		all := func(key string) string { return fmt.Sprintf(`"%s": %d,`, key, cfg.events) }
+		count := func(key string, n int) string { return fmt.Sprintf(`"%s": %d,`, key, n) }
+		tenth := cfg.events / 10
 		return inOrder(
 			func() error { return pause(ctx, 2*time.Second) }, // the window passes
-			run("`verify`", all("stored"), "verify"),
-			run("`outbox prune --dry-run`", all("rows"), "outbox", "prune", "--older-than", window, "--dry-run"),
+			run("`verify`", count("stored", cfg.events), "verify"),
+			run("`outbox prune --dry-run`", count("rows", cfg.events), "outbox", "prune", "--older-than", window, "--dry-run"),
 			run("`trace`", `"sequence"`, "trace", fmt.Sprintf("00000000-0000-0000-0000-%012x", cfg.events/2)),
-			func() error { return l.into.Purge(ctx) },
-			run("`verify`, all purged", all("missing"), "verify"),
+			func() error { return l.into.Purge(ctx, jetstream.WithPurgeSequence(uint64(tenth+1))) },
+			run("`verify`, a tenth purged", count("missing", tenth), "verify"),
 			func() error {
-				return l.underLoad(ctx, load{500, 1}, run("`repair`, all purged, beside 500 events/s", all("sent"), "repair", "--yes"))
+				return l.underLoad(ctx, load{500, 1}, run("`repair` of those, beside 500 events/s", count("sent", tenth), "repair", "--yes"))
 			},
-			func() error { return l.longestWait(ctx, t) },
+			func() error { return l.longestWait(ctx, t, cfg.events-tenth) },
 		)
 	})
 }
@@ -67,8 +69,8 @@ func (l *lane) command(ctx context.Context, t *table, label, want string, args [
 	return err
 }
 
-// longestWait adds the highest latency among the events in the stream.
-func (l *lane) longestWait(ctx context.Context, t *table) error {
+// longestWait adds the highest latency among the events that follow so many old ones in the stream.
+func (l *lane) longestWait(ctx context.Context, t *table, old int) error {
 	var n int
 	err := pgx.BeginFunc(ctx, l.conn, func(tx pgx.Tx) error {
 		_, err := tx.Exec(ctx, "LOCK outbox IN SHARE MODE") // an interrupted writer may still commit
@@ -81,8 +83,8 @@ func (l *lane) longestWait(ctx context.Context, t *table) error {
 		return err
 	}
 	all, err := l.latencies(ctx, n)
-	if len(all) > 0 {
-		t.add("longest wait of a new event meanwhile", slices.Max(all)/1000, unknown(), unknown())
+	if len(all) > old {
+		t.add("longest wait of a new event meanwhile", slices.Max(all[old:])/1000, unknown(), unknown())
 	}
 	return err
 }
