@@ -215,7 +215,10 @@ func (d drawer) set() Set {
 // span draws the length of a schedule: from everything at once to hours.
 func (d drawer) span() time.Duration {
 	if d.IntN(100) == 0 {
-		return 2 * time.Hour
+		if d.IntN(10) == 0 { // as costly as a hundred others
+			return 2 * time.Hour
+		}
+		return 12 * time.Minute // two visits of a standby, which is the pump's longest period
 	}
 	return pick(d, 50*time.Millisecond, time.Second, 5*time.Second, 20*time.Second, time.Minute)
 }
