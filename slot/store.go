@@ -130,8 +130,9 @@ func rewrite(ctx context.Context, conn *pgx.Conn, cfg Config, section *json.RawM
 // inStep reports whether each copy that the role can write has m.
 func (p *Publication) inStep(m Mark) bool {
 	stored, _ := p.storedMark()
-	return (!p.MayComment || p.Comment == p.commentWith(m)) &&
-		(!p.catalog().Access.Write || stored.Comment == digest(p.Comment) && stored.Mark.String() == m.String())
+	text := m.String()
+	return (!p.MayComment || p.Comment == text || p.Comment == p.commentWith(m)) &&
+		(!p.catalog().Access.Write || stored.Comment == digest(p.Comment) && stored.Mark.String() == text)
 }
 
 func commentSQL(cfg Config, comment string) string {
