@@ -136,6 +136,11 @@ func answers(t *testing.T, w *harness.World, subject, text string) (halt func())
 func TestWrongAnswersConfirmNothing(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
+	broker, err := sandbox.StartNATS(t.Context(), sandbox.NATSConfig{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { broker.Close() })
 	for name, c := range map[string]struct{ text, code, says string }{
 		"duplicate in process": {`{"error":{"code":409,"err_code":10158,"description":"duplicate message id is in process"},"stream":"STREAM","seq":0}`, "refused", "10158"},
 		"not JetStream":        {`hello`, "answer", "something answered"},
@@ -149,11 +154,11 @@ func TestWrongAnswersConfirmNothing(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := harness.New(t, harness.Config{Stream: window100ms})
+			w := harness.New(t, harness.Config{NATSURL: broker.URL(), NATSAddr: broker.Addr(), Stream: window100ms})
 			watch := w.Watch()
 			defer watch.Stop()
 			// The server leads what is for the stream to somebody else.
-			account, elsewhere := sandbox.JetStream(t).Server().GlobalAccount(), w.StreamName+"-elsewhere"
+			account, elsewhere := broker.Server().GlobalAccount(), w.StreamName+"-elsewhere"
 			if err := account.AddMapping(w.Subject("taken.x"), elsewhere); err != nil {
 				t.Fatal(err)
 			}

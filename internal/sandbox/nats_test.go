@@ -86,7 +86,7 @@ func TestNATSKeepsDataAcrossRestarts(t *testing.T) {
 
 func TestNATSPortTaken(t *testing.T) {
 	t.Parallel()
-	port := sandbox.JetStream(t).Server().Addr().String()
+	port := sandbox.JetStream(t).Addr()
 	cfg := sandbox.NATSConfig{Port: mustPort(t, port)}
 	if n, err := sandbox.StartNATS(t.Context(), cfg); err == nil {
 		n.Close()

@@ -17,7 +17,7 @@ func (cfg *NATSConfig) command() (ProcessConfig, <-chan struct{}, error) {
 	if cfg.Binary == "" {
 		config, err := json.Marshal(cfg)
 		env := []string{childEnv + "=" + natsChild, configEnv + "=" + string(config)}
-		return ProcessConfig{Env: env, Stdout: ready, HoldStdin: true}, ready.seen, err
+		return ProcessConfig{Path: os.Getenv(hostEnv), Env: env, Stdout: ready, HoldStdin: true}, ready.seen, err
 	}
 	ready.line = []byte("Server is ready")
 	args, err := cfg.flags()

@@ -126,7 +126,7 @@ func (n *NATSProcess) Start(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("start NATS process: %w", err)
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, natsReadyLimit, errLimit)
+	ctx, cancel := context.WithTimeoutCause(ctx, Stretch(natsReadyLimit), errLimit)
 	defer cancel()
 	select {
 	case <-ready:

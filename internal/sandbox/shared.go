@@ -24,15 +24,26 @@ type sharedServers struct {
 	postgres  pool
 
 	natsOnce sync.Once
-	nats     *NATS
-	natsErr  error
+	nats     interface {
+		SharedNATS
+		io.Closer
+	}
+	natsErr error
 }
 
-func (s *sharedServers) jetStream() (*NATS, error) {
+// SharedNATS is the address of a server that may run in another process.
+type SharedNATS interface {
+	URL() string
+	Addr() string
+}
+
+func (s *sharedServers) jetStream() (SharedNATS, error) {
 	s.natsOnce.Do(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), natsReadyLimit)
-		defer cancel()
-		s.nats, s.natsErr = StartNATS(ctx, NATSConfig{})
+		if os.Getenv(hostEnv) != "" {
+			s.nats, s.natsErr = StartNATSProcess(context.Background(), NATSConfig{})
+		} else {
+			s.nats, s.natsErr = StartNATS(context.Background(), NATSConfig{})
+		}
 	})
 	return s.nats, s.natsErr
 }
@@ -41,7 +52,7 @@ func (s *sharedServers) jetStream() (*NATS, error) {
 func (s *sharedServers) close() error {
 	s.natsOnce.Do(func() { s.natsErr = errors.New("the shared servers are closed") })
 	err := s.postgres.close()
-	if s.nats != nil {
+	if s.natsErr == nil {
 		err = errors.Join(err, s.nats.Close())
 	}
 	return errors.Join(err, s.templates.close())

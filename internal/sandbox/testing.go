@@ -20,6 +20,7 @@ import (
 const (
 	majorEnv  = "RELAY_TEST_POSTGRES_MAJOR"
 	majorsEnv = "RELAY_TEST_MAJORS"
+	hostEnv   = "RELAY_TEST_NATS_HOST"
 	longEnv   = "RELAY_TEST_LONG"
 
 	testLimit = 30 * time.Second // of one administrative step of a helper
@@ -39,8 +40,8 @@ func PG(t testing.TB) *Postgres {
 	return pg
 }
 
-// JetStream is the NATS server, in this process, that all tests of this program share. See [PG].
-func JetStream(t testing.TB) *NATS {
+// JetStream is the NATS server that all tests of this program share. See [PG].
+func JetStream(t testing.TB) SharedNATS {
 	t.Helper()
 	n, err := shared.jetStream()
 	if err != nil {
