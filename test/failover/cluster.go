@@ -224,5 +224,6 @@ func (r *run) awaitStandby(ctx context.Context) error {
 		}
 	}
 	return r.primary.await(ctx, "has a standby that has caught up", fmt.Sprintf(`SELECT replay_lsn >= '%s' AND (sync_state = 'sync') = %t
-		FROM pg_stat_replication WHERE application_name = '%s' AND state = 'streaming'`, lsn, r.setup.strict, r.standby.name))
+		FROM pg_stat_replication WHERE application_name = '%s' AND state = 'streaming'
+		AND current_setting('synchronous_standby_names') <> '*'`, lsn, r.setup.strict, r.standby.name))
 }

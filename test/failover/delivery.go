@@ -96,8 +96,11 @@ func (r *run) stored(ctx context.Context, subject string) (int, error) {
 	return int(info.State.Subjects[subject]), nil
 }
 
-// preload fills the table through relay, so that the rows have messages and receipts as in production.
+// preload fills the table through relay, so that the rows are delivered and audited as in production.
 func (r *run) preload(ctx context.Context) error {
+	if r.rows == 0 {
+		return nil
+	}
 	const batch = 20_000
 	for done := 0; done < r.rows; done += batch {
 		sql := fmt.Sprintf(`INSERT INTO outbox (id, topic, payload)
@@ -106,6 +109,7 @@ func (r *run) preload(ctx context.Context) error {
 			return err
 		}
 	}
+	loaded := time.Now()
 	err := await(ctx, "the preloaded rows are delivered", func() (bool, error) {
 		n, err := r.stored(ctx, oldSubject)
 		return n >= r.rows, err
@@ -116,7 +120,15 @@ func (r *run) preload(ctx context.Context) error {
 	if err := r.primary.query(ctx, "shop", "VACUUM ANALYZE"); err != nil {
 		return err
 	}
-	return r.primary.query(ctx, "shop", "CHECKPOINT")
+	if err := r.primary.query(ctx, "shop", "CHECKPOINT"); err != nil {
+		return err
+	}
+	return r.awaitRelay(ctx, "the audit has verified the preloaded rows", "/metrics", func(metrics string) bool {
+		_, value, _ := strings.Cut(metrics, "\nrelay_verified_timestamp_seconds ")
+		var verified float64
+		_, err := fmt.Sscan(value, &verified)
+		return err == nil && verified >= float64(loaded.Unix())
+	})
 }
 
 // count compares table, stream and ledger, once the writer has stopped and the slot has confirmed its last commit.

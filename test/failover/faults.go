@@ -126,9 +126,15 @@ func (r *run) survive(ctx context.Context, f fault) error {
 		return err
 	}
 	o := outcome{fault: f.name, held: down && r.setup.failoverSlots}
+	if strings.HasPrefix(first.server, r.standby.addr) { // Patroni passes over a candidate that answers too slowly
+		r.primary, r.standby = r.standby, r.primary
+		o.fault += " that ended on the other node"
+	}
 	var end time.Time
 	if o.held {
-		end, err = r.awaitNamed(ctx)
+		slot := r.standby.name
+		err = r.awaitRelay(ctx, "a relay names the slot "+slot, "/status", func(status string) bool { return strings.Contains(status, slot) })
+		end = time.Now()
 	} else {
 		end, err = r.awaitDelivery(ctx, first)
 	}
@@ -150,20 +156,6 @@ func (r *run) survive(ctx context.Context, f fault) error {
 func (r *run) rebootStandby(ctx context.Context) error {
 	r.standby.host.kill()
 	return r.boot(ctx, r.standby)
-}
-
-// awaitNamed waits until a relay's status names the physical slot that holds the events back.
-func (r *run) awaitNamed(ctx context.Context) (time.Time, error) {
-	err := await(ctx, "a relay names the slot "+r.standby.name, func() (bool, error) {
-		for _, addr := range r.relays {
-			status, err := call(ctx, http.MethodGet, "http://"+addr+"/status", "")
-			if err != nil || strings.Contains(status, r.standby.name) {
-				return err == nil, err
-			}
-		}
-		return false, nil
-	})
-	return time.Now(), err
 }
 
 // exposure is how long the writer tries to commit while any walsender qualifies as a synchronous standby.

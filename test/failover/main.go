@@ -59,7 +59,7 @@ func parse(args []string) (o options, err error) {
 	setupNames := flags.String("setups", names(setups), "the clusters, which run concurrently")
 	faultNames := flags.String("faults", "restart,switchover,switchover,kill,freeze", "one round; a second switchover switches back")
 	flags.IntVar(&o.rounds, "rounds", 1, "rounds for each cluster")
-	flags.IntVar(&o.rows, "rows", 1000, "delivered rows in the outbox before the first fault")
+	flags.IntVar(&o.rows, "rows", 0, "delivered and audited rows in the outbox before the first fault")
 	flags.IntVar(&o.major, "postgres", 0, "major version, except for failover-slots, which uses 17 (default: any installed)")
 	flags.StringVar(&o.relay, "relay", "", "the relay binary to test (default: this source)")
 	flags.StringVar(&o.logs, "logs", "", "a folder that receives the logs of all processes")

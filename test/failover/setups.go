@@ -18,7 +18,7 @@ var setups = []setup{
 	{name: "ignored", before: ignoreSlot},
 	{name: "permanent", before: ignoreSlot, after: permanentSlot, copies: true},
 	{name: "failover-slots", before: syncSlots, copies: true, failoverSlots: true},
-	{name: "strict", before: ignoreSlot + strictMode, after: permanentSlot, copies: true, strict: true},
+	{name: "strict", before: ignoreSlot + strictMode, strict: true},
 }
 
 // The recipes of docs/high-availability.md.

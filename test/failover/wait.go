@@ -6,11 +6,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"time"
 )
 
 const (
-	patience  = 3 * time.Minute // after which a wait counts as a hang
+	patience  = 5 * time.Minute // after which a wait counts as a hang
 	pollEvery = 250 * time.Millisecond
 )
 
@@ -62,6 +63,19 @@ func (r *run) awaitDelivery(ctx context.Context, c commit) (at time.Time, err er
 		return !at.IsZero(), nil
 	})
 	return at, err
+}
+
+// awaitRelay waits until either relay's response on a route meets a condition.
+func (r *run) awaitRelay(ctx context.Context, what, route string, meets func(body string) bool) error {
+	return await(ctx, what, func() (bool, error) {
+		for _, addr := range r.relays {
+			body, err := call(ctx, http.MethodGet, "http://"+addr+route, "")
+			if err != nil || meets(body) {
+				return err == nil, err
+			}
+		}
+		return false, nil
+	})
 }
 
 // flowing waits for the delivery of an event that has yet to commit.

@@ -16,7 +16,7 @@ const (
 	writeLimit = 3 * time.Second // then the writer gives up its connections
 
 	// serverSQL identifies one run of one postmaster.
-	serverSQL = "SELECT inet_server_port() || ' ' || pg_postmaster_start_time()"
+	serverSQL = "SELECT host(inet_server_addr()) || ':' || inet_server_port() || ' ' || pg_postmaster_start_time()"
 )
 
 // write plays the application until ctx ends. It watches each node separately, so that a frozen one does not delay the
