@@ -83,7 +83,7 @@ func (r *run) underLoad(ctx context.Context) error {
 	if err := r.settle(ctx); err != nil {
 		return err
 	}
-	r.say("PostgreSQL %s is up, %d rows are delivered", r.version, r.rows)
+	r.say("events flow from PostgreSQL %s, with %d preloaded rows", r.version, r.rows)
 	for range r.rounds {
 		if r.setup.strict {
 			if err := r.loseStandby(ctx); err != nil {
