@@ -34,7 +34,7 @@ func TestNewNamesTheMistake(t *testing.T) {
 		`layout "x"`:    {Layout: "x"},
 		`column "x=y"`:  {Columns: []string{"x=y"}},
 		`header "x"`:    {Headers: []string{"x"}},
-		`template "x"`:  {Subject: "x"},
+		`template "x y"`:  {Subject: "x y"},
 		`stream "a.b"`:  {Stream: "a.b"},
 		"retention":     {Retention: -1},
 		"window":        {Window: -1},

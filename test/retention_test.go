@@ -256,7 +256,7 @@ func TestPruneRefuses(t *testing.T) {
 		"no slot":          {[]string{"--older-than=2h", "--slot=nobody"}, 1, "relay repair"},
 		"not published":    {[]string{"--older-than=2h", "--publication=other"}, 1, "does not contain the table"},
 		"no publication":   {[]string{"--older-than=2h", "--publication=nobody"}, 1, "does not exist"},
-		"an age of no use": {[]string{"--older-than=soon"}, 2, "want a time with its unit"},
+		"an age of no use": {[]string{"--older-than=soon"}, 2, "want a duration with its unit"},
 	} {
 		code, _, stderr := w.Do(append([]string{"outbox", "prune", "--wait=0s"}, c.args...)...)
 		if code != c.code || !strings.Contains(stderr, c.says) {
