@@ -28,16 +28,16 @@ func TestMain(m *testing.M) { os.Exit(harness.Run(m)) }
 func TestNewNamesTheMistake(t *testing.T) {
 	t.Parallel()
 	for want, c := range map[string]pipeline.Config{
-		"DatabaseURL":   {DatabaseURL: "postgres://u:secret%zz@/x"},
-		`slot "A"`:      {Slot: "A"},
-		`table "a.b.c"`: {Tables: []string{"a.b.c"}},
-		`layout "x"`:    {Layout: "x"},
-		`column "x=y"`:  {Columns: []string{"x=y"}},
-		`header "x"`:    {Headers: []string{"x"}},
-		`template "x y"`:  {Subject: "x y"},
-		`stream "a.b"`:  {Stream: "a.b"},
-		"retention":     {Retention: -1},
-		"window":        {Window: -1},
+		"DatabaseURL":    {DatabaseURL: "postgres://u:secret%zz@/x"},
+		`slot "A"`:       {Slot: "A"},
+		`table "a.b.c"`:  {Tables: []string{"a.b.c"}},
+		`layout "x"`:     {Layout: "x"},
+		`column "x=y"`:   {Columns: []string{"x=y"}},
+		`header "x"`:     {Headers: []string{"x"}},
+		`template "x y"`: {Subject: "x y"},
+		`stream "a.b"`:   {Stream: "a.b"},
+		"retention":      {Retention: -1},
+		"window":         {Window: -1},
 	} {
 		if _, err := pipeline.New(c); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("got %v, want %s", err, want)
