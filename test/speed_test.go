@@ -46,7 +46,7 @@ func ownServers(t *testing.T, pg map[string]string, nats sandbox.NATSConfig) (*s
 func program(t testing.TB) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "relay")
-	if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", path, "..").CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(t.Context(), "go", "build", "-ldflags=-s", "-o", path, "..").CombinedOutput(); err != nil {
 		t.Fatalf("build the relay: %v\n%s", err, out)
 	}
 	return path

@@ -107,6 +107,9 @@ func (s *stream) put(b []byte, deadline time.Time) (int, <-chan struct{}, error)
 		}
 		s.signal()
 	}
+	if n == len(b) {
+		return n, nil, nil
+	}
 	return max(n, 0), s.wait(), nil
 }
 
