@@ -93,7 +93,7 @@ func alertTests() []alertTest {
 		{"RelayEventsMissing", "until a repair", []string{"relay_missing_events" + one + " 0x20 5x60 0x60"}, 9, 12, 45},
 		{"RelaySlotRepaired", "for a quarter of an hour", []string{
 			`relay_slot_repairs_total{job="relay", instance="a", order="exact"} 0x20 1x100`,
-			"relay_slot_repair_timestamp_seconds" + one + " 0x20 600x100",
+			fmt.Sprintf("relay_slot_repair_timestamp_seconds%s 0x20 %dx100", one, start().Unix()+600),
 		}, 9, 12, 30},
 		{"RelayEventsUnknown", "until they are accepted", []string{"relay_unknown_events" + one + " 0x20 5x60 0x60"}, 9, 12, 45},
 		{"RelayEventsParked", "until somebody has mended it", []string{"relay_parked_events" + one + " 0x20 1x60 0x60"}, 9, 12, 45},
