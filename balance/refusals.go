@@ -68,14 +68,11 @@ func (h *healing) checkRecord() error {
 
 // checkHosts refuses if another host of the URL is a primary, too. A deposed one gets some time to be demoted.
 func (h *healing) checkHosts(ctx context.Context) error {
-	for began := time.Now(); ; {
-		brief, cancel := context.WithTimeout(ctx, hostTimeout)
+	for began, patience := time.Now(), hostTimeout; ; patience = h.Timeout {
+		brief, cancel := context.WithTimeout(ctx, patience)
 		hosts, err := h.Hosts(brief)
 		cancel()
-		rival := slices.IndexFunc(hosts, func(host servers.Host) bool { // two addresses can lead to one server
-			s := host.State
-			return host.Writable && (s.SystemID != h.state.SystemID || s.Timeline != h.state.Timeline || h.state.Slot == nil && s.Slot != nil && s.Slot.Active)
-		})
+		rival := slices.IndexFunc(hosts, func(host servers.Host) bool { return isRival(h.state, host) })
 		switch {
 		case err != nil || rival < 0:
 			return err
@@ -86,6 +83,12 @@ func (h *healing) checkHosts(ctx context.Context) error {
 			return err
 		}
 	}
+}
+
+// isRival reports whether a host is another primary, and not just another address of this one.
+func isRival(own slot.State, host servers.Host) bool {
+	s := host.State
+	return host.Writable && (s.SystemID != own.SystemID || s.Timeline != own.Timeline || own.Slot == nil && s.Slot != nil && s.Slot.Active)
 }
 
 // checkComparison requires that the database continues the stream's history, and that the table can stand in for the slot.

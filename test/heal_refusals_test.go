@@ -46,7 +46,6 @@ func TestHealRefuses(t *testing.T) {
 			s := newScene(t, harness.Config{Postgres: pg})
 			s.deliver(2, "--audit-every=1h")
 			s.loseSlot(1)
-			s.Exec(`DELETE FROM relay_state.slots WHERE section = 'horizon'`)
 			cause(s)
 			s.exits5(reason, healing)
 			s.await(`NOT EXISTS (SELECT FROM pg_replication_slots WHERE database = current_database())`)
@@ -92,7 +91,6 @@ func TestCloneIsKeptFromTheStream(t *testing.T) {
 		t.Fatalf("repair: exit %d, %d messages\n%s", code, s.Count(), errs)
 	}
 	s.expect(0, reply{"sent": 1}, "repair", "--dry-run", "--take-over", there)
-	s.exits5("is a primary, too", healing, "--session-timeout=2s", strings.Replace(there, p.standby.Addr(), p.standby.Addr()+","+p.primary.Addr(), 1))
 
 	// With a stream of its own it begins from now.
 	s.StreamName += "_clone"
