@@ -149,7 +149,7 @@ func holdPublish(_ context.Context, w *world) (reached, error) {
 
 // holdAck holds back JetStream's next ack.
 func holdAck(_ context.Context, w *world) (reached, error) {
-	hook, held := sandbox.HoldFirst(sandbox.IsAck)
+	hook, held := sandbox.HoldFirst(sandbox.Ack())
 	w.natsProxy.OnNATS(hook)
 	return await("JetStream acks", held), nil
 }

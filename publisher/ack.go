@@ -95,6 +95,7 @@ const (
 	codeStoreFailed     = 10077 // has many causes; one is a record over the store's own limit
 	codeIDInProcess     = 10158
 	codeFenceBusy       = 10164 // a cluster has a proposal with the same subject fence
+	codeAtomicHeader    = 10177 // the server does not support one of relay's headers in an atomic batch
 	codeAtomicTooLarge  = 10199
 	codeAtomicDuplicate = 10201 // does not say which message
 )

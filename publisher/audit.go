@@ -28,7 +28,7 @@ func claimOf(m *stream.Message) claim { return claim{m.Sequence, m.EventID, iden
 
 // auditScope decides which messages of a batch are read back: reading all of a backlog would cost more than publishing it.
 //
-// Whatever is stored between two batches takes the sequence of the first message, so that one is always read. To take
+// Whatever is stored while nothing is in flight takes the sequence of the next message, so that one is always read. To take
 // another one, a writer must interleave with the batch. Those are read while there are signs of such a writer, and
 // otherwise as far as a budget allows.
 type auditScope struct {

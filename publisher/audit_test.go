@@ -32,7 +32,10 @@ func (d *driver) warm() []string {
 }
 
 // pause lets the publisher believe that nothing has been in flight for a while.
-func (d *driver) pause() { d.p.progress = d.p.progress.Add(-lapse) }
+func (d *driver) pause() {
+	d.p.epoch.progressed()
+	d.p.progress = d.p.progress.Add(-lapse)
+}
 
 // expectReused checks that publishing has halted at an event because of its id, with so many events counted as stored.
 func (d *driver) expectReused(err error, id string, stored int) {

@@ -48,7 +48,13 @@ const (
 )
 
 func (b *batches) room() bool {
-	return b.refused.Load() == nil && (b.size > 0 || b.placed.Load() == b.sent)
+	switch unseen := b.witness.unseen; {
+	case b.refused.Load() != nil:
+		return false
+	case b.standing && len(unseen) > 0: // the witness's requests queue behind these bytes
+		return b.bytes-unseen[0].offset < 2*b.maxBytes
+	}
+	return b.size > 0 || b.placed.Load() == b.sent
 }
 
 func (b *batches) send(o outgoing) error {
@@ -78,11 +84,11 @@ func (b *batches) send(o outgoing) error {
 		return nil
 	}
 	c := claim{b.base + b.sent, ev.ID, identityOf(ev)}
-	if b.size == 0 || b.scope.covers(ev.Size(), o.pendingBytes, o.now) {
+	if first := b.placed.Load()+1 == b.sent; first || b.scope.covers(ev.Size(), o.pendingBytes, o.now) {
 		b.claims = append(b.claims, c)
 	}
 	if standing {
-		b.witness.unseen = append(b.witness.unseen, c)
+		b.witness.unseen = append(b.witness.unseen, unseen{c, b.bytes})
 	}
 	b.disputed = c.seq
 	b.size++

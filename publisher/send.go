@@ -177,7 +177,7 @@ func (p *Publisher) abort(e *epoch, failure *EpochError) error {
 	if err := p.noteStaged(&report); err != nil {
 		return err
 	}
-	if failure.Refusal == codeAtomicTooLarge {
+	if failure.Refusal == codeAtomicTooLarge || failure.Refusal == codeAtomicHeader {
 		p.maxAtomic = max(1, (e.sent-e.counted)/2)
 	}
 	if failure.routine && !p.retried {

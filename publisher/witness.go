@@ -14,10 +14,16 @@ type witness struct {
 	roundTrip time.Duration // the shortest of this epoch
 	samples   int
 
-	unseen    []claim // the messages of the open batch behind the last sighting
+	unseen    []unseen
 	askedAt   time.Time
 	asking    int
 	sightings chan sighting
+}
+
+// unseen is a message of the open batch after the last sighting.
+type unseen struct {
+	claim
+	offset int // bytes of the batch before it
 }
 
 // sighting is the stream's last message; the zero claim if it could not be read.
@@ -59,7 +65,7 @@ func (b *batches) watch(now time.Time) (placed bool) {
 	for len(w.sightings) > 0 {
 		s := <-w.sightings
 		w.asking--
-		if i := slices.Index(w.unseen, s.claim); i >= 0 {
+		if i := slices.IndexFunc(w.unseen, func(u unseen) bool { return u.claim == s.claim }); i >= 0 {
 			w.unseen, placed = slices.Delete(w.unseen, 0, i+1), true
 			w.measured(s.took)
 			b.placed.Store(s.seq - b.base)

@@ -57,10 +57,11 @@ func TestOpenBatchKeepsOrderBehindAForeignMessage(t *testing.T) {
 
 func TestOpenBatchDoesNotCountASkippedEvent(t *testing.T) {
 	t.Parallel()
-	for name, followers := range map[string]int{"last": 0, "in the middle": 3} {
+	for name, followers := range map[string]int{"last": 0, "in the middle": 3, "before a backlog": 900} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			d, before, now := farDriver(t)
+			d.mustRun()
 			events, ids := series(100, 100+followers)
 			d.forge(ids[0], "other")
 			d.read(events...)
@@ -70,4 +71,17 @@ func TestOpenBatchDoesNotCountASkippedEvent(t *testing.T) {
 			d.expectReused(d.run(), ids[0], len(before))
 		})
 	}
+}
+
+func TestOpenBatchBoundsTheBytesInFlight(t *testing.T) {
+	t.Parallel()
+	d, _, now := farDriver(t)
+	events, _ := series(100, 199)
+	d.p.epoch.protocol.(*batches).maxBytes = 10 * events[0].Size()
+	d.read(events...)
+	before := d.p.Flight()
+	if err := d.p.Publish(now); err != nil || d.p.Flight() > before+20 {
+		t.Errorf("%d events are in flight: %v", d.p.Flight(), err)
+	}
+	d.mustRun()
 }

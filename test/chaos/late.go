@@ -37,7 +37,7 @@ func (w *world) arriveLate(ctx context.Context, rng *rand.Rand, m *member) error
 		return err
 	}
 	defer m.proc().Thaw() //nolint:errcheck // the process still exists
-	stored := seenNATS(next, sandbox.IsAck)
+	stored := seenNATS(next, sandbox.Ack())
 	defer next.natsProxy.OnNATS(nil)
 	_, err := w.waitLeader(ctx, leadLimit, func(now *member) bool { return now == next })
 	if err != nil {

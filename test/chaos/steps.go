@@ -26,12 +26,12 @@ func steps() []step {
 			name: "before the publish", dwell: 1200 * time.Millisecond,
 			arm: func(m *member) <-chan struct{} { return holdNATS(m, sandbox.IsPublish) },
 		},
-		{name: "before the ack", arm: func(m *member) <-chan struct{} { return holdNATS(m, sandbox.IsAck) }},
+		{name: "before the ack", arm: func(m *member) <-chan struct{} { return holdNATS(m, sandbox.Ack()) }},
 		{name: "before the confirmation", arm: func(m *member) <-chan struct{} { return holdPg(m, confirms()) }},
 		{name: "after the confirmation", arm: func(m *member) <-chan struct{} { return seenPg(m, confirms()) }},
 		{name: "in the middle of a transaction", arm: func(m *member) <-chan struct{} { return holdPg(m, sandbox.SecondInsert()) }},
 		{name: "while it resumes", arm: func(m *member) <-chan struct{} { return holdNATS(m, sandbox.IsTailRead) }, late: true},
-		{name: "while it drains", arm: func(m *member) <-chan struct{} { return holdNATS(m, sandbox.IsAck) }, term: true},
+		{name: "while it drains", arm: func(m *member) <-chan struct{} { return holdNATS(m, sandbox.Ack()) }, term: true},
 	}
 }
 
