@@ -2,6 +2,7 @@ package test
 
 import (
 	"errors"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -96,11 +97,19 @@ func (s *scene) editBetweenRestarts(broker *sandbox.NATSProcess) {
 	s.expect(0, reply{"rows_missing": 0}, s.pruneAll("--dry-run")...) // goes by the receipts alone
 }
 
-// Before 2.12 the leader of a replicated stream keeps the id of a refused message, here for an hour.
+// Before 2.12 the leader of a replicated stream keeps the id of a refused message, here for an hour. Only 2.11 is used:
+// on a busy machine a new 2.10 cluster can fail to place any replicated stream (10005).
 func TestRefusedIDOnOlderClusters(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	for _, binary := range sandbox.NATSBinaries() {
+		release, err := exec.CommandContext(t.Context(), binary, "--version").Output()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !strings.Contains(string(release), "v2.11.") {
+			continue
+		}
 		t.Run(natsName(binary), func(t *testing.T) {
 			t.Parallel()
 			cluster, err := sandbox.StartNATSCluster(t.Context(), sandbox.NATSConfig{Binary: binary})
