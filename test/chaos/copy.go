@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -23,7 +24,8 @@ type streamCopy struct {
 
 	mu       sync.Mutex
 	messages []message
-	holes    []string // places where the stream lacks messages
+	holes    []string  // places where the stream lacks messages
+	doubted  []message // the stream has reported an end before these
 }
 
 const (
@@ -68,7 +70,7 @@ func (c *streamCopy) read(ctx context.Context) error {
 	}
 	last, now := c.last(), stream.CachedInfo().State.LastSeq
 	if now < last {
-		c.hole(fmt.Sprintf("the stream ends at %d, and had a message at %d", now, last))
+		c.doubtLast()
 	}
 	if now <= last {
 		return nil
@@ -135,6 +137,40 @@ func (c *streamCopy) hole(text string) {
 	defer c.mu.Unlock()
 	if len(c.holes) < shown {
 		c.holes = append(c.holes, text)
+	}
+}
+
+// doubtLast notes that the stream has reported an end before the copy's. That alone proves no loss: during an election the
+// answer can come from a node that lags.
+func (c *streamCopy) doubtLast() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if last := c.messages[len(c.messages)-1]; !slices.Contains(c.doubted, last) {
+		c.doubted = append(c.doubted, last)
+	}
+}
+
+// checkDoubted reports a hole for each doubted message that is no longer in its place.
+func (c *streamCopy) checkDoubted(ctx context.Context) {
+	c.mu.Lock()
+	doubted := c.doubted
+	c.mu.Unlock()
+	for _, m := range doubted {
+		var now *jetstream.RawStreamMsg
+		err := persist(ctx, "it is read again", func() error {
+			return c.world.withStream(ctx, func(ctx context.Context, _ jetstream.JetStream, stream jetstream.Stream) (err error) {
+				now, err = stream.GetMsg(ctx, m.seq)
+				return err
+			})
+		})
+		switch {
+		case err != nil:
+			c.hole(fmt.Sprintf("the stream had a message at %d: %v", m.seq, err))
+		case now.Header.Get(jetstream.MsgIDHeader) != m.id || !now.Time.Equal(m.at):
+			c.hole(fmt.Sprintf("the stream has lost its message at %d, and has another one there", m.seq))
+		default:
+			c.world.out.say("a lagging node reported an end before %d: that message is still there", m.seq)
+		}
 	}
 }
 

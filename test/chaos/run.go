@@ -218,6 +218,7 @@ func (w *world) judge(ctx context.Context, opts options, r *result, kept *record
 	if err := c.complete(ctx); err != nil {
 		return err
 	}
+	c.checkDoubted(ctx)
 	stream, holes := c.got()
 	for _, hole := range holes {
 		r.find(&r.Holes, time.Time{}, "%s", hole)
