@@ -132,6 +132,17 @@ func TestHeal(t *testing.T) {
 	}
 }
 
+func TestHealInvalidatedSlot(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{Postgres: ownPostgres(t, map[string]string{"max_slot_wal_keep_size": "16MB"})})
+	s.deliver(2)
+	s.stop()
+	s.write(3)
+	loseSlot(t, s.World)
+	s.heals("sent=3")
+}
+
 // healUntil starts a relay, and returns at a moment of its repair.
 func (s *scene) healUntil(moment <-chan struct{}, flags ...string) *harness.Relay {
 	s.t.Helper()
