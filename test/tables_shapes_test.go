@@ -15,6 +15,7 @@ type otherTable struct {
 	headers map[string]string
 	number  bool // the id is one
 	kept    bool // retention leaves the rows
+	pinned  int  // delivered rows that stay, in a partition with the row from before the slot
 }
 
 func otherTables() []otherTable {
@@ -65,7 +66,7 @@ func otherTables() []otherTable {
 			after:  `$id, 'com.shop.Placed', $body, to_json(now()) #>> '{}'`,
 		},
 		{
-			name: "default partition", values: `$id, 'a', $body`, warns: "rows_move", subject: "outbox.a",
+			name: "default partition", values: `$id, 'a', $body`, warns: "rows_move", subject: "outbox.a", pinned: 1,
 			ddl: `(` + plain + `) PARTITION BY RANGE (created_at); CREATE TABLE rest PARTITION OF outbox DEFAULT;
 				CREATE TABLE old PARTITION OF outbox FOR VALUES FROM ('2001-01-01') TO ('2001-02-01')`,
 			then: `BEGIN; CREATE TABLE moved (LIKE outbox INCLUDING ALL);

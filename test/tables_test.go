@@ -170,7 +170,7 @@ func (n *newcomer) keepsYoungRows() {
 }
 
 func (n *newcomer) prune() {
-	want := max(0, n.rows()-3) // the row from before the slot stays, if the program has left it
+	want := max(0, n.rows()-3) + n.pinned // the row from before the slot stays, if the program has left it
 	if n.kept {
 		want = n.rows()
 	}
@@ -212,7 +212,7 @@ func TestOtherTables(t *testing.T) {
 			n.write(2)
 			n.deliver()
 			n.expectEvents(1, 2)
-			says(t, "trace", n.expect(0, "relay trace", n.id(2)), o.subject)
+			says(t, "trace", n.expect(0, "relay trace --relay=", n.id(2)), o.subject)
 			n.keepsYoungRows()
 
 			n.Exec(`SELECT pg_drop_replication_slot($1)`, n.Slot)
