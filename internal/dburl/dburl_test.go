@@ -51,6 +51,7 @@ func TestDialects(t *testing.T) {
 			"postgresql+asyncpg://u:hunter2@db:5433/shop", "PostGIS://u:hunter2@db:5433/shop", "ecto://u:hunter2@db:5433/shop?ssl=false&pool_size=9",
 			shop + "?schema=public&connection_limit=5&pool_timeout=10&pgbouncer=true", shop + "?pool_max_conns=10&",
 			shop + "?serverVersion=15&charset=utf8", shop + "?keepalives=1&keepalives_idle=30&gssencmode=disable&load_balance_hosts=random",
+			shop + "?max_connections=10&preconnect=true&single_threaded=false&sql_log_level=debug", shop + "?min_connections=1&max_open_conns=9&max_idle_conns=2",
 			java, java + "&defaultRowFetchSize=50", dotnet, dotnet + ";Maximum Pool Size=20;Include Error Detail=true;",
 			"Server = db:5433 ; User Id = u ; PWD = 'hunter2' ; Database = shop", "password=hunter2; host=db; port=5433; database=shop; username=u",
 			"pgsql:host=db;port=5433;dbname=shop;user=u;password=hunter2", `"Host=db Port=5433 dbname=shop user=u password=hunter2 pool_max_conns=4"`,

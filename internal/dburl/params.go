@@ -33,10 +33,11 @@ var canonical = func() map[string]string {
 	return all
 }()
 
-// clientOnly matches the folded names of parameters that tune another client or its pool. None is a server setting.
+// clientOnly matches the folded names of parameters that tune another client or its pool. None can be set for a session.
 var clientOnly = regexp.MustCompile(`^(` + strings.Join(strings.Fields(`
 	[a-z]*pool[a-z]* pgbouncer supa connection[a-z]+ connmaxage connhealthchecks maxoverflow (min|max|initial)size
-	max(idle)?(connection)?(life)?time maxconns minconns reapingfrequency reconnect queue(target|interval)
+	max(idle)?(connection)?(life)?time (min|max)(open|idle)?conn(ection)?s reapingfrequency p?reconnect queue(target|interval)
+	singlethreaded sqlloglevel logwarnduration
 	(socket|login|command|internalcommand|cancellation|checkout|idle|query)?timeout
 	keepalive[a-z]* tcpkeepalive(time|interval)? tcpnodelay [a-z]*buffersize
 	loadbalancehosts hostrecheckseconds targetservertype targetsessionattributes
