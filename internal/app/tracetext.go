@@ -32,7 +32,11 @@ func (t *traced) lines(c common) (l finding.List) {
 	}
 	l.Add(level, t.ID, "", "", "%s", name)
 	written := ""
-	if t.CreatedAt != nil {
+	switch {
+	case t.CreatedAt == nil:
+	case time.Until(*t.CreatedAt) > time.Minute: // more than clock skew
+		written = ", dated " + t.CreatedAt.Format(time.RFC3339) + ", in the future (a time without a zone is read as UTC)"
+	default:
 		written = ", written " + human.Span(time.Since(*t.CreatedAt)) + " ago, at " + t.CreatedAt.Format(time.RFC3339)
 	}
 	switch {
