@@ -108,19 +108,27 @@ func AskPostgres(ctx context.Context, conn *pgx.Conn, base *pgconn.Config, cfg s
 	if state.InRecovery {
 		return e, nil // doctor judges nothing else on a standby
 	}
-	for cfg := range state.Each(cfg) {
-		e.TableFacts = TableFacts{}
-		if err := e.ask(ctx, conn, cfg); err != nil {
-			return e, err
-		}
-		e.Facts[cfg.Table] = e.TableFacts
+	if err := e.askTables(ctx, conn, cfg); err != nil {
+		return e, err
 	}
-	e.measurePayloads(ctx, conn, cfg)
 	if state.CanReplicate {
 		e.ReplicationTried = true
 		e.ReplicationSystemID, e.Replication = tryReplication(ctx, base)
 	}
 	return e, nil
+}
+
+// askTables gathers the facts that depend on the layout.
+func (e *Postgres) askTables(ctx context.Context, conn *pgx.Conn, cfg slot.Config) error {
+	for cfg := range e.Each(cfg) {
+		e.TableFacts = TableFacts{}
+		if err := e.ask(ctx, conn, cfg); err != nil {
+			return err
+		}
+		e.Facts[cfg.Table] = e.TableFacts
+	}
+	e.measurePayloads(ctx, conn, cfg)
+	return nil
 }
 
 func (e *Postgres) ask(ctx context.Context, conn *pgx.Conn, cfg slot.Config) error {

@@ -14,7 +14,7 @@ import (
 )
 
 // judgeTables returns the findings of pg together with those that depend on the tables' rows. A layout that it proposes
-// becomes the report's setup line, and decides which payloads pg has measured.
+// becomes the report's setup line, and decides which columns are judged and measured.
 func (r *DoctorReport) judgeTables(ctx context.Context, c servers.Config, pg *Postgres, messageBytes int, retention time.Duration) finding.List {
 	l := pg.Findings(c.Slot)
 	if pg.InRecovery {
@@ -32,8 +32,13 @@ func (r *DoctorReport) judgeTables(ctx context.Context, c servers.Config, pg *Po
 			l.Add(finding.Warn, outbox.ColumnCreatedAt, finding.TimeMissing, found.AgeFix, "retention needs a column that tells the age of rows")
 		}
 		if found.Fresh && found.Setup != "" { // a constraint has to wait until the layout is settled
+			replaced := pg.judgeColumns(c.Slot)
 			r.setup, c.Slot.Layout = servers.SetupFix(c.Typed(found.Setup)), found.Layout
-			pg.measurePayloads(ctx, conn, c.Slot)
+			if err := pg.askTables(ctx, conn, c.Slot); err != nil {
+				return err
+			}
+			l = slices.DeleteFunc(l, func(f finding.Finding) bool { return f.Level != finding.Fail && slices.Contains(replaced, f) })
+			l = append(l, slices.DeleteFunc(pg.judgeColumns(c.Slot), func(f finding.Finding) bool { return slices.Contains(l, f) })...)
 			return nil
 		}
 		l = append(l, pg.judgeCheck(ctx, conn, c.Slot, outbox.CheckOptions{Layout: c.Slot.Layout, MessageBytes: messageBytes})...)

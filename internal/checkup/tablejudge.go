@@ -14,6 +14,13 @@ import (
 	"github.com/relay/relay/slot"
 )
 
+// judgeColumns returns only the findings about the columns of cfg's layout.
+func (e Postgres) judgeColumns(cfg slot.Config) finding.List {
+	j := postgresJudge{Postgres: e, cfg: cfg}
+	j.each((*postgresJudge).columns)
+	return j.List
+}
+
 // columns judges the table's columns.
 func (j *postgresJudge) columns() {
 	if !j.Table.HoldsRows() {
