@@ -97,9 +97,10 @@ linters:
           files: ["${config-path}/replication/**", "!$test"]
           list-mode: lax
           allow:
+            - github.com/relay/relay/internal/pgtext$
             - github.com/relay/relay/outbox$
           deny:
-            - {pkg: "github.com/relay/relay", desc: "replication imports outbox only"}
+            - {pkg: "github.com/relay/relay", desc: "replication imports outbox and pgtext only"}
 
         publisher:
           files: ["${config-path}/publisher/**", "!$test"]
@@ -116,6 +117,7 @@ linters:
           list-mode: lax
           allow:
             - github.com/relay/relay/internal/extsort$
+            - github.com/relay/relay/internal/pgtext$
             - github.com/relay/relay/internal/quote$
             - github.com/relay/relay/internal/reconcile$
             - github.com/relay/relay/internal/servers$
@@ -172,6 +174,11 @@ linters:
           allow: ["github.com/relay/relay/internal/typed$"]
           deny:
             - {pkg: "github.com/relay/relay", desc: "typed and dburl only parse"}
+
+        pgtext:
+          files: ["${config-path}/internal/pgtext/**", "!$test"]
+          list-mode: strict
+          allow: ["$gostd"]
 
         servers:
           files: ["${config-path}/internal/servers/**", "!$test"]
@@ -281,6 +288,7 @@ linters:
             - github.com/relay/relay/internal/history$
             - github.com/relay/relay/internal/human$
             - github.com/relay/relay/internal/ledger$
+            - github.com/relay/relay/internal/pgtext$
             - github.com/relay/relay/internal/quote$
             - github.com/relay/relay/internal/servers$
             - github.com/relay/relay/internal/state$
@@ -297,6 +305,7 @@ linters:
           allow:
             - github.com/relay/relay/finding$
             - github.com/relay/relay/internal/human$
+            - github.com/relay/relay/internal/pgtext$
             - github.com/relay/relay/internal/quote$
             - github.com/relay/relay/internal/reconcile$
             - github.com/relay/relay/outbox$
@@ -328,11 +337,12 @@ linters:
           allow:
             - github.com/relay/relay/balance$
             - github.com/relay/relay/finding$
+            - github.com/relay/relay/internal/audit$
             - github.com/relay/relay/internal/fit$
             - github.com/relay/relay/internal/history$
-            - github.com/relay/relay/internal/audit$
             - github.com/relay/relay/internal/human$
             - github.com/relay/relay/internal/monitor$
+            - github.com/relay/relay/internal/pgtext$
             - github.com/relay/relay/internal/quote$
             - github.com/relay/relay/internal/reconcile$
             - github.com/relay/relay/internal/servers$
@@ -459,6 +469,7 @@ linters:
             - "!${config-path}/internal/typed/**"
             - "!${config-path}/internal/dburl/**"
             - "!${config-path}/internal/monitor/**"
+            - "!${config-path}/internal/pgtext/**"
             - "!${config-path}/internal/quote/**"
             - "!${config-path}/internal/sandbox/**"
             - "!${config-path}/internal/servers/**"

@@ -149,7 +149,7 @@ func (c *comparison) fetchAll(ctx context.Context, all []absent, where string, v
 	for i, a := range all {
 		rows[i] = a.Row
 	}
-	return c.Fetch(ctx, rows, where, func(i int, order reconcile.Order, ev *outbox.Event) error {
+	return c.FetchWhere(ctx, rows, where, func(i int, order reconcile.Order, ev *outbox.Event) error {
 		visit(all[i], order, ev)
 		return nil
 	})

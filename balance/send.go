@@ -20,7 +20,7 @@ func (r *Repair) send(ctx context.Context, c *comparison, s *selection, origin o
 	if total == 0 {
 		return nil
 	}
-	reader, err := c.NewEventReader("")
+	reader, err := c.NewEventReader()
 	if err != nil {
 		return err
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"github.com/relay/relay/internal/pgtext"
 	"github.com/relay/relay/outbox"
 )
 
@@ -85,7 +86,7 @@ func Open(ctx context.Context, base *pgconn.Config, cfg Config, decoder *outbox.
 	pg := base.Copy()
 	pg.RuntimeParams["replication"] = "database"
 	pg.RuntimeParams["client_encoding"] = "UTF8"
-	pg.RuntimeParams["bytea_output"] = "hex"
+	pgtext.Startup(pg.RuntimeParams)
 	pg.RuntimeParams["wal_sender_timeout"] = strconv.FormatInt(s.timeout.Milliseconds(), 10)
 	pg.BuildFrontend = func(r io.Reader, w io.Writer) *pgproto3.Frontend {
 		s.frames = frames{Reader: bufio.NewReaderSize(r, readBuffer), decoder: decoder}

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/relay/relay/internal/extsort"
+	"github.com/relay/relay/internal/pgtext"
 	"github.com/relay/relay/internal/reconcile"
 )
 
@@ -27,7 +28,7 @@ func (p *pruner) deleteRows(ctx context.Context, c *reconcile.Comparison, rows *
 		p.result.Rows = int64(rows.Len())
 		return nil
 	}
-	if _, err := p.conn.Exec(ctx, "RESET row_security"); err != nil { // for the tables of the user's triggers
+	if _, err := p.conn.Exec(ctx, pgtext.Reset()+"RESET row_security"); err != nil { // for the user's triggers
 		return wrap("prepare the session", err)
 	}
 	sorted, failed := rows.Sorted(), uint32(0)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/relay/relay/internal/pgtext"
 	"github.com/relay/relay/internal/quote"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
@@ -22,6 +23,9 @@ func Recommend(ctx context.Context, conn *pgx.Conn, t *slot.Table, o outbox.Chec
 	err := unreadable(t)
 	if err == nil {
 		err = brief(ctx, conn, func(tx pgx.Tx) error {
+			if _, err := tx.Exec(ctx, pgtext.Reset()); err != nil { // a constraint runs with the writer's settings
+				return err
+			}
 			return tx.QueryRow(ctx, "SELECT (SELECT left(concat("+identifier(o.Layout.Column(outbox.ColumnID))+"), 80)"+violators+" LIMIT 1), "+
 				"EXISTS (SELECT FROM "+t.Name.SQL()+")", pgx.QueryExecModeExec).Scan(&violator, &rows)
 		})

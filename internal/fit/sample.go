@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/relay/relay/internal/pgtext"
 	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
@@ -34,8 +35,8 @@ type sample struct {
 // brief runs statements that only read, and give up early on a large or locked table.
 func brief(ctx context.Context, conn *pgx.Conn, do func(pgx.Tx) error) error {
 	const begin = `BEGIN READ ONLY; SET LOCAL statement_timeout = '5s'; SET LOCAL lock_timeout = '1s';
-		SET LOCAL row_security = off; SET LOCAL bytea_output = hex; SET LOCAL jit = off`
-	return pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{BeginQuery: begin}, do)
+		SET LOCAL row_security = off; SET LOCAL jit = off;`
+	return pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{BeginQuery: begin + pgtext.SetLocal()}, do)
 }
 
 // unreadable returns why the role cannot see all rows of the table, or nil.
@@ -95,6 +96,11 @@ func (s *sample) number(ctx context.Context, aggregate string) (n int) {
 // filled reports whether an expression is not NULL in some row.
 func (s *sample) filled(ctx context.Context, expression string) bool {
 	return s.rows > 0 && s.number(ctx, "count("+expression+")") > 0
+}
+
+// documents reports whether a column can hold bodies, by its type or its values.
+func (s *sample) documents(ctx context.Context, c slot.Column) bool {
+	return c.Is("json", "jsonb", "bytea", "xml") || c.HoldsText() && s.filled(ctx, "nullif(substr("+identifier(c.Name)+", 1, 1) = '{', false)")
 }
 
 // distinct reports whether each row has a value of its own in a column.

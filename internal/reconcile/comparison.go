@@ -14,6 +14,7 @@ import (
 
 	"github.com/relay/relay/internal/extsort"
 	"github.com/relay/relay/internal/ledger"
+	"github.com/relay/relay/internal/pgtext"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/slot"
@@ -172,7 +173,7 @@ func prepare(ctx context.Context, conn *pgx.Conn) error {
 	if err := slot.Unlimited(ctx, conn.PgConn()); err != nil {
 		return err
 	}
-	_, err := conn.Exec(ctx, "SET row_security = off; SET bytea_output = hex; SET jit = off; SET max_parallel_workers_per_gather = 0")
+	_, err := conn.Exec(ctx, pgtext.Set()+"SET row_security = off; SET jit = off; SET max_parallel_workers_per_gather = 0")
 	return err
 }
 

@@ -11,7 +11,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 
-	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
@@ -48,30 +47,13 @@ func (o Order) Compare(p Order) int {
 
 const eventOID = 1 // of the first outbox table, in the messages for the decoder
 
-// CheckCondition has PostgreSQL parse a user's condition, without running it. It is parsed without parentheses: an unbalanced
-// one would escape those of a query, and select other rows.
-func (c *Comparison) CheckCondition(ctx context.Context, condition string) error {
-	if condition == "" {
-		return nil
-	}
-	for _, t := range c.Tables {
-		if _, err := c.conn.PgConn().Prepare(ctx, "", "SELECT FROM "+t.From.SQL()+" AS o WHERE "+condition+"\nAND true", nil); err != nil {
-			return servers.Explain(fmt.Sprintf("cannot use condition %q on %s", condition, t.Table), err)
-		}
-	}
-	return nil
-}
-
-// NewEventReader returns a reader of the rows that meet a checked SQL condition; "" for all.
-func (c *Comparison) NewEventReader(where string) (*EventReader, error) {
+// NewEventReader returns a reader of the comparison's rows.
+func (c *Comparison) NewEventReader() (*EventReader, error) {
 	needed := append(c.Slot.Layout.Required(), c.Slot.Layout.Optional()...)
 	r := &EventReader{c: c, decoder: outbox.NewDecoder(c.Slot.Tables, c.Slot.Layout), columns: len(needed)}
 	committed := "0"
 	if c.CommitTimes {
 		committed = "coalesce((extract(epoch FROM pg_xact_commit_timestamp(o.xmin)) * 1000000)::bigint, 0)"
-	}
-	if where != "" {
-		where = " AND (" + where + "\n)" // the line feed ends a comment
 	}
 	selects := make([]string, len(c.Tables))
 	for i, from := range c.Tables {
@@ -79,14 +61,22 @@ func (c *Comparison) NewEventReader(where string) (*EventReader, error) {
 		if err != nil {
 			return nil, err
 		}
-		selects[i] = fmt.Sprintf(`SELECT %s, %s, age(o.xmin), o.cmin, %d
-			FROM %s AS o WHERE o.ctid = wanted.place::tid AND o.tableoid = wanted.partition::oid%s`,
-			selected, committed, eventOID+i, from.From.SQL(), where)
+		selects[i] = fmt.Sprintf("SELECT %s, %s, age(o.xmin), o.cmin, %d", selected, committed, eventOID+i) + from.wantedRow()
 	}
-	// OFFSET keeps PostgreSQL from any other plan than to fetch the rows one by one, in the order of the places.
-	r.query = `SELECT fetched.*, wanted.number FROM unnest($1::text[], $2::text[]) WITH ORDINALITY AS wanted (place, partition, number)
-		CROSS JOIN LATERAL (` + strings.Join(selects, " UNION ALL ") + ` OFFSET 0) AS fetched`
+	r.query = forEachWanted(selects)
 	return r, nil
+}
+
+// wantedRow returns the FROM and WHERE clauses of a select for forEachWanted.
+func (t *Table) wantedRow() string {
+	return " FROM " + t.From.SQL() + " AS o WHERE o.ctid = wanted.place::tid AND o.tableoid = wanted.partition::oid"
+}
+
+// forEachWanted returns a query for queryRows. Its last column is the row's index.
+func forEachWanted(selects []string) string {
+	// OFFSET keeps PostgreSQL from any other plan than to fetch the rows one by one, in the order of the places.
+	return `SELECT fetched.*, wanted.number - 1 FROM unnest($1::text[], $2::text[]) WITH ORDINALITY AS wanted (place, partition, number)
+		CROSS JOIN LATERAL (` + strings.Join(selects, " UNION ALL ") + ` OFFSET 0) AS fetched`
 }
 
 // columnsOf tells the decoder the columns of a table, and returns what to select: the text of each needed column, and its
@@ -122,12 +112,16 @@ const FetchRows = 1000
 
 // Ask starts reading rows, in this order. The connection is busy until Next has reported the end, or Close is called.
 func (r *EventReader) Ask(ctx context.Context, rows []Row) {
+	r.wanted, r.rows = rows, r.c.queryRows(ctx, r.query, rows)
+}
+
+func (c *Comparison) queryRows(ctx context.Context, query string, rows []Row) pgx.Rows {
 	places, heaps := make([]string, len(rows)), make([]string, len(rows))
 	for i, row := range rows {
 		places[i], heaps[i] = row.TID(), strconv.FormatUint(uint64(row.Heap), 10)
 	}
-	r.wanted = rows
-	r.rows, _ = r.c.conn.Query(ctx, r.query, pgx.QueryExecModeExec, places, heaps) // all values as text; rows has the error
+	result, _ := c.conn.Query(ctx, query, pgx.QueryExecModeExec, places, heaps) // all values as text; result has the error
+	return result
 }
 
 // Next reads the next row into ev, and returns its index in the rows of Ask. Outside a consistent comparison it omits rows
@@ -140,7 +134,7 @@ func (r *EventReader) Next(ev *outbox.Event) (index int, o Order, more bool, err
 	for r.rows != nil && r.rows.Next() {
 		values := r.rows.RawValues()
 		rest := values[2*r.columns:]
-		index, o = int(n(rest[4]))-1, Order{Committed: n(rest[0]), age: int32(n(rest[1])), command: int32(n(rest[2]))}
+		index, o = int(n(rest[4])), Order{Committed: n(rest[0]), age: int32(n(rest[1])), command: int32(n(rest[2]))}
 		_, err = r.decoder.Insert(r.insertMessage(uint32(n(rest[3])), values), ev)
 		if err != nil || r.c.Consistent || stream.KeyOf(ev.ID) == r.wanted[index].Key {
 			return index, o, true, err
@@ -159,12 +153,12 @@ func (r *EventReader) Close() {
 	}
 }
 
-// Fetch passes those of the rows that meet an SQL condition to visit, each with its index.
-func (c *Comparison) Fetch(ctx context.Context, rows []Row, where string, visit func(int, Order, *outbox.Event) error) error {
+// Fetch passes the events of rows to visit, each with its index.
+func (c *Comparison) Fetch(ctx context.Context, rows []Row, visit func(int, Order, *outbox.Event) error) error {
 	if len(rows) == 0 || len(c.Tables) == 0 {
 		return nil
 	}
-	r, err := c.NewEventReader(where)
+	r, err := c.NewEventReader()
 	if err != nil {
 		return err
 	}
@@ -176,7 +170,7 @@ func (c *Comparison) Fetch(ctx context.Context, rows []Row, where string, visit 
 		if err == nil && more {
 			err = visit(i, order, &ev)
 		}
-		if err == nil && !more && c.Consistent && where == "" && read < len(rows) { // a verdict would omit them
+		if err == nil && !more && c.Consistent && read < len(rows) { // a verdict would omit them
 			err = fmt.Errorf("PostgreSQL has returned only %d of %d rows", read, len(rows))
 		}
 		if err != nil || !more {

@@ -85,7 +85,7 @@ func (c *Comparison) compareContent(ctx context.Context, suspects []group, visit
 	for i, g := range suspects {
 		rows[i], verdicts[i] = *g.row, Verdict{Row: *g.row, Kind: Pending} // if it has changed since, the next comparison decides
 	}
-	err := c.Fetch(ctx, rows, "", func(i int, _ Order, ev *outbox.Event) (err error) {
+	err := c.Fetch(ctx, rows, func(i int, _ Order, ev *outbox.Event) (err error) {
 		verdicts[i], err = c.judgeContent(ctx, suspects[i], ev)
 		return err
 	})

@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 	"github.com/nats-io/nats.go"
 
+	"github.com/relay/relay/internal/pgtext"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
@@ -151,7 +152,7 @@ func (p Pipeline) candidates(ctx context.Context, conn *pgx.Conn, table slot.Tab
 	if err := decoder.Relation(relationMessage(table.Name, columns)); err != nil {
 		return nil, err
 	}
-	if _, err := conn.Exec(ctx, "SET bytea_output = hex"); err != nil {
+	if _, err := conn.Exec(ctx, pgtext.Set()); err != nil {
 		return nil, err
 	}
 	rows, _ := conn.Query(ctx, fmt.Sprintf("SELECT %s FROM %s WHERE $1::text IN (%s) ORDER BY (%s = $1) IS NOT TRUE LIMIT 4",

@@ -1,0 +1,46 @@
+// Package pgtext fixes the settings by which PostgreSQL prints values, so that a row gives the same message in every session,
+// whether it is read from the WAL or from the table.
+package pgtext
+
+import (
+	"maps"
+	"strings"
+)
+
+// lc_monetary is absent because it determines the amount of a money value, not only its format.
+var settings = []struct{ name, value string }{
+	{"bytea_output", "hex"},
+	{"DateStyle", "ISO"},
+	{"extra_float_digits", "1"},
+	{"IntervalStyle", "postgres"},
+	{"TimeZone", "UTC"},
+}
+
+// Startup puts the settings into a connection's startup parameters, replacing any other spelling of their names.
+func Startup(params map[string]string) {
+	for _, s := range settings {
+		maps.DeleteFunc(params, func(name, _ string) bool { return strings.EqualFold(name, s.name) })
+		params[s.name] = s.value
+	}
+}
+
+// Set returns the statements that apply the settings to the session.
+func Set() string { return set("SET ") }
+
+// SetLocal is Set for the current transaction.
+func SetLocal() string { return set("SET LOCAL ") }
+
+func set(command string) (sql string) {
+	for _, s := range settings {
+		sql += command + s.name + " = '" + s.value + "';"
+	}
+	return sql
+}
+
+// Reset returns the statements that undo Set, for running a user's SQL.
+func Reset() (sql string) {
+	for _, s := range settings {
+		sql += "RESET " + s.name + ";"
+	}
+	return sql
+}

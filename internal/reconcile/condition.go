@@ -1,0 +1,60 @@
+package reconcile
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/pgtext"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/outbox"
+)
+
+// CheckCondition has PostgreSQL parse a user's condition, without running it. It is parsed without parentheses: an unbalanced
+// one would escape those of a query, and select other rows.
+func (c *Comparison) CheckCondition(ctx context.Context, condition string) error {
+	if condition == "" {
+		return nil
+	}
+	for _, t := range c.Tables {
+		if _, err := c.conn.PgConn().Prepare(ctx, "", "SELECT FROM "+t.From.SQL()+" AS o WHERE "+condition+"\nAND true", nil); err != nil {
+			return servers.Explain(fmt.Sprintf("cannot use condition %q on %s", condition, t.Table), err)
+		}
+	}
+	return nil
+}
+
+// FetchWhere is Fetch for those of the rows that meet a checked SQL condition; "" for all.
+func (c *Comparison) FetchWhere(ctx context.Context, rows []Row, condition string, visit func(int, Order, *outbox.Event) error) error {
+	if condition == "" || len(rows) == 0 {
+		return c.Fetch(ctx, rows, visit)
+	}
+	indexes, err := c.matching(ctx, rows, condition)
+	if err != nil {
+		return fmt.Errorf("read rows of the outbox: %w", err)
+	}
+	chosen := make([]Row, len(indexes))
+	for i, index := range indexes {
+		chosen[i] = rows[index]
+	}
+	return c.Fetch(ctx, chosen, func(i int, o Order, ev *outbox.Event) error { return visit(indexes[i], o, ev) })
+}
+
+// matching returns the indexes of the rows that meet a condition. It is a query of its own, since events are read in UTC and
+// a time in the condition must mean what it means in psql.
+func (c *Comparison) matching(ctx context.Context, rows []Row, condition string) ([]int, error) {
+	selects := make([]string, len(c.Tables))
+	for i, t := range c.Tables {
+		selects[i] = "SELECT" + t.wantedRow() + " AND (" + condition + "\n)" // the line feed ends a comment
+	}
+	if _, err := c.conn.Exec(ctx, pgtext.Reset()); err != nil {
+		return nil, err
+	}
+	indexes, err := pgx.CollectRows(c.queryRows(ctx, forEachWanted(selects), rows), pgx.RowTo[int])
+	if err != nil {
+		return nil, err
+	}
+	_, err = c.conn.Exec(ctx, pgtext.Set())
+	return indexes, err
+}
