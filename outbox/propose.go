@@ -26,7 +26,7 @@ func usualNames(part string) (patterns, except string) {
 	case ColumnSequence:
 		return "sequence aggregateversion", ""
 	case ColumnHeaders:
-		return "headers metadata *headers *metadata", ""
+		return "headers metadata *headers *metadata header headerbag header*json headermap", ""
 	case ColumnCreatedAt:
 		return "createdat occurredat createdon senttime created timestamp publicationdate creationtime " +
 			"*creat* insert* *occur* added* *added enqueued* recorded* raised* emitted* *timestamp* eventtime eventdate time date ts", "*by creator* *id *last* *update*"

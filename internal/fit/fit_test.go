@@ -78,11 +78,27 @@ func TestExamine(t *testing.T) {
 			ddl: `("MessageId" uuid, "MessageType" text, "Body" text, "Headers" text, "SentTime" timestamptz, "EnqueueTime" timestamptz,
 				"ContentType" text, "SequenceNumber" serial PRIMARY KEY)`,
 			rows:  `VALUES (gen_random_uuid(), 'urn:message:A;urn:message:B', '{}', '[{"key": "k"}]', now())`,
-			flags: "id=MessageId topic=MessageType payload=Body created_at=SentTime",
+			flags: "id=MessageId topic=MessageType payload=Body created_at=SentTime --header 'Headers={Headers}'",
 		},
 		{
 			name: "illegal header names", ddl: `(id int, topic text, payload text, headers text)`,
-			rows: `VALUES (1, 'a', '', '[]'), (2, 'a', '', '{"Stamp-App\\Bus": "x"}')`, flags: "headers=", codes: "rows_unstorable",
+			rows: `VALUES (1, 'a', '', '[]'), (2, 'a', '', '{"Stamp-App\\Bus": "x"}')`, flags: "headers= --header 'Headers={headers}'", codes: "rows_unstorable",
+		},
+		{
+			name: "headers fit nowhere", ddl: `(id int, topic text, body text, headers text)`,
+			rows: `VALUES (1, 'a', '', E'a: 1\nb: 2')`, flags: "payload=body headers=", codes: "column_unsent",
+		},
+		{
+			name: "bag of headers", ddl: `(id int, topic text, body text, header_bag text)`,
+			rows: `VALUES (1, 'a', '', '{"a": 1}')`, flags: "payload=body headers=header_bag",
+		},
+		{
+			name: "before and after", ddl: `(id int, topic text, data_before json, data_after json, unused json)`,
+			rows: `VALUES (1, 'a', NULL, '{}'), (2, 'a', '{}', '{}')`, flags: "payload=data_after", codes: "column_unsent",
+		},
+		{
+			name: "only a prior state so far", ddl: `(id int, topic text, "OldData" json, "UpdatedData" json)`,
+			rows: `VALUES (1, 'a', '{}', NULL)`, flags: "payload=UpdatedData", codes: "column_unsent",
 		},
 		{
 			name: "second choice of topic", ddl: `(id char(2), type text, aggregate_type text, args text, inserted_at moment)`,

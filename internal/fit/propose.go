@@ -3,6 +3,7 @@ package fit
 import (
 	"cmp"
 	"context"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode"
@@ -49,10 +50,15 @@ func (p *proposal) all(ctx context.Context, name string) {
 		if p.live && p.layout.Column(part) == part && p.Column(part) == nil {
 			continue
 		}
-		p.choose(part, p.candidates(part), func(c string) bool {
+		columns := p.candidates(part)
+		chosen := p.choose(part, columns, func(c string) bool {
 			guessed := part == outbox.ColumnHeaders && c != p.given.Column(part) && !p.Column(c).Is("json", "jsonb")
 			return (!guessed || p.filled(ctx, identifier(c))) && p.works(ctx, part, c)
 		})
+		// Headers in another format often carry the event's type. A layout that works without them stays as it is.
+		if part == outbox.ColumnHeaders && !chosen && p.changed() && len(columns) > 0 && p.filled(ctx, identifier(columns[0])) {
+			p.header(ctx, "Headers", columns[0])
+		}
 	}
 }
 
@@ -122,13 +128,15 @@ func (p *proposal) id(ctx context.Context) {
 	p.choose(outbox.ColumnID, columns, func(c string) bool { return p.distinct(ctx, c) && p.works(ctx, outbox.ColumnID, c) })
 }
 
+// priorState matches the name of a column with a record's state before the event, which is NULL when the record is created.
+var priorState = regexp.MustCompile(`(?i)^(old|prev|before)|(_old|previous|before)$`)
+
 // payload falls back on any column of documents that is not for headers, and in an empty table on a required text.
 func (p *proposal) payload(ctx context.Context) {
 	var documents []string
 	headers := outbox.Candidates(p.Types(), outbox.ColumnHeaders)
 	for _, c := range p.Columns {
-		if !slices.Contains(headers, c.Name) && (c.Is("json", "jsonb", "bytea", "xml") ||
-			c.HoldsText() && p.filled(ctx, "nullif(substr("+identifier(c.Name)+", 1, 1) = '{', false)")) {
+		if !slices.Contains(headers, c.Name) && p.documents(ctx, c) {
 			documents = append(documents, c.Name)
 		}
 	}
@@ -142,6 +150,10 @@ func (p *proposal) payload(ctx context.Context) {
 	named, part := p.candidates(outbox.ColumnPayload), outbox.ColumnPayload
 	if len(named) == 0 {
 		named = p.candidates(part, documents...)
+	}
+	prior := func(c string) bool { return c != p.given.Column(part) && priorState.MatchString(c) }
+	if current := slices.DeleteFunc(slices.Clone(named), prior); len(current) > 0 {
+		named = current
 	}
 	if !p.choose(part, named, func(c string) bool { return c != part && c == p.given.Column(part) || p.filled(ctx, identifier(c)) }) {
 		p.choose(part, named, func(string) bool { return true })
@@ -159,12 +171,16 @@ func (p *proposal) topic(ctx context.Context, name string) {
 			p.layout.Subject = subject
 		}
 	}
-	if len(columns) == 0 || columns[0] == p.layout.Column(outbox.ColumnTopic) {
-		return
+	if len(columns) > 0 && columns[0] != p.layout.Column(outbox.ColumnTopic) {
+		p.header(ctx, "Type", columns[0])
 	}
-	header := "Type={" + columns[0] + "}"
+}
+
+// header sends a whole column as one header, if its values allow that.
+func (p *proposal) header(ctx context.Context, name, column string) {
+	header := name + "={" + column + "}"
 	if l, err := p.layout.WithHeader(header); err == nil && !slices.Contains(p.layout.Headers(), header) &&
-		p.works(ctx, outbox.ColumnAggregateID, columns[0]) { // which is a header value, too
+		p.works(ctx, outbox.ColumnAggregateID, column) { // which is a header value, too
 		p.layout = l
 	}
 }
