@@ -11,20 +11,20 @@ import (
 // StandbySlot is an entry of synchronized_standby_slots. A failover slot sends nothing that one of them has not flushed.
 type StandbySlot struct {
 	Name    string        `json:"name"`
-	Active  bool          `json:"active"`  // a physical slot of that name exists, and a standby holds it
+	Ready   bool          `json:"ready"`   // a physical slot of that name exists, and a standby holds it
 	Flushed pglogrepl.LSN `json:"flushed"` // 0 if the slot is missing, invalidated or unused
 }
 
-const standbySlotsDocument = `(SELECT jsonb_agg(jsonb_build_object('name', name, 'active', r.active,
+const standbySlotsDocument = `(SELECT jsonb_agg(jsonb_build_object('name', name, 'ready', r.active,
 			'flushed', CASE WHEN r.wal_status <> 'lost' THEN r.restart_lsn - '0/0'::pg_lsn END) ORDER BY name)
 		FROM unnest(string_to_array(translate(lower(current_setting('synchronized_standby_slots', true)), ' "', ''), ',')) name
 		LEFT JOIN pg_get_replication_slots() r ON r.slot_name = name::name AND r.slot_type = 'physical')`
 
 // JudgeStandbySlots fails if PostgreSQL withholds WAL for a standby that is disconnected, or that has not flushed due.
 func (s State) JudgeStandbySlots(due pglogrepl.LSN) (l finding.List) {
-	names := s.standbySlots(func(b StandbySlot) bool { return !b.Active || b.Flushed < due })
+	names := s.standbySlots(func(b StandbySlot) bool { return !b.Ready || b.Flushed < due })
 	if names != "" {
-		rest := s.standbySlots(func(b StandbySlot) bool { return b.Active && b.Flushed >= due })
+		rest := s.standbySlots(func(b StandbySlot) bool { return b.Ready && b.Flushed >= due })
 		l.Add(finding.Fail, "standby_slots", finding.StandbySlotsBlocking,
 			"restore the standby, or remove its slot from the setting: then a failover can roll back delivered events. "+
 				"Without a cluster manager:\n"+

@@ -28,7 +28,7 @@ func wellExamined() Postgres {
 	s := slot.State{
 		Where: "h:5432/d", ServerVersion: 180001, SystemID: "7", WALLevel: "logical", Database: "d", Role: "relay", CanReplicate: true,
 		Slots: 2, MaxSlots: 10, MaxWALSenders: 10, MaxSlotWALKeepBytes: &keep,
-		StandbySlots: []slot.StandbySlot{{Name: "standby", Active: true}},
+		StandbySlots: []slot.StandbySlot{{Name: "standby", Ready: true}},
 		Slot: &slot.Slot{
 			Name: "s", Plugin: "pgoutput", Type: "logical", Database: "d", ConfirmedFlushLSN: &lsn, WALStatus: "reserved", Failover: &failover,
 		},
@@ -65,7 +65,7 @@ func TestDoctorChecks(t *testing.T) {
 		"idle timeout":     {func(e *Postgres) { e.IdleSlotTimeoutSeconds = &day }, "idle_slot_timeout"},
 		"before 18":        {func(e *Postgres) { e.ServerVersion, e.IdleSlotTimeoutSeconds = 170000, nil }, ""},
 		"standbys unset":   {func(e *Postgres) { e.StandbySlots = nil }, "standby_slots_unset"},
-		"standby away":     {func(e *Postgres) { e.StandbySlots[0].Active = false }, "!standby_slots_blocking"},
+		"standby away":     {func(e *Postgres) { e.StandbySlots[0].Ready = false }, "!standby_slots_blocking"},
 		"no failover":      {func(e *Postgres) { e.Standbys, e.Slot.Failover, e.OtherHosts = 1, nil, nil }, "? slot_without_failover"},
 		"no standby":       {func(e *Postgres) { e.Slot.Failover, e.OtherHosts = nil, nil }, ""},
 		"patroni":          {func(e *Postgres) { e.Patroni = true }, "?"},
