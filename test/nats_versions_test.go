@@ -33,7 +33,7 @@ func TestNATSVersions(t *testing.T) {
 			s.MustDo("setup")
 			release := s.NC.ConnectedServerVersion()
 			says(t, "doctor", s.MustDo("doctor", "--json"), "nats-server "+release+map[string]string{
-				"2.10": "; pinned consumers (inbox.Run) need 2.11", "2.11": "; atomic batches need 2.12", "2.12": "; fast-ingest batches need 2.14",
+				"2.10": "; pinned consumers need 2.11", "2.11": "; atomic batches need 2.12", "2.12": "; fast-ingest batches need 2.14",
 			}[release[:4]])
 
 			s.killBeforeConfirm(30)

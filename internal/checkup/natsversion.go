@@ -21,7 +21,7 @@ func (j *natsJudge) version() {
 	}
 	parts := []string{"nats-server " + j.ServerVersion}
 	for _, feature := range []struct{ needs, version string }{
-		{"pinned consumers (inbox.Run) need", "2.11"}, {"atomic batches need", "2.12"}, {"fast-ingest batches need", "2.14"},
+		{"pinned consumers need", "2.11"}, {"atomic batches need", "2.12"}, {"fast-ingest batches need", "2.14"},
 	} {
 		if older(j.ServerVersion, feature.version) {
 			parts = append(parts, feature.needs+" "+feature.version)
