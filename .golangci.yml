@@ -186,13 +186,14 @@ linters:
           allow:
             - github.com/relay/relay/finding$
             - github.com/relay/relay/internal/dburl$
+            - github.com/relay/relay/internal/human$
             - github.com/relay/relay/internal/quote$
             - github.com/relay/relay/internal/state$
             - github.com/relay/relay/outbox$
             - github.com/relay/relay/slot$
             - github.com/relay/relay/stream$
           deny:
-            - {pkg: "github.com/relay/relay", desc: "servers imports dburl, finding, outbox, quote, slot, state and stream only"}
+            - {pkg: "github.com/relay/relay", desc: "servers imports dburl, finding, human, outbox, quote, slot, state and stream only"}
 
         monitor:
           files: ["${config-path}/internal/monitor/**", "!$test"]

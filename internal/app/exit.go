@@ -94,8 +94,8 @@ func findingsOf(err error) (all finding.List) {
 func printFix(w io.Writer, fix string, indent int) {
 	for _, line := range human.Lines(fix) {
 		mark := ""
-		switch first, _, _ := strings.Cut(line, " "); {
-		case human.Typed(line) && first == strings.ToUpper(first):
+		switch {
+		case human.IsSQL(line):
 			mark = "in psql: "
 		case human.Typed(line):
 			mark = "try: "

@@ -63,20 +63,20 @@ func (a *app) prune(ctx context.Context, c common, cfg retention.Config) error {
 }
 
 func pruneText(c common, cfg retention.Config, r retention.Result) string {
-	did := "deleted"
+	deleted, dropped := "deleted", "dropped"
 	if cfg.DryRun {
-		did = "would be deleted"
+		deleted, dropped = "would be deleted", "would be dropped"
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s older than %s %s from %s\n", human.Plural(int(r.Rows), "row", "rows"),
-		human.Span(cfg.OlderThan), did, c.Slot.TableNames())
+		human.Span(cfg.OlderThan), deleted, c.Slot.TableNames())
 	if r.Rule == retention.RuleSlot {
 		b.WriteString("  rule: slot. Some events have neither message nor receipt; system, timeline, publication and stream are unchanged\n")
 	} else {
 		b.WriteString("  rule: evidence. Each event was stored or given up\n")
 	}
 	for _, name := range r.Partitions {
-		fmt.Fprintf(&b, "  partition %s %s\n", name, strings.Replace(did, "deleted", "dropped", 1))
+		fmt.Fprintf(&b, "  partition %s %s\n", name, dropped)
 	}
 	for _, name := range r.Busy {
 		fmt.Fprintf(&b, "  partition %s stays: it has rows that must stay\n", name)

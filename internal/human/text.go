@@ -7,12 +7,6 @@ import (
 	"unicode/utf8"
 )
 
-// Typed reports whether a line of a fix is to be typed: a command or SQL, not a sentence.
-func Typed(line string) bool {
-	first, _, _ := strings.Cut(line, " ")
-	return first == "relay" || first == "nats" || first == "psql" || first == strings.ToUpper(first)
-}
-
 // Wrap breaks a text at blanks into lines of at most width characters; a longer word has a line of its own.
 func Wrap(text string, width int) []string {
 	var lines []string

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/quote"
 )
 
@@ -15,7 +16,7 @@ type Flag struct{ Name, Value string }
 func (s Config) Typed(fix string) string {
 	lines := strings.Split(fix, "\n")
 	for i, line := range lines {
-		if !strings.HasPrefix(line, "relay ") {
+		if human.RelayCommand(line) == "" {
 			continue
 		}
 		line, comment, commented := strings.Cut(line, "  #")
@@ -45,7 +46,7 @@ type SetupFix string
 
 // Of returns the fix to print.
 func (s *SetupFix) Of(fix string) string {
-	if !strings.HasPrefix(fix, "relay setup") {
+	if first, _, _ := strings.Cut(fix, "\n"); human.RelayCommand(first) != "setup" {
 		return fix
 	}
 	if *s == "" {
