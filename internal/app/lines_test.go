@@ -20,6 +20,7 @@ func TestPrintedLinesMend(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	const odd = `It's "$(exit 9)"; \ `
+	const publication = odd + "3" // a variable loses its outer blanks
 	quoted := func(name string) string { return pgx.Identifier{name}.Sanitize() }
 	pg := sandbox.PG(t)
 	server, first := superuser(t, pg.URL("postgres")), newRole(t, pg, "REPLICATION")
@@ -41,23 +42,23 @@ func TestPrintedLinesMend(t *testing.T) {
 	table := outbox.Table{Schema: odd, Name: odd + "2"}
 	p.sql(`ALTER SCHEMA `+p.name+` RENAME TO `+quoted(odd), `SET search_path = `+quoted(odd),
 		`ALTER TABLE outbox RENAME TO `+quoted(table.Name))
-	p.env = append(p.env, "RELAY_TABLE="+table.String(), "RELAY_PUBLICATION="+odd)
+	p.env = append(p.env, "RELAY_TABLE="+table.String(), "RELAY_PUBLICATION="+publication)
 	p.settle()
 	p.role = url.UserPassword(role, "secret-of-the-role")
 	p.mend("table_not_readable")
 
-	alter := `ALTER PUBLICATION ` + quoted(odd)
+	alter := `ALTER PUBLICATION ` + quoted(publication)
 	for _, c := range []struct{ code, sick string }{
 		{"role_without_replication", `ALTER ROLE ` + quoted(role) + ` NOREPLICATION`},
 		{"publication_without_insert", alter + ` SET (publish = '')`},
 		{"publication_more_operations", alter + ` SET (publish = 'insert, delete')`},
 		{"table_not_published", alter + ` DROP TABLE ` + table.SQL()},
-		{"slot_unmarked", `COMMENT ON PUBLICATION ` + quoted(odd) + ` IS NULL; DELETE FROM relay_state.slots WHERE section = 'mark'`},
+		{"slot_unmarked", `COMMENT ON PUBLICATION ` + quoted(publication) + ` IS NULL; DELETE FROM relay_state.slots WHERE section = 'mark'`},
 		{"slot_missing", `SELECT pg_drop_replication_slot('` + p.name + `')`},
 		{"column_nullable", `ALTER TABLE ` + table.SQL() + ` ALTER topic DROP NOT NULL`},
 		{"id_not_unique", `ALTER TABLE ` + table.SQL() + ` DROP CONSTRAINT outbox_pkey`},
 		{"table_unchecked", `ALTER TABLE ` + table.SQL() + ` DROP CONSTRAINT ` + outbox.CheckName},
-		{"publication_missing", `DROP PUBLICATION ` + quoted(odd)},
+		{"publication_missing", `DROP PUBLICATION ` + quoted(publication)},
 		{"table_missing", `DROP TABLE ` + table.SQL()},
 	} {
 		p.sql(c.sick)
