@@ -166,32 +166,6 @@ func (c *Checker) Release(event string) {
 	c.fail(Orderly, "a relay halts at %q or parks it, which is no poison event", event)
 }
 
-// Foreign notes that a foreign writer has stored a message with an event's id. The message counts as the event, at any
-// place in the stream, unless its content is forged. Then a relay that finds it must halt.
-func (c *Checker) Foreign(id string, forged bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.foreign[id] = forged
-	if e := c.events[id]; e != nil {
-		e.claim(forged)
-		c.reach()
-	}
-}
-
-// ForgedInBatch notes that the forged message with an id came in the middle of a batch. If the event is the next of that
-// batch, the server skips it and stores later ones. It still must not be confirmed.
-func (c *Checker) ForgedInBatch(id string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.skippable = append(c.skippable, id)
-}
-
-func (e *event) claim(forged bool) {
-	if e.forged = forged; !forged {
-		e.foreign, e.stored = true, time.Now()
-	}
-}
-
 // Forget notes that a failover has lost the commits that end after an LSN. Their events may be in the stream or not.
 func (c *Checker) Forget(after pglogrepl.LSN) {
 	c.mu.Lock()
