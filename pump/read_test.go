@@ -15,7 +15,7 @@ func TestDeadlineDuringALook(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	l := &leader{
-		Pump: New(Config{}, nil, slog.New(slog.DiscardHandler)), delay: checkpoint.NewDelay(0),
+		Pump: New(Config{}, nil, slog.New(slog.DiscardHandler)), watermark: checkpoint.New(0), delay: checkpoint.NewDelay(0),
 		check: &task[slot.State]{}, checkAt: now.Add(-time.Second), reportAt: now.Add(time.Second),
 	}
 	l.resume.at = now.Add(time.Minute)

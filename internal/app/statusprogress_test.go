@@ -76,6 +76,9 @@ func (w *world) countTrips(most int) (check func()) {
 	pg.OnPg(func(m sandbox.PgMessage) sandbox.Action {
 		mu.Lock()
 		defer mu.Unlock()
+		if m.Type == 'd' { // a replication stream is duplex: its messages interleave at random
+			return sandbox.Forward
+		}
 		if m.ToServer && answered && m.Type != 'X' { // nobody waits for the end
 			trips++
 		}
