@@ -101,6 +101,13 @@ func (s State) Stale(cfg Config) bool {
 		begin.Identity.System == s.SystemID && begin.Identity.Publication == s.identity().Publication
 }
 
+// createdInOrder reports whether the mark proves that this very publication predates all that the slot has yet to decode.
+func (s State) createdInOrder(cfg Config) bool {
+	begin, marked := s.Begin(cfg)
+	return marked && begin.StartPublication == s.Publication.catalog().OID && begin.Identity.System == s.SystemID &&
+		s.Slot != nil && s.Slot.ConfirmedFlushLSN != nil && JSONLSN(*s.Slot.ConfirmedFlushLSN) >= begin.Start
+}
+
 // Replaced reports whether somebody has dropped the slot and made it again, which PostgreSQL does not tell. The proof is
 // an event in the stream that another slot of this name has sent. Either it is older than the note of the slot's begin:
 // the publication was made again, too. Or it is younger, but by the server's statistics the slot has not sent any

@@ -107,7 +107,7 @@ func Create(ctx context.Context, cc *pgx.ConnConfig, cfg Config, o CreateOptions
 		served, c.unserved = true, c.state.unserved(all)
 	}
 	begin := c.state.beginAt(ready.consistent, served)
-	begin.Start = begin.LSN
+	begin.Start, begin.StartPublication = begin.LSN, c.publication
 	// Before the count, which can take long: the mark may describe an earlier slot.
 	c.mark(ctx, &created, func(m *Mark) { c.state.setBegin(cfg, m, begin) })
 	c.countEarlier(ctx, ready.snapshot, &created)
@@ -140,6 +140,8 @@ type creation struct {
 	state     State     // from the last Inspect
 	waiting   []Transaction
 	unserved  []outbox.Table // before this call
+
+	publication uint32 // the OID that ensurePublication has waited for
 }
 
 // begin connects and looks. bounded ends after the timeout of the options, and done closes the connection.
@@ -245,8 +247,8 @@ func (c *creation) ensurePublication(ctx context.Context) (made bool, err error)
 	err = c.poll(ctx, func() (bool, error) {
 		var older *bool
 		err := c.conn.QueryRow(ctx, `
-			SELECT `+publicationOlder("pg_snapshot_xmin(pg_current_snapshot())::xid")+`
-			FROM pg_publication p WHERE p.pubname = $1::name`, pgx.QueryExecModeExec, c.cfg.Publication).Scan(&older)
+			SELECT p.oid, `+publicationOlder("pg_snapshot_xmin(pg_current_snapshot())::xid")+`
+			FROM pg_publication p WHERE p.pubname = $1::name`, pgx.QueryExecModeExec, c.cfg.Publication).Scan(&c.publication, &older)
 		return older != nil && *older, err
 	})
 	if err != nil {

@@ -24,8 +24,8 @@
 // catalog_xmin, the publication is visible to everything that the slot will decode. Publication.OlderThanSlot is this
 // proof. The opposite proves nothing: a long transaction, or a physical slot with hot_standby_feedback, keeps the
 // catalog_xmin of a good slot low for a while, until the slot moves. So that is only a warning
-// (finding.PublicationMaybeYounger). Create waits until all older transactions have ended, so that its own slots do not
-// cause the warning.
+// (finding.PublicationMaybeYounger). Create and Replace wait until all older transactions have ended and record the
+// publication's OID in the mark, which proves the order for their own slots.
 //
 // # Earlier rows
 //

@@ -147,6 +147,9 @@ func Inspect(ctx context.Context, conn *pgx.Conn, cfg Config) (State, error) {
 			return State{}, fmt.Errorf("read the system identifier: %w", err)
 		}
 	}
+	if state.Publication != nil && !state.Publication.OlderThanSlot {
+		state.Publication.OlderThanSlot = state.createdInOrder(cfg)
+	}
 	return state, nil
 }
 

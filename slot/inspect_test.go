@@ -75,6 +75,26 @@ func TestPublicationYoungerThanSlotIsReported(t *testing.T) {
 	b.wantFindings("slot_unmarked", "publication_maybe_younger")
 }
 
+// An idle slot holds back the catalog_xmin of new ones, as a standby with hot_standby_feedback does.
+func TestMarkProvesThePublicationOlder(t *testing.T) {
+	t.Parallel()
+	b := newBed(t)
+	b.exec(`SELECT pg_create_logical_replication_slot('idle_' || pg_backend_pid(), 'pgoutput', true)`)
+	b.create()
+	if !b.inspect().Publication.OlderThanSlot {
+		t.Error("the publication that Create made before the slot is not proven older")
+	}
+	comment := b.inspect().Publication.Comment
+	b.exec(`DROP PUBLICATION `+b.cfg.Publication,
+		`CREATE PUBLICATION `+b.cfg.Publication+` FOR TABLE outbox WITH (publish = 'insert')`,
+		`COMMENT ON PUBLICATION `+b.cfg.Publication+` IS $$`+comment+`$$`)
+	s := b.inspect()
+	b.exec(s.MarkSQL(b.cfg, s.beginAt(*s.Slot.ConfirmedFlushLSN, true)))
+	if b.inspect().Publication.OlderThanSlot {
+		t.Error("the mark vouches for a recreated publication")
+	}
+}
+
 func TestChangedOptionsDoNotMakeThePublicationYounger(t *testing.T) {
 	t.Parallel()
 	b := newBed(t)

@@ -42,7 +42,8 @@ func (m Mark) MarshalJSON() ([]byte, error) {
 func (b *Begin) UnmarshalJSON(text []byte) error {
 	type known Begin
 	return errors.Join(json.Unmarshal(text, (*known)(b)),
-		b.later.read(text, "lsn", "timeline", "at", "stream", "gap", "reason", "settled", "start", "dropped", "identity", "promotion"))
+		b.later.read(text, "lsn", "timeline", "at", "stream", "gap", "reason", "settled", "start", "start_publication",
+			"dropped", "identity", "promotion"))
 }
 
 // MarshalJSON writes the begin.

@@ -45,6 +45,8 @@ type Begin struct {
 	// Start is the consistent point of the last slot that relay created. Unlike LSN, no gap or repair advances it.
 	Start   JSONLSN `json:"start,omitempty"`
 	Dropped bool    `json:"dropped,omitempty"` // by [Drop]
+	// StartPublication is the OID of the publication that relay saw before it created that slot.
+	StartPublication uint32 `json:"start_publication,omitempty"`
 
 	Identity  Identity  `json:"identity,omitzero"`
 	Promotion Promotion `json:"promotion,omitzero"`
@@ -129,8 +131,8 @@ func (s State) setBegin(cfg Config, m *Mark, b Begin) {
 	for cfg := range s.Each(cfg) {
 		m.serveSince(cfg.Table.String(), b.At)
 	}
-	if old := m.Slots[cfg.Slot]; old.Identity.System == b.Identity.System {
-		b.Start = cmp.Or(b.Start, old.Start)
+	if old := m.Slots[cfg.Slot]; old.Identity.System == b.Identity.System && b.Start == 0 {
+		b.Start, b.StartPublication = old.Start, old.StartPublication
 	}
 	m.Slots[cfg.Slot] = s.withMembers(b)
 }

@@ -95,7 +95,7 @@ func Replace(
 		c.state.accounted = true
 		// The note comes first: a relay can take the slot as soon as it exists, and would find a gap.
 		b := c.state.filled(ctx, c.conn, cfg, ready.consistent, filled)
-		b.Start = b.LSN
+		b.Start, b.StartPublication = b.LSN, c.publication
 		c.mark(ctx, &created, func(m *Mark) { c.state.setBegin(cfg, m, b) })
 		err = c.copySlot(ctx, first.cfg.Slot)
 	}
