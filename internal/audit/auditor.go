@@ -42,6 +42,7 @@ type Auditor struct {
 
 	summary atomic.Pointer[reconcile.Summary]
 	progress
+	pauses
 	noSpace  bool            // the last pass could not sort
 	failures int             // since the last pass
 	said     map[string]bool // warnings that are logged once
@@ -64,7 +65,7 @@ func (a *Auditor) Start(ctx context.Context) (stop func()) {
 	owner.Go(func() {
 		for reconcile.Pause(ctx, tick) == nil {
 			if s := a.Relay.Status(); !s.Leading() {
-				a.progress = progress{due: a.due, fullDue: a.fullDue}
+				a.progress = progress{}
 			} else if err := a.turn(ctx); ctx.Err() == nil && !errors.Is(err, errNotDue) {
 				a.noteFailure(err)
 			}

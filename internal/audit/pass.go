@@ -34,15 +34,29 @@ type progress struct {
 	sound  bool    // the result of the last full pass still holds for its rows
 	faulty bool    // that pass found missing or unknown events
 
-	rows         uint64 // of the last full pass
-	regressed    uint64 // as of that pass
-	lost         int    // parked events without a row
+	rows      uint64 // of the last full pass
+	regressed uint64 // as of that pass
+	lost      int    // parked events without a row
+	postponed time.Time
+}
+
+// pauses limit the audit's load on one server. They outlast a term as leader.
+type pauses struct {
+	server       string
 	due, fullDue time.Time
-	postponed    time.Time
+}
+
+// moveTo ends the pauses after a failover. It fails the running pass, and the long pause after that would delay the report of
+// what it has lost or rolled back.
+func (p *pauses) moveTo(server string) {
+	if server != p.server {
+		*p = pauses{server: server}
+	}
 }
 
 // passDue reports whether there is something to compare, and time for it.
 func (a *Auditor) passDue(now facts) bool {
+	a.moveTo(now.server)
 	if a.rows == 0 {
 		a.rows = uint64(now.size.Compacted)
 	}
