@@ -228,7 +228,9 @@ func (h *healing) fill(ctx context.Context, c *comparison, b slot.Before) (Plan,
 	if err != nil {
 		return Plan{}, err
 	}
-	c.LogDivergence(ctx, h.Log, diverged) // once recorded, no comparison logs them again
+	if err := c.LogDivergence(ctx, h.Log, diverged); err != nil { // once recorded, no comparison logs them again
+		return Plan{}, err
+	}
 	if c.Horizon != nil {
 		err = c.RecordTail(ctx)
 	} else {

@@ -119,6 +119,6 @@ func (c *Comparison) lastOfLineage(ctx context.Context) (stream.Message, error) 
 }
 
 // LogDivergence names the events as rolled back.
-func (c *Comparison) LogDivergence(ctx context.Context, log *slog.Logger, d Divergence) {
-	c.logRolledBack(ctx, log, d.Events, d.sequences)
+func (c *Comparison) LogDivergence(ctx context.Context, log *slog.Logger, d Divergence) error {
+	return c.logRolledBack(ctx, log, d.Events, d.sequences)
 }

@@ -186,6 +186,6 @@ func (c *Comparison) conclude(ctx context.Context) error {
 	if c.count == 0 {
 		return nil
 	}
-	c.findForks(ctx)
+	c.noForks = c.findForks(ctx)
 	return c.join(ctx, c.survey)
 }

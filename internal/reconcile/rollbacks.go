@@ -2,6 +2,8 @@ package reconcile
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"strconv"
@@ -21,7 +23,8 @@ type rollbacks struct {
 	resets []reset
 	// forks are where this server's timelines branched off, oldest first, each with the first message of that timeline which
 	// the database knows of.
-	forks []reset
+	forks   []reset
+	noForks error // why they could not be read
 }
 
 // reset is a point at which the WAL was cut back: earlier messages with this commit LSN or a later one are rolled back.
@@ -46,19 +49,19 @@ func (c *Comparison) follow(m stream.Message) (outOfOrder bool) {
 }
 
 // findForks reads the timeline history. That needs REPLICATION; without it rollbacks show only where positions go back.
-func (c *Comparison) findForks(ctx context.Context) {
+func (c *Comparison) findForks(ctx context.Context) error {
 	timeline, _ := strconv.ParseInt(c.State.Timeline, 16, 32) // 0 if it is not known
 	if timeline < 2 || !c.State.CanReplicate {
-		return
+		return nil
 	}
 	config := c.ledger.Conn.Config()
 	config.RuntimeParams["replication"] = "database"
 	conn, err := pgconn.ConnectConfig(ctx, &config.Config)
 	if err != nil {
-		return
+		return err
 	}
 	defer conn.Close(ctx) //nolint:errcheck // the answer is in
-	history, _ := pglogrepl.TimelineHistory(ctx, conn, int32(timeline))
+	history, err := pglogrepl.TimelineHistory(ctx, conn, int32(timeline))
 	for line := range strings.Lines(string(history.Content)) { // parent timeline, switch point, reason
 		if fields := strings.Fields(line); len(fields) > 1 {
 			if lsn, err := pglogrepl.ParseLSN(fields[1]); err == nil {
@@ -66,6 +69,13 @@ func (c *Comparison) findForks(ctx context.Context) {
 			}
 		}
 	}
+	return err
+}
+
+// refused tells a server's refusal, which may last, from a broken connection or a shutdown.
+func refused(err error) bool {
+	answer, is := errors.AsType[*pgconn.PgError](err)
+	return is && !strings.HasPrefix(answer.Code, "57") // operator intervention
 }
 
 // forksFrom returns the last fork at or before an LSN and all later ones, nil if the LSN is on the first timeline.
@@ -99,8 +109,15 @@ func (c *Comparison) unpruned(message *proof) bool {
 // mostNamed bounds the ids in a line of the log.
 const mostNamed = 100
 
-// LogRollbacks names the events that were rolled back, among the messages that were read.
+// LogRollbacks names the events that were rolled back, among the messages that were read. After an error the comparison
+// must not be recorded, or no later one would name them.
 func (c *Comparison) LogRollbacks(ctx context.Context, log *slog.Logger) error {
+	if refused(c.noForks) {
+		log.Warn("cannot read the timeline history, so rolled-back events may go unreported", "code", finding.AuditUnavailable,
+			"reason", c.noForks, "fix", "relay verify --json")
+	} else if c.noForks != nil {
+		return fmt.Errorf("read the timeline history: %w", c.noForks)
+	}
 	if len(c.forks) == 0 && len(c.resets) == 0 {
 		return nil
 	}
@@ -114,19 +131,24 @@ func (c *Comparison) LogRollbacks(ctx context.Context, log *slog.Logger) error {
 			sequences = append(sequences, sequence)
 		}
 	})
-	c.logRolledBack(ctx, log, events, sequences)
-	return err
+	if err != nil {
+		return err
+	}
+	return c.logRolledBack(ctx, log, events, sequences)
 }
 
-func (c *Comparison) logRolledBack(ctx context.Context, log *slog.Logger, events uint64, sequences []uint64) {
+func (c *Comparison) logRolledBack(ctx context.Context, log *slog.Logger, events uint64, sequences []uint64) error {
 	var ids []string
 	for _, sequence := range sequences {
 		if m, err := c.Reader().At(ctx, sequence); err == nil {
 			ids = append(ids, m.EventID)
+		} else if !errors.Is(err, stream.ErrNoMessage) && !errors.Is(err, stream.ErrNoPermission) {
+			return fmt.Errorf("read a rolled-back event: %w", err)
 		}
 	}
 	if events > 0 {
 		log.Warn("the stream has events whose transactions a failover or a restore has rolled back", "code", finding.EventsRolledBack,
 			"events", events, "event_ids", ids, "fix", "relay verify --json")
 	}
+	return nil
 }
