@@ -201,7 +201,8 @@ func (c *Checker) Store(id, position string) {
 		c.storeRepaired(e, position)
 		return
 	}
-	if e.excused {
+	late := e.excused || e.released || slices.Contains(c.skippable, id) // a forged id stops blocking with the duplicate window
+	if late {
 		c.restored = len(c.stream)
 	}
 	again := e.sequence != 0 && e.sequence < c.restored
@@ -213,7 +214,7 @@ func (c *Checker) Store(id, position string) {
 	case again, c.Reorders && c.hidden(e):
 	case e.sequence != 0:
 		c.fail(NotDoubled, "event %s is in the stream at sequence %d and again at %d", id, e.sequence, len(c.stream))
-	case !e.gone && !c.Reorders && !e.excused && !e.foreign && e.order < c.tail:
+	case !e.gone && !c.Reorders && !late && !e.foreign && e.order < c.tail:
 		c.fail(NotReordered, "event %s at sequence %d committed before an event that is in the stream already", id, len(c.stream))
 	}
 	e.sequence, e.stored, e.excused, e.repaired = len(c.stream), time.Now(), false, false
