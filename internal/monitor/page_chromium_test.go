@@ -86,7 +86,7 @@ func TestPageKeepsWhatTheReaderDid(t *testing.T) {
 	defer server.Close()
 	b.look(server.URL, 390, false)
 	sandbox.WaitFor(t, 20*time.Second, "the page is there", func() (bool, error) {
-		return b.eval("document.querySelectorAll('#events details').length") == "25", nil
+		return b.eval("document.readyState === 'complete' && document.querySelectorAll('#events details').length") == "25", nil
 	})
 	b.eval(`document.querySelector('#events details').open = true; document.querySelector('#events summary').focus();
 		window.old = document.querySelector('#events ol');
