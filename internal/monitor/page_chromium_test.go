@@ -89,7 +89,7 @@ func TestPageKeepsWhatTheReaderDid(t *testing.T) {
 		return b.eval("document.readyState === 'complete' && document.querySelectorAll('#events details').length") == "25", nil
 	})
 	b.eval(`document.querySelector('#events details').open = true; document.querySelector('#events summary').focus();
-		window.old = document.querySelector('#events ol');
+		window.old = document.querySelector('#events time').dateTime;
 		document.getElementById('filter').value = 'SHIPPED'; document.getElementById('filter').dispatchEvent(new Event('input'))`)
 	const state = `[...document.querySelectorAll('#events li')].filter((e) => e.checkVisibility()).length + ' ' +
 		document.querySelectorAll('#events details[open]').length + ' ' + document.activeElement.tagName`
@@ -98,7 +98,7 @@ func TestPageKeepsWhatTheReaderDid(t *testing.T) {
 	}
 	present.Store(scenes(now)[1].page(t, now.Add(time.Minute)))
 	sandbox.WaitFor(t, 20*time.Second, "the events are loaded again", func() (bool, error) {
-		return b.eval("window.old !== document.querySelector('#events ol')") == "true", nil
+		return b.eval("window.old !== document.querySelector('#events time').dateTime") == "true", nil
 	})
 	if got := b.eval(state); got != `"9 1 SUMMARY"` {
 		t.Errorf("after a refresh: %s", got)

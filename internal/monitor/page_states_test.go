@@ -285,6 +285,7 @@ func (s scene) page(t testing.TB, now time.Time) http.Handler {
 	m.stream, stop = newStreamWatch(t.Context(), nil)
 	stop()
 	m.stream.tell(&stream.View{State: s.stream, Consumers: s.consumers, Newest: lastEvents(now)}, s.streamErr)
+	m.stream.askedAt = now
 	return m.Handler()
 }
 
