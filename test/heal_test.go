@@ -114,7 +114,7 @@ func TestHeal(t *testing.T) {
 		"frozen": func(s *scene) {
 			s.loseSlot(20)
 			frozen := s.healUntil((&disaster{World: s.World, t: s.t}).publish(10), sessionTimeout(2*time.Second))
-			s.must(frozen.Signal(syscall.SIGSTOP))
+			s.must(frozen.Freeze(s.t.Context()))
 			s.NATSProxy.Release()
 			s.heals()
 			s.must(frozen.Signal(syscall.SIGCONT))
@@ -174,7 +174,7 @@ func TestHealAfterFailover(t *testing.T) {
 	s.must(err)
 	s.deliver(2, healing)
 	old := s.relay // it still has the receipts, and must not write them to the new primary
-	s.must(old.Signal(syscall.SIGSTOP))
+	s.must(old.Freeze(s.t.Context()))
 	pg.change(s.World, pg.Restore)
 	s.exits5("this is a restore or a clone", healing)
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -201,6 +202,9 @@ func (r *Recorder) write(ctx context.Context, in stream.State, chunks []Chunk) (
 		if err != nil {
 			return err
 		}
+		// The open transaction of a frozen relay would block the creation of a slot.
+		config = config.Copy()
+		config.RuntimeParams["idle_in_transaction_session_timeout"] = strconv.FormatInt(writeTimeout.Milliseconds(), 10)
 		if r.conn, err = pgx.ConnectConfig(ctx, config); err != nil {
 			return err
 		}
