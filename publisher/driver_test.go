@@ -89,7 +89,7 @@ func (d *driver) start(url string) {
 	}
 	d.awake = make(chan struct{}, 1)
 	d.p = New(Config{
-		Conn: stream.ConnConfig{URL: url}, Stream: "S", Template: template, Window: 1000, AckTimeout: 5 * time.Second,
+		Conn: stream.ConnConfig{URL: url}, Stream: "S", Template: template, Window: 1000, AckTimeout: sandbox.Stretch(5 * time.Second),
 	}, sandbox.Logger(d.t))
 	d.t.Cleanup(d.p.Close)
 }
@@ -141,7 +141,7 @@ func (d *driver) read(events ...outbox.Event) {
 // run publishes until no event is pending, or until it cannot.
 func (d *driver) run() error {
 	d.t.Helper()
-	limit := time.NewTimer(20 * time.Second)
+	limit := time.NewTimer(sandbox.Stretch(20 * time.Second))
 	defer limit.Stop()
 	for {
 		now := time.Now()

@@ -37,8 +37,9 @@ func TestGuard(t *testing.T) {
 			t.Errorf("%s: %.2f, want more than 0 and at most %.2f", f.name, f.got, f.limit)
 		}
 	}
-	// A relay that pauses between TLS records leaves all three processes asleep. Other work on the machine only raises their load.
-	if load := encrypted["load"]; spentBy(os.Getpid()).queued.known() && load < 0.7 {
+	// A relay that pauses between TLS records leaves all three processes asleep. Other work on the machine only raises their load,
+	// and a slow disk lowers it without TLS, too.
+	if load := encrypted["load"]; spentBy(os.Getpid()).queued.known() && load < 0.7 && load < 0.7*plain["load"] {
 		t.Errorf("load with TLS: %.2f, want at least 0.7", load)
 	}
 }

@@ -155,7 +155,10 @@ func (r *run) startCluster(ctx context.Context) (err error) {
 	if err := r.standby.await(ctx, "has joined", "SELECT true"); err != nil {
 		return err
 	}
-	return r.configure(ctx, r.setup.before)
+	if err := r.configure(ctx, r.setup.before); err != nil || !r.setup.strict {
+		return err
+	}
+	return r.awaitStandby(ctx) // until then Patroni may set '*', which relay setup refuses
 }
 
 // prepare writes the files of a node.
