@@ -148,6 +148,9 @@ func (r *Resume) inspect(ctx context.Context, l *link) (*Resumed, error) {
 		s = reader.Stream
 	}
 	from := r.from
+	if from > s.LastSeq+1 { // the stream was recreated or cut short since a repair compared it
+		from = 1
+	}
 	if r.session {
 		if from, err = reader.start(ctx); err != nil {
 			return nil, err
