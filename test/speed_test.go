@@ -56,7 +56,8 @@ func program(t testing.TB) string {
 func startProgram(t testing.TB, w *harness.World, path string, flags ...string) *sandbox.Process {
 	t.Helper()
 	command := append([]string{"run", "--listen=", "--audit-every=0", "--window-bytes", fmt.Sprint(smallWindow)}, flags...)
-	p, err := sandbox.StartProcess(t.Context(), sandbox.ProcessConfig{Path: path, Args: w.Args(command...)})
+	// With little garbage the peak shows what relay retains, whenever the collector runs. test/bench measures the default.
+	p, err := sandbox.StartProcess(t.Context(), sandbox.ProcessConfig{Path: path, Args: w.Args(command...), Env: []string{"GOGC=40"}})
 	if err != nil {
 		t.Fatal(err)
 	}
