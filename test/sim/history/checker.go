@@ -264,6 +264,7 @@ func (c *Checker) Truncate(last int, crash bool) {
 		}
 	}
 	c.stream = c.stream[:last]
+	clear(c.repairs.last) // a repair that runs may have to store the lost events again
 	for _, tx := range c.commits[:c.covered] {
 		for _, e := range tx.events {
 			e.excused = e.excused || e.sequence == 0
