@@ -160,7 +160,14 @@ func (r *Resume) inspect(ctx context.Context, l *link) (*Resumed, error) {
 	if res.tail, res.found, err = reader.read(ctx, from, r.pending); err != nil {
 		return nil, err
 	}
-	res.anchor, err = anchorAt(ctx, reader, s.LastSeq)
+	if res.anchor, err = anchorAt(ctx, reader, s.LastSeq); err != nil || r.cfg.fence(s) == stream.FenceStream {
+		return res, err
+	}
+	// Only a stream fence would notice that these answers came from two streams.
+	now, err := stream.Inspect(ctx, l.nc, r.cfg.Conn.JSDomain, r.cfg.Stream)
+	if err == nil && !now.Created.Equal(s.Created) {
+		return r.inspect(ctx, l)
+	}
 	return res, err
 }
 
