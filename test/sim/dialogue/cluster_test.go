@@ -93,7 +93,15 @@ func (c *realCluster) reset(t *testing.T, window time.Duration) {
 	})
 }
 
-func (c *realCluster) dial(t *testing.T) *nats.Conn { return connect(t, c.servers[0].ClientURL()) }
+// dial connects to the stream's leader: the other servers may not know of a new stream's subjects yet.
+func (c *realCluster) dial(t *testing.T) *nats.Conn {
+	var leader int
+	sandbox.WaitFor(t, 3*patience, "the stream has a leader", func() (bool, error) {
+		leader = slices.IndexFunc(c.servers, func(s *server.Server) bool { return s.JetStreamIsStreamLeader(server.DEFAULT_GLOBAL_ACCOUNT, "S") })
+		return leader >= 0, nil
+	})
+	return connect(t, c.servers[leader].ClientURL())
+}
 
 // clusterScripts are what only a replicated stream shows.
 var clusterScripts = []struct {
