@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
+	"reflect"
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/human"
@@ -111,16 +111,12 @@ func unjoin(err error) []error {
 		return nil
 	}
 	joined, ok := err.(interface{ Unwrap() []error })
-	if !ok {
+	if !ok || reflect.TypeOf(err) != reflect.TypeOf(errors.Join(io.EOF, io.EOF)) { // Join's type is not exported
 		return []error{err}
 	}
 	var all []error
-	var texts []string
 	for _, e := range joined.Unwrap() {
-		all, texts = append(all, unjoin(e)...), append(texts, e.Error())
-	}
-	if err.Error() != strings.Join(texts, "\n") {
-		return []error{err}
+		all = append(all, unjoin(e)...)
 	}
 	return all
 }

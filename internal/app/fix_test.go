@@ -17,7 +17,10 @@ func TestFixTellsCommandsFromSentences(t *testing.T) {
 		"DROP PUBLICATION p;":      "in psql: DROP PUBLICATION p;",
 		"BEGIN; SELECT 1; COMMIT;": "in psql: BEGIN; SELECT 1; COMMIT;",
 	}
-	for _, sentence := range []string{"relay keeps retrying", "relay repair sends them", "NATS must be upgraded", "3 replicas help"} {
+	for _, sentence := range []string{
+		"relay keeps retrying", "relay repair sends them", "NATS must be upgraded", "3 replicas help",
+		"relay slot create adds it", "relay repair --where true sends them", "relay run (or a standby) continues",
+	} {
 		cases[sentence] = sentence
 	}
 	for _, c := range (&app{shared: newSharedSettings()}).commands() {

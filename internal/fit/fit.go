@@ -25,6 +25,13 @@ type Report struct {
 	Setup    string        // the command that sets Layout up; "" if there is none better than the given one
 	Layout   outbox.Layout // proposed, or else given
 	AgeFix   string        // what lets retention tell the age of rows; "" if it can
+
+	entry string // the command that examines the partition for new rows; "" if none is proposed
+}
+
+// Proposes reports whether a finding's fix is one of the report's commands for another layout or table.
+func (r *Report) Proposes(f finding.Finding) bool {
+	return f.Fix != "" && (f.Fix == r.Setup || f.Fix == r.entry)
 }
 
 // Examine judges the tables that exist. What cannot be read is a finding of level Unknown.

@@ -49,6 +49,7 @@ func (r *Report) moves(ctx context.Context, conn *pgx.Conn, cfg slot.Config, t *
 		if entry != nil && r.Fresh && len(cfg.Tables) == 1 {
 			cfg.Tables = []outbox.Table{{Schema: entry[0], Name: entry[1]}}
 			fix = cfg.Command("relay doctor") + "  # if all new rows land there; rows that leave it cannot be repaired"
+			r.entry = fix
 		}
 		r.Findings.Add(finding.Warn, "partitions", finding.RowsMove, fix, "an UPDATE of %s can move a row to another partition of %s: %s",
 			strings.Join(keys, " or "), t.Name, effect)

@@ -1,32 +1,78 @@
 package human
 
 import (
+	"regexp"
 	"strings"
-	"unicode"
 )
 
 // Typed reports whether a line of a fix is to be typed: a command or SQL, not a sentence.
 func Typed(line string) bool {
 	program, _, _ := strings.Cut(line, " ")
-	return program == "nats" || program == "psql" || RelayCommand(line) != "" || IsSQL(line)
+	return program == "nats" || program == "psql" || Invocations(line) != nil || IsSQL(line)
 }
 
-// RelayCommand returns the first argument of a line that invokes relay. For any other line, including a sentence
-// about relay, it returns "".
-func RelayCommand(line string) string {
-	words := strings.Fields(line)
-	if len(words) < 2 || words[0] != "relay" {
-		return ""
-	}
-	switch name := words[1]; name {
-	case "--help", "completion", "explain", "help", "inbox", "outbox", "slot", "stream", "trace":
-		return name
-	case "accept", "doctor", "repair", "run", "setup", "status", "tail", "verify", "version": // these take only flags
-		if len(words) == 2 || !unicode.IsLetter(rune(words[2][0])) {
-			return name
+// Invocation is one call of relay in a shell line.
+type Invocation struct {
+	Command string   // the first argument
+	Flags   []string // with their dashes
+	End     int      // the offset in the line after the last argument
+}
+
+var shellWord = regexp.MustCompile(`(?:'[^']*'|"[^"]*"|\\.|\S)+`)
+
+// Invocations parses a line of a fix, and returns nil unless all of it has this syntax:
+//
+//	line       = invocation { "&&" invocation } [ "#" comment ]
+//	invocation = "relay" command [ operand ] { flag [ value ] }
+//
+// A fix has no other structure to go by: it is a string in the API, in the log, and in another relay's /status.
+func Invocations(line string) (all []Invocation) {
+	var words []string
+	end := 0
+	for _, at := range shellWord.FindAllStringIndex(line, -1) {
+		word := line[at[0]:at[1]]
+		if word[0] == '#' {
+			break
 		}
+		if word != "&&" {
+			words, end = append(words, word), at[1]
+			continue
+		}
+		call, ok := invocation(words, end)
+		if !ok {
+			return nil
+		}
+		all, words = append(all, call), nil
 	}
-	return ""
+	if call, ok := invocation(words, end); ok {
+		return append(all, call)
+	}
+	return nil
+}
+
+func invocation(words []string, end int) (call Invocation, ok bool) {
+	if len(words) < 2 || words[0] != "relay" {
+		return call, false
+	}
+	call = Invocation{Command: words[1], End: end}
+	takesWord := false
+	switch call.Command {
+	case "completion", "explain", "help", "inbox", "outbox", "slot", "stream", "trace":
+		takesWord = true
+	case "--help", "accept", "doctor", "repair", "run", "setup", "status", "tail", "verify", "version":
+	default:
+		return call, false
+	}
+	for _, word := range words[2:] {
+		isFlag := word[0] == '-'
+		if isFlag {
+			call.Flags = append(call.Flags, word)
+		} else if !takesWord {
+			return call, false
+		}
+		takesWord = isFlag
+	}
+	return call, true
 }
 
 // IsSQL reports whether a line of a fix begins an SQL statement.

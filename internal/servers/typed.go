@@ -16,25 +16,17 @@ type Flag struct{ Name, Value string }
 func (s Config) Typed(fix string) string {
 	lines := strings.Split(fix, "\n")
 	for i, line := range lines {
-		if human.RelayCommand(line) == "" {
-			continue
-		}
-		line, comment, commented := strings.Cut(line, "  #")
-		commands := strings.Split(line, " && ")
-		for n := range commands {
-			words := strings.Fields(commands[n])
+		for _, call := range slices.Backward(human.Invocations(line)) {
+			added := ""
 			for _, f := range s.Flags {
-				if name := "--" + f.Name; !slices.Contains(words, name) {
-					commands[n] += " " + name
+				if name := "--" + f.Name; !slices.Contains(call.Flags, name) {
+					added += " " + name
 					if f.Value != "" {
-						commands[n] += " " + quote.Shell(f.Value)
+						added += " " + quote.Shell(f.Value)
 					}
 				}
 			}
-		}
-		lines[i] = strings.Join(commands, " && ")
-		if commented {
-			lines[i] += "  #" + comment
+			lines[i] = lines[i][:call.End] + added + lines[i][call.End:]
 		}
 	}
 	return strings.Join(lines, "\n")
@@ -46,7 +38,8 @@ type SetupFix string
 
 // Of returns the fix to print.
 func (s *SetupFix) Of(fix string) string {
-	if first, _, _ := strings.Cut(fix, "\n"); human.RelayCommand(first) != "setup" {
+	first, _, _ := strings.Cut(fix, "\n")
+	if calls := human.Invocations(first); calls == nil || calls[0].Command != "setup" {
 		return fix
 	}
 	if *s == "" {

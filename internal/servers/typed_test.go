@@ -1,6 +1,11 @@
 package servers
 
-import "testing"
+import (
+	"os/exec"
+	"testing"
+
+	"github.com/relay/relay/internal/quote"
+)
 
 func TestTyped(t *testing.T) {
 	t.Parallel()
@@ -15,6 +20,18 @@ func TestTyped(t *testing.T) {
 	} {
 		if got := c.Typed(fix); got != want {
 			t.Errorf("%q, want %q", got, want)
+		}
+	}
+}
+
+func TestTypedKeepsQuotedValues(t *testing.T) {
+	t.Parallel()
+	c := Config{Flags: []Flag{{"slot", "s"}}}
+	for _, value := range []string{"a  # b", "a && b", "a --slot b", `it's "a" \`, "a\tb\n", ""} {
+		line := c.Typed("relay run --table " + quote.Shell(value) + " && relay status # it's a comment")
+		got, err := exec.CommandContext(t.Context(), "bash", "-c", `relay() { printf '%s|' "$@"; }; `+line).Output()
+		if want := "run|--table|" + value + "|--slot|s|status|--slot|s|"; err != nil || string(got) != want {
+			t.Errorf("%s passes %q (%v), want %q", line, got, err, want)
 		}
 	}
 }

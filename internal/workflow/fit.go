@@ -10,7 +10,6 @@ import (
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/fit"
-	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/retention"
@@ -36,7 +35,7 @@ func (p Pipeline) checkTables(ctx context.Context) error {
 			return fmt.Errorf("%w: %w", err, outbox.ErrNotOutbox)
 		}
 		for _, f := range report.Findings.From(finding.Warn) {
-			if human.RelayCommand(f.Fix) != "" { // that line is for a table without a slot
+			if report.Proposes(f) { // that line is for a table without a slot
 				f.Fix = p.Typed("relay doctor")
 			}
 			p.Log.Warn("check the table before relay runs", "code", f.Code, "reason", f.Text, "fix", f.Fix)
