@@ -36,7 +36,7 @@ func (k Kind) String() string {
 type Example struct {
 	ID      string `json:"id"`
 	Subject string `json:"subject"`
-	Reason  string `json:"reason"`
+	Reason  string `json:"reason"` // detail on its state; may be empty
 }
 
 // mostExamples is the largest number of examples of one kind.

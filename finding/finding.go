@@ -48,9 +48,9 @@ func (l *Level) UnmarshalText(text []byte) error {
 type Finding struct {
 	About string `json:"check"`  // the subject of the check, for example "wal_level"
 	Level Level  `json:"status"` // ok, unknown, warn, behind or fail
-	Code  Code   `json:"code"`   // for relay explain; null in JSON if there is none
+	Code  Code   `json:"code"`   // for relay explain
 	Text  string `json:"text"`   // the evidence or the fault, in one sentence
-	Fix   string `json:"fix"`    // the commands to type, or what to do; empty if there is no fix
+	Fix   string `json:"fix"`    // commands, SQL or advice, one on each line; empty if there is no fix
 }
 
 // List has findings in the order in which a person would correct them.

@@ -32,8 +32,8 @@ func (a *app) acceptCommand() *cli.Command {
 
 // accepted is the answer of accept. Its keys are stable.
 type accepted struct {
-	Accepted int            `json:"accepted"`
-	Balance  map[string]any `json:"balance"` // afterwards, as verify --json has it
+	Accepted int            `json:"accepted"` // events that this command abandoned
+	Balance  map[string]any `json:"balance"`  // afterwards, as verify --json has it
 }
 
 func (a *app) accept(ctx context.Context, c common, request balance.Accept, yes bool) error {

@@ -133,10 +133,10 @@ type deadReport struct {
 	Subject        string    `json:"subject"`
 	AggregateID    *string   `json:"aggregate_id"`
 	StreamSequence uint64    `json:"stream_sequence"`
-	Reason         string    `json:"reason"`
+	Reason         string    `json:"reason"` // the last error
 	Attempts       int       `json:"attempts"`
-	FailedAt       time.Time `json:"failed_at"`
-	RetryAsked     bool      `json:"retry_asked"`
+	FailedAt       time.Time `json:"failed_at"`   // when it last failed
+	RetryAsked     bool      `json:"retry_asked"` // a retry is requested and has not begun
 }
 
 func deadReportOf(e inbox.DeadEvent) deadReport {

@@ -82,8 +82,8 @@ func (a *app) outboxCreate(ctx context.Context, c common, opts outbox.DDLOptions
 // createdTable is the output of outbox create. Its keys are stable.
 type createdTable struct {
 	Table      string   `json:"table"`
-	Created    bool     `json:"created"`
-	Partitions []string `json:"partitions"`
+	Created    bool     `json:"created"`    // false if it existed
+	Partitions []string `json:"partitions"` // those that this command created
 }
 
 func (a *app) printTable(c common, made workflow.Table) (err error) {

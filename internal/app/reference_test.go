@@ -2,6 +2,7 @@ package app
 
 import (
 	"cmp"
+	"log/slog"
 	"slices"
 	"strings"
 	"testing"
@@ -10,6 +11,8 @@ import (
 
 	"github.com/relay/relay/balance"
 	"github.com/relay/relay/internal/checkup"
+	"github.com/relay/relay/internal/monitor"
+	"github.com/relay/relay/internal/workflow"
 	"github.com/relay/relay/test/reference"
 )
 
@@ -44,6 +47,42 @@ func TestReferenceOfCommands(t *testing.T) {
 		}
 	}
 	p.Check("cli.md")
+}
+
+func TestReferenceOfMetrics(t *testing.T) {
+	t.Parallel()
+	registry := monitor.New(monitor.Facts{}, slog.New(slog.DiscardHandler)).Metrics.Registry
+	workflow.RegisterMetrics(registry)
+	families, err := registry.Gather()
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := reference.New(t, "Metrics")
+	p.Text("`relay run` serves these at [`/metrics`](http.md), beside the usual `go_*` and `process_*`.",
+		"Alert on `relay_leader`, `relay_lag_seconds`, `relay_slot_safe_bytes` and `relay_missing_events` first: "+
+			"[the alert rules](../../deploy/prometheus/relay.rules.yml) have thresholds.")
+	p.Table("metric", "type", "meaning")
+	for _, f := range families {
+		if !strings.HasPrefix(f.GetName(), "relay_") {
+			continue
+		}
+		name, help, series := f.GetName(), f.GetHelp(), f.GetMetric()
+		var labels, values []string
+		for _, label := range series[0].GetLabel() {
+			labels = append(labels, label.GetName())
+		}
+		if labels != nil {
+			name += "{" + strings.Join(labels, ",") + "}"
+		}
+		if len(series) > 1 {
+			for _, s := range series {
+				values = append(values, s.GetLabel()[0].GetValue())
+			}
+			help += " Label values: " + reference.Code(values...) + "."
+		}
+		p.Row(reference.Code(name), strings.ToLower(f.GetType().String()), help)
+	}
+	p.Check("metrics.md")
 }
 
 func TestReferenceOfJSON(t *testing.T) {

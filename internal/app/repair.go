@@ -60,9 +60,9 @@ type repair struct {
 // repaired is the answer of repair. Its keys are stable.
 type repaired struct {
 	DryRun      bool           `json:"dry_run"`
-	Sent        int            `json:"sent"`         // or to be sent
-	Late        int            `json:"late"`         // of them, those that come behind later events
-	SlotCreated bool           `json:"slot_created"` // or to be created
+	Sent        int            `json:"sent"`         // events sent, or to be sent in a dry run
+	Late        int            `json:"late"`         // of them, those that arrive after newer events
+	SlotCreated bool           `json:"slot_created"` // the slot was created, or would be in a dry run
 	Balance     map[string]any `json:"balance"`      // after the repair, as verify --json has it
 }
 

@@ -58,9 +58,9 @@ func (a *app) slotCreate(ctx context.Context, c common, timeout time.Duration) e
 type createdSlot struct {
 	Slot               string   `json:"slot"`
 	Publication        string   `json:"publication"`
-	Created            bool     `json:"created"`
+	Created            bool     `json:"created"` // false if the slot existed
 	PublicationCreated bool     `json:"publication_created"`
-	StartLSN           string   `json:"start_lsn"`
+	StartLSN           string   `json:"start_lsn"`    // the consistent point, or the confirmed LSN of an existing slot
 	Joined             []string `json:"joined"`       // tables that an existing slot delivers from now on
 	EarlierRows        *int64   `json:"earlier_rows"` // pre-existing rows, which the slot does not deliver
 	OwnerSQL           *string  `json:"owner_sql"`    // for the publication's owner, if relay could not record the slot's start
@@ -124,7 +124,7 @@ func tellEarlier(b *strings.Builder, made slot.Created) {
 // droppedSlot is the output of slot drop. Its keys are stable.
 type droppedSlot struct {
 	Slot        string  `json:"slot"`
-	Publication *string `json:"publication"`
+	Publication *string `json:"publication"` // null without --drop-publication
 }
 
 func (a *app) slotDrop(ctx context.Context, c common, opts slot.DropOptions) error {
@@ -148,9 +148,9 @@ func (a *app) slotDrop(ctx context.Context, c common, opts slot.DropOptions) err
 type listedSlot struct {
 	checkup.SlotReport
 	Plugin      string                `json:"plugin"`
-	LagBytes    *int64                `json:"lag_bytes"`
-	Leader      *checkup.LeaderReport `json:"leader"`
-	InactiveFor *float64              `json:"inactive_seconds"`
+	LagBytes    *int64                `json:"lag_bytes"`        // WAL past confirmed_flush_lsn
+	Leader      *checkup.LeaderReport `json:"leader"`           // the session that holds the slot
+	InactiveFor *float64              `json:"inactive_seconds"` // null while active, and before PostgreSQL 17
 }
 
 func (a *app) slotList(ctx context.Context, c common) error {

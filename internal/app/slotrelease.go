@@ -29,7 +29,7 @@ func (a *app) slotReleaseCommand() *cli.Command {
 // releasedTables is the output of slot release. Its keys are stable.
 type releasedTables struct {
 	Slot     string   `json:"slot"`
-	Released []string `json:"released"`
+	Released []string `json:"released"` // the tables, as given to --relation
 }
 
 func (a *app) slotRelease(ctx context.Context, c common, relations []string) error {

@@ -59,10 +59,10 @@ func (a *app) streamCommand() *cli.Command {
 type createdStream struct {
 	Stream   string       `json:"stream"`
 	Subjects []string     `json:"subjects"`
-	Created  bool         `json:"created"`
+	Created  bool         `json:"created"`          // false if it existed
 	Writer   string       `json:"writer,omitempty"` // the slot of the relay that wrote the newest message
-	Diff     []string     `json:"differences"`
-	Warnings finding.List `json:"warnings"` // the findings of doctor about the stream's settings
+	Diff     []string     `json:"differences"`      // settings in which an existing stream differs from the request
+	Warnings finding.List `json:"warnings"`         // the findings of doctor about the stream's settings
 }
 
 func (a *app) printStream(c common, made workflow.Stream) (err error) {

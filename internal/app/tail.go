@@ -178,13 +178,13 @@ func tailRowOf(m stream.Message, slot string) tailRow {
 
 // tailEvent is one line of tail --json. Its keys are stable; unknown is null.
 type tailEvent struct {
-	Sequence    uint64     `json:"sequence"`
-	StoredAt    time.Time  `json:"stored_at"`
+	Sequence    uint64     `json:"sequence"`  // in the stream
+	StoredAt    time.Time  `json:"stored_at"` // by the NATS server's clock
 	Subject     string     `json:"subject"`
-	ID          *string    `json:"id"`
-	Position    *string    `json:"position"` // as in the header Relay-Position
-	CommittedAt *time.Time `json:"committed_at"`
-	AgeSeconds  *float64   `json:"age_seconds"` // from the commit to being stored, by two clocks; never below 0
+	ID          *string    `json:"id"`           // the header Nats-Msg-Id
+	Position    *string    `json:"position"`     // as in the header Relay-Position
+	CommittedAt *time.Time `json:"committed_at"` // by PostgreSQL's clock
+	AgeSeconds  *float64   `json:"age_seconds"`  // from the commit to being stored, by two clocks; never below 0
 	AggregateID *string    `json:"aggregate_id"`
 	Bytes       int        `json:"bytes"`   // of the payload
 	Foreign     bool       `json:"foreign"` // not written by a relay of this slot

@@ -17,8 +17,8 @@ type buildVersion struct {
 	Version  string `json:"version"`  // of the module, or (devel)
 	Revision string `json:"revision"` // of the sources; "" if not known
 	Modified bool   `json:"modified"` // the sources were not as committed
-	Go       string `json:"go"`
-	Platform string `json:"platform"`
+	Go       string `json:"go"`       // version of the Go toolchain
+	Platform string `json:"platform"` // GOOS/GOARCH
 }
 
 // version is set by the linker where the Go tool does not know the version: -ldflags "-X

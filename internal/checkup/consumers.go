@@ -12,12 +12,12 @@ import (
 // consumerReport is a durable consumer of the stream. Its keys are stable; unknown is null.
 type consumerReport struct {
 	Name         string     `json:"name"`
-	Behind       uint64     `json:"behind"`       // messages that it has not acked
-	BehindSince  *time.Time `json:"behind_since"` // when the oldest of them was stored
-	StillSeconds float64    `json:"still_seconds"`
-	Redelivered  int        `json:"redelivered"`
-	LastAckAt    *time.Time `json:"last_ack_at"`
-	Unavailable  bool       `json:"unavailable"` // its servers do not answer: the figures are zero, and mean nothing
+	Behind       uint64     `json:"behind"`        // messages that it has not acked
+	BehindSince  *time.Time `json:"behind_since"`  // when the oldest of them was stored
+	StillSeconds float64    `json:"still_seconds"` // how long it has had a backlog without acking
+	Redelivered  int        `json:"redelivered"`   // unacked messages that were delivered more than once
+	LastAckAt    *time.Time `json:"last_ack_at"`   // null if there was none since the server started
+	Unavailable  bool       `json:"unavailable"`   // its servers do not answer: the figures are zero, and mean nothing
 }
 
 // addConsumers reports who reads the stream. relay delivers whether they do or not: a consumer that stands still changes

@@ -23,7 +23,7 @@ type StatusReport struct {
 	Slot        *SlotReport      `json:"slot"`    // from pg_replication_slots
 	Lag         lagReport        `json:"lag"`     // unconfirmed WAL, and the age of the oldest pending event
 	Pending     pendingReport    `json:"pending"` // committed events that are not yet stored
-	Leader      *LeaderReport    `json:"leader"`
+	Leader      *LeaderReport    `json:"leader"`  // the session that holds the slot
 	Stream      *streamReport    `json:"stream"`
 	Consumers   []consumerReport `json:"consumers"`    // durable consumers, the longest stalled first; null if they cannot be listed
 	LastFailure *monitor.Failure `json:"last_failure"` // the leader's latest warning or error
@@ -42,10 +42,10 @@ type SlotReport struct {
 	ActivePID          *int32  `json:"active_pid"`
 	ConfirmedFlushLSN  *string `json:"confirmed_flush_lsn"`
 	RestartLSN         *string `json:"restart_lsn"`
-	WALStatus          *string `json:"wal_status"`
-	SafeWALBytes       *int64  `json:"safe_wal_bytes"`
-	RetainedBytes      *int64  `json:"retained_bytes"`
-	Failover           *bool   `json:"failover"`
+	WALStatus          *string `json:"wal_status"`     // reserved, extended, unreserved or lost
+	SafeWALBytes       *int64  `json:"safe_wal_bytes"` // safe_wal_size: WAL left before invalidation; null without limit
+	RetainedBytes      *int64  `json:"retained_bytes"` // WAL since restart_lsn
+	Failover           *bool   `json:"failover"`       // it is a failover slot; null before PostgreSQL 17
 	InvalidationReason *string `json:"invalidation_reason"`
 	CatalogAge         *int64  `json:"catalog_age_transactions"` // age of catalog_xmin
 
@@ -70,14 +70,14 @@ type pendingReport struct {
 
 // LeaderReport is the holder of the slot.
 type LeaderReport struct {
-	PID             int32      `json:"pid"` // of the walsender
-	Address         *string    `json:"address"`
+	PID             int32      `json:"pid"`     // of the walsender
+	Address         *string    `json:"address"` // the client address, or local for a Unix socket
 	ApplicationName *string    `json:"application_name"`
-	Since           *time.Time `json:"since"`
-	State           *string    `json:"state"`
-	WaitingFor      *string    `json:"waiting_for"` // why delivery is paused
-	WaitingSince    *time.Time `json:"waiting_since"`
-	URL             *string    `json:"url"` // the leader's HTTP listener; if null, state is that of the walsender
+	Since           *time.Time `json:"since"`         // when its replication connection began
+	State           *string    `json:"state"`         // as in /status; without url, as in pg_stat_replication
+	WaitingFor      *string    `json:"waiting_for"`   // why delivery is paused
+	WaitingSince    *time.Time `json:"waiting_since"` // when that pause began
+	URL             *string    `json:"url"`           // the leader's HTTP listener, if it answered
 }
 
 type streamReport struct {
@@ -88,7 +88,7 @@ type streamReport struct {
 	LastSequence           uint64     `json:"last_sequence"`
 	LastStoredAt           *time.Time `json:"last_stored_at"`
 	Replicas               int        `json:"replicas"`
-	Storage                string     `json:"storage"`
+	Storage                string     `json:"storage"` // file or memory
 	DuplicateWindowSeconds float64    `json:"duplicate_window_seconds"`
 	Mode                   string     `json:"mode"` // batched or single
 }

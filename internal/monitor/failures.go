@@ -16,15 +16,15 @@ const maxFailures = 8
 
 // Failure is one kind of failure with its last log entry.
 type Failure struct {
-	Level   string    `json:"level"` // warn or error
-	Message string    `json:"message"`
-	Code    *string   `json:"code"`
-	Reason  *string   `json:"reason"`
-	Fix     *string   `json:"advice"`
+	Level   string    `json:"level"`   // warn or error
+	Message string    `json:"message"` // the log message
+	Code    *string   `json:"code"`    // for relay explain
+	Reason  *string   `json:"reason"`  // the cause of the last occurrence
+	Fix     *string   `json:"advice"`  // the fix
 	Runbook *string   `json:"runbook"` // the section of docs/runbook.md
 	First   time.Time `json:"first_at"`
 	Last    time.Time `json:"last_at"`
-	Times   int       `json:"times"`
+	Times   int       `json:"times"` // occurrences with this code and fix, from first_at to last_at
 }
 
 // kind identifies a kind of failure. It does not contain the reason, in which a port or a time can differ each time.

@@ -18,15 +18,15 @@ const (
 // sample is the relay at one moment. Unknown is null.
 type sample struct {
 	At          time.Time  `json:"at"`
-	State       pump.State `json:"state"`
-	Paused      bool       `json:"paused"`            // relay could not deliver
-	Rate        *float64   `json:"events_per_second"` // stored since the sample before
-	LagSeconds  *float64   `json:"lag_seconds"`
+	State       pump.State `json:"state"`                // as in /status
+	Paused      bool       `json:"paused"`               // relay could not deliver
+	Rate        *float64   `json:"events_per_second"`    // stored since the sample before
+	LagSeconds  *float64   `json:"lag_seconds"`          // as in /status
 	Events      *int       `json:"events"`               // pending, in memory; null while it does not lead
-	LatencyMean *float64   `json:"latency_mean_seconds"` // of the batches of acks since the sample before; null if there was none
-	LatencyMax  *float64   `json:"latency_max_seconds"`
-	Retained    *int64     `json:"retained_bytes"`
-	Safe        *int64     `json:"safe_bytes"`
+	LatencyMean *float64   `json:"latency_mean_seconds"` // commit to ack, over the batches of acks since the previous sample
+	LatencyMax  *float64   `json:"latency_max_seconds"`  // the longest of those
+	Retained    *int64     `json:"retained_bytes"`       // WAL that the slot retains
+	Safe        *int64     `json:"safe_bytes"`           // safe_wal_size; null without a limit
 
 	stored uint64
 	look   WALLook

@@ -14,10 +14,10 @@ import (
 // verdict is the sentence on top of the page. It contains no figure that changes all the time, so that a screen reader
 // reads it once.
 type verdict struct {
-	Level  finding.Level `json:"level"`
-	Text   string        `json:"text"`   // "Paused"
-	Since  *time.Time    `json:"since"`  // "since 14:02"
-	Reason string        `json:"reason"` // "stream OUTBOX is full"; "" if there is none
+	Level  finding.Level `json:"level"`  // ok, unknown, warn, behind or fail
+	Text   string        `json:"text"`   // for example "Paused"
+	Since  *time.Time    `json:"since"`  // when that began
+	Reason string        `json:"reason"` // for example "stream OUTBOX is full"; may be empty
 	Detail string        `json:"detail"` // what is pending, or what comes next
 }
 
@@ -126,7 +126,7 @@ func standsBy(s *slot.Slot) string {
 type danger struct {
 	finding.Finding
 	LostIn   *float64 `json:"lost_seconds"` // if nothing is confirmed from now on; null if never or not known
-	UsedPart *float64 `json:"used"`         // of the WAL that the slot may hold back, 0 to 1; null without a limit
+	UsedPart *float64 `json:"used"`         // share of the WAL that the slot may retain, 0 to 1; null without a limit
 }
 
 // The page and the alerts call a slot in danger from these values on.

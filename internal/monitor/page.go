@@ -66,13 +66,13 @@ func (p *page) head(rw http.ResponseWriter) {
 
 // historyReport is the answer of /status/history. Its keys are stable; unknown is null.
 type historyReport struct {
-	At       time.Time    `json:"at"`
-	Every    float64      `json:"every_seconds"`
-	Verdict  verdict      `json:"verdict"`
-	Danger   dangerReport `json:"slot_danger"`
-	Rates    WALRates     `json:"slot_rates"`
-	Failures []Failure    `json:"failures"` // the last kinds of failures, the newest first
-	Samples  []sample     `json:"samples"`  // oldest first
+	At       time.Time    `json:"at"`            // when this response was computed
+	Every    float64      `json:"every_seconds"` // interval between samples
+	Verdict  verdict      `json:"verdict"`       // the headline of the status page
+	Danger   dangerReport `json:"slot_danger"`   // the risk that PostgreSQL invalidates the slot
+	Rates    WALRates     `json:"slot_rates"`    // as in /status
+	Failures []Failure    `json:"failures"`      // the last kinds of failures, the newest first
+	Samples  []sample     `json:"samples"`       // oldest first
 }
 
 func (p *page) serveJSON(rw http.ResponseWriter, _ *http.Request) {

@@ -9,37 +9,37 @@ import (
 // Self is a relay's answer at /status, with the slot's holder, by which `relay status` recognizes the leader. Its keys
 // are stable; unknown is null.
 type Self struct {
-	State        string     `json:"state"` // standby, resuming, publishing, draining or stopped
-	Since        time.Time  `json:"since"`
-	Ready        bool       `json:"ready"`
-	Reason       *string    `json:"reason"`      // why it is not ready
-	WaitingFor   *string    `json:"waiting_for"` // why delivery is paused
-	WaitingSince *time.Time `json:"waiting_since"`
-	LagSeconds   *float64   `json:"lag_seconds"` // age of the oldest pending event
-	Events       int        `json:"events"`      // pending, in memory
-	Bytes        int        `json:"bytes"`       // size of those events
-	ConfirmedLSN *string    `json:"confirmed_lsn"`
-	LastStoredAt *time.Time `json:"last_stored_at"`
-	Published    uint64     `json:"published"` // events acked since the start
-	Skipped      uint64     `json:"skipped"`   // events found in the stream and not republished
+	State        string     `json:"state"`          // standby, resuming, publishing, draining or stopped
+	Since        time.Time  `json:"since"`          // when it entered that state
+	Ready        bool       `json:"ready"`          // /readyz returns 200
+	Reason       *string    `json:"reason"`         // why it is not ready
+	WaitingFor   *string    `json:"waiting_for"`    // why delivery is paused
+	WaitingSince *time.Time `json:"waiting_since"`  // when that pause began
+	LagSeconds   *float64   `json:"lag_seconds"`    // age of the oldest pending event
+	Events       int        `json:"events"`         // pending, in memory
+	Bytes        int        `json:"bytes"`          // size of those events
+	ConfirmedLSN *string    `json:"confirmed_lsn"`  // the last LSN confirmed to PostgreSQL; null on a standby
+	LastStoredAt *time.Time `json:"last_stored_at"` // when this process last stored an event
+	Published    uint64     `json:"published"`      // events acked since the start
+	Skipped      uint64     `json:"skipped"`        // events found in the stream and not republished
 
 	Slot        string     `json:"slot"`
-	Holder      *Holder    `json:"holder"` // the slot's walsender, as of the last poll
-	Full        bool       `json:"full"`   // the window is full: relay reads no more until an event is stored
-	Rates       WALRates   `json:"slot_rates"`
+	Holder      *Holder    `json:"holder"`       // the slot's walsender, as of the last poll
+	Full        bool       `json:"full"`         // the window is full: relay reads no more until an event is stored
+	Rates       WALRates   `json:"slot_rates"`   // averages over up to 5 minutes
 	Look        *WALLook   `json:"slot_look"`    // the sample from which the rates are measured
 	LastFailure *Failure   `json:"last_failure"` // the latest warning or error
 	LastError   *Failure   `json:"last_error"`   // the latest error
 	Version     string     `json:"version"`
-	At          *time.Time `json:"at"`
+	At          *time.Time `json:"at"` // when this response was computed
 
-	Audit *reconcile.Summary `json:"audit"`
+	Audit *reconcile.Summary `json:"audit"` // the last complete comparison of table and stream
 }
 
 // Holder is a session of PostgreSQL, identified by its process and its start.
 type Holder struct {
 	PID   int32      `json:"pid"`
-	Since *time.Time `json:"since"`
+	Since *time.Time `json:"since"` // when its connection began
 }
 
 // self returns the answer at /status.

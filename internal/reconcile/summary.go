@@ -15,11 +15,10 @@ import (
 // Summary is the result of the last complete comparison, as status, doctor, the page and the metrics show it. Its keys are
 // stable.
 type Summary struct {
-	ComparedAt time.Time `json:"compared_at"`
-	// VerifiedAt is the last time up to which no event was missing, unknown or pending. Parked events are counted apart.
-	VerifiedAt *time.Time `json:"verified_at"`
-	Missing    uint64     `json:"missing"`
-	Unknown    uint64     `json:"unknown"`
+	ComparedAt time.Time  `json:"compared_at"` // when the comparison began
+	VerifiedAt *time.Time `json:"verified_at"` // up to then no event was missing, unknown or pending, apart from parked ones
+	Missing    uint64     `json:"missing"`     // events that the stream should have, including those with a reused id
+	Unknown    uint64     `json:"unknown"`     // events without evidence of whether they were stored
 }
 
 // Summary returns the summary of a comparison that began at a time.

@@ -35,7 +35,7 @@ const (
 func (h *healer) register(registry *prometheus.Registry) {
 	h.repairs = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "relay_slot_repairs_total",
-		Help: "Slots recreated by --on-slot-lost repair, by the order of the events sent: exact, per_aggregate or approximate.",
+		Help: "Slots recreated by --on-slot-lost repair, by the order of the events sent.",
 	}, []string{"order"})
 	for _, order := range []string{orderExact, orderAggregate, orderApproximate} {
 		h.repairs.WithLabelValues(order)
@@ -47,7 +47,7 @@ func (h *healer) register(registry *prometheus.Registry) {
 		Name: "relay_slot_repair_rolled_back_events_total", Help: "Stored events that automatic repairs found rolled back by a failover.",
 	})
 	h.last = prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "relay_slot_repair_timestamp_seconds", Help: "When this relay last recreated the slot; 0 if it never has.",
+		Name: "relay_slot_repair_timestamp_seconds", Help: "Unix time at which this relay last recreated the slot; 0 if it never has.",
 	})
 	registry.MustRegister(h.repairs, h.sent, h.rolledBack, h.last)
 }

@@ -64,7 +64,7 @@ func (w *retentionWorker) register(registry *prometheus.Registry) {
 			prometheus.CounterOpts{Name: "relay_retention_deleted_rows_total", Help: "Rows of the outbox that --retention has deleted."},
 			func() float64 { return float64(w.deleted.Load()) }),
 		gauge("relay_retention_last_success_timestamp_seconds",
-			"When --retention last went through the outbox, or began to try; NaN without it.",
+			"Unix time of the last successful pass of --retention, or else of its first attempt; NaN without it.",
 			&w.lastSuccess, func(at time.Time) float64 { return float64(at.Unix()) }),
 		gauge("relay_outbox_partitions_ahead_seconds",
 			"How long the outbox has partitions from now on; NaN if it is not partitioned by created_at.",

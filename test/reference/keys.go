@@ -3,6 +3,7 @@ package reference
 import (
 	"cmp"
 	"encoding"
+	"encoding/json"
 	"maps"
 	"reflect"
 	"slices"
@@ -32,7 +33,8 @@ func (w walk) key(path string, t reflect.Type, note string, optional bool) {
 	kind := jsonType(t)
 	if optional {
 		kind += ", optional"
-	} else if t.Kind() == reflect.Pointer {
+	} else if zero, err := json.Marshal(reflect.Zero(t).Interface()); err == nil && string(zero) == "null" &&
+		t.Kind() != reflect.Slice && t.Kind() != reflect.Map {
 		kind += " or null"
 	}
 	w.Row(Code(path), kind, note)
