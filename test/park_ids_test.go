@@ -1,7 +1,6 @@
 package test
 
 import (
-	"slices"
 	"strings"
 	"testing"
 
@@ -25,13 +24,8 @@ func TestPark_BadIDs(t *testing.T) {
 	expectParked(t, w, bad...)
 	w.WaitConfirmed()
 
-	told := coded(relay, "events_parked")
 	for _, id := range bad {
-		i := slices.IndexFunc(told, func(line map[string]any) bool { return line["event_id"] == id })
-		if i < 0 {
-			t.Fatalf("the log does not name %q", id)
-		}
-		typeInto(t, w, strings.Replace(told[i]["fix"].(string), "*/ id,", "*/ payload,", 1))
+		typeInto(t, w, strings.Replace(awaitParkedLine(t, relay, id)["fix"].(string), "*/ id,", "*/ payload,", 1))
 	}
 	w.ExpectIDs(append([]string{"1", "2", "3"}, eventIDs(1, len(bad))...))
 	stopped(t, relay)

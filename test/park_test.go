@@ -41,6 +41,20 @@ func coded(relay *harness.Relay, code string) (found []map[string]any) {
 	return found
 }
 
+// awaitParkedLine returns the line of a JSON log that names a parked event. Checks of the catalog log the same code without an id.
+func awaitParkedLine(t *testing.T, relay *harness.Relay, id string) (line map[string]any) {
+	t.Helper()
+	sandbox.WaitFor(t, harness.Limit, "the log names the parked event "+id, func() (bool, error) {
+		for _, line = range coded(relay, "events_parked") {
+			if line["event_id"] == id {
+				return true, nil
+			}
+		}
+		return false, nil
+	})
+	return line
+}
+
 // typeInto runs a line as psql does.
 func typeInto(t *testing.T, w *harness.World, line string) {
 	t.Helper()
@@ -63,12 +77,11 @@ func TestPark(t *testing.T) {
 	w.ExpectIDs(want)
 	expectParked(t, w, eventID(3))
 	expectKept(t, w, eventIDs(1, 5)...)
-	told := coded(relay, "events_parked")
-	if len(told) == 0 || told[0]["event_id"] != eventID(3) || told[0]["level"] != "ERROR" || told[0]["subject"] == nil ||
-		told[0]["position"] == nil || !strings.Contains(told[0]["reason"].(string), "blank") {
+	told := awaitParkedLine(t, relay, eventID(3))
+	if told["level"] != "ERROR" || told["subject"] == nil || told["position"] == nil || !strings.Contains(told["reason"].(string), "blank") {
 		t.Fatalf("the log has %v", told)
 	}
-	line := told[0]["fix"].(string)
+	line := told["fix"].(string)
 	typeInto(t, w, strings.Replace(line, "*/ id, topic,", "*/ id, 'order.created',", 1))
 	want = append(want, eventID(3))
 	w.ExpectIDs(want)

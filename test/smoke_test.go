@@ -40,11 +40,11 @@ func TestClassicOutbox(t *testing.T) {
 		t.Errorf("message is %+v", m)
 	}
 	w.WaitConfirmed()
+	if code := relay.Stop(); code != 0 {
+		t.Errorf("exit %d", code)
+	}
 	if log := relay.Log(); strings.Count(log, `msg="the first event is stored" event_id=0190b5a0-0000-7000-8000-000000000001`) != 1 ||
 		strings.Count(log, "the first event") != 1 {
 		t.Errorf("one line is about the first event:\n%s", log)
-	}
-	if code := relay.Stop(); code != 0 {
-		t.Errorf("exit %d", code)
 	}
 }
