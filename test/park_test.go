@@ -89,7 +89,7 @@ func TestPark(t *testing.T) {
 
 	relay.Crash()
 	aged(t, w)
-	relay = w.Start(parks)
+	relay = w.Start(parks, "--audit-every=0") // an audit would take the corrected event off the list
 	insert(w, 6, 6)
 	w.ExpectIDs(append(want, eventID(6)))
 	w.WaitConfirmed()
@@ -117,7 +117,7 @@ func TestPark_LargeTransaction(t *testing.T) {
 		good, bad = append(good, eventID(i)), append(bad, eventID(i+1))
 	}
 	flags := []string{parks, "--window=100", "--log-format=json"}
-	relay := w.Start(flags...)
+	relay := w.Start(append(flags, "--confirm-delay=1h")...) // it may finish before the kill
 	w.WaitCount(n / 8)
 	relay.Crash()
 	began := time.Now()
@@ -167,6 +167,7 @@ func TestPark_RetentionKeepsTheRow(t *testing.T) {
 	insert(w, 5, 20)
 	deleted()
 	expectParked(t, w, bad...)
+	w.WaitConfirmed() // a replay after the crash would store the large event under the new limit
 	w.Exec(`UPDATE outbox SET topic = 'order.created' WHERE id = $1`, bad[1])
 	config := w.Stream().CachedInfo().Config
 	config.MaxMsgSize = 50_000
@@ -288,12 +289,12 @@ func TestPark_EventWithoutRowIsLost(t *testing.T) {
 	t.Parallel()
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	w.Exec(takeAnything)
-	relay := w.Start(parks, "--log-format=json")
 	w.Exec(`BEGIN`)
 	w.Exec(poisonSQL, eventID(1))
 	w.Exec(`DELETE FROM outbox`)
 	w.Exec(poisonSQL, eventID(2))
 	w.Exec(`COMMIT`)
+	relay := w.Start(parks, "--log-format=json") // only now: a commit can be decoded before it is visible
 	relay.WaitLog("its row stays")
 	if lost := coded(relay, "event_left_out"); len(lost) != 1 || lost[0]["event_id"] != eventID(1) {
 		t.Errorf("lost: %v", lost)
