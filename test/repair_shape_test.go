@@ -19,7 +19,7 @@ func reshape() (sql []string, events int) {
 	sql = append(sql, `ALTER TABLE outbox DROP COLUMN created_at`)
 	insert("", "")
 	// The topic is the last column now, and the payload is of another type.
-	sql = append(sql, `ALTER TABLE outbox DROP COLUMN topic`, `ALTER TABLE outbox ADD COLUMN topic varchar(40) NOT NULL DEFAULT 'order.created'`,
+	sql = append(sql, `ALTER TABLE outbox DROP COLUMN topic, ADD COLUMN topic varchar(40) NOT NULL DEFAULT 'order.created'`,
 		`ALTER TABLE outbox ALTER COLUMN payload TYPE text USING payload::text`)
 	insert("", "")
 	sql = append(sql, `ALTER TABLE outbox RENAME COLUMN aggregate_id TO customer`)
@@ -78,7 +78,7 @@ func TestRenamedColumnStopsRelay(t *testing.T) {
 	w.Exec(`ALTER TABLE outbox RENAME COLUMN payload TO body`)
 	w.Exec(`INSERT INTO outbox (id, topic, body) VALUES ($1, 'order.created', '{}')`, eventID(4))
 	watch.Limit(walLSN(w))
-	exits(t, relay, 6, `"payload"`, "public.outbox")
+	exits(t, relay, 6, "payload", "public.outbox") // at the row, or at a check of the catalog just before it
 	w.ExpectIDs(eventIDs(1, 3))
 	if confirmed, last := w.ConfirmedLSN(), committed(t, w, eventID(3)); confirmed <= last {
 		t.Errorf("%s is confirmed, not the event at %s", confirmed, last)
@@ -96,6 +96,7 @@ func TestRenamedColumnStopsRelay(t *testing.T) {
 	watch.Stop()
 	w.MustDo("repair", "--yes")
 	relay = w.Start()
+	leads(t, relay)
 	w.ExpectIDs(eventIDs(1, 5))
 	w.WaitConfirmed()
 	stopped(t, relay)

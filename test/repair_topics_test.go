@@ -20,10 +20,10 @@ func TestInvalidTopicsStopRelay(t *testing.T) {
 	w.NATSProxy.OnNATS(func(m sandbox.NATSMessage) sandbox.Action {
 		mu.Lock()
 		defer mu.Unlock()
-		connections[m.Connection] = true
 		if m.ToServer && (m.Op == "PUB" || m.Op == "HPUB") && !strings.HasPrefix(m.Subject, "$JS.API.") &&
 			m.Subject != "$SYS.REQ.USER.INFO" {
 			published[m.Subject] = true
+			connections[m.Connection] = true // the audit has its own, and publishes nothing
 		}
 		return sandbox.Forward
 	})
