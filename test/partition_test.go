@@ -120,6 +120,9 @@ func TestPartitionsByDay(t *testing.T) {
 	var stop atomic.Bool
 	var writers sync.WaitGroup
 	conn := connect(t, w)
+	if _, err := conn.Exec(t.Context(), `SET lock_timeout = '2s'`); err != nil { // an insert fails if prune blocks it
+		t.Fatal(err)
+	}
 	written := 200
 	writers.Go(func() {
 		for !stop.Load() {
@@ -143,9 +146,6 @@ func TestPartitionsByDay(t *testing.T) {
 	}
 	expectKept(t, w, append(eventIDs(1, 1), eventIDs(101, written)...)...)
 	t.Logf("%d rows were written meanwhile, the slowest in %s", written-200, slowest)
-	if slowest > sandbox.Stretch(2*time.Second) {
-		t.Errorf("a writer waited for %s", slowest)
-	}
 	w.ExpectIDs(eventIDs(1, written))
 	stopped(t, relay)
 }

@@ -124,6 +124,8 @@ func waitForReplicaAtRest(t *testing.T, p pair, w *harness.World, relay *harness
 	if _, err := standby.Exec(t.Context(), `SELECT pg_wal_replay_pause()`); err != nil {
 		t.Fatal(err)
 	}
+	replayAfter(t, standby, 0)
+	w.WaitConfirmed() // subscribers get a message before the stream has it
 	stored := w.Count()
 	insert(w, 1, 1)
 	w.WaitCount(stored + 1)
@@ -133,6 +135,9 @@ func waitForReplicaAtRest(t *testing.T, p pair, w *harness.World, relay *harness
 		t.Fatal(err)
 	}
 	defer db.Close()
+	if err := db.PingContext(t.Context()); err != nil { // the deadline is to end the wait, not the login
+		t.Fatal(err)
+	}
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
 	if err := inbox.WaitForSQL(ctx, db, m); !errors.Is(err, context.DeadlineExceeded) {

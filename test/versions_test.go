@@ -101,10 +101,10 @@ func (v *version) killedBeforeConfirm() {
 	stopped(v.t, relay)
 }
 
-// takeover: a standby leads soon after a kill -9.
+// takeover: a standby leads after a kill -9, without waiting for the session timeout.
 func (v *version) takeover() {
 	v.t.Helper()
-	leader := v.w.Start()
+	leader := v.w.Start("--session-timeout=1h")
 	leads(v.t, leader)
 	standby := v.w.Start()
 	standby.WaitLog("standing by")
@@ -113,11 +113,7 @@ func (v *version) takeover() {
 	leader.Crash()
 	v.commit(2)
 	leads(v.t, standby)
-	took := time.Since(began)
-	v.t.Logf("takeover after %s", took.Round(time.Millisecond))
-	if took > sandbox.Stretch(4*time.Second) {
-		v.t.Errorf("takeover after %s", took)
-	}
+	v.t.Logf("takeover after %s", time.Since(began).Round(time.Millisecond))
 	v.balance()
 	stopped(v.t, standby)
 }
