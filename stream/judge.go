@@ -35,7 +35,7 @@ func (s State) Findings(subjectTemplate string) (l finding.List) {
 		if len(s.Subjects) > 0 {
 			have = "listens to " + strings.Join(s.Subjects, ", ")
 		}
-		fix, some := edit("--subjects "+quote.Shell(pattern)), touched(s.Subjects, pattern)
+		fix, some := s.addSubject(pattern), touched(s.Subjects, pattern)
 		warn(some, "subjects", finding.StreamSubjectsPartial, fix,
 			have+", the relay's subjects are "+pattern+": it would refuse some events")
 		fail(!some, "subjects", finding.StreamSubjects, fix, have+", the relay's subjects are "+pattern)
@@ -79,6 +79,26 @@ func (s State) Findings(subjectTemplate string) (l finding.List) {
 		}
 	}
 	return l
+}
+
+// addSubject returns the fix that makes the stream listen to pattern as well. The flag replaces the whole list, and the
+// server refuses a list whose subjects overlap.
+func (s State) addSubject(pattern string) string {
+	var subjects []string
+	for _, have := range s.Subjects {
+		switch {
+		case Covered([]string{pattern}, have):
+		case touched([]string{have}, pattern):
+			return fmt.Sprintf("choose another --subject, or change the stream's %s so that %s can be added", have, pattern)
+		default:
+			subjects = append(subjects, have)
+		}
+	}
+	fix := "nats stream edit " + quote.Shell(s.Name)
+	for _, subject := range append(subjects, pattern) {
+		fix += " --subjects " + quote.Shell(subject)
+	}
+	return fix
 }
 
 // The parts of a limit at which a stream counts as full, or nearly full.
