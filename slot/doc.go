@@ -9,7 +9,7 @@
 //	Drop                        the slot, if it is a relay's and nobody holds it
 //	Explain  -> *finding.Error  an error of PostgreSQL in one line, with a fix
 //
-// Inspect and List change nothing. Nothing here retries, logs, or keeps a connection.
+// Inspect and List change nothing. Nothing here logs, or keeps a connection.
 //
 // # Publication first
 //

@@ -1,4 +1,4 @@
-// Package app is relay's command line: one file per command, and the only place that knows flags, environment
+// Package app is relay's command line: one file per command, and the only place that handles flags, environment
 // variables, signals and exit codes.
 //
 // An invocation has four steps. Only the last one connects to a server:
@@ -8,6 +8,6 @@
 //	check      validate values that depend on each other, in the packages' own Validate
 //	run        connect, do the work, answer on stdout                                     the command's file
 //
-// The mistakes of the first two steps are reported together, with exit code 2. A command returns an error; exit.go
-// alone chooses the exit code.
+// The mistakes of the first two steps are reported together, with exit code 2. A command returns an error, which can
+// carry one of the exit codes in exit.go.
 package app

@@ -58,7 +58,7 @@ func (cfg runConfig) lastWord(err error) error {
 func (cfg runConfig) tune(env map[string]string) {
 	// One goroutine does most of the work, helped by a few of the client library. On one processor they take turns and
 	// handle messages in batches. On several processors they wake each other for every message: with PostgreSQL and NATS
-	// busy on the same two cores that took four times the CPU and halved the throughput.
+	// busy on the same two cores that costs CPU time and throughput.
 	if env["GOMAXPROCS"] == "" {
 		runtime.GOMAXPROCS(1)
 	}
