@@ -22,13 +22,13 @@ type ProcessConfig struct {
 
 	Stdout io.Writer // receives the standard output; may be nil. See also [Process.Tail]
 	Stderr io.Writer // receives the standard error; may be nil. See also [Process.Tail]
+	Output *os.File  // instead receives both directly; there is no tail then
 
 	// HoldStdin gives the child a standard input that stays open until this process ends. Otherwise the
 	// child reads an end of file at once.
 	HoldStdin bool
 
 	onlyEnv    bool                // Env is the whole environment
-	file       *os.File            // receives both outputs directly; there is no tail then
 	death      syscall.Signal      // sent by the kernel when this process ends (Linux); 0: SIGKILL
 	credential *syscall.Credential // nil: the user of this process
 }
@@ -77,8 +77,8 @@ func StartProcess(ctx context.Context, cfg ProcessConfig) (*Process, error) {
 	}
 	p.cmd.WaitDelay = outputDelay
 	p.cmd.SysProcAttr = attributes(cfg.death, cfg.credential)
-	if cfg.file != nil {
-		p.cmd.Stdout, p.cmd.Stderr = cfg.file, cfg.file
+	if cfg.Output != nil {
+		p.cmd.Stdout, p.cmd.Stderr = cfg.Output, cfg.Output
 	} else {
 		p.cmd.Stdout, p.cmd.Stderr = p.tail.and(cfg.Stdout), p.tail.and(cfg.Stderr)
 	}

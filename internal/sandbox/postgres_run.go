@@ -55,7 +55,7 @@ func (p *Postgres) start(ctx context.Context) error {
 	proc, err := StartProcess(ctx, ProcessConfig{
 		Path: filepath.Join(p.bin.dir, "postgres"), Args: []string{"-D", p.data(), "-p", strconv.Itoa(p.port)},
 		Env: serverEnv(), onlyEnv: true, Dir: p.folder.path, credential: p.acc.credential,
-		file: out, death: syscall.SIGQUIT, // an immediate shutdown: the server ends its children, too
+		Output: out, death: syscall.SIGQUIT, // an immediate shutdown: the server ends its children, too
 	})
 	if err != nil {
 		return err

@@ -1,12 +1,10 @@
 package harness
 
 import (
-	"bytes"
 	"context"
-	"io"
 	"os"
+	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 
 	"github.com/relay/relay/internal/sandbox"
@@ -16,7 +14,7 @@ import (
 type Relay struct {
 	*sandbox.Process
 	t   testing.TB
-	log *lockedBuffer
+	log string // path
 }
 
 // Start runs `relay run` in a process of its own, which is killed at the end of the test.
@@ -34,23 +32,28 @@ func (w *World) StartCommand(command ...string) *Relay {
 // StartProgram is like StartCommand, with the relay of another version at path. "" is the present one.
 func (w *World) StartProgram(path string, command ...string) *Relay {
 	w.t.Helper()
-	log := &lockedBuffer{}
+	log, err := os.Create(filepath.Join(w.t.TempDir(), "log")) // the reader of a pipe could lag behind the relay
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	defer func() { _ = log.Close() }()
 	p, err := sandbox.StartProcess(w.t.Context(), sandbox.ProcessConfig{
-		Path: path, Args: w.Args(command...), Env: []string{childEnv + "=relay"}, Stdout: log, Stderr: log,
+		Path: path, Args: w.Args(command...), Env: []string{childEnv + "=relay"}, Output: log,
 	})
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	r := &Relay{Process: p, t: w.t, log: log}
+	r := &Relay{Process: p, t: w.t, log: log.Name()}
 	w.t.Cleanup(func() {
 		_ = p.Close()
+		output := r.Log()
 		if w.t.Failed() {
-			w.t.Logf("relay %d:\n%s", p.PID(), lastLines(log.String(), 200))
+			w.t.Logf("relay %d:\n%s", p.PID(), lastLines(output, 200))
 		}
-		if strings.Contains(log.String(), "goroutine ") || strings.Contains(log.String(), "DATA RACE") {
-			w.t.Errorf("relay %d printed a stack trace:\n%s", p.PID(), log.String())
+		if strings.Contains(output, "goroutine ") || strings.Contains(output, "DATA RACE") {
+			w.t.Errorf("relay %d printed a stack trace:\n%s", p.PID(), output)
 		}
-		if strings.Contains(log.String(), w.password) {
+		if strings.Contains(output, w.password) {
 			w.t.Errorf("relay %d showed the password", p.PID())
 		}
 	})
@@ -58,7 +61,13 @@ func (w *World) StartProgram(path string, command ...string) *Relay {
 }
 
 // Log returns the relay's output so far.
-func (r *Relay) Log() string { return r.log.String() }
+func (r *Relay) Log() string {
+	output, err := os.ReadFile(r.log)
+	if err != nil {
+		r.t.Error(err)
+	}
+	return string(output)
+}
 
 // WaitLog waits until the relay has printed a text.
 func (r *Relay) WaitLog(text string) {
@@ -98,24 +107,4 @@ func (r *Relay) Crash() {
 func lastLines(s string, n int) string {
 	lines := strings.Split(s, "\n")
 	return strings.Join(lines[max(0, len(lines)-n):], "\n")
-}
-
-// lockedBuffer is a buffer that is safe for concurrent use: a process writes, the test reads.
-type lockedBuffer struct {
-	mu  sync.Mutex
-	buf bytes.Buffer
-}
-
-var _ io.Writer = (*lockedBuffer)(nil)
-
-func (b *lockedBuffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.buf.Write(p)
-}
-
-func (b *lockedBuffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.buf.String()
 }
