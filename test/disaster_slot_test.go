@@ -154,8 +154,8 @@ func TestDisasterNothingLeftInPostgres(t *testing.T) {
 			d.dropSlot()
 			d.Exec(`DROP PUBLICATION ` + ident(d.Publication))
 			d.more(100)
-			for _, command := range []string{"run", "status", "doctor"} {
-				_, out, errs := d.Do(command)
+			for _, command := range []string{"run --listen=", "status", "doctor"} {
+				_, out, errs := d.Do(strings.Fields(command)...)
 				says(t, command, out+errs, "relay repair")
 				if strings.Contains(out+errs, "slot create") {
 					t.Errorf("relay %s names slot create:\n%s%s", command, out, errs)

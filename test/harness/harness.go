@@ -194,6 +194,9 @@ func (w *World) Do(command ...string) (code int, stdout, stderr string) {
 	w.t.Helper()
 	var out, errs bytes.Buffer
 	args := append([]string{"relay"}, w.Args(command...)...)
+	if command[0] == "status" || command[0] == "trace" { // the default port belongs to no test
+		args = slices.Insert(args, 2, "--relay=")
+	}
 	code = app.Run(w.t.Context(), args, &out, &errs, nil)
 	if strings.Contains(out.String()+errs.String(), w.password) {
 		w.t.Errorf("relay %s showed the password", strings.Join(command, " "))
