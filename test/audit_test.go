@@ -15,7 +15,10 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-const auditOften = "--audit-every=300ms"
+const (
+	auditOften = "--audit-every=300ms"
+	noAudit    = "--audit-every=0"
+)
 
 // awaitPage waits until a route of the relay shows a text.
 func (s *scene) awaitPage(route, text string) {
@@ -127,7 +130,7 @@ func TestLedgerIsCompacted(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	s := newScene(t, harness.Config{Stream: asInterest})
-	s.deliver(50, "--audit-every=0")
+	s.deliver(50, noAudit)
 	s.Exec(`DELETE FROM outbox WHERE ` + whereEvent(">", 3))
 	for _, entries := range []int{50, 3} {
 		s.Exec(`INSERT INTO relay_state.ledger (slot, version, acked, stream, first_seq, last_seq, baseline, entries)

@@ -44,7 +44,7 @@ func TestHealRefuses(t *testing.T) {
 	} {
 		t.Run(reason, func(t *testing.T) {
 			s := newScene(t, harness.Config{Postgres: pg})
-			s.deliver(2, "--audit-every=1h")
+			s.deliver(2, noAudit)
 			s.loseSlot(1)
 			cause(s)
 			s.exits5(reason, healing)
