@@ -121,7 +121,7 @@ func TestDeliveryDoesNotDependOnTheLedger(t *testing.T) {
 	s.must(err)
 	s.deliver(3)
 	s.must(lock.Rollback(t.Context()))
-	s.await(`EXISTS (SELECT FROM relay_state.ledger WHERE last_seq = 3)`)
+	s.awaitReceipts()
 	s.expect(0, reply{"expired": 3}, "verify")
 }
 
@@ -199,6 +199,7 @@ func TestDuplicateAckForAnotherEventIsNoEvidence(t *testing.T) {
 	s := sceneOf(t, harness.New(t, harness.Config{DDL: []string{serialOutbox}, Stream: asWorkQueue}))
 	s.Exec(`INSERT INTO outbox (topic, payload) VALUES ('a', 'first')`)
 	s.run()
+	s.awaitReceipts()
 	s.consume(0)
 	s.Exec(restartNumbers)
 	s.run()
@@ -213,7 +214,10 @@ func TestAuditEndsTheSlotRule(t *testing.T) {
 	_, as := leastRole(t, s.World)
 	s.write(2)
 	s.Exec(`SELECT pg_replication_slot_advance($1, pg_current_wal_lsn())`, s.Slot)
-	s.deliver(3, auditOften)
+	s.deliver(3, noAudit)
+	s.awaitReceipts()
+	s.stop()
+	s.run(auditOften)
 	s.relay.WaitLog("code=events_missing events=2")
 	s.pruneKeeps(1, 2, as)
 }

@@ -101,6 +101,12 @@ func (s *scene) deliver(n int, flags ...string) {
 	s.run(flags...)
 }
 
+// awaitReceipts waits until the ledger has the stream's last sequence. A slow write holds back a confirmation for 2 s only.
+func (s *scene) awaitReceipts() {
+	s.t.Helper()
+	s.await(`EXISTS (SELECT FROM relay_state.ledger WHERE last_seq = $1)`, s.lastSequence())
+}
+
 func (s *scene) awaitActive(want bool) {
 	s.t.Helper()
 	s.await(`EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1 AND active) = $2`, s.Slot, want)
@@ -164,16 +170,21 @@ func (s *scene) awaitAge(age time.Duration) {
 	s.await(`clock_timestamp() > $1::text::timestamptz`, s.text(`now() + $1::interval`, age))
 }
 
-// consume acknowledges all messages, and waits until the stream holds only left of them.
+// consume creates a consumer, and acknowledges messages until the stream holds only left of them.
 func (s *scene) consume(left int) {
 	s.t.Helper()
 	consumer, err := s.Stream().CreateConsumer(s.t.Context(), jetstream.ConsumerConfig{Durable: "worker"})
 	s.must(err)
-	batch, err := consumer.FetchNoWait(100)
-	s.must(err)
-	for m := range batch.Messages() {
-		s.must(m.DoubleAck(s.t.Context()))
+	if s.Count() == left {
+		return
 	}
+	consuming, err := consumer.Consume(func(m jetstream.Msg) { _ = m.Ack() }) // the count shows a lost ack
+	s.must(err)
+	defer func() {
+		closed := consuming.Closed()
+		consuming.Stop()
+		<-closed
+	}()
 	s.awaitCount(left)
 }
 

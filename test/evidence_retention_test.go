@@ -28,6 +28,7 @@ func eachForgetfulStream(t *testing.T, test func(*scene)) {
 			s := newScene(t, harness.Config{Stream: c.stream})
 			s.consume(0) // an interest stream stores only what a consumer waits for
 			s.deliver(5)
+			s.awaitReceipts()
 			s.consume(c.left)
 			test(s)
 		})
@@ -52,6 +53,7 @@ func TestPruneWorksForAUserThatCannotReadTheStream(t *testing.T) {
 	}})
 	s := sceneOf(t, w)
 	s.deliver(5)
+	s.awaitReceipts()
 	s.writeUnpublished(2)
 	s.expect(0, reply{"rows": 5}, s.pruneAll("--nats-url=nats://"+w.NATSProxy.Addr(), "--nats-user=pruner", "--nats-password=pw")...)
 	expectKept(t, w, eventIDs(6, 7)...)
