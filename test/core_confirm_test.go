@@ -63,7 +63,7 @@ func TestKeepaliveDoesNotConfirmUnackedEvent(t *testing.T) {
 	write := neighbours(w)
 	watch := w.Watch()
 	defer watch.Stop()
-	relay := w.Start(sessionTimeout(2 * time.Second))
+	relay := w.Start("--session-timeout=" + unhurried(2*time.Second).String())
 	insert(w, 1, 1)
 	w.ExpectIDs(eventIDs(1, 1))
 	w.WaitConfirmed()

@@ -79,8 +79,10 @@ func connect(t *testing.T, w *harness.World) *pgx.Conn {
 // unhurried returns a session timeout of d, and on a busy machine up to 3 s more. Some tests sit out several timeouts.
 func unhurried(d time.Duration) time.Duration { return min(sandbox.Stretch(d), d+3*time.Second) }
 
-// sessionTimeout returns the flag for a session that has to outlive a test's faults.
-func sessionTimeout(d time.Duration) string { return "--session-timeout=" + unhurried(d).String() }
+// sessionTimeout returns the flag for a session that must not time out, even if the load rises after its start.
+func sessionTimeout(d time.Duration) string {
+	return "--session-timeout=" + max(sandbox.Stretch(d), d+3*time.Second).String()
+}
 
 // terminate asks a relay to stop and returns its exit code.
 func terminate(t *testing.T, r *harness.Relay) int {

@@ -14,6 +14,9 @@ func acknowledges(m sandbox.NATSMessage) bool {
 	return m.Op == "MSG" && !m.ToServer && strings.HasPrefix(string(m.Body), `{"stream":`)
 }
 
+// fenced reports whether the fence caused a pause, as when the server is still storing what a cut connection has brought.
+func fenced(p pause) bool { return strings.Contains(p.reason, "(10071)") }
+
 // NATS stores an event, and the connection breaks before the ack arrives. Relay finds the event in the stream and does
 // not store it twice.
 func TestCutBetweenPublishAndAck(t *testing.T) {
@@ -34,19 +37,23 @@ func TestCutBetweenPublishAndAck(t *testing.T) {
 		n, next = 0, 2+cut*3%17 // at least one comes through: so the pause stays short
 		return sandbox.CutConnection
 	})
-	relay := w.Start(sessionTimeout(2*time.Second), "--ack-timeout=1s")
+	relay := w.Start(sessionTimeout(2 * time.Second))
 	leads(t, relay)
 	insertAtOnce(w, 1, 500)
 	w.ExpectIDs(eventIDs(1, 500))
 	goesOn(t, w, relay)
 	all := pauses(t, relay)
-	if len(all) != cuts {
-		t.Errorf("%d pauses, %d cuts", len(all), cuts)
-	}
-	for _, p := range all {
-		if p.attempt != 1 || p.code != "connection" {
+	broken := 0
+	for i, p := range all {
+		if fenced(p) {
+			continue
+		}
+		if broken++; p.code != "connection" || p.attempt != 1 && !fenced(all[i-1]) {
 			t.Errorf("try %d, code %q: %s", p.attempt, p.code, p.reason)
 		}
+	}
+	if broken != cuts {
+		t.Errorf("%d pauses, %d cuts", broken, cuts)
 	}
 	expectPaced(t, all)
 	stopped(t, relay)

@@ -1,7 +1,6 @@
 package test
 
 import (
-	"strings"
 	"testing"
 	"time"
 
@@ -37,7 +36,7 @@ func TestCutsInsideLargeTransaction(t *testing.T) {
 		cut++
 		return sandbox.CutConnection
 	})
-	relay := w.Start(sessionTimeout(3*time.Second), "--ack-timeout=2s", "--window=1024")
+	relay := w.Start(sessionTimeout(3*time.Second), "--window=1024")
 	leads(t, relay)
 	insertAtOnce(w, 1, events)
 	w.ExpectIDs(eventIDs(1, events))
@@ -46,8 +45,8 @@ func TestCutsInsideLargeTransaction(t *testing.T) {
 	if cut != cuts {
 		t.Errorf("the connection was cut %d times", cut)
 	}
-	for _, p := range pauses(t, relay) { // 10071: the server was still storing what a cut connection had brought
-		if p.code != "connection" && !strings.Contains(p.reason, "(10071)") {
+	for _, p := range pauses(t, relay) {
+		if p.code != "connection" && !fenced(p) {
 			t.Errorf("code %q: %s", p.code, p.reason)
 		}
 	}

@@ -63,11 +63,9 @@ func waitPause(t *testing.T, r *harness.Relay, what string, fits func(pause) boo
 // leavesSlot waits until a relay says that it could not publish and leaves the slot alone, with this reason.
 func leavesSlot(t *testing.T, r *harness.Relay, reason string) {
 	t.Helper()
-	r.WaitLog(`msg="this relay could not publish: it leaves the slot to others"`)
-	_, said, _ := strings.Cut(r.Log(), "it leaves the slot to others")
-	if said, _, _ = strings.Cut(said, "\n"); !strings.Contains(said, reason) {
-		t.Errorf("the reason is %s, want %s", said, reason)
-	}
+	sandbox.WaitFor(t, harness.Limit, "the relay leaves the slot: "+reason, func() (bool, error) {
+		return lines(r.Log(), `msg="this relay could not publish: it leaves the slot to others"`, reason) > 0, nil
+	})
 }
 
 // attempt fits a pause that is at least the n-th of its kind without progress.

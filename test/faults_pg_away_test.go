@@ -168,7 +168,7 @@ func TestPostgresDownAtStartAndLater(t *testing.T) {
 func TestStopWhilePostgresIsFrozen(t *testing.T) {
 	t.Parallel()
 	w := harness.New(t, harness.Config{Stream: window100ms})
-	relay := w.Start(sessionTimeout(3*time.Second), "--drain-timeout=2s")
+	relay := w.Start("--session-timeout="+unhurried(3*time.Second).String(), "--drain-timeout=2s")
 	insert(w, 1, 3)
 	w.WaitCount(3)
 	w.WaitConfirmed()

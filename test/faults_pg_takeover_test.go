@@ -125,7 +125,9 @@ func TestStandbyIsCalm(t *testing.T) {
 	}
 	database := w.Database[strings.LastIndex(w.Database, "/")+1 : strings.Index(w.Database, "?")]
 	for _, line := range serverLog(t, "@"+database+" relay") {
-		if strings.Contains(line, "ERROR") || strings.Contains(line, "FATAL") {
+		// A starting relay abandons its optional first queries if the server is slow.
+		abandoned := strings.Contains(line, "due to user request") || strings.Contains(line, "connection to client lost")
+		if !abandoned && (strings.Contains(line, "ERROR") || strings.Contains(line, "FATAL")) {
 			t.Errorf("PostgreSQL's log: %s", line)
 		}
 	}

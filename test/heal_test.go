@@ -113,7 +113,7 @@ func TestHeal(t *testing.T) {
 		},
 		"frozen": func(s *scene) {
 			s.loseSlot(20)
-			frozen := s.healUntil((&disaster{World: s.World, t: s.t}).publish(10), sessionTimeout(2*time.Second))
+			frozen := s.healUntil((&disaster{World: s.World, t: s.t}).publish(10), "--session-timeout="+unhurried(2*time.Second).String())
 			s.must(frozen.Freeze(s.t.Context()))
 			s.NATSProxy.Release()
 			s.heals()
