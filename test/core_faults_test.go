@@ -34,7 +34,7 @@ func TestI7_FreezeTakeoverThaw(t *testing.T) {
 	b := w.Start(flag)
 	b.WaitLog("standing by")
 	moment(t, 0, 50*time.Millisecond)
-	if err := a.Signal(syscall.SIGSTOP); err != nil {
+	if err := a.Freeze(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	began := time.Now()
@@ -44,6 +44,8 @@ func TestI7_FreezeTakeoverThaw(t *testing.T) {
 	}
 	n := w.Count()
 	w.WaitCount(n + 200)
+	// PostgreSQL's timeout runs from the last status update, so the takeover can be over before the relay's has passed.
+	passes(t, time.Until(began.Add(timeout)))
 	if err := a.Signal(syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}

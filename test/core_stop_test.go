@@ -96,9 +96,8 @@ func TestStopWhileNATSIsFrozen(t *testing.T) {
 	w.WaitCount(1)
 	w.WaitConfirmed()
 	w.NATSProxy.Freeze()
-	insert(w, 2, 2)
+	insertAtOnce(w, 2, 6)
 	watch.Limit(walLSN(w))
-	insert(w, 3, 6)
 	relay.WaitLog("events_waiting=5 ") // they are read
 	began := time.Now()
 	stopped(t, relay)
@@ -116,7 +115,7 @@ func TestStopWhileNATSIsFrozen(t *testing.T) {
 	w.WaitConfirmed()
 	w.NATSProxy.Freeze()
 	insert(w, 7, 7)
-	relay.WaitLog("events_waiting=1 ")
+	relay.WaitLog("event_id=" + eventID(7))
 	signal := func() {
 		if err := relay.Signal(syscall.SIGTERM); err != nil {
 			t.Fatal(err)

@@ -20,6 +20,8 @@ func TestServerSilentForLongerThanTheTimeout(t *testing.T) {
 	defer watch.Stop()
 	var mu sync.Mutex
 	sessions, newest := map[int]bool{}, 0
+	var relay *harness.Relay
+	timeouts := func() int { return lines(relay.Log(), "level=WARN", "PostgreSQL did not answer in time") }
 	var timers sync.WaitGroup
 	defer timers.Wait()
 	w.PGProxy.OnPg(func(m sandbox.PgMessage) sandbox.Action {
@@ -33,14 +35,17 @@ func TestServerSilentForLongerThanTheTimeout(t *testing.T) {
 			passes(t, silent)
 			mu.Lock()
 			defer mu.Unlock()
-			if m.Connection == newest { // or another session's silence would end too early
+			// A later session's silence must not end early, nor one that a slow relay has yet to notice.
+			if m.Connection == newest && timeouts() >= 2 {
 				w.PGProxy.Release()
 			}
 		})
 		return sandbox.Hold
 	})
 	insert(w, 1, 3)
-	relay := w.Start("--session-timeout=" + timeout.String())
+	mu.Lock()
+	relay = w.Start("--session-timeout=" + timeout.String())
+	mu.Unlock()
 	w.ExpectIDs(eventIDs(1, 3))
 	w.WaitConfirmed()
 	mu.Lock()
@@ -48,9 +53,6 @@ func TestServerSilentForLongerThanTheTimeout(t *testing.T) {
 	mu.Unlock()
 	if n < 3 { // given up after 1 s, after 2 s, and not within 4 s; a slow machine adds some
 		t.Errorf("%d sessions, want 3", n)
-	}
-	if n := lines(relay.Log(), "level=WARN", "PostgreSQL did not answer in time"); n < 2 {
-		t.Errorf("it says %d times that the server was silent", n)
 	}
 	stopped(t, relay)
 }

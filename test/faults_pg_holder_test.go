@@ -36,6 +36,7 @@ func vanish(p *sandbox.Proxy) {
 func TestHalfOpenConnectionIsReplaced(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
+	const ended, silent = "session ended, a new one follows", "PostgreSQL did not answer in time"
 	timeout := unhurried(2 * time.Second)
 	for _, busy := range []bool{false, true} {
 		w := harness.New(t, harness.Config{Stream: window100ms})
@@ -45,6 +46,10 @@ func TestHalfOpenConnectionIsReplaced(t *testing.T) {
 		insert(w, 1, 1)
 		w.WaitCount(1)
 		w.WaitConfirmed()
+		// A catalog check must not tell the relay that the server has given up first.
+		if err := w.PGProxy.Refuse(t.Context(), true); err != nil {
+			t.Fatal(err)
+		}
 		vanish(w.PGProxy)
 		began := time.Now()
 		last := 4
@@ -56,6 +61,8 @@ func TestHalfOpenConnectionIsReplaced(t *testing.T) {
 				passes(t, 20*time.Millisecond)
 			}
 		}
+		relay.WaitLog(ended)
+		refuse(t, w.PGProxy, false)
 		w.ExpectIDs(eventIDs(1, last))
 		took := time.Since(began)
 		t.Logf("busy %t: delivered over another connection after %s", busy, took.Round(time.Millisecond))
@@ -64,7 +71,6 @@ func TestHalfOpenConnectionIsReplaced(t *testing.T) {
 		}
 		w.WaitConfirmed()
 		// The server gives up as well, which the relay cannot see: what ended the session is its own timeout.
-		const ended, silent = "session ended, a new one follows", "PostgreSQL did not answer in time"
 		if n, own := lines(relay.Log(), "level=WARN", ended), lines(relay.Log(), ended, silent); n != 1 || own != 1 {
 			t.Errorf("it says %d times that the session ended, %d times by the relay's own timeout", n, own)
 		}
@@ -148,13 +154,13 @@ func TestNewRelayReplacesFrozenRelay(t *testing.T) {
 	insert(w, 1, 1)
 	w.WaitCount(1)
 	w.WaitConfirmed()
+	relay := w.Start() // as after a restart of a deployment that could not end the old one
+	relay.WaitLog("standing by")
 	began := time.Now()
 	if err := old.Freeze(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	insert(w, 2, 4)
-	relay := w.Start() // as after a restart of a deployment that could not end the old one
-	relay.WaitLog("standing by")
 	w.ExpectIDs(eventIDs(1, 4))
 	took := time.Since(began)
 	t.Logf("delivered %s after the freeze", took.Round(time.Millisecond))
