@@ -134,7 +134,9 @@ func TestConsumerGroupKeepsOrder(t *testing.T) {
 				t.Fatal(err)
 			}
 			sandbox.WaitFor(t, harness.Limit, "all events are handled", g.done)
+			g.mu.Lock()
 			t.Logf("handled: %v, %d of them again", g.handled, g.again)
+			g.mu.Unlock()
 			stopped(t, relay)
 		})
 	}

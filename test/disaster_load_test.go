@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -104,7 +105,8 @@ func supervise(t *testing.T, w *harness.World, flags ...string) *supervisor {
 			s.mu.Unlock()
 			select {
 			case <-s.stopping:
-				terminate(t, r)
+				_ = r.Signal(syscall.SIGTERM) // it may just have ended by itself
+				r.Exit()
 				return
 			case <-r.Done():
 			}

@@ -92,7 +92,7 @@ func TestComparisonBesideARewriteSeesAllRows(t *testing.T) {
 
 			s.Exec(`BEGIN; ALTER TABLE outbox ALTER topic TYPE varchar(80)`)
 			command := s.StartCommand(c.command...)
-			s.await(`EXISTS (SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid)))`)
+			s.await(`EXISTS (SELECT FROM pg_locks WHERE NOT granted AND locktype = 'relation' AND pg_backend_pid() = ANY (pg_blocking_pids(pid)))`)
 			s.Exec(`COMMIT`)
 			exits(t, command, c.code)
 			if got := s.Count(); got != c.messages {

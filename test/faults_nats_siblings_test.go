@@ -82,7 +82,6 @@ func TestRelayWaitsWhileStreamSendsNoAcks(t *testing.T) {
 		t.Errorf("%d messages were sent", n)
 	}
 	watch.Limit(0)
-	looks := len(watch.Holders()) // relay status looks at the pending events for a moment
 	reconfigure(t, w, func(c *jetstream.StreamConfig) { c.NoAck = false })
 	w.ExpectIDs(eventIDs(1, 3))
 	w.WaitConfirmed()
@@ -98,8 +97,8 @@ func TestRelayWaitsWhileStreamSendsNoAcks(t *testing.T) {
 	expectPaced(t, pauses(t, relay))
 	w.WaitConfirmed()
 	stopped(t, relay)
-	if pids := watch.Holders(); len(pids) != looks+1 {
-		t.Errorf("the slot was held by %v, the first %d of them before the relay led", pids, looks)
+	if n := lines(relay.Log(), "msg=leading"); n != 1 { // not oneHolder: relay status held the slot, too
+		t.Errorf("%d sessions", n)
 	}
 }
 

@@ -121,6 +121,7 @@ func TestFromDebezium(t *testing.T) {
 	if err := w.Conn.QueryRow(t.Context(), `SELECT now()::text`).Scan(&moment); err != nil {
 		t.Fatal(err)
 	}
+	w.WaitConfirmed()
 	w.WaitCount(w.Count() + 200)
 	stopped(t, relay)
 	w.MustDo("slot", "drop", "--force", "--drop-publication")

@@ -182,7 +182,7 @@ func TestHealAfterFailover(t *testing.T) {
 	s.Exec(`SELECT pg_switch_wal(); CREATE TABLE other (); SELECT pg_switch_wal()`) // and positions do not go back
 	s.write(2)
 	s.heals("sent=2 rolled_back=2", "rows_compared=4", eventID(6)+" "+eventID(7))
-	s.await(`SELECT to_jsonb(s) @> '{"failover": true}' = $1 FROM pg_replication_slots s`, failover)
+	s.await(`SELECT to_jsonb(s) @> '{"failover": true}' = $1 FROM pg_replication_slots s WHERE NOT temporary`, failover)
 	s.must(old.Signal(syscall.SIGCONT))
 	old.WaitLog("standing by")
 	old.Stop()
