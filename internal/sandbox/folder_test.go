@@ -52,6 +52,9 @@ func TestSweepRemovesOnlyWhatIsAbandoned(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer server.Close()
+	WaitFor(t, time.Minute, "exec has set the command line", func() (bool, error) {
+		return strings.Contains(commandLine(t.Context(), server.PID()), data), nil
+	})
 	writePID(t, data, server.PID())
 	writePID(t, filepath.Join(base, goes[0], dataFolder), os.Getpid())
 

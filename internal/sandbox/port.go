@@ -19,15 +19,6 @@ const (
 	portTries = 100
 )
 
-// listen opens a listener on a free port of 127.0.0.1.
-func listen(ctx context.Context) (net.Listener, error) {
-	l, claimed, err := listenClaimed(ctx)
-	if err == nil {
-		claimed.release()
-	}
-	return l, err
-}
-
 // listenClaimed opens a listener on a free port and claims the port for this program.
 func listenClaimed(ctx context.Context) (net.Listener, claim, error) {
 	for range portTries {
@@ -73,6 +64,7 @@ func claimPort(port int) (_ claim, free bool) {
 
 func (c claim) release() {
 	if c != noClaim {
+		_ = syscall.Flock(int(c), syscall.LOCK_UN) // a child between fork and exec has a copy of the descriptor
 		_ = syscall.Close(int(c))
 	}
 }
@@ -80,6 +72,14 @@ func (c claim) release() {
 func listenOn(ctx context.Context, port int) (net.Listener, error) {
 	var lc net.ListenConfig
 	return lc.Listen(ctx, "tcp4", net.JoinHostPort(loopback, strconv.Itoa(port)))
+}
+
+// stopListening closes a listener. Close alone leaves the port open while a child between fork and exec has a copy of it.
+func stopListening(l net.Listener) error {
+	if raw, err := l.(*net.TCPListener).SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { _ = syscall.Shutdown(int(fd), syscall.SHUT_RDWR) }) // works only on Linux
+	}
+	return l.Close()
 }
 
 // freePort finds a free port and claims it. A program without this package may still take the port
@@ -90,7 +90,7 @@ func freePort(ctx context.Context) (int, error) {
 		return 0, err
 	}
 	port := l.Addr().(*net.TCPAddr).Port
-	return port, l.Close()
+	return port, stopListening(l)
 }
 
 // portTaken reports whether a program listens on port.
@@ -99,7 +99,7 @@ func portTaken(ctx context.Context, port int) bool {
 	if err != nil {
 		return errors.Is(err, syscall.EADDRINUSE)
 	}
-	_ = l.Close()
+	_ = stopListening(l)
 	return false
 }
 

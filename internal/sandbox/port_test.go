@@ -2,6 +2,7 @@ package sandbox
 
 import (
 	"net"
+	"runtime"
 	"testing"
 )
 
@@ -25,5 +26,29 @@ func TestClaim(t *testing.T) {
 		t.Error("a claim that was released stays")
 	} else {
 		claimed.release()
+	}
+}
+
+func TestRefusingProxyKeepsItsPort(t *testing.T) {
+	t.Parallel()
+	p, err := StartProxy(t.Context(), "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer p.Close()
+	port := p.listener.Addr().(*net.TCPAddr).Port
+	inherited, err := p.listener.(*net.TCPListener).File() // as by a child between fork and exec
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer inherited.Close()
+	if err := p.Refuse(t.Context(), true); err != nil {
+		t.Fatal(err)
+	}
+	if _, free := claimPort(port); free {
+		t.Error("another server can claim the port")
+	}
+	if err := p.Refuse(t.Context(), false); err != nil && runtime.GOOS == "linux" {
+		t.Error(err)
 	}
 }

@@ -24,6 +24,7 @@ type Proxy struct {
 	mu       sync.Mutex
 	target   string
 	listener net.Listener // nil while connections are refused
+	claimed  claim        // keeps the port meanwhile
 	conns    map[*proxyConn]struct{}
 	numbered int // number of the latest connection
 	closed   bool
@@ -47,12 +48,12 @@ const (
 
 // StartProxy starts a proxy to target (host:port) on a free port of 127.0.0.1. ctx bounds only the start.
 func StartProxy(ctx context.Context, target string) (*Proxy, error) {
-	l, err := listen(ctx)
+	l, claimed, err := listenClaimed(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("start proxy: %w", err)
 	}
 	p := &Proxy{
-		addr: l.Addr().String(), target: target, listener: l, conns: map[*proxyConn]struct{}{},
+		addr: l.Addr().String(), target: target, listener: l, claimed: claimed, conns: map[*proxyConn]struct{}{},
 		gate: make(chan struct{}), released: make(chan struct{}),
 	}
 	close(p.gate)
@@ -117,7 +118,7 @@ func (p *Proxy) Refuse(ctx context.Context, on bool) error {
 	if on {
 		l := p.listener
 		p.listener = nil
-		return l.Close()
+		return stopListening(l)
 	}
 	var lc net.ListenConfig
 	l, err := lc.Listen(ctx, "tcp4", p.addr)
@@ -197,9 +198,11 @@ func (p *Proxy) Close() error {
 	p.closed = true
 	var err error
 	if p.listener != nil {
-		err = p.listener.Close()
+		err = stopListening(p.listener)
 		p.listener = nil
 	}
+	p.claimed.release()
+	p.claimed = noClaim
 	for c := range p.conns {
 		c.reset()
 	}
