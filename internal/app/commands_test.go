@@ -25,7 +25,7 @@ func TestNewcomer(t *testing.T) {
 	stream := strings.ToUpper(sandbox.Name(t))
 	env := []string{
 		"DATABASE_URL=" + sandbox.Database(t), "NATS_URL=" + sandbox.JetStream(t).URL(), "RELAY_SLOT=" + sandbox.Name(t),
-		"RELAY_STREAM=" + stream, "RELAY_SUBJECT=" + strings.ToLower(stream) + ".{topic}",
+		"RELAY_STREAM=" + stream, "RELAY_SUBJECT=" + strings.ToLower(stream) + ".{topic}", "RELAY_RELAY=",
 	}
 	reasons := func(verdict string, code int, want ...string) {
 		t.Helper()
@@ -113,7 +113,7 @@ func TestStatusOfALeader(t *testing.T) {
 	stream, database := strings.ToUpper(sandbox.Name(t)), sandbox.Database(t)
 	env := []string{
 		"DATABASE_URL=" + database, "NATS_URL=" + sandbox.JetStream(t).URL(), "RELAY_SLOT=" + sandbox.Name(t),
-		"RELAY_STREAM=" + stream, "RELAY_SUBJECT=" + strings.ToLower(stream) + ".{topic}",
+		"RELAY_STREAM=" + stream, "RELAY_SUBJECT=" + strings.ToLower(stream) + ".{topic}", "RELAY_RELAY=",
 	}
 	for _, args := range []string{"outbox create", "slot create", "stream create"} {
 		if got := relay(t, env, args); got.code != exitOK {
@@ -148,7 +148,7 @@ func TestStatusOfALeader(t *testing.T) {
 		*report.Pending.Events != 0 || report.Stream.LastStoredAt == nil {
 		t.Errorf("%s", got.stdout)
 	}
-	if got := relay(t, env, "status"); !regexp.MustCompile(`leading for .* \(walsender \d+ for .*\) +OK\n`).MatchString(got.stdout) {
+	if got := relay(t, env, "status", catchUp); !regexp.MustCompile(`leading for .* \(walsender \d+ for .*\) +OK\n`).MatchString(got.stdout) {
 		t.Errorf("%+v", got)
 	}
 	if got := relay(t, env, "slot drop"); got.code != exitFailed || !strings.Contains(got.stderr, "in use") {

@@ -63,7 +63,7 @@ func TestNotReadyDuringOutages(t *testing.T) {
 				t.Helper()
 				sandbox.WaitFor(t, 15*time.Second, "what was committed is stored", func() (bool, error) {
 					r, got := w.status("")
-					return r.Stream.Messages == n, errors.New(got.stdout)
+					return messages(r) == n, errors.New(got.stdout)
 				})
 			}
 			w.insert(1)

@@ -92,7 +92,7 @@ func TestConsumerStandsStill(t *testing.T) {
 		"status --max-consumer-still 0s": {exitVerdict, "consumer billing has acked nothing for"},
 		"status --max-consumer-still 1h": {exitOK, "1 consumer"},
 	} {
-		if got := relay(t, w.env, args); got.code != want.code || !strings.Contains(got.stdout, want.says) {
+		if got := relay(t, w.env, args, catchUp); got.code != want.code || !strings.Contains(got.stdout, want.says) {
 			t.Errorf("relay %s: want %+v: %+v", args, want, got)
 		}
 	}

@@ -156,7 +156,7 @@ func (w *restricted) environ(u restrictedUser) []string {
 	return []string{
 		"DATABASE_URL=" + database.String(), "RELAY_SLOT=" + w.name, "RELAY_PUBLICATION=" + w.name,
 		"NATS_URL=" + w.broker.URL(), "NATS_USER=" + u.role.Username(), "NATS_PASSWORD=" + password, "NATS_CA=" + w.ca,
-		"RELAY_NATS_TLS_FIRST=true", "RELAY_NATS_INBOX_PREFIX=_INBOX_relay",
+		"RELAY_NATS_TLS_FIRST=true", "RELAY_NATS_INBOX_PREFIX=_INBOX_relay", "RELAY_RELAY=",
 	}
 }
 
@@ -190,6 +190,10 @@ func (w *restricted) start(command string, u restrictedUser) (log *restrictedLog
 		switch command {
 		case "relay run":
 			args = append(args, "--listen", "", "--drain-timeout", "100ms")
+		case "relay status":
+			if u.lacks == "" { // only then does a relay run
+				args = append(args, catchUp)
+			}
 		case "relay tail":
 			args = append(args, "--no-follow")
 		case "relay trace":

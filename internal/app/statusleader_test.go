@@ -33,6 +33,17 @@ func (w *world) status(args string) (checkup.StatusReport, result) {
 	return report, got
 }
 
+// messages returns the number of messages in the stream, 0 if NATS has not answered in time.
+func messages(r checkup.StatusReport) uint64 {
+	if r.Stream == nil {
+		return 0
+	}
+	return r.Stream.Messages
+}
+
+// catchUp makes status wait for a leader that it cannot ask. Otherwise three seconds without progress are a finding.
+const catchUp = "--max-lag-seconds=120"
+
 func has(r checkup.StatusReport, code finding.Code) bool {
 	return slices.ContainsFunc(r.Reasons, func(x finding.Finding) bool { return x.Code == code })
 }
@@ -72,8 +83,9 @@ func TestStatusAsksTheLeader(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	w, other := newWorld(t), newWorld(t)
-	_, address := w.startRelay()
+	b, address := w.startRelay()
 	_, elsewhere := other.startRelay()
+	b.waitFor(t, b.log, "to=publishing") // until then status would compete for the slot
 	var r checkup.StatusReport
 	var got result
 	sandbox.WaitFor(t, 20*time.Second, "the leader publishes", func() (bool, error) {
@@ -89,13 +101,17 @@ func TestStatusAsksTheLeader(t *testing.T) {
 	}
 	bystander := httptest.NewServer(http.NotFoundHandler())
 	defer bystander.Close()
+	closed, err := sandbox.FreeAddr(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
 	for _, test := range []struct {
 		address string
 		code    finding.Code
 	}{
-		{elsewhere, finding.RelayNotLeader}, {"http://127.0.0.1:1", finding.RelayUnreachable}, {bystander.URL, finding.RelayUnreachable},
+		{elsewhere, finding.RelayNotLeader}, {"http://" + closed, finding.RelayUnreachable}, {bystander.URL, finding.RelayUnreachable},
 	} {
-		r, got := w.status("--relay " + test.address)
+		r, got := w.status(catchUp + " --relay " + test.address)
 		if got.code != exitOK || !has(r, test.code) || r.Leader == nil || r.Leader.URL != nil || r.LastFailure != nil {
 			t.Errorf("%s: want %s: %+v", test.address, test.code, got)
 		}
@@ -118,7 +134,7 @@ func TestStatusOfAStalledLeader(t *testing.T) {
 	b.waitFor(t, b.log, "to=publishing")
 	sandbox.WaitFor(t, 20*time.Second, "the first event is stored", func() (bool, error) {
 		r, got := w.status("--relay " + address)
-		return r.Stream.Messages == 1, errors.New(got.stdout)
+		return messages(r) == 1, errors.New(got.stdout)
 	})
 	w.limitStream(1)
 	w.insert(3)

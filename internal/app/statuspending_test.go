@@ -77,10 +77,11 @@ func TestStatusWithOddTimesAndMissingRights(t *testing.T) {
 func (w *world) relayed(n int) {
 	w.t.Helper()
 	b, _ := w.startRelay()
+	b.waitFor(w.t, b.log, "to=publishing") // until then status would compete for the slot
 	w.insert(n)
 	sandbox.WaitFor(w.t, 20*time.Second, "all are stored", func() (bool, error) {
 		r, got := w.status("")
-		return r.Stream != nil && r.Stream.Messages == uint64(n), errors.New(got.stdout)
+		return messages(r) == uint64(n), errors.New(got.stdout)
 	})
 	b.stop()
 }

@@ -13,8 +13,14 @@ import (
 	"github.com/relay/relay/internal/sandbox"
 )
 
-// setupTrips read the stored set-up, on a connection of their own.
-const setupTrips = 4
+// The round trips of status to PostgreSQL.
+const (
+	connectTrips  = 4                // start-up, two for SCRAM, search_path
+	setupTrips    = connectTrips + 2 // privileges, stored set-up
+	stateTrips    = connectTrips + 6 // catalog, mark, system identifier, WAL, audit, pending rows
+	peekTrips     = connectTrips + 3 // IDENTIFY_SYSTEM, START_REPLICATION, CopyDone
+	progressTrips = 2
+)
 
 // Status asks each server in few round trips, whatever it has to find out.
 func TestStatusRoundTrips(t *testing.T) {
@@ -22,7 +28,7 @@ func TestStatusRoundTrips(t *testing.T) {
 	w := newWorld(t)
 	w.relayed(3)
 	w.insert(3)
-	trips := w.countTrips(setupTrips + 17) // without a leader, status also reads the first pending event
+	trips := w.countTrips(setupTrips + stateTrips + peekTrips) // without a leader, status also reads the first pending event
 	r, got := w.status("")
 	if r.Pending.Source == nil || *r.Pending.Source != checkup.PendingRows {
 		t.Errorf("it did not ask for everything: %s", got.stdout)
@@ -37,33 +43,35 @@ func TestStatusOfAStuckLeader(t *testing.T) {
 	sandbox.Long(t)
 	w := newWorld(t)
 	cut := proxy(t, sandbox.JetStream(t).Addr())
-	b, _ := w.startRelay("--drain-timeout=100ms", "--nats-url=nats://"+cut.Addr())
+	b, _ := w.startRelay("--drain-timeout=100ms", "--yield-after=1h", "--nats-url=nats://"+cut.Addr())
+	b.waitFor(t, b.log, "to=publishing")
 	w.insert(1)
 	sandbox.WaitFor(t, 20*time.Second, "the first event is stored", func() (bool, error) {
 		r, got := w.status("")
-		return r.Stream.Messages == 1 && r.Verdict == checkup.VerdictOK, errors.New(got.stdout + b.log.String())
+		return messages(r) == 1 && r.Verdict == checkup.VerdictOK, errors.New(got.stdout + b.log.String())
 	})
 	cut.Freeze()
 	w.insert(3)
+	var r checkup.StatusReport
+	var got result
 	sandbox.WaitFor(t, 20*time.Second, "the slot stands still", func() (bool, error) { // one confirmation may still be on its way
-		r, got := w.status("")
+		trips := w.countTrips(setupTrips + stateTrips + progressTrips)
+		r, got = w.status("")
+		trips()
 		return r.Verdict == checkup.VerdictBehind, errors.New(got.stdout)
 	})
-	trips := w.countTrips(setupTrips + 13)
-	r, got := w.status("")
-	trips()
-	if got.code != exitVerdict || r.Verdict != checkup.VerdictBehind || !has(r, finding.NoProgress) || *r.Pending.Events != 3 {
+	if got.code != exitVerdict || !has(r, finding.NoProgress) || *r.Pending.Events != 3 {
 		t.Errorf("stuck: %s", got.stdout)
 	}
 	cut.Thaw()
 	sandbox.WaitFor(t, 30*time.Second, "it gets on again", func() (bool, error) {
 		r, got := w.status("")
-		return r.Stream.Messages == 4 && r.Verdict == checkup.VerdictOK, errors.New(got.stdout + b.log.String())
+		return messages(r) == 4 && r.Verdict == checkup.VerdictOK, errors.New(got.stdout + b.log.String())
 	})
 }
 
 // countTrips puts proxies before the servers. The result fails the test if PostgreSQL was asked more than most times, or
-// NATS more than ten times.
+// NATS more than ten times. It counts the client's messages that await a response, so the order of arrival does not matter.
 func (w *world) countTrips(most int) (check func()) {
 	w.t.Helper()
 	database, err := url.Parse(w.conn.Config().ConnString())
@@ -71,24 +79,21 @@ func (w *world) countTrips(most int) (check func()) {
 		w.t.Fatal(err)
 	}
 	var mu sync.Mutex
-	answered, trips, questions := true, 0, 0
+	trips, questions, inboxes := 0, 0, map[string]bool{}
 	pg, broker := proxy(w.t, database.Host), proxy(w.t, sandbox.JetStream(w.t).Addr())
 	pg.OnPg(func(m sandbox.PgMessage) sandbox.Action {
 		mu.Lock()
 		defer mu.Unlock()
-		if m.Type == 'd' { // a replication stream is duplex: its messages interleave at random
-			return sandbox.Forward
-		}
-		if m.ToServer && answered && m.Type != 'X' { // nobody waits for the end
+		if m.ToServer && slices.Contains([]byte{0, 'p', 'Q', 'S', 'c'}, m.Type) { // start-up, SASL, Query, Sync, CopyDone
 			trips++
 		}
-		answered = !m.ToServer
 		return sandbox.Forward
 	})
 	broker.OnNATS(func(m sandbox.NATSMessage) sandbox.Action {
 		mu.Lock()
 		defer mu.Unlock()
-		if m.ToServer && slices.Contains([]string{"CONNECT", "PUB", "HPUB"}, m.Op) {
+		if m.ToServer && (m.Op == "CONNECT" || m.Reply != "" && !inboxes[m.Reply]) { // a slow request is repeated with its inbox
+			inboxes[m.Reply] = true
 			questions++
 		}
 		return sandbox.Forward
