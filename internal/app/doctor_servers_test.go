@@ -47,9 +47,6 @@ func TestDoctorSmallServer(t *testing.T) {
 	role := newRole(t, pg, "REPLICATION")
 	p := newPatient(t, sandbox.DatabaseOn(t, pg), role).settle()
 	known := []string{"stream_replicas"}
-	is := func(want string) { t.Helper(); p.diagnose(ailment{want: want}, known) }
-	is("")
-
 	idle := func() { // a walsender ends a moment after its client
 		t.Helper()
 		sandbox.WaitFor(t, 30*time.Second, "the walsender to end", func() (free bool, err error) {
@@ -57,7 +54,14 @@ func TestDoctorSmallServer(t *testing.T) {
 			return free, err
 		})
 	}
-	idle()
+	is := func(want string) {
+		t.Helper()
+		idle()
+		p.diagnose(ailment{want: want}, known)
+		idle()
+	}
+	is("")
+
 	config, err := pgconn.ParseConfig(p.database)
 	if err != nil {
 		t.Fatal(err)
@@ -67,11 +71,10 @@ func TestDoctorSmallServer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	is("!wal_senders_exhausted")
+	p.diagnose(ailment{want: "!wal_senders_exhausted"}, known)
 	if err := holder.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	idle()
 
 	p.sql(`SELECT pg_create_physical_replication_slot('standby')`)
 	is("slot_without_failover")

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go"
@@ -17,6 +18,7 @@ import (
 	"github.com/relay/relay/internal/checkup"
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/internal/state"
+	"github.com/relay/relay/slot"
 )
 
 // patient is a relay's surroundings that doctor finds healthy, for a case to break one thing of.
@@ -112,10 +114,21 @@ func afterwards(t *testing.T, database, sql string) {
 			return
 		}
 		defer func() { _ = conn.Close(ctx) }()
-		if _, err := conn.Exec(ctx, sql); err != nil {
-			t.Errorf("%s: %v", sql, err)
-		}
+		execWhenReleased(t, conn, sql)
 	})
+}
+
+// execWhenReleased runs SQL that needs an inactive slot. A walsender can hold the slot after its client has gone.
+func execWhenReleased(t *testing.T, conn *pgx.Conn, sql string) {
+	t.Helper()
+	var err error
+	sandbox.WaitFor(t, 30*time.Second, "the slot is released", func() (bool, error) {
+		_, err = conn.Exec(context.WithoutCancel(t.Context()), sql)
+		return !slot.IsActive(err), err
+	})
+	if err != nil {
+		t.Fatalf("%s: %v", sql, err)
+	}
 }
 
 // settle makes the rest of a healthy patient.

@@ -61,7 +61,7 @@ func TestPrintedLinesMend(t *testing.T) {
 		{"publication_missing", `DROP PUBLICATION ` + quoted(publication)},
 		{"table_missing", `DROP TABLE ` + table.SQL()},
 	} {
-		p.sql(c.sick)
+		execWhenReleased(t, p.db, c.sick)
 		p.mend(c.code)
 	}
 }

@@ -99,7 +99,7 @@ func (w *restricted) lacks(u restrictedUser) {
 			w.sql(`INSERT INTO outbox (id, topic, payload) VALUES (gen_random_uuid(), 'x', '{}')`)
 		}
 		log, ended, stop := w.start(command, u)
-		deadline := time.After(15 * time.Second)
+		deadline := time.After(sandbox.Stretch(15 * time.Second))
 		for tick := time.NewTicker(20 * time.Millisecond); ; {
 			select {
 			case <-tick.C:
@@ -127,7 +127,7 @@ func (w *restricted) undo() {
 	w.Helper()
 	switch w.commands[0] {
 	case "relay slot create", "relay verify":
-		w.sql(`SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = '` + w.name + `'`)
+		execWhenReleased(w.T, w.db, `SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = '`+w.name+`'`)
 	case "relay outbox create":
 		w.sql(`DROP TABLE IF EXISTS outbox`)
 	}
