@@ -30,10 +30,17 @@ type traced struct {
 // trace asks for an event.
 func trace(t *testing.T, w *harness.World, id, state string, code int, flags ...string) (answer traced) {
 	t.Helper()
-	got, out, errs := w.Do(append([]string{"trace", id, "--json"}, flags...)...)
-	if err := json.Unmarshal([]byte(out), &answer); err != nil {
-		t.Fatalf("%v: exit %d\n%s%s", err, got, out, errs)
-	}
+	var got int
+	var out, errs string
+	// trace gives the slot one second to confirm the end of the WAL. After that it rightly calls a recent row waiting.
+	sandbox.WaitFor(t, harness.Limit, "the slot passes "+id, func() (bool, error) {
+		got, out, errs = w.Do(append([]string{"trace", id, "--json", "--relay="}, flags...)...)
+		answer = traced{}
+		if err := json.Unmarshal([]byte(out), &answer); err != nil {
+			t.Fatalf("%v: exit %d\n%s%s", err, got, out, errs)
+		}
+		return answer.State != "waiting" || state == "waiting", errors.New(out)
+	})
 	if answer.State != state || got != code {
 		t.Errorf("%s: exit %d, want %d and %s\n%s%s", id, got, code, state, out, errs)
 	}
@@ -191,7 +198,7 @@ func TestFindReadsLittle(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = pg.Close() })
 	w := harness.New(t, harness.Config{Postgres: pg})
-	w.Start("--audit-every=0")
+	relay := w.Start("--audit-every=0")
 	w.Exec(`INSERT INTO outbox (topic, payload) SELECT 'x', '{}' FROM generate_series(1, 50)`)
 	w.Exec(`SELECT pg_sleep(0.3)`) // the times of two commits that are closer say little about their order
 	id := uuid.NewString()
@@ -211,7 +218,12 @@ func TestFindReadsLittle(t *testing.T) {
 	if found, err := balance.Find(t.Context(), cfg, id); err != nil || found.Kind != balance.Stored {
 		t.Errorf("%v %+v", err, found)
 	}
-	w.WaitConfirmed()
+	// A leader would recreate the ledger, and behind a slot that lags a row without a receipt is only pending.
+	relay.Stop()
+	sandbox.WaitFor(t, harness.Limit, "the slot is released", func() (bool, error) {
+		_, err := w.Conn.Exec(t.Context(), "SELECT pg_drop_replication_slot($1)", w.Slot)
+		return err == nil, err
+	})
 	if err := w.Stream().DeleteMsg(t.Context(), 51); err != nil {
 		t.Fatal(err)
 	}
