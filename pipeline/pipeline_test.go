@@ -3,6 +3,7 @@ package pipeline_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -136,9 +137,11 @@ func TestLifecycleWithRotatingCredentials(t *testing.T) {
 	w.Exec("SELECT pg_terminate_backend(active_pid, 10000) FROM pg_replication_slots WHERE slot_name = $1", w.Slot)
 	w.Exec(insert)
 	w.WaitCount(2)
-	if status, err := p.Status(ctx); err != nil || !status.OK || !status.Active {
-		t.Errorf("%+v, %v", status, err)
-	}
+	sandbox.WaitFor(t, harness.Limit, "the new session confirms", func() (bool, error) {
+		status, err := p.Status(ctx)
+		check(err)
+		return status.OK && status.Active, fmt.Errorf("%+v", status)
+	})
 	stop()
 	answers("/livez", http.StatusServiceUnavailable)
 
