@@ -40,7 +40,7 @@ func get(t *testing.T, address, path, host string) (*http.Response, error) {
 		t.Fatal(err)
 	}
 	request.Host = host
-	response, err := (&http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: 3 * time.Second}).Do(request)
+	response, err := (&http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: sandbox.Stretch(3 * time.Second)}).Do(request)
 	if err == nil {
 		_ = response.Body.Close()
 	}
@@ -104,7 +104,11 @@ func TestPortAnswersToItsOwnNamesOnly(t *testing.T) {
 // The default port may be another relay's for a while. It is taken when that one has ended.
 func TestPortThatWasTaken(t *testing.T) {
 	t.Parallel()
-	other, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	reserved, err := sandbox.FreeAddr(t.Context()) // anybody could take an ephemeral port before the next try
+	if err != nil {
+		t.Fatal(err)
+	}
+	other, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", reserved)
 	if err != nil {
 		t.Fatal(err)
 	}
