@@ -33,7 +33,7 @@ type retentionWorker struct {
 }
 
 const (
-	retentionStart = 10 * time.Second // after the start of the relay
+	retentionStart = 10 * time.Second // after the start of the relay, and again until it leads
 	// The pause between two passes is a tenth of the age, within these bounds.
 	retentionMostOften = time.Minute
 	retentionLeast     = time.Hour
@@ -81,12 +81,16 @@ func (w *retentionWorker) start(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var owner sync.WaitGroup
 	owner.Go(func() {
-		for pause := retentionStart; ; pause = every {
+		for pause := retentionStart; ; {
 			select {
 			case <-ctx.Done():
 				return
 			case <-time.After(pause):
+			}
+			pause = retentionStart
+			if s := w.status(); s.Leading() {
 				w.pass(ctx)
+				pause = every
 			}
 		}
 	})
@@ -97,9 +101,6 @@ func (w *retentionWorker) start(ctx context.Context) (stop func()) {
 }
 
 func (w *retentionWorker) pass(ctx context.Context) {
-	if s := w.status(); !s.Leading() {
-		return
-	}
 	w.keepAhead(ctx)
 	if w.age > 0 {
 		w.lastSuccess.CompareAndSwap(0, time.Now().Unix()) // an alert counts from here
