@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"math/rand/v2"
 	"strings"
 	"testing"
 	"time"
@@ -108,6 +109,25 @@ func TestSpare(t *testing.T) {
 	for _, f := range (options{spare: true, cluster: true, foreign: true}).faults() {
 		if strings.Contains(f.name, "killed") && !strings.Contains(f.name, "nats") || strings.Contains(f.name, "SIGTERM") {
 			t.Errorf("%q is among them", f.name)
+		}
+	}
+}
+
+func TestFrozenRelayMeetsEveryServerFaultButASmartShutdown(t *testing.T) {
+	t.Parallel()
+	kinds, rng := faults(), rand.New(rand.NewPCG(1, 0))
+	for _, kind := range kinds {
+		met := map[string]bool{}
+		for range 500 {
+			if f := companion(rng, kind, kinds); f != nil {
+				met[f.name] = true
+			}
+		}
+		for _, f := range kinds {
+			deadlock := strings.HasSuffix(kind.name, "was replaced") && f.name == "postgres stopped (smart)"
+			if want := f.server && !kind.server && !deadlock; met[f.name] != want {
+				t.Errorf("%q together with %q: %t, want %t", kind.name, f.name, met[f.name], want)
+			}
 		}
 	}
 }

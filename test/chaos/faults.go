@@ -21,6 +21,8 @@ type fault struct {
 	deadly  bool // it ends a relay's process: not played with --spare
 	cluster bool // played only with --cluster
 	foreign bool // played only with --foreign
+	freezes bool // it keeps a relay frozen until the other one leads
+	smart   bool // it refuses new connections to PostgreSQL until all clients have left
 }
 
 // leadLimit bounds the time until a relay leads after a fault. The walsender gives up a dead relay after the session
@@ -49,7 +51,7 @@ func faults() []fault {
 	for i := range all {
 		all[i].deadly = true
 	}
-	add("leader frozen until it was replaced", freezeLeader)
+	all = append(all, fault{name: "leader frozen until it was replaced", do: freezeLeader, freezes: true})
 	relays := len(all)
 	all = append(all, brokerFaults()...)
 	for _, stop := range []struct {
@@ -59,6 +61,7 @@ func faults() []fault {
 		add("postgres stopped ("+stop.name+")", func(ctx context.Context, w *world, l *load, rng *rand.Rand) error {
 			return stopPostgres(ctx, w, l, rng, stop.mode)
 		})
+		all[len(all)-1].smart = stop.mode == sandbox.Smart
 	}
 	add("walsender terminated", func(ctx context.Context, w *world, _ *load, _ *rand.Rand) error {
 		return w.do(ctx, func(conn *pgx.Conn) error {

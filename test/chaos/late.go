@@ -12,7 +12,7 @@ import (
 func lateFaults() []fault {
 	return []fault{
 		{
-			name: "publishes arrive when the leader was replaced",
+			name: "publishes arrive when the leader was replaced", freezes: true,
 			do: func(ctx context.Context, w *world, _ *load, rng *rand.Rand) error {
 				return w.withLeader(ctx, func(m *member) error { return w.arriveLate(ctx, rng, m) })
 			},

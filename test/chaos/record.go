@@ -31,8 +31,9 @@ func (w *world) keepRecord(ctx context.Context) *record {
 	r := &record{world: w, cancel: cancel}
 	r.all.Go(func() {
 		for sleep(ctx, recordEvery) {
-			for changes := recordPiece; changes >= recordPiece; { // a full piece: more may follow
-				changes, _ = r.piece(ctx) // PostgreSQL may be unreachable: the next round reads the same again
+			for changes := recordPiece; changes >= recordPiece && ctx.Err() == nil; { // a full piece: more may follow
+				// The backend of a cancelled read would still hold the slot when complete needs it.
+				changes, _ = r.piece(context.WithoutCancel(ctx)) // PostgreSQL may be unreachable: the next round reads the same again
 			}
 		}
 	})

@@ -115,6 +115,9 @@ func (w *world) scenario(ctx context.Context, opts options, c *streamCopy, r *re
 	}
 	l := startLoad(ctx, w.url(), opts.rate, opts.seed)
 	defer l.stop()
+	if err := sandbox.Until(ctx, leadLimit, "an event has committed", func() (bool, error) { return l.acked.Load() > 0, nil }); err != nil {
+		return err
+	}
 	if opts.purge {
 		r.again = true
 		return w.purge(ctx, c)
@@ -158,7 +161,11 @@ func companion(rng *rand.Rand, kind fault, kinds []fault) *fault {
 	if beside := rng.IntN(3) == 0; !beside || kind.server || len(kinds) == 0 {
 		return nil
 	}
-	return &kinds[rng.IntN(len(kinds))]
+	beside := &kinds[rng.IntN(len(kinds))]
+	if kind.freezes && beside.smart { // each would wait for the other: a frozen relay cannot disconnect
+		return nil
+	}
+	return beside
 }
 
 // strike plays one fault, or two at once.

@@ -73,7 +73,8 @@ func (l *load) transaction(ctx context.Context, conn *pgx.Conn, rng *rand.Rand, 
 	if rng.IntN(40) == 0 {
 		n = 1 + rng.IntN(200)
 	}
-	err := pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
+	// A cancelled COMMIT could take effect after stop has returned, behind the LSN that the final check waits for.
+	err := pgx.BeginFunc(context.WithoutCancel(ctx), conn, func(tx pgx.Tx) error {
 		first := n
 		if rng.IntN(5) == 0 {
 			first = n / 2
