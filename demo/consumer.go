@@ -30,12 +30,12 @@ func ship(databaseURL, natsURL string) error {
 		return err
 	}
 	defer pool.Close()
-	nc, err := nats.Connect(natsURL, nats.MaxReconnects(-1))
+	nc, err := nats.Connect(natsURL, nats.MaxReconnects(-1), nats.Timeout(natsLimit))
 	if err != nil {
 		return err
 	}
 	defer nc.Close()
-	js, err := jetstream.New(nc)
+	js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(natsLimit))
 	if err != nil {
 		return err
 	}

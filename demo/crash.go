@@ -101,7 +101,7 @@ const reachLimit = 30 * time.Second
 // await returns a func that waits for the channel to close.
 func await(what string, done <-chan struct{}) reached {
 	return func(ctx context.Context) error {
-		ctx, cancel := context.WithTimeoutCause(ctx, reachLimit, fmt.Errorf("not within %v", reachLimit))
+		ctx, cancel := context.WithTimeoutCause(ctx, sandbox.Stretch(reachLimit), fmt.Errorf("not within %v", reachLimit))
 		defer cancel()
 		select {
 		case <-done:

@@ -143,7 +143,7 @@ func (d *demo) restore(ctx context.Context, r *relay, n int) (*relay, error) {
 // advice waits for the end of a relay that cannot continue. It shows the last lines of the relay and returns the command
 // that they name.
 func (d *demo) advice(ctx context.Context, r *relay) (command string, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, reachLimit, fmt.Errorf("not within %v", reachLimit))
+	ctx, cancel := context.WithTimeoutCause(ctx, sandbox.Stretch(reachLimit), fmt.Errorf("not within %v", reachLimit))
 	defer cancel()
 	code, err := r.Wait(ctx)
 	if err != nil {

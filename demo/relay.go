@@ -91,7 +91,7 @@ func (r *relay) askToStop(ctx context.Context) error {
 // stop asks the relay to stop, as a supervisor would, and waits for its end.
 func (r *relay) stop(ctx context.Context) error {
 	r.expected.Store(true)
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeLimit)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), sandbox.Stretch(closeLimit))
 	defer cancel()
 	if err := r.Signal(syscall.SIGTERM); err != nil {
 		if errors.Is(err, os.ErrProcessDone) {

@@ -51,7 +51,7 @@ func (d *demo) settle(ctx context.Context) error {
 		if now := [3]int{int(confirmed), stored, delivered}; now != last {
 			last, moved = now, time.Now()
 		}
-		return confirmed >= end && idle || time.Since(moved) > stallLimit, nil
+		return confirmed >= end && idle || time.Since(moved) > sandbox.Stretch(stallLimit), nil
 	})
 }
 

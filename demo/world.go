@@ -32,7 +32,10 @@ const (
 // a relay sends the event again.
 const duplicateWindow = 100 * time.Millisecond
 
-const closeLimit = 10 * time.Second // for closing a connection, and for stopping a relay
+const (
+	closeLimit = 10 * time.Second // for closing a connection, and for stopping a relay
+	natsLimit  = time.Minute      // for a handshake or a request: the client's defaults are too short for a busy machine
+)
 
 // world holds the servers, the proxies and the demo's own connections. It belongs to the goroutine that plays the demo.
 type world struct {
@@ -93,7 +96,7 @@ func startWorld(ctx context.Context, tell *story) (w *world, err error) {
 		return w, err
 	}
 	w.closers = append(w.closers, func() error { return closeConn(ctx, w.admin) })
-	if w.nc, err = nats.Connect(w.nats.URL()); err != nil {
+	if w.nc, err = nats.Connect(w.nats.URL(), nats.Timeout(natsLimit)); err != nil {
 		return w, err
 	}
 	w.closers = append(w.closers, func() error { w.nc.Close(); return nil })
@@ -157,7 +160,7 @@ func (w *world) setUp(ctx context.Context, tell *story) error {
 		}
 		tell.answer(answer)
 	}
-	js, err := jetstream.New(w.nc)
+	js, err := jetstream.New(w.nc, jetstream.WithDefaultTimeout(natsLimit))
 	if err != nil {
 		return err
 	}

@@ -217,7 +217,7 @@ func query(t *testing.T, database, sql string) (value string) {
 // first waits for the stream's first message.
 func first(t *testing.T, natsURL, stream string) jetstream.Msg {
 	t.Helper()
-	nc, err := nats.Connect(natsURL)
+	nc, err := nats.Connect(natsURL, nats.Timeout(deliverLimit))
 	if err != nil {
 		t.Fatal(err)
 	}
