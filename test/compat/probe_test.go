@@ -100,7 +100,7 @@ func (p *prober) leading() {
 	url := regexp.MustCompile(`url=(http://\S+)`).FindStringSubmatch(leader.Log())[1]
 	p.routes(url)
 
-	p.do("", "status", "--json", "--relay="+url)
+	p.do("", "status", "--json", "--relay="+url, "--max-lag-seconds=120")
 	p.do("", "doctor", "--json")
 	p.do("", "slot list", "--json")
 	p.do("that does not fit", "stream create", "--json", "--duplicate-window=1h")
@@ -116,6 +116,7 @@ func (p *prober) leading() {
 
 	p.check(p.Stream().DeleteMsg(p.t.Context(), 2))
 	p.do("with a missing event", "verify", "--json")
+	p.WaitConfirmed() // verify has written WAL, and trace waits only briefly for the slot
 	p.do("with a missing event", "trace", lost, "--json", "--relay=")
 	p.do("as a dry run", "repair", "--json", "--dry-run")
 	p.Exec(`DELETE FROM outbox WHERE id = $1`, lost)
@@ -123,6 +124,7 @@ func (p *prober) leading() {
 }
 
 func (p *prober) stopped() {
+	p.waitSlotFree()
 	p.insert(pending, "order.created", "{}")
 	p.do("without a leader", "status", "--json", "--relay=")
 	p.do("with a pending event", "trace", pending, "--json", "--relay=")
@@ -134,14 +136,19 @@ func (p *prober) stopped() {
 	p.do("with an unpublished table", "run", "--listen=")
 
 	p.Exec(`ALTER PUBLICATION ` + p.Publication + ` ADD TABLE outbox`)
-	sandbox.WaitFor(p.t, harness.Limit, "the slot is free", func() (free bool, err error) {
-		err = p.Conn.QueryRow(p.t.Context(), `SELECT NOT active FROM pg_replication_slots WHERE slot_name = $1`, p.Slot).Scan(&free)
-		return free, err
-	})
+	p.waitSlotFree()
 	p.Exec(`SELECT pg_replication_slot_advance($1, pg_current_wal_lsn())`, p.Slot)
 	p.do("", "slot drop", "--json")
 	log := strings.TrimSpace(p.do("without a slot", "run", "--listen=", "--log-format=json"))
 	p.found.addJSON(p.t, "keys of the last log line", log[strings.LastIndex(log, "\n")+1:])
+}
+
+// waitSlotFree waits for the walsender, which can outlive its relay.
+func (p *prober) waitSlotFree() {
+	sandbox.WaitFor(p.t, harness.Limit, "the slot is free", func() (free bool, err error) {
+		err = p.Conn.QueryRow(p.t.Context(), `SELECT NOT active FROM pg_replication_slots WHERE slot_name = $1`, p.Slot).Scan(&free)
+		return free, err
+	})
 }
 
 func (p *prober) routes(url string) {
