@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"encoding/xml"
 	"errors"
 	"io"
 	"net"
@@ -58,11 +59,29 @@ func TestDelayDoesNotLimitThroughput(t *testing.T) {
 	})
 }
 
+func TestChartScalesItsBars(t *testing.T) {
+	result := &table{columns: []column{{"events/s", 0}}}
+	result.add("a < b", 100)
+	result.add("unknown", unknown())
+	result.add("c", 400)
+	var svg struct {
+		Text []string `xml:"text"`
+		Bars []struct {
+			Width int `xml:"width,attr"`
+		} `xml:"rect"`
+	}
+	err := xml.Unmarshal(chart(map[string]*table{"backlog": result}), &svg)
+	if err != nil || len(svg.Bars) != 2 || svg.Bars[1].Width != 4*svg.Bars[0].Width || !slices.Contains(svg.Text, "a < b: 100") {
+		t.Errorf("%+v, %v", svg, err)
+	}
+}
+
 func TestUsage(t *testing.T) {
 	for arg, want := range map[string]string{
 		"--parts=x": `--parts "x"`, "--parts=debezium": "needs --debezium", "--rtt=70": `--rtt "70"`, "--turns=0": "--turns", "--write=absent": "absent",
+		"--repair --markdown --svg=chart.svg more": `unexpected argument "more"`,
 	} {
-		if err := command(io.Discard).RunContext(t.Context(), []string{"bench", arg}); err == nil || !strings.Contains(err.Error(), want) {
+		if err := command(io.Discard).RunContext(t.Context(), strings.Fields("bench "+arg)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %s", arg, err, want)
 		}
 	}

@@ -16,15 +16,21 @@ import (
 // bench is built anew: the race detector of this test would be most of what is measured.
 func TestGuard(t *testing.T) {
 	sandbox.Long(t)
-	var tables map[string]table
+	var tables struct {
+		Setup, Backlog table
+		Drain          figure
+	}
 	if err := json.Unmarshal(run(t, "go", "run", ".", "--json", "--parts=backlog", "--events=50000", "--rtt=0"), &tables); err != nil {
 		t.Fatal(err)
 	}
 	t.Log(tables)
-	if setup := tables["setup"].Caption; !strings.Contains(setup, "fsync=on") || !strings.Contains(setup, "wal_level=logical") {
+	if setup := tables.Setup.Caption; !strings.Contains(setup, "fsync=on") || !strings.Contains(setup, "wal_level=logical") {
 		t.Errorf("want default durability, and the changed settings: %s", setup)
 	}
-	plain, encrypted := tables["backlog"].Rows[0].Figures, tables["backlog"].Rows[1].Figures
+	plain, encrypted := tables.Backlog.Rows[0].Figures, tables.Backlog.Rows[1].Figures
+	if tables.Drain != plain["events/s"] {
+		t.Errorf("the deprecated key drain is %v, want %v", tables.Drain, plain["events/s"])
+	}
 	for _, f := range []struct {
 		name       string
 		got, limit figure

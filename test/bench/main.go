@@ -80,6 +80,8 @@ type config struct {
 	debezium       string // folder
 	profile, page  string // files to write
 	json           bool
+
+	deprecated
 }
 
 // third returns the configuration for parts with many or slow backlogs.
@@ -115,7 +117,7 @@ func command(out io.Writer) *cli.App {
 	return &cli.App{
 		Name: "bench", HelpName: "go run ./test/bench", HideHelpCommand: true,
 		Usage: "measure the speed and the cost of a relay on this machine",
-		Flags: []cli.Flag{
+		Flags: append([]cli.Flag{
 			&cli.StringSliceFlag{Name: "parts", Usage: "measure only these `parts`: " + strings.Join(partNames(), ",")},
 			&cli.BoolFlag{Name: "quick", Usage: "at most 100 000 events, one turn, short times; by default only backlog and latency"},
 			&cli.IntFlag{Name: "events", Value: 300_000, Usage: "`number` of events in a backlog; some parts take a third", Destination: &cfg.events},
@@ -135,8 +137,8 @@ func command(out io.Writer) *cli.App {
 			&cli.StringFlag{Name: "debezium", Usage: "compare with the Debezium Server in this `folder`", Destination: &cfg.debezium},
 			&cli.StringFlag{Name: "profile", Usage: "write a CPU profile of each set-up's relay to `file`.SET-UP", Destination: &cfg.profile},
 			&cli.StringFlag{Name: "write", Usage: "replace the measured parts between their markers in this `page`", Destination: &cfg.page},
-			&cli.BoolFlag{Name: "json", Usage: "print one JSON object instead of Markdown", Destination: &cfg.json},
-		},
+			&cli.BoolFlag{Name: "json", Usage: "print one JSON object; keys other than the parts are deprecated", Destination: &cfg.json},
+		}, cfg.deprecatedFlags()...),
 		Action: func(c *cli.Context) error {
 			if c.Args().Present() {
 				return fmt.Errorf("unexpected argument %q", c.Args().First())
@@ -151,6 +153,9 @@ func command(out io.Writer) *cli.App {
 				}
 			}
 			cfg.parts = c.StringSlice("parts")
+			if cfg.repair {
+				cfg.parts = append(cfg.parts, "commands")
+			}
 			if c.Bool("quick") {
 				cfg.events, cfg.turns, cfg.steady, cfg.idle = min(cfg.events, 100_000), 1, min(cfg.steady, 2*time.Second), time.Second
 				if len(cfg.parts) == 0 {

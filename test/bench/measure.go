@@ -82,10 +82,14 @@ func measure(ctx context.Context, cfg config, out io.Writer) (err error) {
 		}
 		tables[p.name] = t
 	}
-	if cfg.json {
-		return json.NewEncoder(out).Encode(tables)
+	if err := writeDeprecatedFiles(cfg, tables); err != nil || !cfg.json {
+		return err
 	}
-	return nil
+	result, err := deprecatedKeys(ctx, s, cfg, tables)
+	for name, t := range tables {
+		result[name] = t
+	}
+	return errors.Join(err, json.NewEncoder(out).Encode(result))
 }
 
 // closing is for a deferred cleanup that runs after an interrupt too.
@@ -105,11 +109,14 @@ func describe(ctx context.Context, s *servers, _ config) (*table, error) {
 	if s.nats == nil {
 		broker = "its owner's settings"
 	}
-	return &table{Caption: fmt.Sprintf("%d cores%s, %s/%s, %s.\nnats-server %s with %s; streams as `relay stream create` makes them.\n"+
+	return &table{Caption: fmt.Sprintf("%s, %s.\nnats-server %s with %s; streams as `relay stream create` makes them.\n"+
 		"PostgreSQL %s with %s.\nChanged settings, apart from paths and locale: %s.\n"+
 		"Only the session that prepares a backlog has `synchronous_commit=off`.",
-		runtime.NumCPU(), processor(), runtime.GOOS, runtime.GOARCH, runtime.Version(),
-		s.js.Conn().ConnectedServerVersion(), broker, version, durability, changed)}, err
+		machine(), runtime.Version(), s.js.Conn().ConnectedServerVersion(), broker, version, durability, changed)}, err
+}
+
+func machine() string {
+	return fmt.Sprintf("%d cores%s, %s/%s", runtime.NumCPU(), processor(), runtime.GOOS, runtime.GOARCH)
 }
 
 // processor returns the name of the machine's processor, on Linux.

@@ -79,6 +79,7 @@ type load struct {
 type flowed struct {
 	written  figure // events a second, which a slow disk keeps below the load's rate
 	p50, p99 figure // milliseconds
+	longest  figure
 	cpu      figure // percent of a core
 	warnings figure
 }
@@ -101,7 +102,7 @@ func steady(ctx context.Context, s *servers, cfg config, setup setup, flow load)
 		}
 		all = all[1+flow.rate:]
 		slices.Sort(all)
-		f.p50, f.p99, f.warnings = all[len(all)/2], all[len(all)*99/100], l.log.warnings()
+		f.p50, f.p99, f.longest, f.warnings = all[len(all)/2], all[len(all)*99/100], all[len(all)-1], l.log.warnings()
 		return nil
 	})
 	return f, err
