@@ -28,7 +28,7 @@ func TestNoCommandCallsAStrangersFunction(t *testing.T) {
 	insertOld(w, 1, 3, 48)
 	relay := w.Start("--retention=24h")
 	relay.WaitLog(`msg="old events are deleted" rows=3`)
-	w.MustDo("status")
+	w.MustDo("status", "--relay=", "--max-lag-seconds=120")
 	w.MustDo("doctor")
 	w.MustDo("slot", "list")
 	w.MustDo("outbox", "prune", "--older-than=24h")
