@@ -58,7 +58,7 @@ func (r *Repair) send(ctx context.Context, c *comparison, s *selection, origin o
 		return true, nil
 	}
 	err = p.Store(ctx, publisher.Supply{
-		Origin: origin, Before: before, Behind: c.ReadThrough(), Paused: r.Paused, Next: next,
+		Origin: origin, Before: before, Behind: c.ReadThrough(), Created: c.Observed.Created, Paused: r.Paused, Next: next,
 		Passed: func(*outbox.PoisonError) {}, // the comparison after this names the event
 	})
 	counts := p.Counts()

@@ -3,12 +3,14 @@ package publisher
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
 	"github.com/jackc/pglogrepl"
 
 	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/stream"
 )
 
 // Supply hands the events of a repair to [Publisher.Store].
@@ -17,6 +19,8 @@ type Supply struct {
 	// Before is an LSN. All events committed before it, and it is their position in the stream, with a number for each.
 	Before pglogrepl.LSN
 	Behind uint64 // the stream has none of the events up to this sequence
+	// Created is the creation time of the stream that was compared. Store refuses a recreated one. Zero: not known.
+	Created time.Time
 	// Next reads the next event, without its position, and returns false if there is none.
 	Next func(ctx context.Context, ev *outbox.Event) (more bool, err error)
 	// Passed gets each event that the stream can never store. The others are stored all the same.
@@ -25,6 +29,10 @@ type Supply struct {
 	Paused func(reason string)
 
 	turn time.Time // when the present turn began
+}
+
+func (s *Supply) recreated(now stream.State) bool {
+	return !s.Created.IsZero() && !s.Created.Equal(now.Created) && !now.CreatedWasReset()
 }
 
 // Beside a relay, Store sends for one turn, and then leaves the stream to the relay for a moment. Otherwise the relay would
@@ -117,6 +125,10 @@ func (p *Publisher) storeMore(ctx context.Context, s *Supply, more *bool) (pause
 	if pause == nil && !p.Publishing() {
 		plan := p.Resume(0)
 		resumed, err := plan.Run(ctx)
+		if err == nil && s.recreated(resumed.stream) {
+			p.Discard(resumed)
+			return nil, fmt.Errorf("stream %s was recreated since the comparison", p.cfg.Stream)
+		}
 		if err == nil {
 			err = p.Apply(plan, resumed)
 		}
