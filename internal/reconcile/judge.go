@@ -139,6 +139,8 @@ func (c *Comparison) fate(receipt *proof) Kind {
 		return Removed
 	case current && sequence > c.Observed.Head() && !c.scanned.Has(sequence):
 		return Stored
+	case history.Stream != c.streamID() && history.FirstSeq <= sequence && sequence <= history.ExpiredThrough:
+		return Unknown // consumed or superseded, or else deleted with its stream
 	case history.Expired(receipt.Entry):
 		return Expired
 	case sequence <= history.DoubtfulThrough, !current && (history.Limited || history.Stream == 0) && history.LastSeq < sequence:
