@@ -89,7 +89,9 @@ func (s Section[T]) Update(ctx context.Context, conn *pgx.Conn, slot string, cha
 // Write runs every transaction that changes the state. Its commit waits for no standby: a write that a failover loses
 // only leaves the state stale.
 func Write(ctx context.Context, conn *pgx.Conn, do func(pgx.Tx) error) error {
-	options := pgx.TxOptions{BeginQuery: "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = local"}
+	// The open transaction of a frozen process would block all other writers, and the creation of a slot.
+	options := pgx.TxOptions{BeginQuery: `BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = local;
+		SELECT set_config('idle_in_transaction_session_timeout', '1min', true) WHERE current_setting('idle_in_transaction_session_timeout') = '0'`}
 	return Classify(pgx.BeginTxFunc(ctx, conn, options, do))
 }
 
