@@ -41,6 +41,7 @@ var (
 	urlForm     = regexp.MustCompile(`(?s)^(?P<scheme>[A-Za-z][\w+:-]*)://(?P<user>[^@/]*@)?(?P<hosts>[^/?]*)(?P<path>[^?]*)\??(?P<query>.*)$`)
 	schemes     = regexp.MustCompile(`^((jdbc|r2dbc):([\w-]+:)?)?(postgres|postgresql|postgis|pgsql|psql|pg|pgx5?|ecto)(\+\w+)?$`)
 	urlThenMore = regexp.MustCompile(`^["']?[\w+:-]+://\S*(\s+[#;]|\s*[\r\n])`)
+	hostInPath  = regexp.MustCompile(`@.*(/|:\d+$)`) // after a slash in a password, whose rest would be logged as the database
 	keyForm     = regexp.MustCompile(`^` + keyPattern + `$`)
 
 	keywordPair = regexp.MustCompile(`(?s)^\s*(` + keyPattern + `)\s*=\s*(?:'((?:\\.|[^\\'])*)'|((?:\\.?|[^\\\s'])(?:\\.?|[^\\\s])*)|$)\s*`)
@@ -58,6 +59,9 @@ func split(text string) (s source, err error) {
 		return s, errors.New("the URL is followed by a comment or another line: remove that")
 	}
 	if m := urlForm.FindStringSubmatch(plain); m != nil {
+		if hostInPath.MatchString(m[4]) {
+			return s, errSyntax
+		}
 		s, err = splitURL(strings.ToLower(m[1]), m[2]+m[3]+m[4], m[5])
 	} else {
 		s, err = splitList(strings.TrimPrefix(plain, "pgsql:")) // PHP's PDO
