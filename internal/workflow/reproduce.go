@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
@@ -13,10 +12,11 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgtype"
 	"github.com/nats-io/nats.go"
 
 	"github.com/relay/relay/internal/pgtext"
+	"github.com/relay/relay/internal/quote"
+	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
@@ -130,61 +130,23 @@ func userHeaders(names []string) string {
 
 // candidates decodes a few rows that have the id in the id column or in an unmapped one, which may be the real
 // id column. The former come first.
-func (p Pipeline) candidates(ctx context.Context, conn *pgx.Conn, table slot.Table, id string) ([]outbox.Event, error) {
+func (p Pipeline) candidates(ctx context.Context, conn *pgx.Conn, table slot.Table, id string) (events []outbox.Event, err error) {
 	layout := p.Slot.Layout
-	own := pgx.Identifier{layout.Column(outbox.ColumnID)}.Sanitize() + "::text"
-	var columns []slot.Column
-	var selected []string
-	keys := []string{own}
-	for _, c := range table.Columns {
-		name := pgx.Identifier{c.Name}.Sanitize()
-		if slices.Contains(layout.Required(), c.Name) || slices.Contains(layout.Optional(), c.Name) {
-			columns, selected = append(columns, c), append(selected, name)
-		} else {
-			keys = append(keys, name+"::text")
-		}
-	}
-	decoder := outbox.NewDecoder([]outbox.Table{table.Name}, layout)
-	lacks := func(name string) bool { return table.Column(name) == nil }
-	if slices.ContainsFunc(layout.Required(), lacks) {
+	if slices.ContainsFunc(layout.Required(), func(name string) bool { return table.Column(name) == nil }) {
 		return nil, nil // the repair refuses such a table
 	}
-	if err := decoder.Relation(relationMessage(table.Name, columns)); err != nil {
-		return nil, err
+	own := pgx.Identifier{layout.Column(outbox.ColumnID)}.Sanitize() + "::text"
+	keys := []string{own}
+	for _, c := range table.Columns {
+		if !slices.Contains(layout.Required(), c.Name) && !slices.Contains(layout.Optional(), c.Name) {
+			keys = append(keys, pgx.Identifier{c.Name}.Sanitize()+"::text")
+		}
 	}
-	if _, err := conn.Exec(ctx, pgtext.Set()); err != nil {
-		return nil, err
-	}
-	rows, _ := conn.Query(ctx, fmt.Sprintf("SELECT %s FROM %s WHERE $1::text IN (%s) ORDER BY (%s = $1) IS NOT TRUE LIMIT 4",
-		strings.Join(selected, ", "), table.Name.SQL(), strings.Join(keys, ", "), own), pgx.QueryExecModeExec, id)
-	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (ev outbox.Event, err error) {
-		_, err = decoder.Insert(insertMessage(row.RawValues()), &ev)
-		return ev, err
+	query := fmt.Sprintf("SELECT * FROM %s WHERE %s IN (%s) ORDER BY (%s = %[2]s) IS NOT TRUE LIMIT 4",
+		table.Name.SQL(), quote.SQL(id), strings.Join(keys, ", "), own)
+	t := reconcile.Table{Config: slot.Config{Table: table.Name, Layout: layout}, Catalog: &table}
+	err = pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{BeginQuery: "BEGIN READ ONLY;" + pgtext.SetLocal()}, func(tx pgx.Tx) error {
+		return t.Decode(ctx, tx, query, func(ev *outbox.Event) { events = append(events, *ev) })
 	})
-}
-
-// relationMessage and insertMessage encode a row as pgoutput does, for relation 1, so that the relay's own decoder maps it.
-func relationMessage(name outbox.Table, columns []slot.Column) []byte {
-	b := binary.BigEndian.AppendUint16([]byte("R\x00\x00\x00\x01"+name.Schema+"\x00"+name.Name+"\x00d"), uint16(len(columns)))
-	for _, c := range columns {
-		oid := uint32(pgtype.TextOID)
-		if c.Type == "bytea" {
-			oid = pgtype.ByteaOID
-		}
-		b = binary.BigEndian.AppendUint32(append(b, "\x00"+c.Name+"\x00"...), oid)
-		b = append(b, 0xff, 0xff, 0xff, 0xff) // no type modifier
-	}
-	return b
-}
-
-func insertMessage(values [][]byte) []byte {
-	b := binary.BigEndian.AppendUint16([]byte("I\x00\x00\x00\x01N"), uint16(len(values)))
-	for _, value := range values {
-		if value == nil {
-			b = append(b, 'n')
-		} else {
-			b = append(binary.BigEndian.AppendUint32(append(b, 't'), uint32(len(value))), value...)
-		}
-	}
-	return b
+	return events, err
 }
