@@ -49,7 +49,8 @@ func TestDoctorPostgres(t *testing.T) {
 
 		{"publication", func(p *patient) { p.sql(`DROP PUBLICATION ` + p.name) }, "!publication_missing role_cannot_publish"},
 		{"younger publication", func(p *patient) {
-			p.sql(`DROP PUBLICATION `+p.name, `CREATE PUBLICATION `+p.name+` FOR TABLE outbox WITH (publish = 'insert')`)
+			// One transaction: another subtest's write in between would make decoding fail.
+			p.sql(`BEGIN`, `DROP PUBLICATION `+p.name, `CREATE PUBLICATION `+p.name+` FOR TABLE outbox WITH (publish = 'insert')`, `COMMIT`)
 		}, "publication_maybe_younger slot_gap"},
 		{"no insert", func(p *patient) { p.alter(`SET (publish = '')`) }, "!publication_without_insert"},
 		{"operations", func(p *patient) { p.alter(`SET (publish = 'insert, delete')`) }, "publication_more_operations"},
