@@ -144,6 +144,7 @@ func ask(ctx context.Context, nc *nats.Conn, subject string, body []byte, again 
 		return nil, err
 	}
 	defer answers.Unsubscribe() //nolint:errcheck // fails only on a connection that is gone
+	followers := false          // have answered
 	for tries := 0; ; tries++ {
 		if tries == 0 || again {
 			if err := nc.PublishRequest(subject, inbox, body); err != nil {
@@ -152,11 +153,18 @@ func ask(ctx context.Context, nc *nats.Conn, subject string, body []byte, again 
 		}
 		try, cancel := context.WithTimeout(ctx, askEvery)
 		answer, err := answers.NextMsgWithContext(try)
+		for err == nil && strings.Contains(subject, ".STREAM.INFO.") && fromFollower(answer.Data) {
+			followers = true
+			answer, err = answers.NextMsgWithContext(try)
+		}
 		cancel()
 		refusal := nc.LastError()
 		isNew := refusal != before //nolint:errorlint // the very same error, not one like it
 		if err != nil && isNew && errors.Is(refusal, nats.ErrPermissionViolation) {
 			return nil, fmt.Errorf("%w: %w", ErrNoPermission, refusal)
+		}
+		if followers && errors.Is(err, context.DeadlineExceeded) {
+			err = fmt.Errorf("%w: %w", ErrStreamUnavailable, err)
 		}
 		if !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
 			return answer, err

@@ -2,7 +2,9 @@ package stream
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
+	"slices"
 
 	"github.com/nats-io/nats.go"
 )
@@ -17,4 +19,21 @@ func StepDown(ctx context.Context, nc *nats.Conn, domain, name string) error {
 		return explain(fmt.Errorf("ask the leader of stream %q to step down: %w", name, err))
 	}
 	return nil
+}
+
+// fromFollower reports whether a stream's info is not from its leader. Followers answer during an election, and one does
+// while the stream is new. Their state can lack acked messages. A server never lists itself as a replica beside a leader.
+func fromFollower(answer []byte) bool {
+	type peer struct {
+		Name string `json:"name"`
+	}
+	var info struct {
+		Cluster struct {
+			Leader   string `json:"leader"`
+			Replicas []peer `json:"replicas"`
+		} `json:"cluster"`
+	}
+	err := json.Unmarshal(answer, &info) // the caller reports a malformed answer
+	c := info.Cluster
+	return err == nil && len(c.Replicas) > 0 && (c.Leader == "" || slices.Contains(c.Replicas, peer{c.Leader}))
 }
