@@ -69,7 +69,7 @@ func (p *Proxy) accept(l net.Listener) {
 			return
 		}
 		p.mu.Lock()
-		if p.closed {
+		if p.listener != l { // closed since: a Cut after that would miss this connection
 			p.mu.Unlock()
 			_ = client.Close()
 			return
