@@ -31,11 +31,8 @@ func (d *driver) warm() []string {
 	return ids
 }
 
-// pause lets the publisher believe that nothing has been in flight for a while.
-func (d *driver) pause() {
-	d.p.epoch.progressed()
-	d.p.progress = d.p.progress.Add(-lapse)
-}
+// pause lets the next run begin as if nothing had been in flight for a while.
+func (d *driver) pause() { d.paused = true }
 
 // expectReused checks that publishing has halted at an event because of its id, with so many events counted as stored.
 func (d *driver) expectReused(err error, id string, stored int) {

@@ -26,6 +26,7 @@ type driver struct {
 	awake  chan struct{}
 	ends   []*EpochError
 	lose   bool // the test cuts the connection again and again
+	paused bool
 }
 
 var testOrigin = outbox.Origin{Slot: "outbox_relay", System: "7412345678901234567"}
@@ -153,6 +154,9 @@ func (d *driver) run() error {
 				return err
 			}
 		}
+		if d.paused { // after Collect, which can take the last answer for new progress
+			d.p.progress, d.paused = now.Add(-lapse), false
+		}
 		err := d.p.Publish(now)
 		if events, _ := d.p.Unstorable(); err != nil && len(events) > 0 {
 			d.p.LeaveOut(events)
@@ -238,12 +242,17 @@ func (d *driver) delete(seq uint64) {
 // outlive waits until the stream has forgotten the ids of its messages.
 func (d *driver) outlive() {
 	d.t.Helper()
-	info, err := d.stream.Info(d.t.Context())
+	last, err := d.stream.GetLastMsgForSubject(d.t.Context(), "s.>")
 	if err != nil {
 		d.t.Fatal(err)
 	}
-	sandbox.WaitFor(d.t, 5*time.Second, "the duplicate window passes", func() (bool, error) {
-		return time.Since(info.State.LastTime) > 2*info.Config.Duplicates, nil // the server looks once in a window
+	// The server checks for a duplicate before it checks the last id, so the probe is never stored.
+	const wrongLastID = 10070
+	sandbox.WaitFor(d.t, 20*time.Second, "the duplicate window passes", func() (bool, error) {
+		_, err := d.js.Publish(d.t.Context(), last.Subject, nil,
+			jetstream.WithMsgID(last.Header.Get(outbox.HeaderMsgID)), jetstream.WithExpectLastMsgID("none"))
+		refusal, is := errors.AsType[*jetstream.APIError](err)
+		return is && refusal.ErrorCode == wrongLastID, err
 	})
 }
 

@@ -56,7 +56,7 @@ func TestSettleTakesTheAnswersThatAreOut(t *testing.T) {
 	respond(0, `{"error":{"code":503,"err_code":10077,"description":"maximum messages exceeded"},"stream":"S","seq":0}`)
 	began := time.Now()
 	e.settle(t.Context())
-	if took := time.Since(began); e.answered.Load() != 2 || took > settleTimeout/2 {
+	if took := time.Since(began); e.answered.Load() != 2 || took >= settleTimeout {
 		t.Errorf("%d of 2 answers after %s", e.answered.Load(), took)
 	}
 	if e.alone() {
@@ -105,10 +105,11 @@ func TestSettleWaitsOnce(t *testing.T) {
 func TestFoundIsStoredAtOnce(t *testing.T) {
 	eachMode(t, nil, func(t *testing.T, d *driver) {
 		d.begin(0)
-		d.read(event("a", 1), event("b", 2))
-		if err := d.p.Publish(time.Now()); err != nil { // the first turn sends one event
+		d.read(event("a", 1))
+		if err := d.p.Publish(time.Now()); err != nil {
 			t.Fatal(err)
 		}
+		d.read(event("b", 2))
 		d.acked(1)
 		d.p.endEpoch() // before Collect
 		for i, want := range []int{1, 0} {

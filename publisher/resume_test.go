@@ -54,7 +54,7 @@ func TestI9_TwoTimelines(t *testing.T) {
 // I9: an id counts only at a sequence up to L, which the first message expects. If a message is stored behind L, the
 // first message is refused, and the next epoch finds both.
 func TestI9_StaleLastSequence(t *testing.T) {
-	eachMode(t, nil, func(t *testing.T, d *driver) {
+	eachMode(t, longWindow, func(t *testing.T, d *driver) {
 		d.begin(0)
 		events, ids := series(1, 10)
 		d.read(events[:4]...)

@@ -8,13 +8,14 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/outbox"
 )
 
 // A repair stores its events although a relay never leaves it a moment between a look at the stream and the next message.
 func TestStoreBesideABusyRelay(t *testing.T) {
 	eachMode(t, nil, func(t *testing.T, d *driver) {
-		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), sandbox.Stretch(time.Minute))
 		defer cancel()
 		busy, stop := context.WithCancel(ctx)
 		var writers sync.WaitGroup

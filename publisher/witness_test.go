@@ -7,18 +7,32 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// farDriver returns a publisher with an open batch, and the ids that it has stored. Its clock stands still, so that no
-// patience runs out on a slow machine.
+// farDriver returns a publisher with an open batch, and the ids that it has stored. The test sets its clock, so that
+// neither a round trip nor a timeout depends on the machine.
 func farDriver(t *testing.T) (d *driver, ids []string, now time.Time) {
 	d = newDriver(t, func(s *jetstream.StreamConfig) { longWindow(s); s.AllowBatchPublish = true })
 	d.viaProxy().Delay(farRoundTrip)
-	ids = d.warm()
-	events, more := series(warmUp+1, warmUp+2)
-	d.read(events...)
-	now = d.p.progress
-	d.until(func() bool { return d.p.Collect(now) == nil && d.p.Publish(now) == nil && d.p.window.sent == warmUp+2 })
-	d.until(func() bool { return len(d.ids()) == warmUp+2 })
-	return d, append(ids, more...), now
+	d.p.cfg.AckTimeout = time.Minute
+	d.begin(0)
+	events, ids := series(1, farSamples+2)
+	now = time.Now()
+	for _, ev := range events[:farSamples] {
+		d.read(ev)
+		if err := d.p.Publish(now); err != nil {
+			t.Fatal(err)
+		}
+		d.until(func() bool { return !d.p.Blocked() })
+		now = now.Add(farRoundTrip)
+		if err := d.p.Collect(now); err != nil {
+			t.Fatal(err)
+		}
+	}
+	d.read(events[farSamples:]...)
+	d.until(func() bool {
+		return d.p.Collect(now) == nil && d.p.Publish(now) == nil && d.p.window.sent == d.p.Read()
+	})
+	d.until(func() bool { return len(d.ids()) == len(ids) })
+	return d, ids, now
 }
 
 func TestFarEventsDoNotWaitForAnAck(t *testing.T) {
