@@ -1,7 +1,7 @@
 package stream
 
 import (
-	"context"
+	"errors"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -36,10 +36,11 @@ func TestScanWithLeastRights(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), sandbox.Stretch(scanPatience/2))
-	defer cancel()
 	r, read := &Reader{Conn: nc, Stream: state, Subjects: ">"}, 0
-	if err := r.Scan(ctx, 1, stored, func(Message) bool { read++; return true }); err != nil || read != stored {
+	if err := r.consume(t.Context(), 1, stored, func(Message) bool { return true }); !errors.Is(err, ErrNoPermission) {
+		t.Errorf("the consumer ends with %v, want the refusal", err)
+	}
+	if err := r.Scan(t.Context(), 1, stored, func(Message) bool { read++; return true }); err != nil || read != stored {
 		t.Errorf("%d messages, %v", read, err)
 	}
 }

@@ -218,9 +218,7 @@ func TestInspectStreamErrors(t *testing.T) {
 		t.Errorf("create in a domain: %v", err)
 	}
 	mute := dial(t, ConnConfig{URL: on.ClientURL(), User: "mute", Password: "p"})
-	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-	defer cancel()
-	if _, err := Inspect(ctx, mute, "", "OUTBOX"); !errors.Is(err, ErrNoPermission) {
+	if _, err := Inspect(t.Context(), mute, "", "OUTBOX"); !errors.Is(err, ErrNoPermission) {
 		t.Errorf("no permission: %v", err)
 	}
 }
