@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/url"
 	"slices"
 	"strconv"
@@ -24,16 +23,26 @@ type realCluster struct {
 	servers []*server.Server
 }
 
+// reserveAddr returns a free address that neither the kernel nor another test hands out: that of a proxy which has
+// stopped listening.
+func reserveAddr(t *testing.T) string {
+	t.Helper()
+	proxy, err := sandbox.StartProxy(t.Context(), "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = proxy.Close() })
+	if err := proxy.Refuse(t.Context(), true); err != nil {
+		t.Fatal(err)
+	}
+	return proxy.Addr()
+}
+
 func newRealCluster(t *testing.T) *realCluster {
 	t.Helper()
 	var routes []*url.URL
 	for range 3 {
-		l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		routes = append(routes, &url.URL{Scheme: "nats", Host: l.Addr().String()})
-		_ = l.Close()
+		routes = append(routes, &url.URL{Scheme: "nats", Host: reserveAddr(t)})
 	}
 	c := &realCluster{}
 	for i, route := range routes {

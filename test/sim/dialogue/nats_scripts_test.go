@@ -3,7 +3,10 @@ package dialogue
 import (
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
+
+	"github.com/relay/relay/internal/sandbox"
 )
 
 func number(n int) string { return strconv.Itoa(n) }
@@ -54,8 +57,11 @@ var natsScripts = []script{
 	}},
 	{"duplicate after the window", limits{window: 100 * time.Millisecond}, func(x *talk) {
 		x.send("s.a", msgID, "a")
-		<-time.After(300 * time.Millisecond)
-		x.send("s.a", msgID, "a")
+		sandbox.WaitFor(x.t, patience, "the server's timer has removed the id", func() (bool, error) {
+			*x.transcript = (*x.transcript)[:1]
+			x.send("s.a", msgID, "a")
+			return !strings.Contains((*x.transcript)[1], "duplicate"), nil
+		})
 	}},
 	{"no stream for the subject", limits{}, func(x *talk) { x.send("t.a", msgID, "a") }},
 	{"expected stream", limits{}, func(x *talk) {

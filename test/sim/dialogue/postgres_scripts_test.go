@@ -3,6 +3,7 @@ package dialogue
 import (
 	"fmt"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -11,8 +12,8 @@ import (
 	"github.com/relay/relay/internal/sandbox"
 )
 
-// short is long enough for a message to come, on any machine that is not in trouble.
-const short = 300 * time.Millisecond
+// senderTimeout is the wal_sender_timeout of scripts that wait for it. Either side may stall for half of it.
+const senderTimeout = 5 * time.Second
 
 // postgresScripts are what a PostgreSQL can be brought to show.
 var postgresScripts = []struct {
@@ -47,7 +48,7 @@ var postgresScripts = []struct {
 		r.commit()
 		r.commit("a")
 		r.read(1)
-		r.silence(short)
+		r.rest()
 	}},
 	{"what was written before the session", func(r *reader) {
 		r.commit("a")
@@ -70,7 +71,7 @@ var postgresScripts = []struct {
 		r.confirm(0)
 		r.confirmed()
 		r.reopen()
-		r.silence(short)
+		r.rest()
 	}},
 	{"the start of the commit record confirmed, again", func(r *reader) {
 		r.stream()
@@ -91,7 +92,7 @@ var postgresScripts = []struct {
 		r.confirmed()
 		r.reopen()
 		r.read(1)
-		r.silence(short)
+		r.rest()
 	}},
 	{"a lower confirmation changes nothing", func(r *reader) {
 		r.stream()
@@ -131,20 +132,24 @@ var postgresScripts = []struct {
 		r.read(1)
 		r.confirm(0)
 		r.commit()
-		r.silence(short)
-		r.update(r.ends[0], true)
-		r.add("beyond the last commit: %v", r.keepalive(false) > r.ends[0])
+		var aside transcript // of as many questions as the walsender needs time
+		asker := *r
+		asker.transcript = &aside
+		sandbox.WaitFor(r.t, patience, "a keepalive beyond the last commit", func() (bool, error) {
+			asker.update(r.ends[0], true)
+			return asker.keepalive(false) > r.ends[0], nil
+		})
 	}},
 	{"a silent client is asked, then its session ends", func(r *reader) {
-		r.open(2*time.Second, names.Slot)
+		r.open(senderTimeout, names.Slot)
 		r.keepalive(true)
 		r.end()
 		r.free()
 		r.add("the slot is free")
 	}},
 	{"a client that answers keeps its session", func(r *reader) {
-		r.open(time.Second, names.Slot)
-		for range 3 {
+		r.open(senderTimeout, names.Slot)
+		for range 2 { // the second request comes when a silent client would lose its session
 			r.keepalive(true)
 			r.update(0, false)
 		}
@@ -225,12 +230,12 @@ func (r *reader) forgetful(before func()) {
 	r.db.start(r.t)
 	r.commit("b")
 	r.open(time.Minute, names.Slot)
-	const last = "insert tb tt t{} n n n"
-	for r.read(1); !slices.Contains(*r.transcript, last); {
-		r.read(1)
+	r.rest()
+	from := slices.Index(*r.transcript, "insert tb tt t{} n n n")
+	if from < 0 {
+		r.t.Fatalf("the commit after the crash is missing: %q", *r.transcript)
 	}
-	r.silence(short)
-	*r.transcript = slices.DeleteFunc(*r.transcript, func(line string) bool { return line != last && line != "silence" })
+	*r.transcript = (*r.transcript)[from:]
 }
 
 func (r *reader) stream() { r.open(time.Minute, names.Slot) }
@@ -241,7 +246,10 @@ func (r *reader) commit(ids ...string) { r.db.commit(r.t, ids, 0, false) }
 func (r *reader) confirm(i int) {
 	r.t.Helper()
 	r.update(r.ends[i], true)
-	r.keepalive(false)
+	r.keepalive(false) // it may be an earlier one, which nobody asked for
+	sandbox.WaitFor(r.t, patience, "the slot has the confirmation", func() (bool, error) {
+		return *r.db.state(r.t).Slot.ConfirmedFlushLSN >= r.ends[i], nil
+	})
 }
 
 func TestPostgres(t *testing.T) {
@@ -252,13 +260,16 @@ func TestPostgres(t *testing.T) {
 			real := newRealDatabase(t, major)
 			for _, s := range postgresScripts {
 				t.Run(s.name, func(t *testing.T) {
-					play := func(db database) transcript {
-						var x transcript
-						s.play(&reader{transcript: &x, t: t, db: db})
-						return x
+					var model, server transcript
+					play := func(name string, db database, x *transcript) {
+						t.Run(name, func(t *testing.T) { s.play(&reader{transcript: x, t: t, db: db}) })
 					}
 					real.reset(t)
-					same(t, play(newModelDatabase(major)), play(real))
+					var both sync.WaitGroup // they wait for their timeouts together
+					both.Go(func() { play("model", newModelDatabase(major), &model) })
+					both.Go(func() { play("server", real, &server) })
+					both.Wait()
+					same(t, model, server)
 				})
 			}
 		})

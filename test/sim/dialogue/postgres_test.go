@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -158,20 +159,13 @@ func (r *reader) note(b []byte) bool {
 
 func lsn(b []byte) pglogrepl.LSN { return pglogrepl.LSN(binary.BigEndian.Uint64(b)) }
 
-// silence notes whether any transaction comes in a time.
-func (r *reader) silence(d time.Duration) {
+// rest notes all that the server has yet to send, up to a transaction that marks the end.
+func (r *reader) rest() {
 	r.t.Helper()
-	for deadline := time.Now().Add(d); time.Now().Before(deadline); {
-		msg, ended := r.next(time.Until(deadline))
-		if ended != "" {
-			r.t.Fatal(ended)
-		}
-		if data, ok := msg.(*pgproto3.CopyData); ok && data.Data[0] == 'w' {
-			r.add("not silent: %c", data.Data[25])
-			return
-		}
+	r.commit("end")
+	for !slices.Contains(*r.transcript, "insert tend tt t{} n n n") {
+		r.read(1)
 	}
-	r.add("silence")
 }
 
 // update sends a status update.
