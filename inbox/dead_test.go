@@ -79,7 +79,7 @@ func TestRunGivesUp(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			m := openMarket(t)
+			m := openMarket(t, noRedelivery)
 			if _, err := m.pool.Exec(t.Context(), `CREATE TABLE sold (n int UNIQUE DEFERRABLE INITIALLY DEFERRED)`); err != nil {
 				t.Fatal(err)
 			}
@@ -176,7 +176,7 @@ func TestRunUnfitMessages(t *testing.T) {
 // and retried.
 func TestRunDead(t *testing.T) {
 	t.Parallel()
-	m := openMarket(t)
+	m := openMarket(t, noRedelivery)
 	m.publishMany(6, 2)
 	outOfStock := errors.New("out of stock")
 	var attempts atomic.Int64

@@ -44,18 +44,19 @@ func TestExamples(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	expect := func(table string, want int) {
+	expect := func(table string, want int, polls ...func()) {
 		t.Helper()
-		sandbox.WaitFor(t, 20*time.Second, fmt.Sprint(want, " rows in ", table), func() (bool, error) {
+		sandbox.WaitFor(t, time.Minute, fmt.Sprint(want, " rows in ", table), func() (bool, error) {
+			for _, poll := range polls {
+				poll()
+			}
 			var n int
 			err := conn.QueryRow(t.Context(), `SELECT count(*) FROM `+table).Scan(&n)
 			return n == want, err
 		})
 	}
-	ExampleOnce()
-	expect("mails", 3)
-	ExampleOnceSQL()
-	expect("bills", 3)
+	expect("mails", 3, ExampleOnce) // a call takes only what it can handle in a second
+	expect("bills", 3, ExampleOnceSQL)
 
 	done := make(chan struct{})
 	go func() {

@@ -18,7 +18,7 @@ import (
 // until somebody asks again.
 func TestAskRetry(t *testing.T) {
 	t.Parallel()
-	m := openMarket(t)
+	m := openMarket(t, noRedelivery)
 	m.publishMany(3, 1)
 	var mended atomic.Bool
 	var attempts atomic.Int64

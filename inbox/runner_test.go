@@ -71,12 +71,12 @@ func TestRunDatabaseAway(t *testing.T) {
 			m := openMarket(t, func(c *jetstream.ConsumerConfig) { c.AckWait = time.Second })
 			const events, aggregates = 12, 4
 			var working atomic.Int64
-			var away atomic.Bool
+			away := make(chan struct{})
 			r := m.start(Config{Concurrency: aggregates, Batch: batch, Attempts: 1, FirstPause: time.Hour, Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {
-				if working.Add(1); !away.Load() {
-					if _, err := tx.Exec(ctx, `SELECT pg_sleep(2)`); err != nil {
-						return err
-					}
+				working.Add(1)
+				select {
+				case <-away:
+				case <-ctx.Done():
 				}
 				return effect(ctx, tx, msg)
 			}})
@@ -87,8 +87,8 @@ func TestRunDatabaseAway(t *testing.T) {
 			if err := m.pgProxy.Refuse(t.Context(), true); err != nil {
 				t.Fatal(err)
 			}
-			away.Store(true)
 			m.pgProxy.Cut()
+			close(away)
 			since := time.Now()
 			sandbox.WaitFor(t, limit, "longer than the ack wait", func() (bool, error) { return time.Since(since) > 1500*time.Millisecond, nil })
 			r.log.wait(t, "the database is unreachable, trying again")

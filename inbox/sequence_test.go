@@ -36,7 +36,7 @@ func TestRunGap(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			m := openMarket(t)
+			m := openMarket(t, noRedelivery)
 			for _, s := range c.stored {
 				id, number, _ := strings.Cut(s, ":")
 				msg := m.message(id, "a0", int(number[0]-'0'))

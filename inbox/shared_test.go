@@ -105,6 +105,8 @@ func TestRunSharedLongWork(t *testing.T) {
 		return effect(ctx, tx, msg)
 	}
 	m.start(Config{Handle: handle, Shared: true})
+	// Two processes that start together can get one event each, and those have no order.
+	sandbox.WaitFor(t, limit, "the first event is in work", func() (bool, error) { return handled.Load() > 0, nil })
 	m.start(Config{Handle: handle, Shared: true})
 	m.expect(2, 1)
 	if handled.Load() != 2 {

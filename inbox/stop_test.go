@@ -27,8 +27,16 @@ func TestRunStop(t *testing.T) {
 		return effect(ctx, tx, msg)
 	}})
 	<-began
+	var ending atomic.Bool
+	m.natsProxy.OnNATS(func(msg sandbox.NATSMessage) sandbox.Action {
+		if msg.ToServer && msg.Op == "UNSUB" {
+			ending.Store(true)
+		}
+		return sandbox.Forward
+	})
 	stopped := make(chan error, 1)
 	go func() { stopped <- first.stop() }()
+	sandbox.WaitFor(t, limit, "the runner takes no more events", func() (bool, error) { return ending.Load(), nil })
 	close(release)
 	if err := <-stopped; err != nil {
 		t.Error(err)
@@ -195,7 +203,7 @@ func TestRunWithoutTables(t *testing.T) {
 // A consumer that is deleted ends the runner with an error.
 func TestRunConsumerDeleted(t *testing.T) {
 	t.Parallel()
-	m := openMarket(t)
+	m := openMarket(t, noRedelivery)
 	consumer, err := m.js.Consumer(t.Context(), m.name, m.name)
 	if err != nil {
 		t.Fatal(err)

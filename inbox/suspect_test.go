@@ -87,7 +87,8 @@ func TestRunEventThatKills(t *testing.T) {
 	if dead := m.dead(); len(dead) != 1 || dead[0].ID != "e3" || !strings.Contains(dead[0].Reason, "process has ended") {
 		t.Errorf("dead: %+v", dead)
 	}
-	if want := suspicious - 1 + deadly; deaths != want {
-		t.Errorf("%d processes have ended, want %d", deaths, want)
+	// A redelivery to a slow process brings the suspicion forward.
+	if most := suspicious - 1 + deadly; deaths < deadly || deaths > most {
+		t.Errorf("%d processes have ended, want %d to %d", deaths, deadly, most)
 	}
 }
