@@ -86,8 +86,9 @@ func TestCreateFailover(t *testing.T) {
 	}
 }
 
+// It runs alone: until the winner has written the mark, only catalog_xmin proves the publication older, and the slots of
+// other tests would keep that low.
 func TestCreateConcurrently(t *testing.T) {
-	t.Parallel()
 	b := newBed(t)
 	type answer struct {
 		created Created
@@ -148,8 +149,12 @@ func TestCreateTimesOutOnAnOpenTransaction(t *testing.T) { // not parallel: see 
 			}
 			end := b.openTransaction()
 			told := 0
-			_, err := Create(b.ctx(), b.cc, b.cfg, CreateOptions{Timeout: sandbox.Stretch(1500 * time.Millisecond), OnWait: func(w []Transaction) {
-				told++
+			ctx, expire := context.WithCancelCause(b.ctx())
+			defer expire(nil)
+			_, err := Create(ctx, b.cc, b.cfg, CreateOptions{Timeout: sandbox.Stretch(3 * time.Second), OnWait: func(w []Transaction) {
+				if told++; before != "" { // one case is enough to wait for the timeout
+					expire(context.DeadlineExceeded)
+				}
 				if len(w) != 1 || w[0].Application != "the slow job" || w[0].PID == 0 || w[0].Since == nil {
 					t.Errorf("waiting for %+v", w)
 				}
@@ -163,10 +168,7 @@ func TestCreateTimesOutOnAnOpenTransaction(t *testing.T) { // not parallel: see 
 				b.exec(`DROP PUBLICATION ` + b.cfg.Publication)
 			}
 			b.wantNothingLeft()
-			sandbox.WaitFor(t, testLimit, "the end of the walsender", func() (bool, error) {
-				return b.count(`SELECT count(*) FROM pg_stat_activity
-					WHERE backend_type = 'walsender' AND datname = current_database()`) == 0, nil
-			})
+			b.awaitNoWalsender()
 			end()
 			b.create()
 			b.wantFindings()
@@ -215,9 +217,11 @@ func TestCreateWaitsForPreparedTransactions(t *testing.T) {
 	b.table()
 	b.exec(`BEGIN`, `INSERT INTO outbox (id, topic, payload) VALUES (gen_random_uuid(), 'x', '{}')`,
 		`PREPARE TRANSACTION E'stuck''; DROP TABLE outbox; --\\'`)
-	_, err := Create(b.ctx(), b.cc, b.cfg, CreateOptions{Timeout: sandbox.Stretch(time.Second)})
+	ctx, cancel := context.WithCancel(b.ctx())
+	defer cancel()
+	_, err := Create(ctx, b.cc, b.cfg, CreateOptions{OnWait: func([]Transaction) { cancel() }})
 	lines := strings.Split(finding.Fix(err), "\n")
-	if !errors.Is(err, context.DeadlineExceeded) || len(lines) != 4 ||
+	if !errors.Is(err, ErrSlotTimeout) || len(lines) != 4 ||
 		!strings.HasPrefix(lines[1], "COMMIT PREPARED ") || !strings.HasPrefix(lines[3], "ROLLBACK PREPARED ") {
 		t.Fatalf("error = %v, fix = %q", err, lines)
 	}

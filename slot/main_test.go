@@ -192,6 +192,14 @@ func (b *bed) count(sql string, args ...any) (n int) {
 	return n
 }
 
+// awaitNoWalsender waits for the walsenders of closed connections to exit.
+func (b *bed) awaitNoWalsender() {
+	b.Helper()
+	sandbox.WaitFor(b, testLimit, "the end of the walsender", func() (bool, error) {
+		return b.count(`SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'walsender' AND datname = current_database()`) == 0, nil
+	})
+}
+
 func (b *bed) wantNothingLeft() {
 	b.Helper()
 	if n := b.count(`SELECT count(*) FROM pg_replication_slots WHERE slot_name = $1`, b.cfg.Slot); n != 0 {

@@ -34,7 +34,7 @@ func server(t *testing.T, settings map[string]string) *sandbox.Postgres {
 
 func TestLostSlotIsReportedAndCanBeDropped(t *testing.T) {
 	t.Parallel()
-	pg := server(t, map[string]string{"max_slot_wal_keep_size": "1MB", "max_wal_size": "32MB", "min_wal_size": "32MB"})
+	pg := server(t, map[string]string{"max_slot_wal_keep_size": "1MB"})
 	b := bedAt(t, sandbox.DatabaseOn(t, pg))
 	b.table()
 	b.create()
@@ -90,11 +90,13 @@ func TestCreateWithoutFreeSlotOrWalsender(t *testing.T) {
 	b := bedAt(t, sandbox.DatabaseOn(t, server(t, map[string]string{"max_replication_slots": "1", "max_wal_senders": "1"})))
 	b.table()
 	b.create()
+	b.awaitNoWalsender()
 	second := *b
 	second.cfg.Slot, second.cfg.Publication = "second", "second"
 	_, err := Create(b.ctx(), b.cc, second.cfg, CreateOptions{})
 	wantFix(t, err, true, "max_replication_slots")
 	second.wantNothingLeft()
+	b.awaitNoWalsender()
 	b.hold()
 	_, err = Create(b.ctx(), b.cc, second.cfg, CreateOptions{})
 	wantFix(t, err, false, "max_wal_senders")

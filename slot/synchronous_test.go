@@ -73,10 +73,11 @@ func synchronousPriority(t *testing.T, pg *sandbox.Postgres, application string)
 		t.Fatal(err)
 	}
 	const physical = pglogrepl.PhysicalReplication
-	_, err = pglogrepl.CreateReplicationSlot(t.Context(), sender, "sender", "",
+	name := sandbox.Name(t) // the previous walsender may still have its slot
+	_, err = pglogrepl.CreateReplicationSlot(t.Context(), sender, name, "",
 		pglogrepl.CreateReplicationSlotOptions{Temporary: true, Mode: physical})
 	if err == nil {
-		err = pglogrepl.StartReplication(t.Context(), sender, "sender", system.XLogPos,
+		err = pglogrepl.StartReplication(t.Context(), sender, name, system.XLogPos,
 			pglogrepl.StartReplicationOptions{Mode: physical})
 	}
 	if err == nil { // without a confirmation it has no priority
