@@ -79,7 +79,8 @@ func TestLowWater_BacklogGathers(t *testing.T) {
 		}
 	}
 	t.Logf("%d events in %d reads", all, reads)
-	if reads > all/2 {
+	// The session also reads once in each backlogPace, however few rows a slow sender has written.
+	if reads > all/2+int(time.Since(committed)/backlogPace) {
 		t.Errorf("%d events took %d reads", all, reads)
 	}
 }

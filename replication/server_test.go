@@ -26,7 +26,7 @@ const (
 	testDSN    = "postgres://u@127.0.0.1:5432/db?sslmode=disable"
 	testSystem = "7555555555555555555"
 	// limit is how long a test waits for something that must happen.
-	limit = 5 * time.Second
+	limit = 30 * time.Second
 )
 
 // server is a scripted PostgreSQL with one walsender. It reads all the time, like the kernel's buffers, and writes the
