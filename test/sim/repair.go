@@ -110,6 +110,7 @@ func (w *world) send(ctx context.Context, r *repair, think time.Duration) error 
 			return errPending
 		}
 	}
+	created := w.js.Created()
 	last, ids, up := w.js.IDs()
 	if !up {
 		return errDown
@@ -138,7 +139,7 @@ func (w *world) send(ctx context.Context, r *repair, think time.Duration) error 
 	defer p.Close()
 	return p.Store(ctx, publisher.Supply{
 		Origin: outbox.Origin{Slot: slotName + outbox.RepairSuffix, System: pgmodel.System},
-		Before: end, Behind: uint64(last), //nolint:gosec // positive
+		Before: end, Created: created, Behind: uint64(last), //nolint:gosec // positive
 		Next: func(_ context.Context, ev *outbox.Event) (bool, error) {
 			if len(missing) == 0 {
 				return false, nil

@@ -3,6 +3,7 @@ package jsmodel
 import (
 	"encoding/json"
 	"fmt"
+	"time"
 )
 
 // Remove removes messages from the stream, like somebody who deletes or purges them. Their sequences stay empty, and the
@@ -49,6 +50,13 @@ func (s *Server) IDs() (last int, ids map[string]bool, ok bool) {
 		}
 	}
 	return len(s.messages), ids, s.exists && s.leader
+}
+
+// Created returns the stream's creation time.
+func (s *Server) Created() time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.created
 }
 
 // delete answers a request to delete a message.
