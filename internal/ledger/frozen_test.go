@@ -54,6 +54,28 @@ func TestFrozenRecorderLosesItsTransaction(t *testing.T) {
 	})
 }
 
+// A smart shutdown would wait for that session, and refuse the next leader's connection meanwhile.
+func TestFrozenRecorderLosesItsSession(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	observer := connect(t)
+	config := observer.Config()
+	var pid atomic.Uint32
+	r := NewRecorder("s", func(context.Context) (*pgx.ConnConfig, error) { return config, nil },
+		func(_ context.Context, conn *pgx.Conn, _ stream.State, _ uint64) error {
+			pid.Store(conn.PgConn().PID())
+			<-t.Context().Done()
+			return errors.New("thawed")
+		})
+	r.Stored(&outbox.Event{ID: "1"}, &stream.State{Created: time.Now()}, 1)
+	t.Cleanup(r.Start(t.Context(), slog.New(slog.DiscardHandler)))
+	sandbox.WaitFor(t, 6*writeTimeout, "the recorder freezes", func() (bool, error) { return pid.Load() != 0, nil })
+	sandbox.WaitFor(t, 6*writeTimeout, "PostgreSQL ends the session", func() (gone bool, err error) {
+		err = observer.QueryRow(t.Context(), `SELECT NOT EXISTS (SELECT FROM pg_stat_activity WHERE pid = $1)`, pid.Load()).Scan(&gone)
+		return gone, err
+	})
+}
+
 // The audit and repairs write on sessions without a limit.
 func TestEveryWriteHasAnIdleTimeout(t *testing.T) {
 	t.Parallel()

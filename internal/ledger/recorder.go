@@ -202,9 +202,10 @@ func (r *Recorder) write(ctx context.Context, in stream.State, chunks []Chunk) (
 		if err != nil {
 			return err
 		}
-		// The open transaction of a frozen relay would block the creation of a slot.
+		// A frozen relay's transaction would block the creation of a slot, and its session a smart shutdown.
 		config = config.Copy()
-		config.RuntimeParams["idle_in_transaction_session_timeout"] = strconv.FormatInt(writeTimeout.Milliseconds(), 10)
+		limit := strconv.FormatInt(writeTimeout.Milliseconds(), 10)
+		config.RuntimeParams["idle_in_transaction_session_timeout"], config.RuntimeParams["idle_session_timeout"] = limit, limit
 		if r.conn, err = pgx.ConnectConfig(ctx, config); err != nil {
 			return err
 		}
