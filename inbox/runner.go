@@ -185,6 +185,9 @@ func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext) e
 	var pin string
 	for {
 		msg, err := messages.Next(jetstream.NextContext(ctx))
+		if errors.Is(err, jetstream.ErrNoHeartbeat) && r.deleted(ctx) {
+			err = jetstream.ErrConsumerDeleted
+		}
 		switch {
 		case err != nil && ctx.Err() != nil:
 			return nil
@@ -216,6 +219,12 @@ func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext) e
 		last, pin = d.number, d.pin()
 		r.lanes.put(d)
 	}
+}
+
+// deleted asks whether the consumer is gone: JetStream tells that only to a pull request that is waiting at the time.
+func (r *runner) deleted(ctx context.Context) bool {
+	_, err := r.Consumer.Info(ctx)
+	return errors.Is(err, jetstream.ErrConsumerNotFound) || errors.Is(err, jetstream.ErrStreamNotFound)
 }
 
 // drain ends the deliveries, and gives back the messages that were sent and not read.

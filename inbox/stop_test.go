@@ -226,3 +226,31 @@ func TestRunConsumerDeleted(t *testing.T) {
 		t.Error("it goes on")
 	}
 }
+
+// deletedBeforePull is a consumer that is deleted while no pull request waits.
+type deletedBeforePull struct {
+	jetstream.Consumer
+	m *market
+}
+
+func (c deletedBeforePull) Messages(options ...jetstream.PullMessagesOpt) (jetstream.MessagesContext, error) {
+	if err := c.m.stream.DeleteConsumer(c.m.t.Context(), c.m.name); err != nil {
+		return nil, err
+	}
+	return c.Consumer.Messages(options...)
+}
+
+func TestRunConsumerDeletedBetweenPulls(t *testing.T) {
+	t.Parallel()
+	m := openMarket(t, quick)
+	consumer, err := m.js.Consumer(t.Context(), m.name, m.name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), sandbox.Stretch(limit))
+	defer cancel()
+	err = Run(ctx, Config{Consumer: deletedBeforePull{consumer, m}, DB: m.pool, Name: m.name, Handle: effect})
+	if !errors.Is(err, jetstream.ErrConsumerDeleted) {
+		t.Errorf("Run returned %v", err)
+	}
+}
