@@ -119,7 +119,7 @@ func (p *Publisher) Collect(now time.Time) error {
 	if e == nil {
 		return nil
 	}
-	if e.progressed() {
+	if e.progressed() && e.sent > e.counted { // else the counter trails an ack that is collected already
 		p.progress = now
 	}
 	if e.failed.Load() == nil {
