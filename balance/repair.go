@@ -60,7 +60,7 @@ type Plan struct {
 
 // Errors of a repair.
 var (
-	ErrBusy    = errors.New("somebody else repairs this slot at the moment")
+	ErrBusy    = errors.New("another repair of this slot is running")
 	ErrPending = errors.New("the relay has not stored all pending events, so nothing tells which events are missing")
 	ErrRefused = errors.New("a repair could do harm")
 )

@@ -62,7 +62,7 @@ func (e *EpochError) fix() string {
 	case e.taken() && e.rival == rivalRepair:
 		return ""
 	case e.taken() && e.rival == rivalStranger:
-		return "somebody else writes into the stream: " + stream.OwnStream + "; relay doctor tells how to share it"
+		return "another publisher writes into the stream: " + stream.OwnStream + "; relay doctor tells how to share it"
 	case e.taken():
 		return "relay doctor" // says who writes into the stream
 	}

@@ -30,7 +30,7 @@ func (e *RegressedError) Error() string {
 	}
 	switch {
 	case e.Remade:
-		return what + ": it was deleted and made again"
+		return what + ": it was deleted and recreated"
 	case e.Expired:
 		return what + ": the messages had expired"
 	}

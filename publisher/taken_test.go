@@ -21,7 +21,7 @@ func TestTellsWhoTookThePlace(t *testing.T) {
 		want    string
 	}{
 		"a repair":      {repair, 0, "relay repair sends events"},
-		"another relay": {outbox.Origin{Slot: "other", System: "1"}, 2, "somebody else writes into the stream"},
+		"another relay": {outbox.Origin{Slot: "other", System: "1"}, 2, "another publisher writes into the stream"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			eachMode(t, nil, func(t *testing.T, d *driver) {

@@ -116,7 +116,7 @@ func (l *leader) regressed(err *publisher.RegressedError) {
 	}
 	switch {
 	case err.Remade:
-		l.log.Warn("the stream was deleted and made again: sending again what PostgreSQL still has",
+		l.log.Warn("the stream was deleted and recreated: sending again what PostgreSQL still has",
 			append(attrs, "code", finding.StreamRemade)...)
 	case err.Expired:
 		l.log.Info("the stream ends earlier than before: the missing messages had expired", attrs...)

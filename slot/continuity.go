@@ -75,7 +75,7 @@ func (s State) NewGap(cfg Config) string {
 	case system != "" && s.SystemID != "" && system != s.SystemID:
 		return "the database has moved to another cluster"
 	case s.Replaced(cfg, s.Newest.Origin, s.Newest.Position, s.Newest.CommittedAt):
-		return "somebody has made the slot again"
+		return "the slot was recreated"
 	}
 	return s.streamChange(begin)
 }

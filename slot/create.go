@@ -266,7 +266,7 @@ func (c *creation) overtaken(ctx context.Context, madePublication bool) (created
 		return Created{}, err
 	}
 	if madePublication && !c.state.Publication.OlderThanSlot {
-		cause := fmt.Errorf("somebody else made slot %q on %s at the same moment, perhaps before its publication",
+		cause := fmt.Errorf("another client created slot %q on %s at the same moment, perhaps before its publication",
 			c.cfg.Slot, c.state.Where)
 		return Created{}, leftover(cause, "publication "+pgx.Identifier{c.cfg.Publication}.Sanitize(), c.cfg.repair())
 	}

@@ -252,7 +252,7 @@ func (j *judge) membership(alter, name string) {
 	case !t.Published:
 		add(about, finding.Fail, finding.TableNotPublished,
 			j.publishTable(alter),
-			"does not contain the table %s as it is now (a table that was dropped and made again is a new one): "+
+			"does not contain the table %s as it is now (a recreated table is a new one): "+
 				"relay does not get its events%s", j.cfg.Table, j.otherTable())
 		return
 	case t.RowFilter != nil:

@@ -173,7 +173,7 @@ func JudgeConsumers(stream string, all []Consumer, after time.Duration, level fi
 		why, fix := "its processes ask for messages and ack none", "see the log of its service"
 		switch {
 		case c.Paused:
-			why, fix = "somebody has paused it", "if that should end: nats consumer resume "+name
+			why, fix = "it is paused", "if that should end: nats consumer resume "+name
 		case !c.Asked:
 			why, fix = "no process asks for them", "see that its service runs; delete the consumer only if nobody needs it any more"
 		}

@@ -117,7 +117,7 @@ func TestJudgeConsumers(t *testing.T) {
 		"far behind, and on":  {Consumer{Behind: 1e6, Since: ago(time.Hour), LastAck: ago(time.Second), Asked: true}, ""},
 		"nobody asks":         {Consumer{Behind: 2, Since: ago(time.Hour)}, "for 1 h, and 2 messages wait: no process asks for them"},
 		"its handler hangs":   {Consumer{Behind: 1, Since: ago(time.Hour), LastAck: ago(10 * time.Minute), Asked: true}, "for 10 m, and 1 message waits: its processes"},
-		"somebody stopped it": {Consumer{Behind: 1, Since: ago(time.Hour), Paused: true}, "somebody has paused it"},
+		"somebody stopped it": {Consumer{Behind: 1, Since: ago(time.Hour), Paused: true}, "it is paused"},
 	} {
 		test.c.Name, test.c.At = "billing", now
 		l := JudgeConsumers("OUTBOX", []Consumer{test.c}, StuckAfter, finding.Warn)

@@ -127,7 +127,7 @@ func (d *disaster) settle() {
 	if code := d.relays.last().Exit(); code != 0 {
 		d.t.Errorf("the last relay ended with exit %d", code)
 	}
-	if log := d.relays.last().Log(); strings.Contains(log, "somebody else writes") {
+	if log := d.relays.last().Log(); strings.Contains(log, "another publisher writes") {
 		d.t.Errorf("the relay takes the repair for a stranger:\n%s", log)
 	}
 	d.compare()

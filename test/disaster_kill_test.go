@@ -134,7 +134,7 @@ func TestRepairTwiceAtOnce(t *testing.T) {
 			held := d.publish(10)
 			first := d.StartCommand("repair", "--yes")
 			<-held
-			if code, out, errs := d.Do("repair", "--yes"); code != 1 || !strings.Contains(errs, "somebody else repairs this slot") {
+			if code, out, errs := d.Do("repair", "--yes"); code != 1 || !strings.Contains(errs, "another repair of this slot") {
 				t.Errorf("the second: exit %d\n%s%s", code, out, errs)
 			}
 			d.NATSProxy.Release()
@@ -170,7 +170,7 @@ func TestRepairKilledWhileItWaits(t *testing.T) {
 	var out, errs string
 	sandbox.WaitFor(t, harness.Limit, "PostgreSQL notices the end of the other connections", func() (bool, error) {
 		_, out, errs = w.Do("repair", "--yes")
-		return !strings.Contains(errs, "somebody else"), nil
+		return !strings.Contains(errs, "another repair"), nil
 	})
 	says(t, "repair", out+errs, "another repair runs, or one was killed", "pg_terminate_backend")
 	if _, err := other.Exec(t.Context(), `COMMIT`); err != nil {

@@ -90,7 +90,7 @@ func TestStreamDeletedAndCreatedAgain(t *testing.T) {
 			insert(w, 11, 11)
 			w.ExpectIDs(eventIDs(6, 11))
 			w.WaitConfirmed()
-			if n := strings.Count(relay.Log(), `level=WARN msg="the stream was deleted and made again`); n != 1 || strings.Contains(relay.Log(), "the broker lost") {
+			if n := strings.Count(relay.Log(), `level=WARN msg="the stream was deleted and recreated`); n != 1 || strings.Contains(relay.Log(), "the broker lost") {
 				t.Errorf("the log says %d times that the stream is another one", n)
 			}
 			if !strings.Contains(relay.Log(), "first_sequence=1 last_sequence=5") {

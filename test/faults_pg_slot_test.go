@@ -168,7 +168,7 @@ func TestSlotMadeAgainByOthers(t *testing.T) {
 	quiet := w.Start() // the same slot, and an outbox at rest
 	quiet.WaitLog("to=publishing")
 	stopped(t, quiet)
-	if strings.Contains(quiet.Log(), "made the slot again") {
+	if strings.Contains(quiet.Log(), "the slot was recreated") {
 		t.Error("a false alarm")
 	}
 
@@ -183,7 +183,7 @@ func TestSlotMadeAgainByOthers(t *testing.T) {
 	}
 	missing()
 	second := w.Start()
-	second.WaitLog("somebody has made the slot again")
+	second.WaitLog("the slot was recreated")
 	insert(w, 3, 3)
 	w.WaitCount(2)
 	missing()

@@ -33,7 +33,7 @@ func TestRetentionKeepsAGapThatItCannotRecord(t *testing.T) {
 	insertOld(w, 2, 2, 48)
 	w.Exec(`SELECT pg_create_logical_replication_slot($1, 'pgoutput')`, w.Slot)
 	second := w.Start(as, "--retention=24h")
-	second.WaitLog("somebody has made the slot again")
+	second.WaitLog("the slot was recreated")
 	second.WaitLog("old rows stay")
 	expectKept(t, w, eventIDs(1, 2)...)
 }

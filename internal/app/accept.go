@@ -42,7 +42,7 @@ func (a *app) accept(ctx context.Context, c common, request balance.Accept, yes 
 	request.Agree = func(before *balance.Report, events int) (bool, error) {
 		progress("", 0, 0)
 		if !c.json {
-			plan := "give up " + human.Plural(events, "event", "events") + " for good: no repair sends an accepted event, and retention may delete its row"
+			plan := "abandon " + human.Plural(events, "event", "events") + " for good: no repair sends an accepted event, and retention may delete its row"
 			if _, err := fmt.Fprintf(a.stdout, "%srelay accept will:\n  - %s\n", balanceText(paper, c, before, false), paper.Fit(plan, 4)); err != nil {
 				return false, err
 			}
@@ -60,9 +60,9 @@ func (a *app) accept(ctx context.Context, c common, request balance.Accept, yes 
 	case c.json:
 		return human.PrintJSON(a.stdout, accepted{n, balanceOf(report)})
 	}
-	result := "  " + human.Plural(n, "event was", "events were") + " given up"
+	result := "  " + human.Plural(n, "event was", "events were") + " abandoned"
 	if request.Only == "" && report.Count(balance.Missing) > 0 {
-		result += "; to give up missing events, select them with --only"
+		result += "; to abandon missing events, select them with --only"
 	}
 	_, err = io.WriteString(a.stdout, balanceText(paper, c, report, false)+result+"\n"+nextText(c, report))
 	return err

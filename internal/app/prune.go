@@ -73,7 +73,7 @@ func pruneText(c common, cfg retention.Config, r retention.Result) string {
 	if r.Rule == retention.RuleSlot {
 		b.WriteString("  rule: slot. Some events have neither message nor receipt; system, timeline, publication and stream are unchanged\n")
 	} else {
-		b.WriteString("  rule: evidence. Each event was stored or given up\n")
+		b.WriteString("  rule: evidence. Each event was stored or abandoned\n")
 	}
 	for _, name := range r.Partitions {
 		fmt.Fprintf(&b, "  partition %s %s\n", name, dropped)

@@ -184,7 +184,7 @@ func planText(paper human.Paper, c common, p balance.Plan) string {
 		line("perhaps swap a few events that the relay stores meanwhile: the stream takes no batches (relay doctor)")
 	}
 	if p.Send > 0 && p.Window > 0 {
-		line("wait for up to %s if somebody has just removed messages: the stream refuses their ids for that long", human.Span(p.Window))
+		line("wait for up to %s if messages were just removed: the stream refuses their ids for that long", human.Span(p.Window))
 	}
 	return b.String()
 }

@@ -107,7 +107,7 @@ func (t *traced) text(p human.Paper, c common) string {
 		}
 	}
 	if t.MendSQL != nil {
-		b.WriteString("  to mend it, type this in psql, with the right value in place of the wrong column:\n" + *t.MendSQL + "\n")
+		b.WriteString("  to correct it, type this in psql, with the right value in place of the wrong column:\n" + *t.MendSQL + "\n")
 	} else if next := t.next(); next != "" {
 		b.WriteString(c.next(next))
 	}
@@ -131,7 +131,7 @@ func (c common) find(ctx context.Context, id string) finding.List {
 	command := "relay trace " + quote.Shell(id)
 	switch {
 	case t.MendSQL != nil:
-		next = command + "  # prints the statement that mends it"
+		next = command + "  # prints the statement that corrects it"
 	case t.State == balance.Unknown.String() && t.Reason != nil && t.CreatedAt == nil && t.Table == nil:
 		next = command + " --since 24h  # looks at more messages"
 	}

@@ -175,7 +175,7 @@ func openText(c common, r *balance.Report) (text string) {
 		text += c.next(fix)
 	}
 	if r.MendSQL != "" {
-		text += "  to mend an unstorable event (relay verify --json names up to 100), type this in psql, with the right value in place of the wrong column:\n" + r.MendSQL + "\n"
+		text += "  to correct an unstorable event (relay verify --json names up to 100), type this in psql, with the right value in place of the wrong column:\n" + r.MendSQL + "\n"
 	}
 	return text
 }
@@ -195,7 +195,7 @@ var balanceLines = []struct { //nolint:gochecknoglobals // constant
 	{balance.OutOfOrder, "out of order", "in the stream behind a later event"},
 	{balance.Expired, "expired", "stored, then consumed or removed by the stream's limits"},
 	{balance.Presumed, "presumed", "delivered by the slot's position only"},
-	{balance.Accepted, "accepted", "given up with relay accept"},
+	{balance.Accepted, "accepted", "abandoned with relay accept"},
 	{balance.Earlier, "earlier", "from before relay served the table, and not in the stream"},
 	{balance.WithoutRow, "without a row", "in the stream, but not in the table"},
 }

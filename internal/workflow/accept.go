@@ -18,7 +18,7 @@ func (p Pipeline) Accept(ctx context.Context, a balance.Accept) (*balance.Report
 	case errors.Is(err, state.ErrUnavailable):
 		err = &finding.Error{Code: finding.StateUnavailable, Err: err, Fix: "relay doctor  # prints the statements that make it available"}
 	case err != nil:
-		err = servers.Explain("cannot give up events", err)
+		err = servers.Explain("cannot abandon events", err)
 	}
 	return report, n, err
 }
