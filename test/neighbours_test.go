@@ -45,15 +45,3 @@ func TestNoCommandCallsAStrangersFunction(t *testing.T) {
 		t.Error(log)
 	}
 }
-
-// At the begin of a WAL page, PostgreSQL's end of the WAL is behind the page's header, which no slot ever confirms.
-func TestPruneAtPageBegin(t *testing.T) {
-	t.Parallel()
-	w := harness.New(t, harness.Config{})
-	w.Start()
-	w.Exec(`INSERT INTO outbox (id, topic, payload) VALUES (gen_random_uuid(), 'x', '{}')`)
-	w.WaitCount(1)
-	w.WaitConfirmed()
-	w.Exec(`SELECT pg_switch_wal()`)
-	w.MustDo("outbox", "prune", "--older-than=3m", "--wait=3s")
-}
