@@ -113,7 +113,7 @@ func TestHugeRows(t *testing.T) {
 	r.put(sql, 0, 100, 10)
 	r.good, all = all, r.good
 	for i := range len(bad) + 1 {
-		relay := w.Start(r.flags()...)
+		relay := w.Start(append(r.flags(), "--session-timeout=5m")...) // one such row takes seconds under the race detector
 		// Sampled while the relay runs: for a process that has ended, Linux reports its parent's peak if that is higher.
 		var peak int64
 		stop := repeat(time.Millisecond, func() {
