@@ -88,7 +88,7 @@ func (b *batches) send(o outgoing) error {
 		b.claims = append(b.claims, c)
 	}
 	if standing {
-		b.witness.unseen = append(b.witness.unseen, unseen{c, b.bytes})
+		b.witness.follow(unseen{c, b.bytes}, o.now)
 	}
 	b.disputed = c.seq
 	b.size++

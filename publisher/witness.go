@@ -3,9 +3,11 @@ package publisher
 import (
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/stream"
 )
 
 // witness follows an open batch by reading the stream's last message, several times per round trip. The server's own
@@ -17,6 +19,7 @@ type witness struct {
 	unseen    []unseen
 	askedAt   time.Time
 	asking    int
+	readAhead uint64 // claims up to this sequence were read along with a sighting
 	sightings chan sighting
 }
 
@@ -29,7 +32,8 @@ type unseen struct {
 // sighting is the stream's last message; the zero claim if it could not be read.
 type sighting struct {
 	claim
-	took time.Duration
+	took  time.Duration
+	found []claim // the messages at the sequences of open claims
 }
 
 const (
@@ -45,6 +49,14 @@ func (w *witness) measured(roundTrip time.Duration) {
 	if w.samples++; w.samples == 1 || roundTrip < w.roundTrip {
 		w.roundTrip = roundTrip
 	}
+}
+
+// follow adds a message. The first read after a pause waits its interval, in which the server stores the message.
+func (w *witness) follow(u unseen, now time.Time) {
+	if len(w.unseen) == 0 {
+		w.askedAt = now
+	}
+	w.unseen = append(w.unseen, u)
 }
 
 // next returns when the next read is due.
@@ -65,6 +77,7 @@ func (b *batches) watch(now time.Time) (placed bool) {
 	for len(w.sightings) > 0 {
 		s := <-w.sightings
 		w.asking--
+		b.claims = slices.DeleteFunc(b.claims, func(c claim) bool { return slices.Contains(s.found, c) })
 		if i := slices.IndexFunc(w.unseen, func(u unseen) bool { return u.claim == s.claim }); i >= 0 {
 			w.unseen, placed = slices.Delete(w.unseen, 0, i+1), true
 			w.measured(s.took)
@@ -75,14 +88,40 @@ func (b *batches) watch(now time.Time) (placed bool) {
 	if at, due := w.next(); due && !now.Before(at) {
 		w.askedAt = now
 		w.asking++
+		claims := w.unread(b.claims)
 		b.spawn(func(ctx context.Context) {
-			var s sighting
-			if m, err := b.reader.Last(ctx); err == nil {
-				s = sighting{claimOf(&m), time.Since(now)}
-			}
-			w.sightings <- s
+			w.sightings <- sight(ctx, b.reader, claims, now)
 			b.wake()
 		})
 	}
 	return placed
+}
+
+// unread returns the claims to read along with the next sighting.
+func (w *witness) unread(claims []claim) (next []claim) {
+	for _, c := range claims {
+		if c.seq > w.readAhead && len(next) < auditors {
+			next, w.readAhead = append(next, c), c.seq
+		}
+	}
+	return next
+}
+
+// sight reads the last message, and the claims in the same round trip: an audit afterwards would hold the window for a
+// second one. A claim that is not found yet is left to the audit.
+func sight(ctx context.Context, r *stream.Reader, claims []claim, began time.Time) sighting {
+	s := sighting{found: make([]claim, len(claims))}
+	var readers sync.WaitGroup
+	for i, c := range claims {
+		readers.Go(func() {
+			if m, err := r.At(ctx, c.seq); err == nil {
+				s.found[i] = claimOf(&m)
+			}
+		})
+	}
+	if m, err := r.Last(ctx); err == nil {
+		s.claim, s.took = claimOf(&m), time.Since(began)
+	}
+	readers.Wait()
+	return s
 }

@@ -54,6 +54,21 @@ func TestFarEventsDoNotWaitForAnAck(t *testing.T) {
 	d.expectCounts(Counts{Published: uint64(len(before) + len(ids))})
 }
 
+// A second round trip for the read-back would halve the throughput of a full window.
+func TestOneSightingAcksAFarEvent(t *testing.T) {
+	t.Parallel()
+	d, _, now := farDriver(t)
+	b := d.p.epoch.protocol.(*batches)
+	b.witness.askedAt = time.Time{}
+	if err := d.p.Collect(now); err != nil || len(b.claims) == 0 {
+		t.Fatalf("%d messages are to be read back: %v", len(b.claims), err)
+	}
+	d.until(func() bool { return len(b.witness.sightings) == b.witness.asking })
+	if err := d.p.Collect(now); err != nil || d.p.Flight() != 0 {
+		t.Errorf("%d events are in flight: %v", d.p.Flight(), err)
+	}
+}
+
 func TestOpenBatchKeepsOrderBehindAForeignMessage(t *testing.T) {
 	t.Parallel()
 	d, before, now := farDriver(t)
