@@ -45,7 +45,7 @@ func TestTellsWhoTookThePlace(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				if strings.Contains(said[0], "else writes") || !strings.Contains(said[1], c.want) {
+				if strings.Contains(said[0], "publisher writes") || !strings.Contains(said[1], c.want) {
 					t.Errorf("it said %q, want %q", said, c.want)
 				}
 				d.mustRun()

@@ -22,8 +22,8 @@ func TestGapAndContinuity(t *testing.T) {
 	}{
 		"unchanged":           {func(*State, *Begin) {}, "", false},
 		"stream not known":    {func(s *State, _ *Begin) { s.Stream, s.Newest = Stream{}, Sent{} }, "", false},
-		"stream recreated":    {func(s *State, _ *Begin) { s.Stream.Created, s.OldestStored = hour(5), time.Time{} }, "recreated", true},
-		"stream refilled":     {func(s *State, _ *Begin) { s.Stream.Created, s.OldestStored = hour(5), hour(6) }, "recreated", true},
+		"stream recreated":    {func(s *State, _ *Begin) { s.Stream.Created, s.OldestStored = hour(5), time.Time{} }, "stream was recreated", true},
+		"stream refilled":     {func(s *State, _ *Begin) { s.Stream.Created, s.OldestStored = hour(5), hour(6) }, "stream was recreated", true},
 		"creation time reset": {func(s *State, _ *Begin) { s.Stream.Created = hour(5) }, "", false},
 		"another stream":      {func(s *State, _ *Begin) { s.Stream.Name = "B" }, "stream A", true},
 		"young stream":        {func(s *State, b *Begin) { s.Stream.Created, b.Stream = hour(3), Stream{} }, "younger", false},
@@ -31,14 +31,14 @@ func TestGapAndContinuity(t *testing.T) {
 		"moved, old mark":     {func(s *State, b *Begin) { s.SystemID, b.Identity.System = "2", "" }, "another cluster", true},
 		"recorded gap":        {func(_ *State, b *Begin) { b.Gap = true }, "another slot", true},
 		"settled gap":         {func(_ *State, b *Begin) { b.Gap, b.Settled = true, true }, "", false},
-		"slot recreated":      {func(s *State, _ *Begin) { recreate(s) }, "slot again", true},
+		"slot recreated":      {func(s *State, _ *Begin) { recreate(s) }, "slot was recreated", true},
 		"promoted":            {func(s *State, _ *Begin) { s.Timeline = "2"; recreate(s) }, "timeline", false},
 		"slot recreated after a promotion": {func(s *State, b *Begin) {
 			s.Timeline, s.At, s.Publication.Comment = "2", hour(3), Mark{Slots: map[string]Begin{"s": *b}}.String()
 			led, _ := s.Recorded(cfg, "")
 			*b = led.Slots["s"]
 			recreate(s)
-		}, "slot again", true},
+		}, "slot was recreated", true},
 	} {
 		s := State{
 			SystemID: "1", Timeline: "1", Slot: &Slot{ConfirmedFlushLSN: new(pglogrepl.LSN(30))}, Publication: &Publication{},
