@@ -170,7 +170,7 @@ func TestRepairKilledWhileItWaits(t *testing.T) {
 	var out, errs string
 	sandbox.WaitFor(t, harness.Limit, "PostgreSQL notices the end of the other connections", func() (bool, error) {
 		_, out, errs = w.Do("repair", "--yes")
-		return !strings.Contains(errs, "another repair"), nil
+		return !strings.Contains(errs, "another repair of this slot"), nil
 	})
 	says(t, "repair", out+errs, "another repair runs, or one was killed", "pg_terminate_backend")
 	if _, err := other.Exec(t.Context(), `COMMIT`); err != nil {

@@ -17,7 +17,7 @@ func TestCommandsAgreeOnAGap(t *testing.T) {
 			insert(w, 2, 2)
 			w.Exec(`ALTER PUBLICATION ` + w.Publication + ` ADD TABLE outbox`)
 		},
-		"made the slot again": func(w *harness.World) {
+		"the slot was recreated": func(w *harness.World) {
 			w.Exec(`SELECT pg_drop_replication_slot($1)`, w.Slot)
 			insert(w, 2, 2)
 			w.Exec(`SELECT pg_create_logical_replication_slot($1, 'pgoutput')`, w.Slot)
