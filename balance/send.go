@@ -28,9 +28,10 @@ func (r *Repair) send(ctx context.Context, c *comparison, s *selection, origin o
 	recorder := reconcile.NewRecorder(r.Config.Config, false)
 	recorder.From(c.State.Timeline)
 	defer recorder.Start(ctx, r.Log)()
+	began := time.Now()
 	stored := func(ev *outbox.Event, in *stream.State, sequence uint64) {
 		sent := *ev
-		sent.CommitTime = time.Now() // its age in the stream counts from here
+		sent.CommitTime = began // its age counts from here; by the time of its ack it would seem too young to have expired
 		recorder.Stored(&sent, in, sequence)
 	}
 	p := publisher.New(publisher.Config{Conn: r.NATS, Stream: r.Stream, Template: r.Subject, Fence: r.Fence, Stored: stored}, r.Log)

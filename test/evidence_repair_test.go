@@ -6,6 +6,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/relay/relay/internal/ledger"
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/test/harness"
@@ -54,6 +55,31 @@ func TestNeverStoredIsNotExpired(t *testing.T) {
 			s.repairs(3)
 			s.expect(0, nil, "verify")
 		})
+	}
+}
+
+// A message that expires before its receipt is as old as max_age would count as purged, and be sent again.
+func TestRepairReceiptsAreNotYoungerThanTheirMessages(t *testing.T) {
+	t.Parallel()
+	s := newScene(t, harness.Config{})
+	s.loseSlot(3)
+	s.MustDo("repair", "--yes")
+	sequences := map[uint64]bool{}
+	s.must(ledger.Ledger{Conn: s.Conn, Slot: s.Slot}.Read(t.Context(), 0, nil, func(_ int64, chunk *ledger.Chunk) error {
+		for e := range chunk.Entries() {
+			m, err := s.Stream().GetMsg(t.Context(), e.Sequence)
+			if err != nil {
+				return err
+			}
+			sequences[e.Sequence] = true
+			if late := time.UnixMicro(e.Committed).Sub(m.Time); late > 0 {
+				t.Errorf("receipt %d is %s younger than its message", e.Sequence, late)
+			}
+		}
+		return nil
+	}))
+	if len(sequences) != 3 {
+		t.Errorf("receipts for %v, want three", sequences)
 	}
 }
 
