@@ -157,7 +157,7 @@ func (c *Comparison) take(m stream.Message) {
 	}}
 	p.ofLineage = c.ofLineage(&m)
 	if m.Repaired { // its commit time may be no more than created_at
-		p.Committed = m.StoredAt.UnixMicro()
+		p.Committed, p.repaired = m.StoredAt.UnixMicro(), true
 	}
 	if p.own = !p.foreign && !m.Origin.Repair(); p.own {
 		p.outOfOrder = c.follow(m)

@@ -27,6 +27,7 @@ type proof struct {
 	own        bool // a message of this slot's relay
 	foreign    bool // a message that no relay or repair of this slot wrote
 	ofLineage  bool // a message of this slot from this cluster, or from the one that the database was copied from
+	repaired   bool // a message of a repair: Committed is when it was stored, which its receipt cannot know
 	outOfOrder bool
 	replaced   bool // an entry of a chunk that Record replaces
 }

@@ -134,7 +134,8 @@ func (c *Comparison) judgeContent(ctx context.Context, g group, ev *outbox.Event
 
 func (c *Comparison) sameContent(ctx context.Context, g group, p *proof, ev *outbox.Event, subject bool) (same, known bool, err error) {
 	for _, q := range g.proofs {
-		if q.Sequence == p.Sequence && q.stream == p.stream && q.Committed == p.Committed && q.Content != (ledger.Content{}) {
+		sameEvent := q.Committed == p.Committed || p.repaired && q.Kind == ledger.Receipt
+		if q.Sequence == p.Sequence && q.stream == p.stream && sameEvent && q.Content != (ledger.Content{}) {
 			want := ledger.ContentOf(ev.Subject, ev.Payload)
 			return q.Content.Payload == want.Payload && (!subject || q.Content.Subject == want.Subject), true, nil
 		}
