@@ -36,6 +36,7 @@ type Recorder struct {
 
 	// These belong to the goroutine of Start.
 	conn   *pgx.Conn
+	used   time.Time // when the last write began
 	opened StreamID
 	fork   source // where the timeline of conn's server begins
 
@@ -194,9 +195,10 @@ func (r *Recorder) release(taken uint64, failing bool) {
 func (r *Recorder) write(ctx context.Context, in stream.State, chunks []Chunk) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
-	if r.newSession.Swap(false) {
+	if r.newSession.Swap(false) || time.Since(r.used) > writeTimeout-time.Second { // after a stall the idle timeout may have struck
 		r.disconnect(ctx)
 	}
+	r.used = time.Now()
 	if r.conn == nil {
 		config, err := r.database(ctx)
 		if err != nil {
