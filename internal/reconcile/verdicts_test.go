@@ -14,7 +14,7 @@ import (
 // The message can expire between the scan and the comparison of its content.
 func TestRepairedMessageIsComparedByItsReceipt(t *testing.T) {
 	t.Parallel()
-	c := &Comparison{nc: new(nats.Conn), Unreadable: stream.ErrNoMessage}
+	c := &Comparison{nc: new(nats.Conn), Unreadable: stream.ErrNoMessage, Tables: []Table{{baseline: true}}}
 	c.Observed.State = stream.State{Created: time.Unix(1, 0), Messages: 1, FirstSeq: 1, LastSeq: 1}
 	c.scanned.Add(ledger.Range{First: 1, Last: 1})
 	for payload, want := range map[string]Kind{"sent": Stored, "other": Reused} {
