@@ -50,6 +50,7 @@ func recreateStream(t *testing.T, w *harness.World) {
 // The new stream is as long as the old one, so only its creation time shows that the comparison is void.
 func TestRepairStopsIfTheStreamWasRecreated(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{DDL: []string{`CREATE TABLE outbox (id int PRIMARY KEY, topic text, payload text)`}})
 	w.Exec(`INSERT INTO outbox SELECT i, 'x', 'body' FROM generate_series(1, 3) i`)
 	w.Exec(`SELECT pg_replication_slot_advance($1, pg_current_wal_insert_lsn())`, w.Slot)

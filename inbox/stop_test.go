@@ -242,6 +242,7 @@ func (c deletedBeforePull) Messages(options ...jetstream.PullMessagesOpt) (jetst
 
 func TestRunConsumerDeletedBetweenPulls(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t, quick)
 	consumer, err := m.js.Consumer(t.Context(), m.name, m.name)
 	if err != nil {

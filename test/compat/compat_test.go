@@ -15,6 +15,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
 
@@ -28,6 +29,7 @@ func TestMain(m *testing.M) { os.Exit(harness.Run(m)) }
 func TestInterfaceOfReleases(t *testing.T) {
 	path := *binary
 	if path == "" {
+		sandbox.Long(t)
 		path = filepath.Join(t.TempDir(), "relay")
 		if out, err := exec.CommandContext(t.Context(), "go", "build", "-ldflags=-s", "-o", path, "../..").CombinedOutput(); err != nil {
 			t.Fatalf("go build: %v\n%s", err, out)
