@@ -137,7 +137,7 @@ func (p *pruner) include(ctx context.Context, one slot.Config, state slot.State)
 func (p *pruner) pass(ctx context.Context, wait time.Duration) error {
 	o := reconcile.Options{
 		Config: servers.Config{Slot: p.Slot, Stream: p.Stream, NATS: stream.ConnConfig{JSDomain: p.JSDomain}},
-		Depth:  reconcile.Receipted, Filter: p.old, Extra: p.leftovers, Wait: wait, SkipHidden: true, Gap: p.Gap,
+		Depth:  reconcile.Receipted, Filter: p.old, Namesakes: true, Extra: p.leftovers, Wait: wait, SkipHidden: true, Gap: p.Gap,
 	}
 	return reconcile.Run(ctx, p.conn, p.NATS, o, func(ctx context.Context, c *reconcile.Comparison) error {
 		rows := extsort.New(reconcile.ByLocation, false)
@@ -175,14 +175,12 @@ func (p *pruner) old(t reconcile.Table) string {
 }
 
 // sort adds each row that may go to its partition, or else to rows.
-func (p *pruner) sort(ctx context.Context, c *reconcile.Comparison, rows *extsort.Sorter[reconcile.Row]) (tally reconcile.Tally, err error) {
+func (p *pruner) sort(ctx context.Context, c *reconcile.Comparison, rows *extsort.Sorter[reconcile.Row]) (reconcile.Tally, error) {
 	for _, part := range p.partitions {
 		part.settled = digest{}
 	}
-	err = c.Each(ctx, func(v reconcile.Verdict) {
-		tally.Add(v)
+	return eachDeletable(ctx, c, func(v reconcile.Verdict) {
 		switch part := p.partitions[v.Heap]; {
-		case !v.Kind.Settled():
 		case c.Tables[v.Source].Zoneless && v.Committed() > p.before.UnixMicro(): // a local time west of UTC only looks old
 		case part != nil:
 			part.settled.add(v.Row)
@@ -190,7 +188,6 @@ func (p *pruner) sort(ctx context.Context, c *reconcile.Comparison, rows *extsor
 			rows.Add(v.Row)
 		}
 	})
-	return tally, err
 }
 
 func (p *pruner) report(c *reconcile.Comparison, tally reconcile.Tally) {

@@ -38,6 +38,8 @@ type Options struct {
 
 	// Filter returns an SQL condition on the rows of a table. Nil or "": all rows.
 	Filter func(Table) string
+	// Namesakes also compares the rows outside Filter that have a selected row's id, since a receipt may be theirs.
+	Namesakes bool
 	// Horizon replaces Filter by the rows that the audit has not verified. All messages without a receipt are read.
 	Horizon *Horizon
 	// Extra are tables that held rows of an outbox table, such as detached partitions.
@@ -123,7 +125,7 @@ func Run(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, o Options, do func(
 		o.Filter = o.Horizon.Unverified
 	}
 	c := &Comparison{Options: o, conn: conn, nc: nc, ledger: ledger.Ledger{Conn: conn, Slot: o.Slot.Slot}}
-	c.rows = extsort.New(func(a, b Row) int { return bytes.Compare(a.Key[:], b.Key[:]) }, o.Background)
+	c.rows = extsort.New(byID, o.Background)
 	defer c.rows.Close()
 	c.proofs = extsort.New(func(a, b proof) int {
 		if by := bytes.Compare(a.Key[:], b.Key[:]); by != 0 {

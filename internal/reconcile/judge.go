@@ -33,6 +33,7 @@ type Verdict struct {
 	Kind     Kind
 	Parked   bool // a relay has skipped an event with this id
 	Recorded bool // the ledger has an entry for the id
+	Shared   bool // another compared row has the id
 	by       proof
 }
 
@@ -44,7 +45,7 @@ func (v Verdict) Committed() int64 { return v.by.Committed }
 
 // judge decides about a row whose receipts are all about this very event: see [Comparison.suspicion].
 func (c *Comparison) judge(g group) Verdict {
-	v := Verdict{Row: *g.row}
+	v := Verdict{Row: *g.row, Shared: g.shared}
 	_, v.Parked = c.parked[v.Key]
 	var found [Kinds]*proof
 	seen := false
@@ -96,8 +97,8 @@ func (c *Comparison) meaning(g group, p *proof) Kind {
 		return Pending
 	case p.from == fromStream:
 		return Stored
-	case (p.Kind == ledger.Accepted || p.Kind == ledger.Presumed) && !g.row.uuid && p.Committed != g.row.Created:
-		return Unknown // about an earlier row with this number
+	case (p.Kind == ledger.Accepted || p.Kind == ledger.Presumed) && (g.shared || !g.row.uuid) && p.Committed != g.row.Created:
+		return Unknown // about another row with this id
 	case p.Kind == ledger.Receipt && len(g.proofs) > 1 && g.deduplicated(p):
 		return Reused
 	}

@@ -152,6 +152,10 @@ func (c *Comparison) join(ctx context.Context, visit func(group) error) error {
 		if r == nil && p == nil {
 			break
 		}
+		if r != nil && r.Namesake { // no selected row came before it
+			rows.Pop()
+			continue
+		}
 		var key stream.Key
 		if r != nil && (p == nil || bytes.Compare(r.Key[:], p.Key[:]) <= 0) {
 			key = r.Key

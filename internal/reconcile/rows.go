@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/binary"
@@ -26,6 +27,19 @@ type Row struct {
 	Source  uint32 // index in Comparison.Tables
 	Line    uint16
 	uuid    bool
+
+	Namesake bool // not selected: see Options.Namesakes
+}
+
+// byID orders rows by id, and the selected ones of an id first.
+func byID(a, b Row) int {
+	switch by := bytes.Compare(a.Key[:], b.Key[:]); {
+	case by != 0 || a.Namesake == b.Namesake:
+		return by
+	case a.Namesake:
+		return 1
+	}
+	return -1
 }
 
 // ByLocation orders rows as they lie on disk.
@@ -76,23 +90,44 @@ func (c *Comparison) readRows(ctx context.Context) error {
 	if c.Filter != nil && c.Depth != Everything {
 		c.selected = newKeyFilter()
 	}
-	for i := range c.Tables {
-		if err := c.readTable(ctx, i); err != nil {
-			return fmt.Errorf("read table %s: %w", c.Tables[i].From, err)
-		}
+	err = c.readTables(ctx, c.filter, func(r Row) {
+		c.rows.Add(r)
+		c.selected.add(r.Key)
+	})
+	if err == nil {
+		err = c.readNamesakes(ctx)
+	}
+	if err != nil {
+		return err
 	}
 	return c.conn.QueryRow(ctx, `SELECT pg_current_wal_insert_lsn()::text, pg_snapshot_xmax(pg_current_snapshot())::xid`).
 		Scan(&c.End, &c.nextXID)
 }
 
-func (c *Comparison) readTable(ctx context.Context, source int) error {
-	t, filter := &c.Tables[source], "true"
-	if err := t.findHeaps(ctx, c.conn); err != nil {
-		return err
+func (c *Comparison) filter(t Table) string {
+	if c.Filter == nil {
+		return "true"
 	}
-	if c.Filter != nil {
-		filter = cmp.Or(c.Filter(*t), filter)
+	return cmp.Or(c.Filter(t), "true")
+}
+
+func (c *Comparison) readTables(ctx context.Context, where func(Table) string, visit func(Row)) error {
+	for i := range c.Tables {
+		if err := c.readTable(ctx, i, where, visit); err != nil {
+			return fmt.Errorf("read table %s: %w", c.Tables[i].From, err)
+		}
 	}
+	return nil
+}
+
+func (c *Comparison) readTable(ctx context.Context, source int, where func(Table) string, visit func(Row)) error {
+	t := &c.Tables[source]
+	if len(t.Heaps) == 0 { // a second scan keeps the first one's files, so that it notices a rewrite in between
+		if err := t.findHeaps(ctx, c.conn); err != nil {
+			return err
+		}
+	}
+	filter := where(*t)
 	var longest, all int64
 	oids, files := make([]uint32, len(t.Heaps)), make([]uint32, len(t.Heaps))
 	for i, h := range t.Heaps {
@@ -108,8 +143,7 @@ func (c *Comparison) readTable(ctx context.Context, source int) error {
 		piece := fmt.Sprintf("ctid >= '(%d,0)' AND ctid < '(%d,0)' AND (%s)", at, at+step, filter)
 		err := t.Scan(ctx, c.conn, piece, func(r Row) error {
 			r.Source = uint32(source)
-			c.rows.Add(r)
-			c.selected.add(r.Key)
+			visit(r)
 			return nil
 		})
 		if err != nil {

@@ -67,10 +67,11 @@ func (c *Comparison) suspicion(g group) (s suspicion) {
 			recorded = recorded || q.from == fromLedger && q.Kind == ledger.Receipt && q.Sequence == p.Sequence && q.Committed == p.Committed
 			resent = resent || q.from == fromSlot && q.Committed != p.Committed
 		}
+		unread := c.Namesakes && p.Committed > c.Now.UnixMicro() // the receipt's row may be newer than the scan
 		switch {
-		case parked, resent, g.has(ledger.Reused), !g.row.uuid && c.rolledBack(g, p):
+		case parked, resent, g.shared, unread, g.has(ledger.Reused), !g.row.uuid && c.rolledBack(g, p):
 			return byPayloadAndSubject
-		case g.shared, p.foreign && !recorded && !c.New && !g.has(ledger.Earlier):
+		case p.foreign && !recorded && !c.New && !g.has(ledger.Earlier):
 			s = byPayload
 		case !g.row.uuid && p.Committed < g.row.Created: // a sequence can restart
 			s = byPayload
@@ -83,7 +84,7 @@ func (c *Comparison) suspicion(g group) (s suspicion) {
 func (c *Comparison) compareContent(ctx context.Context, suspects []group, visit func(Verdict, []proof)) error {
 	rows, verdicts := make([]Row, len(suspects)), make([]Verdict, len(suspects))
 	for i, g := range suspects {
-		rows[i], verdicts[i] = *g.row, Verdict{Row: *g.row, Kind: Pending} // if it has changed since, the next comparison decides
+		rows[i], verdicts[i] = *g.row, Verdict{Row: *g.row, Kind: Pending, Shared: g.shared} // if it has changed since, the next comparison decides
 	}
 	err := c.Fetch(ctx, rows, func(i int, _ Order, ev *outbox.Event) (err error) {
 		verdicts[i], err = c.judgeContent(ctx, suspects[i], ev)
@@ -100,7 +101,7 @@ func (c *Comparison) compareContent(ctx context.Context, suspects []group, visit
 
 func (c *Comparison) judgeContent(ctx context.Context, g group, ev *outbox.Event) (Verdict, error) {
 	var other *proof
-	own, undecided := group{row: g.row}, false
+	own, undecided := group{row: g.row, shared: g.shared}, false
 	subject := c.suspicion(g) == byPayloadAndSubject
 	for i := range g.proofs {
 		p := &g.proofs[i]
