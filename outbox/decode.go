@@ -64,6 +64,7 @@ type Decoder struct {
 type relation struct {
 	table  *Table   // events share it
 	fields []uint16 // by column: 1 + its index in names, 0 if no event needs the column
+	stamp  int      // 1 + the index of the column created_at, 0 if there is none
 	own    []cell   // {schema} and {table}, if the table has no such columns
 	bytea  bool     // the payload is bytea
 	poison string   // why none of its events can be stored
@@ -158,6 +159,9 @@ func (d *Decoder) Relation(data []byte) error {
 				rel.poison = "its payload is a large object, of which PostgreSQL publishes only the OID"
 			}
 		}
+		if column == d.layout.Column(ColumnCreatedAt) {
+			rel.stamp = i + 1
+		}
 		missing = slices.DeleteFunc(missing, func(m string) bool { return m == column })
 	}
 	if r.bad {
@@ -209,16 +213,20 @@ func (d *Decoder) Insert(data []byte, ev *Event) (bool, error) {
 	for _, own := range rel.own {
 		d.cells[own.field] = own.value
 	}
-	fault := rel.poison
+	fault, stamp := rel.poison, Stamp(0)
 	r.bytes(1) // 'N'
 	if int(r.uint16()) != len(rel.fields) {
 		return false, fmt.Errorf("insert into %s: %w", rel.table, ErrMessage)
 	}
-	for _, field := range rel.fields {
+	for i, field := range rel.fields {
 		switch r.byte() {
 		case 't':
-			if cell := r.bytes(int(r.uint32())); field > 0 {
+			cell := r.bytes(int(r.uint32()))
+			if field > 0 {
 				d.cells[field-1] = cell
+			}
+			if i+1 == rel.stamp {
+				stamp = StampOf(cell)
 			}
 		case LeftOut:
 			if n := r.uint32(); field > 0 {
@@ -232,13 +240,13 @@ func (d *Decoder) Insert(data []byte, ev *Event) (bool, error) {
 			return false, fmt.Errorf("insert into %s: %w", rel.table, ErrMessage)
 		}
 	}
-	return true, d.fill(rel, ev, fault)
+	return true, d.fill(rel, ev, fault, stamp)
 }
 
 // MostBytes returns the longest text that a column can have if the event can be stored, 0 for a column that no event needs.
 func (d *Decoder) MostBytes(oid uint32, column int) int {
 	rel := d.relations[oid]
-	if rel == nil || !d.mayDeliver(rel) || column >= len(rel.fields) || rel.fields[column] == 0 {
+	if rel == nil || !d.mayDeliver(rel) || column >= len(rel.fields) || rel.fields[column] == 0 && column+1 != rel.stamp {
 		return 0
 	}
 	switch int(rel.fields[column]) - 1 {
@@ -253,10 +261,11 @@ func (d *Decoder) MostBytes(oid uint32, column int) int {
 	return MaxHeaderBytes
 }
 
-func (d *Decoder) fill(rel *relation, ev *Event, fault string) error {
+func (d *Decoder) fill(rel *relation, ev *Event, fault string, stamp Stamp) error {
 	*ev = Event{
 		Table:       rel.table,
 		fault:       fault,
+		stamp:       stamp,
 		ID:          d.text.string(d.cells[d.event[fieldID]]),
 		AggregateID: d.text.string(d.cells[d.event[fieldAggregateID]]),
 		Sequence:    d.text.string(d.cells[d.event[fieldSequence]]),

@@ -40,6 +40,7 @@ type Event struct {
 
 	fault       string // why the event can never be stored, "" if it can
 	headerBytes int    // of Headers, on the wire
+	stamp       Stamp
 }
 
 // Header is one header line of a message.

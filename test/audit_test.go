@@ -11,6 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/relay/relay/internal/ledger"
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
@@ -135,7 +136,7 @@ func TestLedgerIsCompacted(t *testing.T) {
 	for _, entries := range []int{50, 3} {
 		s.Exec(`INSERT INTO relay_state.ledger (slot, version, acked, stream, first_seq, last_seq, baseline, entries)
 			SELECT $1, 1, true, 0, 0, 0, '', '' FROM generate_series(1, 10001)`, s.Slot)
-		s.await(fmt.Sprintf(`(SELECT count(*) < 10 AND sum(length(entries)) = 40 * %d FROM relay_state.ledger)`, entries))
+		s.await(fmt.Sprintf(`(SELECT count(*) < 10 AND sum(length(entries)) = %d FROM relay_state.ledger)`, entries*ledger.EntryBytes))
 	}
 	s.expect(0, reply{"expired": 3}, "verify")
 }

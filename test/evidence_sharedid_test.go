@@ -102,7 +102,9 @@ func TestIDReusedDuringAComparisonIsNoEvidence(t *testing.T) {
 	}
 }
 
+const keylessTable = `CREATE TABLE outbox (id uuid, topic text, payload jsonb, created_at timestamptz)`
+
 func keylessScene(t *testing.T) *scene {
 	t.Helper()
-	return newScene(t, harness.Config{DDL: []string{`CREATE TABLE outbox (id uuid, topic text, payload jsonb, created_at timestamptz)`}})
+	return newScene(t, harness.Config{DDL: []string{keylessTable}})
 }

@@ -10,6 +10,7 @@ import (
 	"hash/crc32"
 	"time"
 
+	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/stream"
 )
 
@@ -31,9 +32,11 @@ const (
 type Entry struct {
 	Key       stream.Key
 	Sequence  uint64 // of a Receipt or Removed
-	Committed int64  // Unix microseconds, 0 if not known; of Accepted and Presumed: the row's created_at
+	Committed int64  // Unix microseconds, 0 if not known; of Accepted, Presumed and Earlier: the row's created_at
 	Content   Content
+	Stamp     outbox.Stamp // of the row for which a Receipt was written; 0 if not known
 	Kind      Kind
+	Repair    bool // a repair wrote the Receipt
 	Orphan    bool // the last compaction found no row, so the next may drop the entry
 }
 
@@ -59,7 +62,13 @@ type StreamID int64
 func IDOf(created time.Time) StreamID { return StreamID(created.UnixMicro()) }
 
 // EntryBytes is the stored size of an entry.
-const EntryBytes = 40
+const EntryBytes = 44
+
+// The bits of an entry's last byte.
+const (
+	orphanBit = 1 << iota
+	repairBit
+)
 
 func (e Entry) appendTo(b []byte) []byte {
 	b = append(b, e.Key[:]...)
@@ -67,15 +76,21 @@ func (e Entry) appendTo(b []byte) []byte {
 	b = binary.BigEndian.AppendUint64(b, uint64(e.Committed))
 	b = binary.BigEndian.AppendUint32(b, e.Content.Payload)
 	b = binary.BigEndian.AppendUint16(b, e.Content.Subject)
+	b = binary.BigEndian.AppendUint32(b, uint32(e.Stamp))
+	var bits byte
 	if e.Orphan {
-		return append(b, byte(e.Kind), 1)
+		bits |= orphanBit
 	}
-	return append(b, byte(e.Kind), 0)
+	if e.Repair {
+		bits |= repairBit
+	}
+	return append(b, byte(e.Kind), bits)
 }
 
 func decode(b []byte) Entry {
 	return Entry{
 		Key: stream.Key(b), Sequence: binary.BigEndian.Uint64(b[16:]), Committed: int64(binary.BigEndian.Uint64(b[24:])),
-		Content: Content{binary.BigEndian.Uint32(b[32:]), binary.BigEndian.Uint16(b[36:])}, Kind: Kind(b[38]), Orphan: b[39] == 1,
+		Content: Content{binary.BigEndian.Uint32(b[32:]), binary.BigEndian.Uint16(b[36:])}, Stamp: outbox.Stamp(binary.BigEndian.Uint32(b[38:])),
+		Kind: Kind(b[42]), Orphan: b[43]&orphanBit != 0, Repair: b[43]&repairBit != 0,
 	}
 }

@@ -29,6 +29,8 @@ const (
 
 // Recorder writes a publisher's receipts in the background. It is safe for concurrent use.
 type Recorder struct {
+	Repair bool // the publisher is a repair; set it before the first receipt
+
 	slot     string
 	database func(context.Context) (*pgx.ConnConfig, error)
 	open     Open
@@ -70,7 +72,7 @@ func (r *Recorder) Stored(ev *outbox.Event, in *stream.State, sequence uint64) {
 	}
 	id, e := IDOf(in.Created), Entry{
 		Key: stream.KeyOf(ev.ID), Kind: Receipt, Sequence: sequence, Committed: ev.CommitTime.UnixMicro(),
-		Content: ContentOf(ev.Subject, ev.Payload),
+		Content: ContentOf(ev.Subject, ev.Payload), Stamp: ev.Stamp(), Repair: r.Repair,
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()

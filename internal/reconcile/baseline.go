@@ -51,7 +51,7 @@ func Baseline(ctx context.Context, cfg servers.Config, rows *pgx.Conn, tables []
 func writeBaseline(ctx context.Context, l ledger.Ledger, rows *pgx.Conn, t Table) error {
 	var chunk ledger.Chunk
 	err := t.Scan(ctx, rows, "true", func(r Row) (err error) {
-		if chunk.Add(ledger.Entry{Key: r.Key, Kind: ledger.Earlier}); chunk.Len() == ledger.ChunkEntries {
+		if chunk.Add(ledger.Entry{Key: r.Key, Kind: ledger.Earlier, Committed: r.Created}); chunk.Len() == ledger.ChunkEntries {
 			chunk, err = ledger.Chunk{}, l.Append(ctx, chunk)
 		}
 		return err

@@ -108,6 +108,7 @@ type Comparison struct {
 	rows     *extsort.Sorter[Row]
 	proofs   *extsort.Sorter[proof]
 	selected keyFilter
+	unique   bool   // an index lets no two rows share an id
 	nextXID  uint32 // newer than every row
 	passed   uint32 // the slot has confirmed all transactions that are older; 0 if not known
 

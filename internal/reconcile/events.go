@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -50,6 +51,9 @@ const eventOID = 1 // of the first outbox table, in the messages for the decoder
 // NewEventReader returns a reader of the comparison's rows.
 func (c *Comparison) NewEventReader() (*EventReader, error) {
 	needed := append(c.Slot.Layout.Required(), c.Slot.Layout.Optional()...)
+	if created := c.Slot.Layout.Column(outbox.ColumnCreatedAt); !slices.Contains(needed, created) {
+		needed = append(needed, created) // for the event's stamp
+	}
 	r := &EventReader{c: c, decoder: outbox.NewDecoder(c.Slot.Tables, c.Slot.Layout), columns: len(needed)}
 	committed := "0"
 	if c.CommitTimes {

@@ -99,8 +99,8 @@ func (c *Comparison) meaning(g group, p *proof) Kind {
 		return Stored
 	case (p.Kind == ledger.Accepted || p.Kind == ledger.Presumed) && (g.shared || !g.row.uuid) && p.Committed != g.row.Created:
 		return Unknown // about another row with this id
-	case p.Kind == ledger.Receipt && len(g.proofs) > 1 && g.deduplicated(p):
-		return Reused
+	case p.Kind == ledger.Earlier && !g.predates():
+		return Unknown
 	}
 	switch p.Kind {
 	case ledger.Receipt:
@@ -122,11 +122,10 @@ func (c *Comparison) meaning(g group, p *proof) Kind {
 	return Unknown
 }
 
-// deduplicated reports whether a receipt is the duplicate ack for another event's message, which was gone by then.
-func (g group) deduplicated(receipt *proof) bool {
-	return slices.ContainsFunc(g.proofs, func(first proof) bool {
-		return first.Kind == ledger.Removed && first.stream == receipt.stream && first.Sequence == receipt.Sequence &&
-			first.Content != ledger.Content{} && first.Content.Payload != receipt.Content.Payload
+// predates reports whether the row is one that the baseline has seen. Only its created_at tells it from a later row with its id.
+func (g group) predates() bool {
+	return g.row.uuid && !g.shared || slices.ContainsFunc(g.proofs, func(p proof) bool {
+		return p.Kind == ledger.Earlier && (p.Committed == g.row.Created || p.Committed == 0)
 	})
 }
 

@@ -17,7 +17,7 @@ import (
 // NewRecorder returns the recorder of a leader or of a repair. If the role cannot read all rows it records nothing, since
 // nothing could compact the ledger.
 func NewRecorder(cfg servers.Config, leader bool) *ledger.Recorder {
-	return ledger.NewRecorder(cfg.Slot.Slot, cfg.DatabaseFor, func(ctx context.Context, conn *pgx.Conn, of stream.State, first uint64) error {
+	r := ledger.NewRecorder(cfg.Slot.Slot, cfg.DatabaseFor, func(ctx context.Context, conn *pgx.Conn, of stream.State, first uint64) error {
 		s, err := slot.Inspect(ctx, conn, cfg.Slot)
 		if err != nil {
 			return err
@@ -38,6 +38,8 @@ func NewRecorder(cfg servers.Config, leader bool) *ledger.Recorder {
 			return nil
 		})
 	})
+	r.Repair = !leader
+	return r
 }
 
 // Update changes the ledger, and notes its existence outside of it, so that its loss is not taken for an upgrade.

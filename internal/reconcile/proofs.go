@@ -29,6 +29,7 @@ type proof struct {
 	ofLineage  bool // a message of this slot from this cluster, or from the one that the database was copied from
 	repaired   bool // a message of a repair: Committed is when it was stored, which its receipt cannot know
 	outOfOrder bool
+	superseded bool // a receipt whose sequence was acked again
 	replaced   bool // an entry of a chunk that Record replaces
 }
 
@@ -116,10 +117,11 @@ func (c *Comparison) readChunks(ctx context.Context) error {
 		_, replaced := slices.BinarySearch(c.chunks, id)
 		for e := range chunk.Entries() {
 			// A sequence is acked again after the broker has lost its message. For the same event the newer receipt counts.
-			if e.Kind == ledger.Receipt && current && (chunk.Acked && acked.Add(e.Sequence) || !chunk.Acked && acked.Has(e.Sequence)) {
+			superseded := e.Kind == ledger.Receipt && current && (chunk.Acked && acked.Add(e.Sequence) || !chunk.Acked && acked.Has(e.Sequence))
+			if superseded {
 				e.Kind = ledger.Removed
 			}
-			c.add(proof{Entry: e, stream: chunk.Stream, replaced: replaced})
+			c.add(proof{Entry: e, stream: chunk.Stream, superseded: superseded, replaced: replaced})
 		}
 		if current && (!chunk.Acked || chunk.Len() == 0) {
 			c.accounted.Add(chunk.Range)
@@ -168,6 +170,7 @@ func (c *Comparison) join(ctx context.Context, visit func(group) error) error {
 		if err := cmp.Or(rows.Err(), proofs.Err()); err != nil {
 			return err
 		}
+		g.mergeDuplicateAcks()
 		for first := true; first || r != nil && r.Key == key; first = false {
 			if r != nil && r.Key == key {
 				row, r = rows.Pop(), rows.Peek()

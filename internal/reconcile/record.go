@@ -86,7 +86,7 @@ func (c *Comparison) keep(v Verdict, proofs []proof, entries *extsort.Sorter[pro
 	if v.Kind == Pending && c.mayHaveExpired(nil) {
 		entry = proof{Entry: ledger.Entry{Key: v.Key, Kind: ledger.Unknown}}
 	}
-	if v.Kind == Accepted || v.Kind == Presumed {
+	if v.Kind == Accepted || v.Kind == Presumed || v.Kind == Earlier {
 		entry.Committed = v.Created
 	}
 	news = entry.Kind != 0
@@ -94,7 +94,7 @@ func (c *Comparison) keep(v Verdict, proofs []proof, entries *extsort.Sorter[pro
 		switch {
 		case p.from != fromLedger:
 		case p.Kind == entry.Kind && p.Sequence == entry.Sequence && (p.Kind != ledger.Receipt || p.stream == entry.stream):
-			news, entry.Content = false, cmp.Or(p.Content, entry.Content)
+			news, entry.Content, entry.Stamp = false, cmp.Or(p.Content, entry.Content), cmp.Or(p.Stamp, entry.Stamp)
 		case v.Kind == Pending, p.Kind == ledger.Accepted, v.Kind == Reused && (p.Kind == ledger.Receipt || p.Kind == ledger.Removed):
 			entries.Add(p)
 		}

@@ -25,6 +25,7 @@ type Row struct {
 	Block   uint32
 	Xmin    uint32
 	Source  uint32 // index in Comparison.Tables
+	stamp   outbox.Stamp
 	Line    uint16
 	uuid    bool
 
@@ -94,8 +95,10 @@ func (c *Comparison) readRows(ctx context.Context) error {
 		c.rows.Add(r)
 		c.selected.add(r.Key)
 	})
-	if err == nil {
-		err = c.readNamesakes(ctx)
+	if err == nil && c.rows.Len() > 0 {
+		if c.unique, err = c.uniqueIDs(ctx); err == nil {
+			err = c.readNamesakes(ctx)
+		}
 	}
 	if err != nil {
 		return err
@@ -161,17 +164,20 @@ func (c *Comparison) readTable(ctx context.Context, source int, where func(Table
 
 // Scan passes the rows that meet an SQL condition to visit.
 func (t *Table) Scan(ctx context.Context, conn *pgx.Conn, where string, visit func(Row) error) error {
-	query := "SELECT " + t.Column(outbox.ColumnID) + ", " + cmp.Or(t.Created, "NULL::timestamptz") + ", tableoid, ctid, xmin FROM " +
-		t.From.SQL() + " WHERE " + where
-	const text, raw = pgx.TextFormatCode, pgx.BinaryFormatCode // the id as pgoutput sends it
-	rows, _ := conn.Query(ctx, query, pgx.QueryExecModeDescribeExec, pgx.QueryResultFormats{text, raw, raw, raw, raw})
+	created := "NULL::timestamptz, NULL"
+	if t.Created != "" {
+		created = t.Created + ", " + t.Column(outbox.ColumnCreatedAt)
+	}
+	query := "SELECT " + t.Column(outbox.ColumnID) + ", tableoid, ctid, xmin, " + created + " FROM " + t.From.SQL() + " WHERE " + where
+	const text, raw = pgx.TextFormatCode, pgx.BinaryFormatCode // id and stamp as pgoutput sends them
+	rows, _ := conn.Query(ctx, query, pgx.QueryExecModeDescribeExec, pgx.QueryResultFormats{text, raw, raw, raw, raw, text})
 	defer rows.Close()
 	for rows.Next() {
 		v := rows.RawValues()
 		err := visit(Row{
-			Key: stream.KeyOf(string(v[0])), uuid: len(v[0]) == 36 && v[0][8] == '-', Created: microseconds(v[1]),
-			Heap: binary.BigEndian.Uint32(v[2]), Block: binary.BigEndian.Uint32(v[3]), Line: binary.BigEndian.Uint16(v[3][4:]),
-			Xmin: binary.BigEndian.Uint32(v[4]),
+			Key: stream.KeyOf(string(v[0])), uuid: len(v[0]) == 36 && v[0][8] == '-',
+			Heap: binary.BigEndian.Uint32(v[1]), Block: binary.BigEndian.Uint32(v[2]), Line: binary.BigEndian.Uint16(v[2][4:]),
+			Xmin: binary.BigEndian.Uint32(v[3]), Created: microseconds(v[4]), stamp: outbox.StampOf(v[5]),
 		})
 		if err != nil {
 			return err

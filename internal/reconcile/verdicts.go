@@ -69,15 +69,35 @@ func (c *Comparison) suspicion(g group) (s suspicion) {
 		}
 		unread := c.Namesakes && p.Committed > c.Now.UnixMicro() // the receipt's row may be newer than the scan
 		switch {
-		case parked, resent, g.shared, unread, g.has(ledger.Reused), !g.row.uuid && c.rolledBack(g, p):
+		case parked, resent, g.shared, unread, g.has(ledger.Reused), c.reinserted(g, p), !g.row.uuid && c.rolledBack(g, p):
 			return byPayloadAndSubject
 		case p.foreign && !recorded && !c.New && !g.has(ledger.Earlier):
-			s = byPayload
-		case !g.row.uuid && p.Committed < g.row.Created: // a sequence can restart
 			s = byPayload
 		}
 	}
 	return s
+}
+
+// reinserted reports whether the row seems younger than a receipt with its id, as after the restart of a sequence. A clock or
+// a local time that is ahead has the same effect, but then the receipt has the row's stamp.
+func (c *Comparison) reinserted(g group, receipt *proof) bool {
+	if g.row.Created <= receipt.Committed {
+		return false
+	}
+	stamped := false
+	for i := range g.proofs {
+		if q := &g.proofs[i]; q.Stamp != 0 && receipt.describedBy(q) {
+			if stamped = true; q.Stamp == g.row.stamp {
+				return false
+			}
+		}
+	}
+	return !g.row.uuid || stamped && !c.unique // a UUID repeats only by mistake, which a unique index reports
+}
+
+// describedBy reports whether q is evidence of the same event at the same sequence.
+func (p *proof) describedBy(q *proof) bool {
+	return q.Sequence == p.Sequence && q.stream == p.stream && (q.Committed == p.Committed || p.repaired && q.Kind == ledger.Receipt)
 }
 
 // compareContent judges rows by the receipts that have their content.
@@ -127,16 +147,15 @@ func (c *Comparison) judgeContent(ctx context.Context, g group, ev *outbox.Event
 	case v.Kind.Settled() && v.Kind != Presumed:
 	case other != nil:
 		v.Kind, v.by = Reused, proof{Entry: ledger.Entry{Sequence: other.Sequence}}
-	case undecided && v.Kind != Pending && v.Kind != Removed:
+	case undecided && v.Kind != Pending && v.Kind != Removed && v.Kind != Reused:
 		v.Kind, v.by = Unknown, proof{}
 	}
 	return v, nil
 }
 
 func (c *Comparison) sameContent(ctx context.Context, g group, p *proof, ev *outbox.Event, subject bool) (same, known bool, err error) {
-	for _, q := range g.proofs {
-		sameEvent := q.Committed == p.Committed || p.repaired && q.Kind == ledger.Receipt
-		if q.Sequence == p.Sequence && q.stream == p.stream && sameEvent && q.Content != (ledger.Content{}) {
+	for i := range g.proofs {
+		if q := &g.proofs[i]; p.describedBy(q) && q.Content != (ledger.Content{}) {
 			want := ledger.ContentOf(ev.Subject, ev.Payload)
 			return q.Content.Payload == want.Payload && (!subject || q.Content.Subject == want.Subject), true, nil
 		}

@@ -28,3 +28,22 @@ func TestRepairedMessageIsComparedByItsReceipt(t *testing.T) {
 		}
 	}
 }
+
+// The stream answers an event that is inserted again with the first one's sequence, so the message is older than its receipt.
+func TestMessageExpiresByItsFirstAck(t *testing.T) {
+	t.Parallel()
+	c := &Comparison{nc: new(nats.Conn)}
+	c.Observed.State = stream.State{Created: time.Unix(1, 0), FirstSeq: 2, LastSeq: 1}
+	c.header.Streams = []ledger.History{{Stream: c.streamID(), FirstSeq: 2, LastSeq: 1, ExpiredBefore: 15}}
+	for repair, want := range map[bool]Kind{false: Expired, true: Removed} { // a repair has stored a new message there
+		first := proof{stream: c.streamID(), superseded: true, Entry: ledger.Entry{
+			Kind: ledger.Removed, Sequence: 1, Committed: 10, Content: ledger.ContentOf("a", nil),
+		}}
+		second := proof{stream: first.stream, Entry: first.Entry}
+		second.Kind, second.Committed, second.Repair = ledger.Receipt, 20, repair
+		g := group{row: &Row{uuid: true}, proofs: []proof{first, second}}
+		if g.mergeDuplicateAcks(); c.judge(g).Kind != want {
+			t.Errorf("repair %t: kind %d, want %d", repair, c.judge(g).Kind, want)
+		}
+	}
+}

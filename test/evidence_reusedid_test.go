@@ -1,0 +1,117 @@
+package test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
+)
+
+const serialTable = `CREATE TABLE outbox (id bigserial PRIMARY KEY, topic text, payload jsonb, created_at timestamptz)`
+
+func (s *scene) writeSerial(topic string) {
+	s.Exec(`INSERT INTO outbox (topic, payload, created_at) VALUES ($1, '1', `+s.createdAt+`)`, topic)
+}
+
+// restartSequence loses an event that has the id and the payload of the table's first row.
+func (s *scene) restartSequence() {
+	s.stop()
+	s.Exec(`TRUNCATE outbox RESTART IDENTITY`)
+	s.writeSerial("lost")
+	s.Exec(`SELECT pg_replication_slot_advance($1, pg_current_wal_lsn())`, s.Slot)
+	s.run()
+}
+
+func (s *scene) expectRows(want string) {
+	s.t.Helper()
+	if got := s.text(`SELECT coalesce(string_agg(topic, ','), '') FROM outbox`); got != want {
+		s.t.Errorf("the outbox has the topics %q, want %q", got, want)
+	}
+}
+
+func TestRestartedSequenceInheritsNoReceipt(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{DDL: []string{serialTable}})
+	s.writeSerial("delivered")
+	s.run()
+	s.restartSequence()
+	s.expect(3, reply{"id_reused": 1}, "verify")
+	s.MustDo(s.pruneAll()...)
+	s.expectRows("lost")
+}
+
+func TestRestartedSequenceIsNotEarlier(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{NoSlot: true, DDL: []string{serialTable}})
+	s.writeSerial("earlier")
+	s.MustDo("slot", "create")
+	s.expect(0, reply{"earlier": 1}, "verify")
+	s.restartSequence()
+	s.expect(3, reply{"unknown": 1, "earlier": 0}, "verify")
+}
+
+func TestEarlierRowsMayShareAnID(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{NoSlot: true, DDL: []string{keylessTable}})
+	s.write(1)
+	s.Exec(`INSERT INTO outbox SELECT id, topic, payload, created_at - interval '1 d' FROM outbox`)
+	s.MustDo("slot", "create")
+	s.expect(0, reply{"earlier": 2}, "verify")
+}
+
+// An application's clock or local time can be ahead of the commit, as the rows of a restarted sequence are.
+func TestUpdatedRowKeepsItsReceipt(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{DDL: []string{serialTable}})
+	s.createdAt = "now() + interval '1 h'"
+	s.writeSerial("relayed")
+	s.run()
+	s.awaitReceipts()
+	s.stop()
+	s.writeSerial("repaired")
+	s.Exec(`SELECT pg_drop_replication_slot($1)`, s.Slot)
+	s.repairs(1)
+	s.Exec(`UPDATE outbox SET payload = '{}'`)
+	s.expect(0, reply{"stored": 2}, "verify", "--subject="+s.Subject("v2.{topic}"))
+}
+
+// The audit and the automatic repair also compare only recent rows.
+func TestRecentRowInheritsNoReceiptOfAnOlderOne(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := keylessScene(t)
+	s.createdAt = "now() - interval '2 h'"
+	s.deliver(1, "--audit-every=0")
+	s.awaitReceipts()
+	s.written, s.createdAt = 0, "now()"
+	s.Exec(`BEGIN`)
+	s.alterPublication("DROP")
+	s.writeTo("outbox", "lost", 1)
+	s.alterPublication("ADD")
+	s.Exec(`COMMIT`)
+	s.expect(3, reply{"id_reused": 1}, "verify", "--since=1h")
+}
+
+// JetStream answers the second event with the first one's sequence, whose message relay can no longer compare.
+func TestDuplicateAckOfAConsumedMessageIsNoEvidence(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{DDL: []string{keylessTable}, Stream: func(c *jetstream.StreamConfig) {
+		c.Retention, c.Duplicates = jetstream.WorkQueuePolicy, time.Hour
+	}})
+	s.deliver(1, "--audit-every=0")
+	s.awaitReceipts()
+	s.consume(0)
+	s.written = 0
+	s.writeTo("outbox", "lost", 1)
+	s.run()
+	s.stop() // writes the last receipts
+	s.expect(3, reply{"expired": 1, "missing": 0, "id_reused": 1}, "verify")
+}
