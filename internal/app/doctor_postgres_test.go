@@ -106,6 +106,20 @@ func TestDoctorPostgres(t *testing.T) {
 			t.Error("the table still takes what can never be stored")
 		}
 	})
+	t.Run("check admits too much", func(t *testing.T) {
+		t.Parallel()
+		p := newPatient(t, database, role).settle() // without --message-bytes
+		_, report, _ := p.doctor()
+		var text string
+		for _, check := range report.Checks {
+			if check.About == "table_check" {
+				text = check.Text
+			}
+		}
+		if !strings.Contains(text, "admits payloads of up to 32 MiB, over the message limit of 1.0 MiB") {
+			t.Errorf("doctor says %q", text)
+		}
+	})
 	t.Run("encoding", func(t *testing.T) {
 		t.Parallel()
 		newPatient(t, ascii, role).settle().diagnose(ailment{want: "database_encoding"}, wellKnown)

@@ -50,7 +50,8 @@ type TableFacts struct {
 	Check bool `json:"check"` // the table refuses poison events
 	// CheckOutdated: the constraint is that of an earlier release, which has other rules for headers.
 	CheckOutdated bool `json:"check_outdated"`
-	IDKey         bool `json:"id_key"` // a unique index on id, or with id in a partitioned table
+	CheckBytes    int  `json:"check_bytes"` // the largest payload that the constraint admits; 0 if not known
+	IDKey         bool `json:"id_key"`      // a unique index on id, or with id in a partitioned table
 
 	Payload    *PayloadSample `json:"-"` // nil if it could not be read
 	PayloadErr error          `json:"-"`
@@ -90,6 +91,8 @@ SELECT jsonb_build_object(
 	'check_outdated', EXISTS (SELECT FROM t JOIN pg_constraint k ON k.conrelid = t.oid
 		WHERE k.conname = '` + outbox.CheckName + `' AND pg_get_constraintdef(k.oid) ~ 'json_typeof|jsonb_path_exists'
 		AND pg_get_constraintdef(k.oid) !~ '''null'''),
+	'check_bytes', (SELECT substring(pg_get_constraintdef(k.oid) FROM '<= ([0-9]{1,9})[)]+(?: NOT VALID)?$')::int
+		FROM t JOIN pg_constraint k ON k.conrelid = t.oid WHERE k.conname = '` + outbox.CheckName + `'),
 	'id_key', EXISTS (SELECT FROM t JOIN pg_index i ON i.indrelid = t.oid JOIN pg_attribute a ON a.attrelid = t.oid
 		WHERE a.attname = $4::name AND i.indisunique AND i.indisvalid AND i.indpred IS NULL
 		AND (i.indnkeyatts = 1 OR t.relkind = 'p' OR t.relispartition) AND a.attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1])))`

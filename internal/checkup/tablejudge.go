@@ -10,6 +10,7 @@ import (
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/fit"
+	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
 )
@@ -70,6 +71,9 @@ func (e Postgres) judgeCheck(ctx context.Context, conn *pgx.Conn, cfg slot.Confi
 			fix, remark := fit.Recommend(ctx, conn, e.Table, o, replaceCheck(cfg.Table, e.Table.Types(), o))
 			l.Add(finding.Warn, "table_check", finding.TableUnchecked, fix, "%s has the %s of an earlier release, which refuses JSON null "+
 				"and numbers in headers and may accept names like @type: update it once all relays are upgraded%s", cfg.Table, outbox.CheckName, remark)
+		case e.Check && o.MessageBytes > 0 && e.CheckBytes > o.MessageBytes:
+			l.OK("table_check", "%s refuses malformed rows, but admits payloads of up to %s, over the message limit of %s",
+				outbox.CheckName, human.Size(int64(e.CheckBytes)), human.Size(int64(o.MessageBytes)))
 		case e.Check:
 			l.OK("table_check", "%s refuses rows that can never be stored", outbox.CheckName)
 		default:
