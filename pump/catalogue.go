@@ -147,7 +147,7 @@ func (p *Pump) fitToLead(state slot.State) error {
 func (p *Pump) warn(f finding.Finding) {
 	if key := string(f.Code) + f.Fix; !p.warned[key] {
 		p.warned[key] = true
-		p.log.Warn("the set-up in PostgreSQL needs a look", "code", f.Code, "reason", f.Text, "fix", f.Fix)
+		p.log.Warn("a check of PostgreSQL reports a problem", "code", f.Code, "reason", f.Text, "fix", f.Fix)
 	}
 }
 

@@ -108,8 +108,8 @@ func (s State) Parked() int {
 // parked reports the events that relay has left out.
 func (j *judge) parked() {
 	if n := j.Parked(); n > 0 {
-		j.Add(finding.Warn, "parked", finding.EventsParked, "relay repair",
-			"events that could not be stored were left out%s, and their rows stay in %s: %d", j.on, j.cfg.TableNames(), n)
+		j.Add(finding.Warn, "parked", finding.EventsParked, "relay repair  # after correcting the rows that relay verify names",
+			"poison events were parked or skipped%s, and their rows stay in %s: %d", j.on, j.cfg.TableNames(), n)
 	}
 }
 

@@ -99,7 +99,7 @@ func TestPark(t *testing.T) {
 	}
 	for _, command := range []string{"status", "doctor"} { // no relay runs
 		_, out, _ := w.Do(command)
-		says(t, command, strings.Join(strings.Fields(out), " "), "left out", "relay repair")
+		says(t, command, strings.Join(strings.Fields(out), " "), "parked or skipped", "relay repair")
 	}
 }
 
