@@ -24,8 +24,8 @@ func withDelivered(ctx context.Context, s *servers, cfg config, setup setup, f f
 	}, auditOff)
 }
 
-// measureAudit measures relay and both servers under a steady flow: without the audit, until a new leader has ended its first
-// pass, and from there to the end of its second.
+// measureAudit measures relay and both servers under a steady flow: until a new leader has ended its first pass, from there to
+// the end of its second, and without the audit. That comes last, because a relay compacts a bloated ledger even then.
 func measureAudit(ctx context.Context, s *servers, cfg config) (*table, error) {
 	const every = "--audit-every=10s"
 	t := &table{
@@ -46,11 +46,13 @@ func measureAudit(ctx context.Context, s *servers, cfg config) (*table, error) {
 			}
 		}
 		return l.underLoad(ctx, load{1000, 10},
-			phase("no audit", func(ctx context.Context) error { return pause(ctx, cfg.steady) }),
 			func() error { return l.stopRelay(ctx) },
 			func() error { return l.startRelay(ctx, every) },
 			phase("until a new leader's full pass ends", l.nextPass),
 			phase("an incremental pass and its pause", l.nextPass),
+			func() error { return l.stopRelay(ctx) },
+			func() error { return l.startRelay(ctx, auditOff) },
+			phase("no audit", func(ctx context.Context) error { return pause(ctx, 4*cfg.steady) }),
 		)
 	})
 }
