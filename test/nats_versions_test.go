@@ -53,6 +53,53 @@ func TestNATSVersions(t *testing.T) {
 	}
 }
 
+// The subject fence needs 2.11, and its atomic batches 2.12.
+func TestSubjectFenceOnOlderNATS(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	for _, binary := range sandbox.NATSBinaries() {
+		release := natsRelease(t, binary)
+		if strings.Contains(release, "v2.10.") {
+			continue
+		}
+		t.Run(natsName(binary), func(t *testing.T) {
+			t.Parallel()
+			broker, err := sandbox.StartNATSProcess(t.Context(), sandbox.NATSConfig{Binary: binary})
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { broker.Close() })
+			s := newScene(t, harness.Config{NATSURL: broker.URL(), NATSAddr: broker.Addr(), Stream: func(c *jetstream.StreamConfig) {
+				c.AllowAtomicPublish = !strings.Contains(release, "v2.11.")
+			}})
+			defer repeat(10*time.Millisecond, func() { _ = s.NC.Publish(s.Subject("foreign"), nil) })()
+			flags := []string{"--fence=subject", "--subject=" + s.Subject("own.{topic}")}
+			s.deliver(30, flags...)
+			s.relay.Crash()
+			s.stop()
+			s.deliver(30, flags...)
+
+			var ids []string
+			for _, m := range s.Messages() {
+				if m.ID != "" {
+					ids = append(ids, m.ID)
+				}
+			}
+			s.must(harness.Difference(eventIDs(1, 60), ids))
+			says(t, "relay run", s.relay.Log(), "fence=subject")
+		})
+	}
+}
+
+func natsRelease(t *testing.T, binary string) string {
+	t.Helper()
+	release, err := exec.CommandContext(t.Context(), binary, "--version").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(release)
+}
+
 func natsName(binary string) string {
 	if binary == "" {
 		return "embedded"
@@ -103,11 +150,7 @@ func TestRefusedIDOnOlderClusters(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	for _, binary := range sandbox.NATSBinaries() {
-		release, err := exec.CommandContext(t.Context(), binary, "--version").Output()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if !strings.Contains(string(release), "v2.11.") {
+		if !strings.Contains(natsRelease(t, binary), "v2.11.") {
 			continue
 		}
 		t.Run(natsName(binary), func(t *testing.T) {
