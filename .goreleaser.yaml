@@ -15,9 +15,10 @@ builds:
 archives:
   - builds_info: {mtime: "{{ .CommitDate }}"}
     files:
-      - {src: "{LICENSE,README.md,CHANGELOG.md,SECURITY.md}", info: {mtime: "{{ .CommitDate }}"}}
+      - {src: "{LICENSE,README.md,CHANGELOG.md,CONTRIBUTING.md,SECURITY.md}", info: {mtime: "{{ .CommitDate }}"}}
       - {src: "docs/**.{md,png,svg}", info: {mtime: "{{ .CommitDate }}"}}
       - {src: "deploy/*/**", info: {mtime: "{{ .CommitDate }}"}}
+      - {src: "examples/*/**", info: {mtime: "{{ .CommitDate }}"}} # the manual links to them
 
 checksum:
   name_template: checksums.txt
