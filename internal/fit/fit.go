@@ -62,9 +62,7 @@ func Examine(ctx context.Context, conn *pgx.Conn, cfg slot.Config, state slot.St
 	for i, s := range samples {
 		r.rows(s, trials[i], open)
 		r.age(ctx, cfg, s)
-		if open && r.Setup != "" {
-			r.unsent(ctx, s, cfg.Layout)
-		}
+		r.unsent(ctx, cfg, s)
 		if payload := s.Column(r.Layout.Column(outbox.ColumnPayload)); payload != nil &&
 			(payload.Is("oid") && payload.Name != cfg.Layout.Column(outbox.ColumnPayload) || s.largeObjects(ctx, payload.Name)) {
 			r.Findings = append(r.Findings, s.LargeObjects(payload))

@@ -92,6 +92,12 @@ func TestExamine(t *testing.T) {
 			name: "bag of headers", ddl: `(id int, topic text, body text, header_bag text)`,
 			rows: `VALUES (1, 'a', '', '{"a": 1}')`, flags: "payload=body headers=header_bag",
 		},
+		{name: "empty bag", ddl: `(id int, topic text, body text, header_bag text)`, flags: "payload=body", codes: "column_unsent"},
+		{name: "ignored bag", ddl: `(id int, topic text, payload text, header_bag text)`, given: "headers=", live: true},
+		{
+			name: "unsent without a proposal", ddl: `(id int, topic text, payload text, extra json)`,
+			rows: `VALUES (1, 'a', '', '{}')`, codes: "column_unsent",
+		},
 		{
 			name: "before and after", ddl: `(id int, topic text, data_before json, data_after json, unused json)`,
 			rows: `VALUES (1, 'a', NULL, '{}'), (2, 'a', '{}', '{}')`, flags: "payload=data_after", codes: "column_unsent",
@@ -124,7 +130,7 @@ func TestExamine(t *testing.T) {
 		{name: "immutable key", ddl: `(id int, topic text, payload text) PARTITION BY RANGE (id)`},
 		{
 			name: "live messages stay as they are", live: true, ddl: `(id int, topic text, payload text, metadata jsonb, added timestamptz)`,
-			rows: `VALUES (1, 'a b', '', '{}', now())`, flags: "created_at=added --change-setup", codes: "rows_unstorable time_missing",
+			rows: `VALUES (1, 'a b', '', '{}', now())`, flags: "created_at=added --change-setup", codes: "rows_unstorable time_missing column_unsent",
 		},
 	} {
 		cfg, state := create(t, conn, c.ddl, c.rows, strings.Fields(c.given)...)
