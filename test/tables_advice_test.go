@@ -29,3 +29,12 @@ func TestOtherTables_UnsentHeaders(t *testing.T) {
 		t.Errorf("all is sent, but doctor advises: %s", fix)
 	}
 }
+
+func TestOtherTables_NoLineWithoutPayload(t *testing.T) {
+	t.Parallel()
+	n := newNewcomer(t, otherTable{ddl: `(id uuid PRIMARY KEY, topic text NOT NULL, amount int)`})
+	if text := n.expect(3, "relay doctor"); regexp.MustCompile(`(?m)^\s*relay setup`).MatchString(text) {
+		t.Errorf("setup would refuse the table:\n%s", text)
+	}
+	says(t, "doctor", n.fixes(3, "relay doctor")[finding.SlotMissing], "--column payload=NAME")
+}

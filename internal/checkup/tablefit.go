@@ -31,6 +31,9 @@ func (r *DoctorReport) judgeTables(ctx context.Context, c servers.Config, pg *Po
 		if retention > 0 && found.AgeFix != "" && has(finding.TimeMissing) < 0 {
 			l.Add(finding.Warn, outbox.ColumnCreatedAt, finding.TimeMissing, found.AgeFix, "retention needs a column that tells the age of rows")
 		}
+		if slices.ContainsFunc(l, func(f finding.Finding) bool { return f.Fix == fit.MapByHand }) {
+			r.setup = fit.MapByHand // setup would refuse the table
+		}
 		if found.Fresh && found.Setup != "" { // a constraint has to wait until the layout is settled
 			replaced := pg.judgeColumns(c.Slot)
 			r.setup, c.Slot.Layout = servers.SetupFix(c.Typed(found.Setup)), found.Layout

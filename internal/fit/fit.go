@@ -166,6 +166,9 @@ func (r *Report) age(ctx context.Context, cfg slot.Config, s *sample) {
 	}
 }
 
+// MapByHand is the fix for tables that lack columns of the layout, if no other layout was found.
+const MapByHand = "map a unique id and the body with --column id=NAME --column payload=NAME, and use only existing columns in --subject and --header"
+
 // Amend completes the findings about columns that slot.State has made from the catalog alone.
 func (r *Report) Amend(found finding.List) finding.List {
 	found = slices.Clone(found)
@@ -179,7 +182,7 @@ func (r *Report) Amend(found finding.List) finding.List {
 		case r.Setup != "":
 			f.Fix = r.Setup
 		default:
-			f.Fix = "map a unique id and the body with --column id=NAME --column payload=NAME, and use only existing columns in --subject and --header"
+			f.Fix = MapByHand
 		}
 	}
 	return found

@@ -131,7 +131,10 @@ func (p *proposal) id(ctx context.Context) {
 // priorState matches the name of a column with a record's state before the event, which is NULL when the record is created.
 var priorState = regexp.MustCompile(`(?i)^(old|prev|before)|(_old|previous|before)$`)
 
-// payload falls back on any column of documents that is not for headers, and in an empty table on a required text.
+// noBody matches the name of a text column for a key, or in which a polling job notes how it fared.
+var noBody = regexp.MustCompile(`(?i)(id|key)$|err(or|$|_)|exception|fail|reason|trace|status`)
+
+// payload falls back on any column of documents that is not for headers, and in an empty table on a text of any length.
 func (p *proposal) payload(ctx context.Context) {
 	var documents []string
 	headers := outbox.Candidates(p.Types(), outbox.ColumnHeaders)
@@ -141,11 +144,17 @@ func (p *proposal) payload(ctx context.Context) {
 		}
 	}
 	topics := outbox.Candidates(p.Types(), outbox.ColumnTopic)
+	var optional []string
 	for _, c := range p.Columns {
-		if c.Is("text") && c.NotNull && !slices.Contains(headers, c.Name) && slices.Index(topics, c.Name) != 0 && p.rows == 0 {
+		switch unbounded := c.Is("text") || cmp.Or(c.Base, c.Type) == "character varying"; {
+		case p.rows > 0 || !unbounded || slices.Contains(headers, c.Name) || slices.Index(topics, c.Name) == 0 || noBody.MatchString(c.Name):
+		case c.NotNull:
 			documents = append(documents, c.Name)
+		default:
+			optional = append(optional, c.Name)
 		}
 	}
+	documents = append(documents, optional...)
 	// Applications erase delivered payloads, so an empty column with a usual name beats any other name.
 	named, part := p.candidates(outbox.ColumnPayload), outbox.ColumnPayload
 	if len(named) == 0 {
