@@ -38,3 +38,16 @@ func TestOtherTables_NoLineWithoutPayload(t *testing.T) {
 	}
 	says(t, "doctor", n.fixes(3, "relay doctor")[finding.SlotMissing], "--column payload=NAME")
 }
+
+func TestOtherTables_DefaultTopic(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	n := newNewcomer(t, otherTable{
+		ddl:    `(id varchar(36) PRIMARY KEY, invocation text, topic varchar(250) NOT NULL DEFAULT '*')`,
+		values: `$id, $body`, subject: "outbox.outbox", headers: map[string]string{"Type": "*"},
+	})
+	n.setUp()
+	n.write(1)
+	n.deliver()
+	n.expectEvents(1)
+}

@@ -1,6 +1,7 @@
 package fit
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -15,12 +16,22 @@ import (
 
 // Recommend returns what to print in place of alter, a statement that adds the constraint as NOT VALID, and a remark for the
 // finding. A constraint that present rows violate would fail the application's next INSERT or UPDATE, so all rows are tested:
-// now, or else by the printed statement.
+// now, or else by the printed statement. So are the constant defaults.
 func Recommend(ctx context.Context, conn *pgx.Conn, t *slot.Table, o outbox.CheckOptions, alter string) (fix, remark string) {
 	violators := " FROM " + t.Name.SQL() + " WHERE NOT (" + strings.ReplaceAll(outbox.CheckSQL(t.Types(), o), "\n    ", " ") + ")"
 	var violator *string
 	var rows bool
-	err := unreadable(t)
+	var bad *badDefault
+	err := brief(ctx, conn, func(tx pgx.Tx) error {
+		d, err := readDefaults(ctx, tx, t)
+		if err == nil {
+			bad, err = d.try(ctx, tx, t, o.Layout)
+		}
+		return cmp.Or(err, unreadable(t))
+	})
+	if bad != nil {
+		return bad.fix(), "; the default of column " + bad.column + " is such a value"
+	}
 	if err == nil {
 		err = brief(ctx, conn, func(tx pgx.Tx) error {
 			if _, err := tx.Exec(ctx, pgtext.Reset()); err != nil { // a constraint runs with the writer's settings

@@ -1,7 +1,7 @@
 // Package fit tells whether a layout works for the rows of existing tables, and proposes one that does.
 //
-// Names and types only nominate columns. A sample of the rows decides, through the decoder and the rules of a running relay.
-// Nothing here writes, and no payload leaves PostgreSQL.
+// Names and types only nominate columns. A sample of the rows and the constant defaults decide, through the decoder and the
+// rules of a running relay. Nothing here writes, and no payload leaves PostgreSQL.
 package fit
 
 import (
@@ -103,10 +103,10 @@ func (r *Report) adopt(ctx context.Context, cfg slot.Config, p *proposal, sample
 		}
 		if messages {
 			t := s.try(ctx, p.layout)
-			if t.failed > 0 && !s.has(p.given) {
+			if !t.passed() && !s.has(p.given) {
 				r.rows(s, t, true)
 			}
-			if t.failed > 0 {
+			if !t.passed() {
 				return
 			}
 		}
@@ -125,15 +125,21 @@ func (r *Report) adopt(ctx context.Context, cfg slot.Config, p *proposal, sample
 }
 
 func (r *Report) rows(s *sample, t trial, open bool) {
-	switch {
-	case t.failed > 0:
-		level, fix := finding.Warn, "correct such rows and their writer, or map other columns with --column and --subject"
+	unstorable := func(fix, text string, args ...any) {
+		level := finding.Warn
 		if open && r.Setup != "" {
 			level, fix = finding.Fail, r.Setup
 		}
-		r.Findings.Add(level, "rows", finding.RowsUnstorable, fix,
+		r.Findings.Add(level, "rows", finding.RowsUnstorable, fix, text, args...)
+	}
+	switch {
+	case t.failed > 0:
+		unstorable("correct such rows and their writer, or map other columns with --column and --subject",
 			"%d of %d sampled rows of %s cannot be stored, and a new one like them halts the relay: id %.80q, subject %.120q: %s",
 			t.failed, t.rows, s.Name, t.first.ID, t.first.Subject, t.first.Reason)
+	case t.bad != nil:
+		unstorable(t.bad.fix(), "a row of %s with the default of column %s cannot be stored, and halts the relay: %s",
+			s.Name, t.bad.column, t.bad.reason)
 	case s.err != nil:
 		r.Findings.Unknown("rows", "the rows of %s were not checked: %s", s.Name, s.err)
 	case t.rows > 0:

@@ -58,7 +58,8 @@ func create(t *testing.T, conn *pgx.Conn, ddl, rows string, columns ...string) (
 
 func TestExamine(t *testing.T) {
 	conn := connect(t)
-	exec(t, conn, "CREATE DOMAIN blob AS oid; CREATE DOMAIN moment AS timestamptz")
+	exec(t, conn, "CREATE DOMAIN blob AS oid; CREATE DOMAIN moment AS timestamptz; CREATE DOMAIN route AS text DEFAULT ''")
+	exec(t, conn, `CREATE FUNCTION fails(text) RETURNS text LANGUAGE plpgsql AS 'BEGIN RAISE ''evaluated''; END'`)
 	for _, c := range []struct {
 		name, ddl, rows, given string
 		flags, codes           string // without --column
@@ -125,6 +126,17 @@ func TestExamine(t *testing.T) {
 		{name: "optional body", ddl: `(id int, topic varchar(9), last_error text, invocation text)`, flags: "payload=invocation"},
 		{name: "required beats optional", ddl: `(id int, topic text, note text, call varchar NOT NULL)`, flags: "payload=call"},
 		{name: "no body by name", ddl: `(id int, topic text, "LastError" text, tenant_id text)`},
+		{
+			name: "default topic", ddl: `(id int, topic varchar(9) NOT NULL DEFAULT '*', payload text)`,
+			flags: "topic= --subject outbox.outbox --header 'Type={topic}'", codes: "rows_unstorable",
+		},
+		{
+			name: "default that no row has", ddl: `(id bytea, type route, aggregate_type text DEFAULT 'it''s', payload text)`,
+			rows: `VALUES ('1', 'a', 'b', '')`, flags: "topic=aggregate_type --header 'Type={type}'",
+		},
+		{name: "live default", live: true, ddl: `(id int, topic text DEFAULT '*', payload text)`, codes: "rows_unstorable"},
+		{name: "good defaults", ddl: `(id uuid, topic text DEFAULT 'a', payload bytea DEFAULT '', headers jsonb DEFAULT '{}', note text DEFAULT ' ')`},
+		{name: "computed defaults", ddl: `(id serial, topic text DEFAULT '* ' || fails('*'), payload text, aggregate_id text DEFAULT fails(' '))`},
 		{name: "no payload", ddl: `(id int, type text)`},
 		{name: "OIDs as text", ddl: `(id int, topic text, payload text)`, rows: `VALUES (1, 'a', lo_from_bytea(0, 'x'))`, codes: "column_type"},
 		{name: "domain over oid", ddl: `(id int, topic text, body blob)`, flags: "payload=body", codes: "column_type"},
@@ -164,6 +176,18 @@ func TestRecommendTestsEveryRow(t *testing.T) {
 		t.Errorf("%s: %v", guarded, err)
 	}
 	exec(t, conn, "DELETE FROM outbox WHERE id = 2;"+guarded+"ALTER TABLE outbox VALIDATE CONSTRAINT "+outbox.CheckName)
+}
+
+func TestRecommendTestsDefaults(t *testing.T) {
+	conn := connect(t)
+	cfg, state := create(t, conn, `(id int, topic text NOT NULL DEFAULT '*', payload text)`, "")
+	table, o := &state.Tables[0], outbox.CheckOptions{Layout: cfg.Layout}
+	for _, table.Rights.Select = range []bool{true, false} {
+		fix, remark := Recommend(t.Context(), conn, table, o, outbox.AddCheck(table.Name, table.Types(), o))
+		if strings.Contains(fix, "ADD CONSTRAINT") || !strings.Contains(remark, "default of column topic") {
+			t.Errorf("%s%s", fix, remark)
+		}
+	}
 }
 
 func TestTimesIgnoreTheSessionZone(t *testing.T) {

@@ -106,7 +106,7 @@ func (p *proposal) works(ctx context.Context, part, column string) bool {
 	if part != outbox.ColumnTopic {
 		l.Subject, _ = outbox.ParseTemplate("constant")
 	}
-	return p.try(ctx, with(with(l, outbox.ColumnPayload, column), part, column)).failed == 0
+	return p.try(ctx, with(with(l, outbox.ColumnPayload, column), part, column)).passed()
 }
 
 // id prefers UUIDs to numbers, which can restart, and then a column that PostgreSQL keeps unique. Any key is the fallback.

@@ -1,6 +1,7 @@
 package fit
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,6 +31,8 @@ type sample struct {
 	query  string
 	rows   int
 	err    error
+
+	defaults defaults
 }
 
 // brief runs statements that only read, and give up early on a large or locked table.
@@ -61,10 +64,11 @@ func newSample(ctx context.Context, conn *pgx.Conn, t *slot.Table, pages int) *s
 	s := &sample{Table: t, conn: conn, query: all}
 	var size int
 	s.ask(ctx, func(tx pgx.Tx) error {
-		if err := tx.QueryRow(ctx, shapeSQL, pgx.QueryExecModeExec, t.OID).Scan(&size, &s.unique); err != nil {
-			return err
+		err := tx.QueryRow(ctx, shapeSQL, pgx.QueryExecModeExec, t.OID).Scan(&size, &s.unique)
+		if err == nil {
+			s.defaults, err = readDefaults(ctx, tx, t)
 		}
-		return unreadable(t)
+		return cmp.Or(err, unreadable(t))
 	})
 	if size > pages {
 		s.query += fmt.Sprintf(" TABLESAMPLE SYSTEM (%g) REPEATABLE (0)", 100*float64(pages)/float64(size))
@@ -130,30 +134,43 @@ func (s *sample) has(l outbox.Layout) bool {
 	return !slices.ContainsFunc(l.Required(), func(name string) bool { return s.Column(name) == nil })
 }
 
-// trial is what the decoder makes of a sample.
+// trial is what the decoder makes of a sample, and of the defaults.
 type trial struct {
 	rows, failed int
 	first        *outbox.PoisonError
+	bad          *badDefault
 }
 
-// try decodes the rows with a layout, and applies all rules but the limit on a message's size, which no layout can change.
+func (t trial) passed() bool { return t.failed == 0 && t.bad == nil }
+
+// try decodes the rows and the defaults with a layout.
 func (s *sample) try(ctx context.Context, l outbox.Layout) (result trial) {
-	if s.rows == 0 || !s.has(l) {
+	if s.rows == 0 && len(s.defaults) == 0 || !s.has(l) {
 		return result
 	}
-	l = with(l, outbox.ColumnPayload, l.Column(outbox.ColumnID)) // so that no payload is transferred
-	t := reconcile.Table{Config: slot.Config{Table: s.Name, Layout: l}, Catalog: s.Table}
-	s.ask(ctx, func(tx pgx.Tx) error {
-		return t.Decode(ctx, tx, s.query, func(ev *outbox.Event) {
-			result.rows++
-			if poison, is := errors.AsType[*outbox.PoisonError](ev.Check(outbox.Limits{})); is {
-				if result.failed++; result.first == nil {
-					result.first = poison
-				}
+	s.ask(ctx, func(tx pgx.Tx) (err error) {
+		if result.bad, err = s.defaults.try(ctx, tx, s.Table, l); err != nil || s.rows == 0 {
+			return err
+		}
+		return decode(ctx, tx, s.Table, l, s.query, func(poison *outbox.PoisonError) {
+			if result.rows++; poison != nil {
+				result.failed++
+				result.first = cmp.Or(result.first, poison)
 			}
 		})
 	})
 	return result
+}
+
+// decode visits each row of a query with the reason why it cannot be stored, or nil. It applies all rules but the limit on a
+// message's size, which no layout can change.
+func decode(ctx context.Context, tx pgx.Tx, t *slot.Table, l outbox.Layout, query string, visit func(*outbox.PoisonError)) error {
+	l = with(l, outbox.ColumnPayload, l.Column(outbox.ColumnID)) // so that no payload is transferred
+	table := reconcile.Table{Config: slot.Config{Table: t.Name, Layout: l}, Catalog: t}
+	return table.Decode(ctx, tx, query, func(ev *outbox.Event) {
+		poison, _ := errors.AsType[*outbox.PoisonError](ev.Check(outbox.Limits{}))
+		visit(poison)
+	})
 }
 
 func identifier(name string) string { return pgx.Identifier{name}.Sanitize() }

@@ -34,7 +34,7 @@ func (r *Report) unsent(ctx context.Context, cfg slot.Config, s *sample) {
 			continue
 		}
 		fix := "if consumers need it, map it with --column, or send short single-line values with --header " + quote.Shell("NAME={"+c.Name+"}")
-		if l := with(r.Layout, part, c.Name); forHeaders && vacant && s.try(ctx, l).failed == 0 {
+		if l := with(r.Layout, part, c.Name); forHeaders && vacant && s.try(ctx, l).passed() {
 			fix = "if it is for JSON objects that consumers need, add --column " + quote.Shell(part+"="+c.Name)
 			if mapped := (proposal{given: cfg.Layout, layout: l}); !r.Fresh {
 				fix += ":\n" + cfg.Command("relay setup") + mapped.flags() + " --change-setup"
