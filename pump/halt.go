@@ -55,7 +55,9 @@ func (e *HaltError) Unwrap() error { return e.Events[0] }
 
 // fix returns what to do, with the line for an operator who accepts that relay does not deliver these events.
 func (e *HaltError) fix() string {
-	return fmt.Sprintf("if a limit of the stream is the cause, raise it; else leave out the events of this transaction that can never be stored:\n"+
+	return fmt.Sprintf("if such rows are normal for the application, the table needs another --column or --subject:\n"+
+		"relay doctor  # proposes them, unless events were delivered with the present ones\n"+
+		"if a limit of the stream is the cause, raise it; else leave out the events of this transaction that can never be stored:\n"+
 		"relay run --skip-event '%s'  # if a supervisor runs relay, stop this one once the event is skipped\n"+
 		"then correct their rows, and relay repair sends them", e.Transaction)
 }

@@ -237,7 +237,7 @@ func TestOtherTables_FirstRowDisprovesLayout(t *testing.T) {
 	says(t, "setup", n.expect(1, line, "--column", "created_at=OccuredOnUtc"), "nearest: OccurredOnUtc")
 	n.expect(0, line)
 	n.write(1)
-	n.expect(4, "relay run --listen=")
+	says(t, "the halt", n.expect(4, "relay run --listen="), "normal for the application", "try: relay doctor")
 	n.expect(0, n.fixes(3, "relay doctor")[finding.RowsUnstorable])
 	n.deliver()
 	n.expectEvents(1)
