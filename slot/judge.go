@@ -173,7 +173,7 @@ func (j *judge) publication() {
 	add := func(about string, level finding.Level, code finding.Code, fix, text string, args ...any) {
 		j.Add(level, about, code, fix, "%s %s", name, fmt.Sprintf(text, args...))
 	}
-	own := j.Slot != nil && j.Slot.Type == "logical" && j.Slot.Plugin == "pgoutput" && j.Slot.Database == j.Database
+	own := j.ownSlot()
 	switch usable := own && !j.Slot.Unfinished() && !j.Slot.Lost(); {
 	case p == nil && !own:
 		cfg := j.cfg

@@ -103,7 +103,7 @@ func (j *judge) table() {
 	}
 	switch {
 	case t == nil:
-		fix := j.cfg.Command("relay setup")
+		fix := j.SetupCommand(j.cfg)
 		if j.Publication != nil { // it does not get the new table by itself
 			create := j.cfg.Table
 			create.Schema = cmp.Or(create.Schema, "public") // in any schema would do
@@ -145,7 +145,7 @@ func (j *judge) table() {
 	if len(missing) > 0 {
 		fix := "if it was renamed: ALTER TABLE " + j.cfg.Table.SQL() + " RENAME ... TO " + plain(missing[0]) + ";  -- then: relay repair\n" +
 			"otherwise map the columns with --column or --layout"
-		if j.Slot == nil && !j.Served(j.cfg) {
+		if j.Fresh(j.cfg) {
 			fix = j.cfg.Command("relay doctor") + "  # prints the flags for this table"
 		}
 		add("columns", finding.Fail, finding.ColumnMissing, fix, "%s", t.lacks(missing...))

@@ -117,9 +117,31 @@ func (s State) ServedSince(cfg Config) (last time.Time) {
 // Served reports whether a relay has served one of the tables. Then a new slot leaves a gap behind the old one.
 func (s State) Served(cfg Config) bool { return s.Streamed || !s.ServedSince(cfg).IsZero() }
 
+// ownSlot reports whether the slot exists and can be a relay's in this database.
+func (s State) ownSlot() bool {
+	return s.Slot != nil && s.Slot.Type == "logical" && s.Slot.Plugin == "pgoutput" && s.Slot.Database == s.Database
+}
+
+// Fresh reports whether the tables await their first set-up. A slot that only has the same name does not count, nor do the
+// events of another database's slot.
+func (s State) Fresh(cfg Config) bool {
+	if s.Slot != nil && s.Slot.Type == "logical" && s.Slot.Database != s.Database {
+		s.Streamed = false
+	}
+	return !s.ownSlot() && !s.Served(cfg)
+}
+
+// SetupCommand returns the command that sets the tables up, with another name for the slot if something else has it.
+func (s State) SetupCommand(cfg Config) string {
+	if s.Slot != nil && !s.ownSlot() {
+		cfg = cfg.renamed(s.Database)
+	}
+	return cfg.Command("relay setup")
+}
+
 // make returns the command that makes what is missing of slot and publication.
 func (s State) make(cfg Config) string {
-	if s.Served(cfg) {
+	if s.Served(cfg) && !s.Fresh(cfg) {
 		return cfg.repair()
 	}
 	return cfg.Command("relay setup")

@@ -4,6 +4,8 @@ import (
 	"regexp"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/sandbox"
 )
@@ -50,4 +52,42 @@ func TestOtherTables_DefaultTopic(t *testing.T) {
 	n.write(1)
 	n.deliver()
 	n.expectEvents(1)
+}
+
+// Slots of all databases share one namespace.
+func TestOtherTables_SlotNameTaken(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	n := newNewcomer(t, otherTable{ddl: `(messageid text PRIMARY KEY, topic text NOT NULL, body text)`})
+	other, err := pgx.Connect(t.Context(), sandbox.Database(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer other.Close(t.Context())
+	if _, err := other.Exec(t.Context(), `SELECT pg_create_logical_replication_slot($1, 'pgoutput')`, n.Slot); err != nil {
+		t.Fatal(err)
+	}
+	fixes := n.fixes(3, "relay doctor")
+	line := fixes[finding.SlotWrongDatabase]
+	if fixes[finding.ColumnMissing] != line {
+		t.Errorf("want one line for columns and slot: %q", fixes)
+	}
+	says(t, "setup", n.expect(1, "relay setup"), line)
+	n.expect(0, line)
+}
+
+// The stream has events under the slot's name, but of another database.
+func TestOtherTables_SlotNameAndStreamTaken(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	n := newNewcomer(t, otherTable{ddl: `(id uuid PRIMARY KEY, topic text NOT NULL, payload text)`, values: `$id, 'a', $body`})
+	n.expect(0, "relay setup")
+	n.write(1)
+	n.deliver()
+	other := newNewcomer(t, otherTable{ddl: `(messageid text PRIMARY KEY, topic text NOT NULL, body text)`})
+	other.env = append(other.env[:1], n.env[1:]...)
+	fixes := other.fixes(3, "relay doctor")
+	for _, code := range []finding.Code{finding.ColumnMissing, finding.PublicationMissing, finding.SlotWrongDatabase} {
+		says(t, string(code), fixes[code], "relay setup --slot ", "_relay ", "--column payload=body")
+	}
 }

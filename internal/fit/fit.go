@@ -26,6 +26,7 @@ type Report struct {
 	Layout   outbox.Layout // proposed, or else given
 	AgeFix   string        // what lets retention tell the age of rows; "" if it can
 
+	setup string // Setup without the layout
 	entry string // the command that examines the partition for new rows; "" if none is proposed
 }
 
@@ -36,7 +37,7 @@ func (r *Report) Proposes(f finding.Finding) bool {
 
 // Examine judges the tables that exist. What cannot be read is a finding of level Unknown.
 func Examine(ctx context.Context, conn *pgx.Conn, cfg slot.Config, state slot.State) Report {
-	r := Report{Layout: cfg.Layout, Fresh: state.Slot == nil && !state.Served(cfg)}
+	r := Report{Layout: cfg.Layout, Fresh: state.Fresh(cfg), setup: state.SetupCommand(cfg)}
 	tables := existing(cfg, state)
 	if len(tables) == 0 {
 		return r
@@ -57,7 +58,7 @@ func Examine(ctx context.Context, conn *pgx.Conn, cfg slot.Config, state slot.St
 		p.all(ctx, subjectName(cfg))
 	}
 	if p.age(ctx); p.changed() {
-		r.adopt(ctx, cfg, p, samples, open)
+		r.adopt(ctx, p, samples, open)
 	}
 	for i, s := range samples {
 		r.rows(s, trials[i], open)
@@ -95,7 +96,7 @@ func existing(cfg slot.Config, state slot.State) (tables []*slot.Table) {
 }
 
 // adopt takes a proposal if it works for all tables. One that leaves the messages alone needs no trial.
-func (r *Report) adopt(ctx context.Context, cfg slot.Config, p *proposal, samples []*sample, messages bool) {
+func (r *Report) adopt(ctx context.Context, p *proposal, samples []*sample, messages bool) {
 	tested := 0
 	for _, s := range samples {
 		if !s.has(p.layout) || s.Column(p.layout.Column(outbox.ColumnCreatedAt)) == nil && s.Column(p.given.Column(outbox.ColumnCreatedAt)) != nil {
@@ -112,7 +113,7 @@ func (r *Report) adopt(ctx context.Context, cfg slot.Config, p *proposal, sample
 		}
 		tested += s.rows
 	}
-	r.Layout, r.Setup = p.layout, cfg.Command("relay setup")+p.flags()
+	r.Layout, r.Setup = p.layout, r.setup+p.flags()
 	if !r.Fresh {
 		r.Setup += " --change-setup"
 	}

@@ -24,7 +24,7 @@ func (p Pipeline) checkTables(ctx context.Context) error {
 		if err != nil {
 			return servers.Explain("cannot inspect the tables on "+p.Where(), err)
 		}
-		if state.Slot != nil && !p.ChangeSetup {
+		if state.Slot != nil && !state.Fresh(p.Slot) && !p.ChangeSetup {
 			return nil
 		}
 		report := fit.Examine(ctx, conn, p.Slot, state)
