@@ -56,6 +56,9 @@ type Plan struct {
 	Evicts  bool // the stream may discard older messages to make room
 
 	Sequenced bool // every event has a sequence, so each aggregate keeps its order even without Exact
+
+	Estimated bool // Late goes by created_at, so it may be too high
+	Undated   int  // events that have no time at all, and may or may not be late
 }
 
 // Errors of a repair.

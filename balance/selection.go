@@ -19,6 +19,9 @@ type selection struct {
 	late   int
 	bytes  uint64
 
+	undated   int  // events with neither a commit time nor a creation time
+	estimated bool // late counts an event by its creation time
+
 	untimed, unnumbered int // events without a commit time of their own, and without a sequence
 }
 
@@ -82,9 +85,13 @@ func (c *comparison) choose(ctx context.Context, where, only string) (*selection
 		}
 		s.counts[a.kind]++
 		s.bytes += uint64(ev.Size())
-		// A row is a little older than its commit, so without commit times too many are counted.
-		if cmp.Or(order.Committed, a.Created) < c.Newest.CommittedAt.UnixMicro() {
+		switch at := cmp.Or(order.Committed, a.Created); {
+		case at >= c.Newest.CommittedAt.UnixMicro():
+		case at == 0:
+			s.undated++
+		default: // a row is a little older than its commit, so without commit times too many are counted
 			s.late++
+			s.estimated = s.estimated || order.Committed == 0
 		}
 		if order.Committed == 0 || c.writers[a.Xmin] == rewritten {
 			s.untimed++
@@ -120,7 +127,7 @@ func (c *comparison) choose(ctx context.Context, where, only string) (*selection
 func (c *comparison) plan(s *selection) Plan {
 	o := c.Observed
 	p := Plan{
-		Report: c.report, Send: s.events.Len(), Late: s.late, Slot: c.SlotGone,
+		Report: c.report, Send: s.events.Len(), Late: s.late, Slot: c.SlotGone, Undated: s.undated, Estimated: s.estimated,
 		Exact: s.untimed == 0 || s.events.Len() == 1, Sequenced: s.unnumbered == 0,
 		Single:  !c.SlotGone && !o.AllowBatched && o.Fence(c.Fence, c.Subject.String()) == stream.FenceStream,
 		Removed: int(s.counts[reconcile.Removed]), Unknown: int(s.counts[reconcile.Unknown]),

@@ -91,3 +91,17 @@ func TestOtherTables_SlotNameAndStreamTaken(t *testing.T) {
 		says(t, string(code), fixes[code], "relay setup --slot ", "_relay ", "--column payload=body")
 	}
 }
+
+func TestOtherTables_RepairWithoutTimes(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	n := newNewcomer(t, otherTable{ddl: `(id uuid PRIMARY KEY, topic text NOT NULL, payload text)`, values: `$id, 'a', $body`})
+	n.expect(0, "relay setup")
+	n.write(1)
+	n.deliver()
+	n.Exec(`SELECT pg_drop_replication_slot($1)`, n.Slot)
+	n.write(2)
+	n.write(3)
+	says(t, "the plan", n.expect(0, "relay repair --dry-run"), "perhaps put 2 of them behind")
+	says(t, "the plan", n.expect(0, "relay repair --dry-run --json"), `"late": 0`, `"undated": 2`)
+}

@@ -62,6 +62,7 @@ type repaired struct {
 	DryRun      bool           `json:"dry_run"`
 	Sent        int            `json:"sent"`         // events sent, or to be sent in a dry run
 	Late        int            `json:"late"`         // of them, those that arrive after newer events
+	Undated     int            `json:"undated"`      // and those that may: they have neither a commit time nor a created_at
 	SlotCreated bool           `json:"slot_created"` // the slot was created, or would be in a dry run
 	Balance     map[string]any `json:"balance"`      // after the repair, as verify --json has it
 }
@@ -92,7 +93,7 @@ func (r *repair) run(ctx context.Context) error {
 	case err != nil:
 		return repairError(r.c, err)
 	case r.c.json:
-		err = human.PrintJSON(r.stdout, repaired{r.DryRun, r.sent(report), r.plan.Late, r.plan.Slot, balanceOf(report)})
+		err = human.PrintJSON(r.stdout, repaired{r.DryRun, r.sent(report), r.plan.Late, r.plan.Undated, r.plan.Slot, balanceOf(report)})
 	case !r.DryRun || r.plan.Report == nil: // a plan was shown with its comparison
 		text := balanceText(human.PaperOf(r.stdout, r.reader.env), r.c, report, false) + r.doneText(report, done)
 		_, err = io.WriteString(r.stdout, text+noteText(r.c, report))
@@ -170,8 +171,16 @@ func planText(paper human.Paper, c common, p balance.Plan) string {
 		line("perhaps push older messages out of the stream: it discards them at its limits")
 	}
 	if p.Late > 0 {
+		count := human.Count(uint64(p.Late))
+		if p.Estimated {
+			count = "up to " + count
+		}
 		line("put %s of them behind later events that the stream has already: consumers get them late, with the header %s",
-			human.Count(uint64(p.Late)), outbox.HeaderRepaired)
+			count, outbox.HeaderRepaired)
+	}
+	if p.Undated > 0 {
+		line("perhaps put %s of them behind later events: no commit time or created_at tells their age; they have the header %s",
+			human.Count(uint64(p.Undated)), outbox.HeaderRepaired)
 	}
 	if p.Slot {
 		line("make slot %q, which delivers every later event; a relay can run from then on", c.Slot.Slot)
