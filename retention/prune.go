@@ -52,6 +52,8 @@ type Result struct {
 	Unknown int64  // there is no evidence either way
 	Doubt   string // why not, if Unknown is not 0
 
+	Recent int64 // rows that stay because only their created_at, which has no time zone, is old enough, and not their commit
+
 	Failed outbox.Table // the table of the error
 }
 
@@ -70,6 +72,7 @@ type pruner struct {
 	before     time.Time             // rows that were created earlier may be deleted
 	partitions map[uint32]*partition // that are dropped as a whole, by OID
 	leftovers  []reconcile.Table
+	recent     int64 // for Result.Recent, of the last comparison
 	result     Result
 	err        error // of the last table that failed
 }
@@ -179,9 +182,11 @@ func (p *pruner) sort(ctx context.Context, c *reconcile.Comparison, rows *extsor
 	for _, part := range p.partitions {
 		part.settled = digest{}
 	}
+	p.recent = 0
 	return eachDeletable(ctx, c, func(v reconcile.Verdict) {
 		switch part := p.partitions[v.Heap]; {
 		case c.Tables[v.Source].Zoneless && v.Committed() > p.before.UnixMicro(): // a local time west of UTC only looks old
+			p.recent++
 		case part != nil:
 			part.settled.add(v.Row)
 		default:
@@ -192,7 +197,7 @@ func (p *pruner) sort(ctx context.Context, c *reconcile.Comparison, rows *extsor
 
 func (p *pruner) report(c *reconcile.Comparison, tally reconcile.Tally) {
 	r, summary := &p.result, tally.Summary(c.Now)
-	r.Earlier, r.Parked = int64(tally.Counts[reconcile.Earlier]), int64(tally.Parked)
+	r.Earlier, r.Parked, r.Recent = int64(tally.Counts[reconcile.Earlier]), int64(tally.Parked), p.recent
 	r.Missing, r.Unknown, r.Rule = int64(summary.Missing), int64(summary.Unknown), RuleEvidence
 	if tally.Counts[reconcile.Presumed] > 0 {
 		r.Rule = RuleSlot

@@ -105,3 +105,17 @@ func TestOtherTables_RepairWithoutTimes(t *testing.T) {
 	says(t, "the plan", n.expect(0, "relay repair --dry-run"), "perhaps put 2 of them behind")
 	says(t, "the plan", n.expect(0, "relay repair --dry-run --json"), `"late": 0`, `"undated": 2`)
 }
+
+func TestOtherTables_PruneExplainsRecentCommits(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	n := newNewcomer(t, otherTable{
+		ddl: `(id uuid PRIMARY KEY, topic text NOT NULL, payload text, created_at timestamp)`, values: `$id, 'a', $body, '2020-01-01'`,
+	})
+	n.expect(0, "relay setup")
+	n.write(1)
+	n.write(2)
+	n.deliver()
+	says(t, "prune", n.expect(0, "relay outbox prune --older-than 1d"), "0 rows", "2 rows stay as committed less than", "no time zone")
+	says(t, "prune", n.expect(0, "relay outbox prune --older-than 1d --json"), `"rows_committed_recently": 2`)
+}

@@ -40,6 +40,7 @@ type pruned struct {
 	Parked     int64    `json:"rows_parked"`               // kept
 	Missing    int64    `json:"rows_missing"`              // kept
 	Unknown    int64    `json:"rows_unknown"`              // kept
+	Recent     int64    `json:"rows_committed_recently"`   // kept: created_at has no time zone, and the commit is not old enough
 	Rule       string   `json:"rule"`                      // evidence or slot
 	DryRun     bool     `json:"dry_run"`
 }
@@ -54,7 +55,7 @@ func (a *app) prune(ctx context.Context, c common, cfg retention.Config) error {
 		err = human.PrintJSON(a.stdout, pruned{
 			Rows: result.Rows, Partitions: append([]string{}, result.Partitions...), Busy: append([]string{}, result.Busy...),
 			Earlier: result.Earlier, NeverSent: result.Earlier, Parked: result.Parked, DryRun: cfg.DryRun,
-			Missing: result.Missing, Unknown: result.Unknown, Rule: result.Rule,
+			Missing: result.Missing, Unknown: result.Unknown, Recent: result.Recent, Rule: result.Rule,
 		})
 	} else {
 		_, err = fmt.Fprint(a.stdout, pruneText(c, cfg, result))
@@ -89,6 +90,7 @@ func pruneText(c common, cfg retention.Config, r retention.Result) string {
 		{r.Unknown, "as unknown: " + r.Doubt + ". relay verify says what to do"},
 		{r.Earlier, "from before relay served the table: relay accept gives such events up"},
 		{r.Parked, "as parked: relay repair sends what can be stored by now, and says why the others cannot"},
+		{r.Recent, "as committed less than " + human.Span(cfg.OlderThan) + " ago: created_at has no time zone, so the commit must be old enough too"},
 	} {
 		if stay.rows > 0 {
 			fmt.Fprintf(&b, "  %s %s\n", human.Plural(int(stay.rows), "row stays", "rows stay"), stay.why)
