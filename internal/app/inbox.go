@@ -146,9 +146,12 @@ func deadReportOf(e inbox.DeadEvent) deadReport {
 }
 
 func (a *app) inboxDead(ctx context.Context, i consumerInbox, most int) error {
-	var dead []inbox.DeadEvent
+	var dead, others []inbox.DeadEvent
 	err := i.with(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
-		dead, err = inbox.Dead(ctx, conn, i.consumer, most)
+		dead, err = inbox.Dead(ctx, conn, i.consumer, most+1) // one more shows that the list is cut
+		if err == nil && len(dead) == 0 && i.consumer != "" && !i.json {
+			others, err = inbox.Dead(ctx, conn, "", 1) // the name may be misspelt
+		}
 		return err
 	})
 	if err != nil {
@@ -156,6 +159,10 @@ func (a *app) inboxDead(ctx context.Context, i consumerInbox, most int) error {
 	}
 	report, text := []deadReport{}, &strings.Builder{}
 	for n, e := range dead {
+		if n >= most && dead[n-most].Consumer == e.Consumer {
+			fmt.Fprintf(text, "there are more than %d: raise --limit to see them\n", most)
+			continue
+		}
 		report = append(report, deadReportOf(e))
 		if i.consumer == "" && (n == 0 || dead[n-1].Consumer != e.Consumer) {
 			fmt.Fprintf(text, "consumer %s:\n", human.Printable(e.Consumer))
@@ -174,6 +181,13 @@ func (a *app) inboxDead(ctx context.Context, i consumerInbox, most int) error {
 		text.WriteString("no consumer has dead events\n")
 	case len(dead) == 0:
 		fmt.Fprintf(text, "consumer %s has no dead events\n", human.Printable(i.consumer))
+		var names []string
+		for _, e := range others {
+			names = append(names, human.Printable(e.Consumer))
+		}
+		if names != nil {
+			fmt.Fprintf(text, "  consumers that have some: %s\n", strings.Join(names, ", "))
+		}
 	default:
 		i.consumer = dead[0].Consumer
 		fmt.Fprintf(text, "  next: %s\n", i.retry(dead[0].ID))

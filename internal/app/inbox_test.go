@@ -112,6 +112,17 @@ func TestInboxOfAllConsumers(t *testing.T) {
 	if !strings.Contains(list, "consumer mail:\n") || strings.Count(list, "1 attempt") != 2 {
 		t.Errorf("want one event of each consumer:\n%s", list)
 	}
+	for args, want := range map[string]int{"--limit 1": 1, "--limit 2 --consumer mail": 1, "--limit 3": 0} {
+		if text := run("inbox dead " + args); strings.Count(text, "raise --limit") != want {
+			t.Errorf("%s: want %d notes of more events:\n%s", args, want, text)
+		}
+	}
+	if text := run("inbox dead --limit 2 --consumer mail --json"); strings.Count(text, "event_id") != 2 {
+		t.Errorf("want two events:\n%s", text)
+	}
+	if text := run("inbox dead --consumer mial"); !strings.Contains(text, "consumers that have some: a") || !strings.Contains(text, ", mail\n") {
+		t.Errorf("want the other consumers:\n%s", text)
+	}
 	words, err := exec.CommandContext(t.Context(), "sh", "-c", `printf '%s\n' `+line).Output()
 	if err != nil {
 		t.Fatal(err)
