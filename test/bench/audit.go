@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/relay/relay/internal/ledger"
 )
 
 const auditOff = "--audit-every=0"
@@ -25,7 +27,7 @@ func withDelivered(ctx context.Context, s *servers, cfg config, setup setup, f f
 }
 
 // measureAudit measures relay and both servers under a steady flow: until a new leader has ended its first pass, from there to
-// the end of its second, and without the audit. That comes last, because a relay compacts a bloated ledger even then.
+// the end of its second, and without the audit.
 func measureAudit(ctx context.Context, s *servers, cfg config) (*table, error) {
 	const every = "--audit-every=10s"
 	t := &table{
@@ -51,10 +53,22 @@ func measureAudit(ctx context.Context, s *servers, cfg config) (*table, error) {
 			phase("until a new leader's full pass ends", l.nextPass),
 			phase("an incremental pass and its pause", l.nextPass),
 			func() error { return l.stopRelay(ctx) },
-			func() error { return l.startRelay(ctx, auditOff) },
-			phase("no audit", func(ctx context.Context) error { return pause(ctx, 4*cfg.steady) }),
+			func() error { return l.startWithoutAudit(ctx) },
+			phase("no audit", func(ctx context.Context) error { return pause(ctx, 2*cfg.steady) }),
 		)
 	})
+}
+
+// startWithoutAudit starts a relay, and waits for the one pass that it runs even so if the ledger seems bloated.
+func (l *lane) startWithoutAudit(ctx context.Context) error {
+	size, err := ledger.Ledger{Conn: l.conn, Slot: l.name}.Size(ctx, 0)
+	if err == nil {
+		err = l.startRelay(ctx, auditOff)
+	}
+	if err == nil && size.Bloated(size.Compacted) {
+		err = l.nextPass(ctx)
+	}
+	return err
 }
 
 // underLoad runs steps during a steady flow.

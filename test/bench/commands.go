@@ -38,6 +38,9 @@ func measureCommands(ctx context.Context, s *servers, cfg config) (*table, error
 				return l.underLoad(ctx, load{500, 1}, run("`repair` of those, beside 500 events/s", count("sent", tenth), "repair", "--yes"))
 			},
 			func() error { return l.longestWait(ctx, t, cfg.events-tenth) },
+			func() error { return l.into.Purge(ctx) },
+			run("`verify`, all purged", count("stored", 0), "verify"),
+			run("`repair` of all", count("missing", 0), "repair", "--yes"),
 		)
 	})
 }
