@@ -103,15 +103,51 @@ func TestRecentRowInheritsNoReceiptOfAnOlderOne(t *testing.T) {
 func TestDuplicateAckOfAConsumedMessageIsNoEvidence(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	s := newScene(t, harness.Config{DDL: []string{keylessTable}, Stream: func(c *jetstream.StreamConfig) {
-		c.Retention, c.Duplicates = jetstream.WorkQueuePolicy, time.Hour
-	}})
-	s.deliver(1, "--audit-every=0")
-	s.awaitReceipts()
-	s.consume(0)
-	s.written = 0
-	s.writeTo("outbox", "lost", 1)
-	s.run()
-	s.stop() // writes the last receipts
-	s.expect(3, reply{"expired": 1, "missing": 0, "id_reused": 1}, "verify")
+	const insert = `INSERT INTO outbox VALUES ('00000000-0000-0000-0000-000000000001', `
+	const first, topic, payload = insert + `'a', '1', now());`, insert + `'lost', '1', now());`, insert + `'a', '"lost"', now());`
+	for name, statements := range map[string][]string{
+		"other topic":                    {first, topic},
+		"other topic, one transaction":   {first + topic},
+		"other payload, one transaction": {first + payload},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newScene(t, harness.Config{DDL: []string{keylessTable}, Stream: func(c *jetstream.StreamConfig) {
+				c.Retention, c.Duplicates = jetstream.InterestPolicy, time.Hour // without a consumer it keeps no message
+			}})
+			for _, statement := range statements {
+				s.Exec(statement)
+			}
+			s.run("--audit-every=0")
+			s.stop() // writes the last receipts
+			s.expect(3, reply{"expired": 1, "missing": 0, "id_reused": 1}, "verify")
+			s.Exec(`DELETE FROM outbox WHERE topic = 'a' AND payload = '1'`)
+			if name != "other topic, one transaction" { // alone, that row looks like a replay under a new subject template
+				s.expect(3, reply{"id_reused": 1}, "verify")
+			}
+		})
+	}
+}
+
+func TestEarlierRowsSurviveAnotherTimeType(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{NoSlot: true, DDL: []string{serialTable}})
+	s.createdAt = "'2020-01-02 03:04:05.678901+00'"
+	s.writeSerial("earlier")
+	s.MustDo("slot", "create")
+	s.Exec(`ALTER TABLE outbox ALTER created_at TYPE timestamptz(3)`)
+	s.expect(0, reply{"earlier": 1}, "verify")
+}
+
+func TestPollerMayHaveUsedAnotherSubject(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{NoSlot: true, DDL: []string{serialTable}})
+	s.createdAt = "now() + interval '1 h'"
+	s.writeSerial("a")
+	_, err := s.JS.Publish(t.Context(), s.Subject("poller"), []byte("1"), jetstream.WithMsgID("1"))
+	s.must(err)
+	s.MustDo("slot", "create")
+	s.expect(0, reply{"stored": 1}, "verify")
 }

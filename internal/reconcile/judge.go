@@ -99,7 +99,7 @@ func (c *Comparison) meaning(g group, p *proof) Kind {
 		return Stored
 	case (p.Kind == ledger.Accepted || p.Kind == ledger.Presumed) && (g.shared || !g.row.uuid) && p.Committed != g.row.Created:
 		return Unknown // about another row with this id
-	case p.Kind == ledger.Earlier && !g.predates():
+	case p.Kind == ledger.Earlier && !c.predates(g):
 		return Unknown
 	}
 	switch p.Kind {
@@ -123,8 +123,9 @@ func (c *Comparison) meaning(g group, p *proof) Kind {
 }
 
 // predates reports whether the row is one that the baseline has seen. Only its created_at tells it from a later row with its id.
-func (g group) predates() bool {
-	return g.row.uuid && !g.shared || slices.ContainsFunc(g.proofs, func(p proof) bool {
+func (c *Comparison) predates(g group) bool {
+	old := !c.Tables[g.row.Source].Zoneless && g.row.Created < c.header.Since.UnixMicro() // the column or its type may have changed
+	return old || g.row.uuid && !g.shared || slices.ContainsFunc(g.proofs, func(p proof) bool {
 		return p.Kind == ledger.Earlier && (p.Committed == g.row.Created || p.Committed == 0)
 	})
 }

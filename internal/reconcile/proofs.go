@@ -170,13 +170,15 @@ func (c *Comparison) join(ctx context.Context, visit func(group) error) error {
 		if err := cmp.Or(rows.Err(), proofs.Err()); err != nil {
 			return err
 		}
-		g.mergeDuplicateAcks()
 		for first := true; first || r != nil && r.Key == key; first = false {
 			if r != nil && r.Key == key {
 				row, r = rows.Pop(), rows.Peek()
 				g.row, g.further, g.shared = &row, !first, !first || r != nil && r.Key == key
 				done++
 				c.Tell("comparing", done, c.Rows())
+			}
+			if first {
+				g.mergeDuplicateAcks()
 			}
 			if err := visit(g); err != nil {
 				return err

@@ -49,7 +49,7 @@ type suspicion int
 
 const (
 	unsuspected suspicion = iota
-	byPayload             // a new subject template must not make it another event
+	byPayload             // another publisher has its own subjects
 	byPayloadAndSubject
 )
 
@@ -68,10 +68,11 @@ func (c *Comparison) suspicion(g group) (s suspicion) {
 			resent = resent || q.from == fromSlot && q.Committed != p.Committed
 		}
 		unread := c.Namesakes && p.Committed > c.Now.UnixMicro() // the receipt's row may be newer than the scan
+		reinserted := c.reinserted(g, p)
 		switch {
-		case parked, resent, g.shared, unread, g.has(ledger.Reused), c.reinserted(g, p), !g.row.uuid && c.rolledBack(g, p):
+		case parked, resent, g.shared, unread, g.has(ledger.Reused), reinserted && !p.foreign, !g.row.uuid && c.rolledBack(g, p):
 			return byPayloadAndSubject
-		case p.foreign && !recorded && !c.New && !g.has(ledger.Earlier):
+		case reinserted, p.foreign && !recorded && !c.New && !g.has(ledger.Earlier):
 			s = byPayload
 		}
 	}
@@ -154,11 +155,15 @@ func (c *Comparison) judgeContent(ctx context.Context, g group, ev *outbox.Event
 }
 
 func (c *Comparison) sameContent(ctx context.Context, g group, p *proof, ev *outbox.Event, subject bool) (same, known bool, err error) {
+	content := p.Content
 	for i := range g.proofs {
-		if q := &g.proofs[i]; p.describedBy(q) && q.Content != (ledger.Content{}) {
-			want := ledger.ContentOf(ev.Subject, ev.Payload)
-			return q.Content.Payload == want.Payload && (!subject || q.Content.Subject == want.Subject), true, nil
+		if q := &g.proofs[i]; p.describedBy(q) && q.Kind != ledger.Reused {
+			content = cmp.Or(content, q.Content)
 		}
+	}
+	if content != (ledger.Content{}) {
+		want := ledger.ContentOf(ev.Subject, ev.Payload)
+		return content.Payload == want.Payload && (!subject || content.Subject == want.Subject), true, nil
 	}
 	if c.Unreadable != nil || p.stream != c.streamID() {
 		return false, false, nil
