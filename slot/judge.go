@@ -100,7 +100,11 @@ func (j *judge) slot() {
 		if _, existed := j.Begin(j.cfg); existed && j.Provider == "" {
 			hint = " (a failover can lose it, and Patroni drops it unless ignore_slots or slots lists it)"
 		}
-		add(finding.Fail, finding.SlotMissing, j.make(j.cfg), "does not exist%s", hint)
+		fix := j.make(j.cfg)
+		if j.Publication != nil && j.Fresh(j.cfg) { // it may be all that is left of an earlier set-up
+			fix += "\n" + j.cfg.repair() + "  # instead, if a relay has used this publication before"
+		}
+		add(finding.Fail, finding.SlotMissing, fix, "does not exist%s", hint)
 		return
 	case s.Type != "logical":
 		add(finding.Fail, finding.SlotPhysical, otherName, "is a physical slot: it belongs to a standby or a backup")

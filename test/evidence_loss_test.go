@@ -176,3 +176,18 @@ func TestErasedStateIsUnknownUntilAccepted(t *testing.T) {
 	s.expect(0, reply{"rows": 3}, s.pruneAll()...)
 	expectKept(t, s.World)
 }
+
+// Only the publication is left, which may also await its first set-up. That would take the lost events for earlier rows.
+func TestSlotLostWithAllStateNamesTheRepair(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{})
+	s.deliver(1)
+	s.loseSlot(1)
+	s.Exec(`COMMENT ON PUBLICATION ` + s.Publication + ` IS NULL; DROP SCHEMA relay_state CASCADE`)
+	s.must(s.Stream().Purge(t.Context()))
+	exits(t, s.Start(), 5, "relay setup", "relay repair")
+	s.expect(3, nil, "repair", "--yes")
+	s.run()
+	s.expect(3, reply{"unknown": 2, "earlier": 0}, "verify")
+}
