@@ -2,6 +2,7 @@ package balance
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/internal/reconcile"
+	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/slot"
 )
 
@@ -37,9 +39,14 @@ func (c *comparison) record(ctx context.Context, conn *pgx.Conn) error {
 	}
 	f := c.filled(r.Counts[Earlier], r.Counts[Missing]+r.Count(Unknown))
 	f.Stored = slices.Concat(tally.Resolved, tally.Lost)
-	_ = slot.Unpark(ctx, conn, c.Slot, f.Stored) // makes room for Unsent; Repaired reports a missing privilege
+	// This makes room for Unsent. RecordRepair reports a missing privilege.
+	if err := slot.Unpark(ctx, conn, c.Slot, f.Stored); err != nil && !errors.Is(err, state.ErrUnavailable) {
+		return err
+	}
 	if !f.Incomplete && !r.Undecided && !c.SlotGone {
-		r.NoteSQL = c.State.Repaired(ctx, conn, c.Slot, f)
+		if r.NoteSQL, err = c.State.RecordRepair(ctx, conn, c.Slot, f); err != nil {
+			return err
+		}
 	}
 	if !c.Complete() {
 		return nil

@@ -109,24 +109,27 @@ func Create(ctx context.Context, cc *pgx.ConnConfig, cfg Config, o CreateOptions
 	begin := c.state.beginAt(ready.consistent, served)
 	begin.Start, begin.StartPublication = begin.LSN, c.publication
 	// Before the count, which can take long: the mark may describe an earlier slot.
-	c.mark(ctx, &created, func(m *Mark) { c.state.setBegin(cfg, m, begin) })
+	if err := c.mark(ctx, &created, func(m *Mark) { c.state.setBegin(cfg, m, begin) }); err != nil {
+		return created, err
+	}
 	c.countEarlier(ctx, ready.snapshot, &created)
 	if begin.Settled = !served && created.EarlierRows != nil && *created.EarlierRows == 0; begin.Settled {
-		c.mark(ctx, &created, func(m *Mark) {
+		err = c.mark(ctx, &created, func(m *Mark) {
 			if !m.Slots[cfg.Slot].open() {
 				c.state.setBegin(cfg, m, begin)
 			}
 		})
 	}
-	return created, nil
+	return created, err
 }
 
-// mark applies a change, or says in created that it could not.
-func (c *creation) mark(ctx context.Context, created *Created, change func(*Mark)) {
-	created.MarkSQL, created.Unrecorded = c.state.mark(ctx, c.conn, c.cfg, change), ""
-	if created.MarkSQL != "" {
+// mark applies a change. If the role may not write it, mark says so in created.
+func (c *creation) mark(ctx context.Context, created *Created, change func(*Mark)) (err error) {
+	created.Unrecorded = ""
+	if created.MarkSQL, err = c.state.mark(ctx, c.conn, c.cfg, change); created.MarkSQL != "" {
 		created.Unrecorded = c.state.GrantAdvice(c.cfg)
 	}
+	return err
 }
 
 // creation is one call of Create or Replace; owned by its goroutine.

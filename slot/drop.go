@@ -20,27 +20,30 @@ type DropOptions struct {
 // deliver, or that is not a relay's (physical, of another plugin or another database). A missing slot is an error,
 // unless there is a publication to drop.
 func Drop(ctx context.Context, conn *pgx.Conn, cfg Config, o DropOptions) error {
-	return drop(ctx, conn, cfg, o, func(s State) {
-		if _, marked := s.Begin(cfg); marked && !o.Publication { // so that no relay recreates the slot
-			s.mark(ctx, conn, cfg, func(m *Mark) {
-				b := m.Slots[cfg.Slot]
-				b.Dropped = true
-				m.Slots[cfg.Slot] = b
-			})
+	return drop(ctx, conn, cfg, o, func(s State) error {
+		if _, marked := s.Begin(cfg); !marked || o.Publication {
+			return nil
 		}
+		// This keeps a relay from recreating the slot. A role that may not write the mark can drop the slot all the same.
+		_, err := s.mark(ctx, conn, cfg, func(m *Mark) {
+			b := m.Slots[cfg.Slot]
+			b.Dropped = true
+			m.Slots[cfg.Slot] = b
+		})
+		return err
 	})
 }
 
 // discard drops a slot that is about to be replaced, or whose creation has failed.
 func discard(ctx context.Context, conn *pgx.Conn, cfg Config) error {
-	if err := drop(ctx, conn, cfg, DropOptions{Force: true}, func(State) {}); !errors.Is(err, ErrSlotMissing) {
+	if err := drop(ctx, conn, cfg, DropOptions{Force: true}, func(State) error { return nil }); !errors.Is(err, ErrSlotMissing) {
 		return err
 	}
 	return nil
 }
 
 // drop calls decided between the last refusal and the drop of the slot.
-func drop(ctx context.Context, conn *pgx.Conn, cfg Config, o DropOptions, decided func(State)) error {
+func drop(ctx context.Context, conn *pgx.Conn, cfg Config, o DropOptions, decided func(State) error) error {
 	state, err := Inspect(ctx, conn, cfg)
 	if err != nil {
 		return err
@@ -58,7 +61,9 @@ func drop(ctx context.Context, conn *pgx.Conn, cfg Config, o DropOptions, decide
 				return err
 			}
 		}
-		decided(state)
+		if err := decided(state); err != nil {
+			return err
+		}
 		if _, err := conn.Exec(ctx, `SELECT pg_drop_replication_slot($1::name)`, pgx.QueryExecModeExec, cfg.Slot); err != nil {
 			return dropFailed(ctx, conn, cfg, err)
 		}

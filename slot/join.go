@@ -86,11 +86,12 @@ func (c *creation) join(ctx context.Context, created *Created) error {
 		return err
 	}
 	var rows int64
-	if _, err = c.conn.Exec(ctx, "SET row_security = off"); err == nil { // a policy must not hide rows from the count
-		rows, err = c.countRows(ctx, created.Joined)
+	_, uncounted := c.conn.Exec(ctx, "SET row_security = off") // a policy must not hide rows from the count
+	if uncounted == nil {
+		rows, uncounted = c.countRows(ctx, created.Joined)
 	}
-	empty := err == nil && rows == 0
-	c.mark(ctx, created, func(m *Mark) {
+	empty := uncounted == nil && rows == 0
+	err = c.mark(ctx, created, func(m *Mark) {
 		b, has := m.Slots[c.cfg.Slot]
 		switch {
 		case !has:
@@ -106,13 +107,13 @@ func (c *creation) join(ctx context.Context, created *Created) error {
 		}
 		c.state.setBegin(c.cfg, m, b)
 	})
-	if len(created.Joined) == 0 {
-		return nil
+	if err != nil || len(created.Joined) == 0 {
+		return err
 	}
 	if created.MarkSQL != "" {
 		created.MarkSQL += "\n" + invalidateSQL(c.cfg, c.state.Publication)
 	}
-	if created.EarlierUnknown = err; err == nil {
+	if created.EarlierUnknown = uncounted; uncounted == nil {
 		created.EarlierRows = &rows
 	}
 	return nil

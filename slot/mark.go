@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"fmt"
 	"time"
 
 	"github.com/jackc/pglogrepl"
@@ -168,15 +169,24 @@ func (m Mark) String() string {
 	return markWord + string(text)
 }
 
-// mark applies a change. If it cannot be written, mark returns it as a statement for the publication's owner.
-func (s State) mark(ctx context.Context, conn *pgx.Conn, cfg Config, change func(*Mark)) (ownerSQL string) {
-	err := update(ctx, conn, cfg, func(_ *Publication, m *Mark) error {
+// mark applies a change. If the server refuses the write for good, mark returns the change as a statement for the
+// publication's owner. Every other failure is an error.
+func (s State) mark(ctx context.Context, conn *pgx.Conn, cfg Config, change func(*Mark)) (ownerSQL string, err error) {
+	err = update(ctx, conn, cfg, func(_ *Publication, m *Mark) error {
 		change(m)
 		return nil
 	})
-	if err == nil {
-		return ""
+	switch {
+	case err == nil:
+		return "", nil
+	case refusedForGood(err):
+		return s.statementFor(cfg, change), nil
 	}
+	return "", fmt.Errorf("record the state of slot %q: %w", cfg.Slot, err)
+}
+
+// statementFor returns a change as a statement for the publication's owner.
+func (s State) statementFor(cfg Config, change func(*Mark)) string {
 	p := cmp.Or(s.Publication, &Publication{})
 	m := p.Mark()
 	change(&m)

@@ -9,15 +9,9 @@ import (
 
 // MarkSQL returns a statement for the publication's owner that records the slot's begin. It fails if the comment has changed.
 //
-// Deprecated: Grant the role schema relay_state, and use [Create] or [State.Repaired].
+// Deprecated: Grant the role schema relay_state, and use [Create] or [State.RecordRepair].
 func (s State) MarkSQL(cfg Config, b Begin) string {
-	p := s.Publication
-	if p == nil {
-		p = &Publication{}
-	}
-	m := p.Mark()
-	s.setBegin(cfg, &m, b)
-	return p.ownerSQL(cfg, m)
+	return s.statementFor(cfg, func(m *Mark) { s.setBegin(cfg, m, b) })
 }
 
 // RenewSQL is MarkSQL for a gap before the slot's present position.

@@ -38,8 +38,7 @@ func Park(ctx context.Context, conn *pgx.Conn, cfg Config, ids []string) error {
 		}
 		return nil
 	})
-	passing := []string{"08", "25", "40", "53", "55", "57"} // classes of errors after which another attempt can succeed
-	if code := sqlState(err); code != "" && !slices.Contains(passing, code[:2]) {
+	if refusedForGood(err) {
 		return &ParkError{Err: err, SQL: statement}
 	}
 	return err

@@ -92,11 +92,10 @@ func Replace(
 		filled, err = fill(ctx, Before{Begin: ready.consistent, Snapshot: ready.snapshot, System: ready.system})
 	}
 	if err == nil {
-		c.state.accounted = true
 		// The note comes first: a relay can take the slot as soon as it exists, and would find a gap.
-		b := c.state.filled(ctx, c.conn, cfg, ready.consistent, filled)
-		b.Start, b.StartPublication = b.LSN, c.publication
-		c.mark(ctx, &created, func(m *Mark) { c.state.setBegin(cfg, m, b) })
+		err = c.markFilled(ctx, &created, ready.consistent, filled)
+	}
+	if err == nil {
 		err = c.copySlot(ctx, first.cfg.Slot)
 	}
 	closeConn(ctx, ready.repl)
@@ -107,12 +106,27 @@ func Replace(
 	return created, nil
 }
 
+// markFilled records the begin of the slot that Replace is about to create.
+func (c *creation) markFilled(ctx context.Context, created *Created, start pglogrepl.LSN, f Filled) error {
+	c.state.accounted = true
+	b, err := c.state.filled(ctx, c.conn, c.cfg, start, f)
+	if err != nil {
+		return err
+	}
+	b.Start, b.StartPublication = b.LSN, c.publication
+	return c.mark(ctx, created, func(m *Mark) { c.state.setBegin(c.cfg, m, b) })
+}
+
 // filled parks the events that can never be stored, and returns the begin of a slot before which all others are stored,
 // apart from rows that are older than relay's service for the table.
-func (s State) filled(ctx context.Context, conn *pgx.Conn, cfg Config, begin pglogrepl.LSN, f Filled) Begin {
+func (s State) filled(ctx context.Context, conn *pgx.Conn, cfg Config, begin pglogrepl.LSN, f Filled) (Begin, error) {
 	b := s.beginAt(begin, f.Incomplete)
-	if Park(ctx, conn, cfg, f.Unsent) != nil || f.Incomplete { // then retention has to keep all rows of today
-		return b
+	err := Park(ctx, conn, cfg, f.Unsent)
+	if _, refused := errors.AsType[*ParkError](err); err != nil && !refused {
+		return b, fmt.Errorf("park the events that can never be stored: %w", err)
+	}
+	if err != nil || f.Incomplete { // then retention has to keep all rows of today
+		return b, nil
 	}
 	old, _ := s.Begin(cfg)
 	b.Settled = f.Left == 0 || old.Settled // a person may have looked after the rest
@@ -122,32 +136,70 @@ func (s State) filled(ctx context.Context, conn *pgx.Conn, cfg Config, begin pgl
 	if !f.Since.IsZero() {
 		b.At = f.Since
 	}
-	return b
+	return b, nil
 }
 
-// Repaired records that the stream has every event that relay had to send. s must predate the comparison: a later gap stays.
-// If the role cannot write the mark, Repaired returns a statement for the publication's owner; prefer [State.GrantAdvice].
-func (s State) Repaired(ctx context.Context, conn *pgx.Conn, cfg Config, f Filled) (ownerSQL string) {
-	begin, marked := s.Begin(cfg)
-	lsn := pglogrepl.LSN(begin.LSN)
-	if (!marked || f.Replaced || s.NewGap(cfg) != "" || begin.Timeline != s.Timeline) && s.Slot != nil && s.Slot.ConfirmedFlushLSN != nil {
-		lsn = *s.Slot.ConfirmedFlushLSN
+// RecordRepair records that the stream has every event that relay had to send. s must predate the comparison: a later gap
+// stays. If the role may not write the mark, RecordRepair returns a statement for the publication's owner; prefer
+// [State.GrantAdvice].
+func (s State) RecordRepair(ctx context.Context, conn *pgx.Conn, cfg Config, f Filled) (ownerSQL string, err error) {
+	next, err := s.filled(ctx, conn, cfg, s.repairedFrom(cfg, f), f)
+	if err != nil {
+		return "", err
 	}
-	next := s.filled(ctx, conn, cfg, lsn, f)
+	return s.mark(ctx, conn, cfg, s.repair(cfg, f, next))
+}
+
+// Repaired is [State.RecordRepair], but returns the statement for the publication's owner after every failure.
+//
+// Deprecated: Use [State.RecordRepair], which tells a missing privilege from a lost connection.
+func (s State) Repaired(ctx context.Context, conn *pgx.Conn, cfg Config, f Filled) (ownerSQL string) {
+	next, _ := s.filled(ctx, conn, cfg, s.repairedFrom(cfg, f), f) // after an error, next keeps all rows of today
+	change := s.repair(cfg, f, next)
+	ownerSQL, err := s.mark(ctx, conn, cfg, change)
+	if err != nil {
+		return s.statementFor(cfg, change)
+	}
+	return ownerSQL
+}
+
+// repairedFrom returns the LSN at which the slot begins after a repair. The recorded one stays if it is of this very slot.
+func (s State) repairedFrom(cfg Config, f Filled) pglogrepl.LSN {
+	begin, marked := s.Begin(cfg)
+	anotherSlot := !marked || f.Replaced || s.NewGap(cfg) != ""
+	if confirmed := s.confirmed(); confirmed != nil && (anotherSlot || begin.Timeline != s.Timeline) {
+		return *confirmed
+	}
+	return pglogrepl.LSN(begin.LSN)
+}
+
+// confirmed returns the slot's confirmed LSN, nil if there is no slot that is ready.
+func (s State) confirmed() *pglogrepl.LSN {
+	if s.Slot == nil {
+		return nil
+	}
+	return s.Slot.ConfirmedFlushLSN
+}
+
+// repair returns the change of the mark that makes next the slot's begin.
+func (s State) repair(cfg Config, f Filled, next Begin) func(*Mark) {
+	begin, marked := s.Begin(cfg)
 	_, broken := s.Continuity(cfg)
-	renew := broken != "" || f.Replaced || begin.Gap || !next.Stream.Is(begin.Stream) || next.Settled != begin.Settled || next.At.After(begin.At)
+	troubled := broken != "" || f.Replaced || begin.Gap
+	differs := !next.Stream.Is(begin.Stream) || next.Settled != begin.Settled || next.At.After(begin.At)
 	whole := len(s.lacking(cfg)) == 0 // the slot's begin stands for all of its tables
 	s.accounted = true
-	return s.mark(ctx, conn, cfg, func(m *Mark) {
+	return func(m *Mark) {
 		m.Parked = without(m.Parked, f.Stored)
 		switch now := m.Slots[cfg.Slot]; {
-		case !renew, !now.At.Equal(begin.At), now.open() && !begin.open():
+		case !troubled && !differs:
+		case !now.At.Equal(begin.At), now.open() && !begin.open(): // a gap has opened since the comparison
 		case whole:
 			s.setBegin(cfg, m, next)
 		case marked:
 			s.claim(cfg, m)
 		}
-	})
+	}
 }
 
 // temporaryName returns the name of the temporary slot. Two calls for the same slot meet there, and the second fails.

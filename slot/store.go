@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -80,8 +81,13 @@ func (p *Publication) load(ctx context.Context, conn *pgx.Conn, cfg Config) erro
 // the result, and writes each copy that the role can write.
 func update(ctx context.Context, conn *pgx.Conn, cfg Config, change func(*Publication, *Mark) error) error {
 	p, err := readPublication(ctx, conn, cfg)
-	if err == nil && !p.MayComment && !p.details.Access.Exists && state.Ensure(ctx, conn, cfg.Publication) == nil {
-		p, err = readPublication(ctx, conn, cfg)
+	if err == nil && !p.MayComment && !p.details.Access.Exists {
+		switch err = state.Ensure(ctx, conn, cfg.Publication); {
+		case err == nil:
+			p, err = readPublication(ctx, conn, cfg)
+		case errors.Is(err, state.ErrUnavailable), refusedForGood(err):
+			err = nil // the write of the comment reports the missing privilege
+		}
 	}
 	if err != nil {
 		return err
@@ -95,6 +101,14 @@ func update(ctx context.Context, conn *pgx.Conn, cfg Config, change func(*Public
 		}
 	}
 	return state.Write(ctx, conn, func(pgx.Tx) error { return rewrite(ctx, conn, cfg, nil, change) })
+}
+
+// refusedForGood reports whether the server has answered a write with an error that another attempt would meet again.
+func refusedForGood(err error) bool {
+	// Connection, transaction state, rollback, resources, object state, and operator intervention.
+	passing := []string{"08", "25", "40", "53", "55", "57"}
+	code := sqlState(err)
+	return code != "" && !slices.Contains(passing, code[:2])
 }
 
 // rewrite is the body of update's transaction. section receives the state's copy; if it is nil, the comment must take the change.

@@ -48,8 +48,8 @@ func (b *bed) grantee() *bed {
 
 func (b *bed) repaired(s State, stored ...string) {
 	b.Helper()
-	if s.Repaired(b.ctx(), b.conn, b.cfg, Filled{Stored: stored}) != "" {
-		b.Fatal("the repair was not recorded")
+	if statement, err := s.RecordRepair(b.ctx(), b.conn, b.cfg, Filled{Stored: stored}); err != nil || statement != "" {
+		b.Fatalf("the repair was not recorded: %v", err)
 	}
 }
 
