@@ -85,12 +85,13 @@ linters:
           allow:
             - github.com/relay/relay/finding$
             - github.com/relay/relay/internal/human$
+            - github.com/relay/relay/internal/mark$
             - github.com/relay/relay/internal/quote$
             - github.com/relay/relay/internal/state$
             - github.com/relay/relay/internal/typed$
             - github.com/relay/relay/outbox$
           deny:
-            - {pkg: "github.com/relay/relay", desc: "slot and stream import finding, human, outbox, quote, state and typed only"}
+            - {pkg: "github.com/relay/relay", desc: "slot and stream import finding, human, mark, outbox, quote, state and typed only"}
 
         # The flow: from PostgreSQL, into NATS. The pump brings the two together.
         replication:
@@ -134,7 +135,7 @@ linters:
           allow:
             - github.com/relay/relay/checkpoint$
             - github.com/relay/relay/finding$
-            - github.com/relay/relay/internal/history$
+            - github.com/relay/relay/internal/servers$
             - github.com/relay/relay/internal/state$
             - github.com/relay/relay/outbox$
             - github.com/relay/relay/publisher$
@@ -142,7 +143,7 @@ linters:
             - github.com/relay/relay/slot$
             - github.com/relay/relay/stream$
           deny:
-            - {pkg: "github.com/relay/relay", desc: "pump imports no internal package but history and state"}
+            - {pkg: "github.com/relay/relay", desc: "pump imports no internal package but servers and state"}
 
         balance:
           files: ["${config-path}/balance/**", "!$test"]
@@ -217,7 +218,6 @@ linters:
           allow:
             - github.com/relay/relay/finding$
             - github.com/relay/relay/internal/fit$
-            - github.com/relay/relay/internal/history$
             - github.com/relay/relay/internal/human$
             - github.com/relay/relay/internal/ledger$
             - github.com/relay/relay/internal/monitor$
@@ -239,14 +239,10 @@ linters:
           deny:
             - {pkg: "github.com/relay/relay", desc: "state imports no package of ours"}
 
-        history:
-          files: ["${config-path}/internal/history/**", "!$test"]
-          list-mode: lax
-          allow:
-            - github.com/relay/relay/slot$
-            - github.com/relay/relay/stream$
-          deny:
-            - {pkg: "github.com/relay/relay", desc: "history imports only slot and stream"}
+        mark:
+          files: ["${config-path}/internal/mark/**", "!$test"]
+          list-mode: strict
+          allow: ["cmp$", "slices$", "time$"]
 
         setup:
           files: ["${config-path}/internal/setup/**", "!$test"]
@@ -286,7 +282,6 @@ linters:
           allow:
             - github.com/relay/relay/finding$
             - github.com/relay/relay/internal/extsort$
-            - github.com/relay/relay/internal/history$
             - github.com/relay/relay/internal/human$
             - github.com/relay/relay/internal/ledger$
             - github.com/relay/relay/internal/pgtext$
@@ -340,7 +335,6 @@ linters:
             - github.com/relay/relay/finding$
             - github.com/relay/relay/internal/audit$
             - github.com/relay/relay/internal/fit$
-            - github.com/relay/relay/internal/history$
             - github.com/relay/relay/internal/human$
             - github.com/relay/relay/internal/monitor$
             - github.com/relay/relay/internal/pgtext$
@@ -465,7 +459,7 @@ linters:
             - "!${config-path}/internal/app/**"
             - "!${config-path}/internal/checkup/**"
             - "!${config-path}/internal/fit/**"
-            - "!${config-path}/internal/history/**"
+            - "!${config-path}/internal/mark/**"
             - "!${config-path}/internal/human/**"
             - "!${config-path}/internal/typed/**"
             - "!${config-path}/internal/dburl/**"

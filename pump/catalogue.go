@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/history"
+	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/replication"
 	"github.com/relay/relay/slot"
@@ -99,7 +99,7 @@ func (p *Pump) fit(state slot.State) error {
 		p.decoder.Know(t.OID, t.Name)
 	}
 	if state.Slot == nil || state.Publication == nil { // else noteGap judges the stream, when its facts are fresh
-		history.Observe(&state, p.cfg.Slot, p.stream, p.newest)
+		servers.Observe(&state, p.cfg.Slot, p.stream, p.newest)
 	}
 	p.note(func(s *Status) {
 		s.Slot, s.Provider, s.SlotAt, s.Parked = state.Slot, state.Provider, time.Now(), state.Parked()

@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/history"
+	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/slot"
 )
 
@@ -17,7 +17,7 @@ func (p *Pump) noteGap(ctx context.Context, state slot.State) {
 	if state.Publication == nil || state.Slot == nil || state.Slot.ConfirmedFlushLSN == nil {
 		return
 	}
-	history.Observe(&state, p.cfg.Slot, p.stream, p.newest)
+	servers.Observe(&state, p.cfg.Slot, p.stream, p.newest)
 	why := cmp.Or(p.gap, state.NewGap(p.cfg.Slot))
 	err := p.record(ctx, state, why)
 	if why == "" {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/history"
+	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/slot"
 )
 
@@ -36,7 +36,7 @@ func (p *Pump) heal(ctx context.Context, state slot.State) (slot.State, error) {
 		return state, nil
 	}
 	p.established = true
-	history.Observe(&state, cfg, p.stream, p.newest)
+	servers.Observe(&state, cfg, p.stream, p.newest)
 	healing := startTask(ctx, func() {}, func(ctx context.Context) (bool, error) { return p.cfg.Heal(ctx, state) })
 	for !healing.ended() {
 		select {

@@ -47,8 +47,9 @@ func (c Child) hidden() bool { return !c.Published || c.Filtered }
 
 // unaccounted reports whether a child may have rows from before it was published that no repair has compared.
 func (s State) unaccounted(cfg Config) bool {
-	served := s.serves(cfg)
-	return slices.ContainsFunc(s.Tables, func(t Table) bool { return slices.ContainsFunc(t.Children, served.unaccounted) })
+	return slices.ContainsFunc(s.Tables, func(t Table) bool {
+		return len(t.Children) > 0 && slices.ContainsFunc(t.Children, s.serves(cfg).unaccounted)
+	})
 }
 
 func (r Relations) unaccounted(c Child) bool { return c.Late && !r.hasOID(c.OID) }

@@ -27,16 +27,16 @@
 // (finding.PublicationMaybeYounger). Create and Replace wait until all older transactions have ended and record the
 // publication's OID in the mark, which proves the order for their own slots.
 //
+// # The mark
+//
+// PostgreSQL does not know since when relay has served a table, or whether a slot is the one that relay created. The [Mark]
+// records that, in the schema relay_state and in the publication's comment. [State.Gap], [State.Continuity] and
+// [State.Stale] compare it with the present. They use the stream's facts if the caller has added them to the State.
+//
 // # Earlier rows
 //
 // A slot delivers what commits after its consistent point; earlier rows are in the table only. Create makes the slot
-// with an exported snapshot, which contains exactly the earlier rows, and counts them. It returns a statement that
-// inserts these rows again in batches, with the same ids and in the order of created_at. The statement finds the rows
-// by their xmin, so:
-//
-//   - run it soon: VACUUM FREEZE makes rows that the slot has delivered look as old. The statement would insert them
-//     again, with their ids;
-//   - it is a DELETE and an INSERT: the table's triggers fire, and a foreign key with ON DELETE CASCADE cascades.
+// with an exported snapshot, which contains exactly the earlier rows, and counts them. A repair (package balance) sends them.
 //
 // # Rights
 //
@@ -45,9 +45,8 @@
 //	Inspect, List         CONNECT on the database. PostgreSQL shows address and state of other roles' sessions only to
 //	                      members of pg_monitor; a holder of the same role is always visible.
 //	Create                REPLICATION. To create the publication: CREATE on the database, and the ownership of the
-//	                      table. To count earlier rows: SELECT on the table. To note the slot's begin: the ownership of
-//	                      the publication; another role gets the statement for the owner.
-//	the resend statement  SELECT, DELETE and INSERT on the table, as its owner has.
+//	                      table. To count earlier rows: SELECT on the table. To write the mark: the privileges of
+//	                      State.GrantAdvice, or the ownership of the publication.
 //	Drop                  REPLICATION; for the publication its ownership.
 //	streaming             REPLICATION. No right on the table.
 //

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"strconv"
 
+	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/outbox"
 )
 
@@ -25,7 +26,8 @@ type catalog struct {
 	OID, Xmin       uint32
 	Age, CommentAge uint32
 	Entries         []entry
-	Access          access
+	Access          state.Access
+	Delegated       bool // some role can write the state's copy of the mark, but not the comment
 }
 
 // entry is a row of pg_publication_rel or, without a table's name, of pg_publication_namespace.
@@ -45,7 +47,7 @@ const catalogDocument = `jsonb_build_object('oid', p.oid::bigint, 'xmin', p.xmin
 				UNION ALL SELECT d.objid, d.xmin, d.refobjid, NULL FROM pg_depend own JOIN pg_depend d USING (classid, objid)
 				WHERE own.refclassid = 'pg_publication'::regclass AND own.refobjid = p.oid AND d.refclassid = 'pg_namespace'::regclass
 			) AS e (oid, written, namespace, name) JOIN pg_namespace n ON n.oid = e.namespace),
-		'access', ` + accessDocument + `)`
+		'access', ` + state.AccessSQL + `, 'delegated', ` + delegatedSQL + `)`
 
 // catalog is zero for a Publication that was not read from a server.
 func (p *Publication) catalog() catalog {
@@ -119,16 +121,6 @@ func (s State) identity() Identity {
 	}
 	maps.DeleteFunc(id.Members, func(_ string, oid uint32) bool { return oid == 0 })
 	return id
-}
-
-// readded reports whether a table is published by another row than the recorded one.
-func (id Identity) readded(now Identity) bool {
-	for table, oid := range now.Members {
-		if recorded, has := id.Members[table]; has && recorded != oid {
-			return true
-		}
-	}
-	return id.Publication != now.Publication
 }
 
 // withMembers adds the tables that have joined to a begin's Identity. It overwrites none.

@@ -88,6 +88,16 @@ func (m *Mark) serveSince(table string, at time.Time) {
 	}
 }
 
+// firstServed returns since when relay serves the table that came first, zero if it has served none.
+func (m Mark) firstServed() (first time.Time) {
+	for _, since := range m.Tables {
+		if first.IsZero() || since.Before(first) {
+			first = since
+		}
+	}
+	return first
+}
+
 // Begin returns the begin of the slot, and false if it is not recorded.
 func (s State) Begin(cfg Config) (Begin, bool) {
 	if s.Publication == nil {

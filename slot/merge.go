@@ -21,6 +21,24 @@ func (p *Publication) storedMark() (s storedMark, valid bool) {
 	return s, valid
 }
 
+// mergedMark is the mark as it was merged when the publication was read. Judging one inspection asks for it dozens of times,
+// and with a full list of parked ids each merge parses megabytes.
+type mergedMark struct {
+	comment string
+	mark    Mark
+}
+
+// Mark returns the publication's mark, merged from the copies that the role can read. The caller may change it.
+func (p *Publication) Mark() Mark { return p.sharedMark().clone() }
+
+// sharedMark is Mark for callers that only read it.
+func (p *Publication) sharedMark() Mark {
+	if p.merged == nil || p.merged.comment != p.Comment { // the caller has built or changed the Publication
+		return p.merge()
+	}
+	return p.merged.mark
+}
+
 func (p *Publication) merge() Mark {
 	stored, valid := p.storedMark()
 	m, _ := parseMark(p.Comment)

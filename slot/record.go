@@ -41,7 +41,7 @@ func (s State) record(cfg Config, m *Mark, gap string) {
 		}
 		s.setBegin(cfg, m, next)
 	case marked:
-		if s.Stream.Name != "" && s.streamChange(b) == "" {
+		if s.Stream.Name != "" && s.assessBy(cfg, *m).SameStream {
 			b.Stream, b.Identity.System = s.Stream, cmp.Or(b.Identity.System, s.SystemID)
 		}
 		if s.Timeline != cmp.Or(b.Promotion.Timeline, b.Timeline) {

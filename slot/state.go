@@ -158,6 +158,7 @@ type Publication struct {
 
 	details *catalog
 	stored  string // the state's copy of the mark, as JSON
+	merged  *mergedMark
 }
 
 // Table is a relation with the name of an outbox table, and the publication's effect on it.

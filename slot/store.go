@@ -23,23 +23,14 @@ func (c Config) markKey() string { return "publication " + c.Publication }
 // markLock is the advisory lock that every release takes to change the mark.
 const markLock = 0x72656c6179 // "relay"
 
-// access is what the role can do with the state's table.
-type access struct {
-	Exists, Read, Write bool
-	Delegated           bool // some role can write the table but not the comment
-}
-
-// accessDocument asks the catalog about publication p, because a denied statement would abort the caller's transaction.
-const accessDocument = `(SELECT jsonb_build_object('exists', true, 'read', readable,
-			'write', readable AND has_table_privilege(c.oid, 'INSERT') AND has_table_privilege(c.oid, 'UPDATE'),
-			'delegated', EXISTS (SELECT FROM aclexplode(coalesce(c.relacl, acldefault('r', c.relowner))) a
-				WHERE a.privilege_type = 'UPDATE' AND (a.grantee = 0 OR NOT pg_has_role(a.grantee, p.pubowner, 'USAGE'))))
-		FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace,
-			LATERAL (SELECT has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT')) AS r (readable)
-		WHERE n.nspname = 'relay_state' AND c.relname = 'slots')`
+// delegatedSQL is the condition that a role other than the owner of publication p may update the state's sections.
+const delegatedSQL = `EXISTS (SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace,
+			aclexplode(coalesce(c.relacl, acldefault('r', c.relowner))) a
+		WHERE n.nspname = 'relay_state' AND c.relname = 'slots' AND a.privilege_type = 'UPDATE'
+			AND (a.grantee = 0 OR NOT pg_has_role(a.grantee, p.pubowner, 'USAGE')))`
 
 // MayRecord reports whether the role can write at least one copy of the mark.
-func (p *Publication) MayRecord() bool { return p.MayComment || p.catalog().Access.Write }
+func (p *Publication) MayRecord() bool { return p.MayComment || p.catalog().Access.Update }
 
 // GrantAdvice returns what lets the role write the mark.
 func (s State) GrantAdvice(cfg Config) string {
@@ -62,19 +53,20 @@ func readPublication(ctx context.Context, conn *pgx.Conn, cfg Config) (*Publicat
 	return p, json.Unmarshal(doc, p.details)
 }
 
-// load adds the state's copy of the mark, if the role can read it.
+// load adds the state's copy of the mark, if the role can read it, and merges the two.
 func (p *Publication) load(ctx context.Context, conn *pgx.Conn, cfg Config) error {
-	a := &p.details.Access
-	if !a.Read {
-		return nil
+	if a := &p.details.Access; a.Read {
+		switch r, err := markSection.Load(ctx, conn, cfg.markKey()); {
+		case errors.Is(err, state.ErrUnavailable):
+			a.Read, a.Update = false, false
+		case err != nil:
+			return err
+		default:
+			p.stored = string(r.Value)
+		}
 	}
-	r, err := markSection.Load(ctx, conn, cfg.markKey())
-	if errors.Is(err, state.ErrUnavailable) {
-		a.Read, a.Write = false, false
-		return nil
-	}
-	p.stored = string(r.Value)
-	return err
+	p.merged = &mergedMark{comment: p.Comment, mark: p.merge()}
+	return nil
 }
 
 // update is the only write path. In one transaction and under markLock it merges both copies of the mark, lets change edit
@@ -92,7 +84,7 @@ func update(ctx context.Context, conn *pgx.Conn, cfg Config, change func(*Public
 	if err != nil {
 		return err
 	}
-	if p.details.Access.Write {
+	if p.details.Access.Update {
 		err := markSection.Update(ctx, conn, cfg.markKey(), func(r *state.Record[json.RawMessage]) error {
 			return rewrite(ctx, conn, cfg, &r.Value, change)
 		})
@@ -146,7 +138,7 @@ func (p *Publication) inStep(m Mark) bool {
 	stored, _ := p.storedMark()
 	text := m.String()
 	return (!p.MayComment || p.Comment == text || p.Comment == p.commentWith(m)) &&
-		(!p.catalog().Access.Write || stored.Comment == digest(p.Comment) && stored.Mark.String() == text)
+		(!p.catalog().Access.Update || stored.Comment == digest(p.Comment) && stored.Mark.String() == text)
 }
 
 func commentSQL(cfg Config, comment string) string {

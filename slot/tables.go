@@ -88,12 +88,12 @@ func (s State) renamed(given outbox.Table) (names []outbox.Table) {
 
 // Unpublished reports whether the publication withholds rows of a table that a relay has served.
 func (s State) Unpublished(cfg Config) bool {
-	if s.Publication == nil {
-		return false
-	}
-	mark := s.Publication.sharedMark()
+	return s.Publication != nil && s.withholds(cfg, s.Publication.sharedMark())
+}
+
+func (s State) withholds(cfg Config, m Mark) bool {
 	for cfg, s := range s.Each(cfg) {
-		_, served := mark.Tables[cfg.Table.String()]
+		_, served := m.Tables[cfg.Table.String()]
 		if served && s.Table.HoldsRows() && (!s.Publication.Insert || s.Table.hidden()) {
 			return true
 		}

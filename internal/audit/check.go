@@ -10,7 +10,7 @@ import (
 
 	"github.com/relay/relay/internal/ledger"
 	"github.com/relay/relay/internal/reconcile"
-	"github.com/relay/relay/internal/setup"
+	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/slot"
 )
 
@@ -78,7 +78,7 @@ func (a *Auditor) check(ctx context.Context, conn *pgx.Conn, nc *nats.Conn) (now
 func (a *Auditor) checkLedger(ctx context.Context, conn *pgx.Conn, s slot.State, now *facts) error {
 	l, id := ledger.Ledger{Conn: conn, Slot: a.Slot.Slot}, ledger.IDOf(now.stream.Created)
 	var header ledger.Header
-	access, err := setup.CheckAccess(ctx, conn) // a refused statement would go to the server's log each time
+	access, err := state.CheckAccess(ctx, conn) // a refused statement would go to the server's log each time
 	if now.hasLedger = access.Write; err == nil && now.hasLedger {
 		err = reconcile.Update(ctx, l, a.Slot, s, func(h *ledger.Header) error {
 			a.sound = a.sound && !h.Stale

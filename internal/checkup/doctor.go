@@ -9,7 +9,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/history"
 	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/outbox"
@@ -46,7 +45,7 @@ func Examine(ctx context.Context, c servers.Config, retention time.Duration) (*D
 	defer cancel()
 	nats := AskNATS(asking, c.NATS, c.Stream, c.Subject, c.Fence, origin)
 	if nats.Stream != nil {
-		history.Observe(&pg.State, c.Slot, *nats.Stream, nats.Newest)
+		servers.Observe(&pg.State, c.Slot, *nats.Stream, nats.Newest)
 	}
 	if asked != nil {
 		report.add(c, onPostgres, finding.Of("connection", asked))

@@ -18,10 +18,10 @@ func judgeState(ctx context.Context, c servers.Config, hasSlot bool) (l finding.
 	const about, effect = "state", "relay delivers, but stores neither its set-up nor evidence of delivery"
 	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
 	defer cancel()
-	var access setup.Access
+	var access state.Access
 	var stored setup.Stored
 	err := c.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
-		if access, err = setup.CheckAccess(ctx, conn); err == nil && access.Read {
+		if access, err = state.CheckAccess(ctx, conn); err == nil && access.Read {
 			stored, err = setup.Load(ctx, conn, c.Slot.Slot)
 		}
 		return err

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/history"
 	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/monitor"
 	"github.com/relay/relay/internal/servers"
@@ -154,7 +153,7 @@ func (r *StatusReport) addLeaderUnknown(address Relay, err error) {
 }
 
 func (q Status) addState(r *StatusReport, a *answers) {
-	history.Observe(a.state, q.Slot, a.stream, a.last)
+	servers.Observe(a.state, q.Slot, a.stream, a.last)
 	r.addPostgres(q.Config, a.state, a.next)
 	r.Reasons = append(r.Reasons, a.next...)
 	r.Reasons = append(r.Reasons, a.standbys...)

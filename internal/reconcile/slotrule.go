@@ -6,8 +6,8 @@ import (
 	"errors"
 	"time"
 
-	"github.com/relay/relay/internal/history"
 	"github.com/relay/relay/internal/ledger"
+	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
 )
@@ -54,7 +54,7 @@ func (c *Comparison) inspectSlotRule(ctx context.Context) error {
 				return err
 			}
 		}
-		history.Observe(&c.State, c.Slot, c.Observed.State, newest)
+		servers.Observe(&c.State, c.Slot, c.Observed.State, newest)
 	}
 	c.sameMembers, c.broken = c.State.Continuity(c.Slot)
 	c.broken = cmp.Or(c.Gap, c.broken)

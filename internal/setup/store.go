@@ -26,7 +26,7 @@ func section() state.Section[Stored] { return state.Section[Stored]{Name: "setup
 // Load reads a slot's set-up. The error can be state.ErrUnavailable.
 func Load(ctx context.Context, conn *pgx.Conn, slot string) (Stored, error) {
 	// Relays call this every few seconds, and each refused query would be a line in the server's log.
-	access, err := CheckAccess(ctx, conn)
+	access, err := state.CheckAccess(ctx, conn)
 	switch {
 	case err != nil || !access.Exists:
 		return Stored{}, err

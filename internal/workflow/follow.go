@@ -53,7 +53,7 @@ func (f *follower) inspected(ctx context.Context, conn *pgx.Conn, catalog slot.S
 		return err
 	}
 	if s := f.status(); s.Leading() && (f.failed != nil || !stored.Complete) {
-		if access, err := setup.CheckAccess(ctx, conn); err == nil && (access.Write || !errors.Is(f.failed, state.ErrUnavailable)) {
+		if access, err := state.CheckAccess(ctx, conn); err == nil && (access.Write || !errors.Is(f.failed, state.ErrUnavailable)) {
 			ctx, cancel := context.WithTimeout(ctx, time.Second) // a row may be waiting for this inspection
 			defer cancel()
 			f.save(ctx)

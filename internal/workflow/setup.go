@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/history"
+	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
@@ -66,7 +66,7 @@ func (p Pipeline) checkLost(ctx context.Context, s Stream) (bool, error) {
 		state, err = slot.Inspect(ctx, conn, p.Slot)
 		return err
 	})
-	history.Observe(&state, p.Slot, s.State, s.Newest)
+	servers.Observe(&state, p.Slot, s.State, s.Newest)
 	switch {
 	case err != nil || !state.Served(p.Slot):
 		return false, err

@@ -1,13 +1,13 @@
-// Package history gives a slot's state the facts that only the stream has. Every command goes through it, so all agree on
-// whether a table was served, and whether there is a gap.
-package history
+package servers
 
 import (
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
 )
 
-// Observe completes s. The stream is zero if it is not known, and newest is nil if no message could be read.
+// Observe gives a slot's state the facts that only the stream has. Every command goes through it, so all agree on whether a
+// table was served, and whether there is a gap. The stream is zero if it is not known, and newest is nil if no message could
+// be read.
 func Observe(s *slot.State, cfg slot.Config, of stream.State, newest *stream.Message) {
 	s.Stream, s.OldestStored, s.Newest = slot.Stream{Name: of.Name, Created: of.Created}, of.Oldest(), slot.Sent{}
 	if s.Streamed = newest != nil && newest.Of(cfg.Slot); s.Streamed {

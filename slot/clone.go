@@ -1,0 +1,26 @@
+package slot
+
+import (
+	"maps"
+	"slices"
+)
+
+func (m Mark) clone() Mark {
+	m.Ledgers, m.Parked = slices.Clone(m.Ledgers), slices.Clone(m.Parked)
+	m.Tables, m.Slots, m.Serves, m.later = maps.Clone(m.Tables), maps.Clone(m.Slots), maps.Clone(m.Serves), maps.Clone(m.later)
+	for slot, b := range m.Slots {
+		m.Slots[slot] = b.clone()
+	}
+	for slot, served := range m.Serves {
+		m.Serves[slot] = maps.Clone(served)
+		for table, oids := range served {
+			m.Serves[slot][table] = slices.Clone(oids)
+		}
+	}
+	return m
+}
+
+func (b Begin) clone() Begin {
+	b.Identity.Members, b.later = maps.Clone(b.Identity.Members), maps.Clone(b.later)
+	return b
+}
