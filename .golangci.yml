@@ -151,6 +151,7 @@ linters:
           allow:
             - github.com/relay/relay/finding$
             - github.com/relay/relay/internal/extsort$
+            - github.com/relay/relay/internal/mark$
             - github.com/relay/relay/internal/quote$
             - github.com/relay/relay/internal/reconcile$
             - github.com/relay/relay/internal/servers$
@@ -285,6 +286,7 @@ linters:
             - github.com/relay/relay/internal/human$
             - github.com/relay/relay/internal/ledger$
             - github.com/relay/relay/internal/pgtext$
+            - github.com/relay/relay/internal/mark$
             - github.com/relay/relay/internal/quote$
             - github.com/relay/relay/internal/servers$
             - github.com/relay/relay/internal/state$

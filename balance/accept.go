@@ -9,27 +9,29 @@ import (
 	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/slot"
 )
 
 // Accept gives up events for good: no repair sends them, and retention may delete their rows.
 type Accept struct {
 	Config
 	// Only is a condition in SQL that selects among all undelivered events that are not pending. Empty: the unknown and the
-	// earlier ones.
+	// earlier ones, and the intervals of [Report.MayBeLost] unless the slot is still gone.
 	Only string
-	// Agree decides whether so many events are given up. It is not asked if there is none.
+	// Agree decides whether so many events are given up. It is not asked if there is neither an event nor an interval.
 	Agree func(before *Report, events int) (bool, error)
 }
 
 // Run returns the last comparison, and the number of events that it has given up.
 func (a Accept) Run(ctx context.Context) (report *Report, accepted int, err error) {
 	err = a.exclusively(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		changed := false
 		err := compare(ctx, conn, a.options(), func(ctx context.Context, c *comparison) (err error) {
 			report = c.report
-			accepted, err = a.accept(ctx, conn, c)
+			accepted, changed, err = a.accept(ctx, conn, c)
 			return err
 		})
-		if err != nil || accepted == 0 {
+		if err != nil || !changed {
 			return err
 		}
 		after := a.options()
@@ -42,25 +44,34 @@ func (a Accept) Run(ctx context.Context) (report *Report, accepted int, err erro
 	return report, accepted, err
 }
 
-func (a Accept) accept(ctx context.Context, conn *pgx.Conn, c *comparison) (int, error) {
+func (a Accept) accept(ctx context.Context, conn *pgx.Conn, c *comparison) (events int, changed bool, err error) {
 	if err := c.CheckCondition(ctx, a.Only); err != nil {
-		return 0, err
+		return 0, false, err
 	}
 	rows := extsort.New(reconcile.ByLocation, false)
 	defer rows.Close()
-	err := c.fetch(ctx, func(row absent) bool { return a.Only != "" || !row.owed() }, a.Only,
+	err = c.fetch(ctx, func(row absent) bool { return a.Only != "" || !row.owed() }, a.Only,
 		func(row absent, _ reconcile.Order, _ *outbox.Event) { rows.Add(row.Row) })
-	if err != nil || rows.Len() == 0 {
-		return 0, err
+	if c.report.Acceptable = c.report.MayBeLost; a.Only != "" || c.SlotGone { // without a slot the last interval still grows
+		c.report.Acceptable = nil
+	}
+	intervals := c.report.Acceptable
+	if err != nil || rows.Len()+len(intervals) == 0 {
+		return 0, false, err
 	}
 	if agreed, err := a.Agree(c.report, rows.Len()); err != nil || !agreed {
-		return 0, err
+		return 0, false, err
 	}
-	if err := state.Ensure(ctx, conn, a.Slot.Publication); err != nil {
-		return 0, err
+	if rows.Len() > 0 {
+		if err := state.Ensure(ctx, conn, a.Slot.Publication); err != nil {
+			return 0, false, err
+		}
+		if err := c.Accept(ctx, rows); err != nil {
+			return 0, false, err
+		}
 	}
-	if err := c.Accept(ctx, rows); err != nil {
-		return 0, err
+	if len(intervals) > 0 {
+		err = slot.AcceptLosses(ctx, conn, a.Slot, intervals[len(intervals)-1].To)
 	}
-	return rows.Len(), nil
+	return rows.Len(), true, err
 }

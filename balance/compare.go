@@ -109,6 +109,9 @@ func compare(ctx context.Context, conn *pgx.Conn, o reconcile.Options, do func(c
 				if err := c.reportMessages(ctx, conn); err != nil {
 					return err
 				}
+				if err := c.reportLosses(ctx, 0); err != nil {
+					return err
+				}
 			}
 			return do(ctx, c)
 		})

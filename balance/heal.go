@@ -63,7 +63,7 @@ func (h Heal) Run(ctx context.Context, seen slot.State) (done *Plan, err error) 
 		if err != nil || s.InRecovery || s.Slot != nil && s.Slot.Active {
 			return err
 		}
-		s.Stream, s.OldestStored, s.Newest = seen.Stream, seen.OldestStored, seen.Newest
+		s.Streamed, s.Stream, s.OldestStored, s.Newest = seen.Streamed, seen.Stream, seen.OldestStored, seen.Newest
 		done, err = (&healing{Heal: h, conn: conn, state: s}).run(ctx)
 		if err = asRefusal(err); errors.Is(err, ErrRefused) && !h.gone(s) { // the audit reports what such a slot has skipped
 			h.Log.Warn("the slot may have been recreated, and is read as it is", finding.Attrs(err)...)
@@ -141,10 +141,7 @@ func (h *healing) run(ctx context.Context) (done *Plan, err error) {
 	// An interrupted repair may have left its slot without the failover property.
 	replace := h.gone(h.state) || h.recreated(h.state) || interrupted && h.fresh(h.state)
 	if !replace {
-		err = h.compare(ctx, reconcile.Options{Peek: true, NoLeader: true}, func(_ context.Context, c *comparison) error {
-			replace = c.report.Counts[Missing] > c.report.Removed
-			return nil
-		})
+		replace, err = h.skipsEvents(ctx)
 	}
 	if err == nil && replace {
 		done, err = h.replace(ctx)
@@ -181,17 +178,25 @@ func (h *healing) note(ctx context.Context, change func(*journal)) error {
 	})
 }
 
-// compare compares the rows beyond the audit's horizon, or else all rows.
-func (h *healing) compare(ctx context.Context, o reconcile.Options, do func(context.Context, *comparison) error) (err error) {
-	o.Config, o.Consistent = h.Config.Config, true
-	if o.Horizon, err = reconcile.LoadHorizon(ctx, h.conn, h.Slot.Slot); err != nil {
-		return err
+// options select the rows beyond the audit's horizon.
+func (h *healing) options(ctx context.Context) (o reconcile.Options, err error) {
+	o = reconcile.Options{Config: h.Config.Config, Consistent: true, Progress: logProgress(h.Log, logProgressEvery)}
+	o.Horizon, err = reconcile.LoadHorizon(ctx, h.conn, h.Slot.Slot)
+	return o, err
+}
+
+// skipsEvents reports whether the slot stands past events that were never stored.
+func (h *healing) skipsEvents(ctx context.Context) (skips bool, err error) {
+	o, err := h.options(ctx)
+	if err != nil {
+		return false, err
 	}
-	if err = compare(ctx, h.conn, o, do); errors.Is(err, reconcile.ErrHorizon) {
-		o.Horizon = nil
-		return compare(ctx, h.conn, o, do)
-	}
-	return err
+	o.Peek, o.NoLeader = true, true
+	err = compareRecent(ctx, h.conn, o, func(_ context.Context, c *comparison) error {
+		skips = c.report.Counts[Missing] > c.report.Removed
+		return nil
+	})
+	return skips, err
 }
 
 func (h *healing) replace(ctx context.Context) (*Plan, error) {
@@ -202,50 +207,30 @@ func (h *healing) replace(ctx context.Context) (*Plan, error) {
 		return nil, err
 	}
 	h.Log.Info("repairing the slot", "slot", h.Slot.Slot, "postgres", h.state.Where)
-	database, err := h.DatabaseFor(ctx)
+	o, err := h.options(ctx)
 	if err = cmp.Or(err, slot.AbortReplace(ctx, h.conn, h.Slot)); err != nil {
 		return nil, err
 	}
-	var plan Plan
-	_, err = slot.Replace(ctx, database, h.Slot, h.Create, func(ctx context.Context, b slot.Before) (f slot.Filled, err error) {
-		err = h.compare(ctx, reconcile.Options{SlotGone: true, Snapshot: b.Snapshot}, func(ctx context.Context, c *comparison) error {
-			// Rows from before relay's service may lie behind the horizon, so the mark keeps what it says of them.
-			f = slot.Filled{Left: max(1, c.report.Counts[Earlier]), Unsent: c.unsent}
-			plan, err = h.fill(ctx, c, b)
-			return err
-		})
-		return f, err
-	})
+	r := Repair{Config: h.Config, Create: h.Create, Log: h.Log}
+	r.Paused = func(reason string) { h.Log.Info("sending pauses, trying again", "reason", reason) }
+	done, err := r.replaceSlot(ctx, h.conn, o, h.admit)
 	if err != nil {
 		return nil, err
 	}
-	return &plan, nil
+	done.plan.Report.Sent = r.sent
+	return &done.plan, nil
 }
 
-// fill sends what the new slot will not deliver.
-func (h *healing) fill(ctx context.Context, c *comparison, b slot.Before) (Plan, error) {
+// admit is the policy of the automatic repair. Rows that did not stay are no reason to refuse: every event that commits while
+// there is no slot would be lost, too.
+func (h *healing) admit(ctx context.Context, c *comparison) error {
 	diverged, err := h.checkComparison(ctx, c)
 	if err != nil {
-		return Plan{}, err
+		return err
 	}
+	c.report.RolledBack = diverged.Events
 	if err := c.LogDivergence(ctx, h.Log, diverged); err != nil { // once recorded, no comparison logs them again
-		return Plan{}, err
+		return err
 	}
-	if c.Horizon != nil {
-		err = c.RecordTail(ctx)
-	} else {
-		_, err = c.Record(ctx)
-	}
-	if err != nil {
-		return Plan{}, err
-	}
-	chosen, err := c.choose(ctx, "", "")
-	if err != nil {
-		return Plan{}, err
-	}
-	defer chosen.events.Close()
-	r := Repair{Config: h.Config, Log: h.Log, Paused: func(reason string) { h.Log.Info("sending pauses, trying again", "reason", reason) }}
-	err = r.send(ctx, c, chosen, outbox.Origin{Slot: h.Slot.Slot, System: b.System}, b.Begin-1)
-	c.report.Sent, c.report.RolledBack = r.sent, diverged.Events
-	return c.plan(chosen), err
+	return c.reportLosses(ctx, h.Retention)
 }

@@ -91,7 +91,7 @@ func isRival(own slot.State, host servers.Host) bool {
 	return host.Writable && (s.SystemID != own.SystemID || s.Timeline != own.Timeline || own.Slot == nil && s.Slot != nil && s.Slot.Active)
 }
 
-// checkComparison requires that the database continues the stream's history, and that the table can stand in for the slot.
+// checkComparison requires that the database continues the stream's history, and that each undelivered event can be sent.
 func (h *healing) checkComparison(ctx context.Context, c *comparison) (d reconcile.Divergence, err error) {
 	if err := cmp.Or(c.NoLedger, c.Unreadable); err != nil {
 		return d, err
@@ -99,14 +99,7 @@ func (h *healing) checkComparison(ctx context.Context, c *comparison) (d reconci
 	if d, err = c.Divergence(ctx, time.Second); err != nil {
 		return d, err
 	}
-	if err := cmp.Or(judgeDivergence(d), judgeRows(c.report, h.Park || c.parkedAlready())); err != nil {
-		return d, err
-	}
-	kept, err := c.KeepsRows(ctx, h.Retention)
-	if err == nil && !kept {
-		err = refusal("the row of the last delivered event was deleted, so the table is no full record of the events")
-	}
-	return d, err
+	return d, cmp.Or(judgeDivergence(d), judgeRows(c.report, h.Park || c.parkedAlready()))
 }
 
 // parkedAlready reports whether all unstorable events were skipped before.

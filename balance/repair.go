@@ -12,7 +12,6 @@ import (
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/internal/state"
-	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
 )
 
@@ -29,7 +28,7 @@ type Repair struct {
 	Agree func(Plan) (bool, error)
 	// Paused gets the reason when publishing pauses.
 	Paused func(reason string)
-	Log    *slog.Logger
+	Log    *slog.Logger // also gets the progress, if Config.Progress is nil
 	// TakeOver confirms that this database succeeds another one that has delivered to the stream beside it.
 	TakeOver bool
 
@@ -73,6 +72,9 @@ var (
 //
 // If the process dies, the stream has a part of the events, in their order. The next repair sends the rest.
 func (r Repair) Run(ctx context.Context) (report *Report, done bool, err error) {
+	if r.Progress == nil {
+		r.Progress = logProgress(r.Log, logProgressEvery)
+	}
 	err = r.exclusively(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		report, done, err = r.run(ctx, conn)
 		return err
@@ -118,9 +120,9 @@ func (r *Repair) run(ctx context.Context, conn *pgx.Conn) (report *Report, agree
 		agreed, err = r.decide(ctx, conn, c)
 		return err
 	})
-	ownerSQL := ""
+	var made replaced
 	if agreed = agreed && !r.DryRun; err == nil && agreed && o.SlotGone {
-		ownerSQL, err = r.replaceSlot(ctx, conn, o)
+		made, err = r.replaceSlot(ctx, conn, o, agreedBefore)
 	}
 	if err == nil && agreed {
 		o.NoLeader, o.SlotGone, o.New = o.SlotGone, false, false
@@ -129,7 +131,10 @@ func (r *Repair) run(ctx context.Context, conn *pgx.Conn) (report *Report, agree
 			return c.record(ctx, conn)
 		})
 	}
-	report.Sent, report.NoteSQL = r.sent, cmp.Or(report.NoteSQL, ownerSQL)
+	report.Sent, report.NoteSQL = r.sent, cmp.Or(report.NoteSQL, made.ownerSQL)
+	if made.ownerSQL != "" && made.plan.Report != nil { // the last comparison could not read them from the mark
+		report.MayBeLost = slot.Losses{Intervals: report.MayBeLost}.With(made.plan.Report.MayBeLost...).Intervals
+	}
 	return report, agreed, err
 }
 
@@ -162,10 +167,10 @@ func (r *Repair) decide(ctx context.Context, conn *pgx.Conn, c *comparison) (agr
 	if agreed, err = r.Agree(c.plan(chosen)); err != nil || !agreed || r.DryRun || c.SlotGone {
 		return agreed, err
 	}
-	if _, err := c.Record(ctx); err != nil { // sending can push the evidence of other rows out of the stream
+	if err := c.recordEvidence(ctx, conn); err != nil {
 		return true, err
 	}
-	return true, r.send(ctx, c, chosen, repairOrigin(c.Comparison), c.End)
+	return true, r.send(ctx, conn, c, chosen, repairOrigin(c.Comparison), c.End)
 }
 
 // refuseCopy keeps a clone from sending its events into the original's stream.
@@ -192,32 +197,4 @@ func (c *comparison) replaceable(ctx context.Context, conn *pgx.Conn) error {
 		return err
 	}
 	return reconcile.Failed(append(c.State.JudgeRole(), c.State.JudgeRights(c.Slot)...), finding.RoleReplication, finding.RoleCannotPublish)
-}
-
-// replaceSlot makes a new slot, and first sends what the slot will not deliver. If this role may not note where the slot
-// begins, replaceSlot returns the statement for the publication's owner.
-func (r *Repair) replaceSlot(ctx context.Context, conn *pgx.Conn, o reconcile.Options) (ownerSQL string, err error) {
-	database, err := r.DatabaseFor(ctx)
-	if err != nil {
-		return "", err
-	}
-	created, err := slot.Replace(ctx, database, r.Slot, r.Create, func(ctx context.Context, b slot.Before) (f slot.Filled, err error) {
-		o.Snapshot = b.Snapshot
-		err = compare(ctx, conn, o, func(ctx context.Context, c *comparison) error {
-			chosen, err := c.choose(ctx, r.Where, r.Only)
-			if err != nil {
-				return err
-			}
-			defer chosen.events.Close()
-			if _, err := c.Record(ctx); err != nil {
-				return err
-			}
-			earlier := chosen.counts[reconcile.Earlier]
-			f = c.filled(c.report.Counts[Earlier]-earlier, c.report.Counts[Missing]+c.report.Count(Unknown)+earlier-uint64(chosen.events.Len()))
-			// The new slot covers these positions, so no relay looks for the messages.
-			return r.send(ctx, c, chosen, outbox.Origin{Slot: r.Slot.Slot, System: b.System}, b.Begin-1)
-		})
-		return f, err
-	})
-	return created.MarkSQL, err //nolint:staticcheck // Report.NoteSQL passes it on
 }

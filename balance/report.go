@@ -1,5 +1,7 @@
 package balance
 
+import "github.com/relay/relay/slot"
+
 // Kind is the result of the comparison for one event.
 type Kind uint8
 
@@ -60,6 +62,11 @@ type Report struct {
 	RolledBack uint64   // of the messages without a row: a failover or a restore has undone their transactions
 	Undecided  bool     // the slot did not catch up in time, so some of the pending events may be missing
 	Uncompared []string // for each table with rows that was not compared, the command or statement that changes that
+	// MayBeLost has the times without a slot in which the table did not keep its rows. No comparison can find their events, so
+	// they stay here until [Accept] gives them up.
+	MayBeLost []slot.Interval
+	// Acceptable has those of them that Accept.Agree is asked about.
+	Acceptable []slot.Interval
 
 	further [Presumed + 1 - kinds]struct {
 		count    uint64
@@ -72,7 +79,7 @@ func (r *Report) Balanced() bool { return !r.Faulty() && !r.Undecided }
 
 // Faulty reports whether the operator has to act.
 func (r *Report) Faulty() bool {
-	return r.Counts[Missing]+r.Counts[Unstorable]+r.Counts[IDReused]+r.Count(Unknown) > 0 || len(r.Uncompared) > 0
+	return r.Counts[Missing]+r.Counts[Unstorable]+r.Counts[IDReused]+r.Count(Unknown) > 0 || len(r.Uncompared)+len(r.MayBeLost) > 0
 }
 
 // Count returns the number of events of any kind.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/outbox"
@@ -15,7 +16,7 @@ import (
 )
 
 // send stores the selected events, and writes their receipts. They committed before an LSN.
-func (r *Repair) send(ctx context.Context, c *comparison, s *selection, origin outbox.Origin, before pglogrepl.LSN) error {
+func (r *Repair) send(ctx context.Context, conn *pgx.Conn, c *comparison, s *selection, origin outbox.Origin, before pglogrepl.LSN) error {
 	total := uint64(s.events.Len())
 	if total == 0 {
 		return nil
@@ -61,6 +62,7 @@ func (r *Repair) send(ctx context.Context, c *comparison, s *selection, origin o
 	err = p.Store(ctx, publisher.Supply{
 		Origin: origin, Before: before, Behind: c.ReadThrough(), Created: c.Observed.Created, Paused: r.Paused, Next: next,
 		Passed: func(*outbox.PoisonError) {}, // the comparison after this names the event
+		Yield:  func(ctx context.Context) error { return yield(ctx, conn, r.Slot.Slot) },
 	})
 	counts := p.Counts()
 	n := counts.Published + counts.Skipped // an ack can get lost when the relay stores events in between

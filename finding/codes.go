@@ -55,6 +55,7 @@ const (
 	SlotCatalogOld    Code = "slot_catalog_old"      // the slot keeps VACUUM from the catalogues
 	SlotUnmarked      Code = "slot_unmarked"         // the publication's comment does not say where the slot begins
 	SlotGap           Code = "slot_gap"              // events from between an earlier slot and this one may be missing
+	EventsMayBeLost   Code = "events_may_be_lost"    // there was no slot for a time, and the table did not keep its rows
 	SlotUnreadable    Code = "slot_unreadable"       // PostgreSQL cannot decode the slot's WAL with this publication
 )
 
@@ -210,7 +211,7 @@ func (c Code) Section() string {
 		return "synchronous-standby"
 	case Halted:
 		return "the-relay-does-not-run"
-	case SlotMissing, SlotLost, SlotStale, SlotRepaired, RepairRefused, SlotGap:
+	case SlotMissing, SlotLost, SlotStale, SlotRepaired, RepairRefused, SlotGap, EventsMayBeLost:
 		return "the-slot-is-lost"
 	case SlotDanger, SlotUnreserved:
 		return "slot-danger"

@@ -27,6 +27,8 @@ type Supply struct {
 	Passed func(*outbox.PoisonError)
 	// Paused gets the reason for a pause. Store tries again.
 	Paused func(reason string)
+	// Yield is called after each turn beside a relay, and returns once that relay has made progress. Nil: Store only rests.
+	Yield func(context.Context) error
 
 	turn time.Time // when the present turn began
 }
@@ -39,7 +41,7 @@ func (s *Supply) recreated(now stream.State) bool {
 // find its place taken for as long as there is something to repair.
 const (
 	turnTime = time.Second
-	turnRest = 500 * time.Millisecond // the relay tries at least once
+	turnRest = 500 * time.Millisecond // at least, so that the relay tries once
 )
 
 // mostLost is the number of races that a repair may lose. Between its look at the stream and its next message, a busy
@@ -91,7 +93,14 @@ func (p *Publisher) Store(ctx context.Context, s Supply) error {
 		case errors.Is(pause, errTaken):
 			wake, wait = nil, time.Millisecond
 		case errors.Is(pause, errTurn):
-			wake, wait, s.turn = nil, turnRest, time.Now().Add(turnRest)
+			rested := time.Now().Add(turnRest)
+			if s.Yield != nil {
+				if err := s.Yield(ctx); err != nil {
+					return err
+				}
+			}
+			wake, wait = nil, max(0, time.Until(rested))
+			s.turn = time.Now().Add(wait)
 		case pause != nil:
 			s.Paused(pause.Error())
 			wake, wait = nil, retry.NextBackOff()

@@ -72,7 +72,8 @@ type pruner struct {
 	before     time.Time             // rows that were created earlier may be deleted
 	partitions map[uint32]*partition // that are dropped as a whole, by OID
 	leftovers  []reconcile.Table
-	recent     int64 // for Result.Recent, of the last comparison
+	recent     int64  // for Result.Recent, of the last comparison
+	newest     uint64 // the highest stream sequence among the rows that may go
 	result     Result
 	err        error // of the last table that failed
 }
@@ -155,6 +156,9 @@ func (p *pruner) pass(ctx context.Context, wait time.Duration) error {
 			}
 		}
 		p.report(c, tally)
+		if err := c.NotePruned(ctx, p.newest); err != nil {
+			return wrap("record the prune", err)
+		}
 		if err := p.deleteRows(ctx, c, rows); err != nil {
 			return err
 		}
@@ -184,6 +188,7 @@ func (p *pruner) sort(ctx context.Context, c *reconcile.Comparison, rows *extsor
 	}
 	p.recent = 0
 	return eachDeletable(ctx, c, func(v reconcile.Verdict) {
+		p.newest = max(p.newest, v.Sequence())
 		switch part := p.partitions[v.Heap]; {
 		case c.Tables[v.Source].Zoneless && v.Committed() > p.before.UnixMicro(): // a local time west of UTC only looks old
 			p.recent++

@@ -8,6 +8,10 @@ import (
 func (m Mark) clone() Mark {
 	m.Ledgers, m.Parked = slices.Clone(m.Ledgers), slices.Clone(m.Parked)
 	m.Tables, m.Slots, m.Serves, m.later = maps.Clone(m.Tables), maps.Clone(m.Slots), maps.Clone(m.Serves), maps.Clone(m.later)
+	m.Losses = maps.Clone(m.Losses)
+	for slot, l := range m.Losses {
+		m.Losses[slot] = l.With()
+	}
 	for slot, b := range m.Slots {
 		m.Slots[slot] = b.clone()
 	}

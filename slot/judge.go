@@ -42,6 +42,7 @@ func (s State) JudgeOutbox(cfg Config) finding.List {
 		j.together()
 		j.publication()
 		j.parked()
+		j.losses()
 		j.slot()
 	}
 	return j.List

@@ -29,7 +29,7 @@ func (l later) and(known []byte, err error) ([]byte, error) {
 // UnmarshalJSON reads a mark of any version.
 func (m *Mark) UnmarshalJSON(text []byte) error {
 	type known Mark
-	return errors.Join(json.Unmarshal(text, (*known)(m)), m.later.read(text, "revision", "tables", "slots", "serves", "ledgers", "parked"))
+	return errors.Join(json.Unmarshal(text, (*known)(m)), m.later.read(text, "revision", "tables", "slots", "serves", "ledgers", "losses", "parked"))
 }
 
 // MarshalJSON writes the mark.
@@ -43,7 +43,7 @@ func (b *Begin) UnmarshalJSON(text []byte) error {
 	type known Begin
 	return errors.Join(json.Unmarshal(text, (*known)(b)),
 		b.later.read(text, "lsn", "timeline", "at", "stream", "gap", "reason", "settled", "start", "start_publication",
-			"dropped", "identity", "promotion"))
+			"gap_from", "dropped", "identity", "promotion"))
 }
 
 // MarshalJSON writes the begin.

@@ -19,6 +19,9 @@ type Mark struct {
 	Revision int64 `json:"revision,omitempty"`
 	// Ledgers has the slots that keep a ledger. It must not be last: earlier releases append parked ids to a final array.
 	Ledgers []string `json:"ledgers,omitempty"`
+	// Losses has the times in which events may have been lost, by the slot's name. They are not a part of Begin, because an
+	// earlier release replaces that as a whole.
+	Losses map[string]Losses `json:"losses,omitempty"`
 
 	Tables map[string]time.Time `json:"tables"` // since when relay serves each table, by outbox.Table.String
 	Slots  map[string]Begin     `json:"slots"`  // by name
@@ -40,6 +43,8 @@ type Begin struct {
 	// Gap means that rows from before At may be in the table only: for Reason, or else because another slot served the table.
 	Gap    bool   `json:"gap,omitempty"`
 	Reason string `json:"reason,omitempty"`
+	// GapFrom is set if a gap with a Reason includes a time without a slot. That time began no earlier.
+	GapFrom time.Time `json:"gap_from,omitzero"`
 	// Settled means that no row from before the slot must be sent: there was none, or a person has looked after them.
 	Settled bool `json:"settled,omitempty"`
 

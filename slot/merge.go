@@ -64,6 +64,9 @@ func (m *Mark) absorb(other Mark) {
 	for table, since := range other.Tables {
 		m.serveSince(table, since)
 	}
+	for slot, losses := range other.Losses {
+		m.addLosses(slot, losses)
+	}
 	for slot, served := range other.Serves {
 		if m.Serves == nil {
 			m.Serves = map[string]Relations{}
@@ -84,7 +87,7 @@ func (m *Mark) absorb(other Mark) {
 			b = theirs
 		case knew && (b.Settled || !b.At.Equal(theirs.At)):
 		case theirs.open() && !b.open():
-			b.Gap, b.Settled, b.Reason, b.At = true, false, theirs.Reason, theirs.At
+			b.Gap, b.Settled, b.Reason, b.At, b.GapFrom = true, false, theirs.Reason, theirs.At, theirs.GapFrom
 		case theirs.At.After(b.At): // a table has joined
 			b.Gap, b.Settled, b.At = b.open(), b.Settled && theirs.Settled, theirs.At
 		}

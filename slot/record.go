@@ -35,6 +35,9 @@ func (s State) record(cfg Config, m *Mark, gap string) {
 	switch {
 	case gap != "":
 		next := s.beginAt(*s.Slot.ConfirmedFlushLSN, true)
+		if outage := s.outageBy(cfg, *m); outage.Gap {
+			next.GapFrom = cmp.Or(outage.From, s.At)
+		}
 		if next.Reason = gap; marked { // only a repair vouches for a changed publication
 			next.Identity = b.Identity
 			next.Identity.System = s.SystemID

@@ -34,6 +34,8 @@ type Filled struct {
 	Stored []string
 	// Incomplete means that events may still be missing, so the new slot begins after a gap.
 	Incomplete bool
+	// MayBeLost has the times without a slot whose rows may have been deleted.
+	MayBeLost []Interval
 }
 
 // Replace makes a slot, also in place of one that can no longer deliver. Before the slot exists, fill stores the events
@@ -114,7 +116,10 @@ func (c *creation) markFilled(ctx context.Context, created *Created, start pglog
 		return err
 	}
 	b.Start, b.StartPublication = b.LSN, c.publication
-	return c.mark(ctx, created, func(m *Mark) { c.state.setBegin(c.cfg, m, b) })
+	return c.mark(ctx, created, func(m *Mark) {
+		m.lose(c.cfg.Slot, f.MayBeLost)
+		c.state.setBegin(c.cfg, m, b)
+	})
 }
 
 // filled parks the events that can never be stored, and returns the begin of a slot before which all others are stored,
@@ -191,6 +196,7 @@ func (s State) repair(cfg Config, f Filled, next Begin) func(*Mark) {
 	s.accounted = true
 	return func(m *Mark) {
 		m.Parked = without(m.Parked, f.Stored)
+		m.lose(cfg.Slot, f.MayBeLost)
 		switch now := m.Slots[cfg.Slot]; {
 		case !troubled && !differs:
 		case !now.At.Equal(begin.At), now.open() && !begin.open(): // a gap has opened since the comparison

@@ -36,7 +36,6 @@ func TestHealRefuses(t *testing.T) {
 		"out of the publication": func(s *scene) { s.writeUnpublished(1) },
 		"state is not available": func(s *scene) { s.Exec(`DROP SCHEMA relay_state CASCADE`) },
 		"has lost 2 events":      func(s *scene) { s.must(s.Stream().Purge(s.t.Context())) },
-		"no full record":         func(s *scene) { s.Exec(`DELETE FROM outbox WHERE id = $1`, eventID(2)) },
 		"can never be stored": func(s *scene) {
 			s.Exec(`ALTER TABLE outbox DROP CONSTRAINT relay_can_store`)
 			s.writeTo("outbox", "bad topic", 1)

@@ -14,7 +14,7 @@ import (
 func (a *app) acceptCommand() *cli.Command {
 	yes := newSwitch("yes", "skip the confirmation prompt")
 	only := newSetting("only", "", "SQL `condition`: abandon matching undelivered events, missing ones included; "+
-		"by default the unknown and pre-existing (earlier) ones")
+		"by default the unknown and pre-existing (earlier) ones, and the intervals in which events may be lost")
 	yes.env, only.env = nil, nil // each call needs its own
 	only.syntax = textSyntax
 	wait := newSetting("wait", "30s", "maximum `time` to wait for pending events")
@@ -36,14 +36,25 @@ type accepted struct {
 	Balance  map[string]any `json:"balance"`  // afterwards, as verify --json has it
 }
 
+func acceptPlanText(paper human.Paper, before *balance.Report, events int) string {
+	text := "relay accept will:\n"
+	if events > 0 {
+		plan := "abandon " + human.Plural(events, "event", "events") + " for good: no repair sends an accepted event, and retention may delete its row"
+		text += "  - " + paper.Fit(plan, 4) + "\n"
+	}
+	for _, interval := range before.Acceptable {
+		text += "  - " + paper.Fit(fmt.Sprintf("stop reporting that events committed %s may be lost", interval), 4) + "\n"
+	}
+	return text
+}
+
 func (a *app) accept(ctx context.Context, c common, request balance.Accept, yes bool) error {
 	paper, progress := human.PaperOf(a.stdout, a.reader.env), a.progress()
 	request.Progress = progress
 	request.Agree = func(before *balance.Report, events int) (bool, error) {
 		progress("", 0, 0)
 		if !c.json {
-			plan := "abandon " + human.Plural(events, "event", "events") + " for good: no repair sends an accepted event, and retention may delete its row"
-			if _, err := fmt.Fprintf(a.stdout, "%srelay accept will:\n  - %s\n", balanceText(paper, c, before, false), paper.Fit(plan, 4)); err != nil {
+			if _, err := io.WriteString(a.stdout, balanceText(paper, c, before, false)+acceptPlanText(paper, before, events)); err != nil {
 				return false, err
 			}
 		}

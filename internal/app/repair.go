@@ -69,7 +69,9 @@ type repaired struct {
 
 func (r *repair) run(ctx context.Context) error {
 	progress := r.progress()
-	r.Progress = progress
+	if r.watched() { // otherwise the repair logs its progress
+		r.Progress = progress
+	}
 	told, since := "", time.Time{}
 	r.Paused = func(reason string) {
 		if reason != told {

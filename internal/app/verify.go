@@ -14,6 +14,7 @@ import (
 	"github.com/relay/relay/balance"
 	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/typed"
+	"github.com/relay/relay/slot"
 )
 
 func (a *app) verifyCommand() *cli.Command {
@@ -76,13 +77,15 @@ func verdictOf(r *balance.Report) error {
 	return nil
 }
 
+// watched reports whether stderr is a terminal.
+func (a *app) watched() bool {
+	file, is := a.stderr.(*os.File)
+	return is && human.PaperOf(file, a.reader.env).Width > 0
+}
+
 // progress returns a function that keeps one line on a terminal up to date. An empty text removes the line.
 func (a *app) progress() func(doing string, done, of uint64) {
-	paper := human.Paper{}
-	if file, is := a.stderr.(*os.File); is {
-		paper = human.PaperOf(file, a.reader.env)
-	}
-	if paper.Width == 0 {
+	if !a.watched() {
 		return func(string, uint64, uint64) {}
 	}
 	return func(doing string, done, of uint64) {
@@ -102,6 +105,7 @@ func balanceOf(r *balance.Report) map[string]any {
 		"balanced": r.Balanced(), "table_rows": r.Rows, "waiting_wal_bytes": r.WaitingWAL, "examples": examples,
 		"untold":  append([]string{}, r.Untold...), // what could not be found out
 		"removed": r.Removed, "rolled_back": r.RolledBack,
+		"may_be_lost": append([]slot.Interval{}, r.MayBeLost...), // times without a slot in which the table did not keep its rows
 	}
 	for _, line := range balanceLines {
 		name := line.kind.String()
@@ -146,6 +150,10 @@ func balanceText(p human.Paper, c common, r *balance.Report, all bool) string {
 		}
 		row(r.Count(line.kind), line.name, text)
 	}
+	for _, interval := range r.MayBeLost {
+		text := fmt.Sprintf("events committed %s may be lost: there was no slot, and the table did not keep its rows", interval)
+		fmt.Fprintf(&b, "  %s\n", p.Fit(text, 2))
+	}
 	for _, text := range r.Untold {
 		fmt.Fprintf(&b, "  not known: %s\n", p.Fit(text, 13))
 	}
@@ -170,6 +178,9 @@ func openText(c common, r *balance.Report) (text string) {
 	if r.Count(balance.Unknown) > 0 {
 		text += "  to send the unknown and the earlier events, or to give them up:\n    " +
 			c.Typed("relay repair --where true") + "\n    " + c.Typed("relay accept") + "\n"
+	}
+	if len(r.MayBeLost) > 0 {
+		text += "  once the slot exists again, and the application has made up for the events that may be lost:\n    " + c.Typed("relay accept") + "\n"
 	}
 	for _, fix := range slices.Compact(slices.Clone(r.Uncompared)) {
 		text += c.next(fix)

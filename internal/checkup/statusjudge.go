@@ -15,8 +15,8 @@ import (
 
 func (r *StatusReport) addPostgres(c servers.Config, state *slot.State, next finding.List) {
 	for _, f := range state.Findings(c.Slot).From(finding.Warn) {
-		if f.Code == finding.SlotUnreserved || f.Code == finding.SlotGap { // relay continues, but a probe must report these
-			f.Level = finding.Fail
+		if f.Code == finding.SlotUnreserved || f.Code == finding.SlotGap || f.Code == finding.EventsMayBeLost {
+			f.Level = finding.Fail // relay continues, but a probe must report these
 		}
 		r.Reasons = append(r.Reasons, f)
 	}

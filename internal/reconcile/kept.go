@@ -1,53 +1,146 @@
 package reconcile
 
 import (
+	"cmp"
 	"context"
+	"encoding/hex"
 	"errors"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/relay/relay/internal/ledger"
+	"github.com/relay/relay/internal/mark"
 	"github.com/relay/relay/internal/quote"
+	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/stream"
 )
 
-// KeepsRows reports whether the tables still have the row of the last delivered event, unless that is older than a retention
-// (0: none). An application that deletes its rows at once leaves nothing to send in a slot's place.
-func (c *Comparison) KeepsRows(ctx context.Context, retention time.Duration) (kept bool, err error) {
-	at, id, err := c.lastDelivered(ctx)
-	if err != nil || at.IsZero() || retention > 0 && c.Now.Sub(at) > retention {
-		return err == nil, err
+// pruned is the last message whose row relay's retention has released for deletion.
+type pruned struct {
+	Stream   ledger.StreamID `json:"stream"`
+	Sequence uint64          `json:"sequence"`
+}
+
+func prunedSection() state.Section[pruned] { return state.Section[pruned]{Name: "pruned", Version: 1} }
+
+// NotePruned records that retention is about to delete the row of the message at a sequence, the highest of its pass.
+// Otherwise an outbox that retention has emptied would look like one whose rows are deleted at once.
+func (c *Comparison) NotePruned(ctx context.Context, sequence uint64) error {
+	if sequence == 0 || c.NoLedger != nil {
+		return nil
 	}
-	for _, t := range c.Tables {
-		where := "true" // without an id any row counts
-		if id != "" {
-			where = t.Column(outbox.ColumnID) + " = " + quote.SQL(id)
+	return optional(prunedSection().Update(ctx, c.ledger.Conn, c.Slot.Slot, func(r *state.Record[pruned]) error {
+		if r.Value.Stream != c.streamID() || r.Value.Sequence < sequence {
+			r.Value = pruned{c.streamID(), sequence}
 		}
-		err := c.conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM "+t.From.SQL()+" WHERE "+where+")").Scan(&kept)
-		if kept || err != nil {
-			return kept, err
+		return nil
+	}))
+}
+
+// delivered is an event that the slot or a repair has stored.
+type delivered struct {
+	sequence  uint64 // 0 if there is none
+	key       stream.Key
+	id        string // empty if its message is gone
+	committed time.Time
+}
+
+// KeepsRows collects the evidence about whether the tables keep their rows, apart from that about a gap. It also returns the
+// commit time of the last delivered event, zero if that is not known.
+func (c *Comparison) KeepsRows(ctx context.Context) (rows mark.Rows, lastCommit time.Time, err error) {
+	last, err := c.lastDelivered(ctx)
+	if err != nil {
+		return rows, lastCommit, err
+	}
+	if rows.Named = last.sequence != 0; rows.Named {
+		if rows.LastKept, err = c.hasRow(ctx, last); err != nil {
+			return rows, lastCommit, err
+		}
+	} else {
+		last.sequence = c.Observed.LastSeq
+		rows.Fewer = c.Rows() < c.Observed.LastSeq-c.Observed.Messages
+	}
+	if c.NoLedger == nil {
+		r, err := prunedSection().Load(ctx, c.ledger.Conn, c.Slot.Slot)
+		if optional(err) != nil {
+			return rows, lastCommit, err
+		}
+		rows.Prunes, rows.LastPruned = r.Found, r.Found && r.Value.Stream == c.streamID() && r.Value.Sequence >= last.sequence
+	}
+	rows.Deletions, err = c.deletions(ctx)
+	return rows, last.committed, err
+}
+
+// lastDelivered prefers the ledger to the stream: after a failover, the stream's last event may have been rolled back.
+func (c *Comparison) lastDelivered(ctx context.Context) (delivered, error) {
+	var receipt ledger.Entry
+	var m stream.Message
+	var err error
+	if c.NoLedger == nil {
+		if receipt, err = c.ledger.LastReceipt(ctx, c.streamID(), ledger.Range{First: 1, Last: c.bound}); err != nil {
+			return delivered{}, err
+		}
+	}
+	switch {
+	case c.Unreadable != nil:
+	case receipt.Sequence == 0:
+		m, err = c.lastOfLineage(ctx)
+	default:
+		if m, err = c.Reader().At(ctx, receipt.Sequence); errors.Is(err, stream.ErrNoMessage) {
+			err = nil
+		}
+	}
+	key := stream.KeyOf(m.EventID)
+	switch {
+	case m.Sequence != 0 && (receipt.Sequence == 0 || receipt.Key == key):
+		return delivered{m.Sequence, key, m.EventID, m.CommittedAt}, err
+	case receipt.Sequence != 0:
+		return delivered{sequence: receipt.Sequence, key: receipt.Key, committed: time.UnixMicro(receipt.Committed)}, err
+	}
+	return delivered{}, err
+}
+
+// hasRow looks for an event's row, also among those that the comparison has not selected.
+func (c *Comparison) hasRow(ctx context.Context, event delivered) (found bool, err error) {
+	for _, t := range c.Tables {
+		id, from := t.Column(outbox.ColumnID), " FROM "+t.From.SQL()
+		where := id + " = " + quote.SQL(event.id)
+		if event.id == "" {
+			where = hasKey(t, event.key)
+		}
+		if err := c.conn.QueryRow(ctx, "SELECT EXISTS (SELECT"+from+" WHERE "+where+")", pgx.QueryExecModeExec).Scan(&found); found || err != nil {
+			return found, err
 		}
 	}
 	return false, nil
 }
 
-// lastDelivered returns the commit time of the last event that the ledger accounts for, zero if there is none, and its id if
-// both receipt and message are left.
-func (c *Comparison) lastDelivered(ctx context.Context) (at time.Time, id string, err error) {
-	receipt, err := c.ledger.LastReceipt(ctx, c.streamID(), ledger.Range{First: 1, Last: c.bound})
-	if err != nil {
-		return at, "", err
+// hasKey returns an SQL condition: [stream.KeyOf] the row's id is key. Only a column of type uuid can use an index for it.
+func hasKey(t Table, key stream.Key) string {
+	id, digits := t.Column(outbox.ColumnID), quote.SQL(hex.EncodeToString(key[:]))
+	if column := t.Catalog.Column(t.Layout.Column(outbox.ColumnID)); column != nil && cmp.Or(column.Base, column.Type) == "uuid" {
+		return id + " = " + digits
 	}
-	if receipt.Sequence == 0 { // compaction drops the receipts of deleted rows
-		m, err := c.lastOfLineage(ctx)
-		if c.accounted.Has(m.Sequence) {
-			at = m.CommittedAt
+	text := "format('%s', " + id + ")"
+	return digits + " IN (lower(replace(" + text + ", '-', '')), left(encode(sha256(convert_to(" + text + ", 'UTF8')), 'hex'), 32))"
+}
+
+// deletions reports whether PostgreSQL shows that rows were deleted. A crash or a promotion resets its counters, but leaves
+// the empty pages.
+func (c *Comparison) deletions(ctx context.Context) (found bool, err error) {
+	for _, t := range c.Tables {
+		var heaps []uint32
+		var blocks int64
+		for _, heap := range t.Heaps {
+			heaps, blocks = append(heaps, heap.OID), blocks+heap.Blocks
 		}
-		return at, "", err
+		err := c.conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM unnest($1::oid[]) AS heap WHERE pg_stat_get_tuples_deleted(heap) > 0)
+			OR $2::bigint > 0 AND NOT EXISTS (SELECT FROM `+t.From.SQL()+`)`, pgx.QueryExecModeExec, heaps, blocks).Scan(&found)
+		if found || err != nil {
+			return found, err
+		}
 	}
-	m, err := c.Reader().At(ctx, receipt.Sequence)
-	if errors.Is(err, stream.ErrNoMessage) {
-		err = nil
-	}
-	return time.UnixMicro(receipt.Committed), m.EventID, err
+	return false, nil
 }

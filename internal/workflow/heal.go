@@ -89,4 +89,8 @@ func (h *healer) report(done *balance.Plan, took time.Duration) {
 	h.Log.Warn("the slot was lost, and is recreated", "code", finding.SlotRepaired,
 		"reason", fmt.Sprintf("events sent from the table: %d; rolled back by a failover: %d; order: %s", r.Sent, r.RolledBack, order),
 		"sent", r.Sent, "rolled_back", r.RolledBack, "order", order, "rows_compared", r.Rows, "took", took.Round(time.Millisecond))
+	for _, interval := range r.MayBeLost {
+		h.Log.Error("events may be lost", "code", finding.EventsMayBeLost, "from", interval.From, "to", interval.To,
+			"reason", "there was no slot, and the table did not keep its rows", "fix", h.Slot.Command("relay accept"))
+	}
 }

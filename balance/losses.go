@@ -1,0 +1,70 @@
+package balance
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/mark"
+	"github.com/relay/relay/internal/reconcile"
+	"github.com/relay/relay/slot"
+)
+
+// commitSkew allows for a transaction that reads the clock before another one, and writes its commit record after it.
+const commitSkew = 100 * time.Millisecond
+
+// reportLosses reports the times of which a comparison proves nothing: the recorded ones, and the present outage unless the
+// rows have stayed. A last delivered event that is older than retention may have been pruned by a release that left no note.
+func (c *comparison) reportLosses(ctx context.Context, retention time.Duration) error {
+	losses, outage := c.State.Losses(c.Slot), c.State.Outage(c.Slot)
+	c.report.MayBeLost = losses.Intervals
+	if c.SlotGone {
+		outage.To = c.State.At
+	}
+	// The last delivered row may be in a table that is not compared. Then a repair leaves a gap, which the next one looks at.
+	partial := reconcile.Hidden(c.Skipped) != nil || len(c.State.JudgeServed(c.Slot)) > 0
+	if c.New || partial || !c.SlotGone && !outage.Gap {
+		return nil
+	}
+	rows, lastCommit, err := c.KeepsRows(ctx)
+	if err != nil {
+		return err
+	}
+	if retention > 0 {
+		rows.Prunes, rows.LastPruned = true, rows.LastPruned || !lastCommit.IsZero() && c.Now.Sub(lastCommit) > retention
+	}
+	switch {
+	case outage.Gap:
+		rows.Resumed = lastCommit.After(outage.Before)
+		if rows.OlderKept, err = c.keepsDelivered(ctx, outage.Before); err != nil {
+			return err
+		}
+	case !outage.Continued && lastCommit.Add(-commitSkew).After(outage.From):
+		outage.From = lastCommit.Add(-commitSkew)
+	}
+	// What an interrupted repair has sent says nothing about the rows that it could not send.
+	doubtful := mark.RowsLost(rows).Rule != "" || outage.Continued && c.SlotGone
+	if doubtful && !outage.From.IsZero() && outage.From.Before(outage.To) {
+		c.report.MayBeLost = losses.With(slot.Interval{From: outage.From.UTC(), To: outage.To.UTC()}).Intervals
+	}
+	return nil
+}
+
+// keepsDelivered reports whether a table has the row of a delivered event that was committed by a time.
+func (c *comparison) keepsDelivered(ctx context.Context, by time.Time) (kept bool, err error) {
+	err = c.Each(ctx, func(v reconcile.Verdict) {
+		delivered := v.Kind == reconcile.Stored || v.Kind == reconcile.Expired
+		kept = kept || delivered && v.Committed() <= by.UnixMicro()
+	})
+	return kept, err
+}
+
+// recordLosses must precede whatever sends an event or closes a gap, since both destroy the evidence.
+func (c *comparison) recordLosses(ctx context.Context, conn *pgx.Conn) error {
+	if slices.Equal(c.report.MayBeLost, c.State.Losses(c.Slot).Intervals) {
+		return nil
+	}
+	return c.State.RecordLosses(ctx, conn, c.Slot, c.report.MayBeLost)
+}

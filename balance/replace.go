@@ -1,0 +1,91 @@
+package balance
+
+import (
+	"context"
+	"errors"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/reconcile"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/slot"
+)
+
+// A policy decides whether a slot's replacement goes on after its comparison. A manual repair has asked the operator before,
+// and an automatic one refuses wherever it would have to ask.
+type policy func(context.Context, *comparison) error
+
+func agreedBefore(context.Context, *comparison) error { return nil }
+
+// replaced is the result of a slot's replacement.
+type replaced struct {
+	plan     Plan
+	ownerSQL string // if this role may not record where the slot begins: the statement for the publication's owner
+}
+
+// replaceSlot creates a new slot, and first sends what that slot will not deliver.
+func (r *Repair) replaceSlot(ctx context.Context, conn *pgx.Conn, o reconcile.Options, admit policy) (done replaced, err error) {
+	database, err := r.DatabaseFor(ctx)
+	if err != nil {
+		return done, err
+	}
+	created, err := slot.Replace(ctx, database, r.Slot, r.Create, func(ctx context.Context, b slot.Before) (f slot.Filled, err error) {
+		o.SlotGone, o.Snapshot = true, b.Snapshot
+		err = compareRecent(ctx, conn, o, func(ctx context.Context, c *comparison) (err error) {
+			if err := admit(ctx, c); err != nil {
+				return err
+			}
+			done.plan, f, err = r.fill(ctx, conn, c, b)
+			return err
+		})
+		return f, err
+	})
+	done.ownerSQL = created.MarkSQL //nolint:staticcheck // Report.NoteSQL passes it on
+	return done, err
+}
+
+// compareRecent compares the rows beyond the horizon of o, or all rows if there is none that still holds.
+func compareRecent(ctx context.Context, conn *pgx.Conn, o reconcile.Options, do func(context.Context, *comparison) error) error {
+	err := compare(ctx, conn, o, do)
+	if errors.Is(err, reconcile.ErrHorizon) {
+		o.Horizon = nil
+		return compare(ctx, conn, o, do)
+	}
+	return err
+}
+
+// fill records the comparison, and sends the events from before the new slot.
+func (r *Repair) fill(ctx context.Context, conn *pgx.Conn, c *comparison, b slot.Before) (Plan, slot.Filled, error) {
+	chosen, err := c.choose(ctx, r.Where, r.Only)
+	if err != nil {
+		return Plan{}, slot.Filled{}, err
+	}
+	defer chosen.events.Close()
+	if err := c.recordEvidence(ctx, conn); err != nil {
+		return Plan{}, slot.Filled{}, err
+	}
+	// The new slot covers these positions, so no relay looks for the messages.
+	err = r.send(ctx, conn, c, chosen, outbox.Origin{Slot: r.Slot.Slot, System: b.System}, b.Begin-1)
+	return c.plan(chosen), c.filledBy(chosen), err
+}
+
+// recordEvidence precedes sending, which can push the evidence about other rows out of the stream.
+func (c *comparison) recordEvidence(ctx context.Context, conn *pgx.Conn) error {
+	if err := c.recordLosses(ctx, conn); err != nil {
+		return err
+	}
+	if c.Horizon != nil {
+		return c.RecordTail(ctx)
+	}
+	_, err := c.Record(ctx)
+	return err
+}
+
+// filledBy returns what to record with the new slot once the chosen events are sent.
+func (c *comparison) filledBy(chosen *selection) slot.Filled {
+	r, earlier := c.report, chosen.counts[reconcile.Earlier]
+	if c.Horizon != nil { // rows from before relay's service may lie behind it, so the mark keeps what it says of them
+		return slot.Filled{Left: max(1, r.Counts[Earlier]), Unsent: c.unsent, MayBeLost: r.MayBeLost}
+	}
+	return c.filled(r.Counts[Earlier]-earlier, r.Counts[Missing]+r.Count(Unknown)+earlier-uint64(chosen.events.Len()))
+}

@@ -1,0 +1,53 @@
+package balance
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/reconcile"
+)
+
+const (
+	// mostYield keeps a leader that is stalled for a reason of its own from stalling the repair, too.
+	mostYield = 10 * time.Second
+	yieldPoll = 50 * time.Millisecond
+
+	logProgressEvery = 10 * time.Second
+)
+
+// yield waits until the leader has confirmed further WAL or has nothing pending. Before the leader can store an event, it must
+// read back all that the repair has sent in its turn. On a slow machine that outlasts any fixed pause, and the next turn
+// would then take its place again.
+func yield(ctx context.Context, conn *pgx.Conn, slot string) error {
+	var first pglogrepl.LSN
+	for began := time.Now(); time.Since(began) < mostYield; {
+		var confirmed uint64
+		err := conn.QueryRow(ctx, `SELECT coalesce(max(confirmed_flush_lsn - '0/0'::pg_lsn), 0) FROM pg_replication_slots
+			WHERE slot_name = $1::name AND active AND confirmed_flush_lsn < pg_current_wal_flush_lsn()`, pgx.QueryExecModeExec, slot).Scan(&confirmed)
+		if first == 0 {
+			first = pglogrepl.LSN(confirmed)
+		}
+		if err != nil || confirmed == 0 || pglogrepl.LSN(confirmed) > first {
+			return err
+		}
+		if err := reconcile.Pause(ctx, yieldPoll); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// logProgress returns a Config.Progress for a repair that nobody watches on a terminal.
+func logProgress(log *slog.Logger, every time.Duration) func(doing string, done, of uint64) {
+	last := time.Now()
+	return func(doing string, done, of uint64) {
+		if log != nil && doing != "" && time.Since(last) >= every {
+			last = time.Now()
+			log.Info("the repair is under way", "step", doing, "done", done, "of", of)
+		}
+	}
+}

@@ -1,0 +1,176 @@
+package slot
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/mark"
+)
+
+// Interval is a span of commit times, by PostgreSQL's clock. Both ends belong to it.
+type Interval struct {
+	From time.Time `json:"from"`
+	To   time.Time `json:"to"`
+}
+
+// String rounds outwards to whole seconds.
+func (i Interval) String() string {
+	return "between " + i.From.UTC().Format(time.RFC3339) + " and " + i.To.Add(time.Second-1).UTC().Format(time.RFC3339)
+}
+
+// Losses has the times in which there was no slot while the table did not keep its rows. Nobody can tell which events
+// committed then.
+type Losses struct {
+	Intervals []Interval `json:"intervals,omitempty"` // in order, without overlaps
+	// Accepted is the end of the last interval that an operator has accepted. It only rises, so a stale copy of the mark
+	// brings no interval back.
+	Accepted time.Time `json:"accepted,omitzero"`
+	// After is the LSN of the slot's begin that the last interval follows. While that is still the begin, the interval has
+	// not ended: a repair was interrupted.
+	After JSONLSN `json:"after,omitempty"`
+}
+
+// mostIntervals bounds the mark. Beyond it the oldest intervals become one.
+const mostIntervals = 16
+
+// With returns the losses with further intervals.
+func (l Losses) With(more ...Interval) Losses {
+	all := slices.SortedFunc(slices.Values(slices.Concat(l.Intervals, more)), func(a, b Interval) int { return a.From.Compare(b.From) })
+	all = slices.DeleteFunc(all, func(i Interval) bool { return !i.To.After(l.Accepted) })
+	l.Intervals = nil
+	for at, next := range all {
+		last := len(l.Intervals) - 1
+		if last >= 0 && (!next.From.After(l.Intervals[last].To) || len(all)-at >= mostIntervals) {
+			l.Intervals[last].To = latest(l.Intervals[last].To, next.To)
+		} else {
+			l.Intervals = append(l.Intervals, next)
+		}
+	}
+	return l
+}
+
+// end returns up to when all times without a slot are accounted for.
+func (l Losses) end() time.Time {
+	if len(l.Intervals) == 0 {
+		return l.Accepted
+	}
+	return l.Intervals[len(l.Intervals)-1].To
+}
+
+func latest(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
+}
+
+// addLosses merges losses into those of a slot.
+func (m *Mark) addLosses(slot string, more Losses) {
+	l := m.Losses[slot]
+	if more.end().After(l.end()) {
+		l.After = more.After
+	}
+	l.Accepted = latest(l.Accepted, more.Accepted)
+	if l = l.With(more.Intervals...); l.end().IsZero() {
+		return
+	}
+	if m.Losses == nil {
+		m.Losses = map[string]Losses{}
+	}
+	m.Losses[slot] = l
+}
+
+// lose adds intervals to the losses of a slot.
+func (m *Mark) lose(slot string, intervals []Interval) {
+	l := Losses{Intervals: intervals}
+	if begin := m.Slots[slot]; !begin.withoutSlot() { // otherwise they precede it
+		l.After = begin.LSN
+	}
+	m.addLosses(slot, l)
+}
+
+// Losses returns what the mark has recorded for the slot.
+func (s State) Losses(cfg Config) Losses {
+	if s.Publication == nil {
+		return Losses{}
+	}
+	return s.Publication.sharedMark().Losses[cfg.Slot].With()
+}
+
+// RecordLosses records that the events of intervals may be lost. If the role may not write the mark, it does nothing:
+// [Filled.MayBeLost] puts them into the statement for the publication's owner.
+func (s State) RecordLosses(ctx context.Context, conn *pgx.Conn, cfg Config, intervals []Interval) error {
+	if len(intervals) == 0 {
+		return nil
+	}
+	_, err := s.mark(ctx, conn, cfg, func(m *Mark) { m.lose(cfg.Slot, intervals) })
+	return err
+}
+
+// AcceptLosses records that an operator knows of all intervals that have ended by a time.
+func AcceptLosses(ctx context.Context, conn *pgx.Conn, cfg Config, through time.Time) error {
+	err := update(ctx, conn, cfg, func(_ *Publication, m *Mark) error {
+		m.addLosses(cfg.Slot, Losses{Accepted: through})
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("record the accepted loss: %w", err)
+	}
+	return nil
+}
+
+// Outage is what the mark knows about a time without a slot that no repair has looked at.
+type Outage struct {
+	// Interval begins no later than the outage. It ends now, unless Gap is set.
+	Interval
+	// Gap means that a slot was created without a repair. Events that it has delivered and that were committed up to Before
+	// are older than the outage.
+	Gap    bool
+	Before time.Time
+	// Continued means that an interrupted repair has already recorded the outage's first part as a loss.
+	Continued bool
+}
+
+// creationSkew is how long before its recorded time a new slot may have begun.
+const creationSkew = 100 * time.Millisecond
+
+// Outage describes the slot's open gap if that was a time without a slot. Otherwise it describes the outage that there is if
+// the slot is gone.
+func (s State) Outage(cfg Config) Outage {
+	if s.Publication == nil {
+		return s.outageBy(cfg, Mark{})
+	}
+	return s.outageBy(cfg, s.Publication.sharedMark())
+}
+
+func (s State) outageBy(cfg Config, m Mark) Outage {
+	begin, losses := m.Slots[cfg.Slot], m.Losses[cfg.Slot]
+	o := Outage{Interval: Interval{To: s.At}, Continued: len(losses.Intervals) > 0 && losses.After == begin.LSN}
+	switch rule := s.assessBy(cfg, m).NewGap.Rule; {
+	case begin.withoutSlot():
+		o.Gap, o.From, o.To = true, begin.GapFrom, begin.At
+		o.Before = cmp.Or(begin.GapFrom, begin.At.Add(-creationSkew))
+	case rule == mark.SlotRecreated, rule == mark.OtherCluster:
+		o.Gap, o.From, o.Before = true, s.Newest.CommittedAt, s.Newest.CommittedAt
+	}
+	o.From = latest(latest(o.From, m.firstServed()), losses.end())
+	return o
+}
+
+// withoutSlot reports whether the begin follows a time without a slot, which no repair has looked at. A gap without a reason
+// is that between two slots.
+func (b Begin) withoutSlot() bool { return b.open() && (b.Reason == "" || !b.GapFrom.IsZero()) }
+
+// losses reports the intervals that nobody has accepted.
+func (j *judge) losses() {
+	for _, i := range j.Losses(j.cfg).Intervals {
+		j.Add(finding.Warn, AboutSlot, finding.EventsMayBeLost, j.cfg.Command("relay accept")+"  # once the application has made up for them",
+			"events committed %s may be lost: there was no slot, and %s did not keep its rows", i, j.cfg.TableNames())
+	}
+}

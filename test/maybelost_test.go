@@ -1,0 +1,146 @@
+package test
+
+import (
+	"encoding/json"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/slot"
+	"github.com/relay/relay/test/harness"
+)
+
+// writeAndDelete commits events whose rows never become visible.
+func (s *scene) writeAndDelete(n int) {
+	s.Exec(`BEGIN`)
+	s.write(n)
+	s.Exec(`DELETE FROM outbox WHERE payload::text::int > $1`, s.written-n)
+	s.Exec(`COMMIT`)
+}
+
+func (s *scene) clock() (now time.Time) {
+	s.t.Helper()
+	s.must(s.Conn.QueryRow(s.t.Context(), `SELECT clock_timestamp()`).Scan(&now))
+	return now
+}
+
+// loseEvents drops the slot, commits events that leave no row, and returns when that was.
+func (s *scene) loseEvents() (lost slot.Interval) {
+	s.loseSlot(0)
+	lost.From = s.clock()
+	s.writeAndDelete(3)
+	lost.To = s.clock()
+	return lost
+}
+
+// reportsLoss checks that verify and status report one interval that covers lost and begins after notBefore, until accept.
+func (s *scene) reportsLoss(lost slot.Interval, notBefore time.Time) {
+	s.t.Helper()
+	s.run()
+	code, out, errs := s.Do("verify", "--json")
+	var got struct {
+		Intervals []slot.Interval `json:"may_be_lost"`
+	}
+	if json.Unmarshal([]byte(out), &got) != nil || code != 3 || len(got.Intervals) != 1 {
+		s.t.Fatalf("verify: exit %d\n%s%s", code, out, errs)
+	}
+	if in := got.Intervals[0]; in.From.After(lost.From) || in.To.Before(lost.To) || in.From.Before(notBefore) {
+		s.t.Errorf("reported %+v, lost %+v, not before %s", in, lost, notBefore)
+	}
+	s.expect(3, nil, "repair", "--yes")
+	code, out, _ = s.Do("status", "--relay=", "--json")
+	if says(s.t, "status", out, "events_may_be_lost", got.Intervals[0].String()); code == 0 {
+		s.t.Error("status passes")
+	}
+	says(s.t, "accept", s.MustDo("accept", "--yes"), "stop reporting")
+	s.expect(0, reply{"may_be_lost": []any{}}, "verify")
+	s.expect(0, nil, "status", "--relay=")
+}
+
+// The cases follow each other, since they share a server: a new slot waits for the transactions of all databases.
+func TestEventsMayBeLost(t *testing.T) {
+	t.Parallel()
+	pg := ownPostgres(t, nil)
+	// deliverFleeting leaves one old row, and returns a time between that and the last delivered event.
+	deliverFleeting := func(s *scene) time.Time {
+		s.deliver(1)
+		between := s.clock()
+		s.awaitAge(200 * time.Millisecond)
+		s.writeAndDelete(2)
+		s.run()
+		return between
+	}
+	t.Run("repair", func(t *testing.T) {
+		s := newScene(t, harness.Config{Postgres: pg})
+		began := deliverFleeting(s)
+		lost := s.loseEvents()
+		s.expect(3, reply{"balanced": false, "missing": 0}, "verify")
+		code, out, _ := s.Do("repair", "--yes")
+		if says(t, "repair", out, "NOT BALANCED", "may be lost", "relay accept"); code != 3 {
+			t.Errorf("repair: exit %d", code)
+		}
+		s.reportsLoss(lost, began)
+	})
+	for _, id := range []string{"uuid", "text"} {
+		t.Run("a work queue with ids of type "+id, func(t *testing.T) {
+			sandbox.Long(t)
+			s := newScene(t, harness.Config{Postgres: pg, Stream: asWorkQueue, DDL: []string{
+				fmt.Sprintf(`CREATE TABLE outbox (id %s PRIMARY KEY, topic text NOT NULL, payload jsonb NOT NULL, created_at timestamptz)`, id),
+			}})
+			s.deliver(1)
+			s.awaitReceipts()
+			s.consume(0)
+			s.loseSlot(0)
+			s.expect(0, nil, "repair", "--yes") // the row of the consumed event is there
+			began := deliverFleeting(s)
+			s.awaitReceipts()
+			s.consume(0)
+			lost := s.loseEvents()
+			s.relay = s.Start(healing)
+			s.relay.WaitLog("code=events_may_be_lost")
+			s.awaitActive(true)
+			s.reportsLoss(lost, began)
+		})
+	}
+	t.Run("a slot that was recreated by hand", func(t *testing.T) {
+		sandbox.Long(t)
+		s := newScene(t, harness.Config{Postgres: pg})
+		began := deliverFleeting(s)
+		lost := s.loseEvents()
+		s.createSlotBySQL()
+		s.writeAndDelete(1)
+		s.run()
+		s.reportsLoss(lost, began)
+	})
+	t.Run("without relay_state", func(t *testing.T) {
+		sandbox.Long(t)
+		s := newScene(t, harness.Config{Postgres: pg})
+		// relay leaves the schema alone beside a publication of all tables.
+		s.Exec(`DROP SCHEMA relay_state CASCADE; CREATE PUBLICATION everything FOR ALL TABLES`)
+		began := deliverFleeting(s)
+		lost := s.loseEvents()
+		s.expect(3, nil, "repair", "--yes")
+		s.reportsLoss(lost, began)
+		s.await(`to_regnamespace('relay_state') IS NULL`)
+	})
+	for name, stream := range map[string]func(*jetstream.StreamConfig){"limits": nil, "work queue": asWorkQueue} {
+		t.Run("pruned by relay, "+name, func(t *testing.T) {
+			sandbox.Long(t)
+			s := newScene(t, harness.Config{Postgres: pg, Stream: stream})
+			s.deliver(2)
+			if s.awaitReceipts(); stream != nil {
+				s.consume(0)
+			}
+			s.MustDo(s.pruneAll()...)
+			expectKept(t, s.World)
+			s.loseSlot(1)
+			s.relay = s.Start(healing)
+			s.relay.WaitLog("sent=1")
+			s.awaitActive(true)
+			s.expect(0, reply{"may_be_lost": []any{}}, "verify")
+		})
+	}
+}
