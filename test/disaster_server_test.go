@@ -2,6 +2,7 @@ package test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/url"
@@ -192,9 +193,14 @@ func TestDisasterRestoreWithNumbers(t *testing.T) {
 		return code == 0, errors.New(errs)
 	})
 	d.load.start(t)
-	if p := d.repair(); !p.SlotCreated || p.Sent < b.IDReused {
-		t.Errorf("%d events sent, slot created: %t", p.Sent, p.SlotCreated)
+	// The last delivered event may be one whose row the restore or the statement above has removed. Then nothing shows that the
+	// rows stayed while there was no slot. settle compares the stream with what was committed.
+	_, out, errs := d.Do("repair", "--yes", "--json")
+	var p plan
+	if err := json.Unmarshal([]byte(out), &p); err != nil || !p.SlotCreated || p.Sent < b.IDReused || p.Balance.Missing > 0 {
+		t.Fatalf("repair: %v\n%s%s", err, out, errs)
 	}
+	d.MustDo("accept", "--yes", "--wait=1s")
 	d.settle()
 }
 
