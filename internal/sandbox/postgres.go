@@ -82,6 +82,11 @@ func StartPostgres(ctx context.Context, cfg PostgresConfig) (*Postgres, error) {
 	if err != nil {
 		return nil, err
 	}
+	return p.launch(ctx, cfg)
+}
+
+// launch configures and starts a new server, or closes it.
+func (p *Postgres) launch(ctx context.Context, cfg PostgresConfig) (*Postgres, error) {
 	if err := p.configure(cfg); err != nil {
 		return nil, errors.Join(fmt.Errorf("configure a PostgreSQL %s: %w", p.bin.version, err), p.Close())
 	}

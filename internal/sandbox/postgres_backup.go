@@ -13,6 +13,18 @@ const backupFolder = "backup"
 // Backup stops the server, copies its data, and starts the server again. Like every base backup, the copy has no
 // replication slots. A second Backup replaces the first.
 func (p *Postgres) Backup(ctx context.Context) error {
+	if err := p.Snapshot(ctx); err != nil {
+		return err
+	}
+	slots, err := filepath.Glob(filepath.Join(p.folder.join(backupFolder), "pg_replslot", "*"))
+	for _, slot := range slots {
+		err = errors.Join(err, os.RemoveAll(slot))
+	}
+	return err
+}
+
+// Snapshot is like [Postgres.Backup], but the copy has the replication slots, as a snapshot of the disk does.
+func (p *Postgres) Snapshot(ctx context.Context) error {
 	err := p.Stop(ctx, Fast)
 	if err == nil {
 		err = p.copyData(ctx)
@@ -28,14 +40,16 @@ func (p *Postgres) copyData(ctx context.Context) error {
 	if err := os.RemoveAll(to); err != nil {
 		return err
 	}
-	if err := copyFolder(ctx, p.data(), to); err != nil {
-		return err
+	return copyFolder(ctx, p.data(), to)
+}
+
+// StartCopy starts a copy of a stopped server, which is much cheaper than initdb. The caller closes the copy.
+func (p *Postgres) StartCopy(ctx context.Context, cfg PostgresConfig) (*Postgres, error) {
+	c, err := p.clone(ctx, p.log)
+	if err != nil {
+		return nil, err
 	}
-	slots, err := filepath.Glob(filepath.Join(to, "pg_replslot", "*"))
-	for _, slot := range slots {
-		err = errors.Join(err, os.RemoveAll(slot))
-	}
-	return err
+	return c.launch(ctx, cfg)
 }
 
 // Restore ends the server as a crash does, puts the data of the last Backup in place of its own, and starts the server

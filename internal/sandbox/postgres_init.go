@@ -9,6 +9,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -103,15 +104,20 @@ func (ts *templates) clone(ctx context.Context, cfg PostgresConfig) (*Postgres, 
 	if err != nil {
 		return nil, err
 	}
-	dir, err := newFolder(ctx, from.acc, cfg.Logger)
+	return from.clone(ctx, cfg.Logger)
+}
+
+// clone returns a server that is not configured yet, with a copy of the data folder of p, which does not run.
+func (p *Postgres) clone(ctx context.Context, log *slog.Logger) (*Postgres, error) {
+	dir, err := newFolder(ctx, p.acc, log)
 	if err != nil {
 		return nil, err
 	}
-	p := &Postgres{bin: from.bin, acc: from.acc, folder: dir, password: from.password, log: cfg.Logger}
-	if err := copyFolder(ctx, from.data(), p.data()); err != nil {
-		return nil, errors.Join(fmt.Errorf("copy a PostgreSQL %s: %w", p.bin.version, err), p.Close())
+	c := &Postgres{bin: p.bin, acc: p.acc, folder: dir, password: p.password, log: log}
+	if err := copyFolder(ctx, p.data(), c.data()); err != nil {
+		return nil, errors.Join(fmt.Errorf("copy a PostgreSQL %s: %w", p.bin.version, err), c.Close())
 	}
-	return p, nil
+	return c, nil
 }
 
 func (ts *templates) get(ctx context.Context, cfg PostgresConfig) (*Postgres, error) {
