@@ -1,35 +1,45 @@
-// Oracle tests verify, repair, prune and accept against an independent record, with random faults on real servers.
+// Oracle tests verify, status, repair, prune and accept against an independent record, with random faults on real servers.
 //
-//	go run ./test/oracle --seconds 1800
+//	go run ./test/oracle --seconds 1800 --parallel 4
 //	go run ./test/oracle --seed 17 --rounds 1 --verbose
-//	go run ./test/oracle --relay /path/to/relay --without forget-flags,promote
+//	go run ./test/oracle --only bigserial,work-queue --without forget-flags,promote
+//	go run ./test/oracle --relay /path/to/relay --beside /path/to/older/relay
 //
-// A round has its own database and stream, and drives relay through the command line. Its seed determines its set-up
-// and its steps, though not their timing. The truth is the writer's list of commits and a core subscription to which the
-// stream republishes every message that it stores: unlike a consumer, it misses nothing when the stream's limits are tiny.
+// A round has its own servers, and drives relay through the command line. Its seed determines its set-up (see package
+// setups) and its steps, though not their timing. The truth is the writer's list of commits and a core subscription to
+// which the stream republishes every message that it stores: unlike a consumer, it misses nothing when the stream's
+// limits are tiny. A failed round prints its steps, relay's output, and the truth about each event.
 //
 // # Terms
 //
-// An event is delivered once the subscriber has had it with the configured subject and header.
+// An event is delivered once the subscriber has had a message with its id, subject, header and payload. It ceases to be
+// so if the broker returns to an older store while the stream still holds that message.
 //
 // The operator gives an event up by naming it in relay accept --only, or by running relay accept right after verify
-// has listed it as unknown or earlier.
+// has listed it as unknown or earlier, or has said that events without rows may be lost.
 //
-// relay owes every event that committed after the slot was first created and was not given up, whatever its columns say
-// and whatever has happened to the slot, the publication or relay's state.
+// relay owes every event that committed after the slot was first created and was neither rolled back nor given up,
+// whatever its columns say and whatever has happened to its row, the slot, the publication or relay's state.
 //
 // The system is healthy if it has had no damage since set-up or the last recovery. Damage is: a slot dropped, advanced or
 // recreated; rows written outside the publication; a purge or a deleted message; an unstorable event; erased or stale
-// state. Nothing else is: not a kill, a promotion, a table rewrite, an UPDATE, any created_at, rows older than the slot,
-// forgotten flags, a consumed work queue, or limits that are reached or changed.
+// state; a rollback of either server. Nothing else is: not a kill, a promotion that loses nothing, a dump, a table
+// rewrite, an UPDATE or DELETE, any created_at, rows older than the slot, forgotten flags, a foreign writer, a consumed
+// work queue, or limits that are reached or changed.
 //
 // # Checks
 //
-//   - no-loss: every committed event is in the table, delivered or given up.
-//   - true-verdict: verify exits 0 only if every owed event is delivered. On a healthy system relay keeps running, and
-//     verify exits 0 once it has caught up. After damage, correcting unstorable rows and pasting the commands that relay
-//     prints leads back to a running relay and exit 0; every round ends with such a recovery.
-//   - no-resend: a second repair sends nothing, and a repair resends only what the operator removed from the stream.
+//   - no-loss: relay deletes no row of an undelivered event, and on a healthy system delivers every event unchanged.
+//   - true-verdict: verify exits 0 only if every owed event is delivered, and calls none of the others settled.
+//   - true-status: after an audit, status exits 0 only if every owed event is delivered, or it warns of parked or unknown ones.
+//   - no-false-alarm: no delivered event is called missing. On a healthy system relay keeps running, and verify and status
+//     exit 0, unless there is no ledger and the stream removes messages.
+//   - no-resend: a second repair sends nothing, and a repair resends only what the operator removed from the stream, or
+//     what has lost both its message and, by a rollback, its receipt.
+//   - recovers: correcting unstorable rows and pasting the commands that relay prints leads back to a running relay and
+//     exit 0. Every round ends with such a recovery.
+//
+// A loss that relay cannot know of is excused only by one of three documented limits, and the summary counts each use.
 //
 // The exit code is 1 if a round fails, and 2 for wrong usage.
 package main

@@ -12,23 +12,26 @@ import (
 	"slices"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/relay/relay/internal/app"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/setups"
 )
 
 // childEnv makes this executable act as relay.
 const childEnv = "ORACLE_CHILD"
 
 type options struct {
-	seconds int
-	rounds  uint64
-	seed    uint64
-	relay   string
-	without []string
-	verbose bool
-	script  func(*round) // replaces the random steps, and every choice is the plain one
+	seconds  int
+	rounds   uint64
+	parallel int
+	seed     uint64
+	only     []setups.Value
+	relay    string
+	beside   string
+	without  []string
+	verbose  bool
+	script   func(*round) // replaces the random steps, and the set-up and every choice are the plain ones
 }
 
 func main() { os.Exit(program(os.Args[1:], os.Stdout, os.Stderr)) }
@@ -42,16 +45,22 @@ func program(args []string, stdout, stderr io.Writer) int {
 	flags := flag.NewFlagSet("oracle", flag.ContinueOnError)
 	flags.SetOutput(stderr)
 	flags.IntVar(&o.seconds, "seconds", 30, "start new rounds for this long")
-	flags.Uint64Var(&o.rounds, "rounds", 0, "run exactly this many rounds instead")
-	flags.Uint64Var(&o.seed, "seed", rand.Uint64N(1e9), "seed of the first round; the others count up from it")
+	flags.Uint64Var(&o.rounds, "rounds", 0, fmt.Sprintf("run exactly this many rounds instead; %d cover every pair of values", setups.Block))
+	flags.IntVar(&o.parallel, "parallel", 1, "rounds at a time")
+	flags.Uint64Var(&o.seed, "seed", rand.Uint64N(1e7)*setups.Block, "seed of the first round; the others count up from it")
+	flags.Func("only", "skip the seeds whose set-up lacks one of these comma-separated `values`", func(list string) (err error) {
+		o.only, err = setups.All().Parse(list)
+		return err
+	})
 	flags.StringVar(&o.relay, "relay", "", "`binary` to test instead of the present sources")
+	flags.StringVar(&o.beside, "beside", "", "second `binary` that repeats each verify; differences are reported, not judged")
 	flags.BoolVar(&o.verbose, "verbose", false, "also print the steps of rounds that pass")
 	flags.Func("without", "comma-separated `steps` to leave out, to narrow a failure down", o.leaveOut)
 	if flags.Parse(args) != nil {
 		return 2
 	}
-	if flags.NArg() > 0 || o.seconds <= 0 {
-		_, _ = fmt.Fprintln(stderr, "oracle takes no arguments, and --seconds must be positive")
+	if flags.NArg() > 0 || min(o.seconds, o.parallel) <= 0 {
+		_, _ = fmt.Fprintln(stderr, "oracle takes no arguments, and --seconds and --parallel must be positive")
 		return 2
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
@@ -65,41 +74,10 @@ func program(args []string, stdout, stderr io.Writer) int {
 
 func (o *options) leaveOut(names string) error {
 	for name := range strings.SplitSeq(names, ",") {
-		if !slices.ContainsFunc(steps(), func(s step) bool { return s.name == name }) {
-			return fmt.Errorf("unknown step %q", name)
+		if !slices.ContainsFunc(slices.Concat(steps(), addedFaults()), func(s step) bool { return s.name == name }) {
+			return errors.New("unknown step " + name)
 		}
 		o.without = append(o.without, name)
 	}
 	return nil
-}
-
-// run plays rounds and returns the failures of all of them.
-func run(ctx context.Context, o options, out io.Writer) (err error) {
-	if o.relay == "" {
-		if o.relay, err = os.Executable(); err != nil {
-			return err
-		}
-	}
-	pg, err := sandbox.StartPostgres(ctx, sandbox.PostgresConfig{})
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, pg.Close()) }()
-
-	end := time.Now().Add(time.Duration(o.seconds) * time.Second)
-	for i := uint64(0); ctx.Err() == nil && (i < o.rounds || o.rounds == 0 && time.Now().Before(end)); i++ {
-		r := &round{options: o, ctx: ctx, pg: pg, began: time.Now()}
-		r.seed += i
-		failure, verdict := r.play(), "ok" //nolint:contextcheck // a round holds the context that it was made with
-		if failure != nil {
-			verdict = "FAIL " + failure.Error()
-			err = errors.Join(err, fmt.Errorf("--seed %d --rounds 1: %w", r.seed, failure))
-		}
-		_, _ = fmt.Fprintf(out, "seed %d: %d events, %d repaired, %d pruned, %.1f s: %s\n",
-			r.seed, len(r.events), r.repaired, r.pruned, time.Since(r.began).Seconds(), verdict)
-		if failure != nil || o.verbose {
-			_, _ = io.WriteString(out, r.log.String())
-		}
-	}
-	return errors.Join(err, ctx.Err())
 }

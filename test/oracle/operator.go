@@ -3,46 +3,114 @@ package main
 import (
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"regexp"
-	"slices"
+	"strconv"
 	"strings"
 	"time"
+
+	"github.com/relay/relay/test/setups"
 )
 
-// verify runs verify at this moment, and checks that exit 0 is deserved.
-func (r *round) verify(flags string) (code int, stdout string) {
-	code, stdout = r.shell("relay verify" + flags + r.comparing())
-	r.checkVerdict(code)
+func (r *round) verifyWith(binary string) report {
+	code, stdout, stderr := r.execute(binary, "relay verify --json"+r.comparing())
+	rep := parseReport(code, stdout)
+	r.logf("exit %d: %v, may be lost: %t %.600s", code, rep.counts, rep.mayBeLost, oneLine(stderr))
+	for _, k := range listedKinds() {
+		if examples := rep.examples[k]; len(examples) > 0 {
+			r.logf("  %s %v: %s", k, r.where(func(e *event) bool { return rep.kindOf(e) == k }), examples[0].Reason)
+		}
+	}
+	return rep
+}
+
+// verify runs verify at this moment, and checks its report.
+func (r *round) verify() report {
+	delivered := r.where((*event).delivered)
+	rep := r.verifyWith(r.relay)
+	r.checkSuccess("verify", rep.code)
+	r.checkKinds(rep, delivered)
+	r.compareBeside(rep)
+	return rep
+}
+
+// verifyCaughtUp also checks for a false alarm. It returns no report if relay exits.
+func (r *round) verifyCaughtUp() *report {
+	if !r.catchUp() {
+		return nil
+	}
+	rep := r.verify()
+	if rep.code != 0 && !r.damaged && !r.unprovable() {
+		noAlarm.failf("verify exits %d on a healthy system", rep.code)
+	}
+	return &rep
+}
+
+func (r *round) audit() {
+	if r.catchUp() {
+		r.statusAfterAudit()
+	}
+}
+
+// statusAfterAudit checks status after a new leader's first audit. A running leader may take a minute to notice a change.
+func (r *round) statusAfterAudit() (code int, stdout string) {
+	r.stop()
+	began := time.Now()
+	r.startAuditing(oftenAudit)
+	r.await("the leader has audited", func() bool { return !r.running() || r.lastAudit().ComparedAt.After(began) })
+	code, stdout = r.shell("relay status --relay http://" + r.listen + r.flags())
+	if code == 0 && r.lastAudit().Unknown > 0 && (r.damaged || r.unprovable()) {
+		r.remark("status exits 0, and warns of unknown events")
+		return code, stdout
+	}
+	r.checkStatus(code, strings.Contains(stdout, "parked"))
 	return code, stdout
 }
 
-// verifyCaughtUp also checks for a false alarm.
-func (r *round) verifyCaughtUp() (ok bool, output string) {
-	if !r.catchUp() {
-		return false, r.leader.Tail()
+// audited is the result of a comparison by the leader.
+type audited struct {
+	ComparedAt time.Time `json:"compared_at"`
+	Unknown    int
+}
+
+// lastAudit returns the zero value if there has been none.
+func (r *round) lastAudit() audited {
+	request := get(http.NewRequestWithContext(r.ctx, http.MethodGet, "http://"+r.listen+"/status", http.NoBody))
+	request.Close = true
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		return audited{}
 	}
-	code, output := r.verify("")
-	if code != 0 && !r.damaged {
-		trueVerdict.failf("verify exits %d on a healthy system", code)
-	}
-	return code == 0, output
+	defer response.Body.Close() //nolint:errcheck // only read
+	var status struct{ Audit audited }
+	_ = json.NewDecoder(response.Body).Decode(&status) // the relay may be exiting
+	return status.Audit
 }
 
 func (r *round) prune() {
-	r.shell("relay outbox prune --json --older-than " + pick(r, window, window, time.Hour).String() + r.comparing())
+	if r.setup.Has(setups.NoCreatedAt) {
+		return
+	}
+	flags := r.comparing()
+	if r.dump != nil { // prune would retry the detach for all of --wait
+		flags = r.flags() + " --wait 1s"
+	}
+	r.shell("relay outbox prune --json --older-than " + pick(r, window, window, time.Hour).String() + flags)
+}
+
+func (r *round) repair() (code int) {
+	code, _ = r.shell("relay repair --yes" + r.comparing())
+	r.receive()
+	return code
 }
 
 func (r *round) repairTwice() {
-	line := "relay repair --yes" + r.comparing()
-	code, _ := r.shell(line)
-	r.receive()
-	if code != 0 && code != 3 { // unfinished, so the next one may have work to do
-		return
+	healing := r.running() && r.heals // its messages could not be told from those of the second repair
+	if code := r.repair(); code != 0 && code != 3 || healing {
+		return // unfinished, so the next one may have work to do
 	}
 	before := r.repaired
-	r.shell(line)
-	r.receive()
-	if r.repaired > before {
+	if r.repair(); r.repaired > before {
 		noResend.failf("the second repair sent %d events", r.repaired-before)
 	}
 }
@@ -50,7 +118,7 @@ func (r *round) repairTwice() {
 // killRepair kills a repair as soon as the stream grows.
 func (r *round) killRepair() {
 	before := r.streamInfo().State.LastSeq
-	p := r.spawn("relay repair --yes"+r.comparing(), nil)
+	p := r.spawn(r.relay, "relay repair --yes"+r.comparing(), nil, nil)
 	defer func() { _ = p.Close() }()
 	r.await("the repair sends or exits", func() bool { return !p.Running() || r.streamInfo().State.LastSeq > before })
 }
@@ -58,30 +126,43 @@ func (r *round) killRepair() {
 // acceptOne gives up one event by name.
 func (r *round) acceptOne() {
 	r.catchUp()
-	if candidates := r.outstanding(0); len(candidates) > 0 {
-		n := pick(r, candidates...)
-		code, _ := r.shell(fmt.Sprintf("relay accept --yes --only 'n = %d'%s", n, r.flags()))
-		r.events[n].givenUp = code == 0
+	if candidates := r.where(func(e *event) bool { return e.outstanding() && !e.deleted }); len(candidates) > 0 {
+		r.acceptNamed(pick(r, candidates...))
 	}
 }
 
-// acceptListed runs an accept without --only, which gives up what verify lists as unknown or earlier.
+func (r *round) acceptNamed(events ...*event) {
+	var numbers []string
+	for _, e := range events {
+		numbers = append(numbers, strconv.Itoa(e.number))
+	}
+	// The exit code is not 0 while other events are still missing.
+	_, stdout := r.shell(fmt.Sprintf("relay accept --yes --json --only 'n IN (%s)'%s", strings.Join(numbers, ", "), r.flags()))
+	var result struct{ Accepted int }
+	if json.Unmarshal([]byte(stdout), &result) == nil && result.Accepted > 0 {
+		for _, e := range events {
+			e.givenUp = true
+		}
+	}
+}
+
+// acceptListed runs an accept without --only, which gives up what verify lists as unknown or earlier, and the events
+// that it says may be lost.
 func (r *round) acceptListed(line string) {
 	// The verdicts must not change between the two commands.
 	r.catchUp()
 	r.awaitExpiry()
-	_, stdout := r.verify(" --json")
-	if stdout == "" {
+	rep := r.verify()
+	if !rep.complete() {
 		return
 	}
-	var report struct {
-		Examples struct{ Unknown, Earlier []struct{ ID string } }
+	if code, _ := r.shell(line); code != 0 && code != 3 {
+		return
 	}
-	must(json.Unmarshal([]byte(stdout), &report))
-	if code, _ := r.shell(line); code == 0 {
-		for _, e := range slices.Concat(report.Examples.Unknown, report.Examples.Earlier) {
-			r.events[number(e.ID)].givenUp = true
-		}
+	for _, e := range r.events {
+		kind := rep.kindOf(e)
+		e.givenUp = e.givenUp || kind == unknown || kind == earlier
+		e.givenUp = e.givenUp || e.deleted && e.slotless && rep.mayBeLost
 	}
 }
 
@@ -96,28 +177,53 @@ func (r *round) followAdvice(output string) {
 		case strings.Contains(line, "--where"), strings.Contains(line, "--only"), strings.Contains(line, "--dry-run"):
 			continue
 		case strings.HasPrefix(line, "relay accept"):
+			r.allowState()
 			r.acceptListed(line)
 		default:
 			r.shell(line)
 		}
 		return
 	}
-	trueVerdict.failf("relay reports a fault and prints no command that leads back to exit 0")
+	if r.stateless && strings.Contains(output, "relay doctor") { // which prints how to create relay_state
+		r.allowState()
+		r.repair()
+		return
+	}
+	recovers.failf("relay reports a fault and prints no command that leads back to exit 0")
 }
 
-// recover does what relay prints until it runs and verify exits 0.
+// allowState grants the privilege that accept needs.
+func (r *round) allowState() {
+	if r.stateless {
+		r.exec(setups.AllowStateSQL(database))
+		r.stateless = false
+	}
+}
+
+// recover does what relay prints until it runs and both verify and status exit 0.
 func (r *round) recover() {
-	const mostCommands = 4
+	const mostCommands = 5
 	r.correctRows()
+	r.skipIssuedIDs()
 	for commands := 0; ; commands++ {
-		ok, output := r.verifyCaughtUp()
-		if ok {
-			r.damaged = false
-			return
+		switch rep := r.verifyCaughtUp(); {
+		case commands > mostCommands:
+			recovers.failf("%d printed commands did not lead back to exit 0", commands)
+		case rep == nil:
+			r.followAdvice(r.leader.Tail())
+		case rep.code == 0:
+			code, text := r.statusAfterAudit()
+			if code == 0 {
+				r.damaged, r.healthySince = false, len(r.events)
+				return
+			}
+			r.followAdvice(text)
+		case rep.counts[idReused] > 0: // the application would insert these again with new ids
+			r.allowState()
+			r.acceptNamed(r.where(func(e *event) bool { return rep.kindOf(e) == idReused })...)
+		default:
+			_, text := r.shell("relay verify" + r.comparing())
+			r.followAdvice(text)
 		}
-		if commands == mostCommands {
-			trueVerdict.failf("%d printed commands did not lead back to exit 0", commands)
-		}
-		r.followAdvice(output)
 	}
 }

@@ -19,7 +19,7 @@ func TestMain(m *testing.M) {
 func TestOracle(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	if err := run(t.Context(), options{seed: 1, seconds: 30}, t.Output()); err != nil {
+	if err := run(t.Context(), options{seed: 3, rounds: 2}, t.Output()); err != nil {
 		t.Error(err)
 	}
 }
@@ -41,12 +41,13 @@ func awaitOld(r *round) {
 // scripts expose the mutant of each check, whatever the timing.
 var scripts = map[check]func(*round){
 	noLoss:      func(r *round) { skipEvents(r); awaitOld(r); r.prune(); r.checkNoLoss() },
-	trueVerdict: func(r *round) { skipEvents(r); r.verify("") },
+	trueVerdict: func(r *round) { skipEvents(r); r.verify() },
 	noResend: func(r *round) {
 		r.stop()
 		cfg := r.streamInfo().Config
 		cfg.MaxMsgs = 1
 		get(r.js.UpdateStream(r.ctx, cfg))
+		r.removes = true
 		r.insert("order", 3)
 		r.catchUp()
 		r.await("the duplicate window lets a resent event in", func() bool { r.repairTwice(); return r.repaired > 0 })

@@ -1,50 +1,25 @@
 package main
 
-import (
-	"fmt"
-)
-
-// write commits a few events. A round stays within the 100 examples that verify lists of a kind.
-func (r *round) write() { r.insert("order", 1+r.rand.IntN(5)) }
-
-func (r *round) insert(topic string, count int) {
-	first := len(r.events)
-	r.exec(fmt.Sprintf(`INSERT INTO outbox SELECT ('%s' || lpad(n::text, 12, '0'))::uuid, n, '%s', to_jsonb(repeat('x', %d)), %s `+
-		`FROM generate_series(%d, %d) n`, idPrefix, topic, pick(r, 1, 1, 900), r.createdAt(), first, first+count-1))
-	r.events = append(r.events, make([]event, count)...)
-}
-
-func (r *round) createdAt() string {
-	return pick(r, r.now, r.now, r.now, r.now+" - interval '2 h'", r.now+" - interval '400 d'", r.now+" + interval '5 min'", "NULL")
-}
-
-func (r *round) update() {
-	change := pick(r, "payload = '{}'", "n = n", "created_at = "+r.createdAt())
-	r.exec(fmt.Sprintf("UPDATE outbox SET %s WHERE n %% 2 = %d", change, r.rand.IntN(2)))
-}
-
-func (r *round) correctRows() { r.exec("UPDATE outbox SET topic = 'order' WHERE topic <> 'order'") }
-
 // rewrite rewrites the table, at times while a command waits for its lock.
 func (r *round) rewrite() {
 	const alter = "ALTER TABLE outbox ALTER topic TYPE text USING topic || ''"
 	if r.oneIn(2) {
-		r.exec(pick(r, alter, "VACUUM FULL outbox", "CLUSTER outbox USING outbox_pkey"))
+		r.exec(pick(r, alter, "VACUUM FULL outbox"))
 		return
 	}
 	r.exec("BEGIN; " + alter)
-	p := r.spawn("relay verify"+r.comparing(), nil)
+	p := r.spawn(r.relay, "relay verify"+r.comparing(), nil, nil)
 	defer func() { _ = p.Close() }()
 	r.await("verify waits for the rewrite", func() bool {
 		return !p.Running() || len(column[int](r, "SELECT 1 FROM pg_locks WHERE NOT granted")) > 0
 	})
 	r.exec("COMMIT")
-	r.checkVerdict(r.wait(p))
+	r.checkSuccess("verify", r.wait(p))
 }
 
+// promote changes the timeline, and loses nothing.
 func (r *round) promote() {
 	r.stop()
-	must(r.conn.Close(r.ctx))
 	must(r.pg.Promote(r.ctx))
 	r.connect()
 	r.start()
@@ -52,9 +27,43 @@ func (r *round) promote() {
 
 const ofTheSlot = " FROM pg_replication_slots WHERE slot_name = 'outbox_relay'"
 
+func (r *round) flushedLSN() string {
+	return column[string](r, "SELECT pg_current_wal_flush_lsn()::text")[0]
+}
+
+// pending returns the events that the slot has yet to confirm. Without a slot there are none.
+func (r *round) pending() []*event {
+	return r.where(func(e *event) bool {
+		return !e.rolledBack && !e.unpublished && r.slotIs("confirmed_flush_lsn <= $1::text::pg_lsn", e.lsn)
+	})
+}
+
+// noteSlotLoss runs before the slot is lost.
+func (r *round) noteSlotLoss() {
+	if !r.slotIs("true") {
+		return
+	}
+	for _, e := range r.events {
+		e.slotless = e.slotless && e.deleted // the row of an earlier loss was there to be found
+	}
+	for _, e := range r.pending() {
+		e.slotless = true
+	}
+}
+
+// excuseWithoutState notes that only the ledger would have shown the loss of some events.
+func (r *round) excuseWithoutState(events []*event) {
+	for _, e := range events {
+		if r.stateless && e.limit == "" {
+			e.limit = slotRule
+		}
+	}
+}
+
 func (r *round) dropSlot() {
 	r.stop()
 	r.write()
+	r.noteSlotLoss()
 	r.exec("SELECT pg_drop_replication_slot(slot_name)" + ofTheSlot)
 }
 
@@ -71,12 +80,41 @@ func (r *round) recreateSlot() {
 func (r *round) advanceSlot() {
 	r.stop()
 	r.write()
+	r.excuseWithoutState(r.pending())
 	r.exec("SELECT pg_replication_slot_advance(slot_name, pg_current_wal_lsn())" + ofTheSlot)
 	r.start()
 }
 
 func (r *round) unpublish() {
-	r.exec("BEGIN; ALTER PUBLICATION outbox_relay DROP TABLE outbox")
+	r.transact(func() []*event {
+		r.exec("ALTER PUBLICATION outbox_relay DROP TABLE outbox")
+		events := r.insertRows("order", 1+r.rand.IntN(5))
+		r.exec("ALTER PUBLICATION outbox_relay ADD TABLE outbox")
+		for _, e := range events {
+			e.unpublished = true
+		}
+		return events
+	})
+}
+
+// dumpSlowly holds the snapshot and the locks of a pg_dump for several steps.
+func (r *round) dumpSlowly() {
 	r.write()
-	r.exec("ALTER PUBLICATION outbox_relay ADD TABLE outbox; COMMIT")
+	r.catchUp()
+	r.dump = r.dial(r.pg)
+	tables := append(r.stateTables(), "outbox", "aggregate")
+	get(r.dump.Exec(r.ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY; SELECT 1"))
+	for _, table := range tables {
+		get(r.dump.Exec(r.ctx, "LOCK "+table+" IN ACCESS SHARE MODE"))
+	}
+	r.prune()
+	for range 3 {
+		pick(r, r.write, r.write, r.prune, r.audit, r.repairTwice, r.consume, r.awaitExpiry)()
+		r.checkNoLoss()
+	}
+	r.logf("the dump ends")
+	must(r.dump.Close(r.ctx))
+	r.dump = nil
+	r.prune()
+	r.verifyCaughtUp()
 }

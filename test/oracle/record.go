@@ -5,103 +5,148 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/relay/relay/test/setups"
 )
-
-// check is the name of a check, and the error that its violations wrap.
-type check string
-
-const (
-	noLoss      check = "no-loss"
-	trueVerdict check = "true-verdict"
-	noResend    check = "no-resend"
-)
-
-func (c check) Error() string { return string(c) }
-
-func (c check) failf(format string, args ...any) {
-	must(fmt.Errorf("%w: %s", c, fmt.Sprintf(format, args...)))
-}
 
 // record is what the writer, the subscriber and the operator know without asking relay.
 type record struct {
-	events   []event // all that committed, by number
-	earlier  int     // so many of them committed before the slot was created
-	messages []int   // the event of each stream sequence, from 1
-	repaired int     // messages that a repair sent
-	pruned   int     // rows that are gone
+	events   []*event // all that committed, by number; unlike an id, a number is never issued again
+	messages []*event // the event of each stream sequence, from 1; nil for a foreign message
+	repaired int      // messages that a repair sent
+	pruned   int      // rows that relay deleted
+
+	healthySince int // the number of the first event after the last recovery
 }
 
+// event is the truth about one insert.
 type event struct {
-	delivered  bool
-	givenUp    bool
-	sequence   uint64 // of its newest message
-	removedSeq uint64 // of its newest message that the operator purged or deleted
+	number   int
+	id       string
+	payloads []string // that its row has had
+	lsn      string   // at most that of its commit
+
+	earlier     bool // it committed before the slot was created
+	unstorable  bool
+	unpublished bool
+	updated     bool
+	deleted     bool // by the application
+	slotless    bool // it was pending when the slot was lost, or committed without one, and no later slot has coexisted with its row
+	rolledBack  bool // by a restore or a promotion
+	givenUp     bool
+
+	sequences  []uint64 // of its messages, apart from those that a broker lost before anybody could consume them
+	removedSeq uint64   // of its newest message that the operator purged or deleted
+	unrecorded bool     // a rollback may have taken both its receipt and its message
+	limit      limit    // that applies if it is lost
 }
 
-// idPrefix and an event's number in twelve digits make its id.
-const idPrefix = "00000000-0000-4000-8000-"
+// limit is a documented reason why relay cannot know of a loss.
+type limit string
 
-func number(id string) int { return get(strconv.Atoi(strings.TrimPrefix(id, idPrefix))) }
+const (
+	rowDeleted      limit = "the audit cannot see deleted rows (guarantees.md)"
+	slotRule        limit = "without relay_state the slot rule presumes delivery (retention.md)"
+	evidenceExpired limit = "the stream overwrote and removed the evidence of a power loss before a leader saw it (repair.md)"
+)
+
+func (e *event) delivered() bool { return len(e.sequences) > 0 }
+
+// outstanding reports whether the event exists, and is neither delivered nor given up.
+func (e *event) outstanding() bool { return !e.delivered() && !e.givenUp && !e.rolledBack }
+
+func (e *event) owed() bool { return e.outstanding() && !e.earlier }
+
+// removed reports whether the operator has purged or deleted the newest message.
+func (e *event) removed() bool { return e.delivered() && slices.Max(e.sequences) == e.removedSeq }
+
+func (e *event) String() string { return "#" + strconv.Itoa(e.number) }
+
+// where returns the events that meet a condition, as of now.
+func (r *round) where(meets func(*event) bool) []*event {
+	r.receive()
+	return slices.DeleteFunc(slices.Clone(r.events), func(e *event) bool { return !meets(e) })
+}
+
+// sharesID reports whether another event has had the same id.
+func (r *record) sharesID(e *event) bool {
+	return slices.ContainsFunc(r.events, func(other *event) bool { return other != e && other.id == e.id })
+}
 
 // receive records all that the stream has stored by now.
 func (r *round) receive() {
 	for last := r.streamInfo().State.LastSeq; uint64(len(r.messages)) < last; {
-		header := get(r.subscriber.NextMsg(patience)).Header
-		n, repaired := number(header.Get("Nats-Msg-Id")), header.Get("Relay-Repaired") != ""
-		r.messages = append(r.messages, n)
-		if got := header.Get("Nats-Sequence"); got != strconv.Itoa(len(r.messages)) {
-			must(fmt.Errorf("the subscriber got message %s instead of %d", got, len(r.messages)))
+		m := get(r.subscriber.NextMsg(patience))
+		if got := m.Header.Get("Nats-Sequence"); got != strconv.Itoa(len(r.messages)+1) {
+			must(fmt.Errorf("the subscriber got message %s instead of %d", got, len(r.messages)+1))
 		}
-		e := &r.events[n]
-		if repaired {
+		if m.Header.Get("Nats-Subject") == setups.ForeignSubject {
+			r.messages = append(r.messages, nil)
+			continue
+		}
+		e := r.eventOf(m)
+		r.messages = append(r.messages, e)
+		if m.Header.Get("Relay-Repaired") != "" {
 			r.repaired++
-			// Stale state may know of a purge and not of the repair that followed it.
-			if e.sequence != e.removedSeq && (!r.stateLost || e.removedSeq == 0) {
-				noResend.failf("repair resent event %d, whose message %d nobody had purged or deleted", n, e.sequence)
-			}
+			r.checkResend(e)
 		}
-		e.sequence = uint64(len(r.messages))
-		if header.Get("Nats-Subject") == "outbox.v2.order" && header.Get("Number") == strconv.Itoa(n) {
-			e.delivered = true
-		} else {
-			r.logf("event %d has the wrong subject or header: %v", n, header)
-		}
+		e.sequences = append(e.sequences, uint64(len(r.messages)))
 	}
 }
 
-// removed records that the operator has removed the messages from first to last.
-func (r *round) removed(first, last uint64) {
+// eventOf returns the event whose id, subject, header and payload a message has.
+func (r *round) eventOf(m *nats.Msg) *event {
+	i := slices.IndexFunc(r.events, func(e *event) bool {
+		named := m.Header.Get("Nats-Msg-Id") == e.id && m.Header.Get("Number") == strconv.Itoa(e.number)
+		return named && slices.Contains(e.payloads, string(m.Data))
+	})
+	if i < 0 || m.Header.Get("Nats-Subject") != "outbox.v2.order" {
+		noLoss.failf("the stream has stored a message that is no event: %v %.60s", m.Header, m.Data)
+	}
+	return r.events[i]
+}
+
+// noteRemoval records that the operator has removed the messages from first to last.
+func (r *round) noteRemoval(first, last uint64) {
 	r.logf("removed messages %d to %d", first, last)
 	r.receive()
 	for seq := first; seq <= last; seq++ {
-		e := &r.events[r.messages[seq-1]]
-		e.removedSeq = max(e.removedSeq, seq)
-	}
-}
-
-// outstanding returns the events from first on that are neither delivered nor given up.
-func (r *round) outstanding(first int) (numbers []int) {
-	r.receive()
-	for n := first; n < len(r.events); n++ {
-		if e := r.events[n]; !e.delivered && !e.givenUp {
-			numbers = append(numbers, n)
+		if e := r.messages[seq-1]; e != nil {
+			e.removedSeq = max(e.removedSeq, seq)
 		}
 	}
-	return numbers
 }
 
-func (r *round) checkNoLoss() {
-	// The table is read first: the leader's retention may delete a row right after its delivery.
-	rows := column[int](r, "SELECT n FROM outbox")
-	r.pruned = len(r.events) - len(rows)
-	if lost := slices.DeleteFunc(r.outstanding(0), func(n int) bool { return slices.Contains(rows, n) }); len(lost) > 0 {
-		noLoss.failf("events %v were deleted, and neither delivered nor given up", lost)
+// describe returns a line for each event.
+func (r *record) describe() string {
+	var b strings.Builder
+	for _, e := range r.events {
+		fmt.Fprintf(&b, "%s id %s, after %s, messages %v", e, e.id, e.lsn, e.sequences)
+		for _, fact := range []struct {
+			holds bool
+			text  string
+		}{
+			{e.owed(), "OWED"},
+			{e.earlier, "earlier"},
+			{e.unstorable, "unstorable"},
+			{e.unpublished, "unpublished"},
+			{r.sharesID(e), "shares its id"},
+			{e.updated, "updated"},
+			{e.deleted, "deleted by the application"},
+			{e.slotless, "without a slot"},
+			{e.rolledBack, "rolled back"},
+			{e.givenUp, "given up"},
+			{e.removed(), "message removed by the operator"},
+			{e.unrecorded, "receipt may be rolled back"},
+			{e.limit != "", "if lost: " + string(e.limit)},
+		} {
+			if fact.holds {
+				b.WriteString(", " + fact.text)
+			}
+		}
+		b.WriteByte('\n')
 	}
-}
-
-// checkVerdict checks the exit code of a verify that has just ended.
-func (r *round) checkVerdict(code int) {
-	if owed := r.outstanding(r.earlier); code == 0 && len(owed) > 0 {
-		trueVerdict.failf("verify exits 0, but events %v were never delivered", owed)
-	}
+	return b.String()
 }

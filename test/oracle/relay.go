@@ -1,45 +1,64 @@
 package main
 
 import (
-	"context"
+	"fmt"
 	"io"
 	"os"
 	"strings"
 
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/setups"
 )
 
-// spawn starts a command line as a shell reads it.
-func (r *round) spawn(line string, stdout io.Writer) *sandbox.Process {
-	r.logf("$ %s", line)
+// spawn starts a command line as a shell reads it, with a binary as relay.
+func (r *round) spawn(binary, line string, stdout, stderr io.Writer) *sandbox.Process {
+	prompt, hosts := "$", r.pg.Addr()
+	if binary != r.relay {
+		prompt = "beside $"
+	}
+	if r.standby != nil {
+		hosts += "," + r.standby.Addr()
+	}
+	r.logf("%s %s", prompt, strings.Replace(line, setupFlags, " [flags]", 1))
+	url := fmt.Sprintf("postgres://%s:%s@%s/%s?sslmode=disable", setups.Role, r.pg.Password(), hosts, database)
 	return get(sandbox.StartProcess(r.ctx, sandbox.ProcessConfig{
-		Path: "/bin/sh", Args: []string{"-c", `relay() { exec "$0" "$@"; }; ` + line, r.relay}, Stdout: stdout,
-		Env: []string{childEnv + "=1", "RELAY_DATABASE_URL=" + r.pg.URL(database), "NATS_URL=" + r.natsURL, "RELAY_LOG_FORMAT=people"},
+		Path: "/bin/sh", Args: []string{"-c", `relay() { exec "$0" "$@"; }; ` + line, binary}, Stdout: stdout, Stderr: stderr,
+		Env: []string{childEnv + "=1", "RELAY_DATABASE_URL=" + url, "NATS_URL=" + r.server.URL(), "RELAY_LOG_FORMAT=people"},
 	}))
 }
 
 func (r *round) wait(p *sandbox.Process) int {
 	defer func() { _ = p.Close() }()
-	ctx, cancel := context.WithTimeout(r.ctx, sandbox.Stretch(patience))
-	defer cancel()
-	return get(p.Wait(ctx))
+	if err := attempt(func() { r.await("the command ends", func() bool { return !p.Running() }) }); err != nil {
+		must(fmt.Errorf("%w; its output: %.2000s", err, oneLine(p.Tail())))
+	}
+	return get(p.Wait(r.ctx))
 }
 
-// shell runs a command line to its end.
-func (r *round) shell(line string) (code int, stdout string) {
-	var out strings.Builder
-	p := r.spawn(line, &out)
-	code = r.wait(p)
-	r.logf("exit %d: %.900s", code, strings.Join(strings.Fields(strings.ReplaceAll(p.Tail(), idPrefix+"000000000", "#")), " "))
-	return code, out.String()
+// execute runs a command line to its end.
+func (r *round) execute(binary, line string) (code int, stdout, stderr string) {
+	var out, log strings.Builder
+	code = r.wait(r.spawn(binary, line, &out, &log))
+	return code, out.String(), log.String()
 }
+
+// shell runs a command line with the binary under test, and logs its output.
+func (r *round) shell(line string) (code int, stdout string) {
+	code, stdout, stderr := r.execute(r.relay, line)
+	r.logf("exit %d: %.1500s %.900s", code, oneLine(stdout), oneLine(stderr))
+	return code, stdout
+}
+
+func oneLine(text string) string { return strings.Join(strings.Fields(text), " ") }
+
+const setupFlags = ` --subject 'outbox.v2.{topic}' --header 'Number={n}'`
 
 // flags returns the flags of the set-up. Without its state relay cannot remember them, so then they are never omitted.
 func (r *round) flags() string {
-	if r.forgetful && !r.stateLost {
+	if r.forgetful && !r.stateLost && !r.setup.Has(setups.NoState) {
 		return ""
 	}
-	return ` --subject 'outbox.v2.{topic}' --header 'Number={n}'`
+	return setupFlags
 }
 
 // comparing returns the flags of a command that waits for pending events.
@@ -54,18 +73,38 @@ func (r *round) running() bool { return r.leader != nil && r.leader.Running() }
 
 // slotIs reports whether the slot exists and meets a condition.
 func (r *round) slotIs(condition string, args ...any) bool {
-	return len(column[int](r, "SELECT 1 FROM pg_replication_slots WHERE slot_name = 'outbox_relay' AND "+condition, args...)) > 0
+	return len(column[int](r, "SELECT 1"+ofTheSlot+" AND "+condition, args...)) > 0
 }
 
+const oftenAudit = "500ms"
+
 // start starts a relay unless one runs, and waits until it holds the slot or has refused to run.
-func (r *round) start() {
-	retention := pick(r, "", "", "", " --retention "+window.String())
+func (r *round) start() { r.startAuditing(pick(r, "10s", oftenAudit)) }
+
+func (r *round) startAuditing(every string) {
+	line := "relay run --on-poison park --listen " + r.listen + " --audit-every " + every
 	if r.running() {
 		return
 	}
+	if r.heals {
+		line += " --on-slot-lost repair"
+	}
+	if r.setup.Has(setups.Retention) && !r.wideWindow { // relay refuses an age below the duplicate window
+		line += " --retention " + window.String()
+	}
 	r.stop()
-	r.leader = r.spawn("relay run --listen= --on-poison park"+retention+r.flags(), nil)
+	r.logLeader()
+	r.leader = r.spawn(r.relay, line+r.flags(), nil, nil)
 	r.await("relay leads or exits", func() bool { return !r.running() || r.slotIs("active") })
+}
+
+// logLeader logs the output of the latest relay.
+func (r *round) logLeader() {
+	const most = 4000
+	if r.leader != nil {
+		tail := r.leader.Tail()
+		r.logf("the log of the last relay:\n%s", tail[max(0, len(tail)-most):])
+	}
 }
 
 // stop stops the relay gracefully, and waits until the slot is free.
@@ -80,20 +119,26 @@ func (r *round) stop() {
 func (r *round) kill() {
 	if r.running() {
 		must(r.leader.Kill())
+		r.logf("relay is killed")
 	}
 }
 
 // catchUp has a relay confirm all that has committed. It reports false if relay exits instead.
 func (r *round) catchUp() bool {
 	r.start()
-	lsn := column[string](r, "SELECT pg_current_wal_flush_lsn()::text")[0]
-	r.await("relay confirms "+lsn, func() bool { return !r.running() || r.slotIs("confirmed_flush_lsn >= $1::text::pg_lsn", lsn) })
-	if r.running() {
-		return true
+	lsn := r.flushedLSN()
+	r.await("relay confirms "+lsn, func() bool {
+		return !r.running() || r.slotIs("active AND confirmed_flush_lsn >= $1::text::pg_lsn", lsn)
+	})
+	if !r.running() {
+		r.logf("relay has exited with %d", r.wait(r.leader))
+		if !r.damaged {
+			noAlarm.failf("relay exits on a healthy system")
+		}
+		return false
 	}
-	r.logf("relay has exited with %d", r.wait(r.leader))
 	if !r.damaged {
-		trueVerdict.failf("relay exits on a healthy system")
+		r.checkDelivered()
 	}
-	return false
+	return true
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -9,41 +10,45 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/setups"
 )
 
 const (
-	database      = "oracle"
-	stepsPerRound = 18
-	patience      = time.Minute            // for anything that should happen at once
-	window        = 100 * time.Millisecond // the least duplicate window of JetStream, and so the least age for prune
+	database = "postgres"
+	patience = time.Minute            // for anything that should happen at once
+	window   = 100 * time.Millisecond // the least duplicate window of JetStream, and so the least age for prune
 )
 
 // round is one independent experiment. Like a testing.T, it holds its context and unwinds at its first failure.
 type round struct {
 	options
 	record
-	ctx   context.Context
-	began time.Time
-	rand  *rand.Rand
-	log   strings.Builder
+	broker
+	setup   setups.Setup
+	ctx     context.Context
+	began   time.Time
+	rand    *rand.Rand
+	log     strings.Builder
+	remarks map[string]bool // for the summary of the run
+	closers []func() error
 
-	pg         *sandbox.Postgres
-	conn       *pgx.Conn
-	natsURL    string
-	js         jetstream.JetStream
-	stream     jetstream.Stream
-	subscriber *nats.Subscription
-	leader     *sandbox.Process
+	pg      *sandbox.Postgres
+	standby *sandbox.Postgres // nil unless a promotion is near
+	conn    *pgx.Conn
+	dump    *pgx.Conn // nil unless a dump runs
+	leader  *sandbox.Process
+	listen  string // the leader's HTTP address
 
-	now       string // SQL for the application's idea of the present
-	backup    backup
-	damaged   bool // the system is not healthy
-	stateLost bool // state was erased or restored at some time
-	forgetful bool // commands omit the flags of the set-up
+	now        string // SQL for the application's idea of the present
+	partitions int    // for past days
+	backup     backup
+	heals      bool // relay runs with --on-slot-lost repair
+	stateless  bool // relay cannot create relay_state
+	damaged    bool // the system is not healthy
+	stateLost  bool // state was erased or restored at some time
+	forgetful  bool // commands omit the flags of the set-up
 }
 
 // abort is the panic that ends a round.
@@ -60,36 +65,39 @@ func get[T any](value T, err error) T {
 	return value
 }
 
-func (r *round) play() (err error) {
+// attempt returns the error with which do has aborted.
+func attempt(do func()) (err error) {
 	defer func() {
 		switch p := recover().(type) {
 		case nil:
 		case abort:
 			err = p.err
-			if r.leader != nil {
-				r.logf("the last relay's log:\n%s", r.leader.Tail())
-			}
 		default:
 			panic(p)
 		}
 	}()
-	broker := get(sandbox.StartNATS(r.ctx, sandbox.NATSConfig{}))
-	defer func() { must(broker.Close()) }()
-	r.natsURL = broker.URL()
-	nc := get(nats.Connect(r.natsURL, nats.Timeout(patience)))
-	defer nc.Close()
-	must(r.pg.DropDatabase(r.ctx, database))
-	must(r.pg.CreateDatabase(r.ctx, database))
-	r.connect()
-	defer func() { _ = r.conn.Close(r.ctx) }()
-	defer r.kill()
+	do()
+	return nil
+}
 
-	r.rand = rand.New(rand.NewPCG(r.seed, 0))
-	r.createStream(nc)
-	r.createOutbox()
+func (r *round) play(template *sandbox.Postgres) error {
+	err := attempt(func() { r.install(template); r.takeSteps() })
+	if err != nil {
+		r.logf("FAIL %v", err)
+		r.logLeader()
+		r.logf("the record:\n%s", r.describe())
+	}
+	err = errors.Join(err, attempt(r.kill))
+	for _, closer := range slices.Backward(r.closers) {
+		err = errors.Join(err, closer())
+	}
+	return err
+}
+
+func (r *round) takeSteps() {
 	if r.script != nil {
 		r.script(r)
-		return nil
+		return
 	}
 	for i, s := range r.plan() {
 		if slices.Contains(r.without, s.name) {
@@ -102,48 +110,75 @@ func (r *round) play() (err error) {
 		s.do(r)
 		r.checkNoLoss()
 	}
-	return nil
 }
 
-func (r *round) createStream(nc *nats.Conn) {
-	r.js, r.subscriber = get(jetstream.New(nc, jetstream.WithDefaultTimeout(patience))), get(nc.SubscribeSync("stored.>"))
-	cfg := jetstream.StreamConfig{
-		Name: "OUTBOX", Subjects: []string{"outbox.>"}, Duplicates: window, AllowBatchPublish: r.oneIn(2),
-		RePublish: &jetstream.RePublish{Source: "outbox.>", Destination: "stored.>"},
-	}
-	if r.oneIn(5) {
-		cfg.Retention = pick(r, jetstream.WorkQueuePolicy, jetstream.InterestPolicy)
-	}
-	r.logf("stream: %s, batches %t", cfg.Retention, cfg.AllowBatchPublish)
-	r.stream = get(r.js.CreateStream(r.ctx, cfg))
-	get(r.stream.CreateConsumer(r.ctx, jetstream.ConsumerConfig{Durable: "worker"}))
-	if r.oneIn(3) {
-		r.changeLimits()
-	}
-}
-
-func (r *round) createOutbox() {
-	timeType := "timestamptz"
-	r.now = "now()"
-	if r.oneIn(3) {
-		timeType, r.now = "timestamp(3)", "(now() AT TIME ZONE 'utc')"
-		r.exec("ALTER DATABASE " + database + " SET timezone = " + pick(r, "'Asia/Tokyo'", "'America/New_York'"))
-	}
-	r.exec("CREATE TABLE outbox (id uuid PRIMARY KEY, n int, topic text NOT NULL, payload jsonb NOT NULL, created_at " + timeType + ")")
+// install starts the servers and a relay, and has the first events delivered.
+func (r *round) install(template *sandbox.Postgres) {
+	r.rand = rand.New(rand.NewPCG(r.seed, 0))
+	r.pg = get(template.StartCopy(r.ctx, sandbox.PostgresConfig{Settings: map[string]string{"shared_buffers": "16MB", "wal_init_zero": "off"}}))
+	r.closers = append(r.closers, r.pg.Close)
+	r.connect()
+	r.listen, r.heals, r.stateless = get(sandbox.FreeAddr(r.ctx)), r.oneIn(2), r.setup.Has(setups.NoState)
+	r.createStream()
+	r.perform(r.setup.TableSteps(database, r.pg.Password()))
+	r.adaptTable()
 	if r.oneIn(4) {
 		r.write()
-		r.earlier = len(r.events)
+		for _, e := range r.events {
+			e.earlier, e.slotless = true, false
+		}
 	}
-	if code, _ := r.shell("relay slot create"); code != 0 {
-		must(fmt.Errorf("slot create exits %d", code))
-	}
+	r.perform(r.setup.SlotSteps("slot create"))
 	r.start()
 	r.write()
 	r.catchUp()
 	r.backUpState()
 }
 
-func (r *round) connect() { r.conn = get(pgx.Connect(r.ctx, r.pg.URL(database))) }
+func (r *round) perform(steps []setups.Step) {
+	for _, s := range steps {
+		if s.SQL != "" {
+			r.exec(s.SQL)
+			continue
+		}
+		line := "relay " + s.Relay
+		if s.Superuser {
+			line += " --database-url '" + r.pg.URL(database) + "'"
+		}
+		if code, _ := r.shell(line); code != 0 {
+			must(fmt.Errorf("relay %s exits %d", s.Relay, code))
+		}
+	}
+}
+
+// adaptTable adds the column for the events' numbers, and admits unstorable rows and every kind of created_at.
+func (r *round) adaptTable() {
+	r.now = "now()"
+	r.exec("ALTER TABLE outbox ADD n int, DROP CONSTRAINT IF EXISTS relay_can_store")
+	if !r.anyCreatedAt() {
+		return
+	}
+	r.exec("ALTER TABLE outbox ALTER created_at DROP NOT NULL")
+	if r.oneIn(3) {
+		r.now = "(now() AT TIME ZONE 'utc')"
+		r.exec("ALTER TABLE outbox ALTER created_at TYPE timestamp(3);" +
+			"ALTER DATABASE " + database + " SET timezone = " + pick(r, "'Asia/Tokyo'", "'America/New_York'"))
+	}
+}
+
+// dial opens a superuser's connection that ends with the round.
+func (r *round) dial(pg *sandbox.Postgres) *pgx.Conn {
+	conn := get(pgx.Connect(r.ctx, pg.URL(database)+"&default_query_exec_mode=exec"))
+	r.closers = append(r.closers, func() error {
+		_ = conn.Close(r.ctx) // its server may be gone
+		return nil
+	})
+	// In a deadlock with relay, relay is the one to be cancelled.
+	get(conn.Exec(r.ctx, "SET deadlock_timeout = '10s'; SET statement_timeout = '2min'"))
+	return conn
+}
+
+func (r *round) connect() { r.conn = r.dial(r.pg) }
 
 func (r *round) exec(sql string) {
 	r.logf("%.300s", sql)
@@ -154,15 +189,24 @@ func column[T any](r *round, sql string, args ...any) []T {
 	return get(pgx.CollectRows(get(r.conn.Query(r.ctx, sql, args...)), pgx.RowTo[T]))
 }
 
-func (r *round) streamInfo() *jetstream.StreamInfo { return get(r.stream.Info(r.ctx)) }
-
 func (r *round) await(what string, done func() bool) {
-	must(sandbox.Until(r.ctx, patience, what, func() (bool, error) { return done(), nil }))
+	must(sandbox.Until(r.ctx, patience, what, func() (bool, error) {
+		r.narrowWindowIfDue()
+		return done(), nil
+	}))
 }
 
 func (r *round) logf(format string, args ...any) {
 	text := strings.ReplaceAll(strings.TrimSpace(fmt.Sprintf(format, args...)), "\n", "\n\t\t")
 	fmt.Fprintf(&r.log, "%7.2f %s\n", time.Since(r.began).Seconds(), text)
+}
+
+// remark notes something that is no failure for the summary of the run.
+func (r *round) remark(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); !r.remarks[text] {
+		r.remarks[text] = true
+		r.logf("%s", text)
+	}
 }
 
 func (r *round) oneIn(n int) bool { return r.script == nil && r.rand.IntN(n) == 0 }

@@ -3,6 +3,8 @@ package main
 import (
 	"fmt"
 	"strings"
+
+	"github.com/relay/relay/test/setups"
 )
 
 // backup is a copy of relay's state. Its values are SQL literals.
@@ -28,7 +30,11 @@ func (r *round) backUpState() {
 }
 
 func (r *round) eraseState() {
-	r.replaceState(pick(r, "NULL", "'managed by a schema tool'"), "DROP SCHEMA IF EXISTS relay_state CASCADE")
+	erase := "DROP SCHEMA IF EXISTS relay_state CASCADE"
+	if r.setup.Has(setups.LeastPrivilege) { // relay could not create it again
+		erase = "TRUNCATE " + strings.Join(r.stateTables(), ", ")
+	}
+	r.replaceState(pick(r, "NULL", "'managed by a schema tool'"), erase)
 }
 
 func (r *round) restoreState() {
@@ -48,6 +54,5 @@ func (r *round) replaceState(comment, schemaSQL string) {
 		r.stop()
 	}
 	commentSQL := "COMMENT ON PUBLICATION outbox_relay IS " + comment + "; "
-	// Should this deadlock with relay, relay is the one to be cancelled.
-	r.exec("SET deadlock_timeout = '10s'; " + pick(r, commentSQL, schemaSQL, commentSQL+schemaSQL))
+	r.exec(pick(r, commentSQL, schemaSQL, commentSQL+schemaSQL))
 }

@@ -1,0 +1,107 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/setups"
+)
+
+// series hands out the rounds of a run, and collects their results. It is safe for concurrent use.
+type series struct {
+	options
+	out io.Writer
+	end time.Time
+
+	mu        sync.Mutex
+	generator *setups.Generator
+	nextSeed  uint64
+	started   uint64
+	failures  []error
+	remarks   map[string][]uint64 // the seeds in which each was made
+}
+
+// run plays rounds and returns the failures of all of them.
+func run(ctx context.Context, o options, out io.Writer) (err error) {
+	if o.relay == "" {
+		if o.relay, err = os.Executable(); err != nil {
+			return err
+		}
+	}
+	template, err := sandbox.StartPostgres(ctx, sandbox.PostgresConfig{})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, template.Close()) }()
+	if err := template.Stop(ctx, sandbox.Fast); err != nil {
+		return err
+	}
+	s := &series{
+		options: o, out: out, end: time.Now().Add(time.Duration(o.seconds) * time.Second),
+		generator: setups.NewGenerator(setups.All()), nextSeed: o.seed, remarks: map[string][]uint64{},
+	}
+	var players sync.WaitGroup
+	for range max(o.parallel, 1) {
+		players.Go(func() {
+			for r := s.next(ctx); r != nil; r = s.next(ctx) {
+				s.finish(r, r.play(template)) //nolint:contextcheck // a round holds the context that it was made with
+			}
+		})
+	}
+	players.Wait()
+	s.summarize()
+	return errors.Join(append(s.failures, ctx.Err())...)
+}
+
+// next returns nil when the run is over.
+func (s *series) next(ctx context.Context) *round {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	more := s.started < s.rounds || s.rounds == 0 && time.Now().Before(s.end)
+	if !more || ctx.Err() != nil {
+		return nil
+	}
+	r := &round{options: s.options, ctx: ctx, began: time.Now(), setup: setups.Plain(), remarks: map[string]bool{}}
+	for found := s.script != nil; !found; s.nextSeed++ {
+		r.seed, r.setup = s.nextSeed, s.generator.Draw(s.nextSeed)
+		found = r.setup.HasAll(s.only)
+	}
+	s.started++
+	return r
+}
+
+func (s *series) finish(r *round, failure error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	verdict := "ok"
+	if failure != nil {
+		verdict = "FAIL " + failure.Error()
+		s.failures = append(s.failures, fmt.Errorf("--seed %d --rounds 1: %w", r.seed, failure))
+	}
+	s.generator.Cover(r.setup)
+	for remark := range r.remarks {
+		s.remarks[remark] = append(s.remarks[remark], r.seed)
+	}
+	_, _ = fmt.Fprintf(s.out, "seed %d (%s): %d events, %d repaired, %d pruned, %.1f s: %s\n",
+		r.seed, r.setup, len(r.events), r.repaired, r.pruned, time.Since(r.began).Seconds(), verdict)
+	if failure != nil || s.verbose {
+		_, _ = io.WriteString(s.out, r.log.String())
+	}
+}
+
+func (s *series) summarize() {
+	const mostSeeds = 5
+	_, _ = fmt.Fprintf(s.out, "\n%d rounds, %d failed\n%s", s.started, len(s.failures), s.generator.Coverage())
+	for _, remark := range slices.Sorted(maps.Keys(s.remarks)) {
+		seeds := s.remarks[remark]
+		_, _ = fmt.Fprintf(s.out, "%s: in %d rounds, such as %v\n", remark, len(seeds), seeds[:min(len(seeds), mostSeeds)])
+	}
+}
