@@ -213,7 +213,7 @@ func (d *Decoder) Insert(data []byte, ev *Event) (bool, error) {
 	for _, own := range rel.own {
 		d.cells[own.field] = own.value
 	}
-	fault, stamp := rel.poison, Stamp(0)
+	fault, createdAt := rel.poison, []byte(nil)
 	r.bytes(1) // 'N'
 	if int(r.uint16()) != len(rel.fields) {
 		return false, fmt.Errorf("insert into %s: %w", rel.table, ErrMessage)
@@ -226,7 +226,7 @@ func (d *Decoder) Insert(data []byte, ev *Event) (bool, error) {
 				d.cells[field-1] = cell
 			}
 			if i+1 == rel.stamp {
-				stamp = StampOf(cell)
+				createdAt = cell
 			}
 		case LeftOut:
 			if n := r.uint32(); field > 0 {
@@ -240,7 +240,7 @@ func (d *Decoder) Insert(data []byte, ev *Event) (bool, error) {
 			return false, fmt.Errorf("insert into %s: %w", rel.table, ErrMessage)
 		}
 	}
-	return true, d.fill(rel, ev, fault, stamp)
+	return true, d.fill(rel, ev, fault, createdAt)
 }
 
 // MostBytes returns the longest text that a column can have if the event can be stored, 0 for a column that no event needs.
@@ -261,11 +261,12 @@ func (d *Decoder) MostBytes(oid uint32, column int) int {
 	return MaxHeaderBytes
 }
 
-func (d *Decoder) fill(rel *relation, ev *Event, fault string, stamp Stamp) error {
+func (d *Decoder) fill(rel *relation, ev *Event, fault string, createdAt []byte) error {
 	*ev = Event{
 		Table:       rel.table,
 		fault:       fault,
-		stamp:       stamp,
+		stamp:       StampOf(createdAt),
+		createdAt:   parseTimestamp(createdAt),
 		ID:          d.text.string(d.cells[d.event[fieldID]]),
 		AggregateID: d.text.string(d.cells[d.event[fieldAggregateID]]),
 		Sequence:    d.text.string(d.cells[d.event[fieldSequence]]),

@@ -41,6 +41,7 @@ type Event struct {
 	fault       string // why the event can never be stored, "" if it can
 	headerBytes int    // of Headers, on the wire
 	stamp       Stamp
+	createdAt   int64
 }
 
 // Header is one header line of a message.

@@ -43,6 +43,9 @@ type Config struct {
 	// Stored gets each event that was acked or found in the stream, with its sequence, before the event can be confirmed. It
 	// must neither block nor keep the pointers. May be nil.
 	Stored func(ev *outbox.Event, in *stream.State, sequence uint64)
+	// Duplicate replaces Stored for an event that JetStream has acked as a duplicate of a message that is gone, so that the two
+	// could not be compared. May be nil.
+	Duplicate func(ev *outbox.Event, in *stream.State, sequence uint64)
 }
 
 // Validate joins all errors of the configuration, apart from those of Conn, which has its own Validate.

@@ -97,8 +97,12 @@ func (p *Publisher) pass() {
 
 // pop takes the oldest event out of the window. It is stored at the sequence, unless that is 0.
 func (p *Publisher) pop(sequence uint64) {
-	if sequence != 0 && p.cfg.Stored != nil {
-		p.cfg.Stored(p.Oldest(), &p.stream, sequence)
+	s, tell := p.window.at(p.window.stored+1), p.cfg.Stored
+	if s.uncompared && p.cfg.Duplicate != nil {
+		tell = p.cfg.Duplicate
+	}
+	if sequence != 0 && tell != nil {
+		tell(&s.event, &p.stream, sequence)
 	}
 	p.window.pop()
 }

@@ -77,7 +77,7 @@ func (p *Publisher) decide(t *twin) {
 	case t.gone && (!t.known || p.before != 0): // the event is sent, and JetStream's duplicate window decides
 		p.remembered = t.known
 	default:
-		s.done, s.sequence = true, t.seq
+		s.done, s.uncompared, s.sequence = true, t.gone, t.seq
 		p.counts.Duplicates++
 		p.known++
 	}

@@ -21,12 +21,13 @@ type window struct {
 
 // entry is one event of the window.
 type entry struct {
-	event     outbox.Event
-	done      bool   // the event is stored already, or is left out: it is not sent
-	unchecked bool   // the event has not been compared with the whole tail: it is not sent yet
-	noted     bool   // it is left out if it can never be stored: its row stays in the table
-	sequence  uint64 // at which an event that is done was found; 0 if it is left out
-	twin      uint64 // the sequence of a message with the event's id, to be compared before the event is sent; 0: none
+	event      outbox.Event
+	done       bool   // the event is stored already, or is left out: it is not sent
+	unchecked  bool   // the event has not been compared with the whole tail: it is not sent yet
+	noted      bool   // it is left out if it can never be stored: its row stays in the table
+	uncompared bool   // it is done by a duplicate ack whose message was gone
+	sequence   uint64 // at which an event that is done was found; 0 if it is left out
+	twin       uint64 // the sequence of a message with the event's id, to be compared before the event is sent; 0: none
 }
 
 // open reports whether it is still unknown if the stream has the event.
@@ -49,7 +50,7 @@ func (w *window) next() *entry { return w.at(w.read + 1) }
 func (w *window) admit() *entry {
 	w.read++
 	s := w.at(w.read)
-	s.done, s.unchecked, s.twin = false, false, 0
+	s.done, s.unchecked, s.uncompared, s.twin = false, false, false, 0
 	w.bytes += s.event.Size()
 	return s
 }
