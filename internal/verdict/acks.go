@@ -1,0 +1,93 @@
+package verdict
+
+import "slices"
+
+// Prepare corrects the evidence under one id where its pieces contradict each other. Call it once before [Judge]. shared
+// tells whether several rows have the id.
+func Prepare(all []Evidence, shared bool) {
+	for i := range all {
+		// A repair waits until the stream forgets the id, and a receipt without content was written for a message that was read.
+		e := &all[i]
+		if leadersAck := e.Source == Receipt && !e.Repair && e.Content != (Content{}); leadersAck && !e.Repeated {
+			compareWithFirstAck(all, e, shared)
+		}
+	}
+	for i := range all {
+		switch e := &all[i]; {
+		case e.Source != Receipt:
+		case e.Repeated && slices.ContainsFunc(all, func(later Evidence) bool { return later.replaces(e) }):
+			e.Source = Replaced
+		case e.Repeated, notedRemoved(all, e): // another event has its sequence now, so the broker has lost it
+			e.Source, e.Says = Note, Removed
+		}
+	}
+}
+
+// compareWithFirstAck handles a sequence that was acked twice for one id. The second ack was a duplicate ack: it names the
+// message of the first event, and is evidence of the second only if the two are the same.
+func compareWithFirstAck(all []Evidence, receipt *Evidence, shared bool) {
+	first, ambiguous := firstAck(all, receipt, shared)
+	switch {
+	case first == nil && receipt.Unproved:
+		receipt.Source, receipt.Says = Note, Unknown
+	case first == nil:
+	case ambiguous:
+		receipt.Source, receipt.Says = Note, Reused
+	case sameEvent(first, receipt, shared):
+		// The message's age counts from the first ack.
+		if receipt.Committed = first.Committed; receipt.Says == Removed {
+			receipt.Says = first.Says
+		}
+	default:
+		receipt.Source, receipt.Says, first.Repeated = Note, Reused, false
+	}
+}
+
+// firstAck returns the oldest earlier receipt for the same sequence, nil if there is none. It is ambiguous if one transaction
+// had several events with the id, and was replayed.
+func firstAck(all []Evidence, receipt *Evidence, shared bool) (first *Evidence, ambiguous bool) {
+	for i := range all {
+		switch e := &all[i]; {
+		case !e.Repeated, !e.samePlace(receipt), e.Content == Content{}:
+		case first == nil, e.Committed < first.Committed:
+			first, ambiguous = e, false
+		case e.Committed == first.Committed && !sameEvent(first, e, shared):
+			ambiguous = true
+		}
+	}
+	return first, ambiguous
+}
+
+// sameEvent compares the content of two acks.
+func sameEvent(a, b *Evidence, shared bool) bool {
+	// A relay can replay a transaction under a new subject template.
+	replayed := a.Content.Payload == b.Content.Payload && a.Committed == b.Committed && !shared
+	return a.Content == b.Content || replayed
+}
+
+// notedRemoved reports whether an earlier comparison has found the receipt's message removed. Without that note the stream's
+// limits would explain its absence sooner or later.
+func notedRemoved(all []Evidence, receipt *Evidence) bool {
+	for i := range all {
+		if e := &all[i]; e.is(Note, Removed) && !e.Repeated && e.samePlace(receipt) && e.Committed == receipt.Committed {
+			return true
+		}
+	}
+	return false
+}
+
+func (e *Evidence) replaces(first *Evidence) bool {
+	return e.Source == Receipt && !e.Repeated && e.samePlace(first)
+}
+
+func (e *Evidence) is(source Source, says Kind) bool { return e.Source == source && e.Says == says }
+
+func (e *Evidence) samePlace(other *Evidence) bool {
+	return e.Stream == other.Stream && e.Sequence == other.Sequence
+}
+
+// describes reports whether a receipt was written for the event of other, which may be a message or the receipt itself.
+func (e *Evidence) describes(other *Evidence) bool {
+	// A repair's message does not tell the time that its receipt has.
+	return e.Source == Receipt && e.samePlace(other) && (e.Committed == other.Committed || other.Repair)
+}

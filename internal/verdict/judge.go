@@ -1,0 +1,72 @@
+package verdict
+
+import "slices"
+
+// subject is a row with its evidence, sorted by what it says about this row.
+type subject struct {
+	*Row
+	*Past
+	all []Evidence
+
+	own        [Kinds]int // by what it says: 1 + the index of the piece with the highest sequence, 0 if there is none
+	message    int        // likewise, of the row's own message
+	rival      int        // of another event with the id that the stream still has
+	ambiguous  bool       // an event with the id is gone, and was not shown to be the row's
+	uncompared bool
+}
+
+// Judge decides about a row. If decided is false, the caller must first set Match in each piece of evidence for which
+// [TestFor] returns another test than ByID.
+func Judge(row *Row, all []Evidence, past *Past) (v Verdict, decided bool) {
+	s := subject{Row: row, Past: past, all: all}
+	for i := range all {
+		s.file(i)
+	}
+	if s.uncompared {
+		return Verdict{}, false
+	}
+	for i := range rules {
+		if by, applies := rules[i].test(&s); applies {
+			return Verdict{Kind: rules[i].kind, Rule: Rule(i), By: by - 1}, true
+		}
+	}
+	panic("the last rule applies to every row")
+}
+
+// file sorts one piece of evidence.
+func (s *subject) file(i int) {
+	e := &s.all[i]
+	match := Same
+	if s.testFor(e) != ByID {
+		match = e.Match
+	}
+	switch {
+	case e.Source == Replaced:
+	case match == Uncompared:
+		s.uncompared = true
+	case e.Source == Note && !s.ownsNote(e):
+		s.keep(&s.own[Unknown], i)
+	case match == Same && e.Source == Message:
+		s.keep(&s.message, i)
+	case match == Same:
+		s.keep(&s.own[e.Says], i)
+	case e.Doubted && s.Unconfirmed: // the row may have been updated before its receipt was written
+	case match == Different && e.Says == Stored:
+		s.keep(&s.rival, i)
+	default:
+		s.ambiguous = true
+	}
+}
+
+func (s *subject) keep(best *int, i int) {
+	if *best == 0 || s.all[*best-1].Sequence < s.all[i].Sequence {
+		*best = i + 1
+	}
+}
+
+func (s *subject) has(source Source, says Kind) bool {
+	return slices.ContainsFunc(s.all, func(e Evidence) bool { return e.is(source, says) })
+}
+
+// holeAfter reports whether the event may have been stored after a sequence without a receipt, and have expired since.
+func (s *subject) holeAfter(sequence uint64) bool { return s.Hole > sequence && s.Forgetful }

@@ -1,0 +1,132 @@
+package verdict
+
+import (
+	"cmp"
+	"slices"
+)
+
+// Test is what it takes for a message or a receipt to count for a row.
+type Test uint8
+
+// The tests.
+const (
+	ByID                Test = iota // nothing suggests a second event with the id, so an updated row keeps its evidence
+	ByPayload                       // another publisher has its own subjects
+	ByPayloadAndSubject             // the id may be that of several events
+)
+
+// claim is a message or a receipt, with all that is known about its id.
+type claim struct {
+	*subject
+	*Evidence
+	receipt *Evidence // that describes the event; nil if the ledger has none
+}
+
+// ownershipRules choose the test.
+var ownershipRules = []struct { //nolint:gochecknoglobals // constant
+	applies func(claim) bool
+	test    Test
+}{
+	// Rows of one transaction have the same created_at, so where an id is known to repeat only the content tells them apart.
+	{claim.contested, ByPayloadAndSubject},
+	// The receipt was written from this row's own ack.
+	{claim.hasRowsStamp, ByID},
+	// It was written for another row, or somebody has changed created_at.
+	{claim.hasOtherStamp, ByPayloadAndSubject},
+	// A restore or a promotion takes rows and receipts back, and the application issues their ids again.
+	{claim.mayBeRolledBack, ByPayloadAndSubject},
+	// Whoever may publish can use any id.
+	{claim.unexplainedForeign, ByPayload},
+	// Nothing names the row, and it seems younger than the event, as after the restart of a sequence.
+	{claim.olderThanRow, ByPayloadAndSubject},
+}
+
+// TestFor returns how the evidence at an index must be compared with the row.
+func TestFor(row *Row, all []Evidence, past *Past, index int) Test {
+	return (&subject{Row: row, Past: past, all: all}).testFor(&all[index])
+}
+
+// MatchChecksums compares a row's content with that of the evidence at an index, as far as the receipts know it.
+func MatchChecksums(all []Evidence, index int, row Content, test Test) Match {
+	known := all[index].Content
+	for i := range all {
+		if all[i].describes(&all[index]) {
+			known = cmp.Or(known, all[i].Content)
+		}
+	}
+	switch {
+	case known == Content{}:
+		return Incomparable
+	case known == row, test == ByPayload && known.Payload == row.Payload:
+		return Same
+	}
+	return Different
+}
+
+func (s *subject) testFor(e *Evidence) Test {
+	if e.Source != Message && e.Source != Receipt {
+		return ByID
+	}
+	c := claim{subject: s, Evidence: e}
+	for i := range s.all {
+		if r := &s.all[i]; r.describes(e) && (c.receipt == nil || r.Stamp == s.Row.Stamp || c.receipt.Stamp == 0) {
+			c.receipt = r
+		}
+	}
+	for _, rule := range ownershipRules {
+		if !rule.applies(c) {
+			continue
+		}
+		if e.Foreign && !c.contested() {
+			return min(rule.test, ByPayload)
+		}
+		return rule.test
+	}
+	return ByID
+}
+
+func (c claim) contested() bool {
+	if c.Parked || c.Shared || c.Late {
+		return true
+	}
+	return slices.ContainsFunc(c.all, func(other Evidence) bool {
+		return other.is(Note, Reused) || other.Source == Backlog && other.Committed != c.Committed
+	})
+}
+
+func (c claim) stamped() bool { return c.receipt != nil && c.receipt.Stamp != 0 }
+
+func (c claim) hasRowsStamp() bool { return c.stamped() && c.receipt.Stamp == c.Row.Stamp }
+
+func (c claim) hasOtherStamp() bool { return c.stamped() && c.receipt.Stamp != c.Row.Stamp }
+
+func (c claim) mayBeRolledBack() bool {
+	// Otherwise the slot is about to replay this very event, and its receipt is yet to come.
+	return c.Doubted && c.receipt == nil && !c.has(Backlog, Pending)
+}
+
+// unexplainedForeign exempts the rows that a polling job has published before relay served the table.
+func (c claim) unexplainedForeign() bool {
+	preexisting := c.NeverServed || c.has(Note, Earlier)
+	return c.Foreign && c.receipt == nil && !preexisting
+}
+
+// olderThanRow exempts a UUID on an undisturbed history, where a clock that is ahead is far more likely than a repeated id.
+func (c claim) olderThanRow() bool {
+	return c.Created > c.Committed && (!c.UUID || c.Disturbed)
+}
+
+// ownsNote reports whether a note of the operator or of the baseline is about this row. Only created_at tells it from a
+// later row with its id.
+func (s *subject) ownsNote(note *Evidence) bool {
+	switch note.Says {
+	case Accepted, Presumed:
+		return note.Committed == s.Created
+	case Earlier:
+		// The column or its type may have changed since the baseline.
+		listed := func(e Evidence) bool { return e.is(Note, Earlier) && (e.Committed == s.Created || e.Committed == 0) }
+		return !s.FalseBaseline && (s.BeforeBaseline || slices.ContainsFunc(s.all, listed))
+	default:
+		return true
+	}
+}

@@ -1,0 +1,57 @@
+package verdict
+
+// Transaction is what is known about the transaction of a message that this slot has sent.
+type Transaction struct {
+	Recorded  bool // the database knows of it: it has a receipt for the event's id, or the slot is about to replay it
+	HasRow    bool // a row has the event's id
+	Accounted bool // the ledger accounts for the message's sequence, so an earlier comparison has seen the message
+	// Expected means that a leader was writing receipts when the message was stored.
+	Expected bool
+	// BeforeFork means that it committed before this server left the timeline on which the slot began.
+	BeforeFork bool
+	// Forked means that it committed on a timeline after this server's history had left that timeline.
+	Forked bool
+	// Overwritten means that this server has since reused its place in the WAL, or has not reached it yet.
+	Overwritten bool
+	// BeforeStart means that it committed before this server last started.
+	BeforeStart bool
+	// AmongRows means that earlier messages still have their rows, so retention has not reached this one.
+	AmongRows bool
+	Undated   bool // the row has no created_at
+	Disturbed bool // see [Past]
+}
+
+// Outcome is what became of a message's transaction.
+type Outcome uint8
+
+// The outcomes.
+const (
+	Committed   Outcome = iota // this database has it; its row may have been deleted since
+	Unexplained                // nothing in this database tells of it: it was pruned, or committed on another server
+	RolledBack                 // a failover or a restore has undone it
+)
+
+// Outcome classifies the transaction. A rollback takes the row, the receipt and the ledger's account with it.
+func (t Transaction) Outcome() Outcome {
+	receiptIsGone := t.Expected && !t.Accounted
+	switch {
+	case t.Recorded, t.HasRow, t.survived():
+		return Committed
+	case t.Overwritten, t.Forked && t.AmongRows, receiptIsGone && (t.Forked || t.BeforeStart):
+		return RolledBack
+	case t.Accounted:
+		return Committed
+	}
+	return Unexplained
+}
+
+// Doubtful reports whether a row with the event's id may be a later one, which has taken the id of a rolled-back event.
+func (t Transaction) Doubtful() bool {
+	// Where no receipt is expected, a row's time shows that it is the later one. Without a time, any restart may have been a restore.
+	mayBeRestored := t.Undated && t.Disturbed && t.BeforeStart
+	rolledBack := t.Forked || t.Overwritten
+	return (t.Expected || rolledBack || mayBeRestored) && !t.survived()
+}
+
+// survived reports whether a promotion has kept the transaction, although it may have lost the receipt.
+func (t Transaction) survived() bool { return t.BeforeFork && !t.Forked && !t.Overwritten }
