@@ -156,6 +156,7 @@ linters:
             - github.com/relay/relay/internal/reconcile$
             - github.com/relay/relay/internal/servers$
             - github.com/relay/relay/internal/state$
+            - github.com/relay/relay/internal/verdict$
             - github.com/relay/relay/outbox$
             - github.com/relay/relay/publisher$
             - github.com/relay/relay/replication$
@@ -266,12 +267,18 @@ linters:
           deny:
             - {pkg: "github.com/relay/relay", desc: "extsort imports no package of ours"}
 
+        verdict:
+          files: ["${config-path}/internal/verdict/**", "!$test"]
+          list-mode: strict
+          allow: ["cmp$", "slices$"]
+
         ledger:
           files: ["${config-path}/internal/ledger/**", "!$test"]
           list-mode: lax
           allow:
             - github.com/relay/relay/finding$
             - github.com/relay/relay/internal/state$
+            - github.com/relay/relay/internal/verdict$
             - github.com/relay/relay/outbox$
             - github.com/relay/relay/stream$
           deny:
@@ -290,6 +297,7 @@ linters:
             - github.com/relay/relay/internal/quote$
             - github.com/relay/relay/internal/servers$
             - github.com/relay/relay/internal/state$
+            - github.com/relay/relay/internal/verdict$
             - github.com/relay/relay/outbox$
             - github.com/relay/relay/replication$
             - github.com/relay/relay/slot$
@@ -321,7 +329,6 @@ linters:
             - github.com/relay/relay/internal/ledger$
             - github.com/relay/relay/internal/reconcile$
             - github.com/relay/relay/internal/servers$
-            - github.com/relay/relay/internal/setup$
             - github.com/relay/relay/internal/state$
             - github.com/relay/relay/pump$
             - github.com/relay/relay/slot$

@@ -12,6 +12,7 @@ import (
 	"github.com/relay/relay/internal/extsort"
 	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/verdict"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/stream"
 )
@@ -84,10 +85,13 @@ type absent struct {
 	reconcile.Row
 	sequence uint64
 	kind     reconcile.Kind
+	rule     verdict.Rule
 	parked   bool
 }
 
-func absentOf(v reconcile.Verdict) absent { return absent{v.Row, v.Sequence(), v.Kind, v.Parked} }
+func absentOf(v reconcile.Verdict) absent {
+	return absent{v.Row, v.Sequence(), v.Kind, v.Rule, v.Parked}
+}
 
 // compare writes the report, and calls do while the rows can still be read.
 func compare(ctx context.Context, conn *pgx.Conn, o reconcile.Options, do func(context.Context, *comparison) error) error {

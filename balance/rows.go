@@ -102,7 +102,7 @@ func (c *comparison) reason(a absent) string {
 	case reconcile.Presumed:
 		return "the slot passed it while no leader wrote receipts"
 	case reconcile.Unknown:
-		return c.Doubt()
+		return c.Doubt(a.rule)
 	default:
 	}
 	reason := "the slot has passed it, and nothing records that it was stored"

@@ -31,6 +31,8 @@ type Trace struct {
 	Message   *stream.Message // nil if the stream does not have the event
 	Consumers []stream.Consumer
 	MendSQL   string // inserts an unstorable event again, once a person has corrected the statement
+	// Rule names the rule that has decided Kind, and RuleReason says why it applies. Both are empty without a row.
+	Rule, RuleReason string
 }
 
 // ErrMost is the error of Find if the event may be behind the messages that it was allowed to read.
@@ -122,7 +124,7 @@ func (cfg Config) traceStream(ctx context.Context, conn *pgx.Conn, t *Trace, row
 // judgeRow never takes the slot, since anybody may search on the page.
 func (cfg Config) judgeRow(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, t *Trace, id string) error {
 	o := reconcile.Options{
-		Config: cfg.Config, Depth: reconcile.Receipted, ID: id, Most: cfg.Most, Wait: time.Second, Progress: cfg.Progress,
+		Config: cfg.Config, Depth: reconcile.Receipted, ID: id, Indexed: true, Most: cfg.Most, Wait: time.Second, Progress: cfg.Progress,
 		Filter: func(reconcile.Table) string { return cfg.hasID(id) },
 	}
 	if o.Slot.Tables = []outbox.Table{*t.Table}; t.Message != nil {
@@ -145,6 +147,7 @@ func (cfg Config) judgeRow(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, t
 }
 
 func (c *comparison) describe(ctx context.Context, t *Trace, a absent) error {
+	t.Rule, t.RuleReason = a.rule.Name(), a.rule.Reason()
 	if t.Message = nil; a.kind == reconcile.Stored {
 		m, err := c.Reader().At(ctx, a.sequence)
 		if err == nil {

@@ -96,6 +96,7 @@ func alertTests() []alertTest {
 			fmt.Sprintf("relay_slot_repair_timestamp_seconds%s 0x20 %dx100", one, start().Unix()+600),
 		}, 9, 12, 30},
 		{"RelayEventsUnknown", "until they are accepted", []string{"relay_unknown_events" + one + " 0x20 5x60 0x60"}, 9, 12, 45},
+		{"RelayAuditStale", "until the next pass", []string{"relay_audit_stale" + one + " 0x20 1x60 0x60"}, 15, 25, 45},
 		{"RelayEventsParked", "until somebody has mended it", []string{"relay_parked_events" + one + " 0x20 1x60 0x60"}, 9, 12, 45},
 		{"RelayPoison", "exit 4", []string{`kube_pod_container_status_last_terminated_exitcode{container="relay", namespace="n", pod="p"} 0x20 4x100`}, 9, 11, 0},
 		{"RelayPoison", "exit 1", []string{`kube_pod_container_status_last_terminated_exitcode{container="relay", namespace="n", pod="p"} 1x120`}, 9, 0, 0},

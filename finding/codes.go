@@ -99,6 +99,8 @@ const (
 	EventsMissing    Code = "events_missing"      // events are in the table, and should be in the stream
 	EventsUnknown    Code = "events_unknown"      // there is no evidence of whether events were stored
 	EventsRolledBack Code = "events_rolled_back"  // a failover or a restore has undone the transactions of stored events
+	AuditStale       Code = "audit_stale"         // the leader's audit has had no result for minutes
+	AuditNoIndex     Code = "audit_no_index"      // no index lets the audit find a table's new rows
 	AuditUnavailable Code = "audit_unavailable"   // the leader cannot compare table and stream, or write receipts
 	RowSecurity      Code = "row_security"        // a policy hides rows from the role
 	TimeWithoutZone  Code = "time_without_zone"   // the column for a row's age has no time zone
@@ -241,7 +243,7 @@ func (c Code) Section() string {
 		return "poison"
 	case RetentionFailed, RowsBeforeSlot, PartitionsEnd:
 		return "retention"
-	case EventsMissing, EventsUnknown, EventsRolledBack, AuditUnavailable:
+	case EventsMissing, EventsUnknown, EventsRolledBack, AuditUnavailable, AuditStale, AuditNoIndex:
 		return "events-missing"
 	case PortTaken:
 		return "no-health-and-no-metrics"

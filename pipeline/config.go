@@ -49,13 +49,14 @@ type Config struct {
 
 	MaxBytes int64 // size limit of a stream that Setup creates, which some accounts require; 0: none
 
-	Retention    time.Duration // Run deletes delivered rows of this age; 0: never
-	AuditEvery   time.Duration // least pause between two passes of Run's audit; default 10 s; negative: no audit
-	Park         bool          // Run leaves out an event that can never be stored and keeps its row, instead of halting
-	Window       int           // limit of pending events in memory; default 8192
-	WindowBytes  int           // limit of their size; default 64 MiB
-	DrainTimeout time.Duration // for storing pending events after Run's context has ended; default 10 s
-	ConfirmDelay time.Duration // between storing and confirming, for NATS servers that can lose acked messages
+	Retention      time.Duration // Run deletes delivered rows of this age; 0: never
+	AuditEvery     time.Duration // least pause between two passes of Run's audit; default 10 s; negative: no audit
+	AuditSweepRate int64         // bytes a second at which the audit reads a large table; default 1 MB; negative: no such sweep
+	Park           bool          // Run leaves out an event that can never be stored and keeps its row, instead of halting
+	Window         int           // limit of pending events in memory; default 8192
+	WindowBytes    int           // limit of their size; default 64 MiB
+	DrainTimeout   time.Duration // for storing pending events after Run's context has ended; default 10 s
+	ConfirmDelay   time.Duration // between storing and confirming, for NATS servers that can lose acked messages
 
 	Log *slog.Logger // default slog.Default()
 }
@@ -86,7 +87,7 @@ func (c Config) servers() (servers.Config, error) {
 
 func (c Config) runOptions() workflow.RunOptions {
 	return workflow.RunOptions{
-		Retention: c.Retention, AuditEvery: c.AuditEvery, Version: version(),
+		Retention: c.Retention, AuditEvery: c.AuditEvery, SweepRate: c.AuditSweepRate, Version: version(),
 		Pump: pump.Config{
 			Publisher:    publisher.Config{Window: c.Window, WindowBytes: c.WindowBytes, Park: c.Park},
 			DrainTimeout: c.DrainTimeout, ConfirmDelay: c.ConfirmDelay,

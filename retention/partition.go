@@ -35,7 +35,7 @@ func (d *digest) add(r reconcile.Row) { d.rows, d.xmins = d.rows+1, d.xmins+int6
 // detaching begins the comment of a partition while relay removes it. The rest names parent and partition, so a table that
 // somebody has renamed or copied is not relay's. An earlier release wrote only this part: on a detached table that counts
 // only with a name that relay gives.
-const detaching = "relay: detached from the outbox, to be dropped"
+const detaching = reconcile.Detaching
 
 func (q *partition) comment() string {
 	return detaching + ": " + q.parent.String() + " " + q.table.Name

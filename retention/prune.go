@@ -208,7 +208,7 @@ func (p *pruner) report(c *reconcile.Comparison, tally reconcile.Tally) {
 		r.Rule = RuleSlot
 	}
 	if r.Unknown > 0 {
-		r.Doubt = c.Doubt()
+		r.Doubt = c.Doubt(tally.Doubt)
 	}
 }
 

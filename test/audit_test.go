@@ -1,7 +1,6 @@
 package test
 
 import (
-	"fmt"
 	"io"
 	"net/http"
 	"regexp"
@@ -11,7 +10,6 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/relay/relay/internal/ledger"
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
@@ -123,21 +121,6 @@ func TestDeliveryDoesNotDependOnTheLedger(t *testing.T) {
 	s.deliver(3)
 	s.must(lock.Rollback(t.Context()))
 	s.awaitReceipts()
-	s.expect(0, reply{"expired": 3}, "verify")
-}
-
-// Receipts of deleted rows go with the second compaction, also without the audit, and those of the other rows stay.
-func TestLedgerIsCompacted(t *testing.T) {
-	t.Parallel()
-	sandbox.Long(t)
-	s := newScene(t, harness.Config{Stream: asInterest})
-	s.deliver(50, noAudit)
-	s.Exec(`DELETE FROM outbox WHERE ` + whereEvent(">", 3))
-	for _, entries := range []int{50, 3} {
-		s.Exec(`INSERT INTO relay_state.ledger (slot, version, acked, stream, first_seq, last_seq, baseline, entries)
-			SELECT $1, 1, true, 0, 0, 0, '', '' FROM generate_series(1, 10001)`, s.Slot)
-		s.await(fmt.Sprintf(`(SELECT count(*) < 10 AND sum(length(entries)) = %d FROM relay_state.ledger)`, entries*ledger.EntryBytes))
-	}
 	s.expect(0, reply{"expired": 3}, "verify")
 }
 

@@ -65,7 +65,7 @@ func TestRepairReceiptsAreNotYoungerThanTheirMessages(t *testing.T) {
 	s.loseSlot(3)
 	s.MustDo("repair", "--yes")
 	sequences := map[uint64]bool{}
-	s.must(ledger.Ledger{Conn: s.Conn, Slot: s.Slot}.Read(t.Context(), 0, nil, func(_ int64, chunk *ledger.Chunk) error {
+	s.must(ledger.Ledger{Conn: s.Conn, Slot: s.Slot}.Read(t.Context(), ledger.Since(0), nil, func(chunk *ledger.Chunk) error {
 		for e := range chunk.Entries() {
 			m, err := s.Stream().GetMsg(t.Context(), e.Sequence)
 			if err != nil {

@@ -207,6 +207,15 @@ groups:
           description: Retention keeps their rows. relay verify names them, and relay repair sends them.
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#events-missing
 
+      - alert: RelayAuditStale
+        expr: max by (job) (relay_audit_stale) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The audit has no recent result ({{ $labels.job }})"
+          description: A missing event would not be reported. The leader's log says why the audit fails, and relay verify compares now.
+          runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#events-missing
+
       - alert: RelayEventsUnknown
         expr: max by (job) (relay_unknown_events) > 0
         labels: {severity: warning}

@@ -19,7 +19,7 @@ import (
 // run publishes events until a signal, or until an error that a retry cannot mend.
 func (cfg runConfig) run(ctx context.Context) error {
 	opts := workflow.RunOptions{
-		Pump: cfg.pump, Retention: cfg.retention, AuditEvery: cfg.auditEvery,
+		Pump: cfg.pump, Retention: cfg.retention, AuditEvery: cfg.auditEvery, SweepRate: cfg.sweepRate,
 		Version: readVersion().Version, Listen: cfg.listen, Payloads: cfg.payloads,
 		Find: func(ctx context.Context, in servers.Config, id string) finding.List {
 			return common{Config: in}.find(ctx, id)

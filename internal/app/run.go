@@ -22,6 +22,7 @@ type runConfig struct {
 	pump        pump.Config
 	retention   time.Duration // delivered rows older than this are deleted; 0 = never
 	auditEvery  time.Duration // negative = never
+	sweepRate   int64         // bytes a second; negative = never
 	listen      string        // address of the page, the probes and the metrics; "" = none
 	listenGiven bool          // the operator chose it
 	payloads    bool          // the page shows headers and bodies of events
@@ -42,7 +43,9 @@ func (a *app) runCommand() *cli.Command {
 			"their sync_interval plus 10 s")
 	retain := newSetting("retention", "0s", "delete delivered rows of this `age` by created_at, for example 7d; 0 = never")
 	audit := newSetting("audit-every", "10s",
-		"minimum `time` between reconciliations of the outbox with the stream, longer on large tables; 0 = never")
+		"minimum `time` between two checks of the new rows against the stream; 0 = never")
+	sweep := newSetting("audit-sweep-rate", "1MB",
+		"`bytes` a second at which the audit reads a large outbox, once a day and after a sign of trouble; 0 = never")
 	onPoison := newSetting("on-poison", "halt",
 		"`action` on a poison event: halt, or park, which skips the event and keeps its row")
 	onPoison.choices = []string{"halt", "park"}
@@ -61,7 +64,7 @@ func (a *app) runCommand() *cli.Command {
 	return a.command("run", "publish outbox events until stopped", groups,
 		[]*setting{
 			window, windowBytes, ackTimeout, drainTimeout, sessionTimeout, yieldAfter, confirmDelay,
-			retain, audit, onPoison, onSlotLost, skip, listen, payloads, change,
+			retain, audit, sweep, onPoison, onSlotLost, skip, listen, payloads, change,
 		},
 		func(c common) work {
 			r := a.reader
@@ -79,6 +82,7 @@ func (a *app) runCommand() *cli.Command {
 				cfg.pump.YieldAfter = -1 // never; 0 is the pump's default
 			}
 			cfg.retention, cfg.auditEvery = r.duration(retain, 0), cmp.Or(r.duration(audit, 0), -1)
+			cfg.sweepRate = cmp.Or(r.bytes(sweep, 0), -1)
 			cfg.listen, cfg.listenGiven = readListen(r, listen)
 			cfg.payloads, cfg.repair = r.flag(payloads), r.oneOf(onSlotLost) == "repair"
 			return func(ctx context.Context) error {

@@ -54,8 +54,10 @@ type traced struct {
 	Consumers []tracedConsumer `json:"consumers"`
 	Findings  finding.List     `json:"findings"` // of status, if the event is pending
 	MendSQL   *string          `json:"mend_sql"` // template of the statement that corrects a poison event
+	Rule      *string          `json:"rule"`     // the name of the rule that has decided the state of a row
 
-	read bool // the tables were read
+	ruleReason string
+	read       bool // the tables were read
 }
 
 type tracedConsumer struct {
@@ -104,6 +106,7 @@ func findEvent(ctx context.Context, cfg balance.Config, id string) (*traced, err
 	t := &traced{
 		ID: found.ID, State: found.Kind.String(), Reason: human.OrNil(found.Reason), Table: human.StringOrNil(found.Table),
 		Consumers: []tracedConsumer{}, Findings: finding.List{}, MendSQL: human.OrNil(found.MendSQL), read: found.Read,
+		Rule: human.OrNil(found.Rule), ruleReason: found.RuleReason,
 	}
 	if !found.CreatedAt.IsZero() {
 		t.CreatedAt = new(found.CreatedAt.UTC())

@@ -59,6 +59,9 @@ func (t *traced) lines(c common) (l finding.List) {
 	default:
 		l.Unknown("stream", "not known")
 	}
+	if t.Rule != nil {
+		l.OK("rule", "%s: %s", *t.Rule, t.ruleReason)
+	}
 	for i, one := range t.Consumers {
 		text, fix := one.Name+": "+progressTexts[one.Progress], ""
 		if d := one.Dead; d != nil {

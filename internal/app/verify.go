@@ -176,8 +176,8 @@ func nextText(c common, r *balance.Report) (text string) {
 // openText tells what to do about the events that no repair sends by itself.
 func openText(c common, r *balance.Report) (text string) {
 	if r.Count(balance.Unknown) > 0 {
-		text += "  to send the unknown and the earlier events, or to give them up:\n    " +
-			c.Typed("relay repair --where true") + "\n    " + c.Typed("relay accept") + "\n"
+		text += "  to send the unknown and the earlier events, so that consumers get a duplicate of each that was in fact delivered:\n    " +
+			c.Typed("relay repair --where true") + "\n  or to give them up:\n    " + c.Typed("relay accept") + "\n"
 	}
 	if len(r.MayBeLost) > 0 {
 		text += "  once the slot exists again, and the application has made up for the events that may be lost:\n    " + c.Typed("relay accept") + "\n"

@@ -1,10 +1,12 @@
 // Package audit lets the leader compare the outbox with the stream continuously.
 //
-// Every few seconds it checks what costs no table scan: the tables' statistics, the stream's state and the ledger's size. New
-// rows lead to an incremental pass, which compares the rows of recent transactions with recent receipts. Anything that such a
-// pass cannot explain, and any removal that the stream's limits do not explain, leads to a full pass.
+// Every few seconds it checks what costs no read of a table: the tables' statistics, and whether the stream still has what the
+// ledger says (check.go). Three kinds of work follow from that:
 //
-// Each leader begins with a full pass. The horizon of the last pass is stored only for the automatic repair.
+//   - A pass over the new rows finds them by their created_at, and costs what is new (recent.go, position.go).
+//   - A sweep compares all rows at a limited rate, once a day or after a sign of trouble. It finds the rows that no window of
+//     time has, and is the only pass over a small table (sweep.go).
+//   - Segments of the ledger expire once no row needs them (expiry.go).
 package audit
 
 import (
@@ -28,22 +30,26 @@ import (
 	"github.com/relay/relay/pump"
 )
 
-// DefaultEvery is the default of Auditor.Every, and the longest time between two checks.
-const DefaultEvery = 10 * time.Second
+// Defaults of an Auditor.
+const (
+	DefaultEvery     = 10 * time.Second // also the longest time between two checks
+	DefaultSweepRate = 1_000_000
+)
 
 // Auditor audits one slot while its relay leads. Only Summary may be called concurrently.
 type Auditor struct {
 	servers.Config
-	// Every is the least pause between two passes. If it is negative, the only passes are those that begin or compact the ledger.
-	Every    time.Duration
-	Relay    *pump.Pump
-	Recorder *ledger.Recorder
-	Log      *slog.Logger
+	// Every is the least pause between two passes. If it is negative, the only passes are those that the ledger needs.
+	Every time.Duration
+	// SweepRate is the bytes of a large table that a sweep reads in a second. If it is negative, such a table is not swept.
+	SweepRate int64
+	Relay     *pump.Pump
+	Recorder  *ledger.Recorder
+	Log       *slog.Logger
 
 	summary atomic.Pointer[reconcile.Summary]
-	progress
-	pauses
-	noSpace  bool            // the last pass could not sort
+	working atomic.Int64 // when the audit last did all that was due, in Unix nanoseconds
+	term
 	failures int             // since the last pass
 	said     map[string]bool // warnings that are logged once
 }
@@ -53,8 +59,16 @@ func (a *Auditor) Summary() *reconcile.Summary {
 	if s := a.Relay.Status(); !s.Leading() || a.Every < 0 {
 		return nil
 	}
-	return a.summary.Load()
+	s := a.summary.Load()
+	if working := a.working.Load(); s != nil && working != 0 && time.Since(time.Unix(0, working)) > a.Every+staleAfter {
+		s = new(*s)
+		s.Stale = true
+	}
+	return s
 }
+
+// staleAfter is how late a pass may be. A backlog postpones one for far less.
+const staleAfter = 2 * time.Minute
 
 // Start audits until stop is called. A failure is logged and retried, and never affects delivery.
 func (a *Auditor) Start(ctx context.Context) (stop func()) {
@@ -63,10 +77,21 @@ func (a *Auditor) Start(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var owner sync.WaitGroup
 	owner.Go(func() {
+		defer a.stopSweep()
 		for reconcile.Pause(ctx, tick) == nil {
 			if s := a.Relay.Status(); !s.Leading() {
-				a.progress = progress{}
-			} else if err := a.turn(ctx); ctx.Err() == nil && !errors.Is(err, errNotDue) {
+				a.stopSweep()
+				a.term = term{}
+				a.working.Store(0)
+				continue
+			}
+			a.working.CompareAndSwap(0, time.Now().UnixNano())
+			err := watched(ctx, servers.QuestionTimeout, func(turn context.Context, alive func()) error {
+				return a.connected(turn, func(turn context.Context, conn *pgx.Conn, nc *nats.Conn) error {
+					return a.turn(turn, ctx, conn, nc, alive)
+				})
+			})
+			if ctx.Err() == nil {
 				a.noteFailure(err)
 			}
 		}
@@ -77,42 +102,30 @@ func (a *Auditor) Start(ctx context.Context) (stop func()) {
 	}
 }
 
-var errNotDue = errors.New("no pass is due")
-
-// stalledAfter ends a turn that makes no progress, as on a silent connection.
+// stalledAfter ends work that makes no progress, as on a silent connection.
 const stalledAfter = 10 * time.Minute
 
-func (a *Auditor) turn(ctx context.Context) error {
+// watched ends the context of do unless do calls alive in time: within first, and then every stalledAfter.
+func watched(ctx context.Context, first time.Duration, do func(ctx context.Context, alive func()) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	watchdog := time.AfterFunc(servers.QuestionTimeout, cancel)
+	watchdog := time.AfterFunc(first, cancel)
 	defer watchdog.Stop()
+	return do(ctx, func() { watchdog.Reset(stalledAfter) })
+}
+
+func (a *Auditor) connected(ctx context.Context, do func(context.Context, *pgx.Conn, *nats.Conn) error) error {
 	return a.WithNATS(ctx, func(ctx context.Context, nc *nats.Conn) error {
-		return a.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-			now, err := a.check(ctx, conn, nc)
-			if err != nil {
-				return err
-			}
-			if !a.passDue(now) {
-				return errNotDue
-			}
-			watchdog.Reset(stalledAfter)
-			rested := time.Now()
-			err = a.pass(ctx, conn, nc, now, func(string, uint64, uint64) { // rest as long as the last piece took
-				watchdog.Reset(stalledAfter)
-				_ = reconcile.Pause(ctx, min(time.Since(rested), 500*time.Millisecond)) // the next step sees the end of ctx
-				rested = time.Now()
-			})
-			a.noSpace = errors.Is(err, extsort.ErrNoSpace)
-			return err
-		})
+		return a.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error { return do(ctx, conn, nc) })
 	})
 }
 
 // noteFailure logs a missing privilege at once, and another failure if it persists while events are being delivered.
 func (a *Auditor) noteFailure(err error) {
 	if err == nil {
-		a.failures = 0
+		if !a.sweepFailed { // else the turns until its next try would hide that it keeps failing
+			a.failures = 0
+		}
 		return
 	}
 	const persistent = 3
@@ -124,7 +137,7 @@ func (a *Auditor) noteFailure(err error) {
 	case errors.As(err, new(*finding.UnfitError)):
 		a.warnOnce(reason, finding.Fix(err))
 	case errors.Is(err, extsort.ErrNoSpace):
-		a.warnOnce(extsort.ErrNoSpace.Error(), "give relay a writable temporary directory; until then the ledger cannot be compacted, and stops growing")
+		a.warnOnce(extsort.ErrNoSpace.Error(), "give relay a writable temporary directory; until then large tables are not swept")
 	case a.failures == persistent:
 		a.failures++
 		a.Log.Warn("the audit fails, trying again", "code", finding.AuditUnavailable, "reason", reason, "fix", finding.Fix(err))

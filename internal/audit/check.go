@@ -3,6 +3,8 @@ package audit
 import (
 	"cmp"
 	"context"
+	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -16,28 +18,42 @@ import (
 
 // facts are what a check learns without reading a table.
 type facts struct {
-	at         time.Time // by PostgreSQL's clock
-	server     string    // system identifier and timeline
-	activity   string    // of all tables
-	relations  []uint32  // the tables and their partitions
-	stream     ledger.Observation
-	history    ledger.History
-	size       ledger.Size
-	hasLedger  bool
-	unrecorded bool   // the ledger does not cover the time before its first receipt yet
-	regressed  uint64 // how often the broker has lost acked messages
-	xmin, xmax uint64 // of a snapshot taken after the rest
+	moment           // taken after the rest
+	history   string // see position.History
+	gap       string
+	tables    []table
+	activity  string // of all tables
+	stream    reconcile.Witnessed
+	header    ledger.Header
+	index     ledger.Index
+	newest    int64 // chunk
+	hasLedger bool
+	regressed uint64 // how often the broker has lost messages that this relay had stored
+	dropped   uint64 // receipts that this relay did not write
 }
 
-// horizon bounds the rows that a pass after this check has seen.
-func (f facts) horizon() *reconcile.Horizon {
-	return &reconcile.Horizon{Xmin: f.xmin, Relations: f.relations, Stream: f.history.Stream, Sequence: f.stream.LastSeq}
+// fingerprint changes with everything that can change a verdict.
+func (f *facts) fingerprint() string {
+	return fmt.Sprint(f.activity, f.history, f.stream.Observed.LastSeq, f.newest)
 }
 
-// mostUncompacted bounds the entries of a ledger that cannot be compacted.
-const mostUncompacted = 10_000_000
+func (f *facts) heaps() (all []reconcile.Heap) {
+	for _, t := range f.tables {
+		all = append(all, t.Heaps...)
+	}
+	return all
+}
 
-// check gathers the facts, records the stream's limits, and notes whether a full pass is needed.
+// horizon bounds the rows that a sweep after this check has seen.
+func (f *facts) horizon() *reconcile.Horizon {
+	h := &reconcile.Horizon{Xmin: f.Xmin, Stream: ledger.IDOf(f.stream.Observed.Created), Sequence: f.stream.Observed.LastSeq}
+	for _, heap := range f.heaps() {
+		h.Relations = append(h.Relations, heap.OID)
+	}
+	return h
+}
+
+// check gathers the facts, and records the stream's limits and losses.
 func (a *Auditor) check(ctx context.Context, conn *pgx.Conn, nc *nats.Conn) (now facts, err error) {
 	s, err := slot.Inspect(ctx, conn, a.Slot)
 	if err != nil {
@@ -46,82 +62,128 @@ func (a *Auditor) check(ctx context.Context, conn *pgx.Conn, nc *nats.Conn) (now
 	tables, skipped, err := reconcile.Readable(ctx, conn, a.Slot, s)
 	if err = cmp.Or(err, reconcile.Hidden(skipped)); err != nil {
 		if reconcile.Unprivileged(err) {
-			a.Recorder.Enable(false) // nothing would compact the ledger
+			a.Recorder.Enable(false) // nothing could tell when a receipt may expire
 		}
 		return now, err
 	}
-	now.at, now.server, now.regressed = s.At, s.SystemID+" "+s.Timeline, a.Relay.Status().Regressed
 	for _, t := range tables {
-		activity, relations, err := t.Activity(ctx, conn)
+		inspected, activity, err := inspectTable(ctx, conn, t)
 		if err != nil {
 			return now, err
 		}
-		now.activity, now.relations = now.activity+activity, append(now.relations, relations...)
+		now.tables, now.activity = append(now.tables, inspected), now.activity+activity
 	}
-	if now.stream, err = reconcile.Observe(ctx, nc, a.Config); err != nil {
-		return now, err
+	access, err := state.CheckAccess(ctx, conn) // a refused statement would go to the server's log each time
+	if now.hasLedger = access.Write; err == nil && now.hasLedger {
+		err = a.checkLedger(ctx, conn, nc, s, &now)
+	} else if err == nil {
+		err = a.checkStream(ctx, nc, &now)
 	}
-	if err := a.checkLedger(ctx, conn, s, &now); err != nil {
-		return now, err
-	}
-	err = conn.QueryRow(ctx, `SELECT pg_snapshot_xmin(s), pg_snapshot_xmax(s) FROM pg_current_snapshot() s`).Scan(&now.xmin, &now.xmax)
 	if err != nil {
 		return now, err
 	}
-	explained, err := a.explained(ctx, conn, now)
-	if err == nil {
-		a.sound, a.last = a.sound && explained, now
-	}
+	begin, _ := s.Begin(a.Slot)
+	now.history = fmt.Sprint(s.SystemID, " ", s.Timeline, " ", begin.Start, " ", ledger.IDOf(now.stream.Observed.Created))
+	now.gap, now.regressed, now.dropped = s.Gap(a.Slot), a.Relay.Status().Regressed, a.Recorder.Dropped()
+	// A snapshot's xmax is one more than the newest transaction that has ended. age counts from the next one to begin.
+	err = conn.QueryRow(ctx, `SELECT statement_timestamp(), pg_snapshot_xmin(s), pg_snapshot_xmax(s)::text::bigint + age(pg_snapshot_xmax(s)::xid)
+		FROM pg_current_snapshot() s`).Scan(&now.At, &now.Xmin, &now.Next)
 	return now, err
 }
 
-func (a *Auditor) checkLedger(ctx context.Context, conn *pgx.Conn, s slot.State, now *facts) error {
-	l, id := ledger.Ledger{Conn: conn, Slot: a.Slot.Slot}, ledger.IDOf(now.stream.Created)
-	var header ledger.Header
-	access, err := state.CheckAccess(ctx, conn) // a refused statement would go to the server's log each time
-	if now.hasLedger = access.Write; err == nil && now.hasLedger {
-		err = reconcile.Update(ctx, l, a.Slot, s, func(h *ledger.Header) error {
-			a.sound = a.sound && !h.Stale
-			h.Observe(now.stream)
-			h.UnrecordedThrough = min(h.UnrecordedThrough, now.stream.LastSeq)
-			header = *h
-			return nil
-		})
-	}
-	if err != nil {
+func (a *Auditor) checkLedger(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, s slot.State, now *facts) (err error) {
+	l := ledger.Ledger{Conn: conn, Slot: a.Slot.Slot}
+	if now.index, err = l.Index(ctx); err != nil {
 		return err
 	}
-	if !now.hasLedger {
-		header.Observe(now.stream)
-		now.history = header.History(id)
-		return nil
-	}
-	now.history = header.History(id)
-	if now.size, err = l.Size(ctx, id); err != nil {
+	if now.index, err = l.Seal(ctx, now.index); err != nil {
 		return err
 	}
-	a.Recorder.Enable(!a.noSpace || !now.size.Bloated(mostUncompacted))
-	now.unrecorded = header.UnrecordedThrough != 0
+	if now.stream, now.header, err = reconcile.Witness(ctx, l, now.index, nc, a.Config, s); err != nil {
+		return err
+	}
+	if now.newest, err = l.Newest(ctx); err != nil {
+		return err
+	}
+	a.Recorder.Enable(true)
 	stored, err := reconcile.LoadSummary(ctx, conn, a.Slot.Slot) // of a repair, or of the last leader
 	a.publish(stored)
 	return err
 }
 
-// explained reports whether all that has changed since the last check is new messages and expiry.
-func (a *Auditor) explained(ctx context.Context, conn *pgx.Conn, now facts) (bool, error) {
-	last, limits := a.last, now.history.Limits
-	removed := ledger.Range{First: last.stream.Head() + 1, Last: now.stream.Head()}
-	switch {
-	case now.server != last.server, now.regressed != last.regressed, now.history.Stream != last.history.Stream,
-		now.stream.LastSeq < last.stream.LastSeq, now.hasLedger != last.hasLedger, now.size.NewestChunk < last.size.NewestChunk,
-		now.stream.Deleted() != last.stream.Deleted() && !limits.Anywhere:
-		return false, nil
-	case removed.Empty(), removed.Last <= now.history.ExpiredThrough:
-		return true, nil
-	case now.hasLedger:
-		receipt, err := ledger.Ledger{Conn: conn, Slot: a.Slot.Slot}.LastReceipt(ctx, now.history.Stream, removed)
-		return now.history.Expired(receipt), err
+// checkStream keeps the stream's history in memory, for a role without the ledger.
+func (a *Auditor) checkStream(ctx context.Context, nc *nats.Conn, now *facts) (err error) {
+	if now.stream.Observed, err = reconcile.Observe(ctx, nc, a.Config); err != nil {
+		return err
 	}
-	// Without receipts only the oldest remaining message tells the age of the removed ones.
-	return cmp.Or(now.stream.FirstTime, now.stream.LastTime).UnixMicro() < now.history.ExpiredBefore, nil
+	if !a.last.hasLedger {
+		now.header = a.last.header
+	}
+	now.stream.Before = now.header.History(ledger.IDOf(now.stream.Observed.Created))
+	now.header.Observe(now.stream.Observed)
+	return nil
+}
+
+// signOfTrouble returns why events may be missing that no pass over the new rows would find, "" if nothing suggests that. last
+// is the previous check of this leader, or else the zero value.
+func signOfTrouble(p *position, last, now *facts, faulty bool) string {
+	switch {
+	case p.History != now.history:
+		return "the server, the slot or the stream is another one"
+	case now.gap != p.Gap && now.gap != "" && !faulty:
+		return "the slot has a gap"
+	case now.stream.Stale:
+		return "relay's state was lost or restored"
+	case len(now.stream.Losses) > 0, now.deletedMessages(), !now.hasLedger && now.unexplainedHead():
+		return "the stream has lost messages"
+	case now.header.Unrepaired && !last.header.Unrepaired && !faulty:
+		return "the ledger notes lost messages"
+	case last.At.IsZero():
+		return ""
+	case now.regressed != last.regressed:
+		return "the broker has lost messages"
+	case now.hasLedger != last.hasLedger, now.newest < last.newest, now.hasLedger && now.dropped != last.dropped:
+		return "the ledger lacks receipts"
+	case attached(last.heaps(), now.heaps()):
+		return "a table or a partition with rows has joined"
+	}
+	return ""
+}
+
+// deletedMessages reports whether messages were deleted from the middle of a stream that does not do that by itself.
+func (f *facts) deletedMessages() bool {
+	o := f.stream.Observed
+	return f.stream.Before.Stream != 0 && o.Deleted() > f.stream.Before.Deleted && !ledger.LimitsOf(o.State).Anywhere
+}
+
+// unexplainedHead stands in for the search for a purge where there are no receipts. Only the oldest remaining message tells
+// the age of the removed ones.
+func (f *facts) unexplainedHead() bool {
+	o, before := f.stream.Observed, f.stream.Before
+	history := f.header.History(before.Stream)
+	if before.Stream == 0 || o.Head() < before.FirstSeq || o.Head() <= history.ExpiredThrough {
+		return false
+	}
+	return cmp.Or(o.FirstTime, o.LastTime).UnixMicro() >= history.ExpiredBefore
+}
+
+func attached(before, now []reconcile.Heap) bool {
+	return slices.ContainsFunc(now, func(h reconcile.Heap) bool {
+		return h.Blocks > 0 && !slices.ContainsFunc(before, func(old reconcile.Heap) bool { return old.OID == h.OID })
+	})
+}
+
+// awaitWriters gives the transactions that were running at a moment a second to end, which spares the next pass their stretch
+// of time.
+func awaitWriters(ctx context.Context, conn *pgx.Conn, m moment) (moment, error) {
+	const poll, polls = 50 * time.Millisecond, 20
+	for i := 0; i < polls && m.Xmin < m.Next; i++ {
+		if err := reconcile.Pause(ctx, poll); err != nil {
+			return m, err
+		}
+		if err := conn.QueryRow(ctx, `SELECT pg_snapshot_xmin(pg_current_snapshot())`).Scan(&m.Xmin); err != nil {
+			return m, err
+		}
+	}
+	return m, nil
 }

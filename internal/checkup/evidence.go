@@ -26,6 +26,7 @@ func judgeEvidence(ctx context.Context, c servers.Config, s slot.State) (l findi
 			return err
 		}
 		l = append(l, judgeRepairOrder(ctx, conn, tables)...)
+		l = append(l, judgeTimeIndex(ctx, conn, tables)...)
 		if s.Slot == nil {
 			return nil
 		}

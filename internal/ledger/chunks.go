@@ -2,8 +2,10 @@ package ledger
 
 import (
 	"context"
-	"errors"
+	"encoding/binary"
 	"iter"
+	"math"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
@@ -20,16 +22,20 @@ const ofSlot = ` FROM relay_state.ledger WHERE slot = $1 AND version = 1`
 
 // Chunk is a row of the ledger.
 type Chunk struct {
+	ID       int64 // set by Read
 	Stream   StreamID
 	Range           // the sequences that the chunk accounts for
 	Acked    bool   // a publisher wrote the chunk: it accounts only for the sequences of its receipts
 	Baseline string // a table all of whose pre-existing rows have entries
+	Created  Span   // has the created_at of each entry's row, unless Undated
+	Undated  bool
 	packed   []byte
-	last     source // the commit of a recorder's newest receipt; not stored
 }
 
-// Add adds an entry.
-func (c *Chunk) Add(e Entry) { c.packed = e.appendTo(c.packed) }
+// Add adds the entry of a row whose created_at is in Unix microseconds, or 0 if it is not known.
+func (c *Chunk) Add(e Entry, created int64) {
+	c.packed, c.Created, c.Undated = e.appendTo(c.packed), c.Created.With(created), c.Undated || created == 0
+}
 
 // Len returns the number of entries.
 func (c *Chunk) Len() int { return len(c.packed) / EntryBytes }
@@ -43,86 +49,90 @@ func (c *Chunk) Entries() iter.Seq[Entry] {
 	}
 }
 
+// spanBytes is the size of Created, which follows the entries of a chunk that is not Undated. It is less than an entry, so a
+// release that does not know it reads past it.
+const spanBytes = 16
+
+func (c *Chunk) stored() []byte {
+	if c.Undated || c.Created.Empty() {
+		return c.packed
+	}
+	b := binary.BigEndian.AppendUint64(slices.Clip(c.packed), uint64(c.Created.From))
+	return binary.BigEndian.AppendUint64(b, uint64(c.Created.To))
+}
+
+func (c *Chunk) load(stored []byte) {
+	c.packed, c.Created, c.Undated = stored, Span{}, len(stored) > 0
+	if end := len(stored) - spanBytes; len(stored)%EntryBytes == spanBytes {
+		c.Created = Span{int64(binary.BigEndian.Uint64(stored[end:])), int64(binary.BigEndian.Uint64(stored[end+8:]))}
+		c.packed, c.Undated = stored[:end], false
+	}
+}
+
 // Ledger is the ledger of one slot.
 type Ledger struct {
 	Conn *pgx.Conn
 	Slot string
 }
 
-// Append adds chunks in one round trip. Call it inside [state.Write].
+// Append adds chunks in one round trip. Call it inside [state.Write], with few entries: every slot of the database must
+// retain and decode the transaction.
 func (l Ledger) Append(ctx context.Context, chunks ...Chunk) error {
 	var batch pgx.Batch
 	for _, c := range chunks {
 		batch.Queue(`INSERT INTO relay_state.ledger (slot, version, acked, stream, first_seq, last_seq, baseline, entries)
-			VALUES ($1, 1, $2, $3, $4, $5, $6, coalesce($7::bytea, ''))`, l.Slot, c.Acked, c.Stream, c.First, c.Last, c.Baseline, c.packed)
+			VALUES ($1, 1, $2, $3, $4, $5, $6, coalesce($7::bytea, ''))`, l.Slot, c.Acked, c.Stream, c.First, c.Last, c.Baseline, c.stored())
 	}
 	return l.Conn.SendBatch(ctx, &batch).Close()
 }
 
-// Delete removes chunks. Call it inside [state.Write].
-func (l Ledger) Delete(ctx context.Context, ids []int64) error {
-	_, err := l.Conn.Exec(ctx, `DELETE`+ofSlot+` AND id = ANY ($2)`, l.Slot, ids)
-	return err
+// Write is Append in a transaction of its own.
+func (l Ledger) Write(ctx context.Context, chunks ...Chunk) error {
+	return state.Write(ctx, l.Conn, func(pgx.Tx) error { return l.Append(ctx, chunks...) })
 }
 
-// IDs lists the chunks in ascending order.
-func (l Ledger) IDs(ctx context.Context) (ids []int64, err error) {
-	err = l.Conn.QueryRow(ctx, `SELECT array_agg(id ORDER BY id)`+ofSlot, l.Slot).Scan(&ids)
-	return ids, state.Classify(err)
-}
+// IDs selects the chunks with an id above After, up to Through.
+type IDs struct{ After, Through int64 }
 
-// Read passes the chunks with an id above after to visit, from one snapshot: those of publishers first, newest first. With
-// a key, chunks that lack it and account for their whole range come without entries. A chunk is valid during the call.
-func (l Ledger) Read(ctx context.Context, after int64, key *stream.Key, visit func(id int64, c *Chunk) error) error {
+// Since selects the chunks with a higher id. Since(0) selects all.
+func Since(id int64) IDs { return IDs{id, math.MaxInt64} }
+
+// Read passes chunks to visit, newest first, from one snapshot. With a key, chunks that lack it and account for their whole
+// range come without entries. A chunk is valid during the call.
+func (l Ledger) Read(ctx context.Context, ids IDs, key *stream.Key, visit func(*Chunk) error) error {
 	var only []byte
 	if key != nil {
 		only = key[:]
 	}
-	rows, _ := l.Conn.Query(ctx, `SELECT id, acked, stream, first_seq, last_seq, baseline,
-		CASE WHEN $3::bytea IS NULL OR position($3::bytea IN entries) > 0
-			OR acked AND octet_length(entries) < (last_seq - first_seq + 1) * $4 THEN entries END`+ofSlot+` AND id > $2
-		ORDER BY acked DESC, id DESC`, l.Slot, after, only, EntryBytes) // rows has its error
-	var id int64
+	return l.read(ctx, visit, `CASE WHEN $4::bytea IS NULL OR position($4::bytea IN entries) > 0
+			OR acked AND octet_length(entries) < (last_seq - first_seq + 1) * $5 THEN entries END`+ofSlot+`
+		AND id > $2 AND id <= $3 ORDER BY id DESC`, ids.After, ids.Through, only, EntryBytes)
+}
+
+// read runs a query that begins with the expression for the entries. $1 is the slot.
+func (l Ledger) read(ctx context.Context, visit func(*Chunk) error, query string, args ...any) error {
+	// A plan for these very bounds uses the primary key however the ledger has grown since the statement was first seen.
+	rows, _ := l.Conn.Query(ctx, `SELECT id, acked, stream, first_seq, last_seq, baseline, `+query,
+		slices.Concat([]any{pgx.QueryExecModeCacheDescribe, l.Slot}, args)...) // rows has its error
 	var c Chunk
-	_, err := pgx.ForEachRow(rows, []any{&id, &c.Acked, &c.Stream, &c.First, &c.Last, &c.Baseline, (*pgtype.DriverBytes)(&c.packed)},
-		func() error { return visit(id, &c) })
+	var stored pgtype.DriverBytes
+	_, err := pgx.ForEachRow(rows, []any{&c.ID, &c.Acked, &c.Stream, &c.First, &c.Last, &c.Baseline, &stored}, func() error {
+		c.load(stored)
+		return visit(&c)
+	})
 	return state.Classify(err)
 }
 
-// Size describes the ledger without its entries.
-type Size struct {
-	NewestChunk  int64
-	LastSequence uint64 // that a chunk of the stream accounts for
-	Chunks       int64
-	Acked        int64 // entries since the last compaction
-	Compacted    int64 // all others
+// Newest returns the id of the newest chunk, 0 if there is none.
+func (l Ledger) Newest(ctx context.Context) (id int64, err error) {
+	err = l.Conn.QueryRow(ctx, `SELECT coalesce((SELECT id`+ofSlot+` ORDER BY id DESC LIMIT 1), 0)`, l.Slot).Scan(&id)
+	return id, state.Classify(err)
 }
 
-// Size measures the ledger.
-func (l Ledger) Size(ctx context.Context, of StreamID) (s Size, err error) {
-	err = l.Conn.QueryRow(ctx, `SELECT coalesce(max(id), 0), coalesce(max(last_seq) FILTER (WHERE stream = $2), 0), count(*),
-		coalesce(sum(octet_length(entries)) FILTER (WHERE acked), 0) / $3,
-		coalesce(sum(octet_length(entries)) FILTER (WHERE NOT acked), 0) / $3`+ofSlot, l.Slot, of, EntryBytes).
-		Scan(&s.NewestChunk, &s.LastSequence, &s.Chunks, &s.Acked, &s.Compacted)
-	return s, state.Classify(err)
-}
-
-// Bloated reports whether a compaction is due for a table with so many rows. The thresholds keep its cost proportional to
-// what was written since the last one.
-func (s Size) Bloated(rows int64) bool { return s.Acked > rows+100_000 || s.Chunks > rows/100+10_000 }
-
-// LastReceipt returns the receipt with the highest sequence in a range, the zero Entry if there is none.
-func (l Ledger) LastReceipt(ctx context.Context, of StreamID, in Range) (last Entry, err error) {
-	var c Chunk
-	err = l.Conn.QueryRow(ctx, `SELECT entries`+ofSlot+` AND stream = $2 AND first_seq <= $4 AND last_seq >= $3
-		AND octet_length(entries) > 0 ORDER BY first_seq DESC LIMIT 1`, l.Slot, of, in.First, in.Last).Scan(&c.packed)
-	if errors.Is(err, pgx.ErrNoRows) {
-		return last, nil
-	}
-	for e := range c.Entries() {
-		if e.Kind == Receipt && e.Sequence >= max(in.First, last.Sequence) && e.Sequence <= in.Last {
-			last = e
-		}
-	}
-	return last, state.Classify(err)
+// Baselines lists the tables whose pre-existing rows have entries. used reports whether the ledger has more than such
+// entries. It reads no entry, but every chunk.
+func (l Ledger) Baselines(ctx context.Context) (tables []string, used bool, err error) {
+	err = l.Conn.QueryRow(ctx, `SELECT array_agg(DISTINCT baseline) FILTER (WHERE baseline <> ''),
+		coalesce(bool_or(baseline <> '' OR stream <> 0), false)`+ofSlot, l.Slot).Scan(&tables, &used)
+	return tables, used, state.Classify(err)
 }

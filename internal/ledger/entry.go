@@ -3,13 +3,18 @@
 // The ledger is a list of chunks in relay_state.ledger. A chunk holds entries, keyed by event id, and accounts for a range
 // of stream sequences: if a row's event was stored at one of them, the ledger has an entry for the row. Because the
 // range is stored with the entries, losing a chunk also loses the claim, and the result is "unknown".
+//
+// Chunks are only appended. The leader groups them into segments, which tell a reader where to look (segment.go), and deletes
+// a segment once no row can need it (expire.go). The header says how to read all this (header.go).
 package ledger
 
 import (
 	"encoding/binary"
 	"hash/crc32"
+	"slices"
 	"time"
 
+	"github.com/relay/relay/internal/verdict"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/stream"
 )
@@ -28,31 +33,42 @@ const (
 	Reused   Kind = 7 // another event was stored under its id
 )
 
+// verdicts are what the kinds of entries say.
+var verdicts = [...]verdict.Kind{ //nolint:gochecknoglobals // constant
+	Receipt: verdict.Stored, Removed: verdict.Removed, Earlier: verdict.Earlier, Accepted: verdict.Accepted,
+	Unknown: verdict.Unknown, Presumed: verdict.Presumed, Reused: verdict.Reused,
+}
+
+// Says returns the verdict that an entry records. That of a later release is unknown.
+func (k Kind) Says() verdict.Kind {
+	if int(k) < len(verdicts) {
+		return verdicts[k]
+	}
+	return verdict.Unknown
+}
+
+// KindOf returns the kind of entry that records a verdict, 0 if there is none.
+func KindOf(v verdict.Kind) Kind { return Kind(slices.Index(verdicts[1:], v) + 1) }
+
 // Entry is one statement about an event id.
 type Entry struct {
 	Key       stream.Key
 	Sequence  uint64 // of a Receipt or Removed
 	Committed int64  // Unix microseconds, 0 if not known; of Accepted, Presumed and Earlier: the row's created_at
-	Content   Content
+	Content   verdict.Content
 	Stamp     outbox.Stamp // of the row for which a Receipt was written; 0 if not known
 	Kind      Kind
 	Repair    bool // a repair wrote the Receipt
-	Orphan    bool // the last compaction found no row, so the next may drop the entry
+	Duplicate bool // the Receipt is of a duplicate ack, whose message was gone and could not be compared
 }
 
-// Content tells apart events that share an id. The zero value means that it is not known.
-type Content struct {
-	Payload uint32
-	Subject uint16
-}
-
-// ContentOf returns the checksums of a message.
-func ContentOf(subject string, payload []byte) Content {
+// ContentOf returns the checksums that tell apart events with one id.
+func ContentOf(subject string, payload []byte) verdict.Content {
 	sum := uint16(0)
 	for i := range len(subject) {
 		sum = sum*31 + uint16(subject[i])
 	}
-	return Content{Payload: crc32.Checksum(payload, crc32.MakeTable(crc32.Castagnoli)), Subject: max(sum, 1)}
+	return verdict.Content{Payload: crc32.Checksum(payload, crc32.MakeTable(crc32.Castagnoli)), Subject: max(sum, 1)}
 }
 
 // StreamID identifies a stream across its deletion and recreation.
@@ -66,8 +82,9 @@ const EntryBytes = 44
 
 // The bits of an entry's last byte.
 const (
-	orphanBit = 1 << iota
+	_ = 1 << iota // set by the compaction of an earlier release
 	repairBit
+	duplicateBit
 )
 
 func (e Entry) appendTo(b []byte) []byte {
@@ -78,8 +95,8 @@ func (e Entry) appendTo(b []byte) []byte {
 	b = binary.BigEndian.AppendUint16(b, e.Content.Subject)
 	b = binary.BigEndian.AppendUint32(b, uint32(e.Stamp))
 	var bits byte
-	if e.Orphan {
-		bits |= orphanBit
+	if e.Duplicate {
+		bits |= duplicateBit
 	}
 	if e.Repair {
 		bits |= repairBit
@@ -90,7 +107,8 @@ func (e Entry) appendTo(b []byte) []byte {
 func decode(b []byte) Entry {
 	return Entry{
 		Key: stream.Key(b), Sequence: binary.BigEndian.Uint64(b[16:]), Committed: int64(binary.BigEndian.Uint64(b[24:])),
-		Content: Content{binary.BigEndian.Uint32(b[32:]), binary.BigEndian.Uint16(b[36:])}, Stamp: outbox.Stamp(binary.BigEndian.Uint32(b[38:])),
-		Kind: Kind(b[42]), Orphan: b[43]&orphanBit != 0, Repair: b[43]&repairBit != 0,
+		Content: verdict.Content{Payload: binary.BigEndian.Uint32(b[32:]), Subject: binary.BigEndian.Uint16(b[36:])},
+		Stamp:   outbox.Stamp(binary.BigEndian.Uint32(b[38:])),
+		Kind:    Kind(b[42]), Duplicate: b[43]&duplicateBit != 0, Repair: b[43]&repairBit != 0,
 	}
 }

@@ -22,6 +22,29 @@ type Header struct {
 	// Stale means that state was lost or restored since the last observation.
 	Stale   bool      `json:"stale"`
 	Streams []History `json:"streams"` // the most recently observed last
+
+	Era Era `json:"era,omitzero"`
+	// Forgotten are the values of created_at whose entries have expired, and ForgottenThrough is their highest sequence.
+	Forgotten        []Span `json:"forgotten,omitempty"`
+	ForgottenThrough uint64 `json:"forgotten_through,omitempty"`
+	// Doubt is why the slot could not stand in for receipts when the ledger was begun; "" if it could.
+	Doubt string `json:"doubt,omitempty"`
+	// Unrepaired means that a row may depend on a loss, or on a Removed entry that stands beside its receipt.
+	Unrepaired bool `json:"unrepaired,omitempty"`
+}
+
+// ReaderVersion keeps a release that does not know losses from reading the ledger while a row depends on one. It would take
+// the row's message for expired in the end, and delete the row.
+func (h Header) ReaderVersion() int {
+	if h.Unrepaired {
+		return 2
+	}
+	return 1
+}
+
+// HasForgotten reports whether the entries of rows with a created_at have expired.
+func (h *Header) HasForgotten(created int64) bool {
+	return slices.ContainsFunc(h.Forgotten, func(s Span) bool { return s.Has(created) })
 }
 
 // Unrecorded is the UnrecordedThrough of a slot whose leaders have never written receipts.
@@ -29,7 +52,7 @@ const Unrecorded = math.MaxInt64
 
 const mostStreams = 8
 
-func section() state.Section[Header] { return state.Section[Header]{Name: "ledger", Version: 1} }
+func section() state.Section[Header] { return state.Section[Header]{Name: "ledger", Version: 2} }
 
 // Header reads the header. had tells whether the slot is known to have had a ledger. The result is also valid beside
 // [state.ErrUnavailable].
@@ -50,7 +73,7 @@ func (l Ledger) Update(ctx context.Context, had bool, change func(*Header) error
 func trusted(r state.Record[Header], had bool) Header {
 	switch {
 	case r.Restored, !r.Found && had:
-		return Header{Since: r.Value.Since, Streams: r.Value.Streams, Stale: true}
+		return Header{Since: r.Value.Since, Streams: r.Value.Streams, Stale: true, Forgotten: r.Value.Forgotten, Unrepaired: r.Value.Unrepaired}
 	case !r.Found:
 		return Header{Inherited: true, UnrecordedThrough: Unrecorded}
 	}

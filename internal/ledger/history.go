@@ -20,6 +20,9 @@ type History struct {
 	FirstSeq uint64 `json:"first_seq"`
 	LastSeq  uint64 `json:"last_seq"`
 	Bytes    uint64 `json:"bytes"`
+	Deleted  uint64 `json:"deleted,omitempty"` // messages that were removed from the middle
+
+	Losses []Loss `json:"losses,omitempty"`
 
 	Limited         bool   `json:"limited"`          // the stream may have removed messages by itself
 	ExpiredThrough  uint64 `json:"expired_through"`  // an absent message up to this sequence has expired
@@ -104,6 +107,9 @@ func (h History) observe(o Observation, stale bool) History {
 		h.Former = slices.Concat(h.Former, []StreamID{h.Stream})
 	}
 	h.Stream, h.Limits, h.FirstSeq, h.LastSeq, h.Bytes = IDOf(o.Created), limits, head+1, o.LastSeq, o.Bytes
+	if h.Deleted = 0; !limits.Anywhere {
+		h.Deleted = o.Deleted()
+	}
 	return h
 }
 

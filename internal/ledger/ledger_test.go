@@ -13,9 +13,9 @@ import (
 func TestEntryFormat(t *testing.T) {
 	e := Entry{
 		Key: stream.KeyOf("00112233-4455-6677-8899-aabbccddeeff"), Sequence: 1, Committed: 2,
-		Content: ContentOf("ab", []byte("123456789")), Stamp: 3, Kind: Accepted, Repair: true, Orphan: true,
+		Content: ContentOf("ab", []byte("123456789")), Stamp: 3, Kind: Accepted, Repair: true, Duplicate: true,
 	}
-	const want = "00112233445566778899aabbccddeeff" + "0000000000000001" + "0000000000000002" + "e3069283" + "0c21" + "00000003" + "04" + "03"
+	const want = "00112233445566778899aabbccddeeff" + "0000000000000001" + "0000000000000002" + "e3069283" + "0c21" + "00000003" + "04" + "06"
 	if packed := e.appendTo(nil); hex.EncodeToString(packed) != want || decode(packed) != e {
 		t.Errorf("%x, %+v", packed, decode(packed))
 	}

@@ -6,10 +6,18 @@ import (
 )
 
 // Range is the stream sequences from First to Last. It is empty if Last is 0 or below First.
-type Range struct{ First, Last uint64 }
+type Range struct {
+	First uint64 `json:"first"`
+	Last  uint64 `json:"last"`
+}
 
 // Empty reports whether the range has no sequence.
 func (r Range) Empty() bool { return r.Last == 0 || r.Last < r.First }
+
+// Has reports whether the range has a sequence.
+func (r Range) Has(sequence uint64) bool {
+	return !r.Empty() && r.First <= sequence && sequence <= r.Last
+}
 
 // With returns the smallest range that also has the sequence.
 func (r Range) With(sequence uint64) Range {

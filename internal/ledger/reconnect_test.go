@@ -9,7 +9,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/internal/sandbox"
-	"github.com/relay/relay/stream"
 )
 
 func TestMain(m *testing.M) { os.Exit(sandbox.Run(m)) }
@@ -27,7 +26,7 @@ func TestRecorderReconnectsForEachSession(t *testing.T) {
 	r := NewRecorder("s", func(context.Context) (*pgx.ConnConfig, error) { return nil, noPrimary }, nil)
 	r.conn = old
 	r.Notify(func() {})
-	if err := r.write(t.Context(), stream.State{}, nil); !errors.Is(err, noPrimary) || !old.IsClosed() {
+	if err := r.connect(t.Context()); !errors.Is(err, noPrimary) || !old.IsClosed() {
 		t.Errorf("write: %v; the old connection is closed: %t", err, old.IsClosed())
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -40,22 +41,40 @@ type Recorder struct {
 	conn   *pgx.Conn
 	used   time.Time // when the last write began
 	opened StreamID
+	era    Era
 	fork   source // where the timeline of conn's server begins
 
 	added, released atomic.Uint64
 	off, failing    atomic.Bool
+	dropped         atomic.Uint64
 	newSession      atomic.Bool // conn may lead to a former primary
 
 	mu       sync.Mutex
-	stream   stream.State // of the newest receipt
 	timeline string
-	chunks   []Chunk
+	opening  bool // the next receipt is the first of a session
+	chunks   []buffered
 	buffered int
 	wake     func()
 }
 
-// Open prepares the ledger for the receipts of a stream from a sequence on.
-type Open func(ctx context.Context, conn *pgx.Conn, of stream.State, first uint64) error
+// buffered is a chunk that is yet to be written.
+type buffered struct {
+	Chunk
+	stream stream.State // when its first event was stored
+	opens  bool         // it is the first of a session
+	last   source       // the commit of its newest receipt
+}
+
+// Opening describes the first receipts of a session, or of a stream.
+type Opening struct {
+	Stream stream.State // as the publisher saw it before them
+	First  uint64       // the sequence of the first
+	// KeyAt returns the event that the publisher has stored at a sequence since.
+	KeyAt func(sequence uint64) (stream.Key, bool)
+}
+
+// Open prepares the ledger for receipts, and returns the present era.
+type Open func(ctx context.Context, conn *pgx.Conn, o Opening) (Era, error)
 
 // NewRecorder returns a recorder that buffers receipts until it is started.
 func NewRecorder(slot string, database func(context.Context) (*pgx.ConnConfig, error), open Open) *Recorder {
@@ -67,29 +86,50 @@ func (r *Recorder) Enable(on bool) { r.off.Store(!on) }
 
 // Stored takes the receipt of an event. It does not block.
 func (r *Recorder) Stored(ev *outbox.Event, in *stream.State, sequence uint64) {
+	r.take(ev, in, sequence, false)
+}
+
+// Duplicate is Stored for a duplicate ack whose message is gone, so that the publisher could not compare it with the event.
+func (r *Recorder) Duplicate(ev *outbox.Event, in *stream.State, sequence uint64) {
+	r.take(ev, in, sequence, true)
+}
+
+// Dropped counts the receipts that were not kept. It tells the audit that a sequence without one may be this slot's.
+func (r *Recorder) Dropped() uint64 { return r.dropped.Load() }
+
+func (r *Recorder) take(ev *outbox.Event, in *stream.State, sequence uint64, duplicate bool) {
 	if r.off.Load() {
+		r.dropped.Add(1)
 		return
 	}
 	id, e := IDOf(in.Created), Entry{
 		Key: stream.KeyOf(ev.ID), Kind: Receipt, Sequence: sequence, Committed: ev.CommitTime.UnixMicro(),
-		Content: ContentOf(ev.Subject, ev.Payload), Stamp: ev.Stamp(), Repair: r.Repair,
+		Content: ContentOf(ev.Subject, ev.Payload), Stamp: ev.Stamp(), Repair: r.Repair, Duplicate: duplicate,
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.buffered >= mostBuffered {
+		r.dropped.Add(1)
 		return
 	}
 	last := len(r.chunks) - 1
-	if last < 0 || r.chunks[last].Stream != id || r.chunks[last].Last >= sequence || r.chunks[last].Len() == ChunkEntries ||
-		r.chunks[last].last.timeline != r.timeline {
-		r.chunks, last = append(r.chunks, Chunk{Stream: id, Acked: true, Range: Range{First: sequence}}), last+1
-		r.stream = *in
+	if last < 0 || r.opening || !r.chunks[last].takes(&e, id, r.timeline) {
+		r.chunks = append(r.chunks, buffered{Chunk: Chunk{Stream: id, Acked: true, Range: Range{First: sequence}}, stream: *in, opens: r.opening})
+		last, r.opening = last+1, false
 		r.signal()
 	}
-	r.chunks[last].Add(e)
-	r.chunks[last].Last, r.chunks[last].last = sequence, source{r.timeline, ev.Position.CommitLSN}
+	c := &r.chunks[last]
+	c.Add(e, ev.CreatedAt())
+	c.Last, c.last = sequence, source{r.timeline, ev.Position.CommitLSN}
 	r.buffered++
 	r.added.Add(1)
+}
+
+// takes reports whether a receipt can follow the chunk's. That of a duplicate ack stands alone, since it is checked by itself.
+func (c *buffered) takes(e *Entry, of StreamID, timeline string) bool {
+	sameHistory := c.Stream == of && c.last.timeline == timeline
+	alone := e.Duplicate || c.packed[len(c.packed)-1]&duplicateBit != 0
+	return sameHistory && !alone && c.Last < e.Sequence && c.Len() < ChunkEntries
 }
 
 func (r *Recorder) signal() {
@@ -113,7 +153,7 @@ func (r *Recorder) Notify(wake func()) {
 	r.newSession.Store(true)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.wake = wake
+	r.wake, r.opening = wake, true
 }
 
 // Start writes receipts until stop is called, which writes the rest.
@@ -162,14 +202,14 @@ func (r *Recorder) awaitWork(ctx context.Context, stopped <-chan struct{}) (runn
 // flush writes the buffer. After an ambiguous failure chunks can be written twice, which changes no verdict.
 func (r *Recorder) flush(ctx context.Context) (err error) {
 	r.mu.Lock()
-	in, chunks, n, taken := r.stream, r.chunks, r.buffered, r.added.Load()
+	chunks, n, taken := r.chunks, r.buffered, r.added.Load()
 	r.chunks = nil
 	r.mu.Unlock()
-	if n > 0 && !r.off.Load() {
-		slow := time.AfterFunc(holdMost, func() { r.release(taken, true) })
-		err = r.write(ctx, in, chunks)
-		slow.Stop()
+	slow := time.AfterFunc(holdMost, func() { r.release(taken, true) })
+	for len(chunks) > 0 && !r.off.Load() && err == nil {
+		chunks, err = r.write(ctx, chunks)
 	}
+	slow.Stop()
 	if errors.Is(err, state.ErrUnavailable) {
 		r.opened, err = 0, nil
 		r.off.Store(true)
@@ -177,13 +217,20 @@ func (r *Recorder) flush(ctx context.Context) (err error) {
 	defer r.release(taken, err != nil)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err == nil {
-		r.buffered -= n
+	if r.buffered -= n; err == nil {
+		r.dropped.Add(uint64(entriesOf(chunks)))
 	} else {
-		r.chunks = append(chunks, r.chunks...)
+		r.chunks, r.buffered = slices.Concat(chunks, r.chunks), r.buffered+entriesOf(chunks)
 		r.signal()
 	}
 	return err
+}
+
+func entriesOf(chunks []buffered) (n int) {
+	for i := range chunks {
+		n += chunks[i].Len()
+	}
+	return n
 }
 
 func (r *Recorder) release(taken uint64, failing bool) {
@@ -194,39 +241,94 @@ func (r *Recorder) release(taken uint64, failing bool) {
 	r.wake()
 }
 
-func (r *Recorder) write(ctx context.Context, in stream.State, chunks []Chunk) (err error) {
+// write stores the first chunks in one small transaction, and returns the others.
+func (r *Recorder) write(ctx context.Context, chunks []buffered) (rest []buffered, err error) {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
+	if err := r.connect(ctx); err != nil {
+		return chunks, err
+	}
+	defer func() {
+		if err != nil {
+			r.disconnect(ctx)
+		}
+	}()
+	if first := &chunks[0]; first.opens || r.opened != first.Stream {
+		opening := Opening{Stream: first.stream, First: first.First, KeyAt: func(sequence uint64) (stream.Key, bool) { return keyAt(chunks, sequence) }}
+		if r.era, err = r.open(ctx, r.conn, opening); err != nil {
+			return chunks, err
+		}
+		r.opened, first.opens = first.Stream, false
+	}
+	n := oneTransaction(chunks)
+	written, err := r.surviving(ctx, chunks[:n])
+	if err == nil {
+		err = Ledger{r.conn, r.slot}.Write(ctx, written...)
+	}
+	if err != nil {
+		return chunks, err
+	}
+	return chunks[n:], nil
+}
+
+// oneTransaction returns how many of the chunks are written together: those of one session and stream, up to a size.
+func oneTransaction(chunks []buffered) int {
+	entries := 0
+	for i := range chunks {
+		c := &chunks[i]
+		if i > 0 && (c.opens || c.Stream != chunks[0].Stream) {
+			return i
+		}
+		if entries += c.Len(); entries > 2*ChunkEntries || i == segmentChunks {
+			return i
+		}
+	}
+	return len(chunks)
+}
+
+func keyAt(chunks []buffered, sequence uint64) (stream.Key, bool) {
+	for i := range chunks {
+		if !chunks[i].Has(sequence) || chunks[i].Stream != chunks[0].Stream {
+			continue
+		}
+		for e := range chunks[i].Entries() {
+			if e.Sequence == sequence {
+				return e.Key, true
+			}
+		}
+	}
+	return stream.Key{}, false
+}
+
+// checked returns the chunk to store. A duplicate ack that names a sequence from before the event's era is that of an event
+// which was rolled back, unless the ledger has that event's receipt: a comparison then tells them apart by content.
+func (c *buffered) checked(era Era) Chunk {
+	e := decode(c.packed)
+	if !e.Duplicate || !era.precedes(e.Sequence, e.Committed, c.last.lsn) {
+		return c.Chunk
+	}
+	note := Chunk{Stream: c.Stream}
+	e.Kind = Reused
+	note.Add(e, c.Created.From)
+	return note
+}
+
+func (r *Recorder) connect(ctx context.Context) error {
 	if r.newSession.Swap(false) || time.Since(r.used) > writeTimeout-time.Second { // after a stall the idle timeout may have struck
 		r.disconnect(ctx)
 	}
-	r.used = time.Now()
-	if r.conn == nil {
-		config, err := r.database(ctx)
-		if err != nil {
-			return err
-		}
-		// A frozen relay's transaction would block the creation of a slot, and its session a smart shutdown.
-		config = config.Copy()
-		limit := strconv.FormatInt(writeTimeout.Milliseconds(), 10)
-		config.RuntimeParams["idle_in_transaction_session_timeout"], config.RuntimeParams["idle_session_timeout"] = limit, limit
-		if r.conn, err = pgx.ConnectConfig(ctx, config); err != nil {
-			return err
-		}
+	if r.used = time.Now(); r.conn != nil {
+		return nil
 	}
-	if r.opened != IDOf(in.Created) {
-		err = r.open(ctx, r.conn, in, chunks[0].First)
-	}
-	if err == nil {
-		chunks, err = r.surviving(ctx, chunks)
-	}
-	if err == nil {
-		r.opened = IDOf(in.Created)
-		err = state.Write(ctx, r.conn, func(pgx.Tx) error { return Ledger{r.conn, r.slot}.Append(ctx, chunks...) })
-	}
+	config, err := r.database(ctx)
 	if err != nil {
-		r.disconnect(ctx)
+		return err
 	}
+	// A frozen relay's transaction would block the creation of a slot, and its session a smart shutdown.
+	config = config.Copy()
+	limit := strconv.FormatInt(writeTimeout.Milliseconds(), 10)
+	config.RuntimeParams["idle_in_transaction_session_timeout"], config.RuntimeParams["idle_session_timeout"] = limit, limit
+	r.conn, err = pgx.ConnectConfig(ctx, config)
 	return err
 }
 

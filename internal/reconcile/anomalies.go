@@ -3,7 +3,7 @@ package reconcile
 import (
 	"context"
 
-	"github.com/relay/relay/internal/ledger"
+	"github.com/relay/relay/internal/verdict"
 )
 
 // overview describes the messages that have rows.
@@ -27,7 +27,7 @@ func (c *Comparison) survey(g group) error {
 			continue
 		}
 		lowest(&c.firstOfSlot, p.Sequence)
-		if forks := c.forksFrom(p.lsn); forks != nil && (g.row != nil && g.row.uuid || g.has(ledger.Receipt)) {
+		if forks := c.forksFrom(p.lsn); forks != nil && c.knows(&g, &p) {
 			lowest(&forks[0].sequence, p.Sequence)
 		}
 		if g.row == nil {
@@ -43,6 +43,15 @@ func (c *Comparison) survey(g group) error {
 		}
 	}
 	return nil
+}
+
+// knows reports whether the database shows a message's transaction as committed. Without receipts that takes a row whose id
+// no sequence can have issued again.
+func (c *Comparison) knows(g *group, message *proof) bool {
+	if c.expectsReceipt(message) {
+		return g.hasReceiptAt(message)
+	}
+	return g.hasReceiptAt(message) || g.row != nil && g.row.uuid
 }
 
 // Anomaly is something unusual about a message. None of them affects a verdict.
@@ -66,7 +75,7 @@ func (c *Comparison) Anomalies(ctx context.Context, visit func(a Anomaly, sequen
 		first := true
 		for i := range g.proofs {
 			p := &g.proofs[i]
-			if p.from != fromStream || g.further {
+			if p.Source != verdict.Message || g.further {
 				continue
 			}
 			report := func(a Anomaly) { visit(a, p.Sequence) }
@@ -79,7 +88,7 @@ func (c *Comparison) Anomalies(ctx context.Context, visit func(a Anomaly, sequen
 			first = false
 			switch {
 			case g.row != nil || !p.own || p.Committed > c.Now.UnixMicro():
-			case complete && c.rolledBack(g, p):
+			case complete && c.outcomeOf(&g, p) == verdict.RolledBack:
 				report(RolledBack)
 			case !c.pruned(p):
 				report(WithoutRow)

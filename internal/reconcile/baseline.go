@@ -11,7 +11,6 @@ import (
 	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
-	"github.com/relay/relay/stream"
 )
 
 // Baseline records the rows that tables have when relay begins to serve them. rows sees exactly those rows. A table that has
@@ -26,39 +25,39 @@ func Baseline(ctx context.Context, cfg servers.Config, rows *pgx.Conn, tables []
 			return err
 		}
 		l := ledger.Ledger{Conn: conn, Slot: cfg.Slot.Slot}
-		return Update(ctx, l, cfg.Slot, s, func(h *ledger.Header) error {
-			var known []string
-			err := l.Read(ctx, 0, &stream.Key{0xff}, func(_ int64, c *ledger.Chunk) error { // no entries are needed
-				known = append(known, c.Baseline)
-				return nil
-			})
-			first := len(known) == 0 && len(h.Streams) == 0
-			for one, s := range s.Each(cfg.Slot) {
-				fresh := slices.Contains(tables, one.Table) && !slices.Contains(known, one.Table.String())
-				if first = first && fresh; fresh && err == nil {
-					err = writeBaseline(ctx, l, rows, TableOf(one, s))
-				}
+		var claims []ledger.Chunk // they follow the entries, so a baseline that is interrupted does not count
+		known, used, err := l.Baselines(ctx)
+		first := !used
+		for one, s := range s.Each(cfg.Slot) {
+			fresh := slices.Contains(tables, one.Table) && !slices.Contains(known, one.Table.String())
+			if first = first && fresh; fresh && err == nil {
+				err = writeEntries(ctx, l, rows, TableOf(one, s))
+				claims = append(claims, ledger.Chunk{Baseline: one.Table.String()})
 			}
-			if first {
+		}
+		if err != nil {
+			return err
+		}
+		return Update(ctx, l, cfg.Slot, s, func(h *ledger.Header) error {
+			if first && len(h.Streams) == 0 {
 				h.Since, h.Inherited = s.ServedSince(cfg.Slot), false
 			}
-			return err
+			return l.Append(ctx, claims...)
 		})
 	})
 	return optional(err)
 }
 
-func writeBaseline(ctx context.Context, l ledger.Ledger, rows *pgx.Conn, t Table) error {
+func writeEntries(ctx context.Context, l ledger.Ledger, rows *pgx.Conn, t Table) error {
 	var chunk ledger.Chunk
 	err := t.Scan(ctx, rows, "true", func(r Row) (err error) {
-		if chunk.Add(ledger.Entry{Key: r.Key, Kind: ledger.Earlier, Committed: r.Created}); chunk.Len() == ledger.ChunkEntries {
-			chunk, err = ledger.Chunk{}, l.Append(ctx, chunk)
+		if chunk.Add(ledger.Entry{Key: r.Key, Kind: ledger.Earlier, Committed: r.Created}, r.Created); chunk.Len() == ledger.ChunkEntries {
+			chunk, err = ledger.Chunk{}, l.Write(ctx, chunk)
 		}
 		return err
 	})
-	if err != nil {
+	if err != nil || chunk.Len() == 0 {
 		return err
 	}
-	chunk.Baseline = t.Table.String()
-	return l.Append(ctx, chunk)
+	return l.Write(ctx, chunk)
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
 
-	"github.com/relay/relay/internal/ledger"
+	"github.com/relay/relay/internal/verdict"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/replication"
 	"github.com/relay/relay/slot"
@@ -102,7 +102,9 @@ func (c *Comparison) peek(ctx context.Context) error {
 	read, cfg := uint64(0), replication.Config{Slot: c.Slot.Slot, Publication: c.Slot.Publication}
 	return replication.Peek(ctx, &database.Config, cfg, decoder, func(_ *replication.Session, m replication.Message, ev *outbox.Event) bool {
 		if m.Kind == replication.Event {
-			c.add(proof{from: fromSlot, Entry: ledger.Entry{Key: stream.KeyOf(ev.ID), Committed: ev.CommitTime.UnixMicro()}})
+			c.backlog.Add(proof{
+				Key: stream.KeyOf(ev.ID), Evidence: verdict.Evidence{Source: verdict.Backlog, Says: Pending, Committed: ev.CommitTime.UnixMicro()},
+			})
 			read++
 			c.Tell("reading the pending events from the slot", read, 0)
 		}

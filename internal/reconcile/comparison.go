@@ -1,11 +1,11 @@
 package reconcile
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pglogrepl"
@@ -16,7 +16,7 @@ import (
 	"github.com/relay/relay/internal/ledger"
 	"github.com/relay/relay/internal/pgtext"
 	"github.com/relay/relay/internal/servers"
-	"github.com/relay/relay/internal/state"
+	"github.com/relay/relay/internal/verdict"
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
 )
@@ -47,8 +47,12 @@ type Options struct {
 	// ID says that Filter selects one event id. Hint is the sequence of its message, if the caller has found it.
 	ID   string
 	Hint uint64
-	// After says that all selected rows committed after a Position, so that older evidence is not read.
-	After Position
+	// Indexed says that an index serves Filter, so that no other row is read.
+	Indexed bool
+	// Scan has read all rows already.
+	Scan *Scan
+	// After says that the selected rows were probably stored after this sequence, so that older messages are read last.
+	After *uint64
 	// MessagesSince replaces Everything by the messages that were stored since then.
 	MessagesSince time.Time
 	Most          uint64 // messages to read before the comparison fails with ErrMost; 0: any number
@@ -71,12 +75,6 @@ type Options struct {
 	Background bool // fail rather than use more memory
 	// Progress is called between pieces of work, and may pause for up to a second. May be nil.
 	Progress func(doing string, done, of uint64)
-}
-
-// Position is a moment in the ledger and the stream.
-type Position struct {
-	Chunk    int64
-	Sequence uint64
 }
 
 // ErrMost is the error of a comparison that would have to read more than Options.Most messages.
@@ -102,22 +100,38 @@ type Comparison struct {
 	conn   *pgx.Conn // holds the snapshot, if there is one
 	nc     *nats.Conn
 	ledger ledger.Ledger // outside the snapshot
-	header ledger.Header
 	parked map[stream.Key]string
 
 	rows     *extsort.Sorter[Row]
-	proofs   *extsort.Sorter[proof]
+	backlog  *extsort.Sorter[proof] // the events that the slot has yet to deliver
 	selected keyFilter
-	unique   bool   // an index lets no two rows share an id
-	nextXID  uint32 // newer than every row
-	passed   uint32 // the slot has confirmed all transactions that are older; 0 if not known
+	created  ledger.Span // of the selected rows
+	started  time.Time   // of the server
+	nextXID  uint32      // newer than every row
+	passed   uint32      // the slot has confirmed all transactions that are older; 0 if not known
 
-	chunks    []int64 // of the ledger before the rows were read
-	before    ledger.Observation
+	before ledger.Observation // the stream, before the rows were read
+	used   bool               // the ledger had a chunk by then
+	begin  slot.Begin
+	marked bool // the slot's record has begin
+	evidence
+}
+
+// evidence is what one look at ledger and stream has shown.
+type evidence struct {
+	// firstLook means that only the evidence around the rows' times is read. That is enough to settle a row, and for no other
+	// verdict.
+	firstLook bool
+	proofs    *extsort.Sorter[proof]
+	header    ledger.Header
+	index     ledger.Index
+	needed    []ledger.Need // for each segment; see Record
+	losses    Witnessed     // that the stored header lacks
 	accounted ledger.Ranges
 	baselines []string // tables
 	messages
 	slotRule
+	past verdict.Past
 }
 
 // Run compares, and calls do while the rows can still be fetched. nc may be nil: then only the ledger and the slot count.
@@ -126,27 +140,71 @@ func Run(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, o Options, do func(
 		o.Filter = o.Horizon.Unverified
 	}
 	c := &Comparison{Options: o, conn: conn, nc: nc, ledger: ledger.Ledger{Conn: conn, Slot: o.Slot.Slot}}
-	c.rows = extsort.New(byID, o.Background)
-	defer c.rows.Close()
-	c.proofs = extsort.New(func(a, b proof) int {
-		if by := bytes.Compare(a.Key[:], b.Key[:]); by != 0 {
-			return by
-		}
-		return cmp.Compare(a.Sequence, b.Sequence)
-	}, o.Background)
-	defer c.proofs.Close()
+	c.rows, c.backlog = extsort.New(byID, o.Background), extsort.New(byKey, o.Background)
+	c.proofs = extsort.New(byKey, o.Background)
+	defer func() {
+		c.rows.Close()
+		c.backlog.Close()
+		c.proofs.Close()
+	}()
 	if err := c.inspect(ctx); err != nil {
 		return err
 	}
 	defer func() { _, _ = conn.Exec(ctx, "RESET row_security") }() // conn can be an application's; a broken one needs no reset
 	return c.inSnapshot(ctx, func(ctx context.Context) error {
-		for _, step := range []func(context.Context) error{c.readRows, c.catchUp, c.readLedger, c.checkHorizon, c.readStream} {
+		for _, step := range []func(context.Context) error{c.readRows, c.dropOldVersions, c.catchUp, c.gather} {
 			if err := step(ctx); err != nil {
 				return err
 			}
 		}
 		return do(ctx, c)
 	})
+}
+
+// gather reads the evidence. For a selection of rows it first looks where their times suggest, which costs what the selection
+// does. Time only guides that search: unless it settles every row, the whole ledger is read.
+func (c *Comparison) gather(ctx context.Context) error {
+	if c.Filter != nil && c.Horizon == nil && c.Depth != Everything {
+		if err := c.look(ctx, true); err != nil {
+			return err
+		}
+		if enough, err := c.firstLookSuffices(ctx); enough || err != nil {
+			return err
+		}
+	}
+	return c.look(ctx, false)
+}
+
+func (c *Comparison) look(ctx context.Context, first bool) error {
+	c.proofs.Close()
+	c.evidence = evidence{firstLook: first, proofs: c.proofs}
+	c.Newest, c.NoLedger, c.Unreadable = stream.Message{}, nil, nil
+	backlog := c.backlog.Sorted()
+	for backlog.Peek() != nil {
+		c.add(backlog.Pop())
+	}
+	for _, step := range []func(context.Context) error{c.readLedger, c.checkHorizon, c.readStream} {
+		if err := cmp.Or(backlog.Err(), step(ctx)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *Comparison) firstLookSuffices(ctx context.Context) (enough bool, err error) {
+	var d dossier
+	enough = true
+	err = c.join(ctx, func(g group) error {
+		if g.row != nil && enough {
+			c.fill(&d, g)
+			v, decided := c.judge(&d)
+			shown := v.by != verdict.Evidence{} || v.Kind == Pending // other verdicts rest on the absence of evidence
+			// The receipt of a duplicate ack must be compared with that of the first ack, which can be anywhere.
+			enough = decided && shown && !v.Kind.Faulty() && !slices.ContainsFunc(g.proofs, func(p proof) bool { return p.duplicate })
+		}
+		return nil
+	})
+	return enough, err
 }
 
 func (c *Comparison) inspect(ctx context.Context) (err error) {
@@ -160,7 +218,8 @@ func (c *Comparison) inspect(ctx context.Context) (err error) {
 	if err := c.findTables(ctx); err != nil {
 		return err
 	}
-	if c.chunks, err = c.ledger.IDs(ctx); err != nil && !errors.Is(err, state.ErrUnavailable) {
+	newest, err := c.ledger.Newest(ctx)
+	if c.used = newest != 0; optional(err) != nil {
 		return err
 	}
 	if err := c.observe(ctx); err != nil {

@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/relay/relay/internal/ledger"
+	"github.com/relay/relay/internal/verdict"
 	"github.com/relay/relay/stream"
 )
 
@@ -39,8 +39,8 @@ func (c *Comparison) Divergence(ctx context.Context, watch time.Duration) (d Div
 	err = c.join(ctx, func(g group) error {
 		for _, p := range g.proofs {
 			switch {
-			case p.Kind != ledger.Receipt || p.from == fromStream && !p.ofLineage || g.further:
-			case g.has(ledger.Receipt) || c.accounted.Has(p.Sequence) || g.row != nil:
+			case g.further, p.Source != verdict.Receipt && !p.ofLineage:
+			case c.accounted.Has(p.Sequence), c.outcomeOf(&g, &p) == verdict.Committed:
 				known = max(known, p.Committed)
 			default:
 				d.Events++

@@ -1,7 +1,6 @@
 package reconcile
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,12 +9,11 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/relay/relay/internal/extsort"
 	"github.com/relay/relay/internal/ledger"
 	"github.com/relay/relay/internal/state"
 )
 
-// Horizon divides the rows that an audit pass has verified from those that it may not have seen. It is stored in the outbox's
+// Horizon divides the rows that a pass over all rows has verified from those that it may not have seen. It is stored in the outbox's
 // database, so a promoted standby has one that is true of its own history.
 type Horizon struct {
 	Xmin      uint64          `json:"xmin"`      // older transactions had ended before the pass
@@ -67,38 +65,12 @@ func LoadHorizon(ctx context.Context, conn *pgx.Conn, slot string) (*Horizon, er
 
 func (c *Comparison) checkHorizon(context.Context) error {
 	h := c.Horizon
-	if h != nil && (h.Stream != c.streamID() || h.Sequence > c.bound || !c.accounted.Lacks(ledger.Range{First: 1, Last: h.Sequence}).Empty()) {
+	if h == nil {
+		return nil
+	}
+	sameHistory := h.Stream == c.streamID() && h.Sequence <= c.bound && !c.header.Unrepaired
+	if !sameHistory || !c.Unaccounted(ledger.Range{First: 1, Last: h.Sequence}).Empty() {
 		return ErrHorizon
 	}
 	return nil
-}
-
-// RecordTail writes the receipts that a failover or a crash has lost, and accounts for the stream as far as it was read. It is
-// [Comparison.Record] for a comparison beyond a horizon in which no row is unknown or pending.
-func (c *Comparison) RecordTail(ctx context.Context) error {
-	tail := c.accounted.Lacks(ledger.Range{First: 1, Last: c.bound})
-	if tail.Empty() {
-		return nil
-	}
-	found := extsort.New(func(a, b ledger.Entry) int { return cmp.Compare(a.Sequence, b.Sequence) }, c.Background)
-	defer found.Close()
-	err := c.Each(ctx, func(v Verdict) {
-		if v.Kind == Stored && !c.accounted.Has(v.Sequence()) {
-			found.Add(v.by.Entry)
-		}
-	})
-	if err != nil {
-		return err
-	}
-	return Update(ctx, c.ledger, c.Slot, c.State, func(*ledger.Header) error {
-		err := found.Batches(ledger.ChunkEntries, func(receipts []ledger.Entry) error {
-			chunk := ledger.Chunk{Stream: c.streamID()}
-			for _, e := range receipts {
-				chunk.Range = chunk.With(e.Sequence)
-				chunk.Add(e)
-			}
-			return c.ledger.Append(ctx, chunk)
-		})
-		return cmp.Or(err, c.ledger.Append(ctx, ledger.Chunk{Stream: c.streamID(), Range: tail}))
-	})
 }

@@ -79,7 +79,7 @@ func (c *Comparison) lastDelivered(ctx context.Context) (delivered, error) {
 	var m stream.Message
 	var err error
 	if c.NoLedger == nil {
-		if receipt, err = c.ledger.LastReceipt(ctx, c.streamID(), ledger.Range{First: 1, Last: c.bound}); err != nil {
+		if receipt, err = c.lastReceipt(ctx); err != nil {
 			return delivered{}, err
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/relay/relay/internal/ledger"
+	"github.com/relay/relay/internal/verdict"
 	"github.com/relay/relay/stream"
 )
 
@@ -41,6 +42,24 @@ func (c *Comparison) ReadThrough() uint64 { return c.bound }
 // Unaccounted returns the smallest range around those sequences of r that the ledger does not account for.
 func (c *Comparison) Unaccounted(r ledger.Range) ledger.Range { return c.accounted.Lacks(r) }
 
+// HasHoles reports whether a message is gone that the ledger does not account for.
+func (c *Comparison) HasHoles() bool { return c.hole != 0 }
+
+// HasStrays reports whether a range has a message of this slot that the ledger does not account for.
+func (c *Comparison) HasStrays(ctx context.Context, r ledger.Range) (has bool, err error) {
+	if r = c.Unaccounted(r); r.Empty() || c.Unreadable != nil {
+		return false, nil
+	}
+	err = c.Reader().Scan(ctx, max(r.First, c.Observed.Head()+1), r.Last, func(m stream.Message) bool {
+		has = m.Of(c.Slot.Slot) && !c.accounted.Has(m.Sequence)
+		return !has
+	})
+	if errors.Is(err, stream.ErrNoPermission) {
+		return false, nil
+	}
+	return has, err
+}
+
 func (c *Comparison) readStream(ctx context.Context) error {
 	if c.nc == nil {
 		c.Unreadable, c.hole = errNoConnection, 1
@@ -67,7 +86,7 @@ func (c *Comparison) readStream(ctx context.Context) error {
 }
 
 func (c *Comparison) scanNeeded(ctx context.Context) error {
-	needed, err := c.needed(ctx)
+	needed, err := c.wantedSequences(ctx)
 	if err != nil {
 		return err
 	}
@@ -82,35 +101,47 @@ func (c *Comparison) scanNeeded(ctx context.Context) error {
 	return nil
 }
 
-// needed returns the sequences to read.
-func (c *Comparison) needed(ctx context.Context) (needed ledger.Ranges, err error) {
+// wantedSequences returns the sequences to read.
+func (c *Comparison) wantedSequences(ctx context.Context) (needed ledger.Ranges, err error) {
 	all := ledger.Range{First: 1, Last: c.Observed.LastSeq}
 	if c.Depth == Everything && c.MessagesSince.IsZero() {
 		return ledger.Ranges{all}, nil
 	}
-	var receipted ledger.Range
+	var receipted, disputed ledger.Range
+	var d dossier
+	c.past = c.pastOf()
 	unproved := c.Filter == nil || c.Horizon != nil // Record accounts for every sequence
 	err = c.join(ctx, func(g group) error {
 		if g.row == nil {
 			return nil
 		}
+		c.fill(&d, g)
+		v, decided := c.judge(&d)
+		proved := decided && v.Kind.Settled() && v.Kind != Presumed
 		for _, p := range g.proofs {
-			if p.Kind == ledger.Receipt && p.stream == c.streamID() {
-				receipted = receipted.With(p.Sequence)
+			if p.stream() != c.streamID() || p.Sequence == 0 {
+				continue
+			}
+			if receipted = receipted.With(p.Sequence); !proved {
+				disputed = disputed.With(p.Sequence)
 			}
 		}
 		// A search for one event stops at its message, and at a row that the slot has not reached.
-		kind := c.judge(g).Kind
-		unproved = unproved || kind != Stored && kind != Expired && kind != Accepted && (c.ID == "" || c.Hint == 0 && kind != Pending)
+		found := c.ID != "" && (c.Hint != 0 || decided && v.Kind == Pending)
+		unproved = unproved || !proved && !found
 		return nil
 	})
 	needed.Add(ledger.Range{First: c.Hint, Last: c.Hint})
+	needed.Add(disputed)
 	// Counting messages confirms the receipts, unless some were deleted from the middle.
 	if (c.Depth >= Receipted || c.Observed.Deleted() > 0) && !ledger.LimitsOf(c.Observed.State).Anywhere {
 		needed.Add(receipted)
 	}
-	if unproved {
+	switch {
+	case unproved && !c.firstLook:
 		needed.Add(c.accounted.Lacks(all))
+	case unproved && c.After != nil:
+		needed.Add(c.accounted.Lacks(ledger.Range{First: *c.After + 1, Last: all.Last}))
 	}
 	if err == nil && c.Depth == Everything {
 		all.First, err = c.Reader().Since(ctx, c.MessagesSince.Add(-ClockSkew))
@@ -152,14 +183,15 @@ func (c *Comparison) take(m stream.Message) {
 	if m.EventID == "" {
 		return
 	}
-	p := proof{from: fromStream, stream: c.streamID(), foreign: !m.Of(c.Slot.Slot), Entry: ledger.Entry{
-		Key: stream.KeyOf(m.EventID), Kind: ledger.Receipt, Sequence: m.Sequence, Committed: cmp.Or(m.CommittedAt, m.StoredAt).UnixMicro(),
+	p := proof{Key: stream.KeyOf(m.EventID), Evidence: verdict.Evidence{
+		Source: verdict.Message, Says: Stored, Stream: int64(c.streamID()), Sequence: m.Sequence,
+		Committed: cmp.Or(m.CommittedAt, m.StoredAt).UnixMicro(), Foreign: !m.Of(c.Slot.Slot),
 	}}
 	p.ofLineage = c.ofLineage(&m)
 	if m.Repaired { // its commit time may be no more than created_at
-		p.Committed, p.repaired = m.StoredAt.UnixMicro(), true
+		p.Committed, p.Repair = m.StoredAt.UnixMicro(), true
 	}
-	if p.own = !p.foreign && !m.Origin.Repair(); p.own {
+	if p.own = !p.Foreign && !m.Origin.Repair(); p.own {
 		p.outOfOrder = c.follow(m)
 		if m.Origin.System == cmp.Or(c.State.SystemID, m.Origin.System) {
 			p.lsn = m.Position.CommitLSN
@@ -173,19 +205,29 @@ func (c *Comparison) take(m stream.Message) {
 
 // conclude derives the facts that hold for all rows.
 func (c *Comparison) conclude(ctx context.Context) error {
-	if c.Depth == Everything && c.MessagesSince.IsZero() && c.Unreadable == nil {
-		c.New = c.New || c.State.Slot == nil && len(c.chunks) == 0 && c.header.Inherited && !c.State.Served(c.Slot) &&
-			c.firstOwn.IsZero() && (c.State.Publication == nil || c.count > 0)
-	}
+	c.New = c.New || c.neverServed()
 	for i := range c.Tables {
 		c.Tables[i].baseline = slices.Contains(c.baselines, c.Tables[i].Table.String())
 	}
 	if err := c.inspectSlotRule(ctx); err != nil {
 		return err
 	}
-	if c.count == 0 {
-		return nil
+	if c.count > 0 {
+		c.noForks = c.findForks(ctx)
+		if err := c.join(ctx, c.survey); err != nil {
+			return err
+		}
 	}
-	c.noForks = c.findForks(ctx)
-	return c.join(ctx, c.survey)
+	c.past = c.pastOf()
+	return nil
+}
+
+// neverServed reports whether neither server has a trace of a relay for these tables.
+func (c *Comparison) neverServed() bool {
+	wholeStream := c.Depth == Everything && c.MessagesSince.IsZero() && c.Unreadable == nil
+	noLedger := !c.used && c.header.Inherited
+	noSlot := c.State.Slot == nil && !c.State.Served(c.Slot)
+	// Beside a publication, an empty stream may have lost the slot's messages.
+	noMessage := c.firstOwn.IsZero() && (c.State.Publication == nil || c.count > 0)
+	return wholeStream && noLedger && noSlot && noMessage
 }

@@ -3,43 +3,88 @@ package reconcile
 import (
 	"cmp"
 	"context"
+	"math"
 	"time"
 
+	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go"
 
 	"github.com/relay/relay/internal/ledger"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/slot"
-	"github.com/relay/relay/stream"
 )
 
 // NewRecorder returns the recorder of a leader or of a repair. If the role cannot read all rows it records nothing, since
-// nothing could compact the ledger.
+// nothing could tell when an entry may expire.
 func NewRecorder(cfg servers.Config, leader bool) *ledger.Recorder {
-	r := ledger.NewRecorder(cfg.Slot.Slot, cfg.DatabaseFor, func(ctx context.Context, conn *pgx.Conn, of stream.State, first uint64) error {
+	r := ledger.NewRecorder(cfg.Slot.Slot, cfg.DatabaseFor, func(ctx context.Context, conn *pgx.Conn, o ledger.Opening) (ledger.Era, error) {
 		s, err := slot.Inspect(ctx, conn, cfg.Slot)
 		if err != nil {
-			return err
+			return ledger.Era{}, err
 		}
 		if _, skipped, err := Readable(ctx, conn, cfg.Slot, s); Unprivileged(cmp.Or(err, Hidden(skipped))) {
-			return state.ErrUnavailable
+			return ledger.Era{}, state.ErrUnavailable
 		}
 		if err := state.Ensure(ctx, conn, cfg.Slot.Publication); err != nil {
-			return err
+			return ledger.Era{}, err
 		}
-		return Update(ctx, ledger.Ledger{Conn: conn, Slot: cfg.Slot.Slot}, cfg.Slot, s, func(h *ledger.Header) error {
-			if leader {
-				h.UnrecordedThrough = min(h.UnrecordedThrough, first-1)
-			}
-			if h.History(ledger.IDOf(of.Created)).Stream == 0 && !h.Stale { // else a newer observation exists or is needed
-				h.Observe(ledger.Observation{State: of, At: time.Now()})
-			}
-			return nil
-		})
+		return open(ctx, ledger.Ledger{Conn: conn, Slot: cfg.Slot.Slot}, cfg, s, o, leader)
 	})
 	r.Repair = !leader
 	return r
+}
+
+// open prepares the ledger for a session's receipts. They would hide from every later check that the broker has gone back
+// to before the last session's, so it checks that first. A repair has done so in its comparison.
+func open(ctx context.Context, l ledger.Ledger, cfg servers.Config, s slot.State, o ledger.Opening, leader bool) (era ledger.Era, err error) {
+	id := ledger.IDOf(o.Stream.Created)
+	var seen Witnessed
+	if leader {
+		begin, _ := s.Begin(cfg.Slot)
+		if era, err = l.CurrentEra(ctx, id, pglogrepl.LSN(begin.Start)); err != nil {
+			return era, err
+		}
+		if seen, err = lossesBefore(ctx, l, cfg, s, o); err != nil {
+			return era, err
+		}
+	}
+	err = Update(ctx, l, cfg.Slot, s, func(h *ledger.Header) error {
+		switch {
+		case len(seen.Losses) > 0:
+			seen.applyTo(h)
+		case h.History(id).Stream == 0 && !h.Stale: // else a newer observation exists or is needed
+			h.Observe(ledger.Observation{State: o.Stream, At: time.Now()})
+		}
+		if !leader {
+			return nil
+		}
+		if h.Era.Name != era.Name {
+			h.Era, h.Era.Through = era, math.MaxInt64
+		}
+		h.Era.Through = min(h.Era.Through, o.Stream.LastSeq) // a broker that has gone back issues its sequences again
+		era, h.UnrecordedThrough = h.Era, min(h.UnrecordedThrough, o.First-1)
+		return nil
+	})
+	return era, err
+}
+
+func lossesBefore(ctx context.Context, l ledger.Ledger, cfg servers.Config, s slot.State, o ledger.Opening) (seen Witnessed, err error) {
+	h, err := l.Header(ctx, s.HadLedger(cfg.Slot))
+	if err != nil {
+		return seen, err
+	}
+	history := h.History(ledger.IDOf(o.Stream.Created))
+	index, err := l.Index(ctx)
+	if err != nil || history.Stream == 0 && !h.Stale { // the stream has no receipts yet
+		return seen, err
+	}
+	err = cfg.WithNATS(ctx, func(ctx context.Context, nc *nats.Conn) (err error) {
+		seen, err = findLosses(ctx, l, index, nc, cfg, &h, &o)
+		return err
+	})
+	return seen, err
 }
 
 // Update changes the ledger, and notes its existence outside of it, so that its loss is not taken for an upgrade.

@@ -6,43 +6,58 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/jackc/pglogrepl"
 
 	"github.com/relay/relay/internal/ledger"
 	"github.com/relay/relay/internal/state"
+	"github.com/relay/relay/internal/verdict"
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
 )
 
-// proof is a piece of evidence about an event id. A message is a receipt that comes from the stream.
+// proof is a piece of evidence about an event id, with where it was found.
 type proof struct {
-	ledger.Entry
-	stream ledger.StreamID
-	lsn    pglogrepl.LSN // the commit LSN of a message that this slot sent from this cluster
-	from   source
+	Key stream.Key
+	verdict.Evidence
+	chunk int64         // of the ledger
+	lsn   pglogrepl.LSN // the commit LSN of a message that this slot sent from this cluster
 
+	duplicate  bool // see ledger.Entry.Duplicate
 	own        bool // a message of this slot's relay
-	foreign    bool // a message that no relay or repair of this slot wrote
 	ofLineage  bool // a message of this slot from this cluster, or from the one that the database was copied from
-	repaired   bool // a message of a repair: Committed is when it was stored, which its receipt cannot know
 	outOfOrder bool
-	superseded bool // a receipt whose sequence was acked again
-	replaced   bool // an entry of a chunk that Record replaces
 }
 
-type source uint8
+func byKey(a, b proof) int {
+	if by := bytes.Compare(a.Key[:], b.Key[:]); by != 0 {
+		return by
+	}
+	return cmp.Compare(a.Sequence, b.Sequence)
+}
 
-const (
-	fromLedger source = iota
-	fromStream
-	fromSlot // the event is pending
-)
+func (p *proof) stream() ledger.StreamID { return ledger.StreamID(p.Stream) }
+
+func (p *proof) entry() ledger.Entry {
+	return ledger.Entry{Sequence: p.Sequence, Committed: p.Committed}
+}
+
+func proofOf(c *ledger.Chunk, e *ledger.Entry) proof {
+	p := proof{Key: e.Key, chunk: c.ID, duplicate: e.Duplicate, Evidence: verdict.Evidence{
+		Stream: int64(c.Stream), Sequence: e.Sequence, Committed: e.Committed, Content: e.Content, Stamp: uint32(e.Stamp),
+		Source: verdict.Note, Says: e.Kind.Says(), Repair: e.Repair,
+	}}
+	if e.Kind == ledger.Receipt {
+		p.Source = verdict.Receipt
+	}
+	return p
+}
 
 func (c *Comparison) add(p proof) {
-	if c.selected.mayHave(p.Key) || c.Horizon != nil && p.from == fromStream {
+	// A message without a selected row can be that of a rolled-back transaction.
+	unexplained := p.Source == verdict.Message && c.Horizon != nil
+	if unexplained || c.selected.mayHave(p.Key) {
 		c.proofs.Add(p)
 	}
 }
@@ -58,8 +73,13 @@ func (c *Comparison) readLedger(ctx context.Context) (err error) {
 		return err
 	}
 	c.bound = c.Observed.LastSeq
-	c.accounted.Add(ledger.Range{First: 1, Last: c.After.Sequence})
 	if c.header, err = c.ledger.Header(ctx, c.State.HadLedger(c.Slot)); err == nil {
+		c.index, err = c.ledger.Index(ctx)
+	}
+	if err == nil && c.nc != nil {
+		c.losses, err = findLosses(ctx, c.ledger, c.index, c.nc, c.Config, &c.header, nil)
+	}
+	if err == nil {
 		err = c.awaitReceipts(ctx)
 	}
 	if err == nil {
@@ -86,16 +106,24 @@ func (c *Comparison) readParked(ctx context.Context) error {
 	return nil
 }
 
+// lastReceipt returns the receipt with the highest sequence that the comparison knows of.
+func (c *Comparison) lastReceipt(ctx context.Context) (ledger.Entry, error) {
+	receipts := ledger.Receipts{Ledger: c.ledger, Index: c.index, History: c.header.History(c.streamID())}
+	found, err := receipts.Last(ctx, ledger.Range{First: 1, Last: c.bound})
+	return found.Entry, err
+}
+
 // awaitReceipts gives a busy leader a moment for the newest messages. Consumed before their receipts are written, they
-// would turn missing rows into unknown ones.
+// would turn missing rows into unknown ones. A first look needs no such care, since it only settles rows.
 func (c *Comparison) awaitReceipts(ctx context.Context) error {
 	limits := ledger.LimitsOf(c.Observed.State)
-	if c.SlotGone || !limits.Anywhere && !limits.DiscardOld || c.header.UnrecordedThrough == ledger.Unrecorded {
+	removesAtOnce, recording := limits.Anywhere || limits.DiscardOld, !c.SlotGone && c.header.UnrecordedThrough != ledger.Unrecorded
+	if !removesAtOnce || !recording || c.firstLook && c.After == nil {
 		return nil
 	}
 	for began := time.Now(); time.Since(began) < time.Second; {
-		size, err := c.ledger.Size(ctx, c.streamID())
-		if err != nil || size.LastSequence >= c.bound {
+		through, err := c.ledger.AccountedThrough(ctx, c.index, c.streamID())
+		if err != nil || through >= c.bound {
 			return err
 		}
 		if err := Pause(ctx, pollEvery); err != nil {
@@ -105,6 +133,22 @@ func (c *Comparison) awaitReceipts(ctx context.Context) error {
 	return nil
 }
 
+// wantedChunks returns the part of the ledger to read, newest first.
+func (c *Comparison) wantedChunks() []ledger.IDs {
+	if !c.firstLook {
+		return []ledger.IDs{ledger.Since(0)}
+	}
+	return c.index.Select(func(s *ledger.Segment) bool {
+		if c.After != nil && s.Stream == c.streamID() && s.Last > *c.After {
+			return true
+		}
+		if s.Undated {
+			return s.Created.Overlaps(c.created, ClockSkew.Microseconds())
+		}
+		return s.Created.Overlaps(c.created, 0)
+	})
+}
+
 func (c *Comparison) readChunks(ctx context.Context) error {
 	var only *stream.Key
 	if c.ID != "" {
@@ -112,82 +156,33 @@ func (c *Comparison) readChunks(ctx context.Context) error {
 	}
 	var acked ledger.Bitmap // in newer chunks
 	defer acked.AddTo(&c.accounted)
-	return c.ledger.Read(ctx, c.After.Chunk, only, func(id int64, chunk *ledger.Chunk) error {
-		current := chunk.Stream == c.streamID()
-		_, replaced := slices.BinarySearch(c.chunks, id)
-		for e := range chunk.Entries() {
-			// A sequence is acked again after the broker has lost its message. For the same event the newer receipt counts.
-			superseded := e.Kind == ledger.Receipt && current && (chunk.Acked && acked.Add(e.Sequence) || !chunk.Acked && acked.Has(e.Sequence))
-			if superseded {
-				e.Kind = ledger.Removed
-			}
-			c.add(proof{Entry: e, stream: chunk.Stream, superseded: superseded, replaced: replaced})
+	history := c.header.History(c.streamID())
+	visit := func(chunk *ledger.Chunk) error {
+		var valid ledger.Range
+		if chunk.Stream == c.streamID() {
+			valid = history.Accounts(chunk)
 		}
-		if current && (!chunk.Acked || chunk.Len() == 0) {
-			c.accounted.Add(chunk.Range)
+		for e := range chunk.Entries() {
+			p := proofOf(chunk, &e)
+			if e.Kind == ledger.Receipt && valid.Has(e.Sequence) {
+				if p.Repeated = acked.Has(e.Sequence); chunk.Acked {
+					acked.Add(e.Sequence)
+				}
+			}
+			c.add(p)
+		}
+		if !chunk.Acked || chunk.Len() == 0 {
+			c.accounted.Add(valid)
 		}
 		if chunk.Baseline != "" {
 			c.baselines = append(c.baselines, chunk.Baseline)
 		}
 		return nil
-	})
-}
-
-// group is a row and the evidence about its id.
-type group struct {
-	row     *Row // nil for evidence without a row
-	proofs  []proof
-	shared  bool // other rows have the id
-	further bool // one of them came before
-}
-
-// mostProofs bounds the evidence about one id. The newest is kept.
-const mostProofs = 1024
-
-// join merges rows and evidence. A group is valid during the call.
-func (c *Comparison) join(ctx context.Context, visit func(group) error) error {
-	rows, proofs := c.rows.Sorted(), c.proofs.Sorted()
-	var g group
-	var row Row
-	for done := uint64(0); ctx.Err() == nil; {
-		r, p := rows.Peek(), proofs.Peek()
-		if r == nil && p == nil {
-			break
-		}
-		if r != nil && r.Namesake { // no selected row came before it
-			rows.Pop()
-			continue
-		}
-		var key stream.Key
-		if r != nil && (p == nil || bytes.Compare(r.Key[:], p.Key[:]) <= 0) {
-			key = r.Key
-		} else {
-			key = p.Key
-		}
-		for g = (group{proofs: g.proofs[:0]}); p != nil && p.Key == key; p = proofs.Peek() {
-			g.proofs = append(g.proofs[len(g.proofs)/mostProofs:], proofs.Pop())
-		}
-		if err := cmp.Or(rows.Err(), proofs.Err()); err != nil {
+	}
+	for _, ids := range c.wantedChunks() {
+		if err := c.ledger.Read(ctx, ids, only, visit); err != nil {
 			return err
 		}
-		for first := true; first || r != nil && r.Key == key; first = false {
-			if r != nil && r.Key == key {
-				row, r = rows.Pop(), rows.Peek()
-				g.row, g.further, g.shared = &row, !first, !first || r != nil && r.Key == key
-				done++
-				c.Tell("comparing", done, c.Rows())
-			}
-			if first {
-				g.mergeDuplicateAcks()
-			}
-			if err := visit(g); err != nil {
-				return err
-			}
-		}
 	}
-	return cmp.Or(rows.Err(), proofs.Err(), ctx.Err())
-}
-
-func (g group) has(kind ledger.Kind) bool {
-	return slices.ContainsFunc(g.proofs, func(p proof) bool { return p.from == fromLedger && p.Kind == kind })
+	return nil
 }

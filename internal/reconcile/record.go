@@ -9,12 +9,17 @@ import (
 
 	"github.com/relay/relay/internal/extsort"
 	"github.com/relay/relay/internal/ledger"
+	"github.com/relay/relay/internal/verdict"
+	"github.com/relay/relay/outbox"
 )
 
 // Tally counts the verdicts of a comparison.
 type Tally struct {
 	Counts [Kinds]uint64 // of the rows that are settled or not parked
 	Parked uint64        // the others
+	Doubt  verdict.Rule  // that has left a row unknown
+	// Unparked counts the settled rows whose ids are still listed as parked.
+	Unparked uint64
 	// Resolved are the parked ids whose rows are settled. Lost are those that have neither a row nor a receipt.
 	Resolved, Lost []string
 }
@@ -23,45 +28,83 @@ type Tally struct {
 func (t *Tally) Add(v Verdict) {
 	if v.Parked && !v.Kind.Settled() {
 		t.Parked++
-	} else {
-		t.Counts[v.Kind]++
+		return
+	}
+	if v.Kind == Unknown {
+		t.Doubt = v.Rule
+	}
+	if t.Counts[v.Kind]++; v.Parked {
+		t.Unparked++
 	}
 }
 
-// Record counts the verdicts. If the comparison is complete and has learned something, or the ledger is bloated, it also
-// replaces the chunks that it began with by one entry for each row.
+// addition is an entry that the ledger lacks.
+type addition struct {
+	ledger.Entry
+	stream  ledger.StreamID
+	created int64
+}
+
+func byPlace(a, b addition) int {
+	return cmp.Or(cmp.Compare(a.stream, b.stream), cmp.Compare(a.Sequence, b.Sequence), cmp.Compare(a.created, b.created))
+}
+
+// Record counts the verdicts, and appends what the comparison has learned to the ledger.
+//
+// Every comparison records facts about the stream: the receipts of messages that it has read, and the messages that were
+// removed. Only one that has seen every row in one snapshot records other verdicts, and closes the holes.
 func (c *Comparison) Record(ctx context.Context) (tally Tally, err error) {
-	entries := extsort.New(func(a, b proof) int {
-		return cmp.Or(cmp.Compare(a.stream, b.stream), cmp.Compare(a.Sequence, b.Sequence))
-	}, c.Background)
-	defer entries.Close()
-	news, lost, open := false, maps.Clone(c.parked), map[string]bool{}
-	err = c.each(ctx, func(v Verdict, proofs []proof) {
+	return c.record(ctx, c.Consistent && c.Complete())
+}
+
+// RecordTail is Record for a comparison beyond a horizon in which no row is unknown or pending. It closes the holes, since no
+// row behind the horizon can have been stored after it.
+func (c *Comparison) RecordTail(ctx context.Context) error {
+	_, err := c.record(ctx, false)
+	if err != nil {
+		return err
+	}
+	return c.Account(ctx, c.Unaccounted(ledger.Range{First: 1, Last: c.bound}))
+}
+
+// Account records that no row's event is stored in a range without an entry.
+func (c *Comparison) Account(ctx context.Context, r ledger.Range) error {
+	if r.Empty() || c.NoLedger != nil {
+		return nil
+	}
+	c.accounted.Add(r)
+	return c.ledger.Write(ctx, ledger.Chunk{Stream: c.streamID(), Range: r})
+}
+
+func (c *Comparison) record(ctx context.Context, final bool) (tally Tally, err error) {
+	additions := extsort.New(byPlace, c.Background)
+	defer additions.Close()
+	lost, open, unrepaired := maps.Clone(c.parked), map[string]bool{}, false
+	c.needed = make([]ledger.Need, len(c.index))
+	err = c.each(ctx, func(v Verdict, d *dossier) {
 		tally.Add(v)
 		if id, parked := c.parked[v.Key]; parked {
 			delete(lost, v.Key)
 			open[id] = open[id] || !v.Kind.Settled()
 		}
-		news = c.keep(v, proofs, entries) || news
+		if a, lacks := c.additionFor(v, d, final); lacks {
+			additions.Add(a)
+		}
+		unrepaired = unrepaired || !v.Kind.Settled() && slices.ContainsFunc(d.evidence, func(e verdict.Evidence) bool { return e.Says == Removed })
+		c.noteNeed(d)
 	}, func(proofs []proof) {
 		for _, p := range proofs {
-			if p.Kind == ledger.Receipt || p.Kind == ledger.Accepted {
+			if p.Source == verdict.Receipt || p.Says == Stored || p.Says == Accepted {
 				delete(lost, p.Key)
-			}
-			// The row may have moved during the scan, or be waiting for a synchronous standby.
-			if p.replaced && !p.Orphan {
-				p.Orphan = true
-				entries.Add(p)
 			}
 		}
 	})
-	if err != nil || !c.Complete() {
+	if err != nil {
 		return tally, err
 	}
-	if c.State.Publication != nil {
-		known := c.State.Publication.Mark().Parked // the rows of later ones may not have been read
+	if c.Complete() && c.State.Publication != nil {
 		gone := slices.Sorted(maps.Values(lost))
-		for _, id := range known {
+		for _, id := range c.State.Publication.Mark().Parked { // the rows of later ones may not have been read
 			if _, is := slices.BinarySearch(gone, id); is {
 				tally.Lost = append(tally.Lost, id)
 			} else if !open[id] {
@@ -69,107 +112,159 @@ func (c *Comparison) Record(ctx context.Context) (tally Tally, err error) {
 			}
 		}
 	}
-	if err := optional(c.rewrite(ctx, entries, news, tally)); err != nil {
+	// Pre-existing rows may be among the pending ones.
+	undecided := c.Late && tally.Counts[Pending] > 0 && c.LacksBaseline()
+	if err := optional(c.write(ctx, additions, final && !undecided, unrepaired)); err != nil {
 		return tally, fmt.Errorf("record the comparison: %w", err)
 	}
 	return tally, nil
 }
 
-// keep adds the entries that reproduce a verdict, and reports whether the ledger lacks one.
-func (c *Comparison) keep(v Verdict, proofs []proof, entries *extsort.Sorter[proof]) (news bool) {
-	entry := v.by
-	entry.Key, entry.Orphan, entry.Kind = v.Key, false, [Kinds]ledger.Kind{
-		Stored: ledger.Receipt, Expired: ledger.Receipt, Removed: ledger.Removed, Accepted: ledger.Accepted,
-		Presumed: ledger.Presumed, Unknown: ledger.Unknown, Reused: ledger.Reused, Earlier: ledger.Earlier,
-	}[v.Kind]
-	// The new chunks account for the holes, at which this event may have been stored.
-	if v.Kind == Pending && c.mayHaveExpired(nil) {
-		entry = proof{Entry: ledger.Entry{Key: v.Key, Kind: ledger.Unknown}}
+// additionFor returns the entry that reproduces a verdict once the message is gone or the holes are closed, if the ledger
+// lacks it.
+func (c *Comparison) additionFor(v Verdict, d *dossier, final bool) (a addition, lacks bool) {
+	a = addition{stream: ledger.StreamID(v.by.Stream), created: v.Created, Entry: ledger.Entry{
+		Key: v.Key, Kind: ledger.KindOf(v.Kind), Sequence: v.by.Sequence, Committed: v.by.Committed, Content: v.by.Content,
+	}}
+	noted := func(kind Kind) bool {
+		return slices.ContainsFunc(d.proofs, func(p proof) bool { return p.Source == verdict.Note && p.Says == kind })
 	}
-	if v.Kind == Accepted || v.Kind == Presumed || v.Kind == Earlier {
-		entry.Committed = v.Created
+	switch v.Kind {
+	case Stored:
+		a.Stamp = outbox.Stamp(d.facts.Stamp)
+		return a, v.by.Source == verdict.Message && !slices.ContainsFunc(d.evidence, func(e verdict.Evidence) bool {
+			return e.Source == verdict.Receipt && e.Current && e.Sequence == v.by.Sequence && !c.isLost(d, e)
+		})
+	case Removed:
+		return a, v.by.Source == verdict.Receipt && !c.isLost(d, v.by)
+	case Accepted, Presumed, Earlier:
+		a.stream, a.Committed = 0, v.Created
+		return a, final && v.by == verdict.Evidence{}
+	case Reused:
+		return a, final && !noted(Reused)
+	case Unknown, Pending: // a pending event may have been stored at a hole, too
+		a.stream, a.Entry = 0, ledger.Entry{Key: v.Key, Kind: ledger.Unknown}
+		atHole := v.Kind == Unknown || c.past.Hole != 0 && c.past.Forgetful
+		return a, final && atHole && !noted(Unknown)
+	default:
+		return a, false
 	}
-	news = entry.Kind != 0
-	for _, p := range proofs {
-		switch {
-		case p.from != fromLedger:
-		case p.Kind == entry.Kind && p.Sequence == entry.Sequence && (p.Kind != ledger.Receipt || p.stream == entry.stream):
-			news, entry.Content, entry.Stamp = false, cmp.Or(p.Content, entry.Content), cmp.Or(p.Stamp, entry.Stamp)
-		case v.Kind == Pending, p.Kind == ledger.Accepted, v.Kind == Reused && (p.Kind == ledger.Receipt || p.Kind == ledger.Removed):
-			entries.Add(p)
-		}
-	}
-	if entry.Kind != 0 {
-		entries.Add(entry)
-	}
-	return news
 }
 
-func (c *Comparison) rewrite(ctx context.Context, entries *extsort.Sorter[proof], news bool, tally Tally) error {
-	if c.NoLedger != nil {
-		return nil
-	}
-	size, err := c.ledger.Size(ctx, c.streamID())
-	if err != nil {
-		return err
-	}
-	baselines := slices.Clone(c.baselines)
-	for _, t := range c.Tables {
-		if !t.baseline && c.Late && tally.Counts[Pending] > 0 {
-			return nil // pre-existing rows may be among these
-		}
-		news, baselines = news || !t.baseline, append(baselines, t.Table.String())
-	}
-	all := ledger.Chunk{Stream: c.streamID(), Range: ledger.Range{First: 1, Last: c.before.LastSeq}}
-	return Update(ctx, c.ledger, c.Slot, c.State, func(h *ledger.Header) error {
-		h.Observe(c.Observed)
-		if h.Inherited = false; h.UnrecordedThrough <= all.Last {
-			h.UnrecordedThrough = 0
-		}
-		switch {
-		case news || size.Bloated(int64(c.Rows())):
-			slices.Sort(baselines)
-			return c.replaceChunks(ctx, entries, all, slices.Compact(baselines))
-		case !c.accounted.Lacks(all.Range).Empty():
-			return c.ledger.Append(ctx, all)
-		}
-		return nil
+// isLost reports whether a recorded loss covers every receipt at the place of one.
+func (c *Comparison) isLost(d *dossier, receipt verdict.Evidence) bool {
+	return !slices.ContainsFunc(d.proofs, func(p proof) bool {
+		samePlace := p.Source == verdict.Receipt && p.Stream == receipt.Stream && p.Sequence == receipt.Sequence
+		return samePlace && !c.header.History(p.stream()).Lost(p.chunk, p.Sequence)
 	})
 }
 
-func (c *Comparison) replaceChunks(ctx context.Context, entries *extsort.Sorter[proof], all ledger.Chunk, baselines []string) error {
-	if err := c.ledger.Delete(ctx, c.chunks); err != nil {
+// LacksBaseline reports whether the ledger has yet to list the pre-existing rows of a table.
+func (c *Comparison) LacksBaseline() bool {
+	return slices.ContainsFunc(c.Tables, func(t Table) bool { return !t.baseline })
+}
+
+// write appends the entries before what depends on them, so a crash in between leaves holes.
+func (c *Comparison) write(ctx context.Context, additions *extsort.Sorter[addition], final, unrepaired bool) error {
+	if c.NoLedger != nil {
+		return nil
+	}
+	err := Update(ctx, c.ledger, c.Slot, c.State, func(h *ledger.Header) error {
+		sameLosses := len(h.History(c.streamID()).Losses)+len(c.losses.Losses) == len(c.header.History(c.streamID()).Losses)
+		if c.nc != nil && (!c.Background || len(c.losses.Losses) > 0) { // the audit has its own, later observations
+			c.losses.Observed = c.Observed
+			c.losses.applyTo(h)
+		}
+		if unrepaired || c.Complete() && sameLosses {
+			h.Unrepaired = unrepaired
+		}
+		return nil
+	})
+	if c.losses.Losses = nil; err == nil {
+		err = c.appendEntries(ctx, additions)
+	}
+	if err != nil || !final {
 		return err
 	}
-	sorted := entries.Sorted()
-	for p := sorted.Peek(); p != nil; {
-		chunk := ledger.Chunk{Stream: p.stream}
-		for ; p != nil && p.stream == chunk.Stream && chunk.Len() < ledger.ChunkEntries; p = sorted.Peek() {
-			if p.stream == all.Stream && p.Sequence > 0 && p.Sequence <= all.Last {
-				chunk.Range = chunk.With(p.Sequence)
+	return c.closeHoles(ctx)
+}
+
+func (c *Comparison) appendEntries(ctx context.Context, additions *extsort.Sorter[addition]) error {
+	sorted := additions.Sorted()
+	for a := sorted.Peek(); a != nil; {
+		// Such a chunk accounts for the sequences of its receipts, as a publisher's does, or else for none.
+		chunk := ledger.Chunk{Stream: a.stream, Acked: a.Kind == ledger.Receipt}
+		for ; a != nil && a.stream == chunk.Stream && (a.Kind == ledger.Receipt) == chunk.Acked; a = sorted.Peek() {
+			if chunk.Len() == ledger.ChunkEntries {
+				break
 			}
-			chunk.Add(sorted.Pop().Entry)
+			if chunk.Add(a.Entry, a.created); chunk.Acked {
+				chunk.Range = chunk.With(a.Sequence)
+				c.accounted.Add(ledger.Range{First: a.Sequence, Last: a.Sequence})
+			}
+			sorted.Pop()
 		}
-		if err := c.ledger.Append(ctx, chunk); err != nil {
+		if err := c.ledger.Write(ctx, chunk); err != nil {
 			return err
 		}
 	}
-	claims := []ledger.Chunk{all}
-	for _, table := range baselines {
-		claims = append(claims, ledger.Chunk{Baseline: table})
+	return sorted.Err()
+}
+
+// closeHoles records that every row has the entry that it needs, which also ends the slot rule.
+func (c *Comparison) closeHoles(ctx context.Context) error {
+	var claims []ledger.Chunk
+	for _, t := range c.Tables {
+		if !t.baseline {
+			claims = append(claims, ledger.Chunk{Baseline: t.Table.String()})
+		}
 	}
-	return cmp.Or(sorted.Err(), c.ledger.Append(ctx, claims...))
+	if open := c.Unaccounted(ledger.Range{First: 1, Last: c.before.LastSeq}); !open.Empty() {
+		claims = append(claims, ledger.Chunk{Stream: c.streamID(), Range: open})
+	}
+	return Update(ctx, c.ledger, c.Slot, c.State, func(h *ledger.Header) error {
+		if h.UnrecordedThrough != 0 && c.hole != 0 {
+			h.Doubt = c.broken
+		}
+		if h.Inherited = false; h.UnrecordedThrough <= c.before.LastSeq {
+			h.UnrecordedThrough = 0
+		}
+		return c.ledger.Append(ctx, claims...)
+	})
 }
 
 // Accept records that the operator gives up the events of rows.
 func (c *Comparison) Accept(ctx context.Context, rows *extsort.Sorter[Row]) error {
-	return Update(ctx, c.ledger, c.Slot, c.State, func(*ledger.Header) error {
-		return rows.Batches(ledger.ChunkEntries, func(batch []Row) error {
-			var chunk ledger.Chunk
-			for _, r := range batch {
-				chunk.Add(ledger.Entry{Key: r.Key, Kind: ledger.Accepted, Committed: r.Created})
-			}
-			return c.ledger.Append(ctx, chunk)
-		})
+	if err := Update(ctx, c.ledger, c.Slot, c.State, func(*ledger.Header) error { return nil }); err != nil {
+		return err
+	}
+	return rows.Batches(ledger.ChunkEntries, func(batch []Row) error {
+		var chunk ledger.Chunk
+		for _, r := range batch {
+			chunk.Add(ledger.Entry{Key: r.Key, Kind: ledger.Accepted, Committed: r.Created}, r.Created)
+		}
+		return c.ledger.Write(ctx, chunk)
 	})
+}
+
+// noteNeed notes that a row needs the segments that have entries for its id.
+func (c *Comparison) noteNeed(d *dossier) {
+	for i := range d.proofs {
+		if at := c.index.Of(d.proofs[i].chunk); at >= 0 {
+			c.needed[at].Add(d.row.Created)
+		}
+	}
+}
+
+// ReviseSegments stores which segments the rows have needed. Call it after Record. If the comparison has seen every row, xmin
+// is the oldest transaction that was running when it began to read them, and otherwise 0.
+func (c *Comparison) ReviseSegments(ctx context.Context, xmin uint64) error {
+	for i, s := range c.index {
+		if revised := s.Revised(c.needed[i], xmin); revised != s {
+			if err := c.ledger.Revise(ctx, &revised); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/ledger"
+	"github.com/relay/relay/internal/verdict"
 	"github.com/relay/relay/stream"
 )
 
@@ -23,8 +23,10 @@ type rollbacks struct {
 	resets []reset
 	// forks are where this server's timelines branched off, oldest first, each with the first message of that timeline which
 	// the database knows of.
-	forks   []reset
-	noForks error // why they could not be read
+	forks []reset
+	// leftBegin is where this server left the timeline on which the slot began, 0 if it has not.
+	leftBegin pglogrepl.LSN
+	noForks   error // why they could not be read
 }
 
 // reset is a point at which the WAL was cut back: earlier messages with this commit LSN or a later one are rolled back.
@@ -66,6 +68,9 @@ func (c *Comparison) findForks(ctx context.Context) error {
 		if fields := strings.Fields(line); len(fields) > 1 {
 			if lsn, err := pglogrepl.ParseLSN(fields[1]); err == nil {
 				c.forks = append(c.forks, reset{lsn, c.before.LastSeq + 1})
+				if first, _ := strconv.ParseInt(c.begin.Timeline, 16, 32); fields[0] == strconv.FormatInt(first, 10) {
+					c.leftBegin = lsn
+				}
 			}
 		}
 	}
@@ -88,22 +93,44 @@ func (c *Comparison) forksFrom(lsn pglogrepl.LSN) []reset {
 	return nil
 }
 
-// rolledBack reports whether the transaction of a message was undone. Its receipt would have been undone with it.
-func (c *Comparison) rolledBack(g group, message *proof) bool {
-	undoes := func(r reset) bool { return r.lsn != 0 && message.lsn >= r.lsn && message.Sequence < r.sequence }
-	if g.has(ledger.Receipt) {
-		return false
-	}
+// expectsReceipt reports whether a leader was writing receipts when a message was stored.
+func (c *Comparison) expectsReceipt(message *proof) bool {
+	return c.NoLedger == nil && message.Sequence > c.header.UnrecordedThrough
+}
+
+// transactionOf collects what is known about the transaction of one of the slot's messages.
+func (c *Comparison) transactionOf(g *group, message *proof) verdict.Transaction {
 	forks := c.forksFrom(message.lsn)
-	forked := len(forks) > 0 && !slices.ContainsFunc(forks, func(f reset) bool { return f.sequence <= message.Sequence })
-	return forked && c.unpruned(message) || slices.ContainsFunc(c.resets, undoes)
+	t := verdict.Transaction{
+		Recorded: g.has(verdict.Receipt) || g.has(verdict.Backlog), HasRow: g.row != nil,
+		Accounted: c.accounted.Has(message.Sequence), Expected: c.expectsReceipt(message),
+		Forked:      len(forks) > 0 && !slices.ContainsFunc(forks, func(f reset) bool { return f.sequence <= message.Sequence }),
+		BeforeStart: message.Committed < c.started.UnixMicro(), AmongRows: c.amongRows(message),
+		Undated: g.row != nil && g.row.Created == 0, Disturbed: c.disturbed(),
+	}
+	t.Overwritten = t.BeforeStart && message.lsn > c.End || slices.ContainsFunc(c.resets, func(r reset) bool {
+		return r.lsn != 0 && message.lsn >= r.lsn && message.Sequence < r.sequence
+	})
+	t.BeforeFork = message.lsn != 0 && message.lsn < c.leftBegin
+	return t
+}
+
+// outcomeOf classifies the transaction of a message.
+func (c *Comparison) outcomeOf(g *group, message *proof) verdict.Outcome {
+	t := c.transactionOf(g, message)
+	t.Expected = t.Expected && len(c.baselines) > 0 // a ledger that was erased has lost receipts in another way
+	return t.Outcome()
+}
+
+func (c *Comparison) amongRows(message *proof) bool {
+	return c.firstWithRow > 0 && message.Sequence > c.firstWithRow
 }
 
 // unpruned reports whether retention cannot explain a message without row and receipt. It leaves those only from the start of
 // the stream, and at sequences that the ledger accounts for.
 func (c *Comparison) unpruned(message *proof) bool {
-	return message.Sequence > c.firstWithRow && c.firstWithRow > 0 ||
-		c.header.UnrecordedThrough == 0 && len(c.baselines) > 0 && !c.accounted.Has(message.Sequence)
+	recording := c.header.UnrecordedThrough == 0 && len(c.baselines) > 0
+	return c.amongRows(message) || recording && !c.accounted.Has(message.Sequence)
 }
 
 // mostNamed bounds the ids in a line of the log.
@@ -117,9 +144,6 @@ func (c *Comparison) LogRollbacks(ctx context.Context, log *slog.Logger) error {
 			"reason", c.noForks, "fix", "relay verify --json")
 	} else if c.noForks != nil {
 		return fmt.Errorf("read the timeline history: %w", c.noForks)
-	}
-	if len(c.forks) == 0 && len(c.resets) == 0 {
-		return nil
 	}
 	var sequences []uint64
 	var events uint64

@@ -84,21 +84,25 @@ func (c *Comparison) inSnapshot(ctx context.Context, do func(context.Context) er
 }
 
 func (c *Comparison) readRows(ctx context.Context) error {
-	err := c.conn.QueryRow(ctx, `SELECT statement_timestamp(), current_setting('track_commit_timestamp')::bool`).Scan(&c.Now, &c.CommitTimes)
+	err := c.conn.QueryRow(ctx, `SELECT statement_timestamp(), pg_postmaster_start_time(), current_setting('track_commit_timestamp')::bool`).
+		Scan(&c.Now, &c.started, &c.CommitTimes)
 	if err != nil {
 		return fmt.Errorf("take a snapshot: %w", err)
 	}
 	if c.Filter != nil && c.Depth != Everything {
 		c.selected = newKeyFilter()
 	}
-	err = c.readTables(ctx, c.filter, func(r Row) {
-		c.rows.Add(r)
-		c.selected.add(r.Key)
-	})
+	if c.Scan != nil {
+		err = c.takeScan(ctx)
+	} else {
+		err = c.readTables(ctx, c.filter, func(r Row) {
+			c.rows.Add(r)
+			c.selected.add(r.Key)
+			c.created = c.created.With(r.Created)
+		})
+	}
 	if err == nil && c.rows.Len() > 0 {
-		if c.unique, err = c.uniqueIDs(ctx); err == nil {
-			err = c.readNamesakes(ctx)
-		}
+		err = c.readNamesakes(ctx)
 	}
 	if err != nil {
 		return err
@@ -126,35 +130,59 @@ func (c *Comparison) readTables(ctx context.Context, where func(Table) string, v
 func (c *Comparison) readTable(ctx context.Context, source int, where func(Table) string, visit func(Row)) error {
 	t := &c.Tables[source]
 	if len(t.Heaps) == 0 { // a second scan keeps the first one's files, so that it notices a rewrite in between
-		if err := t.findHeaps(ctx, c.conn); err != nil {
+		if err := t.FindHeaps(ctx, c.conn); err != nil {
 			return err
 		}
+	}
+	take := func(r Row) error {
+		r.Source = uint32(source)
+		visit(r)
+		return nil
 	}
 	filter := where(*t)
-	var longest, all int64
-	oids, files := make([]uint32, len(t.Heaps)), make([]uint32, len(t.Heaps))
-	for i, h := range t.Heaps {
-		longest, all, oids[i], files[i] = max(longest, h.Blocks), all+h.Blocks, h.OID, h.File
+	if c.Indexed {
+		return cmp.Or(t.Scan(ctx, c.conn, filter, take), t.checkFiles(ctx, c.conn))
 	}
-	// A piece is the same range of blocks in every heap: reading through the parent needs no privilege on the others.
-	step := max(1, pieceBlocks*longest/max(all, 1))
-	if c.ID != "" {
-		step = longest
-	}
-	for at := int64(0); at < longest; at += step {
-		c.progress("reading the table", uint64(at), uint64(longest))
-		piece := fmt.Sprintf("ctid >= '(%d,0)' AND ctid < '(%d,0)' AND (%s)", at, at+step, filter)
-		err := t.Scan(ctx, c.conn, piece, func(r Row) error {
-			r.Source = uint32(source)
-			visit(r)
-			return nil
-		})
-		if err != nil {
+	for at, step := int64(0), t.step(pieceBlocks); at < t.longest(); at += step {
+		c.progress("reading the table", uint64(at), uint64(t.longest()))
+		if err := t.Scan(ctx, c.conn, inBlocks(at, at+step)+" AND ("+filter+")", take); err != nil {
 			return err
 		}
 	}
+	return t.checkFiles(ctx, c.conn)
+}
+
+// inBlocks selects a piece: the same range of blocks in every heap. Reading through the parent needs no privilege on the others.
+func inBlocks(from, to int64) string {
+	return fmt.Sprintf("ctid >= '(%d,0)' AND ctid < '(%d,0)'", from, to)
+}
+
+// step returns the length of a piece that has about so many blocks in all.
+func (t *Table) step(blocks int64) int64 { return max(1, blocks*t.longest()/max(t.Blocks(), 1)) }
+
+func (t *Table) longest() (blocks int64) {
+	for _, h := range t.Heaps {
+		blocks = max(blocks, h.Blocks)
+	}
+	return blocks
+}
+
+// Blocks returns the size of all heaps.
+func (t *Table) Blocks() (blocks int64) {
+	for _, h := range t.Heaps {
+		blocks += h.Blocks
+	}
+	return blocks
+}
+
+// checkFiles returns ErrRewritten if a heap is no longer the file that it was.
+func (t *Table) checkFiles(ctx context.Context, conn *pgx.Conn) error {
+	oids, files := make([]uint32, len(t.Heaps)), make([]uint32, len(t.Heaps))
+	for i, h := range t.Heaps {
+		oids[i], files[i] = h.OID, h.File
+	}
 	var rewritten bool
-	err := c.conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM unnest($1::oid[], $2::oid[]) AS h (relid, file)
+	err := conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM unnest($1::oid[], $2::oid[]) AS h (relid, file)
 		WHERE pg_relation_filenode(relid) <> file)`, oids, files).Scan(&rewritten)
 	if rewritten {
 		return ErrRewritten

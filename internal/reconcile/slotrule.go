@@ -4,50 +4,53 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math"
 	"time"
 
 	"github.com/relay/relay/internal/ledger"
 	"github.com/relay/relay/internal/servers"
-	"github.com/relay/relay/slot"
+	"github.com/relay/relay/internal/verdict"
 	"github.com/relay/relay/stream"
 )
 
-// The slot rule covers the time before a leader wrote receipts: an earlier release, or a role without access to the ledger.
-// Transaction ids decide here. created_at can only veto, which leaves a row Unknown.
-
-// slotRule has the facts that the rule needs.
+// slotRule has the facts by which the slot can stand in for receipts: see [verdict.SlotRule].
 type slotRule struct {
-	begin       slot.Begin
-	marked      bool
 	sameMembers bool   // the publication has had the tables ever since begin was noted
 	broken      string // why the slot cannot stand in for receipts, "" if it can
-	horizon     int64  // every absent message was stored before, in Unix microseconds
+	holesEnd    int64  // every absent message was stored before, in Unix microseconds
 	witness     uint32 // the oldest transaction with a row whose message was read; 0 if there is none
 }
 
-// Doubt says why rows are Unknown.
-func (c *Comparison) Doubt() string {
+// Doubt says why a rule has left a row Unknown.
+func (c *Comparison) Doubt(rule verdict.Rule) string {
+	const noSlotRule = ", and the slot's position does not count because "
 	switch {
+	case !rule.LacksReceipts():
+		return rule.Reason()
 	case c.NoLedger != nil && c.broken != "":
-		return "there is no ledger, and " + c.broken
+		return "there is no ledger" + noSlotRule + c.broken
 	case c.NoLedger != nil:
 		return "the stream has no such message, and there is no ledger"
+	case c.header.UnrecordedThrough != 0 && c.broken != "":
+		return "the row predates the ledger, as after an upgrade" + noSlotRule + c.broken
+	case c.header.Doubt != "":
+		return "the row may predate the ledger, as after an upgrade" + noSlotRule + c.header.Doubt
 	}
-	return "the stream has no such message, and the ledger is incomplete"
+	return "messages have left the stream whose receipts were never written, or were lost in a failover, a restore or with relay_state"
 }
 
 func (c *Comparison) inspectSlotRule(ctx context.Context) error {
-	c.horizon = c.Now.UnixMicro()
+	c.holesEnd = c.Now.UnixMicro()
 	if c.nc != nil {
 		var newest *stream.Message
 		if c.Newest.Sequence != 0 {
 			newest = &c.Newest
 		}
-		c.horizon = c.Observed.LastTime.UnixMicro()
+		c.holesEnd = c.Observed.LastTime.UnixMicro()
 		if c.Unreadable == nil && c.header.UnrecordedThrough != 0 && c.hole != 0 {
 			next, err := c.Reader().Next(ctx, c.hole)
 			if err == nil {
-				c.horizon, newest = next.StoredAt.UnixMicro(), &next
+				c.holesEnd, newest = next.StoredAt.UnixMicro(), &next
 				next, err = c.Reader().Last(ctx)
 			}
 			if err != nil && !errors.Is(err, stream.ErrNoMessage) && !errors.Is(err, stream.ErrNoPermission) {
@@ -61,45 +64,16 @@ func (c *Comparison) inspectSlotRule(ctx context.Context) error {
 	return nil
 }
 
-// unrecorded reports whether the holes are from before a leader wrote receipts, or no comparison has recorded that time yet.
-func (c *Comparison) unrecorded() bool {
-	return c.hole <= c.header.UnrecordedThrough || c.header.Inherited && c.header.UnrecordedThrough != 0
-}
-
-// byComment stands in for the baseline of a table. It reports whether relay owes the row's event, or else its kind.
-func (c *Comparison) byComment(r Row) (kind Kind, owed bool) {
-	t := &c.Tables[r.Source]
-	if !c.header.Inherited || !c.marked || t.served == 0 {
-		return Unknown, false
+func (c *Comparison) slotFacts() verdict.SlotRule {
+	facts := verdict.SlotRule{
+		Inherited: c.header.Inherited && c.marked, SameMembers: c.sameMembers, Released: c.begin.Settled, Continuous: c.broken == "",
+		HolesEnd: c.holesEnd, Now: c.Now.UnixMicro(),
 	}
-	predates := c.sameMembers && c.older(r.Xmin, t.joined)
-	switch {
-	case predates && r.Created < t.served && c.begin.Settled:
-		return Accepted, false
-	case predates && r.Created < t.served:
-		return Earlier, false
-	case predates:
-		return Unknown, false
-	case r.Created >= t.served, t.Created == "" && c.begin.Settled:
-		return Missing, true
-	case c.begin.Settled && c.presumable(r):
-		return Presumed, false
+	switch limits := ledger.LimitsOf(c.Observed.State); {
+	case c.Unreadable != nil, limits.Anywhere, limits.DiscardOld:
+		facts.ExpiredUntil = math.MaxInt64
+	case limits.Age > 0:
+		facts.ExpiredUntil = c.Now.Add(min(limits.Age/10, time.Minute) - limits.Age).UnixMicro()
 	}
-	return Unknown, false // backdated, or a pre-existing row that was updated
-}
-
-// afterHoles reports whether a row is younger than all absent messages.
-func (c *Comparison) afterHoles(r Row) bool {
-	return c.witness != 0 && c.older(c.witness, r.Xmin) && !c.Tables[r.Source].Zoneless &&
-		r.Created > c.horizon && r.Created <= c.Now.UnixMicro()
-}
-
-// presumable reports whether the slot vouches for a row.
-func (c *Comparison) presumable(r Row) bool {
-	t, limits, latest := &c.Tables[r.Source], ledger.LimitsOf(c.Observed.State), c.horizon
-	if c.Unreadable == nil && !limits.Anywhere && !limits.DiscardOld {
-		latest = min(latest, c.Now.Add(min(limits.Age/10, time.Minute)-limits.Age).UnixMicro())
-	}
-	return c.broken == "" && !c.SlotGone && c.unrecorded() && c.hole != 0 && (limits.Remove() || c.Unreadable != nil) &&
-		t.Catalog.Published && c.older(t.joined, r.Xmin) && r.Created <= latest
+	return facts
 }

@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -12,34 +13,57 @@ import (
 	"github.com/relay/relay/internal/state"
 )
 
-// Summary is the result of the last complete comparison, as status, doctor, the page and the metrics show it. Its keys are
-// stable.
+// Summary is what the comparisons have found, as status, doctor, the page and the metrics show it. Its keys are stable.
 type Summary struct {
-	ComparedAt time.Time  `json:"compared_at"` // when the comparison began
+	ComparedAt time.Time  `json:"compared_at"` // when the last comparison began
 	VerifiedAt *time.Time `json:"verified_at"` // up to then no event was missing, unknown or pending, apart from parked ones
 	Missing    uint64     `json:"missing"`     // events that the stream should have, including those with a reused id
 	Unknown    uint64     `json:"unknown"`     // events without evidence of whether they were stored
+
+	Partial bool      `json:"partial,omitempty"` // only some rows were compared since swept_at, so the counts are lower bounds
+	SweptAt time.Time `json:"swept_at,omitzero"` // when the last comparison of all rows began, if partial
+	Stale   bool      `json:"stale,omitempty"`   // the leader's audit is overdue
 }
 
-// Summary returns the summary of a comparison that began at a time.
+// Summary returns the summary of a comparison of all rows that began at a time.
 func (t *Tally) Summary(at time.Time) Summary {
 	s := Summary{ComparedAt: at.UTC(), Missing: t.Counts[Missing] + t.Counts[Removed] + t.Counts[Reused], Unknown: t.Counts[Unknown]}
-	if s.Missing+s.Unknown+t.Counts[Pending] == 0 {
+	if !s.Faulty() && t.Counts[Pending] == 0 {
 		s.VerifiedAt = new(s.ComparedAt)
 	}
 	return s
 }
 
-// Latest combines two summaries, either of which may be nil.
+// Faulty reports whether events are missing or unknown. s may be nil.
+func (s *Summary) Faulty() bool { return s != nil && s.Missing+s.Unknown > 0 }
+
+// Swept returns when all rows were last compared, zero if never. s may be nil.
+func (s *Summary) Swept() time.Time {
+	switch {
+	case s == nil:
+		return time.Time{}
+	case s.Partial:
+		return s.SweptAt
+	}
+	return s.ComparedAt
+}
+
+// Latest combines two summaries, either of which may be nil. A comparison of all rows replaces the counts of those that began
+// before it, and one of some rows can only raise them.
 func Latest(a, b *Summary) *Summary {
-	if a == nil || b != nil && !b.ComparedAt.Before(a.ComparedAt) {
+	if a == nil || b == nil {
+		return cmp.Or(a, b)
+	}
+	if cmp.Or(b.Swept().Compare(a.Swept()), b.ComparedAt.Compare(a.ComparedAt)) >= 0 {
 		a, b = b, a
 	}
-	if b == nil || a.VerifiedAt != nil {
-		return a
-	}
 	latest := *a
-	latest.VerifiedAt = b.VerifiedAt
+	if a.Partial && a.Swept().Equal(b.Swept()) {
+		latest.Missing, latest.Unknown = max(a.Missing, b.Missing), max(a.Unknown, b.Unknown)
+	}
+	if latest.VerifiedAt == nil || latest.Faulty() {
+		latest.VerifiedAt = cmp.Or(b.VerifiedAt, a.VerifiedAt)
+	}
 	return &latest
 }
 
@@ -52,6 +76,10 @@ func (s *Summary) Findings() (l finding.List) {
 	if s != nil && s.Unknown > 0 {
 		l.Add(finding.Warn, "audit", finding.EventsUnknown, "relay verify",
 			"there is no evidence that %s stored; retention keeps such rows", human.Plural(int(s.Unknown), "event was", "events were"))
+	}
+	if s != nil && s.Stale {
+		l.Add(finding.Warn, "audit", finding.AuditStale, "relay verify",
+			"the audit has had no result since %s, so it would not report a missing event", s.ComparedAt.Format(time.RFC3339))
 	}
 	return l
 }

@@ -165,7 +165,8 @@ func (c *Comparison) skipUnpublished(ctx context.Context) {
 const treeSQL = `WITH RECURSIVE tree (relid) AS (
 	SELECT $1::text::regclass::oid UNION SELECT inhrelid FROM pg_inherits JOIN tree ON inhparent = relid WHERE NOT inhdetachpending) `
 
-func (t *Table) findHeaps(ctx context.Context, conn *pgx.Conn) (err error) {
+// FindHeaps fills in Heaps.
+func (t *Table) FindHeaps(ctx context.Context, conn *pgx.Conn) (err error) {
 	rows, _ := conn.Query(ctx, treeSQL+`SELECT c.oid, n.nspname::text, c.relname::text, c.relfilenode,
 		coalesce(pg_relation_size(c.oid), 0) / current_setting('block_size')::int
 		FROM tree JOIN pg_class c ON c.oid = relid JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.relkind = 'r'`, t.From.SQL())
@@ -176,13 +177,28 @@ func (t *Table) findHeaps(ctx context.Context, conn *pgx.Conn) (err error) {
 	return err
 }
 
-// Activity returns a text that changes when rows of the table change, and the OIDs of its partitions, without reading it.
-// PostgreSQL reports its counters with a delay of seconds. Without track_counts any WAL counts.
-func (t *Table) Activity(ctx context.Context, conn *pgx.Conn) (text string, relations []uint32, err error) {
+// Activity returns a text that changes when rows of the table change, without reading it. PostgreSQL reports its counters
+// with a delay of seconds. Without track_counts any WAL counts.
+func (t *Table) Activity(ctx context.Context, conn *pgx.Conn) (text string, err error) {
 	err = conn.QueryRow(ctx, treeSQL+`SELECT md5(concat(pg_postmaster_start_time(),
 		CASE WHEN NOT current_setting('track_counts')::bool THEN pg_current_wal_insert_lsn() END,
 		string_agg(concat_ws(' ', pg_relation_filenode(relid), pg_relation_size(relid), pg_stat_get_tuples_inserted(relid),
-			pg_stat_get_tuples_updated(relid), pg_stat_get_tuples_deleted(relid)), ',' ORDER BY relid))), array_agg(relid) FROM tree`,
-		t.From.SQL()).Scan(&text, &relations)
-	return text, relations, err
+			pg_stat_get_tuples_updated(relid), pg_stat_get_tuples_deleted(relid)), ',' ORDER BY relid))) FROM tree`,
+		t.From.SQL()).Scan(&text)
+	return text, err
+}
+
+// Detaching begins the comment of a partition while retention removes it.
+const Detaching = "relay: detached from the outbox, to be dropped"
+
+// HasDetaching reports whether a partition is on its way out of the table, from where retention may bring it back. No query
+// on the table sees its rows meanwhile.
+func (t *Table) HasDetaching(ctx context.Context, conn *pgx.Conn) (has bool, err error) {
+	if t.Catalog.Kind != "p" {
+		return false, nil
+	}
+	err = conn.QueryRow(ctx, treeSQL+`SELECT EXISTS (SELECT FROM pg_inherits JOIN tree ON inhparent = relid WHERE inhdetachpending)
+		OR EXISTS (SELECT FROM pg_description WHERE classoid = 'pg_class'::regclass AND starts_with(description, $2))`,
+		t.From.SQL(), Detaching+": "+t.Table.String()+" ").Scan(&has)
+	return has, err
 }

@@ -28,6 +28,9 @@ type Section[T any] struct {
 	Version int
 }
 
+// versioned is a document that an earlier release misreads only in some states.
+type versioned interface{ ReaderVersion() int }
+
 // Record is a stored document.
 type Record[T any] struct {
 	Value T
@@ -79,9 +82,13 @@ func (s Section[T]) Update(ctx context.Context, conn *pgx.Conn, slot string, cha
 		if err != nil || r.Found && !r.Restored && bytes.Equal(before, after) {
 			return err
 		}
+		version := s.Version
+		if document, is := any(r.Value).(versioned); is {
+			version = document.ReaderVersion()
+		}
 		_, err = tx.Exec(ctx, `INSERT INTO relay_state.slots VALUES ($1, $2, $3, $4::jsonb, pg_current_xact_id())
 			ON CONFLICT (slot, section) DO UPDATE SET version = excluded.version, value = excluded.value, written_by = excluded.written_by`,
-			pgx.QueryExecModeExec, slot, s.Name, s.Version, string(after))
+			pgx.QueryExecModeExec, slot, s.Name, version, string(after))
 		return err
 	})
 }

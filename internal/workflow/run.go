@@ -27,6 +27,7 @@ type RunOptions struct {
 	Pump       pump.Config   // limits and timeouts; Run fills in names, connections and hooks
 	Retention  time.Duration // delivered rows older than this are deleted; 0: never
 	AuditEvery time.Duration // the least pause between two passes of the audit; 0: the default; negative: no audit
+	SweepRate  int64         // the bytes a second at which the audit sweeps a large table; 0: the default; negative: never
 
 	Version  string
 	Listen   string // the address of the page, if the caller knows it
@@ -94,7 +95,7 @@ func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 	}
 	draining := context.WithoutCancel(ctx) // a relay that drains still connects, and still answers
 	recorder := reconcile.NewRecorder(p.Config, true)
-	config.Publisher.Stored, config.Receipts = recorder.Stored, recorder
+	config.Publisher.Stored, config.Publisher.Duplicate, config.Receipts = recorder.Stored, recorder.Duplicate, recorder
 	config.Leading = func(ctx context.Context) { recorder.From(f.leading(ctx)) }
 	healer := &healer{Pipeline: p, options: o}
 	healer.register(m.Metrics.Registry)
@@ -105,6 +106,7 @@ func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 	f.status = relay.Status
 	auditor := &audit.Auditor{
 		Config: p.Config, Every: cmp.Or(o.AuditEvery, audit.DefaultEvery), Relay: relay, Recorder: recorder, Log: p.Log,
+		SweepRate: cmp.Or(o.SweepRate, audit.DefaultSweepRate),
 	}
 	m.Audit = auditor.Summary
 	worker := &retentionWorker{Pipeline: p, age: o.Retention, status: relay.Status}

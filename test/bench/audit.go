@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/relay/relay/internal/ledger"
 )
 
 const auditOff = "--audit-every=0"
@@ -53,22 +52,10 @@ func measureAudit(ctx context.Context, s *servers, cfg config) (*table, error) {
 			phase("until a new leader's full pass ends", l.nextPass),
 			phase("an incremental pass and its pause", l.nextPass),
 			func() error { return l.stopRelay(ctx) },
-			func() error { return l.startWithoutAudit(ctx) },
+			func() error { return l.startRelay(ctx, auditOff) },
 			phase("no audit", func(ctx context.Context) error { return pause(ctx, 2*cfg.steady) }),
 		)
 	})
-}
-
-// startWithoutAudit starts a relay, and waits for the one pass that it runs even so if the ledger seems bloated.
-func (l *lane) startWithoutAudit(ctx context.Context) error {
-	size, err := ledger.Ledger{Conn: l.conn, Slot: l.name}.Size(ctx, 0)
-	if err == nil {
-		err = l.startRelay(ctx, auditOff)
-	}
-	if err == nil && size.Bloated(size.Compacted) {
-		err = l.nextPass(ctx)
-	}
-	return err
 }
 
 // underLoad runs steps during a steady flow.

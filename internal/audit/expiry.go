@@ -1,0 +1,145 @@
+package audit
+
+import (
+	"context"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/ledger"
+)
+
+// The work of one turn.
+const (
+	mostProbes  = 8 // of segments that a row still needs
+	mostExpired = 200
+)
+
+// round is a walk through the ledger's segments, a few at each turn.
+type round struct {
+	after    int64  // the last chunk that was examined; 0 between two rounds
+	activity string // of the tables when the last round began
+}
+
+// probeable reports whether a cheap query tells if any table has a row in a span of created_at.
+func (f *facts) probeable() bool {
+	return f.searchable() && !slices.ContainsFunc(f.tables, func(t table) bool { return !t.Timestamped() })
+}
+
+// mayExpire returns the segments that are old enough. The newest stays, since it shows a new leader whether the broker has
+// gone back.
+func (f *facts) mayExpire() ledger.Index {
+	newest := len(f.index) - 1
+	for newest > 0 && f.index[newest].Empty() {
+		newest--
+	}
+	for i, s := range f.index[:max(newest, 0)] {
+		visible := s.SealedBy < f.Xmin || s.SealedBy >= f.Next // the latter is of another cluster
+		// Within the duplicate window, a duplicate ack can refer to one of its receipts.
+		if !visible || f.At.Sub(s.SealedAt) < f.stream.Observed.DuplicateWindow {
+			return f.index[:i]
+		}
+	}
+	return f.index[:max(newest, 0)]
+}
+
+// expire deletes the segments that no row can need: the tables have none in their span, or the sweeps have found none.
+func (a *Auditor) expire(ctx context.Context, conn *pgx.Conn, now *facts) error {
+	old := now.mayExpire()
+	if len(old) == 0 {
+		return nil
+	}
+	if detaching, err := now.detaching(ctx, conn); detaching || err != nil {
+		return err
+	}
+	if err := preferIndexes(ctx, conn); err != nil {
+		return err
+	}
+	// An idle table is not probed again.
+	if changes := now.activity + old[len(old)-1].SealedAt.String(); a.round.after == 0 && a.round.activity != changes {
+		a.round = round{after: -1, activity: changes}
+	}
+	probes, expired := 0, 0
+	for _, s := range old {
+		unseen := s.Unseen >= ledger.UnseenPasses
+		inRound := a.round.after != 0 && s.Through > a.round.after && probes < mostProbes
+		if !unseen && !inRound {
+			continue
+		}
+		gone, err := a.expireSegment(ctx, conn, now, s)
+		if err != nil {
+			return err
+		}
+		if inRound {
+			a.round.after = s.Through
+		}
+		if !gone {
+			probes++
+		} else if expired++; expired == mostExpired {
+			break
+		}
+	}
+	if a.round.after >= old[len(old)-1].Through {
+		a.round.after = 0
+	}
+	return nil
+}
+
+func (a *Auditor) expireSegment(ctx context.Context, conn *pgx.Conn, now *facts, s ledger.Segment) (gone bool, err error) {
+	needed := func(s *ledger.Segment) (bool, error) {
+		if s.Undated || !now.probeable() {
+			return s.Unseen < ledger.UnseenPasses && (s.Undated || !s.Created.Empty()), nil
+		}
+		has, err := now.hasRowIn(ctx, conn, s.Created)
+		return has && s.Unseen < ledger.UnseenPasses, err
+	}
+	if is, err := needed(&s); is || err != nil {
+		return false, err
+	}
+	l := ledger.Ledger{Conn: conn, Slot: a.Slot.Slot}
+	plan, err := l.PlanExpiry(ctx, s, &now.header)
+	if err != nil {
+		return false, err
+	}
+	if plan.Segment != s { // a chunk has committed after the seal
+		plan.Unseen = 0
+		return false, l.Revise(ctx, &plan.Segment)
+	}
+	forgotten, err := now.emptyAround(ctx, conn, s)
+	if err != nil {
+		return false, err
+	}
+	if detaching, err := now.detaching(ctx, conn); detaching || err != nil { // since the probe
+		return false, err
+	}
+	return true, l.Update(ctx, true, func(h *ledger.Header) error {
+		h.Forget(forgotten)
+		now.header.Forgotten = h.Forgotten
+		return l.Expire(ctx, &plan, h)
+	})
+}
+
+// emptyAround returns a span without a row that has the segment's, and if possible the one that was forgotten last. It is
+// empty if there is none.
+func (f *facts) emptyAround(ctx context.Context, conn *pgx.Conn, s ledger.Segment) (ledger.Span, error) {
+	if !f.probeable() {
+		return ledger.Span{}, nil
+	}
+	for _, span := range []ledger.Span{s.Created.Union(f.header.LastForgotten()), s.Created} {
+		if has, err := f.hasRowIn(ctx, conn, span); !has || err != nil {
+			return span, err
+		}
+	}
+	return ledger.Span{}, nil
+}
+
+func (f *facts) hasRowIn(ctx context.Context, conn *pgx.Conn, s ledger.Span) (has bool, err error) {
+	for i := 0; i < len(f.tables) && !s.Empty(); i++ {
+		t := &f.tables[i]
+		err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM "+t.From.SQL()+" WHERE "+t.CreatedIn(s)+")", pgx.QueryExecModeExec).Scan(&has)
+		if has || err != nil {
+			return has, err
+		}
+	}
+	return false, nil
+}

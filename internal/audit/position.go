@@ -1,0 +1,59 @@
+package audit
+
+import (
+	"slices"
+	"time"
+
+	"github.com/relay/relay/internal/state"
+)
+
+// position is how far the audit has come. It is stored, so that a new leader continues from it. Nothing but the audit reads
+// it: it says which rows to check next, and proves nothing about any row.
+type position struct {
+	// Marks are the moments of recent passes, oldest first. Every row that was written before the first is checked.
+	Marks []moment `json:"marks"`
+	// Sequence is the stream's last one that the ledger was seen to account for.
+	Sequence uint64 `json:"sequence"`
+	History  string `json:"history"` // names cluster, timeline, slot and stream
+	Gap      string `json:"gap,omitempty"`
+	// Signs counts the signs of trouble, and Swept is that count at the start of the last finished sweep.
+	Signs int `json:"signs,omitempty"`
+	Swept int `json:"swept,omitempty"`
+}
+
+// moment is a time with the transactions that may have written rows by then.
+type moment struct {
+	At   time.Time `json:"at"`   // by PostgreSQL's clock
+	Xmin uint64    `json:"xmin"` // older transactions had ended
+	Next uint64    `json:"next"` // no transaction had this id, or a later one
+}
+
+func positionSection() state.Section[position] {
+	return state.Section[position]{Name: "position", Version: 1}
+}
+
+func (p *position) sweepDue() bool { return p.Signs != p.Swept }
+
+const mostMarks = 8
+
+// window returns the moment from which a pass must read, and the marks after it.
+//
+// A row becomes visible when its transaction commits, which can be long after its created_at. So a stretch of time stays open
+// until the writers that were running at its end have ended. Then it is read once more. Meanwhile a pass reads only what is
+// new, so a long transaction does not make every pass longer.
+func window(marks []moment, now moment) (from moment, next []moment) {
+	next = append(slices.Clone(marks), now)
+	closed := 0
+	for i, m := range next {
+		if m.Next <= now.Xmin {
+			closed = i
+		}
+	}
+	if from = marks[len(marks)-1]; closed > 0 {
+		from = marks[0]
+	}
+	if next = next[closed:]; len(next) > mostMarks { // a dropped mark only keeps a stretch open for longer
+		next = slices.Delete(next, mostMarks/2, mostMarks/2+1)
+	}
+	return from, next
+}

@@ -1,0 +1,148 @@
+package audit
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go"
+
+	"github.com/relay/relay/internal/ledger"
+	"github.com/relay/relay/internal/reconcile"
+	"github.com/relay/relay/stream"
+)
+
+// margin widens a window. It covers a transaction that begins a while before its first write, and an application's clock.
+// The sweep finds a row whose created_at is further off.
+const margin = 10 * time.Second
+
+// recent checks the rows that are new since the last pass, and those whose messages have just been lost.
+func (a *Auditor) recent(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, now *facts) error {
+	at, err := awaitWriters(ctx, conn, now.moment)
+	if err != nil {
+		return err
+	}
+	from, marks := window(a.position.Marks, at)
+	spans := append(slices.Clone(a.suspects), ledger.Span{From: from.At.Add(-margin).UnixMicro(), To: at.At.Add(margin).UnixMicro()})
+	o := a.options()
+	o.Indexed, o.After = true, new(a.position.Sequence)
+	o.Filter = func(of reconcile.Table) string { return now.filter(of, spans, from.Xmin) }
+	var tally reconcile.Tally
+	if err := preferIndexes(ctx, conn); err != nil {
+		return err
+	}
+	err = reconcile.Run(ctx, conn, nc, o, func(ctx context.Context, c *reconcile.Comparison) (err error) {
+		if tally, err = a.record(ctx, conn, c, 0); err != nil || tally.Counts[reconcile.Pending] > 0 {
+			return err
+		}
+		return a.accountRecent(ctx, c, now, &tally)
+	})
+	if err != nil {
+		return err
+	}
+	found := tally.Summary(at.At)
+	if a.suspects = nil; tally.Counts[reconcile.Pending] == 0 {
+		a.position.Marks, a.compared = marks, now.fingerprint()
+	}
+	known := a.summary.Load()
+	if found.Faulty() && !a.foundBefore || tally.Unparked > 0 && !a.position.sweepDue() {
+		a.noteSign("a new row is missing, unknown or no longer parked")
+	}
+	a.foundBefore = found.Faulty()
+	a.sinceSweep.Missing, a.sinceSweep.Unknown = max(a.sinceSweep.Missing, found.Missing), max(a.sinceSweep.Unknown, found.Unknown)
+	if found.VerifiedAt != nil && now.searchable() {
+		found.VerifiedAt = new(marks[0].At.UTC())
+	} else {
+		found.VerifiedAt = nil
+	}
+	found.Partial, found.SweptAt = true, known.Swept()
+	return a.report(ctx, conn, now, reconcile.Latest(known, &found))
+}
+
+// filter selects a table's rows in some spans of created_at. In a small table the transaction ids select, so it also finds rows
+// that are backdated.
+func (f *facts) filter(of reconcile.Table, spans []ledger.Span, xmin uint64) string {
+	i := slices.IndexFunc(f.tables, func(t table) bool { return t.Catalog.OID == of.Catalog.OID })
+	var conditions []string
+	switch {
+	case i < 0:
+	case f.tables[i].small():
+		h := f.horizon()
+		h.Xmin = xmin
+		return h.Unverified(of)
+	case f.tables[i].indexed:
+		for _, s := range spans {
+			conditions = append(conditions, of.CreatedIn(s))
+		}
+		return strings.Join(conditions, " OR ")
+	}
+	return "false"
+}
+
+// accountRecent accounts for the sequences that other publishers have taken since the last pass. Once their messages are gone
+// they would be holes, and make missing rows unknown.
+func (a *Auditor) accountRecent(ctx context.Context, c *reconcile.Comparison, now *facts, tally *reconcile.Tally) error {
+	recent := ledger.Range{First: a.position.Sequence + 1, Last: now.stream.Observed.LastSeq}
+	if open := c.Unaccounted(recent); now.hasLedger && !open.Empty() {
+		strays, err := c.HasStrays(ctx, open)
+		// The first time, a publisher may be about to write their receipts.
+		if a.unexplained, a.strays = a.unexplained || strays && a.strays, strays; strays || err != nil {
+			return err
+		}
+		// A message that is gone may have been this slot's, unless every receipt has been written.
+		if summary := tally.Summary(now.At); a.position.sweepDue() || summary.Faulty() {
+			return nil
+		}
+		if err := c.Account(ctx, open); err != nil {
+			return err
+		}
+	}
+	a.position.Sequence, a.strays = recent.Last, false
+	return nil
+}
+
+// Bounds of the search for messages that were deleted from the middle of the stream. The sweep finds the others.
+const (
+	mostDeleted  = 20_000
+	mostSuspects = 32
+)
+
+// findSuspects notes where the rows of lost messages are, so that the next pass reports them without waiting for the sweep.
+func (a *Auditor) findSuspects(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, now *facts) error {
+	o := now.stream.Observed
+	history := now.header.History(ledger.IDOf(o.Created))
+	var gone []ledger.Loss
+	if now.header.Unrepaired { // the recorder may have found the loss
+		gone = slices.DeleteFunc(slices.Clone(history.Losses), func(l ledger.Loss) bool {
+			return slices.Contains(a.last.header.History(history.Stream).Losses, l)
+		})
+	}
+	if now.deletedMessages() && o.Deleted() <= mostDeleted {
+		deleted, err := (&stream.Reader{Conn: nc, Domain: a.NATS.JSDomain, Stream: o.State}).Deleted(ctx)
+		if err != nil && !errors.Is(err, stream.ErrNoPermission) {
+			return err
+		}
+		for _, sequence := range deleted {
+			if _, known := slices.BinarySearch(a.deleted, sequence); !known {
+				gone = append(gone, ledger.Loss{Range: ledger.Range{First: sequence, Last: sequence}})
+			}
+		}
+		a.deleted = deleted
+	}
+	history.Losses = nil // the void receipts are the ones to find
+	receipts := ledger.Receipts{Ledger: ledger.Ledger{Conn: conn, Slot: a.Slot.Slot}, Index: now.index, History: history}
+	for _, loss := range gone[max(0, len(gone)-mostSuspects):] {
+		receipts.Through = loss.Chunk
+		found, err := receipts.Last(ctx, loss.Range)
+		if err != nil {
+			return err
+		}
+		if found.Sequence != 0 && len(a.suspects) < mostSuspects {
+			a.suspects = append(a.suspects, found.Around())
+		}
+	}
+	return nil
+}

@@ -1,0 +1,219 @@
+package audit
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/ledger"
+	"github.com/relay/relay/internal/reconcile"
+	"github.com/relay/relay/slot"
+)
+
+const (
+	routinePause = 24 * time.Hour // from the start of one sweep to the next
+	faultyPause  = time.Hour      // while events are missing or unknown, which the application may have deleted since
+	blockBytes   = 8192
+	pieceSeconds = 5    // a piece has the blocks of so many seconds
+	mostPiece    = 4096 // blocks
+)
+
+// sweep is one comparison of all rows. That of a large table runs beside the passes over the new rows.
+type sweep struct {
+	start facts
+	signs int  // of trouble, by then
+	named bool // rolled-back events are logged
+	// snapshot means that the rows are read at full speed from one snapshot. Only that can begin the ledger or close its holes.
+	snapshot bool
+
+	cancel context.CancelFunc
+	done   chan struct{}
+	tally  reconcile.Tally
+	err    error
+}
+
+// sweepDue reports whether all rows must be compared now.
+func (a *Auditor) sweepDue(now *facts) bool {
+	known := a.summary.Load()
+	since := now.At.Sub(known.Swept())
+	switch {
+	case a.sweep != nil, time.Now().Before(a.sweepRetry):
+		return false
+	case now.hasLedger && now.header.UnrecordedThrough != 0, a.unexplained:
+		return true
+	case a.SweepRate < 0 && !now.small():
+		return false
+	case a.Every < 0: // only the ledger needs it, where no index tells when a segment may expire
+		unprobed := !now.probeable() || slices.ContainsFunc(now.index, func(s ledger.Segment) bool { return s.Undated })
+		return len(now.index) > 1 && unprobed && since > routinePause
+	case now.small() && now.hasLedger && now.fingerprint() != a.compared:
+		return true
+	}
+	return a.position.sweepDue() || since > routinePause || known.Faulty() && since > faultyPause
+}
+
+func (a *Auditor) startSweep(ctx context.Context, now *facts) {
+	ctx, cancel := context.WithCancel(ctx)
+	s := &sweep{
+		start: *now, signs: a.position.Signs, cancel: cancel, done: make(chan struct{}),
+		named:    !now.hasLedger && a.position.sweepDue(), // the ledger is what keeps them from being logged twice
+		snapshot: now.hasLedger && now.header.UnrecordedThrough != 0 || a.unexplained,
+	}
+	a.sweep, a.sinceSweep = s, reconcile.Summary{}
+	quiet := ledger.Range{First: a.position.Sequence + 1, Last: now.stream.Observed.LastSeq}
+	if a.position.sweepDue() {
+		quiet = ledger.Range{}
+	}
+	go func() {
+		defer close(s.done)
+		defer cancel()
+		if !s.snapshot {
+			s.err = a.scanAndCompare(ctx, s, quiet)
+		}
+		if s.snapshot && s.err == nil {
+			s.err = a.compareAll(ctx, s, nil, ledger.Range{})
+		}
+	}()
+}
+
+// stopSweep abandons a running sweep.
+func (a *Auditor) stopSweep() {
+	if a.sweep != nil {
+		a.sweep.cancel()
+		<-a.sweep.done
+		a.sweep = nil
+	}
+}
+
+// scanAndCompare reads the rows at the sweep's rate. It holds no connection while it pauses, which can be for hours in all.
+func (a *Auditor) scanAndCompare(ctx context.Context, s *sweep, quiet ledger.Range) error {
+	var scan *reconcile.Scan
+	for piece := min(max(1, a.SweepRate*pieceSeconds/blockBytes), mostPiece); scan == nil || !scan.Done(); {
+		if s.start.small() {
+			piece = mostPiece
+		}
+		var read int64
+		err := watched(ctx, stalledAfter, func(ctx context.Context, _ func()) error {
+			return a.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+				if scan == nil {
+					if scan, err = reconcile.NewScan(ctx, conn, s.start.plainTables()); err != nil {
+						return err
+					}
+				}
+				read, err = scan.Next(ctx, conn, piece)
+				return err
+			})
+		})
+		if err == nil && !scan.Done() {
+			err = reconcile.Pause(ctx, time.Duration(float64(read*blockBytes)/float64(max(a.SweepRate, 1))*float64(time.Second)))
+		}
+		if err != nil {
+			scan.Close()
+			return err
+		}
+	}
+	defer scan.Close()
+	return a.compareAll(ctx, s, scan, quiet)
+}
+
+// compareAll compares the rows of a scan, or else those of a new snapshot. In the sequences of quiet, every receipt is known
+// to be written. It sets s.snapshot if the scan was not enough.
+func (a *Auditor) compareAll(ctx context.Context, s *sweep, scan *reconcile.Scan, quiet ledger.Range) error {
+	return watched(ctx, stalledAfter, func(ctx context.Context, alive func()) error {
+		o := a.options()
+		o.Scan, o.Consistent, o.Progress = scan, scan == nil, func(string, uint64, uint64) { alive() }
+		if scan != nil && !s.start.small() {
+			o.Progress = resting(ctx, alive)
+		}
+		return a.connected(ctx, func(ctx context.Context, conn *pgx.Conn, nc *nats.Conn) error {
+			return reconcile.Run(ctx, conn, nc, o, func(ctx context.Context, c *reconcile.Comparison) error {
+				return a.conclude(ctx, conn, c, s, quiet)
+			})
+		})
+	})
+}
+
+func (a *Auditor) conclude(ctx context.Context, conn *pgx.Conn, c *reconcile.Comparison, s *sweep, quiet ledger.Range) error {
+	if c.Consistent || s.named {
+		if err := c.LogRollbacks(ctx, a.Log); err != nil {
+			return err
+		}
+	}
+	detaching, err := s.start.detaching(ctx, conn)
+	if err != nil {
+		return err
+	}
+	xmin := s.start.Xmin
+	if detaching || !c.Complete() { // some rows were not seen
+		xmin = 0
+	}
+	if s.tally, err = a.record(ctx, conn, c, xmin); err != nil || c.Consistent || c.NoLedger != nil {
+		return err
+	}
+	open := c.Unaccounted(ledger.Range{First: 1, Last: s.start.stream.Observed.LastSeq})
+	if s.snapshot = c.LacksBaseline(); s.snapshot || open.Empty() || s.tally.Counts[reconcile.Pending] > 0 {
+		return nil
+	}
+	strays, err := c.HasStrays(ctx, open)
+	if s.snapshot = strays || c.HasHoles() && !quiet.Has(open.First); s.snapshot || err != nil {
+		return err
+	}
+	return c.Account(ctx, open) // the messages of other publishers
+}
+
+// finishSweep reports the result of a sweep that has ended.
+func (a *Auditor) finishSweep(ctx context.Context, conn *pgx.Conn, now *facts) error {
+	s := a.sweep
+	if a.sweep, a.sweepFailed = nil, s.err != nil; s.err != nil {
+		a.sweepRetry = time.Now().Add(10 * min(now.At.Sub(s.start.At), 6*time.Minute))
+		return s.err
+	}
+	summary := s.tally.Summary(s.start.At)
+	if s.tally.Counts[reconcile.Pending] == 0 {
+		a.position.Swept, a.unexplained = s.signs, a.unexplained && !s.snapshot
+		a.position.Sequence = min(max(a.position.Sequence, s.start.stream.Observed.LastSeq), now.stream.Observed.LastSeq)
+		if s.start.small() {
+			_, a.position.Marks = window(a.position.Marks, s.start.moment)
+			a.compared, a.suspects = s.start.fingerprint(), nil
+		}
+	}
+	if a.sinceSweep.Faulty() { // in rows that the sweep may not have read
+		summary.Missing, summary.Unknown = max(summary.Missing, a.sinceSweep.Missing), max(summary.Unknown, a.sinceSweep.Unknown)
+		summary.VerifiedAt = nil
+	}
+	if now.hasLedger && summary.VerifiedAt != nil {
+		if err := reconcile.SaveHorizon(ctx, conn, a.Slot.Slot, s.start.horizon()); err != nil {
+			return err
+		}
+	}
+	a.tidyParked(ctx, conn, &s.tally)
+	err := a.report(ctx, conn, now, &summary)
+	a.Log.Debug("audit pass", "full", true, "snapshot", s.snapshot, "took", time.Since(s.start.At).Round(time.Millisecond))
+	return err
+}
+
+func (a *Auditor) tidyParked(ctx context.Context, conn *pgx.Conn, tally *reconcile.Tally) {
+	if len(tally.Lost) > a.lost {
+		a.Log.Error("parked events are lost: their rows were deleted", "code", finding.EventsParked,
+			"events", len(tally.Lost), "event_id", tally.Lost[len(tally.Lost)-1], "fix", "relay repair  # forgets them")
+	}
+	if a.lost = len(tally.Lost); len(tally.Resolved) > 0 {
+		if err := slot.Unpark(ctx, conn, a.Slot, tally.Resolved); err != nil {
+			a.Log.Debug("stored events stay on the parked list", "reason", err)
+		}
+	}
+}
+
+// resting returns a progress function that rests as long as the last piece of work took.
+func resting(ctx context.Context, alive func()) func(string, uint64, uint64) {
+	rested := time.Now()
+	return func(string, uint64, uint64) {
+		alive()
+		_ = reconcile.Pause(ctx, min(time.Since(rested), 500*time.Millisecond)) // the next step sees the end of ctx
+		rested = time.Now()
+	}
+}

@@ -1,0 +1,67 @@
+package audit
+
+import (
+	"context"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/reconcile"
+)
+
+// table is an outbox table with the ways in which its new rows can be found.
+type table struct {
+	reconcile.Table
+	indexed bool // an index finds rows by created_at
+}
+
+func inspectTable(ctx context.Context, conn *pgx.Conn, of reconcile.Table) (t table, activity string, err error) {
+	t.Table = of
+	if err := t.FindHeaps(ctx, conn); err != nil {
+		return t, "", err
+	}
+	if t.indexed, err = t.TimeIndexed(ctx, conn); err != nil {
+		return t, "", err
+	}
+	activity, err = t.Activity(ctx, conn)
+	return t, activity, err
+}
+
+func (t *table) small() bool { return t.Blocks() <= reconcile.SmallBlocks }
+
+// small reports whether all tables together are.
+func (f *facts) small() bool {
+	var blocks int64
+	for _, t := range f.tables {
+		blocks += t.Blocks()
+	}
+	return blocks <= reconcile.SmallBlocks
+}
+
+func (f *facts) plainTables() (all []reconcile.Table) {
+	for _, t := range f.tables {
+		all = append(all, t.Table)
+	}
+	return all
+}
+
+// searchable reports whether the new rows of every table can be found cheaply.
+func (f *facts) searchable() bool {
+	return !slices.ContainsFunc(f.tables, func(t table) bool { return !t.indexed && !t.small() })
+}
+
+// detaching reports whether retention has a partition on its way out.
+func (f *facts) detaching(ctx context.Context, conn *pgx.Conn) (bool, error) {
+	for _, t := range f.tables {
+		if has, err := t.HasDetaching(ctx, conn); has || err != nil {
+			return has, err
+		}
+	}
+	return false, nil
+}
+
+// preferIndexes keeps stale statistics from turning a search by created_at into a scan of the table.
+func preferIndexes(ctx context.Context, conn *pgx.Conn) error {
+	_, err := conn.Exec(ctx, "SET enable_seqscan = off; SET jit = off")
+	return err
+}

@@ -1,0 +1,130 @@
+package ledger
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"slices"
+)
+
+// Loss is a range of sequences whose messages were purged, or lost with a part of the broker's store. Their receipts prove
+// nothing, even after the stream's limits would have removed the messages anyway.
+type Loss struct {
+	Range
+	Chunk int64 `json:"chunk"` // the ledger's newest when the loss was found; later chunks are about later messages
+	// Rewound means that the broker went back to an older store, and issues the sequences from First on again.
+	Rewound bool `json:"rewound,omitempty"`
+}
+
+const mostLosses = 256 // of one stream
+
+// Lose notes a loss of the stream that was observed last.
+func (h *Header) Lose(loss Loss) {
+	if loss.Rewound {
+		loss.Last = math.MaxInt64
+	}
+	history := &h.Streams[len(h.Streams)-1]
+	history.Losses, h.Unrepaired = slices.Concat(history.Losses[len(history.Losses)/mostLosses:], []Loss{loss}), true
+}
+
+// Lost reports whether a loss voids the receipt that a chunk has for a sequence.
+func (h History) Lost(chunk int64, sequence uint64) bool {
+	return slices.ContainsFunc(h.Losses, func(l Loss) bool { return chunk <= l.Chunk && l.Has(sequence) })
+}
+
+// Accounts returns the part of a chunk's range that the broker has not issued again since.
+func (h History) Accounts(c *Chunk) Range {
+	r := c.Range
+	for _, l := range h.Losses {
+		if l.Rewound && c.ID <= l.Chunk {
+			r.Last = min(r.Last, l.First-1)
+		}
+	}
+	return r
+}
+
+// Receipts finds the receipts of one stream by their sequence.
+type Receipts struct {
+	Ledger
+	Index   Index
+	History History
+	Through int64 // the newest chunk to look at; 0: any
+}
+
+// Found is a receipt, with the created_at of its chunk's rows. Its sequence is 0 if there is none.
+type Found struct {
+	Entry
+	Created Span
+}
+
+// Around returns a span that probably has the created_at of the receipt's row.
+func (f Found) Around() Span {
+	if f.Created.Empty() { // an earlier release has written it
+		const longest = 10_000_000 // microseconds from created_at to the commit
+		return Span{f.Committed - longest, f.Committed + longest}
+	}
+	return f.Created
+}
+
+// Last returns the receipt with the highest sequence in a range that no loss voids.
+func (r Receipts) Last(ctx context.Context, in Range) (last Found, err error) {
+	if in.Empty() {
+		return last, nil
+	}
+	tail := r.Index.Tail()
+	tail.Through = cmp.Or(r.Through, tail.Through)
+	err = r.improve(ctx, tail, in, &last)
+	for i := len(r.Index) - 1; i >= 0 && err == nil; i-- {
+		s := &r.Index[i]
+		if overlaps := s.First <= in.Last && s.Last >= max(in.First, last.Sequence+1); overlaps && s.Stream == r.History.Stream {
+			err = r.improve(ctx, IDs{s.After, min(s.Through, tail.Through)}, in, &last)
+		}
+	}
+	return last, err
+}
+
+// improve replaces last by a later receipt among some chunks. It reads one chunk at a time, since the first is usually right.
+func (r Receipts) improve(ctx context.Context, ids IDs, in Range, last *Found) error {
+	beforeSequence, beforeID := uint64(math.MaxInt64), int64(0)
+	for found := true; found; {
+		found = false
+		err := r.read(ctx, func(c *Chunk) error {
+			beforeSequence, beforeID = c.Last, c.ID
+			for e := range c.Entries() {
+				stands := e.Kind == Receipt && !e.Duplicate && !r.History.Lost(c.ID, e.Sequence)
+				if stands && e.Sequence > last.Sequence && in.Has(e.Sequence) {
+					*last = Found{e, c.Created}
+				}
+			}
+			found = last.Sequence < min(c.Last, in.Last)
+			return nil
+		}, `entries`+ofSlot+` AND id > $2 AND id <= $3 AND stream = $4 AND first_seq <= $5 AND last_seq >= $6
+			AND (last_seq, id) < ($7, $8) AND octet_length(entries) > 0 ORDER BY last_seq DESC, id DESC LIMIT 1`,
+			ids.After, ids.Through, r.History.Stream, in.Last, max(in.First, last.Sequence+1), beforeSequence, beforeID)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Suffix returns the receipts at the end of a range for which a condition holds, as a range that is empty if it does not
+// hold for the last one. It assumes that the condition holds for all receipts after the first for which it does.
+func (r Receipts) Suffix(ctx context.Context, in Range, holds func(Entry) (bool, error)) (suffix Range, err error) {
+	for probe := in; !in.Empty(); probe = (Range{in.First, in.First + (in.Last-in.First)/2}) {
+		receipt, err := r.Last(ctx, probe)
+		is := false
+		if err == nil && receipt.Sequence != 0 {
+			is, err = holds(receipt.Entry)
+		}
+		switch {
+		case err != nil:
+			return Range{}, err
+		case is:
+			suffix, in.Last = suffix.With(receipt.Sequence), receipt.Sequence-1
+		default:
+			in.First = probe.Last + 1
+		}
+	}
+	return suffix, nil
+}

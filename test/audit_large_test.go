@@ -1,0 +1,184 @@
+package test
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/relay/relay/internal/ledger"
+	"github.com/relay/relay/internal/reconcile"
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/slot"
+	"github.com/relay/relay/test/harness"
+)
+
+const (
+	noSweep   = "--audit-sweep-rate=0"
+	largeRows = reconcile.SmallBlocks + 100
+)
+
+// largeScene has delivered old events whose rows take a block each, which makes the table too large to be simply read.
+func largeScene(t *testing.T, ddl ...string) *scene {
+	t.Helper()
+	s := newScene(t, harness.Config{DDL: append([]string{
+		`CREATE TABLE outbox (id uuid, topic text, payload jsonb, created_at timestamptz, filler text DEFAULT repeat('x', 800))
+			WITH (fillfactor = 10, autovacuum_enabled = false)`,
+	}, ddl...)})
+	s.createdAt = "now() - interval '2 h'"
+	s.deliver(largeRows, noAudit)
+	s.stop()
+	s.createdAt = "now()"
+	return s
+}
+
+// PostgreSQL's counters are the record of what was read.
+func TestAuditReadsOnlyNewRows(t *testing.T) {
+	t.Parallel()
+	s := largeScene(t, `CREATE INDEX ON outbox (created_at)`)
+	rowsRead := func() int {
+		s.stop()
+		s.await(`NOT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid())`)
+		n, err := strconv.Atoi(s.text(`SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_user_tables WHERE relname = 'outbox'`))
+		s.must(err)
+		return n
+	}
+	before := rowsRead()
+	s.deliver(3, auditOften, noSweep)
+	s.must(s.Stream().DeleteMsg(t.Context(), largeRows+2))
+	s.relay.WaitLog("code=events_missing events=1")
+	s.stop()
+	s.writeUnpublished(2) // for the next leader to find
+	s.run(auditOften, noSweep)
+	s.relay.WaitLog("code=events_missing events=3")
+	if read := rowsRead() - before; read == 0 || read >= largeRows {
+		t.Errorf("%d rows were read, and the table has %d", read, largeRows)
+	}
+}
+
+func TestSweepFindsWhatNoWindowHas(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := largeScene(t)
+	s.createdAt = "NULL"
+	s.writeUnpublished(2)
+	s.run(auditOften, "--audit-sweep-rate=100MB")
+	s.relay.WaitLog("code=events_missing events=2")
+
+	const fix = "CREATE INDEX CONCURRENTLY"
+	_, statement, printed := strings.Cut(answer(s.World, "doctor"), fix)
+	if statement, _, _ = strings.Cut(statement, "\n"); !printed {
+		t.Fatal("doctor does not print the index")
+	}
+	s.Exec(fix + statement)
+	if after := answer(s.World, "doctor"); strings.Contains(after, fix) {
+		t.Errorf("doctor still asks for the index:\n%s", after)
+	}
+}
+
+// A scan has no snapshot, and reads an updated row in both versions.
+func TestRowUpdatedDuringAScanStaysStored(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := largeScene(t)
+	s.Exec(`DELETE FROM outbox WHERE ` + whereEvent(">", largeRows-20) + ` AND ` + whereEvent("<", largeRows))
+	s.Exec(`VACUUM outbox`) // the new versions go there
+	cfg := slot.Config{Slot: s.Slot, Publication: s.Publication, Tables: []outbox.Table{{Schema: "public", Name: "outbox"}}}
+	conn := connect(t, s.World)
+	state, err := slot.Inspect(t.Context(), conn, cfg)
+	s.must(err)
+	tables, _, err := reconcile.Readable(t.Context(), conn, cfg, state)
+	s.must(err)
+	scan, err := reconcile.NewScan(t.Context(), conn, tables)
+	s.must(err)
+	defer scan.Close()
+	_, err = scan.Next(t.Context(), conn, 10)
+	s.must(err)
+	s.Exec(`ALTER TABLE outbox ALTER filler SET STORAGE PLAIN`)
+	s.Exec(`UPDATE outbox SET payload = '{}', filler = repeat('y', 7500) WHERE ` + whereEvent("<=", 3))
+	if moved := s.text(`SELECT count(*) FROM outbox WHERE payload = '{}' AND ctid > '(10,0)' AND ctid < $1::text::tid`,
+		fmt.Sprintf("(%d,0)", largeRows)); moved != "3" {
+		t.Fatalf("%s rows have moved into the rest of the scan", moved)
+	}
+	_, err = scan.Next(t.Context(), conn, largeRows)
+	s.must(err)
+
+	var tally reconcile.Tally
+	o := reconcile.Options{Scan: scan, Config: servers.Config{Stream: s.StreamName, Slot: cfg}}
+	s.must(reconcile.Run(t.Context(), conn, s.NC, o, func(ctx context.Context, c *reconcile.Comparison) (err error) {
+		tally, err = c.Record(ctx)
+		return err
+	}))
+	if want := ([reconcile.Kinds]uint64{reconcile.Stored: largeRows - 19}); tally.Counts != want {
+		t.Errorf("got verdicts %v, want %v", tally.Counts, want)
+	}
+}
+
+// sealSegment fills the ledger's tail with empty chunks, and waits until the leader has sealed it.
+func (s *scene) sealSegment() {
+	s.t.Helper()
+	s.awaitReceipts()
+	s.Exec(`INSERT INTO relay_state.ledger (slot, version, acked, stream, first_seq, last_seq, baseline, entries)
+		SELECT $1, 1, false, 0, 0, 0, '', '' FROM generate_series(1, 512)`, s.Slot)
+	s.await(`NOT EXISTS (SELECT FROM relay_state.ledger WHERE acked AND id > (SELECT coalesce(-min(id), 0) FROM relay_state.ledger))`)
+}
+
+func (s *scene) awaitEntries(n int) {
+	s.t.Helper()
+	s.await(`(SELECT coalesce(sum(length(entries) / $1), 0) = $2 FROM relay_state.ledger WHERE id > 0)`, ledger.EntryBytes, n)
+}
+
+func TestLedgerExpiresWithTheRows(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ createdAt, audit string }{
+		"by created_at":  {"now()", noAudit},
+		"without a time": {"NULL", auditOften},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			sandbox.Long(t)
+			s := newScene(t, harness.Config{Stream: asInterest})
+			s.Exec(`ALTER TABLE outbox ALTER created_at DROP NOT NULL`)
+			s.createdAt = c.createdAt
+			for _, n := range []int{2, 4, 8} {
+				s.deliver(n, auditOften)
+				s.sealSegment()
+			}
+			s.stop()
+			s.Exec(`DELETE FROM outbox WHERE ` + whereEvent(">", 1))
+			s.run(c.audit)
+			s.deliver(1)
+			s.awaitEntries(2 + 8 + 1) // one row needs the first segment, and the newest stays
+			s.writeUnpublished(1)
+			s.expect(3, reply{"expired": 2, "missing": 1, "unknown": 0}, "verify")
+		})
+	}
+}
+
+// No query on the table sees the rows of a partition that retention has half detached, and may attach again.
+func TestHalfDetachedPartitionKeepsItsReceipts(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{Stream: asInterest, DDL: []string{
+		`CREATE TABLE outbox (id uuid, topic text, payload jsonb, created_at timestamptz) PARTITION BY RANGE (created_at)`,
+		`CREATE TABLE half PARTITION OF outbox FOR VALUES FROM (MINVALUE) TO (now() - interval '30 d')`,
+		`CREATE TABLE young PARTITION OF outbox FOR VALUES FROM (now() - interval '1 d') TO (MAXVALUE)`,
+	}})
+	s.createdAt = "now() - interval '45 d'"
+	s.deliver(3, auditOften)
+	s.sealSegment()
+	halfDetach(t, s.World, "half")
+	s.createdAt = "now()"
+	for range ledger.UnseenPasses + 1 {
+		s.deliver(1)
+		s.sealSegment()
+		s.await(`(SELECT (value ->> 'compared_at')::timestamptz > $1::text::timestamptz FROM relay_state.slots WHERE section = 'audit')`, s.text(`now()`))
+	}
+	s.awaitEntries(s.written)
+	s.expect(0, reply{"rows_missing": 0, "rows_unknown": 0, "partitions": []string{"public.half"}}, "outbox", "prune", "--older-than=7d")
+	s.deliver(1)
+	s.awaitEntries(s.written - 3)
+}

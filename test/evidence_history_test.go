@@ -1,0 +1,147 @@
+package test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
+)
+
+// expireAll gives the stream a max_age that removes every message, which then explains any absence.
+func (s *scene) expireAll() {
+	s.t.Helper()
+	cfg := s.Stream().CachedInfo().Config
+	limitAge(&cfg)
+	_, err := s.JS.UpdateStream(s.t.Context(), cfg)
+	s.must(err)
+	s.awaitCount(0)
+}
+
+// The broker goes back to an older store while no relay runs, and another publisher takes the sequences of the lost events.
+func TestReceiptsFallWithTheBrokersHistory(t *testing.T) {
+	t.Parallel()
+	for name, notice := range map[string]func(*scene){
+		"the audit": func(s *scene) {
+			s.run(auditOften)
+			s.relay.WaitLog("code=events_missing events=4")
+		},
+		"the next receipt": func(s *scene) {
+			s.deliver(1, noAudit)
+			s.awaitReceipts()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			sandbox.LongExcept(t, "the next receipt")
+			f := startForgetful(t)
+			s := sceneOf(t, f.w)
+			s.deliver(3, noAudit)
+			s.stop()
+			f.keep()
+			s.deliver(4, noAudit)
+			s.stop()
+			f.forget()
+			for range 6 {
+				_, err := s.JS.Publish(t.Context(), s.Subject("other"), nil)
+				s.must(err)
+			}
+			notice(s)
+			s.stop()
+			s.expect(3, reply{"missing": 4, "removed": 4}, "verify")
+			s.expireAll()
+			s.expect(3, reply{"expired": s.written - 4}, "verify")
+			s.pruneKeeps(4, 7)
+		})
+	}
+}
+
+// A purge is one range in the ledger's header, and outlasts the time at which the messages would have expired.
+func TestPurgeStaysALoss(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{})
+	s.deliver(50, auditOften)
+	s.awaitReceipts()
+	const entries = `SELECT sum(length(entries)) FROM relay_state.ledger`
+	before := s.text(entries)
+	s.must(s.Stream().Purge(t.Context(), jetstream.WithPurgeKeep(10)))
+	s.relay.WaitLog("code=events_missing events=40")
+	if after := s.text(entries); after != before {
+		t.Errorf("the ledger has grown from %s to %s bytes", before, after)
+	}
+	s.must(s.Stream().DeleteMsg(t.Context(), 45))
+	s.relay.WaitLog("code=events_missing events=41")
+	s.expireAll()
+	s.expect(3, reply{"missing": 41, "expired": 9}, "verify")
+
+	// An earlier release cannot read the ledger for as long as it would misread it.
+	const version = `(SELECT version FROM relay_state.slots WHERE section = 'ledger')`
+	s.await(version + ` = 2`)
+	s.expect(0, reply{"accepted": 41}, "accept", "--yes", "--only=true")
+	s.await(version + ` = 1`)
+}
+
+// The application derives its ids, so after a restore it issues those of the rolled-back events again.
+func TestRowUnderARolledBackIDIsNotStored(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	pg := startRestorable(t)
+	s := newScene(t, harness.Config{Postgres: pg.Postgres})
+	s.deliver(2)
+	s.stop()
+	pg.keep(s.World)
+	s.deliver(3)
+	s.stop()
+	pg.restore(s.World)
+	s.Exec(`SELECT pg_drop_replication_slot($1)`, s.Slot)
+	s.Exec(`UPDATE outbox SET payload = '"erased"'`)
+	s.written, s.createdAt = 2, "now() - interval '1 h'"
+	s.write(2)
+	s.Exec(`UPDATE outbox SET payload = '"other"' WHERE ` + whereEvent("=", 4))
+
+	s.expect(3, reply{"stored": 3, "id_reused": 1, "rolled_back": 1}, "verify")
+	s.expect(3, reply{"state": "id_reused", "rule": "rival_message"}, "trace", "--relay=", eventID(4))
+	s.expect(3, reply{"sent": 0}, "repair", "--yes")
+}
+
+// The work queue has consumed the rolled-back events, and answers their reissued ids as duplicates.
+func TestDuplicateAckFromBeforeARestoreIsNoEvidence(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	pg := startRestorable(t)
+	s := sceneOf(t, harness.New(t, harness.Config{Postgres: pg.Postgres, DDL: []string{serialTable}, Stream: func(c *jetstream.StreamConfig) {
+		c.Retention, c.Duplicates = jetstream.InterestPolicy, time.Hour // without a consumer it keeps no message
+	}}))
+	s.writeSerial("kept")
+	s.run()
+	s.stop()
+	pg.keep(s.World)
+	s.writeSerial("rolled_back")
+	s.run()
+	s.stop()
+	pg.restore(s.World)
+	s.Exec(`SELECT setval('outbox_id_seq', 1)`)
+	s.writeSerial("lost")
+	s.writeSerial("new")
+	s.run()
+	s.stop()
+
+	s.expect(3, reply{"expired": 2, "id_reused": 1}, "verify")
+	s.MustDo("outbox", "prune", "--older-than=1h")
+	s.expect(3, reply{"state": "id_reused", "rule": "rival_noted"}, "trace", "--relay=", "2")
+}
+
+// A change of the publication's owner ends the slot rule for events that were delivered without receipts.
+func TestUnknownNamesItsCause(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{Stream: limitMessages(1)})
+	role, as := leastRole(t, s.World)
+	s.deliver(3, as)
+	s.stop()
+	s.Exec(`ALTER PUBLICATION ` + s.Publication + ` OWNER TO ` + role)
+	says(t, "verify", answer(s.World, "verify"), "predates the ledger", "the publication was altered", "duplicate")
+}
