@@ -26,6 +26,11 @@ func (f *facts) probeable() bool {
 	return f.searchable() && !slices.ContainsFunc(f.tables, func(t table) bool { return !t.Timestamped() })
 }
 
+// awaitsSecondSweep reports whether one more sweep can let a segment expire.
+func (f *facts) awaitsSecondSweep() bool {
+	return slices.ContainsFunc(f.mayExpire(), func(s ledger.Segment) bool { return s.Unseen == ledger.UnseenPasses-1 })
+}
+
 // mayExpire returns the segments that are old enough. The newest stays, since it shows a new leader whether the broker has
 // gone back.
 func (f *facts) mayExpire() ledger.Index {

@@ -50,7 +50,7 @@ func (a *Auditor) sweepDue(now *facts) bool {
 	case a.Every < 0: // only the ledger needs it, where no index tells when a segment may expire
 		unprobed := !now.probeable() || slices.ContainsFunc(now.index, func(s ledger.Segment) bool { return s.Undated })
 		return len(now.index) > 1 && unprobed && since > routinePause
-	case now.small() && now.hasLedger && now.fingerprint() != a.compared:
+	case now.small() && now.hasLedger && (now.fingerprint() != a.compared || now.awaitsSecondSweep()):
 		return true
 	}
 	return a.position.sweepDue() || since > routinePause || known.Faulty() && since > faultyPause
