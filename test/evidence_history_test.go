@@ -84,6 +84,22 @@ func TestPurgeStaysALoss(t *testing.T) {
 	s.await(version + ` = 1`)
 }
 
+// The second insert gets the first one's sequence, so its receipt is younger than the message that expires.
+func TestExpiryOfAnEventInsertedTwiceIsNoPurge(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	const age = 8 * time.Second
+	s := sceneOf(t, harness.New(t, harness.Config{DDL: []string{keylessTable}, Stream: func(c *jetstream.StreamConfig) {
+		c.MaxAge, c.Duplicates = age, age
+	}}))
+	s.deliver(1, auditOften)
+	s.awaitAge(age / 4)
+	s.written = 0
+	s.deliver(1)
+	s.awaitCount(0)
+	s.expect(0, reply{"expired": 2}, "verify")
+}
+
 // The application derives its ids, so after a restore it issues those of the rolled-back events again.
 func TestRowUnderARolledBackIDIsNotStored(t *testing.T) {
 	t.Parallel()
@@ -132,6 +148,25 @@ func TestDuplicateAckFromBeforeARestoreIsNoEvidence(t *testing.T) {
 	s.expect(3, reply{"expired": 2, "id_reused": 1}, "verify")
 	s.MustDo("outbox", "prune", "--older-than=1h")
 	s.expect(3, reply{"state": "id_reused", "rule": "rival_noted"}, "trace", "--relay=", "2")
+}
+
+// Neither a receipt nor a message is left of the repaired event.
+func TestParkedEventIsRepairedOnceWithoutALedger(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{Stream: asInterest})
+	role, as := leastRole(t, s.World)
+	s.Exec(takeAnything)
+	s.Exec(`ALTER PUBLICATION ` + s.Publication + ` OWNER TO ` + role)
+	s.writeTo("outbox", "bad topic", 1)
+	s.run(as, "--on-poison=park")
+	s.Exec(`UPDATE outbox SET topic = 'a'`)
+	for range 2 {
+		s.Do("repair", "--yes", as)
+		if got := s.lastSequence(); got != 1 {
+			t.Fatalf("the stream has stored %d messages, want 1", got)
+		}
+	}
 }
 
 // A change of the publication's owner ends the slot rule for events that were delivered without receipts.

@@ -87,17 +87,17 @@ func (f *facts) filter(of reconcile.Table, spans []ledger.Span, xmin uint64) str
 func (a *Auditor) accountRecent(ctx context.Context, c *reconcile.Comparison, now *facts, tally *reconcile.Tally) error {
 	recent := ledger.Range{First: a.position.Sequence + 1, Last: now.stream.Observed.LastSeq}
 	if open := c.Unaccounted(recent); now.hasLedger && !open.Empty() {
-		strays, err := c.HasStrays(ctx, open)
+		found, err := c.Unclaimed(ctx, open)
 		// The first time, a publisher may be about to write their receipts.
-		if a.unexplained, a.strays = a.unexplained || strays && a.strays, strays; strays || err != nil {
+		if a.unexplained, a.strays = a.unexplained || found.Strays && a.strays, found.Strays; found.Strays || err != nil {
 			return err
 		}
-		// A message that is gone may have been this slot's, unless every receipt has been written.
-		if summary := tally.Summary(now.At); a.position.sweepDue() || summary.Faulty() {
-			return nil
-		}
-		if err := c.Account(ctx, open); err != nil {
-			return err
+		// After a sign of trouble, a message that is gone may have been this slot's. The sweep then closes that hole.
+		summary := tally.Summary(now.At)
+		if troubled := a.position.sweepDue() || summary.Faulty(); !found.Holes || !troubled {
+			if err := c.Account(ctx, open); err != nil {
+				return err
+			}
 		}
 	}
 	a.position.Sequence, a.strays = recent.Last, false

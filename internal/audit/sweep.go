@@ -158,8 +158,8 @@ func (a *Auditor) conclude(ctx context.Context, conn *pgx.Conn, c *reconcile.Com
 	if s.snapshot = c.LacksBaseline(); s.snapshot || open.Empty() || s.tally.Counts[reconcile.Pending] > 0 {
 		return nil
 	}
-	strays, err := c.HasStrays(ctx, open)
-	if s.snapshot = strays || c.HasHoles() && !quiet.Has(open.First); s.snapshot || err != nil {
+	found, err := c.Unclaimed(ctx, open)
+	if s.snapshot = found.Strays || found.Holes && !quiet.Has(open.First); s.snapshot || err != nil {
 		return err
 	}
 	return c.Account(ctx, open) // the messages of other publishers

@@ -76,7 +76,7 @@ func (r Receipts) Last(ctx context.Context, in Range) (last Found, err error) {
 	err = r.improve(ctx, tail, in, &last)
 	for i := len(r.Index) - 1; i >= 0 && err == nil; i-- {
 		s := &r.Index[i]
-		if overlaps := s.First <= in.Last && s.Last >= max(in.First, last.Sequence+1); overlaps && s.Stream == r.History.Stream {
+		if overlaps := s.First <= in.Last && s.Last >= max(in.First, last.Sequence); overlaps && s.Stream == r.History.Stream {
 			err = r.improve(ctx, IDs{s.After, min(s.Through, tail.Through)}, in, &last)
 		}
 	}
@@ -92,15 +92,17 @@ func (r Receipts) improve(ctx context.Context, ids IDs, in Range, last *Found) e
 			beforeSequence, beforeID = c.Last, c.ID
 			for e := range c.Entries() {
 				stands := e.Kind == Receipt && !e.Duplicate && !r.History.Lost(c.ID, e.Sequence)
-				if stands && e.Sequence > last.Sequence && in.Has(e.Sequence) {
+				// An event that is inserted again gets the first one's sequence, whose message is older than the second receipt.
+				firstAck := e.Sequence == last.Sequence && e.Key == last.Key && e.Committed < last.Committed
+				if stands && in.Has(e.Sequence) && (e.Sequence > last.Sequence || firstAck) {
 					*last = Found{e, c.Created}
 				}
 			}
-			found = last.Sequence < min(c.Last, in.Last)
+			found = true
 			return nil
 		}, `entries`+ofSlot+` AND id > $2 AND id <= $3 AND stream = $4 AND first_seq <= $5 AND last_seq >= $6
 			AND (last_seq, id) < ($7, $8) AND octet_length(entries) > 0 ORDER BY last_seq DESC, id DESC LIMIT 1`,
-			ids.After, ids.Through, r.History.Stream, in.Last, max(in.First, last.Sequence+1), beforeSequence, beforeID)
+			ids.After, ids.Through, r.History.Stream, in.Last, max(in.First, last.Sequence), beforeSequence, beforeID)
 		if err != nil {
 			return err
 		}

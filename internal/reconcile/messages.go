@@ -42,22 +42,29 @@ func (c *Comparison) ReadThrough() uint64 { return c.bound }
 // Unaccounted returns the smallest range around those sequences of r that the ledger does not account for.
 func (c *Comparison) Unaccounted(r ledger.Range) ledger.Range { return c.accounted.Lacks(r) }
 
-// HasHoles reports whether a message is gone that the ledger does not account for.
-func (c *Comparison) HasHoles() bool { return c.hole != 0 }
+// Unclaimed is what is at the sequences that the ledger does not account for, apart from the messages of other publishers.
+type Unclaimed struct {
+	Strays bool // a message of this slot
+	Holes  bool // a message is gone, or cannot be read
+}
 
-// HasStrays reports whether a range has a message of this slot that the ledger does not account for.
-func (c *Comparison) HasStrays(ctx context.Context, r ledger.Range) (has bool, err error) {
-	if r = c.Unaccounted(r); r.Empty() || c.Unreadable != nil {
-		return false, nil
+// Unclaimed reads the unaccounted sequences of a range.
+func (c *Comparison) Unclaimed(ctx context.Context, r ledger.Range) (u Unclaimed, err error) {
+	if r = c.Unaccounted(r); r.Empty() {
+		return u, nil
 	}
-	err = c.Reader().Scan(ctx, max(r.First, c.Observed.Head()+1), r.Last, func(m stream.Message) bool {
-		has = m.Of(c.Slot.Slot) && !c.accounted.Has(m.Sequence)
-		return !has
+	next := r.First
+	goneBefore := func(sequence uint64) bool {
+		return !c.Unaccounted(ledger.Range{First: next, Last: sequence - 1}).Empty()
+	}
+	err = c.Reader().Scan(ctx, r.First, r.Last, func(m stream.Message) bool {
+		u.Strays, u.Holes, next = m.Of(c.Slot.Slot) && !c.accounted.Has(m.Sequence), u.Holes || goneBefore(m.Sequence), m.Sequence+1
+		return !u.Strays
 	})
-	if errors.Is(err, stream.ErrNoPermission) {
-		return false, nil
+	if u.Holes = u.Holes || goneBefore(r.Last+1); errors.Is(err, stream.ErrNoPermission) {
+		return u, nil
 	}
-	return has, err
+	return u, err
 }
 
 func (c *Comparison) readStream(ctx context.Context) error {
