@@ -78,6 +78,8 @@ type comparison struct {
 	unsent  []string                // ids of events that can never be stored, or whose id another event has
 	oldest  int64                   // the lowest created_at, in Unix microseconds
 	writers writers
+
+	parkedAlone map[stream.Key]bool // the parked ids that only one row has
 }
 
 // absent is a row whose event is neither settled nor pending.
@@ -127,6 +129,7 @@ func newComparison(base *reconcile.Comparison) *comparison {
 		Comparison: base, report: &Report{Rows: base.Rows(), WaitingWAL: base.Unconfirmed},
 		rules:  base.Observed.Rules(base.Subject, base.Observed.MaxPayload, len(repairOrigin(base).String())),
 		absent: extsort.New(func(a, b absent) int { return reconcile.ByLocation(a.Row, b.Row) }, false), writers: writers{},
+		parkedAlone: map[stream.Key]bool{},
 	}
 }
 

@@ -34,6 +34,9 @@ func (c *comparison) reportRows(ctx context.Context) error {
 	err := c.Each(ctx, func(v reconcile.Verdict) {
 		a := absentOf(v)
 		c.writers.add(v)
+		if v.Parked && !v.Shared {
+			c.parkedAlone[v.Key] = true
+		}
 		if !v.Kind.Settled() && v.Kind != reconcile.Pending {
 			c.absent.Add(a)
 		}

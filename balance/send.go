@@ -12,6 +12,7 @@ import (
 	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/publisher"
+	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
 )
 
@@ -29,11 +30,15 @@ func (r *Repair) send(ctx context.Context, conn *pgx.Conn, c *comparison, s *sel
 	recorder := reconcile.NewRecorder(r.Config.Config, false)
 	recorder.From(c.State.Timeline)
 	defer recorder.Start(ctx, r.Log)()
-	began := time.Now()
+	began, unparked := time.Now(), []string(nil)
 	stored := func(ev *outbox.Event, in *stream.State, sequence uint64) {
 		sent := *ev
 		sent.CommitTime = began // its age counts from here; by the time of its ack it would seem too young to have expired
 		recorder.Stored(&sent, in, sequence)
+		// Without a receipt, only the list of parked ids can tell the next repair not to send the event again.
+		if c.NoLedger != nil && c.parkedAlone[stream.KeyOf(ev.ID)] {
+			unparked = append(unparked, ev.ID)
+		}
 	}
 	p := publisher.New(publisher.Config{Conn: r.NATS, Stream: r.Stream, Template: r.Subject, Fence: r.Fence, Stored: stored}, r.Log)
 	defer p.Close()
@@ -64,6 +69,9 @@ func (r *Repair) send(ctx context.Context, conn *pgx.Conn, c *comparison, s *sel
 		Passed: func(*outbox.PoisonError) {}, // the comparison after this names the event
 		Yield:  func(ctx context.Context) error { return yield(ctx, conn, r.Slot.Slot) },
 	})
+	if len(unparked) > 0 {
+		err = cmp.Or(err, slot.Unpark(ctx, conn, r.Slot, unparked))
+	}
 	counts := p.Counts()
 	n := counts.Published + counts.Skipped // an ack can get lost when the relay stores events in between
 	if r.sent += n; err != nil {
