@@ -30,17 +30,17 @@ func TestYieldLastsUntilTheLeaderHasMadeProgress(t *testing.T) {
 	defer conn.Close(ctx)
 	_, err = conn.Exec(ctx, `SELECT pg_create_logical_replication_slot($1, 'pgoutput')`, name)
 	must(err)
-	_, err = conn.Exec(ctx, `CREATE TABLE pending ()`)
+	_, err = conn.Exec(ctx, `SET synchronous_commit = on; CREATE TABLE pending ()`)
 	must(err)
-	briefly := func() error {
-		ctx, cancel := context.WithTimeout(ctx, sandbox.Stretch(time.Second))
-		defer cancel()
-		other, err := pgx.ConnectConfig(t.Context(), conn.Config())
+	within := func(limit time.Duration) error {
+		other, err := pgx.ConnectConfig(t.Context(), conn.Config()) // a deadline closes it
 		must(err)
 		defer other.Close(t.Context())
+		ctx, cancel := context.WithTimeout(ctx, limit)
+		defer cancel()
 		return yield(ctx, other, name)
 	}
-	must(briefly()) // there is no leader to wait for
+	must(within(mostYield - time.Second)) // there is no leader to wait for
 
 	config := conn.Config().Config
 	config.RuntimeParams["replication"] = "database"
@@ -49,7 +49,7 @@ func TestYieldLastsUntilTheLeaderHasMadeProgress(t *testing.T) {
 	defer leader.Close(ctx)
 	must(pglogrepl.StartReplication(ctx, leader, name, 0,
 		pglogrepl.StartReplicationOptions{PluginArgs: []string{"proto_version '1'", "publication_names 'none'"}}))
-	if err := briefly(); !errors.Is(err, context.DeadlineExceeded) {
+	if err := within(time.Second); !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatalf("the leader has made no progress, and yield returned %v", err)
 	}
 
