@@ -42,6 +42,12 @@ func TestUpgrade(t *testing.T) {
 				t.Parallel()
 				inheritsData(t, old, present)
 			})
+			if release == "be3f051" { // the first with a ledger
+				t.Run("evidence", func(t *testing.T) {
+					t.Parallel()
+					inheritsEvidence(t, old.relay)
+				})
+			}
 		})
 	}
 }

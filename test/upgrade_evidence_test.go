@@ -1,0 +1,71 @@
+package test
+
+import (
+	"testing"
+
+	"github.com/relay/relay/test/harness"
+)
+
+// inheritsEvidence has a release store a set-up, compact its ledger and store a horizon, in a work queue, where the ledger is
+// the only evidence. Then the versions lead in turns, and each prunes: neither may delete the row of an undelivered event.
+//
+//	1 to 4   delivered by the release, and compacted
+//	5, 6     delivered by the release
+//	7        sent by the present version's automatic repair
+//	8        delivered by the present version
+//	9        skipped by a slot that somebody has advanced
+//	10, 11   delivered by the release, and by the present version
+func inheritsEvidence(t *testing.T, old string) {
+	w := harness.New(t, harness.Config{Postgres: ownPostgres(t, nil), DDL: []string{}, NoSlot: true, Stream: asWorkQueue})
+	s := sceneOf(t, w)
+	output(t, w, old, "outbox", "create")
+	output(t, w, old, "slot", "create")
+	startOld := func(flags ...string) *harness.Relay {
+		return w.StartProgram(old, append([]string{"run", "--listen="}, flags...)...)
+	}
+	s.relay = startOld()
+	s.deliver(4)
+	s.awaitReceipts()
+	s.stop()
+	s.Exec(`DELETE FROM relay_state.ledger WHERE acked`) // so the comparison learns something, and rewrites the ledger
+	output(t, w, old, "repair", "--yes")
+	s.await(`EXISTS (SELECT FROM relay_state.ledger WHERE NOT acked AND octet_length(entries) > 0)`)
+	s.relay = startOld()
+	s.deliver(2)
+	s.awaitReceipts()
+	s.stop()
+	s.relay = startOld("--audit-every=100ms")
+	s.await(`EXISTS (SELECT FROM relay_state.slots WHERE section = 'horizon' AND (value->>'sequence')::int = 6)`)
+	s.await(`EXISTS (SELECT FROM relay_state.slots WHERE section = 'setup')`)
+	s.consume(0)
+	s.expect(0, reply{"expired": 6}, "verify")
+
+	s.loseSlot(1)
+	s.relay = s.Start(healing)
+	s.relay.WaitLog("sent=1 rolled_back=0")
+	s.deliver(1)
+	s.stop()
+	s.write(1)
+	s.Exec(`SELECT pg_replication_slot_advance($1, pg_current_wal_lsn())`, s.Slot)
+
+	s.relay = s.Start()
+	leads(t, s.relay)
+	standby := startOld()
+	standby.WaitLog("standing by")
+	s.relay.Stop()
+	s.relay = standby
+	leads(t, standby)
+	s.deliver(1)
+	w.StartProgram(old, s.pruneAll()...).Exit() // it may refuse, or report the missing event
+	s.await(`EXISTS (SELECT FROM outbox WHERE id = $1)`, eventID(9))
+	s.stop()
+
+	s.deliver(1)
+	s.pruneKeeps(9, 9)
+	s.expect(0, reply{"sent": 1}, "repair", "--yes")
+	if last := s.lastSequence(); last != 11 {
+		t.Errorf("the stream has stored %d messages for 11 events", last)
+	}
+	s.MustDo(s.pruneAll()...)
+	expectKept(t, w)
+}
