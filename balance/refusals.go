@@ -25,11 +25,29 @@ const (
 	hostTimeout = time.Second // after a failover the old primary is often silent
 )
 
-func refusal(format string, args ...any) error {
-	return &finding.Error{
-		Code: finding.RepairRefused, Err: ErrRefused, Text: fmt.Sprintf(format, args...),
-		Fix: "relay repair  # shows its plan, and asks",
-	}
+// The fixes of the refusals. A manual repair shows its plan and asks, so it may do what an automatic one must not.
+const (
+	fixRepair  = "relay repair  # shows its plan, and asks"
+	fixRestore = "give a clone its own stream; after a restore:\n" + fixRepair
+	fixLoop    = "stop what drops or invalidates the slot, then:\n" + fixRepair
+	fixRival   = "stop or demote the other primary, then:\nrelay run"
+	fixPublish = "relay doctor  # prints the statement that publishes the rows\n" + fixRepair
+	fixRemoved = "relay repair  # sends them again; exclude erased events with --only"
+	fixUnknown = "relay repair --where true  # also sends the unknown events, which consumers may get twice\n" +
+		"or, to abandon them:\nrelay accept && relay repair"
+	fixReused = "relay repair  # parks them, and recreates the slot\nthen insert them again with new ids; relay verify names them"
+	fixPoison = "relay repair  # parks them, recreates the slot, and prints the statement that corrects a row"
+)
+
+func refusal(fix, format string, args ...any) error {
+	return &finding.Error{Code: finding.RepairRefused, Err: ErrRefused, Text: fmt.Sprintf(format, args...), Fix: fix}
+}
+
+func refuseClone() error {
+	return refusal("give a clone its own stream; if this database is to succeed the other one, stop that one's relays, then:\n"+
+		"relay repair --take-over",
+		"the stream has events of this slot that another server committed while this one was running as a primary: "+
+			"this is a clone or a second primary")
 }
 
 // asRefusal turns the errors that no retry removes into refusals.
@@ -52,15 +70,15 @@ func (h *healing) checkRecord() error {
 	begin, marked := others.Begin(h.Slot)
 	switch gap := others.Gap(h.Slot); {
 	case !marked:
-		return refusal("nothing records that the slot has existed")
+		return refusal(fixRepair, "nothing records that the slot has existed")
 	case begin.Dropped:
-		return refusal("it was dropped with relay slot drop")
+		return refusal(fixRepair, "it was dropped with relay slot drop")
 	case gap != "":
-		return refusal("%s", gap)
+		return refusal(fixRepair, "%s", gap)
 	case others.Unpublished(h.Slot):
-		return refusal("the publication withholds rows")
+		return refusal(fixPublish, "the publication withholds rows")
 	case len(h.journal.Healed) >= loopRepairs:
-		return refusal("it was recreated %d times within %s, without a restart or a failover: something keeps dropping or invalidating it "+
+		return refusal(fixLoop, "it was recreated %d times within %s, without a restart or a failover: something keeps dropping or invalidating it "+
 			"(under Patroni, see ignore_slots)", len(h.journal.Healed), loopWindow)
 	}
 	return nil
@@ -77,7 +95,7 @@ func (h *healing) checkHosts(ctx context.Context) error {
 		case err != nil || rival < 0:
 			return err
 		case time.Since(began) > 3*h.Timeout:
-			return refusal("%s is a primary, too", hosts[rival].Address)
+			return refusal(fixRival, "%s is a primary, too", hosts[rival].Address)
 		}
 		if err := reconcile.Pause(ctx, hostTimeout); err != nil {
 			return err
@@ -99,7 +117,11 @@ func (h *healing) checkComparison(ctx context.Context, c *comparison) (d reconci
 	if d, err = c.Divergence(ctx, time.Second); err != nil {
 		return d, err
 	}
-	return d, cmp.Or(judgeDivergence(d), judgeRows(c.report, h.Park || c.parkedAlready()))
+	ids, err := c.reissue(ctx, h.conn, d)
+	if err != nil {
+		return d, err
+	}
+	return d, cmp.Or(judgeDivergence(d, ids), judgeRows(c.report, h.Park || c.parkedAlready()))
 }
 
 // parkedAlready reports whether all unstorable events were skipped before.
@@ -111,16 +133,17 @@ func (c *comparison) parkedAlready() bool {
 	return !slices.ContainsFunc(c.unsent, func(id string) bool { return !slices.Contains(parked, id) })
 }
 
-func judgeDivergence(d reconcile.Divergence) error {
+func judgeDivergence(d reconcile.Divergence, ids reissue) error {
 	switch {
 	case d.Events == 0:
 	case d.Concurrent:
-		return refusal(textConcurrent)
+		return refuseClone()
 	case !d.Promoted || d.Span > mostLag:
-		return refusal("the stream has %d events that this database lacks, and no failover explains them: this is a restore or a clone, "+
+		return refusal(fixRestore, "the stream has %d events that this database lacks, and no failover explains them: this is a restore or a clone, "+
 			"or their rows were deleted", d.Events)
-	case d.Reusable:
-		return refusal("the failover has rolled back %d stored events, whose numeric ids can be issued again", d.Events)
+	case ids.possible:
+		advance := cmp.Or(ids.advanceSQL, "make sure that no new row gets one of the ids that relay verify --json lists")
+		return refusal(advance+"\n"+fixRepair, "the failover has rolled back %d stored events, whose numeric ids can be issued again", d.Events)
 	}
 	return nil
 }
@@ -128,13 +151,13 @@ func judgeDivergence(d reconcile.Divergence) error {
 func judgeRows(r *Report, park bool) error {
 	switch {
 	case r.Removed > 0:
-		return refusal("the stream has lost %d events that it had stored", r.Removed)
+		return refusal(fixRemoved, "the stream has lost %d events that it had stored", r.Removed)
 	case r.Count(Unknown) > 0:
-		return refusal("there is no evidence of whether %d events were stored", r.Count(Unknown))
+		return refusal(fixUnknown, "there is no evidence of whether %d events were stored", r.Count(Unknown))
 	case r.Counts[IDReused] > 0:
-		return refusal("%d events have the id of another stored event", r.Counts[IDReused])
+		return refusal(fixReused, "%d events have the id of another stored event", r.Counts[IDReused])
 	case r.Counts[Unstorable] > 0 && !park:
-		return refusal("%d events can never be stored, and --on-poison is halt", r.Counts[Unstorable])
+		return refusal(fixPoison, "%d events can never be stored, and --on-poison is halt", r.Counts[Unstorable])
 	}
 	return nil
 }

@@ -24,7 +24,7 @@ func TestOnlyAFailoverMayLoseStoredEvents(t *testing.T) {
 		{reconcile.Divergence{Events: 1, Promoted: true, Concurrent: true}, true},
 		{reconcile.Divergence{Events: 1, Promoted: true, Reusable: true}, true},
 	} {
-		if err := judgeDivergence(c.Divergence); errors.Is(err, ErrRefused) != c.refused {
+		if err := judgeDivergence(c.Divergence, reissue{possible: c.Reusable}); errors.Is(err, ErrRefused) != c.refused {
 			t.Errorf("%+v: %v", c.Divergence, err)
 		}
 	}
@@ -63,6 +63,25 @@ func TestSecondPrimary(t *testing.T) {
 			if isRival(own, host) != want {
 				t.Errorf("%s: want %t", host.Address, want)
 			}
+		}
+	}
+}
+
+func TestSequenceMustBePastEveryRolledBackID(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		serial
+		highest           int64
+		possible, advised bool
+	}{
+		{serial{"s", 40}, 40, false, false},
+		{serial{"s", 39}, 40, true, true},
+		{serial{"s", 0}, 40, true, true},
+		{serial{"s", 99}, 0, true, false},
+		{serial{}, 40, true, false},
+	} {
+		if got := judgeReissue(c.serial, c.highest); got.possible != c.possible || (got.advanceSQL != "") != c.advised {
+			t.Errorf("%+v: %+v", c, got)
 		}
 	}
 }

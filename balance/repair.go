@@ -42,7 +42,8 @@ type Plan struct {
 	Late   int  // of them, those that were committed before the last stored event, and come behind it
 	Slot   bool // the slot is gone, and is made again behind the events
 	// Exact means that the events keep the order of their commits. Otherwise some have no commit timestamp or were rewritten,
-	// and the events of concurrent transactions or of savepoints can swap places.
+	// and the events of concurrent transactions or of savepoints can swap places; or nothing shows the order of the rows of one
+	// statement.
 	Exact bool
 	// Single means that the stream takes no batches. Then events that the relay stores meanwhile can change places, and
 	// those of the repair, too.
@@ -58,6 +59,9 @@ type Plan struct {
 
 	Estimated bool // Late goes by created_at, so it may be too high
 	Undated   int  // events that have no time at all, and may or may not be late
+
+	// AdvanceSQL is set if the sequence of the ids can issue those of rolled-back events again. The statement prevents that.
+	AdvanceSQL string
 }
 
 // Errors of a repair.
@@ -140,12 +144,13 @@ func (r *Repair) run(ctx context.Context, conn *pgx.Conn) (report *Report, agree
 
 // decide asks about the plan. Beside a living slot it also carries it out.
 func (r *Repair) decide(ctx context.Context, conn *pgx.Conn, c *comparison) (agreed bool, err error) {
-	chosen, err := c.choose(ctx, r.Where, r.Only)
+	chosen, err := c.choose(ctx, conn, r.Where, r.Only)
 	if err != nil {
 		return false, err
 	}
 	defer chosen.events.Close()
-	if err := r.refuseCopy(ctx, c); err != nil {
+	plan := c.plan(chosen)
+	if plan.AdvanceSQL, err = r.checkDivergence(ctx, conn, c); err != nil {
 		return false, err
 	}
 	switch err = c.LogRollbacks(ctx, r.Log); {
@@ -164,7 +169,7 @@ func (r *Repair) decide(ctx context.Context, conn *pgx.Conn, c *comparison) (agr
 		}
 		return false, cmp.Or(err, reconcile.Hidden(c.Skipped))
 	}
-	if agreed, err = r.Agree(c.plan(chosen)); err != nil || !agreed || r.DryRun || c.SlotGone {
+	if agreed, err = r.Agree(plan); err != nil || !agreed || r.DryRun || c.SlotGone {
 		return agreed, err
 	}
 	if err := c.recordEvidence(ctx, conn); err != nil {
@@ -173,23 +178,22 @@ func (r *Repair) decide(ctx context.Context, conn *pgx.Conn, c *comparison) (agr
 	return true, r.send(ctx, conn, c, chosen, repairOrigin(c.Comparison), c.End)
 }
 
-// refuseCopy keeps a clone from sending its events into the original's stream.
-func (r *Repair) refuseCopy(ctx context.Context, c *comparison) error {
+// checkDivergence keeps a clone from sending its events into the original's stream, and returns [Plan.AdvanceSQL].
+func (r *Repair) checkDivergence(ctx context.Context, conn *pgx.Conn, c *comparison) (advanceSQL string, err error) {
+	watch := 3 * time.Second
 	if r.TakeOver {
-		return nil
+		watch = 0
 	}
-	d, err := c.Divergence(ctx, 3*time.Second)
-	if err != nil || !d.Concurrent {
-		return err
+	d, err := c.Divergence(ctx, watch)
+	if err != nil {
+		return "", err
 	}
-	return &finding.Error{
-		Code: finding.RepairRefused, Err: ErrRefused, Text: textConcurrent,
-		Fix: "give a clone its own stream; if this database is to succeed the other one, stop that one's relays, then:\nrelay repair --take-over",
+	if d.Concurrent && !r.TakeOver {
+		return "", refuseClone()
 	}
+	ids, err := c.reissue(ctx, conn, d)
+	return ids.advanceSQL, err
 }
-
-const textConcurrent = "the stream has events of this slot that another server committed while this one was running as a primary: " +
-	"this is a clone or a second primary"
 
 // replaceable returns an error if this role cannot make what is missing, or if its names are wrong.
 func (c *comparison) replaceable(ctx context.Context, conn *pgx.Conn) error {

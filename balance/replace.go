@@ -56,7 +56,7 @@ func compareRecent(ctx context.Context, conn *pgx.Conn, o reconcile.Options, do 
 
 // fill records the comparison, and sends the events from before the new slot.
 func (r *Repair) fill(ctx context.Context, conn *pgx.Conn, c *comparison, b slot.Before) (Plan, slot.Filled, error) {
-	chosen, err := c.choose(ctx, r.Where, r.Only)
+	chosen, err := c.choose(ctx, conn, r.Where, r.Only)
 	if err != nil {
 		return Plan{}, slot.Filled{}, err
 	}

@@ -6,6 +6,8 @@ import (
 	"hash/maphash"
 	"strconv"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/relay/relay/internal/extsort"
 	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/outbox"
@@ -22,7 +24,8 @@ type selection struct {
 	undated   int  // events with neither a commit time nor a creation time
 	estimated bool // late counts an event by its creation time
 
-	untimed, unnumbered int // events without a commit time of their own, and without a sequence
+	untimed, unnumbered int  // events without a commit time of their own, and without a sequence
+	guessed             bool // nothing shows the order of some rows of one statement
 }
 
 // writers maps the xmin of delivered rows to the commit time of their events, or to rewritten if they have several. Such a
@@ -55,20 +58,47 @@ type event struct {
 	number    int64  // the column sequence
 }
 
+// turn orders the events. The rows of one statement share their order, and with DEFAULT now() their created_at, too.
 type turn struct {
-	order    reconcile.Order
-	created  int64
-	location uint64
+	order   reconcile.Order
+	created int64
+	serial  int64 // the id, if a sequence issues it
+	heap    uint32
+	block   uint32
+	line    uint16
+}
+
+// compare leaves out where the rows are stored.
+func (t turn) compare(u turn) int {
+	return cmp.Or(t.order.Compare(u.order), cmp.Compare(t.created, u.created), cmp.Compare(t.serial, u.serial))
 }
 
 func byTurn(a, b event) int {
-	return cmp.Or(a.turn.order.Compare(b.turn.order), cmp.Compare(a.turn.created, b.turn.created), cmp.Compare(a.turn.location, b.turn.location))
+	t, u := a.turn, b.turn
+	return cmp.Or(t.compare(u), cmp.Compare(t.heap, u.heap), cmp.Compare(t.block, u.block), cmp.Compare(t.line, u.line))
+}
+
+// guessed reports whether only their pages order two of the events. A page fills in the order of the inserts, but a small row
+// can go to an earlier page than its predecessor.
+func guessed(events *extsort.Sorter[event]) (bool, error) {
+	sorted := events.Sorted()
+	for sorted.Peek() != nil {
+		t, next := sorted.Pop().turn, sorted.Peek()
+		if next != nil && t.compare(next.turn) == 0 && (t.heap != next.turn.heap || t.block != next.turn.block) {
+			return true, nil
+		}
+	}
+	return false, sorted.Err()
 }
 
 // choose selects the missing events, and the earlier and unknown ones that meet where. All must meet only. The caller closes
 // the events.
-func (c *comparison) choose(ctx context.Context, where, only string) (*selection, error) {
+func (c *comparison) choose(ctx context.Context, conn *pgx.Conn, where, only string) (*selection, error) {
 	if err := cmp.Or(c.CheckCondition(ctx, where), c.CheckCondition(ctx, only)); err != nil {
+		return nil, err
+	}
+	ids, err := c.readSerial(ctx, conn)
+	if err != nil {
 		return nil, err
 	}
 	s := &selection{events: extsort.New(byTurn, false)}
@@ -96,7 +126,10 @@ func (c *comparison) choose(ctx context.Context, where, only string) (*selection
 		if order.Committed == 0 || c.writers[a.Xmin] == rewritten {
 			s.untimed++
 		}
-		e := event{row: a.Row, committed: order.Committed, turn: turn{order, a.Created, uint64(a.Block)<<16 | uint64(a.Line)}}
+		e := event{row: a.Row, committed: order.Committed, turn: turn{order: order, created: a.Created, heap: a.Heap, block: a.Block, line: a.Line}}
+		if ids.name != "" {
+			e.turn.serial, _ = strconv.ParseInt(ev.ID, 10, 64) // the column is an integer
+		}
 		if e.number, _ = strconv.ParseInt(ev.Sequence, 10, 64); e.number == 0 {
 			s.unnumbered++
 			s.events.Add(e)
@@ -106,7 +139,7 @@ func (c *comparison) choose(ctx context.Context, where, only string) (*selection
 		turns.Add(e)
 		numbered.Add(e)
 	}
-	err := c.fetch(ctx, func(a absent) bool { return kindOf(a.kind) == Missing }, only, add)
+	err = c.fetch(ctx, func(a absent) bool { return kindOf(a.kind) == Missing }, only, add)
 	if err == nil && where != "" {
 		err = c.fetch(ctx, func(a absent) bool { return !a.owed() }, "("+where+"\n) AND ("+cmp.Or(only, "true")+"\n)", add)
 	}
@@ -117,7 +150,10 @@ func (c *comparison) choose(ctx context.Context, where, only string) (*selection
 		e.turn = free.Pop().turn
 		s.events.Add(e)
 	}
-	if err = cmp.Or(err, free.Err(), events.Err()); err != nil {
+	if err = cmp.Or(err, free.Err(), events.Err()); err == nil && s.untimed == 0 {
+		s.guessed, err = guessed(s.events)
+	}
+	if err != nil {
 		s.events.Close()
 		return nil, err
 	}
@@ -128,7 +164,7 @@ func (c *comparison) plan(s *selection) Plan {
 	o := c.Observed
 	p := Plan{
 		Report: c.report, Send: s.events.Len(), Late: s.late, Slot: c.SlotGone, Undated: s.undated, Estimated: s.estimated,
-		Exact: s.untimed == 0 || s.events.Len() == 1, Sequenced: s.unnumbered == 0,
+		Exact: s.untimed == 0 && !s.guessed || s.events.Len() == 1, Sequenced: s.unnumbered == 0,
 		Single:  !c.SlotGone && !o.AllowBatched && o.Fence(c.Fence, c.Subject.String()) == stream.FenceStream,
 		Removed: int(s.counts[reconcile.Removed]), Unknown: int(s.counts[reconcile.Unknown]),
 	}

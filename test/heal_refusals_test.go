@@ -1,6 +1,7 @@
 package test
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 
@@ -8,14 +9,38 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-// exits5 checks that a relay ends for a reason, and has sent nothing.
-func (s *scene) exits5(reason string, flags ...string) {
+// exits5 checks that a relay ends for a reason, and has sent nothing. It returns the output.
+func (s *scene) exits5(reason string, flags ...string) string {
 	s.t.Helper()
 	before, relay := s.lastSequence(), s.Start(flags...)
 	if code := relay.Exit(); code != 5 || s.lastSequence() != before {
 		s.t.Fatalf("exit %d after %d events, want 5 and none", code, s.lastSequence()-before)
 	}
 	says(s.t, "relay run", relay.Log(), reason)
+	return relay.Log()
+}
+
+// followFix pastes the statements of a refusal and its first command, and consents.
+func (s *scene) followFix(output string) {
+	s.t.Helper()
+	for _, line := range regexp.MustCompile(`(?m)^\s*(in psql|try): (.*)$`).FindAllStringSubmatch(output, -1) {
+		if line[1] == "in psql" {
+			s.Exec(line[2])
+			continue
+		}
+		words := strings.Split(strings.TrimSpace(execute(s.t, ".", "sh", "-c", `printf '%s\n' `+line[2])), "\n")
+		_, out, errs := s.Do(append(words[1:], "--yes")...)
+		says(s.t, line[2], out+errs, "is made")
+		return
+	}
+	s.t.Fatalf("the refusal has no command:\n%s", output)
+}
+
+// resumes checks that a relay delivers again, and that the stream has the events in order.
+func (s *scene) resumes(ids []string) {
+	s.t.Helper()
+	s.deliver(1, healing)
+	s.ExpectIDs(append(ids, eventID(s.written)))
 }
 
 func TestHealRefuses(t *testing.T) {
@@ -46,10 +71,34 @@ func TestHealRefuses(t *testing.T) {
 			s.deliver(2, noAudit)
 			s.loseSlot(1)
 			cause(s)
-			s.exits5(reason, healing)
+			refusal := s.exits5(reason, healing)
 			s.await(`NOT EXISTS (SELECT FROM pg_replication_slots WHERE database = current_database())`)
+			if reason == "state is not available" { // doctor has that fix, since it depends on the role
+				return
+			}
+			s.followFix(refusal)
+			if reason == "can never be stored" {
+				s.resumes(eventIDs(1, s.written-1))
+			} else {
+				s.resumes(eventIDs(1, s.written))
+			}
 		})
 	}
+	t.Run("no evidence", func(t *testing.T) {
+		s := newScene(t, harness.Config{Postgres: pg, Stream: asWorkQueue})
+		s.deliver(2, noAudit)
+		s.consume(0)
+		s.loseSlot(1)
+		s.Exec(`DELETE FROM relay_state.ledger WHERE baseline = ''`)
+		s.followFix(s.exits5("there is no evidence", healing))
+		s.deliver(1, healing)
+		for i, m := range []uint64{3, 4, 5, 6} { // the consumed events come again
+			got, err := s.Stream().GetMsg(t.Context(), m)
+			if s.must(err); got.Header.Get("Nats-Msg-Id") != eventID(i+1) {
+				t.Errorf("message %d is %v", m, got.Header)
+			}
+		}
+	})
 	t.Run("a loop, until a restart", func(t *testing.T) {
 		s := newScene(t, harness.Config{Postgres: pg})
 		s.loseSlot(1)

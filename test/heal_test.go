@@ -65,6 +65,11 @@ func TestHeal(t *testing.T) {
 			says(s.t, "the plan", s.MustDo("repair", "--dry-run"), "perhaps swap events")
 			s.heals("order=approximate")
 		},
+		"one statement over several pages": func(s *scene) {
+			s.loseSlot(0)
+			s.Exec(`INSERT INTO outbox (topic, payload, created_at) SELECT 'a', to_jsonb(repeat('x', 900)), now() FROM generate_series(1, 20)`)
+			s.Start(healing).WaitLog("sent=20 rolled_back=0 order=approximate")
+		},
 		"a stale slot": func(s *scene) {
 			s.Exec(`SELECT pg_copy_logical_replication_slot($1, 'kept')`, s.Slot)
 			s.loseSlot(2)
@@ -191,4 +196,66 @@ func TestHealAfterFailover(t *testing.T) {
 	pg.change(s.World, pg.Promote)
 	s.heals("sent=1 rolled_back=0")
 	s.expect(0, reply{"stored": 10, "rolled_back": 2}, "verify")
+}
+
+// numberedScene has ids from a sequence.
+func numberedScene(t *testing.T, pg *sandbox.Postgres) *scene {
+	t.Helper()
+	return newScene(t, harness.Config{Postgres: pg, DDL: []string{
+		`CREATE TABLE outbox (id bigserial PRIMARY KEY, topic text NOT NULL, payload text NOT NULL, created_at timestamptz DEFAULT now())`,
+	}})
+}
+
+// writeNumbered inserts rows of different sizes in one statement, and returns their ids. The small ones fill earlier pages.
+func (s *scene) writeNumbered(n int) (ids []string) {
+	s.t.Helper()
+	s.must(s.Conn.QueryRow(s.t.Context(), `WITH new AS (INSERT INTO outbox (topic, payload)
+		SELECT 'a', gen_random_uuid() || repeat('x', i * 7919 % 1800) FROM generate_series(1, $1::int) i RETURNING id)
+		SELECT array_agg(id::text ORDER BY id) FROM new`, n).Scan(&ids))
+	return ids
+}
+
+func TestHealWithSerialIDs(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	pg := &restorable{Postgres: ownPostgres(t, map[string]string{"track_commit_timestamp": "on"}), t: t}
+	s := numberedScene(t, pg.Postgres)
+	s.Exec(`SELECT pg_drop_replication_slot($1)`, s.Slot)
+	ids := s.writeNumbered(100)
+	if s.text(`SELECT array_agg(id ORDER BY id) = array_agg(id ORDER BY ctid) FROM outbox`) == "true" {
+		t.Fatal("the table has the rows in order, so the test shows nothing")
+	}
+	heals := func(logged string) {
+		t.Helper()
+		s.relay = s.Start(healing)
+		s.relay.WaitLog(logged)
+		ids = append(ids, s.writeNumbered(1)...)
+		s.ExpectIDs(ids)
+		s.WaitConfirmed()
+		s.stop()
+	}
+	heals("sent=100 rolled_back=0 order=exact")
+
+	// failOver rolls back stored events. With ahead, the standby's sequence is past their ids.
+	failOver := func(events int, ahead bool) {
+		pg.change(s.World, pg.Backup)
+		s.Exec(`SELECT pg_switch_wal()`)
+		ids = append(ids, s.writeNumbered(events)...)
+		s.run()
+		s.stop()
+		pg.change(s.World, pg.Restore)
+		pg.change(s.World, pg.Promote)
+		s.Exec(`SELECT pg_switch_wal(); CREATE TEMP TABLE other (); DROP TABLE other; SELECT pg_switch_wal()`) // positions do not go back
+		if ahead {
+			s.Exec(`SELECT setval('outbox_id_seq', $1::text::bigint)`, ids[len(ids)-1])
+		}
+	}
+	failOver(3, true)
+	heals("rolled_back=3")
+
+	failOver(50, false)
+	refusal := s.exits5("numeric ids can be issued again", healing)
+	says(t, "the plan", s.MustDo("repair", "--dry-run"), "SELECT setval(")
+	s.followFix(refusal)
+	heals("leading")
 }

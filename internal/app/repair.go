@@ -64,6 +64,7 @@ type repaired struct {
 	Late        int            `json:"late"`         // of them, those that arrive after newer events
 	Undated     int            `json:"undated"`      // and those that may: they have neither a commit time nor a created_at
 	SlotCreated bool           `json:"slot_created"` // the slot was created, or would be in a dry run
+	AdvanceSQL  *string        `json:"advance_sql"`  // keeps the sequence of the ids from issuing those of rolled-back events again
 	Balance     map[string]any `json:"balance"`      // after the repair, as verify --json has it
 }
 
@@ -95,7 +96,9 @@ func (r *repair) run(ctx context.Context) error {
 	case err != nil:
 		return repairError(r.c, err)
 	case r.c.json:
-		err = human.PrintJSON(r.stdout, repaired{r.DryRun, r.sent(report), r.plan.Late, r.plan.Undated, r.plan.Slot, balanceOf(report)})
+		err = human.PrintJSON(r.stdout, repaired{
+			r.DryRun, r.sent(report), r.plan.Late, r.plan.Undated, r.plan.Slot, human.OrNil(r.plan.AdvanceSQL), balanceOf(report),
+		})
 	case !r.DryRun || r.plan.Report == nil: // a plan was shown with its comparison
 		text := balanceText(human.PaperOf(r.stdout, r.reader.env), r.c, report, false) + r.doneText(report, done)
 		_, err = io.WriteString(r.stdout, text+noteText(r.c, report))
@@ -189,13 +192,17 @@ func planText(paper human.Paper, c common, p balance.Plan) string {
 	}
 	if p.Send > 0 && !p.Exact {
 		line("perhaps swap events of concurrent transactions or of savepoints: their commit times are not known (track_commit_timestamp " +
-			"was off, or the rows were rewritten); events of one aggregate keep the order of the column sequence, if that has their numbers")
+			"was off, or the rows were rewritten), or nothing orders the rows of one statement; " +
+			"events of one aggregate keep the order of the column sequence, if that has their numbers")
 	}
 	if p.Send > 0 && p.Single {
 		line("perhaps swap a few events that the relay stores meanwhile: the stream takes no batches (relay doctor)")
 	}
 	if p.Send > 0 && p.Window > 0 {
 		line("wait for up to %s if messages were just removed: the stream refuses their ids for that long", human.Span(p.Window))
+	}
+	if p.AdvanceSQL != "" {
+		b.WriteString("  new rows can get the ids of rolled-back events, which would halt relay. First type this in psql:\n" + p.AdvanceSQL + "\n")
 	}
 	return b.String()
 }
