@@ -84,10 +84,18 @@ func TestHealRefuses(t *testing.T) {
 			}
 		})
 	}
+	t.Run("as doctor predicts", func(t *testing.T) {
+		s := newScene(t, harness.Config{Postgres: pg})
+		s.writeUnpublished(1)
+		s.predicts("no, until relay repair")
+		s.Exec(`DROP SCHEMA relay_state CASCADE`)
+		s.predicts("no: the role cannot use relay_state")
+	})
 	t.Run("no evidence", func(t *testing.T) {
 		s := newScene(t, harness.Config{Postgres: pg, Stream: asWorkQueue})
 		s.deliver(2, noAudit)
 		s.consume(0)
+		s.predicts("yes, unless it loses the receipt")
 		s.loseSlot(1)
 		s.Exec(`DELETE FROM relay_state.ledger WHERE baseline = ''`)
 		s.followFix(s.exits5("there is no evidence", healing))

@@ -22,6 +22,13 @@ func (s *scene) heals(logged ...string) {
 	says(s.t, "the log", s.relay.Log(), logged...)
 }
 
+// predicts checks the beginning of doctor's answer to whether a failover would heal.
+func (s *scene) predicts(answer string) {
+	s.t.Helper()
+	_, out, _ := s.Do("doctor", "--json")
+	says(s.t, "doctor", out, "heal a failover? "+answer)
+}
+
 // deliverAudited delivers events, and waits until the audit's horizon has passed them.
 func (s *scene) deliverAudited(n int) {
 	s.t.Helper()
@@ -41,6 +48,7 @@ func TestHeal(t *testing.T) {
 	for name, play := range map[string]func(*scene){
 		"beyond the horizon": func(s *scene) {
 			s.deliverAudited(20)
+			s.predicts("yes")
 			s.loseSlot(2)
 			for _, statement := range []string{"BEGIN", "SAVEPOINT a", "RELEASE a", "COMMIT"} {
 				s.Exec(statement)
@@ -250,6 +258,7 @@ func TestHealWithSerialIDs(t *testing.T) {
 			s.Exec(`SELECT setval('outbox_id_seq', $1::text::bigint)`, ids[len(ids)-1])
 		}
 	}
+	s.predicts("yes, unless the ids")
 	failOver(3, true)
 	heals("rolled_back=3")
 

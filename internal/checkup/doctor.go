@@ -57,6 +57,7 @@ func Examine(ctx context.Context, c servers.Config, retention time.Duration) (*D
 		report.add(c, onPostgres, report.judgeTables(ctx, c, &pg, int(nats.MessageBytes()), retention)...)
 		report.add(c, onPostgres, judgeState(ctx, c, pg.Slot != nil)...)
 		report.add(c, onPostgres, judgeEvidence(ctx, c, pg.State)...)
+		report.add(c, onPostgres, judgeHealing(ctx, c, pg.State, nats.Stream)...)
 	}
 	report.add(c, onNATS, nats.Findings()...)
 	if asked == nil && nats.Stream != nil {
