@@ -16,8 +16,8 @@ import (
 //	9        skipped by a slot that somebody has advanced
 //	10, 11   delivered by the release, and by the present version
 func inheritsEvidence(t *testing.T, old string) {
-	w := harness.New(t, harness.Config{Postgres: ownPostgres(t, nil), DDL: []string{}, NoSlot: true, Stream: asWorkQueue})
-	s := sceneOf(t, w)
+	s := newScene(t, harness.Config{Postgres: ownPostgres(t, nil), DDL: []string{}, NoSlot: true, Stream: asWorkQueue})
+	w := s.World
 	output(t, w, old, "outbox", "create")
 	output(t, w, old, "slot", "create")
 	startOld := func(flags ...string) *harness.Relay {
@@ -56,7 +56,10 @@ func inheritsEvidence(t *testing.T, old string) {
 	s.relay = standby
 	leads(t, standby)
 	s.deliver(1)
-	w.StartProgram(old, s.pruneAll()...).Exit() // it may refuse, or report the missing event
+	prune := w.StartProgram(old, s.pruneAll()...)
+	if code := prune.Exit(); code != 0 && code != 3 { // it may report the missing event
+		t.Fatalf("the release's prune: exit %d\n%s", code, prune.Log())
+	}
 	s.await(`EXISTS (SELECT FROM outbox WHERE id = $1)`, eventID(9))
 	s.stop()
 
