@@ -33,9 +33,9 @@ func TestYieldLastsUntilTheLeaderHasMadeProgress(t *testing.T) {
 	_, err = conn.Exec(ctx, `SET synchronous_commit = on; CREATE TABLE pending ()`)
 	must(err)
 	within := func(limit time.Duration) error {
-		other, err := pgx.ConnectConfig(t.Context(), conn.Config()) // a deadline closes it
+		other, err := pgx.ConnectConfig(ctx, conn.Config()) // a deadline closes it
 		must(err)
-		defer other.Close(t.Context())
+		defer other.Close(ctx)
 		ctx, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
 		return yield(ctx, other, name)
