@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -22,31 +23,17 @@ type CheckOptions struct {
 // spells it. The condition does what [Event.Check] does, as far as SQL can tell, and accepts all that it accepts. Each part
 // has a line of its own.
 func CheckSQL(types map[string]string, o CheckOptions) string {
-	c := conditions{types: types, layout: o.Layout}
-	id := o.Layout.Column(ColumnID)
-	c.add("%s IS NOT NULL", c.name(id))
-	if c.free(id) {
-		c.add("%s <> ''", c.text(id))
+	c := newConditions(types, o.Layout, strconv.Itoa(o.maxPayload()))
+	var all []string
+	for _, r := range c.rules {
+		all = append(all, r.holds)
 	}
-	for _, part := range []string{ColumnID, ColumnAggregateID, ColumnSequence} {
-		if column := o.Layout.Column(part); c.free(column) {
-			c.value(c.text(column))
-		}
-	}
-	for _, h := range o.Layout.headers.all() {
-		if slices.ContainsFunc(h.parts, func(p templatePart) bool { return c.free(o.Layout.named(p.column)) }) {
-			c.value(c.render(h.parts))
-		}
-	}
-	c.subject(o.Layout.Subject.orDefault())
-	c.headers(o.Layout.Column(ColumnHeaders))
-	payload := c.text(o.Layout.Column(ColumnPayload))
-	if c.typeOf(o.Layout.Column(ColumnPayload)) == "bytea" {
-		payload = c.name(o.Layout.Column(ColumnPayload))
-	}
-	least := (&Event{}).wireHeaderBytes(0) // the relay's estimate for the headers is never lower
-	c.add("octet_length(%s) <= %d", payload, cmp.Or(o.MessageBytes, maxPayloadBytes)-least)
-	return strings.Join(c.all, conditionBreak)
+	return strings.Join(all, conditionBreak)
+}
+
+// maxPayload returns the size of the largest payload that can fit: relay's estimate for the headers is never lower.
+func (o CheckOptions) maxPayload() int {
+	return cmp.Or(o.MessageBytes, maxPayloadBytes) - (&Event{}).wireHeaderBytes(0)
 }
 
 // AddCheck returns a statement, on one line, that adds the constraint to a table. PostgreSQL does not check the existing
@@ -61,18 +48,71 @@ const conditionBreak = "\n    AND "
 // blanks are the bytes that clients trim from a header value. nats.go trims only the first two.
 const blanks = " \t\v\f"
 
+// These regular expressions name control characters, because git and schema tools alter both raw ones and backslashes.
+const (
+	whiteSpace = "[ [.tab.]-[.CR.]]" // the blanks, LF and CR
+	altered    = "^" + whiteSpace + "|" + whiteSpace + "$|[[.LF.][.CR.]]"
+)
+
+const alteredFault = " has a line break, or begins or ends with white space"
+
+// rule is one part of the constraint.
+type rule struct {
+	holds   string // the condition
+	fault   string // what is wrong with a row for which it is false
+	headers bool   // it is about the column of headers
+}
+
+// conditions collects the rules for one table.
 type conditions struct {
-	types  map[string]string
-	layout Layout
-	all    []string
+	types   map[string]string
+	layout  Layout
+	rules   []rule
+	columns []string // that the rules read
 }
 
-func (c *conditions) add(format string, args ...any) {
-	c.all = append(c.all, fmt.Sprintf(format, args...))
+// newConditions returns the rules for a table. maxPayload is an SQL expression.
+func newConditions(types map[string]string, l Layout, maxPayload string) *conditions {
+	c := &conditions{types: types, layout: l}
+	id := l.Column(ColumnID)
+	c.add(id+" is NULL", "%s IS NOT NULL", c.name(id))
+	if c.free(id) {
+		c.add(id+" is empty", "%s <> ''", c.text(id))
+	}
+	for _, part := range []string{ColumnID, ColumnAggregateID, ColumnSequence} {
+		if column := l.Column(part); c.free(column) {
+			c.value(column, c.text(column))
+		}
+	}
+	for _, h := range l.headers.all() {
+		if slices.ContainsFunc(h.parts, func(p templatePart) bool { return c.free(l.named(p.column)) }) {
+			c.value("the header "+h.name, c.render(h.parts))
+		}
+	}
+	c.subject(l.Subject.orDefault())
+	first := len(c.rules)
+	c.headers(l.Column(ColumnHeaders))
+	for i := first; i < len(c.rules); i++ {
+		c.rules[i].headers = true
+	}
+	column := l.Column(ColumnPayload)
+	payload := c.text(column)
+	if c.typeOf(column) == "bytea" {
+		payload = c.name(column)
+	}
+	c.add(column+" is too large for a message", "octet_length(%s) <= %s", payload, maxPayload)
+	return c
 }
 
-// name returns the column's name for a statement. The names of our own columns need no quotes.
+func (c *conditions) add(fault, format string, args ...any) {
+	c.rules = append(c.rules, rule{holds: fmt.Sprintf(format, args...), fault: fault})
+}
+
+// name returns the column's name for a statement, and records that it is read. The names of our own columns need no quotes.
 func (c *conditions) name(column string) string {
+	if !slices.Contains(c.columns, column) {
+		c.columns = append(c.columns, column)
+	}
 	if slices.Contains(eventColumns(), column) {
 		return column
 	}
@@ -113,22 +153,23 @@ func (c *conditions) subject(t Template) {
 		if c.own(column) {
 			continue
 		}
-		c.add("%s IS NOT NULL", c.name(column))
+		c.add(column+" is NULL", "%s IS NOT NULL", c.name(column))
 		inner := slices.ContainsFunc(parts[:len(parts)-1], func(p templatePart) bool { return p.column == name })
 		if name == ColumnTopic || !inner {
-			c.add("%s <> ''", c.text(column))
+			c.add(column+" is empty", "%s <> ''", c.text(column))
 		} else {
-			c.add("%s ~ '^[^.]+$'", c.text(column))
+			c.add(column+" is empty or has a dot, and must be one token of the subject", "%s ~ '^[^.]+$'", c.text(column))
 		}
 	}
 	subject := c.render(parts)
-	c.add("%s !~ %s", subject, literal(`[`+blanks+"\r\n"+`]|^[$]|^_INBOX([.]|$)|^[.]|[.][.]|[.]$|(^|[.])[*>]([.]|$)`))
-	c.add("octet_length%s <= %d", subject, MaxSubjectBytes)
+	c.add("the subject "+t.String()+" has white space, an empty token, a wildcard or a reserved prefix",
+		"%s !~ %s", subject, literal(whiteSpace+`|^[$]|^_INBOX([.]|$)|^[.]|[.][.]|[.]$|(^|[.])[*>]([.]|$)`))
+	c.add(fmt.Sprintf("the subject has more than %d bytes", MaxSubjectBytes), "octet_length%s <= %d", subject, MaxSubjectBytes)
 }
 
 // value adds the rules for an expression that becomes the value of a header.
-func (c *conditions) value(expression string) {
-	c.add("%s !~ %s", expression, literal("^["+blanks+"]|["+blanks+"]$|[\r\n]"))
+func (c *conditions) value(what, expression string) {
+	c.add(what+alteredFault, "%s !~ %s", expression, literal(altered))
 }
 
 // render returns a template as an expression in parentheses.
@@ -148,22 +189,23 @@ func (c *conditions) render(template []templatePart) string {
 }
 
 func (c *conditions) headers(column string) {
-	headers := c.name(column)
-	switch c.typeOf(column) {
-	case "":
+	if c.typeOf(column) == "" {
 		return
-	case "jsonb":
-		const altered = `@ like_regex "^[ \t\v\f]|[ \t\v\f]$|[\r\n]"`
-		const none = "NOT jsonb_path_exists(%s, %s, silent => true)" // NULL for what is not an object
-		c.add("(jsonb_typeof(%s) = 'object' OR %[1]s IN ('null', '[]'))", headers)
-		c.add(none, headers,
-			literal(`$.keyvalue() ? (@.key like_regex "^(nats|relay)-" flag "i" || !(@.key like_regex "^[!#-'*+.0-9A-Z^-z|~-]+$"))`))
-		c.add(none, headers,
-			literal(`strict $.* ? (`+altered+` || exists(@[*] ? (`+altered+`)) && !exists(@[*] ? (@.type() != "string")))`))
-	case "json": // a cast to jsonb could fail for a legal header
-		c.add("json_typeof(%s) IN ('object', 'null', 'array')", headers)
 	}
-	c.add("octet_length(%s) <= %d", c.text(column), maxHeadersText)
+	headers, noObject := c.name(column), column+" is not a JSON object"
+	switch c.typeOf(column) {
+	case "jsonb":
+		const bad = `@ like_regex "` + altered + `"`
+		const none = "NOT jsonb_path_exists(%s, %s, silent => true)" // NULL for what is not an object
+		c.add(noObject, "(jsonb_typeof(%s) = 'object' OR %[1]s IN ('null', '[]'))", headers)
+		c.add("a name in "+column+" is not an HTTP token, or begins with Nats- or Relay-", none, headers,
+			literal(`$.keyvalue() ? (@.key like_regex "^(nats|relay)-" flag "i" || !(@.key like_regex "^[!#-'*+.0-9A-Z^-z|~-]+$"))`))
+		c.add("a value in "+column+alteredFault, none, headers,
+			literal(`strict $.* ? (`+bad+` || exists(@[*] ? (`+bad+`)) && !exists(@[*] ? (@.type() != "string")))`))
+	case "json": // a cast to jsonb could fail for a legal header
+		c.add(noObject, "json_typeof(%s) IN ('object', 'null', 'array')", headers)
+	}
+	c.add(column+" is too large for a message", "octet_length(%s) <= %d", c.text(column), maxHeadersText)
 }
 
 // literal quotes a string so that it means the same with any standard_conforming_strings.

@@ -175,6 +175,17 @@ func TestCheckSQL(t *testing.T) {
 			if _, err := conn.Exec(t.Context(), "INSERT INTO checked SELECT * FROM plain"); err == nil || !strings.Contains(err.Error(), CheckName) {
 				t.Errorf("all rows at once: %v", err)
 			}
+
+			f := NewCheckFunction(Table{Schema: "public", Name: "called"}, types, CheckOptions{Layout: Layout{Subject: template}, MessageBytes: limit})
+			exec(t, conn, f.Create, "CREATE TABLE called (LIKE plain, CHECK ("+f.Call+"))",
+				`DO $$ DECLARE r plain; BEGIN FOR r IN TABLE plain LOOP
+					BEGIN INSERT INTO called SELECT r.*; EXCEPTION WHEN check_violation THEN NULL; END; END LOOP; END $$`)
+			var differing int
+			err = conn.QueryRow(t.Context(), `SELECT count(*) FROM checked a FULL JOIN called b ON a::text = b::text
+				WHERE a.ctid IS NULL OR b.ctid IS NULL`).Scan(&differing)
+			if err != nil || differing != 0 {
+				t.Errorf("the function and the expression differ in %d rows: %v", differing, err)
+			}
 		})
 	}
 }

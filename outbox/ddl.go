@@ -29,25 +29,33 @@ type DDLOptions struct {
 	// used twice.
 	PartitionByDay bool
 	Check          CheckOptions // of the constraint that refuses events which could never be stored
+	// InlineCheck writes the rules into the constraint instead of a [CheckFunction], for tools that copy a table without
+	// functions. An INSERT then costs more, and its error does not name the rule.
+	InlineCheck bool
 }
 
 // PayloadTypes returns the types that the payload column of a new outbox may have.
 func PayloadTypes() []string { return []string{"jsonb", "json", "text", "bytea"} }
 
-// DDL returns the statements that create an outbox table and its index, with a comment on each column.
+// DDL returns the statements that create an outbox table, its index and its constraint, with a comment on each column.
 func DDL(t Table, o DDLOptions) (string, error) {
 	payload := cmp.Or(o.PayloadType, DefaultPayloadType)
 	if !slices.Contains(PayloadTypes(), payload) {
 		return "", fmt.Errorf("payload type %q: %w", payload, ErrPayloadType)
 	}
-	id, key, by := "PRIMARY KEY", "", ""
+	id, by := "PRIMARY KEY", ""
+	var constraints []string
 	if o.PartitionByDay {
 		id, by = "NOT NULL", " PARTITION BY RANGE ("+ColumnCreatedAt+")"
-		key = "  PRIMARY KEY (" + ColumnID + ", " + ColumnCreatedAt + "),\n"
+		constraints = append(constraints, "  PRIMARY KEY ("+ColumnID+", "+ColumnCreatedAt+")")
 	}
 	types := map[string]string{
 		ColumnID: "uuid", ColumnTopic: "text", ColumnPayload: payload, ColumnAggregateID: "text", ColumnSequence: "bigint", ColumnHeaders: "jsonb",
 		ColumnCreatedAt: "timestamptz",
+	}
+	const why = "-- an event that can never be stored would stop the relay"
+	if o.InlineCheck {
+		constraints = append(constraints, "  CONSTRAINT "+CheckName+" CHECK (     "+why+"\n        "+CheckSQL(types, o.Check)+")")
 	}
 	ddl := "CREATE TABLE " + t.statementName() + " (\n"
 	for _, c := range []struct{ name, constraint, comment string }{
@@ -59,13 +67,23 @@ func DDL(t Table, o DDLOptions) (string, error) {
 		{ColumnHeaders, "", "further message headers: a JSON object"},
 		{ColumnCreatedAt, "NOT NULL DEFAULT clock_timestamp()", "when the application wrote the event"},
 	} {
-		ddl += fmt.Sprintf("  %-12s %-51s -- %s\n", c.name, strings.TrimSpace(fmt.Sprintf("%-11s %s", types[c.name], c.constraint))+",", c.comment)
+		definition := strings.TrimSpace(fmt.Sprintf("%-11s %s", types[c.name], c.constraint))
+		if c.name != ColumnCreatedAt || constraints != nil {
+			definition += ","
+		}
+		ddl += fmt.Sprintf("  %-12s %-51s -- %s\n", c.name, definition, c.comment)
 	}
-	return ddl + fmt.Sprintf(`%s  CONSTRAINT %s CHECK (     -- an event that can never be stored would stop the relay
-        %s)
-)%s;
-CREATE INDEX ON %s (%s);   -- to count and delete by age
-`, key, CheckName, CheckSQL(types, o.Check), by, t.statementName(), ColumnCreatedAt), nil
+	if constraints != nil {
+		ddl += strings.Join(constraints, ",\n") + "\n"
+	}
+	ddl += fmt.Sprintf(")%s;\nCREATE INDEX ON %s (%s);   -- to count and delete by age\n", by, t.statementName(), ColumnCreatedAt)
+	if o.InlineCheck {
+		return ddl, nil
+	}
+	// The function comes after the table, so that two sessions which run this at once conflict on the table.
+	f := NewCheckFunction(t, types, o.Check)
+	return ddl + fmt.Sprintf("\n%s\n%s\nALTER TABLE %s ADD CONSTRAINT %s   %s\n  CHECK (%s);\n",
+		f.Create, f.Grant, t.statementName(), CheckName, why, f.Call), nil
 }
 
 // Create creates the outbox table t, in a schema that exists. It leaves an existing table with the required columns as it
@@ -90,6 +108,11 @@ func Create(ctx context.Context, conn *pgx.Conn, t Table, o DDLOptions) (existed
 		case "42P07", "23505", "42710": // somebody else has just created the table
 			if existed, lookErr := existing(ctx, conn, t, o.Check.Layout); existed || lookErr != nil {
 				return existed, lookErr
+			}
+		case "42501": // a dropped table may have left its function, which belongs to another role
+			if !o.InlineCheck && conn.PgConn().TxStatus() == 'I' {
+				o.InlineCheck = true
+				return Create(ctx, conn, t, o)
 			}
 		case "3F000":
 			err = fmt.Errorf("the schema does not exist, CREATE SCHEMA %s first: %w", pgx.Identifier{t.Schema}.Sanitize(), err)

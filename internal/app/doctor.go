@@ -14,13 +14,14 @@ import (
 func (a *app) doctorCommand() *cli.Command {
 	retention := newSetting("retention", "",
 		"retention `time` of outbox rows, to check against the stream's duplicate window")
+	inline := newInlineCheck()
 	groups := groupPostgres | groupTable | groupSlot | groupNATS | groupStream | groupSubject | groupOutput
 	return a.command("doctor",
 		"check the prerequisites and print a fix for each failure; read-only; exit code 3 when a check fails", groups,
-		[]*setting{retention}, func(c common) work {
-			keep := a.reader.duration(retention, time.Nanosecond)
+		[]*setting{retention, inline}, func(c common) work {
+			options := checkup.DoctorOptions{Retention: a.reader.duration(retention, time.Nanosecond), InlineCheck: a.reader.flag(inline)}
 			return func(ctx context.Context) error {
-				report, asked := checkup.Examine(ctx, c.Config, keep)
+				report, asked := checkup.Examine(ctx, c.Config, options)
 				return a.answer(c.json, report, func(w io.Writer, p human.Paper) error {
 					return checkup.PrintDoctor(w, p, c.Config, report)
 				}, report.Verdict, asked)

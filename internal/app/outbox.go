@@ -27,20 +27,21 @@ func (a *app) outboxCommand() *cli.Command {
 	message := newSetting("message-bytes", "32MiB",
 		"maximum message `size` in NATS (the smaller of max_payload and the stream's max_msg_size): "+
 			"a CHECK constraint rejects larger events")
+	inline := newInlineCheck()
 	consumers := newSwitch("inbox", "print the consumers' inbox tables instead")
 	return a.family(
 		"outbox", "manage the outbox table",
 		a.command("create", "create the outbox table and its next partitions, unless they exist",
 			groupPostgres|groupTable|groupSubject|groupOutput,
-			[]*setting{payload, partition, message}, func(c common) work {
-				opts := a.ddlOptions(c, payload, partition, message)
+			[]*setting{payload, partition, message, inline}, func(c common) work {
+				opts := a.ddlOptions(c, payload, partition, message, inline)
 				return func(ctx context.Context) error {
 					return c.eachTable(func(c common) error { return a.outboxCreate(ctx, c, opts) })
 				}
 			}),
 		a.command("ddl", "print the SQL that creates the outbox table; needs no connection", groupTable|groupSubject|groupOutput,
-			[]*setting{payload, partition, message, consumers}, func(c common) work {
-				opts := a.ddlOptions(c, payload, partition, message)
+			[]*setting{payload, partition, message, inline, consumers}, func(c common) work {
+				opts := a.ddlOptions(c, payload, partition, message, inline)
 				if a.reader.flag(consumers) {
 					return func(context.Context) error { return a.printDDL(c, inbox.DDL()) }
 				}
@@ -48,6 +49,11 @@ func (a *app) outboxCommand() *cli.Command {
 			}),
 		a.pruneCommand(),
 	)
+}
+
+func newInlineCheck() *setting {
+	return newSwitch("inline-check", "keep the rules in the table's constraint instead of a function, for schema tools that copy no functions; "+
+		"inserts cost more")
 }
 
 // eachTable makes one table after the other. Nobody can make a table for all schemas.
@@ -63,11 +69,12 @@ func (c common) eachTable(create func(common) error) error {
 	return nil
 }
 
-func (a *app) ddlOptions(c common, payload, partition, message *setting) outbox.DDLOptions {
+func (a *app) ddlOptions(c common, payload, partition, message, inline *setting) outbox.DDLOptions {
 	return outbox.DDLOptions{
 		PayloadType:    a.reader.oneOf(payload),
 		Check:          outbox.CheckOptions{Layout: outbox.Layout{Subject: c.Subject}, MessageBytes: int(a.reader.bytes(message, 1024))},
 		PartitionByDay: a.reader.oneOf(partition) == "day",
+		InlineCheck:    a.reader.flag(inline),
 	}
 }
 

@@ -11,21 +11,21 @@ import (
 )
 
 func (a *app) setupCommand() *cli.Command {
-	failover, maxBytes := newFailover(), newMaxBytes()
+	failover, maxBytes, inline := newFailover(), newMaxBytes(), newInlineCheck()
 	onSlotLost := newOnSlotLost("`action` of relay run on a lost slot: with halt, setup fails on such a slot; with repair, it leaves it to run")
 	change := newChangeSetup("replace the stored set-up with these flags now; running relays without such flags follow")
 	groups := groupPostgres | groupTable | groupSlot | groupNATS | groupStream | groupSubject | groupOutput
 	return a.command("setup", "create the table, stream, publication and slot if missing; idempotent", groups,
-		[]*setting{failover, maxBytes, onSlotLost, change}, func(c common) work {
+		[]*setting{failover, maxBytes, inline, onSlotLost, change}, func(c common) work {
 			a.readFailover(&c, failover)
 			c.changeSetup = a.reader.flag(change)
 			size := a.reader.bytes(maxBytes, leastMaxBytes)
-			repair := a.reader.oneOf(onSlotLost) == "repair"
+			repair, inlineCheck := a.reader.oneOf(onSlotLost) == "repair", a.reader.flag(inline)
 			return func(ctx context.Context) error {
 				ctx, stop := withSignals(ctx, exitNow) // an interrupted slot creation cleans up
 				defer stop()
 				p := c.pipeline()
-				p.MaxBytes, p.RepairLostSlot = size, repair
+				p.MaxBytes, p.RepairLostSlot, p.InlineCheck = size, repair, inlineCheck
 				done, err := p.Setup(ctx)
 				if err = cmp.Or(err, a.printSteps(c, done)); err != nil || c.json {
 					return err

@@ -35,9 +35,15 @@ type DoctorCheck struct {
 	finding.Finding
 }
 
+// DoctorOptions describe the installation that the operator wants.
+type DoctorOptions struct {
+	Retention   time.Duration // of the outbox's rows; 0: not known
+	InlineCheck bool          // the tables' constraints must not call a function
+}
+
 // Examine checks PostgreSQL, then NATS. It returns an error if PostgreSQL could not be asked; the report is valid in
 // any case.
-func Examine(ctx context.Context, c servers.Config, retention time.Duration) (*DoctorReport, error) {
+func Examine(ctx context.Context, c servers.Config, o DoctorOptions) (*DoctorReport, error) {
 	report := &DoctorReport{Verdict: VerdictOK}
 	pg, asked := examinePostgres(ctx, c)
 	origin := outbox.Origin{Slot: c.Slot.Slot, System: cmp.Or(pg.SystemID, pg.ReplicationSystemID)}
@@ -54,7 +60,7 @@ func Examine(ctx context.Context, c servers.Config, retention time.Duration) (*D
 		connection.OK("connection", "%s as %s", pg.Where, pg.Role)
 		report.add(c, onPostgres, append(connection,
 			encryption(pg.TLS, pg.Address, "add sslmode=verify-full and sslrootcert to --database-url"))...)
-		report.add(c, onPostgres, report.judgeTables(ctx, c, &pg, int(nats.MessageBytes()), retention)...)
+		report.add(c, onPostgres, report.judgeTables(ctx, c, &pg, int(nats.MessageBytes()), o)...)
 		report.add(c, onPostgres, judgeState(ctx, c, pg.Slot != nil)...)
 		report.add(c, onPostgres, judgeEvidence(ctx, c, pg.State)...)
 		report.add(c, onPostgres, judgeHealing(ctx, c, pg.State, nats.Stream)...)
@@ -66,7 +72,7 @@ func Examine(ctx context.Context, c servers.Config, retention time.Duration) (*D
 	if nats.ConnectErr == nil {
 		report.add(c, onNATS, judgePayload(nats, pg, asked)...)
 	}
-	report.add(c, onNATS, nats.JudgeRetention(retention)...)
+	report.add(c, onNATS, nats.JudgeRetention(o.Retention)...)
 	slices.SortStableFunc(report.Checks, func(a, b DoctorCheck) int { return cmp.Compare(b.Server, a.Server) }) // postgresql first
 	return report, asked
 }

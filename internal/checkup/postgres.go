@@ -50,6 +50,8 @@ type TableFacts struct {
 	Check bool `json:"check"` // the table refuses poison events
 	// CheckOutdated: the constraint is that of an earlier release, which has other rules for headers.
 	CheckOutdated bool `json:"check_outdated"`
+	CheckRaw      bool `json:"check_raw"`   // its definition has control characters
+	CheckCalls    bool `json:"check_calls"` // it calls a function that is not built in
 	CheckBytes    int  `json:"check_bytes"` // the largest payload that the constraint admits; 0 if not known
 	IDKey         bool `json:"id_key"`      // a unique index on id, or with id in a partitioned table
 
@@ -91,7 +93,11 @@ SELECT jsonb_build_object(
 	'check_outdated', EXISTS (SELECT FROM t JOIN pg_constraint k ON k.conrelid = t.oid
 		WHERE k.conname = '` + outbox.CheckName + `' AND pg_get_constraintdef(k.oid) ~ 'json_typeof|jsonb_path_exists'
 		AND pg_get_constraintdef(k.oid) !~ '''null'''),
-	'check_bytes', (SELECT substring(pg_get_constraintdef(k.oid) FROM '<= ([0-9]{1,9})[)]+(?: NOT VALID)?$')::int
+	'check_raw', EXISTS (SELECT FROM t JOIN pg_constraint k ON k.conrelid = t.oid
+		WHERE k.conname = '` + outbox.CheckName + `' AND pg_get_constraintdef(k.oid) ~ '[[.LF.][.CR.]]'),
+	'check_calls', EXISTS (SELECT FROM t JOIN pg_constraint k ON k.conrelid = t.oid JOIN pg_depend d ON d.objid = k.oid
+		WHERE k.conname = '` + outbox.CheckName + `' AND d.classid = k.tableoid AND d.refclassid = 'pg_proc'::regclass),
+	'check_bytes', (SELECT substring(pg_get_constraintdef(k.oid) FROM '(?:<=|,) ([0-9]{1,9})[)]+(?: NOT VALID)?$')::int
 		FROM t JOIN pg_constraint k ON k.conrelid = t.oid WHERE k.conname = '` + outbox.CheckName + `'),
 	'id_key', EXISTS (SELECT FROM t JOIN pg_index i ON i.indrelid = t.oid JOIN pg_attribute a ON a.attrelid = t.oid
 		WHERE a.attname = $4::name AND i.indisunique AND i.indisvalid AND i.indpred IS NULL

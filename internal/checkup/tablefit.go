@@ -3,7 +3,6 @@ package checkup
 import (
 	"context"
 	"slices"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -15,7 +14,7 @@ import (
 
 // judgeTables returns the findings of pg together with those that depend on the tables' rows. A layout that it proposes
 // becomes the report's setup line, and decides which columns are judged and measured.
-func (r *DoctorReport) judgeTables(ctx context.Context, c servers.Config, pg *Postgres, messageBytes int, retention time.Duration) finding.List {
+func (r *DoctorReport) judgeTables(ctx context.Context, c servers.Config, pg *Postgres, messageBytes int, o DoctorOptions) finding.List {
 	l := pg.Findings(c.Slot)
 	if pg.InRecovery {
 		return l
@@ -28,7 +27,7 @@ func (r *DoctorReport) judgeTables(ctx context.Context, c servers.Config, pg *Po
 		has := func(code finding.Code) int {
 			return slices.IndexFunc(l, func(f finding.Finding) bool { return f.Code == code })
 		}
-		if retention > 0 && found.AgeFix != "" && has(finding.TimeMissing) < 0 {
+		if o.Retention > 0 && found.AgeFix != "" && has(finding.TimeMissing) < 0 {
 			l.Add(finding.Warn, outbox.ColumnCreatedAt, finding.TimeMissing, found.AgeFix, "retention needs a column that tells the age of rows")
 		}
 		if slices.ContainsFunc(l, func(f finding.Finding) bool { return f.Fix == fit.MapByHand }) {
@@ -44,7 +43,8 @@ func (r *DoctorReport) judgeTables(ctx context.Context, c servers.Config, pg *Po
 			l = append(l, slices.DeleteFunc(pg.judgeColumns(c.Slot), func(f finding.Finding) bool { return slices.Contains(l, f) })...)
 			return nil
 		}
-		l = append(l, pg.judgeCheck(ctx, conn, c.Slot, outbox.CheckOptions{Layout: c.Slot.Layout, MessageBytes: messageBytes})...)
+		check := outbox.CheckOptions{Layout: c.Slot.Layout, MessageBytes: messageBytes}
+		l = append(l, pg.judgeCheck(ctx, conn, c.Slot, outbox.DDLOptions{Check: check, InlineCheck: o.InlineCheck})...)
 		if i := has(finding.TableMissing); i >= 0 && found.Fresh && len(c.Slot.Tables) == 1 {
 			hint, err := fit.Similar(ctx, conn, c.Slot.Tables[0])
 			l[i].Text += hint

@@ -1,16 +1,11 @@
 package checkup
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/fit"
-	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
 )
@@ -59,41 +54,6 @@ func (j *postgresJudge) types() {
 			fmt.Sprintf("ALTER TABLE %s ALTER COLUMN %[2]s TYPE jsonb USING to_jsonb(%[2]s);", j.cfg.Table.SQL(), j.cfg.Column(outbox.ColumnHeaders)),
 			"%s is %s, not a JSON object: the first row that has some halts the relay", column.Name, column.Type)
 	}
-}
-
-// judgeCheck reports whether the tables refuse poison events; the fix adds the constraint. A table that cannot have one is
-// left out.
-func (e Postgres) judgeCheck(ctx context.Context, conn *pgx.Conn, cfg slot.Config, o outbox.CheckOptions) (l finding.List) {
-	for cfg, e := range e.each(cfg) {
-		switch {
-		case !checkable(e.Table, o) || e.Table.IsPartition:
-		case e.CheckOutdated:
-			fix, remark := fit.Recommend(ctx, conn, e.Table, o, replaceCheck(cfg.Table, e.Table.Types(), o))
-			l.Add(finding.Warn, "table_check", finding.TableUnchecked, fix, "%s has the %s of an earlier release, which refuses JSON null "+
-				"and numbers in headers and may accept names like @type: update it once all relays are upgraded%s", cfg.Table, outbox.CheckName, remark)
-		case e.Check && o.MessageBytes > 0 && e.CheckBytes > o.MessageBytes:
-			l.OK("table_check", "%s refuses malformed rows, but admits payloads of up to %s, over the message limit of %s",
-				outbox.CheckName, human.Size(int64(e.CheckBytes)), human.Size(int64(o.MessageBytes)))
-		case e.Check:
-			l.OK("table_check", "%s refuses rows that can never be stored", outbox.CheckName)
-		default:
-			fix, remark := fit.Recommend(ctx, conn, e.Table, o, outbox.AddCheck(cfg.Table, e.Table.Types(), o))
-			l.Add(finding.Warn, "table_check", finding.TableUnchecked, fix,
-				"%s takes rows that can never be stored, and one of them halts the relay for all%s", cfg.Table, remark)
-		}
-	}
-	return l
-}
-
-// replaceCheck drops and adds the constraint in one statement, so that the table is never without it.
-func replaceCheck(t outbox.Table, types map[string]string, o outbox.CheckOptions) string {
-	alter := "ALTER TABLE " + t.SQL()
-	return alter + " DROP CONSTRAINT " + outbox.CheckName + "," + strings.TrimPrefix(outbox.AddCheck(t, types, o), alter)
-}
-
-// checkable reports whether the table has all columns that the check constraint needs.
-func checkable(t *slot.Table, o outbox.CheckOptions) bool {
-	return t.HoldsRows() && !slices.ContainsFunc(o.Layout.Required(), func(name string) bool { return t.Column(name) == nil })
 }
 
 func typeIn(column *slot.Column, types ...string) bool {

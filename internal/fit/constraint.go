@@ -14,7 +14,7 @@ import (
 	"github.com/relay/relay/slot"
 )
 
-// Recommend returns what to print in place of alter, a statement that adds the constraint as NOT VALID, and a remark for the
+// Recommend returns what to print in place of alter, the statements that add the constraint as NOT VALID, and a remark for the
 // finding. A constraint that present rows violate would fail the application's next INSERT or UPDATE, so all rows are tested:
 // now, or else by the printed statement. So are the constant defaults.
 func Recommend(ctx context.Context, conn *pgx.Conn, t *slot.Table, o outbox.CheckOptions, alter string) (fix, remark string) {
@@ -44,7 +44,7 @@ func Recommend(ctx context.Context, conn *pgx.Conn, t *slot.Table, o outbox.Chec
 	switch {
 	case err != nil:
 		return "DO " + quote.SQL("BEGIN SET LOCAL row_security = off; IF EXISTS (SELECT"+violators+") THEN "+
-			"RAISE 'present rows would violate "+outbox.CheckName+"'; END IF; "+alter+" END") + ";", "; the statement tests all rows first"
+			"RAISE 'present rows would violate "+outbox.CheckName+"'; END IF; "+strings.ReplaceAll(alter, "\n", " ")+" END") + ";", "; the statement tests all rows first"
 	case violator != nil:
 		return "correct or delete such rows, then run relay doctor again", fmt.Sprintf("; the row with id %q would violate the constraint", *violator)
 	case !rows:

@@ -33,7 +33,8 @@ func (p Pipeline) Setup(ctx context.Context) (done Steps, err error) {
 		if name.Schema == "" { // a pattern stands for the tables that exist
 			continue
 		}
-		table, err := p.CreateTable(ctx, name, outbox.DDLOptions{Check: outbox.CheckOptions{Layout: p.Slot.Layout, MessageBytes: limit}})
+		check := outbox.CheckOptions{Layout: p.Slot.Layout, MessageBytes: limit}
+		table, err := p.CreateTable(ctx, name, outbox.DDLOptions{Check: check, InlineCheck: p.InlineCheck})
 		if err != nil {
 			return done, err
 		}

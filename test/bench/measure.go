@@ -28,6 +28,7 @@ func parts() []part {
 		{"latency", measureLatency},
 		{"shared", measureShared},
 		{"shapes", measureShapes},
+		{"insert", measureInsert},
 		{"audit", measureAudit},
 		{"commands", measureCommands},
 		{"debezium", measureDebezium},
