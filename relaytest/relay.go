@@ -47,9 +47,11 @@ type Relay struct {
 // Slot and Publication of cfg are replaced by a unique name that begins with relaytest_, and the stream must not exist. All
 // three are removed when the test ends; the outbox table and the schema relay_state stay. Parallel tests each need their own
 // database, Stream and Subject. Without cfg.Log, warnings go to the test's output.
+//
+// Start first removes what killed tests have left: their slots on the server, and their stream if it has this test's name.
 func Start(t testing.TB, cfg pipeline.Config) *Relay {
 	t.Helper()
-	r := &Relay{slot: "relaytest_" + strings.ToLower(rand.Text()), stream: cmp.Or(cfg.Stream, publisher.DefaultStream)}
+	r := &Relay{slot: namePrefix + strings.ToLower(rand.Text()), stream: cmp.Or(cfg.Stream, publisher.DefaultStream)}
 	cfg.Slot, cfg.Publication, cfg.Stream = r.slot, r.slot, r.stream
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
@@ -63,11 +65,11 @@ func Start(t testing.TB, cfg pipeline.Config) *Relay {
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	r.js = connect(ctx, t, cfg.NATS)
-	if _, err := r.js.Stream(ctx, r.stream); !errors.Is(err, jetstream.ErrStreamNotFound) {
-		must(t, "create stream "+r.stream, cmp.Or(err, errors.New("it exists: delete it, or give this test its own Stream and Subject")))
-	}
+	r.claimSlot(ctx, t)
+	must(t, "create stream "+r.stream, r.freeStream(ctx))
 	t.Cleanup(func() { must(t, "remove slot, publication and stream", r.remove(context.WithoutCancel(ctx))) })
 	must(t, "set up the pipeline", p.Setup(ctx))
+	must(t, "mark the stream", r.claimStream(ctx, cfg.NATS))
 
 	running, ended := context.WithCancelCause(context.WithoutCancel(ctx))
 	r.running = running
@@ -88,14 +90,7 @@ func connect(ctx context.Context, t testing.TB, cfg stream.ConnConfig) (js jetst
 	nc, err := stream.Dial(ctx, cfg, nats.PingInterval(nats.DefaultPingInterval)) // it never reconnects, so it must outlast a breakpoint
 	must(t, "connect to NATS", err)
 	t.Cleanup(nc.Close)
-	switch {
-	case cfg.JSAPIPrefix != "":
-		js, err = jetstream.NewWithAPIPrefix(nc, cfg.JSAPIPrefix)
-	case cfg.JSDomain != "":
-		js, err = jetstream.NewWithDomain(nc, cfg.JSDomain)
-	default:
-		js, err = jetstream.New(nc)
-	}
+	js, err = servers.Config{NATS: cfg}.JetStream(nc)
 	must(t, "connect to JetStream", err)
 	return js
 }

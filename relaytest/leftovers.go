@@ -1,0 +1,102 @@
+package relaytest
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/stream"
+)
+
+// A killed test cannot clean up, so the next one does. Each server tells for itself whether a test still runs: PostgreSQL
+// by a session that is named after the slot, NATS by a subscription that the stream's metadata names.
+const (
+	namePrefix = "relaytest_"
+	ownerKey   = "relaytest.owner"
+)
+
+var errStreamExists = errors.New("it exists: delete it, or give this test its own Stream and Subject")
+
+// claimSlot marks the slot's name as in use until the test ends, and removes the slots and publications of killed tests.
+func (r *Relay) claimSlot(ctx context.Context, t testing.TB) {
+	t.Helper()
+	config, err := r.postgres.DatabaseFor(ctx)
+	must(t, "connect to PostgreSQL", err)
+	config = config.Copy()
+	config.RuntimeParams["application_name"] = r.slot
+	conn, err := pgx.ConnectConfig(ctx, config)
+	must(t, "connect to PostgreSQL", err)
+	t.Cleanup(func() { _ = conn.Close(context.WithoutCancel(ctx)) })
+	_, err = conn.Exec(ctx, "SET idle_session_timeout = 0")
+	must(t, "connect to PostgreSQL", err)
+	must(t, "remove what a killed test has left", dropAbandoned(ctx, conn))
+}
+
+func dropAbandoned(ctx context.Context, conn *pgx.Conn) error {
+	// The names are read before the sessions, and a test connects before it creates anything.
+	rows, _ := conn.Query(ctx, `SELECT slot_name::text FROM pg_replication_slots WHERE slot_name ~ $1 AND NOT active
+		UNION SELECT pubname::text FROM pg_publication WHERE pubname ~ $1 AND pg_has_role(pubowner, 'USAGE')`, "^"+namePrefix+"[a-z2-7]{26}$")
+	names, err := pgx.CollectRows(rows, pgx.RowTo[string])
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
+		var running bool
+		if err := conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_stat_activity WHERE application_name = $1)`, name).Scan(&running); err != nil {
+			return err
+		}
+		if running {
+			continue
+		}
+		_, err := conn.Exec(ctx, `SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = '`+name+`';
+			DROP PUBLICATION IF EXISTS `+name)
+		// Another test is removing the same slot, or has just done so.
+		if e, is := errors.AsType[*pgconn.PgError](err); is && (e.Code == "55006" || e.Code == "42704") {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// freeStream deletes the stream if a killed test has left it. Any other stream of that name is an error.
+func (r *Relay) freeStream(ctx context.Context) error {
+	s, err := r.js.Stream(ctx, r.stream)
+	if errors.Is(err, jetstream.ErrStreamNotFound) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	owner := s.CachedInfo().Config.Metadata[ownerKey]
+	if owner == "" {
+		return errStreamExists
+	}
+	brief, cancel := context.WithTimeout(ctx, 5*time.Second) // a test at a breakpoint does not respond, and still runs
+	defer cancel()
+	if _, err := r.js.Conn().RequestWithContext(brief, owner, nil); !errors.Is(err, nats.ErrNoResponders) {
+		return errStreamExists
+	}
+	return r.js.DeleteStream(ctx, r.stream)
+}
+
+// claimStream marks the stream as in use for as long as the test's connection lasts.
+func (r *Relay) claimStream(ctx context.Context, cfg stream.ConnConfig) error {
+	cfg, err := cfg.Resolve()
+	if err != nil {
+		return err
+	}
+	owner := r.js.Conn().NewInbox()
+	if _, err := r.js.Conn().Subscribe(owner, func(m *nats.Msg) { _ = m.Respond(nil) }); err != nil {
+		return err
+	}
+	return stream.SetMetadata(ctx, r.js.Conn(), cfg.JSDomain, r.stream, map[string]string{ownerKey: owner})
+}
