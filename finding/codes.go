@@ -139,6 +139,7 @@ const (
 	StreamNotBatched      Code = "stream_not_batched"       // the stream takes no batches, though the server could
 	StreamFence           Code = "stream_fence"             // the fence does not suit the stream
 	StreamRepublish       Code = "stream_republish"         // the stream republishes events with their fence
+	StreamChanged         Code = "stream_changed"           // replicas, limits, discard policy or duplicate window differ from the accepted ones
 	StreamReplicas        Code = "stream_replicas"          // one server holds the only copy
 	StreamFull            Code = "stream_full"              // the stream refuses messages, now or soon
 	StreamSubjectLimit    Code = "stream_subject_limit"     // the stream keeps only some messages of each subject
@@ -189,6 +190,8 @@ const (
 	SettingUnknown     Code = "setting_unknown"      // relay has no setting with the name of an environment variable
 	SettingAmbiguous   Code = "setting_ambiguous"    // a value is valid, but probably not what was meant
 	SetupConflict      Code = "setup_conflict"       // the settings contradict the set-up that is stored with the slot
+	SetupLost          Code = "setup_lost"           // the slot has had a stored set-up, which is gone
+	StateUndumpable    Code = "state_undumpable"     // the database's owner cannot read relay_state, so its pg_dump fails
 	StateUnavailable   Code = "state_unavailable"    // the role cannot use the schema relay_state
 	PortTaken          Code = "port_taken"           // health and metrics have no port, or trouble with it
 )

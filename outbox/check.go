@@ -85,7 +85,7 @@ func newConditions(types map[string]string, l Layout, maxPayload string) *condit
 		}
 	}
 	for _, h := range l.headers.all() {
-		if slices.ContainsFunc(h.parts, func(p templatePart) bool { return c.free(l.named(p.column)) }) {
+		if h.name != HeaderID && slices.ContainsFunc(h.parts, func(p templatePart) bool { return c.free(l.named(p.column)) }) {
 			c.value("the header "+h.name, c.render(h.parts))
 		}
 	}

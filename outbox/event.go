@@ -11,6 +11,7 @@ import (
 // Headers of a message. Names that start with Nats- or Relay- are never taken from a row.
 const (
 	HeaderMsgID       = "Nats-Msg-Id"
+	HeaderID          = "Relay-Id" // the id again, for frameworks that hide Nats- headers: see [Layout.WithIDHeader]
 	HeaderPosition    = "Relay-Position"
 	HeaderCommittedAt = "Relay-Committed-At"
 	HeaderAggregateID = "Relay-Aggregate-Id"

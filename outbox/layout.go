@@ -75,10 +75,18 @@ func (l Layout) WithHeader(text string) (Layout, error) {
 	return l, nil
 }
 
+// WithIDHeader returns the layout with the event's id in [HeaderID], too.
+func (l Layout) WithIDHeader() Layout {
+	l.headers = l.headers.with(headerTemplate{name: HeaderID, parts: []templatePart{{column: ColumnID}}})
+	return l
+}
+
 // Headers returns the layout's headers as [Layout.WithHeader] takes them.
 func (l Layout) Headers() (texts []string) {
 	for _, h := range l.headers.all() {
-		texts = append(texts, h.text)
+		if h.name != HeaderID {
+			texts = append(texts, h.text)
+		}
 	}
 	return texts
 }

@@ -79,7 +79,7 @@ func (p *Publisher) readBack(r *Resume, res *Resumed) {
 	p.anchor, p.own, p.thinned = res.anchor, res.own, res.thinned
 	p.counts.Foreign += res.tail.foreign
 	p.rival = res.tail.rival
-	if r.session && res.tail.foreign > 0 && p.cfg.Fence != stream.FenceNone {
+	if r.session && res.tail.foreign > 0 && p.cfg.Fence.Guards() {
 		p.log.Warn("the stream holds messages of others among this slot's events: they cost time and can cost order",
 			"code", finding.StreamForeign, "messages", res.tail.foreign)
 	}

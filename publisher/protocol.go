@@ -48,7 +48,7 @@ func (p *Publisher) protocolFor(e *epoch, s stream.State) protocol {
 		if fence == stream.FenceSubject {
 			l.filter = p.cfg.subjects(s)
 		}
-		if s.AllowAtomic && !s.Republish { // republished batch headers would steer the next stream
+		if s.AllowAtomic && !s.Republish && fence != stream.FencePlain { // copied batch headers would steer the next stream
 			l.maxSize = p.maxAtomic
 		}
 		return l

@@ -48,7 +48,7 @@ func (p *Publisher) noteStaged(e *EpochError) error {
 func (p *Publisher) stepDown() func(context.Context, *link) error {
 	due := p.staged.due
 	p.staged.due = false
-	if !due || p.fence == stream.FenceNone || time.Since(p.staged.steppedDown) < stepDownEvery {
+	if !due || !p.fence.Guards() || time.Since(p.staged.steppedDown) < stepDownEvery {
 		return nil
 	}
 	p.staged.refusals, p.staged.steppedDown = 0, time.Now()

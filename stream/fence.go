@@ -18,6 +18,7 @@ const (
 	FenceStream  Fence = "stream"  // the stream's last sequence; every foreign message interrupts relay
 	FenceSubject Fence = "subject" // the last sequence of relay's subjects; one batch is in flight
 	FenceNone    Fence = "none"    // only the duplicate window stops a replaced leader; one batch is in flight
+	FencePlain   Fence = "plain"   // FenceNone without batches, so that messages can be forwarded as they are; one message is in flight
 )
 
 // JetStream API levels. NATS 2.10 silently ignores the filter of a subject fence.
@@ -28,25 +29,28 @@ const (
 
 // Validate returns an error for an unknown fence.
 func (f Fence) Validate() error {
-	if !slices.Contains([]Fence{"", FenceAuto, FenceStream, FenceSubject, FenceNone}, f) {
-		return &ConfigError{Key: "fence", Value: string(f), Reason: "want auto, stream, subject or none"}
+	if !slices.Contains([]Fence{"", FenceAuto, FenceStream, FenceSubject, FenceNone, FencePlain}, f) {
+		return &ConfigError{Key: "fence", Value: string(f), Reason: "want auto, stream, subject, none or plain"}
 	}
 	return nil
 }
+
+// Guards reports whether messages carry a condition that stops a replaced leader.
+func (f Fence) Guards() bool { return f != FenceNone && f != FencePlain }
 
 // Fence resolves FenceAuto. The result depends on the configuration alone, so all writers of a slot agree.
 func (s State) Fence(want Fence, subjectTemplate string) Fence {
 	switch {
 	case want != "" && want != FenceAuto:
 		return want
-	case s.AllowAtomic && s.shared(subjectTemplate) && s.noSubjectFence(subjectTemplate) == "":
+	case s.AllowAtomic && s.Shared(subjectTemplate) && s.noSubjectFence(subjectTemplate) == "":
 		return FenceSubject
 	}
 	return FenceStream
 }
 
-// shared reports whether the stream takes other messages beside the template's.
-func (s State) shared(subjectTemplate string) bool {
+// Shared reports whether the stream takes other messages beside the template's.
+func (s State) Shared(subjectTemplate string) bool {
 	own, err := Pattern(subjectTemplate)
 	other := func(subject string) bool { return !Covered([]string{own}, subject) }
 	return s.Sources || err == nil && touched(s.Subjects, own) && slices.ContainsFunc(s.Subjects, other)
@@ -68,6 +72,11 @@ func (s State) noSubjectFence(subjectTemplate string) string {
 	return ""
 }
 
+// JudgeRepublish returns the finding of JudgeFence about a republish that drops events, if there is one.
+func (s State) JudgeRepublish(want Fence, subjectTemplate string) finding.List {
+	return slices.DeleteFunc(s.JudgeFence(want, subjectTemplate), func(f finding.Finding) bool { return f.Code != finding.StreamRepublish })
+}
+
 // JudgeFence judges whether a fence suits the stream. It is pure.
 func (s State) JudgeFence(want Fence, subjectTemplate string) (l finding.List) {
 	const about, unfenced = "fence", "run relay with --fence none"
@@ -77,13 +86,14 @@ func (s State) JudgeFence(want Fence, subjectTemplate string) (l finding.List) {
 		allowAtomic = "upgrade to NATS 2.12, or run relay with --fence subject"
 	}
 	flight := "one message in flight"
-	if s.AllowAtomic && !s.Republish {
+	if s.AllowAtomic && !s.Republish && fence != FencePlain {
 		flight = "one atomic batch in flight"
 	}
 	const starves = "stream %s takes other messages too, and a busy publisher would starve relay: %s"
-	switch shared := want != FenceStream && s.shared(subjectTemplate); {
-	case fence == FenceNone:
-		l.OK(about, "none, %s: no loss and commit order, but a leader that was frozen for longer than the duplicate window can store duplicates", flight)
+	switch shared := want != FenceStream && s.Shared(subjectTemplate); {
+	case !fence.Guards():
+		l.OK(about, "%s, %s: no loss and commit order, but a leader that was frozen for longer than the duplicate window can store duplicates",
+			fence, flight)
 	case fence == FenceSubject && obstacle != "":
 		l.Add(finding.Fail, about, finding.StreamFence, unfenced, "stream %s cannot have a subject fence: %s", s.Name, obstacle)
 	case s.Republish:

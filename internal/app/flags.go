@@ -116,7 +116,8 @@ func newSharedSettings() *sharedSettings {
 		subject: add(groupSubject, "subject", outbox.DefaultTemplate,
 			"subject `template` with columns in braces; only topic and a final column may contain dots"),
 		fence: add(groupStream, "fence", string(stream.FenceAuto), "`fence` against a replaced leader: stream, subject (for a shared stream), "+
-			"none (only the duplicate window), or auto, which chooses between the first two"),
+			"none (only the duplicate window), plain (none, and no batch headers: for consumers that forward messages), "+
+			"or auto, which chooses between the first two"),
 
 		json:     add(groupOutput, "json", "", "print JSON"),
 		logLevel: add(groupLog, "log-level", "info", "minimum log `level`: debug, info, warn or error"),
@@ -125,7 +126,7 @@ func newSharedSettings() *sharedSettings {
 	}
 	s.all = all
 	s.layout.optional, s.layout.choices = true, []string{setup.Debezium, setup.DefaultLayout}
-	s.fence.choices = []string{string(stream.FenceAuto), string(stream.FenceStream), string(stream.FenceSubject), string(stream.FenceNone)}
+	s.fence.choices = []string{string(stream.FenceAuto), string(stream.FenceStream), string(stream.FenceSubject), string(stream.FenceNone), string(stream.FencePlain)}
 	s.table.repeat = true
 	s.table.syntax, s.publication.syntax, s.column.syntax, s.header.syntax = tableSyntax, nameSyntax, columnSyntax, headerSyntax
 	s.databaseURL.syntax, s.natsPassword.syntax, s.natsToken.syntax = literalSyntax, literalSyntax, literalSyntax

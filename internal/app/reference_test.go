@@ -92,7 +92,7 @@ func TestReferenceOfJSON(t *testing.T) {
 		"repair": repaired{}, "accept": accepted{}, "trace": traced{}, "tail": tailEvent{}, "version": buildVersion{},
 		"outbox create": createdTable{}, "outbox ddl": printedDDL{}, "outbox prune": pruned{}, "stream create": createdStream{},
 		"slot create": createdSlot{}, "slot list": []listedSlot{}, "slot release": releasedTables{}, "slot drop": droppedSlot{},
-		"inbox dead": []deadReport{}, "inbox retry": map[string]any{"retry_asked": []string{}},
+		"stream accept": acceptedStream{}, "inbox dead": []deadReport{}, "inbox retry": map[string]any{"retry_asked": []string{}},
 		"setup": "The documents of `outbox create`, `stream create` and `slot create`, one after the other.",
 	}
 	notes := map[string]string{

@@ -14,18 +14,27 @@ func (a *app) setupCommand() *cli.Command {
 	failover, maxBytes, inline := newFailover(), newMaxBytes(), newInlineCheck()
 	onSlotLost := newOnSlotLost("`action` of relay run on a lost slot: with halt, setup fails on such a slot; with repair, it leaves it to run")
 	change := newChangeSetup("replace the stored set-up with these flags now; running relays without such flags follow")
+	reset := newSwitch("reset", "start over, in development: destroy the slot, the publication, the slot's state and its messages first")
+	yes := newSwitch("yes", "skip the confirmation prompt of --reset")
+	reset.env, yes.env = nil, nil // each reset needs its own
 	groups := groupPostgres | groupTable | groupSlot | groupNATS | groupStream | groupSubject | groupOutput
 	return a.command("setup", "create the table, stream, publication and slot if missing; idempotent", groups,
-		[]*setting{failover, maxBytes, inline, onSlotLost, change}, func(c common) work {
+		[]*setting{failover, maxBytes, inline, onSlotLost, change, reset, yes}, func(c common) work {
 			a.readFailover(&c, failover)
 			c.changeSetup = a.reader.flag(change)
 			size := a.reader.bytes(maxBytes, leastMaxBytes)
 			repair, inlineCheck := a.reader.oneOf(onSlotLost) == "repair", a.reader.flag(inline)
-			return func(ctx context.Context) error {
+			startOver, sure := a.reader.flag(reset), a.reader.flag(yes)
+			return func(ctx context.Context) (err error) {
 				ctx, stop := withSignals(ctx, exitNow) // an interrupted slot creation cleans up
 				defer stop()
 				p := c.pipeline()
 				p.MaxBytes, p.RepairLostSlot, p.InlineCheck = size, repair, inlineCheck
+				if startOver {
+					if p, err = a.reset(ctx, c, p, sure); err != nil {
+						return err
+					}
+				}
 				done, err := p.Setup(ctx)
 				if err = cmp.Or(err, a.printSteps(c, done)); err != nil || c.json {
 					return err
@@ -53,6 +62,9 @@ func (a *app) printSteps(c common, done workflow.Steps) (err error) {
 	}
 	if done.Slot != nil {
 		err = cmp.Or(err, a.printSlot(c, *done.Slot))
+	}
+	if done.StateCreated && !c.json && err == nil {
+		_, err = io.WriteString(a.stdout, "schema relay_state created for the set-up and the ledger: hide it from migration tools\n")
 	}
 	return err
 }

@@ -52,7 +52,8 @@ func (a *app) streamCommand() *cli.Command {
 					}
 					return cmp.Or(a.printStream(c, made), made.Unfit())
 				}
-			}))
+			}),
+		a.streamAcceptCommand())
 }
 
 // createdStream is the output of stream create. Its keys are stable.

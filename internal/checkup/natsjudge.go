@@ -152,7 +152,7 @@ func (j *natsJudge) limits() {
 // writers reports other writers in the stream.
 func (j *natsJudge) writers() {
 	switch t := j.Tail; {
-	case j.Fence == stream.FenceNone:
+	case !j.Fence.Guards():
 		j.OK("writers", "without a fence other publishers do not delay relay")
 	case j.TailErr != nil:
 		j.Unknown("writers", "not checked: %v", j.TailErr)

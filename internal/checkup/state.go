@@ -13,6 +13,10 @@ import (
 	"github.com/relay/relay/slot"
 )
 
+const undumpableSQL = `SELECT EXISTS (SELECT FROM pg_database d, pg_namespace n JOIN pg_class c ON c.relnamespace = n.oid
+	WHERE datname = current_database() AND nspname = 'relay_state' AND relkind IN ('r', 'S')
+	AND NOT (has_schema_privilege(datdba, n.oid, 'USAGE') AND has_table_privilege(datdba, c.oid, 'SELECT')))`
+
 // judgeState reports whether the role can use relay's state, and whether the slot's set-up is stored there.
 func judgeState(ctx context.Context, c servers.Config, hasSlot bool) (l finding.List) {
 	const about, effect = "state", "relay delivers, but stores neither its set-up nor evidence of delivery"
@@ -20,9 +24,13 @@ func judgeState(ctx context.Context, c servers.Config, hasSlot bool) (l finding.
 	defer cancel()
 	var access state.Access
 	var stored setup.Stored
+	var undumpable bool
 	err := c.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
 		if access, err = state.CheckAccess(ctx, conn); err == nil && access.Read {
 			stored, err = setup.Load(ctx, conn, c.Slot.Slot)
+		}
+		if err == nil {
+			err = conn.QueryRow(ctx, undumpableSQL, pgx.QueryExecModeExec).Scan(&undumpable)
 		}
 		return err
 	})
@@ -41,6 +49,9 @@ func judgeState(ctx context.Context, c servers.Config, hasSlot bool) (l finding.
 		l.OK(about, "available in relay_state; the next leader stores its set-up")
 	default:
 		l.OK(about, "available in relay_state; the set-up is stored")
+	}
+	if undumpable {
+		l.Add(finding.Warn, "backup", finding.StateUndumpable, state.DumpSQL, "the database's owner cannot read relay_state, so its pg_dump fails")
 	}
 	return l
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/relay/relay/internal/monitor"
 	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/setup"
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
 )
@@ -41,6 +42,7 @@ type answers struct {
 	rows       *rowEstimate
 	audit      *reconcile.Summary // as stored
 	stream     stream.State
+	accepted   setup.StreamSettings // zero if there are none
 	consumers  []stream.Consumer
 	maxPayload int64           // of the server
 	last       *stream.Message // of the stream
@@ -69,12 +71,13 @@ func (q Status) Look(ctx context.Context) (*StatusReport, *slot.State, error) {
 	}
 	report.addStream(q.Config, a.stream, a.streamErr)
 	if a.streamErr == nil {
+		report.Reasons = append(report.Reasons, setup.SettingsOf(a.stream).Findings(a.accepted)...)
 		report.addConsumers(a.stream.Name, a.consumers, a.unknown, q.Limits.Consumer)
 	}
 	report.judge()
-	var setup servers.SetupFix
+	var fixes servers.SetupFix
 	for i := range report.Reasons {
-		report.Reasons[i].Fix = setup.Of(q.Typed(report.Reasons[i].Fix))
+		report.Reasons[i].Fix = fixes.Of(q.Typed(report.Reasons[i].Fix))
 	}
 	return report, a.state, a.stateErr
 }
@@ -119,6 +122,9 @@ func (q Status) askPostgres(ctx context.Context, conn *pgx.Conn, a *answers, nat
 	a.wal = lookAtWAL(limited, conn, state)
 	if a.audit, err = reconcile.LoadSummary(limited, conn, q.Slot.Slot); err != nil {
 		return servers.Explain("cannot read the result of the audit", err)
+	}
+	if a.accepted, err = setup.Accepted(limited, conn, q.Slot.Slot); err != nil {
+		return servers.Explain("cannot read the accepted settings of the stream", err)
 	}
 	s := state.Slot
 	if q.Relay.URL != nil && s != nil && !state.InRecovery {

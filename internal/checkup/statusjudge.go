@@ -81,6 +81,7 @@ func (r *StatusReport) addStream(c servers.Config, s stream.State, err error) {
 	}
 	r.Stream = reportStream(s)
 	r.Reasons = append(r.Reasons, s.JudgeLimits()...)
+	r.Reasons = append(r.Reasons, s.JudgeRepublish(c.Fence, c.Subject.String())...)
 	r.Reasons = append(r.Reasons, s.Findings(c.Subject.String()).From(finding.Warn)...)
 }
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/relay/relay/internal/servers"
@@ -40,7 +41,7 @@ func (s Setup) effect() map[string]string {
 	set := func(texts []string) string { return strings.Join(slices.Sorted(slices.Values(texts)), ", ") }
 	all := map[string]string{
 		"publication": c.Slot.Publication, settingTables: set(names(c.Slot.Tables)), "headers": set(s.Headers),
-		"subject": c.Subject.String(), settingStream: c.Stream, "fence": string(c.Fence),
+		"subject": c.Subject.String(), settingStream: c.Stream, "fence": string(c.Fence), "id header": strconv.FormatBool(s.IDHeader),
 	}
 	for _, part := range outbox.Parts() {
 		all["column "+part] = c.Slot.Layout.Column(part)

@@ -35,6 +35,8 @@ type Setup struct {
 	Stream      string       `json:"stream,omitzero"`
 	Fence       stream.Fence `json:"fence,omitzero"`
 	Failover    *bool        `json:"failover,omitzero"`
+	// IDHeader has no flag. A new set-up gets it; older ones keep their messages, and with them their size limit.
+	IDHeader bool `json:"id_header,omitzero"`
 }
 
 // Over returns s with its unspecified fields taken from base.
@@ -49,7 +51,7 @@ func (s Setup) Over(base Setup) Setup {
 		Publication: cmp.Or(s.Publication, base.Publication), Tables: list(s.Tables, base.Tables),
 		Layout: cmp.Or(s.Layout, base.Layout), Columns: list(s.Columns, base.Columns), Headers: list(s.Headers, base.Headers),
 		Subject: cmp.Or(s.Subject, base.Subject), Stream: cmp.Or(s.Stream, base.Stream), Failover: cmp.Or(s.Failover, base.Failover),
-		Fence: cmp.Or(s.Fence, base.Fence),
+		Fence: cmp.Or(s.Fence, base.Fence), IDHeader: s.IDHeader || base.IDHeader,
 	}
 }
 
@@ -130,6 +132,9 @@ func (s Setup) layout() (l outbox.Layout, err error) {
 		if l, err = l.WithHeader(text); err != nil {
 			return l, fmt.Errorf("header %q: %w", text, err)
 		}
+	}
+	if s.IDHeader {
+		l = l.WithIDHeader()
 	}
 	return l, nil
 }

@@ -33,6 +33,11 @@ CREATE TABLE IF NOT EXISTS relay_state.ledger (
 ALTER TABLE relay_state.ledger ALTER entries SET STORAGE EXTERNAL;
 `
 
+// DumpSQL keeps the pg_dump of the database's owner working, whoever has created the schema. Each statement has a line.
+const DumpSQL = `GRANT USAGE ON SCHEMA relay_state TO pg_database_owner;
+GRANT SELECT ON ALL TABLES IN SCHEMA relay_state TO pg_database_owner;
+GRANT SELECT ON ALL SEQUENCES IN SCHEMA relay_state TO pg_database_owner;`
+
 // GrantSQL returns the statements that let a role use the state, one on each line.
 func GrantSQL(role string) string {
 	to := " TO " + pgx.Identifier{role}.Sanitize() + ";"
@@ -60,7 +65,7 @@ func Ensure(ctx context.Context, conn *pgx.Conn, publication string) error {
 		case published:
 			return fmt.Errorf("%w: %w", ErrUnavailable, ErrPublished)
 		}
-		_, err = tx.Exec(ctx, DDL)
+		_, err = tx.Exec(ctx, DDL+DumpSQL)
 		return err
 	})
 }

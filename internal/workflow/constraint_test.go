@@ -15,6 +15,9 @@ func newApp(t *testing.T, flags string) *shop {
 	w := harness.New(t, harness.Config{DDL: []string{"SELECT"}, NoSlot: true})
 	s := &shop{World: w, t: t, url: w.Database, mapping: " --stream " + w.StreamName + " --subject " + w.Subject("{topic}")}
 	s.Exec("DROP TABLE IF EXISTS outbox")
+	if err := s.JS.DeleteStream(t.Context(), s.StreamName); err != nil {
+		t.Fatal(err)
+	}
 	s.do("setup"+s.mapping+flags, 0, "next: relay run")
 	return s
 }

@@ -27,12 +27,13 @@ type follower struct {
 	stop     context.CancelCauseFunc
 	status   func() pump.Status
 
-	mu       sync.Mutex
-	known    setup.Stored   // outlives a state that is erased or revoked
-	joined   []outbox.Table // served by the slot, and not stored yet
-	failover bool           // the slot's property
-	timeline string
-	failed   error // of the last attempt to store
+	mu         sync.Mutex
+	known      setup.Stored   // outlives a state that is erased or revoked
+	joined     []outbox.Table // served by the slot, and not stored yet
+	failover   bool           // the slot's property
+	timeline   string
+	lossJudged bool  // the settings may replace a set-up that is lost
+	failed     error // of the last attempt to store
 }
 
 // inspected is for pump.Config.Inspected.
@@ -48,9 +49,13 @@ func (f *follower) inspected(ctx context.Context, conn *pgx.Conn, catalog slot.S
 	}
 	f.timeline = catalog.Timeline
 	f.failover = catalog.Slot != nil && catalog.Slot.Failover != nil && *catalog.Slot.Failover
-	if err := f.judge(catalog); err != nil {
-		f.stop(err)
-		return err
+	unfit := f.judge(catalog)
+	if readable := err == nil; unfit == nil && readable && f.guesses(catalog) {
+		unfit = errSetupLost
+	}
+	if unfit != nil {
+		f.stop(unfit)
+		return unfit
 	}
 	if s := f.status(); s.Leading() && (f.failed != nil || !stored.Complete) {
 		if access, err := state.CheckAccess(ctx, conn); err == nil && (access.Write || !errors.Is(f.failed, state.ErrUnavailable)) {
@@ -60,6 +65,11 @@ func (f *follower) inspected(ctx context.Context, conn *pgx.Conn, catalog slot.S
 		}
 	}
 	return nil
+}
+
+// guesses reports whether the relay would use defaults in place of a lost set-up, and nobody has checked them.
+func (f *follower) guesses(catalog slot.State) bool {
+	return !f.lossJudged && setupLost(catalog, f.Slot, f.known)
 }
 
 // judge returns the reason why the relay must not go on as it is.
@@ -133,6 +143,7 @@ func (f *follower) save(ctx context.Context) {
 		}
 		saved = *s
 	})
+	f.lossJudged = true // these settings have led, so a ledger from now on is no sign of others
 	switch {
 	case err == nil:
 		f.known, f.joined = saved, nil

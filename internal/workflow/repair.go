@@ -12,6 +12,9 @@ func (p Pipeline) Repair(ctx context.Context, r balance.Repair) (report *balance
 	if err := p.checkRepair(ctx); err != nil {
 		return nil, false, err
 	}
+	if newest, err := p.newest(ctx); err == nil { // otherwise the repair reports the error
+		p.warnRepeatedIDs(ctx, newest)
+	}
 	if report, done, err = r.Run(ctx); err == nil && p.ChangeSetup && !r.DryRun {
 		err = p.bearable(p.storeSetup(ctx))
 	}

@@ -66,6 +66,13 @@ func (p Pipeline) Run(ctx context.Context, o RunOptions) error {
 		if ctx.Err() != nil {
 			return err
 		}
+		if errors.Is(cause, errSetupLost) {
+			if f.Pipeline, err = f.awaitLostSetup(ctx); err != nil || ctx.Err() != nil {
+				return err
+			}
+			f.lossJudged = true
+			continue
+		}
 		if !errors.Is(cause, errSetupChanged) {
 			return cmp.Or(cause, err)
 		}
@@ -111,7 +118,7 @@ func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 	m.Audit = auditor.Summary
 	worker := &retentionWorker{Pipeline: p, age: o.Retention, status: relay.Status}
 	worker.register(m.Metrics.Registry)
-	defer m.Watch(draining, relay, func(ctx context.Context) (monitor.Viewer, error) { return p.ViewStream(ctx) })()
+	defer m.Watch(draining, relay, (&streamWatch{Pipeline: p, status: relay.Status}).open)()
 	defer o.Serve(m.Handler())()
 	p.Log.Info("relay starts", "version", facts.Version, "slot", facts.Slot, "table", facts.Table,
 		"stream", facts.Stream, "subject", facts.Subject, "postgres", facts.Postgres, "nats", facts.NATS)

@@ -6,8 +6,11 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/relay/relay/balance"
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/setup"
+	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
@@ -18,12 +21,17 @@ type Steps struct {
 	Tables []Table
 	Stream *Stream
 	Slot   *slot.Created
+
+	StateCreated bool // the schema relay_state
 }
 
 // Setup creates what is missing of tables, stream, publication and slot. It is idempotent.
 func (p Pipeline) Setup(ctx context.Context) (done Steps, err error) {
 	limit, err := p.MaxPayload(ctx)
 	if err != nil {
+		return done, err
+	}
+	if p, err = p.checkStored(ctx); err != nil {
 		return done, err
 	}
 	if err := p.checkTables(ctx); err != nil {
@@ -48,37 +56,114 @@ func (p Pipeline) Setup(ctx context.Context) (done Steps, err error) {
 	if err := p.judgeStream(s.State).Err(); err != nil {
 		return done, err
 	}
-	if lost, err := p.checkLost(ctx, s); lost || err != nil {
-		return done, err
+	err = p.setUpSlot(ctx, s, &done)
+	return done, err
+}
+
+// setUpSlot creates the slot, unless it is lost, and stores the set-up.
+func (p Pipeline) setUpSlot(ctx context.Context, s Stream, done *Steps) error {
+	var catalog slot.State
+	var before state.Access
+	err := p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+		if catalog, err = slot.Inspect(ctx, conn, p.Slot); err == nil {
+			before, err = state.CheckAccess(ctx, conn)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	servers.Observe(&catalog, p.Slot, s.State, s.Newest)
+	if catalog.Slot == nil {
+		p.warnRepeatedIDs(ctx, s.Newest)
+	}
+	if p.leavesToRun(catalog) {
+		p.Log.Info("the slot is lost, and left to the relay's repair", "slot", p.Slot.Slot)
+		return nil
+	}
+	if catalog.Slot == nil && catalog.Served(p.Slot) {
+		if err := p.succeedLostSlot(ctx, catalog, s.Newest); err != nil {
+			return err
+		}
 	}
 	made, err := p.createSlot(ctx, 0)
 	if err != nil {
-		return done, err
+		return err
 	}
+	p.Given.IDHeader = p.Given.IDHeader || catalog.Slot == nil && !p.Stored.Found()
+	made.Existed = catalog.Slot != nil && made.Existed // not if succeedLostSlot has just created it
 	done.Slot = &made
-	return done, p.remember(ctx, made, true)
-}
-
-// checkLost reports whether the slot is gone and has served the table before, which is an error unless Run repairs it.
-// Supervisors run setup at each start, and a new slot would leave out the events since the old one.
-func (p Pipeline) checkLost(ctx context.Context, s Stream) (bool, error) {
-	var state slot.State
-	err := p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
-		state, err = slot.Inspect(ctx, conn, p.Slot)
+	if err := p.remember(ctx, made, true); err != nil {
+		return err
+	}
+	return p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		after, err := state.CheckAccess(ctx, conn)
+		if done.StateCreated = after.Exists && !before.Exists; err != nil || !after.Write || made.Existed {
+			return err
+		}
+		_, err = setup.Accept(ctx, conn, p.Slot.Slot, setup.SettingsOf(s.State))
 		return err
 	})
-	servers.Observe(&state, p.Slot, s.State, s.Newest)
-	switch {
-	case err != nil || !state.Served(p.Slot):
-		return false, err
-	case p.RepairLostSlot && !state.InRecovery && (state.Slot == nil || state.Slot.Lost() || state.Stale(p.Slot)):
-		p.Log.Info("the slot is lost, and left to the relay's repair", "slot", p.Slot.Slot)
-		return true, nil
-	case state.Slot != nil:
-		return false, nil
+}
+
+// leavesToRun reports whether the slot is lost in a way that Run repairs. It refuses a slot that nothing records, that was
+// dropped on purpose, or whose database or publication has changed too.
+func (p Pipeline) leavesToRun(catalog slot.State) bool {
+	if !p.RepairLostSlot || catalog.InRecovery || !catalog.Served(p.Slot) {
+		return false
 	}
-	return true, &finding.Error{
-		Code: finding.SlotMissing, Fix: "relay repair",
+	if catalog.Slot != nil {
+		return catalog.Slot.Lost() || catalog.Stale(p.Slot)
+	}
+	begin, marked := catalog.Begin(p.Slot)
+	return marked && !begin.Dropped && catalog.Gap(p.Slot) == ""
+}
+
+// succeedLostSlot returns an error unless there is evidence that a new slot misses no event. Supervisors run setup at each
+// start, and a new slot would leave out the events since the old one.
+func (p Pipeline) succeedLostSlot(ctx context.Context, catalog slot.State, newest *stream.Message) error {
+	var safe bool
+	err := p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+		if safe, err = p.isNewDatabase(ctx, conn, catalog); err != nil || !safe {
+			return err
+		}
+		return p.forgetDumpedMark(ctx, conn, catalog)
+	})
+	if err == nil && !safe && catalog.Publication == nil && newest != nil {
+		safe, err = p.resumeAfterCleanUp(ctx, catalog, newest)
+	}
+	if err != nil || safe {
+		return err
+	}
+	return &finding.Error{
+		Code: finding.SlotMissing, Fix: "relay repair\nrelay setup --reset  # only in development: it deletes this slot's messages",
 		Err: fmt.Errorf("slot %q is gone: a new one would not deliver the events since then", p.Slot.Slot),
 	}
+}
+
+// resumeAfterCleanUp recreates a slot that was dropped with its publication, by a repair that has nothing to send. The
+// table must still have the row of the newest message, or else it is no record of what was committed meanwhile.
+func (p Pipeline) resumeAfterCleanUp(ctx context.Context, catalog slot.State, newest *stream.Message) (done bool, err error) {
+	kept := false
+	err = p.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		// A new database with the same seed ids has such a row too, but no state.
+		if access, err := state.CheckAccess(ctx, conn); err != nil || !access.Exists {
+			return err
+		}
+		for _, table := range catalog.Tables {
+			events, err := p.candidates(ctx, conn, table, newest.EventID)
+			if err != nil {
+				return err
+			}
+			kept = kept || len(events) > 0 && events[0].ID == newest.EventID
+		}
+		return nil
+	})
+	if err != nil || !kept {
+		return false, err
+	}
+	_, done, err = p.Repair(ctx, balance.Repair{Agree: func(plan balance.Plan) (bool, error) {
+		return plan.Send == 0 && len(plan.Report.MayBeLost) == 0 && plan.Report.Count(balance.Stored) == plan.Report.Rows, nil
+	}})
+	return done, err
 }

@@ -103,6 +103,7 @@ func (p *prober) leading() {
 	p.do("", "status", "--json", "--relay="+url, "--max-lag-seconds=120")
 	p.do("", "doctor", "--json")
 	p.do("", "slot list", "--json")
+	p.do("", "stream accept", "--json")
 	p.do("that does not fit", "stream create", "--json", "--duplicate-window=1h")
 	p.do("", "tail", "--json", "--no-follow")
 	p.do("with bodies", "tail", "--json", "--no-follow", "--body")

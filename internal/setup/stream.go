@@ -1,0 +1,112 @@
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/state"
+	"github.com/relay/relay/stream"
+)
+
+// StreamSettings are those settings of a stream that decide how safe its messages are. A consumer's framework that declares
+// the stream resets them without a word. A limit of 0 is none.
+type StreamSettings struct {
+	Name              string        `json:"name"`
+	Replicas          int           `json:"replicas"`
+	MaxAge            time.Duration `json:"max_age"`
+	MaxBytes          int64         `json:"max_bytes"`
+	MaxMsgs           int64         `json:"max_msgs"`
+	MaxMsgsPerSubject int64         `json:"max_msgs_per_subject"`
+	MaxMsgSize        int64         `json:"max_msg_size"`
+	Discard           string        `json:"discard"`
+	DuplicateWindow   time.Duration `json:"duplicate_window"`
+}
+
+// SettingsOf returns the stream's present settings.
+func SettingsOf(s stream.State) StreamSettings {
+	return StreamSettings{
+		Name: s.Name, Replicas: s.Replicas, Discard: s.Discard, DuplicateWindow: s.DuplicateWindow, MaxAge: max(s.MaxAge, 0),
+		MaxBytes: max(s.MaxBytes, 0), MaxMsgs: max(s.MaxMsgs, 0), MaxMsgsPerSubject: max(s.MaxMsgsPerSubject, 0), MaxMsgSize: max(s.MaxMsgSize, 0),
+	}
+}
+
+// Since returns the changes since the accepted settings. Those of another stream, or none, say nothing about this one.
+func (s StreamSettings) Since(accepted StreamSettings) (all Changes) {
+	if accepted.Name != s.Name {
+		return nil
+	}
+	for _, c := range []Change{
+		{"replicas", strconv.Itoa(accepted.Replicas), strconv.Itoa(s.Replicas)},
+		{"max_age", limit(accepted.MaxAge), limit(s.MaxAge)},
+		{"max_bytes", limit(accepted.MaxBytes), limit(s.MaxBytes)},
+		{"max_msgs", limit(accepted.MaxMsgs), limit(s.MaxMsgs)},
+		{"max_msgs_per_subject", limit(accepted.MaxMsgsPerSubject), limit(s.MaxMsgsPerSubject)},
+		{"max_msg_size", limit(accepted.MaxMsgSize), limit(s.MaxMsgSize)},
+		{"discard", accepted.Discard, s.Discard},
+		{"duplicate_window", limit(accepted.DuplicateWindow), limit(s.DuplicateWindow)},
+	} {
+		if c.From != c.To {
+			all = append(all, c)
+		}
+	}
+	return all
+}
+
+// limit does not round, so that two values never look alike.
+func limit[T ~int64](value T) string {
+	if value == 0 {
+		return "unlimited"
+	}
+	return fmt.Sprint(value)
+}
+
+// FromTo lists the changes with their old and new values.
+func (cs Changes) FromTo() string {
+	texts := make([]string, len(cs))
+	for i, c := range cs {
+		texts[i] = c.Setting + " from " + c.From + " to " + c.To
+	}
+	return strings.Join(texts, ", ")
+}
+
+// Findings reports the changes since the accepted settings. They are a warning: other checks judge the values themselves.
+func (s StreamSettings) Findings(accepted StreamSettings) (l finding.List) {
+	if changes := s.Since(accepted); changes != nil {
+		l.Add(finding.Warn, "stream", finding.StreamChanged, "relay stream accept  # if that is intended; otherwise restore them with nats stream edit",
+			"the settings of stream %s have changed: %s", s.Name, changes.FromTo())
+	}
+	return l
+}
+
+func streamSection() state.Section[StreamSettings] {
+	return state.Section[StreamSettings]{Name: "stream", Version: 1}
+}
+
+// Accepted returns the accepted settings of a slot's stream, which are zero if the role can read none.
+func Accepted(ctx context.Context, conn *pgx.Conn, slot string) (StreamSettings, error) {
+	access, err := state.CheckAccess(ctx, conn)
+	if err != nil || !access.Read {
+		return StreamSettings{}, err
+	}
+	r, err := streamSection().Load(ctx, conn, slot)
+	if errors.Is(err, state.ErrUnavailable) {
+		return StreamSettings{}, nil
+	}
+	return r.Value, err
+}
+
+// Accept stores the settings as the accepted ones, and returns the former. The error can be state.ErrUnavailable.
+func Accept(ctx context.Context, conn *pgx.Conn, slot string, s StreamSettings) (former StreamSettings, err error) {
+	err = streamSection().Update(ctx, conn, slot, func(r *state.Record[StreamSettings]) error {
+		former, r.Value = r.Value, s
+		return nil
+	})
+	return former, err
+}

@@ -1,0 +1,109 @@
+package workflow
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/state"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
+)
+
+// unwrittenSQL reports whether a table, with its partitions and children, has never held a row. Being empty proves
+// nothing, because an application may delete its rows at once. But an INSERT leaves a page, a VACUUM that removes the page
+// sets reltuples, and TRUNCATE or a rewrite assigns a new file.
+const unwrittenSQL = `WITH RECURSIVE tree (relid) AS (SELECT $1::oid UNION SELECT inhrelid FROM pg_inherits JOIN tree ON inhparent = relid)
+	SELECT coalesce(bool_and(pg_relation_size(oid) = 0 AND reltuples < 0 AND relfilenode = oid), false)
+	FROM tree JOIN pg_class ON oid = relid WHERE relkind <> 'p'`
+
+// isNewDatabase reports whether no event can have been committed in this database, whatever the stream or a publication's
+// comment say: they tell of an earlier database, or of the one whose schema was dumped.
+func (p Pipeline) isNewDatabase(ctx context.Context, conn *pgx.Conn, catalog slot.State) (bool, error) {
+	if others, err := p.otherSlots(ctx, conn, catalog); err != nil || others != nil {
+		return false, err
+	}
+	access, err := state.CheckAccess(ctx, conn)
+	if err != nil || access.Exists && !access.Read {
+		return false, err
+	}
+	if access.Exists { // a full dump has the state, and its tables may have been emptied before it
+		var known bool
+		err := conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM relay_state.slots WHERE slot = $1)`, pgx.QueryExecModeExec, p.Slot.Slot).Scan(&known)
+		if err != nil || known {
+			return false, err
+		}
+	}
+	unwritten := false
+	for _, table := range catalog.Tables {
+		if err := conn.QueryRow(ctx, unwrittenSQL, pgx.QueryExecModeExec, table.OID).Scan(&unwritten); err != nil || !unwritten {
+			return false, err
+		}
+	}
+	return unwritten, nil
+}
+
+// otherSlots returns the other slots of this database that use the publication.
+func (p Pipeline) otherSlots(ctx context.Context, conn *pgx.Conn, catalog slot.State) (names []string, err error) {
+	if catalog.Publication == nil {
+		return nil, nil
+	}
+	err = conn.QueryRow(ctx, `SELECT array_agg(slot_name::text) FROM pg_replication_slots
+		WHERE database = current_database() AND slot_name = ANY ($1::text[]) AND slot_name <> $2::name`,
+		pgx.QueryExecModeExec, slices.Collect(maps.Keys(catalog.Publication.Mark().Slots)), p.Slot.Slot).Scan(&names)
+	return names, err
+}
+
+// forgetDumpedMark removes the record that a schema dump has brought along in the publication's comment.
+func (p Pipeline) forgetDumpedMark(ctx context.Context, conn *pgx.Conn, catalog slot.State) error {
+	if catalog.ServedSince(p.Slot).IsZero() {
+		return nil
+	}
+	statement := "COMMENT ON PUBLICATION " + pgx.Identifier{p.Slot.Publication}.Sanitize() + " IS NULL;"
+	_, err := conn.Exec(ctx, statement)
+	if errors.Is(state.Classify(err), state.ErrDenied) {
+		return &finding.Error{
+			Code: finding.SlotMissing, Err: err, Fix: statement + "  -- as its owner",
+			Text: fmt.Sprintf("publication %q has the record of another database in its comment, and belongs to another role", p.Slot.Publication),
+		}
+	}
+	return err
+}
+
+// warnRepeatedIDs logs that a serial id has begun again, while the stream has this slot's messages with higher ids.
+func (p Pipeline) warnRepeatedIDs(ctx context.Context, newest *stream.Message) {
+	if newest == nil || !newest.Of(p.Slot.Slot) {
+		return
+	}
+	stored, err := strconv.ParseInt(newest.EventID, 10, 64)
+	if err != nil {
+		return
+	}
+	err = p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		catalog, err := slot.Inspect(ctx, conn, p.Slot)
+		if err != nil || len(catalog.Tables) != 1 { // several tables need UUIDs
+			return err
+		}
+		var issued *int64
+		err = conn.QueryRow(ctx, `SELECT max(coalesce(pg_sequence_last_value(name::regclass), 0))
+			FROM pg_get_serial_sequence($1, $2) AS name WHERE has_sequence_privilege(name, 'SELECT, USAGE')`,
+			pgx.QueryExecModeExec, catalog.Tables[0].Name.SQL(), p.Slot.Layout.Column(outbox.ColumnID)).Scan(&issued)
+		// Without a publication, rows up to the same id are new ones as well if no state remembers them.
+		if err == nil && issued != nil && (*issued < stored || *issued == stored && catalog.Publication == nil && !p.Stored.Found()) {
+			p.Log.Warn("serial ids may have begun again: new events would be taken for the stream's old ones", "code", finding.IDNotUUID,
+				"reason", fmt.Sprintf("the sequence is at %d, and stream %s already has an event with id %d", *issued, p.Stream, stored),
+				"fix", p.Typed("relay setup --reset  # in development; otherwise advance the sequence past the stream's ids"))
+		}
+		return err
+	})
+	if err != nil {
+		p.Log.Debug("the id's sequence could not be checked", "err", err)
+	}
+}

@@ -1,0 +1,118 @@
+package workflow
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/monitor"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/setup"
+	"github.com/relay/relay/internal/state"
+	"github.com/relay/relay/pump"
+	"github.com/relay/relay/stream"
+)
+
+// remindEvery is how often the leader repeats a warning about the stream's settings.
+const remindEvery = 10 * time.Minute
+
+// streamWatch logs changes of the stream's settings, and a republish that drops events. It shares the monitor's requests
+// to NATS, and queries PostgreSQL only after a change or for a reminder.
+type streamWatch struct {
+	Pipeline
+	status func() pump.Status
+
+	mu        sync.Mutex
+	seen      setup.StreamSettings
+	republish bool
+	judged    time.Time
+}
+
+// watchedViewer passes what the monitor sees to a streamWatch.
+type watchedViewer struct {
+	*stream.Viewer
+	watch *streamWatch
+}
+
+func (w *streamWatch) open(ctx context.Context) (monitor.Viewer, error) {
+	viewer, err := w.ViewStream(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return watchedViewer{viewer, w}, nil
+}
+
+func (v watchedViewer) Look(ctx context.Context, newest int) (stream.View, error) {
+	view, err := v.Viewer.Look(ctx, newest)
+	if s := v.watch.status(); err == nil && s.Leading() {
+		v.watch.observe(ctx, view.State)
+	}
+	return view, err
+}
+
+func (w *streamWatch) observe(ctx context.Context, s stream.State) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	now := setup.SettingsOf(s)
+	if now == w.seen && s.Republish == w.republish && time.Since(w.judged) < remindEvery {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Second) // the status page may be waiting
+	defer cancel()
+	accepted, err := w.acceptedOr(ctx, now)
+	if err != nil {
+		w.Log.Debug("the accepted settings of the stream could not be read, trying again", "err", err)
+		return
+	}
+	w.seen, w.republish, w.judged = now, s.Republish, time.Now()
+	for _, f := range append(now.Findings(accepted), s.JudgeRepublish(w.Fence, w.Subject.String())...) {
+		w.Log.Warn("check the stream's settings", "code", f.Code, "reason", f.Text, "fix", w.Typed(f.Fix))
+	}
+}
+
+// acceptedOr returns the accepted settings of the stream. If there are none, it accepts the present ones, provided that
+// the role may.
+func (p Pipeline) acceptedOr(ctx context.Context, now setup.StreamSettings) (accepted setup.StreamSettings, err error) {
+	err = p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		if accepted, err = setup.Accepted(ctx, conn, p.Slot.Slot); err != nil || accepted.Name == now.Name {
+			return err
+		}
+		access, err := state.CheckAccess(ctx, conn)
+		if err == nil && access.Write {
+			_, err = setup.Accept(ctx, conn, p.Slot.Slot, now)
+		}
+		return err
+	})
+	if errors.Is(err, state.ErrUnavailable) {
+		return accepted, nil
+	}
+	return accepted, err
+}
+
+// AcceptStream makes the stream's present settings the accepted ones, and returns what has changed.
+func (p Pipeline) AcceptStream(ctx context.Context) (changes setup.Changes, err error) {
+	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
+	defer cancel()
+	var s stream.State
+	err = p.WithNATS(ctx, func(ctx context.Context, nc *nats.Conn) (err error) {
+		s, err = stream.Inspect(ctx, nc, p.NATS.JSDomain, p.Stream)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	err = p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		former, err := setup.Accept(ctx, conn, p.Slot.Slot, setup.SettingsOf(s))
+		changes = setup.SettingsOf(s).Since(former)
+		return err
+	})
+	if errors.Is(err, state.ErrUnavailable) {
+		return nil, &finding.Error{Code: finding.StateUnavailable, Err: err, Fix: "relay doctor  # prints the statements that make it available"}
+	}
+	return changes, err
+}
