@@ -1,0 +1,92 @@
+package integrations
+
+import (
+	"context"
+	"os"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/pipeline"
+	"github.com/relay/relay/relaytest"
+)
+
+// testFramework gives a consumer five events, of which one is processed already and one fails at its first delivery.
+func testFramework(t *testing.T, start func(*pgxpool.Pool, pipeline.Config)) {
+	t.Helper()
+	db, config := servers(t)
+	config.MaxBytes = 1 << 20
+	relay := relaytest.Start(t, config)
+	for range 5 {
+		check(t, pgx.BeginFunc(t.Context(), db, func(tx pgx.Tx) error { return Place(t.Context(), tx, "ann") }))
+	}
+	_, err := db.Exec(t.Context(), `INSERT INTO processed_events (consumer, event_id) VALUES ('shipping', $1)`, relay.Published(t)[1].ID)
+	check(t, err)
+	_, err = db.Exec(t.Context(), `CREATE SEQUENCE attempts; ALTER TABLE shipments ADD n serial, ADD CHECK (nextval('attempts') <> 2)`)
+	check(t, err)
+
+	start(db, config)
+	sandbox.WaitFor(t, time.Minute, "all events are processed", func() (bool, error) { return count(t, db, "processed_events") == 5, nil })
+	var shipped string
+	check(t, db.QueryRow(t.Context(), `SELECT array_agg(order_id ORDER BY n)::text FROM shipments`).Scan(&shipped))
+	if shipped != "{1,3,4,5}" {
+		t.Errorf("shipped %s", shipped)
+	}
+	nc, err := nats.Connect(config.NATS.URL)
+	check(t, err)
+	defer nc.Close()
+	js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(time.Minute))
+	check(t, err)
+	stream, err := js.Stream(t.Context(), "OUTBOX")
+	check(t, err)
+	if limit := stream.CachedInfo().Config.MaxBytes; limit != config.MaxBytes {
+		t.Errorf("the consumer has set the stream's limit to %d", limit)
+	}
+}
+
+func TestWatermill(t *testing.T) {
+	testFramework(t, func(db *pgxpool.Pool, config pipeline.Config) {
+		log := watermill.NopLogger{}
+		subscriber, err := WatermillSubscriber(config.NATS.URL, log)
+		check(t, err)
+		router, err := message.NewRouter(message.RouterConfig{}, log)
+		check(t, err)
+		router.AddConsumerHandler("shipping", "outbox.order.placed", subscriber, WatermillHandler(db))
+		var running sync.WaitGroup
+		running.Go(func() {
+			if err := router.Run(context.WithoutCancel(t.Context())); err != nil {
+				t.Error(err)
+			}
+		})
+		t.Cleanup(func() {
+			defer running.Wait()
+			check(t, router.Close())
+		})
+	})
+}
+
+func TestFastStream(t *testing.T) {
+	python := os.Getenv("RELAY_TEST_PYTHON")
+	if python == "" {
+		t.Skip("RELAY_TEST_PYTHON names no interpreter with FastStream; .ci/run makes one")
+	}
+	testFramework(t, func(_ *pgxpool.Pool, config pipeline.Config) {
+		p, err := sandbox.StartProcess(t.Context(), sandbox.ProcessConfig{
+			Path: python, Args: []string{"shipping_faststream.py"}, Env: []string{"DATABASE_URL=" + config.DatabaseURL, "NATS_URL=" + config.NATS.URL},
+		})
+		check(t, err)
+		t.Cleanup(func() {
+			if _ = p.Close(); t.Failed() {
+				t.Log(p.Tail())
+			}
+		})
+	})
+}
