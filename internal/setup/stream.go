@@ -91,10 +91,6 @@ func streamSection() state.Section[StreamSettings] {
 
 // Accepted returns the accepted settings of a slot's stream, which are zero if the role can read none.
 func Accepted(ctx context.Context, conn *pgx.Conn, slot string) (StreamSettings, error) {
-	access, err := state.CheckAccess(ctx, conn)
-	if err != nil || !access.Read {
-		return StreamSettings{}, err
-	}
 	r, err := streamSection().Load(ctx, conn, slot)
 	if errors.Is(err, state.ErrUnavailable) {
 		return StreamSettings{}, nil

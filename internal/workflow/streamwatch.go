@@ -79,11 +79,14 @@ func (w *streamWatch) observe(ctx context.Context, s stream.State) {
 // the role may.
 func (p Pipeline) acceptedOr(ctx context.Context, now setup.StreamSettings) (accepted setup.StreamSettings, err error) {
 	err = p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		access, err := state.CheckAccess(ctx, conn) // a refused query would be a line in the server's log
+		if err != nil || !access.Read {
+			return err
+		}
 		if accepted, err = setup.Accepted(ctx, conn, p.Slot.Slot); err != nil || accepted.Name == now.Name {
 			return err
 		}
-		access, err := state.CheckAccess(ctx, conn)
-		if err == nil && access.Write {
+		if access.Write {
 			_, err = setup.Accept(ctx, conn, p.Slot.Slot, now)
 		}
 		return err
