@@ -123,6 +123,20 @@ func TestRowUnderARolledBackIDIsNotStored(t *testing.T) {
 	s.expect(3, reply{"sent": 0}, "repair", "--yes")
 }
 
+// The application deletes a delivered row, and later derives the same UUID for another event, which is lost.
+func TestDerivedUUIDInheritsNoReceipt(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	const insert = `INSERT INTO outbox (id, topic, payload) VALUES ('00000000-0000-5000-8000-000000000001', 'a', $1)`
+	s := newScene(t, harness.Config{})
+	s.Exec(insert, `"first"`)
+	s.run()
+	s.loseSlot(0)
+	s.Exec(`DELETE FROM outbox`)
+	s.Exec(insert, `"second"`)
+	s.expect(3, reply{"id_reused": 1, "stored": 0}, "verify")
+}
+
 // The work queue has consumed the rolled-back events, and answers their reissued ids as duplicates.
 func TestDuplicateAckFromBeforeARestoreIsNoEvidence(t *testing.T) {
 	t.Parallel()

@@ -105,6 +105,7 @@ type Comparison struct {
 	rows     *extsort.Sorter[Row]
 	backlog  *extsort.Sorter[proof] // the events that the slot has yet to deliver
 	selected keyFilter
+	unique   bool        // an index lets no two rows share an id
 	created  ledger.Span // of the selected rows
 	started  time.Time   // of the server
 	nextXID  uint32      // newer than every row

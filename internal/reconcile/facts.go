@@ -1,7 +1,10 @@
 package reconcile
 
 import (
+	"github.com/google/uuid"
+
 	"github.com/relay/relay/internal/verdict"
+	"github.com/relay/relay/stream"
 )
 
 // This file translates what a comparison has read into the facts of package verdict. It decides nothing.
@@ -29,6 +32,7 @@ func (c *Comparison) rowFacts(g *group) verdict.Row {
 	_, parked := c.parked[r.Key]
 	return verdict.Row{
 		Created: r.Created, Stamp: uint32(r.stamp), UUID: r.uuid, Shared: g.shared, Parked: parked,
+		Unrepeatable:   c.unique && r.uuid && isRandom(r.Key),
 		Unconfirmed:    c.Late && !c.older(r.Xmin, c.passed),
 		BeforeBaseline: !t.Zoneless && r.Created < c.header.Since.UnixMicro(),
 		Forgotten:      c.header.HasForgotten(r.Created),
@@ -40,6 +44,12 @@ func (c *Comparison) rowFacts(g *group) verdict.Row {
 			AfterHoles: c.witness != 0 && c.older(c.witness, r.Xmin),
 		},
 	}
+}
+
+// isRandom reports whether a UUID is of version 4 or 7. One that is derived from a name or a hash can be issued again.
+func isRandom(key stream.Key) bool {
+	id := uuid.UUID(key)
+	return id.Variant() == uuid.RFC4122 && (id.Version() == 4 || id.Version() == 7)
 }
 
 // evidenceOf appends the evidence of a group to all, in the order of its proofs.

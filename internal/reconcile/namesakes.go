@@ -9,11 +9,8 @@ import (
 
 // readNamesakes adds the rows outside the filter that may have a selected row's id. join drops those that do not.
 func (c *Comparison) readNamesakes(ctx context.Context) error {
-	if !c.Namesakes {
+	if !c.Namesakes || c.unique {
 		return nil
-	}
-	if unique, err := c.uniqueIDs(ctx); unique || err != nil {
-		return err
 	}
 	return c.readTables(ctx, func(t Table) string { return "(" + c.filter(t) + ") IS NOT TRUE" }, func(r Row) {
 		if c.selected.mayHave(r.Key) {

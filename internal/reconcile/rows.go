@@ -102,7 +102,9 @@ func (c *Comparison) readRows(ctx context.Context) error {
 		})
 	}
 	if err == nil && c.rows.Len() > 0 {
-		err = c.readNamesakes(ctx)
+		if c.unique, err = c.uniqueIDs(ctx); err == nil {
+			err = c.readNamesakes(ctx)
+		}
 	}
 	if err != nil {
 		return err

@@ -5,8 +5,10 @@ type Row struct {
 	Created int64  // created_at; 0 if the row has none
 	Stamp   uint32 // the checksum of created_at that a receipt would have
 	UUID    bool   // the id looks like one, so no sequence has issued it
-	Shared  bool   // another row has the id
-	Parked  bool   // a relay has skipped an event with the id
+	// Unrepeatable means that the id is a random UUID under a unique index, so no other event can have had it.
+	Unrepeatable bool
+	Shared       bool // another row has the id
+	Parked       bool // a relay has skipped an event with the id
 
 	Unconfirmed bool // the slot may not have reached the row's transaction
 	// BeforeBaseline means that created_at is before the time at which relay listed the pre-existing rows.

@@ -31,6 +31,8 @@ var ownershipRules = []struct { //nolint:gochecknoglobals // constant
 	{claim.contested, ByPayloadAndSubject},
 	// The receipt was written from this row's own ack.
 	{claim.hasRowsStamp, ByID},
+	// An application does not draw the same random id twice, so somebody has changed created_at.
+	{claim.onlyEventWithID, ByID},
 	// It was written for another row, or somebody has changed created_at.
 	{claim.hasOtherStamp, ByPayloadAndSubject},
 	// A restore or a promotion takes rows and receipts back, and the application issues their ids again.
@@ -97,6 +99,8 @@ func (c claim) contested() bool {
 func (c claim) stamped() bool { return c.receipt != nil && c.receipt.Stamp != 0 }
 
 func (c claim) hasRowsStamp() bool { return c.stamped() && c.receipt.Stamp == c.Row.Stamp }
+
+func (c claim) onlyEventWithID() bool { return c.Unrepeatable && c.receipt != nil }
 
 func (c claim) hasOtherStamp() bool { return c.stamped() && c.receipt.Stamp != c.Row.Stamp }
 
