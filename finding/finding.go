@@ -2,7 +2,7 @@
 // level, the text and the fix.
 //
 // The package that knows the cause makes the finding: slot and stream judge the state of their servers, without asking
-// again. Status, doctor, the page, the probes and the log only show findings.
+// again. Status, doctor and the page add those that need both servers, or the running relay.
 //
 // A new finding needs a line in codes.go, and the function that makes it.
 package finding
