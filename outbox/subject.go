@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"unicode/utf8"
 )
@@ -29,16 +30,22 @@ type templatePart struct {
 	text   string // constant, if column is empty
 	column string
 	field  int // of a Decoder; -1 for a constant text
+
+	partitions int // if not 0, the part is the event's partition among so many, and text is an example
 }
 
 // ParseTemplate reads a template like "orders.{topic}.{aggregate_id}". Its constant text must be legal in a subject.
-// It needs no column.
+// It needs no column. {partition:16} stands for one of 16 numbers, which is the same for all events of an aggregate
+// ([PartitionOf]); {partition} is a column like any other.
 func ParseTemplate(s string) (Template, error) {
 	parts, ok := parseParts(s)
-	t := Template{text: s, parts: listOf(parts...)}
 	if !ok {
 		return Template{}, fmt.Errorf("subject template %q: %w", s, ErrTemplate)
 	}
+	if fault := readPartitions(parts); fault != "" {
+		return Template{}, fmt.Errorf("subject template %q: %s: %w", s, fault, ErrTemplate)
+	}
+	t := Template{text: s, parts: listOf(parts...)}
 	example := "" // a subject with an x for each column: its faults are those of every subject
 	for _, p := range t.parts.all() {
 		example += cmp.Or(p.text, "x")
@@ -96,7 +103,7 @@ func (t Template) Columns() []string {
 
 // Prefix returns the constant text before the first column: "outbox." for "outbox.{topic}".
 func (t Template) Prefix() string {
-	if parts := t.parts.all(); len(parts) > 0 && parts[0].column == "" {
+	if parts := t.parts.all(); len(parts) > 0 && parts[0].column == "" && parts[0].partitions == 0 {
 		return parts[0].text
 	}
 	return ""
@@ -154,6 +161,10 @@ func (d *Decoder) subject(ev *Event) string {
 	d.scratch = d.scratch[:0]
 	fault := ""
 	for i, p := range d.parts {
+		if p.partitions > 0 {
+			d.scratch = strconv.AppendInt(d.scratch, int64(PartitionOf(cmp.Or(ev.AggregateID, ev.ID), p.partitions)), 10)
+			continue
+		}
 		if p.field < 0 {
 			d.scratch = append(d.scratch, p.text...)
 			continue
