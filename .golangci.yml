@@ -61,11 +61,22 @@ linters:
             - {pkg: "github.com/relay/relay", desc: "outbox imports no package of ours"}
 
         inbox:
-          files: ["${config-path}/inbox/**", "!$test"]
+          files: ["${config-path}/inbox/**", "${config-path}/internal/inboxrow/**", "!$test"]
           list-mode: lax
-          allow: ["github.com/relay/relay/outbox$"]
+          allow: ["github.com/relay/relay/outbox$", "github.com/relay/relay/internal/inboxrow$"]
           deny:
-            - {pkg: "github.com/relay/relay", desc: "inbox imports outbox only"}
+            - {pkg: "github.com/relay/relay", desc: "inbox imports outbox and the conventions of its rows only"}
+
+        effects:
+          files: ["${config-path}/internal/effects/**", "!$test"]
+          list-mode: lax
+          allow:
+            - github.com/relay/relay/internal/inboxrow$
+            - github.com/relay/relay/internal/servers$
+            - github.com/relay/relay/outbox$
+            - github.com/relay/relay/stream$
+          deny:
+            - {pkg: "github.com/relay/relay", desc: "effects compares a stream with the inbox's rows, and knows nothing of the outbox table"}
 
         docs:
           files: ["${config-path}/docs/**", "!$test"]
@@ -404,6 +415,7 @@ linters:
             - github.com/relay/relay/finding$
             - github.com/relay/relay/inbox$
             - github.com/relay/relay/internal/checkup$
+            - github.com/relay/relay/internal/effects$
             - github.com/relay/relay/internal/human$
             - github.com/relay/relay/internal/monitor$
             - github.com/relay/relay/internal/quote$
@@ -466,6 +478,8 @@ linters:
             - "!${config-path}/finding/**"
             - "!${config-path}/inbox/**"
             - "!${config-path}/internal/app/**"
+            - "!${config-path}/internal/effects/**"
+            - "!${config-path}/internal/inboxrow/**"
             - "!${config-path}/internal/checkup/**"
             - "!${config-path}/internal/fit/**"
             - "!${config-path}/internal/mark/**"
@@ -508,6 +522,7 @@ linters:
             - "!${config-path}/examples/**"
             - "!${config-path}/inbox/**"
             - "!${config-path}/internal/checkup/**"
+            - "!${config-path}/internal/effects/**"
             - "!${config-path}/internal/sandbox/**"
             - "!${config-path}/internal/servers/**"
             - "!${config-path}/internal/workflow/**"

@@ -15,6 +15,9 @@ const ackTimeout = 5 * time.Second
 // confirmation of the last one stands for all. An ack that is lost costs a delivery without effect.
 func (r *runner) ack(ctx context.Context, batch []*delivery) {
 	last := batch[len(batch)-1]
+	if last.msg == nil { // they were acked when they went into inbox_held
+		return
+	}
 	for _, d := range batch[:len(batch)-1] {
 		_ = d.msg.Ack()
 	}

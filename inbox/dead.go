@@ -9,7 +9,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/relay/relay/internal/inboxrow"
 )
 
 // ErrNotDead is the error of [FindDead] and [Retry] for an event that is not in inbox_dead.
@@ -28,24 +29,30 @@ type DeadEvent struct {
 
 const (
 	deadInsert = `INSERT INTO inbox_dead (consumer, event_id, stream, stream_sequence, subject, headers, payload, reason, attempts)
-		VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9)
+		VALUES ($1, $2, $3, $4, $5, $6::text::jsonb, $7, $8, $9)
 		ON CONFLICT (consumer, event_id) DO UPDATE SET reason = excluded.reason, attempts = excluded.attempts, failed_at = now()`
 	deadSelect = `SELECT event_id, stream, stream_sequence, subject, headers, payload, reason, attempts, failed_at, consumer
 		FROM inbox_dead `
 	deadList = `SELECT d.* FROM (SELECT $1::text UNION SELECT DISTINCT consumer FROM inbox_dead WHERE $1 = '') c (name),
 		LATERAL (` + deadSelect + `WHERE consumer = c.name ORDER BY failed_at LIMIT $2) d ORDER BY consumer, failed_at`
-	deadDelete = `DELETE FROM inbox_dead WHERE consumer = $1 AND event_id = $2`
+	deadDelete = `DELETE FROM inbox_dead d WHERE consumer = $1 AND event_id = $2`
+	claimRenew = `UPDATE processed_events SET processed_at = now() WHERE consumer = $1 AND event_id = $2`
+
+	discardInsert = `INSERT INTO inbox_discarded (consumer, event_id, reason) VALUES ($1, $2, $3)
+		ON CONFLICT (consumer, event_id) DO UPDATE SET reason = excluded.reason, discarded_at = now()`
 )
 
-// bury gives an event up: it moves to inbox_dead, and JetStream does not deliver it again.
+// bury gives an event up: it moves to inbox_dead, and is not delivered again.
 func (r *runner) bury(ctx context.Context, d *delivery, reason error) error {
-	text := clean(reason.Error())
-	err := r.moveToDead(ctx, d, cmp.Or(d.ID, d.name()), text)
-	refused, ok := errors.AsType[*pgconn.PgError](err)
-	if ok && (strings.HasPrefix(refused.Code, "22") || strings.HasPrefix(refused.Code, "54")) {
-		err = r.moveToDead(ctx, d, d.name(), text) // the database cannot hold its id or its aggregate's
+	text, unnamed := reasonText(reason), inboxrow.Unnamed(d.Stream, d.StreamSequence)
+	err := r.moveToDead(ctx, d, cmp.Or(d.ID, unnamed), text)
+	if collision, ok := errors.AsType[*collisionError](err); ok {
+		err = r.moveToDead(ctx, d, collision.qualified, reasonText(collision))
 	}
-	if err != nil {
+	if unstorable(err) {
+		err = r.moveToDead(ctx, d, unnamed, text)
+	}
+	if err != nil || d.msg == nil {
 		return err
 	}
 	const longest = 200 // bytes: JetStream puts it into an advisory
@@ -54,20 +61,36 @@ func (r *runner) bury(ctx context.Context, d *delivery, reason error) error {
 	return nil
 }
 
+// unstorable reports whether the database has refused a value, such as an id that is no text or too long for an index.
+func unstorable(err error) bool {
+	code := sqlState(err)
+	return strings.HasPrefix(code, "22") || strings.HasPrefix(code, "54")
+}
+
+// reasonText returns the reason of a dead letter, which must not look like that of a note.
+func reasonText(reason error) string {
+	text := inboxrow.Text(reason.Error())
+	if strings.HasPrefix(text, inboxrow.NoteMark) {
+		return "error: " + text
+	}
+	return text
+}
+
 // moveToDead writes an event into inbox_dead and marks it as processed, so that another delivery does nothing. It also notes
 // the event's number, so that the next event of the aggregate is no gap. An event that another delivery has processed
 // meanwhile is not dead.
 func (r *runner) moveToDead(ctx context.Context, d *delivery, id, reason string) error {
-	outcome := Duplicate
-	err := r.transaction(ctx, func(tx pgx.Tx) error {
-		tag, err := tx.Exec(ctx, claim, r.Name, id)
-		if err != nil || tag.RowsAffected() == 0 {
+	claimed := d
+	if id != d.ID {
+		claimed = &delivery{Message: Message{ID: id}}
+	}
+	outcome, opening := Duplicate, r.opening()
+	c := r.queueClaim(opening, []*delivery{claimed})
+	r.queueRelease(opening, []*delivery{d})
+	err := transact(ctx, r.DB, opening, func(tx pgx.Tx) error {
+		fresh, err := c.fresh(ctx, tx)
+		if err != nil || len(fresh) == 0 {
 			return err
-		}
-		if id == d.ID {
-			if _, err := advance(ctx, tx, r.Name, d); err != nil {
-				return err
-			}
 		}
 		outcome = DeadLettered
 		return r.insertDead(ctx, tx, d, id, reason, d.attempts)
@@ -79,20 +102,10 @@ func (r *runner) moveToDead(ctx context.Context, d *delivery, id, reason string)
 }
 
 func (r *runner) insertDead(ctx context.Context, tx pgx.Tx, d *delivery, id, reason string, attempts int) error {
-	header := map[string][]string{}
-	for name, values := range d.Header {
-		for _, v := range values {
-			header[clean(name)] = append(header[clean(name)], clean(v))
-		}
-	}
 	data := append([]byte{}, d.Data...) // nil would be NULL
-	_, err := tx.Exec(ctx, deadInsert, r.Name, id, d.Stream, d.StreamSequence, clean(d.Subject), header, data, reason, attempts)
+	_, err := tx.Exec(ctx, deadInsert, r.Name, id, d.Stream, d.StreamSequence, inboxrow.Text(d.Subject), inboxrow.Headers(d.Header),
+		data, reason, attempts)
 	return err
-}
-
-// clean replaces the bytes that PostgreSQL refuses in a text.
-func clean(s string) string {
-	return strings.ReplaceAll(strings.ToValidUTF8(s, "\uFFFD"), "\x00", "\uFFFD")
 }
 
 // Dead returns up to limit events that a consumer has given up, the oldest first. If consumer is "", it returns up to limit
@@ -137,28 +150,62 @@ func findDead(ctx context.Context, tx pgx.Tx, consumer, eventID, lock string) (e
 }
 
 // Retry handles a dead event once more. The same transaction deletes it from inbox_dead and marks it as processed; if handle
-// fails, the event stays dead. The error wraps ErrNotDead if there is no such event.
+// fails, the event stays dead. The error wraps ErrNotDead if there is no such event, or if it has had its effect.
 func Retry(ctx context.Context, db DB, consumer, eventID string, handle func(context.Context, pgx.Tx, Message) error) error {
-	err := pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error { return retryIn(ctx, tx, consumer, eventID, handle) })
+	var handled bool
+	err := pgx.BeginFunc(ctx, db, func(tx pgx.Tx) (err error) {
+		handled, err = retryIn(ctx, tx, consumer, eventID, handle)
+		return err
+	})
+	if err == nil && !handled {
+		err = ErrNotDead
+	}
 	if err != nil {
 		return fmt.Errorf("retry event %q of consumer %q: %w", eventID, consumer, err)
 	}
 	return nil
 }
 
-func retryIn(ctx context.Context, tx pgx.Tx, consumer, eventID string, handle func(context.Context, pgx.Tx, Message) error) error {
-	dead, err := findDead(ctx, tx, consumer, eventID, "FOR UPDATE")
+func retryIn(ctx context.Context, tx pgx.Tx, consumer, eventID string, handle func(context.Context, pgx.Tx, Message) error) (handled bool, err error) {
+	dead, open, err := takeDead(ctx, tx, consumer, eventID)
+	if err != nil || !open {
+		return false, err
+	}
+	if _, err := tx.Exec(ctx, claimRenew, consumer, eventID); err != nil {
+		return false, err
+	}
+	return true, handle(ctx, tx, dead.Message)
+}
+
+// takeDead claims an event and deletes its row from inbox_dead. open is false if the row was the note of an event that has
+// had its effect. A dead letter is claimed since it was given up, so for it the claim tells nothing.
+func takeDead(ctx context.Context, tx pgx.Tx, consumer, eventID string) (dead DeadEvent, open bool, err error) {
+	first, err := tx.Exec(ctx, claim, consumer, eventID) // before the row is locked, as in every other transaction
 	if err != nil {
-		return err
+		return dead, false, err
 	}
-	if _, err := tx.Exec(ctx, claim, consumer, eventID); err != nil { // an event that was given up is claimed already
-		return err
+	if dead, err = findDead(ctx, tx, consumer, eventID, "FOR UPDATE"); err != nil {
+		return dead, false, err
 	}
-	if err := handle(ctx, tx, dead.Message); err != nil {
+	var note bool
+	err = tx.QueryRow(ctx, deadDelete+` RETURNING `+inboxrow.IsNote, consumer, eventID).Scan(&note)
+	return dead, !note || first.RowsAffected() > 0, err
+}
+
+// Discard gives a dead event up for good: it never has an effect, and the events that are held behind it are handled. Its
+// id and its last error stay in inbox_discarded. The error wraps ErrNotDead if there is no such event.
+func Discard(ctx context.Context, db DB, consumer, eventID string) error {
+	err := pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
+		dead, open, err := takeDead(ctx, tx, consumer, eventID)
+		if err == nil && open {
+			_, err = tx.Exec(ctx, discardInsert, consumer, eventID, dead.Reason)
+		}
 		return err
+	})
+	if err != nil {
+		return fmt.Errorf("discard event %q of consumer %q: %w", eventID, consumer, err)
 	}
-	_, err = tx.Exec(ctx, deadDelete, consumer, eventID)
-	return err
+	return nil
 }
 
 func scanDead(row pgx.CollectableRow) (e DeadEvent, err error) {

@@ -11,13 +11,19 @@
 // it succeeds or is dead. Other aggregates are not blocked, as long as fewer events than the consumer's MaxAckPending wait
 // behind it. Events without an aggregate have no order.
 //
+// With Config.Hold an event that fails moves to inbox_held, and so does each event of an aggregate that has rows there or a
+// dead letter. Held events are acked and not claimed. One replica loads the queues that are due, and handles them like
+// deliveries. Whether an aggregate is held is read after the claim, in the transaction of the effect, so it does not matter
+// which replica believes to be in charge.
+//
 // Run as many processes as you like: JetStream pins the consumer to one of them ([ConsumerConfig]), and the others stand by.
-// If they are to work at the same time, give each a consumer of its own for a part of the subjects. Pinning needs NATS 2.11;
-// on 2.10 Run takes a consumer with a MaxAckPending of 1.
+// If they are to work at the same time, give them [CreatePartitions]. Pinning needs NATS 2.11; on 2.10 Run takes a consumer
+// with a MaxAckPending of 1.
 //
 // A process that stalls, or loses its connection, for longer than its pin lasts is replaced, and nobody tells it. So it asks
 // JetStream before it extends the ack deadline of an event. A replaced process gives its events back, and the next process
-// handles them before anything that follows them.
+// handles them before anything that follows them. If its transactions are still open after Config.EvictAfter, the next process
+// ends them.
 //
 // # What is left when a consumer dies
 //
@@ -38,7 +44,8 @@
 // nothing counts. A message without a Nats-Msg-Id is dead at once: nothing tells its second delivery from its first.
 //
 // An event whose handler ends the process is dead after five processes. From its third delivery on it is noted in inbox_dead
-// before it is handled. Events that were in work when a process ended are then handled alone, while all others wait.
+// before it is handled. Events that were in work when a process ended are then handled alone, while all others wait
+// for at most Config.MaxPause.
 //
 // # Reading from a replica
 //

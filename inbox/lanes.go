@@ -22,6 +22,7 @@ type lanes struct {
 type lane struct {
 	queue []*delivery
 	taken int         // messages at the front that are handed out
+	since time.Time   // when they were handed out
 	timer *time.Timer // ends the pause after a failure
 }
 
@@ -31,16 +32,22 @@ func newLanes() *lanes {
 	return l
 }
 
-// put adds a message to its lane.
-func (l *lanes) put(d *delivery) {
+// put adds messages to their lanes, all at once.
+func (l *lanes) put(messages ...*delivery) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	at := l.lanes[d.key()]
+	for _, d := range messages {
+		l.insert(d)
+	}
+}
+
+func (l *lanes) insert(d *delivery) {
+	at := l.lanes[d.lane]
 	if at == nil {
 		at = &lane{}
-		l.lanes[d.key()] = at
+		l.lanes[d.lane] = at
 	}
-	if slices.ContainsFunc(at.queue, func(q *delivery) bool { return q.StreamSequence == d.StreamSequence }) {
+	if slices.ContainsFunc(at.queue, func(q *delivery) bool { return q.rank() == d.rank() }) {
 		return // delivered twice: one ack is enough for both
 	}
 	if at.taken == 0 && len(at.queue) > 0 && at.queue[0].waitsFor(d) {
@@ -51,7 +58,7 @@ func (l *lanes) put(d *delivery) {
 		return
 	}
 	place := len(at.queue) // in the order of the stream, even if later messages came first
-	for place > at.taken && at.queue[place-1].StreamSequence > d.StreamSequence {
+	for place > at.taken && at.queue[place-1].rank() > d.rank() {
 		place--
 	}
 	at.queue = slices.Insert(at.queue, place, d)
@@ -62,7 +69,7 @@ func (l *lanes) put(d *delivery) {
 
 func (l *lanes) offer(at *lane) {
 	l.ready = append(l.ready, at)
-	l.cond.Broadcast()
+	l.cond.Signal()
 }
 
 // take hands out up to n messages, in the order in which they are to be handled. It waits for the first one, and returns
@@ -74,13 +81,26 @@ func (l *lanes) take(n int) []*delivery {
 		l.cond.Wait()
 	}
 	var batch []*delivery
+	now := time.Now()
 	for !l.stopped && len(l.ready) > 0 && len(batch) < n {
 		at := l.ready[0]
 		l.ready = l.ready[1:]
-		at.taken = min(n-len(batch), len(at.queue))
+		at.taken, at.since = min(n-len(batch), len(at.queue)), now
 		batch = append(batch, at.queue[:at.taken]...)
 	}
 	return batch
+}
+
+// takeRest hands out the whole lane of a message that is handed out and at its front. During a pause it adds nothing to what
+// is handed out already.
+func (l *lanes) takeRest(d *delivery) []*delivery {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	at := l.lanes[d.lane]
+	if l.pauses == 0 {
+		at.taken = len(at.queue)
+	}
+	return slices.Clone(at.queue[:at.taken])
 }
 
 // done removes messages that were handed out.
@@ -88,14 +108,13 @@ func (l *lanes) done(batch ...*delivery) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, d := range batch {
-		key := d.key()
-		at := l.lanes[key]
+		at := l.lanes[d.lane]
 		at.queue = slices.DeleteFunc(at.queue, func(q *delivery) bool { return q == d })
 		at.taken--
 		switch {
 		case at.taken > 0:
 		case len(at.queue) == 0:
-			delete(l.lanes, key)
+			delete(l.lanes, d.lane)
 		default:
 			l.offer(at)
 		}
@@ -107,7 +126,7 @@ func (l *lanes) done(batch ...*delivery) {
 func (l *lanes) retry(d *delivery, pause time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	at := l.lanes[d.key()]
+	at := l.lanes[d.lane]
 	at.taken = 0
 	if l.stopped {
 		return
@@ -164,6 +183,32 @@ func (l *lanes) all() []*delivery {
 		all = append(all, at.queue...)
 	}
 	return all
+}
+
+// census describes the lanes at one moment.
+type census struct {
+	messages int
+	lanes    []string
+	longest  int           // messages in the longest lane
+	front    *delivery     // of that lane
+	busy     time.Duration // the longest time for which messages have been handed out
+}
+
+func (c census) has(lane string) bool { return slices.Contains(c.lanes, lane) }
+
+func (l *lanes) census() (c census) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for name, at := range l.lanes {
+		c.messages, c.lanes = c.messages+len(at.queue), append(c.lanes, name)
+		if len(at.queue) > c.longest {
+			c.longest, c.front = len(at.queue), at.queue[0]
+		}
+		if at.taken > 0 {
+			c.busy = max(c.busy, time.Since(at.since))
+		}
+	}
+	return c
 }
 
 // stop ends take and all pauses after a failure. It removes and returns the messages that are not handed out.

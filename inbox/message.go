@@ -1,11 +1,11 @@
 package inbox
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -42,15 +42,17 @@ func (m *Message) Carrier() outbox.Carrier {
 // delivery is a message on its way through the runner. Its fields belong to whoever was handed it.
 type delivery struct {
 	Message
-	msg        jetstream.Msg
-	number     uint64    // of the delivery, among all of the consumer
-	deliveries uint64    // of this message
-	extended   time.Time // when its ack deadline was extended last; only extendAcks uses it
-	attempts   int       // that failed
-	pauses     *backoff.ExponentialBackOff
-	handled    bool // the last attempt called the handler; otherwise the event is a duplicate
-	asked      bool // the database was asked for ends
-	ends       int  // how many processes ended while they handled the event
+	msg        jetstream.Msg // nil if the event comes from a table
+	lane       string        // the same for events that keep their order
+	place      int64         // in inbox_held; 0: the event does not come from there
+	number     uint64        // of the delivery, among all of the consumer
+	deliveries uint64        // of this message
+	extended   time.Time     // when its ack deadline was extended last; only extendAcks uses it
+	attempts   int           // that failed
+	pauses     int           // between its attempts so far
+	handled    bool          // the last attempt called the handler; otherwise the event is a duplicate
+	asked      bool          // the database was asked for ends
+	ends       int           // how many processes ended while they handled the event
 
 	waitingSince time.Time // for an event with a lower number; zero: it has never waited
 }
@@ -67,6 +69,9 @@ func receive(msg jetstream.Msg) (*delivery, error) {
 		},
 	}
 	d.readHeaders()
+	if d.lane = "a" + d.AggregateID; d.AggregateID == "" {
+		d.lane = "m" + strconv.FormatUint(d.StreamSequence, 10)
+	}
 	return d, nil
 }
 
@@ -77,19 +82,11 @@ func (m *Message) readHeaders() {
 	m.CommittedAt, _ = time.Parse(time.RFC3339Nano, m.Header.Get(outbox.HeaderCommittedAt))
 }
 
-// key names the event's lane.
-func (d *delivery) key() string {
-	if d.AggregateID != "" {
-		return "a" + d.AggregateID
-	}
-	return "m" + strconv.FormatUint(d.StreamSequence, 10)
-}
+// rank orders the events of a lane.
+func (d *delivery) rank() uint64 { return cmp.Or(uint64(d.place), d.StreamSequence) }
 
 // pin returns the id that JetStream gives to the pinned process.
 func (d *delivery) pin() string { return d.Header.Get("Nats-Pin-Id") }
 
 // numbered reports whether the event has a number in its aggregate.
 func (d *delivery) numbered() bool { return d.AggregateID != "" && d.Sequence > 0 }
-
-// name identifies the message in inbox_dead if its id cannot. No id of an event looks like it.
-func (d *delivery) name() string { return fmt.Sprintf("%s message %d", d.Stream, d.StreamSequence) }

@@ -6,12 +6,13 @@ import "context"
 type Outcome string
 
 // The outcomes. An attempt that a stop or a database outage interrupts has none, nor has a batch that fails: its events are
-// tried again one by one.
+// tried again in smaller parts.
 const (
 	Handled      Outcome = "handled"       // the handler's transaction has committed
 	Duplicate    Outcome = "duplicate"     // the event was processed before, and has no second effect
 	Failed       Outcome = "failed"        // the event will be tried again, or stays dead after a requested retry
 	DeadLettered Outcome = "dead_lettered" // the event was moved to inbox_dead
+	Held         Outcome = "held"          // the event was moved to inbox_held, behind an event of its aggregate that failed
 )
 
 // succeeded reports and acks events whose transaction has committed.

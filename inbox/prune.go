@@ -35,6 +35,10 @@ const (
 
 	pruneSize   = `SELECT coalesce(pg_relation_size(to_regclass($1)), 0) / current_setting('block_size')::int`
 	pruneDelete = ` WHERE ctid >= format('(%s,0)', $1::bigint)::tid AND ctid < format('(%s,0)', $2::bigint)::tid AND consumer = $3 AND processed_at < $4`
+	pruneTables = `SELECT to_regclass('inbox_horizons') IS NOT NULL,
+		(SELECT bool_and(has_table_privilege(to_regclass('inbox_dead'), p)) IS TRUE FROM unnest('{SELECT,UPDATE,DELETE}'::text[]) p)`
+	horizonRaise = `INSERT INTO inbox_horizons AS h (consumer, pruned_before) VALUES ($1, $2)
+		ON CONFLICT (consumer) DO UPDATE SET pruned_before = greatest(h.pruned_before, excluded.pruned_before)`
 )
 
 // Prune deletes the rows of events that a consumer processed longer than OlderThan ago, and returns the number of events. It
@@ -57,11 +61,30 @@ func Prune(ctx context.Context, cfg PruneConfig) (deleted int64, err error) {
 	if err != nil {
 		return 0, fmt.Errorf("prune the inbox of consumer %q: %w", cfg.Name, err)
 	}
+	if err := cfg.prepare(ctx, before); err != nil {
+		return 0, fmt.Errorf("prune the inbox of consumer %q: %w", cfg.Name, err)
+	}
 	deleted, err = cfg.delete(ctx, "processed_events", before)
 	if err == nil {
 		_, err = cfg.delete(ctx, "inbox_sequences", before)
 	}
 	return deleted, err
+}
+
+// prepare records the horizon, by which relay verify tells a pruned row from a lost one, and deletes the notes that would look
+// open without their rows of processed_events. Either table may be missing.
+func (cfg PruneConfig) prepare(ctx context.Context, before time.Time) error {
+	return pgx.BeginFunc(ctx, cfg.DB, func(tx pgx.Tx) error {
+		var horizons, notes bool
+		err := tx.QueryRow(ctx, pruneTables).Scan(&horizons, &notes)
+		if err == nil && horizons {
+			_, err = tx.Exec(ctx, horizonRaise, cfg.Name, before)
+		}
+		if err == nil && notes {
+			_, err = tx.Exec(ctx, staleNotesDelete, cfg.Name)
+		}
+		return err
+	})
 }
 
 // delete reads a table once, if the table exists.

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/inboxrow"
 )
 
 // retryEvery is the time between two looks for events that somebody wants to be handled once more.
@@ -17,11 +19,13 @@ const restoreTimeout = 15 * time.Second
 
 // A number of attempts below zero asks for a retry. Whoever takes the event makes the number one more than it was.
 const (
-	retryAsk     = `UPDATE inbox_dead SET attempts = least(attempts, -1 - attempts) WHERE consumer = $1`
-	retryAsked   = `SELECT event_id FROM inbox_dead WHERE consumer = $1 AND attempts < 0 ORDER BY stream_sequence LIMIT 1000`
+	retryAsk   = `UPDATE inbox_dead SET attempts = least(attempts, -1 - attempts) WHERE consumer = $1`
+	retryAsked = `SELECT event_id, coalesce(headers #>> '{Relay-Aggregate-Id,0}', ''), strpos(reason, '` + endedText + `') > 0
+		FROM inbox_dead WHERE consumer = $1 AND attempts < 0 ORDER BY stream_sequence LIMIT 1000`
 	retryTake    = `UPDATE inbox_dead SET attempts = -attempts WHERE consumer = $1 AND event_id = $2 AND attempts < 0`
 	retryRestore = `UPDATE inbox_dead SET attempts = -attempts WHERE consumer = $1 AND event_id = $2 AND attempts > 0`
-	retryFailed  = `UPDATE inbox_dead SET reason = $3, failed_at = now() WHERE consumer = $1 AND event_id = $2`
+	retryFailed  = `UPDATE inbox_dead d SET failed_at = now(),
+		reason = CASE WHEN ` + inboxrow.IsNote + ` THEN '` + inboxrow.NoteMark + `' ELSE '' END || $3 WHERE consumer = $1 AND event_id = $2`
 )
 
 // AskRetry asks the service to handle a dead event once more: a process in [Run] does so within seconds, as by [Retry]. If
@@ -65,42 +69,49 @@ func AskRetryAll(ctx context.Context, db DB, consumer string, each func(eventID 
 	return asked, nil
 }
 
-// retryDead serves retry requests until the session ends.
-func (r *runner) retryDead(ctx context.Context) {
-	for r.retryPage(ctx) || wait(r.ending, retryEvery) {
+// serveRetries serves retry requests until ctx ends.
+func (s *service) serveRetries(ctx context.Context) {
+	r := &runner{service: s, Log: s.Log, ending: make(chan struct{}), scope: s.tableScope()}
+	context.AfterFunc(ctx, func() { close(r.ending) })
+	handling, release := s.handling(ctx)
+	defer release()
+	for !s.follows.Load() && r.retryPage(handling) || wait(r.ending, retryEvery) {
 	}
+}
+
+// request is a dead event that somebody wants to be handled once more.
+type request struct {
+	ID, AggregateID string
+	Deadly          bool // it has ended a process
 }
 
 // retryPage serves the first requests in stream order, and reports whether to look for more at once.
 func (r *runner) retryPage(ctx context.Context) bool {
-	var ids []string
-	err := r.transaction(ctx, func(tx pgx.Tx) error {
-		rows, err := tx.Query(ctx, retryAsked, r.Name)
-		if err == nil {
-			ids, err = pgx.CollectRows(rows, pgx.RowTo[string])
-		}
+	var requests []request
+	opening := &pgx.Batch{}
+	opening.Queue(staleNotesDelete, r.Name)
+	opening.Queue(retryAsked, r.Name).Query(func(rows pgx.Rows) (err error) {
+		requests, err = pgx.CollectRows(rows, pgx.RowToStructByPos[request])
 		return err
 	})
-	if err != nil {
+	if transact(ctx, r.DB, opening, nil) != nil {
 		return false // the workers tell of a database that is unreachable
 	}
-	for _, id := range ids {
-		if !r.retryOne(ctx, id) {
+	for _, asked := range requests {
+		if !r.retryOne(ctx, asked) {
 			return false
 		}
 	}
-	return len(ids) > 0
+	return len(requests) > 0
 }
 
 // retryOne serves one request, and reports whether to go on. It takes the request in a transaction of its own, so that an
 // event which ends the process does not end the next one too.
-func (r *runner) retryOne(ctx context.Context, id string) bool {
-	r.alone.Lock() // if it ends the process, no other event is in work
-	defer r.alone.Unlock()
-	select {
-	case <-r.ending:
+func (r *runner) retryOne(ctx context.Context, asked request) bool {
+	id := asked.ID
+	defer r.gate.enter(&pass{alone: asked.Deadly, retried: asked.AggregateID})()
+	if ended(r.ending) {
 		return false
-	default:
 	}
 	began, d := time.Now(), &delivery{Message: Message{ID: id}}
 	taken, err := r.updateDead(ctx, retryTake, id)
@@ -108,19 +119,21 @@ func (r *runner) retryOne(ctx context.Context, id string) bool {
 		return false
 	}
 	if err == nil {
+		defer r.warnIfSlow(&delivery{Message: Message{ID: id}}).Stop()
 		err = r.transaction(ctx, func(tx pgx.Tx) error {
-			return retryIn(ctx, tx, r.Name, id, func(ctx context.Context, tx pgx.Tx, m Message) error {
+			_, err := retryIn(ctx, tx, r.Name, id, func(ctx context.Context, tx pgx.Tx, m Message) error {
 				d.Message = m
 				return r.call(ctx, tx, d)
 			})
+			return err
 		})
 	}
 	lost, isLost := errors.AsType[*lostError](err)
 	switch {
-	case err == nil:
+	case err == nil && d.handled:
 		r.Observe(d.Message, Handled)
 		r.Log.Info("a dead event was handled after all", "event_id", id)
-	case errors.Is(err, ErrNotDead): // somebody else has retried it
+	case err == nil, errors.Is(err, ErrNotDead): // somebody else has handled it
 	case ctx.Err() != nil, isLost && (r.awaitDatabase(ctx, lost, began) || !d.handled): // not the event's fault
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), restoreTimeout)
 		defer cancel()
@@ -131,7 +144,7 @@ func (r *runner) retryOne(ctx context.Context, id string) bool {
 	default:
 		r.Observe(d.Message, Failed)
 		r.Log.Error("a dead event failed once more", "event_id", id, "reason", err)
-		_, _ = r.updateDead(ctx, retryFailed, id, clean(err.Error())) // it stays dead in any case
+		_, _ = r.updateDead(ctx, retryFailed, id, reasonText(err)) // it stays dead in any case
 	}
 	return true
 }

@@ -1,190 +1,140 @@
 package inbox
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
-	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// DB begins transactions. *pgxpool.Pool is one.
-type DB interface {
-	Begin(ctx context.Context) (pgx.Tx, error)
-}
-
-// Defaults of a [Config].
-const (
-	DefaultConcurrency = 8
-	DefaultAttempts    = 20
-	DefaultFirstPause  = 100 * time.Millisecond
-	DefaultMaxPause    = time.Minute
-	DefaultGapPatience = time.Minute
-	DefaultStopTimeout = 10 * time.Second
-)
-
-// Config configures a runner.
-type Config struct {
-	// Consumer is a durable pull consumer with explicit acks, a limited MaxAckPending and no MaxDeliver; see
-	// [ConsumerConfig].
-	Consumer jetstream.Consumer
-	DB       DB     // a pool with a connection for each of Concurrency, and for those that Handle takes itself
-	Name     string // of this consumer in the inbox's tables
-
-	// Handle gives an event its effect, in the transaction that notes the event as processed; it must not commit or roll
-	// back itself. After an error or a panic the transaction is rolled back, and the event is tried again after a pause,
-	// unless the error wraps ErrPermanent. ctx ends only when a stopping runner waits no longer. A handler that hangs blocks
-	// its aggregate: give a deadline to whatever may hang.
-	Handle func(ctx context.Context, tx pgx.Tx, m Message) error
-
-	Concurrency int // transactions at the same time; 0: 8
-	Batch       int // events in one transaction; 0: 1
-
-	// Attempts is how many attempts may fail before an event is dead, and the next one of its aggregate is handled; 0: 20,
-	// which take ten minutes with the default pauses. An attempt while the database is unreachable does not count.
-	Attempts   int
-	FirstPause time.Duration // after the first failure, doubled after each further one; 0: 100 ms
-	MaxPause   time.Duration // the longest pause; the log has a warning for a handler that takes longer; 0: a minute
-
-	// RefuseGaps gives up an event whose number is not the next one of its aggregate: an event before it is missing, or it
-	// comes late. Without RefuseGaps the event is handled, and the log has a warning. An event that relay repair sent may
-	// come late, and is always handled.
-	RefuseGaps bool
-	// OnGap also offers to wait for a missing event. GapFail is the same as RefuseGaps, and GapWait takes precedence over it.
-	OnGap       Gap
-	GapPatience time.Duration // how long an event waits under GapWait; 0: a minute
-
-	// Shared lets several processes work on one consumer at the same time. The consumer must not be pinned: clear its
-	// PriorityPolicy, PriorityGroups and PinnedTTL. The events of an aggregate then have no order, unless OnGap is GapWait and
-	// they are numbered from 1.
-	//
-	// Deprecated: Give each process a pinned consumer for a part of the subjects, which keeps the order without numbers.
-	Shared bool
-
-	StopTimeout time.Duration // how long a stopping runner waits for its handlers; 0: 10 s
-	Log         *slog.Logger  // nil: slog.Default
-
-	// Observe, if set, is told the outcome of each attempt after its transaction has ended, for metrics. It is called
-	// concurrently and must not block. A crash can lose a call, so alert on the rows of [DeadTable].
-	Observe func(m Message, outcome Outcome)
-}
-
-func (cfg Config) withDefaults() Config {
-	cfg.Concurrency = cmp.Or(max(cfg.Concurrency, 0), DefaultConcurrency)
-	cfg.Batch = max(cfg.Batch, 1)
-	cfg.Attempts = cmp.Or(max(cfg.Attempts, 0), DefaultAttempts)
-	cfg.FirstPause = cmp.Or(max(cfg.FirstPause, 0), DefaultFirstPause)
-	cfg.MaxPause = cmp.Or(max(cfg.MaxPause, 0), DefaultMaxPause)
-	cfg.StopTimeout = cmp.Or(max(cfg.StopTimeout, 0), DefaultStopTimeout)
-	cfg.GapPatience = cmp.Or(max(cfg.GapPatience, 0), DefaultGapPatience)
-	if cfg.RefuseGaps && cfg.OnGap == GapAccept {
-		cfg.OnGap = GapFail
-	}
-	cfg.Log = cmp.Or(cfg.Log, slog.Default()).With("consumer", cfg.Name)
-	if cfg.Observe == nil {
-		cfg.Observe = func(Message, Outcome) {}
-	}
-	return cfg
-}
-
-// runner is one session of Run: it lasts until JetStream serves another process.
+// runner is one session of a JetStream consumer: it lasts until JetStream serves another process. The events of inbox_held and
+// the retries have a runner each, too, without a consumer.
 type runner struct {
-	Config
-	pinned     bool // JetStream serves one process at a time
-	lanes      *lanes
-	ending     <-chan struct{} // closed when the session ends
-	missed     chan struct{}   // a delivery did not reach this runner
-	alone      sync.RWMutex    // read-locked while events are in work; locked for an event that is handled alone
-	outage     sync.Mutex      // held while a worker waits for the database
-	lastOutage time.Time       // when the database last did not answer; guarded by outage
+	*service
+	Consumer jetstream.Consumer
+	Log      *slog.Logger
+	info     *jetstream.ConsumerInfo // from before the session
+	pinned   bool                    // JetStream serves one process at a time
+	scope    int32                   // marks its transactions; see evict.go
+	lanes    *lanes
+	ending   chan struct{}          // closed when the session ends
+	missed   chan struct{}          // a delivery did not reach this runner
+	tenure   atomic.Pointer[tenure] // nil before the first delivery
+	expired  chan span              // messages that left the stream before their delivery
 }
 
-// Run consumes until ctx ends. Then it waits for the handlers and returns nil. It returns an error earlier only if trying
-// again would not help: ErrConfig, ErrConsumer, ErrTables, a consumer that was deleted, a connection that was
-// closed; or if the broker does not answer at the start. It waits for a database that is unreachable.
-//
-// Run needs pgx. A service on database/sql writes its own loop around [OnceSQL]; the example there keeps the order as well.
-func Run(ctx context.Context, cfg Config) error {
-	if cfg.Consumer == nil || cfg.DB == nil || cfg.Name == "" || cfg.Handle == nil {
-		return ErrConfig
+// tenure is the time in which JetStream serves this process.
+type tenure struct {
+	pin   string
+	since time.Time
+}
+
+// errReplaced ends a session: JetStream serves another process, or did for a moment.
+var errReplaced = errors.New("another process is served")
+
+// consume runs one session after the other, until ctx ends or trying again would not help.
+func (s *service) consume(ctx context.Context, from source) error {
+	log := s.Log
+	if len(s.Partitions) > 0 {
+		log = log.With("partition", from.info.Name)
 	}
-	cfg = cfg.withDefaults()
-	r := &runner{Config: cfg}
-	consumer, err := r.checkConsumer(ctx)
-	if err != nil {
-		return err
-	}
-	if err := r.checkTables(ctx); err != nil {
-		return err
-	}
-	ctx, stop := context.WithCancel(ctx)
-	var handlers sync.WaitGroup
-	defer handlers.Wait()
-	defer stop()
 	for {
-		r = &runner{Config: cfg, pinned: pinned(consumer), lanes: newLanes(), missed: make(chan struct{}, 1)}
-		err := r.session(ctx, consumer, &handlers)
+		r := &runner{
+			service: s, Consumer: from.consumer, Log: log, info: from.info, pinned: pinned(from.info.Config),
+			scope: scopeOf("consumer", from.info.Stream, from.info.Name), lanes: newLanes(), missed: make(chan struct{}, 1),
+			expired: make(chan span, expiredBacklog),
+		}
+		err := r.session(ctx)
 		if ctx.Err() != nil {
 			return nil
 		}
 		if !errors.Is(err, errReplaced) {
 			return err
 		}
-		cfg.Log.Info("JetStream serves another process, or did for a moment: this one has given its events back and stands by")
+		log.Info("JetStream serves another process, or did for a moment: this one has given its events back and stands by")
 	}
 }
-
-// errReplaced ends a session: JetStream serves another process, or did for a moment.
-var errReplaced = errors.New("another process is served")
 
 // session consumes until the runner is replaced or ctx ends. Then it gives back the events that are not in work, and retries
 // nothing. Handlers that have begun may finish, until ctx has ended StopTimeout ago. The next session does not wait for a
 // handler that hangs: whoever gets the same event meanwhile waits in the database.
-func (r *runner) session(ctx context.Context, consumer jetstream.ConsumerConfig, handlers *sync.WaitGroup) error {
-	messages, err := r.Consumer.Messages(r.pullOptions(consumer)...)
+func (r *runner) session(ctx context.Context) error {
+	at := r.checkPosition(ctx) // the first pull request moves the consumer past what has expired
+	messages, err := r.Consumer.Messages(r.pullOptions(r.info.Config)...)
 	if err != nil {
 		return fmt.Errorf("consume: %w", err)
 	}
-	handling, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	unhook := context.AfterFunc(ctx, func() { time.AfterFunc(r.StopTimeout, cancel) })
+	finished := r.startWorkers(ctx)
 	ctx, end := context.WithCancelCause(ctx)
-	r.ending = ctx.Done()
-	var workers, helpers sync.WaitGroup
-	for range r.Concurrency {
-		workers.Go(func() { r.worker(handling) })
-	}
-	workers.Go(func() { r.retryDead(handling) })
-	helpers.Go(func() { end(r.extendAcks(ctx, consumer.AckWait/3)) })
-	helpers.Go(func() { r.resumeWhenComplete(ctx, consumer.AckWait) })
-	end(r.read(ctx, messages))
-	idle := r.lanes.stop()
+	var helpers sync.WaitGroup
+	helpers.Go(func() { end(r.extendAcks(ctx, r.info.Config.AckWait/3)) })
+	helpers.Go(func() { r.resumeWhenComplete(ctx, r.info.Config.AckWait) })
+	helpers.Go(func() { r.watch(ctx) })
+	helpers.Go(func() { r.watchExpiry(ctx) })
+	end(r.read(ctx, messages, at))
+	idle := r.stopWorkers()
 	drain(messages)
 	giveBack(idle)
+	r.handOver(ctx, finished)
 	helpers.Wait()
-	handlers.Go(func() {
-		workers.Wait()
+	r.handlers.Go(func() {
+		<-finished
 		giveBack(r.lanes.all())
-		unhook()
-		cancel()
 	})
 	return context.Cause(ctx)
 }
 
+// A replica that hands over waits so long for its handlers, and so long for JetStream.
+const (
+	handOverPatience = 250 * time.Millisecond
+	unpinTimeout     = 2 * time.Second
+)
+
+// handOver frees the pin, so that the next replica need not wait until it expires. It also gives back the events of slow
+// handlers: the next replica handles nothing before it has them all, and then waits in the database for these alone.
+func (r *runner) handOver(ctx context.Context, finished <-chan struct{}) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), unpinTimeout)
+	defer cancel()
+	if r.Stream == nil || !r.pinned {
+		return
+	}
+	wait(finished, handOverPatience)
+	if holds, err := r.holdsPin(ctx); err != nil || !holds {
+		return
+	}
+	giveBack(r.lanes.all())
+	if err := r.Stream.UnpinConsumer(ctx, r.info.Name, r.info.Config.PriorityGroups[0]); err != nil {
+		r.Log.Warn("the pin was not freed, so the next replica waits until it expires: this NATS user needs CONSUMER.UNPIN", "reason", err)
+	}
+}
+
+// holdsPin asks JetStream whether it still serves this session.
+func (r *runner) holdsPin(ctx context.Context) (bool, error) {
+	own := r.tenure.Load()
+	if own == nil {
+		return false, nil
+	}
+	info, err := r.Consumer.Info(ctx)
+	if err != nil {
+		return false, err
+	}
+	return len(info.PriorityGroups) > 0 && info.PriorityGroups[0].PinnedClientID == own.pin, nil
+}
+
 // read puts the deliveries into the lanes, until ctx ends.
-func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext) error {
-	pauses := newPauses(serverFirstPause, serverMaxPause)
+func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext, at position) error {
+	pauses, untilEnd := newPauses(serverFirstPause, serverMaxPause), jetstream.NextContext(ctx)
 	var last uint64 // delivery
-	var pin string
 	for {
-		msg, err := messages.Next(jetstream.NextContext(ctx))
+		msg, err := messages.Next(untilEnd)
 		if errors.Is(err, jetstream.ErrNoHeartbeat) && r.deleted(ctx) {
 			err = jetstream.ErrConsumerDeleted
 		}
@@ -197,7 +147,7 @@ func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext) e
 		case err != nil: // an unreachable server
 			pause := pauses.NextBackOff()
 			r.Log.Warn("JetStream delivers no events, trying again", "reason", err, "pause", pause)
-			wait(r.ending, pause)
+			wait(ctx.Done(), pause)
 			continue
 		}
 		pauses.Reset()
@@ -205,18 +155,22 @@ func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext) e
 		if err != nil {
 			return fmt.Errorf("consume: %w", err)
 		}
-		if pin != "" && d.pin() != pin {
+		if own := r.tenure.Load(); own == nil || own.pin == "" && d.pin() != "" {
+			r.tenure.Store(&tenure{pin: d.pin(), since: time.Now()})
+		} else if d.pin() != own.pin {
 			_ = msg.Nak()
 			return errReplaced
 		}
 		// A delivery is not always an attempt: another process may have ended in between. So at least two attempts are left
 		// here.
 		d.attempts = max(0, min(d.attempts, r.Attempts-2))
-		d.pauses = newPauses(r.FirstPause, r.MaxPause)
 		if d.number > last+1 && r.pinned {
 			r.missedDelivery()
 		}
-		last, pin = d.number, d.pin()
+		last = d.number
+		if skipped, ok := at.advance(d); ok && !filtered(r.info.Config) {
+			r.noteExpired(skipped)
+		}
 		r.lanes.put(d)
 	}
 }
@@ -224,6 +178,10 @@ func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext) e
 // deleted asks whether the consumer is gone: JetStream tells that only to a pull request that is waiting at the time.
 func (r *runner) deleted(ctx context.Context) bool {
 	_, err := r.Consumer.Info(ctx)
+	return gone(err)
+}
+
+func gone(err error) bool {
 	return errors.Is(err, jetstream.ErrConsumerNotFound) || errors.Is(err, jetstream.ErrStreamNotFound)
 }
 
@@ -277,11 +235,11 @@ func (r *runner) extendAcks(ctx context.Context, every time.Duration) error {
 			continue
 		}
 		if r.pinned {
-			info, err := r.Consumer.Info(ctx)
+			holds, err := r.holdsPin(ctx)
 			if err != nil {
 				continue // an extension would not arrive either: the events are delivered again, and have no second effect
 			}
-			if len(info.PriorityGroups) == 0 || info.PriorityGroups[0].PinnedClientID != old[0].pin() {
+			if !holds {
 				return errReplaced
 			}
 		}
@@ -299,5 +257,14 @@ func wait(ending <-chan struct{}, d time.Duration) bool {
 		return false
 	case <-time.After(d):
 		return true
+	}
+}
+
+func ended(ending <-chan struct{}) bool {
+	select {
+	case <-ending:
+		return true
+	default:
+		return false
 	}
 }

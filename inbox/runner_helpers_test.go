@@ -2,9 +2,13 @@ package inbox
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"os"
+	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -31,6 +35,8 @@ type market struct {
 
 	pgProxy, natsProxy *sandbox.Proxy // between a runner of start and the servers
 	direct             bool           // runners of start do without
+	subject            string         // if set, runners of start consume its partitions
+	configure          func(*pgxpool.Config)
 }
 
 func openMarket(t testing.TB, change ...func(*jetstream.ConsumerConfig)) *market {
@@ -165,15 +171,25 @@ func (m *market) start(cfg Config) *running {
 	if err != nil {
 		m.t.Fatal(err)
 	}
+	if m.configure != nil {
+		m.configure(config)
+	}
 	pool, err := pgxpool.NewWithConfig(m.t.Context(), config)
 	if err != nil {
 		m.t.Fatal(err)
 	}
-	if cfg.Consumer, err = js.Consumer(m.t.Context(), m.name, m.name); err != nil {
-		m.t.Fatal(err)
+	if cfg.Stream != nil { // of this connection
+		cfg.Stream, err = js.Stream(m.t.Context(), m.name)
+		m.must(err)
 	}
+	if m.subject != "" {
+		cfg.Partitions, err = CreatePartitions(m.t.Context(), cfg.Stream, ConsumerConfig(m.name), m.subject)
+	} else {
+		cfg.Consumer, err = js.Consumer(m.t.Context(), m.name, m.name)
+	}
+	m.must(err)
 	cfg.DB, cfg.Name = pool, m.name
-	if cfg.Handle == nil {
+	if cfg.Handle == nil && cfg.HandleBatch == nil {
 		cfg.Handle = effect
 	}
 	if cfg.FirstPause == 0 {
@@ -249,4 +265,57 @@ func (m *market) expect(events, aggregates int) {
 			}
 		}
 	}
+}
+
+func (m *market) must(err error) {
+	m.t.Helper()
+	if err != nil {
+		m.t.Fatal(err)
+	}
+}
+
+func (m *market) exec(statement string, args ...any) {
+	m.t.Helper()
+	_, err := m.pool.Exec(m.t.Context(), statement, args...)
+	m.must(err)
+}
+
+// until waits until a condition in SQL holds.
+func (m *market) until(condition string) {
+	m.t.Helper()
+	sandbox.WaitFor(m.t, limit, condition, func() (holds bool, err error) {
+		err = m.pool.QueryRow(m.t.Context(), `SELECT (`+condition+`) IS TRUE`).Scan(&holds)
+		return holds, err
+	})
+}
+
+// untilRows waits until a table has so many rows.
+func (m *market) untilRows(table string, rows int) {
+	m.t.Helper()
+	m.until(fmt.Sprintf(`SELECT count(*) = %d FROM %s`, rows, table))
+}
+
+// oldTables replaces the inbox's tables by those of release 0.3.0.
+func (m *market) oldTables() {
+	m.t.Helper()
+	ddl, err := os.ReadFile("testdata/tables-0.3.0.sql")
+	m.must(err)
+	m.exec(`DROP TABLE processed_events, inbox_sequences, inbox_dead, inbox_held, inbox_discarded, inbox_expired, inbox_consumers,
+		inbox_horizons, inbox_replicas;` + string(ddl))
+}
+
+// failing returns a handler that fails for these events while broken is set.
+func failing(broken *atomic.Bool, ids ...string) func(context.Context, pgx.Tx, Message) error {
+	return func(ctx context.Context, tx pgx.Tx, msg Message) error {
+		if broken.Load() && (len(ids) == 0 || slices.Contains(ids, msg.ID)) {
+			return errors.New("out of stock")
+		}
+		return effect(ctx, tx, msg)
+	}
+}
+
+func set() *atomic.Bool {
+	b := &atomic.Bool{}
+	b.Store(true)
+	return b
 }

@@ -2,14 +2,10 @@ package inbox
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/nats-io/nats.go/jetstream"
 )
 
@@ -18,6 +14,7 @@ var (
 	ErrConfig   = errors.New("want Consumer, DB, Name and Handle")
 	ErrConsumer = errors.New("the consumer is not safe to use: create it with inbox.ConsumerConfig")
 	ErrTables   = errors.New("the inbox's tables do not exist, or this role may not use them: relay outbox ddl --inbox prints them")
+	ErrPooler   = errors.New(poolerText)
 )
 
 // ConsumerConfig returns the configuration of a consumer for [Run]. It is durable, has explicit acks, and no limit on
@@ -54,12 +51,8 @@ func (oldServerError) Error() string {
 func (oldServerError) Unwrap() error { return ErrConsumer }
 
 // checkConsumer refuses a consumer that would lose events without a word, or use memory without a limit.
-func (r *runner) checkConsumer(ctx context.Context) (c jetstream.ConsumerConfig, err error) {
-	info, err := r.Consumer.Info(ctx)
-	if err != nil {
-		return c, fmt.Errorf("ask for the consumer: %w", err)
-	}
-	c = info.Config
+func (cfg Config) checkConsumer(info *jetstream.ConsumerInfo) error {
+	c := info.Config
 	var fault string
 	switch {
 	case c.Durable == "":
@@ -75,51 +68,25 @@ func (r *runner) checkConsumer(ctx context.Context) (c jetstream.ConsumerConfig,
 		fault = "max_ack_pending has no limit, so memory would have none"
 	case c.MaxRequestExpires > 0 && c.MaxRequestExpires < shortestPull:
 		fault = fmt.Sprintf("max_expires is below %s, so JetStream would refuse every pull request", shortestPull)
-	case r.Shared && pinned(c):
+	case cfg.Stream != nil && cfg.Stream.CachedInfo().Config.Name != info.Stream:
+		fault = fmt.Sprintf("it is of stream %q, and Config.Stream is another one", info.Stream)
+	case cfg.Shared && pinned(c):
 		fault = "it is pinned to one process (priority_policy), and Shared is set"
-	case !pinned(c) && (r.Shared || c.MaxAckPending == 1):
-		return c, nil
+	case !pinned(c) && (cfg.Shared || c.MaxAckPending == 1):
+		return nil
 	case !pinned(c) && c.Metadata["_nats.level"] == "": // 2.10 reports no API level, and silently drops the priority settings
-		return c, fmt.Errorf("consumer %q: %w", info.Name, oldServerError{})
+		return fmt.Errorf("consumer %q: %w", info.Name, oldServerError{})
 	case !pinned(c) || c.PinnedTTL < shortestPin:
 		fault = fmt.Sprintf("it is not pinned to one process at a time (priority_policy, and priority_timeout of at least %s): "+
 			"several would break the order", shortestPin)
 	default:
-		return c, nil
+		return nil
 	}
-	return c, fmt.Errorf("consumer %q: %s: %w", info.Name, fault, ErrConsumer)
+	return fmt.Errorf("consumer %q: %s: %w", info.Name, fault, ErrConsumer)
 }
 
 // ErrPermanent marks an event that cannot be handled. If the error of a handler wraps it, the event is dead at once.
 var ErrPermanent = errors.New("an event that cannot be handled")
-
-// The statements of probe change nothing, and fail where a runner's own statements would.
-var probe = []string{
-	`INSERT INTO processed_events (consumer, event_id) SELECT '', '' WHERE false ON CONFLICT DO NOTHING`,
-	`INSERT INTO inbox_dead (consumer, event_id) SELECT '', '' WHERE false`,
-	`DELETE FROM inbox_dead WHERE consumer IN (SELECT consumer FROM processed_events WHERE false)`,
-	`INSERT INTO inbox_sequences AS s (consumer, aggregate_id) SELECT '', '' WHERE false
-		ON CONFLICT (consumer, aggregate_id) DO UPDATE SET sequence = s.sequence, previous = s.previous`,
-}
-
-// checkTables refuses a database in which every event would fail, and be dead after some attempts. It accepts a database that
-// does not answer: the runner waits for it later.
-func (r *runner) checkTables(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
-	err := r.transaction(ctx, func(tx pgx.Tx) error {
-		for _, statement := range probe {
-			if _, err := tx.Exec(ctx, statement); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-	if refused, ok := errors.AsType[*pgconn.PgError](err); ok && strings.HasPrefix(refused.Code, "42") {
-		return fmt.Errorf("%w: %w", ErrTables, err)
-	}
-	return nil
-}
 
 // pullOptions returns the options of the requests for messages. JetStream refuses a request beyond the consumer's limits,
 // which include those of the server.

@@ -12,26 +12,29 @@ import (
 )
 
 // Metrics registers the metrics of a consumer, and returns its inbox.Config.Observe. deploy/prometheus/inbox.rules.yml has
-// the alert.
+// the alerts.
 func Metrics(registry prometheus.Registerer, db *pgxpool.Pool, consumer string) func(inbox.Message, inbox.Outcome) {
 	labels := prometheus.Labels{"consumer": consumer}
 	attempts := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "inbox_attempts_total", Help: "Attempts to handle an event, by outcome.", ConstLabels: labels,
 	}, []string{"outcome"})
-	for _, outcome := range []inbox.Outcome{inbox.Handled, inbox.Duplicate, inbox.Failed, inbox.DeadLettered} {
+	for _, outcome := range []inbox.Outcome{inbox.Handled, inbox.Duplicate, inbox.Failed, inbox.DeadLettered, inbox.Held} {
 		attempts.WithLabelValues(string(outcome)) // increase() misses the first step of a series that does not start at 0
 	}
-	// Read from the table, so that it survives restarts and falls after a retry.
-	dead := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "inbox_dead_letters", Help: "Rows in inbox_dead; NaN if the query fails.", ConstLabels: labels,
-	}, func() (n float64) {
-		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-		defer cancel()
-		if db.QueryRow(ctx, `SELECT count(*) FROM inbox_dead WHERE consumer = $1`, consumer).Scan(&n) != nil {
-			return math.NaN()
-		}
-		return n
-	})
-	registry.MustRegister(attempts, dead)
+	// Read from the tables, so that they survive restarts and fall when the rows go.
+	rows := func(name, table string) prometheus.Collector {
+		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: name, Help: "Rows in " + table + "; NaN if the query fails.", ConstLabels: labels,
+		}, func() (n float64) {
+			ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+			defer cancel()
+			if db.QueryRow(ctx, `SELECT count(*) FROM `+table+` WHERE consumer = $1`, consumer).Scan(&n) != nil {
+				return math.NaN()
+			}
+			return n
+		})
+	}
+	registry.MustRegister(attempts, rows("inbox_dead_letters", inbox.DeadTable), rows("inbox_held_events", inbox.HeldTable),
+		rows("inbox_expired_spans", inbox.ExpiredTable))
 	return func(_ inbox.Message, outcome inbox.Outcome) { attempts.WithLabelValues(string(outcome)).Inc() }
 }

@@ -1,0 +1,129 @@
+package inbox
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// claims is the result of claiming the events of a batch: of inserting them into processed_events, and raising the last numbers
+// of their aggregates. A claim waits for another transaction that has the same event or the same numbered aggregate.
+type claims struct {
+	consumer      string
+	batch         []*delivery
+	fingerprinted bool
+	won           map[string]bool  // the ids that were not processed before
+	last          map[string]int64 // the aggregates' last numbers before the batch; 0: none
+}
+
+// queueClaim adds the claim to the statements. Its result is valid when they have run.
+func (s *service) queueClaim(statements *pgx.Batch, batch []*delivery) *claims {
+	c := &claims{consumer: s.Name, batch: batch, won: make(map[string]bool, len(batch))}
+	var events []*delivery // a batch can have an event twice
+	for _, d := range batch {
+		if _, seen := c.won[d.ID]; !seen {
+			c.won[d.ID], events = false, append(events, d)
+		}
+	}
+	from := rowsOf(s.Name, len(events))
+	addColumn(from, "event_id", "text", events, func(d *delivery) string { return d.ID })
+	stored := "event_id"
+	if c.fingerprinted = s.extended && slices.ContainsFunc(batch, (*delivery).mayCollide); c.fingerprinted {
+		addColumn(from, "fingerprint", "bytea", events, (*delivery).fingerprint)
+		stored += ", fingerprint"
+	}
+	numbered := slices.ContainsFunc(events, (*delivery).numbered)
+	if numbered {
+		c.last = map[string]int64{}
+		addColumn(from, "aggregate_id", "text", events, func(d *delivery) string {
+			if !d.numbered() {
+				return ""
+			}
+			return d.AggregateID
+		})
+		addColumn(from, "sequence", "bigint", events, func(d *delivery) int64 { return d.Sequence })
+	}
+	statements.Queue(claimSQL(from.sql(), stored, numbered), from.args...).Query(func(rows pgx.Rows) error {
+		var name string
+		var previous int64
+		_, err := pgx.ForEachRow(rows, []any{&name, &previous}, func() error {
+			if previous < 0 {
+				c.won[name] = true
+			} else {
+				c.last[name] = previous
+			}
+			return nil
+		})
+		return err
+	})
+	return c
+}
+
+// claimSQL returns a row (id, -1) for each event that it claims, and (aggregate, last number) for each of their aggregates. It
+// takes both in sorted order, so that two claims never deadlock. IS TRUE makes PostgreSQL hash the claimed ids; as a join it
+// would loop over them, since it expects ten elements in an array.
+func claimSQL(events, stored string, numbered bool) string {
+	insert := `INSERT INTO processed_events (consumer, ` + stored + `) SELECT $1, ` + stored + ` FROM ` + events + `
+		ORDER BY event_id ON CONFLICT DO NOTHING RETURNING event_id, -1::bigint`
+	if !numbered {
+		return insert
+	}
+	return `WITH claimed AS (` + insert + `), advanced AS (
+		INSERT INTO inbox_sequences AS s (consumer, aggregate_id, sequence)
+		SELECT $1, aggregate_id, max(sequence) FROM ` + events + `
+		WHERE aggregate_id <> '' AND (event_id IN (SELECT event_id FROM claimed)) IS TRUE GROUP BY aggregate_id ORDER BY aggregate_id
+		ON CONFLICT (consumer, aggregate_id) DO UPDATE
+		SET previous = s.sequence, sequence = greatest(s.sequence, excluded.sequence), processed_at = now()
+		RETURNING aggregate_id, previous)
+	TABLE claimed UNION ALL TABLE advanced`
+}
+
+// fresh returns the events that were not processed before. The error is a *collisionError if one of the others is no duplicate.
+func (c *claims) fresh(ctx context.Context, tx pgx.Tx) ([]*delivery, error) {
+	fresh := make([]*delivery, 0, len(c.batch))
+	var known []*delivery
+	for _, d := range c.batch {
+		if c.won[d.ID] {
+			c.won[d.ID], fresh = false, append(fresh, d)
+		} else if c.fingerprinted && d.mayCollide() {
+			known = append(known, d)
+		}
+	}
+	return fresh, checkCollisions(ctx, tx, c.consumer, known)
+}
+
+// rowSource passes a row for each event to a statement, as the table e. $1 is the consumer. A single event goes as scalars:
+// PostgreSQL would plan a statement anew for each array of one element.
+type rowSource struct {
+	single        bool
+	names, values []string
+	args          []any
+}
+
+func rowsOf(consumer string, events int) *rowSource {
+	return &rowSource{single: events == 1, args: []any{consumer}}
+}
+
+func addColumn[T any](to *rowSource, name, sqlType string, events []*delivery, value func(*delivery) T) {
+	if to.single {
+		to.args = append(to.args, value(events[0]))
+	} else {
+		all := make([]T, len(events))
+		for i, d := range events {
+			all[i] = value(d)
+		}
+		to.args, sqlType = append(to.args, all), sqlType+"[]"
+	}
+	to.names, to.values = append(to.names, name), append(to.values, "$"+strconv.Itoa(len(to.args))+"::"+sqlType)
+}
+
+func (s *rowSource) sql() string {
+	values, names := strings.Join(s.values, ", "), strings.Join(s.names, ", ")
+	if s.single {
+		return "(VALUES (" + values + ")) e (" + names + ")"
+	}
+	return "unnest(" + values + ") e (" + names + ")"
+}

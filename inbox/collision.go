@@ -1,0 +1,106 @@
+package inbox
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"hash/fnv"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/inboxrow"
+	"github.com/relay/relay/outbox"
+)
+
+// collisionError means that an event has the id of another event, from another source, that the consumer has processed.
+type collisionError struct {
+	id        string
+	qualified string // the event_id of its dead letter
+}
+
+func (e *collisionError) Error() string {
+	return fmt.Sprintf("another source has issued the id %q for a different event: give each source a Name of its own, or ids that are UUIDs; "+
+		"a retry handles this one as an event of its own", e.id)
+}
+
+// fingerprint is stored in processed_events as three big-endian numbers.
+type fingerprint struct {
+	Source    uint64 // hash of slot and cluster
+	Content   uint64 // hash of aggregate and payload
+	Committed int64  // in microseconds; 0 if a repair has sent the event, which does not know
+}
+
+// collides reports whether two messages with one id are different events. A source's own ids are unique by contract. The same
+// event can come from another slot, with the same content and time of commit.
+func (f fingerprint) collides(other fingerprint) bool {
+	timed := f.Committed != 0 && other.Committed != 0
+	otherCommit := timed && f.Committed != other.Committed
+	return f.Source != other.Source && (f.Content != other.Content || otherCommit)
+}
+
+// mayCollide reports whether the event needs a fingerprint. Only a relay tells the source of a message.
+func (d *delivery) mayCollide() bool { return d.Position != "" && inboxrow.MayCollide(d.ID) }
+
+func (d *delivery) origin() outbox.Origin {
+	origin, _, _ := outbox.ParsePosition(d.Position) // all that are malformed count as one source
+	return origin
+}
+
+func (d *delivery) ownFingerprint() fingerprint {
+	f := fingerprint{Source: hashOf([]byte(inboxrow.Source(d.origin()))), Content: hashOf([]byte(d.AggregateID), d.Data)}
+	if d.Header.Get(outbox.HeaderRepaired) == "" && !d.CommittedAt.IsZero() {
+		f.Committed = d.CommittedAt.UnixMicro()
+	}
+	return f
+}
+
+// fingerprint returns the value of the column, nil if the event needs none.
+func (d *delivery) fingerprint() []byte {
+	if !d.mayCollide() {
+		return nil
+	}
+	stored, _ := binary.Append(nil, binary.BigEndian, d.ownFingerprint()) // a struct of numbers has no error
+	return stored
+}
+
+func hashOf(parts ...[]byte) uint64 {
+	h := fnv.New64a()
+	for _, part := range parts {
+		_, _ = h.Write(part)
+		_, _ = h.Write([]byte{0})
+	}
+	return h.Sum64()
+}
+
+const fingerprintSelect = `SELECT event_id, fingerprint FROM processed_events WHERE consumer = $1 AND event_id = ANY ($2::text[])`
+
+// checkCollisions compares events whose ids are processed with the events that had these ids.
+func checkCollisions(ctx context.Context, tx pgx.Tx, consumer string, known []*delivery) error {
+	if len(known) == 0 {
+		return nil
+	}
+	var ids []string
+	for _, d := range known {
+		ids = append(ids, d.ID)
+	}
+	rows, err := tx.Query(ctx, fingerprintSelect, consumer, ids)
+	if err != nil {
+		return err
+	}
+	var id string
+	var stored []byte
+	first := map[string]fingerprint{}
+	_, err = pgx.ForEachRow(rows, []any{&id, &stored}, func() error {
+		var f fingerprint
+		if _, err := binary.Decode(stored, binary.BigEndian, &f); err == nil { // Once and earlier versions store none
+			first[id] = f
+		}
+		return nil
+	})
+	for _, d := range known {
+		if f, ok := first[d.ID]; ok && f.collides(d.ownFingerprint()) {
+			return &collisionError{id: d.ID, qualified: inboxrow.Qualified(d.ID, d.origin())}
+		}
+	}
+	return err
+}

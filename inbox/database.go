@@ -1,0 +1,168 @@
+package inbox
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+// questionTimeout bounds a transaction that runs no handler and waits for no claim.
+const questionTimeout = 5 * time.Second
+
+// The probes change nothing, and fail where a runner's own statements would.
+const (
+	probe = `INSERT INTO processed_events (consumer, event_id) SELECT '', '' WHERE false ON CONFLICT DO NOTHING;
+		INSERT INTO inbox_dead (consumer, event_id) SELECT '', '' WHERE false;
+		DELETE FROM inbox_dead WHERE consumer IN (SELECT consumer FROM processed_events WHERE false);
+		INSERT INTO inbox_sequences AS s (consumer, aggregate_id) SELECT '', '' WHERE false
+			ON CONFLICT (consumer, aggregate_id) DO UPDATE SET sequence = s.sequence, previous = s.previous`
+
+	// This one asks the catalogue, so that the tables of an earlier version cause no error in the server's log.
+	probeExtension = `SELECT bool_and(has_table_privilege(to_regclass(t), p) IS TRUE)
+			AND EXISTS (SELECT FROM pg_attribute WHERE attrelid = 'processed_events'::regclass AND attname = 'fingerprint')
+		FROM unnest('{inbox_held,inbox_expired,inbox_consumers,inbox_horizons,inbox_replicas}'::text[]) t,
+			unnest('{SELECT,INSERT,UPDATE,DELETE}'::text[]) p`
+)
+
+const (
+	consumerInsert = `INSERT INTO inbox_consumers AS c (stream, durable, consumer) VALUES ($1, $2, $3)
+		ON CONFLICT (stream, durable) DO UPDATE SET consumer = excluded.consumer WHERE c.consumer <> excluded.consumer`
+	// A consumer that has processed events already may have pruned them without a record.
+	horizonBegin = `INSERT INTO inbox_horizons (consumer) SELECT $1::text
+		WHERE NOT EXISTS (SELECT FROM processed_events WHERE consumer = $1) AND $2 ON CONFLICT DO NOTHING`
+)
+
+// openSpare makes a pool of one connection beside DB, which connects only when it is needed.
+func (s *service) openSpare(ctx context.Context) (closeSpare func(), err error) {
+	pool, ok := s.DB.(*pgxpool.Pool)
+	if !ok {
+		s.spare = s.DB
+		return func() {}, nil
+	}
+	config := pool.Config()
+	if int(config.MaxConns) <= s.Concurrency {
+		s.Log.Warn("the pool has no more connections than Concurrency, so a handler that takes one itself can wait for ever: raise pool_max_conns",
+			"max_conns", config.MaxConns, "concurrency", s.Concurrency)
+	}
+	config.MaxConns, config.MinConns, config.MinIdleConns, config.MaxConnIdleTime = 1, 0, 0, time.Minute
+	spare, err := pgxpool.NewWithConfig(ctx, config)
+	if err != nil {
+		return nil, fmt.Errorf("copy the pool's configuration: %w", err)
+	}
+	s.spare = spare
+	return spare.Close, nil
+}
+
+// checkDatabase refuses a database in which every event would fail, and be dead after some attempts. It waits for one that
+// does not answer, until ctx ends.
+func (s *service) checkDatabase(ctx context.Context) error {
+	for pauses := newPauses(serverFirstPause, serverMaxPause); ; {
+		err := s.inspect(ctx)
+		switch {
+		case err == nil, errors.Is(err, ErrTables), errors.Is(err, ErrPooler):
+			return err
+		case ctx.Err() != nil:
+			return nil
+		case strings.HasPrefix(sqlState(err), "42") && !errors.As(err, new(*lostError)):
+			return fmt.Errorf("%w: %w", ErrTables, err)
+		}
+		pause := pauses.NextBackOff()
+		s.Log.Warn("the database is unreachable, trying again", "reason", err, "pause", pause)
+		if !wait(ctx.Done(), pause) {
+			return nil
+		}
+	}
+}
+
+// inspect finds out what the database offers. It prepares no statement before it knows that they work.
+func (s *service) inspect(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, questionTimeout)
+	defer cancel()
+	tx, err := s.DB.Begin(ctx)
+	if err != nil {
+		return &lostError{error: err}
+	}
+	var backend uint32
+	if _, err = tx.Exec(ctx, probe); err == nil {
+		err = tx.QueryRow(ctx, `SELECT pg_backend_pid(), (`+probeExtension+`)`, pgx.QueryExecModeSimpleProtocol).Scan(&backend, &s.extended)
+	}
+	s.pooled = backend != tx.Conn().PgConn().PID() // a pooler makes up the id that it tells its clients
+	_ = tx.Rollback(ctx)                           // nothing has changed
+	switch {
+	case err != nil:
+		return err
+	case !s.extended && (s.Hold || len(s.Partitions) > 0):
+		return fmt.Errorf("with Hold or Partitions, inbox_held and the tables after it are needed: %w", ErrTables)
+	}
+	if err := s.checkPooler(ctx); err != nil || !s.extended {
+		return err
+	}
+	register, unused := &pgx.Batch{}, true
+	for _, from := range s.sources {
+		register.Queue(consumerInsert, from.info.Stream, from.info.Name, s.Name)
+		unused = unused && from.info.AckFloor.Consumer == 0
+	}
+	register.Queue(horizonBegin, s.Name, unused)
+	return transact(ctx, s.DB, register, nil)
+}
+
+const poolerText = "the connection pooler does not keep prepared statements: " +
+	"add default_query_exec_mode=cache_describe to the database URL, or set max_prepared_statements in PgBouncer 1.21 or later"
+
+// checkPooler prepares a statement of the same name on two connections. That fails only if they share a session.
+func (s *service) checkPooler(ctx context.Context) error {
+	pool, ok := s.DB.(*pgxpool.Pool)
+	if !ok || !s.pooled || pool.Config().ConnConfig.DefaultQueryExecMode != pgx.QueryExecModeCacheStatement {
+		return nil
+	}
+	name := "inbox_probe_" + rand.Text()
+	for _, db := range []DB{pool, s.spare} {
+		conn, err := db.(*pgxpool.Pool).Acquire(ctx) //nolint:forcetypeassert // the spare of a pool is a pool
+		if err != nil {
+			return &lostError{error: err}
+		}
+		defer conn.Release() // both connections are needed at once
+		if _, err = conn.Conn().PgConn().Prepare(ctx, name, "SELECT", nil); s.poolerFault(err) {
+			return ErrPooler
+		} else if err != nil {
+			return err
+		}
+		defer conn.Conn().PgConn().Deallocate(ctx, name) //nolint:errcheck // a statement that stays does no harm
+	}
+	return nil
+}
+
+// poolerFault reports whether an error means that a prepared statement was left in another session than the present one.
+func (s *service) poolerFault(err error) bool {
+	const duplicateStatement, unknownStatement = "42P05", "26000"
+	code := sqlState(err)
+	return s.pooled && (code == duplicateStatement || code == unknownStatement)
+}
+
+// awaitDatabase waits until the database accepts transactions; one worker asks for all. It reports whether the database was
+// unreachable since then. If it was not, the event broke the connection: by a deadline of its handler, or by what it does to
+// the server.
+func (r *runner) awaitDatabase(ctx context.Context, lost *lostError, since time.Time) (unreachable bool) {
+	r.outage.Lock()
+	defer r.outage.Unlock()
+	pauses := newPauses(serverFirstPause, serverMaxPause)
+	for reason := error(lost); ; {
+		err := transact(ctx, r.DB, &pgx.Batch{}, nil)
+		if err == nil {
+			return !lost.begun || r.lastOutage.After(since)
+		}
+		r.lastOutage = time.Now()
+		pause := pauses.NextBackOff()
+		r.Log.Warn("the database is unreachable, trying again", "reason", reason, "pause", pause)
+		reason = err
+		if !wait(r.ending, pause) {
+			return true
+		}
+	}
+}

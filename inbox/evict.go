@@ -1,0 +1,87 @@
+package inbox
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// A replica that is frozen, or whose host is gone, keeps its transactions open, and its successor waits for their locks. So each
+// transaction is marked with a shared advisory lock on (scope, replica), which blocks nobody and shows in pg_locks, also behind
+// a pooler. The scope is the JetStream consumer, or the inbox's tables for events that come from there.
+const (
+	markTransaction = `SELECT pg_advisory_xact_lock_shared($1::int, $2::int)`
+
+	evictOthers = `SELECT count(pg_terminate_backend(pid)) FROM pg_locks
+		WHERE locktype = 'advisory' AND objsubid = 2 AND mode = 'ShareLock' AND classid = $1::int::oid AND objid <> $2::int::oid
+		AND database = (SELECT oid FROM pg_database WHERE datname = current_database())`
+	// Without a pin, the evidence is a replica's last heartbeat.
+	evictUnseen = evictOthers + ` AND objid IN (
+		SELECT replica::oid FROM inbox_replicas WHERE consumer = $3 AND seen_at < now() - make_interval(secs => $4))`
+)
+
+// watchEvery is the time between two looks at a runner's lanes.
+const watchEvery = time.Second
+
+func scopeOf(kind, first, second string) int32 {
+	return int32(hashOf([]byte(kind), []byte(first), []byte(second)) & math.MaxInt32)
+}
+
+func (s *service) tableScope() int32 { return scopeOf("tables", s.Name, "") }
+
+// watch ends the transactions of replicas that have lost the pin, and reports an aggregate that fills the window.
+func (r *runner) watch(ctx context.Context) {
+	var before census
+	var reported time.Time
+	for wait(ctx.Done(), watchEvery) {
+		now := r.lanes.census()
+		if fillsWindow(before, now, r.info.Config.MaxAckPending) && time.Since(reported) > time.Minute {
+			reported = time.Now()
+			r.eventLog(now.front).Warn("one aggregate fills the consumer's window (MaxAckPending), so all others wait for this event: "+
+				"Config.Hold prevents that", "aggregate_id", now.front.AggregateID, "waiting", now.longest)
+		}
+		before = now
+		if r.pinned && now.busy >= watchEvery && r.overdue() {
+			if holds, err := r.holdsPin(ctx); err == nil && holds {
+				r.evict(ctx, evictOthers, r.scope, r.replica)
+			}
+		}
+	}
+}
+
+// fillsWindow reports whether JetStream delivers no more, mostly because of one lane that has not moved between two looks.
+func fillsWindow(before, now census, window int) bool {
+	full := window > 1 && now.messages >= window
+	return full && 2*now.longest > window && now.front == before.front
+}
+
+// overdue reports whether earlier replicas have had their time to finish.
+func (r *runner) overdue() bool {
+	own := r.tenure.Load()
+	return r.EvictAfter > 0 && own != nil && time.Since(own.since) >= r.EvictAfter
+}
+
+// evictSilent ends the transactions on held and retried events of replicas that have stopped their heartbeats.
+func (r *runner) evictSilent(ctx context.Context) {
+	for r.EvictAfter > 0 && wait(ctx.Done(), min(r.EvictAfter, serverMaxPause)) {
+		r.evict(ctx, evictUnseen, r.scope, r.replica, r.Name, max(r.EvictAfter, liveFor).Seconds())
+	}
+}
+
+func (r *runner) evict(ctx context.Context, statement string, args ...any) {
+	question, cancel := context.WithTimeout(ctx, questionTimeout)
+	defer cancel()
+	var ended int
+	statements := &pgx.Batch{}
+	statements.Queue(statement, args...).QueryRow(func(row pgx.Row) error { return row.Scan(&ended) })
+	const notAllowed = "42501"
+	switch err := transact(question, r.spare, statements, nil); {
+	case sqlState(err) == notAllowed:
+		r.Log.Error("a replaced replica has open transactions, and this role may not end them: use one role for all replicas, "+
+			"or grant pg_signal_backend", "reason", err)
+	case err == nil && ended > 0: // the workers tell of a database that is unreachable
+		r.Log.Warn("ended the open transactions of a replica that was replaced", "transactions", ended)
+	}
+}

@@ -1,0 +1,113 @@
+package inbox
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+)
+
+const (
+	heldEvery      = 250 * time.Millisecond // between two looks at inbox_held, unless this process has changed it
+	heldAggregates = 100                    // that one statement looks at
+	heldPerQueue   = 20                     // events that it loads of each
+	heldInMemory   = 1000                   // events from which on no more are loaded
+)
+
+const (
+	// heldFronts skips through the index from one aggregate to the next, however long their queues are.
+	heldFronts = `WITH RECURSIVE e AS (
+			(SELECT aggregate_id, due_at FROM inbox_held WHERE consumer = $1 AND aggregate_id > $2 ORDER BY aggregate_id, place LIMIT 1)
+			UNION ALL
+			SELECT n.* FROM e, LATERAL (SELECT aggregate_id, due_at FROM inbox_held
+				WHERE consumer = $1 AND aggregate_id > e.aggregate_id ORDER BY aggregate_id, place LIMIT 1) n)
+		SELECT aggregate_id, due_at <= now() AND NOT ` + hasDead + ` FROM e LIMIT $3`
+
+	// heldLoad leaves out a queue whose front is locked: another process is handling it, or is frozen there.
+	heldLoad = `WITH front AS (SELECT place FROM inbox_held WHERE consumer = $1 AND aggregate_id = $2 ORDER BY place LIMIT $3),
+		free AS (SELECT place FROM inbox_held WHERE consumer = $1 AND aggregate_id = $2 AND place = ANY (ARRAY(TABLE front))
+			FOR UPDATE SKIP LOCKED),
+		loaded AS (UPDATE inbox_held SET loads = loads + 1 WHERE consumer = $1 AND aggregate_id = $2 AND place = ANY (ARRAY(TABLE free))
+			AND (SELECT count(*) FROM free) = (SELECT count(*) FROM front)
+			RETURNING aggregate_id, place, event_id, stream, stream_sequence, subject, headers, payload, attempts, loads)
+		TABLE loaded ORDER BY place`
+)
+
+// serveHeld handles the queues of inbox_held until ctx ends. An aggregate's queue is due unless its first event waits for its
+// next attempt, or the aggregate has a dead letter.
+func (s *service) serveHeld(ctx context.Context) {
+	r := &runner{service: s, Log: s.Log, scope: s.tableScope(), lanes: newLanes()}
+	r.startWorkers(ctx)
+	defer r.stopWorkers()
+	var helpers sync.WaitGroup
+	defer helpers.Wait()
+	helpers.Go(func() { r.evictSilent(ctx) })
+	for ctx.Err() == nil {
+		began := time.Now()
+		loaded, err := r.loadDue(ctx)
+		if err != nil && ctx.Err() == nil {
+			r.Log.Warn("inbox_held could not be read, trying again", "reason", err, "pause", serverMaxPause)
+			wait(ctx.Done(), serverMaxPause)
+		}
+		if loaded == 0 { // many queues that are not due must not keep the database busy
+			wait(ctx.Done(), 4*time.Since(began))
+		}
+		r.awaitHeldWork(ctx)
+	}
+}
+
+func (r *runner) awaitHeldWork(ctx context.Context) {
+	select {
+	case <-ctx.Done():
+	case <-r.heldWork:
+	case <-time.After(heldEvery):
+	}
+}
+
+// loadDue goes once through all aggregates of inbox_held, and puts the queues that are due into the lanes.
+func (r *runner) loadDue(ctx context.Context) (loaded int, err error) {
+	for after, more := "", true; more && ctx.Err() == nil; {
+		here := r.lanes.census()
+		if here.messages >= heldInMemory {
+			r.awaitHeldWork(ctx)
+			continue
+		}
+		var events []*delivery
+		opening, loads := r.opening(), &pgx.Batch{}
+		opening.Queue(heldFronts, r.Name, after, heldAggregates).Query(func(rows pgx.Rows) error {
+			var due bool
+			tag, err := pgx.ForEachRow(rows, []any{&after, &due}, func() error {
+				if due && !here.has(after) {
+					loads.Queue(heldLoad, r.Name, after, heldPerQueue).Query(func(rows pgx.Rows) (err error) {
+						events, err = pgx.AppendRows(events, rows, scanHeld)
+						return err
+					})
+				}
+				return nil
+			})
+			more = tag.RowsAffected() == heldAggregates
+			return err
+		})
+		err := transact(ctx, r.DB, opening, func(tx pgx.Tx) error {
+			if loads.Len() == 0 {
+				return nil
+			}
+			return tx.SendBatch(ctx, loads).Close()
+		})
+		if err != nil {
+			return loaded, err
+		}
+		r.lanes.put(events...)
+		loaded += len(events)
+	}
+	return loaded, nil
+}
+
+func scanHeld(row pgx.CollectableRow) (*delivery, error) {
+	d, id := &delivery{}, ""
+	err := row.Scan(&d.lane, &d.place, &id, &d.Stream, &d.StreamSequence, &d.Subject, &d.Header, &d.Data, &d.attempts, &d.deliveries)
+	d.readHeaders()
+	d.ID, d.pauses = id, d.attempts
+	return d, err
+}

@@ -1,0 +1,128 @@
+package inbox
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/inboxrow"
+)
+
+// heldError has the aggregates of a batch whose events must wait in inbox_held.
+type heldError map[string]bool
+
+func (heldError) Error() string { return "an earlier event of the aggregate is held or dead" }
+
+// The conditions are about the aggregate of the row e. The indexes have only the beginning of an aggregate's id, which can be
+// of any length; aggregates that share it are held together. LIMIT keeps PostgreSQL from reading a whole table for one row.
+const (
+	hasQueue = `(SELECT true FROM inbox_held h WHERE h.consumer = $1 AND h.aggregate_id = left(e.aggregate_id, 200) LIMIT 1) IS TRUE`
+	hasDead  = `(SELECT true FROM inbox_dead d WHERE d.consumer = $1
+		AND left(d.headers #>> '{Relay-Aggregate-Id,0}', 200) = left(e.aggregate_id, 200) AND NOT ` + inboxrow.IsNote + ` LIMIT 1) IS TRUE`
+)
+
+const (
+	heldInsert = `INSERT INTO inbox_held (consumer, aggregate_id, event_id, stream, stream_sequence, subject, headers, payload, attempts, due_at)
+		VALUES ($1, left($2, 200), $3, $4, $5, $6, $7::text::jsonb, $8, $9, now() + make_interval(secs => $10)) ON CONFLICT DO NOTHING`
+	heldPutBack = `UPDATE inbox_held SET loads = 0, attempts = greatest(attempts, $4), due_at = now() + make_interval(secs => $5)
+		WHERE consumer = $1 AND aggregate_id = $2 AND place = $3`
+	heldDelete = `DELETE FROM inbox_held WHERE consumer = $1 AND aggregate_id = $2 AND place = $3`
+)
+
+// queueHeldCheck adds the question which aggregates of a batch are held. It must be a statement after the claim: the claim may
+// have waited for the transaction that gave up an earlier event, and only a new snapshot shows that.
+func (s *service) queueHeldCheck(statements *pgx.Batch, batch []*delivery) heldError {
+	ordered := slices.DeleteFunc(slices.Clone(batch), func(d *delivery) bool { return d.AggregateID == "" })
+	if !s.extended || len(ordered) == 0 {
+		return nil
+	}
+	condition := hasQueue
+	switch {
+	case batch[0].place != 0: // they are the front of their queues
+		condition = hasDead
+	case s.Hold:
+		condition = hasQueue + " OR " + hasDead
+	}
+	held, from := heldError{}, rowsOf(s.Name, len(ordered))
+	addColumn(from, "aggregate_id", "text", ordered, func(d *delivery) string { return inboxrow.Text(d.AggregateID) })
+	statements.Queue(`SELECT aggregate_id FROM `+from.sql()+` WHERE `+condition, from.args...).Query(func(rows pgx.Rows) error {
+		found, err := pgx.CollectRows(rows, pgx.RowTo[string])
+		for _, d := range ordered {
+			if len(found) > 0 && slices.Contains(found, inboxrow.Text(d.AggregateID)) {
+				held[d.AggregateID] = true
+			}
+		}
+		return err
+	})
+	return held
+}
+
+// queueRelease adds the deletion of the events that come from inbox_held.
+func (s *service) queueRelease(statements *pgx.Batch, batch []*delivery) {
+	for _, d := range batch {
+		if d.place != 0 {
+			statements.Queue(heldDelete, s.Name, d.lane, d.place)
+		}
+	}
+}
+
+// waitsInTable reports whether an event that has failed waits for its next attempt in inbox_held, rather than in memory.
+func (s *service) waitsInTable(d *delivery) bool {
+	return d.place != 0 || s.Hold && d.AggregateID != "" && storableID(d.ID)
+}
+
+// storableID reports whether inbox_held can take an id. An event with any other is never handled; it stays in memory until
+// it is dead.
+func storableID(id string) bool {
+	const longest = 2000 // bytes, which fit into an entry of a B-tree
+	return id != "" && len(id) <= longest && inboxrow.Text(id) == id
+}
+
+// hold moves the front of a lane to inbox_held, with the events behind it, and acks them. The first is due after the pause.
+// Whatever does not get there goes back to the lane.
+func (r *runner) hold(ctx context.Context, front *delivery, pause time.Duration) {
+	events := r.lanes.takeRest(front)
+	var rest []*delivery
+	if i := slices.IndexFunc(events[1:], func(d *delivery) bool { return !storableID(d.ID) }); i >= 0 {
+		events, rest = events[:1+i], events[1+i:]
+	}
+	statements := r.opening()
+	for _, d := range events {
+		attempts, due := 0, 0.0
+		if d == front {
+			attempts, due = d.attempts, pause.Seconds()
+		}
+		if d.place != 0 {
+			statements.Queue(heldPutBack, r.Name, d.lane, d.place, attempts, due)
+			continue
+		}
+		statements.Queue(heldInsert, r.Name, inboxrow.Text(d.AggregateID), d.ID, d.Stream, d.StreamSequence, inboxrow.Text(d.Subject),
+			inboxrow.Headers(d.Header), append([]byte{}, d.Data...), attempts, due)
+	}
+	if err := transact(ctx, r.DB, statements, nil); err != nil {
+		pause = max(pause, r.nextPause(front))
+		r.eventLog(front).Warn("events could not be moved to inbox_held, trying again", "reason", err, "pause", pause)
+		r.lanes.retry(front, pause)
+		return
+	}
+	for _, d := range events {
+		if d.place == 0 && (d != front || pause == 0) { // a front with a pause was observed as Failed
+			r.Observe(d.Message, Held)
+		}
+	}
+	r.ack(ctx, events)
+	r.lanes.done(events...)
+	if len(rest) > 0 {
+		r.lanes.retry(rest[0], 0)
+	}
+	r.wakeHeld()
+}
+
+func (s *service) wakeHeld() {
+	select {
+	case s.heldWork <- struct{}{}:
+	default:
+	}
+}

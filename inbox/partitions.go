@@ -1,0 +1,37 @@
+package inbox
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/outbox"
+)
+
+// CreatePartitions creates or updates a consumer for each partition of a stream, and returns them for Config.Partitions. subject
+// is relay's --subject, which must have a partition as one of its tokens: "outbox.{partition:16}.{topic}". Replace a column by
+// one of its values, or by a wildcard, to consume only these events.
+//
+// base is usually [ConsumerConfig]. Each consumer gets its filter, and base's name with its number: shipping-0, shipping-1.
+func CreatePartitions(ctx context.Context, stream jetstream.Stream, base jetstream.ConsumerConfig, subject string) ([]jetstream.Consumer, error) {
+	filters, err := outbox.PartitionFilters(subject)
+	if err != nil {
+		return nil, err
+	}
+	if base.Durable == "" || base.FilterSubject != "" || len(base.FilterSubjects) > 0 {
+		return nil, configError("the base of partitions needs a durable name, and no filter: the subject gives that")
+	}
+	var all []jetstream.Consumer
+	for i, filter := range filters {
+		c := base
+		c.Name, c.Durable, c.FilterSubject = "", base.Durable+"-"+strconv.Itoa(i), filter
+		consumer, err := stream.CreateOrUpdateConsumer(ctx, c)
+		if err != nil {
+			return nil, fmt.Errorf("create consumer %q for %s: %w", c.Durable, filter, err)
+		}
+		all = append(all, consumer)
+	}
+	return all, nil
+}

@@ -1,0 +1,115 @@
+package inbox
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+// pipelinedTx is a transaction whose BEGIN travels with its first statements. pgx makes its own transactions only with a round
+// trip of their own. Like those, a pipelinedTx belongs to one goroutine, and refuses everything after its end.
+type pipelinedTx struct {
+	pooled *pgxpool.Conn // nil after the end
+	conn   *pgx.Conn
+	ctx    context.Context //nolint:containedctx // for LargeObjects, which takes none
+	native pgx.Tx          // nil until the handler needs savepoints or large objects
+}
+
+// adopt returns the same transaction as one of pgx.
+func (tx *pipelinedTx) adopt(ctx context.Context) (_ pgx.Tx, err error) {
+	switch {
+	case tx.native != nil:
+	case tx.pooled == nil:
+		err = pgx.ErrTxClosed
+	default:
+		tx.native, err = tx.conn.BeginTx(ctx, pgx.TxOptions{BeginQuery: ";"})
+	}
+	return tx.native, err
+}
+
+func (tx *pipelinedTx) Begin(ctx context.Context) (pgx.Tx, error) {
+	native, err := tx.adopt(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return native.Begin(ctx)
+}
+
+// LargeObjects cannot return an error. On a broken connection its result panics when it is used, which fails the attempt.
+func (tx *pipelinedTx) LargeObjects() pgx.LargeObjects {
+	native, err := tx.adopt(tx.ctx)
+	if err != nil {
+		return pgx.LargeObjects{}
+	}
+	return native.LargeObjects()
+}
+
+func (tx *pipelinedTx) Commit(ctx context.Context) error {
+	return tx.end(ctx, "commit", pgx.Tx.Commit)
+}
+
+func (tx *pipelinedTx) Rollback(ctx context.Context) error {
+	return tx.end(ctx, "rollback", pgx.Tx.Rollback)
+}
+
+func (tx *pipelinedTx) end(ctx context.Context, statement string, native func(pgx.Tx, context.Context) error) error {
+	if tx.pooled == nil {
+		return pgx.ErrTxClosed
+	}
+	defer tx.pooled.Release() // which closes a connection that is still in a transaction
+	tx.pooled = nil
+	if tx.native != nil {
+		return native(tx.native, ctx)
+	}
+	tag, err := tx.conn.Exec(ctx, statement)
+	if err == nil && statement == "commit" && tag.String() == "ROLLBACK" {
+		return pgx.ErrTxCommitRollback
+	}
+	return err
+}
+
+func (tx *pipelinedTx) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
+	if tx.pooled == nil {
+		return pgconn.CommandTag{}, pgx.ErrTxClosed
+	}
+	return tx.conn.Exec(ctx, sql, args...)
+}
+
+func (tx *pipelinedTx) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
+	if tx.pooled == nil {
+		return tx.SendBatch(ctx, &pgx.Batch{}).Query()
+	}
+	return tx.conn.Query(ctx, sql, args...)
+}
+
+func (tx *pipelinedTx) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
+	if tx.pooled == nil {
+		return tx.SendBatch(ctx, &pgx.Batch{}).QueryRow()
+	}
+	return tx.conn.QueryRow(ctx, sql, args...)
+}
+
+func (tx *pipelinedTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
+	if tx.pooled == nil {
+		return pgx.FailedBatchResults(b, pgx.ErrTxClosed)
+	}
+	return tx.conn.SendBatch(ctx, b)
+}
+
+func (tx *pipelinedTx) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, rows pgx.CopyFromSource) (int64, error) {
+	if tx.pooled == nil {
+		return 0, pgx.ErrTxClosed
+	}
+	return tx.conn.CopyFrom(ctx, table, columns, rows)
+}
+
+func (tx *pipelinedTx) Prepare(ctx context.Context, name, sql string) (*pgconn.StatementDescription, error) {
+	if tx.pooled == nil {
+		return nil, pgx.ErrTxClosed
+	}
+	return tx.conn.Prepare(ctx, name, sql)
+}
+
+func (tx *pipelinedTx) Conn() *pgx.Conn { return tx.conn }

@@ -1,0 +1,119 @@
+package inbox
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+)
+
+// service is one call of Run: what its runners share. It is safe for concurrent use.
+type service struct {
+	Config
+	replica  int32    // tells this call from all others
+	sources  []source // Consumer, or Partitions
+	spare    DB       // answers even if the workers have taken all connections of DB
+	extended bool     // the database has all tables of DDL, not only the first three
+	pooled   bool     // a connection pooler is in front of the database
+
+	gate     *gate
+	slots    chan struct{}  // one for each batch in work
+	handlers sync.WaitGroup // of sessions that have ended
+	heldWork chan struct{}  // inbox_held has changed
+	follows  atomic.Bool    // another replica serves inbox_held and the retries
+
+	streamInfo sync.Mutex // the client library does not guard the answer that it caches
+	outage     sync.Mutex // held while a worker waits for the database
+	lastOutage time.Time  // when the database last did not answer; guarded by outage
+}
+
+// source is a JetStream consumer, with its state at the start.
+type source struct {
+	consumer jetstream.Consumer
+	info     *jetstream.ConsumerInfo
+}
+
+// Run consumes until ctx ends. Then it waits for the handlers and returns nil. It returns an error earlier only if trying
+// again would not help: ErrConfig, ErrConsumer, ErrTables, ErrPooler, a consumer that was deleted, a connection that was
+// closed; or if the broker does not answer at the start. It waits for a database that is unreachable.
+//
+// Run needs pgx. A service on database/sql writes its own loop around [OnceSQL]; the example there keeps the order as well.
+func Run(ctx context.Context, cfg Config) error {
+	if err := cfg.validate(); err != nil {
+		return err
+	}
+	cfg = cfg.withDefaults()
+	s := &service{
+		Config: cfg, replica: rand.Int32(), gate: newGate(cfg.MaxPause), slots: make(chan struct{}, cfg.Concurrency),
+		heldWork: make(chan struct{}, 1),
+	}
+	if err := s.openSources(ctx); err != nil {
+		return err
+	}
+	closeSpare, err := s.openSpare(ctx)
+	if err != nil {
+		return err
+	}
+	defer closeSpare()
+	if err := s.checkDatabase(ctx); err != nil || ctx.Err() != nil {
+		return err
+	}
+	return s.serve(ctx)
+}
+
+func (s *service) openSources(ctx context.Context) error {
+	consumers := s.Partitions
+	if s.Consumer != nil {
+		consumers = []jetstream.Consumer{s.Consumer}
+	}
+	for _, consumer := range consumers {
+		info, err := consumer.Info(ctx)
+		if err != nil {
+			return fmt.Errorf("ask for the consumer: %w", err)
+		}
+		if err := s.checkConsumer(info); err != nil {
+			return err
+		}
+		s.sources = append(s.sources, source{consumer, info})
+	}
+	return nil
+}
+
+// serve runs the runners until ctx ends or one of them fails.
+func (s *service) serve(outer context.Context) error {
+	ctx, fail := context.WithCancelCause(outer)
+	defer fail(nil)
+	consume := func(ctx context.Context, from source) {
+		if err := s.consume(ctx, from); err != nil {
+			fail(err)
+		}
+	}
+	var tasks sync.WaitGroup
+	tasks.Go(func() { s.serveRetries(ctx) })
+	if s.extended {
+		tasks.Go(func() { s.share(ctx, consume) })
+	}
+	if s.Consumer != nil {
+		consume(ctx, s.sources[0])
+	}
+	tasks.Wait()
+	s.handlers.Wait()
+	if outer.Err() != nil {
+		return nil
+	}
+	return context.Cause(ctx)
+}
+
+// handling returns the context of handlers, which ends StopTimeout after ctx.
+func (s *service) handling(ctx context.Context) (handling context.Context, release func()) {
+	handling, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	unhook := context.AfterFunc(ctx, func() { time.AfterFunc(s.StopTimeout, cancel) })
+	return handling, func() {
+		unhook()
+		cancel()
+	}
+}
