@@ -32,7 +32,8 @@ type balance struct {
 	sold      int64      // cents of the orders
 	shipped   int64      // cents of the shipments
 	dead      int        // events that the consumer gave up
-	resumed   bool       // the record of the commits was read before the disaster, and begun again after it
+	verified  verified
+	resumed   bool // the record of the commits was read before the disaster, and begun again after it
 }
 
 // wrong lists the broken promises, "" if there are none.
@@ -51,6 +52,7 @@ func (b *balance) wrong() string {
 			b.shipments.lost, b.shipments.doubled, b.shipments.phantoms)},
 		{b.sold != b.shipped, "sold for " + money(b.sold) + ", shipped for " + money(b.shipped)},
 		{b.dead > 0, things(b.dead, "event") + " given up by the consumer"},
+		{b.verified.lost > b.TakenBack, things(b.verified.lost, "event") + " lost by the consumer, says relay verify"},
 	} {
 		if w.wrong {
 			all = append(all, w.text)
@@ -123,7 +125,8 @@ func (d *demo) takeBalance(ctx context.Context) (*balance, error) {
 	if err != nil {
 		return nil, fmt.Errorf("add up the money: %w", err)
 	}
-	return b, nil
+	b.verified, err = d.world.verify(ctx)
+	return b, err
 }
 
 // trustedRecord returns the record of the commits, once the outbox table and the writers' own lists agree with it.
@@ -191,6 +194,8 @@ func (b *balance) tell(s *story, o *orders) {
 	s.line("")
 	s.line("  How this was checked: since before the first order, a second replication slot has recorded every commit, in order.")
 	s.line("  No relay knows this slot. The demo compared it with the whole stream, id by id.")
+	s.line(fmt.Sprintf("  relay verify --inbox-url needs no such slot: it found %s handled by the shipping service, and %s acked without a record.",
+		things(b.verified.handled, "message"), count(b.verified.lost)))
 	if b.resumed {
 		s.line("  The disaster would have taken that slot, too: the demo read the slot just before and made it again just after, while nobody wrote.")
 	}

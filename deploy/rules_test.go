@@ -50,6 +50,8 @@ func alertTests() []alertTest {
 		{"RelayLag", "late", []string{"relay_lag_seconds" + one + " 0x20 0+30x60 0x40", "relay_lag_seconds" + two + nans}, 10, 20, 45},
 		{"RelayConsumerStuck", "a handler that takes some minutes", []string{"relay_consumer_still_seconds" + one + " 0+30x12 0x108"}, 20, 0, 0},
 		{"RelayConsumerStuck", "a consumer without a process", []string{"relay_consumer_still_seconds" + one + " 0x20 0+30x60 0x40", "relay_consumer_still_seconds" + two + nans}, 18, 25, 45},
+		{"RelayConsumerExpired", "none", []string{"relay_consumer_expired_messages" + one + " 0x120"}, 20, 0, 0},
+		{"RelayConsumerExpired", "a stopped consumer", []string{"relay_consumer_expired_messages" + one + " 0x20 100x60 0x40", "relay_consumer_expired_messages" + two + nans}, 9, 15, 45},
 		{"RelayInterrupted", "once", []string{`relay_publish_failures_total{job="relay", code="timeout"} 0x20 1x100`}, 12, 0, 0},
 		{"RelayInterrupted", "duplicates", []string{`relay_publish_failures_total{job="relay", code="duplicate"} 0x20 1+1x100`}, 25, 0, 0},
 		{"RelayInterrupted", "again and again", []string{`relay_publish_failures_total{job="relay", code="refused"} 0x20 1+1x100`}, 10, 25, 0},

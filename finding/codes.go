@@ -151,6 +151,7 @@ const (
 	StoredAgain           Code = "stored_again"             // an event may be in the stream twice
 	OrderBroken           Code = "order_broken"             // an event is in the stream, and an earlier one is not
 	ConsumerStuck         Code = "consumer_stuck"           // messages wait for a consumer, and it acks none
+	ConsumerExpired       Code = "consumer_expired"         // messages have left the stream before a consumer had them
 )
 
 // Why publishing pauses.
@@ -242,6 +243,8 @@ func (c Code) Section() string {
 		return "order-broken"
 	case ConsumerStuck:
 		return "consumer-stuck"
+	case ConsumerExpired:
+		return "consumer-expired"
 	case EventLeftOut, EventsParked, PoisonWaits:
 		return "poison"
 	case RetentionFailed, RowsBeforeSlot, PartitionsEnd:

@@ -25,8 +25,10 @@ type Consumer struct {
 	Paused      bool
 	At          time.Time // of this answer
 	Unavailable bool      // its servers do not answer, so only Name is known
+	Expired     uint64    // messages that have left the stream since its position, whatever their subjects
 
-	info consumerInfo
+	info            consumerInfo
+	oldestAggregate string // of the oldest message that it has not acked
 }
 
 // consumerInfo is the server's answer about one consumer.
@@ -42,6 +44,7 @@ type consumerInfo struct {
 		StartTime      time.Time `json:"opt_start_time"`
 		FilterSubject  string    `json:"filter_subject"`
 		FilterSubjects []string  `json:"filter_subjects"`
+		MaxAckPending  int       `json:"max_ack_pending"`
 	} `json:"config"`
 	Delivered   consumerPlace `json:"delivered"`
 	AckFloor    consumerPlace `json:"ack_floor"`
@@ -97,10 +100,13 @@ func (r *Reader) Consumers(ctx context.Context) (all []Consumer, err error) {
 				continue
 			}
 			c := info.consumer()
+			c.Expired = info.expiredBefore(r.Stream)
 			if c.Behind > 0 {
-				if c.Since, err = r.oldest(ctx, info); err != nil {
+				oldest, err := r.oldest(ctx, info)
+				if err != nil {
 					return nil, err
 				}
+				c.Since, c.oldestAggregate = oldest.StoredAt, oldest.AggregateID
 			}
 			all = append(all, c)
 		}
@@ -122,8 +128,8 @@ func (i consumerInfo) consumer() Consumer {
 	return c
 }
 
-// oldest returns when the oldest message was stored that a consumer has not acked.
-func (r *Reader) oldest(ctx context.Context, i consumerInfo) (at time.Time, err error) {
+// oldest returns the oldest message that a consumer has not acked.
+func (r *Reader) oldest(ctx context.Context, i consumerInfo) (oldest Message, err error) {
 	filters := append(i.Config.FilterSubjects, i.Config.FilterSubject) //nolint:gocritic // the answer is not used again
 	if filters = slices.DeleteFunc(filters, func(s string) bool { return s == "" }); len(filters) == 0 {
 		filters = []string{">"}
@@ -135,13 +141,13 @@ func (r *Reader) oldest(ctx context.Context, i consumerInfo) (at time.Time, err 
 			continue
 		}
 		if err != nil {
-			return at, err
+			return oldest, err
 		}
-		if at.IsZero() || m.StoredAt.Before(at) {
-			at = m.StoredAt
+		if oldest.Sequence == 0 || m.Sequence < oldest.Sequence {
+			oldest = m
 		}
 	}
-	return at, nil
+	return oldest, nil
 }
 
 // Still returns for how long a consumer has acked nothing while messages wait for it, 0 if none waits.
@@ -167,17 +173,23 @@ func JudgeConsumers(stream string, all []Consumer, after time.Duration, level fi
 			l.Add(level, "consumer "+c.Name, finding.ConsumerStuck, "start the NATS servers that hold it\nnats consumer info "+name,
 				"consumer %s is unavailable: its servers do not answer, and its backlog is unknown", c.Name)
 		}
+		grade := level
 		if c.Behind == 0 || c.Still() < after {
-			continue
+			if grade = finding.Warn; !c.blocked() {
+				continue
+			}
 		}
 		why, fix := "its processes ask for messages and ack none", "see the log of its service"
 		switch {
 		case c.Paused:
 			why, fix = "it is paused", "if that should end: nats consumer resume "+name
+		case c.blocked():
+			why = fmt.Sprintf("its window of %d messages is full, and the oldest is of aggregate %.100q", c.info.AckPending, c.oldestAggregate)
+			fix = "see the log of its service; Hold in inbox.Config lets the other aggregates pass one that fails"
 		case !c.Asked:
 			why, fix = "no process asks for them", "see that its service runs; delete the consumer only if nobody needs it any more"
 		}
-		l.Add(level, "consumer "+c.Name, finding.ConsumerStuck, fix+"\nnats consumer info "+name,
+		l.Add(grade, "consumer "+c.Name, finding.ConsumerStuck, fix+"\nnats consumer info "+name,
 			"consumer %s has acked nothing for %s, and %s: %s",
 			c.Name, human.Span(c.Still()), waits(c.Behind), why)
 	}

@@ -13,3 +13,11 @@ groups:
           summary: "Consumer {{ $labels.consumer }} has {{ $value }} dead letters"
           description: "relay inbox dead lists them with their errors. Fix the cause, then run relay inbox retry."
           runbook_url: https://github.com/relay/relay/blob/main/docs/consuming.md#dead-letters
+      - alert: InboxExpiredMessages
+        expr: max by (job, consumer) (inbox_expired_spans) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Messages left the stream before consumer {{ $labels.consumer }} had them"
+          description: "The table inbox_expired has their sequences. Send the events again, then delete its rows."
+          runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#consumer-expired

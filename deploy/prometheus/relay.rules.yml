@@ -78,6 +78,16 @@ groups:
           description: relay status, and GET /readyz on any relay, name the consumer and say whether a process asks for its messages.
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#consumer-stuck
 
+      - alert: RelayConsumerExpired
+        # JetStream forgets this when the consumer is next served; inbox.rules.yml alerts on the consumer's own record.
+        expr: max by (job) (relay_consumer_expired_messages) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: Up to {{ $value }} messages left the stream before a consumer had them ({{ $labels.job }})
+          description: relay status names the consumer. Start its service, and send the events again.
+          runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#consumer-expired
+
       - alert: RelayInterrupted
         expr: sum by (job, code) (increase(relay_publish_failures_total{code!="duplicate"}[15m])) > 5
         for: 5m

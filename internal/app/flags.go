@@ -114,7 +114,8 @@ func newSharedSettings() *sharedSettings {
 
 		stream: add(groupStream, "stream", "OUTBOX", "`name` of the stream"),
 		subject: add(groupSubject, "subject", outbox.DefaultTemplate,
-			"subject `template` with columns in braces; only topic and a final column may contain dots"),
+			"subject `template` with columns in braces; only topic and a final column may contain dots; "+
+				"{partition:N} is one of N numbers, by the aggregate"),
 		fence: add(groupStream, "fence", string(stream.FenceAuto), "`fence` against a replaced leader: stream, subject (for a shared stream), "+
 			"none (only the duplicate window), plain (none, and no batch headers: for consumers that forward messages), "+
 			"or auto, which chooses between the first two"),

@@ -76,14 +76,10 @@ func (a *app) inboxCommand() *cli.Command {
 	read := func(c common, required ...*setting) consumerInbox {
 		i := a.readInbox(c, address)
 		i.consumer = a.reader.text(consumer)
-		for _, missing := range required {
-			if a.reader.text(missing) == "" {
-				a.reader.wrong(missing, "", "is missing")
-			}
-		}
+		a.require(required...)
 		return i
 	}
-	return a.family("inbox", "manage consumers' dead letters",
+	return a.family("inbox", "manage consumers' dead letters and lost events",
 		a.command("dead", "list dead letters with their errors", groupOutput,
 			[]*setting{address, consumer, limit},
 			func(c common) work {
@@ -98,7 +94,16 @@ func (a *app) inboxCommand() *cli.Command {
 					a.reader.complain(complaint{text: "want either --event, once or several times, or --all"})
 				}
 				return func(ctx context.Context) error { return a.inboxRetry(ctx, i, ids) }
-			}))
+			}),
+		a.discardCommand(), a.redeliverCommand())
+}
+
+func (a *app) require(settings ...*setting) {
+	for _, s := range settings {
+		if a.reader.text(s) == "" {
+			a.reader.wrong(s, "", "is missing")
+		}
+	}
 }
 
 // with runs do with a connection to the consumer's database.

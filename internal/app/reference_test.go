@@ -11,6 +11,7 @@ import (
 
 	"github.com/relay/relay/balance"
 	"github.com/relay/relay/internal/checkup"
+	"github.com/relay/relay/internal/effects"
 	"github.com/relay/relay/internal/monitor"
 	"github.com/relay/relay/internal/workflow"
 	"github.com/relay/relay/test/reference"
@@ -92,10 +93,13 @@ func TestReferenceOfJSON(t *testing.T) {
 		"repair": repaired{}, "accept": accepted{}, "trace": traced{}, "tail": tailEvent{}, "version": buildVersion{},
 		"outbox create": createdTable{}, "outbox ddl": printedDDL{}, "outbox prune": pruned{}, "stream create": createdStream{},
 		"slot create": createdSlot{}, "slot list": []listedSlot{}, "slot release": releasedTables{}, "slot drop": droppedSlot{},
+		"inbox discard": map[string]any{"discarded": []string{}}, "inbox redeliver": effects.Balance{},
 		"stream accept": acceptedStream{}, "inbox dead": []deadReport{}, "inbox retry": map[string]any{"retry_asked": []string{}},
 		"setup": "The documents of `outbox create`, `stream create` and `slot create`, one after the other.",
 	}
+	documents["verify"].(map[string]any)["consumers"] = []effects.Balance{} //nolint:forcetypeassert // see above
 	notes := map[string]string{
+		"discarded": "event ids", "consumers": "only with --inbox-url",
 		"retry_asked": "event ids", "balanced": "the table and the stream are consistent", "table_rows": "rows compared",
 		"examples": "up to 100 events for each count, under its key", "untold": "what could not be determined",
 		"waiting_wal_bytes": "WAL that the slot has not confirmed", "removed": "missing events that the stream once had",

@@ -5,16 +5,14 @@ import (
 	"context"
 	"errors"
 	"io"
-	"slices"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/urfave/cli/v2"
 
 	"github.com/relay/relay/balance"
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/inbox"
 	"github.com/relay/relay/internal/checkup"
+	"github.com/relay/relay/internal/effects"
 	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/monitor"
 	"github.com/relay/relay/internal/servers"
@@ -27,7 +25,7 @@ func (a *app) traceCommand() *cli.Command {
 	relay := newSetting("relay", "http://"+monitor.DefaultListen, "`URL` of the leader's HTTP listener, which reports why an event is pending; "+
 		"empty = do not query")
 	relay.optional = true
-	address := newInboxURL("`URL` of a consumer's database, to check its dead-letter table (inbox_dead)")
+	address := newInboxURL("`URL` of a consumer's database, whose records tell whether the event was handled")
 	c := a.command("trace", "locate an event in the table, the stream and each consumer; "+
 		"exit code 1 while it is pending, 3 when the stream does not have it",
 		groupPostgres|groupTable|groupSlot|groupNATS|groupStream|groupSubject|groupOutput,
@@ -57,7 +55,8 @@ type traced struct {
 	Rule      *string          `json:"rule"`     // the name of the rule that has decided the state of a row
 
 	ruleReason string
-	read       bool // the tables were read
+	read       bool            // the tables were read
+	stored     *stream.Message // nil unless the stream has the event
 }
 
 type tracedConsumer struct {
@@ -65,6 +64,9 @@ type tracedConsumer struct {
 	Progress stream.Progress `json:"progress"`        // done, in_work, not_delivered, began_later, other_subject or unavailable
 	Dead     *deadReport     `json:"dead,omitempty"`  // as in inbox dead --json, if --inbox-url tells so
 	Retry    string          `json:"retry,omitempty"` // the command that requests a retry
+
+	Effect   effects.State `json:"effect,omitempty"`    // by --inbox-url: handled, dead, discarded, waiting or no_record
+	EffectAt *time.Time    `json:"effect_at,omitempty"` // when it was handled or discarded
 }
 
 func (a *app) trace(ctx context.Context, c common, cfg balance.Config, leader checkup.Relay, dead consumerInbox) error {
@@ -75,7 +77,7 @@ func (a *app) trace(ctx context.Context, c common, cfg balance.Config, leader ch
 		return asked
 	}
 	if dead.config != nil {
-		asked = errors.Join(asked, t.findDead(ctx, dead))
+		asked = errors.Join(asked, t.findEffects(ctx, dead))
 	}
 	if t.State == balance.Pending.String() {
 		// With a limit for the lag status does not watch for seconds whether something moves.
@@ -112,6 +114,7 @@ func findEvent(ctx context.Context, cfg balance.Config, id string) (*traced, err
 		t.CreatedAt = new(found.CreatedAt.UTC())
 	}
 	if found.Message != nil {
+		t.stored = found.Message
 		t.Message = new(tailEventOf(*found.Message, cfg.Slot.Slot))
 	}
 	for _, one := range found.Consumers {
@@ -122,31 +125,4 @@ func findEvent(ctx context.Context, cfg balance.Config, id string) (*traced, err
 		all = append(all, servers.Explain("cannot look for the event", one))
 	}
 	return t, errors.Join(all...)
-}
-
-// findDead asks the consumers' database whether the event is dead for those that are done with it.
-func (t *traced) findDead(ctx context.Context, i consumerInbox) error {
-	if !slices.ContainsFunc(t.Consumers, func(c tracedConsumer) bool { return c.Progress == stream.Done }) {
-		return nil
-	}
-	return i.with(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		for n := range t.Consumers {
-			c := &t.Consumers[n]
-			if c.Progress != stream.Done {
-				continue
-			}
-			dead, err := inbox.FindDead(ctx, conn, c.Name, *t.Message.ID)
-			if errors.Is(err, inbox.ErrNotDead) {
-				continue
-			}
-			if err != nil {
-				return err
-			}
-			if c.Dead = new(deadReportOf(dead)); !dead.Asked {
-				i.consumer = c.Name
-				c.Retry = i.retry(dead.ID)
-			}
-		}
-		return nil
-	})
 }

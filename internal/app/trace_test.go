@@ -37,7 +37,7 @@ func TestTraceTellsOfDeadEvents(t *testing.T) {
 		}
 	}
 	w.exec(`INSERT INTO inbox_dead VALUES ('billing', $1, 'S', 1, 'x', '{}', '', E'no such customer\nits stack', 20, '2026-01-02T15:04:05Z')`, tracedID)
-	if got := w.must("trace " + tracedID); strings.Contains(got.stdout, "dead since") || !strings.Contains(got.stdout, "billing: done") {
+	if got := w.must("trace " + tracedID); strings.Contains(got.stdout, "dead since") || !strings.Contains(got.stdout, "billing: acked") {
 		t.Errorf("without --inbox-url: %+v", got)
 	}
 	if got := w.must("trace --inbox-url " + w.database + " " + tracedID); !strings.Contains(got.stdout, "--inbox-url URL --event") {
@@ -45,7 +45,7 @@ func TestTraceTellsOfDeadEvents(t *testing.T) {
 	}
 	w.env = append(w.env, "RELAY_INBOX_URL="+w.database)
 	got := w.must("trace " + tracedID)
-	for _, want := range []string{"billing: dead since 2026-01-02T15:04:05Z, after 20 attempts: no such customer\n", "shipping: done\n"} {
+	for _, want := range []string{"billing: dead since 2026-01-02T15:04:05Z, after 20 attempts: no such customer\n", "shipping: acked\n"} {
 		if !strings.Contains(got.stdout, want) {
 			t.Errorf("%q is missing in %+v", want, got)
 		}
@@ -55,7 +55,7 @@ func TestTraceTellsOfDeadEvents(t *testing.T) {
 		t.Errorf("after the retry: %+v", got)
 	}
 	away := relay(t, w.env, "trace --inbox-url postgres://127.0.0.1:1/x "+tracedID)
-	if away.code != exitFailed || !strings.Contains(away.stdout, "billing: done") || !strings.Contains(away.stderr, "127.0.0.1:1/x") {
+	if away.code != exitFailed || !strings.Contains(away.stdout, "billing: acked") || !strings.Contains(away.stderr, "127.0.0.1:1/x") {
 		t.Errorf("without the consumer's database: %+v", away)
 	}
 }

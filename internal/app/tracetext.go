@@ -63,7 +63,7 @@ func (t *traced) lines(c common) (l finding.List) {
 		l.OK("rule", "%s: %s", *t.Rule, t.ruleReason)
 	}
 	for i, one := range t.Consumers {
-		text, fix := one.Name+": "+progressTexts[one.Progress], ""
+		text, fix := one.Name+": "+one.progressText(), ""
 		if d := one.Dead; d != nil {
 			text = fmt.Sprintf("%s: dead since %s, after %s: %s", one.Name, d.FailedAt.Format(time.RFC3339),
 				human.Plural(d.Attempts, "attempt", "attempts"), firstLine(d.Reason))
@@ -118,7 +118,7 @@ func (t *traced) text(p human.Paper, c common) string {
 }
 
 var progressTexts = map[stream.Progress]string{ //nolint:gochecknoglobals // constant
-	stream.Done: "done", stream.InWork: "in work", stream.NotDelivered: "not delivered yet",
+	stream.Done: "acked", stream.InWork: "in work", stream.NotDelivered: "not delivered yet",
 	stream.BeganLater: "never gets it, it began behind it", stream.OtherSubject: "never gets it, its filter has other subjects",
 	stream.Unavailable: "unavailable, its servers do not answer",
 }

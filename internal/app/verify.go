@@ -20,14 +20,17 @@ import (
 func (a *app) verifyCommand() *cli.Command {
 	since := newSetting("since", "", "`age or time` by created_at from which events are compared, for example 24h or 2006-01-02T15:04:05Z; all by default")
 	wait := newSetting("wait", "10s", "maximum `time` to wait for pending events")
-	return a.command("verify", "reconcile the outbox with the stream; read-only; exit code 3 when events are missing or unknown",
+	records := newEffectSettings("`URL` of a consumer's database: also reconcile what its consumers have acked with what it has recorded")
+	consumers := newSwitch("effects", "reconcile the consumers, too, with the database that RELAY_INBOX_URL names")
+	return a.command("verify", "reconcile the outbox with the stream; read-only; exit code 3 when events are missing, lost or unknown",
 		groupPostgres|groupTable|groupSlot|groupNATS|groupStream|groupSubject|groupOutput,
-		[]*setting{since, wait}, func(c common) work {
+		append([]*setting{since, wait, consumers}, records.all()...), func(c common) work {
+			check := a.readVerifyEffects(c, records, consumers)
 			cfg := balance.Config{Since: a.readTime(since), Wait: a.reader.duration(wait, 0)}
 			return func(ctx context.Context) error {
 				ctx, stop := a.untilSignal(ctx)
 				defer stop()
-				return a.verify(ctx, c, cfg)
+				return a.verify(ctx, c, cfg, check)
 			}
 		})
 }
@@ -48,20 +51,33 @@ func (a *app) readTime(s *setting) time.Time {
 	return time.Time{}
 }
 
-func (a *app) verify(ctx context.Context, c common, cfg balance.Config) error {
+func (a *app) verify(ctx context.Context, c common, cfg balance.Config, check *effectCheck) error {
 	cfg.Progress = a.progress()
 	report, err := c.pipeline().Verify(ctx, cfg)
 	cfg.Progress("", 0, 0)
 	if err != nil {
 		return err
 	}
+	paper := human.PaperOf(a.stdout, a.reader.env)
+	answer, text, faulty := balanceOf(report), balanceText(paper, c, report, true)+nextText(c, report), false
+	if check != nil {
+		consumers, err := check.reconcile(ctx, cfg.Progress)
+		if err != nil {
+			return err
+		}
+		faulty, text = consumers.Faulty(), text+check.text(paper, consumers)
+		answer["consumers"], answer["balanced"] = consumers.Consumers, report.Balanced() && !faulty
+	}
 	if c.json {
-		err = human.PrintJSON(a.stdout, balanceOf(report))
+		err = human.PrintJSON(a.stdout, answer)
 	} else {
-		_, err = io.WriteString(a.stdout, balanceText(human.PaperOf(a.stdout, a.reader.env), c, report, true)+nextText(c, report))
+		_, err = io.WriteString(a.stdout, text)
 	}
 	if err != nil {
 		return err
+	}
+	if faulty {
+		return &exitError{code: exitVerdict}
 	}
 	return verdictOf(report)
 }

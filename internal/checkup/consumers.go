@@ -18,6 +18,7 @@ type consumerReport struct {
 	Redelivered  int        `json:"redelivered"`   // unacked messages that were delivered more than once
 	LastAckAt    *time.Time `json:"last_ack_at"`   // null if there was none since the server started
 	Unavailable  bool       `json:"unavailable"`   // its servers do not answer: the figures are zero, and mean nothing
+	Expired      uint64     `json:"expired"`       // messages that left the stream before it had them; with a filter, at most so many
 }
 
 // addConsumers reports who reads the stream. relay delivers whether they do or not: a consumer that stands still changes
@@ -31,7 +32,7 @@ func (r *StatusReport) addConsumers(name string, all []stream.Consumer, unknown 
 	for _, c := range all {
 		r.Consumers = append(r.Consumers, consumerReport{
 			Name: c.Name, Behind: c.Behind, BehindSince: timeOrNil(c.Since), StillSeconds: c.Still().Seconds(),
-			Redelivered: c.Redelivered, LastAckAt: timeOrNil(c.LastAck), Unavailable: c.Unavailable,
+			Redelivered: c.Redelivered, LastAckAt: timeOrNil(c.LastAck), Unavailable: c.Unavailable, Expired: c.Expired,
 		})
 	}
 	level, after := finding.Warn, stream.StuckAfter
@@ -39,6 +40,7 @@ func (r *StatusReport) addConsumers(name string, all []stream.Consumer, unknown 
 		level, after = finding.Behind, *limit
 	}
 	r.Reasons = append(r.Reasons, stream.JudgeConsumers(name, all, after, level)...)
+	r.Reasons = append(r.Reasons, stream.JudgeExpired(all, level)...)
 }
 
 func timeOrNil(t time.Time) *time.Time {

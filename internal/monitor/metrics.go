@@ -79,6 +79,9 @@ func (m *metrics) ofConsumers(consumers func() (all []stream.Consumer, known boo
 	most("relay_consumer_still_seconds",
 		"Longest current stall of a consumer (no acks while messages are pending); NaN while unknown.",
 		func(c stream.Consumer) float64 { return c.Still().Seconds() })
+	most("relay_consumer_expired_messages",
+		"Most messages that left the stream before a consumer had them, until that consumer moves on; NaN while unknown.",
+		func(c stream.Consumer) float64 { return float64(c.Expired) })
 }
 
 // Describe and Collect make metrics a prometheus.Collector.

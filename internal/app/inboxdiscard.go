@@ -1,0 +1,61 @@
+package app
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/urfave/cli/v2"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/inbox"
+	"github.com/relay/relay/internal/human"
+)
+
+func (a *app) discardCommand() *cli.Command {
+	s := newEffectSettings("`URL` of the consumer's database")
+	event := newSetting("event", "", "`id` of an event to give up; repeatable")
+	event.repeat = true
+	return a.command("discard", "give dead letters up for good, which releases the events held behind them", groupOutput,
+		[]*setting{s.address, s.consumer, event}, func(c common) work {
+			i, ids := a.readInbox(c, s.address), a.reader.texts(event)
+			i.consumer = a.reader.text(s.consumer)
+			a.require(s.address, s.consumer, event)
+			return func(ctx context.Context) error { return a.inboxDiscard(ctx, i, ids) }
+		})
+}
+
+// inboxDiscard discards all of the events, or none.
+func (a *app) inboxDiscard(ctx context.Context, i consumerInbox, ids []string) error {
+	var fix string
+	err := i.with(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		err := pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
+			for _, id := range ids {
+				if err := inbox.Discard(ctx, tx, i.consumer, id); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+		if refused, ok := errors.AsType[*pgconn.PgError](err); ok && refused.Code == "42P01" {
+			fix = "relay outbox ddl --inbox  # prints what to run in the consumer's database"
+			return fmt.Errorf("the inbox's tables are missing or of an earlier version: %s", refused.Message)
+		}
+		if errors.Is(err, inbox.ErrNotDead) {
+			fix = "relay inbox dead" + i.flags()
+		}
+		return err
+	})
+	switch {
+	case fix != "":
+		return &finding.Error{Err: err, Fix: fix}
+	case err != nil:
+		return err
+	case i.json:
+		return human.PrintJSON(a.stdout, map[string][]string{"discarded": ids})
+	}
+	_, err = fmt.Fprintf(a.stdout, "discarded %s\n", human.Plural(len(ids), "event", "events"))
+	return err
+}

@@ -1,0 +1,105 @@
+package app
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/relay/relay/inbox"
+	"github.com/relay/relay/internal/effects"
+	"github.com/relay/relay/stream"
+)
+
+// noRecord is the effect of an event that a consumer has acked, and of which its database knows nothing.
+const noRecord effects.State = "no_record"
+
+// findEffects asks the consumers' database what has become of the event.
+func (t *traced) findEffects(ctx context.Context, i consumerInbox) error {
+	if !slices.ContainsFunc(t.Consumers, tracedConsumer.delivered) {
+		return nil
+	}
+	return i.with(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		db, err := effects.Open(ctx, conn, i.Stream)
+		for n := range t.Consumers {
+			c := &t.Consumers[n]
+			if !c.delivered() {
+				continue
+			}
+			id := t.ID
+			if i.consumer = c.Name; err == nil {
+				i.consumer, id, err = c.readRecord(ctx, db, t.stored)
+			}
+			if err != nil && !mayOnlyReadDead(err) {
+				return err
+			}
+			if err := c.readDead(ctx, conn, i, cmp.Or(id, t.ID)); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// mayOnlyReadDead reports whether the role lacks the right to a table. One that may read inbox_dead still learns of dead letters.
+func mayOnlyReadDead(err error) bool {
+	refused, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && refused.Code == "42501"
+}
+
+func (c tracedConsumer) delivered() bool {
+	return c.Progress == stream.Done || c.Progress == stream.InWork
+}
+
+// readRecord returns the consumer's name in the database, and the event's id there if it has a record.
+func (c *tracedConsumer) readRecord(ctx context.Context, db *effects.Database, m *stream.Message) (name, id string, err error) {
+	if name, err = db.NameOf(ctx, c.Name); err != nil || name == "" {
+		return c.Name, "", err
+	}
+	records, err := db.Records(ctx, name, []stream.Message{*m})
+	if err != nil {
+		return name, "", err
+	}
+	r := records[0]
+	if c.Effect = r.State; r.State == "" && c.Progress == stream.Done {
+		c.Effect = noRecord
+	}
+	if r.State == effects.Handled || r.State == effects.Discarded {
+		c.EffectAt = new(r.At.UTC())
+	}
+	return name, r.ID, nil
+}
+
+func (c *tracedConsumer) readDead(ctx context.Context, conn *pgx.Conn, i consumerInbox, id string) error {
+	if c.Progress != stream.Done && c.Effect != effects.Dead || c.Effect == effects.Handled {
+		return nil
+	}
+	dead, err := inbox.FindDead(ctx, conn, i.consumer, id)
+	if errors.Is(err, inbox.ErrNotDead) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if c.Dead = new(deadReportOf(dead)); !dead.Asked {
+		c.Retry = i.retry(dead.ID)
+	}
+	return nil
+}
+
+// progressText says "handled" only on the consumer's own record. An ack proves less.
+func (c tracedConsumer) progressText() string {
+	switch {
+	case c.EffectAt != nil:
+		return string(c.Effect) + " at " + c.EffectAt.Format(time.RFC3339)
+	case c.Effect == effects.Waiting:
+		return "held behind an earlier event of its aggregate, or until its next attempt"
+	case c.Effect == noRecord:
+		return "acked, without a record in the consumer's database: pruned or lost"
+	}
+	return progressTexts[c.Progress]
+}

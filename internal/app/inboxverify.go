@@ -1,0 +1,186 @@
+package app
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/urfave/cli/v2"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/effects"
+	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/quote"
+)
+
+// effectSettings choose the consumers whose effects are reconciled.
+type effectSettings struct{ address, consumer, durable, pruned *setting }
+
+func newEffectSettings(addressHelp string) effectSettings {
+	s := effectSettings{
+		address:  newInboxURL(addressHelp),
+		consumer: newSetting("consumer", "", "`name` of the consumer, as passed to inbox.Run"),
+		durable: newSetting("durable", "", "`name` of a JetStream consumer that --consumer reads, "+
+			"if the names differ and the database does not record it; repeatable"),
+		pruned: newSetting("pruned-before", "", "`age or time` before which the consumer's records were pruned, or never; "+
+			"by default what inbox.Prune has recorded"),
+	}
+	s.consumer.syntax, s.durable.repeat = textSyntax, true
+	return s
+}
+
+func (s effectSettings) all() []*setting {
+	return []*setting{s.address, s.consumer, s.durable, s.pruned}
+}
+
+// effectCheck is a reconciliation of a stream's consumers with their database.
+type effectCheck struct {
+	consumerInbox
+	options effects.Options
+	extra   string // the flags for the options, for a line to paste
+}
+
+func (a *app) readEffects(c common, s effectSettings) *effectCheck {
+	e := &effectCheck{consumerInbox: a.readInbox(c, s.address)}
+	e.options = effects.Options{Only: a.reader.text(s.consumer), Names: map[string]string{}}
+	for _, durable := range a.reader.texts(s.durable) {
+		if e.options.Names[durable] = e.options.Only; e.options.Only == "" {
+			a.reader.wrong(s.durable, durable, "needs --consumer")
+		}
+	}
+	for _, durable := range slices.Sorted(maps.Keys(e.options.Names)) {
+		e.extra += " --durable " + quote.Shell(durable)
+	}
+	if text := a.reader.text(s.pruned); text != "" {
+		e.options.Horizon, e.extra = &effects.Horizon{Certain: true}, e.extra+" --pruned-before "+quote.Shell(text)
+		if text != "never" {
+			e.options.Horizon.Before = a.readTime(s.pruned)
+		}
+	}
+	return e
+}
+
+// readVerifyEffects returns nil unless the command line asks for the consumers. The variables alone do not: they are set for
+// other commands, and verify has worked beside them without a consumer's database.
+func (a *app) readVerifyEffects(c common, s effectSettings, asked *setting) *effectCheck {
+	if !a.reader.flag(asked) && !slices.ContainsFunc(s.all(), func(s *setting) bool { return len(s.given) > 0 }) {
+		return nil
+	}
+	a.require(s.address)
+	return a.readEffects(c, s)
+}
+
+func (e *effectCheck) reconcile(ctx context.Context, progress func(doing string, done, of uint64)) (report *effects.Report, err error) {
+	defer progress("", 0, 0)
+	e.options.Progress = func(done, of uint64) { progress("reading the consumers' records", done, of) }
+	err = e.withoutTimeout(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		report, err = effects.Reconcile(ctx, e.Config, conn, e.options)
+		return err
+	})
+	if errors.Is(err, effects.ErrNoConsumer) {
+		err = &finding.Error{Err: err, Fix: "give the database of the service that consumes, and name the consumer with --consumer and --durable"}
+	}
+	return report, err
+}
+
+// effectTexts explain the states that need it.
+var effectTexts = map[effects.State]string{ //nolint:gochecknoglobals // constant
+	effects.Dead: "in inbox_dead", effects.Waiting: "not acked yet, held, or to be retried",
+	effects.Pruned: "acked, and their records are pruned", effects.Lost: "acked, and the database has no record",
+	effects.Unknown: "acked, without a record, which may have been pruned",
+}
+
+// text writes the balance of each consumer for people, with what to type next.
+func (e *effectCheck) text(p human.Paper, r *effects.Report) string {
+	var out strings.Builder
+	row := func(n uint64, name, text string) {
+		if n == 0 {
+			text = ""
+		}
+		out.WriteString(strings.TrimRight(fmt.Sprintf("%14s  %-14s %s", human.Count(n), name, p.Fit(text, 31)), " ") + "\n")
+	}
+	for _, b := range r.Consumers {
+		verdict := p.Paint(human.Green, "BALANCED")
+		if b.Faulty() {
+			verdict = p.Paint(human.Red, "NOT BALANCED")
+		}
+		fmt.Fprintf(&out, "stream %s and consumer %s   %s\n", e.Stream, human.Printable(b.Name), verdict)
+		for _, state := range effects.States() {
+			text := effectTexts[state]
+			if ids := b.Examples[state]; len(ids) > 0 {
+				text += fmt.Sprintf("; for example %.100s", human.Printable(ids[0]))
+			}
+			if b.Counts[state] > 0 || state == effects.Handled || state == effects.Lost {
+				row(b.Counts[state], string(state), text)
+			}
+		}
+		if b.Expired > 0 {
+			row(b.Expired, "expired", "left the stream before their delivery; with a filter, at most so many")
+		}
+		out.WriteString(e.nextFor(b))
+	}
+	if len(r.Others) > 0 && e.options.Only == "" {
+		fmt.Fprintf(&out, "  without records in this database: %s\n", human.Printable(strings.Join(r.Others, ", ")))
+	}
+	return out.String()
+}
+
+func (e *effectCheck) nextFor(b *effects.Balance) (text string) {
+	i := e.consumerInbox
+	i.consumer = b.Name
+	if b.Counts[effects.Lost] > 0 {
+		text += e.next("relay inbox redeliver" + i.flags() + e.extra + "  # has the running service handle what is lost")
+	}
+	if b.Counts[effects.Unknown] > 0 {
+		text += "  to decide the unknown events, add --pruned-before with the time up to which records were deleted, or with never\n"
+	}
+	if b.Expired > 0 {
+		text += "  next: relay explain " + string(finding.ConsumerExpired) + "\n"
+	}
+	if b.Counts[effects.Dead] > 0 {
+		text += "  next: relay inbox dead" + i.flags() + "\n"
+	}
+	return text
+}
+
+func (a *app) redeliverCommand() *cli.Command {
+	s := newEffectSettings("`URL` of the consumer's database")
+	return a.command("redeliver", "have the running consumer handle the events that it has acked and its database has lost",
+		groupSlot|groupNATS|groupStream|groupOutput, s.all(), func(c common) work {
+			e := a.readEffects(c, s)
+			a.require(s.address, s.consumer)
+			e.options.Redeliver = true
+			return func(ctx context.Context) error {
+				ctx, stop := a.untilSignal(ctx)
+				defer stop()
+				return a.redeliver(ctx, e)
+			}
+		})
+}
+
+func (a *app) redeliver(ctx context.Context, e *effectCheck) error {
+	report, err := e.reconcile(ctx, a.progress())
+	if err != nil {
+		return err
+	}
+	b := report.Consumers[0]
+	if e.json {
+		return human.PrintJSON(a.stdout, b)
+	}
+	e.consumer = b.Name
+	text := fmt.Sprintf("consumer %s has lost no event\n", human.Printable(b.Name))
+	if b.Redelivered > 0 {
+		text = fmt.Sprintf("asked for a retry of %s: the running service begins within seconds\n  next: relay inbox dead%s  # what fails stays there\n",
+			human.Plural(int(b.Redelivered), "lost event", "lost events"), e.flags())
+	}
+	if n := b.Counts[effects.Unknown]; n > 0 {
+		text += fmt.Sprintf("left out %s whose records may have been pruned: see --pruned-before\n", human.Plural(int(n), "event", "events"))
+	}
+	_, err = io.WriteString(a.stdout, text)
+	return err
+}

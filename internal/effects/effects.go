@@ -1,0 +1,62 @@
+// Package effects compares what the consumers of a stream have acked with what their database has recorded.
+//
+// A consumer acks after its commit. So the consumers' positions are read first, and the database afterwards: an acked message
+// without a record is then no race, but pruned or lost.
+package effects
+
+import (
+	"time"
+
+	"github.com/relay/relay/stream"
+)
+
+// State is what has become of a message at one consumer.
+type State string
+
+// The states.
+const (
+	Handled   State = "handled"   // its effect is committed
+	Dead      State = "dead"      // in inbox_dead
+	Discarded State = "discarded" // dead, and given up for good
+	Waiting   State = "waiting"   // not acked yet, held, or to be retried
+	Pruned    State = "pruned"    // acked, and old enough for its record to be pruned
+	Unknown   State = "unknown"   // acked, without a record, and nothing tells how far the records were pruned
+	Lost      State = "lost"      // acked, without a record
+)
+
+// States returns all states, in the order of a report.
+func States() []State { return []State{Handled, Dead, Discarded, Waiting, Pruned, Unknown, Lost} }
+
+// Record is what a consumer's database knows of an event. The zero value is nothing.
+type Record struct {
+	State State
+	At    time.Time // when it was handled or discarded
+	ID    string    // its event_id
+}
+
+// Horizon tells how far a consumer's records may have been pruned.
+type Horizon struct {
+	Before  time.Time // zero: never
+	Certain bool      // otherwise Before is the latest time that is possible
+}
+
+// clockMargin is the difference between the clocks of NATS and PostgreSQL that inbox.Prune allows for.
+const clockMargin = time.Minute
+
+// judge decides the state of a message that is meant for a consumer.
+func judge(record Record, acked bool, m *stream.Message, h Horizon) State {
+	// A message is stored before its record is written, except the second copy that a repair sends.
+	prunable := !h.Before.IsZero() && m.StoredAt.Before(h.Before)
+	copied := !h.Before.IsZero() && m.Repaired
+	switch {
+	case record.State != "":
+		return record.State
+	case !acked:
+		return Waiting
+	case prunable && h.Certain:
+		return Pruned
+	case prunable, copied:
+		return Unknown
+	}
+	return Lost
+}
