@@ -31,6 +31,7 @@ func parts() []part {
 		{"insert", measureInsert},
 		{"audit", measureAudit},
 		{"commands", measureCommands},
+		{"consumer", measureConsumer},
 		{"debezium", measureDebezium},
 	}
 }

@@ -3,6 +3,7 @@
 //
 //	go run ./test/chaos --seconds 60
 //	go run ./test/chaos --seconds 1200 --rate 2000 --every 5s --spare    a soak test: do relays leak?
+//	go run ./test/chaos --consumers --seconds 600 --rate 100 --every 5s  faults in consumers; the truth is a table of effects
 //
 // The seed fixes the sequence of faults and their pauses. At the end chaos compares the stream with the order of the
 // commits, which a replication slot of its own has recorded.
@@ -17,6 +18,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/signal"
+	"slices"
 	"syscall"
 	"time"
 
@@ -45,6 +47,9 @@ func program(args []string, stdout, stderr io.Writer) int {
 	if os.Getenv(childEnv) == childKind {
 		return app.Main(append([]string{"relay"}, args[1:]...), stdout, stderr, nil)
 	}
+	if os.Getenv(childEnv) == consumerKind {
+		return replicaMain(args[1:], stderr)
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 	return command(ctx, args, stdout, stderr)
@@ -70,17 +75,23 @@ type options struct {
 	shared  bool
 	fence   string
 
+	consumers bool
+
 	script func(*world, context.Context) error // replaces the load and the random faults
 }
 
 var errUsage = errors.New("see: go run ./test/chaos --help")
+
+func aboutRelays(flag string) bool {
+	return !slices.Contains([]string{"consumers", "seconds", "seed", "every", "rate", "logs"}, flag)
+}
 
 func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	var opts options
 	cmd := &cli.App{
 		Name: "chaos", HelpName: "go run ./test/chaos",
 		UsageText: "go run ./test/chaos [--seconds N] [--seed S] [--every D] [--rate N] [--cluster] [--foreign] [--single] [--purge] " +
-			"[--shared] [--fence MODE] [--only TEXT] [--spare] [--relay PATH | --mutant NAME | --mutants] [--json]",
+			"[--shared] [--fence MODE] [--only TEXT] [--spare] [--relay PATH | --mutant NAME | --mutants] [--consumers] [--json]",
 		Usage: "kill, freeze and cut off relays and servers, then check that no event is lost, doubled or out of order",
 		Flags: []cli.Flag{
 			&cli.IntFlag{Name: "seconds", Value: 60, Usage: "cause faults for this `number` of seconds", Destination: &opts.seconds},
@@ -127,6 +138,10 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 				Name: "json", Destination: &opts.json,
 				Usage: "print the result as one JSON object on stdout, and the story on stderr",
 			},
+			&cli.BoolFlag{
+				Name: "consumers", Destination: &opts.consumers,
+				Usage: "instead kill, freeze and replace the replicas of services on inbox.Run, and check their effects",
+			},
 			&cli.BoolFlag{Name: "help", Aliases: []string{"h"}, Usage: "show this help"},
 		},
 		Writer: stdout, ErrWriter: stderr, HideVersion: true, HideHelp: true,
@@ -142,6 +157,8 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 				return errors.Join(errors.New("--seconds, --rate and --every must be positive"), errUsage)
 			case opts.relay != "" && opts.mutant != "" || opts.mutants && (opts.relay != "" || opts.mutant != "" || opts.only != ""):
 				return errors.Join(errors.New("--relay, --mutant and --mutants exclude each other, and --mutants excludes --only"), errUsage)
+			case opts.consumers && slices.ContainsFunc(c.FlagNames(), aboutRelays):
+				return errors.Join(errors.New("--consumers takes only --seconds, --seed, --every, --rate and --logs"), errUsage)
 			case len(opts.faults()) == 0:
 				return errors.Join(fmt.Errorf("--only %q: no fault has this text in its name", opts.only), errUsage)
 			}
@@ -154,6 +171,9 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 			out := stdout
 			if opts.json {
 				out = stderr
+			}
+			if opts.consumers {
+				return wreakConsumers(c.Context, opts, out)
 			}
 			if opts.mutants {
 				return playScripts(c.Context, out)

@@ -12,7 +12,7 @@ func TestMain(m *testing.M) { os.Exit(run(m)) }
 
 func run(m *testing.M) int {
 	sandbox.Main()
-	if os.Getenv(childEnv) == childKind {
+	if os.Getenv(childEnv) != "" {
 		return program(os.Args, os.Stdout, os.Stderr)
 	}
 	return sandbox.Run(m)
