@@ -1,0 +1,38 @@
+package test
+
+import (
+	"os"
+	"regexp"
+	"testing"
+
+	"github.com/relay/relay/test/harness"
+)
+
+// The statements of the manual publish a delayed event when it is due, once, and a cancelled one never.
+func TestDelayedEvents(t *testing.T) {
+	t.Parallel()
+	page, err := os.ReadFile("../docs/delayed-events.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	blocks := regexp.MustCompile("(?s)```sql\n(.*?)```").FindAllStringSubmatch(string(page), -1)
+	if len(blocks) != 3 {
+		t.Fatalf("%d statements", len(blocks))
+	}
+	create, schedule, move := blocks[0][1], blocks[1][1], blocks[2][1]
+	w := harness.New(t, harness.Config{})
+	w.Exec(create)
+	w.Start()
+	w.Exec(schedule)
+	for i, id := range eventIDs(1, 4) {
+		w.Exec(`INSERT INTO outbox_due (id, topic, payload, due_at) VALUES ($1, 'x', '{}', now() - make_interval(mins => $2))`, id, i)
+	}
+	w.Exec(`DELETE FROM outbox_due WHERE id = $1`, eventID(2))
+	w.Exec(move)
+	w.Exec(move)
+	w.WaitConfirmed()
+	w.ExpectIDs([]string{eventID(4), eventID(3), eventID(1)})
+	w.Exec(`UPDATE outbox_due SET due_at = now()`)
+	w.Exec(move)
+	w.WaitCount(4)
+}
