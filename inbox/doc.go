@@ -33,8 +33,8 @@
 //	while it gives up an event            either the row in inbox_dead, or the event once more
 //
 // When JetStream delivers an event again, it does not hold back the events that follow. So a runner first waits until all
-// events that were delivered and not acked have arrived, for at most twice the consumer's ack wait. It does so at its start,
-// and whenever a delivery did not reach it.
+// events that were delivered and not acked have arrived, or none has come for twice the consumer's ack wait. It does so at
+// its start, and whenever a delivery did not reach it.
 //
 // # What counts as a failure
 //

@@ -160,13 +160,14 @@ func (l *lanes) resume(n int) int {
 	return l.pauses
 }
 
-// idle counts the messages that are not handed out, of the deliveries up to this number.
-func (l *lanes) idle(number uint64) (n int) {
+// idle counts the messages that are not handed out, of the deliveries up to this number. It leaves out those
+// up to the ack floor, which another process has acked since.
+func (l *lanes) idle(number, ackFloor uint64) (n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, at := range l.lanes {
 		for _, d := range at.queue[at.taken:] {
-			if d.number <= number {
+			if d.number <= number && d.StreamSequence > ackFloor {
 				n++
 			}
 		}

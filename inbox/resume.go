@@ -2,6 +2,7 @@ package inbox
 
 import (
 	"context"
+	"math"
 	"time"
 )
 
@@ -26,20 +27,29 @@ func (r *runner) resumeWhenComplete(ctx context.Context, ackWait time.Duration) 
 		case <-r.missed:
 		}
 		for pauses := r.lanes.resume(0); pauses > 0; pauses = r.lanes.resume(pauses) {
-			r.awaitUnacked(ctx, 2*ackWait)
+			if r.awaitUnacked(ctx, 2*ackWait); ctx.Err() != nil {
+				return // the workers are not stopped yet, and would take what follows a missing event
+			}
 		}
 	}
 }
 
-// awaitUnacked waits until every event without an ack is here, up to a limit.
+// awaitUnacked waits until every event without an ack is here, or none of them has come for as long as the limit.
 func (r *runner) awaitUnacked(ctx context.Context, limit time.Duration) {
 	pauses := newPauses(serverFirstPause, time.Second)
+	fewest := math.MaxInt // missing
 	for began, first := time.Now(), true; ; first = false {
 		info, err := r.Consumer.Info(ctx)
 		// The lanes are counted after the answer: an event that is acked in between is missing in the count and not in the
 		// answer, so the runner waits longer. Neither has the events that are delivered after the answer.
-		if err == nil && info.NumAckPending <= r.lanes.idle(info.Delivered.Consumer) {
-			return
+		if err == nil {
+			missing := info.NumAckPending - r.lanes.idle(info.Delivered.Consumer, info.AckFloor.Stream)
+			if missing <= 0 {
+				return
+			}
+			if missing < fewest {
+				fewest, began = missing, time.Now()
+			}
 		}
 		if time.Since(began) > limit {
 			r.Log.Warn("events that another process got are still not done: the events that follow are handled now", "waited", limit)
