@@ -34,31 +34,32 @@ func (r *runner) resumeWhenComplete(ctx context.Context, ackWait time.Duration) 
 	}
 }
 
-// awaitUnacked waits until every event without an ack is here, or none of them has come for as long as the limit.
+// awaitUnacked waits until every event without an ack is here, or none of them has come for as long as the limit. Only pauses
+// after an answer of JetStream count: a process that was frozen or cut off has not seen whether they came.
 func (r *runner) awaitUnacked(ctx context.Context, limit time.Duration) {
 	pauses := newPauses(serverFirstPause, time.Second)
-	fewest := math.MaxInt // missing
-	for began, first := time.Now(), true; ; first = false {
+	fewest, waited := math.MaxInt, time.Duration(0)
+	for first := true; ; first = false {
 		info, err := r.Consumer.Info(ctx)
+		pause := pauses.NextBackOff()
 		// The lanes are counted after the answer: an event that is acked in between is missing in the count and not in the
 		// answer, so the runner waits longer. Neither has the events that are delivered after the answer.
 		if err == nil {
-			missing := info.NumAckPending - r.lanes.idle(info.Delivered.Consumer, info.AckFloor.Stream)
-			if missing <= 0 {
+			switch missing := info.NumAckPending - r.lanes.idle(info.Delivered.Consumer, info.AckFloor.Stream); {
+			case missing <= 0:
+				return
+			case missing < fewest || !r.isPinnedIn(info): // without the pin they go to another process
+				fewest, waited = min(fewest, missing), 0
+			case waited > limit:
+				r.Log.Warn("events that another process got are still not done: the events that follow are handled now", "waited", limit)
 				return
 			}
-			if missing < fewest {
-				fewest, began = missing, time.Now()
-			}
-		}
-		if time.Since(began) > limit {
-			r.Log.Warn("events that another process got are still not done: the events that follow are handled now", "waited", limit)
-			return
+			waited += pause
 		}
 		if first {
 			r.Log.Info("waiting for events that were delivered earlier and are not done", "at_most", limit)
 		}
-		if !wait(ctx.Done(), pauses.NextBackOff()) {
+		if !wait(ctx.Done(), pause) {
 			return
 		}
 	}

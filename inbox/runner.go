@@ -118,15 +118,16 @@ func (r *runner) handOver(ctx context.Context, finished <-chan struct{}) {
 
 // holdsPin asks JetStream whether it still serves this session.
 func (r *runner) holdsPin(ctx context.Context) (bool, error) {
-	own := r.tenure.Load()
-	if own == nil {
+	if r.tenure.Load() == nil {
 		return false, nil
 	}
 	info, err := r.Consumer.Info(ctx)
-	if err != nil {
-		return false, err
-	}
-	return len(info.PriorityGroups) > 0 && info.PriorityGroups[0].PinnedClientID == own.pin, nil
+	return err == nil && r.isPinnedIn(info), err
+}
+
+func (r *runner) isPinnedIn(info *jetstream.ConsumerInfo) bool {
+	own := r.tenure.Load()
+	return own != nil && len(info.PriorityGroups) > 0 && info.PriorityGroups[0].PinnedClientID == own.pin
 }
 
 // read puts the deliveries into the lanes, until ctx ends.
