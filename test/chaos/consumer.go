@@ -100,7 +100,11 @@ func (k serviceKind) run(ctx context.Context, databaseURL, natsURL string, log *
 	}); err != nil {
 		return err
 	}
-	return inbox.Run(ctx, cfg)
+	for { // Run returns if JetStream does not answer at its start, which is how a freeze looks from inside
+		if err := inbox.Run(ctx, cfg); !errors.Is(err, context.DeadlineExceeded) {
+			return err
+		}
+	}
 }
 
 // handle writes the effects, and then fails now and then. A poisoned event fails until the operator has mended it.
