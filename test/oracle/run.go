@@ -52,7 +52,7 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 	for range max(o.parallel, 1) {
 		players.Go(func() {
 			for r := s.next(ctx); r != nil; r = s.next(ctx) {
-				s.finish(r, r.play(template)) //nolint:contextcheck // a round holds the context that it was made with
+				s.finish(r, r.play(template))
 			}
 		})
 	}
