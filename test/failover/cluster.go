@@ -143,10 +143,8 @@ func (r *run) startCluster(ctx context.Context) (err error) {
 	if err := r.primary.await(ctx, "is initialized", "SELECT to_regrole('replicator') IS NOT NULL"); err != nil {
 		return err
 	}
-	for _, sql := range []string{"CREATE ROLE relay LOGIN REPLICATION IN ROLE pg_monitor", "CREATE DATABASE shop OWNER relay"} {
-		if err := r.primary.query(ctx, "postgres", sql); err != nil {
-			return err
-		}
+	if err := r.primary.query(ctx, "postgres", "CREATE DATABASE shop"); err != nil {
+		return err
 	}
 	if err := r.boot(ctx, r.standby); err != nil {
 		return err

@@ -4,8 +4,10 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -13,6 +15,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/setups"
 )
 
 // The subjects of the preloaded rows and of the writer's.
@@ -21,6 +24,9 @@ const (
 	liveSubject = "outbox.live"
 )
 
+// lastMessage follows all events, and so shows that the subscriber has had them.
+const lastMessage = "end"
+
 // startRelays starts NATS, sets the outbox up, and starts two relays and a consumer.
 func (r *run) startRelays(ctx context.Context) error {
 	broker, err := sandbox.StartNATS(ctx, sandbox.NATSConfig{})
@@ -28,22 +34,19 @@ func (r *run) startRelays(ctx context.Context) error {
 		return err
 	}
 	r.closers = append(r.closers, broker.Close)
-	relay := func(args string) sandbox.ProcessConfig {
-		return sandbox.ProcessConfig{Path: r.relay, Args: strings.Fields(args), Env: []string{
-			roleEnv + "=relay", "RELAY_ON_SLOT_LOST=repair", "NATS_URL=" + broker.URL(),
-			"RELAY_DATABASE_URL=postgres://relay@" + r.primary.addr + "," + r.standby.addr + "/shop?sslmode=disable",
-		}}
+	r.env = []string{
+		roleEnv + "=relay", "RELAY_ON_SLOT_LOST=repair", "RELAY_ON_POISON=park", "NATS_URL=" + broker.URL(),
+		"RELAY_DATABASE_URL=postgres://" + setups.Role + "@" + r.primary.addr + "," + r.standby.addr + "/shop?sslmode=disable",
 	}
-	setup := "setup"
-	if r.setup.failoverSlots {
-		setup += " --failover"
-	}
-	p, err := sandbox.StartProcess(ctx, relay(setup))
-	if err != nil {
+	if err := r.subscribe(ctx, broker.URL()); err != nil {
 		return err
 	}
-	if code, err := p.Wait(ctx); err != nil || code != 0 {
-		return errors.Join(fmt.Errorf("relay %s: %s", setup, p.Tail()), err, p.Close())
+	if err := r.install(ctx); err != nil {
+		return err
+	}
+	run := "run"
+	if r.drawn.Has(setups.Retention) {
+		run += " --retention " + r.window().String()
 	}
 	for _, name := range []string{"relay1", "relay2"} {
 		addr, err := sandbox.FreeAddr(ctx)
@@ -51,41 +54,77 @@ func (r *run) startRelays(ctx context.Context) error {
 			return err
 		}
 		r.relays = append(r.relays, addr)
-		if err := r.spawn(ctx, name, relay("run --listen "+addr)); err != nil {
+		if err := r.spawn(ctx, name, r.process(run+" --listen "+addr)); err != nil {
 			return err
 		}
 	}
-	return r.consume(ctx, broker.URL())
+	return r.work(ctx)
 }
 
-func (r *run) consume(ctx context.Context, url string) error {
+func (r *run) process(args string) sandbox.ProcessConfig {
+	return sandbox.ProcessConfig{Path: r.relay, Args: strings.Fields(args), Env: r.env}
+}
+
+// execute runs a command of relay to its end.
+func (r *run) execute(ctx context.Context, args string) (code int, output string, _ error) {
+	p, err := sandbox.StartProcess(ctx, r.process(args))
+	if err != nil {
+		return 0, "", err
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	code, err = p.Wait(ctx)
+	return code, p.Tail(), errors.Join(err, p.Close())
+}
+
+// install creates the role, the tables and the slot of the drawn set-up.
+func (r *run) install(ctx context.Context) error {
+	setup := "setup"
+	if r.setup.failoverSlots {
+		setup += " --failover"
+	}
+	for _, s := range slices.Concat(r.drawn.TableSteps("shop", "unused"), []setups.Step{{SQL: applicationSQL}}, r.drawn.SlotSteps(setup)) {
+		if s.SQL != "" {
+			if err := r.primary.query(ctx, "shop", s.SQL); err != nil {
+				return err
+			}
+			continue
+		}
+		if s.Superuser {
+			s.Relay += " --database-url " + r.primary.url("shop")
+		}
+		if code, output, err := r.execute(ctx, s.Relay); err != nil || code != 0 {
+			return errors.Join(fmt.Errorf("relay %s: %s", s.Relay, output), err)
+		}
+	}
+	return nil
+}
+
+// subscribe creates the stream, and has the ledger record each of the writer's events that it stores.
+func (r *run) subscribe(ctx context.Context, url string) error {
 	nc, err := nats.Connect(url)
 	if err != nil {
 		return err
 	}
 	r.closers = append(r.closers, func() error { nc.Close(); return nil })
-	js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(patience))
-	if err != nil {
+	if r.js, err = jetstream.New(nc, jetstream.WithDefaultTimeout(patience)); err != nil {
 		return err
 	}
-	if r.stream, err = js.Stream(ctx, "OUTBOX"); err != nil {
+	config := r.drawn.StreamConfig(r.window(), shortAge)
+	config.AllowBatchPublish, config.AllowAtomicPublish = true, r.drawn.Has(setups.Shared)
+	if r.stream, err = r.js.CreateStream(ctx, config); err != nil {
 		return err
 	}
-	config := r.stream.CachedInfo().Config
-	config.Duplicates = 100 * time.Millisecond // the minimum, so that JetStream cannot hide a resend
-	if _, err := js.UpdateStream(ctx, config); err != nil {
-		return err
-	}
-	consumer, err := r.stream.OrderedConsumer(ctx, jetstream.OrderedConsumerConfig{FilterSubjects: []string{liveSubject}})
-	if err != nil {
-		return err
-	}
-	consuming, err := consumer.Consume(func(m jetstream.Msg) { r.ledger.received(m.Headers().Get(jetstream.MsgIDHeader)) })
-	if err != nil {
-		return err
-	}
-	r.closers = append(r.closers, func() error { consuming.Stop(); return nil })
-	return nil
+	_, err = nc.Subscribe("stored."+liveSubject, func(m *nats.Msg) {
+		if string(m.Data) == lastMessage {
+			r.drained.Store(true)
+			return
+		}
+		var payload struct{ Token string }
+		_ = json.Unmarshal(m.Data, &payload) // other content counts as never committed
+		r.ledger.received(m.Header.Get(jetstream.MsgIDHeader) + " " + payload.Token)
+	})
+	return err
 }
 
 func (r *run) stored(ctx context.Context, subject string) (int, error) {
@@ -104,7 +143,7 @@ func (r *run) preload(ctx context.Context) error {
 	const batch = 20_000
 	for done := 0; done < r.rows; done += batch {
 		sql := fmt.Sprintf(`INSERT INTO outbox (id, topic, payload)
-			SELECT lpad(to_hex(n), 32, '0')::uuid, 'old', '{}' FROM generate_series(%d, %d) n`, done+1, min(done+batch, r.rows))
+			SELECT %s, 'old', '{}' FROM generate_series(%d, %d) n`, r.drawn.IDSQL("-n"), done+1, min(done+batch, r.rows))
 		if err := r.primary.query(ctx, "shop", sql); err != nil {
 			return err
 		}
@@ -131,33 +170,37 @@ func (r *run) preload(ctx context.Context) error {
 	})
 }
 
-// count compares table, stream and ledger, once the writer has stopped and the slot has confirmed its last commit.
+// count compares the application's record, the stream and the ledger, once the writer has stopped and the slot has
+// confirmed its last commit, or a relay has refused to go on.
 func (r *run) count(ctx context.Context) error {
-	var table []string
+	var written []string
 	var lsn string
-	err := r.primary.query(ctx, "shop", "SELECT array_agg(id::text), pg_current_wal_flush_lsn()::text FROM outbox WHERE topic = 'live'", &table, &lsn)
+	err := r.primary.query(ctx, "shop", "SELECT array_agg("+keySQL+"), pg_current_wal_flush_lsn()::text FROM written", &written, &lsn)
+	if err == nil && !r.refused {
+		err = r.primary.await(ctx, "has the last confirmation",
+			"SELECT confirmed_flush_lsn >= '"+lsn+"' FROM pg_replication_slots WHERE slot_name = 'outbox_relay'")
+	}
 	if err != nil {
 		return err
 	}
-	err = r.primary.await(ctx, "has the last confirmation",
-		"SELECT confirmed_flush_lsn >= '"+lsn+"' FROM pg_replication_slots WHERE slot_name = 'outbox_relay'")
-	if err != nil {
+	if _, err := r.js.Publish(ctx, liveSubject, []byte(lastMessage)); err != nil {
 		return err
 	}
-	var t tally
-	err = await(ctx, "the consumer has read the stream", func() (bool, error) {
-		n, err := r.stored(ctx, liveSubject)
-		t = r.ledger.compare(table)
-		return err == nil && t.messages == n, err
-	})
-	if err != nil {
+	if err := await(ctx, "the subscriber has had all events", func() (bool, error) { return r.drained.Load(), nil }); err != nil {
 		return err
 	}
 	old, err := r.stored(ctx, oldSubject)
 	if err != nil {
 		return err
 	}
+	t := r.ledger.compare(written)
 	t.duplicated += old - r.rows
 	r.tally = &t
-	return t.err()
+	if t.lost == 0 {
+		return t.excuse(r.drawn, false).err()
+	}
+	const exitFaulty = 3
+	code, output, err := r.execute(ctx, "verify --wait 0s")
+	r.say("%d events are undelivered, and verify exits %d:\n%s", t.lost, code, output)
+	return errors.Join(err, t.excuse(r.drawn, code == exitFaulty).err())
 }

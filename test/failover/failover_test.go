@@ -6,6 +6,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/relay/relay/test/setups"
 )
 
 func TestLedgerFindsEachFault(t *testing.T) {
@@ -37,6 +39,26 @@ func TestLedgerFindsEachFault(t *testing.T) {
 		tt.want.rows, tt.want.messages = len(table), len(stream)
 		if got := l.compare(table); got != tt.want || (got.err() != nil) != tt.fails {
 			t.Errorf("table %q, stream %q: %+v (%v), want %+v", tt.table, tt.stream, got, got.err(), tt.want)
+		}
+	}
+}
+
+func TestOnlyDocumentedLimitsAreExcused(t *testing.T) {
+	numeric := setups.Setup{setups.Bigserial, setups.WorkQueue, setups.Kept}
+	for _, tt := range []struct {
+		setup           setups.Setup
+		tally           tally
+		reported, fails bool
+	}{
+		{setups.Plain(), tally{lost: 1}, true, true},
+		{setups.Plain(), tally{duplicated: 1}, false, true},
+		{numeric, tally{lost: 1}, true, false},
+		{numeric, tally{lost: 1}, false, true},
+		{numeric, tally{duplicated: 1}, false, false},
+		{numeric, tally{reordered: 1}, true, true},
+	} {
+		if err := tt.tally.excuse(tt.setup, tt.reported).err(); (err != nil) != tt.fails {
+			t.Errorf("%s, %+v, reported %t: got %v", tt.setup, tt.tally, tt.reported, err)
 		}
 	}
 }

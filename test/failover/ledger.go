@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/relay/relay/test/setups"
 )
 
 // commit is a transaction for which the writer has sent COMMIT.
 type commit struct {
-	ids    []string
+	ids    []string // see keySQL
 	server string
 	acked  time.Time // zero: the outcome is in doubt
 }
@@ -47,10 +49,17 @@ func (l *ledger) received(id string) {
 	l.arrived[id] = time.Now()
 }
 
-func (l *ledger) arrival(id string) time.Time {
+// arrival returns when the first event arrived that a commit or a later one on its server has written, or zero. The
+// commit's own may be lost or parked, which the final count judges.
+func (l *ledger) arrival(from commit) time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.arrived[id]
+	for _, c := range l.commits {
+		if at := l.arrived[c.ids[0]]; c.server == from.server && !c.acked.Before(from.acked) && !at.IsZero() {
+			return at
+		}
+	}
+	return time.Time{}
 }
 
 func (l *ledger) size() int {
@@ -82,11 +91,25 @@ func (l *ledger) acknowledged(from int) (acked []commit) {
 type tally struct {
 	rows, messages int
 
-	lost        int // in the table, not in the stream
+	lost        int // committed, and not in the stream
 	duplicated  int
 	reordered   int // stored behind an event that committed later
 	uncommitted int // in the stream, though no COMMIT was sent
 	rolledBack  int // in the stream, then undone by a failover: the price of asynchronous replication
+}
+
+// excuse leaves out of a tally what the manual states as a limit of a set-up. Reported means that verify does not exit 0.
+func (t tally) excuse(s setups.Setup, reported bool) tally {
+	if reported && !mustHeal(s) {
+		t.lost = 0
+	}
+	if removesMessages(s) {
+		t.duplicated = 0
+	}
+	if s.Has(setups.Updated) { // a repair takes a row for committed at its last update
+		t.reordered = 0
+	}
+	return t
 }
 
 func (t tally) err() error {
@@ -96,7 +119,7 @@ func (t tally) err() error {
 	return fmt.Errorf("%d events lost, %d duplicated, %d reordered, %d never committed", t.lost, t.duplicated, t.reordered, t.uncommitted)
 }
 
-// compare checks the stream against the commits, and against the ids in the last primary's table.
+// compare checks the stream against the commits, and against the application's record on the last primary.
 func (l *ledger) compare(table []string) tally {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -5,9 +5,13 @@
 //
 //	go run ./test/failover
 //	go run ./test/failover --setups permanent --faults kill,freeze --rounds 3 --rows 1000000
+//	go run ./test/failover --seed 40 --only bigserial,work-queue
 //
+// Each cluster draws its ids, stream, rows, table and role from package setups.
 // It fails if an event is lost, duplicated or reordered, if a relay exits, if delivery does not resume, or if a commit is
 // acknowledged without its synchronous standby. Times are reported, not judged.
+// Where docs/repair.md does not guarantee an unattended repair, a refusal (exit 5) ends the cluster's run as an outcome,
+// and undelivered events are a loss only if verify then exits 0.
 // It needs Linux, Patroni, etcd and a full PostgreSQL installation, and says how to get what is missing.
 package main
 
@@ -17,6 +21,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"os"
 	"os/signal"
 	"slices"
@@ -25,6 +30,7 @@ import (
 	"syscall"
 
 	"github.com/relay/relay/internal/app"
+	"github.com/relay/relay/test/setups"
 )
 
 // roleEnv tells this executable which child process it is.
@@ -51,15 +57,19 @@ type options struct {
 	faults       []fault
 	rounds, rows int
 	major        int
+	seed         uint64
+	only         []setups.Value
 	relay, logs  string
 }
 
 func parse(args []string) (o options, err error) {
 	flags := flag.NewFlagSet("go run ./test/failover", flag.ContinueOnError)
-	setupNames := flags.String("setups", names(setups), "the clusters, which run concurrently")
+	setupNames := flags.String("setups", names(clusters), "the clusters, which run concurrently")
 	faultNames := flags.String("faults", "restart,switchover,switchover,kill,freeze", "one round; a second switchover switches back")
 	flags.IntVar(&o.rounds, "rounds", 1, "rounds for each cluster")
-	flags.IntVar(&o.rows, "rows", 0, "delivered and audited rows in the outbox before the first fault")
+	flags.IntVar(&o.rows, "rows", 0, "delivered and audited rows in the outbox before the first fault; implies --only limits,kept")
+	flags.Uint64Var(&o.seed, "seed", rand.Uint64N(1e7)*setups.Block, "seed of the first cluster's set-up; the others count up from it")
+	only := flags.String("only", "", "skip the seeds whose set-up lacks one of these comma-separated values")
 	flags.IntVar(&o.major, "postgres", 0, "major version, except for failover-slots, which uses 17 (default: any installed)")
 	flags.StringVar(&o.relay, "relay", "", "the relay binary to test (default: this source)")
 	flags.StringVar(&o.logs, "logs", "", "a folder that receives the logs of all processes")
@@ -72,7 +82,15 @@ func parse(args []string) (o options, err error) {
 	if o.rounds < 1 || o.rows < 0 {
 		return o, errors.New("--rounds must be at least 1, and --rows at least 0")
 	}
-	if o.setups, err = choose(setups, *setupNames); err != nil {
+	if o.rows > 0 {
+		*only = strings.TrimPrefix(*only+",limits,kept", ",")
+	}
+	if *only != "" {
+		if o.only, err = setups.WithoutFaults().Parse(*only); err != nil {
+			return o, fmt.Errorf("--only: %w", err)
+		}
+	}
+	if o.setups, err = choose(clusters, *setupNames); err != nil {
 		return o, fmt.Errorf("--setups: %w", err)
 	}
 	if o.faults, err = choose(faults, *faultNames); err != nil {
@@ -111,8 +129,15 @@ func command(args []string, out io.Writer) error {
 		return err
 	}
 	runs := make([]*run, len(o.setups))
+	generator := setups.NewGenerator(setups.WithoutFaults())
 	for i, s := range o.setups {
-		runs[i] = &run{options: o, setup: s, out: out}
+		for !generator.Draw(o.seed).HasAll(o.only) {
+			o.seed++
+		}
+		runs[i] = &run{options: o, setup: s, drawn: generator.Draw(o.seed), out: out}
+		runs[i].say("seed %d: %s", o.seed, runs[i].drawn)
+		generator.Cover(runs[i].drawn)
+		o.seed++
 		if err := runs[i].findTools(ctx); err != nil {
 			return err
 		}
@@ -127,7 +152,9 @@ func command(args []string, out io.Writer) error {
 		})
 	}
 	all.Wait()
-	return errors.Join(report(out, runs), errors.Join(errs...))
+	errReport := report(out, runs)
+	_, err = io.WriteString(out, "\n"+generator.Coverage())
+	return errors.Join(errReport, err, errors.Join(errs...))
 }
 
 // isolate removes the variables that could point a child process at one of the user's own servers.

@@ -49,10 +49,10 @@ func report(out io.Writer, runs []*run) error {
 			_, _ = fmt.Fprintf(w, "%s\t%s\t%d\t%.1f s\t%.1f s\n", r.setup, name, n, (d[(n-1)/2]+d[n/2])/2, d[n-1])
 		}
 	}
-	_, _ = fmt.Fprintln(w, "\nset-up\tevents\tlost\tduplicated\treordered\tdelivered, then rolled back")
+	_, _ = fmt.Fprintln(w, "\nset-up\tevents\tundelivered\tduplicated\treordered\tdelivered, then rolled back\trefused")
 	for _, r := range runs {
 		if t := r.tally; t != nil {
-			_, _ = fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%d\n", r.setup, t.rows, t.lost, t.duplicated, t.reordered, t.rolledBack)
+			_, _ = fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%d\t%t\n", r.setup, t.rows, t.lost, t.duplicated, t.reordered, t.rolledBack, r.refused)
 		}
 	}
 	return w.Flush()

@@ -11,23 +11,32 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/setups"
 )
+
+// errRefused ends a run whose relay leaves a lost slot to the operator.
+var errRefused = errors.New("it refuses to repair the slot")
 
 // run is one set-up under test. Apart from the ledger it belongs to the goroutine that plays it.
 type run struct {
 	options
 	setup        setup
+	drawn        setups.Setup
 	out          io.Writer
 	bin, version string // of PostgreSQL
 
 	dir              string
 	primary, standby *node
 	relays           []string // their HTTP addresses
+	env              []string // of relay
+	js               jetstream.JetStream
 	stream           jetstream.Stream
 	logFiles         []string
 
@@ -36,7 +45,9 @@ type run struct {
 	closers []func() error
 
 	ledger   ledger
+	drained  atomic.Bool // the subscriber has had the last message
 	outcomes []outcome
+	refused  bool   // a relay has exited with 5
 	tally    *tally // nil: the run did not get that far
 }
 
@@ -47,7 +58,12 @@ func (r *run) play(caller context.Context) error {
 	}
 	ctx, fail := context.WithCancelCause(caller)
 	r.dir, r.fail, r.closers = site.Dir, fail, []func() error{site.Close}
-	if err = r.plot(ctx); err != nil && caller.Err() == nil {
+	if err = r.plot(ctx); errors.Is(context.Cause(ctx), errRefused) && !mustHeal(r.drawn) {
+		r.say("%v", context.Cause(ctx))
+		r.refused = true
+		err = r.count(caller)
+	}
+	if err != nil && caller.Err() == nil {
 		r.say("FAILED: %v\n%s", err, r.logTails())
 	}
 	fail(nil)
@@ -79,7 +95,8 @@ func (r *run) underLoad(ctx context.Context) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	nodes := []*node{r.primary, r.standby}
-	writing.Go(func() { write(ctx, &r.ledger, nodes...) })
+	writing.Go(func() { write(ctx, &r.ledger, r.drawn, nodes...) })
+	writing.Go(func() { r.doChores(ctx, nodes) })
 	if err := r.settle(ctx); err != nil {
 		return err
 	}
@@ -125,7 +142,12 @@ func (r *run) spawn(ctx context.Context, name string, cfg sandbox.ProcessConfig)
 	}
 	r.closers = append(r.closers, p.Close)
 	r.workers.Go(func() {
-		if code, err := p.Wait(ctx); err == nil {
+		const exitSlotLost = 5
+		switch code, err := p.Wait(ctx); {
+		case err != nil:
+		case code == exitSlotLost && strings.HasPrefix(name, "relay"):
+			r.fail(fmt.Errorf("%s exited with code %d: %w", name, code, errRefused))
+		default:
 			r.fail(fmt.Errorf("%s exited with code %d", name, code))
 		}
 	})

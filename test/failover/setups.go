@@ -2,7 +2,7 @@
 
 package main
 
-// setup is a way to configure Patroni and relay.
+// setup is a way to configure Patroni and relay's slot.
 type setup struct {
 	name          string
 	before, after string // dynamic configuration, applied before and after relay setup
@@ -13,7 +13,7 @@ type setup struct {
 
 func (s setup) String() string { return s.name }
 
-var setups = []setup{
+var clusters = []setup{
 	{name: "defaults"},
 	{name: "ignored", before: ignoreSlot},
 	{name: "permanent", before: ignoreSlot, after: permanentSlot, copies: true},

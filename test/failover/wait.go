@@ -59,7 +59,7 @@ func (r *run) awaitCommit(ctx context.Context, from int, old string) (first comm
 
 func (r *run) awaitDelivery(ctx context.Context, c commit) (at time.Time, err error) {
 	err = await(ctx, "event "+c.ids[0]+" is delivered", func() (bool, error) {
-		at = r.ledger.arrival(c.ids[0])
+		at = r.ledger.arrival(c)
 		return !at.IsZero(), nil
 	})
 	return at, err

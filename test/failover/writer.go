@@ -4,16 +4,21 @@ package main
 
 import (
 	"context"
+	"strings"
 	"sync"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/test/setups"
 )
 
 const (
 	writeEvery = 100 * time.Millisecond
 	writeLimit = 3 * time.Second // then the writer gives up its connections
+
+	// keySQL names an event by its id and its content, because a failover can issue an id again.
+	keySQL = "id || ' ' || token"
 
 	// serverSQL identifies one run of one postmaster.
 	serverSQL = "SELECT host(inet_server_addr()) || ':' || inet_server_port() || ' ' || pg_postmaster_start_time()"
@@ -21,13 +26,13 @@ const (
 
 // write plays the application until ctx ends. It watches each node separately, so that a frozen one does not delay the
 // first commit on the other, which would flatter relay's times.
-func write(ctx context.Context, l *ledger, nodes ...*node) {
+func write(ctx context.Context, l *ledger, s setups.Setup, nodes ...*node) {
 	var turn sync.Mutex
 	var all sync.WaitGroup
 	for _, n := range nodes {
 		all.Go(func() {
 			for pause(ctx, writeEvery) == nil {
-				w := writer{ledger: l, turn: &turn}
+				w := writer{ledger: l, setup: s, turn: &turn}
 				_ = w.session(ctx, n.url("shop")) // the faults end sessions
 			}
 		})
@@ -38,6 +43,7 @@ func write(ctx context.Context, l *ledger, nodes ...*node) {
 // writer writes to one node while that is the primary.
 type writer struct {
 	ledger *ledger
+	setup  setups.Setup
 	turn   *sync.Mutex // held during a COMMIT
 	conns  [2]*pgx.Conn
 	server string
@@ -68,22 +74,35 @@ func (w *writer) step(ctx context.Context) error {
 	if err := outer.QueryRow(ctx, serverSQL+", pg_is_in_recovery()").Scan(&w.server, &standby); err != nil || standby {
 		return err
 	}
-	var ids, insert [5]string
-	for i := range ids {
-		ids[i] = uuid.NewString()
-		insert[i] = "INSERT INTO outbox (id, topic, payload) VALUES ('" + ids[i] + "', 'live', '{}');"
-	}
-	sql := "BEGIN;" + insert[0] + "SAVEPOINT s;" + insert[1] + "RELEASE s;" + insert[2] + "SAVEPOINT s;" + insert[3] + "ROLLBACK TO s"
-	if _, err := outer.Exec(ctx, sql); err != nil {
+	first, err := w.insert(ctx, outer, "BEGIN; $event; SAVEPOINT s; $event; RELEASE s; $event; SAVEPOINT s; $event; ROLLBACK TO s")
+	if err != nil {
 		return err
 	}
-	if _, err := inner.Exec(ctx, "BEGIN;"+insert[4]); err != nil {
+	second, err := w.insert(ctx, inner, "BEGIN; $event")
+	if err != nil {
 		return err
 	}
-	if err := w.commit(ctx, inner, ids[4:]); err != nil {
+	if err := w.commit(ctx, inner, second); err != nil {
 		return err
 	}
-	return w.commit(ctx, outer, ids[:3])
+	return w.commit(ctx, outer, first[:3])
+}
+
+// insert runs a script with an insert in the place of each $event, and returns the keys of the events.
+func (w *writer) insert(ctx context.Context, conn *pgx.Conn, script string) (keys []string, _ error) {
+	script = strings.ReplaceAll(script, "$event", `WITH e AS (INSERT INTO outbox (id, topic, payload)
+		VALUES (`+w.setup.IDSQL("nextval('aggregate_version')")+`, 'live', jsonb_build_object('token', gen_random_uuid())) RETURNING *)
+		INSERT INTO written SELECT id, payload ->> 'token' FROM e RETURNING `+keySQL)
+	if w.setup.Has(setups.DeletedAtOnce) {
+		script += "; DELETE FROM outbox"
+	}
+	results, err := conn.PgConn().Exec(ctx, script).ReadAll()
+	for _, result := range results {
+		for _, row := range result.Rows {
+			keys = append(keys, string(row[0]))
+		}
+	}
+	return keys, err
 }
 
 func (w *writer) commit(ctx context.Context, conn *pgx.Conn, ids []string) error {
