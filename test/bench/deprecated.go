@@ -96,6 +96,7 @@ func deprecatedKeys(ctx context.Context, s *servers, cfg config, tables map[stri
 	}
 	drain := func(column string) figure { return tables["backlog"].cell("loopback", column) }
 	idle := func(row string) figure { return tables["latency"].cell(row, "relay, % of a core") }
+	alone := tables["ceiling"].cell
 	relay, broker, walsender := drain("relay µs"), drain("NATS µs"), drain("walsender µs")
 	keys := object{
 		"machine": machine(), "events": cfg.events, "payload": cfg.payload, "per_tx": cfg.perTx,
@@ -109,10 +110,11 @@ func deprecatedKeys(ctx context.Context, s *servers, cfg config, tables map[stri
 		"idle_cpu_percent": idle("idle"), "idle_busy_cpu_percent": idle("1000 commits/s"),
 		"tls_drain_vs_plain": tables["backlog"].cell("TLS", "of the first"),
 
-		// These measured stand-ins for a relay, which bench no longer has.
-		"decode_only": nil, "decode_only_cpu_us_per_event": nil, "decode_only_allocs_per_event": nil,
-		"publish_only": nil, "publish_only_cpu_us_per_event": nil, "publish_only_allocs_per_event": nil,
-		"drain_vs_publish_only": nil, "wake_cpu_percent": nil, "publish_latency_ms": object{"p50": nil, "p99": nil, "max": nil},
+		"decode_only": alone(rowDecode, "events/s"), "decode_only_cpu_us_per_event": alone(rowDecode, "CPU µs"),
+		"publish_only": alone(rowPublish, "events/s"), "publish_only_cpu_us_per_event": alone(rowPublish, "CPU µs"),
+		"decode_only_allocs_per_event": alone(rowDecode, "allocations"), "publish_only_allocs_per_event": alone(rowPublish, "allocations"),
+		"drain_vs_publish_only": alone(rowRelay, "events/s") / alone(rowPublish, "events/s"), "wake_cpu_percent": alone(rowWoken, "% of a core"),
+		"publish_latency_ms": object{"p50": alone(rowSync, "p50 ms"), "p99": alone(rowSync, "p99 ms"), "max": alone(rowSync, "max ms")},
 	}
 	if t := tables["shapes"]; t != nil {
 		var growth []object

@@ -129,10 +129,14 @@ func (l *lane) close(ctx context.Context) (err error) {
 		err = errors.Join(err, l.js.DeleteStream(ctx, l.name))
 	}
 	l.relay, l.stops, l.into = nil, nil, nil
-	return errors.Join(err, retry(ctx, "the walsender frees the slot", func() error {
+	return errors.Join(err, l.dropSlot(ctx))
+}
+
+func (l *lane) dropSlot(ctx context.Context) error {
+	return retry(ctx, "the walsender frees the slot", func() error {
 		_, err := l.admin.Exec(ctx, `SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1`, l.name)
 		return err
-	}))
+	})
 }
 
 // until waits until the stream holds n events, for as long as their number grows. More than n is an error.

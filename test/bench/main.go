@@ -26,16 +26,26 @@ import (
 )
 
 const (
-	childEnv   = "RELAY_TEST_CHILD" // tells this executable that it is a relay
+	childEnv   = "RELAY_TEST_CHILD" // tells this executable which child process it is
 	profileEnv = "RELAY_TEST_PROFILE"
 
-	childRelay = "relay"
+	childRelay   = "relay"
+	childPublish = "publish"
+	childDecode  = "decode"
+	childWoken   = "woken"
 )
 
 func main() {
 	sandbox.Main()
-	if os.Getenv(childEnv) == childRelay {
+	switch os.Getenv(childEnv) {
+	case childRelay:
 		os.Exit(relay())
+	case childPublish:
+		os.Exit(childReport(publishOnly))
+	case childDecode:
+		os.Exit(childReport(decodeOnly))
+	case childWoken:
+		os.Exit(woken(os.Args[1]))
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	err := command(os.Stdout).RunContext(ctx, os.Args)
@@ -73,7 +83,9 @@ type config struct {
 	rtts    []time.Duration
 	foreign int // messages a second
 
-	steady, idle, outage time.Duration
+	sizes []int // of the outbox, in rows
+
+	steady, idle, outage, period time.Duration
 
 	pg, nats       string // URLs of the user's own servers; "": temporary ones
 	relay, against string // programs; relay "": this one
@@ -99,6 +111,8 @@ func (c config) validate() error {
 	switch {
 	case c.events < 1000 || min(c.perTx, c.turns, c.foreign) < 1 || min(c.payload, c.headers) < 0 || min(c.steady, c.idle, c.outage) < time.Second:
 		return errors.New("choose at least 1000 events, 1 for --per-tx, --turns and --foreign, and 1s for each time")
+	case len(c.sizes) == 0 || slices.Min(c.sizes) < 1000 || c.period < time.Second:
+		return errors.New("choose at least 1000 for each of --rows, and 1s for --period")
 	case c.profile != "" && c.relay != "":
 		return errors.New("--profile works only for the relay in this program: leave out --relay")
 	case slices.Contains(c.parts, "debezium") && c.debezium == "":
@@ -119,7 +133,7 @@ func command(out io.Writer) *cli.App {
 		Usage: "measure the speed and the cost of a relay on this machine",
 		Flags: append([]cli.Flag{
 			&cli.StringSliceFlag{Name: "parts", Usage: "measure only these `parts`: " + strings.Join(partNames(), ",")},
-			&cli.BoolFlag{Name: "quick", Usage: "at most 100 000 events, one turn, short times; by default only backlog and latency"},
+			&cli.BoolFlag{Name: "quick", Usage: "at most 100 000 events, one turn, short times; by default only backlog, ceiling and latency"},
 			&cli.IntFlag{Name: "events", Value: 300_000, Usage: "`number` of events in a backlog; some parts take a third", Destination: &cfg.events},
 			&cli.IntFlag{Name: "payload", Value: 250, Usage: "`bytes` of an event's payload", Destination: &cfg.payload},
 			&cli.IntFlag{Name: "per-tx", Value: 10, Usage: "`number` of events in a backlog's transaction", Destination: &cfg.perTx},
@@ -130,10 +144,12 @@ func command(out io.Writer) *cli.App {
 			&cli.DurationFlag{Name: "steady", Value: 8 * time.Second, Usage: "`time` for each steady flow", Destination: &cfg.steady},
 			&cli.DurationFlag{Name: "idle", Value: 5 * time.Second, Usage: "`time` for each idle measurement", Destination: &cfg.idle},
 			&cli.DurationFlag{Name: "outage", Value: 5 * time.Second, Usage: "`time` for which NATS is frozen", Destination: &cfg.outage},
+			&cli.IntSliceFlag{Name: "rows", Value: cli.NewIntSlice(1_000_000, 10_000_000), Usage: "`sizes` of the outbox in the part audit; heal takes the first"},
+			&cli.DurationFlag{Name: "period", Value: time.Minute, Usage: "`time` for each count in the part audit", Destination: &cfg.period},
 			&cli.StringFlag{Name: "pg", Usage: "`URL` of a PostgreSQL to use: bench creates and drops databases there", Destination: &cfg.pg},
 			&cli.StringFlag{Name: "nats", Usage: "`URL` of a NATS server to use: bench creates and deletes streams there", Destination: &cfg.nats},
 			&cli.StringFlag{Name: "relay", Usage: "`program` to measure; default: build the working tree", Destination: &cfg.relay},
-			&cli.StringFlag{Name: "against", Usage: "also drain the backlog with this relay `program`", Destination: &cfg.against},
+			&cli.StringFlag{Name: "against", Usage: "also measure backlog and heal with this relay `program`", Destination: &cfg.against},
 			&cli.StringFlag{Name: "debezium", Usage: "compare with the Debezium Server in this `folder`", Destination: &cfg.debezium},
 			&cli.StringFlag{Name: "profile", Usage: "write a CPU profile of each set-up's relay to `file`.SET-UP", Destination: &cfg.profile},
 			&cli.StringFlag{Name: "write", Usage: "replace the measured parts between their markers in this `page`", Destination: &cfg.page},
@@ -152,14 +168,18 @@ func command(out io.Writer) *cli.App {
 					cfg.rtts = append(cfg.rtts, rtt)
 				}
 			}
-			cfg.parts = c.StringSlice("parts")
+			cfg.parts, cfg.sizes = c.StringSlice("parts"), c.IntSlice("rows")
+			if c.IsSet("events") && !c.IsSet("rows") { // it was the size in the part audit before --rows existed
+				cfg.sizes = []int{cfg.events}
+			}
 			if cfg.repair {
 				cfg.parts = append(cfg.parts, "commands")
 			}
 			if c.Bool("quick") {
 				cfg.events, cfg.turns, cfg.steady, cfg.idle = min(cfg.events, 100_000), 1, min(cfg.steady, 2*time.Second), time.Second
+				cfg.sizes, cfg.period = []int{cfg.events}, min(cfg.period, 10*time.Second)
 				if len(cfg.parts) == 0 {
-					cfg.parts = []string{"backlog", "latency"}
+					cfg.parts = []string{"backlog", "ceiling", "latency"}
 				}
 			}
 			if err := cfg.validate(); err != nil {

@@ -25,11 +25,13 @@ func parts() []part {
 	return []part{
 		{"setup", describe},
 		{"backlog", measureBacklog},
+		{"ceiling", measureCeiling},
 		{"latency", measureLatency},
 		{"shared", measureShared},
 		{"shapes", measureShapes},
 		{"insert", measureInsert},
 		{"audit", measureAudit},
+		{"heal", measureHeal},
 		{"commands", measureCommands},
 		{"consumer", measureConsumer},
 		{"debezium", measureDebezium},

@@ -1,11 +1,11 @@
 package main
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
 	"regexp"
@@ -88,23 +88,32 @@ func (l *lane) stopRelay(ctx context.Context) error {
 	return err
 }
 
-// allocations reads their total from the relay's metrics.
-func (l *lane) allocations(ctx context.Context) (n figure, err error) {
+// get returns the body of a route of the relay's HTTP listener.
+func (l *lane) get(ctx context.Context, route string) ([]byte, error) {
 	listens := l.log.find(`url=(http://127\S+)`)
 	if listens == nil {
-		return 0, errors.New("the relay has not logged its address")
+		return nil, errors.New("the relay has not logged its address")
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, listens[0][1]+"/metrics", http.NoBody)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, listens[0][1]+route, http.NoBody)
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
 	res, err := http.DefaultClient.Do(req)
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
 	defer res.Body.Close() //nolint:errcheck // the body was read
-	for lines := bufio.NewScanner(res.Body); lines.Scan(); {
-		if _, err := fmt.Sscanf(lines.Text(), "go_memstats_mallocs_total %g", &n); err == nil {
+	return io.ReadAll(res.Body)
+}
+
+// allocations reads their total from the relay's metrics.
+func (l *lane) allocations(ctx context.Context) (n figure, err error) {
+	metrics, err := l.get(ctx, "/metrics")
+	if err != nil {
+		return 0, err
+	}
+	for line := range strings.Lines(string(metrics)) {
+		if _, err := fmt.Sscanf(line, "go_memstats_mallocs_total %g", &n); err == nil {
 			return n, nil
 		}
 	}

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 )
 
@@ -29,6 +30,15 @@ func (t *table) add(name string, figures ...figure) {
 		r.Figures[c.name] = figures[i]
 	}
 	t.Rows = append(t.Rows, r)
+}
+
+// set enters one figure, and adds its row if that is new.
+func (t *table) set(name, column string, f figure) {
+	i := slices.IndexFunc(t.Rows, func(r row) bool { return r.Name == name })
+	if i < 0 {
+		i, t.Rows = len(t.Rows), append(t.Rows, row{name, map[string]figure{}})
+	}
+	t.Rows[i].Figures[column] = f
 }
 
 // String returns Markdown. An unknown figure leaves its cell empty.
