@@ -65,7 +65,7 @@ func (k serviceKind) run(ctx context.Context, databaseURL, natsURL string, log *
 		return err
 	}
 	defer pool.Close()
-	nc, err := nats.Connect(natsURL, nats.MaxReconnects(-1))
+	nc, err := nats.Connect(natsURL, nats.MaxReconnects(-1), nats.RetryOnFailedConnect(true)) // a replica can be frozen meanwhile
 	if err != nil {
 		return err
 	}
