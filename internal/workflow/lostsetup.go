@@ -23,15 +23,15 @@ var errSetupLost = errors.New("the stored set-up is gone")
 // reproduceTimeout bounds the search for the newest message's row, which reads the whole table.
 const reproduceTimeout = time.Minute
 
-// setupLost reports whether the slot has had a complete set-up, and has none now. Every leader that keeps a ledger has
-// stored one, and the publication's comment outlives the state.
+// setupLost reports whether the slot has had a set-up, and has none now. Whatever begins a ledger also stores one, if
+// only in part, and the publication's comment outlives the state.
 func setupLost(catalog slot.State, cfg slot.Config, stored setup.Stored) bool {
-	return !stored.Complete && catalog.HadLedger(cfg) && catalog.Slot != nil && catalog.Slot.Database == catalog.Database
+	return !stored.Found() && catalog.HadLedger(cfg) && catalog.Slot != nil && catalog.Slot.Database == catalog.Database
 }
 
 // checkStored is replaceLostSetup for a command that does not know yet whether the set-up is lost.
 func (p Pipeline) checkStored(ctx context.Context) (Pipeline, error) {
-	if p.Stored.Complete {
+	if p.Stored.Found() {
 		return p, nil
 	}
 	var lost bool
