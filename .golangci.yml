@@ -397,6 +397,7 @@ linters:
           allow:
             - $gostd
             - github.com/jackc/pgx/v5$
+            - github.com/jackc/pgx/v5/pgconn$
             - github.com/nats-io/nats.go
             - github.com/relay/relay/finding$
             - github.com/relay/relay/inbox$

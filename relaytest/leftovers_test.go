@@ -26,7 +26,9 @@ func TestKilledTestBlocksNoLaterOne(t *testing.T) {
 	}
 	if text := os.Getenv(victimEnv); text != "" {
 		relaytest.Start(t, configOf(text)).Published(t)
-		fmt.Fprintln(os.Stdout, "running")
+		if _, err := fmt.Fprintln(os.Stdout, "running"); err != nil {
+			t.Fatal(err)
+		}
 		_, _ = io.Copy(io.Discard, os.Stdin) // until it is killed
 		return
 	}
