@@ -30,6 +30,8 @@ func (r *round) limitOf(e *event) limit {
 	switch {
 	case e.deleted && !e.slotless:
 		return rowDeleted
+	case e.deleted && r.recordLost:
+		return recordLost
 	case e.limit == rowDeleted || r.removes: // the other limits need a stream that explains an absence
 		return e.limit
 	}

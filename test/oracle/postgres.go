@@ -72,6 +72,9 @@ func (r *round) recreateSlot() {
 	if r.oneIn(2) {
 		r.shell("relay slot create")
 	} else {
+		if r.streamInfo().State.Msgs == 0 { // only a message of the old slot shows that this one is new
+			r.excuseWithoutState(r.where(func(e *event) bool { return e.slotless }))
+		}
 		r.exec("SELECT pg_create_logical_replication_slot('outbox_relay', 'pgoutput')")
 	}
 	r.start()

@@ -48,6 +48,7 @@ type limit string
 
 const (
 	rowDeleted      limit = "the audit cannot see deleted rows (guarantees.md)"
+	recordLost      limit = "an interval that may be lost goes with both copies of the slot's record (repair.md)"
 	slotRule        limit = "without relay_state the slot rule presumes delivery (retention.md)"
 	evidenceExpired limit = "the stream overwrote and removed the evidence of a power loss before a leader saw it (repair.md)"
 )

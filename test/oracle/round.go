@@ -48,6 +48,7 @@ type round struct {
 	stateless  bool // relay cannot create relay_state
 	damaged    bool // the system is not healthy
 	stateLost  bool // state was erased or restored at some time
+	recordLost bool // every copy of the slot's record was erased or replaced
 	forgetful  bool // commands omit the flags of the set-up
 }
 

@@ -54,5 +54,7 @@ func (r *round) replaceState(comment, schemaSQL string) {
 		r.stop()
 	}
 	commentSQL := "COMMENT ON PUBLICATION outbox_relay IS " + comment + "; "
-	r.exec(pick(r, commentSQL, schemaSQL, commentSQL+schemaSQL))
+	sql := pick(r, commentSQL, schemaSQL, commentSQL+schemaSQL)
+	r.recordLost = r.recordLost || sql == commentSQL+schemaSQL || r.setup.Has(setups.NoState) && sql == commentSQL
+	r.exec(sql)
 }
