@@ -104,6 +104,9 @@ func (d *demo) loseSlot(ctx context.Context, r *relay, n int) (*relay, error) {
 // restore has PostgreSQL restored from a backup, which takes back n orders. It returns the relay, which ends for that reason.
 func (d *demo) restore(ctx context.Context, r *relay, n int) (*relay, error) {
 	w := d.world
+	if err := d.recorded(ctx); err != nil {
+		return nil, err
+	}
 	saved, err := w.endRecord(ctx)
 	if err == nil {
 		err = errors.Join(w.pg.Backup(ctx), w.connect(ctx), w.beginRecord(ctx))

@@ -55,6 +55,19 @@ func (d *demo) settle(ctx context.Context) error {
 	})
 }
 
+// recorded waits until the ledger has the receipt of the last stored event. A slow write holds a confirmation back only briefly,
+// and a backup without any receipt could not show that the table keeps its rows.
+func (d *demo) recorded(ctx context.Context) error {
+	return d.until(ctx, writeLimit, "the receipts are written", func() (written bool, err error) {
+		stored, err := d.world.stored(ctx)
+		if err != nil {
+			return false, err
+		}
+		err = d.world.admin.QueryRow(ctx, `SELECT coalesce(max(last_seq), 0) >= $1 FROM relay_state.ledger`, stored).Scan(&written)
+		return written, err
+	})
+}
+
 const progressEvery = 100 * time.Millisecond
 
 // until waits like sandbox.Until, and shows the progress on a terminal.

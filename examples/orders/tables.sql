@@ -54,3 +54,68 @@ CREATE TABLE IF NOT EXISTS inbox_dead (
   failed_at       timestamptz NOT NULL DEFAULT now(),
   PRIMARY KEY (consumer, event_id)
 );
+CREATE INDEX IF NOT EXISTS inbox_dead_aggregate ON inbox_dead (consumer, left(headers #>> '{Relay-Aggregate-Id,0}', 200));
+
+-- Tells apart the events of two sources that issue the same id. NULL if the id is a UUID.
+ALTER TABLE processed_events ADD COLUMN IF NOT EXISTS fingerprint bytea;
+
+-- The events that are acked and wait in the queue of their aggregate, because its first event has failed.
+CREATE TABLE IF NOT EXISTS inbox_held (
+  consumer        text        NOT NULL,
+  aggregate_id    text        NOT NULL,             -- its first 200 characters
+  place           bigint      GENERATED ALWAYS AS IDENTITY,
+  event_id        text        NOT NULL,
+  stream          text        NOT NULL,
+  stream_sequence bigint      NOT NULL,
+  subject         text        NOT NULL,
+  headers         jsonb       NOT NULL,
+  payload         bytea       NOT NULL,
+  attempts        integer     NOT NULL DEFAULT 0,   -- that failed
+  due_at          timestamptz NOT NULL DEFAULT now(),
+  loads           integer     NOT NULL DEFAULT 0,   -- by processes that did not put it back
+  PRIMARY KEY (consumer, aggregate_id, place),
+  UNIQUE (consumer, event_id, stream, stream_sequence)
+);
+
+-- The dead letters that somebody has given up for good.
+CREATE TABLE IF NOT EXISTS inbox_discarded (
+  consumer     text        NOT NULL,
+  event_id     text        NOT NULL,
+  reason       text        NOT NULL,                -- the last error
+  discarded_at timestamptz NOT NULL DEFAULT now(),
+  PRIMARY KEY (consumer, event_id)
+);
+
+-- The messages that left a stream before they were delivered. Delete a row when you have dealt with it.
+CREATE TABLE IF NOT EXISTS inbox_expired (
+  consumer       text        NOT NULL,
+  stream         text        NOT NULL,
+  durable        text        NOT NULL,
+  first_sequence bigint      NOT NULL,
+  last_sequence  bigint      NOT NULL,
+  noticed_at     timestamptz NOT NULL DEFAULT now(),
+  PRIMARY KEY (consumer, stream, durable, first_sequence)
+);
+
+-- The JetStream consumers that each consumer reads.
+CREATE TABLE IF NOT EXISTS inbox_consumers (
+  stream   text NOT NULL,
+  durable  text NOT NULL,
+  consumer text NOT NULL,
+  PRIMARY KEY (stream, durable)
+);
+
+-- How far processed_events was pruned. Without a row that is not known.
+CREATE TABLE IF NOT EXISTS inbox_horizons (
+  consumer      text PRIMARY KEY,
+  pruned_before timestamptz                         -- NULL: never pruned
+);
+
+-- The live replicas of each consumer, which share its partitions.
+CREATE UNLOGGED TABLE IF NOT EXISTS inbox_replicas (
+  consumer text        NOT NULL,
+  replica  integer     NOT NULL,
+  reads    text        NOT NULL,                    -- the stream and its first JetStream consumer
+  seen_at  timestamptz NOT NULL DEFAULT now(),
+  PRIMARY KEY (consumer, replica)
+);

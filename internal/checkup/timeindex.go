@@ -18,9 +18,9 @@ func judgeTimeIndex(ctx context.Context, conn *pgx.Conn, tables []reconcile.Tabl
 		if err == nil && !indexed {
 			err = t.FindHeaps(ctx, conn)
 		}
-		level := finding.Warn
+		level, code := finding.Warn, finding.AuditNoIndex
 		if t.Blocks() <= reconcile.SmallBlocks {
-			level = finding.OK
+			level, code = finding.OK, ""
 		}
 		const consequence = "beyond 8 MiB, only the daily sweep finds a missing event"
 		switch {
@@ -28,9 +28,9 @@ func judgeTimeIndex(ctx context.Context, conn *pgx.Conn, tables []reconcile.Tabl
 			l.Unknown("audit_index", "not checked: %s", slot.Explain(err))
 		case indexed:
 		case !t.Timestamped():
-			l.Add(finding.OK, "audit_index", finding.AuditNoIndex, "", "table %s has no timestamp for the audit: %s", t.Table, consequence)
+			l.OK("audit_index", "table %s has no timestamp for the audit: %s", t.Table, consequence)
 		default:
-			l.Add(level, "audit_index", finding.AuditNoIndex, timeIndexSQL(&t), "table %s has no index on %s: %s",
+			l.Add(level, "audit_index", code, timeIndexSQL(&t), "table %s has no index on %s: %s",
 				t.Table, t.Layout.Column(outbox.ColumnCreatedAt), consequence)
 		}
 	}
