@@ -172,7 +172,7 @@ var advice = regexp.MustCompile(`(?m)(?:^|:) +(relay (?:repair|accept)(?: --[^#\
 // followAdvice pastes the first printed command that needs no condition from the operator.
 func (r *round) followAdvice(output string) {
 	for _, match := range advice.FindAllStringSubmatch(output, -1) {
-		line := strings.ReplaceAll(match[1], " --yes", "") + " --yes"
+		line := strings.NewReplacer(" --yes", "", " && ", " --yes && ").Replace(match[1]) + " --yes" // each command of a line asks
 		switch {
 		case strings.Contains(line, "--where"), strings.Contains(line, "--only"), strings.Contains(line, "--dry-run"):
 			continue
