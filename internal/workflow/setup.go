@@ -136,8 +136,9 @@ func (p Pipeline) succeedLostSlot(ctx context.Context, catalog slot.State, newes
 		return err
 	}
 	return &finding.Error{
-		Code: finding.SlotMissing, Fix: "relay repair\nrelay setup --reset  # only in development: it deletes this slot's messages",
-		Err: fmt.Errorf("slot %q is gone: a new one would not deliver the events since then", p.Slot.Slot),
+		Code: finding.SlotMissing, Fix: "relay repair",
+		Err: fmt.Errorf("slot %q is gone: a new one would not deliver the events since then (in development, relay setup --reset starts over)",
+			p.Slot.Slot),
 	}
 }
 
