@@ -169,8 +169,12 @@ func (b Begin) withoutSlot() bool { return b.open() && (b.Reason == "" || !b.Gap
 
 // losses reports the intervals that nobody has accepted.
 func (j *judge) losses() {
+	fix := j.cfg.Command("relay accept") + "  # once the application has made up for them"
+	if j.Slot == nil || j.Slot.Lost() { // nothing can be accepted while events are still committed without a slot
+		fix = j.cfg.repair()
+	}
 	for _, i := range j.Losses(j.cfg).Intervals {
-		j.Add(finding.Warn, AboutSlot, finding.EventsMayBeLost, j.cfg.Command("relay accept")+"  # once the application has made up for them",
+		j.Add(finding.Warn, AboutSlot, finding.EventsMayBeLost, fix,
 			"events committed %s may be lost: there was no slot, and %s did not keep its rows", i, j.cfg.TableNames())
 	}
 }
