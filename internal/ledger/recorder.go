@@ -42,7 +42,7 @@ type Recorder struct {
 	used   time.Time // when the last write began
 	opened StreamID
 	era    Era
-	fork   source // where the timeline of conn's server begins
+	fork   origin // of conn's server
 
 	added, released atomic.Uint64
 	off, failing    atomic.Bool
@@ -337,6 +337,6 @@ func (r *Recorder) disconnect(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		_ = r.conn.Close(ctx) // nothing is in flight
-		r.conn, r.fork = nil, source{}
+		r.conn, r.fork = nil, origin{}
 	}
 }
