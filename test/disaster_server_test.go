@@ -93,9 +93,19 @@ func startRestorable(t *testing.T) *restorable {
 // keep copies the data folder, between two runs of the server.
 func (r *restorable) keep(w *harness.World) {
 	r.t.Helper()
+	r.awaitLedger(w)
 	stopPostgres(r.t, r.Postgres, sandbox.Fast, 10*time.Second)
 	copyFolder(r.t, dataFolder(r.Postgres), r.kept)
 	startPostgres(r.t, r.Postgres, w)
+}
+
+// awaitLedger waits for the first receipt. In a copy from before it, nothing shows that the table keeps its rows.
+func (r *restorable) awaitLedger(w *harness.World) {
+	r.t.Helper()
+	sandbox.WaitFor(r.t, harness.Limit, "the ledger has a receipt", func() (has bool, err error) {
+		err = w.Conn.QueryRow(r.t.Context(), `SELECT EXISTS (SELECT FROM relay_state.ledger WHERE acked)`).Scan(&has)
+		return has, err
+	})
 }
 
 // restore has the server begin again with the copy.
@@ -133,7 +143,10 @@ func TestDisasterRestore(t *testing.T) {
 			defer d.stop()
 			keep, restore := pg.keep, pg.restore
 			if copied == "base backup" {
-				keep = func(w *harness.World) { pg.change(w, pg.Backup) }
+				keep = func(w *harness.World) {
+					pg.awaitLedger(w)
+					pg.change(w, pg.Backup)
+				}
 				restore = func(w *harness.World) { pg.change(w, pg.Restore) }
 			}
 			d.phantoms = true

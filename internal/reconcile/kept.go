@@ -13,6 +13,7 @@ import (
 	"github.com/relay/relay/internal/mark"
 	"github.com/relay/relay/internal/quote"
 	"github.com/relay/relay/internal/state"
+	"github.com/relay/relay/internal/verdict"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/stream"
 )
@@ -55,7 +56,7 @@ func (c *Comparison) KeepsRows(ctx context.Context) (rows mark.Rows, lastCommit 
 		return rows, lastCommit, err
 	}
 	if rows.Named = last.sequence != 0; rows.Named {
-		if rows.LastKept, err = c.hasRow(ctx, last); err != nil {
+		if rows.LastKept, err = c.hasRowByNow(ctx, last); err != nil {
 			return rows, lastCommit, err
 		}
 	} else {
@@ -87,6 +88,10 @@ func (c *Comparison) lastDelivered(ctx context.Context) (delivered, error) {
 	case c.Unreadable != nil:
 	case receipt.Sequence == 0:
 		m, err = c.lastOfLineage(ctx)
+		newest := proof{Evidence: verdict.Evidence{Sequence: m.Sequence, Committed: m.CommittedAt.UnixMicro()}}
+		if c.outcomeOf(&group{}, &newest) == verdict.RolledBack { // its row is gone for that reason
+			m = stream.Message{}
+		}
 	default:
 		if m, err = c.Reader().At(ctx, receipt.Sequence); errors.Is(err, stream.ErrNoMessage) {
 			err = nil
@@ -102,15 +107,26 @@ func (c *Comparison) lastDelivered(ctx context.Context) (delivered, error) {
 	return delivered{}, err
 }
 
+// hasRowByNow also looks outside the snapshot: beside a leader, the last delivered event can be younger than that.
+func (c *Comparison) hasRowByNow(ctx context.Context, event delivered) (bool, error) {
+	if found, err := c.hasRow(ctx, c.conn, event); found || err != nil {
+		return found, err
+	}
+	// A statement that waits for the snapshot's lock would block this one, and PostgreSQL could not see the deadlock.
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	return c.hasRow(ctx, c.ledger.Conn, event)
+}
+
 // hasRow looks for an event's row, also among those that the comparison has not selected.
-func (c *Comparison) hasRow(ctx context.Context, event delivered) (found bool, err error) {
+func (c *Comparison) hasRow(ctx context.Context, conn *pgx.Conn, event delivered) (found bool, err error) {
 	for _, t := range c.Tables {
 		id, from := t.Column(outbox.ColumnID), " FROM "+t.From.SQL()
 		where := id + " = " + quote.SQL(event.id)
 		if event.id == "" {
 			where = hasKey(t, event.key)
 		}
-		if err := c.conn.QueryRow(ctx, "SELECT EXISTS (SELECT"+from+" WHERE "+where+")", pgx.QueryExecModeExec).Scan(&found); found || err != nil {
+		if err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT"+from+" WHERE "+where+")", pgx.QueryExecModeExec).Scan(&found); found || err != nil {
 			return found, err
 		}
 	}

@@ -50,7 +50,7 @@ func (s *subject) file(i int) {
 		s.keep(&s.message, i)
 	case match == Same:
 		s.keep(&s.own[e.Says], i)
-	case e.Doubted && s.Unconfirmed: // the row may have been updated before its receipt was written
+	case e.Doubted && s.Unconfirmed && s.Created <= e.Committed: // the row may have been updated before its receipt was written
 	case match == Different && e.Says == Stored:
 		s.keep(&s.rival, i)
 	default:
