@@ -22,6 +22,7 @@ x-relay: &relay
     RELAY_PUBLICATION: outbox_relay
     RELAY_STREAM: OUTBOX
     RELAY_SUBJECT: outbox.{topic}
+  init: true # as process 1, a relay that crashes could not end by a signal, and would exit with 2, which means wrong usage
   read_only: true
   tmpfs: ["/tmp:mode=1777"] # the audit sorts in temporary files
   cap_drop: [ALL]
@@ -97,9 +98,15 @@ services:
     restart: unless-stopped
 
 configs:
-  # The relay's role, created with the database. The relay reads the outbox from the slot, and needs no right on the table.
+  # The relay's role, created with the database. Delivery needs only REPLICATION. The grants are for the audit, verify and
+  # repair, and apply to the tables that setup creates later.
   role:
-    content: CREATE ROLE relay LOGIN REPLICATION PASSWORD $$relay$$${RELAY_PASSWORD:-relay-local}$$relay$$
+    content: |
+      CREATE ROLE relay LOGIN REPLICATION PASSWORD $$relay$$${RELAY_PASSWORD:-relay-local}$$relay$$;
+      ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT SELECT ON TABLES TO relay;
+      CREATE SCHEMA relay_state;
+      GRANT USAGE ON SCHEMA relay_state TO relay;
+      ALTER DEFAULT PRIVILEGES IN SCHEMA relay_state GRANT SELECT, INSERT, UPDATE, DELETE ON TABLES TO relay;
 
 volumes:
   postgres:

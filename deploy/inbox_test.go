@@ -5,21 +5,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/prometheus/common/model"
-	"github.com/prometheus/common/promslog"
-	"github.com/prometheus/prometheus/model/rulefmt"
 	"github.com/prometheus/prometheus/promql"
-	"github.com/prometheus/prometheus/promql/parser"
 )
 
 // One alert for each consumer with dead letters, whatever its replicas report.
 func TestInboxRule(t *testing.T) {
 	t.Parallel()
-	file, errs := rulefmt.ParseFile("prometheus/inbox.rules.yml", false, model.UTF8Validation, parser.NewParser(parser.Options{}), promslog.NewNopLogger())
-	if len(errs) > 0 {
-		t.Fatal(errs)
-	}
-	rule := file.Groups[0].Rules[0]
+	rule := load(t, inboxRulesFile)[0]
 	engine := promql.NewEngine(promql.EngineOpts{MaxSamples: 100, Timeout: time.Minute})
 	defer engine.Close()
 	query, err := engine.NewInstantQuery(t.Context(), parse(t, []string{

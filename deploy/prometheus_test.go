@@ -23,7 +23,7 @@ import (
 // evaluate asks for the alert once a minute, as Prometheus does, and returns what it said at the minutes at which it fired.
 func evaluate(t *testing.T, alert string, series []string, last int) map[int]string {
 	t.Helper()
-	all := load(t)
+	all := load(t, rulesFile, inboxRulesFile)
 	rule := all[slices.IndexFunc(all, func(r rulefmt.Rule) bool { return r.Alert == alert })]
 	engine := promql.NewEngine(promql.EngineOpts{MaxSamples: 1e6, Timeout: time.Minute, LookbackDelta: 5 * time.Minute})
 	defer engine.Close()

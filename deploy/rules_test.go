@@ -14,7 +14,10 @@ import (
 	"github.com/prometheus/prometheus/promql/parser"
 )
 
-const rulesFile = "prometheus/relay.rules.yml"
+const (
+	rulesFile      = "prometheus/relay.rules.yml"
+	inboxRulesFile = "prometheus/inbox.rules.yml"
+)
 
 // alertTest: series are what Prometheus has, a sample every 30 s, in its notation for tests: a+bxn is n+1 values from a on, _ is none.
 // Then the minutes at which an alert fires, and from what minute on it does not.
@@ -24,7 +27,7 @@ type alertTest struct {
 	series []string
 	quiet  int // minute at which it does not fire yet
 	fires  int // minute at which it fires; 0 = never
-	over   int // minute at which it does not fire any more; 0 = not looked at
+	over   int // minute at which it does not fire any more, after a recovery
 }
 
 const (
@@ -33,19 +36,25 @@ const (
 	gib = 1 << 30
 )
 
+// pod returns what kube-state-metrics reports of a relay's container.
+func pod(exitCode, restarts, ready string) []string {
+	const prefix, labels = "kube_pod_container_status_", `{container="relay", namespace="n", pod="p"} `
+	return []string{prefix + "last_terminated_exitcode" + labels + exitCode, prefix + "restarts_total" + labels + restarts, prefix + "ready" + labels + ready}
+}
+
 func alertTests() []alertTest {
 	nans := strings.Repeat(" NaN", 120)
 	return []alertTest{
 		{"RelayNoLeader", "a standby takes over at once", []string{"relay_leader" + one + " 1x20 0x100", "relay_leader" + two + " 0x20 1x100"}, 5, 0, 0},
 		{"RelayNoLeader", "nobody leads", []string{"relay_leader" + one + " 1x20 0x40 1x60", "relay_leader" + two + " 0x120"}, 10, 13, 40},
-		{"RelayNoLeader", "all relays are gone", []string{"relay_leader" + one + " 1x20 stale", "relay_leader" + two + " 0x20 stale"}, 10, 30, 0},
-		{"RelayNoLeader", "there was never one", []string{"up" + one + " 0x120"}, 0, 10, 0},
+		{"RelayNoLeader", "all relays are gone", []string{"relay_leader" + one + " 1x20 stale _x60 1x40", "relay_leader" + two + " 0x20 stale"}, 10, 30, 45},
+		{"RelayNoLeader", "there was none before", []string{"relay_leader" + one + " _x60 1x60"}, 0, 10, 35},
 		{"RelayTwoLeaders", "a takeover", []string{"relay_leader" + one + " 1x20 0x100", "relay_leader" + two + " 0x18 1x102"}, 10, 0, 0},
-		{"RelayTwoLeaders", "two slots in one job", []string{"relay_leader" + one + " 1x120", "relay_leader" + two + " 1x120"}, 1, 5, 0},
+		{"RelayTwoLeaders", "two slots in one job", []string{"relay_leader" + one + " 1x120", "relay_leader" + two + " 1x60 0x60"}, 1, 5, 35},
 		{"RelayStalled", "a standby that is not ready is no stall", []string{"relay_leader" + one + " 0x120", "relay_ready" + one + " 0x120"}, 10, 0, 0},
 		{"RelayStalled", "the broker is away", []string{"relay_leader" + one + " 1x120", "relay_ready" + one + " 1x20 0x40 1x60"}, 10, 13, 35},
 		{"RelayHeldBack", "a standby is down", []string{`relay_held_back{job="relay", standby_slots="n2"} _x20 1x40 stale`}, 9, 11, 35},
-		{"RelayStandbyNotReady", "PostgreSQL is away", []string{"relay_leader" + two + " 0x120", "relay_ready" + two + " 1x20 0x100"}, 13, 17, 0},
+		{"RelayStandbyNotReady", "PostgreSQL is away", []string{"relay_leader" + two + " 0x120", "relay_ready" + two + " 1x20 0x40 1x60"}, 13, 17, 35},
 		{"RelayLag", "not known is not late", []string{"relay_lag_seconds" + one + nans, "relay_lag_seconds" + two + " 0x120"}, 30, 0, 0},
 		{"RelayLag", "late", []string{"relay_lag_seconds" + one + " 0x20 0+30x60 0x40", "relay_lag_seconds" + two + nans}, 10, 20, 45},
 		{"RelayConsumerStuck", "a handler that takes some minutes", []string{"relay_consumer_still_seconds" + one + " 0+30x12 0x108"}, 20, 0, 0},
@@ -54,9 +63,9 @@ func alertTests() []alertTest {
 		{"RelayConsumerExpired", "a stopped consumer", []string{"relay_consumer_expired_messages" + one + " 0x20 100x60 0x40", "relay_consumer_expired_messages" + two + nans}, 9, 15, 45},
 		{"RelayInterrupted", "once", []string{`relay_publish_failures_total{job="relay", code="timeout"} 0x20 1x100`}, 12, 0, 0},
 		{"RelayInterrupted", "duplicates", []string{`relay_publish_failures_total{job="relay", code="duplicate"} 0x20 1+1x100`}, 25, 0, 0},
-		{"RelayInterrupted", "again and again", []string{`relay_publish_failures_total{job="relay", code="refused"} 0x20 1+1x100`}, 10, 25, 0},
+		{"RelayInterrupted", "again and again", []string{`relay_publish_failures_total{job="relay", code="refused"} 0x20 1+1x40 41x60`}, 10, 25, 50},
 		{"RelaySessionsEnd", "a start", []string{"relay_sessions_total" + one + " 0x2 1x118"}, 5, 0, 0},
-		{"RelaySessionsEnd", "one after the other", []string{"relay_sessions_total" + one + " 1+1x120"}, 2, 20, 0},
+		{"RelaySessionsEnd", "one after the other", []string{"relay_sessions_total" + one + " 1+1x60 61x60"}, 2, 20, 50},
 		{
 			"RelaySlotDanger", "checkpoints make a saw-tooth", []string{
 				"relay_slot_safe_bytes" + one + " " + strings.Repeat("2000000000-50000000x9 ", 12), "relay_slot_retained_bytes" + one + " 100000000x120",
@@ -65,29 +74,30 @@ func alertTests() []alertTest {
 		{"RelaySlotDanger", "without a limit", []string{"relay_slot_safe_bytes" + one + nans, "relay_slot_retained_bytes" + one + " 0+1000000000x120"}, 30, 0, 0},
 		{
 			"RelaySlotDanger", "it shrinks to nothing within the hour", []string{
-				fmt.Sprintf("relay_slot_safe_bytes%s %dx40 %d-20000000x80", one, 2*gib, 2*gib), fmt.Sprintf("relay_slot_retained_bytes%s 0x40 0+20000000x80", one),
-			}, 20, 40, 0,
+				fmt.Sprintf("relay_slot_safe_bytes%s %dx40 %d-20000000x50 %[3]dx60", one, 2*gib, 2*gib),
+				fmt.Sprintf("relay_slot_retained_bytes%s 0x40 0+20000000x50 0x60", one),
+			}, 20, 40, 62,
 		},
 		{
 			"RelaySlotDanger", "nine tenths are used, and it stands still", []string{
-				fmt.Sprintf("relay_slot_safe_bytes%s %dx120", one, gib), fmt.Sprintf("relay_slot_retained_bytes%s %dx120", one, 19*gib),
-			}, 4, 7, 0,
+				fmt.Sprintf("relay_slot_safe_bytes%s %dx60 %dx60", one, gib, 20*gib), fmt.Sprintf("relay_slot_retained_bytes%s %dx60 0x60", one, 19*gib),
+			}, 4, 7, 35,
 		},
 		{
 			"RelaySlotFills", "three quarters are used", []string{
-				fmt.Sprintf("relay_slot_safe_bytes%s %dx120", one, gib), fmt.Sprintf("relay_slot_retained_bytes%s %dx120", one, 4*gib),
-			}, 14, 17, 0,
+				fmt.Sprintf("relay_slot_safe_bytes%s %dx60 %dx60", one, gib, 5*gib), fmt.Sprintf("relay_slot_retained_bytes%s %dx60 0x60", one, 4*gib),
+			}, 14, 17, 35,
 		},
-		{"RelayWALHeld", "a long outage", []string{fmt.Sprintf("relay_slot_retained_bytes%s %dx20 %dx100", one, gib, 21*gib)}, 20, 27, 0},
+		{"RelayWALHeld", "a long outage", []string{fmt.Sprintf("relay_slot_retained_bytes%s %dx20 %dx60 0x40", one, gib, 21*gib)}, 20, 27, 45},
 		{"RelayCatalogHeld", "a slot that moves", []string{"relay_slot_catalog_age_transactions" + one + " " + strings.Repeat("0+100000x9 ", 12)}, 30, 0, 0},
 		{"RelayCatalogHeld", "a slot at rest", []string{"relay_slot_catalog_age_transactions" + one + " 0+5000000x60 0x60"}, 20, 27, 32},
 		{"RelayRetention", "no retention", []string{"relay_retention_last_success_timestamp_seconds" + one + nans}, 60, 0, 0},
 		{"RelayRetention", "the leader's counts, not the standby's", []string{
 			fmt.Sprintf("relay_retention_last_success_timestamp_seconds%s %d+30x800", one, start().Unix()), "relay_retention_last_success_timestamp_seconds" + two + nans + strings.Repeat(" NaN", 700),
 		}, 60, 0, 0},
-		{"RelayRetention", "none for hours", []string{fmt.Sprintf("relay_retention_last_success_timestamp_seconds%s %dx1000", one, start().Unix())}, 370, 377, 0},
+		{"RelayRetention", "none for hours", []string{fmt.Sprintf("relay_retention_last_success_timestamp_seconds%s %dx780 %dx40", one, start().Unix(), start().Unix()+390*60)}, 370, 377, 395},
 		{"RelayPartitionsEnd", "not partitioned", []string{"relay_outbox_partitions_ahead_seconds" + one + nans}, 60, 0, 0},
-		{"RelayPartitionsEnd", "a day is left", []string{"relay_outbox_partitions_ahead_seconds" + one + " 604800x20 86400x100"}, 20, 27, 0},
+		{"RelayPartitionsEnd", "a day is left", []string{"relay_outbox_partitions_ahead_seconds" + one + " 604800x20 86400x60 604800x40"}, 20, 27, 45},
 		{"RelayOrderBroken", "once", []string{"relay_order_broken_total" + one + " 0x20 1x240"}, 9, 15, 90},
 		{"RelayStreamRegressed", "once", []string{"relay_stream_regressions_total" + one + " 0x20 1x240"}, 9, 15, 90},
 		{"RelayForeignWriter", "foreign messages", []string{"relay_foreign_messages_total" + one + " 0x20 3x240"}, 9, 15, 90},
@@ -100,10 +110,15 @@ func alertTests() []alertTest {
 		{"RelayEventsUnknown", "until they are accepted", []string{"relay_unknown_events" + one + " 0x20 5x60 0x60"}, 9, 12, 45},
 		{"RelayAuditStale", "until the next pass", []string{"relay_audit_stale" + one + " 0x20 1x60 0x60"}, 15, 25, 45},
 		{"RelayEventsParked", "until somebody has mended it", []string{"relay_parked_events" + one + " 0x20 1x60 0x60"}, 9, 12, 45},
-		{"RelayPoison", "exit 4", []string{`kube_pod_container_status_last_terminated_exitcode{container="relay", namespace="n", pod="p"} 0x20 4x100`}, 9, 11, 0},
-		{"RelayPoison", "exit 1", []string{`kube_pod_container_status_last_terminated_exitcode{container="relay", namespace="n", pod="p"} 1x120`}, 9, 0, 0},
-		{"RelayUnfit", "exit 6", []string{`kube_pod_container_status_last_terminated_exitcode{container="relay", namespace="n", pod="p"} 0x20 6x100`}, 9, 11, 0},
-		{"RelayUnfit", "killed", []string{`kube_pod_container_status_last_terminated_exitcode{container="relay", namespace="n", pod="p"} 137x120`}, 9, 0, 0},
+		{"RelayPoison", "exit 4, until a limit is raised", pod("_x20 4x100", "0x20 1+1x20 21x80", "1x20 0x20 1x80"), 9, 12, 24},
+		{"RelayPoison", "ready for a moment after each restart", pod("4x120", "1+1x40 41x80", strings.Repeat("0 0 0 1 ", 10)+"1x80"), 0, 15, 24},
+		{"RelayPoison", "exit 1", pod("1x120", "1+1x120", "0x120"), 9, 0, 0},
+		{"RelayPoison", "NATS is down, long after exit 4", pod("4x120", "3x120", "1x60 0x60"), 9, 0, 0},
+		{"RelayUnfit", "exit 6, until the table is back", pod("_x20 6x100", "0x20 1+1x20 21x80", "1x20 0x20 1x80"), 9, 17, 24},
+		{"RelayUnfit", "a first deployment waits for its setup", pod("5x120", "1+1x3 4x116", "0x3 1x116"), 9, 0, 0},
+		{"RelayUnfit", "killed", pod("137x120", "1+1x120", "0x120"), 9, 0, 0},
+		{"InboxDeadLetters", "until a retry", []string{`inbox_dead_letters{job="shop", consumer="shipping"} 0x20 2x60 0x40`}, 14, 17, 45},
+		{"InboxExpiredMessages", "until the rows are deleted", []string{`inbox_expired_spans{job="shop", consumer="shipping"} 0x20 1x60 0x40`}, 9, 12, 45},
 	}
 }
 
@@ -113,6 +128,9 @@ func TestRules(t *testing.T) {
 	for _, test := range alertTests() {
 		if test.fires > 0 {
 			tested[test.alert] = true
+			if test.over <= test.fires {
+				t.Errorf("%s, %s: the test has no recovery", test.alert, test.name)
+			}
 		}
 		t.Run(test.alert+"/"+test.name, func(t *testing.T) {
 			t.Parallel()
@@ -131,7 +149,7 @@ func TestRules(t *testing.T) {
 			}
 		})
 	}
-	for _, rule := range load(t) {
+	for _, rule := range load(t, rulesFile, inboxRulesFile) {
 		if !tested[rule.Alert] {
 			t.Errorf("no test makes %s fire", rule.Alert)
 		}
@@ -171,7 +189,7 @@ func TestRulesNameTheRunbook(t *testing.T) {
 			anchors[strings.ReplaceAll(regexp.MustCompile(`[^a-z0-9 _-]`).ReplaceAllString(title, ""), " ", "-")] = true
 		}
 	}
-	for _, rule := range load(t) {
+	for _, rule := range load(t, rulesFile) {
 		if !slices.Contains([]string{"critical", "warning"}, rule.Labels["severity"]) {
 			t.Errorf("%s: severity %q", rule.Alert, rule.Labels["severity"])
 		}
@@ -186,14 +204,16 @@ func TestRulesNameTheRunbook(t *testing.T) {
 	}
 }
 
-func load(t *testing.T) (all []rulefmt.Rule) {
+func load(t *testing.T, files ...string) (all []rulefmt.Rule) {
 	t.Helper()
-	groups, errs := rulefmt.ParseFile(rulesFile, false, model.UTF8Validation, parser.NewParser(parser.Options{}), promslog.NewNopLogger())
-	for _, err := range errs {
-		t.Fatal(err)
-	}
-	for _, g := range groups.Groups {
-		all = append(all, g.Rules...)
+	for _, file := range files {
+		groups, errs := rulefmt.ParseFile(file, false, model.UTF8Validation, parser.NewParser(parser.Options{}), promslog.NewNopLogger())
+		for _, err := range errs {
+			t.Fatal(err)
+		}
+		for _, g := range groups.Groups {
+			all = append(all, g.Rules...)
+		}
 	}
 	return all
 }

@@ -28,6 +28,8 @@ spec:
     spec:
       serviceAccountName: relay
       automountServiceAccountToken: false
+      # As process 1, a relay that crashes could not end by a signal, and would exit with 2, which means wrong usage.
+      shareProcessNamespace: true
       # Longer than RELAY_DRAIN_TIMEOUT, or Kubernetes would kill the relay before pending events are stored and confirmed.
       terminationGracePeriodSeconds: 20
       securityContext:

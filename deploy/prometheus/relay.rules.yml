@@ -257,10 +257,15 @@ groups:
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#poison
 
   # A relay that has ended has no metrics. On Kubernetes, kube-state-metrics knows how its container ended.
+  # It keeps that exit code for the life of the pod, so both rules also need a recent restart, and a container that has not
+  # been ready for two minutes on end since.
   - name: relay-ended
     rules:
       - alert: RelayPoison
-        expr: max by (namespace, pod) (kube_pod_container_status_last_terminated_exitcode{container="relay"}) == 4
+        expr: |
+          max by (namespace, pod) (kube_pod_container_status_last_terminated_exitcode{container="relay"}) == 4
+          and on (namespace, pod) increase(kube_pod_container_status_restarts_total{container="relay"}[10m]) > 0
+          and on (namespace, pod) min_over_time(kube_pod_container_status_ready{container="relay"}[2m]) == 0
         labels: {severity: critical}
         annotations:
           summary: One event can never be stored ({{ $labels.pod }})
@@ -268,7 +273,12 @@ groups:
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#poison
 
       - alert: RelayUnfit
-        expr: max by (namespace, pod) (kube_pod_container_status_last_terminated_exitcode{container="relay"}) >= 5 < 7
+        expr: |
+          max by (namespace, pod) (kube_pod_container_status_last_terminated_exitcode{container="relay"}) >= 5 < 7
+          and on (namespace, pod) increase(kube_pod_container_status_restarts_total{container="relay"}[10m]) > 0
+          and on (namespace, pod) min_over_time(kube_pod_container_status_ready{container="relay"}[2m]) == 0
+        # A first deployment exits with 5 until its setup Job has run.
+        for: 5m
         labels: {severity: critical}
         annotations:
           summary: Slot, table or publication cannot be used, exit code {{ $value }} ({{ $labels.pod }})

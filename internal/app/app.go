@@ -15,6 +15,7 @@ import (
 // Main runs the program with the arguments (the first is its own name) and returns its exit code. stdout gets the
 // answer, stderr the log and the errors; environ is as of os.Environ.
 func Main(args []string, stdout, stderr io.Writer, environ []string) int {
+	crashBySignal(parseEnviron(environ))
 	return start(context.Background(), args, stdout, stderr, environ, true)
 }
 

@@ -153,6 +153,9 @@ func TestRelease(t *testing.T) {
 	if compiler == nil || !strings.Contains(image, "golang:"+compiler[1]+"-") {
 		t.Errorf("the archives are built with Go %q, the image with another one", compiler)
 	}
+	if compiler != nil && !strings.Contains(read(".github/workflows/ci.yml"), "go-version: "+compiler[1]+" ") {
+		t.Errorf("CI does not test Go %s, which builds the releases", compiler[1])
+	}
 }
 
 // TestBuildContext looks whether .dockerignore, which names what may go into the build, lets in all that the build reads.

@@ -133,13 +133,23 @@ func up(t *testing.T, binary string) {
 		t.Errorf("the message says %s", got)
 	}
 
+	reader.Command = []string{"verify"}
+	wait(t, start(t, binary, reader, database, natsURL), "verify", setUpLimit)
+	sandbox.WaitFor(t, deliverLimit, "the ledger has a receipt, and the audit a result", func() (bool, error) {
+		return query(t, database, `SELECT EXISTS (SELECT FROM relay_state.ledger)
+			AND EXISTS (SELECT FROM relay_state.slots WHERE section = 'audit')`) == "t", nil
+	})
+	if log := proc.Tail(); strings.Contains(log, `"WARN"`) {
+		t.Errorf("the relay warns:\n%s", log)
+	}
+
 	if err := proc.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
 	wait(t, proc, "relay after SIGTERM", time.Duration(*relay.StopGracePeriod))
 }
 
-// makeRole does what the image of PostgreSQL does with the file's script, and looks at the role: it may read a slot, and no more.
+// makeRole does what the image of PostgreSQL does with the file's script, and looks at the role: of the attributes it has REPLICATION, and no more.
 func makeRole(t *testing.T, project *types.Project, database string) {
 	t.Helper()
 	scripts := project.Services["postgres"].Configs
@@ -147,7 +157,7 @@ func makeRole(t *testing.T, project *types.Project, database string) {
 		t.Fatalf("postgres runs no SQL when it is made: %+v", scripts)
 	}
 	query(t, database, project.Configs[scripts[0].Source].Content)
-	t.Cleanup(func() { query(t, database, "DROP ROLE relay") })
+	t.Cleanup(func() { query(t, database, "DROP OWNED BY relay; DROP ROLE relay") })
 	got := query(t, database, `SELECT concat_ws(' ', rolcanlogin, rolreplication, rolsuper, rolcreaterole, rolcreatedb, rolbypassrls) FROM pg_roles WHERE rolname = 'relay'`)
 	if got != "t t f f f f" {
 		t.Errorf("the role relay is made with login, replication, superuser, createrole, createdb, bypassrls = %s", got)

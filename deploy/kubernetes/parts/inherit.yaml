@@ -7,6 +7,10 @@
   targets:
     - {select: {kind: Job}, options: {create: true}, fieldPaths: [spec.template.spec.automountServiceAccountToken]}
     - {select: {kind: CronJob}, options: {create: true}, fieldPaths: [spec.jobTemplate.spec.template.spec.automountServiceAccountToken]}
+- source: {kind: Deployment, fieldPath: spec.template.spec.shareProcessNamespace}
+  targets:
+    - {select: {kind: Job}, options: {create: true}, fieldPaths: [spec.template.spec.shareProcessNamespace]}
+    - {select: {kind: CronJob}, options: {create: true}, fieldPaths: [spec.jobTemplate.spec.template.spec.shareProcessNamespace]}
 - source: {kind: Deployment, fieldPath: spec.template.spec.securityContext}
   targets:
     - {select: {kind: Job}, options: {create: true}, fieldPaths: [spec.template.spec.securityContext]}
