@@ -21,16 +21,19 @@ type Table struct{ Schema, Name string }
 // ParseTable reads a table name as SQL does: it folds parts without quotes to lower case, and takes parts in double quotes
 // literally. The default schema is public, and *.name has none. The error wraps ErrTable.
 func ParseTable(s string) (Table, error) {
-	if name, all := strings.CutPrefix(s, "*."); all {
-		if parts := parseIdentifiers(name); len(parts) == 1 {
-			return Table{Name: parts[0]}, nil
+	name, everywhere := strings.CutPrefix(s, "*.")
+	parts := parseIdentifiers(name)
+	for _, part := range parts {
+		if len(part) > maxNameBytes {
+			return Table{}, fmt.Errorf("table %q: %w", s, fmt.Errorf("a name of %d bytes is over the limit of %d: %w", len(part), maxNameBytes, ErrTable))
 		}
-		return Table{}, fmt.Errorf("table %q: %w", s, ErrTable)
 	}
-	switch parts := parseIdentifiers(s); len(parts) {
-	case 1:
+	switch {
+	case everywhere && len(parts) == 1:
+		return Table{Name: parts[0]}, nil
+	case len(parts) == 1:
 		return Table{Schema: "public", Name: parts[0]}, nil
-	case 2:
+	case !everywhere && len(parts) == 2:
 		return Table{Schema: parts[0], Name: parts[1]}, nil
 	}
 	return Table{}, fmt.Errorf("table %q: %w", s, ErrTable)
@@ -81,7 +84,7 @@ func parseIdentifiers(s string) (parts []string) {
 				return nil
 			}
 		}
-		if part == "" || len(part) > maxNameBytes || strings.ContainsRune(part, 0) {
+		if part == "" || strings.ContainsRune(part, 0) {
 			return nil
 		}
 		parts = append(parts, part)

@@ -217,7 +217,7 @@ func (s *sharedSettings) readTables(r *reader) (tables []outbox.Table) {
 	for _, text := range texts {
 		table, err := outbox.ParseTable(text)
 		if err != nil {
-			r.wrong(s.table, text, outbox.ErrTable.Error())
+			r.wrong(s.table, text, errors.Unwrap(err).Error())
 		}
 		if !slices.Contains(tables, table) {
 			tables = append(tables, table)

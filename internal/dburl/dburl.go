@@ -27,6 +27,9 @@ func Parse(text string) (*pgx.ConnConfig, error) {
 	if err := s.translate(); err != nil {
 		return nil, err
 	}
+	if err := s.checkFiles(); err != nil {
+		return nil, err
+	}
 	addresses, least, most := s.take("hostaddr"), s.take("ssl_min_protocol_version"), s.take("ssl_max_protocol_version")
 	if addresses != "" && !s.hasHost() && s.setting("host", "PGHOST") == "" {
 		s.params, addresses = append(s.params, param{"host", addresses}), ""

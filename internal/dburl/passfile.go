@@ -35,8 +35,7 @@ func PassfileAdvice(config *pgx.ConnConfig) string {
 
 func lookUp(config *pgx.ConnConfig) (password, advice string) {
 	s, _ := split(config.ConnString()) // Parse wrote it
-	_, inURL, _ := strings.Cut(strings.TrimSuffix(s.part("user"), "@"), ":")
-	if inURL != "" || s.setting("password", "PGPASSWORD") != "" {
+	if s.hasPassword() {
 		if stray := typed.Stray(config.Password); stray != "" {
 			advice = "the password " + stray + ", and is sent as it is"
 		}
@@ -72,11 +71,9 @@ func (s source) setting(key, variable string) string {
 	if value, given := s.get(key); given {
 		return value
 	}
-	name, _ := s.get("service")
-	if name = cmp.Or(name, os.Getenv("PGSERVICE")); name != "" {
-		path, _ := s.get("servicefile")
+	if name, path := s.service(); name != "" {
 		// pgx reports a faulty file.
-		if file, err := pgservicefile.ReadServicefile(cmp.Or(path, os.Getenv("PGSERVICEFILE"), inHome(".pg_service.conf"))); err == nil {
+		if file, err := pgservicefile.ReadServicefile(path); err == nil {
 			if service, err := file.GetService(name); err == nil && service.Settings[key] != "" {
 				return service.Settings[key]
 			}

@@ -67,9 +67,13 @@ func split(text string) (s source, err error) {
 		s, err = splitList(strings.TrimPrefix(plain, "pgsql:")) // PHP's PDO
 	}
 	if len(s.params) > maxParams {
-		return s, fmt.Errorf("has %d parameters, over the limit of %d", len(s.params), maxParams)
+		return s, tooMany(len(s.params))
 	}
 	return s, err
+}
+
+func tooMany(params int) error {
+	return fmt.Errorf("has %d parameters, over the limit of %d", params, maxParams)
 }
 
 func splitURL(scheme, address, query string) (source, error) {
@@ -81,7 +85,11 @@ func splitURL(scheme, address, query string) (source, error) {
 	if strings.HasPrefix(scheme, "jdbc:") {
 		s.dialect, decode = jdbc, url.QueryUnescape // + is a blank
 	}
-	for pair := range strings.FieldsFuncSeq(query, func(r rune) bool { return r == '&' }) {
+	pairs := strings.FieldsFunc(query, func(r rune) bool { return r == '&' })
+	if len(pairs) > maxParams { // before a malformed one hides that
+		return s, tooMany(len(pairs))
+	}
+	for _, pair := range pairs {
 		key, value, paired := strings.Cut(pair, "=")
 		key, badKey := decode(strings.Trim(key, " "))
 		value, badValue := decode(strings.Trim(value, " "))

@@ -15,6 +15,23 @@ import (
 // MaxFileBytes bounds ReadFile. A system's whole CA bundle takes about a twentieth of it.
 const MaxFileBytes = 4 << 20
 
+var errTooLarge = fmt.Errorf("the file exceeds the limit of %d MiB", MaxFileBytes>>20)
+
+// CheckSize applies the limit of ReadFile to a file that a library will read. It leaves every other error to that library.
+func CheckSize(path string) error {
+	info, err := os.Stat(path)
+	switch {
+	case err != nil:
+	case info.Size() > MaxFileBytes:
+		return &fs.PathError{Op: "read", Path: path, Err: errTooLarge}
+	case info.Mode()&fs.ModeDevice != 0: // it has no size, and may have no end
+		if _, err := ReadFile(path); errors.Is(err, errTooLarge) {
+			return err
+		}
+	}
+	return nil
+}
+
 // ReadFile returns the text of a file without a byte order mark. It decodes UTF-16, which Windows PowerShell writes by
 // default. The error is an *fs.PathError.
 func ReadFile(path string) ([]byte, error) {
@@ -30,7 +47,7 @@ func ReadFile(path string) ([]byte, error) {
 	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), raw)
 	switch {
 	case len(raw) > MaxFileBytes:
-		err = fmt.Errorf("the file exceeds the limit of %d MiB", MaxFileBytes>>20)
+		err = errTooLarge
 	case bytes.Count(text, []byte{0}) > len(text)/3:
 		err = errors.New("the file is binary, or UTF-16 without a byte order mark: save it as UTF-8")
 	}
