@@ -73,7 +73,7 @@ func (c *comparison) reportOwed(a absent, _ reconcile.Order, ev *outbox.Event) {
 	if poison, is := errors.AsType[*outbox.PoisonError](c.rules.Judge(ev)); is {
 		kind, reason = Unstorable, poison.Reason
 		if t := c.Tables[a.Source]; r.MendSQL == "" {
-			r.MendSQL = t.MendSQL(t.Catalog, ev.ID)
+			r.MendSQL = t.CorrectSQL(t.Catalog, poison)
 		}
 	}
 	switch {

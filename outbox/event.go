@@ -1,7 +1,6 @@
 package outbox
 
 import (
-	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -40,6 +39,7 @@ type Event struct {
 	Payload     []byte
 
 	fault       string // why the event can never be stored, "" if it can
+	faultyPart  string // see PoisonError.Part
 	headerBytes int    // of Headers, on the wire
 	stamp       Stamp
 	createdAt   int64
@@ -65,7 +65,16 @@ type PoisonError struct {
 	Position   Position
 	CommitTime time.Time
 	Reason     string
+	// Part is the part of the event that breaks a rule: PartSubject, or one of [Parts]. It is empty if only Reason says so.
+	Part string
+	// MessageBytes is the size of a well-formed event's message if that is over the limit, and otherwise 0.
+	MessageBytes int
+	// Fix is what lets the stream store the event as it is, one step a line. It is empty if relay knows of nothing.
+	Fix string
 }
+
+// PartSubject is the [PoisonError.Part] of a subject, which can come from several columns.
+const PartSubject = "subject"
 
 func (e *PoisonError) Error() string {
 	at := ""
@@ -81,7 +90,20 @@ func (e *Event) Poison(reason string) *PoisonError {
 }
 
 // Refuse notes that the event can never be stored, for a reason that only the broker knew.
-func (e *Event) Refuse(reason string) { e.fault = reason }
+func (e *Event) Refuse(reason string) { e.fault, e.faultyPart = reason, "" }
+
+// blame notes the fault of a part, if there is one and it is the event's first.
+func (e *Event) blame(part, fault string) {
+	if fault != "" && e.fault == "" {
+		e.fault, e.faultyPart = fault, part
+	}
+}
+
+func (e *Event) poisonIn(part, reason string) *PoisonError {
+	poison := e.Poison(reason)
+	poison.Part = part
+	return poison
+}
 
 // judge applies all rules but those for sizes, which depend on the broker, and reads the headers from their column. The
 // event keeps the first fault.
@@ -90,13 +112,16 @@ func (e *Event) judge(subjectFault string, headers []byte) {
 	if e.ID == "" {
 		idFault = "its id is NULL or empty"
 	}
-	e.fault = cmp.Or(e.fault, idFault, subjectFault, valueFault("its aggregate id", e.AggregateID), valueFault("its sequence", e.Sequence))
+	e.blame(ColumnID, idFault)
+	e.blame(PartSubject, subjectFault)
+	e.blame(ColumnAggregateID, valueFault("its aggregate id", e.AggregateID))
+	e.blame(ColumnSequence, valueFault("its sequence", e.Sequence))
 	if headers == nil {
 		return
 	}
 	var fault string
 	e.Headers, fault = parseHeaders(headers)
-	e.fault = cmp.Or(e.fault, fault)
+	e.blame(ColumnHeaders, fault)
 	for _, h := range e.Headers {
 		e.headerBytes += len(h.Name) + len(h.Value) + len(": \r\n")
 	}
@@ -106,15 +131,17 @@ func (e *Event) judge(subjectFault string, headers []byte) {
 // publishes, a writer before the commit.
 func (e *Event) Check(l Limits) error {
 	if e.fault != "" {
-		return e.Poison(e.fault)
+		return e.poisonIn(e.faultyPart, e.fault)
 	}
 	header := e.wireHeaderBytes(l.OriginBytes)
 	if header > MaxHeaderBytes {
-		return e.Poison(fmt.Sprintf("its headers have up to %d bytes, over the server's limit of %d", header, MaxHeaderBytes))
+		return e.poisonIn(ColumnHeaders, fmt.Sprintf("its headers have up to %d bytes, over the server's limit of %d", header, MaxHeaderBytes))
 	}
 	if size := header + len(e.Payload); l.MessageBytes > 0 && size > l.MessageBytes {
-		return e.Poison(fmt.Sprintf("headers and payload have up to %d bytes, over the limit of %d (the smaller of the server's "+
+		poison := e.poisonIn(ColumnPayload, fmt.Sprintf("headers and payload have up to %d bytes, over the limit of %d (the smaller of the server's "+
 			"max_payload and the stream's max_msg_size)", size, l.MessageBytes))
+		poison.MessageBytes = size
+		return poison
 	}
 	return nil
 }

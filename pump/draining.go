@@ -2,6 +2,7 @@ package pump
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/relay/relay/finding"
@@ -55,6 +56,9 @@ func (l *leader) draining(now time.Time) (bool, error) {
 	l.log.Info("stopped", "confirmed_lsn", l.session.Confirmed())
 	if l.halt == nil {
 		return true, nil
+	}
+	if halt, is := errors.AsType[*HaltError](l.halt); is {
+		l.halt = halt.explained() // by now it has the causes from the rest of the transaction
 	}
 	return true, &FinalError{l.halt}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -53,13 +54,34 @@ func (e *HaltError) events() string {
 
 func (e *HaltError) Unwrap() error { return e.Events[0] }
 
-// fix returns what to do, with the line for an operator who accepts that relay does not deliver these events.
+func (e *HaltError) explained() error {
+	return &finding.Error{Code: finding.Halted, Err: e, Fix: e.fix()}
+}
+
+// fix returns what the causes call for, and then the line for an operator who accepts that relay does not deliver these events.
 func (e *HaltError) fix() string {
-	return fmt.Sprintf("if such rows are normal for the application, the table needs another --column or --subject:\n"+
-		"relay doctor  # proposes them, unless events were delivered with the present ones\n"+
-		"if a limit of the stream is the cause, raise it; else leave out the events of this transaction that can never be stored:\n"+
-		"relay run --skip-event '%s'  # if a supervisor runs relay, stop this one once the event is skipped\n"+
-		"then correct their rows, and relay repair sends them", e.Transaction)
+	var steps []string
+	curable, mapped := true, false
+	for _, event := range e.Events {
+		curable = curable && event.Fix != ""
+		mapped = mapped || event.Fix == "" && event.Part != ""
+		if event.Fix != "" && !slices.Contains(steps, event.Fix) {
+			steps = append(steps, event.Fix)
+		}
+	}
+	skip := "leave out the events of this transaction that can never be stored:"
+	switch {
+	case curable:
+		steps = append(steps, "relay run  # unless a supervisor starts it", "or "+skip)
+	case mapped:
+		steps = append(steps, "if such rows are normal for the application, the table needs another --column or --subject:",
+			"relay doctor  # proposes them, unless events were delivered with the present ones", "otherwise "+skip)
+	default:
+		steps = append(steps, "unless you can remove the cause in NATS, "+skip)
+	}
+	return strings.Join(append(steps,
+		"relay run --skip-event '"+e.Transaction+"'  # if a supervisor runs relay, stop this one once the event is skipped",
+		"then correct their rows, and relay repair sends them"), "\n")
 }
 
 // judge takes the publisher's judgement of another event of the transaction.
@@ -105,7 +127,7 @@ func (l *leader) haltAt(poison *outbox.PoisonError, unparked error, now time.Tim
 			halt.add(event)
 		}
 	}
-	l.halted(&finding.Error{Code: finding.Halted, Err: halt, Fix: halt.fix()}, now)
+	l.halted(halt.explained(), now)
 }
 
 // halted begins to drain because of an event that cannot be relayed.

@@ -146,7 +146,7 @@ func (l *leader) tellParked(all leftOut) {
 		cfg, state := l.catalogue.Of(l.cfg.Slot, *event.Table)
 		attrs := []any{
 			"code", code, "event_id", event.ID, "subject", event.Subject, "position", outbox.FormatPosition(l.origin, event.Position),
-			"reason", event.Reason, "fix", cfg.MendSQL(state.Table, event.ID),
+			"reason", event.Reason, "fix", cfg.CorrectSQL(state.Table, event),
 		}
 		if all.told {
 			l.log.Error("event skipped as told: it will not be in the stream, and its row stays in the table", attrs...)

@@ -1,6 +1,7 @@
 package slot
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -128,6 +129,12 @@ func (s State) JudgePark(cfg Config, runs bool) (l finding.List) {
 // MendSQL returns the statement that inserts a row again, so that it comes through the slot like any other. A person
 // corrects the wrong column in it. Nothing in the row can end the quotes.
 func (c Config) MendSQL(t *Table, id string) string {
+	return c.CorrectSQL(t, &outbox.PoisonError{ID: id})
+}
+
+// CorrectSQL is MendSQL for a poison event. The statement names the column at fault, where that is known.
+func (c Config) CorrectSQL(t *Table, poison *outbox.PoisonError) string {
+	id := poison.ID
 	if t == nil {
 		return ""
 	}
@@ -137,8 +144,30 @@ func (c Config) MendSQL(t *Table, id string) string {
 		column = "format('%s', " + column + ")"
 	}
 	return fmt.Sprintf("WITH old AS (DELETE FROM %[1]s WHERE %[5]s = %[2]s RETURNING *) INSERT INTO %[1]s (%[3]s)%[4]s "+
-		"SELECT /* put the right value in place of the wrong column */ %[3]s FROM old;",
-		plain(c.Table.Schema)+"."+plain(c.Table.Name), quote.SQL(id), list, overriding, column)
+		"SELECT /* put the right value in place of %[6]s */ %[3]s FROM old;",
+		plain(c.Table.Schema)+"."+plain(c.Table.Name), quote.SQL(id), list, overriding, column, c.culprit(poison))
+}
+
+// culprit names the columns from which a poison event has its fault, for use in a comment.
+func (c Config) culprit(poison *outbox.PoisonError) string {
+	var columns []string
+	switch poison.Part {
+	case "":
+	case outbox.PartSubject:
+		for _, name := range c.Layout.Subject.Columns() {
+			columns = append(columns, cmp.Or(c.Layout.Column(name), name))
+		}
+	default:
+		columns = []string{c.Layout.Column(poison.Part)}
+	}
+	text := strings.Join(columns, " or ")
+	if text == "" || strings.ContainsAny(text, "*\r\n") { // such a name could end the comment or the line
+		return "the wrong column"
+	}
+	if poison.Fix != "" {
+		text += ", unless the stream takes it by now"
+	}
+	return text
 }
 
 // written lists the columns that an INSERT writes, and returns what the INSERT needs after them.

@@ -1,9 +1,11 @@
 package stream
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 
+	"github.com/relay/relay/internal/quote"
 	"github.com/relay/relay/outbox"
 )
 
@@ -12,17 +14,26 @@ type Rules struct {
 	stream   string
 	limits   outbox.Limits
 	subjects []string // what the stream listens to; nil: it takes every subject of the template
+
+	serverBytes, streamBytes int    // max_payload, and max_msg_size or 0
+	addSubjects              string // the fix that makes the stream take every subject of the template
 }
 
 // Rules returns the stream's rules for the events of a template. maxPayload is the server's limit for a message, and
 // originBytes the length of the origin in each message.
 func (s State) Rules(template outbox.Template, maxPayload int64, originBytes int) Rules {
 	r := Rules{stream: s.Name, limits: outbox.Limits{MessageBytes: int(maxPayload), OriginBytes: originBytes}, subjects: s.Subjects}
-	if size := int(s.MaxMsgSize); size > 0 {
-		r.limits.MessageBytes = min(r.limits.MessageBytes, size)
+	r.serverBytes, r.streamBytes = int(maxPayload), int(max(s.MaxMsgSize, 0))
+	if r.streamBytes > 0 {
+		r.limits.MessageBytes = min(r.serverBytes, r.streamBytes)
 	}
-	if pattern, err := Pattern(template.String()); err == nil && Covered(s.Subjects, pattern) {
+	switch pattern, err := Pattern(template.String()); {
+	case err != nil:
+		r.addSubjects = "add the event's subject to the subjects of stream " + s.Name
+	case Covered(s.Subjects, pattern):
 		r.subjects = nil
+	default:
+		r.addSubjects = s.addSubject(pattern)
 	}
 	return r
 }
@@ -31,10 +42,27 @@ func (s State) Rules(template outbox.Template, maxPayload int64, originBytes int
 // it.
 func (r Rules) Judge(ev *outbox.Event) error {
 	if err := ev.Check(r.limits); err != nil {
+		if poison, is := errors.AsType[*outbox.PoisonError](err); is {
+			poison.Fix = r.admit(poison.MessageBytes)
+		}
 		return err
 	}
 	if len(r.subjects) > 0 && !Covered(r.subjects, ev.Subject) {
-		return ev.Poison(fmt.Sprintf("stream %s takes %s only", r.stream, strings.Join(r.subjects, ", ")))
+		poison := ev.Poison(fmt.Sprintf("stream %s takes %s only", r.stream, strings.Join(r.subjects, ", ")))
+		poison.Part, poison.Fix = outbox.PartSubject, r.addSubjects
+		return poison
 	}
 	return nil
+}
+
+// admit returns the steps that raise each limit which a message of this size exceeds.
+func (r Rules) admit(size int) string {
+	var steps []string
+	if r.serverBytes > 0 && size > r.serverBytes {
+		steps = append(steps, fmt.Sprintf("raise max_payload to at least %d in the configuration of every NATS server", size))
+	}
+	if r.streamBytes > 0 && size > r.streamBytes {
+		steps = append(steps, "nats stream edit "+quote.Shell(r.stream)+" --max-msg-size=-1")
+	}
+	return strings.Join(steps, "\n")
 }

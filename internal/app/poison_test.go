@@ -36,3 +36,20 @@ func TestDoctorSeesPoison(t *testing.T) {
 		}
 	}
 }
+
+// Each kind of row gets the advice that helps it, and the statement that corrects a row names the column.
+func TestPoisonAdviceNamesTheColumn(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.exec(`ALTER TABLE outbox DROP CONSTRAINT ` + outbox.CheckName)
+	w.exec(`INSERT INTO outbox (id, topic, payload, headers) VALUES
+		(gen_random_uuid(), 'a b', '{}', NULL), (gen_random_uuid(), 'a', '{}', '{"a b": "c"}'), (gen_random_uuid(), 'a', to_jsonb(repeat('x', 1 << 20)), NULL)`)
+	halted := relay(t, w.env, "run --listen=")
+	if halted.code != exitPoison || !strings.Contains(halted.stderr, "raise max_payload") || !strings.Contains(halted.stderr, "another --column") {
+		t.Errorf("%+v", halted)
+	}
+	parking := w.start("run", "--listen=", "--on-poison=park")
+	for _, column := range []string{"topic */", "headers */", "payload, unless"} {
+		parking.waitFor(t, parking.log, "put the right value in place of "+column)
+	}
+}
