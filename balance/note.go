@@ -48,6 +48,13 @@ func (c *comparison) record(ctx context.Context, conn *pgx.Conn) error {
 		if r.NoteSQL, err = c.State.RecordRepair(ctx, conn, c.Slot, f); err != nil {
 			return err
 		}
+		if f.Left > 0 && r.NoteSQL == "" {
+			recorded, err := slot.Inspect(ctx, conn, c.Slot) // the statement must match the new comment
+			if err != nil {
+				return err
+			}
+			r.SettledSQL = recorded.SettledSQL(c.Slot) //nolint:staticcheck // for Report.SettledSQL
+		}
 	}
 	if !c.Complete() {
 		return nil

@@ -122,3 +122,26 @@ func TestDeletingAStreamIsNoExpiry(t *testing.T) {
 		})
 	}
 }
+
+func TestSettledSQLReleasesEarlierRows(t *testing.T) {
+	t.Parallel()
+	w := harness.New(t, harness.Config{NoSlot: true})
+	w.Exec(`INSERT INTO outbox (id, topic, payload, created_at)
+		SELECT gen_random_uuid(), 'old', '{}', now() - interval '2 days' FROM generate_series(1, 3)`)
+	w.MustDo("slot", "create")
+	w.Start()
+	w.WaitConfirmed()
+	report, _, err := repairOf(t, w).Run(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	statement := report.SettledSQL //nolint:staticcheck // the subject of this test
+	prune := func() string { return w.MustDo("outbox", "prune", "--older-than=1d") }
+	if out := prune(); statement == "" || !strings.HasPrefix(out, "0 rows") {
+		t.Fatalf("statement %q; before it: %s", statement, out)
+	}
+	w.Exec(statement)
+	if out := prune(); !strings.HasPrefix(out, "3 rows") || w.Count() != 0 {
+		t.Errorf("%d messages; after the statement: %s", w.Count(), out)
+	}
+}

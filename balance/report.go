@@ -55,7 +55,10 @@ type Report struct {
 	MendSQL    string   // inserts the first unstorable event again, once a person has corrected the statement
 	// NoteSQL is set after a repair that may not record with the slot that nothing is missing.
 	NoteSQL string
-	// Deprecated: SettledSQL is always empty. [Accept] gives up the rows from before relay's service.
+	// SettledSQL is set after a repair that leaves rows from before relay's service, which retention keeps. With this statement
+	// the publication's owner gives them up. It fails if the publication's comment has changed since.
+	//
+	// Deprecated: Use [Accept].
 	SettledSQL string
 
 	Removed    uint64   // of the missing events: they were stored, and then purged, deleted or lost

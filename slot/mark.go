@@ -47,6 +47,8 @@ type Begin struct {
 	GapFrom time.Time `json:"gap_from,omitzero"`
 	// Settled means that no row from before the slot must be sent: there was none, or a person has looked after them.
 	Settled bool `json:"settled,omitempty"`
+	// Released means that a person has declared Settled with [State.SettledSQL]. It counts only together with Settled.
+	Released bool `json:"released,omitempty"`
 
 	// Start is the consistent point of the last slot that relay created. Unlike LSN, no gap or repair advances it.
 	Start   JSONLSN `json:"start,omitempty"`

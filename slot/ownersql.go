@@ -30,7 +30,7 @@ func (s State) SettledSQL(cfg Config) string {
 	if !marked || b.Settled {
 		return ""
 	}
-	b.Settled = true
+	b.Settled, b.Released = true, true
 	return s.MarkSQL(cfg, b)
 }
 

@@ -135,6 +135,7 @@ func (s State) filled(ctx context.Context, conn *pgx.Conn, cfg Config, begin pgl
 	}
 	old, _ := s.Begin(cfg)
 	b.Settled = f.Left == 0 || old.Settled // a person may have looked after the rest
+	b.Released = old.Settled && old.Released
 	if since := s.ServedSince(cfg); !since.IsZero() {
 		b.At = since
 	}

@@ -67,7 +67,7 @@ func (c *Comparison) inspectSlotRule(ctx context.Context) error {
 func (c *Comparison) slotFacts() verdict.SlotRule {
 	facts := verdict.SlotRule{
 		Inherited: c.header.Inherited && c.marked, SameMembers: c.sameMembers, Released: c.begin.Settled, Continuous: c.broken == "",
-		HolesEnd: c.holesEnd, Now: c.Now.UnixMicro(),
+		Declared: c.begin.Settled && c.begin.Released, HolesEnd: c.holesEnd, Now: c.Now.UnixMicro(),
 	}
 	switch limits := ledger.LimitsOf(c.Observed.State); {
 	case c.Unreadable != nil, limits.Anywhere, limits.DiscardOld:

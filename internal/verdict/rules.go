@@ -51,6 +51,7 @@ var rules = [...]struct { //nolint:gochecknoglobals // constant
 	{"presumed_before", Presumed, presumedBefore, "an earlier comparison has applied the slot rule"},
 	{"rival_noted", Reused, says(Reused), "its id was that of another event when it reached the stream"},
 	{"removed_receipt", Removed, removed, "it has a receipt, and nothing explains why the message is gone"},
+	{"released_baseline", Accepted, releasedBaseline, "its row existed before relay served the table, and the operator has given such rows up"},
 	{"in_baseline", Earlier, inBaseline, "its row existed before relay served the table"},
 	{"unconfirmed", Pending, when(func(s *subject) bool { return s.Unconfirmed }), "the slot has not confirmed its transaction"},
 	{"ambiguous_id", Unknown, when(func(s *subject) bool { return s.ambiguous }), "an event with its id was stored and is gone, and may be another one"},
@@ -110,6 +111,11 @@ func removed(s *subject) (int, bool) {
 func inBaseline(s *subject) (int, bool) {
 	touched := s.own[Removed] != 0 || s.own[Unknown] != 0 || s.ambiguous
 	return s.own[Earlier], s.own[Earlier] != 0 && !touched && !s.Parked
+}
+
+func releasedBaseline(s *subject) (int, bool) {
+	by, applies := inBaseline(s)
+	return by, applies && s.Slot.Declared
 }
 
 // skipped holds unless a repair may have stored the event, and lost its receipt.

@@ -11,6 +11,8 @@ type SlotRule struct {
 	SameMembers bool
 	// Released means that the operator has given up the rows from before the slot.
 	Released bool
+	// Declared means that the operator has said so in so many words. Released also holds if relay has found no such row.
+	Declared bool
 	// Continuous means that cluster, timeline, publication and stream are unchanged, and that no gap is recorded.
 	Continuous bool
 
