@@ -1,6 +1,7 @@
 package balance
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -135,7 +136,10 @@ func newComparison(base *reconcile.Comparison) *comparison {
 
 // repairOrigin is the origin of a repair beside the relay: no position of the slot would be right between its messages.
 func repairOrigin(c *reconcile.Comparison) outbox.Origin {
-	return outbox.Origin{Slot: c.Slot.Slot + outbox.RepairSuffix, System: c.State.SystemID}
+	// A role that may neither replicate nor call pg_control_system() goes by what the leader has recorded or sent.
+	begin, _ := c.State.Begin(c.Slot)
+	system := cmp.Or(c.State.SystemID, begin.Identity.System, c.State.Newest.Origin.System, "0")
+	return outbox.Origin{Slot: c.Slot.Slot + outbox.RepairSuffix, System: system}
 }
 
 // fetch reads those of the absent rows that are wanted and meet an SQL condition.

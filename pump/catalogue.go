@@ -19,7 +19,7 @@ import (
 
 // ask opens a connection for a question and closes it again: an open one would block a smart shutdown of PostgreSQL.
 func (p *Pump) ask(ctx context.Context, question func(context.Context, *pgx.Conn) error) error {
-	ctx, cancel := context.WithTimeout(ctx, min(p.cfg.SessionTimeout, 5*time.Second))
+	ctx, cancel := context.WithTimeout(ctx, p.askTimeout())
 	defer cancel()
 	conn, err := p.connect(ctx)
 	if err != nil {
@@ -28,6 +28,8 @@ func (p *Pump) ask(ctx context.Context, question func(context.Context, *pgx.Conn
 	defer func() { _ = conn.Close(context.WithoutCancel(ctx)) }()
 	return question(ctx, conn)
 }
+
+func (p *Pump) askTimeout() time.Duration { return min(p.cfg.SessionTimeout, 5*time.Second) }
 
 func (p *Pump) connect(ctx context.Context) (*pgx.Conn, error) {
 	if p.cfg.Connect != nil {
@@ -101,8 +103,10 @@ func (p *Pump) fit(state slot.State) error {
 	if state.Slot == nil || state.Publication == nil { // else noteGap judges the stream, when its facts are fresh
 		servers.Observe(&state, p.cfg.Slot, p.stream, p.newest)
 	}
+	found := state.Bearable(p.cfg.Slot, state.JudgeOutbox(p.cfg.Slot))
 	p.note(func(s *Status) {
 		s.Slot, s.Provider, s.SlotAt, s.Parked = state.Slot, state.Provider, time.Now(), state.Parked()
+		s.Findings = found.From(finding.Warn)
 		if begin, marked := state.Begin(p.cfg.Slot); s.UnrecordedGap != "" && marked && begin.LSN != p.outdated {
 			p.gap, s.UnrecordedGap, s.GapSQL = "", "", ""
 		}
@@ -110,7 +114,6 @@ func (p *Pump) fit(state slot.State) error {
 	if err := p.server(state.JudgeServer()); err != nil {
 		return err
 	}
-	found := state.Bearable(p.cfg.Slot, state.JudgeOutbox(p.cfg.Slot))
 	if state.Unpublished(p.cfg.Slot) {
 		p.gap = "the publication withheld rows of the table for some time"
 	}

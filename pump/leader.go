@@ -95,6 +95,7 @@ func (p *Pump) lead(ctx context.Context, held *lease) error {
 		unhook()
 		cancel()
 		l.endTasks()
+		l.commits.conn.close(ctx)
 		p.publisher.Idle()
 		_ = p.closeSession(ctx, session) // logs its error
 	}()

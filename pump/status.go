@@ -46,6 +46,9 @@ type Status struct {
 	Provider   slot.Provider // the service that runs the server, from the last inspect
 	Parked     int           // events that are parked, from the last inspect
 	SlotAt     time.Time     // the time of that inspect; zero: there was none
+	Findings   finding.List  // the warnings and failures of that inspect; never changed, only replaced
+	// RecoveredAt is when the relay last stopped waiting for a fault to end; zero if it never has.
+	RecoveredAt time.Time
 	// UnreadSince is when the relay first saw flushed WAL that it has still not read a check later; zero if there is none.
 	UnreadSince time.Time
 	// HeldBackBy lists the slots of synchronized_standby_slots that have not flushed that WAL, separated by commas.
@@ -122,9 +125,9 @@ func (p *Pump) setState(state State, waitingFor string) {
 		log("state", "from", old.State, "to", state, "after", now.Sub(old.Since).Round(time.Millisecond))
 	}
 	switch {
-	case waitingFor == "":
-		next.WaitingSince = time.Time{}
-	case old.WaitingFor == "":
+	case waitingFor == "" && old.WaitingFor != "":
+		next.WaitingSince, next.RecoveredAt = time.Time{}, now
+	case waitingFor != "" && old.WaitingFor == "":
 		next.WaitingSince = now
 	}
 	next.WaitingFor = waitingFor

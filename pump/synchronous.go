@@ -23,6 +23,7 @@ type commitGate struct {
 	writers []uint32
 
 	poll   *task[slot.Commits]
+	conn   pollConn
 	pollAt time.Time     // the earliest start of the next poll
 	asking pglogrepl.LSN // was read before the running poll began
 	asked  pglogrepl.LSN // the same for the last poll that has ended
@@ -77,12 +78,15 @@ func (l *leader) pollCommits(work context.Context, now time.Time) {
 			g.pollAt = now.Add(checkEvery / 2)
 		}
 	}
+	if g.poll == nil {
+		g.conn.closeIfIdle(work, now)
+	}
 	if at := l.nextPoll(); at.IsZero() || now.Before(at) {
 		return
 	}
 	g.asking, g.pollAt = l.watermark.Low(), now.Add(commitPace)
 	g.poll = startTask(work, l.wake, func(ctx context.Context) (c slot.Commits, err error) {
-		err = l.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		err = g.conn.ask(ctx, l.Pump, func(ctx context.Context, conn *pgx.Conn) error {
 			c, err = slot.InspectCommits(ctx, conn, l.cfg.Slot.Slot)
 			return err
 		})

@@ -125,11 +125,10 @@ func publicationOlder(xid string) string {
 		WHERE ` + Older("written", xid) + `)`
 }
 
-const systemSQL = `SELECT system_identifier::text FROM pg_catalog.pg_control_system()`
-
 // Inspect reads the state of the slot, the publication and the tables of cfg, and of the server they are on. It changes
 // nothing. It works on primaries and standbys of version 14 and later, in four round trips at most, over a normal
-// connection (also through a pooler) whose role needs no right but to connect.
+// connection (also through a pooler) whose role needs no right but to connect. If pg_control_system() is revoked, it opens
+// a replication connection once for the system identifier.
 func Inspect(ctx context.Context, conn *pgx.Conn, cfg Config) (State, error) {
 	if err := cfg.Validate(); err != nil {
 		return State{}, err
@@ -142,10 +141,8 @@ func Inspect(ctx context.Context, conn *pgx.Conn, cfg Config) (State, error) {
 		return State{}, fmt.Errorf("inspect slot %q: %w", cfg.Slot, err)
 	}
 	state.Where = where(conn, state.Database)
-	if state.MayReadSystem {
-		if err := conn.QueryRow(ctx, systemSQL, pgx.QueryExecModeExec).Scan(&state.SystemID); err != nil {
-			return State{}, fmt.Errorf("read the system identifier: %w", err)
-		}
+	if state.SystemID, err = state.systemID(ctx, conn); err != nil {
+		return State{}, fmt.Errorf("read the system identifier: %w", err)
 	}
 	if state.Publication != nil && !state.Publication.OlderThanSlot {
 		state.Publication.OlderThanSlot = state.createdInOrder(cfg)

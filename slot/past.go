@@ -1,6 +1,7 @@
 package slot
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -46,7 +47,7 @@ func (s State) Replaced(cfg Config, from outbox.Origin, sent outbox.Position, co
 // createdInOrder reports whether the mark proves that this very publication predates all that the slot has yet to decode.
 func (s State) createdInOrder(cfg Config) bool {
 	begin, marked := s.Begin(cfg)
-	samePublication := marked && begin.StartPublication == s.Publication.catalog().OID && begin.Identity.System == s.SystemID
+	samePublication := marked && begin.StartPublication == s.Publication.catalog().OID && cmp.Or(begin.Identity.System, s.SystemID) == s.SystemID
 	confirmed := s.confirmed()
 	return samePublication && confirmed != nil && JSONLSN(*confirmed) >= begin.Start
 }

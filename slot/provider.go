@@ -22,6 +22,7 @@ type provider struct {
 	steps   map[string]string // settings that need another step
 	restart string            // the restart after a change that needs one; empty if the user has no part in it
 	grant   string            // lets ROLE replicate; empty if that is the attribute REPLICATION, as on any server
+	tokens  string            // the setting that admits IAM tokens on replication connections; empty if there is none
 	pooler  string            // a regular expression for host:port of the provider's pooler; empty if relay knows none
 	direct  string            // the address to use instead of the pooler's
 }
@@ -46,7 +47,8 @@ func providers() []provider {
 			"wal_level":              "set rds.logical_replication=1 in a custom DB cluster parameter group",
 			"max_slot_wal_keep_size": "set max_slot_wal_keep_size=20480 (MB) in a custom DB cluster parameter group",
 		},
-		grant: "GRANT rds_replication TO ROLE;", pooler: `\.proxy-[^:]*\.rds\.`, direct: "the cluster's writer endpoint",
+		tokens: "rds.iam_auth_for_replication",
+		grant:  "GRANT rds_replication TO ROLE;", pooler: `\.proxy-[^:]*\.rds\.`, direct: "the cluster's writer endpoint",
 	}, {
 		name: "Amazon RDS", sign: `coalesce(current_setting('rds.extensions', true), '') <> ''`,
 		set: "set %s in a custom DB parameter group", restart: "then reboot the instance",
@@ -54,7 +56,8 @@ func providers() []provider {
 			"wal_level":              "set rds.logical_replication=1 in a custom DB parameter group",
 			"max_slot_wal_keep_size": "set max_slot_wal_keep_size=20480 (MB) in a custom DB parameter group",
 		},
-		grant: "GRANT rds_replication TO ROLE;", pooler: `\.proxy-[^:]*\.rds\.`, direct: "the instance's endpoint",
+		tokens: "rds.iam_auth_for_replication",
+		grant:  "GRANT rds_replication TO ROLE;", pooler: `\.proxy-[^:]*\.rds\.`, direct: "the instance's endpoint",
 	}, {
 		name: "Neon", sign: role("neon_superuser"),
 		set:    bySupport,
@@ -143,6 +146,14 @@ func (p Provider) LetReplicate(role string) string {
 		return strings.ReplaceAll(known.grant, "ROLE", quoted)
 	}
 	return "ALTER ROLE " + quoted + " REPLICATION;"
+}
+
+// LetTokensReplicate returns the step without which an IAM token logs in to ordinary connections only, "" if none is known.
+func (p Provider) LetTokensReplicate() string {
+	if known := p.known(); known != nil && known.tokens != "" {
+		return p.Set(known.tokens, "1") + ", if the password is an IAM token"
+	}
+	return ""
 }
 
 // Pooler returns the address to use instead if hostPort is a pooler of the provider, else an empty string.

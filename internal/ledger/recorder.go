@@ -5,7 +5,6 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/pgtext"
 	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/stream"
@@ -326,8 +326,8 @@ func (r *Recorder) connect(ctx context.Context) error {
 	}
 	// A frozen relay's transaction would block the creation of a slot, and its session a smart shutdown.
 	config = config.Copy()
-	limit := strconv.FormatInt(writeTimeout.Milliseconds(), 10)
-	config.RuntimeParams["idle_in_transaction_session_timeout"], config.RuntimeParams["idle_session_timeout"] = limit, limit
+	pgtext.SetOnConnect(&config.Config,
+		pgtext.SetTimeout("idle_in_transaction_session_timeout", writeTimeout)+pgtext.SetTimeout("idle_session_timeout", writeTimeout))
 	r.conn, err = pgx.ConnectConfig(ctx, config)
 	return err
 }

@@ -175,7 +175,7 @@ func (p past) rejoined() bool {
 // stale compares LSNs only within one cluster and publication: those of another say nothing about this slot.
 func (p past) stale() bool {
 	was, c := p.begin.Identity, p.Catalog
-	sameOrigin := was.System == c.Identity.System && was.Publication == c.Identity.Publication
+	sameOrigin := cmp.Or(was.System, c.Identity.System) == c.Identity.System && was.Publication == c.Identity.Publication
 	return sameOrigin && c.Slot != nil && c.Slot.Confirmed < p.begin.Start
 }
 

@@ -1,5 +1,5 @@
 // Package pgtext fixes the settings by which PostgreSQL prints values, so that a row gives the same message in every session,
-// whether it is read from the WAL or from the table.
+// whether it is read from the WAL or from the table. It also makes session settings hold behind a proxy.
 package pgtext
 
 import (

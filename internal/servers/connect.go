@@ -12,6 +12,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/internal/dburl"
+	"github.com/relay/relay/internal/pgtext"
+	"github.com/relay/relay/replication"
 	"github.com/relay/relay/slot"
 )
 
@@ -47,8 +49,19 @@ func (s Config) DatabaseFor(ctx context.Context) (*pgx.ConnConfig, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer hangUp(ctx, conn)
+	defer HangUp(ctx, conn)
 	return conn.Config(), nil
+}
+
+// ForReplication is DatabaseFor for a replication session. The session sends its text settings and its timeout as startup
+// parameters, which a proxy may drop, so these connections also set them after the login. A timeout of 0 is the default.
+func ForReplication(ctx context.Context, s Config, timeout time.Duration) (*pgx.ConnConfig, error) {
+	config, err := s.DatabaseFor(ctx)
+	if err != nil {
+		return nil, err
+	}
+	pgtext.SetOnConnect(&config.Config, pgtext.Set()+pgtext.SetTimeout("wal_sender_timeout", cmp.Or(timeout, replication.DefaultTimeout)))
+	return config, nil
 }
 
 // WithPostgres runs do with a connection and closes it, even if ctx has ended.
@@ -57,7 +70,7 @@ func (s Config) WithPostgres(ctx context.Context, do func(ctx context.Context, c
 	if err != nil {
 		return s.ConnectError(err)
 	}
-	defer hangUp(ctx, conn)
+	defer HangUp(ctx, conn)
 	return do(ctx, conn)
 }
 
@@ -103,7 +116,8 @@ func (s Config) dial(ctx context.Context, config *pgx.ConnConfig) (*pgx.Conn, er
 	return conn, err
 }
 
-func hangUp(ctx context.Context, conn *pgx.Conn) {
+// HangUp closes a connection, even if ctx has ended.
+func HangUp(ctx context.Context, conn *pgx.Conn) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
 	_ = conn.Close(ctx) // the work is done

@@ -54,7 +54,7 @@ func (s Config) hostsExcept(ctx context.Context, known address) ([]Host, error) 
 			if h.Err = err; err != nil {
 				return
 			}
-			defer hangUp(ctx, conn)
+			defer HangUp(ctx, conn)
 			ctx, cancel := context.WithTimeout(ctx, QuestionTimeout)
 			defer cancel()
 			h.State, h.Err = slot.Inspect(ctx, conn, s.Slot)

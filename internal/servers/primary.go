@@ -74,7 +74,7 @@ func (s Config) connectPrimary(ctx context.Context, all *pgx.ConnConfig) (*pgx.C
 	chosen := hosts.search(ctx, func(ctx context.Context, at address) (*pgx.Conn, error) { return s.dial(ctx, narrow(all, at)) })
 	for i, h := range hosts {
 		if i != chosen && h.conn != nil {
-			hangUp(ctx, h.conn)
+			HangUp(ctx, h.conn)
 		}
 	}
 	if chosen < 0 {

@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/nats-io/nats.go"
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/dburl"
+	"github.com/relay/relay/internal/pgtext"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
@@ -53,7 +53,7 @@ func ParseDatabase(text string) (*pgx.ConnConfig, error) {
 	if config.RuntimeParams["application_name"] == "" {
 		config.RuntimeParams["application_name"] = "relay"
 	}
-	config.AfterConnect = catalogOnly
+	pgtext.SetOnConnect(&config.Config, "SET client_encoding = 'UTF8';"+catalogOnly)
 	if config.ConnectTimeout == 0 || config.ConnectTimeout == 2*time.Minute { // the driver's own default
 		config.ConnectTimeout = connectTimeout
 	}
@@ -63,9 +63,7 @@ func ParseDatabase(text string) (*pgx.ConnConfig, error) {
 // catalogOnly makes PostgreSQL search functions and operators in its own schema only. Otherwise anybody who may create
 // a function in another schema of the path could have it called with this role's rights. relay names all tables with
 // their schemas.
-func catalogOnly(ctx context.Context, conn *pgconn.PgConn) error {
-	return conn.Exec(ctx, "SET search_path = pg_catalog").Close()
-}
+const catalogOnly = "SET search_path = pg_catalog;"
 
 // Explain adds what relay was doing when PostgreSQL failed, unless the error is explained already.
 func Explain(doing string, err error) *finding.Error {

@@ -1,0 +1,58 @@
+package pump
+
+import (
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/pgtext"
+	"github.com/relay/relay/internal/servers"
+)
+
+// pollConn keeps a connection between polls that follow each other closely, so that they need one login. It belongs to the
+// running poll, and otherwise to the loop.
+type pollConn struct {
+	conn   *pgx.Conn
+	usedAt time.Time
+}
+
+const (
+	// pollConnIdle is the time without a poll after which the connection is closed: it would block a smart shutdown.
+	pollConnIdle = 4 * commitPace
+	// pollConnTimeout lets the server close the connection of a frozen relay. A running loop turns more often than this.
+	pollConnTimeout = 3 * checkEvery
+)
+
+// ask runs a question, and connects first if it has to. After an error the next question gets a new connection.
+func (c *pollConn) ask(ctx context.Context, p *Pump, question func(context.Context, *pgx.Conn) error) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, p.askTimeout())
+	defer cancel()
+	defer func() {
+		if c.usedAt = time.Now(); err != nil {
+			c.close(ctx)
+		}
+	}()
+	if c.conn == nil {
+		if c.conn, err = p.connect(ctx); err != nil {
+			return err
+		}
+		if _, err := c.conn.Exec(ctx, pgtext.SetTimeout("idle_session_timeout", pollConnTimeout)); err != nil {
+			return err
+		}
+	}
+	return question(ctx, c.conn)
+}
+
+func (c *pollConn) closeIfIdle(ctx context.Context, now time.Time) {
+	if now.Sub(c.usedAt) >= pollConnIdle {
+		c.close(ctx)
+	}
+}
+
+func (c *pollConn) close(ctx context.Context) {
+	if c.conn != nil {
+		servers.HangUp(ctx, c.conn)
+		c.conn = nil
+	}
+}
