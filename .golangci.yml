@@ -215,6 +215,7 @@ linters:
           allow:
             - github.com/relay/relay/docs$
             - github.com/relay/relay/finding$
+            - github.com/relay/relay/internal/diagnosis$
             - github.com/relay/relay/internal/human$
             - github.com/relay/relay/internal/reconcile$
             - github.com/relay/relay/internal/state$
@@ -225,11 +226,21 @@ linters:
           deny:
             - {pkg: "github.com/relay/relay", desc: "monitor shows what a relay knows, and runs no workflow"}
 
+        diagnosis:
+          files: ["${config-path}/internal/diagnosis/**", "!$test"]
+          list-mode: strict
+          allow:
+            - $gostd
+            - github.com/relay/relay/finding$
+            - github.com/relay/relay/internal/reconcile$
+            - github.com/relay/relay/stream$
+
         checkup:
           files: ["${config-path}/internal/checkup/**", "!$test"]
           list-mode: lax
           allow:
             - github.com/relay/relay/finding$
+            - github.com/relay/relay/internal/diagnosis$
             - github.com/relay/relay/internal/fit$
             - github.com/relay/relay/internal/human$
             - github.com/relay/relay/internal/ledger$
@@ -482,6 +493,7 @@ linters:
             - "!${config-path}/internal/effects/**"
             - "!${config-path}/internal/inboxrow/**"
             - "!${config-path}/internal/checkup/**"
+            - "!${config-path}/internal/diagnosis/**"
             - "!${config-path}/internal/fit/**"
             - "!${config-path}/internal/mark/**"
             - "!${config-path}/internal/human/**"
@@ -523,6 +535,7 @@ linters:
             - "!${config-path}/examples/**"
             - "!${config-path}/inbox/**"
             - "!${config-path}/internal/checkup/**"
+            - "!${config-path}/internal/diagnosis/**"
             - "!${config-path}/internal/effects/**"
             - "!${config-path}/internal/sandbox/**"
             - "!${config-path}/internal/servers/**"

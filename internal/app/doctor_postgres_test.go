@@ -36,6 +36,10 @@ func TestDoctorPostgres(t *testing.T) {
 		{"usage", func(p *patient) { p.sql(`REVOKE USAGE ON SCHEMA ` + p.name + ` FROM ` + role.Username()) }, "table_not_readable"},
 		{"owner", func(p *patient) { p.relay("slot drop --drop-publication") }, "!publication_missing !slot_missing role_cannot_publish"},
 
+		{"public", func(p *patient) {
+			p.sql(`GRANT USAGE ON SCHEMA `+p.name+` TO PUBLIC`, `GRANT INSERT (topic) ON outbox TO PUBLIC`)
+		}, "table_exposed"},
+
 		{"slot", func(p *patient) { p.relay("slot drop") }, "!slot_missing"},
 		{"plugin", func(p *patient) { p.otherSlot(`'test_decoding'`) }, "!slot_wrong_plugin"},
 		{"two phase", func(p *patient) { p.otherSlot(`'pgoutput', false, true`) }, "!slot_two_phase"},

@@ -21,26 +21,19 @@ type consumerReport struct {
 	Expired      uint64     `json:"expired"`       // messages that left the stream before it had them; with a filter, at most so many
 }
 
-// addConsumers reports who reads the stream. relay delivers whether they do or not: a consumer that stands still changes
-// the verdict only if the caller has set a limit.
-func (r *StatusReport) addConsumers(name string, all []stream.Consumer, unknown error, limit *time.Duration) {
-	if unknown != nil {
-		r.Reasons.Add(finding.Unknown, "consumers", "", finding.Fix(unknown), "%s", human.OneLine(unknown.Error()))
+// addConsumers reports who reads the stream.
+func (r *StatusReport) addConsumers(v *stream.View) {
+	if v.Unknown != nil {
+		r.Reasons.Add(finding.Unknown, "consumers", "", finding.Fix(v.Unknown), "%s", human.OneLine(v.Unknown.Error()))
 		return
 	}
 	r.Consumers = []consumerReport{}
-	for _, c := range all {
+	for _, c := range v.Consumers {
 		r.Consumers = append(r.Consumers, consumerReport{
 			Name: c.Name, Behind: c.Behind, BehindSince: timeOrNil(c.Since), StillSeconds: c.Still().Seconds(),
 			Redelivered: c.Redelivered, LastAckAt: timeOrNil(c.LastAck), Unavailable: c.Unavailable, Expired: c.Expired,
 		})
 	}
-	level, after := finding.Warn, stream.StuckAfter
-	if limit != nil {
-		level, after = finding.Behind, *limit
-	}
-	r.Reasons = append(r.Reasons, stream.JudgeConsumers(name, all, after, level)...)
-	r.Reasons = append(r.Reasons, stream.JudgeExpired(all, level)...)
 }
 
 func timeOrNil(t time.Time) *time.Time {

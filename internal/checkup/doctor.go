@@ -3,12 +3,10 @@ package checkup
 import (
 	"cmp"
 	"context"
-	"slices"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/diagnosis"
 	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/outbox"
@@ -41,18 +39,14 @@ type DoctorOptions struct {
 	InlineCheck bool          // the tables' constraints must not call a function
 }
 
-// Examine checks PostgreSQL, then NATS. It returns an error if PostgreSQL could not be asked; the report is valid in
-// any case.
+// Examine checks PostgreSQL and NATS. It returns an error if PostgreSQL could not be asked; the report is valid in any case.
 func Examine(ctx context.Context, c servers.Config, o DoctorOptions) (*DoctorReport, error) {
+	s := takeSnapshot(ctx, c)
+	defer s.close(ctx)
+	pg, asked := s.examinePostgres(ctx)
+	nats := s.examineNATS(ctx, outbox.Origin{Slot: c.Slot.Slot, System: cmp.Or(pg.SystemID, pg.ReplicationSystemID)})
+
 	report := &DoctorReport{Verdict: VerdictOK}
-	pg, asked := examinePostgres(ctx, c)
-	origin := outbox.Origin{Slot: c.Slot.Slot, System: cmp.Or(pg.SystemID, pg.ReplicationSystemID)}
-	asking, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
-	defer cancel()
-	nats := AskNATS(asking, c.NATS, c.Stream, c.Subject, c.Fence, origin)
-	if nats.Stream != nil {
-		servers.Observe(&pg.State, c.Slot, *nats.Stream, nats.Newest)
-	}
 	if asked != nil {
 		report.add(c, onPostgres, finding.Of("connection", asked))
 	} else {
@@ -60,39 +54,24 @@ func Examine(ctx context.Context, c servers.Config, o DoctorOptions) (*DoctorRep
 		connection.OK("connection", "%s as %s", pg.Where, pg.Role)
 		report.add(c, onPostgres, append(connection,
 			encryption(pg.TLS, pg.Address, "add sslmode=verify-full and sslrootcert to --database-url"))...)
-		report.add(c, onPostgres, report.judgeTables(ctx, c, &pg, int(nats.MessageBytes()), o)...)
-		report.add(c, onPostgres, judgeState(ctx, c, pg.Slot != nil)...)
-		report.add(c, onPostgres, judgeEvidence(ctx, c, pg.State)...)
-		report.add(c, onPostgres, judgeHealing(ctx, c, pg.State, nats.Stream)...)
+		report.add(c, onPostgres, report.judgeTables(ctx, s, &pg, int(nats.MessageBytes()), o)...)
+		for _, check := range []func(context.Context) finding.List{
+			s.judgeExposure, s.judgeState, s.judgeEvidence, s.judgeHealing, s.judgeNextEvent,
+		} {
+			report.add(c, onPostgres, check(ctx)...)
+		}
 	}
 	report.add(c, onNATS, nats.Findings()...)
-	if asked == nil && nats.Stream != nil {
-		report.add(c, onPostgres, judgeNextEvent(ctx, c, &pg.State, *nats.Stream, nats.MaxPayload)...)
-	}
 	if nats.ConnectErr == nil {
 		report.add(c, onNATS, judgePayload(nats, pg, asked)...)
 	}
 	report.add(c, onNATS, nats.JudgeRetention(o.Retention)...)
-	slices.SortStableFunc(report.Checks, func(a, b DoctorCheck) int { return cmp.Compare(b.Server, a.Server) }) // postgresql first
 	return report, asked
-}
-
-func examinePostgres(ctx context.Context, c servers.Config) (e Postgres, err error) {
-	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
-	defer cancel()
-	err = c.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		if e, err = AskPostgres(ctx, conn, &conn.Config().Config, c.Slot); err != nil {
-			return servers.Explain("cannot ask PostgreSQL", err)
-		}
-		e.OtherHosts, err = c.OtherHosts(ctx, conn)
-		return err
-	})
-	return e, err
 }
 
 func (r *DoctorReport) add(c servers.Config, server string, findings ...finding.Finding) {
 	for _, f := range findings {
-		if f.Level == finding.Fail {
+		if f = diagnosis.Prerequisites.Weigh(f); f.Level == finding.Fail {
 			r.Verdict = VerdictBroken
 		}
 		f.Fix = r.setup.Of(c.Typed(f.Fix))

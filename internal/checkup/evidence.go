@@ -11,30 +11,27 @@ import (
 	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/ledger"
 	"github.com/relay/relay/internal/reconcile"
-	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/slot"
 )
 
 // judgeEvidence tells by which rule retention deletes, and what the audit has found.
-func judgeEvidence(ctx context.Context, c servers.Config, s slot.State) (l finding.List) {
-	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
-	defer cancel()
-	err := c.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		tables, _, err := reconcile.Readable(ctx, conn, c.Slot, s)
+func (s *snapshot) judgeEvidence(ctx context.Context) (l finding.List) {
+	err := s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		tables, _, err := reconcile.Readable(ctx, conn, s.Slot, *s.state)
 		if err != nil {
 			return err
 		}
 		l = append(l, judgeRepairOrder(ctx, conn, tables)...)
 		l = append(l, judgeTimeIndex(ctx, conn, tables)...)
-		if s.Slot == nil {
+		if s.state.Slot == nil {
 			return nil
 		}
-		header, err := ledger.Ledger{Conn: conn, Slot: c.Slot.Slot}.Header(ctx, s.HadLedger(c.Slot))
+		header, err := ledger.Ledger{Conn: conn, Slot: s.Slot.Slot}.Header(ctx, s.state.HadLedger(s.Slot))
 		if err != nil && !errors.Is(err, state.ErrUnavailable) {
 			return err
 		}
-		switch _, broken := s.Continuity(c.Slot); {
+		switch _, broken := s.state.Continuity(s.Slot); {
 		case header.UnrecordedThrough == 0:
 			l.OK("retention_rule", "evidence: a row is deleted only with a message or a receipt")
 		case broken == "":
@@ -42,12 +39,8 @@ func judgeEvidence(ctx context.Context, c servers.Config, s slot.State) (l findi
 		default:
 			l.OK("retention_rule", "evidence: the slot's position does not count, because %s", broken)
 		}
-		summary, err := reconcile.LoadSummary(ctx, conn, c.Slot.Slot)
-		for _, f := range summary.Findings() {
-			f.Level = finding.Warn // the relay can run
-			l = append(l, f)
-		}
-		return err
+		l = append(l, s.audit.Findings()...)
+		return nil
 	})
 	if err != nil && !errors.As(err, new(*finding.UnfitError)) { // other checks report that
 		l.Unknown("retention_rule", "not checked: %s", slot.Explain(err))

@@ -13,11 +13,9 @@ import (
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/reconcile"
-	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
-	"github.com/relay/relay/stream"
 )
 
 // healing has the facts by which the automatic repair would decide after a failover.
@@ -56,20 +54,19 @@ func (h healing) predict() string {
 }
 
 // judgeHealing only informs: the automatic repair is optional, and other checks warn of each cause.
-func judgeHealing(ctx context.Context, c servers.Config, s slot.State, of *stream.State) (l finding.List) {
+func (s *snapshot) judgeHealing(ctx context.Context) (l finding.List) {
 	const about = "failover_repair"
-	if s.Slot == nil || of == nil {
+	of := s.stream
+	if s.state.Slot == nil || of == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
-	defer cancel()
-	h := healing{gap: s.Gap(c.Slot), consumes: of.Retention != "limits" || of.MaxMsgsPerSubject > 0, maxAge: of.MaxAge}
-	err := c.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+	h := healing{gap: s.state.Gap(s.Slot), consumes: of.Retention != "limits" || of.MaxMsgsPerSubject > 0, maxAge: of.MaxAge}
+	err := s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		access, err := state.CheckAccess(ctx, conn)
 		if err != nil {
 			return err
 		}
-		tables, skipped, err := reconcile.Readable(ctx, conn, c.Slot, s)
+		tables, skipped, err := reconcile.Readable(ctx, conn, s.Slot, *s.state)
 		h.usesState, h.readsRows = access.Write, err == nil && reconcile.Hidden(skipped) == nil
 		h.numericIDs = slices.ContainsFunc(tables, hasNumericID)
 		if errors.As(err, new(*finding.UnfitError)) {

@@ -27,7 +27,6 @@ type NATS struct {
 	Account    *stream.Account
 	AccountErr error
 	Stream     *stream.State
-	Newest     *stream.Message // nil if there is none, or it cannot be read
 	StreamErr  error
 	User       *stream.User // nil if the server did not answer
 	UserErr    error
@@ -46,39 +45,34 @@ type Tail struct {
 // tailMessages is the largest number of messages to read back, with one request each.
 const tailMessages = 20
 
-// AskNATS checks every precondition in NATS and changes nothing: it publishes no event and makes no consumer. Failures
+// examineNATS checks every precondition in NATS and changes nothing: it publishes no event and makes no consumer. Failures
 // are part of the result. It does not read the tail if the origin has no system identifier.
-func AskNATS(ctx context.Context, cfg stream.ConnConfig, name string, template outbox.Template, fence stream.Fence, origin outbox.Origin) NATS {
-	n := NATS{Servers: cfg.Servers(), StreamName: name, Template: template.String(), Fence: fence, Domain: cfg.JSDomain, Inboxes: cfg.Answers()}
-	nc, err := stream.DialAPI(ctx, cfg)
-	if err != nil {
-		n.ConnectErr = err
+func (s *snapshot) examineNATS(ctx context.Context, origin outbox.Origin) NATS {
+	n := NATS{
+		Servers: s.NATS.Servers(), StreamName: s.Stream, Template: s.Subject.String(), Fence: s.Fence,
+		Domain: s.NATS.JSDomain, Inboxes: s.NATS.Answers(),
+		ConnectErr: s.dialErr, MaxPayload: s.maxPayload, Stream: s.stream, StreamErr: s.streamErr,
+	}
+	if s.dialErr != nil {
 		return n
 	}
-	defer nc.Close()
-	n.ServerVersion, n.Address = nc.ConnectedServerVersion(), nc.ConnectedAddr()
-	if state, err := nc.TLSConnectionState(); err == nil {
+	ctx, cancel := s.forNATS(ctx)
+	defer cancel()
+	n.ServerVersion, n.Address = s.nc.ConnectedServerVersion(), s.nc.ConnectedAddr()
+	if state, err := s.nc.TLSConnectionState(); err == nil {
 		n.TLS = &state
 	}
-	n.User, n.UserErr = stream.AskUser(ctx, nc)
-	n.MaxPayload = nc.MaxPayload() // after a round trip: the limit of an account follows the handshake
-	if errors.Is(n.UserErr, stream.ErrNoPermission) {
-		n.StreamErr = n.UserErr // no question would be answered
+	if n.User, n.UserErr = stream.AskUser(ctx, s.nc); errors.Is(n.UserErr, stream.ErrNoPermission) {
+		n.Stream, n.StreamErr = nil, n.UserErr // no question would be answered
 		return n
 	}
-	n.Account, n.AccountErr = stream.AskAccount(ctx, nc, cfg.JSDomain)
-	s, newest, err := stream.InspectNewest(ctx, nc, cfg.JSDomain, name)
-	if err != nil {
-		n.StreamErr = err
-		return n
-	}
-	n.Stream, n.Newest = &s, newest
-	if origin.System != "" {
+	n.Account, n.AccountErr = stream.AskAccount(ctx, s.nc, n.Domain)
+	if n.Stream != nil && origin.System != "" {
 		subjects := ">"
-		if own, err := stream.Pattern(n.Template); err == nil && s.Fence(fence, n.Template) == stream.FenceSubject {
+		if own, err := stream.Pattern(n.Template); err == nil && n.Stream.Fence(n.Fence, n.Template) == stream.FenceSubject {
 			subjects = own
 		}
-		n.Tail, n.TailErr = writers(ctx, &stream.Reader{Conn: nc, Domain: cfg.JSDomain, Stream: s, Subjects: subjects}, origin)
+		n.Tail, n.TailErr = writers(ctx, &stream.Reader{Conn: s.nc, Domain: n.Domain, Stream: *n.Stream, Subjects: subjects}, origin)
 	}
 	return n
 }

@@ -1,6 +1,7 @@
 package checkup
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strconv"
@@ -10,7 +11,6 @@ import (
 	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/quote"
 	"github.com/relay/relay/internal/reconcile"
-	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
@@ -37,17 +37,18 @@ const EstimateMost = 10_000
 
 // estimateRows counts the rows of all tables that were created after the commit of the newest stored event. It does not count
 // without an index on created_at, because it would read the whole table.
-func estimateRows(
-	ctx context.Context, conn *pgx.Conn, state slot.State, c servers.Config, last *stream.Message,
-) (all rowEstimate) {
-	if state.InRecovery {
+func (s *snapshot) estimateRows(ctx context.Context, conn *pgx.Conn) (all rowEstimate) {
+	switch {
+	case s.state.InRecovery:
 		return all
+	case s.stream == nil:
+		return rowEstimate{reason: "the stream's newest message is not known"}
 	}
-	for cfg, state := range state.Each(c.Slot) {
+	for cfg, state := range s.state.Each(s.Slot) {
 		if state.Table == nil {
 			continue
 		}
-		one := estimateTable(ctx, conn, state, cfg, last)
+		one := estimateTable(ctx, conn, state, cfg, s.newest)
 		if !one.known {
 			return one
 		}
@@ -67,9 +68,10 @@ func estimateTable(ctx context.Context, conn *pgx.Conn, state slot.State, cfg sl
 		return rowEstimate{reason: fmt.Sprintf("%s has no timestamptz column created_at", cfg.Table)}
 	case last == nil:
 		return rowEstimate{reason: "the stream has no message to count from"}
-	case last.Origin.Slot != cfg.Slot || state.SystemID != "" && last.Origin.System != state.SystemID ||
-		last.CommittedAt.IsZero():
+	case !last.From(outbox.Origin{Slot: cfg.Slot, System: cmp.Or(state.SystemID, last.Origin.System)}):
 		return rowEstimate{reason: "the newest message of the stream is not of this slot"}
+	case last.Repaired || last.CommittedAt.IsZero(): // later events may have been stored before it
+		return rowEstimate{reason: "the newest message of the stream was sent by a repair"}
 	}
 	text, err := askOne(ctx, conn, fmt.Sprintf(`
 		SET LOCAL statement_timeout = '1s'; SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL jit = off;

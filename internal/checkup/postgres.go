@@ -7,9 +7,7 @@ import (
 	"fmt"
 	"iter"
 
-	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/outbox"
@@ -103,28 +101,39 @@ SELECT jsonb_build_object(
 		WHERE a.attname = $4::name AND i.indisunique AND i.indisvalid AND i.indpred IS NULL
 		AND (i.indnkeyatts = 1 OR t.relkind = 'p' OR t.relispartition) AND a.attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1])))`
 
-// AskPostgres checks every precondition in PostgreSQL and changes nothing. For a moment it opens a replication
-// connection with the settings of base; it touches no slot. It reads a bounded sample of the payloads of each table.
-func AskPostgres(ctx context.Context, conn *pgx.Conn, base *pgconn.Config, cfg slot.Config) (Postgres, error) {
-	state, err := slot.Inspect(ctx, conn, cfg)
-	if err != nil {
-		return Postgres{}, err
+// examinePostgres checks every precondition in PostgreSQL and changes nothing. For a moment it opens a replication
+// connection; it touches no slot. It reads a bounded sample of the payloads of each table.
+func (s *snapshot) examinePostgres(ctx context.Context) (e Postgres, err error) {
+	if s.stateErr != nil {
+		return e, s.stateErr
 	}
-	e := Postgres{State: state, Facts: map[outbox.Table]TableFacts{}, Address: conn.PgConn().Conn().RemoteAddr().String()}
+	e = Postgres{State: *s.state, Facts: map[outbox.Table]TableFacts{}}
+	err = s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+		if err := e.examine(ctx, conn, s.Slot); err != nil {
+			return servers.Explain("cannot ask PostgreSQL", err)
+		}
+		e.OtherHosts, err = s.OtherHosts(ctx, conn)
+		return err
+	})
+	return e, err
+}
+
+func (e *Postgres) examine(ctx context.Context, conn *pgx.Conn, cfg slot.Config) error {
+	e.Address = conn.PgConn().Conn().RemoteAddr().String()
 	if encrypted, ok := conn.PgConn().Conn().(*tls.Conn); ok {
 		e.TLS = new(encrypted.ConnectionState())
 	}
-	if state.InRecovery {
-		return e, nil // doctor judges nothing else on a standby
+	if e.InRecovery {
+		return nil // doctor judges nothing else on a standby
 	}
 	if err := e.askTables(ctx, conn, cfg); err != nil {
-		return e, err
+		return err
 	}
-	if state.CanReplicate {
+	if e.CanReplicate {
 		e.ReplicationTried = true
-		e.ReplicationSystemID, e.Replication = tryReplication(ctx, base)
+		e.ReplicationSystemID, e.Replication = slot.IdentifySystem(ctx, &conn.Config().Config)
 	}
-	return e, nil
+	return nil
 }
 
 // askTables gathers the facts that depend on the layout.
@@ -151,17 +160,4 @@ func (e *Postgres) ask(ctx context.Context, conn *pgx.Conn, cfg slot.Config) err
 		return fmt.Errorf("examine the server: %w", err)
 	}
 	return nil
-}
-
-// tryReplication opens a replication connection, identifies the server, and closes the connection.
-func tryReplication(ctx context.Context, base *pgconn.Config) (systemID string, err error) {
-	cfg := base.Copy()
-	cfg.RuntimeParams["replication"] = "database"
-	conn, err := pgconn.ConnectConfig(ctx, cfg)
-	if err != nil {
-		return "", err
-	}
-	defer func() { _ = conn.Close(context.WithoutCancel(ctx)) }()
-	system, err := pglogrepl.IdentifySystem(ctx, conn)
-	return system.SystemID, err
 }

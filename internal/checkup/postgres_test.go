@@ -21,7 +21,7 @@ import (
 
 var examined = outbox.Table{Schema: "public", Name: "outbox"}
 
-// wellExamined is what AskPostgres finds where all is well, on 18 with a failover slot.
+// wellExamined is what examinePostgres finds where all is well, on 18 with a failover slot.
 func wellExamined() Postgres {
 	keep, off, failover := int64(1<<30), int64(0), true
 	lsn := pglogrepl.LSN(100)
@@ -175,5 +175,17 @@ func TestDoctorSample(t *testing.T) {
 	if got, err := samplePayloads(t.Context(), conn, cfg, "text"); err != nil || got.Whole || got.Rows == 0 || got.Rows > 2500 ||
 		got.LargestBytes != 500 {
 		t.Errorf("of a large table: %+v, %v", got, err)
+	}
+}
+
+func TestRefusedReplicationOnRDSNamesTheParameter(t *testing.T) {
+	t.Parallel()
+	for provider, named := range map[slot.Provider]bool{"Amazon RDS": true, "Amazon Aurora": true, "Cloud SQL": false, "": false} {
+		j := postgresJudge{Postgres: wellExamined()}
+		j.Provider, j.Replication = provider, &pgconn.PgError{Code: "28P01", Message: "password authentication failed"}
+		j.replication()
+		if fix := j.List[0].Fix; strings.Contains(fix, "rds.iam_auth_for_replication=1") != named {
+			t.Errorf("%q: %s", provider, fix)
+		}
 	}
 }

@@ -149,6 +149,9 @@ func (j *postgresJudge) replication() {
 			"%s does not support replication: %s", pooler, slot.Explain(err))
 	case err != nil:
 		advice := slot.Explain(err).Fix
+		if step := j.Provider.LetTokensReplicate(); step != "" && slot.IsRefused(err) {
+			advice = step + "\n" + advice
+		}
 		j.Add(finding.Fail, "replication_connection", finding.ReplicationRefused, advice,
 			"normal connections work, replication connections do not: %s", slot.Explain(err))
 	case j.SystemID != "" && j.SystemID != j.ReplicationSystemID:

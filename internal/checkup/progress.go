@@ -9,6 +9,7 @@ import (
 
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
 )
 
 // Without the leader's own figures, status checks after each of these pauses whether the slot has moved.
@@ -19,9 +20,9 @@ const (
 
 // askProgress returns for how long neither slot nor stream has moved while WAL is unconfirmed; 0 if one of them has. A
 // healthy relay confirms within a second, also WAL without events.
-func (q Status) askProgress(ctx context.Context, conn *pgx.Conn, a *answers) time.Duration {
+func (a *answers) askProgress(ctx context.Context, conn *pgx.Conn) time.Duration {
 	s := a.state.Slot
-	if a.streamErr != nil || s.ConfirmedFlushLSN == nil {
+	if a.stream == nil || s.ConfirmedFlushLSN == nil {
 		return 0
 	}
 	sql := fmt.Sprintf(`SELECT confirmed_flush_lsn FROM pg_replication_slots WHERE slot_name = '%s' AND active`, s.Name)
@@ -36,7 +37,7 @@ func (q Status) askProgress(ctx context.Context, conn *pgx.Conn, a *answers) tim
 			return 0
 		}
 	}
-	if stream, err := q.InspectStream(ctx); err != nil || stream.LastSeq != a.stream.LastSeq {
+	if later, err := stream.Inspect(ctx, a.nc, a.NATS.JSDomain, a.Stream); err != nil || later.LastSeq != a.stream.LastSeq {
 		return 0 // a long transaction is confirmed at its end only
 	}
 	return time.Since(began)

@@ -7,7 +7,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/setup"
 	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/slot"
@@ -18,16 +17,14 @@ const undumpableSQL = `SELECT EXISTS (SELECT FROM pg_database d, pg_namespace n 
 	AND NOT (has_schema_privilege(datdba, n.oid, 'USAGE') AND has_table_privilege(datdba, c.oid, 'SELECT')))`
 
 // judgeState reports whether the role can use relay's state, and whether the slot's set-up is stored there.
-func judgeState(ctx context.Context, c servers.Config, hasSlot bool) (l finding.List) {
+func (s *snapshot) judgeState(ctx context.Context) (l finding.List) {
 	const about, effect = "state", "relay delivers, but stores neither its set-up nor evidence of delivery"
-	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
-	defer cancel()
 	var access state.Access
 	var stored setup.Stored
 	var undumpable bool
-	err := c.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+	err := s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
 		if access, err = state.CheckAccess(ctx, conn); err == nil && access.Read {
-			stored, err = setup.Load(ctx, conn, c.Slot.Slot)
+			stored, err = setup.Load(ctx, conn, s.Slot.Slot)
 		}
 		if err == nil {
 			err = conn.QueryRow(ctx, undumpableSQL, pgx.QueryExecModeExec).Scan(&undumpable)
@@ -39,7 +36,7 @@ func judgeState(ctx context.Context, c servers.Config, hasSlot bool) (l finding.
 		l.Add(finding.Warn, about, finding.StateUnavailable, "relay explain state_unavailable", "%s", err)
 	case err != nil:
 		l.Unknown(about, "not checked: %s", slot.Explain(err))
-	case !access.Exists && !hasSlot:
+	case !access.Exists && s.state.Slot == nil:
 		l.OK(about, "none yet: schema relay_state is created with the slot")
 	case !access.Exists:
 		l.Add(finding.Warn, about, finding.StateUnavailable, access.Fix(), "schema relay_state does not exist: without it %s", effect)

@@ -2,15 +2,12 @@ package checkup
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/nats-io/nats.go"
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/monitor"
-	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/setup"
 	"github.com/relay/relay/slot"
@@ -33,134 +30,100 @@ type Status struct {
 	rates  func(slot.State) monitor.WALRates // from earlier looks; nil if status looks only once
 }
 
-// answers has what the servers and the leader answered. A missing answer is nil and has an error.
+// answers has the snapshot, and the answers to the questions that only status has. A missing answer is nil.
 type answers struct {
-	state      *slot.State
-	wal        serverWAL
-	leader     *monitor.Self
-	standby    *monitor.Self // of a relay that runs while there is no leader
-	rows       *rowEstimate
-	audit      *reconcile.Summary // as stored
-	stream     stream.State
-	accepted   setup.StreamSettings // zero if there are none
-	consumers  []stream.Consumer
-	maxPayload int64           // of the server
-	last       *stream.Message // of the stream
-	next       finding.List    // about the next event
-	standbys   finding.List    // that hold events back
-	overdue    bool
-	still      time.Duration // for so long nothing has moved; 0 if something has, or if it was not checked
-	stateErr   error
-	leaderErr  error
-	streamErr  error
-	unknown    error // why the consumers are not known
+	*snapshot
+	view      *stream.View         // the stream with its consumers
+	accepted  setup.StreamSettings // zero if there are none
+	wal       serverWAL
+	leader    *monitor.Self
+	leaderErr error
+	standby   *monitor.Self // of a relay that runs while there is no leader
+	rows      *rowEstimate
+	next      finding.List // about the next event
+	standbys  finding.List // that hold events back
+	overdue   bool
+	still     time.Duration // for so long nothing has moved; 0 if something has, or if it was not checked
 }
 
 // Look asks the servers and the leader once. It returns an error if PostgreSQL could not be asked; the report is valid
 // in any case.
 func (q Status) Look(ctx context.Context) (*StatusReport, *slot.State, error) {
-	report, a := &StatusReport{Reasons: finding.List{}}, q.ask(ctx)
-	if a.stateErr != nil {
-		report.Reasons = append(report.Reasons, finding.Of("connection", a.stateErr))
-	} else {
-		q.addState(report, a)
-		if report.Audit = a.audit; a.leader != nil {
-			report.Audit = reconcile.Latest(a.audit, a.leader.Audit)
-		}
-		report.Reasons = append(report.Reasons, report.Audit.Findings()...)
-	}
-	report.addStream(q.Config, a.stream, a.streamErr)
-	if a.streamErr == nil {
-		report.Reasons = append(report.Reasons, setup.SettingsOf(a.stream).Findings(a.accepted)...)
-		report.addConsumers(a.stream.Name, a.consumers, a.unknown, q.Limits.Consumer)
-	}
-	report.judge()
-	var fixes servers.SetupFix
-	for i := range report.Reasons {
-		report.Reasons[i].Fix = fixes.Of(q.Typed(report.Reasons[i].Fix))
-	}
-	return report, a.state, a.stateErr
-}
-
-// ask asks PostgreSQL and NATS at the same time. It asks the leader after it knows the end of WAL, so that the answer
-// covers it.
-func (q Status) ask(ctx context.Context) *answers {
-	a := &answers{}
-	answered := make(chan struct{})
-	var both sync.WaitGroup
-	both.Go(func() {
-		defer close(answered)
-		ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
-		defer cancel()
-		a.streamErr = q.WithNATS(ctx, func(ctx context.Context, nc *nats.Conn) (err error) {
-			a.maxPayload = nc.MaxPayload()
-			a.stream, a.last, err = stream.InspectNewest(ctx, nc, q.NATS.JSDomain, q.Config.Stream)
-			if err == nil {
-				a.consumers, a.unknown = (&stream.Reader{Conn: nc, Domain: q.NATS.JSDomain, Stream: a.stream}).Consumers(ctx)
-			}
-			return err
-		})
-	})
-	a.stateErr = q.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		return q.askPostgres(ctx, conn, a, answered)
-	})
-	both.Wait()
+	a := &answers{snapshot: takeSnapshot(ctx, q.Config)}
+	defer a.close(ctx)
+	a.askConsumers(ctx)
 	if a.stateErr == nil {
-		a.next = judgeNextEvent(ctx, q.Config, a.state, a.stream, a.maxPayload)
+		a.stateErr = a.askUntimed(ctx, func(ctx context.Context, conn *pgx.Conn) error { return q.askDelivery(ctx, conn, a) })
 	}
-	return a
+	if a.stateErr == nil {
+		a.stateErr = a.askStandbysAgain(ctx)
+	}
+	if a.stateErr == nil {
+		a.next = a.judgeNextEvent(ctx)
+	}
+	return q.judge(a), a.state, a.stateErr
 }
 
-func (q Status) askPostgres(ctx context.Context, conn *pgx.Conn, a *answers, nats <-chan struct{}) error {
+func (a *answers) askConsumers(ctx context.Context) {
+	if a.stream == nil {
+		return
+	}
+	ctx, cancel := a.forNATS(ctx)
+	defer cancel()
+	a.view = &stream.View{State: *a.stream}
+	a.view.Consumers, a.view.Unknown = (&stream.Reader{Conn: a.nc, Domain: a.NATS.JSDomain, Stream: *a.stream}).Consumers(ctx)
+}
+
+// askDelivery finds out what is pending, and whether it moves. The leader is asked after the snapshot, so that its answer covers
+// the snapshot's end of WAL.
+func (q Status) askDelivery(ctx context.Context, conn *pgx.Conn, a *answers) (err error) {
 	limited, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
 	defer cancel()
-	state, err := slot.Inspect(limited, conn, q.Slot)
-	if err != nil {
-		return servers.Explain("cannot ask PostgreSQL", err)
-	}
-	a.state, a.standbys = &state, state.JudgeStandbySlots(0)
-	a.wal = lookAtWAL(limited, conn, state)
-	if a.audit, err = reconcile.LoadSummary(limited, conn, q.Slot.Slot); err != nil {
-		return servers.Explain("cannot read the result of the audit", err)
-	}
+	a.standbys, a.wal = a.state.JudgeStandbySlots(0), lookAtWAL(limited, conn, *a.state)
 	if a.accepted, err = setup.Accepted(limited, conn, q.Slot.Slot); err != nil {
 		return servers.Explain("cannot read the accepted settings of the stream", err)
 	}
-	s := state.Slot
-	if q.Relay.URL != nil && s != nil && !state.InRecovery {
-		asked, err := q.Relay.ask(limited, s)
-		switch {
-		case err == nil:
-			a.leader = asked
-		case s.Active:
-			a.leaderErr = err
-		default:
-			a.standby = asked
-		}
-	}
-	if a.leader != nil || s == nil || s.Type != "logical" || s.Lost() || s.UnconfirmedBytes == nil || *s.UnconfirmedBytes == 0 {
+	q.askRelay(limited, a)
+	if a.leader != nil || !unconfirmed(a.state.Slot) {
 		return nil
 	}
-	select {
-	case <-nats:
-		a.rows = new(estimateRows(limited, conn, state, q.Config, a.last))
-	case <-limited.Done():
-	}
+	a.rows = new(a.estimateRows(limited, conn))
 	switch {
-	case !s.Active || state.InRecovery:
+	case !a.state.Slot.Active || a.state.InRecovery:
 	case q.Limits.Lag != nil:
-		a.overdue, err = waitForLag(ctx, conn, &state, *q.Limits.Lag)
+		a.overdue, err = waitForLag(ctx, conn, a.state, *q.Limits.Lag)
 	case q.rates == nil: // --watch shows by itself that nothing moves
-		a.still = q.askProgress(limited, conn, a)
+		a.still = a.askProgress(limited, conn)
 	}
-	if (a.overdue || a.still > 0) && state.StandbySlots != nil { // a connected standby has had that time, too
-		ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
-		defer cancel()
-		later, err := slot.Inspect(ctx, conn, q.Slot)
+	return err
+}
+
+func (q Status) askRelay(ctx context.Context, a *answers) {
+	s := a.state.Slot
+	if q.Relay.URL == nil || s == nil || a.state.InRecovery {
+		return
+	}
+	switch asked, err := q.Relay.ask(ctx, s); {
+	case err == nil:
+		a.leader = asked
+	case s.Active:
+		a.leaderErr = err
+	default:
+		a.standby = asked
+	}
+}
+
+// askStandbysAgain blames the standbys that have not flushed the snapshot's WAL in the time for which delivery has stalled.
+func (a *answers) askStandbysAgain(ctx context.Context) error {
+	if stalled := a.overdue || a.still > 0; !stalled || a.state.StandbySlots == nil {
+		return nil
+	}
+	return a.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		later, err := slot.Inspect(ctx, conn, a.Slot)
 		if err != nil {
 			return servers.Explain("cannot ask PostgreSQL", err)
 		}
-		a.standbys = later.JudgeStandbySlots(*state.FlushLSN)
-	}
-	return err
+		a.standbys = later.JudgeStandbySlots(*a.state.FlushLSN)
+		return nil
+	})
 }

@@ -1,29 +1,61 @@
 package checkup
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"time"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/diagnosis"
 	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/monitor"
+	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/setup"
 	"github.com/relay/relay/slot"
-	"github.com/relay/relay/stream"
 )
 
-func (r *StatusReport) addPostgres(c servers.Config, state *slot.State, next finding.List) {
-	for _, f := range state.Findings(c.Slot).From(finding.Warn) {
-		if f.Code == finding.SlotUnreserved || f.Code == finding.SlotGap || f.Code == finding.EventsMayBeLost {
-			f.Level = finding.Fail // relay continues, but a probe must report these
+// judge makes the report. It is pure.
+func (q Status) judge(a *answers) *StatusReport {
+	r := &StatusReport{}
+	both := diagnosis.Snapshot{
+		PostgresErr: a.stateErr, Stream: a.view, StreamErr: cmp.Or(a.dialErr, q.StreamError(a.streamErr)),
+		Subject: q.Subject.String(), Fence: q.Fence, StallLimit: q.Limits.Consumer,
+	}
+	if a.stateErr == nil {
+		if r.Audit = a.audit; a.leader != nil {
+			r.Audit = reconcile.Latest(a.audit, a.leader.Audit)
 		}
-		r.Reasons = append(r.Reasons, f)
+		both.Catalog, both.Audit = slices.Concat(a.state.Findings(q.Slot), a.state.JudgeServed(q.Slot), a.next, a.standbys), r.Audit
+		q.addState(r, a)
 	}
-	for _, f := range state.JudgeServed(c.Slot) {
-		f.Level = finding.Warn // these are the flags of status: the leader may have all tables
-		r.Reasons = append(r.Reasons, f)
+	if a.view != nil {
+		r.Stream = reportStream(a.view.State)
+		r.Reasons = append(r.Reasons, setup.SettingsOf(a.view.State).Findings(a.accepted)...)
+		r.addConsumers(a.view)
 	}
+	r.Reasons = diagnosis.Diagnose(append(both.Faults(), r.Reasons...))
+	var fixes servers.SetupFix
+	for i := range r.Reasons {
+		r.Reasons[i].Fix = fixes.Of(q.Typed(r.Reasons[i].Fix))
+	}
+	r.Verdict = verdictOf(r.Reasons.Worst())
+	return r
+}
+
+func verdictOf(worst finding.Level) string {
+	switch worst {
+	case finding.Fail:
+		return VerdictBroken
+	case finding.Behind:
+		return VerdictBehind
+	default:
+		return VerdictOK
+	}
+}
+
+func (r *StatusReport) addSlot(state *slot.State) {
 	s := state.Slot
 	if s == nil {
 		return
@@ -33,13 +65,17 @@ func (r *StatusReport) addPostgres(c servers.Config, state *slot.State, next fin
 	if r.Leader == nil && s.ActivePID != nil {
 		r.Leader = &LeaderReport{PID: *s.ActivePID}
 	}
-	if !state.InRecovery && !s.Active && s.ActivePID == nil && s.Type == "logical" && !s.Lost() && !s.Unfinished() {
-		fix := "relay run\nif one has just ended, the last line of its log says why; relay doctor checks the pending rows"
-		if len(next) > 0 { // it would end at once
-			fix = next[0].Fix
-		}
-		r.Reasons.Add(finding.Fail, "leader", finding.NoLeader, fix, "no relay holds the slot %q: no event is delivered", s.Name)
+	if !state.InRecovery && vacant(s) {
+		r.Reasons.Add(finding.Fail, "leader", finding.NoLeader,
+			"relay run\nif one has just ended, the last line of its log says why; relay doctor checks the pending rows",
+			"no relay holds the slot %q: no event is delivered", s.Name)
 	}
+}
+
+// vacant reports whether a relay could hold the slot, and none does.
+func vacant(s *slot.Slot) bool {
+	usable := s.Type == "logical" && !s.Lost() && !s.Unfinished()
+	return usable && !s.Active && s.ActivePID == nil
 }
 
 // addLag reports the lag. Only the leader knows the lag in seconds, unless nothing is pending.
@@ -74,40 +110,6 @@ func (r *StatusReport) addLag(s *slot.Slot, leader *monitor.Self, limits Limits,
 	}
 }
 
-func (r *StatusReport) addStream(c servers.Config, s stream.State, err error) {
-	if err != nil {
-		r.Reasons = append(r.Reasons, finding.Of("stream", err))
-		return
-	}
-	r.Stream = reportStream(s)
-	r.Reasons = append(r.Reasons, s.JudgeLimits()...)
-	r.Reasons = append(r.Reasons, s.JudgeRepublish(c.Fence, c.Subject.String())...)
-	r.Reasons = append(r.Reasons, s.Findings(c.Subject.String()).From(finding.Warn)...)
-}
-
-// judge sets the verdict from the reasons. The leader knows what it waits for; where the servers tell why, their fix is the
-// better one.
-func (r *StatusReport) judge() {
-	better := func(f finding.Finding) bool {
-		return f.Level == finding.Fail && f.Code != finding.LeaderNotReady && f.Fix != ""
-	}
-	if slices.ContainsFunc(r.Reasons, better) {
-		for i := range r.Reasons {
-			if r.Reasons[i].Code == finding.LeaderNotReady {
-				r.Reasons[i].Fix = ""
-			}
-		}
-	}
-	switch r.Reasons.Worst() {
-	case finding.Fail:
-		r.Verdict = VerdictBroken
-	case finding.Behind:
-		r.Verdict = VerdictBehind
-	default:
-		r.Verdict = VerdictOK
-	}
-}
-
 // addLeader adds what the leader reports.
 func (r *StatusReport) addLeader(address Relay, s *monitor.Self) {
 	name := address.name()
@@ -127,6 +129,7 @@ func (r *StatusReport) addStandby(address Relay, s *monitor.Self) {
 	if s == nil || s.Slot != r.Slot.Name || s.Ready {
 		return
 	}
+	r.waitsForNATS = s.WaitsForNATS
 	r.Reasons.Add(finding.Warn, "leader", finding.StandbyNotReady, fixOf(s),
 		"the relay at %s could not lead: %s", address.name(), human.OneLine(human.ValueOr(s.Reason, s.State)))
 }
@@ -154,10 +157,7 @@ func (r *StatusReport) addLeaderUnknown(address Relay, err error) {
 }
 
 func (q Status) addState(r *StatusReport, a *answers) {
-	servers.Observe(a.state, q.Slot, a.stream, a.last)
-	r.addPostgres(q.Config, a.state, a.next)
-	r.Reasons = append(r.Reasons, a.next...)
-	r.Reasons = append(r.Reasons, a.standbys...)
+	r.addSlot(a.state)
 	s := a.state.Slot
 	if s == nil || s.Type != "logical" {
 		return

@@ -29,9 +29,11 @@ type StatusReport struct {
 	LastFailure *monitor.Failure `json:"last_failure"` // the leader's latest warning or error
 	LastError   *monitor.Failure `json:"last_error"`   // the leader's latest error
 	Verdict     string           `json:"verdict"`      // ok, behind (a --max-* limit is exceeded) or broken
-	Reasons     finding.List     `json:"reasons"`      // the reasons for the verdict, and for values that are null
+	Reasons     finding.List     `json:"reasons"`      // the reasons for the verdict, causes first, and for values that are null
 
 	Audit *reconcile.Summary `json:"audit"` // the last complete comparison, by the leader or a repair
+
+	waitsForNATS bool // a relay runs, and leaves the slot free until it can publish
 }
 
 // SlotReport is a slot in the answers of status and slot list.

@@ -1,7 +1,6 @@
 package checkup
 
 import (
-	"cmp"
 	"fmt"
 	"io"
 	"reflect"
@@ -81,13 +80,12 @@ func statusRow(b *strings.Builder, p human.Paper, name, left, right string) {
 	}
 }
 
-// printReasons writes what is wrong, the worst first, and what mends it.
+// printReasons writes what is wrong, and what fixes it.
 func printReasons(b *strings.Builder, p human.Paper, r *StatusReport) {
 	reasons := slices.DeleteFunc(slices.Clone(r.Reasons), func(f finding.Finding) bool {
 		// Few people miss the other unknown values.
 		return f.Level <= finding.Unknown && (r.Verdict == VerdictOK || f.Code != finding.PendingUnknown)
 	})
-	slices.SortStableFunc(reasons, func(a, b finding.Finding) int { return cmp.Compare(b.Level, a.Level) })
 	for i, f := range reasons {
 		fmt.Fprintf(b, "  %s%*s%s\n", mark(p, f.Level), statusIndent-6, "", p.Fit(f.Text, statusIndent))
 		if i+1 < len(reasons) && reasons[i+1].Fix == f.Fix {
@@ -107,6 +105,8 @@ func leaderText(r *StatusReport, state *slot.State) string {
 		return state.Where + " is a standby"
 	case r.Slot == nil:
 		return "no such slot on " + state.Where
+	case r.Leader == nil && r.waitsForNATS:
+		return "a relay is running, and waits for NATS"
 	case r.Leader == nil && state.Slot.InactiveSince != nil:
 		return "no leader for " + human.Span(state.At.Sub(*state.Slot.InactiveSince))
 	case r.Leader == nil:
@@ -162,7 +162,11 @@ func roomText(r *StatusReport) string {
 }
 
 func failureText(f *monitor.Failure) string {
-	text := human.Span(time.Since(f.Last)) + " ago: " + f.Message
+	text := human.Span(time.Since(f.Last)) + " ago"
+	if f.Resolved {
+		text += ", resolved"
+	}
+	text += ": " + f.Message
 	if f.Reason != nil {
 		text += ": " + *f.Reason
 	}

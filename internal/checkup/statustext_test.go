@@ -7,6 +7,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/diagnosis"
 	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/monitor"
 	"github.com/relay/relay/internal/servers"
@@ -33,6 +34,7 @@ func TestStatusOnPaper(t *testing.T) {
 	r.Reasons.Add(finding.Unknown, "pending", finding.PendingUnknown,
 		"CREATE INDEX CONCURRENTLY ON \"public\".\"a table with a long name, as they come\" (created_at);", "only the relay itself knows")
 	r.Reasons.Add(finding.Fail, "leader", finding.LeaderNotReady, "make room", "the leader is not ready: waiting for 8s: %s", reason)
+	r.Reasons = diagnosis.Diagnose(r.Reasons)
 	text := func(p human.Paper) string {
 		var b strings.Builder
 		if err := PrintStatus(&b, p, servers.Config{Slot: slot.Config{Slot: "outbox_relay"}}, r,

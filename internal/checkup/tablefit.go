@@ -14,14 +14,13 @@ import (
 
 // judgeTables returns the findings of pg together with those that depend on the tables' rows. A layout that it proposes
 // becomes the report's setup line, and decides which columns are judged and measured.
-func (r *DoctorReport) judgeTables(ctx context.Context, c servers.Config, pg *Postgres, messageBytes int, o DoctorOptions) finding.List {
+func (r *DoctorReport) judgeTables(ctx context.Context, s *snapshot, pg *Postgres, messageBytes int, o DoctorOptions) finding.List {
+	c := s.Config
 	l := pg.Findings(c.Slot)
 	if pg.InRecovery {
 		return l
 	}
-	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
-	defer cancel()
-	err := c.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+	err := s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		found := fit.Examine(ctx, conn, c.Slot, pg.State)
 		l = append(found.Amend(l), found.Findings...)
 		has := func(code finding.Code) int {

@@ -5,7 +5,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/reconcile"
 )
 
@@ -44,16 +43,4 @@ func (m *metrics) ofAudit(audited func() *reconcile.Summary) {
 		}
 		return float64(s.VerifiedAt.Unix())
 	})
-}
-
-// withAudit puts missing events above a verdict that is otherwise good.
-func (v verdict) withAudit(s *reconcile.Summary) verdict {
-	switch {
-	case s == nil || v.Level != finding.OK:
-	case s.Missing > 0:
-		v.Level, v.Text = finding.Fail, "Delivering, but events are missing."
-	case s.Unknown > 0:
-		v.Level, v.Text = finding.Warn, "Delivering, but some events are unverified."
-	}
-	return v
 }

@@ -16,15 +16,16 @@ const maxFailures = 8
 
 // Failure is one kind of failure with its last log entry.
 type Failure struct {
-	Level   string    `json:"level"`   // warn or error
-	Message string    `json:"message"` // the log message
-	Code    *string   `json:"code"`    // for relay explain
-	Reason  *string   `json:"reason"`  // the cause of the last occurrence
-	Fix     *string   `json:"advice"`  // the fix
-	Runbook *string   `json:"runbook"` // the section of docs/runbook.md
-	First   time.Time `json:"first_at"`
-	Last    time.Time `json:"last_at"`
-	Times   int       `json:"times"` // occurrences with this code and fix, from first_at to last_at
+	Level    string    `json:"level"`   // warn or error
+	Message  string    `json:"message"` // the log message
+	Code     *string   `json:"code"`    // for relay explain
+	Reason   *string   `json:"reason"`  // the cause of the last occurrence
+	Fix      *string   `json:"advice"`  // the fix
+	Runbook  *string   `json:"runbook"` // the section of docs/runbook.md
+	First    time.Time `json:"first_at"`
+	Last     time.Time `json:"last_at"`
+	Times    int       `json:"times"`    // occurrences with this code and fix, from first_at to last_at
+	Resolved bool      `json:"resolved"` // relay has seen since that the fault is over; false also if it cannot tell
 }
 
 // kind identifies a kind of failure. It does not contain the reason, in which a port or a time can differ each time.
@@ -84,8 +85,8 @@ func (f *failures) list() []Failure {
 }
 
 // lastError returns the last failure that needs a human, nil if there was none.
-func (f *failures) lastError() *Failure {
-	for _, one := range f.list() {
+func lastError(all []Failure) *Failure {
+	for _, one := range all {
 		if one.Level == "error" {
 			return &one
 		}

@@ -20,7 +20,7 @@ func TestHeldBack(t *testing.T) {
 	if lag, known := s.Lag(now); !known || lag != time.Minute {
 		t.Errorf("lag %s, known %t", lag, known)
 	}
-	if why, v := unready(s, now), judgeSelf(s, now, now); !strings.Contains(why, "n2") || v.Level != finding.Fail || v.Reason != why {
+	if why, v := unready(s, now), judgeSelf(s, now); !strings.Contains(why, "n2") || v.Level != finding.Fail || v.Reason != why {
 		t.Errorf("the probe says %q, the page %+v", why, v)
 	}
 	m, scrape := newMetrics(""), httptest.NewRecorder()
@@ -30,7 +30,7 @@ func TestHeldBack(t *testing.T) {
 		t.Errorf("the metrics do not name the slot:\n%s", scrape.Body)
 	}
 	s.LastStored = now
-	if why, v := unready(s, now), judgeSelf(s, now, now); why != "" || v.Level != finding.Warn {
+	if why, v := unready(s, now), judgeSelf(s, now); why != "" || v.Level != finding.Warn {
 		t.Errorf("behind a slow standby the probe says %q, the page %+v", why, v)
 	}
 }

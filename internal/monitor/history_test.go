@@ -187,12 +187,12 @@ func TestFailures(t *testing.T) {
 		log.Warn("paused", "reason", fmt.Errorf("first\nsecond %d", i), "code", "refused")
 	}
 	if all := f.list(); len(all) != 1 || all[0].Times != 3 || *all[0].Reason != "first; second 2" ||
-		all[0].Last.Before(all[0].First) || f.lastError() != nil {
+		all[0].Last.Before(all[0].First) || lastError(f.list()) != nil {
 		t.Errorf("%+v", all)
 	}
 	log.Error("skipped", "event_id", "e1")
 	log.Warn("paused", "reason", "another trouble", "code", "refused", "fix", "another way out")
-	if all := f.list(); len(all) != 3 || all[0].Times != 1 || *all[1].Reason != "event e1" || f.lastError().Message != "skipped" {
+	if all := f.list(); len(all) != 3 || all[0].Times != 1 || *all[1].Reason != "event e1" || lastError(f.list()).Message != "skipped" {
 		t.Errorf("%+v", all)
 	}
 }

@@ -1,7 +1,9 @@
 package monitor
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -19,81 +21,154 @@ type verdict struct {
 	Since  *time.Time    `json:"since"`  // when that began
 	Reason string        `json:"reason"` // for example "stream OUTBOX is full"; may be empty
 	Detail string        `json:"detail"` // what is pending, or what comes next
+
+	unready string // why the relay is not ready; empty if it is
 }
 
 // behindAfter is the lag at which the page calls a delivering relay behind.
 const behindAfter = 10 * time.Second
 
-// judgeSelf judges the state of a relay.
-func judgeSelf(s pump.Status, turned, now time.Time) verdict {
-	paused := finding.Warn
-	if s.WaitingFor != "" && now.Sub(s.WaitingSince) >= unreadyAfter {
-		paused = finding.Fail
-	}
+// judgeSelf judges the state of a relay, for the page and for the readiness probe alike. What makes a relay unready comes first,
+// so that a series of short pauses cannot hide a stall.
+func judgeSelf(s pump.Status, now time.Time) verdict {
+	since := func(t time.Time) time.Duration { return now.Sub(t).Round(time.Second) }
 	lag, known := s.Lag(now)
 	lastStored := latest(s.LastStored, s.Oldest, s.Since)
 	switch {
-	case hung(turned, now) != "":
-		return verdict{finding.Fail, "Unresponsive", &turned, "the main loop is blocked", "Restart relay: no event is lost by that."}
-	case s.State == pump.StateStopped:
-		return verdict{finding.Fail, "Stopped", &s.Since, "", "The last lines of the log say why."}
-	case s.State == pump.StateDraining && s.WaitingFor != "":
+	case s.State == pump.StateStopped || s.State == pump.StateDraining:
+		return stopping(s, now).notReady("the relay is stopping")
+	case s.Untried && s.WaitingFor == "":
+		v := verdict{Level: finding.Warn, Text: "Starting", Since: &s.Since, Detail: "It checks PostgreSQL and NATS."}
+		return v.notReady("starting: PostgreSQL and NATS were not checked yet")
+	case s.WaitingFor != "" && (s.Untried || now.Sub(s.WaitingSince) >= unreadyAfter):
+		// A standby that was never able to lead gets no grace time: an orchestrator would end a good relay in its favour.
+		return paused(s, now).notReady(fmt.Sprintf("waiting for %s: %s", since(s.WaitingSince), s.WaitingFor))
+	case s.State == pump.StateResuming && now.Sub(s.Since) >= unreadyAfter:
+		return resuming(s).notReady(fmt.Sprintf("has been reading the stream back for %s", since(s.Since)))
+	case heldBack(s, now) != "":
 		return verdict{
-			finding.Fail, "Stopping", &s.Since, s.WaitingFor,
-			pending(s, now) + " The next relay sends what is not stored in time.",
-		}
-	case s.State == pump.StateDraining:
-		return verdict{finding.Warn, "Stopping", &s.Since, "", "It stores the pending events and reads no more."}
-	case s.State == pump.StateStandby && s.WaitingFor != "":
+			Level: finding.Fail, Text: "Held back", Since: &s.UnreadSince, Reason: heldBack(s, now),
+			Detail: "Restore the standby, or remove its slot from the setting.",
+		}.notReady(heldBack(s, now))
+	case s.Events > 0 && now.Sub(lastStored) >= stalledAfter:
 		return verdict{
-			paused, "Not relaying", &s.WaitingSince, s.WaitingFor,
-			"relay keeps retrying. PostgreSQL keeps the events meanwhile.",
-		}
+			Level: finding.Fail, Text: "Stalled", Since: &lastStored, Reason: cmp.Or(s.WaitingFor, "events are pending and nothing is stored"),
+			Detail: pending(s, now),
+		}.notReady(fmt.Sprintf("%d events are pending, and nothing was stored for %s", s.Events, since(lastStored)))
+
+	case s.WaitingFor != "":
+		return paused(s, now)
 	case s.State == pump.StateStandby:
-		return verdict{finding.OK, "Standing by", nil, "", standsBy(s.Slot)}
+		return verdict{Text: "Standing by", Detail: standsBy(s.Slot)}
+	case s.State == pump.StateResuming:
+		return resuming(s)
+	case known && lag >= behindAfter:
+		return verdict{Level: finding.Warn, Text: "Delivering, but behind.", Detail: pending(s, now)}
+	case s.Events > 0, !s.UnreadSince.IsZero():
+		return verdict{Text: "Delivering.", Detail: pending(s, now)}
+	case !known:
+		return verdict{Text: "Delivering.", Detail: "PostgreSQL has not reported yet that it has nothing more to send."}
+	}
+	return verdict{Text: "Delivering. Nothing is pending."}
+}
+
+func (v verdict) notReady(why string) verdict {
+	v.unready = why
+	return v
+}
+
+func stopping(s pump.Status, now time.Time) verdict {
+	switch {
+	case s.State == pump.StateStopped:
+		return verdict{Level: finding.Fail, Text: "Stopped", Since: &s.Since, Detail: "The last lines of the log say why."}
 	case s.WaitingFor != "":
 		return verdict{
-			paused, "Paused", &s.WaitingSince, s.WaitingFor,
-			pending(s, now) + " relay keeps retrying; PostgreSQL keeps new events meanwhile.",
+			Level: finding.Fail, Text: "Stopping", Since: &s.Since, Reason: s.WaitingFor,
+			Detail: pending(s, now) + " The next relay sends what is not stored in time.",
 		}
-	case s.State == pump.StateResuming:
-		return verdict{finding.Warn, "Starting", &s.Since, "", "It reads the end of the stream back, then it delivers."}
-	case heldBack(s, now) != "":
-		return verdict{finding.Fail, "Held back", &s.UnreadSince, heldBack(s, now), "Restore the standby, or remove its slot from the setting."}
-	case s.Events > 0 && now.Sub(lastStored) >= stalledAfter:
-		return verdict{finding.Fail, "Stalled", &lastStored, "events are pending and nothing is stored", pending(s, now)}
-	case known && lag >= behindAfter:
-		return verdict{finding.Warn, "Delivering, but behind.", nil, "", pending(s, now)}
-	case s.Events > 0, !s.UnreadSince.IsZero():
-		return verdict{finding.OK, "Delivering.", nil, "", pending(s, now)}
-	case !known:
-		return verdict{finding.OK, "Delivering.", nil, "", "PostgreSQL has not reported yet that it has nothing more to send."}
 	}
-	return verdict{finding.OK, "Delivering. Nothing is pending.", nil, "", ""}
+	return verdict{Level: finding.Warn, Text: "Stopping", Since: &s.Since, Detail: "It stores the pending events and reads no more."}
 }
 
-// with adds the danger to the slot.
-func (v verdict) with(d danger) verdict {
-	switch {
-	case d.Level < finding.Warn:
-	case v.Level == finding.OK:
-		v.Level, v.Text = d.Level, "Delivering, but the slot is in danger."
-	case v.Level == finding.Warn:
-		v.Level = d.Level
+func paused(s pump.Status, now time.Time) verdict {
+	v := verdict{
+		Level: finding.Warn, Text: "Paused", Since: &s.WaitingSince, Reason: s.WaitingFor,
+		Detail: pending(s, now) + " relay keeps retrying; PostgreSQL keeps new events meanwhile.",
+	}
+	if s.State == pump.StateStandby {
+		v.Text, v.Detail = "Not relaying", "relay keeps retrying. PostgreSQL keeps the events meanwhile."
+	}
+	if now.Sub(s.WaitingSince) >= unreadyAfter {
+		v.Level = finding.Fail
 	}
 	return v
 }
 
-// withStuck adds the consumers that stand still. The events are delivered, so nothing is worse than a warning.
-func (v verdict) withStuck(stuck finding.List, leading bool) verdict {
-	if len(stuck) == 0 || v.Level != finding.OK || !leading {
+func resuming(s pump.Status) verdict {
+	return verdict{
+		Level: finding.Warn, Text: "Starting", Since: &s.Since, Reason: s.WaitingFor,
+		Detail: "It reads the end of the stream back, then it delivers.",
+	}
+}
+
+// unlessHung replaces the verdict of a relay whose loop is blocked, since its status is out of date.
+func (v verdict) unlessHung(turned, now time.Time) verdict {
+	if hung(turned, now) == "" {
 		return v
 	}
-	v.Level, v.Text = finding.Warn, "Delivering, but "+stuck[0].About+" is stalled."
-	if len(stuck) > 1 {
-		v.Text = fmt.Sprintf("Delivering, but %d consumers are stalled.", len(stuck))
+	return verdict{
+		Level: finding.Fail, Text: "Unresponsive", Since: &turned, Reason: "the main loop is blocked",
+		Detail: "Restart relay: no event is lost by that.",
+	}
+}
+
+// with qualifies the verdict by the diagnosis of the servers, so that no good headline stands above a fault.
+func (v verdict) with(trouble finding.List, leading bool) verdict {
+	doing := "Standing by"
+	if leading {
+		doing = "Delivering"
+	}
+	for _, f := range trouble {
+		switch objection := objectionOf(f, trouble, leading); {
+		case objection == "":
+		case v.Level == finding.OK:
+			v.Level, v.Text = f.Level, doing+", but "+objection+"."
+		default:
+			v.Level = max(v.Level, f.Level)
+		}
 	}
 	return v
+}
+
+// objectionOf returns what the headline says of a finding, "" if it is too mild for the headline.
+func objectionOf(f finding.Finding, all finding.List, leading bool) string {
+	switch f.Code {
+	case finding.SlotDanger, finding.SlotUnreserved:
+		return "the slot is in danger"
+	case finding.EventsMissing:
+		return "events are missing"
+	case finding.SlotGap, finding.EventsMayBeLost:
+		return "events may be missing"
+	case finding.EventsUnknown:
+		return "some events are unverified"
+	case finding.ConsumerStuck:
+		others := slices.DeleteFunc(slices.Clone(all), func(other finding.Finding) bool { return other.Code != f.Code })
+		switch {
+		case !leading: // the leader's page says so
+			return ""
+		case len(others) > 1:
+			return fmt.Sprintf("%d consumers are stalled", len(others))
+		}
+		return f.About + " is stalled"
+	default:
+	}
+	switch {
+	case f.About == aboutView:
+		return "the stream cannot be inspected"
+	case f.Level == finding.Fail:
+		return "a check fails"
+	}
+	return ""
 }
 
 func pending(s pump.Status, now time.Time) string {

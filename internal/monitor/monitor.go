@@ -14,6 +14,7 @@ import (
 	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/pump"
+	"github.com/relay/relay/stream"
 )
 
 // Facts are values that do not change while relay runs.
@@ -24,6 +25,7 @@ type Facts struct {
 	Postgres string
 	Stream   string
 	Subject  string
+	Fence    stream.Fence
 	NATS     string
 	Listen   string // the address of this page
 	Payloads bool   // the page shows headers and bodies of events
@@ -73,6 +75,7 @@ func (m *Monitor) Watch(ctx context.Context, relay watched, open func(context.Co
 	summary := &summary{log: m.plain, before: relay.Status(), at: time.Now()}
 	var stopStream func()
 	m.stream, stopStream = newStreamWatch(ctx, open)
+	m.stream.recoveredAt = func() time.Time { return relay.Status().RecoveredAt }
 	stopSamples := every(ctx, sampleEvery, func(now time.Time) { m.history.add(relay.Status(), now) })
 	stopSummary := every(ctx, summaryEvery, func(now time.Time) {
 		status := relay.Status()

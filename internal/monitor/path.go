@@ -31,14 +31,14 @@ const (
 	atConsumers
 )
 
-// path returns the stations. judged is the verdict on the relay alone, stuck has the consumers that stand still.
-func (v pageView) path(judged verdict, stuck finding.List) []station {
-	s := v.Status
+// path returns the stations. judged is the verdict on the relay alone.
+func (v pageView) path(judged verdict, snap snapshot) []station {
+	s, stuck := v.Status, snap.Stalled()
 	p := []station{
 		atTable:     {Kind: "table", Name: v.Table, Figure: human.Unknown, Unit: "oldest pending"},
 		atSlot:      {Kind: "slot", Name: v.Slot, Figure: human.Unknown, Unit: "WAL retained", Level: v.Danger.Level},
 		atRelay:     {Kind: "relay", Name: string(s.State), Figure: v.Figures[0].Now, Unit: v.Figures[0].Suffix, Level: judged.Level},
-		atStream:    {Kind: "stream", Name: v.Stream, Figure: human.Unknown, Unit: "messages", Level: v.Trouble.Worst()},
+		atStream:    {Kind: "stream", Name: v.Stream, Figure: human.Unknown, Unit: "messages", Level: streamLevel(snap)},
 		atConsumers: {Kind: "consumers", Name: "unknown", Figure: human.Unknown, Level: stuck.Worst(), Cut: len(stuck) > 0},
 	}
 	if lag, known := s.Lag(v.Now); known {
@@ -53,6 +53,8 @@ func (v pageView) path(judged verdict, stuck finding.List) []station {
 	switch {
 	case s.Leading() && s.Events > 0 && judged.Level >= finding.Warn:
 		p[atRelay].Figure, p[atRelay].Unit = human.Count(uint64(s.Events)), "pending"
+	case waitsForNATS(s):
+		p[atRelay].Name, p[atRelay].Figure, p[atRelay].Unit = "paused", "", "waits for NATS"
 	case !s.Leading():
 		p[atRelay].Figure, p[atRelay].Unit = "", "not the leader"
 	}
@@ -70,6 +72,14 @@ func (v pageView) path(judged verdict, stuck finding.List) []station {
 		}
 	}
 	return p
+}
+
+// streamLevel colours the stream by what limits delivery, not by advice about its settings.
+func streamLevel(snap snapshot) finding.Level {
+	if snap.Stream == nil {
+		return finding.OK
+	}
+	return max(snap.Stream.JudgeLimits().Worst(), snap.StreamFaults().From(finding.Fail).Worst())
 }
 
 // cutAt returns the station that no event reaches, 0 if this relay knows of none.

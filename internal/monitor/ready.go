@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/diagnosis"
 	"github.com/relay/relay/pump"
 	"github.com/relay/relay/stream"
 )
@@ -21,26 +22,8 @@ const (
 	consumersFor = 10 * time.Minute // after so long an answer about the consumers is too old
 )
 
-// unready returns why relay is not ready, "" if it is. A standby is ready if it could take over. A standby that was
-// never able to gets no grace time: otherwise an orchestrator would end a good relay in its favour.
-func unready(s pump.Status, now time.Time) string {
-	switch {
-	case s.State == pump.StateDraining || s.State == pump.StateStopped:
-		return "the relay is stopping"
-	case s.Untried && s.WaitingFor == "":
-		return "starting: PostgreSQL and NATS were not checked yet"
-	case s.WaitingFor != "" && (s.Untried || now.Sub(s.WaitingSince) >= unreadyAfter):
-		return fmt.Sprintf("waiting for %s: %s", now.Sub(s.WaitingSince).Round(time.Second), s.WaitingFor)
-	case s.State == pump.StateResuming && now.Sub(s.Since) >= unreadyAfter:
-		return fmt.Sprintf("has been reading the stream back for %s", now.Sub(s.Since).Round(time.Second))
-	case heldBack(s, now) != "":
-		return heldBack(s, now)
-	case s.Events > 0 && now.Sub(latest(s.LastStored, s.Oldest, s.Since)) >= stalledAfter:
-		return fmt.Sprintf("%d events are pending, and nothing was stored for %s", s.Events,
-			now.Sub(latest(s.LastStored, s.Oldest, s.Since)).Round(time.Second))
-	}
-	return ""
-}
+// unready returns why relay is not ready, "" if it is. A standby is ready if it could take over.
+func unready(s pump.Status, now time.Time) string { return judgeSelf(s, now).unready }
 
 // heldBack names the standbys for which delivery has stopped. One that is merely slow shows in the lag.
 func heldBack(s pump.Status, now time.Time) string {
@@ -63,7 +46,7 @@ func (m *Monitor) ready() string {
 // stuck finds the consumers that stand still.
 func (m *Monitor) stuck() finding.List {
 	all, _ := m.consumers()
-	return stream.JudgeConsumers(m.facts.Stream, all, stream.StuckAfter, finding.Warn)
+	return diagnosis.Snapshot{Stream: &stream.View{State: stream.State{Name: m.facts.Stream}, Consumers: all}}.Stalled()
 }
 
 // consumers returns the consumers as NATS last told them, and asks for the next answer. They are not known before the

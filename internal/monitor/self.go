@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/relay/relay/internal/reconcile"
+	"github.com/relay/relay/pump"
 )
 
 // Self is a relay's answer at /status, with the slot's holder, by which `relay status` recognizes the leader. Its keys
@@ -15,6 +16,7 @@ type Self struct {
 	Reason       *string    `json:"reason"`         // why it is not ready
 	WaitingFor   *string    `json:"waiting_for"`    // why delivery is paused
 	WaitingSince *time.Time `json:"waiting_since"`  // when that pause began
+	WaitsForNATS bool       `json:"waits_for_nats"` // it does not take the slot, because it could not publish
 	LagSeconds   *float64   `json:"lag_seconds"`    // age of the oldest pending event
 	Events       int        `json:"events"`         // pending, in memory
 	Bytes        int        `json:"bytes"`          // size of those events
@@ -44,12 +46,15 @@ type Holder struct {
 
 // self returns the answer at /status.
 func (m *Monitor) self(now time.Time) Self {
-	s, looks := m.relay.Status(), m.history.looks()
+	snap, looks, failures := m.snapshot(now), m.history.looks(), m.failures.list()
+	snap.markResolved(failures)
+	s := snap.status
 	r := Self{
 		State: string(s.State), Since: s.Since, Ready: true, Events: s.Events, Bytes: s.Bytes,
 		Published: s.Counts.Published, Skipped: s.Counts.Skipped,
-		Slot: m.facts.Slot, Rates: RatesOf(looks), Look: firstLook(looks), Version: m.facts.Version, At: new(now.UTC()),
-		Full: s.Events >= m.facts.Window || s.Bytes >= m.facts.WindowBytes, LastError: m.failures.lastError(), Audit: m.audited(),
+		Slot: m.facts.Slot, Rates: snap.rates, Look: firstLook(looks), Version: m.facts.Version, At: new(now.UTC()),
+		Full: s.Events >= m.facts.Window || s.Bytes >= m.facts.WindowBytes, LastError: lastError(failures), Audit: snap.Audit,
+		WaitsForNATS: waitsForNATS(s),
 	}
 	if text := unready(s, now); text != "" {
 		r.Ready, r.Reason = false, &text
@@ -72,8 +77,12 @@ func (m *Monitor) self(now time.Time) Self {
 			r.Holder.Since = s.Slot.Holder.Since
 		}
 	}
-	if all := m.failures.list(); len(all) > 0 {
-		r.LastFailure = &all[0]
+	if len(failures) > 0 {
+		r.LastFailure = &failures[0]
 	}
 	return r
+}
+
+func waitsForNATS(s pump.Status) bool {
+	return s.State == pump.StateStandby && s.WaitingFor != "" && s.NoBroker
 }

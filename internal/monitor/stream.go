@@ -19,15 +19,18 @@ type Viewer interface {
 type streamWatch struct {
 	ctx  context.Context // ends the looks
 	open func(ctx context.Context) (Viewer, error)
+	// recoveredAt returns when the relay last got over a fault.
+	recoveredAt func() time.Time
 
-	mu      sync.Mutex
-	looking bool
-	wish    chan int      // the number of messages that the next look reads
-	told    chan struct{} // closed and replaced at each answer
-	askedAt time.Time
-	answer  *stream.View
-	err     error
-	owner   sync.WaitGroup
+	mu        sync.Mutex
+	looking   bool
+	wish      chan int      // the number of messages that the next look reads
+	told      chan struct{} // closed and replaced at each answer
+	dialledAt time.Time
+	askedAt   time.Time
+	answer    *stream.View
+	err       error
+	owner     sync.WaitGroup
 }
 
 const (
@@ -44,6 +47,7 @@ const (
 func newStreamWatch(ctx context.Context, open func(context.Context) (Viewer, error)) (w *streamWatch, stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	w = &streamWatch{ctx: ctx, open: open, wish: make(chan int, 1), told: make(chan struct{})}
+	w.recoveredAt = func() time.Time { return time.Time{} }
 	return w, func() {
 		w.mu.Lock()
 		cancel() // no look begins from here on
@@ -62,12 +66,21 @@ func (w *streamWatch) wanted(newest int) {
 	default:
 	}
 	w.wish <- newest // it has room: only this function fills it
-	if w.looking || w.open == nil || w.ctx.Err() != nil || w.err != nil && time.Since(w.askedAt) < streamAgain {
+	if w.looking || w.open == nil || w.ctx.Err() != nil {
 		return
 	}
-	w.looking = true
-	w.owner.Go(w.look)
+	if w.outdated() {
+		w.err, w.askedAt = nil, time.Time{}
+	}
+	if w.err == nil || time.Since(w.askedAt) >= streamAgain {
+		w.looking, w.dialledAt = true, time.Now()
+		w.owner.Go(w.look)
+	}
 }
+
+// outdated reports whether the error is that of a connection from before the relay's recovery, and so says nothing about the
+// present. The caller holds mu.
+func (w *streamWatch) outdated() bool { return w.err != nil && w.dialledAt.Before(w.recoveredAt()) }
 
 // look looks until nobody asks for more, or until a look fails.
 func (w *streamWatch) look() {
@@ -153,5 +166,8 @@ func (w *streamWatch) awaitFresh(ctx context.Context) {
 func (w *streamWatch) last() (view *stream.View, at time.Time, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if w.outdated() {
+		return nil, time.Time{}, nil
+	}
 	return w.answer, w.askedAt, w.err
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/diagnosis"
 	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/pump"
@@ -33,8 +34,9 @@ type pageView struct {
 	LiveAt     time.Time
 	LiveError  string
 	LiveFix    string
-	Trouble    finding.List // of the stream and its consumers, beside the verdict
-	LiveAdvice finding.List // about the stream
+	Trouble    finding.List // beside the verdict
+	LiveAdvice finding.List // about the stream's settings
+	SlotAdvice finding.List // about the slot, the publication and the tables
 
 	Style  template.CSS
 	Script template.JS
@@ -52,43 +54,66 @@ type figure struct {
 	Help   string
 }
 
+// aboutView is the About of the finding that the page's own connection to NATS fails.
+const aboutView = "stream_view"
+
 func (p *page) view(now time.Time) pageView {
-	s := p.relay.Status()
+	snap := p.snapshot(now)
+	s := snap.status
 	v := pageView{
-		Facts: p.facts, Now: now, Status: s, Verdict: judgeSelf(s, p.relay.Turned(), now), Failures: p.failures.list(),
+		Facts: p.facts, Now: now, Status: s, Audit: snap.Audit, Rates: snap.rates, Danger: snap.danger, Failures: p.failures.list(),
+		Live: snap.Stream, LiveAt: snap.streamAt,
 		Style: template.CSS(p.style), Script: template.JS(p.script), samples: p.history.all(),
 	}
-	v.Rates = RatesOf(p.history.looks())
-	v.Danger = JudgeSlot(s.Slot, s.Provider, v.Rates)
+	snap.markResolved(v.Failures)
 	v.Figures = figuresOf(s, v.samples, now)
-	if s.WaitingFor != "" && len(v.Failures) > 0 && !v.Failures[0].Last.Before(s.WaitingSince) {
-		v.Fix = human.ValueOr(v.Failures[0].Fix, "")
+	v.addFaults(snap)
+	if s.WaitingFor != "" && !diagnosis.Stops(v.Trouble) { // a cause has the more exact fix
+		v.Fix = fixSince(v.Failures, s.WaitingSince)
 	}
-	var stuck finding.List
-	live, at, err := p.stream.last()
-	if now.Sub(at) > streamFresh {
-		live = nil
+	own := judgeSelf(s, now).unlessHung(p.relay.Turned(), now)
+	v.Path = v.path(own, snap)
+
+	objections := append(slices.Clone(v.Trouble), v.Danger.Finding)
+	if snap.viewErr != nil {
+		v.LiveError, v.LiveFix = human.OneLine(snap.viewErr.Error()), finding.Fix(snap.viewErr)
+		if s.WaitingFor != "" { // the headline has the cause and its fix
+			v.LiveFix = ""
+		}
+		objections.Add(finding.Warn, aboutView, "", "", "")
 	}
-	v.LiveAt = at
-	switch {
-	case err != nil:
-		v.LiveError, v.LiveFix = human.OneLine(err.Error()), finding.Fix(err)
-	case live != nil:
-		all := live.Findings(p.facts.Subject)
-		v.Live, v.Trouble = live, append(live.JudgeLimits(), all.From(finding.Fail)...)
-		v.LiveAdvice = slices.DeleteFunc(all.From(finding.Warn), func(f finding.Finding) bool { return f.Level == finding.Fail })
-		stuck = stream.JudgeConsumers(p.facts.Stream, live.Consumers, stream.StuckAfter, finding.Warn)
-	}
-	if v.Trouble.Worst() == finding.Fail {
-		v.Fix = "" // that of the trouble is more exact
-	}
-	v.Path = v.path(v.Verdict, stuck)
-	v.Audit = p.audited()
-	v.Verdict, v.Trouble = v.Verdict.with(v.Danger).withAudit(v.Audit).withStuck(stuck, s.Leading()), slices.Concat(v.Trouble, v.Audit.Findings(), stuck)
+	v.Verdict = own.with(diagnosis.Diagnose(objections), s.Leading())
 	if s.State == pump.StateStandby && s.WaitingFor == "" {
 		v.Leader = leaderPage(s.Slot, p.facts.Listen)
 	}
 	return v
+}
+
+// addFaults puts each fault of the servers where the page shows it.
+func (v *pageView) addFaults(snap snapshot) {
+	settings, limits := snap.StreamFaults(), finding.List{}
+	if snap.Stream != nil {
+		limits = snap.Stream.JudgeLimits()
+	}
+	for _, f := range diagnosis.Diagnose(snap.Faults()) {
+		switch mild := f.Level < finding.Fail; {
+		case f.Code == finding.SlotUnreserved, f.Code == finding.EventsParked: // the page has its own words for these
+		case mild && slices.Contains(snap.Catalog, f):
+			v.SlotAdvice = append(v.SlotAdvice, f)
+		case mild && slices.Contains(settings, f) && !slices.Contains(limits, f):
+			v.LiveAdvice = append(v.LiveAdvice, f)
+		default:
+			v.Trouble = append(v.Trouble, f)
+		}
+	}
+}
+
+// fixSince returns the fix of the latest failure, unless that is older than a time.
+func fixSince(failures []Failure, t time.Time) string {
+	if len(failures) == 0 || failures[0].Last.Before(t) {
+		return ""
+	}
+	return human.ValueOr(failures[0].Fix, "")
 }
 
 // figuresOf returns the figures that have a chart.

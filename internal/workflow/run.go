@@ -91,7 +91,7 @@ func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 	config.Inspected = f.inspected
 	facts := monitor.Facts{
 		Version: o.Version, Slot: p.Slot.Slot, Table: p.Slot.TableNames(), Postgres: p.Where(),
-		Stream: p.Stream, Subject: p.Subject.String(), NATS: p.NATS.Servers(), Listen: o.Listen, Payloads: o.Payloads,
+		Stream: p.Stream, Subject: p.Subject.String(), Fence: p.Fence, NATS: p.NATS.Servers(), Listen: o.Listen, Payloads: o.Payloads,
 		Window: config.Publisher.Window, WindowBytes: config.Publisher.WindowBytes,
 	}
 	m := monitor.New(facts, p.Log)
@@ -109,7 +109,9 @@ func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 	if p.RepairLostSlot {
 		config.Heal = func(ctx context.Context, s slot.State) (bool, error) { return healer.heal(ctx, s, f.wantsFailover()) }
 	}
-	relay := pump.New(config, func() (*pgx.ConnConfig, error) { return p.DatabaseFor(draining) }, p.Log)
+	relay := pump.New(config, func() (*pgx.ConnConfig, error) {
+		return servers.ForReplication(draining, p.Config, config.SessionTimeout)
+	}, p.Log)
 	f.status = relay.Status
 	auditor := &audit.Auditor{
 		Config: p.Config, Every: cmp.Or(o.AuditEvery, audit.DefaultEvery), Relay: relay, Recorder: recorder, Log: p.Log,

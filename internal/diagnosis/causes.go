@@ -1,0 +1,70 @@
+package diagnosis
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/relay/relay/finding"
+)
+
+// stage is the place of a finding in the chain that stops delivery.
+type stage int
+
+const (
+	cause   stage = iota // a fault of a server, or of the next event
+	waiting              // a running relay reports that it cannot work
+	halted               // seen from outside, nothing moves
+	apart                // neither stops delivery, nor follows from that
+)
+
+func stageOf(f finding.Finding) stage {
+	switch f.Code {
+	case finding.LeaderNotReady, finding.StandbyNotReady:
+		return waiting
+	case finding.NoLeader, finding.NoProgress:
+		return halted
+	case finding.SlotUnreserved, finding.SlotDanger, finding.SlotGap, finding.EventsMayBeLost, finding.EventsMissing:
+		return apart // they fail, and a relay delivers all the same
+	default:
+	}
+	if f.Level == finding.Fail {
+		return cause
+	}
+	return apart
+}
+
+// explains reports whether fixing a is the way to end b.
+func explains(a, b finding.Finding) bool {
+	switch from, to := stageOf(a), stageOf(b); {
+	case to == apart || from >= to:
+		return false
+	case b.Code == finding.NoLeader:
+		return a.Code != finding.StreamFull && a.Code != finding.StandbySlotsBlocking // a relay would hold the slot beside these
+	case to == waiting:
+		return a.Fix != "" // otherwise the relay's own advice is all there is
+	}
+	return true
+}
+
+// Diagnose returns the findings about health as an operator should read them: first what stops delivery, then its
+// consequences, then the others from the worst to the mildest. A consequence loses its fix, which would distract from the cause.
+func Diagnose(found finding.List) finding.List {
+	l := make(finding.List, len(found))
+	for i, f := range found {
+		l[i] = Health.Weigh(f)
+	}
+	slices.SortStableFunc(l, func(a, b finding.Finding) int {
+		return cmp.Or(cmp.Compare(stageOf(a), stageOf(b)), cmp.Compare(b.Level, a.Level))
+	})
+	for i := range l {
+		if slices.ContainsFunc(l[:i], func(earlier finding.Finding) bool { return explains(earlier, l[i]) }) {
+			l[i].Fix = ""
+		}
+	}
+	return l
+}
+
+// Stops reports whether one of the findings is a cause that stops delivery.
+func Stops(l finding.List) bool {
+	return slices.ContainsFunc(l, func(f finding.Finding) bool { return stageOf(f) == cause })
+}

@@ -1,0 +1,121 @@
+package monitor
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/reconcile"
+	"github.com/relay/relay/pump"
+	"github.com/relay/relay/stream"
+)
+
+// changing is a relay whose status a test replaces.
+type changing struct{ atomic.Pointer[pump.Status] }
+
+func (c *changing) Status() pump.Status { return *c.Load() }
+func (c *changing) Turned() time.Time   { return time.Now() }
+
+type steadyViewer struct{}
+
+func (steadyViewer) Look(context.Context, int) (stream.View, error) {
+	return stream.View{State: goodStream(time.Now())}, nil
+}
+func (steadyViewer) Close() {}
+
+func TestPageAfterAnOutage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var relay changing
+		var up atomic.Bool
+		relay.Store(&pump.Status{State: pump.StateStandby, NoBroker: true, WaitingFor: "connection refused", WaitingSince: time.Now()})
+		m := New(Facts{Subject: "outbox.{topic}"}, slog.New(slog.DiscardHandler))
+		defer m.Watch(t.Context(), &relay, func(context.Context) (Viewer, error) {
+			if !up.Load() {
+				return nil, &finding.Error{Err: errors.New("no route"), Fix: "start the server"}
+			}
+			return steadyViewer{}, nil
+		})()
+		handler := m.Handler()
+		page := func() string {
+			<-time.After(answerFor)
+			return ask(t, handler, "/").Body.String()
+		}
+		m.Log.Warn("this relay could not publish", "code", finding.StandbyNotReady, "fix", "start the server")
+		during := page()
+		if !strings.Contains(during, "waits for NATS") || !strings.Contains(during, "no route") || strings.Contains(during, ">resolved<") {
+			t.Errorf("during the outage:\n%s", during)
+		}
+
+		up.Store(true)
+		<-time.After(time.Millisecond)
+		relay.Store(&pump.Status{State: pump.StatePublishing, Since: time.Now(), RecoveredAt: time.Now(), CaughtUp: true})
+		after := page()
+		for text, wanted := range map[string]bool{
+			"Delivering. Nothing is pending.": true, ">resolved<": true, "3 replicas": true,
+			"The stream is unavailable": false, "no route": false, "start the server": false,
+		} {
+			if strings.Contains(after, text) != wanted {
+				t.Errorf("after the outage, the page has %q: %t", text, !wanted)
+			}
+		}
+	})
+}
+
+func TestHeadlineAgreesWithTheFaults(t *testing.T) {
+	t.Parallel()
+	now := time.Now()
+	gap := finding.List{{Level: finding.Warn, Code: finding.SlotGap, Text: "the slot has a gap", Fix: "relay repair"}}
+	for want, s := range map[string]scene{
+		"Delivering, but the stream cannot be inspected.": {status: leadingStatus, streamErr: errors.New("refused")},
+		"Delivering, but a check fails.":                  {status: leadingStatus, stream: stream.State{Name: "OUTBOX", Sealed: true}},
+		"Standing by, but events may be missing.": {stream: goodStream(now), status: func(time.Time) pump.Status {
+			return pump.Status{State: pump.StateStandby, Findings: gap}
+		}},
+	} {
+		s.past = func(time.Duration, *pump.Status) {}
+		if page := ask(t, s.page(t, now), "/").Body.String(); !strings.Contains(page, `<h1 role="status">`+want) {
+			t.Errorf("want %q:\n%s", want, page)
+		}
+	}
+}
+
+func TestOnlyALaterObservationResolvesAFailure(t *testing.T) {
+	t.Parallel()
+	logged := time.Now()
+	before, after := logged.Add(-time.Second), logged.Add(time.Second)
+	audit := func(at time.Time, missing uint64) (s snapshot) {
+		s.Audit = &reconcile.Summary{ComparedAt: at, Missing: missing}
+		return s
+	}
+	relay := func(s pump.Status) snapshot { return snapshot{status: s} }
+	stillGap := relay(pump.Status{SlotAt: after})
+	stillGap.Catalog = finding.List{{Code: finding.SlotGap}}
+	for name, test := range map[string]struct {
+		snapshot snapshot
+		code     finding.Code
+		resolved bool
+	}{
+		"repaired":            {audit(after, 0), finding.EventsMissing, true},
+		"not repaired":        {audit(after, 3), finding.EventsMissing, false},
+		"not compared since":  {audit(before, 0), finding.EventsMissing, false},
+		"no audit":            {snapshot{}, finding.StreamRegressed, false},
+		"gap closed":          {relay(pump.Status{SlotAt: after}), finding.SlotGap, true},
+		"gap open":            {stillGap, finding.SlotGap, false},
+		"gap not recorded":    {relay(pump.Status{SlotAt: after, UnrecordedGap: "why"}), finding.SlotGap, false},
+		"not inspected since": {relay(pump.Status{SlotAt: before}), finding.SlotGap, false},
+		"resumed":             {relay(pump.Status{RecoveredAt: after}), finding.Timeout, true},
+		"paused again":        {relay(pump.Status{RecoveredAt: after, WaitingFor: "NATS"}), finding.Timeout, false},
+		"order stays broken":  {relay(pump.Status{RecoveredAt: after, SlotAt: after}), finding.OrderBroken, false},
+	} {
+		if got := test.snapshot.resolves(test.code, logged); got != test.resolved {
+			t.Errorf("%s: resolved = %t", name, got)
+		}
+	}
+}

@@ -1,0 +1,175 @@
+package test
+
+import (
+	"io"
+	"maps"
+	"net"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/test/harness"
+)
+
+// frugalProxy forwards only the startup parameters that Neon's proxy does. It returns the URL through it, and counts the logins.
+func frugalProxy(t *testing.T, database string) (through string, logins *atomic.Int64) {
+	t.Helper()
+	u, err := url.Parse(database)
+	if err != nil {
+		t.Fatal(err)
+	}
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	target, logins := u.Host, &atomic.Int64{}
+	forward := func(client net.Conn) {
+		defer client.Close()
+		first, _ := pgproto3.NewBackend(client, client).ReceiveStartupMessage()
+		startup, ok := first.(*pgproto3.StartupMessage)
+		server, err := new(net.Dialer).DialContext(t.Context(), "tcp", target)
+		if err != nil {
+			return
+		}
+		defer server.Close()
+		if !ok {
+			return
+		}
+		logins.Add(1)
+		maps.DeleteFunc(startup.Parameters, func(name, _ string) bool {
+			return !slices.Contains([]string{"user", "database", "application_name", "replication", "options"}, name)
+		})
+		message, _ := startup.Encode(nil)
+		_, _ = server.Write(message) // a failure shows as a closed connection
+		var copying sync.WaitGroup
+		copying.Go(func() {
+			_, _ = io.Copy(server, client)
+			_ = server.Close()
+		})
+		_, _ = io.Copy(client, server)
+		_ = client.Close()
+		copying.Wait()
+	}
+	var all sync.WaitGroup
+	all.Go(func() {
+		for client, err := listener.Accept(); err == nil; client, err = listener.Accept() {
+			all.Go(func() { forward(client) })
+		}
+	})
+	t.Cleanup(func() {
+		_ = listener.Close()
+		all.Wait()
+	})
+	u.Host = listener.Addr().String()
+	return u.String(), logins
+}
+
+func TestSessionSettingsHoldBehindAProxy(t *testing.T) {
+	t.Parallel()
+	w := harness.New(t, harness.Config{})
+	w.Exec(`DO $$ BEGIN EXECUTE format('ALTER DATABASE %1$I SET timezone = ''Asia/Tokyo''; ALTER DATABASE %1$I SET client_encoding = LATIN1;
+		ALTER DATABASE %1$I SET wal_sender_timeout = 0', current_database()); END $$`)
+	database, _ := frugalProxy(t, w.Database)
+	relay := w.Start("--database-url="+database+"&application_name=proxied", "--header=At={created_at}", "--session-timeout=3s", "--audit-every=0")
+	w.Exec(`INSERT INTO outbox (id, topic, payload, created_at) VALUES (gen_random_uuid(), 'a', '"ü"', '2026-01-02 03:04:05+00')`)
+	w.WaitCount(1)
+	if m := w.Messages()[0]; m.Header["At"][0] != "2026-01-02 03:04:05+00" || m.Body != `"ü"` {
+		t.Errorf("%+v", m)
+	}
+	if !sandbox.Thorough() {
+		return
+	}
+
+	// Only their own timeouts end the walsender and the ledger's session of a frozen relay.
+	lasting := func() (pids []int32) {
+		err := w.Conn.QueryRow(t.Context(), `SELECT array_agg(pid) FROM pg_stat_activity WHERE application_name = 'proxied'
+			AND datname = current_database() AND (backend_type = 'walsender' OR backend_start < now() - interval '1 s')`).Scan(&pids)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return pids
+	}
+	sandbox.WaitFor(t, harness.Limit, "the relay writes receipts", func() (bool, error) {
+		w.Exec(`INSERT INTO outbox (id, topic, payload) VALUES (gen_random_uuid(), 'a', '1')`)
+		return len(lasting()) == 2, nil
+	})
+	if err := relay.Freeze(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	sandbox.WaitFor(t, harness.Limit, "the server ends both sessions", func() (bool, error) { return len(lasting()) == 0, nil })
+}
+
+// While a synchronous standby is configured, WAL of any table makes the leader poll before it confirms.
+func TestPollsShareAConnection(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	pg := ownPostgres(t, map[string]string{"synchronous_standby_names": "gone", "synchronous_commit": "local"})
+	w := harness.New(t, harness.Config{Postgres: pg})
+	w.Exec(`CREATE TABLE orders (id int)`)
+	database, logins := frugalProxy(t, w.Database)
+	w.Start("--database-url="+database+"&application_name=polling", "--audit-every=0")
+	w.WaitConfirmed()
+	const polls = 8
+	before, began := logins.Load(), time.Now()
+	for range polls {
+		w.Exec(`INSERT INTO orders VALUES (1)`)
+		w.WaitConfirmed()
+	}
+	inspections := int64(time.Since(began)/(5*time.Second)) + 1
+	if n := logins.Load() - before; n > inspections+2 {
+		t.Errorf("%d logins for %d polls and %d inspections", n, polls, inspections)
+	}
+	disconnected := func() (idle bool, err error) { // an open connection would block a smart shutdown
+		err = w.Conn.QueryRow(t.Context(), `SELECT count(*) = 0 FROM pg_stat_activity
+			WHERE application_name = 'polling' AND backend_type = 'client backend'`).Scan(&idle)
+		return idle, err
+	}
+	sandbox.WaitFor(t, harness.Limit, "the idle relay closes the connection", disconnected)
+}
+
+func TestSystemIdentifierWithoutPgControlSystem(t *testing.T) {
+	t.Parallel()
+	w := harness.New(t, harness.Config{})
+	role := sandbox.Name(t)
+	w.Exec(`CREATE ROLE ` + role + ` LOGIN REPLICATION PASSWORD 'of-the-role'; GRANT SELECT ON outbox TO ` + role + `;
+		GRANT USAGE ON SCHEMA relay_state TO ` + role + `; GRANT ALL ON ALL TABLES IN SCHEMA relay_state TO ` + role + `;
+		REVOKE EXECUTE ON FUNCTION pg_control_system() FROM PUBLIC`)
+	as := "--database-url=" + w.Database + "&user=" + role + "&password=of-the-role"
+	relay := w.Start(as)
+	insert(w, 1, 1)
+	w.WaitConfirmed()
+	stopped(t, relay)
+
+	insert(w, 2, 2)
+	sandbox.WaitFor(t, harness.Limit, "the slot is dropped", func() (bool, error) {
+		_, err := w.Conn.Exec(t.Context(), `SELECT pg_drop_replication_slot($1)`, w.Slot)
+		return err == nil, err
+	})
+	w.Exec(`SELECT pg_create_logical_replication_slot($1, 'pgoutput')`, w.Slot)
+	if _, out, _ := w.Do("status", "--json", as); !strings.Contains(out, "slot_gap") {
+		t.Errorf("the recreated slot has no gap:\n%s", out)
+	}
+	w.Start(as)
+	w.WaitConfirmed()
+	w.MustDo("repair", "--yes", as)
+	w.ExpectIDs(eventIDs(1, 2))
+	var systems []string
+	for _, m := range w.Messages() {
+		origin, _, err := outbox.ParsePosition(m.Header[outbox.HeaderPosition][0])
+		if err != nil {
+			t.Fatal(err)
+		}
+		systems = append(systems, origin.System)
+	}
+	if systems[0] != systems[1] {
+		t.Errorf("the relay and the repair name the systems %q", systems)
+	}
+}
