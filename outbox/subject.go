@@ -43,7 +43,7 @@ func ParseTemplate(s string) (Template, error) {
 		return Template{}, fmt.Errorf("subject template %q: %w", s, ErrTemplate)
 	}
 	if fault := readPartitions(parts); fault != "" {
-		return Template{}, fmt.Errorf("subject template %q: %s: %w", s, fault, ErrTemplate)
+		return Template{}, fmt.Errorf("subject template %q: %w", s, fmt.Errorf("%s: %w", fault, ErrTemplate))
 	}
 	t := Template{text: s, parts: listOf(parts...)}
 	example := "" // a subject with an x for each column: its faults are those of every subject

@@ -19,10 +19,10 @@ func (a *app) acceptCommand() *cli.Command {
 	only.syntax = textSyntax
 	wait := newSetting("wait", "30s", "maximum `time` to wait for pending events")
 	return a.command("accept", "abandon undelivered events permanently: repair skips them, and retention may delete their rows",
-		groupPostgres|groupTable|groupSlot|groupNATS|groupStream|groupSubject|groupOutput,
-		[]*setting{yes, only, wait}, func(c common) work {
+		groupPostgres|groupTable|groupSlot|groupNATS|groupStream|groupSubject|groupOutput|checksSetup,
+		[]*setting{yes, only, wait}, func(*common) work {
 			request, sure := balance.Accept{Config: balance.Config{Wait: a.reader.duration(wait, 0)}, Only: a.reader.text(only)}, a.reader.flag(yes)
-			return func(ctx context.Context) error {
+			return func(ctx context.Context, c common) error {
 				ctx, stop := a.untilSignal(ctx)
 				defer stop()
 				return a.accept(ctx, c, request, sure)

@@ -71,13 +71,12 @@ func (a *app) commands() []*cli.Command {
 	}
 }
 
-// work is what a command does once all settings are right.
-type work func(ctx context.Context) error
+// work is what a command does once all settings are right. c has the stored set-up in place of the defaults.
+type work func(ctx context.Context, c common) error
 
 // command returns a command that does something. It shows and reads the shared settings of the groups, and its own.
-// read reads its own settings, twice: to find mistakes before anything connects to a server, and again with the stored
-// set-up. The work of the second call runs.
-func (a *app) command(name, usageText string, groups group, own []*setting, read func(c common) work) *cli.Command {
+// read reads its own settings before anything connects to a server, so it sees only the given set-up, to which it may add.
+func (a *app) command(name, usageText string, groups group, own []*setting, read func(given *common) work) *cli.Command {
 	a.own = append(a.own, own...)
 	groups |= groupLog
 	return a.node(name, usageText, a.flags(own, groups), func(c *cli.Context) error {
@@ -99,22 +98,17 @@ func (a *app) command(name, usageText string, groups group, own []*setting, read
 		warnUnknown(log, a.reader.env, a.envNames())
 		common := a.shared.read(a.reader, groups)
 		common.log, common.logJSON, common.Flags, common.argument = log, format == logJSON, given.Flags, argument
-		common.given = a.shared.readSetup(a.reader.env, groups)
-		read(common)
+		do := read(&common)
 		for _, doubt := range a.reader.doubts {
 			log.Warn("a setting may not mean what was intended", "code", finding.SettingAmbiguous, "reason", doubt.Error())
 		}
 		if err := usage(a.reader.complaints); err != nil {
 			return err
 		}
-		if common, err = a.resolve(c.Context, name, groups, common); err != nil {
+		if common, err = a.resolve(c.Context, groups, common); err != nil {
 			return err
 		}
-		do := read(common)
-		if err := usage(a.reader.complaints); err != nil {
-			return err
-		}
-		return do(c.Context)
+		return do(c.Context, common)
 	})
 }
 

@@ -53,8 +53,8 @@ complete -c relay -f -a '(__relay_complete)'
 
 func (a *app) completionCommand() *cli.Command {
 	shell := func(name, usage, script string) *cli.Command {
-		return a.command(name, "print the script for "+name+": "+usage, 0, nil, func(common) work {
-			return func(context.Context) error {
+		return a.command(name, "print the script for "+name+": "+usage, 0, nil, func(*common) work {
+			return func(context.Context, common) error {
 				_, err := io.WriteString(a.stdout, script)
 				return err
 			}

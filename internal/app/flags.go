@@ -1,15 +1,14 @@
 package app
 
 import (
-	"errors"
 	"log/slog"
-	"slices"
 	"strings"
 
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/setup"
 	"github.com/relay/relay/internal/workflow"
 	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/publisher"
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
 )
@@ -27,6 +26,14 @@ const (
 	groupSubject                    // subject
 	groupOutput                     // json
 	groupLog                        // log-level, log-format
+)
+
+// Beside its groups, a command can declare how it treats the stored set-up. By default one that has tables or a stream, and
+// connects, reads it for the settings that are not given, and fails if it cannot.
+const (
+	followsSetup   = groupLog << (iota + 1) // the command reads it by itself, whenever it changes
+	checksSetup                             // it also refuses settings that contradict it, since it gives events or settings up
+	reportsOutages                          // it continues without it, in order to report that PostgreSQL cannot be asked
 )
 
 // category is the heading of a group in the help.
@@ -81,16 +88,16 @@ func newSharedSettings() *sharedSettings {
 			"PostgreSQL `URL`, or a libpq, JDBC or Npgsql connection string; libpq's PG* variables supply the defaults"),
 		passwordCommand: add(groupPostgres, "database-password-command", "",
 			"`command` that prints a short-lived password for $PGUSER at $PGHOST:$PGPORT; cached for 5 minutes"),
-		table: add(groupTable, "table", outbox.DefaultTable, "`name` of an outbox table, as in SQL, or '*.outbox' for that table in every schema; "+
+		table: add(groupTable, setup.NameTable, outbox.DefaultTable, "`name` of an outbox table, as in SQL, or '*.outbox' for that table in every schema; "+
 			"repeatable"),
-		layout: add(groupTable, "layout", "", "table `layout`: default, or debezium for its outbox event router, which also sets the subject to "+
+		layout: add(groupTable, setup.NameLayout, "", "table `layout`: default, or debezium for its outbox event router, which also sets the subject to "+
 			outbox.DebeziumLayout().Subject.String()),
-		column: add(groupTable, "column", "", "column mapping as `part=name`, for example topic=event_type; the parts are "+
+		column: add(groupTable, setup.NameColumn, "", "column mapping as `part=name`, for example topic=event_type; the parts are "+
 			strings.Join(outbox.Parts(), ", ")+"; repeatable"),
-		header: add(groupTable, "header", "", "additional message header as `Name=text`, with columns in braces, for example 'Tenant={tenant_id}'; "+
+		header: add(groupTable, setup.NameHeader, "", "additional message header as `Name=text`, with columns in braces, for example 'Tenant={tenant_id}'; "+
 			"repeatable"),
 		slot: add(groupSlot, "slot", slot.DefaultSlot, "`name` of the replication slot"),
-		publication: add(groupSlot, "publication", slot.DefaultPublication,
+		publication: add(groupSlot, setup.NamePublication, slot.DefaultPublication,
 			"`name` of the publication, case-sensitive"),
 
 		natsURL:      nats("NATS_URL", "nats-url", "`URL` of the NATS server, or a comma-separated list"),
@@ -112,11 +119,11 @@ func newSharedSettings() *sharedSettings {
 		jsDomain:    nats("RELAY_JS_DOMAIN", "js-domain", "`name` of the JetStream domain"),
 		jsAPIPrefix: nats("RELAY_JS_API_PREFIX", "js-api-prefix", "`subject` under which the account imports the JetStream API"),
 
-		stream: add(groupStream, "stream", "OUTBOX", "`name` of the stream"),
-		subject: add(groupSubject, "subject", outbox.DefaultTemplate,
+		stream: add(groupStream, setup.NameStream, publisher.DefaultStream, "`name` of the stream"),
+		subject: add(groupSubject, setup.NameSubject, outbox.DefaultTemplate,
 			"subject `template` with columns in braces; only topic and a final column may contain dots; "+
 				"{partition:N} is one of N numbers, by the aggregate"),
-		fence: add(groupStream, "fence", string(stream.FenceAuto), "`fence` against a replaced leader: stream, subject (for a shared stream), "+
+		fence: add(groupStream, setup.NameFence, string(stream.FenceAuto), "`fence` against a replaced leader: stream, subject (for a shared stream), "+
 			"none (only the duplicate window), plain (none, and no batch headers: for consumers that forward messages), "+
 			"or auto, which chooses between the first two"),
 
@@ -149,7 +156,7 @@ func envName(flag string) string {
 	return envPrefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// common holds the values of the shared settings. Fields outside the requested groups are zero.
+// common holds the values of the shared settings. Fields outside the requested groups are zero, or have their defaults.
 type common struct {
 	servers.Config
 	json    bool
@@ -187,20 +194,14 @@ func (s *sharedSettings) read(r *reader, groups group) common {
 			c.BeforeConnect = servers.PasswordCommand(command)
 		}
 	}
-	if groups&groupTable != 0 {
-		c.Slot.Tables, c.Slot.Layout = s.readTables(r), s.readLayout(r)
-	}
+	c.given = s.readSetup(r, groups)
+	c.Config, _ = c.given.Apply(c.Config) // readSetup has reported and removed the invalid values
 	if groups&groupSlot != 0 {
-		c.Slot.Slot, c.Slot.Publication = s.readName(r, s.slot), s.readName(r, s.publication)
+		c.Slot.Slot = r.text(s.slot)
+		s.checkNames(r, c.Slot)
 	}
 	if groups&groupNATS != 0 {
 		c.NATS = s.readNATS(r)
-	}
-	if groups&groupStream != 0 {
-		c.Stream, c.Fence = s.readStream(r), stream.Fence(r.oneOf(s.fence))
-	}
-	if groups&groupSubject != 0 {
-		c.Subject = s.readLayout(r).Subject
 	}
 	if groups&groupOutput != 0 {
 		c.json = r.flag(s.json)
@@ -208,74 +209,15 @@ func (s *sharedSettings) read(r *reader, groups group) common {
 	return c
 }
 
-// readTables reads the names of the tables, each once.
-func (s *sharedSettings) readTables(r *reader) (tables []outbox.Table) {
-	texts := r.texts(s.table)
-	if len(texts) == 0 {
-		texts = []string{s.table.def}
+// checkNames checks each of the two names alone, so that the error names the right flag.
+func (s *sharedSettings) checkNames(r *reader, c slot.Config) {
+	invalid := func(name, publication string) bool {
+		return slot.Config{Slot: name, Publication: publication, Tables: []outbox.Table{{Name: "t"}}}.Validate() != nil
 	}
-	for _, text := range texts {
-		table, err := outbox.ParseTable(text)
-		if err != nil {
-			r.wrong(s.table, text, errors.Unwrap(err).Error())
-		}
-		if !slices.Contains(tables, table) {
-			tables = append(tables, table)
-		}
+	if invalid(c.Slot, slot.DefaultPublication) {
+		r.wrong(s.slot, c.Slot, "want [a-z0-9_]{1,63}, PostgreSQL's rule for slot names")
 	}
-	return tables
-}
-
-// readName checks one of the two names alone, so that the error names the right flag.
-func (s *sharedSettings) readName(r *reader, set *setting) string {
-	name := r.text(set)
-	probe := slot.Config{Slot: slot.DefaultSlot, Publication: slot.DefaultPublication, Tables: []outbox.Table{{Name: "t"}}}
-	want := "want 1 to 63 bytes"
-	if set == s.slot {
-		probe.Slot, want = name, "want [a-z0-9_]{1,63}, PostgreSQL's rule for slot names"
-	} else {
-		probe.Publication = name
+	if invalid(slot.DefaultSlot, c.Publication) {
+		r.wrong(s.publication, c.Publication, "want 1 to 63 bytes")
 	}
-	if probe.Validate() != nil {
-		r.wrong(set, name, want)
-	}
-	return name
-}
-
-func (s *sharedSettings) readStream(r *reader) string {
-	name := r.text(s.stream)
-	if !setup.ValidStream(name) {
-		r.wrong(s.stream, name, setup.ErrStreamName.Error())
-	}
-	return name
-}
-
-func (s *sharedSettings) readLayout(r *reader) (layout outbox.Layout) {
-	if r.oneOf(s.layout) == setup.Debezium {
-		layout = outbox.DebeziumLayout()
-	}
-	if _, given := r.raw(s.subject); given || r.text(s.layout) != setup.Debezium {
-		layout.Subject = s.readSubject(r)
-	}
-	for _, more := range []struct {
-		*setting
-		with func(outbox.Layout, string) (outbox.Layout, error)
-	}{{s.column, outbox.Layout.WithColumn}, {s.header, outbox.Layout.WithHeader}} {
-		for _, text := range r.texts(more.setting) {
-			var err error
-			if layout, err = more.with(layout, text); err != nil {
-				r.wrong(more.setting, text, err.Error())
-			}
-		}
-	}
-	return layout
-}
-
-func (s *sharedSettings) readSubject(r *reader) outbox.Template {
-	text := r.text(s.subject)
-	template, err := outbox.ParseTemplate(text)
-	if err != nil {
-		r.wrong(s.subject, text, errors.Unwrap(err).Error())
-	}
-	return template
 }

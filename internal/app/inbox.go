@@ -34,8 +34,8 @@ func newInboxURL(help string) *setting {
 	return s
 }
 
-func (a *app) readInbox(c common, address *setting) consumerInbox {
-	i, text := consumerInbox{common: c}, a.reader.text(address)
+func (a *app) readInbox(address *setting) consumerInbox {
+	i, text := consumerInbox{}, a.reader.text(address)
 	if text == "" {
 		return i
 	}
@@ -45,7 +45,7 @@ func (a *app) readInbox(c common, address *setting) consumerInbox {
 		return i
 	}
 	i.config = &servers.Config{Database: config, DatabaseURL: text, BeforeConnect: func(_ context.Context, c *pgx.ConnConfig) error {
-		c.AfterConnect = nil // the tables are where the search_path finds them
+		servers.KeepSearchPath(c) // the tables are where the search_path finds them
 		return nil
 	}}
 	if len(address.given) > 0 {
@@ -54,6 +54,12 @@ func (a *app) readInbox(c common, address *setting) consumerInbox {
 		}
 		i.address = " --inbox-url " + quote.Shell(text)
 	}
+	return i
+}
+
+// under returns the inbox with the shared settings of the invocation.
+func (i consumerInbox) under(c common) consumerInbox {
+	i.common = c
 	return i
 }
 
@@ -73,8 +79,8 @@ func (a *app) inboxCommand() *cli.Command {
 	event := newSetting("event", "", "`id` of an event to retry; repeatable")
 	event.repeat = true
 	all := newSwitch("all", "retry all dead letters of the consumer")
-	read := func(c common, required ...*setting) consumerInbox {
-		i := a.readInbox(c, address)
+	read := func(required ...*setting) consumerInbox {
+		i := a.readInbox(address)
 		i.consumer = a.reader.text(consumer)
 		a.require(required...)
 		return i
@@ -82,18 +88,18 @@ func (a *app) inboxCommand() *cli.Command {
 	return a.family("inbox", "manage consumers' dead letters and lost events",
 		a.command("dead", "list dead letters with their errors", groupOutput,
 			[]*setting{address, consumer, limit},
-			func(c common) work {
-				i, most := read(c, address), a.reader.number(limit, 1, 1<<20)
-				return func(ctx context.Context) error { return a.inboxDead(ctx, i, most) }
+			func(*common) work {
+				i, most := read(address), a.reader.number(limit, 1, 1<<20)
+				return func(ctx context.Context, c common) error { return a.inboxDead(ctx, i.under(c), most) }
 			}),
 		a.command("retry", "ask the running consumer to retry dead letters", groupOutput,
 			[]*setting{address, consumer, event, all},
-			func(c common) work {
-				i, ids, every := read(c, address, consumer), a.reader.texts(event), a.reader.flag(all)
+			func(*common) work {
+				i, ids, every := read(address, consumer), a.reader.texts(event), a.reader.flag(all)
 				if every == (len(ids) > 0) {
 					a.reader.complain(complaint{text: "want either --event, once or several times, or --all"})
 				}
-				return func(ctx context.Context) error { return a.inboxRetry(ctx, i, ids) }
+				return func(ctx context.Context, c common) error { return a.inboxRetry(ctx, i.under(c), ids) }
 			}),
 		a.discardCommand(), a.redeliverCommand())
 }

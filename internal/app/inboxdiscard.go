@@ -19,11 +19,11 @@ func (a *app) discardCommand() *cli.Command {
 	event := newSetting("event", "", "`id` of an event to give up; repeatable")
 	event.repeat = true
 	return a.command("discard", "give dead letters up for good, which releases the events held behind them", groupOutput,
-		[]*setting{s.address, s.consumer, event}, func(c common) work {
-			i, ids := a.readInbox(c, s.address), a.reader.texts(event)
+		[]*setting{s.address, s.consumer, event}, func(*common) work {
+			i, ids := a.readInbox(s.address), a.reader.texts(event)
 			i.consumer = a.reader.text(s.consumer)
 			a.require(s.address, s.consumer, event)
-			return func(ctx context.Context) error { return a.inboxDiscard(ctx, i, ids) }
+			return func(ctx context.Context, c common) error { return a.inboxDiscard(ctx, i.under(c), ids) }
 		})
 }
 

@@ -45,8 +45,8 @@ type effectCheck struct {
 	extra   string // the flags for the options, for a line to paste
 }
 
-func (a *app) readEffects(c common, s effectSettings) *effectCheck {
-	e := &effectCheck{consumerInbox: a.readInbox(c, s.address)}
+func (a *app) readEffects(s effectSettings) *effectCheck {
+	e := &effectCheck{consumerInbox: a.readInbox(s.address)}
 	e.options = effects.Options{Only: a.reader.text(s.consumer), Names: map[string]string{}}
 	for _, durable := range a.reader.texts(s.durable) {
 		if e.options.Names[durable] = e.options.Only; e.options.Only == "" {
@@ -67,12 +67,12 @@ func (a *app) readEffects(c common, s effectSettings) *effectCheck {
 
 // readVerifyEffects returns nil unless the command line asks for the consumers. The variables alone do not: they are set for
 // other commands, and verify has worked beside them without a consumer's database.
-func (a *app) readVerifyEffects(c common, s effectSettings, asked *setting) *effectCheck {
+func (a *app) readVerifyEffects(s effectSettings, asked *setting) *effectCheck {
 	if !a.reader.flag(asked) && !slices.ContainsFunc(s.all(), func(s *setting) bool { return len(s.given) > 0 }) {
 		return nil
 	}
 	a.require(s.address)
-	return a.readEffects(c, s)
+	return a.readEffects(s)
 }
 
 func (e *effectCheck) reconcile(ctx context.Context, progress func(doing string, done, of uint64)) (report *effects.Report, err error) {
@@ -151,13 +151,14 @@ func (e *effectCheck) nextFor(b *effects.Balance) (text string) {
 func (a *app) redeliverCommand() *cli.Command {
 	s := newEffectSettings("`URL` of the consumer's database")
 	return a.command("redeliver", "have the running consumer handle the events that it has acked and its database has lost",
-		groupSlot|groupNATS|groupStream|groupOutput, s.all(), func(c common) work {
-			e := a.readEffects(c, s)
+		groupSlot|groupNATS|groupStream|groupOutput, s.all(), func(*common) work {
+			e := a.readEffects(s)
 			a.require(s.address, s.consumer)
 			e.options.Redeliver = true
-			return func(ctx context.Context) error {
+			return func(ctx context.Context, c common) error {
 				ctx, stop := a.untilSignal(ctx)
 				defer stop()
+				e.common = c
 				return a.redeliver(ctx, e)
 			}
 		})

@@ -33,19 +33,21 @@ func (a *app) outboxCommand() *cli.Command {
 		"outbox", "manage the outbox table",
 		a.command("create", "create the outbox table and its next partitions, unless they exist",
 			groupPostgres|groupTable|groupSubject|groupOutput,
-			[]*setting{payload, partition, message, inline}, func(c common) work {
-				opts := a.ddlOptions(c, payload, partition, message, inline)
-				return func(ctx context.Context) error {
-					return c.eachTable(func(c common) error { return a.outboxCreate(ctx, c, opts) })
+			[]*setting{payload, partition, message, inline}, func(*common) work {
+				opts := a.ddlOptions(payload, partition, message, inline)
+				return func(ctx context.Context, c common) error {
+					return c.eachTable(func(c common) error { return a.outboxCreate(ctx, c, forSubject(opts, c)) })
 				}
 			}),
 		a.command("ddl", "print the SQL that creates the outbox table; needs no connection", groupTable|groupSubject|groupOutput,
-			[]*setting{payload, partition, message, inline, consumers}, func(c common) work {
-				opts := a.ddlOptions(c, payload, partition, message, inline)
+			[]*setting{payload, partition, message, inline, consumers}, func(*common) work {
+				opts := a.ddlOptions(payload, partition, message, inline)
 				if a.reader.flag(consumers) {
-					return func(context.Context) error { return a.printDDL(c, inbox.DDL()) }
+					return func(_ context.Context, c common) error { return a.printDDL(c, inbox.DDL()) }
 				}
-				return func(context.Context) error { return c.eachTable(func(c common) error { return a.outboxDDL(c, opts) }) }
+				return func(_ context.Context, c common) error {
+					return c.eachTable(func(c common) error { return a.outboxDDL(c, forSubject(opts, c)) })
+				}
 			}),
 		a.pruneCommand(),
 	)
@@ -69,13 +71,18 @@ func (c common) eachTable(create func(common) error) error {
 	return nil
 }
 
-func (a *app) ddlOptions(c common, payload, partition, message, inline *setting) outbox.DDLOptions {
+func (a *app) ddlOptions(payload, partition, message, inline *setting) outbox.DDLOptions {
 	return outbox.DDLOptions{
 		PayloadType:    a.reader.oneOf(payload),
-		Check:          outbox.CheckOptions{Layout: outbox.Layout{Subject: c.Subject}, MessageBytes: int(a.reader.bytes(message, 1024))},
+		Check:          outbox.CheckOptions{MessageBytes: int(a.reader.bytes(message, 1024))},
 		PartitionByDay: a.reader.oneOf(partition) == "day",
 		InlineCheck:    a.reader.flag(inline),
 	}
+}
+
+func forSubject(opts outbox.DDLOptions, c common) outbox.DDLOptions {
+	opts.Check.Layout = outbox.Layout{Subject: c.Subject}
+	return opts
 }
 
 func (a *app) outboxCreate(ctx context.Context, c common, opts outbox.DDLOptions) error {

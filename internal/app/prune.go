@@ -18,15 +18,15 @@ func (a *app) pruneCommand() *cli.Command {
 	dry := newSwitch("dry-run", "report what would be deleted")
 	wait := newSetting("wait", "30s", "maximum `time` to wait for pending events")
 	return a.command("prune", "delete old rows whose events were delivered or accepted",
-		groupPostgres|groupTable|groupSlot|groupNATS|groupStream|groupSubject|groupOutput,
-		[]*setting{older, dry, wait}, func(c common) work {
+		groupPostgres|groupTable|groupSlot|groupNATS|groupStream|groupSubject|groupOutput|checksSetup,
+		[]*setting{older, dry, wait}, func(*common) work {
 			cfg := retention.Config{
 				OlderThan: a.reader.duration(older, time.Nanosecond), DryRun: a.reader.flag(dry), Wait: a.reader.duration(wait, 0),
 			}
 			if cfg.OlderThan == 0 && len(a.reader.complaints) == 0 {
 				a.reader.complain(complaint{key: "--older-than", text: "is required: the age from which rows are deleted, for example 72h"})
 			}
-			return func(ctx context.Context) error { return a.prune(ctx, c, cfg) }
+			return func(ctx context.Context, c common) error { return a.prune(ctx, c, cfg) }
 		})
 }
 

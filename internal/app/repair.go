@@ -32,17 +32,18 @@ func (a *app) repairCommand() *cli.Command {
 	change := newChangeSetup("override the stored set-up with these flags, and store them")
 	return a.command("repair", "republish events missing from the stream, and recreate a dropped or invalidated slot",
 		groupPostgres|groupTable|groupSlot|groupNATS|groupStream|groupSubject|groupOutput,
-		[]*setting{dry, yes, where, only, wait, takeOver, change}, func(c common) work {
-			c.changeSetup = a.reader.flag(change)
+		[]*setting{dry, yes, where, only, wait, takeOver, change}, func(given *common) work {
+			given.changeSetup = a.reader.flag(change)
 			r := &repair{
-				app: a, c: c, yes: a.reader.flag(yes), Repair: balance.Repair{
+				app: a, yes: a.reader.flag(yes), Repair: balance.Repair{
 					DryRun: a.reader.flag(dry), Only: a.reader.text(only), TakeOver: a.reader.flag(takeOver),
 					Config: balance.Config{Wait: a.reader.duration(wait, 0)}, Where: a.reader.text(where),
 				},
 			}
-			return func(ctx context.Context) error {
+			return func(ctx context.Context, c common) error {
 				ctx, stop := a.untilSignal(ctx)
 				defer stop()
+				r.c = c
 				return r.run(ctx)
 			}
 		})

@@ -60,19 +60,19 @@ func (a *app) runCommand() *cli.Command {
 	listen.optional = true
 	payloads := newSwitch("show-payloads", "show headers and payloads of recent events on the status page, which has no authentication")
 	change := newChangeSetup("confirm a change of the stored stream or id column, which can lose or duplicate events")
-	groups := groupPostgres | groupTable | groupSlot | groupNATS | groupStream | groupSubject
+	groups := groupPostgres | groupTable | groupSlot | groupNATS | groupStream | groupSubject | followsSetup
 	return a.command("run", "publish outbox events until stopped", groups,
 		[]*setting{
 			window, windowBytes, ackTimeout, drainTimeout, sessionTimeout, yieldAfter, confirmDelay,
 			retain, audit, sweep, onPoison, onSlotLost, skip, listen, payloads, change,
 		},
-		func(c common) work {
+		func(given *common) work {
 			r := a.reader
-			c.changeSetup = r.flag(change)
-			cfg := runConfig{common: c, pump: pump.Config{
+			given.changeSetup = r.flag(change)
+			cfg := runConfig{pump: pump.Config{
 				Publisher: publisher.Config{
 					Window: r.number(window, 1, 1<<20), WindowBytes: int(r.bytes(windowBytes, 1)),
-					AckTimeout: r.duration(ackTimeout, time.Nanosecond), Skip: readSkip(r, skip, c.Slot.Slot),
+					AckTimeout: r.duration(ackTimeout, time.Nanosecond), Skip: readSkip(r, skip, given.Slot.Slot),
 					Park: r.oneOf(onPoison) == "park",
 				},
 				DrainTimeout: r.duration(drainTimeout, time.Nanosecond), SessionTimeout: r.duration(sessionTimeout, time.Second),
@@ -85,7 +85,8 @@ func (a *app) runCommand() *cli.Command {
 			cfg.sweepRate = cmp.Or(r.bytes(sweep, 0), -1)
 			cfg.listen, cfg.listenGiven = readListen(r, listen)
 			cfg.payloads, cfg.repair = r.flag(payloads), r.oneOf(onSlotLost) == "repair"
-			return func(ctx context.Context) error {
+			return func(ctx context.Context, c common) error {
+				cfg.common = c
 				if a.ownsProcess {
 					cfg.tune(a.reader.env)
 				}

@@ -51,6 +51,9 @@ type reader struct {
 	doubts     []complaint // about valid values; only logged
 }
 
+// quiet returns a reader of the same settings whose complaints nobody hears.
+func (r *reader) quiet() *reader { return &reader{env: r.env, sources: map[string]string{}} }
+
 // lookUp returns a setting's clean values, nil for the default, and the flag or variable that they come from.
 func (r *reader) lookUp(s *setting) (values []string, source string) {
 	for _, text := range s.given {

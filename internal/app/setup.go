@@ -19,13 +19,13 @@ func (a *app) setupCommand() *cli.Command {
 	reset.env, yes.env = nil, nil // each reset needs its own
 	groups := groupPostgres | groupTable | groupSlot | groupNATS | groupStream | groupSubject | groupOutput
 	return a.command("setup", "create the table, stream, publication and slot if missing; idempotent", groups,
-		[]*setting{failover, maxBytes, inline, onSlotLost, change, reset, yes}, func(c common) work {
-			a.readFailover(&c, failover)
-			c.changeSetup = a.reader.flag(change)
+		[]*setting{failover, maxBytes, inline, onSlotLost, change, reset, yes}, func(given *common) work {
+			a.readFailover(given, failover)
+			given.changeSetup = a.reader.flag(change)
 			size := a.reader.bytes(maxBytes, leastMaxBytes)
 			repair, inlineCheck := a.reader.oneOf(onSlotLost) == "repair", a.reader.flag(inline)
 			startOver, sure := a.reader.flag(reset), a.reader.flag(yes)
-			return func(ctx context.Context) (err error) {
+			return func(ctx context.Context, c common) (err error) {
 				ctx, stop := withSignals(ctx, exitNow) // an interrupted slot creation cleans up
 				defer stop()
 				p := c.pipeline()

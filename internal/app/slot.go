@@ -25,21 +25,21 @@ func (a *app) slotCommand() *cli.Command {
 	force.env = nil // each drop needs its own --force
 	return a.family("slot", "manage the replication slot and its publication",
 		a.command("create", "create the publication and the slot, unless they exist", groupPostgres|groupTable|groupSlot|groupOutput,
-			[]*setting{failover, timeout}, func(c common) work {
-				a.readFailover(&c, failover)
+			[]*setting{failover, timeout}, func(given *common) work {
+				a.readFailover(given, failover)
 				limit := a.reader.duration(timeout, time.Second)
-				return func(ctx context.Context) error { return a.slotCreate(ctx, c, limit) }
+				return func(ctx context.Context, c common) error { return a.slotCreate(ctx, c, limit) }
 			}),
 		a.command("list", "list the server's logical slots and the WAL that they retain", groupPostgres|groupOutput, nil,
-			func(c common) work {
-				return func(ctx context.Context) error { return a.slotList(ctx, c) }
+			func(*common) work {
+				return func(ctx context.Context, c common) error { return a.slotList(ctx, c) }
 			}),
 		a.slotReleaseCommand(),
 		a.command("drop", "drop the slot; events that it has not delivered remain only in the table",
 			groupPostgres|groupTable|groupSlot|groupOutput,
-			[]*setting{publication, force}, func(c common) work {
+			[]*setting{publication, force}, func(*common) work {
 				opts := slot.DropOptions{Publication: a.reader.flag(publication), Force: a.reader.flag(force)}
-				return func(ctx context.Context) error { return a.slotDrop(ctx, c, opts) }
+				return func(ctx context.Context, c common) error { return a.slotDrop(ctx, c, opts) }
 			}))
 }
 

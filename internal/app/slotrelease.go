@@ -17,12 +17,12 @@ func (a *app) slotReleaseCommand() *cli.Command {
 	relation := newSetting("relation", "", "name or OID of the `table` to release")
 	relation.env, relation.repeat = nil, true
 	return a.command("release", "stop serving a table; a relay that does not list it skips its events",
-		groupPostgres|groupTable|groupSlot|groupOutput, []*setting{relation}, func(c common) work {
+		groupPostgres|groupTable|groupSlot|groupOutput, []*setting{relation}, func(*common) work {
 			relations, given := a.reader.raw(relation)
 			if !given {
 				a.reader.wrong(relation, "", "want the name or OID of a table that the slot serves")
 			}
-			return func(ctx context.Context) error { return a.slotRelease(ctx, c, relations) }
+			return func(ctx context.Context, c common) error { return a.slotRelease(ctx, c, relations) }
 		})
 }
 

@@ -29,11 +29,11 @@ func (a *app) statusCommand() *cli.Command {
 	still := newSetting("max-consumer-still", "",
 		"maximum `time` that a consumer may stall (no acks while messages are pending). "+
 			"By default a stalled consumer is only a warning, after "+human.Span(stream.StuckAfter))
-	groups := groupPostgres | groupTable | groupSlot | groupNATS | groupStream | groupSubject | groupOutput
+	groups := groupPostgres | groupTable | groupSlot | groupNATS | groupStream | groupSubject | groupOutput | reportsOutages
 	return a.command("status",
 		"show delivery health, lag and its cause; exit code 3 when the verdict is not ok", groups,
-		[]*setting{relay, watch, interval, lagSeconds, lagBytes, still}, func(c common) work {
-			q := checkup.Status{Config: c.Config, JSON: c.json, Relay: a.readRelay(relay)}
+		[]*setting{relay, watch, interval, lagSeconds, lagBytes, still}, func(*common) work {
+			q := checkup.Status{Relay: a.readRelay(relay)}
 			if seconds, given := a.reader.raw(lagSeconds); given {
 				q.Limits.Lag = a.readSeconds(lagSeconds, seconds[len(seconds)-1])
 			}
@@ -44,7 +44,8 @@ func (a *app) statusCommand() *cli.Command {
 				q.Limits.Consumer = new(a.reader.duration(still, 0))
 			}
 			live, every := a.reader.flag(watch), a.reader.duration(interval, checkup.MinWatchInterval)
-			return func(ctx context.Context) error {
+			return func(ctx context.Context, c common) error {
+				q.Config, q.JSON = c.Config, c.json
 				if live {
 					ctx, stop := a.untilSignal(ctx)
 					defer stop()

@@ -1,15 +1,14 @@
 package app
 
 import (
-	"cmp"
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/setup"
-	"github.com/relay/relay/stream"
 )
 
 // newChangeSetup returns the confirmation of a change. It has no variable, which a copied environment would carry along.
@@ -31,41 +30,59 @@ func (a *app) readFailover(c *common, s *setting) {
 	}
 }
 
-// readSetup returns the part of the set-up that flags or variables specify. The groups have reported the mistakes in it.
-func (s *sharedSettings) readSetup(env map[string]string, groups group) setup.Setup {
-	r := &reader{env: env, sources: map[string]string{}}
-	text := func(set *setting) string {
-		values, _ := r.raw(set)
-		return cmp.Or(values...)
-	}
-	list := func(set *setting) []string {
-		if slices.Equal(set.given, []string{""}) { // an empty variable is too often an accident
-			return []string{}
+// readSetup returns the part of the set-up that flags or variables specify. It reports the invalid values of the settings that
+// the groups use, and leaves every setting with such a value out.
+func (s *sharedSettings) readSetup(r *reader, groups group) setup.Setup {
+	quiet := r.quiet()
+	readerOf := func(set *setting) *reader {
+		if uses(groups, set) {
+			return r
 		}
-		return r.texts(set)
+		return quiet
 	}
-	given := setup.Setup{
-		Publication: text(s.publication), Layout: text(s.layout), Columns: list(s.column), Headers: list(s.header), Subject: text(s.subject),
+	invalid := map[string]bool{}
+	values := func(name string) []string {
+		switch set := s.named(name); {
+		case invalid[name], set == s.table && !uses(groups, set):
+			return nil
+		case set.repeat && set.optional && slices.Equal(set.given, []string{""}): // an empty variable is too often an accident
+			return []string{}
+		default:
+			return readerOf(set).texts(set)
+		}
 	}
-	if groups&groupTable != 0 {
-		given.Tables = r.texts(s.table)
+	_, err := setup.Read(values).Apply(servers.Config{})
+	for _, one := range unjoin(err) {
+		if e, is := errors.AsType[*setup.ValueError](one); is {
+			set := s.named(e.Setting)
+			readerOf(set).wrong(set, e.Value, e.Reason)
+			invalid[e.Setting] = true
+		}
 	}
-	if name := text(s.stream); setup.ValidStream(name) {
-		given.Stream = name
+	return setup.Read(values)
+}
+
+// uses reports whether a command with these groups depends on a setting. Table and subject make one layout.
+func uses(groups group, set *setting) bool {
+	const layout = groupTable | groupSubject
+	if set.group&layout != 0 && set.name != setup.NameTable {
+		return groups&layout != 0
 	}
-	if fence := stream.Fence(r.oneOf(s.fence)); text(s.fence) != "" && fence.Validate() == nil {
-		given.Fence = fence
-	}
-	return given
+	return groups&set.group != 0
+}
+
+func (s *sharedSettings) named(name string) *setting {
+	return s.all[slices.IndexFunc(s.all, func(set *setting) bool { return set.name == name })]
 }
 
 // resolve completes a command's settings with the stored set-up.
-func (a *app) resolve(ctx context.Context, name string, groups group, c common) (common, error) {
-	if name == "run" || groups&(groupTable|groupStream) == 0 || groups&(groupPostgres|groupNATS) == 0 {
-		return c, nil // run follows the set-up by itself; the others have none, or promise not to connect
+func (a *app) resolve(ctx context.Context, groups group, c common) (common, error) {
+	hasSetup, connects := groups&(groupTable|groupStream) != 0, groups&(groupPostgres|groupNATS) != 0
+	if groups&followsSetup != 0 || !hasSetup || !connects {
+		return c, nil
 	}
 	p := c.pipeline()
-	quiet := &reader{env: a.reader.env, sources: map[string]string{}}
+	quiet := a.reader.quiet()
 	p.Slot.Slot = quiet.text(a.shared.slot)
 	natsOnly := groups&groupPostgres == 0
 	if natsOnly {
@@ -82,13 +99,13 @@ func (a *app) resolve(ctx context.Context, name string, groups group, c common) 
 		c.log.Warn("the stored set-up cannot be read: using the given settings and the defaults",
 			"code", finding.PostgresUnreachable, "reason", human.OneLine(err.Error()))
 		return c, nil
-	case name == "status", name == "doctor", name == "trace":
-		return c, nil // they report the outage, and what NATS says
+	case groups&reportsOutages != 0:
+		return c, nil
 	default:
 		return c, err
 	}
 	c.Config, c.stored = p.Config, p.Stored
-	if name == "prune" || name == "accept" {
+	if groups&checksSetup != 0 {
 		err = p.CheckSetup(ctx)
 	}
 	return c, err
@@ -107,7 +124,5 @@ func (c common) neededFlags() []servers.Flag {
 	if !c.pipeline().Remembered() {
 		return c.Flags
 	}
-	return slices.DeleteFunc(slices.Clone(c.Flags), func(f servers.Flag) bool {
-		return slices.Contains([]string{"publication", "table", "layout", "column", "header", "subject", "stream", "fence"}, f.Name)
-	})
+	return slices.DeleteFunc(slices.Clone(c.Flags), func(f servers.Flag) bool { return setup.Has(f.Name) })
 }

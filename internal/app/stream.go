@@ -14,6 +14,7 @@ import (
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/workflow"
+	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/stream"
 )
 
@@ -31,21 +32,20 @@ func (a *app) streamCommand() *cli.Command {
 	return a.family("stream", "manage the JetStream stream",
 		a.command("create", "create the stream, unless it exists", groupNATS|groupStream|groupSubject|groupOutput,
 			[]*setting{replicas, maxAge, maxBytes, window},
-			func(c common) work {
+			func(given *common) work {
 				opts := stream.Options{
-					Name: c.Stream, SubjectTemplate: c.Subject.String(),
 					Replicas: a.reader.number(replicas, 1, 5), MaxAge: a.reader.duration(maxAge, time.Second),
 					DuplicateWindow: a.reader.duration(window, 100*time.Millisecond), MaxBytes: a.reader.bytes(maxBytes, leastMaxBytes),
 				}
 				if opts.MaxAge > 0 && opts.DuplicateWindow > opts.MaxAge {
 					a.reader.wrong(window, opts.DuplicateWindow.String(), "must not be longer than --max-age "+opts.MaxAge.String())
 				}
-				if _, err := opts.Subjects(); errors.Is(err, stream.ErrSubjectPrefix) && opts.SubjectTemplate != "" {
-					a.reader.wrong(a.shared.subject, opts.SubjectTemplate,
-						"a stream needs subjects with a first word of their own, for example outbox."+
-							strings.TrimLeft(opts.SubjectTemplate, "."))
-				}
-				return func(ctx context.Context) error {
+				a.checkPrefix(given.Subject)
+				return func(ctx context.Context, c common) error {
+					if a.checkPrefix(c.Subject); a.reader.complaints != nil { // the stored subject may be another one
+						return usage(a.reader.complaints)
+					}
+					opts.Name, opts.SubjectTemplate = c.Stream, c.Subject.String()
 					made, err := c.pipeline().EnsureStream(ctx, opts)
 					if err != nil {
 						return err
@@ -64,6 +64,15 @@ type createdStream struct {
 	Writer   string       `json:"writer,omitempty"` // the slot of the relay that wrote the newest message
 	Diff     []string     `json:"differences"`      // settings in which an existing stream differs from the request
 	Warnings finding.List `json:"warnings"`         // the findings of doctor about the stream's settings
+}
+
+// checkPrefix complains of a subject that no stream of its own could take.
+func (a *app) checkPrefix(subject outbox.Template) {
+	template := subject.String()
+	if _, err := (stream.Options{SubjectTemplate: template}).Subjects(); errors.Is(err, stream.ErrSubjectPrefix) {
+		a.reader.wrong(a.shared.subject, template,
+			"a stream needs subjects with a first word of their own, for example outbox."+strings.TrimLeft(template, "."))
+	}
 }
 
 func (a *app) printStream(c common, made workflow.Stream) (err error) {

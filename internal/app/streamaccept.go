@@ -23,8 +23,8 @@ type settingChange struct {
 
 func (a *app) streamAcceptCommand() *cli.Command {
 	return a.command("accept", "accept the stream's present replicas, limits, discard policy and duplicate window",
-		groupPostgres|groupSlot|groupNATS|groupStream|groupOutput, nil, func(c common) work {
-			return func(ctx context.Context) error { return a.streamAccept(ctx, c) }
+		groupPostgres|groupSlot|groupNATS|groupStream|groupOutput|checksSetup, nil, func(*common) work {
+			return func(ctx context.Context, c common) error { return a.streamAccept(ctx, c) }
 		})
 }
 

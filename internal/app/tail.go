@@ -33,16 +33,17 @@ func (a *app) tailCommand() *cli.Command {
 	groups := groupSlot | groupNATS | groupStream | groupSubject | groupOutput
 	return a.command("tail", "follow the stream and print one event per line; read-only", groups,
 		[]*setting{since, limit, noFollow, body},
-		func(c common) work {
-			t := tail{c: c, out: a.stdout, limit: a.reader.number(limit, 1, 1<<40)}
-			t.cfg = stream.FollowConfig{Stream: c.Stream, Last: tailLast, Once: a.reader.flag(noFollow), Bodies: a.reader.flag(body)}
+		func(*common) work {
+			t := tail{out: a.stdout, limit: a.reader.number(limit, 1, 1<<40)}
+			t.cfg = stream.FollowConfig{Last: tailLast, Once: a.reader.flag(noFollow), Bodies: a.reader.flag(body)}
 			if t.limit > 0 && (t.cfg.Once || t.limit < tailLast) {
 				t.cfg.Last = uint64(t.limit)
 			}
 			a.readSince(since, &t.cfg)
-			return func(ctx context.Context) error {
+			return func(ctx context.Context, c common) error {
 				ctx, stop := a.untilSignal(ctx)
 				defer stop()
+				t.c, t.cfg.Stream = c, c.Stream
 				if width := human.PaperOf(a.stdout, a.reader.env).Width; width > 0 && !t.c.json { // programs get no heading
 					t.narrow = width < tailWidth
 					heading := tailRow{"DAY", "STORED AT", "SEQUENCE", "AGE", "SIZE", "POSITION", "EVENT", "SUBJECT"}

@@ -28,12 +28,13 @@ func (a *app) traceCommand() *cli.Command {
 	address := newInboxURL("`URL` of a consumer's database, whose records tell whether the event was handled")
 	c := a.command("trace", "locate an event in the table, the stream and each consumer; "+
 		"exit code 1 while it is pending, 3 when the stream does not have it",
-		groupPostgres|groupTable|groupSlot|groupNATS|groupStream|groupSubject|groupOutput,
-		[]*setting{since, relay, address}, func(c common) work {
-			cfg, leader, dead := balance.Config{Config: c.Config, Since: a.readTime(since)}, a.readRelay(relay), a.readInbox(c, address)
-			return func(ctx context.Context) error {
+		groupPostgres|groupTable|groupSlot|groupNATS|groupStream|groupSubject|groupOutput|reportsOutages,
+		[]*setting{since, relay, address}, func(*common) work {
+			cfg, leader, dead := balance.Config{Since: a.readTime(since)}, a.readRelay(relay), a.readInbox(address)
+			return func(ctx context.Context, c common) error {
 				ctx, stop := a.untilSignal(ctx)
 				defer stop()
+				cfg.Config, dead.common = c.Config, c
 				return a.trace(ctx, c, cfg, leader, dead)
 			}
 		})

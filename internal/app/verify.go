@@ -24,10 +24,10 @@ func (a *app) verifyCommand() *cli.Command {
 	consumers := newSwitch("effects", "reconcile the consumers, too, with the database that RELAY_INBOX_URL names")
 	return a.command("verify", "reconcile the outbox with the stream; read-only; exit code 3 when events are missing, lost or unknown",
 		groupPostgres|groupTable|groupSlot|groupNATS|groupStream|groupSubject|groupOutput,
-		append([]*setting{since, wait, consumers}, records.all()...), func(c common) work {
-			check := a.readVerifyEffects(c, records, consumers)
+		append([]*setting{since, wait, consumers}, records.all()...), func(*common) work {
+			check := a.readVerifyEffects(records, consumers)
 			cfg := balance.Config{Since: a.readTime(since), Wait: a.reader.duration(wait, 0)}
-			return func(ctx context.Context) error {
+			return func(ctx context.Context, c common) error {
 				ctx, stop := a.untilSignal(ctx)
 				defer stop()
 				return a.verify(ctx, c, cfg, check)
@@ -61,6 +61,7 @@ func (a *app) verify(ctx context.Context, c common, cfg balance.Config, check *e
 	paper := human.PaperOf(a.stdout, a.reader.env)
 	answer, text, faulty := balanceOf(report), balanceText(paper, c, report, true)+nextText(c, report), false
 	if check != nil {
+		check.common = c
 		consumers, err := check.reconcile(ctx, cfg.Progress)
 		if err != nil {
 			return err

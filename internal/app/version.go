@@ -46,8 +46,8 @@ func readVersion() buildVersion {
 }
 
 func (a *app) versionCommand() *cli.Command {
-	return a.command("version", "print the version", groupOutput, nil, func(c common) work {
-		return func(context.Context) error {
+	return a.command("version", "print the version", groupOutput, nil, func(*common) work {
+		return func(_ context.Context, c common) error {
 			v := readVersion()
 			if c.json {
 				return human.PrintJSON(a.stdout, v)

@@ -53,7 +53,7 @@ func ParseDatabase(text string) (*pgx.ConnConfig, error) {
 	if config.RuntimeParams["application_name"] == "" {
 		config.RuntimeParams["application_name"] = "relay"
 	}
-	pgtext.SetOnConnect(&config.Config, "SET client_encoding = 'UTF8';"+catalogOnly)
+	pgtext.SetOnConnect(&config.Config, inUTF8+catalogOnly)
 	if config.ConnectTimeout == 0 || config.ConnectTimeout == 2*time.Minute { // the driver's own default
 		config.ConnectTimeout = connectTimeout
 	}
@@ -64,6 +64,15 @@ func ParseDatabase(text string) (*pgx.ConnConfig, error) {
 // a function in another schema of the path could have it called with this role's rights. relay names all tables with
 // their schemas.
 const catalogOnly = "SET search_path = pg_catalog;"
+
+// inUTF8 repeats the startup parameter, which a proxy may drop.
+const inUTF8 = "SET client_encoding = 'UTF8';"
+
+// KeepSearchPath lets a connection of ParseDatabase find tables as its role does.
+func KeepSearchPath(config *pgx.ConnConfig) {
+	config.AfterConnect = nil
+	pgtext.SetOnConnect(&config.Config, inUTF8)
+}
 
 // Explain adds what relay was doing when PostgreSQL failed, unless the error is explained already.
 func Explain(doing string, err error) *finding.Error {

@@ -21,8 +21,8 @@ const (
 	Debezium      = "debezium" // the table of its outbox event router
 )
 
-// ErrStreamName is the error of a name that JetStream refuses.
-var ErrStreamName = errors.New("want a name without blanks, dots, wildcards and slashes, of 255 bytes at most")
+// errStreamName is the error of a name that JetStream refuses.
+var errStreamName = errors.New("want a name without blanks, dots, wildcards and slashes, of 255 bytes at most")
 
 // Setup holds the values in the syntax of their flags. A zero field is unspecified; an empty list that is not nil means none.
 type Setup struct {
@@ -37,22 +37,6 @@ type Setup struct {
 	Failover    *bool        `json:"failover,omitzero"`
 	// IDHeader has no flag. A new set-up gets it; older ones keep their messages, and with them their size limit.
 	IDHeader bool `json:"id_header,omitzero"`
-}
-
-// Over returns s with its unspecified fields taken from base.
-func (s Setup) Over(base Setup) Setup {
-	list := func(own, base []string) []string {
-		if own == nil {
-			return base
-		}
-		return own
-	}
-	return Setup{
-		Publication: cmp.Or(s.Publication, base.Publication), Tables: list(s.Tables, base.Tables),
-		Layout: cmp.Or(s.Layout, base.Layout), Columns: list(s.Columns, base.Columns), Headers: list(s.Headers, base.Headers),
-		Subject: cmp.Or(s.Subject, base.Subject), Stream: cmp.Or(s.Stream, base.Stream), Failover: cmp.Or(s.Failover, base.Failover),
-		Fence: cmp.Or(s.Fence, base.Fence), IDHeader: s.IDHeader || base.IDHeader,
-	}
 }
 
 // With returns s with those of the tables that it does not include yet.
@@ -77,64 +61,64 @@ func names(tables []outbox.Table) (all []string) {
 	return all
 }
 
-// Apply returns c with this set-up, and with defaults for what is unspecified.
+// Apply returns c with this set-up, and with defaults for what is unspecified. It is the one parser of these settings, whether
+// they come from flags, from a Go program or from the database. Its error joins a *ValueError for each invalid value.
 func (s Setup) Apply(c servers.Config) (servers.Config, error) {
 	tables, badTables := s.tables()
 	layout, badLayout := s.layout()
 	c.Slot.Publication, c.Slot.Tables, c.Slot.Layout = cmp.Or(s.Publication, slot.DefaultPublication), tables, layout
 	c.Stream, c.Subject, c.Failover = cmp.Or(s.Stream, publisher.DefaultStream), layout.Subject, s.Failover != nil && *s.Failover
 	c.Fence = cmp.Or(s.Fence, stream.FenceAuto)
-	var badStream error
-	if !ValidStream(c.Stream) {
-		badStream = fmt.Errorf("stream %q: %w", c.Stream, ErrStreamName)
+	errs := []error{badTables, badLayout}
+	if strings.ContainsAny(c.Stream, " \t\r\n.*>/\\") || len(c.Stream) > 255 {
+		errs = append(errs, invalid(NameStream, c.Stream, errStreamName))
 	}
-	return c, errors.Join(badTables, badLayout, badStream, c.Fence.Validate())
-}
-
-// ValidStream reports whether JetStream accepts the name.
-func ValidStream(name string) bool {
-	return !strings.ContainsAny(name, " \t\r\n.*>/\\") && len(name) <= 255
+	if e, is := errors.AsType[*stream.ConfigError](c.Fence.Validate()); is {
+		errs = append(errs, &ValueError{NameFence, string(c.Fence), e.Reason, e})
+	}
+	return c, errors.Join(errs...)
 }
 
 func (s Setup) tables() (tables []outbox.Table, err error) {
 	if len(s.Tables) == 0 {
 		s.Tables = []string{outbox.DefaultTable}
 	}
+	var errs []error
 	for _, text := range s.Tables {
-		table, err := outbox.ParseTable(text)
-		if err != nil {
-			return nil, err
-		}
-		if !slices.Contains(tables, table) {
+		switch table, err := outbox.ParseTable(text); {
+		case err != nil:
+			errs = append(errs, invalid(NameTable, text, errors.Unwrap(err)))
+		case !slices.Contains(tables, table):
 			tables = append(tables, table)
 		}
 	}
-	return tables, nil
+	return tables, errors.Join(errs...)
 }
 
 func (s Setup) layout() (l outbox.Layout, err error) {
+	var errs []error
 	switch s.Layout {
 	case "", DefaultLayout:
 	case Debezium:
 		l = outbox.DebeziumLayout()
 	default:
-		return l, fmt.Errorf("layout %q: want %s or %s", s.Layout, Debezium, DefaultLayout)
+		errs = append(errs, invalid(NameLayout, s.Layout, fmt.Errorf("want %s or %s", Debezium, DefaultLayout)))
 	}
 	if l.Subject, err = outbox.ParseTemplate(cmp.Or(s.Subject, l.Subject.String(), outbox.DefaultTemplate)); err != nil {
-		return l, err
+		errs = append(errs, &ValueError{NameSubject, s.Subject, errors.Unwrap(err).Error(), err})
 	}
 	for _, text := range s.Columns {
 		if l, err = l.WithColumn(text); err != nil {
-			return l, fmt.Errorf("column %q: %w", text, err)
+			errs = append(errs, invalid(NameColumn, text, err))
 		}
 	}
 	for _, text := range s.Headers {
 		if l, err = l.WithHeader(text); err != nil {
-			return l, fmt.Errorf("header %q: %w", text, err)
+			errs = append(errs, invalid(NameHeader, text, err))
 		}
 	}
 	if s.IDHeader {
 		l = l.WithIDHeader()
 	}
-	return l, nil
+	return l, errors.Join(errs...)
 }
