@@ -153,6 +153,7 @@ const (
 	OrderBroken           Code = "order_broken"             // an event is in the stream, and an earlier one is not
 	ConsumerStuck         Code = "consumer_stuck"           // messages wait for a consumer, and it acks none
 	ConsumerExpired       Code = "consumer_expired"         // messages have left the stream before a consumer had them
+	ConsumerPartitions    Code = "consumer_partitions"      // a consumer is for another number of partitions than the subject has
 )
 
 // Why publishing pauses.

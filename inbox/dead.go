@@ -38,6 +38,9 @@ const (
 	deadDelete = `DELETE FROM inbox_dead d WHERE consumer = $1 AND event_id = $2`
 	claimRenew = `UPDATE processed_events SET processed_at = now() WHERE consumer = $1 AND event_id = $2`
 
+	numberRaise = `INSERT INTO inbox_sequences AS s (consumer, aggregate_id, sequence) VALUES ($1, $2, $3)
+		ON CONFLICT (consumer, aggregate_id) DO UPDATE
+		SET previous = s.sequence, sequence = greatest(s.sequence, excluded.sequence), processed_at = now()`
 	discardInsert = `INSERT INTO inbox_discarded (consumer, event_id, reason) VALUES ($1, $2, $3)
 		ON CONFLICT (consumer, event_id) DO UPDATE SET reason = excluded.reason, discarded_at = now()`
 )
@@ -188,8 +191,13 @@ func takeDead(ctx context.Context, tx pgx.Tx, consumer, eventID string) (dead De
 		return dead, false, err
 	}
 	var note bool
-	err = tx.QueryRow(ctx, deadDelete+` RETURNING `+inboxrow.IsNote, consumer, eventID).Scan(&note)
-	return dead, !note || first.RowsAffected() > 0, err
+	if err = tx.QueryRow(ctx, deadDelete+` RETURNING `+inboxrow.IsNote, consumer, eventID).Scan(&note); err != nil || !note {
+		return dead, true, err
+	}
+	if open = first.RowsAffected() > 0; open && dead.numbered() { // so that the aggregate's next event is no gap
+		_, err = tx.Exec(ctx, numberRaise, consumer, dead.AggregateID, dead.Sequence)
+	}
+	return dead, open, err
 }
 
 // Discard gives a dead event up for good: it never has an effect, and the events that are held behind it are handled. Its

@@ -89,4 +89,4 @@ func (d *delivery) rank() uint64 { return cmp.Or(uint64(d.place), d.StreamSequen
 func (d *delivery) pin() string { return d.Header.Get("Nats-Pin-Id") }
 
 // numbered reports whether the event has a number in its aggregate.
-func (d *delivery) numbered() bool { return d.AggregateID != "" && d.Sequence > 0 }
+func (m *Message) numbered() bool { return m.AggregateID != "" && m.Sequence > 0 }

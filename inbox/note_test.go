@@ -92,3 +92,21 @@ func TestRetryBesideAHungHandler(t *testing.T) {
 	m.publishMany(10, 2)
 	m.untilRows("effects", 11)
 }
+
+// A note, unlike a dead letter, has not raised the last number of its aggregate. Whatever settles it does.
+func TestSettledNoteLeavesNoGap(t *testing.T) {
+	t.Parallel()
+	m := openMarket(t)
+	m.exec(`INSERT INTO inbox_sequences (consumer, aggregate_id, sequence) VALUES ($1, 'retried', 1), ($1, 'discarded', 1)`, m.name)
+	m.exec(`INSERT INTO inbox_dead SELECT $1, a, 'S', 1, 's', jsonb_build_object('Relay-Aggregate-Id', ARRAY[a], 'Relay-Sequence', ARRAY['2']),
+		'', $2, 1 FROM unnest('{retried,discarded}'::text[]) a`, m.name, inboxrow.NoteMark)
+	m.must(Retry(t.Context(), m.pool, m.name, "retried", effect))
+	m.must(Discard(t.Context(), m.pool, m.name, "discarded"))
+	m.publish("e1", "retried", 3)
+	m.publish("e2", "discarded", 3)
+	m.start(Config{RefuseGaps: true})
+	m.settled()
+	if dead := m.dead(); len(dead) > 0 {
+		t.Errorf("%+v", dead)
+	}
+}

@@ -3,6 +3,7 @@ package inbox
 import (
 	"context"
 	"fmt"
+	"maps"
 	"strconv"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -23,6 +24,9 @@ func CreatePartitions(ctx context.Context, stream jetstream.Stream, base jetstre
 	if base.Durable == "" || base.FilterSubject != "" || len(base.FilterSubjects) > 0 {
 		return nil, configError("the base of partitions needs a durable name, and no filter: the subject gives that")
 	}
+	metadata := map[string]string{}
+	maps.Copy(metadata, base.Metadata)
+	metadata[outbox.PartitionsKey], base.Metadata = strconv.Itoa(len(filters)), metadata
 	var all []jetstream.Consumer
 	for i, filter := range filters {
 		c := base

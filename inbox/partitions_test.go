@@ -14,6 +14,15 @@ import (
 	"github.com/relay/relay/outbox"
 )
 
+func (m *market) publishPartitioned(i, aggregates, partitions int) {
+	m.t.Helper()
+	aggregate := fmt.Sprint("a", i%aggregates)
+	msg := m.message(fmt.Sprint("e", i), aggregate, 1+i/aggregates)
+	msg.Subject = fmt.Sprintf("%s.%d.order.created", m.name, outbox.PartitionOf(aggregate, partitions))
+	_, err := m.js.PublishMsg(m.t.Context(), msg)
+	m.must(err)
+}
+
 // Replicas share the partitions when they come, and take over when one goes. Each aggregate keeps its order meanwhile.
 func TestPartitions(t *testing.T) {
 	t.Parallel()
@@ -23,11 +32,7 @@ func TestPartitions(t *testing.T) {
 	events := 0
 	round := func() {
 		for range aggregates {
-			aggregate := fmt.Sprint("a", events%aggregates)
-			msg := m.message(fmt.Sprint("e", events), aggregate, 1+events/aggregates)
-			msg.Subject = fmt.Sprintf("%s.%d.order.created", m.name, outbox.PartitionOf(aggregate, 4))
-			_, err := m.js.PublishMsg(t.Context(), msg)
-			m.must(err)
+			m.publishPartitioned(events, aggregates, 4)
 			events++
 		}
 	}
@@ -63,4 +68,23 @@ func TestPartitions(t *testing.T) {
 	if _, err := CreatePartitions(t.Context(), m.stream, jetstream.ConsumerConfig{}, m.subject); !errors.Is(err, ErrConfig) {
 		t.Errorf("a consumer without a name: %v", err)
 	}
+}
+
+// A replica leaves no partition to one that does not have it, and both say that they differ.
+func TestReplicasWithDifferentPartitions(t *testing.T) {
+	t.Parallel()
+	m := openMarket(t)
+	var replicas []*running
+	for _, partitions := range []int{1, 3} {
+		m.subject = fmt.Sprintf("%s.{partition:%d}.{topic}", m.name, partitions)
+		replicas = append(replicas, m.start(Config{Stream: m.stream}))
+	}
+	for _, r := range replicas {
+		r.log.wait(t, "another number of partitions")
+	}
+	const events = 16
+	for i := range events {
+		m.publishPartitioned(i, events, 3)
+	}
+	m.untilRows("effects", events)
 }

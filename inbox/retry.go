@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -14,14 +16,18 @@ import (
 // retryEvery is the time between two looks for events that somebody wants to be handled once more.
 const retryEvery = 5 * time.Second
 
+// retryPatience is how long the retries of other aggregates wait for one.
+const retryPatience = time.Second
+
 // restoreTimeout bounds how long a stopping runner tries to put an interrupted request back.
 const restoreTimeout = 15 * time.Second
 
 // A number of attempts below zero asks for a retry. Whoever takes the event makes the number one more than it was.
 const (
 	retryAsk   = `UPDATE inbox_dead SET attempts = least(attempts, -1 - attempts) WHERE consumer = $1`
-	retryAsked = `SELECT event_id, coalesce(headers #>> '{Relay-Aggregate-Id,0}', ''), strpos(reason, '` + endedText + `') > 0
-		FROM inbox_dead WHERE consumer = $1 AND attempts < 0 ORDER BY stream_sequence LIMIT 1000`
+	retryAsked = `SELECT event_id, coalesce(aggregate, ''), lane, strpos(reason, '` + endedText + `') > 0
+		FROM inbox_dead, nullif(headers #>> '{Relay-Aggregate-Id,0}', '') aggregate, coalesce(aggregate, event_id) lane
+		WHERE consumer = $1 AND attempts < 0 AND lane <> ALL ($2::text[]) ORDER BY stream_sequence LIMIT 1000`
 	retryTake    = `UPDATE inbox_dead SET attempts = -attempts WHERE consumer = $1 AND event_id = $2 AND attempts < 0`
 	retryRestore = `UPDATE inbox_dead SET attempts = -attempts WHERE consumer = $1 AND event_id = $2 AND attempts > 0`
 	retryFailed  = `UPDATE inbox_dead d SET failed_at = now(),
@@ -69,28 +75,56 @@ func AskRetryAll(ctx context.Context, db DB, consumer string, each func(eventID 
 	return asked, nil
 }
 
-// serveRetries serves retry requests until ctx ends.
-func (s *service) serveRetries(ctx context.Context) {
-	r := &runner{service: s, Log: s.Log, ending: make(chan struct{}), scope: s.tableScope()}
-	context.AfterFunc(ctx, func() { close(r.ending) })
-	handling, release := s.handling(ctx)
-	defer release()
-	for !s.follows.Load() && r.retryPage(handling) || wait(r.ending, retryEvery) {
-	}
+// retrier serves retry requests in stream order, one after the other, so that a crash uses up a single request. It leaves a
+// slow retry running and goes on with other aggregates. It belongs to one goroutine.
+type retrier struct {
+	*runner
+	slow     map[string]bool // the lanes of the retries that it has left running
+	finished chan string     // lanes of slow
 }
 
 // request is a dead event that somebody wants to be handled once more.
 type request struct {
 	ID, AggregateID string
-	Deadly          bool // it has ended a process
+	Lane            string // its aggregate, or else its id
+	Deadly          bool   // it has ended a process
 }
 
-// retryPage serves the first requests in stream order, and reports whether to look for more at once.
-func (r *runner) retryPage(ctx context.Context) bool {
+// serveRetries serves retry requests until ctx ends.
+func (s *service) serveRetries(ctx context.Context) {
+	mostSlow := max(1, s.Concurrency/2) // the other transactions are for new events
+	r := &retrier{
+		runner: &runner{service: s, Log: s.Log, ending: make(chan struct{}), scope: s.tableScope()},
+		slow:   map[string]bool{}, finished: make(chan string, mostSlow),
+	}
+	context.AfterFunc(ctx, func() { close(r.ending) })
+	handling, release := s.handling(ctx)
+	defer release()
+	for ctx.Err() == nil {
+		for len(r.finished) > 0 {
+			delete(r.slow, <-r.finished)
+		}
+		if len(r.slow) < mostSlow && !s.follows.Load() && r.retryPage(handling) {
+			continue
+		}
+		select {
+		case <-ctx.Done():
+		case lane := <-r.finished:
+			delete(r.slow, lane)
+		case <-time.After(retryEvery):
+		}
+	}
+	for range r.slow {
+		<-r.finished
+	}
+}
+
+// retryPage serves the first requests, and reports whether to look for more at once.
+func (r *retrier) retryPage(ctx context.Context) bool {
 	var requests []request
 	opening := &pgx.Batch{}
 	opening.Queue(staleNotesDelete, r.Name)
-	opening.Queue(retryAsked, r.Name).Query(func(rows pgx.Rows) (err error) {
+	opening.Queue(retryAsked, r.Name, slices.AppendSeq([]string{}, maps.Keys(r.slow))).Query(func(rows pgx.Rows) (err error) {
 		requests, err = pgx.CollectRows(rows, pgx.RowToStructByPos[request])
 		return err
 	})
@@ -98,8 +132,21 @@ func (r *runner) retryPage(ctx context.Context) bool {
 		return false // the workers tell of a database that is unreachable
 	}
 	for _, asked := range requests {
-		if !r.retryOne(ctx, asked) {
-			return false
+		served := make(chan bool, 1)
+		go func() { served <- r.retryOne(ctx, asked) }()
+		select {
+		case goOn := <-served:
+			if !goOn {
+				return false
+			}
+		case <-time.After(retryPatience):
+			r.Log.Debug("a retry is slow, going on with other aggregates", "event_id", asked.ID)
+			r.slow[asked.Lane] = true
+			go func() {
+				<-served
+				r.finished <- asked.Lane
+			}()
+			return true
 		}
 	}
 	return len(requests) > 0
@@ -109,6 +156,10 @@ func (r *runner) retryPage(ctx context.Context) bool {
 // event which ends the process does not end the next one too.
 func (r *runner) retryOne(ctx context.Context, asked request) bool {
 	id := asked.ID
+	if !r.takeSlot() {
+		return false
+	}
+	defer r.freeSlot()
 	defer r.gate.enter(&pass{alone: asked.Deadly, retried: asked.AggregateID})()
 	if ended(r.ending) {
 		return false

@@ -66,7 +66,7 @@ func TestAskRetry(t *testing.T) {
 func TestRetryRequestsSurviveARestart(t *testing.T) {
 	t.Parallel()
 	m := openMarket(t)
-	_, err := m.pool.Exec(t.Context(), `INSERT INTO inbox_dead SELECT c, 'e' || n, 'S', n, 's', '{}', '', 'r', 7
+	_, err := m.pool.Exec(t.Context(), `INSERT INTO inbox_dead SELECT c, 'e' || n, 'S', n, 's', '{"Relay-Aggregate-Id": ["a"]}', '', 'r', 7
 		FROM generate_series(11, 8, -1) n, unnest(ARRAY[$1, 'other']) c`, m.name)
 	if err != nil {
 		t.Fatal(err)
@@ -102,4 +102,61 @@ func TestRetryRequestsSurviveARestart(t *testing.T) {
 	if got := m.effects(""); !slices.Equal(got, []string{"e8", "e9", "e10", "e11"}) {
 		t.Errorf("effects of %v", got)
 	}
+}
+
+// askRetries adds dead letters whose retry is asked for. The first letter of an id is its aggregate.
+func (m *market) askRetries(ids ...string) {
+	m.t.Helper()
+	m.exec(`INSERT INTO inbox_dead SELECT $1, id, 'S', n, 's', jsonb_build_object('Relay-Aggregate-Id', ARRAY[left(id, 1)]), '', 'r', -1
+		FROM unnest($2::text[]) WITH ORDINALITY e (id, n)`, m.name, ids)
+}
+
+// hangingAt returns a handler that hangs for these events until release is closed, and counts how often it has begun to.
+func hangingAt(release <-chan struct{}, hung *atomic.Int64, ids ...string) func(context.Context, pgx.Tx, Message) error {
+	return func(ctx context.Context, tx pgx.Tx, msg Message) error {
+		if slices.Contains(ids, msg.ID) {
+			hung.Add(1)
+			select {
+			case <-release:
+			case <-ctx.Done():
+			}
+		}
+		return effect(ctx, tx, msg)
+	}
+}
+
+func TestHungRetryDelaysOnlyItsAggregate(t *testing.T) {
+	t.Parallel()
+	m := openMarket(t)
+	m.askRetries("a1", "a2", "b1", "b2")
+	release := make(chan struct{})
+	m.start(Config{Handle: hangingAt(release, &atomic.Int64{}, "a1")})
+	m.untilRows("effects", 2)
+	close(release)
+	m.untilRows("effects", 4)
+	if got := m.effects(""); !slices.Equal(got, []string{"b1", "b2", "a1", "a2"}) {
+		t.Errorf("effects of %v", got)
+	}
+}
+
+// Retries count against Concurrency, and hung ones leave half of it to new events.
+func TestRetriesShareTheConcurrency(t *testing.T) {
+	t.Parallel()
+	m := openMarket(t)
+	m.askRetries("a1", "b1")
+	release, hung := make(chan struct{}), &atomic.Int64{}
+	r := m.start(Config{Concurrency: 2, Handle: hangingAt(release, hung, "a1", "b1", "c1", "d1")})
+	r.log.wait(t, "a retry is slow")
+	m.publish("e1", "e", 0)
+	m.untilRows("effects", 1)
+	m.publish("c1", "c", 0)
+	m.publish("d1", "d", 0)
+	waitCalls(t, hung, 2)
+	m.until(`(SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle in transaction'
+		AND state_change < now() - interval '200 ms') >= 2`)
+	if n := hung.Load(); n != 2 {
+		t.Errorf("%d handlers run at once", n)
+	}
+	close(release)
+	m.untilRows("effects", 5)
 }

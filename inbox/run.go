@@ -21,7 +21,7 @@ type service struct {
 	pooled   bool     // a connection pooler is in front of the database
 
 	gate     *gate
-	slots    chan struct{}  // one for each batch in work
+	slots    chan struct{}  // one for each batch or retry in work
 	handlers sync.WaitGroup // of sessions that have ended
 	heldWork chan struct{}  // inbox_held has changed
 	follows  atomic.Bool    // another replica serves inbox_held and the retries

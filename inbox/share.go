@@ -15,14 +15,20 @@ const (
 	beatEvery = 500 * time.Millisecond
 	liveFor   = 5 * time.Second
 
-	replicaBeat = `INSERT INTO inbox_replicas (consumer, replica, reads) VALUES ($1, $2, $3)
+	replicaBeat = `INSERT INTO inbox_replicas (consumer, replica, reads, partitions) VALUES ($1, $2, $3, $4)
 		ON CONFLICT (consumer, replica) DO UPDATE SET seen_at = now()`
-	replicasLive = `SELECT replica FROM inbox_replicas
+	replicasLive = `SELECT replica, partitions FROM inbox_replicas
 		WHERE consumer = $1 AND reads = $2 AND seen_at > now() - make_interval(secs => $3) ORDER BY replica`
 	replicaLeave = `DELETE FROM inbox_replicas WHERE consumer = $1 AND replica IN (
 		SELECT replica FROM inbox_replicas WHERE consumer = $1 AND (replica = $2 OR seen_at < now() - interval '1 day') FOR UPDATE SKIP LOCKED)`
 	heldExists = `SELECT EXISTS (SELECT FROM inbox_held WHERE consumer = $1)`
 )
+
+// member is a live replica.
+type member struct {
+	Replica    int32
+	Partitions int
+}
 
 // task is work that one replica does at a time.
 type task struct {
@@ -45,9 +51,18 @@ func (s *service) share(ctx context.Context, consume func(context.Context, sourc
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer s.leave(ctx)
+	var warned time.Time
 	for more := true; more; more = wait(ctx.Done(), beatEvery) {
 		live := s.beat(ctx)
-		rank := slices.Index(live, s.replica)
+		// A replica with other partitions would leave some of its share undone, so it counts for nothing.
+		differs := func(m member) bool { return m.Partitions != len(s.Partitions) }
+		if i := slices.IndexFunc(live, differs); i >= 0 && time.Since(warned) > time.Minute {
+			warned = time.Now()
+			s.Log.Warn("a replica has another number of partitions: give all the number of relay's --subject",
+				"partitions", len(s.Partitions), "other", live[i].Partitions)
+		}
+		live = slices.DeleteFunc(live, differs)
+		rank := slices.Index(live, member{s.replica, len(s.Partitions)})
 		if rank < 0 { // a server does not answer, and nothing is known
 			continue
 		}
@@ -78,7 +93,7 @@ func (s *service) anyHeld(ctx context.Context) (found bool) {
 
 // beat announces this replica, and returns the live ones. A replica that cannot reach NATS keeps quiet, so that the others
 // take its partitions.
-func (s *service) beat(ctx context.Context) (live []int32) {
+func (s *service) beat(ctx context.Context) (live []member) {
 	ctx, cancel := context.WithTimeout(ctx, questionTimeout)
 	defer cancel()
 	if len(s.Partitions) > 0 && !s.reachesBroker(ctx) {
@@ -86,9 +101,9 @@ func (s *service) beat(ctx context.Context) (live []int32) {
 	}
 	reads := s.sources[0].info.Stream + " " + s.sources[0].info.Name
 	statements := &pgx.Batch{}
-	statements.Queue(replicaBeat, s.Name, s.replica, reads)
+	statements.Queue(replicaBeat, s.Name, s.replica, reads, len(s.Partitions))
 	statements.Queue(replicasLive, s.Name, reads, liveFor.Seconds()).Query(func(rows pgx.Rows) (err error) {
-		live, err = pgx.CollectRows(rows, pgx.RowTo[int32])
+		live, err = pgx.CollectRows(rows, pgx.RowToStructByPos[member])
 		return err
 	})
 	if err := transact(ctx, s.spare, statements, nil); err != nil {

@@ -38,21 +38,28 @@ func (r *runner) stopWorkers() (idle []*delivery) {
 func (r *runner) worker(ctx context.Context) {
 	for {
 		batch := r.lanes.take(r.Batch)
-		if batch == nil {
-			return
-		}
-		select {
-		case r.slots <- struct{}{}:
-		case <-r.ending:
+		if batch == nil || !r.takeSlot() {
 			return
 		}
 		r.work(ctx, batch, map[string]bool{})
-		<-r.slots
+		r.freeSlot()
 		if batch[0].place != 0 {
 			r.wakeHeld()
 		}
 	}
 }
+
+// takeSlot waits until Concurrency allows one more transaction. It reports false if the runner ends first.
+func (r *runner) takeSlot() bool {
+	select {
+	case r.slots <- struct{}{}:
+		return true
+	case <-r.ending:
+		return false
+	}
+}
+
+func (r *runner) freeSlot() { <-r.slots }
 
 // work handles a batch in one transaction, or else in parts. left has the lanes that this worker no longer has, because an
 // event was put back or held with all behind it.

@@ -9,6 +9,10 @@ import (
 // MaxPartitions is the largest number in {partition:N}. Each partition costs every consuming service a JetStream consumer.
 const MaxPartitions = 1024
 
+// PartitionsKey names the metadata in which the JetStream consumer of a partition has the number of all partitions. relay status
+// compares it with the subject's.
+const PartitionsKey = "relay.partitions"
+
 const partitionPrefix = "partition:"
 
 // PartitionOf returns the number that {partition:N} puts into a subject: the 32-bit FNV-1a hash of the key, modulo the number

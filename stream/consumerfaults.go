@@ -1,11 +1,13 @@
 package stream
 
 import (
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/outbox"
 )
 
 // fullAfter is how long a consumer whose window is full may ack nothing before that is reported.
@@ -47,6 +49,26 @@ func JudgeExpired(all []Consumer, level finding.Level) (l finding.List) {
 		}
 		l.Add(level, "consumer "+c.Name, finding.ConsumerExpired, "start its service, and see the runbook for sending the events again",
 			"%s left the stream before consumer %s had them", count, c.Name)
+	}
+	return l
+}
+
+// JudgePartitions finds consumers that were made for another number of partitions than the subject has. With fewer, some events
+// reach no consumer, and none of them looks behind.
+func JudgePartitions(all []Consumer, subject string, level finding.Level) (l finding.List) {
+	filters, err := outbox.PartitionFilters(subject)
+	if err != nil { // it has no partitions
+		return nil
+	}
+	prefix, _, _ := strings.Cut(subject, "{")
+	reported := map[string]bool{"": true, strconv.Itoa(len(filters)): true}
+	for _, c := range all {
+		config := c.info.Config
+		if n := config.Metadata[outbox.PartitionsKey]; !reported[n] && strings.HasPrefix(config.FilterSubject, prefix) {
+			reported[n] = true
+			l.Add(level, "consumer "+c.Name, finding.ConsumerPartitions, "give its service relay's --subject, and delete the consumers that are left over",
+				"consumer %s is for %s partitions, but the subject %s has %d", c.Name, human.Printable(n), subject, len(filters))
+		}
 	}
 	return l
 }

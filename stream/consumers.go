@@ -45,6 +45,8 @@ type consumerInfo struct {
 		FilterSubject  string    `json:"filter_subject"`
 		FilterSubjects []string  `json:"filter_subjects"`
 		MaxAckPending  int       `json:"max_ack_pending"`
+
+		Metadata map[string]string `json:"metadata"`
 	} `json:"config"`
 	Delivered   consumerPlace `json:"delivered"`
 	AckFloor    consumerPlace `json:"ack_floor"`

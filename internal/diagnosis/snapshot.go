@@ -35,7 +35,7 @@ func (s Snapshot) Faults() finding.List {
 	if s.StreamErr != nil {
 		l = append(l, finding.Of("stream", s.StreamErr))
 	}
-	return slices.Concat(l, s.StreamFaults(), s.Stalled(), s.Expired())
+	return slices.Concat(l, s.StreamFaults(), s.Stalled(), s.Expired(), s.otherPartitions())
 }
 
 // StreamFaults returns what is wrong with the stream's limits and settings.
@@ -62,6 +62,14 @@ func (s Snapshot) Expired() finding.List {
 	}
 	level, _ := s.consumerRule()
 	return stream.JudgeExpired(s.Stream.Consumers, level)
+}
+
+func (s Snapshot) otherPartitions() finding.List {
+	if s.Stream == nil {
+		return nil
+	}
+	level, _ := s.consumerRule()
+	return stream.JudgePartitions(s.Stream.Consumers, s.Subject, level)
 }
 
 func (s Snapshot) consumerRule() (level finding.Level, stalledAfter time.Duration) {
