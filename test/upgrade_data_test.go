@@ -1,8 +1,6 @@
 package test
 
 import (
-	"os"
-	"os/exec"
 	"regexp"
 	"slices"
 	"strings"
@@ -83,17 +81,7 @@ func (p programs) do(t *testing.T, w *harness.World, args ...string) {
 // consume runs the service until exactly these events have had their effect, and so many are dead.
 func (p programs) consume(t *testing.T, w *harness.World, refused string, effects []string, dead int) {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), p.service, serviceArgs(w, "consume", refused)...)
-	cmd.Stderr = t.Output()
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		_ = cmd.Process.Signal(os.Interrupt) // Wait tells if it has ended by itself
-		if err := cmd.Wait(); err != nil {
-			t.Errorf("the service: %v", err)
-		}
-	}()
+	defer p.serve(t, w, refused)()
 	sandbox.WaitFor(t, harness.Limit, "the events have had their effects", func() (done bool, err error) {
 		err = w.Conn.QueryRow(t.Context(), `SELECT ARRAY(SELECT event_id FROM effects ORDER BY 1) = $1 AND count(*) = $2 FROM inbox_dead`,
 			effects, dead).Scan(&done)

@@ -47,6 +47,10 @@ func TestUpgrade(t *testing.T) {
 					t.Parallel()
 					inheritsEvidence(t, old.relay)
 				})
+				t.Run("hold", func(t *testing.T) {
+					t.Parallel()
+					holdAndBack(t, old)
+				})
 			}
 		})
 	}
