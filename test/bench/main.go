@@ -144,7 +144,7 @@ func command(out io.Writer) *cli.App {
 			&cli.DurationFlag{Name: "steady", Value: 8 * time.Second, Usage: "`time` for each steady flow", Destination: &cfg.steady},
 			&cli.DurationFlag{Name: "idle", Value: 5 * time.Second, Usage: "`time` for each idle measurement", Destination: &cfg.idle},
 			&cli.DurationFlag{Name: "outage", Value: 5 * time.Second, Usage: "`time` for which NATS is frozen", Destination: &cfg.outage},
-			&cli.IntSliceFlag{Name: "rows", Value: cli.NewIntSlice(1_000_000, 10_000_000), Usage: "`sizes` of the outbox in the part audit; heal takes the first"},
+			&cli.IntSliceFlag{Name: "rows", Value: cli.NewIntSlice(1_000_000, 10_000_000), Usage: "`sizes` of the outbox in the part audit; heal and effects take the first"},
 			&cli.DurationFlag{Name: "period", Value: time.Minute, Usage: "`time` for each count in the part audit", Destination: &cfg.period},
 			&cli.StringFlag{Name: "pg", Usage: "`URL` of a PostgreSQL to use: bench creates and drops databases there", Destination: &cfg.pg},
 			&cli.StringFlag{Name: "nats", Usage: "`URL` of a NATS server to use: bench creates and deletes streams there", Destination: &cfg.nats},

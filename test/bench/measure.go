@@ -34,6 +34,7 @@ func parts() []part {
 		{"heal", measureHeal},
 		{"commands", measureCommands},
 		{"consumer", measureConsumer},
+		{"effects", measureEffects},
 		{"debezium", measureDebezium},
 	}
 }
