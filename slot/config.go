@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/quote"
+	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/outbox"
 )
 
@@ -75,19 +75,19 @@ func validSlotName(s string) bool {
 
 // Command returns a command with the flags for this configuration, quoted for a shell. It leaves out defaults.
 func (c Config) Command(name string) string {
-	flags := [][3]string{{" --slot ", c.Slot, DefaultSlot}, {" --publication ", c.Publication, DefaultPublication}}
-	for _, t := range c.Tables {
-		flags = append(flags, [3]string{" --table ", t.String()})
+	var flags []human.Flag
+	if c.Slot != DefaultSlot {
+		flags = append(flags, human.Flag{Name: "slot", Value: c.Slot})
 	}
-	if c.TableNames() == outbox.DefaultTable {
-		flags = flags[:2]
+	if c.Publication != DefaultPublication {
+		flags = append(flags, human.Flag{Name: "publication", Value: c.Publication})
 	}
-	for _, flag := range flags {
-		if flag[1] != flag[2] {
-			name += flag[0] + quote.Shell(flag[1])
+	if c.TableNames() != outbox.DefaultTable {
+		for _, t := range c.Tables {
+			flags = append(flags, human.Flag{Name: "table", Value: t.String()})
 		}
 	}
-	return name
+	return name + human.Arguments(flags...)
 }
 
 // renamed returns the configuration with another name for the slot, because something else has its name. Slots of all

@@ -3,7 +3,6 @@ package app
 import (
 	"context"
 	"fmt"
-	"io"
 
 	"github.com/urfave/cli/v2"
 
@@ -54,7 +53,7 @@ func (a *app) accept(ctx context.Context, c common, request balance.Accept, yes 
 	request.Agree = func(before *balance.Report, events int) (bool, error) {
 		progress("", 0, 0)
 		if !c.json {
-			if _, err := io.WriteString(a.stdout, balanceText(paper, c, before, false)+acceptPlanText(paper, before, events)); err != nil {
+			if err := a.print(balanceText(paper, c, before, false) + acceptPlanText(paper, before, events)); err != nil {
 				return false, err
 			}
 		}
@@ -75,6 +74,5 @@ func (a *app) accept(ctx context.Context, c common, request balance.Accept, yes 
 	if request.Only == "" && report.Count(balance.Missing) > 0 {
 		result += "; to abandon missing events, select them with --only"
 	}
-	_, err = io.WriteString(a.stdout, balanceText(paper, c, report, false)+result+"\n"+nextText(c, report))
-	return err
+	return a.print(balanceText(paper, c, report, false) + result + "\n" + nextText(c, report))
 }

@@ -31,7 +31,7 @@ func start(ctx context.Context, args []string, stdout, stderr io.Writer, environ
 		reader: &reader{env: parseEnviron(environ), sources: map[string]string{}},
 	}
 	err := a.run(ctx, args)
-	return report(stderr, err, servers.Config{Flags: a.shared.given()}.Typed)
+	return report(stderr, human.PaperOf(stderr, a.reader.env), err, servers.Config{Flags: a.shared.given()}.Typed)
 }
 
 // app is one invocation.

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"io"
 	"reflect"
+	"strings"
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/human"
-	"github.com/relay/relay/internal/servers"
 )
 
 // Exit codes. They are part of the program's interface, and their comments are its reference.
@@ -50,7 +50,7 @@ func usage(complaints []complaint) error {
 }
 
 // report prints an error for the operator and returns its exit code. typed completes the commands in a fix.
-func report(w io.Writer, err error, typed func(string) string) int {
+func report(w io.Writer, p human.Paper, err error, typed func(string) string) int {
 	if err == nil {
 		return exitOK
 	}
@@ -62,14 +62,14 @@ func report(w io.Writer, err error, typed func(string) string) int {
 		return code
 	}
 	findings := findingsOf(err)
-	var setup servers.SetupFix
+	fixes := human.Fixes{Complete: typed}
 	for i := range findings {
-		findings[i].Fix = setup.Of(typed(findings[i].Fix))
+		findings[i].Fix = fixes.Of(findings[i].Fix)
 	}
 	for i, f := range findings {
-		_, _ = fmt.Fprintf(w, "relay: %s\n", human.OneLine(f.Text))
+		_, _ = fmt.Fprintln(w, p.Hang("relay: "+human.OneLine(f.Text), len("relay: ")))
 		if i+1 == len(findings) || findings[i+1].Fix != f.Fix { // the same fix twice in a row is printed once
-			printFix(w, f.Fix, 2)
+			printFix(w, p, f.Fix, 2)
 		}
 	}
 	if code >= exitPoison {
@@ -91,7 +91,7 @@ func findingsOf(err error) (all finding.List) {
 }
 
 // printFix writes the lines of a fix behind an indent, and marks those to type.
-func printFix(w io.Writer, fix string, indent int) {
+func printFix(w io.Writer, p human.Paper, fix string, indent int) {
 	for _, line := range human.Lines(fix) {
 		mark := ""
 		switch {
@@ -100,7 +100,7 @@ func printFix(w io.Writer, fix string, indent int) {
 		case human.Typed(line):
 			mark = "try: "
 		}
-		_, _ = fmt.Fprintf(w, "%*s%s%s\n", indent, "", mark, line)
+		_, _ = fmt.Fprintln(w, p.Flow(strings.Repeat(" ", indent)+mark+line))
 	}
 }
 

@@ -1,7 +1,6 @@
 package app
 
 import (
-	"fmt"
 	"regexp"
 	"strings"
 
@@ -31,8 +30,7 @@ func (a *app) explainCommand() *cli.Command {
 			if finding.Code(code).Section() == "codes" { // the whole table
 				text = code + ": " + meaning + "\n"
 			}
-			_, err := fmt.Fprint(a.stdout, text)
-			return err
+			return a.print(text)
 		})
 }
 

@@ -180,8 +180,12 @@ func (c common) next(command string) string {
 	if c.setup {
 		return ""
 	}
-	c.Flags = c.neededFlags()
-	return "  next: " + c.Typed(command) + "\n"
+	return "  next: " + c.typed(command) + "\n"
+}
+
+// typed completes a command for an answer, with the flags that the stored set-up does not replace.
+func (c common) typed(command string) string {
+	return servers.Config{Flags: c.neededFlags()}.Typed(command)
 }
 
 // read parses the settings of the groups.

@@ -203,8 +203,7 @@ func (a *app) inboxDead(ctx context.Context, i consumerInbox, most int) error {
 		i.consumer = dead[0].Consumer
 		fmt.Fprintf(text, "  next: %s\n", i.retry(dead[0].ID))
 	}
-	_, err = fmt.Fprint(a.stdout, text)
-	return err
+	return a.print(text.String())
 }
 
 // firstLine leaves out the stack of a handler that panicked.

@@ -56,6 +56,5 @@ func (a *app) inboxDiscard(ctx context.Context, i consumerInbox, ids []string) e
 	case i.json:
 		return human.PrintJSON(a.stdout, map[string][]string{"discarded": ids})
 	}
-	_, err = fmt.Fprintf(a.stdout, "discarded %s\n", human.Plural(len(ids), "event", "events"))
-	return err
+	return a.printf("discarded %s\n", human.Plural(len(ids), "event", "events"))
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"slices"
 	"strings"
@@ -182,6 +181,5 @@ func (a *app) redeliver(ctx context.Context, e *effectCheck) error {
 	if n := b.Counts[effects.Unknown]; n > 0 {
 		text += fmt.Sprintf("left out %s whose records may have been pruned: see --pruned-before\n", human.Plural(int(n), "event", "events"))
 	}
-	_, err = io.WriteString(a.stdout, text)
-	return err
+	return a.print(text)
 }

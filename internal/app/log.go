@@ -110,8 +110,9 @@ func (h peopleHandler) Handle(ctx context.Context, r slog.Record) error {
 	}
 	var b strings.Builder
 	line := r.Time.Format("15:04:05 ") + level + " " + text + "  " + strings.TrimSpace(h.rest.String())
-	b.WriteString(strings.TrimRight(line, " ") + "\n")
-	printFix(&b, below, len("15:04:05 ERROR "))
+	const indent = len("15:04:05 ERROR ")
+	b.WriteString(h.paper.Hang(strings.TrimRight(line, " "), indent) + "\n")
+	printFix(&b, h.paper, below, indent)
 	_, err := io.WriteString(h.out, b.String())
 	return err
 }

@@ -105,13 +105,11 @@ func (a *app) printTable(c common, made workflow.Table) (err error) {
 		return human.PrintJSON(a.stdout, createdTable{made.Name.String(), !made.Existed, append([]string{}, made.Partitions...)})
 	}
 	if made.Existed {
-		_, err = fmt.Fprintf(a.stdout, "table %s exists on %s and can be an outbox\n%s", made.Name, c.Where(),
+		return a.printf("table %s exists on %s and can be an outbox\n%s", made.Name, c.Where(),
 			partitionsMade(made.Partitions))
-		return err
 	}
-	_, err = fmt.Fprintf(a.stdout, "table %s created on %s\n%s%s", made.Name, c.Where(),
+	return a.printf("table %s created on %s\n%s%s", made.Name, c.Where(),
 		partitionsMade(made.Partitions), c.next("relay setup  # makes stream, publication and slot"))
-	return err
 }
 
 func partitionsMade(names []string) string {

@@ -58,7 +58,7 @@ func (a *app) prune(ctx context.Context, c common, cfg retention.Config) error {
 			Missing: result.Missing, Unknown: result.Unknown, Recent: result.Recent, Rule: result.Rule,
 		})
 	} else {
-		_, err = fmt.Fprint(a.stdout, pruneText(c, cfg, result))
+		err = a.print(pruneText(c, cfg, result))
 	}
 	return cmp.Or(err, failed)
 }

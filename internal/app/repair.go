@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"strings"
 	"time"
 
@@ -102,7 +101,7 @@ func (r *repair) run(ctx context.Context) error {
 		})
 	case !r.DryRun || r.plan.Report == nil: // a plan was shown with its comparison
 		text := balanceText(human.PaperOf(r.stdout, r.reader.env), r.c, report, false) + r.doneText(report, done)
-		_, err = io.WriteString(r.stdout, text+noteText(r.c, report))
+		err = r.print(text + noteText(r.c, report))
 	}
 	if err != nil || r.DryRun || !report.Faulty() { // events can be pending: the relay stores them
 		return err
@@ -123,7 +122,7 @@ func (r *repair) agree(ctx context.Context, p balance.Plan) (bool, error) {
 	r.plan = p
 	paper := human.PaperOf(r.stdout, r.reader.env)
 	if !r.c.json {
-		if _, err := io.WriteString(r.stdout, balanceText(paper, r.c, p.Report, false)+planText(paper, r.c, p)); err != nil {
+		if err := r.print(balanceText(paper, r.c, p.Report, false) + planText(paper, r.c, p)); err != nil {
 			return false, err
 		}
 	}
@@ -152,7 +151,7 @@ func noteText(c common, r *balance.Report) string {
 		return "  this role cannot record the result, so relay status may still warn\n" + c.next("relay doctor  # prints the GRANT")
 	case r.Counts[balance.Earlier] > 0:
 		return fmt.Sprintf("  %s from before relay's service, and retention keeps them. To send them, or to give them up:\n    %s\n    %s\n",
-			human.Plural(int(r.Counts[balance.Earlier]), "row is", "rows are"), c.Typed("relay repair --where true"), c.Typed("relay accept"))
+			human.Plural(int(r.Counts[balance.Earlier]), "row is", "rows are"), c.typed("relay repair --where true"), c.typed("relay accept"))
 	}
 	return ""
 }

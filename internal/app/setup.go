@@ -3,7 +3,6 @@ package app
 import (
 	"cmp"
 	"context"
-	"io"
 
 	"github.com/urfave/cli/v2"
 
@@ -46,8 +45,7 @@ func (a *app) setupCommand() *cli.Command {
 				if done.Stream.Created && (done.Slot == nil || done.Slot.Existed) {
 					next = "relay repair  # sends what the new stream lacks"
 				}
-				_, err = io.WriteString(a.stdout, c.reloaded(ctx).next(next))
-				return err
+				return a.print(c.reloaded(ctx).next(next))
 			}
 		})
 }
@@ -64,7 +62,7 @@ func (a *app) printSteps(c common, done workflow.Steps) (err error) {
 		err = cmp.Or(err, a.printSlot(c, *done.Slot))
 	}
 	if done.StateCreated && !c.json && err == nil {
-		_, err = io.WriteString(a.stdout, "schema relay_state created for the set-up and the ledger: hide it from migration tools\n")
+		err = a.print("schema relay_state created for the set-up and the ledger: hide it from migration tools\n")
 	}
 	return err
 }

@@ -96,8 +96,7 @@ func (a *app) printSlot(c common, made slot.Created) (err error) {
 	if !made.Existed {
 		b.WriteString(c.next("relay run  # after relay stream create, if there is no stream yet"))
 	}
-	_, err = fmt.Fprint(a.stdout, b.String())
-	return err
+	return a.print(b.String())
 }
 
 func slotCreated(b *strings.Builder, c common, made slot.Created) {
@@ -140,8 +139,7 @@ func (a *app) slotDrop(ctx context.Context, c common, opts slot.DropOptions) err
 	if c.json {
 		return human.PrintJSON(a.stdout, droppedSlot{c.Slot.Slot, publication})
 	}
-	_, err = fmt.Fprintf(a.stdout, "slot %q%s dropped on %s\n", c.Slot.Slot, also, c.Where())
-	return err
+	return a.printf("slot %q%s dropped on %s\n", c.Slot.Slot, also, c.Where())
 }
 
 // listedSlot is one slot of `slot list --json`.
@@ -179,16 +177,29 @@ func (a *app) slotList(ctx context.Context, c common) error {
 		return human.PrintJSON(a.stdout, list)
 	}
 	if len(slots) == 0 {
-		_, err = fmt.Fprintf(a.stdout, "no logical slots on %s\n%s", c.Where(), c.next("relay doctor"))
-		return err
+		return a.printf("no logical slots on %s\n%s", c.Where(), c.next("relay doctor"))
 	}
-	table := tabwriter.NewWriter(a.stdout, 0, 0, 3, ' ', 0)
+	return a.print(slotsText(human.PaperOf(a.stdout, a.reader.env), slots))
+}
+
+// slotsText returns a table of the slots or, if that is too wide for the terminal, a few lines about each.
+func slotsText(p human.Paper, slots []slot.Slot) string {
+	var wide, narrow strings.Builder
+	table := tabwriter.NewWriter(&wide, 0, 0, 3, ' ', 0)
 	_, _ = fmt.Fprintln(table, "SLOT\tDATABASE\tPLUGIN\tHELD BY\tCONFIRMED\tBEHIND\tWAL HELD\tWAL STATUS")
 	for _, s := range slots {
-		_, _ = fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", s.Name, s.Database, s.Plugin, heldBy(s),
-			human.TextOr(s.ConfirmedFlushLSN), human.SizeOr(s.UnconfirmedBytes), human.SizeOr(s.RetainedBytes), s.WALStatus)
+		cells := []any{
+			s.Name, s.Database, s.Plugin, heldBy(s),
+			human.TextOr(s.ConfirmedFlushLSN), human.SizeOr(s.UnconfirmedBytes), human.SizeOr(s.RetainedBytes), s.WALStatus,
+		}
+		_, _ = fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", cells...)
+		fmt.Fprintf(&narrow, "%s   database %s, %s\n  held by    %s\n  confirmed  %s, %s behind\n  WAL held   %s, %s\n", cells...)
 	}
-	return table.Flush()
+	_ = table.Flush() // a builder does not fail
+	if !p.Holds(wide.String()) {
+		return narrow.String()
+	}
+	return wide.String()
 }
 
 func heldBy(s slot.Slot) string {

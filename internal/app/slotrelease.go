@@ -2,7 +2,6 @@ package app
 
 import (
 	"context"
-	"fmt"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -42,7 +41,6 @@ func (a *app) slotRelease(ctx context.Context, c common, relations []string) err
 	if c.json {
 		return human.PrintJSON(a.stdout, releasedTables{c.Slot.Slot, relations})
 	}
-	_, err = fmt.Fprintf(a.stdout, "slot %q no longer serves %s, unless --table or the stored set-up still lists it\n",
+	return a.printf("slot %q no longer serves %s, unless --table or the stored set-up still lists it\n",
 		c.Slot.Slot, strings.Join(relations, ", "))
-	return err
 }

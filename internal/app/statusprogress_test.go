@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net/url"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -121,4 +122,18 @@ func proxy(t *testing.T, target string) *sandbox.Proxy {
 	}
 	t.Cleanup(func() { _ = p.Close() })
 	return p
+}
+
+// A repair's message is of this slot, but says nothing about where the slot stands.
+func TestStatusAfterARepair(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	w := newWorld(t)
+	w.insert(1)
+	w.exec(`SELECT pg_replication_slot_advance($1, pg_current_wal_flush_lsn())`, w.slot)
+	w.must("repair --yes")
+	w.insert(1)
+	if got := relay(t, w.env, "status"); !strings.Contains(got.stdout, "was sent by a repair") {
+		t.Errorf("%+v", got)
+	}
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"strings"
 	"time"
 
@@ -106,7 +105,7 @@ func (a *app) printStream(c common, made workflow.Stream) (err error) {
 		if created {
 			text += c.next("relay setup  # or relay repair, if there was such a stream before: it sends the events again")
 		}
-		_, err = io.WriteString(a.stdout, text)
+		err = a.print(text)
 	}
 	return err
 }

@@ -2,7 +2,6 @@ package app
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/urfave/cli/v2"
 
@@ -44,6 +43,5 @@ func (a *app) streamAccept(ctx context.Context, c common) error {
 	if changes != nil {
 		text = changes.FromTo()
 	}
-	_, err = fmt.Fprintf(a.stdout, "the settings of stream %s are accepted: %s\n", c.Stream, text)
-	return err
+	return a.printf("the settings of stream %s are accepted: %s\n", c.Stream, text)
 }

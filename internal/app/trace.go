@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"io"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -90,7 +89,7 @@ func (a *app) trace(ctx context.Context, c common, cfg balance.Config, leader ch
 	if c.json {
 		err = human.PrintJSON(a.stdout, t)
 	} else {
-		_, err = io.WriteString(a.stdout, t.text(human.PaperOf(a.stdout, a.reader.env), c))
+		err = a.print(t.text(human.PaperOf(a.stdout, a.reader.env), c))
 	}
 	switch {
 	case err != nil || asked != nil:

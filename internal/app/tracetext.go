@@ -144,11 +144,11 @@ func (c common) find(ctx context.Context, id string) finding.List {
 			continue
 		}
 		for _, f := range findingsOf(one) {
-			l.Add(finding.Unknown, "because", f.Code, c.Typed(f.Fix), "%s", f.Text)
+			l.Add(finding.Unknown, "because", f.Code, f.Fix, "%s", f.Text)
 		}
 	}
 	if next != "" {
-		l.Add(finding.OK, "next", "", c.Typed(next), "")
+		l.Add(finding.OK, "next", "", next, "")
 	}
 	return l
 }

@@ -24,7 +24,7 @@ type DoctorReport struct {
 	Verdict string        `json:"verdict"` // ok, or broken if a check failed
 	Checks  []DoctorCheck `json:"checks"`
 
-	setup servers.SetupFix
+	fixes human.Fixes
 }
 
 // DoctorCheck is a finding about one of the servers.
@@ -46,35 +46,35 @@ func Examine(ctx context.Context, c servers.Config, o DoctorOptions) (*DoctorRep
 	pg, asked := s.examinePostgres(ctx)
 	nats := s.examineNATS(ctx, outbox.Origin{Slot: c.Slot.Slot, System: cmp.Or(pg.SystemID, pg.ReplicationSystemID)})
 
-	report := &DoctorReport{Verdict: VerdictOK}
+	report := &DoctorReport{Verdict: VerdictOK, fixes: human.Fixes{Complete: c.Typed}}
 	if asked != nil {
-		report.add(c, onPostgres, finding.Of("connection", asked))
+		report.add(onPostgres, finding.Of("connection", asked))
 	} else {
 		var connection finding.List
 		connection.OK("connection", "%s as %s", pg.Where, pg.Role)
-		report.add(c, onPostgres, append(connection,
+		report.add(onPostgres, append(connection,
 			encryption(pg.TLS, pg.Address, "add sslmode=verify-full and sslrootcert to --database-url"))...)
-		report.add(c, onPostgres, report.judgeTables(ctx, s, &pg, int(nats.MessageBytes()), o)...)
+		report.add(onPostgres, report.judgeTables(ctx, s, &pg, int(nats.MessageBytes()), o)...)
 		for _, check := range []func(context.Context) finding.List{
 			s.judgeExposure, s.judgeState, s.judgeEvidence, s.judgeHealing, s.judgeNextEvent,
 		} {
-			report.add(c, onPostgres, check(ctx)...)
+			report.add(onPostgres, check(ctx)...)
 		}
 	}
-	report.add(c, onNATS, nats.Findings()...)
+	report.add(onNATS, nats.Findings()...)
 	if nats.ConnectErr == nil {
-		report.add(c, onNATS, judgePayload(nats, pg, asked)...)
+		report.add(onNATS, judgePayload(nats, pg, asked)...)
 	}
-	report.add(c, onNATS, nats.JudgeRetention(o.Retention)...)
+	report.add(onNATS, nats.JudgeRetention(o.Retention)...)
 	return report, asked
 }
 
-func (r *DoctorReport) add(c servers.Config, server string, findings ...finding.Finding) {
+func (r *DoctorReport) add(server string, findings ...finding.Finding) {
 	for _, f := range findings {
 		if f = diagnosis.Prerequisites.Weigh(f); f.Level == finding.Fail {
 			r.Verdict = VerdictBroken
 		}
-		f.Fix = r.setup.Of(c.Typed(f.Fix))
+		f.Fix = r.fixes.Of(f.Fix)
 		r.Checks = append(r.Checks, DoctorCheck{server, f})
 	}
 }

@@ -1,6 +1,7 @@
 package checkup
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -19,7 +20,7 @@ func PrintDoctor(w io.Writer, p human.Paper, c servers.Config, r *DoctorReport) 
 	for _, check := range r.Checks {
 		names = max(names, len(check.About))
 	}
-	b := &strings.Builder{}
+	b, width := &strings.Builder{}, min(doctorWidth, cmp.Or(p.Width, doctorWidth))
 	server := ""
 	for i, check := range r.Checks {
 		if check.Server != server {
@@ -32,7 +33,7 @@ func PrintDoctor(w io.Writer, p human.Paper, c servers.Config, r *DoctorReport) 
 		name := fmt.Sprintf("  %-*s  ", names, check.About)
 		used := len("  FAIL") + len(name)
 		b.WriteString("  " + mark(p, check.Level) + name)
-		b.WriteString(strings.Join(human.Wrap(check.Text, doctorWidth-used), "\n"+strings.Repeat(" ", used)) + "\n")
+		b.WriteString(strings.Join(human.Wrap(check.Text, width-used), "\n"+strings.Repeat(" ", used)) + "\n")
 		if i+1 < len(r.Checks) && r.Checks[i+1].Fix == check.Fix {
 			continue // once is enough
 		}
@@ -41,7 +42,7 @@ func PrintDoctor(w io.Writer, p human.Paper, c servers.Config, r *DoctorReport) 
 		}
 	}
 	b.WriteString("\n" + doctorSummary(r) + "\n")
-	_, err := io.WriteString(w, b.String())
+	_, err := io.WriteString(w, p.Flow(b.String()))
 	return err
 }
 

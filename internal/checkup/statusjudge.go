@@ -11,7 +11,6 @@ import (
 	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/monitor"
 	"github.com/relay/relay/internal/reconcile"
-	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/setup"
 	"github.com/relay/relay/slot"
 )
@@ -36,9 +35,9 @@ func (q Status) judge(a *answers) *StatusReport {
 		r.addConsumers(a.view)
 	}
 	r.Reasons = diagnosis.Diagnose(append(both.Faults(), r.Reasons...))
-	var fixes servers.SetupFix
+	fixes := human.Fixes{Complete: q.Typed}
 	for i := range r.Reasons {
-		r.Reasons[i].Fix = fixes.Of(q.Typed(r.Reasons[i].Fix))
+		r.Reasons[i].Fix = fixes.Of(r.Reasons[i].Fix)
 	}
 	r.Verdict = verdictOf(r.Reasons.Worst())
 	return r

@@ -32,9 +32,17 @@ func PrintStatus(w io.Writer, p human.Paper, c servers.Config, r *StatusReport, 
 	if p.Width > 0 {
 		width = min(width, p.Width)
 	}
-	gap := max(3, width-utf8.RuneCountInString(headline)-len(verdict))
+	const apart = 3
+	rest := ""
+	if !p.Holds(headline + strings.Repeat(" ", apart) + verdict) { // the verdict stays whole, in the first line
+		headline, rest = c.Slot.Slot, leaderText(r, state)
+	}
+	gap := max(apart, width-utf8.RuneCountInString(headline)-len(verdict))
 	colour := map[string]int{VerdictOK: human.Green, VerdictBehind: human.Yellow, VerdictBroken: human.Red}[r.Verdict]
 	fmt.Fprintf(b, "%s%s%s\n", headline, strings.Repeat(" ", gap), p.Paint(colour, verdict))
+	if rest != "" {
+		statusRow(b, p, "leader", rest, "")
+	}
 	if r.Slot != nil {
 		statusRow(b, p, "pending", pendingText(r), "lag "+lagText(r))
 		statusRow(b, p, "WAL held", heldText(r, state), walText(r))
@@ -63,7 +71,7 @@ func PrintStatus(w io.Writer, p human.Paper, c servers.Config, r *StatusReport, 
 		statusRow(b, p, "last error", failureText(f), "")
 	}
 	printReasons(b, p, r)
-	_, err := io.WriteString(w, b.String())
+	_, err := io.WriteString(w, p.Flow(b.String()))
 	return err
 }
 

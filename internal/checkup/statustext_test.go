@@ -64,3 +64,22 @@ func TestStatusOnPaper(t *testing.T) {
 		t.Errorf("%q", coloured)
 	}
 }
+
+func TestVerdictStaysWholeOnANarrowTerminal(t *testing.T) {
+	t.Parallel()
+	now := time.Now()
+	r := &StatusReport{Verdict: VerdictBroken, Slot: &SlotReport{}, Leader: &LeaderReport{
+		PID: 4711, Address: new("10.120.130.140"), Since: new(now.Add(-3 * time.Hour)), URL: new("u"), State: new("publishing"),
+	}}
+	r.Reasons.Add(finding.Fail, "audit", finding.EventsMissing,
+		"if one has just ended, the last line of its log says why; relay doctor checks the pending rows", "events are missing")
+	var b strings.Builder
+	config := servers.Config{Slot: slot.Config{Slot: "outbox_relay"}}
+	if err := PrintStatus(&b, human.Paper{Width: 80}, config, r, &slot.State{At: now}); err != nil {
+		t.Fatal(err)
+	}
+	first, _, _ := strings.Cut(b.String(), "\n")
+	if !strings.HasSuffix(first, " BROKEN") || !strings.Contains(b.String(), "walsender 4711") || !(human.Paper{Width: 80}).Holds(b.String()) {
+		t.Error(b.String())
+	}
+}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/fit"
-	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/outbox"
 )
 
@@ -30,11 +29,11 @@ func (r *DoctorReport) judgeTables(ctx context.Context, s *snapshot, pg *Postgre
 			l.Add(finding.Warn, outbox.ColumnCreatedAt, finding.TimeMissing, found.AgeFix, "retention needs a column that tells the age of rows")
 		}
 		if slices.ContainsFunc(l, func(f finding.Finding) bool { return f.Fix == fit.MapByHand }) {
-			r.setup = fit.MapByHand // setup would refuse the table
+			r.fixes.Setup = fit.MapByHand // setup would refuse the table
 		}
 		if found.Fresh && found.Setup != "" { // a constraint has to wait until the layout is settled
 			replaced := pg.judgeColumns(c.Slot)
-			r.setup, c.Slot.Layout = servers.SetupFix(c.Typed(found.Setup)), found.Layout
+			r.fixes.Setup, c.Slot.Layout = found.Setup, found.Layout
 			if err := pg.askTables(ctx, conn, c.Slot); err != nil {
 				return err
 			}

@@ -16,7 +16,7 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-func pageFuncs() template.FuncMap {
+func pageFuncs(f Facts) template.FuncMap {
 	return template.FuncMap{
 		"size": func(n *int64) string {
 			if n == nil {
@@ -30,7 +30,12 @@ func pageFuncs() template.FuncMap {
 		"span":  human.Span,
 		"left":  func(until *time.Time, now time.Time) string { return human.Span(until.Sub(now)) },
 		"text":  func(s *string) string { return human.ValueOr(s, "") },
-		"lines": human.Lines,
+		"lines": func(fix string) []string {
+			if f.Complete != nil {
+				fix = f.Complete(fix)
+			}
+			return human.Lines(fix)
+		},
 		"worst": worst, "stuck": func(c stream.Consumer) bool { return c.Unavailable || c.Still() >= stream.StuckAfter },
 		"reason": func(err error) string { return human.OneLine(err.Error()) }, "fix": finding.Fix,
 		"took": took, "headers": headers, "body": body,

@@ -145,9 +145,10 @@ func objectionOf(f finding.Finding, all finding.List, leading bool) string {
 	switch f.Code {
 	case finding.SlotDanger, finding.SlotUnreserved:
 		return "the slot is in danger"
-	case finding.EventsMissing:
-		return "events are missing"
-	case finding.SlotGap, finding.EventsMayBeLost:
+	case finding.EventsMissing, finding.SlotGap, finding.EventsMayBeLost:
+		if slices.ContainsFunc(all, func(other finding.Finding) bool { return other.Code == finding.EventsMissing }) {
+			return "events are missing"
+		}
 		return "events may be missing"
 	case finding.EventsUnknown:
 		return "some events are unverified"

@@ -30,6 +30,9 @@ type Facts struct {
 	Listen   string // the address of this page
 	Payloads bool   // the page shows headers and bodies of events
 
+	// Complete adds this relay's flags to the commands in a fix. May be nil.
+	Complete func(fix string) string
+
 	Window, WindowBytes int // limits for the pending events in memory
 }
 

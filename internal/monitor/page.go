@@ -39,7 +39,7 @@ func newPage(m *Monitor) *page {
 		return string(text)
 	}
 	p := &page{Monitor: m, style: read("style.css"), script: read("script.js")}
-	p.template = template.Must(template.New("page").Funcs(pageFuncs()).Parse(read("page.html")))
+	p.template = template.Must(template.New("page").Funcs(pageFuncs(m.facts)).Parse(read("page.html")))
 	hash := func(text string) string {
 		sum := sha256.Sum256([]byte(text))
 		return "'sha256-" + base64.StdEncoding.EncodeToString(sum[:]) + "'"

@@ -119,3 +119,13 @@ func TestOnlyALaterObservationResolvesAFailure(t *testing.T) {
 		}
 	}
 }
+
+func TestPageCompletesItsCommands(t *testing.T) {
+	t.Parallel()
+	m := New(Facts{Complete: func(fix string) string { return fix + " --slot s" }}, slog.New(slog.DiscardHandler))
+	defer m.Watch(t.Context(), &told{turned: time.Now()}, nil)()
+	m.Log.Error("events are missing", "code", finding.EventsMissing, "fix", "relay repair")
+	if page := ask(t, m.Handler(), "/").Body.String(); !strings.Contains(page, ">relay repair --slot s</code>") {
+		t.Error(page)
+	}
+}

@@ -103,6 +103,9 @@ func (v *pageView) addFaults(snap snapshot) {
 		case mild && slices.Contains(settings, f) && !slices.Contains(limits, f):
 			v.LiveAdvice = append(v.LiveAdvice, f)
 		default:
+			if last := len(v.Trouble) - 1; last >= 0 && v.Trouble[last].Fix == f.Fix { // once, below both
+				v.Trouble[last].Fix = ""
+			}
 			v.Trouble = append(v.Trouble, f)
 		}
 	}

@@ -36,7 +36,7 @@ func (p Pipeline) checkTables(ctx context.Context) error {
 		}
 		for _, f := range report.Findings.From(finding.Warn) {
 			if report.Proposes(f) { // that line is for a table without a slot
-				f.Fix = p.Typed("relay doctor")
+				f.Fix = "relay doctor"
 			}
 			p.Log.Warn("check the table before relay runs", "code", f.Code, "reason", f.Text, "fix", f.Fix)
 		}

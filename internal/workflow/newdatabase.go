@@ -99,7 +99,7 @@ func (p Pipeline) warnRepeatedIDs(ctx context.Context, newest *stream.Message) {
 		if err == nil && issued != nil && (*issued < stored || *issued == stored && catalog.Publication == nil && !p.Stored.Found()) {
 			p.Log.Warn("serial ids may have begun again: new events would be taken for the stream's old ones", "code", finding.IDNotUUID,
 				"reason", fmt.Sprintf("the sequence is at %d, and stream %s already has an event with id %d", *issued, p.Stream, stored),
-				"fix", p.Typed("relay setup --reset  # in development; otherwise advance the sequence past the stream's ids"))
+				"fix", "relay setup --reset  # in development; otherwise advance the sequence past the stream's ids")
 		}
 		return err
 	})

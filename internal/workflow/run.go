@@ -92,7 +92,7 @@ func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 	facts := monitor.Facts{
 		Version: o.Version, Slot: p.Slot.Slot, Table: p.Slot.TableNames(), Postgres: p.Where(),
 		Stream: p.Stream, Subject: p.Subject.String(), Fence: p.Fence, NATS: p.NATS.Servers(), Listen: o.Listen, Payloads: o.Payloads,
-		Window: config.Publisher.Window, WindowBytes: config.Publisher.WindowBytes,
+		Complete: p.Typed, Window: config.Publisher.Window, WindowBytes: config.Publisher.WindowBytes,
 	}
 	m := monitor.New(facts, p.Log)
 	p.Log, config.Observe = m.Log, m.Observe

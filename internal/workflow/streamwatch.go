@@ -71,7 +71,7 @@ func (w *streamWatch) observe(ctx context.Context, s stream.State) {
 	}
 	w.seen, w.republish, w.judged = now, s.Republish, time.Now()
 	for _, f := range append(now.Findings(accepted), s.JudgeRepublish(w.Fence, w.Subject.String())...) {
-		w.Log.Warn("check the stream's settings", "code", f.Code, "reason", f.Text, "fix", w.Typed(f.Fix))
+		w.Log.Warn("check the stream's settings", "code", f.Code, "reason", f.Text, "fix", f.Fix)
 	}
 }
 

@@ -1,0 +1,94 @@
+package human
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"unicode/utf8"
+)
+
+var (
+	// label is what introduces a line to type.
+	label      = regexp.MustCompile(`^ *(try: |next: |in psql: )?`)
+	bullet     = regexp.MustCompile(`^ *(- )?`)
+	sqlComment = regexp.MustCompile(`^(.*;)  (-- [^']*)$`)
+	colourCode = regexp.MustCompile("\x1b\\[[0-9;]*m")
+	word       = regexp.MustCompile(` *[^ ]+`)
+)
+
+// Flow fits a text to a terminal, which would otherwise break it inside words. Sentences are broken at blanks. A command or a
+// statement stays whole, so that it can be pasted; only its comment moves to the next line.
+func (p Paper) Flow(text string) string {
+	if p.Width == 0 {
+		return text
+	}
+	lines, inStatement := strings.Split(text, "\n"), false
+	for i, line := range lines {
+		lead := label.FindString(line)
+		rest := line[len(lead):]
+		isSQL := inStatement || IsSQL(rest)
+		switch {
+		case width(line) <= p.Width:
+		case isSQL || Typed(rest):
+			lines[i] = p.moveComment(lead, rest)
+		default:
+			lines[i] = p.Hang(line, hangOf(line))
+		}
+		inStatement = isSQL && rest != "" && !strings.Contains(rest, ";")
+	}
+	return strings.Join(lines, "\n")
+}
+
+// Holds reports whether no line of a text is too wide for the paper.
+func (p Paper) Holds(text string) bool {
+	return p.Width == 0 || !slices.ContainsFunc(strings.Split(text, "\n"), func(line string) bool { return width(line) > p.Width })
+}
+
+// hangOf returns the indent for the rest of a sentence: below the text of a list item, and otherwise a little to the right.
+func hangOf(line string) int {
+	lead := bullet.FindString(line)
+	if strings.HasSuffix(lead, "- ") {
+		return len(lead)
+	}
+	return len(lead) + 2
+}
+
+func (p Paper) moveComment(lead, typed string) string {
+	command, comment := typed, ""
+	if calls := Invocations(typed); calls != nil {
+		end := calls[len(calls)-1].End
+		command, comment = typed[:end], strings.TrimSpace(typed[end:])
+	} else if m := sqlComment.FindStringSubmatch(typed); m != nil {
+		command, comment = m[1], m[2]
+	}
+	if comment == "" {
+		return lead + typed
+	}
+	sign, comment, _ := strings.Cut(comment, " ")
+	margin := "\n" + strings.Repeat(" ", len(lead)) + sign + " "
+	return lead + command + margin + strings.Join(Wrap(comment, max(p.Width-len(margin)+1, leastWidth)), margin)
+}
+
+// leastWidth is the room that a text gets however far it is indented.
+const leastWidth = 20
+
+// Hang breaks one line at blanks, and indents the lines that follow. It keeps the line's own spacing and colours.
+func (p Paper) Hang(line string, indent int) string {
+	if p.Width == 0 {
+		return line
+	}
+	var b strings.Builder
+	used, limit := 0, max(p.Width, indent+leastWidth)
+	for _, next := range word.FindAllString(line, -1) {
+		if used > indent && used+width(next) > limit {
+			next, used = strings.Repeat(" ", indent)+strings.TrimLeft(next, " "), 0
+			b.WriteByte('\n')
+		}
+		b.WriteString(next)
+		used += width(next)
+	}
+	return b.String()
+}
+
+// width returns the columns that a text takes. Colour codes take none.
+func width(text string) int { return utf8.RuneCountInString(colourCode.ReplaceAllString(text, "")) }
