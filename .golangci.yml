@@ -146,6 +146,7 @@ linters:
           allow:
             - github.com/relay/relay/checkpoint$
             - github.com/relay/relay/finding$
+            - github.com/relay/relay/internal/pgtext$
             - github.com/relay/relay/internal/servers$
             - github.com/relay/relay/internal/state$
             - github.com/relay/relay/outbox$
@@ -154,7 +155,7 @@ linters:
             - github.com/relay/relay/slot$
             - github.com/relay/relay/stream$
           deny:
-            - {pkg: "github.com/relay/relay", desc: "pump imports no internal package but servers and state"}
+            - {pkg: "github.com/relay/relay", desc: "pump imports no internal package but pgtext, servers and state"}
 
         balance:
           files: ["${config-path}/balance/**", "!$test"]
@@ -179,8 +180,10 @@ linters:
         human:
           files: ["${config-path}/internal/human/**", "!$test"]
           list-mode: lax
+          allow:
+            - github.com/relay/relay/internal/quote$
           deny:
-            - {pkg: "github.com/relay/relay", desc: "human imports no package of ours"}
+            - {pkg: "github.com/relay/relay", desc: "human imports no package of ours but quote"}
 
         typed-dburl:
           files: ["${config-path}/internal/typed/**", "${config-path}/internal/dburl/**", "!$test"]
@@ -192,7 +195,7 @@ linters:
         pgtext:
           files: ["${config-path}/internal/pgtext/**", "!$test"]
           list-mode: strict
-          allow: ["$gostd"]
+          allow: ["$gostd", "github.com/jackc/pgx/v5/pgconn$"]
 
         servers:
           files: ["${config-path}/internal/servers/**", "!$test"]
@@ -201,13 +204,15 @@ linters:
             - github.com/relay/relay/finding$
             - github.com/relay/relay/internal/dburl$
             - github.com/relay/relay/internal/human$
+            - github.com/relay/relay/internal/pgtext$
             - github.com/relay/relay/internal/quote$
             - github.com/relay/relay/internal/state$
             - github.com/relay/relay/outbox$
+            - github.com/relay/relay/replication$
             - github.com/relay/relay/slot$
             - github.com/relay/relay/stream$
           deny:
-            - {pkg: "github.com/relay/relay", desc: "servers imports dburl, finding, human, outbox, quote, slot, state and stream only"}
+            - {pkg: "github.com/relay/relay", desc: "servers imports dburl, finding, human, outbox, pgtext, quote, replication, slot, state and stream only"}
 
         monitor:
           files: ["${config-path}/internal/monitor/**", "!$test"]
@@ -299,6 +304,7 @@ linters:
           list-mode: lax
           allow:
             - github.com/relay/relay/finding$
+            - github.com/relay/relay/internal/pgtext$
             - github.com/relay/relay/internal/state$
             - github.com/relay/relay/internal/verdict$
             - github.com/relay/relay/outbox$

@@ -135,7 +135,7 @@ func TestSettledSQLReleasesEarlierRows(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	statement := report.SettledSQL //nolint:staticcheck // the subject of this test
+	statement := report.SettledSQL
 	prune := func() string { return w.MustDo("outbox", "prune", "--older-than=1d") }
 	if out := prune(); statement == "" || !strings.HasPrefix(out, "0 rows") {
 		t.Fatalf("statement %q; before it: %s", statement, out)
