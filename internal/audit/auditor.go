@@ -5,7 +5,7 @@
 //
 //   - A pass over the new rows finds them by their created_at, and costs what is new (recent.go, position.go).
 //   - A sweep compares all rows at a limited rate, once a day or after a sign of trouble. It finds the rows that no window of
-//     time has, and is the only pass over a small table (sweep.go).
+//     time has, and is the only pass over a small table (sweep.go, schedule.go).
 //   - Segments of the ledger expire once no row needs them (expiry.go).
 package audit
 
@@ -60,20 +60,21 @@ func (a *Auditor) Summary() *reconcile.Summary {
 		return nil
 	}
 	s := a.summary.Load()
-	if working := a.working.Load(); s != nil && working != 0 && time.Since(time.Unix(0, working)) > a.Every+staleAfter {
+	working := a.working.Load()
+	if s != nil && working != 0 && overdue(time.Unix(0, working), time.Now(), a.Every) {
 		s = new(*s)
 		s.Stale = true
 	}
 	return s
 }
 
-// staleAfter is how late a pass may be. A backlog postpones one for far less.
-const staleAfter = 2 * time.Minute
-
 // Start audits until stop is called. A failure is logged and retried, and never affects delivery.
 func (a *Auditor) Start(ctx context.Context) (stop func()) {
 	a.said = map[string]bool{}
-	tick := min(cmp.Or(max(a.Every, 0), DefaultEvery), DefaultEvery)
+	tick := DefaultEvery
+	if a.Every > 0 {
+		tick = min(tick, a.Every)
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	var owner sync.WaitGroup
 	owner.Go(func() {
@@ -160,7 +161,8 @@ func (a *Auditor) publish(s *reconcile.Summary) {
 		return
 	}
 	a.summary.Store(s)
-	if old = cmp.Or(old, &reconcile.Summary{}); old.Missing == s.Missing && old.Unknown == s.Unknown {
+	old = cmp.Or(old, &reconcile.Summary{})
+	if old.Missing == s.Missing && old.Unknown == s.Unknown {
 		return
 	}
 	for _, f := range s.Findings() {

@@ -74,9 +74,13 @@ func (a *Auditor) check(ctx context.Context, conn *pgx.Conn, nc *nats.Conn) (now
 		now.tables, now.activity = append(now.tables, inspected), now.activity+activity
 	}
 	access, err := state.CheckAccess(ctx, conn) // a refused statement would go to the server's log each time
-	if now.hasLedger = access.Write; err == nil && now.hasLedger {
+	if err != nil {
+		return now, err
+	}
+	now.hasLedger = access.Write
+	if now.hasLedger {
 		err = a.checkLedger(ctx, conn, nc, s, &now)
-	} else if err == nil {
+	} else {
 		err = a.checkStream(ctx, nc, &now)
 	}
 	if err != nil {

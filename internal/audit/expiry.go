@@ -26,6 +26,12 @@ func (f *facts) probeable() bool {
 	return f.searchable() && !slices.ContainsFunc(f.tables, func(t table) bool { return !t.Timestamped() })
 }
 
+// expiryNeedsSweeps reports whether the ledger has a segment that no index can release.
+func (f *facts) expiryNeedsSweeps() bool {
+	undated := slices.ContainsFunc(f.index, func(s ledger.Segment) bool { return s.Undated })
+	return len(f.index) > 1 && (undated || !f.probeable())
+}
+
 // awaitsSecondSweep reports whether one more sweep can let a segment expire.
 func (f *facts) awaitsSecondSweep() bool {
 	return slices.ContainsFunc(f.mayExpire(), func(s ledger.Segment) bool { return s.Unseen == ledger.UnseenPasses-1 })
@@ -80,7 +86,10 @@ func (a *Auditor) expire(ctx context.Context, conn *pgx.Conn, now *facts) error 
 		}
 		if !gone {
 			probes++
-		} else if expired++; expired == mostExpired {
+			continue
+		}
+		expired++
+		if expired == mostExpired {
 			break
 		}
 	}
@@ -91,14 +100,7 @@ func (a *Auditor) expire(ctx context.Context, conn *pgx.Conn, now *facts) error 
 }
 
 func (a *Auditor) expireSegment(ctx context.Context, conn *pgx.Conn, now *facts, s ledger.Segment) (gone bool, err error) {
-	needed := func(s *ledger.Segment) (bool, error) {
-		if s.Undated || !now.probeable() {
-			return s.Unseen < ledger.UnseenPasses && (s.Undated || !s.Created.Empty()), nil
-		}
-		has, err := now.hasRowIn(ctx, conn, s.Created)
-		return has && s.Unseen < ledger.UnseenPasses, err
-	}
-	if is, err := needed(&s); is || err != nil {
+	if needed, err := now.needs(ctx, conn, &s); needed || err != nil {
 		return false, err
 	}
 	l := ledger.Ledger{Conn: conn, Slot: a.Slot.Slot}
@@ -122,6 +124,19 @@ func (a *Auditor) expireSegment(ctx context.Context, conn *pgx.Conn, now *facts,
 		now.header.Forgotten = h.Forgotten
 		return l.Expire(ctx, &plan, h)
 	})
+}
+
+// needs reports whether a row may still need an entry of the segment.
+func (f *facts) needs(ctx context.Context, conn *pgx.Conn, s *ledger.Segment) (bool, error) {
+	switch {
+	case s.Unseen >= ledger.UnseenPasses:
+		return false, nil
+	case s.Undated:
+		return true, nil
+	case !f.probeable():
+		return !s.Created.Empty(), nil
+	}
+	return f.hasRowIn(ctx, conn, s.Created)
 }
 
 // emptyAround returns a span without a row that has the segment's, and if possible the one that was forgotten last. It is

@@ -49,10 +49,12 @@ func window(marks []moment, now moment) (from moment, next []moment) {
 			closed = i
 		}
 	}
-	if from = marks[len(marks)-1]; closed > 0 {
+	from = marks[len(marks)-1]
+	if closed > 0 {
 		from = marks[0]
 	}
-	if next = next[closed:]; len(next) > mostMarks { // a dropped mark only keeps a stretch open for longer
+	next = next[closed:]
+	if len(next) > mostMarks { // a dropped mark only keeps a stretch open for longer
 		next = slices.Delete(next, mostMarks/2, mostMarks/2+1)
 	}
 	return from, next

@@ -43,16 +43,20 @@ func (a *Auditor) recent(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, now
 	if err != nil {
 		return err
 	}
-	found := tally.Summary(at.At)
-	if a.suspects = nil; tally.Counts[reconcile.Pending] == 0 {
+	a.suspects = nil
+	if tally.Counts[reconcile.Pending] == 0 {
 		a.position.Marks, a.compared = marks, now.fingerprint()
 	}
-	known := a.summary.Load()
-	if found.Faulty() && !a.foundBefore || tally.Unparked > 0 && !a.position.sweepDue() {
+	found, known := tally.Summary(at.At), a.summary.Load()
+	// Older rows may have the same fault, and only a sweep can shorten the parked list.
+	firstFault := found.Faulty() && !a.foundBefore
+	unparked := tally.Unparked > 0 && !a.position.sweepDue()
+	if firstFault || unparked {
 		a.noteSign("a new row is missing, unknown or no longer parked")
 	}
 	a.foundBefore = found.Faulty()
-	a.sinceSweep.Missing, a.sinceSweep.Unknown = max(a.sinceSweep.Missing, found.Missing), max(a.sinceSweep.Unknown, found.Unknown)
+	a.sinceSweep.Missing = max(a.sinceSweep.Missing, found.Missing)
+	a.sinceSweep.Unknown = max(a.sinceSweep.Unknown, found.Unknown)
 	if found.VerifiedAt != nil && now.searchable() {
 		found.VerifiedAt = new(marks[0].At.UTC())
 	} else {
@@ -88,13 +92,17 @@ func (a *Auditor) accountRecent(ctx context.Context, c *reconcile.Comparison, no
 	recent := ledger.Range{First: a.position.Sequence + 1, Last: now.stream.Observed.LastSeq}
 	if open := c.Unaccounted(recent); now.hasLedger && !open.Empty() {
 		found, err := c.Unclaimed(ctx, open)
-		// The first time, a publisher may be about to write their receipts.
-		if a.unexplained, a.strays = a.unexplained || found.Strays && a.strays, found.Strays; found.Strays || err != nil {
+		if found.Strays && a.strays { // the first time, a publisher may be about to write their receipts
+			a.unexplained = true
+		}
+		a.strays = found.Strays
+		if found.Strays || err != nil {
 			return err
 		}
 		// After a sign of trouble, a message that is gone may have been this slot's. The sweep then closes that hole.
 		summary := tally.Summary(now.At)
-		if troubled := a.position.sweepDue() || summary.Faulty(); !found.Holes || !troubled {
+		troubled := a.position.sweepDue() || summary.Faulty()
+		if !found.Holes || !troubled {
 			if err := c.Account(ctx, open); err != nil {
 				return err
 			}

@@ -2,7 +2,7 @@ package audit
 
 import (
 	"context"
-	"slices"
+	"math"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -15,8 +15,6 @@ import (
 )
 
 const (
-	routinePause = 24 * time.Hour // from the start of one sweep to the next
-	faultyPause  = time.Hour      // while events are missing or unknown, which the application may have deleted since
 	blockBytes   = 8192
 	pieceSeconds = 5    // a piece has the blocks of so many seconds
 	mostPiece    = 4096 // blocks
@@ -38,22 +36,26 @@ type sweep struct {
 
 // sweepDue reports whether all rows must be compared now.
 func (a *Auditor) sweepDue(now *facts) bool {
-	known := a.summary.Load()
-	since := now.At.Sub(known.Swept())
-	switch {
-	case a.sweep != nil, time.Now().Before(a.sweepRetry):
+	if a.sweep != nil || time.Now().Before(a.sweepRetry) {
 		return false
-	case now.hasLedger && now.header.UnrecordedThrough != 0, a.unexplained:
-		return true
-	case a.SweepRate < 0 && !now.small():
-		return false
-	case a.Every < 0: // only the ledger needs it, where no index tells when a segment may expire
-		unprobed := !now.probeable() || slices.ContainsFunc(now.index, func(s ledger.Segment) bool { return s.Undated })
-		return len(now.index) > 1 && unprobed && since > routinePause
-	case now.small() && now.hasLedger && (now.fingerprint() != a.compared || now.awaitsSecondSweep()):
-		return true
 	}
-	return a.position.sweepDue() || since > routinePause || known.Faulty() && since > faultyPause
+	known := a.summary.Load()
+	return occasion{
+		since:    now.At.Sub(known.Swept()),
+		holes:    a.needsSnapshot(now),
+		barred:   a.SweepRate < 0 && !now.small(),
+		auditOff: a.Every < 0,
+		unprobed: now.expiryNeedsSweeps(),
+		cheap:    now.readWhole(),
+		changed:  now.fingerprint() != a.compared || now.awaitsSecondSweep(),
+		sign:     a.position.sweepDue(),
+		faulty:   known.Faulty(),
+	}.due()
+}
+
+// needsSnapshot reports whether the ledger has yet to begin, or has holes.
+func (a *Auditor) needsSnapshot(now *facts) bool {
+	return now.hasLedger && now.header.UnrecordedThrough != 0 || a.unexplained
 }
 
 func (a *Auditor) startSweep(ctx context.Context, now *facts) {
@@ -61,7 +63,7 @@ func (a *Auditor) startSweep(ctx context.Context, now *facts) {
 	s := &sweep{
 		start: *now, signs: a.position.Signs, cancel: cancel, done: make(chan struct{}),
 		named:    !now.hasLedger && a.position.sweepDue(), // the ledger is what keeps them from being logged twice
-		snapshot: now.hasLedger && now.header.UnrecordedThrough != 0 || a.unexplained,
+		snapshot: a.needsSnapshot(now),
 	}
 	a.sweep, a.sinceSweep = s, reconcile.Summary{}
 	quiet := ledger.Range{First: a.position.Sequence + 1, Last: now.stream.Observed.LastSeq}
@@ -92,11 +94,16 @@ func (a *Auditor) stopSweep() {
 // scanAndCompare reads the rows at the sweep's rate. It holds no connection while it pauses, which can be for hours in all.
 func (a *Auditor) scanAndCompare(ctx context.Context, s *sweep, quiet ledger.Range) error {
 	var scan *reconcile.Scan
-	for piece := min(max(1, a.SweepRate*pieceSeconds/blockBytes), mostPiece); scan == nil || !scan.Done(); {
-		if s.start.small() {
-			piece = mostPiece
+	defer func() { scan.Close() }()
+	piece, rate := int64(mostPiece), int64(math.MaxInt64)
+	if !s.start.small() {
+		piece, rate = min(max(1, a.SweepRate*pieceSeconds/blockBytes), mostPiece), max(a.SweepRate, 1)
+	}
+	// The first piece has a pause before it too, so a sweep is never ahead of its rate.
+	for read := piece; scan == nil || !scan.Done(); {
+		if err := reconcile.Pause(ctx, time.Duration(float64(read*blockBytes)/float64(rate)*float64(time.Second))); err != nil {
+			return err
 		}
-		var read int64
 		err := watched(ctx, stalledAfter, func(ctx context.Context, _ func()) error {
 			return a.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
 				if scan == nil {
@@ -108,15 +115,10 @@ func (a *Auditor) scanAndCompare(ctx context.Context, s *sweep, quiet ledger.Ran
 				return err
 			})
 		})
-		if err == nil && !scan.Done() {
-			err = reconcile.Pause(ctx, time.Duration(float64(read*blockBytes)/float64(max(a.SweepRate, 1))*float64(time.Second)))
-		}
 		if err != nil {
-			scan.Close()
 			return err
 		}
 	}
-	defer scan.Close()
 	return a.compareAll(ctx, s, scan, quiet)
 }
 
@@ -155,11 +157,14 @@ func (a *Auditor) conclude(ctx context.Context, conn *pgx.Conn, c *reconcile.Com
 		return err
 	}
 	open := c.Unaccounted(ledger.Range{First: 1, Last: s.start.stream.Observed.LastSeq})
-	if s.snapshot = c.LacksBaseline(); s.snapshot || open.Empty() || s.tally.Counts[reconcile.Pending] > 0 {
+	s.snapshot = c.LacksBaseline()
+	if s.snapshot || open.Empty() || s.tally.Counts[reconcile.Pending] > 0 {
 		return nil
 	}
 	found, err := c.Unclaimed(ctx, open)
-	if s.snapshot = found.Strays || found.Holes && !quiet.Has(open.First); s.snapshot || err != nil {
+	mayBeOwn := found.Holes && !quiet.Has(open.First)
+	s.snapshot = found.Strays || mayBeOwn
+	if s.snapshot || err != nil {
 		return err
 	}
 	return c.Account(ctx, open) // the messages of other publishers
@@ -168,13 +173,17 @@ func (a *Auditor) conclude(ctx context.Context, conn *pgx.Conn, c *reconcile.Com
 // finishSweep reports the result of a sweep that has ended.
 func (a *Auditor) finishSweep(ctx context.Context, conn *pgx.Conn, now *facts) error {
 	s := a.sweep
-	if a.sweep, a.sweepFailed = nil, s.err != nil; s.err != nil {
+	a.sweep, a.sweepFailed = nil, s.err != nil
+	if s.err != nil {
 		a.sweepRetry = time.Now().Add(10 * min(now.At.Sub(s.start.At), 6*time.Minute))
 		return s.err
 	}
 	summary := s.tally.Summary(s.start.At)
 	if s.tally.Counts[reconcile.Pending] == 0 {
-		a.position.Swept, a.unexplained = s.signs, a.unexplained && !s.snapshot
+		a.position.Swept = s.signs
+		if s.snapshot {
+			a.unexplained = false
+		}
 		a.position.Sequence = min(max(a.position.Sequence, s.start.stream.Observed.LastSeq), now.stream.Observed.LastSeq)
 		if s.start.small() {
 			_, a.position.Marks = window(a.position.Marks, s.start.moment)
@@ -201,7 +210,8 @@ func (a *Auditor) tidyParked(ctx context.Context, conn *pgx.Conn, tally *reconci
 		a.Log.Error("parked events are lost: their rows were deleted", "code", finding.EventsParked,
 			"events", len(tally.Lost), "event_id", tally.Lost[len(tally.Lost)-1], "fix", "relay repair  # forgets them")
 	}
-	if a.lost = len(tally.Lost); len(tally.Resolved) > 0 {
+	a.lost = len(tally.Lost)
+	if len(tally.Resolved) > 0 {
 		if err := slot.Unpark(ctx, conn, a.Slot, tally.Resolved); err != nil {
 			a.Log.Debug("stored events stay on the parked list", "reason", err)
 		}

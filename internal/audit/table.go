@@ -38,6 +38,9 @@ func (f *facts) small() bool {
 	return blocks <= reconcile.SmallBlocks
 }
 
+// readWhole reports whether every pass reads all rows. Without the ledger that would also read the whole stream.
+func (f *facts) readWhole() bool { return f.small() && f.hasLedger }
+
 func (f *facts) plainTables() (all []reconcile.Table) {
 	for _, t := range f.tables {
 		all = append(all, t.Table)

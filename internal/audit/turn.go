@@ -73,9 +73,12 @@ func (a *Auditor) follow(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, now
 	}
 	if p.History != now.history { // the transaction ids and sequences are of another history
 		a.stopSweep()
-		p.Marks, p.Sequence, a.sweepRetry = []moment{{At: p.Marks[0].At, Xmin: now.Xmin}}, min(p.Sequence, now.stream.Before.LastSeq), time.Time{}
+		a.sweepRetry = time.Time{}
+		p.Marks = []moment{{At: p.Marks[0].At, Xmin: now.Xmin}}
+		p.Sequence = min(p.Sequence, now.stream.Before.LastSeq)
 	}
-	p.History, p.Gap, p.Sequence = now.history, now.gap, min(p.Sequence, now.stream.Observed.LastSeq)
+	p.History, p.Gap = now.history, now.gap
+	p.Sequence = min(p.Sequence, now.stream.Observed.LastSeq)
 	if now.hasLedger {
 		if err := a.savePosition(ctx, conn); err != nil { // the next leader would not see the sign again
 			return err
@@ -96,8 +99,12 @@ func (a *Auditor) noteSign(sign string) {
 func (a *Auditor) loadPosition(ctx context.Context, conn *pgx.Conn, now *facts) error {
 	if now.hasLedger {
 		r, err := positionSection().Load(ctx, conn, a.Slot.Slot)
-		if a.position = r.Value; err != nil || !r.Restored && len(r.Value.Marks) > 0 {
+		if err != nil {
 			return err
+		}
+		if !r.Restored && len(r.Value.Marks) > 0 {
+			a.position = r.Value
+			return nil
 		}
 	}
 	from := now.At.Add(-firstSpan)
@@ -130,26 +137,31 @@ func (a *Auditor) compare(ctx, term context.Context, conn *pgx.Conn, nc *nats.Co
 		}
 	}
 	changed := now.fingerprint() != a.compared || len(a.suspects) > 0
-	if time.Now().Before(a.due) || (changed || a.sweepDue(now)) && a.yields() {
+	if time.Now().Before(a.due) {
 		return nil
 	}
-	readWhole := now.small() && now.hasLedger
+	if (changed || a.sweepDue(now)) && a.yields() {
+		return nil
+	}
 	var err error
-	switch began := time.Now(); {
+	switch {
 	case a.Every < 0:
 	case !changed:
 		a.noteIdle(now)
-	case !readWhole:
+	case !now.readWhole():
+		began := time.Now()
 		err = a.recent(ctx, conn, nc, now)
 		a.Log.Debug("audit pass", "full", false, "took", time.Since(began).Round(time.Millisecond))
 	}
 	if a.sweepDue(now) {
-		if a.startSweep(term, now); now.small() {
+		a.startSweep(term, now)
+		if now.small() {
 			<-a.sweep.done
 			err = cmp.Or(a.finishSweep(ctx, conn, now), err)
 		}
 	}
-	if a.due, a.postponed = time.Now().Add(a.Every), (time.Time{}); err == nil && !a.sweepFailed {
+	a.due, a.postponed = time.Now().Add(a.Every), time.Time{}
+	if err == nil && !a.sweepFailed {
 		a.working.Store(time.Now().UnixNano())
 	}
 	return err
@@ -207,7 +219,8 @@ func (a *Auditor) recordGap(ctx context.Context, conn *pgx.Conn, c *reconcile.Co
 
 // report publishes and stores a result. A fault withdraws the horizon, so that an automatic repair compares all rows.
 func (a *Auditor) report(ctx context.Context, conn *pgx.Conn, now *facts, s *reconcile.Summary) error {
-	if a.publish(s); !now.hasLedger {
+	a.publish(s)
+	if !now.hasLedger {
 		return nil
 	}
 	if s.Faulty() {

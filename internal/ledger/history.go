@@ -107,7 +107,8 @@ func (h History) observe(o Observation, stale bool) History {
 		h.Former = slices.Concat(h.Former, []StreamID{h.Stream})
 	}
 	h.Stream, h.Limits, h.FirstSeq, h.LastSeq, h.Bytes = IDOf(o.Created), limits, head+1, o.LastSeq, o.Bytes
-	if h.Deleted = 0; !limits.Anywhere {
+	h.Deleted = 0
+	if !limits.Anywhere {
 		h.Deleted = o.Deleted()
 	}
 	return h

@@ -94,7 +94,8 @@ func (r Receipts) improve(ctx context.Context, ids IDs, in Range, last *Found) e
 				stands := e.Kind == Receipt && !e.Duplicate && !r.History.Lost(c.ID, e.Sequence)
 				// An event that is inserted again gets the first one's sequence, whose message is older than the second receipt.
 				firstAck := e.Sequence == last.Sequence && e.Key == last.Key && e.Committed < last.Committed
-				if stands && in.Has(e.Sequence) && (e.Sequence > last.Sequence || firstAck) {
+				better := e.Sequence > last.Sequence || firstAck
+				if stands && in.Has(e.Sequence) && better {
 					*last = Found{e, c.Created}
 				}
 			}

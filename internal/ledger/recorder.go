@@ -129,7 +129,8 @@ func (r *Recorder) take(ev *outbox.Event, in *stream.State, sequence uint64, dup
 func (c *buffered) takes(e *Entry, of StreamID, timeline string) bool {
 	sameHistory := c.Stream == of && c.last.timeline == timeline
 	alone := e.Duplicate || c.packed[len(c.packed)-1]&duplicateBit != 0
-	return sameHistory && !alone && c.Last < e.Sequence && c.Len() < ChunkEntries
+	fits := c.Last < e.Sequence && c.Len() < ChunkEntries
+	return sameHistory && !alone && fits
 }
 
 func (r *Recorder) signal() {
@@ -317,7 +318,8 @@ func (r *Recorder) connect(ctx context.Context) error {
 	if r.newSession.Swap(false) || time.Since(r.used) > writeTimeout-time.Second { // after a stall the idle timeout may have struck
 		r.disconnect(ctx)
 	}
-	if r.used = time.Now(); r.conn != nil {
+	r.used = time.Now()
+	if r.conn != nil {
 		return nil
 	}
 	config, err := r.database(ctx)

@@ -32,13 +32,14 @@ const (
 func RowsLost(r Rows) Cause {
 	// relay deletes only rows that it has verified, so its own deletions are no doubt.
 	lastStayed := r.LastKept || r.LastPruned
+	unwitnessed := !r.Named && !r.LastPruned
 	othersDelete := r.Deletions && !r.Prunes
 	return first([]rule{
 		// Every undelivered row is younger than the last delivered one. If that is still there, the application does not delete
 		// at once, and no job that deletes by age has come that far. Any other old row would prove neither.
 		{LastRowDeleted, r.Named && !lastStayed, "the row of the last delivered event was deleted"},
 		// Nothing was delivered yet, or nothing names it. Then only the absence of any deletion counts.
-		{NoWitness, !r.Named && !r.LastPruned && (r.Deletions || r.Fewer), "rows were deleted, and nothing shows that they were delivered"},
+		{NoWitness, unwitnessed && (r.Deletions || r.Fewer), "rows were deleted, and nothing shows that they were delivered"},
 		// A younger row says nothing about how far a job has come.
 		{OlderRowsDeleted, r.Resumed && !r.OlderKept && othersDelete, "the rows from before the gap were deleted"},
 	})

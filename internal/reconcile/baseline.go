@@ -30,7 +30,8 @@ func Baseline(ctx context.Context, cfg servers.Config, rows *pgx.Conn, tables []
 		first := !used
 		for one, s := range s.Each(cfg.Slot) {
 			fresh := slices.Contains(tables, one.Table) && !slices.Contains(known, one.Table.String())
-			if first = first && fresh; fresh && err == nil {
+			first = first && fresh
+			if fresh && err == nil {
 				err = writeEntries(ctx, l, rows, TableOf(one, s))
 				claims = append(claims, ledger.Chunk{Baseline: one.Table.String()})
 			}

@@ -201,7 +201,9 @@ func (c *Comparison) firstLookSuffices(ctx context.Context) (enough bool, err er
 			v, decided := c.judge(&d)
 			shown := v.by != verdict.Evidence{} || v.Kind == Pending // other verdicts rest on the absence of evidence
 			// The receipt of a duplicate ack must be compared with that of the first ack, which can be anywhere.
-			enough = decided && shown && !v.Kind.Faulty() && !slices.ContainsFunc(g.proofs, func(p proof) bool { return p.duplicate })
+			needsFirstAck := slices.ContainsFunc(g.proofs, func(p proof) bool { return p.duplicate })
+			proved := decided && shown && !v.Kind.Faulty()
+			enough = proved && !needsFirstAck
 		}
 		return nil
 	})
@@ -220,9 +222,10 @@ func (c *Comparison) inspect(ctx context.Context) (err error) {
 		return err
 	}
 	newest, err := c.ledger.Newest(ctx)
-	if c.used = newest != 0; optional(err) != nil {
+	if optional(err) != nil {
 		return err
 	}
+	c.used = newest != 0
 	if err := c.observe(ctx); err != nil {
 		return err
 	}

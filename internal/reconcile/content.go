@@ -22,7 +22,8 @@ func (c *Comparison) matchContent(ctx context.Context, d *dossier, ev *outbox.Ev
 		if test == verdict.ByID {
 			continue
 		}
-		if e.Match = verdict.MatchChecksums(d.evidence, i, own, test); e.Match == verdict.Incomparable && e.Current {
+		e.Match = verdict.MatchChecksums(d.evidence, i, own, test)
+		if e.Match == verdict.Incomparable && e.Current {
 			if e.Match, err = c.matchMessage(ctx, e.Sequence, ev, test); err != nil {
 				return err
 			}

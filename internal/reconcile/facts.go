@@ -75,7 +75,8 @@ func (c *Comparison) evidenceOf(g *group, all []verdict.Evidence) []verdict.Evid
 func (c *Comparison) whereabouts(receipt *proof) verdict.Whereabouts {
 	history, sequence := c.header.History(receipt.stream()), receipt.Sequence
 	current, deleted := receipt.stream() == c.streamID(), history.Stream != c.streamID()
-	unobserved := !current && (history.Limited || history.Stream == 0) && sequence > history.LastSeq
+	mayRemove := history.Limited || history.Stream == 0 // nothing is known of a stream that was never observed
+	unobserved := !current && mayRemove && sequence > history.LastSeq
 	return verdict.Whereabouts{
 		Lost:        history.Lost(receipt.chunk, sequence),
 		Unseen:      c.nc == nil,

@@ -55,7 +55,8 @@ func (c *Comparison) KeepsRows(ctx context.Context) (rows mark.Rows, lastCommit 
 	if err != nil {
 		return rows, lastCommit, err
 	}
-	if rows.Named = last.sequence != 0; rows.Named {
+	rows.Named = last.sequence != 0
+	if rows.Named {
 		if rows.LastKept, err = c.hasRowByNow(ctx, last); err != nil {
 			return rows, lastCommit, err
 		}

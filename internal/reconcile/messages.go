@@ -50,7 +50,8 @@ type Unclaimed struct {
 
 // Unclaimed reads the unaccounted sequences of a range.
 func (c *Comparison) Unclaimed(ctx context.Context, r ledger.Range) (u Unclaimed, err error) {
-	if r = c.Unaccounted(r); r.Empty() {
+	r = c.Unaccounted(r)
+	if r.Empty() {
 		return u, nil
 	}
 	next := r.First
@@ -58,10 +59,13 @@ func (c *Comparison) Unclaimed(ctx context.Context, r ledger.Range) (u Unclaimed
 		return !c.Unaccounted(ledger.Range{First: next, Last: sequence - 1}).Empty()
 	}
 	err = c.Reader().Scan(ctx, r.First, r.Last, func(m stream.Message) bool {
-		u.Strays, u.Holes, next = m.Of(c.Slot.Slot) && !c.accounted.Has(m.Sequence), u.Holes || goneBefore(m.Sequence), m.Sequence+1
+		u.Strays = m.Of(c.Slot.Slot) && !c.accounted.Has(m.Sequence)
+		u.Holes = u.Holes || goneBefore(m.Sequence)
+		next = m.Sequence + 1
 		return !u.Strays
 	})
-	if u.Holes = u.Holes || goneBefore(r.Last+1); errors.Is(err, stream.ErrNoPermission) {
+	u.Holes = u.Holes || goneBefore(r.Last+1)
+	if errors.Is(err, stream.ErrNoPermission) {
 		return u, nil
 	}
 	return u, err
@@ -129,12 +133,14 @@ func (c *Comparison) wantedSequences(ctx context.Context) (needed ledger.Ranges,
 			if p.stream() != c.streamID() || p.Sequence == 0 {
 				continue
 			}
-			if receipted = receipted.With(p.Sequence); !proved {
+			receipted = receipted.With(p.Sequence)
+			if !proved {
 				disputed = disputed.With(p.Sequence)
 			}
 		}
 		// A search for one event stops at its message, and at a row that the slot has not reached.
-		found := c.ID != "" && (c.Hint != 0 || decided && v.Kind == Pending)
+		pending := decided && v.Kind == Pending
+		found := c.ID != "" && (c.Hint != 0 || pending)
 		unproved = unproved || !proved && !found
 		return nil
 	})
@@ -198,7 +204,8 @@ func (c *Comparison) take(m stream.Message) {
 	if m.Repaired { // its commit time may be no more than created_at
 		p.Committed, p.Repair = m.StoredAt.UnixMicro(), true
 	}
-	if p.own = !p.Foreign && !m.Origin.Repair(); p.own {
+	p.own = !p.Foreign && !m.Origin.Repair()
+	if p.own {
 		p.outOfOrder = c.follow(m)
 		if m.Origin.System == cmp.Or(c.State.SystemID, m.Origin.System) {
 			p.lsn = m.Position.CommitLSN

@@ -117,8 +117,10 @@ func (c *Comparison) lastReceipt(ctx context.Context) (ledger.Entry, error) {
 // would turn missing rows into unknown ones. A first look needs no such care, since it only settles rows.
 func (c *Comparison) awaitReceipts(ctx context.Context) error {
 	limits := ledger.LimitsOf(c.Observed.State)
-	removesAtOnce, recording := limits.Anywhere || limits.DiscardOld, !c.SlotGone && c.header.UnrecordedThrough != ledger.Unrecorded
-	if !removesAtOnce || !recording || c.firstLook && c.After == nil {
+	removesAtOnce := limits.Anywhere || limits.DiscardOld
+	recording := !c.SlotGone && c.header.UnrecordedThrough != ledger.Unrecorded
+	onlySettles := c.firstLook && c.After == nil
+	if !removesAtOnce || !recording || onlySettles {
 		return nil
 	}
 	for began := time.Now(); time.Since(began) < time.Second; {
@@ -165,7 +167,8 @@ func (c *Comparison) readChunks(ctx context.Context) error {
 		for e := range chunk.Entries() {
 			p := proofOf(chunk, &e)
 			if e.Kind == ledger.Receipt && valid.Has(e.Sequence) {
-				if p.Repeated = acked.Has(e.Sequence); chunk.Acked {
+				p.Repeated = acked.Has(e.Sequence)
+				if chunk.Acked {
 					acked.Add(e.Sequence)
 				}
 			}

@@ -133,7 +133,8 @@ func (c *Comparison) additionFor(v Verdict, d *dossier, final bool) (a addition,
 	case Stored:
 		a.Stamp = outbox.Stamp(d.facts.Stamp)
 		return a, v.by.Source == verdict.Message && !slices.ContainsFunc(d.evidence, func(e verdict.Evidence) bool {
-			return e.Source == verdict.Receipt && e.Current && e.Sequence == v.by.Sequence && !c.isLost(d, e)
+			ofTheMessage := e.Current && e.Sequence == v.by.Sequence
+			return e.Source == verdict.Receipt && ofTheMessage && !c.isLost(d, e)
 		})
 	case Removed:
 		return a, v.by.Source == verdict.Receipt && !c.isLost(d, v.by)
@@ -180,7 +181,8 @@ func (c *Comparison) write(ctx context.Context, additions *extsort.Sorter[additi
 		}
 		return nil
 	})
-	if c.losses.Losses = nil; err == nil {
+	c.losses.Losses = nil
+	if err == nil {
 		err = c.appendEntries(ctx, additions)
 	}
 	if err != nil || !final {
@@ -226,7 +228,8 @@ func (c *Comparison) closeHoles(ctx context.Context) error {
 		if h.UnrecordedThrough != 0 && c.hole != 0 {
 			h.Doubt = c.broken
 		}
-		if h.Inherited = false; h.UnrecordedThrough <= c.before.LastSeq {
+		h.Inherited = false
+		if h.UnrecordedThrough <= c.before.LastSeq {
 			h.UnrecordedThrough = 0
 		}
 		return c.ledger.Append(ctx, claims...)

@@ -60,7 +60,8 @@ func (s *Scan) Next(ctx context.Context, conn *pgx.Conn, blocks int64) (read int
 		for _, h := range t.Heaps {
 			read += max(0, min(end, h.Blocks)-s.block)
 		}
-		if s.block = end; end >= t.longest() {
+		s.block = end
+		if end >= t.longest() {
 			s.table, s.block = s.table+1, 0
 		}
 	}

@@ -50,7 +50,8 @@ func (c *Comparison) judge(d *dossier) (v Verdict, decided bool) {
 	if !decided {
 		return v, false
 	}
-	if v.Kind, v.Rule = result.Kind, result.Rule; result.By >= 0 {
+	v.Kind, v.Rule = result.Kind, result.Rule
+	if result.By >= 0 {
 		v.by = d.evidence[result.By]
 	}
 	return v, true
@@ -76,7 +77,9 @@ func (c *Comparison) each(ctx context.Context, visit func(Verdict, *dossier), wi
 			visit(v, &d)
 			return nil
 		}
-		if open, held = append(open, d.clone()), held+1+len(g.proofs); held < FetchRows {
+		open = append(open, d.clone())
+		held += 1 + len(g.proofs)
+		if held < FetchRows {
 			return nil
 		}
 		err := c.judgeWholeRows(ctx, open, visit)

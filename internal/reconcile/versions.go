@@ -37,7 +37,8 @@ func (c *Comparison) dropOldVersions(ctx context.Context) error {
 		} else {
 			c.rows.Add(r)
 		}
-		if follows = precedes; len(repeated) >= FetchRows {
+		follows = precedes
+		if len(repeated) >= FetchRows {
 			if err := flush(); err != nil {
 				return err
 			}

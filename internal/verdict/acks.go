@@ -8,7 +8,8 @@ func Prepare(all []Evidence, shared bool) {
 	for i := range all {
 		// A repair waits until the stream forgets the id, and a receipt without content was written for a message that was read.
 		e := &all[i]
-		if leadersAck := e.Source == Receipt && !e.Repair && e.Content != (Content{}); leadersAck && !e.Repeated {
+		leadersAck := e.Source == Receipt && !e.Repair && e.Content != (Content{})
+		if leadersAck && !e.Repeated {
 			compareWithFirstAck(all, e, shared)
 		}
 	}
@@ -35,7 +36,8 @@ func compareWithFirstAck(all []Evidence, receipt *Evidence, shared bool) {
 		receipt.Source, receipt.Says = Note, Reused
 	case sameEvent(first, receipt, shared):
 		// The message's age counts from the first ack.
-		if receipt.Committed = first.Committed; receipt.Says == Removed {
+		receipt.Committed = first.Committed
+		if receipt.Says == Removed {
 			receipt.Says = first.Says
 		}
 	default:
@@ -69,7 +71,9 @@ func sameEvent(a, b *Evidence, shared bool) bool {
 // limits would explain its absence sooner or later.
 func notedRemoved(all []Evidence, receipt *Evidence) bool {
 	for i := range all {
-		if e := &all[i]; e.is(Note, Removed) && !e.Repeated && e.samePlace(receipt) && e.Committed == receipt.Committed {
+		e := &all[i]
+		ofTheReceipt := e.samePlace(receipt) && e.Committed == receipt.Committed
+		if e.is(Note, Removed) && !e.Repeated && ofTheReceipt {
 			return true
 		}
 	}
@@ -89,5 +93,6 @@ func (e *Evidence) samePlace(other *Evidence) bool {
 // describes reports whether a receipt was written for the event of other, which may be a message or the receipt itself.
 func (e *Evidence) describes(other *Evidence) bool {
 	// A repair's message does not tell the time that its receipt has.
-	return e.Source == Receipt && e.samePlace(other) && (e.Committed == other.Committed || other.Repair)
+	sameTime := e.Committed == other.Committed || other.Repair
+	return e.Source == Receipt && e.samePlace(other) && sameTime
 }

@@ -71,7 +71,10 @@ func (s *subject) testFor(e *Evidence) Test {
 	}
 	c := claim{subject: s, Evidence: e}
 	for i := range s.all {
-		if r := &s.all[i]; r.describes(e) && (c.receipt == nil || r.Stamp == s.Row.Stamp || c.receipt.Stamp == 0) {
+		r := &s.all[i]
+		// Among the receipts of one message, that of this row counts most, and one without a stamp least.
+		better := c.receipt == nil || r.Stamp == s.Row.Stamp || c.receipt.Stamp == 0
+		if r.describes(e) && better {
 			c.receipt = r
 		}
 	}

@@ -34,10 +34,11 @@ const (
 // Outcome classifies the transaction. A rollback takes the row, the receipt and the ledger's account with it.
 func (t Transaction) Outcome() Outcome {
 	receiptIsGone := t.Expected && !t.Accounted
+	ofAnotherHistory := t.Forked || t.BeforeStart
 	switch {
 	case t.Recorded, t.HasRow, t.survived():
 		return Committed
-	case t.Overwritten, t.Forked && t.AmongRows, receiptIsGone && (t.Forked || t.BeforeStart):
+	case t.Overwritten, t.Forked && t.AmongRows, receiptIsGone && ofAnotherHistory:
 		return RolledBack
 	case t.Accounted:
 		return Committed
@@ -50,7 +51,8 @@ func (t Transaction) Doubtful() bool {
 	// Where no receipt is expected, a row's time shows that it is the later one. Without a time, any restart may have been a restore.
 	mayBeRestored := t.Undated && t.Disturbed && t.BeforeStart
 	rolledBack := t.Forked || t.Overwritten
-	return (t.Expected || rolledBack || mayBeRestored) && !t.survived()
+	mayBeGone := t.Expected || rolledBack || mayBeRestored
+	return mayBeGone && !t.survived()
 }
 
 // survived reports whether a promotion has kept the transaction, although it may have lost the receipt.
