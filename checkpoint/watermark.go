@@ -86,6 +86,14 @@ func (w *Watermark) Stored(n uint64) {
 	}
 }
 
+// Merge bounds the marks while Stored stays behind for long. The transactions that end with the events up to n become one, so
+// Low passes none of them before the last.
+func (w *Watermark) Merge(n uint64) {
+	for w.first+1 < len(w.marks) && w.marks[w.first+1].ordinal <= n {
+		w.first++
+	}
+}
+
 // mark lets Low rise to end once all that was read is stored. A transaction without events only moves the mark before it.
 func (w *Watermark) mark(end pglogrepl.LSN) {
 	switch last := len(w.marks) - 1; {

@@ -165,3 +165,20 @@ func number(t *testing.T, s string) uint64 {
 	}
 	return n
 }
+
+func TestWatermark_MergeBoundsHeldTransactions(t *testing.T) {
+	const transactions = 10_000
+	w := New(0)
+	for n := uint64(1); n <= transactions; n++ {
+		w.Begin()
+		w.Event()
+		w.Commit(pglogrepl.LSN(10 * n))
+		w.Merge(n - 1)
+	}
+	if w.Stored(transactions - 2); w.Low() != 0 || cap(w.marks) > 8 {
+		t.Errorf("low is %s, with room for %d marks", w.Low(), cap(w.marks))
+	}
+	if w.Stored(transactions - 1); w.Low() != 10*(transactions-1) {
+		t.Errorf("low is %s", w.Low())
+	}
+}

@@ -146,6 +146,9 @@ const (
 	StreamSubjectLimit    Code = "stream_subject_limit"     // the stream keeps only some messages of each subject
 	StreamMaxAge          Code = "stream_max_age"           // an outage can outlast the messages
 	StreamForeign         Code = "stream_foreign_messages"  // somebody else writes into the stream
+	StreamAcrossLeaf      Code = "stream_across_leaf"       // reading a large message would close a leaf node's connection
+	ReadBackDeferred      Code = "read_back_deferred"       // stored events stay unconfirmed until JetStream's API answers
+	BatchesRefused        Code = "batches_refused"          // the server takes no atomic batches at the moment
 	StreamRegressed       Code = "stream_regressed"         // the broker lost messages that it had acked
 	StreamRemade          Code = "stream_remade"            // somebody deleted the stream and made it again
 	EventsKnown           Code = "events_known"             // the stream had the ids of events before they were sent
@@ -239,6 +242,8 @@ func (c Code) Section() string {
 		return "stream-regressed"
 	case StreamForeign, EventsKnown:
 		return "foreign-writer"
+	case ReadBackDeferred, BatchesRefused:
+		return "one-event-at-a-time"
 	case StoredAgain:
 		return "stored-again"
 	case OrderBroken:

@@ -88,16 +88,18 @@ func (e *EpochError) fix() string {
 
 // JetStream error codes, https://github.com/nats-io/nats-server/blob/main/server/errors.json
 const (
-	codeAccountFull     = 10002
-	codeMessageTooLarge = 10054 // over the stream's max_msg_size
-	codeHeaderTooLarge  = 10097
-	codeWrongSequence   = 10071 // the place is taken
-	codeStoreFailed     = 10077 // has many causes; one is a record over the store's own limit
-	codeIDInProcess     = 10158
-	codeFenceBusy       = 10164 // a cluster has a proposal with the same subject fence
-	codeAtomicHeader    = 10177 // the server does not support one of relay's headers in an atomic batch
-	codeAtomicTooLarge  = 10199
-	codeAtomicDuplicate = 10201 // does not say which message
+	codeAccountFull      = 10002
+	codeMessageTooLarge  = 10054 // over the stream's max_msg_size
+	codeHeaderTooLarge   = 10097
+	codeWrongSequence    = 10071 // the place is taken
+	codeStoreFailed      = 10077 // has many causes; one is a record over the store's own limit
+	codeIDInProcess      = 10158
+	codeFenceBusy        = 10164 // a cluster has a proposal with the same subject fence
+	codeAtomicIncomplete = 10176 // also says that too many are open, before NATS 2.14
+	codeAtomicHeader     = 10177 // the server does not support one of relay's headers in an atomic batch
+	codeAtomicTooLarge   = 10199
+	codeAtomicDuplicate  = 10201 // does not say which message
+	codeAtomicTooMany    = 10210 // batches are open
 )
 
 // Repair reports whether a repair of the slot has taken the place. It leaves the stream to the relay soon.

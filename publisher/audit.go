@@ -61,8 +61,20 @@ func (a *auditScope) covers(size, pending int, now time.Time) bool {
 	return true
 }
 
-// prove acks the placed messages once their claims hold. The loop sends on during an audit, of which one runs at a time.
+// deferral is an audit that has left claims unread.
+type deferral struct {
+	readBack
+	placed uint64
+}
+
+// prove acks the placed messages once their claims hold, or have become [doubts]. The loop sends on during an audit, of which
+// one runs at a time.
 func (b *batches) prove() {
+	if d := b.deferred.Swap(nil); d != nil {
+		b.doubts.unread, b.doubts.cause = append(b.doubts.unread, d.unread...), d.failure
+		b.ack(d.placed)
+		b.auditing.Store(false)
+	}
 	placed := b.placed.Load()
 	if b.auditing.Load() || placed == b.acked.Load() {
 		return
@@ -74,45 +86,98 @@ func (b *batches) prove() {
 	}
 	claims := slices.Clone(b.claims[:n])
 	b.claims = slices.Delete(b.claims, 0, n)
+	if b.doubts.any() {
+		b.doubts.unread = append(b.doubts.unread, claims...)
+		b.ack(placed)
+		return
+	}
 	b.auditing.Store(true)
 	b.spawn(func(ctx context.Context) {
-		b.audit(ctx, claims)
-		b.ack(placed)
+		defer b.wake()
+		switch result := b.readBack(ctx, claims, b.deferAfter); {
+		case result.failure == nil:
+			b.ack(placed)
+		case b.deferAfter > 0 && result.failure.Code == finding.Timeout && !b.link.nc.IsClosed():
+			b.deferred.Store(&deferral{result, placed})
+			return
+		default:
+			b.fail(result.failure)
+		}
 		b.auditing.Store(false)
-		b.wake()
 	})
 }
 
-// audit fails the epoch unless all claims hold. A message that the stream has removed counts as stored, as it does after
-// a duplicate ack.
-func (e *epoch) audit(ctx context.Context, claims []claim) {
+// readBack is the result of reading claims back. A message that the stream has removed counts as stored, as it does after a
+// duplicate ack.
+type readBack struct {
+	read    int // claims
+	unread  []claim
+	refuted []refutation
+	failure *EpochError // nil if all claims hold
+}
+
+// readBack reads the claims' messages, and stops at the first that cannot be read. patience limits each request, unless it is 0.
+func (e *epoch) readBack(ctx context.Context, claims []claim, patience time.Duration) (result readBack) {
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	found := make([]claim, len(claims))
 	var readers sync.WaitGroup
 	for first := range min(len(claims), auditors) {
 		readers.Go(func() {
-			for i := first; i < len(claims) && e.failed.Load() == nil; i += auditors {
-				if failure := claims[i].check(ctx, e.reader); failure != nil {
-					e.fail(failure)
+			for i := first; i < len(claims) && ctx.Err() == nil; i += auditors {
+				var err error
+				if found[i], err = claims[i].find(ctx, e.reader, patience); err != nil {
+					stop(err)
 				}
 				e.reports.Add(1)
 			}
 		})
 	}
 	readers.Wait()
+	for i, c := range claims {
+		switch found[i] {
+		case claim{}:
+			result.unread = append(result.unread, c)
+		case c:
+			result.read++
+		default:
+			result.refuted = append(result.refuted, refutation{c, found[i].id == c.id})
+		}
+	}
+	result.failure = result.explain(context.Cause(ctx))
+	return result
 }
 
-func (c claim) check(ctx context.Context, r *stream.Reader) *EpochError {
-	m, err := r.At(ctx, c.seq)
+// explain returns why not all claims hold. err is that of the first read that has failed.
+func (r *readBack) explain(err error) *EpochError {
 	switch {
-	case errors.Is(err, stream.ErrNoMessage):
-	case errors.Is(err, stream.ErrNoPermission):
-		return &EpochError{Code: finding.Permission, Text: err.Error(), cause: err}
-	case err != nil:
-		return &EpochError{Code: finding.Timeout, Text: "an acked batch could not be read back: " + err.Error(), cause: err}
-	case claimOf(&m) != c:
+	case len(r.refuted) > 0:
+		c := r.refuted[0]
 		return &EpochError{
 			Code: finding.Sequence,
 			Text: fmt.Sprintf("the server skipped event %q as a duplicate, and another message has its sequence %d", c.id, c.seq),
 		}
+	case len(r.unread) == 0:
+		return nil
+	case errors.Is(err, stream.ErrNoPermission):
+		return &EpochError{Code: finding.Permission, Text: err.Error(), cause: err}
 	}
-	return nil
+	return &EpochError{Code: finding.Timeout, Text: "an acked batch could not be read back: " + err.Error(), cause: err}
+}
+
+// find returns the claim of the message at the claim's sequence, and the claim itself if the stream has removed that.
+func (c claim) find(ctx context.Context, r *stream.Reader, patience time.Duration) (claim, error) {
+	if patience > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, patience)
+		defer cancel()
+	}
+	switch m, err := r.At(ctx, c.seq); {
+	case errors.Is(err, stream.ErrNoMessage):
+		return c, nil
+	case err != nil:
+		return claim{}, err
+	default:
+		return claimOf(&m), nil
+	}
 }

@@ -18,15 +18,18 @@ import (
 // sequence of one message; for those before it see claim.
 type batches struct {
 	*epoch
-	scope    *auditScope
-	maxBytes int
-	replies  batchReplies
-	witness  witness
+	scope      *auditScope
+	doubts     *doubts
+	deferAfter time.Duration // without an answer to a read-back; 0: the epoch ends instead
+	maxBytes   int
+	replies    batchReplies
+	witness    witness
 
 	size     uint64 // messages in the open batch; 0: none is open
 	bytes    int
 	standing bool      // the open batch waits for further events
 	probed   uint64    // events up to this ordinal were read before the last message was sent
+	large    bool      // the last message cannot be read back: see [stream.State.Small]
 	subject  string    // of the last message
 	endedAt  time.Time // when the last message of the batch in flight was sent; zero once its round trip is taken
 	askedAt  time.Time
@@ -35,6 +38,7 @@ type batches struct {
 	due      atomic.Uint64 // the value of placed after the ack of the batch in flight
 	placed   atomic.Uint64 // like acked, but moves before the audit
 	auditing atomic.Bool
+	deferred atomic.Pointer[deferral]   // by the audit, for the loop
 	refused  atomic.Pointer[EpochError] // fails the epoch once the placed messages are audited
 	done     uint64                     // the last batch that had its answer; only receive uses it
 }
@@ -58,6 +62,11 @@ func (b *batches) room() bool {
 }
 
 func (b *batches) send(o outgoing) error {
+	ev := o.event
+	large := !b.reader.Stream.Small(ev.Size())
+	if large && b.witness.asking > 0 { // the witness would read it
+		return errNotYet
+	}
 	if o.idle >= lapse {
 		b.size = 0
 	}
@@ -67,10 +76,14 @@ func (b *batches) send(o outgoing) error {
 	}
 	// An event that is newer than the last batch goes alone: another writer may have used its id since, and only a batch of
 	// one reports a duplicate before later events are stored.
-	ev, probe := o.event, b.size == 0 && o.ordinal > b.probed
-	standing := !probe && b.witnessed(ev)
+	probe := b.size == 0 && o.ordinal > b.probed
+	// The last message of a batch needs no read-back. After a large one, a witness would find that at the end of the stream.
+	unreadable := large || b.large || b.doubts.any()
+	mustEnd := probe || unreadable
+	standing := !mustEnd && b.witnessed(ev)
 	// Batches double from one message on: a wrong base costs one refusal, and a full stream refuses few messages.
-	last := probe || !standing && (!o.more || b.size >= min(b.placed.Load(), maxBatch-1) || b.bytes+ev.Size() >= b.maxBytes)
+	full := b.size >= min(b.placed.Load(), maxBatch-1) || b.bytes+ev.Size() >= b.maxBytes
+	last := mustEnd || !standing && (!o.more || full)
 	m := b.fenced(ev)
 	if m.Reply = b.replies.message(b.size+1, last); last {
 		b.due.Store(b.sent + 1)
@@ -79,6 +92,7 @@ func (b *batches) send(o outgoing) error {
 		return err
 	}
 	b.replies.last, b.subject, b.probed, b.standing = b.size+1, ev.Subject, o.read, standing
+	b.large = large
 	if last {
 		b.size, b.endedAt, b.witness.unseen = 0, o.now, nil
 		return nil

@@ -17,7 +17,7 @@ func (p *Publisher) Resume(confirmed pglogrepl.LSN) *Resume {
 	if t := p.twin(); t != nil {
 		return &Resume{
 			cfg: p.cfg, origin: p.origin, ended: p.ended, link: p.link, stream: p.stream, closing: &p.closing,
-			twin: t, read: p.judged,
+			twin: t, read: p.judged, replay: p.doubts.replay(),
 		}
 	}
 	r := &Resume{
@@ -25,6 +25,7 @@ func (p *Publisher) Resume(confirmed pglogrepl.LSN) *Resume {
 		session: p.fresh, confirmed: confirmed, before: p.before, from: p.last + 1,
 		acked: p.acked, anchor: p.anchor, heard: p.progress, stepDown: p.stepDown(),
 		pending: map[stream.Key]uint64{}, room: p.cfg.Tail - len(p.tail.ids), read: p.window.read,
+		replay: p.doubts.replay(),
 	}
 	if p.suspect != 0 {
 		r.disputed = p.ended.disputed
@@ -84,6 +85,7 @@ func (p *Publisher) readBack(r *Resume, res *Resumed) {
 			"code", finding.StreamForeign, "messages", res.tail.foreign)
 	}
 	p.tail.merge(res.tail)
+	p.doubts.recall(&p.tail)
 	w := p.window
 	p.absent = false
 	for i := w.stored + 1; i <= w.read; i++ {
@@ -112,7 +114,7 @@ func (p *Publisher) beginEpoch(s stream.State) error {
 	if p.lost >= mostLost {
 		base = anyPlace
 	}
-	reader := &stream.Reader{Conn: p.link.nc, Domain: p.cfg.Conn.JSDomain, Stream: s, Subjects: ">"}
+	reader := &stream.Reader{Conn: p.link.nc, Domain: p.cfg.Conn.JSDomain, Stream: s, Subjects: ">", Small: true}
 	epoch, err := newEpoch(p.link, base, p.originText, reader, p.wake, func(e *epoch) protocol { return p.protocolFor(e, s) })
 	if err != nil {
 		p.link.dead.Store(true)

@@ -65,8 +65,12 @@ func newDriver(t *testing.T, change func(*jetstream.StreamConfig)) *driver {
 
 func newDriverOn(t *testing.T, opts *server.Options, change func(*jetstream.StreamConfig)) *driver {
 	t.Helper()
-	srv := sandbox.NATSServer(t, opts)
-	nc := dial(t, stream.ConnConfig{URL: srv.ClientURL()})
+	return newDriverAt(t, sandbox.NATSServer(t, opts).ClientURL(), change)
+}
+
+func newDriverAt(t *testing.T, url string, change func(*jetstream.StreamConfig)) *driver {
+	t.Helper()
+	nc := dial(t, stream.ConnConfig{URL: url})
 	js, err := jetstream.New(nc)
 	if err != nil {
 		t.Fatal(err)
@@ -78,7 +82,7 @@ func newDriverOn(t *testing.T, opts *server.Options, change func(*jetstream.Stre
 		t.Fatal(err)
 	}
 	d := &driver{t: t, js: js, stream: made}
-	d.start(srv.ClientURL())
+	d.start(url)
 	return d
 }
 

@@ -2,9 +2,11 @@ package publisher
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -15,21 +17,24 @@ import (
 )
 
 // lockstep is the protocol for a stream with other publishers: one message or one atomic batch is in flight. Either is
-// stored whole, at consecutive sequences, or not at all, so the order needs no prediction and the ack places each event.
+// stored at consecutive sequences, so the order needs no prediction and the ack places each event. A server that runs out of
+// storage can keep only the beginning of a batch, without an answer: the next epoch finds that in the tail.
 //
 // A subject fence cannot be pipelined: it needs the sequence in the previous ack.
 type lockstep struct {
 	*epoch
-	filter   string // of the subject fence; empty: none
-	expected uint64 // the last sequence of the filter's subjects before the epoch
-	maxSize  uint64
-	maxBytes int
+	filter     string // of the subject fence; empty: none
+	expected   uint64 // the last sequence of the filter's subjects before the epoch
+	maxSize    uint64
+	maxBytes   int
+	aloneUntil time.Time // see atomicPause
 
 	id      string // of the open batch
 	size    uint64 // messages in the open batch
 	bytes   int
 	due     atomic.Uint64 // the value of acked after the next ack
 	checked time.Time     // when the stream's leader was last asked for
+	opening *EpochError   // the refusal of the open batch's first message; only receive uses it
 }
 
 const (
@@ -38,6 +43,8 @@ const (
 	headerBatchID         = "Nats-Batch-Id"
 	headerBatchSequence   = "Nats-Batch-Sequence"
 	headerBatchCommit     = "Nats-Batch-Commit"
+
+	openingSuffix = ".first"
 
 	// lockstepBytes bounds what these headers need beyond a stream fence, without the filter.
 	lockstepBytes = 160
@@ -55,7 +62,8 @@ func (l *lockstep) send(o outgoing) error {
 		l.fence()
 	}
 	// Batches double from one message on, which also singles out the cause of a refusal.
-	last := !o.more || l.size+1 >= min(l.counted+1, l.maxSize) || l.bytes+o.event.Size() >= l.maxBytes
+	full := l.size+1 >= min(l.counted+1, l.maxSize) || l.bytes+o.event.Size() >= l.maxBytes
+	last := !o.more || full || o.now.Before(l.aloneUntil)
 	if l.size > 0 || !last { // a lone event is a plain message: a single server stages even the smallest batch in files
 		l.message.add(headerBatchID, l.id)
 		l.message.add(headerBatchSequence, strconv.FormatUint(l.size+1, 10))
@@ -63,9 +71,14 @@ func (l *lockstep) send(o outgoing) error {
 			l.message.add(headerBatchCommit, "1")
 		}
 	}
-	if m.Reply = ""; last { // after any refusal the commit is refused, too
+	switch {
+	case last: // after any refusal the commit is refused, too
 		m.Reply = l.reply
 		l.due.Store(l.sent + 1)
+	case l.size == 0: // only its answer tells why the server does not open a batch
+		m.Reply = l.reply + openingSuffix
+	default:
+		m.Reply = ""
 	}
 	if err := l.publish(m, o.event, last); err != nil {
 		return err
@@ -98,8 +111,18 @@ func (l *lockstep) flush() error {
 
 func (l *lockstep) receive(m *nats.Msg) {
 	seq, failure := l.parser.parse(m)
+	if strings.HasSuffix(m.Subject, openingSuffix) {
+		l.opening = nil
+		if failure != nil && failure.atomicRefused() {
+			l.opening = failure
+		}
+		return
+	}
 	if l.strayed(failure) {
 		return
+	}
+	if failure != nil && failure.Refusal == codeAtomicIncomplete {
+		failure = cmp.Or(l.opening, failure)
 	}
 	due := l.due.Load()
 	switch size := due - l.acked.Load(); {

@@ -1,6 +1,7 @@
 package publisher
 
 import (
+	"errors"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -14,7 +15,7 @@ import (
 type protocol interface {
 	// room reports whether a message may be sent now.
 	room() bool
-	// send publishes an event. The error is an *outbox.PoisonError or an *EpochError.
+	// send publishes an event. The error is errNotYet, an *outbox.PoisonError or an *EpochError.
 	send(o outgoing) error
 	// flush ends a turn of sending, in which a message that outgoing.more announced may not have come.
 	flush() error
@@ -25,6 +26,9 @@ type protocol interface {
 	// tendAt returns when tend is due without an answer; zero: never.
 	tendAt(heard time.Time) time.Time
 }
+
+// errNotYet means that this event must wait for an answer, which wakes the loop.
+var errNotYet = errors.New("the event cannot be sent yet")
 
 // outgoing is the next event, and what a protocol needs to know about the window.
 type outgoing struct {
@@ -44,7 +48,7 @@ func (p *Publisher) protocolFor(e *epoch, s stream.State) protocol {
 	batchBytes := max(1, p.cfg.WindowBytes/batchPart)
 	switch fence := p.cfg.fence(s); {
 	case fence != stream.FenceStream:
-		l := &lockstep{epoch: e, expected: p.own, maxSize: 1, maxBytes: batchBytes}
+		l := &lockstep{epoch: e, expected: p.own, maxSize: 1, maxBytes: batchBytes, aloneUntil: p.atomicPause.until}
 		if fence == stream.FenceSubject {
 			l.filter = p.cfg.subjects(s)
 		}
@@ -53,7 +57,12 @@ func (p *Publisher) protocolFor(e *epoch, s stream.State) protocol {
 		}
 		return l
 	case s.AllowBatched:
-		return &batches{epoch: e, scope: &p.scope, maxBytes: batchBytes, witness: witness{sightings: make(chan sighting, witnesses)}}
+		b := &batches{epoch: e, scope: &p.scope, doubts: &p.doubts, maxBytes: batchBytes}
+		b.witness.sightings = make(chan sighting, witnesses)
+		if p.cfg.DeferReadBacks {
+			b.deferAfter = p.cfg.AckTimeout / 2
+		}
+		return b
 	}
 	return &singles{epoch: e}
 }

@@ -40,6 +40,9 @@ type Config struct {
 	// in the form of outbox.FormatPosition, names a single poison event.
 	Skip map[string]bool
 	Park bool // leave out every poison event
+	// DeferReadBacks lets an epoch go on while JetStream's API does not answer. The caller then confirms only what
+	// [Publisher.Proved] returns, and ends the session after an [ErrReplay].
+	DeferReadBacks bool
 	// Stored gets each event that was acked or found in the stream, with its sequence, before the event can be confirmed. It
 	// must neither block nor keep the pointers. May be nil.
 	Stored func(ev *outbox.Event, in *stream.State, sequence uint64)
@@ -93,27 +96,29 @@ type Publisher struct {
 	log    *slog.Logger
 	counts Counts
 
-	window     *window
-	origin     outbox.Origin
-	originText string
-	wake       func()
-	tail       tail
-	fresh      bool          // the session has had no epoch yet: the whole tail must be read
-	absent     bool          // a pending event was compared with the whole tail, and is not in the stream
-	before     pglogrepl.LSN // see Supply: the events were missing in the whole stream; 0: this is no repair
-	lost       int           // epochs of a repair in a row that ended at once, because the relay was faster
-	remembered bool          // the stream knows the id of an event, and has removed the message
-	rival      rival         // who wrote into the stream before the epoch began
-	known      uint64        // events that count as stored because the stream knew their ids, since the last warning about such events
-	rules      stream.Rules
-	checked    uint64 // events up to this ordinal obey the rules
-	judged     uint64 // events up to this ordinal were read before relay asked for the rules
-	scope      auditScope
-	staged     staged
-	fence      stream.Fence // of the last epoch
-	maxAtomic  uint64       // messages in an atomic batch
-	retried    bool         // a routine refusal was retried without a pause, and nothing was acked since
-	thinned    bool         // the stream may have removed messages of the tail by its own rules, so absence tells nothing about order
+	window      *window
+	origin      outbox.Origin
+	originText  string
+	wake        func()
+	tail        tail
+	fresh       bool          // the session has had no epoch yet: the whole tail must be read
+	absent      bool          // a pending event was compared with the whole tail, and is not in the stream
+	before      pglogrepl.LSN // see Supply: the events were missing in the whole stream; 0: this is no repair
+	lost        int           // epochs of a repair in a row that ended at once, because the relay was faster
+	remembered  bool          // the stream knows the id of an event, and has removed the message
+	rival       rival         // who wrote into the stream before the epoch began
+	known       uint64        // events that count as stored because the stream knew their ids, since the last warning about such events
+	rules       stream.Rules
+	checked     uint64 // events up to this ordinal obey the rules
+	judged      uint64 // events up to this ordinal were read before relay asked for the rules
+	scope       auditScope
+	doubts      doubts
+	staged      staged
+	atomicPause atomicPause
+	fence       stream.Fence // of the last epoch
+	maxAtomic   uint64       // messages in an atomic batch
+	retried     bool         // a routine refusal was retried without a pause, and nothing was acked since
+	thinned     bool         // the stream may have removed messages of the tail by its own rules, so absence tells nothing about order
 
 	link     *link
 	epoch    *epoch
@@ -169,7 +174,7 @@ func (p *Publisher) Close() {
 func (p *Publisher) Idle() {
 	p.endEpoch()
 	p.window.reset()
-	p.tail, p.absent = tail{}, false
+	p.tail, p.absent, p.doubts.events = tail{}, false, nil
 }
 
 // drop closes a connection beside the loop, since nc.Close waits for a write that hangs.
@@ -183,6 +188,7 @@ func (p *Publisher) endEpoch() {
 	if p.epoch != nil {
 		p.epoch.end()
 		p.ended, p.epoch = p.epoch, nil
+		p.doubts.unread, p.doubts.reading = nil, nil
 	}
 }
 

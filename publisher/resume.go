@@ -57,6 +57,7 @@ type Resume struct {
 	pending   map[stream.Key]uint64 // the ordinals of the pending events that are not done
 	room      int                   // for ids of the tail
 	read      uint64                // the number of events that were read before the stream is asked
+	replay    error                 // ends the session, unless the stream has regressed
 	closing   *sync.WaitGroup
 
 	stepDown func(context.Context, *link) error // nil unless the stream needs another leader first
@@ -78,7 +79,7 @@ type Resumed struct {
 // know whether an event that PostgreSQL sends again was stored. Only the first Resume of a session looks.
 func (r *Resumed) Short() bool { return r.short }
 
-// Run blocks for as long as the servers do, until ctx ends. Its errors are a *RegressedError, those of stream.Dial and
+// Run blocks for as long as the servers do, until ctx ends. Its errors are a *RegressedError, an ErrReplay, those of stream.Dial and
 // stream.Inspect, a *finding.UnfitError of the stream, and others of NATS.
 func (r *Resume) Run(ctx context.Context) (*Resumed, error) {
 	if r.ended != nil {
@@ -98,7 +99,7 @@ func (r *Resume) Run(ctx context.Context) (*Resumed, error) {
 	} else {
 		resumed, err = r.inspect(ctx, l)
 	}
-	if err != nil {
+	if err = cmp.Or(err, r.replay); err != nil {
 		if l != r.link {
 			r.closing.Go(l.nc.Close)
 		}

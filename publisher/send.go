@@ -51,6 +51,8 @@ func (p *Publisher) send(e *epoch, now time.Time) error {
 		switch {
 		case err == nil:
 			w.sent++
+		case errors.Is(err, errNotYet):
+			return nil
 		case errors.Is(err, errOutdated):
 			if e.sent == e.counted {
 				p.endEpoch()
@@ -141,12 +143,15 @@ func (p *Publisher) Collect(now time.Time) error {
 			if e.counted+1 == acked {
 				p.anchor = anchor{seq: e.base + acked, key: stream.KeyOf(p.window.at(p.window.stored + 1).event.ID)}
 			}
-			p.pop(e.base + e.counted + 1)
+			if sequence := e.base + e.counted + 1; !p.popInDoubt(sequence) {
+				p.pop(sequence)
+			}
 		}
 		p.pass()
 		p.last = e.base + acked
 		p.own, p.acked, p.progress, p.retried = p.last, max(p.acked, p.last), now, false
 	}
+	p.tendDoubts(e)
 	if e.sent > e.counted && now.Sub(p.progress) >= p.cfg.AckTimeout {
 		e.fail(&EpochError{Code: finding.Timeout, Text: fmt.Sprintf("no answer within %s", p.cfg.AckTimeout)})
 	}
@@ -158,11 +163,11 @@ func (p *Publisher) Collect(now time.Time) error {
 	if failure == nil {
 		return nil
 	}
-	return p.abort(e, failure)
+	return p.abort(e, failure, now)
 }
 
 // abort ends an epoch that has failed, and returns the error of Collect.
-func (p *Publisher) abort(e *epoch, failure *EpochError) error {
+func (p *Publisher) abort(e *epoch, failure *EpochError, now time.Time) error {
 	if failure.taken() || failure.known {
 		p.scope.contended = contendedFor
 	}
@@ -183,6 +188,10 @@ func (p *Publisher) abort(e *epoch, failure *EpochError) error {
 	}
 	if failure.Refusal == codeAtomicTooLarge || failure.Refusal == codeAtomicHeader {
 		p.maxAtomic = max(1, (e.sent-e.counted)/2)
+	}
+	if failure.atomicRefused() {
+		p.pauseAtomic(failure, now)
+		return nil
 	}
 	if failure.routine && !p.retried {
 		p.retried = true

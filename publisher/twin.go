@@ -45,7 +45,8 @@ func (p *Publisher) twin() *twin {
 // compare reads the message and compares it with the event.
 func (t *twin) compare(ctx context.Context, r *tailReader) error {
 	m, err := r.At(ctx, t.seq)
-	if errors.Is(err, stream.ErrNoMessage) {
+	replaced := err == nil && !t.known && m.EventID != t.event.ID // since the tail was read
+	if errors.Is(err, stream.ErrNoMessage) || replaced {
 		t.gone = true
 		return nil
 	}

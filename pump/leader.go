@@ -188,7 +188,8 @@ func (l *leader) stateOr(state State) State {
 
 // confirm tells PostgreSQL what it may forget.
 func (l *leader) confirm(now time.Time) error {
-	l.watermark.Stored(l.publisher.Stored())
+	l.watermark.Stored(l.publisher.Proved())
+	l.watermark.Merge(l.publisher.Stored())
 	low := l.gate.pass(l.watermark.Low())
 	l.gated = low < l.watermark.Low()
 	l.passed.Store(uint64(low))

@@ -52,6 +52,7 @@ type Pump struct {
 // New returns a relay. It calls database before each connection to PostgreSQL. cfg must be valid.
 func New(cfg Config, database func() (*pgx.ConnConfig, error), log *slog.Logger) *Pump {
 	cfg = cfg.withDefaults()
+	cfg.Publisher.DeferReadBacks = true
 	layout := cfg.Slot.Layout
 	layout.Subject = cfg.Publisher.Template
 	p := &Pump{

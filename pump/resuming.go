@@ -87,6 +87,9 @@ func (l *leader) resumed(now time.Time) error {
 		l.regressed(shorter)
 		return t.err
 	}
+	if errors.Is(t.err, publisher.ErrReplay) {
+		return t.err
+	}
 	err, before := t.err, l.publisher.Stored()
 	if err == nil {
 		err = l.publisher.Apply(l.resume.plan, t.value)

@@ -78,7 +78,13 @@ func apiRequest(ctx context.Context, nc *nats.Conn, domain, subject string, requ
 			return err
 		}
 	}
-	answer, err := ask(ctx, nc, prefix+subject, body, onlyReads(subject))
+	var answer *nats.Msg
+	var err error
+	if strings.HasPrefix(subject, "STREAM.MSG.GET.") { // many run at once
+		answer, err = askShared(ctx, nc, prefix+subject, body)
+	} else {
+		answer, err = ask(ctx, nc, prefix+subject, body, onlyReads(subject))
+	}
 	switch {
 	case errors.Is(err, nats.ErrNoResponders):
 		return fmt.Errorf("%w: nothing answers %s", ErrNoJetStream, prefix+subject)
@@ -103,71 +109,5 @@ func apiRequest(ctx context.Context, nc *nats.Conn, domain, subject string, requ
 }
 
 func onlyReads(subject string) bool {
-	return subject == "INFO" || strings.HasPrefix(subject, "STREAM.INFO.") || strings.HasPrefix(subject, "STREAM.MSG.GET.") ||
-		strings.HasPrefix(subject, "CONSUMER.LIST.")
-}
-
-// refusable returns a context that ends when the server refuses a subject to this user. The server does not answer such a
-// request: the refusal only becomes the last error of the connection.
-func refusable(ctx context.Context, nc *nats.Conn) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	before := nc.LastError()
-	go func() {
-		tick := time.NewTicker(10 * time.Millisecond)
-		defer tick.Stop()
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case <-tick.C:
-			}
-			refusal := nc.LastError()
-			if refusal != before && errors.Is(refusal, nats.ErrPermissionViolation) { //nolint:errorlint // the very same error, not one like it
-				cancel(fmt.Errorf("%w: %w", ErrNoPermission, refusal))
-			}
-		}
-	}()
-	return ctx, func() { cancel(nil) }
-}
-
-// ask sends a request and waits for the answer. A cluster between two leaders drops a request silently, and the next
-// leader never sees it. So with again, ask repeats the request, and takes the first answer to any of them. A server
-// that refuses the request for lack of permission does not answer: the refusal arrives as the last error of the
-// connection.
-func ask(ctx context.Context, nc *nats.Conn, subject string, body []byte, again bool) (*nats.Msg, error) {
-	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
-	defer cancel()
-	before := nc.LastError()
-	inbox := nc.NewInbox() // for this request alone
-	answers, err := nc.SubscribeSync(inbox)
-	if err != nil {
-		return nil, err
-	}
-	defer answers.Unsubscribe() //nolint:errcheck // fails only on a connection that is gone
-	followers := false          // have answered
-	for tries := 0; ; tries++ {
-		if tries == 0 || again {
-			if err := nc.PublishRequest(subject, inbox, body); err != nil {
-				return nil, err
-			}
-		}
-		try, cancel := context.WithTimeout(ctx, askEvery)
-		answer, err := answers.NextMsgWithContext(try)
-		for err == nil && strings.Contains(subject, ".STREAM.INFO.") && fromFollower(answer.Data) {
-			followers = true
-			answer, err = answers.NextMsgWithContext(try)
-		}
-		cancel()
-		refusal := nc.LastError()
-		isNew := refusal != before //nolint:errorlint // the very same error, not one like it
-		if err != nil && isNew && errors.Is(refusal, nats.ErrPermissionViolation) {
-			return nil, fmt.Errorf("%w: %w", ErrNoPermission, refusal)
-		}
-		if followers && errors.Is(err, context.DeadlineExceeded) {
-			err = fmt.Errorf("%w: %w", ErrStreamUnavailable, err)
-		}
-		if !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
-			return answer, err
-		}
-	}
+	return subject == "INFO" || strings.HasPrefix(subject, "STREAM.INFO.") || strings.HasPrefix(subject, "CONSUMER.LIST.")
 }

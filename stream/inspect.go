@@ -58,6 +58,8 @@ type State struct {
 	FirstTime time.Time // when the oldest present message was stored; zero if there is none
 	LastTime  time.Time // when the last message was stored; zero if there was none
 	Leader    string    // name of the leading server; empty without a cluster
+
+	Leaf *Leaf `json:"-"` // nil unless a large message needs care
 }
 
 // Mode returns "batched" if relay writes batches to the stream, else "single".
@@ -76,7 +78,9 @@ func Inspect(ctx context.Context, nc *nats.Conn, domain, name string) (State, er
 	if err := apiRequest(ctx, nc, domain, "STREAM.INFO."+name, nil, &info); err != nil {
 		return State{}, explain(fmt.Errorf("ask for stream %q: %w", name, err))
 	}
-	return info.stream(), nil
+	s := info.stream()
+	s.Leaf = leafTo(nc, &info)
+	return s, nil
 }
 
 // InspectNewest returns the state of a stream and its newest message, nil if there is none or it cannot be read.

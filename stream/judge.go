@@ -58,6 +58,11 @@ func (s State) Findings(subjectTemplate string) (l finding.List) {
 		"remembers message ids for "+human.Span(s.DuplicateWindow)+" only")
 	warn(s.APILevel >= BatchAPILevel && !s.AllowBatched && !s.Mirror, "batches", finding.StreamNotBatched, edit("--allow-fast"),
 		"takes no batches (allow_batched is off): a foreign writer could cost order, not only time")
+	if s.Leaf != nil && s.Leaf.noConsumers.Load() {
+		warn(true, "leaf_node", finding.StreamAcrossLeaf, edit(fmt.Sprint("--max-msg-size ", s.Leaf.mostBytes)), fmt.Sprintf(
+			"is across a leaf node, and relay cannot create a consumer on it: reading a message above %d bytes would close "+
+				"the leaf node's connection", s.Leaf.mostBytes))
+	}
 
 	batches := "need nats-server 2.14"
 	if s.AllowBatched {

@@ -69,6 +69,8 @@ type Reader struct {
 	Stream   State
 	Subjects string // a filter for all methods but At
 	Bodies   bool   // Scan reads the payloads, too, and so takes a request for each message
+	// Small promises that [State.Small] holds for every message that is read. Across a leaf node that saves a consumer for each.
+	Small bool
 }
 
 // ErrNoMessage is the error of a request for a message that does not exist.
@@ -77,31 +79,33 @@ var ErrNoMessage = errors.New("no message there")
 // codeNoMessage is JetStream's err_code for ErrNoMessage.
 const codeNoMessage = 10037
 
+// query asks for one message: the one at Seq, the next one from Seq on that matches Next, or the last one that matches Last.
+type query struct {
+	Seq  uint64 `json:"seq,omitempty"`
+	Next string `json:"next_by_subj,omitempty"`
+	Last string `json:"last_by_subj,omitempty"`
+}
+
 // At returns the message at a sequence, whatever its subject.
 func (r *Reader) At(ctx context.Context, seq uint64) (Message, error) {
-	return r.get(ctx, struct {
-		Seq uint64 `json:"seq"`
-	}{seq})
+	return r.get(ctx, query{Seq: seq})
 }
 
 // Next returns the first message at a sequence or after it.
 func (r *Reader) Next(ctx context.Context, seq uint64) (Message, error) {
-	return r.get(ctx, struct {
-		Seq  uint64 `json:"seq"`
-		Next string `json:"next_by_subj"`
-	}{max(seq, 1), r.Subjects})
+	return r.get(ctx, query{Seq: max(seq, 1), Next: r.Subjects})
 }
 
 // Last returns the last message.
 func (r *Reader) Last(ctx context.Context) (Message, error) {
-	last, err := r.last(ctx, r.Subjects)
+	last, err := r.get(ctx, query{Last: r.Subjects})
 	if r.Subjects != ">" || !errors.Is(err, ErrNoMessage) {
 		return last, err
 	}
 	// For ">" the server looks only at the stream's last sequence, and somebody may have deleted the message there. These
 	// two filters together match the same subjects.
 	for _, subjects := range []string{"*", "*.>"} {
-		m, err := r.last(ctx, subjects)
+		m, err := r.get(ctx, query{Last: subjects})
 		if err != nil && !errors.Is(err, ErrNoMessage) {
 			return Message{}, err
 		}
@@ -115,13 +119,16 @@ func (r *Reader) Last(ctx context.Context) (Message, error) {
 	return last, nil
 }
 
-func (r *Reader) last(ctx context.Context, subjects string) (Message, error) {
-	return r.get(ctx, struct {
-		Last string `json:"last_by_subj"`
-	}{subjects})
+func (r *Reader) get(ctx context.Context, q query) (Message, error) {
+	if l := r.Stream.Leaf; l != nil && !r.Small && !l.noConsumers.Load() {
+		if m, err := r.readAcrossLeaf(ctx, q); !errors.Is(err, errNoConsumers) {
+			return m, err
+		}
+	}
+	return r.request(ctx, q)
 }
 
-func (r *Reader) get(ctx context.Context, request any) (Message, error) {
+func (r *Reader) request(ctx context.Context, q query) (Message, error) {
 	var answer struct {
 		Message struct {
 			Seq     uint64    `json:"seq"`
@@ -131,7 +138,7 @@ func (r *Reader) get(ctx context.Context, request any) (Message, error) {
 			Time    time.Time `json:"time"`
 		} `json:"message"`
 	}
-	err := apiRequest(ctx, r.Conn, r.Domain, "STREAM.MSG.GET."+r.Stream.Name, request, &answer)
+	err := apiRequest(ctx, r.Conn, r.Domain, "STREAM.MSG.GET."+r.Stream.Name, q, &answer)
 	if refusal, is := errors.AsType[*APIError](err); is && refusal.ErrCode == codeNoMessage {
 		return Message{}, ErrNoMessage
 	}
@@ -155,11 +162,12 @@ func (r *Reader) failed(err error) error {
 }
 
 const (
-	shortScan    = 8               // for so few messages, single requests are faster than a consumer
-	firstPiece   = 64              // messages that are read singly after a consumer has stalled
-	scanPatience = 3 * time.Second // for the creation of the consumer, and for each message
-	scanBatch    = 5000            // messages in one pull request
-	scanPrefix   = "relay-scan-"   // of the names of the consumers
+	shortScan    = 8                // for so few messages, single requests are faster than a consumer
+	firstPiece   = 64               // messages that are read singly after a consumer has stalled
+	scanPatience = 3 * time.Second  // for the creation of the consumer, and for each message
+	scanLifetime = 10 * time.Second // of a consumer that was not deleted
+	scanBatch    = 5000             // messages in one pull request
+	scanPrefix   = "relay-scan-"    // of the names of the consumers
 )
 
 var errScanStalled = fmt.Errorf("the consumer delivered nothing for %s", scanPatience)
@@ -235,7 +243,7 @@ func (r *Reader) consume(ctx context.Context, from, to uint64, take func(Message
 	if err != nil {
 		return r.failed(cmp.Or(cause, err))
 	}
-	defer r.deleteConsumer(ctx, consumer)
+	defer func() { r.deleteConsumer(ctx, consumer.CachedInfo().Name) }()
 	batch := scanBatch
 	if most := consumer.CachedInfo().Config.MaxRequestBatch; most > 0 { // the server's max_request_batch
 		batch = min(batch, most)
@@ -272,16 +280,16 @@ func (r *Reader) createConsumer(ctx context.Context, from uint64) (jetstream.Con
 	return js.OrderedConsumer(ctx, r.Stream.Name, jetstream.OrderedConsumerConfig{
 		NamePrefix: scanPrefix + rand.Text()[:11], HeadersOnly: true, FilterSubjects: []string{r.Subjects},
 		DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: from,
-		InactiveThreshold: 10 * time.Second, MaxResetAttempts: 2,
+		InactiveThreshold: scanLifetime, MaxResetAttempts: 2,
 	})
 }
 
 // deleteConsumer frees the consumer's place in the account's quota. After the end of ctx it still sends the request.
-func (r *Reader) deleteConsumer(ctx context.Context, c jetstream.Consumer) {
+func (r *Reader) deleteConsumer(ctx context.Context, name string) {
 	ctx, cancel := context.WithTimeout(ctx, askEvery)
 	defer cancel()
 	ctx, stop := refusable(ctx, r.Conn)
 	defer stop()
 	// After a failure the consumer expires by its InactiveThreshold.
-	_ = apiRequest(ctx, r.Conn, r.Domain, "CONSUMER.DELETE."+r.Stream.Name+"."+c.CachedInfo().Name, nil, &struct{}{})
+	_ = apiRequest(ctx, r.Conn, r.Domain, "CONSUMER.DELETE."+r.Stream.Name+"."+name, nil, &struct{}{})
 }

@@ -136,3 +136,35 @@ func TestBrokenConnectionsCostNoMemory(t *testing.T) {
 	}
 	oneHolder(t, watch)
 }
+
+// JetStream's API falls silent while the stream still stores. More than a window of events is delivered, and PostgreSQL keeps
+// them until the first batch is read back.
+func TestDeliveryGoesOnWithoutReadBacks(t *testing.T) {
+	t.Parallel()
+	const events = 200
+	w := harness.New(t, harness.Config{})
+	relay := w.Start("--window=50", "--ack-timeout="+sandbox.Stretch(2*time.Second).String())
+	insertAtOnce(w, 1, 20)
+	w.WaitCount(20)
+	w.WaitConfirmed()
+	w.NATSProxy.OnNATS(func(m sandbox.NATSMessage) sandbox.Action {
+		if m.ToServer && strings.HasPrefix(m.Subject, "$JS.API.") {
+			return sandbox.Drop
+		}
+		return sandbox.Forward
+	})
+	insertAtOnce(w, 21, 40)
+	end := w.LSN("SELECT pg_current_wal_insert_lsn()::text")
+	insert(w, 41, events)
+	w.ExpectIDs(eventIDs(1, events))
+	relay.WaitLog("code=read_back_deferred")
+	if confirmed := w.ConfirmedLSN(); confirmed >= end {
+		t.Errorf("%s is confirmed, and the batch before %s was not read back", confirmed, end)
+	}
+	w.NATSProxy.OnNATS(nil)
+	w.WaitConfirmed()
+	w.MustDo("verify")
+	if all := pauses(t, relay); len(all) > 0 {
+		t.Errorf("pauses: %v", all)
+	}
+}

@@ -137,11 +137,33 @@ func draw(seed uint64) Plan {
 			p.Step = append(p.Step, d.fault("foreign", p.Set, d.within(span)))
 		}
 	}
+	p.Step = append(p.Step, d.apiFaults(p, span)...)
 	if p.Set.Fence == stream.FenceNone { // its contract: no leader is frozen for longer than the duplicate window
 		p.Set.DupWindow = 2 * time.Minute
 	}
 	sortSteps(p.Step)
 	return p
+}
+
+// apiFaults draws, for half of the schedules, the faults that concern only their kind of batches. If another writer takes an
+// event's id, the API fails at that moment.
+func (d drawer) apiFaults(p Plan, span time.Duration) (steps []Step) {
+	if d.IntN(2) == 0 {
+		return nil
+	}
+	for range 1 + d.IntN(3) {
+		kind := "no-api"
+		if p.Set.Fence != "" {
+			kind = pick(d, "no-api", "no-atomic", "partial-batch")
+		}
+		steps = append(steps, d.fault(kind, p.Set, d.within(span)))
+	}
+	for _, s := range p.Step {
+		if s.Kind == "foreign-id" {
+			steps = append(steps, d.fault("no-api", p.Set, s.At))
+		}
+	}
+	return steps
 }
 
 // slotFaults end the slot. Repairs of that need SQL.

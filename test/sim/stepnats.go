@@ -70,6 +70,12 @@ func (w *world) refusals(s Step) bool {
 		change(func(f *jsmodel.Faults) { f.Full = true }, func(f *jsmodel.Faults) { f.Full = false })
 	case "no-consumers":
 		change(func(f *jsmodel.Faults) { f.NoConsumers = true }, func(f *jsmodel.Faults) { f.NoConsumers = false })
+	case "no-api":
+		change(func(f *jsmodel.Faults) { f.NoAPI = true }, func(f *jsmodel.Faults) { f.NoAPI = false })
+	case "no-atomic":
+		change(func(f *jsmodel.Faults) { f.NoAtomic = true }, func(f *jsmodel.Faults) { f.NoAtomic = false })
+	case "partial-batch":
+		change(func(f *jsmodel.Faults) { f.Partial = s.N }, nil)
 	case "stall":
 		change(func(f *jsmodel.Faults) { f.Stall = true }, func(f *jsmodel.Faults) { f.Stall = false })
 	default:

@@ -39,6 +39,14 @@ func unfencedAtomicBatches(x *talk) {
 	x.info()
 }
 
+// The first message of a batch gets an empty answer.
+func openingOfABatch(x *talk) {
+	m := x.own("a", "")
+	m.Header.Set("Nats-Batch-Id", "b1")
+	m.Header.Set("Nats-Batch-Sequence", "1")
+	x.answer(m)
+}
+
 // A foreign message follows each stored one: a cluster releases a fence only just after its ack.
 func subjectFences(x *talk) {
 	x.send("s.other")
@@ -58,6 +66,7 @@ func subjectFences(x *talk) {
 
 var atomicScripts = []script{
 	{"atomic batches", limits{}, unfencedAtomicBatches},
+	{"opening of an atomic batch", limits{}, openingOfABatch},
 	{"subject fences", limits{}, subjectFences},
 	{"atomic batch that would fill the stream", limits{messages: 2}, func(x *talk) {
 		x.atomic("b1", "0", "a", "b", "c")

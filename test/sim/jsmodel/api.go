@@ -31,7 +31,7 @@ func (s *Server) api(c *client, m message) {
 		return
 	case stream != s.cfg.Stream || !s.exists:
 		answer = apiError(404, 10059, "stream not found")
-	case !s.leader:
+	case !s.leader, s.faults.NoAPI:
 		answer = apiError(503, 10008, "JetStream system temporarily unavailable")
 	case verb == "STREAM.INFO.":
 		answer, c.told = s.info(), time.Now()

@@ -14,7 +14,7 @@ const (
 	headerSubjectFilter   = "Nats-Expected-Last-Subject-Sequence-Subject"
 )
 
-// ingestAtomic stages a message of an atomic batch. The commit stores all of them or none.
+// ingestAtomic stages a message of an atomic batch. The commit stores all of them or none, unless the storage runs out.
 func (s *Server) ingestAtomic(c *client, m message) {
 	id := m.head(headerBatchID)
 	s.staged[id] = append(s.staged[id], m)
@@ -25,7 +25,12 @@ func (s *Server) ingestAtomic(c *client, m message) {
 		refused = &refusal{400, 10174, "atomic publish is disabled"}
 	case m.head(headerBatchSequence) != strconv.Itoa(len(all)):
 		refused = &refusal{400, 10176, "atomic publish batch is incomplete"}
+	case len(all) == 1 && s.faults.NoAtomic:
+		refused = &refusal{429, 10210, "atomic publish too many inflight"}
 	case m.head(headerBatchCommit) == "":
+		if m.reply != "" {
+			s.ack(c, m, "")
+		}
 		return
 	default:
 		refused = s.judgeAtomic(all)
@@ -33,6 +38,14 @@ func (s *Server) ingestAtomic(c *client, m message) {
 	delete(s.staged, id)
 	if refused != nil {
 		s.refuse(c, m, refused)
+		return
+	}
+	if s.faults.Partial > 0 && len(all) > 1 && !s.cfg.Replicated { // a cluster proposes a batch as a whole
+		s.faults.Partial--
+		for _, stored := range all[:1+s.rng.IntN(len(all)-1)] {
+			s.store(stored)
+		}
+		s.log.Add("nats", "stores only a part of batch %s", id)
 		return
 	}
 	s.propose(proposal{client: c, message: m, before: all[:len(all)-1]})

@@ -106,6 +106,9 @@ type Faults struct {
 	Full        bool          // the stream is full
 	NoConsumers bool          // consumers cannot be created
 	Stall       bool          // consumers deliver nothing
+	NoAPI       bool          // the cluster has no meta leader: the API refuses, and the stream still stores
+	NoAtomic    bool          // other clients have opened as many atomic batches as the server allows
+	Partial     int           // so many atomic batches are stored only in part, without an answer
 	DropAcks    int           // so many answers are lost
 	Swallow     int           // so many messages are neither stored nor answered
 	Refuse      int           // so many messages are refused

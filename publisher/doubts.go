@@ -1,0 +1,153 @@
+package publisher
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/stream"
+)
+
+// ErrReplay is the error of a Resume after a deferred read-back has found another message in place of an event. That event has
+// left the window, so the session must end: PostgreSQL then sends it again.
+var ErrReplay = errors.New("an event that was read back late is not in the stream")
+
+// doubts are the events whose claims could not be read back, because JetStream's API does not answer. Publishing needs only
+// the stream's leader, so it goes on, with one message in flight, whose ack proves it. Hence no new claim arises, and there are
+// never more doubts than a window has events. An event in doubt leaves the window, but has no receipt and is not confirmed.
+type doubts struct {
+	unread  []claim // of this epoch, whose events are still in the window
+	cause   error   // why they are unread
+	events  []doubt
+	reading chan readBack // the result of this epoch's read; nil if none runs
+	refuted []refutation  // until the next session has compared them
+}
+
+type doubt struct {
+	claim
+	ordinal uint64
+	of      outbox.Event
+}
+
+// refutation is a claim whose sequence has another message.
+type refutation struct {
+	claim
+	sameID bool
+}
+
+func (d *doubts) any() bool { return len(d.unread)+len(d.events) > 0 }
+
+// Proved returns the largest n such that the session's events 1..n may be confirmed. Only with [Config.DeferReadBacks] can
+// that be less than Stored.
+func (p *Publisher) Proved() uint64 {
+	if len(p.doubts.events) > 0 {
+		return p.doubts.events[0].ordinal - 1
+	}
+	return p.window.stored
+}
+
+// popInDoubt takes the oldest event out of the window if its claim at this sequence is unread, and reports whether it has.
+func (p *Publisher) popInDoubt(sequence uint64) bool {
+	d := &p.doubts
+	if len(d.unread) == 0 || d.unread[0].seq != sequence {
+		return false
+	}
+	if len(d.events) == 0 {
+		p.log.Warn("stored events cannot be read back: sending one at a time, and confirming none until they are read",
+			"code", finding.ReadBackDeferred, "reason", d.cause, "fix", "restore JetStream's API: nats server report jetstream")
+	}
+	ordinal := p.window.stored + 1
+	d.events = append(d.events, doubt{d.unread[0], ordinal, p.window.at(ordinal).event})
+	d.unread = d.unread[1:]
+	p.window.pop()
+	return true
+}
+
+// tendDoubts takes the result of a read, and begins the next.
+func (p *Publisher) tendDoubts(e *epoch) {
+	d := &p.doubts
+	if len(d.reading) > 0 {
+		result := <-d.reading
+		d.reading = nil
+		p.resolve(e, result)
+	}
+	if len(d.events) == 0 || d.reading != nil || e.failed.Load() != nil {
+		return
+	}
+	claims := make([]claim, len(d.events))
+	for i := range d.events {
+		claims[i] = d.events[i].claim
+	}
+	reading := make(chan readBack, 1)
+	d.reading = reading
+	e.spawn(func(ctx context.Context) {
+		reading <- e.readLate(ctx, claims)
+		e.wake()
+	})
+}
+
+func (p *Publisher) resolve(e *epoch, result readBack) {
+	d := &p.doubts
+	d.refuted = result.refuted
+	if result.failure != nil {
+		e.fail(result.failure)
+		return
+	}
+	for i := range d.events[:result.read] {
+		if ev := &d.events[i]; p.cfg.Stored != nil {
+			p.cfg.Stored(&ev.of, &p.stream, ev.seq)
+		}
+	}
+	d.events = slices.Delete(d.events, 0, result.read)
+	if len(d.events) == 0 {
+		d.events = nil
+		p.log.Info("the events are read back: confirming and sending batches again")
+	}
+}
+
+const readLateEvery = time.Second
+
+// readLate reads the claims back as soon as the API answers. It gives up only when the epoch ends.
+func (e *epoch) readLate(ctx context.Context, claims []claim) readBack {
+	r := e.reader
+	for {
+		// A missing message counts as removed, which it is only in a stream that still has this history.
+		s, err := stream.Inspect(ctx, r.Conn, r.Domain, r.Stream.Name)
+		if err == nil && (!s.Created.Equal(r.Stream.Created) || s.LastSeq < claims[len(claims)-1].seq) {
+			return readBack{failure: &EpochError{Code: finding.Sequence, Text: "the stream has lost messages, or is another one"}}
+		}
+		if err == nil {
+			if result := e.readBack(ctx, claims, 0); len(result.unread) == 0 {
+				return result
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return readBack{}
+		case <-time.After(readLateEvery):
+		}
+	}
+}
+
+// replay returns an ErrReplay if an event in doubt must be sent again.
+func (d *doubts) replay() error {
+	if len(d.refuted) == 0 || len(d.events) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%w: another message has sequence %d of event %q", ErrReplay, d.refuted[0].seq, d.refuted[0].id)
+}
+
+// recall tells a new session's tail about the messages that have taken an event's id, so that the two are compared. The duplicate
+// window would do that too, but may have passed. The places have no commit time, and so are never taken for the event itself.
+func (d *doubts) recall(t *tail) {
+	for _, r := range d.refuted {
+		if _, has := t.ids[stream.KeyOf(r.id)]; r.sameID && !has {
+			t.put(r.id, place{r.seq, identity{position: r.event.position}})
+		}
+	}
+	d.refuted = nil
+}

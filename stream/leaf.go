@@ -1,0 +1,142 @@
+package stream
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+)
+
+// Leaf describes a stream across a leaf node connection. A server closes that connection, which all its clients share, when a
+// message above its max_payload arrives. The answer to STREAM.MSG.GET has the message in base64, a third larger than it is, and
+// the request cannot ask for less. So single messages are read through a consumer, which delivers them as they were published.
+type Leaf struct {
+	mostBytes   int64       // of a message whose answer fits
+	noConsumers atomic.Bool // the stream or the user's permissions allow none
+}
+
+// answerOverhead bounds what an answer has besides the encoded message: the subject, and JSON around both.
+const answerOverhead = 8 << 10
+
+// leafTo returns nil unless the stream is across a leaf node connection, and may hold a message whose answer would not fit.
+func leafTo(nc *nats.Conn, info *streamInfo) *Leaf {
+	hasJetStream, _ := nc.ConnectedServerJetStream()
+	inThisCluster := info.Cluster != nil && info.Cluster.Name != "" && info.Cluster.Name == nc.ConnectedClusterName()
+	local := hasJetStream && info.Domain == nc.ConnectedDomain()
+	l := &Leaf{mostBytes: (nc.MaxPayload() - answerOverhead) / 4 * 3}
+	bounded := info.Config.MaxMsgSize > 0 && info.Config.MaxMsgSize <= l.mostBytes
+	if inThisCluster || local || bounded {
+		return nil
+	}
+	l.noConsumers.Store(info.Config.Retention != "limits") // elsewhere a consumer takes part in the removal of messages
+	return l
+}
+
+// Small reports whether a request may read a message of this size: see [Reader.Small].
+func (s State) Small(bytes int) bool { return s.Leaf == nil || int64(bytes) <= s.Leaf.mostBytes }
+
+// errNoConsumers means that only a request can read the message.
+var errNoConsumers = errors.New("no consumer can be created")
+
+// readAcrossLeaf answers a query through a consumer. A consumer on a follower may not have the newest messages yet, so where
+// that matters it tries until the cluster places one on the stream's leader.
+func (r *Reader) readAcrossLeaf(ctx context.Context, q query) (Message, error) {
+	for began := time.Now(); time.Since(began) < apiTimeout; {
+		now := r.Stream
+		if now.Replicas > 1 {
+			var err error
+			if now, err = Inspect(ctx, r.Conn, r.Domain, now.Name); err != nil {
+				return Message{}, err
+			}
+		}
+		m, host, err := r.peek(ctx, q)
+		if err != nil {
+			return Message{}, err
+		}
+		onLeader := now.Replicas <= 1 || host == now.Leader
+		if !onLeader && !q.finalOnFollower(m.Sequence, now.LastSeq) {
+			continue
+		}
+		if !q.answeredBy(m.Sequence) {
+			return Message{}, ErrNoMessage
+		}
+		return m, nil
+	}
+	return Message{}, r.failed(fmt.Errorf("no consumer was placed on the stream's leader within %s", apiTimeout))
+}
+
+// answeredBy reports whether the first message of the query's consumer, 0 if it has none, is the one that was asked for.
+func (q query) answeredBy(sequence uint64) bool {
+	exact := q.Next == "" && q.Last == ""
+	return sequence != 0 && (!exact || sequence == q.Seq)
+}
+
+// finalOnFollower reports whether the leader, whose stream ends at last, would have delivered the same.
+func (q query) finalOnFollower(sequence, last uint64) bool {
+	if q.Last != "" {
+		return sequence >= last
+	}
+	return sequence != 0 || q.Seq > last
+}
+
+// peek returns the first message of a temporary consumer, the zero Message if it has none, and the consumer's server.
+func (r *Reader) peek(ctx context.Context, q query) (m Message, host string, err error) {
+	info, err := r.createPeeker(ctx, q)
+	if err != nil {
+		return m, "", err
+	}
+	defer r.deleteConsumer(ctx, info.Name)
+	if info.Cluster != nil {
+		host = info.Cluster.Leader
+	}
+	raw, err := ask(ctx, r.Conn, apiPrefix(r.Domain)+"CONSUMER.MSG.NEXT."+r.Stream.Name+"."+info.Name, []byte(`{"batch":1,"no_wait":true}`), false)
+	if err != nil {
+		return m, "", r.withoutConsumers(ctx)
+	}
+	if raw.Reply == "" && raw.Header.Get("Status") == "404" {
+		return m, host, nil
+	}
+	about, err := raw.Metadata()
+	if err != nil {
+		return m, "", r.failed(fmt.Errorf("a consumer answers %q: %w", raw.Header.Get("Description"), err))
+	}
+	m = Message{
+		Sequence: about.Sequence.Stream, Subject: raw.Subject, StoredAt: about.Timestamp.UTC(),
+		Payload: raw.Data, PayloadBytes: len(raw.Data), Header: raw.Header,
+	}
+	m.read(raw.Header)
+	return m, host, nil
+}
+
+func (r *Reader) createPeeker(ctx context.Context, q query) (info jetstream.ConsumerInfo, err error) {
+	config := jetstream.ConsumerConfig{
+		Name: scanPrefix + rand.Text()[:11], AckPolicy: jetstream.AckNonePolicy, MemoryStorage: true, Replicas: 1,
+		InactiveThreshold: scanLifetime, DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: q.Seq, FilterSubject: q.Next,
+	}
+	if q.Last != "" {
+		config.DeliverPolicy, config.FilterSubject = jetstream.DeliverLastPolicy, q.Last
+	}
+	patient, cancel := context.WithTimeout(ctx, scanPatience)
+	defer cancel()
+	patient, stop := refusable(patient, r.Conn)
+	defer stop()
+	request := map[string]any{"stream_name": r.Stream.Name, "config": config}
+	if apiRequest(patient, r.Conn, r.Domain, "CONSUMER.CREATE."+r.Stream.Name+"."+config.Name, request, &info) != nil {
+		return info, r.withoutConsumers(ctx)
+	}
+	return info, nil
+}
+
+// withoutConsumers explains a consumer that has failed: by a fault of JetStream, or else by a missing permission or quota.
+func (r *Reader) withoutConsumers(ctx context.Context) error {
+	if _, err := Inspect(ctx, r.Conn, r.Domain, r.Stream.Name); err != nil {
+		return err
+	}
+	r.Stream.Leaf.noConsumers.Store(true)
+	return errNoConsumers
+}

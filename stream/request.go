@@ -1,0 +1,112 @@
+package stream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+)
+
+// ask sends a request, and waits for the answer on a subscription of its own. A cluster between two leaders drops a request
+// silently, and the next leader never sees it. So with again, ask repeats the request, and takes the first answer to any of
+// them.
+func ask(ctx context.Context, nc *nats.Conn, subject string, body []byte, again bool) (*nats.Msg, error) {
+	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
+	defer cancel()
+	before := nc.LastError()
+	inbox := nc.NewInbox() // for this request alone
+	answers, err := nc.SubscribeSync(inbox)
+	if err != nil {
+		return nil, err
+	}
+	defer answers.Unsubscribe() //nolint:errcheck // fails only on a connection that is gone
+	followers := false          // have answered
+	for tries := 0; ; tries++ {
+		if tries == 0 || again {
+			if err := nc.PublishRequest(subject, inbox, body); err != nil {
+				return nil, err
+			}
+		}
+		try, cancel := context.WithTimeout(ctx, askEvery)
+		answer, err := answers.NextMsgWithContext(try)
+		for err == nil && strings.Contains(subject, ".STREAM.INFO.") && fromFollower(answer.Data) {
+			followers = true
+			answer, err = answers.NextMsgWithContext(try)
+		}
+		cancel()
+		if refusal := refusedSince(nc, before); err != nil && refusal != nil {
+			return nil, refusal
+		}
+		if followers && errors.Is(err, context.DeadlineExceeded) {
+			err = fmt.Errorf("%w: %w", ErrStreamUnavailable, err)
+		}
+		if !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
+			return answer, err
+		}
+	}
+}
+
+// askShared is ask with repetitions, for a request that has only one answer. All such requests of a connection share one
+// subscription, so any number of them fit into an account's limit.
+func askShared(ctx context.Context, nc *nats.Conn, subject string, body []byte) (*nats.Msg, error) {
+	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
+	defer cancel()
+	type result struct {
+		answer *nats.Msg
+		err    error
+	}
+	before, first := nc.LastError(), make(chan result, 1)
+	again := time.NewTicker(askEvery)
+	defer again.Stop()
+	for {
+		go func() {
+			answer, err := nc.RequestWithContext(ctx, subject, body)
+			select {
+			case first <- result{answer, err}:
+			default:
+			}
+		}()
+		select {
+		case r := <-first:
+			return r.answer, r.err
+		case <-again.C:
+		}
+		if refusal := refusedSince(nc, before); refusal != nil {
+			return nil, refusal
+		}
+	}
+}
+
+// refusedSince returns an ErrNoPermission if the server has refused a subject since before was the connection's last error.
+// The server does not answer such a request.
+func refusedSince(nc *nats.Conn, before error) error {
+	refusal := nc.LastError()
+	if refusal != before && errors.Is(refusal, nats.ErrPermissionViolation) { //nolint:errorlint // the very same error, not one like it
+		return fmt.Errorf("%w: %w", ErrNoPermission, refusal)
+	}
+	return nil
+}
+
+// refusable returns a context that ends when the server refuses a subject to this user.
+func refusable(ctx context.Context, nc *nats.Conn) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	before := nc.LastError()
+	go func() {
+		tick := time.NewTicker(10 * time.Millisecond)
+		defer tick.Stop()
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-tick.C:
+			}
+			if refusal := refusedSince(nc, before); refusal != nil {
+				cancel(refusal)
+			}
+		}
+	}()
+	return ctx, func() { cancel(nil) }
+}
