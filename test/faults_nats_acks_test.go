@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
@@ -142,7 +144,7 @@ func TestBrokenConnectionsCostNoMemory(t *testing.T) {
 func TestDeliveryGoesOnWithoutReadBacks(t *testing.T) {
 	t.Parallel()
 	const events = 200
-	w := harness.New(t, harness.Config{})
+	w := harness.New(t, harness.Config{Stream: func(c *jetstream.StreamConfig) { c.AllowBatchPublish = true }})
 	relay := w.Start("--window=50", "--ack-timeout="+sandbox.Stretch(2*time.Second).String())
 	insertAtOnce(w, 1, 20)
 	w.WaitCount(20)
