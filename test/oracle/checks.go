@@ -38,8 +38,12 @@ func (r *round) limitOf(e *event) limit {
 	return ""
 }
 
-// unprovable reports whether delivered events may rightly be unknown: they may have neither a message nor a receipt.
-func (r *round) unprovable() bool { return r.setup.Has(setups.NoState) && r.removes }
+// unprovable reports whether a row may rightly be unknown for want of a ledger. A delivered event may then have neither a
+// message nor a receipt, and only its transaction id shows that a row is older than the slot.
+func (r *round) unprovable() bool {
+	lostItsAge := func(e *event) bool { return e.earlier && e.outstanding() && (e.updated || r.rewritten) }
+	return r.setup.Has(setups.NoState) && (r.removes || len(r.where(lostItsAge)) > 0)
+}
 
 // unexcused returns those of some lost events that no documented limit covers.
 func (r *round) unexcused(lost []*event) []*event {

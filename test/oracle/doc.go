@@ -33,7 +33,7 @@
 //   - true-verdict: verify exits 0 only if every owed event is delivered, and calls none of the others settled.
 //   - true-status: after an audit, status exits 0 only if every owed event is delivered, or it warns of parked or unknown ones.
 //   - no-false-alarm: no delivered event is called missing. On a healthy system relay keeps running, and verify and status
-//     exit 0, unless there is no ledger and the stream removes messages.
+//     exit 0, unless there is no ledger, and the stream removes messages or a row older than the slot was updated or rewritten.
 //   - no-resend: a second repair sends nothing, and a repair resends only what the operator removed from the stream, or
 //     what has lost both its message and, by a rollback, its receipt.
 //   - recovers: correcting unstorable rows and pasting the commands that relay prints leads back to a running relay and

@@ -19,7 +19,7 @@ func TestMain(m *testing.M) {
 func TestOracle(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	if err := run(t.Context(), options{seed: 3, rounds: 2}, t.Output()); err != nil {
+	if err := run(t.Context(), options{seed: 1, rounds: 4, parallel: 2}, t.Output()); err != nil {
 		t.Error(err)
 	}
 }

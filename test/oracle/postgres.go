@@ -3,6 +3,7 @@ package main
 // rewrite rewrites the table, at times while a command waits for its lock.
 func (r *round) rewrite() {
 	const alter = "ALTER TABLE outbox ALTER topic TYPE text USING topic || ''"
+	r.rewritten = true
 	if r.oneIn(2) {
 		r.exec(pick(r, alter, "VACUUM FULL outbox"))
 		return
