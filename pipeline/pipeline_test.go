@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats-server/v2/server"
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/sandbox"
@@ -208,5 +209,15 @@ func TestRunRepairsALostSlot(t *testing.T) {
 			p.Handler().ServeHTTP(got, httptest.NewRequestWithContext(t.Context(), http.MethodGet, path, nil))
 			return strings.Contains(got.Body.String(), want), nil
 		})
+	}
+}
+
+func TestExampleDeliversItsEvent(t *testing.T) {
+	broker := sandbox.NATSServer(t, &server.Options{JetStream: true})
+	t.Setenv("DATABASE_URL", sandbox.Database(t))
+	t.Setenv("NATS_URL", broker.ClientURL())
+	Example()
+	if stored, err := broker.Jsz(nil); err != nil || stored.Messages != 1 {
+		t.Errorf("the server has %+v, %v", stored, err)
 	}
 }
