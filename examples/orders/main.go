@@ -2,7 +2,7 @@
 // them. relay delivers the events.
 //
 //	export DATABASE_URL=postgres://... NATS_URL=nats://...
-//	relay outbox create && relay stream create && relay slot create && relay run
+//	relay setup && relay run
 //	go run ./examples/orders tables     creates the tables; run it once
 //	go run ./examples/orders order      takes orders: POST /orders and DELETE /orders/{id} on LISTEN (127.0.0.1:8080)
 //	go run ./examples/orders ship       ships them
@@ -46,7 +46,12 @@ func run(ctx context.Context, args []string) error {
 	if len(args) != 1 || services[args[0]] == nil {
 		return errors.New("choose one of tables, order and ship, for example: go run ./examples/orders order")
 	}
-	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
+	config, err := pgxpool.ParseConfig(os.Getenv("DATABASE_URL"))
+	if err != nil {
+		return err
+	}
+	config.MaxConns = max(config.MaxConns, 16) // more than the inbox handles at once; pgx's default can be 4
+	pool, err := pgxpool.NewWithConfig(ctx, config)
 	if err != nil {
 		return err
 	}
@@ -54,7 +59,7 @@ func run(ctx context.Context, args []string) error {
 	return services[args[0]](ctx, pool)
 }
 
-// tables creates the tables of both services and of the inbox. The outbox table comes from relay outbox create.
+// tables creates the tables of both services and of the inbox. The outbox table comes from relay setup.
 func tables(ctx context.Context, pool *pgxpool.Pool) error {
 	_, err := pool.Exec(ctx, order.Tables+";"+shipping.Tables+";"+inbox.DDL())
 	return err

@@ -1,0 +1,228 @@
+package test
+
+import (
+	"bytes"
+	"context"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/examples/orders/order"
+	"github.com/relay/relay/examples/orders/shipping"
+	"github.com/relay/relay/inbox"
+	"github.com/relay/relay/internal/app"
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
+)
+
+var updateGuide = flag.Bool("update-guide", false, "rewrite the output in docs/guide.md")
+
+const guidePath = "../docs/guide.md"
+
+// The reader's commands are taken from the page, and print what it shows.
+func TestGuideShowsRealOutput(t *testing.T) {
+	t.Parallel()
+	g := newGuide(t)
+	g.shows("relay setup", 0)
+	stop := g.startRelay()
+	g.shows("psql", 0)
+	g.comesToShow("relay tail", 0, "order.placed")
+	g.startShipping()
+	g.await("count(*) = 1 FROM shipments")
+	g.comesToShow("relay status", 0, "verified     up to", "none is behind")
+	g.comesToShow("relay verify", 0, "1  handled")
+
+	stop()
+	g.await("NOT EXISTS (SELECT FROM pg_replication_slots WHERE active)")
+	g.runs("psql")
+	g.runs("psql")
+	if code, output := g.run("relay run"); code != 5 {
+		t.Fatalf("relay run exits with %d:\n%s", code, output)
+	}
+	g.shows("relay status", 3)
+	g.shows("relay verify", 3)
+	g.shows("relay repair", 0)
+	defer g.startRelay()()
+	g.comesToShow("relay verify", 0, "2  handled")
+
+	if *updateGuide {
+		g.must(os.WriteFile(guidePath, []byte(g.read+g.rest), 0o600))
+	}
+}
+
+// guide is a reader of the page, with servers of their own.
+type guide struct {
+	t          *testing.T
+	read, rest string // of the page
+	pool       *pgxpool.Pool
+	natsURL    string
+	env        []string
+}
+
+func newGuide(t *testing.T) *guide {
+	g := &guide{t: t}
+	page, err := os.ReadFile(guidePath)
+	g.must(err)
+	g.rest = string(page)
+	pg := ownPostgres(t, nil)
+	admin, err := pgx.Connect(t.Context(), pg.URL("postgres"))
+	g.must(err)
+	defer admin.Close(t.Context())
+	for _, statement := range regexp.MustCompile(`(?m)^CREATE .*;$`).FindAllString(g.rest, -1) {
+		_, err = admin.Exec(t.Context(), statement)
+		g.must(err)
+	}
+	server, err := sandbox.StartNATS(t.Context(), sandbox.NATSConfig{})
+	g.must(err)
+	t.Cleanup(func() { _ = server.Close() })
+	database := "postgres://relay:secret@" + pg.Addr() + "/shop"
+	g.pool, err = pgxpool.New(t.Context(), database+"?pool_max_conns=16")
+	g.must(err)
+	t.Cleanup(g.pool.Close)
+	g.natsURL = server.URL()
+	address := harness.Proxy(t, "")
+	g.must(address.Refuse(t.Context(), true)) // the port stays this test's
+	g.env = []string{
+		"DATABASE_URL=" + database, "NATS_URL=" + g.natsURL,
+		"RELAY_LISTEN=" + address.Addr(), "RELAY_RELAY=http://" + address.Addr(), "RELAY_AUDIT_EVERY=300ms",
+	}
+	return g
+}
+
+func (g *guide) must(err error) {
+	g.t.Helper()
+	if err != nil {
+		g.t.Fatal(err)
+	}
+}
+
+func (g *guide) await(condition string) {
+	sandbox.WaitFor(g.t, harness.Limit, condition, func() (holds bool, err error) {
+		err = g.pool.QueryRow(g.t.Context(), "SELECT "+condition).Scan(&holds)
+		return holds, err
+	})
+}
+
+// next reads on to the next line that begins so, and returns that line.
+func (g *guide) next(prefix string) string {
+	g.t.Helper()
+	before, after, found := strings.Cut(g.rest, "\n"+prefix)
+	if !found {
+		g.t.Fatalf("the guide has no further line that begins with %q", prefix)
+	}
+	line, after, _ := strings.Cut(after, "\n")
+	g.read, g.rest = g.read+before+"\n"+prefix+line, "\n"+after
+	return strings.TrimPrefix(prefix, "$ ") + line
+}
+
+// run runs a command of relay or psql, as a shell splits it.
+func (g *guide) run(line string) (code int, output string) {
+	g.t.Helper()
+	shell := exec.CommandContext(g.t.Context(), "sh", "-c", `printf '%s\n' `+line)
+	shell.Env = g.env
+	split, err := shell.Output()
+	g.must(err)
+	words := strings.Split(strings.TrimSpace(string(split)), "\n")
+	if words[0] == "psql" {
+		tag, err := g.pool.Exec(g.t.Context(), words[len(words)-1])
+		g.must(err)
+		return 0, tag.String() + "\n"
+	}
+	var terminal bytes.Buffer
+	code = app.Run(g.t.Context(), words, &terminal, &terminal, g.env)
+	g.t.Logf("$ %s\n%s", line, &terminal)
+	return code, terminal.String()
+}
+
+func (g *guide) runs(command string) { g.run(g.next(command)) }
+
+// shows runs the next such command once, and compares its output with the page's.
+func (g *guide) shows(command string, wantCode int) {
+	g.t.Helper()
+	line := g.next("$ " + command)
+	code, output := g.run(line)
+	g.must(g.compare(line, code, wantCode, output))
+}
+
+// comesToShow repeats a command that only reads, since the relay and the consumer work meanwhile. signs tell an update of the
+// page when they are done.
+func (g *guide) comesToShow(command string, wantCode int, signs ...string) {
+	g.t.Helper()
+	line := g.next("$ " + command)
+	sandbox.WaitFor(g.t, harness.Limit, line, func() (bool, error) {
+		code, output := g.run(line)
+		for _, sign := range signs {
+			if !strings.Contains(output, sign) {
+				return false, fmt.Errorf("no %q in:\n%s", sign, output)
+			}
+		}
+		err := g.compare(line, code, wantCode, output)
+		return err == nil, err
+	})
+}
+
+func (g *guide) compare(line string, code, wantCode int, output string) error {
+	end := regexp.MustCompile("\n(\\$ |```)").FindStringIndex(g.rest)[0]
+	switch shown := g.rest[:end]; {
+	case code != wantCode:
+		return fmt.Errorf("%s exits with %d, want %d:\n%s", line, code, wantCode, output)
+	case *updateGuide:
+		g.rest = "\n" + strings.TrimRight(output, "\n") + g.rest[end:]
+	case invariable(shown) != invariable(output):
+		return fmt.Errorf("%s prints:\n%s\nThe guide shows:%s\nIf that is intended, run: go generate ./docs", line, output, shown)
+	}
+	return nil
+}
+
+// variable matches what differs between two runs: ids, LSNs, times, addresses, process ids, sizes and durations. Counts stay.
+var variable = regexp.MustCompile(`[0-9a-f-]{36}|[0-9A-F]+/[0-9A-F]+|[\d-]+T[\d:.]+Z|(\d\d-\d\d )?\d\d:\d\d:[\d.]+|127\.0\.0\.1(:\d+)?|walsender \d+|` +
+	`\d[\d. ]* ?(µs|ms|s|m|B|KiB|kB|MiB)\b|\d{10,}`)
+
+func invariable(output string) string {
+	return strings.Join(strings.Fields(variable.ReplaceAllString(output, "_")), " ")
+}
+
+func (g *guide) startRelay() (stop func()) {
+	ctx, cancel := context.WithCancel(g.t.Context())
+	var relay sync.WaitGroup
+	relay.Go(func() {
+		if code := app.Run(ctx, []string{"relay", "run"}, g.t.Output(), g.t.Output(), g.env); code != 0 {
+			g.t.Errorf("relay run exits with %d", code)
+		}
+	})
+	stop = func() { cancel(); relay.Wait() }
+	g.t.Cleanup(stop)
+	g.await("EXISTS (SELECT FROM pg_replication_slots WHERE active)")
+	return stop
+}
+
+// startShipping does what the example's commands tables and ship do.
+func (g *guide) startShipping() {
+	ctx := g.t.Context()
+	_, err := g.pool.Exec(ctx, order.Tables+";"+shipping.Tables+";"+inbox.DDL())
+	g.must(err)
+	nc, err := nats.Connect(g.natsURL)
+	g.must(err)
+	g.t.Cleanup(nc.Close)
+	js, err := jetstream.New(nc)
+	g.must(err)
+	consumer, err := js.CreateOrUpdateConsumer(ctx, "OUTBOX", inbox.ConsumerConfig(shipping.Name))
+	g.must(err)
+	var service sync.WaitGroup
+	service.Go(func() {
+		if err := shipping.Consume(ctx, g.pool, consumer); err != nil {
+			g.t.Error(err)
+		}
+	})
+	g.t.Cleanup(service.Wait)
+}
