@@ -79,6 +79,8 @@ type comparison struct {
 	unsent  []string                // ids of events that can never be stored, or whose id another event has
 	oldest  int64                   // the lowest created_at, in Unix microseconds
 	writers writers
+	doubt   doubt
+	ids     unsentIDs
 
 	parkedAlone map[stream.Key]bool // the parked ids that only one row has
 }
@@ -89,11 +91,12 @@ type absent struct {
 	sequence uint64
 	kind     reconcile.Kind
 	rule     verdict.Rule
-	parked   bool
+
+	parked, shared, inherited bool // see reconcile.Verdict
 }
 
 func absentOf(v reconcile.Verdict) absent {
-	return absent{v.Row, v.Sequence(), v.Kind, v.Rule, v.Parked}
+	return absent{v.Row, v.Sequence(), v.Kind, v.Rule, v.Parked, v.Shared, v.Inherited}
 }
 
 // compare writes the report, and calls do while the rows can still be read.

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/healing"
 	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/outbox"
@@ -35,12 +36,16 @@ type journal struct {
 	Open   bool        `json:"open"`
 	Server string      `json:"server"` // timeline and start time
 	Healed []time.Time `json:"healed"` // recently, on that server
+	// Sending means that the rules have admitted a repair on that server, which has not ended. Recent means that it found no
+	// older holes, which its own receipts hide from the next one.
+	Sending bool `json:"sending,omitempty"`
+	Recent  bool `json:"recent,omitempty"`
 }
 
 func journalSection() state.Section[journal] { return state.Section[journal]{Name: "heal", Version: 1} }
 
-// healing is one call of Heal.Run.
-type healing struct {
+// healer is one call of Heal.Run.
+type healer struct {
 	Heal
 	conn    *pgx.Conn
 	state   slot.State
@@ -64,7 +69,7 @@ func (h Heal) Run(ctx context.Context, seen slot.State) (done *Plan, err error) 
 			return err
 		}
 		s.Streamed, s.Stream, s.OldestStored, s.Newest = seen.Streamed, seen.Stream, seen.OldestStored, seen.Newest
-		done, err = (&healing{Heal: h, conn: conn, state: s}).run(ctx)
+		done, err = (&healer{Heal: h, conn: conn, state: s}).run(ctx)
 		if err = asRefusal(err); errors.Is(err, ErrRefused) && !h.gone(s) { // the audit reports what such a slot has skipped
 			h.Log.Warn("the slot may have been recreated, and is read as it is", finding.Attrs(err)...)
 			return nil
@@ -133,60 +138,62 @@ func (h Heal) leased(ctx context.Context, do func(context.Context, *pgx.Conn) er
 	return nil
 }
 
-func (h *healing) run(ctx context.Context) (done *Plan, err error) {
-	interrupted, err := h.open(ctx)
-	if err != nil {
+func (h *healer) run(ctx context.Context) (done *Plan, err error) {
+	if err := h.loadJournal(ctx); err != nil {
 		return nil, err
 	}
 	// An interrupted repair may have left its slot without the failover property.
-	replace := h.gone(h.state) || h.recreated(h.state) || interrupted && h.fresh(h.state)
+	replace := h.gone(h.state) || h.recreated(h.state) || h.journal.Open && h.fresh(h.state)
 	if !replace {
-		replace, err = h.skipsEvents(ctx)
+		if err = h.note(ctx, func(j *journal) { j.Open = true }); err == nil {
+			replace, err = h.skipsEvents(ctx)
+		}
 	}
 	if err == nil && replace {
 		done, err = h.replace(ctx)
 	}
-	if err != nil && !errors.Is(asRefusal(err), ErrRefused) {
+	if err != nil && !errors.Is(asRefusal(err), ErrRefused) || !h.journal.Open {
 		return nil, err
 	}
 	return done, cmp.Or(err, h.note(ctx, func(j *journal) {
-		if j.Open = false; done != nil {
+		if j.Open, j.Sending, j.Recent = false, false, false; done != nil {
 			j.Healed = append(j.Healed, h.state.At)
 		}
 	}))
 }
 
-// open begins the journal's entry, and reports whether the last one was left open.
-func (h *healing) open(ctx context.Context) (interrupted bool, err error) {
-	var started time.Time
-	if err := h.conn.QueryRow(ctx, `SELECT pg_postmaster_start_time()`).Scan(&started); err != nil {
-		return false, err
+// loadJournal reads the journal, without what it says of another server. The rules refuse a role that cannot.
+func (h *healer) loadJournal(ctx context.Context) error {
+	if !h.state.KeepsLedger() {
+		return nil
 	}
-	server := h.state.Timeline + " " + started.UTC().Format(time.RFC3339Nano)
-	err = h.note(ctx, func(j *journal) {
-		j.Healed = slices.DeleteFunc(j.Healed, func(at time.Time) bool { return j.Server != server || h.state.At.Sub(at) > loopWindow })
-		interrupted, j.Open, j.Server = j.Open, true, server
-	})
-	return interrupted, err
+	r, err := journalSection().Load(ctx, h.conn, h.Slot.Slot)
+	server := h.state.Timeline + " " + h.state.Started.UTC().Format(time.RFC3339Nano)
+	if h.journal = r.Value; h.journal.Server != server {
+		h.journal = journal{Open: r.Value.Open, Server: server}
+	}
+	h.journal.Healed = slices.DeleteFunc(h.journal.Healed, func(at time.Time) bool { return h.state.At.Sub(at) > healing.LoopWindow })
+	return err
 }
 
-func (h *healing) note(ctx context.Context, change func(*journal)) error {
+// note changes the journal. The repair's lock keeps others from doing so.
+func (h *healer) note(ctx context.Context, change func(*journal)) error {
+	change(&h.journal)
 	return journalSection().Update(ctx, h.conn, h.Slot.Slot, func(r *state.Record[journal]) error {
-		change(&r.Value)
-		h.journal = r.Value
+		r.Value = h.journal
 		return nil
 	})
 }
 
 // options select the rows beyond the audit's horizon.
-func (h *healing) options(ctx context.Context) (o reconcile.Options, err error) {
+func (h *healer) options(ctx context.Context) (o reconcile.Options, err error) {
 	o = reconcile.Options{Config: h.Config.Config, Consistent: true, Progress: logProgress(h.Log, logProgressEvery)}
 	o.Horizon, err = reconcile.LoadHorizon(ctx, h.conn, h.Slot.Slot)
 	return o, err
 }
 
 // skipsEvents reports whether the slot stands past events that were never stored.
-func (h *healing) skipsEvents(ctx context.Context) (skips bool, err error) {
+func (h *healer) skipsEvents(ctx context.Context) (skips bool, err error) {
 	o, err := h.options(ctx)
 	if err != nil {
 		return false, err
@@ -199,11 +206,14 @@ func (h *healing) skipsEvents(ctx context.Context) (skips bool, err error) {
 	return skips, err
 }
 
-func (h *healing) replace(ctx context.Context) (*Plan, error) {
-	if err := h.checkRecord(); err != nil {
-		return nil, err
+func (h *healer) replace(ctx context.Context) (*Plan, error) {
+	f := healing.Standing(h.state, h.Slot)
+	f.Repairs = len(h.journal.Healed)
+	err := refuse(f)
+	if err == nil {
+		f.Rival, err = h.findRival(ctx)
 	}
-	if err := h.checkHosts(ctx); err != nil {
+	if err = cmp.Or(err, refuse(f)); err != nil {
 		return nil, err
 	}
 	h.Log.Info("repairing the slot", "slot", h.Slot.Slot, "postgres", h.state.Where)
@@ -211,21 +221,37 @@ func (h *healing) replace(ctx context.Context) (*Plan, error) {
 	if err = cmp.Or(err, slot.AbortReplace(ctx, h.conn, h.Slot)); err != nil {
 		return nil, err
 	}
-	r := Repair{Config: h.Config, Create: h.Create, Log: h.Log}
+	r := Repair{Config: h.Config, Create: h.Create, Log: h.Log, unattended: true}
 	r.Paused = func(reason string) { h.Log.Info("sending pauses, trying again", "reason", reason) }
 	done, err := r.replaceSlot(ctx, h.conn, o, h.admit)
 	if err != nil {
 		return nil, err
 	}
-	done.plan.Report.Sent = r.sent
+	done.plan.Report.Sent, done.plan.Report.Repeated = r.sent, r.repeated
 	return &done.plan, nil
 }
 
-// admit is the policy of the automatic repair. Rows that did not stay are no reason to refuse: every event that commits while
-// there is no slot would be lost, too.
-func (h *healing) admit(ctx context.Context, c *comparison) error {
-	diverged, err := h.checkComparison(ctx, c)
+// admit is the policy of the automatic repair.
+func (h *healer) admit(ctx context.Context, c *comparison) error {
+	if err := cmp.Or(c.NoLedger, c.Unreadable); err != nil {
+		return err
+	}
+	f, diverged, err := c.history(ctx, h.conn, h.journal.Sending, time.Second)
 	if err != nil {
+		return err
+	}
+	if f.Removed = c.report.Removed; !c.parkedAlready() {
+		if f.Reused = c.report.Counts[IDReused]; !h.Park {
+			f.Poison = c.report.Counts[Unstorable]
+		}
+	}
+	if h.journal.Sending { // its own holes are no rollbacks
+		f.Lag, f.Reissue, c.Holes.Recent = diverged.Span, false, c.Holes.Recent || h.journal.Recent && c.Holes.Messages > 0
+	}
+	if err := refuse(f); err != nil {
+		return err
+	}
+	if err := h.note(ctx, func(j *journal) { j.Open, j.Sending, j.Recent = true, true, c.Holes.Recent || c.Holes.Messages == 0 }); err != nil {
 		return err
 	}
 	c.report.RolledBack = diverged.Events

@@ -2,47 +2,12 @@ package balance
 
 import (
 	"context"
-	"errors"
 	"testing"
-	"time"
 
-	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
 )
-
-func TestOnlyAFailoverMayLoseStoredEvents(t *testing.T) {
-	t.Parallel()
-	for _, c := range []struct {
-		reconcile.Divergence
-		refused bool
-	}{
-		{reconcile.Divergence{}, false},
-		{reconcile.Divergence{Events: 9, Promoted: true, Span: time.Minute}, false},
-		{reconcile.Divergence{Events: 9, Promoted: true, Span: time.Hour}, true},
-		{reconcile.Divergence{Events: 1}, true},
-		{reconcile.Divergence{Events: 1, Promoted: true, Concurrent: true}, true},
-		{reconcile.Divergence{Events: 1, Promoted: true, Reusable: true}, true},
-	} {
-		if err := judgeDivergence(c.Divergence, reissue{possible: c.Reusable}); errors.Is(err, ErrRefused) != c.refused {
-			t.Errorf("%+v: %v", c.Divergence, err)
-		}
-	}
-}
-
-func TestDoubtfulRowsNeedAnOperator(t *testing.T) {
-	t.Parallel()
-	for kind := range Presumed + 1 {
-		for _, park := range []bool{false, true} {
-			var r Report
-			r.count(kind)
-			want := kind == Unknown || kind == IDReused || kind == Unstorable && !park
-			if err := judgeRows(&r, park); errors.Is(err, ErrRefused) != want {
-				t.Errorf("%s, park %t: %v", kind, park, err)
-			}
-		}
-	}
-}
 
 func TestSecondPrimary(t *testing.T) {
 	t.Parallel()
@@ -67,21 +32,29 @@ func TestSecondPrimary(t *testing.T) {
 	}
 }
 
-func TestSequenceMustBePastEveryRolledBackID(t *testing.T) {
+func TestReissuableIDs(t *testing.T) {
 	t.Parallel()
-	for _, c := range []struct {
+	seen, unseen := rolledBackIDs{lowest: 31, highest: 40}, rolledBackIDs{unseen: 10, before: stream.KeyOf("30")}
+	for name, c := range map[string]struct {
 		serial
-		highest           int64
-		possible, advised bool
+		lost rolledBackIDs
+		rows unsentIDs
+		want *idRange // nil: none can be issued again
 	}{
-		{serial{"s", 40}, 40, false, false},
-		{serial{"s", 39}, 40, true, true},
-		{serial{"s", 0}, 40, true, true},
-		{serial{"s", 99}, 0, true, false},
-		{serial{}, 40, true, false},
+		"the sequence is past them":      {serial{last: 40}, seen, unsentIDs{}, nil},
+		"it is not":                      {serial{last: 39}, seen, unsentIDs{}, &idRange{40, 40}},
+		"it cannot be read":              {serial{}, seen, unsentIDs{}, &idRange{0, 40}},
+		"a row shows that it is past":    {serial{}, seen, unsentIDs{highest: 41}, nil},
+		"sessions cache ids":             {serial{last: 99, cached: true}, seen, unsentIDs{highest: 70}, &idRange{0, 40}},
+		"it has issued some again":       {serial{last: 99}, seen, unsentIDs{reused: []string{"7", "35", "33"}}, &idRange{33, 40}},
+		"their messages are gone":        {serial{last: 60}, unseen, unsentIDs{}, &idRange{61, 1161}},
+		"and it has run past them":       {serial{last: 9000}, unseen, unsentIDs{afterFork: 61}, &idRange{61, 1161}},
+		"and it was advanced in time":    {serial{last: 9000}, unseen, unsentIDs{afterFork: 8000}, nil},
+		"and nothing shows where it is":  {serial{}, unseen, unsentIDs{}, &idRange{}},
+		"and nothing shows where it was": {serial{last: 9000}, rolledBackIDs{unseen: 1}, unsentIDs{}, &idRange{9001, 10011}},
 	} {
-		if got := judgeReissue(c.serial, c.highest); got.possible != c.possible || (got.advanceSQL != "") != c.advised {
-			t.Errorf("%+v: %+v", c, got)
+		if got, possible := reissuable(c.serial, c.lost, c.rows); possible != (c.want != nil) || possible && got != *c.want {
+			t.Errorf("%s: %v, %t, want %v", name, got, possible, c.want)
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/healing"
 	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/slot"
@@ -32,7 +33,8 @@ type Repair struct {
 	// TakeOver confirms that this database succeeds another one that has delivered to the stream beside it.
 	TakeOver bool
 
-	sent uint64 // events, so far
+	unattended     bool
+	sent, repeated uint64 // events, so far: see Report
 }
 
 // Plan is what a repair is about to do.
@@ -62,6 +64,8 @@ type Plan struct {
 
 	// AdvanceSQL is set if the sequence of the ids can issue those of rolled-back events again. The statement prevents that.
 	AdvanceSQL string
+	// RenumberSQL follows it, and inserts the rows that have got such an id by then again, with new ids.
+	RenumberSQL string
 }
 
 // Errors of a repair.
@@ -122,6 +126,7 @@ func (r *Repair) run(ctx context.Context, conn *pgx.Conn) (report *Report, agree
 	err = compare(ctx, conn, o, func(ctx context.Context, c *comparison) (err error) {
 		report, o.SlotGone, o.New = c.report, c.SlotGone, c.New
 		agreed, err = r.decide(ctx, conn, c)
+		o.RolledBack = c.RolledBack
 		return err
 	})
 	var made replaced
@@ -135,7 +140,7 @@ func (r *Repair) run(ctx context.Context, conn *pgx.Conn) (report *Report, agree
 			return c.record(ctx, conn)
 		})
 	}
-	report.Sent, report.NoteSQL = r.sent, cmp.Or(report.NoteSQL, made.ownerSQL)
+	report.Sent, report.Repeated, report.NoteSQL = r.sent, r.repeated, cmp.Or(report.NoteSQL, made.ownerSQL)
 	if made.ownerSQL != "" && made.plan.Report != nil { // the last comparison could not read them from the mark
 		report.MayBeLost = slot.Losses{Intervals: report.MayBeLost}.With(made.plan.Report.MayBeLost...).Intervals
 	}
@@ -150,7 +155,7 @@ func (r *Repair) decide(ctx context.Context, conn *pgx.Conn, c *comparison) (agr
 	}
 	defer chosen.events.Close()
 	plan := c.plan(chosen)
-	if plan.AdvanceSQL, err = r.checkDivergence(ctx, conn, c); err != nil {
+	if err := r.checkHistory(ctx, conn, c, &plan); err != nil {
 		return false, err
 	}
 	switch err = c.LogRollbacks(ctx, r.Log); {
@@ -172,27 +177,29 @@ func (r *Repair) decide(ctx context.Context, conn *pgx.Conn, c *comparison) (agr
 	if agreed, err = r.Agree(plan); err != nil || !agreed || r.DryRun || c.SlotGone {
 		return agreed, err
 	}
-	if err := c.recordEvidence(ctx, conn); err != nil {
+	if err = c.recordLosses(ctx, conn); err == nil {
+		err = c.recordEvidence(ctx)
+	}
+	if err != nil {
 		return true, err
 	}
 	return true, r.send(ctx, conn, c, chosen, repairOrigin(c.Comparison), c.End)
 }
 
-// checkDivergence keeps a clone from sending its events into the original's stream, and returns [Plan.AdvanceSQL].
-func (r *Repair) checkDivergence(ctx context.Context, conn *pgx.Conn, c *comparison) (advanceSQL string, err error) {
+// checkHistory keeps a clone from sending its events into the original's stream, and adds the advice on ids to the plan.
+func (r *Repair) checkHistory(ctx context.Context, conn *pgx.Conn, c *comparison, plan *Plan) error {
 	watch := 3 * time.Second
 	if r.TakeOver {
 		watch = 0
 	}
-	d, err := c.Divergence(ctx, watch)
+	f, _, err := c.history(ctx, conn, false, watch)
 	if err != nil {
-		return "", err
+		return err
 	}
-	if d.Concurrent && !r.TakeOver {
-		return "", refuseClone()
+	if plan.AdvanceSQL = f.AdvanceSQL; f.AdvanceSQL != "" {
+		plan.RenumberSQL = f.RenumberSQL
 	}
-	ids, err := c.reissue(ctx, conn, d)
-	return ids.advanceSQL, err
+	return refuse(healing.Facts{Concurrent: f.Concurrent && !r.TakeOver})
 }
 
 // replaceable returns an error if this role cannot make what is missing, or if its names are wrong.

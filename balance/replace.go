@@ -61,19 +61,25 @@ func (r *Repair) fill(ctx context.Context, conn *pgx.Conn, c *comparison, b slot
 		return Plan{}, slot.Filled{}, err
 	}
 	defer chosen.events.Close()
-	if err := c.recordEvidence(ctx, conn); err != nil {
+	// The record closes the holes, and lists the unknown rows as such for good. So it follows the sending of those in doubt:
+	// the next repair must find them if this one is interrupted.
+	inDoubt := c.Holes.Recent && c.doubt.doubtful > 0
+	if err = c.recordLosses(ctx, conn); err == nil && !inDoubt {
+		err = c.recordEvidence(ctx)
+	}
+	if err != nil {
 		return Plan{}, slot.Filled{}, err
 	}
 	// The new slot covers these positions, so no relay looks for the messages.
 	err = r.send(ctx, conn, c, chosen, outbox.Origin{Slot: r.Slot.Slot, System: b.System}, b.Begin-1)
-	return c.plan(chosen), c.filledBy(chosen), err
+	if err == nil && inDoubt {
+		err = c.recordEvidence(ctx)
+	}
+	return c.plan(chosen), c.filledBy(chosen, r.unattended), err
 }
 
 // recordEvidence precedes sending, which can push the evidence about other rows out of the stream.
-func (c *comparison) recordEvidence(ctx context.Context, conn *pgx.Conn) error {
-	if err := c.recordLosses(ctx, conn); err != nil {
-		return err
-	}
+func (c *comparison) recordEvidence(ctx context.Context) error {
 	if c.Horizon != nil {
 		return c.RecordTail(ctx)
 	}
@@ -82,10 +88,15 @@ func (c *comparison) recordEvidence(ctx context.Context, conn *pgx.Conn) error {
 }
 
 // filledBy returns what to record with the new slot once the chosen events are sent.
-func (c *comparison) filledBy(chosen *selection) slot.Filled {
+func (c *comparison) filledBy(chosen *selection, unattended bool) slot.Filled {
 	r, earlier := c.report, chosen.counts[reconcile.Earlier]
-	if c.Horizon != nil { // rows from before relay's service may lie behind it, so the mark keeps what it says of them
-		return slot.Filled{Left: max(1, r.Counts[Earlier]), Unsent: c.unsent, MayBeLost: r.MayBeLost}
+	// The ledger keeps the rows that it lists as unknown, so they open no gap, which would stop the next automatic repair.
+	open := r.Counts[Missing] + r.Count(Unknown) + earlier - uint64(chosen.events.Len())
+	if unattended {
+		open -= c.doubt.noted
 	}
-	return c.filled(r.Counts[Earlier]-earlier, r.Counts[Missing]+r.Count(Unknown)+earlier-uint64(chosen.events.Len()))
+	if c.Horizon != nil { // rows from before relay's service may lie behind it, so the mark keeps what it says of them
+		return slot.Filled{Left: max(1, r.Counts[Earlier]), Unsent: c.unsent, MayBeLost: r.MayBeLost, Incomplete: open > 0}
+	}
+	return c.filled(r.Counts[Earlier]-earlier, open)
 }

@@ -48,11 +48,14 @@ const mostExamples = 100
 type Report struct {
 	Rows       uint64 // in the table
 	Sent       uint64 // by the repair before this comparison
+	Repeated   uint64 // of those, at most so many had been stored before
 	Counts     [kinds]uint64
 	Examples   [kinds][]Example
 	WaitingWAL int64    // bytes of WAL that the slot has not confirmed, if events are pending
 	Untold     []string // what the comparison could not find out, and why
 	MendSQL    string   // inserts the first unstorable event again, once a person has corrected the statement
+	// RenumberSQL inserts all rows with a reused id again, with new ids. It is empty if relay cannot make those up.
+	RenumberSQL string
 	// NoteSQL is set after a repair that may not record with the slot that nothing is missing.
 	NoteSQL string
 	// SettledSQL is set after a repair that leaves rows from before relay's service, which retention keeps. With this statement

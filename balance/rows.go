@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/relay/relay/internal/ledger"
 	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/outbox"
 )
@@ -34,6 +35,7 @@ func (c *comparison) reportRows(ctx context.Context) error {
 	err := c.Each(ctx, func(v reconcile.Verdict) {
 		a := absentOf(v)
 		c.writers.add(v)
+		c.doubt.add(v)
 		if v.Parked && !v.Shared {
 			c.parkedAlone[v.Key] = true
 		}
@@ -65,11 +67,14 @@ func (c *comparison) reportRows(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return c.fetch(ctx, absent.owed, "", c.reportOwed)
+	err = c.fetch(ctx, absent.owed, "", c.reportOwed)
+	r.RenumberSQL = c.renumberSQL()
+	return err
 }
 
 func (c *comparison) reportOwed(a absent, _ reconcile.Order, ev *outbox.Event) {
 	r, kind, reason := c.report, kindOf(a.kind), ""
+	c.ids.add(a, ev.ID, c.Unaccounted(ledger.Range{First: a.sequence, Last: a.sequence}).Empty())
 	if poison, is := errors.AsType[*outbox.PoisonError](c.rules.Judge(ev)); is {
 		kind, reason = Unstorable, poison.Reason
 		if t := c.Tables[a.Source]; r.MendSQL == "" {

@@ -56,6 +56,7 @@ type event struct {
 	turn      turn
 	aggregate uint64 // a hash of its id
 	number    int64  // the column sequence
+	doubtful  bool   // see publisher.Supply.Doubtful
 }
 
 // turn orders the events. The rows of one statement share their order, and with DEFAULT now() their created_at, too.
@@ -91,8 +92,8 @@ func guessed(events *extsort.Sorter[event]) (bool, error) {
 	return false, sorted.Err()
 }
 
-// choose selects the missing events, and the earlier and unknown ones that meet where. All must meet only. The caller closes
-// the events.
+// choose selects the missing events, those that a lost slot has left in doubt, and the earlier and unknown ones that meet where.
+// All must meet only. The caller closes the events.
 func (c *comparison) choose(ctx context.Context, conn *pgx.Conn, where, only string) (*selection, error) {
 	if err := cmp.Or(c.CheckCondition(ctx, where), c.CheckCondition(ctx, only)); err != nil {
 		return nil, err
@@ -127,6 +128,7 @@ func (c *comparison) choose(ctx context.Context, conn *pgx.Conn, where, only str
 			s.untimed++
 		}
 		e := event{row: a.Row, committed: order.Committed, turn: turn{order: order, created: a.Created, heap: a.Heap, block: a.Block, line: a.Line}}
+		e.doubtful = c.settledByDuplicate(a)
 		if ids.name != "" {
 			e.turn.serial, _ = strconv.ParseInt(ev.ID, 10, 64) // the column is an integer
 		}
@@ -139,9 +141,9 @@ func (c *comparison) choose(ctx context.Context, conn *pgx.Conn, where, only str
 		turns.Add(e)
 		numbered.Add(e)
 	}
-	err = c.fetch(ctx, func(a absent) bool { return kindOf(a.kind) == Missing }, only, add)
+	err = c.fetch(ctx, func(a absent) bool { return kindOf(a.kind) == Missing || c.resends(a) }, only, add)
 	if err == nil && where != "" {
-		err = c.fetch(ctx, func(a absent) bool { return !a.owed() }, "("+where+"\n) AND ("+cmp.Or(only, "true")+"\n)", add)
+		err = c.fetch(ctx, func(a absent) bool { return !a.owed() && !c.resends(a) }, "("+where+"\n) AND ("+cmp.Or(only, "true")+"\n)", add)
 	}
 	// An UPDATE hides when a row was committed, so inside an aggregate the numbers decide.
 	free, events := turns.Sorted(), numbered.Sorted()

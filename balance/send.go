@@ -40,10 +40,13 @@ func (r *Repair) send(ctx context.Context, conn *pgx.Conn, c *comparison, s *sel
 			unparked = append(unparked, ev.ID)
 		}
 	}
-	p := publisher.New(publisher.Config{Conn: r.NATS, Stream: r.Stream, Template: r.Subject, Fence: r.Fence, Stored: stored}, r.Log)
+	p := publisher.New(publisher.Config{
+		Conn: r.NATS, Stream: r.Stream, Template: r.Subject, Fence: r.Fence, Stored: stored, Duplicate: recorder.Duplicate,
+	}, r.Log)
 	defer p.Close()
 
 	sorted, batch, read := s.events.Sorted(), make([]event, 0, reconcile.FetchRows), uint64(0)
+	doubtful := false
 	next := func(ctx context.Context, ev *outbox.Event) (bool, error) {
 		i, _, more, err := reader.Next(ev)
 		for err == nil && !more && sorted.Peek() != nil {
@@ -60,20 +63,22 @@ func (r *Repair) send(ctx context.Context, conn *pgx.Conn, c *comparison, s *sel
 		}
 		now := c.Now.UnixMicro()
 		ev.CommitTime = time.UnixMicro(min(cmp.Or(batch[i].committed, batch[i].row.Created, now), now))
-		read++
+		read, doubtful = read+1, batch[i].doubtful
 		c.Tell("sending the missing events", read, total)
 		return true, nil
 	}
 	err = p.Store(ctx, publisher.Supply{
 		Origin: origin, Before: before, Behind: c.ReadThrough(), Created: c.Observed.Created, Paused: r.Paused, Next: next,
-		Passed: func(*outbox.PoisonError) {}, // the comparison after this names the event
-		Yield:  func(ctx context.Context) error { return yield(ctx, conn, r.Slot.Slot) },
+		Doubtful: func() bool { return doubtful },
+		Passed:   func(*outbox.PoisonError) {}, // the comparison after this names the event
+		Yield:    func(ctx context.Context) error { return yield(ctx, conn, r.Slot.Slot) },
 	})
 	if len(unparked) > 0 {
 		err = cmp.Or(err, slot.Unpark(ctx, conn, r.Slot, unparked))
 	}
 	counts := p.Counts()
 	n := counts.Published + counts.Skipped // an ack can get lost when the relay stores events in between
+	r.repeated += c.mayRepeat(s, counts.Duplicates)
 	if r.sent += n; err != nil {
 		return &StoppedError{Sent: n, Of: total, Err: err}
 	}

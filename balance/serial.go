@@ -5,8 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
@@ -18,84 +20,166 @@ import (
 
 // serial is the sequence that issues the ids of the outbox.
 type serial struct {
-	name string // for SQL; empty if the id column has no ascending sequence of its own
-	// last is the last id that it has issued. It is 0 if the role may not read that, or if sessions cache ids.
-	last int64
+	name   string // for SQL; empty if the id column has no ascending sequence of its own
+	last   int64  // the last id that it has issued; 0 if the role may not read that
+	cached bool   // sessions take ids ahead, so they are not issued in order
 }
 
 // readSerial looks at the only table: several tables need UUIDs.
 func (c *comparison) readSerial(ctx context.Context, conn *pgx.Conn) (s serial, err error) {
-	if len(c.Tables) != 1 {
+	if len(c.Tables) != 1 || !c.Tables[0].NumericID() {
 		return s, nil
 	}
 	t := c.Tables[0]
-	column := t.Catalog.Column(t.Layout.Column(outbox.ColumnID))
-	if column == nil || !slices.Contains([]string{"smallint", "integer", "bigint"}, cmp.Or(column.Base, column.Type)) {
-		return s, nil
-	}
-	err = conn.QueryRow(ctx, `SELECT name, coalesce(CASE WHEN seqcache = 1 AND has_sequence_privilege(seqrelid, 'SELECT, USAGE')
-			THEN pg_sequence_last_value(seqrelid) END, 0)
+	err = conn.QueryRow(ctx, `SELECT name, coalesce(CASE WHEN has_sequence_privilege(seqrelid, 'SELECT, USAGE')
+			THEN pg_sequence_last_value(seqrelid) END, 0), seqcache > 1
 		FROM pg_get_serial_sequence($1, $2) AS name JOIN pg_sequence ON seqrelid = name::regclass WHERE seqincrement > 0`,
-		pgx.QueryExecModeExec, t.Table.SQL(), column.Name).Scan(&s.name, &s.last)
+		pgx.QueryExecModeExec, t.Table.SQL(), t.Layout.Column(outbox.ColumnID)).Scan(&s.name, &s.last, &s.cached)
 	if errors.Is(err, pgx.ErrNoRows) {
 		err = nil
 	}
 	return s, err
 }
 
-// reissue tells whether the ids of rolled-back events can be issued again. JetStream would drop such an event as a duplicate.
-type reissue struct {
-	possible   bool
-	advanceSQL string // prevents it; empty if relay knows no way
+// unsentIDs is what the rows that a comparison owes say about the ids.
+type unsentIDs struct {
+	reused  []string // that another event has, and no other row; up to mostUnsent
+	highest int64
+	// rivals counts the messages without a receipt whose ids these rows have got, and firstRival is their lowest sequence.
+	rivals, firstRival uint64
+	afterFork          int64 // the lowest of a row that was committed after the fork; 0 if there is none
 }
 
-// judgeReissue compares the highest rolled-back id with the sequence. highest is 0 if it is not known.
-func judgeReissue(s serial, highest int64) reissue {
-	switch {
-	case s.name == "" || highest == 0:
-		return reissue{possible: true}
-	case s.last >= highest: // PostgreSQL logs a sequence ahead of its use, so a promotion skips up to 32 ids
-		return reissue{}
+func (u *unsentIDs) add(a absent, id string, accounted bool) {
+	if a.kind == reconcile.Reused && a.sequence != 0 && !accounted {
+		u.rivals, u.firstRival = u.rivals+1, least(u.firstRival, a.sequence)
 	}
-	return reissue{true, fmt.Sprintf("SELECT setval(%[1]s, greatest(nextval(%[1]s), %[2]d));", quote.SQL(s.name), highest)}
+	if a.kind == reconcile.Reused && !a.shared && len(u.reused) < mostUnsent {
+		u.reused = append(u.reused, id)
+	}
+	n, _ := strconv.ParseInt(id, 10, 64) // no sequence issues any other id
+	if u.highest = max(u.highest, n); a.rule.AfterFork() {
+		u.afterFork = least(u.afterFork, n)
+	}
 }
 
-// reissue needs a comparison without a slot, in which the rolled-back events are the slot's last messages.
-func (c *comparison) reissue(ctx context.Context, conn *pgx.Conn, d reconcile.Divergence) (reissue, error) {
-	if !d.Reusable || !c.SlotGone {
+// least is min for numbers of which 0 means none.
+func least[T int64 | uint64](a, b T) T { return min(cmp.Or(a, b), cmp.Or(b, a)) }
+
+// rolledBackIDs is what is known about the ids of the events that were rolled back.
+type rolledBackIDs struct {
+	lowest, highest int64      // of those whose messages the stream still has
+	unseen          uint64     // the others
+	before          stream.Key // the id of the last event with a receipt; zero if there is none
+}
+
+// reach returns how many ids after the last receipt may have been rolled back. Transactions that abort take ids, too.
+func (r rolledBackIDs) reach() int64 { return 1000 + 10*int64(min(r.unseen, math.MaxInt32)) }
+
+// near reports whether an id is within reach of the last receipt's, of which the ledger has only a hash.
+func (r rolledBackIDs) near(id int64) bool {
+	for n := id - r.reach(); n <= id+r.reach(); n++ {
+		if stream.KeyOf(strconv.FormatInt(n, 10)) == r.before {
+			return true
+		}
+	}
+	return r.before == stream.Key{}
+}
+
+// reissue tells whether the ids of rolled-back events can be issued again, or have been. JetStream would drop such an event
+// as a duplicate, and so would an idempotent consumer.
+type reissue struct {
+	possible    bool
+	advanceSQL  string // prevents it; empty if relay knows no way
+	renumberSQL string // gives new ids to the rows that have got one of them by then
+}
+
+// idRange has the ids from first to last. first is 0 if it is not known.
+type idRange struct{ first, last int64 }
+
+// reissuable returns the ids that the sequence has issued since the fork, or will issue, and that a rolled-back event may have
+// had. last is 0 if that is not known.
+func reissuable(s serial, lost rolledBackIDs, rows unsentIDs) (r idRange, possible bool) {
+	issued := max(s.last, rows.highest)
+	if s.cached {
+		issued, rows = 0, unsentIDs{}
+	}
+	if issued != 0 {
+		r.first = least(issued+1, rows.afterFork)
+	}
+	for _, id := range rows.reused {
+		if n, _ := strconv.ParseInt(id, 10, 64); lost.lowest <= n && n <= lost.highest {
+			r.first = least(r.first, n)
+		}
+	}
+	switch {
+	case lost.unseen == 0:
+		r.last = lost.highest
+	case r.first == 0:
+		return idRange{}, true
+	case lost.near(r.first):
+		r.last = max(lost.highest, r.first+lost.reach())
+	default:
+		r.last = lost.highest
+	}
+	// PostgreSQL logs a sequence ahead of its use, so a promotion skips up to 32 ids.
+	return r, r.first <= r.last
+}
+
+// reissue judges so many rolled-back events, of which d has those that the stream still has.
+func (c *comparison) reissue(ctx context.Context, conn *pgx.Conn, d reconcile.Divergence, events uint64) (reissue, error) {
+	numeric := d.Reusable || slices.ContainsFunc(c.Tables, reconcile.Table.NumericID)
+	if events == 0 || !numeric || !c.SlotGone {
 		return reissue{possible: d.Reusable}, nil
 	}
 	s, err := c.readSerial(ctx, conn)
 	if err != nil || s.name == "" {
 		return reissue{possible: true}, err
 	}
-	highest, err := c.highestID(ctx, d.Events)
-	return judgeReissue(s, highest), err
+	lost, err := c.readRolledBack(ctx, d, events)
+	if err != nil {
+		return reissue{}, err
+	}
+	ids, possible := reissuable(s, lost, c.ids)
+	if !possible {
+		return reissue{}, nil
+	}
+	next := "nextval(" + quote.SQL(s.name) + ")"
+	past := fmt.Sprintf("greatest(%s, %d)", next, ids.last)
+	if ids.last == 0 {
+		past = fmt.Sprint(next, " + ", lost.reach())
+	}
+	r := reissue{possible: true, advanceSQL: "SELECT setval(" + quote.SQL(s.name) + ", " + past + ");"}
+	if t := c.Tables[0]; ids.first != 0 {
+		r.renumberSQL = t.RenumberSQL(t.Catalog, fmt.Sprintf("BETWEEN %d AND %d", ids.first, ids.last))
+	}
+	return r, nil
 }
 
-// mostSearched bounds the messages that highestID requests one by one.
-const mostSearched = 100_000
-
-// highestID returns the highest id among the last events that the slot has delivered, 0 if one of them cannot be read.
-func (c *comparison) highestID(ctx context.Context, events uint64) (highest int64, err error) {
-	reader, end := c.Reader(), c.Observed.LastSeq
-	for sequence := end; events > 0; sequence-- {
-		if sequence == 0 || end-sequence >= mostSearched {
-			return 0, nil
-		}
-		m, err := reader.At(ctx, sequence)
-		switch {
-		case errors.Is(err, stream.ErrNoMessage), errors.Is(err, stream.ErrNoPermission):
-			return 0, nil
-		case err != nil:
-			return 0, err
-		case !m.Of(c.Slot.Slot):
-			continue
-		}
-		id, _ := strconv.ParseInt(m.EventID, 10, 64) // no sequence issues any other id
-		if highest = max(highest, id); !m.Repaired {
-			events--
-		}
+// readRolledBack needs a comparison without a slot, in which the rolled-back events are the slot's last messages.
+func (c *comparison) readRolledBack(ctx context.Context, d reconcile.Divergence, events uint64) (rolledBackIDs, error) {
+	lost := rolledBackIDs{unseen: events, before: c.Holes.LastKey}
+	if d.Events == 0 {
+		return lost, nil
 	}
-	return highest, nil
+	err := c.Reader().Scan(ctx, d.First, c.Observed.LastSeq, func(m stream.Message) bool {
+		if id, err := strconv.ParseInt(m.EventID, 10, 64); err == nil && m.Of(c.Slot.Slot) {
+			lost.lowest, lost.highest, lost.unseen = least(lost.lowest, id), max(lost.highest, id), max(lost.unseen, 1)-1
+		}
+		return true
+	})
+	return lost, err
+}
+
+// renumberSQL returns the statement that inserts the rows with a reused id again, "" if relay cannot make up new ids.
+func (c *comparison) renumberSQL() string {
+	if len(c.ids.reused) == 0 || len(c.Tables) != 1 {
+		return ""
+	}
+	slices.Sort(c.ids.reused)
+	ids := make([]string, len(c.ids.reused))
+	for i, id := range c.ids.reused {
+		ids[i] = quote.SQL(id)
+	}
+	return c.Tables[0].RenumberSQL(c.Tables[0].Catalog, "IN ("+strings.Join(ids, ", ")+")")
 }

@@ -23,6 +23,9 @@ type Supply struct {
 	Created time.Time
 	// Next reads the next event, without its position, and returns false if there is none.
 	Next func(ctx context.Context, ev *outbox.Event) (more bool, err error)
+	// Doubtful reports whether the event that Next has just read may have been stored and consumed. A duplicate ack then settles
+	// it. For any other event Store waits until the stream has forgotten the id. May be nil.
+	Doubtful func() bool
 	// Passed gets each event that the stream can never store. The others are stored all the same.
 	Passed func(*outbox.PoisonError)
 	// Paused gets the reason for a pause. Store tries again.
@@ -156,6 +159,7 @@ func (p *Publisher) storeMore(ctx context.Context, s *Supply, more *bool) (pause
 		}
 		if *more {
 			p.Next().Position = outbox.Position{CommitLSN: s.Before, Index: uint32(p.Read())} //nolint:gosec // fewer rows than that
+			p.window.next().doubtful = s.Doubtful != nil && s.Doubtful()
 			p.Admit()
 		}
 	}

@@ -75,8 +75,9 @@ func (p *Publisher) decide(t *twin) {
 	switch {
 	case t.reason != "":
 		s.event.Refuse(t.reason)
-	case t.gone && (!t.known || p.before != 0): // the event is sent, and JetStream's duplicate window decides
-		p.remembered = t.known
+	case t.gone && !t.known: // the event is sent, and JetStream's duplicate window decides
+	case t.gone && p.before != 0 && !s.doubtful: // a repair restores what was removed
+		p.remembered = true
 	default:
 		s.done, s.uncompared, s.sequence = true, t.gone, t.seq
 		p.counts.Duplicates++

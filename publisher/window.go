@@ -26,6 +26,7 @@ type entry struct {
 	unchecked  bool   // the event has not been compared with the whole tail: it is not sent yet
 	noted      bool   // it is left out if it can never be stored: its row stays in the table
 	uncompared bool   // it is done by a duplicate ack whose message was gone
+	doubtful   bool   // see Supply.Doubtful
 	sequence   uint64 // at which an event that is done was found; 0 if it is left out
 	twin       uint64 // the sequence of a message with the event's id, to be compared before the event is sent; 0: none
 }

@@ -56,6 +56,7 @@ SELECT jsonb_build_object(
 	'flush_lsn', ` + flushLSN + `,
 	'snapshot', ` + snapshotDocument + `,
 	'at', clock_timestamp(),
+	'started', pg_postmaster_start_time(),
 	'version', current_setting('server_version_num')::int,
 	'provider', ` + providerSQL() + `,
 	'in_recovery', pg_is_in_recovery(),
@@ -82,6 +83,7 @@ SELECT jsonb_build_object(
 			'unused_since', (SELECT greatest(r.stats_reset, pg_stat_get_bgwriter_stat_reset_time())
 				FROM pg_stat_get_replication_slot(s.slot_name::text) r WHERE s.datoid IS NOT NULL AND r.total_txns = 0))
 		FROM s),
+	'replacing', EXISTS (SELECT FROM pg_get_replication_slots() r WHERE r.slot_name = $6::name AND r.temporary),
 	'publication', (SELECT to_jsonb(p) || jsonb_build_object(
 			'comment', obj_description(p.oid, 'pg_publication'), 'may_comment', pg_has_role(p.pubowner, 'USAGE'),
 			'older_than_slot', (SELECT ` + publicationOlder("s.catalog_xmin") + ` FROM s),
@@ -107,7 +109,8 @@ SELECT jsonb_build_object(
 				ELSE EXISTS (SELECT FROM pg_index i WHERE i.indrelid = t.oid AND i.indisprimary) END,
 			'columns', (SELECT jsonb_agg(jsonb_build_object('name', a.attname, 'type', format_type(a.atttypid, a.atttypmod),
 					'base', (SELECT format_type(typbasetype, typtypmod) FROM pg_type WHERE oid = a.atttypid AND typtype = 'd'),
-					'not_null', a.attnotnull, 'generated', a.attgenerated <> '', 'identity', a.attidentity = 'a') ORDER BY a.attnum)
+					'not_null', a.attnotnull, 'generated', a.attgenerated <> '', 'identity', a.attidentity = 'a',
+					'default', a.atthasdef OR a.attidentity <> '') ORDER BY a.attnum)
 				FROM pg_attribute a WHERE a.attrelid = t.oid AND a.attnum > 0 AND NOT a.attisdropped)) ORDER BY t.nspname, t.relname)
 		FROM t LEFT JOIN listed row ON row.relid = t.oid))`
 
@@ -156,7 +159,8 @@ func inspectOnce(ctx context.Context, conn *pgx.Conn, cfg Config) (s State, err 
 	for i, t := range cfg.Tables {
 		schemas[i], names[i] = t.Schema, t.Name
 	}
-	err = conn.QueryRow(ctx, inspectSQL, pgx.QueryExecModeExec, cfg.Slot, cfg.Publication, schemas, names, cfg.Layout.Required()).Scan(&doc)
+	err = conn.QueryRow(ctx, inspectSQL, pgx.QueryExecModeExec, cfg.Slot, cfg.Publication, schemas, names, cfg.Layout.Required(),
+		temporaryName(cfg.Slot)).Scan(&doc)
 	all := struct {
 		*State
 		Catalog *catalog `json:"catalog"`

@@ -89,6 +89,8 @@ func (j *judge) server() {
 // oldCatalog is half of the default of autovacuum_freeze_max_age, in transactions.
 const oldCatalog = 100_000_000
 
+const writersSQL = "SELECT pid, datname, usename, xact_start FROM pg_stat_activity WHERE backend_xid IS NOT NULL;"
+
 func (j *judge) slot() {
 	s, name := j.Slot, fmt.Sprintf("slot %q%s", j.cfg.Slot, j.on)
 	add := func(level finding.Level, code finding.Code, fix, text string, args ...any) {
@@ -96,6 +98,14 @@ func (j *judge) slot() {
 	}
 	otherName := j.make(j.cfg.renamed(j.Database))
 	switch {
+	case j.Replacing && (s == nil || s.Lost()):
+		code := finding.SlotMissing
+		if s != nil {
+			code = finding.SlotLost
+		}
+		add(finding.Fail, code, "wait, or end the transactions that this lists:\n"+writersSQL,
+			"is being recreated: a repair waits for the running write transactions of all databases, and then sends the missing events")
+		return
 	case s == nil:
 		hint := ""
 		if _, existed := j.Begin(j.cfg); existed && j.Provider == "" {

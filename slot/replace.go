@@ -53,7 +53,7 @@ func Replace(
 	}
 	defer done()
 	old := c.state.Slot
-	if err := c.enoughSlots(old); err != nil {
+	if err := c.state.RoomToReplace(); err != nil {
 		return created, err
 	}
 	c.opts.Failover = o.Failover || old != nil && old.Failover != nil && *old.Failover
@@ -222,18 +222,17 @@ func AbortReplace(ctx context.Context, conn *pgx.Conn, cfg Config) error {
 	return err
 }
 
-// enoughSlots makes sure that there is room for the temporary slot and its copy.
-func (c *creation) enoughSlots(old *Slot) error {
+// RoomToReplace returns an error unless [Replace] has room for the temporary slot and its copy.
+func (s State) RoomToReplace() error {
 	need := 2
-	if old != nil {
+	if s.Slot != nil {
 		need = 1
 	}
-	if free := c.state.MaxSlots - c.state.Slots; free < need {
+	if free := s.MaxSlots - s.Slots; free < need {
 		return &finding.Error{
 			Code: finding.SlotsExhausted, Fix: "drop an unused slot (relay slot list), or raise the limit:\n" +
-				c.state.Provider.Set("max_replication_slots", strconv.Itoa(c.state.MaxSlots+5)),
-			Err: fmt.Errorf("%d of %d replication slots on %s are taken, and relay needs %d for a while",
-				c.state.Slots, c.state.MaxSlots, c.state.Where, need),
+				s.Provider.Set("max_replication_slots", strconv.Itoa(s.MaxSlots+5)),
+			Err: fmt.Errorf("%d of %d replication slots on %s are taken, and relay needs %d for a while", s.Slots, s.MaxSlots, s.Where, need),
 		}
 	}
 	return nil

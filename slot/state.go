@@ -15,6 +15,7 @@ import (
 type State struct {
 	Where         string    `json:"-"`           // host:port/database, for messages
 	At            time.Time `json:"at"`          // the server's clock
+	Started       time.Time `json:"started"`     // of the server
 	ServerVersion int       `json:"version"`     // server_version_num: 150018 is 15.18
 	SystemID      string    `json:"-"`           // the cluster's system identifier; empty if this role may not read it
 	Provider      Provider  `json:"provider"`    // the service that runs the server
@@ -48,6 +49,7 @@ type State struct {
 	Newest       Sent      `json:"-"` // the stream's newest message, if it is of this slot
 
 	Slot        *Slot        `json:"slot"`
+	Replacing   bool         `json:"replacing"` // a repair is creating the slot's successor
 	Publication *Publication `json:"publication"`
 	Tables      []Table      `json:"tables"` // all whose names the configuration has, or stands for
 	Table       *Table       `json:"-"`      // the one that this state is about: see [State.Each]
@@ -189,6 +191,7 @@ type Column struct {
 	NotNull   bool   `json:"not_null"`
 	Generated bool   `json:"generated"` // GENERATED ALWAYS AS (...)
 	Identity  bool   `json:"identity"`  // GENERATED ALWAYS AS IDENTITY
+	Default   bool   `json:"default"`   // it has a default, or is an identity column
 }
 
 // Column returns the column of that name, or nil.

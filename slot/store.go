@@ -32,6 +32,11 @@ const delegatedSQL = `EXISTS (SELECT FROM pg_class c JOIN pg_namespace n ON n.oi
 // MayRecord reports whether the role can write at least one copy of the mark.
 func (p *Publication) MayRecord() bool { return p.MayComment || p.catalog().Access.Update }
 
+// KeepsLedger reports whether the role has all privileges on schema relay_state.
+func (s State) KeepsLedger() bool {
+	return s.Publication != nil && s.Publication.catalog().Access.Write
+}
+
 // GrantAdvice returns what lets the role write the mark.
 func (s State) GrantAdvice(cfg Config) string {
 	if s.Publication != nil && s.Publication.catalog().Access.Exists {

@@ -1,7 +1,9 @@
 package test
 
 import (
+	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -20,8 +22,8 @@ func (s *scene) exits5(reason string, flags ...string) string {
 	return relay.Log()
 }
 
-// followFix pastes the statements of a refusal and its first command, and consents.
-func (s *scene) followFix(output string) {
+// paste pastes the statements of a refusal and its first command, and consents. It returns the command's output.
+func (s *scene) paste(output string, flags ...string) string {
 	s.t.Helper()
 	for _, line := range regexp.MustCompile(`(?m)^\s*(in psql|try): (.*)$`).FindAllStringSubmatch(output, -1) {
 		if line[1] == "in psql" {
@@ -29,11 +31,20 @@ func (s *scene) followFix(output string) {
 			continue
 		}
 		words := strings.Split(strings.TrimSpace(execute(s.t, ".", "sh", "-c", `printf '%s\n' `+line[2])), "\n")
-		_, out, errs := s.Do(append(words[1:], "--yes")...)
-		says(s.t, line[2], out+errs, "is made")
-		return
+		if words[1] == "run" { // the caller's next step
+			return ""
+		}
+		_, out, errs := s.Do(slices.Concat(words[1:], []string{"--yes"}, flags)...)
+		return out + errs
 	}
 	s.t.Fatalf("the refusal has no command:\n%s", output)
+	return ""
+}
+
+// followFix pastes a fix that recreates the slot.
+func (s *scene) followFix(output string, flags ...string) {
+	s.t.Helper()
+	says(s.t, "the fix", s.paste(output, flags...), "is made")
 }
 
 // resumes checks that a relay delivers again, and that the stream has the events in order.
@@ -73,10 +84,10 @@ func TestHealRefuses(t *testing.T) {
 			cause(s)
 			refusal := s.exits5(reason, healing)
 			s.await(`NOT EXISTS (SELECT FROM pg_replication_slots WHERE database = current_database())`)
-			if reason == "state is not available" { // doctor has that fix, since it depends on the role
-				return
-			}
 			s.followFix(refusal)
+			if reason == "state is not available" { // it was erased, so the repair could not tell the row from a pre-existing one
+				s.MustDo("repair", "--where=true", "--yes")
+			}
 			if reason == "can never be stored" {
 				s.resumes(eventIDs(1, s.written-1))
 			} else {
@@ -87,25 +98,55 @@ func TestHealRefuses(t *testing.T) {
 	t.Run("as doctor predicts", func(t *testing.T) {
 		s := newScene(t, harness.Config{Postgres: pg})
 		s.writeUnpublished(1)
-		s.predicts("no, until relay repair")
-		s.Exec(`DROP SCHEMA relay_state CASCADE`)
-		s.predicts("no: the role cannot use relay_state")
+		s.predicts("no: a table was out of the publication")
 	})
-	t.Run("no evidence", func(t *testing.T) {
+	t.Run("withheld rows", func(t *testing.T) {
+		s := newScene(t, harness.Config{Postgres: pg, Flags: []string{"--table=public.second"}, DDL: []string{
+			`CREATE TABLE outbox (id uuid PRIMARY KEY, topic text, payload jsonb, created_at timestamptz); CREATE TABLE second (LIKE outbox)`,
+		}})
+		s.deliver(1, noAudit)
+		s.loseSlot(1)
+		s.Exec(`ALTER PUBLICATION ` + s.Publication + ` DROP TABLE second`)
+		s.writeTo("second", "a", 1)
+		s.followFix(s.exits5("withholds rows", healing))
+		s.resumes(eventIDs(1, 3))
+	})
+	t.Run("privileges", func(t *testing.T) {
+		s := newScene(t, harness.Config{Postgres: pg})
+		s.Exec(`CREATE ROLE healer LOGIN REPLICATION PASSWORD 'secret'; GRANT USAGE ON SCHEMA relay_state TO healer;
+			GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA relay_state TO healer; ALTER TABLE outbox ENABLE ROW LEVEL SECURITY`)
+		address, err := url.Parse(s.Database)
+		s.must(err)
+		address.User = url.UserPassword("healer", "secret")
+		as := "--database-url=" + address.String()
+		says(t, "doctor", answer(s.World, "doctor", "--json", as), "heal a failover? no: healer may not read")
+		s.loseSlot(2)
+		s.paste(s.exits5("may not read", healing, as))
+		s.paste(s.exits5("row level security", healing, as))
+		s.relay = s.Start(healing, as)
+		s.relay.WaitLog("leading")
+		s.resumes(eventIDs(1, 2))
+	})
+	t.Run("a reused id", func(t *testing.T) {
+		s := newScene(t, harness.Config{Postgres: pg, DDL: []string{keylessTable}})
+		s.deliver(1, noAudit)
+		s.loseSlot(0)
+		s.Exec(`DELETE FROM outbox; INSERT INTO outbox (id, topic, payload) VALUES ('` + eventID(1) + `', 'other', '2')`)
+		s.followFix(s.exits5("have the id of another stored event", healing))
+		s.resumes([]string{eventID(1), s.text(`SELECT id FROM outbox`)})
+	})
+	t.Run("but not for older unknown rows, which it does not send", func(t *testing.T) {
 		s := newScene(t, harness.Config{Postgres: pg, Stream: asWorkQueue})
 		s.deliver(2, noAudit)
 		s.consume(0)
-		s.predicts("yes, unless it loses the receipt")
-		s.loseSlot(1)
+		s.loseSlot(0)
 		s.Exec(`DELETE FROM relay_state.ledger WHERE baseline = ''`)
-		s.followFix(s.exits5("there is no evidence", healing))
-		s.deliver(1, healing)
-		for i, m := range []uint64{3, 4, 5, 6} { // the consumed events come again
-			got, err := s.Stream().GetMsg(t.Context(), m)
-			if s.must(err); got.Header.Get("Nats-Msg-Id") != eventID(i+1) {
-				t.Errorf("message %d is %v", m, got.Header)
-			}
-		}
+		s.relay = s.Start(healing)
+		s.relay.WaitLog("code=events_unknown events=2")
+		s.relay.WaitLog("leading")
+		s.deliver(1)
+		s.must(harness.Difference(eventIDs(3, 3), s.remaining(2)))
+		s.expect(3, reply{"unknown": 2}, "verify")
 	})
 	t.Run("a loop, until a restart", func(t *testing.T) {
 		s := newScene(t, harness.Config{Postgres: pg})
@@ -114,6 +155,9 @@ func TestHealRefuses(t *testing.T) {
 		s.loseSlot(1)
 		s.Exec(`UPDATE relay_state.slots SET value = jsonb_set(value, '{healed}', to_jsonb(array_fill(value->'healed'->0, '{10}')))
 			WHERE section = 'heal'`)
+		s.followFix(s.exits5("was recreated 10 times", healing))
+		s.resumes(eventIDs(1, s.written))
+		s.loseSlot(1)
 		s.exits5("was recreated 10 times", healing)
 		stopPostgres(t, pg, sandbox.Fast, harness.Limit)
 		startPostgres(t, pg, s.World)

@@ -2,9 +2,13 @@ package test
 
 import (
 	"fmt"
+	"regexp"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
@@ -77,6 +81,22 @@ func TestHeal(t *testing.T) {
 			s.loseSlot(0)
 			s.Exec(`INSERT INTO outbox (topic, payload, created_at) SELECT 'a', to_jsonb(repeat('x', 900)), now() FROM generate_series(1, 20)`)
 			s.Start(healing).WaitLog("sent=20 rolled_back=0 order=approximate")
+		},
+		"beside an open transaction": func(s *scene) {
+			s.loseSlot(2)
+			writer := connect(s.t, s.World)
+			_, err := writer.Exec(s.t.Context(), `BEGIN; SELECT pg_current_xact_id()`)
+			s.must(err)
+			s.relay = s.Start(healing)
+			s.relay.WaitLog("waiting for running transactions")
+			_, out, _ := s.Do("status", "--relay=")
+			listing := regexp.MustCompile(`SELECT pid, .*;`).FindString(out)
+			if says(s.t, "status", out, "is being recreated"); strings.Contains(out, "relay repair") || listing == "" {
+				s.t.Fatalf("status advises:\n%s", out)
+			}
+			s.await(`$1 IN (SELECT pid FROM (`+strings.TrimSuffix(listing, ";")+`) AS listed)`, writer.PgConn().PID())
+			s.must(writer.Close(s.t.Context()))
+			s.ExpectIDs(eventIDs(1, 2))
 		},
 		"a stale slot": func(s *scene) {
 			s.Exec(`SELECT pg_copy_logical_replication_slot($1, 'kept')`, s.Slot)
@@ -207,9 +227,9 @@ func TestHealAfterFailover(t *testing.T) {
 }
 
 // numberedScene has ids from a sequence.
-func numberedScene(t *testing.T, pg *sandbox.Postgres) *scene {
+func numberedScene(t *testing.T, pg *sandbox.Postgres, limits func(*jetstream.StreamConfig)) *scene {
 	t.Helper()
-	return newScene(t, harness.Config{Postgres: pg, DDL: []string{
+	return newScene(t, harness.Config{Postgres: pg, Stream: limits, DDL: []string{
 		`CREATE TABLE outbox (id bigserial PRIMARY KEY, topic text NOT NULL, payload text NOT NULL, created_at timestamptz DEFAULT now())`,
 	}})
 }
@@ -227,7 +247,7 @@ func TestHealWithSerialIDs(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	pg := &restorable{Postgres: ownPostgres(t, map[string]string{"track_commit_timestamp": "on"}), t: t}
-	s := numberedScene(t, pg.Postgres)
+	s := numberedScene(t, pg.Postgres, nil)
 	s.Exec(`SELECT pg_drop_replication_slot($1)`, s.Slot)
 	ids := s.writeNumbered(100)
 	if s.text(`SELECT array_agg(id ORDER BY id) = array_agg(id ORDER BY ctid) FROM outbox`) == "true" {

@@ -17,6 +17,7 @@ configMapGenerator:
       - RELAY_SLOT=outbox_relay
       # - RELAY_TABLE=public.outbox
       # - RELAY_RETENTION=72h
+      # Recreate the slot after a failover; relay doctor says whether that would work: docs/high-availability.md
       # - RELAY_ON_SLOT_LOST=repair
       # - NATS_CA=/etc/relay/ca.crt
 replacements:

@@ -60,12 +60,14 @@ type repair struct {
 // repaired is the answer of repair. Its keys are stable.
 type repaired struct {
 	DryRun      bool           `json:"dry_run"`
-	Sent        int            `json:"sent"`         // events sent, or to be sent in a dry run
-	Late        int            `json:"late"`         // of them, those that arrive after newer events
-	Undated     int            `json:"undated"`      // and those that may: they have neither a commit time nor a created_at
-	SlotCreated bool           `json:"slot_created"` // the slot was created, or would be in a dry run
-	AdvanceSQL  *string        `json:"advance_sql"`  // keeps the sequence of the ids from issuing those of rolled-back events again
-	Balance     map[string]any `json:"balance"`      // after the repair, as verify --json has it
+	Sent        int            `json:"sent"`                // events sent, or to be sent in a dry run
+	Late        int            `json:"late"`                // of them, those that arrive after newer events
+	Undated     int            `json:"undated"`             // and those that may: they have neither a commit time nor a created_at
+	SlotCreated bool           `json:"slot_created"`        // the slot was created, or would be in a dry run
+	AdvanceSQL  *string        `json:"advance_sql"`         // keeps the sequence of the ids from issuing those of rolled-back events again
+	RenumberSQL *string        `json:"renumber_sql"`        // follows it, and gives new ids to the rows that have got one of those
+	Repeated    uint64         `json:"possible_duplicates"` // of the events sent, at most so many had been stored before
+	Balance     map[string]any `json:"balance"`             // after the repair, as verify --json has it
 }
 
 func (r *repair) run(ctx context.Context) error {
@@ -97,7 +99,8 @@ func (r *repair) run(ctx context.Context) error {
 		return repairError(r.c, err)
 	case r.c.json:
 		err = human.PrintJSON(r.stdout, repaired{
-			r.DryRun, r.sent(report), r.plan.Late, r.plan.Undated, r.plan.Slot, human.OrNil(r.plan.AdvanceSQL), balanceOf(report),
+			r.DryRun, r.sent(report), r.plan.Late, r.plan.Undated, r.plan.Slot, human.OrNil(r.plan.AdvanceSQL),
+			human.OrNil(r.plan.RenumberSQL), report.Repeated, balanceOf(report),
 		})
 	case !r.DryRun || r.plan.Report == nil: // a plan was shown with its comparison
 		text := balanceText(human.PaperOf(r.stdout, r.reader.env), r.c, report, false) + r.doneText(report, done)
@@ -138,6 +141,9 @@ func (r *repair) doneText(report *balance.Report, done bool) string {
 		return "  there is nothing to send\n" + nextText(r.c, report)
 	}
 	text := fmt.Sprintf("  %s sent\n", human.Plural(r.sent(report), "event was", "events were"))
+	if report.Repeated > 0 {
+		text += fmt.Sprintf("  consumers may get up to %s of them twice\n", human.Count(report.Repeated))
+	}
 	if r.plan.Slot {
 		return text + fmt.Sprintf("  slot %q is made\n%s", r.c.Slot.Slot, r.c.next("relay run  # unless a supervisor starts it")) +
 			openText(r.c, report)
@@ -203,6 +209,9 @@ func planText(paper human.Paper, c common, p balance.Plan) string {
 	}
 	if p.AdvanceSQL != "" {
 		b.WriteString("  new rows can get the ids of rolled-back events, which would halt relay. First type this in psql:\n" + p.AdvanceSQL + "\n")
+	}
+	if p.RenumberSQL != "" {
+		b.WriteString("  and then this, which gives new ids to the rows that have got one of those:\n" + p.RenumberSQL + "\n")
 	}
 	return b.String()
 }

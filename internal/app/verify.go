@@ -202,6 +202,9 @@ func openText(c common, r *balance.Report) (text string) {
 	for _, fix := range slices.Compact(slices.Clone(r.Uncompared)) {
 		text += c.next(fix)
 	}
+	if r.RenumberSQL != "" {
+		text += "  to insert the rows with a reused id again with new ids, type this in psql:\n" + r.RenumberSQL + "\n"
+	}
 	if r.MendSQL != "" {
 		text += "  to correct an unstorable event (relay verify --json names up to 100), type this in psql, with the right value in place of the wrong column:\n" + r.MendSQL + "\n"
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/monitor"
+	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/setup"
 	"github.com/relay/relay/slot"
@@ -42,6 +43,7 @@ type answers struct {
 	rows      *rowEstimate
 	next      finding.List // about the next event
 	standbys  finding.List // that hold events back
+	rollback  finding.List // of stored events
 	overdue   bool
 	still     time.Duration // for so long nothing has moved; 0 if something has, or if it was not checked
 }
@@ -80,6 +82,9 @@ func (q Status) askDelivery(ctx context.Context, conn *pgx.Conn, a *answers) (er
 	limited, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
 	defer cancel()
 	a.standbys, a.wal = a.state.JudgeStandbySlots(0), lookAtWAL(limited, conn, *a.state)
+	if a.rollback, err = reconcile.JudgeRollback(limited, conn, q.Slot, *a.state); err != nil {
+		return servers.Explain("cannot read the ledger", err)
+	}
 	if a.accepted, err = setup.Accepted(limited, conn, q.Slot.Slot); err != nil {
 		return servers.Explain("cannot read the accepted settings of the stream", err)
 	}

@@ -29,8 +29,16 @@ type Header struct {
 	ForgottenThrough uint64 `json:"forgotten_through,omitempty"`
 	// Doubt is why the slot could not stand in for receipts when the ledger was begun; "" if it could.
 	Doubt string `json:"doubt,omitempty"`
+	// RolledBack is the last time that stored events were found to be rolled back.
+	RolledBack Rollback `json:"rolled_back,omitzero"`
 	// Unrepaired means that a row may depend on a loss, or on a Removed entry that stands beside its receipt.
 	Unrepaired bool `json:"unrepaired,omitempty"`
+}
+
+// Rollback counts the stored events whose transactions a failover or a restore has undone.
+type Rollback struct {
+	Events uint64    `json:"events"`
+	Found  time.Time `json:"found"`
 }
 
 // ReaderVersion keeps a release that does not know losses from reading the ledger while a row depends on one. It would take

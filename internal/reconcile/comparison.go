@@ -70,6 +70,8 @@ type Options struct {
 	New      bool                 // an earlier comparison has found that no relay ever served the tables
 
 	Gap string // a gap that only the caller knows of
+	// RolledBack counts the events that this comparison, or an earlier one, has logged as rolled back. Record notes it for status.
+	RolledBack uint64
 
 	SkipHidden bool // leave out tables under row level security, instead of failing
 	Background bool // fail rather than use more memory
@@ -94,6 +96,7 @@ type Comparison struct {
 	Unconfirmed int64         // bytes of WAL before End that the slot has not confirmed
 	Late        bool          // it is not known which events that WAL holds
 	Newest      stream.Message
+	Holes       Holes
 	// NoLedger and Unreadable are why one of the two kinds of evidence cannot be had, nil if it can.
 	NoLedger, Unreadable error
 
@@ -108,6 +111,7 @@ type Comparison struct {
 	unique   bool        // an index lets no two rows share an id
 	created  ledger.Span // of the selected rows
 	started  time.Time   // of the server
+	replayed *time.Time  // the last commit that it has replayed as a standby since then
 	nextXID  uint32      // newer than every row
 	passed   uint32      // the slot has confirmed all transactions that are older; 0 if not known
 
@@ -129,7 +133,8 @@ type evidence struct {
 	needed    []ledger.Need // for each segment; see Record
 	losses    Witnessed     // that the stored header lacks
 	accounted ledger.Ranges
-	baselines []string // tables
+	baselines []string      // tables
+	receipt   *ledger.Entry // see lastReceipt
 	messages
 	slotRule
 	past verdict.Past

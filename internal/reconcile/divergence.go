@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/relay/relay/internal/verdict"
 	"github.com/relay/relay/stream"
 )
@@ -17,6 +19,7 @@ import (
 // has accounted for them. They were committed on a history that this server does not share.
 type Divergence struct {
 	Events   uint64
+	First    uint64        // the sequence of the first
 	Span     time.Duration // from their first commit to their last
 	Promoted bool          // the timeline has changed since the slot's begin
 	Reusable bool          // the newest has an id that a sequence can issue again
@@ -56,7 +59,7 @@ func (c *Comparison) Divergence(ctx context.Context, watch time.Duration) (d Div
 	if err != nil || d.Events == 0 {
 		return d, err
 	}
-	d.Span, d.Promoted = time.Duration(last.Committed-first)*time.Microsecond, c.marked && c.begin.Timeline != c.State.Timeline
+	d.First, d.Span, d.Promoted = d.sequences[0], time.Duration(last.Committed-first)*time.Microsecond, c.promoted()
 	newest, err := c.Reader().At(ctx, last.Sequence)
 	if err != nil && !errors.Is(err, stream.ErrNoMessage) {
 		return d, err
@@ -80,7 +83,7 @@ func (c *Comparison) Divergence(ctx context.Context, watch time.Duration) (d Div
 // recovery, which only members of pg_read_all_stats see.
 func (c *Comparison) primarySince(ctx context.Context, promoted bool) (since *time.Time, err error) {
 	err = c.ledger.Conn.QueryRow(ctx, `SELECT coalesce((SELECT backend_start FROM pg_stat_activity WHERE backend_type = 'walwriter'),
-		CASE WHEN NOT $1 THEN pg_postmaster_start_time() END)`, promoted || c.State.Timeline == "" || !c.marked).Scan(&since)
+		CASE WHEN NOT $1::bool THEN pg_postmaster_start_time() END)`, pgx.QueryExecModeExec, promoted || c.State.Timeline == "" || !c.marked).Scan(&since)
 	return since, err
 }
 

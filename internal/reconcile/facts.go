@@ -21,6 +21,7 @@ func (c *Comparison) pastOf() verdict.Past {
 		NeverServed:   c.New,
 		SlotGone:      c.SlotGone,
 		Slot:          c.slotFacts(),
+		Fork:          c.Holes.Fork,
 	}
 }
 
@@ -32,7 +33,7 @@ func (c *Comparison) rowFacts(g *group) verdict.Row {
 	_, parked := c.parked[r.Key]
 	return verdict.Row{
 		Created: r.Created, Stamp: uint32(r.stamp), UUID: r.uuid, Shared: g.shared, Parked: parked,
-		Unrepeatable:   c.unique && r.uuid && isRandom(r.Key),
+		Unrepeatable:   c.unique && r.RandomID(),
 		Unconfirmed:    c.Late && !c.older(r.Xmin, c.passed),
 		BeforeBaseline: !t.Zoneless && r.Created < c.header.Since.UnixMicro(),
 		Forgotten:      c.header.HasForgotten(r.Created),
@@ -46,8 +47,8 @@ func (c *Comparison) rowFacts(g *group) verdict.Row {
 	}
 }
 
-// isRandom reports whether a UUID is of version 4 or 7. One that is derived from a name or a hash can be issued again.
-func isRandom(key stream.Key) bool {
+// IsRandom reports whether a UUID is of version 4 or 7. One that is derived from a name or a hash can be issued again.
+func IsRandom(key stream.Key) bool {
 	id := uuid.UUID(key)
 	return id.Variant() == uuid.RFC4122 && (id.Version() == 4 || id.Version() == 7)
 }

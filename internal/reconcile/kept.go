@@ -77,13 +77,10 @@ func (c *Comparison) KeepsRows(ctx context.Context) (rows mark.Rows, lastCommit 
 
 // lastDelivered prefers the ledger to the stream: after a failover, the stream's last event may have been rolled back.
 func (c *Comparison) lastDelivered(ctx context.Context) (delivered, error) {
-	var receipt ledger.Entry
 	var m stream.Message
-	var err error
-	if c.NoLedger == nil {
-		if receipt, err = c.lastReceipt(ctx); err != nil {
-			return delivered{}, err
-		}
+	receipt, err := c.lastReceipt(ctx)
+	if err != nil {
+		return delivered{}, err
 	}
 	switch {
 	case c.Unreadable != nil:

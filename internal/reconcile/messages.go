@@ -20,6 +20,8 @@ type messages struct {
 	// hole is the highest sequence up to bound whose message is gone and that the ledger does not account for, 0 if there
 	// is none. Without a hole, a row that lacks evidence was never stored.
 	hole uint64
+	// firstHole is the lowest such sequence, and holeCount is no less than their number.
+	firstHole, holeCount uint64
 
 	firstOwn time.Time // the commit of the first message that a relay of this slot wrote
 	rollbacks
@@ -187,8 +189,9 @@ func (c *Comparison) scan(ctx context.Context, r ledger.Range) error {
 }
 
 func (c *Comparison) noteAbsent(first, last uint64) {
-	if r := (ledger.Range{First: first, Last: min(last, c.bound)}); !r.Empty() {
-		c.hole = max(c.hole, c.accounted.Lacks(r).Last)
+	if r := c.accounted.Lacks(ledger.Range{First: first, Last: min(last, c.bound)}); !r.Empty() {
+		c.hole, c.holeCount = max(c.hole, r.Last), c.holeCount+r.Last+1-r.First
+		lowest(&c.firstHole, r.First)
 	}
 }
 
@@ -224,6 +227,9 @@ func (c *Comparison) conclude(ctx context.Context) error {
 		c.Tables[i].baseline = slices.Contains(c.baselines, c.Tables[i].Table.String())
 	}
 	if err := c.inspectSlotRule(ctx); err != nil {
+		return err
+	}
+	if err := c.findHoles(ctx); err != nil {
 		return err
 	}
 	if c.count > 0 {

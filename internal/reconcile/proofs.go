@@ -108,9 +108,15 @@ func (c *Comparison) readParked(ctx context.Context) error {
 
 // lastReceipt returns the receipt with the highest sequence that the comparison knows of.
 func (c *Comparison) lastReceipt(ctx context.Context) (ledger.Entry, error) {
-	receipts := ledger.Receipts{Ledger: c.ledger, Index: c.index, History: c.header.History(c.streamID())}
-	found, err := receipts.Last(ctx, ledger.Range{First: 1, Last: c.bound})
-	return found.Entry, err
+	if c.receipt == nil && c.NoLedger == nil {
+		receipts := ledger.Receipts{Ledger: c.ledger, Index: c.index, History: c.header.History(c.streamID())}
+		found, err := receipts.Last(ctx, ledger.Range{First: 1, Last: c.bound})
+		if err != nil {
+			return ledger.Entry{}, err
+		}
+		c.receipt = &found.Entry
+	}
+	return *cmp.Or(c.receipt, &ledger.Entry{}), nil
 }
 
 // awaitReceipts gives a busy leader a moment for the newest messages. Consumed before their receipts are written, they

@@ -57,8 +57,8 @@ func (c *Comparison) Record(ctx context.Context) (tally Tally, err error) {
 	return c.record(ctx, c.Consistent && c.Complete())
 }
 
-// RecordTail is Record for a comparison beyond a horizon in which no row is unknown or pending. It closes the holes, since no
-// row behind the horizon can have been stored after it.
+// RecordTail is Record for a comparison beyond a horizon in which no row is pending. It notes the unknown rows and closes the
+// holes, since no row behind the horizon can have been stored after it.
 func (c *Comparison) RecordTail(ctx context.Context) error {
 	_, err := c.record(ctx, false)
 	if err != nil {
@@ -146,7 +146,7 @@ func (c *Comparison) additionFor(v Verdict, d *dossier, final bool) (a addition,
 	case Unknown, Pending: // a pending event may have been stored at a hole, too
 		a.stream, a.Entry = 0, ledger.Entry{Key: v.Key, Kind: ledger.Unknown}
 		atHole := v.Kind == Unknown || c.past.Hole != 0 && c.past.Forgetful
-		return a, final && atHole && !noted(Unknown)
+		return a, (final || c.Horizon != nil) && atHole && !noted(Unknown)
 	default:
 		return a, false
 	}
@@ -175,6 +175,9 @@ func (c *Comparison) write(ctx context.Context, additions *extsort.Sorter[additi
 		if c.nc != nil && (!c.Background || len(c.losses.Losses) > 0) { // the audit has its own, later observations
 			c.losses.Observed = c.Observed
 			c.losses.applyTo(h)
+		}
+		if c.RolledBack > 0 {
+			h.RolledBack = ledger.Rollback{Events: c.RolledBack, Found: c.Now.UTC()}
 		}
 		if unrepaired || c.Complete() && sameLosses {
 			h.Unrepaired = unrepaired

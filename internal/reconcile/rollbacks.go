@@ -11,10 +11,14 @@ import (
 	"time"
 
 	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/ledger"
 	"github.com/relay/relay/internal/verdict"
+	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
 )
 
@@ -170,9 +174,25 @@ func (c *Comparison) logRolledBack(ctx context.Context, log *slog.Logger, events
 			return fmt.Errorf("read a rolled-back event: %w", err)
 		}
 	}
-	if events > 0 {
+	if c.RolledBack = events; events > 0 {
 		log.Warn("the stream has events whose transactions a failover or a restore has rolled back", "code", finding.EventsRolledBack,
 			"events", events, "event_ids", ids, "fix", "relay verify --json")
 	}
 	return nil
+}
+
+// rollbackShown is how long status warns of a rollback. Only the application can make up for one, so nothing else ends the warning.
+const rollbackShown = 24 * time.Hour
+
+// JudgeRollback warns of the events that were recently found to be rolled back.
+func JudgeRollback(ctx context.Context, conn *pgx.Conn, cfg slot.Config, s slot.State) (l finding.List, err error) {
+	if !s.KeepsLedger() {
+		return nil, nil
+	}
+	h, err := ledger.Ledger{Conn: conn, Slot: cfg.Slot}.Header(ctx, false)
+	if r := h.RolledBack; s.At.Sub(r.Found) < rollbackShown {
+		l.Add(finding.Warn, "audit", finding.EventsRolledBack, "relay verify --json", "a failover or a restore has rolled back %s, as found at %s",
+			human.Plural(int(r.Events), "stored event", "stored events"), r.Found.Format(time.RFC3339))
+	}
+	return l, optional(err)
 }

@@ -48,6 +48,9 @@ func ByLocation(a, b Row) int {
 	return cmp.Or(cmp.Compare(a.Heap, b.Heap), cmp.Compare(a.Block, b.Block), cmp.Compare(a.Line, b.Line))
 }
 
+// RandomID reports whether the id looks like a random UUID.
+func (r Row) RandomID() bool { return r.uuid && IsRandom(r.Key) }
+
 // TID returns the row's ctid as text.
 func (r Row) TID() string { return fmt.Sprintf("(%d,%d)", r.Block, r.Line) }
 
@@ -84,8 +87,8 @@ func (c *Comparison) inSnapshot(ctx context.Context, do func(context.Context) er
 }
 
 func (c *Comparison) readRows(ctx context.Context) error {
-	err := c.conn.QueryRow(ctx, `SELECT statement_timestamp(), pg_postmaster_start_time(), current_setting('track_commit_timestamp')::bool`).
-		Scan(&c.Now, &c.started, &c.CommitTimes)
+	err := c.conn.QueryRow(ctx, `SELECT statement_timestamp(), pg_postmaster_start_time(), current_setting('track_commit_timestamp')::bool,
+		pg_last_xact_replay_timestamp()`, pgx.QueryExecModeExec).Scan(&c.Now, &c.started, &c.CommitTimes, &c.replayed)
 	if err != nil {
 		return fmt.Errorf("take a snapshot: %w", err)
 	}

@@ -47,7 +47,7 @@ func (c *Comparison) inspectSlotRule(ctx context.Context) error {
 			newest = &c.Newest
 		}
 		c.holesEnd = c.Observed.LastTime.UnixMicro()
-		if c.Unreadable == nil && c.header.UnrecordedThrough != 0 && c.hole != 0 {
+		if timed := c.header.UnrecordedThrough != 0 || c.SlotGone; timed && c.Unreadable == nil && c.hole != 0 {
 			next, err := c.Reader().Next(ctx, c.hole)
 			if err == nil {
 				c.holesEnd, newest = next.StoredAt.UnixMicro(), &next

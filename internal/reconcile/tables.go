@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -56,6 +57,12 @@ func TableOf(cfg slot.Config, s slot.State) Table {
 		}
 	}
 	return t
+}
+
+// NumericID reports whether the id column is a number.
+func (t Table) NumericID() bool {
+	id := t.Catalog.Column(t.Layout.Column(outbox.ColumnID))
+	return id != nil && slices.Contains([]string{"smallint", "integer", "bigint", "numeric"}, cmp.Or(id.Base, id.Type))
 }
 
 // Readable returns the tables of a slot, or the reason why this role cannot read them as outbox tables. Tables under row

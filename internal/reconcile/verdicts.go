@@ -15,7 +15,9 @@ type Verdict struct {
 	Rule   verdict.Rule
 	Parked bool // a relay has skipped an event with this id
 	Shared bool // another compared row has the id
-	by     verdict.Evidence
+	// Inherited means that a row without evidence was certainly committed before the fork.
+	Inherited bool
+	by        verdict.Evidence
 }
 
 // Sequence returns where the event, or the other event of a reused id, is or was stored.
@@ -45,7 +47,7 @@ func (d *dossier) clone() dossier {
 
 // judge applies the rules. If they need a comparison of content first, decided is false and the row counts as pending.
 func (c *Comparison) judge(d *dossier) (v Verdict, decided bool) {
-	v = Verdict{Row: *d.row, Kind: Pending, Rule: verdict.Changed, Parked: d.facts.Parked, Shared: d.shared}
+	v = Verdict{Row: *d.row, Kind: Pending, Rule: verdict.Changed, Parked: d.facts.Parked, Shared: d.shared, Inherited: c.past.Fork.Inherited(&d.facts)}
 	result, decided := verdict.Judge(&d.facts, d.evidence, &c.past)
 	if !decided {
 		return v, false
@@ -72,8 +74,7 @@ func (c *Comparison) each(ctx context.Context, visit func(Verdict, *dossier), wi
 			return nil
 		}
 		c.fill(&d, g)
-		// A scan takes so long that a row can be deleted, and its receipt expire, before it is compared.
-		if v, decided := c.judge(&d); decided && (c.Scan == nil || !v.Kind.Faulty()) {
+		if v, decided := c.judge(&d); decided && !c.needsWholeRow(v) {
 			visit(v, &d)
 			return nil
 		}
@@ -92,6 +93,12 @@ func (c *Comparison) each(ctx context.Context, visit func(Verdict, *dossier), wi
 	return c.judgeWholeRows(ctx, open, visit)
 }
 
+// needsWholeRow reports whether a row must be read again although the rules have decided.
+func (c *Comparison) needsWholeRow(v Verdict) bool {
+	// A scan takes so long that a row can be deleted, and its receipt expire, before it is compared.
+	return c.Scan != nil && v.Kind.Faulty() || c.needsCommitTime(v)
+}
+
 // judgeWholeRows reads rows again, and judges them with their content. A row that has changed since is left to the next
 // comparison: it counts as pending, or not at all after a scan.
 func (c *Comparison) judgeWholeRows(ctx context.Context, open []dossier, visit func(Verdict, *dossier)) error {
@@ -99,8 +106,8 @@ func (c *Comparison) judgeWholeRows(ctx context.Context, open []dossier, visit f
 	for i := range open {
 		rows[i] = *open[i].row
 	}
-	err := c.Fetch(ctx, rows, func(i int, _ Order, ev *outbox.Event) error {
-		fetched[i] = true
+	err := c.Fetch(ctx, rows, func(i int, order Order, ev *outbox.Event) error {
+		fetched[i], open[i].facts.Committed = true, order.Committed
 		return c.matchContent(ctx, &open[i], ev)
 	})
 	if err != nil {

@@ -2,9 +2,11 @@ package verdict
 
 // Row is what is known about a row apart from the evidence under its id. Times are Unix microseconds.
 type Row struct {
-	Created int64  // created_at; 0 if the row has none
-	Stamp   uint32 // the checksum of created_at that a receipt would have
-	UUID    bool   // the id looks like one, so no sequence has issued it
+	Created int64 // created_at; 0 if the row has none
+	// Committed is when this version of the row was committed; 0 if not known. Only a [Fork] needs it.
+	Committed int64
+	Stamp     uint32 // the checksum of created_at that a receipt would have
+	UUID      bool   // the id looks like one, so no sequence has issued it
 	// Unrepeatable means that the id is a random UUID under a unique index, so no other event can have had it.
 	Unrepeatable bool
 	Shared       bool // another row has the id
@@ -36,6 +38,7 @@ type Past struct {
 	NeverServed   bool // no relay has ever served the tables
 	SlotGone      bool // the slot will deliver nothing more
 	Slot          SlotRule
+	Fork          Fork
 }
 
 // Source is where a piece of evidence comes from, and what it claims.

@@ -10,12 +10,16 @@ type world struct {
 	database
 	backup  *database
 	clock   int64
+	inserts int
 	stream  []message // by sequence, from 1
 	reached []event   // the events that a consumer could get, now or earlier
 	// restored means that the database was restored, and era is the stream's last sequence at that time.
 	restored bool
 	era      uint64
+	fork     int64 // the time of the restore, until a slot delivers again
 }
+
+const tick = 10 * commitSkew
 
 // database is what a restore takes back.
 type database struct {
@@ -26,13 +30,14 @@ type database struct {
 }
 
 type event struct {
-	created int64 // tells the events apart; the commit is one tick later
+	created int64 // tells the events apart; the commit is a microsecond later
 	content uint32
 }
 
 type modelRow struct {
 	event
 	now      uint32 // its content after updates
+	written  int64  // the commit of its last version
 	accepted bool
 }
 
@@ -53,9 +58,10 @@ func (w world) clone() world {
 func contentOf(payload uint32) Content { return Content{Payload: payload, Subject: 1} }
 
 func (w *world) insert(content uint32) bool {
-	w.clock += 10
+	w.clock += tick
+	w.inserts++
 	e := event{w.clock, content}
-	w.rows, w.backlog = append(w.rows, modelRow{event: e, now: content}), append(w.backlog, e)
+	w.rows, w.backlog = append(w.rows, modelRow{event: e, now: content, written: e.created + 1}), append(w.backlog, e)
 	return len(w.rows) <= 2
 }
 
@@ -65,7 +71,7 @@ func (w *world) deliver(withinWindow, recorded bool) bool {
 		return false
 	}
 	e := w.backlog[0]
-	w.backlog = w.backlog[1:]
+	w.backlog, w.fork = w.backlog[1:], 0
 	receipt := Evidence{Source: Receipt, Committed: e.created + 1, Content: contentOf(e.content), Stamp: uint32(e.created)}
 	if !withinWindow {
 		w.stream, w.reached = append(w.stream, message{event: e}), append(w.reached, e)
@@ -99,7 +105,7 @@ func (w *world) restore() bool {
 		return false
 	}
 	w.database, w.restored, w.era = w.backup.clone(), true, uint64(len(w.stream))
-	w.backlog = nil // the slot is gone
+	w.backlog, w.fork = nil, w.clock+2 // the slot is gone
 	return true
 }
 
@@ -135,7 +141,8 @@ func steps() []step {
 			if len(w.rows) == 0 || w.rows[0].now == 3 {
 				return false
 			}
-			w.rows[0].now = 3
+			w.clock += tick
+			w.rows[0].now, w.rows[0].written = 3, w.clock
 			return true
 		}},
 		{"delete", func(w *world) bool {
@@ -155,7 +162,7 @@ func steps() []step {
 
 // observe returns what a comparison would read.
 func (w *world) observe() (all []Evidence, past Past) {
-	past = Past{Forgetful: true, Disturbed: w.restored}
+	past = Past{Forgetful: true, Disturbed: w.restored, SlotGone: w.fork != 0, Fork: Fork{At: w.fork}, Slot: SlotRule{Now: w.clock + 1}}
 	for i, e := range w.ledger {
 		if e.Current = true; e.Source == Receipt {
 			m := w.stream[e.Sequence-1]
@@ -184,7 +191,7 @@ func (w *world) observe() (all []Evidence, past Past) {
 
 func (w *world) judge(r modelRow, uuid bool) Verdict {
 	all, past := w.observe()
-	row := Row{Created: r.created, Stamp: uint32(r.created), UUID: uuid, Shared: len(w.rows) > 1, Table: Table{Baseline: true}}
+	row := Row{Created: r.created, Committed: r.written, Stamp: uint32(r.created), UUID: uuid, Shared: len(w.rows) > 1, Table: Table{Baseline: true}}
 	if v, decided := Judge(&row, all, &past); decided {
 		return v
 	}
@@ -207,7 +214,7 @@ func (w *world) violation(r modelRow, v Verdict) string {
 	itself := slices.ContainsFunc(w.stream, func(m message) bool { return m.event == r.event && !m.purged })
 	purged := slices.ContainsFunc(w.stream, func(m message) bool { return m.purged })
 	recorded := slices.ContainsFunc(w.ledger, func(e Evidence) bool { return e.Source == Receipt && e.Stamp == uint32(r.created) })
-	onlyEvent := w.clock == 10
+	onlyEvent := w.inserts == 1
 	switch {
 	case v.Kind.Settled() && !delivered && !r.accepted:
 		return "its row may go, but its event was neither stored nor abandoned"
@@ -246,7 +253,7 @@ func TestEveryShortHistory(t *testing.T) {
 	t.Log(histories, "histories:", decided)
 	for _, name := range []string{
 		"own_message", "abandoned", "expired_receipt", "rival_message", "in_backlog", "rival_noted", "removed_receipt",
-		"ambiguous_id", "removed_before_hole", "doubt_noted", "no_hole", "hole",
+		"ambiguous_id", "removed_before_hole", "doubt_noted", "no_hole", "after_fork", "hole",
 	} {
 		if decided[name] == 0 {
 			t.Errorf("no history reaches rule %s", name)
@@ -284,6 +291,34 @@ func TestSlotRuleNeedsEveryCondition(t *testing.T) {
 		c.change(&row, &past)
 		if v, _ := Judge(&row, nil, &past); v.Rule.Name() != c.want {
 			t.Errorf("%s: %s, want %s", name, v.Rule.Name(), c.want)
+		}
+	}
+}
+
+// A row is after the fork only if every clock that is known says so.
+func TestAfterForkNeedsEveryClock(t *testing.T) {
+	t.Parallel()
+	const before, fork, after, now = 1 * tick, 2 * tick, 3 * tick, 4 * tick
+	for name, c := range map[string]struct {
+		row      Row
+		holesEnd int64
+		want     bool
+	}{
+		"both times":             {Row{Created: after, Committed: after}, 0, true},
+		"created_at alone":       {Row{Created: after}, 0, true},
+		"no such column":         {Row{Committed: after, Table: Table{Undated: true}}, 0, true},
+		"no time":                {Row{Table: Table{Undated: true}}, 0, false},
+		"updated since":          {Row{Created: before, Committed: after}, 0, false},
+		"a clock that is ahead":  {Row{Created: after, Committed: before}, 0, false},
+		"in the future":          {Row{Created: now + 1}, 0, false},
+		"in any time zone":       {Row{Created: after, Table: Table{Zoneless: true}}, 0, false},
+		"a concurrent commit":    {Row{Created: fork + 1, Committed: fork + 1}, 0, false},
+		"a repair may have sent": {Row{Created: after, Committed: after}, now, false},
+	} {
+		c.row.Table.Baseline = true
+		past := Past{Hole: 1, Forgetful: true, SlotGone: true, Fork: Fork{At: fork}, Slot: SlotRule{HolesEnd: c.holesEnd, Now: now}}
+		if v, _ := Judge(&c.row, nil, &past); v.Rule.AfterFork() != c.want || v.Rule.AtHole() == c.want {
+			t.Errorf("%s: %s", name, v.Rule.Name())
 		}
 	}
 }

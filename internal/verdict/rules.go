@@ -29,6 +29,15 @@ func (r Rule) LacksReceipts() bool {
 	return slices.Contains([]string{"doubt_noted", "no_baseline", "hole"}, r.Name())
 }
 
+// AtHole reports whether only a hole leaves the row unknown.
+func (r Rule) AtHole() bool { return r.Name() == "hole" }
+
+// AfterFork reports whether only the [Fork] keeps the row from being unknown.
+func (r Rule) AfterFork() bool { return r.Name() == "after_fork" }
+
+// Noted reports whether the ledger lists the row as unknown.
+func (r Rule) Noted() bool { return r.Name() == "doubt_noted" }
+
 // A test returns whether its rule applies, and 1 + the index of the evidence that shows it, or 0.
 type test func(*subject) (by int, applies bool)
 
@@ -68,6 +77,7 @@ var rules = [...]struct { //nolint:gochecknoglobals // constant
 	{"entries_expired", Unknown, when(func(s *subject) bool { return s.Forgotten }), "the ledger has expired the entries of its time, when the table had no such row"},
 	{"no_hole", Missing, when(func(s *subject) bool { return !s.holeAfter(0) }), "the ledger or the stream accounts for every sequence, and none is its own"},
 	{"after_holes", Missing, when((*subject).afterHoles), "it is younger than every message that is gone"},
+	{"after_fork", Missing, when((*subject).afterFork), "it was committed after a promotion or a restart, on a server that has had no slot since"},
 	{"slot_rule", Presumed, when((*subject).presumable), "the slot passed it while no leader wrote receipts, and nothing has changed since"},
 	{"hole", Unknown, when(func(*subject) bool { return true }), "it may have been stored at a sequence that has neither a message nor a receipt"},
 }

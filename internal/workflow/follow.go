@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/relay/relay/internal/healing"
 	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/setup"
 	"github.com/relay/relay/internal/state"
@@ -31,9 +32,9 @@ type follower struct {
 	known      setup.Stored   // outlives a state that is erased or revoked
 	joined     []outbox.Table // served by the slot, and not stored yet
 	failover   bool           // the slot's property
-	timeline   string
-	lossJudged bool  // the settings may replace a set-up that is lost
-	failed     error // of the last attempt to store
+	led        healing.Led    // what to record if this relay leads on the inspected server
+	lossJudged bool           // the settings may replace a set-up that is lost
+	failed     error          // of the last attempt to store
 }
 
 // inspected is for pump.Config.Inspected.
@@ -47,11 +48,16 @@ func (f *follower) inspected(ctx context.Context, conn *pgx.Conn, catalog slot.S
 	if stored.Found() {
 		f.known = stored
 	}
-	f.timeline = catalog.Timeline
+	f.led = f.ledAt(catalog)
 	f.failover = catalog.Slot != nil && catalog.Slot.Failover != nil && *catalog.Slot.Failover
 	unfit := f.judge(catalog)
 	if readable := err == nil; unfit == nil && readable && f.guesses(catalog) {
 		unfit = errSetupLost
+	}
+	if unfit == nil {
+		if unfit, err = f.judgeSnapshot(ctx, f.known.Led, catalog); err != nil {
+			return err
+		}
 	}
 	if unfit != nil {
 		f.stop(unfit)
@@ -130,14 +136,14 @@ func (f *follower) leading(ctx context.Context) (timeline string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.save(ctx)
-	return f.timeline
+	return f.led.Timeline
 }
 
 func (f *follower) save(ctx context.Context) {
 	var saved setup.Stored
 	err := f.store(ctx, func(s *setup.Stored) {
 		f.replace(s)
-		s.Setup = s.With(f.joined)
+		s.Setup, s.Led = s.With(f.joined), f.led
 		if f.failover {
 			s.Failover = new(true)
 		}

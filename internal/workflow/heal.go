@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -20,9 +21,9 @@ type healer struct {
 	Pipeline
 	options RunOptions
 
-	repairs          *prometheus.CounterVec
-	sent, rolledBack prometheus.Counter
-	last             prometheus.Gauge
+	repairs                    *prometheus.CounterVec
+	sent, rolledBack, repeated prometheus.Counter
+	last                       prometheus.Gauge
 }
 
 // How far a repair has kept the order of its events.
@@ -46,16 +47,19 @@ func (h *healer) register(registry *prometheus.Registry) {
 	h.rolledBack = prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "relay_slot_repair_rolled_back_events_total", Help: "Stored events that automatic repairs found rolled back by a failover.",
 	})
+	h.repeated = prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "relay_slot_repair_possible_duplicates_total", Help: "Events that automatic repairs may have stored a second time.",
+	})
 	h.last = prometheus.NewGauge(prometheus.GaugeOpts{
 		Name: "relay_slot_repair_timestamp_seconds", Help: "Unix time at which this relay last recreated the slot; 0 if it never has.",
 	})
-	registry.MustRegister(h.repairs, h.sent, h.rolledBack, h.last)
+	registry.MustRegister(h.repairs, h.sent, h.rolledBack, h.repeated, h.last)
 }
 
 // heal is for pump.Config.Heal. failover is the stored property, which can change while the relay runs.
 func (h *healer) heal(ctx context.Context, seen slot.State, failover bool) (busy bool, err error) {
 	began, create := time.Now(), h.createOptions()
-	create.Failover = failover
+	create.Failover, create.Timeout = failover, math.MaxInt64 // a new attempt would wait for the same transactions
 	done, err := balance.Heal{
 		Config: balance.Config{Config: h.Config}, Create: create, Log: h.Log,
 		Park: h.options.Pump.Publisher.Park, Retention: h.options.Retention, Timeout: cmp.Or(h.options.Pump.SessionTimeout, 10*time.Second),
@@ -85,10 +89,16 @@ func (h *healer) report(done *balance.Plan, took time.Duration) {
 	h.repairs.WithLabelValues(order).Inc()
 	h.sent.Add(float64(r.Sent))
 	h.rolledBack.Add(float64(r.RolledBack))
+	h.repeated.Add(float64(r.Repeated))
 	h.last.SetToCurrentTime()
 	h.Log.Warn("the slot was lost, and is recreated", "code", finding.SlotRepaired,
 		"reason", fmt.Sprintf("events sent from the table: %d; rolled back by a failover: %d; order: %s", r.Sent, r.RolledBack, order),
-		"sent", r.Sent, "rolled_back", r.RolledBack, "order", order, "rows_compared", r.Rows, "took", took.Round(time.Millisecond))
+		"sent", r.Sent, "rolled_back", r.RolledBack, "order", order, "rows_compared", r.Rows, "possible_duplicates", r.Repeated,
+		"took", took.Round(time.Millisecond))
+	if unsent := r.Count(balance.Unknown) - uint64(done.Unknown); unsent > 0 { //nolint:gosec // a count
+		h.Log.Warn("the delivery of older events is unknown, and the repair has not sent them", "code", finding.EventsUnknown,
+			"events", unsent, "fix", h.Slot.Command("relay verify"))
+	}
 	for _, interval := range r.MayBeLost {
 		h.Log.Error("events may be lost", "code", finding.EventsMayBeLost, "from", interval.From, "to", interval.To,
 			"reason", "there was no slot, and the table did not keep its rows", "fix", h.Slot.Command("relay accept"))

@@ -18,5 +18,8 @@ func (p Pipeline) Repair(ctx context.Context, r balance.Repair) (report *balance
 	if report, done, err = r.Run(ctx); err == nil && p.ChangeSetup && !r.DryRun {
 		err = p.bearable(p.storeSetup(ctx))
 	}
+	if err == nil && r.TakeOver && !r.DryRun {
+		err = p.noteTakeOver(ctx)
+	}
 	return report, done, err
 }

@@ -27,19 +27,28 @@ func removesMessages(s setups.Setup) bool {
 
 // mustHeal reports whether docs/repair.md guarantees that a failover needs no operator and loses nothing.
 func mustHeal(s setups.Setup) bool {
-	fullRecord := s.Has(setups.Kept, setups.Retention, setups.Updated) && !s.Has(setups.NoState)
-	return fullRecord && s.Has(setups.RandomUUID) && !removesMessages(s)
+	fullRecord := s.Has(setups.Kept, setups.Retention, setups.Pruned, setups.Updated) && !s.Has(setups.NoState)
+	return fullRecord && s.Has(setups.RandomUUID)
 }
 
 // window returns the stream's duplicate window, which is also the age for relay's retention.
 func (r *run) window() time.Duration {
 	switch {
 	case r.drawn.Has(setups.ShortMaxAge):
-		return shortAge
+		return r.maxAge()
+	case removesMessages(r.drawn) && r.brief:
+		return 10 * time.Second
 	case removesMessages(r.drawn):
 		return time.Minute
 	}
 	return 100 * time.Millisecond // the minimum, so that JetStream cannot hide a resend
+}
+
+func (r *run) maxAge() time.Duration {
+	if r.brief {
+		return 2 * time.Second
+	}
+	return shortAge
 }
 
 // doChores does what the set-up has the application do besides writing, until ctx ends. The faults make chores fail.

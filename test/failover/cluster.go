@@ -11,23 +11,26 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/internal/sandbox"
 )
 
-// node is a member of the Patroni cluster. Its name is also that of its physical slot on the other node.
+// node is a server. Under Patroni its name is also that of its physical slot on the other node.
 type node struct {
 	name, addr string
 	api        string // the address of Patroni's REST API
 	config     string // the path of Patroni's file
 	log        *os.File
 	host       *host
+	password   string
+	fenced     atomic.Bool // the application cannot reach it yet
 }
 
 func (n *node) url(database string) string {
-	return "postgres://postgres@" + n.addr + "/" + database + "?sslmode=disable"
+	return "postgres://postgres:" + n.password + "@" + n.addr + "/" + database + "?sslmode=disable"
 }
 
 // query runs a statement in a connection of its own, and scans one row if there are destinations.

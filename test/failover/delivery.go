@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -27,26 +28,42 @@ const (
 // lastMessage follows all events, and so shows that the subscriber has had them.
 const lastMessage = "end"
 
-// startRelays starts NATS, sets the outbox up, and starts two relays and a consumer.
-func (r *run) startRelays(ctx context.Context) error {
+const rolePassword = "relay"
+
+// startOutbox starts NATS and a consumer, and sets the outbox up on some hosts.
+func (r *run) startOutbox(ctx context.Context, hosts string) error {
 	broker, err := sandbox.StartNATS(ctx, sandbox.NATSConfig{})
 	if err != nil {
 		return err
 	}
 	r.closers = append(r.closers, broker.Close)
-	r.env = []string{
-		roleEnv + "=relay", "RELAY_ON_SLOT_LOST=repair", "RELAY_ON_POISON=park", "NATS_URL=" + broker.URL(),
-		"RELAY_DATABASE_URL=postgres://" + setups.Role + "@" + r.primary.addr + "," + r.standby.addr + "/shop?sslmode=disable",
-	}
+	r.env = []string{roleEnv + "=relay", "RELAY_ON_SLOT_LOST=repair", "RELAY_ON_POISON=park", "NATS_URL=" + broker.URL()}
+	r.connectTo(hosts)
 	if err := r.subscribe(ctx, broker.URL()); err != nil {
 		return err
 	}
 	if err := r.install(ctx); err != nil {
 		return err
 	}
-	run := "run"
+	return r.work(ctx)
+}
+
+// connectTo sets the hosts of relay's database URL.
+func (r *run) connectTo(hosts string) {
+	r.database = "RELAY_DATABASE_URL=postgres://" + setups.Role + ":" + rolePassword + "@" + hosts + "/shop?sslmode=disable"
+}
+
+func (r *run) runCommand(listen string) string {
 	if r.drawn.Has(setups.Retention) {
-		run += " --retention " + r.window().String()
+		return "run --listen " + listen + " --retention " + r.window().String()
+	}
+	return "run --listen " + listen
+}
+
+// startRelays starts the outbox and two relays.
+func (r *run) startRelays(ctx context.Context) error {
+	if err := r.startOutbox(ctx, r.primary.addr+","+r.standby.addr); err != nil {
+		return err
 	}
 	for _, name := range []string{"relay1", "relay2"} {
 		addr, err := sandbox.FreeAddr(ctx)
@@ -54,27 +71,31 @@ func (r *run) startRelays(ctx context.Context) error {
 			return err
 		}
 		r.relays = append(r.relays, addr)
-		if err := r.spawn(ctx, name, r.process(run+" --listen "+addr)); err != nil {
+		if err := r.spawn(ctx, name, r.process(r.runCommand(addr))); err != nil {
 			return err
 		}
 	}
-	return r.work(ctx)
+	return nil
 }
 
 func (r *run) process(args string) sandbox.ProcessConfig {
-	return sandbox.ProcessConfig{Path: r.relay, Args: strings.Fields(args), Env: r.env}
+	return sandbox.ProcessConfig{Path: r.relay, Args: strings.Fields(args), Env: append(slices.Clip(r.env), r.database)}
 }
 
-// execute runs a command of relay to its end.
+// execute runs a command of relay to its end. The output is its answer, or else its error.
 func (r *run) execute(ctx context.Context, args string) (code int, output string, _ error) {
-	p, err := sandbox.StartProcess(ctx, r.process(args))
+	var answer strings.Builder
+	cfg := r.process(args)
+	cfg.Stdout = &answer
+	p, err := sandbox.StartProcess(ctx, cfg)
 	if err != nil {
 		return 0, "", err
 	}
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	code, err = p.Wait(ctx)
-	return code, p.Tail(), errors.Join(err, p.Close())
+	err = errors.Join(err, p.Close())
+	return code, cmp.Or(answer.String(), p.Tail()), err
 }
 
 // install creates the role, the tables and the slot of the drawn set-up.
@@ -83,7 +104,7 @@ func (r *run) install(ctx context.Context) error {
 	if r.setup.failoverSlots {
 		setup += " --failover"
 	}
-	for _, s := range slices.Concat(r.drawn.TableSteps("shop", "unused"), []setups.Step{{SQL: applicationSQL}}, r.drawn.SlotSteps(setup)) {
+	for _, s := range slices.Concat(r.drawn.TableSteps("shop", rolePassword), []setups.Step{{SQL: applicationSQL}}, r.drawn.SlotSteps(setup)) {
 		if s.SQL != "" {
 			if err := r.primary.query(ctx, "shop", s.SQL); err != nil {
 				return err
@@ -110,7 +131,7 @@ func (r *run) subscribe(ctx context.Context, url string) error {
 	if r.js, err = jetstream.New(nc, jetstream.WithDefaultTimeout(patience)); err != nil {
 		return err
 	}
-	config := r.drawn.StreamConfig(r.window(), shortAge)
+	config := r.drawn.StreamConfig(r.window(), r.maxAge())
 	config.AllowBatchPublish, config.AllowAtomicPublish = true, r.drawn.Has(setups.Shared)
 	if r.stream, err = r.js.CreateStream(ctx, config); err != nil {
 		return err
@@ -122,7 +143,7 @@ func (r *run) subscribe(ctx context.Context, url string) error {
 		}
 		var payload struct{ Token string }
 		_ = json.Unmarshal(m.Data, &payload) // other content counts as never committed
-		r.ledger.received(m.Header.Get(jetstream.MsgIDHeader) + " " + payload.Token)
+		r.ledger.received(m.Header.Get(jetstream.MsgIDHeader)+" "+payload.Token, m.Header.Get("Relay-Repaired") != "")
 	})
 	return err
 }
@@ -170,9 +191,9 @@ func (r *run) preload(ctx context.Context) error {
 	})
 }
 
-// count compares the application's record, the stream and the ledger, once the writer has stopped and the slot has
-// confirmed its last commit, or a relay has refused to go on.
-func (r *run) count(ctx context.Context) error {
+// drain returns the keys of the application's record, once the writer has stopped, the slot has confirmed its last commit unless
+// a relay has refused to go on, and the subscriber has had all events.
+func (r *run) drain(ctx context.Context) ([]string, error) {
 	var written []string
 	var lsn string
 	err := r.primary.query(ctx, "shop", "SELECT array_agg("+keySQL+"), pg_current_wal_flush_lsn()::text FROM written", &written, &lsn)
@@ -180,13 +201,19 @@ func (r *run) count(ctx context.Context) error {
 		err = r.primary.await(ctx, "has the last confirmation",
 			"SELECT confirmed_flush_lsn >= '"+lsn+"' FROM pg_replication_slots WHERE slot_name = 'outbox_relay'")
 	}
+	if err == nil {
+		_, err = r.js.Publish(ctx, liveSubject, []byte(lastMessage))
+	}
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if _, err := r.js.Publish(ctx, liveSubject, []byte(lastMessage)); err != nil {
-		return err
-	}
-	if err := await(ctx, "the subscriber has had all events", func() (bool, error) { return r.drained.Load(), nil }); err != nil {
+	return written, await(ctx, "the subscriber has had all events", func() (bool, error) { return r.drained.Load(), nil })
+}
+
+// count compares the application's record, the stream and the ledger.
+func (r *run) count(ctx context.Context) error {
+	written, err := r.drain(ctx)
+	if err != nil {
 		return err
 	}
 	old, err := r.stored(ctx, oldSubject)

@@ -4,6 +4,8 @@ package main
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -14,6 +16,7 @@ import (
 type commit struct {
 	ids    []string // see keySQL
 	server string
+	sent   time.Time
 	acked  time.Time // zero: the outcome is in doubt
 }
 
@@ -22,14 +25,18 @@ type ledger struct {
 	mu      sync.Mutex
 	commits []commit // in commit order: the writer sends one COMMIT at a time
 	stream  []string
-	arrived map[string]time.Time
+	arrived map[string]time.Time // by token
+	relayed func()               // is called for each event that a slot has delivered; may be nil
 }
+
+// tokenOf returns the part of a key that an event keeps when it is inserted again with a new id.
+func tokenOf(key string) string { return key[strings.IndexByte(key, ' ')+1:] }
 
 // committing records a transaction before its COMMIT is sent.
 func (l *ledger) committing(server string, ids []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.commits = append(l.commits, commit{ids: ids, server: server})
+	l.commits = append(l.commits, commit{ids: ids, server: server, sent: time.Now()})
 }
 
 // committed records the acknowledgement of the latest COMMIT.
@@ -39,14 +46,82 @@ func (l *ledger) committed() {
 	l.commits[len(l.commits)-1].acked = time.Now()
 }
 
-func (l *ledger) received(id string) {
+func (l *ledger) received(id string, repaired bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.arrived == nil {
 		l.arrived = map[string]time.Time{}
 	}
 	l.stream = append(l.stream, id)
-	l.arrived[id] = time.Now()
+	l.arrived[tokenOf(id)] = time.Now()
+	if l.relayed != nil && !repaired {
+		l.relayed()
+	}
+}
+
+func (l *ledger) onRelayed(call func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.relayed = call
+}
+
+func (l *ledger) hasArrived(key string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return !l.arrived[tokenOf(key)].IsZero()
+}
+
+// rate returns the events that were written in a second, so far.
+func (l *ledger) rate() float64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	events := 0
+	for _, c := range l.commits {
+		events += len(c.ids)
+	}
+	return float64(events) / time.Since(l.commits[0].sent).Seconds()
+}
+
+// repeated counts the events that have arrived more than once.
+func (l *ledger) repeated() (events int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	times := map[string]int{}
+	for _, key := range l.stream {
+		if times[tokenOf(key)]++; times[tokenOf(key)] == 2 {
+			events++
+		}
+	}
+	return events
+}
+
+func tokensOf(keys []string) map[string]bool {
+	tokens := map[string]bool{}
+	for _, key := range keys {
+		tokens[tokenOf(key)] = true
+	}
+	return tokens
+}
+
+// commitsOf returns the commits whose events a table has.
+func (l *ledger) commitsOf(table []string) []commit {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	inTable := tokensOf(table)
+	return slices.DeleteFunc(slices.Clone(l.commits), func(c commit) bool { return !inTable[tokenOf(c.ids[0])] })
+}
+
+// rolledBackIDs returns the ids of the stored events that a table lacks.
+func (l *ledger) rolledBackIDs(table []string) map[string]bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	inTable, ids := tokensOf(table), map[string]bool{}
+	for _, key := range l.stream {
+		if id, token, _ := strings.Cut(key, " "); !inTable[token] {
+			ids[id] = true
+		}
+	}
+	return ids
 }
 
 // arrival returns when the first event arrived that a commit or a later one on its server has written, or zero. The
@@ -55,7 +130,7 @@ func (l *ledger) arrival(from commit) time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, c := range l.commits {
-		if at := l.arrived[c.ids[0]]; c.server == from.server && !c.acked.Before(from.acked) && !at.IsZero() {
+		if at := l.arrived[tokenOf(c.ids[0])]; c.server == from.server && !c.acked.Before(from.acked) && !at.IsZero() {
 			return at
 		}
 	}
@@ -124,20 +199,20 @@ func (l *ledger) compare(table []string) tally {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	t := tally{rows: len(table), messages: len(l.stream)}
-	rank, inDoubt, inTable := map[string]int{}, map[string]bool{}, map[string]bool{}
+	rank, inDoubt, inTable := map[string]int{}, map[string]bool{}, tokensOf(table)
 	for _, c := range l.commits {
 		for _, id := range c.ids {
-			rank[id], inDoubt[id] = len(rank)+1, c.acked.IsZero()
+			rank[tokenOf(id)], inDoubt[tokenOf(id)] = len(rank)+1, c.acked.IsZero()
 		}
 	}
-	for _, id := range table {
-		inTable[id] = true
+	for id := range inTable {
 		if l.arrived[id].IsZero() {
 			t.lost++
 		}
 	}
 	seen, last := map[string]bool{}, 0
-	for _, id := range l.stream {
+	for _, key := range l.stream {
+		id := tokenOf(key)
 		switch {
 		case seen[id]:
 			t.duplicated++

@@ -1,18 +1,24 @@
 //go:build linux
 
-// Command failover runs two relays against a two-node Patroni cluster, fails the primary over under load, and compares
-// the stream with the writer's own ledger.
+// Command failover fails PostgreSQL over under load, beside two relays, and compares the stream with the writer's own ledger.
 //
-//	go run ./test/failover
+//	go run ./test/failover                    # both parts
+//	go run ./test/failover --promotions 60
+//	go run ./test/failover --promotions 1 --seed 47 --logs /tmp/logs
 //	go run ./test/failover --setups permanent --faults kill,freeze --rounds 3 --rows 1000000
-//	go run ./test/failover --seed 40 --only bigserial,work-queue
 //
-// Each cluster draws its ids, stream, rows, table and role from package setups.
+// Each promotion and each cluster draws its ids, stream, rows, table and role from package setups.
+//
+// The first part promotes standbys of plain PostgreSQL, which have no copy of the slot. If the relays refuse, it pastes their
+// fix. goals.go has what a promotion must meet. It ends with a count of the round trips that a repair takes.
+//
+// The second part runs two-node Patroni clusters, and says how to get Patroni, etcd and a full PostgreSQL if they are missing.
 // It fails if an event is lost, duplicated or reordered, if a relay exits, if delivery does not resume, or if a commit is
-// acknowledged without its synchronous standby. Times are reported, not judged.
+// acknowledged without its synchronous standby.
 // Where docs/repair.md does not guarantee an unattended repair, a refusal (exit 5) ends the cluster's run as an outcome,
 // and undelivered events are a loss only if verify then exits 0.
-// It needs Linux, Patroni, etcd and a full PostgreSQL installation, and says how to get what is missing.
+//
+// Both need Linux. Times are reported, not judged.
 package main
 
 import (
@@ -53,22 +59,25 @@ func main() {
 }
 
 type options struct {
-	setups       []setup
-	faults       []fault
-	rounds, rows int
-	major        int
-	seed         uint64
-	only         []setups.Value
-	relay, logs  string
+	setups               []setup
+	faults               []fault
+	rounds, rows         int
+	promotions, parallel int
+	major                int
+	seed                 uint64
+	only                 []setups.Value
+	relay, logs          string
 }
 
 func parse(args []string) (o options, err error) {
 	flags := flag.NewFlagSet("go run ./test/failover", flag.ContinueOnError)
-	setupNames := flags.String("setups", names(clusters), "the clusters, which run concurrently")
+	setupNames := flags.String("setups", names(clusters), "the Patroni clusters, which run concurrently; without --promotions, only these run")
 	faultNames := flags.String("faults", "restart,switchover,switchover,kill,freeze", "one round; a second switchover switches back")
+	flags.IntVar(&o.promotions, "promotions", 60, "of plain PostgreSQL; without --setups, no Patroni cluster follows")
+	flags.IntVar(&o.parallel, "parallel", 1, "promotions at a time")
 	flags.IntVar(&o.rounds, "rounds", 1, "rounds for each cluster")
 	flags.IntVar(&o.rows, "rows", 0, "delivered and audited rows in the outbox before the first fault; implies --only limits,kept")
-	flags.Uint64Var(&o.seed, "seed", rand.Uint64N(1e7)*setups.Block, "seed of the first cluster's set-up; the others count up from it")
+	flags.Uint64Var(&o.seed, "seed", rand.Uint64N(1e7)*setups.Block, "seed of the first set-up; the others count up from it")
 	only := flags.String("only", "", "skip the seeds whose set-up lacks one of these comma-separated values")
 	flags.IntVar(&o.major, "postgres", 0, "major version, except for failover-slots, which uses 17 (default: any installed)")
 	flags.StringVar(&o.relay, "relay", "", "the relay binary to test (default: this source)")
@@ -79,8 +88,8 @@ func parse(args []string) (o options, err error) {
 	if flags.NArg() > 0 {
 		return o, fmt.Errorf("unexpected argument %q", flags.Arg(0))
 	}
-	if o.rounds < 1 || o.rows < 0 {
-		return o, errors.New("--rounds must be at least 1, and --rows at least 0")
+	if min(o.rounds, o.parallel) < 1 || min(o.rows, o.promotions) < 0 {
+		return o, errors.New("--rounds and --parallel must be at least 1, and --rows and --promotions at least 0")
 	}
 	if o.rows > 0 {
 		*only = strings.TrimPrefix(*only+",limits,kept", ",")
@@ -95,6 +104,14 @@ func parse(args []string) (o options, err error) {
 	}
 	if o.faults, err = choose(faults, *faultNames); err != nil {
 		return o, fmt.Errorf("--faults: %w", err)
+	}
+	given := map[string]bool{}
+	flags.Visit(func(f *flag.Flag) { given[f.Name] = true })
+	switch {
+	case given["setups"] && !given["promotions"]:
+		o.promotions = 0
+	case given["promotions"] && !given["setups"]:
+		o.setups = nil
 	}
 	return o, nil
 }
@@ -128,6 +145,16 @@ func command(args []string, out io.Writer) error {
 	if err := isolate(); err != nil {
 		return err
 	}
+	if o.promotions > 0 {
+		err = promoteAll(ctx, o, out)
+	}
+	if o.setups != nil && ctx.Err() == nil {
+		err = errors.Join(err, runClusters(ctx, o, out))
+	}
+	return err
+}
+
+func runClusters(ctx context.Context, o options, out io.Writer) error {
 	runs := make([]*run, len(o.setups))
 	generator := setups.NewGenerator(setups.WithoutFaults())
 	for i, s := range o.setups {
@@ -146,14 +173,14 @@ func command(args []string, out io.Writer) error {
 	var all sync.WaitGroup
 	for i, r := range runs {
 		all.Go(func() {
-			if err := r.play(ctx); err != nil {
+			if err := r.play(ctx, r.plot); err != nil {
 				errs[i] = fmt.Errorf("%s: %w", r.setup, err)
 			}
 		})
 	}
 	all.Wait()
 	errReport := report(out, runs)
-	_, err = io.WriteString(out, "\n"+generator.Coverage())
+	_, err := io.WriteString(out, "\n"+generator.Coverage())
 	return errors.Join(errReport, err, errors.Join(errs...))
 }
 

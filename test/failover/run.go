@@ -31,11 +31,13 @@ type run struct {
 	drawn        setups.Setup
 	out          io.Writer
 	bin, version string // of PostgreSQL
+	brief        bool   // the failover takes no time to speak of, so the stream's limits are shorter
 
 	dir              string
 	primary, standby *node
 	relays           []string // their HTTP addresses
 	env              []string // of relay
+	database         string   // its variable for the database URL
 	js               jetstream.JetStream
 	stream           jetstream.Stream
 	logFiles         []string
@@ -51,14 +53,14 @@ type run struct {
 	tally    *tally // nil: the run did not get that far
 }
 
-func (r *run) play(caller context.Context) error {
+func (r *run) play(caller context.Context, plot func(context.Context) error) error {
 	site, err := sandbox.NewSite(caller)
 	if err != nil {
 		return err
 	}
 	ctx, fail := context.WithCancelCause(caller)
 	r.dir, r.fail, r.closers = site.Dir, fail, []func() error{site.Close}
-	if err = r.plot(ctx); errors.Is(context.Cause(ctx), errRefused) && !mustHeal(r.drawn) {
+	if err = plot(ctx); errors.Is(context.Cause(ctx), errRefused) && !mustHeal(r.drawn) {
 		r.say("%v", context.Cause(ctx))
 		r.refused = true
 		err = r.count(caller)
@@ -95,7 +97,7 @@ func (r *run) underLoad(ctx context.Context) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	nodes := []*node{r.primary, r.standby}
-	writing.Go(func() { write(ctx, &r.ledger, r.drawn, nodes...) })
+	writing.Go(func() { write(ctx, &r.ledger, r.drawn, writeEvery, nodes...) })
 	writing.Go(func() { r.doChores(ctx, nodes) })
 	if err := r.settle(ctx); err != nil {
 		return err

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"strings"
 	"sync"
@@ -26,14 +27,15 @@ const (
 
 // write plays the application until ctx ends. It watches each node separately, so that a frozen one does not delay the
 // first commit on the other, which would flatter relay's times.
-func write(ctx context.Context, l *ledger, s setups.Setup, nodes ...*node) {
+func write(ctx context.Context, l *ledger, s setups.Setup, step time.Duration, nodes ...*node) {
 	var turn sync.Mutex
 	var all sync.WaitGroup
 	for _, n := range nodes {
 		all.Go(func() {
 			for pause(ctx, writeEvery) == nil {
-				w := writer{ledger: l, setup: s, turn: &turn}
-				_ = w.session(ctx, n.url("shop")) // the faults end sessions
+				if w := (writer{ledger: l, setup: s, turn: &turn, every: step}); !n.fenced.Load() {
+					_ = w.session(ctx, n.url("shop")) // the faults end sessions
+				}
 			}
 		})
 	}
@@ -47,6 +49,7 @@ type writer struct {
 	turn   *sync.Mutex // held during a COMMIT
 	conns  [2]*pgx.Conn
 	server string
+	every  time.Duration // from one step to the next
 }
 
 func (w *writer) session(ctx context.Context, url string) (err error) {
@@ -56,9 +59,12 @@ func (w *writer) session(ctx context.Context, url string) (err error) {
 		}
 		defer w.conns[i].Close(ctx) //nolint:errcheck // the session has failed or is over
 	}
-	for err == nil {
+	for due := time.Now(); err == nil; {
+		if due = due.Add(w.every); time.Since(due) > time.Second { // it makes up for a short stall only
+			due = time.Now()
+		}
 		if err = w.step(ctx); err == nil {
-			err = pause(ctx, writeEvery)
+			err = cmp.Or(ctx.Err(), pause(ctx, time.Until(due)))
 		}
 	}
 	return err

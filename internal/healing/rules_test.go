@@ -1,0 +1,58 @@
+package healing
+
+import (
+	"testing"
+	"time"
+)
+
+func TestJudge(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		Facts
+		want Rule
+	}{
+		{Facts{}, ""},
+		{Facts{Repairs: LoopRepairs - 1, RolledBack: 9, Lag: time.Minute}, ""},
+		{Facts{Lag: time.Hour, Reissue: true}, ""}, // nothing was rolled back
+		{Facts{Unrecorded: true}, Unrecorded},
+		{Facts{Dropped: true}, Dropped},
+		{Facts{Gap: "why"}, Gap},
+		{Facts{Withheld: true}, Withheld},
+		{Facts{Lacks: "what", LacksFix: "how"}, Lacks},
+		{Facts{Repairs: LoopRepairs}, Loop},
+		{Facts{Rival: "db1"}, Rival},
+		{Facts{Concurrent: true, RolledBack: 1, Restored: true}, Clone},
+		{Facts{RolledBack: 1, Restored: true, Reissue: true}, Restore},
+		{Facts{RolledBack: 9, Lag: time.Hour}, Restore},
+		{Facts{RolledBack: 1, Reissue: true, Reused: 1}, Reissue},
+		{Facts{Removed: 1}, Removed},
+		{Facts{Reused: 1}, Reused},
+		{Facts{Poison: 1}, Poison},
+	} {
+		if got := Judge(c.Facts); got.Rule != c.want || (got.Text == "" || got.Fix == "") != (c.want == "") {
+			t.Errorf("%+v: %+v, want %q", c.Facts, got, c.want)
+		}
+	}
+}
+
+func TestPredict(t *testing.T) {
+	t.Parallel()
+	for ids, want := range map[IDs]Rule{Random: "", Numeric: Reissue, Derived: Reused} {
+		if lossless, lossy := Predict(Facts{}, ids); lossless.Rule != "" || lossy.Rule != want {
+			t.Errorf("ids %d: %q and %q, want none and %q", ids, lossless.Rule, lossy.Rule, want)
+		}
+	}
+}
+
+func TestOnlyAnotherAddressAfterARestartIsAMove(t *testing.T) {
+	t.Parallel()
+	then, since := time.Unix(1, 0), time.Unix(2, 0)
+	last := Led{"production", "1", then}
+	for now, want := range map[Led]bool{
+		{"production", "1", since}: false, {"alias", "1", then}: false, {"standby", "2", since}: false, {"staging", "1", since}: true,
+	} {
+		if last.Moved(now) != want || (Led{}).Moved(now) {
+			t.Errorf("%+v: want %t", now, want)
+		}
+	}
+}

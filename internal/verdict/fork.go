@@ -1,0 +1,32 @@
+package verdict
+
+// Fork is where this server's own history begins: its promotion, or else its start, which may have been a restore. It is zero
+// unless the slot is gone and no relay has delivered from the server since. Times are Unix microseconds.
+type Fork struct {
+	// At is no earlier than the last commit that the server has inherited.
+	At int64
+	// Exact means that it is also earlier than the server's first own commit.
+	Exact bool
+}
+
+// commitSkew allows for a transaction that reads the clock before another one, and writes its commit record after it.
+const commitSkew = 100_000
+
+// Inherited reports whether a row was certainly committed before the fork. Its id is then not that of a rolled-back event.
+func (f Fork) Inherited(row *Row) bool {
+	return f.Exact && row.Committed != 0 && row.Committed <= f.At
+}
+
+// afterFork holds for a row that no slot has ever seen. An update renews the commit time, so created_at must agree; and an
+// interrupted repair may have sent the row, so it must be younger than every hole.
+func (s *subject) afterFork() bool {
+	after := max(s.Fork.At+commitSkew, s.Slot.HolesEnd)
+	createdAfter := !s.Table.Zoneless && after < s.Created && s.Created <= s.Slot.Now
+	switch {
+	case s.Fork.At == 0:
+		return false
+	case s.Committed == 0:
+		return createdAfter
+	}
+	return s.Committed > after && (createdAfter || s.Table.Undated)
+}

@@ -1,0 +1,92 @@
+package workflow
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/healing"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/setup"
+	"github.com/relay/relay/internal/state"
+	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
+)
+
+// ledAt returns what a relay records when it leads on a server.
+func (p Pipeline) ledAt(catalog slot.State) healing.Led {
+	return healing.Led{Hosts: p.Where(), Timeline: catalog.Timeline, Started: catalog.Started.UTC()}
+}
+
+// judgeSnapshot returns a refusal if the database is a copy with the slot, and the original still delivers to the stream.
+func (p Pipeline) judgeSnapshot(ctx context.Context, last healing.Led, catalog slot.State) (refusal, err error) {
+	begin, _ := catalog.Begin(p.Slot)
+	inherited := catalog.Slot != nil && !catalog.Slot.Active && begin.At.Before(catalog.Started)
+	if !inherited || !last.Moved(p.ledAt(catalog)) {
+		return nil, nil
+	}
+	at, err := p.lastDelivery(ctx, catalog.SystemID)
+	r := healing.Judge(healing.Facts{Concurrent: at.After(catalog.Started)})
+	if err != nil || r.Rule == "" {
+		return nil, err
+	}
+	var l finding.List
+	l.Add(finding.Fail, slot.AboutSlot, finding.RepairRefused, r.Fix, "slot %q on %s was last read on %s, and relay does not read it here: %s",
+		p.Slot.Slot, catalog.Where, last.Hosts, r.Text)
+	return l.Err(), nil
+}
+
+// lastDelivery returns when the newest event was committed that a slot of this name and cluster has sent, zero if nothing
+// shows that.
+func (p Pipeline) lastDelivery(ctx context.Context, system string) (at time.Time, err error) {
+	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
+	defer cancel()
+	err = p.WithNATS(ctx, func(ctx context.Context, nc *nats.Conn) error {
+		s, err := stream.Inspect(ctx, nc, p.NATS.JSDomain, p.Stream)
+		if err != nil {
+			return err
+		}
+		reader, shared := stream.Reader{Conn: nc, Domain: p.NATS.JSDomain, Stream: s, Subjects: ">"}, s.Shared(p.Subject.String())
+		if shared && !s.SubjectTransform {
+			reader.Subjects, _ = stream.Pattern(p.Subject.String()) // "" only for a template that no relay runs with
+		}
+		switch m, err := reader.Last(ctx); {
+		case errors.Is(err, stream.ErrNoMessage) && !shared: // a work queue keeps only the time
+			at = s.LastTime
+		case errors.Is(err, stream.ErrNoMessage):
+		case err != nil:
+			return err
+		case m.Of(p.Slot.Slot) && m.Origin.System == system && !m.Repaired:
+			at = m.CommittedAt
+		}
+		return nil
+	})
+	if err == nil || errors.Is(err, stream.ErrStreamMissing) { // the relay reports that
+		return at, nil
+	}
+	return at, fmt.Errorf("the database has another address, and NATS must show that it is no clone: %w", err)
+}
+
+// noteTakeOver records that an operator has repaired the stream from this run of the server, which so is no clone. It leaves the
+// address to the relays: a command may reach the database in another way.
+func (p Pipeline) noteTakeOver(ctx context.Context) error {
+	if p.Stored.Led.Hosts == "" {
+		return nil
+	}
+	err := p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		catalog, err := slot.Inspect(ctx, conn, p.Slot)
+		if err != nil || !p.Stored.Led.Moved(p.ledAt(catalog)) {
+			return err
+		}
+		return setup.Update(ctx, conn, p.Slot, func(s *setup.Stored) { s.Led.Started = catalog.Started.UTC() })
+	})
+	if errors.Is(err, state.ErrUnavailable) {
+		return nil
+	}
+	return err
+}

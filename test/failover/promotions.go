@@ -1,0 +1,85 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"strings"
+	"sync"
+
+	"github.com/relay/relay/test/setups"
+)
+
+// The ways in which a primary goes.
+const (
+	switchover = "switchover" // a clean shutdown
+	crash      = "crash"
+	lagging    = "lagging-crash" // while the standby is behind
+)
+
+// circumstances are what a seed draws besides the set-up.
+type circumstances struct {
+	end         string
+	multiHost   bool // otherwise one address switches
+	commitTimes bool // track_commit_timestamp
+	advances    bool // the promotion advances the sequence of the ids, as the manual advises
+}
+
+func drawCircumstances(seed uint64, s setups.Setup) circumstances {
+	random := rand.New(rand.NewPCG(seed, 1))
+	return circumstances{
+		end: []string{switchover, crash, lagging, lagging}[random.IntN(4)], multiHost: seed%2 == 0, commitTimes: random.IntN(4) > 0,
+		advances: random.IntN(2) == 0 && s.Has(setups.Bigserial),
+	}
+}
+
+func (c circumstances) String() string {
+	words := []string{c.end, "switching-address"}
+	if c.multiHost {
+		words[1] = "multi-host"
+	}
+	if !c.commitTimes {
+		words = append(words, "no-commit-times")
+	}
+	if c.advances {
+		words = append(words, "setval")
+	}
+	return strings.Join(words, " ")
+}
+
+// promoteAll plays the promotions of plain PostgreSQL, each on servers of its own.
+func promoteAll(ctx context.Context, o options, out io.Writer) error {
+	generator := setups.NewGenerator(setups.WithoutFaults())
+	all, errs := make([]*promotion, o.promotions), make([]error, o.promotions)
+	var playing sync.WaitGroup
+	turns := make(chan struct{}, o.parallel)
+	for i := range all {
+		for !generator.Draw(o.seed).HasAll(o.only) {
+			o.seed++
+		}
+		drawn := generator.Draw(o.seed)
+		generator.Cover(drawn)
+		p := &promotion{circumstances: drawCircumstances(o.seed, drawn)}
+		p.options, p.setup, p.drawn, p.out = o, setup{name: fmt.Sprint("seed-", o.seed)}, drawn, out
+		p.brief = true
+		all[i], o.seed = p, o.seed+1
+		if turns <- struct{}{}; ctx.Err() != nil {
+			playing.Wait()
+			return context.Cause(ctx)
+		}
+		playing.Go(func() {
+			defer func() { <-turns }()
+			if err := p.play(ctx, p.plot); err != nil {
+				errs[i] = fmt.Errorf("%s (%s, %s): %w", p.setup, p.drawn, p.circumstances, err)
+			}
+		})
+	}
+	playing.Wait()
+	errReport := reportPromotions(out, all)
+	_, err := io.WriteString(out, "\n"+generator.Coverage())
+	return errors.Join(errReport, err, countRoundTrips(ctx, o, out), errors.Join(errs...))
+}

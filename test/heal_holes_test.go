@@ -1,0 +1,139 @@
+package test
+
+import (
+	"context"
+	"regexp"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
+)
+
+// changeFor calls what stops and starts the server of several scenes.
+func changeFor(t *testing.T, do func(context.Context) error, scenes ...*scene) {
+	t.Helper()
+	if err := do(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	for _, s := range scenes {
+		s.Conn = connect(t, s.World)
+	}
+}
+
+// asLongWorkQueue knows every id of a test.
+func asLongWorkQueue(c *jetstream.StreamConfig) {
+	c.Retention, c.Duplicates = jetstream.WorkQueuePolicy, time.Hour
+}
+
+// remaining returns the ids of a work queue's messages after a sequence.
+func (s *scene) remaining(after uint64) (ids []string) {
+	s.t.Helper()
+	for sequence := after + 1; sequence <= s.lastSequence(); sequence++ {
+		m, err := s.Stream().GetMsg(s.t.Context(), sequence)
+		s.must(err)
+		ids = append(ids, m.Header.Get(jetstream.MsgIDHeader))
+	}
+	return ids
+}
+
+// Each scene has stored seven events, of which the new primary has the first five, and the receipts of three.
+func TestHealWhenMessagesAreGone(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	pg := ownPostgres(t, map[string]string{"track_commit_timestamp": "on"})
+	inWindow := newScene(t, harness.Config{Postgres: pg, Stream: asLongWorkQueue})
+	afterWindow := newScene(t, harness.Config{Postgres: pg, Stream: asWorkQueue})
+	expired := newScene(t, harness.Config{Postgres: pg, Stream: limitAge})
+	byHand := newScene(t, harness.Config{Postgres: pg, Stream: asLongWorkQueue})
+	all := []*scene{inWindow, afterWindow, expired, byHand}
+	for _, s := range all {
+		s.deliver(3, noAudit)
+		s.stop()
+		s.write(2)
+	}
+	changeFor(t, pg.Backup, all...)
+	for _, s := range all {
+		s.deliver(2, noAudit)
+		s.stop()
+		if s == expired {
+			s.awaitCount(0)
+		} else {
+			s.consume(0)
+		}
+	}
+	inWindow.predicts(`yes"`)
+	changeFor(t, pg.Restore)
+	changeFor(t, pg.Promote, all...)
+	inWindow.awaitAge(200 * time.Millisecond)
+	for _, s := range all {
+		s.write(3)
+		s.expect(3, reply{"expired": 3, "unknown": 2, "missing": 3}, "verify")
+	}
+
+	for s, logged := range map[*scene]string{inWindow: "sent=3 ", afterWindow: "sent=5 ", expired: "sent=5 "} {
+		s.run(healing)
+		if s == inWindow {
+			says(t, "the log", s.relay.Log(), logged, "possible_duplicates=0")
+		} else {
+			says(t, "the log", s.relay.Log(), logged, "possible_duplicates=2")
+		}
+		s.expect(0, reply{"unknown": 0}, "verify")
+		s.stop()
+	}
+	byHand.expect(0, reply{"sent": 3, "possible_duplicates": 0}, "repair", "--yes")
+	for s, want := range map[*scene][]string{
+		inWindow: eventIDs(8, 10), byHand: eventIDs(8, 10), afterWindow: append(eventIDs(4, 5), eventIDs(8, 10)...),
+	} {
+		s.must(harness.Difference(want, s.remaining(7)))
+	}
+}
+
+// The application writes before anybody has advanced the sequence, and goes on after the refusal.
+func TestReissuedIDsTakeOneStatement(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	pg := ownPostgres(t, map[string]string{"track_commit_timestamp": "on"})
+	kept, consumed, late := numberedScene(t, pg, nil), numberedScene(t, pg, asLongWorkQueue), numberedScene(t, pg, nil)
+	all := []*scene{kept, consumed, late}
+	deliver := func(n int) {
+		for _, s := range all {
+			s.writeNumbered(n)
+			s.run(noAudit)
+			s.stop()
+		}
+	}
+	deliver(1)
+	changeFor(t, pg.Backup, all...)
+	kept.Exec(`SELECT pg_switch_wal()`)
+	deliver(20)
+	consumed.consume(0)
+	changeFor(t, pg.Restore)
+	changeFor(t, pg.Promote, all...)
+	kept.Exec(`SELECT pg_switch_wal(); CREATE TEMP TABLE other (); DROP TABLE other; SELECT pg_switch_wal()`) // positions do not go back
+	kept.awaitAge(200 * time.Millisecond)
+
+	for _, s := range all {
+		s.writeNumbered(5)
+		refusal := s.exits5("up to 20 stored events, whose numeric ids can be issued again", healing)
+		s.writeNumbered(5)
+		if s == late { // the repair parks the rows, and prints a statement that names them
+			_, advice, _ := s.Do("repair", "--yes")
+			for _, statement := range regexp.MustCompile(`(?m)^(SELECT setval|WITH .* IN \().*;$`).FindAllString(advice, -1) {
+				s.Exec(statement)
+			}
+		} else {
+			s.followFix(refusal)
+		}
+		s.run(healing)
+		var ids []string
+		s.must(s.Conn.QueryRow(t.Context(), `SELECT array_agg(id::text ORDER BY id) FROM outbox WHERE id > 21`).Scan(&ids))
+		if s.must(harness.Difference(ids, s.remaining(21))); len(ids) != 10 {
+			t.Fatalf("the new events have the ids %v", ids)
+		}
+		s.expect(0, reply{"id_reused": 0}, "verify")
+		s.stop()
+	}
+}
