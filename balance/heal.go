@@ -188,7 +188,7 @@ func (h *healer) note(ctx context.Context, change func(*journal)) error {
 // options select the rows beyond the audit's horizon.
 func (h *healer) options(ctx context.Context) (o reconcile.Options, err error) {
 	o = reconcile.Options{Config: h.Config.Config, Consistent: true, Progress: logProgress(h.Log, logProgressEvery)}
-	o.Horizon, err = reconcile.LoadHorizon(ctx, h.conn, h.Slot.Slot)
+	o.Horizon, err = reconcile.LoadHorizon(ctx, h.conn, h.Slot.Slot, h.state.Snapshot.Xmax)
 	return o, err
 }
 
@@ -218,7 +218,10 @@ func (h *healer) replace(ctx context.Context) (*Plan, error) {
 	}
 	h.Log.Info("repairing the slot", "slot", h.Slot.Slot, "postgres", h.state.Where)
 	o, err := h.options(ctx)
-	if err = cmp.Or(err, slot.AbortReplace(ctx, h.conn, h.Slot)); err != nil {
+	if err == nil && h.state.Replacing {
+		err = slot.AbortReplace(ctx, h.conn, h.Slot)
+	}
+	if err != nil {
 		return nil, err
 	}
 	r := Repair{Config: h.Config, Create: h.Create, Log: h.Log, unattended: true}

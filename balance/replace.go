@@ -30,7 +30,7 @@ func (r *Repair) replaceSlot(ctx context.Context, conn *pgx.Conn, o reconcile.Op
 		return done, err
 	}
 	created, err := slot.Replace(ctx, database, r.Slot, r.Create, func(ctx context.Context, b slot.Before) (f slot.Filled, err error) {
-		o.SlotGone, o.Snapshot = true, b.Snapshot
+		o.SlotGone, o.Snapshot, o.Inspected = true, b.Snapshot, b.State
 		err = compareRecent(ctx, conn, o, func(ctx context.Context, c *comparison) (err error) {
 			if err := admit(ctx, c); err != nil {
 				return err
@@ -75,7 +75,9 @@ func (r *Repair) fill(ctx context.Context, conn *pgx.Conn, c *comparison, b slot
 	if err == nil && inDoubt {
 		err = c.recordEvidence(ctx)
 	}
-	return c.plan(chosen), c.filledBy(chosen, r.unattended), err
+	filled := c.filledBy(chosen, r.unattended)
+	filled.Stream = c.State.Stream
+	return c.plan(chosen), filled, err
 }
 
 // recordEvidence precedes sending, which can push the evidence about other rows out of the stream.

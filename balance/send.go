@@ -27,8 +27,7 @@ func (r *Repair) send(ctx context.Context, conn *pgx.Conn, c *comparison, s *sel
 		return err
 	}
 	defer reader.Close()
-	recorder := reconcile.NewRecorder(r.Config.Config, false)
-	recorder.From(c.State.Timeline)
+	recorder := c.NewRecorder()
 	defer recorder.Start(ctx, r.Log)()
 	began, unparked := time.Now(), []string(nil)
 	stored := func(ev *outbox.Event, in *stream.State, sequence uint64) {

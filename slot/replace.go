@@ -19,6 +19,7 @@ type Before struct {
 	Begin    pglogrepl.LSN
 	Snapshot string // for SET TRANSACTION SNAPSHOT
 	System   string // the cluster's system identifier
+	State    *State // as inspected after the snapshot was taken
 }
 
 // Filled tells what the stream has when nothing is missing any more.
@@ -36,6 +37,8 @@ type Filled struct {
 	Incomplete bool
 	// MayBeLost has the times without a slot whose rows may have been deleted.
 	MayBeLost []Interval
+	// Stream is the one that was filled. Zero: the next leader records it.
+	Stream Stream
 }
 
 // Replace makes a slot, also in place of one that can no longer deliver. Before the slot exists, fill stores the events
@@ -91,7 +94,7 @@ func Replace(
 	var filled Filled
 	c.state, err = Inspect(ctx, c.conn, cfg) // before fill, which does not cover a later change of the publication
 	if err == nil {
-		filled, err = fill(ctx, Before{Begin: ready.consistent, Snapshot: ready.snapshot, System: ready.system})
+		filled, err = fill(ctx, Before{Begin: ready.consistent, Snapshot: ready.snapshot, System: ready.system, State: new(c.state)})
 	}
 	if err == nil {
 		// The note comes first: a relay can take the slot as soon as it exists, and would find a gap.
@@ -110,7 +113,7 @@ func Replace(
 
 // markFilled records the begin of the slot that Replace is about to create.
 func (c *creation) markFilled(ctx context.Context, created *Created, start pglogrepl.LSN, f Filled) error {
-	c.state.accounted = true
+	c.state.accounted, c.state.Stream = true, f.Stream
 	b, err := c.state.filled(ctx, c.conn, c.cfg, start, f)
 	if err != nil {
 		return err
@@ -126,7 +129,10 @@ func (c *creation) markFilled(ctx context.Context, created *Created, start pglog
 // apart from rows that are older than relay's service for the table.
 func (s State) filled(ctx context.Context, conn *pgx.Conn, cfg Config, begin pglogrepl.LSN, f Filled) (Begin, error) {
 	b := s.beginAt(begin, f.Incomplete)
-	err := Park(ctx, conn, cfg, f.Unsent)
+	var err error
+	if len(f.Unsent) > 0 {
+		err = Park(ctx, conn, cfg, f.Unsent)
+	}
 	if _, refused := errors.AsType[*ParkError](err); err != nil && !refused {
 		return b, fmt.Errorf("park the events that can never be stored: %w", err)
 	}
@@ -258,10 +264,15 @@ func (c *creation) dropOld(ctx context.Context) error {
 func (c *creation) copySlot(ctx context.Context, from string) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	if err := c.dropOld(ctx); err != nil {
-		return err
+	const copySQL = `SELECT pg_copy_logical_replication_slot($1::name, $2::name, false) WHERE NOT EXISTS (
+		SELECT FROM pg_replication_slots WHERE slot_name = $2::name)`
+	copied, err := c.conn.Exec(ctx, copySQL, pgx.QueryExecModeExec, from, c.cfg.Slot)
+	for err == nil && copied.RowsAffected() == 0 {
+		if err := c.dropOld(ctx); err != nil {
+			return err
+		}
+		copied, err = c.conn.Exec(ctx, copySQL, pgx.QueryExecModeExec, from, c.cfg.Slot)
 	}
-	_, err := c.conn.Exec(ctx, `SELECT pg_copy_logical_replication_slot($1::name, $2::name, false)`, pgx.QueryExecModeExec, from, c.cfg.Slot)
 	if err == nil && c.opts.Failover {
 		err = c.setFailover(ctx)
 	}

@@ -114,10 +114,12 @@ func rewrite(ctx context.Context, conn *pgx.Conn, cfg Config, section *json.RawM
 		return err
 	}
 	p, err := readPublication(ctx, conn, cfg)
-	if err == nil {
-		err = p.load(ctx, conn, cfg)
-	}
 	if err != nil {
+		return err
+	}
+	if section != nil { // it was read under its own lock
+		p.stored = string(*section)
+	} else if err := p.load(ctx, conn, cfg); err != nil {
 		return err
 	}
 	m := p.Mark()

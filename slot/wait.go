@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/pgtext"
 )
 
 const (
@@ -270,9 +271,7 @@ func (c *creation) sweep(ctx context.Context, backend uint32, stop, cancelErr er
 // Unlimited removes the time limits of a session, which the role or the database may have set. They would end a session
 // that holds a snapshot or a temporary slot, or a statement that reads a large table.
 func Unlimited(ctx context.Context, conn *pgconn.PgConn) error {
-	err := conn.Exec(ctx, `SELECT set_config(name, '0', false) FROM pg_settings WHERE name IN
-		('idle_in_transaction_session_timeout', 'idle_session_timeout', 'statement_timeout', 'transaction_timeout')`).Close()
-	if err != nil {
+	if err := conn.Exec(ctx, pgtext.Unlimited).Close(); err != nil {
 		return fmt.Errorf("remove the time limits of the session: %w", err)
 	}
 	return nil

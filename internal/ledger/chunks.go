@@ -78,17 +78,27 @@ type Ledger struct {
 // Append adds chunks in one round trip. Call it inside [state.Write], with few entries: every slot of the database must
 // retain and decode the transaction.
 func (l Ledger) Append(ctx context.Context, chunks ...Chunk) error {
-	var batch pgx.Batch
-	for _, c := range chunks {
-		batch.Queue(`INSERT INTO relay_state.ledger (slot, version, acked, stream, first_seq, last_seq, baseline, entries)
-			VALUES ($1, 1, $2, $3, $4, $5, $6, coalesce($7::bytea, ''))`, l.Slot, c.Acked, c.Stream, c.First, c.Last, c.Baseline, c.stored())
+	if len(chunks) == 0 {
+		return nil
 	}
-	return l.Conn.SendBatch(ctx, &batch).Close()
+	_, err := state.Send(ctx, l.Conn, l.inserts(chunks)...)
+	return err
 }
 
 // Write is Append in a transaction of its own.
 func (l Ledger) Write(ctx context.Context, chunks ...Chunk) error {
-	return state.Write(ctx, l.Conn, func(pgx.Tx) error { return l.Append(ctx, chunks...) })
+	return state.WriteAll(ctx, l.Conn, l.inserts(chunks)...)
+}
+
+func (l Ledger) inserts(chunks []Chunk) (all []state.Statement) {
+	for _, c := range chunks {
+		all = append(all, state.Statement{
+			SQL: `INSERT INTO relay_state.ledger (slot, version, acked, stream, first_seq, last_seq, baseline, entries)
+			VALUES ($1, 1, $2, $3, $4, $5, $6, coalesce($7::bytea, ''))`,
+			Args: []any{l.Slot, c.Acked, c.Stream, c.First, c.Last, c.Baseline, c.stored()},
+		})
+	}
+	return all
 }
 
 // IDs selects the chunks with an id above After, up to Through.
@@ -125,7 +135,7 @@ func (l Ledger) read(ctx context.Context, visit func(*Chunk) error, query string
 
 // Newest returns the id of the newest chunk, 0 if there is none.
 func (l Ledger) Newest(ctx context.Context) (id int64, err error) {
-	err = l.Conn.QueryRow(ctx, `SELECT coalesce((SELECT id`+ofSlot+` ORDER BY id DESC LIMIT 1), 0)`, l.Slot).Scan(&id)
+	err = l.Conn.QueryRow(ctx, `SELECT coalesce((SELECT id`+ofSlot+` ORDER BY id DESC LIMIT 1), 0)`, pgx.QueryExecModeExec, l.Slot).Scan(&id)
 	return id, state.Classify(err)
 }
 

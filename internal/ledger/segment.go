@@ -105,7 +105,7 @@ type Index []Segment
 // Index reads the segments.
 func (l Ledger) Index(ctx context.Context) (Index, error) {
 	rows, _ := l.Conn.Query(ctx, `SELECT entries FROM relay_state.ledger WHERE slot = $1 AND id < 0 AND version = 2 ORDER BY id DESC`,
-		pgx.QueryExecModeCacheDescribe, l.Slot) // rows has its error
+		pgx.QueryExecModeExec, l.Slot) // rows has its error
 	var index Index
 	var stored []byte
 	_, err := pgx.ForEachRow(rows, []any{&stored}, func() error {

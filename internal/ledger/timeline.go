@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5"
 )
 
 // source is a place in the WAL.
@@ -48,7 +49,7 @@ func (r *Recorder) surviving(ctx context.Context, chunks []buffered) (kept []Chu
 		// from a checkpoint.
 		err := r.conn.QueryRow(ctx, `SELECT left(pg_walfile_name(pg_current_wal_flush_lsn()), 8), coalesce(pg_last_wal_replay_lsn(), '0/0')::text,
 			(extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint, coalesce(pg_last_wal_replay_lsn(), pg_current_wal_flush_lsn())::text,
-			pg_last_wal_replay_lsn() IS NULL AND has_function_privilege('pg_control_checkpoint()', 'EXECUTE')`).
+			pg_last_wal_replay_lsn() IS NULL AND has_function_privilege('pg_control_checkpoint()', 'EXECUTE')`, pgx.QueryExecModeExec).
 			Scan(&r.fork.timeline, &r.fork.lsn, &r.fork.started, &r.fork.resumed, &fromCheckpoint)
 		if err == nil && fromCheckpoint {
 			err = r.conn.QueryRow(ctx, `SELECT checkpoint_lsn::text FROM pg_control_checkpoint()`).Scan(&r.fork.resumed)

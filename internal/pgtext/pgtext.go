@@ -24,6 +24,10 @@ func Startup(params map[string]string) {
 	}
 }
 
+// Unlimited removes the time limits of a session. Not every version has all of them.
+const Unlimited = `SELECT set_config(name, '0', false) FROM pg_settings WHERE name IN
+	('idle_in_transaction_session_timeout', 'idle_session_timeout', 'statement_timeout', 'transaction_timeout');`
+
 // Set returns the statements that apply the settings to the session.
 func Set() string { return set("SET ") }
 

@@ -61,6 +61,7 @@ type Options struct {
 	// has its own snapshot, and a row that is updated meanwhile can be left out.
 	Consistent bool
 	Snapshot   string
+	Inspected  *slot.State // right after that snapshot was taken; nil: the comparison inspects
 
 	Wait     time.Duration        // for the slot to confirm the end of the WAL
 	Passed   func() pglogrepl.LSN // what the leader would confirm without its delay; may be nil
@@ -219,7 +220,9 @@ func (c *Comparison) inspect(ctx context.Context) (err error) {
 	if err := prepare(ctx, c.conn); err != nil {
 		return err
 	}
-	if c.State, err = slot.Inspect(ctx, c.conn, c.Slot); err != nil {
+	if c.Inspected != nil {
+		c.State = *c.Inspected
+	} else if c.State, err = slot.Inspect(ctx, c.conn, c.Slot); err != nil {
 		return err
 	}
 	c.begin, c.marked = c.State.Begin(c.Slot)
@@ -241,10 +244,7 @@ func (c *Comparison) inspect(ctx context.Context) (err error) {
 // prepare sets up a session for reading rows. With row_security on, a query would silently omit rows. JIT compilation for
 // each partition takes far longer than the query.
 func prepare(ctx context.Context, conn *pgx.Conn) error {
-	if err := slot.Unlimited(ctx, conn.PgConn()); err != nil {
-		return err
-	}
-	_, err := conn.Exec(ctx, pgtext.Set()+"SET row_security = off; SET jit = off; SET max_parallel_workers_per_gather = 0")
+	_, err := conn.Exec(ctx, pgtext.Unlimited+pgtext.Set()+"SET row_security = off; SET jit = off; SET max_parallel_workers_per_gather = 0")
 	return err
 }
 

@@ -49,16 +49,14 @@ func SaveHorizon(ctx context.Context, conn *pgx.Conn, slot string, h *Horizon) e
 	}))
 }
 
-// LoadHorizon returns the stored horizon, nil if there is none to trust.
-func LoadHorizon(ctx context.Context, conn *pgx.Conn, slot string) (*Horizon, error) {
+// LoadHorizon returns the stored horizon, nil if there is none to trust. next is a recent transaction id.
+func LoadHorizon(ctx context.Context, conn *pgx.Conn, slot string, next uint64) (*Horizon, error) {
 	r, err := horizonSection().Load(ctx, conn, slot)
 	if err != nil || r.Restored || r.Value == nil {
 		return nil, optional(err)
 	}
-	var next uint64
-	err = conn.QueryRow(ctx, `SELECT pg_snapshot_xmax(pg_current_snapshot())`).Scan(&next)
-	if err != nil || next-r.Value.Xmin > math.MaxInt32/2 { // age() would soon wrap around
-		return nil, err
+	if next-r.Value.Xmin > math.MaxInt32/2 { // age() would soon wrap around
+		return nil, nil
 	}
 	return r.Value, nil
 }

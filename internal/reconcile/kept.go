@@ -64,6 +64,9 @@ func (c *Comparison) KeepsRows(ctx context.Context) (rows mark.Rows, lastCommit 
 		last.sequence = c.Observed.LastSeq
 		rows.Fewer = c.Rows() < c.Observed.LastSeq-c.Observed.Messages
 	}
+	if rows.LastKept && c.SlotGone && !c.State.Outage(c.Slot).Gap { // no further evidence changes the verdict
+		return rows, last.committed, nil
+	}
 	if c.NoLedger == nil {
 		r, err := prunedSection().Load(ctx, c.ledger.Conn, c.Slot.Slot)
 		if optional(err) != nil {

@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -19,6 +20,8 @@ type Witnessed struct {
 	Before   ledger.History
 	Stale    bool // see ledger.Header.Stale
 	Losses   []ledger.Loss
+
+	last ledger.Entry // the receipt with the highest sequence; zero if there is none
 }
 
 // applyTo adds the observation and its losses to a header.
@@ -71,6 +74,7 @@ func findLosses(
 	}
 	reader := &stream.Reader{Conn: nc, Domain: cfg.NATS.JSDomain, Stream: w.Observed.State, Subjects: ">"}
 	rewound, err := receipts.Suffix(ctx, ledger.Range{First: 1, Last: math.MaxInt64}, func(e ledger.Entry) (bool, error) {
+		w.last = cmp.Or(w.last, e) // the search begins there
 		return overwritten(ctx, reader, e, opening)
 	})
 	if err != nil {

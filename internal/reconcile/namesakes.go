@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/relay/relay/outbox"
 )
 
@@ -28,7 +30,7 @@ func (c *Comparison) uniqueIDs(ctx context.Context) (unique bool, err error) {
 	}
 	err = c.conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_index JOIN pg_attribute ON attrelid = indrelid AND attnum = indkey[0]
 		WHERE indrelid = $1::oid AND attname = $2::name AND indisunique AND indisvalid AND indnkeyatts = 1 AND indpred IS NULL)`,
-		t.Catalog.OID, t.Layout.Column(outbox.ColumnID)).Scan(&unique)
+		pgx.QueryExecModeExec, t.Catalog.OID, t.Layout.Column(outbox.ColumnID)).Scan(&unique)
 	if err != nil {
 		return false, fmt.Errorf("inspect the indexes of %s: %w", t.From, err)
 	}

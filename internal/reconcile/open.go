@@ -16,10 +16,10 @@ import (
 	"github.com/relay/relay/slot"
 )
 
-// NewRecorder returns the recorder of a leader or of a repair. If the role cannot read all rows it records nothing, since
-// nothing could tell when an entry may expire.
-func NewRecorder(cfg servers.Config, leader bool) *ledger.Recorder {
-	r := ledger.NewRecorder(cfg.Slot.Slot, cfg.DatabaseFor, func(ctx context.Context, conn *pgx.Conn, o ledger.Opening) (ledger.Era, error) {
+// NewRecorder returns the recorder of a leader. If the role cannot read all rows it records nothing, since nothing could tell
+// when an entry may expire.
+func NewRecorder(cfg servers.Config) *ledger.Recorder {
+	return ledger.NewRecorder(cfg.Slot.Slot, cfg.DatabaseFor, func(ctx context.Context, conn *pgx.Conn, o ledger.Opening) (ledger.Era, error) {
 		s, err := slot.Inspect(ctx, conn, cfg.Slot)
 		if err != nil {
 			return ledger.Era{}, err
@@ -30,9 +30,21 @@ func NewRecorder(cfg servers.Config, leader bool) *ledger.Recorder {
 		if err := state.Ensure(ctx, conn, cfg.Slot.Publication); err != nil {
 			return ledger.Era{}, err
 		}
-		return open(ctx, ledger.Ledger{Conn: conn, Slot: cfg.Slot.Slot}, cfg, s, o, leader)
+		return open(ctx, ledger.Ledger{Conn: conn, Slot: cfg.Slot.Slot}, cfg, s, o, true)
 	})
-	r.Repair = !leader
+}
+
+// NewRecorder returns the recorder of a repair that follows from the comparison.
+func (c *Comparison) NewRecorder() *ledger.Recorder {
+	cfg, s, available := c.Config, c.State, c.NoLedger == nil && Hidden(c.Skipped) == nil
+	r := ledger.NewRecorder(cfg.Slot.Slot, cfg.DatabaseFor, func(ctx context.Context, conn *pgx.Conn, o ledger.Opening) (ledger.Era, error) {
+		if !available {
+			return ledger.Era{}, state.ErrUnavailable
+		}
+		return open(ctx, ledger.Ledger{Conn: conn, Slot: cfg.Slot.Slot}, cfg, s, o, false)
+	})
+	r.Repair = true
+	r.From(s.Timeline)
 	return r
 }
 

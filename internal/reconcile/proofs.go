@@ -96,9 +96,12 @@ func (c *Comparison) readParked(ctx context.Context) error {
 	if c.State.Publication == nil {
 		return nil
 	}
-	ids, err := slot.Parked(ctx, c.ledger.Conn, c.Slot)
-	if err != nil {
-		return fmt.Errorf("list the parked events: %w", err)
+	ids := c.State.Publication.Mark().Parked
+	if !c.SlotGone { // a leader may have parked more since
+		var err error
+		if ids, err = slot.Parked(ctx, c.ledger.Conn, c.Slot); err != nil {
+			return fmt.Errorf("list the parked events: %w", err)
+		}
 	}
 	for _, id := range ids {
 		c.parked[stream.KeyOf(id)] = id
@@ -108,6 +111,9 @@ func (c *Comparison) readParked(ctx context.Context) error {
 
 // lastReceipt returns the receipt with the highest sequence that the comparison knows of.
 func (c *Comparison) lastReceipt(ctx context.Context) (ledger.Entry, error) {
+	if seen := c.losses.last; c.SlotGone && len(c.losses.Losses) == 0 && (ledger.Range{First: 1, Last: c.bound}).Has(seen.Sequence) {
+		c.receipt = cmp.Or(c.receipt, &seen)
+	}
 	if c.receipt == nil && c.NoLedger == nil {
 		receipts := ledger.Receipts{Ledger: c.ledger, Index: c.index, History: c.header.History(c.streamID())}
 		found, err := receipts.Last(ctx, ledger.Range{First: 1, Last: c.bound})

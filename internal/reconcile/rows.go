@@ -112,7 +112,7 @@ func (c *Comparison) readRows(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return c.conn.QueryRow(ctx, `SELECT pg_current_wal_insert_lsn()::text, pg_snapshot_xmax(pg_current_snapshot())::xid`).
+	return c.conn.QueryRow(ctx, `SELECT pg_current_wal_insert_lsn()::text, pg_snapshot_xmax(pg_current_snapshot())::xid`, pgx.QueryExecModeExec).
 		Scan(&c.End, &c.nextXID)
 }
 
@@ -188,7 +188,7 @@ func (t *Table) checkFiles(ctx context.Context, conn *pgx.Conn) error {
 	}
 	var rewritten bool
 	err := conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM unnest($1::oid[], $2::oid[]) AS h (relid, file)
-		WHERE pg_relation_filenode(relid) <> file)`, oids, files).Scan(&rewritten)
+		WHERE pg_relation_filenode(relid) <> file)`, pgx.QueryExecModeExec, oids, files).Scan(&rewritten)
 	if rewritten {
 		return ErrRewritten
 	}

@@ -85,7 +85,7 @@ func Readable(ctx context.Context, conn *pgx.Conn, cfg slot.Config, s slot.State
 		t := TableOf(cfg, s)
 		err := conn.QueryRow(ctx, `SELECT coalesce((SELECT coalesce(r.xmin, p.xmin) FROM pg_publication p
 			LEFT JOIN pg_publication_rel r ON r.prpubid = p.oid AND r.prrelid = $1::oid WHERE p.pubname = $2), '0')`,
-			s.Table.OID, cfg.Publication).Scan(&t.joined)
+			pgx.QueryExecModeExec, s.Table.OID, cfg.Publication).Scan(&t.joined)
 		switch {
 		case err != nil:
 			return nil, nil, fmt.Errorf("inspect table %s: %w", cfg.Table, err)
@@ -176,7 +176,8 @@ const treeSQL = `WITH RECURSIVE tree (relid) AS (
 func (t *Table) FindHeaps(ctx context.Context, conn *pgx.Conn) (err error) {
 	rows, _ := conn.Query(ctx, treeSQL+`SELECT c.oid, n.nspname::text, c.relname::text, c.relfilenode,
 		coalesce(pg_relation_size(c.oid), 0) / current_setting('block_size')::int
-		FROM tree JOIN pg_class c ON c.oid = relid JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.relkind = 'r'`, t.From.SQL())
+		FROM tree JOIN pg_class c ON c.oid = relid JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.relkind = 'r'`,
+		pgx.QueryExecModeExec, t.From.SQL())
 	t.Heaps, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (h Heap, err error) {
 		err = row.Scan(&h.OID, &h.Name.Schema, &h.Name.Name, &h.File, &h.Blocks)
 		return h, err

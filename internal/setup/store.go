@@ -35,6 +35,11 @@ func Load(ctx context.Context, conn *pgx.Conn, slot string) (Stored, error) {
 	case !access.Read:
 		return Stored{}, fmt.Errorf("%w: %w", state.ErrUnavailable, state.ErrDenied)
 	}
+	return LoadGranted(ctx, conn, slot)
+}
+
+// LoadGranted is Load for a role that is known to have access.
+func LoadGranted(ctx context.Context, conn *pgx.Conn, slot string) (Stored, error) {
 	r, err := section().Load(ctx, conn, slot)
 	if _, invalid := r.Value.Apply(servers.Config{}); invalid != nil {
 		return Stored{}, fmt.Errorf("%w: the stored set-up is damaged: %w", state.ErrUnavailable, invalid)

@@ -48,24 +48,24 @@ func GrantSQL(role string) string {
 // the first row of a table that it does not have.
 var ErrPublished = errors.New("a FOR ALL TABLES publication would replicate relay's tables to subscribers that lack them")
 
+const existsSQL = `(SELECT count(*) = 2 FROM pg_tables WHERE schemaname = 'relay_state' AND tablename IN ('slots', 'ledger'))`
+
 // Ensure creates the schema unless it exists. publication is relay's own, which may cover all tables.
 func Ensure(ctx context.Context, conn *pgx.Conn, publication string) error {
+	var exists, published bool
+	err := conn.QueryRow(ctx, `SELECT `+existsSQL+`, EXISTS (SELECT FROM pg_publication WHERE puballtables AND pubname <> $1::name)`,
+		pgx.QueryExecModeExec, publication).Scan(&exists, &published)
+	switch {
+	case err != nil || exists:
+		return Classify(err)
+	case published:
+		return fmt.Errorf("%w: %w", ErrUnavailable, ErrPublished)
+	}
 	return Write(ctx, conn, func(tx pgx.Tx) error {
-		if err := lock(ctx, tx, "schema"); err != nil {
-			return err
+		rows, err := Send(ctx, conn, lock("schema"), Statement{SQL: "SELECT WHERE " + existsSQL})
+		if err == nil && len(rows) == 0 { // else another process was faster
+			_, err = tx.Exec(ctx, DDL+DumpSQL)
 		}
-		var exists, published bool
-		err := tx.QueryRow(ctx, `SELECT
-			(SELECT count(*) = 2 FROM pg_tables WHERE schemaname = 'relay_state' AND tablename IN ('slots', 'ledger')),
-			EXISTS (SELECT FROM pg_publication WHERE puballtables AND pubname <> $1::name)`,
-			pgx.QueryExecModeExec, publication).Scan(&exists, &published)
-		switch {
-		case err != nil || exists:
-			return err
-		case published:
-			return fmt.Errorf("%w: %w", ErrUnavailable, ErrPublished)
-		}
-		_, err = tx.Exec(ctx, DDL+DumpSQL)
 		return err
 	})
 }

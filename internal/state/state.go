@@ -10,6 +10,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strconv"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -39,72 +41,76 @@ type Record[T any] struct {
 	Restored bool
 }
 
+func (s Section[T]) query(slot string) Statement {
+	return Statement{`SELECT version, value, xmin <> written_by::xid FROM relay_state.slots WHERE slot = $1 AND section = $2`, []any{slot, s.Name}}
+}
+
 // Load reads the document. An error aborts the transaction that conn is in.
-func (s Section[T]) Load(ctx context.Context, conn *pgx.Conn, slot string) (r Record[T], err error) {
-	var version int
-	var value []byte
-	err = conn.QueryRow(ctx, `SELECT version, value, xmin <> written_by::xid FROM relay_state.slots WHERE slot = $1 AND section = $2`,
-		pgx.QueryExecModeExec, slot, s.Name).Scan(&version, &value, &r.Restored)
-	switch {
-	case errors.Is(err, pgx.ErrNoRows):
-		return r, nil
-	case err != nil:
+func (s Section[T]) Load(ctx context.Context, conn *pgx.Conn, slot string) (Record[T], error) {
+	return s.decode(Send(ctx, conn, s.query(slot)))
+}
+
+// decode takes the answer to query.
+func (s Section[T]) decode(rows [][][]byte, err error) (r Record[T], _ error) {
+	if err != nil || len(rows) == 0 {
 		return r, Classify(err)
-	case version > s.Version:
+	}
+	version, _ := strconv.Atoi(string(rows[0][0])) // the column is an integer
+	if r.Restored = string(rows[0][2]) == "t"; version > s.Version {
 		return r, fmt.Errorf("%w: section %q has version %d, of a later release", ErrUnavailable, s.Name, version)
 	}
-	if err := json.Unmarshal(value, &r.Value); err != nil {
+	if err := json.Unmarshal(rows[0][1], &r.Value); err != nil {
 		return Record[T]{}, fmt.Errorf("%w: section %q is damaged: %w", ErrUnavailable, s.Name, err)
 	}
 	r.Found = true
 	return r, nil
 }
 
-// Update reads, changes and writes the document under a lock. change runs inside the transaction. An unchanged document
-// is not written, so an idle relay produces no WAL.
-func (s Section[T]) Update(ctx context.Context, conn *pgx.Conn, slot string, change func(*Record[T]) error) error {
-	return Write(ctx, conn, func(tx pgx.Tx) error {
-		if err := lock(ctx, tx, slot+" "+s.Name); err != nil {
-			return err
-		}
-		r, err := s.Load(ctx, conn, slot)
-		if err != nil {
-			return err
-		}
-		before, err := json.Marshal(r.Value)
-		if err != nil {
-			return err
-		}
-		if err := change(&r); err != nil {
-			return err
-		}
-		after, err := json.Marshal(r.Value)
-		if err != nil || r.Found && !r.Restored && bytes.Equal(before, after) {
-			return err
-		}
+// Update reads, changes and writes the document under a lock, in two round trips. change runs inside the transaction. An
+// unchanged document is not written, so an idle relay produces no WAL.
+func (s Section[T]) Update(ctx context.Context, conn *pgx.Conn, slot string, change func(*Record[T]) error) (err error) {
+	defer func() { err = Classify(end(ctx, conn, err)) }()
+	r, err := s.decode(begin(ctx, conn, lock(slot+" "+s.Name), s.query(slot)))
+	if err != nil {
+		return err
+	}
+	before, err := json.Marshal(r.Value)
+	if err != nil {
+		return err
+	}
+	if err := change(&r); err != nil {
+		return err
+	}
+	if conn.PgConn().TxStatus() == 'E' { // change has passed over an error, and COMMIT would roll back without one
+		return pgx.ErrTxCommitRollback
+	}
+	after, err := json.Marshal(r.Value)
+	if err != nil {
+		return err
+	}
+	var write []Statement
+	if !r.Found || r.Restored || !bytes.Equal(before, after) {
 		version := s.Version
 		if document, is := any(r.Value).(versioned); is {
 			version = document.ReaderVersion()
 		}
-		_, err = tx.Exec(ctx, `INSERT INTO relay_state.slots VALUES ($1, $2, $3, $4::jsonb, pg_current_xact_id())
+		write = append(write, Statement{
+			`INSERT INTO relay_state.slots VALUES ($1, $2, $3, $4::jsonb, pg_current_xact_id())
 			ON CONFLICT (slot, section) DO UPDATE SET version = excluded.version, value = excluded.value, written_by = excluded.written_by`,
-			pgx.QueryExecModeExec, slot, s.Name, version, string(after))
-		return err
-	})
-}
-
-// Write runs every transaction that changes the state. Its commit waits for no standby: a write that a failover loses
-// only leaves the state stale.
-func Write(ctx context.Context, conn *pgx.Conn, do func(pgx.Tx) error) error {
-	// The open transaction of a frozen process would block all other writers, and the creation of a slot.
-	options := pgx.TxOptions{BeginQuery: `BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = local;
-		SELECT set_config('idle_in_transaction_session_timeout', '1min', true) WHERE current_setting('idle_in_transaction_session_timeout') = '0'`}
-	return Classify(pgx.BeginTxFunc(ctx, conn, options, do))
-}
-
-func lock(ctx context.Context, tx pgx.Tx, name string) error {
-	_, err := tx.Exec(ctx, `SELECT pg_advisory_xact_lock(hashtextextended('relay state ' || $1::text, 0))`, pgx.QueryExecModeExec, name)
+			[]any{slot, s.Name, version, string(after)},
+		})
+	}
+	_, err = Send(ctx, conn, append(write, Statement{SQL: "COMMIT"})...)
 	return err
+}
+
+// Write runs a transaction that changes the state.
+func Write(ctx context.Context, conn *pgx.Conn, do func(pgx.Tx) error) error {
+	return Classify(pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{BeginQuery: strings.Join(opening, "; ")}, do))
+}
+
+func lock(name string) Statement {
+	return Statement{`SELECT pg_advisory_xact_lock(hashtextextended('relay state ' || $1::text, 0))`, []any{name}}
 }
 
 // Classify adds ErrUnavailable to the error of a statement on the schema, if a retry cannot help.

@@ -41,7 +41,11 @@ type follower struct {
 func (f *follower) inspected(ctx context.Context, conn *pgx.Conn, catalog slot.State) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	stored, err := setup.Load(ctx, conn, f.Slot.Slot)
+	load := setup.Load
+	if catalog.KeepsLedger() {
+		load = setup.LoadGranted
+	}
+	stored, err := load(ctx, conn, f.Slot.Slot)
 	if err != nil && !errors.Is(err, state.ErrUnavailable) {
 		return err
 	}

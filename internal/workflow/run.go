@@ -101,7 +101,7 @@ func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 		m.Find = func(ctx context.Context, id string) finding.List { return o.Find(ctx, p.Config, id) }
 	}
 	draining := context.WithoutCancel(ctx) // a relay that drains still connects, and still answers
-	recorder := reconcile.NewRecorder(p.Config, true)
+	recorder := reconcile.NewRecorder(p.Config)
 	config.Publisher.Stored, config.Publisher.Duplicate, config.Receipts = recorder.Stored, recorder.Duplicate, recorder
 	config.Leading = func(ctx context.Context) { recorder.From(f.leading(ctx)) }
 	healer := &healer{Pipeline: p, options: o}

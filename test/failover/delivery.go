@@ -36,7 +36,7 @@ func (r *run) startOutbox(ctx context.Context, hosts string) error {
 	if err != nil {
 		return err
 	}
-	r.closers = append(r.closers, broker.Close)
+	r.closers, r.broker = append(r.closers, broker.Close), broker
 	r.env = []string{roleEnv + "=relay", "RELAY_ON_SLOT_LOST=repair", "RELAY_ON_POISON=park", "NATS_URL=" + broker.URL()}
 	r.connectTo(hosts)
 	if err := r.subscribe(ctx, broker.URL()); err != nil {
@@ -143,7 +143,7 @@ func (r *run) subscribe(ctx context.Context, url string) error {
 		}
 		var payload struct{ Token string }
 		_ = json.Unmarshal(m.Data, &payload) // other content counts as never committed
-		r.ledger.received(m.Header.Get(jetstream.MsgIDHeader)+" "+payload.Token, m.Header.Get("Relay-Repaired") != "")
+		r.ledger.received(m.Header.Get(jetstream.MsgIDHeader) + " " + payload.Token)
 	})
 	return err
 }

@@ -34,7 +34,7 @@ func TestLedgerFindsEachFault(t *testing.T) {
 		l.committed()
 		table, stream := strings.Fields(tt.table), strings.Fields(tt.stream)
 		for _, id := range stream {
-			l.received(id, false)
+			l.received(id)
 		}
 		tt.want.rows, tt.want.messages = len(table), len(stream)
 		if got := l.compare(table); got != tt.want || (got.err() != nil) != tt.fails {

@@ -26,7 +26,6 @@ type ledger struct {
 	commits []commit // in commit order: the writer sends one COMMIT at a time
 	stream  []string
 	arrived map[string]time.Time // by token
-	relayed func()               // is called for each event that a slot has delivered; may be nil
 }
 
 // tokenOf returns the part of a key that an event keeps when it is inserted again with a new id.
@@ -46,7 +45,7 @@ func (l *ledger) committed() {
 	l.commits[len(l.commits)-1].acked = time.Now()
 }
 
-func (l *ledger) received(id string, repaired bool) {
+func (l *ledger) received(id string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.arrived == nil {
@@ -54,15 +53,6 @@ func (l *ledger) received(id string, repaired bool) {
 	}
 	l.stream = append(l.stream, id)
 	l.arrived[tokenOf(id)] = time.Now()
-	if l.relayed != nil && !repaired {
-		l.relayed()
-	}
-}
-
-func (l *ledger) onRelayed(call func()) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.relayed = call
 }
 
 func (l *ledger) hasArrived(key string) bool {

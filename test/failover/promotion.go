@@ -20,10 +20,9 @@ import (
 )
 
 const (
-	promotionStep = 16 * time.Millisecond // of the writer, for 250 events a second
-	warmUp        = 2 * time.Second       // from the first delivery to the failover
-	standbyLag    = 500 * time.Millisecond
-	personDelay   = time.Second // from a refusal to its fix, while the application writes on
+	warmUp      = 2 * time.Second // from the first delivery to the failover
+	standbyLag  = 500 * time.Millisecond
+	personDelay = time.Second // from a refusal to its fix, while the application writes on
 
 	advanceSQL = "SELECT setval('outbox_id_seq', nextval('outbox_id_seq') + 1000000);"
 )
@@ -122,7 +121,7 @@ func (p *promotion) whileWriting(ctx context.Context, do func(context.Context) e
 	defer stop()
 	nodes := []*node{p.primary, p.standby}
 	p.standby.fenced.Store(true)
-	writing.Go(func() { write(ctx, &p.ledger, p.drawn, promotionStep, nodes...) })
+	writing.Go(func() { write(ctx, &p.ledger, p.drawn, pace{64 * time.Millisecond, 5}, nodes...) }) // 312 events a second
 	writing.Go(func() { p.doChores(ctx, nodes) })
 	return do(ctx)
 }

@@ -3,22 +3,26 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"sync/atomic"
 
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/setups"
 )
 
-const mostRoundTrips = 100
+// mostRoundTrips guards against a regression. It leaves room for the repair's heartbeat, which takes one each second.
+const mostRoundTrips = 120
 
-// countRoundTrips counts the answers that a relay waits for from its start, through a repair after a promotion, to the first
-// event of the new slot. Each login counts as one.
+// countRoundTrips counts the answers that a relay waits for from its start, through a repair after a promotion, until it
+// publishes the first event of the new slot. Each login counts as one.
 func countRoundTrips(ctx context.Context, o options, out io.Writer) error {
 	p := &promotion{circumstances: circumstances{end: lagging, commitTimes: true}}
 	p.options, p.setup, p.drawn, p.out = o, setup{name: "round-trips"}, setups.Plain(), out
@@ -68,7 +72,18 @@ func (p *promotion) startAfterPromotion(ctx context.Context) error {
 		}
 		return sandbox.Forward
 	})
-	p.ledger.onRelayed(func() { atFirstEvent.CompareAndSwap(0, answers.Load()) })
+	toBroker, err := sandbox.StartProxy(ctx, p.broker.Addr())
+	if err != nil {
+		return err
+	}
+	p.closers = append(p.closers, toBroker.Close)
+	p.env = append(slices.Clone(p.env), "NATS_URL="+strings.Replace(p.broker.URL(), p.broker.Addr(), toBroker.Addr(), 1))
+	toBroker.OnNATS(func(m sandbox.NATSMessage) sandbox.Action {
+		if sandbox.IsPublish(m) && !bytes.Contains(m.Body, []byte("Relay-Repaired")) {
+			atFirstEvent.CompareAndSwap(0, answers.Load())
+		}
+		return sandbox.Forward
+	})
 	listen, err := sandbox.FreeAddr(ctx)
 	if err == nil {
 		err = p.address.Refuse(ctx, false)
@@ -83,7 +98,7 @@ func (p *promotion) startAfterPromotion(ctx context.Context) error {
 		return err
 	}
 	if p.say("%d round trips to PostgreSQL from a relay's start through a repair to the next event", atFirstEvent.Load()); atFirstEvent.Load() > mostRoundTrips {
-		return fmt.Errorf("%d round trips, over the goal of %d", atFirstEvent.Load(), mostRoundTrips)
+		return fmt.Errorf("%d round trips, over the limit of %d", atFirstEvent.Load(), mostRoundTrips)
 	}
 	return nil
 }

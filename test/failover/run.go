@@ -38,6 +38,7 @@ type run struct {
 	relays           []string // their HTTP addresses
 	env              []string // of relay
 	database         string   // its variable for the database URL
+	broker           *sandbox.NATS
 	js               jetstream.JetStream
 	stream           jetstream.Stream
 	logFiles         []string
@@ -97,7 +98,7 @@ func (r *run) underLoad(ctx context.Context) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	nodes := []*node{r.primary, r.standby}
-	writing.Go(func() { write(ctx, &r.ledger, r.drawn, writeEvery, nodes...) })
+	writing.Go(func() { write(ctx, &r.ledger, r.drawn, pace{writeEvery, 1}, nodes...) })
 	writing.Go(func() { r.doChores(ctx, nodes) })
 	if err := r.settle(ctx); err != nil {
 		return err

@@ -25,15 +25,21 @@ const (
 	serverSQL = "SELECT host(inet_server_addr()) || ':' || inet_server_port() || ' ' || pg_postmaster_start_time()"
 )
 
+// pace is how fast the application writes: four times burst events in each step.
+type pace struct {
+	every time.Duration
+	burst int
+}
+
 // write plays the application until ctx ends. It watches each node separately, so that a frozen one does not delay the
 // first commit on the other, which would flatter relay's times.
-func write(ctx context.Context, l *ledger, s setups.Setup, step time.Duration, nodes ...*node) {
+func write(ctx context.Context, l *ledger, s setups.Setup, at pace, nodes ...*node) {
 	var turn sync.Mutex
 	var all sync.WaitGroup
 	for _, n := range nodes {
 		all.Go(func() {
 			for pause(ctx, writeEvery) == nil {
-				if w := (writer{ledger: l, setup: s, turn: &turn, every: step}); !n.fenced.Load() {
+				if w := (writer{ledger: l, setup: s, turn: &turn, pace: at}); !n.fenced.Load() {
 					_ = w.session(ctx, n.url("shop")) // the faults end sessions
 				}
 			}
@@ -49,7 +55,7 @@ type writer struct {
 	turn   *sync.Mutex // held during a COMMIT
 	conns  [2]*pgx.Conn
 	server string
-	every  time.Duration // from one step to the next
+	pace
 }
 
 func (w *writer) session(ctx context.Context, url string) (err error) {
@@ -91,11 +97,12 @@ func (w *writer) step(ctx context.Context) error {
 	if err := w.commit(ctx, inner, second); err != nil {
 		return err
 	}
-	return w.commit(ctx, outer, first[:3])
+	return w.commit(ctx, outer, first[:3*w.burst])
 }
 
-// insert runs a script with an insert in the place of each $event, and returns the keys of the events.
+// insert runs a script with a burst of inserts in the place of each $event, and returns the keys of the events.
 func (w *writer) insert(ctx context.Context, conn *pgx.Conn, script string) (keys []string, _ error) {
+	script = strings.ReplaceAll(script, "$event", strings.Repeat("$event; ", w.burst-1)+"$event")
 	script = strings.ReplaceAll(script, "$event", `WITH e AS (INSERT INTO outbox (id, topic, payload)
 		VALUES (`+w.setup.IDSQL("nextval('aggregate_version')")+`, 'live', jsonb_build_object('token', gen_random_uuid())) RETURNING *)
 		INSERT INTO written SELECT id, payload ->> 'token' FROM e RETURNING `+keySQL)

@@ -1,0 +1,69 @@
+package state
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+// opening begins every transaction that changes the state. Its commit waits for no standby: a write that a failover loses only
+// leaves the state stale. The open transaction of a frozen process would block all other writers, and the creation of a slot.
+var opening = []string{ //nolint:gochecknoglobals // constant
+	`BEGIN ISOLATION LEVEL READ COMMITTED`, `SET LOCAL synchronous_commit = local`,
+	`SELECT set_config('idle_in_transaction_session_timeout', '1min', true) WHERE current_setting('idle_in_transaction_session_timeout') = '0'`,
+}
+
+// Statement is a statement with its arguments: strings, numbers and booleans, or []byte for a bytea.
+type Statement struct {
+	SQL  string
+	Args []any
+}
+
+// WriteAll is [Write] for statements that need no answer in between. It takes one round trip.
+func WriteAll(ctx context.Context, conn *pgx.Conn, statements ...Statement) error {
+	_, err := begin(ctx, conn, append(statements, Statement{SQL: "COMMIT"})...)
+	return Classify(end(ctx, conn, err))
+}
+
+// begin opens a transaction with some statements, and returns the rows of the last. The caller must call end.
+func begin(ctx context.Context, conn *pgx.Conn, statements ...Statement) ([][][]byte, error) {
+	var all []Statement
+	for _, sql := range opening {
+		all = append(all, Statement{SQL: sql})
+	}
+	return Send(ctx, conn, append(all, statements...)...)
+}
+
+// end rolls back a transaction that has not been committed, and returns err. If it cannot, it closes the connection.
+func end(ctx context.Context, conn *pgx.Conn, err error) error {
+	if conn.IsClosed() || conn.PgConn().TxStatus() == 'I' {
+		return err
+	}
+	if _, failed := conn.Exec(ctx, "ROLLBACK"); failed != nil {
+		_ = conn.Close(ctx) // err is the cause
+	}
+	return err
+}
+
+// Send runs statements in one round trip, and returns the rows of the last as text. A pgx.Batch would first prepare them.
+func Send(ctx context.Context, conn *pgx.Conn, statements ...Statement) ([][][]byte, error) {
+	var batch pgconn.Batch
+	for _, s := range statements {
+		values, formats := make([][]byte, len(s.Args)), make([]int16, len(s.Args))
+		for i, arg := range s.Args {
+			if raw, is := arg.([]byte); is {
+				values[i], formats[i] = raw, pgx.BinaryFormatCode
+			} else {
+				values[i] = fmt.Append([]byte{}, arg)
+			}
+		}
+		batch.ExecParams(s.SQL, values, nil, formats, nil)
+	}
+	results, err := conn.PgConn().ExecBatch(ctx, &batch).ReadAll()
+	if err != nil || len(results) == 0 {
+		return nil, err
+	}
+	return results[len(results)-1].Rows, nil
+}
