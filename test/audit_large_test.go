@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/relay/relay/internal/ledger"
@@ -181,4 +182,30 @@ func TestHalfDetachedPartitionKeepsItsReceipts(t *testing.T) {
 	s.expect(0, reply{"rows_missing": 0, "rows_unknown": 0, "partitions": []string{"public.half"}}, "outbox", "prune", "--older-than=7d")
 	s.deliver(1)
 	s.awaitEntries(s.written - 3)
+}
+
+// The audit looks for an old event's deleted message beside the new rows. The proxy's count is the record of what it has read.
+func TestAuditReadsNoMessagesBetweenAnOldRowAndNewOnes(t *testing.T) {
+	t.Parallel()
+	const between = 20_000
+	s := largeScene(t, `CREATE INDEX ON outbox (created_at)`)
+	for range between {
+		_, err := s.JS.PublishAsync(s.Subject("other"), nil)
+		s.must(err)
+	}
+	<-s.JS.PublishAsyncComplete()
+	s.deliver(1, auditOften, noSweep)
+	s.await(fmt.Sprintf(`EXISTS (SELECT FROM relay_state.slots WHERE section = 'position' AND (value->>'sequence')::int > %d)`, between+largeRows))
+	var read atomic.Int64
+	s.NATSProxy.OnNATS(func(m sandbox.NATSMessage) sandbox.Action {
+		if m.Subject == s.Subject("other") {
+			read.Add(1)
+		}
+		return sandbox.Forward
+	})
+	s.must(s.Stream().DeleteMsg(t.Context(), 2))
+	s.relay.WaitLog("code=events_missing events=1")
+	if n := read.Load(); n >= between {
+		t.Errorf("%d messages were read between the old event and the new one", n)
+	}
 }

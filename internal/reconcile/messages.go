@@ -120,7 +120,7 @@ func (c *Comparison) wantedSequences(ctx context.Context) (needed ledger.Ranges,
 	if c.Depth == Everything && c.MessagesSince.IsZero() {
 		return ledger.Ranges{all}, nil
 	}
-	var receipted, disputed ledger.Range
+	receipted, disputed := spread{}, spread{}
 	var d dossier
 	c.past = c.pastOf()
 	unproved := c.Filter == nil || c.Horizon != nil // Record accounts for every sequence
@@ -135,9 +135,9 @@ func (c *Comparison) wantedSequences(ctx context.Context) (needed ledger.Ranges,
 			if p.stream() != c.streamID() || p.Sequence == 0 {
 				continue
 			}
-			receipted = receipted.With(p.Sequence)
+			receipted.add(p.Sequence)
 			if !proved {
-				disputed = disputed.With(p.Sequence)
+				disputed.add(p.Sequence)
 			}
 		}
 		// A search for one event stops at its message, and at a row that the slot has not reached.
@@ -147,10 +147,10 @@ func (c *Comparison) wantedSequences(ctx context.Context) (needed ledger.Ranges,
 		return nil
 	})
 	needed.Add(ledger.Range{First: c.Hint, Last: c.Hint})
-	needed.Add(disputed)
+	disputed.addTo(&needed)
 	// Counting messages confirms the receipts, unless some were deleted from the middle.
 	if (c.Depth >= Receipted || c.Observed.Deleted() > 0) && !ledger.LimitsOf(c.Observed.State).Anywhere {
-		needed.Add(receipted)
+		receipted.addTo(&needed)
 	}
 	switch {
 	case unproved && !c.firstLook:
