@@ -85,7 +85,12 @@ func compare(ctx context.Context, s *servers, cfg config, around surroundings, s
 		return nil, err
 	}
 	turns := make([][]drained, len(setups))
-	for i, l := range w.lanes {
+	for n := range w.lanes {
+		i, turn := n, n/len(setups)
+		if turn%2 == 1 { // backwards, so that no set-up always follows the same one
+			i = (turn+1)*len(setups) - 1 - n%len(setups)
+		}
+		l := w.lanes[i]
 		d, err := l.drain(ctx)
 		if err := errors.Join(err, l.close(ctx)); err != nil {
 			return nil, err
