@@ -16,10 +16,12 @@ type heldError map[string]bool
 func (heldError) Error() string { return "an earlier event of the aggregate is held or dead" }
 
 // The conditions are about the aggregate of the row e. The indexes have only the beginning of an aggregate's id, which can be
-// of any length; aggregates that share it are held together. LIMIT keeps PostgreSQL from reading a whole table for one row.
+// of any length; aggregates that share it are held together. LIMIT keeps PostgreSQL from reading a whole table for one row, and EXISTS,
+// which it evaluates once, saves the look-ups while nothing is held.
 const (
-	hasQueue = `(SELECT true FROM inbox_held h WHERE h.consumer = $1 AND h.aggregate_id = left(e.aggregate_id, 200) LIMIT 1) IS TRUE`
-	hasDead  = `(SELECT true FROM inbox_dead d WHERE d.consumer = $1
+	hasQueue = `EXISTS (SELECT FROM inbox_held WHERE consumer = $1)
+		AND (SELECT true FROM inbox_held h WHERE h.consumer = $1 AND h.aggregate_id = left(e.aggregate_id, 200) LIMIT 1) IS TRUE`
+	hasDead = `(SELECT true FROM inbox_dead d WHERE d.consumer = $1
 		AND left(d.headers #>> '{Relay-Aggregate-Id,0}', 200) = left(e.aggregate_id, 200) AND NOT ` + inboxrow.IsNote + ` LIMIT 1) IS TRUE`
 )
 
