@@ -3,6 +3,8 @@ package relaytest
 import (
 	"context"
 	"errors"
+	"fmt"
+	"sync"
 	"testing"
 	"time"
 
@@ -14,8 +16,9 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// A killed test cannot clean up, so the next one does. Each server tells for itself whether a test still runs: PostgreSQL
-// by a session that is named after the slot, NATS by a subscription that the stream's metadata names.
+// A killed test cannot clean up, so PostgreSQL drops its slot, and the next test removes the rest. Each server tells for itself
+// whether a test still runs: PostgreSQL by a session that is named after the slot, NATS by a subscription that the stream's
+// metadata names.
 const (
 	namePrefix = "relaytest_"
 	ownerKey   = "relaytest.owner"
@@ -23,19 +26,49 @@ const (
 
 var errStreamExists = errors.New("it exists: delete it, or give this test its own Stream and Subject")
 
-// claimSlot marks the slot's name as in use until the test ends, and removes the slots and publications of killed tests.
+// reaper waits until the session of a test has ended, and drops its slot and publication. A backend that sends nothing does not
+// notice that its own client is gone, too. It commits at each look, so that it holds no old snapshot.
+const reaper = `DO $$ BEGIN
+	WHILE EXISTS (SELECT FROM pg_stat_activity WHERE application_name = '%[1]s')
+		OR EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = '%[1]s' AND active) LOOP
+		PERFORM pg_sleep(0.1);
+		COMMIT;
+	END LOOP;
+	PERFORM pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = '%[1]s';
+	DROP PUBLICATION IF EXISTS %[1]s;
+END $$`
+
+// claimSlot marks the slot's name as in use until the test ends, and has PostgreSQL drop the slot then. It also removes the slots
+// and publications of tests that were killed together with their server.
 func (r *Relay) claimSlot(ctx context.Context, t testing.TB) {
+	t.Helper()
+	watcher := r.session(ctx, t, r.slot+"_reaper")
+	watching, stop := context.WithCancel(context.WithoutCancel(ctx))
+	var reaping sync.WaitGroup
+	t.Cleanup(func() {
+		defer stop()
+		defer time.AfterFunc(timeout, stop).Stop()
+		reaping.Wait()
+	})
+	owner := r.session(ctx, t, r.slot)
+	must(t, "remove what a killed test has left", dropAbandoned(ctx, owner))
+	sent := watcher.PgConn().Exec(watching, fmt.Sprintf(reaper, r.slot))
+	reaping.Go(func() { _ = sent.Close() }) // a test that ends in order has dropped them itself
+}
+
+// session opens a connection that lasts until the test ends.
+func (r *Relay) session(ctx context.Context, t testing.TB, name string) *pgx.Conn {
 	t.Helper()
 	config, err := r.postgres.DatabaseFor(ctx)
 	must(t, "connect to PostgreSQL", err)
 	config = config.Copy()
-	config.RuntimeParams["application_name"] = r.slot
+	config.RuntimeParams["application_name"] = name
 	conn, err := pgx.ConnectConfig(ctx, config)
 	must(t, "connect to PostgreSQL", err)
 	t.Cleanup(func() { _ = conn.Close(context.WithoutCancel(ctx)) })
-	_, err = conn.Exec(ctx, "SET idle_session_timeout = 0")
+	_, err = conn.Exec(ctx, "SET idle_session_timeout = 0; SET statement_timeout = 0; SET client_connection_check_interval = 0")
 	must(t, "connect to PostgreSQL", err)
-	must(t, "remove what a killed test has left", dropAbandoned(ctx, conn))
+	return conn
 }
 
 func dropAbandoned(ctx context.Context, conn *pgx.Conn) error {

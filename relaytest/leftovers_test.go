@@ -60,11 +60,12 @@ func TestKilledTestBlocksNoLaterOne(t *testing.T) {
 		t.Fatal(err)
 	}
 	_ = victim.Wait()
-	sandbox.WaitFor(t, time.Minute, "PostgreSQL notices", func() (gone bool, err error) {
-		err = db.QueryRow(t.Context(), "SELECT NOT EXISTS (SELECT FROM pg_stat_activity WHERE application_name = $1) AND NOT EXISTS (SELECT"+
-			ofSlots+" AND active)", left).Scan(&gone)
-		return gone, err
+	sandbox.WaitFor(t, time.Minute, "PostgreSQL drops slot and publication", func() (bool, error) {
+		return exec(t, db, "SELECT"+ofSlots+" UNION ALL SELECT FROM pg_publication") == 0, nil
 	})
+	// A server that stops with the test keeps them.
+	exec(t, db, "CREATE PUBLICATION "+left)
+	exec(t, db, "SELECT pg_create_logical_replication_slot('"+left+"', 'pgoutput')")
 
 	relay := relaytest.Start(t, config)
 	exec(t, db, `INSERT INTO outbox (topic, payload) VALUES ('a', '{}')`)

@@ -48,7 +48,7 @@ type Relay struct {
 // three are removed when the test ends; the outbox table and the schema relay_state stay. Parallel tests each need their own
 // database, Stream and Subject. Without cfg.Log, warnings go to the test's output.
 //
-// Start first removes what killed tests have left: their slots on the server, and their stream if it has this test's name.
+// If the test is killed, PostgreSQL drops slot and publication by itself, and the next Start with that Stream replaces the stream.
 func Start(t testing.TB, cfg pipeline.Config) *Relay {
 	t.Helper()
 	r := &Relay{slot: namePrefix + strings.ToLower(rand.Text()), stream: cmp.Or(cfg.Stream, publisher.DefaultStream)}
