@@ -1,6 +1,7 @@
 package workflow
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -102,12 +103,22 @@ func (s Stream) Unfit() error {
 
 // CreateSlot creates the publication and the slot unless they exist, and lets new tables join. A zero timeout is the default.
 func (p Pipeline) CreateSlot(ctx context.Context, timeout time.Duration) (slot.Created, error) {
+	catalog, verdict, unread := p.readLoss(ctx) // createSlot has better words for a server that does not answer
 	made, err := p.createSlot(ctx, timeout)
-	if err != nil {
+	if err = cmp.Or(err, unread); err != nil {
 		return made, err
 	}
+	if verdict == lost { // to store these settings would hide the loss from the commands that can check them
+		p.Log.Warn("the stored set-up is gone, and this command does not replace it", "code", finding.SetupLost,
+			"fix", "give relay setup or relay run the flags that the slot was set up with")
+		return made, nil
+	}
+	p.Given.IDHeader = p.isNewSetup(catalog) && !catalog.Served(p.Slot)
 	return made, p.remember(ctx, made, false)
 }
+
+// isNewSetup reports whether neither a slot nor a stored set-up exists.
+func (p Pipeline) isNewSetup(catalog slot.State) bool { return catalog.Slot == nil && !p.Stored.Found() }
 
 func (p Pipeline) createSlot(ctx context.Context, timeout time.Duration) (slot.Created, error) {
 	database, err := p.DatabaseFor(ctx)

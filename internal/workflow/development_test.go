@@ -3,6 +3,10 @@ package workflow_test
 import (
 	"fmt"
 	"net/http"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -99,6 +103,54 @@ func TestSetupRefusesWhereEventsMayBeLost(t *testing.T) {
 	}
 }
 
+// pg_restore --clean loads the rows before it creates the publication again. Before version 18 the slot cannot read those.
+func TestSetupAfterARestoreInPlace(t *testing.T) {
+	t.Parallel()
+	s := newApp(t, "")
+	s.Exec("DROP PUBLICATION outbox_relay")
+	s.Exec("INSERT INTO outbox (topic, payload) VALUES ('a', '{}')")
+	s.Exec("CREATE PUBLICATION outbox_relay FOR TABLE outbox WITH (publish = 'insert', publish_via_partition_root)")
+	if s.text("SELECT (current_setting('server_version_num')::int < 180000)::text") == "true" {
+		s.do("setup", 1, "try: relay repair")
+	}
+	s.do("setup --reset --yes", 0, "next: relay run")
+	s.publish("", seedID, 1)
+}
+
+// The commands of docs/development.md, in the order of the page.
+func TestDevelopmentPage(t *testing.T) {
+	t.Parallel()
+	page, err := os.ReadFile("../../docs/development.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	lines := regexp.MustCompile(`(?m)^(?:relay|pg_dump) .*`).FindAllString(string(page), -1)
+	if len(lines) != 4 {
+		t.Fatalf("want setup, run, reset and dump: %q", lines)
+	}
+	setup, run, reset := lines[0][len("relay "):], lines[1][len("relay run"):], lines[2][len("relay "):]
+	s := newApp(t, "")
+	s.do(setup, 0, "next: relay run")
+	s.publish(run, seedID, 1)
+	s.Exec("TRUNCATE outbox")
+	s.do(reset, 0, "processed_events")
+	s.publish(run, seedID, 1)
+
+	dir, _, err := sandbox.FullPostgres(t.Context(), sandbox.PG(t).Major())
+	if err != nil {
+		t.Skipf("the dump needs PostgreSQL's client programs: %v", err)
+	}
+	words := append(strings.Fields(lines[3]), s.url)
+	dump, err := exec.CommandContext(t.Context(), filepath.Join(dir, words[0]), words[1:]...).CombinedOutput()
+	if err != nil || strings.Contains(string(dump), "relay_state") || strings.Contains(string(dump), "PUBLICATION") {
+		t.Fatalf("%v\n%s", err, dump)
+	}
+	s.recreate()
+	s.Exec(regexp.MustCompile(`(?m)^\\.*`).ReplaceAllString(string(dump), "") + "RESET ALL") // without the commands for psql
+	s.do(setup+s.mapping, 0, "next: relay run")
+	s.publish(run, s.newID(), 2)
+}
+
 func TestResetDeliversTheSameIDsAgain(t *testing.T) {
 	t.Parallel()
 	for _, others := range []int{0, 1} {
@@ -155,6 +207,7 @@ func TestLostSetup(t *testing.T) {
 	s := newApp(t, " --header Shop=a")
 	s.publish("", s.newID(), 1)
 	s.Exec("DROP TABLE relay_state.ledger, relay_state.slots")
+	s.do("slot create", 0, "setup_lost")
 	s.do("run"+s.mapping, 2, `give headers`)
 	s.do("setup"+s.mapping, 1, "stored set-up of slot")
 	s.do("setup", 1, "stored set-up of slot")
@@ -169,6 +222,35 @@ func TestLostSetup(t *testing.T) {
 		if !slices.Equal(m.Header["Relay-Id"], []string{m.ID}) || m.Header["Shop"] == nil {
 			t.Errorf("%+v", m)
 		}
+	}
+}
+
+// relay cannot write the publication's comment, so only the stream shows that a set-up was stored.
+func TestLostSetupOfAnotherRolesPublication(t *testing.T) {
+	t.Parallel()
+	s := newApp(t, " --header Shop=a")
+	s.publish("", s.newID(), 1)
+	s.Exec("DROP SCHEMA relay_state CASCADE; COMMENT ON PUBLICATION outbox_relay IS NULL; CREATE ROLE " + s.Slot + " LOGIN REPLICATION PASSWORD 'p';" +
+		"GRANT SELECT ON outbox TO " + s.Slot + "; GRANT CREATE ON DATABASE " + s.text("SELECT quote_ident(current_database())") + " TO " + s.Slot)
+	address, err := url.Parse(s.url)
+	if err != nil {
+		t.Fatal(err)
+	}
+	address.User = url.UserPassword(s.Slot, "p")
+	s.url = address.String()
+	s.do("run"+s.mapping, 2, "stored set-up of slot")
+	s.do("setup"+s.mapping, 1, "stored set-up of slot")
+	if s.publish(s.mapping+" --header Shop=a", s.newID(), 2); s.Messages()[1].Header["Relay-Id"] == nil {
+		t.Error("the id header is gone")
+	}
+}
+
+func TestSlotCreateAddsTheIDHeader(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.do("slot create"+s.mapping, 0, "")
+	if s.deliver(""); s.Messages()[0].Header["Relay-Id"] == nil {
+		t.Error("a new set-up has no id header")
 	}
 }
 

@@ -55,7 +55,7 @@ func (f *follower) inspected(ctx context.Context, conn *pgx.Conn, catalog slot.S
 	f.led = f.ledAt(catalog)
 	f.failover = catalog.Slot != nil && catalog.Slot.Failover != nil && *catalog.Slot.Failover
 	unfit := f.judge(catalog)
-	if readable := err == nil; unfit == nil && readable && f.guesses(catalog) {
+	if readable := err == nil; unfit == nil && readable && f.guesses(ctx, catalog) {
 		unfit = errSetupLost
 	}
 	if unfit == nil {
@@ -78,8 +78,16 @@ func (f *follower) inspected(ctx context.Context, conn *pgx.Conn, catalog slot.S
 }
 
 // guesses reports whether the relay would use defaults in place of a lost set-up, and nobody has checked them.
-func (f *follower) guesses(catalog slot.State) bool {
-	return !f.lossJudged && setupLost(catalog, f.Slot, f.known)
+func (f *follower) guesses(ctx context.Context, catalog slot.State) bool {
+	if f.lossJudged {
+		return false
+	}
+	verdict := judgeLoss(catalog, f.Slot, f.known)
+	if verdict == askStream {
+		verdict = f.askStream(ctx)
+		f.lossJudged = verdict == notLost // a standby would ask at each inspection
+	}
+	return verdict == lost
 }
 
 // judge returns the reason why the relay must not go on as it is.

@@ -23,10 +23,64 @@ var errSetupLost = errors.New("the stored set-up is gone")
 // reproduceTimeout bounds the search for the newest message's row, which reads the whole table.
 const reproduceTimeout = time.Minute
 
-// setupLost reports whether the slot has had a set-up, and has none now. Whatever begins a ledger also stores one, if
-// only in part, and the publication's comment outlives the state.
-func setupLost(catalog slot.State, cfg slot.Config, stored setup.Stored) bool {
-	return !stored.Found() && catalog.HadLedger(cfg) && catalog.Slot != nil && catalog.Slot.Database == catalog.Database
+// witnessTimeout bounds the question to the stream that is part of an inspection of the catalog.
+const witnessTimeout = 2 * time.Second
+
+// loss tells whether a slot has had a set-up, and has none now.
+type loss int
+
+const (
+	notLost loss = iota
+	lost
+	askStream // the publication belongs to another role, so its comment cannot tell
+)
+
+// judgeLoss reads the publication's comment, which outlives the state. Whatever begins a ledger also stores a set-up, if only
+// in part.
+func judgeLoss(catalog slot.State, cfg slot.Config, stored setup.Stored) loss {
+	slotHere := catalog.Slot != nil && catalog.Slot.Database == catalog.Database
+	switch {
+	case stored.Found() || !slotHere || catalog.Publication == nil:
+		return notLost
+	case catalog.HadLedger(cfg):
+		return lost
+	case !catalog.Publication.MayComment:
+		return askStream
+	}
+	return notLost
+}
+
+// askStream looks for the id header, which only a stored set-up adds. The question stays open if NATS does not answer.
+func (p Pipeline) askStream(ctx context.Context) loss {
+	ctx, cancel := context.WithTimeout(ctx, witnessTimeout)
+	defer cancel()
+	switch newest, err := p.newest(ctx); {
+	case err != nil:
+		return askStream
+	case hasIDHeader(newest):
+		return lost
+	}
+	return notLost
+}
+
+func hasIDHeader(m *stream.Message) bool { return m != nil && m.Header.Get(outbox.HeaderID) != "" }
+
+// readLoss returns the catalog, and what it tells. A role that may not read the state has lost nothing.
+func (p Pipeline) readLoss(ctx context.Context) (catalog slot.State, verdict loss, err error) {
+	err = p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		if catalog, err = slot.Inspect(ctx, conn, p.Slot); err != nil {
+			return err
+		}
+		stored, err := setup.Load(ctx, conn, p.Slot.Slot)
+		if err == nil {
+			verdict = judgeLoss(catalog, p.Slot, stored)
+		}
+		if errors.Is(err, state.ErrUnavailable) {
+			return nil
+		}
+		return err
+	})
+	return catalog, verdict, err
 }
 
 // checkStored is replaceLostSetup for a command that does not know yet whether the set-up is lost.
@@ -34,24 +88,15 @@ func (p Pipeline) checkStored(ctx context.Context) (Pipeline, error) {
 	if p.Stored.Found() {
 		return p, nil
 	}
-	var lost bool
-	err := p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		catalog, err := slot.Inspect(ctx, conn, p.Slot)
-		if err != nil {
-			return err
-		}
-		_, err = setup.Load(ctx, conn, p.Slot.Slot)
-		lost = err == nil && setupLost(catalog, p.Slot, p.Stored)
-		if changes := p.otherStream(catalog); lost && changes != nil && !p.ChangeSetup {
-			return p.lostSetupError("these settings would use " + changes.String())
-		}
-		return err
-	})
-	if errors.Is(err, state.ErrUnavailable) {
-		return p, nil
+	catalog, verdict, err := p.readLoss(ctx)
+	if verdict == askStream {
+		verdict = p.askStream(ctx)
 	}
-	if err != nil || !lost {
+	if err != nil || verdict != lost {
 		return p, err
+	}
+	if changes := p.otherStream(catalog); changes != nil && !p.ChangeSetup {
+		return p, p.lostSetupError("these settings would use " + changes.String())
 	}
 	return p.replaceLostSetup(ctx)
 }
@@ -91,7 +136,7 @@ func (p Pipeline) replaceLostSetup(ctx context.Context) (Pipeline, error) {
 			return p, p.lostSetupError("these settings do not reproduce the stream's newest message: " + difference)
 		}
 	}
-	p.Given.IDHeader = newest != nil && newest.Header.Get(outbox.HeaderID) != ""
+	p.Given.IDHeader = hasIDHeader(newest)
 	p.Log.Warn("the stored set-up is gone: relay continues with the given flags, and the defaults for the others",
 		"code", finding.SetupLost, "reason", "relay_state was dropped or emptied, for example by a migration tool",
 		"fix", "check --header, --column, --subject and --fence, and hide the schema relay_state from migration tools")

@@ -3,6 +3,8 @@ package workflow
 import (
 	"context"
 	"fmt"
+	"slices"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -12,6 +14,7 @@ import (
 	"github.com/relay/relay/internal/setup"
 	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/pump"
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
 )
@@ -87,10 +90,13 @@ func (p Pipeline) setUpSlot(ctx context.Context, s Stream, done *Steps) error {
 		}
 	}
 	made, err := p.createSlot(ctx, 0)
+	if err == nil {
+		err = p.checkReadable(ctx, catalog, s.State)
+	}
 	if err != nil {
 		return err
 	}
-	p.Given.IDHeader = p.Given.IDHeader || catalog.Slot == nil && !p.Stored.Found()
+	p.Given.IDHeader = p.Given.IDHeader || p.isNewSetup(catalog)
 	made.Existed = catalog.Slot != nil && made.Existed // not if succeedLostSlot has just created it
 	done.Slot = &made
 	if err := p.remember(ctx, made, true); err != nil {
@@ -104,6 +110,33 @@ func (p Pipeline) setUpSlot(ctx context.Context, s Stream, done *Steps) error {
 		_, err = setup.Accept(ctx, conn, p.Slot.Slot, setup.SettingsOf(s.State))
 		return err
 	})
+}
+
+// peekTimeout bounds the look at a slot's pending WAL.
+const peekTimeout = 10 * time.Second
+
+// checkReadable refuses a slot that is older than its publication, as after pg_restore --clean. PostgreSQL tells that only while
+// it decodes, so a slot that cannot be looked at passes.
+func (p Pipeline) checkReadable(ctx context.Context, catalog slot.State, of stream.State) error {
+	idle := catalog.Slot != nil && !catalog.Slot.Active && catalog.FlushLSN != nil
+	younger := func(f finding.Finding) bool { return f.Code == finding.PublicationMaybeYounger }
+	if !idle || !slices.ContainsFunc(catalog.Findings(p.Slot), younger) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, peekTimeout)
+	defer cancel()
+	var halts *finding.Error
+	database, err := servers.ForReplication(ctx, p.Config, 0)
+	if err == nil {
+		halts, err = pump.Ahead(ctx, database, p.Slot, *catalog.FlushLSN, of.Rules(p.Subject, 0, 0))
+	}
+	if err != nil {
+		p.Log.Debug("the slot's pending WAL could not be read", "err", err)
+	}
+	if halts != nil && halts.Code == finding.PublicationMaybeYounger { // a poison event is for run to handle
+		return halts
+	}
+	return nil
 }
 
 // leavesToRun reports whether the slot is lost in a way that Run repairs. It refuses a slot that nothing records, that was
