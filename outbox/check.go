@@ -23,7 +23,13 @@ type CheckOptions struct {
 // spells it. The condition does what [Event.Check] does, as far as SQL can tell, and accepts all that it accepts. Each part
 // has a line of its own.
 func CheckSQL(types map[string]string, o CheckOptions) string {
-	c := newConditions(types, o.Layout, strconv.Itoa(o.maxPayload()))
+	return checkSQL(types, o)
+}
+
+// checkSQL leaves out the rules that the table's own NOT NULL columns enforce.
+func checkSQL(types map[string]string, o CheckOptions, notNull ...string) string {
+	c := &conditions{types: types, layout: o.Layout, compact: true, notNull: notNull}
+	c.collect(strconv.Itoa(o.maxPayload()))
 	var all []string
 	for _, r := range c.rules {
 		all = append(all, r.holds)
@@ -50,7 +56,7 @@ const blanks = " \t\v\f"
 
 // These regular expressions name control characters, because git and schema tools alter both raw ones and backslashes.
 const (
-	whiteSpace = "[ [.tab.]-[.CR.]]" // the blanks, LF and CR
+	whiteSpace = "[ [.HT.]-[.CR.]]" // the blanks, LF and CR
 	altered    = "^" + whiteSpace + "|" + whiteSpace + "$|[[.LF.][.CR.]]"
 )
 
@@ -67,15 +73,20 @@ type rule struct {
 type conditions struct {
 	types   map[string]string
 	layout  Layout
+	notNull []string // columns that need no rule for that
+	// compact merges rules, which then have no fault of their own. PostgreSQL reads and plans a constraint's expression for every
+	// statement, so its size decides its cost.
+	compact bool
+
 	rules   []rule
 	columns []string // that the rules read
 }
 
-// newConditions returns the rules for a table. maxPayload is an SQL expression.
-func newConditions(types map[string]string, l Layout, maxPayload string) *conditions {
-	c := &conditions{types: types, layout: l}
+// collect adds all rules. maxPayload is an SQL expression.
+func (c *conditions) collect(maxPayload string) {
+	l := c.layout
 	id := l.Column(ColumnID)
-	c.add(id+" is NULL", "%s IS NOT NULL", c.name(id))
+	c.require(id)
 	if c.free(id) {
 		c.add(id+" is empty", "%s <> ''", c.text(id))
 	}
@@ -101,7 +112,12 @@ func newConditions(types map[string]string, l Layout, maxPayload string) *condit
 		payload = c.name(column)
 	}
 	c.add(column+" is too large for a message", "octet_length(%s) <= %s", payload, maxPayload)
-	return c
+}
+
+func (c *conditions) require(column string) {
+	if !slices.Contains(c.notNull, column) {
+		c.add(column+" is NULL", "%s IS NOT NULL", c.name(column))
+	}
 }
 
 func (c *conditions) add(fault, format string, args ...any) {
@@ -148,12 +164,19 @@ func (c *conditions) subject(t Template) {
 		return
 	}
 	parts := t.parts.all()
+	if prefix, last, ok := splitAtLast(parts); ok && c.compact && !c.own(c.layout.named(last)) {
+		column := c.layout.named(last)
+		c.require(column)
+		c.add("", "%s !~ %s", c.text(column), literal(whiteSpace+`|(^|[.])[*>]?([.]|$)`)) // or an empty token, or a wildcard
+		c.add("", "octet_length(%s) <= %d", c.text(column), MaxSubjectBytes-len(prefix))
+		return
+	}
 	for _, name := range t.Columns() {
 		column := c.layout.named(name)
 		if c.own(column) {
 			continue
 		}
-		c.add(column+" is NULL", "%s IS NOT NULL", c.name(column))
+		c.require(column)
 		inner := slices.ContainsFunc(parts[:len(parts)-1], func(p templatePart) bool { return p.column == name })
 		if name == ColumnTopic || !inner {
 			c.add(column+" is empty", "%s <> ''", c.text(column))
@@ -165,6 +188,18 @@ func (c *conditions) subject(t Template) {
 	c.add("the subject "+t.String()+" has white space, an empty token, a wildcard or a reserved prefix",
 		"%s !~ %s", subject, literal(whiteSpace+`|^[$]|^_INBOX([.]|$)|^[.]|[.][.]|[.]$|(^|[.])[*>]([.]|$)`))
 	c.add(fmt.Sprintf("the subject has more than %d bytes", MaxSubjectBytes), "octet_length%s <= %d", subject, MaxSubjectBytes)
+}
+
+// splitAtLast reports whether a template is constant tokens and then one column, like the default. ParseTemplate has checked
+// such a prefix.
+func splitAtLast(template []templatePart) (prefix, column string, ok bool) {
+	for _, p := range template[:len(template)-1] {
+		if p.column != "" {
+			return "", "", false
+		}
+		prefix += p.text
+	}
+	return prefix, template[len(template)-1].column, strings.HasSuffix(prefix, ".")
 }
 
 // value adds the rules for an expression that becomes the value of a header.
@@ -188,21 +223,28 @@ func (c *conditions) render(template []templatePart) string {
 	return "(" + strings.Join(parts, " || ") + ")"
 }
 
+// JSON path predicates about a pair of keyvalue(). In lax mode a test of an array is a test of its elements. An array with
+// other elements than strings is sent as JSON text, so its strings may be anything.
+const (
+	badName  = `@.key like_regex "^(nats|relay)-|^$|[^!#-'*+.0-9A-Z^-z|~-]" flag "is"`
+	badValue = `@.value like_regex "` + altered + `" && !(@.value[*].type() != "string")`
+)
+
 func (c *conditions) headers(column string) {
 	if c.typeOf(column) == "" {
 		return
 	}
 	headers, noObject := c.name(column), column+" is not a JSON object"
-	switch c.typeOf(column) {
-	case "jsonb":
-		const bad = `@ like_regex "` + altered + `"`
+	switch typ := c.typeOf(column); {
+	case typ == "jsonb" && c.compact: // NULL for JSON null, which has no keys
+		c.add("", "%s @@ %s", headers, literal(`$.type() like_regex "object|null" && !exists($.keyvalue() ? (`+badName+` || `+badValue+`))`+
+			` || $.size() == 0`))
+	case typ == "jsonb":
 		const none = "NOT jsonb_path_exists(%s, %s, silent => true)" // NULL for what is not an object
 		c.add(noObject, "(jsonb_typeof(%s) = 'object' OR %[1]s IN ('null', '[]'))", headers)
-		c.add("a name in "+column+" is not an HTTP token, or begins with Nats- or Relay-", none, headers,
-			literal(`$.keyvalue() ? (@.key like_regex "^(nats|relay)-" flag "i" || !(@.key like_regex "^[!#-'*+.0-9A-Z^-z|~-]+$"))`))
-		c.add("a value in "+column+alteredFault, none, headers,
-			literal(`strict $.* ? (`+bad+` || exists(@[*] ? (`+bad+`)) && !exists(@[*] ? (@.type() != "string")))`))
-	case "json": // a cast to jsonb could fail for a legal header
+		c.add("a name in "+column+" is not an HTTP token, or begins with Nats- or Relay-", none, headers, literal(`$.keyvalue() ? (`+badName+`)`))
+		c.add("a value in "+column+alteredFault, none, headers, literal(`$.keyvalue() ? (`+badValue+`)`))
+	case typ == "json": // a cast to jsonb could fail for a legal header
 		c.add(noObject, "json_typeof(%s) IN ('object', 'null', 'array')", headers)
 	}
 	c.add(column+" is too large for a message", "octet_length(%s) <= %d", c.text(column), maxHeadersText)

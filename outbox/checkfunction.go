@@ -23,7 +23,8 @@ type CheckFunction struct {
 // definition, so creating it never changes the rules of another table.
 func NewCheckFunction(t Table, types map[string]string, o CheckOptions) CheckFunction {
 	const limit = "relay_max_payload"
-	c := newConditions(types, o.Layout, limit)
+	c := &conditions{types: types, layout: o.Layout}
+	c.collect(limit)
 	var parameters, arguments []string
 	for _, column := range c.columns {
 		typ, argument := c.parameter(column)

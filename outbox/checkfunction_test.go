@@ -15,7 +15,7 @@ import (
 func TestViolationNamesTheRule(t *testing.T) {
 	t.Parallel()
 	conn, writer := ddlConn(t), sandbox.Name(t)
-	exec(t, conn, "ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC", mustDDL(t, DDLOptions{Check: CheckOptions{MessageBytes: 1024}}),
+	exec(t, conn, "ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC", mustDDL(t, DDLOptions{CheckFunction: true, Check: CheckOptions{MessageBytes: 1024}}),
 		"CREATE ROLE "+writer, "GRANT INSERT ON outbox TO "+writer, "SET ROLE "+writer)
 	const insert = "INSERT INTO outbox (topic, aggregate_id, headers, payload) VALUES "
 	exec(t, conn, insert+`('a.b', '1', '{"a": "b"}', '{}')`)
@@ -47,8 +47,8 @@ func TestViolationNamesTheRule(t *testing.T) {
 func TestDefinitionIsPlainText(t *testing.T) {
 	t.Parallel()
 	conn := ddlConn(t)
-	for _, inline := range []bool{false, true} {
-		exec(t, conn, "DROP TABLE IF EXISTS outbox", mustDDL(t, DDLOptions{InlineCheck: inline}))
+	for _, calls := range []bool{true, false} {
+		exec(t, conn, "DROP TABLE IF EXISTS outbox", mustDDL(t, DDLOptions{CheckFunction: calls}))
 		var constraint, function string
 		err := conn.QueryRow(t.Context(), `SELECT pg_get_constraintdef(oid), (SELECT prosrc FROM pg_proc WHERE proname ~ $1::text)
 			FROM pg_constraint WHERE conname = $1::text`, CheckName).Scan(&constraint, &function)
@@ -64,22 +64,29 @@ func TestDefinitionIsPlainText(t *testing.T) {
 	}
 }
 
-func TestFunctionOfADroppedTable(t *testing.T) {
+// Schema tools copy what PostgreSQL prints of a table, and no function.
+func TestDefaultConstraintNeedsNothingElse(t *testing.T) {
 	t.Parallel()
-	conn, next := ddlConn(t), sandbox.Name(t)
-	exec(t, conn, mustDDL(t, DDLOptions{}), "DROP TABLE outbox", "CREATE ROLE "+next, "GRANT CREATE ON SCHEMA public TO "+next, "SET ROLE "+next)
-	if _, err := Create(t.Context(), conn, Table{Schema: "public", Name: "outbox"}, DDLOptions{}); err != nil {
+	from, to := ddlConn(t), ddlConn(t)
+	exec(t, from, mustDDL(t, DDLOptions{}))
+	var printed string
+	if err := from.QueryRow(t.Context(), `SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE conname = $1`, CheckName).Scan(&printed); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := conn.Exec(t.Context(), `INSERT INTO outbox (topic, payload) VALUES ('a b', '{}')`); err == nil {
-		t.Error("the new table has no rules")
+	exec(t, to, "CREATE TABLE outbox (topic text, aggregate_id text, headers jsonb, payload jsonb, "+printed+")",
+		`INSERT INTO outbox VALUES ('a.b', '1', '{"a": ["b"], "c": [1, " "]}', '{}')`)
+	for _, values := range []string{`('')`, `('a', E'x\ry')`, `('a', NULL, '{"a\nb": ""}')`, `('a', NULL, '{"a": ["b", " "]}')`, `('a', NULL, '[{}]')`} {
+		_, err := to.Exec(t.Context(), "INSERT INTO outbox VALUES "+values)
+		if e, is := errors.AsType[*pgconn.PgError](err); !is || e.Code != "23514" {
+			t.Errorf("%s: %v", values, err)
+		}
 	}
 }
 
 func TestNamesStayTextInTheFunction(t *testing.T) {
 	t.Parallel()
 	conn, table := ddlConn(t), Table{Schema: "public", Name: `$relay$ '\ %`}
-	if _, err := Create(t.Context(), conn, table, DDLOptions{}); err != nil {
+	if _, err := Create(t.Context(), conn, table, DDLOptions{CheckFunction: true}); err != nil {
 		t.Fatal(err)
 	}
 	_, err := conn.Exec(t.Context(), `INSERT INTO `+table.SQL()+` (topic, payload) VALUES ('a b', '{}')`)

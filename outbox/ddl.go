@@ -29,9 +29,9 @@ type DDLOptions struct {
 	// used twice.
 	PartitionByDay bool
 	Check          CheckOptions // of the constraint that refuses events which could never be stored
-	// InlineCheck writes the rules into the constraint instead of a [CheckFunction], for tools that copy a table without
-	// functions. An INSERT then costs more, and its error does not name the rule.
-	InlineCheck bool
+	// CheckFunction puts the rules into a [CheckFunction]. An INSERT then costs less, and its error names the rule, but tools
+	// that copy a table without functions fail.
+	CheckFunction bool
 }
 
 // PayloadTypes returns the types that the payload column of a new outbox may have.
@@ -54,8 +54,8 @@ func DDL(t Table, o DDLOptions) (string, error) {
 		ColumnCreatedAt: "timestamptz",
 	}
 	const why = "-- an event that can never be stored would stop the relay"
-	if o.InlineCheck {
-		constraints = append(constraints, "  CONSTRAINT "+CheckName+" CHECK (     "+why+"\n        "+CheckSQL(types, o.Check)+")")
+	if !o.CheckFunction {
+		constraints = append(constraints, "  CONSTRAINT "+CheckName+" CHECK (     "+why+"\n        "+checkSQL(types, o.Check, ColumnID, ColumnTopic)+")")
 	}
 	ddl := "CREATE TABLE " + t.statementName() + " (\n"
 	for _, c := range []struct{ name, constraint, comment string }{
@@ -77,7 +77,7 @@ func DDL(t Table, o DDLOptions) (string, error) {
 		ddl += strings.Join(constraints, ",\n") + "\n"
 	}
 	ddl += fmt.Sprintf(")%s;\nCREATE INDEX ON %s (%s);   -- to count and delete by age\n", by, t.statementName(), ColumnCreatedAt)
-	if o.InlineCheck {
+	if !o.CheckFunction {
 		return ddl, nil
 	}
 	// The function comes after the table, so that two sessions which run this at once conflict on the table.
@@ -108,11 +108,6 @@ func Create(ctx context.Context, conn *pgx.Conn, t Table, o DDLOptions) (existed
 		case "42P07", "23505", "42710": // somebody else has just created the table
 			if existed, lookErr := existing(ctx, conn, t, o.Check.Layout); existed || lookErr != nil {
 				return existed, lookErr
-			}
-		case "42501": // a dropped table may have left its function, which belongs to another role
-			if !o.InlineCheck && conn.PgConn().TxStatus() == 'I' {
-				o.InlineCheck = true
-				return Create(ctx, conn, t, o)
 			}
 		case "3F000":
 			err = fmt.Errorf("the schema does not exist, CREATE SCHEMA %s first: %w", pgx.Identifier{t.Schema}.Sanitize(), err)

@@ -48,8 +48,8 @@ type Config struct {
 	RepairLostSlot bool
 
 	MaxBytes int64 // size limit of a stream that Setup creates, which some accounts require; 0: none
-	// InlineCheck is --inline-check: the constraint of a table that Setup creates calls no function.
-	InlineCheck bool
+	// CheckFunction is --check-function: the constraint of a table that Setup creates calls a function.
+	CheckFunction bool
 
 	Retention      time.Duration // Run deletes delivered rows of this age; 0: never
 	AuditEvery     time.Duration // least pause between two passes of Run's audit; default 10 s; negative: no audit

@@ -14,12 +14,12 @@ import (
 func (a *app) doctorCommand() *cli.Command {
 	retention := newSetting("retention", "",
 		"retention `time` of outbox rows, to check against the stream's duplicate window")
-	inline := newInlineCheck()
+	function := newCheckFunction()
 	groups := groupPostgres | groupTable | groupSlot | groupNATS | groupStream | groupSubject | groupOutput | reportsOutages
 	return a.command("doctor",
 		"check the prerequisites and print a fix for each failure; read-only; exit code 3 when a check fails", groups,
-		[]*setting{retention, inline}, func(*common) work {
-			options := checkup.DoctorOptions{Retention: a.reader.duration(retention, time.Nanosecond), InlineCheck: a.reader.flag(inline)}
+		[]*setting{retention, function}, func(*common) work {
+			options := checkup.DoctorOptions{Retention: a.reader.duration(retention, time.Nanosecond), CheckFunction: a.reader.flag(function)}
 			return func(ctx context.Context, c common) error {
 				report, asked := checkup.Examine(ctx, c.Config, options)
 				return a.answer(c.json, report, func(w io.Writer, p human.Paper) error {

@@ -27,21 +27,21 @@ func (a *app) outboxCommand() *cli.Command {
 	message := newSetting("message-bytes", "32MiB",
 		"maximum message `size` in NATS (the smaller of max_payload and the stream's max_msg_size): "+
 			"a CHECK constraint rejects larger events")
-	inline := newInlineCheck()
+	function := newCheckFunction()
 	consumers := newSwitch("inbox", "print the consumers' inbox tables instead")
 	return a.family(
 		"outbox", "manage the outbox table",
 		a.command("create", "create the outbox table and its next partitions, unless they exist",
 			groupPostgres|groupTable|groupSubject|groupOutput,
-			[]*setting{payload, partition, message, inline}, func(*common) work {
-				opts := a.ddlOptions(payload, partition, message, inline)
+			[]*setting{payload, partition, message, function}, func(*common) work {
+				opts := a.ddlOptions(payload, partition, message, function)
 				return func(ctx context.Context, c common) error {
 					return c.eachTable(func(c common) error { return a.outboxCreate(ctx, c, forSubject(opts, c)) })
 				}
 			}),
 		a.command("ddl", "print the SQL that creates the outbox table; needs no connection", groupTable|groupSubject|groupOutput,
-			[]*setting{payload, partition, message, inline, consumers}, func(*common) work {
-				opts := a.ddlOptions(payload, partition, message, inline)
+			[]*setting{payload, partition, message, function, consumers}, func(*common) work {
+				opts := a.ddlOptions(payload, partition, message, function)
 				if a.reader.flag(consumers) {
 					return func(_ context.Context, c common) error { return a.printDDL(c, inbox.DDL()) }
 				}
@@ -53,9 +53,9 @@ func (a *app) outboxCommand() *cli.Command {
 	)
 }
 
-func newInlineCheck() *setting {
-	return newSwitch("inline-check", "keep the rules in the table's constraint instead of a function, for schema tools that copy no functions; "+
-		"inserts cost more")
+func newCheckFunction() *setting {
+	return newSwitch("check-function", "have the table's constraint call a function: an insert costs less and its error names the rule, "+
+		"but schema tools must copy the function, too")
 }
 
 // eachTable makes one table after the other. Nobody can make a table for all schemas.
@@ -71,12 +71,12 @@ func (c common) eachTable(create func(common) error) error {
 	return nil
 }
 
-func (a *app) ddlOptions(payload, partition, message, inline *setting) outbox.DDLOptions {
+func (a *app) ddlOptions(payload, partition, message, function *setting) outbox.DDLOptions {
 	return outbox.DDLOptions{
 		PayloadType:    a.reader.oneOf(payload),
 		Check:          outbox.CheckOptions{MessageBytes: int(a.reader.bytes(message, 1024))},
 		PartitionByDay: a.reader.oneOf(partition) == "day",
-		InlineCheck:    a.reader.flag(inline),
+		CheckFunction:  a.reader.flag(function),
 	}
 }
 

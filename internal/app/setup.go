@@ -10,7 +10,7 @@ import (
 )
 
 func (a *app) setupCommand() *cli.Command {
-	failover, maxBytes, inline := newFailover(), newMaxBytes(), newInlineCheck()
+	failover, maxBytes, function := newFailover(), newMaxBytes(), newCheckFunction()
 	onSlotLost := newOnSlotLost("`action` of relay run on a lost slot: with halt, setup fails on such a slot; with repair, it leaves it to run")
 	change := newChangeSetup("replace the stored set-up with these flags now; running relays without such flags follow")
 	reset := newSwitch("reset", "start over, in development: destroy the slot, the publication, the slot's state and its messages first")
@@ -18,17 +18,17 @@ func (a *app) setupCommand() *cli.Command {
 	reset.env, yes.env = nil, nil // each reset needs its own
 	groups := groupPostgres | groupTable | groupSlot | groupNATS | groupStream | groupSubject | groupOutput
 	return a.command("setup", "create the table, stream, publication and slot if missing; idempotent", groups,
-		[]*setting{failover, maxBytes, inline, onSlotLost, change, reset, yes}, func(given *common) work {
+		[]*setting{failover, maxBytes, function, onSlotLost, change, reset, yes}, func(given *common) work {
 			a.readFailover(given, failover)
 			given.changeSetup = a.reader.flag(change)
 			size := a.reader.bytes(maxBytes, leastMaxBytes)
-			repair, inlineCheck := a.reader.oneOf(onSlotLost) == "repair", a.reader.flag(inline)
+			repair, calls := a.reader.oneOf(onSlotLost) == "repair", a.reader.flag(function)
 			startOver, sure := a.reader.flag(reset), a.reader.flag(yes)
 			return func(ctx context.Context, c common) (err error) {
 				ctx, stop := withSignals(ctx, exitNow) // an interrupted slot creation cleans up
 				defer stop()
 				p := c.pipeline()
-				p.MaxBytes, p.RepairLostSlot, p.InlineCheck = size, repair, inlineCheck
+				p.MaxBytes, p.RepairLostSlot, p.CheckFunction = size, repair, calls
 				if startOver {
 					if p, err = a.reset(ctx, c, p, sure); err != nil {
 						return err

@@ -35,8 +35,8 @@ type DoctorCheck struct {
 
 // DoctorOptions describe the installation that the operator wants.
 type DoctorOptions struct {
-	Retention   time.Duration // of the outbox's rows; 0: not known
-	InlineCheck bool          // the tables' constraints must not call a function
+	Retention     time.Duration // of the outbox's rows; 0: not known
+	CheckFunction bool          // the tables' constraints are to call a function
 }
 
 // Examine checks PostgreSQL and NATS. It returns an error if PostgreSQL could not be asked; the report is valid in any case.

@@ -60,8 +60,8 @@ func (e Postgres) checkDefect(ctx context.Context, conn *pgx.Conn, want outbox.D
 		return has + " that accepts " + accepted + ", which would halt the relay: it was altered, or is for another set-up", nil
 	case e.CheckRaw:
 		return has + " of an earlier release, which works, but slows each INSERT and has control characters that git and schema tools alter", nil
-	case want.InlineCheck && e.CheckCalls:
-		return has + " that calls a function, which some schema tools do not copy", nil
+	case want.CheckFunction && !e.CheckCalls:
+		return has + " that calls no function, so its error does not name the rule", nil
 	}
 	return "", err
 }
@@ -71,7 +71,7 @@ func (e Postgres) checkDefect(ctx context.Context, conn *pgx.Conn, want outbox.D
 func (e Postgres) checkFix(want outbox.DDLOptions) string {
 	t, alter := e.Table, "ALTER TABLE "+e.Table.Name.SQL()
 	prepare, add := "", strings.TrimPrefix(outbox.AddCheck(t.Name, t.Types(), want.Check), alter)
-	if !want.InlineCheck {
+	if want.CheckFunction {
 		f := outbox.NewCheckFunction(t.Name, t.Types(), want.Check)
 		prepare = strings.NewReplacer("\n    ", " ", "\n  ", " ", "\n", " ").Replace(f.Create) + "\n" + f.Grant + "\n"
 		add = " ADD CONSTRAINT " + outbox.CheckName + " CHECK (" + f.Call + ") NOT VALID;"

@@ -42,7 +42,7 @@ func (r *DoctorReport) judgeTables(ctx context.Context, s *snapshot, pg *Postgre
 			return nil
 		}
 		check := outbox.CheckOptions{Layout: c.Slot.Layout, MessageBytes: messageBytes}
-		l = append(l, pg.judgeCheck(ctx, conn, c.Slot, outbox.DDLOptions{Check: check, InlineCheck: o.InlineCheck})...)
+		l = append(l, pg.judgeCheck(ctx, conn, c.Slot, outbox.DDLOptions{Check: check, CheckFunction: o.CheckFunction})...)
 		if i := has(finding.TableMissing); i >= 0 && found.Fresh && len(c.Slot.Tables) == 1 {
 			hint, err := fit.Similar(ctx, conn, c.Slot.Tables[0])
 			l[i].Text += hint

@@ -57,11 +57,11 @@ func TestDoctorTestsTheConstraint(t *testing.T) {
 		damage      func()
 		flags, want string
 	}{
-		{function("[[.LF.][.CR.]]", "[[.LF.]]"), "", `accepts aggregate_id = "a\rb"`},
-		{function("IMMUTABLE", "VOLATILE"), "", "does not test"},
-		{func() {}, " --inline-check", "calls a function"},
-		{inline("(nats|relay)", "(nats)"), " --inline-check", "relay-position"},
+		{inline("(nats|relay)", "(nats)"), "", "relay-position"},
 		{inline("[[.LF.][.CR.]]'", "[\n\r]'"), "", "control characters"},
+		{func() {}, " --check-function", "calls no function"},
+		{function("[[.LF.][.CR.]]", "[[.LF.]]"), " --check-function", `accepts aggregate_id = "a\rb"`},
+		{function("IMMUTABLE", "VOLATILE"), "", "does not test"},
 	} {
 		step.damage()
 		found := s.check(step.flags, "table_check")

@@ -45,7 +45,7 @@ func (p Pipeline) Setup(ctx context.Context) (done Steps, err error) {
 			continue
 		}
 		check := outbox.CheckOptions{Layout: p.Slot.Layout, MessageBytes: limit}
-		table, err := p.CreateTable(ctx, name, outbox.DDLOptions{Check: check, InlineCheck: p.InlineCheck})
+		table, err := p.CreateTable(ctx, name, outbox.DDLOptions{Check: check, CheckFunction: p.CheckFunction})
 		if err != nil {
 			return done, err
 		}

@@ -21,7 +21,7 @@ type Pipeline struct {
 	Stored         setup.Stored // as of Resolve
 	ChangeSetup    bool         // the caller confirms that Given replaces Stored
 	MaxBytes       int64        // of a stream that Setup creates; 0: no limit
-	InlineCheck    bool         // of a table that Setup creates: see outbox.DDLOptions
+	CheckFunction  bool         // of a table that Setup creates: see outbox.DDLOptions
 	RepairLostSlot bool         // Run recreates a lost slot, and Setup leaves one to it
 	Log            *slog.Logger
 }

@@ -19,15 +19,15 @@ func measureInsert(ctx context.Context, s *servers, cfg config) (_ *table, err e
 	t := &table{
 		Caption: fmt.Sprintf("CPU time of the PostgreSQL backend for a transaction that inserts one row of %d bytes, with `synchronous_commit=off`.\n"+
 			"Medians of %d interleaved rounds of %d rows; the ratios are to the table without a constraint.", cfg.payload, insertRounds, insertsInRound),
-		columns: []column{{"no constraint µs", 0}, {"default µs", 0}, {"ratio", 2}, {"inline µs", 0}, {"inline ratio", 2}},
+		columns: []column{{"no constraint µs", 0}, {"default µs", 0}, {"ratio", 2}, {"function µs", 0}, {"function ratio", 2}},
 	}
 	w, err := newWorld(ctx, s, cfg)
 	if err != nil {
 		return nil, err
 	}
 	defer closing(ctx, &err, w.close)
-	for _, name := range []string{"plain", "inline"} {
-		if _, err := outbox.Create(ctx, w.conn, outbox.Table{Schema: "public", Name: name}, outbox.DDLOptions{InlineCheck: true}); err != nil {
+	for _, name := range []string{"plain", "called"} {
+		if _, err := outbox.Create(ctx, w.conn, outbox.Table{Schema: "public", Name: name}, outbox.DDLOptions{CheckFunction: true}); err != nil {
 			return nil, err
 		}
 	}
@@ -48,7 +48,7 @@ func measureInsert(ctx context.Context, s *servers, cfg config) (_ *table, err e
 		var columns [5][]figure
 		for range insertRounds {
 			var cpu [3]figure
-			for i, name := range []string{"plain", "outbox", "inline"} {
+			for i, name := range []string{"plain", "outbox", "called"} {
 				if cpu[i], err = w.insertCost(ctx, name, c.mode, c.headers); err != nil {
 					return nil, err
 				}
