@@ -118,7 +118,9 @@ func (p Pipeline) CreateSlot(ctx context.Context, timeout time.Duration) (slot.C
 }
 
 // isNewSetup reports whether neither a slot nor a stored set-up exists.
-func (p Pipeline) isNewSetup(catalog slot.State) bool { return catalog.Slot == nil && !p.Stored.Found() }
+func (p Pipeline) isNewSetup(catalog slot.State) bool {
+	return catalog.Slot == nil && !p.Stored.Found()
+}
 
 func (p Pipeline) createSlot(ctx context.Context, timeout time.Duration) (slot.Created, error) {
 	database, err := p.DatabaseFor(ctx)
