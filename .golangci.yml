@@ -97,12 +97,13 @@ linters:
             - github.com/relay/relay/finding$
             - github.com/relay/relay/internal/human$
             - github.com/relay/relay/internal/mark$
+            - github.com/relay/relay/internal/pgtext$
             - github.com/relay/relay/internal/quote$
             - github.com/relay/relay/internal/state$
             - github.com/relay/relay/internal/typed$
             - github.com/relay/relay/outbox$
           deny:
-            - {pkg: "github.com/relay/relay", desc: "slot and stream import finding, human, mark, outbox, quote, state and typed only"}
+            - {pkg: "github.com/relay/relay", desc: "slot and stream import finding, human, mark, outbox, pgtext, quote, state and typed only"}
 
         # The flow: from PostgreSQL, into NATS. The pump brings the two together.
         replication:
@@ -163,6 +164,8 @@ linters:
           allow:
             - github.com/relay/relay/finding$
             - github.com/relay/relay/internal/extsort$
+            - github.com/relay/relay/internal/healing$
+            - github.com/relay/relay/internal/ledger$
             - github.com/relay/relay/internal/mark$
             - github.com/relay/relay/internal/quote$
             - github.com/relay/relay/internal/reconcile$
@@ -231,6 +234,15 @@ linters:
           deny:
             - {pkg: "github.com/relay/relay", desc: "monitor shows what a relay knows, and runs no workflow"}
 
+        healing:
+          files: ["${config-path}/internal/healing/**", "!$test"]
+          list-mode: strict
+          allow:
+            - $gostd
+            - github.com/relay/relay/finding$
+            - github.com/relay/relay/internal/reconcile$
+            - github.com/relay/relay/slot$
+
         diagnosis:
           files: ["${config-path}/internal/diagnosis/**", "!$test"]
           list-mode: strict
@@ -247,6 +259,7 @@ linters:
             - github.com/relay/relay/finding$
             - github.com/relay/relay/internal/diagnosis$
             - github.com/relay/relay/internal/fit$
+            - github.com/relay/relay/internal/healing$
             - github.com/relay/relay/internal/human$
             - github.com/relay/relay/internal/ledger$
             - github.com/relay/relay/internal/monitor$
@@ -278,6 +291,7 @@ linters:
           list-mode: lax
           allow:
             - github.com/relay/relay/finding$
+            - github.com/relay/relay/internal/healing$
             - github.com/relay/relay/internal/quote$
             - github.com/relay/relay/internal/servers$
             - github.com/relay/relay/internal/state$
@@ -372,6 +386,7 @@ linters:
             - github.com/relay/relay/finding$
             - github.com/relay/relay/internal/audit$
             - github.com/relay/relay/internal/fit$
+            - github.com/relay/relay/internal/healing$
             - github.com/relay/relay/internal/human$
             - github.com/relay/relay/internal/monitor$
             - github.com/relay/relay/internal/pgtext$
@@ -501,6 +516,7 @@ linters:
             - "!${config-path}/internal/checkup/**"
             - "!${config-path}/internal/diagnosis/**"
             - "!${config-path}/internal/fit/**"
+            - "!${config-path}/internal/healing/**"
             - "!${config-path}/internal/mark/**"
             - "!${config-path}/internal/human/**"
             - "!${config-path}/internal/typed/**"

@@ -40,9 +40,10 @@ func (c *Comparison) findHoles(ctx context.Context) error {
 	if fork.At != 0 && c.replayed != nil {
 		known = max(known, c.replayed.UnixMicro())
 	}
+	followLastReceipt := fork.At != 0 && c.firstHole > last.Sequence
 	c.Holes = Holes{
 		Messages: c.holeCount, Fork: fork, LastKey: last.Key, Lag: time.Duration(c.holesEnd-known) * time.Microsecond,
-		Recent: recording && (c.Horizon != nil || fork.At != 0 && c.firstHole > last.Sequence),
+		Recent: recording && (c.Horizon != nil || followLastReceipt),
 	}
 	if c.hole > last.Sequence && c.Holes.Lag > -ClockSkew {
 		c.Holes.Last = min(c.holeCount, c.hole-last.Sequence)
@@ -102,5 +103,6 @@ func (c *Comparison) promoted() bool { return c.marked && c.begin.Timeline != c.
 // needsCommitTime reports whether a verdict depends on the row's side of the fork. Reading the commit time of every row would
 // slow all comparisons down.
 func (c *Comparison) needsCommitTime(v Verdict) bool {
-	return c.CommitTimes && c.Holes.Fork.At != 0 && (v.Rule.AtHole() || v.Rule.AfterFork())
+	placeable := c.CommitTimes && c.Holes.Fork.At != 0
+	return placeable && (v.Rule.AtHole() || v.Rule.AfterFork())
 }

@@ -146,7 +146,8 @@ func (c *Comparison) additionFor(v Verdict, d *dossier, final bool) (a addition,
 	case Unknown, Pending: // a pending event may have been stored at a hole, too
 		a.stream, a.Entry = 0, ledger.Entry{Key: v.Key, Kind: ledger.Unknown}
 		atHole := v.Kind == Unknown || c.past.Hole != 0 && c.past.Forgetful
-		return a, (final || c.Horizon != nil) && atHole && !noted(Unknown)
+		closesHoles := final || c.Horizon != nil
+		return a, closesHoles && atHole && !noted(Unknown)
 	default:
 		return a, false
 	}
