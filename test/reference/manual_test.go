@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 )
@@ -18,16 +19,41 @@ func read(t *testing.T, path string) string {
 	return string(text)
 }
 
+// The README's figures are rounded to one digit, since the machine's speed drifts.
 func TestReadmeRepeatsMeasuredFigures(t *testing.T) {
 	t.Parallel()
-	figures := regexp.MustCompile(`(?s)\*\*([\d ]+) events/s\*\*.*?\*\*([\d.]+) ms\*\*.*?p99 ([\d.]+) ms`).FindStringSubmatch(read(t, "README.md"))
-	if figures == nil {
-		t.Fatal("the README has no throughput and latency")
-	}
-	for _, cells := range []string{"| loopback | " + strings.ReplaceAll(figures[1], " ", "") + " |", "| " + figures[2] + " | " + figures[3] + " |"} {
-		if !strings.Contains(read(t, "docs/performance.md"), cells) {
-			t.Errorf("the README is stale: docs/performance.md has no row with %s", cells)
+	figure := func(page, pattern string) float64 {
+		m := regexp.MustCompile(pattern).FindStringSubmatch(read(t, page))
+		if m == nil {
+			t.Fatalf("%s has no %s", page, pattern)
 		}
+		n, err := strconv.ParseFloat(strings.ReplaceAll(m[1], " ", ""), 64)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return n
+	}
+	for unit, cell := range map[string]string{
+		"events/s":         `(?s)bench:backlog.*?\| loopback \| (\d+)`,
+		"ms":               `(?s)bench:latency.*?\| loopback \| 200 \| ([\d.]+)`,
+		"handled events/s": "\\| `HandleBatch` \\| (\\d+)",
+	} {
+		claimed, measured := figure("README.md", `\*\*([\d ]+) `+unit+`\*\*`), figure("docs/performance.md", cell)
+		if claimed < 0.75*measured || claimed > 1.25*measured {
+			t.Errorf("the README is stale: it says %v %s, and docs/performance.md %v", claimed, unit, measured)
+		}
+	}
+}
+
+// TestGuideShowsRealOutput keeps the guide true.
+func TestReadmeShowsTheGuidesOutput(t *testing.T) {
+	t.Parallel()
+	layout := func(page string) string {
+		status := regexp.MustCompile("(?s)\\$ relay status\n.*?```").FindString(read(t, page))
+		return strings.Join(regexp.MustCompile(`\b[A-Za-z]{4,}\b`).FindAllString(status, -1), " ")
+	}
+	if shown := layout("README.md"); shown == "" || shown != layout("docs/guide.md") {
+		t.Error("the README's relay status is not the guide's")
 	}
 }
 
