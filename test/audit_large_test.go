@@ -209,3 +209,18 @@ func TestAuditReadsNoMessagesBetweenAnOldRowAndNewOnes(t *testing.T) {
 		t.Errorf("%d messages were read between the old event and the new one", n)
 	}
 }
+
+// The new rows say nothing about an old one that a slow sweep has yet to read.
+func TestNothingIsVerifiedWhileASweepIsOwed(t *testing.T) {
+	t.Parallel()
+	s := largeScene(t, `CREATE INDEX ON outbox (created_at)`)
+	s.createdAt = "now() - interval '2 h'"
+	s.writeUnpublished(1)
+	s.createdAt = "now()"
+	s.Exec(`DELETE FROM relay_state.slots WHERE section IN ('audit', 'position')`)
+	s.deliver(1, auditOften, "--audit-sweep-rate=1kB")
+	s.await(`EXISTS (SELECT FROM relay_state.slots WHERE section = 'audit')`)
+	if summary := s.text(`SELECT value::text FROM relay_state.slots WHERE section = 'audit'`); strings.Contains(summary, `"verified_at": "`) {
+		t.Errorf("an event is missing, and the audit says %s", summary)
+	}
+}

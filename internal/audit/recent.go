@@ -57,13 +57,20 @@ func (a *Auditor) recent(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, now
 	a.foundBefore = found.Faulty()
 	a.sinceSweep.Missing = max(a.sinceSweep.Missing, found.Missing)
 	a.sinceSweep.Unknown = max(a.sinceSweep.Unknown, found.Unknown)
-	if found.VerifiedAt != nil && now.searchable() {
+	if found.VerifiedAt != nil && a.vouches(now) {
 		found.VerifiedAt = new(marks[0].At.UTC())
 	} else {
 		found.VerifiedAt = nil
 	}
 	found.Partial, found.SweptAt = true, known.Swept()
 	return a.report(ctx, conn, now, reconcile.Latest(known, &found))
+}
+
+// vouches reports whether a clean pass over the new rows extends the time up to which all rows are verified. After a sign of
+// trouble the older rows are in question, until the sweep has seen them or the operator has turned it off.
+func (a *Auditor) vouches(now *facts) bool {
+	awaitsSweep := a.position.sweepDue() && a.SweepRate >= 0
+	return now.searchable() && !awaitsSweep
 }
 
 // filter selects a table's rows in some spans of created_at. In a small table the transaction ids select, so it also finds rows

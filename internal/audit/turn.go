@@ -148,6 +148,7 @@ func (a *Auditor) compare(ctx, term context.Context, conn *pgx.Conn, nc *nats.Co
 	case a.Every < 0:
 	case !changed:
 		a.noteIdle(now)
+	case now.small() && a.sweepDue(now): // that sweep is this turn's pass
 	case !now.readWhole():
 		began := time.Now()
 		err = a.recent(ctx, conn, nc, now)
@@ -179,7 +180,7 @@ func (a *Auditor) yields() bool {
 
 // noteIdle extends the last result, which holds as long as nothing changes. It writes nothing.
 func (a *Auditor) noteIdle(now *facts) {
-	if known := a.summary.Load(); known != nil && !known.Faulty() && now.searchable() {
+	if known := a.summary.Load(); known != nil && !known.Faulty() && a.vouches(now) {
 		idle := new(reconcile.Tally).Summary(now.At.Add(-statsDelay))
 		idle.Partial, idle.SweptAt = true, known.Swept()
 		a.publish(&idle)
