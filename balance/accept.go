@@ -52,7 +52,8 @@ func (a Accept) accept(ctx context.Context, conn *pgx.Conn, c *comparison) (even
 	defer rows.Close()
 	err = c.fetch(ctx, func(row absent) bool { return a.Only != "" || !row.owed() }, a.Only,
 		func(row absent, _ reconcile.Order, _ *outbox.Event) { rows.Add(row.Row) })
-	if c.report.Acceptable = c.report.MayBeLost; a.Only != "" || c.SlotGone { // without a slot the last interval still grows
+	c.report.Acceptable = c.report.MayBeLost
+	if a.Only != "" || c.SlotGone { // without a slot the last interval still grows
 		c.report.Acceptable = nil
 	}
 	intervals := c.report.Acceptable

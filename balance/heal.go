@@ -157,7 +157,8 @@ func (h *healer) run(ctx context.Context) (done *Plan, err error) {
 		return nil, err
 	}
 	return done, cmp.Or(err, h.note(ctx, func(j *journal) {
-		if j.Open, j.Sending, j.Recent = false, false, false; done != nil {
+		j.Open, j.Sending, j.Recent = false, false, false
+		if done != nil {
 			j.Healed = append(j.Healed, h.state.At)
 		}
 	}))
@@ -170,7 +171,8 @@ func (h *healer) loadJournal(ctx context.Context) error {
 	}
 	r, err := journalSection().Load(ctx, h.conn, h.Slot.Slot)
 	server := h.state.Timeline + " " + h.state.Started.UTC().Format(time.RFC3339Nano)
-	if h.journal = r.Value; h.journal.Server != server {
+	h.journal = r.Value
+	if h.journal.Server != server {
 		h.journal = journal{Open: r.Value.Open, Server: server}
 	}
 	h.journal.Healed = slices.DeleteFunc(h.journal.Healed, func(at time.Time) bool { return h.state.At.Sub(at) > healing.LoopWindow })
@@ -244,8 +246,10 @@ func (h *healer) admit(ctx context.Context, c *comparison) error {
 	if err != nil {
 		return err
 	}
-	if f.Removed = c.report.Removed; !c.parkedAlready() {
-		if f.Reused = c.report.Counts[IDReused]; !h.Park {
+	f.Removed = c.report.Removed
+	if !c.parkedAlready() {
+		f.Reused = c.report.Counts[IDReused]
+		if !h.Park {
 			f.Poison = c.report.Counts[Unstorable]
 		}
 	}

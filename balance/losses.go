@@ -25,7 +25,8 @@ func (c *comparison) reportLosses(ctx context.Context, retention time.Duration) 
 	}
 	// The last delivered row may be in a table that is not compared. Then a repair leaves a gap, which the next one looks at.
 	partial := reconcile.Hidden(c.Skipped) != nil || len(c.State.JudgeServed(c.Slot)) > 0
-	if c.New || partial || !c.SlotGone && !outage.Gap {
+	noOutage := !c.SlotGone && !outage.Gap
+	if c.New || partial || noOutage {
 		return nil
 	}
 	rows, lastCommit, err := c.KeepsRows(ctx)

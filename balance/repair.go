@@ -174,7 +174,9 @@ func (r *Repair) decide(ctx context.Context, conn *pgx.Conn, c *comparison) (agr
 		}
 		return false, cmp.Or(err, reconcile.Hidden(c.Skipped))
 	}
-	if agreed, err = r.Agree(plan); err != nil || !agreed || r.DryRun || c.SlotGone {
+	agreed, err = r.Agree(plan)
+	sendsNow := agreed && !r.DryRun && !c.SlotGone // without a slot, its replacement sends
+	if err != nil || !sendsNow {
 		return agreed, err
 	}
 	if err = c.recordLosses(ctx, conn); err == nil {
@@ -196,7 +198,8 @@ func (r *Repair) checkHistory(ctx context.Context, conn *pgx.Conn, c *comparison
 	if err != nil {
 		return err
 	}
-	if plan.AdvanceSQL = f.AdvanceSQL; f.AdvanceSQL != "" {
+	plan.AdvanceSQL = f.AdvanceSQL
+	if f.AdvanceSQL != "" {
 		plan.RenumberSQL = f.RenumberSQL
 	}
 	return refuse(healing.Facts{Concurrent: f.Concurrent && !r.TakeOver})

@@ -85,7 +85,8 @@ func guessed(events *extsort.Sorter[event]) (bool, error) {
 	sorted := events.Sorted()
 	for sorted.Peek() != nil {
 		t, next := sorted.Pop().turn, sorted.Peek()
-		if next != nil && t.compare(next.turn) == 0 && (t.heap != next.turn.heap || t.block != next.turn.block) {
+		tied := next != nil && t.compare(next.turn) == 0
+		if tied && (t.heap != next.turn.heap || t.block != next.turn.block) {
 			return true, nil
 		}
 	}

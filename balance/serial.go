@@ -58,7 +58,8 @@ func (u *unsentIDs) add(a absent, id string, accounted bool) {
 		u.reused = append(u.reused, id)
 	}
 	n, _ := strconv.ParseInt(id, 10, 64) // no sequence issues any other id
-	if u.highest = max(u.highest, n); a.rule.AfterFork() {
+	u.highest = max(u.highest, n)
+	if a.rule.AfterFork() {
 		u.afterFork = least(u.afterFork, n)
 	}
 }

@@ -31,7 +31,8 @@ func (s *service) queueClaim(statements *pgx.Batch, batch []*delivery) *claims {
 	from := rowsOf(s.Name, len(events))
 	addColumn(from, "event_id", "text", events, func(d *delivery) string { return d.ID })
 	stored := "event_id"
-	if c.fingerprinted = s.extended && slices.ContainsFunc(batch, (*delivery).mayCollide); c.fingerprinted {
+	c.fingerprinted = s.extended && slices.ContainsFunc(batch, (*delivery).mayCollide)
+	if c.fingerprinted {
 		addColumn(from, "fingerprint", "bytea", events, (*delivery).fingerprint)
 		stored += ", fingerprint"
 	}

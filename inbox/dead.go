@@ -194,7 +194,8 @@ func takeDead(ctx context.Context, tx pgx.Tx, consumer, eventID string) (dead De
 	if err = tx.QueryRow(ctx, deadDelete+` RETURNING `+inboxrow.IsNote, consumer, eventID).Scan(&note); err != nil || !note {
 		return dead, true, err
 	}
-	if open = first.RowsAffected() > 0; open && dead.numbered() { // so that the aggregate's next event is no gap
+	open = first.RowsAffected() > 0
+	if open && dead.numbered() { // so that the aggregate's next event is no gap
 		_, err = tx.Exec(ctx, numberRaise, consumer, dead.AggregateID, dead.Sequence)
 	}
 	return dead, open, err

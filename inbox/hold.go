@@ -72,7 +72,8 @@ func (s *service) queueRelease(statements *pgx.Batch, batch []*delivery) {
 
 // waitsInTable reports whether an event that has failed waits for its next attempt in inbox_held, rather than in memory.
 func (s *service) waitsInTable(d *delivery) bool {
-	return d.place != 0 || s.Hold && d.AggregateID != "" && storableID(d.ID)
+	holdable := d.AggregateID != "" && storableID(d.ID)
+	return d.place != 0 || s.Hold && holdable
 }
 
 // storableID reports whether inbox_held can take an id. An event with any other is never handled; it stays in memory until

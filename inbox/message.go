@@ -69,7 +69,8 @@ func receive(msg jetstream.Msg) (*delivery, error) {
 		},
 	}
 	d.readHeaders()
-	if d.lane = "a" + d.AggregateID; d.AggregateID == "" {
+	d.lane = "a" + d.AggregateID
+	if d.AggregateID == "" {
 		d.lane = "m" + strconv.FormatUint(d.StreamSequence, 10)
 	}
 	return d, nil

@@ -83,7 +83,8 @@ func (b *batches) send(o outgoing) error {
 	standing := !mustEnd && b.witnessed(ev)
 	// Batches double from one message on: a wrong base costs one refusal, and a full stream refuses few messages.
 	full := b.size >= min(b.placed.Load(), maxBatch-1) || b.bytes+ev.Size() >= b.maxBytes
-	last := mustEnd || !standing && (!o.more || full)
+	complete := !o.more || full
+	last := mustEnd || complete && !standing
 	m := b.fenced(ev)
 	if m.Reply = b.replies.message(b.size+1, last); last {
 		b.due.Store(b.sent + 1)

@@ -29,7 +29,8 @@ func (c *pollConn) ask(ctx context.Context, p *Pump, question func(context.Conte
 	ctx, cancel := context.WithTimeout(ctx, p.askTimeout())
 	defer cancel()
 	defer func() {
-		if c.usedAt = time.Now(); err != nil {
+		c.usedAt = time.Now()
+		if err != nil {
 			c.close(ctx)
 		}
 	}()

@@ -113,7 +113,8 @@ func (c *creation) join(ctx context.Context, created *Created) error {
 	if created.MarkSQL != "" {
 		created.MarkSQL += "\n" + invalidateSQL(c.cfg, c.state.Publication)
 	}
-	if created.EarlierUnknown = uncounted; uncounted == nil {
+	created.EarlierUnknown = uncounted
+	if uncounted == nil {
 		created.EarlierRows = &rows
 	}
 	return nil

@@ -77,7 +77,8 @@ func (m *Mark) addLosses(slot string, more Losses) {
 		l.After = more.After
 	}
 	l.Accepted = latest(l.Accepted, more.Accepted)
-	if l = l.With(more.Intervals...); l.end().IsZero() {
+	l = l.With(more.Intervals...)
+	if l.end().IsZero() {
 		return
 	}
 	if m.Losses == nil {

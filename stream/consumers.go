@@ -177,7 +177,8 @@ func JudgeConsumers(stream string, all []Consumer, after time.Duration, level fi
 		}
 		grade := level
 		if c.Behind == 0 || c.Still() < after {
-			if grade = finding.Warn; !c.blocked() {
+			grade = finding.Warn
+			if !c.blocked() {
 				continue
 			}
 		}

@@ -39,7 +39,7 @@ func TestGuideShowsRealOutput(t *testing.T) {
 	g.comesToShow("relay tail", 0, "order.placed")
 	g.startShipping()
 	g.await("count(*) = 1 FROM shipments")
-	g.comesToShow("relay status", 0, "verified     up to", "none is behind")
+	g.comesToShow("relay status", 0, "lag 0 B", "0 B unconfirmed", "verified     up to", "none is behind")
 	g.comesToShow("relay verify", 0, "1  handled")
 
 	stop()

@@ -31,7 +31,8 @@ func (t *traced) findEffects(ctx context.Context, i consumerInbox) error {
 				continue
 			}
 			id := t.ID
-			if i.consumer = c.Name; err == nil {
+			i.consumer = c.Name
+			if err == nil {
 				i.consumer, id, err = c.readRecord(ctx, db, t.stored)
 			}
 			if err != nil && !mayOnlyReadDead(err) {
@@ -65,7 +66,8 @@ func (c *tracedConsumer) readRecord(ctx context.Context, db *effects.Database, m
 		return name, "", err
 	}
 	r := records[0]
-	if c.Effect = r.State; r.State == "" && c.Progress == stream.Done {
+	c.Effect = r.State
+	if r.State == "" && c.Progress == stream.Done {
 		c.Effect = noRecord
 	}
 	if r.State == effects.Handled || r.State == effects.Discarded {
@@ -85,7 +87,8 @@ func (c *tracedConsumer) readDead(ctx context.Context, conn *pgx.Conn, i consume
 	if err != nil {
 		return err
 	}
-	if c.Dead = new(deadReportOf(dead)); !dead.Asked {
+	c.Dead = new(deadReportOf(dead))
+	if !dead.Asked {
 		c.Retry = i.retry(dead.ID)
 	}
 	return nil

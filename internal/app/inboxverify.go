@@ -48,7 +48,8 @@ func (a *app) readEffects(s effectSettings) *effectCheck {
 	e := &effectCheck{consumerInbox: a.readInbox(s.address)}
 	e.options = effects.Options{Only: a.reader.text(s.consumer), Names: map[string]string{}}
 	for _, durable := range a.reader.texts(s.durable) {
-		if e.options.Names[durable] = e.options.Only; e.options.Only == "" {
+		e.options.Names[durable] = e.options.Only
+		if e.options.Only == "" {
 			a.reader.wrong(s.durable, durable, "needs --consumer")
 		}
 	}

@@ -71,7 +71,8 @@ func Examine(ctx context.Context, c servers.Config, o DoctorOptions) (*DoctorRep
 
 func (r *DoctorReport) add(server string, findings ...finding.Finding) {
 	for _, f := range findings {
-		if f = diagnosis.Prerequisites.Weigh(f); f.Level == finding.Fail {
+		f = diagnosis.Prerequisites.Weigh(f)
+		if f.Level == finding.Fail {
 			r.Verdict = VerdictBroken
 		}
 		f.Fix = r.fixes.Of(f.Fix)

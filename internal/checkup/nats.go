@@ -62,7 +62,8 @@ func (s *snapshot) examineNATS(ctx context.Context, origin outbox.Origin) NATS {
 	if state, err := s.nc.TLSConnectionState(); err == nil {
 		n.TLS = &state
 	}
-	if n.User, n.UserErr = stream.AskUser(ctx, s.nc); errors.Is(n.UserErr, stream.ErrNoPermission) {
+	n.User, n.UserErr = stream.AskUser(ctx, s.nc)
+	if errors.Is(n.UserErr, stream.ErrNoPermission) {
 		n.Stream, n.StreamErr = nil, n.UserErr // no question would be answered
 		return n
 	}

@@ -63,11 +63,13 @@ func (s *snapshot) inspectStream(ctx context.Context) {
 	defer func(began time.Time) { s.natsTook = time.Since(began) }(time.Now())
 	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
 	defer cancel()
-	if s.nc, s.dialErr = stream.DialAPI(ctx, s.NATS); s.dialErr != nil {
+	s.nc, s.dialErr = stream.DialAPI(ctx, s.NATS)
+	if s.dialErr != nil {
 		return
 	}
 	state, newest, err := stream.InspectNewest(ctx, s.nc, s.NATS.JSDomain, s.Stream)
-	if s.streamErr = err; err == nil {
+	s.streamErr = err
+	if err == nil {
 		s.stream, s.newest = &state, newest
 	}
 	s.maxPayload = s.nc.MaxPayload() // after a round trip: the limit of an account follows the handshake

@@ -23,7 +23,8 @@ func (q Status) judge(a *answers) *StatusReport {
 		Subject: q.Subject.String(), Fence: q.Fence, StallLimit: q.Limits.Consumer,
 	}
 	if a.stateErr == nil {
-		if r.Audit = a.audit; a.leader != nil {
+		r.Audit = a.audit
+		if a.leader != nil {
 			r.Audit = reconcile.Latest(a.audit, a.leader.Audit)
 		}
 		both.Catalog, both.Audit = slices.Concat(a.state.Findings(q.Slot), a.state.JudgeServed(q.Slot), a.next, a.standbys, a.rollback), r.Audit

@@ -57,7 +57,8 @@ func (db *Database) Records(ctx context.Context, name string, messages []stream.
 		var ids []string
 		for i := range messages {
 			if records[i].State == "" {
-				if records[i].ID = idOf(&messages[i]); records[i].ID != "" {
+				records[i].ID = idOf(&messages[i])
+				if records[i].ID != "" {
 					ids = append(ids, records[i].ID)
 				}
 			}

@@ -120,7 +120,8 @@ func consumersOf(ctx context.Context, reader *stream.Reader, db *Database, o Opt
 		if c.Name == o.Only { // its records may all be lost
 			name = cmp.Or(name, c.Name)
 		}
-		switch name = cmp.Or(o.Names[c.Name], name); {
+		name = cmp.Or(o.Names[c.Name], name)
+		switch {
 		case err != nil:
 			return nil, fmt.Errorf("look for the records of consumer %q: %w", c.Name, err)
 		case name == "":
@@ -165,7 +166,8 @@ func (b *Balance) progress(m *stream.Message) (meant, acked bool) {
 		if p == stream.OtherSubject || p == stream.BeganLater || b.readers[i].MayHaveSkipped(m) {
 			continue
 		}
-		if meant = true; p == stream.Done {
+		meant = true
+		if p == stream.Done {
 			return true, true
 		}
 	}

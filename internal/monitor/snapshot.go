@@ -24,7 +24,8 @@ func (m *Monitor) snapshot(now time.Time) snapshot {
 	s := snapshot{status: m.relay.Status(), rates: RatesOf(m.history.looks())}
 	s.danger = JudgeSlot(s.status.Slot, s.status.Provider, s.rates)
 	s.Catalog, s.Audit, s.Subject, s.Fence = s.status.Findings, m.audited(), m.facts.Subject, m.facts.Fence
-	if s.Stream, s.streamAt, s.viewErr = m.stream.last(); now.Sub(s.streamAt) > streamFresh {
+	s.Stream, s.streamAt, s.viewErr = m.stream.last()
+	if now.Sub(s.streamAt) > streamFresh {
 		s.Stream = nil
 	}
 	return s

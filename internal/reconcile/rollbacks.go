@@ -174,7 +174,8 @@ func (c *Comparison) logRolledBack(ctx context.Context, log *slog.Logger, events
 			return fmt.Errorf("read a rolled-back event: %w", err)
 		}
 	}
-	if c.RolledBack = events; events > 0 {
+	c.RolledBack = events
+	if events > 0 {
 		log.Warn("the stream has events whose transactions a failover or a restore has rolled back", "code", finding.EventsRolledBack,
 			"events", events, "event_ids", ids, "fix", "relay verify --json")
 	}

@@ -47,7 +47,8 @@ func (c *Comparison) inspectSlotRule(ctx context.Context) error {
 			newest = &c.Newest
 		}
 		c.holesEnd = c.Observed.LastTime.UnixMicro()
-		if timed := c.header.UnrecordedThrough != 0 || c.SlotGone; timed && c.Unreadable == nil && c.hole != 0 {
+		timed := c.header.UnrecordedThrough != 0 || c.SlotGone
+		if timed && c.Unreadable == nil && c.hole != 0 {
 			next, err := c.Reader().Next(ctx, c.hole)
 			if err == nil {
 				c.holesEnd, newest = next.StoredAt.UnixMicro(), &next

@@ -56,7 +56,8 @@ func (s Section[T]) decode(rows [][][]byte, err error) (r Record[T], _ error) {
 		return r, Classify(err)
 	}
 	version, _ := strconv.Atoi(string(rows[0][0])) // the column is an integer
-	if r.Restored = string(rows[0][2]) == "t"; version > s.Version {
+	r.Restored = string(rows[0][2]) == "t"
+	if version > s.Version {
 		return r, fmt.Errorf("%w: section %q has version %d, of a later release", ErrUnavailable, s.Name, version)
 	}
 	if err := json.Unmarshal(rows[0][1], &r.Value); err != nil {

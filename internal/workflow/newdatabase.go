@@ -96,7 +96,9 @@ func (p Pipeline) warnRepeatedIDs(ctx context.Context, newest *stream.Message) {
 			FROM pg_get_serial_sequence($1, $2) AS name WHERE has_sequence_privilege(name, 'SELECT, USAGE')`,
 			pgx.QueryExecModeExec, catalog.Tables[0].Name.SQL(), p.Slot.Layout.Column(outbox.ColumnID)).Scan(&issued)
 		// Without a publication, rows up to the same id are new ones as well if no state remembers them.
-		if err == nil && issued != nil && (*issued < stored || *issued == stored && catalog.Publication == nil && !p.Stored.Found()) {
+		forgotten := catalog.Publication == nil && !p.Stored.Found()
+		begunAgain := func() bool { return *issued < stored || *issued == stored && forgotten }
+		if err == nil && issued != nil && begunAgain() {
 			p.Log.Warn("serial ids may have begun again: new events would be taken for the stream's old ones", "code", finding.IDNotUUID,
 				"reason", fmt.Sprintf("the sequence is at %d, and stream %s already has an event with id %d", *issued, p.Stream, stored),
 				"fix", "relay setup --reset  # in development; otherwise advance the sequence past the stream's ids")

@@ -117,7 +117,8 @@ func (p Pipeline) planStreamReset(ctx context.Context, nc *nats.Conn, plan *Rese
 		return nil
 	}
 	plan.Stream, plan.Shared, plan.Window = true, foreign || s.Shared(p.Subject.String()), s.DuplicateWindow
-	if err == nil && plan.Shared && s.DenyDelete && plan.Messages > 0 {
+	deletesSingly := plan.Shared && plan.Messages > 0
+	if err == nil && deletesSingly && s.DenyDelete {
 		return fmt.Errorf("nothing was reset: stream %s is shared, and does not allow deleting messages (deny_delete)", s.Name)
 	}
 	return err

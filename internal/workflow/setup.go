@@ -104,7 +104,8 @@ func (p Pipeline) setUpSlot(ctx context.Context, s Stream, done *Steps) error {
 	}
 	return p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		after, err := state.CheckAccess(ctx, conn)
-		if done.StateCreated = after.Exists && !before.Exists; err != nil || !after.Write || made.Existed {
+		done.StateCreated = after.Exists && !before.Exists
+		if err != nil || !after.Write || made.Existed {
 			return err
 		}
 		_, err = setup.Accept(ctx, conn, p.Slot.Slot, setup.SettingsOf(s.State))
@@ -162,7 +163,8 @@ func (p Pipeline) succeedLostSlot(ctx context.Context, catalog slot.State, newes
 		}
 		return p.forgetDumpedMark(ctx, conn, catalog)
 	})
-	if err == nil && !safe && catalog.Publication == nil && newest != nil {
+	cleanedUp := catalog.Publication == nil && newest != nil
+	if err == nil && !safe && cleanedUp {
 		safe, err = p.resumeAfterCleanUp(ctx, catalog, newest)
 	}
 	if err != nil || safe {
