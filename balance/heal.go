@@ -143,7 +143,7 @@ func (h *healer) run(ctx context.Context) (done *Plan, err error) {
 		return nil, err
 	}
 	// An interrupted repair may have left its slot without the failover property.
-	unfinished := h.journal.Open && h.fresh(h.state)
+	unfinished := h.journal.Open && !h.gone(h.state) && h.fresh(h.state)
 	replace := h.gone(h.state) || h.recreated(h.state) || unfinished
 	if !replace {
 		if err = h.note(ctx, func(j *journal) { j.Open = true }); err == nil {

@@ -1,6 +1,7 @@
 package publisher
 
 import (
+	"slices"
 	"strconv"
 	"time"
 	"unsafe"
@@ -22,6 +23,7 @@ type message struct {
 	committed      time.Time // the time in committedAt
 	number, places []byte    // the bytes of expected and position
 	extra          []string  // names of the headers that only this event has
+	values         []string  // their first values, so that those cost no allocation either
 }
 
 func (m *message) init(reply, origin string) {
@@ -40,7 +42,7 @@ func (m *message) of(ev *outbox.Event) *nats.Msg {
 	for _, name := range m.extra {
 		delete(m.msg.Header, name)
 	}
-	m.extra = m.extra[:0]
+	m.extra, m.values = m.extra[:0], m.values[:0]
 
 	m.set(outbox.HeaderMsgID, &m.id, ev.ID)
 	m.places = outbox.AppendPosition(m.places[:0], m.origin, ev.Position)
@@ -60,7 +62,12 @@ func (m *message) of(ev *outbox.Event) *nats.Msg {
 
 // add adds a header to the present event.
 func (m *message) add(name, value string) {
-	m.msg.Header[name] = append(m.msg.Header[name], value)
+	if earlier, repeated := m.msg.Header[name]; repeated {
+		m.msg.Header[name] = append(earlier, value)
+		return
+	}
+	m.values = append(m.values, value)
+	m.msg.Header[name] = slices.Clip(m.values[len(m.values)-1:])
 	m.extra = append(m.extra, name)
 }
 

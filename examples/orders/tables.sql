@@ -113,9 +113,10 @@ CREATE TABLE IF NOT EXISTS inbox_horizons (
 
 -- The live replicas of each consumer, which share its partitions.
 CREATE UNLOGGED TABLE IF NOT EXISTS inbox_replicas (
-  consumer text        NOT NULL,
-  replica  integer     NOT NULL,
-  reads    text        NOT NULL,                    -- the stream and its first JetStream consumer
-  seen_at  timestamptz NOT NULL DEFAULT now(),
+  consumer   text        NOT NULL,
+  replica    integer     NOT NULL,
+  reads      text        NOT NULL,                  -- the stream and its first JetStream consumer
+  partitions integer     NOT NULL,                  -- 0: none
+  seen_at    timestamptz NOT NULL DEFAULT now(),
   PRIMARY KEY (consumer, replica)
 );
