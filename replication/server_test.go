@@ -120,6 +120,10 @@ func (s *server) read(t testing.TB) {
 		}
 		switch msg := msg.(type) {
 		case *pgproto3.Query:
+			if strings.HasPrefix(msg.String, "SET ") { // it repeats the startup parameters
+				s.reply(t, &pgproto3.CommandComplete{CommandTag: []byte("SET")}, ready)
+				continue
+			}
 			s.got <- &pgproto3.Query{String: msg.String}
 			if s.refuse != "" && strings.HasPrefix(msg.String, s.refuse) {
 				s.reply(t, serverError("55006"), ready)

@@ -88,6 +88,7 @@ func Open(ctx context.Context, base *pgconn.Config, cfg Config, decoder *outbox.
 	pg.RuntimeParams["client_encoding"] = "UTF8"
 	pgtext.Startup(pg.RuntimeParams)
 	pg.RuntimeParams["wal_sender_timeout"] = strconv.FormatInt(s.timeout.Milliseconds(), 10)
+	pgtext.SetOnConnect(pg, pgtext.Set()+pgtext.SetTimeout("wal_sender_timeout", s.timeout))
 	pg.BuildFrontend = func(r io.Reader, w io.Writer) *pgproto3.Frontend {
 		s.frames = frames{Reader: bufio.NewReaderSize(r, readBuffer), decoder: decoder}
 		return pgproto3.NewFrontend(byteReader{s.frames.Reader}, w)

@@ -143,6 +143,7 @@ func (p *pruner) pass(ctx context.Context, wait time.Duration) error {
 		Config: servers.Config{Slot: p.Slot, Stream: p.Stream, NATS: stream.ConnConfig{JSDomain: p.JSDomain}},
 		Depth:  reconcile.Receipted, Filter: p.old, Namesakes: true, Extra: p.leftovers, Wait: wait, SkipHidden: true, Gap: p.Gap,
 	}
+	defer func() { _, _ = p.conn.Exec(ctx, "RESET row_security") }() // it can be an application's; a broken one needs no reset
 	return reconcile.Run(ctx, p.conn, p.NATS, o, func(ctx context.Context, c *reconcile.Comparison) error {
 		rows := extsort.New(reconcile.ByLocation, false)
 		defer rows.Close()

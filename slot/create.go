@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/pgtext"
 	"github.com/relay/relay/outbox"
 )
 
@@ -157,6 +158,8 @@ func begin(ctx context.Context, cc *pgx.ConnConfig, cfg Config, o CreateOptions)
 	if o.Timeout <= 0 {
 		o.Timeout = DefaultCreateTimeout
 	}
+	cc = cc.Copy()
+	pgtext.SetOnConnect(&cc.Config, pgtext.Unlimited) // one session waits for old transactions, and another holds the snapshot
 	c = &creation{cc: cc, cfg: cfg, opts: o, started: time.Now()}
 	bounded, cancel := context.WithTimeout(ctx, o.Timeout)
 	if c.conn, err = pgx.ConnectConfig(bounded, cc); err != nil {
@@ -167,10 +170,7 @@ func begin(ctx context.Context, cc *pgx.ConnConfig, cfg Config, o CreateOptions)
 		closeConn(ctx, c.conn)
 		cancel()
 	}
-	if err = Unlimited(bounded, c.conn.PgConn()); err == nil {
-		c.state, err = Inspect(bounded, c.conn, cfg)
-	}
-	if err != nil {
+	if c.state, err = Inspect(bounded, c.conn, cfg); err != nil {
 		done()
 		return nil, nil, nil, err
 	}

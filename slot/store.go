@@ -45,17 +45,23 @@ func (s State) GrantAdvice(cfg Config) string {
 	return cfg.Command("relay doctor") + "  # prints the statements that create and grant schema relay_state"
 }
 
-// readPublication reads the catalog's part of what [Publication.Mark] needs.
-func readPublication(ctx context.Context, conn *pgx.Conn, cfg Config) (*Publication, error) {
-	p := &Publication{details: &catalog{}}
-	var doc []byte
-	err := conn.QueryRow(ctx, `SELECT coalesce(obj_description(p.oid, 'pg_publication'), ''), pg_has_role(p.pubowner, 'USAGE'),
-		p.pubviaroot, `+catalogDocument+` FROM pg_publication p WHERE p.pubname = $1::name`,
-		pgx.QueryExecModeExec, cfg.Publication).Scan(&p.Comment, &p.MayComment, &p.ViaRoot, &doc)
+// readPublication reads the catalog's part of what [Publication.Mark] needs. The statements in first precede that in the same
+// round trip.
+func readPublication(ctx context.Context, conn *pgx.Conn, cfg Config, first ...state.Statement) (*Publication, error) {
+	rows, err := state.Send(ctx, conn, append(first, state.Statement{
+		SQL: `SELECT coalesce(obj_description(p.oid, 'pg_publication'), ''), pg_has_role(p.pubowner, 'USAGE'),
+			p.pubviaroot, ` + catalogDocument + ` FROM pg_publication p WHERE p.pubname = $1::name`,
+		Args: []any{cfg.Publication},
+	})...)
 	if err != nil {
 		return nil, err
 	}
-	return p, json.Unmarshal(doc, p.details)
+	if len(rows) == 0 {
+		return nil, pgx.ErrNoRows
+	}
+	row := rows[0]
+	p := &Publication{Comment: string(row[0]), MayComment: string(row[1]) == "t", ViaRoot: string(row[2]) == "t", details: &catalog{}}
+	return p, json.Unmarshal(row[3], p.details)
 }
 
 // load adds the state's copy of the mark, if the role can read it, and merges the two.
@@ -110,10 +116,7 @@ func refusedForGood(err error) bool {
 
 // rewrite is the body of update's transaction. section receives the state's copy; if it is nil, the comment must take the change.
 func rewrite(ctx context.Context, conn *pgx.Conn, cfg Config, section *json.RawMessage, change func(*Publication, *Mark) error) error {
-	if _, err := conn.Exec(ctx, fmt.Sprintf("SELECT pg_advisory_xact_lock(%d)", markLock)); err != nil {
-		return err
-	}
-	p, err := readPublication(ctx, conn, cfg)
+	p, err := readPublication(ctx, conn, cfg, state.Statement{SQL: fmt.Sprintf("SELECT pg_advisory_xact_lock(%d)", markLock)})
 	if err != nil {
 		return err
 	}

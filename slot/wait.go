@@ -207,11 +207,8 @@ func (c *creation) command() string {
 }
 
 func createSlot(ctx context.Context, repl *pgconn.PgConn, command string) (readySlot, error) {
-	// All questions come first: the next command after that of the slot would end its snapshot.
+	// This question comes first: the next command after that of the slot would end its snapshot.
 	system, err := pglogrepl.IdentifySystem(ctx, repl)
-	if err == nil {
-		err = Unlimited(ctx, repl)
-	}
 	if err != nil {
 		return readySlot{}, err
 	}

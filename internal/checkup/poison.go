@@ -6,7 +6,6 @@ import (
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/human"
-	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/pump"
 	"github.com/relay/relay/slot"
 )
@@ -22,7 +21,7 @@ func (s *snapshot) judgeNextEvent(ctx context.Context) (l finding.List) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, poisonPatience)
 	defer cancel()
-	database, err := servers.ForReplication(ctx, s.Config, 0)
+	database, err := s.DatabaseFor(ctx)
 	if err != nil {
 		return nil
 	}

@@ -142,6 +142,7 @@ type evidence struct {
 }
 
 // Run compares, and calls do while the rows can still be fetched. nc may be nil: then only the ledger and the slot count.
+// conn keeps the settings for reading rows, among them row_security = off.
 func Run(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, o Options, do func(context.Context, *Comparison) error) error {
 	if o.Horizon != nil {
 		o.Filter = o.Horizon.Unverified
@@ -157,7 +158,6 @@ func Run(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, o Options, do func(
 	if err := c.inspect(ctx); err != nil {
 		return err
 	}
-	defer func() { _, _ = conn.Exec(ctx, "RESET row_security") }() // conn can be an application's; a broken one needs no reset
 	return c.inSnapshot(ctx, func(ctx context.Context) error {
 		for _, step := range []func(context.Context) error{c.readRows, c.dropOldVersions, c.catchUp, c.gather} {
 			if err := step(ctx); err != nil {
@@ -241,10 +241,14 @@ func (c *Comparison) inspect(ctx context.Context) (err error) {
 	return nil
 }
 
-// prepare sets up a session for reading rows. With row_security on, a query would silently omit rows. JIT compilation for
+// readingSettings set up a session for reading rows. With row_security on, a query would silently omit rows. JIT compilation for
 // each partition takes far longer than the query.
+func readingSettings() string {
+	return pgtext.Unlimited + pgtext.Set() + "SET row_security = off; SET jit = off; SET max_parallel_workers_per_gather = 0;"
+}
+
 func prepare(ctx context.Context, conn *pgx.Conn) error {
-	_, err := conn.Exec(ctx, pgtext.Unlimited+pgtext.Set()+"SET row_security = off; SET jit = off; SET max_parallel_workers_per_gather = 0")
+	_, err := conn.Exec(ctx, readingSettings())
 	return err
 }
 

@@ -62,6 +62,7 @@ func (c *Comparison) findForks(ctx context.Context) error {
 	}
 	config := c.ledger.Conn.Config()
 	config.RuntimeParams["replication"] = "database"
+	config.AfterConnect = nil // no setting affects a replication command
 	conn, err := pgconn.ConnectConfig(ctx, &config.Config)
 	if err != nil {
 		return err

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/internal/quote"
+	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/stream"
 )
@@ -70,10 +71,7 @@ func (c *Comparison) inSnapshot(ctx context.Context, do func(context.Context) er
 	if !c.Consistent {
 		return do(ctx)
 	}
-	return c.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		if err := prepare(ctx, conn); err != nil {
-			return err
-		}
+	return servers.Setting(c.Config, readingSettings()).WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		c.conn = conn
 		begin := "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY"
 		if c.Snapshot != "" {

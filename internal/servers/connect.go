@@ -13,7 +13,6 @@ import (
 
 	"github.com/relay/relay/internal/dburl"
 	"github.com/relay/relay/internal/pgtext"
-	"github.com/relay/relay/replication"
 	"github.com/relay/relay/slot"
 )
 
@@ -53,15 +52,17 @@ func (s Config) DatabaseFor(ctx context.Context) (*pgx.ConnConfig, error) {
 	return conn.Config(), nil
 }
 
-// ForReplication is DatabaseFor for a replication session. The session sends its text settings and its timeout as startup
-// parameters, which a proxy may drop, so these connections also set them after the login. A timeout of 0 is the default.
-func ForReplication(ctx context.Context, s Config, timeout time.Duration) (*pgx.ConnConfig, error) {
-	config, err := s.DatabaseFor(ctx)
-	if err != nil {
-		return nil, err
+// Setting returns a configuration whose connections also run statements at their login, at no further round trip.
+func Setting(s Config, statements string) Config {
+	earlier := s.BeforeConnect
+	s.BeforeConnect = func(ctx context.Context, config *pgx.ConnConfig) (err error) {
+		if earlier != nil {
+			err = earlier(ctx, config)
+		}
+		pgtext.SetOnConnect(&config.Config, statements)
+		return err
 	}
-	pgtext.SetOnConnect(&config.Config, pgtext.Set()+pgtext.SetTimeout("wal_sender_timeout", cmp.Or(timeout, replication.DefaultTimeout)))
-	return config, nil
+	return s
 }
 
 // WithPostgres runs do with a connection and closes it, even if ctx has ended.

@@ -109,9 +109,7 @@ func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 	if p.RepairLostSlot {
 		config.Heal = func(ctx context.Context, s slot.State) (bool, error) { return healer.heal(ctx, s, f.wantsFailover()) }
 	}
-	relay := pump.New(config, func() (*pgx.ConnConfig, error) {
-		return servers.ForReplication(draining, p.Config, config.SessionTimeout)
-	}, p.Log)
+	relay := pump.New(config, func() (*pgx.ConnConfig, error) { return p.DatabaseFor(draining) }, p.Log)
 	f.status = relay.Status
 	auditor := &audit.Auditor{
 		Config: p.Config, Every: cmp.Or(o.AuditEvery, audit.DefaultEvery), Relay: relay, Recorder: recorder, Log: p.Log,

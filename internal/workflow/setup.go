@@ -127,7 +127,7 @@ func (p Pipeline) checkReadable(ctx context.Context, catalog slot.State, of stre
 	ctx, cancel := context.WithTimeout(ctx, peekTimeout)
 	defer cancel()
 	var halts *finding.Error
-	database, err := servers.ForReplication(ctx, p.Config, 0)
+	database, err := p.DatabaseFor(ctx)
 	if err == nil {
 		halts, err = pump.Ahead(ctx, database, p.Slot, *catalog.FlushLSN, of.Rules(p.Subject, 0, 0))
 	}

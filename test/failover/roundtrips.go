@@ -18,11 +18,11 @@ import (
 	"github.com/relay/relay/test/setups"
 )
 
-// mostRoundTrips guards against a regression. It leaves room for the repair's heartbeat, which takes one each second.
-const mostRoundTrips = 120
+const mostRoundTrips = 100
 
 // countRoundTrips counts the answers that a relay waits for from its start, through a repair after a promotion, until it
-// publishes the first event of the new slot. Each login counts as one.
+// publishes the first event of the new slot. Each login counts as one. The repair's heartbeat does not count: nothing waits for
+// it, and a slow machine has more of them.
 func countRoundTrips(ctx context.Context, o options, out io.Writer) error {
 	p := &promotion{circumstances: circumstances{end: lagging, commitTimes: true}}
 	p.options, p.setup, p.drawn, p.out = o, setup{name: "round-trips"}, setups.Plain(), out
@@ -67,8 +67,12 @@ func (p *promotion) startAfterPromotion(ctx context.Context) error {
 	}
 	var answers, atFirstEvent atomic.Int64
 	p.address.OnPg(func(m sandbox.PgMessage) sandbox.Action {
-		if !m.ToServer && (m.Type == 'Z' || m.Type == 'W') { // ReadyForQuery, CopyBothResponse
+		switch {
+		case m.ToServer:
+		case m.Type == 'Z', m.Type == 'W': // ReadyForQuery, CopyBothResponse
 			answers.Add(1)
+		case m.Type == 'I': // EmptyQueryResponse, to a heartbeat
+			answers.Add(-1)
 		}
 		return sandbox.Forward
 	})

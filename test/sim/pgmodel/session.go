@@ -112,6 +112,8 @@ func (se *session) queries() {
 
 func (se *session) query(text string) {
 	switch {
+	case strings.HasPrefix(text, "SET "): // it repeats the startup parameters
+		se.send(&pgproto3.CommandComplete{CommandTag: []byte("SET")}, ready)
 	case text == "IDENTIFY_SYSTEM":
 		var fields []pgproto3.FieldDescription
 		for _, name := range []string{"systemid", "timeline", "xlogpos", "dbname"} {
