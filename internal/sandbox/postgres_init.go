@@ -52,13 +52,15 @@ func (p *Postgres) initdb(ctx context.Context) error {
 	if err := p.acc.own(pwfile); err != nil {
 		return err
 	}
+	return p.runProgram(ctx, nil, "initdb", "-D", p.data(), "-U", Superuser, "--pwfile", pwfile, "-A", "scram-sha-256",
+		"-E", "UTF8", "--locale=C", "-T", "english", "--no-sync", "--no-instructions")
+}
+
+// runProgram runs one of the server's programs to its end, as the server's account and in the data folder.
+func (p *Postgres) runProgram(ctx context.Context, env []string, name string, args ...string) error {
 	proc, err := StartProcess(ctx, ProcessConfig{
-		Path: filepath.Join(p.bin.dir, "initdb"),
-		Args: []string{
-			"-D", p.data(), "-U", Superuser, "--pwfile", pwfile, "-A", "scram-sha-256", "-E", "UTF8", "--locale=C",
-			"-T", "english", "--no-sync", "--no-instructions",
-		},
-		Env: serverEnv(), onlyEnv: true, Dir: p.folder.path, credential: p.acc.credential,
+		Path: filepath.Join(p.bin.dir, name), Args: args,
+		Env: append(serverEnv(), env...), onlyEnv: true, Dir: p.data(), credential: p.acc.credential,
 	})
 	if err != nil {
 		return err
@@ -68,7 +70,7 @@ func (p *Postgres) initdb(ctx context.Context) error {
 		return errors.Join(err, proc.Close())
 	}
 	if code != 0 {
-		return fmt.Errorf("initdb: exit code %d: %s", code, strings.TrimSpace(proc.Tail()))
+		return fmt.Errorf("%s: exit code %d: %s", name, code, strings.TrimSpace(proc.Tail()))
 	}
 	return nil
 }
