@@ -295,6 +295,32 @@ func TestSlotRuleNeedsEveryCondition(t *testing.T) {
 	}
 }
 
+// A row from before relay's service stays, unless the operator has given such rows up and nobody has tried to send it since.
+func TestBaselineIsReleasedOnlyByTheOperator(t *testing.T) {
+	t.Parallel()
+	listed := Evidence{Source: Note, Says: Earlier}
+	for name, c := range map[string]struct {
+		evidence []Evidence
+		row      Row
+		slot     SlotRule
+		want     string
+	}{
+		"declared":                     {[]Evidence{listed}, Row{}, SlotRule{Declared: true}, "released_baseline"},
+		"not declared":                 {[]Evidence{listed}, Row{}, SlotRule{}, "in_baseline"},
+		"relay has found no such rows": {[]Evidence{listed}, Row{}, SlotRule{Released: true}, "in_baseline"},
+		"not listed":                   {nil, Row{}, SlotRule{Declared: true}, "no_hole"},
+		"parked since":                 {[]Evidence{listed}, Row{Parked: true}, SlotRule{Declared: true}, "parked"},
+		"in doubt since":               {[]Evidence{listed, {Source: Note, Says: Unknown}}, Row{}, SlotRule{Declared: true}, "doubt_noted"},
+	} {
+		c.row.Table.Baseline = true
+		Prepare(c.evidence, false)
+		v, _ := Judge(&c.row, c.evidence, &Past{Slot: c.slot})
+		if v.Rule.Name() != c.want || v.Kind.Settled() != (c.want == "released_baseline") {
+			t.Errorf("%s: %s, want %s", name, v.Rule.Name(), c.want)
+		}
+	}
+}
+
 // A row is after the fork only if every clock that is known says so.
 func TestAfterForkNeedsEveryClock(t *testing.T) {
 	t.Parallel()
