@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/relay/relay/internal/ledger"
 	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/internal/sandbox"
@@ -190,7 +192,7 @@ func TestAuditReadsNoMessagesBetweenAnOldRowAndNewOnes(t *testing.T) {
 	const between = 20_000
 	s := largeScene(t, `CREATE INDEX ON outbox (created_at)`)
 	for range between {
-		_, err := s.JS.PublishAsync(s.Subject("other"), nil)
+		_, err := s.JS.PublishAsync(s.Subject("other"), nil, jetstream.WithStallWait(sandbox.Stretch(harness.Limit)))
 		s.must(err)
 	}
 	<-s.JS.PublishAsyncComplete()
