@@ -1,0 +1,63 @@
+package test
+
+import (
+	"os"
+	"regexp"
+	"testing"
+
+	"github.com/relay/relay/test/harness"
+)
+
+// recipe returns the statement of a page of the manual that begins with these words.
+func (s *scene) recipe(page, beginning string) string {
+	s.t.Helper()
+	text, err := os.ReadFile("../docs/" + page)
+	s.must(err)
+	statement := regexp.MustCompile(regexp.QuoteMeta(beginning) + `[^;]*;`).Find(text)
+	if statement == nil {
+		s.t.Fatalf("%s has no statement that begins with %q", page, beginning)
+	}
+	return string(statement)
+}
+
+func TestRecipeSendsExpiredEventsAgain(t *testing.T) {
+	t.Parallel()
+	s := newScene(t, harness.Config{})
+	s.createdAt = "'2026-03-02 12:00'::timestamptz + i * interval '1 s'"
+	s.deliver(3)
+	s.createdAt = "now()"
+	s.deliver(1)
+	s.awaitReceipts()
+	s.expireAll()
+	s.repairs(0, "--where", "true")
+
+	watcher, err := s.NC.SubscribeSync(s.Subjects())
+	s.must(err)
+	s.must(s.NC.Flush())
+	before := s.lastSequence()
+	s.Exec(s.recipe("repair.md", "WITH again"))
+	s.WaitConfirmed()
+	for _, want := range eventIDs(1, 3) {
+		m, err := watcher.NextMsg(harness.Limit)
+		s.must(err)
+		if got := m.Header.Get("Nats-Msg-Id"); got != want {
+			t.Errorf("relay has published %s, want %s", got, want)
+		}
+	}
+	if stored := s.lastSequence() - before; stored != 3 {
+		t.Errorf("the stream has stored %d events again, want 3", stored)
+	}
+	s.expect(0, reply{"missing": 0, "unknown": 0}, "verify")
+}
+
+func TestRecipeEmptiesEveryTableOfTheInbox(t *testing.T) {
+	t.Parallel()
+	s := newScene(t, harness.Config{NoSlot: true, DDL: []string{}})
+	s.Exec(s.MustDo("outbox", "ddl", "--inbox"))
+	s.Exec(s.recipe("development.md", "TRUNCATE"))
+	// TRUNCATE gives a table a new file.
+	if kept := s.text(`SELECT coalesce(string_agg(relname, ' '), '') FROM pg_class
+		WHERE relnamespace = 'public'::regnamespace AND relkind = 'r' AND relfilenode = oid`); kept != "" {
+		t.Errorf("the statement leaves out %s", kept)
+	}
+}
