@@ -59,6 +59,7 @@ type Decoder struct {
 	scratch   []byte
 	text      textArena
 	raw       byteArena
+	lines     headerArena
 }
 
 type relation struct {

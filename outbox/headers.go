@@ -2,7 +2,6 @@ package outbox
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -96,7 +95,12 @@ func (d *Decoder) header(ev *Event, h headerTemplate) {
 		d.scratch = append(d.scratch, d.cells[p.field]...)
 	}
 	value := d.text.string(d.scratch)
-	ev.fault = cmp.Or(ev.fault, valueFault("the header \""+h.name+"\"", value))
+	if fault := valueFault("", value); fault != "" {
+		ev.blame("", `the header "`+h.name+`"`+fault)
+	}
+	if ev.Headers == nil {
+		ev.Headers = d.lines.take(len(d.headers))
+	}
 	ev.Headers = append(ev.Headers, Header{Name: h.name, Value: value})
 	ev.headerBytes += len(h.name) + len(value) + len(": \r\n")
 }

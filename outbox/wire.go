@@ -40,6 +40,19 @@ func (a *byteArena) take(n int) []byte {
 	return room
 }
 
+// headerArena allocates the header lines of many events at once.
+type headerArena struct{ free []Header }
+
+func (a *headerArena) take(n int) []Header {
+	const events = 128
+	if len(a.free) < n {
+		a.free = make([]Header, n*events)
+	}
+	room := a.free[0:0:n]
+	a.free = a.free[n:]
+	return room
+}
+
 // reader reads big-endian fields. If one is missing, the reader is bad from then on and returns zeros.
 type reader struct {
 	b   []byte

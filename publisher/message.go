@@ -18,7 +18,7 @@ type message struct {
 	origin string
 
 	// The values of the headers in msg, one each, so that an event costs no allocation for them.
-	id, expected, position, committedAt, aggregateID, sequence [1]string
+	id, relayID, expected, position, committedAt, aggregateID, sequence [1]string
 
 	committed      time.Time // the time in committedAt
 	number, places []byte    // the bytes of expected and position
@@ -53,9 +53,15 @@ func (m *message) of(ev *outbox.Event) *nats.Msg {
 	}
 	m.set(outbox.HeaderAggregateID, &m.aggregateID, ev.AggregateID)
 	m.set(outbox.HeaderSequence, &m.sequence, ev.Sequence)
+	relayID := ""
 	for _, h := range ev.Headers {
-		m.add(h.Name, h.Value)
+		if h.Name == outbox.HeaderID { // every event of a set-up has it, or none
+			relayID = h.Value
+		} else {
+			m.add(h.Name, h.Value)
+		}
 	}
+	m.set(outbox.HeaderID, &m.relayID, relayID)
 	m.msg.Subject, m.msg.Data = ev.Subject, ev.Payload
 	return &m.msg
 }
