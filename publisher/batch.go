@@ -63,8 +63,8 @@ func (b *batches) room() bool {
 
 func (b *batches) send(o outgoing) error {
 	ev := o.event
-	large := !b.reader.Stream.Small(ev.Size())
-	if large && b.witness.asking > 0 { // the witness would read it
+	large := !b.reader.Stream.Small(ev.Size() + len(ev.AggregateID) + len(ev.Sequence)) // Size leaves out those two headers
+	if large && b.witness.asking > 0 {                                                  // the witness would read it
 		return errNotYet
 	}
 	if o.idle >= lapse {

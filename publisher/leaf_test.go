@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"net/url"
 	"slices"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -26,7 +28,7 @@ type acrossLeaf struct {
 }
 
 // newAcrossLeaf starts a hub of one or more servers, with a replica of the stream on each.
-func newAcrossLeaf(t *testing.T, servers int, change func(*jetstream.StreamConfig)) *acrossLeaf {
+func newAcrossLeaf(t *testing.T, servers int, change func(*jetstream.StreamConfig), onLeaf ...func(*server.Options)) *acrossLeaf {
 	t.Helper()
 	var hub *server.Options
 	var first *server.Server
@@ -49,9 +51,13 @@ func newAcrossLeaf(t *testing.T, servers int, change func(*jetstream.StreamConfi
 	}
 	t.Cleanup(func() { _ = uplink.Close() })
 	d := &acrossLeaf{driver: &driver{t: t}, uplink: uplink}
-	d.leaf = sandbox.NATSServer(t, &server.Options{LeafNode: server.LeafNodeOpts{
+	leaf := &server.Options{LeafNode: server.LeafNodeOpts{
 		Remotes: []*server.RemoteLeafOpts{{URLs: []*url.URL{{Scheme: "nats", Host: uplink.Addr()}}}},
-	}})
+	}}
+	for _, change := range onLeaf {
+		change(leaf)
+	}
+	d.leaf = sandbox.NATSServer(t, leaf)
 	cfg := jetstream.StreamConfig{Name: "S", Subjects: []string{"s.>"}, Replicas: servers, AllowBatchPublish: true}
 	change(&cfg)
 	if d.js, err = jetstream.New(dial(t, stream.ConnConfig{URL: first.ClientURL()}), jetstream.WithDefaultTimeout(time.Second)); err != nil {
@@ -114,6 +120,7 @@ func TestLargeEventsAcrossALeaf(t *testing.T) {
 					events[i].Payload = events[i].Payload[1:]
 				}
 			}
+			events[4].AggregateID, events[4].Payload = strings.Repeat("a", 20_000), bytes.Repeat([]byte{'x'}, 775_000)
 			d.read(events...)
 			d.mustRun()
 
@@ -164,6 +171,86 @@ func TestReadsAcrossALeafAreThoseOfRequests(t *testing.T) {
 	}
 	if s.Small(1<<20) || s.Findings("s.{topic}").Has("leaf_node") {
 		t.Error("no consumer was used")
+	}
+}
+
+// A stream without large messages works with the permissions of a plain publisher, whichever server enforces them.
+func TestReadsAcrossALeafWithoutPermissionForConsumers(t *testing.T) {
+	t.Parallel()
+	for _, denied := range []string{"$JS.hub.API.CONSUMER.>", "$JS.hub.API.CONSUMER.MSG.NEXT.>"} {
+		for name, restrict := range map[string]func(*server.Options){
+			"the user": func(o *server.Options) {
+				o.NoAuthUser = "relay"
+				o.Users = []*server.User{{Username: "relay", Permissions: &server.Permissions{Publish: &server.SubjectPermission{Deny: []string{denied}}}}}
+			},
+			"the link": func(o *server.Options) { o.LeafNode.Remotes[0].DenyExports = []string{denied} },
+		} {
+			t.Run(name+" "+denied, func(t *testing.T) {
+				t.Parallel()
+				d := newAcrossLeaf(t, 1, func(*jetstream.StreamConfig) {}, restrict)
+				ids := d.warm()
+				s, last, err := d.p.Probe(t.Context())
+				if err != nil || last.EventID != ids[len(ids)-1] || !s.Findings("s.{topic}").Has("leaf_node") {
+					t.Errorf("the last message is %+v, or nothing warns: %v", last, err)
+				}
+			})
+		}
+	}
+}
+
+// The hub's answer to the question about the user is occasionally the first. Here it is the only one.
+func TestPermissionsOfTheLeafNodeAreNotTheUsers(t *testing.T) {
+	t.Parallel()
+	d := newAcrossLeaf(t, 1, func(*jetstream.StreamConfig) {})
+	proxy, err := sandbox.StartProxy(t.Context(), d.leaf.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer proxy.Close()
+	var fromHub atomic.Bool
+	proxy.OnNATS(func(m sandbox.NATSMessage) sandbox.Action {
+		if !bytes.Contains(m.Body, []byte(`"data":{"user"`)) {
+			return sandbox.Forward
+		}
+		if bytes.Contains(m.Body, []byte(d.leaf.ID())) {
+			return sandbox.Drop
+		}
+		fromHub.Store(true)
+		return sandbox.Forward
+	})
+	d.p.cfg.Conn.URL = "nats://" + proxy.Addr()
+	if _, _, err := d.p.Probe(t.Context()); err != nil || !fromHub.Load() {
+		t.Errorf("the hub has answered: %t; the probe's error: %v", fromHub.Load(), err)
+	}
+}
+
+// A cluster drops the request for a consumer while it elects its meta leader. That says nothing about the next request.
+func TestUnansweredConsumerIsNoReasonForARequest(t *testing.T) {
+	t.Parallel()
+	d := newAcrossLeaf(t, 1, func(*jetstream.StreamConfig) {})
+	if _, err := d.js.Publish(t.Context(), "s.a", make([]byte, 900_000)); err != nil {
+		t.Fatal(err)
+	}
+	proxy, err := sandbox.StartProxy(t.Context(), d.leaf.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer proxy.Close()
+	var dropped atomic.Bool
+	proxy.OnNATS(func(m sandbox.NATSMessage) sandbox.Action {
+		if strings.Contains(m.Subject, ".CONSUMER.CREATE.") && dropped.CompareAndSwap(false, true) {
+			return sandbox.Drop
+		}
+		return sandbox.Forward
+	})
+	nc, link := dial(t, stream.ConnConfig{URL: "nats://" + proxy.Addr()}), d.link()
+	s, err := stream.Inspect(t.Context(), nc, "hub", "S")
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := stream.Reader{Conn: nc, Domain: "hub", Stream: s, Subjects: ">"}
+	if m, err := r.At(t.Context(), 1); err != nil || m.PayloadBytes != 900_000 || !dropped.Load() || d.link() != link {
+		t.Errorf("the read has %d bytes, or the leaf node's connection was closed: %v", m.PayloadBytes, err)
 	}
 }
 

@@ -55,6 +55,9 @@ func (r *Reader) readAcrossLeaf(ctx context.Context, q query) (Message, error) {
 			}
 		}
 		m, host, err := r.peek(ctx, q)
+		if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil { // the cluster has dropped a request
+			continue
+		}
 		if err != nil {
 			return Message{}, err
 		}
@@ -67,7 +70,7 @@ func (r *Reader) readAcrossLeaf(ctx context.Context, q query) (Message, error) {
 		}
 		return m, nil
 	}
-	return Message{}, r.failed(fmt.Errorf("no consumer was placed on the stream's leader within %s", apiTimeout))
+	return Message{}, r.failed(fmt.Errorf("no consumer has answered from the stream's leader within %s", apiTimeout))
 }
 
 // answeredBy reports whether the first message of the query's consumer, 0 if it has none, is the one that was asked for.
@@ -96,7 +99,7 @@ func (r *Reader) peek(ctx context.Context, q query) (m Message, host string, err
 	}
 	raw, err := ask(ctx, r.Conn, apiPrefix(r.Domain)+"CONSUMER.MSG.NEXT."+r.Stream.Name+"."+info.Name, []byte(`{"batch":1,"no_wait":true}`), false)
 	if err != nil {
-		return m, "", r.withoutConsumers(ctx)
+		return m, "", r.consumerFailed(ctx, err)
 	}
 	if raw.Reply == "" && raw.Header.Get("Status") == "404" {
 		return m, host, nil
@@ -126,14 +129,27 @@ func (r *Reader) createPeeker(ctx context.Context, q query) (info jetstream.Cons
 	patient, stop := refusable(patient, r.Conn)
 	defer stop()
 	request := map[string]any{"stream_name": r.Stream.Name, "config": config}
-	if apiRequest(patient, r.Conn, r.Domain, "CONSUMER.CREATE."+r.Stream.Name+"."+config.Name, request, &info) != nil {
-		return info, r.withoutConsumers(ctx)
+	if err := apiRequest(patient, r.Conn, r.Domain, "CONSUMER.CREATE."+r.Stream.Name+"."+config.Name, request, &info); err != nil {
+		return info, r.consumerFailed(ctx, errors.Join(err, context.Cause(patient)))
 	}
 	return info, nil
 }
 
-// withoutConsumers explains a consumer that has failed: by a fault of JetStream, or else by a missing permission or quota.
-func (r *Reader) withoutConsumers(ctx context.Context) error {
+// isRefusal reports whether a request has failed for a lack of permission or quota. A hub that denies the subject to the whole
+// leaf node shows as no responders. Silence is no refusal: a cluster drops requests during an election.
+func isRefusal(err error) bool {
+	if _, answered := errors.AsType[*APIError](err); answered {
+		return !errors.Is(err, ErrStreamUnavailable)
+	}
+	return errors.Is(err, ErrNoPermission) || errors.Is(err, ErrNoJetStream) || errors.Is(err, nats.ErrNoResponders)
+}
+
+// consumerFailed returns errNoConsumers if JetStream works and refuses the consumer. Any other failure may pass, and is not worth
+// a request that could close the connection.
+func (r *Reader) consumerFailed(ctx context.Context, cause error) error {
+	if !isRefusal(cause) {
+		return r.failed(cause)
+	}
 	if _, err := Inspect(ctx, r.Conn, r.Domain, r.Stream.Name); err != nil {
 		return err
 	}

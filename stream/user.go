@@ -65,20 +65,26 @@ func AskUser(ctx context.Context, nc *nats.Conn) (*User, error) {
 	} else if err != nil {
 		return nil, err
 	}
-	answer, err := sub.NextMsgWithContext(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("the server does not say what this user may do: %w", err)
+	for {
+		answer, err := sub.NextMsgWithContext(ctx)
+		if err != nil {
+			return nil, fmt.Errorf("the server does not say what this user may do: %w", err)
+		}
+		if answer.Header.Get("Status") == "503" {
+			return nil, errors.New("the server does not say what this user may do")
+		}
+		var reply struct {
+			Server struct{ ID string }
+			Data   *User
+		}
+		if err := json.Unmarshal(answer.Data, &reply); err != nil || reply.Data == nil {
+			return nil, errors.Join(errors.New("the server's answer about this user cannot be read"), err)
+		}
+		// Behind a leaf node the hub answers too, about the leaf node's connection, to which it denies JetStream's API.
+		if reply.Server.ID == nc.ConnectedServerId() {
+			return reply.Data, nil
+		}
 	}
-	if answer.Header.Get("Status") == "503" {
-		return nil, errors.New("the server does not say what this user may do")
-	}
-	var reply struct {
-		Data *User `json:"data"`
-	}
-	if err := json.Unmarshal(answer.Data, &reply); err != nil || reply.Data == nil {
-		return nil, errors.Join(errors.New("the server's answer about this user cannot be read"), err)
-	}
-	return reply.Data, nil
 }
 
 // refused waits until the server has seen everything that was sent, and returns its refusal, if there is one: a refusal
