@@ -113,6 +113,7 @@ type readBack struct {
 	read    int // claims
 	unread  []claim
 	refuted []refutation
+	void    bool        // the stream no longer has the history of the claims
 	failure *EpochError // nil if all claims hold
 }
 

@@ -12,8 +12,8 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// ErrReplay is the error of a Resume after a deferred read-back has found another message in place of an event. That event has
-// left the window, so the session must end: PostgreSQL then sends it again.
+// ErrReplay is the error of a Resume after a deferred read-back has found another message in place of an event, or another
+// stream. That event has left the window, so the session must end: PostgreSQL then sends it again.
 var ErrReplay = errors.New("an event that was read back late is not in the stream")
 
 // doubts are the events whose claims could not be read back, because JetStream's API does not answer. Publishing needs only
@@ -23,6 +23,8 @@ type doubts struct {
 	unread  []claim // of this epoch, whose events are still in the window
 	cause   error   // why they are unread
 	events  []doubt
+	created time.Time     // of the stream that has acked the first of them
+	void    bool          // that stream no longer has their sequences
 	reading chan readBack // the result of this epoch's read; nil if none runs
 	refuted []refutation  // until the next session has compared them
 }
@@ -57,6 +59,7 @@ func (p *Publisher) popInDoubt(sequence uint64) bool {
 		return false
 	}
 	if len(d.events) == 0 {
+		d.created, d.void = p.stream.Created, false
 		p.log.Warn("stored events cannot be read back: sending one at a time, and confirming none until they are read",
 			"code", finding.ReadBackDeferred, "reason", d.cause, "fix", "restore JetStream's API: nats server report jetstream")
 	}
@@ -82,17 +85,17 @@ func (p *Publisher) tendDoubts(e *epoch) {
 	for i := range d.events {
 		claims[i] = d.events[i].claim
 	}
-	reading := make(chan readBack, 1)
+	reading, created := make(chan readBack, 1), d.created
 	d.reading = reading
 	e.spawn(func(ctx context.Context) {
-		reading <- e.readLate(ctx, claims)
+		reading <- e.readLate(ctx, claims, created)
 		e.wake()
 	})
 }
 
 func (p *Publisher) resolve(e *epoch, result readBack) {
 	d := &p.doubts
-	d.refuted = result.refuted
+	d.refuted, d.void = result.refuted, result.void
 	if result.failure != nil {
 		e.fail(result.failure)
 		return
@@ -112,13 +115,13 @@ func (p *Publisher) resolve(e *epoch, result readBack) {
 const readLateEvery = time.Second
 
 // readLate reads the claims back as soon as the API answers. It gives up only when the epoch ends.
-func (e *epoch) readLate(ctx context.Context, claims []claim) readBack {
+func (e *epoch) readLate(ctx context.Context, claims []claim, created time.Time) readBack {
 	r := e.reader
 	for {
 		// A missing message counts as removed, which it is only in a stream that still has this history.
 		s, err := stream.Inspect(ctx, r.Conn, r.Domain, r.Stream.Name)
-		if err == nil && (!s.Created.Equal(r.Stream.Created) || s.LastSeq < claims[len(claims)-1].seq) {
-			return readBack{failure: &EpochError{Code: finding.Sequence, Text: "the stream has lost messages, or is another one"}}
+		if err == nil && (!s.Created.Equal(created) || s.LastSeq < claims[len(claims)-1].seq) {
+			return readBack{void: true, failure: &EpochError{Code: finding.Sequence, Text: "the stream has lost messages, or is another one"}}
 		}
 		if err == nil {
 			if result := e.readBack(ctx, claims, 0); len(result.unread) == 0 {
@@ -135,10 +138,14 @@ func (e *epoch) readLate(ctx context.Context, claims []claim) readBack {
 
 // replay returns an ErrReplay if an event in doubt must be sent again.
 func (d *doubts) replay() error {
-	if len(d.refuted) == 0 || len(d.events) == 0 {
-		return nil
+	switch {
+	case len(d.events) == 0:
+	case d.void:
+		return fmt.Errorf("%w: the stream has lost messages, or is another one", ErrReplay)
+	case len(d.refuted) > 0:
+		return fmt.Errorf("%w: another message has sequence %d of event %q", ErrReplay, d.refuted[0].seq, d.refuted[0].id)
 	}
-	return fmt.Errorf("%w: another message has sequence %d of event %q", ErrReplay, d.refuted[0].seq, d.refuted[0].id)
+	return nil
 }
 
 // recall tells a new session's tail about the messages that have taken an event's id, so that the two are compared. The duplicate

@@ -146,6 +146,49 @@ func TestLateReadBackFindsACollision(t *testing.T) {
 	d.expectReused(d.run(), ids[at], at)
 }
 
+// The new stream begins after the old one's last sequence, so the events in doubt look as if its limits had removed them.
+func TestEventsInDoubtAreNotProvedByAnotherStream(t *testing.T) {
+	t.Parallel()
+	d := newDriver(t, batched)
+	proxy := d.viaProxy()
+	d.p.cfg.AckTimeout = sandbox.Stretch(2 * time.Second)
+	receipts := d.deferring()
+	d.warm()
+	var silent atomic.Bool
+	silent.Store(true)
+	proxy.OnNATS(func(m sandbox.NATSMessage) sandbox.Action {
+		if m.ToServer && strings.HasPrefix(m.Subject, "$JS.API.") && silent.Load() {
+			return sandbox.Drop
+		}
+		return sandbox.Forward
+	})
+	d.p.scope.contended = contendedFor // every message is read back
+	events, _ := series(warmUp+1, warmUp+6)
+	d.read(events...)
+	d.mustRun()
+	proved := len(*receipts)
+	if d.p.Proved() == d.p.Stored() {
+		t.Fatal("no event is in doubt")
+	}
+
+	next := d.stream.CachedInfo().Config
+	next.FirstSeq = 1000
+	err := d.js.DeleteStream(t.Context(), next.Name)
+	if err == nil {
+		d.stream, err = d.js.CreateStream(t.Context(), next)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	silent.Store(false)
+	if d.awaitProof() == nil || len(*receipts) != proved {
+		t.Fatalf("the events in doubt are proved: %v", *receipts)
+	}
+	if err := d.resume(0); !errors.Is(err, ErrReplay) {
+		t.Fatalf("the session goes on: %v", err)
+	}
+}
+
 func TestReadBacksFitASubscriptionLimit(t *testing.T) {
 	t.Parallel()
 	d := newDriverOn(t, &server.Options{JetStream: true, MaxSubs: 20}, batched)
