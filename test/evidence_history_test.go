@@ -58,6 +58,57 @@ func TestReceiptsFallWithTheBrokersHistory(t *testing.T) {
 	}
 }
 
+// As before, but the message at the last lost sequence is gone, as it would be in a work queue.
+func TestLostHistoryShowsBelowAMessageThatIsGone(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	for name, takeSequences := range map[string]func(*scene){
+		"another publisher": func(s *scene) {
+			for range 6 {
+				_, err := s.JS.Publish(t.Context(), s.Subject("other"), nil)
+				s.must(err)
+			}
+			s.must(s.Stream().DeleteMsg(t.Context(), 7))
+			s.deliver(1, noAudit)
+		},
+		"relay, before it writes its first receipt": func(s *scene) {
+			s.run(noAudit)
+			blocker := connect(t, s.World)
+			_, err := blocker.Exec(t.Context(), `BEGIN; LOCK relay_state.ledger`)
+			s.must(err)
+			s.write(1)
+			s.await(`EXISTS (SELECT FROM pg_locks WHERE relation = 'relay_state.ledger'::regclass AND NOT granted)`)
+			s.write(5)
+			s.WaitCount(9)
+			for sequence := uint64(4); sequence <= 8; sequence++ {
+				s.must(s.Stream().DeleteMsg(t.Context(), sequence))
+			}
+			s.must(blocker.Close(t.Context()))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := startForgetful(t)
+			s := sceneOf(t, f.w)
+			s.deliver(3, noAudit)
+			s.stop()
+			f.keep()
+			s.deliver(4, noAudit)
+			s.stop()
+			f.forget()
+			takeSequences(s)
+			s.awaitReceipts()
+			s.stop()
+			// Only this record outlasts the newer receipts for those sequences.
+			if losses := s.text(`SELECT jsonb_path_query_array(value, '$.**.rewound') FROM relay_state.slots WHERE section = 'ledger'`); losses == "[]" {
+				t.Error("the ledger has not recorded the loss")
+			}
+			s.expireAll()
+			s.pruneKeeps(4, 7)
+		})
+	}
+}
+
 // A purge is one range in the ledger's header, and outlasts the time at which the messages would have expired.
 func TestPurgeStaysALoss(t *testing.T) {
 	t.Parallel()

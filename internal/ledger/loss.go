@@ -24,12 +24,23 @@ func (h *Header) Lose(loss Loss) {
 		loss.Last = math.MaxInt64
 	}
 	history := &h.Streams[len(h.Streams)-1]
-	history.Losses, h.Unrepaired = slices.Concat(history.Losses[len(history.Losses)/mostLosses:], []Loss{loss}), true
+	losses := slices.Concat(history.Losses, []Loss{loss})
+	if len(losses) > mostLosses { // the two oldest become one, which keeps too many rows rather than too few
+		a, b := losses[0], losses[1]
+		losses[1] = Loss{Range{min(a.First, b.First), max(a.Last, b.Last)}, max(a.Chunk, b.Chunk), a.Rewound || b.Rewound}
+		losses = losses[1:]
+	}
+	history.Losses, h.Unrepaired = losses, true
 }
 
 // Lost reports whether a loss voids the receipt that a chunk has for a sequence.
 func (h History) Lost(chunk int64, sequence uint64) bool {
 	return slices.ContainsFunc(h.Losses, func(l Loss) bool { return chunk <= l.Chunk && l.Has(sequence) })
+}
+
+// voids reports whether one loss voids every receipt of a segment.
+func (h History) voids(s *Segment) bool {
+	return slices.ContainsFunc(h.Losses, func(l Loss) bool { return s.Through <= l.Chunk && l.Has(s.First) && l.Has(s.Last) })
 }
 
 // Accounts returns the part of a chunk's range that the broker has not issued again since.
@@ -76,15 +87,21 @@ func (r Receipts) Last(ctx context.Context, in Range) (last Found, err error) {
 	err = r.improve(ctx, tail, in, &last)
 	for i := len(r.Index) - 1; i >= 0 && err == nil; i-- {
 		s := &r.Index[i]
-		if overlaps := s.First <= in.Last && s.Last >= max(in.First, last.Sequence); overlaps && s.Stream == r.History.Stream {
+		overlaps := s.Stream == r.History.Stream && s.First <= in.Last && s.Last >= max(in.First, last.Sequence)
+		if overlaps && !r.History.voids(s) {
 			err = r.improve(ctx, IDs{s.After, min(s.Through, tail.Through)}, in, &last)
 		}
 	}
 	return last, err
 }
 
-// improve replaces last by a later receipt among some chunks. It reads one chunk at a time, since the first is usually right.
+// improve replaces last by a later receipt among some chunks. It reads one chunk at a time, since the first is usually right,
+// and none that a loss voids as a whole.
 func (r Receipts) improve(ctx context.Context, ids IDs, in Range, last *Found) error {
+	var lostChunks, lostFrom, lostTo []int64
+	for _, l := range r.History.Losses {
+		lostChunks, lostFrom, lostTo = append(lostChunks, l.Chunk), append(lostFrom, int64(l.First)), append(lostTo, int64(l.Last))
+	}
 	beforeSequence, beforeID := uint64(math.MaxInt64), int64(0)
 	for found := true; found; {
 		found = false
@@ -102,8 +119,12 @@ func (r Receipts) improve(ctx context.Context, ids IDs, in Range, last *Found) e
 			found = true
 			return nil
 		}, `entries`+ofSlot+` AND id > $2 AND id <= $3 AND stream = $4 AND first_seq <= $5 AND last_seq >= $6
-			AND (last_seq, id) < ($7, $8) AND octet_length(entries) > 0 ORDER BY last_seq DESC, id DESC LIMIT 1`,
-			ids.After, ids.Through, r.History.Stream, in.Last, max(in.First, last.Sequence), beforeSequence, beforeID)
+			AND (last_seq, id) < ($7, $8) AND octet_length(entries) > 0
+			AND NOT EXISTS (SELECT FROM unnest($9::bigint[], $10::bigint[], $11::bigint[]) AS lost (chunk, first, last)
+				WHERE id <= chunk AND first <= first_seq AND last_seq <= last)
+			ORDER BY last_seq DESC, id DESC LIMIT 1`,
+			ids.After, ids.Through, r.History.Stream, in.Last, max(in.First, last.Sequence), beforeSequence, beforeID,
+			lostChunks, lostFrom, lostTo)
 		if err != nil {
 			return err
 		}

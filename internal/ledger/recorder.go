@@ -69,8 +69,8 @@ type buffered struct {
 type Opening struct {
 	Stream stream.State // as the publisher saw it before them
 	First  uint64       // the sequence of the first
-	// KeyAt returns the event that the publisher has stored at a sequence since.
-	KeyAt func(sequence uint64) (stream.Key, bool)
+	// Latest returns the one with the highest sequence up to a limit, the zero Entry if there is none.
+	Latest func(limit uint64) Entry
 }
 
 // Open prepares the ledger for receipts, and returns the present era.
@@ -255,7 +255,7 @@ func (r *Recorder) write(ctx context.Context, chunks []buffered) (rest []buffere
 		}
 	}()
 	if first := &chunks[0]; first.opens || r.opened != first.Stream {
-		opening := Opening{Stream: first.stream, First: first.First, KeyAt: func(sequence uint64) (stream.Key, bool) { return keyAt(chunks, sequence) }}
+		opening := Opening{Stream: first.stream, First: first.First, Latest: func(limit uint64) Entry { return latestIn(chunks, limit) }}
 		if r.era, err = r.open(ctx, r.conn, opening); err != nil {
 			return chunks, err
 		}
@@ -287,18 +287,18 @@ func oneTransaction(chunks []buffered) int {
 	return len(chunks)
 }
 
-func keyAt(chunks []buffered, sequence uint64) (stream.Key, bool) {
+func latestIn(chunks []buffered, limit uint64) (latest Entry) {
 	for i := range chunks {
-		if !chunks[i].Has(sequence) || chunks[i].Stream != chunks[0].Stream {
+		if chunks[i].First > limit || chunks[i].Stream != chunks[0].Stream {
 			continue
 		}
 		for e := range chunks[i].Entries() {
-			if e.Sequence == sequence {
-				return e.Key, true
+			if latest.Sequence < e.Sequence && e.Sequence <= limit {
+				latest = e
 			}
 		}
 	}
-	return stream.Key{}, false
+	return latest
 }
 
 // checked returns the chunk to store. A duplicate ack that names a sequence from before the event's era is that of an event

@@ -3,7 +3,6 @@ package reconcile
 import (
 	"cmp"
 	"context"
-	"errors"
 	"math"
 
 	"github.com/nats-io/nats.go"
@@ -75,7 +74,7 @@ func findLosses(
 	reader := &stream.Reader{Conn: nc, Domain: cfg.NATS.JSDomain, Stream: w.Observed.State, Subjects: ">"}
 	rewound, err := receipts.Suffix(ctx, ledger.Range{First: 1, Last: math.MaxInt64}, func(e ledger.Entry) (bool, error) {
 		w.last = cmp.Or(w.last, e) // the search begins there
-		return overwritten(ctx, reader, e, opening)
+		return present{reader, opening}.overwrites(ctx, receipts, e)
 	})
 	if err != nil {
 		return w, err
@@ -91,25 +90,4 @@ func findLosses(
 		}
 	}
 	return w, err
-}
-
-// overwritten reports whether the stream has provably gone back to before a receipt's sequence. A message that is gone proves
-// nothing either way.
-func overwritten(ctx context.Context, r *stream.Reader, receipt ledger.Entry, opening *ledger.Opening) (bool, error) {
-	if receipt.Sequence > r.Stream.LastSeq {
-		return true, nil
-	}
-	if opening != nil {
-		if key, stored := opening.KeyAt(receipt.Sequence); stored {
-			return key != receipt.Key, nil
-		}
-	}
-	if receipt.Sequence < r.Stream.FirstSeq {
-		return false, nil
-	}
-	m, err := r.At(ctx, receipt.Sequence)
-	if errors.Is(err, stream.ErrNoMessage) || errors.Is(err, stream.ErrNoPermission) {
-		return false, nil
-	}
-	return err == nil && stream.KeyOf(m.EventID) != receipt.Key, err
 }
