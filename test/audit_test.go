@@ -213,3 +213,18 @@ func TestAuditDoesNotWaitForAConfirmDelay(t *testing.T) {
 	s.writeUnpublished(2)
 	s.Start(auditOften, "--confirm-delay=1h").WaitLog("code=events_missing events=2")
 }
+
+// A leader that shows no result cannot show that its audit is overdue.
+func TestBlockedAuditShowsTheLastResult(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{Postgres: ownPostgres(t, nil)}) // the lock would hold up other tests' new slots
+	s.deliver(1, auditOften)
+	s.await(`EXISTS (SELECT FROM relay_state.slots WHERE section = 'audit')`)
+	s.stop()
+	_, err := connect(t, s.World).Exec(t.Context(), `BEGIN; LOCK relay_state.ledger`)
+	s.must(err)
+	s.relay = s.Start(auditOften, "--listen=127.0.0.1:0")
+	s.relay.WaitLog("leading")
+	s.awaitPage("/metrics", "relay_audit_stale 0")
+}

@@ -55,6 +55,18 @@ func (f *facts) horizon() *reconcile.Horizon {
 
 // check gathers the facts, and records the stream's limits and losses.
 func (a *Auditor) check(ctx context.Context, conn *pgx.Conn, nc *nats.Conn) (now facts, err error) {
+	access, err := state.CheckAccess(ctx, conn) // a refused statement would go to the server's log each time
+	if err != nil {
+		return now, err
+	}
+	// The result of a repair, or of the last leader, comes first: if the rest keeps failing, it is what becomes stale.
+	if now.hasLedger = access.Write; now.hasLedger {
+		stored, err := reconcile.LoadSummary(ctx, conn, a.Slot.Slot)
+		if err != nil {
+			return now, err
+		}
+		a.publish(stored)
+	}
 	s, err := slot.Inspect(ctx, conn, a.Slot)
 	if err != nil {
 		return now, err
@@ -73,11 +85,6 @@ func (a *Auditor) check(ctx context.Context, conn *pgx.Conn, nc *nats.Conn) (now
 		}
 		now.tables, now.activity = append(now.tables, inspected), now.activity+activity
 	}
-	access, err := state.CheckAccess(ctx, conn) // a refused statement would go to the server's log each time
-	if err != nil {
-		return now, err
-	}
-	now.hasLedger = access.Write
 	if now.hasLedger {
 		err = a.checkLedger(ctx, conn, nc, s, &now)
 	} else {
@@ -110,9 +117,7 @@ func (a *Auditor) checkLedger(ctx context.Context, conn *pgx.Conn, nc *nats.Conn
 		return err
 	}
 	a.Recorder.Enable(true)
-	stored, err := reconcile.LoadSummary(ctx, conn, a.Slot.Slot) // of a repair, or of the last leader
-	a.publish(stored)
-	return err
+	return nil
 }
 
 // checkStream keeps the stream's history in memory, for a role without the ledger.

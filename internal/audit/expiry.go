@@ -18,6 +18,7 @@ const (
 // round is a walk through the ledger's segments, a few at each turn.
 type round struct {
 	after    int64  // the last chunk that was examined; 0 between two rounds
+	through  int64  // the chunk at which it ends: under load, new segments come faster than they are examined
 	activity string // of the tables when the last round began
 }
 
@@ -68,7 +69,7 @@ func (a *Auditor) expire(ctx context.Context, conn *pgx.Conn, now *facts) error 
 	}
 	// An idle table is not probed again.
 	if changes := now.activity + old[len(old)-1].SealedAt.String(); a.round.after == 0 && a.round.activity != changes {
-		a.round = round{after: -1, activity: changes}
+		a.round = round{after: -1, through: old[len(old)-1].Through, activity: changes}
 	}
 	probes, expired := 0, 0
 	for _, s := range old {
@@ -93,7 +94,7 @@ func (a *Auditor) expire(ctx context.Context, conn *pgx.Conn, now *facts) error 
 			break
 		}
 	}
-	if a.round.after >= old[len(old)-1].Through {
+	if a.round.after >= min(a.round.through, old[len(old)-1].Through) {
 		a.round.after = 0
 	}
 	return nil
