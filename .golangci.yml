@@ -167,6 +167,7 @@ linters:
             - github.com/relay/relay/internal/healing$
             - github.com/relay/relay/internal/ledger$
             - github.com/relay/relay/internal/mark$
+            - github.com/relay/relay/internal/pgtext$
             - github.com/relay/relay/internal/quote$
             - github.com/relay/relay/internal/reconcile$
             - github.com/relay/relay/internal/servers$

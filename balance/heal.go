@@ -249,6 +249,9 @@ func (h *healer) admit(ctx context.Context, c *comparison) error {
 		return err
 	}
 	f.Removed = c.report.Removed
+	if !h.gone(h.state) { // a refusal does not stop this slot, so the statement must spare the rows that it will deliver
+		f.RenumberSQL = c.report.RenumberSQL
+	}
 	if !c.parkedAlready() {
 		f.Reused = c.report.Counts[IDReused]
 		if !h.Park {

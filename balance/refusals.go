@@ -71,11 +71,11 @@ func isRival(own slot.State, host servers.Host) bool {
 // history returns the facts about the events that the stream has had, and this database has not. repaired means that an
 // interrupted repair from this server may have stored some. See [reconcile.Comparison.Divergence] for watch.
 func (c *comparison) history(ctx context.Context, conn *pgx.Conn, repaired bool, watch time.Duration) (f healing.Facts, d reconcile.Divergence, err error) {
-	if d, err = c.Divergence(ctx, watch); err != nil {
+	if d, err = c.Divergence(ctx, c.ids.rivalsIn, watch); err != nil {
 		return f, d, err
 	}
 	if d.Events > 0 { // by their ids alone, the messages whose ids were issued again seem to have rows
-		d.Events, d.First = d.Events+c.ids.rivals, least(d.First, c.ids.firstRival)
+		d.Events, d.First = d.Events+c.ids.rivals, least(d.First, c.ids.rivalsIn.First)
 	}
 	f = healing.Facts{Concurrent: d.Concurrent, RolledBack: d.Events, Restored: d.Events > 0 && !d.Promoted, Lag: d.Span}
 	// In a shared stream the holes are mostly those of other publishers, which matter only if they leave a row in doubt.

@@ -50,6 +50,7 @@ func TestReissuableIDs(t *testing.T) {
 		"their messages are gone":        {serial{last: 60}, unseen, unsentIDs{}, &idRange{61, 1161}},
 		"and it has run past them":       {serial{last: 9000}, unseen, unsentIDs{afterFork: 61}, &idRange{61, 1161}},
 		"and it was advanced in time":    {serial{last: 9000}, unseen, unsentIDs{afterFork: 8000}, nil},
+		"but not by a backlog":           {serial{last: 9000}, rolledBackIDs{unseen: 10, before: unseen.before, between: 7970}, unsentIDs{afterFork: 8000}, &idRange{8000, 9100}},
 		"and nothing shows where it is":  {serial{}, unseen, unsentIDs{}, &idRange{}},
 		"and nothing shows where it was": {serial{last: 9000}, rolledBackIDs{unseen: 1}, unsentIDs{}, &idRange{9001, 10011}},
 	} {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/relay/relay/internal/ledger"
 	"github.com/relay/relay/internal/quote"
 	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/outbox"
@@ -45,14 +46,15 @@ func (c *comparison) readSerial(ctx context.Context, conn *pgx.Conn) (s serial, 
 type unsentIDs struct {
 	reused  []string // that another event has, and no other row; up to mostUnsent
 	highest int64
-	// rivals counts the messages without a receipt whose ids these rows have got, and firstRival is their lowest sequence.
-	rivals, firstRival uint64
-	afterFork          int64 // the lowest of a row that was committed after the fork; 0 if there is none
+	// rivals counts the messages without a receipt whose ids these rows have got, and rivalsIn has their sequences.
+	rivals    uint64
+	rivalsIn  ledger.Range
+	afterFork int64 // the lowest of a row that was committed after the fork; 0 if there is none
 }
 
 func (u *unsentIDs) add(a absent, id string, accounted bool) {
 	if a.kind == reconcile.Reused && a.sequence != 0 && !accounted {
-		u.rivals, u.firstRival = u.rivals+1, least(u.firstRival, a.sequence)
+		u.rivals, u.rivalsIn = u.rivals+1, u.rivalsIn.With(a.sequence)
 	}
 	if a.kind == reconcile.Reused && !a.shared && len(u.reused) < mostUnsent {
 		u.reused = append(u.reused, id)
@@ -71,15 +73,20 @@ func least[T int64 | uint64](a, b T) T { return min(cmp.Or(a, b), cmp.Or(b, a)) 
 type rolledBackIDs struct {
 	lowest, highest int64      // of those whose messages the stream still has
 	unseen          uint64     // the others
+	between         uint64     // rows in doubt, whose ids can lie between those and the last receipt
 	before          stream.Key // the id of the last event with a receipt; zero if there is none
 }
 
-// reach returns how many ids after the last receipt may have been rolled back. Transactions that abort take ids, too.
-func (r rolledBackIDs) reach() int64 { return 1000 + 10*int64(min(r.unseen, math.MaxInt32)) }
+// idsOf returns how many ids so many events may have taken. Transactions that abort take ids, too.
+func idsOf(events uint64) int64 { return 1000 + 10*int64(min(events, math.MaxInt32)) }
 
-// near reports whether an id is within reach of the last receipt's, of which the ledger has only a hash.
+// reach returns how many ids may have been rolled back.
+func (r rolledBackIDs) reach() int64 { return idsOf(r.unseen) }
+
+// near reports whether the sequence can have come from the last receipt's id to this one without being advanced. The ledger has
+// only a hash of that id.
 func (r rolledBackIDs) near(id int64) bool {
-	for n := id - r.reach(); n <= id+r.reach(); n++ {
+	for n := id - idsOf(r.unseen+r.between); n <= id+r.reach(); n++ {
 		if stream.KeyOf(strconv.FormatInt(n, 10)) == r.before {
 			return true
 		}
@@ -159,7 +166,7 @@ func (c *comparison) reissue(ctx context.Context, conn *pgx.Conn, d reconcile.Di
 
 // readRolledBack needs a comparison without a slot, in which the rolled-back events are the slot's last messages.
 func (c *comparison) readRolledBack(ctx context.Context, d reconcile.Divergence, events uint64) (rolledBackIDs, error) {
-	lost := rolledBackIDs{unseen: events, before: c.Holes.LastKey}
+	lost := rolledBackIDs{unseen: events, between: c.doubt.doubtful, before: c.Holes.LastKey}
 	if d.Events == 0 {
 		return lost, nil
 	}

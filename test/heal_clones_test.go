@@ -49,14 +49,47 @@ func TestSecondPrimaryIsRefused(t *testing.T) {
 	queue.must(harness.Difference(eventIDs(4, 5), queue.remaining(3)))
 }
 
+// The clone has a row for each id that production has delivered since, so no message lacks one.
+func TestCloneWithTheSameSerialIDsIsRefused(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	p := startPair(t, sandbox.PG(t).Major())
+	s := numberedScene(t, p.primary, nil)
+	deliver := func() {
+		s.writeNumbered(2)
+		s.run(noAudit)
+		s.stop()
+	}
+	deliver()
+	production, end := s.Conn, s.text(`pg_current_wal_flush_lsn()`)
+	clone := p.connect(t, s.Database)
+	s.Conn = clone
+	s.await(`pg_last_wal_replay_lsn() >= $1::text::pg_lsn`, end)
+	p.promote(t, s.World, clone)
+	s.await(`EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'walwriter')`)
+	s.Conn = production
+	s.Exec(`SELECT setval('outbox_id_seq', 100)`)
+	deliver()
+	s.Conn = clone
+	s.Exec(`SELECT setval('outbox_id_seq', 100)`)
+	s.writeNumbered(5)
+	s.Exec(`SELECT pg_switch_wal(); CREATE TABLE other (); SELECT pg_switch_wal()`)
+
+	code, _, refusal := s.Do("repair", "--yes", "--database-url="+p.on(s.Database))
+	if says(t, "repair", refusal, "this is a clone or a second primary"); code == 0 || s.Count() != 4 {
+		t.Errorf("exit %d, and production's stream has %d messages", code, s.Count())
+	}
+}
+
 // A snapshot of the disk has the slot, so no repair looks at it.
 func TestSnapshotIsKeptFromTheStream(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	pg := ownPostgres(t, nil)
 	s, queue := newScene(t, harness.Config{Postgres: pg}), newScene(t, harness.Config{Postgres: pg, Stream: asWorkQueue})
+	leftover := newScene(t, harness.Config{Postgres: pg}) // keeps its first message, like a work queue with one that nobody acks
 	deliver := func() {
-		for _, s := range []*scene{s, queue} {
+		for _, s := range []*scene{s, queue, leftover} {
 			s.deliver(1, noAudit)
 			s.stop()
 		}
@@ -67,11 +100,13 @@ func TestSnapshotIsKeptFromTheStream(t *testing.T) {
 	snapshot, err := pg.StartCopy(t.Context(), sandbox.PostgresConfig{})
 	s.must(err)
 	t.Cleanup(func() { s.must(snapshot.Close()) })
-	changeFor(t, pg.Start, s, queue)
+	changeFor(t, pg.Start, s, queue, leftover)
 	deliver()
+	s.must(leftover.Stream().DeleteMsg(t.Context(), 2))
 
 	there := func(s *scene) string { return strings.Replace(s.Database, pg.Addr(), snapshot.Addr(), 1) }
 	queue.exits5("this is a clone or a second primary", "--database-url="+there(queue))
+	leftover.exits5("this is a clone or a second primary", "--database-url="+there(leftover))
 	production, clone, url := s.Conn, connectTo(t, there(s)), "--database-url="+there(s)
 	s.Conn = clone
 	s.write(1)

@@ -3,6 +3,7 @@ package test
 import (
 	"context"
 	"regexp"
+	"strings"
 	"testing"
 	"time"
 
@@ -97,7 +98,9 @@ func TestReissuedIDsTakeOneStatement(t *testing.T) {
 	sandbox.Long(t)
 	pg := ownPostgres(t, map[string]string{"track_commit_timestamp": "on"})
 	kept, consumed, late := numberedScene(t, pg, nil), numberedScene(t, pg, asLongWorkQueue), numberedScene(t, pg, nil)
-	all := []*scene{kept, consumed, late}
+	zoneless := numberedScene(t, pg, asLongWorkQueue)
+	zoneless.Exec(`ALTER TABLE outbox ALTER created_at TYPE timestamp`)
+	all := []*scene{kept, consumed, zoneless, late}
 	deliver := func(n int) {
 		for _, s := range all {
 			s.writeNumbered(n)
@@ -110,6 +113,7 @@ func TestReissuedIDsTakeOneStatement(t *testing.T) {
 	kept.Exec(`SELECT pg_switch_wal()`)
 	deliver(20)
 	consumed.consume(0)
+	zoneless.consume(0)
 	changeFor(t, pg.Restore)
 	changeFor(t, pg.Promote, all...)
 	kept.Exec(`SELECT pg_switch_wal(); CREATE TEMP TABLE other (); DROP TABLE other; SELECT pg_switch_wal()`) // positions do not go back
@@ -120,8 +124,12 @@ func TestReissuedIDsTakeOneStatement(t *testing.T) {
 		refusal := s.exits5("up to 20 stored events, whose numeric ids can be issued again", healing)
 		s.writeNumbered(5)
 		if s == late { // the repair parks the rows, and prints a statement that names them
+			_, plan, _ := s.Do("repair", "--dry-run")
 			_, advice, _ := s.Do("repair", "--yes")
-			for _, statement := range regexp.MustCompile(`(?m)^(SELECT setval|WITH .* IN \().*;$`).FindAllString(advice, -1) {
+			if says(t, "the plan", plan, "BETWEEN"); strings.Contains(advice, "BETWEEN") {
+				t.Errorf("pasted after the repair, this would renumber delivered events:\n%s", advice)
+			}
+			for _, statement := range regexp.MustCompile(`(?m)^(SELECT setval|WITH ).*;$`).FindAllString(advice, -1) {
 				s.Exec(statement)
 			}
 		} else {
@@ -135,5 +143,46 @@ func TestReissuedIDsTakeOneStatement(t *testing.T) {
 		}
 		s.expect(0, reply{"id_reused": 0}, "verify")
 		s.stop()
+	}
+}
+
+// The standby has a backlog, but not its receipts, so its sequence is far from the last receipt without having been advanced.
+func TestBacklogIsNotTakenForAnAdvancedSequence(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	pg := ownPostgres(t, map[string]string{"track_commit_timestamp": "on"})
+	s := numberedScene(t, pg, asLongWorkQueue)
+	s.writeNumbered(1)
+	s.run(noAudit)
+	s.stop()
+	standby, err := pg.StartStandby(t.Context())
+	s.must(err)
+	t.Cleanup(func() { s.must(standby.Close()) })
+	s.Conn = connect(t, s.World)
+	s.writeNumbered(1500)
+	primary, end := s.Conn, s.text(`pg_current_wal_flush_lsn()`)
+	next := connectTo(t, strings.Replace(s.Database, pg.Addr(), standby.Addr(), 1))
+	s.Conn = next
+	s.await(`pg_last_wal_replay_lsn() >= $1::text::pg_lsn`, end)
+	s.Exec(`ALTER SYSTEM SET primary_conninfo = ''`)
+	s.Exec(`SELECT pg_reload_conf()`)
+	s.await(`NOT EXISTS (SELECT FROM pg_stat_wal_receiver)`)
+
+	s.Conn = primary
+	s.writeNumbered(5)
+	s.run(noAudit)
+	s.stop()
+	s.consume(0)
+	s.must(standby.TakeOver(t.Context()))
+	s.PGProxy.SetTarget(standby.Addr())
+	s.Conn = next
+	s.awaitAge(200 * time.Millisecond)
+	s.writeNumbered(5)
+
+	s.followFix(s.exits5("numeric ids can be issued again", healing), "--database-url="+next.Config().ConnString())
+	var ids []string
+	s.must(s.Conn.QueryRow(t.Context(), `SELECT array_agg(id::text ORDER BY id) FROM outbox WHERE id > 1506`).Scan(&ids))
+	if s.must(harness.Difference(ids, s.remaining(1506))); len(ids) != 5 {
+		t.Fatalf("the new events have the ids %v", ids)
 	}
 }

@@ -105,6 +105,27 @@ func TestEventsMayBeLost(t *testing.T) {
 			s.reportsLoss(lost, began)
 		})
 	}
+	t.Run("a cleanup job overtakes an interrupted repair of a work queue", func(t *testing.T) {
+		sandbox.Long(t)
+		s := newScene(t, harness.Config{Postgres: pg, Stream: asWorkQueue})
+		s.deliver(1)
+		s.awaitReceipts()
+		lost := slot.Interval{From: s.clock()}
+		s.loseSlot(20)
+		lost.To = s.clock()
+		s.awaitAge(300 * time.Millisecond)
+		repairing := s.healUntil((&disaster{World: s.World, t: t}).publish(10))
+		s.await(`EXISTS (SELECT FROM relay_state.ledger WHERE last_seq > 1)`)
+		repairing.Crash()
+		s.NATSProxy.OnNATS(nil)
+		s.NATSProxy.Cut()
+		s.consume(0)
+		s.Exec(`DELETE FROM outbox`)
+		s.relay = s.Start(healing)
+		s.relay.WaitLog("code=events_may_be_lost")
+		s.awaitActive(true)
+		s.reportsLoss(lost, time.Time{})
+	})
 	t.Run("a slot that was recreated by hand", func(t *testing.T) {
 		sandbox.Long(t)
 		s := newScene(t, harness.Config{Postgres: pg})

@@ -65,7 +65,7 @@ type repaired struct {
 	Undated     int            `json:"undated"`             // and those that may: they have neither a commit time nor a created_at
 	SlotCreated bool           `json:"slot_created"`        // the slot was created, or would be in a dry run
 	AdvanceSQL  *string        `json:"advance_sql"`         // keeps the sequence of the ids from issuing those of rolled-back events again
-	RenumberSQL *string        `json:"renumber_sql"`        // follows it, and gives new ids to the rows that have got one of those
+	RenumberSQL *string        `json:"renumber_sql"`        // of a dry run: follows it before the repair, and gives new ids to the rows that have got one of those
 	Repeated    uint64         `json:"possible_duplicates"` // of the events sent, at most so many had been stored before
 	Balance     map[string]any `json:"balance"`             // after the repair, as verify --json has it
 }
@@ -122,6 +122,9 @@ func (r *repair) sent(report *balance.Report) int {
 
 // agree shows the plan and asks.
 func (r *repair) agree(ctx context.Context, p balance.Plan) (bool, error) {
+	if r.yes && !r.DryRun { // nobody can run it first, and afterwards it would renumber delivered events
+		p.RenumberSQL = ""
+	}
 	r.plan = p
 	paper := human.PaperOf(r.stdout, r.reader.env)
 	if !r.c.json {
@@ -211,7 +214,7 @@ func planText(paper human.Paper, c common, p balance.Plan) string {
 		b.WriteString("  new rows can get the ids of rolled-back events, which would halt relay. First type this in psql:\n" + p.AdvanceSQL + "\n")
 	}
 	if p.RenumberSQL != "" {
-		b.WriteString("  and then this, which gives new ids to the rows that have got one of those:\n" + p.RenumberSQL + "\n")
+		b.WriteString("  and then this, which gives new ids to the rows that have got one of those; never run it after the repair:\n" + p.RenumberSQL + "\n")
 	}
 	return b.String()
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/relay/relay/internal/ledger"
 	"github.com/relay/relay/internal/verdict"
 	"github.com/relay/relay/stream"
 )
@@ -32,34 +33,45 @@ type Divergence struct {
 
 // Divergence needs a comparison that is complete, or begins at a horizon. Where it cannot tell since when this server is a
 // primary, it watches the stream for further events, for up to watch.
-func (c *Comparison) Divergence(ctx context.Context, watch time.Duration) (d Divergence, err error) {
+//
+// The messages in rivals have the ids of rows, and other content. They are not counted, but their times can show a second primary.
+func (c *Comparison) Divergence(ctx context.Context, rivals ledger.Range, watch time.Duration) (d Divergence, err error) {
 	if c.count == 0 || !c.Complete() && c.Horizon == nil {
 		return d, nil
 	}
 	var first int64
 	var last proof
+	elsewhere := func(p proof) {
+		if lowest(&first, p.Committed); p.Committed >= last.Committed {
+			last = p
+		}
+	}
 	known := c.State.ServedSince(c.Slot).UnixMicro() // the last time at which this database is known to have had the slot
 	err = c.join(ctx, func(g group) error {
 		for _, p := range g.proofs {
 			switch {
 			case g.further, p.Source != verdict.Receipt && !p.ofLineage:
-			case c.accounted.Has(p.Sequence), c.outcomeOf(&g, &p) == verdict.Committed:
+			case c.accounted.Has(p.Sequence):
 				known = max(known, p.Committed)
-			default:
+			case c.outcomeOf(&g, &p) != verdict.Committed:
 				d.Events++
 				at, _ := slices.BinarySearch(d.sequences, p.Sequence)
 				d.sequences = slices.Insert(d.sequences, at, p.Sequence)[:min(d.Events, mostNamed)]
-				if lowest(&first, p.Committed); p.Committed >= last.Committed {
-					last = p
-				}
+				elsewhere(p)
+			case rivals.Has(p.Sequence) && c.used: // without any receipt, they may be this server's own
+				elsewhere(p)
+			default:
+				known = max(known, p.Committed)
 			}
 		}
 		return nil
 	})
-	if err != nil || d.Events == 0 {
+	if err != nil || last.Sequence == 0 {
 		return d, err
 	}
-	d.First, d.Span, d.Promoted = d.sequences[0], time.Duration(last.Committed-first)*time.Microsecond, c.promoted()
+	if d.Promoted = c.promoted(); d.Events > 0 {
+		d.First, d.Span = d.sequences[0], time.Duration(last.Committed-first)*time.Microsecond
+	}
 	newest, err := c.Reader().At(ctx, last.Sequence)
 	if err != nil && !errors.Is(err, stream.ErrNoMessage) {
 		return d, err

@@ -102,6 +102,8 @@ func (c *Comparison) lastDelivered(ctx context.Context) (delivered, error) {
 	switch {
 	case m.Sequence != 0 && (receipt.Sequence == 0 || receipt.Key == key):
 		return delivered{m.Sequence, key, m.EventID, m.CommittedAt}, err
+	case receipt.Repair: // it has the time of the repair, which can have left out events from before that
+		return delivered{sequence: receipt.Sequence, key: receipt.Key}, err
 	case receipt.Sequence != 0:
 		return delivered{sequence: receipt.Sequence, key: receipt.Key, committed: time.UnixMicro(receipt.Committed)}, err
 	}

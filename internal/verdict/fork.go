@@ -17,8 +17,8 @@ func (f Fork) Inherited(row *Row) bool {
 	return f.Exact && row.Committed != 0 && row.Committed <= f.At
 }
 
-// afterFork holds for a row that no slot has ever seen. An update renews the commit time, so created_at must agree; and an
-// interrupted repair may have sent the row, so it must be younger than every hole.
+// afterFork holds for a row that no slot has ever seen. An update renews the commit time, so created_at must agree if
+// it can be compared; and an interrupted repair may have sent the row, so it must be younger than every hole.
 func (s *subject) afterFork() bool {
 	after := max(s.Fork.At+commitSkew, s.Slot.HolesEnd)
 	createdAfter := !s.Table.Zoneless && after < s.Created && s.Created <= s.Slot.Now
@@ -28,5 +28,5 @@ func (s *subject) afterFork() bool {
 	case s.Committed == 0:
 		return createdAfter
 	}
-	return s.Committed > after && (createdAfter || s.Table.Undated)
+	return s.Committed > after && (createdAfter || s.Table.Undated || s.Table.Zoneless)
 }

@@ -338,6 +338,7 @@ func TestAfterForkNeedsEveryClock(t *testing.T) {
 		"a clock that is ahead":  {Row{Created: after, Committed: before}, 0, false},
 		"in the future":          {Row{Created: now + 1}, 0, false},
 		"in any time zone":       {Row{Created: after, Table: Table{Zoneless: true}}, 0, false},
+		"and with a commit time": {Row{Created: before, Committed: after, Table: Table{Zoneless: true}}, 0, true},
 		"a concurrent commit":    {Row{Created: fork + 1, Committed: fork + 1}, 0, false},
 		"a repair may have sent": {Row{Created: after, Committed: after}, now, false},
 	} {

@@ -56,11 +56,10 @@ func (p Pipeline) lastDelivery(ctx context.Context, system string) (at time.Time
 			reader.Subjects, _ = stream.Pattern(p.Subject.String()) // "" only for a template that no relay runs with
 		}
 		switch m, err := reader.Last(ctx); {
-		case errors.Is(err, stream.ErrNoMessage) && !shared: // a work queue keeps only the time
-			at = s.LastTime
-		case errors.Is(err, stream.ErrNoMessage):
-		case err != nil:
+		case err != nil && !errors.Is(err, stream.ErrNoMessage):
 			return err
+		case !shared && m.Sequence < s.LastSeq: // a work queue keeps only the time of its last message
+			at = s.LastTime
 		case m.Of(p.Slot.Slot) && m.Origin.System == system && !m.Repaired:
 			at = m.CommittedAt
 		}
