@@ -30,8 +30,9 @@ func (w *world) readsDuring(ctx context.Context, work func() error) (reads, erro
 // written is the WAL of relay's transactions, in bytes, full-page images included.
 type written struct{ total, largest figure }
 
-// walDuring returns what the transactions write during work that insert no event. It is unknown without pg_walinspect,
-// which PostgreSQL has from version 15 on, and on the user's own server, where others write too.
+// walDuring returns what is written during work by the transactions that neither insert an event nor analyze a table, as
+// autovacuum does after the bench has filled one. It is unknown without pg_walinspect, which PostgreSQL has from version 15 on,
+// and on the user's own server, where others write too.
 func (w *world) walDuring(ctx context.Context, work func() error) (_ written, err error) {
 	const unsupported, undefinedFile = "0A000", "58P01"
 	wal := written{unknown(), unknown()}
@@ -55,7 +56,8 @@ func (w *world) walDuring(ctx context.Context, work func() error) (_ written, er
 	err = w.conn.QueryRow(ctx, `SELECT coalesce(sum(bytes), 0)::float8, coalesce(max(bytes), 0)::float8 FROM (
 		SELECT sum(record_length) AS bytes FROM pg_get_wal_records_info($1::text::pg_lsn, pg_current_wal_flush_lsn())
 		WHERE xid::text <> '0' GROUP BY xid::text
-		HAVING bool_or(block_ref ~ 'rel ') AND NOT bool_or(block_ref LIKE '%/' || pg_relation_filenode('outbox') || ' %')) transactions`,
+		HAVING bool_or(block_ref ~ 'rel ') AND NOT bool_or(
+			block_ref ~ format('/(%s|%s) ', pg_relation_filenode('outbox'), pg_relation_filenode('pg_statistic')))) transactions`,
 		from).Scan(&wal.total, &wal.largest)
 	_, errDrop := w.conn.Exec(ctx, "SELECT pg_drop_replication_slot($1)", slot)
 	return wal, errors.Join(err, errDrop)

@@ -14,6 +14,7 @@ import (
 // drained is the cost of draining a backlog.
 type drained struct {
 	rate                     figure // events a second, from the first stored event to the last
+	relative                 figure // rate divided by that of the first set-up in the same turn
 	foreign                  figure // stored messages a second of the other writer
 	relay, broker, walsender figure // microseconds of CPU per event, including the start
 	load                     figure // mean number of their threads that ran or waited for a processor
@@ -97,11 +98,23 @@ func compare(ctx context.Context, s *servers, cfg config, around surroundings, s
 		}
 		turns[i%len(setups)] = append(turns[i%len(setups)], d)
 	}
+	return medianTurns(turns), nil
+}
+
+// medianTurns returns the turn with the median rate of each set-up. Its relative rate is the median of all turns' ratios,
+// in which a drift between the turns cancels out.
+func medianTurns(turns [][]drained) (medians []drained) {
 	for _, all := range turns {
-		slices.SortFunc(all, func(a, b drained) int { return cmp.Compare(a.rate, b.rate) })
-		medians = append(medians, all[len(all)/2])
+		ratios := make([]figure, len(all))
+		for turn, d := range all {
+			ratios[turn] = d.rate / turns[0][turn].rate
+		}
+		slices.Sort(ratios)
+		median := slices.SortedFunc(slices.Values(all), func(a, b drained) int { return cmp.Compare(a.rate, b.rate) })[len(all)/2]
+		median.relative = ratios[len(all)/2]
+		medians = append(medians, median)
 	}
-	return medians, nil
+	return medians
 }
 
 func (c config) backlogText() string {
@@ -112,10 +125,22 @@ func (c config) backlogText() string {
 	return fmt.Sprintf("%d events of %d bytes, %d in a transaction; %s.", c.events, c.payload, c.perTx, turns)
 }
 
+// besideRelease follows each set-up with two on a slot that an earlier release has created: this relay, and that release.
+func besideRelease(setups []setup, program string) (all []setup) {
+	name := filepath.Base(program)
+	for _, s := range setups {
+		upgraded, release := s, s
+		upgraded.label, upgraded.creator = s.label+", slot of "+name, program
+		release.label, release.creator, release.program = name+", "+s.label, program, program
+		all = append(all, s, upgraded, release)
+	}
+	return all
+}
+
 func measureBacklog(ctx context.Context, s *servers, cfg config) (*table, error) {
 	setups := cfg.distances()
 	if cfg.against != "" {
-		setups = slices.Insert(setups, 1, setup{label: filepath.Base(cfg.against) + ", loopback", program: cfg.against})
+		setups = besideRelease(setups, cfg.against)
 	}
 	if s.pg != nil { // else the user's URL decides
 		setups = append(setups, setup{label: "TLS to PostgreSQL", tls: true})
@@ -125,7 +150,7 @@ func measureBacklog(ctx context.Context, s *servers, cfg config) (*table, error)
 	}}
 	all, err := compare(ctx, s, cfg, surroundings{}, setups...)
 	for i, d := range all {
-		t.add(setups[i].label, d.rate, d.rate/all[0].rate, d.relay, d.broker, d.walsender, d.load, d.allocs, d.rss)
+		t.add(setups[i].label, d.rate, d.relative, d.relay, d.broker, d.walsender, d.load, d.allocs, d.rss)
 	}
 	return t, err
 }

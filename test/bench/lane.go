@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"os/exec"
 	"sync"
 	"time"
 
@@ -22,6 +23,7 @@ type setup struct {
 	shared   bool     // another writer publishes on other subjects
 	stream   []string // flags of relay stream create
 	program  string   // another relay
+	creator  string   // another relay that creates the slot, and so chooses the defaults of its set-up
 	debezium bool
 }
 
@@ -50,7 +52,14 @@ type lane struct {
 func (w *world) newLane(ctx context.Context, s setup) (*lane, error) {
 	l := &lane{world: w, setup: s, name: newName(), via: w.natsURL}
 	w.lanes = append(w.lanes, l)
-	return l, w.do(ctx, "slot", "create", "--database-url", w.database, "--slot", l.name, "--publication", l.name)
+	create := []string{"slot", "create", "--database-url", w.database, "--slot", l.name, "--publication", l.name}
+	if s.creator == "" {
+		return l, w.do(ctx, create...)
+	}
+	if out, err := exec.CommandContext(ctx, s.creator, create...).CombinedOutput(); err != nil {
+		return l, fmt.Errorf("%s slot create: %w: %s", s.creator, err, out)
+	}
+	return l, nil
 }
 
 func (l *lane) subject() string { return l.name + ".order.created" }

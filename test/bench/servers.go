@@ -37,6 +37,7 @@ func startServers(ctx context.Context, cfg config) (_ *servers, err error) {
 		s.pg, err = sandbox.StartPostgres(ctx, sandbox.PostgresConfig{TLS: true, Settings: map[string]string{
 			"fsync": "on", "log_connections": "off", "log_replication_commands": "off", "log_line_prefix": "%m [%p] ",
 			"max_connections": "100", "max_wal_senders": "10", // all of these undo the sandbox's settings
+			"max_replication_slots": "500", // each turn of each set-up has one
 		}})
 		if err != nil {
 			return nil, err
