@@ -44,18 +44,24 @@ func TestEpochGoesOnWithoutAMetaLeader(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = cluster.Close() })
-	nodes := cluster.Nodes()
+	nodes := slices.Clone(cluster.Nodes())
 	d := &driver{t: t}
 	if d.js, err = jetstream.New(dial(t, stream.ConnConfig{URL: nodes[0].URL()})); err != nil {
 		t.Fatal(err)
 	}
-	sandbox.WaitFor(t, time.Minute, "the stream is on the first node", func() (bool, error) {
+	sandbox.WaitFor(t, time.Minute, "the stream is created", func() (bool, error) {
 		d.stream, err = d.js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "S", Subjects: []string{"s.>"}, AllowBatchPublish: true})
-		if err != nil || d.stream.CachedInfo().Cluster.Leader == nodes[0].Name() {
-			return err == nil, err
-		}
-		return false, d.js.DeleteStream(t.Context(), "S")
+		return err == nil, err
 	})
+	// The stream's node comes first, and is the one that stays.
+	host := slices.IndexFunc(nodes, func(n *sandbox.NATSProcess) bool { return n.Name() == d.stream.CachedInfo().Cluster.Leader })
+	nodes[0], nodes[host] = nodes[host], nodes[0]
+	if d.js, err = jetstream.New(dial(t, stream.ConnConfig{URL: nodes[0].URL()})); err == nil {
+		d.stream, err = d.js.Stream(t.Context(), "S")
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
 	d.start(nodes[0].URL())
 	receipts := d.deferring()
 	before := d.warm()

@@ -124,7 +124,10 @@ func TestDevelopmentPage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	lines := regexp.MustCompile(`(?m)^(?:relay|pg_dump) .*`).FindAllString(string(page), -1)
+	var lines []string
+	for _, found := range regexp.MustCompile(`(?m)^ *((?:relay|pg_dump) .*)`).FindAllStringSubmatch(string(page), -1) {
+		lines = append(lines, found[1])
+	}
 	if len(lines) != 4 {
 		t.Fatalf("want setup, run, reset and dump: %q", lines)
 	}
