@@ -1,13 +1,17 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"flag"
 	"io"
+	"net/http"
 	"os/exec"
 	"regexp"
 	"testing"
 	"time"
+
+	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/internal/sandbox"
 )
@@ -41,23 +45,36 @@ func TestPictures(t *testing.T) {
 		page = regexp.MustCompile(`http://127\.0\.0\.1:\d+`).FindString(process.Tail())
 		return page != "", nil
 	}))
+	// A steady flow, like that of the latency in the README. The demo's own writers send bursts.
 	d.work(func() error {
-		const perSecond = 50
-		for tick := time.Tick(time.Second); ; <-tick {
-			if err := d.orders.write(ctx, d.world.url(), perSecond); err != nil {
-				return err
-			}
+		conn, err := pgx.Connect(ctx, d.world.url())
+		if err != nil {
+			return err
 		}
+		defer closeConn(ctx, conn)
+		for tick := time.Tick(20 * time.Millisecond); err == nil; <-tick {
+			_, err = checkout(ctx, conn, 1, true)
+		}
+		return err
 	})
 	select {
 	case <-time.After(*pictures):
 	case <-ctx.Done():
 	}
-	for range 2 { // relay reads the last events only once the page has had a visitor
-		out, err := exec.CommandContext(ctx, "chromium", "--headless", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage",
-			"--disable-background-networking", "--hide-scrollbars", "--user-data-dir="+t.TempDir(), "--window-size=1160,838",
-			"--blink-settings=preferredColorScheme=0", "--screenshot=../docs/pictures/page.png", page).CombinedOutput()
-		t.Logf("%s", out)
+	// relay reads the last events only once the page has had a visitor.
+	check(sandbox.Until(ctx, leadLimit, "the page lists events", func() (bool, error) {
+		request, err := http.NewRequestWithContext(ctx, http.MethodGet, page, http.NoBody)
 		check(err)
-	}
+		answer, err := http.DefaultClient.Do(request)
+		check(err)
+		defer answer.Body.Close()
+		text, err := io.ReadAll(answer.Body)
+		return bytes.Contains(text, []byte("order.placed")), err
+	}))
+	// At a normal priority, the browser's own start would show in the latencies.
+	out, err := exec.CommandContext(ctx, "nice", "-n", "19", "chromium", "--headless", "--no-sandbox", "--disable-gpu",
+		"--disable-dev-shm-usage", "--disable-background-networking", "--hide-scrollbars", "--user-data-dir="+t.TempDir(),
+		"--window-size=1160,838", "--blink-settings=preferredColorScheme=0", "--screenshot=../docs/pictures/page.png", page).CombinedOutput()
+	t.Logf("%s", out)
+	check(err)
 }

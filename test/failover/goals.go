@@ -41,11 +41,12 @@ type observed struct {
 	tally
 	outside    int  // of the lost events, those outside the intervals whose ids were not issued again
 	collided   int  // and those whose ids were
+	parked     int  // of the latter, those that relay has parked and named; their rows were deleted
 	reissuable bool // a new row has had the id of a rolled-back event, or the sequence could have given it one
 }
 
 // compare judges the stream by the keys of the events that the last primary has committed.
-func (o *observed) compare(l *ledger, written []string, s setups.Setup) {
+func (o *observed) compare(l *ledger, written []string, s setups.Setup, leftOut []logLine) {
 	o.tally = l.compare(written)
 	o.duplicated = l.repeated()
 	rolledBack := l.rolledBackIDs(written)
@@ -61,6 +62,9 @@ func (o *observed) compare(l *ledger, written []string, s setups.Setup) {
 			case l.hasArrived(key), reported:
 			case rolledBack[id]:
 				o.collided++
+				if slices.ContainsFunc(leftOut, func(l logLine) bool { return l.EventID == id }) {
+					o.parked++
+				}
 			default:
 				o.outside++
 			}
@@ -117,7 +121,9 @@ func (o *observed) judge(s setups.Setup, c circumstances) error {
 		expect(o.lost == 0, "%d events are lost", o.lost)
 		expect(len(o.left.Intervals) == 0 || unwitnessed, "the rows have stayed, but relay doubts %v", o.left.Intervals)
 	}
-	expect(o.outside+o.collided == 0, "%d events are lost outside the reported intervals, %d of them with a reissued id", o.outside+o.collided, o.collided)
+	// These relays run with --on-poison park, which gives up an event whose row is deleted. By default they would halt at it.
+	unnamed := o.collided - o.parked
+	expect(o.outside+unnamed == 0, "%d events are lost without a report, %d of them with a reissued id", o.outside+unnamed, unnamed)
 	for _, i := range o.left.Intervals {
 		begins := i.From.After(o.failed.Add(-intervalSlack)) || unwitnessed
 		expect(begins && i.To.Before(o.recovered), "%v exceeds the time from %v to %v", i, o.failed, o.recovered)

@@ -244,20 +244,23 @@ func (p *promotion) awaitOutcome(ctx context.Context) error {
 // logLine is a part of a line of a relay's log.
 type logLine struct {
 	Code, Reason, Fix string
-	Repeated          int `json:"possible_duplicates"`
+	EventID           string `json:"event_id"`
+	Repeated          int    `json:"possible_duplicates"`
 }
 
 // logged returns a line with a code, zero if no relay has logged one.
-func (p *promotion) logged(code string) logLine {
+func (p *promotion) logged(code string) logLine { return append(p.linesWith(code), logLine{})[0] }
+
+func (p *promotion) linesWith(code string) (lines []logLine) {
 	for _, path := range p.logFiles {
 		text, _ := os.ReadFile(path) // what is missing is not found
 		for one := range bytes.Lines(text) {
 			if line := (logLine{}); json.Unmarshal(one, &line) == nil && line.Code == code {
-				return line
+				lines = append(lines, line)
 			}
 		}
 	}
-	return logLine{}
+	return lines
 }
 
 // followRefusal plays the person: it pastes the statements and the first command of a refusal, and starts the relays.
@@ -334,7 +337,7 @@ func (p *promotion) conclude(ctx context.Context) (err error) {
 		return err
 	}
 	p.seen.announced += p.logged("slot_repaired").Repeated
-	p.seen.compare(&p.ledger, written, p.drawn)
+	p.seen.compare(&p.ledger, written, p.drawn, p.linesWith("event_left_out"))
 	p.tally = &p.seen.tally
 	return nil
 }
