@@ -23,7 +23,7 @@ jobs:
       matrix:
         postgres: ["14", "15", "16", "17", "18"]
     env:
-      RELAY_CI_FULL: "1"
+      RELAY_TEST_FULL: "1"
       RELAY_TEST_POSTGRES_MAJOR: ${{ matrix.postgres }}
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
