@@ -47,3 +47,19 @@ func TestCommandsAgreeOnAGap(t *testing.T) {
 		})
 	}
 }
+
+// Without commit timestamps, a repaired message has the row's created_at, which can precede relay's service.
+func TestRepairOfABackdatedRowLeavesNoGap(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{NoSlot: true})
+	s.write(1) // an earlier row keeps the slot's record from being settled
+	s.MustDo("slot", "create")
+	s.deliver(1, auditOften)
+	s.await(`EXISTS (SELECT FROM relay_state.slots WHERE section = 'audit')`)
+	s.createdAt = "now() - interval '2 h'"
+	s.loseSlot(1)
+	s.repairs(1)
+	s.run()
+	s.expect(0, nil, "status", "--relay=")
+}

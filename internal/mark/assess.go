@@ -192,7 +192,7 @@ func (p past) slotRecreated() bool {
 	case p.Begin != nil && event.CommitLSN < p.begin.LSN:
 		// An event from before relay's service means that the publication, and the mark with it, was recreated too. A gap or a
 		// repair has already accounted for that.
-		beforeService := c.ServedSince.IsZero() || event.Committed.Before(c.ServedSince)
+		beforeService := c.ServedSince.IsZero() || cmp.Or(event.Repaired, event.Committed).Before(c.ServedSince)
 		return beforeService && !p.begin.Gap && !p.begin.Settled
 	}
 	// The slot is past the event, although it has sent nothing since before the event's commit. A crash resets that time.

@@ -79,4 +79,6 @@ type Event struct {
 	FromSlot  bool   // a slot of this name has sent it, and not a repair beside that slot
 	CommitLSN LSN
 	Committed time.Time
+	// Repaired is when a repair has stored it, and otherwise zero. Committed may then be the row's created_at, which can be any time.
+	Repaired time.Time
 }

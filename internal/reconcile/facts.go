@@ -79,7 +79,7 @@ func (c *Comparison) whereabouts(receipt *proof) verdict.Whereabouts {
 	mayRemove := history.Limited || history.Stream == 0 // nothing is known of a stream that was never observed
 	unobserved := !current && mayRemove && sequence > history.LastSeq
 	return verdict.Whereabouts{
-		Lost:        history.Lost(receipt.chunk, sequence),
+		Lost:        history.Lost(receipt.Chunk, sequence),
 		Unseen:      c.nc == nil,
 		BeyondEnd:   current && sequence > c.Observed.LastSeq,
 		Unread:      current && sequence > c.Observed.Head() && !c.scanned.Has(sequence),

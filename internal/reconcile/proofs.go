@@ -21,8 +21,7 @@ import (
 type proof struct {
 	Key stream.Key
 	verdict.Evidence
-	chunk int64         // of the ledger
-	lsn   pglogrepl.LSN // the commit LSN of a message that this slot sent from this cluster
+	lsn pglogrepl.LSN // the commit LSN of a message that this slot sent from this cluster
 
 	duplicate  bool // see ledger.Entry.Duplicate
 	own        bool // a message of this slot's relay
@@ -44,8 +43,8 @@ func (p *proof) entry() ledger.Entry {
 }
 
 func proofOf(c *ledger.Chunk, e *ledger.Entry) proof {
-	p := proof{Key: e.Key, chunk: c.ID, duplicate: e.Duplicate, Evidence: verdict.Evidence{
-		Stream: int64(c.Stream), Sequence: e.Sequence, Committed: e.Committed, Content: e.Content, Stamp: uint32(e.Stamp),
+	p := proof{Key: e.Key, duplicate: e.Duplicate, Evidence: verdict.Evidence{
+		Chunk: c.ID, Stream: int64(c.Stream), Sequence: e.Sequence, Committed: e.Committed, Content: e.Content, Stamp: uint32(e.Stamp),
 		Source: verdict.Note, Says: e.Kind.Says(), Repair: e.Repair,
 	}}
 	if e.Kind == ledger.Receipt {

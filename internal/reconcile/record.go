@@ -157,7 +157,7 @@ func (c *Comparison) additionFor(v Verdict, d *dossier, final bool) (a addition,
 func (c *Comparison) isLost(d *dossier, receipt verdict.Evidence) bool {
 	return !slices.ContainsFunc(d.proofs, func(p proof) bool {
 		samePlace := p.Source == verdict.Receipt && p.Stream == receipt.Stream && p.Sequence == receipt.Sequence
-		return samePlace && !c.header.History(p.stream()).Lost(p.chunk, p.Sequence)
+		return samePlace && !c.header.History(p.stream()).Lost(p.Chunk, p.Sequence)
 	})
 }
 
@@ -257,7 +257,7 @@ func (c *Comparison) Accept(ctx context.Context, rows *extsort.Sorter[Row]) erro
 // noteNeed notes that a row needs the segments that have entries for its id.
 func (c *Comparison) noteNeed(d *dossier) {
 	for i := range d.proofs {
-		if at := c.index.Of(d.proofs[i].chunk); at >= 0 {
+		if at := c.index.Of(d.proofs[i].Chunk); at >= 0 {
 			c.needed[at].Add(d.row.Created)
 		}
 	}

@@ -12,5 +12,8 @@ func Observe(s *slot.State, cfg slot.Config, of stream.State, newest *stream.Mes
 	s.Stream, s.OldestStored, s.Newest = slot.Stream{Name: of.Name, Created: of.Created}, of.Oldest(), slot.Sent{}
 	if s.Streamed = newest != nil && newest.Of(cfg.Slot); s.Streamed {
 		s.Newest = slot.Sent{Origin: newest.Origin, Position: newest.Position, CommittedAt: newest.CommittedAt}
+		if newest.Repaired {
+			s.Newest.RepairedAt = newest.StoredAt
+		}
 	}
 }

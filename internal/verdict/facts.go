@@ -74,6 +74,7 @@ const (
 type Evidence struct {
 	Stream   int64  // tells streams of the same name apart
 	Sequence uint64 // at which the event is or was stored
+	Chunk    int64  // of the ledger, for a receipt or a note; a later one has a higher number
 	// Committed is the event's commit time. A note that is Accepted, Presumed or Earlier has its row's created_at instead.
 	Committed int64
 	Content   Content

@@ -321,6 +321,21 @@ func TestBaselineIsReleasedOnlyByTheOperator(t *testing.T) {
 	}
 }
 
+// A repair is killed before its receipt, the message expires, and a comparison closes that hole with a note.
+func TestRemovedEventStaysUnknownAfterItsHoleIsClosed(t *testing.T) {
+	t.Parallel()
+	for noteAt, want := range map[int64]string{1: "removed_receipt", 3: "removed_before_hole"} {
+		all := []Evidence{
+			{Source: Receipt, Says: Removed, Current: true, Sequence: 4, Chunk: 2},
+			{Source: Note, Says: Unknown, Chunk: noteAt},
+		}
+		Prepare(all, false)
+		if v, _ := Judge(&Row{UUID: true, Table: Table{Baseline: true}}, all, &Past{}); v.Rule.Name() != want {
+			t.Errorf("with the note in chunk %d: %s, want %s", noteAt, v.Rule.Name(), want)
+		}
+	}
+}
+
 // A row is after the fork only if every clock that is known says so.
 func TestAfterForkNeedsEveryClock(t *testing.T) {
 	t.Parallel()

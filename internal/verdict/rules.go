@@ -111,7 +111,11 @@ func removed(s *subject) (int, bool) {
 	if by == 0 {
 		return 0, false
 	}
-	if last := &s.all[by-1]; last.Current {
+	last := &s.all[by-1]
+	if doubt := s.own[Unknown]; doubt != 0 && s.all[doubt-1].Chunk > last.Chunk { // such a hole was closed with this note
+		return 0, false
+	}
+	if last.Current {
 		return by, !s.holeAfter(last.Sequence)
 	}
 	return by, !s.holeAfter(0)

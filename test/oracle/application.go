@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -98,6 +99,7 @@ func (r *round) update() {
 	for _, e := range r.events {
 		if e.number%2 == half {
 			e.updated, e.payloads = true, append(e.payloads, fmt.Sprintf(`{"erased": %d}`, e.number))
+			e.redated = e.redated || strings.HasPrefix(change, "created_at")
 		}
 	}
 	r.exec(fmt.Sprintf("UPDATE outbox SET %s WHERE n %% 2 = %d", change, half))

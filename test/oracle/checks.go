@@ -106,8 +106,9 @@ func (r *round) checkKinds(rep report, delivered []*event) {
 
 // mayResend reports whether relay has a reason to send a delivered event again.
 func (r *round) mayResend(e *event) bool {
-	stale := r.stateLost && e.removedSeq != 0 // stale state may know of a purge and not of the repair that followed it
-	return e.removed() || stale || e.unrecorded && r.removes
+	stale := r.stateLost && e.removedSeq != 0            // stale state may know of a purge and not of the repair that followed it
+	looksNew := e.redated && r.setup.Has(setups.NoState) // a documented limit: nothing is left that tells it from a new row
+	return e.removed() || stale || (e.unrecorded || looksNew) && r.removes
 }
 
 // checkResend checks a message of a repair before it is recorded.

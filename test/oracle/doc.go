@@ -35,7 +35,8 @@
 //   - no-false-alarm: no delivered event is called missing. On a healthy system relay keeps running, and verify and status
 //     exit 0, unless there is no ledger, and the stream removes messages or a row older than the slot was updated or rewritten.
 //   - no-resend: a second repair sends nothing, and a repair resends only what the operator removed from the stream, or
-//     what has lost both its message and, by a rollback, its receipt.
+//     what has lost both its message and, by a rollback, its receipt. Without a ledger it may also resend an event whose
+//     message is gone and whose created_at was changed.
 //   - recovers: correcting unstorable rows and pasting the commands that relay prints leads back to a running relay and
 //     exit 0. Every round ends with such a recovery.
 //

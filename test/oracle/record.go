@@ -32,6 +32,7 @@ type event struct {
 	unstorable  bool
 	unpublished bool
 	updated     bool
+	redated     bool // an UPDATE has changed its created_at
 	deleted     bool // by the application
 	slotless    bool // it was pending when the slot was lost, or committed without one, and no later slot has coexisted with its row
 	rolledBack  bool // by a restore or a promotion
