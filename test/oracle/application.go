@@ -99,6 +99,7 @@ func (r *round) update() {
 	for _, e := range r.events {
 		if e.number%2 == half {
 			e.updated, e.payloads = true, append(e.payloads, fmt.Sprintf(`{"erased": %d}`, e.number))
+			e.erased = e.erased || change == erase
 			e.redated = e.redated || strings.HasPrefix(change, "created_at")
 		}
 	}

@@ -38,9 +38,13 @@ func (r *round) limitOf(e *event) limit {
 	return ""
 }
 
-// unprovable reports whether a row may rightly be unknown for want of a ledger. A delivered event may then have neither a
-// message nor a receipt, and only its transaction id shows that a row is older than the slot.
+// unprovable reports whether a row may rightly be unknown. Without a ledger a delivered event may have neither a message nor a
+// receipt, and only its transaction id shows that a row is older than the slot. With one, a row that has kept nothing but an id
+// that can be issued again looks like another event.
 func (r *round) unprovable() bool {
+	if !r.setup.Has(setups.RandomUUID) && len(r.where(func(e *event) bool { return e.erased && e.redated })) > 0 {
+		return true
+	}
 	lostItsAge := func(e *event) bool { return e.earlier && e.outstanding() && (e.updated || r.rewritten) }
 	return r.setup.Has(setups.NoState) && (r.removes || len(r.where(lostItsAge)) > 0)
 }

@@ -32,6 +32,7 @@ type event struct {
 	unstorable  bool
 	unpublished bool
 	updated     bool
+	erased      bool // an UPDATE has changed its payload
 	redated     bool // an UPDATE has changed its created_at
 	deleted     bool // by the application
 	slotless    bool // it was pending when the slot was lost, or committed without one, and no later slot has coexisted with its row
