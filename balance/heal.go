@@ -70,6 +70,7 @@ func (h Heal) Run(ctx context.Context, seen slot.State) (done *Plan, err error) 
 			return err
 		}
 		s.Streamed, s.Stream, s.OldestStored, s.Newest = seen.Streamed, seen.Stream, seen.OldestStored, seen.Newest
+		s.RepairedAt = seen.RepairedAt
 		done, err = (&healer{Heal: h, conn: conn, state: s}).run(ctx)
 		if err = asRefusal(err); errors.Is(err, ErrRefused) && !h.gone(s) { // the audit reports what such a slot has skipped
 			h.Log.Warn("the slot may have been recreated, and is read as it is", finding.Attrs(err)...)

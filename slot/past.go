@@ -14,7 +14,6 @@ type Sent struct {
 	Origin      outbox.Origin
 	Position    outbox.Position
 	CommittedAt time.Time
-	RepairedAt  time.Time // when a repair has stored it; zero if the slot has sent it
 }
 
 // Continuity compares the present with the record of the slot's begin. sameMembers means that the publication has had its
@@ -41,10 +40,7 @@ func (s State) Stale(cfg Config) bool { return s.assess(cfg).Stale }
 // transaction yet, although it begins behind that event. The statistics say nothing about an event from before a crash or
 // a promotion.
 func (s State) Replaced(cfg Config, from outbox.Origin, sent outbox.Position, committed time.Time) bool {
-	if s.Newest.Origin != from || s.Newest.Position != sent {
-		s.Newest = Sent{Origin: from, Position: sent}
-	}
-	s.Newest.CommittedAt = committed
+	s.Newest = Sent{Origin: from, Position: sent, CommittedAt: committed}
 	return s.assess(cfg).SlotRecreated
 }
 
@@ -70,7 +66,7 @@ func (s State) assessBy(cfg Config, m Mark) mark.Assessment {
 		Name: s.Stream.Name, Created: s.Stream.Created, Oldest: s.OldestStored,
 		Newest: mark.Event{
 			System: s.Newest.Origin.System, FromSlot: s.Newest.Origin.Slot == cfg.Slot,
-			CommitLSN: mark.LSN(s.Newest.Position.CommitLSN), Committed: s.Newest.CommittedAt, Repaired: s.Newest.RepairedAt,
+			CommitLSN: mark.LSN(s.Newest.Position.CommitLSN), Committed: s.Newest.CommittedAt, Repaired: s.RepairedAt,
 		},
 	}}
 	if b, marked := m.Slots[cfg.Slot]; marked {

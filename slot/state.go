@@ -47,6 +47,7 @@ type State struct {
 	Stream       Stream    `json:"-"`
 	OldestStored time.Time `json:"-"` // when the stream stored its oldest message; zero if it has none
 	Newest       Sent      `json:"-"` // the stream's newest message, if it is of this slot
+	RepairedAt   time.Time `json:"-"` // when a repair has stored Newest; zero if the slot has sent it
 
 	Slot        *Slot        `json:"slot"`
 	Replacing   bool         `json:"replacing"` // a repair is creating the slot's successor

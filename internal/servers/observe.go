@@ -1,6 +1,8 @@
 package servers
 
 import (
+	"time"
+
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
 )
@@ -10,10 +12,11 @@ import (
 // be read.
 func Observe(s *slot.State, cfg slot.Config, of stream.State, newest *stream.Message) {
 	s.Stream, s.OldestStored, s.Newest = slot.Stream{Name: of.Name, Created: of.Created}, of.Oldest(), slot.Sent{}
+	s.RepairedAt = time.Time{}
 	if s.Streamed = newest != nil && newest.Of(cfg.Slot); s.Streamed {
 		s.Newest = slot.Sent{Origin: newest.Origin, Position: newest.Position, CommittedAt: newest.CommittedAt}
 		if newest.Repaired {
-			s.Newest.RepairedAt = newest.StoredAt
+			s.RepairedAt = newest.StoredAt
 		}
 	}
 }
