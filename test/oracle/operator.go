@@ -180,7 +180,11 @@ func (r *round) followAdvice(output string) {
 			r.allowState()
 			r.acceptListed(line)
 		default:
-			r.shell(line)
+			// Without receipts, the consumed messages of a killed repair look like those of a second primary.
+			_, answer := r.shell(line)
+			if r.stateless && strings.Contains(answer, "try: relay repair --take-over") && !strings.Contains(line, "--take-over") {
+				r.followAdvice(answer)
+			}
 		}
 		return
 	}
