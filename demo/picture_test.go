@@ -51,7 +51,7 @@ func TestPictures(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		defer closeConn(ctx, conn)
+		defer conn.Close(context.WithoutCancel(ctx))
 		for tick := time.Tick(20 * time.Millisecond); err == nil; <-tick {
 			_, err = checkout(ctx, conn, 1, true)
 		}
