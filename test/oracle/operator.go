@@ -180,11 +180,7 @@ func (r *round) followAdvice(output string) {
 			r.allowState()
 			r.acceptListed(line)
 		default:
-			// Without receipts, the consumed messages of a killed repair look like those of a second primary.
-			_, answer := r.shell(line)
-			if r.stateless && strings.Contains(answer, "try: relay repair --take-over") && !strings.Contains(line, "--take-over") {
-				r.followAdvice(answer)
-			}
+			r.paste(line)
 		}
 		return
 	}
@@ -194,6 +190,17 @@ func (r *round) followAdvice(output string) {
 		return
 	}
 	recovers.failf("relay reports a fault and prints no command that leads back to exit 0")
+}
+
+// paste runs a repair. Where the stream keeps only the time of its last message, that of another publisher, or of a killed repair
+// without a ledger, looks like one of a second primary. The operator knows that there is none.
+func (r *round) paste(line string) {
+	code, stdout, stderr := r.execute(r.relay, line)
+	r.logf("exit %d: %.1500s %.900s", code, oneLine(stdout), oneLine(stderr))
+	mayLookLikeClone := r.removes && r.setup.Has(setups.NoState, setups.Shared)
+	if mayLookLikeClone && strings.Contains(stderr, "try: relay repair --take-over") {
+		r.shell(line + " --take-over")
+	}
 }
 
 // allowState grants the privilege that accept needs.
