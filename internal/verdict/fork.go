@@ -28,5 +28,7 @@ func (s *subject) afterFork() bool {
 	case s.Committed == 0:
 		return createdAfter
 	}
-	return s.Committed > after && (createdAfter || s.Table.Undated || s.Table.Zoneless)
+	// Without a created_at in a known time zone the commit time decides alone, and an updated row counts as new.
+	commitTimeAlone := s.Table.Undated || s.Table.Zoneless
+	return s.Committed > after && (createdAfter || commitTimeAlone)
 }
