@@ -161,29 +161,115 @@ func TestLedgerExpiresWithTheRows(t *testing.T) {
 	}
 }
 
-// No query on the table sees the rows of a partition that retention has half detached, and may attach again.
-func TestHalfDetachedPartitionKeepsItsReceipts(t *testing.T) {
-	t.Parallel()
-	sandbox.Long(t)
+// auditNewRow delivers an event of a table, and waits for a new pass. An idle audit stores nothing.
+func (s *scene) auditNewRow(table string) {
+	s.t.Helper()
+	before := s.text(`now()`)
+	s.writeTo(table, "a", 1)
+	s.run(auditOften)
+	s.await(`EXISTS (SELECT FROM relay_state.slots WHERE section = 'audit' AND (value ->> 'compared_at')::timestamptz > $1::text::timestamptz)`,
+		before)
+}
+
+// outlastSegments gives the leader enough passes and newer segments to let every older segment expire.
+func (s *scene) outlastSegments(table string) {
+	s.t.Helper()
+	for range ledger.UnseenPasses + 1 {
+		s.auditNewRow(table)
+		s.sealSegment()
+	}
+	s.auditNewRow(table)
+}
+
+// twoPartitions has a stream that keeps no message. The next events go to the old partition, which is named half.
+func twoPartitions(t *testing.T) *scene {
+	t.Helper()
 	s := newScene(t, harness.Config{Stream: asInterest, DDL: []string{
 		`CREATE TABLE outbox (id uuid, topic text, payload jsonb, created_at timestamptz) PARTITION BY RANGE (created_at)`,
 		`CREATE TABLE half PARTITION OF outbox FOR VALUES FROM (MINVALUE) TO (now() - interval '30 d')`,
 		`CREATE TABLE young PARTITION OF outbox FOR VALUES FROM (now() - interval '1 d') TO (MAXVALUE)`,
 	}})
 	s.createdAt = "now() - interval '45 d'"
+	return s
+}
+
+// No query on the table sees the rows of a partition that retention has half detached, and may attach again.
+func TestHalfDetachedPartitionKeepsItsReceipts(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := twoPartitions(t)
 	s.deliver(3, auditOften)
 	s.sealSegment()
 	halfDetach(t, s.World, "half")
 	s.createdAt = "now()"
-	for range ledger.UnseenPasses + 1 {
-		s.deliver(1)
-		s.sealSegment()
-		s.await(`(SELECT (value ->> 'compared_at')::timestamptz > $1::text::timestamptz FROM relay_state.slots WHERE section = 'audit')`, s.text(`now()`))
-	}
+	s.outlastSegments("outbox")
 	s.awaitEntries(s.written)
 	s.expect(0, reply{"rows_missing": 0, "rows_unknown": 0, "partitions": []string{"public.half"}}, "outbox", "prune", "--older-than=7d")
 	s.deliver(1)
 	s.awaitEntries(s.written - 3)
+}
+
+// Only the slot vouches for rows that were delivered without receipts, until a pass that sees them lists them in the ledger.
+func TestHalfDetachedPartitionKeepsTheSlotRule(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	for _, pass := range []string{"audit", "repair"} {
+		t.Run(pass, func(t *testing.T) {
+			t.Parallel()
+			s := twoPartitions(t)
+			_, as := leastRole(t, s.World)
+			s.deliver(3, as)
+			s.stop()
+			halfDetach(t, s.World, "half")
+			s.createdAt = "now()"
+			if pass == "audit" {
+				s.auditNewRow("outbox")
+			} else {
+				s.repairs(0)
+			}
+			s.stop()
+			s.run(as) // it only confirms, so that no row is pending
+			s.expect(0, reply{"rows_missing": 0, "rows_unknown": 0, "partitions": []string{"public.half"}}, "outbox", "prune", "--older-than=7d")
+			s.stop()
+			s.run(auditOften)
+			s.await(`(SELECT value ->> 'unrecorded_through' = '0' FROM relay_state.slots WHERE section = 'ledger')`)
+		})
+	}
+}
+
+// The repair cannot see the lost event, and its new slot must not vouch for it.
+func TestRepairDoesNotVouchForAHalfDetachedPartition(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := twoPartitions(t)
+	_, as := leastRole(t, s.World)
+	old := s.createdAt
+	s.createdAt = "now()"
+	s.deliver(1, as)
+	s.createdAt = old
+	s.loseSlot(1)
+	halfDetach(t, s.World, "half")
+	s.Do("repair", "--yes") // the first event stays unknown
+	s.MustDo("accept", "--yes")
+	s.run(as)
+	s.expect(0, reply{"partitions": []string{}}, "outbox", "prune", "--older-than=7d")
+	expectKept(t, s.World, eventIDs(1, 2)...)
+}
+
+// A table can join the slot beside a leader that does not list it. The ledger has that table's earlier rows from then on.
+func TestUnlistedTableKeepsItsEntries(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := sceneOf(t, besideBilling(t, ""))
+	s.createdAt = "now() - interval '2 h'"
+	s.writeTo("billing.outbox", "a", 3)
+	s.createdAt = "now()"
+	s.auditNewRow("orders.outbox")
+	s.MustDo("slot", "create", withBilling)
+	s.sealSegment()
+	s.Exec(`DELETE FROM orders.outbox`)
+	s.outlastSegments("orders.outbox")
+	s.expect(0, reply{"earlier": 3, "missing": 0, "unknown": 0}, "verify", withBilling)
 }
 
 // The audit looks for an old event's deleted message beside the new rows. The proxy's count is the record of what it has read.

@@ -23,6 +23,7 @@ type facts struct {
 	gap       string
 	tables    []table
 	activity  string // of all tables
+	partial   bool   // tables lacks some of the slot's rows: a partition is half detached, or --table lacks a table
 	stream    reconcile.Witnessed
 	header    ledger.Header
 	index     ledger.Index
@@ -85,6 +86,11 @@ func (a *Auditor) check(ctx context.Context, conn *pgx.Conn, nc *nats.Conn) (now
 		}
 		now.tables, now.activity = append(now.tables, inspected), now.activity+activity
 	}
+	detaching, err := now.detaching(ctx, conn)
+	if err != nil {
+		return now, err
+	}
+	now.partial = detaching || len(s.JudgeServed(a.Slot)) > 0
 	if now.hasLedger {
 		err = a.checkLedger(ctx, conn, nc, s, &now)
 	} else {

@@ -15,13 +15,6 @@ const (
 	mostExpired = 200
 )
 
-// round is a walk through the ledger's segments, a few at each turn.
-type round struct {
-	after    int64  // the last chunk that was examined; 0 between two rounds
-	through  int64  // the chunk at which it ends: under load, new segments come faster than they are examined
-	activity string // of the tables when the last round began
-}
-
 // probeable reports whether a cheap query tells if any table has a row in a span of created_at.
 func (f *facts) probeable() bool {
 	return f.searchable() && !slices.ContainsFunc(f.tables, func(t table) bool { return !t.Timestamped() })
@@ -58,23 +51,17 @@ func (f *facts) mayExpire() ledger.Index {
 // expire deletes the segments that no row can need: the tables have none in their span, or the sweeps have found none.
 func (a *Auditor) expire(ctx context.Context, conn *pgx.Conn, now *facts) error {
 	old := now.mayExpire()
-	if len(old) == 0 {
+	if len(old) == 0 || now.partial {
 		return nil
-	}
-	if detaching, err := now.detaching(ctx, conn); detaching || err != nil {
-		return err
 	}
 	if err := preferIndexes(ctx, conn); err != nil {
 		return err
 	}
-	// An idle table is not probed again.
-	if changes := now.activity + old[len(old)-1].SealedAt.String(); a.round.after == 0 && a.round.activity != changes {
-		a.round = round{after: -1, through: old[len(old)-1].Through, activity: changes}
-	}
+	a.round.begin(old, now.activity)
 	probes, expired := 0, 0
 	for _, s := range old {
 		unseen := s.Unseen >= ledger.UnseenPasses
-		inRound := a.round.after != 0 && s.Through > a.round.after && probes < mostProbes
+		inRound := a.round.awaits(s) && probes < mostProbes
 		if !unseen && !inRound {
 			continue
 		}
@@ -83,7 +70,7 @@ func (a *Auditor) expire(ctx context.Context, conn *pgx.Conn, now *facts) error 
 			return err
 		}
 		if inRound {
-			a.round.after = s.Through
+			a.round.pass(s)
 		}
 		if !gone {
 			probes++
@@ -93,9 +80,6 @@ func (a *Auditor) expire(ctx context.Context, conn *pgx.Conn, now *facts) error 
 		if expired == mostExpired {
 			break
 		}
-	}
-	if a.round.after >= min(a.round.through, old[len(old)-1].Through) {
-		a.round.after = 0
 	}
 	return nil
 }

@@ -53,9 +53,11 @@ func (a *Auditor) sweepDue(now *facts) bool {
 	}.due()
 }
 
-// needsSnapshot reports whether the ledger has yet to begin, or has holes.
+// needsSnapshot reports whether the ledger has yet to begin, or has holes. It cannot begin while rows are out of sight, and every
+// turn would read all the others in vain.
 func (a *Auditor) needsSnapshot(now *facts) bool {
-	return now.hasLedger && now.header.UnrecordedThrough != 0 || a.unexplained
+	mayBegin := now.hasLedger && now.header.UnrecordedThrough != 0 && !now.partial
+	return mayBegin || a.unexplained
 }
 
 func (a *Auditor) startSweep(ctx context.Context, now *facts) {
@@ -150,7 +152,7 @@ func (a *Auditor) conclude(ctx context.Context, conn *pgx.Conn, c *reconcile.Com
 		return err
 	}
 	xmin := s.start.Xmin
-	if detaching || !c.Complete() { // some rows were not seen
+	if s.start.partial || detaching || !c.Complete() { // some rows were not seen
 		xmin = 0
 	}
 	if s.tally, err = a.record(ctx, conn, c, xmin); err != nil || c.Consistent || c.NoLedger != nil {

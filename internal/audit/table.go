@@ -55,12 +55,7 @@ func (f *facts) searchable() bool {
 
 // detaching reports whether retention has a partition on its way out.
 func (f *facts) detaching(ctx context.Context, conn *pgx.Conn) (bool, error) {
-	for _, t := range f.tables {
-		if has, err := t.HasDetaching(ctx, conn); has || err != nil {
-			return has, err
-		}
-	}
-	return false, nil
+	return reconcile.HasDetaching(ctx, conn, f.plainTables())
 }
 
 // preferIndexes keeps stale statistics from turning a search by created_at into a scan of the table.

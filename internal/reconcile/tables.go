@@ -199,9 +199,18 @@ func (t *Table) Activity(ctx context.Context, conn *pgx.Conn) (text string, err 
 // Detaching begins the comment of a partition while retention removes it.
 const Detaching = "relay: detached from the outbox, to be dropped"
 
-// HasDetaching reports whether a partition is on its way out of the table, from where retention may bring it back. No query
-// on the table sees its rows meanwhile.
-func (t *Table) HasDetaching(ctx context.Context, conn *pgx.Conn) (has bool, err error) {
+// HasDetaching reports whether a partition is on its way out of one of the tables, from where retention may bring it back. No
+// query on the table sees its rows meanwhile.
+func HasDetaching(ctx context.Context, conn *pgx.Conn, tables []Table) (bool, error) {
+	for i := range tables {
+		if has, err := tables[i].hasDetaching(ctx, conn); has || err != nil {
+			return has, err
+		}
+	}
+	return false, nil
+}
+
+func (t *Table) hasDetaching(ctx context.Context, conn *pgx.Conn) (has bool, err error) {
 	if t.Catalog.Kind != "p" {
 		return false, nil
 	}
