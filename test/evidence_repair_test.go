@@ -1,6 +1,7 @@
 package test
 
 import (
+	"bytes"
 	"testing"
 	"time"
 
@@ -221,4 +222,34 @@ func TestRepairRecreatesTheSlotUnderRowSecurity(t *testing.T) {
 	s.Exec(`ALTER ROLE ` + role + ` BYPASSRLS`)
 	s.repairs(3, as)
 	s.ExpectIDs(eventIDs(1, 8))
+}
+
+// After each turn the leader must read back what the repair has sent. However long that takes, the repair waits for it.
+func TestRepairWaitsForASlowLeader(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	const lost, turn, fixedRest = 20, time.Second, 500 * time.Millisecond
+	s := newScene(t, harness.Config{})
+	toLeader := harness.Proxy(t, sandbox.JetStream(t).Addr())
+	s.deliver(lost, noAudit, "--nats-url=nats://"+toLeader.Addr())
+	s.must(s.Stream().Purge(t.Context()))
+	s.awaitAge(200 * time.Millisecond) // the duplicate window
+
+	hook, held := sandbox.HoldFirst(func(m sandbox.NATSMessage) bool { return bytes.Contains(m.Body, []byte("Relay-Repaired")) })
+	s.NATSProxy.OnNATS(hook)
+	repair := s.StartCommand("repair", "--yes")
+	<-held
+	toLeader.Freeze()
+	s.write(1)
+	s.awaitAge(turn)
+	s.NATSProxy.Release()
+	s.awaitAge(3 * fixedRest)
+	toLeader.Thaw()
+	if code := repair.Exit(); code != 0 {
+		t.Fatalf("exit %d:\n%s", code, repair.Log())
+	}
+	s.WaitCount(lost + 1)
+	if ids := s.IDs(); ids[lost] == eventID(lost+1) {
+		t.Errorf("the new event has waited for the whole repair: %v", ids)
+	}
 }
