@@ -195,8 +195,7 @@ func (r *round) followAdvice(output string) {
 // paste runs a repair. Where the stream keeps only the time of its last message, that of another publisher, or of a killed repair
 // without a ledger, looks like one of a second primary. The operator knows that there is none.
 func (r *round) paste(line string) {
-	code, stdout, stderr := r.execute(r.relay, line)
-	r.logf("exit %d: %.1500s %.900s", code, oneLine(stdout), oneLine(stderr))
+	_, _, stderr := r.logged(line)
 	mayLookLikeClone := r.removes && r.setup.Has(setups.NoState, setups.Shared)
 	if mayLookLikeClone && strings.Contains(stderr, "try: relay repair --take-over") {
 		r.shell(line + " --take-over")

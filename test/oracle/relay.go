@@ -44,9 +44,14 @@ func (r *round) execute(binary, line string) (code int, stdout, stderr string) {
 
 // shell runs a command line with the binary under test, and logs its output.
 func (r *round) shell(line string) (code int, stdout string) {
-	code, stdout, stderr := r.execute(r.relay, line)
-	r.logf("exit %d: %.1500s %.900s", code, oneLine(stdout), oneLine(stderr))
+	code, stdout, _ = r.logged(line)
 	return code, stdout
+}
+
+func (r *round) logged(line string) (code int, stdout, stderr string) {
+	code, stdout, stderr = r.execute(r.relay, line)
+	r.logf("exit %d: %.1500s %.900s", code, oneLine(stdout), oneLine(stderr))
+	return code, stdout, stderr
 }
 
 func oneLine(text string) string { return strings.Join(strings.Fields(text), " ") }

@@ -95,6 +95,7 @@ func (r *round) compareBeside(first report) {
 	}
 	for _, k := range []kind{"table_rows", "doubled", "out_of_order", "without_row", "rolled_back", "removed"} {
 		if first.counts[k] != second.counts[k] {
+			r.logf("beside: %s is %d there, %d here", k, second.counts[k], first.counts[k])
 			r.remark("beside: another count of %s", k)
 		}
 	}
