@@ -15,8 +15,8 @@ import (
 const (
 	exitOK      = 0 // success; `run`: stopped by a signal, with a warning if it left pending events to the next relay
 	exitFailed  = 1 // an error, an unreachable server or a second signal; `verify`, `trace`: events are pending
-	exitUsage   = 2 // invalid usage or configuration
-	exitVerdict = 3 // `status`, `doctor`: a check failed; `verify`, `repair`: missing, unknown or poison events; `trace`: not in the stream
+	exitUsage   = 2 // invalid usage or configuration; also a crash of process 1 in a container, which elsewhere ends by `SIGABRT` (134)
+	exitVerdict = 3 // `status`, `doctor`: a check failed; `verify`, `repair`: not balanced; `trace`: not in the stream
 	exitPoison  = 4 // `run`: halted at a poison event
 	exitSlot    = 5 // `run`: the slot is invalidated, missing or otherwise unusable
 	exitTable   = 6 // `run`: the table or the publication is unusable
