@@ -108,6 +108,18 @@ func (r *round) checkKinds(rep report, delivered []*event) {
 	}
 }
 
+// checkRolledBack bounds the count of rolled-back messages, since an operator compensates for each. It may be lower: relay cannot
+// name a message that is gone.
+func (r *round) checkRolledBack(rep report) {
+	messages := 0
+	for _, e := range r.where(func(e *event) bool { return e.rolledBack }) {
+		messages += len(e.sequences)
+	}
+	if got := rep.counts["rolled_back"]; got > messages {
+		noAlarm.failf("verify calls %d messages rolled back, and only %d are", got, messages)
+	}
+}
+
 // mayResend reports whether relay has a reason to send a delivered event again.
 func (r *round) mayResend(e *event) bool {
 	stale := r.stateLost && e.removedSeq != 0            // stale state may know of a purge and not of the repair that followed it

@@ -32,8 +32,9 @@
 //   - no-loss: relay deletes no row of an undelivered event, and on a healthy system delivers every event unchanged.
 //   - true-verdict: verify exits 0 only if every owed event is delivered, and calls none of the others settled.
 //   - true-status: after an audit, status exits 0 only if every owed event is delivered, or it warns of parked or unknown ones.
-//   - no-false-alarm: no delivered event is called missing. On a healthy system relay keeps running, and verify and status
-//     exit 0, unless there is no ledger, and the stream removes messages or a row older than the slot was updated or rewritten.
+//   - no-false-alarm: no delivered event is called missing, and no more messages are called rolled back than were.
+//     On a healthy system relay keeps running, and verify and status exit 0, unless there is no ledger, and the stream removes
+//     messages or a row older than the slot was updated or rewritten.
 //     Another exception is a row without a random id whose payload and created_at were both changed.
 //   - no-resend: a second repair sends nothing, and a repair resends only what the operator removed from the stream, or
 //     what has lost both its message and, by a rollback, its receipt. Without a ledger it may also resend an event whose

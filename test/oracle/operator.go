@@ -30,6 +30,7 @@ func (r *round) verify() report {
 	rep := r.verifyWith(r.relay)
 	r.checkSuccess("verify", rep.code)
 	r.checkKinds(rep, delivered)
+	r.checkRolledBack(rep)
 	r.compareBeside(rep)
 	return rep
 }
