@@ -20,6 +20,28 @@ func (s *scene) expireAll() {
 	s.awaitCount(0)
 }
 
+// rewoundScene has delivered seven events, of which the broker has lost the last four. No relay runs.
+func rewoundScene(t *testing.T) *scene {
+	t.Helper()
+	f := startForgetful(t)
+	s := sceneOf(t, f.w)
+	s.deliver(3, noAudit)
+	s.stop()
+	f.keep()
+	s.deliver(4, noAudit)
+	s.stop()
+	f.forget()
+	return s
+}
+
+func (s *scene) publishOthers(n int) {
+	s.t.Helper()
+	for range n {
+		_, err := s.JS.Publish(s.t.Context(), s.Subject("other"), nil)
+		s.must(err)
+	}
+}
+
 // The broker goes back to an older store while no relay runs, and another publisher takes the sequences of the lost events.
 func TestReceiptsFallWithTheBrokersHistory(t *testing.T) {
 	t.Parallel()
@@ -36,18 +58,8 @@ func TestReceiptsFallWithTheBrokersHistory(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			sandbox.LongExcept(t, "the next receipt")
-			f := startForgetful(t)
-			s := sceneOf(t, f.w)
-			s.deliver(3, noAudit)
-			s.stop()
-			f.keep()
-			s.deliver(4, noAudit)
-			s.stop()
-			f.forget()
-			for range 6 {
-				_, err := s.JS.Publish(t.Context(), s.Subject("other"), nil)
-				s.must(err)
-			}
+			s := rewoundScene(t)
+			s.publishOthers(6)
 			notice(s)
 			s.stop()
 			s.expect(3, reply{"missing": 4, "removed": 4}, "verify")
@@ -64,10 +76,7 @@ func TestLostHistoryShowsBelowAMessageThatIsGone(t *testing.T) {
 	sandbox.Long(t)
 	for name, takeSequences := range map[string]func(*scene){
 		"another publisher": func(s *scene) {
-			for range 6 {
-				_, err := s.JS.Publish(t.Context(), s.Subject("other"), nil)
-				s.must(err)
-			}
+			s.publishOthers(6)
 			s.must(s.Stream().DeleteMsg(t.Context(), 7))
 			s.deliver(1, noAudit)
 		},
@@ -88,14 +97,7 @@ func TestLostHistoryShowsBelowAMessageThatIsGone(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			f := startForgetful(t)
-			s := sceneOf(t, f.w)
-			s.deliver(3, noAudit)
-			s.stop()
-			f.keep()
-			s.deliver(4, noAudit)
-			s.stop()
-			f.forget()
+			s := rewoundScene(t)
 			takeSequences(s)
 			s.awaitReceipts()
 			s.stop()
