@@ -17,7 +17,7 @@ import (
 // filled returns what to note with the slot, given the rows that stay unsent.
 func (c *comparison) filled(earlier, open uint64) slot.Filled {
 	f := slot.Filled{Left: earlier, Unsent: c.unsent, MayBeLost: c.report.MayBeLost}
-	f.Incomplete = open > 0 || c.Filter != nil || reconcile.Hidden(c.Skipped) != nil
+	f.Incomplete = open > 0 || c.unparked || c.Filter != nil || reconcile.Hidden(c.Skipped) != nil
 	if earlier == 0 && c.oldest != 0 && c.oldest < c.Now.UnixMicro() {
 		f.Since = time.UnixMicro(c.oldest)
 	}

@@ -84,6 +84,10 @@ func (c *comparison) reportOwed(a absent, _ reconcile.Order, ev *outbox.Event) {
 	switch {
 	case kind == Missing && a.kind == reconcile.Removed:
 		r.Removed++
+	case kind == IDReused && c.NoLedger != nil && !a.parked:
+		// Only the ledger could keep the reason. Once the other message is gone, the row would pass for a corrected poison event,
+		// and be sent. A gap keeps it, too.
+		c.unparked = true
 	case kind != Missing && len(c.unsent) < mostUnsent:
 		c.unsent = append(c.unsent, ev.ID)
 	}

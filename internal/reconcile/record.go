@@ -112,29 +112,12 @@ func (c *Comparison) record(ctx context.Context, final bool) (tally Tally, err e
 			}
 		}
 	}
-	if final {
-		final, err = c.mayCloseHoles(ctx, &tally)
-	}
-	if err == nil {
-		err = optional(c.write(ctx, additions, final, unrepaired))
-	}
-	if err != nil {
+	// Pre-existing rows may be among the pending ones.
+	undecided := c.Late && tally.Counts[Pending] > 0 && c.LacksBaseline()
+	if err := optional(c.write(ctx, additions, final && !undecided, unrepaired)); err != nil {
 		return tally, fmt.Errorf("record the comparison: %w", err)
 	}
 	return tally, nil
-}
-
-// mayCloseHoles reports whether a complete comparison can end the slot rule. A row that it has not judged gets no entry, and
-// counts as missing from then on.
-func (c *Comparison) mayCloseHoles(ctx context.Context, tally *Tally) (bool, error) {
-	if c.Late && tally.Counts[Pending] > 0 && c.LacksBaseline() { // pre-existing rows may be among the pending ones
-		return false, nil
-	}
-	if c.SlotGone || c.broken != "" { // a repair restores continuity, and the slot must not then vouch for a row that it has not seen
-		return true, nil
-	}
-	detaching, err := HasDetaching(ctx, c.conn, c.Tables) // in the snapshot of the rows
-	return !detaching, err
 }
 
 // additionFor returns the entry that reproduces a verdict once the message is gone or the holes are closed, if the ledger
