@@ -217,6 +217,72 @@ func TestDuplicateAckFromBeforeARestoreIsNoEvidence(t *testing.T) {
 	s.expect(3, reply{"state": "id_reused", "rule": "rival_noted"}, "trace", "--relay=", "2")
 }
 
+// With a clock that is ahead, an updated row looks like another event with its id. The repair then pushes its message out.
+func TestRowWithOtherContentIsNeverResentWithoutALedger(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{Stream: limitMessages(2)})
+	role, as := leastRole(t, s.World)
+	s.Exec(`ALTER PUBLICATION ` + s.Publication + ` OWNER TO ` + role)
+	s.createdAt = "now() + interval '5 min'"
+	s.deliver(2, as)
+	s.Exec(`UPDATE outbox SET payload = '"erased"' WHERE ` + whereEvent("=", 1))
+	s.loseSlot(1)
+	s.expect(3, reply{"id_reused": 1, "missing": 1}, "verify", as)
+	s.awaitAge(200 * time.Millisecond) // the duplicate window
+	for range 2 {
+		s.Do("repair", "--yes", as)
+		if got := s.lastSequence(); got != 3 {
+			t.Fatalf("the stream has stored %d messages, want 3", got)
+		}
+	}
+	s.Exec(`UPDATE outbox SET created_at = now()`)
+	s.pruneKeeps(1, 1, as)
+}
+
+// After the first promotion no message with a receipt or a row is left that would show where its timeline begins in the stream.
+func TestSecondPromotionRollsBackOnlyWhatFollowsIt(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	pg := startRestorable(t)
+	s := newScene(t, harness.Config{Postgres: pg.Postgres})
+	s.deliver(1, noAudit)
+	s.stop()
+	pg.change(s.World, pg.Promote)
+	s.loseSlot(0)
+	s.MustDo("repair", "--yes")
+	s.deliver(1, noAudit)
+	s.awaitReceipts()
+	s.must(s.Stream().Purge(t.Context()))
+	newest := s.text(`SELECT max(id) FROM relay_state.ledger`)
+	s.deliver(2)
+	s.awaitReceipts()
+	s.stop()
+	s.Exec(`DELETE FROM outbox; DELETE FROM relay_state.ledger WHERE id > ` + newest) // as if the standby lacked the last receipts
+	pg.keep(s.World)
+	s.deliver(3, noAudit)
+	s.stop()
+	pg.restore(s.World)
+	pg.change(s.World, pg.Promote)
+	s.loseSlot(0)
+	s.expect(3, reply{"rolled_back": 3}, "verify")
+}
+
+// Retention has passed the promotion. One old row stays, which does not make the rowless messages after it rolled back.
+func TestPrunedEventsAfterAPromotionAreNotRolledBack(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	pg := startRestorable(t)
+	s := newScene(t, harness.Config{Postgres: pg.Postgres})
+	_, as := leastRole(t, s.World)
+	s.deliver(3, as)
+	s.stop()
+	pg.change(s.World, pg.Promote)
+	s.deliver(3, as)
+	s.Exec(`DELETE FROM outbox WHERE ` + whereEvent(">", 1) + ` AND ` + whereEvent("<", 6))
+	s.expect(0, reply{"stored": 2, "rolled_back": 0}, "verify", as)
+}
+
 // Neither a receipt nor a message is left of the repaired event.
 func TestParkedEventIsRepairedOnceWithoutALedger(t *testing.T) {
 	t.Parallel()

@@ -2,6 +2,7 @@ package test
 
 import (
 	"context"
+	"errors"
 	"net/url"
 	"slices"
 	"strings"
@@ -202,7 +203,12 @@ func leastRole(t *testing.T, w *harness.World) (role, as string) {
 	role = sandbox.Name(t)
 	w.Exec(`CREATE ROLE ` + role + ` LOGIN REPLICATION PASSWORD 'least'`)
 	t.Cleanup(func() { // the server is shared
-		_, err := w.Conn.Exec(context.WithoutCancel(t.Context()), `DROP OWNED BY `+role+`; DROP ROLE `+role)
+		ctx := context.WithoutCancel(t.Context())
+		conn, err := pgx.Connect(ctx, w.Database) // after a restart of the server, w.Conn is closed first
+		if err == nil {
+			_, err = conn.Exec(ctx, `DROP OWNED BY `+role+`; DROP ROLE `+role)
+			err = errors.Join(err, conn.Close(ctx))
+		}
 		if err != nil {
 			t.Error(err)
 		}

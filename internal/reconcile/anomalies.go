@@ -27,9 +27,7 @@ func (c *Comparison) survey(g group) error {
 			continue
 		}
 		lowest(&c.firstOfSlot, p.Sequence)
-		if forks := c.forksFrom(p.lsn); forks != nil && c.knows(&g, &p) {
-			lowest(&forks[0].sequence, p.Sequence)
-		}
+		c.placeAtForks(&g, &p)
 		if g.row == nil {
 			continue
 		}

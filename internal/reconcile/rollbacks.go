@@ -25,9 +25,7 @@ import (
 // rollbacks finds the messages whose transactions a failover or a restore has undone.
 type rollbacks struct {
 	resets []reset
-	// forks are where this server's timelines branched off, oldest first, each with the first message of that timeline which
-	// the database knows of.
-	forks []reset
+	forks  []fork // oldest first
 	// leftBegin is where this server left the timeline on which the slot began, 0 if it has not.
 	leftBegin pglogrepl.LSN
 	noForks   error // why they could not be read
@@ -37,6 +35,28 @@ type rollbacks struct {
 type reset struct {
 	lsn      pglogrepl.LSN
 	sequence uint64
+}
+
+// fork is where one of this server's timelines branched off.
+type fork struct {
+	lsn   pglogrepl.LSN
+	first uint64 // the first message that is known to be of that timeline
+	// last is the slot's last message from before the fork. While its row stays, retention has not passed the fork. Any
+	// earlier row would not show that, since a few stay for good.
+	last       uint64
+	lastHasRow bool
+}
+
+// placeAtForks notes what one of the slot's messages shows about the forks around it.
+func (c *Comparison) placeAtForks(g *group, message *proof) {
+	if forks := c.forksFrom(message.lsn); forks != nil && c.knows(g, message) {
+		lowest(&forks[0].first, message.Sequence)
+	}
+	for i := range c.forks {
+		if f := &c.forks[i]; message.lsn < f.lsn && message.Sequence > f.last {
+			f.last, f.lastHasRow = message.Sequence, g.row != nil
+		}
+	}
 }
 
 // follow notes the next message of the slot, and reports whether it is out of order. After a restore the positions go
@@ -72,7 +92,7 @@ func (c *Comparison) findForks(ctx context.Context) error {
 	for line := range strings.Lines(string(history.Content)) { // parent timeline, switch point, reason
 		if fields := strings.Fields(line); len(fields) > 1 {
 			if lsn, err := pglogrepl.ParseLSN(fields[1]); err == nil {
-				c.forks = append(c.forks, reset{lsn, c.before.LastSeq + 1})
+				c.forks = append(c.forks, fork{lsn: lsn, first: c.storedAfter(lsn)})
 				if first, _ := strconv.ParseInt(c.begin.Timeline, 16, 32); fields[0] == strconv.FormatInt(first, 10) {
 					c.leftBegin = lsn
 				}
@@ -82,6 +102,15 @@ func (c *Comparison) findForks(ctx context.Context) error {
 	return err
 }
 
+// storedAfter returns a sequence from which no message is of the timeline that this server left at a fork. The messages that
+// would show that may be gone, but the ledger knows where the last era's leaders began.
+func (c *Comparison) storedAfter(fork pglogrepl.LSN) uint64 {
+	if era := c.header.Era; fork <= era.LSN {
+		return min(era.Through, c.before.LastSeq) + 1
+	}
+	return c.before.LastSeq + 1
+}
+
 // refused tells a server's refusal, which may last, from a broken connection or a shutdown.
 func refused(err error) bool {
 	answer, is := errors.AsType[*pgconn.PgError](err)
@@ -89,7 +118,7 @@ func refused(err error) bool {
 }
 
 // forksFrom returns the last fork at or before an LSN and all later ones, nil if the LSN is on the first timeline.
-func (c *Comparison) forksFrom(lsn pglogrepl.LSN) []reset {
+func (c *Comparison) forksFrom(lsn pglogrepl.LSN) []fork {
 	for i, f := range slices.Backward(c.forks) {
 		if f.lsn <= lsn {
 			return c.forks[i:]
@@ -109,8 +138,8 @@ func (c *Comparison) transactionOf(g *group, message *proof) verdict.Transaction
 	t := verdict.Transaction{
 		Recorded: g.has(verdict.Receipt) || g.has(verdict.Backlog), HasRow: g.row != nil,
 		Accounted: c.accounted.Has(message.Sequence), Expected: c.expectsReceipt(message),
-		Forked:      len(forks) > 0 && !slices.ContainsFunc(forks, func(f reset) bool { return f.sequence <= message.Sequence }),
-		BeforeStart: message.Committed < c.started.UnixMicro(), AmongRows: c.amongRows(message),
+		Forked:      len(forks) > 0 && !slices.ContainsFunc(forks, func(f fork) bool { return f.first <= message.Sequence }),
+		BeforeStart: message.Committed < c.started.UnixMicro(), AmongRows: len(forks) > 0 && forks[0].lastHasRow,
 		Undated: g.row != nil && g.row.Created == 0, Disturbed: c.disturbed(),
 	}
 	t.Overwritten = t.BeforeStart && message.lsn > c.End || slices.ContainsFunc(c.resets, func(r reset) bool {
@@ -127,15 +156,12 @@ func (c *Comparison) outcomeOf(g *group, message *proof) verdict.Outcome {
 	return t.Outcome()
 }
 
-func (c *Comparison) amongRows(message *proof) bool {
-	return c.firstWithRow > 0 && message.Sequence > c.firstWithRow
-}
-
 // unpruned reports whether retention cannot explain a message without row and receipt. It leaves those only from the start of
 // the stream, and at sequences that the ledger accounts for.
 func (c *Comparison) unpruned(message *proof) bool {
 	recording := c.header.UnrecordedThrough == 0 && len(c.baselines) > 0
-	return c.amongRows(message) || recording && !c.accounted.Has(message.Sequence)
+	amongRows := c.firstWithRow > 0 && message.Sequence > c.firstWithRow
+	return amongRows || recording && !c.accounted.Has(message.Sequence)
 }
 
 // mostNamed bounds the ids in a line of the log.

@@ -15,7 +15,7 @@ type Transaction struct {
 	Overwritten bool
 	// BeforeStart means that it committed before this server last started.
 	BeforeStart bool
-	// AmongRows means that earlier messages still have their rows, so retention has not reached this one.
+	// AmongRows means that the last message from before that fork still has its row, so retention has not reached this one.
 	AmongRows bool
 	Undated   bool // the row has no created_at
 	Disturbed bool // see [Past]

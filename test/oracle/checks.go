@@ -109,10 +109,11 @@ func (r *round) checkKinds(rep report, delivered []*event) {
 }
 
 // checkRolledBack bounds the count of rolled-back messages, since an operator compensates for each. It may be lower: relay cannot
-// name a message that is gone.
+// name a message that is gone. Without receipts, a documented limit applies to deleted rows.
 func (r *round) checkRolledBack(rep report) {
-	messages := 0
-	for _, e := range r.where(func(e *event) bool { return e.rolledBack }) {
+	rows, messages := r.rows(), 0
+	noReceipts := r.setup.Has(setups.NoState) || r.stateLost
+	for _, e := range r.where(func(e *event) bool { return e.rolledBack || noReceipts && !rows[e.number] }) {
 		messages += len(e.sequences)
 	}
 	if got := rep.counts["rolled_back"]; got > messages {

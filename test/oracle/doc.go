@@ -32,13 +32,14 @@
 //   - no-loss: relay deletes no row of an undelivered event, and on a healthy system delivers every event unchanged.
 //   - true-verdict: verify exits 0 only if every owed event is delivered, and calls none of the others settled.
 //   - true-status: after an audit, status exits 0 only if every owed event is delivered, or it warns of parked or unknown ones.
-//   - no-false-alarm: no delivered event is called missing, and no more messages are called rolled back than were.
+//   - no-false-alarm: no delivered event is called missing, and no more messages are called rolled back than were,
+//     apart from those without a row where there is no ledger.
 //     On a healthy system relay keeps running, and verify and status exit 0, unless there is no ledger, and the stream removes
 //     messages or a row older than the slot was updated or rewritten.
 //     Another exception is a row without a random id whose payload and created_at were both changed.
 //   - no-resend: a second repair sends nothing, and a repair resends only what the operator removed from the stream, or
-//     what has lost both its message and, by a rollback, its receipt. Without a ledger it may also resend an event whose
-//     message is gone and whose created_at was changed.
+//     what has no message any more and may lack its receipt: by a rollback, or because it was unconfirmed when the slot was
+//     lost. Without a ledger it may also resend an event whose message is gone and whose created_at was changed.
 //   - recovers: correcting unstorable rows and pasting the commands that relay prints leads back to a running relay and
 //     exit 0. Every round ends with such a recovery.
 //

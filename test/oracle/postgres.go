@@ -48,7 +48,7 @@ func (r *round) noteSlotLoss() {
 		e.slotless = e.slotless && e.deleted // the row of an earlier loss was there to be found
 	}
 	for _, e := range r.pending() {
-		e.slotless = true
+		e.slotless, e.unrecorded = true, true // a relay may have stored it, and died before it wrote the receipt
 	}
 }
 

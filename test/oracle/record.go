@@ -41,7 +41,7 @@ type event struct {
 
 	sequences  []uint64 // of its messages, apart from those that a broker lost before anybody could consume them
 	removedSeq uint64   // of its newest message that the operator purged or deleted
-	unrecorded bool     // a rollback may have taken both its receipt and its message
+	unrecorded bool     // its receipt may have been rolled back, or was not due yet when the slot was lost
 	limit      limit    // that applies if it is lost
 }
 
@@ -142,7 +142,7 @@ func (r *record) describe() string {
 			{e.rolledBack, "rolled back"},
 			{e.givenUp, "given up"},
 			{e.removed(), "message removed by the operator"},
-			{e.unrecorded, "receipt may be rolled back"},
+			{e.unrecorded, "may lack its receipt"},
 			{e.limit != "", "if lost: " + string(e.limit)},
 		} {
 			if fact.holds {
