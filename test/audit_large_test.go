@@ -209,12 +209,15 @@ func TestHalfDetachedPartitionKeepsItsReceipts(t *testing.T) {
 	s.awaitEntries(s.written - 3)
 }
 
-// Only the slot vouches for rows that were delivered without receipts, until a pass that sees them lists them in the ledger.
-func TestHalfDetachedPartitionKeepsTheSlotRule(t *testing.T) {
+// The ledger begins while rows that were delivered without receipts are out of sight, so it cannot list them.
+func TestHalfDetachedPartitionWithoutReceiptsIsUnknown(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	for _, pass := range []string{"audit", "repair"} {
-		t.Run(pass, func(t *testing.T) {
+	for name, beginLedger := range map[string]func(*scene){
+		"the audit": func(s *scene) { s.auditNewRow("outbox") },
+		"a repair":  func(s *scene) { s.repairs(0) },
+	} {
+		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := twoPartitions(t)
 			_, as := leastRole(t, s.World)
@@ -222,38 +225,32 @@ func TestHalfDetachedPartitionKeepsTheSlotRule(t *testing.T) {
 			s.stop()
 			halfDetach(t, s.World, "half")
 			s.createdAt = "now()"
-			if pass == "audit" {
-				s.auditNewRow("outbox")
-			} else {
-				s.repairs(0)
+			beginLedger(s)
+			s.run()
+			s.expect(0, reply{"rows_missing": 0, "rows_unknown": 3, "partitions_busy": []string{"public.half"}}, "outbox", "prune", "--older-than=7d")
+
+			before := s.lastSequence()
+			s.writeUnpublished(1)
+			s.expect(3, reply{"sent": 1}, "repair", "--yes")
+			if sent := s.lastSequence() - before; sent != 1 {
+				t.Errorf("the repair has stored %d messages, want only the new event's", sent)
 			}
-			s.stop()
-			s.run(as) // it only confirms, so that no row is pending
-			s.expect(0, reply{"rows_missing": 0, "rows_unknown": 0, "partitions": []string{"public.half"}}, "outbox", "prune", "--older-than=7d")
-			s.stop()
-			s.run(auditOften)
-			s.await(`(SELECT value ->> 'unrecorded_through' = '0' FROM relay_state.slots WHERE section = 'ledger')`)
 		})
 	}
 }
 
-// The repair cannot see the lost event, and its new slot must not vouch for it.
-func TestRepairDoesNotVouchForAHalfDetachedPartition(t *testing.T) {
+// The operator has attached a partition again that retention had detached. Its comment stays.
+func TestReattachedPartitionLetsTheLedgerExpire(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	s := twoPartitions(t)
-	_, as := leastRole(t, s.World)
-	old := s.createdAt
+	s.Exec(`COMMENT ON TABLE half IS '` + reconcile.Detaching + `: public.outbox half'`)
+	s.deliver(3, auditOften)
+	s.sealSegment()
+	s.Exec(`DELETE FROM outbox`)
 	s.createdAt = "now()"
-	s.deliver(1, as)
-	s.createdAt = old
-	s.loseSlot(1)
-	halfDetach(t, s.World, "half")
-	s.Do("repair", "--yes") // the first event stays unknown
-	s.MustDo("accept", "--yes")
-	s.run(as)
-	s.expect(0, reply{"partitions": []string{}}, "outbox", "prune", "--older-than=7d")
-	expectKept(t, s.World, eventIDs(1, 2)...)
+	s.outlastSegments("outbox")
+	s.awaitEntries(s.written - 3)
 }
 
 // A table can join the slot beside a leader that does not list it. The ledger has that table's earlier rows from then on.

@@ -23,7 +23,8 @@ type facts struct {
 	gap       string
 	tables    []table
 	activity  string // of all tables
-	partial   bool   // tables lacks some of the slot's rows: a partition is half detached, or --table lacks a table
+	unlisted  bool   // the slot serves a table that --table lacks
+	partial   bool   // some of the slot's rows are out of sight: for that reason, or because a partition is half detached
 	stream    reconcile.Witnessed
 	header    ledger.Header
 	index     ledger.Index
@@ -90,7 +91,8 @@ func (a *Auditor) check(ctx context.Context, conn *pgx.Conn, nc *nats.Conn) (now
 	if err != nil {
 		return now, err
 	}
-	now.partial = detaching || len(s.JudgeServed(a.Slot)) > 0
+	now.unlisted = len(s.JudgeServed(a.Slot)) > 0
+	now.partial = now.unlisted || detaching
 	if now.hasLedger {
 		err = a.checkLedger(ctx, conn, nc, s, &now)
 	} else {

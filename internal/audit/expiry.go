@@ -28,7 +28,7 @@ func (f *facts) expiryNeedsSweeps() bool {
 
 // awaitsSecondSweep reports whether one more sweep can let a segment expire.
 func (f *facts) awaitsSecondSweep() bool {
-	return slices.ContainsFunc(f.mayExpire(), func(s ledger.Segment) bool { return s.Unseen == ledger.UnseenPasses-1 })
+	return !f.partial && slices.ContainsFunc(f.mayExpire(), func(s ledger.Segment) bool { return s.Unseen == ledger.UnseenPasses-1 })
 }
 
 // mayExpire returns the segments that are old enough. The newest stays, since it shows a new leader whether the broker has

@@ -53,10 +53,10 @@ func (a *Auditor) sweepDue(now *facts) bool {
 	}.due()
 }
 
-// needsSnapshot reports whether the ledger has yet to begin, or has holes. It cannot begin while rows are out of sight, and every
-// turn would read all the others in vain.
+// needsSnapshot reports whether the ledger has yet to begin, or has holes. It cannot begin without all tables, and every turn
+// would read the others in vain.
 func (a *Auditor) needsSnapshot(now *facts) bool {
-	mayBegin := now.hasLedger && now.header.UnrecordedThrough != 0 && !now.partial
+	mayBegin := now.hasLedger && now.header.UnrecordedThrough != 0 && !now.unlisted
 	return mayBegin || a.unexplained
 }
 
@@ -155,7 +155,8 @@ func (a *Auditor) conclude(ctx context.Context, conn *pgx.Conn, c *reconcile.Com
 	if s.start.partial || detaching || !c.Complete() { // some rows were not seen
 		xmin = 0
 	}
-	if s.tally, err = a.record(ctx, conn, c, xmin); err != nil || c.Consistent || c.NoLedger != nil {
+	s.tally, err = a.record(ctx, conn, c, xmin)
+	if snapshotMayHelp := !c.Consistent && c.NoLedger == nil && c.Complete(); !snapshotMayHelp || err != nil {
 		return err
 	}
 	open := c.Unaccounted(ledger.Range{First: 1, Last: s.start.stream.Observed.LastSeq})

@@ -24,7 +24,8 @@ type Header struct {
 	Streams []History `json:"streams"` // the most recently observed last
 
 	Era Era `json:"era,omitzero"`
-	// Forgotten are the values of created_at whose entries have expired, and ForgottenThrough is their highest sequence.
+	// Forgotten are the values of created_at whose entries have expired or could not be written, and ForgottenThrough is the
+	// highest sequence of the former.
 	Forgotten        []Span `json:"forgotten,omitempty"`
 	ForgottenThrough uint64 `json:"forgotten_through,omitempty"`
 	// Doubt is why the slot could not stand in for receipts when the ledger was begun; "" if it could.

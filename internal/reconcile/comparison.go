@@ -127,15 +127,16 @@ type Comparison struct {
 type evidence struct {
 	// firstLook means that only the evidence around the rows' times is read. That is enough to settle a row, and for no other
 	// verdict.
-	firstLook bool
-	proofs    *extsort.Sorter[proof]
-	header    ledger.Header
-	index     ledger.Index
-	needed    []ledger.Need // for each segment; see Record
-	losses    Witnessed     // that the stored header lacks
-	accounted ledger.Ranges
-	baselines []string      // tables
-	receipt   *ledger.Entry // see lastReceipt
+	firstLook  bool
+	proofs     *extsort.Sorter[proof]
+	header     ledger.Header
+	index      ledger.Index
+	needed     []ledger.Need // for each segment; see Record
+	oldestOwed int64         // created_at of the missing and pending rows; see Record
+	losses     Witnessed     // that the stored header lacks
+	accounted  ledger.Ranges
+	baselines  []string      // tables
+	receipt    *ledger.Entry // see lastReceipt
 	messages
 	slotRule
 	past verdict.Past

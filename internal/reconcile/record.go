@@ -80,7 +80,7 @@ func (c *Comparison) record(ctx context.Context, final bool) (tally Tally, err e
 	additions := extsort.New(byPlace, c.Background)
 	defer additions.Close()
 	lost, open, unrepaired := maps.Clone(c.parked), map[string]bool{}, false
-	c.needed = make([]ledger.Need, len(c.index))
+	c.needed, c.oldestOwed = make([]ledger.Need, len(c.index)), c.Now.UnixMicro()
 	err = c.each(ctx, func(v Verdict, d *dossier) {
 		tally.Add(v)
 		if id, parked := c.parked[v.Key]; parked {
@@ -92,6 +92,9 @@ func (c *Comparison) record(ctx context.Context, final bool) (tally Tally, err e
 		}
 		unrepaired = unrepaired || !v.Kind.Settled() && slices.ContainsFunc(d.evidence, func(e verdict.Evidence) bool { return e.Says == Removed })
 		c.noteNeed(d)
+		if owed := v.Kind == Missing || v.Kind == Pending; owed && v.Created != 0 {
+			c.oldestOwed = min(c.oldestOwed, v.Created)
+		}
 	}, func(proofs []proof) {
 		for _, p := range proofs {
 			if p.Source == verdict.Receipt || p.Says == Stored || p.Says == Accepted {
@@ -228,7 +231,12 @@ func (c *Comparison) closeHoles(ctx context.Context) error {
 	if open := c.Unaccounted(ledger.Range{First: 1, Last: c.before.LastSeq}); !open.Empty() {
 		claims = append(claims, ledger.Chunk{Stream: c.streamID(), Range: open})
 	}
+	unseen, err := c.unseen(ctx)
+	if err != nil {
+		return err
+	}
 	return Update(ctx, c.ledger, c.Slot, c.State, func(h *ledger.Header) error {
+		h.Forget(unseen)
 		if h.UnrecordedThrough != 0 && c.hole != 0 {
 			h.Doubt = c.broken
 		}
@@ -238,6 +246,19 @@ func (c *Comparison) closeHoles(ctx context.Context) error {
 		}
 		return c.ledger.Append(ctx, claims...)
 	})
+}
+
+// unseen returns the times of the rows that get no entry because their partition is half detached while the ledger begins.
+// They must be unknown if it comes back: as missing rows a repair would send them again. The role may be unable to read that
+// partition, so the span has every time before the oldest row that relay still owes.
+func (c *Comparison) unseen(ctx context.Context) (ledger.Span, error) {
+	if begins := c.header.UnrecordedThrough != 0 || c.LacksBaseline(); !begins {
+		return ledger.Span{}, nil
+	}
+	if detaching, err := HasDetaching(ctx, c.conn, c.Tables); !detaching || err != nil { // in the snapshot of the rows
+		return ledger.Span{}, err
+	}
+	return ledger.Span{From: 1, To: c.oldestOwed - 1}, nil
 }
 
 // Accept records that the operator gives up the events of rows.

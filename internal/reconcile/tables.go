@@ -210,12 +210,14 @@ func HasDetaching(ctx context.Context, conn *pgx.Conn, tables []Table) (bool, er
 	return false, nil
 }
 
+// hasDetaching ignores the comment of a partition that somebody has attached again or renamed, as retention does.
 func (t *Table) hasDetaching(ctx context.Context, conn *pgx.Conn) (has bool, err error) {
 	if t.Catalog.Kind != "p" {
 		return false, nil
 	}
 	err = conn.QueryRow(ctx, treeSQL+`SELECT EXISTS (SELECT FROM pg_inherits JOIN tree ON inhparent = relid WHERE inhdetachpending)
-		OR EXISTS (SELECT FROM pg_description WHERE classoid = 'pg_class'::regclass AND starts_with(description, $2))`,
+		OR EXISTS (SELECT FROM pg_description d JOIN pg_class c ON c.oid = d.objoid
+			WHERE d.classoid = 'pg_class'::regclass AND NOT c.relispartition AND d.description = $2::text || c.relname)`,
 		t.From.SQL(), Detaching+": "+t.Table.String()+" ").Scan(&has)
 	return has, err
 }

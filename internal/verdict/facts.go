@@ -15,7 +15,7 @@ type Row struct {
 	Unconfirmed bool // the slot may not have reached the row's transaction
 	// BeforeBaseline means that created_at is before the time at which relay listed the pre-existing rows.
 	BeforeBaseline bool
-	// Forgotten means that the ledger has expired the entries of rows with this created_at.
+	// Forgotten means that the ledger has expired, or could not write, the entries of rows with this created_at.
 	Forgotten bool
 	Table     Table
 	Age       Age

@@ -74,7 +74,7 @@ var rules = [...]struct { //nolint:gochecknoglobals // constant
 	{"older_than_slot", Earlier, when((*subject).olderThanSlot), "its transaction and its created_at predate the slot"},
 	{"settled_by_comment", Presumed, when((*subject).settledByComment), "the operator has given up the rows before the slot, and the slot has passed the others"},
 	{"no_baseline", Unknown, when((*subject).mayPredateSlot), "nothing tells whether its row existed before relay served the table"},
-	{"entries_expired", Unknown, when(func(s *subject) bool { return s.Forgotten }), "the ledger has expired the entries of its time, when the table had no such row"},
+	{"entries_expired", Unknown, when(func(s *subject) bool { return s.Forgotten }), "the table had no such row when the ledger began, or when the entries of its time expired"},
 	{"no_hole", Missing, when(func(s *subject) bool { return !s.holeAfter(0) }), "the ledger or the stream accounts for every sequence, and none is its own"},
 	{"after_holes", Missing, when((*subject).afterHoles), "it is younger than every message that is gone"},
 	{"after_fork", Missing, when((*subject).afterFork), "it was committed after a promotion or a restart, on a server that has had no slot since"},
