@@ -77,7 +77,7 @@ type comparison struct {
 	rules    stream.Rules
 	absent   *extsort.Sorter[absent] // by location
 	unsent   []string                // ids of events that can never be stored, or whose id another event has
-	unparked bool                    // the row of a reused id must not be parked: see reportOwed
+	unparked bool                    // the row of a reused id needs a gap: see forgetsReasons
 	oldest   int64                   // the lowest created_at, in Unix microseconds
 	writers  writers
 	doubt    doubt

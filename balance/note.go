@@ -44,6 +44,11 @@ func (c *comparison) record(ctx context.Context, conn *pgx.Conn) error {
 	if err := slot.Unpark(ctx, conn, c.Slot, f.Stored); err != nil && !errors.Is(err, state.ErrUnavailable) {
 		return err
 	}
+	if c.unparked && !c.SlotGone && c.State.Gap(c.Slot) == "" { // a new slot gets its gap from f.Incomplete
+		if err := c.State.Record(ctx, conn, c.Slot, "a repair has found a row whose id another event has"); err != nil {
+			return err
+		}
+	}
 	if !f.Incomplete && !r.Undecided && !c.SlotGone {
 		if r.NoteSQL, err = c.State.RecordRepair(ctx, conn, c.Slot, f); err != nil {
 			return err

@@ -84,9 +84,7 @@ func (c *comparison) reportOwed(a absent, _ reconcile.Order, ev *outbox.Event) {
 	switch {
 	case kind == Missing && a.kind == reconcile.Removed:
 		r.Removed++
-	case kind == IDReused && c.NoLedger != nil && !a.parked:
-		// Only the ledger could keep the reason. Once the other message is gone, the row would pass for a corrected poison event,
-		// and be sent. A gap keeps it, too.
+	case kind == IDReused && !a.parked && c.forgetsReasons():
 		c.unparked = true
 	case kind != Missing && len(c.unsent) < mostUnsent:
 		c.unsent = append(c.unsent, ev.ID)
@@ -94,6 +92,12 @@ func (c *comparison) reportOwed(a absent, _ reconcile.Order, ev *outbox.Event) {
 	if r.count(kind) <= mostExamples {
 		r.example(kind, Example{ID: ev.ID, Subject: ev.Subject, Reason: cmp.Or(reason, c.reason(a))})
 	}
+}
+
+// forgetsReasons reports whether a parked id would be all that is recorded about a row. Once the other message is gone, a row
+// with a reused id would then pass for a corrected poison event, and be sent. A gap keeps it instead.
+func (c *comparison) forgetsReasons() bool {
+	return c.NoLedger != nil && c.State.Publication != nil && c.State.Publication.MayRecord()
 }
 
 // reason says why the stream lacks an event.

@@ -231,13 +231,37 @@ func TestRowWithOtherContentIsNeverResentWithoutALedger(t *testing.T) {
 	s.expect(3, reply{"id_reused": 1, "missing": 1}, "verify", as)
 	s.awaitAge(200 * time.Millisecond) // the duplicate window
 	for range 2 {
-		s.Do("repair", "--yes", as)
+		s.Do("repair", "--yes", "--wait=0s", as)
 		if got := s.lastSequence(); got != 3 {
 			t.Fatalf("the stream has stored %d messages, want 3", got)
 		}
 	}
 	s.Exec(`UPDATE outbox SET created_at = now()`)
+	s.run(as)
 	s.pruneKeeps(1, 1, as)
+}
+
+// Somebody has advanced the slot past an event with a reused id. Once the repair has seen that, the slot must not vouch for it.
+func TestReusedIDStaysWithoutALedger(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{DDL: []string{serialOutbox}})
+	role, as := leastRole(t, s.World)
+	s.Exec(`ALTER PUBLICATION ` + s.Publication + ` OWNER TO ` + role)
+	s.Exec(`INSERT INTO outbox (topic, payload) VALUES ('a', 'first')`)
+	s.run(as)
+	s.repairs(0, as) // restores the continuity that the change of owner has broken
+	s.stop()
+	s.Exec(restartNumbers)
+	s.Exec(`SELECT pg_replication_slot_advance($1, pg_current_wal_lsn())`, s.Slot)
+	s.writeSerial("later")
+	s.run(as)
+	s.expect(3, reply{"sent": 0}, "repair", "--yes", as)
+	s.expireAll()
+	s.Do(s.pruneAll(as)...)
+	if kept := s.text(`SELECT count(*) FROM outbox WHERE payload = 'second'`); kept != "1" {
+		t.Error("prune has deleted the undelivered row")
+	}
 }
 
 // After the first promotion no message with a receipt or a row is left that would show where its timeline begins in the stream.

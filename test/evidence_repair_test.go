@@ -238,7 +238,11 @@ func TestRepairWaitsForASlowLeader(t *testing.T) {
 	hook, held := sandbox.HoldFirst(func(m sandbox.NATSMessage) bool { return bytes.Contains(m.Body, []byte("Relay-Repaired")) })
 	s.NATSProxy.OnNATS(hook)
 	repair := s.StartCommand("repair", "--yes")
-	<-held
+	select {
+	case <-held:
+	case <-repair.Done():
+		t.Fatalf("the repair has sent nothing:\n%s", repair.Log())
+	}
 	toLeader.Freeze()
 	s.write(1)
 	s.awaitAge(turn)

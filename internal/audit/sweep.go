@@ -77,6 +77,7 @@ func (a *Auditor) startSweep(ctx context.Context, now *facts) {
 		defer cancel()
 		if !s.snapshot {
 			s.err = a.scanAndCompare(ctx, s, quiet)
+			s.snapshot = s.snapshot && !s.start.unlisted // it could close no hole
 		}
 		if s.snapshot && s.err == nil {
 			s.err = a.compareAll(ctx, s, nil, ledger.Range{})
@@ -155,8 +156,7 @@ func (a *Auditor) conclude(ctx context.Context, conn *pgx.Conn, c *reconcile.Com
 	if s.start.partial || detaching || !c.Complete() { // some rows were not seen
 		xmin = 0
 	}
-	s.tally, err = a.record(ctx, conn, c, xmin)
-	if snapshotMayHelp := !c.Consistent && c.NoLedger == nil && c.Complete(); !snapshotMayHelp || err != nil {
+	if s.tally, err = a.record(ctx, conn, c, xmin); err != nil || c.Consistent || c.NoLedger != nil {
 		return err
 	}
 	open := c.Unaccounted(ledger.Range{First: 1, Last: s.start.stream.Observed.LastSeq})

@@ -132,7 +132,7 @@ type evidence struct {
 	header     ledger.Header
 	index      ledger.Index
 	needed     []ledger.Need // for each segment; see Record
-	oldestOwed int64         // created_at of the missing and pending rows; see Record
+	oldestOwed int64         // created_at of the pending rows, and the missing ones that are not parked; see Record
 	losses     Witnessed     // that the stored header lacks
 	accounted  ledger.Ranges
 	baselines  []string      // tables

@@ -92,7 +92,7 @@ func (c *Comparison) record(ctx context.Context, final bool) (tally Tally, err e
 		}
 		unrepaired = unrepaired || !v.Kind.Settled() && slices.ContainsFunc(d.evidence, func(e verdict.Evidence) bool { return e.Says == Removed })
 		c.noteNeed(d)
-		if owed := v.Kind == Missing || v.Kind == Pending; owed && v.Created != 0 {
+		if owed := v.Kind == Missing && !v.Parked || v.Kind == Pending; owed && v.Created != 0 {
 			c.oldestOwed = min(c.oldestOwed, v.Created)
 		}
 	}, func(proofs []proof) {

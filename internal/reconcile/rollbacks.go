@@ -49,6 +49,9 @@ type fork struct {
 
 // placeAtForks notes what one of the slot's messages shows about the forks around it.
 func (c *Comparison) placeAtForks(g *group, message *proof) {
+	if message.lsn == 0 { // it is of another cluster
+		return
+	}
 	if forks := c.forksFrom(message.lsn); forks != nil && c.knows(g, message) {
 		lowest(&forks[0].first, message.Sequence)
 	}
