@@ -158,6 +158,8 @@ func (n *NATS) Start(ctx context.Context) error {
 	if n.srv != nil && n.srv.Running() {
 		return nil
 	}
+	// A child between fork and exec keeps the stopped server's listener open for a moment. run reports a port that stays taken.
+	_ = poll(ctx, time.Second, func() (bool, error) { return !portTaken(ctx, n.cfg.Port), nil })
 	srv, err := n.cfg.run(ctx)
 	if err != nil {
 		return err

@@ -3,7 +3,9 @@ package sandbox_test
 import (
 	"context"
 	"errors"
+	osexec "os/exec"
 	"runtime"
+	"sync"
 	"testing"
 	"time"
 
@@ -155,5 +157,34 @@ func TestNATSProcess(t *testing.T) {
 	}
 	if code, err := n.Process().Wait(t.Context()); code != 0 || err != nil {
 		t.Errorf("stopped: exit code %d, %v", code, err)
+	}
+}
+
+// Each child has a copy of the server's listener until it executes its program.
+func TestNATSRestartsBesideNewProcesses(t *testing.T) {
+	t.Parallel()
+	n, err := sandbox.StartNATS(t.Context(), sandbox.NATSConfig{NoJetStream: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var forks sync.WaitGroup
+	t.Cleanup(func() {
+		forks.Wait()
+		if err := n.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	for range 4 {
+		forks.Go(func() {
+			for osexec.CommandContext(t.Context(), "true").Run() == nil {
+				runtime.Gosched()
+			}
+		})
+	}
+	for range 50 {
+		n.Stop()
+		if err := n.Start(t.Context()); err != nil {
+			t.Fatal(err)
+		}
 	}
 }
