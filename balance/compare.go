@@ -73,15 +73,15 @@ func (cfg Config) options() reconcile.Options {
 // comparison is a comparison with its report.
 type comparison struct {
 	*reconcile.Comparison
-	report   *Report
-	rules    stream.Rules
-	absent   *extsort.Sorter[absent] // by location
-	unsent   []string                // ids of events that can never be stored, or whose id another event has
-	unparked bool                    // the row of a reused id needs a gap: see forgetsReasons
-	oldest   int64                   // the lowest created_at, in Unix microseconds
-	writers  writers
-	doubt    doubt
-	ids      unsentIDs
+	report  *Report
+	rules   stream.Rules
+	absent  *extsort.Sorter[absent] // by location
+	unsent  []string                // ids of events that can never be stored, or whose id another event has
+	reused  []string                // the latter
+	oldest  int64                   // the lowest created_at, in Unix microseconds
+	writers writers
+	doubt   doubt
+	ids     unsentIDs
 
 	parkedAlone map[stream.Key]bool // the parked ids that only one row has
 }

@@ -16,8 +16,8 @@ import (
 
 // filled returns what to note with the slot, given the rows that stay unsent.
 func (c *comparison) filled(earlier, open uint64) slot.Filled {
-	f := slot.Filled{Left: earlier, Unsent: c.unsent, MayBeLost: c.report.MayBeLost}
-	f.Incomplete = open > 0 || c.unparked || c.Filter != nil || reconcile.Hidden(c.Skipped) != nil
+	f := slot.Filled{Left: earlier, Unsent: c.unsent, Reused: c.reused, MayBeLost: c.report.MayBeLost}
+	f.Incomplete = open > 0 || c.Filter != nil || reconcile.Hidden(c.Skipped) != nil
 	if earlier == 0 && c.oldest != 0 && c.oldest < c.Now.UnixMicro() {
 		f.Since = time.UnixMicro(c.oldest)
 	}
@@ -43,11 +43,6 @@ func (c *comparison) record(ctx context.Context, conn *pgx.Conn) error {
 	// This makes room for Unsent. RecordRepair reports a missing privilege.
 	if err := slot.Unpark(ctx, conn, c.Slot, f.Stored); err != nil && !errors.Is(err, state.ErrUnavailable) {
 		return err
-	}
-	if c.unparked && !c.SlotGone && c.State.Gap(c.Slot) == "" { // a new slot gets its gap from f.Incomplete
-		if err := c.State.Record(ctx, conn, c.Slot, "a repair has found a row whose id another event has"); err != nil {
-			return err
-		}
 	}
 	if !f.Incomplete && !r.Undecided && !c.SlotGone {
 		if r.NoteSQL, err = c.State.RecordRepair(ctx, conn, c.Slot, f); err != nil {

@@ -98,7 +98,7 @@ func (c *comparison) filledBy(chosen *selection, unattended bool) slot.Filled {
 		open -= c.doubt.noted
 	}
 	if c.Horizon != nil { // rows from before relay's service may lie behind it, so the mark keeps what it says of them
-		return slot.Filled{Left: max(1, r.Counts[Earlier]), Unsent: c.unsent, MayBeLost: r.MayBeLost, Incomplete: open > 0}
+		return slot.Filled{Left: max(1, r.Counts[Earlier]), Unsent: c.unsent, Reused: c.reused, MayBeLost: r.MayBeLost, Incomplete: open > 0}
 	}
 	return c.filled(r.Counts[Earlier]-earlier, open)
 }

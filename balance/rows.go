@@ -84,20 +84,14 @@ func (c *comparison) reportOwed(a absent, _ reconcile.Order, ev *outbox.Event) {
 	switch {
 	case kind == Missing && a.kind == reconcile.Removed:
 		r.Removed++
-	case kind == IDReused && !a.parked && c.forgetsReasons():
-		c.unparked = true
 	case kind != Missing && len(c.unsent) < mostUnsent:
-		c.unsent = append(c.unsent, ev.ID)
+		if c.unsent = append(c.unsent, ev.ID); a.kind == reconcile.Reused {
+			c.reused = append(c.reused, ev.ID)
+		}
 	}
 	if r.count(kind) <= mostExamples {
 		r.example(kind, Example{ID: ev.ID, Subject: ev.Subject, Reason: cmp.Or(reason, c.reason(a))})
 	}
-}
-
-// forgetsReasons reports whether a parked id would be all that is recorded about a row. Once the other message is gone, a row
-// with a reused id would then pass for a corrected poison event, and be sent. A gap keeps it instead.
-func (c *comparison) forgetsReasons() bool {
-	return c.NoLedger != nil && c.State.Publication != nil && c.State.Publication.MayRecord()
 }
 
 // reason says why the stream lacks an event.
@@ -110,6 +104,9 @@ func (c *comparison) reason(a absent) string {
 	case reconcile.Removed:
 		return fmt.Sprintf("it was stored at sequence %d, and then purged, deleted or lost", a.sequence)
 	case reconcile.Reused:
+		if a.sequence == 0 {
+			return a.rule.Reason()
+		}
 		return fmt.Sprintf("the stream has another event with this id at sequence %d", a.sequence)
 	case reconcile.Earlier:
 		return "its row existed before relay served the table"

@@ -42,6 +42,7 @@ type Event struct {
 	faultyPart  string // see PoisonError.Part
 	headerBytes int    // of Headers, on the wire
 	stamp       Stamp
+	idReused    bool // see PoisonError.IDReused
 	createdAt   int64
 }
 
@@ -71,6 +72,8 @@ type PoisonError struct {
 	MessageBytes int
 	// Fix is what lets the stream store the event as it is, one step a line. It is empty if relay knows of nothing.
 	Fix string
+	// IDReused means that the stream has another event with this id.
+	IDReused bool
 }
 
 // PartSubject is the [PoisonError.Part] of a subject, which can come from several columns.
@@ -86,11 +89,19 @@ func (e *PoisonError) Error() string {
 
 // Poison returns the error of an event that can never be stored, with the reason.
 func (e *Event) Poison(reason string) *PoisonError {
-	return &PoisonError{Table: e.Table, ID: e.ID, Subject: e.Subject, Position: e.Position, CommitTime: e.CommitTime, Reason: reason}
+	return &PoisonError{
+		Table: e.Table, ID: e.ID, Subject: e.Subject, Position: e.Position, CommitTime: e.CommitTime, Reason: reason, IDReused: e.idReused,
+	}
 }
 
 // Refuse notes that the event can never be stored, for a reason that only the broker knew.
 func (e *Event) Refuse(reason string) { e.fault, e.faultyPart = reason, "" }
+
+// RefuseID is [Event.Refuse] for an event whose id another one has.
+func (e *Event) RefuseID(reason string) {
+	e.Refuse(reason)
+	e.idReused = true
+}
 
 // blame notes the fault of a part, if there is one and it is the event's first.
 func (e *Event) blame(part, fault string) {

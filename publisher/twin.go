@@ -74,7 +74,7 @@ func (p *Publisher) decide(t *twin) {
 	s.twin = 0
 	switch {
 	case t.reason != "":
-		s.event.Refuse(t.reason)
+		s.event.RefuseID(t.reason)
 	case t.gone && !t.known: // the event is sent, and JetStream's duplicate window decides
 	case t.gone && p.before != 0 && !s.doubtful: // a repair restores what was removed
 		p.remembered = true

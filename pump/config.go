@@ -32,6 +32,8 @@ type Config struct {
 	// Keep notes the ids of events that are left out, since their rows must stay in the table: slot.Park. Nil: nobody
 	// deletes rows, as in the simulation.
 	Keep func(ctx context.Context, ids []string) error
+	// KeepReused is called before Keep, with those of the ids that other events have: slot.ParkReused. May be nil.
+	KeepReused func(ctx context.Context, ids []string) error
 
 	// Inspected is called with each state that is read from the catalogue, on the same connection. An error counts as a failed
 	// inspection, so no session begins. Calls can overlap. May be nil.

@@ -52,12 +52,8 @@ func (p *Pump) keep(ctx context.Context, events []*outbox.PoisonError) error {
 	if p.cfg.Keep == nil {
 		return nil
 	}
-	ids := make([]string, len(events))
-	for i, event := range events {
-		ids[i] = event.ID
-	}
 	for said := false; ; said = true {
-		err := p.cfg.Keep(ctx, ids)
+		err := p.noteIDs(ctx, events)
 		if _, refused := errors.AsType[*slot.ParkError](err); err == nil || refused {
 			return err
 		}
@@ -69,6 +65,22 @@ func (p *Pump) keep(ctx context.Context, events []*outbox.PoisonError) error {
 			return context.Cause(ctx)
 		}
 	}
+}
+
+// noteIDs notes the reused ids first, so that no crash leaves one parked without its reason.
+func (p *Pump) noteIDs(ctx context.Context, events []*outbox.PoisonError) error {
+	var ids, reused []string
+	for _, event := range events {
+		if ids = append(ids, event.ID); event.IDReused {
+			reused = append(reused, event.ID)
+		}
+	}
+	if len(reused) > 0 && p.cfg.KeepReused != nil {
+		if err := p.cfg.KeepReused(ctx, reused); err != nil {
+			return err
+		}
+	}
+	return p.cfg.Keep(ctx, ids)
 }
 
 // rowless returns the ids of the events whose rows are gone, as far as the role can tell. xid is the last transaction that was

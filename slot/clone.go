@@ -6,7 +6,7 @@ import (
 )
 
 func (m Mark) clone() Mark {
-	m.Ledgers, m.Parked = slices.Clone(m.Ledgers), slices.Clone(m.Parked)
+	m.Ledgers, m.Parked, m.Reused = slices.Clone(m.Ledgers), slices.Clone(m.Parked), slices.Clone(m.Reused)
 	m.Tables, m.Slots, m.Serves, m.later = maps.Clone(m.Tables), maps.Clone(m.Slots), maps.Clone(m.Serves), maps.Clone(m.later)
 	m.Losses = maps.Clone(m.Losses)
 	for slot, l := range m.Losses {

@@ -19,6 +19,8 @@ type Mark struct {
 	Revision int64 `json:"revision,omitempty"`
 	// Ledgers has the slots that keep a ledger. It must not be last: earlier releases append parked ids to a final array.
 	Ledgers []string `json:"ledgers,omitempty"`
+	// Reused has those of the parked ids that other events had. It must not be last, either.
+	Reused []string `json:"reused,omitempty"`
 	// Losses has the times in which events may have been lost, by the slot's name. They are not a part of Begin, because an
 	// earlier release replaces that as a whole.
 	Losses map[string]Losses `json:"losses,omitempty"`

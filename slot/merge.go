@@ -60,6 +60,7 @@ func (p *Publication) merge() Mark {
 // that a writer of the comment closed on top of the same revision, and therefore knew.
 func (m *Mark) absorb(other Mark) {
 	m.Parked = append(m.Parked, without(other.Parked, m.Parked)...)
+	m.Reused = append(m.Reused, without(other.Reused, m.Reused)...)
 	m.Ledgers = append(m.Ledgers, without(other.Ledgers, m.Ledgers)...)
 	for table, since := range other.Tables {
 		m.serveSince(table, since)

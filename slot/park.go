@@ -25,15 +25,26 @@ const (
 // mended them there: the slot sends a row only once. A *ParkError means that the server answers and the note cannot be
 // written.
 func Park(ctx context.Context, conn *pgx.Conn, cfg Config, ids []string) error {
+	return park(ctx, conn, cfg, ids, nil)
+}
+
+// ParkReused is [Park] for ids that other events have. It also notes that reason: once the other message has left the stream,
+// the row would pass for a corrected poison event. A repair would send it, and an idempotent consumer would drop it.
+func ParkReused(ctx context.Context, conn *pgx.Conn, cfg Config, ids []string) error {
+	return park(ctx, conn, cfg, ids, ids)
+}
+
+// park parks ids, of which some are reused.
+func park(ctx context.Context, conn *pgx.Conn, cfg Config, ids, reused []string) error {
 	var statement string
 	err := update(ctx, conn, cfg, func(p *Publication, m *Mark) error {
-		more := without(ids, m.Parked)
-		if len(more) == 0 {
+		more, moreReused := without(ids, m.Parked), without(reused, m.Reused)
+		if len(more)+len(moreReused) == 0 {
 			return nil
 		}
-		m.Parked = append(m.Parked, more...)
+		m.Parked, m.Reused = append(m.Parked, more...), append(m.Reused, moreReused...)
 		statement = p.ownerSQL(cfg, *m)
-		if len(m.Parked) > maxParked || len(m.String()) > maxParkedBytes {
+		if m.parksTooMuch() {
 			return &ParkError{SQL: statement, Err: fmt.Errorf("%d events would be parked, and the list holds %d ids or %d MiB: "+
 				"correct the parked rows, then relay repair sends them and makes room", len(m.Parked), maxParked, maxParkedBytes>>20)}
 		}
@@ -43,6 +54,18 @@ func Park(ctx context.Context, conn *pgx.Conn, cfg Config, ids []string) error {
 		return &ParkError{Err: err, SQL: statement}
 	}
 	return err
+}
+
+// parksTooMuch does not count the ids that stand a second time in Reused.
+func (m Mark) parksTooMuch() bool {
+	m.Reused = nil
+	return len(m.Parked) > maxParked || len(m.String()) > maxParkedBytes
+}
+
+// unpark also drops the reasons of ids that an earlier release has unparked.
+func (m *Mark) unpark(ids []string) {
+	m.Parked = without(m.Parked, ids)
+	m.Reused = without(m.Reused, without(m.Reused, m.Parked))
 }
 
 // without returns the ids that are not among others.
@@ -57,21 +80,27 @@ func without[T comparable](ids, others []T) []T {
 // Unpark forgets the note on events that are stored by now, or that nobody misses.
 func Unpark(ctx context.Context, conn *pgx.Conn, cfg Config, ids []string) error {
 	return update(ctx, conn, cfg, func(_ *Publication, m *Mark) error {
-		m.Parked = without(m.Parked, ids)
+		m.unpark(ids)
 		return nil
 	})
 }
 
 // Parked returns the ids of the parked events.
 func Parked(ctx context.Context, conn *pgx.Conn, cfg Config) ([]string, error) {
+	m, err := ReadMark(ctx, conn, cfg)
+	return m.Parked, err
+}
+
+// ReadMark returns the present mark, without the rest of [Inspect].
+func ReadMark(ctx context.Context, conn *pgx.Conn, cfg Config) (Mark, error) {
 	p, err := readPublication(ctx, conn, cfg)
 	if err == nil {
 		err = p.load(ctx, conn, cfg)
 	}
 	if err != nil {
-		return nil, err
+		return Mark{}, err
 	}
-	return p.Mark().Parked, nil
+	return p.Mark(), nil
 }
 
 // Absent returns the ids that s.Table has no row for; none while the transaction xid is not yet visible.

@@ -91,6 +91,28 @@ func TestParkWithoutMark(t *testing.T) {
 	b.wantParked("a", "b")
 }
 
+func TestReasonOfAReusedIDLastsAsLongAsItIsParked(t *testing.T) {
+	t.Parallel()
+	b := stateBed(t)
+	wantReused := func(err error, want ...string) {
+		t.Helper()
+		m, readErr := ReadMark(b.ctx(), b.conn, b.cfg)
+		if err = errors.Join(err, readErr); err != nil || !slices.Equal(m.Reused, want) {
+			t.Fatalf("reused ids %q, want %q; error %v", m.Reused, want, err)
+		}
+	}
+	wantReused(Park(b.ctx(), b.conn, b.cfg, []string{"a", "b"}))
+	wantReused(ParkReused(b.ctx(), b.conn, b.cfg, []string{"b", "c"}), "b", "c")
+	wantReused(Park(b.ctx(), b.conn, b.cfg, []string{"c"}), "b", "c")
+	b.wantParked("a", "b", "c")
+	if comment := b.inspect().Publication.Comment; !strings.HasSuffix(comment, `"parked":["a","b","c"]}`) {
+		t.Errorf("earlier releases append to a final list of parked ids, and the comment is %s", comment)
+	}
+	_, err := b.conn.Exec(b.ctx(), `COMMENT ON PUBLICATION `+b.cfg.Publication+` IS NULL`)
+	wantReused(err, "b", "c")
+	wantReused(Unpark(b.ctx(), b.conn, b.cfg, []string{"b"}), "c")
+}
+
 // A role without privileges gets a statement for the owner, and the GRANT that lets it park.
 func TestParkByAnotherRole(t *testing.T) {
 	t.Parallel()

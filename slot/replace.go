@@ -39,6 +39,8 @@ type Filled struct {
 	MayBeLost []Interval
 	// Stream is the one that was filled. Zero: the next leader records it.
 	Stream Stream
+	// Reused has those of Unsent that other events have: see [ParkReused].
+	Reused []string
 }
 
 // Replace makes a slot, also in place of one that can no longer deliver. Before the slot exists, fill stores the events
@@ -131,7 +133,7 @@ func (s State) filled(ctx context.Context, conn *pgx.Conn, cfg Config, begin pgl
 	b := s.beginAt(begin, f.Incomplete)
 	var err error
 	if len(f.Unsent) > 0 {
-		err = Park(ctx, conn, cfg, f.Unsent)
+		err = park(ctx, conn, cfg, f.Unsent, f.Reused)
 	}
 	if _, refused := errors.AsType[*ParkError](err); err != nil && !refused {
 		return b, fmt.Errorf("park the events that can never be stored: %w", err)
@@ -202,7 +204,7 @@ func (s State) repair(cfg Config, f Filled, next Begin) func(*Mark) {
 	whole := len(s.lacking(cfg)) == 0 // the slot's begin stands for all of its tables
 	s.accounted = true
 	return func(m *Mark) {
-		m.Parked = without(m.Parked, f.Stored)
+		m.unpark(f.Stored)
 		m.lose(cfg.Slot, f.MayBeLost)
 		switch now := m.Slots[cfg.Slot]; {
 		case !troubled && !differs:

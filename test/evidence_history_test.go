@@ -264,6 +264,38 @@ func TestReusedIDStaysWithoutALedger(t *testing.T) {
 	}
 }
 
+// The leader parks an event whose id a rolled-back one has. That message expires, but a consumer may still know its id.
+func TestParkedReusedIDIsNotSentOnceTheOtherMessageIsGone(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	pg := startRestorable(t)
+	s := sceneOf(t, harness.New(t, harness.Config{Postgres: pg.Postgres, DDL: []string{serialTable}, Stream: func(c *jetstream.StreamConfig) {
+		c.Duplicates = time.Hour
+	}}))
+	s.writeSerial("kept")
+	s.run()
+	s.stop()
+	pg.keep(s.World)
+	s.writeSerial("rolled_back")
+	s.run()
+	s.stop()
+	pg.restore(s.World)
+	s.Exec(`SELECT setval('outbox_id_seq', 1)`)
+	s.writeSerial("reissued")
+	s.run("--on-poison=park")
+	cfg := s.Stream().CachedInfo().Config
+	window100ms(&cfg)
+	_, err := s.JS.UpdateStream(t.Context(), cfg)
+	s.must(err)
+	s.must(s.Stream().DeleteMsg(t.Context(), 2))
+
+	s.expect(3, reply{"state": "id_reused", "rule": "parked_as_reused"}, "trace", "--relay=", "2")
+	s.expect(3, reply{"sent": 0}, "repair", "--yes")
+	pasteStatement(t, s.World, answer(s.World, "verify"), "WITH ")
+	s.WaitCount(2)
+	s.repairs(0)
+}
+
 // After the first promotion no message with a receipt or a row is left that would show where its timeline begins in the stream.
 func TestSecondPromotionRollsBackOnlyWhatFollowsIt(t *testing.T) {
 	t.Parallel()

@@ -105,6 +105,7 @@ type Comparison struct {
 	nc     *nats.Conn
 	ledger ledger.Ledger // outside the snapshot
 	parked map[stream.Key]string
+	reused map[stream.Key]bool // see [slot.Mark.Reused]
 
 	rows     *extsort.Sorter[Row]
 	backlog  *extsort.Sorter[proof] // the events that the slot has yet to deliver

@@ -33,6 +33,7 @@ func (c *Comparison) rowFacts(g *group) verdict.Row {
 	_, parked := c.parked[r.Key]
 	return verdict.Row{
 		Created: r.Created, Stamp: uint32(r.stamp), UUID: r.uuid, Shared: g.shared, Parked: parked,
+		ParkedAsReused: parked && c.reused[r.Key],
 		Unrepeatable:   c.unique && r.RandomID(),
 		Unconfirmed:    c.Late && !c.older(r.Xmin, c.passed),
 		BeforeBaseline: !t.Zoneless && r.Created < c.header.Since.UnixMicro(),

@@ -91,19 +91,22 @@ func (c *Comparison) readLedger(ctx context.Context) (err error) {
 }
 
 func (c *Comparison) readParked(ctx context.Context) error {
-	c.parked = map[stream.Key]string{}
+	c.parked, c.reused = map[stream.Key]string{}, map[stream.Key]bool{}
 	if c.State.Publication == nil {
 		return nil
 	}
-	ids := c.State.Publication.Mark().Parked
+	mark := c.State.Publication.Mark()
 	if !c.SlotGone { // a leader may have parked more since
 		var err error
-		if ids, err = slot.Parked(ctx, c.ledger.Conn, c.Slot); err != nil {
+		if mark, err = slot.ReadMark(ctx, c.ledger.Conn, c.Slot); err != nil {
 			return fmt.Errorf("list the parked events: %w", err)
 		}
 	}
-	for _, id := range ids {
+	for _, id := range mark.Parked {
 		c.parked[stream.KeyOf(id)] = id
+	}
+	for _, id := range mark.Reused {
+		c.reused[stream.KeyOf(id)] = true
 	}
 	return nil
 }

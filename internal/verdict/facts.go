@@ -11,6 +11,8 @@ type Row struct {
 	Unrepeatable bool
 	Shared       bool // another row has the id
 	Parked       bool // a relay has skipped an event with the id
+	// ParkedAsReused means that it did so because the stream had another event with the id.
+	ParkedAsReused bool
 
 	Unconfirmed bool // the slot may not have reached the row's transaction
 	// BeforeBaseline means that created_at is before the time at which relay listed the pre-existing rows.

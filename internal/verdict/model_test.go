@@ -278,6 +278,7 @@ func TestSlotRuleNeedsEveryCondition(t *testing.T) {
 		"of unknown age":        {func(r *Row, _ *Past) { r.Age = Age{} }, "hole"},
 		"no message is gone":    {func(_ *Row, p *Past) { p.Hole = 0 }, "no_hole"},
 		"parked":                {func(r *Row, _ *Past) { r.Parked = true }, "parked"},
+		"parked for its id":     {func(r *Row, _ *Past) { r.Parked, r.ParkedAsReused = true, true }, "parked_as_reused"},
 		"unconfirmed":           {func(r *Row, _ *Past) { r.Unconfirmed = true }, "unconfirmed"},
 		"entries have expired":  {func(r *Row, _ *Past) { r.Forgotten = true }, "entries_expired"},
 		"backdated":             {func(r *Row, _ *Past) { r.Created = 5 }, "no_baseline"},

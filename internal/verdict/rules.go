@@ -69,6 +69,7 @@ var rules = [...]struct { //nolint:gochecknoglobals // constant
 
 	// No evidence. The slot has passed the row, or is gone.
 	{"never_served", Earlier, when(func(s *subject) bool { return s.NeverServed }), "no relay has served the table yet"},
+	{"parked_as_reused", Reused, when(func(s *subject) bool { return s.ParkedAsReused }), "relay has skipped it, because the stream had another event with its id"},
 	{"parked", Missing, when((*subject).skipped), "relay has skipped it"},
 	{"released_by_comment", Accepted, when((*subject).releasedByComment), "it predates the slot, and the operator has given such rows up"},
 	{"older_than_slot", Earlier, when((*subject).olderThanSlot), "its transaction and its created_at predate the slot"},

@@ -130,7 +130,7 @@ func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 
 func (p Pipeline) pumpConfig(o RunOptions) pump.Config {
 	c := o.Pump
-	c.Slot, c.Keep, c.Connect = p.Slot, p.keep, p.Connect
+	c.Slot, c.Keep, c.KeepReused, c.Connect = p.Slot, p.keep, p.keepReused, p.Connect
 	c.Publisher.Conn, c.Publisher.Stream, c.Publisher.Template, c.Publisher.Fence = p.NATS, p.Stream, p.Subject, p.Fence
 	c.Publisher.Window = cmp.Or(c.Publisher.Window, publisher.DefaultWindow)
 	c.Publisher.WindowBytes = cmp.Or(c.Publisher.WindowBytes, publisher.DefaultWindowBytes)
@@ -147,4 +147,8 @@ func referToTrace(_ context.Context, id string) (l finding.List) {
 // keep records parked events.
 func (p Pipeline) keep(ctx context.Context, ids []string) error {
 	return p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error { return slot.Park(ctx, conn, p.Slot, ids) })
+}
+
+func (p Pipeline) keepReused(ctx context.Context, ids []string) error {
+	return p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error { return slot.ParkReused(ctx, conn, p.Slot, ids) })
 }
