@@ -52,6 +52,7 @@ func (r *round) insertRows(topic string, count int) []*event {
 		r.events = append(r.events, &event{
 			number: len(r.events), id: id, payloads: []string{payload}, lsn: lsn,
 			unstorable: topic != "order", deleted: r.setup.Has(setups.DeletedAtOnce),
+			backdated: createdAt != "NULL" && !strings.HasSuffix(createdAt, r.now) && !strings.Contains(createdAt, " + "),
 		})
 		return nil
 	}))

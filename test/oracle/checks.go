@@ -32,6 +32,8 @@ func (r *round) limitOf(e *event) limit {
 		return rowDeleted
 	case e.deleted && r.recordLost:
 		return recordLost
+	case e.backdated && r.setup.Has(setups.NoState) && r.sharesID(e):
+		return looksUpdated
 	case e.limit == rowDeleted || r.removes: // the other limits need a stream that explains an absence
 		return e.limit
 	}

@@ -29,6 +29,7 @@ type event struct {
 	lsn      string   // at most that of its commit
 
 	earlier     bool // it committed before the slot was created
+	backdated   bool // its created_at was in the past from the start
 	unstorable  bool
 	unpublished bool
 	updated     bool
@@ -52,6 +53,7 @@ const (
 	rowDeleted      limit = "the audit cannot see deleted rows (guarantees.md)"
 	recordLost      limit = "an interval that may be lost goes with both copies of the slot's record (repair.md)"
 	slotRule        limit = "without relay_state the slot rule presumes delivery (retention.md)"
+	looksUpdated    limit = "without relay_state a backdated row with a rolled-back id looks like the updated row of that event (repair.md)"
 	evidenceExpired limit = "the stream overwrote and removed the evidence of a power loss before a leader saw it (repair.md)"
 )
 
