@@ -16,12 +16,24 @@ import (
 
 // filled returns what to note with the slot, given the rows that stay unsent.
 func (c *comparison) filled(earlier, open uint64) slot.Filled {
-	f := slot.Filled{Left: earlier, Unsent: c.unsent, Reused: c.reused, MayBeLost: c.report.MayBeLost}
+	f := slot.Filled{Left: earlier, Unsent: c.unsent, MayBeLost: c.report.MayBeLost}
 	f.Incomplete = open > 0 || c.Filter != nil || reconcile.Hidden(c.Skipped) != nil
 	if earlier == 0 && c.oldest != 0 && c.oldest < c.Now.UnixMicro() {
 		f.Since = time.UnixMicro(c.oldest)
 	}
 	return f
+}
+
+// parkReused stands in for the ledger's note that another event has a row's id, which outlasts that event's message.
+func (c *comparison) parkReused(ctx context.Context, conn *pgx.Conn) error {
+	if c.NoLedger == nil || len(c.reused) == 0 {
+		return nil
+	}
+	err := slot.ParkReused(ctx, conn, c.Slot, c.reused)
+	if errors.As(err, new(*slot.ParkError)) { // the repair's record then fails to park them too, and leaves a gap
+		return nil
+	}
+	return err
 }
 
 // record stores what the comparison has found. If nothing is missing, it closes the slot's gap.
@@ -30,6 +42,9 @@ func (c *comparison) record(ctx context.Context, conn *pgx.Conn) error {
 		return nil
 	}
 	tally, err := c.Record(ctx)
+	if err == nil {
+		err = c.parkReused(ctx, conn)
+	}
 	if err != nil {
 		return err
 	}

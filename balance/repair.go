@@ -180,7 +180,7 @@ func (r *Repair) decide(ctx context.Context, conn *pgx.Conn, c *comparison) (agr
 		return agreed, err
 	}
 	if err = c.recordLosses(ctx, conn); err == nil {
-		err = c.recordEvidence(ctx)
+		err = c.recordEvidence(ctx, conn)
 	}
 	if err != nil {
 		return true, err

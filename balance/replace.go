@@ -65,7 +65,7 @@ func (r *Repair) fill(ctx context.Context, conn *pgx.Conn, c *comparison, b slot
 	// the next repair must find them if this one is interrupted.
 	inDoubt := c.Holes.Recent && c.doubt.doubtful > 0
 	if err = c.recordLosses(ctx, conn); err == nil && !inDoubt {
-		err = c.recordEvidence(ctx)
+		err = c.recordEvidence(ctx, conn)
 	}
 	if err != nil {
 		return Plan{}, slot.Filled{}, err
@@ -73,7 +73,7 @@ func (r *Repair) fill(ctx context.Context, conn *pgx.Conn, c *comparison, b slot
 	// The new slot covers these positions, so no relay looks for the messages.
 	err = r.send(ctx, conn, c, chosen, outbox.Origin{Slot: r.Slot.Slot, System: b.System}, b.Begin-1)
 	if err == nil && inDoubt {
-		err = c.recordEvidence(ctx)
+		err = c.recordEvidence(ctx, conn)
 	}
 	filled := c.filledBy(chosen, r.unattended)
 	filled.Stream = c.State.Stream
@@ -81,12 +81,14 @@ func (r *Repair) fill(ctx context.Context, conn *pgx.Conn, c *comparison, b slot
 }
 
 // recordEvidence precedes sending, which can push the evidence about other rows out of the stream.
-func (c *comparison) recordEvidence(ctx context.Context) error {
+func (c *comparison) recordEvidence(ctx context.Context, conn *pgx.Conn) error {
 	if c.Horizon != nil {
 		return c.RecordTail(ctx)
 	}
-	_, err := c.Record(ctx)
-	return err
+	if _, err := c.Record(ctx); err != nil {
+		return err
+	}
+	return c.parkReused(ctx, conn)
 }
 
 // filledBy returns what to record with the new slot once the chosen events are sent.
@@ -98,7 +100,7 @@ func (c *comparison) filledBy(chosen *selection, unattended bool) slot.Filled {
 		open -= c.doubt.noted
 	}
 	if c.Horizon != nil { // rows from before relay's service may lie behind it, so the mark keeps what it says of them
-		return slot.Filled{Left: max(1, r.Counts[Earlier]), Unsent: c.unsent, Reused: c.reused, MayBeLost: r.MayBeLost, Incomplete: open > 0}
+		return slot.Filled{Left: max(1, r.Counts[Earlier]), Unsent: c.unsent, MayBeLost: r.MayBeLost, Incomplete: open > 0}
 	}
 	return c.filled(r.Counts[Earlier]-earlier, open)
 }

@@ -104,9 +104,6 @@ func (c *comparison) reason(a absent) string {
 	case reconcile.Removed:
 		return fmt.Sprintf("it was stored at sequence %d, and then purged, deleted or lost", a.sequence)
 	case reconcile.Reused:
-		if a.sequence == 0 {
-			return a.rule.Reason()
-		}
 		return fmt.Sprintf("the stream has another event with this id at sequence %d", a.sequence)
 	case reconcile.Earlier:
 		return "its row existed before relay served the table"

@@ -38,6 +38,7 @@ func ParkReused(ctx context.Context, conn *pgx.Conn, cfg Config, ids []string) e
 func park(ctx context.Context, conn *pgx.Conn, cfg Config, ids, reused []string) error {
 	var statement string
 	err := update(ctx, conn, cfg, func(p *Publication, m *Mark) error {
+		m.unpark(nil)
 		more, moreReused := without(ids, m.Parked), without(reused, m.Reused)
 		if len(more)+len(moreReused) == 0 {
 			return nil

@@ -39,8 +39,6 @@ type Filled struct {
 	MayBeLost []Interval
 	// Stream is the one that was filled. Zero: the next leader records it.
 	Stream Stream
-	// Reused has those of Unsent that other events have: see [ParkReused].
-	Reused []string
 }
 
 // Replace makes a slot, also in place of one that can no longer deliver. Before the slot exists, fill stores the events
@@ -133,7 +131,7 @@ func (s State) filled(ctx context.Context, conn *pgx.Conn, cfg Config, begin pgl
 	b := s.beginAt(begin, f.Incomplete)
 	var err error
 	if len(f.Unsent) > 0 {
-		err = park(ctx, conn, cfg, f.Unsent, f.Reused)
+		err = Park(ctx, conn, cfg, f.Unsent)
 	}
 	if _, refused := errors.AsType[*ParkError](err); err != nil && !refused {
 		return b, fmt.Errorf("park the events that can never be stored: %w", err)

@@ -1,6 +1,7 @@
 package test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -289,11 +290,15 @@ func TestParkedReusedIDIsNotSentOnceTheOtherMessageIsGone(t *testing.T) {
 	s.must(err)
 	s.must(s.Stream().DeleteMsg(t.Context(), 2))
 
-	s.expect(3, reply{"state": "id_reused", "rule": "parked_as_reused"}, "trace", "--relay=", "2")
+	s.expect(3, reply{"state": "unknown", "rule": "parked_as_reused"}, "trace", "--relay=", "2")
 	s.expect(3, reply{"sent": 0}, "repair", "--yes")
-	pasteStatement(t, s.World, answer(s.World, "verify"), "WITH ")
+	s.Exec(`DELETE FROM outbox WHERE topic = 'reissued'`)
+	s.writeSerial("reissued")
 	s.WaitCount(2)
-	s.repairs(0)
+	if out := s.MustDo("repair", "--yes"); strings.Contains(out, "they are lost") {
+		t.Errorf("the event has a new id, and the repair says:\n%s", out)
+	}
+	s.expect(0, nil, "status")
 }
 
 // After the first promotion no message with a receipt or a row is left that would show where its timeline begins in the stream.

@@ -63,13 +63,13 @@ var rules = [...]struct { //nolint:gochecknoglobals // constant
 	{"released_baseline", Accepted, releasedBaseline, "its row existed before relay served the table, and the operator has given such rows up"},
 	{"in_baseline", Earlier, inBaseline, "its row existed before relay served the table"},
 	{"unconfirmed", Pending, when(func(s *subject) bool { return s.Unconfirmed }), "the slot has not confirmed its transaction"},
+	{"parked_as_reused", Unknown, when(func(s *subject) bool { return s.ParkedAsReused }), "relay has skipped an event because another one had this id, so a consumer would drop it unless it gets a new id"},
 	{"ambiguous_id", Unknown, when(func(s *subject) bool { return s.ambiguous }), "an event with its id was stored and is gone, and may be another one"},
 	{"removed_before_hole", Unknown, says(Removed), "its message was removed, and it may have been stored again without a receipt"},
 	{"doubt_noted", Unknown, says(Unknown), "the ledger's entry for its id does not prove that it was stored"},
 
 	// No evidence. The slot has passed the row, or is gone.
 	{"never_served", Earlier, when(func(s *subject) bool { return s.NeverServed }), "no relay has served the table yet"},
-	{"parked_as_reused", Reused, when(func(s *subject) bool { return s.ParkedAsReused }), "relay has skipped it, because the stream had another event with its id"},
 	{"parked", Missing, when((*subject).skipped), "relay has skipped it"},
 	{"released_by_comment", Accepted, when((*subject).releasedByComment), "it predates the slot, and the operator has given such rows up"},
 	{"older_than_slot", Earlier, when((*subject).olderThanSlot), "its transaction and its created_at predate the slot"},
