@@ -177,6 +177,50 @@ func TestRowUnderARolledBackIDIsNotStored(t *testing.T) {
 	s.expect(3, reply{"sent": 0}, "repair", "--yes")
 }
 
+// The restored server overwrites the WAL of the rolled-back event, and is promoted before a repair. That event then seems to
+// precede the promotion, as one does that has only lost its receipt.
+func TestPromotionDoesNotHideARestore(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	pg := startRestorable(t)
+	s := newScene(t, harness.Config{Postgres: pg.Postgres, DDL: []string{serialTable}})
+	s.writeSerial("kept")
+	s.run()
+	s.stop()
+	pg.keep(s.World)
+	s.writeSerial("rolled_back")
+	s.run()
+	s.stop()
+	pg.restore(s.World)
+	s.Exec(`SELECT pg_drop_replication_slot($1), setval('outbox_id_seq', 1), pg_switch_wal()`, s.Slot)
+	s.createdAt = "now() - interval '1 h'"
+	s.writeSerial("reissued")
+	pg.change(s.World, pg.Promote)
+	s.expect(3, reply{"stored": 1, "id_reused": 1}, "verify")
+}
+
+// The restored server has written past the lost WAL, and no receipt or created_at shows that the row is a new one.
+func TestBackdatedRowUnderARolledBackIDWithoutALedger(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	pg := startRestorable(t)
+	s := newScene(t, harness.Config{Postgres: pg.Postgres, DDL: []string{serialTable}})
+	_, as := leastRole(t, s.World)
+	s.writeSerial("updated")
+	s.run()
+	s.stop()
+	pg.keep(s.World)
+	s.writeSerial("rolled_back")
+	s.run()
+	s.stop()
+	pg.restore(s.World)
+	s.Exec(`SELECT pg_drop_replication_slot($1), setval('outbox_id_seq', 1), pg_switch_wal()`, s.Slot)
+	s.Exec(`UPDATE outbox SET payload = '2'`)
+	s.createdAt = "now() - interval '1 h'"
+	s.writeSerial("reissued")
+	s.expect(3, reply{"stored": 1, "id_reused": 1}, "verify", as)
+}
+
 // The application deletes a delivered row, and later derives the same UUID for another event, which is lost.
 func TestDerivedUUIDInheritsNoReceipt(t *testing.T) {
 	t.Parallel()

@@ -34,6 +34,7 @@ func (c *Comparison) rowFacts(g *group) verdict.Row {
 	return verdict.Row{
 		Created: r.Created, Stamp: uint32(r.stamp), UUID: r.uuid, Shared: g.shared, Parked: parked,
 		ParkedAsReused: parked && c.reused[r.Key],
+		RandomID:       r.RandomID(),
 		Unrepeatable:   c.unique && r.RandomID(),
 		Unconfirmed:    c.Late && !c.older(r.Xmin, c.passed),
 		BeforeBaseline: !t.Zoneless && r.Created < c.header.Since.UnixMicro(),

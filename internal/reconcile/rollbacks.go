@@ -95,7 +95,7 @@ func (c *Comparison) findForks(ctx context.Context) error {
 	for line := range strings.Lines(string(history.Content)) { // parent timeline, switch point, reason
 		if fields := strings.Fields(line); len(fields) > 1 {
 			if lsn, err := pglogrepl.ParseLSN(fields[1]); err == nil {
-				c.forks = append(c.forks, fork{lsn: lsn, first: c.storedAfter(lsn)})
+				c.forks = append(c.forks, fork{lsn: lsn, first: c.before.LastSeq + 1})
 				if first, _ := strconv.ParseInt(c.begin.Timeline, 16, 32); fields[0] == strconv.FormatInt(first, 10) {
 					c.leftBegin = lsn
 				}
@@ -103,15 +103,6 @@ func (c *Comparison) findForks(ctx context.Context) error {
 		}
 	}
 	return err
-}
-
-// storedAfter returns a sequence from which no message is of the timeline that this server left at a fork. The messages that
-// would show that may be gone, but the ledger knows where the last era's leaders began.
-func (c *Comparison) storedAfter(fork pglogrepl.LSN) uint64 {
-	if era := c.header.Era; fork <= era.LSN {
-		return min(era.Through, c.before.LastSeq) + 1
-	}
-	return c.before.LastSeq + 1
 }
 
 // refused tells a server's refusal, which may last, from a broken connection or a shutdown.
@@ -143,12 +134,13 @@ func (c *Comparison) transactionOf(g *group, message *proof) verdict.Transaction
 		Accounted: c.accounted.Has(message.Sequence), Expected: c.expectsReceipt(message),
 		Forked:      len(forks) > 0 && !slices.ContainsFunc(forks, func(f fork) bool { return f.first <= message.Sequence }),
 		BeforeStart: message.Committed < c.started.UnixMicro(), AmongRows: len(forks) > 0 && forks[0].lastHasRow,
-		Undated: g.row != nil && g.row.Created == 0, Disturbed: c.disturbed(),
+		Undated: g.row != nil && g.row.Created == 0, RandomID: g.row != nil && g.row.RandomID(), Disturbed: c.disturbed(),
 	}
 	t.Overwritten = t.BeforeStart && message.lsn > c.End || slices.ContainsFunc(c.resets, func(r reset) bool {
 		return r.lsn != 0 && message.lsn >= r.lsn && message.Sequence < r.sequence
 	})
 	t.BeforeFork = message.lsn != 0 && message.lsn < c.leftBegin
+	t.SinceSlot = c.begin.Start != 0 && message.lsn >= pglogrepl.LSN(c.begin.Start)
 	return t
 }
 

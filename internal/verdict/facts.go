@@ -9,6 +9,7 @@ type Row struct {
 	UUID      bool   // the id looks like one, so no sequence has issued it
 	// Unrepeatable means that the id is a random UUID under a unique index, so no other event can have had it.
 	Unrepeatable bool
+	RandomID     bool // likewise, with or without such an index
 	Shared       bool // another row has the id
 	Parked       bool // a relay has skipped an event with the id
 	// ParkedAsReused means that it did so because the stream had another event with the id.

@@ -41,6 +41,8 @@ var ownershipRules = []struct { //nolint:gochecknoglobals // constant
 	{claim.unexplainedForeign, ByPayload},
 	// Nothing names the row, and it seems younger than the event, as after the restart of a sequence.
 	{claim.olderThanRow, ByPayloadAndSubject},
+	// A backdated row can be younger than the event without seeming so.
+	{claim.backdatedRow, ByPayloadAndSubject},
 }
 
 // TestFor returns how the evidence at an index must be compared with the row.
@@ -121,6 +123,16 @@ func (c claim) unexplainedForeign() bool {
 // olderThanRow exempts a UUID on an undisturbed history, where a clock that is ahead is far more likely than a repeated id.
 func (c claim) olderThanRow() bool {
 	return c.Created > c.Committed && (!c.UUID || c.Disturbed)
+}
+
+// longestTransaction is the time from created_at to the commit beyond which a row counts as backdated, in microseconds.
+const longestTransaction = 10 * 60 * 1_000_000
+
+// backdatedRow needs a sign of a restore or a promotion, and an id that can be issued again after one.
+func (c claim) backdatedRow() bool {
+	timed := c.Created != 0 && !c.Repair && !c.Foreign // such messages do not tell when the row was committed
+	backdated := timed && c.Committed-c.Created > longestTransaction
+	return backdated && c.receipt == nil && c.Disturbed && !c.RandomID
 }
 
 // ownsNote reports whether a note of the operator or of the baseline is about this row. Only created_at tells it from a

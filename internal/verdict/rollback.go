@@ -9,6 +9,7 @@ type Transaction struct {
 	Expected bool
 	// BeforeFork means that it committed before this server left the timeline on which the slot began.
 	BeforeFork bool
+	SinceSlot  bool // its commit LSN is not before the start of the slot that relay created last
 	// Forked means that it committed on a timeline after this server's history had left that timeline.
 	Forked bool
 	// Overwritten means that this server has since reused its place in the WAL, or has not reached it yet.
@@ -18,6 +19,7 @@ type Transaction struct {
 	// AmongRows means that the last message from before that fork still has its row, so retention has not reached this one.
 	AmongRows bool
 	Undated   bool // the row has no created_at
+	RandomID  bool // the row's id is a random UUID, which no restore lets an application issue again
 	Disturbed bool // see [Past]
 }
 
@@ -50,10 +52,16 @@ func (t Transaction) Outcome() Outcome {
 func (t Transaction) Doubtful() bool {
 	// Where no receipt is expected, a row's time shows that it is the later one. Without a time, any restart may have been a restore.
 	mayBeRestored := t.Undated && t.Disturbed && t.BeforeStart
-	rolledBack := t.Forked || t.Overwritten
-	mayBeGone := t.Expected || rolledBack || mayBeRestored
-	return mayBeGone && !t.survived()
+	if t.survived() {
+		// A restore before the promotion looks the same, once the restored server has written past the lost WAL.
+		return t.Expected && !t.RandomID
+	}
+	return t.Expected || t.Forked || t.Overwritten || mayBeRestored
 }
 
 // survived reports whether a promotion has kept the transaction, although it may have lost the receipt.
-func (t Transaction) survived() bool { return t.BeforeFork && !t.Forked && !t.Overwritten }
+func (t Transaction) survived() bool {
+	// The repair that created the slot has accounted for the messages of every timeline that was abandoned by then.
+	sinceRepair := t.SinceSlot && t.Expected && !t.Accounted
+	return t.BeforeFork && (!t.Forked || sinceRepair) && !t.Overwritten
+}

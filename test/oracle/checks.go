@@ -32,8 +32,6 @@ func (r *round) limitOf(e *event) limit {
 		return rowDeleted
 	case e.deleted && r.recordLost:
 		return recordLost
-	case e.backdated && r.setup.Has(setups.NoState) && r.sharesID(e):
-		return looksUpdated
 	case e.limit == rowDeleted || r.removes: // the other limits need a stream that explains an absence
 		return e.limit
 	}
@@ -41,10 +39,11 @@ func (r *round) limitOf(e *event) limit {
 }
 
 // unprovable reports whether a row may rightly be unknown. Without a ledger a delivered event may have neither a message nor a
-// receipt, and only its transaction id shows that a row is older than the slot. With one, a row that has kept nothing but an id
-// that can be issued again looks like another event.
+// receipt, and only its transaction id shows that a row is older than the slot. A row that has nothing in common with its event
+// but an id that can be issued again looks like another event.
 func (r *round) unprovable() bool {
-	if !r.setup.Has(setups.RandomUUID) && len(r.where(func(e *event) bool { return e.erased && e.redated })) > 0 {
+	keptOnlyItsID := func(e *event) bool { return e.erased && (e.redated || e.backdated && r.setup.Has(setups.NoState)) }
+	if !r.setup.Has(setups.RandomUUID) && len(r.where(keptOnlyItsID)) > 0 {
 		return true
 	}
 	lostItsAge := func(e *event) bool { return e.earlier && e.outstanding() && (e.updated || r.rewritten) }

@@ -36,14 +36,15 @@
 //     apart from those without a row where there is no ledger.
 //     On a healthy system relay keeps running, and verify and status exit 0, unless there is no ledger, and the stream removes
 //     messages or a row older than the slot was updated or rewritten.
-//     Another exception is a row without a random id whose payload and created_at were both changed.
+//     Another exception is a row without a random id whose payload was changed, and whose created_at was changed too or,
+//     without a ledger, is backdated.
 //   - no-resend: a second repair sends nothing, and a repair resends only what the operator removed from the stream, or
 //     what has no message any more and may lack its receipt: by a rollback, or because it was unconfirmed when the slot was
 //     lost. Without a ledger it may also resend an event whose message is gone and whose created_at was changed.
 //   - recovers: correcting unstorable rows and pasting the commands that relay prints leads back to a running relay and
 //     exit 0. Every round ends with such a recovery.
 //
-// A loss that relay cannot know of is excused only by one of five documented limits, and the summary counts each use.
+// A loss that relay cannot know of is excused only by one of four documented limits, and the summary counts each use.
 //
 // The exit code is 1 if a round fails, and 2 for wrong usage.
 package main

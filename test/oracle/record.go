@@ -53,7 +53,6 @@ const (
 	rowDeleted      limit = "the audit cannot see deleted rows (guarantees.md)"
 	recordLost      limit = "an interval that may be lost goes with both copies of the slot's record (repair.md)"
 	slotRule        limit = "without relay_state the slot rule presumes delivery (retention.md)"
-	looksUpdated    limit = "without relay_state a backdated row with a rolled-back id looks like the updated row of that event (repair.md)"
 	evidenceExpired limit = "the stream overwrote and removed the evidence of a power loss before a leader saw it (repair.md)"
 )
 
