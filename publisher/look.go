@@ -12,7 +12,8 @@ import (
 
 // Look finds out, without publishing, whether an epoch could begin now. It makes a connection, asks the server what
 // this user may do, and asks for the stream. It returns when the stream was made, and its newest message, nil if there is
-// none. The next epoch uses the connection. Look blocks for as long as the servers do, until ctx ends. Its errors are those of
+// none; in a shared stream, the newest under relay's subjects.
+// The next epoch uses the connection. Look blocks for as long as the servers do, until ctx ends. Its errors are those of
 // [Resume.Run].
 func (p *Publisher) Look(ctx context.Context) (created time.Time, newest *stream.Message, err error) {
 	s, newest, err := p.Probe(ctx)
@@ -40,6 +41,10 @@ func (c Config) usable(ctx context.Context, nc *nats.Conn) (s stream.State, newe
 	s, newest, err = stream.InspectNewest(ctx, nc, c.Conn.JSDomain, c.Stream)
 	if err != nil {
 		return s, nil, err
+	}
+	// Under the stream fence another relay's message is news of its own: the two interrupt each other.
+	if rival := newest != nil && newest.FromRelay() && c.fence(s) == stream.FenceStream; !rival {
+		newest = s.NewestUnder(ctx, nc, c.Conn.JSDomain, c.Template.String(), newest)
 	}
 	return s, newest, c.fit(s)
 }

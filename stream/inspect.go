@@ -96,6 +96,20 @@ func InspectNewest(ctx context.Context, nc *nats.Conn, domain, name string) (Sta
 	return s, &last, nil
 }
 
+// NewestUnder returns the newest message under the subjects of a template, given the newest of the whole stream. In a shared
+// stream that one is usually another publisher's. It is the result if no other can be read.
+func (s State) NewestUnder(ctx context.Context, nc *nats.Conn, domain, subjectTemplate string, newest *Message) *Message {
+	own, err := Pattern(subjectTemplate)
+	if err != nil || newest == nil || s.SubjectTransform || Covered([]string{own}, newest.Subject) {
+		return newest
+	}
+	last, err := (&Reader{Conn: nc, Domain: domain, Stream: s, Subjects: own}).Last(ctx)
+	if err != nil {
+		return newest
+	}
+	return &last
+}
+
 // streamInfo is the server's answer. Enumerations stay strings, so that a new value of a later server is no error.
 type streamInfo struct {
 	Config  streamConfig `json:"config"`

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/test/harness"
@@ -74,6 +76,22 @@ func TestSlotRecreatedAfterPromotionLosesNothing(t *testing.T) {
 	s.loseSlot(3)
 	s.createSlotBySQL()
 	s.recovers(6)
+}
+
+// Only the slot's own last message shows that it was recreated, and another publisher has written since.
+func TestRecreatedSlotIsNoticedInASharedStream(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{Stream: func(c *jetstream.StreamConfig) { c.Subjects = append(c.Subjects, "other."+c.Name) }})
+	s.deliver(1, noAudit)
+	s.loseSlot(1)
+	s.Exec(`DELETE FROM outbox`)
+	_, err := s.JS.Publish(t.Context(), "other."+s.StreamName, nil)
+	s.must(err)
+	s.createSlotBySQL()
+	says(t, "status", answer(s.World, "status"), "the slot was recreated")
+	s.deliver(1, noAudit)
+	says(t, "verify", answer(s.World, "verify"), "may be lost")
 }
 
 func TestMoveToAnotherClusterLosesNothing(t *testing.T) {

@@ -70,7 +70,7 @@ func (s *snapshot) inspectStream(ctx context.Context) {
 	state, newest, err := stream.InspectNewest(ctx, s.nc, s.NATS.JSDomain, s.Stream)
 	s.streamErr = err
 	if err == nil {
-		s.stream, s.newest = &state, newest
+		s.stream, s.newest = &state, state.NewestUnder(ctx, s.nc, s.NATS.JSDomain, s.Subject.String(), newest)
 	}
 	s.maxPayload = s.nc.MaxPayload() // after a round trip: the limit of an account follows the handshake
 }
