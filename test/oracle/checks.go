@@ -113,8 +113,11 @@ func (r *round) checkKinds(rep report, delivered []*event) {
 // name a message that is gone. Without receipts, a documented limit applies to deleted rows.
 func (r *round) checkRolledBack(rep report) {
 	rows, messages := r.rows(), 0
-	noReceipts := r.setup.Has(setups.NoState) || r.stateLost
-	for _, e := range r.where(func(e *event) bool { return e.rolledBack || noReceipts && !rows[e.number] }) {
+	traceless := func(e *event) bool {
+		noReceipt := r.setup.Has(setups.NoState) || r.stateLost || r.unforked && e.unrecorded
+		return noReceipt && !rows[e.number]
+	}
+	for _, e := range r.where(func(e *event) bool { return e.rolledBack || traceless(e) }) {
 		messages += len(e.sequences)
 	}
 	if got := rep.counts["rolled_back"]; got > messages {

@@ -33,7 +33,7 @@
 //   - true-verdict: verify exits 0 only if every owed event is delivered, and calls none of the others settled.
 //   - true-status: after an audit, status exits 0 only if every owed event is delivered, or it warns of parked or unknown ones.
 //   - no-false-alarm: no delivered event is called missing, and no more messages are called rolled back than were,
-//     apart from those without a row where there is no ledger.
+//     apart from those without a row where there is no ledger, or a restore on the same timeline may have undone the receipt.
 //     On a healthy system relay keeps running, and verify and status exit 0, unless there is no ledger, and the stream removes
 //     messages or a row older than the slot was updated or rewritten.
 //     Another exception is a row without a random id whose payload was changed, and whose created_at was changed too or,

@@ -24,6 +24,7 @@ func (r *round) restore() {
 		r.kill()
 		r.logf("restore; on a new timeline: %t", newTimeline)
 		must(r.pg.Restore(r.ctx))
+		r.unforked = r.unforked || !newTimeline
 		if newTimeline {
 			must(r.pg.Promote(r.ctx))
 		}

@@ -48,6 +48,7 @@ type round struct {
 	stateless  bool // relay cannot create relay_state
 	damaged    bool // the system is not healthy
 	stateLost  bool // state was erased or restored at some time
+	unforked   bool // a restore has stayed on its timeline, so nothing shows to which LSN it went back
 	recordLost bool // every copy of the slot's record was erased or replaced
 	rewritten  bool // the rows may have got the id of a later transaction
 	forgetful  bool // commands omit the flags of the set-up
