@@ -78,11 +78,28 @@ func TestSlotRecreatedAfterPromotionLosesNothing(t *testing.T) {
 	s.recovers(6)
 }
 
+func withOtherSubject(c *jetstream.StreamConfig) { c.Subjects = append(c.Subjects, "other."+c.Name) }
+
+// setup must see the same message as the leader, or that takes its new slot for one that somebody has recreated.
+func TestSetupAfterCleanUpInASharedStream(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{Stream: withOtherSubject})
+	s.deliver(2)
+	s.stop()
+	s.MustDo("slot", "drop", "--drop-publication")
+	_, err := s.JS.Publish(t.Context(), "other."+s.StreamName, nil)
+	s.must(err)
+	s.MustDo("setup")
+	s.deliver(1)
+	s.MustDo("status")
+}
+
 // Only the slot's own last message shows that it was recreated, and another publisher has written since.
 func TestRecreatedSlotIsNoticedInASharedStream(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	s := newScene(t, harness.Config{Stream: func(c *jetstream.StreamConfig) { c.Subjects = append(c.Subjects, "other."+c.Name) }})
+	s := newScene(t, harness.Config{Stream: withOtherSubject})
 	s.deliver(1, noAudit)
 	s.loseSlot(1)
 	s.Exec(`DELETE FROM outbox`)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go"
 
 	"github.com/relay/relay/balance"
 	"github.com/relay/relay/finding"
@@ -63,6 +64,20 @@ func (p Pipeline) Setup(ctx context.Context) (done Steps, err error) {
 	return done, err
 }
 
+// newestOwn returns the message by which the leader will judge the slot.
+func (p Pipeline) newestOwn(ctx context.Context, s Stream) (newest *stream.Message, err error) {
+	if !s.State.Shared(p.Subject.String()) {
+		return s.Newest, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
+	defer cancel()
+	err = p.WithNATS(ctx, func(ctx context.Context, nc *nats.Conn) error {
+		newest = s.State.NewestUnder(ctx, nc, p.NATS.JSDomain, p.Subject.String(), s.Newest)
+		return nil
+	})
+	return newest, err
+}
+
 // setUpSlot creates the slot, unless it is lost, and stores the set-up.
 func (p Pipeline) setUpSlot(ctx context.Context, s Stream, done *Steps) error {
 	var catalog slot.State
@@ -74,6 +89,9 @@ func (p Pipeline) setUpSlot(ctx context.Context, s Stream, done *Steps) error {
 		return err
 	})
 	if err != nil {
+		return err
+	}
+	if s.Newest, err = p.newestOwn(ctx, s); err != nil {
 		return err
 	}
 	servers.Observe(&catalog, p.Slot, s.State, s.Newest)
