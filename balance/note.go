@@ -42,21 +42,22 @@ func (c *comparison) record(ctx context.Context, conn *pgx.Conn) error {
 		return nil
 	}
 	tally, err := c.Record(ctx)
-	if err == nil {
-		err = c.parkReused(ctx, conn)
-	}
 	if err != nil {
 		return err
 	}
 	r := c.report
 	if len(tally.Lost) > 0 {
-		r.Untold = append(r.Untold, fmt.Sprintf("what became of %d parked events whose rows were deleted, such as %q: they are lost",
+		r.Untold = append(r.Untold, fmt.Sprintf("what became of %d parked events whose rows were deleted, such as %q: "+
+			"they are lost, unless they were inserted again with new ids",
 			len(tally.Lost), tally.Lost[0]))
 	}
 	f := c.filled(r.Counts[Earlier], r.Counts[Missing]+r.Count(Unknown))
 	f.Stored = slices.Concat(tally.Resolved, tally.Lost)
 	// This makes room for Unsent. RecordRepair reports a missing privilege.
 	if err := slot.Unpark(ctx, conn, c.Slot, f.Stored); err != nil && !errors.Is(err, state.ErrUnavailable) {
+		return err
+	}
+	if err := c.parkReused(ctx, conn); err != nil {
 		return err
 	}
 	if !f.Incomplete && !r.Undecided && !c.SlotGone {

@@ -1,7 +1,6 @@
 package test
 
 import (
-	"strings"
 	"testing"
 	"time"
 
@@ -339,9 +338,7 @@ func TestParkedReusedIDIsNotSentOnceTheOtherMessageIsGone(t *testing.T) {
 	s.Exec(`DELETE FROM outbox WHERE topic = 'reissued'`)
 	s.writeSerial("reissued")
 	s.WaitCount(2)
-	if out := s.MustDo("repair", "--yes"); strings.Contains(out, "they are lost") {
-		t.Errorf("the event has a new id, and the repair says:\n%s", out)
-	}
+	says(t, "repair", s.MustDo("repair", "--yes"), "unless they were inserted again")
 	s.expect(0, nil, "status")
 }
 

@@ -210,7 +210,7 @@ func (a *Auditor) finishSweep(ctx context.Context, conn *pgx.Conn, now *facts) e
 
 func (a *Auditor) tidyParked(ctx context.Context, conn *pgx.Conn, tally *reconcile.Tally) {
 	if len(tally.Lost) > a.lost {
-		a.Log.Error("parked events are lost: their rows were deleted", "code", finding.EventsParked,
+		a.Log.Error("parked events are lost: their rows were deleted, unless they have new ids", "code", finding.EventsParked,
 			"events", len(tally.Lost), "event_id", tally.Lost[len(tally.Lost)-1], "fix", "relay repair  # forgets them")
 	}
 	a.lost = len(tally.Lost)

@@ -11,7 +11,6 @@ import (
 	"github.com/relay/relay/internal/ledger"
 	"github.com/relay/relay/internal/verdict"
 	"github.com/relay/relay/outbox"
-	"github.com/relay/relay/stream"
 )
 
 // Tally counts the verdicts of a comparison.
@@ -107,7 +106,6 @@ func (c *Comparison) record(ctx context.Context, final bool) (tally Tally, err e
 		return tally, err
 	}
 	if c.Complete() && c.State.Publication != nil {
-		maps.DeleteFunc(lost, func(key stream.Key, _ string) bool { return c.reused[key] }) // the fix for those is a new id
 		gone := slices.Sorted(maps.Values(lost))
 		for _, id := range c.State.Publication.Mark().Parked { // the rows of later ones may not have been read
 			if _, is := slices.BinarySearch(gone, id); is {

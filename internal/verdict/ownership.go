@@ -125,13 +125,20 @@ func (c claim) olderThanRow() bool {
 	return c.Created > c.Committed && (!c.UUID || c.Disturbed)
 }
 
-// longestTransaction is the time from created_at to the commit beyond which a row counts as backdated, in microseconds.
-const longestTransaction = 10 * 60 * 1_000_000
+// Times in microseconds.
+const (
+	longestTransaction = 10 * 60 * 1_000_000 // from created_at to the commit; beyond it a row counts as backdated
+	westernmostZone    = 12 * 3600 * 1_000_000
+)
 
 // backdatedRow needs a sign of a restore or a promotion, and an id that can be issued again after one.
 func (c claim) backdatedRow() bool {
 	timed := c.Created != 0 && !c.Repair && !c.Foreign // such messages do not tell when the row was committed
-	backdated := timed && c.Committed-c.Created > longestTransaction
+	created := c.Created
+	if c.Table.Zoneless { // a local time west of UTC only looks old
+		created += westernmostZone
+	}
+	backdated := timed && c.Committed-created > longestTransaction
 	return backdated && c.receipt == nil && c.Disturbed && !c.RandomID
 }
 
