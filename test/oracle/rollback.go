@@ -1,6 +1,8 @@
 package main
 
 import (
+	"slices"
+
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/setups"
 )
@@ -134,13 +136,18 @@ func (r *round) rollBackBroker() {
 	}
 	undone, lost := r.forgetMessagesAfter(cut)
 	putBack()
-	rows, overwritten := r.rows(), r.setup.Has(setups.Shared) && !r.oneIn(4)
-	if overwritten {
+	rows := r.rows()
+	if r.setup.Has(setups.Shared) && !r.oneIn(4) {
 		r.writeForeign(undone + r.rand.IntN(3))
 	}
 	if survives {
 		must(r.leader.Thaw())
 	}
+	if r.oneIn(2) {
+		r.write() // another publisher may write, too
+	}
+	r.receive()
+	overwritten := slices.Contains(r.messages[cut:], nil)
 	for _, e := range lost {
 		if e.slotless = false; !rows[e.number] {
 			e.limit = rowDeleted
@@ -149,9 +156,6 @@ func (r *round) rollBackBroker() {
 		}
 	}
 	r.excuseWithoutState(lost)
-	if r.oneIn(2) {
-		r.write()
-	}
 	r.audit()
 }
 
