@@ -2,6 +2,7 @@ package inbox
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"sync"
@@ -51,7 +52,9 @@ func Run(ctx context.Context, cfg Config) error {
 		Config: cfg, replica: rand.Int32(), gate: newGate(cfg.MaxPause), slots: make(chan struct{}, cfg.Concurrency),
 		heldWork: make(chan struct{}, 1),
 	}
-	if err := s.openSources(ctx); err != nil {
+	if err := s.openSources(ctx); errors.Is(err, context.Canceled) && ctx.Err() != nil {
+		return nil
+	} else if err != nil {
 		return err
 	}
 	closeSpare, err := s.openSpare(ctx)

@@ -104,6 +104,24 @@ func TestRunStopTimeout(t *testing.T) {
 	m.expect(1, 1)
 }
 
+func TestRunStopWhileItStarts(t *testing.T) {
+	t.Parallel()
+	m := openMarket(t, quick)
+	questions := 0 // start asks first, and then Run
+	hook, asked := sandbox.HoldFirst(func(msg sandbox.NATSMessage) bool {
+		if msg.ToServer && strings.Contains(msg.Subject, ".CONSUMER.INFO.") {
+			questions++
+		}
+		return questions == 2
+	})
+	m.natsProxy.OnNATS(hook)
+	starting := m.start(Config{Handle: effect})
+	<-asked
+	if err := starting.stop(); err != nil {
+		t.Error(err)
+	}
+}
+
 // Run refuses a consumer that would lose events without a word.
 func TestRunRefuses(t *testing.T) {
 	t.Parallel()
