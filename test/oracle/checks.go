@@ -32,6 +32,8 @@ func (r *round) limitOf(e *event) limit {
 		return rowDeleted
 	case e.deleted && r.recordLost:
 		return recordLost
+	case e.deleted && e.hiddenGap:
+		return gapUnnoticed
 	case e.limit == rowDeleted || r.removes: // the other limits need a stream that explains an absence
 		return e.limit
 	}

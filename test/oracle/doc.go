@@ -44,7 +44,7 @@
 //   - recovers: correcting unstorable rows and pasting the commands that relay prints leads back to a running relay and
 //     exit 0. Every round ends with such a recovery.
 //
-// A loss that relay cannot know of is excused only by one of four documented limits, and the summary counts each use.
+// A loss that relay cannot know of is excused only by one of five documented limits, and the summary counts each use.
 //
 // The exit code is 1 if a round fails, and 2 for wrong usage.
 package main

@@ -1,5 +1,7 @@
 package main
 
+import "slices"
+
 // rewrite rewrites the table, at times while a command waits for its lock.
 func (r *round) rewrite() {
 	const alter = "ALTER TABLE outbox ALTER topic TYPE text USING topic || ''"
@@ -23,6 +25,7 @@ func (r *round) promote() {
 	r.stop()
 	must(r.pg.Promote(r.ctx))
 	r.connect()
+	r.noteFork()
 	r.start()
 }
 
@@ -76,9 +79,25 @@ func (r *round) recreateSlot() {
 		if r.streamInfo().State.Msgs == 0 { // only a message of the old slot shows that this one is new
 			r.excuseWithoutState(r.where(func(e *event) bool { return e.slotless }))
 		}
+		if r.silentSinceFork() {
+			for _, e := range r.where(func(e *event) bool { return e.slotless }) {
+				e.hiddenGap = true
+			}
+		}
 		r.exec("SELECT pg_create_logical_replication_slot('outbox_relay', 'pgoutput')")
 	}
 	r.start()
+}
+
+func (r *round) noteFork() {
+	r.receive()
+	r.forkedAt = 1 + len(r.messages)
+}
+
+// silentSinceFork reports whether there was a promotion or a restore, and no event has been stored since.
+func (r *round) silentSinceFork() bool {
+	r.receive()
+	return r.forkedAt > 0 && !slices.ContainsFunc(r.messages[min(r.forkedAt-1, len(r.messages)):], func(e *event) bool { return e != nil })
 }
 
 func (r *round) advanceSlot() {

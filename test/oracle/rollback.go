@@ -83,6 +83,7 @@ func (r *round) loseHistory(pending []*event, keepsSlot bool, rollBack func()) {
 	}
 	rollBack()
 	r.connect()
+	r.noteFork()
 	for _, e := range r.events[cut:] {
 		e.rolledBack = true
 	}

@@ -49,6 +49,7 @@ type round struct {
 	damaged    bool // the system is not healthy
 	stateLost  bool // state was erased or restored at some time
 	unforked   bool // a restore has stayed on its timeline, so nothing shows to which LSN it went back
+	forkedAt   int  // 1 + the number of messages at the last promotion or restore; 0 if there was none
 	recordLost bool // every copy of the slot's record was erased or replaced
 	rewritten  bool // the rows may have got the id of a later transaction
 	forgetful  bool // commands omit the flags of the set-up
