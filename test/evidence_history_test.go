@@ -220,6 +220,33 @@ func TestBackdatedRowUnderARolledBackIDWithoutALedger(t *testing.T) {
 	s.expect(3, reply{"stored": 1, "id_reused": 1}, "verify", as)
 }
 
+// A row with a derived UUID does not show that a message with its id is of this server's timeline.
+func TestDerivedUUIDDoesNotVouchForItsTimeline(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	const insert = `INSERT INTO outbox (id, topic, payload, created_at) VALUES ('00000000-0000-5000-8000-000000000001', 'a', $1, $2::text::timestamptz)`
+	pg := startRestorable(t)
+	s := newScene(t, harness.Config{Postgres: pg.Postgres})
+	_, as := leastRole(t, s.World)
+	s.deliver(1)
+	s.stop()
+	pg.keep(s.World)
+	s.Exec(`SELECT pg_switch_wal()`)
+	created := s.text(`now()`)
+	s.Exec(insert, `"rolled back"`, created)
+	s.run()
+	s.stop()
+	pg.restore(s.World)
+	pg.change(s.World, pg.Promote)
+	s.loseSlot(0)
+	for range 2 { // past the rolled-back commit
+		s.Exec(`CHECKPOINT`)
+		s.Exec(`SELECT pg_switch_wal()`)
+	}
+	s.Exec(insert, `"reissued"`, created)
+	s.expect(3, reply{"stored": 1, "id_reused": 1}, "verify", as)
+}
+
 // The application deletes a delivered row, and later derives the same UUID for another event, which is lost.
 func TestDerivedUUIDInheritsNoReceipt(t *testing.T) {
 	t.Parallel()

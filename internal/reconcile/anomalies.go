@@ -44,12 +44,12 @@ func (c *Comparison) survey(g group) error {
 }
 
 // knows reports whether the database shows a message's transaction as committed. Without receipts that takes a row whose id
-// no sequence can have issued again.
+// is random: a sequence, or an application that derives its UUIDs, issues an id again.
 func (c *Comparison) knows(g *group, message *proof) bool {
 	if c.expectsReceipt(message) {
 		return g.hasReceiptAt(message)
 	}
-	return g.hasReceiptAt(message) || g.row != nil && g.row.uuid
+	return g.hasReceiptAt(message) || g.row != nil && g.row.RandomID()
 }
 
 // Anomaly is something unusual about a message. None of them affects a verdict.
