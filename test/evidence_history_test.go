@@ -176,13 +176,9 @@ func TestRowUnderARolledBackIDIsNotStored(t *testing.T) {
 	s.expect(3, reply{"sent": 0}, "repair", "--yes")
 }
 
-// The restored server overwrites the WAL of the rolled-back event, and is promoted before a repair. That event then seems to
-// precede the promotion, as one does that has only lost its receipt.
-func TestPromotionDoesNotHideARestore(t *testing.T) {
-	t.Parallel()
-	sandbox.Long(t)
-	pg := startRestorable(t)
-	s := newScene(t, harness.Config{Postgres: pg.Postgres, DDL: []string{serialTable}})
+// rollBackSecondSerial delivers two events with serial ids, and restores a copy that has only the first.
+func (s *scene) rollBackSecondSerial(pg *restorable) {
+	s.t.Helper()
 	s.writeSerial("kept")
 	s.run()
 	s.stop()
@@ -191,6 +187,16 @@ func TestPromotionDoesNotHideARestore(t *testing.T) {
 	s.run()
 	s.stop()
 	pg.restore(s.World)
+}
+
+// The restored server overwrites the WAL of the rolled-back event, and is promoted before a repair. That event then seems to
+// precede the promotion, as one does that has only lost its receipt.
+func TestPromotionDoesNotHideARestore(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	pg := startRestorable(t)
+	s := newScene(t, harness.Config{Postgres: pg.Postgres, DDL: []string{serialTable}})
+	s.rollBackSecondSerial(pg)
 	s.Exec(`SELECT pg_drop_replication_slot($1), setval('outbox_id_seq', 1), pg_switch_wal()`, s.Slot)
 	s.createdAt = "now() - interval '1 h'"
 	s.writeSerial("reissued")
@@ -205,14 +211,7 @@ func TestBackdatedRowUnderARolledBackIDWithoutALedger(t *testing.T) {
 	pg := startRestorable(t)
 	s := newScene(t, harness.Config{Postgres: pg.Postgres, DDL: []string{serialTable}})
 	_, as := leastRole(t, s.World)
-	s.writeSerial("updated")
-	s.run()
-	s.stop()
-	pg.keep(s.World)
-	s.writeSerial("rolled_back")
-	s.run()
-	s.stop()
-	pg.restore(s.World)
+	s.rollBackSecondSerial(pg)
 	s.Exec(`SELECT pg_drop_replication_slot($1), setval('outbox_id_seq', 1), pg_switch_wal()`, s.Slot)
 	s.Exec(`UPDATE outbox SET payload = '2'`)
 	s.createdAt = "now() - interval '1 h'"
@@ -269,14 +268,7 @@ func TestDuplicateAckFromBeforeARestoreIsNoEvidence(t *testing.T) {
 	s := sceneOf(t, harness.New(t, harness.Config{Postgres: pg.Postgres, DDL: []string{serialTable}, Stream: func(c *jetstream.StreamConfig) {
 		c.Retention, c.Duplicates = jetstream.InterestPolicy, time.Hour // without a consumer it keeps no message
 	}}))
-	s.writeSerial("kept")
-	s.run()
-	s.stop()
-	pg.keep(s.World)
-	s.writeSerial("rolled_back")
-	s.run()
-	s.stop()
-	pg.restore(s.World)
+	s.rollBackSecondSerial(pg)
 	s.Exec(`SELECT setval('outbox_id_seq', 1)`)
 	s.writeSerial("lost")
 	s.writeSerial("new")
@@ -343,14 +335,7 @@ func TestParkedReusedIDIsNotSentOnceTheOtherMessageIsGone(t *testing.T) {
 	s := sceneOf(t, harness.New(t, harness.Config{Postgres: pg.Postgres, DDL: []string{serialTable}, Stream: func(c *jetstream.StreamConfig) {
 		c.Duplicates = time.Hour
 	}}))
-	s.writeSerial("kept")
-	s.run()
-	s.stop()
-	pg.keep(s.World)
-	s.writeSerial("rolled_back")
-	s.run()
-	s.stop()
-	pg.restore(s.World)
+	s.rollBackSecondSerial(pg)
 	s.Exec(`SELECT setval('outbox_id_seq', 1)`)
 	s.writeSerial("reissued")
 	s.run("--on-poison=park")
