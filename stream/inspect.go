@@ -100,7 +100,8 @@ func InspectNewest(ctx context.Context, nc *nats.Conn, domain, name string) (Sta
 // stream that one is usually another publisher's. It is the result if no other can be read.
 func (s State) NewestUnder(ctx context.Context, nc *nats.Conn, domain, subjectTemplate string, newest *Message) *Message {
 	own, err := Pattern(subjectTemplate)
-	if err != nil || newest == nil || s.SubjectTransform || Covered([]string{own}, newest.Subject) {
+	findable := err == nil && !s.SubjectTransform // else no filter matches relay's stored messages
+	if !findable || newest == nil || Covered([]string{own}, newest.Subject) {
 		return newest
 	}
 	last, err := (&Reader{Conn: nc, Domain: domain, Stream: s, Subjects: own}).Last(ctx)

@@ -92,9 +92,7 @@ func (c *Comparison) record(ctx context.Context, final bool) (tally Tally, err e
 		}
 		unrepaired = unrepaired || !v.Kind.Settled() && slices.ContainsFunc(d.evidence, func(e verdict.Evidence) bool { return e.Says == Removed })
 		c.noteNeed(d)
-		if owed := v.Kind == Missing && !v.Parked || v.Kind == Pending; owed && v.Created != 0 {
-			c.oldestOwed = min(c.oldestOwed, v.Created)
-		}
+		c.noteOwed(v)
 	}, func(proofs []proof) {
 		for _, p := range proofs {
 			if p.Source == verdict.Receipt || p.Says == Stored || p.Says == Accepted {
@@ -246,6 +244,14 @@ func (c *Comparison) closeHoles(ctx context.Context) error {
 		}
 		return c.ledger.Append(ctx, claims...)
 	})
+}
+
+// noteOwed keeps a row that relay still owes out of the unseen span, where it would turn unknown.
+func (c *Comparison) noteOwed(v Verdict) {
+	missingByAbsence := v.Kind == Missing && !v.Parked // a parked row is missing by its own, earlier rule
+	if owed := missingByAbsence || v.Kind == Pending; owed && v.Created != 0 {
+		c.oldestOwed = min(c.oldestOwed, v.Created)
+	}
 }
 
 // unseen returns the times of the rows that get no entry because their partition is half detached while the ledger begins.

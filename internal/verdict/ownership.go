@@ -131,7 +131,7 @@ const (
 	westernmostZone    = 12 * 3600 * 1_000_000
 )
 
-// backdatedRow needs a sign of a restore or a promotion, and an id that can be issued again after one.
+// backdatedRow holds where neither a receipt nor created_at can tell the row from a later one with its id.
 func (c claim) backdatedRow() bool {
 	timed := c.Created != 0 && !c.Repair && !c.Foreign // such messages do not tell when the row was committed
 	created := c.Created
@@ -139,7 +139,8 @@ func (c claim) backdatedRow() bool {
 		created += westernmostZone
 	}
 	backdated := timed && c.Committed-created > longestTransaction
-	return backdated && c.receipt == nil && c.Disturbed && !c.RandomID
+	mayBeReissued := c.Disturbed && !c.RandomID // only a restore or a promotion takes ids back, and never a random one
+	return backdated && mayBeReissued && c.receipt == nil
 }
 
 // ownsNote reports whether a note of the operator or of the baseline is about this row. Only created_at tells it from a

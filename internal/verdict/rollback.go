@@ -56,12 +56,14 @@ func (t Transaction) Doubtful() bool {
 		// A restore before the promotion looks the same, once the restored server has written past the lost WAL.
 		return t.Expected && !t.RandomID
 	}
-	return t.Expected || t.Forked || t.Overwritten || mayBeRestored
+	ofLostWAL := t.Forked || t.Overwritten // its commit is not in this server's history
+	return t.Expected || ofLostWAL || mayBeRestored
 }
 
 // survived reports whether a promotion has kept the transaction, although it may have lost the receipt.
 func (t Transaction) survived() bool {
 	// The repair that created the slot has accounted for the messages of every timeline that was abandoned by then.
 	sinceRepair := t.SinceSlot && t.Expected && !t.Accounted
-	return t.BeforeFork && (!t.Forked || sinceRepair) && !t.Overwritten
+	onOwnTimeline := !t.Forked || sinceRepair
+	return t.BeforeFork && onOwnTimeline && !t.Overwritten
 }
