@@ -212,6 +212,27 @@ func TestErasedStateIsUnknownUntilAccepted(t *testing.T) {
 	expectKept(t, s.World)
 }
 
+// A ledger that begins without any state takes the slot for an earlier release's. The old comment knows nothing of the loss since.
+func TestRestoredCommentDoesNotVouchForAnErasedLedger(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{Stream: asWorkQueue})
+	s.deliver(1, noAudit)
+	s.stop()
+	comment := s.dumpComment()
+	s.write(2)
+	s.Exec(`SELECT pg_replication_slot_advance($1, pg_current_wal_lsn())`, s.Slot)
+	s.deliver(1, noAudit)
+	s.stop()
+	s.consume(0)
+	s.Exec(`DROP SCHEMA relay_state CASCADE; COMMENT ON PUBLICATION ` + s.Publication + ` IS NULL`)
+	s.deliver(1, noAudit)
+	s.awaitReceipts()
+	s.Exec(comment)
+	s.expect(0, reply{"rows": 1, "rows_unknown": 4}, s.pruneAll()...)
+	expectKept(t, s.World, eventIDs(1, 4)...)
+}
+
 // Only the publication is left, which may also await its first set-up. That would take the lost events for earlier rows.
 func TestSlotLostWithAllStateNamesTheRepair(t *testing.T) {
 	t.Parallel()

@@ -1,6 +1,7 @@
 package checkup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -31,7 +32,8 @@ func (s *snapshot) judgeEvidence(ctx context.Context) (l finding.List) {
 		if err != nil && !errors.Is(err, state.ErrUnavailable) {
 			return err
 		}
-		switch _, broken := s.state.Continuity(s.Slot); {
+		_, broken := s.state.Continuity(s.Slot)
+		switch broken = cmp.Or(broken, header.Distrust()); {
 		case header.UnrecordedThrough == 0:
 			l.OK("retention_rule", "evidence: a row is deleted only with a message or a receipt")
 		case broken == "":

@@ -16,6 +16,9 @@ type Header struct {
 	Since time.Time `json:"since,omitzero"`
 	// Inherited means that the slot is older than its ledger, so the publication's comment stands in for a baseline.
 	Inherited bool `json:"inherited"`
+	// Unmarked means that such a ledger began while the slot had no record. Both may have been erased, and an old copy of the
+	// record that returns knows nothing of what the erased ledger had found.
+	Unmarked bool `json:"unmarked,omitempty"`
 	// UnrecordedThrough is the last sequence that was stored before a leader wrote receipts. Only up to there can the slot
 	// stand in for them.
 	UnrecordedThrough uint64 `json:"unrecorded_through"`
@@ -34,6 +37,14 @@ type Header struct {
 	RolledBack Rollback `json:"rolled_back,omitzero"`
 	// Unrepaired means that a row may depend on a loss, or on a Removed entry that stands beside its receipt.
 	Unrepaired bool `json:"unrepaired,omitempty"`
+}
+
+// Distrust returns why the slot cannot stand in for receipts, whatever its record says now; "" if it can.
+func (h *Header) Distrust() string {
+	if h.Inherited && h.Unmarked {
+		return "the slot had no record when the ledger began"
+	}
+	return ""
 }
 
 // Rollback counts the stored events whose transactions a failover or a restore has undone.

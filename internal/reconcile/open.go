@@ -102,7 +102,11 @@ func lossesBefore(ctx context.Context, l ledger.Ledger, cfg servers.Config, s sl
 // Update changes the ledger, and notes its existence outside of it, so that its loss is not taken for an upgrade.
 func Update(ctx context.Context, l ledger.Ledger, cfg slot.Config, s slot.State, change func(*ledger.Header) error) error {
 	had := s.HadLedger(cfg)
-	err := l.Update(ctx, had, change)
+	_, marked := s.Begin(cfg)
+	err := l.Update(ctx, had, func(h *ledger.Header) error {
+		h.Unmarked = h.Inherited && (h.Unmarked || !marked)
+		return change(h)
+	})
 	if err == nil && !had && s.Publication != nil && s.Publication.MayComment {
 		err = slot.NoteLedger(ctx, l.Conn, cfg)
 	}

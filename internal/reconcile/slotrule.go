@@ -61,7 +61,7 @@ func (c *Comparison) inspectSlotRule(ctx context.Context) error {
 		servers.Observe(&c.State, c.Slot, c.Observed.State, newest)
 	}
 	c.sameMembers, c.broken = c.State.Continuity(c.Slot)
-	c.broken = cmp.Or(c.Gap, c.broken)
+	c.broken = cmp.Or(c.Gap, c.broken, c.header.Distrust())
 	return nil
 }
 
