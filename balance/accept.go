@@ -9,7 +9,6 @@ import (
 	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/outbox"
-	"github.com/relay/relay/slot"
 )
 
 // Accept gives up events for good: no repair sends them, and retention may delete their rows.
@@ -72,7 +71,7 @@ func (a Accept) accept(ctx context.Context, conn *pgx.Conn, c *comparison) (even
 		}
 	}
 	if len(intervals) > 0 {
-		err = slot.AcceptLosses(ctx, conn, a.Slot, intervals[len(intervals)-1].To)
+		err = c.acceptLosses(ctx, conn, intervals[len(intervals)-1].To)
 	}
 	return rows.Len(), true, err
 }

@@ -33,7 +33,8 @@ type Heal struct {
 
 // journal is what one relay leaves to the next.
 type journal struct {
-	// Open means that a relay has begun to examine or replace the slot. Reading a slot erases the sign that it is new.
+	// Open means that a relay has begun to examine or replace the slot. Reading it, if there is no room for a copy, erases the
+	// sign that it is new.
 	Open   bool        `json:"open"`
 	Server string      `json:"server"` // timeline and start time
 	Healed []time.Time `json:"healed"` // recently, on that server
@@ -83,20 +84,21 @@ func (h Heal) Run(ctx context.Context, seen slot.State) (done *Plan, err error) 
 
 func (h Heal) gone(s slot.State) bool { return s.Slot == nil || s.Slot.Lost() || s.Stale(h.Slot) }
 
-func (h Heal) recreated(s slot.State) bool {
-	return s.Replaced(h.Slot, s.Newest.Origin, s.Newest.Position, s.Newest.CommittedAt)
-}
-
 // fresh reports whether the slot stands where relay created it.
 func (h Heal) fresh(s slot.State) bool {
 	begin, _ := s.Begin(h.Slot)
 	return s.Slot.ConfirmedFlushLSN != nil && slot.JSONLSN(*s.Slot.ConfirmedFlushLSN) == begin.Start
 }
 
-// due reports whether the slot must be examined. One that has moved without decoding a transaction is a standby's copy, has
-// lost its statistics in a crash, or was recreated. A failover slot is exempt: reading it can wait for a standby.
+// suspect reports whether a slot that exists may be a new one. It is normal for a failover slot to move unread, on its standby.
+func (h Heal) suspect(s slot.State) bool {
+	failover := s.Slot.Failover != nil && *s.Slot.Failover
+	return s.Recreated(h.Slot) || s.MovedUnread(h.Slot) && !failover
+}
+
+// due reports whether the slot must be examined.
 func (h Heal) due(ctx context.Context, s slot.State) (due bool, err error) {
-	if h.gone(s) || h.recreated(s) || s.Slot.UnusedSince != nil && !h.fresh(s) && (s.Slot.Failover == nil || !*s.Slot.Failover) {
+	if h.gone(s) || h.suspect(s) {
 		return true, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, h.Timeout)
@@ -147,7 +149,8 @@ func (h *healer) run(ctx context.Context) (done *Plan, err error) {
 	}
 	// An interrupted repair may have left its slot without the failover property.
 	unfinished := h.journal.Open && !h.gone(h.state) && h.fresh(h.state)
-	replace := h.gone(h.state) || h.recreated(h.state) || unfinished
+	newest := h.state.Newest
+	replace := h.gone(h.state) || h.state.Replaced(h.Slot, newest.Origin, newest.Position, newest.CommittedAt) || unfinished
 	if !replace {
 		if err = h.note(ctx, func(j *journal) { j.Open = true }); err == nil {
 			replace, err = h.skipsEvents(ctx)
@@ -198,18 +201,39 @@ func (h *healer) options(ctx context.Context) (o reconcile.Options, err error) {
 	return o, err
 }
 
-// skipsEvents reports whether the slot stands past events that were never stored.
+// skipsEvents reports whether the slot stands past rows whose events were never stored.
 func (h *healer) skipsEvents(ctx context.Context) (skips bool, err error) {
 	o, err := h.options(ctx)
 	if err != nil {
 		return false, err
 	}
 	o.Peek, o.NoLeader = true, true
-	err = compareRecent(ctx, h.conn, o, func(_ context.Context, c *comparison) error {
-		skips = c.report.Counts[Missing] > c.report.Removed
-		return nil
+	err = compareRecent(ctx, h.conn, o, func(ctx context.Context, c *comparison) error {
+		recreated := h.state.Recreated(h.Slot)
+		skips = c.report.Counts[Missing] > c.report.Removed || recreated && c.mayHaveSkipped()
+		if skips || !recreated {
+			return nil
+		}
+		return h.keep(ctx, c)
 	})
 	return skips, err
+}
+
+// keep clears a recreated slot for delivery. It stays because only it has the events whose rows were deleted since it began.
+func (h *healer) keep(ctx context.Context, c *comparison) error {
+	if begin, _ := h.state.Begin(h.Slot); begin.Gap && !begin.Settled { // the relay will extend that gap by this outage
+		return nil
+	}
+	if err := c.reportLosses(ctx, h.Retention); err != nil {
+		return err
+	}
+	return c.State.RecordExamined(ctx, h.conn, h.Slot, c.report.MayBeLost)
+}
+
+// mayHaveSkipped reports whether a row that is not missing is unsettled all the same, and neither the ledger nor the mark lists it.
+func (c *comparison) mayHaveSkipped() bool {
+	unsendable := c.report.Counts[IDReused] + c.report.Counts[Unstorable]
+	return c.report.Count(Unknown) > c.doubt.noted || unsendable > 0 && !c.parkedAlready()
 }
 
 func (h *healer) replace(ctx context.Context) (*Plan, error) {

@@ -37,7 +37,7 @@ func (c *comparison) reportLosses(ctx context.Context, retention time.Duration) 
 		rows.Prunes, rows.LastPruned = true, rows.LastPruned || !lastCommit.IsZero() && c.Now.Sub(lastCommit) > retention
 	}
 	switch {
-	case outage.Gap:
+	case outage.Gap && !outage.Unread:
 		rows.Resumed = lastCommit.After(outage.Before)
 		if rows.OlderKept, err = c.keepsDelivered(ctx, outage.Before); err != nil {
 			return err
@@ -60,6 +60,16 @@ func (c *comparison) keepsDelivered(ctx context.Context, by time.Time) (kept boo
 		kept = kept || delivered && v.Committed() <= by.UnixMicro()
 	})
 	return kept, err
+}
+
+// acceptLosses first records a new gap, whose interval would otherwise go on growing.
+func (c *comparison) acceptLosses(ctx context.Context, conn *pgx.Conn, through time.Time) error {
+	if gap := c.State.NewGap(c.Slot); gap != "" && !c.State.Slot.Unfinished() && c.State.Outage(c.Slot).Gap {
+		if err := c.State.Record(ctx, conn, c.Slot, gap); err != nil {
+			return err
+		}
+	}
+	return slot.AcceptLosses(ctx, conn, c.Slot, through)
 }
 
 // recordLosses must precede whatever sends an event or closes a gap, since both destroy the evidence.

@@ -23,7 +23,8 @@ func Ahead(
 	events := 0
 	var halt HaltError
 	decoder := outbox.NewDecoder(cfg.Tables, cfg.Layout)
-	err = replication.Peek(ctx, &database.Config, replication.Config{Slot: cfg.Slot, Publication: cfg.Publication}, decoder,
+	// The slot's statistics must still show the next relay whether it was recreated.
+	err = replication.Peek(ctx, &database.Config, replication.Config{Slot: cfg.Slot, Publication: cfg.Publication, Copy: true}, decoder,
 		func(s *replication.Session, m replication.Message, ev *outbox.Event) bool {
 			if m.Kind == replication.Event {
 				events++

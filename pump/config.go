@@ -49,6 +49,8 @@ type Config struct {
 
 	// Receipts delays each confirmation until its events are recorded. May be nil.
 	Receipts Receipts
+	// LastCommit returns the commit time of the last event that has a receipt, zero if that is not known. May be nil.
+	LastCommit func(context.Context, *pgx.Conn, slot.Stream) (time.Time, error)
 
 	// Observe gets a latency each time that events were stored: the time since the oldest of them was committed. It
 	// must not block. May be nil.

@@ -3,6 +3,7 @@ package pump
 import (
 	"cmp"
 	"context"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -19,6 +20,9 @@ func (p *Pump) noteGap(ctx context.Context, state slot.State) {
 	}
 	servers.Observe(&state, p.cfg.Slot, p.stream, p.newest)
 	why := cmp.Or(p.gap, state.NewGap(p.cfg.Slot))
+	if why != "" && state.Outage(p.cfg.Slot).Unread { // no message tells when the outage began
+		state.Newest.CommittedAt = p.lastCommit(ctx, state.Stream)
+	}
 	err := p.record(ctx, state, why)
 	if why == "" {
 		return
@@ -34,6 +38,23 @@ func (p *Pump) noteGap(ctx context.Context, state slot.State) {
 	p.note(func(s *Status) { s.UnrecordedGap, s.GapSQL = p.gap, statement })
 	p.log.Error("events may be in the table only", "code", finding.SlotGap, "reason", why, "slot", p.cfg.Slot.Slot,
 		"slot_begins_at", state.Slot.ConfirmedFlushLSN, "recorded", err == nil, "fix", fix)
+}
+
+// lastCommit returns zero if no receipt answers in time. The interval that may be lost then begins earlier.
+func (p *Pump) lastCommit(ctx context.Context, of slot.Stream) (at time.Time) {
+	if p.cfg.LastCommit == nil {
+		return at
+	}
+	ctx, cancel := context.WithTimeout(ctx, p.cfg.SessionTimeout/3)
+	defer cancel()
+	err := p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+		at, err = p.cfg.LastCommit(ctx, conn, of)
+		return err
+	})
+	if err != nil {
+		p.log.Debug("the last receipt could not be read", "err", err)
+	}
+	return at
 }
 
 // record brings the slot's mark up to date. It is safe for concurrent use.

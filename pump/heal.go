@@ -28,7 +28,7 @@ func (p *Pump) heal(ctx context.Context, state slot.State) (slot.State, error) {
 	if err := cmp.Or(p.server(state.JudgeRole()), p.fitToLead(state)); final(err) {
 		return state, err
 	}
-	lost := found.Err() != nil
+	lost := found.Err() != nil || state.Recreated(cfg) // reading that slot would record a gap, which no automatic repair closes
 	if err := p.publishable(ctx, true); err != nil {
 		if lost {
 			return state, &brokerError{err} // a new slot would only retain WAL

@@ -2,6 +2,8 @@ package replication
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -10,7 +12,7 @@ import (
 )
 
 // Peek reads the pending events of a slot and confirms nothing: the next session gets them again. It calls visit for each
-// message until visit returns false, or ctx ends. Meanwhile nobody else can hold the slot.
+// message until visit returns false, or ctx ends. Meanwhile nobody else can hold the slot, unless cfg.Copy is set.
 func Peek(
 	ctx context.Context, base *pgconn.Config, cfg Config, decoder *outbox.Decoder,
 	visit func(s *Session, m Message, ev *outbox.Event) (more bool),
@@ -40,4 +42,17 @@ func Peek(
 		}
 	}
 	return ctx.Err()
+}
+
+// copySlot returns the name of a copy that ends with the session, or that of the slot if the server refuses.
+func (s *Session) copySlot(ctx context.Context, slot string) (string, error) {
+	name := fmt.Sprintf("relay_peek_%d", s.PID())
+	err := s.conn.Exec(ctx, fmt.Sprintf("SELECT pg_copy_logical_replication_slot('%s', '%s', true)", slot, name)).Close()
+	if errors.As(err, new(*pgconn.PgError)) {
+		return slot, nil
+	}
+	if err != nil {
+		return "", fmt.Errorf("copy slot %q: %w", slot, err)
+	}
+	return name, nil
 }

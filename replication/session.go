@@ -38,6 +38,9 @@ type Config struct {
 	// Patience bounds the silence of the server, which may be dead, or busy with a large transaction of other tables.
 	// 0: Timeout.
 	Patience time.Duration
+	// Copy makes the session read a temporary copy of the slot, which leaves the slot and its statistics as they are. It reads
+	// the slot itself if the server refuses, as it does when max_replication_slots is reached.
+	Copy bool
 }
 
 // Session is one replication connection. It is owned by one goroutine; only Wake is safe from others.
@@ -119,6 +122,11 @@ func (s *Session) start(ctx context.Context, cfg Config) error {
 		return fmt.Errorf("identify system: %w", err)
 	}
 	s.system = system.SystemID
+	if cfg.Copy {
+		if cfg.Slot, err = s.copySlot(ctx, cfg.Slot); err != nil {
+			return err
+		}
+	}
 	// 0/0 means the slot's own confirmed LSN. A position of ours could only skip something.
 	err = pglogrepl.StartReplication(ctx, s.conn, cfg.Slot, 0, pglogrepl.StartReplicationOptions{
 		Mode:       pglogrepl.LogicalReplication,

@@ -119,6 +119,12 @@ func refuseLoss(ctx context.Context, conn *pgx.Conn, cfg Config, state State) er
 	if s.Lost() || s.Unfinished() || s.UnconfirmedBytes == nil || *s.UnconfirmedBytes == 0 {
 		return nil
 	}
+	name := cfg.Slot
+	if state.MovedUnread(cfg) { // the next relay needs that sign, if the slot stays
+		var drop func()
+		name, drop = copySlot(ctx, conn, name)
+		defer drop()
+	}
 	var events, all int64
 	err := pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{AccessMode: pgx.ReadOnly}, func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, "SET LOCAL statement_timeout = '5s'"); err != nil {
@@ -126,7 +132,7 @@ func refuseLoss(ctx context.Context, conn *pgx.Conn, cfg Config, state State) er
 		}
 		return tx.QueryRow(ctx, `SELECT count(*) FILTER (WHERE get_byte(data, 0) = ascii('I')), count(*)
 			FROM pg_logical_slot_peek_binary_changes($1::name, NULL, $2, 'proto_version', '1', 'publication_names', $3)`,
-			pgx.QueryExecModeExec, cfg.Slot, maxCounted, pgx.Identifier{cfg.Publication}.Sanitize()).Scan(&events, &all)
+			pgx.QueryExecModeExec, name, maxCounted, pgx.Identifier{cfg.Publication}.Sanitize()).Scan(&events, &all)
 	})
 	number := fmt.Sprintf("%d events", events)
 	switch code := sqlState(err); {
@@ -142,6 +148,17 @@ func refuseLoss(ctx context.Context, conn *pgx.Conn, cfg Config, state State) er
 	return refuse(state, ErrSlotUndelivered,
 		"run a relay, which delivers them; to drop the slot all the same:\n"+cfg.Command("relay slot drop --force"),
 		"has %s to deliver, in %d bytes of WAL: without the slot they are in the table only", number, *s.UnconfirmedBytes)
+}
+
+// copySlot returns the name of a temporary copy, or that of the slot if the server refuses.
+func copySlot(ctx context.Context, conn *pgx.Conn, slot string) (name string, drop func()) {
+	name = fmt.Sprintf("relay_peek_%d", conn.PgConn().PID())
+	if _, err := conn.Exec(ctx, "SELECT pg_copy_logical_replication_slot($1, $2, true)", pgx.QueryExecModeExec, slot, name); err != nil {
+		return slot, func() {}
+	}
+	return name, func() { // an error, now or earlier, drops a temporary slot too
+		_, _ = conn.Exec(ctx, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1", pgx.QueryExecModeExec, name)
+	}
 }
 
 // dropFailed explains why PostgreSQL did not drop the slot: somebody took it or dropped it at the last moment, or

@@ -54,6 +54,7 @@ other AS MATERIALIZED (
 	WHERE relid NOT IN (SELECT relid FROM parts UNION ALL SELECT relid FROM parents UNION ALL SELECT relid FROM children))
 SELECT jsonb_build_object(
 	'flush_lsn', ` + flushLSN + `,
+	'recovered_lsn', CASE WHEN NOT (` + aurora + ` OR pg_is_in_recovery()) THEN pg_last_wal_replay_lsn() - '0/0'::pg_lsn END,
 	'snapshot', ` + snapshotDocument + `,
 	'at', clock_timestamp(),
 	'started', pg_postmaster_start_time(),
@@ -67,7 +68,7 @@ SELECT jsonb_build_object(
 	'can_replicate', (SELECT r.rolreplication OR r.rolsuper FROM pg_roles r WHERE r.rolname = current_user)
 		OR EXISTS (SELECT FROM pg_roles r WHERE r.rolname = 'rds_replication' AND pg_has_role(current_user, r.oid, 'MEMBER')),
 	'max_slot_wal_keep_bytes', nullif(pg_size_bytes(current_setting('max_slot_wal_keep_size')), -1),
-	'slots', (SELECT count(*) FROM pg_get_replication_slots()),
+	'slots', (SELECT count(*) FROM pg_get_replication_slots() r WHERE NOT (r.temporary AND starts_with(r.slot_name, 'relay_peek_'))),
 	'max_slots', current_setting('max_replication_slots')::int,
 	'max_wal_senders', current_setting('max_wal_senders')::int,
 	'synchronous', jsonb_build_object(
@@ -80,9 +81,9 @@ SELECT jsonb_build_object(
 	'timeline', CASE WHEN NOT (` + aurora + ` OR pg_is_in_recovery()) THEN left(pg_walfile_name(pg_current_wal_flush_lsn()), 8) END,
 	'slot', (SELECT ` + slotDocument + ` || jsonb_build_object(
 			'catalog_age', age(s.catalog_xmin),
-			'unused_since', (SELECT greatest(r.stats_reset, pg_stat_get_bgwriter_stat_reset_time())
-				FROM pg_stat_get_replication_slot(s.slot_name::text) r WHERE s.datoid IS NOT NULL AND r.total_txns = 0))
-		FROM s),
+			'counted_since', r.since, 'unused_since', CASE WHEN r.total_txns = 0 THEN r.since END)
+		FROM s LEFT JOIN LATERAL (SELECT total_txns, greatest(stats_reset, pg_stat_get_bgwriter_stat_reset_time()) AS since
+			FROM pg_stat_get_replication_slot(s.slot_name::text) WHERE s.datoid IS NOT NULL) r ON true),
 	'replacing', EXISTS (SELECT FROM pg_get_replication_slots() r WHERE r.slot_name = $6::name AND r.temporary),
 	'publication', (SELECT to_jsonb(p) || jsonb_build_object(
 			'comment', obj_description(p.oid, 'pg_publication'), 'may_comment', pg_has_role(p.pubowner, 'USAGE'),

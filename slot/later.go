@@ -43,7 +43,7 @@ func (b *Begin) UnmarshalJSON(text []byte) error {
 	type known Begin
 	return errors.Join(json.Unmarshal(text, (*known)(b)),
 		b.later.read(text, "lsn", "timeline", "at", "stream", "gap", "reason", "settled", "start", "start_publication",
-			"released", "gap_from", "dropped", "identity", "promotion"))
+			"released", "gap_from", "dropped", "identity", "promotion", "seen"))
 }
 
 // MarshalJSON writes the begin.

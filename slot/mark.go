@@ -60,6 +60,7 @@ type Begin struct {
 
 	Identity  Identity  `json:"identity,omitzero"`
 	Promotion Promotion `json:"promotion,omitzero"`
+	Seen      Sighting  `json:"seen,omitzero"`
 
 	later later
 }
@@ -70,6 +71,23 @@ func (b Begin) open() bool { return b.Gap && !b.Settled }
 type Promotion struct {
 	Timeline string    `json:"timeline"`
 	At       time.Time `json:"at"`
+}
+
+// Sighting is where the slot stood when the mark was written. That write is a transaction which the slot has to decode on its
+// way, so a slot that has moved on without decoding any is another one.
+type Sighting struct {
+	Timeline string    `json:"timeline"`
+	LSN      JSONLSN   `json:"lsn"`
+	At       time.Time `json:"at"`
+}
+
+// sighting returns the slot's position, which is at least its begin.
+func (s State) sighting(begin JSONLSN) Sighting {
+	seen := Sighting{Timeline: s.Timeline, LSN: begin, At: s.At}
+	if confirmed := s.confirmed(); confirmed != nil {
+		seen.LSN = max(begin, JSONLSN(*confirmed))
+	}
+	return seen
 }
 
 // Stream is the stream that the relay writes to. One of the same name that was made at another time lacks what this one
@@ -117,7 +135,9 @@ func (s State) Begin(cfg Config) (Begin, bool) {
 }
 
 func (s State) beginAt(lsn pglogrepl.LSN, gap bool) Begin {
-	return Begin{LSN: JSONLSN(lsn), Timeline: s.Timeline, At: s.At, Stream: s.Stream, Gap: gap, Identity: s.identity()}
+	return Begin{
+		LSN: JSONLSN(lsn), Timeline: s.Timeline, At: s.At, Stream: s.Stream, Gap: gap, Identity: s.identity(), Seen: s.sighting(JSONLSN(lsn)),
+	}
 }
 
 // ServedSince returns since when a relay serves the table that came last, zero if it has served none.

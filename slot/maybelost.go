@@ -134,6 +134,8 @@ type Outage struct {
 	// are older than the outage.
 	Gap    bool
 	Before time.Time
+	// Unread means that Before is not known, and not needed: the new slot has delivered nothing.
+	Unread bool
 	// Continued means that an interrupted repair has already recorded the outage's first part as a loss.
 	Continued bool
 }
@@ -157,6 +159,8 @@ func (s State) outageBy(cfg Config, m Mark) Outage {
 	case begin.withoutSlot():
 		o.Gap, o.From, o.To = true, begin.GapFrom, begin.At
 		o.Before = cmp.Or(begin.GapFrom, begin.At.Add(-creationSkew))
+	case rule == mark.SlotRecreated && s.Newest.CommittedAt.IsZero():
+		o.Gap, o.Unread = true, true
 	case rule == mark.SlotRecreated, rule == mark.OtherCluster:
 		o.Gap, o.From, o.Before = true, s.Newest.CommittedAt, s.Newest.CommittedAt
 	}

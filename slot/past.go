@@ -41,7 +41,19 @@ func (s State) Stale(cfg Config) bool { return s.assess(cfg).Stale }
 // a promotion.
 func (s State) Replaced(cfg Config, from outbox.Origin, sent outbox.Position, committed time.Time) bool {
 	s.Newest = Sent{Origin: from, Position: sent, CommittedAt: committed}
-	return s.assess(cfg).SlotRecreated
+	return s.assess(cfg).SentByAnother
+}
+
+// Recreated is [State.Replaced] for s.Newest. It also holds for an unused slot that is past its [Sighting], or past the LSN at
+// which the server was promoted.
+func (s State) Recreated(cfg Config) bool { return s.assess(cfg).SlotRecreated }
+
+// MovedUnread reports whether the slot is not where relay created it, although by the server's statistics it has decoded no
+// transaction. It is then a standby's copy, has lost its statistics in a crash, or was recreated. Reading it erases that sign.
+func (s State) MovedUnread(cfg Config) bool {
+	begin, _ := s.Begin(cfg)
+	confirmed := s.confirmed()
+	return confirmed != nil && s.Slot.UnusedSince != nil && JSONLSN(*confirmed) != begin.Start
 }
 
 // createdInOrder reports whether the mark proves that this very publication predates all that the slot has yet to decode.
@@ -73,7 +85,8 @@ func (s State) assessBy(cfg Config, m Mark) mark.Assessment {
 		f.Begin = &mark.Begin{
 			LSN: mark.LSN(b.LSN), Start: mark.LSN(b.Start), At: b.At, Timeline: b.Timeline, Identity: b.Identity.facts(),
 			Stream: b.Stream.Name, StreamCreated: b.Stream.Created, LedOn: b.Promotion.Timeline, LedSince: b.Promotion.At,
-			Gap: b.Gap, Reason: b.Reason, Settled: b.Settled, Unproven: b.Identity.Unproven,
+			Seen: mark.Sighting{Timeline: b.Seen.Timeline, LSN: mark.LSN(b.Seen.LSN), At: b.Seen.At},
+			Gap:  b.Gap, Reason: b.Reason, Settled: b.Settled, Unproven: b.Identity.Unproven,
 		}
 	}
 	return mark.Assess(f)
@@ -82,7 +95,10 @@ func (s State) assessBy(cfg Config, m Mark) mark.Assessment {
 func (s State) catalogFacts(cfg Config, m Mark) mark.Catalog {
 	c := mark.Catalog{Timeline: s.Timeline, Identity: mark.Identity{System: s.SystemID}}
 	if confirmed := s.confirmed(); confirmed != nil {
-		c.Slot = &mark.Slot{Confirmed: mark.LSN(*confirmed), UnusedSince: s.Slot.UnusedSince}
+		c.Slot = &mark.Slot{Confirmed: mark.LSN(*confirmed), UnusedSince: s.Slot.UnusedSince, Active: s.Slot.Active}
+	}
+	if s.RecoveredLSN != nil {
+		c.Recovered = mark.LSN(*s.RecoveredLSN)
 	}
 	p := s.Publication
 	if p == nil {
@@ -93,7 +109,7 @@ func (s State) catalogFacts(cfg Config, m Mark) mark.Catalog {
 	c.Untracked = !p.AllTables && slices.ContainsFunc(s.Tables, func(t Table) bool {
 		return t.Published && c.Identity.Members[t.Name.String()] == 0
 	})
-	c.HiddenCopy = p.catalog().Delegated && !p.catalog().Access.Read
+	c.HiddenCopy, c.MayRecord = p.catalog().Delegated && !p.catalog().Access.Read, p.MayRecord()
 	return c
 }
 

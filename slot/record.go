@@ -9,8 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// Record stores what a relay that is about to lead, or leads, has learned: its tables, its stream, the timeline, and the
-// reason for a gap unless that is "". It also migrates or restores a copy of the mark. The slot must be ready.
+// Record stores what a relay that is about to lead, or leads, has learned: its tables, its stream, the timeline, a [Sighting], and
+// the reason for a gap unless that is "". It also migrates or restores a copy of the mark. The slot must be ready.
 func (s State) Record(ctx context.Context, conn *pgx.Conn, cfg Config, gap string) error {
 	err := update(ctx, conn, cfg, func(_ *Publication, m *Mark) error {
 		s.record(cfg, m, gap)
@@ -44,14 +44,40 @@ func (s State) record(cfg Config, m *Mark, gap string) {
 		}
 		s.setBegin(cfg, m, next)
 	case marked:
-		if s.Stream.Name != "" && s.assessBy(cfg, *m).SameStream {
+		past := s.assessBy(cfg, *m)
+		if s.Stream.Name != "" && past.SameStream {
 			b.Stream, b.Identity.System = s.Stream, cmp.Or(b.Identity.System, s.SystemID)
 		}
-		if s.Timeline != cmp.Or(b.Promotion.Timeline, b.Timeline) {
-			b.Promotion = Promotion{Timeline: s.Timeline, At: s.At}
+		if !past.SlotRecreated { // else its sign must stay until a gap or a repair is recorded
+			s.notePosition(&b)
 		}
 		b.Dropped = b.Dropped && (s.Slot == nil || !s.Slot.Active) // a slot in use is wanted
 		m.Slots[cfg.Slot] = b
+	}
+}
+
+// RecordExamined records that a comparison has found no row which a recreated slot has skipped, so that it leaves no gap. The
+// events of the intervals may be lost all the same.
+func (s State) RecordExamined(ctx context.Context, conn *pgx.Conn, cfg Config, mayBeLost []Interval) error {
+	_, err := s.mark(ctx, conn, cfg, func(m *Mark) {
+		m.addLosses(cfg.Slot, Losses{Intervals: mayBeLost})
+		if b, marked := m.Slots[cfg.Slot]; marked {
+			s.notePosition(&b)
+			b.Seen = s.sighting(b.LSN)
+			m.Slots[cfg.Slot] = b
+		}
+	})
+	return err
+}
+
+// notePosition renews what a promotion, or a reset of the slot's statistics, has outdated.
+func (s State) notePosition(b *Begin) {
+	if s.Timeline != cmp.Or(b.Promotion.Timeline, b.Timeline) {
+		b.Promotion = Promotion{Timeline: s.Timeline, At: s.At}
+	}
+	reset := s.Slot != nil && s.Slot.CountedSince != nil && s.Slot.CountedSince.After(b.Seen.At) && s.Slot.CountedSince.Before(s.At)
+	if reset || s.Timeline != b.Seen.Timeline {
+		b.Seen = s.sighting(b.LSN)
 	}
 }
 

@@ -34,9 +34,11 @@ type State struct {
 	WALLevelFollows bool `json:"wal_level_follows"`
 	// FlushLSN is the end of the WAL that is safely on disk: flushed on a primary, replayed on a standby. It is read
 	// before the slot.
-	FlushLSN            *pglogrepl.LSN `json:"flush_lsn"`
+	FlushLSN *pglogrepl.LSN `json:"flush_lsn"`
+	// RecoveredLSN is where the recovery ended, if this primary was promoted or began with a crash recovery.
+	RecoveredLSN        *pglogrepl.LSN `json:"recovered_lsn"`
 	MaxSlotWALKeepBytes *int64         `json:"max_slot_wal_keep_bytes"` // the setting max_slot_wal_keep_size; nil without limit
-	Slots               int            `json:"slots"`                   // of any kind in the cluster
+	Slots               int            `json:"slots"`                   // of any kind in the cluster, except relay's temporary copies
 	MaxSlots            int            `json:"max_slots"`               // the setting max_replication_slots
 	MaxWALSenders       int            `json:"max_wal_senders"`         // the setting
 	Synchronous         Synchronous    `json:"synchronous"`
@@ -83,6 +85,8 @@ type Slot struct {
 	CatalogXmin       *uint32        `json:"catalog_xmin,string"`
 	// UnusedSince is set if the slot has sent no transaction since then, by the server's statistics.
 	UnusedSince *time.Time `json:"unused_since"`
+	// CountedSince is when those statistics were last reset, as a crash does.
+	CountedSince *time.Time `json:"counted_since"`
 	// CatalogAge is the number of transactions since CatalogXmin: VACUUM cannot remove what they deleted in any
 	// catalogue of the cluster. Nil if the slot holds nothing back.
 	CatalogAge       *int64 `json:"catalog_age"`

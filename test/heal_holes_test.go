@@ -49,7 +49,8 @@ func TestHealWhenMessagesAreGone(t *testing.T) {
 	afterWindow := newScene(t, harness.Config{Postgres: pg, Stream: asWorkQueue})
 	expired := newScene(t, harness.Config{Postgres: pg, Stream: limitAge})
 	byHand := newScene(t, harness.Config{Postgres: pg, Stream: asLongWorkQueue})
-	all := []*scene{inWindow, afterWindow, expired, byHand}
+	recreated := newScene(t, harness.Config{Postgres: pg, Stream: asLongWorkQueue})
+	all := []*scene{inWindow, afterWindow, expired, byHand, recreated}
 	for _, s := range all {
 		s.deliver(3, noAudit)
 		s.stop()
@@ -74,9 +75,10 @@ func TestHealWhenMessagesAreGone(t *testing.T) {
 		s.expect(3, reply{"expired": 3, "unknown": 2, "missing": 3}, "verify")
 	}
 
-	for s, logged := range map[*scene]string{inWindow: "sent=3 ", afterWindow: "sent=5 ", expired: "sent=5 "} {
+	recreated.createSlotBySQL() // as Patroni does; beside a slot the holes leave all five rows unknown
+	for s, logged := range map[*scene]string{inWindow: "sent=3 ", recreated: "sent=3 ", afterWindow: "sent=5 ", expired: "sent=5 "} {
 		s.run(healing)
-		if s == inWindow {
+		if s == inWindow || s == recreated {
 			says(t, "the log", s.relay.Log(), logged, "possible_duplicates=0")
 		} else {
 			says(t, "the log", s.relay.Log(), logged, "possible_duplicates=2")
@@ -86,7 +88,8 @@ func TestHealWhenMessagesAreGone(t *testing.T) {
 	}
 	byHand.expect(0, reply{"sent": 3, "possible_duplicates": 0}, "repair", "--yes")
 	for s, want := range map[*scene][]string{
-		inWindow: eventIDs(8, 10), byHand: eventIDs(8, 10), afterWindow: append(eventIDs(4, 5), eventIDs(8, 10)...),
+		inWindow: eventIDs(8, 10), byHand: eventIDs(8, 10), recreated: eventIDs(8, 10),
+		afterWindow: append(eventIDs(4, 5), eventIDs(8, 10)...),
 	} {
 		s.must(harness.Difference(want, s.remaining(7)))
 	}

@@ -125,6 +125,15 @@ func TestHeal(t *testing.T) {
 			s.deliver(1, healing)
 			s.ExpectIDs(eventIDs(1, 3))
 		},
+		"a recreated slot that has skipped nothing stays, without a gap": func(s *scene) {
+			s.loseSlot(0)
+			s.createSlotBySQL()
+			s.deliver(1, healing)
+			s.expect(0, nil, "status", "--relay=")
+			if log := s.relay.Log(); strings.Contains(log, "slot_repaired") {
+				s.t.Errorf("the slot was replaced:\n%s", log)
+			}
+		},
 		"killed at each step": func(s *scene) {
 			s.loseSlot(20)
 			d := &disaster{World: s.World, t: s.t}

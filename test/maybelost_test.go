@@ -60,6 +60,42 @@ func (s *scene) reportsLoss(lost slot.Interval, notBefore time.Time) {
 	s.expect(0, nil, "status", "--relay=")
 }
 
+// Patroni creates a permanent slot right after the promotion if the standby had no copy. No event then shows that the slot is new.
+func TestEventsMayBeLostBetweenAPromotionAndANewSlot(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	for name, c := range map[string]struct {
+		led   bool // a relay has read the inherited slot
+		flags []string
+	}{"without a repair": {}, "with an automatic repair": {flags: []string{healing}}, "after an idle relay": {led: true}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			pg := ownPostgres(t, nil)
+			s := newScene(t, harness.Config{Postgres: pg})
+			began := s.clock()
+			s.awaitAge(200 * time.Millisecond)
+			s.writeAndDelete(2)
+			s.run()
+			s.stop()
+			s.must(pg.Promote(t.Context()))
+			s.Conn = connect(t, s.World)
+			if c.led {
+				s.run()
+				s.stop()
+			}
+			s.expect(0, reply{"may_be_lost": []any{}}, "verify")
+			lost := s.loseEvents()
+			s.createSlotBySQL()
+			s.writeAndDelete(1)
+			says(t, "verify", answer(s.World, "verify"), "may be lost")
+			s.MustDo("setup")
+			s.run(c.flags...)
+			s.ExpectIDs(append(eventIDs(1, 2), eventID(6))) // only the new slot has the last one
+			s.reportsLoss(lost, began)
+		})
+	}
+}
+
 // The cases follow each other, since they share a server: a new slot waits for the transactions of all databases.
 func TestEventsMayBeLost(t *testing.T) {
 	t.Parallel()
@@ -133,8 +169,48 @@ func TestEventsMayBeLost(t *testing.T) {
 		lost := s.loseEvents()
 		s.createSlotBySQL()
 		s.writeAndDelete(1)
+		// These look at the pending events, and must leave the sign that nobody has read the slot.
+		says(t, "verify", answer(s.World, "verify"), "may be lost")
+		says(t, "slot drop", answer(s.World, "slot", "drop"), "to deliver")
+		for _, command := range []string{"doctor", "status"} {
+			says(t, command, answer(s.World, command), "the slot was recreated")
+		}
 		s.run()
 		s.reportsLoss(lost, began)
+	})
+	t.Run("a slot that was recreated beside an empty work queue", func(t *testing.T) {
+		sandbox.Long(t)
+		s := newScene(t, harness.Config{Postgres: pg, Stream: asWorkQueue})
+		s.deliver(2)
+		s.awaitReceipts()
+		s.consume(0)
+		s.Exec(`DELETE FROM outbox WHERE payload::text = '1'`) // a cleanup job, which has not reached the last delivered row
+		s.loseSlot(1)
+		s.createSlotBySQL()
+		s.expect(0, nil, "repair", "--yes")
+
+		s.deliver(1)
+		s.awaitReceipts()
+		s.consume(0)
+		s.loseSlot(1)
+		s.createSlotBySQL()
+		s.deliver(1) // the relay records the gap
+		s.expect(0, nil, "repair", "--yes")
+
+		s.Exec(`SELECT pg_stat_reset_shared('bgwriter')`) // which relay cannot tell from a crash
+		s.stop()
+		began := deliverFleeting(s)
+		s.awaitReceipts()
+		s.consume(0)
+		lost := s.loseEvents()
+		s.createSlotBySQL()
+		s.reportsLoss(lost, began)
+
+		s.consume(0)
+		s.loseEvents()
+		s.createSlotBySQL()
+		s.expect(0, nil, "accept", "--yes") // before any relay has seen the slot
+		s.expect(0, nil, "verify")
 	})
 	t.Run("without relay_state", func(t *testing.T) {
 		sandbox.Long(t)

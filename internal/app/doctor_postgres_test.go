@@ -42,7 +42,7 @@ func TestDoctorPostgres(t *testing.T) {
 
 		{"slot", func(p *patient) { p.relay("slot drop") }, "!slot_missing"},
 		{"plugin", func(p *patient) { p.otherSlot(`'test_decoding'`) }, "!slot_wrong_plugin"},
-		{"two phase", func(p *patient) { p.otherSlot(`'pgoutput', false, true`) }, "!slot_two_phase"},
+		{"two phase", func(p *patient) { p.otherSlot(`'pgoutput', false, true`) }, "!slot_two_phase slot_gap"},
 		{"database", func(p *patient) {
 			p.relay("slot drop")
 			there := superuser(p.T, elsewhere)

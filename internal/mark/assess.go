@@ -47,6 +47,8 @@ type Assessment struct {
 	SameMembers bool
 	// SlotRecreated means that somebody has dropped the slot and created it again.
 	SlotRecreated bool
+	// SentByAnother means that the stream's newest event is the sign of that.
+	SentByAnother bool
 	// SameStream means that nothing tells the stream from the recorded one.
 	SameStream bool
 	// Stale means that the slot predates the last one that relay created, as one does that a former primary has kept.
@@ -59,7 +61,7 @@ func Assess(f Facts) Assessment {
 	if f.Begin != nil {
 		p.begin = *f.Begin
 	}
-	a := Assessment{SlotRecreated: p.slotRecreated(), Stale: p.stale()}
+	a := Assessment{SlotRecreated: p.slotRecreated(), SentByAnother: p.pastUnsentEvent(), Stale: p.stale()}
 	stream := first(p.streamRules())
 	a.SameStream = stream == Cause{}
 	a.NewGap = cmp.Or(first(p.slotRules()), stream)
@@ -179,8 +181,29 @@ func (p past) stale() bool {
 	return sameOrigin && c.Slot != nil && c.Slot.Confirmed < p.begin.Start
 }
 
-// slotRecreated needs an event that another slot of this name has sent, since PostgreSQL does not tell a slot's age.
-func (p past) slotRecreated() bool {
+// slotRecreated needs indirect signs, since PostgreSQL does not tell a slot's age.
+func (p past) slotRecreated() bool { return p.pastUnsentEvent() || p.movedUnread() }
+
+// movedUnread holds for a slot that has decoded no transaction, and is further than a relay would have taken it without one. A
+// relay records a sighting before it reads, and then decodes at least that write.
+func (p past) movedUnread() bool {
+	c, b := p.Catalog, p.begin
+	idle := c.Slot != nil && c.Slot.UnusedSince != nil && !c.Slot.Active
+	switch {
+	case !idle || p.Begin == nil || c.Timeline == "":
+		return false
+	case !c.MayRecord: // a relay with this role leaves no sighting
+		return false
+	case b.Seen.Timeline == c.Timeline:
+		return c.Slot.Confirmed > max(b.Seen.LSN, b.LSN) && c.Slot.UnusedSince.Before(b.Seen.At)
+	}
+	// A slot that the server has inherited at its promotion is not past the end of the recovery.
+	promotedSinceLed := b.Timeline != c.Timeline && b.LedOn != c.Timeline
+	return promotedSinceLed && c.Recovered != 0 && c.Slot.Confirmed > c.Recovered
+}
+
+// pastUnsentEvent holds if the stream's newest event is one that another slot of this name has sent.
+func (p past) pastUnsentEvent() bool {
 	c, event := p.Catalog, p.Stream.Newest
 	switch {
 	case !c.HasPublication || c.Slot == nil:

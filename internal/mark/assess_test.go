@@ -91,29 +91,45 @@ func TestNoChangesCancelOut(t *testing.T) {
 func TestWhatIsAGap(t *testing.T) {
 	t.Parallel()
 	led := func(f *Facts, since int64) { f.Begin.LedOn, f.Begin.LedSince = "2", hour(since) }
+	pastPromotion := func(f *Facts) { recreateSlot(f); promote(f); f.Catalog.Recovered, f.Catalog.MayRecord = 29, true }
+	pastSighting := func(f *Facts) {
+		recreateSlot(f)
+		f.Stream.Newest, f.Catalog.MayRecord, f.Begin.Seen = Event{}, true, Sighting{Timeline: "1", LSN: 10, At: hour(5)}
+	}
 	beforeService := func(f *Facts) { f.Stream.Newest.CommitLSN, f.Stream.Newest.Committed = 5, hour(1) }
 	for name, c := range map[string]struct {
 		change func(*Facts)
 		want   Rule
 	}{
-		"the stream was not asked":          {func(f *Facts) { f.Stream = Stream{}; recreateSlot(f) }, ""},
-		"NATS has reset the creation time":  {func(f *Facts) { f.Stream.Created = hour(5) }, ""},
-		"a recreated stream has messages":   {func(f *Facts) { f.Stream.Created = hour(3) }, StreamRecreated},
-		"a repair has closed the gap":       {func(f *Facts) { f.Begin.Gap, f.Begin.Settled = true, true }, ""},
-		"a table has joined":                {func(f *Facts) { f.Catalog.Identity.Members["second"] = 99 }, ""},
-		"the publication was recreated":     {func(f *Facts) { f.Catalog.Identity.Publication = 99 }, TableRejoined},
-		"the role cannot read the system":   {func(f *Facts) { f.Catalog.Identity.System = "" }, ""},
-		"only an event names the cluster":   {func(f *Facts) { f.Begin.Identity.System, f.Catalog.Identity.System = "", "2" }, OtherCluster},
-		"a crash has reset the statistics":  {func(f *Facts) { f.Catalog.Slot.UnusedSince = new(hour(5)) }, ""},
-		"the event is not yet confirmed":    {func(f *Facts) { recreateSlot(f); f.Catalog.Slot.Confirmed = 20 }, ""},
-		"a repair has sent the event":       {func(f *Facts) { recreateSlot(f); f.Stream.Newest.FromSlot = false }, ""},
-		"a standby's copy of the slot":      {func(f *Facts) { recreateSlot(f); promote(f) }, ""},
-		"an event of the old timeline":      {func(f *Facts) { recreateSlot(f); promote(f); led(f, 5) }, ""},
-		"an event of the new timeline":      {func(f *Facts) { recreateSlot(f); promote(f); led(f, 3) }, SlotRecreated},
-		"slot and mark were recreated":      {beforeService, SlotRecreated},
-		"a repair has sent a backdated row": {func(f *Facts) { beforeService(f); f.Stream.Newest.Repaired = hour(4) }, ""},
-		"and then repaired":                 {func(f *Facts) { beforeService(f); f.Begin.Settled = true }, ""},
-		"a recreated slot without a mark":   {func(f *Facts) { recreateSlot(f); f.Begin = nil }, SlotRecreated},
+		"the stream was not asked":           {func(f *Facts) { f.Stream = Stream{}; recreateSlot(f) }, ""},
+		"NATS has reset the creation time":   {func(f *Facts) { f.Stream.Created = hour(5) }, ""},
+		"a recreated stream has messages":    {func(f *Facts) { f.Stream.Created = hour(3) }, StreamRecreated},
+		"a repair has closed the gap":        {func(f *Facts) { f.Begin.Gap, f.Begin.Settled = true, true }, ""},
+		"a table has joined":                 {func(f *Facts) { f.Catalog.Identity.Members["second"] = 99 }, ""},
+		"the publication was recreated":      {func(f *Facts) { f.Catalog.Identity.Publication = 99 }, TableRejoined},
+		"the role cannot read the system":    {func(f *Facts) { f.Catalog.Identity.System = "" }, ""},
+		"only an event names the cluster":    {func(f *Facts) { f.Begin.Identity.System, f.Catalog.Identity.System = "", "2" }, OtherCluster},
+		"a crash has reset the statistics":   {func(f *Facts) { f.Catalog.Slot.UnusedSince = new(hour(5)) }, ""},
+		"the event is not yet confirmed":     {func(f *Facts) { recreateSlot(f); f.Catalog.Slot.Confirmed = 20 }, ""},
+		"a repair has sent the event":        {func(f *Facts) { recreateSlot(f); f.Stream.Newest.FromSlot = false }, ""},
+		"a standby's copy of the slot":       {func(f *Facts) { recreateSlot(f); promote(f) }, ""},
+		"a slot past the promotion":          {pastPromotion, SlotRecreated},
+		"likewise, with an empty stream":     {func(f *Facts) { pastPromotion(f); f.Stream.Newest = Event{} }, SlotRecreated},
+		"a copy that had caught up":          {func(f *Facts) { pastPromotion(f); f.Catalog.Recovered = 30 }, ""},
+		"an earlier release has moved it":    {func(f *Facts) { pastPromotion(f); led(f, 5) }, ""},
+		"a slot past its sighting":           {pastSighting, SlotRecreated},
+		"a slot at its sighting":             {func(f *Facts) { pastSighting(f); f.Begin.Seen.LSN = 30 }, ""},
+		"an earlier release has replaced it": {func(f *Facts) { pastSighting(f); f.Begin.LSN = 30 }, ""},
+		"a crash since the sighting":         {func(f *Facts) { pastSighting(f); f.Catalog.Slot.UnusedSince = new(hour(6)) }, ""},
+		"a promotion since the sighting":     {func(f *Facts) { pastSighting(f); promote(f) }, ""},
+		"a relay is moving it":               {func(f *Facts) { pastPromotion(f); f.Catalog.Slot.Active = true }, ""},
+		"a relay may have moved it":          {func(f *Facts) { pastPromotion(f); f.Catalog.MayRecord = false }, ""},
+		"an event of the old timeline":       {func(f *Facts) { recreateSlot(f); promote(f); led(f, 5) }, ""},
+		"an event of the new timeline":       {func(f *Facts) { recreateSlot(f); promote(f); led(f, 3) }, SlotRecreated},
+		"slot and mark were recreated":       {beforeService, SlotRecreated},
+		"a repair has sent a backdated row":  {func(f *Facts) { beforeService(f); f.Stream.Newest.Repaired = hour(4) }, ""},
+		"and then repaired":                  {func(f *Facts) { beforeService(f); f.Begin.Settled = true }, ""},
+		"a recreated slot without a mark":    {func(f *Facts) { recreateSlot(f); f.Begin = nil }, SlotRecreated},
 	} {
 		f := healthy()
 		c.change(&f)

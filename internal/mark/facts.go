@@ -26,12 +26,20 @@ type Begin struct {
 	// LedOn is the last timeline after Timeline on which a relay has led, and LedSince is since when.
 	LedOn    string
 	LedSince time.Time
+	Seen     Sighting
 
 	Gap     bool   // a gap was recorded
 	Reason  string // for it; empty if another slot served the table before
 	Settled bool   // no row from before the slot must be sent
 	// Unproven means that a table may have left the publication before Identity was recorded.
 	Unproven bool
+}
+
+// Sighting is where the slot stood before a write of the mark. It is zero if an earlier release has written the mark.
+type Sighting struct {
+	Timeline string
+	LSN      LSN
+	At       time.Time
 }
 
 // Identity names the cluster and the catalog rows of the publication. A change that is reverted still leaves another one.
@@ -47,6 +55,8 @@ type Catalog struct {
 	Timeline string
 	Identity Identity
 	Slot     *Slot // nil unless a slot is ready
+	// Recovered is where the server's recovery ended, 0 if it has started without one. It has inherited nothing beyond that.
+	Recovered LSN
 
 	HasPublication bool
 	// ServedSince is since when the mark says that relay serves the first of its tables; zero if it has none.
@@ -56,11 +66,13 @@ type Catalog struct {
 	Untracked   bool // a table is published, but by no catalog row that Identity could name
 	// HiddenCopy means that another role can write a copy of the mark that this role cannot read.
 	HiddenCopy bool
+	MayRecord  bool // this role can write the mark
 }
 
 // Slot is the replication slot.
 type Slot struct {
 	Confirmed LSN
+	Active    bool
 	// UnusedSince is set if the slot has sent no transaction since then, by the server's statistics.
 	UnusedSince *time.Time
 }

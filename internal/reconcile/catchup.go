@@ -99,7 +99,8 @@ func (c *Comparison) peek(ctx context.Context) error {
 		decoder.Know(t.OID, t.Name)
 	}
 	decoder.Resolve(func(s outbox.Source) (outbox.Table, error) { return c.State.Parent(s.OID), nil })
-	read, cfg := uint64(0), replication.Config{Slot: c.Slot.Slot, Publication: c.Slot.Publication}
+	cfg := replication.Config{Slot: c.Slot.Slot, Publication: c.Slot.Publication, Copy: c.State.MovedUnread(c.Slot)}
+	var read uint64
 	return replication.Peek(ctx, &database.Config, cfg, decoder, func(_ *replication.Session, m replication.Message, ev *outbox.Event) bool {
 		if m.Kind == replication.Event {
 			c.backlog.Add(proof{

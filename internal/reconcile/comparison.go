@@ -65,7 +65,7 @@ type Options struct {
 
 	Wait     time.Duration        // for the slot to confirm the end of the WAL
 	Passed   func() pglogrepl.LSN // what the leader would confirm without its delay; may be nil
-	Peek     bool                 // read the pending events from a slot that stays idle, which keeps relays from taking it meanwhile
+	Peek     bool                 // read the pending events from a slot that stays idle, which can keep relays from taking it meanwhile
 	NoLeader bool                 // do not wait for a standby before that
 	SlotGone bool                 // the slot is being replaced
 	New      bool                 // an earlier comparison has found that no relay ever served the tables

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/hex"
 	"errors"
+	"math"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -15,6 +16,7 @@ import (
 	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/internal/verdict"
 	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
 )
 
@@ -108,6 +110,25 @@ func (c *Comparison) lastDelivered(ctx context.Context) (delivered, error) {
 		return delivered{sequence: receipt.Sequence, key: receipt.Key, committed: time.UnixMicro(receipt.Committed)}, err
 	}
 	return delivered{}, err
+}
+
+// LastCommit returns the commit time of the last event that the slot has stored in a stream, zero if no receipt tells it.
+func LastCommit(ctx context.Context, conn *pgx.Conn, cfg slot.Config, of slot.Stream) (time.Time, error) {
+	l := ledger.Ledger{Conn: conn, Slot: cfg.Slot}
+	h, err := l.Header(ctx, false)
+	if err != nil {
+		return time.Time{}, err
+	}
+	index, err := l.Index(ctx)
+	if err != nil {
+		return time.Time{}, err
+	}
+	receipts := ledger.Receipts{Ledger: l, Index: index, History: h.History(ledger.IDOf(of.Created))}
+	last, err := receipts.Last(ctx, ledger.Range{First: 1, Last: math.MaxInt64})
+	if err != nil || last.Sequence == 0 || last.Repair { // a repair's receipt has the time of the repair
+		return time.Time{}, err
+	}
+	return time.UnixMicro(last.Committed), nil
 }
 
 // hasRowByNow also looks outside the snapshot: beside a leader, the last delivered event can be younger than that.

@@ -103,6 +103,9 @@ func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 	draining := context.WithoutCancel(ctx) // a relay that drains still connects, and still answers
 	recorder := reconcile.NewRecorder(p.Config)
 	config.Publisher.Stored, config.Publisher.Duplicate, config.Receipts = recorder.Stored, recorder.Duplicate, recorder
+	config.LastCommit = func(ctx context.Context, conn *pgx.Conn, of slot.Stream) (time.Time, error) {
+		return reconcile.LastCommit(ctx, conn, p.Slot, of)
+	}
 	config.Leading = func(ctx context.Context) { recorder.From(f.leading(ctx)) }
 	healer := &healer{Pipeline: p, options: o}
 	healer.register(m.Metrics.Registry)
