@@ -30,7 +30,7 @@ func (r *round) limitOf(e *event) limit {
 	switch {
 	case e.deleted && !e.slotless:
 		return rowDeleted
-	case e.deleted && r.recordLost:
+	case e.deleted && r.recordLost():
 		return recordLost
 	case e.deleted && e.hiddenGap:
 		return gapUnnoticed

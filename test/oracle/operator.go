@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -122,6 +123,13 @@ func (r *round) killRepair() {
 	p := r.spawn(r.relay, "relay repair --yes"+r.comparing(), nil, nil)
 	defer func() { _ = p.Close() }()
 	r.await("the repair sends or exits", func() bool { return !p.Running() || r.streamInfo().State.LastSeq > before })
+	if !p.Running() {
+		return
+	}
+	must(p.Kill())
+	for _, e := range r.where(func(e *event) bool { return e.delivered() && slices.Max(e.sequences) > before }) {
+		e.unrecorded = true // the repair may have died before it wrote the receipt
+	}
 }
 
 // acceptOne gives up one event by name.

@@ -25,7 +25,7 @@ func (r *round) promote() {
 	r.stop()
 	must(r.pg.Promote(r.ctx))
 	r.connect()
-	r.noteFork()
+	r.noteFork(true)
 	r.start()
 }
 
@@ -76,22 +76,33 @@ func (r *round) recreateSlot() {
 	if r.oneIn(2) {
 		r.shell("relay slot create")
 	} else {
-		if r.streamInfo().State.Msgs == 0 { // only a message of the old slot shows that this one is new
-			r.excuseWithoutState(r.where(func(e *event) bool { return e.slotless }))
-		}
-		if r.silentSinceFork() {
-			for _, e := range r.where(func(e *event) bool { return e.slotless }) {
+		if !r.newSlotWouldShow() {
+			slotless := r.where(func(e *event) bool { return e.slotless })
+			r.excuseWithoutState(slotless)
+			for _, e := range slotless {
 				e.hiddenGap = true
 			}
 		}
 		r.exec("SELECT pg_create_logical_replication_slot('outbox_relay', 'pgoutput')")
 	}
+	if r.oneIn(3) { // the operator looks first, and that must not erase the signs
+		r.write()
+		r.verify()
+	}
 	r.start()
 }
 
-func (r *round) noteFork() {
+// newSlotWouldShow reports whether a message of the old slot, or the slot's record, tells a slot that SQL creates now from the old one.
+func (r *round) newSlotWouldShow() bool {
+	silent := r.silentSinceFork()
+	byMessage := !silent && r.streamInfo().State.Msgs > 0
+	byRecord := !r.stateLost && (!silent || r.promoted)
+	return byMessage || byRecord
+}
+
+func (r *round) noteFork(promoted bool) {
 	r.receive()
-	r.forkedAt = 1 + len(r.messages)
+	r.forkedAt, r.promoted = 1+len(r.messages), promoted
 }
 
 // silentSinceFork reports whether there was a promotion or a restore, and no event has been stored since.
@@ -104,6 +115,9 @@ func (r *round) advanceSlot() {
 	r.stop()
 	r.write()
 	r.excuseWithoutState(r.pending())
+	for _, e := range r.pending() {
+		e.unrecorded = true // a relay may have stored it, and died before it wrote the receipt
+	}
 	r.exec("SELECT pg_replication_slot_advance(slot_name, pg_current_wal_lsn())" + ofTheSlot)
 	r.start()
 }

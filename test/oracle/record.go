@@ -37,7 +37,7 @@ type event struct {
 	redated     bool // an UPDATE has changed its created_at
 	deleted     bool // by the application
 	slotless    bool // it was pending when the slot was lost, or committed without one, and no later slot has coexisted with its row
-	hiddenGap   bool // SQL has recreated that slot right after a promotion or a restore
+	hiddenGap   bool // SQL has recreated that slot, and nothing shows that
 	rolledBack  bool // by a restore or a promotion
 	givenUp     bool
 
@@ -54,7 +54,7 @@ const (
 	rowDeleted      limit = "the audit cannot see deleted rows (guarantees.md)"
 	recordLost      limit = "an interval that may be lost goes with both copies of the slot's record (repair.md)"
 	slotRule        limit = "without relay_state the slot rule presumes delivery (retention.md)"
-	gapUnnoticed    limit = "a slot that is recreated right after a promotion or a crash gets no interval that may be lost (repair.md)"
+	gapUnnoticed    limit = "a slot that is recreated without a sign gets no interval that may be lost (state.md)"
 	evidenceExpired limit = "the stream overwrote and removed the evidence of a power loss before a leader saw it (repair.md)"
 )
 

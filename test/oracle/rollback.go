@@ -22,7 +22,7 @@ func (r *round) restore() {
 	}
 	r.connect()
 	keepsSlot = keepsSlot && r.slotIs("true")
-	r.loseHistory(r.pending(), keepsSlot, func() {
+	r.loseHistory(r.pending(), keepsSlot, func() bool {
 		r.kill()
 		r.logf("restore; on a new timeline: %t", newTimeline)
 		must(r.pg.Restore(r.ctx))
@@ -30,6 +30,7 @@ func (r *round) restore() {
 		if newTimeline {
 			must(r.pg.Promote(r.ctx))
 		}
+		return newTimeline
 	})
 }
 
@@ -53,7 +54,7 @@ func (r *round) promoteLaggingStandby() {
 	must(r.standby.Set(r.ctx, "primary_conninfo", ""))
 	r.await("the standby is cut off", func() bool { return holds("SELECT NOT EXISTS (SELECT FROM pg_stat_wal_receiver)") })
 	r.logf("the standby is cut off")
-	r.loseHistory(pending, false, func() {
+	r.loseHistory(pending, false, func() bool {
 		if r.oneIn(2) {
 			r.kill()
 		}
@@ -61,12 +62,13 @@ func (r *round) promoteLaggingStandby() {
 		must(r.pg.Stop(r.ctx, sandbox.Immediate))
 		must(r.standby.TakeOver(r.ctx))
 		r.pg, r.standby = r.standby, nil
+		return true
 	})
 }
 
 // loseHistory has events delivered that rollBack then undoes, and lets the application and the operator carry on.
 // The events in pending were so at the point to which PostgreSQL returns.
-func (r *round) loseHistory(pending []*event, keepsSlot bool, rollBack func()) {
+func (r *round) loseHistory(pending []*event, keepsSlot bool, rollBack func() (promoted bool)) {
 	cut, undelivered := len(r.events), r.where(func(e *event) bool { return !e.delivered() || e.removed() })
 	if !r.oneIn(4) {
 		r.widenWindow()
@@ -81,9 +83,9 @@ func (r *round) loseHistory(pending []*event, keepsSlot bool, rollBack func()) {
 	if !keepsSlot {
 		r.noteSlotLoss()
 	}
-	rollBack()
+	promoted := rollBack()
 	r.connect()
-	r.noteFork()
+	r.noteFork(promoted)
 	for _, e := range r.events[cut:] {
 		e.rolledBack = true
 	}

@@ -41,18 +41,20 @@ type round struct {
 	leader  *sandbox.Process
 	listen  string // the leader's HTTP address
 
-	now        string // SQL for the application's idea of the present
-	partitions int    // for past days
-	backup     backup
-	heals      bool // relay runs with --on-slot-lost repair
-	stateless  bool // relay cannot create relay_state
-	damaged    bool // the system is not healthy
-	stateLost  bool // state was erased or restored at some time
-	unforked   bool // a restore has stayed on its timeline, so nothing shows to which LSN it went back
-	forkedAt   int  // 1 + the number of messages at the last promotion or restore; 0 if there was none
-	recordLost bool // every copy of the slot's record was erased or replaced
-	rewritten  bool // the rows may have got the id of a later transaction
-	forgetful  bool // commands omit the flags of the set-up
+	now         string // SQL for the application's idea of the present
+	partitions  int    // for past days
+	backup      backup
+	heals       bool // relay runs with --on-slot-lost repair
+	stateless   bool // relay cannot create relay_state
+	damaged     bool // the system is not healthy
+	stateLost   bool // state was erased or restored at some time
+	unforked    bool // a restore has stayed on its timeline, so nothing shows to which LSN it went back
+	forkedAt    int  // 1 + the number of messages at the last promotion or restore; 0 if there was none
+	promoted    bool // that one began a new timeline
+	commentLost bool // the publication's comment was erased or replaced at some time
+	schemaLost  bool // likewise, relay_state
+	rewritten   bool // the rows may have got the id of a later transaction
+	forgetful   bool // commands omit the flags of the set-up
 }
 
 // abort is the panic that ends a round.

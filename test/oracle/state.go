@@ -55,6 +55,12 @@ func (r *round) replaceState(comment, schemaSQL string) {
 	}
 	commentSQL := "COMMENT ON PUBLICATION outbox_relay IS " + comment + "; "
 	sql := pick(r, commentSQL, schemaSQL, commentSQL+schemaSQL)
-	r.recordLost = r.recordLost || sql == commentSQL+schemaSQL || r.setup.Has(setups.NoState) && sql == commentSQL
+	r.commentLost = r.commentLost || sql != schemaSQL
+	r.schemaLost = r.schemaLost || sql != commentSQL
 	r.exec(sql)
+}
+
+// recordLost reports whether every copy of the slot's record that relay's role can write was erased or replaced.
+func (r *round) recordLost() bool {
+	return (r.commentLost || r.setup.Has(setups.LeastPrivilege)) && (r.schemaLost || r.setup.Has(setups.NoState))
 }
