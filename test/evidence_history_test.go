@@ -219,6 +219,20 @@ func TestBackdatedRowUnderARolledBackIDWithoutALedger(t *testing.T) {
 	s.expect(3, reply{"stored": 1, "id_reused": 1}, "verify", as)
 }
 
+// A local time west of UTC makes the new row look older than the event whose id it has got.
+func TestZonelessRowUnderARolledBackIDWithoutALedger(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	pg := startRestorable(t)
+	s := newScene(t, harness.Config{Postgres: pg.Postgres, DDL: []string{serialTable, `ALTER TABLE outbox ALTER created_at TYPE timestamp`}})
+	_, as := leastRole(t, s.World)
+	s.createdAt = "now() AT TIME ZONE 'America/New_York'"
+	s.rollBackSecondSerial(pg)
+	s.Exec(`SELECT pg_drop_replication_slot($1), setval('outbox_id_seq', 1), pg_switch_wal()`, s.Slot)
+	s.writeSerial("reissued")
+	s.expect(3, reply{"stored": 1, "id_reused": 1}, "verify", as)
+}
+
 // A row with a derived UUID does not show that a message with its id is of this server's timeline.
 func TestDerivedUUIDDoesNotVouchForItsTimeline(t *testing.T) {
 	t.Parallel()
@@ -244,6 +258,24 @@ func TestDerivedUUIDDoesNotVouchForItsTimeline(t *testing.T) {
 	}
 	s.Exec(insert, `"reissued"`, created)
 	s.expect(3, reply{"stored": 1, "id_reused": 1}, "verify", as)
+}
+
+// One hash in 32 has the version and the variant of a random UUID. The table's other ids show that it is none.
+func TestDerivedUUIDThatLooksRandomInheritsNoReceipt(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	const insert = `INSERT INTO outbox (id, topic, payload) VALUES ($1, 'a', $2)`
+	const plain, likeRandom = "53a504d8-08cd-e354-bac3-ad4f49f1d357", "ec57fae0-31a5-40d5-a3c8-30be00c4ee5c"
+	s := newScene(t, harness.Config{})
+	s.Exec(insert, plain, `"other"`)
+	s.Exec(insert, likeRandom, `"first"`)
+	s.run()
+	s.stop()
+	s.Exec(`DELETE FROM outbox WHERE id = $1`, likeRandom)
+	s.Exec(insert, likeRandom, `"lost"`)
+	s.Exec(`SELECT pg_replication_slot_advance($1, pg_current_wal_lsn())`, s.Slot)
+	s.run()
+	s.expect(3, reply{"stored": 1, "id_reused": 1}, "verify")
 }
 
 // The application deletes a delivered row, and later derives the same UUID for another event, which is lost.

@@ -49,7 +49,7 @@ func (c *Comparison) knows(g *group, message *proof) bool {
 	if c.expectsReceipt(message) {
 		return g.hasReceiptAt(message)
 	}
-	return g.hasReceiptAt(message) || g.row != nil && g.row.RandomID()
+	return g.hasReceiptAt(message) || c.randomID(g.row)
 }
 
 // Anomaly is something unusual about a message. None of them affects a verdict.

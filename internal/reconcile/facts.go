@@ -34,8 +34,8 @@ func (c *Comparison) rowFacts(g *group) verdict.Row {
 	return verdict.Row{
 		Created: r.Created, Stamp: uint32(r.stamp), UUID: r.uuid, Shared: g.shared, Parked: parked,
 		ParkedAsReused: parked && c.reused[r.Key],
-		RandomID:       r.RandomID(),
-		Unrepeatable:   c.unique && r.RandomID(),
+		RandomID:       c.randomID(r),
+		Unrepeatable:   c.unique && c.randomID(r),
 		Unconfirmed:    c.Late && !c.older(r.Xmin, c.passed),
 		BeforeBaseline: !t.Zoneless && r.Created < c.header.Since.UnixMicro(),
 		Forgotten:      c.header.HasForgotten(r.Created),

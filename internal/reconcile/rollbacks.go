@@ -134,7 +134,8 @@ func (c *Comparison) transactionOf(g *group, message *proof) verdict.Transaction
 		Accounted: c.accounted.Has(message.Sequence), Expected: c.expectsReceipt(message),
 		Forked:      len(forks) > 0 && !slices.ContainsFunc(forks, func(f fork) bool { return f.first <= message.Sequence }),
 		BeforeStart: message.Committed < c.started.UnixMicro(), AmongRows: len(forks) > 0 && forks[0].lastHasRow,
-		Undated: g.row != nil && g.row.Created == 0, RandomID: g.row != nil && g.row.RandomID(), Disturbed: c.disturbed(),
+		Undated: g.row != nil && g.row.Created == 0, RandomID: c.randomID(g.row), Disturbed: c.disturbed(),
+		Zoneless: g.row != nil && c.Tables[g.row.Source].Zoneless,
 	}
 	t.Overwritten = t.BeforeStart && message.lsn > c.End || slices.ContainsFunc(c.resets, func(r reset) bool {
 		return r.lsn != 0 && message.lsn >= r.lsn && message.Sequence < r.sequence

@@ -52,6 +52,14 @@ func ByLocation(a, b Row) int {
 // RandomID reports whether the id looks like a random UUID.
 func (r Row) RandomID() bool { return r.uuid && IsRandom(r.Key) }
 
+// noteID learns from a row how the table's ids are made.
+func (t *Table) noteID(r Row) { t.derived = t.derived || r.uuid && !r.RandomID() }
+
+// randomID reports whether a row's id is a random UUID. One hash in 32 looks like one, so the table's other UUIDs must, too.
+func (c *Comparison) randomID(r *Row) bool {
+	return r != nil && r.RandomID() && !c.Tables[r.Source].derived
+}
+
 // TID returns the row's ctid as text.
 func (r Row) TID() string { return fmt.Sprintf("(%d,%d)", r.Block, r.Line) }
 
@@ -98,6 +106,7 @@ func (c *Comparison) readRows(ctx context.Context) error {
 	} else {
 		err = c.readTables(ctx, c.filter, func(r Row) {
 			c.rows.Add(r)
+			c.Tables[r.Source].noteID(r)
 			c.selected.add(r.Key)
 			c.created = c.created.With(r.Created)
 		})

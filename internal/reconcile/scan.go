@@ -52,6 +52,7 @@ func (s *Scan) Next(ctx context.Context, conn *pgx.Conn, blocks int64) (read int
 		err := t.Scan(ctx, conn, inBlocks(s.block, end), func(r Row) error {
 			r.Source = uint32(s.table)
 			s.rows.Add(r)
+			t.noteID(r)
 			return nil
 		})
 		if err != nil {
@@ -75,7 +76,7 @@ func (c *Comparison) takeScan(ctx context.Context) error {
 	}
 	c.rows, c.Scan.rows = c.Scan.rows, c.rows
 	for i := range c.Tables {
-		c.Tables[i].Heaps = c.Scan.tables[i].Heaps
+		c.Tables[i].Heaps, c.Tables[i].derived = c.Scan.tables[i].Heaps, c.Scan.tables[i].derived
 		if err := c.Tables[i].checkFiles(ctx, c.conn); err != nil {
 			return fmt.Errorf("read table %s: %w", c.Tables[i].From, err)
 		}

@@ -26,6 +26,7 @@ type Table struct {
 	Heaps    []Heap
 	joined   uint32 // the transaction that put the table into the publication; 0 if not known
 	baseline bool   // the ledger has all rows from before relay served the table
+	derived  bool   // a row that was read has a UUID that is not random
 	served   int64  // since when, by the publication's comment, in Unix microseconds; 0 if not known
 }
 

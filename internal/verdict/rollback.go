@@ -19,6 +19,7 @@ type Transaction struct {
 	// AmongRows means that the last message from before that fork still has its row, so retention has not reached this one.
 	AmongRows bool
 	Undated   bool // the row has no created_at
+	Zoneless  bool // its created_at may be the local time of any zone
 	RandomID  bool // the row's id is a random UUID, which no restore lets an application issue again
 	Disturbed bool // see [Past]
 }
@@ -51,7 +52,8 @@ func (t Transaction) Outcome() Outcome {
 // Doubtful reports whether a row with the event's id may be a later one, which has taken the id of a rolled-back event.
 func (t Transaction) Doubtful() bool {
 	// Where no receipt is expected, a row's time shows that it is the later one. Without a time, any restart may have been a restore.
-	mayBeRestored := t.Undated && t.Disturbed && t.BeforeStart
+	timeless := t.Undated || t.Zoneless && !t.RandomID
+	mayBeRestored := timeless && t.Disturbed && t.BeforeStart
 	if t.survived() {
 		// A restore before the promotion looks the same, once the restored server has written past the lost WAL.
 		return t.Expected && !t.RandomID

@@ -12,6 +12,8 @@ func TestRowBesideAMessageWithoutAReceipt(t *testing.T) {
 		"from before a promotion, any other id":   {Transaction{Expected: true, BeforeFork: true}, true},
 		"from before a promotion, without ledger": {Transaction{BeforeFork: true, Undated: true, Disturbed: true, BeforeStart: true}, false},
 		"from after a promotion, without ledger":  {Transaction{Forked: true, RandomID: true}, true},
+		"after a restart, in any time zone":       {Transaction{Zoneless: true, Disturbed: true, BeforeStart: true}, true},
+		"likewise, with a random id":              {Transaction{Zoneless: true, Disturbed: true, BeforeStart: true, RandomID: true}, false},
 		"undisturbed, without ledger":             {Transaction{Undated: true, BeforeStart: true}, false},
 	} {
 		if got := c.Doubtful(); got != c.doubtful {
