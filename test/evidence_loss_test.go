@@ -106,6 +106,7 @@ func TestRecreatedSlotIsNoticedInASharedStream(t *testing.T) {
 	_, err := s.JS.Publish(t.Context(), "other."+s.StreamName, nil)
 	s.must(err)
 	s.createSlotBySQL()
+	s.await(`(SELECT total_txns = 0 FROM pg_stat_replication_slots WHERE slot_name = $1)`, s.Slot) // those of PostgreSQL 14 lag
 	says(t, "status", answer(s.World, "status"), "the slot was recreated")
 	s.deliver(1, noAudit)
 	says(t, "verify", answer(s.World, "verify"), "may be lost")

@@ -75,7 +75,9 @@ func TestHealWhenMessagesAreGone(t *testing.T) {
 		s.expect(3, reply{"expired": 3, "unknown": 2, "missing": 3}, "verify")
 	}
 
-	recreated.createSlotBySQL() // as Patroni does; beside a slot the holes leave all five rows unknown
+	if pg.Major() >= 15 { // see needsSightings
+		recreated.createSlotBySQL() // as Patroni does; beside a slot the holes leave all five rows unknown
+	}
 	for s, logged := range map[*scene]string{inWindow: "sent=3 ", recreated: "sent=3 ", afterWindow: "sent=5 ", expired: "sent=5 "} {
 		s.run(healing)
 		if s == inWindow || s == recreated {

@@ -126,6 +126,7 @@ func TestHeal(t *testing.T) {
 			s.ExpectIDs(eventIDs(1, 3))
 		},
 		"a recreated slot that has skipped nothing stays, without a gap": func(s *scene) {
+			needsSightings(s.t)
 			s.loseSlot(0)
 			s.createSlotBySQL()
 			s.deliver(1, healing)

@@ -60,10 +60,19 @@ func (s *scene) reportsLoss(lost slot.Interval, notBefore time.Time) {
 	s.expect(0, nil, "status", "--relay=")
 }
 
+// needsSightings skips a test where only a message can show that a slot was recreated.
+func needsSightings(t *testing.T) {
+	t.Helper()
+	if sandbox.PG(t).Major() < 15 {
+		t.Skip("the statistics of PostgreSQL 14 lag, so relay does not compare them with the slot's record")
+	}
+}
+
 // Patroni creates a permanent slot right after the promotion if the standby had no copy. No event then shows that the slot is new.
 func TestEventsMayBeLostBetweenAPromotionAndANewSlot(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
+	needsSightings(t)
 	for name, c := range map[string]struct {
 		led   bool // a relay has read the inherited slot
 		flags []string
@@ -180,6 +189,7 @@ func TestEventsMayBeLost(t *testing.T) {
 	})
 	t.Run("a slot that was recreated beside an empty work queue", func(t *testing.T) {
 		sandbox.Long(t)
+		needsSightings(t)
 		s := newScene(t, harness.Config{Postgres: pg, Stream: asWorkQueue})
 		s.deliver(2)
 		s.awaitReceipts()

@@ -190,7 +190,7 @@ func (p past) movedUnread() bool {
 	c, b := p.Catalog, p.begin
 	idle := c.Slot != nil && c.Slot.UnusedSince != nil && !c.Slot.Active
 	switch {
-	case !idle || p.Begin == nil || c.Timeline == "":
+	case !idle || p.Begin == nil || c.Timeline == "" || c.StatisticsLag:
 		return false
 	case !c.MayRecord: // a relay with this role leaves no sighting
 		return false

@@ -118,6 +118,7 @@ func TestWhatIsAGap(t *testing.T) {
 		"a copy that had caught up":          {func(f *Facts) { pastPromotion(f); f.Catalog.Recovered = 30 }, ""},
 		"an earlier release has moved it":    {func(f *Facts) { pastPromotion(f); led(f, 5) }, ""},
 		"a slot past its sighting":           {pastSighting, SlotRecreated},
+		"the statistics lag":                 {func(f *Facts) { pastSighting(f); f.Catalog.StatisticsLag = true }, ""},
 		"a slot at its sighting":             {func(f *Facts) { pastSighting(f); f.Begin.Seen.LSN = 30 }, ""},
 		"an earlier release has replaced it": {func(f *Facts) { pastSighting(f); f.Begin.LSN = 30 }, ""},
 		"a crash since the sighting":         {func(f *Facts) { pastSighting(f); f.Catalog.Slot.UnusedSince = new(hour(6)) }, ""},

@@ -67,6 +67,8 @@ type Catalog struct {
 	// HiddenCopy means that another role can write a copy of the mark that this role cannot read.
 	HiddenCopy bool
 	MayRecord  bool // this role can write the mark
+	// StatisticsLag means that a slot can look unused for a moment after a relay has read it, as in PostgreSQL 14.
+	StatisticsLag bool
 }
 
 // Slot is the replication slot.
