@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 )
@@ -75,10 +76,17 @@ func (s State) notePosition(b *Begin) {
 	if s.Timeline != cmp.Or(b.Promotion.Timeline, b.Timeline) {
 		b.Promotion = Promotion{Timeline: s.Timeline, At: s.At}
 	}
-	reset := s.Slot != nil && s.Slot.CountedSince != nil && s.Slot.CountedSince.After(b.Seen.At) && s.Slot.CountedSince.Before(s.At)
-	if reset || s.Timeline != b.Seen.Timeline {
+	if s.statisticsResetSince(b.Seen.At) || s.Timeline != b.Seen.Timeline {
 		b.Seen = s.sighting(b.LSN)
 	}
+}
+
+// statisticsResetSince ignores a reset in the future: after the clock has gone back, every check would rewrite the mark.
+func (s State) statisticsResetSince(since time.Time) bool {
+	if s.Slot == nil || s.Slot.CountedSince == nil {
+		return false
+	}
+	return s.Slot.CountedSince.After(since) && s.Slot.CountedSince.Before(s.At)
 }
 
 // HadLedger reports whether [NoteLedger] was called for the slot.

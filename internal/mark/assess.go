@@ -189,8 +189,10 @@ func (p past) slotRecreated() bool { return p.pastUnsentEvent() || p.movedUnread
 func (p past) movedUnread() bool {
 	c, b := p.Catalog, p.begin
 	idle := c.Slot != nil && c.Slot.UnusedSince != nil && !c.Slot.Active
+	// Without a timeline, as on Aurora, a failover that has emptied the statistics would look the same.
+	reliable := c.Timeline != "" && !c.StatisticsLag
 	switch {
-	case !idle || p.Begin == nil || c.Timeline == "" || c.StatisticsLag:
+	case !idle || !reliable || p.Begin == nil:
 		return false
 	case !c.MayRecord: // a relay with this role leaves no sighting
 		return false
