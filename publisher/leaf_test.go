@@ -224,33 +224,78 @@ func TestPermissionsOfTheLeafNodeAreNotTheUsers(t *testing.T) {
 	}
 }
 
-// A cluster drops the request for a consumer while it elects its meta leader. That says nothing about the next request.
-func TestUnansweredConsumerIsNoReasonForARequest(t *testing.T) {
-	t.Parallel()
+// mustReadLargeMessage reads the first of two messages that are too large for a request, through a proxy with the hook.
+func mustReadLargeMessage(t *testing.T, hook func(*sandbox.Proxy, sandbox.NATSMessage) sandbox.Action) {
+	t.Helper()
 	d := newAcrossLeaf(t, 1, func(*jetstream.StreamConfig) {})
-	if _, err := d.js.Publish(t.Context(), "s.a", make([]byte, 900_000)); err != nil {
-		t.Fatal(err)
+	for range 2 {
+		if _, err := d.js.Publish(t.Context(), "s.a", make([]byte, largeMessage)); err != nil {
+			t.Fatal(err)
+		}
 	}
 	proxy, err := sandbox.StartProxy(t.Context(), d.leaf.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer proxy.Close()
-	var dropped atomic.Bool
-	proxy.OnNATS(func(m sandbox.NATSMessage) sandbox.Action {
-		if strings.Contains(m.Subject, ".CONSUMER.CREATE.") && dropped.CompareAndSwap(false, true) {
-			return sandbox.Drop
-		}
-		return sandbox.Forward
-	})
+	t.Cleanup(func() { _ = proxy.Close() })
 	nc, link := dial(t, stream.ConnConfig{URL: "nats://" + proxy.Addr()}), d.link()
 	s, err := stream.Inspect(t.Context(), nc, "hub", "S")
 	if err != nil {
 		t.Fatal(err)
 	}
+	proxy.OnNATS(func(m sandbox.NATSMessage) sandbox.Action { return hook(proxy, m) })
 	r := stream.Reader{Conn: nc, Domain: "hub", Stream: s, Subjects: ">"}
-	if m, err := r.At(t.Context(), 1); err != nil || m.PayloadBytes != 900_000 || !dropped.Load() || d.link() != link {
-		t.Errorf("the read has %d bytes, or the leaf node's connection was closed: %v", m.PayloadBytes, err)
+	if m, err := r.Next(t.Context(), 1); err != nil || m.Sequence != 1 || m.PayloadBytes != largeMessage {
+		t.Fatalf("the read returned sequence %d with %d bytes: %v", m.Sequence, m.PayloadBytes, err)
+	}
+	if d.link() != link {
+		t.Fatal("the leaf node's connection was closed")
+	}
+}
+
+const largeMessage = 900_000 // bytes
+
+// A cluster drops the request for a consumer while it elects its meta leader, and drops a pull request that arrives before the
+// new consumer's subscription has reached the other servers. Neither says anything about the next attempt.
+func TestReadAcrossALeafSurvivesADroppedMessage(t *testing.T) {
+	t.Parallel()
+	for name, matches := range map[string]func(sandbox.NATSMessage) bool{
+		"the creation":     func(m sandbox.NATSMessage) bool { return strings.Contains(m.Subject, ".CONSUMER.CREATE.") },
+		"the pull request": func(m sandbox.NATSMessage) bool { return strings.Contains(m.Subject, ".CONSUMER.MSG.NEXT.") },
+		"the delivery":     func(m sandbox.NATSMessage) bool { return m.PayloadBytes == largeMessage },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var dropped atomic.Bool
+			mustReadLargeMessage(t, func(_ *sandbox.Proxy, m sandbox.NATSMessage) sandbox.Action {
+				if matches(m) && dropped.CompareAndSwap(false, true) {
+					return sandbox.Drop
+				}
+				return sandbox.Forward
+			})
+			if !dropped.Load() {
+				t.Error("nothing was dropped")
+			}
+		})
+	}
+}
+
+// On a slow link a second attempt would only queue another copy behind the first.
+func TestReadAcrossALeafWaitsForASlowDelivery(t *testing.T) {
+	t.Parallel()
+	var deliveries atomic.Int32
+	mustReadLargeMessage(t, func(proxy *sandbox.Proxy, m sandbox.NATSMessage) sandbox.Action {
+		switch {
+		case m.PayloadBytes == largeMessage && deliveries.Add(1) == 1:
+			return sandbox.Hold
+		case strings.Contains(m.Subject, ".STREAM.INFO."): // the reader has begun to doubt
+			proxy.Release()
+			return sandbox.Drop
+		}
+		return sandbox.Forward
+	})
+	if n := deliveries.Load(); n != 1 {
+		t.Errorf("the message crossed the link %d times", n)
 	}
 }
 

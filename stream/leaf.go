@@ -97,7 +97,7 @@ func (r *Reader) peek(ctx context.Context, q query) (m Message, host string, err
 	if info.Cluster != nil {
 		host = info.Cluster.Leader
 	}
-	raw, err := ask(ctx, r.Conn, apiPrefix(r.Domain)+"CONSUMER.MSG.NEXT."+r.Stream.Name+"."+info.Name, []byte(`{"batch":1,"no_wait":true}`), false)
+	raw, err := r.pull(ctx, info.Name)
 	if err != nil {
 		return m, "", r.consumerFailed(ctx, err)
 	}
@@ -114,6 +114,29 @@ func (r *Reader) peek(ctx context.Context, q query) (m Message, host string, err
 	}
 	m.read(raw.Header)
 	return m, host, nil
+}
+
+// pull asks a new consumer for its first message, and returns [context.DeadlineExceeded] if the request or the answer was dropped.
+// A cluster drops the request if it arrives before the consumer's subscription has reached the other servers. It cannot be
+// repeated, because after a dropped answer the consumer would deliver its second message.
+//
+// Silence alone proves no loss: a large message takes long on a slow link. But the link keeps the order, so pull gives up when
+// a later request has been answered first.
+func (r *Reader) pull(ctx context.Context, consumer string) (*nats.Msg, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	conn, domain, stream := r.Conn, r.Domain, r.Stream.Name // the timer's goroutine can outlive this call
+	later := time.AfterFunc(askEvery, func() {
+		if _, err := Inspect(ctx, conn, domain, stream); err == nil {
+			cancel(context.DeadlineExceeded)
+		}
+	})
+	defer later.Stop()
+	answer, err := ask(ctx, conn, apiPrefix(domain)+"CONSUMER.MSG.NEXT."+stream+"."+consumer, []byte(`{"batch":1,"no_wait":true}`), false)
+	if errors.Is(err, context.Canceled) {
+		return nil, context.Cause(ctx)
+	}
+	return answer, err
 }
 
 func (r *Reader) createPeeker(ctx context.Context, q query) (info jetstream.ConsumerInfo, err error) {
