@@ -257,3 +257,22 @@ func TestRepairWaitsForASlowLeader(t *testing.T) {
 		t.Errorf("the new event has waited for the whole repair: %v", ids)
 	}
 }
+
+// Neither a receipt nor a message is left of the repaired event.
+func TestParkedEventIsRepairedOnceWithoutALedger(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{Stream: asInterest})
+	role, as := leastRole(t, s.World)
+	s.Exec(takeAnything)
+	s.Exec(`ALTER PUBLICATION ` + s.Publication + ` OWNER TO ` + role)
+	s.writeTo("outbox", "bad topic", 1)
+	s.run(as, "--on-poison=park")
+	s.Exec(`UPDATE outbox SET topic = 'a'`)
+	for range 2 {
+		s.Do("repair", "--yes", as)
+		if got := s.lastSequence(); got != 1 {
+			t.Fatalf("the stream has stored %d messages, want 1", got)
+		}
+	}
+}

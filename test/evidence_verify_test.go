@@ -119,3 +119,15 @@ func TestConfirmDelayDoesNotHideConfirmedEvents(t *testing.T) {
 	s.expect(0, reply{"rows": 4}, "outbox", "prune", "--older-than=1h", "--wait=200ms")
 	expectKept(t, s.World, eventID(3), eventID(6))
 }
+
+// A change of the publication's owner ends the slot rule for events that were delivered without receipts.
+func TestUnknownNamesItsCause(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{Stream: limitMessages(1)})
+	role, as := leastRole(t, s.World)
+	s.deliver(3, as)
+	s.stop()
+	s.Exec(`ALTER PUBLICATION ` + s.Publication + ` OWNER TO ` + role)
+	says(t, "verify", answer(s.World, "verify"), "predates the ledger", "the publication was altered", "duplicate")
+}
