@@ -182,11 +182,11 @@ func (p past) stale() bool {
 }
 
 // slotRecreated needs indirect signs, since PostgreSQL does not tell a slot's age.
-func (p past) slotRecreated() bool { return p.pastUnsentEvent() || p.movedUnread() }
+func (p past) slotRecreated() bool { return p.pastUnsentEvent() || p.pastKnownPosition() }
 
-// movedUnread holds for a slot that has decoded no transaction, and is further than a relay would have taken it without one. A
-// relay records a sighting before it reads, and then decodes at least that write.
-func (p past) movedUnread() bool {
+// pastKnownPosition holds for a slot that has decoded no transaction, and is further than a relay would have taken it without one.
+// A relay records a sighting before it reads, and then decodes at least that write.
+func (p past) pastKnownPosition() bool {
 	c, b := p.Catalog, p.begin
 	idle := c.Slot != nil && c.Slot.UnusedSince != nil && !c.Slot.Active
 	// Without a timeline, as on Aurora, a failover that has emptied the statistics would look the same.
