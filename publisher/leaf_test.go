@@ -2,6 +2,7 @@ package publisher
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"net/url"
@@ -224,12 +225,14 @@ func TestPermissionsOfTheLeafNodeAreNotTheUsers(t *testing.T) {
 	}
 }
 
-// mustReadLargeMessage reads the first of two messages that are too large for a request, through a proxy with the hook.
-func mustReadLargeMessage(t *testing.T, hook func(*sandbox.Proxy, sandbox.NATSMessage) sandbox.Action) {
+// largeRead returns a function that reads the first of two messages that are too large for a request, through a proxy with the hook.
+func largeRead(t *testing.T, hook func(*sandbox.Proxy, sandbox.NATSMessage) sandbox.Action) func(context.Context) error {
 	t.Helper()
 	d := newAcrossLeaf(t, 1, func(*jetstream.StreamConfig) {})
+	patient, cancel := context.WithTimeout(t.Context(), time.Minute) // instead of the driver's one second
+	defer cancel()
 	for range 2 {
-		if _, err := d.js.Publish(t.Context(), "s.a", make([]byte, largeMessage)); err != nil {
+		if _, err := d.js.Publish(patient, "s.a", make([]byte, largeMessage)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -245,11 +248,15 @@ func mustReadLargeMessage(t *testing.T, hook func(*sandbox.Proxy, sandbox.NATSMe
 	}
 	proxy.OnNATS(func(m sandbox.NATSMessage) sandbox.Action { return hook(proxy, m) })
 	r := stream.Reader{Conn: nc, Domain: "hub", Stream: s, Subjects: ">"}
-	if m, err := r.Next(t.Context(), 1); err != nil || m.Sequence != 1 || m.PayloadBytes != largeMessage {
-		t.Fatalf("the read returned sequence %d with %d bytes: %v", m.Sequence, m.PayloadBytes, err)
-	}
-	if d.link() != link {
-		t.Fatal("the leaf node's connection was closed")
+	return func(ctx context.Context) error {
+		m, err := r.Next(ctx, 1)
+		if err == nil && (m.Sequence != 1 || m.PayloadBytes != largeMessage) {
+			t.Errorf("the read returned sequence %d with %d bytes", m.Sequence, m.PayloadBytes)
+		}
+		if d.link() != link {
+			t.Error("the leaf node's connection was closed")
+		}
+		return err
 	}
 }
 
@@ -267,14 +274,14 @@ func TestReadAcrossALeafSurvivesADroppedMessage(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			var dropped atomic.Bool
-			mustReadLargeMessage(t, func(_ *sandbox.Proxy, m sandbox.NATSMessage) sandbox.Action {
+			read := largeRead(t, func(_ *sandbox.Proxy, m sandbox.NATSMessage) sandbox.Action {
 				if matches(m) && dropped.CompareAndSwap(false, true) {
 					return sandbox.Drop
 				}
 				return sandbox.Forward
 			})
-			if !dropped.Load() {
-				t.Error("nothing was dropped")
+			if err := read(t.Context()); err != nil || !dropped.Load() {
+				t.Errorf("a message was dropped: %t; the read's error: %v", dropped.Load(), err)
 			}
 		})
 	}
@@ -284,7 +291,7 @@ func TestReadAcrossALeafSurvivesADroppedMessage(t *testing.T) {
 func TestReadAcrossALeafWaitsForASlowDelivery(t *testing.T) {
 	t.Parallel()
 	var deliveries atomic.Int32
-	mustReadLargeMessage(t, func(proxy *sandbox.Proxy, m sandbox.NATSMessage) sandbox.Action {
+	read := largeRead(t, func(proxy *sandbox.Proxy, m sandbox.NATSMessage) sandbox.Action {
 		switch {
 		case m.PayloadBytes == largeMessage && deliveries.Add(1) == 1:
 			return sandbox.Hold
@@ -294,8 +301,25 @@ func TestReadAcrossALeafWaitsForASlowDelivery(t *testing.T) {
 		}
 		return sandbox.Forward
 	})
-	if n := deliveries.Load(); n != 1 {
-		t.Errorf("the message crossed the link %d times", n)
+	if err := read(t.Context()); err != nil || deliveries.Load() != 1 {
+		t.Errorf("the message crossed the link %d times: %v", deliveries.Load(), err)
+	}
+}
+
+// The commands cancel with the signal as the cause, and recognise an interruption by context.Canceled.
+func TestInterruptedReadAcrossALeafIsCanceled(t *testing.T) {
+	t.Parallel()
+	ctx, interrupt := context.WithCancelCause(t.Context())
+	defer interrupt(nil)
+	read := largeRead(t, func(_ *sandbox.Proxy, m sandbox.NATSMessage) sandbox.Action {
+		if !strings.Contains(m.Subject, ".CONSUMER.MSG.NEXT.") {
+			return sandbox.Forward
+		}
+		interrupt(errors.New("a signal"))
+		return sandbox.Drop
+	})
+	if err := read(ctx); !errors.Is(err, context.Canceled) {
+		t.Errorf("the read's error is %v", err)
 	}
 }
 

@@ -46,6 +46,7 @@ var errNoConsumers = errors.New("no consumer can be created")
 // readAcrossLeaf answers a query through a consumer. A consumer on a follower may not have the newest messages yet, so where
 // that matters it tries until the cluster places one on the stream's leader.
 func (r *Reader) readAcrossLeaf(ctx context.Context, q query) (Message, error) {
+	patience := askEvery
 	for began := time.Now(); time.Since(began) < apiTimeout; {
 		now := r.Stream
 		if now.Replicas > 1 {
@@ -54,8 +55,9 @@ func (r *Reader) readAcrossLeaf(ctx context.Context, q query) (Message, error) {
 				return Message{}, err
 			}
 		}
-		m, host, err := r.peek(ctx, q)
-		if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil { // the cluster has dropped a request
+		m, host, err := r.peek(ctx, q, patience)
+		if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
+			patience *= 2 // the cluster has dropped a request, or the consumer's server is slow
 			continue
 		}
 		if err != nil {
@@ -88,7 +90,7 @@ func (q query) finalOnFollower(sequence, last uint64) bool {
 }
 
 // peek returns the first message of a temporary consumer, the zero Message if it has none, and the consumer's server.
-func (r *Reader) peek(ctx context.Context, q query) (m Message, host string, err error) {
+func (r *Reader) peek(ctx context.Context, q query, patience time.Duration) (m Message, host string, err error) {
 	info, err := r.createPeeker(ctx, q)
 	if err != nil {
 		return m, "", err
@@ -97,7 +99,7 @@ func (r *Reader) peek(ctx context.Context, q query) (m Message, host string, err
 	if info.Cluster != nil {
 		host = info.Cluster.Leader
 	}
-	raw, err := r.pull(ctx, info.Name)
+	raw, err := r.pull(ctx, info.Name, patience)
 	if err != nil {
 		return m, "", r.consumerFailed(ctx, err)
 	}
@@ -120,21 +122,21 @@ func (r *Reader) peek(ctx context.Context, q query) (m Message, host string, err
 // A cluster drops the request if it arrives before the consumer's subscription has reached the other servers. It cannot be
 // repeated, because after a dropped answer the consumer would deliver its second message.
 //
-// Silence alone proves no loss: a large message takes long on a slow link. But the link keeps the order, so pull gives up when
-// a later request has been answered first.
-func (r *Reader) pull(ctx context.Context, consumer string) (*nats.Msg, error) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
+// Silence alone proves no loss: a large message takes long on a slow link. But the link keeps the order, so when its patience
+// has run out, pull sends another request, and gives up if that one returns first.
+func (r *Reader) pull(ctx context.Context, consumer string, patience time.Duration) (*nats.Msg, error) {
+	waiting, giveUp := context.WithCancel(ctx)
+	defer giveUp()
 	conn, domain, stream := r.Conn, r.Domain, r.Stream.Name // the timer's goroutine can outlive this call
-	later := time.AfterFunc(askEvery, func() {
-		if _, err := Inspect(ctx, conn, domain, stream); err == nil {
-			cancel(context.DeadlineExceeded)
-		}
+	later := time.AfterFunc(patience, func() {
+		_, _ = Inspect(waiting, conn, domain, stream) // a refusal has crossed the link, too
+		giveUp()
 	})
 	defer later.Stop()
-	answer, err := ask(ctx, conn, apiPrefix(domain)+"CONSUMER.MSG.NEXT."+stream+"."+consumer, []byte(`{"batch":1,"no_wait":true}`), false)
-	if errors.Is(err, context.Canceled) {
-		return nil, context.Cause(ctx)
+	subject := apiPrefix(domain) + "CONSUMER.MSG.NEXT." + stream + "." + consumer
+	answer, err := ask(waiting, conn, subject, []byte(`{"batch":1,"no_wait":true}`), false)
+	if errors.Is(err, context.Canceled) && ctx.Err() == nil {
+		return nil, context.DeadlineExceeded
 	}
 	return answer, err
 }
