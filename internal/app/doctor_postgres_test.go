@@ -18,6 +18,10 @@ import (
 // TestDoctorPostgres breaks one thing in PostgreSQL at a time.
 func TestDoctorPostgres(t *testing.T) {
 	t.Parallel()
+	twoPhase := "!slot_two_phase slot_gap"
+	if sandbox.PG(t).Major() < 15 { // only a message could show that the slot was recreated
+		twoPhase = "!slot_two_phase"
+	}
 	sandbox.Long(t)
 	pg := sandbox.PG(t)
 	role, idle, chief := newRole(t, pg, "REPLICATION"), newRole(t, pg, ""), newRole(t, pg, "SUPERUSER")
@@ -42,7 +46,7 @@ func TestDoctorPostgres(t *testing.T) {
 
 		{"slot", func(p *patient) { p.relay("slot drop") }, "!slot_missing"},
 		{"plugin", func(p *patient) { p.otherSlot(`'test_decoding'`) }, "!slot_wrong_plugin"},
-		{"two phase", func(p *patient) { p.otherSlot(`'pgoutput', false, true`) }, "!slot_two_phase slot_gap"},
+		{"two phase", func(p *patient) { p.otherSlot(`'pgoutput', false, true`) }, twoPhase},
 		{"database", func(p *patient) {
 			p.relay("slot drop")
 			there := superuser(p.T, elsewhere)

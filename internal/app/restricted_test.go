@@ -71,6 +71,9 @@ func newRestricted(t *testing.T, commands, grants, subjects []string) *restricte
 	}
 	w.database = sandbox.Database(t)
 	w.db = superuser(t, w.database)
+	if _, err := w.db.Exec(t.Context(), `REVOKE CREATE ON SCHEMA public FROM PUBLIC`); err != nil { // PostgreSQL 14 grants it
+		t.Fatal(err)
+	}
 	cert, authority, err := sandbox.Certificate()
 	if err != nil {
 		t.Fatal(err)
