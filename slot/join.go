@@ -128,26 +128,54 @@ func (c *creation) announce(ctx context.Context) error {
 	}
 	mark := c.state.Publication.Mark()
 	served, _ := mark.serves(c.cfg.Slot)
-	skipped := slices.ContainsFunc(c.state.Tables, func(t Table) bool {
+	var skipped []Table
+	for _, t := range c.state.Tables {
 		_, claimed := served[t.Name.String()]
 		_, joined := mark.Tables[t.Name.String()]
-		return t.Published && (!claimed || !joined && c.state.Publication.MayComment)
-	})
-	if err := c.state.Record(ctx, c.conn, c.cfg, ""); err != nil || !skipped {
+		if t.Published && (!claimed || !joined && c.state.Publication.MayComment) {
+			skipped = append(skipped, t)
+		}
+	}
+	if err := c.state.Record(ctx, c.conn, c.cfg, ""); err != nil || len(skipped) == 0 {
 		return err
 	}
 	leader, err := HolderPID(ctx, c.conn, c.cfg.Slot)
-	switch {
-	case err != nil || leader == 0:
-	case c.state.Publication.MayComment:
-		err = update(ctx, c.conn, c.cfg, func(p *Publication, m *Mark) error { return c.invalidate(ctx, p, m) })
-	default: // the leader decides again only at its next check of the catalog
-		err = c.state.Record(ctx, c.conn, c.cfg, "a table joined while the leader was skipping its rows")
+	if err == nil && leader != 0 {
+		err = c.endSkipping(ctx, skipped)
 	}
 	if err != nil {
 		return fmt.Errorf("announce the tables to the leader: %w", err)
 	}
 	return nil
+}
+
+// endSkipping makes the leader decide again about the tables' rows. Where that is impossible it records a gap, because the leader
+// then goes on skipping them until its next check of the catalog.
+func (c *creation) endSkipping(ctx context.Context, tables []Table) error {
+	switch p := c.state.Publication; {
+	case !p.MayComment:
+	case p.AllTables && c.state.ServerVersion < 150000: // that pgoutput ignores the invalidation of all tables at once
+		if written, err := c.everWritten(ctx, tables); err != nil || !written {
+			return err // the leader decides at a table's first row
+		}
+	default:
+		return update(ctx, c.conn, c.cfg, func(p *Publication, m *Mark) error { return c.invalidate(ctx, p, m) })
+	}
+	return c.state.Record(ctx, c.conn, c.cfg, "a table joined while the leader was skipping its rows")
+}
+
+// everWritten reports whether a table has had a row. It takes two signs, since the statistics lag and VACUUM can empty the file.
+func (c *creation) everWritten(ctx context.Context, tables []Table) (written bool, err error) {
+	var oids []uint32
+	for _, t := range tables {
+		oids = append(append(oids, t.OID), t.Partitions...)
+		for _, child := range t.Children {
+			oids = append(oids, child.OID)
+		}
+	}
+	err = c.conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM unnest($1::oid[]) o
+		WHERE pg_relation_size(o) > 0 OR pg_stat_get_tuples_inserted(o) > 0)`, pgx.QueryExecModeExec, oids).Scan(&written)
+	return written, err
 }
 
 // invalidate runs invalidateSQL, and carries the publication's new xmin over to each slot that knew the previous one.

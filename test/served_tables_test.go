@@ -15,8 +15,14 @@ const withBilling = "--table=billing.outbox"
 // of a publication that the user created, or empty.
 func besideBilling(t *testing.T, publication string) *harness.World {
 	t.Helper()
+	return besideBillingOn(t, nil, publication)
+}
+
+// besideBillingOn is besideBilling on a given server.
+func besideBillingOn(t *testing.T, pg *sandbox.Postgres, publication string) *harness.World {
+	t.Helper()
 	w := harness.New(t, harness.Config{
-		DDL: []string{`CREATE SCHEMA orders`, `CREATE SCHEMA billing`}, Table: "orders.outbox", NoSlot: true, Stream: window100ms,
+		Postgres: pg, DDL: []string{`CREATE SCHEMA orders`, `CREATE SCHEMA billing`}, Table: "orders.outbox", NoSlot: true, Stream: window100ms,
 	})
 	tenant(w, "orders")
 	tenant(w, "billing")
@@ -87,6 +93,9 @@ func TestTableJoinsBesideLeader(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
+			if name == "all tables" && sandbox.PG(t).Major() == 14 {
+				t.Skip("see TestTableJoinsAllTablesOfPostgres14")
+			}
 			w := besideBilling(t, publication)
 			old := w.Start()
 			write(w, "billing", 0)
