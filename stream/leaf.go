@@ -72,7 +72,7 @@ func (r *Reader) readAcrossLeaf(ctx context.Context, q query) (Message, error) {
 		}
 		return m, nil
 	}
-	return Message{}, r.failed(fmt.Errorf("no consumer has answered from the stream's leader within %s", apiTimeout))
+	return Message{}, r.failed(fmt.Errorf("no consumer with the stream's newest messages has answered within %s", apiTimeout))
 }
 
 // answeredBy reports whether the first message of the query's consumer, 0 if it has none, is the one that was asked for.
