@@ -129,7 +129,7 @@ func (p *Pump) try(ctx context.Context) (*lease, error) {
 		return nil, p.taken
 	}
 	p.taken, p.lookAt = nil, time.Now().Add(wholeLook)
-	state, err := p.inspect(ctx)
+	state, err := p.inspectAfterLag(ctx)
 	if err == nil && p.cfg.Heal != nil {
 		state, err = p.heal(ctx, state)
 	}

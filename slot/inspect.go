@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net"
 	"strconv"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 )
@@ -133,21 +132,13 @@ func publicationOlder(xid string) string {
 // Inspect reads the state of the slot, the publication and the tables of cfg, and of the server they are on. It changes
 // nothing. It works on primaries and standbys of version 14 and later, in four round trips at most, over a normal
 // connection (also through a pooler) whose role needs no right but to connect. If pg_control_system() is revoked, it opens
-// a replication connection once for the system identifier. On version 14 it waits 600 ms and looks again if the slot has
-// [State.MovedUnread].
+// a replication connection once for the system identifier.
 func Inspect(ctx context.Context, conn *pgx.Conn, cfg Config) (State, error) {
 	if err := cfg.Validate(); err != nil {
 		return State{}, err
 	}
 	state, err := inspectOnce(ctx, conn, cfg)
 	if err == nil && state.Slot != nil && state.Publication == nil { // the view of slots is newer than the query's snapshot
-		state, err = inspectOnce(ctx, conn, cfg)
-	}
-	if err == nil && state.statisticsLag() && state.MovedUnread(cfg) { // a relay may have read it a moment ago
-		select {
-		case <-ctx.Done():
-		case <-time.After(statisticsDelay):
-		}
 		state, err = inspectOnce(ctx, conn, cfg)
 	}
 	if err != nil {
@@ -162,11 +153,6 @@ func Inspect(ctx context.Context, conn *pgx.Conn, cfg Config) (State, error) {
 	}
 	return state, nil
 }
-
-// statisticsDelay outlasts the 500 ms for which PostgreSQL 14 serves its last statistics file.
-const statisticsDelay = 600 * time.Millisecond
-
-func (s State) statisticsLag() bool { return s.ServerVersion < 150000 }
 
 func inspectOnce(ctx context.Context, conn *pgx.Conn, cfg Config) (s State, err error) {
 	var doc []byte

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -111,7 +112,7 @@ func (c *creation) join(ctx context.Context, created *Created) error {
 		return err
 	}
 	if created.MarkSQL != "" {
-		created.MarkSQL += "\n" + invalidateSQL(c.cfg, c.state.Publication)
+		created.MarkSQL += "\n" + c.state.invalidateSQL(c.cfg, c.state.Publication, created.Joined)
 	}
 	created.EarlierUnknown = uncounted
 	if uncounted == nil {
@@ -128,12 +129,12 @@ func (c *creation) announce(ctx context.Context) error {
 	}
 	mark := c.state.Publication.Mark()
 	served, _ := mark.serves(c.cfg.Slot)
-	var skipped []Table
+	var skipped []outbox.Table
 	for _, t := range c.state.Tables {
 		_, claimed := served[t.Name.String()]
 		_, joined := mark.Tables[t.Name.String()]
 		if t.Published && (!claimed || !joined && c.state.Publication.MayComment) {
-			skipped = append(skipped, t)
+			skipped = append(skipped, t.Name)
 		}
 	}
 	if err := c.state.Record(ctx, c.conn, c.cfg, ""); err != nil || len(skipped) == 0 {
@@ -149,38 +150,21 @@ func (c *creation) announce(ctx context.Context) error {
 	return nil
 }
 
-// endSkipping makes the leader decide again about the tables' rows. Where that is impossible it records a gap, because the leader
-// then goes on skipping them until its next check of the catalog.
-func (c *creation) endSkipping(ctx context.Context, tables []Table) error {
-	switch p := c.state.Publication; {
-	case !p.MayComment:
-	case p.AllTables && c.state.ServerVersion < 150000: // that pgoutput ignores the invalidation of all tables at once
-		if written, err := c.everWritten(ctx, tables); err != nil || !written {
-			return err // the leader decides at a table's first row
+// endSkipping makes the leader decide again about the tables' rows. A role without the privileges for that records a gap, because
+// the leader then goes on skipping them until its next check of the catalog.
+func (c *creation) endSkipping(ctx context.Context, tables []outbox.Table) error {
+	if c.state.Publication.MayComment {
+		err := update(ctx, c.conn, c.cfg, func(p *Publication, m *Mark) error { return c.invalidate(ctx, p, m, tables) })
+		if sqlState(err) != codeInsufficientPrivilege {
+			return err
 		}
-	default:
-		return update(ctx, c.conn, c.cfg, func(p *Publication, m *Mark) error { return c.invalidate(ctx, p, m) })
 	}
 	return c.state.Record(ctx, c.conn, c.cfg, "a table joined while the leader was skipping its rows")
 }
 
-// everWritten reports whether a table has had a row. It takes two signs, since the statistics lag and VACUUM can empty the file.
-func (c *creation) everWritten(ctx context.Context, tables []Table) (written bool, err error) {
-	var oids []uint32
-	for _, t := range tables {
-		oids = append(append(oids, t.OID), t.Partitions...)
-		for _, child := range t.Children {
-			oids = append(oids, child.OID)
-		}
-	}
-	err = c.conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM unnest($1::oid[]) o
-		WHERE pg_relation_size(o) > 0 OR pg_stat_get_tuples_inserted(o) > 0)`, pgx.QueryExecModeExec, oids).Scan(&written)
-	return written, err
-}
-
 // invalidate runs invalidateSQL, and carries the publication's new xmin over to each slot that knew the previous one.
-func (c *creation) invalidate(ctx context.Context, before *Publication, m *Mark) error {
-	if _, err := c.conn.Exec(ctx, invalidateSQL(c.cfg, before)); err != nil {
+func (c *creation) invalidate(ctx context.Context, before *Publication, m *Mark, tables []outbox.Table) error {
+	if _, err := c.conn.Exec(ctx, c.state.invalidateSQL(c.cfg, before, tables)); err != nil {
 		return err
 	}
 	after, err := readPublication(ctx, c.conn, c.cfg)
@@ -196,11 +180,29 @@ func (c *creation) invalidate(ctx context.Context, before *Publication, m *Mark)
 	return nil
 }
 
-// invalidateSQL returns a statement that sets an option of the publication to its present value. That invalidates pgoutput's
-// cache, so a Relation message precedes the next row of each table.
-func invalidateSQL(cfg Config, p *Publication) string {
-	return fmt.Sprintf("ALTER PUBLICATION %s SET (publish_via_partition_root = %t);",
-		pgx.Identifier{cfg.Publication}.Sanitize(), p.ViaRoot)
+// invalidateSQL returns a statement that changes nothing but invalidates pgoutput's cache, so that a Relation message precedes
+// the next row of each of the tables. It sets an option of the publication to its present value. PostgreSQL 14 ignores that for a
+// publication of all tables, so there it resets a storage parameter that no table has, in each relation that holds rows.
+func (s State) invalidateSQL(cfg Config, p *Publication, tables []outbox.Table) string {
+	if !s.Publication.AllTables || s.ServerVersion >= 150000 {
+		return fmt.Sprintf("ALTER PUBLICATION %s SET (publish_via_partition_root = %t);",
+			pgx.Identifier{cfg.Publication}.Sanitize(), p.ViaRoot)
+	}
+	var oids []uint32
+	for _, t := range s.Tables {
+		if slices.Contains(tables, t.Name) {
+			oids = append(append(oids, t.OID), t.Partitions...)
+			for _, child := range t.Children {
+				oids = append(oids, child.OID)
+			}
+		}
+	}
+	list := make([]string, len(oids))
+	for i, oid := range oids {
+		list[i] = strconv.FormatUint(uint64(oid), 10)
+	}
+	return "DO $$DECLARE t regclass; BEGIN FOR t IN SELECT oid FROM pg_class WHERE relkind = 'r' AND oid = ANY ('{" + strings.Join(list, ",") +
+		"}') LOOP EXECUTE format('ALTER TABLE %s RESET (relay_unused)', t); END LOOP; END$$;"
 }
 
 // outlast waits until all transactions have ended that run now.

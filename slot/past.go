@@ -93,7 +93,7 @@ func (s State) assessBy(cfg Config, m Mark) mark.Assessment {
 }
 
 func (s State) catalogFacts(cfg Config, m Mark) mark.Catalog {
-	c := mark.Catalog{Timeline: s.Timeline, Identity: mark.Identity{System: s.SystemID}, StatisticsLag: s.statisticsLag()}
+	c := mark.Catalog{Timeline: s.Timeline, Identity: mark.Identity{System: s.SystemID}, StatisticsLag: s.ServerVersion < 150000}
 	if confirmed := s.confirmed(); confirmed != nil {
 		c.Slot = &mark.Slot{Confirmed: mark.LSN(*confirmed), UnusedSince: s.Slot.UnusedSince, Active: s.Slot.Active}
 	}

@@ -3,10 +3,9 @@ package test
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/relay/relay/internal/sandbox"
-	"github.com/relay/relay/outbox"
-	"github.com/relay/relay/slot"
 	"github.com/relay/relay/test/harness"
 )
 
@@ -18,50 +17,59 @@ func postgres14(t *testing.T) *sandbox.Postgres {
 	return postgresOf(t, 14, nil)
 }
 
-// PostgreSQL 14 sends no Relation message after a change of such a publication, so a leader that has skipped a table's rows
-// goes on skipping them for a while.
+// PostgreSQL 14 sends no Relation message after a change of such a publication, and a leader that has skipped a table's rows
+// needs one to decide again.
 func TestTableJoinsAllTablesOfPostgres14(t *testing.T) {
 	t.Parallel()
 	pg := postgres14(t)
-	t.Run("after its first row", func(t *testing.T) {
-		s := sceneOf(t, besideBillingOn(t, pg, "FOR ALL TABLES"))
-		s.run()
-		write(s.World, "billing", 1)
-		s.Exec(`DELETE FROM billing.outbox`) // so that no earlier row calls for a repair
-		s.WaitConfirmed()
-		s.MustDo("slot", "create", withBilling)
-		write(s.World, "billing", 2)
-		says(t, "status", answer(s.World, "status", withBilling, "--relay="), "a table joined while the leader")
-		s.stop()
-		s.run(withBilling)
-		s.MustDo("repair", "--yes", withBilling)
-		s.ExpectIDs(eventIDs(2, 2))
-	})
-	t.Run("before its first row", func(t *testing.T) {
-		s := sceneOf(t, besideBillingOn(t, pg, "FOR ALL TABLES"))
-		s.run()
-		s.MustDo("slot", "create", withBilling)
-		write(s.World, "billing", 1)
-		exits(t, s.relay, 6, "--table billing.outbox")
-		s.stop()
-		s.run(withBilling)
-		s.ExpectIDs(eventIDs(1, 1))
-		s.MustDo("status", withBilling, "--relay=")
-	})
+	for name, ddl := range map[string]string{
+		"plain": `ALTER TABLE billing.outbox SET (fillfactor = 90)`,
+		"partitioned": `DROP TABLE billing.outbox;
+			CREATE TABLE billing.outbox (LIKE orders.outbox INCLUDING ALL) PARTITION BY HASH (id);
+			CREATE TABLE billing.part PARTITION OF billing.outbox FOR VALUES WITH (MODULUS 1, REMAINDER 0) WITH (fillfactor = 90)`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := sceneOf(t, besideBillingOn(t, pg, "FOR ALL TABLES WITH (publish_via_partition_root)"))
+			s.Exec(ddl)
+			s.run()
+			write(s.World, "billing", 1)
+			s.Exec(`DELETE FROM billing.outbox`) // so that no earlier row calls for a repair
+			s.WaitConfirmed()
+			s.MustDo("slot", "create", withBilling)
+			write(s.World, "billing", 2)
+			exits(t, s.relay, 6, "--table billing.outbox")
+			s.stop()
+			s.run(withBilling)
+			s.ExpectIDs(eventIDs(2, 2))
+			s.MustDo("status", withBilling, "--relay=")
+			s.await(`EXISTS (SELECT FROM pg_class WHERE relnamespace = 'billing'::regnamespace AND reloptions = '{fillfactor=90}')`)
+		})
+	}
 }
 
-// The statistics of PostgreSQL 14 lag. A slot that has moved and seems to have decoded nothing would count as recreated.
-func TestSlotOfPostgres14IsUsedRightAfterItsFirstEvent(t *testing.T) {
+// A managed service lets a role own such a publication without owning every table.
+func TestTableOfAnotherOwnerJoinsAllTablesOfPostgres14(t *testing.T) {
+	t.Parallel()
+	s := sceneOf(t, besideBillingOn(t, postgres14(t), "FOR ALL TABLES"))
+	s.Exec(`CREATE TABLE outbox ()`) // for leastRole
+	role, as := leastRole(t, s.World)
+	s.Exec(`ALTER ROLE ` + role + ` SUPERUSER; ALTER PUBLICATION ` + s.Publication + ` OWNER TO ` + role + `;
+		ALTER ROLE ` + role + ` NOSUPERUSER; GRANT pg_read_all_data, pg_write_all_data TO ` + role)
+	s.run()
+	s.MustDo("slot", "create", withBilling, as)
+	says(t, "status", answer(s.World, "status", withBilling, "--relay="), "a table joined while the leader")
+	s.stop()
+}
+
+// The statistics of PostgreSQL 14 lag. A slot that has passed an event and seems to have decoded nothing would count as recreated.
+func TestSessionOfPostgres14EndsRightAfterTheFirstEvent(t *testing.T) {
 	t.Parallel()
 	s := newScene(t, harness.Config{Postgres: postgres14(t)})
-	table, err := outbox.ParseTable(s.Table)
-	s.must(err)
 	s.write(1)
-	s.Exec(`SELECT FROM pg_stat_replication_slots`) // the server serves these figures for half a second
-	s.Exec(`SELECT FROM pg_logical_slot_get_binary_changes($1, NULL, NULL, 'proto_version', '1', 'publication_names', $2)`, s.Slot, s.Publication)
-	cfg := slot.Config{Slot: s.Slot, Publication: s.Publication, Tables: []outbox.Table{table}}
-	state, err := slot.Inspect(t.Context(), s.Conn, cfg)
-	if err != nil || state.MovedUnread(cfg) {
-		t.Errorf("the slot looks unread: %+v, %v", state.Slot, err)
-	}
+	s.awaitAge(600 * time.Millisecond) // so the relay's first query gets new statistics, which the server then serves for 500 ms
+	s.run()
+	s.Exec(`SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = $1`, s.Slot)
+	s.relay.WaitLog("code=session_ended")
+	s.deliver(1)
+	s.MustDo("status", "--relay=")
 }

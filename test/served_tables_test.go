@@ -93,9 +93,6 @@ func TestTableJoinsBesideLeader(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			if name == "all tables" && sandbox.PG(t).Major() == 14 {
-				t.Skip("see TestTableJoinsAllTablesOfPostgres14")
-			}
 			w := besideBilling(t, publication)
 			old := w.Start()
 			write(w, "billing", 0)
