@@ -154,6 +154,7 @@ func TestSystemIdentifierWithoutPgControlSystem(t *testing.T) {
 		return err == nil, err
 	})
 	w.Exec(`SELECT pg_create_logical_replication_slot($1, 'pgoutput')`, w.Slot)
+	sceneOf(t, w).await(`(SELECT total_txns = 0 FROM pg_stat_replication_slots WHERE slot_name = $1)`, w.Slot) // those of PostgreSQL 14 lag
 	if _, out, _ := w.Do("status", "--json", as); !strings.Contains(out, "slot_gap") {
 		t.Errorf("the recreated slot has no gap:\n%s", out)
 	}

@@ -14,14 +14,11 @@ import (
 // Default privileges, as Supabase has them, open a new table and each of its partitions to the roles of the Data API.
 func TestDoctorSeesWhoCanReachTheOutbox(t *testing.T) {
 	t.Parallel()
-	pg := sandbox.PG(t)
-	afterwards(t, pg.URL("postgres"), `DROP ROLE anon, authenticated`)
-	database := sandbox.Database(t)
+	database := startPostgres(t, nil).URL("postgres") // on the shared server, every other test's doctor would see these roles
 	if _, err := superuser(t, database).Exec(t.Context(), `CREATE ROLE anon; CREATE ROLE authenticated;
 		ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT ALL ON TABLES TO anon, authenticated`); err != nil {
 		t.Fatal(err)
 	}
-	afterwards(t, database, `DROP OWNED BY anon, authenticated`)
 	w := newWorldOn(t, database, sandbox.JetStream(t).URL(), "--partition-by day")
 	exposed := func(want string) (fix string) {
 		t.Helper()
