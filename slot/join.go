@@ -112,7 +112,11 @@ func (c *creation) join(ctx context.Context, created *Created) error {
 		return err
 	}
 	if created.MarkSQL != "" {
-		created.MarkSQL += "\n" + c.state.invalidateSQL(c.cfg, c.state.Publication, created.Joined)
+		statement := invalidateSQL(c.cfg, c.state.Publication)
+		if c.state.ignoresInvalidation() {
+			statement = c.state.invalidateTablesSQL(created.Joined)
+		}
+		created.MarkSQL += "\n" + statement
 	}
 	created.EarlierUnknown = uncounted
 	if uncounted == nil {
@@ -153,18 +157,22 @@ func (c *creation) announce(ctx context.Context) error {
 // endSkipping makes the leader decide again about the tables' rows. A role without the privileges for that records a gap, because
 // the leader then goes on skipping them until its next check of the catalog.
 func (c *creation) endSkipping(ctx context.Context, tables []outbox.Table) error {
-	if c.state.Publication.MayComment {
-		err := update(ctx, c.conn, c.cfg, func(p *Publication, m *Mark) error { return c.invalidate(ctx, p, m, tables) })
-		if sqlState(err) != codeInsufficientPrivilege {
+	switch {
+	case !c.state.Publication.MayComment:
+	case c.state.ignoresInvalidation():
+		// This can wait for a VACUUM, so it must not hold the mark's lock.
+		if _, err := c.conn.Exec(ctx, c.state.invalidateTablesSQL(tables)); sqlState(err) != codeInsufficientPrivilege {
 			return err
 		}
+	default:
+		return update(ctx, c.conn, c.cfg, func(p *Publication, m *Mark) error { return c.invalidate(ctx, p, m) })
 	}
 	return c.state.Record(ctx, c.conn, c.cfg, "a table joined while the leader was skipping its rows")
 }
 
 // invalidate runs invalidateSQL, and carries the publication's new xmin over to each slot that knew the previous one.
-func (c *creation) invalidate(ctx context.Context, before *Publication, m *Mark, tables []outbox.Table) error {
-	if _, err := c.conn.Exec(ctx, c.state.invalidateSQL(c.cfg, before, tables)); err != nil {
+func (c *creation) invalidate(ctx context.Context, before *Publication, m *Mark) error {
+	if _, err := c.conn.Exec(ctx, invalidateSQL(c.cfg, before)); err != nil {
 		return err
 	}
 	after, err := readPublication(ctx, c.conn, c.cfg)
@@ -180,14 +188,19 @@ func (c *creation) invalidate(ctx context.Context, before *Publication, m *Mark,
 	return nil
 }
 
-// invalidateSQL returns a statement that changes nothing but invalidates pgoutput's cache, so that a Relation message precedes
-// the next row of each of the tables. It sets an option of the publication to its present value. PostgreSQL 14 ignores that for a
-// publication of all tables, so there it resets a storage parameter that no table has, in each relation that holds rows.
-func (s State) invalidateSQL(cfg Config, p *Publication, tables []outbox.Table) string {
-	if !s.Publication.AllTables || s.ServerVersion >= 150000 {
-		return fmt.Sprintf("ALTER PUBLICATION %s SET (publish_via_partition_root = %t);",
-			pgx.Identifier{cfg.Publication}.Sanitize(), p.ViaRoot)
-	}
+// invalidateSQL returns a statement that sets an option of the publication to its present value. That invalidates pgoutput's
+// cache, so a Relation message precedes the next row of each table.
+func invalidateSQL(cfg Config, p *Publication) string {
+	return fmt.Sprintf("ALTER PUBLICATION %s SET (publish_via_partition_root = %t);",
+		pgx.Identifier{cfg.Publication}.Sanitize(), p.ViaRoot)
+}
+
+// ignoresInvalidation reports whether invalidateSQL has no effect: in PostgreSQL 14, pgoutput only follows that of single tables.
+func (s State) ignoresInvalidation() bool { return s.Publication.AllTables && s.ServerVersion < 150000 }
+
+// invalidateTablesSQL does for some tables what invalidateSQL does for all. It resets a storage parameter that no table has, in
+// each relation that holds their rows.
+func (s State) invalidateTablesSQL(tables []outbox.Table) string {
 	var oids []uint32
 	for _, t := range s.Tables {
 		if slices.Contains(tables, t.Name) {

@@ -1,6 +1,7 @@
 package test
 
 import (
+	"encoding/json"
 	"slices"
 	"testing"
 	"time"
@@ -59,6 +60,24 @@ func TestTableOfAnotherOwnerJoinsAllTablesOfPostgres14(t *testing.T) {
 	s.MustDo("slot", "create", withBilling, as)
 	says(t, "status", answer(s.World, "status", withBilling, "--relay="), "a table joined while the leader")
 	s.stop()
+}
+
+func TestOwnerLetsATableJoinAllTablesOfPostgres14(t *testing.T) {
+	t.Parallel()
+	s := sceneOf(t, besideBillingOn(t, postgres14(t), "FOR ALL TABLES"))
+	s.Exec(`CREATE TABLE outbox ()`) // for leastRole
+	role, as := leastRole(t, s.World)
+	s.Exec(`GRANT pg_read_all_data TO ` + role)
+	s.run()
+	write(s.World, "billing", 1)
+	s.WaitConfirmed()
+	var created struct {
+		OwnerSQL string `json:"owner_sql"`
+	}
+	s.must(json.Unmarshal([]byte(s.MustDo("slot", "create", "--json", withBilling, as)), &created))
+	typeInto(t, s.World, created.OwnerSQL)
+	write(s.World, "billing", 2)
+	exits(t, s.relay, 6, "--table billing.outbox")
 }
 
 // The statistics of PostgreSQL 14 lag. A slot that has passed an event and seems to have decoded nothing would count as recreated.
