@@ -44,7 +44,10 @@ func (r *round) limitOf(e *event) limit {
 // receipt, and only its transaction id shows that a row is older than the slot. A row that has nothing in common with its event
 // but an id that can be issued again looks like another event.
 func (r *round) unprovable() bool {
-	keptOnlyItsID := func(e *event) bool { return e.erased && (e.redated || e.backdated && r.setup.Has(setups.NoState)) }
+	keptOnlyItsID := func(e *event) bool {
+		neverSent := e.earlier && e.outstanding() // so there is no message to compare its content with
+		return (e.erased || neverSent) && e.redated || e.erased && e.backdated && r.setup.Has(setups.NoState)
+	}
 	if !r.setup.Has(setups.RandomUUID) && len(r.where(keptOnlyItsID)) > 0 {
 		return true
 	}
@@ -149,9 +152,12 @@ func (r *round) checkStatus(code int, parked bool) {
 		}
 		return
 	}
-	// Parked events are only a warning.
-	lost := r.where(func(e *event) bool { return e.owed() && (!parked || !e.unstorable && !r.sharesID(e)) })
-	if lost = r.unexcused(lost); len(lost) > 0 {
+	if lost := r.failsStatus(parked); len(lost) > 0 {
 		trueStatus.failf("status exits 0 after an audit, but %v were never delivered", lost)
 	}
+}
+
+// failsStatus returns the events for which status must fail. Parked ones are only a warning.
+func (r *round) failsStatus(parked bool) []*event {
+	return r.unexcused(r.where(func(e *event) bool { return e.owed() && (!parked || !e.unstorable && !r.sharesID(e)) }))
 }

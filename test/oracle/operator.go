@@ -60,7 +60,16 @@ func (r *round) statusAfterAudit() (code int, stdout string) {
 	began := time.Now()
 	r.startAuditing(oftenAudit)
 	r.await("the leader has audited", func() bool { return !r.running() || r.lastAudit().ComparedAt.After(began) })
-	code, stdout = r.shell("relay status --relay http://" + r.listen + r.flags())
+	first, command := r.lastAudit(), "relay status --relay http://"+r.listen+r.flags()
+	code, stdout = r.shell(command)
+	// An idle server can take 15 s to flush WAL without a commit. A pass that waits in vain for the slot to reach it calls the
+	// newest rows pending, vouches for nothing, and leaves them to the next pass.
+	undecided := time.Since(began) > auditPatience && !first.VerifiedAt.After(began) && first.Missing+first.Unknown == 0
+	if code == 0 && undecided && len(r.failsStatus(strings.Contains(stdout, "parked"))) > 0 {
+		r.remark("a loss is reported by the second pass of the audit")
+		r.await("the leader has audited again", func() bool { return !r.running() || r.lastAudit().ComparedAt.After(first.ComparedAt) })
+		code, stdout = r.shell(command)
+	}
 	if code == 0 && r.lastAudit().Unknown > 0 && (r.damaged || r.unprovable()) {
 		r.remark("status exits 0, and warns of unknown events")
 		return code, stdout
@@ -69,9 +78,14 @@ func (r *round) statusAfterAudit() (code int, stdout string) {
 	return code, stdout
 }
 
+// auditPatience is how long a pass of the audit waits for the slot.
+const auditPatience = 10 * time.Second
+
 // audited is the result of a comparison by the leader.
 type audited struct {
 	ComparedAt time.Time `json:"compared_at"`
+	VerifiedAt time.Time `json:"verified_at"`
+	Missing    int
 	Unknown    int
 }
 
