@@ -74,7 +74,7 @@ func TestDDLReachesCurrentTables(t *testing.T) {
 		},
 		"split at each semicolon": func(pool *pgxpool.Pool) { execAll(t, pool, strings.SplitAfter(DDL(), ";")...) },
 	}
-	for _, release := range []string{"", "0.3.0", "0.4.0"} {
+	for _, release := range []string{"", "0.3.0", "0.4.0", "0.5.0"} {
 		for name, migrate := range ways {
 			// The current tables are later in the search_path, and must not be mistaken for this schema's.
 			schema := pgx.Identifier{release + " " + name}.Sanitize()
