@@ -112,7 +112,7 @@ func (s *server) read(t testing.TB) {
 	}
 	s.parameters = start.(*pgproto3.StartupMessage).Parameters
 	ready := &pgproto3.ReadyForQuery{TxStatus: 'I'}
-	s.reply(t, &pgproto3.AuthenticationOk{}, &pgproto3.BackendKeyData{ProcessID: 4711, SecretKey: []byte{1, 2, 3, 4}}, ready)
+	s.reply(t, &pgproto3.AuthenticationOk{}, &pgproto3.BackendKeyData{ProcessID: 1, SecretKey: []byte{1, 2, 3, 4}}, ready)
 	for {
 		msg, err := s.backend.Receive()
 		if err != nil {
@@ -122,6 +122,11 @@ func (s *server) read(t testing.TB) {
 		case *pgproto3.Query:
 			if strings.HasPrefix(msg.String, "SET ") { // it repeats the startup parameters
 				s.reply(t, &pgproto3.CommandComplete{CommandTag: []byte("SET")}, ready)
+				continue
+			}
+			if strings.Contains(msg.String, "pg_backend_pid") { // not the id of the login, as behind a proxy
+				s.reply(t, &pgproto3.RowDescription{Fields: make([]pgproto3.FieldDescription, 1)}, &pgproto3.DataRow{Values: [][]byte{[]byte("4711")}},
+					&pgproto3.CommandComplete{CommandTag: []byte("SELECT 1")}, ready)
 				continue
 			}
 			s.got <- &pgproto3.Query{String: msg.String}

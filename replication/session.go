@@ -58,6 +58,7 @@ type Session struct {
 	timeout time.Duration
 	silence time.Duration // how long the server may be silent
 	system  string
+	pid     uint32
 
 	woken      atomic.Bool
 	deadline   time.Time // the connection's read deadline; zero if Wake may have moved it
@@ -125,6 +126,9 @@ func Connect(ctx context.Context, base *pgconn.Config, cfg Config, decoder *outb
 		s.lowWater.init(s.net)
 	}
 	system, err := pglogrepl.IdentifySystem(ctx, s.conn)
+	if err == nil {
+		s.pid, err = pgtext.BackendPID(ctx, conn)
+	}
 	if err != nil {
 		_ = conn.Close(context.WithoutCancel(ctx)) // the first error is the cause
 		return nil, fmt.Errorf("identify system: %w", err)
@@ -175,8 +179,8 @@ func quoteNames(name string) string {
 // System returns the cluster's system identifier.
 func (s *Session) System() string { return s.system }
 
-// PID returns the process id of the session's walsender.
-func (s *Session) PID() uint32 { return s.conn.PID() }
+// PID returns the process id of the session's walsender, as the server has it.
+func (s *Session) PID() uint32 { return s.pid }
 
 // Transaction returns the commit LSN of the open transaction, 0 if there is none.
 func (s *Session) Transaction() pglogrepl.LSN {

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/pgtext"
 	"github.com/relay/relay/internal/quote"
 	"github.com/relay/relay/internal/rowset"
@@ -198,8 +199,16 @@ func (p *pruner) retryLocked(ctx context.Context, do func() error) error {
 		err := do()
 		refused, ok := errors.AsType[*pgconn.PgError](err)
 		locked := ok && refused.Code == "55P03" || errors.Is(err, pgtext.ErrTimeout)
-		if !locked || time.Since(began) > p.Wait {
+		if !locked {
 			return err
+		}
+		if waited := time.Since(began); waited > p.Wait {
+			return &finding.Error{
+				Code: finding.RetentionFailed, Err: err,
+				Text: fmt.Sprintf("an old partition stays: retention has waited %s for a lock that another transaction holds", waited.Round(time.Second)),
+				Fix: "try again when the long transactions on the outbox have ended:\n" +
+					"SELECT pid, state, xact_start, query FROM pg_stat_activity WHERE datname = current_database() ORDER BY xact_start LIMIT 3;",
+			}
 		}
 		if err := servers.Pause(ctx, 500*time.Millisecond); err != nil {
 			return err

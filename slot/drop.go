@@ -135,8 +135,8 @@ func countPending(ctx context.Context, conn *pgx.Conn, cfg Config, inCopy bool) 
 	err = pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{BeginQuery: "BEGIN READ ONLY; SET LOCAL statement_timeout = '5s'"}, func(tx pgx.Tx) error {
 		name := cfg.Slot
 		if inCopy {
-			name = fmt.Sprintf("relay_peek_%d", conn.PgConn().PID())
-			if _, err := tx.Exec(ctx, "SELECT pg_copy_logical_replication_slot($1, $2, true)", pgx.QueryExecModeExec, cfg.Slot, name); err != nil {
+			const copySQL = `SELECT slot_name::text FROM pg_copy_logical_replication_slot($1::name, ('relay_peek_' || pg_backend_pid())::name, true)`
+			if err := tx.QueryRow(ctx, copySQL, pgx.QueryExecModeExec, cfg.Slot).Scan(&name); err != nil {
 				return errNoCopy
 			}
 		}

@@ -147,6 +147,11 @@ func (c *creation) makeSlot(ctx context.Context) (readySlot, error) {
 	if err != nil {
 		return readySlot{}, c.failed(ctx, "open a replication connection", err)
 	}
+	walsender, err := pgtext.BackendPID(ctx, repl)
+	if err != nil {
+		closeConn(ctx, repl)
+		return readySlot{}, c.failed(ctx, "open a replication connection", err)
+	}
 	type result struct {
 		ready readySlot
 		err   error
@@ -158,7 +163,7 @@ func (c *creation) makeSlot(ctx context.Context) (readySlot, error) {
 	}()
 	ticker := time.NewTicker(pollEvery)
 	defer ticker.Stop()
-	report := c.reporter(repl.PID())
+	report := c.reporter(walsender)
 	var stop error // the reason to cancel the command
 	for stop == nil {
 		select {
@@ -178,16 +183,16 @@ func (c *creation) makeSlot(ctx context.Context) (readySlot, error) {
 	}
 	cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
-	cancelErr := repl.CancelRequest(cleanup)
+	_ = repl.CancelRequest(cleanup) // a proxy can also drop it without an error, so sweep does not rely on it
 	select {
 	case <-done:
 	case <-cleanup.Done():
 		// The server does not answer. Closing the socket ends the command on this side; the server may still wait.
-		cancelErr = errors.Join(cancelErr, repl.Conn().Close())
+		_ = repl.Conn().Close()
 		<-done
 	}
 	closeConn(ctx, repl)
-	return readySlot{}, c.sweep(ctx, repl.PID(), stop, cancelErr)
+	return readySlot{}, c.sweep(ctx, walsender, stop)
 }
 
 // command returns the replication command. The slot's name is valid, so it needs no quotes.
@@ -227,9 +232,9 @@ func createSlot(ctx context.Context, repl *pgconn.PgConn, command string) (ready
 	return readySlot{repl: repl, consistent: lsn, snapshot: string(row[2]), system: system.SystemID}, nil
 }
 
-// sweep makes sure, after a cancel, that the slot is gone. The server drops an unfinished slot by itself; sweep drops a
-// slot that became ready at the last moment. It returns stop, and adds what is left.
-func (c *creation) sweep(ctx context.Context, backend uint32, stop, cancelErr error) error {
+// sweep makes sure, after a cancel, that the slot is gone. It ends a walsender that still waits, whose unfinished slot the
+// server then drops, and drops a slot that became ready at the last moment. It returns stop, and adds what is left.
+func (c *creation) sweep(ctx context.Context, walsender uint32, stop error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
 	left := leftover(stop, fmt.Sprintf("perhaps slot %q", c.cfg.Slot), "relay slot list")
@@ -238,10 +243,10 @@ func (c *creation) sweep(ctx context.Context, backend uint32, stop, cancelErr er
 		return left
 	}
 	defer closeConn(ctx, conn)
-	if cancelErr != nil {
-		if _, err := conn.Exec(ctx, `SELECT pg_terminate_backend($1::int)`, pgx.QueryExecModeExec, int64(backend)); err != nil {
-			return left
-		}
+	_, err = conn.Exec(ctx, `SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = $1::name AND active_pid = $2::int`,
+		pgx.QueryExecModeExec, c.cfg.Slot, int64(walsender))
+	if err != nil {
+		return left
 	}
 	for {
 		state, err := Inspect(ctx, conn, c.cfg)

@@ -3,6 +3,7 @@ package test
 import (
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"testing"
 
@@ -37,7 +38,7 @@ func TestEveryCommandBehindPgBouncer(t *testing.T) {
 			config, err := pgconn.ParseConfig(tr.database)
 			tr.must(err)
 			_, err = slot.IdentifySystem(t.Context(), config) // PgBouncer forwards replication from version 1.23 on
-			tr.noReplication = err != nil
+			tr.pgBouncer, tr.noReplication = true, err != nil
 
 			fresh := connectTo(t, direct)
 			pristine := sessionState(t, fresh)
@@ -96,4 +97,21 @@ func sessionState(t *testing.T, conn *pgx.Conn) []string {
 		t.Fatal(err)
 	}
 	return state
+}
+
+func TestBlockedDetachBehindPgBouncerNamesTheLock(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	tr := newTour(t)
+	tr.database = tr.Database
+	tr.setUp()
+	tr.startRelay()
+	tr.WaitConfirmed()
+	reader := connect(t, tr.World)
+	_, err := reader.Exec(t.Context(), `BEGIN; SELECT FROM outbox`)
+	tr.must(err)
+	_, output := tr.run(sandbox.Pooled(t, tr.Database), "outbox prune --older-than=24h --wait=1s")
+	says(t, "prune", output, "for a lock")
+	listing := regexp.MustCompile(`SELECT pid, [^;]*`).FindString(output)
+	tr.await("the printed statement finds the reader", fmt.Sprintf(`%d IN (SELECT pid FROM (%s) AS listed)`, reader.PgConn().PID(), listing))
 }

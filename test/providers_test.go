@@ -1,6 +1,9 @@
 package test
 
 import (
+	"bufio"
+	"encoding/binary"
+	"fmt"
 	"io"
 	"maps"
 	"net"
@@ -20,7 +23,8 @@ import (
 )
 
 // frugalProxy forwards only the startup parameters that Neon's proxy does. It returns the URL through it, and counts the logins.
-func frugalProxy(t *testing.T, database string) (through string, logins *atomic.Int64) {
+// The server's messages pass through edits.
+func frugalProxy(t *testing.T, database string, edits ...func(message []byte) []byte) (through string, logins *atomic.Int64) {
 	t.Helper()
 	u, err := url.Parse(database)
 	if err != nil {
@@ -54,7 +58,7 @@ func frugalProxy(t *testing.T, database string) (through string, logins *atomic.
 			_, _ = io.Copy(server, client)
 			_ = server.Close()
 		})
-		_, _ = io.Copy(client, server)
+		copyMessages(client, server, edits)
 		_ = client.Close()
 		copying.Wait()
 	}
@@ -70,6 +74,72 @@ func frugalProxy(t *testing.T, database string) (through string, logins *atomic.
 	})
 	u.Host = listener.Addr().String()
 	return u.String(), logins
+}
+
+// copyMessages forwards a server's messages until either side fails.
+func copyMessages(client io.Writer, server io.Reader, edits []func([]byte) []byte) {
+	for from := bufio.NewReader(server); ; {
+		header, err := from.Peek(5)
+		if err != nil {
+			return
+		}
+		message := make([]byte, 1+binary.BigEndian.Uint32(header[1:]))
+		if _, err := io.ReadFull(from, message); err != nil {
+			return
+		}
+		for _, edit := range edits {
+			message = edit(message)
+		}
+		if _, err := client.Write(message); err != nil {
+			return
+		}
+	}
+}
+
+// loginID replaces the process id in BackendKeyData, as Neon's proxy does.
+func loginID(id uint32) func([]byte) []byte {
+	return func(message []byte) []byte {
+		if message[0] == 'K' {
+			binary.BigEndian.PutUint32(message[5:], id)
+		}
+		return message
+	}
+}
+
+// beyondInt4 is like half of all random ids.
+const beyondInt4 = 1<<31 + 7
+
+func TestEveryCommandBehindAProxyWithItsOwnIDs(t *testing.T) {
+	t.Parallel()
+	tr := newTour(t)
+	tr.database, _ = frugalProxy(t, tr.Database, loginID(beyondInt4))
+	tr.take()
+
+	tr.replicate("setup --reset --yes")
+	tr.Exec(`SELECT pg_drop_replication_slot($1)`, tr.Slot)
+	insert(tr.World, 7, 7)
+	tr.Start("--database-url="+tr.database, healing).WaitLog("msg=leading")
+	tr.ExpectIDs(eventIDs(7, 7))
+}
+
+// The proxy drops the cancel request, so relay has to end its walsender. The id of the login may be an application's backend.
+func TestAbandonedSlotBehindAProxyWithItsOwnIDs(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{Postgres: ownPostgres(t, nil)})
+	s.loseSlot(0)
+	writer := connect(t, s.World)
+	_, err := writer.Exec(t.Context(), `BEGIN; SELECT pg_current_xact_id()`)
+	s.must(err)
+	for _, id := range []uint32{beyondInt4, writer.PgConn().PID()} {
+		database, _ := frugalProxy(t, s.Database, loginID(id))
+		create := s.Start(healing, "--database-url="+database)
+		s.await(`EXISTS (SELECT FROM pg_replication_slots)`)
+		create.WaitLog(fmt.Sprint("pid ", writer.PgConn().PID()))
+		create.Stop()
+		s.await(`NOT EXISTS (SELECT FROM pg_replication_slots)`)
+		s.must(writer.Ping(t.Context()))
+	}
 }
 
 func TestSessionSettingsHoldBehindAProxy(t *testing.T) {

@@ -23,6 +23,7 @@ type tour struct {
 	// noReplication means that this URL refuses replication connections. Commands that need one must name the pooler, and are
 	// repeated with the direct URL.
 	noReplication bool
+	pgBouncer     bool                 // no version of it takes the startup parameters of a relay's session
 	after         func(command string) // looks at the servers
 	visited       []string
 }
@@ -85,11 +86,13 @@ func (tr *tour) replicate(line string) {
 
 func (tr *tour) startRelay() *harness.Relay {
 	tr.t.Helper()
-	if tr.database != tr.Database { // no PgBouncer takes the startup parameters of a relay's session
+	database := tr.database
+	if tr.pgBouncer {
 		tr.do("run --listen=", 1, "pooler")
+		database = tr.Database
 	}
 	tr.visited = append(tr.visited, "run")
-	return tr.Start("--audit-every=1s")
+	return tr.Start("--audit-every=1s", "--database-url="+database)
 }
 
 func (tr *tour) await(what, condition string) {

@@ -2,7 +2,9 @@ package pgtext
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 
@@ -72,4 +74,18 @@ func setIfOwnSession(ctx context.Context, conn *pgconn.PgConn, changes []setting
 // SetTimeout returns the script that sets one of the server's timeouts.
 func SetTimeout(name string, d time.Duration) string {
 	return fmt.Sprintf("SET %s = %d;", name, d.Milliseconds())
+}
+
+// BackendPID asks the server for the id of the connection's process. PgConn.PID is the id from the login, which a proxy may have
+// made up.
+func BackendPID(ctx context.Context, conn *pgconn.PgConn) (uint32, error) {
+	results, err := conn.Exec(ctx, "SELECT pg_catalog.pg_backend_pid()").ReadAll()
+	if err != nil {
+		return 0, fmt.Errorf("ask for the process id: %w", err)
+	}
+	if len(results) != 1 || len(results[0].Rows) != 1 || len(results[0].Rows[0]) != 1 {
+		return 0, errors.New("unexpected response to pg_backend_pid()")
+	}
+	pid, err := strconv.ParseUint(string(results[0].Rows[0][0]), 10, 32)
+	return uint32(pid), err
 }

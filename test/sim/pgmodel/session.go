@@ -2,6 +2,7 @@ package pgmodel
 
 import (
 	"encoding/binary"
+	"fmt"
 	"strconv"
 	"strings"
 	"sync"
@@ -114,6 +115,9 @@ func (se *session) query(text string) {
 	switch {
 	case strings.HasPrefix(text, "SET "): // it repeats the startup parameters
 		se.send(&pgproto3.CommandComplete{CommandTag: []byte("SET")}, ready)
+	case text == "SELECT pg_catalog.pg_backend_pid()":
+		se.send(&pgproto3.RowDescription{Fields: make([]pgproto3.FieldDescription, 1)}, &pgproto3.DataRow{Values: [][]byte{fmt.Append(nil, se.pid)}},
+			&pgproto3.CommandComplete{CommandTag: []byte("SELECT 1")}, ready)
 	case text == "IDENTIFY_SYSTEM":
 		var fields []pgproto3.FieldDescription
 		for _, name := range []string{"systemid", "timeline", "xlogpos", "dbname"} {
