@@ -124,9 +124,8 @@ func (p *Pump) shared(own outbox.Origin) {
 // fit returns a *FinalError if the slot, the publication or the tables cannot be used.
 func (p *Pump) fit(state slot.State) error {
 	p.catalogue = state
-	for _, t := range state.Tables {
-		p.decoder.Know(t.OID, t.Name)
-	}
+	p.fallback.observe(state)
+	p.knowTables()
 	seen := servers.WithoutStream(state) // noteGap judges the stream, when its facts are fresh
 	if state.Slot == nil || state.Publication == nil {
 		seen = p.observe(state)
@@ -161,6 +160,13 @@ func (p *Pump) fit(state slot.State) error {
 		return err
 	}
 	return &FinalError{err}
+}
+
+// knowTables tells the decoder the OIDs of the last inspection.
+func (p *Pump) knowTables() {
+	for _, t := range p.catalogue.Tables {
+		p.decoder.Know(t.OID, t.Name)
+	}
 }
 
 // fitToLead is fit for a relay that does not lead yet, which must also have all tables that the slot serves.
@@ -216,8 +222,9 @@ func (l *leader) checkCatalogue(work context.Context, now time.Time) error {
 	if l.check == nil {
 		if !now.Before(l.checkAt) {
 			l.checkedAt, l.checkAt = now, now.Add(checkEvery)
+			sender := l.walsender(l.session)
 			l.check = startTask(work, l.wake, func(ctx context.Context) (slot.State, error) {
-				state, err := l.inspect(ctx)
+				state, err := l.inspectBeside(ctx, sender)
 				if err == nil && holderIn(state) == l.holder {
 					_ = l.record(ctx, servers.WithoutStream(state), "") // the next check tries again
 				}
@@ -230,7 +237,7 @@ func (l *leader) checkCatalogue(work context.Context, now time.Time) error {
 		return nil
 	}
 	state, err := l.check.value, l.check.err
-	l.check, l.unchecked = nil, err != nil
+	l.check, l.checkErr = nil, err
 	if err == nil {
 		if holderIn(state) != l.holder {
 			return fmt.Errorf("this session does not hold the slot on %s: the primary has changed, or has ended the session", state.Where)

@@ -45,7 +45,7 @@ type leader struct {
 	behind finding.Code  // why the walsender is behind, as logged
 
 	checkedAt  time.Time // when the last check began
-	unchecked  bool      // the last check failed
+	checkErr   error     // of the last check
 	unresolved bool      // the next row waits for a check
 
 	halt       error     // the fault that the relay ends with; nil: somebody asked it to stop

@@ -43,6 +43,7 @@ type Pump struct {
 	catalogue   slot.State      // from the last inspect
 	outdated    slot.JSONLSN    // the begin of an earlier slot in the record, while Status.UnrecordedGap is set
 	fallback    *fallback       // nil: sessions stream, if the configuration asks for that
+	left        *lease          // the last one, if it has ended to change the protocol
 	unread      unread
 	warned      map[string]bool // codes with their fixes
 	status      atomic.Pointer[Status]
@@ -83,8 +84,11 @@ func (p *Pump) Run(ctx context.Context) error {
 			p.cfg.Leading(brief)
 			cancel()
 		}
-		began := time.Now()
+		began, protocol := time.Now(), p.protocol()
 		err = p.lead(ctx, held)
+		if p.sessionFailed(err); p.protocol() != protocol {
+			p.left = held
+		}
 		if errors.Is(err, errVisited) || errors.Is(err, errReconnect) {
 			p.setState(StateStandby, p.Status().WaitingFor)
 			continue
@@ -139,6 +143,7 @@ func (p *Pump) closeSession(ctx context.Context, session *replication.Session) e
 	err := session.Close(ctx)
 	if err != nil {
 		p.log.Debug("the session did not end gracefully", "err", err)
+		p.sessionFailed(err)
 	}
 	return err
 }

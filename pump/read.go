@@ -145,7 +145,8 @@ func (l *leader) readFailed(err error) error {
 		return nil
 	}
 	if cause, is := errors.AsType[*replication.StreamingError](err); is {
-		l.fallBack(cause, time.Now())
+		l.fallBack("xid", cause.XID, "reason", cause.Reason)
+		l.reconnect(time.Now())
 		return nil
 	}
 	if _, unfit := errors.AsType[*outbox.TableError](err); !unfit {

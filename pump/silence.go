@@ -2,6 +2,7 @@ package pump
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -30,25 +31,27 @@ func (p *Pump) start(ctx context.Context, session *replication.Session) error {
 				continue
 			}
 		}
-		state, err := p.inspect(ctx)
-		if err != nil || uint32(holderIn(state).pid) != pid {
+		switch state, err := p.inspectBeside(ctx, p.walsender(session)); {
+		case errors.Is(err, errStillHeld):
+		case err == nil && uint32(holderIn(state).pid) == pid:
+			p.note(func(s *Status) { s.Slot = state.Slot })
+		default:
 			if starting.stop(); starting.err == nil {
 				return nil // just in time
 			}
 			return fmt.Errorf("start replication: %w", replication.ErrSilent)
 		}
-		p.note(func(s *Status) { s.Slot = state.Slot })
 		p.busy(began, pid)
 	}
 }
 
 // silent is called after a read that brought nothing. Beyond the session timeout the session lasts only while the checks of
-// the catalog succeed: each of them shows that its walsender holds the slot.
+// the catalog show that its walsender holds the slot.
 func (l *leader) silent(now time.Time) error {
 	heard := l.session.Heard()
 	switch {
 	case now.Sub(heard) <= l.cfg.SessionTimeout:
-	case l.unchecked:
+	case l.checkErr != nil && !errors.Is(l.checkErr, errStillHeld):
 		return fmt.Errorf("%w (%s)", replication.ErrSilent, now.Sub(heard).Round(time.Millisecond))
 	case l.checkedAt.Before(heard):
 		l.checkAt = now

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -18,6 +19,9 @@ var (
 	// ErrPublicationUnknown ends a session when the slot still has to read WAL from before the publication existed. It is
 	// permanent: creating the publication now does not change the past.
 	ErrPublicationUnknown = errors.New("the publication did not exist yet at a WAL position that the slot still has to read")
+	// ErrInternal ends a session when the server reports an internal error (SQLSTATE class XX). Several bugs of PostgreSQL cause
+	// one only with Config.Streaming, and again in each session that reads the same WAL.
+	ErrInternal = errors.New("PostgreSQL has failed to decode the WAL")
 	// ErrUnverified means that a streamed transaction has committed with changes of subtransactions. PostgreSQL does not
 	// announce every rollback to a savepoint, so the session reads nothing until [Session.Verify] is called.
 	ErrUnverified = errors.New("the subtransactions of a streamed transaction are not verified yet")
@@ -44,6 +48,8 @@ func errorResponse(body []byte) error {
 	switch {
 	case err.Code == "42704": // undefined_object
 		return errors.Join(ErrPublicationUnknown, err)
+	case strings.HasPrefix(err.Code, "XX"):
+		return fmt.Errorf("%w: %w", ErrInternal, err)
 	case ServerStopping(err):
 		return errors.Join(ErrServerStopping, err)
 	}

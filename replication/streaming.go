@@ -47,9 +47,10 @@ type streamed struct {
 	end       pglogrepl.LSN
 	changes   []change
 	bytes     int
-	subxacts  map[uint32]int // by xid: the index of its first change
-	relations map[uint32]int // by OID: the index of its first Relation message
-	outdated  []uint32       // relations that another transaction has described since
+	subxacts  map[uint32]bool // the xids that have a change
+	relations map[uint32]bool // the OIDs that have a Relation message
+	outdated  []uint32        // relations that another transaction has described since
+	tainted   bool            // a subtransaction was aborted: see abort
 }
 
 // change is a Relation or Insert message, in the format of protocol 1. It is not decoded before the commit, because its
@@ -102,10 +103,12 @@ func (st *streaming) start(xid uint32, first bool) {
 	switch t, known := st.open[xid]; {
 	case known == first:
 		st.fail(xid, "PostgreSQL did not stream it from its beginning, or began twice")
+	case known && t.tainted:
+		st.fail(xid, reasonTainted)
 	case known:
 		st.block = t
 	default:
-		st.block = &streamed{tx: transaction{xid: xid}, subxacts: map[uint32]int{}, relations: map[uint32]int{}}
+		st.block = &streamed{tx: transaction{xid: xid}, subxacts: map[uint32]bool{}, relations: map[uint32]bool{}}
 		st.open[xid] = st.block
 		st.grow(overhead)
 	}
@@ -124,15 +127,14 @@ func (st *streaming) hold(data []byte) {
 		c.data = bytes.Clone(c.data)
 	}
 	c.data[0] = data[0]
-	if _, described := t.relations[c.relation()]; !described {
-		if data[0] == 'I' { // the decoder would skip it
-			st.fail(t.tx.xid, "PostgreSQL sent a row without its relation")
-			return
-		}
-		t.relations[c.relation()] = len(t.changes)
+	if data[0] == 'R' {
+		t.relations[c.relation()] = true
+	} else if !t.relations[c.relation()] { // the decoder would skip it
+		st.fail(t.tx.xid, "PostgreSQL sent a row without its relation")
+		return
 	}
-	if _, known := t.subxacts[c.xid]; !known && c.xid != t.tx.xid {
-		t.subxacts[c.xid] = len(t.changes)
+	if c.xid != t.tx.xid {
+		t.subxacts[c.xid] = true
 	}
 	t.changes = append(t.changes, c)
 	st.grow(c.size())
@@ -149,32 +151,20 @@ func (st *streaming) overflow() {
 	st.fail(st.block.tx.xid, "open transactions have more than %d MiB of published rows", MaxHeldBytes>>20)
 }
 
-// abort discards a transaction, or a subtransaction with all that followed its first change: until its rollback, the
-// session has written only in it and in its children.
+const reasonTainted = "it has rolled back to a savepoint, after which PostgreSQL may decode it with an outdated catalog"
+
+// abort discards a transaction, or taints it if only a subtransaction ends. A walsender that finds a subtransaction rolled back
+// while it streams it also drops the catalog snapshots that it had queued, and can then skip or misread later rows.
+//
+// The session fails only when a tainted transaction goes on, because a whole rollback also aborts its subtransactions first.
 func (st *streaming) abort(xid, subxact uint32) {
-	t := st.open[xid]
-	if t == nil {
-		return
-	}
-	if subxact == xid {
+	switch t := st.open[xid]; {
+	case t == nil:
+	case subxact == xid:
 		st.forget(t)
-		return
+	default:
+		t.tainted = true
 	}
-	first, known := t.subxacts[subxact]
-	if !known {
-		return
-	}
-	for _, c := range t.changes[first:] {
-		if t.subxacts[c.xid] >= first {
-			delete(t.subxacts, c.xid)
-		}
-		if t.relations[c.relation()] >= first {
-			delete(t.relations, c.relation())
-		}
-		t.bytes -= c.size()
-		st.held -= c.size()
-	}
-	t.changes = slices.Delete(t.changes, first, len(t.changes))
 }
 
 func (st *streaming) forget(t *streamed) {
@@ -188,6 +178,10 @@ func (st *streaming) committed(data []byte) {
 	t := st.open[xid]
 	if t == nil {
 		st.fail(xid, "PostgreSQL committed it without streaming it")
+		return
+	}
+	if t.tainted {
+		st.fail(xid, reasonTainted)
 		return
 	}
 	st.forget(t)

@@ -105,13 +105,14 @@ func TestStreaming(t *testing.T) {
 		"rollback": {
 			[][]byte{streamStart(1, true), inBlock(1, relation), rowOf(1, "a"), stop, streamAbort(1, 1), streamAbort(5, 5)}, "",
 		},
-		"rollback to a savepoint takes its children": {[][]byte{
-			streamStart(1, true), inBlock(1, relation), rowOf(1, "a"), rowOf(2, "b"), rowOf(3, "c"), stop, streamAbort(1, 2), streamAbort(1, 4),
-			streamStart(1, false), inBlock(1, relation), rowOf(1, "d"), stop, streamCommit(1, 10),
-		}, "begin1 a@10.0 d@10.1 end11"},
-		"a child before its parent is left to the check": {[][]byte{
-			streamStart(1, true), inBlock(3, relation), rowOf(3, "a"), rowOf(2, "b"), stop, streamAbort(1, 2), streamCommit(1, 10),
-		}, "verify[3]"},
+		"a block after a rollback to a savepoint":  {[][]byte{streamStart(1, true), stop, streamAbort(1, 2), streamStart(1, false)}, "fallback"},
+		"a commit after a rollback to a savepoint": {[][]byte{streamStart(1, true), stop, streamAbort(1, 2), streamCommit(1, 10)}, "fallback"},
+		"a whole rollback with subtransactions": {
+			[][]byte{streamStart(1, true), inBlock(2, relation), rowOf(2, "a"), stop, streamAbort(1, 2), streamAbort(1, 1)}, "",
+		},
+		"subtransactions are left to the check": {[][]byte{
+			streamStart(1, true), inBlock(3, relation), rowOf(3, "a"), rowOf(2, "b"), rowOf(1, "c"), stop, streamCommit(1, 10),
+		}, "verify[2 3]"},
 		"an open transaction's relation is its own": {slices.Concat(
 			whole(10, relation),
 			[][]byte{streamStart(1, true), inBlock(1, swapped), stop},
@@ -177,9 +178,9 @@ func TestStreaming_ReadsNothingUntilVerified(t *testing.T) {
 func FuzzStreaming(f *testing.F) {
 	separator := []byte("|||")
 	f.Add(bytes.Join([][]byte{
-		streamStart(1, true), inBlock(2, outboxRelation()), rowOf(2, "a"), rowOf(3, "b"), streamStop(), streamAbort(1, 3),
+		streamStart(1, true), inBlock(2, outboxRelation()), rowOf(2, "a"), rowOf(3, "b"), streamStop(),
 		beginMessage(5, time.Time{}), outboxRelation(), insertMessage(outboxOID, "c", "t", "p"), commitMessage(5, 6),
-		streamStart(4, true), streamStop(), streamCommit(1, 10), streamAbort(4, 4),
+		streamStart(4, true), streamStop(), streamCommit(1, 10), streamAbort(4, 5), streamAbort(4, 4),
 	}, separator))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		s := &Session{decoder: newDecoder(t), streaming: newStreaming()}

@@ -3,6 +3,7 @@ package test
 import (
 	"fmt"
 	"math/rand/v2"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -31,8 +32,9 @@ func TestStreamingEqualsProtocol1(t *testing.T) {
 }
 
 const (
-	spareColumns = 40 // before the event's columns, so that dropping one moves those
-	drawnSteps   = 600
+	spareColumns  = 40 // before the event's columns, so that dropping one moves those
+	drawnSteps    = 500
+	lateRollbacks = 4
 )
 
 func compareWithProtocol1(t *testing.T, major int, seed uint64) {
@@ -53,8 +55,10 @@ func compareWithProtocol1(t *testing.T, major int, seed uint64) {
 		d.writers = append(d.writers, &drawnWriter{conn: connect(t, w)})
 	}
 	d.start()
-	for range drawnSteps {
-		d.step()
+	for n := range drawnSteps {
+		if d.step(); n%(drawnSteps/lateRollbacks) == 0 {
+			d.rollBackAheadOfWalsender()
+		}
 	}
 	d.endAll()
 	d.catchUp()
@@ -80,9 +84,10 @@ func compareWithProtocol1(t *testing.T, major int, seed uint64) {
 	if seen.rows.Load() == 0 || seen.commits.Load() == 0 || seen.aborts.Load() == 0 {
 		t.Error("too little was streamed")
 	}
-	// Protocol 1 would hide a fault of streaming, so only PostgreSQL's own omission may lead to it.
+	// Protocol 1 would hide a fault of streaming, so only a rollback to a savepoint, or the server's error after one, may lead to it.
+	forced := regexp.MustCompile(`is aborted|to a savepoint|could not map filen`)
 	for line := range strings.Lines(log) {
-		if strings.Contains(line, "session ended") || strings.Contains(line, fallsBack) && !strings.Contains(line, "is aborted") {
+		if (strings.Contains(line, "session ended") || strings.Contains(line, fallsBack)) && !forced.MatchString(line) {
 			t.Error(line)
 		}
 	}
@@ -168,8 +173,15 @@ func (d *drawnWork) step() {
 		d.end(s)
 	case n < 85:
 		d.endPrepared()
-	case n < 95:
+	case n < 93:
 		d.catchUp()
+		if strings.Contains(d.relay.Log(), fallsBack) { // it would test nothing for an hour
+			d.streamAfresh()
+		}
+	case n < 95:
+		change, use := d.drawCatalogChange()
+		d.w.Exec(change)
+		use(s)
 	case n < 98:
 		d.migrate(s)
 	default:
@@ -259,6 +271,52 @@ func (d *drawnWork) migrate(s *drawnWriter) {
 	d.endAll()
 }
 
+// drawCatalogChange creates a table. It returns a statement that changes the table beside open transactions, and a write that
+// PostgreSQL can only decode with a catalog that has this change.
+func (d *drawnWork) drawCatalogChange() (change string, use func(*drawnWriter)) {
+	d.names++
+	table, part := fmt.Sprint("beside_", d.names), -d.names
+	d.w.Exec(`CREATE TABLE ` + table + ` (LIKE outbox INCLUDING DEFAULTS)`)
+	if change = `TRUNCATE ` + table; d.random.IntN(2) == 0 {
+		change = fmt.Sprintf(`ALTER TABLE outbox ATTACH PARTITION %s FOR VALUES IN (%d)`, table, part)
+	}
+	return change, func(s *drawnWriter) {
+		d.events++
+		d.exec(s, `INSERT INTO %s (id, topic, payload, part) SELECT %s, 'drawn', 'beside', %d FROM (VALUES (%d)) AS v (i)`, table, idSQL, part, d.events)
+	}
+}
+
+// rollBackAheadOfWalsender has the walsender stream a subtransaction that is already rolled back, and during which another
+// session has changed the catalog. Single steps would rarely line up like that.
+func (d *drawnWork) rollBackAheadOfWalsender() {
+	d.endAll()
+	change, use := d.drawCatalogChange()
+	d.catchUp()
+	d.stop()
+	s, other := d.writers[0], d.writers[1]
+	for _, act := range []func(){
+		func() { d.exec(s, `SAVEPOINT late; INSERT INTO neighbour VALUES ('x')`) },
+		func() { d.w.Exec(change) },
+		func() { d.exec(s, bulkSQL+`; ROLLBACK TO late`) },
+		func() { use(s) },
+	} {
+		if act(); d.random.IntN(2) == 0 {
+			d.insert(other, 1, `'small ' || i`)
+		}
+	}
+	d.exec(s, `COMMIT`)
+	s.open = false
+	d.start()
+	d.streamAfresh()
+}
+
+// streamAfresh starts a relay that no transaction so far can make fall back.
+func (d *drawnWork) streamAfresh() {
+	d.endAll()
+	d.catchUp()
+	d.restart()
+}
+
 // catchUp lets relay read and confirm the WAL so far, which the next walsender then spills instead of streaming it.
 func (d *drawnWork) catchUp() {
 	d.w.Exec(`INSERT INTO neighbour VALUES ('flush')`)
@@ -266,11 +324,15 @@ func (d *drawnWork) catchUp() {
 }
 
 func (d *drawnWork) restart() {
+	d.stop()
+	d.start()
+}
+
+func (d *drawnWork) stop() {
 	if d.random.IntN(2) == 0 {
 		d.relay.Crash()
 	} else {
 		stopped(d.t, d.relay)
 	}
 	d.logs += d.relay.Log()
-	d.start()
 }

@@ -50,14 +50,16 @@ func streamingWorld(t *testing.T) (w *harness.World, write func()) {
 }
 
 // streamed counts the messages of protocol 2 on their way to the relays.
-type streamed struct{ rows, commits, aborts atomic.Int64 }
+type streamed struct{ blocks, rows, commits, aborts atomic.Int64 }
 
 func watchStreaming(w *harness.World) *streamed {
 	seen, inBlock := &streamed{}, map[int]bool{}
 	w.PGProxy.OnPg(func(m sandbox.PgMessage) sandbox.Action {
 		switch m.Pgoutput {
 		case 'S', 'E':
-			inBlock[m.Connection] = m.Pgoutput == 'S'
+			if inBlock[m.Connection] = m.Pgoutput == 'S'; m.Pgoutput == 'E' {
+				seen.blocks.Add(1)
+			}
 		case 'I':
 			if inBlock[m.Connection] {
 				seen.rows.Add(1)
@@ -205,7 +207,7 @@ func TestStreaming_InterruptedCheck(t *testing.T) {
 				sandbox.WaitFor(t, harness.Limit, "a status update during the check", func() (bool, error) { return updates.Load() > 0, nil })
 				relay.Crash()
 			} else {
-				relay.WaitLog("check its subtransactions")
+				relay.WaitLog("the subtransactions could not be checked")
 			}
 			confirmed := w.ConfirmedLSN()
 			if n := w.Count(); n != 0 {
@@ -217,6 +219,9 @@ func TestStreaming_InterruptedCheck(t *testing.T) {
 				w.Start()
 			}
 			w.ExpectIDs(eventIDs(1, 2))
+			if lines(relay.Log(), fallsBack) > 0 {
+				t.Error("one failed check has cost the session")
+			}
 			if commit := committed(t, w, eventID(1)); confirmed > commit {
 				t.Errorf("%s was confirmed before the commit at %s was published", confirmed, commit)
 			}
@@ -256,7 +261,7 @@ func TestStreaming_FallbackWithConfirmDelay(t *testing.T) {
 	}
 }
 
-// relay returns to streaming only after the transaction that ended it.
+// relay returns to streaming only after the transaction that ended it, and not while another large one is open.
 func TestStreaming_Returns(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
@@ -283,7 +288,7 @@ func TestStreaming_Returns(t *testing.T) {
 		t.Helper()
 		sandbox.WaitFor(t, harness.Limit, what, func() (bool, error) {
 			neighbourCommit(w, write)
-			w.Exec(`CHECKPOINT`) // logs the running transactions, which moves catalog_xmin
+			w.Exec(`CHECKPOINT`) // logs the running transactions, which moves restart_lsn
 			return done(relay.Status()), nil
 		})
 	}
@@ -292,11 +297,19 @@ func TestStreaming_Returns(t *testing.T) {
 	exec(oversizedSQL, 1)
 	exec(bulkSQL)
 	await("protocol 1", func(s pump.Status) bool { return s.Protocol == 1 })
-	since := time.Now()
-	await("the next check of the catalog", func(s pump.Status) bool { return s.SlotAt.After(since) })
-	if s := relay.Status(); s.Protocol != 1 || s.Sessions != 2 {
-		t.Errorf("protocol %d in session %d, while the transaction is open", s.Protocol, s.Sessions)
+	staysBeside := func(what string) {
+		t.Helper()
+		since := time.Now()
+		await("the next check of the catalog", func(s pump.Status) bool { return s.SlotAt.After(since) })
+		neighbourCommit(w, write)
+		if s := relay.Status(); s.Protocol != 1 || s.Sessions != 2 {
+			t.Fatalf("protocol %d in session %d, while %s is open", s.Protocol, s.Sessions, what)
+		}
 	}
+	staysBeside("the transaction")
+	exec(`COMMIT; CHECKPOINT; BEGIN; ` + bulkSQL)
+	staysBeside("a migration")
+	staysBeside("a migration") // with a catalog that has surely passed the first transaction
 	exec(`COMMIT`)
 	await("protocol 2", func(s pump.Status) bool { return s.Protocol == 2 })
 	insert(w, 71, 71)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/relay/relay/internal/dburl"
 	"github.com/relay/relay/internal/pgtext"
@@ -45,6 +46,10 @@ func (s Config) DatabaseFor(ctx context.Context) (*pgx.ConnConfig, error) {
 	ctx, cancel := context.WithTimeout(ctx, QuestionTimeout)
 	defer cancel()
 	conn, err := s.connectPrimary(ctx, config)
+	if last, known := lastPrimary.Load(where(config)); known && NoFreeConnection(err) { // it still takes replication connections
+		config = narrow(config, last.(address))
+		return config, s.beforeConnect(ctx, config)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -115,6 +120,12 @@ func (s Config) dial(ctx context.Context, config *pgx.ConnConfig) (*pgx.Conn, er
 		}
 	}
 	return conn, err
+}
+
+// NoFreeConnection reports whether a server has refused a login because of a limit on connections.
+func NoFreeConnection(err error) bool {
+	refusal, is := errors.AsType[*pgconn.PgError](err)
+	return is && refusal.Code == "53300" // too_many_connections
 }
 
 // HangUp closes a connection, even if ctx has ended.

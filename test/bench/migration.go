@@ -24,16 +24,20 @@ func migrations() []migration {
 	fill := func(rows int) string {
 		return fmt.Sprintf(`INSERT INTO neighbour SELECT i, repeat('x', 100) FROM generate_series(1, %d) i`, rows)
 	}
+	savepoints := func(rollBack string) func(*world, int) string {
+		return func(_ *world, rows int) string {
+			return fmt.Sprintf(`DO $$ BEGIN FOR n IN 1..%d LOOP BEGIN %s; IF %s THEN RAISE unique_violation; END IF;
+				EXCEPTION WHEN unique_violation THEN END; END LOOP; END $$`, rows/100, fill(100), rollBack)
+		}
+	}
 	return []migration{
 		{
 			name: "one INSERT", sql: func(_ *world, rows int) string { return fill(rows) },
 			others: []setup{{label: "`--no-streaming`", flags: []string{"--no-streaming"}}}, // with savepoints it would take minutes
 		},
 		{name: "with an event in it", sql: func(w *world, rows int) string { return w.insert("1", "1") + "; " + fill(rows) }, events: 1},
-		{name: "a savepoint for each 100 rows", sql: func(_ *world, rows int) string {
-			return fmt.Sprintf(`DO $$ BEGIN FOR n IN 1..%d LOOP BEGIN %s; EXCEPTION WHEN unique_violation THEN END; END LOOP; END $$`,
-				rows/100, fill(100))
-		}},
+		{name: "a savepoint for each 100 rows", sql: savepoints("false")},
+		{name: "1 % of those savepoints roll back", sql: savepoints("n % 100 = 0")},
 	}
 }
 

@@ -92,12 +92,16 @@ func (l *load) transaction(ctx context.Context, conn *pgx.Conn, rng *rand.Rand, 
 		}
 		if first < n {
 			err := pgx.BeginFunc(ctx, tx, func(savepoint pgx.Tx) error {
-				return cmp.Or(insert(ctx, savepoint, rng, 1), l.pad(ctx, savepoint, rng), errRollback)
+				err := insert(ctx, savepoint, rng, 1)
+				if err == nil && l.padded && rng.IntN(50) == 0 { // rarely, since the leader then stops streaming
+					err = l.pad(ctx, savepoint, rng)
+				}
+				return cmp.Or(err, errRollback)
 			})
 			if !errors.Is(err, errRollback) {
 				return err
 			}
-			if err := insert(ctx, tx, rng, n-first); err != nil {
+			if err := pgx.BeginFunc(ctx, tx, func(kept pgx.Tx) error { return insert(ctx, kept, rng, n-first) }); err != nil {
 				return err
 			}
 		}

@@ -1,0 +1,127 @@
+package pump
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/replication"
+	"github.com/relay/relay/slot"
+)
+
+// An application can use up max_connections, typically behind the locks of the same migration that makes a leader check a
+// subtransaction, wait for its walsender, or change its protocol. Replication connections have a limit of their own, so the
+// leader then asks what it cannot do without over one of those. They take only simple queries, which rules out an inspection.
+
+// askAsWalsender is ask over a replication connection.
+func (p *Pump) askAsWalsender(ctx context.Context, question func(context.Context, *pgx.Conn) error) error {
+	database, err := p.database()
+	if err != nil {
+		return err
+	}
+	database = database.Copy()
+	database.RuntimeParams["replication"] = "database"
+	ctx, cancel := context.WithTimeout(ctx, p.askTimeout())
+	defer cancel()
+	conn, err := pgx.ConnectConfig(ctx, database)
+	if err != nil {
+		return err
+	}
+	defer servers.HangUp(ctx, conn)
+	return question(ctx, conn)
+}
+
+// walsender identifies a holder of the slot by what a simple query can see.
+type walsender struct {
+	slot          string
+	pid           uint32 // 0: nobody
+	serverStarted time.Time
+}
+
+func (p *Pump) walsender(session *replication.Session) walsender {
+	return walsender{slot: p.cfg.Slot.Slot, pid: session.PID(), serverStarted: p.catalogue.Started}
+}
+
+// positions are the slot's confirmed LSN and the end of the WAL.
+type positions struct{ confirmed, end pglogrepl.LSN }
+
+// holds returns an error unless w is the slot's holder on this server.
+func (w walsender) holds(ctx context.Context, conn *pgx.Conn) (at positions, err error) {
+	err = conn.QueryRow(ctx, `SELECT confirmed_flush_lsn::text, pg_current_wal_flush_lsn()::text FROM pg_replication_slots
+		WHERE slot_name = $1::name AND coalesce(active_pid, 0) = $2::int AND pg_postmaster_start_time() = $3::timestamptz`,
+		pgx.QueryExecModeSimpleProtocol, w.slot, w.pid, w.serverStarted).Scan(&at.confirmed, &at.end)
+	if errors.Is(err, pgx.ErrNoRows) {
+		err = errors.New("the server, or the holder of the slot, has changed")
+	}
+	return at, err
+}
+
+// heldBy is walsender.holds over a replication connection.
+func (p *Pump) heldBy(ctx context.Context, w walsender) (at positions, err error) {
+	err = p.askAsWalsender(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+		at, err = w.holds(ctx, conn)
+		return err
+	})
+	return at, err
+}
+
+// errStillHeld marks a failed inspection in spite of which the session is known to hold the slot.
+var errStillHeld = errors.New("the session still holds the slot")
+
+// inspectBeside is inspect for a relay with a session. Its error can be errStillHeld.
+func (p *Pump) inspectBeside(ctx context.Context, w walsender) (slot.State, error) {
+	state, err := p.inspect(ctx)
+	if servers.NoFreeConnection(err) {
+		if _, unheld := p.heldBy(ctx, w); unheld == nil {
+			err = fmt.Errorf("%w: %w", errStillHeld, err)
+		}
+	}
+	return state, err
+}
+
+// tryOrRetake is try, except that a leader which has left the slot only to change its protocol needs no ordinary connection.
+func (p *Pump) tryOrRetake(ctx context.Context) (*lease, error) {
+	held, err := p.try(ctx)
+	if p.left != nil && servers.NoFreeConnection(err) {
+		var failed error
+		if held, failed = p.retake(ctx, p.left); failed != nil {
+			p.log.Debug("the slot could not be taken without an ordinary connection", "err", failed)
+			return nil, err
+		}
+		err = nil
+	}
+	p.left = nil
+	return held, err
+}
+
+// retake opens a session without an inspection. That is as safe as the last session was, as long as the server has not restarted,
+// and nobody else has moved the slot.
+func (p *Pump) retake(ctx context.Context, last *lease) (*lease, error) {
+	untouched := func(w walsender) (positions, error) {
+		at, err := p.heldBy(ctx, w)
+		if err == nil && at.confirmed > last.session.Confirmed() {
+			err = errors.New("somebody else has advanced the slot")
+		}
+		return at, err
+	}
+	if _, err := untouched(walsender{slot: p.cfg.Slot.Slot, serverStarted: p.catalogue.Started}); err != nil {
+		return nil, err
+	}
+	session, err := p.open(ctx)
+	if err != nil {
+		return nil, err
+	}
+	at, err := untouched(p.walsender(session))
+	if err != nil {
+		return nil, errors.Join(err, p.closeSession(ctx, session))
+	}
+	p.knowTables()
+	held := &lease{session: session, holder: last.holder, confirmed: at.confirmed, end: at.end, visit: last.visit}
+	held.holder.pid = int32(session.PID())
+	return held, nil
+}

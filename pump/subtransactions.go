@@ -1,0 +1,77 @@
+package pump
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/servers"
+)
+
+// verifier asks whether the subtransactions of a streamed transaction were rolled back, which PostgreSQL does not always
+// announce.
+type verifier struct {
+	task *task[struct{}]
+	conn pollConn
+}
+
+// verifyAgain is the pause after a check that has failed.
+const verifyAgain = 500 * time.Millisecond
+
+// verify answers replication.ErrUnverified, by a task beside the loop.
+func (l *leader) verify(work context.Context, now time.Time) {
+	v := &l.verifier
+	if v.task != nil {
+		if !v.task.ended() {
+			return
+		}
+		l.session.Verify(v.task.err)
+		v.task = nil
+	}
+	xids := l.session.Unverified()
+	if len(xids) == 0 {
+		v.conn.closeIfIdle(work, now)
+		return
+	}
+	sender := l.walsender(l.session)
+	v.task = startTask(work, l.wake, func(ctx context.Context) (struct{}, error) {
+		return struct{}{}, v.noneRolledBack(ctx, l.Pump, sender, xids)
+	})
+}
+
+// noneRolledBack repeats a check that fails for the session timeout, because a fallback makes PostgreSQL decode the transaction
+// again.
+func (v *verifier) noneRolledBack(ctx context.Context, p *Pump, sender walsender, xids []uint32) error {
+	var doubt *string
+	question := func(ctx context.Context, conn *pgx.Conn) error {
+		if _, err := sender.holds(ctx, conn); err != nil { // after a failover, another server reuses the xids
+			return err
+		}
+		return conn.QueryRow(ctx, rolledBackSQL, pgx.QueryExecModeSimpleProtocol, xids).Scan(&doubt)
+	}
+	for began := time.Now(); ; {
+		err := v.conn.ask(ctx, p, question)
+		if servers.NoFreeConnection(err) {
+			err = p.askAsWalsender(ctx, question)
+		}
+		switch {
+		case err == nil && doubt != nil:
+			return fmt.Errorf("%s, and PostgreSQL has sent no Stream Abort", *doubt)
+		case err == nil:
+			return nil
+		case time.Since(began) >= p.cfg.SessionTimeout || !sleep(ctx, verifyAgain):
+			return fmt.Errorf("check its subtransactions: %w", err)
+		}
+		p.log.Debug("the subtransactions could not be checked, trying again", "err", err)
+	}
+}
+
+// rolledBackSQL finds a subtransaction that is not known to have survived. An xid gets the epoch that puts it nearest to the
+// present. "in progress" passes: the commit record is flushed, and its backend may still wait for a synchronous standby.
+const rolledBackSQL = `
+SELECT (SELECT format('subtransaction %s is %s', xid, coalesce(status, 'unknown'))
+	FROM (SELECT pg_snapshot_xmax(pg_current_snapshot())::text::bigint) AS present (next), unnest($1::bigint[]) AS xid,
+		pg_xact_status((next + ((xid - next + 2147483648) & 4294967295) - 2147483648)::text::xid8) AS status
+	WHERE status IS NULL OR status NOT IN ('committed', 'in progress') LIMIT 1)`

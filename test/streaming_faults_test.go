@@ -1,0 +1,119 @@
+package test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
+)
+
+// A walsender that finds a subtransaction rolled back while it streams it also discards the catalog changes of other sessions
+// that it had queued. It then decodes the rest of the transaction with an outdated catalog.
+func TestStreaming_OutdatedCatalog(t *testing.T) {
+	t.Parallel()
+	const event = `INSERT INTO outbox VALUES ('00000000-0000-7000-8000-000000000001', `
+	for name, c := range map[string]struct{ beside, after, header string }{
+		"error":         {`TRUNCATE spare`, `INSERT INTO spare (id) VALUES (NULL); ` + event + `'a', '1')`, ""},
+		"skipped event": {`ALTER TABLE outbox ATTACH PARTITION spare FOR VALUES IN ('b')`, event + `'b', '1')`, ""},
+		"lost header":   {`ALTER TABLE outbox ADD headers jsonb`, event + `'a', '1', '{"Tenant": "ann"}')`, "ann"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := harness.New(t, harness.Config{Postgres: streamingPostgres(t, sandbox.PG(t).Major()), Stream: window100ms, DDL: []string{
+				`CREATE TABLE outbox (id uuid, topic text, payload jsonb) PARTITION BY LIST (topic)`,
+				`CREATE TABLE outbox_a PARTITION OF outbox FOR VALUES IN ('a')`,
+				`CREATE TABLE spare (LIKE outbox); CREATE TABLE neighbour (text text)`,
+			}})
+			exec := inSession(t, w)
+			exec(`BEGIN; SAVEPOINT s; INSERT INTO neighbour VALUES ('x')`)
+			w.Exec(c.beside)
+			exec(bulkSQL + `; ROLLBACK TO s; ` + c.after + `; COMMIT`)
+			w.Exec(`INSERT INTO outbox VALUES ($1, 'a', '2')`, eventID(2))
+			w.Start()
+			w.ExpectIDs(eventIDs(1, 2))
+			if got := strings.Join(w.Messages()[0].Header["Tenant"], ""); got != c.header {
+				t.Errorf("the header is %q, want %q", got, c.header)
+			}
+		})
+	}
+}
+
+// The proxy stands in for a server with a bug in streaming, since the known ones are fixed or follow a Stream Abort.
+func TestStreaming_InternalError(t *testing.T) {
+	t.Parallel()
+	w, _ := streamingWorld(t)
+	internal, _ := (&pgproto3.ErrorResponse{Severity: "ERROR", Code: "XX000", Message: "a bug in streaming"}).Encode(nil)
+	database, _ := frugalProxy(t, w.Database, func(message []byte) []byte {
+		const pgoutputAt = 5 + 25 // after the headers of CopyData and XLogData
+		if len(message) > pgoutputAt && message[0] == 'd' && message[pgoutputAt] == 'S' {
+			return internal
+		}
+		return message
+	})
+	w.Exec(bulkSQL)
+	insert(w, 1, 5)
+	relay := w.Start("--database-url=" + database)
+	w.ExpectIDs(eventIDs(1, 5))
+	if lines(relay.Log(), fallsBack, "a bug in streaming") != 1 {
+		t.Error("want one fallback, with the server's error")
+	}
+}
+
+// PostgreSQL aborts the subtransactions first, and nothing follows that could be decoded wrongly.
+func TestStreaming_WholeRollbackCostsNoSession(t *testing.T) {
+	t.Parallel()
+	w, _ := streamingWorld(t)
+	seen, relay := watchStreaming(w), w.Start()
+	w.Exec(`BEGIN; SAVEPOINT s; ` + bulkSQL + `; RELEASE s`)
+	sandbox.WaitFor(t, harness.Limit, "the transaction is streamed", func() (bool, error) { return seen.blocks.Load() > 0, nil })
+	w.Exec(`ROLLBACK`)
+	insert(w, 1, 1)
+	w.ExpectIDs(eventIDs(1, 1))
+	if seen.aborts.Load() < 2 || lines(relay.Log(), "msg=leading") != 1 {
+		t.Errorf("%d aborts were streamed, or the session has ended", seen.aborts.Load())
+	}
+}
+
+// A leader needs no ordinary connection to check a subtransaction, or to change its protocol.
+func TestStreaming_NoFreeConnection(t *testing.T) {
+	t.Parallel()
+	for _, hosts := range []string{"one host", "two hosts"} {
+		t.Run(hosts, func(t *testing.T) {
+			t.Parallel()
+			pg := ownPostgres(t, map[string]string{
+				"logical_decoding_work_mem": "64kB", "max_connections": "20", "superuser_reserved_connections": "12",
+			})
+			w := harness.New(t, harness.Config{Postgres: pg, Stream: window100ms})
+			neighbours(w)
+			w.Exec(`CREATE ROLE relay LOGIN REPLICATION PASSWORD 'of-the-role' IN ROLE pg_read_all_data, pg_write_all_data`)
+			database := w.Database + "&user=relay&password=of-the-role"
+			if hosts == "two hosts" {
+				database = strings.Replace(database, pg.Addr(), pg.Addr()+","+w.PGProxy.Addr(), 1)
+			}
+			relay := w.Start("--database-url="+database, noAudit)
+			leads(t, relay)
+			for range 8 { // only reserved connections are left, even if relay closes one of its own
+				connect(t, w)
+			}
+
+			w.Exec(`BEGIN; SAVEPOINT s`)
+			w.Exec(insertSQL, eventID(1))
+			w.Exec(`RELEASE s; ` + bulkSQL + `; COMMIT`)
+			insert(w, 2, 4)
+			w.ExpectIDs(eventIDs(1, 4))
+			if lines(relay.Log(), "msg=leading") != 1 {
+				t.Error("the check has cost the session")
+			}
+
+			w.Exec(`BEGIN; SAVEPOINT s; ` + bulkSQL + `; ROLLBACK TO s`)
+			w.Exec(insertSQL, eventID(5))
+			w.Exec(`COMMIT`)
+			w.ExpectIDs(eventIDs(1, 5))
+			relay.WaitLog("SQLSTATE 53300")
+			says(t, "the log", relay.Log(), fallsBack)
+		})
+	}
+}
