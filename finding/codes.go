@@ -48,6 +48,7 @@ const (
 	SlotStale         Code = "slot_stale"            // a later slot of this name has taken over, on another node
 	SlotRepaired      Code = "slot_repaired"         // a relay has recreated the slot, and sent what was missing
 	RepairRefused     Code = "repair_refused"        // sending the missing events could do harm
+	RepairFailed      Code = "repair_failed"         // the automatic repair has failed, and is tried again
 	SlotFailover      Code = "slot_without_failover" // the slot is not copied to the standbys
 	SlotUnfinished    Code = "slot_unfinished"       // somebody is making the slot right now
 	SlotUnreserved    Code = "slot_unreserved"       // the slot is lost at the next checkpoint unless it moves
@@ -142,6 +143,7 @@ const (
 	StreamRepublish       Code = "stream_republish"         // the stream republishes events with their fence
 	StreamChanged         Code = "stream_changed"           // replicas, limits, discard policy or duplicate window differ from the accepted ones
 	StreamReplicas        Code = "stream_replicas"          // one server holds the only copy
+	StreamReplicaBehind   Code = "stream_replica_behind"    // a replica has not followed the stream's leader for minutes
 	StreamFull            Code = "stream_full"              // the stream refuses messages, now or soon
 	StreamSubjectLimit    Code = "stream_subject_limit"     // the stream keeps only some messages of each subject
 	StreamMaxAge          Code = "stream_max_age"           // an outage can outlast the messages
@@ -212,6 +214,10 @@ func (c Code) Section() string {
 		return "sessions-end"
 	case PostgresUnreachable, StandbyNotReady:
 		return "standby-not-ready"
+	case SecondPrimary:
+		return "second-primary"
+	case StreamReplicaBehind:
+		return "replica-behind"
 	case LoginRefused:
 		return "login-refused"
 	case StandbySlotsBlocking:
@@ -222,7 +228,7 @@ func (c Code) Section() string {
 		return "synchronous-standby"
 	case Halted:
 		return "the-relay-does-not-run"
-	case SlotMissing, SlotLost, SlotStale, SlotRepaired, RepairRefused, SlotGap, EventsMayBeLost:
+	case SlotMissing, SlotLost, SlotStale, SlotRepaired, RepairRefused, RepairFailed, SlotGap, EventsMayBeLost:
 		return "the-slot-is-lost"
 	case SlotDanger, SlotUnreserved:
 		return "slot-danger"

@@ -29,6 +29,12 @@ const (
 // PermissionFix is the fix for a user who may not use a subject.
 const PermissionFix = "allow that subject to this user: docs/security.md lists what each command needs"
 
+// fullDiskFix is part of the advice wherever JetStream is absent. A server turns it off when its disk fills, and leaves it off.
+const fullDiskFix = "if a NATS server's log says that its disk was full, free space and restart that server"
+
+// errNoAnswer marks a request that has failed without a response.
+var errNoAnswer = errors.New("no answer")
+
 // explain adds code and fix to an error of a request.
 func explain(err error) error {
 	e := &finding.Error{Code: finding.StreamUnknown, Err: err}
@@ -37,11 +43,13 @@ func explain(err error) error {
 		e.Code, e.Fix = finding.StreamMissing, "create it (relay setup), or check --stream and the account"
 	case errors.Is(err, ErrNoJetStream):
 		e.Code, e.Fix = finding.JetStreamOff, "enable it (nats-server -js, or jetstream {} in its configuration), "+
-			"or check --js-domain and --js-api-prefix"
+			"or check --js-domain and --js-api-prefix\n"+fullDiskFix
 	case errors.Is(err, ErrNoPermission):
 		e.Code, e.Fix = finding.NATSPermission, PermissionFix
 	case errors.Is(err, ErrStreamUnavailable):
-		e.Code, e.Fix = finding.StreamNoLeader, "wait for the cluster, then look at: nats stream info"
+		e.Code, e.Fix = finding.StreamNoLeader, "wait for the cluster, then look at: nats stream info\n"+fullDiskFix
+	case errors.Is(err, errNoAnswer):
+		e.Fix = "check that a majority of the NATS servers runs, and read their logs\n" + fullDiskFix
 	}
 	return e
 }
@@ -91,7 +99,7 @@ func apiRequest(ctx context.Context, nc *nats.Conn, domain, subject string, requ
 	case errors.Is(err, ErrNoPermission):
 		return err
 	case err != nil:
-		return fmt.Errorf("no answer to %s: %w", prefix+subject, err)
+		return fmt.Errorf("%w to %s: %w", errNoAnswer, prefix+subject, err)
 	}
 	var refusal struct {
 		Error *APIError `json:"error"`

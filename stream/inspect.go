@@ -58,6 +58,7 @@ type State struct {
 	FirstTime time.Time // when the oldest present message was stored; zero if there is none
 	LastTime  time.Time // when the last message was stored; zero if there was none
 	Leader    string    // name of the leading server; empty without a cluster
+	Behind    []Replica `json:"-"`
 
 	Leaf *Leaf `json:"-"` // nil unless a large message needs care
 }
@@ -124,10 +125,8 @@ type streamInfo struct {
 		FirstTime time.Time `json:"first_ts"`
 		LastTime  time.Time `json:"last_ts"`
 	} `json:"state"`
-	Cluster *struct {
-		Name   string `json:"name"`
-		Leader string `json:"leader"`
-	} `json:"cluster"`
+	Cluster *clusterInfo `json:"cluster"`
+	Now     time.Time    `json:"ts"`
 }
 
 type streamConfig struct {
@@ -184,7 +183,7 @@ func (i streamInfo) stream() State {
 		s.FirstTime = i.State.FirstTime
 	}
 	if i.Cluster != nil && i.Cluster.Name != "" { // a single 2.12 server calls itself the leader
-		s.Leader = i.Cluster.Leader
+		s.Leader, s.Behind = i.Cluster.Leader, i.Cluster.behind(i.Now)
 	}
 	return s
 }

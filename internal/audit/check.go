@@ -115,8 +115,8 @@ func (a *Auditor) check(ctx context.Context, conn *pgx.Conn, nc *nats.Conn) (now
 
 func (a *Auditor) checkLedger(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, s slot.State, now *facts) (err error) {
 	l := ledger.Ledger{Conn: conn, Slot: a.Slot.Slot}
-	if number := a.Relay.Status().Sessions; number != a.session.number {
-		a.session = session{number: number}
+	if number := a.Relay.Status().Sessions; number != a.session.number || s.Timeline != a.session.timeline {
+		a.session = session{number: number, timeline: s.Timeline}
 	}
 	if a.session.view == nil {
 		a.session.view = &ledger.View{}

@@ -49,9 +49,10 @@ type term struct {
 
 // session is what the audit remembers of the ledger while one session holds the slot. Between two, another relay may have led.
 type session struct {
-	number  uint64
-	view    *ledger.View // nil if it must be read
-	checked reconcile.StreamCheck
+	timeline string // the audit can reach a new primary before the session on the old one has ended
+	number   uint64
+	view     *ledger.View // nil if it must be read
+	checked  reconcile.StreamCheck
 }
 
 // turn checks, and does what is due. term is the context of a sweep, which can outlast the turn.

@@ -15,6 +15,7 @@ const (
 	eventsMissing
 	eventsUnverified
 	consumersStalled
+	twoPrimaries
 )
 
 // Headline returns the clause that a finding adds to "Delivering, but", or "" if it is too mild for that. all has the finding
@@ -28,6 +29,8 @@ func Headline(f finding.Finding, all finding.List, leading bool) string {
 			return "events are missing"
 		}
 		return "events may be missing"
+	case twoPrimaries:
+		return "PostgreSQL has two primaries"
 	case eventsUnverified:
 		return "some events are unverified"
 	case consumersStalled:

@@ -20,6 +20,7 @@ var meanings = map[finding.Code]meaning{ //nolint:gochecknoglobals // constant
 	finding.SlotDanger:      {stage: apart, headline: slotInDanger, resolution: BySafeSlot},
 	finding.SlotGap:         {health: finding.Fail, stage: apart, headline: eventsMissing, resolution: ByClosedGap},
 	finding.EventsMayBeLost: {health: finding.Fail, stage: apart, headline: eventsMissing, resolution: ByInspection},
+	finding.SecondPrimary:   {headline: twoPrimaries, resolution: ByInspection},
 	finding.TableWaits:      {stage: apart, resolution: ByInspection},
 
 	// Events of the past keep no relay from running.
@@ -56,6 +57,7 @@ var meanings = map[finding.Code]meaning{ //nolint:gochecknoglobals // constant
 
 	// A relay that logs one of these retries until the fault is over.
 	finding.PostgresUnreachable: {resolution: ByRecovery},
+	finding.RepairFailed:        {prerequisites: finding.Warn, resolution: ByRecovery},
 	finding.SessionEnded:        {resolution: ByRecovery},
 	finding.NATSUnreachable:     {resolution: ByRecovery},
 	finding.NATSPermission:      {resolution: ByRecovery},

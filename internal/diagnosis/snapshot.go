@@ -42,7 +42,7 @@ func (s Snapshot) StreamFaults() finding.List {
 	if s.Stream == nil {
 		return nil
 	}
-	return slices.Concat(s.Stream.JudgeLimits(), s.Stream.JudgeRepublish(s.Fence, s.Subject), s.Stream.Findings(s.Subject).From(finding.Warn))
+	return slices.Concat(s.Stream.JudgeLimits(), s.Stream.JudgeReplicas(), s.Stream.JudgeRepublish(s.Fence, s.Subject), s.Stream.Findings(s.Subject).From(finding.Warn))
 }
 
 // Stalled returns a finding for each consumer that acks nothing although messages wait.

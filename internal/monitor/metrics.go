@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
+	"github.com/relay/relay/finding"
 	"github.com/relay/relay/publisher"
 	"github.com/relay/relay/pump"
 	"github.com/relay/relay/slot"
@@ -82,6 +83,21 @@ func (m *metrics) ofConsumers(consumers func() (all []stream.Consumer, known boo
 	most("relay_consumer_expired_messages",
 		"Most messages that left the stream before a consumer had them, until that consumer moves on; NaN while unknown.",
 		func(c stream.Consumer) float64 { return float64(c.Expired) })
+}
+
+// ofRedundancy adds the figures about the servers that relay does not use at the moment.
+func (m *metrics) ofRedundancy(hosts func() finding.List, view func() *stream.View) {
+	m.Registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "relay_second_primary", Help: "1 while two hosts of the database URL are writable, as of a check each minute.",
+	}, func() float64 { return truth(len(hosts()) > 0) }))
+	m.Registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "relay_stream_replicas_behind", Help: "Replicas of the stream that are offline, silent or far behind its leader; NaN while unknown.",
+	}, func() float64 {
+		if v := view(); v != nil {
+			return float64(len(v.Behind))
+		}
+		return math.NaN()
+	}))
 }
 
 // Describe and Collect make metrics a prometheus.Collector.

@@ -50,6 +50,8 @@ type Monitor struct {
 	Audit func() *diagnosis.Summary
 	// StreamSettled returns when the stream's settings were last found to be the accepted ones. May be nil.
 	StreamSettled func() time.Time
+	// Hosts returns the findings about hosts of the database URL that are writable at once.
+	Hosts func() finding.List
 
 	Metrics  *metrics
 	history  *history
@@ -62,6 +64,8 @@ func New(f Facts, log *slog.Logger) *Monitor {
 	m := &Monitor{facts: f, plain: log, now: time.Now, Metrics: newMetrics(f.Version), history: &history{}, failures: &failures{}}
 	m.Log = m.failures.watch(log)
 	m.Metrics.ofConsumers(m.consumers)
+	m.Hosts = func() finding.List { return nil }
+	m.Metrics.ofRedundancy(func() finding.List { return m.Hosts() }, m.recentView)
 	m.Metrics.ofAudit(m.audited)
 	return m
 }

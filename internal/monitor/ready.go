@@ -49,18 +49,27 @@ func (m *Monitor) stuck() finding.List {
 	return diagnosis.Snapshot{Stream: &stream.View{State: stream.State{Name: m.facts.Stream}, Consumers: all}}.Stalled()
 }
 
-// consumers returns the consumers as NATS last told them, and asks for the next answer. They are not known before the
-// first answer, and when nobody has asked for long.
+// consumers returns those of recentView.
 func (m *Monitor) consumers() (all []stream.Consumer, known bool) {
-	if m.stream == nil { // nothing is watched yet
-		return nil, false
-	}
-	m.stream.wanted(0)
-	view, at, err := m.stream.last()
-	if err != nil || view == nil || view.Unknown != nil || m.now().Sub(at) > consumersFor {
+	view := m.recentView()
+	if view == nil || view.Unknown != nil {
 		return nil, false
 	}
 	return view.Consumers, true
+}
+
+// recentView returns the stream as NATS last reported it, and asks for the next answer. It is nil before the first answer, and
+// when nobody has asked for long.
+func (m *Monitor) recentView() *stream.View {
+	if m.stream == nil { // nothing is watched yet
+		return nil
+	}
+	m.stream.wanted(0)
+	view, at, err := m.stream.last()
+	if err != nil || m.now().Sub(at) > consumersFor {
+		return nil
+	}
+	return view
 }
 
 func latest(times ...time.Time) (last time.Time) {

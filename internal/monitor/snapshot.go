@@ -24,7 +24,7 @@ type snapshot struct {
 func (m *Monitor) snapshot(now time.Time) snapshot {
 	s := snapshot{status: m.relay.Status(), rates: RatesOf(m.history.looks())}
 	s.danger = JudgeSlot(s.status.Slot, s.status.Provider, s.rates)
-	s.Catalog, s.Audit, s.Subject, s.Fence = s.status.Findings, m.audited(), m.facts.Subject, m.facts.Fence
+	s.Catalog, s.Audit, s.Subject, s.Fence = slices.Concat(s.status.Findings, m.Hosts()), m.audited(), m.facts.Subject, m.facts.Fence
 	s.Stream, s.streamAt, s.viewErr = m.stream.last()
 	if m.StreamSettled != nil {
 		s.settled = m.StreamSettled()

@@ -2,6 +2,7 @@ package servers
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -22,7 +23,12 @@ type Host struct {
 	Err      error      // the host could not be asked, and the fields below are zero
 	Writable bool       // neither in recovery nor read-only by default
 	State    slot.State // State.Slot is nil if the host has no slot of that name
+
+	unreached bool
 }
+
+// unreached reports whether a login has failed without a response from a server.
+func unreached(err error) bool { return err != nil && !errors.As(err, new(*pgconn.PgError)) }
 
 // Hosts inspects all hosts of the database URL at once, whatever its target_session_attrs, and returns them in its order.
 // A silent host delays the answer by the connect timeout, or until ctx ends.
@@ -42,6 +48,11 @@ func (s Config) hostsExcept(ctx context.Context, known address) ([]Host, error) 
 		return nil, err
 	}
 	list := slices.DeleteFunc(addresses(all), func(at address) bool { return at == known })
+	return s.inspectHosts(ctx, ctx, all, list), nil
+}
+
+// inspectHosts gives up a host that has not accepted the connection when login ends.
+func (s Config) inspectHosts(ctx, login context.Context, all *pgx.ConnConfig, list []address) []Host {
 	hosts := make([]Host, len(list))
 	var asking sync.WaitGroup
 	for i, at := range list {
@@ -50,8 +61,8 @@ func (s Config) hostsExcept(ctx context.Context, known address) ([]Host, error) 
 			config.ValidateConnect = nil
 			h := &hosts[i]
 			h.Address = at.String()
-			conn, err := s.dial(ctx, config)
-			if h.Err = err; err != nil {
+			conn, err := s.dial(login, config)
+			if h.Err, h.unreached = err, unreached(err); err != nil {
 				return
 			}
 			defer HangUp(ctx, conn)
@@ -62,7 +73,7 @@ func (s Config) hostsExcept(ctx context.Context, known address) ([]Host, error) 
 		})
 	}
 	asking.Wait()
-	return hosts, nil
+	return hosts
 }
 
 // address is one host of the database URL.

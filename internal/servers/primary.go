@@ -62,6 +62,10 @@ type candidates []candidate
 // connectPrimary connects to the primary among several hosts. The driver would try one after the other, so that a silent
 // host uses up the caller's time, and would settle for a standby.
 func (s Config) connectPrimary(ctx context.Context, all *pgx.ConnConfig) (*pgx.Conn, error) {
+	known := s.survey(all)
+	if known != nil && known.outOfTouch() {
+		known.ask(ctx, s, all)
+	}
 	last, _ := lastPrimary.Load(where(all))
 	var hosts candidates
 	for _, at := range addresses(all) {
@@ -71,7 +75,7 @@ func (s Config) connectPrimary(ctx context.Context, all *pgx.ConnConfig) (*pgx.C
 			hosts = append(hosts, candidate{address: at})
 		}
 	}
-	chosen := hosts.search(ctx, func(ctx context.Context, at address) (*pgx.Conn, error) { return s.dial(ctx, narrow(all, at)) })
+	chosen := hosts.search(ctx, func(ctx context.Context, at address) (*pgx.Conn, error) { return known.dial(ctx, s, all, at) })
 	for i, h := range hosts {
 		if i != chosen && h.conn != nil {
 			HangUp(ctx, h.conn)
@@ -88,10 +92,7 @@ func (s Config) connectPrimary(ctx context.Context, all *pgx.ConnConfig) (*pgx.C
 
 // search dials until a host can be chosen, and returns its index, or -1. No dial outlasts it.
 func (hosts candidates) search(ctx context.Context, dial func(context.Context, address) (*pgx.Conn, error)) int {
-	patience := precedence
-	if deadline, ok := ctx.Deadline(); ok {
-		patience = min(patience, time.Until(deadline)/2)
-	}
+	patience := patienceWithin(ctx)
 	var dialling sync.WaitGroup
 	defer dialling.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -125,6 +126,14 @@ func (hosts candidates) search(ctx context.Context, dial func(context.Context, a
 		}
 	}
 	return -1
+}
+
+// patienceWithin returns how long a silent host is waited for. It leaves the caller half of its time.
+func patienceWithin(ctx context.Context) time.Duration {
+	if deadline, ok := ctx.Deadline(); ok {
+		return min(precedence, time.Until(deadline)/2)
+	}
+	return precedence
 }
 
 // first returns the index of the first host with one of the roles, or -1.

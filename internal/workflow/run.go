@@ -43,6 +43,8 @@ func (p Pipeline) Validate(o RunOptions) error { return p.pumpConfig(o).Validate
 
 // Run delivers events until ctx ends, then drains and returns nil. It returns an error only if a retry cannot help.
 func (p Pipeline) Run(ctx context.Context, o RunOptions) error {
+	servers.Survey(ctx, p.Config) // the first connection would do so, but is in too much of a hurry for a distant host
+
 	// This only saves a restart. If PostgreSQL does not answer, the follower stops the relay before it acts on defaults.
 	quick, cancel := context.WithTimeout(ctx, time.Second)
 	p, _ = p.Resolve(quick)
@@ -113,8 +115,10 @@ func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 		config.Heal = func(ctx context.Context, s slot.State) (bool, error) { return healer.heal(ctx, s, f.wantsFailover()) }
 	}
 	watch := &streamWatch{Pipeline: p}
+	hosts := hostWatch{Pipeline: p, due: make(chan struct{}, 1)}
 	config.Inspected = func(ctx context.Context, conn *pgx.Conn, catalog slot.State) error {
 		watch.inspected(ctx, conn)
+		hosts.inspected(conn, catalog)
 		return f.inspected(ctx, conn, catalog)
 	}
 	relay := pump.New(config, func() (*pgx.ConnConfig, error) { return p.DatabaseFor(draining) }, p.Log)
@@ -123,7 +127,7 @@ func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 		Config: p.Config, Every: cmp.Or(o.AuditEvery, audit.DefaultEvery), Relay: relay, Recorder: recorder, Log: p.Log,
 		SweepRate: cmp.Or(o.SweepRate, audit.DefaultSweepRate),
 	}
-	m.Audit, m.StreamSettled = auditor.Summary, watch.settledAt
+	m.Audit, m.StreamSettled, m.Hosts = auditor.Summary, watch.settledAt, hosts.findings
 	worker := &retentionWorker{Pipeline: p, age: o.Retention, status: relay.Status}
 	worker.register(m.Metrics.Registry)
 	defer m.Watch(draining, relay, watch.open)()
@@ -133,6 +137,7 @@ func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 	defer recorder.Start(ctx, p.Log)()
 	defer auditor.Start(ctx)()
 	defer worker.start(ctx)()
+	defer hosts.start(ctx)()
 	return relay.Run(ctx)
 }
 

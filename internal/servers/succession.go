@@ -1,0 +1,85 @@
+package servers
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/slot"
+)
+
+// This file decides, without I/O, what it means that several hosts of the database URL are writable.
+
+// sighting is what an inspection has shown of a writable host.
+type sighting struct {
+	system  string // empty if the role cannot read it
+	started time.Time
+	// Timelines have eight hexadecimal digits, so they compare as text. Aurora has none.
+	timeline string
+	ledOn    string // the last timeline on which a relay has led the slot, or has created it
+	active   bool   // the slot is held
+
+	from, to time.Time // by this process's clock: the time through which it was seen as this primary
+}
+
+func sight(state slot.State, cfg slot.Config, from, to time.Time) sighting {
+	begin, _ := state.Begin(cfg)
+	s := sighting{
+		system: state.SystemID, started: state.Started, timeline: state.Timeline, active: state.Slot != nil && state.Slot.Active,
+		from: from, to: to,
+	}
+	if cmp.Or(begin.Identity.System, state.SystemID) == state.SystemID { // else a dump has brought another cluster's timelines
+		s.ledOn = cmp.Or(begin.Promotion.Timeline, begin.Timeline)
+	}
+	return s
+}
+
+// sameServer tells two addresses of one server from two servers.
+func (s sighting) sameServer(other sighting) bool {
+	return s.system == other.system && s.timeline == other.timeline && s.started.Equal(other.started)
+}
+
+// supersedes reports whether delivery has moved from the other host to this one. A later timeline alone does not show that: a
+// standby can be promoted by mistake while the application stays.
+func (s sighting) supersedes(other sighting) bool {
+	sameCluster := s.system != "" && s.system == other.system
+	return sameCluster && other.timeline != "" && s.ledOn > other.timeline
+}
+
+// rivals reports whether two servers were writable at the same time. In a switchover they follow each other.
+func (s sighting) rivals(other sighting) bool {
+	return !s.sameServer(other) && !s.to.Before(other.from) && !other.to.Before(s.from)
+}
+
+// retireFix names no host, because relay cannot see where the application writes.
+const retireFix = "stop the host that the application does not use, or rebuild it as a standby"
+
+// formerPrimary is why no connection goes to a host.
+func formerPrimary(successor address) error {
+	return &finding.Error{
+		Code: finding.SecondPrimary, Fix: retireFix,
+		Text: fmt.Sprintf("it is a former primary, since a relay has led on a later timeline on %s", successor),
+	}
+}
+
+// judgeRivals warns of each pair of hosts that are writable at once.
+func judgeRivals(hosts []*surveyed) (l finding.List) {
+	for i, first := range hosts {
+		for _, b := range hosts[i+1:] {
+			a := first
+			if !a.writable() || !b.writable() || !a.seen.rivals(b.seen) {
+				continue
+			}
+			if b.seen.supersedes(a.seen) {
+				a, b = b, a
+			}
+			effect := "relay delivers the events of only one"
+			if a.seen.supersedes(b.seen) {
+				effect = b.String() + " is a former primary, whose events relay does not deliver"
+			}
+			l.Add(finding.Warn, "hosts", finding.SecondPrimary, retireFix, "%s and %s are both writable: %s", a, b, effect)
+		}
+	}
+	return l
+}

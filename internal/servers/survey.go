@@ -1,0 +1,235 @@
+package servers
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/slot"
+)
+
+const (
+	// surveyEvery is the time between two logins to a host that is not in use. A host that stops answering keeps its rank for
+	// as long, so that a restart of the primary does not lead back to its predecessor.
+	surveyEvery = time.Minute
+	// redialAfter applies instead to a host that could not be reached, which has cost it no login.
+	redialAfter = 2 * time.Second
+)
+
+// surveys has a *survey for each list of hosts and slot. It belongs to the process, for the same reason as lastPrimary.
+var surveys sync.Map
+
+// survey remembers what the hosts of a database URL have answered. It is safe for concurrent use.
+type survey struct {
+	turn chan struct{} // full while the hosts are asked
+
+	mu    sync.Mutex
+	hosts []*surveyed // as in the URL
+}
+
+// surveyed is one host of a survey.
+type surveyed struct {
+	address
+	seen   sighting // zero unless it was writable at its last answer
+	failed bool     // it has not answered since
+	heard  time.Time
+	due    time.Time // when it may be asked again
+}
+
+func (h *surveyed) writable() bool { return !h.failed && !h.seen.to.IsZero() }
+
+func (h *surveyed) recent() bool { return time.Since(h.heard) < surveyEvery }
+
+// survey returns nil if there is nothing to compare: only one host, or no slot, as in a consumer's database.
+func (s Config) survey(all *pgx.ConnConfig) *survey {
+	list := addresses(all)
+	if len(list) == 1 || s.Slot.Validate() != nil {
+		return nil
+	}
+	fresh := &survey{turn: make(chan struct{}, 1)}
+	for _, at := range list {
+		fresh.hosts = append(fresh.hosts, &surveyed{address: at})
+	}
+	v, _ := surveys.LoadOrStore([...]string{where(all), s.Slot.Slot, s.Slot.Publication}, fresh)
+	return v.(*survey)
+}
+
+// Survey asks the hosts that are due, so that later connections avoid a former primary. A silent host delays it by 2 s.
+func Survey(ctx context.Context, s Config) {
+	if s.survey(s.Database) == nil {
+		return
+	}
+	if all, err := s.reparse(); err == nil { // the next connection reports the error
+		s.survey(all).ask(ctx, s, all)
+	}
+}
+
+// Inspected adds an inspection that the caller has made anyway, which saves that host the login of a [Survey].
+func Inspected(s Config, conn *pgx.Conn, state slot.State) {
+	if v := s.survey(s.Database); v != nil {
+		v.note(addresses(conn.Config())[0], Host{Writable: roleOf(conn) == writable, State: state}, s.Slot, time.Now())
+	}
+}
+
+// JudgeHosts warns of hosts that were found writable at the same time. It asks no server.
+func JudgeHosts(s Config) finding.List {
+	v := s.survey(s.Database)
+	if v == nil {
+		return nil
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return judgeRivals(v.hosts)
+}
+
+// ask inspects the hosts that are due, all at once.
+func (v *survey) ask(ctx context.Context, s Config, all *pgx.ConnConfig) {
+	if v == nil {
+		return
+	}
+	select {
+	case v.turn <- struct{}{}:
+		defer func() { <-v.turn }()
+	case <-ctx.Done():
+		return
+	}
+	began := time.Now()
+	patience := patienceWithin(ctx)
+	ctx, cancel := context.WithTimeout(ctx, patience+patience/2) // a host that has let us in is worth a little more
+	defer cancel()
+	login, cancelLogin := context.WithTimeout(ctx, patience)
+	defer cancelLogin()
+	due := v.dueAt(began)
+	answers := s.inspectHosts(ctx, login, all, due)
+	for i, h := range answers {
+		v.note(due[i], h, s.Slot, began)
+	}
+	if at, found := v.preferred(); found { // so the search does not wait for a silent host again
+		lastPrimary.LoadOrStore(where(all), at)
+	}
+	for i, h := range answers { // last, so that other connections wait for all answers
+		if !h.unreached {
+			v.heard(due[i])
+		}
+	}
+}
+
+func (v *survey) dueAt(now time.Time) (due []address) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for _, h := range v.hosts {
+		if !now.Before(h.due) {
+			due = append(due, h.address)
+		}
+	}
+	return due
+}
+
+// note takes the answer to a question that began at a time.
+func (v *survey) note(at address, answer Host, cfg slot.Config, began time.Time) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	h, now := v.host(at), time.Now()
+	h.failed, h.due = answer.Err != nil, now.Add(surveyEvery)
+	switch {
+	case answer.unreached:
+		h.due = now.Add(redialAfter)
+	case answer.Writable:
+		seen := sight(answer.State, cfg, began, now)
+		if seen.sameServer(h.seen) {
+			seen.from = h.seen.from
+		}
+		h.seen = seen
+	case !h.failed:
+		h.seen = sighting{}
+	}
+}
+
+// host returns a throwaway entry for an address that BeforeConnect has changed. The caller holds mu.
+func (v *survey) host(at address) *surveyed {
+	if i := slices.IndexFunc(v.hosts, func(h *surveyed) bool { return h.address == at }); i >= 0 {
+		return v.hosts[i]
+	}
+	return &surveyed{}
+}
+
+// preferred returns where a new process begins: on the leader's host, or else on the first writable one. Were it to lead on a
+// standby that was promoted by mistake, all relays would follow it.
+func (v *survey) preferred() (at address, found bool) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for _, h := range v.hosts {
+		switch {
+		case !h.writable():
+		case h.seen.active:
+			return h.address, true
+		case !found:
+			at, found = h.address, true
+		}
+	}
+	return at, found
+}
+
+// heard notes that a server has responded, if only to say that it is full or starting.
+func (v *survey) heard(at address) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.host(at).heard = time.Now()
+}
+
+// outOfTouch reports whether the process is new, or may have missed a whole failover. A standby relay is neither, so its takeover
+// waits for no other host.
+func (v *survey) outOfTouch() bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return !slices.ContainsFunc(v.hosts, (*surveyed).recent)
+}
+
+// successor returns a host that supersedes this one, or that may do so if this one was not writable at its last answer.
+func (v *survey) successor(of address) (at address, found bool) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	own := v.host(of).seen
+	for _, h := range v.hosts {
+		otherPrimary := h.address != of && h.recent() && !h.seen.to.IsZero()
+		if otherPrimary && (own.to.IsZero() || h.seen.supersedes(own)) {
+			return h.address, true
+		}
+	}
+	return at, false
+}
+
+// dial is Config.dial that refuses a former primary. It does so only after a fresh inspection, because the host may have been
+// rewound and promoted since the last one.
+func (v *survey) dial(ctx context.Context, s Config, all *pgx.ConnConfig, at address) (*pgx.Conn, error) {
+	conn, err := s.dial(ctx, narrow(all, at))
+	if v == nil || unreached(err) {
+		return conn, err
+	}
+	if v.heard(at); err != nil {
+		return nil, err
+	}
+	if roleOf(conn) != writable {
+		v.note(at, Host{}, s.Slot, time.Now())
+		return conn, nil
+	}
+	if _, suspect := v.successor(at); !suspect {
+		return conn, nil
+	}
+	state, err := slot.Inspect(ctx, conn, s.Slot)
+	if err == nil {
+		v.note(at, Host{Writable: true, State: state}, s.Slot, time.Now())
+		if successor, found := v.successor(at); found {
+			err = formerPrimary(successor)
+		}
+	}
+	if err != nil {
+		HangUp(ctx, conn)
+		return nil, err
+	}
+	return conn, nil
+}

@@ -1,0 +1,71 @@
+package servers
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/slot"
+)
+
+func withSlot(t *testing.T, s Config) Config {
+	t.Helper()
+	s.Slot = slot.Config{Slot: sandbox.Name(t), Publication: "relay", Tables: []outbox.Table{{Schema: "public", Name: "outbox"}}}
+	return s
+}
+
+func TestSurveyLogsInOnceAMinute(t *testing.T) {
+	t.Parallel()
+	s, _ := twoHosts(t)
+	var logins atomic.Int64
+	s = withSlot(t, s)
+	s.BeforeConnect = func(context.Context, *pgx.ConnConfig) error {
+		logins.Add(1)
+		return nil
+	}
+	v, began := s.survey(s.Database), time.Now()
+	sandbox.WaitFor(t, 30*time.Second, "both hosts have answered", func() (bool, error) {
+		Survey(t.Context(), s)
+		return v.dueAt(began.Add(time.Minute)) == nil, nil
+	})
+	before := logins.Load()
+	if Survey(t.Context(), s); logins.Load() != before || len(v.dueAt(time.Now().Add(time.Minute))) != 2 {
+		t.Errorf("%d more logins at once, or none after a minute", logins.Load()-before)
+	}
+	if found := JudgeHosts(s); found != nil {
+		t.Errorf("two addresses of one server: %v", found)
+	}
+}
+
+func TestConnectDoesNotWaitForASurvey(t *testing.T) {
+	t.Parallel()
+	s, hosts := twoHosts(t)
+	s = withSlot(t, s)
+	hosts[1].Freeze()
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	if _, err := s.DatabaseFor(ctx); err != nil {
+		t.Fatal(err)
+	}
+	s.survey(s.Database).turn <- struct{}{} // one that never ends
+	if _, err := s.DatabaseFor(ctx); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// An operator who stops the later primary for good wants the former one back.
+func TestSilentSuccessorCountsForAMinute(t *testing.T) {
+	t.Parallel()
+	for ago, want := range map[time.Duration]bool{time.Second: true, time.Minute: false} {
+		former := &surveyed{address: address{"a", 1}, seen: sighting{system: "x", timeline: "00000001", to: time.Now()}}
+		later := &surveyed{address: address{"b", 2}, failed: true, heard: time.Now().Add(-ago), seen: sighting{system: "x", ledOn: "00000002", to: time.Unix(1, 0)}}
+		if _, found := (&survey{hosts: []*surveyed{former, later}}).successor(former.address); found != want {
+			t.Errorf("%s after its last answer, it counts: %t", ago, found)
+		}
+	}
+}

@@ -1,0 +1,59 @@
+package workflow
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/slot"
+)
+
+// hostWatch surveys the other hosts of the database URL beside a relay, so that none of them delays it. If one has superseded
+// the relay's host, the next inspection connects there, and a leader then ends its session.
+type hostWatch struct {
+	Pipeline
+	due chan struct{}
+}
+
+// inspected follows each of the relay's inspections. A survey thus has one interval to reach the standbys, before the leader's
+// next inspection acts on it and frees the slot.
+func (w hostWatch) inspected(conn *pgx.Conn, catalog slot.State) {
+	servers.Inspected(w.Config, conn, catalog)
+	select {
+	case w.due <- struct{}{}:
+	default:
+	}
+}
+
+func (w hostWatch) findings() finding.List { return servers.JudgeHosts(w.Config) }
+
+// start runs until stop is called.
+func (w hostWatch) start(ctx context.Context) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var owner sync.WaitGroup
+	owner.Go(func() {
+		for logged := finding.List(nil); ; {
+			select {
+			case <-ctx.Done():
+				return
+			case <-w.due:
+			}
+			servers.Survey(ctx, w.Config)
+			found := w.findings()
+			for _, f := range found {
+				if !slices.Contains(logged, f) {
+					w.Log.Warn("PostgreSQL has two primaries", "code", f.Code, "reason", f.Text, "fix", f.Fix)
+				}
+			}
+			logged = found
+		}
+	})
+	return func() {
+		cancel()
+		owner.Wait()
+	}
+}

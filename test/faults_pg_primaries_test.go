@@ -1,0 +1,102 @@
+package test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
+)
+
+func pairScene(t *testing.T) (*scene, pair) {
+	t.Helper()
+	p := startPair(t, sandbox.PG(t).Major())
+	s := sceneOf(t, p.world(t))
+	s.MustDo("slot", "create")
+	return s, p
+}
+
+// replayed returns a connection to the standby, once that has all that is committed.
+func (p pair) replayed(s *scene) *pgx.Conn {
+	s.t.Helper()
+	primary, end := s.Conn, s.text(`pg_current_wal_flush_lsn()`)
+	defer func() { s.Conn = primary }()
+	s.Conn = p.connect(s.t, s.Database)
+	s.await(`pg_last_wal_replay_lsn() >= $1::text::pg_lsn`, end)
+	return s.Conn
+}
+
+func (p pair) hosts(s *scene, list ...string) string {
+	return "--database-url=" + strings.Replace(s.Database, p.primary.Addr(), strings.Join(list, ","), 1)
+}
+
+func awaitMetric(t *testing.T, relay *harness.Relay, line string) {
+	t.Helper()
+	ask := asks(t, relay.Log)
+	sandbox.WaitFor(t, harness.Limit, "the metrics have "+line, func() (bool, error) {
+		_, metrics := ask("/metrics")
+		return strings.Contains(metrics, "\n"+line+"\n"), nil
+	})
+}
+
+// After a failover the old primary boots, writable and with its slot, and the URL names it first.
+func TestFormerPrimaryIsAvoided(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s, p := pairScene(t)
+	successor := harness.Proxy(t, p.standby.Addr())
+	both := p.hosts(s, p.primary.Addr(), successor.Addr())
+	flags := []string{both, healing, "--listen=127.0.0.1:0", "--audit-every=100ms"}
+	s.deliver(2, flags...)
+	s.stop()
+	standby := p.replayed(s)
+	stopPostgres(t, p.primary, sandbox.Fast, harness.Limit)
+	p.promote(t, s.World, standby)
+	s.relay = s.Start(flags...)
+	leads(t, s.relay)
+	s.deliver(2)
+	s.stop()
+	s.must(p.primary.Start(t.Context()))
+
+	s.deliver(2, flags...) // a new process
+	awaitMetric(t, s.relay, "relay_second_primary 1")
+	says(t, "status", output(t, s.World, "", "status", "--json", "--relay=", both), "second_primary", p.primary.Addr()+" is a former primary")
+	output(t, s.World, "", "verify", both)
+
+	refuse(t, successor, true) // as during a restart
+	s.relay.WaitLog("it is a former primary")
+	refuse(t, successor, false)
+	s.deliver(2)
+	if lines(s.relay.Log(), "events_rolled_back") > 0 {
+		t.Error("it has inferred a rollback")
+	}
+	s.stop()
+
+	refuse(t, successor, true) // a new process cannot know better, and leaves as soon as it does
+	s.relay = s.Start(both, noAudit)
+	leads(t, s.relay)
+	refuse(t, successor, false)
+	s.deliver(2)
+	s.ExpectIDs(eventIDs(1, 10))
+}
+
+// A standby is promoted while the application stays. Even a new relay whose URL names it first stays, too.
+func TestPromotionAloneMovesNoRelay(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s, p := pairScene(t)
+	both := p.hosts(s, p.standby.Addr(), p.primary.Addr())
+	s.deliver(2, both, healing)
+	primary := s.Conn
+	p.promote(t, s.World, p.replayed(s))
+	s.Conn = primary
+	next := s.Start(both, healing)
+	next.WaitLog("code=second_primary")
+	next.WaitLog("standing by")
+	says(t, "status", output(t, s.World, "", "status", "--json", "--relay=", both), "are both writable")
+	stopped(t, s.relay)
+	s.write(2)
+	s.ExpectIDs(eventIDs(1, 4))
+}
