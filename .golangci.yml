@@ -128,6 +128,7 @@ linters:
           files: ["${config-path}/retention/**", "!$test"]
           list-mode: lax
           allow:
+            - github.com/relay/relay/finding$
             - github.com/relay/relay/internal/extsort$
             - github.com/relay/relay/internal/pgtext$
             - github.com/relay/relay/internal/quote$

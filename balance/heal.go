@@ -59,6 +59,9 @@ func (h Heal) Run(ctx context.Context, seen slot.State) (done *Plan, err error) 
 			h.Log.Warn("the slot may have been recreated, and is read as it is", finding.Attrs(err)...)
 			return nil
 		}
+		if err != nil && !errors.Is(err, ErrRefused) && ctx.Err() == nil {
+			return reconcile.RepairFailed(ctx, conn, h.Slot, err)
+		}
 		return err
 	})
 	return done, err

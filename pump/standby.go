@@ -106,7 +106,11 @@ func (p *Pump) standsBy(reason error) (time.Duration, error) {
 		explained.Text = "cannot use PostgreSQL: " + explained.Error()
 		return 0, &FinalError{explained}
 	}
-	p.setState(StateStandby, "PostgreSQL: "+explained.Error())
+	waitsFor, repairFails := explained.Error(), explained.Code == finding.RepairFailed
+	if !repairFails {
+		waitsFor = "PostgreSQL: " + waitsFor
+	}
+	p.setState(StateStandby, waitsFor)
 	backoff := p.retry.next()
 	wait := backoff
 	if !slot.Permanent(reason) { // a failover can end at any moment: only the log backs off further
@@ -115,7 +119,11 @@ func (p *Pump) standsBy(reason error) (time.Duration, error) {
 	if now := time.Now(); !now.Before(p.warnAt) {
 		p.warnAt = now.Add(backoff)
 		attrs := append(finding.Attrs(explained), "backoff", wait.Round(time.Millisecond))
-		p.log.Warn("PostgreSQL cannot be used, trying again", attrs...)
+		if repairFails {
+			p.log.Warn("the slot is not repaired, trying again", attrs...)
+		} else {
+			p.log.Warn("PostgreSQL cannot be used, trying again", attrs...)
+		}
 	}
 	return wait, nil
 }

@@ -87,6 +87,7 @@ SELECT jsonb_build_object(
 				greatest(stats_reset, pg_stat_get_bgwriter_stat_reset_time()) AS since
 			FROM pg_stat_get_replication_slot(s.slot_name::text) WHERE s.datoid IS NOT NULL) r ON true),
 	'replacing', EXISTS (SELECT FROM pg_get_replication_slots() r WHERE r.slot_name = $6::name AND r.temporary),
+	'refilling', (SELECT r.confirmed_flush_lsn IS NOT NULL FROM pg_get_replication_slots() r WHERE r.slot_name = $6::name AND r.temporary),
 	'publication', (SELECT to_jsonb(p) || jsonb_build_object(
 			'comment', obj_description(p.oid, 'pg_publication'), 'may_comment', pg_has_role(p.pubowner, 'USAGE'),
 			'older_than_slot', (SELECT ` + publicationOlder("s.catalog_xmin") + ` FROM s),

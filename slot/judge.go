@@ -103,6 +103,10 @@ func (j *judge) slot() {
 		if s != nil {
 			code = finding.SlotLost
 		}
+		if j.Refilling {
+			add(finding.Fail, code, "wait: the log of the repair shows its progress", "is being recreated: a repair finds and sends the missing events")
+			return
+		}
 		add(finding.Fail, code, "wait, or end the transactions that this lists:\n"+writersSQL,
 			"is being recreated: a repair waits for the running write transactions of all databases, and then sends the missing events")
 		return

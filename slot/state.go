@@ -55,6 +55,7 @@ type State struct {
 
 	Slot        *Slot        `json:"slot"`
 	Replacing   bool         `json:"replacing"` // a repair is creating the slot's successor
+	Refilling   bool         `json:"refilling"` // that successor is ready, so the repair waits for no transaction
 	Publication *Publication `json:"publication"`
 	Tables      []Table      `json:"tables"` // all whose names the configuration has, or stands for
 	Table       *Table       `json:"-"`      // the one that this state is about: see [State.Each]

@@ -60,7 +60,7 @@ func Examine(ctx context.Context, c servers.Config, o DoctorOptions) (*DoctorRep
 			encryption(pg.TLS, pg.Address, "add sslmode=verify-full and sslrootcert to --database-url"))...)
 		repair, heals := s.judgeHealing(ctx)
 		pg.RepairsFailover = heals && o.Leader.RepairLostSlot
-		report.add(onPostgres, report.judgeTables(ctx, s, &pg, int(nats.MessageBytes()), o)...)
+		report.add(onPostgres, s.withFailedRepair(report.judgeTables(ctx, s, &pg, int(nats.MessageBytes()), o))...)
 		report.add(onPostgres, slices.Concat(s.judgeExposure(ctx), s.judgeState(ctx), s.judgeEvidence(ctx), repair, s.judgeNextEvent(ctx))...)
 	}
 	report.add(onNATS, nats.Findings()...)

@@ -118,8 +118,12 @@ func (j *natsJudge) noStream() {
 const defaultSyncInterval = 2 * time.Minute
 
 func (j *natsJudge) replicas() {
+	if gone := j.Stream.JudgeReplicas(); gone != nil {
+		j.List = append(j.List, gone...)
+		return
+	}
 	if n := j.Stream.Replicas; n > 1 {
-		j.OK("replicas", "%d", n)
+		j.OK("replicas", "%d%s", n, behindText(len(j.Stream.Behind)))
 		return
 	}
 	if j.ConfirmDelay > defaultSyncInterval {

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go"
 
+	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/diagnosis"
 	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/internal/servers"
@@ -23,6 +24,7 @@ type snapshot struct {
 	seen     servers.Observation
 	state    *slot.State        // that of seen; nil after stateErr
 	audit    *diagnosis.Summary // as stored; nil if there is none
+	repair   finding.List       // why the automatic repair fails
 	stateErr error
 	conn     *pgx.Conn
 
@@ -56,6 +58,9 @@ func (s *snapshot) inspectSlot(ctx context.Context, conn *pgx.Conn) error {
 	}
 	if s.audit, err = reconcile.LoadSummary(ctx, conn, s.Slot.Slot); err != nil {
 		return servers.Explain("cannot read the result of the audit", err)
+	}
+	if s.repair, err = reconcile.JudgeFailedRepair(ctx, conn, s.Slot, state); err != nil {
+		return servers.Explain("cannot read the result of the last repair", err)
 	}
 	s.seen = servers.WithoutStream(state) // until NATS has answered, too
 	s.state = &s.seen.State

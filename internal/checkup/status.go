@@ -46,6 +46,7 @@ type answers struct {
 	standbys  finding.List // that hold events back
 	rollback  finding.List // of stored events
 	waiting   finding.List // about the rows of unpublished tables
+	hosts     finding.List // that are writable at once
 	overdue   bool
 	still     time.Duration // for so long nothing has moved; 0 if something has, or if it was not checked
 }
@@ -53,7 +54,8 @@ type answers struct {
 // Look asks the servers and the leader once. It returns an error if PostgreSQL could not be asked; the report is valid
 // in any case.
 func (q Status) Look(ctx context.Context) (*StatusReport, *slot.State, error) {
-	a := &answers{snapshot: takeSnapshot(ctx, q.Config)}
+	servers.Survey(ctx, q.Config)
+	a := &answers{snapshot: takeSnapshot(ctx, q.Config), hosts: servers.JudgeHosts(q.Config)}
 	defer a.close(ctx)
 	a.askConsumers(ctx)
 	if a.stateErr == nil {

@@ -27,7 +27,8 @@ func (q Status) judge(a *answers) *StatusReport {
 		if a.leader != nil {
 			r.Audit = diagnosis.Latest(a.audit, a.leader.Audit)
 		}
-		both.Catalog, both.Audit = slices.Concat(withWaitingRows(a.state.Findings(q.Slot), a.waiting), a.state.JudgeServed(q.Slot), a.next, a.standbys, a.rollback), r.Audit
+		catalog := a.withFailedRepair(withWaitingRows(a.state.Findings(q.Slot), a.waiting))
+		both.Catalog, both.Audit = slices.Concat(catalog, a.state.JudgeServed(q.Slot), a.next, a.standbys, a.rollback, a.hosts), r.Audit
 		q.addState(r, a)
 	}
 	if a.view != nil {

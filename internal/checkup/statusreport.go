@@ -95,7 +95,8 @@ type streamReport struct {
 	LastSequence           uint64     `json:"last_sequence"`
 	LastStoredAt           *time.Time `json:"last_stored_at"`
 	Replicas               int        `json:"replicas"`
-	Storage                string     `json:"storage"` // file or memory
+	ReplicasBehind         int        `json:"replicas_behind"` // offline, silent or far behind the stream's leader at this moment
+	Storage                string     `json:"storage"`         // file or memory
 	DuplicateWindowSeconds float64    `json:"duplicate_window_seconds"`
 	Mode                   string     `json:"mode"` // batched or single
 }
@@ -128,7 +129,8 @@ func ReportLeader(h *slot.Holder) *LeaderReport {
 func reportStream(s stream.State) *streamReport {
 	r := &streamReport{
 		Name: s.Name, Messages: s.Messages, Bytes: s.Bytes, FirstSequence: s.FirstSeq, LastSequence: s.LastSeq,
-		Replicas: s.Replicas, Storage: s.Storage, DuplicateWindowSeconds: s.DuplicateWindow.Seconds(), Mode: s.Mode(),
+		Replicas: s.Replicas, ReplicasBehind: len(s.Behind),
+		Storage: s.Storage, DuplicateWindowSeconds: s.DuplicateWindow.Seconds(), Mode: s.Mode(),
 	}
 	if !s.LastTime.IsZero() {
 		r.LastStoredAt = new(s.LastTime.UTC())

@@ -55,7 +55,7 @@ func PrintStatus(w io.Writer, p human.Paper, c servers.Config, r *StatusReport, 
 		if s.LastStoredAt != nil {
 			messages += ", the last " + human.Span(time.Since(*s.LastStoredAt)) + " ago"
 		}
-		statusRow(b, p, "stream", fmt.Sprintf("%s, %s, %s", s.Name, s.Storage, human.Plural(s.Replicas, "replica", "replicas")),
+		statusRow(b, p, "stream", fmt.Sprintf("%s, %s, %s", s.Name, s.Storage, human.Plural(s.Replicas, "replica", "replicas")+behindText(s.ReplicasBehind)),
 			messages)
 	}
 	if r.Audit != nil {
@@ -213,4 +213,12 @@ func walText(r *StatusReport) string {
 	}
 	return fmt.Sprintf("%s unconfirmed, %s by the oldest transaction", human.Size(*r.Lag.Bytes),
 		human.Size(*r.Slot.TransactionBytes))
+}
+
+// behindText follows the number of a stream's replicas.
+func behindText(replicas int) string {
+	if replicas == 0 {
+		return ""
+	}
+	return fmt.Sprintf(" (%d behind)", replicas)
 }
