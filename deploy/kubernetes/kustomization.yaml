@@ -15,6 +15,8 @@ configMapGenerator:
   - name: relay
     literals:
       - RELAY_SLOT=outbox_relay
+      # A leader that has lost NATS leaves the slot to the standby.
+      - RELAY_YIELD_AFTER=10s
       # - RELAY_TABLE=public.outbox
       # - RELAY_RETENTION=72h
       # Recreate the slot after a failover; relay doctor says whether that would work: docs/high-availability.md

@@ -6,19 +6,20 @@ groups:
   - name: relay
     rules:
       - alert: RelayNoLeader
-        # A job that had relays within the hour and has no leader, also when no relay can be scraped any more.
+        # A job that had relays within the hour and has no ready leader, also when no relay can be scraped any more.
+        # A leader that is not ready counts as none, so that the minute does not begin again when it yields.
         expr: |
           (
             group by (job) (last_over_time(relay_leader[1h]))
             unless
-            group by (job) (relay_leader == 1)
+            group by (job) (relay_leader == 1 unless relay_ready == 0)
           )
           or absent(last_over_time(relay_leader[1h]))
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: No relay holds the slot ({{ $labels.job }})
-          description: Nothing is delivered, and PostgreSQL keeps the WAL. If a relay has ended, its exit code says why; GET /readyz on one that runs says why it does not lead.
+          summary: No ready relay holds the slot ({{ $labels.job }})
+          description: Nothing is delivered, and PostgreSQL keeps the WAL. If a relay has ended, its exit code says why; GET /readyz on one that runs says what it waits for.
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#no-leader
 
       - alert: RelayTwoLeaders
@@ -58,6 +59,40 @@ groups:
           summary: A standby could not take over ({{ $labels.instance }})
           description: GET /readyz on it says why.
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#standby-not-ready
+
+      - alert: RelayNoStandby
+        # One relay is left of a job that had more for a quarter of an hour within the last week. The overlap of a lone relay's
+        # rollout is shorter than that.
+        expr: |
+          count by (job) (relay_leader) == 1
+          and
+          max_over_time(count_over_time((count by (job) (relay_leader) > 1)[15m:1m])[7d:5m]) >= 15
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Only one relay is left ({{ $labels.job }})
+          description: If it fails, nothing is delivered. The other one's log or exit code says why it has ended.
+          runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#no-standby
+
+      - alert: RelayReplicaBehind
+        # Longer than a rolling restart of three servers, during which one after the other is behind.
+        expr: max by (job) (relay_stream_replicas_behind) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: A replica of the stream stays behind ({{ $labels.job }})
+          description: The loss of another NATS server can stop delivery. nats stream info names the replica.
+          runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#replica-behind
+
+      - alert: RelaySecondPrimary
+        # Relays check once a minute, and a deposed primary can stay writable for a moment.
+        expr: max by (job) (relay_second_primary) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Two hosts of the database URL are writable ({{ $labels.job }})
+          description: relay delivers the events of only one. relay status names both.
+          runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#second-primary
 
       - alert: RelayLag
         expr: max by (job) (relay_lag_seconds) > 60
