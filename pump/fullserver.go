@@ -1,6 +1,7 @@
 package pump
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,7 +39,7 @@ func (p *Pump) askAsWalsender(ctx context.Context, question func(context.Context
 
 // walsender identifies a holder of the slot by what a simple query can see.
 type walsender struct {
-	slot          string
+	slot          string // a valid name, which needs no escaping
 	pid           uint32 // 0: nobody
 	serverStarted time.Time
 }
@@ -52,13 +53,23 @@ type positions struct{ confirmed, end pglogrepl.LSN }
 
 // holds returns an error unless w is the slot's holder on this server.
 func (w walsender) holds(ctx context.Context, conn *pgx.Conn) (at positions, err error) {
-	err = conn.QueryRow(ctx, `SELECT confirmed_flush_lsn::text, pg_current_wal_flush_lsn()::text FROM pg_replication_slots
-		WHERE slot_name = $1::name AND coalesce(active_pid, 0) = $2::int AND pg_postmaster_start_time() = $3::timestamptz`,
-		pgx.QueryExecModeSimpleProtocol, w.slot, w.pid, w.serverStarted).Scan(&at.confirmed, &at.end)
-	if errors.Is(err, pgx.ErrNoRows) {
-		err = errors.New("the server, or the holder of the slot, has changed")
+	row, err := simpleRow(ctx, conn, fmt.Sprintf(`SELECT confirmed_flush_lsn, pg_current_wal_flush_lsn() FROM pg_replication_slots
+		WHERE slot_name = '%s' AND coalesce(active_pid, 0) = %d AND pg_postmaster_start_time() = '%s'`,
+		w.slot, w.pid, w.serverStarted.Format(time.RFC3339Nano)))
+	if row == nil {
+		return at, cmp.Or(err, errors.New("the server, or the holder of the slot, has changed"))
 	}
-	return at, err
+	return at, errors.Join(at.confirmed.Scan(row[0]), at.end.Scan(row[1]))
+}
+
+// simpleRow returns the first row of a simple query, nil if there is none. The driver's own mode for such queries refuses a server
+// without standard_conforming_strings.
+func simpleRow(ctx context.Context, conn *pgx.Conn, sql string) ([][]byte, error) {
+	results, err := conn.PgConn().Exec(ctx, sql).ReadAll()
+	if err != nil || len(results) == 0 || len(results[0].Rows) == 0 {
+		return nil, err
+	}
+	return results[0].Rows[0], nil
 }
 
 // heldBy is walsender.holds over a replication connection.

@@ -3,11 +3,13 @@ package pump
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/slot"
 )
 
 // verifier asks whether the subtransactions of a streamed transaction were rolled back, which PostgreSQL does not always
@@ -44,12 +46,13 @@ func (l *leader) verify(work context.Context, now time.Time) {
 // noneRolledBack repeats a check that fails for the session timeout, because a fallback makes PostgreSQL decode the transaction
 // again.
 func (v *verifier) noneRolledBack(ctx context.Context, p *Pump, sender walsender, xids []uint32) error {
-	var doubt *string
-	question := func(ctx context.Context, conn *pgx.Conn) error {
+	var doubt [][]byte
+	question := func(ctx context.Context, conn *pgx.Conn) (err error) {
 		if _, err := sender.holds(ctx, conn); err != nil { // after a failover, another server reuses the xids
 			return err
 		}
-		return conn.QueryRow(ctx, rolledBackSQL, pgx.QueryExecModeSimpleProtocol, xids).Scan(&doubt)
+		doubt, err = simpleRow(ctx, conn, fmt.Sprintf(rolledBackSQL, strings.ReplaceAll(fmt.Sprint(xids), " ", ",")))
+		return err
 	}
 	for began := time.Now(); ; {
 		err := v.conn.ask(ctx, p, question)
@@ -58,10 +61,10 @@ func (v *verifier) noneRolledBack(ctx context.Context, p *Pump, sender walsender
 		}
 		switch {
 		case err == nil && doubt != nil:
-			return fmt.Errorf("%s, and PostgreSQL has sent no Stream Abort", *doubt)
+			return fmt.Errorf("subtransaction %s is %s, and PostgreSQL has sent no Stream Abort", doubt[0], doubt[1])
 		case err == nil:
 			return nil
-		case time.Since(began) >= p.cfg.SessionTimeout || !sleep(ctx, verifyAgain):
+		case slot.Permanent(err) || time.Since(began) >= p.cfg.SessionTimeout || !sleep(ctx, verifyAgain):
 			return fmt.Errorf("check its subtransactions: %w", err)
 		}
 		p.log.Debug("the subtransactions could not be checked, trying again", "err", err)
@@ -71,7 +74,7 @@ func (v *verifier) noneRolledBack(ctx context.Context, p *Pump, sender walsender
 // rolledBackSQL finds a subtransaction that is not known to have survived. An xid gets the epoch that puts it nearest to the
 // present. "in progress" passes: the commit record is flushed, and its backend may still wait for a synchronous standby.
 const rolledBackSQL = `
-SELECT (SELECT format('subtransaction %s is %s', xid, coalesce(status, 'unknown'))
-	FROM (SELECT pg_snapshot_xmax(pg_current_snapshot())::text::bigint) AS present (next), unnest($1::bigint[]) AS xid,
+SELECT xid, coalesce(status, 'unknown')
+	FROM (SELECT pg_snapshot_xmax(pg_current_snapshot())::text::bigint) AS present (next), unnest(ARRAY%s::bigint[]) AS xid,
 		pg_xact_status((next + ((xid - next + 2147483648) & 4294967295) - 2147483648)::text::xid8) AS status
-	WHERE status IS NULL OR status NOT IN ('committed', 'in progress') LIMIT 1)`
+	WHERE status IS NULL OR status NOT IN ('committed', 'in progress') LIMIT 1`

@@ -64,6 +64,7 @@ func TestFormerPrimaryIsAvoided(t *testing.T) {
 	awaitMetric(t, s.relay, "relay_second_primary 1")
 	says(t, "status", output(t, s.World, "", "status", "--json", "--relay=", both), "second_primary", p.primary.Addr()+" is a former primary")
 	output(t, s.World, "", "verify", both)
+	output(t, s.World, "", "status", "--relay=", both+"&default_transaction_read_only=on")
 
 	refuse(t, successor, true) // as during a restart
 	s.relay.WaitLog("it is a former primary")
@@ -82,12 +83,17 @@ func TestFormerPrimaryIsAvoided(t *testing.T) {
 	s.ExpectIDs(eventIDs(1, 10))
 }
 
-// A standby is promoted while the application stays. Even a new relay whose URL names it first stays, too.
+// A standby is promoted while the application stays. So does a new relay whose URL names the standby first, also when
+// the primary has no free connection.
 func TestPromotionAloneMovesNoRelay(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	s, p := pairScene(t)
-	both := p.hosts(s, p.standby.Addr(), p.primary.Addr())
+	s.Exec(`ALTER SYSTEM SET superuser_reserved_connections = ` + s.text(`current_setting('max_connections')::int - $1`, freeConnections))
+	stopPostgres(t, p.primary, sandbox.Fast, harness.Limit)
+	startPostgres(t, p.primary, s.World)
+	s.Exec(relayRoleSQL)
+	both := p.hosts(s, p.standby.Addr(), p.primary.Addr()) + asRelayRole
 	s.deliver(2, both, healing)
 	primary := s.Conn
 	p.promote(t, s.World, p.replayed(s))
@@ -99,4 +105,9 @@ func TestPromotionAloneMovesNoRelay(t *testing.T) {
 	stopped(t, s.relay)
 	s.write(2)
 	s.ExpectIDs(eventIDs(1, 4))
+
+	useUpConnections(t, s.World)
+	next.WaitLog("the session still holds the slot")
+	s.write(2)
+	s.ExpectIDs(eventIDs(1, 6))
 }

@@ -1,6 +1,7 @@
 package test
 
 import (
+	"strconv"
 	"strings"
 	"testing"
 
@@ -77,6 +78,20 @@ func TestStreaming_WholeRollbackCostsNoSession(t *testing.T) {
 	}
 }
 
+const (
+	relayRoleSQL    = `CREATE ROLE relay LOGIN REPLICATION PASSWORD 'of-the-role' IN ROLE pg_read_all_data, pg_write_all_data`
+	asRelayRole     = "&user=relay&password=of-the-role"
+	freeConnections = 15 // that are not reserved for superusers
+)
+
+// useUpConnections leaves only reserved connections, even if relay closes one of its own.
+func useUpConnections(t *testing.T, w *harness.World) {
+	t.Helper()
+	for range freeConnections {
+		connect(t, w)
+	}
+}
+
 // A leader needs no ordinary connection to check a subtransaction, or to change its protocol.
 func TestStreaming_NoFreeConnection(t *testing.T) {
 	t.Parallel()
@@ -84,20 +99,21 @@ func TestStreaming_NoFreeConnection(t *testing.T) {
 		t.Run(hosts, func(t *testing.T) {
 			t.Parallel()
 			pg := ownPostgres(t, map[string]string{
-				"logical_decoding_work_mem": "64kB", "max_connections": "20", "superuser_reserved_connections": "12",
+				"logical_decoding_work_mem": "64kB", "max_connections": strconv.Itoa(freeConnections + 12), "superuser_reserved_connections": "12",
 			})
 			w := harness.New(t, harness.Config{Postgres: pg, Stream: window100ms})
 			neighbours(w)
-			w.Exec(`CREATE ROLE relay LOGIN REPLICATION PASSWORD 'of-the-role' IN ROLE pg_read_all_data, pg_write_all_data`)
-			database := w.Database + "&user=relay&password=of-the-role"
+			w.Exec(relayRoleSQL)
+			database := w.Database + asRelayRole
+			if pg.Major() < 19 { // with this, pgx refuses to send a query with arguments as a simple one
+				database += "&standard_conforming_strings=off"
+			}
 			if hosts == "two hosts" {
 				database = strings.Replace(database, pg.Addr(), pg.Addr()+","+w.PGProxy.Addr(), 1)
 			}
 			relay := w.Start("--database-url="+database, noAudit)
 			leads(t, relay)
-			for range 8 { // only reserved connections are left, even if relay closes one of its own
-				connect(t, w)
-			}
+			useUpConnections(t, w)
 
 			w.Exec(`BEGIN; SAVEPOINT s`)
 			w.Exec(insertSQL, eventID(1))

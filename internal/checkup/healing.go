@@ -64,15 +64,15 @@ func kindOfIDs(ctx context.Context, conn *pgx.Conn, cfg slot.Config, s slot.Stat
 	return healing.Random, nil
 }
 
-// withFailedRepair puts the reason why the automatic repair fails before the findings about the slot. Those lose their advice,
-// which assumes that a repair would succeed.
+// withFailedRepair puts the reason why the automatic repair fails before the findings about the slot. During the next attempt
+// those lose their advice to wait for it.
 func (s *snapshot) withFailedRepair(found finding.List) finding.List {
 	if s.repair == nil {
 		return found
 	}
 	all := slices.Concat(s.repair, found)
 	for i, f := range all {
-		if f.Code == finding.SlotMissing || f.Code == finding.SlotLost || f.Code == finding.SlotStale {
+		if s.state.Replacing && f.About == slot.AboutSlot {
 			all[i].Fix = ""
 		}
 	}

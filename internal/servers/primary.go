@@ -76,10 +76,17 @@ func (s Config) connectPrimary(ctx context.Context, all *pgx.ConnConfig) (*pgx.C
 		}
 	}
 	chosen := hosts.search(ctx, func(ctx context.Context, at address) (*pgx.Conn, error) { return known.dial(ctx, s, all, at) })
+	full := chosen > 0 && s.onlyFull(ctx, all, hosts[0])
+	if full {
+		chosen = -1
+	}
 	for i, h := range hosts {
 		if i != chosen && h.conn != nil {
 			HangUp(ctx, h.conn)
 		}
+	}
+	if full {
+		return nil, hosts[0].err
 	}
 	if chosen < 0 {
 		return nil, hosts.noPrimary()
@@ -88,6 +95,22 @@ func (s Config) connectPrimary(ctx context.Context, all *pgx.ConnConfig) (*pgx.C
 		lastPrimary.Store(where(all), h.address)
 	}
 	return hosts[chosen].conn, nil
+}
+
+// onlyFull reports whether the last primary still is one, and merely has no free connection. That is no reason to turn to another
+// writable host. A replication connection has a limit of its own.
+func (s Config) onlyFull(ctx context.Context, all *pgx.ConnConfig, h candidate) bool {
+	if _, superseded := s.survey(all).successor(h.address); superseded || !h.last || !NoFreeConnection(h.err) {
+		return false
+	}
+	config := narrow(all, h.address)
+	config.RuntimeParams["replication"] = "database"
+	conn, err := s.dial(ctx, config)
+	if err != nil {
+		return false
+	}
+	defer HangUp(ctx, conn)
+	return roleOf(conn) == writable
 }
 
 // search dials until a host can be chosen, and returns its index, or -1. No dial outlasts it.

@@ -11,7 +11,7 @@ import (
 
 // This file decides, without I/O, what it means that several hosts of the database URL are writable.
 
-// sighting is what an inspection has shown of a writable host.
+// sighting is what an inspection has shown of a host that is not in recovery.
 type sighting struct {
 	system  string // empty if the role cannot read it
 	started time.Time
@@ -19,15 +19,17 @@ type sighting struct {
 	timeline string
 	ledOn    string // the last timeline on which a relay has led the slot, or has created it
 	active   bool   // the slot is held
+	readOnly bool   // by default, which may be a setting of this role only
 
 	from, to time.Time // by this process's clock: the time through which it was seen as this primary
 }
 
-func sight(state slot.State, cfg slot.Config, from, to time.Time) sighting {
+func sight(h Host, cfg slot.Config, from, to time.Time) sighting {
+	state := h.State
 	begin, _ := state.Begin(cfg)
 	s := sighting{
 		system: state.SystemID, started: state.Started, timeline: state.Timeline, active: state.Slot != nil && state.Slot.Active,
-		from: from, to: to,
+		readOnly: !h.Writable, from: from, to: to,
 	}
 	if cmp.Or(begin.Identity.System, state.SystemID) == state.SystemID { // else a dump has brought another cluster's timelines
 		s.ledOn = cmp.Or(begin.Promotion.Timeline, begin.Timeline)
@@ -44,7 +46,9 @@ func (s sighting) sameServer(other sighting) bool {
 // standby can be promoted by mistake while the application stays.
 func (s sighting) supersedes(other sighting) bool {
 	sameCluster := s.system != "" && s.system == other.system
-	return sameCluster && other.timeline != "" && s.ledOn > other.timeline
+	ledLater := other.timeline != "" && s.ledOn > other.timeline
+	retired := s.readOnly && !other.readOnly
+	return sameCluster && ledLater && !retired
 }
 
 // rivals reports whether two servers were writable at the same time. In a switchover they follow each other.

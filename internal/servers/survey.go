@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/replication"
 	"github.com/relay/relay/slot"
 )
 
@@ -16,7 +17,7 @@ const (
 	// surveyEvery is the time between two logins to a host that is not in use. A host that stops answering keeps its rank for
 	// as long, so that a restart of the primary does not lead back to its predecessor.
 	surveyEvery = time.Minute
-	// redialAfter applies instead to a host that could not be reached, which has cost it no login.
+	// redialAfter applies instead to a host that is unreachable, full or starting, and so has had no login.
 	redialAfter = 2 * time.Second
 )
 
@@ -34,13 +35,13 @@ type survey struct {
 // surveyed is one host of a survey.
 type surveyed struct {
 	address
-	seen   sighting // zero unless it was writable at its last answer
+	seen   sighting // zero unless it was a primary at its last answer
 	failed bool     // it has not answered since
 	heard  time.Time
 	due    time.Time // when it may be asked again
 }
 
-func (h *surveyed) writable() bool { return !h.failed && !h.seen.to.IsZero() }
+func (h *surveyed) writable() bool { return !h.failed && !h.seen.to.IsZero() && !h.seen.readOnly }
 
 func (h *surveyed) recent() bool { return time.Since(h.heard) < surveyEvery }
 
@@ -136,16 +137,17 @@ func (v *survey) note(at address, answer Host, cfg slot.Config, began time.Time)
 	h, now := v.host(at), time.Now()
 	h.failed, h.due = answer.Err != nil, now.Add(surveyEvery)
 	switch {
-	case answer.unreached:
+	case answer.unreached, NoFreeConnection(answer.Err), replication.ServerStopping(answer.Err):
 		h.due = now.Add(redialAfter)
-	case answer.Writable:
-		seen := sight(answer.State, cfg, began, now)
-		if seen.sameServer(h.seen) {
+	case h.failed:
+	case answer.State.InRecovery:
+		h.seen = sighting{}
+	default:
+		seen := sight(answer, cfg, began, now)
+		if seen.sameServer(h.seen) && seen.readOnly == h.seen.readOnly {
 			seen.from = h.seen.from
 		}
 		h.seen = seen
-	case !h.failed:
-		h.seen = sighting{}
 	}
 }
 
@@ -189,8 +191,11 @@ func (v *survey) outOfTouch() bool {
 	return !slices.ContainsFunc(v.hosts, (*surveyed).recent)
 }
 
-// successor returns a host that supersedes this one, or that may do so if this one was not writable at its last answer.
+// successor returns a host that supersedes this one, or that may do so if this one was no primary at its last answer.
 func (v *survey) successor(of address) (at address, found bool) {
+	if v == nil {
+		return at, false
+	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	own := v.host(of).seen
@@ -213,8 +218,8 @@ func (v *survey) dial(ctx context.Context, s Config, all *pgx.ConnConfig, at add
 	if v.heard(at); err != nil {
 		return nil, err
 	}
-	if roleOf(conn) != writable {
-		v.note(at, Host{}, s.Slot, time.Now())
+	if roleOf(conn) == standby {
+		v.note(at, Host{State: slot.State{InRecovery: true}}, s.Slot, time.Now())
 		return conn, nil
 	}
 	if _, suspect := v.successor(at); !suspect {
@@ -222,7 +227,7 @@ func (v *survey) dial(ctx context.Context, s Config, all *pgx.ConnConfig, at add
 	}
 	state, err := slot.Inspect(ctx, conn, s.Slot)
 	if err == nil {
-		v.note(at, Host{Writable: true, State: state}, s.Slot, time.Now())
+		v.note(at, Host{Writable: roleOf(conn) == writable, State: state}, s.Slot, time.Now())
 		if successor, found := v.successor(at); found {
 			err = formerPrimary(successor)
 		}
