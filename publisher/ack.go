@@ -77,6 +77,8 @@ func (e *EpochError) fix() string {
 		return "look at the stream's limits and state (nats stream info), and at the server's log"
 	case finding.NoResponders:
 		return "check that the stream exists, listens to the subject and has a leader: relay status"
+	case finding.Timeout:
+		return "check the network and the NATS servers\n" + stream.FullDiskFix
 	case finding.Permission:
 		return stream.PermissionFix
 	case finding.OtherStream, finding.Answer:

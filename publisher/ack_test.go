@@ -1,6 +1,7 @@
 package publisher
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/nats-io/nats.go"
@@ -54,5 +55,13 @@ func TestOnlyAckOfOwnStreamCounts(t *testing.T) {
 		case c.ends != "" && (failure == nil || failure.Code != c.ends || failure.Refusal != c.refusal):
 			t.Errorf("%s: sequence %d, %+v, want %s", c.text, seq, failure, c.ends)
 		}
+	}
+}
+
+// A single server with a full disk still answers requests, and only its acks stay away.
+func TestTimeoutNamesAFullDisk(t *testing.T) {
+	t.Parallel()
+	if fix := (&EpochError{Code: finding.Timeout}).fix(); !strings.Contains(fix, "restart that server") {
+		t.Errorf("the fix is %q", fix)
 	}
 }

@@ -29,8 +29,8 @@ const (
 // PermissionFix is the fix for a user who may not use a subject.
 const PermissionFix = "allow that subject to this user: docs/security.md lists what each command needs"
 
-// fullDiskFix is part of the advice wherever JetStream is absent. A server turns it off when its disk fills, and leaves it off.
-const fullDiskFix = "if a NATS server's log says that its disk was full, free space and restart that server"
+// FullDiskFix is part of the advice wherever JetStream does not answer. A server whose disk has filled can stay that way.
+const FullDiskFix = "if a NATS server's log says that its disk was full, free space and restart that server"
 
 // errNoAnswer marks a request that has failed without a response.
 var errNoAnswer = errors.New("no answer")
@@ -43,13 +43,13 @@ func explain(err error) error {
 		e.Code, e.Fix = finding.StreamMissing, "create it (relay setup), or check --stream and the account"
 	case errors.Is(err, ErrNoJetStream):
 		e.Code, e.Fix = finding.JetStreamOff, "enable it (nats-server -js, or jetstream {} in its configuration), "+
-			"or check --js-domain and --js-api-prefix\n"+fullDiskFix
+			"or check --js-domain and --js-api-prefix\n"+FullDiskFix
 	case errors.Is(err, ErrNoPermission):
 		e.Code, e.Fix = finding.NATSPermission, PermissionFix
 	case errors.Is(err, ErrStreamUnavailable):
-		e.Code, e.Fix = finding.StreamNoLeader, "wait for the cluster, then look at: nats stream info\n"+fullDiskFix
+		e.Code, e.Fix = finding.StreamNoLeader, "wait for the cluster, then look at: nats stream info\n"+FullDiskFix
 	case errors.Is(err, errNoAnswer):
-		e.Fix = "check that a majority of the NATS servers runs, and read their logs\n" + fullDiskFix
+		e.Fix = "check that a majority of the NATS servers runs, and read their logs\n" + FullDiskFix
 	}
 	return e
 }

@@ -56,7 +56,7 @@ func (c clusterInfo) behind(now time.Time) (all []Replica) {
 func (s State) JudgeReplicas() (l finding.List) {
 	for _, r := range s.Behind {
 		if r.Silent >= restartTime {
-			l.Add(finding.Warn, "replicas", finding.StreamReplicaBehind, "start that server before you stop another; "+fullDiskFix,
+			l.Add(finding.Warn, "replicas", finding.StreamReplicaBehind, "start that server before you stop another; "+FullDiskFix,
 				"the replica of stream %s on %s has been silent for %s", s.Name, human.OneLine(r.Name), human.Span(r.Silent))
 		}
 	}

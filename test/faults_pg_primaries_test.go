@@ -62,6 +62,8 @@ func TestFormerPrimaryIsAvoided(t *testing.T) {
 
 	s.deliver(2, flags...) // a new process
 	awaitMetric(t, s.relay, "relay_second_primary 1")
+	_, page := asks(t, s.relay.Log)("/")
+	says(t, "the page", page, "are both writable")
 	says(t, "status", output(t, s.World, "", "status", "--json", "--relay=", both), "second_primary", p.primary.Addr()+" is a former primary")
 	output(t, s.World, "", "verify", both)
 	output(t, s.World, "", "status", "--relay=", both+"&default_transaction_read_only=on")
@@ -76,11 +78,15 @@ func TestFormerPrimaryIsAvoided(t *testing.T) {
 	s.stop()
 
 	refuse(t, successor, true) // a new process cannot know better, and leaves as soon as it does
-	s.relay = s.Start(both, noAudit)
+	s.relay = s.Start(flags...)
 	leads(t, s.relay)
+	sandbox.WaitFor(t, harness.Limit, "status doubts the rollback", func() (bool, error) {
+		return strings.Contains(answer(s.World, "status", "--json", both), successor.Addr()+", which does not answer"), nil
+	})
 	refuse(t, successor, false)
 	s.deliver(2)
 	s.ExpectIDs(eventIDs(1, 10))
+	output(t, s.World, "", "verify", both)
 }
 
 // A standby is promoted while the application stays. So does a new relay whose URL names the standby first, also when

@@ -42,8 +42,8 @@ func (j *postgresJudge) host(h servers.Host) {
 	case h.Err != nil:
 		j.Unknown("slot_failover", "not checked on %s: %s", h.Address, slot.Explain(h.Err))
 	case h.Writable:
-		j.Add(finding.Warn, "hosts", finding.SecondPrimary, "list each server once, and only servers of which one is writable at a time",
-			"%s is writable too: relay would turn to it when this server fails to answer", h.Address)
+		j.Add(finding.Warn, "hosts", finding.SecondPrimary, servers.RetireFix+"; if both are one server, list it once",
+			"%s is writable too: relay delivers the events of only one host", h.Address)
 	case j.stale(h.State):
 		j.Add(finding.Warn, "slot_failover", finding.SlotLeftBehind,
 			fmt.Sprintf("on %s:\nSELECT pg_drop_replication_slot(%s);", h.Address, quote.SQL(j.cfg.Slot)),

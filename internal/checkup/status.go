@@ -2,6 +2,8 @@ package checkup
 
 import (
 	"context"
+	"fmt"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -90,6 +92,10 @@ func (q Status) askDelivery(ctx context.Context, conn *pgx.Conn, a *answers) (er
 	a.standbys, a.wal = a.state.JudgeStandbySlots(0), lookAtWAL(limited, conn, *a.state)
 	if a.rollback, err = reconcile.JudgeRollback(limited, conn, q.Slot, *a.state); err != nil {
 		return servers.Explain("cannot read the ledger", err)
+	}
+	if silent := servers.Unanswered(q.Config); silent != nil && a.rollback != nil {
+		a.rollback[0].Text += fmt.Sprintf("; that is false if %s is a former primary, and the application writes to %s, which does not answer",
+			a.state.Where, strings.Join(silent, " or "))
 	}
 	if a.accepted, err = setup.Accepted(limited, conn, q.Slot.Slot); err != nil {
 		return servers.Explain("cannot read the accepted settings of the stream", err)

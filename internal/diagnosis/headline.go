@@ -16,6 +16,7 @@ const (
 	eventsUnverified
 	consumersStalled
 	twoPrimaries
+	replicaSilent
 )
 
 // Headline returns the clause that a finding adds to "Delivering, but", or "" if it is too mild for that. all has the finding
@@ -31,6 +32,8 @@ func Headline(f finding.Finding, all finding.List, leading bool) string {
 		return "events may be missing"
 	case twoPrimaries:
 		return "PostgreSQL has two primaries"
+	case replicaSilent:
+		return "a replica of the stream is silent"
 	case eventsUnverified:
 		return "some events are unverified"
 	case consumersStalled:

@@ -52,8 +52,9 @@ var meanings = map[finding.Code]meaning{ //nolint:gochecknoglobals // constant
 	finding.NoProgress:      {stage: halted, resolution: ByProgress},
 
 	// The stream's settings, and its consumers.
-	finding.StreamChanged: {resolution: ByAcceptedStream},
-	finding.ConsumerStuck: {headline: consumersStalled, resolution: ByMovingConsumers},
+	finding.StreamChanged:       {resolution: ByAcceptedStream},
+	finding.StreamReplicaBehind: {headline: replicaSilent},
+	finding.ConsumerStuck:       {headline: consumersStalled, resolution: ByMovingConsumers},
 
 	// A relay that logs one of these retries until the fault is over.
 	finding.PostgresUnreachable: {resolution: ByRecovery},

@@ -97,6 +97,8 @@ func (v *pageView) addFaults(snap snapshot) {
 	for _, f := range diagnosis.Diagnose(snap.Faults()) {
 		switch mild := f.Level < finding.Fail; {
 		case f.Code == finding.SlotUnreserved, f.Code == finding.EventsParked: // the page has its own words for these
+		case f.Code == finding.SecondPrimary, f.Code == finding.StreamReplicaBehind: // incidents, unlike the advice below
+			v.Trouble = append(v.Trouble, f)
 		case mild && slices.Contains(snap.Catalog, f):
 			v.SlotAdvice = append(v.SlotAdvice, f)
 		case mild && slices.Contains(settings, f) && !slices.Contains(limits, f):

@@ -44,7 +44,7 @@ func failedRepairSection() state.Section[failedRepair] {
 	return state.Section[failedRepair]{Name: "failed_repair", Version: 1}
 }
 
-const noSpaceFix = "free space in that relay's temporary directory, or restart it with a larger TMPDIR; it keeps trying"
+const noSpaceFix = "free space in that relay's temporary directory, or restart it with a larger TMPDIR"
 
 // RepairFailed stores why an automatic repair has failed, and returns that for the log. The cause can lie with either server or
 // with relay's own host, so only PostgreSQL's own errors get advice about PostgreSQL.

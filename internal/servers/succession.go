@@ -56,14 +56,15 @@ func (s sighting) rivals(other sighting) bool {
 	return !s.sameServer(other) && !s.to.Before(other.from) && !other.to.Before(s.from)
 }
 
-// retireFix names no host, because relay cannot see where the application writes.
-const retireFix = "stop the host that the application does not use, or rebuild it as a standby"
+// RetireFix is the fix for two writable hosts. It names neither, because relay cannot see where the application writes.
+const RetireFix = "stop the host that the application does not use, or rebuild it as a standby"
 
 // formerPrimary is why no connection goes to a host.
 func formerPrimary(successor address) error {
 	return &finding.Error{
-		Code: finding.SecondPrimary, Fix: retireFix,
-		Text: fmt.Sprintf("it is a former primary, since a relay has led on a later timeline on %s", successor),
+		Code: finding.SecondPrimary,
+		Text: fmt.Sprintf("it is a former primary, since a relay has led on a later timeline on %s "+
+			"(if that host is gone for good, restart relay)", successor),
 	}
 }
 
@@ -82,7 +83,7 @@ func judgeRivals(hosts []*surveyed) (l finding.List) {
 			if a.seen.supersedes(b.seen) {
 				effect = b.String() + " is a former primary, whose events relay does not deliver"
 			}
-			l.Add(finding.Warn, "hosts", finding.SecondPrimary, retireFix, "%s and %s are both writable: %s", a, b, effect)
+			l.Add(finding.Warn, "hosts", finding.SecondPrimary, RetireFix, "%s and %s are both writable: %s", a, b, effect)
 		}
 	}
 	return l

@@ -14,8 +14,7 @@ import (
 )
 
 const (
-	// surveyEvery is the time between two logins to a host that is not in use. A host that stops answering keeps its rank for
-	// as long, so that a restart of the primary does not lead back to its predecessor.
+	// surveyEvery is the time between two logins to a host that is not in use.
 	surveyEvery = time.Minute
 	// redialAfter applies instead to a host that is unreachable, full or starting, and so has had no login.
 	redialAfter = 2 * time.Second
@@ -28,22 +27,20 @@ var surveys sync.Map
 type survey struct {
 	turn chan struct{} // full while the hosts are asked
 
-	mu    sync.Mutex
-	hosts []*surveyed // as in the URL
+	mu      sync.Mutex
+	hosts   []*surveyed // as in the URL
+	contact time.Time   // when any host last responded
 }
 
 // surveyed is one host of a survey.
 type surveyed struct {
 	address
-	seen   sighting // zero unless it was a primary at its last answer
-	failed bool     // it has not answered since
-	heard  time.Time
+	seen   sighting  // zero unless it was a primary at its last answer
+	failed bool      // it has not answered since
 	due    time.Time // when it may be asked again
 }
 
 func (h *surveyed) writable() bool { return !h.failed && !h.seen.to.IsZero() && !h.seen.readOnly }
-
-func (h *surveyed) recent() bool { return time.Since(h.heard) < surveyEvery }
 
 // survey returns nil if there is nothing to compare: only one host, or no slot, as in a consumer's database.
 func (s Config) survey(all *pgx.ConnConfig) *survey {
@@ -87,6 +84,22 @@ func JudgeHosts(s Config) finding.List {
 	return judgeRivals(v.hosts)
 }
 
+// Unanswered returns the hosts that have failed the last [Survey].
+func Unanswered(s Config) (hosts []string) {
+	v := s.survey(s.Database)
+	if v == nil {
+		return nil
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for _, h := range v.hosts {
+		if h.failed {
+			hosts = append(hosts, h.String())
+		}
+	}
+	return hosts
+}
+
 // ask inspects the hosts that are due, all at once.
 func (v *survey) ask(ctx context.Context, s Config, all *pgx.ConnConfig) {
 	if v == nil {
@@ -112,10 +125,8 @@ func (v *survey) ask(ctx context.Context, s Config, all *pgx.ConnConfig) {
 	if at, found := v.preferred(); found { // so the search does not wait for a silent host again
 		lastPrimary.LoadOrStore(where(all), at)
 	}
-	for i, h := range answers { // last, so that other connections wait for all answers
-		if !h.unreached {
-			v.heard(due[i])
-		}
+	if slices.ContainsFunc(answers, func(h Host) bool { return !h.unreached }) {
+		v.heard() // last, so that other connections wait for all answers
 	}
 }
 
@@ -177,10 +188,10 @@ func (v *survey) preferred() (at address, found bool) {
 }
 
 // heard notes that a server has responded, if only to say that it is full or starting.
-func (v *survey) heard(at address) {
+func (v *survey) heard() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.host(at).heard = time.Now()
+	v.contact = time.Now()
 }
 
 // outOfTouch reports whether the process is new, or may have missed a whole failover. A standby relay is neither, so its takeover
@@ -188,10 +199,11 @@ func (v *survey) heard(at address) {
 func (v *survey) outOfTouch() bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return !slices.ContainsFunc(v.hosts, (*surveyed).recent)
+	return time.Since(v.contact) >= surveyEvery
 }
 
 // successor returns a host that supersedes this one, or that may do so if this one was no primary at its last answer.
+// A successor keeps its rank while it is silent, because it may be restarting, or be cut off from relay alone.
 func (v *survey) successor(of address) (at address, found bool) {
 	if v == nil {
 		return at, false
@@ -200,7 +212,7 @@ func (v *survey) successor(of address) (at address, found bool) {
 	defer v.mu.Unlock()
 	own := v.host(of).seen
 	for _, h := range v.hosts {
-		otherPrimary := h.address != of && h.recent() && !h.seen.to.IsZero()
+		otherPrimary := h.address != of && !h.seen.to.IsZero()
 		if otherPrimary && (own.to.IsZero() || h.seen.supersedes(own)) {
 			return h.address, true
 		}
@@ -215,7 +227,7 @@ func (v *survey) dial(ctx context.Context, s Config, all *pgx.ConnConfig, at add
 	if v == nil || unreached(err) {
 		return conn, err
 	}
-	if v.heard(at); err != nil {
+	if v.heard(); err != nil {
 		return nil, err
 	}
 	if roleOf(conn) == standby {

@@ -58,14 +58,15 @@ func TestConnectDoesNotWaitForASurvey(t *testing.T) {
 	}
 }
 
-// An operator who stops the later primary for good wants the former one back.
-func TestSilentSuccessorCountsForAMinute(t *testing.T) {
+func TestSuccessorCountsUntilItIsAStandby(t *testing.T) {
 	t.Parallel()
-	for ago, want := range map[time.Duration]bool{time.Second: true, time.Minute: false} {
-		former := &surveyed{address: address{"a", 1}, seen: sighting{system: "x", timeline: "00000001", to: time.Now()}}
-		later := &surveyed{address: address{"b", 2}, failed: true, heard: time.Now().Add(-ago), seen: sighting{system: "x", ledOn: "00000002", to: time.Unix(1, 0)}}
-		if _, found := (&survey{hosts: []*surveyed{former, later}}).successor(former.address); found != want {
-			t.Errorf("%s after its last answer, it counts: %t", ago, found)
+	former := &surveyed{address: address{"a", 1}, seen: sighting{system: "x", timeline: "00000001", to: time.Now()}}
+	later := &surveyed{address: address{"b", 2}, seen: sighting{system: "x", ledOn: "00000002", to: time.Unix(1, 0)}}
+	v := &survey{hosts: []*surveyed{former, later}}
+	for _, answer := range []Host{{Err: context.DeadlineExceeded, unreached: true}, {State: slot.State{InRecovery: true}}} {
+		v.note(later.address, answer, slot.Config{}, time.Now())
+		if _, found := v.successor(former.address); found != answer.unreached {
+			t.Errorf("unreached: %t, and it counts: %t", answer.unreached, found)
 		}
 	}
 }
