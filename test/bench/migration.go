@@ -30,14 +30,18 @@ func migrations() []migration {
 				EXCEPTION WHEN unique_violation THEN END; END LOOP; END $$`, rows/100, fill(100), rollBack)
 		}
 	}
+	unstreamed := []setup{{label: "`--no-streaming`", flags: []string{"--no-streaming"}}} // with many savepoints it would take minutes
 	return []migration{
 		{
 			name: "one INSERT", sql: func(_ *world, rows int) string { return fill(rows) },
-			others: []setup{{label: "`--no-streaming`", flags: []string{"--no-streaming"}}}, // with savepoints it would take minutes
+			others: unstreamed,
 		},
 		{name: "with an event in it", sql: func(w *world, rows int) string { return w.insert("1", "1") + "; " + fill(rows) }, events: 1},
 		{name: "a savepoint for each 100 rows", sql: savepoints("false")},
 		{name: "1 % of those savepoints roll back", sql: savepoints("n % 100 = 0")},
+		{name: "the last tenth rolls back", others: unstreamed, sql: func(_ *world, rows int) string {
+			return fmt.Sprintf(`BEGIN; %s; SAVEPOINT s; %s; ROLLBACK TO s; COMMIT`, fill(rows-rows/10), fill(rows/10))
+		}},
 	}
 }
 
