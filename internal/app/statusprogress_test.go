@@ -21,6 +21,7 @@ const (
 	stateTrips    = connectTrips + 8 // catalog, mark, system identifier, WAL, audit, rollbacks, stream's settings, pending rows
 	peekTrips     = connectTrips + 4 // settings, IDENTIFY_SYSTEM, START_REPLICATION, CopyDone
 	progressTrips = 2
+	repairTrips   = 1 // the last failure, while nobody holds the slot
 )
 
 // Status asks each server in few round trips, whatever it has to find out.
@@ -29,7 +30,7 @@ func TestStatusRoundTrips(t *testing.T) {
 	w := newWorld(t)
 	w.relayed(3)
 	w.insert(3)
-	trips := w.countTrips(setupTrips + stateTrips + peekTrips) // without a leader, status also reads the first pending event
+	trips := w.countTrips(setupTrips + stateTrips + repairTrips + peekTrips) // without a leader, status also reads the first pending event
 	r, got := w.status("")
 	if r.Pending.Source == nil || *r.Pending.Source != checkup.PendingRows {
 		t.Errorf("it did not ask for everything: %s", got.stdout)

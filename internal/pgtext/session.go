@@ -62,13 +62,17 @@ func Apply(ctx context.Context, conn *pgconn.PgConn, script string) error {
 // setIfOwnSession changes the session unless a pooler may share it. A pooler makes up the process id that it reports at login,
 // since it does not know yet which server process will answer. No pooler shares a walsender.
 func setIfOwnSession(ctx context.Context, conn *pgconn.PgConn, changes []setting) (own bool, err error) {
-	sql := fmt.Sprintf("SET LOCAL search_path = pg_catalog; %s WHERE pg_backend_pid() = %d "+
+	sql := fmt.Sprintf("SET LOCAL search_path = pg_catalog; SELECT pg_backend_pid(); %s WHERE pg_backend_pid() = %d "+
 		"OR pg_backend_pid() IN (SELECT pid FROM pg_stat_get_wal_senders())", selectSetConfig(changes, false), conn.PID())
 	results, err := conn.Exec(ctx, sql).ReadAll()
 	if err != nil {
 		return false, err
 	}
-	return results[len(results)-1].CommandTag.String() != "SELECT 0", nil
+	own = results[len(results)-1].CommandTag.String() != "SELECT 0"
+	if pid, err := pidIn(results); own && err == nil {
+		conn.CustomData()[pidKey] = pid
+	}
+	return own, nil
 }
 
 // SetTimeout returns the script that sets one of the server's timeouts.
@@ -76,16 +80,29 @@ func SetTimeout(name string, d time.Duration) string {
 	return fmt.Sprintf("SET %s = %d;", name, d.Milliseconds())
 }
 
+// pidKey names the process id that [Apply] has learned on the way, which saves BackendPID its round trip.
+const pidKey = "relay.pid"
+
 // BackendPID asks the server for the id of the connection's process. PgConn.PID is the id from the login, which a proxy may have
 // made up.
 func BackendPID(ctx context.Context, conn *pgconn.PgConn) (uint32, error) {
+	if pid, known := conn.CustomData()[pidKey].(uint32); known {
+		return pid, nil
+	}
 	results, err := conn.Exec(ctx, "SELECT pg_catalog.pg_backend_pid()").ReadAll()
 	if err != nil {
 		return 0, fmt.Errorf("ask for the process id: %w", err)
 	}
-	if len(results) != 1 || len(results[0].Rows) != 1 || len(results[0].Rows[0]) != 1 {
-		return 0, errors.New("unexpected response to pg_backend_pid()")
+	return pidIn(results)
+}
+
+// pidIn reads the first value that the statements have returned.
+func pidIn(results []*pgconn.Result) (uint32, error) {
+	for _, r := range results {
+		if len(r.Rows) > 0 && len(r.Rows[0]) > 0 {
+			pid, err := strconv.ParseUint(string(r.Rows[0][0]), 10, 32)
+			return uint32(pid), err
+		}
 	}
-	pid, err := strconv.ParseUint(string(results[0].Rows[0][0]), 10, 32)
-	return uint32(pid), err
+	return 0, errors.New("unexpected response to pg_backend_pid()")
 }
