@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/internal/ledger"
+	"github.com/relay/relay/internal/rowset"
 )
 
 // The work of one turn.
@@ -54,7 +55,7 @@ func (a *Auditor) expire(ctx context.Context, conn *pgx.Conn, now *facts) error 
 	if len(old) == 0 || now.partial {
 		return nil
 	}
-	if err := preferIndexes(ctx, conn); err != nil {
+	if err := rowset.PreferIndexes(ctx, conn); err != nil {
 		return err
 	}
 	a.round.begin(old, now.activity)

@@ -35,7 +35,7 @@ func (a *Auditor) recent(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, now
 	spans := append(slices.Clone(a.suspects), ledger.Span{From: from.At.Add(-margin).UnixMicro(), To: at.At.Add(margin).UnixMicro()})
 	selected := reconcile.Recent(func(of rowset.Table) string { return now.filter(of, spans, from.Xmin) }, a.position.Sequence, now.view.Index)
 	var tally reconcile.Tally
-	if err := preferIndexes(ctx, conn); err != nil {
+	if err := rowset.PreferIndexes(ctx, conn); err != nil {
 		return err
 	}
 	err = reconcile.Run(ctx, conn, nc, selected, a.options(), func(ctx context.Context, c *reconcile.Comparison) (err error) {

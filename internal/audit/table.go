@@ -6,7 +6,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/relay/relay/internal/pgtext"
 	"github.com/relay/relay/internal/rowset"
 )
 
@@ -57,9 +56,4 @@ func (f *facts) searchable() bool {
 // detaching reports whether retention has a partition on its way out.
 func (f *facts) detaching(ctx context.Context, conn *pgx.Conn) (bool, error) {
 	return rowset.HasDetaching(ctx, conn, f.plainTables())
-}
-
-// preferIndexes keeps stale statistics from turning a search by created_at into a scan of the table.
-func preferIndexes(ctx context.Context, conn *pgx.Conn) error {
-	return pgtext.Apply(ctx, conn.PgConn(), "SET enable_seqscan = off; SET jit = off;")
 }

@@ -63,6 +63,7 @@ type Recorder struct {
 	chunks   []buffered
 	buffered int
 	wake     func()
+	backdate int64 // see Backdating
 }
 
 // buffered is a chunk that is yet to be written.
@@ -105,6 +106,15 @@ func (r *Recorder) Duplicate(ev *outbox.Event, in *stream.State, sequence uint64
 // Dropped counts the receipts that were not kept. It tells the audit that a sequence without one may be this slot's.
 func (r *Recorder) Dropped() uint64 { return r.dropped.Load() }
 
+// Backdating returns the longest time from an event's created_at to its commit since the last call.
+func (r *Recorder) Backdating() time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	longest := time.UnixMicro(r.backdate).Sub(time.UnixMicro(0)) // saturates
+	r.backdate = 0
+	return longest
+}
+
 func (r *Recorder) take(ev *outbox.Event, in *stream.State, sequence uint64, duplicate bool) {
 	if r.off.Load() {
 		r.dropped.Add(1)
@@ -116,6 +126,9 @@ func (r *Recorder) take(ev *outbox.Event, in *stream.State, sequence uint64, dup
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if created := ev.CreatedAt(); created != 0 {
+		r.backdate = max(r.backdate, e.Committed-created)
+	}
 	if r.buffered >= mostBuffered {
 		r.dropped.Add(1)
 		return

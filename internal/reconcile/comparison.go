@@ -170,7 +170,7 @@ func (c *Comparison) Complete() bool {
 // Time only guides that search: unless it settles every row, the whole ledger is read.
 func (c *Comparison) gather(ctx context.Context) error {
 	if !c.Selection.exhaustive() && !c.Selection.ReadsStream() {
-		if err := c.read(ctx, true); err != nil {
+		if err := c.read(ctx, true); err != nil || c.Selection.glance {
 			return err
 		}
 		if enough, err := c.firstLookSuffices(ctx); enough || err != nil {

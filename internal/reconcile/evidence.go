@@ -137,6 +137,9 @@ func (e *Evidence) add(p proof) {
 
 func (e *Evidence) streamID() ledger.StreamID { return ledger.IDOf(e.Observed.Created) }
 
+// Index returns the segments of the ledger, which the next slice of a walk need not read again.
+func (e *Evidence) Index() ledger.Index { return e.index }
+
 // ReadThrough returns the sequence up to which the comparison knows the stream.
 func (e *Evidence) ReadThrough() uint64 { return e.bound }
 

@@ -128,7 +128,7 @@ func (e *Evidence) wantedChunks() []ledger.IDs {
 			return true
 		}
 		if s.Undated {
-			return s.Created.Overlaps(e.Rows.Created, history.ClockSkew.Microseconds())
+			return e.Rows.Undated || s.Created.Overlaps(e.Rows.Created, history.ClockSkew.Microseconds())
 		}
 		return s.Created.Overlaps(e.Rows.Created, 0)
 	})

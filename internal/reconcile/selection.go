@@ -16,6 +16,7 @@ type Selection struct {
 	extra   []rowset.Table // further relations to read
 	horizon *Horizon
 	index   ledger.Index // nil: it is read
+	glance  bool         // the first look is the only one: see Verdict.Unproved
 
 	depth depth
 	since time.Time // limits depth everything to the messages that were stored since then
@@ -69,6 +70,14 @@ func Event(id string, hint, most uint64) Selection {
 // with their ids are compared too, since a receipt may be theirs.
 func Old(filter func(rowset.Table) string, detached []rowset.Table) Selection {
 	return Selection{rows: rowset.Query{Filter: filter, Namesakes: true}, extra: detached, depth: receipted}
+}
+
+// OldSlice is Old for a condition that an index serves. It reads only the evidence around the rows' times, so a row that this
+// does not settle is [Verdict.Unproved]. index is the ledger's, or nil if it is to be read.
+func OldSlice(filter func(rowset.Table) string, detached []rowset.Table, index ledger.Index) Selection {
+	s := Old(filter, detached)
+	s.rows.Indexed, s.index, s.glance = true, index, true
+	return s
 }
 
 // Recent selects, for the audit, the rows that meet an SQL condition which an index serves, and which were probably stored after

@@ -18,7 +18,10 @@ type Verdict struct {
 	Shared bool // another compared row has the id
 	// BeforeFork means that a row without evidence was certainly committed before the fork.
 	BeforeFork bool
-	by         verdict.Evidence
+	// Unproved means that only a part of the evidence was read, and another part can change the verdict. Nothing may be done or
+	// reported on its strength. Only [OldSlice] leaves such a row.
+	Unproved bool
+	by       verdict.Evidence
 }
 
 // Sequence returns where the event, or the other event of a reused id, is or was stored.
@@ -53,7 +56,16 @@ func (e *Evidence) judge(d *dossier) (v Verdict, decided bool) {
 	if result.By >= 0 {
 		v.by = d.evidence[result.By]
 	}
+	v.Unproved = e.firstLook && !v.standsOnFirstLook(d.proofs)
 	return v, decided
+}
+
+// standsOnFirstLook reports whether no further evidence can change the verdict.
+func (v Verdict) standsOnFirstLook(proofs []proof) bool {
+	shown := v.by != verdict.Evidence{} || v.Kind == verdict.Pending // other verdicts rest on the absence of evidence
+	// The receipt of a duplicate ack must be compared with that of the first ack, which can be anywhere.
+	needsFirstAck := slices.ContainsFunc(proofs, func(p proof) bool { return p.duplicate })
+	return shown && !v.Kind.Faulty() && !needsFirstAck
 }
 
 // Each passes the verdict on every selected row to visit, in no particular order.
@@ -130,11 +142,7 @@ func (e *Evidence) firstLookSuffices(ctx context.Context) (enough bool, err erro
 		if g.row != nil && enough {
 			e.fill(&d, g)
 			v, decided := e.judge(&d)
-			shown := v.by != verdict.Evidence{} || v.Kind == verdict.Pending // other verdicts rest on the absence of evidence
-			// The receipt of a duplicate ack must be compared with that of the first ack, which can be anywhere.
-			needsFirstAck := slices.ContainsFunc(g.proofs, func(p proof) bool { return p.duplicate })
-			proved := decided && shown && !v.Kind.Faulty()
-			enough = proved && !needsFirstAck
+			enough = decided && !v.Unproved
 		}
 		return nil
 	})

@@ -79,16 +79,28 @@ func (t *Table) Scan(ctx context.Context, conn *pgx.Conn, where string, visit fu
 	return err
 }
 
+// The times that RFC 3339 can express lie between these, in PostgreSQL's microseconds since the year 2000.
+const (
+	year          = 365 * 24 * 3600 * 1_000_000
+	firstTime     = -1999 * year
+	lastTime      = 7999 * year
+	postgresEpoch = 946_684_800 * 1_000_000
+)
+
 // microseconds converts a binary timestamptz. Times that RFC 3339 cannot express count as NULL.
 func microseconds(v []byte) int64 {
-	const year, epoch = 365 * 24 * 3600 * 1_000_000, 946_684_800 * 1_000_000 // PostgreSQL counts from 2000
 	if v == nil {
 		return 0
 	}
-	if t := int64(binary.BigEndian.Uint64(v)); t > -1999*year && t < 7999*year {
-		return t + epoch
+	if t := int64(binary.BigEndian.Uint64(v)); t > firstTime && t < lastTime {
+		return t + postgresEpoch
 	}
 	return 0
+}
+
+// finite converts a binary timestamptz to the nearest time that has a literal.
+func finite(v []byte) int64 {
+	return min(max(int64(binary.BigEndian.Uint64(v)), firstTime+year), lastTime-year) + postgresEpoch
 }
 
 // IsRandom reports whether a UUID is of version 4 or 7. One that is derived from a name or a hash can be issued again.

@@ -7,8 +7,10 @@ package rowset
 import (
 	"cmp"
 	"context"
+	"encoding/hex"
 	"fmt"
 	"math"
+	"strings"
 	"time"
 
 	"github.com/jackc/pglogrepl"
@@ -19,6 +21,7 @@ import (
 	"github.com/relay/relay/internal/pgtext"
 	"github.com/relay/relay/internal/quote"
 	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
 )
@@ -49,6 +52,8 @@ type Set struct {
 	End         pglogrepl.LSN // the commit records of all rows lie before
 	CommitTimes bool          // track_commit_timestamp is on
 	Created     ledger.Span   // has the created_at of the selected rows
+	Undated     bool          // one of them has none
+	Blocks      int64         // that were read for them, about
 	Unique      bool          // an index lets no two rows share an id
 
 	query    Query
@@ -79,6 +84,9 @@ func Read(ctx context.Context, cfg servers.Config, conn *pgx.Conn, tables []Tabl
 	begin := "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY"
 	if q.Snapshot != "" {
 		begin += "; SET TRANSACTION SNAPSHOT " + quote.SQL(q.Snapshot)
+	}
+	if q.Indexed { // a promoted standby may have stale statistics
+		begin += "; SET LOCAL enable_seqscan = off"
 	}
 	for _, t := range tables { // LOCK takes no snapshot, so a rewrite in progress ends first
 		begin += "; LOCK TABLE " + t.From.SQL() + " IN ACCESS SHARE MODE"
@@ -111,11 +119,14 @@ func (s *Set) read(ctx context.Context) error {
 	if s.query.Scan != nil {
 		err = s.takeScan(ctx, s.query.Scan)
 	} else {
+		var previous Row
 		err = s.readTables(ctx, s.filter, func(r Row) {
-			s.rows.Add(r)
-			s.Tables[r.Source].noteID(r)
-			s.selected.add(r.Key)
-			s.Created = s.Created.With(r.Created)
+			s.add(r)
+			s.Created, s.Undated = s.Created.With(r.Created), s.Undated || r.Created == 0
+			if r.Heap != previous.Heap || r.Block != previous.Block {
+				s.Blocks++
+			}
+			previous = r
 		})
 	}
 	if err == nil && s.rows.Len() > 0 {
@@ -128,6 +139,23 @@ func (s *Set) read(ctx context.Context) error {
 	}
 	return s.conn.QueryRow(ctx, `SELECT pg_current_wal_insert_lsn()::text, pg_snapshot_xmax(pg_current_snapshot())::xid`, pgx.QueryExecModeExec).
 		Scan(&s.End, &s.nextXID)
+}
+
+func (s *Set) add(r Row) {
+	s.rows.Add(r)
+	s.Tables[r.Source].noteID(r)
+	s.selected.add(r.Key)
+}
+
+// AddByID adds the rows outside the filter that have one of some UUIDs. The query must be Indexed, and so must the ids be.
+func (s *Set) AddByID(ctx context.Context, ids []stream.Key) error {
+	literals := make([]string, len(ids))
+	for i, id := range ids {
+		literals[i] = "'" + hex.EncodeToString(id[:]) + "'"
+	}
+	return s.readTables(ctx, func(t Table) string {
+		return t.Column(outbox.ColumnID) + " IN (" + strings.Join(literals, ", ") + ") AND (" + s.filter(t) + ") IS NOT TRUE"
+	}, s.add)
 }
 
 func (s *Set) filter(t Table) string {

@@ -25,11 +25,16 @@ func (t *Table) TimeIndexed(ctx context.Context, conn *pgx.Conn) (indexed bool, 
 	if !t.Timestamped() {
 		return false, nil
 	}
+	return t.Indexed(ctx, conn, outbox.ColumnCreatedAt)
+}
+
+// Indexed reports whether a B-tree begins with one of the layout's columns, in the table and each of its partitions.
+func (t *Table) Indexed(ctx context.Context, conn *pgx.Conn, column string) (indexed bool, err error) {
 	err = conn.QueryRow(ctx, treeSQL+`SELECT NOT EXISTS (SELECT FROM tree JOIN pg_class heap ON heap.oid = relid AND heap.relkind = 'r'
 		WHERE NOT EXISTS (SELECT FROM pg_index JOIN pg_attribute ON attrelid = indrelid AND attnum = indkey[0]
 			JOIN pg_class i ON i.oid = indexrelid JOIN pg_am am ON am.oid = i.relam
 			WHERE indrelid = relid AND attname = $2::name AND amname = 'btree' AND indisvalid AND indpred IS NULL))`,
-		t.From.SQL(), t.Layout.Column(outbox.ColumnCreatedAt)).Scan(&indexed)
+		t.From.SQL(), t.Layout.Column(column)).Scan(&indexed)
 	if err != nil {
 		return false, fmt.Errorf("inspect the indexes of %s: %w", t.From, err)
 	}
@@ -37,15 +42,7 @@ func (t *Table) TimeIndexed(ctx context.Context, conn *pgx.Conn) (indexed bool, 
 }
 
 // CreatedIn returns an SQL condition on a table that is Timestamped.
-func (t *Table) CreatedIn(s ledger.Span) string {
-	literal := func(at int64) string {
-		if t.Zoneless {
-			return "(" + Timestamp(time.UnixMicro(at)) + " AT TIME ZONE 'UTC')"
-		}
-		return Timestamp(time.UnixMicro(at))
-	}
-	return t.Column(outbox.ColumnCreatedAt) + " BETWEEN " + literal(s.From) + " AND " + literal(s.To)
-}
+func (t *Table) CreatedIn(s ledger.Span) string { return Slice{From: s.From, To: s.To}.Filter(*t) }
 
 // MayBeSince returns an SQL condition that leaves out the rows which were certainly created before a time.
 func (t Table) MayBeSince(since time.Time) string {
