@@ -1,5 +1,5 @@
 // Command sim runs whole relays against models of their two servers, in simulated time: thousands of schedules a
-// minute. docs/simulation.md explains how it works and how to read its output.
+// minute. README.md in this folder explains how it works and how to read its output.
 //
 //	go run ./test/sim --schedules 10000 [--seed 1] [--json]     run many schedules, on all cores
 //	go run ./test/sim --show 4711                               run one schedule and print its history
