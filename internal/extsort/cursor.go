@@ -25,8 +25,9 @@ func (s *Sorter[T]) Sorted() *Cursor[T] {
 	if len(s.buffer) > 0 {
 		c.heap = append(c.heap, &run[T]{records: s.buffer})
 	}
+	share := max(1, min(readBytes, mergeBytes/max(s.runs, 1))/sizeOf[T]())
 	for i := 0; i < s.runs && c.err == nil; i++ {
-		r := &run[T]{buffer: make([]T, readBytes/sizeOf[T]()), next: i * s.limit, end: (i + 1) * s.limit}
+		r := &run[T]{buffer: make([]T, share), next: i * s.limit, end: (i + 1) * s.limit}
 		c.refill(r)
 		c.heap = append(c.heap, r)
 	}

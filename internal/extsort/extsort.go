@@ -10,8 +10,9 @@ import (
 )
 
 const (
-	runBytes  = 4 << 20  // sorted in memory at a time
-	readBytes = 16 << 10 // buffered for each run during a merge
+	runBytes   = 4 << 20  // sorted in memory at a time
+	readBytes  = 16 << 10 // the most that a merge buffers for one run
+	mergeBytes = 8 << 20  // and for all runs together
 )
 
 // ErrNoSpace means that records could not be written to the temporary directory.

@@ -43,6 +43,24 @@ func TestSortsAsInMemory(t *testing.T) {
 	}
 }
 
+func TestMergeBuffersShareABudget(t *testing.T) {
+	t.Setenv("TMPDIR", t.TempDir())
+	const runs = 4 * mergeBytes / readBytes
+	s := New(cmp.Compare[int], true)
+	defer s.Close()
+	s.limit = 2
+	for n := range runs * s.limit {
+		s.Add(-n)
+	}
+	buffered := 0
+	for _, r := range s.Sorted().heap {
+		buffered += len(r.buffer) * sizeOf[int]()
+	}
+	if got, err := collect(s); err != nil || len(got) != s.Len() || !slices.IsSorted(got) || buffered > mergeBytes {
+		t.Errorf("%d of %d records through %d bytes, %v", len(got), s.Len(), buffered, err)
+	}
+}
+
 func TestWithoutTemporaryDirectory(t *testing.T) {
 	t.Setenv("TMPDIR", filepath.Join(t.TempDir(), "absent"))
 	for _, strict := range []bool{false, true} {

@@ -6,37 +6,79 @@ import (
 	"slices"
 )
 
-// Bitmap is a set of sequences that stays small where another publisher's alternate with them. The zero value is empty.
-type Bitmap struct{ words map[uint64]uint64 }
+// Bitmap is a set of sequences. Consecutive ones take the space of one range, however many they are, and those that alternate
+// with another publisher's take about a bit each. The zero value is empty.
+type Bitmap struct {
+	full    Ranges           // whole pages
+	partial map[uint64]*page // by their first sequence
+}
+
+const pageSequences = 1024
+
+type page struct {
+	words [pageSequences / 64]uint64
+	count int
+}
 
 // Add adds a sequence, and reports whether it was there.
 func (b *Bitmap) Add(sequence uint64) (had bool) {
-	if b.words == nil {
-		b.words = map[uint64]uint64{}
+	if b.Has(sequence) {
+		return true
 	}
-	word, bit := b.words[sequence/64], uint64(1)<<(sequence%64)
-	b.words[sequence/64] = word | bit
-	return word&bit != 0
+	at := sequence % pageSequences
+	first := sequence - at
+	p := b.partial[first]
+	if p == nil {
+		if b.partial == nil {
+			b.partial = map[uint64]*page{}
+		}
+		p = &page{}
+		b.partial[first] = p
+	}
+	p.words[at/64] |= 1 << (at % 64)
+	if p.count++; p.count == pageSequences {
+		delete(b.partial, first)
+		b.full.Add(Range{first, first + pageSequences - 1})
+	}
+	return false
 }
 
 // Has reports whether the set has a sequence.
-func (b *Bitmap) Has(sequence uint64) bool { return b.words[sequence/64]>>(sequence%64)&1 == 1 }
+func (b *Bitmap) Has(sequence uint64) bool {
+	at := sequence % pageSequences
+	if p := b.partial[sequence-at]; p != nil {
+		return p.words[at/64]>>(at%64)&1 == 1
+	}
+	return b.full.Has(sequence)
+}
 
 // mostRanges bounds what AddTo builds. A sequence that it omits only counts as unaccounted for.
 const mostRanges = 1 << 19
 
-// AddTo adds the sequences to ranges.
+// AddTo adds the sequences to ranges. It goes in ascending order, in which an addition moves no other range.
 func (b *Bitmap) AddTo(ranges *Ranges) {
-	for _, at := range slices.Sorted(maps.Keys(b.words)) {
-		word := b.words[at]
-		if word == math.MaxUint64 {
-			ranges.Add(Range{at * 64, at*64 + 63})
-			continue
+	full := b.full
+	for _, first := range slices.Sorted(maps.Keys(b.partial)) {
+		for ; len(full) > 0 && full[0].First < first; full = full[1:] {
+			ranges.Add(full[0])
 		}
-		for sequence := at * 64; word != 0 && len(*ranges) < mostRanges; sequence, word = sequence+1, word>>1 {
-			if word&1 == 1 {
-				ranges.Add(Range{sequence, sequence})
-			}
+		for i, word := range b.partial[first].words {
+			ranges.addWord(first+64*uint64(i), word)
+		}
+	}
+	for _, r := range full {
+		ranges.Add(r)
+	}
+}
+
+func (s *Ranges) addWord(first, word uint64) {
+	if word == math.MaxUint64 {
+		s.Add(Range{first, first + 63})
+		return
+	}
+	for sequence := first; word != 0 && len(*s) < mostRanges; sequence, word = sequence+1, word>>1 {
+		if word&1 == 1 {
+			s.Add(Range{sequence, sequence})
 		}
 	}
 }
