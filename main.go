@@ -1,4 +1,3 @@
-// Command relay stores the events of a transactional outbox in a NATS JetStream stream.
 package main
 
 import (

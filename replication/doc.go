@@ -13,4 +13,21 @@
 // PostgreSQL must be able to stop at any time, and a stopping walsender waits until its client has confirmed
 // everything. So a session ends with ErrServerStopping when the server keeps asking for a confirmation that cannot be
 // given.
+//
+// # Status updates
+//
+// The session confirms the end of a commit record, because its start would replay the transaction. While the LSN moves, status
+// updates go out every 100 ms, or every second if events are pending; otherwise on request, or at a third of the session
+// timeout.
+//
+// # Streamed transactions
+//
+// The session holds Relation and Insert messages, and decodes them only at the replay (streaming.go). Afterwards the relation
+// that the server sent last applies, whichever transaction carried it.
+//
+// From Stream Commit to the end of the replay the session reads nothing, since a keepalive would move the watermark past the
+// commit. Before that, keepalives count: a new session gets an open transaction again from its beginning.
+//
+// The absence of a Stream Abort proves nothing, because PostgreSQL sends none for a subtransaction that it has read back from
+// disk in pieces. So the caller must check each subtransaction that still has messages, on the walsender's own server.
 package replication

@@ -42,6 +42,16 @@
 // The document is in record.go, the merge of its copies in recordmerge.go, and the rules in recordrules.go; these are pure.
 // recordstore.go has the only write path.
 //
+// # Tables that join
+//
+// The record lists the served tables by name and OID (served.go). A dropped table sends nothing, and the others continue; a
+// renamed one stays published, and stops relay.
+//
+// A leader keeps its decision about an unlisted table until that table's next Relation message. So Create commits the record
+// before it alters the publication, which makes pgoutput resend those messages. PostgreSQL 14 ignores that for a publication of
+// all tables. There Create runs an ALTER TABLE without effect on the joining tables, which takes the same SHARE UPDATE
+// EXCLUSIVE lock as adding them to a publication.
+//
 // # Earlier rows
 //
 // A slot delivers what commits after its consistent point; earlier rows are in the table only. Create makes the slot
