@@ -146,6 +146,13 @@ func (cfg Config) validate() error {
 		return configError("want either Consumer or Partitions")
 	case slices.Contains(cfg.Partitions, nil):
 		return configError("one of Partitions is nil")
+	}
+	return cfg.validateOptions()
+}
+
+// validateOptions checks what does not depend on the connections.
+func (cfg Config) validateOptions() error {
+	switch {
 	case cfg.Handle != nil && cfg.HandleBatch != nil:
 		return configError("want either Handle or HandleBatch")
 	case cfg.Shared && (cfg.Hold || len(cfg.Partitions) > 0):

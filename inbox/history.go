@@ -32,9 +32,7 @@ type observation struct {
 	caughtUp    uint64 // as in inboxrow.History
 }
 
-func subjectsOf(info *jetstream.ConsumerInfo) []string {
-	return inboxrow.Subjects(info.Config.FilterSubject, info.Config.FilterSubjects)
-}
+func subjectsOf(info *jetstream.ConsumerInfo) []string { return filterOf(info.Config) }
 
 func sameFilter(a, b *jetstream.ConsumerInfo) bool { return slices.Equal(subjectsOf(a), subjectsOf(b)) }
 

@@ -17,6 +17,22 @@ import (
 //
 // base is usually [ConsumerConfig]. Each consumer gets its filter, and base's name with its number: shipping-0, shipping-1.
 func CreatePartitions(ctx context.Context, stream jetstream.Stream, base jetstream.ConsumerConfig, subject string) ([]jetstream.Consumer, error) {
+	configs, err := partitionConfigs(base, subject)
+	if err != nil {
+		return nil, err
+	}
+	var all []jetstream.Consumer
+	for _, c := range configs {
+		consumer, err := stream.CreateOrUpdateConsumer(ctx, c)
+		if err != nil {
+			return nil, fmt.Errorf("create consumer %q for %s: %w", c.Durable, c.FilterSubject, err)
+		}
+		all = append(all, consumer)
+	}
+	return all, nil
+}
+
+func partitionConfigs(base jetstream.ConsumerConfig, subject string) ([]jetstream.ConsumerConfig, error) {
 	filters, err := outbox.PartitionFilters(subject)
 	if err != nil {
 		return nil, err
@@ -27,15 +43,11 @@ func CreatePartitions(ctx context.Context, stream jetstream.Stream, base jetstre
 	metadata := map[string]string{}
 	maps.Copy(metadata, base.Metadata)
 	metadata[outbox.PartitionsKey], base.Metadata = strconv.Itoa(len(filters)), metadata
-	var all []jetstream.Consumer
+	var all []jetstream.ConsumerConfig
 	for i, filter := range filters {
 		c := base
 		c.Name, c.Durable, c.FilterSubject = "", base.Durable+"-"+strconv.Itoa(i), filter
-		consumer, err := stream.CreateOrUpdateConsumer(ctx, c)
-		if err != nil {
-			return nil, fmt.Errorf("create consumer %q for %s: %w", c.Durable, filter, err)
-		}
-		all = append(all, consumer)
+		all = append(all, c)
 	}
 	return all, nil
 }

@@ -26,6 +26,7 @@ type PruneConfig struct {
 
 	// NoReplay promises that nobody will recreate the consumer or move it back, and that no other consumer has this Name.
 	// Without it every message in the stream can be delivered again, and a stream without a max age keeps all of them.
+	// With it, Prune reads a message, for which the NATS user needs $JS.API.DIRECT.GET.<stream>.
 	NoReplay bool
 }
 
@@ -51,7 +52,7 @@ const (
 //
 //	OlderThan >= the stream's max age + 1 minute
 //	OlderThan >= the consumer's ack wait + 1 minute    with NoReplay
-//	processed < the oldest message without an ack was stored - 1 minute
+//	processed < the oldest message without an ack was stored - 1 minute    with NoReplay
 //
 // If one of the first two does not hold, Prune returns ErrTooYoung. Rows for which the last one does not hold stay. A
 // publisher that stores an event twice gives it a second message, whose age counts: add to OlderThan how long after the
@@ -128,6 +129,9 @@ func (cfg PruneConfig) before(ctx context.Context) (before time.Time, err error)
 		return before, fmt.Errorf("%s %s, so OlderThan must be at least %s, not %s: %w", cause, again, least, cfg.OlderThan, ErrTooYoung)
 	}
 	before = time.Now().Add(-cfg.OlderThan)
+	if !cfg.NoReplay { // every message in the stream is younger than that
+		return before, nil
+	}
 	unacked, err := cfg.oldestUnacked(ctx, consumer)
 	if err == nil && unacked.Before(before) {
 		before = unacked

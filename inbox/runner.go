@@ -214,6 +214,7 @@ func giveBack(all []*delivery) {
 const (
 	serverFirstPause = 50 * time.Millisecond
 	serverMaxPause   = 5 * time.Second
+	databaseMaxPause = 2 * time.Second // all events wait for this one
 )
 
 func newPauses(first, most time.Duration) *backoff.ExponentialBackOff {

@@ -305,8 +305,7 @@ func (m *market) untilRows(table string, rows int) {
 // oldTables replaces the inbox's tables by those of release 0.3.0.
 func (m *market) oldTables() {
 	m.t.Helper()
-	m.exec(`DROP TABLE processed_events, inbox_sequences, inbox_dead, inbox_held, inbox_discarded, inbox_expired, inbox_consumers,
-		inbox_horizons, inbox_replicas;` + tablesOf(m.t, "0.3.0"))
+	m.exec(dropTables + tablesOf(m.t, "0.3.0"))
 }
 
 // failing returns a handler that fails for these events while broken is set.

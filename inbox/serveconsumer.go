@@ -1,0 +1,167 @@
+package inbox
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/internal/inboxrow"
+)
+
+// consumerConfigs returns the JetStream consumers that the service wants: one, or one for each partition.
+func (s Service) consumerConfigs() (wanted []jetstream.ConsumerConfig, partitioned bool, err error) {
+	base := ConsumerConfig(s.Name)
+	if s.ConfigureConsumer != nil {
+		s.ConfigureConsumer(&base)
+	}
+	switch {
+	case len(filterOf(base)) > 0:
+		return nil, false, configError("ConfigureConsumer sets a filter: use Subjects")
+	case slices.Contains(s.Subjects, ""):
+		return nil, false, configError("one of Subjects is empty")
+	case !slices.ContainsFunc(s.Subjects, func(subject string) bool { return strings.Contains(subject, "{") }):
+		return []jetstream.ConsumerConfig{withFilter(base, union(nil, s.Subjects))}, false, nil
+	}
+	for _, subject := range s.Subjects {
+		parts, err := partitionConfigs(base, subject)
+		switch {
+		case err != nil:
+			return nil, true, err
+		case wanted == nil:
+			wanted = parts
+		case len(parts) != len(wanted):
+			return nil, true, configError("Subjects have different numbers of partitions")
+		}
+		for i, part := range parts {
+			wanted[i] = withFilter(wanted[i], union(filterOf(wanted[i]), filterOf(part)))
+		}
+	}
+	return wanted, true, nil
+}
+
+func (s Service) ensureConsumers(ctx context.Context, nc *nats.Conn, wanted []jetstream.ConsumerConfig, log *slog.Logger) (
+	stream jetstream.Stream, consumers []jetstream.Consumer, err error,
+) {
+	js, err := jetstream.New(nc)
+	if s.Domain != "" {
+		js, err = jetstream.NewWithDomain(nc, s.Domain)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	ask, cancel := context.WithTimeout(ctx, questionTimeout)
+	defer cancel()
+	if stream, err = js.Stream(ask, s.streamName()); err != nil {
+		return nil, nil, fmt.Errorf("ask for stream %q, which relay setup creates: %w", s.streamName(), err)
+	}
+	for _, want := range wanted {
+		consumer, err := ensureConsumer(ctx, stream, want, log.With("durable", want.Durable))
+		if err != nil {
+			return nil, nil, fmt.Errorf("prepare JetStream consumer %q: %w", want.Durable, err)
+		}
+		consumers = append(consumers, consumer)
+	}
+	return stream, consumers, nil
+}
+
+// ensureConsumer creates a consumer, or adds the wanted subjects to the one that exists.
+func ensureConsumer(ctx context.Context, stream jetstream.Stream, want jetstream.ConsumerConfig, log *slog.Logger) (jetstream.Consumer, error) {
+	ctx, cancel := context.WithTimeout(ctx, questionTimeout)
+	defer cancel()
+	consumer, err := stream.Consumer(ctx, want.Durable)
+	if errors.Is(err, jetstream.ErrConsumerNotFound) {
+		if consumer, err = stream.CreateConsumer(ctx, want); err == nil {
+			log.Info("created the JetStream consumer", "subjects", filterOf(want))
+		} else if errors.Is(err, jetstream.ErrConsumerExists) { // a replica with other settings was faster
+			consumer, err = stream.Consumer(ctx, want.Durable)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	have := consumer.CachedInfo().Config
+	if all := union(everything(filterOf(have)), everything(filterOf(want))); !slices.Equal(all, everything(filterOf(have))) {
+		have = withFilter(have, all)
+		if consumer, err = stream.UpdateConsumer(ctx, have); err != nil {
+			return nil, err
+		}
+		log.Info("added subjects to the JetStream consumer, from its present position on", "subjects", all)
+	}
+	if found := differences(have, want); len(found) > 0 {
+		log.Warn("the JetStream consumer has other settings than this service, and keeps them: nats consumer edit changes them",
+			"differences", strings.Join(found, "; "))
+	}
+	return consumer, nil
+}
+
+// differences compares the settings that decide which events Run gets, and when. The server fills in those that are zero.
+func differences(have, want jetstream.ConsumerConfig) (found []string) {
+	compare := func(name string, have, want any, wanted bool) {
+		if h, w := fmt.Sprint(have), fmt.Sprint(want); wanted && h != w {
+			found = append(found, fmt.Sprintf("%s is %s, not %s", name, h, w))
+		}
+	}
+	compare("the filter", everything(filterOf(have)), everything(filterOf(want)), true)
+	compare("deliver_policy", have.DeliverPolicy, want.DeliverPolicy, true)
+	compare("ack_wait", have.AckWait, want.AckWait, want.AckWait != 0)
+	compare("max_ack_pending", have.MaxAckPending, want.MaxAckPending, want.MaxAckPending != 0)
+	compare("priority_timeout", have.PinnedTTL, want.PinnedTTL, pinned(have) && want.PinnedTTL != 0)
+	compare("num_replicas", have.Replicas, want.Replicas, want.Replicas != 0)
+	return found
+}
+
+func filterOf(c jetstream.ConsumerConfig) []string {
+	return inboxrow.Subjects(c.FilterSubject, c.FilterSubjects)
+}
+
+// everything spells out that no filter means all subjects.
+func everything(filter []string) []string {
+	if len(filter) == 0 {
+		return []string{">"}
+	}
+	return filter
+}
+
+func withFilter(c jetstream.ConsumerConfig, subjects []string) jetstream.ConsumerConfig {
+	c.FilterSubject, c.FilterSubjects = "", nil
+	switch {
+	case len(subjects) > 1:
+		c.FilterSubjects = subjects
+	case len(subjects) == 1 && subjects[0] != ">":
+		c.FilterSubject = subjects[0]
+	}
+	return c
+}
+
+// union returns a filter that passes the subjects of both. JetStream refuses a filter in which one subject covers another.
+func union(filter, more []string) []string {
+	all := slices.Clone(filter)
+	for _, subject := range more {
+		if !slices.ContainsFunc(all, func(other string) bool { return covers(other, subject) }) {
+			all = append(slices.DeleteFunc(all, func(other string) bool { return covers(subject, other) }), subject)
+		}
+	}
+	return all
+}
+
+// covers reports whether wide matches every subject that narrow matches.
+func covers(wide, narrow string) bool {
+	w, n := strings.Split(wide, "."), strings.Split(narrow, ".")
+	for i, token := range w {
+		switch {
+		case i == len(n):
+			return false
+		case token == ">":
+			return true
+		case n[i] == ">", token != "*" && token != n[i]:
+			return false
+		}
+	}
+	return len(w) == len(n)
+}
