@@ -15,13 +15,16 @@ concurrency:
 
 jobs:
   run:
-    name: PostgreSQL ${{ matrix.postgres }}
+    name: ${{ matrix.part }} ${{ matrix.postgres }}
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     strategy:
       fail-fast: false
       matrix:
+        part: [test, faults]
         postgres: ["14", "15", "16", "17", "18", "19"]
+        include:
+          - part: lint # once, since it needs no server
     env:
       RELAY_TEST_FULL: "1"
       RELAY_TEST_POSTGRES_MAJOR: ${{ matrix.postgres }}
@@ -36,5 +39,5 @@ jobs:
       - uses: actions/cache@55cc8345863c7cc4c66a329aec7e433d2d1c52a9 # v6.1.0
         with:
           path: ~/.cache/relay-ci
-          key: relay-ci-${{ runner.os }}-${{ runner.arch }}-${{ hashFiles('.ci/run') }}
-      - run: bash .ci/run
+          key: relay-ci-${{ matrix.part }}-${{ runner.os }}-${{ runner.arch }}-${{ hashFiles('.ci/run') }}
+      - run: bash .ci/run ${{ matrix.part }}
