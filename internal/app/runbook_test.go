@@ -93,7 +93,7 @@ func logged(n ast.Node) (message string, coded, is bool) {
 func program(t *testing.T) map[string]*ast.File {
 	t.Helper()
 	files := map[string]*ast.File{}
-	for _, pattern := range []string{"*/*.go", "internal/*/*.go"} {
+	for _, pattern := range []string{"*/*.go", "internal/*/*.go", "internal/*/*/*.go"} {
 		all, err := filepath.Glob("../../" + pattern)
 		if err != nil {
 			t.Fatal(err)

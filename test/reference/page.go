@@ -10,8 +10,20 @@ import (
 	"testing"
 )
 
-// root is the module's folder, seen from a package below internal.
-const root = "../.."
+// root is the module's folder, seen from the package under test.
+var root = moduleFolder()
+
+func moduleFolder() string {
+	const deepest = 8 // outside the module, the caller's own error then names a path
+	folder := "."
+	for range deepest {
+		if _, err := os.Stat(filepath.Join(folder, "go.mod")); err == nil {
+			break
+		}
+		folder = filepath.Join(folder, "..")
+	}
+	return folder
+}
 
 var update = flag.Bool("update-reference", false, "rewrite the generated pages of docs/reference")
 
