@@ -149,10 +149,13 @@ func (s *scene) editBetweenRestarts(broker *sandbox.NATSProcess) {
 func TestRefusedIDOnOlderClusters(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	for _, binary := range sandbox.NATSBinaries() {
-		if !strings.Contains(natsRelease(t, binary), "v2.11.") {
-			continue
-		}
+	binaries := slices.DeleteFunc(sandbox.NATSBinaries(), func(binary string) bool {
+		return !strings.Contains(natsRelease(t, binary), "v2.11.")
+	})
+	if len(binaries) == 0 {
+		t.Skip("RELAY_TEST_NATS_SERVERS names no NATS 2.11")
+	}
+	for _, binary := range binaries {
 		t.Run(natsName(binary), func(t *testing.T) {
 			t.Parallel()
 			cluster, err := sandbox.StartNATSCluster(t.Context(), sandbox.NATSConfig{Binary: binary})
