@@ -193,9 +193,7 @@ func TestTraceTellsWhyNot(t *testing.T) {
 func TestFindReadsLittle(t *testing.T) {
 	t.Parallel()
 	pg, err := sandbox.StartPostgres(t.Context(), sandbox.PostgresConfig{Settings: map[string]string{"track_commit_timestamp": "on"}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	sandbox.Require(t, err)
 	t.Cleanup(func() { _ = pg.Close() })
 	w := harness.New(t, harness.Config{Postgres: pg})
 	relay := w.Start("--audit-every=0")

@@ -24,9 +24,7 @@ func server(t *testing.T, settings map[string]string) *sandbox.Postgres {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	pg, err := sandbox.StartPostgres(ctx, sandbox.PostgresConfig{Major: major, Settings: settings, Logger: sandbox.Logger(t)})
-	if err != nil {
-		t.Fatal(err)
-	}
+	sandbox.Require(t, err)
 	t.Cleanup(func() {
 		if err := pg.Close(); err != nil {
 			t.Error(err)

@@ -18,9 +18,7 @@ func TestIdleOutboxReleasesWALOfOtherTables(t *testing.T) {
 	pg, err := sandbox.StartPostgres(t.Context(), sandbox.PostgresConfig{
 		Settings: map[string]string{"min_wal_size": "32MB", "max_wal_size": "64MB"},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	sandbox.Require(t, err)
 	t.Cleanup(func() { _ = pg.Close() })
 	w := harness.New(t, harness.Config{Postgres: pg})
 	watch := w.Watch()

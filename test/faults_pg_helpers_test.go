@@ -22,9 +22,7 @@ func ownPostgres(t *testing.T, settings map[string]string) *sandbox.Postgres {
 func postgresOf(t *testing.T, major int, settings map[string]string) *sandbox.Postgres {
 	t.Helper()
 	pg, err := sandbox.StartPostgres(t.Context(), sandbox.PostgresConfig{Major: major, Settings: settings})
-	if err != nil {
-		t.Fatal(err)
-	}
+	sandbox.Require(t, err)
 	t.Cleanup(func() {
 		if t.Failed() {
 			log, _ := pg.Log()

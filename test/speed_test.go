@@ -30,9 +30,7 @@ const (
 func ownServers(t *testing.T, pg map[string]string, nats sandbox.NATSConfig) (*sandbox.Postgres, *sandbox.NATSProcess) {
 	t.Helper()
 	p, err := sandbox.StartPostgres(t.Context(), sandbox.PostgresConfig{Settings: pg})
-	if err != nil {
-		t.Fatal(err)
-	}
+	sandbox.Require(t, err)
 	t.Cleanup(func() { _ = p.Close() })
 	n, err := sandbox.StartNATSProcess(t.Context(), nats)
 	if err != nil {

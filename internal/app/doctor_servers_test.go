@@ -29,9 +29,7 @@ func startPostgres(t *testing.T, settings map[string]string) *sandbox.Postgres {
 		major = min(major, 18) // later versions raise the level by themselves
 	}
 	pg, err := sandbox.StartPostgres(ctx, sandbox.PostgresConfig{Major: major, Settings: settings, Logger: sandbox.Logger(t)})
-	if err != nil {
-		t.Fatal(err)
-	}
+	sandbox.Require(t, err)
 	t.Cleanup(func() {
 		if err := pg.Close(); err != nil {
 			t.Error(err)

@@ -118,9 +118,7 @@ func TestEffectsLostByARestore(t *testing.T) {
 	sandbox.Long(t)
 	t.Parallel()
 	pg, err := sandbox.StartPostgres(t.Context(), sandbox.PostgresConfig{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	sandbox.Require(t, err)
 	t.Cleanup(func() { _ = pg.Close() })
 	b := newBilling(newWorld(t), pg.URL("postgres"), inbox.ConsumerConfig("billing"))
 	b.startRelay()

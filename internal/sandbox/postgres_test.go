@@ -23,12 +23,7 @@ func startPostgres(t *testing.T, cfg sandbox.PostgresConfig) *sandbox.Postgres {
 	t.Helper()
 	cfg.Logger = sandbox.Logger(t)
 	pg, err := sandbox.StartPostgres(t.Context(), cfg)
-	if errors.Is(err, sandbox.ErrNoPostgres) && os.Getenv("CI") != "true" {
-		t.Skip(err)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	sandbox.Require(t, err)
 	t.Cleanup(func() {
 		if err := pg.Close(); err != nil {
 			t.Error(err)
@@ -233,9 +228,7 @@ func TestMajors(t *testing.T) {
 // TestDownload needs the network once: the result stays in the user's cache.
 func TestDownload(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("downloads 20 MB")
-	}
+	sandbox.Long(t)
 	pg := startPostgres(t, sandbox.PostgresConfig{Major: 17})
 	if pg.Major() != 17 {
 		t.Errorf("got version %s", pg.Version())

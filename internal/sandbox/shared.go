@@ -101,11 +101,18 @@ func onlyTests() bool {
 	return bench != nil && bench.Value.String() == ""
 }
 
-// unavailable ends a test that needs PostgreSQL: on CI, or when one is there but does not work, it fails.
-func unavailable(t testing.TB, err error) {
+// Require ends a test whose PostgreSQL did not start. A run that passes must have tested something, so the lack of a PostgreSQL
+// is a failure too, except under -short.
+func Require(t testing.TB, err error) {
 	t.Helper()
-	if errors.Is(err, ErrNoPostgres) && os.Getenv("CI") != "true" {
+	switch {
+	case err == nil:
+	case !errors.Is(err, ErrNoPostgres):
+		t.Fatal(err)
+	case testing.Short():
 		t.Skip(err)
+	default:
+		t.Fatalf("%v\nInstall PostgreSQL %d to %d (apt install postgresql, brew install postgresql@17), or set %s to the folder of its initdb.\n"+
+			"go test -short skips the tests that need it.", err, oldestMajor, newestMajor, postgresEnv)
 	}
-	t.Fatal(err)
 }

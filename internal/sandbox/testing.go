@@ -29,14 +29,12 @@ const (
 )
 
 // PG is the shared PostgreSQL of a test, and from then on of its subtests. Other tests may use it at the same time or later,
-// so a test that stops it or changes its settings starts its own instead. It ends in [Run]. Without a PostgreSQL the test is
-// skipped, or fails when CI=true.
+// so a test that stops it or changes its settings starts its own instead. It ends in [Run]. Without a PostgreSQL the test
+// fails, see [Require].
 func PG(t testing.TB) *Postgres {
 	t.Helper()
 	pg, err := shared.postgres.assign(t).get()
-	if err != nil {
-		unavailable(t, err)
-	}
+	Require(t, err)
 	return pg
 }
 
