@@ -58,6 +58,22 @@ func TestReadmeShowsTheGuidesOutput(t *testing.T) {
 	}
 }
 
+// The compiler checks the example, and so the README.
+func TestReadmeShowsAnExample(t *testing.T) {
+	t.Parallel()
+	const example = "inbox/readme_test.go"
+	words := func(code string) string { return strings.Join(strings.Fields(code), " ") }
+	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(read(t, "README.md"), -1)
+	if len(blocks) == 0 {
+		t.Fatal("the README shows no consumer")
+	}
+	for _, block := range blocks {
+		if !strings.Contains(words(read(t, example)), words(block[1])) {
+			t.Errorf("the README has code that %s lacks:\n%s", example, block[1])
+		}
+	}
+}
+
 // Operators search the runbook for the message that they see.
 func TestRunbookQuotesRealMessages(t *testing.T) {
 	t.Parallel()

@@ -1,0 +1,29 @@
+package inbox_test
+
+import (
+	"context"
+	"log"
+	"os"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/inbox"
+)
+
+// This is the consumer of relay's README.
+func ExampleServe_shipping() {
+	ctx := context.Background()
+	err := inbox.Serve(ctx, inbox.Service{
+		Name:        "shipping",
+		Subjects:    []string{"outbox.order.created"},
+		DatabaseURL: os.Getenv("DATABASE_URL"),
+		NATSURL:     os.Getenv("NATS_URL"),
+		Handle: func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
+			_, err := tx.Exec(ctx, "INSERT INTO shipments (details) VALUES ($1)", m.Data)
+			return err
+		},
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+}
