@@ -57,6 +57,7 @@ type consumerInfo struct {
 		FilterSubject  string    `json:"filter_subject"`
 		FilterSubjects []string  `json:"filter_subjects"`
 		MaxAckPending  int       `json:"max_ack_pending"`
+		MaxDeliver     int       `json:"max_deliver"` // -1: no limit
 
 		Metadata map[string]string `json:"metadata"`
 	} `json:"config"`

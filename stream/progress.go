@@ -5,13 +5,17 @@ type Progress string
 
 // The values of Progress.
 const (
-	Done         Progress = "done"          // acked
+	Done         Progress = "done"          // acked, or given up by JetStream: see [Consumer.MaxDeliver]
 	InWork       Progress = "in_work"       // delivered, and not known to be acked
 	NotDelivered Progress = "not_delivered" // still to come
 	BeganLater   Progress = "began_later"   // the consumer begins behind the message
 	OtherSubject Progress = "other_subject" // the consumer's filter leaves it out
 	Unavailable  Progress = "unavailable"   // the consumer's servers do not answer
 )
+
+// MaxDeliver returns after how many deliveries JetStream gives a message up, or 0 if it never does. The consumer's state
+// does not distinguish such a message from an acked one.
+func (c *Consumer) MaxDeliver() int { return max(0, c.info.Config.MaxDeliver) }
 
 // Progress returns how far the consumer is with a message.
 func (c *Consumer) Progress(m *Message) Progress {

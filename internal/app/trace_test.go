@@ -60,6 +60,33 @@ func TestTraceTellsOfDeadEvents(t *testing.T) {
 	}
 }
 
+// JetStream moves a consumer's ack floor past a message that has reached max_deliver, although nobody has acked it.
+func TestTraceDoesNotTakeAnAbandonedEventForAcked(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	w := newWorld(t)
+	_, page := w.startRelay()
+	w.exec(`INSERT INTO outbox (id, topic, payload) VALUES ($1, 'order.created', '{}'), (gen_random_uuid(), 'order.paid', '{}')`, tracedID)
+	waitPage(t, page, tracedID)
+	consumer, err := w.js().CreateConsumer(t.Context(), w.stream, jetstream.ConsumerConfig{Durable: "billing", MaxDeliver: 2, MaxAckPending: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ack := func(msg jetstream.Msg) error { return msg.DoubleAck(t.Context()) }
+	for _, answer := range []func(jetstream.Msg) error{jetstream.Msg.Nak, jetstream.Msg.Nak, ack} {
+		msg, err := consumer.Next()
+		if err == nil {
+			err = answer(msg)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got := w.must("trace " + tracedID); !strings.Contains(got.stdout, "billing: acked, or given up after 2 deliveries\n") {
+		t.Errorf("%+v", got)
+	}
+}
+
 // The page tells where an event is with the rights that a relay has, and shows nothing of its payload.
 func TestPageTraces(t *testing.T) {
 	t.Parallel()

@@ -63,7 +63,7 @@ func (t *traced) lines(c common) (l finding.List) {
 		l.OK("rule", "%s: %s", *t.Rule, t.ruleReason)
 	}
 	for i, one := range t.Consumers {
-		text, fix := one.Name+": "+one.progressText(), ""
+		text, fix := one.Name+": "+one.text(), ""
 		if d := one.Dead; d != nil {
 			text = fmt.Sprintf("%s: dead since %s, after %s: %s", one.Name, d.FailedAt.Format(time.RFC3339),
 				human.Plural(d.Attempts, "attempt", "attempts"), firstLine(d.Reason))
@@ -121,6 +121,23 @@ var progressTexts = map[stream.Progress]string{ //nolint:gochecknoglobals // con
 	stream.Done: "acked", stream.InWork: "in work", stream.NotDelivered: "not delivered yet",
 	stream.BeganLater: "never gets it, it began behind it", stream.OtherSubject: "never gets it, its filter has other subjects",
 	stream.Unavailable: "unavailable, its servers do not answer",
+}
+
+// text qualifies "acked" where JetStream may have given the message up, and the consumer has no record that would settle it.
+func (c tracedConsumer) text() string {
+	limit := c.consumer.MaxDeliver()
+	if limit == 0 || c.Progress != stream.Done {
+		return c.progressText()
+	}
+	text := "acked, or given up after " + human.Plural(limit, "delivery", "deliveries")
+	switch c.Effect {
+	case "":
+		return text
+	case noRecord:
+		return text + "; the consumer's database has no record of it"
+	default:
+		return c.progressText()
+	}
 }
 
 // pageMessages is the largest number of messages that relay reads because somebody asks its page for an event.
