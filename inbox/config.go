@@ -77,8 +77,8 @@ type Config struct {
 	Hold bool
 
 	// Attempts is how many attempts may fail before an event is dead, and, without Hold, the next one of its aggregate is
-	// handled; 0: 20, which take ten minutes with the default pauses.
-	// An attempt while the database is unreachable does not count.
+	// handled; 0: 20, which take ten minutes with the default pauses. An attempt while the database is unreachable or read-only
+	// does not count.
 	Attempts   int
 	FirstPause time.Duration // after the first failure, doubled after each further one; 0: 100 ms
 	MaxPause   time.Duration // the longest pause; the log has a warning for a handler that takes longer; 0: a minute
@@ -95,7 +95,7 @@ type Config struct {
 	// PriorityPolicy, PriorityGroups and PinnedTTL. The events of an aggregate then have no order, unless OnGap is GapWait and
 	// they are numbered from 1.
 	//
-	// Deprecated: Give each process a pinned consumer for a part of the subjects, which keeps the order without numbers.
+	// Deprecated: Use Partitions, which keep the order without numbers.
 	Shared bool
 
 	StopTimeout time.Duration // how long a stopping runner waits for its handlers; 0: 10 s

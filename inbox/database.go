@@ -5,10 +5,12 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
@@ -31,7 +33,7 @@ const (
 	probeHistory = `SELECT EXISTS (SELECT FROM pg_attribute WHERE attrelid = to_regclass('inbox_consumers') AND attname = 'history')`
 )
 
-// openSpare makes a pool of one connection beside DB, which connects only when it is needed.
+// openSpare makes a pool of one connection beside DB, and warns of settings of DB that can stop the consumer.
 func (s *service) openSpare(ctx context.Context) (closeSpare func(), err error) {
 	pool, ok := s.DB.(*pgxpool.Pool)
 	if !ok {
@@ -43,6 +45,10 @@ func (s *service) openSpare(ctx context.Context) (closeSpare func(), err error) 
 		s.Log.Warn("the pool has no more connections than Concurrency, so a handler that takes one itself can wait for ever: raise pool_max_conns",
 			"max_conns", config.MaxConns, "concurrency", s.Concurrency)
 	}
+	if conn := config.ConnConfig; conn.ConnectTimeout == 0 && severalHosts(conn) {
+		s.Log.Warn("the pool has several hosts and no connect_timeout, so a host that has vanished blocks each new connection for minutes: " +
+			"add connect_timeout=3 to the URL")
+	}
 	config.MaxConns, config.MinConns, config.MinIdleConns, config.MaxConnIdleTime = 1, 0, 0, time.Minute
 	spare, err := pgxpool.NewWithConfig(ctx, config)
 	if err != nil {
@@ -52,10 +58,15 @@ func (s *service) openSpare(ctx context.Context) (closeSpare func(), err error) 
 	return spare.Close, nil
 }
 
+// severalHosts ignores the fallbacks that sslmode adds for the same host.
+func severalHosts(c *pgx.ConnConfig) bool {
+	return slices.ContainsFunc(c.Fallbacks, func(f *pgconn.FallbackConfig) bool { return f.Host != c.Host || f.Port != c.Port })
+}
+
 // checkDatabase refuses a database in which every event would fail, and be dead after some attempts. It waits for one that
 // does not answer, until ctx ends.
 func (s *service) checkDatabase(ctx context.Context) error {
-	for pauses := newPauses(serverFirstPause, serverMaxPause); ; {
+	for pauses := newPauses(serverFirstPause, databaseMaxPause); ; {
 		err := s.inspect(ctx)
 		switch {
 		case err == nil, errors.Is(err, ErrTables), errors.Is(err, ErrPooler):
@@ -83,9 +94,10 @@ func (s *service) inspect(ctx context.Context) error {
 	}
 	var backend uint32
 	if _, err = tx.Exec(ctx, probe); err == nil {
-		err = tx.QueryRow(ctx, `SELECT pg_backend_pid(), (`+probeExtension+`), (`+probeHistory+`)`, pgx.QueryExecModeSimpleProtocol).
-			Scan(&backend, &s.extended, &s.keepsHistory)
+		err = tx.QueryRow(ctx, `SELECT pg_backend_pid(), (`+probeExtension+`), (`+probeHistory+`), pg_postmaster_start_time()`,
+			pgx.QueryExecModeSimpleProtocol).Scan(&backend, &s.extended, &s.keepsHistory, &s.firstServer)
 	}
+	closeIfReadOnly(ctx, tx, err)
 	s.keepsHistory = s.keepsHistory && s.extended
 	s.pooled = backend != tx.Conn().PgConn().PID() // a pooler makes up the id that it tells its clients
 	_ = tx.Rollback(ctx)                           // nothing has changed
@@ -134,17 +146,20 @@ func (s *service) poolerFault(err error) bool {
 	return s.pooled && (code == duplicateStatement || code == unknownStatement)
 }
 
-// awaitDatabase waits until the database accepts transactions; one worker asks for all. It reports whether the database was
-// unreachable since then. If it was not, the event broke the connection: by a deadline of its handler, or by what it does to
-// the server.
+// awaitDatabase waits until the database accepts writes; one worker asks for all. It reports whether the database was
+// unreachable or replaced since then. If it was not, the event broke the connection: by a deadline of its handler, or by what it
+// does to the server.
 func (r *runner) awaitDatabase(ctx context.Context, lost *lostError, since time.Time) (unreachable bool) {
 	r.outage.Lock()
 	defer r.outage.Unlock()
-	pauses := newPauses(serverFirstPause, serverMaxPause)
+	pauses := newPauses(serverFirstPause, databaseMaxPause)
 	for reason := error(lost); ; {
-		err := transact(ctx, r.DB, &pgx.Batch{}, nil)
+		server, err := askPrimary(ctx, r.DB)
 		if err == nil {
-			return !lost.begun || r.lastOutage.After(since)
+			return !lost.begun || !server.Equal(lost.server) || r.lastOutage.After(since)
+		}
+		if errors.Is(err, errReadOnly) { // so are the other sessions, probably, and each would cost a pause
+			r.resetPool()
 		}
 		r.lastOutage = time.Now()
 		pause := pauses.NextBackOff()

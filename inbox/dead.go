@@ -87,10 +87,10 @@ func (r *runner) moveToDead(ctx context.Context, d *delivery, id, reason string)
 	if id != d.ID {
 		claimed = &delivery{Message: Message{ID: id}}
 	}
-	outcome, opening := Duplicate, r.opening()
+	outcome, opening := Duplicate, &pgx.Batch{}
 	c := r.queueClaim(opening, []*delivery{claimed})
 	r.queueRelease(opening, []*delivery{d})
-	err := transact(ctx, r.DB, opening, func(tx pgx.Tx) error {
+	err := r.transact(ctx, opening, func(tx pgx.Tx) error {
 		fresh, err := c.fresh(ctx, tx)
 		if err != nil || len(fresh) == 0 {
 			return err

@@ -31,7 +31,7 @@ func (r *runner) process(ctx context.Context, batch []*delivery) error {
 // effects is the transaction of a batch. All that precedes the handler takes one round trip.
 func (r *runner) effects(ctx context.Context, batch []*delivery) error {
 	defer r.warnIfSlow(batch[0]).Stop()
-	opening := r.opening()
+	opening := &pgx.Batch{}
 	c := r.queueClaim(opening, batch)
 	held := r.queueHeldCheck(opening, batch)
 	r.queueRelease(opening, batch)
@@ -42,7 +42,7 @@ func (r *runner) effects(ctx context.Context, batch []*delivery) error {
 	if guarded {
 		opening.Queue(guardDeclare)
 	}
-	return transact(ctx, r.DB, opening, func(tx pgx.Tx) error {
+	return r.transact(ctx, opening, func(tx pgx.Tx) error {
 		fresh, err := c.fresh(ctx, tx)
 		if err != nil {
 			return err

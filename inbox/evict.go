@@ -17,7 +17,8 @@ import (
 // Those names are unique only within a NATS account, so a second lock on (identity, replica) tells which consumer it is. Version
 // 0.4.0 knows only the first lock. Its transactions count as this consumer's if they use the same tables.
 const (
-	markTransaction = `SELECT pg_advisory_xact_lock_shared($1::int, $3::int), pg_advisory_xact_lock_shared($2::int, $3::int)`
+	markTransaction = `SELECT ` + serverColumns + `,
+		pg_advisory_xact_lock_shared($1::int, $3::int), pg_advisory_xact_lock_shared($2::int, $3::int)`
 
 	markedByOthers = `WITH locks AS MATERIALIZED (
 			SELECT * FROM pg_locks WHERE database = (SELECT oid FROM pg_database WHERE datname = current_database())),

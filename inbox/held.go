@@ -74,7 +74,7 @@ func (r *runner) loadDue(ctx context.Context) (loaded int, err error) {
 			continue
 		}
 		var events []*delivery
-		opening, loads := r.opening(), &pgx.Batch{}
+		opening, loads := &pgx.Batch{}, &pgx.Batch{}
 		opening.Queue(heldFronts, r.Name, after, heldAggregates).Query(func(rows pgx.Rows) error {
 			var due bool
 			tag, err := pgx.ForEachRow(rows, []any{&after, &due}, func() error {
@@ -89,7 +89,7 @@ func (r *runner) loadDue(ctx context.Context) (loaded int, err error) {
 			more = tag.RowsAffected() == heldAggregates
 			return err
 		})
-		err := transact(ctx, r.DB, opening, func(tx pgx.Tx) error {
+		err := r.transact(ctx, opening, func(tx pgx.Tx) error {
 			if loads.Len() == 0 {
 				return nil
 			}

@@ -10,6 +10,9 @@ import (
 	"github.com/relay/relay/internal/inboxrow"
 )
 
+// Held events are acked and not claimed. One replica loads the queues that are due, and handles them like deliveries. Whether an
+// aggregate is held is read in the transaction of the effect, so it does not matter which replica believes to be in charge.
+
 // heldError has the aggregates of a batch whose events must wait in inbox_held.
 type heldError map[string]bool
 
@@ -91,7 +94,7 @@ func (r *runner) hold(ctx context.Context, front *delivery, pause time.Duration)
 	if i := slices.IndexFunc(events[1:], func(d *delivery) bool { return !storableID(d.ID) }); i >= 0 {
 		events, rest = events[:1+i], events[1+i:]
 	}
-	statements := r.opening()
+	statements := &pgx.Batch{}
 	for _, d := range events {
 		attempts, due := 0, 0.0
 		if d == front {
@@ -104,7 +107,7 @@ func (r *runner) hold(ctx context.Context, front *delivery, pause time.Duration)
 		statements.Queue(heldInsert, r.Name, inboxrow.Text(d.AggregateID), d.ID, d.Stream, d.StreamSequence, inboxrow.Text(d.Subject),
 			inboxrow.Headers(d.Header), append([]byte{}, d.Data...), attempts, due)
 	}
-	if err := transact(ctx, r.DB, statements, nil); err != nil {
+	if err := r.transact(ctx, statements, nil); err != nil {
 		pause = max(pause, r.nextPause(front))
 		r.eventLog(front).Warn("events could not be moved to inbox_held, trying again", "reason", err, "pause", pause)
 		r.lanes.retry(front, pause)

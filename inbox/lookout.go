@@ -142,8 +142,6 @@ func (l *lookout) streamState(ctx context.Context) jetstream.StreamState {
 	if l.Stream == nil {
 		return jetstream.StreamState{}
 	}
-	l.streamInfo.Lock()
-	defer l.streamInfo.Unlock()
 	info, err := l.Stream.Info(ctx)
 	if err != nil || info.Config.Retention != jetstream.LimitsPolicy {
 		return jetstream.StreamState{}

@@ -128,7 +128,7 @@ func (r *retrier) retryPage(ctx context.Context) bool {
 		requests, err = pgx.CollectRows(rows, pgx.RowToStructByPos[request])
 		return err
 	})
-	if transact(ctx, r.DB, opening, nil) != nil {
+	if r.transact(ctx, opening, nil) != nil {
 		return false // the workers tell of a database that is unreachable
 	}
 	for _, asked := range requests {

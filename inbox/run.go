@@ -23,15 +23,16 @@ type service struct {
 	extended bool     // the database has all tables of DDL, not only the first three
 	pooled   bool     // a connection pooler is in front of the database
 
-	keepsHistory bool // inbox_consumers has the column history
+	keepsHistory bool      // inbox_consumers has the column history
+	firstServer  time.Time // the primary at the start; see failover.go
 
 	gate     *gate
+	flights  flights
 	slots    chan struct{}  // one for each batch or retry in work
 	handlers sync.WaitGroup // of sessions that have ended
 	heldWork chan struct{}  // inbox_held has changed
 	follows  atomic.Bool    // another replica serves inbox_held and the retries
 
-	streamInfo sync.Mutex // the client library does not guard the answer that it caches
 	outage     sync.Mutex // held while a worker waits for the database
 	lastOutage time.Time  // when the database last did not answer; guarded by outage
 }
@@ -45,7 +46,11 @@ type source struct {
 
 // Run consumes until ctx ends. Then it waits for the handlers and returns nil. It returns an error earlier only if trying
 // again would not help: ErrConfig, ErrConsumer, ErrTables, ErrPooler, a consumer that was deleted, a connection that was
-// closed; or if the broker does not answer at the start. It waits for a database that is unreachable.
+// closed; or if the broker does not answer at the start. It waits for a database that is unreachable or read-only, and
+// follows it to another host.
+//
+// The caller owns both connections, and their settings decide how soon a failure is noticed: see [Serve], which has the right
+// ones, or docs/reference/inbox.md.
 //
 // Run needs pgx. A service on database/sql or GORM can use pgx's driver there, with the adapter in examples/integrations, or
 // write its own loop around [OnceSQL].
@@ -102,6 +107,7 @@ func (s *service) serve(outer context.Context) error {
 		}
 	}
 	var tasks sync.WaitGroup
+	tasks.Go(func() { s.followPrimary(ctx, s.firstServer) })
 	tasks.Go(func() { s.serveRetries(ctx) })
 	if s.extended {
 		tasks.Go(func() { s.share(ctx, consume) })

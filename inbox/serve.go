@@ -79,7 +79,7 @@ func (s Service) serve(ctx context.Context) error {
 		defer pool.Close()
 		cfg.DB = pool
 	}
-	if err := untilUp(ctx, log, "the database", databaseDown, func() error { return ensureTables(ctx, cfg.DB, log) }); err != nil {
+	if err := untilUp(ctx, log, "PostgreSQL", databaseDown, func() error { return ensureTables(ctx, cfg.DB, log) }); err != nil {
 		return err
 	}
 	var nc *nats.Conn
@@ -140,7 +140,7 @@ func untilUp(ctx context.Context, log *slog.Logger, server string, down func(err
 			return err
 		}
 		pause := pauses.NextBackOff()
-		log.Warn(server+" is unreachable, trying again", "reason", err, "pause", pause)
+		log.Warn("a server is unreachable, trying again", "server", server, "reason", err, "pause", pause)
 		if !wait(ctx.Done(), pause) {
 			return err
 		}

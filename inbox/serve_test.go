@@ -25,7 +25,9 @@ const dropTables = `DROP TABLE processed_events, inbox_sequences, inbox_dead, in
 // service fills in what s leaves out. It connects through the proxies.
 func (m *market) service(s Service) Service {
 	s.Name, s.Stream = m.name, cmp.Or(s.Stream, m.name)
-	s.DatabaseURL = cmp.Or(s.DatabaseURL, strings.Replace(m.url, sandbox.PG(m.t).Addr(), m.pgProxy.Addr(), 1))
+	if s.Config.DB == nil {
+		s.DatabaseURL = cmp.Or(s.DatabaseURL, strings.Replace(m.url, sandbox.PG(m.t).Addr(), m.pgProxy.Addr(), 1))
+	}
 	s.NATSURL = cmp.Or(s.NATSURL, "nats://"+m.natsProxy.Addr())
 	if s.Handle == nil && s.Config.HandleBatch == nil {
 		s.Handle = effect
@@ -85,9 +87,9 @@ func TestServeWaitsAndCreatesWhatIsMissing(t *testing.T) {
 	m.must(m.pgProxy.Refuse(t.Context(), true))
 	m.must(m.natsProxy.Refuse(t.Context(), true))
 	r := m.serve(Service{Subjects: []string{m.name + ".x"}})
-	r.log.wait(t, "the database is unreachable")
+	r.log.wait(t, "server=PostgreSQL")
 	m.must(m.pgProxy.Refuse(t.Context(), false))
-	r.log.wait(t, "NATS is unreachable")
+	r.log.wait(t, "server=NATS")
 	m.must(m.natsProxy.Refuse(t.Context(), false))
 	m.untilRows("effects", 10)
 	m.expect(10, 2)
@@ -101,7 +103,7 @@ func TestServeStopsWhileItWaits(t *testing.T) {
 	m := openMarket(t)
 	m.must(m.natsProxy.Refuse(t.Context(), true))
 	r := m.serve(Service{})
-	r.log.wait(t, "NATS is unreachable")
+	r.log.wait(t, "server=NATS")
 	m.must(r.stop())
 }
 
@@ -219,7 +221,7 @@ func TestServeNamesWhatIsWrong(t *testing.T) {
 		"must be at least 1h1m0s":        {PruneOlderThan: time.Minute},
 		"numbers of partitions":          {Subjects: []string{"a.{partition:2}", "b.{partition:3}"}},
 		"Hold excludes GapWait":          {Config: Config{Hold: true, OnGap: GapWait}},
-		"or Config.DB":                   {Config: Config{DB: m.pool}},
+		"or Config.DB":                   {DatabaseURL: m.url, Config: Config{DB: m.pool}},
 	} {
 		t.Run(want, func(t *testing.T) {
 			t.Parallel()

@@ -55,9 +55,9 @@ func (s Service) openPool(ctx context.Context) (*pgxpool.Pool, error) {
 func databaseDown(err error) bool {
 	if code := sqlState(err); code != "" {
 		const connection, resources, intervention = "08", "53", "57" // classes
-		const readOnly, lockTimeout = "25006", "55P03"
+		const lockTimeout = "55P03"
 		class := code[:min(2, len(code))]
-		return class == connection || class == resources || class == intervention || code == readOnly || code == lockTimeout
+		return class == connection || class == resources || class == intervention || code == readOnlyTransaction || code == lockTimeout
 	}
 	return networkDown(err) || errors.Is(err, pgconn.ErrReadOnlyConnection) || errors.Is(err, pgconn.ErrStandbyConnection) ||
 		errors.Is(err, pgconn.ErrConnClosed)
@@ -72,8 +72,8 @@ func networkDown(err error) bool {
 		errors.Is(err, io.ErrUnexpectedEOF)
 }
 
-// ensureTables runs DDL if a table or its newest column is missing. If that fails beside the tables of an earlier version, Run decides whether those
-// will do.
+// ensureTables runs DDL if a table or its newest column is missing. If that fails beside the tables of an earlier version, Run
+// decides whether those will do.
 func ensureTables(ctx context.Context, db DB, log *slog.Logger) error {
 	const patience = time.Minute // for a list of silent hosts
 	ctx, cancel := context.WithTimeout(ctx, patience)

@@ -86,6 +86,8 @@ func (t *task) set(ctx context.Context, mine bool, running *sync.WaitGroup) {
 }
 
 func (s *service) anyHeld(ctx context.Context) (found bool) {
+	ctx, cancel := context.WithTimeout(ctx, questionTimeout)
+	defer cancel()
 	statements := &pgx.Batch{}
 	statements.Queue(heldExists, s.Name).QueryRow(func(row pgx.Row) error { return row.Scan(&found) })
 	return transact(ctx, s.DB, statements, nil) == nil && found

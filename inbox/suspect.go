@@ -95,7 +95,7 @@ func (r *runner) writeNotes(ctx context.Context, batch []*delivery) error {
 	for _, d := range batch {
 		ids = append(ids, d.ID)
 	}
-	found, opening := map[string]int{}, r.opening()
+	found, opening := map[string]int{}, &pgx.Batch{}
 	opening.Queue(claimsInsert, r.Name, ids).Query(func(rows pgx.Rows) (err error) {
 		open, err = pgx.CollectRows(rows, pgx.RowTo[string])
 		return err
@@ -109,7 +109,7 @@ func (r *runner) writeNotes(ctx context.Context, batch []*delivery) error {
 		})
 		return err
 	})
-	return transact(ctx, r.DB, opening, func(tx pgx.Tx) error {
+	return r.transact(ctx, opening, func(tx pgx.Tx) error {
 		unprocessed := slices.DeleteFunc(slices.Clone(batch), func(d *delivery) bool { return !slices.Contains(open, d.ID) })
 		if r.countEnds(unprocessed, found) {
 			return errCrashed

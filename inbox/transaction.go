@@ -13,10 +13,11 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// lostError means that the connection to the database broke, or could not be made.
+// lostError means that the connection to the database broke, could not be made, or was closed because it is read-only.
 type lostError struct {
 	error
-	begun bool // a transaction had begun, so the event may be the cause
+	begun  bool      // a transaction had begun, so the event may be the cause
+	server time.Time // on which it had
 }
 
 func (e *lostError) Unwrap() error { return e.error }
@@ -29,31 +30,64 @@ func sqlState(err error) string {
 	return ""
 }
 
+const readOnlyTransaction = "25006" // SQLSTATE
+
 const idleLimitSet = `SELECT set_config('idle_in_transaction_session_timeout', $1, true)`
 
 // opening returns the statements with which each transaction of a runner begins.
-func (r *runner) opening() *pgx.Batch {
+func (r *runner) opening(f *flight) *pgx.Batch {
 	b := &pgx.Batch{}
-	b.Queue(markTransaction, r.scope, r.identity.Load(), r.replica)
+	b.Queue(markTransaction, r.scope, r.identity.Load(), r.replica).QueryRow(func(row pgx.Row) error {
+		server, err := scanServer(row, nil, nil)
+		r.flights.update(func() { f.server = server })
+		return err
+	})
 	if r.Timeout > 0 { // later than the handler's context, whose error says more
 		b.Queue(idleLimitSet, strconv.FormatInt(min(r.Timeout.Milliseconds()+time.Second.Milliseconds(), math.MaxInt32), 10))
 	}
 	return b
 }
 
+// transact is the function of that name for a transaction without a deadline. It is marked, so that the next replica can end
+// it, and it is interrupted when its server is replaced.
+func (r *runner) transact(ctx context.Context, statements *pgx.Batch, do func(pgx.Tx) error) error {
+	beginning, f := r.flights.start(ctx)
+	opening := r.opening(f)
+	opening.QueuedQueries = append(opening.QueuedQueries, statements.QueuedQueries...)
+	tx, err := begin(beginning, r.DB, opening)
+	if err == nil {
+		r.flights.update(func() { f.socket = socketOf(tx) })
+		err = complete(ctx, tx, opening, do)
+	}
+	r.flights.end(f)
+	if err != nil && f.interrupted {
+		return &lostError{error: errNewPrimary}
+	}
+	if lost, ok := errors.AsType[*lostError](err); ok {
+		lost.server = f.server
+	}
+	return err
+}
+
 func (r *runner) transaction(ctx context.Context, do func(pgx.Tx) error) error {
-	return transact(ctx, r.DB, r.opening(), do)
+	return r.transact(ctx, &pgx.Batch{}, do)
 }
 
 // transact runs the opening statements and then do, if it is not nil, in a transaction, and commits. If the commit returns a
-// *lostError, it may have succeeded: the next attempt finds out.
+// *lostError, it may have succeeded: the next attempt finds out. ctx must have a deadline, in case the server vanishes.
 func transact(ctx context.Context, db DB, opening *pgx.Batch, do func(pgx.Tx) error) error {
 	tx, err := begin(ctx, db, opening)
 	if err != nil {
-		return &lostError{error: err}
+		return err
 	}
+	return complete(ctx, tx, opening, do)
+}
+
+// complete is the part of transact that follows begin.
+func complete(ctx context.Context, tx pgx.Tx, opening *pgx.Batch, do func(pgx.Tx) error) (err error) {
 	if opening.Len() > 0 {
 		err = tx.SendBatch(ctx, opening).Close()
+		closeIfReadOnly(ctx, tx, err)
 	}
 	begun := err == nil
 	if begun && do != nil {
@@ -74,6 +108,14 @@ func transact(ctx context.Context, db DB, opening *pgx.Batch, do func(pgx.Tx) er
 	return &lostError{error: err, begun: true}
 }
 
+// closeIfReadOnly keeps a session that cannot write from returning to the pool, where it would outlast the database's recovery.
+// err must be that of the inbox's own statements: a handler's may come from another server.
+func closeIfReadOnly(ctx context.Context, tx pgx.Tx, err error) {
+	if errors.Is(err, errReadOnly) || sqlState(err) == readOnlyTransaction {
+		_ = tx.Conn().Close(ctx)
+	}
+}
+
 // refusal reports whether the error of a commit is the answer of a session that goes on.
 func refusal(err error) bool {
 	code := sqlState(err)
@@ -85,11 +127,15 @@ func refusal(err error) bool {
 func begin(ctx context.Context, db DB, opening *pgx.Batch) (pgx.Tx, error) {
 	pool, ok := db.(*pgxpool.Pool)
 	if !ok || opening.Len() == 0 {
-		return db.Begin(ctx)
+		tx, err := db.Begin(ctx)
+		if err != nil {
+			return nil, &lostError{error: err}
+		}
+		return tx, nil
 	}
 	conn, err := pool.Acquire(ctx)
 	if err != nil {
-		return nil, err
+		return nil, &lostError{error: err}
 	}
 	opening.QueuedQueries = append([]*pgx.QueuedQuery{{SQL: "begin"}}, opening.QueuedQueries...)
 	return &pipelinedTx{pooled: conn, conn: conn.Conn(), ctx: ctx}, nil

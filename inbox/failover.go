@@ -1,0 +1,143 @@
+package inbox
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+// When the database's host vanishes, a transaction waits for its answer until the kernel gives up, a quarter of an hour later. No
+// deadline can tell that from a slow statement or a wait for a lock. So Run asks on the spare connection which server is the
+// primary, and interrupts transactions only when another one answers. A server is known by the time of its start, which is the
+// same through a pooler.
+const (
+	askPrimaryEvery = 2 * time.Second
+
+	serverColumns = `pg_postmaster_start_time(), current_setting('transaction_read_only')::bool`
+)
+
+var (
+	errReadOnly   = errors.New("the session is read-only")
+	errNewPrimary = errors.New("another server is the primary")
+)
+
+// scanServer reads serverColumns, and ignores those after them.
+func scanServer(row pgx.Row, ignored ...any) (server time.Time, err error) {
+	var readOnly bool
+	if err = row.Scan(append([]any{&server, &readOnly}, ignored...)...); err == nil && readOnly {
+		err = errReadOnly
+	}
+	return server, err
+}
+
+// askPrimary returns the server that db leads to, if that accepts writes.
+func askPrimary(ctx context.Context, db DB) (server time.Time, err error) {
+	ctx, cancel := context.WithTimeout(ctx, questionTimeout)
+	defer cancel()
+	statements := &pgx.Batch{}
+	statements.Queue(`SELECT ` + serverColumns).QueryRow(func(row pgx.Row) (err error) {
+		server, err = scanServer(row)
+		return err
+	})
+	err = transact(ctx, db, statements, nil)
+	return server, err
+}
+
+// followPrimary interrupts the transactions on a former primary, until ctx ends.
+func (s *service) followPrimary(ctx context.Context, known time.Time) {
+	var replaced, silent bool
+	_, resettable := s.DB.(*pgxpool.Pool)
+	for wait(ctx.Done(), askPrimaryEvery) {
+		server, err := askPrimary(ctx, s.spare)
+		wasSilent := silent
+		silent = errors.Is(err, context.DeadlineExceeded)
+		switch {
+		case silent && !wasSilent:
+			s.Log.Warn("the database does not answer: open transactions wait until it does, or until another server replaces it")
+		case err != nil: // the workers tell of a database that is unreachable
+		case !server.Equal(known):
+			known, replaced = server, true
+			s.resetPool()
+			n := s.flights.interrupt(func(f *flight) bool { return !f.server.Equal(server) })
+			s.Log.Info("the database has restarted, or another server has replaced it", "started", server, "interrupted_transactions", n)
+		case replaced && !resettable: // its pool still hands out connections to the former server
+			s.flights.interrupt(func(f *flight) bool { return f.socket == nil && time.Since(f.began) > questionTimeout })
+		}
+	}
+}
+
+// resetPool closes the idle connections, and the others when they return.
+func (s *service) resetPool() {
+	if pool, ok := s.DB.(*pgxpool.Pool); ok {
+		pool.Reset()
+	}
+}
+
+// flights are the open transactions of a service's runners. It is safe for concurrent use.
+type flights struct {
+	mu   sync.Mutex
+	open []*flight
+}
+
+// flight is an open transaction. The mutex of its flights guards it until its end.
+type flight struct {
+	began       time.Time
+	cancelBegin context.CancelFunc
+	socket      net.Conn  // nil until it has a connection
+	server      time.Time // zero until that has answered, and so before any handler is called
+	interrupted bool
+}
+
+// start returns the context for the Begin of a new flight.
+func (all *flights) start(ctx context.Context) (context.Context, *flight) {
+	ctx, cancel := context.WithCancel(ctx)
+	f := &flight{began: time.Now(), cancelBegin: cancel}
+	all.update(func() { all.open = append(all.open, f) })
+	return ctx, f
+}
+
+func (all *flights) end(f *flight) {
+	all.update(func() { all.open = slices.DeleteFunc(all.open, func(other *flight) bool { return other == f }) })
+	f.cancelBegin()
+}
+
+func (all *flights) update(change func()) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	change()
+}
+
+// interrupt makes the next or present statement of the chosen transactions fail. It closes the socket, because a handler may
+// use a context of its own.
+func (all *flights) interrupt(chosen func(*flight) bool) (n int) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	for _, f := range all.open {
+		if !chosen(f) {
+			continue
+		}
+		n, f.interrupted = n+1, true
+		if f.socket == nil {
+			f.cancelBegin()
+		} else {
+			_ = f.socket.Close()
+		}
+	}
+	return n
+}
+
+// socketOf returns a transaction's connection below TLS, whose Close would wait to send an alert.
+func socketOf(tx pgx.Tx) net.Conn {
+	socket := tx.Conn().PgConn().Conn()
+	if secure, ok := socket.(*tls.Conn); ok {
+		return secure.NetConn()
+	}
+	return socket
+}
