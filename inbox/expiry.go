@@ -84,10 +84,12 @@ func (r *runner) queueExpired(s span) {
 	}
 }
 
-func (r *runner) recordExpired(ctx context.Context, s span) error {
+func (r *runner) recordExpired(ctx context.Context, spans ...span) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), questionTimeout)
 	defer cancel()
 	statements := &pgx.Batch{}
-	statements.Queue(expiredInsert, r.Name, r.info.Stream, r.info.Name, s.first, s.last)
+	for _, s := range spans {
+		statements.Queue(expiredInsert, r.Name, r.info.Stream, r.info.Name, s.first, s.last)
+	}
 	return transact(ctx, r.spare, statements, nil)
 }

@@ -7,13 +7,14 @@ import (
 )
 
 // lanes holds the messages that were delivered and are not done, with a lane for each aggregate. Only the front of a lane is
-// handed out, and no more of the lane until that is done or given back. The consumer's MaxAckPending limits the number of
-// messages.
+// handed out, and no more of the lane until that is done or given back. Its reader limits the number of messages; see
+// forgotten.go.
 type lanes struct {
 	mu      sync.Mutex
 	cond    *sync.Cond
 	lanes   map[string]*lane
 	ready   []*lane // have messages, none of them handed out
+	size    int     // messages in all lanes
 	pauses  int     // while there are any, nothing is handed out: an event may be missing before those that are here
 	stopped bool    // nothing is handed out any more
 }
@@ -50,6 +51,7 @@ func (l *lanes) insert(d *delivery) {
 	if slices.ContainsFunc(at.queue, func(q *delivery) bool { return q.rank() == d.rank() }) {
 		return // delivered twice: one ack is enough for both
 	}
+	l.size++
 	if at.taken == 0 && len(at.queue) > 0 && at.queue[0].waitsFor(d) {
 		at.queue = slices.Insert(at.queue, 0, d)
 		if at.timer != nil && at.timer.Stop() { // otherwise the lane is offered already, or is about to be
@@ -119,6 +121,7 @@ func (l *lanes) done(batch ...*delivery) {
 		at := l.lanes[d.lane]
 		at.queue = slices.DeleteFunc(at.queue, func(q *delivery) bool { return q == d })
 		at.taken--
+		l.size--
 		switch {
 		case at.taken > 0:
 		case len(at.queue) == 0:
@@ -183,6 +186,12 @@ func (l *lanes) idle(number, ackFloor uint64) (n int) {
 	return n
 }
 
+func (l *lanes) len() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.size
+}
+
 // all returns the messages that are here.
 func (l *lanes) all() []*delivery {
 	l.mu.Lock()
@@ -208,8 +217,9 @@ func (c census) has(lane string) bool { return slices.Contains(c.lanes, lane) }
 func (l *lanes) census() (c census) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	c.messages = l.size
 	for name, at := range l.lanes {
-		c.messages, c.lanes = c.messages+len(at.queue), append(c.lanes, name)
+		c.lanes = append(c.lanes, name)
 		if len(at.queue) > c.longest {
 			c.longest, c.front = len(at.queue), at.queue[0]
 		}
@@ -232,6 +242,7 @@ func (l *lanes) stop() (idle []*delivery) {
 		idle = append(idle, at.queue[at.taken:]...)
 		at.queue = at.queue[:at.taken]
 	}
+	l.size -= len(idle)
 	l.cond.Broadcast()
 	return idle
 }

@@ -55,42 +55,47 @@ func (s *service) consume(ctx context.Context, from source) error {
 			expired: make(chan span, expiredBacklog),
 		}
 		err := r.session(ctx, from)
-		if ctx.Err() != nil {
+		switch {
+		case ctx.Err() != nil:
 			return nil
-		}
-		if !errors.Is(err, errReplaced) {
+		case errors.Is(err, errReplaced):
+			log.Info("JetStream serves another process, or did for a moment: this one has given its events back and stands by")
+		case !errors.Is(err, errOverflow):
 			return err
 		}
-		log.Info("JetStream serves another process, or did for a moment: this one has given its events back and stands by")
 	}
 }
 
-// session consumes until the runner is replaced or ctx ends. Then it gives back the events that are not in work, and retries
-// nothing. Handlers that have begun may finish, until ctx has ended StopTimeout ago. The next session does not wait for a
-// handler that hangs: whoever gets the same event meanwhile waits in the database.
-func (r *runner) session(ctx context.Context, from source) error {
-	lookout, at := r.newLookout(ctx, from) // the first pull request moves the consumer past what has expired
+// session consumes until the runner is replaced, its lanes overflow, or ctx ends. Then it gives back the events that are not in
+// work, reports those that JetStream has forgotten, and retries nothing.
+//
+// Handlers that have begun may finish, until ctx has ended StopTimeout ago. The next session does not wait for a handler that
+// hangs: whoever gets the same event meanwhile waits in the database.
+func (r *runner) session(outer context.Context, from source) error {
+	lookout, at := r.newLookout(outer, from) // the first pull request moves the consumer past what has expired
 	messages, err := r.Consumer.Messages(r.pullOptions(r.info.Config)...)
 	if err != nil {
 		return fmt.Errorf("consume: %w", err)
 	}
-	finished := r.startWorkers(ctx)
-	ctx, end := context.WithCancelCause(ctx)
+	finished := r.startWorkers(outer)
+	ctx, end := context.WithCancelCause(outer)
 	var helpers sync.WaitGroup
 	helpers.Go(func() { end(r.extendAcks(ctx, r.info.Config.AckWait/3)) })
 	helpers.Go(func() { r.resumeWhenComplete(ctx, r.info.Config.AckWait) })
 	helpers.Go(func() { r.watch(ctx) })
 	helpers.Go(func() { lookout.run(ctx) })
 	end(r.read(ctx, messages, at))
-	idle := r.stopWorkers()
-	drain(messages)
+	idle := append(r.stopWorkers(), drain(messages)...)
 	giveBack(idle)
 	r.handOver(ctx, finished)
 	helpers.Wait()
 	r.handlers.Go(func() {
 		<-finished
-		giveBack(r.lanes.all())
+		unfinished := r.lanes.all()
+		giveBack(unfinished)
+		r.reportForgotten(outer, unfinished, lookout.seen.last)
 	})
+	r.reportForgotten(outer, idle, lookout.seen.last)
 	return context.Cause(ctx)
 }
 
@@ -139,6 +144,7 @@ func (r *runner) isPinnedIn(info *jetstream.ConsumerInfo) bool {
 func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext, at position) error {
 	pauses, untilEnd := newPauses(serverFirstPause, serverMaxPause), jetstream.NextContext(ctx)
 	var last uint64 // delivery
+	window := r.info.Config.MaxAckPending
 	for {
 		msg, err := messages.Next(untilEnd)
 		if errors.Is(err, jetstream.ErrNoHeartbeat) && r.deleted(ctx) {
@@ -178,6 +184,9 @@ func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext, a
 			r.noteExpired(skipped)
 		}
 		r.lanes.put(d)
+		if window, err = r.checkBound(ctx, window); err != nil {
+			return err
+		}
 	}
 }
 
@@ -191,15 +200,17 @@ func gone(err error) bool {
 	return errors.Is(err, jetstream.ErrConsumerNotFound) || errors.Is(err, jetstream.ErrStreamNotFound)
 }
 
-// drain ends the deliveries, and gives back the messages that were sent and not read.
-func drain(messages jetstream.MessagesContext) {
+// drain ends the deliveries, and returns the messages that were sent and not read.
+func drain(messages jetstream.MessagesContext) (unread []*delivery) {
 	messages.Drain()
 	for {
 		msg, err := messages.Next(jetstream.NextMaxWait(time.Second)) // an unreachable broker sends no end
 		if err != nil {
-			return
+			return unread
 		}
-		_ = msg.Nak()
+		if d, err := receive(msg); err == nil { // otherwise it has no subject for a nak either
+			unread = append(unread, d)
+		}
 	}
 }
 

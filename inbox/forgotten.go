@@ -1,0 +1,139 @@
+package inbox
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/internal/inboxrow"
+)
+
+// When a message expires after its delivery, JetStream forgets it as if it were acked, and delivers the next one. So MaxAckPending
+// limits nothing for a consumer that is behind by the stream's max age, and its position shows no loss. Such a message exists only
+// in the lanes, where it can still have its effect. It is lost when the session ends, which it does when the lanes overflow.
+const (
+	mostSpans = 16 // rows of inbox_expired for one session; the sequences of a partition are hardly ever consecutive
+
+	unrecordedSelect = `SELECT n FROM unnest($2::text[], $3::bigint[]) e (id, n)
+		WHERE NOT EXISTS (SELECT FROM processed_events WHERE consumer = $1 AND event_id = e.id)`
+	unheld = ` AND NOT EXISTS (SELECT FROM inbox_held WHERE consumer = $1 AND event_id = e.id)`
+)
+
+var errOverflow = errors.New("the lanes hold more messages than JetStream's window explains")
+
+// checkBound returns errOverflow if the lanes hold too much for the consumer's MaxAckPending, and the present value of that.
+func (r *runner) checkBound(ctx context.Context, window int) (int, error) {
+	// A message stays for a moment after its ack, while the next one is already here.
+	overflows := func() bool { return r.lanes.len() > 2*window+r.Concurrency*r.Batch }
+	if !overflows() {
+		return window, nil
+	}
+	if info, err := r.Consumer.Info(ctx); err == nil { // somebody may have raised it
+		window = max(window, info.Config.MaxAckPending)
+	}
+	if !overflows() {
+		return window, nil
+	}
+	r.Log.Warn("messages leave the stream faster than this consumer handles them, so it drops those in memory: raise the stream's limits",
+		"messages", r.lanes.len())
+	return window, errOverflow
+}
+
+// reportForgotten logs and records which of the messages that were given back will not come again. It returns only when that is
+// done, or ctx has ended: while the database is unreachable the consumer's position must fall behind, where others see it. known
+// is the last state of the consumer, or nil.
+func (r *runner) reportForgotten(ctx context.Context, givenBack []*delivery, known *jetstream.ConsumerInfo) {
+	if len(givenBack) == 0 {
+		return
+	}
+	for pauses := newPauses(serverFirstPause, serverMaxPause); ; {
+		known = cmp.Or(r.lastLook(ctx), known, r.info) // more of them expire while this waits
+		passed := slices.DeleteFunc(slices.Clone(givenBack), func(d *delivery) bool { return d.StreamSequence > known.AckFloor.Stream })
+		if len(passed) == 0 {
+			return
+		}
+		lost, err := r.recordForgotten(ctx, passed)
+		switch {
+		case err == nil && len(lost) == 0:
+			return
+		case err == nil:
+			r.logForgotten(lost)
+			return
+		case ctx.Err() != nil:
+			r.logForgotten(sequencesOf(passed), "not_in_inbox_expired", err)
+			return
+		}
+		pause := pauses.NextBackOff()
+		r.Log.Warn("expired messages could not be recorded, and no events are consumed until they are", "reason", err, "pause", pause)
+		wait(ctx.Done(), pause)
+	}
+}
+
+// lastLook returns the consumer's state, or nil. It hardly delays a stop.
+func (r *runner) lastLook(ctx context.Context) *jetstream.ConsumerInfo {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
+	info, _ := r.Consumer.Info(ctx)
+	return info
+}
+
+func (r *runner) logForgotten(sequences []uint64, more ...any) {
+	r.Log.With(more...).Error("messages have left the stream before this consumer had handled them: their events have no effect unless they are sent again",
+		"messages", len(sequences), "first_sequence", slices.Min(sequences), "last_sequence", slices.Max(sequences))
+}
+
+func sequencesOf(messages []*delivery) (sequences []uint64) {
+	for _, d := range messages {
+		sequences = append(sequences, d.StreamSequence)
+	}
+	return sequences
+}
+
+// recordForgotten takes messages that JetStream counts as acked, and records those that no replica has handled, held or given up.
+func (r *runner) recordForgotten(ctx context.Context, passed []*delivery) (lost []uint64, err error) {
+	question, cancel := context.WithTimeout(context.WithoutCancel(ctx), questionTimeout)
+	defer cancel()
+	ids := make([]string, len(passed))
+	for i, d := range passed {
+		if ids[i] = d.ID; !storableID(d.ID) {
+			ids[i] = inboxrow.Unnamed(d.Stream, d.StreamSequence)
+		}
+	}
+	query, statements := unrecordedSelect, &pgx.Batch{}
+	if r.extended {
+		query += unheld
+	}
+	statements.Queue(query, r.Name, ids, sequencesOf(passed)).Query(func(rows pgx.Rows) (err error) {
+		lost, err = pgx.CollectRows(rows, pgx.RowTo[uint64])
+		return err
+	})
+	if err := transact(question, r.spare, statements, nil); err != nil || len(lost) == 0 || !r.extended {
+		return lost, err
+	}
+	return lost, r.recordExpired(ctx, spansOf(lost, mostSpans)...)
+}
+
+// spansOf covers sequences with at most so many spans. If it has to bridge gaps, it takes the narrowest.
+func spansOf(sequences []uint64, most int) (spans []span) {
+	sorted := slices.Sorted(slices.Values(sequences))
+	gaps := make([]uint64, len(sorted)) // before each
+	for i := 1; i < len(sorted); i++ {
+		gaps[i] = sorted[i] - sorted[i-1]
+	}
+	bridged := uint64(1)
+	if len(gaps) > most {
+		bridged = max(bridged, slices.Sorted(slices.Values(gaps))[len(gaps)-most])
+	}
+	for i, sequence := range sorted {
+		if i == 0 || gaps[i] > bridged {
+			spans = append(spans, span{first: sequence})
+		}
+		spans[len(spans)-1].last = sequence
+	}
+	return spans
+}
