@@ -66,13 +66,17 @@ func (s *service) queueClaim(statements *pgx.Batch, batch []*delivery) *claims {
 // claimSQL returns a row (id, -1) for each event that it claims, and (aggregate, last number) for each of their aggregates. It
 // takes both in sorted order, so that two claims never deadlock. IS TRUE makes PostgreSQL hash the claimed ids; as a join it
 // would loop over them, since it expects ten elements in an array.
+//
+// A dead letter keeps its claim. So if the claim is won again, somebody has deleted it for a replay, and the dead letter goes: its
+// retry would be a second effect.
 func claimSQL(events, stored string, numbered bool) string {
-	insert := `INSERT INTO processed_events (consumer, ` + stored + `) SELECT $1, ` + stored + ` FROM ` + events + `
-		ORDER BY event_id ON CONFLICT DO NOTHING RETURNING event_id, -1::bigint`
+	claimed := `WITH claimed AS (INSERT INTO processed_events (consumer, ` + stored + `) SELECT $1, ` + stored + ` FROM ` + events + `
+		ORDER BY event_id ON CONFLICT DO NOTHING RETURNING event_id, -1::bigint),
+		revived AS (DELETE FROM inbox_dead WHERE consumer = $1 AND event_id = ANY (ARRAY(SELECT event_id FROM claimed)))`
 	if !numbered {
-		return insert
+		return claimed + ` TABLE claimed`
 	}
-	return `WITH claimed AS (` + insert + `), advanced AS (
+	return claimed + `, advanced AS (
 		INSERT INTO inbox_sequences AS s (consumer, aggregate_id, sequence)
 		SELECT $1, aggregate_id, max(sequence) FROM ` + events + `
 		WHERE aggregate_id <> '' AND (event_id IN (SELECT event_id FROM claimed)) IS TRUE GROUP BY aggregate_id ORDER BY aggregate_id

@@ -251,3 +251,59 @@ func noise(bytes int) string {
 	}
 	return string(text)
 }
+
+// A replay gives a dead event its effect, so a retry of its old dead letter must not.
+func TestReplayRemovesDeadLetters(t *testing.T) {
+	t.Parallel()
+	for name, cfg := range map[string]Config{"one at a time": {}, "batches": {Batch: 10}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			m, broken := openMarket(t), set()
+			cfg.Attempts, cfg.Handle = 1, failing(broken, "e4", "e5")
+			m.publishMany(6, 2)
+			first := m.start(cfg)
+			m.untilRows("inbox_dead", 2)
+			m.settled()
+			m.must(first.stop())
+
+			broken.Store(false)
+			m.forgetForReplay()
+			m.start(cfg)
+			m.settled()
+			if err := Retry(t.Context(), m.pool, m.name, "e4", effect); !errors.Is(err, ErrNotDead) {
+				t.Errorf("the retry returns %v", err)
+			}
+			m.expect(6, 2)
+			m.untilRows("inbox_dead", 0)
+		})
+	}
+}
+
+// With Hold the old dead letter holds its replayed aggregate, so its retry comes first, and its own replay is the duplicate.
+func TestReplayBehindADeadLetter(t *testing.T) {
+	t.Parallel()
+	m, broken := openMarket(t), set()
+	cfg := Config{Hold: true, Attempts: 1, Handle: failing(broken, "e1")}
+	m.publishMany(2, 1)
+	first := m.start(cfg)
+	m.untilRows("inbox_dead", 1)
+	m.settled()
+	m.must(first.stop())
+
+	broken.Store(false)
+	m.forgetForReplay()
+	m.start(cfg)
+	m.untilRows("inbox_held", 2)
+	m.must(Retry(t.Context(), m.pool, m.name, "e1", effect))
+	m.untilRows("inbox_held", 0)
+	m.until(`SELECT array_agg(event_id ORDER BY event_id) = '{e0,e1}' FROM effects`)
+}
+
+// forgetForReplay deletes effects, ids and the JetStream consumer's position, and overlooks the dead letters.
+func (m *market) forgetForReplay() {
+	m.t.Helper()
+	m.exec(`DELETE FROM effects; DELETE FROM processed_events; DELETE FROM inbox_sequences`)
+	m.must(m.stream.DeleteConsumer(m.t.Context(), m.name))
+	_, err := m.stream.CreateConsumer(m.t.Context(), ConsumerConfig(m.name))
+	m.must(err)
+}
