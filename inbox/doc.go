@@ -1,8 +1,19 @@
 // Package inbox is the consuming side of the outbox pattern: an event takes effect once in a database, however often it is
 // delivered. The package is made for other programs to import: what a release has exported stays (docs/upgrading.md).
 //
-// [Once] is the core: it writes the event's id into processed_events, in the transaction of the event's effect. A second
-// delivery finds the id there and does nothing. [Run] is a whole consumer around it, for services without one of their own.
+// [Serve] is a whole consumer:
+//
+//	err := inbox.Serve(ctx, inbox.Service{
+//		Name: "shipping", Subjects: []string{"outbox.order.placed"},
+//		DatabaseURL: databaseURL, NATSURL: natsURL,
+//		Handle: func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
+//			_, err := tx.Exec(ctx, "INSERT INTO shipments (details) VALUES ($1)", m.Data)
+//			return err
+//		},
+//	})
+//
+// [Run] is that consumer on connections of your own. [Once] is their core, for a loop of your own: it writes the event's id into
+// processed_events, in the transaction of the event's effect. A second delivery finds the id there and does nothing.
 //
 // # Order
 //
@@ -11,10 +22,8 @@
 // it succeeds or is dead. Other aggregates are not blocked, as long as fewer events than the consumer's MaxAckPending wait
 // behind it. Events without an aggregate have no order.
 //
-// With Config.Hold an event that fails moves to inbox_held, and so does each event of an aggregate that has rows there or a
-// dead letter. Held events are acked and not claimed. One replica loads the queues that are due, and handles them like
-// deliveries. Whether an aggregate is held is read after the claim, in the transaction of the effect, so it does not matter
-// which replica believes to be in charge.
+// With Config.Hold an event that fails moves to inbox_held, and the later events of its aggregate wait there, even behind a
+// dead letter.
 //
 // Run as many processes as you like: JetStream pins the consumer to one of them ([ConsumerConfig]), and the others stand by.
 // If they are to work at the same time, give them [CreatePartitions]. Pinning needs NATS 2.11; on 2.10 Run takes a consumer
@@ -40,8 +49,8 @@
 //
 // These count: an error or a panic of the handler, a commit that the database refuses, and a lost connection while the
 // database accepts others, for example after a handler's own deadline. An event is dead after 20 failures, which take ten
-// minutes, or at once if the handler's error wraps [ErrPermanent]. While the database is unreachable the runner waits, and
-// nothing counts. A message without a Nats-Msg-Id is dead at once: nothing tells its second delivery from its first.
+// minutes, or at once if the handler's error wraps [ErrPermanent]. While the database is unreachable or read-only the runner
+// waits, and nothing counts. A message without a Nats-Msg-Id is dead at once: nothing tells its second delivery from its first.
 //
 // An event whose handler ends the process is dead after five processes. From its third delivery on it is noted in inbox_dead
 // before it is handled. Events that were in work when a process ended are then handled alone, while all others wait
@@ -54,7 +63,7 @@
 // # Retention
 //
 // processed_events grows by a row for each event, and inbox_sequences by a row for each aggregate with numbered events.
-// [Prune] deletes the rows whose events cannot be delivered again. Rows of inbox_dead stay until somebody retries the
-// events, by [Retry], or from a terminal: relay inbox dead lists them, and relay inbox retry has the running service handle
-// them.
+// [Prune] deletes the rows whose events cannot be delivered again. Rows of inbox_dead stay until somebody calls [Retry]
+// or [Discard]. On a terminal, relay inbox dead lists them, relay inbox retry has the running service handle them, and relay
+// inbox discard gives them up.
 package inbox
