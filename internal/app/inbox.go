@@ -67,8 +67,10 @@ func (i consumerInbox) under(c common) consumerInbox {
 func (i consumerInbox) flags() string { return " --consumer " + quote.Shell(i.consumer) + i.address }
 
 // retry returns the line that asks for a retry of an event.
-func (i consumerInbox) retry(id string) string {
-	return "relay inbox retry" + i.flags() + " --event " + quote.Shell(id) + "  # when the cause is fixed"
+func (i consumerInbox) retry(id string) string { return i.retryWith("--event " + quote.Shell(id)) }
+
+func (i consumerInbox) retryWith(selection string) string {
+	return "relay inbox retry" + i.flags() + " " + selection + "  # when the cause is fixed"
 }
 
 func (a *app) inboxCommand() *cli.Command {
@@ -90,7 +92,8 @@ func (a *app) inboxCommand() *cli.Command {
 			[]*setting{address, consumer, limit},
 			func(*common) work {
 				i, most := read(address), a.reader.number(limit, 1, 1<<20)
-				return func(ctx context.Context, c common) error { return a.inboxDead(ctx, i.under(c), most) }
+				onTerminal := human.PaperOf(a.stdout, a.reader.env).Width > 0
+				return func(ctx context.Context, c common) error { return a.inboxDead(ctx, i.under(c), most, onTerminal) }
 			}),
 		a.command("retry", "ask the running consumer to retry dead letters", groupOutput,
 			[]*setting{address, consumer, event, all},
@@ -157,8 +160,10 @@ func deadReportOf(e inbox.DeadEvent) deadReport {
 	}
 }
 
-func (a *app) inboxDead(ctx context.Context, i consumerInbox, most int) error {
+// inboxDead begins with a summary only on a terminal, because a script may read the list by its lines.
+func (a *app) inboxDead(ctx context.Context, i consumerInbox, most int, onTerminal bool) error {
 	var dead, others []inbox.DeadEvent
+	var summaries []deadSummary
 	var held []int64
 	err := i.with(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
 		dead, err = inbox.Dead(ctx, conn, i.consumer, most+1) // one more shows that the list is cut
@@ -168,12 +173,18 @@ func (a *app) inboxDead(ctx context.Context, i consumerInbox, most int) error {
 		if err == nil {
 			held, err = countHeld(ctx, conn, dead)
 		}
+		if err == nil && onTerminal && !i.json {
+			summaries, err = summarizeDead(ctx, conn, i.consumer)
+		}
 		return err
 	})
 	if err != nil {
 		return err
 	}
 	report, text := []deadReport{}, &strings.Builder{}
+	for _, s := range summaries {
+		text.WriteString(s.text())
+	}
 	for n, e := range dead {
 		if n >= most && dead[n-most].Consumer == e.Consumer {
 			fmt.Fprintf(text, "there are more than %d: raise --limit to see them\n", most)
@@ -210,6 +221,9 @@ func (a *app) inboxDead(ctx context.Context, i consumerInbox, most int) error {
 		if names != nil {
 			fmt.Fprintf(text, "  consumers that have some: %s\n", strings.Join(names, ", "))
 		}
+	case len(summaries) > 0 && summaries[0].Total > 1:
+		i.consumer = summaries[0].Consumer
+		fmt.Fprintf(text, "  next: %s\n", i.retryWith("--all"))
 	default:
 		i.consumer = dead[0].Consumer
 		fmt.Fprintf(text, "  next: %s\n", i.retry(dead[0].ID))
@@ -268,7 +282,7 @@ func (a *app) inboxRetry(ctx context.Context, i consumerInbox, ids []string) err
 	if i.json {
 		_, _ = out.WriteString("\n  ]\n}\n")
 	} else {
-		_, _ = fmt.Fprintf(out, "asked for a retry of %s: the running service begins within seconds\n"+
+		_, _ = fmt.Fprintf(out, "asked for a retry of %s: a service that serves retries begins within seconds\n"+
 			"  next: relay inbox dead%s  # what failed again is still there\n", human.Plural(asked, "event", "events"), i.flags())
 	}
 	return out.Flush()

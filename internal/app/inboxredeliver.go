@@ -89,7 +89,7 @@ func (e *effectCheck) redeliveredText(b *effects.Balance) string {
 		return fmt.Sprintf("consumer %s has lost no event\n", human.Printable(b.Name)) + unknownText(b)
 	}
 	e.consumer = b.Name
-	return fmt.Sprintf("asked for a retry of %s: the running service begins within seconds\n  next: relay inbox dead%s  # what fails stays there\n",
+	return fmt.Sprintf("asked for a retry of %s: a service that serves retries begins within seconds\n  next: relay inbox dead%s  # what fails stays there\n",
 		human.Plural(int(b.Redelivered), "lost event", "lost events"), e.flags()) + unknownText(b)
 }
 
