@@ -24,7 +24,6 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/examples/orders/order"
 	"github.com/relay/relay/examples/orders/shipping"
@@ -42,21 +41,22 @@ func main() {
 }
 
 func run(ctx context.Context, args []string) error {
-	services := map[string]func(context.Context, *pgxpool.Pool) error{"tables": tables, "order": takeOrders, "ship": ship}
-	if len(args) != 1 || services[args[0]] == nil {
+	commands := map[string]func(context.Context) error{"tables": withPool(tables), "order": withPool(takeOrders), "ship": ship}
+	if len(args) != 1 || commands[args[0]] == nil {
 		return errors.New("choose one of tables, order and ship, for example: go run ./examples/orders order")
 	}
-	config, err := pgxpool.ParseConfig(os.Getenv("DATABASE_URL"))
-	if err != nil {
-		return err
+	return commands[args[0]](ctx)
+}
+
+func withPool(command func(context.Context, *pgxpool.Pool) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
+		if err != nil {
+			return err
+		}
+		defer pool.Close()
+		return command(ctx, pool)
 	}
-	config.MaxConns = max(config.MaxConns, 16) // more than the inbox handles at once; pgx's default can be 4
-	pool, err := pgxpool.NewWithConfig(ctx, config)
-	if err != nil {
-		return err
-	}
-	defer pool.Close()
-	return services[args[0]](ctx, pool)
 }
 
 // tables creates the tables of both services and of the inbox. The outbox table comes from relay setup.
@@ -81,21 +81,9 @@ func takeOrders(ctx context.Context, pool *pgxpool.Pool) error {
 	return <-stopped
 }
 
-func ship(ctx context.Context, pool *pgxpool.Pool) error {
-	nc, err := nats.Connect(env("NATS_URL", nats.DefaultURL), nats.MaxReconnects(-1), nats.RetryOnFailedConnect(true))
-	if err != nil {
-		return err
-	}
-	defer nc.Close()
-	js, err := jetstream.New(nc)
-	if err != nil {
-		return err
-	}
-	consumer, err := js.CreateOrUpdateConsumer(ctx, env("STREAM", "OUTBOX"), inbox.ConsumerConfig(shipping.Name))
-	if err != nil {
-		return err
-	}
-	return shipping.Consume(ctx, pool, consumer)
+func ship(ctx context.Context) error {
+	const fromEnvironment = "postgres://" // PGHOST and the other variables of libpq
+	return shipping.Serve(ctx, env("DATABASE_URL", fromEnvironment), env("NATS_URL", nats.DefaultURL), env("STREAM", "OUTBOX"))
 }
 
 func env(name, def string) string { return cmp.Or(os.Getenv(name), def) }

@@ -14,7 +14,6 @@ import (
 
 	"github.com/relay/relay/examples/orders/order"
 	"github.com/relay/relay/examples/orders/shipping"
-	"github.com/relay/relay/inbox"
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
@@ -120,11 +119,7 @@ func TestOrdersAreShipped(t *testing.T) {
 	s := openShop(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
-	consumer, err := s.JS.CreateConsumer(ctx, s.StreamName, inbox.ConsumerConfig(shipping.Name))
-	if err != nil {
-		t.Fatal(err)
-	}
-	go func() { ended <- shipping.Consume(ctx, s.db, consumer) }()
+	go func() { ended <- shipping.Serve(ctx, s.Database, s.NC.ConnectedUrl(), s.StreamName) }()
 	open := s.place(t, 60)
 	s.expectShipped(t, shipping.Name, 80, open)
 	cancel()

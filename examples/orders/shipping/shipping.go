@@ -32,13 +32,17 @@ const Tables = `CREATE TABLE IF NOT EXISTS shipments (
 	cents    bigint NOT NULL DEFAULT 0
 )`
 
-// Consume ships orders until ctx ends. It handles several orders at the same time, but the events of
-// one order one after the other.
-func Consume(ctx context.Context, db inbox.DB, consumer jetstream.Consumer) error {
-	return inbox.Run(ctx, inbox.Config{
-		Consumer: consumer, DB: db, Name: Name, Handle: handle,
-		RefuseGaps: true, // do not handle an event while an earlier event of the same order is missing
+// Serve ships orders until ctx ends. It handles several orders at the same time, but the events of one order one after the other.
+func Serve(ctx context.Context, databaseURL, natsURL, stream string) error {
+	return inbox.Serve(ctx, inbox.Service{
+		Name: Name, DatabaseURL: databaseURL, NATSURL: natsURL, Stream: stream, Handle: handle,
+		Config: inbox.Config{RefuseGaps: true}, // do not handle an event while an earlier event of the same order is missing
 	})
+}
+
+// Consume is [Serve] for a caller that has connections of its own.
+func Consume(ctx context.Context, db inbox.DB, consumer jetstream.Consumer) error {
+	return inbox.Run(ctx, inbox.Config{Consumer: consumer, DB: db, Name: Name, Handle: handle, RefuseGaps: true})
 }
 
 // errUnknown means that this version of the service does not know the kind of event. The inbox retries the event,
