@@ -137,16 +137,16 @@ func TestVerifyWithoutTheEarlierFilter(t *testing.T) {
 	b.lose("placed")
 	doubts(effectCounts{effects.Handled: 2, effects.Lost: 4})
 
-	b.exec(b.statementOfTheManual("jsonb_insert"))
+	b.exec(b.statementOf("reference/effects.md", "jsonb_insert"))
 	b.expect("", exitVerdict, effectCounts{effects.Handled: 2, effects.Filtered: 3, effects.Lost: 1})
-	b.exec(b.statementOfTheManual("- 'filters'"))
+	b.exec(b.statementOf("reference/effects.md", "- 'filters'"))
 	b.expect("", exitVerdict, effectCounts{effects.Handled: 2, effects.Lost: 4})
 }
 
-// statementOfTheManual returns the SQL that contains a text, with this test's names.
-func (b *billing) statementOfTheManual(with string) string {
+// statementOf returns the SQL on a page of the manual that contains a text, with this test's names.
+func (b *billing) statementOf(name, with string) string {
 	b.t.Helper()
-	page, err := os.ReadFile("../../docs/reference/effects.md")
+	page, err := os.ReadFile("../../docs/" + name)
 	b.check(err)
 	for _, block := range regexp.MustCompile("(?s)```sql\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
 		if strings.Contains(block[1], with) {
@@ -232,7 +232,7 @@ func TestQuietConsumerIsNotExpired(t *testing.T) {
 	_, err = w.js().UpdateStream(t.Context(), short)
 	b.check(err)
 	expired := func() bool {
-		return strings.Contains(relay(t, w.env, "verify --effects").stdout, "before their delivery")
+		return strings.Contains(relay(t, w.env, "verify --effects").stdout, "before they were handled")
 	}
 	if got := relay(t, w.env, "status"); strings.Contains(got.stdout, "left the stream before") || expired() {
 		t.Errorf("while it runs: %+v", got)

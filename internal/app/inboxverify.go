@@ -126,7 +126,7 @@ func (e *effectCheck) text(p human.Paper, r *effects.Report) string {
 		}
 		out.WriteString(lostBySubject(p, b))
 		if b.Expired > 0 {
-			row(b.Expired, "expired", "left the stream before their delivery; with a filter, at most so many")
+			row(b.Expired, "expired", "left the stream before they were handled; at most so many")
 		}
 		for _, misfit := range b.Misfits {
 			fmt.Fprintf(&out, "  %s\n", p.Fit(misfit, 2))

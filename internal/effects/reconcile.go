@@ -49,7 +49,7 @@ type Balance struct {
 	Durables    []string           `json:"durables"`    // its JetStream consumers
 	Counts      map[State]uint64   `json:"counts"`      // handled, dead, discarded, waiting, filtered, pruned, unknown and lost
 	Examples    map[State][]string `json:"examples"`    // ids of at most 100 lost and 100 unknown events
-	Expired     uint64             `json:"expired"`     // messages that left the stream before their delivery; with a filter, at most so many
+	Expired     uint64             `json:"expired"`     // messages that left the stream before they were handled; at most so many
 	Redelivered uint64             `json:"redelivered"` // of the lost, by inbox redeliver
 
 	LostBySubject map[string]uint64 `json:"lost_by_subject"` // for at most 100 subjects
