@@ -94,6 +94,7 @@ func TestVerifyTellsTheKinds(t *testing.T) {
 // Without created_at a comparison is as exact as with it.
 func TestVerifyWithoutCreatedAt(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{DDL: []string{`CREATE TABLE outbox (id bigserial PRIMARY KEY, topic text, payload bytea)`}})
 	w.Exec(`INSERT INTO outbox (topic, payload) SELECT 'x', '\x00ff' FROM generate_series(1, 5)`)
 	w.MustDo("slot", "drop", "--force")
@@ -123,6 +124,7 @@ func TestVerifyRefuses(t *testing.T) {
 // --since omits no row of a column without a time zone, although it holds a local time west of UTC.
 func TestVerifySince(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{DDL: []string{
 		`CREATE TABLE outbox (id uuid, topic text, payload jsonb, created_at timestamp DEFAULT now())`,
 		`SET timezone = 'America/Los_Angeles'`,
@@ -141,6 +143,7 @@ func TestVerifySince(t *testing.T) {
 // Several events have the same id: their payloads tell which of them are stored.
 func TestVerifyOneIDForAll(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{
 		DDL:    []string{`CREATE TABLE outbox (id int, topic text, payload text, created_at timestamptz DEFAULT now())`},
 		Stream: func(c *jetstream.StreamConfig) { c.Duplicates = 100 * time.Millisecond },

@@ -15,6 +15,7 @@ import (
 // A transaction pooler gives the second repair the session that the first has just used, where a session's lock is free again.
 func TestRepairsExcludeEachOtherBehindAPooler(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	direct := sandbox.Database(t)
 	pooled := sandbox.Pooled(t, direct)
 	at := func(url string) Config {

@@ -94,15 +94,13 @@ func TestRepairOfRecentRowsLeavesAGap(t *testing.T) {
 // The first of three messages is gone before the stream is deleted. The others are lost with it.
 func TestDeletingAStreamIsNoExpiry(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for name, limit := range map[string]func(*jetstream.StreamConfig){
 		"work queue":        func(c *jetstream.StreamConfig) { c.Retention = jetstream.WorkQueuePolicy },
 		"per-subject limit": func(c *jetstream.StreamConfig) { c.MaxMsgsPerSubject = 100 },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			if name != "work queue" {
-				sandbox.Long(t)
-			}
 			w := harness.New(t, harness.Config{Stream: limit})
 			w.Exec(`INSERT INTO outbox (topic, payload, created_at) SELECT 'x', '{}', now() - interval '2 days' FROM generate_series(1, 3)`)
 			w.MustDo("slot", "drop", "--force")
@@ -125,6 +123,7 @@ func TestDeletingAStreamIsNoExpiry(t *testing.T) {
 
 func TestSettledSQLReleasesEarlierRows(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{NoSlot: true})
 	w.Exec(`INSERT INTO outbox (id, topic, payload, created_at)
 		SELECT gen_random_uuid(), 'old', '{}', now() - interval '2 days' FROM generate_series(1, 3)`)

@@ -50,6 +50,7 @@ func trace(t *testing.T, w *harness.World, id, state string, code int, flags ...
 // One event after the other, at each place where an event can be.
 func TestTraceTellsThePlaces(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{NoSlot: true})
 	w.Exec(`ALTER TABLE outbox DROP CONSTRAINT relay_can_store`)
 	add := func(topic string) string {
@@ -139,6 +140,7 @@ func TestTraceTellsThePlaces(t *testing.T) {
 // Without NATS there is still the row.
 func TestTraceWithoutNATS(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{})
 	w.Exec(`INSERT INTO outbox (id, topic, payload) VALUES ('00000000-0000-7000-8000-000000000001', 'x', '{}')`)
 	code, out, errs := w.Do("trace", "00000000-0000-7000-8000-000000000001", "--nats-url=nats://127.0.0.1:1")
@@ -150,6 +152,7 @@ func TestTraceWithoutNATS(t *testing.T) {
 // The event can be in any of the tables, whatever the type of their ids.
 func TestTraceInSeveralTables(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{
 		Table: "a.outbox", Flags: []string{"--table", "b.outbox"}, DDL: []string{
 			`CREATE SCHEMA a`, `CREATE TABLE a.outbox (id uuid PRIMARY KEY, topic text, payload jsonb)`,
@@ -192,6 +195,7 @@ func TestTraceTellsWhyNot(t *testing.T) {
 // Where PostgreSQL keeps the times of commits, the event of a long transaction is found without reading all that came before.
 func TestFindReadsLittle(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	pg, err := sandbox.StartPostgres(t.Context(), sandbox.PostgresConfig{Settings: map[string]string{"track_commit_timestamp": "on"}})
 	sandbox.Require(t, err)
 	t.Cleanup(func() { _ = pg.Close() })

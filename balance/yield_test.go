@@ -18,6 +18,7 @@ import (
 // The test plays a leader that holds the slot, and needs longer than the repair's rest for its next event.
 func TestYieldLastsUntilTheLeaderHasMadeProgress(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	must := func(err error) {
 		t.Helper()
 		if err != nil {

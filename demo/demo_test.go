@@ -56,12 +56,12 @@ func TestDemo(t *testing.T) {
 // Each step is reached, and whatever is left there the next relay makes good.
 func TestDemoCrash(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for _, s := range steps() {
 		if s.name == defaultStep {
 			continue // TestDemo
 		}
 		t.Run(s.name, func(t *testing.T) {
-			sandbox.LongExcept(t, "transaction")
 			t.Parallel()
 			var stdout, stderr bytes.Buffer
 			if code := command(t.Context(), []string{"demo", "--events", "60", "--crash", s.name}, &stdout, &stderr); code != exitOK {

@@ -11,6 +11,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/relay/relay/internal/sandbox"
 )
 
 // effects is effect for a batch.
@@ -53,6 +55,7 @@ func TestHandleBatch(t *testing.T) {
 
 func TestBatchNamesADeadlock(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t)
 	all := make(chan struct{})
 	r := m.start(Config{Concurrency: 1, HandleBatch: func(ctx context.Context, tx pgx.Tx, batch []Message) error {
@@ -82,6 +85,7 @@ func (c counted) Write(p []byte) (int, error) {
 // A numbered event takes three round trips: claim, the handler's statement, commit.
 func TestRoundTrips(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t, noRedelivery)
 	var writes atomic.Int64
 	m.configure = func(c *pgxpool.Config) {
@@ -147,6 +151,7 @@ func (db tenant) Begin(ctx context.Context) (pgx.Tx, error) {
 
 func TestRunUsesTheBeginOfItsDB(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t)
 	m.publishMany(3, 1)
 	consumer, err := m.stream.Consumer(t.Context(), m.name)

@@ -6,11 +6,14 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/sandbox"
 )
 
 // However a handler ends its transaction, each event has its effect once and in order.
 func TestHandlerThatEndsItsTransaction(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	statement := func(sql string) func(context.Context, pgx.Tx) error {
 		return func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, sql)

@@ -42,6 +42,7 @@ func waitCalls(t *testing.T, calls *atomic.Int64, n int64) {
 // not to blame for that.
 func TestRunEvictsAFrozenReplica(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t, quick, quickAcks)
 	m.oldTables()
 	m.configure = func(c *pgxpool.Config) { c.MaxConns = 2 }
@@ -66,6 +67,7 @@ func TestRunEvictsAFrozenReplica(t *testing.T) {
 // The replica that has the pin keeps its transactions, however impatient a standby is.
 func TestRunKeepsALiveHandler(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t)
 	handle, calls, release := hanging(t)
 	m.start(Config{Handle: handle, EvictAfter: time.Millisecond})
@@ -83,6 +85,7 @@ func TestRunKeepsALiveHandler(t *testing.T) {
 // Timeout ends the handler's context, and then the transaction of a handler that ignores it.
 func TestRunTimeout(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t, noRedelivery)
 	deaf, calls, release := hanging(t)
 	m.start(Config{Timeout: 200 * time.Millisecond, Attempts: 1, Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {
@@ -127,6 +130,7 @@ func TestRunHandsOver(t *testing.T) {
 // they share the tables or not. Transactions of version 0.4.0 have only the mark with the names.
 func TestRunEvictsNoOtherSource(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t, quickAcks)
 	m.exec(`CREATE SCHEMA tenant; SET LOCAL search_path = tenant;` + DDL())
 	info, err := m.stream.Consumer(t.Context(), m.name)

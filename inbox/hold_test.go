@@ -11,12 +11,15 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/internal/sandbox"
 )
 
 func smallWindow(c *jetstream.ConsumerConfig) { c.MaxAckPending = 10 }
 
 func TestRunNamesTheAggregateThatFillsTheWindow(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t, smallWindow)
 	m.publishMany(12, 1)
 	r := m.start(Config{FirstPause: time.Hour, Handle: failing(set())})
@@ -27,6 +30,7 @@ func TestRunNamesTheAggregateThatFillsTheWindow(t *testing.T) {
 // More events than the window wait behind a failing one, and the other aggregates go on. They follow when it has succeeded.
 func TestHoldFreesTheWindow(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for _, batch := range []int{1, 10} {
 		t.Run(fmt.Sprint("batch ", batch), func(t *testing.T) {
 			t.Parallel()
@@ -51,6 +55,7 @@ func TestHoldFreesTheWindow(t *testing.T) {
 // that order and drains the table, after which release 0.3.0 can take over. The tables begin as that release made them.
 func TestHoldRolloutAndDrain(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t)
 	m.oldTables()
 	const events, aggregates = 60, 3
@@ -93,6 +98,7 @@ func TestHoldRolloutAndDrain(t *testing.T) {
 // A discarded event never has an effect, and releases those behind it. Ids that the table cannot take hold up nothing else.
 func TestDiscard(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t)
 	long := noise(4000)
 	m.publish("e0", long, 0)
@@ -124,6 +130,7 @@ func TestDiscard(t *testing.T) {
 
 func TestRunRefusesSettingsThatExcludeEachOther(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t)
 	consumer, err := m.stream.Consumer(t.Context(), m.name)
 	m.must(err)

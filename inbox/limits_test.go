@@ -15,6 +15,7 @@ import (
 // The server copies its max_request_batch into each consumer.
 func TestRunWithinRequestLimits(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t, noRedelivery, func(c *jetstream.ConsumerConfig) { c.MaxRequestBatch, c.MaxRequestExpires = 3, 5*time.Second })
 	m.publishMany(20, 2)
 	m.start(Config{})
@@ -24,6 +25,7 @@ func TestRunWithinRequestLimits(t *testing.T) {
 // One event in flight keeps the order among several processes without a pin.
 func TestRunUnpinnedWithOneInFlight(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t, shared, func(c *jetstream.ConsumerConfig) { c.MaxAckPending = 1 })
 	m.start(Config{})
 	m.start(Config{})

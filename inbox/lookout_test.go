@@ -48,6 +48,7 @@ func (m *market) expectNoExpiry(replicas ...*running) {
 // message that expires while it is stopped is one.
 func TestQuietSubject(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t, func(c *jetstream.ConsumerConfig) { c.FilterSubject = "*.x" })
 	m.changeStream(func(c *jetstream.StreamConfig) { c.MaxMsgs = 1 })
 	first := m.start(Config{Stream: m.stream})
@@ -71,6 +72,7 @@ func TestQuietSubject(t *testing.T) {
 // A running consumer needs no history for that.
 func TestQuietSubjectWithOldTables(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t, func(c *jetstream.ConsumerConfig) { c.FilterSubject = "*.x" })
 	m.changeStream(func(c *jetstream.StreamConfig) { c.MaxMsgs = 1 })
 	m.oldTables()
@@ -93,6 +95,7 @@ func TestQuietSubjectWithOldTables(t *testing.T) {
 // The oldest messages expire between the creation of a consumer and its first delivery.
 func TestFirstStartAtTheEdge(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for name, withStream := range map[string]bool{"with Stream": true, "without": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -116,6 +119,7 @@ func TestFirstStartAtTheEdge(t *testing.T) {
 // Deliveries jump when a newer replica adds a filter, and once more after the filter is removed.
 func TestChangedFilterIsNoExpiry(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t)
 	first := m.start(Config{Stream: m.stream})
 	m.publish("e0", "", 0)

@@ -100,6 +100,7 @@ func TestRunOrderAfterDeath(t *testing.T) {
 // The order also holds when deliveries are lost with a connection.
 func TestRunOrderAfterCut(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t, func(c *jetstream.ConsumerConfig) { c.AckWait = 3 * time.Second })
 	var lost atomic.Int64
 	m.natsProxy.OnNATS(func(msg sandbox.NATSMessage) sandbox.Action {

@@ -11,6 +11,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/internal/sandbox"
 )
 
 // noRedelivery keeps a slow machine from causing deliveries that a test does not expect.
@@ -18,6 +20,7 @@ func noRedelivery(c *jetstream.ConsumerConfig) { c.AckWait, c.PinnedTTL = time.H
 
 func TestObserve(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for _, batch := range []int{1, 10} {
 		t.Run(fmt.Sprint("batch of ", batch), func(t *testing.T) {
 			t.Parallel()

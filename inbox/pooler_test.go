@@ -54,6 +54,7 @@ func (m *market) behindPgBouncer() string {
 // Each mode of pgx that needs no session can do all that Run does: claims, batches, held events, dead letters and retries.
 func TestRunBehindPgBouncer(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for _, mode := range []string{"cache_describe", "exec", "simple_protocol"} {
 		t.Run(mode, func(t *testing.T) {
 			t.Parallel()
@@ -74,6 +75,7 @@ func TestRunBehindPgBouncer(t *testing.T) {
 
 func TestRunRefusesPreparedStatementsBehindPgBouncer(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t)
 	pool, err := pgxpool.New(t.Context(), m.behindPgBouncer())
 	m.must(err)

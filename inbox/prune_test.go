@@ -39,6 +39,7 @@ func (m *market) age(by time.Duration) {
 // Prune refuses an age at which an event can still be delivered again.
 func TestPruneRefuses(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t)
 	m.publishMany(3, 1)
 	first := m.start(Config{})
@@ -84,6 +85,7 @@ func TestPruneRefuses(t *testing.T) {
 // Prune refuses another stream: its max age is of no use.
 func TestPruneOtherStream(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m, other := openMarket(t), openMarket(t)
 	if _, err := m.prune(PruneConfig{Stream: other.stream, OlderThan: 2 * time.Hour}); !errors.Is(err, ErrOtherStream) {
 		t.Error(err)
@@ -139,6 +141,7 @@ func TestPruneKeepsWhatIsNotAcked(t *testing.T) {
 // Prune deletes old rows piece by piece while a runner consumes.
 func TestPruneWhileConsuming(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t)
 	const old = 50_000
 	_, err := m.pool.Exec(t.Context(), `INSERT INTO processed_events (consumer, event_id, processed_at)

@@ -8,11 +8,14 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/internal/sandbox"
 )
 
 // A session that ends while it waits for earlier events lets no worker have the later ones.
 func TestEndOfASessionDoesNotResume(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t, noRedelivery)
 	m.publishMany(1, 1)
 	consumer, err := m.stream.Consumer(t.Context(), m.name)

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/outbox"
 )
 
@@ -13,6 +14,7 @@ import (
 // is handled.
 func TestRunGap(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for name, c := range map[string]struct {
 		cfg    Config
 		stored []string // id:number, and ! if a repair sent the event
@@ -73,6 +75,7 @@ func TestRunGap(t *testing.T) {
 // An event that waits for another one holds up nobody else, and goes on when the other one comes much later.
 func TestRunGapLate(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t)
 	r := m.start(Config{OnGap: GapWait, FirstPause: time.Minute, MaxPause: time.Minute, GapPatience: time.Hour})
 	m.publish("a", "a0", 1)

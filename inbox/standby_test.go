@@ -18,6 +18,7 @@ import (
 // works, the next one takes over. The order holds.
 func TestRunStandby(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for name, end := range map[string]func(*market, *running) error{
 		"stops": func(_ *market, r *running) error { return r.stop() },
 		"is cut off": func(m *market, _ *running) error {
@@ -63,6 +64,7 @@ func TestRunStandby(t *testing.T) {
 // runner gives it back when it is connected again, and the next runner handles it before the events that follow.
 func TestRunReplacedKeepsOrder(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t, quick, func(c *jetstream.ConsumerConfig) { c.AckWait = 6 * time.Second })
 	var tries atomic.Int64
 	first := m.start(Config{FirstPause: time.Hour, MaxPause: time.Hour, Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {
@@ -97,6 +99,7 @@ func TestRunReplacedKeepsOrder(t *testing.T) {
 // A runner that was replaced for a moment continues at once, even if one of its handlers hangs.
 func TestRunReplacedWhileAHandlerHangs(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t, func(c *jetstream.ConsumerConfig) { c.AckWait = time.Second })
 	hangs, release := make(chan struct{}, 1), make(chan struct{})
 	r := m.start(Config{Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {

@@ -52,6 +52,7 @@ func TestRunStop(t *testing.T) {
 // deadline.
 func TestRunStopGivesBackAll(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t, func(c *jetstream.ConsumerConfig) { c.AckWait = time.Hour }, quick)
 	m.publishMany(40, 4)
 	var sent atomic.Int64
@@ -86,6 +87,7 @@ func TestRunStopGivesBackAll(t *testing.T) {
 // The context of a handler that does not end is cancelled after the StopTimeout.
 func TestRunStopTimeout(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t, quick)
 	m.publish("e0", "a0", 1)
 	began := make(chan struct{})
@@ -106,6 +108,7 @@ func TestRunStopTimeout(t *testing.T) {
 
 func TestRunStopWhileItStarts(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t, quick)
 	questions := 0 // start asks first, and then Run
 	hook, asked := sandbox.HoldFirst(func(msg sandbox.NATSMessage) bool {
@@ -125,6 +128,7 @@ func TestRunStopWhileItStarts(t *testing.T) {
 // Run refuses a consumer that would lose events without a word.
 func TestRunRefuses(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for name, change := range map[string]func(*jetstream.ConsumerConfig){
 		"max_deliver":     func(c *jetstream.ConsumerConfig) { c.MaxDeliver = 5 },
 		"ack policy":      func(c *jetstream.ConsumerConfig) { c.AckPolicy = jetstream.AckAllPolicy },
@@ -159,6 +163,7 @@ func TestRunRefuses(t *testing.T) {
 // error says.
 func TestRunRefusesLimitOfStream(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t)
 	m.publish("e0", "a0", 1)
 	cfg := m.stream.CachedInfo().Config
@@ -188,6 +193,7 @@ func TestRunRefusesLimitOfStream(t *testing.T) {
 // Without its tables, or the right to use them, a runner would give up one event after the other.
 func TestRunWithoutTables(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t)
 	m.publish("e0", "a0", 1)
 	consumer, err := m.js.Consumer(t.Context(), m.name, m.name)
@@ -221,6 +227,7 @@ func TestRunWithoutTables(t *testing.T) {
 // A consumer that is deleted ends the runner with an error.
 func TestRunConsumerDeleted(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t, noRedelivery)
 	consumer, err := m.js.Consumer(t.Context(), m.name, m.name)
 	if err != nil {

@@ -17,6 +17,7 @@ import (
 // doctor and verify judge with the decoder.
 func TestEveryByte(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	trimmed := func(s string) bool { return strings.Trim(s, "\v\f") != s }
 	for name, c := range map[string]struct {
 		put      func(*Draft, string)

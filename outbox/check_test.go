@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/sandbox"
 )
 
 // hostile makes texts and headers of pieces that have a meaning for SQL, JSON or NATS.
@@ -79,6 +81,7 @@ func (h hostile) orNone(v string) any {
 // TestCheckSQL: the constraint accepts every event that the relay can store, and refuses the others as far as SQL can tell.
 func TestCheckSQL(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	const rows, limit = 2000, 3000
 	for name, test := range map[string]struct {
 		types    []string // of id, topic, payload, aggregate_id, sequence, headers and "Region"

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/relay/relay/internal/sandbox"
 )
 
 // TestDecoder_Bytea: a bytea payload is decoded to the bytes that it holds.
@@ -149,6 +151,7 @@ func TestI6_ID(t *testing.T) {
 // TestDecoder_OwnMemory: events do not change when their buffer is used again.
 func TestDecoder_OwnMemory(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	const rows = 5000
 	for _, typ := range []uint32{typeText, typeBytea} {
 		d := newDecoder(t, DefaultTemplate, standard(typ))

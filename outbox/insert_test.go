@@ -189,6 +189,7 @@ func TestInsertRefusesWhatIsNotJSON(t *testing.T) {
 // The writer checks the size on the wire: PostgreSQL adds blanks to jsonb, and writes all digits of its numbers.
 func TestInsertKnowsTheSizeOfJSONB(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	conn, err := pgx.Connect(t.Context(), sandbox.Database(t))
 	if err != nil {
 		t.Fatal(err)

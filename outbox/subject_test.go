@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"unicode/utf8"
+
+	"github.com/relay/relay/internal/sandbox"
 )
 
 // TestDecoder_InvalidSubjects: a topic that gives no valid subject makes the event poison.
@@ -80,6 +82,7 @@ func TestDecoder_InvalidSubjects(t *testing.T) {
 // TestDecoder_ManySubjects: the decoder remembers a limited number of subjects, and is right about a forgotten one.
 func TestDecoder_ManySubjects(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	d := newDecoder(t, "o.{topic}", standard(typeText))
 	for i := range 20_000 {
 		topic := strings.Repeat("*", i%2+1) + strings.Repeat(".x", i/2%3000)

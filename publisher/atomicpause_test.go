@@ -53,6 +53,7 @@ func TestRefusedAtomicBatchesDoNotStopDelivery(t *testing.T) {
 // A single server whose account fills up keeps the beginning of a batch, and does not answer.
 func TestAtomicBatchStoredInPart(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	const room, size = 40, 10_000 // events; the batch of 32 to 63 crosses that
 	srv := sandbox.NATSServer(t, &server.Options{JetStream: true})
 	limit := func(bytes int64) {

@@ -155,6 +155,7 @@ func TestLateReadBackFindsACollision(t *testing.T) {
 // The new stream begins after the old one's last sequence, so the events in doubt look as if its limits had removed them.
 func TestEventsInDoubtAreNotProvedByAnotherStream(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	d := newDriver(t, batched)
 	proxy := d.viaProxy()
 	d.p.cfg.AckTimeout = sandbox.Stretch(2 * time.Second)

@@ -102,15 +102,13 @@ func (d *acrossLeaf) link() uint64 {
 // The answer to a request for the largest legal event would exceed max_payload.
 func TestLargeEventsAcrossALeaf(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for name, c := range map[string]struct {
 		servers int
 		delay   time.Duration
 	}{"near": {1, 0}, "far": {1, 5 * time.Millisecond}, "three replicas": {3, 0}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			if c.servers > 1 {
-				sandbox.Long(t)
-			}
 			d := newAcrossLeaf(t, c.servers, func(*jetstream.StreamConfig) {})
 			d.uplink.Delay(c.delay)
 			link, before := d.link(), d.warm()
@@ -266,6 +264,7 @@ const largeMessage = 900_000 // bytes
 // new consumer's subscription has reached the other servers. Neither says anything about the next attempt.
 func TestReadAcrossALeafSurvivesADroppedMessage(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for name, matches := range map[string]func(sandbox.NATSMessage) bool{
 		"the creation":     func(m sandbox.NATSMessage) bool { return strings.Contains(m.Subject, ".CONSUMER.CREATE.") },
 		"the pull request": func(m sandbox.NATSMessage) bool { return strings.Contains(m.Subject, ".CONSUMER.MSG.NEXT.") },

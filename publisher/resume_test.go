@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/sandbox"
 )
 
 // After a lost session PostgreSQL sends again what was not confirmed. The ids in the tail tell which events are stored,
@@ -92,6 +93,7 @@ func TestI9_StaleLastSequence(t *testing.T) {
 // and whenever the connection is lost.
 func TestTailInPieces(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for name, damage := range map[string]func(*driver){
 		"whole":             func(*driver) {},
 		"a message is gone": func(d *driver) { d.delete(1) },

@@ -20,6 +20,7 @@ const victimEnv = "RELAY_TEST_VICTIM" // the database's URL, that of NATS, and t
 
 func TestKilledTestBlocksNoLaterOne(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	configOf := func(text string) pipeline.Config {
 		words := strings.Fields(text)
 		return pipeline.Config{DatabaseURL: words[0], NATS: stream.ConnConfig{URL: words[1]}, Stream: words[2], Subject: words[2] + ".{topic}"}

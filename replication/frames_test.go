@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
-	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/relay/relay/outbox"
 )
@@ -67,7 +66,7 @@ func TestFrames_LargeRows(t *testing.T) {
 	}
 	want, n := read(bytes.NewReader(stream), 1<<20)
 	got, m := read(stutter{bytes.NewReader(stream), random}, 512)
-	if diff := cmp.Diff(want, got, ignoreInternals, cmpopts.EquateEmpty()); diff != "" || n != m || len(want) != 200 {
+	if diff := cmp.Diff(want, got, ignoreInternals, cmp.Comparer(bytes.Equal)); diff != "" || n != m || len(want) != 200 {
 		t.Errorf("%d messages, %d events at once, %d messages piece by piece: %.2000s", n, len(want), m, diff)
 	}
 }

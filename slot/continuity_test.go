@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pglogrepl"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/outbox"
 )
 
@@ -65,6 +66,7 @@ func (b *bed) forgetIdentity() {
 
 func TestRevertedChangeOfThePublicationIsNoticed(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for _, earlierRelease := range []bool{false, true} {
 		b := newBed(t)
 		alter := `ALTER PUBLICATION ` + b.cfg.Publication
@@ -109,6 +111,7 @@ func TestRevertedChangeOfThePublicationIsNoticed(t *testing.T) {
 
 func TestReaddedSchemaIsAGap(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := newBed(t)
 	if b.inspect().ServerVersion < 150000 {
 		t.Skip("schemas can be published since version 15")

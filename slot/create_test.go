@@ -43,6 +43,7 @@ func TestCreateTwice(t *testing.T) {
 
 func TestCreateOnPublicationWithoutSlot(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := newBed(t)
 	b.exec(`CREATE PUBLICATION ` + b.cfg.Publication + ` FOR TABLE outbox WITH (publish = 'insert')`)
 	if created := b.create(); created.Existed || created.PublicationCreated {
@@ -89,6 +90,7 @@ func TestCreateFailover(t *testing.T) {
 // It runs alone: until the winner has written the record, only catalog_xmin proves the publication older, and the slots of
 // other tests would keep that low.
 func TestCreateConcurrently(t *testing.T) {
+	sandbox.Long(t)
 	b := newBed(t)
 	type answer struct {
 		created Created

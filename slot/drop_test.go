@@ -32,6 +32,7 @@ func (b *bed) hold() (release func()) {
 
 func TestDropRefusesAHeldSlot(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := newBed(t)
 	b.create()
 	release := b.hold()
@@ -55,6 +56,7 @@ func TestDropRefusesAHeldSlot(t *testing.T) {
 
 func TestDropRefusals(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := newBed(t)
 	want := func(reason error) {
 		t.Helper()
@@ -83,6 +85,7 @@ func TestDropRefusals(t *testing.T) {
 
 func TestDropLeavesThePublicationUnlessAsked(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := newBed(t)
 	b.create()
 	if err := Drop(b.ctx(), b.conn, b.cfg, DropOptions{}); err != nil {

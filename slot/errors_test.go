@@ -74,6 +74,7 @@ func TestClassifyOthers(t *testing.T) {
 
 func TestClassifyRefusalsOfAServer(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := newBed(t)
 	for _, c := range []struct {
 		change    func(*pgx.ConnConfig)

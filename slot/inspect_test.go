@@ -48,6 +48,7 @@ func TestInspectEmptyAndWhole(t *testing.T) {
 
 func TestRecreatedTableIsNotPublished(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := newBed(t)
 	b.create()
 	b.exec(`DROP TABLE outbox`)
@@ -78,6 +79,7 @@ func TestPublicationYoungerThanSlotIsReported(t *testing.T) {
 // An idle slot holds back the catalog_xmin of new ones, as a standby with hot_standby_feedback does.
 func TestMarkProvesThePublicationOlder(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := newBed(t)
 	b.exec(`SELECT pg_create_logical_replication_slot('idle_' || pg_backend_pid(), 'pgoutput', true)`)
 	b.create()
@@ -97,6 +99,7 @@ func TestMarkProvesThePublicationOlder(t *testing.T) {
 
 func TestChangedOptionsDoNotMakeThePublicationYounger(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := newBed(t)
 	b.create()
 	b.exec(`ALTER PUBLICATION ` + b.cfg.Publication + ` SET (publish = 'insert, update')`)
@@ -107,6 +110,7 @@ func TestChangedOptionsDoNotMakeThePublicationYounger(t *testing.T) {
 
 func TestPublishedDeletesAreRefusedWithoutPrimaryKey(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := newBed(t)
 	b.exec(`ALTER TABLE outbox DROP CONSTRAINT outbox_pkey`, `CREATE PUBLICATION `+b.cfg.Publication+` FOR TABLE outbox`)
 	created := b.create()
@@ -125,6 +129,7 @@ func TestPublishedDeletesAreRefusedWithoutPrimaryKey(t *testing.T) {
 
 func TestOwnPublicationAllowsUpdateAndDelete(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := newBed(t)
 	b.exec(`ALTER TABLE outbox DROP CONSTRAINT outbox_pkey`)
 	b.create()
@@ -138,6 +143,7 @@ const partitioned = `CREATE TABLE outbox (id uuid, topic text, payload jsonb, cr
 
 func TestPartitionsMustBePublishedViaTheirRoot(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := bedAt(t, sandbox.Database(t))
 	b.exec(partitioned, `CREATE PUBLICATION `+b.cfg.Publication+` FOR TABLE outbox WITH (publish = 'insert')`)
 	b.wantFindings("!slot_missing", "!partition_without_root") // also without any partition
@@ -197,6 +203,7 @@ func TestNamesThatNeedQuotes(t *testing.T) {
 
 func TestPublicationOfOtherTablesIsReported(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := newBed(t)
 	b.exec(`CREATE SCHEMA other`, `CREATE TABLE other.outbox (LIKE outbox)`,
 		`CREATE PUBLICATION `+b.cfg.Publication+` FOR TABLE outbox, other.outbox WITH (publish = 'insert')`)
@@ -212,6 +219,7 @@ func TestPublicationOfOtherTablesIsReported(t *testing.T) {
 
 func TestColumnsAndFilters(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := newBed(t)
 	b.create()
 	if b.inspect().ServerVersion >= 150000 {
@@ -244,6 +252,7 @@ func TestUnfitTables(t *testing.T) {
 
 func TestForeignSlots(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := newBed(t)
 	b.exec(`CREATE PUBLICATION ` + b.cfg.Publication + ` FOR TABLE outbox WITH (publish = 'insert')`)
 	for _, c := range []struct {

@@ -77,6 +77,7 @@ func TestParkAndOtherNotes(t *testing.T) {
 // Without a mark the ids are kept, too, and a mark that follows keeps them.
 func TestParkWithoutMark(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := newBed(t)
 	b.create()
 	b.exec(`COMMENT ON PUBLICATION ` + b.cfg.Publication + ` IS 'ours'`)
@@ -93,6 +94,7 @@ func TestParkWithoutMark(t *testing.T) {
 
 func TestReasonOfAReusedIDLastsAsLongAsItIsParked(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := stateBed(t)
 	wantReused := func(err error, want ...string) {
 		t.Helper()
@@ -116,6 +118,7 @@ func TestReasonOfAReusedIDLastsAsLongAsItIsParked(t *testing.T) {
 // A role without privileges gets a statement for the owner, and the GRANT that lets it park.
 func TestParkByAnotherRole(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := stateBed(t)
 	other := b.stranger()
 	refused, is := errors.AsType[*ParkError](Park(b.ctx(), other.conn, b.cfg, hostileIDs))
@@ -130,6 +133,7 @@ func TestParkByAnotherRole(t *testing.T) {
 // So many events are not a few bad ones.
 func TestParkIsBounded(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := newBed(t)
 	b.create()
 	ids := make([]string, maxParked+1)
@@ -152,6 +156,7 @@ func TestParkIsBounded(t *testing.T) {
 // The statement that mends a row moves nothing but this row, whatever its id is.
 func TestMendSQL(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := bedAt(t, sandbox.Database(t))
 	b.cfg.Tables[0] = outbox.Table{Schema: "public", Name: `Out"box' \`}
 	b.exec(`CREATE TABLE ` + b.cfg.Tables[0].SQL() + ` (id text, topic text, payload text, "order" int GENERATED ALWAYS AS IDENTITY,

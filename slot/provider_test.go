@@ -28,6 +28,7 @@ func (b *bed) set(name, value string) *bed {
 // TestProviderByRole makes the roles of each provider, and takes them back before another test can see them.
 func TestProviderByRole(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := newBed(t)
 	for role, want := range map[string]Provider{
 		"":                  "",
@@ -51,6 +52,7 @@ func TestProviderByRole(t *testing.T) {
 // TestRDSGrant types the line that is printed for a role on RDS that may not replicate.
 func TestRDSGrant(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := newBed(t).set("rds.extensions", "pg_trgm, postgis")
 	role := `the "ROLE" of ` + sandbox.Name(t)
 	quoted := pgx.Identifier{role}.Sanitize()
@@ -70,6 +72,7 @@ func TestRDSGrant(t *testing.T) {
 // TestAuroraBeforeLogicalReplication has functions that fail as Aurora's do until logical replication is switched on.
 func TestAuroraBeforeLogicalReplication(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := bedAt(t, sandbox.DatabaseOn(t, server(t, map[string]string{
 		"wal_level": "replica", "archive_mode": "on", "archive_command": "/controller/manager wal-archive %p || true",
 	})))

@@ -15,6 +15,7 @@ import (
 // allows.
 func TestMarkKeepsWhatTheCommentSays(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := bedAt(t, sandbox.Database(t))
 	b.cfg.Publication = `Pub's "x" \`
 	b.cfg.Tables[0] = outbox.Table{Schema: "public", Name: `Out"box' \`}
@@ -44,6 +45,7 @@ func TestMarkKeepsWhatTheCommentSays(t *testing.T) {
 // After an upgrade and the way back, the next upgrade finds what the later version had noted.
 func TestMarkKeepsWhatALaterVersionNoted(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := newBed(t)
 	b.insert(1) // a row from before the slot
 	b.create()
@@ -74,6 +76,7 @@ func TestMarkKeepsWhatALaterVersionNoted(t *testing.T) {
 // After the second slot of a table relay warns that events may be missing, until somebody has looked.
 func TestSecondSlotOfATableHasAGap(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := newBed(t)
 	b.create()
 	if err := Drop(b.ctx(), b.conn, b.cfg, DropOptions{}); err != nil {
@@ -89,6 +92,7 @@ func TestSecondSlotOfATableHasAGap(t *testing.T) {
 // If somebody else made slot and publication, the next slot create writes the record.
 func TestCreateMarksWhatOthersMade(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := newBed(t)
 	b.exec(`CREATE PUBLICATION `+b.cfg.Publication+` FOR TABLE outbox WITH (publish = 'insert')`,
 		`SELECT pg_create_logical_replication_slot('`+b.cfg.Slot+`', 'pgoutput')`)
@@ -111,6 +115,7 @@ func TestCreateMarksWhatOthersMade(t *testing.T) {
 // Transaction ids have 32 bits, and a publication can be older than that.
 func TestOlderAfterBillionsOfTransactions(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := newBed(t)
 	const billion = 1_000_000_000
 	for name, c := range map[string]struct {

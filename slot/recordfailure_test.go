@@ -3,6 +3,8 @@ package slot
 import (
 	"context"
 	"testing"
+
+	"github.com/relay/relay/internal/sandbox"
 )
 
 // failWrites makes each write of the record fail as a cancelled statement does.
@@ -15,6 +17,7 @@ func (b *bed) failWrites() {
 // nothing records its successor.
 func TestFailedWriteOfTheMarkIsAnError(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := stateBed(t)
 	b.must(b.inspect().Record(b.ctx(), b.conn, b.cfg, "why"))
 	pending := b.insert(1)

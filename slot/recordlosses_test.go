@@ -4,6 +4,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/relay/relay/internal/sandbox"
 )
 
 func seconds(from, to int64) Interval {
@@ -29,6 +31,7 @@ func TestLossesStayBoundedAndCoverEveryInterval(t *testing.T) {
 
 func TestLossesSurviveAStaleCopyOfTheMark(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := stateBed(t)
 	first, second := seconds(10, 20), seconds(30, 40)
 	want := func(intervals ...Interval) {

@@ -92,6 +92,7 @@ func TestMarkSurvivesTheLossOfEitherCopy(t *testing.T) {
 
 func TestGranteeAndEarlierReleaseKeepEachOthersChanges(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := stateBed(t)
 	other := b.grantee()
 	b.must(Park(b.ctx(), other.conn, b.cfg, []string{"new"}))
@@ -105,6 +106,7 @@ func TestGranteeAndEarlierReleaseKeepEachOthersChanges(t *testing.T) {
 
 func TestUnreadableStateBreaksContinuityOnceItIsGranted(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := stateBed(t)
 	blind := b.stranger()
 	_, before := blind.inspect().Continuity(b.cfg)
@@ -135,6 +137,7 @@ func TestConcurrentWritersLoseNothing(t *testing.T) {
 
 func TestTextBehindTheMarkMovesInFrontOfIt(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := newBed(t)
 	b.create()
 	b.must(Park(b.ctx(), b.conn, b.cfg, []string{"a"}))
@@ -151,6 +154,7 @@ func TestTextBehindTheMarkMovesInFrontOfIt(t *testing.T) {
 
 func TestLateStatementOrRepairKeepsAGap(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := stateBed(t)
 	for _, writer := range []*bed{b, b.grantee()} {
 		b.must(b.inspect().Record(b.ctx(), b.conn, b.cfg, "first"))

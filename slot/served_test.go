@@ -3,6 +3,7 @@ package slot
 import (
 	"testing"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/outbox"
 )
 
@@ -40,6 +41,7 @@ func TestServedTables(t *testing.T) {
 
 func TestSnapshotSeesOnlyFinishedTransactions(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := newBed(t)
 	writer := connect(t, b.cc)
 	tx, err := writer.Begin(b.ctx())
@@ -67,6 +69,7 @@ func TestSnapshotSeesOnlyFinishedTransactions(t *testing.T) {
 // A role that does not own the publication leaves it to the owner to record the table for relays without it.
 func TestOwnerRecordsJoiningTable(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for _, published := range []bool{false, true} {
 		b := newBed(t)
 		b.create()

@@ -76,6 +76,7 @@ func TestLostSlotIsReportedAndCanBeDropped(t *testing.T) {
 
 func TestCreateNeedsLogicalWALLevel(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := bedAt(t, sandbox.DatabaseOn(t, server(t, map[string]string{"wal_level": "replica"})))
 	b.table()
 	_, err := Create(b.ctx(), b.cc, b.cfg, CreateOptions{})
@@ -88,6 +89,7 @@ func TestCreateNeedsLogicalWALLevel(t *testing.T) {
 
 func TestCreateWithoutFreeSlotOrWalsender(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := bedAt(t, sandbox.DatabaseOn(t, server(t, map[string]string{"max_replication_slots": "1", "max_wal_senders": "1"})))
 	b.table()
 	b.create()

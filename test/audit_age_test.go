@@ -28,6 +28,7 @@ func (s *scene) dropClaims() {
 
 func TestExpiredReceiptsAreNoRollback(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	pg := ownPostgres(t, nil)
 	s := newScene(t, harness.Config{Postgres: pg})
 	s.dropClaims()
@@ -67,6 +68,7 @@ func (s *scene) ledgerRowsRead() int {
 // are fewer than 100 a minute.
 func TestIdleCheckDoesNotReadAnOldLedger(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	const checks, mostRows = 10, 16
 	segments := sandbox.Scale(2_000, 15_400)
 	s := largeScene(t, `CREATE INDEX ON outbox (created_at)`)

@@ -43,6 +43,7 @@ func largeScene(t *testing.T, ddl ...string) *scene {
 // PostgreSQL's counters are the record of what was read.
 func TestAuditReadsOnlyNewRows(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := largeScene(t, `CREATE INDEX ON outbox (created_at)`)
 	rowsRead := func() int {
 		s.stop()
@@ -274,6 +275,7 @@ func TestUnlistedTableKeepsItsEntries(t *testing.T) {
 // The audit looks for an old event's deleted message beside the new rows. The proxy's count is the record of what it has read.
 func TestAuditReadsNoMessagesBetweenAnOldRowAndNewOnes(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	const between = 20_000
 	s := largeScene(t, `CREATE INDEX ON outbox (created_at)`)
 	for range between {
@@ -300,6 +302,7 @@ func TestAuditReadsNoMessagesBetweenAnOldRowAndNewOnes(t *testing.T) {
 // The new rows say nothing about an old one that a slow sweep has yet to read.
 func TestNothingIsVerifiedWhileASweepIsOwed(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := largeScene(t, `CREATE INDEX ON outbox (created_at)`)
 	s.createdAt = "now() - interval '2 h'"
 	s.writeUnpublished(1)

@@ -109,6 +109,7 @@ func TestAuditWithoutPrivilegeSaysSoOnce(t *testing.T) {
 // A locked ledger holds a confirmation back only briefly, and an event not at all. The receipts follow.
 func TestDeliveryDoesNotDependOnTheLedger(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := newScene(t, harness.Config{Stream: asInterest})
 	lock, err := connect(t, s.World).Begin(t.Context())
 	s.must(err)

@@ -1,6 +1,10 @@
 package test
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/relay/relay/internal/sandbox"
+)
 
 // replaceFunction gives the tour's database another built-in function. It is a new one, since PostgreSQL runs a built-in one
 // whatever pg_proc has.
@@ -25,11 +29,13 @@ func onAurora(t *testing.T) *tour {
 
 func TestEveryCommandOnAurora(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	onAurora(t).take()
 }
 
 func TestAutomaticRepairOnAurora(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	tr := onAurora(t)
 	tr.do("setup", 0, "")
 	relay := tr.Start()
@@ -45,6 +51,7 @@ func TestAutomaticRepairOnAurora(t *testing.T) {
 
 func TestAuroraReaderIsCalledAStandby(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	tr := onAurora(t)
 	tr.do("setup", 0, "")
 	tr.replaceFunction("pg_is_in_recovery", "()", "boolean LANGUAGE sql AS 'SELECT true'")

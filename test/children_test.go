@@ -15,6 +15,7 @@ func insertInto(w *harness.World, table string, n int) {
 // Rows of published children are events of the parent, also those of a child that is created under the running leader.
 func TestChildrenAreDelivered(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{NoSlot: true, Stream: window100ms})
 	w.Exec(`CREATE TABLE child (extra int) INHERITS (outbox)`)
 	w.MustDo("slot", "create")
@@ -44,6 +45,7 @@ func TestChildrenAreDelivered(t *testing.T) {
 // PostgreSQL sends no row of an unpublished child. Everything fails until the printed way out has delivered them.
 func TestUnpublishedChildStopsRelay(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	relay := w.Start()
 	leads(t, relay)

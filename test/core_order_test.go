@@ -96,6 +96,7 @@ func TestI5_KillsLoseAndDoubleNothing(t *testing.T) {
 // A full stream refuses an event. The events behind the refused event wait, so the order stays.
 func TestRefusedEventIsNotOvertaken(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	events := sandbox.Scale(20, 100)
 	w := harness.New(t, harness.Config{Stream: func(c *jetstream.StreamConfig) { c.MaxMsgs = 2; window100ms(c) }})
 	watch := w.Watch()

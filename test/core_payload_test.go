@@ -15,6 +15,7 @@ import (
 // A json or jsonb payload reaches the stream as PostgreSQL prints it, byte for byte.
 func TestJSONPayloadIsUnchanged(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	values := []string{
 		`12345678901234567890`, `0.1000000000000000055511151231257827`, `1e400`, `-0`, `1.10`, `true`, `null`, `""`,
 		`{"b":1,"a":2,"a":3}`, `{ "b" :1,` + "\n\t" + `"a":  [ ] }`, `"<&>"`, `"\u003c\u0026"`, `"😀"`, `"\ud83d\ude00"`,

@@ -158,6 +158,7 @@ func TestNamesThatNeedQuotes(t *testing.T) {
 // other tables.
 func TestPublicationForAllTables(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{NoSlot: true, Stream: window100ms})
 	w.Exec(`CREATE PUBLICATION ` + ident(w.Publication) + ` FOR ALL TABLES`)
 	w.MustDo("slot", "create")

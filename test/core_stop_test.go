@@ -238,6 +238,7 @@ func TestSlotSurvivesEveryKindOfExit(t *testing.T) {
 // The confirmed LSN stays behind by the delay; a stop does not wait for it.
 func TestConfirmDelay(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	const delay = 1500 * time.Millisecond
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()

@@ -5,12 +5,14 @@ import (
 	"regexp"
 	"testing"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
 
 // The statements of the manual publish a delayed event when it is due, once, and a cancelled one never.
 func TestDelayedEvents(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	page, err := os.ReadFile("../docs/delayed-events.md")
 	if err != nil {
 		t.Fatal(err)

@@ -134,6 +134,7 @@ func TestMoveToAnotherClusterLosesNothing(t *testing.T) {
 
 func TestLostEventsAreMissingInAnyTimeZone(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for _, name := range []string{"Asia/Tokyo", "Europe/Berlin"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -196,6 +197,7 @@ func TestRowsLeftOutAreKeptHoweverMany(t *testing.T) {
 
 func TestErasedStateIsUnknownUntilAccepted(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := newScene(t, harness.Config{Stream: limitMessages(2)})
 	s.deliver(5)
 	s.stop()

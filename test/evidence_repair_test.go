@@ -62,6 +62,7 @@ func TestNeverStoredIsNotExpired(t *testing.T) {
 // A message that expires before its receipt is as old as max_age would count as purged, and be sent again.
 func TestRepairReceiptsAreNotYoungerThanTheirMessages(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := newScene(t, harness.Config{})
 	s.loseSlot(3)
 	s.MustDo("repair", "--yes")
@@ -86,6 +87,7 @@ func TestRepairReceiptsAreNotYoungerThanTheirMessages(t *testing.T) {
 
 func TestRepairLeavesWhatMaxBytesRemoved(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := newScene(t, harness.Config{Stream: func(c *jetstream.StreamConfig) { c.MaxBytes = 100_000 }})
 	s.Exec(`INSERT INTO outbox (topic, payload) SELECT 'a', to_jsonb(repeat('x', 21000)) FROM generate_series(1, 20)`)
 	s.run()
@@ -143,6 +145,7 @@ func TestErasedMessageCanStayErased(t *testing.T) {
 
 func TestMalformedConditionIsRefused(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := newScene(t, harness.Config{})
 	refused := func(condition string) {
 		for _, use := range [][2]string{{"accept", "--only"}, {"repair", "--only"}, {"repair", "--where"}} {

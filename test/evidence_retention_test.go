@@ -61,6 +61,7 @@ func TestPruneWorksForAUserThatCannotReadTheStream(t *testing.T) {
 
 func TestPruneWithoutStateTrustsOnlyAnUnchangedSlot(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := newScene(t, harness.Config{Stream: limitMessages(1)})
 	_, as := leastRole(t, s.World)
 	s.deliver(5, as)

@@ -45,6 +45,7 @@ func (s *scene) publishOthers(n int) {
 // The broker goes back to an older store while no relay runs, and another publisher takes the sequences of the lost events.
 func TestReceiptsFallWithTheBrokersHistory(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for name, notice := range map[string]func(*scene){
 		"the audit": func(s *scene) {
 			s.run(auditOften)
@@ -57,7 +58,6 @@ func TestReceiptsFallWithTheBrokersHistory(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			sandbox.LongExcept(t, "the next receipt")
 			s := rewoundScene(t)
 			s.publishOthers(6)
 			notice(s)

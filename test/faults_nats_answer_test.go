@@ -19,6 +19,7 @@ import (
 // them twice.
 func TestDuplicateCountsAsStored(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{})
 	watch := w.Watch()
 	defer watch.Stop()
@@ -93,6 +94,7 @@ func TestKnownEventsAreNoFault(t *testing.T) {
 // An id that the stream has of another event stops the relay, and the event is not confirmed. It names both, and says what to do.
 func TestIDUsedTwiceStopsTheRelay(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: func(c *jetstream.StreamConfig) { c.Duplicates = time.Hour }})
 	relay := w.Start()
 	insertAtOnce(w, 1, 3)

@@ -82,6 +82,7 @@ func TestNATSFrozenForLongerThanTheSessionTimeout(t *testing.T) {
 // everything.
 func TestNATSDownAtStartAndLater(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	server, w := ownNATS(t, sandbox.NATSConfig{}, window100ms)
 	watch := w.Watch()
 	defer watch.Stop()

@@ -15,6 +15,7 @@ import (
 // run delivers the event.
 func TestSubjectOutsideTheStreamStopsRelay(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: func(c *jetstream.StreamConfig) {
 		window100ms(c)
 		c.Subjects = []string{c.Name + ".orders.>"}
@@ -41,6 +42,7 @@ func TestSubjectOutsideTheStreamStopsRelay(t *testing.T) {
 // A full stream refuses new messages. Relay waits until there is space, and then delivers everything in order.
 func TestRelayWaitsWhileStreamIsFull(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for name, c := range map[string]struct {
 		limit func(*jetstream.StreamConfig)
 		says  string
@@ -82,7 +84,6 @@ func TestRelayWaitsWhileStreamIsFull(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			sandbox.LongExcept(t, "messages")
 			t.Parallel()
 			w := harness.New(t, harness.Config{Stream: func(s *jetstream.StreamConfig) {
 				window100ms(s)

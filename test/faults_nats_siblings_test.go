@@ -106,6 +106,7 @@ func TestRelayWaitsWhileStreamSendsNoAcks(t *testing.T) {
 // acks.
 func TestAnswersOfAnotherProgramAreNoAcks(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()

@@ -82,6 +82,7 @@ func TestStandbyThatCouldNotPublish(t *testing.T) {
 // Nobody leads while no relay finds a broker. When the broker is there, one does at once.
 func TestBrokerComesBackToStandbys(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	refuse(t, w.NATSProxy, true)
 	insert(w, 1, 5)
@@ -158,6 +159,7 @@ func TestIdleOutboxWithoutBroker(t *testing.T) {
 // A role that may not replicate is found at the start, and not when the leader has ended.
 func TestStandbyWithoutReplication(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	leader := w.Start()
 	leads(t, leader)

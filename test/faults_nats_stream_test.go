@@ -32,6 +32,7 @@ func deleteStream(t *testing.T, w *harness.World) {
 // The stream does not exist when relay starts. Relay does not create the stream: it waits until somebody else does.
 func TestRelayWaitsForMissingStream(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{})
 	deleteStream(t, w)
 	watch := w.Watch()

@@ -120,6 +120,7 @@ func TestPausesGrowWhenSessionsEndAtOnce(t *testing.T) {
 // password ends relay at once.
 func TestPostgresDownAtStartAndLater(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	pg := ownPostgres(t, nil)
 	w := harness.New(t, harness.Config{Postgres: pg, Stream: window100ms})
 	relay := w.Start("--database-url="+strings.Replace(w.Database, pg.Password(), "not-the-password", 1), sessionTimeout(2*time.Second))
@@ -167,6 +168,7 @@ func TestPostgresDownAtStartAndLater(t *testing.T) {
 // A relay that cannot reach PostgreSQL stops at once, and the next relay delivers the remaining events.
 func TestStopWhilePostgresIsFrozen(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	relay := w.Start("--session-timeout="+unhurried(3*time.Second).String(), "--drain-timeout=2s")
 	insert(w, 1, 3)

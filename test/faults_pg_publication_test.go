@@ -103,6 +103,7 @@ func TestUnpublishedTableStopsRelayAtStart(t *testing.T) {
 // Relay checks the publication before each session, not only when it starts.
 func TestUnpublishedTableStopsRelayAtReconnect(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for _, way := range sandbox.Scale(unpublishedWays()[:1], unpublishedWays()) {
 		w := harness.New(t, harness.Config{Stream: window100ms})
 		relay := w.Start()
@@ -133,6 +134,7 @@ func TestUnpublishedTableStopsRelayAtReconnect(t *testing.T) {
 // catalogue every 5 s, and stops.
 func TestUnpublishedTableStopsRunningRelay(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	const every = 5 * time.Second // the rhythm of looks at the catalogue
 	ways := unpublishedWays()
 	worlds, relays := make([]*harness.World, len(ways)), make([]*harness.Relay, len(ways))

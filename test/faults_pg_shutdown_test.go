@@ -39,6 +39,7 @@ func TestPostgresStopsWhileRelayIsCaughtUp(t *testing.T) {
 // PostgreSQL can shut down while relay holds events that NATS has not acked. Relay does not confirm these events.
 func TestPostgresStopsWhileEventsAreUnacked(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	const limit = 10 * time.Second
 	full := []string{"--window=2"} // nothing is read, so the server's questions are not seen
 	shutdowns(t, []shutdown{

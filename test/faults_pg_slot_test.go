@@ -64,6 +64,7 @@ func answer(w *harness.World, command ...string) string {
 // PostgreSQL invalidates the slot while relay runs. Relay exits with code 5 and names the cause.
 func TestLostSlotStopsRunningRelay(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	pg := ownPostgres(t, map[string]string{"max_slot_wal_keep_size": "32MB"})
 	w := harness.New(t, harness.Config{Postgres: pg, Stream: window100ms})
 	relay := w.Start("--session-timeout=30s", "--ack-timeout=30s")
@@ -116,6 +117,7 @@ func TestDroppedSlotStopsRunningRelay(t *testing.T) {
 // What else stands where the slot should be. Nothing is changed on the server.
 func TestSlotUnfit(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{NoSlot: true, Stream: window100ms})
 	w.Exec(`CREATE PUBLICATION ` + ident(w.Publication) + ` FOR TABLE outbox WITH (publish = 'insert')`)
 	other := connectTo(t, sandbox.Database(t))

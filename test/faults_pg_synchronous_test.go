@@ -13,6 +13,7 @@ import (
 // the relay for a standby, and an outage of NATS for a reason to hold every transaction.
 func TestSynchronousStandbyNames(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	p := startPair(t, sandbox.PG(t).Major())
 	w := p.world(t)
 	w.MustDo("slot", "create")
@@ -78,6 +79,7 @@ func TestSynchronousStandbyNames(t *testing.T) {
 // synchronous_mode_strict. That COMMIT must keep waiting.
 func TestRelayReleasesNoCommit(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	pg := ownPostgres(t, map[string]string{"synchronous_standby_names": "gone", "synchronous_commit": "local"})
 	w := harness.New(t, harness.Config{Postgres: pg, Stream: window100ms})
 	w.Exec(`CREATE ROLE unprivileged LOGIN REPLICATION PASSWORD '` + pg.Password() + `'`)

@@ -17,6 +17,7 @@ import (
 // session timeout and a little more. No event waits longer than that. On a quiet machine the little more is about 1 s.
 func TestTakeover(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	const grace = 3 * time.Second
 	timeout := unhurried(2 * time.Second)
 	w := harness.New(t, harness.Config{Stream: window100ms})

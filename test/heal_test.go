@@ -177,7 +177,6 @@ func TestHeal(t *testing.T) {
 
 func TestHealInvalidatedSlot(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
 	s := newScene(t, harness.Config{Postgres: ownPostgres(t, map[string]string{"max_slot_wal_keep_size": "16MB"})})
 	s.deliver(2)
 	s.stop()
@@ -203,7 +202,6 @@ func (s *scene) healUntil(moment <-chan struct{}, flags ...string) *harness.Rela
 // A promoted standby lacks the slot, the last stored events, and the receipts of some others.
 func TestHealAfterFailover(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
 	majors := sandbox.Majors(t)
 	pg := &restorable{Postgres: postgresOf(t, majors[len(majors)-1], nil), t: t}
 	s := newScene(t, harness.Config{Postgres: pg.Postgres})

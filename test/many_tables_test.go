@@ -46,6 +46,7 @@ func write(w *harness.World, schema string, n int) {
 // One relay serves two tables: in the order of the commits, over a crash, and with one balance.
 func TestTwoTables(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	schemas := []string{"orders", "billing"}
 	w := tenants(t, schemas, "orders.outbox", "billing.outbox")
 	subject := "--subject=" + w.Subject("{schema}.{table}.{topic}")
@@ -139,6 +140,7 @@ func TestLateTable(t *testing.T) {
 // A table that is named later joins in the same way.
 func TestNamedLater(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := tenants(t, []string{"orders"}, "orders.outbox")
 	w.Exec(`CREATE SCHEMA billing`)
 	tenant(w, "billing")
@@ -160,6 +162,7 @@ func TestNamedLater(t *testing.T) {
 // Numbers of two tables would be the same ids.
 func TestNumberedTables(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Table: "a", NoSlot: true, DDL: []string{
 		`CREATE TABLE a (id bigserial PRIMARY KEY, topic text, payload jsonb)`, `CREATE TABLE b (LIKE a INCLUDING ALL)`,
 	}})
@@ -210,6 +213,7 @@ func TestTableGone(t *testing.T) {
 // The line that mends a parked event names the event's own table.
 func TestParkInOneOfTwoTables(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := tenants(t, []string{"orders", "billing"}, "*.outbox")
 	relay := w.Start(parks, "--log-format=json")
 	w.Exec(`INSERT INTO billing.outbox (id, topic, payload) VALUES ($1, 'two words', '{}')`, eventID(1))

@@ -108,6 +108,7 @@ func TestEventsMayBeLostBetweenAPromotionAndANewSlot(t *testing.T) {
 // The cases follow each other, since they share a server: a new slot waits for the transactions of all databases.
 func TestEventsMayBeLost(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	pg := ownPostgres(t, nil)
 	// deliverFleeting leaves one old row, and returns a time between that and the last delivered event.
 	deliverFleeting := func(s *scene) time.Time {
@@ -131,7 +132,6 @@ func TestEventsMayBeLost(t *testing.T) {
 	})
 	for _, id := range []string{"uuid", "text"} {
 		t.Run("a work queue with ids of type "+id, func(t *testing.T) {
-			sandbox.Long(t)
 			s := newScene(t, harness.Config{Postgres: pg, Stream: asWorkQueue, DDL: []string{
 				fmt.Sprintf(`CREATE TABLE outbox (id %s PRIMARY KEY, topic text NOT NULL, payload jsonb NOT NULL, created_at timestamptz)`, id),
 			}})
@@ -151,7 +151,6 @@ func TestEventsMayBeLost(t *testing.T) {
 		})
 	}
 	t.Run("a cleanup job overtakes an interrupted repair of a work queue", func(t *testing.T) {
-		sandbox.Long(t)
 		s := newScene(t, harness.Config{Postgres: pg, Stream: asWorkQueue})
 		s.deliver(1)
 		s.awaitReceipts()
@@ -172,7 +171,6 @@ func TestEventsMayBeLost(t *testing.T) {
 		s.reportsLoss(lost, time.Time{})
 	})
 	t.Run("a slot that was recreated by hand", func(t *testing.T) {
-		sandbox.Long(t)
 		s := newScene(t, harness.Config{Postgres: pg})
 		began := deliverFleeting(s)
 		lost := s.loseEvents()
@@ -188,7 +186,6 @@ func TestEventsMayBeLost(t *testing.T) {
 		s.reportsLoss(lost, began)
 	})
 	t.Run("a slot that was recreated beside an empty work queue", func(t *testing.T) {
-		sandbox.Long(t)
 		needsSightings(t)
 		s := newScene(t, harness.Config{Postgres: pg, Stream: asWorkQueue})
 		s.deliver(2)
@@ -223,7 +220,6 @@ func TestEventsMayBeLost(t *testing.T) {
 		s.expect(0, nil, "verify")
 	})
 	t.Run("without relay_state", func(t *testing.T) {
-		sandbox.Long(t)
 		s := newScene(t, harness.Config{Postgres: pg})
 		// relay leaves the schema alone beside a publication of all tables.
 		s.Exec(`DROP SCHEMA relay_state CASCADE; CREATE PUBLICATION everything FOR ALL TABLES`)
@@ -235,7 +231,6 @@ func TestEventsMayBeLost(t *testing.T) {
 	})
 	for name, stream := range map[string]func(*jetstream.StreamConfig){"limits": nil, "work queue": asWorkQueue} {
 		t.Run("pruned by relay, "+name, func(t *testing.T) {
-			sandbox.Long(t)
 			s := newScene(t, harness.Config{Postgres: pg, Stream: stream})
 			s.deliver(2)
 			if s.awaitReceipts(); stream != nil {

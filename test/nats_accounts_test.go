@@ -33,6 +33,7 @@ accounts {
 
 func TestImportedJetStreamWithLimits(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	file := filepath.Join(t.TempDir(), "nats.conf")
 	if err := os.WriteFile(file, []byte(importedJetStream), 0o600); err != nil {
 		t.Fatal(err)
@@ -66,6 +67,7 @@ func TestImportedJetStreamWithLimits(t *testing.T) {
 
 func TestSetupAgreesWithDoctor(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := newScene(t, harness.Config{NoSlot: true, Stream: func(c *jetstream.StreamConfig) {
 		c.Retention, c.Discard, c.MaxMsgsPerSubject, c.AllowMsgTTL, c.NoAck = jetstream.InterestPolicy, jetstream.DiscardNew, 5, true, true
 	}})

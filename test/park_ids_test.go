@@ -4,12 +4,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
 
 // An event is parked even if the fault is its id. The statement in the log finds the row, and sends it under a new id.
 func TestPark_BadIDs(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{DDL: []string{`CREATE TABLE outbox (id text, topic text, payload text)`}})
 	relay := w.Start(parks, "--log-format=json")
 	w.Exec(`INSERT INTO outbox VALUES ('1', 't', 'before the restore'), ('2', 't', 'before the restore')`)

@@ -212,6 +212,7 @@ func TestPark_PartitionStays(t *testing.T) {
 // halts instead.
 func TestPark_NeedsAGrant(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	w.Exec(takeAnything)
 	role, as := leastRole(t, w)
@@ -237,6 +238,7 @@ func TestPark_NeedsAGrant(t *testing.T) {
 // While PostgreSQL takes no connection for the note, relay passes over nothing.
 func TestPark_WaitsForTheNote(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	w.Exec(takeAnything)
 	role, as := leastRole(t, w)
@@ -287,6 +289,7 @@ func TestSkipEvent_RowStays(t *testing.T) {
 // An application can delete the row in the transaction that inserts it.
 func TestPark_EventWithoutRowIsLost(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	w.Exec(takeAnything)
 	w.Exec(`BEGIN`)

@@ -86,6 +86,7 @@ func TestPartitionsOfOthers(t *testing.T) {
 // A table that is partitioned by day: made by the command, relayed, and emptied by the day, while writers go on.
 func TestPartitionsByDay(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms, NoSlot: true, DDL: []string{"SELECT 1"}})
 	out := w.MustDo("outbox", "create", "--partition-by=day")
 	if !strings.Contains(out, "15 partitions made") {
@@ -203,6 +204,7 @@ func TestPartitionsLeftOver(t *testing.T) {
 // A transaction that has looked at the table is in the way of a detach for longer than a lock is waited for: it is tried again.
 func TestPartitionInUse(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms, NoSlot: true, DDL: []string{
 		`CREATE TABLE outbox (id uuid, topic text NOT NULL, payload jsonb NOT NULL, created_at timestamptz NOT NULL DEFAULT now()) PARTITION BY RANGE (created_at)`,
 		`CREATE TABLE old PARTITION OF outbox FOR VALUES FROM ('2020-01-01') TO ('2020-01-02')`,

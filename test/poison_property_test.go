@@ -10,6 +10,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/test/harness"
 )
@@ -73,6 +74,7 @@ func (r arbitraryRow) is(w *harness.World, m harness.Message) bool {
 // Whatever a row holds, it is stored unchanged and in order, or parked. It never holds up the next one.
 func TestPark_ArbitraryRows(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for seed := range uint64(2) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			t.Parallel()

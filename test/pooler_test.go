@@ -21,6 +21,7 @@ const poolSize = 4
 // which relay must not run.
 func TestEveryCommandBehindPgBouncer(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for _, mode := range []string{"transaction", "session"} {
 		t.Run(mode, func(t *testing.T) {
 			t.Parallel()

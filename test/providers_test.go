@@ -111,6 +111,7 @@ const beyondInt4 = 1<<31 + 7
 
 func TestEveryCommandBehindAProxyWithItsOwnIDs(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	tr := newTour(t)
 	tr.database, _ = frugalProxy(t, tr.Database, loginID(beyondInt4))
 	tr.take()
@@ -144,6 +145,7 @@ func TestAbandonedSlotBehindAProxyWithItsOwnIDs(t *testing.T) {
 
 func TestSessionSettingsHoldBehindAProxy(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{})
 	w.Exec(`DO $$ BEGIN EXECUTE format('ALTER DATABASE %1$I SET timezone = ''Asia/Tokyo''; ALTER DATABASE %1$I SET client_encoding = LATIN1;
 		ALTER DATABASE %1$I SET wal_sender_timeout = 0', current_database()); END $$`)
@@ -207,6 +209,7 @@ func TestPollsShareAConnection(t *testing.T) {
 
 func TestSystemIdentifierWithoutPgControlSystem(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{})
 	role := sandbox.Name(t)
 	w.Exec(`CREATE ROLE ` + role + ` LOGIN REPLICATION PASSWORD 'of-the-role'; GRANT SELECT ON outbox TO ` + role + `;

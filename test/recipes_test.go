@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"testing"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
 
@@ -22,6 +23,7 @@ func (s *scene) recipe(page, beginning string) string {
 
 func TestRecipeSendsExpiredEventsAgain(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := newScene(t, harness.Config{})
 	s.createdAt = "'2026-03-02 12:00'::timestamptz + i * interval '1 s'"
 	s.deliver(3)

@@ -12,6 +12,7 @@ import (
 // A relay with --retention deletes by itself.
 func TestRunRetention(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	insertOld(w, 1, 5, 48)
 	insert(w, 6, 6)

@@ -84,6 +84,7 @@ func TestPrune(t *testing.T) {
 // A transaction that began before a pass and commits during it brings rows that are old and not delivered.
 func TestPruneKeepsWhatCommitsLate(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	w.Start()
 	insertOld(w, 1, 5, 48)
@@ -136,6 +137,7 @@ func TestPruneKeepsWhatWasNeverSent(t *testing.T) {
 // A role from which row security hides the rows does not take the table for empty.
 func TestPruneKeepsWhatRowSecurityHides(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms, NoSlot: true})
 	role, as := leastRole(t, w)
 	insert(w, 1, 3)
@@ -152,6 +154,7 @@ func TestPruneKeepsWhatRowSecurityHides(t *testing.T) {
 // A transaction that began before the slot can write its event after that. Then the slot has sent the event, and its row can go.
 func TestPruneGoesByTheTimeOfTheInsertion(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms, NoSlot: true})
 	insert(w, 1, 1)
 	early, err := connect(t, w).Begin(t.Context())
@@ -177,6 +180,7 @@ func TestPruneGoesByTheTimeOfTheInsertion(t *testing.T) {
 // The same between the loss of a slot and the next one, whose publication is the old one.
 func TestPruneKeepsWhatALostSlotLeft(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	first := w.Start()
 	insert(w, 4, 4)
@@ -225,6 +229,7 @@ func leastRole(t *testing.T, w *harness.World) (role, as string) {
 // The role of a relay owns neither table nor publication, and may SELECT and DELETE. The owner's trigger finds the owner's tables.
 func TestPruneWithLeastRights(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms, NoSlot: true})
 	role, as := leastRole(t, w)
 	w.Exec(`CREATE PUBLICATION ` + w.Publication + ` FOR TABLE outbox WITH (publish = 'insert')`)

@@ -10,6 +10,7 @@ import (
 // Triggers of each kind find a table by the role's search_path. An operator in that path must not replace one of relay's statement.
 func TestPruneTriggersHaveTheRolesPath(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for name, pooled := range map[string]bool{"direct": false, "pooled": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -49,6 +50,7 @@ func TestPruneTriggersHaveTheRolesPath(t *testing.T) {
 // A repair takes that note for proof that relay itself has deleted the last delivered row.
 func TestDryRunNotesNoPrune(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := newScene(t, harness.Config{})
 	s.createdAt = "now() - interval '2 h'"
 	s.deliver(3, noAudit)

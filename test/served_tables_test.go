@@ -126,6 +126,7 @@ func TestTableJoinsBesideLeader(t *testing.T) {
 // The catalogue no longer shows the table under the name that the slot knows, and its row is still in the WAL.
 func TestPendingRowOfUnlistedTable(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	const row = `INSERT INTO billing.%s VALUES ('00000000-0000-7000-8000-000000000001', 'x', '{}');`
 	for table, statements := range map[string]string{
 		"outbox":  row + `DROP TABLE billing.outbox`,

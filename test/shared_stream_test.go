@@ -45,6 +45,7 @@ func TestSecondRelayInOneStream(t *testing.T) {
 // Two relays and a busy application share a stream. The second relay's subjects are also the application's.
 func TestSharedStream(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	first := harness.New(t, harness.Config{NoSlot: true, Stream: func(c *jetstream.StreamConfig) { c.AllowAtomicPublish = true }})
 	second := harness.New(t, harness.Config{NoSlot: true})
 	if err := second.JS.DeleteStream(t.Context(), second.StreamName); err != nil {

@@ -146,12 +146,12 @@ func insertLarge(w *harness.World, first, last, size int) {
 // I8: relay holds one window of events in memory, however many events wait in PostgreSQL.
 func TestI8_MemoryIsBoundedByTheWindow(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	relay := program(t)
 	for name, test := range map[string]func(t *testing.T, relay string){
 		"one large transaction": largeTransaction, "outage with writers at full speed": outage, "large payloads": largePayloads,
 	} {
 		t.Run(name, func(t *testing.T) {
-			sandbox.LongExcept(t, "one large transaction")
 			t.Parallel()
 			test(t, relay)
 		})

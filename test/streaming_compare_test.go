@@ -21,6 +21,7 @@ import (
 // commit times.
 func TestStreamingEqualsProtocol1(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	majors := sandbox.Majors(t)
 	for seed := range max(len(majors), sandbox.Scale(1, 3)) { // a seed is expensive, so the majors share them out
 		major := majors[seed%len(majors)]

@@ -15,6 +15,7 @@ import (
 // that it had queued. It then decodes the rest of the transaction with an outdated catalog.
 func TestStreaming_OutdatedCatalog(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	const event = `INSERT INTO outbox VALUES ('00000000-0000-7000-8000-000000000001', `
 	for name, c := range map[string]struct{ beside, after, header string }{
 		"error":         {`TRUNCATE spare`, `INSERT INTO spare (id) VALUES (NULL); ` + event + `'a', '1')`, ""},
@@ -45,6 +46,7 @@ func TestStreaming_OutdatedCatalog(t *testing.T) {
 // The proxy stands in for a server with a bug in streaming, since the known ones are fixed or follow a Stream Abort.
 func TestStreaming_InternalError(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w, _ := streamingWorld(t)
 	internal, _ := (&pgproto3.ErrorResponse{Severity: "ERROR", Code: "XX000", Message: "a bug in streaming"}).Encode(nil)
 	database, _ := frugalProxy(t, w.Database, func(message []byte) []byte {
@@ -66,6 +68,7 @@ func TestStreaming_InternalError(t *testing.T) {
 // PostgreSQL aborts the subtransactions first, and nothing follows that could be decoded wrongly.
 func TestStreaming_WholeRollbackCostsNoSession(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w, _ := streamingWorld(t)
 	seen, relay := watchStreaming(w), w.Start()
 	w.Exec(`BEGIN; SAVEPOINT s; ` + bulkSQL + `; RELEASE s`)
@@ -95,6 +98,7 @@ func useUpConnections(t *testing.T, w *harness.World) {
 // A leader needs no ordinary connection to check a subtransaction, or to change its protocol.
 func TestStreaming_NoFreeConnection(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for _, hosts := range []string{"one host", "two hosts"} {
 		t.Run(hosts, func(t *testing.T) {
 			t.Parallel()

@@ -90,6 +90,7 @@ func inSession(t *testing.T, w *harness.World) func(sql string, args ...any) {
 // must not be published. A subtransaction that survives costs no session.
 func TestStreaming_MissingAbort(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for _, epoch := range []int{0, 3} {
 		t.Run(fmt.Sprint("epoch ", epoch), func(t *testing.T) {
 			t.Parallel()
@@ -144,6 +145,7 @@ func TestStreaming_MissingAbort(t *testing.T) {
 // A row larger than the read buffer is not trimmed by a relation that the session does not know yet, or that has changed.
 func TestStreaming_LargeRow(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Postgres: streamingPostgres(t, sandbox.PG(t).Major()), Stream: window100ms, DDL: []string{
 		`CREATE TABLE outbox (spare text, id uuid PRIMARY KEY, topic text NOT NULL, unused text, payload text NOT NULL)`,
 	}})
@@ -173,6 +175,7 @@ func TestStreaming_LargeRow(t *testing.T) {
 // While the subtransactions of a commit are checked, nothing passes it, and nothing is confirmed beyond it.
 func TestStreaming_InterruptedCheck(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for _, how := range []string{"kill", "error"} {
 		t.Run(how, func(t *testing.T) {
 			t.Parallel()
@@ -232,6 +235,7 @@ func TestStreaming_InterruptedCheck(t *testing.T) {
 // At the bound relay confirms what is stored, as at a stop, and goes on with protocol 1. That is no failure.
 func TestStreaming_FallbackWithConfirmDelay(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w, _ := streamingWorld(t)
 	relay := w.Start("--confirm-delay=1h", "--listen=127.0.0.1:0")
 	insert(w, 1, 3)
@@ -321,6 +325,7 @@ func TestStreaming_Returns(t *testing.T) {
 
 func TestStreaming_TurnedOff(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w, _ := streamingWorld(t)
 	seen, exec := watchStreaming(w), inSession(t, w)
 	relay := w.Start("--no-streaming")
@@ -336,7 +341,6 @@ func TestStreaming_TurnedOff(t *testing.T) {
 // A large transaction of another table is streamed, and spilled only without streaming.
 func TestStreaming_MigrationSpillsNothing(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
 	w, _ := streamingWorld(t)
 	for _, c := range []struct{ flag, figure string }{{"--no-streaming=false", "streamed"}, {"--no-streaming", "spilled"}} {
 		relay := w.Start("--listen=127.0.0.1:0", c.flag)

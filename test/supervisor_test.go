@@ -13,6 +13,7 @@ import (
 // SIGABRT takes the runtime down the path of a panic. The systemd unit restarts after a signal, but not after exit code 2.
 func TestCrashEndsBySignal(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{})
 	relay, err := sandbox.StartProcess(t.Context(), sandbox.ProcessConfig{
 		Args: w.Args("run", "--listen="), Env: []string{"RELAY_TEST_CHILD=relay"}, // the harness would take the stack trace for a failure

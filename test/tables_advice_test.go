@@ -34,6 +34,7 @@ func TestOtherTables_UnsentHeaders(t *testing.T) {
 
 func TestOtherTables_NoLineWithoutPayload(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	n := newNewcomer(t, otherTable{ddl: `(id uuid PRIMARY KEY, topic text NOT NULL, amount int)`})
 	if text := n.expect(3, "relay doctor"); regexp.MustCompile(`(?m)^\s*relay setup`).MatchString(text) {
 		t.Errorf("setup would refuse the table:\n%s", text)

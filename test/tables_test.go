@@ -245,6 +245,7 @@ func TestOtherTables_FirstRowDisprovesLayout(t *testing.T) {
 
 func TestOtherTables_PartitionBounds(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := harness.New(t, harness.Config{NoSlot: true, DDL: []string{`SET timezone = 'Asia/Tokyo';
 		CREATE TABLE zoneless (created_at timestamp) PARTITION BY RANGE (created_at);
 		CREATE TABLE january PARTITION OF zoneless FOR VALUES FROM ('2020-01-01') TO ('2020-02-01');

@@ -11,6 +11,7 @@ import (
 // Messages do not depend on the session's output settings. The user's own SQL keeps the session's time zone.
 func TestColumnTextIgnoresSessionSettings(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	n := newNewcomer(t, otherTable{
 		zone: "Asia/Tokyo",
 		ddl: `(id uuid PRIMARY KEY, payload text, at timestamptz, times timestamptz[], day date, span interval, ratio float8,

@@ -27,6 +27,7 @@ func proxied(t *testing.T, address string) (*sandbox.Proxy, string) {
 // A relay releases the slot when NATS stays away. Then NATS is what needs fixing, and afterwards nothing does.
 func TestOutageOfNATSHasOneDiagnosis(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	broker, address := proxied(t, sandbox.JetStream(t).URL())
 	w := newWorldOn(t, sandbox.Database(t), address)
 	b, page := w.startRelay("--yield-after=200ms")
@@ -70,6 +71,7 @@ func TestOutageOfNATSHasOneDiagnosis(t *testing.T) {
 
 func TestDoctorAndStatusShareTheirConnections(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	database, databaseURL := proxied(t, sandbox.Database(t))
 	broker, natsURL := proxied(t, sandbox.JetStream(t).URL())
 	w := newWorldOn(t, databaseURL, natsURL)

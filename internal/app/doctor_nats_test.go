@@ -19,6 +19,7 @@ import (
 // TestDoctorNATS breaks one thing in NATS at a time. The things in PostgreSQL are one healthy patient's.
 func TestDoctorNATS(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	role := newRole(t, sandbox.PG(t), "REPLICATION")
 	healthy := newPatient(t, sandbox.Database(t), role).settle()
 	withLarge := func(p *patient) { // with a slot of its own: doctor reads the next event from it
@@ -92,7 +93,6 @@ func TestDoctorNATS(t *testing.T) {
 			name = strings.TrimLeft(c.want, "!")
 		}
 		t.Run(name, func(t *testing.T) {
-			c.longIfWarning(t)
 			t.Parallel()
 			p := newStream(t, healthy, c.stream)
 			if c.sick != nil {

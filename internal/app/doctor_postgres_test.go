@@ -91,7 +91,6 @@ func TestDoctorPostgres(t *testing.T) {
 		{"key", func(p *patient) { p.sql(`ALTER TABLE outbox DROP CONSTRAINT outbox_pkey`) }, "id_not_unique"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			c.longIfWarning(t)
 			t.Parallel()
 			p := newPatient(t, database, role).settle()
 			c.sick(p)

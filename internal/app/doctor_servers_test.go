@@ -103,6 +103,7 @@ func TestDoctorSmallServer(t *testing.T) {
 // the same.
 func TestDoctorOnlyReads(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	role := newRole(t, sandbox.PG(t), "REPLICATION")
 	p := newPatient(t, sandbox.Database(t), role).settle()
 	p.signIn(startNATS(t, sandbox.NATSConfig{Configure: func(o *server.Options) { o.Accounts, o.Users = users(t) }}), "reader")
@@ -123,6 +124,7 @@ func TestDoctorOnlyReads(t *testing.T) {
 // TestDoctorOfALeader asks while a relay runs.
 func TestDoctorOfALeader(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	role := newRole(t, sandbox.PG(t), "REPLICATION")
 	p := newPatient(t, sandbox.Database(t), role).settle()
 	ctx, cancel := context.WithCancelCause(t.Context())

@@ -41,14 +41,6 @@ type ailment struct {
 	want string
 }
 
-// longIfWarning leaves a case to the long run if doctor only warns of it.
-func (a ailment) longIfWarning(t *testing.T) {
-	t.Helper()
-	if a.want != "" && !strings.Contains(a.want, "!") {
-		sandbox.Long(t)
-	}
-}
-
 // What doctor warns of on the servers of these tests: no limit on WAL, one replica.
 var wellKnown = []string{"stream_replicas", "wal_keep_unlimited"}
 

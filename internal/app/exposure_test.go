@@ -14,6 +14,7 @@ import (
 // Default privileges, as Supabase has them, open a new table and each of its partitions to the roles of the Data API.
 func TestDoctorSeesWhoCanReachTheOutbox(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	database := startPostgres(t, nil).URL("postgres") // on the shared server, every other test's doctor would see these roles
 	if _, err := superuser(t, database).Exec(t.Context(), `CREATE ROLE anon; CREATE ROLE authenticated;
 		ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT ALL ON TABLES TO anon, authenticated`); err != nil {

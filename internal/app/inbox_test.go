@@ -88,6 +88,7 @@ func TestInboxRetry(t *testing.T) {
 // Without a name each consumer is listed. No stored text controls the terminal, and the printed command works when pasted.
 func TestInboxOfAllConsumers(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	url := sandbox.Database(t)
 	conn, err := pgx.Connect(t.Context(), url)
 	if err != nil {

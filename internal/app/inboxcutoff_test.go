@@ -13,6 +13,7 @@ import (
 // Partitions cut off a consumer whose filter has no token for them. It has no backlog, and status and the leader still name it.
 func TestCutOffConsumerIsNamed(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := newWorld(t)
 	b := newBilling(w, w.database, inbox.ConsumerConfig("billing"))
 	b.filter("order.>")

@@ -139,6 +139,7 @@ func TestEffectsLostByARestore(t *testing.T) {
 // What Prune has deleted is not lost, and is not redelivered. A later record that is missing is.
 func TestVerifyKnowsWhatWasPruned(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w, cfg := newWorld(t), inbox.ConsumerConfig("billing")
 	cfg.AckWait = 500 * time.Millisecond
 	b := newBilling(w, w.database, cfg)
@@ -164,6 +165,7 @@ func TestVerifyKnowsWhatWasPruned(t *testing.T) {
 
 func TestStatusComparesPartitions(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := newWorld(t)
 	s, err := w.js().Stream(t.Context(), w.stream)
 	if err != nil {

@@ -62,6 +62,7 @@ func (e textError) Error() string { return string(e) }
 // status and verify name a stopped consumer whose messages have expired.
 func TestExpiredMessagesAreReported(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := newWorld(t)
 	w.exec(inbox.DDL())
 	s, err := w.js().Stream(t.Context(), w.stream)

@@ -33,6 +33,7 @@ func TestJSONLog(t *testing.T) {
 // The last line of a relay says why it ends, in the form of its log.
 func TestLastWord(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := newWorld(t)
 	w.must("slot drop")
 	got := relay(t, w.env, "run --listen= --log-format=json")

@@ -31,6 +31,7 @@ func (w *world) tableCheck() finding.Finding {
 
 func TestConstraintFollowsMaxPayload(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for name, flag := range map[string]string{"expression": "", "function": "--check-function"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -88,6 +89,7 @@ func TestConstraintFollowsMaxPayload(t *testing.T) {
 
 func TestSetupGivesANewTableTheLimitOfItsStream(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := newWorld(t)
 	w.must("slot drop --drop-publication")
 	w.exec("DROP TABLE outbox")

@@ -74,6 +74,7 @@ func TestPageShowsTheStream(t *testing.T) {
 // limit.
 func TestConsumerStandsStill(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := newWorld(t)
 	if _, err := w.js().CreateConsumer(t.Context(), w.stream, jetstream.ConsumerConfig{Durable: "billing", AckPolicy: jetstream.AckExplicitPolicy}); err != nil {
 		t.Fatal(err)

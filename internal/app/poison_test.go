@@ -40,6 +40,7 @@ func TestDoctorSeesPoison(t *testing.T) {
 // Each kind of row gets the advice that helps it, and the statement that corrects a row names the column.
 func TestPoisonAdviceNamesTheColumn(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := newWorld(t)
 	w.exec(`ALTER TABLE outbox DROP CONSTRAINT ` + outbox.CheckName)
 	w.exec(`INSERT INTO outbox (id, topic, payload, headers) VALUES

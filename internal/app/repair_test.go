@@ -56,6 +56,7 @@ func (b *repairBed) sql(statements ...string) {
 // A repair says what is wrong before it asks or changes anything, and each line that it prints helps.
 func TestRepairRefuses(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := newRepairBed(t)
 	refused := func(environ []string, command string, wants ...string) (fix string) {
 		t.Helper()

@@ -13,6 +13,7 @@ import (
 
 func TestSetupAppliesStreamFlagsOnlyToANewStream(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	name, url := strings.ToUpper(sandbox.Name(t)), sandbox.JetStream(t).URL()
 	env := []string{
 		"DATABASE_URL=" + sandbox.Database(t), "NATS_URL=" + url, "RELAY_SLOT=" + sandbox.Name(t),

@@ -65,6 +65,7 @@ func (w *world) js() jetstream.JetStream {
 // While nobody leads, a relay that runs is asked why it does not.
 func TestStatusAsksAStandby(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := newWorld(t)
 	_, address := w.startRelay("--nats-url=nats://127.0.0.1:1")
 	sandbox.WaitFor(t, 20*time.Second, "status has the standby's reason", func() (bool, error) {

@@ -16,9 +16,9 @@ import (
 // Without a leader, status estimates the number of pending events from the index on created_at, and marks the estimate.
 func TestStatusEstimates(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for name, flags := range map[string][]string{"one table": nil, "partitions": {"--partition-by=day"}} {
 		t.Run(name, func(t *testing.T) {
-			sandbox.LongExcept(t, "one table")
 			t.Parallel()
 			w := newWorld(t, flags...)
 			w.relayed(3)

@@ -27,6 +27,7 @@ const (
 // Status asks each server in few round trips, whatever it has to find out.
 func TestStatusRoundTrips(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := newWorld(t)
 	w.relayed(3)
 	w.insert(3)

@@ -14,6 +14,7 @@ import (
 // Into a pipe goes a line for each look, and with --json a document in each.
 func TestStatusWatch(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := newWorld(t)
 	lines := w.start("status", "--watch", "--interval=200ms")
 	documents := w.start("status", "--watch", "--interval=200ms", "--json")

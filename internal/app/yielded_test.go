@@ -15,6 +15,7 @@ import (
 // A lone relay gives up the slot when NATS stays away. Page and status still say what waits, and why, once.
 func TestReportsAfterTheSlotIsYielded(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	broker := sandbox.JetStream(t)
 	proxy, err := sandbox.StartProxy(t.Context(), broker.Addr())
 	if err != nil {

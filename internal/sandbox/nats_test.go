@@ -88,6 +88,7 @@ func TestNATSKeepsDataAcrossRestarts(t *testing.T) {
 
 func TestNATSPortTaken(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	port := sandbox.JetStream(t).Addr()
 	cfg := sandbox.NATSConfig{Port: mustPort(t, port)}
 	if n, err := sandbox.StartNATS(t.Context(), cfg); err == nil {

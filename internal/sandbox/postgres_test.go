@@ -98,6 +98,7 @@ func TestPostgresKeepsDataAcrossRestarts(t *testing.T) {
 
 func TestPostgresRestored(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	pg := startPostgres(t, sandbox.PostgresConfig{})
 	conn := connect(t, pg.URL("postgres"))
 	exec(t, conn, "CREATE TABLE kept (n int)")
@@ -156,6 +157,7 @@ func TestPostgresWantsThePassword(t *testing.T) {
 
 func TestPostgresCloseLeavesNothing(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	pg := startPostgres(t, sandbox.PostgresConfig{})
 	conn := connect(t, pg.URL("postgres"))
 	_ = conn.Close(t.Context())

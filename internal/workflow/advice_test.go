@@ -17,6 +17,7 @@ func newService(t *testing.T, broker *sandbox.NATS) *shop {
 
 func TestSecondServiceGetsItsOwnStream(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	broker, err := sandbox.StartNATS(t.Context(), sandbox.NATSConfig{})
 	if err != nil {
 		t.Fatal(err)
@@ -47,6 +48,7 @@ func TestSecondServiceGetsItsOwnStream(t *testing.T) {
 
 func TestSetupLeavesOnlyWhatRunRepairs(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := newApp(t, "")
 	s.publish("", seedID, 1)
 	s.loseSlot()

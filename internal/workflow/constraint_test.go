@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/relay/relay/internal/checkup"
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
 
@@ -41,6 +42,7 @@ func (s *shop) check(flags, about string) (check checkup.DoctorCheck) {
 
 func TestDoctorTestsTheConstraint(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := newApp(t, "")
 	function := func(from, to string) func() {
 		return func() {

@@ -61,6 +61,7 @@ func (s *shop) recreate() {
 
 func TestSetupWhereNoEventCanBeLost(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := newApp(t, "")
 	s.publish("", s.newID(), 1)
 	for i, disturb := range []func(){
@@ -84,6 +85,7 @@ func TestSetupWhereNoEventCanBeLost(t *testing.T) {
 
 func TestSetupRefusesWhereEventsMayBeLost(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	const write = "INSERT INTO outbox (topic, payload) VALUES ('a', '{}')"
 	for name, statements := range map[string][]string{
 		"undelivered row": {write},
@@ -106,6 +108,7 @@ func TestSetupRefusesWhereEventsMayBeLost(t *testing.T) {
 // pg_restore --clean loads the rows before it creates the publication again. Before version 18 the slot cannot read those.
 func TestSetupAfterARestoreInPlace(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := newApp(t, "")
 	s.Exec("DROP PUBLICATION outbox_relay")
 	s.Exec("INSERT INTO outbox (topic, payload) VALUES ('a', '{}')")
@@ -120,6 +123,7 @@ func TestSetupAfterARestoreInPlace(t *testing.T) {
 // The commands of docs/development.md, in the order of the page.
 func TestDevelopmentPage(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	page, err := os.ReadFile("../../docs/development.md")
 	if err != nil {
 		t.Fatal(err)
@@ -168,6 +172,7 @@ func TestDevelopmentPage(t *testing.T) {
 
 func TestResetDeliversTheSameIDsAgain(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for _, others := range []int{0, 1} {
 		t.Run(fmt.Sprint(others, " foreign messages"), func(t *testing.T) {
 			t.Parallel()
@@ -205,6 +210,7 @@ func TestResetDeliversTheSameIDsAgain(t *testing.T) {
 
 func TestSerialIDsBeginAgain(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	const table = "CREATE TABLE outbox (id bigserial PRIMARY KEY, topic text NOT NULL, payload jsonb NOT NULL)"
 	s := newApp(t, "")
 	s.recreate()
@@ -243,6 +249,7 @@ func TestLostSetup(t *testing.T) {
 // relay cannot write the publication's comment, so only the stream shows that a set-up was stored.
 func TestLostSetupOfAnotherRolesPublication(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := newApp(t, " --header Shop=a")
 	s.publish("", s.newID(), 1)
 	s.Exec("DROP SCHEMA relay_state CASCADE; COMMENT ON PUBLICATION outbox_relay IS NULL; CREATE ROLE " + s.Slot + " LOGIN REPLICATION PASSWORD 'p';" +
@@ -262,6 +269,7 @@ func TestLostSetupOfAnotherRolesPublication(t *testing.T) {
 
 func TestSlotCreateAddsTheIDHeader(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := newShop(t)
 	s.do("slot create"+s.mapping, 0, "")
 	if s.deliver(""); s.Messages()[0].Header["Relay-Id"] == nil {
@@ -291,6 +299,7 @@ func TestOwnerCanReadTheState(t *testing.T) {
 
 func TestPlainMessagesCanBeForwarded(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := newApp(t, " --fence plain")
 	s.Exec("INSERT INTO outbox (topic, payload) SELECT 'a', '{}' FROM generate_series(1, 20)")
 	s.publish("", seedID, 21)
@@ -307,6 +316,7 @@ func TestPlainMessagesCanBeForwarded(t *testing.T) {
 
 func TestChangedStreamSettings(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := newApp(t, "")
 	relay := s.start("run --listen 127.0.0.1:0").await("msg=leading")
 	s.editStream(func(c *jetstream.StreamConfig) {

@@ -4,11 +4,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/internal/state"
 )
 
 func TestUnreadableSetupIsCompared(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := newApp(t, " --header Shop=a")
 	s.publish("", seedID, 1)
 	role := s.login("REPLICATION")
@@ -32,6 +34,7 @@ func TestUnreadableSetupIsCompared(t *testing.T) {
 
 func TestRepairAfterACleanUpStoresTheSetup(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := newApp(t, " --header Shop=a")
 	s.publish("", seedID, 1)
 	s.do("slot drop --force --drop-publication", 0, "")

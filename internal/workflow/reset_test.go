@@ -44,6 +44,7 @@ func (s *shop) inventory() string {
 
 func TestResetSparesTheStreamOfAnotherCluster(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	production := newApp(t, "")
 	production.publish("", seedID, 1)
 	system, before := production.text("SELECT system_identifier::text FROM pg_control_system()"), production.inventory()
@@ -77,6 +78,7 @@ func TestResetSparesTheStreamOfAnotherCluster(t *testing.T) {
 
 func TestSetupAndResetRefuseAStandby(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	primary := ownPostgres(t, false)
 	s := newApp(t, "").on(primary)
 	s.do("setup"+s.mapping, 0, "")
@@ -137,6 +139,7 @@ func TestResetChecksBeforeItDestroys(t *testing.T) {
 // Such a user could delete the stream, and then not create it again.
 func TestResetChecksNATSPermissions(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	denied := &server.Permissions{Publish: &server.SubjectPermission{Deny: []string{"$JS.API.STREAM.CREATE.*"}}}
 	broker := sandbox.NATSServer(t, &server.Options{JetStream: true, StoreDir: t.TempDir(), Users: []*server.User{
 		{Username: "admin", Password: "p"}, {Username: "relay", Password: "p", Permissions: denied},
@@ -154,6 +157,7 @@ func TestResetChecksNATSPermissions(t *testing.T) {
 
 func TestResetPlanCountsPendingEvents(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := newApp(t, "")
 	s.do("setup --reset", 1, "which has no pending events")
 	s.Exec("INSERT INTO outbox (topic, payload) SELECT 'a', '{}' FROM generate_series(1, 7)")

@@ -44,6 +44,7 @@ func TestCommandsUseTheStoredSetup(t *testing.T) {
 
 func TestOnlyALeaderChangesTheSetup(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := newShop(t)
 	s.do("slot create --publication shop --table events", 0, "")
 	first := s.start("run" + s.mapping).await("msg=leading")
@@ -72,6 +73,7 @@ func (s *shop) refuse(on bool) {
 
 func TestStartWhilePostgresIsDown(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := newShop(t)
 	s.do("setup"+s.mapping, 0, "")
 	id := s.write("events")
@@ -84,6 +86,7 @@ func TestStartWhilePostgresIsDown(t *testing.T) {
 
 func TestUnsafeChangeNeedsConfirmation(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s, staging := newShop(t), newShop(t)
 	s.do("setup"+s.mapping, 0, "")
 	s.write("events")
@@ -108,6 +111,7 @@ func TestUnsafeChangeNeedsConfirmation(t *testing.T) {
 
 func TestLeaderPicksUpAJoiningTable(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := newShop(t)
 	s.do("setup"+s.mapping, 0, "")
 	relay := s.start("run").await("msg=leading")
@@ -132,6 +136,7 @@ func TestLeaderPicksUpAJoiningTable(t *testing.T) {
 
 func TestWithoutAStoredSetup(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s, staging := newShop(t), newShop(t)
 	s.do("setup"+s.mapping, 0, "")
 	s.deliver("")
@@ -156,6 +161,7 @@ func TestWithoutAStoredSetup(t *testing.T) {
 
 func TestLeaderRestoresAnErasedSetup(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := newShop(t)
 	s.do("setup"+s.mapping, 0, "")
 	relay := s.start("run").await("msg=leading")
@@ -169,6 +175,7 @@ func TestLeaderRestoresAnErasedSetup(t *testing.T) {
 
 func TestDoctorPrintsWhatTheStateNeeds(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := newShop(t)
 	s.do("setup"+s.mapping, 0, "")
 	if page, err := os.ReadFile("../../docs/security.md"); err != nil || !strings.Contains(string(page), state.GrantSQL("relay")) {

@@ -13,6 +13,7 @@ import (
 
 func TestAcceptedStreamSettingsAreResolved(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := newApp(t, "")
 	relay := s.start("run --listen 127.0.0.1:0").await("msg=leading")
 	s.editStream(func(c *jetstream.StreamConfig) { c.MaxAge = time.Hour })

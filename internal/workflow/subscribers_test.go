@@ -8,10 +8,12 @@ import (
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/checkup"
 	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/sandbox"
 )
 
 func TestSubscribersOfAllTablesAreNamed(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := newShop(t)
 	s.Exec(`CREATE PUBLICATION "Warehouse" FOR ALL TABLES`)
 	const advice = "first create public.events, relay_state.slots and relay_state.ledger on each native subscriber of "

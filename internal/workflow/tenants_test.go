@@ -7,6 +7,7 @@ import (
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/checkup"
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/internal/state"
 )
 
@@ -36,6 +37,7 @@ func (s *shop) waits(relay *command, want finding.Level) finding.Finding {
 
 func TestStatusFailsForRowsOfAnUnpublishedTable(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s, relay := newTenants(t)
 	s.addTenant("second")
 	s.waits(relay, finding.Warn)
@@ -68,6 +70,7 @@ func TestStatusFailsForRowsOfAnUnpublishedTable(t *testing.T) {
 
 func TestReleasedTableDoesNotFailStatus(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s, relay := newTenants(t)
 	s.addTenant("archive")
 	s.write("archive.tenant_events")
@@ -90,6 +93,7 @@ func TestReleasedTableDoesNotFailStatus(t *testing.T) {
 
 func TestStatusJudgesAnUnreadableTableByItsSize(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s, relay := newTenants(t)
 	s.Exec(state.GrantSQL(s.login("")))
 	s.addTenant("second")

@@ -96,6 +96,7 @@ func build(t *testing.T, v string) string {
 // The program that the Dockerfile builds knows its version and every command line of docker-compose.yml, and delivers events.
 func TestImageRuns(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	const want = "v1.2.3-test"
 	binary := build(t, want)
 	if got := output(t, binary, []string{"version"}, nil); !strings.Contains(got, want) {

@@ -4,10 +4,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/relay/relay/internal/sandbox"
 )
 
 func TestEveryOperandIsNeeded(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for _, path := range pinned() {
 		t.Run(path, func(t *testing.T) {
 			t.Parallel()

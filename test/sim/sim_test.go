@@ -20,7 +20,7 @@ func budget() (fixed, fresh time.Duration) {
 	if sandbox.Thorough() {
 		return 12 * time.Second, 8 * time.Second
 	}
-	return 4 * time.Second, 2 * time.Second
+	return 2 * time.Second, time.Second
 }
 
 // TestSeeds runs the same schedules each time, as many as the time allows, then some that nobody has run before.

@@ -197,6 +197,7 @@ func (x *talk) burst(fence func(i int) string) {
 
 func TestCluster(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	real := newRealCluster(t)
 	for _, s := range clusterScripts {
 		t.Run(s.name, func(t *testing.T) {

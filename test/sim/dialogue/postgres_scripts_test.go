@@ -254,6 +254,7 @@ func (r *reader) confirm(i int) {
 
 func TestPostgres(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	for _, major := range sandbox.Majors(t) {
 		t.Run(fmt.Sprint(major), func(t *testing.T) {
 			t.Parallel()
