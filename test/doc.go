@@ -1,3 +1,57 @@
 // Package test has the tests of whole relays on real servers. Many tests repeat a fault from public
 // bug reports of similar software.
+//
+// # Files
+//
+// A file's name begins with its subject. smoke_test.go is the shortest complete test, and the place to start.
+//
+//	core_          order, confirmation, payloads, the publication, and stops
+//	faults_nats_   a broker that is away, refuses, answers wrongly or loses messages
+//	faults_pg_     a database that is away or fails over, lost slots, and takeovers
+//	streaming      large transactions that PostgreSQL sends before their commit
+//	poison, park   events that cannot be published, and how they are skipped or parked
+//	repair_        unfit rows and changed tables that stop a relay; not the command repair
+//	evidence_      what verify, repair and prune conclude from a given history
+//	gap, maybelost what the commands report when events were or may have been lost
+//	disaster_      lost slots, restores and killed repairs, under load
+//	heal           the automatic repair, and when it refuses
+//	audit          the leader's periodic comparison of table and stream
+//	retention      the deletion of delivered rows; partition has the partitions
+//	tables         other programs' tables; many_tables, served_tables and children have several
+//	from_          the move from a poller or from Debezium
+//	upgrade        the data of earlier releases; deprecated has their flags
+//
+// The pages of the manual are run by guide, checklist, recipes, walbound, delayed and bluegreen.
+// Other servers and proxies are in versions, nats_versions, nats_accounts, postgres14, pgupgrade, aurora, pooler and providers.
+// Each remaining file tests the one feature that it is named for.
+//
+// # Fixtures
+//
+//	harness.New    a database, a stream, a slot and proxies: the default for a new test
+//	newScene       adds numbered events and the commands' JSON, for verify, repair and prune
+//	startDisaster  adds writers, and a supervisor that restarts the relay
+//	newTour        runs every command on an unusual server or behind a proxy
+//	ownPostgres    a server for a test that stops it or changes its settings
+//
+// # Folders
+//
+// These test relay in other ways:
+//
+//	sim        the delivery loop against models of both servers, in simulated time
+//	chaos      random faults on real servers, and routine work without faults
+//	oracle     verify, status, repair and prune against an independent record
+//	failover   Patroni clusters under load
+//	mutant     deliberate bugs that the tests must find
+//	operands   the operands of conditions that no test needs
+//	compat     the commands, flags and outputs of each release
+//	compose    the Dockerfile and docker-compose.yml
+//	bench      the figures of docs/performance.md
+//
+// These support the tests:
+//
+//	harness    the servers and relays of one test
+//	rig        relay as a process
+//	truth      the judge of delivery, which shares no code with relay
+//	setups     the set-ups that oracle and failover draw
+//	reference  the generated pages of docs/reference
 package test
