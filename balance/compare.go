@@ -105,11 +105,13 @@ func newComparison(base *reconcile.Comparison) *comparison {
 	return &comparison{
 		Comparison: base, report: &Report{Rows: base.Rows.Len(), WaitingWAL: base.Unconfirmed},
 		rules:  base.Observed.Rules(base.Subject, base.Observed.MaxPayload, len(repairOrigin(base).String())),
-		absent: extsort.New(func(a, b reconcile.Verdict) int { return rowset.ByLocation(a.Row, b.Row) }, false), writers: writers{},
+		absent: extsort.New(byLocation, false), writers: writers{},
 		doubts:      base.Doubts(),
 		parkedAlone: map[stream.Key]bool{},
 	}
 }
+
+func byLocation(a, b reconcile.Verdict) int { return rowset.ByLocation(a.Row, b.Row) }
 
 // repairOrigin is the origin of a repair beside the relay: no position of the slot would be right between its messages.
 func repairOrigin(c *reconcile.Comparison) outbox.Origin {

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/audit"
 	"github.com/relay/relay/internal/healing"
 	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/internal/servers"
@@ -19,13 +20,14 @@ import (
 )
 
 // Heal is the repair that a relay runs unattended before it takes its slot. It compares only the rows that the audit has not
-// verified, and returns [ErrRefused] wherever [Repair] would need an operator's judgement.
+// verified, or in a large table the recent ones, and returns [ErrRefused] wherever [Repair] would need an operator's judgement.
 type Heal struct {
 	Config
 	Create    slot.CreateOptions
 	Park      bool          // unstorable events may be parked
 	Retention time.Duration // after which the relay deletes delivered rows; 0: never
 	Timeout   time.Duration // after which a silent server or a silent relay counts as dead
+	Sweeps    bool          // the relay audits and sweeps, so the older rows of a large table may be compared after delivery has resumed
 	Log       *slog.Logger
 }
 
@@ -35,6 +37,7 @@ type healer struct {
 	conn    *pgx.Conn
 	state   servers.Observation
 	journal journal
+	way     *reconcile.Recovery // nil until a comparison needs it
 }
 
 // Run replaces a slot that is missing, invalidated or stale, or that somebody has recreated past undelivered events. seen is
@@ -132,7 +135,13 @@ func (h *healer) run(ctx context.Context) (done *Plan, err error) {
 	if err == nil && replace {
 		done, err = h.replace(ctx)
 	}
-	if err != nil && !errors.Is(asRefusal(err), ErrRefused) || !h.journal.Open {
+	refused := errors.Is(asRefusal(err), ErrRefused)
+	if refused {
+		if err := h.endDuty(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if err != nil && !refused || !h.journal.Open {
 		return nil, err
 	}
 	return done, cmp.Or(err, h.note(ctx, func(j *journal) {
@@ -149,28 +158,86 @@ func (h *healer) note(ctx context.Context, change func(*journal)) error {
 	return h.journal.save(ctx, h.conn, h.Slot.Slot)
 }
 
-// unverified selects the rows beyond the audit's horizon.
-func (h *healer) unverified(ctx context.Context) (reconcile.Selection, reconcile.Options, error) {
-	horizon, err := reconcile.LoadHorizon(ctx, h.conn, h.Slot.Slot, h.state.Snapshot.Xmax)
-	return reconcile.Unverified(horizon), reconcile.Options{Config: h.Config.Config, Progress: logProgress(h.Log, logProgressEvery)}, err
+// endDuty keeps a leader from sending, under the duty of an earlier repair, what this one refuses to send. Its sweep then only reports.
+func (h *healer) endDuty(ctx context.Context) error {
+	if !h.state.KeepsLedger() {
+		return nil
+	}
+	duty, err := audit.LoadDuty(ctx, h.conn, h.Slot.Slot)
+	if errors.Is(err, state.ErrUnavailable) {
+		return nil
+	}
+	return cmp.Or(err, duty.End(ctx, h.conn, h.Slot.Slot))
 }
+
+// selection chooses between the short path and the long one.
+func (h *healer) selection(ctx context.Context) (reconcile.Selection, error) {
+	way, err := reconcile.InspectRecovery(ctx, h.conn, h.Slot, h.state.State, h.Sweeps)
+	if err != nil {
+		return reconcile.Selection{}, err
+	}
+	h.way = &way
+	return way.Selection(), nil
+}
+
+func (h *healer) options() reconcile.Options {
+	return reconcile.Options{Config: h.Config.Config, Progress: logProgress(h.Log, logProgressEvery)}
+}
+
+func (h Heal) paused(reason string) { h.Log.Info("sending pauses, trying again", "reason", reason) }
 
 // skipsEvents reports whether the slot stands past rows whose events were never stored.
 func (h *healer) skipsEvents(ctx context.Context) (skips bool, err error) {
-	selected, o, err := h.unverified(ctx)
+	selected, err := h.selection(ctx)
 	if err != nil {
 		return false, err
 	}
+	o := h.options()
 	o.Peek, o.NoLeader = true, true
-	err = compare(ctx, h.conn, selected, o, func(ctx context.Context, c *comparison) error {
+	examine := func(ctx context.Context, c *comparison) error {
 		recreated := h.state.Recreated(h.Slot)
-		skips = c.report.Counts[Missing] > c.report.Removed || recreated && c.mayHaveSkipped()
-		if skips || !recreated {
+		if skips = c.report.Counts[Missing] > c.report.Removed || recreated && c.mayHaveSkipped(); skips {
 			return nil
 		}
+		if err := h.mayLeaveRest(ctx, c); err != nil {
+			return err
+		}
+		if err := h.leaveRest(ctx, c); err != nil || !recreated {
+			return err
+		}
 		return h.keep(ctx, c)
-	})
+	}
+	if err = compare(ctx, h.conn, selected, o, examine); errors.Is(err, errWouldRefuse) {
+		err = compare(ctx, h.conn, h.way.LongPath(errWouldRefuse.Error()), o, examine)
+	}
 	return skips, err
+}
+
+var errWouldRefuse = errors.New("relay would refuse to send a skipped event")
+
+// mayLeaveRest applies the refusals to a slot that stays, since the sweep would send what it has skipped outside the window.
+func (h *healer) mayLeaveRest(ctx context.Context, c *comparison) error {
+	if !c.Selection.Windowed() {
+		return nil
+	}
+	err := h.judgeStanding(ctx)
+	if err == nil {
+		_, err = h.judge(ctx, c)
+	}
+	if errors.Is(err, ErrRefused) {
+		return errWouldRefuse
+	}
+	return err
+}
+
+// leaveRest stores the duty to sweep if the comparison has seen only a window, since created_at proves nothing.
+func (h *healer) leaveRest(ctx context.Context, c *comparison) error {
+	if !c.Selection.Windowed() {
+		h.Log.Info("compared all rows that no sweep has verified", "compared", "unverified", "reason", c.Selection.Obstacle())
+		return nil
+	}
+	h.Log.Info("compared the recent rows; a sweep follows beside delivery", "compared", "window", "from", h.way.From().UTC())
+	return audit.Owe(ctx, h.conn, h.Slot.Slot, h.state.At)
 }
 
 // keep clears a recreated slot for delivery. It stays because only it has the events whose rows were deleted since it began.
@@ -190,27 +257,31 @@ func (c *comparison) mayHaveSkipped() bool {
 	return c.report.Count(Unknown) > c.doubts.Noted || unsendable > 0 && !c.parkedAlready()
 }
 
-func (h *healer) replace(ctx context.Context) (*Plan, error) {
+// judgeStanding applies the refusals that need no comparison.
+func (h *healer) judgeStanding(ctx context.Context) error {
 	f := healing.Standing(h.state, h.Slot)
 	f.Repairs = len(h.journal.Healed)
 	err := refuse(f)
 	if err == nil {
 		f.Rival, err = h.findRival(ctx)
 	}
-	if err = cmp.Or(err, refuse(f)); err != nil {
+	return cmp.Or(err, refuse(f))
+}
+
+func (h *healer) replace(ctx context.Context) (*Plan, error) {
+	if err := h.judgeStanding(ctx); err != nil {
 		return nil, err
 	}
 	h.Log.Info("repairing the slot", "slot", h.Slot.Slot, "postgres", h.state.Where)
-	selected, o, err := h.unverified(ctx)
+	selected, err := h.selection(ctx)
 	if err == nil && h.state.Replacing {
 		err = slot.AbortReplace(ctx, h.conn, h.Slot)
 	}
 	if err != nil {
 		return nil, err
 	}
-	r := Repair{Config: h.Config, Create: h.Create, Log: h.Log, unattended: true}
-	r.Paused = func(reason string) { h.Log.Info("sending pauses, trying again", "reason", reason) }
-	done, err := r.replaceSlot(ctx, h.conn, selected, o, h.admit)
+	r := Repair{Config: h.Config, Create: h.Create, Log: h.Log, Paused: h.paused, unattended: true}
+	done, err := r.replaceSlot(ctx, h.conn, selected, h.options(), h.admit)
 	if err != nil {
 		return nil, err
 	}
@@ -218,14 +289,11 @@ func (h *healer) replace(ctx context.Context) (*Plan, error) {
 	return &done.plan, nil
 }
 
-// admit is the policy of the automatic repair.
-func (h *healer) admit(ctx context.Context, c *comparison) error {
-	if err := cmp.Or(c.NoLedger, c.Unreadable); err != nil {
-		return err
-	}
+// judge applies the refusals that need the comparison.
+func (h *healer) judge(ctx context.Context, c *comparison) (reconcile.History, error) {
 	f, past, err := c.history(ctx, h.conn, h.journal.hasSent(), time.Second)
 	if err != nil {
-		return err
+		return past, err
 	}
 	f.Removed = c.report.Removed
 	if !h.gone(h.state) { // a refusal does not stop this slot, so the statement must spare the rows that it will deliver
@@ -240,7 +308,19 @@ func (h *healer) admit(ctx context.Context, c *comparison) error {
 	if h.journal.Sending { // its own holes are no rollbacks
 		f.Reissue, c.doubts.Recent = false, c.doubts.Recent || h.journal.Recent && c.doubts.Holes > 0
 	}
-	if err := refuse(f); err != nil {
+	return past, refuse(f)
+}
+
+// admit is the policy of the automatic repair.
+func (h *healer) admit(ctx context.Context, c *comparison) error {
+	if err := cmp.Or(c.NoLedger, c.Unreadable); err != nil {
+		return err
+	}
+	past, err := h.judge(ctx, c)
+	if err == nil {
+		err = h.leaveRest(ctx, c)
+	}
+	if err != nil {
 		return err
 	}
 	if err := h.note(ctx, func(j *journal) { j.Open, j.Sending, j.Recent = true, true, c.doubts.Recent || c.doubts.Holes == 0 }); err != nil {

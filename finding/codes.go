@@ -47,6 +47,7 @@ const (
 	SlotLost          Code = "slot_lost"             // PostgreSQL invalidated the slot
 	SlotStale         Code = "slot_stale"            // a later slot of this name has taken over, on another node
 	SlotRepaired      Code = "slot_repaired"         // a relay has recreated the slot, and sent what was missing
+	EventsLate        Code = "events_late"           // the sweep after an automatic repair has sent events that follow newer ones
 	RepairRefused     Code = "repair_refused"        // sending the missing events could do harm
 	RepairFailed      Code = "repair_failed"         // the automatic repair has failed, and is tried again
 	SlotFailover      Code = "slot_without_failover" // the slot is not copied to the standbys
@@ -228,7 +229,7 @@ func (c Code) Section() string {
 		return "synchronous-standby"
 	case Halted:
 		return "the-relay-does-not-run"
-	case SlotMissing, SlotLost, SlotStale, SlotRepaired, RepairRefused, RepairFailed, SlotGap, EventsMayBeLost:
+	case SlotMissing, SlotLost, SlotStale, SlotRepaired, EventsLate, RepairRefused, RepairFailed, SlotGap, EventsMayBeLost:
 		return "the-slot-is-lost"
 	case SlotDanger, SlotUnreserved:
 		return "slot-danger"

@@ -101,7 +101,7 @@ func Replace(
 		err = c.recordFilled(ctx, &created, ready.consistent, filled)
 	}
 	if err == nil {
-		err = c.copySlot(ctx, first.cfg.Slot)
+		err = c.explainLostCopy(ctx, first.cfg.Slot, c.copySlot(ctx, first.cfg.Slot))
 	}
 	closeConn(ctx, ready.repl)
 	if err != nil {
@@ -274,4 +274,27 @@ func (c *creation) copySlot(ctx context.Context, from string) error {
 		return fmt.Errorf("make slot %q from %q: %w", c.cfg.Slot, from, err)
 	}
 	return nil
+}
+
+// explainLostCopy names the WAL cap if the temporary slot is gone. PostgreSQL ends the session of a slot that it invalidates, and
+// a temporary slot goes with its session.
+func (c *creation) explainLostCopy(ctx context.Context, temporary string, cause error) error {
+	if cause == nil || c.state.MaxSlotWALKeepBytes == nil {
+		return cause
+	}
+	var usable bool
+	err := c.conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1::name AND wal_status <> 'lost')`,
+		pgx.QueryExecModeExec, temporary).Scan(&usable)
+	if usable || err != nil {
+		return cause
+	}
+	const megabyte = 1 << 20
+	limit := *c.state.MaxSlotWALKeepBytes / megabyte
+	return &finding.Error{
+		Code: finding.SlotLost,
+		Err: fmt.Errorf("the repair has lost its temporary slot %q, as happens when %s writes more than max_slot_wal_keep_size (%d MB) "+
+			"during it; the events that it has sent stay sent", temporary, c.state.Where, limit),
+		Fix: "if the next attempt fails too, raise the limit for it:\n" +
+			c.state.Provider.Set("max_slot_wal_keep_size", strconv.FormatInt(4*limit, 10)+"MB"),
+	}
 }

@@ -119,7 +119,7 @@ func TestIdleCheckDoesNotReadAnOldLedger(t *testing.T) {
 func TestSweepsThatKeepFailingAreReported(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	s := largeScene(t, `CREATE INDEX ON outbox (created_at)`)
+	s := largeScene(t)                                                             // without an index the sweep is a scan, which a rewrite ends
 	s.Exec(`DELETE FROM relay_state.slots WHERE section IN ('audit', 'position')`) // a sweep is due
 	var rewriting sync.Mutex
 	rewriter := connect(t, s.World)

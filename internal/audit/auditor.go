@@ -5,8 +5,12 @@
 //
 //   - A pass over the new rows finds them by their created_at, and costs what is new (recent.go, position.go).
 //   - A sweep compares all rows at a limited rate, once a day or after a sign of trouble. It finds the rows that no window of
-//     time has, and is the only pass over a small table (sweep.go, schedule.go).
+//     time has, and is the only pass over a small table (sweep.go, schedule.go). On an indexed table it goes in slices, and
+//     a new leader continues it (slices.go).
 //   - Segments of the ledger expire once no row needs them (expiry.go).
+//
+// The passes keep the point at which an automatic repair may begin to compare (point.go). Such a repair leaves a duty to sweep,
+// under which the audit sends the rows that were never stored (duty.go, pass.go). At all other times it only reports.
 package audit
 
 import (
@@ -26,6 +30,8 @@ import (
 	"github.com/relay/relay/internal/extsort"
 	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/ledger"
+	"github.com/relay/relay/internal/reconcile"
+	"github.com/relay/relay/internal/rowset"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/pump"
 )
@@ -46,6 +52,8 @@ type Auditor struct {
 	Relay     *pump.Pump
 	Recorder  *ledger.Recorder
 	Log       *slog.Logger
+	// SendLate sends the rows of a slice that were never stored, and returns how many there still lack their events.
+	SendLate func(context.Context, rowset.Slice, reconcile.Options) (left uint64, err error)
 
 	summary    atomic.Pointer[diagnosis.Summary]
 	working    atomic.Int64 // when the audit last did all that was due, in Unix nanoseconds
@@ -91,9 +99,9 @@ func (a *Auditor) Start(ctx context.Context) (stop func()) {
 				continue
 			}
 			a.working.CompareAndSwap(0, time.Now().UnixNano())
-			err := watched(ctx, servers.QuestionTimeout, func(turn context.Context, alive func()) error {
-				return a.connected(turn, func(turn context.Context, conn *pgx.Conn, nc *nats.Conn) error {
-					return a.turn(turn, ctx, conn, nc, alive)
+			err := watched(ctx, servers.QuestionTimeout, func(limited context.Context, alive func()) error {
+				return a.connected(limited, func(limited context.Context, conn *pgx.Conn, nc *nats.Conn) error {
+					return (&turn{Auditor: a, conn: conn, nc: nc, alive: alive}).take(limited, ctx)
 				})
 			})
 			if ctx.Err() == nil {

@@ -32,8 +32,11 @@ type facts struct {
 	view      *ledger.View // empty without a ledger
 	newest    int64        // chunk
 	hasLedger bool
-	regressed uint64 // how often the broker has lost messages that this relay had stored
-	dropped   uint64 // receipts that this relay did not write
+	parked    bool // the slot's record lists a parked event
+	duty      Duty
+	point     *reconcile.Point // as stored; nil if there is none
+	regressed uint64           // how often the broker has lost messages that this relay had stored
+	dropped   uint64           // receipts that this relay did not write
 }
 
 // fingerprint changes with everything that can change a verdict.
@@ -48,13 +51,16 @@ func (f *facts) heaps() (all []rowset.Heap) {
 	return all
 }
 
-// horizon bounds the rows that a sweep after this check has seen.
-func (f *facts) horizon() *reconcile.Horizon {
-	h := &reconcile.Horizon{Xmin: f.Xmin, Stream: ledger.IDOf(f.stream.Observed.Created), Sequence: f.stream.Observed.LastSeq}
+func (f *facts) relations() (oids []uint32) {
 	for _, heap := range f.heaps() {
-		h.Relations = append(h.Relations, heap.OID)
+		oids = append(oids, heap.OID)
 	}
-	return h
+	return oids
+}
+
+// horizon bounds the rows that a sweep after this check has seen.
+func (f *facts) horizon() reconcile.Horizon {
+	return reconcile.Horizon{Xmin: f.Xmin, Relations: f.relations(), Stream: ledger.IDOf(f.stream.Observed.Created), Sequence: f.stream.Observed.LastSeq}
 }
 
 // check gathers the facts, and records the stream's limits and losses.
@@ -96,6 +102,7 @@ func (a *Auditor) check(ctx context.Context, conn *pgx.Conn, nc *nats.Conn) (now
 	}
 	now.unlisted = len(s.JudgeServed(a.Slot)) > 0
 	now.partial = now.unlisted || detaching
+	now.parked = s.Publication != nil && len(s.Publication.Mark().Parked) > 0
 	if now.hasLedger {
 		err = a.checkLedger(ctx, conn, nc, s, &now)
 	} else {
@@ -130,7 +137,14 @@ func (a *Auditor) checkLedger(ctx context.Context, conn *pgx.Conn, nc *nats.Conn
 	}
 	a.session.checked, now.newest = now.stream, now.view.Newest
 	a.Recorder.Enable(true)
-	return nil
+	if now.duty, err = LoadDuty(ctx, conn, a.Slot.Slot); err != nil {
+		return err
+	}
+	horizon, err := reconcile.LoadHorizon(ctx, conn, a.Slot.Slot, s.Snapshot.Xmax)
+	if horizon != nil {
+		now.point = horizon.Point
+	}
+	return err
 }
 
 // checkStream keeps the stream's history in memory, for a role without the ledger.
@@ -152,6 +166,8 @@ func signOfTrouble(p *position, last, now *facts, faulty bool) string {
 	switch {
 	case p.History != now.history:
 		return "the server, the slot or the stream is another one"
+	case now.duty != 0 && now.duty != p.Duty:
+		return "a repair has compared only the recent rows"
 	case now.gap != p.Gap && now.gap != "" && !faulty:
 		return "the slot has a gap"
 	case now.stream.Stale:

@@ -7,8 +7,8 @@ import (
 	"github.com/relay/relay/internal/state"
 )
 
-// position is how far the audit has come. It is stored, so that a new leader continues from it. Nothing but the audit reads
-// it: it says which rows to check next, and proves nothing about any row.
+// position is how far the audit has come. It is stored, so that a new leader continues from it. It says which rows to check next,
+// and proves nothing about any row.
 type position struct {
 	// Moments are those of recent passes, oldest first. Every row that was written before the first is checked.
 	Moments []moment `json:"marks"`
@@ -21,6 +21,24 @@ type position struct {
 	Swept int `json:"swept,omitempty"`
 	// ClaimsChecked means that checkClaims is done. A leader of release 0.4.0 drops this key.
 	ClaimsChecked bool `json:"claims_checked,omitempty"`
+
+	// A leader of release 0.5.0 drops these keys.
+	Duty       Duty       `json:"duty,omitempty"` // the last one for which a sign was counted
+	Sweep      *Progress  `json:"sweep,omitempty"`
+	SinceSweep faults     `json:"since_sweep,omitzero"` // the most that a pass over the new rows has found since the last sweep began
+	Backdating backdating `json:"backdating,omitzero"`
+}
+
+// faults counts events.
+type faults struct {
+	Missing uint64 `json:"missing"`
+	Unknown uint64 `json:"unknown"`
+}
+
+func (f faults) any() bool { return f != faults{} }
+
+func (f faults) atLeast(other faults) faults {
+	return faults{max(f.Missing, other.Missing), max(f.Unknown, other.Unknown)}
 }
 
 // moment is a time with the transactions that may have written rows by then.

@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/relay/relay/internal/diagnosis"
+	"github.com/relay/relay/internal/healing"
 	"github.com/relay/relay/internal/ledger"
 	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/internal/rowset"
@@ -18,56 +19,98 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// margin widens a window. It covers a transaction that begins a while before its first write, and an application's clock.
-// The sweep finds a row whose created_at is further off.
-const margin = 10 * time.Second
-
 // recent checks the rows that are new since the last pass, and those whose messages have just been lost.
-func (a *Auditor) recent(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, now *facts) error {
-	at, err := awaitWriters(ctx, conn, now.moment)
+func (t *turn) recent(ctx context.Context) error {
+	now := t.now
+	at, err := awaitWriters(ctx, t.conn, now.moment)
 	if err != nil {
 		return err
 	}
-	if a.localTime, err = now.mayBeLocalTime(ctx, ledger.Ledger{Conn: conn, Slot: a.Slot.Slot}); err != nil {
+	if t.localTime, err = now.mayBeLocalTime(ctx, ledger.Ledger{Conn: t.conn, Slot: t.Slot.Slot}); err != nil {
 		return err
 	}
-	from, moments := window(a.position.Moments, at)
-	spans := append(slices.Clone(a.suspects), ledger.Span{From: from.At.Add(-margin).UnixMicro(), To: at.At.Add(margin).UnixMicro()})
-	selected := reconcile.Recent(func(of rowset.Table) string { return now.filter(of, spans, from.Xmin) }, a.position.Sequence, now.view.Index)
-	var tally reconcile.Tally
-	if err := rowset.PreferIndexes(ctx, conn); err != nil {
+	if err := rowset.PreferIndexes(ctx, t.conn); err != nil {
 		return err
 	}
-	err = reconcile.Run(ctx, conn, nc, selected, a.options(), func(ctx context.Context, c *reconcile.Comparison) (err error) {
-		if tally, err = a.record(ctx, conn, c, 0); err != nil || tally.Counts[verdict.Pending] > 0 {
-			return err
-		}
-		return a.accountRecent(ctx, c, now, &tally)
+	from, moments := window(t.position.Moments, at)
+	rows := rowset.Slice{From: from.At.Add(-healing.Margin).UnixMicro(), To: at.At.Add(healing.Margin).UnixMicro()}
+	rows, tally, err := t.catchUp(ctx, rows, moments[0].At)
+	if err != nil {
+		return err
+	}
+	spans := append(slices.Clone(t.suspects), ledger.Span{From: rows.From, To: rows.To})
+	var accounted uint64
+	var slotPassed bool
+	last, err := t.run(ctx, t.conn, t.nc, pass{
+		selected: reconcile.Recent(func(of rowset.Table) string { return now.filter(of, spans, from.Xmin) }, t.position.Sequence, now.view.Index),
+		duty:     now.duty, progress: t.progress,
+		learn: func(ctx context.Context, c *reconcile.Comparison) (reconcile.Tally, error) {
+			last, err := record(ctx, c, 0)
+			if all := tally.Plus(last); err == nil && all.Counts[verdict.Pending] == 0 {
+				err = t.accountRecent(ctx, c, now, &all)
+			}
+			if now.point != nil {
+				accounted, slotPassed = c.AccountedAfter(now.point.Sequence), c.Unconfirmed == 0 && !c.SlotGone
+			}
+			return last, err
+		},
 	})
 	if err != nil {
 		return err
 	}
-	a.suspects = nil
+	tally, t.suspects = tally.Plus(last), nil
 	if tally.Counts[verdict.Pending] == 0 {
-		a.position.Moments, a.compared = moments, now.fingerprint()
+		t.position.Moments, t.compared = moments, now.fingerprint()
 	}
-	found, known := tally.Summary(at.At), a.summary.Load()
+	if err := t.reportRecent(ctx, &tally, at.At, moments[0].At); err != nil {
+		return err
+	}
+	return t.movePoint(ctx, t.conn, now, accounted, slotPassed)
+}
+
+// catchUp compares many new rows in slices, oldest first, and returns the last slice uncompared. The position follows as far as
+// the rows are settled and their writers have ended, so the work outlasts a failure and a change of leader.
+func (t *turn) catchUp(ctx context.Context, rows rowset.Slice, closed time.Time) (last rowset.Slice, tally reconcile.Tally, err error) {
+	if few := t.now.stream.Observed.LastSeq-t.position.Sequence <= rowset.SliceRows; few || !t.now.sliceable() {
+		return rows, tally, nil
+	}
+	for walk := (rowset.Walk{Rest: rows}); ; {
+		if last, walk, err = walk.Next(ctx, t.conn, t.now.plainTables(), rowset.SliceRows); err != nil || walk.Done() {
+			return last, tally, err
+		}
+		s, err := t.compareSlice(ctx, last)
+		if err != nil {
+			return last, tally, err
+		}
+		tally = tally.Plus(s.Tally)
+		oldest, reached := &t.position.Moments[0], time.UnixMicro(min(last.To, closed.UnixMicro()))
+		if settled := tally.Summary(reached).VerifiedAt != nil; settled && reached.After(oldest.At) {
+			oldest.At = reached
+			if err := t.savePosition(ctx, t.conn); err != nil {
+				return last, tally, err
+			}
+		}
+	}
+}
+
+// reportRecent reports a pass that began at a time, and has seen all rows that were written before closed.
+func (t *turn) reportRecent(ctx context.Context, tally *reconcile.Tally, at, closed time.Time) error {
+	found, known := tally.Summary(at), t.summary.Load()
 	// Older rows may have the same fault, and only a sweep can shorten the parked list.
-	firstFault := found.Faulty() && !a.foundBefore
-	unparked := tally.Unparked > 0 && !a.position.sweepDue()
+	firstFault := found.Faulty() && !t.foundBefore
+	unparked := tally.Unparked > 0 && !t.position.sweepDue()
 	if firstFault || unparked {
-		a.noteSign("a new row is missing, unknown or no longer parked")
+		t.noteSign("a new row is missing, unknown or no longer parked")
 	}
-	a.foundBefore = found.Faulty()
-	a.sinceSweep.Missing = max(a.sinceSweep.Missing, found.Missing)
-	a.sinceSweep.Unknown = max(a.sinceSweep.Unknown, found.Unknown)
-	if found.VerifiedAt != nil && a.vouches(now) {
-		found.VerifiedAt = new(moments[0].At.UTC())
+	t.foundBefore = found.Faulty()
+	t.position.SinceSweep = t.position.SinceSweep.atLeast(faults{found.Missing, found.Unknown})
+	if found.VerifiedAt != nil && t.vouches(t.now) {
+		found.VerifiedAt = new(closed.UTC())
 	} else {
 		found.VerifiedAt = nil
 	}
 	found.Partial, found.SweptAt = true, known.Swept()
-	return a.report(ctx, conn, now, diagnosis.Latest(known, &found))
+	return t.report(ctx, t.conn, t.now, diagnosis.Latest(known, &found))
 }
 
 // vouches reports whether a clean pass over the new rows extends the time up to which all rows are verified. After a sign of

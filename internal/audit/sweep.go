@@ -9,7 +9,6 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/diagnosis"
 	"github.com/relay/relay/internal/ledger"
 	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/internal/rowset"
@@ -19,20 +18,37 @@ import (
 )
 
 const (
-	blockBytes   = 8192
 	pieceSeconds = 5         // a piece has the blocks of so many seconds
 	mostPiece    = 4096      // blocks
 	longestRetry = time.Hour // a failed sweep is repeated after ten times its duration, or this
 )
 
-// sweep is one comparison of all rows. That of a large table runs beside the passes over the new rows.
+// origin is what a sweep keeps of its start.
+type origin struct {
+	At      time.Time         `json:"at"`
+	Horizon reconcile.Horizon `json:"horizon"`
+	Signs   int               `json:"signs"` // of trouble, by then
+	Duty    Duty              `json:"duty,omitempty"`
+}
+
+// originOf begins a sweep.
+func (a *Auditor) originOf(now *facts) origin {
+	a.position.SinceSweep = faults{}
+	return origin{At: now.At, Horizon: now.horizon(), Signs: a.position.Signs, Duty: now.duty}
+}
+
+// sweep is one comparison of all rows, or the last step of a sweep in slices. That of a large table runs beside the passes over
+// the new rows.
 type sweep struct {
+	origin
 	start facts
-	signs int  // of trouble, by then
 	named bool // rolled-back events are logged
 	// snapshot means that the rows are read at full speed from one snapshot. Only that can begin the ledger or close its holes.
 	snapshot bool
 	quiet    ledger.Range // the sequences in which every receipt is known to be written
+
+	afterSlices bool
+	found       faults // by the slices
 
 	withPostgres func(context.Context, func(context.Context, *pgx.Conn) error) error
 	withNATS     func(context.Context, func(context.Context, *nats.Conn) error) error
@@ -40,12 +56,13 @@ type sweep struct {
 	cancel context.CancelFunc
 	done   chan struct{}
 	tally  reconcile.Tally
+	point  reconcile.Point // as far as the ledger shows it
 	err    error
 }
 
 // sweepDue reports whether all rows must be compared now.
 func (a *Auditor) sweepDue(now *facts) bool {
-	if a.sweep != nil || time.Now().Before(a.sweepRetry) {
+	if a.sweep != nil || a.position.Sweep != nil || time.Now().Before(a.sweepRetry) {
 		return false
 	}
 	known := a.summary.Load()
@@ -71,14 +88,13 @@ func (a *Auditor) needsSnapshot(now *facts) bool {
 
 func (a *Auditor) newSweep(now *facts) *sweep {
 	s := &sweep{
-		start: *now, signs: a.position.Signs,
+		origin: a.originOf(now), start: *now,
 		named:    !now.hasLedger && a.position.sweepDue(), // the ledger is what keeps them from being logged twice
 		snapshot: a.needsSnapshot(now),
 	}
 	if !a.position.sweepDue() {
 		s.quiet = ledger.Range{First: a.position.Sequence + 1, Last: now.stream.Observed.LastSeq}
 	}
-	a.sinceSweep = diagnosis.Summary{}
 	return s
 }
 
@@ -92,8 +108,7 @@ func (a *Auditor) sweepOn(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, no
 }
 
 // startSweep sweeps a large table in the background.
-func (a *Auditor) startSweep(ctx context.Context, now *facts) {
-	s := a.newSweep(now)
+func (a *Auditor) startSweep(ctx context.Context, s *sweep) {
 	s.withPostgres, s.withNATS, s.done = a.WithPostgres, a.WithNATS, make(chan struct{})
 	ctx, s.cancel = context.WithCancel(ctx)
 	a.sweep = s
@@ -106,15 +121,20 @@ func (a *Auditor) startSweep(ctx context.Context, now *facts) {
 
 func (a *Auditor) runSweep(ctx context.Context, s *sweep) {
 	if !s.snapshot {
-		s.err = a.scanAndCompare(ctx, s)
+		if s.afterSlices {
+			s.err = a.compareAll(ctx, s, reconcile.Accounts())
+		} else {
+			s.err = a.scanAndCompare(ctx, s)
+		}
 		s.snapshot = s.snapshot && !s.start.unlisted // it could close no hole
 	}
 	if s.snapshot && s.err == nil {
-		s.err = a.compareAll(ctx, s, nil)
+		s.found = faults{} // it counts them again
+		s.err = a.compareAll(ctx, s, reconcile.Sweep(nil))
 	}
 }
 
-// stopSweep abandons a running sweep.
+// stopSweep abandons what runs in the background. The progress of a sweep in slices stays.
 func (a *Auditor) stopSweep() {
 	if a.sweep != nil {
 		a.sweep.cancel()
@@ -129,11 +149,11 @@ func (a *Auditor) scanAndCompare(ctx context.Context, s *sweep) error {
 	defer func() { scan.Close() }()
 	piece, rate := int64(mostPiece), int64(math.MaxInt64)
 	if !s.start.small() {
-		piece, rate = min(max(1, a.SweepRate*pieceSeconds/blockBytes), mostPiece), max(a.SweepRate, 1)
+		piece, rate = min(max(1, a.SweepRate*pieceSeconds/rowset.BlockBytes), mostPiece), max(a.SweepRate, 1)
 	}
 	// The first piece has a pause before it too, so a sweep is never ahead of its rate.
 	for read := piece; scan == nil || !scan.Done(); {
-		if err := servers.Pause(ctx, time.Duration(float64(read*blockBytes)/float64(rate)*float64(time.Second))); err != nil {
+		if err := servers.Pause(ctx, readingTime(read, rate)); err != nil {
 			return err
 		}
 		err := watched(ctx, stalledAfter, func(ctx context.Context, _ func()) error {
@@ -151,22 +171,30 @@ func (a *Auditor) scanAndCompare(ctx context.Context, s *sweep) error {
 			return err
 		}
 	}
-	return a.compareAll(ctx, s, scan)
+	return a.compareAll(ctx, s, reconcile.Sweep(scan))
 }
 
-// compareAll compares the rows of a scan, or else those of a new snapshot. It sets s.snapshot if the scan was not enough.
-func (a *Auditor) compareAll(ctx context.Context, s *sweep, scan *rowset.Scan) error {
+// readingTime returns how long blocks take at a rate in bytes a second.
+func readingTime(blocks, rate int64) time.Duration {
+	return time.Duration(float64(blocks*rowset.BlockBytes) / float64(rate) * float64(time.Second))
+}
+
+// compareAll reads the whole ledger for a selection. It sets s.snapshot if that selection was not enough.
+func (a *Auditor) compareAll(ctx context.Context, s *sweep, selected reconcile.Selection) error {
 	return watched(ctx, stalledAfter, func(ctx context.Context, alive func()) error {
-		o := a.options()
-		o.Progress = func(string, uint64, uint64) { alive() }
-		if scan != nil && !s.start.small() {
-			o.Progress = resting(ctx, alive)
+		p := pass{selected: selected, duty: s.Duty, progress: func(string, uint64, uint64) { alive() }}
+		if !selected.Consistent() && !s.start.small() {
+			p.progress = resting(ctx, alive)
 		}
 		return s.withNATS(ctx, func(ctx context.Context, nc *nats.Conn) error {
-			return s.withPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-				return reconcile.Run(ctx, conn, nc, reconcile.Sweep(scan), o, func(ctx context.Context, c *reconcile.Comparison) error {
-					return a.conclude(ctx, conn, c, s)
-				})
+			return s.withPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+				p.learn = func(ctx context.Context, c *reconcile.Comparison) (reconcile.Tally, error) {
+					err := a.conclude(ctx, conn, c, s)
+					s.point = c.Point()
+					return s.tally, err
+				}
+				s.tally, err = a.run(ctx, conn, nc, p)
+				return err
 			})
 		})
 	})
@@ -186,10 +214,10 @@ func (a *Auditor) conclude(ctx context.Context, conn *pgx.Conn, c *reconcile.Com
 	if s.start.partial || detaching || !c.Complete() { // some rows were not seen
 		xmin = 0
 	}
-	if s.tally, err = a.record(ctx, conn, c, xmin); err != nil || c.Selection.Consistent() || c.NoLedger != nil {
+	if s.tally, err = record(ctx, c, xmin); err != nil || c.Selection.Consistent() || c.NoLedger != nil {
 		return err
 	}
-	open := c.Unaccounted(ledger.Range{First: 1, Last: s.start.stream.Observed.LastSeq})
+	open := c.Unaccounted(ledger.Range{First: 1, Last: s.Horizon.Sequence})
 	s.snapshot = c.LacksBaseline()
 	if s.snapshot || open.Empty() || s.tally.Counts[verdict.Pending] > 0 {
 		return nil
@@ -203,43 +231,78 @@ func (a *Auditor) conclude(ctx context.Context, conn *pgx.Conn, c *reconcile.Com
 	return c.Account(ctx, open) // the messages of other publishers
 }
 
+// noteSweepFailure counts the failures in a row, of whole sweeps or of slices. err may be nil.
+func (a *Auditor) noteSweepFailure(err error, of *facts) {
+	if a.failedSweeps++; err == nil {
+		a.failedSweeps = 0
+	}
+	// A small table's sweep is its only pass, and is overdue like one.
+	a.sweepsFail.Store(a.failedSweeps >= persistent && !of.small())
+}
+
 // finishSweep reports the result of a sweep that has ended.
 func (a *Auditor) finishSweep(ctx context.Context, conn *pgx.Conn, now *facts, s *sweep) error {
 	a.session.view = nil // the sweep has revised segments
-	if s.err != nil {
-		a.failedSweeps++
-		// A small table's sweep is its only pass, and is overdue like one.
-		a.sweepsFail.Store(a.failedSweeps >= persistent && !s.start.small())
+	if a.noteSweepFailure(s.err, &s.start); s.err != nil {
 		a.sweepRetry = time.Now().Add(min(10*now.At.Sub(s.start.At), longestRetry))
 		return s.err
 	}
-	a.failedSweeps = 0
-	a.sweepsFail.Store(false)
-	summary := s.tally.Summary(s.start.At)
 	if s.tally.Counts[verdict.Pending] == 0 {
-		a.position.Swept = s.signs
-		if s.snapshot {
-			a.unexplained, a.position.ClaimsChecked = false, true
-		}
-		a.position.Sequence = min(max(a.position.Sequence, s.start.stream.Observed.LastSeq), now.stream.Observed.LastSeq)
-		if s.start.small() {
-			_, a.position.Moments = window(a.position.Moments, s.start.moment)
-			a.compared, a.suspects = s.start.fingerprint(), nil
-		}
-	}
-	if a.sinceSweep.Faulty() { // in rows that the sweep may not have read
-		summary.Missing, summary.Unknown = max(summary.Missing, a.sinceSweep.Missing), max(summary.Unknown, a.sinceSweep.Unknown)
-		summary.VerifiedAt = nil
-	}
-	if now.hasLedger && summary.VerifiedAt != nil {
-		if err := reconcile.SaveHorizon(ctx, conn, a.Slot.Slot, s.start.horizon()); err != nil {
+		if err := a.passSweep(ctx, conn, now, s); err != nil {
 			return err
 		}
 	}
-	a.tidyParked(ctx, conn, &s.tally)
+	a.position.Sweep = nil
+	summary := s.tally.Summary(s.At)
+	// A pass over the new rows may have read some that the sweep has not.
+	if found := s.found.atLeast(a.position.SinceSweep); found.any() {
+		summary.Missing, summary.Unknown = max(summary.Missing, found.Missing), max(summary.Unknown, found.Unknown)
+		summary.VerifiedAt = nil
+	}
+	if now.hasLedger && summary.VerifiedAt != nil {
+		if err := a.saveHorizon(ctx, conn, now, s); err != nil {
+			return err
+		}
+	}
+	if s.snapshot || !s.afterSlices {
+		a.tidyParked(ctx, conn, &s.tally)
+	}
 	err := a.report(ctx, conn, now, &summary)
-	a.Log.Debug("audit pass", "full", true, "snapshot", s.snapshot, "took", time.Since(s.start.At).Round(time.Millisecond))
+	a.Log.Debug("audit pass", "full", true, "snapshot", s.snapshot, "sliced", s.afterSlices, "took", time.Since(s.At).Round(time.Millisecond))
 	return err
+}
+
+// passSweep moves the position past a sweep that has left nothing pending.
+func (a *Auditor) passSweep(ctx context.Context, conn *pgx.Conn, now *facts, s *sweep) error {
+	if !s.start.unlisted { // else the late events of a table are still unsent
+		if err := s.Duty.End(ctx, conn, a.Slot.Slot); err != nil {
+			return err
+		}
+		if now.duty == s.Duty {
+			now.duty = 0
+		}
+	}
+	a.position.Swept = s.Signs
+	if s.snapshot {
+		a.unexplained, a.position.ClaimsChecked = false, true
+	}
+	a.position.Sequence = min(max(a.position.Sequence, s.Horizon.Sequence), now.stream.Observed.LastSeq)
+	if s.start.small() {
+		_, a.position.Moments = window(a.position.Moments, s.start.moment)
+		a.compared, a.suspects = s.start.fingerprint(), nil
+	}
+	return nil
+}
+
+// saveHorizon follows a clean sweep. That establishes the point, unless there has been trouble since it began.
+func (a *Auditor) saveHorizon(ctx context.Context, conn *pgx.Conn, now *facts, s *sweep) error {
+	if !a.position.sweepDue() && s.point.Sequence >= s.Horizon.Sequence {
+		now.point = a.pointAt(s.point, now)
+		a.position.Sequence = min(a.position.Sequence, s.point.Sequence)
+	}
+	horizon := s.Horizon
+	horizon.Point = now.point
+	return reconcile.SaveHorizon(ctx, conn, a.Slot.Slot, &horizon)
 }
 
 func (a *Auditor) tidyParked(ctx context.Context, conn *pgx.Conn, tally *reconcile.Tally) {

@@ -29,14 +29,15 @@ func inspectTable(ctx context.Context, conn *pgx.Conn, of rowset.Table) (t table
 
 func (t *table) small() bool { return t.Blocks() <= rowset.SmallBlocks }
 
-// small reports whether all tables together are.
-func (f *facts) small() bool {
-	var blocks int64
+func (f *facts) blocks() (blocks int64) {
 	for _, t := range f.tables {
 		blocks += t.Blocks()
 	}
-	return blocks <= rowset.SmallBlocks
+	return blocks
 }
+
+// small reports whether all tables together are.
+func (f *facts) small() bool { return f.blocks() <= rowset.SmallBlocks }
 
 // readWhole reports whether every pass reads all rows. Without the ledger that would also read the whole stream.
 func (f *facts) readWhole() bool { return f.small() && f.hasLedger }

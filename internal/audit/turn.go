@@ -8,12 +8,10 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go"
 
-	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/diagnosis"
 	"github.com/relay/relay/internal/ledger"
 	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/internal/state"
-	"github.com/relay/relay/internal/verdict"
 )
 
 const (
@@ -39,8 +37,8 @@ type term struct {
 	// unexplained that two have.
 	strays, unexplained bool
 
-	sweep        *sweep
-	sinceSweep   diagnosis.Summary // the most faults that a pass has found since it began
+	sweep        *sweep    // that runs in the background
+	sliceDue     time.Time // by the sweep's rate
 	sweepRetry   time.Time
 	failedSweeps int // in a row
 	lost         int // parked events without a row
@@ -55,21 +53,33 @@ type session struct {
 	checked  reconcile.StreamCheck
 }
 
-// turn checks, and does what is due. term is the context of a sweep, which can outlast the turn.
-func (a *Auditor) turn(ctx, term context.Context, conn *pgx.Conn, nc *nats.Conn, alive func()) error {
-	now, err := a.check(ctx, conn, nc)
+// turn is the work of one tick, on its connections.
+type turn struct {
+	*Auditor
+	conn  *pgx.Conn
+	nc    *nats.Conn
+	now   *facts
+	alive func() // keeps the turn from being ended as stalled
+}
+
+func (t *turn) progress(string, uint64, uint64) { t.alive() }
+
+// take checks, and does what is due. term is the context of a sweep, which can outlast the turn.
+func (t *turn) take(ctx, term context.Context) error {
+	now, err := t.check(ctx, t.conn, t.nc)
 	if err != nil {
 		return err
 	}
-	alive()
-	if err := a.follow(ctx, conn, nc, &now); err != nil {
+	t.now = &now
+	t.alive()
+	if err := t.follow(ctx, t.conn, t.nc, t.now); err != nil {
 		return err
 	}
-	err = a.compare(ctx, term, conn, nc, &now)
+	err = t.compare(ctx, term)
 	if !now.hasLedger {
 		return err
 	}
-	return cmp.Or(err, a.savePosition(ctx, conn), a.expire(ctx, conn, &now))
+	return cmp.Or(err, t.sweepSlices(ctx, term), t.savePosition(ctx, t.conn), t.expire(ctx, t.conn, t.now))
 }
 
 // follow notes what has changed since the last check.
@@ -83,16 +93,20 @@ func (a *Auditor) follow(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, now
 	if sign := signOfTrouble(p, &a.last, now, a.summary.Load().Faulty()); sign != "" {
 		a.noteSign(sign)
 	}
-	if p.History != now.history { // the transaction ids and sequences are of another history
+	newDuty := now.duty != 0 && now.duty != p.Duty
+	if newDuty || p.History != now.history { // what a sweep has seen so far no longer counts
 		a.stopSweep()
-		a.sweepRetry = time.Time{}
+		p.Sweep, a.sweepRetry = nil, time.Time{}
+	}
+	if p.History != now.history { // the transaction ids and sequences are of another history
 		p.Moments = []moment{{At: p.Moments[0].At, Xmin: now.Xmin}}
 		p.Sequence = min(p.Sequence, now.stream.Before.LastSeq)
 	}
-	p.History, p.Gap = now.history, now.gap
+	p.History, p.Gap, p.Duty = now.history, now.gap, now.duty
+	p.Backdating = p.Backdating.with(a.Recorder.Backdating(), now.At)
 	p.Sequence = min(p.Sequence, now.stream.Observed.LastSeq)
 	if now.hasLedger {
-		if err := a.checkClaims(ctx, conn, now); err != nil {
+		if err := cmp.Or(a.checkClaims(ctx, conn, now), a.checkPoint(ctx, conn, now)); err != nil {
 			return err
 		}
 		if err := a.savePosition(ctx, conn); err != nil { // the next leader would not see the sign again
@@ -102,6 +116,7 @@ func (a *Auditor) follow(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, now
 			return err
 		}
 	}
+	a.checkSlices(now)
 	a.last = *now
 	return nil
 }
@@ -135,52 +150,58 @@ func (a *Auditor) loadPosition(ctx context.Context, conn *pgx.Conn, now *facts) 
 
 func (a *Auditor) savePosition(ctx context.Context, conn *pgx.Conn) error {
 	return positionSection().Update(ctx, conn, a.Slot.Slot, func(r *state.Record[position]) error {
+		if !r.Restored { // see Owe
+			a.position.Signs = max(a.position.Signs, r.Value.Signs)
+		}
 		r.Value = a.position
 		return nil
 	})
 }
 
 // compare runs the passes that are due.
-func (a *Auditor) compare(ctx, term context.Context, conn *pgx.Conn, nc *nats.Conn, now *facts) error {
-	if a.sweep != nil {
+func (t *turn) compare(ctx, term context.Context) error {
+	now := t.now
+	if t.sweep != nil {
 		select {
-		case <-a.sweep.done:
-			s := a.sweep
-			a.sweep = nil
-			if err := a.finishSweep(ctx, conn, now, s); err != nil {
+		case <-t.sweep.done:
+			s := t.sweep
+			t.sweep = nil
+			if err := t.finishSweep(ctx, t.conn, now, s); err != nil {
 				return err
 			}
 		default:
 		}
 	}
-	changed := now.fingerprint() != a.compared || len(a.suspects) > 0
-	if time.Now().Before(a.due) {
+	changed := now.fingerprint() != t.compared || len(t.suspects) > 0
+	if time.Now().Before(t.due) {
 		return nil
 	}
-	if (changed || a.sweepDue(now)) && a.yields() {
+	if (changed || t.sweepDue(now)) && t.yields() {
 		return nil
 	}
 	var err error
 	switch {
-	case a.Every < 0:
+	case t.Every < 0:
 	case !changed:
-		a.noteIdle(now)
-	case now.small() && a.sweepDue(now): // that sweep is this turn's pass
+		t.noteIdle(now)
+	case now.small() && t.sweepDue(now): // that sweep is this turn's pass
 	case !now.readWhole():
 		began := time.Now()
-		err = a.recent(ctx, conn, nc, now)
-		a.Log.Debug("audit pass", "full", false, "took", time.Since(began).Round(time.Millisecond))
+		err = t.recent(ctx)
+		t.Log.Debug("audit pass", "full", false, "took", time.Since(began).Round(time.Millisecond))
 	}
 	switch {
-	case !a.sweepDue(now):
+	case !t.sweepDue(now):
 	case now.small():
-		err = cmp.Or(a.finishSweep(ctx, conn, now, a.sweepOn(term, conn, nc, now)), err)
+		err = cmp.Or(t.finishSweep(ctx, t.conn, now, t.sweepOn(term, t.conn, t.nc, now)), err)
+	case t.slicesSuffice(now):
+		t.beginSlices(now)
 	default:
-		a.startSweep(term, now)
+		t.startSweep(term, t.newSweep(now))
 	}
-	a.due, a.postponed = time.Now().Add(a.Every), time.Time{}
+	t.due, t.postponed = time.Now().Add(t.Every), time.Time{}
 	if err == nil {
-		a.working.Store(time.Now().UnixNano())
+		t.working.Store(time.Now().UnixNano())
 	}
 	return err
 }
@@ -204,44 +225,14 @@ func (a *Auditor) noteIdle(now *facts) {
 	}
 }
 
-func (a *Auditor) options() reconcile.Options {
-	return reconcile.Options{Config: a.Config, Wait: catchUp, Passed: a.Relay.Passed, Background: true, Gap: a.Relay.Status().UnrecordedGap}
-}
-
-// record writes what a pass has learned. xmin is that of [reconcile.Comparison.ReviseSegments].
-func (a *Auditor) record(ctx context.Context, conn *pgx.Conn, c *reconcile.Comparison, xmin uint64) (tally reconcile.Tally, err error) {
-	if c.NoLedger != nil && c.Unreadable != nil {
-		return tally, finding.List{finding.Of("audit", c.Unreadable)}.Err()
-	}
-	if tally, err = c.Record(ctx); err != nil || c.NoLedger != nil {
-		return tally, err
-	}
-	if err := c.ReviseSegments(ctx, xmin); err != nil || tally.Counts[verdict.Missing] == 0 {
-		return tally, err
-	}
-	return tally, a.recordGap(ctx, conn, c)
-}
-
-// recordGap ends the slot rule for those who cannot read the ledger: a role without the grant, and an earlier release.
-func (a *Auditor) recordGap(ctx context.Context, conn *pgx.Conn, c *reconcile.Comparison) error {
-	latest, err := reconcile.LoadSummary(ctx, conn, a.Slot.Slot)
-	repairedSince := latest.Swept().After(c.Rows.Now)
-	if err != nil || repairedSince || c.SlotGone {
-		return err
-	}
-	if c.State.Gap(a.Slot) != "" {
-		return nil
-	}
-	return c.State.Record(ctx, conn, a.Slot, "the audit has found events that the slot never delivered")
-}
-
-// report publishes and stores a result. A fault withdraws the horizon, so that an automatic repair compares all rows.
+// report publishes and stores a result. A fault withdraws the horizon with its point, so that an automatic repair compares all rows.
 func (a *Auditor) report(ctx context.Context, conn *pgx.Conn, now *facts, s *diagnosis.Summary) error {
 	a.publish(s)
 	if !now.hasLedger {
 		return nil
 	}
 	if s.Faulty() {
+		now.point = nil
 		if err := reconcile.SaveHorizon(ctx, conn, a.Slot.Slot, nil); err != nil {
 			return err
 		}

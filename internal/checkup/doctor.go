@@ -59,6 +59,7 @@ func Examine(ctx context.Context, c servers.Config, o DoctorOptions) (*DoctorRep
 		report.add(onPostgres, append(connection,
 			encryption(pg.TLS, pg.Address, "add sslmode=verify-full and sslrootcert to --database-url"))...)
 		repair, heals := s.judgeHealing(ctx)
+		repair = append(repair, s.judgeRecovery(ctx, !o.Leader.NoSweep)...)
 		pg.RepairsFailover = heals && o.Leader.RepairLostSlot
 		report.add(onPostgres, s.withFailedRepair(report.judgeTables(ctx, s, &pg, int(nats.MessageBytes()), o))...)
 		report.add(onPostgres, slices.Concat(s.judgeExposure(ctx), s.judgeState(ctx), s.judgeEvidence(ctx), repair, s.judgeNextEvent(ctx))...)

@@ -4,11 +4,14 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/healing"
+	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/internal/rowset"
 	"github.com/relay/relay/slot"
 )
@@ -41,6 +44,29 @@ func (s *snapshot) judgeHealing(ctx context.Context) (l finding.List, heals bool
 		heals = lossless.Rule == "" && lossy.Rule == ""
 	}
 	return l, heals
+}
+
+// judgeRecovery says what an automatic repair would read before delivery resumes. Only the repair itself reads the stream's tail,
+// and can find an obstacle there.
+func (s *snapshot) judgeRecovery(ctx context.Context, sweeps bool) (l finding.List) {
+	const about = "failover_pause"
+	if s.state.Slot == nil || len(s.state.Tables) == 0 {
+		return nil
+	}
+	var r reconcile.Recovery
+	err := s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+		r, err = reconcile.InspectRecovery(ctx, conn, s.Slot, *s.state, sweeps)
+		return err
+	})
+	switch {
+	case err != nil: // failover_repair names the cause
+	case r.Obstacle() != "":
+		l.OK(about, "an automatic repair would read the whole table (%s) before it delivers: %s", human.Size(r.Bytes), r.Obstacle())
+	default:
+		l.OK(about, "an automatic repair would read the rows created since %s, and sweep the others beside delivery",
+			r.From().UTC().Format(time.RFC3339))
+	}
+	return l
 }
 
 func predictionText(lossless, lossy healing.Refusal) string {

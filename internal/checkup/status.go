@@ -44,6 +44,7 @@ type answers struct {
 	leaderErr error
 	standby   *monitor.Self // of a relay that runs while there is no leader
 	rows      *rowEstimate
+	sweep     *sweepReport
 	next      finding.List // about the next event
 	standbys  finding.List // that hold events back
 	rollback  finding.List // of stored events
@@ -99,6 +100,9 @@ func (q Status) askDelivery(ctx context.Context, conn *pgx.Conn, a *answers) (er
 	}
 	if a.accepted, err = setup.Accepted(limited, conn, q.Slot.Slot); err != nil {
 		return servers.Explain("cannot read the accepted settings of the stream", err)
+	}
+	if a.sweep, err = askSweep(limited, conn, q.Slot.Slot); err != nil {
+		return servers.Explain("cannot read the position of the audit", err)
 	}
 	q.askRelay(limited, a)
 	if a.leader != nil || !unconfirmed(a.state.Slot) {

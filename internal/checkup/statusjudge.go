@@ -23,7 +23,7 @@ func (q Status) judge(a *answers) *StatusReport {
 		Subject: q.Subject.String(), Fence: q.Fence, StallLimit: q.Limits.Consumer,
 	}
 	if a.stateErr == nil {
-		r.Audit = a.audit
+		r.Audit, r.Sweep = a.audit, a.sweep
 		if a.leader != nil {
 			r.Audit = diagnosis.Latest(a.audit, a.leader.Audit)
 		}

@@ -32,6 +32,7 @@ type StatusReport struct {
 	Reasons     finding.List     `json:"reasons"`      // the reasons for the verdict, causes first, and for values that are null
 
 	Audit *diagnosis.Summary `json:"audit"` // the last complete comparison, by the leader or a repair
+	Sweep *sweepReport       `json:"sweep"` // null unless a sweep in slices is under way
 
 	waitsForNATS bool // a relay runs, and leaves the slot free until it can publish
 }

@@ -61,6 +61,9 @@ func PrintStatus(w io.Writer, p human.Paper, c servers.Config, r *StatusReport, 
 	if r.Audit != nil {
 		statusRow(b, p, "verified", verifiedText(r.Audit), "")
 	}
+	if r.Sweep != nil {
+		statusRow(b, p, "sweep", sweepText(r.Sweep), "")
+	}
 	if len(r.Consumers) > 0 {
 		statusRow(b, p, "read by", consumersText(r.Consumers), "")
 	}

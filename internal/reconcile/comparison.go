@@ -87,8 +87,8 @@ func Run(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, s Selection, o Opti
 		}
 		return do(ctx, c)
 	})
-	if errors.Is(err, errHorizon) {
-		return Run(ctx, conn, nc, Unverified(nil), o, do)
+	if wider, is := errors.AsType[*widerError](err); is {
+		return Run(ctx, conn, nc, wider.Selection, o, do)
 	}
 	return err
 }
@@ -169,7 +169,7 @@ func (c *Comparison) Complete() bool {
 // gather reads the evidence. For a few rows it first looks where their times suggest, which costs what the selection does.
 // Time only guides that search: unless it settles every row, the whole ledger is read.
 func (c *Comparison) gather(ctx context.Context) error {
-	if !c.Selection.exhaustive() && !c.Selection.ReadsStream() {
+	if s := &c.Selection; !s.exhaustive() && !s.ReadsStream() && !s.wholeLedger {
 		if err := c.read(ctx, true); err != nil || c.Selection.glance {
 			return err
 		}
@@ -191,13 +191,29 @@ func (c *Comparison) read(ctx context.Context, first bool) error {
 	if err := cmp.Or(backlog.Err(), c.readLedger(ctx)); err != nil {
 		return err
 	}
-	if c.Selection.BeyondHorizon() && !c.supports(c.Selection.horizon) {
-		return errHorizon
+	if err := c.checkSelection(); err != nil {
+		return err
 	}
 	if err := c.readStream(ctx); err != nil {
 		return err
 	}
+	if c.Selection.Windowed() {
+		if err := c.completeWindow(ctx); err != nil {
+			return err
+		}
+	}
 	return c.conclude(ctx)
+}
+
+// checkSelection returns a wider selection as an error if the ledger no longer supports what the audit has stored.
+func (e *Evidence) checkSelection() error {
+	switch s := &e.Selection; {
+	case s.Windowed():
+		return e.checkWindow()
+	case s.BeyondHorizon() && !e.supports(s.horizon):
+		return &widerError{unverified(nil, s.obstacle)}
+	}
+	return nil
 }
 
 // conclude derives the facts that hold for all rows.

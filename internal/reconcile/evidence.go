@@ -146,6 +146,17 @@ func (e *Evidence) ReadThrough() uint64 { return e.bound }
 // Unaccounted returns the smallest range around those sequences of r that the ledger does not account for.
 func (e *Evidence) Unaccounted(r ledger.Range) ledger.Range { return e.accounted.Lacks(r) }
 
+// AccountedAfter returns the sequence up to which the ledger goes on without a gap from a given one.
+func (e *Evidence) AccountedAfter(sequence uint64) uint64 {
+	if open := e.Unaccounted(ledger.Range{First: sequence + 1, Last: e.bound}); !open.Empty() {
+		return open.First - 1
+	}
+	return max(sequence, e.bound)
+}
+
+// ReadWholeLedger reports whether the first look was not enough.
+func (e *Evidence) ReadWholeLedger() bool { return !e.firstLook }
+
 // LacksBaseline reports whether the ledger has yet to list the pre-existing rows of a table.
 func (e *Evidence) LacksBaseline() bool {
 	return slices.Contains(e.hasBaseline, false)

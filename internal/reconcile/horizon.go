@@ -2,7 +2,6 @@ package reconcile
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -21,9 +20,9 @@ type Horizon struct {
 	Relations []uint32        `json:"relations"` // the tables and partitions that it read
 	Stream    ledger.StreamID `json:"stream"`
 	Sequence  uint64          `json:"sequence"` // the ledger accounted for the stream up to here
+	// Point may be nil. A leader of release 0.5.0 drops this key with each horizon that it stores or withdraws.
+	Point *Point `json:"point,omitempty"`
 }
-
-var errHorizon = errors.New("the audit's last result no longer holds")
 
 // Unverified is a filter for the rows beyond the horizon. An attached partition brings rows of any age.
 func (h *Horizon) Unverified(t rowset.Table) string {

@@ -139,6 +139,7 @@ func (c *Comparison) readChunks(ctx context.Context) error {
 	if c.Selection.id != "" {
 		only = new(stream.KeyOf(c.Selection.id))
 	}
+	var entries uint64
 	var acked ledger.Bitmap // in newer chunks
 	defer acked.AddTo(&c.accounted)
 	history := c.header.History(c.streamID())
@@ -156,6 +157,8 @@ func (c *Comparison) readChunks(ctx context.Context) error {
 				}
 			}
 			c.add(p)
+			entries++
+			c.Progress.Count("reading the ledger", entries, 0)
 		}
 		if !chunk.Acked || chunk.Len() == 0 {
 			c.accounted.Add(valid)
@@ -165,7 +168,14 @@ func (c *Comparison) readChunks(ctx context.Context) error {
 		}
 		return nil
 	}
-	for _, ids := range c.wantedChunks() {
+	wanted := c.wantedChunks()
+	if c.Selection.Windowed() {
+		point, vouched := c.Selection.horizon.Point, ledger.Range{First: 1}
+		wanted, vouched.Last = point.chunks(c.index, c.Rows.Created)
+		c.accounted.Add(vouched)
+		c.baselines = slices.Clone(point.Baselines)
+	}
+	for _, ids := range wanted {
 		if err := c.ledger.Read(ctx, ids, only, visit); err != nil {
 			return err
 		}

@@ -15,8 +15,13 @@ type Selection struct {
 	rows    rowset.Query
 	extra   []rowset.Table // further relations to read
 	horizon *Horizon
+	window  *Recovery    // on the short path
 	index   ledger.Index // nil: it is read
 	glance  bool         // the first look is the only one: see Verdict.Unproved
+
+	obstacle    string // to the short path
+	wholeLedger bool   // is read at once, although only some rows are selected
+	unlocked    bool   // retention can delete a row, and the leader its receipt, while the comparison lasts
 
 	depth depth
 	since time.Time // limits depth everything to the messages that were stored since then
@@ -46,14 +51,24 @@ func Everything(since time.Time) Selection {
 	return s
 }
 
-// Unverified selects, for the automatic repair, the rows of one snapshot that lie beyond the audit's horizon, and all messages
+// unverified selects, for the automatic repair, the rows of one snapshot that lie beyond the audit's horizon, and all messages
 // without a receipt. It selects all rows if h is nil, or if the ledger or the stream no longer supports h.
-func Unverified(h *Horizon) Selection {
-	s := Selection{rows: rowset.Query{Consistent: true}, horizon: h}
+func unverified(h *Horizon, obstacle string) Selection {
+	s := Selection{rows: rowset.Query{Consistent: true}, horizon: h, obstacle: obstacle}
 	if h != nil {
 		s.rows.Filter = h.Unverified
 	}
 	return s
+}
+
+// widerError ends a comparison whose evidence does not support its selection. [Run] then begins again with another.
+type widerError struct{ Selection }
+
+func (*widerError) Error() string { return "the audit's last result no longer holds" }
+
+// Unsent selects, for sending late events, the rows of a slice in one snapshot.
+func Unsent(rows rowset.Slice) Selection {
+	return Selection{rows: rowset.Query{Consistent: true, Indexed: true, Filter: rows.Filter}, wholeLedger: true}
 }
 
 // ErrMost is the error of a comparison of one event that would have to read more messages than it may.
@@ -86,9 +101,19 @@ func Recent(filter func(rowset.Table) string, after uint64, index ledger.Index) 
 	return Selection{rows: rowset.Query{Filter: filter, Indexed: true}, after: &after, index: index}
 }
 
+// Slice selects, for the audit, the rows of one slice. index is as for [Recent].
+func Slice(rows rowset.Slice, index ledger.Index) Selection {
+	return Selection{rows: rowset.Query{Filter: rows.Filter, Indexed: true}, index: index, unlocked: true}
+}
+
+// Accounts selects, for the audit, no row and the whole ledger, which shows the sequences that it does not account for.
+func Accounts() Selection {
+	return Selection{rows: rowset.Query{Filter: rowset.NoRows().Filter, Indexed: true}, wholeLedger: true}
+}
+
 // Sweep selects, for the audit, all rows: those of a finished scan, or those of a new snapshot if scan is nil.
 func Sweep(scan *rowset.Scan) Selection {
-	return Selection{rows: rowset.Query{Scan: scan, Consistent: scan == nil}}
+	return Selection{rows: rowset.Query{Scan: scan, Consistent: scan == nil}, unlocked: scan != nil}
 }
 
 // AllRows reports whether no condition selects the rows.
@@ -97,8 +122,14 @@ func (s *Selection) AllRows() bool { return s.rows.Filter == nil }
 // Consistent reports whether the rows are those of one snapshot.
 func (s *Selection) Consistent() bool { return s.rows.Consistent }
 
-// BeyondHorizon reports whether the rows are those that the audit has not verified.
+// BeyondHorizon reports whether the rows are those that the audit has not verified, or the window that stands in for them.
 func (s *Selection) BeyondHorizon() bool { return s.horizon != nil }
+
+// Windowed reports whether an automatic repair takes the short path, so that a sweep must follow.
+func (s *Selection) Windowed() bool { return s.window != nil }
+
+// Obstacle returns why an automatic repair takes the long path.
+func (s *Selection) Obstacle() string { return s.obstacle }
 
 // ReadsStream reports whether the messages are read even where the ledger accounts for them.
 func (s *Selection) ReadsStream() bool { return s.depth == everything }

@@ -104,8 +104,7 @@ func (c *Comparison) each(ctx context.Context, visit func(Verdict, *dossier), wi
 
 // needsWholeRow reports whether a row must be read again although the rules have decided.
 func (e *Evidence) needsWholeRow(v Verdict) bool {
-	// A scan takes so long that a row can be deleted, and its receipt expire, before it is compared.
-	mayBeDeleted := e.Selection.rows.Scan != nil && v.Kind.Faulty()
+	mayBeDeleted := e.Selection.unlocked && v.Kind.Faulty()
 	// Its commit time tells its side of the fork. Reading that of every row would slow all comparisons down.
 	placeable := e.Rows.CommitTimes && e.past.Fork.At != 0
 	dependsOnFork := v.Rule.AtHole() || v.Rule.AfterFork()
@@ -113,7 +112,7 @@ func (e *Evidence) needsWholeRow(v Verdict) bool {
 }
 
 // judgeWholeRows reads rows again, and judges them with their content. A row that has changed since is left to the next
-// comparison: it counts as pending, or not at all after a scan.
+// comparison: it counts as pending, or not at all in a sweep.
 func (c *Comparison) judgeWholeRows(ctx context.Context, open []dossier, visit func(Verdict, *dossier)) error {
 	rows, fetched := make([]rowset.Row, len(open)), make([]bool, len(open))
 	for i := range open {
@@ -127,7 +126,7 @@ func (c *Comparison) judgeWholeRows(ctx context.Context, open []dossier, visit f
 		return err
 	}
 	for i := range open {
-		if fetched[i] || c.Selection.rows.Scan == nil {
+		if fetched[i] || !c.Selection.unlocked {
 			v, _ := c.judge(&open[i])
 			visit(v, &open[i])
 		}

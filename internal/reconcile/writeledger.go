@@ -33,7 +33,7 @@ func (c *Comparison) Record(ctx context.Context) (tally Tally, err error) {
 }
 
 // RecordTail is Record for a comparison beyond a horizon in which no row is pending. It notes the unknown rows and closes the
-// holes, since no row behind the horizon can have been stored after it.
+// holes, since no row behind the horizon can have been stored after it. A window has no holes, and the rows of all messages.
 func (c *Comparison) RecordTail(ctx context.Context) error {
 	_, err := c.record(ctx, false)
 	if err != nil {

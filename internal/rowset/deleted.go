@@ -1,7 +1,6 @@
 package rowset
 
 import (
-	"cmp"
 	"context"
 	"encoding/hex"
 	"time"
@@ -42,7 +41,7 @@ func (s *Set) hasRow(ctx context.Context, conn *pgx.Conn, id string, key stream.
 // hasKey returns an SQL condition: [stream.KeyOf] the row's id is key. Only a column of type uuid can use an index for it.
 func hasKey(t Table, key stream.Key) string {
 	id, digits := t.Column(outbox.ColumnID), quote.SQL(hex.EncodeToString(key[:]))
-	if column := t.Catalog.Column(t.Layout.Column(outbox.ColumnID)); column != nil && cmp.Or(column.Base, column.Type) == "uuid" {
+	if t.UUIDColumn() {
 		return id + " = " + digits
 	}
 	text := "format('%s', " + id + ")"

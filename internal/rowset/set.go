@@ -148,7 +148,12 @@ func (s *Set) add(r Row) {
 }
 
 // AddByID adds the rows outside the filter that have one of some UUIDs. The query must be Indexed, and so must the ids be.
-func (s *Set) AddByID(ctx context.Context, ids []stream.Key) error {
+func (s *Set) AddByID(ctx context.Context, ids []stream.Key) (err error) {
+	if s.rows.Len() == 0 { // read has not asked
+		if s.Unique, err = s.uniqueIDs(ctx); err != nil {
+			return err
+		}
+	}
 	literals := make([]string, len(ids))
 	for i, id := range ids {
 		literals[i] = "'" + hex.EncodeToString(id[:]) + "'"

@@ -43,3 +43,12 @@ func (t Table) NumericID() bool {
 	id := t.Catalog.Column(t.Layout.Column(outbox.ColumnID))
 	return id != nil && slices.Contains([]string{"smallint", "integer", "bigint", "numeric"}, cmp.Or(id.Base, id.Type))
 }
+
+// UUIDColumn reports whether the id column has the type uuid.
+func (t Table) UUIDColumn() bool {
+	id := t.Catalog.Column(t.Layout.Column(outbox.ColumnID))
+	return id != nil && cmp.Or(id.Base, id.Type) == "uuid"
+}
+
+// DerivedIDs reports whether a row that was read has a UUID that is not random.
+func (t Table) DerivedIDs() bool { return t.derived }

@@ -11,6 +11,9 @@ import (
 	"github.com/relay/relay/outbox"
 )
 
+// BlockBytes is the size of a block.
+const BlockBytes = 8192
+
 // SmallBlocks is the size up to which a table needs no index, since the audit simply reads it: 8 MiB.
 const SmallBlocks = 1024
 

@@ -26,6 +26,7 @@ type Stored struct {
 type Leader struct {
 	ConfirmDelay   time.Duration `json:"confirm_delay_ns,omitzero"`
 	RepairLostSlot bool          `json:"repair_lost_slot,omitzero"`
+	NoSweep        bool          `json:"no_sweep,omitzero"`
 }
 
 // Found reports whether anything is stored.

@@ -12,6 +12,8 @@ import (
 
 	"github.com/relay/relay/balance"
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/reconcile"
+	"github.com/relay/relay/internal/rowset"
 	"github.com/relay/relay/pump"
 	"github.com/relay/relay/slot"
 )
@@ -60,10 +62,9 @@ func (h *healer) register(registry *prometheus.Registry) {
 func (h *healer) heal(ctx context.Context, seen slot.State, failover bool) (busy bool, err error) {
 	began, create := time.Now(), h.createOptions()
 	create.Failover, create.Timeout = failover, math.MaxInt64 // a new attempt would wait for the same transactions
-	done, err := balance.Heal{
-		Config: balance.Config{Config: h.Config}, Create: create, Log: h.Log,
-		Park: h.options.Pump.Publisher.Park, Retention: h.options.Retention, Timeout: cmp.Or(h.options.Pump.SessionTimeout, 10*time.Second),
-	}.Run(ctx, seen)
+	repair := h.repair()
+	repair.Create = create
+	done, err := repair.Run(ctx, seen)
 	if done != nil {
 		h.report(done, time.Since(began))
 	}
@@ -77,6 +78,24 @@ func (h *healer) heal(ctx context.Context, seen slot.State, failover bool) (busy
 		return false, &pump.FinalError{Err: finding.List{f}.Err()}
 	}
 	return false, err
+}
+
+func (h *healer) repair() balance.Heal {
+	return balance.Heal{
+		Config: balance.Config{Config: h.Config}, Log: h.Log, Sweeps: h.options.sweeps(),
+		Park: h.options.Pump.Publisher.Park, Retention: h.options.Retention, Timeout: cmp.Or(h.options.Pump.SessionTimeout, 10*time.Second),
+	}
+}
+
+// sendLate is for audit.Auditor.SendLate.
+func (h *healer) sendLate(ctx context.Context, rows rowset.Slice, o reconcile.Options) (left uint64, err error) {
+	sent, left, err := h.repair().SendLate(ctx, rows, o)
+	if sent > 0 {
+		h.sent.Add(float64(sent))
+		h.Log.Warn("events were sent after newer ones", "code", finding.EventsLate, "events", sent,
+			"reason", "the repair of the slot had compared only the recent rows, and their created_at is older")
+	}
+	return left, err
 }
 
 func (h *healer) report(done *balance.Plan, took time.Duration) {

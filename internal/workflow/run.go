@@ -38,6 +38,8 @@ type RunOptions struct {
 	Find func(ctx context.Context, in servers.Config, id string) finding.List
 }
 
+func (o RunOptions) sweeps() bool { return o.AuditEvery >= 0 && o.SweepRate >= 0 }
+
 // Validate checks the options without a connection.
 func (p Pipeline) Validate(o RunOptions) error { return p.pumpConfig(o).Validate() }
 
@@ -59,7 +61,7 @@ func (p Pipeline) Run(ctx context.Context, o RunOptions) error {
 		begin()
 		return func() {} // probes are answered between two relays, too
 	}
-	options := setup.Leader{ConfirmDelay: o.Pump.ConfirmDelay, RepairLostSlot: p.RepairLostSlot}
+	options := setup.Leader{ConfirmDelay: o.Pump.ConfirmDelay, RepairLostSlot: p.RepairLostSlot, NoSweep: !o.sweeps()}
 	for f := (&follower{Pipeline: p, known: p.Stored, options: options}); ; {
 		running, stop := context.WithCancelCause(ctx)
 		f.stop = stop
@@ -125,7 +127,7 @@ func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 	f.status, watch.status = relay.Status, relay.Status
 	auditor := &audit.Auditor{
 		Config: p.Config, Every: cmp.Or(o.AuditEvery, audit.DefaultEvery), Relay: relay, Recorder: recorder, Log: p.Log,
-		SweepRate: cmp.Or(o.SweepRate, audit.DefaultSweepRate),
+		SweepRate: cmp.Or(o.SweepRate, audit.DefaultSweepRate), SendLate: healer.sendLate,
 	}
 	m.Audit, m.StreamSettled, m.Hosts = auditor.Summary, watch.settledAt, hosts.findings
 	worker := &retentionWorker{Pipeline: p, age: o.Retention, status: relay.Status}

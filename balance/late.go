@@ -1,0 +1,57 @@
+package balance
+
+import (
+	"context"
+	"errors"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/audit"
+	"github.com/relay/relay/internal/extsort"
+	"github.com/relay/relay/internal/reconcile"
+	"github.com/relay/relay/internal/rowset"
+	"github.com/relay/relay/internal/verdict"
+)
+
+// SendLate is the leader's part of a repair that has compared only a window. It sends the rows of a slice that were never stored
+// and are not parked, and returns how many it has sent and how many others there lack their events. It compares under the repair's
+// lock, so no other repair can have sent them in between.
+func (h Heal) SendLate(ctx context.Context, rows rowset.Slice, o reconcile.Options) (sent, left uint64, err error) {
+	r := Repair{Config: h.Config, Log: h.Log, Paused: h.paused, unattended: true}
+	err = h.leased(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		return compare(ctx, conn, reconcile.Unsent(rows), o, func(ctx context.Context, c *comparison) error {
+			if c.SlotGone {
+				return errors.New("the slot is gone")
+			}
+			duty, err := audit.LoadDuty(ctx, conn, h.Slot.Slot)
+			if left = uint64(c.absent.Len()); err != nil || duty == 0 {
+				return err
+			}
+			return r.sendNeverStored(ctx, conn, c)
+		})
+	})
+	return r.sent, left - min(left, r.sent), err
+}
+
+func (r *Repair) sendNeverStored(ctx context.Context, conn *pgx.Conn, c *comparison) error {
+	all := c.absent.Sorted()
+	c.absent = extsort.New(byLocation, false)
+	defer c.absent.Close()
+	for all.Peek() != nil {
+		if v := all.Pop(); v.Kind == verdict.Missing && !v.Parked {
+			c.absent.Add(v)
+		}
+	}
+	if err := all.Err(); err != nil {
+		return err
+	}
+	chosen, err := c.choose(ctx, conn, "", "")
+	if err != nil {
+		return err
+	}
+	defer chosen.events.Close()
+	if _, err := c.Record(ctx); err != nil { // sending can push the evidence about other rows out of the stream
+		return err
+	}
+	return r.send(ctx, conn, c, chosen, repairOrigin(c.Comparison), c.Rows.End)
+}

@@ -1,0 +1,27 @@
+package healing
+
+import (
+	"reflect"
+	"testing"
+)
+
+func TestEachFactIsAnObstacleOfItsOwn(t *testing.T) {
+	t.Parallel()
+	large := Recovery{Bytes: shortFromBytes + 1}
+	if got := large.Obstacle(); got != "" {
+		t.Fatalf("the ordinary set-up takes the long path: %s", got)
+	}
+	seen := map[string]string{"": "no fact"}
+	for i, field := range reflect.VisibleFields(reflect.TypeFor[Recovery]()) {
+		r := large
+		if value := reflect.ValueOf(&r).Elem().Field(i); value.Kind() == reflect.Bool {
+			value.SetBool(true)
+		} else {
+			value.SetInt(shortFromBytes)
+		}
+		if other, same := seen[r.Obstacle()]; same {
+			t.Errorf("%s has the reason of %s: %q", field.Name, other, r.Obstacle())
+		}
+		seen[r.Obstacle()] = field.Name
+	}
+}

@@ -1,0 +1,278 @@
+package test
+
+import (
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/relay/relay/internal/rowset"
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
+)
+
+const (
+	fullRows  = 32_000 // of a block each: just over the size at which a repair takes the short path
+	fastSweep = "--audit-sweep-rate=10GB"
+	slowSweep = "--audit-sweep-rate=2MB"
+	longAgo   = "now() - interval '1 h'"
+
+	position = `(SELECT value FROM relay_state.slots WHERE section = 'position')`
+	hasPoint = `EXISTS (SELECT FROM relay_state.slots WHERE section = 'horizon' AND (value -> 'point' ->> 'sequence')::int >= $1)`
+	hasDuty  = `EXISTS (SELECT FROM relay_state.slots WHERE section = 'duty' AND value ->> 'since' <> '0')`
+)
+
+// fullScene has a server of its own, since a new slot waits for the transactions of all databases, and a swept table of old rows.
+func fullScene(t *testing.T) (*scene, *sandbox.Postgres) {
+	t.Helper()
+	pg := ownPostgres(t, nil)
+	s := newScene(t, harness.Config{Postgres: pg, DDL: []string{
+		`CREATE TABLE outbox (id uuid PRIMARY KEY, topic text, payload jsonb, created_at timestamptz, filler text DEFAULT repeat('x', 800))
+			WITH (fillfactor = 10, autovacuum_enabled = false)`,
+		`CREATE INDEX ON outbox (created_at)`,
+	}})
+	s.addHistory(fullRows)
+	return s, pg
+}
+
+// addHistory delivers rows as if that had been days ago, and waits for a clean sweep.
+func (s *scene) addHistory(rows int) {
+	s.t.Helper()
+	s.createdAt = "now() - interval '3 d' + i * interval '1 s'"
+	s.deliver(rows, noAudit)
+	s.createdAt = "now()"
+	s.awaitReceipts()
+	s.stop()
+	s.Exec(`DELETE FROM relay_state.slots WHERE section IN ('audit', 'position', 'horizon')`) // they show the rows as backdated
+	s.Exec(`ANALYZE outbox`)
+	s.deliver(1, auditOften, fastSweep)
+	s.await(hasPoint, s.written)
+	s.stop()
+}
+
+// blocksRead returns PostgreSQL's count for the outbox and the ledger, with their indexes, once no relay runs.
+func (s *scene) blocksRead() int {
+	s.t.Helper()
+	s.stop()
+	s.await(`NOT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type IN ('client backend', 'walsender') AND pid <> pg_backend_pid())`)
+	n, err := strconv.Atoi(s.text(`SELECT sum(heap_blks_read + heap_blks_hit + idx_blks_read + idx_blks_hit)
+		FROM pg_statio_user_tables WHERE relname IN ('outbox', 'ledger')`))
+	s.must(err)
+	return n
+}
+
+// reconnect makes PostgreSQL report what the test's own session has read, which an idle session can put off for seconds.
+func (s *scene) reconnect() {
+	s.t.Helper()
+	s.must(s.Conn.Close(s.t.Context()))
+	s.Conn = connect(s.t, s.World)
+}
+
+// resumesShort starts a relay whose audit does not get to its first turn, and waits until it has caught up.
+func (s *scene) resumesShort() {
+	s.t.Helper()
+	s.relay = s.Start(healing, "--audit-sweep-rate=1kB")
+	s.relay.WaitLog("compared=window")
+	s.relay.WaitLog("msg=leading")
+	s.WaitConfirmed()
+}
+
+// expectOnce checks by the stream alone that it has every event once, and which ones come last.
+func (s *scene) expectOnce(last ...int) {
+	s.t.Helper()
+	if got := s.lastSequence(); got != uint64(s.written) {
+		s.t.Fatalf("the stream has stored %d messages for %d events", got, s.written)
+	}
+	for i, event := range last {
+		m, err := s.Stream().GetMsg(s.t.Context(), uint64(s.written-len(last)+1+i))
+		s.must(err)
+		if got := m.Header.Get("Nats-Msg-Id"); got != eventID(event) {
+			s.t.Errorf("sequence %d has %s, want event %d", m.Sequence, got, event)
+		}
+	}
+}
+
+func TestRecoveryReadsNoMoreOfALargerTable(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s, _ := fullScene(t)
+	repair := func() int {
+		says(t, "doctor", answer(s.World, "doctor", "--json"), "would read the rows created since")
+		s.loseSlot(20)
+		s.reconnect()
+		before := s.blocksRead()
+		s.resumesShort()
+		s.expectOnce(s.written-1, s.written)
+		return s.blocksRead() - before
+	}
+	small := repair()
+	s.addHistory(2 * fullRows)
+	large := repair()
+	t.Logf("%d blocks of %d rows, %d of three times as many", small, fullRows, large)
+	if small == 0 || small > fullRows/20 || large > small*3/2 {
+		t.Errorf("the repair has read %d blocks, and %d at three times the rows", small, large)
+	}
+}
+
+// The steps follow each other, because the table takes a while to fill.
+func TestShortPath(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	release := buildPrograms(t, sourceOf(t, "d06f5ec")).relay
+	s, _ := fullScene(t)
+	loseBackdated := func() (event int) {
+		s.stop()
+		s.createdAt = "now() - interval '4 d'" // the sweep comes to it last
+		s.write(1)
+		s.createdAt, event = "now()", s.written
+		s.loseSlot(1)
+		return event
+	}
+	finishDuty := func(late int) {
+		s.stop()
+		s.run(auditOften, fastSweep) // the duty needs no flag
+		s.relay.WaitLog(fmt.Sprintf("code=events_late events=%d", late))
+		s.await(`NOT ` + hasDuty)
+		s.deliver(1)
+		s.await(hasPoint, s.written)
+		if log := s.relay.Log(); strings.Contains(log, "level=ERROR") {
+			t.Errorf("late events have raised an alarm:\n%s", log)
+		}
+		s.stop()
+	}
+
+	t.Log("a standby has the row of a message, and lacks its receipt")
+	state := s.text(`SELECT max(id) FROM relay_state.ledger`)
+	s.createdAt = longAgo
+	s.deliver(1, "--audit-every=1h")
+	s.createdAt = "now()"
+	s.awaitReceipts()
+	s.loseSlot(1)
+	s.Exec(`DELETE FROM relay_state.ledger WHERE id > $1::text::bigint`, state)
+	s.resumesShort()
+	says(t, "the log", s.relay.Log(), "sent=1 rolled_back=0")
+	s.expectOnce(s.written-1, s.written)
+
+	t.Log("the duty outlasts a kill and a second repair, and a new leader continues the sweep")
+	first := loseBackdated()
+	s.resumesShort()
+	s.relay.Crash()
+	second := loseBackdated()
+	s.resumesShort()
+	s.stop()
+	s.run(auditOften, slowSweep)
+	s.await(`coalesce((` + position + ` -> 'sweep' ->> 'rows')::int > 0, false)`)
+	s.stop()
+	began := s.text(position + ` -> 'sweep' -> 'origin' ->> 'at'`)
+	rows := s.text(position + ` -> 'sweep' ->> 'rows'`)
+	_, status, _ := s.Do("status", "--relay=")
+	if !regexp.MustCompile(`sweep +about \d+ % done, .*completing a repair`).MatchString(status) {
+		t.Errorf("status does not show the sweep:\n%s", status)
+	}
+	s.run(auditOften, slowSweep)
+	s.await(`(`+position+` -> 'sweep' ->> 'rows')::int > $1::text::int`, rows)
+	if now := s.text(position + ` -> 'sweep' -> 'origin' ->> 'at'`); now != began {
+		t.Errorf("the sweep of %s has begun again at %s", began, now)
+	}
+	finishDuty(2)
+	s.expectOnce(first, second, s.written)
+
+	t.Log("release 0.5.0 keeps and reports what is unsent")
+	unsent := loseBackdated()
+	s.resumesShort()
+	s.stop()
+	old := s.StartProgram(release, "run", "--listen=", auditOften, fastSweep, "--retention=84h")
+	old.WaitLog("code=events_missing events=1")
+	old.Stop()
+	if s.text(`EXISTS (SELECT FROM outbox WHERE id = $1)`, eventID(unsent)) != "true" {
+		t.Fatal("the unsent row is gone")
+	}
+	s.repairs(1)
+	s.expectOnce(unsent)
+
+	t.Log("without a duty the audit only reports, and that withdraws the point")
+	s.deliver(1, auditOften, fastSweep)
+	s.await(`NOT ` + hasDuty)
+	s.await(hasPoint, s.written)
+	s.writeUnpublished(1)
+	s.relay.WaitLog("code=events_missing events=1")
+	s.await(`NOT `+hasPoint, 0)
+	says(t, "doctor", answer(s.World, "doctor", "--json"), "would read the whole table")
+	s.stop()
+	s.repairs(1)
+}
+
+func TestBackdatingWidensTheWindow(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s, pg := fullScene(t)
+	s.createdAt = longAgo
+	s.deliver(1, auditOften)
+	s.await(hasPoint+` AND (`+position+` -> 'backdating') IS NOT NULL`, s.written)
+	s.await(`(SELECT (value -> 'point' ->> 'backdating_ns')::bigint > 3e12 FROM relay_state.slots WHERE section = 'horizon')`)
+	s.loseSlot(2)
+	s.createdAt = "NULL"
+	s.write(1)
+	s.resumesShort()
+	s.expectOnce(s.written-2, s.written-1, s.written)
+
+	t.Log("a slot that stays after a crash")
+	s.stop()
+	s.Exec(`DELETE FROM relay_state.slots WHERE section = 'duty'`)
+	s.createdAt = "now()"
+	s.deliver(1)
+	s.stop()
+	s.write(1)
+	stopPostgres(t, pg, sandbox.Immediate, harness.Limit)
+	startPostgres(t, pg, s.World)
+	s.resumesShort()
+	s.await(hasDuty)
+	s.expectOnce(s.written)
+}
+
+// After a pause of the audit, the new rows are more than one slice.
+func TestAuditCatchesUpInSlices(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{})
+	s.auditNewRow("outbox")
+	s.stop()
+	s.createdAt = "clock_timestamp()"
+	s.writeUnpublished(1)
+	s.deliver(rowset.SliceRows*3/2, "--audit-every=1h", noSweep)
+	s.stop()
+	s.writeUnpublished(1)
+	s.run(auditOften, noSweep)
+	s.relay.WaitLog("code=events_missing events=2")
+}
+
+func TestRepairNamesTheWALCap(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{Postgres: ownPostgres(t, map[string]string{"max_slot_wal_keep_size": "32MB"})})
+	s.loseSlot(2)
+	writer := connect(t, s.World)
+	var once sync.Once
+	s.NATSProxy.OnNATS(func(m sandbox.NATSMessage) sandbox.Action {
+		if m.Subject == s.Subject("a") {
+			once.Do(func() {
+				for range 5 {
+					if _, err := writer.Exec(t.Context(), `SELECT pg_logical_emit_message(false, '', ''), pg_switch_wal(); CHECKPOINT`); err != nil {
+						t.Error(err)
+					}
+				}
+			})
+		}
+		return sandbox.Forward
+	})
+	said := answer(s.World, "repair", "--yes")
+	fix := regexp.MustCompile(`ALTER SYSTEM [^;]*;`).FindString(said)
+	if says(t, "repair", said, "max_slot_wal_keep_size (32 MB)"); fix == "" {
+		t.Fatalf("no statement in:\n%s", said)
+	}
+	s.Exec(fix)
+	s.expect(0, reply{"sent": 0, "slot_created": true}, "repair", "--yes")
+	s.ExpectIDs(eventIDs(1, 2))
+}
