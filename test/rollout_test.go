@@ -27,12 +27,23 @@ type rollout struct {
 	rounds int // an event for each aggregate
 }
 
-// A replica of release 0.4.0 and a present one work side by side, in a rollout and in a rollback. Every partition is served after
+// A replica of a release and a present one work side by side, in a rollout and in a rollback. Every partition is served after
 // each step, a queue that one version has held is released by the other, and each aggregate keeps its order.
 func TestRollout(t *testing.T) {
 	sandbox.Long(t)
 	t.Parallel()
-	source := sourceOf(t, "da115ac")
+	oldTables, err := os.ReadFile("../inbox/testdata/tables-0.4.0.sql")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Run("0.4.0", func(t *testing.T) { rollOut(t, "da115ac", string(oldTables)) })
+	t.Run("0.5.0", func(t *testing.T) { rollOut(t, "d06f5ec", inbox.DDL()) })
+}
+
+func rollOut(t *testing.T, release, oldTables string) {
+	t.Helper()
+	t.Parallel()
+	source := sourceOf(t, release)
 	if err := os.CopyFS(filepath.Join(source, "test/testdata/replica"), os.DirFS("testdata/replica")); err != nil {
 		t.Fatal(err)
 	}
@@ -41,12 +52,8 @@ func TestRollout(t *testing.T) {
 		programs[version] = filepath.Join(t.TempDir(), "replica")
 		execute(t, dir, "go", "build", "-ldflags=-s", "-o", programs[version], "./test/testdata/replica")
 	}
-	oldTables, err := os.ReadFile("../inbox/testdata/tables-0.4.0.sql")
-	if err != nil {
-		t.Fatal(err)
-	}
 	r := &rollout{t: t, World: harness.New(t, harness.Config{NoSlot: true, DDL: []string{
-		string(oldTables), `CREATE TABLE effects (n bigserial, aggregate_id text, sequence bigint, replica text); CREATE TABLE refused (event_id text)`,
+		oldTables, `CREATE TABLE effects (n bigserial, aggregate_id text, sequence bigint, replica text); CREATE TABLE refused (event_id text)`,
 	}})}
 
 	stop := r.start(programs["old"], "old 1")
@@ -73,7 +80,7 @@ func TestRollout(t *testing.T) {
 	}
 	stop()
 	var effects, misplaced int
-	err = r.Conn.QueryRow(t.Context(), `SELECT count(*), count(*) FILTER (WHERE sequence <> due)
+	err := r.Conn.QueryRow(t.Context(), `SELECT count(*), count(*) FILTER (WHERE sequence <> due)
 		FROM (SELECT sequence, row_number() OVER (PARTITION BY aggregate_id ORDER BY n) due FROM effects) e`).Scan(&effects, &misplaced)
 	if want := r.rounds * rolloutAggregates; err != nil || effects != want || misplaced > 0 {
 		t.Errorf("%d effects of %d events, %d out of order: %v", effects, want, misplaced, err)
