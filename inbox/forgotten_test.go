@@ -72,6 +72,7 @@ func TestExpiryAfterDelivery(t *testing.T) {
 
 func TestExpiredMessagesInMemory(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	behind := func(t *testing.T) (*market, *running) {
 		t.Helper()
 		t.Parallel()
@@ -120,6 +121,7 @@ func TestStopRecordsExpiredMessages(t *testing.T) {
 
 func TestRaisedWindowIsNoOverflow(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t, func(c *jetstream.ConsumerConfig) { c.MaxAckPending = 2 })
 	broken := set()
 	r := m.start(Config{Concurrency: 1, Attempts: 1000, MaxPause: DefaultFirstPause, Handle: failing(broken)})

@@ -125,6 +125,7 @@ func TestServeLeavesASilentBroker(t *testing.T) {
 // An old replica must not take away the subjects that a new one has added.
 func TestServeOnlyAddsSubjects(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	m := openMarket(t, func(c *jetstream.ConsumerConfig) { c.FilterSubject, c.MaxAckPending = c.Durable+".old", 77 })
 	both := []string{m.name + ".old", m.name + ".x"}
 	newer := m.serve(Service{Subjects: both})
@@ -179,6 +180,7 @@ func TestServePartitions(t *testing.T) {
 
 func TestServeBesideOlderTables(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	t.Run("a role that may not add the others", func(t *testing.T) {
 		t.Parallel()
 		m := openMarket(t)

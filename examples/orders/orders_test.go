@@ -131,6 +131,7 @@ func TestOrdersAreShipped(t *testing.T) {
 // An order and its event commit together or not at all.
 func TestOrderHTTP(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := openShop(t)
 	server := httptest.NewServer(s.orders.Handler())
 	defer server.Close()

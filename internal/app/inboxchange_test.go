@@ -70,6 +70,7 @@ func (b *billing) deploy(filters int) (stop func()) {
 // What a filter has left out is not lost, and is not redelivered. What was lost under any of the filters is.
 func TestVerifyFollowsTheFilter(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := withOldRefunds(t)
 	b.filter("placed", "refunded")
 	stop := b.deploy(2)
@@ -94,6 +95,7 @@ func TestVerifyFollowsTheFilter(t *testing.T) {
 // Records under an earlier name count, and a missing one is lost.
 func TestVerifyFollowsTheName(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := withOldRefunds(t)
 	b.name = "invoicing"
 	b.serve("")
@@ -110,6 +112,7 @@ func TestVerifyFollowsTheName(t *testing.T) {
 // Version 0.4.0 has recorded no filter. verify says so and prints only a dry run, until the manual's statement supplies it.
 func TestVerifyWithoutTheEarlierFilter(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	b := withOldRefunds(t)
 	b.exec(`ALTER TABLE inbox_consumers DROP history`)
 	b.filter("placed", "refunded")
@@ -160,6 +163,7 @@ func (b *billing) statementOf(name, with string) string {
 // A service whose partitions or filter do not fit the subject is not balanced, although it has handled all that it got.
 func TestVerifyComparesTheSubject(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := newWorld(t)
 	b, prefix := newBilling(w, w.database, inbox.ConsumerConfig("billing")), strings.ToLower(w.stream)
 	b.filter("order.>")
@@ -185,6 +189,7 @@ func TestVerifyComparesTheSubject(t *testing.T) {
 // Each command works again and again behind a pooler that keeps no prepared statements.
 func TestInboxCommandsBehindAPooler(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := newWorld(t)
 	b := newBilling(w, w.database, inbox.ConsumerConfig("billing"))
 	b.startRelay()
@@ -215,6 +220,7 @@ func TestInboxCommandsBehindAPooler(t *testing.T) {
 // A running consumer of a quiet subject has missed nothing. A stopped one has not either, as long as it was caught up.
 func TestQuietConsumerIsNotExpired(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := newWorld(t)
 	b := newBilling(w, w.database, inbox.ConsumerConfig("billing"))
 	b.filter("refunded")

@@ -43,6 +43,7 @@ func relayOnTerminal(t *testing.T, environ []string, args string) string {
 
 func TestDeadLettersAreCountedOnATerminal(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := &world{t: t, database: sandbox.Database(t)}
 	w.reconnect()
 	w.exec(inbox.DDL() + `

@@ -50,6 +50,7 @@ func (b *billing) await(condition string) {
 // Both ways of the manual rebuild a read model that has dead, held and discarded events.
 func TestReplayOfTheManual(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := newWorld(t)
 	b := newBilling(w, w.database, inbox.ConsumerConfig("billing"))
 	b.startRelay()
@@ -79,6 +80,7 @@ func TestReplayOfTheManual(t *testing.T) {
 // JetStream counts a message that expires after its delivery as acked, so only the consumer can tell verify of it.
 func TestVerifyReportsExpiryAfterDelivery(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w := newWorld(t)
 	b := newBilling(w, w.database, inbox.ConsumerConfig("billing"))
 	b.startRelay()
