@@ -16,7 +16,7 @@ import (
 const (
 	fullRows  = 32_000 // of a block each: just over the size at which a repair takes the short path
 	fastSweep = "--audit-sweep-rate=10GB"
-	slowSweep = "--audit-sweep-rate=2MB"
+	slowSweep = "--audit-sweep-rate=100kB" // a leader gets through one slice
 	longAgo   = "now() - interval '1 h'"
 
 	position = `(SELECT value FROM relay_state.slots WHERE section = 'position')`
