@@ -25,10 +25,12 @@ const failoverVersion = 170000
 // CreateOptions are the options of Create. The zero value means the documented defaults.
 type CreateOptions struct {
 	Failover bool          // PostgreSQL copies the slot to standbys (17+)
-	Timeout  time.Duration // for everything but the count of earlier rows; 0: DefaultCreateTimeout
+	Timeout  time.Duration // for creating the slot, and for each step of the count of earlier rows; 0: DefaultCreateTimeout
 	// OnWait gets, about once a second, the transactions that the slot waits for, oldest first. It runs on Create's
 	// goroutine and must not block. May be nil.
 	OnWait func(waitingFor []Transaction)
+	// OnCount gets the number of earlier rows so far while a large table is counted. May be nil.
+	OnCount func(table outbox.Table, rows int64)
 	// OnFirstServed gets the tables that no relay has served before, and a connection that sees their pre-existing rows. Its
 	// error becomes Created.EarlierUnknown. May be nil.
 	OnFirstServed func(ctx context.Context, rows *pgx.Conn, tables []outbox.Table) error
@@ -84,7 +86,7 @@ func Create(ctx context.Context, cc *pgx.ConnConfig, cfg Config, o CreateOptions
 				return created, err
 			}
 		}
-		err := c.join(bounded, &created)
+		err := c.join(ctx, bounded, &created)
 		return created, err
 	}
 	if created.PublicationCreated, err = c.ensurePublication(bounded); err != nil {

@@ -14,8 +14,6 @@ import (
 // countEarlier counts the rows that the slot does not deliver, in the slot's snapshot. If that fails, the slot is still
 // good.
 func (c *creation) countEarlier(ctx context.Context, snapshot string, created *Created) {
-	ctx, cancel := context.WithTimeout(ctx, c.opts.Timeout)
-	defer cancel()
 	n, resend, err := c.countIn(ctx, snapshot)
 	if err != nil {
 		created.EarlierUnknown = err
@@ -46,11 +44,11 @@ func (s State) unserved(tables []outbox.Table) []outbox.Table {
 	return slices.DeleteFunc(slices.Clone(tables), func(t outbox.Table) bool { return !served[t.String()].IsZero() })
 }
 
-// countRows counts the rows of some tables, and shows them to OnFirstServed.
+// countRows counts the rows of some tables, and shows them to OnFirstServed. Call it in a transaction.
 func (c *creation) countRows(ctx context.Context, tables []outbox.Table) (all int64, err error) {
 	for _, table := range tables {
-		var n int64
-		if err := c.conn.QueryRow(ctx, "SELECT count(*) FROM "+table.SQL(), pgx.QueryExecModeExec).Scan(&n); err != nil {
+		n, err := c.countTable(ctx, table)
+		if err != nil {
 			return all, fmt.Errorf("count earlier rows: %w", err)
 		}
 		all += n
@@ -59,4 +57,28 @@ func (c *creation) countRows(ctx context.Context, tables []outbox.Table) (all in
 		err = c.opts.OnFirstServed(ctx, c.conn, c.unserved)
 	}
 	return all, err
+}
+
+// countStep is the number of rows that one statement counts.
+const countStep = 100_000
+
+// countTable applies the timeout to each step, so that a lock or a silent server ends the count, and the table's size does not.
+func (c *creation) countTable(ctx context.Context, table outbox.Table) (rows int64, err error) {
+	step := func(statement string) (int64, error) {
+		ctx, cancel := context.WithTimeout(ctx, c.opts.Timeout)
+		defer cancel()
+		tag, err := c.conn.Exec(ctx, statement)
+		return tag.RowsAffected(), err
+	}
+	_, err = step("DECLARE earlier NO SCROLL CURSOR FOR SELECT FROM " + table.SQL())
+	for moved := int64(countStep); err == nil && moved == countStep; rows += moved {
+		if rows > 0 && c.opts.OnCount != nil {
+			c.opts.OnCount(table, rows)
+		}
+		moved, err = step(fmt.Sprintf("MOVE %d IN earlier", countStep))
+	}
+	if err == nil {
+		_, err = step("CLOSE earlier")
+	}
+	return rows, err
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/pgtext"
 	"github.com/relay/relay/outbox"
 )
 
@@ -51,12 +50,12 @@ func (c *creation) publish(ctx context.Context) (added []outbox.Table, err error
 
 // join lets an existing slot deliver the tables that it does not deliver yet, and records since when. Rows that are there
 // already may never come through the slot: until somebody has looked after them, retention keeps all rows that were created
-// before.
-func (c *creation) join(ctx context.Context, created *Created) error {
-	if err := c.announce(ctx); err != nil {
+// before. bounded limits all but the count of those rows.
+func (c *creation) join(ctx, bounded context.Context, created *Created) error {
+	if err := c.announce(bounded); err != nil {
 		return err
 	}
-	added, err := c.publish(ctx)
+	added, err := c.publish(bounded)
 	if err != nil {
 		return err
 	}
@@ -80,18 +79,19 @@ func (c *creation) join(ctx context.Context, created *Created) error {
 		return nil
 	}
 	if len(added) > 0 {
-		if err := c.outlast(ctx); err != nil {
-			return c.failed(ctx, "wait for older transactions", err)
+		if err := c.outlast(bounded); err != nil {
+			return c.failed(bounded, "wait for older transactions", err)
 		}
 	}
-	if c.state, err = Inspect(ctx, c.conn, c.cfg); err != nil {
+	if c.state, err = Inspect(bounded, c.conn, c.cfg); err != nil {
 		return err
 	}
 	var rows int64
-	uncounted := pgtext.Apply(ctx, c.conn.PgConn(), "SET row_security = off;") // a policy must not hide rows from the count
-	if uncounted == nil {
-		rows, uncounted = c.countRows(ctx, created.Joined)
-	}
+	options := pgx.TxOptions{BeginQuery: "BEGIN; SET LOCAL row_security = off"} // a policy must not hide rows from the count
+	uncounted := pgx.BeginTxFunc(ctx, c.conn, options, func(pgx.Tx) (err error) {
+		rows, err = c.countRows(ctx, created.Joined)
+		return err
+	})
 	empty := uncounted == nil && rows == 0
 	err = c.changeRecord(ctx, created, func(m *Mark) {
 		b, has := m.Slots[c.cfg.Slot]

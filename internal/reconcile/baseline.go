@@ -15,8 +15,8 @@ import (
 )
 
 // Baseline records the rows that tables have when relay begins to serve them. rows sees exactly those rows. A table that has
-// a baseline keeps it: what a second slot does not deliver is a gap.
-func Baseline(ctx context.Context, cfg servers.Config, rows *pgx.Conn, tables []outbox.Table) error {
+// a baseline keeps it: what a second slot does not deliver is a gap. progress gets a table's rows so far after each chunk.
+func Baseline(ctx context.Context, cfg servers.Config, rows *pgx.Conn, tables []outbox.Table, progress func(outbox.Table, int64)) error {
 	err := cfg.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		if err := state.Ensure(ctx, conn, cfg.Slot.Publication); err != nil {
 			return err
@@ -33,7 +33,7 @@ func Baseline(ctx context.Context, cfg servers.Config, rows *pgx.Conn, tables []
 			fresh := slices.Contains(tables, one.Table) && !slices.Contains(known, one.Table.String())
 			first = first && fresh
 			if fresh && err == nil {
-				err = writeEntries(ctx, l, rows, rowset.TableOf(one, s))
+				err = writeEntries(ctx, l, rows, rowset.TableOf(one, s), progress)
 				claims = append(claims, ledger.Chunk{Baseline: one.Table.String()})
 			}
 		}
@@ -50,11 +50,14 @@ func Baseline(ctx context.Context, cfg servers.Config, rows *pgx.Conn, tables []
 	return optional(err)
 }
 
-func writeEntries(ctx context.Context, l ledger.Ledger, rows *pgx.Conn, t rowset.Table) error {
+func writeEntries(ctx context.Context, l ledger.Ledger, rows *pgx.Conn, t rowset.Table, progress func(outbox.Table, int64)) error {
 	var chunk ledger.Chunk
+	var written int64
 	err := t.Scan(ctx, rows, "true", func(r rowset.Row) (err error) {
 		if chunk.Add(ledger.Entry{Key: r.Key, Kind: ledger.Earlier, Committed: r.Created}, r.Created); chunk.Len() == ledger.ChunkEntries {
 			chunk, err = ledger.Chunk{}, l.Write(ctx, chunk)
+			written += ledger.ChunkEntries
+			progress(t.Table, written)
 		}
 		return err
 	})

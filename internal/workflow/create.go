@@ -14,7 +14,6 @@ import (
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/quote"
-	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/outbox"
@@ -142,9 +141,7 @@ func (p Pipeline) createSlot(ctx context.Context, timeout time.Duration) (slot.C
 func (p Pipeline) createOptions() slot.CreateOptions {
 	return slot.CreateOptions{
 		Failover: p.Failover, OnWait: p.tellWaiting(),
-		OnFirstServed: func(ctx context.Context, rows *pgx.Conn, tables []outbox.Table) error {
-			return reconcile.Baseline(ctx, p.Config, rows, tables)
-		},
+		OnCount: p.tellRows("count"), OnFirstServed: p.listEarlier,
 	}
 }
 
