@@ -85,7 +85,7 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 3
           resources:
-            requests: {cpu: 100m, memory: 160Mi}
+            requests: {cpu: 100m, memory: 160Mi, ephemeral-storage: 1Gi}
             # The relay sets its own GOMEMLIMIT to RELAY_WINDOW_BYTES + 64 MiB, 128 MiB here. Do not set GOMEMLIMIT, and leave
             # room above it for one event larger than the window. There is no CPU limit: the relay works on one
             # processor, and a throttled relay would look like a slow broker.
@@ -98,7 +98,9 @@ spec:
             - name: secret
               mountPath: /etc/relay
               readOnly: true
-            # A comparison sorts here: up to 250 bytes for each row of the outbox.
+            # Comparisons sort here. On an indexed outbox a leader works in slices, which need tens of MB. A comparison of all
+            # rows, as in the repair Jobs, needs up to 250 bytes a row, so raise ephemeral-storage above 4 million rows. The
+            # volume has no sizeLimit, since exceeding one would evict the relay.
             - name: tmp
               mountPath: /tmp
       volumes:
