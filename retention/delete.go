@@ -35,13 +35,13 @@ const deleteSQL = `DELETE FROM ONLY %s WHERE ctid OPERATOR(pg_catalog.=) ANY ($1
 
 func (p *pruner) deleteRows(ctx context.Context, c *reconcile.Comparison, rows *extsort.Sorter[rowset.Row]) error {
 	if p.DryRun {
-		p.result.Rows = int64(rows.Len())
+		p.result.Rows += int64(rows.Len())
 		return nil
 	}
-	if err := pgtext.Apply(ctx, p.conn.PgConn(), pgtext.Reset()+"RESET row_security;"); err != nil { // for the user's triggers
+	if err := pgtext.Apply(ctx, p.conn.PgConn(), pgtext.Reset()+forOthers); err != nil { // for the user's triggers
 		return wrap("prepare the session", err)
 	}
-	sorted, failed := rows.Sorted(), uint32(0)
+	sorted := rows.Sorted()
 	for piece := make([]rowset.Row, 0, pieceRows); sorted.Peek() != nil; {
 		first := *sorted.Peek()
 		for piece = piece[:0]; len(piece) < pieceRows && sorted.Peek() != nil && sorted.Peek().Heap == first.Heap; {
@@ -49,13 +49,13 @@ func (p *pruner) deleteRows(ctx context.Context, c *reconcile.Comparison, rows *
 		}
 		t := c.Rows.Tables[first.Source]
 		i := slices.IndexFunc(t.Heaps, func(h rowset.Heap) bool { return h.OID == first.Heap })
-		if i < 0 || first.Heap == failed { // a partition that was attached meanwhile waits for the next pass
+		if i < 0 || p.failed[first.Heap] { // a partition that was attached meanwhile waits for the next pass
 			continue
 		}
 		began := time.Now()
 		if err := p.deletePiece(ctx, t.Heaps[i], piece); err != nil {
 			p.fail(t.Table, err)
-			failed = first.Heap
+			p.failed[first.Heap] = true
 		}
 		if err := servers.Pause(ctx, restFactor*min(time.Since(began), time.Second)); err != nil {
 			return err

@@ -5,6 +5,10 @@
 // counted. Where no leader has written receipts, the slot stands in for them as long as system, timeline, publication and
 // stream are unchanged: see [Result.Rule].
 //
+// With indexes on created_at and the id, a pass goes through the old rows in slices, oldest first. It compares each with the
+// evidence from its time, and deletes before it reads the next. It stores no position: what is left is what has to be done.
+// A row that this evidence does not settle needs the whole ledger, unless a [Memo] has the answer.
+//
 // Rows are deleted in small transactions, and only in the version that was compared. A partition by created_at is detached
 // concurrently and dropped once all its rows may go.
 //

@@ -11,6 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/pgtext"
@@ -24,16 +25,20 @@ import (
 type partition struct {
 	parent, table outbox.Table
 	bound         string // FOR VALUES ...; empty once it is detached
+	from, until   int64  // its range in Unix microseconds, if it has a bound
 	young         bool   // its range reaches past the age
 	pending       bool   // it is half detached
 	besideDefault bool   // a default partition forbids detaching it concurrently
 	settled       digest // of the rows that may go
+	done          bool   // this pass has tried to drop it
 }
 
 // digest stands for a set of row versions. An insert or an update changes it.
 type digest struct{ rows, xmins int64 }
 
-func (d *digest) add(r rowset.Row) { d.rows, d.xmins = d.rows+1, d.xmins+int64(r.Xmin) }
+func digestOf(r rowset.Row) digest { return digest{1, int64(r.Xmin)} }
+
+func (d digest) plus(other digest) digest { return digest{d.rows + other.rows, d.xmins + other.xmins} }
 
 // detaching begins the comment of a partition while relay removes it. The rest names parent and partition, so a table that
 // somebody has renamed or copied is not relay's. An earlier release wrote only this part: on a detached table that counts
@@ -52,13 +57,15 @@ const partitionsSQL = `
 		WHERE d.objsubid = 0 AND (d.description = $3::text || ': ' || $4::text || ' ' || c.relname OR d.description = $3::text
 			AND (c.relispartition OR c.relnamespace = parent.relnamespace AND regexp_replace(c.relname, '_p[0-9]{8}$', '') = parent.relname)))
 	SELECT c.oid, n.nspname::text, c.relname::text, coalesce(bound, ''), coalesce(until > $5, false),
-		coalesce(i.inhdetachpending, false), pt.partdefid <> 0
+		coalesce(i.inhdetachpending, false), pt.partdefid <> 0, since, until
 	FROM pg_partitioned_table pt JOIN pg_attribute a ON a.attrelid = pt.partrelid AND a.attnum = pt.partattrs[0],
 		pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace LEFT JOIN pg_inherits i ON i.inhrelid = c.oid,
 		pg_get_expr(CASE WHEN i.inhparent = $1::oid THEN c.relpartbound END, c.oid) AS bound,
-		substring(bound FROM 'TO \(''([^'']+)''\)') AS upper,
-		LATERAL (SELECT CASE a.atttypid WHEN 'timestamptz'::regtype THEN upper::timestamptz
-			WHEN 'timestamp'::regtype THEN upper::timestamp AT TIME ZONE 'UTC' END) AS u (until)
+		substring(bound FROM 'FROM \(''([^'']+)''\)') AS lower, substring(bound FROM 'TO \(''([^'']+)''\)') AS upper,
+		LATERAL (SELECT CASE a.atttypid WHEN 'timestamptz'::regtype THEN lower::timestamptz
+				WHEN 'timestamp'::regtype THEN lower::timestamp AT TIME ZONE 'UTC' END,
+			CASE a.atttypid WHEN 'timestamptz'::regtype THEN upper::timestamptz
+				WHEN 'timestamp'::regtype THEN upper::timestamp AT TIME ZONE 'UTC' END) AS u (since, until)
 	WHERE pt.partrelid = $1::oid AND pt.partstrat = 'r' AND pt.partnatts = 1 AND a.attname = $2 AND c.relkind = 'r'
 		AND (i.inhparent = $1::oid AND NOT i.inhdetachpending AND until IS NOT NULL
 			OR c.oid IN (SELECT oid FROM marked) AND (i.inhparent IS NULL OR i.inhparent = $1::oid AND i.inhdetachpending))`
@@ -69,7 +76,10 @@ func (p *pruner) findPartitions(ctx context.Context, t rowset.Table) error {
 	}
 	rows, _ := p.conn.Query(ctx, partitionsSQL, t.Catalog.OID, outbox.ColumnCreatedAt, detaching, t.Table.String(), p.before)
 	oid, q := uint32(0), partition{parent: t.Table}
-	_, err := pgx.ForEachRow(rows, []any{&oid, &q.table.Schema, &q.table.Name, &q.bound, &q.young, &q.pending, &q.besideDefault}, func() error {
+	var from, until pgtype.Timestamptz
+	columns := []any{&oid, &q.table.Schema, &q.table.Name, &q.bound, &q.young, &q.pending, &q.besideDefault, &from, &until}
+	_, err := pgx.ForEachRow(rows, columns, func() error {
+		q.from, q.until = microsecondsOr(from, rowset.Earliest), microsecondsOr(until, rowset.Latest)
 		p.partitions[oid] = new(q)
 		if t.From = q.table; q.pending || q.bound == "" {
 			p.leftovers = append(p.leftovers, t)
@@ -79,17 +89,27 @@ func (p *pruner) findPartitions(ctx context.Context, t rowset.Table) error {
 	return wrap("list the partitions", err)
 }
 
+// microsecondsOr returns a bound in Unix microseconds, or else open.
+func microsecondsOr(bound pgtype.Timestamptz, open int64) int64 {
+	if !bound.Valid || bound.InfinityModifier != pgtype.Finite {
+		return open
+	}
+	return bound.Time.UnixMicro()
+}
+
 // errNeeded means that a partition has a row that must stay.
 var errNeeded = errors.New("the partition is still needed")
 
-// dropPartitions begins with the one that is half detached, since PostgreSQL allows only one at a time.
-func (p *pruner) dropPartitions(ctx context.Context) {
+// dropPartitions drops those old partitions whose rows have all been compared. It begins with the one that is half detached,
+// since PostgreSQL allows only one at a time.
+func (p *pruner) dropPartitions(ctx context.Context, compared func(*partition) bool) {
 	all := slices.SortedFunc(maps.Values(p.partitions), func(a, b *partition) int { return cmp.Compare(a.bound, b.bound) })
 	for _, pending := range []bool{true, false} {
 		for _, q := range all {
-			if q.pending != pending || q.young {
+			if q.pending != pending || q.young || q.done || !compared(q) {
 				continue
 			}
+			q.done = true
 			err := p.unchanged(ctx, q)
 			if err == nil && !p.DryRun {
 				err = p.drop(ctx, q)

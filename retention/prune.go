@@ -14,11 +14,8 @@ import (
 	"github.com/relay/relay/internal/pgtext"
 	"github.com/relay/relay/internal/reconcile"
 	"github.com/relay/relay/internal/rowset"
-	"github.com/relay/relay/internal/servers"
-	"github.com/relay/relay/internal/verdict"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
-	"github.com/relay/relay/stream"
 )
 
 // Config tells a pass what it may delete.
@@ -33,6 +30,9 @@ type Config struct {
 	Stream, JSDomain string
 	// Gap is a gap that could not be recorded with the slot. It rules out RuleSlot.
 	Gap string
+
+	// Memo carries over from one pass to the next. If it is nil, a row without evidence makes each pass read the whole ledger.
+	Memo *Memo
 }
 
 // The rules by which a pass deletes.
@@ -72,13 +72,19 @@ var (
 type pruner struct {
 	Config
 	conn       *pgx.Conn
-	before     time.Time             // rows that were created earlier may be deleted
+	before     time.Time // rows that were created earlier may be deleted
+	tables     []rowset.Table
+	hidden     map[outbox.Table]bool // by row level security
 	partitions map[uint32]*partition // that are dropped as a whole, by OID
 	leftovers  []rowset.Table
-	recent     int64  // for Result.Recent, of the last comparison
-	newest     uint64 // the highest stream sequence among the rows that may go
-	result     Result
-	err        error // of the last table that failed
+
+	result  Result
+	kept    reconcile.Tally
+	shared  *extsort.Sorter[reconcile.Verdict] // see noteKept
+	pending int64
+	failed  map[uint32]bool // the heaps in which a deletion has failed
+	skipped error           // about the hidden tables
+	err     error           // of the last table that failed
 }
 
 // lockTimeout bounds the wait of a statement for a lock. Others wait behind the statement.
@@ -101,7 +107,13 @@ func Prune(ctx context.Context, conn *pgx.Conn, cfg Config) (Result, error) {
 	if err != nil {
 		return Result{}, wrap("prepare the session", err)
 	}
-	p := &pruner{Config: cfg, conn: conn, before: state.At.Add(-cfg.OlderThan), partitions: map[uint32]*partition{}, err: found.Err()}
+	cfg.Memo = cmp.Or(cfg.Memo, &Memo{})
+	cfg.Memo.expire(time.Now())
+	p := &pruner{
+		Config: cfg, conn: conn, before: state.At.Add(-cfg.OlderThan), err: found.Err(), shared: extsort.New(byLocation, false),
+		hidden: map[outbox.Table]bool{}, partitions: map[uint32]*partition{}, failed: map[uint32]bool{},
+	}
+	defer p.shared.Close()
 	p.Slot.Tables = nil
 	for one, state := range state.Each(cfg.Slot) {
 		if state.Table != nil && state.Table.Published {
@@ -111,12 +123,16 @@ func Prune(ctx context.Context, conn *pgx.Conn, cfg Config) (Result, error) {
 	if len(p.Slot.Tables) == 0 {
 		return p.result, p.err
 	}
-	// Old rows are rarely pending, and under --confirm-delay waiting for the slot would be in vain.
-	if err = p.pass(ctx, 0); errors.Is(err, ErrNotConfirmed) && p.Wait > 0 {
-		err = p.pass(ctx, p.Wait)
-	}
-	return p.result, cmp.Or(err, p.err)
+	defer p.release(ctx)
+	err = cmp.Or(p.walk(ctx), p.report())
+	return p.result, cmp.Or(err, p.unconfirmed(), p.skipped, p.err)
 }
+
+// forOthers undoes the settings for reading rows that would change what other statements do, such as a user's trigger.
+const forOthers = "RESET row_security; RESET enable_seqscan;"
+
+// release applies forOthers, since the connection can be an application's. A broken one needs no reset.
+func (p *pruner) release(ctx context.Context) { _ = pgtext.Apply(ctx, p.conn.PgConn(), forOthers) }
 
 func (p *pruner) fail(table outbox.Table, err error) {
 	if err != nil {
@@ -130,48 +146,16 @@ func (p *pruner) include(ctx context.Context, one slot.Config, state slot.State)
 	if t.Created == "" {
 		return fmt.Errorf("table %s: %w", one.Table, ErrNoCreatedAt)
 	}
-	if _, err := p.conn.Exec(ctx, "SELECT FROM "+one.Table.SQL()+" LIMIT 0"); err != nil {
+	var hidden bool
+	query := "SELECT row_security_active($1::text) WHERE NOT EXISTS (SELECT FROM " + one.Table.SQL() + " LIMIT 0)"
+	if err := p.conn.QueryRow(ctx, query, pgx.QueryExecModeExec, one.Table.SQL()).Scan(&hidden); err != nil {
 		return wrap("read "+one.Table.String(), err)
 	}
 	if err := p.findPartitions(ctx, t); err != nil {
 		return err
 	}
-	p.Slot.Tables = append(p.Slot.Tables, one.Table)
+	p.Slot.Tables, p.tables, p.hidden[one.Table] = append(p.Slot.Tables, one.Table), append(p.tables, t), hidden
 	return nil
-}
-
-// pass compares the old rows, and deletes. If some are pending and it may still wait longer, it deletes nothing.
-func (p *pruner) pass(ctx context.Context, wait time.Duration) error {
-	o := reconcile.Options{
-		Config: servers.Config{Slot: p.Slot, Stream: p.Stream, NATS: stream.ConnConfig{JSDomain: p.JSDomain}},
-		Wait:   wait, SkipHidden: true, Gap: p.Gap,
-	}
-	// The connection can be an application's. A broken one needs no reset.
-	defer func() { _ = pgtext.Apply(ctx, p.conn.PgConn(), "RESET row_security;") }()
-	return reconcile.Run(ctx, p.conn, p.NATS, reconcile.Old(p.old, p.leftovers), o, func(ctx context.Context, c *reconcile.Comparison) error {
-		rows := extsort.New(rowset.ByLocation, false)
-		defer rows.Close()
-		tally, err := p.sort(ctx, c, rows)
-		if err != nil {
-			return err
-		}
-		if pending := tally.Counts[verdict.Pending]; pending > 0 {
-			if err = fmt.Errorf("slot %q has not confirmed %d of the old rows: %w", p.Slot.Slot, pending, ErrNotConfirmed); wait < p.Wait {
-				return err
-			}
-		}
-		p.report(c, tally)
-		if !p.DryRun { // the note would vouch for the deletions of others
-			if err := c.NotePruned(ctx, p.newest); err != nil {
-				return wrap("record the prune", err)
-			}
-		}
-		if err := p.deleteRows(ctx, c, rows); err != nil {
-			return err
-		}
-		p.dropPartitions(ctx)
-		return cmp.Or(err, rowset.Hidden(c.Skipped))
-	})
 }
 
 // old selects the rows that are old enough, without those of partitions that are not.
@@ -186,37 +170,6 @@ func (p *pruner) old(t rowset.Table) string {
 		}
 	}
 	return condition
-}
-
-// sort adds each row that may go to its partition, or else to rows.
-func (p *pruner) sort(ctx context.Context, c *reconcile.Comparison, rows *extsort.Sorter[rowset.Row]) (reconcile.Tally, error) {
-	for _, part := range p.partitions {
-		part.settled = digest{}
-	}
-	p.recent = 0
-	return eachDeletable(ctx, c, func(v reconcile.Verdict) {
-		p.newest = max(p.newest, v.Sequence())
-		switch part := p.partitions[v.Heap]; {
-		case c.Rows.Tables[v.Source].Zoneless && v.Committed() > p.before.UnixMicro(): // a local time west of UTC only looks old
-			p.recent++
-		case part != nil:
-			part.settled.add(v.Row)
-		default:
-			rows.Add(v.Row)
-		}
-	})
-}
-
-func (p *pruner) report(c *reconcile.Comparison, tally reconcile.Tally) {
-	r, summary := &p.result, tally.Summary(c.Rows.Now)
-	r.Earlier, r.Parked, r.Recent = int64(tally.Counts[verdict.Earlier]), int64(tally.Parked), p.recent
-	r.Missing, r.Unknown, r.Rule = int64(summary.Missing), int64(summary.Unknown), RuleEvidence
-	if tally.Counts[verdict.Presumed] > 0 {
-		r.Rule = RuleSlot
-	}
-	if r.Unknown > 0 {
-		r.Doubt = c.Doubt(tally.Doubt)
-	}
 }
 
 func wrap(doing string, err error) error {

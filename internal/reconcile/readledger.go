@@ -123,6 +123,7 @@ func (e *Evidence) wantedChunks() []ledger.IDs {
 	if !e.firstLook {
 		return []ledger.IDs{ledger.Since(0)}
 	}
+	nearNamesakes := e.nearNamesakes()
 	return e.index.Select(func(s *ledger.Segment) bool {
 		if e.Selection.after != nil && s.Stream == e.streamID() && s.Last > *e.Selection.after {
 			return true
@@ -130,7 +131,7 @@ func (e *Evidence) wantedChunks() []ledger.IDs {
 		if s.Undated {
 			return e.Rows.Undated || s.Created.Overlaps(e.Rows.Created, history.ClockSkew.Microseconds())
 		}
-		return s.Created.Overlaps(e.Rows.Created, 0)
+		return s.Created.Overlaps(e.Rows.Created, 0) || nearNamesakes(s.Created)
 	})
 }
 

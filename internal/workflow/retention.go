@@ -27,6 +27,9 @@ type retentionWorker struct {
 	age    time.Duration // 0: delete nothing
 	status func() pump.Status
 
+	caughtUp time.Time // when the last successful pass began
+	memo     retention.Memo
+
 	deleted     atomic.Uint64 // rows; those of dropped partitions are not counted
 	lastSuccess atomic.Int64  // Unix seconds, 0: never
 	until       atomic.Int64  // Unix seconds at which the last partition ends, 0: unknown, or not partitioned
@@ -89,8 +92,9 @@ func (w *retentionWorker) start(ctx context.Context) (stop func()) {
 			}
 			pause = retentionStart
 			if s := w.status(); s.Leading() {
-				w.pass(ctx)
-				pause = every
+				if unfinished := w.pass(ctx); !unfinished {
+					pause = every
+				}
 			}
 		}
 	})
@@ -100,24 +104,58 @@ func (w *retentionWorker) start(ctx context.Context) (stop func()) {
 	}
 }
 
-func (w *retentionWorker) pass(ctx context.Context) {
+// pass reports whether it was still deleting rows at its time limit.
+func (w *retentionWorker) pass(ctx context.Context) (unfinished bool) {
 	w.keepAhead(ctx)
-	if w.age > 0 {
-		w.lastSuccess.CompareAndSwap(0, time.Now().Unix()) // an alert counts from here
-		w.prune(ctx)
+	if w.age == 0 {
+		return false
 	}
+	w.lastSuccess.CompareAndSwap(0, time.Now().Unix()) // an alert counts from here
+	return w.prune(ctx, retentionWait, retentionLimit)
 }
 
-// prune deletes what is old and delivered.
-func (w *retentionWorker) prune(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, retentionLimit)
+// prune deletes what is old and delivered. slack is the time that a pass may spend waiting without counting as slow.
+func (w *retentionWorker) prune(ctx context.Context, slack, limit time.Duration) (unfinished bool) {
+	bounded, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	log := w.Log
-	result, err := w.attempt(ctx)
-	if err != nil && ctx.Err() == nil { // routine work fails one attempt, such as a rewrite of the table
-		log.Debug("old events could not be deleted, trying again", "reason", human.OneLine(err.Error()))
-		result, err = w.attempt(ctx)
+	began := time.Now()
+	if !w.caughtUp.IsZero() {
+		// The pass has the rows that were written in so long a time. If it works for longer, the next one has more.
+		written := began.Sub(w.caughtUp)
+		behind := time.AfterFunc(written+slack, func() {
+			w.warnBehind("the rows that were written in " + human.Span(written) + " take longer than that to delete")
+		})
+		defer behind.Stop()
 	}
+	result, err := w.attempt(bounded)
+	if err != nil && bounded.Err() == nil { // routine work fails one attempt, such as a rewrite of the table
+		w.Log.Debug("old events could not be deleted, trying again", "reason", human.OneLine(err.Error()))
+		result, err = w.attempt(bounded)
+	}
+	w.warnKept(result)
+	switch {
+	case ctx.Err() != nil:
+	case err == nil:
+		w.caughtUp = began
+		w.lastSuccess.Store(time.Now().Unix())
+	case bounded.Err() != nil:
+		w.warnBehind("a pass has not ended within " + human.Span(limit))
+		return result.Rows > 0 || len(result.Partitions) > 0
+	default:
+		w.Log.Warn("old events could not be deleted, trying again later",
+			"code", finding.RetentionFailed, "reason", human.OneLine(err.Error()), "fix", finding.Fix(err))
+	}
+	return false
+}
+
+func (w *retentionWorker) warnBehind(reason string) {
+	w.Log.Warn("retention falls behind the writers", "code", finding.RetentionFailed, "reason", reason,
+		"fix", "index created_at and the id; if both have an index, partition the outbox by day")
+}
+
+// warnKept logs the old rows that stay.
+func (w *retentionWorker) warnKept(result retention.Result) {
+	log := w.Log
 	if result.Earlier > 0 {
 		log.Warn("old rows stay: they existed before relay served the table",
 			"code", finding.RowsBeforeSlot, "rows", result.Earlier, "fix", "relay accept  # if nobody needs their events")
@@ -132,18 +170,10 @@ func (w *retentionWorker) prune(ctx context.Context) {
 	if result.Parked > 0 {
 		log.Warn("old rows stay: their events are parked", "code", finding.EventsParked, "rows", result.Parked, "fix", "relay repair")
 	}
-	switch {
-	case ctx.Err() != nil:
-	case err != nil:
-		log.Warn("old events could not be deleted, trying again later",
-			"code", finding.RetentionFailed, "reason", human.OneLine(err.Error()), "fix", finding.Fix(err))
-	default:
-		w.lastSuccess.Store(time.Now().Unix())
-	}
 }
 
 func (w *retentionWorker) attempt(ctx context.Context) (retention.Result, error) {
-	result, err := w.Prune(ctx, retention.Config{OlderThan: w.age, Wait: retentionWait, Gap: w.status().UnrecordedGap})
+	result, err := w.Prune(ctx, retention.Config{OlderThan: w.age, Wait: retentionWait, Gap: w.status().UnrecordedGap, Memo: &w.memo})
 	w.deleted.Add(uint64(result.Rows))
 	if result.Rows > 0 || len(result.Partitions) > 0 {
 		w.Log.Info("old events are deleted", "rows", result.Rows, "partitions", result.Partitions, "older_than", w.age, "rule", result.Rule)

@@ -1,0 +1,49 @@
+package retention
+
+import (
+	"cmp"
+
+	"github.com/relay/relay/internal/reconcile"
+	"github.com/relay/relay/internal/rowset"
+	"github.com/relay/relay/internal/verdict"
+)
+
+func byLocation(a, b reconcile.Verdict) int { return rowset.ByLocation(a.Row, b.Row) }
+
+// noteKept counts the rows that stay. Several slices can meet a row that shares its id, so countShared counts those at the end.
+func (p *pruner) noteKept(j *judged) error {
+	kept := j.kept.Sorted()
+	for kept.Peek() != nil {
+		v := kept.Pop()
+		if v.Kind == verdict.Unknown && !v.Parked {
+			p.result.Doubt = p.Memo.doubt
+		}
+		if v.Shared {
+			p.shared.Add(v)
+		} else {
+			p.kept.Add(v)
+		}
+	}
+	return kept.Err()
+}
+
+// countShared counts each of those rows once.
+func (p *pruner) countShared() error {
+	shared := p.shared.Sorted()
+	for shared.Peek() != nil {
+		if v := shared.Pop(); shared.Peek() == nil || byLocation(v, *shared.Peek()) != 0 {
+			p.kept.Add(v)
+		}
+	}
+	return shared.Err()
+}
+
+// report completes the result with the rows that stay.
+func (p *pruner) report() error {
+	err := p.countShared()
+	r, summary := &p.result, p.kept.Summary(p.before)
+	r.Earlier, r.Parked = int64(p.kept.Counts[verdict.Earlier]), int64(p.kept.Parked)
+	r.Missing, r.Unknown = int64(summary.Missing), int64(summary.Unknown)
+	r.Rule = cmp.Or(r.Rule, RuleEvidence)
+	return err
+}

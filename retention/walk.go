@@ -1,0 +1,127 @@
+package retention
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/relay/relay/internal/reconcile"
+	"github.com/relay/relay/internal/rowset"
+)
+
+// walk deletes the old rows of all tables: in slices where indexes allow that, and else after one comparison.
+func (p *pruner) walk(ctx context.Context) error {
+	byCutoff, unindexed, err := p.plan(ctx)
+	if err != nil {
+		return err
+	}
+	for _, cutoff := range slices.Sorted(maps.Keys(byCutoff)) {
+		if err := p.walkSlices(ctx, byCutoff[cutoff], cutoff); err != nil {
+			return err
+		}
+	}
+	if len(unindexed) > 0 {
+		if _, err := p.prune(ctx, reconcile.Old(only(unindexed, p.old), p.leftovers)); err != nil {
+			return err
+		}
+	}
+	p.dropPartitions(ctx, func(*partition) bool { return true })
+	return nil
+}
+
+// plan sorts the tables by how they are read. Those with one cutoff share a walk, and so its reads of the ledger.
+func (p *pruner) plan(ctx context.Context) (byCutoff map[int64][]rowset.Table, unindexed []rowset.Table, err error) {
+	all := slices.Concat(p.tables, p.leftovers)
+	// Otherwise each slice would scan the tables for the rows that share its ids.
+	findsNamesakes, err := rowset.FindsNamesakes(ctx, p.conn, all)
+	if err != nil {
+		return nil, nil, err
+	}
+	byCutoff = map[int64][]rowset.Table{}
+	for _, t := range all {
+		indexed, err := t.TimeIndexed(ctx, p.conn)
+		switch {
+		case err != nil:
+			return nil, nil, err
+		case indexed && findsNamesakes && !p.hidden[t.Table]:
+			byCutoff[p.cutoff(t)] = append(byCutoff[p.cutoff(t)], t)
+		default:
+			unindexed = append(unindexed, t)
+		}
+	}
+	return byCutoff, unindexed, nil
+}
+
+// cutoff returns the first created_at that is not read, in Unix microseconds. The old rows of a young partition wait for it.
+func (p *pruner) cutoff(t rowset.Table) int64 {
+	cutoff := p.before.UnixMicro()
+	for _, q := range p.partitions {
+		if q.parent == t.Table && q.young {
+			cutoff = min(cutoff, q.from)
+		}
+	}
+	return cutoff
+}
+
+// indexAge is how long slices share a list of the ledger's segments. Each reads all chunks that are newer than the list.
+const indexAge = 10 * time.Second
+
+// sliceGrowth enlarges the slices after one that needed the whole ledger, so that a pass reads that only a few times.
+const sliceGrowth = 4
+
+// walkSlices goes through the rows before a cutoff, oldest first.
+func (p *pruner) walkSlices(ctx context.Context, tables []rowset.Table, cutoff int64) error {
+	if cutoff == rowset.Earliest {
+		return nil
+	}
+	size := rowset.SliceRows
+	var index reconcile.LedgerIndex
+	var listed time.Time
+	for walk := (rowset.Walk{Rest: rowset.Slice{From: rowset.Earliest, To: cutoff - 1}}); !walk.Done(); {
+		slice, rest, err := p.next(ctx, walk, tables, size)
+		if err != nil {
+			return err
+		}
+		if time.Since(listed) > indexAge {
+			index, listed = nil, time.Now()
+		}
+		filter := func(t rowset.Table) string { return slice.Filter(t) + " AND " + p.old(t) }
+		last, err := p.prune(ctx, reconcile.OldSlice(only(tables, filter), p.leftovers, index))
+		if err != nil {
+			return err
+		}
+		if last.lookedFurther {
+			size *= sliceGrowth
+		}
+		if len(p.leftovers) == 0 { // they go first, and every slice reads them
+			p.dropPartitions(ctx, func(q *partition) bool {
+				return q.until-1 <= slice.To && slices.ContainsFunc(tables, func(t rowset.Table) bool { return t.Table == q.parent })
+			})
+		}
+		walk, index = rest, last.index
+	}
+	return nil
+}
+
+// next prepares the session for a slice, and cuts it.
+func (p *pruner) next(ctx context.Context, walk rowset.Walk, tables []rowset.Table, size int) (rowset.Slice, rowset.Walk, error) {
+	err := rowset.Prepare(ctx, p.conn)
+	if err == nil {
+		err = rowset.PreferIndexes(ctx, p.conn)
+	}
+	if err != nil {
+		return rowset.Slice{}, walk, wrap("prepare the session", err)
+	}
+	return walk.Next(ctx, p.conn, tables, size)
+}
+
+// only limits a filter to some relations. The others are still searched for rows with the same ids.
+func only(tables []rowset.Table, filter func(rowset.Table) string) func(rowset.Table) string {
+	return func(t rowset.Table) string {
+		if slices.ContainsFunc(tables, func(wanted rowset.Table) bool { return wanted.From == t.From }) {
+			return filter(t)
+		}
+		return "false"
+	}
+}
