@@ -26,7 +26,7 @@ type Config struct {
 	// DatabaseURL is in the syntax of libpq, JDBC or Npgsql; the PG* variables supply defaults. It must not lead to a pooler.
 	DatabaseURL string
 	// BeforeConnect may change the settings before relay connects to PostgreSQL, for example to set a short-lived password.
-	// It is called concurrently and as often as once a second, so it should cache. Run retries after an error.
+	// It is called concurrently and often, by a standby every five seconds, so it should cache. Run retries after an error.
 	BeforeConnect func(context.Context, *pgx.ConnConfig) error
 	NATS          stream.ConnConfig
 	Slot          string // unique in the PostgreSQL cluster; default outbox_relay
@@ -47,7 +47,12 @@ type Config struct {
 	// RepairLostSlot is --on-slot-lost repair: Run sends what a lost slot had not delivered and recreates it, where that is safe.
 	RepairLostSlot bool
 
-	MaxBytes int64 // size limit of a stream that Setup creates, which some accounts require; 0: none
+	// The settings of a stream that Setup creates. It does not change an existing stream.
+	Replicas        int           // 1 to 5; default 1
+	MaxAge          time.Duration // how long the stream keeps a message; 0: for ever
+	MaxBytes        int64         // size limit, which some accounts require; 0: none
+	DuplicateWindow time.Duration // how long the stream deduplicates by id; default 2 min, and at most MaxAge
+
 	// CheckFunction is --check-function: the constraint of a table that Setup creates calls a function.
 	CheckFunction bool
 
@@ -86,6 +91,25 @@ func (c Config) servers() (servers.Config, error) {
 		NATS: broker, Slot: slot.Config{Slot: cmp.Or(c.Slot, slot.DefaultSlot)},
 	})
 	return s, errors.Join(badURL, badNATS, badSetup)
+}
+
+// newStream returns the settings of a stream that Setup creates, within the limits of the flags with the same names.
+func (c Config) newStream() (stream.Options, error) {
+	const mostReplicas, shortestWindow = 5, 100 * time.Millisecond // the limits of JetStream
+	var err error
+	switch {
+	case c.Replicas < 0 || c.Replicas > mostReplicas:
+		err = fmt.Errorf("the number of Replicas, %d, must be from 1 to %d", c.Replicas, mostReplicas)
+	case c.MaxBytes < 0:
+		err = fmt.Errorf("MaxBytes %d: must not be negative", c.MaxBytes)
+	case c.MaxAge != 0 && c.MaxAge < time.Second:
+		err = fmt.Errorf("MaxAge %s: must be at least 1s", c.MaxAge)
+	case c.DuplicateWindow != 0 && c.DuplicateWindow < shortestWindow:
+		err = fmt.Errorf("DuplicateWindow %s: must be at least %s", c.DuplicateWindow, shortestWindow)
+	case c.MaxAge > 0 && c.DuplicateWindow > c.MaxAge:
+		err = fmt.Errorf("DuplicateWindow %s: must not be longer than MaxAge %s", c.DuplicateWindow, c.MaxAge)
+	}
+	return stream.Options{Replicas: c.Replicas, MaxAge: c.MaxAge, MaxBytes: c.MaxBytes, DuplicateWindow: c.DuplicateWindow}, err
 }
 
 func (c Config) runOptions() workflow.RunOptions {

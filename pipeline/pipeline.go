@@ -44,8 +44,9 @@ func New(c Config) (*Pipeline, error) {
 	if c.Retention < 0 {
 		return nil, fmt.Errorf("retention %s: must not be negative", c.Retention)
 	}
-	if c.MaxBytes < 0 {
-		return nil, fmt.Errorf("MaxBytes %d: must not be negative", c.MaxBytes)
+	newStream, err := c.newStream()
+	if err != nil {
+		return nil, err
 	}
 	p := &Pipeline{
 		flow: workflow.Pipeline{
@@ -53,7 +54,7 @@ func New(c Config) (*Pipeline, error) {
 		},
 		options: c.runOptions(),
 	}
-	p.flow.NewStream.MaxBytes, p.flow.CheckFunction = c.MaxBytes, c.CheckFunction
+	p.flow.NewStream, p.flow.CheckFunction = newStream, c.CheckFunction
 	p.options.Serve = p.handler.Serve
 	if err := p.flow.Validate(p.options); err != nil {
 		return nil, err
@@ -61,7 +62,8 @@ func New(c Config) (*Pipeline, error) {
 	return p, nil
 }
 
-// Setup creates what is missing of tables, stream, publication and slot, and may be called at every start. It refuses to
+// Setup creates what is missing of tables, stream, publication and slot. It is idempotent, but fails while a server is down,
+// so a service that must start during an outage calls it with its migrations, and only Run at its start. Setup refuses to
 // recreate a lost slot, which would skip events: use Repair. With Config.RepairLostSlot it leaves such a slot to Run.
 func (p *Pipeline) Setup(ctx context.Context) error {
 	flow, err := p.flow.Resolve(ctx)

@@ -40,10 +40,36 @@ func TestNewNamesTheMistake(t *testing.T) {
 		`stream "a.b"`:   {Stream: "a.b"},
 		"retention":      {Retention: -1},
 		"window":         {Window: -1},
+		"Replicas, 6":    {Replicas: 6},
+		"MaxBytes -1":    {MaxBytes: -1},
+		"MaxAge 7ns":     {MaxAge: 7},
+		"at least 100ms": {DuplicateWindow: -time.Minute},
+		"than MaxAge":    {MaxAge: time.Minute, DuplicateWindow: time.Hour},
 	} {
 		if _, err := pipeline.New(c); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("got %v, want %s", err, want)
 		}
+	}
+}
+
+func TestSetupCreatesTheStreamWithItsLimits(t *testing.T) {
+	t.Parallel()
+	w := harness.New(t, harness.Config{DDL: []string{}, NoSlot: true})
+	if err := w.JS.DeleteStream(t.Context(), w.StreamName); err != nil {
+		t.Fatal(err)
+	}
+	p, err := pipeline.New(pipeline.Config{
+		DatabaseURL: w.Database, NATS: stream.ConnConfig{URL: w.NC.ConnectedUrl()}, Slot: w.Slot, Stream: w.StreamName, Subject: w.Subject("{topic}"),
+		MaxAge: time.Hour, MaxBytes: 1 << 20, DuplicateWindow: 5 * time.Minute,
+	})
+	if err == nil {
+		err = p.Setup(t.Context())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := w.Stream().CachedInfo().Config; got.MaxAge != time.Hour || got.MaxBytes != 1<<20 || got.Duplicates != 5*time.Minute {
+		t.Errorf("%+v", got)
 	}
 }
 

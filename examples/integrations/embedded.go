@@ -3,26 +3,27 @@ package integrations
 import (
 	"context"
 	"net/http"
+	"time"
 
 	"github.com/relay/relay/pipeline"
 	"github.com/relay/relay/stream"
 )
 
-// Relay delivers the outbox of one database until ctx ends, and serves relay's page and metrics below /name/.
-func Relay(ctx context.Context, mux *http.ServeMux, name, databaseURL, natsURL string) error {
-	p, err := pipeline.New(pipeline.Config{
+// NewPipeline describes one outbox and its stream.
+func NewPipeline(name, databaseURL, natsURL string) (*pipeline.Pipeline, error) {
+	return pipeline.New(pipeline.Config{
 		DatabaseURL: databaseURL,
 		NATS:        stream.ConnConfig{URL: natsURL},
 		Slot:        name,
 		Stream:      name,
 		Subject:     name + ".{topic}",
+		Replicas:    3, // needs a NATS cluster
+		MaxAge:      7 * 24 * time.Hour,
 	})
-	if err != nil {
-		return err
-	}
-	if err := p.Setup(ctx); err != nil {
-		return err
-	}
+}
+
+// Relay delivers events until ctx ends, and serves relay's page and metrics below /name/.
+func Relay(ctx context.Context, mux *http.ServeMux, name string, p *pipeline.Pipeline) error {
 	mux.Handle("/"+name+"/", http.StripPrefix("/"+name, p.Handler()))
 	return p.Run(ctx)
 }
