@@ -8,13 +8,12 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/stdlib"
-	"github.com/nats-io/nats.go/jetstream"
 	"gorm.io/gorm"
 
 	"github.com/relay/relay/inbox"
 )
 
-// SQLInbox lets inbox.Run use a *sql.DB with pgx's driver, which is also GORM's. Run and the handler share one transaction: Run
+// SQLInbox is an inbox.DB for a *sql.DB with pgx's driver, which is also GORM's. Run and the handler share one transaction: Run
 // works on the pgx connection, and the handler on the *sql.Tx above it. They take turns, so the handler must close its rows.
 type SQLInbox struct{ DB *sql.DB }
 
@@ -72,22 +71,30 @@ func (tx *sharedTx) Rollback(ctx context.Context) error { return tx.end(ctx, tx.
 func (tx *sharedTx) end(ctx context.Context, end func() error) error {
 	defer tx.conn.Close() //nolint:errcheck // it only returns the connection to the pool
 	defer tx.interruptOn(ctx)()
-	return end()
+	err := end()
+	if errors.Is(err, sql.ErrTxDone) {
+		return pgx.ErrTxClosed // pgx.BeginFunc always ends with a rollback, and ignores only this error
+	}
+	return err
 }
 
 // Shipment is a row of shipments.
 type Shipment struct{ OrderID string }
 
 // ConsumeWithGORM ships orders until ctx ends, in their order and with dead letters.
-func ConsumeWithGORM(ctx context.Context, consumer jetstream.Consumer, db *gorm.DB) error {
+func ConsumeWithGORM(ctx context.Context, natsURL string, db *gorm.DB) error {
 	pool, err := db.DB()
 	if err != nil {
 		return err
 	}
+	pool.SetMaxIdleConns(10) // above Concurrency, to keep the connections
 	ship := func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
 		session := db.WithContext(ctx)
 		session.Statement.ConnPool = SQLTx(tx)
 		return session.Create(&Shipment{OrderID: m.AggregateID}).Error
 	}
-	return inbox.Run(ctx, inbox.Config{Consumer: consumer, DB: SQLInbox{pool}, Name: "shipping", Handle: ship})
+	return inbox.Serve(ctx, inbox.Service{
+		Name: "shipping", Subjects: []string{"outbox.order.placed"},
+		NATSURL: natsURL, Handle: ship, Config: inbox.Config{DB: SQLInbox{pool}},
+	})
 }

@@ -2,6 +2,7 @@ package integrations
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"sync"
@@ -10,7 +11,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
-	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 	"gorm.io/driver/postgres"
@@ -19,23 +19,26 @@ import (
 	"github.com/relay/relay/inbox"
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/pipeline"
+	"github.com/relay/relay/relaytest"
 )
 
 // consumeOrders stores the events of the orders 0 to n-1, and runs a service until it has recorded them all.
-func consumeOrders(t *testing.T, n int, service func(context.Context, jetstream.Consumer, *pgxpool.Pool) error) *pgxpool.Pool {
+func consumeOrders(t *testing.T, n int, service func(context.Context, jetstream.Consumer, pipeline.Config) error) *pgxpool.Pool {
 	t.Helper()
 	db, config := servers(t)
 	nc, err := nats.Connect(config.NATS.URL)
 	check(t, err)
 	defer nc.Close()
-	js, err := jetstream.New(nc)
+	js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(time.Minute))
 	check(t, err)
-	name := sandbox.Name(t)
-	stream, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: name})
+	stream, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OUTBOX", Subjects: []string{"outbox.>"}})
 	check(t, err)
+	defer func() { check(t, js.DeleteStream(t.Context(), "OUTBOX")) }()
 	for i := range n {
 		id := fmt.Sprint(i)
-		_, err := js.PublishMsg(t.Context(), &nats.Msg{Subject: name, Header: nats.Header{outbox.HeaderMsgID: {id}, outbox.HeaderAggregateID: {id}}})
+		header := nats.Header{outbox.HeaderMsgID: {id}, outbox.HeaderAggregateID: {id}}
+		_, err := js.PublishMsg(t.Context(), &nats.Msg{Subject: "outbox.order.placed", Header: header})
 		check(t, err)
 	}
 	consumer, err := stream.CreateConsumer(t.Context(), inbox.ConsumerConfig("shipping"))
@@ -45,7 +48,7 @@ func consumeOrders(t *testing.T, n int, service func(context.Context, jetstream.
 	defer running.Wait()
 	defer stop()
 	running.Go(func() {
-		if err := service(ctx, consumer, db); err != nil {
+		if err := service(ctx, consumer, config); err != nil {
 			t.Error(err)
 		}
 	})
@@ -56,20 +59,85 @@ func consumeOrders(t *testing.T, n int, service func(context.Context, jetstream.
 // committedWithClaims counts the shipments that the transaction of their event's claim has written.
 const committedWithClaims = `shipments s JOIN processed_events p ON p.event_id = s.order_id::text AND p.xmin = s.xmin`
 
+func openSQL(t *testing.T, url string) *sql.DB {
+	t.Helper()
+	pool, err := sql.Open("pgx", url)
+	if err != nil {
+		t.Error(err)
+	}
+	return pool
+}
+
 func TestGORMCommitsWithTheClaim(t *testing.T) {
+	const events = 300
 	for _, prepare := range []bool{false, true} {
-		db := consumeOrders(t, 5, func(ctx context.Context, consumer jetstream.Consumer, db *pgxpool.Pool) error {
-			pool := stdlib.OpenDB(*db.Config().ConnConfig)
+		db := consumeOrders(t, events, func(ctx context.Context, _ jetstream.Consumer, config pipeline.Config) error {
+			pool := openSQL(t, config.DatabaseURL)
 			defer pool.Close()
 			orm, err := gorm.Open(postgres.New(postgres.Config{Conn: pool}), &gorm.Config{PrepareStmt: prepare})
 			if err != nil {
 				return err
 			}
-			return ConsumeWithGORM(ctx, consumer, orm)
+			err = ConsumeWithGORM(ctx, config.NATS.URL, orm)
+			if n := pool.Stats().MaxIdleClosed; n > 4 { // the background tasks can coincide with all workers
+				t.Errorf("the pool has closed %d connections that it needed again", n)
+			}
+			return err
 		})
-		if all, together := count(t, db, "shipments"), count(t, db, committedWithClaims); all != 5 || together != 5 {
+		if all, together := count(t, db, "shipments"), count(t, db, committedWithClaims); all != events || together != events {
 			t.Errorf("PrepareStmt %t: %d shipments, %d with their claims", prepare, all, together)
 		}
+	}
+}
+
+// Besides Run and Serve, these are the functions that take an inbox.DB.
+func TestSQLInboxWithEveryFunction(t *testing.T) {
+	ctx := t.Context()
+	db, config := servers(t)
+	pool := openSQL(t, config.DatabaseURL)
+	defer pool.Close()
+	adapter := SQLInbox{pool}
+	ship := func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
+		_, err := SQLTx(tx).ExecContext(ctx, `INSERT INTO shipments VALUES ($1)`, m.ID)
+		return err
+	}
+	_, err := db.Exec(ctx, `INSERT INTO processed_events SELECT 'shipping', n, now() - interval '1 day' FROM generate_series(1, 5) n;
+		INSERT INTO inbox_dead SELECT 'shipping', n, 'S', n, 'x', '{}', '', 'failed', 20 FROM generate_series(1, 2) n`)
+	check(t, err)
+
+	check(t, inbox.AskRetry(ctx, adapter, "shipping", "1"))
+	if e, err := inbox.FindDead(ctx, adapter, "shipping", "1"); err != nil || !e.Asked {
+		t.Errorf("FindDead: %+v, %v", e, err)
+	}
+	if n, err := inbox.AskRetryAll(ctx, adapter, "shipping", nil); err != nil || n != 2 {
+		t.Errorf("AskRetryAll: %d, %v", n, err)
+	}
+	if dead, err := inbox.Dead(ctx, adapter, "shipping", 10); err != nil || len(dead) != 2 {
+		t.Errorf("Dead: %+v, %v", dead, err)
+	}
+	check(t, inbox.Retry(ctx, adapter, "shipping", "1", ship))
+	check(t, inbox.Discard(ctx, adapter, "shipping", "2"))
+	relaytest.DeliverTwice(t, adapter, ship, inbox.Message{ID: "6"})
+	if shipped, dead := count(t, db, "shipments"), count(t, db, "inbox_dead"); shipped != 2 || dead != 0 {
+		t.Errorf("%d shipments, %d dead letters", shipped, dead)
+	}
+
+	nc, err := nats.Connect(config.NATS.URL)
+	check(t, err)
+	defer nc.Close()
+	js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(time.Minute))
+	check(t, err)
+	stream, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: sandbox.Name(t), MaxAge: time.Hour})
+	check(t, err)
+	consumer, err := stream.CreateConsumer(ctx, inbox.ConsumerConfig("shipping"))
+	check(t, err)
+	_, err = inbox.Prune(ctx, inbox.PruneConfig{Stream: stream, Consumer: consumer, DB: adapter, Name: "shipping", OlderThan: 2 * time.Hour})
+	check(t, err)
+	if n := count(t, db, "processed_events WHERE event_id > '2'"); n != 0 {
+		t.Errorf("Prune has left %d ids", n)
+	}
+	if stats := pool.Stats(); stats.InUse > 0 || stats.OpenConnections != 1 {
+		t.Errorf("one connection should have served all calls: %+v", stats)
 	}
 }
 
@@ -99,8 +167,8 @@ func TestSQLInboxFailures(t *testing.T) {
 		return nil
 	}
 	for _, batch := range []int{1, events} {
-		db := consumeOrders(t, events, func(ctx context.Context, consumer jetstream.Consumer, db *pgxpool.Pool) error {
-			pool := stdlib.OpenDB(*db.Config().ConnConfig)
+		db := consumeOrders(t, events, func(ctx context.Context, consumer jetstream.Consumer, config pipeline.Config) error {
+			pool := openSQL(t, config.DatabaseURL)
 			defer pool.Close()
 			err := inbox.Run(ctx, inbox.Config{
 				Consumer: consumer, DB: SQLInbox{pool}, Name: "shipping", Handle: handle, Batch: batch, Attempts: 2, Log: sandbox.Logger(t),
