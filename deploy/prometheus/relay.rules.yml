@@ -105,12 +105,14 @@ groups:
 
       - alert: RelayConsumerStuck
         # relay delivers, and is not to blame. The longest standstill of any consumer of the stream.
-        expr: max by (job) (relay_consumer_still_seconds) > 300
-        for: 5m
+        # The gauge is one scrape old, so with a scrape every 30 s this fires between 4.5 and 6 minutes after the last ack.
+        expr: max by (job) (relay_consumer_still_seconds) > 180
+        # Until its first ack, a new consumer of an old stream counts as stalled since its oldest message.
+        for: 1m
         labels: {severity: warning}
         annotations:
           summary: A consumer has acked nothing for {{ $value | humanizeDuration }}, and messages wait for it ({{ $labels.job }})
-          description: relay status, and GET /readyz on any relay, name the consumer and say whether a process asks for its messages.
+          description: From the fifth minute on, relay status and GET /readyz on any relay name the consumer and say whether a process asks for its messages.
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#consumer-stuck
 
       - alert: RelayConsumerExpired
