@@ -1,9 +1,11 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -65,8 +67,24 @@ func typescript(t *testing.T) language {
 	return language{"node", filepath.Join(dir, "order.mjs"), filepath.Join(dir, "shipping.mjs")}
 }
 
-// The shipping service in other languages gives each event its one effect, in order, although the first event fails for
-// some time, and the service is killed in between. An event that always fails is dead-lettered, and the next one handled.
+// start runs the shipping service until the test ends.
+func (l language) start(t *testing.T, env ...string) *sandbox.Process {
+	t.Helper()
+	p, err := sandbox.StartProcess(t.Context(), sandbox.ProcessConfig{Path: l.interpreter, Args: []string{l.shipping}, Env: env})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		_ = p.Close()
+		if t.Failed() {
+			t.Logf("%s:\n%s", filepath.Base(l.shipping), p.Tail())
+		}
+	})
+	return p
+}
+
+// The shipping service in other languages gives each event its one effect, in order, although the first event fails as often
+// as in ten minutes, and the service is killed in between. An unreadable event is dead-lettered, and can be retried.
 func TestShippingInOtherLanguages(t *testing.T) {
 	t.Parallel()
 	for name, command := range map[string]func(*testing.T) language{"python": python, "typescript": typescript} {
@@ -80,21 +98,13 @@ func TestShippingInOtherLanguages(t *testing.T) {
 func testShipping(t *testing.T, consumer string, programs language) {
 	t.Helper()
 	s := openShopWithoutTables(t)
-	start := func(attempts string) *sandbox.Process {
-		p, err := sandbox.StartProcess(t.Context(), sandbox.ProcessConfig{
-			Path: programs.interpreter, Args: []string{programs.shipping},
-			Env: []string{"DATABASE_URL=" + s.Database, "NATS_URL=" + s.NC.ConnectedUrl(), "STREAM=" + s.StreamName, "ATTEMPTS=" + attempts},
-		})
-		if err != nil {
+	start := func(env ...string) *sandbox.Process {
+		return programs.start(t, append(env, "DATABASE_URL="+s.Database, "NATS_URL="+s.NC.ConnectedUrl(), "STREAM="+s.StreamName)...)
+	}
+	kill := func(p *sandbox.Process) {
+		if err := p.Kill(); err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(func() {
-			_ = p.Close()
-			if t.Failed() {
-				t.Logf("%s:\n%s", consumer, p.Tail())
-			}
-		})
-		return p
 	}
 	waitForFailure := func(p *sandbox.Process) {
 		sandbox.WaitFor(t, harness.Limit, "an event fails", func() (bool, error) {
@@ -116,21 +126,23 @@ func testShipping(t *testing.T, consumer string, programs language) {
 	}
 	s.Exec(`DROP TABLE processed_events, inbox_dead`) // the consumer creates its tables, too
 	s.Exec(`ALTER TABLE shipments ADD CONSTRAINT closed CHECK (false)`)
-	first := start("1000000")
+	first := start()
 	open := s.place(t, 30)
+	waitForFailure(first)
+	kill(first)
+	s.failFirstEvent(t, consumer, 600)
+	first = start()
 	waitForFailure(first)
 	s.Exec(`ALTER TABLE shipments DROP CONSTRAINT closed`)
 	sandbox.WaitFor(t, harness.Limit, "some events are processed", func() (bool, error) {
 		n, err := s.processed(t.Context(), consumer)
 		return n > 5, err
 	})
-	if err := first.Kill(); err != nil {
-		t.Fatal(err)
-	}
+	kill(first)
 	for id := range s.place(t, 30) {
 		open[id] = true
 	}
-	second := start("2")
+	second := start("ATTEMPTS=2")
 	s.expectShipped(t, consumer, 80, open)
 	s.Exec(`INSERT INTO outbox (topic, payload) VALUES ('order.placed', 'null')`)
 	id, err := place("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01")
@@ -140,16 +152,64 @@ func testShipping(t *testing.T, consumer string, programs language) {
 	open[id] = true
 	s.expectShipped(t, consumer, 82, open)
 	dead, err := inbox.Dead(t.Context(), s.db, consumer, 10)
-	if err != nil || len(dead) != 1 || string(dead[0].Data) != "null" || dead[0].Attempts < 2 || dead[0].Position == "" ||
+	if err != nil || len(dead) != 1 || string(dead[0].Data) != "null" || dead[0].Attempts < 1 || dead[0].Position == "" ||
 		!strings.Contains(dead[0].Reason, "TypeError") {
-		t.Errorf("dead letters: %+v, %v", dead, err)
+		t.Fatalf("dead letters: %+v, %v", dead, err)
 	}
+	s.testRetries(t, consumer, dead[0].ID, open)
 	if err := second.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
 	if code, err := second.Wait(t.Context()); code != 0 || err != nil {
 		t.Errorf("asked to stop, it ends with exit code %d, %v", code, err)
 	}
+}
+
+// failFirstEvent adds so many failed deliveries to the event that blocks a consumer, without a second's pause after each.
+func (s *shop) failFirstEvent(t *testing.T, durable string, deliveries int) {
+	t.Helper()
+	consumer, err := s.JS.Consumer(t.Context(), s.StreamName, durable)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for range deliveries {
+		msg, err := consumer.Next()
+		if err == nil {
+			err = msg.Nak()
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// testRetries asks a service that runs with ATTEMPTS to retry two dead letters, of which only one can succeed.
+func (s *shop) testRetries(t *testing.T, consumer, unreadable string, open map[string]bool) {
+	t.Helper()
+	var dead []inbox.DeadEvent
+	waitForDead := func(n int) {
+		sandbox.WaitFor(t, harness.Limit, fmt.Sprint(n, " dead letters, and no request"), func() (_ bool, err error) {
+			dead, err = inbox.Dead(t.Context(), s.db, consumer, 10)
+			return len(dead) == n && !slices.ContainsFunc(dead, func(e inbox.DeadEvent) bool { return e.Asked }), err
+		})
+	}
+	s.Exec(`ALTER TABLE shipments ADD CONSTRAINT closed CHECK (false) NOT VALID`)
+	o, err := s.orders.Place(t.Context(), "ann", 100)
+	if err != nil {
+		t.Fatal(err)
+	}
+	waitForDead(2)
+	s.Exec(`ALTER TABLE shipments DROP CONSTRAINT closed`)
+	before := dead[0]
+	if _, err := inbox.AskRetryAll(t.Context(), s.db, consumer, nil); err != nil {
+		t.Fatal(err)
+	}
+	waitForDead(1)
+	if dead[0].ID != unreadable || dead[0].Attempts != before.Attempts+1 {
+		t.Errorf("after the retries: %+v", dead)
+	}
+	open[o.ID.String()] = true
+	s.expectShipped(t, consumer, 83, open)
 }
 
 func TestAllLanguagesHaveTheSameTables(t *testing.T) {

@@ -1,52 +1,87 @@
 // A consumer of relay's events in TypeScript: an example to copy from.
 //
 //     npm install @nats-io/transport-node@3.4 @nats-io/jetstream@3.4 pg
-//     DATABASE_URL=postgres://... NATS_URL=nats://... node shipping.mts
+//     DATABASE_URL='postgres://db1/... postgres://db2/...' NATS_URL=nats://n1,nats://n2,nats://n3 node shipping.mts
 //
 // Node.js runs TypeScript from 22.18 on; for an older one, tsc makes JavaScript of it. Both packages of NATS need the same
-// version.
+// version. pg takes only one host in a URL, so DATABASE_URL can have several URLs.
 //
 // Each event takes effect once, although it can be delivered twice: the transaction of the effect also inserts the event's
 // id into processed_events, and the message is acked after the commit. Only one message is in flight, which keeps the order.
 // If the program dies before the commit, nothing has changed, and the event is delivered again. If it dies after the commit,
 // the next delivery finds the id and is only acked.
 //
-// The program creates the tables of tables.sql. A failing event is retried each second and blocks those after it. At delivery
-// ATTEMPTS (20) it moves to inbox_dead, where `relay inbox dead` lists it; this program does not serve `relay inbox retry`.
+// The program creates the tables of tables.sql. Once it has started, it reconnects to both servers for ever.
+//
+// A failing event is retried each second and blocks those after it, until the cause is fixed or, if you set ATTEMPTS, until
+// that delivery. An unreadable event moves to inbox_dead at once. The program serves `relay inbox retry` and `redeliver`.
 
 import { readFile } from "node:fs/promises";
-import { AckPolicy, type JsMsg, jetstream, jetstreamManager } from "@nats-io/jetstream";
+import { setTimeout as sleep } from "node:timers/promises";
+import { AckPolicy, type Consumer, type JsMsg, jetstream, jetstreamManager } from "@nats-io/jetstream";
 import { connect, nanos } from "@nats-io/transport-node";
 import pg from "pg";
 
 const CONSUMER = "shipping-typescript";
-const ATTEMPTS = Number(process.env.ATTEMPTS ?? 20);
+const ATTEMPTS = Number(process.env.ATTEMPTS ?? Infinity);
 const CLAIM = "INSERT INTO processed_events (consumer, event_id) VALUES ($1, $2) ON CONFLICT DO NOTHING";
+const EVENT = "WHERE consumer = $1 AND event_id = $2";
+// pg can tell a vanished host from a slow statement only by time, so this must exceed your slowest statement.
+const STATEMENT_MS = 10_000;
 
-async function ship(topic: string, order: { id: string }) {
-  if (topic.endsWith("order.placed")) {
-    await db.query("INSERT INTO shipments (consumer, order_id) VALUES ($1, $2)", [CONSUMER, order.id]);
-  } else if (topic.endsWith("order.cancelled")) {
-    await db.query("DELETE FROM shipments WHERE consumer = $1 AND order_id = $2", [CONSUMER, order.id]);
+// The event itself is wrong, so another attempt would not help.
+class UnreadableError extends Error {}
+
+// The connection is to blame rather than the event.
+class OutageError extends Error {}
+
+function orderId(payload: Uint8Array): string {
+  try {
+    const { id } = JSON.parse(new TextDecoder().decode(payload));
+    if (typeof id === "string" && /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/i.test(id)) return id;
+    throw new TypeError("the order's id is no UUID");
+  } catch (err) {
+    throw new UnreadableError(String(err));
+  }
+}
+
+async function ship(db: pg.Client, subject: string, payload: Uint8Array): Promise<void> {
+  if (subject.endsWith("order.placed")) {
+    await db.query("INSERT INTO shipments (consumer, order_id) VALUES ($1, $2)", [CONSUMER, orderId(payload)]);
+  } else if (subject.endsWith("order.cancelled")) {
+    await db.query("DELETE FROM shipments WHERE consumer = $1 AND order_id = $2", [CONSUMER, orderId(payload)]);
+  }
+}
+
+async function transaction(db: pg.Client, work: () => Promise<unknown>): Promise<void> {
+  try {
+    await db.query(`BEGIN; SET LOCAL statement_timeout = ${STATEMENT_MS}`);
+    await work();
+    await db.query("COMMIT");
+  } catch (err) {
+    const rolledBack = await db.query({ text: "ROLLBACK", query_timeout: 2000 } as pg.QueryConfig).catch(() => null);
+    const readOnly = err instanceof pg.DatabaseError && err.code === "25006";
+    throw !rolledBack || readOnly ? new OutageError(String(err)) : err;
   }
 }
 
 // once commits the effect together with the event's id, and skips it for a duplicate.
-async function once(eventId: string, effect: () => Promise<unknown>) {
-  await db.query("BEGIN");
-  try {
-    if ((await db.query(CLAIM, [CONSUMER, eventId])).rowCount === 1) await effect();
-    await db.query("COMMIT");
-  } catch (err) {
-    await db.query("ROLLBACK");
-    throw err;
-  }
+function once(db: pg.Client, eventId: string, effect: () => Promise<unknown>): Promise<void> {
+  return transaction(db, async () => {
+    if ((await db.query(CLAIM, [CONSUMER, eventId])).rowCount !== 1) return;
+    // After a replay, a retry of the event's old dead letter would repeat the effect.
+    await db.query(`DELETE FROM inbox_dead ${EVENT}`, [CONSUMER, eventId]);
+    await effect();
+  });
 }
 
-async function deadLetter(message: JsMsg, eventId: string, reason: string) {
+// An error can quote the payload, and PostgreSQL refuses NUL in text.
+const reasonOf = (err: unknown): string => JSON.stringify(String(err));
+
+async function deadLetter(db: pg.Client, message: JsMsg, eventId: string, reason: string): Promise<void> {
   const { info, seq, subject, data } = message;
   const headers = Object.fromEntries(message.headers ?? []);
-  await once(eventId, () =>
+  await once(db, eventId, () =>
     db.query(
       `INSERT INTO inbox_dead (consumer, event_id, stream, stream_sequence, subject, headers, payload, reason, attempts)
        VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9)`,
@@ -57,35 +92,105 @@ async function deadLetter(message: JsMsg, eventId: string, reason: string) {
   message.term();
 }
 
-async function handle(message: JsMsg): Promise<void> {
+async function handle(db: pg.Client, message: JsMsg): Promise<void> {
   const eventId = message.headers?.get("Nats-Msg-Id"); // without it a duplicate could not be recognised
-  if (!eventId) return deadLetter(message, `${message.info.stream} message ${message.seq}`, "no Nats-Msg-Id");
+  if (!eventId) return deadLetter(db, message, `${message.info.stream} message ${message.seq}`, "no Nats-Msg-Id");
   try {
-    await once(eventId, () => ship(message.subject, message.json()));
+    await once(db, eventId, () => ship(db, message.subject, message.data));
   } catch (err) {
-    const reason = JSON.stringify(String(err)); // it can quote the payload, and PostgreSQL refuses NUL in text
-    if (message.info.deliveryCount >= ATTEMPTS) return deadLetter(message, eventId, reason);
-    console.log(`event ${JSON.stringify(eventId)} failed, trying again: ${reason}`);
+    if (err instanceof OutageError) throw err;
+    if (err instanceof UnreadableError || message.info.deliveryCount >= ATTEMPTS) {
+      return deadLetter(db, message, eventId, reasonOf(err));
+    }
+    console.log(`event ${JSON.stringify(eventId)} failed, trying again: ${reasonOf(err)}`);
     message.nak(1000);
     return;
   }
   await message.ackAck().catch(() => {}); // waits for the server; if the ack gets lost, the event comes again
 }
 
-// A lost database connection ends the program: let a supervisor restart it.
-const db = new pg.Client(process.env.DATABASE_URL);
-await db.connect();
-await db.query(await readFile(new URL("tables.sql", import.meta.url), "utf8"));
+// retryDeadLetter serves the first request for a retry, a negative number of attempts. It returns false if there is none.
+async function retryDeadLetter(db: pg.Client): Promise<boolean> {
+  const first = "SELECT event_id FROM inbox_dead WHERE consumer = $1 AND attempts < 0 ORDER BY stream_sequence LIMIT 1";
+  const [request] = (await db.query<{ event_id: string }>(first, [CONSUMER])).rows;
+  if (!request) return false;
+  const key = [CONSUMER, request.event_id];
+  const asked = `${EVENT} AND attempts < 0`; // another replica may have served the request by now
+  try {
+    await transaction(db, async () => {
+      await db.query(CLAIM, key); // a dead letter is claimed already, unless a replay has deleted the ids
+      const take = `DELETE FROM inbox_dead ${asked} RETURNING subject, payload`;
+      const [dead] = (await db.query<{ subject: string; payload: Uint8Array }>(take, key)).rows;
+      if (dead) await ship(db, dead.subject, dead.payload);
+    });
+  } catch (err) {
+    if (err instanceof OutageError) throw err;
+    console.log(`event ${JSON.stringify(request.event_id)} stays in inbox_dead: ${reasonOf(err)}`);
+    const failed = `UPDATE inbox_dead SET attempts = -attempts, failed_at = now(), reason = $3 ${asked}`;
+    await db.query(failed, [...key, reasonOf(err)]);
+  }
+  return true;
+}
+
+async function consume(db: pg.Client, events: Consumer, stop: AbortSignal): Promise<void> {
+  let nextRetry = 0;
+  while (!stop.aborted) {
+    if (performance.now() >= nextRetry) {
+      if (await retryDeadLetter(db)) continue;
+      nextRetry = performance.now() + 5000;
+    }
+    const message = await events.next({ expires: 1000 });
+    if (message) await handle(db, message);
+  }
+}
+
+// connectDatabase connects to the host that accepts writes. Without its limits, a host that vanishes blocks for many minutes.
+async function connectDatabase(): Promise<pg.Client> {
+  const failures: unknown[] = [];
+  for (const connectionString of (process.env.DATABASE_URL ?? "").split(" ")) {
+    const db = new pg.Client({ connectionString, connectionTimeoutMillis: 3000, query_timeout: STATEMENT_MS + 2000 });
+    db.on("error", () => {}); // would end the program; the next query fails instead
+    try {
+      await db.connect();
+      if ((await db.query("SHOW transaction_read_only")).rows[0].transaction_read_only === "off") return db;
+      failures.push(`${db.host} is read-only`);
+    } catch (err) {
+      failures.push(err);
+    }
+    await db.end();
+  }
+  throw new OutageError(failures.join("; "));
+}
+
+async function withDatabase(work: (db: pg.Client) => Promise<unknown>): Promise<void> {
+  const db = await connectDatabase();
+  try {
+    await work(db);
+  } finally {
+    await Promise.race([db.end(), sleep(1000)]); // a vanished host does not acknowledge the end
+    db.connection.stream.destroy();
+  }
+}
+
+await withDatabase(async (db) => db.query(await readFile(new URL("tables.sql", import.meta.url), "utf8")));
+// By default the client needs six minutes to notice a silent server, and stops reconnecting after ten attempts.
 // A user and a password in the URL do not count here: they are options of their own, user and pass.
-const nc = await connect({ servers: process.env.NATS_URL, maxReconnectAttempts: -1 });
+const servers = process.env.NATS_URL?.split(",");
+const nc = await connect({ servers, pingInterval: 3000, timeout: 2000, maxReconnectAttempts: -1 });
 const stream = process.env.STREAM ?? "OUTBOX";
 const config = { durable_name: CONSUMER, ack_policy: AckPolicy.Explicit, ack_wait: nanos(5000), max_ack_pending: 1 };
 await (await jetstreamManager(nc)).consumers.add(stream, config);
-const consumer = await jetstream(nc).consumers.get(stream, CONSUMER);
-const messages = await consumer.consume({ max_messages: 1, abort_on_missing_resource: true });
-for (const name of ["SIGINT", "SIGTERM"]) process.once(name, () => messages.stop());
-for await (const message of messages) await handle(message);
-await db.end();
+const events = await jetstream(nc).consumers.get(stream, CONSUMER);
+const stop = new AbortController();
+for (const name of ["SIGINT", "SIGTERM"]) process.once(name, () => stop.abort());
+while (!stop.signal.aborted && !nc.isClosed()) {
+  try {
+    await withDatabase((db) => consume(db, events, stop.signal));
+  } catch (err) {
+    console.log(`a server is unavailable, reconnecting: ${err}`);
+    await sleep(1000);
+  }
+}
 await nc.close();
 const refused = await nc.closed(); // is set if NATS has closed the connection for good, for example after a new password
 if (refused) throw refused;

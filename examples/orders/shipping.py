@@ -1,45 +1,68 @@
 """A consumer of relay's events in Python: an example to copy from.
 
     pip install nats-py "psycopg[binary]"
-    DATABASE_URL=postgres://... NATS_URL=nats://... python shipping.py
+    DATABASE_URL=postgres://db1,db2/... NATS_URL=nats://n1,nats://n2,nats://n3 python shipping.py
 
 Each event takes effect once, although it can be delivered twice: the transaction of the effect also inserts the event's
 id into processed_events, and the message is acked after the commit. Only one message is in flight, which keeps the order.
 If the program dies before the commit, nothing has changed, and the event is delivered again. If it dies after the commit,
 the next delivery finds the id and is only acked.
 
-The program creates the tables of tables.sql. A failing event is retried each second and blocks those after it. At delivery
-ATTEMPTS (20) it moves to inbox_dead, where `relay inbox dead` lists it; this program does not serve `relay inbox retry`.
+The program creates the tables of tables.sql. Once it has started, it reconnects to both servers for ever.
+
+A failing event is retried each second and blocks those after it, until the cause is fixed or, if you set ATTEMPTS, until
+that delivery. An unreadable event moves to inbox_dead at once. The program serves `relay inbox retry` and `redeliver`.
 """
 
 import asyncio
 import json
+import math
 import os
 import signal
+import time
 from pathlib import Path
+from uuid import UUID
 
 import nats
 import psycopg
 from nats.aio.msg import Msg
+from nats.js import JetStreamContext
 from nats.js.api import AckPolicy, ConsumerConfig
+from psycopg.errors import ReadOnlySqlTransaction
 from psycopg.types.json import Jsonb
 
 CONSUMER = "shipping-python"
-ATTEMPTS = int(os.environ.get("ATTEMPTS", "20"))
+ATTEMPTS = float(os.environ.get("ATTEMPTS", math.inf))
 TABLES = Path(__file__).with_name("tables.sql").read_bytes()
 CLAIM = "INSERT INTO processed_events (consumer, event_id) VALUES (%s, %s) ON CONFLICT DO NOTHING"
 
 
-async def ship(db: psycopg.AsyncConnection, topic: str, order: dict[str, object]) -> None:
-    if topic.endswith("order.placed"):
-        await db.execute("INSERT INTO shipments (consumer, order_id) VALUES (%s, %s)", (CONSUMER, order["id"]))
-    elif topic.endswith("order.cancelled"):
-        await db.execute("DELETE FROM shipments WHERE consumer = %s AND order_id = %s", (CONSUMER, order["id"]))
+class UnreadableError(Exception):
+    """The event itself is wrong, so another attempt would not help."""
+
+
+def order_id(payload: bytes) -> UUID:
+    try:
+        return UUID(str(json.loads(payload)["id"]))
+    except (KeyError, TypeError, ValueError) as err:
+        raise UnreadableError(repr(err)) from err
+
+
+async def ship(db: psycopg.AsyncConnection, subject: str, payload: bytes) -> None:
+    if subject.endswith("order.placed"):
+        await db.execute("INSERT INTO shipments (consumer, order_id) VALUES (%s, %s)", (CONSUMER, order_id(payload)))
+    elif subject.endswith("order.cancelled"):
+        await db.execute("DELETE FROM shipments WHERE consumer = %s AND order_id = %s", (CONSUMER, order_id(payload)))
 
 
 async def claim(db: psycopg.AsyncConnection, event_id: str) -> bool:
     """Mark the event as processed, and return False for a duplicate."""
     return (await db.execute(CLAIM, (CONSUMER, event_id))).rowcount == 1
+
+
+def is_outage(db: psycopg.AsyncConnection, err: Exception) -> bool:
+    """Tell whether the connection is to blame rather than the event."""
+    return db.broken or isinstance(err, ReadOnlySqlTransaction)
 
 
 async def dead_letter(db: psycopg.AsyncConnection, message: Msg, event_id: str, reason: str) -> None:
@@ -67,11 +90,13 @@ async def handle(db: psycopg.AsyncConnection, message: Msg) -> None:
     try:
         async with db.transaction():
             if await claim(db, event_id):
-                await ship(db, message.subject, json.loads(message.data))
+                # After a replay, a retry of the event's old dead letter would repeat the effect.
+                await db.execute("DELETE FROM inbox_dead WHERE consumer = %s AND event_id = %s", (CONSUMER, event_id))
+                await ship(db, message.subject, message.data)
     except Exception as err:
-        if db.broken:
+        if is_outage(db, err):
             raise
-        if meta.num_delivered >= ATTEMPTS:
+        if isinstance(err, UnreadableError) or meta.num_delivered >= ATTEMPTS:
             await dead_letter(db, message, event_id, repr(err))
         else:
             print(f"event {event_id!r} failed, trying again: {err!r}", flush=True)
@@ -80,22 +105,82 @@ async def handle(db: psycopg.AsyncConnection, message: Msg) -> None:
     await message.ack_sync()  # waits until the server has received the ack
 
 
+async def retry_dead_letter(db: psycopg.AsyncConnection) -> bool:
+    """Serve the first request for a retry, which is a negative number of attempts. Return False if there is none."""
+    async with db.transaction():
+        found = await db.execute(
+            """SELECT event_id, subject, payload FROM inbox_dead WHERE consumer = %s AND attempts < 0
+            ORDER BY stream_sequence LIMIT 1 FOR UPDATE SKIP LOCKED""",
+            (CONSUMER,),
+        )
+        if not (row := await found.fetchone()):
+            return False
+        event_id, subject, payload = row
+        key, where = (CONSUMER, event_id), " WHERE consumer = %s AND event_id = %s"
+        try:
+            async with db.transaction():  # a savepoint
+                await claim(db, event_id)  # a dead letter is claimed already, unless a replay has deleted the ids
+                await ship(db, subject, payload)
+                await db.execute("SET CONSTRAINTS ALL IMMEDIATE")  # a failure at the commit would keep the request
+                await db.execute("DELETE FROM inbox_dead" + where, key)
+        except Exception as err:
+            if is_outage(db, err):
+                raise
+            print(f"event {event_id!r} stays in inbox_dead: {err!r}", flush=True)
+            failed = "UPDATE inbox_dead SET attempts = -attempts, failed_at = now(), reason = %s"
+            await db.execute(failed + where, (repr(err), *key))
+    return True
+
+
+async def consume(db: psycopg.AsyncConnection, events: JetStreamContext.PullSubscription, stop: asyncio.Event) -> None:
+    next_retry = 0.0
+    while not stop.is_set():
+        if time.monotonic() >= next_retry:
+            if await retry_dead_letter(db):
+                continue
+            next_retry = time.monotonic() + 5
+        try:
+            for message in await events.fetch(1, timeout=1):
+                await handle(db, message)
+        except asyncio.TimeoutError:
+            pass  # there is no new message, or an ack is lost and its event comes again
+
+
+async def connect_database() -> psycopg.AsyncConnection:
+    """Connect to the host that accepts writes. Without these limits, a host that vanishes blocks for many minutes."""
+    return await psycopg.AsyncConnection.connect(
+        os.environ["DATABASE_URL"],
+        autocommit=True,
+        target_session_attrs="read-write",
+        connect_timeout=3,
+        keepalives_idle=5,
+        keepalives_interval=1,
+        keepalives_count=5,
+        tcp_user_timeout=10_000,  # ms; do not combine it with pipeline mode, in which a healthy server can stop reading
+    )
+
+
 async def main() -> None:
-    stop = asyncio.Event()
-    for name in (signal.SIGINT, signal.SIGTERM):
-        asyncio.get_running_loop().add_signal_handler(name, stop.set)
-    nc = await nats.connect(os.environ.get("NATS_URL", "nats://127.0.0.1:4222"))
+    async with await connect_database() as db:
+        await db.execute(TABLES)
+    servers = os.environ.get("NATS_URL", "nats://127.0.0.1:4222").split(",")
+    # By default the client needs six minutes to notice a silent server, and stops reconnecting after 60 attempts.
+    nc = await nats.connect(servers, ping_interval=3, max_reconnect_attempts=-1)
     config = ConsumerConfig(ack_policy=AckPolicy.EXPLICIT, ack_wait=5, max_ack_pending=1)
     stream = os.environ.get("STREAM", "OUTBOX")
     events = await nc.jetstream().pull_subscribe("", durable=CONSUMER, stream=stream, config=config)
-    async with await psycopg.AsyncConnection.connect(os.environ["DATABASE_URL"], autocommit=True) as db:
-        await db.execute(TABLES)
-        while not stop.is_set():  # a lost database connection ends the program: let a supervisor restart it
-            try:
-                for message in await events.fetch(1, timeout=1):
-                    await handle(db, message)
-            except nats.errors.TimeoutError:
-                pass  # there is no new message
+    stop = asyncio.Event()
+    for name in (signal.SIGINT, signal.SIGTERM):
+        asyncio.get_running_loop().add_signal_handler(name, stop.set)
+    while not stop.is_set():
+        try:
+            async with await connect_database() as db:
+                await consume(db, events, stop)
+        except (psycopg.Error, nats.errors.Error) as err:
+            if nc.is_closed:  # for good, for example after a new password
+                raise
+            print(f"a server is unavailable, reconnecting: {err!r}", flush=True)
+            await asyncio.sleep(1)
     await nc.close()
 
 
