@@ -155,6 +155,7 @@ func (p Pipeline) pumpConfig(o RunOptions) pump.Config {
 // referToTrace answers the page's search where the caller has none.
 func referToTrace(_ context.Context, id string) (l finding.List) {
 	l.Unknown(id, "not searched")
+	l.Add(finding.Unknown, "because", "", "", "an embedded relay does not search for events")
 	l.Add(finding.OK, "next", "", "relay trace "+quote.Shell(id), "")
 	return l
 }
