@@ -63,6 +63,7 @@ type event struct {
 
 // turn orders the events. The rows of one statement share their order, and with DEFAULT now() their created_at, too.
 type turn struct {
+	earlier bool // the row predates the slot
 	order   rowset.Order
 	created int64
 	serial  int64 // the id, if a sequence issues it
@@ -73,7 +74,16 @@ type turn struct {
 
 // compare leaves out where the rows are stored.
 func (t turn) compare(u turn) int {
-	return cmp.Or(t.order.Compare(u.order), cmp.Compare(t.created, u.created), cmp.Compare(t.serial, u.serial))
+	byCommit, byColumns := t.order.Compare(u.order), cmp.Or(cmp.Compare(t.created, u.created), cmp.Compare(t.serial, u.serial))
+	switch {
+	case t.earlier && u.earlier: // a polling job updates the rows that it leases or retries, which hides their commits
+		return cmp.Or(byColumns, byCommit)
+	case t.earlier:
+		return -1
+	case u.earlier:
+		return 1
+	}
+	return cmp.Or(byCommit, byColumns)
 }
 
 func byTurn(a, b event) int {
@@ -131,6 +141,7 @@ func (c *comparison) choose(ctx context.Context, conn *pgx.Conn, where, only str
 			s.untimed++
 		}
 		e := event{row: a.Row, committed: order.Committed, turn: turn{order: order, created: a.Created, heap: a.Heap, block: a.Block, line: a.Line}}
+		e.turn.earlier = a.Kind == verdict.Earlier
 		e.doubtful = c.doubts.SettledByDuplicate(a.Rule, a.BeforeFork)
 		if ids.name != "" {
 			e.turn.serial, _ = strconv.ParseInt(ev.ID, 10, 64) // the column is an integer
@@ -166,12 +177,12 @@ func (c *comparison) choose(ctx context.Context, conn *pgx.Conn, where, only str
 }
 
 func (c *comparison) plan(s *outgoing) Plan {
-	o := c.Observed
+	o, earlier := c.Observed, int(s.counts[verdict.Earlier])
 	p := Plan{
 		Report: c.report, Send: s.events.Len(), Late: s.late, Slot: c.SlotGone, Undated: s.undated, Estimated: s.estimated,
-		Exact: s.untimed == 0 && !s.guessed || s.events.Len() == 1, Sequenced: s.unnumbered == 0,
+		Exact: s.untimed == 0 && !s.guessed && earlier == 0 || s.events.Len() == 1, Sequenced: s.unnumbered == 0,
 		Single:  !c.SlotGone && !o.AllowBatched && o.Fence(c.Fence, c.Subject.String()) == stream.FenceStream,
-		Removed: int(s.counts[verdict.Removed]), Unknown: int(s.counts[verdict.Unknown]),
+		Removed: int(s.counts[verdict.Removed]), Unknown: int(s.counts[verdict.Unknown]), Earlier: earlier,
 	}
 	if o.Messages < o.LastSeq {
 		p.Window = o.DuplicateWindow

@@ -47,7 +47,7 @@ type Plan struct {
 	Slot   bool // the slot is gone, and is made again behind the events
 	// Exact means that the events keep the order of their commits. Otherwise some have no commit timestamp or were rewritten,
 	// and the events of concurrent transactions or of savepoints can swap places; or nothing shows the order of the rows of one
-	// statement.
+	// statement; or some are Earlier.
 	Exact bool
 	// Single means that the stream takes no batches. Then events that the relay stores meanwhile can change places, and
 	// those of the repair, too.
@@ -58,6 +58,10 @@ type Plan struct {
 	Removed int  // of the events to send, those that the stream has had before
 	Unknown int  // and those that it may have had
 	Evicts  bool // the stream may discard older messages to make room
+
+	// Earlier counts those of the events to send whose rows predate the slot. They go first, in the order of a polling job: by
+	// created_at, then by a serial id, and then by their commits.
+	Earlier int
 
 	Sequenced bool // every event has a sequence, so each aggregate keeps its order even without Exact
 
@@ -131,6 +135,9 @@ func (r *Repair) decide(ctx context.Context, conn *pgx.Conn, c *comparison) (agr
 		return false, err
 	}
 	defer chosen.events.Close()
+	if err := r.checkPredecessor(ctx, c); err != nil {
+		return false, err
+	}
 	plan := c.plan(chosen)
 	if err := r.checkHistory(ctx, conn, c, &plan); err != nil {
 		return false, err

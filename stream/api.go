@@ -40,7 +40,7 @@ func explain(err error) error {
 	e := &finding.Error{Code: finding.StreamUnknown, Err: err}
 	switch {
 	case errors.Is(err, ErrStreamMissing):
-		e.Code, e.Fix = finding.StreamMissing, "create it (relay setup), or check --stream and the account"
+		e.Code, e.Fix = finding.StreamMissing, "create it (relay setup, with the settings that relay status prints), or check --stream and the account"
 	case errors.Is(err, ErrNoJetStream):
 		e.Code, e.Fix = finding.JetStreamOff, "enable it (nats-server -js, or jetstream {} in its configuration), "+
 			"or check --js-domain and --js-api-prefix\n"+FullDiskFix

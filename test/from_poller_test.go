@@ -1,103 +1,365 @@
 package test
 
 import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/app"
+	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/test/harness"
 )
 
-// pollerTable is the outbox of a polling job. The rows have a running number, so that the job keeps the order of an aggregate.
-const pollerTable = `CREATE TABLE outbox (id uuid PRIMARY KEY, number bigserial, status text NOT NULL DEFAULT 'pending',
-	topic text NOT NULL, payload jsonb, aggregate_id text, sequence bigint, created_at timestamptz NOT NULL DEFAULT now())`
-
-// startPoller starts the job that a relay replaces. The job ends behind its present batch.
-func startPoller(t *testing.T, w *harness.World) (stop func()) {
-	t.Helper()
-	conn := connectTo(t, w.Database)
-	return repeat(50*time.Millisecond, func() { noteSent(t, conn, published(t, w, conn)) })
-}
-
-// published publishes the first pending rows as the job does, and returns their ids.
-func published(t *testing.T, w *harness.World, conn *pgx.Conn) (ids []string) {
-	t.Helper()
-	rows, err := conn.Query(t.Context(), `SELECT id::text, topic, payload::text FROM outbox WHERE status = 'pending' ORDER BY number LIMIT 50`)
-	if err != nil {
-		t.Error(err)
-		return nil
-	}
-	type event struct{ ID, Topic, Payload string }
-	events, err := pgx.CollectRows(rows, pgx.RowToStructByPos[event])
-	if err != nil {
-		t.Error(err)
-	}
-	for _, e := range events {
-		payload := strings.ReplaceAll(e.Payload, " ", "") // as most programs write JSON, and not as PostgreSQL does
-		if _, err := w.JS.Publish(t.Context(), w.Subject(e.Topic), []byte(payload), jetstream.WithMsgID(e.ID)); err != nil {
-			t.Error(err)
-			return ids
-		}
-		ids = append(ids, e.ID)
-	}
-	return ids
-}
-
-// noteSent notes in the table that the events are published.
-func noteSent(t *testing.T, conn *pgx.Conn, ids []string) {
-	t.Helper()
-	if _, err := conn.Exec(t.Context(), `UPDATE outbox SET status = 'sent' WHERE id = ANY ($1)`, ids); err != nil {
-		t.Error(err)
-	}
-}
-
-// A relay takes over from a polling job, and the job from the relay, while writers write. Each event is in the stream once, and
-// those of an aggregate are in order. docs/from-a-poller.md has these steps.
+// A relay takes over from a polling job, and the job from the relay, by the commands of docs/from-a-poller.md.
 func TestFromPoller(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
-	for _, first := range variants("repair", "setup") {
-		t.Run(first+" first", func(t *testing.T) {
-			t.Parallel()
-			w := harness.New(t, harness.Config{DDL: []string{pollerTable}, NoSlot: true})
-			d := &disaster{World: w, t: t, load: startLoad(t, w)}
-			defer d.load.stop()
-			stop := startPoller(t, w)
-			defer stop()
-			w.WaitCount(100)
-
-			stop()
-			began := time.Now()
-			d.more(20)
-			if len(published(t, w, w.Conn)) == 0 { // a job that dies before it notes what it has published
-				t.Error("no event was pending")
-			}
-			if first == "setup" {
-				w.MustDo("setup")
-			}
-			d.more(20)
-			out := w.MustDo("repair", "--yes", "--where", "status = 'pending'")
-			relay := w.Start()
-			relay.WaitLog("leading")
-			t.Logf("nothing was sent for %v at most\n%s", time.Since(began).Round(time.Millisecond), out)
-			d.more(100)
-
-			w.Exec(`UPDATE outbox SET status = 'sent' WHERE status = 'pending'`)
-			w.MustDo("verify")
-			stopped(t, relay)
-			defer startPoller(t, w)()
-			w.MustDo("slot", "drop", "--force")
-			d.more(100)
-			d.load.stop()
-			sandbox.WaitFor(t, harness.Limit, "the job has sent everything", func() (done bool, err error) {
-				err = w.Conn.QueryRow(t.Context(), `SELECT NOT EXISTS (SELECT FROM outbox WHERE status = 'pending')`).Scan(&done)
-				return done, err
+	for _, sendsIDs := range []bool{true, false} {
+		for _, earlySetup := range []bool{true, false} {
+			t.Run(fmt.Sprintf("ids=%t,early=%t", sendsIDs, earlySetup), func(t *testing.T) {
+				t.Parallel()
+				if ordinary := sendsIDs && !earlySetup; !ordinary {
+					sandbox.Long(t)
+				}
+				migrateAndRollBack(pollingJob{newJobUser(t, classicTable), sendsIDs}, earlySetup)
 			})
-			d.compare()
+		}
+	}
+}
+
+func migrateAndRollBack(job pollingJob, earlySetup bool) {
+	n, t := job.newcomer, job.t
+	stopApplication, stopJob := n.startApplication(), job.start()
+	defer stopApplication()
+	defer stopJob()
+	n.awaitMore("status = 'sent'", 20)
+	if earlySetup {
+		n.expect(0, "relay setup"+jobFlags)
+		n.awaitMore(fmt.Sprintf("status = 'sent' AND (payload->'n')::int > %d", n.rows()), 20)
+	}
+	stopJob()
+
+	// Whatever chance has left, the oldest rows end up leased, failed, and published without a mark, after newer ones were written.
+	n.awaitMore("status = 'pending'", 15)
+	for _, last := range []fate{diesBeforeMarking, diesBeforePublishing, fails} {
+		job.work(n.Conn, 2, func() fate { return last })
+	}
+	unsent, before := n.numbers("status <> 'sent'"), n.Count()
+
+	repair := pageCommands(t, "## Migrate")[0]
+	if earlySetup {
+		refusal := n.expect(1, repair, "--yes")
+		says(t, "the repair", refusal, "would duplicate")
+		if n.Count() != before {
+			t.Fatal("the refused repair has sent events")
+		}
+		if job.sendsIDs {
+			n.follow(printedSteps(refusal)...)
+		} else {
+			n.follow(append(pageCommands(t, "### If the slot exists already"), repair+jobFlags)...)
+		}
+	} else {
+		says(t, "the plan", n.follow(repair+jobFlags), "by created_at")
+	}
+	stopRelay := n.startRelay()
+	defer stopRelay()
+	n.awaitMore("true", 20)
+	n.WaitConfirmed()
+
+	rollback := pageCommands(t, "## Roll back")
+	n.follow(rollback[:2]...)
+	stopRelay()
+	resent := slices.Min(append(n.numbers("status <> 'sent'"), n.rows()+1))
+	defer job.start()()
+	n.follow(rollback[2:]...)
+	n.awaitMore("true", 20)
+	stopApplication()
+	sandbox.WaitFor(t, harness.Limit, "the job has sent everything", func() (bool, error) { return len(n.numbers("status <> 'sent'")) == 0, nil })
+
+	// The page names two kinds of duplicates, both of a job without ids.
+	job.checkStream(before, func(event int, byJobBefore bool) bool {
+		return !job.sendsIDs && (byJobBefore && slices.Contains(unsent, event) || !byJobBefore && event >= resent)
+	})
+}
+
+// checkStream compares the stream with the table. The job has stored the first messages, up to the switch. A job without ids also
+// duplicates its own messages when a worker dies, which is not relay's doing.
+func (j pollingJob) checkStream(switched int, mayRepeat func(event int, byJobBefore bool) bool) {
+	t, copies, byRelay, last := j.t, map[int]int{}, map[int]bool{}, 0
+	messages := j.Messages()
+	events := make([]int, len(messages))
+	for i, m := range messages {
+		var body struct{ N int }
+		if err := json.Unmarshal([]byte(m.Body), &body); err != nil {
+			t.Fatal(err)
+		}
+		events[i] = body.N
+		if copies[body.N]++; m.Position == "" {
+			continue
+		}
+		if body.N <= last {
+			t.Errorf("relay has sent event %d after %d", body.N, last)
+		}
+		if !slices.Equal(m.Header[outbox.HeaderID], []string{m.ID}) {
+			t.Errorf("event %d has no %s", body.N, outbox.HeaderID)
+		}
+		byRelay[body.N], last = true, body.N
+	}
+	for i, event := range events {
+		repeated := byRelay[event] && messages[i].Position == ""
+		if repeated && !mayRepeat(event, i < switched) || j.sendsIDs && copies[event] > 1 {
+			t.Errorf("event %d is duplicated", event)
+		}
+	}
+	for _, event := range j.numbers("true") {
+		if copies[event] == 0 {
+			t.Errorf("event %d is lost", event)
+		}
+	}
+	t.Logf("%d events in %d messages, %d of them relay's", len(copies), len(messages), len(byRelay))
+}
+
+// numbers returns the events whose rows meet a condition.
+func (n *newcomer) numbers(condition string) []int {
+	n.t.Helper()
+	rows, _ := n.Conn.Query(n.t.Context(), "SELECT (payload->'n')::int FROM outbox WHERE "+condition)
+	all, err := pgx.CollectRows(rows, pgx.RowTo[int])
+	if err != nil {
+		n.t.Fatal(err)
+	}
+	return all
+}
+
+func (n *newcomer) awaitMore(condition string, more int) {
+	n.t.Helper()
+	want := len(n.numbers(condition)) + more
+	sandbox.WaitFor(n.t, harness.Limit, "more rows with "+condition, func() (bool, error) { return len(n.numbers(condition)) >= want, nil })
+}
+
+// startRelay runs a relay. stop returns once the slot is free.
+func (n *newcomer) startRelay() (stop func()) {
+	ctx, cancel := context.WithCancel(n.t.Context())
+	var log bytes.Buffer
+	done := make(chan int)
+	go func() { done <- app.Run(ctx, []string{"relay", "run", "--listen="}, &log, &log, n.env) }()
+	return sync.OnceFunc(func() {
+		if cancel(); <-done != 0 || strings.Contains(log.String(), string(finding.SetupLost)) {
+			n.t.Errorf("relay run:\n%s", &log)
+		}
+		sandbox.WaitFor(n.t, harness.Limit, "the slot is released", func() (free bool, err error) {
+			err = n.Conn.QueryRow(n.t.Context(), `SELECT NOT active FROM pg_replication_slots WHERE slot_name = $1`, n.Slot).Scan(&free)
+			return free, err
 		})
+	})
+}
+
+// pageCommands returns the commands in the code blocks under a heading of the page.
+func pageCommands(t *testing.T, heading string) []string {
+	t.Helper()
+	page, err := os.ReadFile("../docs/from-a-poller.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, section, _ := strings.Cut(string(page), "\n"+heading+"\n")
+	section, _, _ = strings.Cut(section, "\n#")
+	var commands []string
+	for i, part := range strings.Split(section, "```") {
+		if i%2 == 1 {
+			commands = append(commands, printedSteps(part)...)
+		}
+	}
+	if commands == nil {
+		t.Fatalf("the page has no commands under %q", heading)
+	}
+	return commands
+}
+
+// printedSteps returns the lines of a text that are to be typed.
+func printedSteps(text string) (steps []string) {
+	for line := range strings.Lines(text) {
+		line = strings.TrimPrefix(strings.TrimPrefix(strings.TrimSpace(line), "try: "), "in psql: ")
+		if human.Typed(line) {
+			steps = append(steps, line)
+		}
+	}
+	return steps
+}
+
+var psqlLine = regexp.MustCompile(`^psql \S+ -c "(.*)"$`)
+
+// follow runs commands and statements, agrees to repairs, and returns the last command's output.
+func (n *newcomer) follow(steps ...string) (output string) {
+	n.t.Helper()
+	for _, step := range steps {
+		switch sql := psqlLine.ReplaceAllString(step, "$1"); {
+		case human.IsSQL(sql):
+			n.Exec(strings.ReplaceAll(sql, "'outbox_relay'", "'"+n.Slot+"'"))
+		case strings.HasPrefix(step, "relay repair"):
+			output = n.expect(0, step, "--yes")
+		default:
+			output = n.expect(0, step)
+		}
+	}
+	return output
+}
+
+// Only the messages of the table's own job make the repair refuse a slot that no relay has led.
+func TestFromPoller_EarlySlot(t *testing.T) {
+	t.Parallel()
+	const numbered = `(id bigserial PRIMARY KEY, topic text NOT NULL, payload jsonb NOT NULL, status text NOT NULL DEFAULT 'pending')`
+	for _, c := range []struct {
+		name    string
+		happens func(*newcomer) // after the set-up and event 1
+		refused bool
+	}{
+		{"the job has nothing left", func(n *newcomer) {
+			n.publish("events.order", "1", `{"n":1}`)
+			n.Exec(`UPDATE outbox SET status = 'sent'`)
+		}, true},
+		{"the job deletes its rows", func(n *newcomer) {
+			n.publish("events.order", "1", `{"n":1}`)
+			n.Exec(`DELETE FROM outbox`)
+		}, true},
+		{"others publish", func(n *newcomer) {
+			n.publish("events.order", "other", `{"n":1}`)
+			n.write(2)
+			n.publish("events.order", "", `{"n":3}`)
+			n.Exec(`UPDATE outbox SET status = 'sent' WHERE id = 2`)
+		}, false},
+		{"a relay has led", func(n *newcomer) {
+			n.deliver()
+			n.write(2)
+			n.publish("events.order", "2", `{"n": 2}`)
+		}, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			sandbox.Long(t)
+			n := newJobUser(t, numbered)
+			n.number = true
+			n.expect(0, "relay setup --fence none"+jobFlags)
+			n.write(1)
+			c.happens(n)
+			code, _, refusal := n.paste(`relay repair --yes --wait 0s --where "status <> 'sent'"`)
+			if strings.Contains(refusal, "would duplicate") != c.refused || (code != 0) != c.refused {
+				t.Fatalf("exit %d: %s", code, refusal)
+			}
+			if c.refused {
+				n.follow(printedSteps(refusal)...)
+				n.write(2)
+				n.deliver()
+				n.ExpectIDs([]string{"1", "2"})
+			}
+		})
+	}
+}
+
+// Rows from before the slot go as the job would send them, and missing ones in the order of their commits.
+func TestFromPoller_Order(t *testing.T) {
+	t.Parallel()
+	n := newJobUser(t, `(id bigserial PRIMARY KEY, topic text NOT NULL DEFAULT 'order', payload jsonb NOT NULL DEFAULT '{}',
+		created_at timestamptz NOT NULL, aggregate_id text, sequence bigint, attempts int)`)
+	insert := func(rows ...string) {
+		for _, row := range rows {
+			n.Exec(`INSERT INTO outbox (id, created_at, aggregate_id, sequence) VALUES (` + row + `)`)
+		}
+	}
+	insert(`9, '2020-01-01', NULL, NULL`, `2, '2020-01-02', NULL, NULL`, `1, '2020-01-02', NULL, NULL`,
+		`4, '2020-01-03', 'a', 2`, `3, '2020-01-04', 'a', 1`)
+	n.Exec(`UPDATE outbox SET attempts = 1 WHERE id = 9`)
+	n.expect(0, "relay setup"+jobFlags)
+	n.Exec(`SELECT pg_drop_replication_slot($1)`, n.Slot)
+	insert(`7, '2019-01-02', NULL, NULL`, `6, '2019-01-01', NULL, NULL`)
+	says(t, "the plan", n.follow("relay repair --where true"), "first 5 from before", "the other 2 in the order of the commits")
+	n.ExpectIDs([]string{"9", "1", "2", "3", "4", "7", "6"})
+}
+
+func TestFromPoller_DoctorNamesDifferences(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	n := newJobUser(t, strings.TrimSuffix(classicTable, ")")+`, available_at timestamptz DEFAULT now(), expires_at timestamptz)`)
+	warns := func(exit int, want ...finding.Code) {
+		t.Helper()
+		fixes := n.fixes(exit, "relay doctor --fence none"+jobFlags)
+		for _, code := range []finding.Code{finding.RowsNotDue, finding.BodyDiffers} {
+			if _, warned := fixes[code]; warned != slices.Contains(want, code) {
+				t.Errorf("want %q, doctor reports %q", want, fixes)
+			}
+		}
+	}
+	n.write(1)
+	n.Exec(`UPDATE outbox SET locked_until = now() + interval '1 hour', expires_at = 'infinity'`)
+	n.publish("events.order", n.id(1), `{ "n":1.0 }`)
+	warns(3)
+
+	n.write(2)
+	n.Exec(`UPDATE outbox SET available_at = now() + interval '14 days' WHERE id = $1`, n.id(2))
+	n.publish("events.order", n.id(2), `{"name": "order", "data": {"n": 2}}`)
+	n.publish("events.order", "it's another publisher's", `{}`)
+	warns(3, finding.RowsNotDue, finding.BodyDiffers)
+	n.expect(0, "relay setup --fence none"+jobFlags)
+	warns(0, finding.RowsNotDue, finding.BodyDiffers)
+	n.deliver()
+	warns(0)
+}
+
+// Each command gives a new slot the id header. The replacement of a lost slot keeps what that had.
+func TestNewSlot_IDHeader(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	for _, c := range []struct {
+		name  string
+		steps []string
+		sent  bool
+	}{
+		{"setup", []string{"relay setup" + jobFlags}, true},
+		{"slot create", []string{"relay slot create", "relay setup --change-setup" + jobFlags}, true},
+		{"repair", []string{"relay repair" + jobFlags}, true},
+		{"repair of a lost slot", []string{
+			"relay setup" + jobFlags,
+			"UPDATE relay_state.slots SET value = value - 'id_header' WHERE section = 'setup'",
+			"SELECT pg_drop_replication_slot('outbox_relay')",
+			"relay repair",
+		}, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			n := newJobUser(t, classicTable)
+			n.follow(c.steps...)
+			n.write(1)
+			n.deliver()
+			if m := n.Messages()[0]; (m.Header[outbox.HeaderID] != nil) != c.sent {
+				t.Errorf("the headers are %v", m.Header)
+			}
+		})
+	}
+}
+
+func TestLostStream_AdviceRestoresSettings(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	n := newNewcomer(t, otherTable{ddl: classicTable})
+	n.expect(0, "relay setup --max-age 7d --max-bytes 10000001 --duplicate-window 10m")
+	if err := n.JS.DeleteStream(t.Context(), n.StreamName); err != nil {
+		t.Fatal(err)
+	}
+	fix := n.fixes(3, "relay doctor")[finding.StreamMissing]
+	says(t, "status", n.expect(3, "relay status --relay="), fix)
+	says(t, "repair", n.expect(1, "relay repair --yes"), fix)
+	n.expect(0, fix)
+	if c := n.Stream().CachedInfo().Config; c.MaxAge != 7*24*time.Hour || c.MaxBytes != 10000001 || c.Duplicates != 10*time.Minute {
+		t.Errorf("%s has created %+v", fix, c)
 	}
 }

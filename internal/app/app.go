@@ -108,7 +108,10 @@ func (a *app) command(name, usageText string, groups group, own []*setting, read
 		if common, err = a.resolve(c.Context, groups, common); err != nil {
 			return err
 		}
-		return do(c.Context, common)
+		if err = do(c.Context, common); err != nil {
+			return common.pipeline().AdviseOnLostStream(c.Context, err)
+		}
+		return nil
 	})
 }
 

@@ -171,8 +171,17 @@ func planText(paper human.Paper, c common, p balance.Plan) string {
 		fmt.Fprintf(&b, "  - %s\n", paper.Fit(fmt.Sprintf(format, args...), 4))
 	}
 	b.WriteString("relay repair will:\n")
-	if p.Send > 0 {
-		line("send %s to stream %s, in the order of the commits", human.Plural(p.Send, "event", "events"), c.Stream)
+	const jobOrder = "in a polling job's order, which can differ from that of the commits: by created_at, then by a serial id, " +
+		"then by the row's last update; the column sequence decides within an aggregate"
+	switch events := human.Plural(p.Send, "event", "events"); {
+	case p.Send == 0:
+	case p.Earlier == 0 || p.Send == 1:
+		line("send %s to stream %s, in the order of the commits", events, c.Stream)
+	case p.Earlier == p.Send:
+		line("send %s to stream %s, %s", events, c.Stream, jobOrder)
+	default:
+		line("send %s to stream %s: first %s from before relay's service, %s", events, c.Stream, human.Count(uint64(p.Earlier)), jobOrder)
+		line("send the other %s in the order of the commits", human.Count(uint64(p.Send-p.Earlier)))
 	}
 	if p.Removed > 0 {
 		line("restore %s of them that the stream had before a purge, a deletion or a loss: exclude an erased one with --only, "+
@@ -199,7 +208,7 @@ func planText(paper human.Paper, c common, p balance.Plan) string {
 	if p.Slot {
 		line("make slot %q, which delivers every later event; a relay can run from then on", c.Slot.Slot)
 	}
-	if p.Send > 0 && !p.Exact {
+	if p.Send > p.Earlier && !p.Exact {
 		line("perhaps swap events of concurrent transactions or of savepoints: their commit times are not known (track_commit_timestamp " +
 			"was off, or the rows were rewritten), or nothing orders the rows of one statement; " +
 			"events of one aggregate keep the order of the column sequence, if that has their numbers")

@@ -40,6 +40,7 @@ type DoctorOptions struct {
 	Retention     time.Duration // of the outbox's rows; 0: not known
 	CheckFunction bool          // the tables' constraints are to call a function
 	Leader        setup.Leader  // as stored
+	NeverLed      bool          // a set-up is stored, and no relay has led with it
 }
 
 // Examine checks PostgreSQL and NATS. It returns an error if PostgreSQL could not be asked; the report is valid in any case.
@@ -54,6 +55,7 @@ func Examine(ctx context.Context, c servers.Config, o DoctorOptions) (*DoctorRep
 	if asked != nil {
 		report.add(onPostgres, finding.Of("connection", asked))
 	} else {
+		nats.Restore = s.restoreLostStream(ctx)
 		var connection finding.List
 		connection.OK("connection", "%s as %s", pg.Where, pg.Role)
 		report.add(onPostgres, append(connection,
@@ -61,7 +63,7 @@ func Examine(ctx context.Context, c servers.Config, o DoctorOptions) (*DoctorRep
 		repair, heals := s.judgeHealing(ctx)
 		repair = append(repair, s.judgeRecovery(ctx, !o.Leader.NoSweep)...)
 		pg.RepairsFailover = heals && o.Leader.RepairLostSlot
-		report.add(onPostgres, s.withFailedRepair(report.judgeTables(ctx, s, &pg, int(nats.MessageBytes()), o))...)
+		report.add(onPostgres, s.withFailedRepair(report.judgeTables(ctx, s, &pg, nats, o))...)
 		report.add(onPostgres, slices.Concat(s.judgeExposure(ctx), s.judgeState(ctx), s.judgeEvidence(ctx), repair, s.judgeNextEvent(ctx))...)
 	}
 	report.add(onNATS, nats.Findings()...)

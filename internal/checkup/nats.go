@@ -18,6 +18,7 @@ type NATS struct {
 	Fence      stream.Fence
 	Domain     string
 	Inboxes    string // filter of the subjects for replies
+	Restore    string // the commands that recreate a lost stream; "" if its settings are not known
 
 	ConfirmDelay time.Duration // of the last leader
 
@@ -43,6 +44,8 @@ type Tail struct {
 	Foreign   int    // messages that no relay of this slot wrote
 	Last      uint64 // sequence of the last foreign one
 	LastWrote string // the origin in that message, "" if it has none
+
+	others []stream.Message // the foreign ones, the oldest first
 }
 
 // tailMessages is the largest number of messages to read back, with one request each.
@@ -98,6 +101,7 @@ func writers(ctx context.Context, r *stream.Reader, origin outbox.Origin) (*Tail
 			continue
 		}
 		t.Foreign, t.Last, t.LastWrote = t.Foreign+1, m.Sequence, ""
+		t.others = append(t.others, m)
 		if m.FromRelay() {
 			t.LastWrote = m.Origin.String()
 		}

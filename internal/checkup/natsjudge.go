@@ -1,6 +1,7 @@
 package checkup
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -108,7 +109,7 @@ func (j *natsJudge) noStream() {
 	case errors.Is(err, stream.ErrNoPermission) && j.From(finding.Warn).Has("permissions"): // reported already
 	case errors.Is(err, stream.ErrStreamMissing):
 		j.Add(finding.Fail, "stream", finding.StreamMissing,
-			"relay setup", "stream %s does not exist", j.StreamName)
+			cmp.Or(j.Restore, "relay setup"), "stream %s does not exist", j.StreamName)
 	default:
 		j.List = append(j.List, finding.Of("stream", err))
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/relay/relay/internal/setup"
 	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
 )
 
 const undumpableSQL = `SELECT EXISTS (SELECT FROM pg_database d, pg_namespace n JOIN pg_class c ON c.relnamespace = n.oid
@@ -58,4 +59,20 @@ func (s *snapshot) judgeState(ctx context.Context) (l finding.List) {
 		l.Add(finding.Warn, "backup", finding.StateUndumpable, state.DumpSQL, "the database's owner cannot read relay_state, so its pg_dump fails")
 	}
 	return l
+}
+
+// restoreLostStream returns the commands that recreate a missing stream with its accepted settings, or "" if none are known.
+func (s *snapshot) restoreLostStream(ctx context.Context) string {
+	if !errors.Is(s.streamErr, stream.ErrStreamMissing) {
+		return ""
+	}
+	var accepted setup.StreamSettings
+	err := s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+		accepted, err = setup.Accepted(ctx, conn, s.Slot.Slot)
+		return err
+	})
+	if err != nil || accepted.Name != s.Stream { // judgeState reports the error
+		return ""
+	}
+	return accepted.Restore()
 }

@@ -19,7 +19,7 @@ import (
 func (q Status) judge(a *answers) *StatusReport {
 	r := &StatusReport{}
 	both := diagnosis.Snapshot{
-		PostgresErr: a.stateErr, Stream: a.view, StreamErr: cmp.Or(a.dialErr, q.StreamError(a.streamErr)),
+		PostgresErr: a.stateErr, Stream: a.view, StreamErr: cmp.Or(a.dialErr, a.accepted.Advise(q.Stream, q.StreamError(a.streamErr))),
 		Subject: q.Subject.String(), Fence: q.Fence, StallLimit: q.Limits.Consumer,
 	}
 	if a.stateErr == nil {

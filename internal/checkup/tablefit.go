@@ -13,7 +13,7 @@ import (
 
 // judgeTables returns the findings of pg together with those that depend on the tables' rows. A layout that it proposes
 // becomes the report's setup line, and decides which columns are judged and measured.
-func (r *DoctorReport) judgeTables(ctx context.Context, s *snapshot, pg *Postgres, messageBytes int, o DoctorOptions) finding.List {
+func (r *DoctorReport) judgeTables(ctx context.Context, s *snapshot, pg *Postgres, nats NATS, o DoctorOptions) finding.List {
 	c := s.Config
 	l := pg.Findings(c.Slot)
 	if pg.InRecovery {
@@ -41,7 +41,7 @@ func (r *DoctorReport) judgeTables(ctx context.Context, s *snapshot, pg *Postgre
 			l = append(l, slices.DeleteFunc(pg.judgeColumns(c.Slot), func(f finding.Finding) bool { return slices.Contains(l, f) })...)
 			return nil
 		}
-		check := outbox.CheckOptions{Layout: c.Slot.Layout, MessageBytes: messageBytes}
+		check := outbox.CheckOptions{Layout: c.Slot.Layout, MessageBytes: int(nats.MessageBytes())}
 		l = append(l, pg.judgeCheck(ctx, conn, c.Slot, outbox.DDLOptions{Check: check, CheckFunction: o.CheckFunction})...)
 		if i := has(finding.TableMissing); i >= 0 && found.Fresh && len(c.Slot.Tables) == 1 {
 			hint, err := fit.Similar(ctx, conn, c.Slot.Tables[0])
@@ -52,6 +52,7 @@ func (r *DoctorReport) judgeTables(ctx context.Context, s *snapshot, pg *Postgre
 	})
 	if err != nil {
 		l.Unknown("rows", "not checked: %s", err)
+		return l
 	}
-	return l
+	return append(l, s.judgePredecessor(ctx, c.Slot, nats.Tail, o)...)
 }

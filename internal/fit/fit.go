@@ -1,7 +1,7 @@
 // Package fit tells whether a layout works for the rows of existing tables, and proposes one that does.
 //
 // Names and types only nominate columns. A sample of the rows and the constant defaults decide, through the decoder and the
-// rules of a running relay. Nothing here writes, and no payload leaves PostgreSQL.
+// rules of a running relay. Nothing here writes, and the payloads of a sample stay in PostgreSQL.
 package fit
 
 import (

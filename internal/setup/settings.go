@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+
+	"github.com/relay/relay/internal/servers"
 )
 
 // The names of the settings, which are also those of their flags.
@@ -56,6 +58,21 @@ func Read(values func(name string) []string) (s Setup) {
 		}
 	}
 	return s
+}
+
+// Flags returns the specified settings as flags.
+func (s Setup) Flags() (flags []servers.Flag) {
+	for _, f := range s.fields() {
+		switch {
+		case f.list != nil:
+			for _, value := range *f.list {
+				flags = append(flags, servers.Flag{Name: f.name, Value: value})
+			}
+		case *f.text != "":
+			flags = append(flags, servers.Flag{Name: f.name, Value: *f.text})
+		}
+	}
+	return flags
 }
 
 // Over returns s with its unspecified fields taken from base.

@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/quote"
 	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/stream"
 )
@@ -83,6 +85,37 @@ func (s StreamSettings) Findings(accepted StreamSettings) (l finding.List) {
 			"the settings of stream %s have changed: %s", s.Name, changes.FromTo())
 	}
 	return l
+}
+
+// Advise makes the commands that restore these settings the fix of err, if err says that their stream is missing.
+func (s StreamSettings) Advise(name string, err error) error {
+	if s.Name != name || !errors.Is(err, stream.ErrStreamMissing) {
+		return err
+	}
+	return &finding.Error{Code: finding.StreamMissing, Err: err, Fix: s.Restore()}
+}
+
+// Restore returns the commands that create a lost stream with these settings. The nats CLI sets those for which relay has no flag.
+func (s StreamSettings) Restore() string {
+	flag := func(needed bool, name string, value any) string {
+		if !needed {
+			return ""
+		}
+		return fmt.Sprint(" --", name, " ", value)
+	}
+	defaultWindow := min(stream.DefaultDuplicateWindow, cmp.Or(s.MaxAge, stream.DefaultDuplicateWindow))
+	fix := "relay setup" + flag(s.Replicas > 1, "replicas", s.Replicas) +
+		flag(s.MaxAge > 0, "max-age", s.MaxAge) +
+		flag(s.MaxBytes > 0, "max-bytes", s.MaxBytes) +
+		flag(s.DuplicateWindow > 0 && s.DuplicateWindow != defaultWindow, "duplicate-window", s.DuplicateWindow)
+	others := flag(s.MaxMsgs > 0, "max-msgs", s.MaxMsgs) +
+		flag(s.MaxMsgsPerSubject > 0, "max-msgs-per-subject", s.MaxMsgsPerSubject) +
+		flag(s.MaxMsgSize > 0, "max-msg-size", s.MaxMsgSize) +
+		flag(s.Discard == "old", "discard", s.Discard)
+	if others != "" {
+		fix += "\nnats stream edit " + quote.Shell(s.Name) + others
+	}
+	return fix
 }
 
 func streamSection() state.Section[StreamSettings] {

@@ -112,13 +112,20 @@ func (p Pipeline) CreateSlot(ctx context.Context, timeout time.Duration) (slot.C
 			"fix", "give relay setup or relay run the flags that the slot was set up with")
 		return made, nil
 	}
-	p.Given.IDHeader = p.isNewSetup(before.catalog) && !servers.WithoutStream(before.catalog).Served(p.Slot)
+	p.Given.IDHeader = p.isNewSlot(before.catalog, nil)
 	return made, p.remember(ctx, made, false)
 }
 
-// isNewSetup reports whether neither a slot nor a stored set-up exists.
-func (p Pipeline) isNewSetup(catalog slot.State) bool {
-	return catalog.Slot == nil && !p.Stored.Found()
+// isNewSlot reports whether a slot that is created now begins a set-up, and so gets the id header. The replacement of a lost slot
+// continues the old one. newest is the stream's newest message; nil if there is none, or NATS was not asked.
+func (p Pipeline) isNewSlot(catalog slot.State, newest *stream.Message) bool {
+	if catalog.Slot != nil || p.Stored.Found() {
+		return false
+	}
+	// Messages outlive a deliberate clean-up, so they show a lost slot only beside its publication.
+	streamed := newest != nil && newest.Of(p.Slot.Slot)
+	replaces := catalog.Publication != nil && (streamed || servers.WithoutStream(catalog).Served(p.Slot))
+	return !replaces
 }
 
 func (p Pipeline) createSlot(ctx context.Context, timeout time.Duration) (slot.Created, error) {

@@ -3,8 +3,12 @@ package workflow
 import (
 	"context"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/relay/relay/balance"
+	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
 )
 
 // Repair sends the missing events, and recreates the slot if it is gone. It fills in the servers, r.Log and r.Create.
@@ -12,17 +16,22 @@ func (p Pipeline) Repair(ctx context.Context, r balance.Repair) (report *balance
 	if err := p.checkRepair(ctx); err != nil {
 		return nil, false, err
 	}
-	if newest, err := p.newest(ctx); err == nil { // otherwise the repair reports the error
+	newest, err := p.newest(ctx)
+	if err == nil { // otherwise the repair reports the error
 		p.warnRepeatedIDs(ctx, newest)
-		if !p.Stored.Found() && hasIDHeader(newest) { // it has no flag
-			p.Given.IDHeader = true
-			if p, err = p.with(p.Stored); err != nil {
-				return nil, false, err
-			}
+	}
+	var establishes bool
+	if !p.Stored.Found() {
+		var isNew bool
+		establishes, isNew = p.repairEstablishesSetup(ctx, newest)
+		// A relay sends the header only if it finds it in the stored set-up, so without one the repair must not begin to.
+		p.Given.IDHeader = hasIDHeader(newest) || isNew && (r.DryRun || p.prepareState(ctx))
+		if p, err = p.with(p.Stored); err != nil {
+			return nil, false, err
 		}
 	}
 	r.Config.Config, r.Log, r.Create = p.Config, p.Log, p.createOptions()
-	establishes := p.repairEstablishesSetup(ctx)
+	r.Flags = p.effective().Flags() // for advice that erases the stored set-up
 	report, done, err = r.Run(ctx)
 	if stores := p.ChangeSetup || establishes && done; err == nil && stores && !r.DryRun {
 		err = p.remember(ctx, slot.Created{}, false)
@@ -33,15 +42,26 @@ func (p Pipeline) Repair(ctx context.Context, r balance.Repair) (report *balance
 	return report, done, err
 }
 
-// repairEstablishesSetup reports whether a repair would create a slot that has no set-up and has lost none, as after slot drop
-// --drop-publication. Unless the repair stores one, the next relay takes the new ledger for the sign of a loss. A real loss
-// stays for that relay to check and report.
-func (p Pipeline) repairEstablishesSetup(ctx context.Context) bool {
-	if p.Stored.Found() {
-		return false
-	}
+// repairEstablishesSetup reports whether a repair without a stored set-up would create a slot that has lost none, as after slot
+// drop --drop-publication, and whether that slot is new. Unless the repair stores a set-up, the next relay takes the new ledger
+// for the sign of a loss. A real loss stays for that relay to check and report.
+func (p Pipeline) repairEstablishesSetup(ctx context.Context, newest *stream.Message) (establishes, isNew bool) {
 	r, err := p.readLoss(ctx) // the repair has better words for a server that does not answer
-	publication := r.catalog.Publication
-	nothingLost := publication == nil || publication.MayComment && !r.catalog.HadLedger(p.Slot)
-	return err == nil && !r.unreadable && r.catalog.Slot == nil && nothingLost
+	if err != nil || r.unreadable || r.catalog.Slot != nil {
+		return false, false
+	}
+	isNew = p.isNewSlot(r.catalog, newest)
+	return isNew || r.catalog.Publication.MayComment && !r.catalog.HadLedger(p.Slot), isNew
+}
+
+// prepareState creates relay_state if the role may, and reports whether a set-up can be stored there.
+func (p Pipeline) prepareState(ctx context.Context) bool {
+	var access state.Access
+	err := p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+		if err = state.Ensure(ctx, conn, p.Slot.Publication); err == nil {
+			access, err = state.CheckAccess(ctx, conn)
+		}
+		return err
+	})
+	return err == nil && access.Update // the repair reports any other error than a lack of privileges
 }

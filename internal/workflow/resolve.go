@@ -12,6 +12,7 @@ import (
 	"github.com/relay/relay/internal/setup"
 	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
 )
 
 // ErrSetupConflict is the error of settings that contradict the stored set-up, or the messages in the stream.
@@ -28,6 +29,19 @@ func (p Pipeline) Resolve(ctx context.Context) (Pipeline, error) {
 		return p, servers.Explain("cannot read the stored set-up", err)
 	}
 	return p.with(stored)
+}
+
+// AdviseOnLostStream puts the accepted settings into the fix of an error that says that the stream is missing.
+func (p Pipeline) AdviseOnLostStream(ctx context.Context, err error) error {
+	if !p.Stored.Found() || !errors.Is(err, stream.ErrStreamMissing) {
+		return err
+	}
+	var accepted setup.StreamSettings
+	_ = p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) { // without them, the error keeps its fix
+		accepted, err = setup.Accepted(ctx, conn, p.Slot.Slot)
+		return err
+	})
+	return accepted.Advise(p.Stream, err)
 }
 
 func (p Pipeline) with(stored setup.Stored) (_ Pipeline, err error) {

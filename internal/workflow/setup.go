@@ -119,6 +119,7 @@ func (p Pipeline) setUpSlot(ctx context.Context, s Stream, done *Steps) error {
 			}
 		}
 	}
+	isNew := p.isNewSlot(catalog, s.Newest)
 	if catalog.Slot == nil && seen.Served(p.Slot) {
 		switch safe, err := p.succeedLostSlot(ctx, catalog, s.Newest); {
 		case err != nil:
@@ -126,6 +127,7 @@ func (p Pipeline) setUpSlot(ctx context.Context, s Stream, done *Steps) error {
 		case !safe:
 			return p.missingSlotError(ctx, catalog, refusal)
 		}
+		isNew = !p.Stored.Found() // the traces are those of another database, or of a clean-up
 	}
 	made, err := p.createSlot(ctx, 0)
 	if err == nil {
@@ -134,7 +136,7 @@ func (p Pipeline) setUpSlot(ctx context.Context, s Stream, done *Steps) error {
 	if err != nil {
 		return err
 	}
-	p.Given.IDHeader = p.Given.IDHeader || p.isNewSetup(catalog)
+	p.Given.IDHeader = p.Given.IDHeader || isNew
 	made.Existed = catalog.Slot != nil && made.Existed // not if succeedLostSlot has just created it
 	done.Slot = &made
 	if err := p.remember(ctx, made, true); err != nil {
