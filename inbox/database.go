@@ -50,12 +50,27 @@ func (s *service) openSpare(ctx context.Context) (closeSpare func(), err error) 
 			"add connect_timeout=3 to the URL")
 	}
 	config.MaxConns, config.MinConns, config.MinIdleConns, config.MaxConnIdleTime = 1, 0, 0, time.Minute
+	abandonBroken(config)
 	spare, err := pgxpool.NewWithConfig(ctx, config)
 	if err != nil {
 		return nil, fmt.Errorf("copy the pool's configuration: %w", err)
 	}
 	s.spare = spare
 	return spare.Close, nil
+}
+
+// abandonBroken makes a pool close the socket of a broken connection at once. Otherwise pgx waits 15 s for a vanished server to
+// hang up, and the connection keeps its place in the pool for so long. The cancel request is still sent.
+func abandonBroken(config *pgxpool.Config) {
+	callers := config.BeforeClose
+	config.BeforeClose = func(conn *pgx.Conn) {
+		if callers != nil {
+			callers(conn)
+		}
+		if conn.IsClosed() {
+			_ = socketBelow(conn).Close()
+		}
+	}
 }
 
 // severalHosts ignores the fallbacks that sslmode adds for the same host.

@@ -134,8 +134,10 @@ func (all *flights) interrupt(chosen func(*flight) bool) (n int) {
 }
 
 // socketOf returns a transaction's connection below TLS, whose Close would wait to send an alert.
-func socketOf(tx pgx.Tx) net.Conn {
-	socket := tx.Conn().PgConn().Conn()
+func socketOf(tx pgx.Tx) net.Conn { return socketBelow(tx.Conn()) }
+
+func socketBelow(conn *pgx.Conn) net.Conn {
+	socket := conn.PgConn().Conn()
 	if secure, ok := socket.(*tls.Conn); ok {
 		return secure.NetConn()
 	}

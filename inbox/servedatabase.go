@@ -44,6 +44,7 @@ func (s Service) openPool(ctx context.Context) (*pgxpool.Pool, error) {
 	if s.ConfigurePool != nil {
 		s.ConfigurePool(config)
 	}
+	abandonBroken(config)
 	pool, err := pgxpool.NewWithConfig(ctx, config)
 	if err != nil {
 		return nil, fmt.Errorf("configure the pool: %w", err)
