@@ -208,7 +208,6 @@ func (s *site) expectEachEffectOnce() {
 			s.t.Errorf("%s: %v", name, err)
 		}
 	}
-	s.note("TMP consumers compared")
 	stream, err := s.js.Stream(s.t.Context(), "OUTBOX")
 	check(s.t, err)
 	stored := make([]string, stream.CachedInfo().State.LastSeq)
