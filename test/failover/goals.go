@@ -33,6 +33,9 @@ type observed struct {
 	left       verdicts
 	announced  int // possible duplicates
 
+	short, late int      // repairs on the short path, and events that the sweep has sent
+	long        []string // why each other repair took the long path
+
 	rate              float64
 	failed, recovered time.Time // the first is when the standby fell behind or the primary ended
 	delay             time.Duration
@@ -148,8 +151,8 @@ func (o *observed) String() string {
 	if o.needless() {
 		person += " (needlessly)"
 	}
-	return fmt.Sprintf("person: %s; %d events at %.0f/s, %d rolled back, %d lost, %d of %d announced duplicates, %d intervals; %.1f s",
-		person, o.rows, o.rate, o.rolledBack, o.lost, o.duplicated, o.announced, len(o.left.Intervals), o.delay.Seconds())
+	return fmt.Sprintf("person: %s; %d events at %.0f/s, %d rolled back, %d lost, %d of %d announced duplicates, %d intervals; %.1f s; %d short, %d late, long: %q",
+		person, o.rows, o.rate, o.rolledBack, o.lost, o.duplicated, o.announced, len(o.left.Intervals), o.delay.Seconds(), o.short, o.late, o.long)
 }
 
 // reportPromotions prints the outcomes for each value of a set-up.

@@ -4,6 +4,7 @@
 //
 //	go run ./test/failover                    # both parts
 //	go run ./test/failover --promotions 60
+//	go run ./test/failover --promotions 60 --short-path
 //	go run ./test/failover --promotions 1 --seed 47 --logs /tmp/logs
 //	go run ./test/failover --setups permanent --faults kill,freeze --rounds 3 --rows 1000000
 //
@@ -11,6 +12,8 @@
 //
 // The first part promotes standbys of plain PostgreSQL, which have no copy of the slot. If the relays refuse, it pastes their
 // fix. goals.go has what a promotion must meet. It ends with a count of the round trips that a repair takes.
+// With --short-path, relay is built to treat every table as a large one. Backdated rows then commit during the outage, and a
+// second failover follows half of the first ones.
 //
 // The second part runs two-node Patroni clusters, and says how to get Patroni, etcd and a full PostgreSQL if they are missing.
 // It fails if an event is lost, duplicated or reordered, if a relay exits, if delivery does not resume, or if a commit is
@@ -35,6 +38,7 @@ import (
 	"sync"
 	"syscall"
 
+	"github.com/relay/relay/test/mutant"
 	"github.com/relay/relay/test/rig"
 	"github.com/relay/relay/test/setups"
 )
@@ -64,6 +68,7 @@ type options struct {
 	seed                 uint64
 	only                 []setups.Value
 	relay, logs          string
+	shortPath            bool
 }
 
 func parse(args []string) (o options, err error) {
@@ -78,6 +83,7 @@ func parse(args []string) (o options, err error) {
 	only := flags.String("only", "", "skip the seeds whose set-up lacks one of these comma-separated values")
 	flags.IntVar(&o.major, "postgres", 0, "major version, except for failover-slots, which uses 17 (default: any installed)")
 	flags.StringVar(&o.relay, "relay", "", "the relay binary to test (default: this source)")
+	flags.BoolVar(&o.shortPath, "short-path", false, "force the recovery of large tables; implies --only random-uuid; a --relay must have been built for it")
 	flags.StringVar(&o.logs, "logs", "", "a folder that receives the logs of all processes")
 	if err := flags.Parse(args); err != nil {
 		return o, err
@@ -90,6 +96,9 @@ func parse(args []string) (o options, err error) {
 	}
 	if o.rows > 0 {
 		*only = strings.TrimPrefix(*only+",limits,kept", ",")
+	}
+	if o.shortPath {
+		*only = strings.TrimPrefix(*only+",random-uuid", ",")
 	}
 	if *only != "" {
 		if o.only, err = setups.WithoutFaults().Parse(*only); err != nil {
@@ -141,6 +150,16 @@ func command(args []string, out io.Writer) error {
 	}
 	if err := rig.Isolate(); err != nil {
 		return err
+	}
+	if o.shortPath && o.relay == "" {
+		dir, err := os.MkdirTemp("", "short-path")
+		if err != nil {
+			return err
+		}
+		defer os.RemoveAll(dir) //nolint:errcheck // a temporary folder
+		if o.relay, err = mutant.BuildShortPath(ctx, dir, sliceRows); err != nil {
+			return err
+		}
 	}
 	if o.promotions > 0 {
 		err = promoteAll(ctx, o, out)

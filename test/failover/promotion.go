@@ -35,7 +35,8 @@ type promotion struct {
 	address   *sandbox.Proxy
 	running   []*sandbox.Process // the relays
 
-	seen observed
+	seen      observed
+	backdated backdated
 }
 
 func (p *promotion) plot(ctx context.Context) error {
@@ -128,6 +129,11 @@ func (p *promotion) failOver(ctx context.Context) (err error) {
 	if err := p.flowing(ctx); err != nil {
 		return err
 	}
+	if p.backdates() {
+		if err := p.awaitPoint(ctx); err != nil {
+			return err
+		}
+	}
 	began := time.Now()
 	if p.seen.prediction, err = p.predict(ctx); err != nil {
 		return err
@@ -149,7 +155,10 @@ func (p *promotion) failOver(ctx context.Context) (err error) {
 	}
 	at, err := p.awaitDelivery(ctx, first)
 	p.seen.delay = at.Sub(first.acked)
-	return errors.Join(err, p.flowing(ctx))
+	if err == nil && p.twice && p.backdates() && p.seen.refusal == "" {
+		err = p.failOverAgain(ctx)
+	}
+	return errors.Join(err, p.flowing(ctx), p.awaitBackdated(ctx))
 }
 
 // predict returns doctor's answer to whether a failover would heal.
@@ -174,7 +183,7 @@ func (p *promotion) promote(ctx context.Context) error {
 		}
 	}
 	p.primary, p.standby = p.standby, p.primary
-	if err := p.next.TakeOver(ctx); err != nil {
+	if err := p.unseen(ctx, p.next.TakeOver); err != nil {
 		return err
 	}
 	if p.advances {
@@ -242,6 +251,8 @@ func (p *promotion) awaitOutcome(ctx context.Context) error {
 // logLine is a part of a line of a relay's log.
 type logLine struct {
 	Code, Reason, Fix string
+	Compared          string
+	Events            int
 	EventID           string `json:"event_id"`
 	Repeated          int    `json:"possible_duplicates"`
 }
@@ -334,8 +345,11 @@ func (p *promotion) conclude(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	p.seen.announced += p.logged("slot_repaired").Repeated
+	for _, line := range p.linesWith("slot_repaired") {
+		p.seen.announced += line.Repeated
+	}
 	p.seen.compare(&p.ledger, written, p.drawn, p.linesWith("event_left_out"))
+	p.countPaths()
 	p.tally = &p.seen.tally
 	return nil
 }

@@ -26,6 +26,7 @@ type circumstances struct {
 	end         string
 	multiHost   bool // otherwise one address switches
 	commitTimes bool // track_commit_timestamp
+	twice       bool // with --short-path, a second failover follows
 	advances    bool // the promotion advances the sequence of the ids, as the manual advises
 }
 
@@ -33,7 +34,7 @@ func drawCircumstances(seed uint64, s setups.Setup) circumstances {
 	random := rand.New(rand.NewPCG(seed, 1))
 	return circumstances{
 		end: []string{switchover, crash, lagging, lagging}[random.IntN(4)], multiHost: seed%2 == 0, commitTimes: random.IntN(4) > 0,
-		advances: random.IntN(2) == 0 && s.Has(setups.Bigserial),
+		advances: random.IntN(2) == 0 && s.Has(setups.Bigserial), twice: random.IntN(2) == 0,
 	}
 }
 
@@ -76,6 +77,9 @@ func promoteAll(ctx context.Context, o options, out io.Writer) error {
 	}
 	playing.Wait()
 	errReport := reportPromotions(out, all)
+	if o.shortPath {
+		errReport = errors.Join(errReport, reportPaths(out, all))
+	}
 	_, err := io.WriteString(out, "\n"+generator.Coverage())
 	return errors.Join(errReport, err, countRoundTrips(ctx, o, out), errors.Join(errs...))
 }

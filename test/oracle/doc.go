@@ -3,6 +3,7 @@
 //	go run ./test/oracle --seconds 1800 --parallel 4
 //	go run ./test/oracle --seed 17 --rounds 1 --verbose
 //	go run ./test/oracle --only bigserial,work-queue --without forget-flags,promote
+//	go run ./test/oracle --short-path --only random-uuid
 //	go run ./test/oracle --rounds 40 --relay /path/to/relay --beside /path/to/older/relay
 //
 // A round has its own servers, and drives relay through the command line. Its seed determines its set-up (see package
@@ -43,6 +44,9 @@
 //
 //   - same-answer: their exit codes, errors and JSON are the same. A difference counts if three pairs of runs show it.
 //   - read-only: while no leader runs, these commands change neither relay's state, the slot, the table nor the stream.
+//
+// With --short-path, relay is built to treat every table as a large one, and each round loses the slot with backdated rows.
+// On a system that was healthy the leader must send them unattended. A run in which no event was sent late fails.
 //
 // # Excuses
 //

@@ -30,6 +30,9 @@ type options struct {
 	without  []string
 	verbose  bool
 
+	shortPath bool
+	built     string // the relay that the run has provided, if none was given
+
 	// For tests.
 	script   func(*round) // replaces the random steps, and every choice is the plain one
 	scripted setups.Setup // the set-up of the script
@@ -56,6 +59,7 @@ func program(args []string, stdout, stderr io.Writer) int {
 	})
 	flags.StringVar(&o.relay, "relay", "", "`binary` to test instead of the present sources")
 	flags.StringVar(&o.beside, "beside", "", "second `binary` that must judge each state as the first does")
+	flags.BoolVar(&o.shortPath, "short-path", false, "force the recovery of large tables; a --relay must have been built for it")
 	flags.BoolVar(&o.verbose, "verbose", false, "also print the steps of rounds that pass")
 	flags.Func("without", "comma-separated `steps` to leave out, to narrow a failure down", o.leaveOut)
 	if flags.Parse(args) != nil {
@@ -77,8 +81,11 @@ func program(args []string, stdout, stderr io.Writer) int {
 // commandLine returns the command that plays a round again.
 func (r *round) commandLine() string {
 	line := fmt.Sprintf("go run ./test/oracle --seed %d --rounds 1", r.seed)
+	if r.shortPath {
+		line += " --short-path"
+	}
 	for _, option := range [][2]string{{"--without", strings.Join(r.without, ",")}, {"--relay", r.relay}, {"--beside", r.beside}} {
-		if self, _ := os.Executable(); option[1] != "" && option[1] != self {
+		if option[1] != "" && option[1] != r.built {
 			line += " " + option[0] + " " + quote.Shell(option[1])
 		}
 	}

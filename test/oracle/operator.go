@@ -58,6 +58,9 @@ func (r *round) statusAfterAudit() (code int, stdout string) {
 	began := time.Now()
 	r.startAuditing(oftenAudit)
 	r.await("the leader has audited", func() bool { return !r.running() || r.lastAudit().ComparedAt.After(began) })
+	if r.shortPath { // a pass over the new rows of a large table selects them by created_at, and leaves the others to the sweep
+		r.await("the leader has swept", func() bool { return !r.running() || r.lastAudit().concludes(began) })
+	}
 	first, command := r.lastAudit(), "relay status --relay http://"+r.listen+r.flags()
 	code, stdout = r.shell(command)
 	// An idle server can take 15 s to flush WAL without a commit. A pass that waits in vain for the slot to reach it calls the
@@ -82,6 +85,13 @@ type audited struct {
 	VerifiedAt time.Time `json:"verified_at"`
 	Missing    int
 	Unknown    int
+	Partial    bool
+	SweptAt    time.Time `json:"swept_at"`
+}
+
+// concludes reports whether the audit has found a fault, or has compared all rows since a time.
+func (a audited) concludes(since time.Time) bool {
+	return a.Missing+a.Unknown > 0 || a.SweptAt.After(since) || !a.Partial && a.ComparedAt.After(since)
 }
 
 // lastAudit returns the zero value if there has been none.

@@ -94,6 +94,10 @@ func (r *round) plan() []step {
 			}
 		}
 	}
+	if r.shortPath { // once on a healthy system, and once after whatever else has happened
+		miss := step{name: "miss-window", do: (*round).missWindow}
+		plan = slices.Insert(slices.Insert(plan, r.rand.IntN(len(plan)), miss), 0, miss)
+	}
 	// A prune shows what relay takes for settled, so every round ends with one before the recovery and one after it.
 	return append(plan, named["prune"], named["recover"], named["prune"], named["verify-caught-up"])
 }

@@ -100,6 +100,7 @@ func (r *round) startAuditing(every string) {
 	}
 	r.stop()
 	r.logLeader()
+	r.countRepairs()
 	r.leader = r.spawn(r.relay, line+r.flags(), nil, nil)
 	r.await("relay leads or exits", func() bool { return !r.running() || r.slotIs("active") })
 }

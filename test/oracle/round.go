@@ -93,7 +93,7 @@ func (r *round) play(template *sandbox.Postgres) error {
 		r.logLeader()
 		r.logf("the record:\n%s", r.describe())
 	}
-	err = errors.Join(err, attempt(r.kill))
+	err = errors.Join(err, attempt(r.kill), attempt(r.countRepairs))
 	for _, closer := range slices.Backward(r.closers) {
 		err = errors.Join(err, closer())
 	}
@@ -127,7 +127,7 @@ func (r *round) install(template *sandbox.Postgres) {
 	r.pg = get(template.StartCopy(r.ctx, sandbox.PostgresConfig{Settings: map[string]string{"shared_buffers": "16MB", "wal_init_zero": "off"}}))
 	r.closers = append(r.closers, r.pg.Close)
 	r.connect()
-	r.listen, r.heals, r.stateless = get(sandbox.FreeAddr(r.ctx)), r.oneIn(2), r.setup.Has(setups.NoState)
+	r.listen, r.heals, r.stateless = get(sandbox.FreeAddr(r.ctx)), r.oneIn(2) || r.shortPath, r.setup.Has(setups.NoState)
 	r.createStream()
 	r.perform(r.setup.TableSteps(database, r.pg.Password()))
 	r.adaptTable()
@@ -168,7 +168,7 @@ func (r *round) adaptTable() {
 		return
 	}
 	r.exec("ALTER TABLE outbox ALTER created_at DROP NOT NULL")
-	if r.oneIn(3) {
+	if r.oneIn(3) && !r.shortPath { // the short path needs a time zone
 		r.now = "(now() AT TIME ZONE 'utc')"
 		r.exec("ALTER TABLE outbox ALTER created_at TYPE timestamp(3);" +
 			"ALTER DATABASE " + database + " SET timezone = " + pick(r, "'Asia/Tokyo'", "'America/New_York'"))

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/mutant"
 	"github.com/relay/relay/test/rig"
 	"github.com/relay/relay/test/setups"
 )
@@ -41,10 +42,22 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 	if err := rig.Isolate(); err != nil {
 		return err
 	}
+	if o.shortPath && o.relay == "" {
+		dir, err := os.MkdirTemp("", "short-path")
+		if err != nil {
+			return err
+		}
+		defer os.RemoveAll(dir) //nolint:errcheck // a temporary folder
+		if o.relay, err = mutant.BuildShortPath(ctx, dir, sliceRows); err != nil {
+			return err
+		}
+		o.built = o.relay
+	}
 	if o.relay == "" {
 		if o.relay, err = os.Executable(); err != nil {
 			return err
 		}
+		o.built = o.relay
 	}
 	template, err := sandbox.StartPostgres(ctx, sandbox.PostgresConfig{})
 	if err != nil {
@@ -68,6 +81,9 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 		})
 	}
 	players.Wait()
+	if o.shortPath && s.tallies[lateEvents].count == 0 {
+		s.failures = append(s.failures, errors.New("no repair took the short path and left an event to the sweep"))
+	}
 	s.summarize()
 	return errors.Join(append(s.failures, ctx.Err())...)
 }
@@ -121,6 +137,13 @@ func (s *series) summarize() {
 	for _, why := range excuses() {
 		line(string(why))
 		delete(s.tallies, string(why))
+	}
+	if s.shortPath {
+		_, _ = fmt.Fprintln(s.out, "\n count rounds")
+		for _, name := range []string{shortRepairs, longRepairs, lateEvents} {
+			line(name)
+			delete(s.tallies, name)
+		}
 	}
 	if len(s.tallies) > 0 {
 		_, _ = fmt.Fprintln(s.out, "\n times rounds  beside "+s.beside)
