@@ -34,608 +34,123 @@ linters:
     - usetesting
 
   settings:
-    # The import graph of docs/DESIGN.md, one rule for each package. Names end in "$": a rule allows exactly that package,
-    # so a new one needs a line here and in the design. Test files are outside these rules: a test may set its scene with
-    # any package of ours (the compiler refuses cycles), with the sandbox and with a NATS client of its own.
+    # The layers of docs/DESIGN.md, from the bottom up. A file obeys every rule that names it, and a folder that no rule names
+    # counts as part of the delivery layer. A name is a prefix unless it ends in "$". Tests may import anything.
     depguard:
       rules:
-        # Pure: a lock or IO in here would end the dumb twin that proves I1, and so would a clock: times are handed in, and
-        # forbidigo below refuses the functions that read one. pglogrepl is here for its LSN type.
-        checkpoint:
-          files: ["${config-path}/checkpoint/**", "!$test"]
+        # These decide from their arguments alone, so a test can try every case: no I/O, lock or context.
+        pure:
+          files:
+            - "!$test"
+            - ${config-path}/checkpoint/**
+            - ${config-path}/internal/evidence/{verdict,history}/**
+            - ${config-path}/slot/{record,recordmerge,recordrules}.go
           list-mode: strict
-          allow: ["$gostd", "github.com/jackc/pglogrepl$"]
-          deny:
-            - {pkg: "context$", desc: "checkpoint is pure: nothing in it waits"}
-            - {pkg: "database/sql", desc: "checkpoint is pure: no IO"}
-            - {pkg: "io$", desc: "checkpoint is pure: no IO"}
-            - {pkg: "log/slog$", desc: "checkpoint is pure: no IO"}
-            - {pkg: "net", desc: "checkpoint is pure: no IO"}
-            - {pkg: "os", desc: "checkpoint is pure: no IO"}
-            - {pkg: "sync", desc: "checkpoint is pure: no lock"}
+          allow: [
+            cmp$, crypto/sha256$, encoding/json$, fmt$, maps$, slices$, strconv$, strings$, time$,
+            github.com/jackc/pglogrepl$, github.com/relay/relay/internal/evidence/verdict$,
+          ]
 
-        outbox:
-          files: ["${config-path}/outbox/**", "!$test"]
+        # Applications link outbox, and every package's tests link the sandbox.
+        leaves:
+          files: ["!$test", "${config-path}/{checkpoint,docs,finding,outbox,internal/sandbox}/**"]
           list-mode: lax
           deny:
-            - {pkg: "github.com/relay/relay", desc: "outbox imports no package of ours"}
+            - {pkg: github.com/relay/relay/, desc: this package imports no other of ours}
 
         inbox:
-          files: ["${config-path}/inbox/**", "${config-path}/internal/inboxrow/**", "!$test"]
+          files: ["!$test", "${config-path}/{inbox,internal/consumer/inboxrow}/**"]
           list-mode: lax
-          allow: ["github.com/relay/relay/outbox$", "github.com/relay/relay/internal/inboxrow$"]
+          allow: [github.com/relay/relay/internal/consumer/inboxrow$, github.com/relay/relay/outbox$]
           deny:
-            - {pkg: "github.com/relay/relay", desc: "inbox imports outbox and the conventions of its rows only"}
+            - {pkg: github.com/relay/relay/, desc: a consumer links nothing of the relay}
 
-        effects:
-          files: ["${config-path}/internal/effects/**", "!$test"]
+        postgres:
+          files: ["!$test", "${config-path}/{finding,outbox,replication,slot,internal/postgres,internal/text}/**"]
           list-mode: lax
-          allow:
-            - github.com/relay/relay/internal/inboxrow$
-            - github.com/relay/relay/internal/servers$
-            - github.com/relay/relay/outbox$
-            - github.com/relay/relay/stream$
+          allow: [github.com/relay/relay/finding$, github.com/relay/relay/internal/postgres/, github.com/relay/relay/internal/text/, github.com/relay/relay/outbox$]
           deny:
-            - {pkg: "github.com/relay/relay", desc: "effects compares a stream with the inbox's rows, and knows nothing of the outbox table"}
+            - {pkg: github.com/relay/relay/, desc: the basics and the packages of PostgreSQL import only the basics}
+            - {pkg: github.com/nats-io/, desc: the basics and the packages of PostgreSQL do not know NATS}
+            - {pkg: github.com/synadia-io/, desc: the basics and the packages of PostgreSQL do not know NATS}
 
-        docs:
-          files: ["${config-path}/docs/**", "!$test"]
-          list-mode: strict
-          allow: ["$gostd"]
-
-        finding:
-          files: ["${config-path}/finding/**", "!$test"]
+        nats:
+          files: ["!$test", "${config-path}/{publisher,stream}/**"]
           list-mode: lax
+          allow: [github.com/relay/relay/finding$, github.com/relay/relay/internal/text/, github.com/relay/relay/outbox$, github.com/relay/relay/stream$]
           deny:
-            - {pkg: "github.com/relay/relay", desc: "finding imports no package of ours"}
-
-        # The state of each server. Neither knows the other one.
-        slot-stream:
-          files: ["${config-path}/slot/**", "${config-path}/stream/**", "!$test"]
-          list-mode: lax
-          allow:
-            - github.com/relay/relay/finding$
-            - github.com/relay/relay/internal/human$
-            - github.com/relay/relay/internal/pgtext$
-            - github.com/relay/relay/internal/quote$
-            - github.com/relay/relay/internal/state$
-            - github.com/relay/relay/internal/typed$
-            - github.com/relay/relay/outbox$
-          deny:
-            - {pkg: "github.com/relay/relay", desc: "slot and stream import finding, human, outbox, pgtext, quote, state and typed only"}
-
-        # The flow: from PostgreSQL, into NATS. The pump brings the two together.
-        replication:
-          files: ["${config-path}/replication/**", "!$test"]
-          list-mode: lax
-          allow:
-            - github.com/relay/relay/internal/pgtext$
-            - github.com/relay/relay/outbox$
-          deny:
-            - {pkg: "github.com/relay/relay", desc: "replication imports outbox and pgtext only"}
-
-        publisher:
-          files: ["${config-path}/publisher/**", "!$test"]
-          list-mode: lax
-          allow:
-            - github.com/relay/relay/finding$
-            - github.com/relay/relay/outbox$
-            - github.com/relay/relay/stream$
-          deny:
-            - {pkg: "github.com/relay/relay", desc: "publisher imports finding, outbox and stream only"}
-
-        retention:
-          files: ["${config-path}/retention/**", "!$test"]
-          list-mode: lax
-          allow:
-            - github.com/relay/relay/finding$
-            - github.com/relay/relay/internal/extsort$
-            - github.com/relay/relay/internal/pgtext$
-            - github.com/relay/relay/internal/quote$
-            - github.com/relay/relay/internal/reconcile$
-            - github.com/relay/relay/internal/rowset$
-            - github.com/relay/relay/internal/servers$
-            - github.com/relay/relay/internal/state$
-            - github.com/relay/relay/internal/verdict$
-            - github.com/relay/relay/outbox$
-            - github.com/relay/relay/slot$
-            - github.com/relay/relay/stream$
-          deny:
-            - {pkg: "github.com/relay/relay", desc: "retention takes its verdicts from reconcile"}
-
-        pump:
-          files: ["${config-path}/pump/**", "!$test"]
-          list-mode: lax
-          allow:
-            - github.com/relay/relay/checkpoint$
-            - github.com/relay/relay/finding$
-            - github.com/relay/relay/internal/pgtext$
-            - github.com/relay/relay/internal/servers$
-            - github.com/relay/relay/internal/state$
-            - github.com/relay/relay/outbox$
-            - github.com/relay/relay/publisher$
-            - github.com/relay/relay/replication$
-            - github.com/relay/relay/slot$
-            - github.com/relay/relay/stream$
-          deny:
-            - {pkg: "github.com/relay/relay", desc: "pump imports no internal package but pgtext, servers and state"}
-
-        balance:
-          files: ["${config-path}/balance/**", "!$test"]
-          list-mode: lax
-          allow:
-            - github.com/relay/relay/finding$
-            - github.com/relay/relay/internal/diagnosis$
-            - github.com/relay/relay/internal/extsort$
-            - github.com/relay/relay/internal/healing$
-            - github.com/relay/relay/internal/history$
-            - github.com/relay/relay/internal/ledger$
-            - github.com/relay/relay/internal/pgtext$
-            - github.com/relay/relay/internal/quote$
-            - github.com/relay/relay/internal/reconcile$
-            - github.com/relay/relay/internal/rowset$
-            - github.com/relay/relay/internal/servers$
-            - github.com/relay/relay/internal/state$
-            - github.com/relay/relay/internal/verdict$
-            - github.com/relay/relay/outbox$
-            - github.com/relay/relay/publisher$
-            - github.com/relay/relay/replication$
-            - github.com/relay/relay/slot$
-            - github.com/relay/relay/stream$
-          deny:
-            - {pkg: "github.com/relay/relay", desc: "balance imports both servers' packages, and not the pump"}
-
-        human:
-          files: ["${config-path}/internal/human/**", "!$test"]
-          list-mode: lax
-          allow:
-            - github.com/relay/relay/internal/quote$
-          deny:
-            - {pkg: "github.com/relay/relay", desc: "human imports no package of ours but quote"}
-
-        typed-dburl:
-          files: ["${config-path}/internal/typed/**", "${config-path}/internal/dburl/**", "!$test"]
-          list-mode: lax
-          allow: ["github.com/relay/relay/internal/typed$"]
-          deny:
-            - {pkg: "github.com/relay/relay", desc: "typed and dburl only parse"}
-
-        pgtext:
-          files: ["${config-path}/internal/pgtext/**", "!$test"]
-          list-mode: strict
-          allow: ["$gostd", "github.com/jackc/pgx/v5/pgconn$", "github.com/jackc/pgx/v5/pgproto3$"]
+            - {pkg: github.com/relay/relay/, desc: the packages of NATS import only the basics}
+            - {pkg: github.com/jackc/pgx/, desc: the packages of NATS do not know PostgreSQL}
 
         servers:
-          files: ["${config-path}/internal/servers/**", "!$test"]
-          list-mode: lax
-          allow:
-            - github.com/relay/relay/finding$
-            - github.com/relay/relay/internal/dburl$
-            - github.com/relay/relay/internal/human$
-            - github.com/relay/relay/internal/pgtext$
-            - github.com/relay/relay/internal/quote$
-            - github.com/relay/relay/internal/state$
-            - github.com/relay/relay/outbox$
-            - github.com/relay/relay/replication$
-            - github.com/relay/relay/slot$
-            - github.com/relay/relay/stream$
-          deny:
-            - {pkg: "github.com/relay/relay", desc: "servers imports dburl, finding, human, outbox, pgtext, quote, replication, slot, state and stream only"}
-
-        monitor:
-          files: ["${config-path}/internal/monitor/**", "!$test"]
-          list-mode: lax
-          allow:
-            - github.com/relay/relay/docs$
-            - github.com/relay/relay/finding$
-            - github.com/relay/relay/internal/diagnosis$
-            - github.com/relay/relay/internal/human$
-            - github.com/relay/relay/internal/state$
-            - github.com/relay/relay/publisher$
-            - github.com/relay/relay/pump$
-            - github.com/relay/relay/slot$
-            - github.com/relay/relay/stream$
-          deny:
-            - {pkg: "github.com/relay/relay", desc: "monitor shows what a relay knows, and runs no workflow"}
-
-        healing:
-          files: ["${config-path}/internal/healing/**", "!$test"]
-          list-mode: strict
-          allow:
-            - $gostd
-            - github.com/relay/relay/finding$
-            - github.com/relay/relay/internal/rowset$
-            - github.com/relay/relay/internal/servers$
-            - github.com/relay/relay/slot$
-
-        diagnosis:
-          files: ["${config-path}/internal/diagnosis/**", "!$test"]
-          list-mode: strict
-          allow:
-            - $gostd
-            - github.com/relay/relay/finding$
-            - github.com/relay/relay/internal/human$
-            - github.com/relay/relay/stream$
-
-        checkup:
-          files: ["${config-path}/internal/checkup/**", "!$test"]
-          list-mode: lax
-          allow:
-            - github.com/relay/relay/finding$
-            - github.com/relay/relay/internal/diagnosis$
-            - github.com/relay/relay/internal/fit$
-            - github.com/relay/relay/internal/healing$
-            - github.com/relay/relay/internal/human$
-            - github.com/relay/relay/internal/ledger$
-            - github.com/relay/relay/internal/monitor$
-            - github.com/relay/relay/internal/quote$
-            - github.com/relay/relay/internal/reconcile$
-            - github.com/relay/relay/internal/rowset$
-            - github.com/relay/relay/internal/servers$
-            - github.com/relay/relay/internal/setup$
-            - github.com/relay/relay/internal/state$
-            - github.com/relay/relay/outbox$
-            - github.com/relay/relay/pump$
-            - github.com/relay/relay/slot$
-            - github.com/relay/relay/stream$
-          deny:
-            - {pkg: "github.com/relay/relay", desc: "checkup imports the two states, what the leader says, and no command"}
-
-        state:
-          files: ["${config-path}/internal/state/**", "!$test"]
+          files: ["!$test", "${config-path}/internal/{diagnosis,servers}/**"]
           list-mode: lax
           deny:
-            - {pkg: "github.com/relay/relay", desc: "state imports no package of ours"}
+            - {pkg: github.com/relay/relay/inbox$, desc: delivery is a layer above}
+            - {pkg: github.com/relay/relay/internal/consumer/, desc: delivery is a layer above}
+            - {pkg: github.com/relay/relay/pump$, desc: delivery is a layer above}
 
-        # The slot's record, the merge of its copies, and its rules have no I/O.
-        record:
+        delivery:
           files:
-            - ${config-path}/slot/record.go
-            - ${config-path}/slot/recordmerge.go
-            - ${config-path}/slot/recordrules.go
-          list-mode: strict
-          allow: ["cmp$", "crypto/sha256$", "encoding/json$", "fmt$", "maps$", "slices$", "strings$", "time$"]
-
-        setup:
-          files: ["${config-path}/internal/setup/**", "!$test"]
-          list-mode: lax
-          allow:
-            - github.com/relay/relay/finding$
-            - github.com/relay/relay/internal/history$
-            - github.com/relay/relay/internal/quote$
-            - github.com/relay/relay/internal/servers$
-            - github.com/relay/relay/internal/state$
-            - github.com/relay/relay/outbox$
-            - github.com/relay/relay/publisher$
-            - github.com/relay/relay/slot$
-            - github.com/relay/relay/stream$
-          deny:
-            - {pkg: "github.com/relay/relay", desc: "setup describes and stores; it runs nothing"}
-
-        extsort:
-          files: ["${config-path}/internal/extsort/**", "!$test"]
+            - $all
+            - "!$test"
+            - "!${config-path}/{balance,demo,pipeline,relaytest,retention,test}/**"
+            - "!${config-path}/internal/{app,evidence,health,setup,workflow}/**"
           list-mode: lax
           deny:
-            - {pkg: "github.com/relay/relay", desc: "extsort imports no package of ours"}
+            - {pkg: github.com/relay/relay/internal/evidence/, desc: delivery does not depend on evidence}
 
-        verdict:
-          files: ["${config-path}/internal/verdict/**", "!$test"]
-          list-mode: strict
-          allow: ["cmp$", "slices$"]
-
-        history:
-          files: ["${config-path}/internal/history/**", "!$test"]
-          list-mode: strict
-          allow: ["fmt$", "slices$", "strconv$", "strings$", "time$", "github.com/jackc/pglogrepl$", "github.com/relay/relay/internal/verdict$"]
-
-        ledger:
-          files: ["${config-path}/internal/ledger/**", "!$test"]
-          list-mode: lax
-          allow:
-            - github.com/relay/relay/finding$
-            - github.com/relay/relay/internal/history$
-            - github.com/relay/relay/internal/pgtext$
-            - github.com/relay/relay/internal/state$
-            - github.com/relay/relay/internal/verdict$
-            - github.com/relay/relay/outbox$
-            - github.com/relay/relay/stream$
-          deny:
-            - {pkg: "github.com/relay/relay", desc: "ledger stores evidence, and judges no row"}
-
-        rowset:
-          files: ["${config-path}/internal/rowset/**", "!$test"]
-          list-mode: lax
-          allow:
-            - github.com/relay/relay/finding$
-            - github.com/relay/relay/internal/diagnosis$
-            - github.com/relay/relay/internal/extsort$
-            - github.com/relay/relay/internal/ledger$
-            - github.com/relay/relay/internal/pgtext$
-            - github.com/relay/relay/internal/quote$
-            - github.com/relay/relay/internal/servers$
-            - github.com/relay/relay/outbox$
-            - github.com/relay/relay/slot$
-            - github.com/relay/relay/stream$
-          deny:
-            - {pkg: "github.com/relay/relay", desc: "rowset reads rows, and judges none"}
-
-        reconcile:
-          files: ["${config-path}/internal/reconcile/**", "!$test"]
-          list-mode: lax
-          allow:
-            - github.com/relay/relay/finding$
-            - github.com/relay/relay/internal/diagnosis$
-            - github.com/relay/relay/internal/extsort$
-            - github.com/relay/relay/internal/history$
-            - github.com/relay/relay/internal/human$
-            - github.com/relay/relay/internal/ledger$
-            - github.com/relay/relay/internal/quote$
-            - github.com/relay/relay/internal/rowset$
-            - github.com/relay/relay/internal/servers$
-            - github.com/relay/relay/internal/state$
-            - github.com/relay/relay/internal/verdict$
-            - github.com/relay/relay/outbox$
-            - github.com/relay/relay/replication$
-            - github.com/relay/relay/slot$
-            - github.com/relay/relay/stream$
-          deny:
-            - {pkg: "github.com/relay/relay", desc: "reconcile imports none of its callers, and publishes nothing"}
-
-        fit:
-          files: ["${config-path}/internal/fit/**", "!$test"]
-          list-mode: lax
-          allow:
-            - github.com/relay/relay/finding$
-            - github.com/relay/relay/internal/human$
-            - github.com/relay/relay/internal/pgtext$
-            - github.com/relay/relay/internal/quote$
-            - github.com/relay/relay/internal/rowset$
-            - github.com/relay/relay/internal/servers$
-            - github.com/relay/relay/outbox$
-            - github.com/relay/relay/slot$
-          deny:
-            - {pkg: "github.com/relay/relay", desc: "fit only reads tables"}
-
-        audit:
-          files: ["${config-path}/internal/audit/**", "!$test"]
-          list-mode: lax
-          allow:
-            - github.com/relay/relay/finding$
-            - github.com/relay/relay/internal/diagnosis$
-            - github.com/relay/relay/internal/extsort$
-            - github.com/relay/relay/internal/human$
-            - github.com/relay/relay/internal/ledger$
-            - github.com/relay/relay/internal/pgtext$
-            - github.com/relay/relay/internal/reconcile$
-            - github.com/relay/relay/internal/rowset$
-            - github.com/relay/relay/internal/servers$
-            - github.com/relay/relay/internal/state$
-            - github.com/relay/relay/internal/verdict$
-            - github.com/relay/relay/pump$
-            - github.com/relay/relay/slot$
-            - github.com/relay/relay/stream$
-          deny:
-            - {pkg: "github.com/relay/relay", desc: "audit only schedules comparisons"}
-
-        workflow:
-          files: ["${config-path}/internal/workflow/**", "!$test"]
-          list-mode: lax
-          allow:
-            - github.com/relay/relay/balance$
-            - github.com/relay/relay/finding$
-            - github.com/relay/relay/internal/audit$
-            - github.com/relay/relay/internal/fit$
-            - github.com/relay/relay/internal/healing$
-            - github.com/relay/relay/internal/history$
-            - github.com/relay/relay/internal/human$
-            - github.com/relay/relay/internal/monitor$
-            - github.com/relay/relay/internal/pgtext$
-            - github.com/relay/relay/internal/quote$
-            - github.com/relay/relay/internal/reconcile$
-            - github.com/relay/relay/internal/rowset$
-            - github.com/relay/relay/internal/servers$
-            - github.com/relay/relay/internal/setup$
-            - github.com/relay/relay/internal/state$
-            - github.com/relay/relay/outbox$
-            - github.com/relay/relay/publisher$
-            - github.com/relay/relay/pump$
-            - github.com/relay/relay/retention$
-            - github.com/relay/relay/slot$
-            - github.com/relay/relay/stream$
-          deny:
-            - {pkg: "github.com/relay/relay", desc: "workflow imports neither of its callers, app and pipeline"}
-
-        pipeline:
-          files: ["${config-path}/pipeline/**", "!$test"]
-          list-mode: lax
-          allow:
-            - github.com/relay/relay/balance$
-            - github.com/relay/relay/finding$
-            - github.com/relay/relay/internal/checkup$
-            - github.com/relay/relay/internal/servers$
-            - github.com/relay/relay/internal/setup$
-            - github.com/relay/relay/internal/workflow$
-            - github.com/relay/relay/publisher$
-            - github.com/relay/relay/pump$
-            - github.com/relay/relay/retention$
-            - github.com/relay/relay/slot$
-            - github.com/relay/relay/stream$
-          deny:
-            - {pkg: "github.com/relay/relay", desc: "pipeline is a facade of workflow and checkup"}
-
-        # Users' tests link it, so it brings no server and no test library.
-        relaytest:
-          files: ["${config-path}/relaytest/**", "!$test"]
-          list-mode: strict
-          allow:
-            - $gostd
-            - github.com/jackc/pgx/v5$
-            - github.com/jackc/pgx/v5/pgconn$
-            - github.com/nats-io/nats.go
-            - github.com/relay/relay/finding$
-            - github.com/relay/relay/inbox$
-            - github.com/relay/relay/internal/servers$
-            - github.com/relay/relay/outbox$
-            - github.com/relay/relay/pipeline$
-            - github.com/relay/relay/publisher$
-            - github.com/relay/relay/stream$
-
-        app:
-          files: ["${config-path}/internal/app/**", "!$test"]
-          list-mode: lax
-          allow:
-            - github.com/relay/relay/balance$
-            - github.com/relay/relay/docs$
-            - github.com/relay/relay/finding$
-            - github.com/relay/relay/inbox$
-            - github.com/relay/relay/internal/checkup$
-            - github.com/relay/relay/internal/effects$
-            - github.com/relay/relay/internal/human$
-            - github.com/relay/relay/internal/monitor$
-            - github.com/relay/relay/internal/quote$
-            - github.com/relay/relay/internal/servers$
-            - github.com/relay/relay/internal/setup$
-            - github.com/relay/relay/internal/state$
-            - github.com/relay/relay/internal/workflow$
-            - github.com/relay/relay/internal/typed$
-            - github.com/relay/relay/outbox$
-            - github.com/relay/relay/publisher$
-            - github.com/relay/relay/pump$
-            - github.com/relay/relay/retention$
-            - github.com/relay/relay/slot$
-            - github.com/relay/relay/stream$
-          deny:
-            - {pkg: "github.com/relay/relay", desc: "app does not import checkpoint, replication and the sandbox"}
-
-        # Every package's tests use the sandbox; if it imported one of them, that one could not.
-        sandbox:
-          files: ["${config-path}/internal/sandbox/**", "!$test"]
+        evidence:
+          files:
+            - $all
+            - "!$test"
+            - "!${config-path}/{balance,demo,pipeline,relaytest,retention,test}/**"
+            - "!${config-path}/internal/{app,health,setup,workflow}/**"
           list-mode: lax
           deny:
-            - {pkg: "github.com/relay/relay", desc: "sandbox imports no package of ours"}
+            - {pkg: github.com/relay/relay/balance$, desc: the commands are a layer above}
+            - {pkg: github.com/relay/relay/internal/health/, desc: the commands are a layer above}
+            - {pkg: github.com/relay/relay/internal/setup, desc: the commands are a layer above}
+            - {pkg: github.com/relay/relay/retention$, desc: the commands are a layer above}
 
-        quote:
-          files: ["${config-path}/internal/quote/**", "!$test"]
-          list-mode: strict
-          allow: ["fmt$", "strings$", "unicode"]
+        commands:
+          files: [$all, "!$test", "!${config-path}/{demo,examples,pipeline,relaytest,test,internal/app}/**"]
+          list-mode: lax
+          deny:
+            - {pkg: github.com/relay/relay/internal/workflow$, desc: only the entry points run a workflow}
+            - {pkg: github.com/relay/relay/pipeline$, desc: pipeline is an entry point}
+
+        examples:
+          files: ["!$test", "${config-path}/examples/**"]
+          list-mode: lax
+          deny:
+            - {pkg: github.com/relay/relay/internal/, desc: an example imports only what an application can}
+
+        # Neither the binary nor an application that links a package of ours gets a server, a test library or the command line.
+        production:
+          files: [$all, "!$test", "!${config-path}/main.go", "!${config-path}/{demo,test,internal/sandbox}/**"]
+          list-mode: lax
+          deny:
+            - {pkg: github.com/compose-spec/, desc: for tests only}
+            - {pkg: github.com/fergusstrange/embedded-postgres, desc: for tests only}
+            - {pkg: github.com/google/go-cmp, desc: for tests only}
+            - {pkg: github.com/nats-io/nats-server/, desc: for tests only}
+            - {pkg: github.com/relay/relay/internal/app$, desc: only main runs the command line}
+            - {pkg: github.com/relay/relay/internal/sandbox$, desc: for tests only}
+            - {pkg: github.com/relay/relay/relaytest$, desc: for tests only}
+            - {pkg: github.com/relay/relay/test/, desc: for tests only}
+            - {pkg: go.uber.org/goleak, desc: for tests only}
+
+        testing:
+          files: [$all, "!$test", "!${config-path}/{demo,relaytest,test,internal/sandbox}/**"]
+          list-mode: lax
+          deny:
+            - {pkg: testing, desc: for tests only}
 
         main:
-          files: ["${config-path}/*.go", "!$test"]
+          files: ["${config-path}/main.go"]
           list-mode: strict
-          allow: ["os$", "github.com/relay/relay/internal/app$"]
-
-        # Services of our users' kind: what they import, others can.
-        examples:
-          files: ["${config-path}/examples/**", "!$test"]
-          list-mode: lax
-          allow:
-            - github.com/relay/relay/examples/
-            - github.com/relay/relay/inbox$
-            - github.com/relay/relay/outbox$
-            - github.com/relay/relay/pipeline$
-            - github.com/relay/relay/stream$
-          deny:
-            - {pkg: "github.com/relay/relay", desc: "examples import inbox, outbox, pipeline and stream only"}
-
-        # A folder that no rule above names may not import anything of ours before it has a rule. demo and test are programs
-        # and tests of the whole: they may import everything.
-        new-package:
-          files:
-            - $all
-            - "!$test"
-            - "!${config-path}/*.go"
-            - "!${config-path}/balance/**"
-            - "!${config-path}/checkpoint/**"
-            - "!${config-path}/demo/**"
-            - "!${config-path}/docs/**"
-            - "!${config-path}/examples/**"
-            - "!${config-path}/finding/**"
-            - "!${config-path}/inbox/**"
-            - "!${config-path}/internal/app/**"
-            - "!${config-path}/internal/effects/**"
-            - "!${config-path}/internal/inboxrow/**"
-            - "!${config-path}/internal/checkup/**"
-            - "!${config-path}/internal/diagnosis/**"
-            - "!${config-path}/internal/fit/**"
-            - "!${config-path}/internal/healing/**"
-            - "!${config-path}/internal/history/**"
-            - "!${config-path}/internal/human/**"
-            - "!${config-path}/internal/typed/**"
-            - "!${config-path}/internal/dburl/**"
-            - "!${config-path}/internal/monitor/**"
-            - "!${config-path}/internal/pgtext/**"
-            - "!${config-path}/internal/quote/**"
-            - "!${config-path}/internal/rowset/**"
-            - "!${config-path}/internal/sandbox/**"
-            - "!${config-path}/internal/servers/**"
-            - "!${config-path}/internal/extsort/**"
-            - "!${config-path}/internal/ledger/**"
-            - "!${config-path}/internal/reconcile/**"
-            - "!${config-path}/internal/audit/**"
-            - "!${config-path}/internal/setup/**"
-            - "!${config-path}/internal/state/**"
-            - "!${config-path}/internal/workflow/**"
-            - "!${config-path}/outbox/**"
-            - "!${config-path}/pipeline/**"
-            - "!${config-path}/publisher/**"
-            - "!${config-path}/pump/**"
-            - "!${config-path}/relaytest/**"
-            - "!${config-path}/replication/**"
-            - "!${config-path}/retention/**"
-            - "!${config-path}/slot/**"
-            - "!${config-path}/stream/**"
-            - "!${config-path}/test/**"
-          list-mode: lax
-          deny:
-            - {pkg: "github.com/relay/relay", desc: "a new package needs a line in docs/DESIGN.md and a rule in .golangci.yml"}
-
-        # Who may speak to NATS.
-        nats:
-          files:
-            - $all
-            - "!$test"
-            - "!${config-path}/balance/**"
-            - "!${config-path}/demo/**"
-            - "!${config-path}/examples/**"
-            - "!${config-path}/inbox/**"
-            - "!${config-path}/internal/checkup/**"
-            - "!${config-path}/internal/diagnosis/**"
-            - "!${config-path}/internal/effects/**"
-            - "!${config-path}/internal/rowset/**"
-            - "!${config-path}/internal/sandbox/**"
-            - "!${config-path}/internal/servers/**"
-            - "!${config-path}/internal/workflow/**"
-            - "!${config-path}/publisher/**"
-            - "!${config-path}/internal/audit/**"
-            - "!${config-path}/internal/reconcile/**"
-            - "!${config-path}/relaytest/**"
-            - "!${config-path}/retention/**"
-            - "!${config-path}/stream/**"
-            - "!${config-path}/test/**"
-          list-mode: lax
-          deny:
-            - {pkg: "github.com/nats-io/", desc: "NATS belongs to stream, publisher, inbox, and those who ask about it"}
-            - {pkg: "github.com/synadia-io/", desc: "NATS belongs to stream, publisher, inbox, and those who ask about it"}
-
-        # The binary that people deploy carries no server and no test library.
-        production:
-          files:
-            - $all
-            - "!$test"
-            - "!${config-path}/demo/**"
-            - "!${config-path}/internal/rowset/**"
-            - "!${config-path}/internal/sandbox/**"
-            - "!${config-path}/relaytest/**"
-            - "!${config-path}/test/**"
-          list-mode: lax
-          deny:
-            - {pkg: "github.com/relay/relay/internal/sandbox", desc: "the sandbox is for demo, test and _test.go files"}
-            - {pkg: "github.com/nats-io/nats-server/", desc: "the embedded server is for the sandbox, demo, test and _test.go files"}
-            - {pkg: "github.com/fergusstrange/embedded-postgres", desc: "PostgreSQL is for the sandbox, demo, test and _test.go files"}
-            - {pkg: "github.com/compose-spec/", desc: "for test only"}
-            - {pkg: "github.com/google/go-cmp", desc: "for tests only"}
-            - {pkg: "go.uber.org/goleak", desc: "for tests only"}
-            - {pkg: "testing", desc: "for tests only"}
+          allow: [os$, github.com/relay/relay/internal/app$]
 
     # A case that is left out must be a decision: a default counts as one.
     exhaustive:

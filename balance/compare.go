@@ -11,11 +11,11 @@ import (
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/diagnosis"
-	"github.com/relay/relay/internal/extsort"
-	"github.com/relay/relay/internal/reconcile"
-	"github.com/relay/relay/internal/rowset"
+	"github.com/relay/relay/internal/evidence/extsort"
+	"github.com/relay/relay/internal/evidence/reconcile"
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/evidence/verdict"
 	"github.com/relay/relay/internal/servers"
-	"github.com/relay/relay/internal/verdict"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/stream"
 )

@@ -8,8 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/relay/relay/internal/healing"
-	"github.com/relay/relay/internal/state"
+	"github.com/relay/relay/internal/evidence/healing"
+	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/slot"
 )
 

@@ -6,11 +6,11 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/relay/relay/internal/audit"
-	"github.com/relay/relay/internal/extsort"
-	"github.com/relay/relay/internal/reconcile"
-	"github.com/relay/relay/internal/rowset"
-	"github.com/relay/relay/internal/verdict"
+	"github.com/relay/relay/internal/evidence/audit"
+	"github.com/relay/relay/internal/evidence/extsort"
+	"github.com/relay/relay/internal/evidence/reconcile"
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/evidence/verdict"
 )
 
 // SendLate is the leader's part of a repair that has compared only a window. It sends the rows of a slice that were never stored

@@ -7,9 +7,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/relay/relay/internal/pgtext"
-	"github.com/relay/relay/internal/quote"
+	"github.com/relay/relay/internal/postgres/pgtext"
 	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/text/quote"
 )
 
 // exclusively runs do unless another repair of the slot is under way.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/relay/relay/internal/reconcile"
+	"github.com/relay/relay/internal/evidence/reconcile"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/stream"
 )

@@ -9,9 +9,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/relay/relay/internal/reconcile"
-	"github.com/relay/relay/internal/rowset"
-	"github.com/relay/relay/internal/state"
+	"github.com/relay/relay/internal/evidence/reconcile"
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/slot"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/quote"
+	"github.com/relay/relay/internal/text/quote"
 )
 
 const eraseLedgerSQL = `DELETE FROM relay_state.ledger WHERE slot = %[1]s; DELETE FROM relay_state.slots WHERE slot = %[1]s;`

@@ -10,11 +10,11 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/healing"
-	"github.com/relay/relay/internal/reconcile"
-	"github.com/relay/relay/internal/rowset"
+	"github.com/relay/relay/internal/evidence/healing"
+	"github.com/relay/relay/internal/evidence/reconcile"
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/internal/servers"
-	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
 )

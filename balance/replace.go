@@ -5,8 +5,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/relay/relay/internal/reconcile"
-	"github.com/relay/relay/internal/verdict"
+	"github.com/relay/relay/internal/evidence/reconcile"
+	"github.com/relay/relay/internal/evidence/verdict"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
 )

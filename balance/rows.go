@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/relay/relay/internal/ledger"
-	"github.com/relay/relay/internal/reconcile"
-	"github.com/relay/relay/internal/rowset"
-	"github.com/relay/relay/internal/verdict"
+	"github.com/relay/relay/internal/evidence/ledger"
+	"github.com/relay/relay/internal/evidence/reconcile"
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/evidence/verdict"
 	"github.com/relay/relay/outbox"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/relay/relay/internal/history"
+	"github.com/relay/relay/internal/evidence/history"
 	"github.com/relay/relay/stream"
 )
 

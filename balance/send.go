@@ -9,8 +9,8 @@ import (
 	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
 
-	"github.com/relay/relay/internal/rowset"
-	"github.com/relay/relay/internal/verdict"
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/evidence/verdict"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/publisher"
 	"github.com/relay/relay/slot"

@@ -12,11 +12,11 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/relay/relay/internal/ledger"
-	"github.com/relay/relay/internal/quote"
-	"github.com/relay/relay/internal/reconcile"
-	"github.com/relay/relay/internal/rowset"
-	"github.com/relay/relay/internal/verdict"
+	"github.com/relay/relay/internal/evidence/ledger"
+	"github.com/relay/relay/internal/evidence/reconcile"
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/evidence/verdict"
+	"github.com/relay/relay/internal/text/quote"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/stream"
 )

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/term"
 
-	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/text/human"
 )
 
 // The styles of the story, as SGR codes for the terminal.

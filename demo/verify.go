@@ -7,7 +7,7 @@ import (
 	"fmt"
 
 	"github.com/relay/relay/internal/app"
-	"github.com/relay/relay/internal/effects"
+	"github.com/relay/relay/internal/consumer/effects"
 )
 
 // verified is what relay itself says of the shipping service, without the demo's record.

@@ -8,7 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/relay/relay/internal/inboxrow"
+	"github.com/relay/relay/internal/consumer/inboxrow"
 )
 
 // JetStream keeps a consumer's position when its filter changes, and forgets the former filter. So Run records the filters and

@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/relay/relay/internal/inboxrow"
+	"github.com/relay/relay/internal/consumer/inboxrow"
 )
 
 // Held events are acked and not claimed. One replica loads the queues that are due, and handles them like deliveries. Whether an

@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/relay/relay/internal/inboxrow"
+	"github.com/relay/relay/internal/consumer/inboxrow"
 	"github.com/relay/relay/internal/sandbox"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/relay/relay/internal/inboxrow"
+	"github.com/relay/relay/internal/consumer/inboxrow"
 )
 
 // retryEvery is the time between two looks for events that somebody wants to be handled once more.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/relay/relay/internal/inboxrow"
+	"github.com/relay/relay/internal/consumer/inboxrow"
 )
 
 // service is one call of Run: what its runners share. It is safe for concurrent use.

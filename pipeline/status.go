@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/checkup"
+	"github.com/relay/relay/internal/health/checkup"
 )
 
 // Status is the state of delivery as the two servers report it, whichever process leads.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/relay/relay/internal/pgtext"
+	"github.com/relay/relay/internal/postgres/pgtext"
 	"github.com/relay/relay/internal/servers"
 )
 

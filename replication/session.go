@@ -18,7 +18,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"github.com/relay/relay/internal/pgtext"
+	"github.com/relay/relay/internal/postgres/pgtext"
 	"github.com/relay/relay/outbox"
 )
 

@@ -10,10 +10,10 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgtype"
 
-	"github.com/relay/relay/internal/extsort"
-	"github.com/relay/relay/internal/pgtext"
-	"github.com/relay/relay/internal/reconcile"
-	"github.com/relay/relay/internal/rowset"
+	"github.com/relay/relay/internal/evidence/extsort"
+	"github.com/relay/relay/internal/evidence/reconcile"
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/postgres/pgtext"
 	"github.com/relay/relay/internal/servers"
 )
 

@@ -3,9 +3,9 @@ package retention
 import (
 	"cmp"
 
-	"github.com/relay/relay/internal/reconcile"
-	"github.com/relay/relay/internal/rowset"
-	"github.com/relay/relay/internal/verdict"
+	"github.com/relay/relay/internal/evidence/reconcile"
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/evidence/verdict"
 )
 
 func byLocation(a, b reconcile.Verdict) int { return rowset.ByLocation(a.Row, b.Row) }

@@ -3,8 +3,8 @@ package retention
 import (
 	"time"
 
-	"github.com/relay/relay/internal/reconcile"
-	"github.com/relay/relay/internal/verdict"
+	"github.com/relay/relay/internal/evidence/reconcile"
+	"github.com/relay/relay/internal/evidence/verdict"
 	"github.com/relay/relay/stream"
 )
 

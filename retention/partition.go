@@ -14,10 +14,10 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/pgtext"
-	"github.com/relay/relay/internal/quote"
-	"github.com/relay/relay/internal/rowset"
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/postgres/pgtext"
 	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/text/quote"
 	"github.com/relay/relay/outbox"
 )
 

@@ -5,8 +5,8 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/relay/relay/internal/extsort"
-	"github.com/relay/relay/internal/reconcile"
+	"github.com/relay/relay/internal/evidence/extsort"
+	"github.com/relay/relay/internal/evidence/reconcile"
 )
 
 // eachDeletable passes every verdict to count, and those rows to visit that are settled and share their id with no unsettled row.

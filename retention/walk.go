@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/relay/relay/internal/reconcile"
-	"github.com/relay/relay/internal/rowset"
+	"github.com/relay/relay/internal/evidence/reconcile"
+	"github.com/relay/relay/internal/evidence/rowset"
 )
 
 // walk deletes the old rows of all tables: in slices where indexes allow that, and else after one comparison.

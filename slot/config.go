@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/outbox"
 )
 

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/pgtext"
+	"github.com/relay/relay/internal/postgres/pgtext"
 	"github.com/relay/relay/outbox"
 )
 

@@ -8,7 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/quote"
+	"github.com/relay/relay/internal/text/quote"
 )
 
 // AboutSlot is the About of findings about the slot itself.

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/quote"
+	"github.com/relay/relay/internal/text/quote"
 	"github.com/relay/relay/outbox"
 )
 

@@ -9,8 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/relay/relay/internal/quote"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/internal/text/quote"
 	"github.com/relay/relay/outbox"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/relay/relay/internal/quote"
+	"github.com/relay/relay/internal/text/quote"
 )
 
 // Provider is the name of the service that runs the server, empty if relay recognises none. There ALTER SYSTEM is

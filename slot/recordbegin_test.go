@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/relay/relay/internal/quote"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/internal/text/quote"
 	"github.com/relay/relay/outbox"
 )
 

@@ -4,7 +4,7 @@ import (
 	"maps"
 	"strconv"
 
-	"github.com/relay/relay/internal/state"
+	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/outbox"
 )
 

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/relay/relay/internal/quote"
+	"github.com/relay/relay/internal/text/quote"
 )
 
 // MarkSQL returns a statement for the publication's owner that records the slot's begin. It fails if the comment has changed.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/relay/relay/internal/quote"
-	"github.com/relay/relay/internal/state"
+	"github.com/relay/relay/internal/postgres/state"
+	"github.com/relay/relay/internal/text/quote"
 )
 
 // recordSection holds a stateCopy. It is decoded in this package, so that a damaged one can be overwritten.

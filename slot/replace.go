@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/quote"
+	"github.com/relay/relay/internal/text/quote"
 )
 
 // Before is what a new slot does not deliver: the rows that committed before its begin.

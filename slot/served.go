@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/quote"
+	"github.com/relay/relay/internal/text/quote"
 	"github.com/relay/relay/outbox"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/pgtext"
+	"github.com/relay/relay/internal/postgres/pgtext"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/outbox"
 )
 

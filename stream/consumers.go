@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/human"
-	"github.com/relay/relay/internal/quote"
+	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/internal/text/quote"
 )
 
 // Consumer is a durable consumer of a stream. All times are by the broker's clock.

@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nkeys"
 
-	"github.com/relay/relay/internal/typed"
+	"github.com/relay/relay/internal/text/typed"
 )
 
 // keyOption authenticates with the seed or credentials file. The library's own readers fail at a BOM or a trailing blank.

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/quote"
+	"github.com/relay/relay/internal/text/quote"
 )
 
 // Fence is the condition under which the server stores a relay's message. It keeps a replaced leader, or bytes from a

@@ -6,7 +6,7 @@ import (
 	"os"
 	"regexp"
 
-	"github.com/relay/relay/internal/typed"
+	"github.com/relay/relay/internal/text/typed"
 )
 
 var blankLines = regexp.MustCompile(`[\r\n]\s*$`)

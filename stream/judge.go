@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/human"
-	"github.com/relay/relay/internal/quote"
+	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/internal/text/quote"
 )
 
 // Findings judges the stream for a relay with this subject template (or its constant prefix). It is pure. Relay can

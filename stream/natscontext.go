@@ -12,7 +12,7 @@ import (
 
 	"github.com/synadia-io/orbit.go/natscontext"
 
-	"github.com/relay/relay/internal/typed"
+	"github.com/relay/relay/internal/text/typed"
 )
 
 // readContext reads a context of the nats CLI, by its name or by the absolute path of its file.

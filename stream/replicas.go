@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/text/human"
 )
 
 // Replica is a follower of a stream that does not keep up with its leader.

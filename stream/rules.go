@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/relay/relay/internal/quote"
+	"github.com/relay/relay/internal/text/quote"
 	"github.com/relay/relay/outbox"
 )
 

@@ -7,8 +7,8 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/internal/sandbox"
-	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/test/harness"
 )
 

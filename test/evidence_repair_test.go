@@ -7,9 +7,9 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/relay/relay/internal/ledger"
+	"github.com/relay/relay/internal/evidence/ledger"
+	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/internal/sandbox"
-	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/test/harness"
 )
 

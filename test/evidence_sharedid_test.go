@@ -7,11 +7,11 @@ import (
 
 	"github.com/jackc/pglogrepl"
 
-	"github.com/relay/relay/internal/reconcile"
-	"github.com/relay/relay/internal/rowset"
+	"github.com/relay/relay/internal/evidence/reconcile"
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/evidence/verdict"
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/internal/servers"
-	"github.com/relay/relay/internal/verdict"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/test/harness"

@@ -17,8 +17,8 @@ import (
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/app"
-	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/test/harness"
 )

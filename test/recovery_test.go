@@ -8,7 +8,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/relay/relay/internal/rowset"
+	"github.com/relay/relay/internal/evidence/rowset"
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/relay/relay/internal/ledger"
-	"github.com/relay/relay/internal/rowset"
+	"github.com/relay/relay/internal/evidence/ledger"
+	"github.com/relay/relay/internal/evidence/rowset"
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/retention"

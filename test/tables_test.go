@@ -17,8 +17,8 @@ import (
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/app"
-	"github.com/relay/relay/internal/quote"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/internal/text/quote"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/retention"
 	"github.com/relay/relay/test/harness"

@@ -7,7 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/relay/relay/balance"
-	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/text/human"
 )
 
 func (a *app) acceptCommand() *cli.Command {

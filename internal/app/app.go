@@ -8,8 +8,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/text/human"
 )
 
 // Main runs the program with the arguments (the first is its own name) and returns its exit code. stdout gets the

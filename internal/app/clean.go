@@ -4,7 +4,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/relay/relay/internal/typed"
+	"github.com/relay/relay/internal/text/typed"
 	"github.com/relay/relay/outbox"
 )
 

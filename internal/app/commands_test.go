@@ -15,7 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/checkup"
+	"github.com/relay/relay/internal/health/checkup"
 	"github.com/relay/relay/internal/sandbox"
 )
 

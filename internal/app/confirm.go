@@ -12,7 +12,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/text/human"
 )
 
 var errDeclined = errors.New("nothing was changed")

@@ -7,8 +7,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/relay/relay/internal/checkup"
-	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/health/checkup"
+	"github.com/relay/relay/internal/text/human"
 )
 
 func (a *app) doctorCommand() *cli.Command {

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/typed"
+	"github.com/relay/relay/internal/text/typed"
 )
 
 const envPrefix = "RELAY_"

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/text/human"
 )
 
 // Exit codes. They are part of the program's interface, and their comments are its reference.

@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/text/human"
 )
 
 // An error can quote texts that somebody else chose. They do not steer a terminal.

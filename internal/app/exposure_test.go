@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/checkup"
+	"github.com/relay/relay/internal/health/checkup"
 	"github.com/relay/relay/internal/sandbox"
 )
 

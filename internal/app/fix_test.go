@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/text/human"
 )
 
 func TestFixTellsCommandsFromSentences(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/relay/relay/balance"
-	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/text/human"
 )
 
 func TestHelpExamplesParse(t *testing.T) {

@@ -15,9 +15,9 @@ import (
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/inbox"
-	"github.com/relay/relay/internal/human"
-	"github.com/relay/relay/internal/quote"
 	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/internal/text/quote"
 )
 
 // consumerInbox is the inbox of one consumer, in the consumer's own database.

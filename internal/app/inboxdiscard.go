@@ -11,7 +11,7 @@ import (
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/inbox"
-	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/text/human"
 )
 
 func (a *app) discardCommand() *cli.Command {

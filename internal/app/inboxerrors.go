@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/text/human"
 )
 
 // mostErrors bounds the errors shown for a consumer: one that names its event is different each time.

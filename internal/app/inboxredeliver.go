@@ -11,8 +11,8 @@ import (
 	"github.com/urfave/cli/v2"
 	"golang.org/x/term"
 
-	"github.com/relay/relay/internal/effects"
-	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/consumer/effects"
+	"github.com/relay/relay/internal/text/human"
 )
 
 func (a *app) redeliverCommand() *cli.Command {

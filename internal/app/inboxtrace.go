@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/relay/relay/inbox"
-	"github.com/relay/relay/internal/effects"
+	"github.com/relay/relay/internal/consumer/effects"
 	"github.com/relay/relay/stream"
 )
 

@@ -11,9 +11,9 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/effects"
-	"github.com/relay/relay/internal/human"
-	"github.com/relay/relay/internal/quote"
+	"github.com/relay/relay/internal/consumer/effects"
+	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/internal/text/quote"
 )
 
 // effectSettings choose the consumers whose effects are reconciled.

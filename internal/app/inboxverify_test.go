@@ -8,7 +8,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/inbox"
-	"github.com/relay/relay/internal/effects"
+	"github.com/relay/relay/internal/consumer/effects"
 	"github.com/relay/relay/internal/sandbox"
 )
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/text/human"
 )
 
 // The formats of the log.

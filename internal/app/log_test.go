@@ -13,9 +13,9 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/text/human"
 )
 
 // Programs find in a JSON log what people find in the other, each value in the same form.

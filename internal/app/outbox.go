@@ -10,7 +10,7 @@ import (
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/inbox"
-	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/internal/workflow"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/retention"

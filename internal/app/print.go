@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/text/human"
 )
 
 // print writes an answer for people to stdout, fitted to the terminal.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/retention"
 )
 

@@ -10,9 +10,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/relay/relay/balance"
-	"github.com/relay/relay/internal/checkup"
-	"github.com/relay/relay/internal/effects"
-	"github.com/relay/relay/internal/monitor"
+	"github.com/relay/relay/internal/consumer/effects"
+	"github.com/relay/relay/internal/health/checkup"
+	"github.com/relay/relay/internal/health/monitor"
 	"github.com/relay/relay/internal/workflow"
 	"github.com/relay/relay/test/reference"
 )

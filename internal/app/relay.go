@@ -8,7 +8,7 @@ import (
 	"runtime/debug"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/monitor"
+	"github.com/relay/relay/internal/health/monitor"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/workflow"
 	"github.com/relay/relay/outbox"

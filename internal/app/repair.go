@@ -11,8 +11,8 @@ import (
 
 	"github.com/relay/relay/balance"
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/outbox"
 )
 

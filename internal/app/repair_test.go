@@ -7,8 +7,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/internal/sandbox"
-	"github.com/relay/relay/internal/state"
 )
 
 // repairBed is a database with an outbox that relay serves, and a role with few rights.

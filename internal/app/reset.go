@@ -6,7 +6,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/internal/workflow"
 	"github.com/relay/relay/slot"
 )

@@ -9,7 +9,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/relay/relay/internal/monitor"
+	"github.com/relay/relay/internal/health/monitor"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/publisher"
 	"github.com/relay/relay/pump"

@@ -18,9 +18,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/human"
-	"github.com/relay/relay/internal/monitor"
+	"github.com/relay/relay/internal/health/monitor"
 	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/internal/workflow"
 	"github.com/relay/relay/outbox"
 )

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/relay/relay/internal/human"
-	"github.com/relay/relay/internal/typed"
+	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/internal/text/typed"
 )
 
 // setting is one flag with its environment variables. Several commands can share a setting, so its flag can stand

@@ -3,7 +3,7 @@ package app
 import (
 	"testing"
 
-	"github.com/relay/relay/internal/monitor"
+	"github.com/relay/relay/internal/health/monitor"
 )
 
 // Of a flag that is given twice the last one counts, whichever of the two is empty.

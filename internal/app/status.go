@@ -9,10 +9,10 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/relay/relay/internal/checkup"
-	"github.com/relay/relay/internal/human"
-	"github.com/relay/relay/internal/monitor"
-	"github.com/relay/relay/internal/typed"
+	"github.com/relay/relay/internal/health/checkup"
+	"github.com/relay/relay/internal/health/monitor"
+	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/internal/text/typed"
 	"github.com/relay/relay/stream"
 )
 

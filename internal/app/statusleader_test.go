@@ -14,9 +14,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/checkup"
-	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/health/checkup"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/internal/text/human"
 )
 
 // status asks for the status, which has an answer whatever the exit code.

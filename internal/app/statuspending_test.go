@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/checkup"
+	"github.com/relay/relay/internal/health/checkup"
 	"github.com/relay/relay/internal/sandbox"
 )
 

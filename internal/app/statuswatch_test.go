@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/relay/relay/internal/checkup"
+	"github.com/relay/relay/internal/health/checkup"
 	"github.com/relay/relay/internal/sandbox"
 )
 

@@ -6,9 +6,9 @@ import (
 	"slices"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/setup"
+	"github.com/relay/relay/internal/text/human"
 )
 
 // newChangeSetup returns the confirmation of a change. It has no variable, which a copied environment would carry along.

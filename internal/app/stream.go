@@ -11,7 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/internal/workflow"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/stream"

@@ -5,7 +5,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/text/human"
 )
 
 // acceptedStream is the output of stream accept. Its keys are stable.

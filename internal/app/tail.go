@@ -12,8 +12,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/relay/relay/internal/human"
-	"github.com/relay/relay/internal/typed"
+	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/internal/text/typed"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/stream"
 )

@@ -10,11 +10,11 @@ import (
 
 	"github.com/relay/relay/balance"
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/checkup"
-	"github.com/relay/relay/internal/effects"
-	"github.com/relay/relay/internal/human"
-	"github.com/relay/relay/internal/monitor"
+	"github.com/relay/relay/internal/consumer/effects"
+	"github.com/relay/relay/internal/health/checkup"
+	"github.com/relay/relay/internal/health/monitor"
 	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/stream"
 )
 

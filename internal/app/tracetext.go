@@ -9,8 +9,8 @@ import (
 
 	"github.com/relay/relay/balance"
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/human"
-	"github.com/relay/relay/internal/quote"
+	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/internal/text/quote"
 	"github.com/relay/relay/stream"
 )
 

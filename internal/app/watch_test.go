@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/relay/relay/internal/monitor"
+	"github.com/relay/relay/internal/health/monitor"
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/pump"
 )

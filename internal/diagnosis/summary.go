@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/text/human"
 )
 
 // Summary is what the comparisons have found, as status, doctor, the page and the metrics show it. Its keys are stable.

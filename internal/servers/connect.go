@@ -12,8 +12,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/relay/relay/internal/dburl"
-	"github.com/relay/relay/internal/pgtext"
+	"github.com/relay/relay/internal/postgres/dburl"
+	"github.com/relay/relay/internal/postgres/pgtext"
 	"github.com/relay/relay/slot"
 )
 

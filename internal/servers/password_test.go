@@ -12,8 +12,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/quote"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/internal/text/quote"
 	"github.com/relay/relay/slot"
 )
 

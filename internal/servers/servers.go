@@ -10,8 +10,8 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/dburl"
-	"github.com/relay/relay/internal/pgtext"
+	"github.com/relay/relay/internal/postgres/dburl"
+	"github.com/relay/relay/internal/postgres/pgtext"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"

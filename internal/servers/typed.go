@@ -1,7 +1,7 @@
 package servers
 
 import (
-	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/text/human"
 )
 
 // Flag is a flag that the command line has. The value is empty if the name is all.

@@ -7,9 +7,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/relay/relay/internal/history"
+	"github.com/relay/relay/internal/evidence/history"
+	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/internal/servers"
-	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/slot"
 )
 

@@ -6,8 +6,8 @@ import (
 
 	"github.com/relay/relay/balance"
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/internal/servers"
-	"github.com/relay/relay/internal/state"
 )
 
 // Accept gives up events. It fills in the servers.

@@ -4,8 +4,8 @@ import (
 	"regexp"
 	"testing"
 
+	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/internal/sandbox"
-	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/test/harness"
 )
 

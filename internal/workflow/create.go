@@ -13,9 +13,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/quote"
+	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/internal/servers"
-	"github.com/relay/relay/internal/state"
+	"github.com/relay/relay/internal/text/quote"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/retention"
 	"github.com/relay/relay/slot"

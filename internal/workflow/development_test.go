@@ -15,8 +15,8 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/relay/relay/internal/quote"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/internal/text/quote"
 	"github.com/relay/relay/test/harness"
 )
 

@@ -7,8 +7,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/relay/relay/internal/human"
-	"github.com/relay/relay/internal/reconcile"
+	"github.com/relay/relay/internal/evidence/reconcile"
+	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
 )

@@ -9,8 +9,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/fit"
 	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/setup/fit"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/retention"
 	"github.com/relay/relay/slot"

@@ -9,10 +9,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/relay/relay/internal/history"
-	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/evidence/history"
+	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/internal/setup"
-	"github.com/relay/relay/internal/state"
+	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/pump"
 	"github.com/relay/relay/slot"

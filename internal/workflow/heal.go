@@ -12,8 +12,8 @@ import (
 
 	"github.com/relay/relay/balance"
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/reconcile"
-	"github.com/relay/relay/internal/rowset"
+	"github.com/relay/relay/internal/evidence/reconcile"
+	"github.com/relay/relay/internal/evidence/rowset"
 	"github.com/relay/relay/pump"
 	"github.com/relay/relay/slot"
 )

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/relay/relay/internal/checkup"
+	"github.com/relay/relay/internal/health/checkup"
 	"github.com/relay/relay/internal/sandbox"
 )
 

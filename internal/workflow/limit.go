@@ -6,8 +6,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/fit"
 	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/setup/fit"
 	"github.com/relay/relay/slot"
 )
 

@@ -10,9 +10,9 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/internal/setup"
-	"github.com/relay/relay/internal/state"
+	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/internal/sandbox"
-	"github.com/relay/relay/internal/state"
 )
 
 func TestUnreadableSetupIsCompared(t *testing.T) {

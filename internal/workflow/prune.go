@@ -12,8 +12,8 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/retention"
 )

@@ -8,10 +8,10 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/setup"
-	"github.com/relay/relay/internal/state"
+	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/slot"
 )
 

@@ -6,7 +6,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/balance"
-	"github.com/relay/relay/internal/state"
+	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
 )

@@ -10,9 +10,9 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/setup"
-	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
 )

@@ -11,8 +11,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/human"
 	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/pump"
 	"github.com/relay/relay/retention"

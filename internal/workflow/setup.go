@@ -13,10 +13,10 @@ import (
 
 	"github.com/relay/relay/balance"
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/healing"
+	"github.com/relay/relay/internal/evidence/healing"
+	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/setup"
-	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/pump"
 	"github.com/relay/relay/slot"

@@ -10,12 +10,12 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/healing"
-	"github.com/relay/relay/internal/history"
-	"github.com/relay/relay/internal/reconcile"
+	"github.com/relay/relay/internal/evidence/healing"
+	"github.com/relay/relay/internal/evidence/history"
+	"github.com/relay/relay/internal/evidence/reconcile"
+	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/setup"
-	"github.com/relay/relay/internal/state"
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
 )

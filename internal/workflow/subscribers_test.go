@@ -6,9 +6,9 @@ import (
 	"testing"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/checkup"
-	"github.com/relay/relay/internal/human"
+	"github.com/relay/relay/internal/health/checkup"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/internal/text/human"
 )
 
 func TestSubscribersOfAllTablesAreNamed(t *testing.T) {

@@ -6,9 +6,9 @@ import (
 	"testing"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/checkup"
+	"github.com/relay/relay/internal/health/checkup"
+	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/internal/sandbox"
-	"github.com/relay/relay/internal/state"
 )
 
 // newTenants has one tenant, whose only row is older than the slot.

@@ -17,7 +17,7 @@ func TestTimelapseFindsItsConstants(t *testing.T) {
 	if _, err := mutant.WithConstants(root, "timelapse", timelapse()); err != nil {
 		t.Error(err)
 	}
-	if _, err := mutant.WithConstants(root, "typo", map[string]string{"internal/audit.noSuchPause": "1"}); err == nil {
+	if _, err := mutant.WithConstants(root, "typo", map[string]string{"internal/evidence/audit.noSuchPause": "1"}); err == nil {
 		t.Error("an unknown constant is accepted")
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go"
 
-	"github.com/relay/relay/internal/reconcile"
+	"github.com/relay/relay/internal/evidence/reconcile"
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/setups"
 )

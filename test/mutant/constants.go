@@ -13,7 +13,7 @@ import (
 )
 
 // WithConstants returns a variant of the sources under root in which constants have other values, so that a test reaches in
-// seconds what takes an installation months. A key is a package's folder and a name, such as "internal/ledger.segmentChunks",
+// seconds what takes an installation months. A key is a package's folder and a name, such as "internal/evidence/ledger.segmentChunks",
 // and its value is a Go expression. The constants are found by name, so one table serves several releases.
 func WithConstants(root, name string, values map[string]string) (Mutant, error) {
 	m := Mutant{Name: name}

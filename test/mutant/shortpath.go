@@ -10,11 +10,11 @@ import (
 // created_at, and its sweeps go in small slices and follow each other closely. It also has the given bugs.
 func ShortPath(root string, sliceRows int, bugs ...Mutant) (Mutant, error) {
 	m, err := WithConstants(root, "short-path", map[string]string{
-		"internal/healing.shortFromBytes": "0",
-		"internal/healing.Margin":         "100 * time.Millisecond",
-		"internal/rowset.SmallBlocks":     "0",
-		"internal/rowset.SliceRows":       strconv.Itoa(sliceRows),
-		"internal/audit.routinePause":     "time.Second",
+		"internal/evidence/healing.shortFromBytes": "0",
+		"internal/evidence/healing.Margin":         "100 * time.Millisecond",
+		"internal/evidence/rowset.SmallBlocks":     "0",
+		"internal/evidence/rowset.SliceRows":       strconv.Itoa(sliceRows),
+		"internal/evidence/audit.routinePause":     "time.Second",
 	})
 	for _, bug := range bugs {
 		m.changes = slices.Concat(m.changes, bug.changes)

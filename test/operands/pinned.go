@@ -4,9 +4,9 @@ package main
 // start no server.
 func pinned() []string {
 	return []string{
-		"internal/healing",
-		"internal/history",
-		"internal/verdict",
+		"internal/evidence/healing",
+		"internal/evidence/history",
+		"internal/evidence/verdict",
 		"slot/recordrules.go",
 	}
 }

@@ -13,8 +13,8 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/relay/relay/internal/quote"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/internal/text/quote"
 	"github.com/relay/relay/test/rig"
 	"github.com/relay/relay/test/setups"
 )

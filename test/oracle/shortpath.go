@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/relay/relay/internal/reconcile"
+	"github.com/relay/relay/internal/evidence/reconcile"
 	"github.com/relay/relay/test/setups"
 )
 

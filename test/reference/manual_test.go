@@ -78,7 +78,7 @@ func TestReadmeShowsAnExample(t *testing.T) {
 func TestRunbookQuotesRealMessages(t *testing.T) {
 	t.Parallel()
 	var source strings.Builder
-	for _, pattern := range []string{"*/*.go", "internal/*/*.go"} {
+	for _, pattern := range []string{"*/*.go", "internal/*/*.go", "internal/*/*/*.go"} {
 		files, err := fs.Glob(os.DirFS(root), pattern)
 		if err != nil {
 			t.Fatal(err)

@@ -1,0 +1,186 @@
+package effects
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/consumer/inboxrow"
+	"github.com/relay/relay/stream"
+)
+
+// Database is the inbox's tables in a consumer's database. It belongs to one goroutine.
+type Database struct {
+	conn     *pgx.Conn
+	stream   string
+	extended bool // it has the tables that came after the first three
+	history  bool // inbox_consumers has that column
+}
+
+// Open finds out which tables the database has. stream is the name of the stream whose messages are looked up.
+func Open(ctx context.Context, conn *pgx.Conn, stream string) (*Database, error) {
+	db := &Database{conn: conn, stream: stream}
+	err := conn.QueryRow(ctx, `SELECT to_regclass('inbox_horizons') IS NOT NULL,
+			EXISTS (SELECT FROM pg_attribute WHERE attrelid = to_regclass('inbox_consumers') AND attname = 'history') FROM (SELECT) one
+		WHERE NOT EXISTS (SELECT FROM processed_events, inbox_dead WHERE false)`).Scan(&db.extended, &db.history)
+	if err != nil {
+		return nil, fmt.Errorf("read the inbox's tables: %w", err)
+	}
+	return db, nil
+}
+
+// NameOf returns the name under which a JetStream consumer keeps its records here, "" if nothing shows that it does.
+func (db *Database) NameOf(ctx context.Context, durable string) (name string, err error) {
+	registered := `SELECT '' WHERE $2 = ''`
+	if db.extended {
+		registered = `SELECT consumer FROM inbox_consumers WHERE stream = $2 AND durable = $1`
+	}
+	err = db.conn.QueryRow(ctx, `SELECT coalesce((`+registered+`),
+		(SELECT consumer FROM processed_events WHERE consumer = $1 ORDER BY event_id LIMIT 1), '')`, durable, db.stream).Scan(&name)
+	return name, err
+}
+
+// History returns what inbox.Run has recorded of a JetStream consumer. Its names begin with the given one.
+func (db *Database) History(ctx context.Context, c *stream.Consumer, name string) (inboxrow.History, error) {
+	var column []byte
+	if db.history {
+		err := db.conn.QueryRow(ctx, `SELECT (SELECT history FROM inbox_consumers WHERE stream = $1 AND durable = $2)`, db.stream, c.Name).Scan(&column)
+		if err != nil {
+			return inboxrow.History{}, fmt.Errorf("read the history of consumer %q: %w", c.Name, err)
+		}
+	}
+	h := inboxrow.ParseHistory(column, c.Created())
+	h.Names = append([]string{name}, slices.DeleteFunc(h.Names, func(earlier string) bool { return earlier == name })...)
+	return h, nil
+}
+
+// One statement reads all tables, since an event moves between them. Each LIMIT keeps the look-up on its index.
+const (
+	recordsSelect = `SELECT id, r.* FROM unnest($2::text[]) id, LATERAL (%s
+		(SELECT CASE WHEN attempts < 0 THEN 'waiting' ELSE 'dead' END, failed_at FROM inbox_dead d
+			WHERE consumer = $1 AND event_id = id AND NOT ` + inboxrow.IsNote + ` LIMIT 1)
+		UNION ALL (SELECT 'handled', processed_at FROM processed_events WHERE consumer = $1 AND event_id = id LIMIT 1) %s LIMIT 1) r`
+	discardedSelect = `(SELECT 'discarded', discarded_at FROM inbox_discarded WHERE consumer = $1 AND event_id = id LIMIT 1) UNION ALL`
+	heldSelect      = `UNION ALL (SELECT 'waiting', due_at FROM inbox_held WHERE consumer = $1 AND event_id = id LIMIT 1)`
+)
+
+// Records returns a consumer's record of each message, under the first of its names that has one.
+func (db *Database) Records(ctx context.Context, names []string, messages []stream.Message) ([]Record, error) {
+	records := make([]Record, len(messages))
+	for _, name := range names {
+		if err := db.addRecords(ctx, name, messages, records); err != nil {
+			return nil, fmt.Errorf("read the records of consumer %q: %w", name, err)
+		}
+	}
+	return records, nil
+}
+
+// addRecords looks up the messages that have no record yet.
+func (db *Database) addRecords(ctx context.Context, name string, messages []stream.Message, records []Record) error {
+	for _, idOf := range []func(*stream.Message) string{qualifiedID, plainID, db.unnamedID} { // the first that has a record counts
+		var ids []string
+		for i := range messages {
+			if records[i].State == "" {
+				records[i].ID = idOf(&messages[i])
+				if records[i].ID != "" {
+					ids = append(ids, records[i].ID)
+				}
+			}
+		}
+		found, err := db.lookUp(ctx, name, ids)
+		if err != nil {
+			return err
+		}
+		for i, r := range records {
+			if r.State == "" {
+				records[i] = found[r.ID]
+			}
+		}
+	}
+	return nil
+}
+
+func plainID(m *stream.Message) string {
+	if inboxrow.Text(m.EventID) != m.EventID {
+		return ""
+	}
+	return m.EventID
+}
+
+func qualifiedID(m *stream.Message) string {
+	if !m.FromRelay() || !inboxrow.MayCollide(m.EventID) {
+		return ""
+	}
+	return inboxrow.Text(inboxrow.Qualified(m.EventID, m.Origin))
+}
+
+func (db *Database) unnamedID(m *stream.Message) string {
+	return inboxrow.Unnamed(db.stream, m.Sequence)
+}
+
+func (db *Database) lookUp(ctx context.Context, name string, ids []string) (map[string]Record, error) {
+	found := make(map[string]Record, len(ids))
+	if len(ids) == 0 {
+		return found, nil
+	}
+	statement := fmt.Sprintf(recordsSelect, "", "")
+	if db.extended {
+		statement = fmt.Sprintf(recordsSelect, discardedSelect, heldSelect)
+	}
+	rows, err := db.conn.Query(ctx, statement, name, ids)
+	if err != nil {
+		return nil, err
+	}
+	r := Record{Name: name}
+	_, err = pgx.ForEachRow(rows, []any{&r.ID, &r.State, &r.At}, func() error {
+		found[r.ID] = r
+		return nil
+	})
+	return found, err
+}
+
+// recordedHorizon returns what inbox.Prune has recorded. It is not certain if there is no such record.
+func (db *Database) recordedHorizon(ctx context.Context, names []string) (h Horizon, err error) {
+	if !db.extended {
+		return h, nil
+	}
+	var before *time.Time
+	err = db.conn.QueryRow(ctx, `SELECT count(*) > 0, max(pruned_before) FROM inbox_horizons WHERE consumer = ANY ($1::text[])`, names).Scan(&h.Certain, &before)
+	if before != nil {
+		h.Before = before.Add(clockMargin)
+	}
+	return h, err
+}
+
+// possibleHorizon returns how far the records can have been pruned: up to the oldest one, and never the last minute.
+func (db *Database) possibleHorizon(ctx context.Context, names []string) (h Horizon, err error) {
+	err = db.conn.QueryRow(ctx, `SELECT least(min(processed_at) + make_interval(secs => $2), now() - make_interval(secs => $2))
+		FROM processed_events WHERE consumer = ANY ($1::text[])`, names, clockMargin.Seconds()).Scan(&h.Before)
+	return h, err
+}
+
+// expired counts the messages that the consumer has recorded as expired before it had them, together with so many before the
+// stream's first one. Both can be the same messages, and so can those of several partitions.
+func (db *Database) expired(ctx context.Context, names []string, latest, first uint64) (n uint64, err error) {
+	if !db.extended {
+		return latest, nil
+	}
+	err = db.conn.QueryRow(ctx, `SELECT coalesce(sum(upper(r) - lower(r)), 0)::bigint FROM unnest((SELECT range_agg(span) FROM (
+			SELECT int8range(first_sequence, last_sequence, '[]') FROM inbox_expired WHERE consumer = ANY ($1::text[]) AND stream = $2
+			UNION ALL SELECT int8range($3, $4)) s (span))) r`, names, db.stream, first-latest, first).Scan(&n)
+	return n, err
+}
+
+// requeueInsert makes a dead letter whose retry is asked for, unless the event has a record by now. Like any dead letter it
+// is claimed, and has its number noted.
+const requeueInsert = `WITH claimed AS (
+		INSERT INTO processed_events (consumer, event_id) VALUES ($1, $2) ON CONFLICT DO NOTHING RETURNING event_id),
+	numbered AS (
+		INSERT INTO inbox_sequences AS s (consumer, aggregate_id, sequence) SELECT $1, $8, $9 FROM claimed WHERE $8::text <> '' AND $9::bigint > 0
+		ON CONFLICT (consumer, aggregate_id) DO UPDATE SET sequence = greatest(s.sequence, excluded.sequence), processed_at = now())
+	INSERT INTO inbox_dead (consumer, event_id, stream, stream_sequence, subject, headers, payload, reason, attempts)
+	SELECT $1, $2, $3, $4, $5, $6::text::jsonb, $7, 'it was acked, and the database has lost its record', -1 FROM claimed
+	ON CONFLICT (consumer, event_id) DO UPDATE SET reason = excluded.reason, attempts = -1`

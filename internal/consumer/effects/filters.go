@@ -1,0 +1,79 @@
+package effects
+
+import (
+	"slices"
+
+	"github.com/relay/relay/internal/consumer/inboxrow"
+	"github.com/relay/relay/stream"
+)
+
+// reach is whether a consumer's filter let a message through when JetStream came to it. A higher value is closer to yes.
+type reach int
+
+const (
+	outside  reach = iota // no, and the present filter would not either
+	filtered              // no, although the present filter would
+	perhaps               // the filter of that time is not known, and the nearest known one would
+	meant
+)
+
+// filterCursor follows a consumer's filters through the messages of a stream, which it must get in their order.
+type filterCursor struct {
+	present  []string
+	recorded []inboxrow.Filter
+	begun    int // of the recorded filters
+}
+
+func matches(subjects []string, m *stream.Message) bool {
+	return len(subjects) == 0 || stream.Covered(subjects, m.Subject)
+}
+
+// concerns reports whether any of the filters matches a message.
+func (c *filterCursor) concerns(m *stream.Message) bool {
+	return matches(c.present, m) || slices.ContainsFunc(c.recorded, func(f inboxrow.Filter) bool { return matches(f.Subjects, m) })
+}
+
+// reach takes the next message that concerns the consumer.
+func (c *filterCursor) reach(m *stream.Message, hasRecord bool) reach {
+	for c.begun < len(c.recorded) && c.nextHasBegun(m, hasRecord) {
+		c.begun++
+	}
+	next := c.present
+	if c.begun < len(c.recorded) {
+		next = c.recorded[c.begun].Subjects
+	}
+	if c.begun == 0 {
+		if matches(next, m) {
+			return perhaps
+		}
+		return c.leftOut(m)
+	}
+	// After its last sighting, the filter may have been the next one already.
+	now := c.recorded[c.begun-1]
+	certain := m.Sequence <= now.Last.Sequence
+	switch {
+	case matches(now.Subjects, m) && (certain || matches(next, m)):
+		return meant
+	case c.begun == len(c.recorded) && !certain && matches(c.present, m): // no replica has recorded the change
+		return perhaps
+	}
+	return c.leftOut(m)
+}
+
+func (c *filterCursor) leftOut(m *stream.Message) reach {
+	if matches(c.present, m) {
+		return filtered
+	}
+	return outside
+}
+
+// nextHasBegun reports whether JetStream came to a message after the next filter was first seen. The position of that moment
+// is not enough: it is the last message that was delivered, and JetStream can have skipped any number after it.
+func (c *filterCursor) nextHasBegun(m *stream.Message, hasRecord bool) bool {
+	first := c.recorded[c.begun].First
+	if m.Sequence <= first.Sequence {
+		return false
+	}
+	notSkipped := hasRecord || c.begun > 0 && matches(c.recorded[c.begun-1].Subjects, m)
+	return notSkipped || m.StoredAt.After(first.At)
+}

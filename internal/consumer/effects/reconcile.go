@@ -1,0 +1,325 @@
+package effects
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go"
+
+	"github.com/relay/relay/internal/consumer/inboxrow"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/stream"
+)
+
+// ErrNoConsumer means that there is nothing to compare.
+var ErrNoConsumer = errors.New("no such consumer of the stream has records in this database")
+
+const (
+	chunk    = 2000 // messages in memory for each consumer
+	examples = 100  // of lost and of unknown events
+	subjects = 100  // whose lost events are counted apart
+)
+
+// Options choose what to compare.
+type Options struct {
+	Only      string            // the name of one consumer; "": all that have records
+	Names     map[string]string // by JetStream consumer, where the database does not tell
+	Horizon   *Horizon          // replaces what the database tells
+	Redeliver bool              // hand the lost events to the consumer again
+	Through   uint64            // but none after this sequence; 0: all
+	Subject   string            // the template that the consumers must fit; "": any
+	Progress  func(done, of uint64)
+}
+
+// Report is the result for a stream.
+type Report struct {
+	Consumers []*Balance
+	Others    []string // the JetStream consumers that have no records in the database
+}
+
+// Balance counts the messages of the stream that are meant for one consumer. Its keys are stable.
+type Balance struct {
+	Name        string             `json:"name"`        // in the inbox's tables
+	Durables    []string           `json:"durables"`    // its JetStream consumers
+	Counts      map[State]uint64   `json:"counts"`      // handled, dead, discarded, waiting, filtered, pruned, unknown and lost
+	Examples    map[State][]string `json:"examples"`    // ids of at most 100 lost and 100 unknown events
+	Expired     uint64             `json:"expired"`     // messages that left the stream before they were handled; at most so many
+	Redelivered uint64             `json:"redelivered"` // of the lost, by inbox redeliver
+
+	LostBySubject map[string]uint64 `json:"lost_by_subject"` // for at most 100 subjects
+	FilterUnknown uint64            `json:"filter_unknown"`  // of the lost, those that an unrecorded earlier filter may have left out
+	Misfits       []string          `json:"misfits"`         // why its filters or partitions do not fit relay's subject
+	LastLost      uint64            `json:"-"`               // the highest sequence of a lost event
+
+	names    []string // Name, and those that it had before
+	readers  []*durable
+	pending  []stream.Message
+	possible *Horizon // asked once: it takes a scan of the records
+}
+
+// durable is one of the JetStream consumers of a balance.
+type durable struct {
+	stream.Consumer
+	filters filterCursor
+}
+
+// Faulty reports whether an effect is missing, or may be.
+func (b *Balance) Faulty() bool {
+	return b.Counts[Lost]+b.Counts[Unknown]+b.Expired > 0 || len(b.Misfits) > 0
+}
+
+// Faulty reports whether any consumer's balance is.
+func (r *Report) Faulty() bool { return slices.ContainsFunc(r.Consumers, (*Balance).Faulty) }
+
+// Reconcile reads the stream once, and looks its messages up in the consumers' database.
+func Reconcile(ctx context.Context, cfg servers.Config, conn *pgx.Conn, o Options) (report *Report, err error) {
+	db, err := Open(ctx, conn, cfg.Stream)
+	if err != nil {
+		return nil, err
+	}
+	var failed error // which WithNATS would take for one of the stream
+	err = cfg.WithNATS(ctx, func(ctx context.Context, nc *nats.Conn) error {
+		state, err := stream.Inspect(ctx, nc, cfg.NATS.JSDomain, cfg.Stream)
+		if err == nil {
+			report, failed = reconcile(ctx, &stream.Reader{Conn: nc, Domain: cfg.NATS.JSDomain, Stream: state, Subjects: ">"}, db, cfg.Slot.Slot, o)
+		}
+		return err
+	})
+	return report, cmp.Or(err, failed)
+}
+
+func reconcile(ctx context.Context, reader *stream.Reader, db *Database, slot string, o Options) (*Report, error) {
+	report, err := consumersOf(ctx, reader, db, o)
+	if err != nil {
+		return nil, err
+	}
+	for _, b := range report.Consumers {
+		b.findMisfits(ctx, reader, slot, o.Subject)
+	}
+	first, last := reader.Stream.FirstSeq, reader.Stream.LastSeq
+	var failed error
+	if reader.Stream.Messages > 0 {
+		err = reader.Scan(ctx, first, last, func(m stream.Message) bool {
+			for _, b := range report.Consumers {
+				if slices.ContainsFunc(b.readers, func(d *durable) bool { return d.concerns(&m) }) {
+					b.pending = append(b.pending, m)
+				}
+				if len(b.pending) == chunk && failed == nil {
+					failed = b.settle(ctx, reader, db, o)
+					o.Progress(m.Sequence-first, last-first)
+				}
+			}
+			return failed == nil
+		})
+	}
+	err = cmp.Or(failed, err)
+	for _, b := range report.Consumers {
+		if err == nil {
+			err = b.settle(ctx, reader, db, o)
+		}
+	}
+	return report, err
+}
+
+// consumersOf groups the stream's consumers by the names under which they keep their records.
+func consumersOf(ctx context.Context, reader *stream.Reader, db *Database, o Options) (*Report, error) {
+	all, err := reader.Consumers(ctx)
+	if err != nil {
+		return nil, err
+	}
+	slices.SortFunc(all, func(a, b stream.Consumer) int { return cmp.Compare(a.Name, b.Name) })
+	report := &Report{}
+	for _, c := range all {
+		name, err := db.NameOf(ctx, c.Name)
+		if c.Name == o.Only { // its records may all be lost
+			name = cmp.Or(name, c.Name)
+		}
+		name = cmp.Or(o.Names[c.Name], name)
+		switch {
+		case err != nil:
+			return nil, fmt.Errorf("look for the records of consumer %q: %w", c.Name, err)
+		case name == "":
+			report.Others = append(report.Others, c.Name)
+		case o.Only != "" && name != o.Only:
+		case c.Unavailable:
+			return nil, fmt.Errorf("consumer %q is unavailable: its servers do not answer", c.Name)
+		default:
+			history, err := db.History(ctx, &c, name)
+			if err != nil {
+				return nil, err
+			}
+			report.balance(name).add(c, history, reader.Stream.FirstSeq)
+		}
+	}
+	if len(report.Consumers) == 0 {
+		return nil, ErrNoConsumer
+	}
+	for _, b := range report.Consumers {
+		if b.Expired, err = db.expired(ctx, b.names, b.Expired, reader.Stream.FirstSeq); err != nil {
+			return nil, fmt.Errorf("read inbox_expired: %w", err)
+		}
+	}
+	return report, nil
+}
+
+func (r *Report) balance(name string) *Balance {
+	if i := slices.IndexFunc(r.Consumers, func(b *Balance) bool { return b.Name == name }); i >= 0 {
+		return r.Consumers[i]
+	}
+	b := &Balance{Name: name, Counts: map[State]uint64{}, Examples: map[State][]string{}, LostBySubject: map[string]uint64{}, Misfits: []string{}}
+	for _, state := range States() {
+		b.Counts[state] = 0
+	}
+	r.Consumers = append(r.Consumers, b)
+	return b
+}
+
+// add takes one more JetStream consumer. first is the stream's first sequence.
+func (b *Balance) add(c stream.Consumer, h inboxrow.History, first uint64) {
+	b.Durables = append(b.Durables, c.Name)
+	b.readers = append(b.readers, &durable{c, filterCursor{present: c.Subjects(), recorded: h.Filters}})
+	for _, name := range h.Names {
+		if !slices.Contains(b.names, name) {
+			b.names = append(b.names, name)
+		}
+	}
+	sinceCaughtUp := first - min(first, h.CaughtUp+1)
+	b.Expired = max(b.Expired, min(c.Expired, sinceCaughtUp))
+}
+
+func (b *Balance) findMisfits(ctx context.Context, reader *stream.Reader, slot, subject string) {
+	if subject == "" {
+		return
+	}
+	var all []stream.Consumer
+	for _, d := range b.readers {
+		all = append(all, d.Consumer)
+	}
+	reader.FindCutOff(ctx, all, slot, subject)
+	for _, f := range stream.JudgePartitions(all, subject, 0) { // only the texts matter, not the level
+		b.Misfits = append(b.Misfits, f.Text)
+	}
+}
+
+// concerns reports whether a message can have been delivered to the consumer, or can still be.
+func (d *durable) concerns(m *stream.Message) bool {
+	return d.filters.concerns(m) && d.ProgressOnAnySubject(m) != stream.BeganLater && !d.MayHaveSkipped(m)
+}
+
+// progress returns whether one of the consumer's JetStream consumers gets a message, and whether one has acked it. It must get
+// the messages in their order.
+func (b *Balance) progress(m *stream.Message, hasRecord bool) (best reach, acked bool) {
+	for _, d := range b.readers {
+		if !d.concerns(m) {
+			continue
+		}
+		r, passed := d.filters.reach(m, hasRecord), d.ProgressOnAnySubject(m) == stream.Done
+		if r == filtered && !passed && d.Behind > 0 { // it may be in the backlog, which the present filter serves
+			r = meant
+		}
+		best, acked = max(best, r), acked || passed && r > filtered
+	}
+	return best, acked
+}
+
+// settle counts the pending messages.
+func (b *Balance) settle(ctx context.Context, reader *stream.Reader, db *Database, o Options) error {
+	records, err := db.Records(ctx, b.names, b.pending)
+	if err != nil {
+		return err
+	}
+	var horizon *Horizon // read after the records, since Prune raises it before it deletes
+	var lost []uint64
+	for i := range b.pending {
+		m, state := &b.pending[i], records[i].State
+		reach, acked := b.progress(m, state != "")
+		switch {
+		case state != "":
+		case reach == outside:
+			continue
+		case reach == filtered:
+			state = Filtered
+		default:
+			if horizon == nil {
+				if horizon, err = b.horizon(ctx, db, o); err != nil {
+					return fmt.Errorf("find how far consumer %q has pruned: %w", b.Name, err)
+				}
+			}
+			state = judge(records[i], acked, m, *horizon)
+		}
+		b.count(db, m, state, reach)
+		if state == Lost && o.Redeliver && (o.Through == 0 || m.Sequence <= o.Through) {
+			lost = append(lost, m.Sequence)
+		}
+	}
+	b.pending = b.pending[:0]
+	return b.redeliver(ctx, reader, db, lost)
+}
+
+func (b *Balance) count(db *Database, m *stream.Message, state State, r reach) {
+	b.Counts[state]++
+	if (state == Lost || state == Unknown) && len(b.Examples[state]) < examples {
+		b.Examples[state] = append(b.Examples[state], cmp.Or(m.EventID, db.unnamedID(m)))
+	}
+	if state != Lost {
+		return
+	}
+	b.LastLost = m.Sequence
+	if r == perhaps {
+		b.FilterUnknown++
+	}
+	if b.LostBySubject[m.Subject] > 0 || len(b.LostBySubject) < subjects {
+		b.LostBySubject[m.Subject]++
+	}
+}
+
+func (b *Balance) horizon(ctx context.Context, db *Database, o Options) (*Horizon, error) {
+	if o.Horizon != nil {
+		return o.Horizon, nil
+	}
+	h, err := db.recordedHorizon(ctx, b.names)
+	if err != nil || h.Certain {
+		return &h, err
+	}
+	if b.possible == nil {
+		h, err = db.possibleHorizon(ctx, b.names)
+		b.possible = &h
+	}
+	return b.possible, err
+}
+
+// redeliver copies messages into inbox_dead, where the running service finds them. Unlike a reset of the JetStream consumer,
+// that works with every server and start position, and cannot reach an event whose record was pruned.
+func (b *Balance) redeliver(ctx context.Context, reader *stream.Reader, db *Database, sequences []uint64) error {
+	if len(sequences) == 0 {
+		return nil
+	}
+	var copied uint64
+	err := pgx.BeginFunc(ctx, db.conn, func(tx pgx.Tx) error {
+		for _, sequence := range sequences {
+			m, err := reader.At(ctx, sequence)
+			if err != nil {
+				return fmt.Errorf("message %d: %w", sequence, err)
+			}
+			number, _ := strconv.ParseInt(m.Header.Get(outbox.HeaderSequence), 10, 64) // malformed: none
+			tag, err := tx.Exec(ctx, requeueInsert, b.Name, cmp.Or(plainID(&m), db.unnamedID(&m)), db.stream, m.Sequence, inboxrow.Text(m.Subject),
+				inboxrow.Headers(m.Header), append([]byte{}, m.Payload...), inboxrow.Text(m.AggregateID), number)
+			if err != nil {
+				return fmt.Errorf("message %d: %w", sequence, err)
+			}
+			copied += uint64(tag.RowsAffected())
+		}
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("redeliver to consumer %q, after %d events: %w", b.Name, b.Redelivered, err)
+	}
+	b.Redelivered += copied
+	return nil
+}

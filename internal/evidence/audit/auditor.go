@@ -1,0 +1,190 @@
+// Package audit lets the leader compare the outbox with the stream continuously.
+//
+// Every few seconds it checks what costs no read of a table: the tables' statistics, and whether the stream still has what the
+// ledger says (check.go). Three kinds of work follow from that:
+//
+//   - A pass over the new rows finds them by their created_at, and costs what is new (recent.go, position.go).
+//   - A sweep compares all rows at a limited rate, once a day or after a sign of trouble. It finds the rows that no window of
+//     time has, and is the only pass over a small table (sweep.go, schedule.go). On an indexed table it goes in slices, and
+//     a new leader continues it (slices.go).
+//   - Segments of the ledger expire once no row needs them (expiry.go).
+//
+// The passes keep the point at which an automatic repair may begin to compare (point.go). Such a repair leaves a duty to sweep,
+// under which the audit sends the rows that were never stored (duty.go, pass.go). At all other times it only reports.
+package audit
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/diagnosis"
+	"github.com/relay/relay/internal/evidence/extsort"
+	"github.com/relay/relay/internal/evidence/ledger"
+	"github.com/relay/relay/internal/evidence/reconcile"
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/pump"
+)
+
+// Defaults of an Auditor.
+const (
+	DefaultEvery     = 10 * time.Second // also the longest time between two checks
+	DefaultSweepRate = 1_000_000
+)
+
+// Auditor audits one slot while its relay leads. Only Summary may be called concurrently.
+type Auditor struct {
+	servers.Config
+	// Every is the least pause between two passes. If it is negative, the only passes are those that the ledger needs.
+	Every time.Duration
+	// SweepRate is the bytes of a large table that a sweep reads in a second. If it is negative, such a table is not swept.
+	SweepRate int64
+	Relay     *pump.Pump
+	Recorder  *ledger.Recorder
+	Log       *slog.Logger
+	// SendLate sends the rows of a slice that were never stored, and returns how many there still lack their events.
+	SendLate func(context.Context, rowset.Slice, reconcile.Options) (left uint64, err error)
+
+	summary    atomic.Pointer[diagnosis.Summary]
+	working    atomic.Int64 // when the audit last did all that was due, in Unix nanoseconds
+	sweepsFail atomic.Bool
+	term
+	failures int             // of turns in a row
+	warned   bool            // that the audit keeps failing
+	said     map[string]bool // warnings that are logged once
+}
+
+// Summary returns the latest result, nil if there is none or this relay does not audit.
+func (a *Auditor) Summary() *diagnosis.Summary {
+	if s := a.Relay.Status(); !s.Leading() || a.Every < 0 {
+		return nil
+	}
+	s := a.summary.Load()
+	working := a.working.Load()
+	late := working != 0 && overdue(time.Unix(0, working), time.Now(), a.Every)
+	if s != nil && (late || a.sweepsFail.Load()) {
+		s = new(*s)
+		s.Stale, s.SweepsFail = true, !late
+	}
+	return s
+}
+
+// Start audits until stop is called. A failure is logged and retried, and never affects delivery.
+func (a *Auditor) Start(ctx context.Context) (stop func()) {
+	a.said = map[string]bool{}
+	tick := DefaultEvery
+	if a.Every > 0 {
+		tick = min(tick, a.Every)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var owner sync.WaitGroup
+	owner.Go(func() {
+		defer a.stopSweep()
+		for servers.Pause(ctx, tick) == nil {
+			if s := a.Relay.Status(); !s.Leading() {
+				a.stopSweep()
+				a.term = term{}
+				a.working.Store(0)
+				a.sweepsFail.Store(false)
+				continue
+			}
+			a.working.CompareAndSwap(0, time.Now().UnixNano())
+			err := watched(ctx, servers.QuestionTimeout, func(limited context.Context, alive func()) error {
+				return a.connected(limited, func(limited context.Context, conn *pgx.Conn, nc *nats.Conn) error {
+					return (&turn{Auditor: a, conn: conn, nc: nc, alive: alive}).take(limited, ctx)
+				})
+			})
+			if ctx.Err() == nil {
+				a.noteFailure(err)
+			}
+		}
+	})
+	return func() {
+		cancel()
+		owner.Wait()
+	}
+}
+
+// stalledAfter ends work that makes no progress, as on a silent connection.
+const stalledAfter = 10 * time.Minute
+
+// watched ends the context of do unless do calls alive in time: within first, and then every stalledAfter.
+func watched(ctx context.Context, first time.Duration, do func(ctx context.Context, alive func()) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	watchdog := time.AfterFunc(first, cancel)
+	defer watchdog.Stop()
+	return do(ctx, func() { watchdog.Reset(stalledAfter) })
+}
+
+func (a *Auditor) connected(ctx context.Context, do func(context.Context, *pgx.Conn, *nats.Conn) error) error {
+	return a.WithNATS(ctx, func(ctx context.Context, nc *nats.Conn) error {
+		return a.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error { return do(ctx, conn, nc) })
+	})
+}
+
+// persistent is the number of failures in a row that routine work does not explain, such as a restart or a rewrite of the table.
+const persistent = 3
+
+// noteFailure logs a missing privilege at once, and another failure if it persists while events are being delivered.
+func (a *Auditor) noteFailure(err error) {
+	if err == nil {
+		a.failures, a.warned = 0, a.warned && a.failedSweeps > 0
+		return
+	}
+	if a.Relay.Status().WaitingFor == "" {
+		a.failures++
+	}
+	reason := human.OneLine(err.Error())
+	switch {
+	case errors.As(err, new(*finding.UnfitError)):
+		a.warnOnce(reason, finding.Fix(err))
+	case errors.Is(err, extsort.ErrNoSpace):
+		a.warnOnce(extsort.ErrNoSpace.Error(), "give relay a writable temporary directory; until then large tables are not swept")
+	case max(a.failures, a.failedSweeps) >= persistent && !a.warned:
+		a.warned = true
+		a.Log.Warn("the audit fails, trying again", "code", finding.AuditUnavailable, "reason", reason, "fix", finding.Fix(err))
+	default:
+		a.Log.Debug("the audit failed", "reason", reason)
+	}
+}
+
+func (a *Auditor) warnOnce(reason, fix string) {
+	if !a.said[reason] {
+		a.said[reason] = true
+		a.Log.Warn("the audit cannot run; delivery continues", "code", finding.AuditUnavailable, "reason", reason, "fix", fix)
+	}
+}
+
+// publish makes a result visible, and logs a change.
+func (a *Auditor) publish(s *diagnosis.Summary) {
+	old := a.summary.Load()
+	if s = diagnosis.Latest(old, s); s == nil {
+		return
+	}
+	a.summary.Store(s)
+	old = cmp.Or(old, &diagnosis.Summary{})
+	if old.Missing == s.Missing && old.Unknown == s.Unknown {
+		return
+	}
+	for _, f := range s.Findings() {
+		if f.Level == finding.Fail {
+			a.Log.Error("events are missing", "code", f.Code, "events", s.Missing, "reason", f.Text, "fix", f.Fix)
+		} else {
+			a.Log.Warn("the delivery of events is unknown", "code", f.Code, "events", s.Unknown, "reason", f.Text, "fix", f.Fix)
+		}
+	}
+	if s.Missing+s.Unknown == 0 {
+		a.Log.Info("no event is missing any more")
+	}
+}

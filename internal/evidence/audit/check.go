@@ -1,0 +1,227 @@
+package audit
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go"
+
+	"github.com/relay/relay/internal/evidence/ledger"
+	"github.com/relay/relay/internal/evidence/reconcile"
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/postgres/state"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/slot"
+)
+
+// facts are what a check learns without reading a table.
+type facts struct {
+	moment           // taken after the rest
+	history   string // see position.History
+	gap       string
+	tables    []table
+	activity  string // of all tables
+	unlisted  bool   // the slot serves a table that --table lacks
+	partial   bool   // some of the slot's rows are out of sight: for that reason, or because a partition is half detached
+	stream    reconcile.StreamCheck
+	header    ledger.Header
+	view      *ledger.View // empty without a ledger
+	newest    int64        // chunk
+	hasLedger bool
+	parked    bool // the slot's record lists a parked event
+	duty      Duty
+	point     *reconcile.Point // as stored; nil if there is none
+	regressed uint64           // how often the broker has lost messages that this relay had stored
+	dropped   uint64           // receipts that this relay did not write
+}
+
+// fingerprint changes with everything that can change a verdict.
+func (f *facts) fingerprint() string {
+	return fmt.Sprint(f.activity, f.history, f.stream.Observed.LastSeq, f.newest)
+}
+
+func (f *facts) heaps() (all []rowset.Heap) {
+	for _, t := range f.tables {
+		all = append(all, t.Heaps...)
+	}
+	return all
+}
+
+func (f *facts) relations() (oids []uint32) {
+	for _, heap := range f.heaps() {
+		oids = append(oids, heap.OID)
+	}
+	return oids
+}
+
+// horizon bounds the rows that a sweep after this check has seen.
+func (f *facts) horizon() reconcile.Horizon {
+	return reconcile.Horizon{Xmin: f.Xmin, Relations: f.relations(), Stream: ledger.IDOf(f.stream.Observed.Created), Sequence: f.stream.Observed.LastSeq}
+}
+
+// check gathers the facts, and records the stream's limits and losses.
+func (a *Auditor) check(ctx context.Context, conn *pgx.Conn, nc *nats.Conn) (now facts, err error) {
+	now.view = &ledger.View{}
+	access, err := state.CheckAccess(ctx, conn) // a refused statement would go to the server's log each time
+	if err != nil {
+		return now, err
+	}
+	// The result of a repair, or of the last leader, comes first: if the rest keeps failing, it is what becomes stale.
+	if now.hasLedger = access.Write; now.hasLedger {
+		stored, err := reconcile.LoadSummary(ctx, conn, a.Slot.Slot)
+		if err != nil {
+			return now, err
+		}
+		a.publish(stored)
+	}
+	s, err := slot.Inspect(ctx, conn, a.Slot)
+	if err != nil {
+		return now, err
+	}
+	tables, skipped, err := rowset.Readable(ctx, conn, a.Slot, s)
+	if err = cmp.Or(err, rowset.Hidden(skipped)); err != nil {
+		if rowset.Unprivileged(err) {
+			a.Recorder.Enable(false) // nothing could tell when a receipt may expire
+		}
+		return now, err
+	}
+	for _, t := range tables {
+		inspected, activity, err := inspectTable(ctx, conn, t)
+		if err != nil {
+			return now, err
+		}
+		now.tables, now.activity = append(now.tables, inspected), now.activity+activity
+	}
+	detaching, err := now.detaching(ctx, conn)
+	if err != nil {
+		return now, err
+	}
+	now.unlisted = len(s.JudgeServed(a.Slot)) > 0
+	now.partial = now.unlisted || detaching
+	now.parked = s.Publication != nil && len(s.Publication.Mark().Parked) > 0
+	if now.hasLedger {
+		err = a.checkLedger(ctx, conn, nc, s, &now)
+	} else {
+		err = a.checkStream(ctx, nc, &now)
+	}
+	if err != nil {
+		return now, err
+	}
+	begin, _ := s.Begin(a.Slot)
+	now.history = fmt.Sprint(s.SystemID, " ", s.Timeline, " ", begin.Start, " ", ledger.IDOf(now.stream.Observed.Created))
+	now.gap, now.regressed, now.dropped = servers.WithoutStream(s).Gap(a.Slot), a.Relay.Status().Regressed, a.Recorder.Dropped()
+	// A snapshot's xmax is one more than the newest transaction that has ended. age counts from the next one to begin.
+	err = conn.QueryRow(ctx, `SELECT statement_timestamp(), pg_snapshot_xmin(s), pg_snapshot_xmax(s)::text::bigint + age(pg_snapshot_xmax(s)::xid)
+		FROM pg_current_snapshot() s`).Scan(&now.At, &now.Xmin, &now.Next)
+	return now, err
+}
+
+func (a *Auditor) checkLedger(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, s slot.State, now *facts) (err error) {
+	l := ledger.Ledger{Conn: conn, Slot: a.Slot.Slot}
+	if number := a.Relay.Status().Sessions; number != a.session.number || s.Timeline != a.session.timeline {
+		a.session = session{number: number, timeline: s.Timeline}
+	}
+	if a.session.view == nil {
+		a.session.view = &ledger.View{}
+	}
+	if err := l.Refresh(ctx, a.session.view); err != nil {
+		return err
+	}
+	now.view = a.session.view
+	if now.stream, now.header, err = reconcile.CheckStream(ctx, l, now.view.Index, nc, a.Config, s, a.session.checked); err != nil {
+		return err
+	}
+	a.session.checked, now.newest = now.stream, now.view.Newest
+	a.Recorder.Enable(true)
+	if now.duty, err = LoadDuty(ctx, conn, a.Slot.Slot); err != nil {
+		return err
+	}
+	horizon, err := reconcile.LoadHorizon(ctx, conn, a.Slot.Slot, s.Snapshot.Xmax)
+	if horizon != nil {
+		now.point = horizon.Point
+	}
+	return err
+}
+
+// checkStream keeps the stream's history in memory, for a role without the ledger.
+func (a *Auditor) checkStream(ctx context.Context, nc *nats.Conn, now *facts) (err error) {
+	if now.stream.Observed, err = reconcile.Observe(ctx, nc, a.Config); err != nil {
+		return err
+	}
+	if !a.last.hasLedger {
+		now.header = a.last.header
+	}
+	now.stream.Before = now.header.History(ledger.IDOf(now.stream.Observed.Created))
+	now.header.Observe(now.stream.Observed)
+	return nil
+}
+
+// signOfTrouble returns why events may be missing that no pass over the new rows would find, "" if nothing suggests that. last
+// is the previous check of this leader, or else the zero value.
+func signOfTrouble(p *position, last, now *facts, faulty bool) string {
+	switch {
+	case p.History != now.history:
+		return "the server, the slot or the stream is another one"
+	case now.duty != 0 && now.duty != p.Duty:
+		return "a repair has compared only the recent rows"
+	case now.gap != p.Gap && now.gap != "" && !faulty:
+		return "the slot has a gap"
+	case now.stream.Stale:
+		return "relay's state was lost or restored"
+	case len(now.stream.Losses) > 0, now.deletedMessages(), !now.hasLedger && now.unexplainedHead():
+		return "the stream has lost messages"
+	case now.header.Unrepaired && !last.header.Unrepaired && !faulty:
+		return "the ledger notes lost messages"
+	case last.At.IsZero():
+		return ""
+	case now.regressed != last.regressed:
+		return "the broker has lost messages"
+	case now.hasLedger != last.hasLedger, now.newest < last.newest, now.hasLedger && now.dropped != last.dropped:
+		return "the ledger lacks receipts"
+	case attached(last.heaps(), now.heaps()):
+		return "a table or a partition with rows has joined"
+	}
+	return ""
+}
+
+// deletedMessages reports whether messages were deleted from the middle of a stream that does not do that by itself.
+func (f *facts) deletedMessages() bool {
+	o := f.stream.Observed
+	return f.stream.Before.Stream != 0 && o.Deleted() > f.stream.Before.Deleted && !ledger.LimitsOf(o.State).Anywhere
+}
+
+// unexplainedHead stands in for the search for a purge where there are no receipts. Only the oldest remaining message tells
+// the age of the removed ones.
+func (f *facts) unexplainedHead() bool {
+	o, before := f.stream.Observed, f.stream.Before
+	history := f.header.History(before.Stream)
+	if before.Stream == 0 || o.Head() < before.FirstSeq || o.Head() <= history.ExpiredThrough {
+		return false
+	}
+	return cmp.Or(o.FirstTime, o.LastTime).UnixMicro() >= history.ExpiredBefore
+}
+
+func attached(before, now []rowset.Heap) bool {
+	return slices.ContainsFunc(now, func(h rowset.Heap) bool {
+		return h.Blocks > 0 && !slices.ContainsFunc(before, func(old rowset.Heap) bool { return old.OID == h.OID })
+	})
+}
+
+// awaitWriters gives the transactions that were running at a moment a second to end, which spares the next pass their stretch
+// of time.
+func awaitWriters(ctx context.Context, conn *pgx.Conn, m moment) (moment, error) {
+	const poll, polls = 50 * time.Millisecond, 20
+	for i := 0; i < polls && m.Xmin < m.Next; i++ {
+		if err := servers.Pause(ctx, poll); err != nil {
+			return m, err
+		}
+		if err := conn.QueryRow(ctx, `SELECT pg_snapshot_xmin(pg_current_snapshot())`).Scan(&m.Xmin); err != nil {
+			return m, err
+		}
+	}
+	return m, nil
+}

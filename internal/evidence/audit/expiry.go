@@ -1,0 +1,189 @@
+package audit
+
+import (
+	"context"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/evidence/ledger"
+	"github.com/relay/relay/internal/evidence/rowset"
+)
+
+// The work of one turn.
+const (
+	mostProbes  = 8 // of segments that a row still needs
+	mostExpired = 200
+)
+
+// probeable reports whether a cheap query tells if any table has a row in a span of created_at.
+func (f *facts) probeable() bool {
+	return f.searchable() && !slices.ContainsFunc(f.tables, func(t table) bool { return !t.Timestamped() })
+}
+
+// expiryNeedsSweeps reports whether the ledger has a segment that no index can release.
+func (f *facts) expiryNeedsSweeps() bool {
+	undated := slices.ContainsFunc(f.view.Index, func(s ledger.Segment) bool { return s.Undated })
+	return len(f.view.Index) > 1 && (undated || !f.probeable())
+}
+
+// awaitsSecondSweep reports whether one more sweep can let a segment expire.
+func (f *facts) awaitsSecondSweep() bool {
+	return !f.partial && slices.ContainsFunc(f.mayExpire(), func(s ledger.Segment) bool { return s.Unseen == ledger.UnseenPasses-1 })
+}
+
+// mayExpire returns the segments that are old enough. The newest stays, since it shows a new leader whether the broker has
+// gone back.
+func (f *facts) mayExpire() ledger.Index {
+	newest := len(f.view.Index) - 1
+	for newest > 0 && f.view.Index[newest].Empty() {
+		newest--
+	}
+	for i, s := range f.view.Index[:max(newest, 0)] {
+		visible := s.SealedBy < f.Xmin || s.SealedBy >= f.Next // the latter is of another cluster
+		// Within the duplicate window, a duplicate ack can refer to one of its receipts.
+		if !visible || f.At.Sub(s.SealedAt) < f.stream.Observed.DuplicateWindow {
+			return f.view.Index[:i]
+		}
+	}
+	return f.view.Index[:max(newest, 0)]
+}
+
+// expire deletes the segments that no row can need: the tables have none in their span, or the sweeps have found none.
+func (a *Auditor) expire(ctx context.Context, conn *pgx.Conn, now *facts) error {
+	old := now.mayExpire()
+	if len(old) == 0 || now.partial {
+		return nil
+	}
+	if err := rowset.PreferIndexes(ctx, conn); err != nil {
+		return err
+	}
+	a.round.begin(old, now.activity)
+	probes, expired := 0, 0
+	// A segment that expires leaves the index, and the next one takes its place.
+	for i := range old {
+		s := now.view.Index[i-expired]
+		unseen := s.Unseen >= ledger.UnseenPasses
+		inRound := a.round.awaits(s) && probes < mostProbes
+		if !unseen && !inRound {
+			continue
+		}
+		gone, err := a.expireSegment(ctx, conn, now, s)
+		if err != nil {
+			return err
+		}
+		if inRound {
+			a.round.pass(s)
+		}
+		if !gone {
+			probes++
+			continue
+		}
+		expired++
+		if expired == mostExpired {
+			break
+		}
+	}
+	return nil
+}
+
+func (a *Auditor) expireSegment(ctx context.Context, conn *pgx.Conn, now *facts, s ledger.Segment) (gone bool, err error) {
+	if needed, err := now.needs(ctx, conn, &s); needed || err != nil {
+		return false, err
+	}
+	l := ledger.Ledger{Conn: conn, Slot: a.Slot.Slot}
+	stored, err := l.Reread(ctx, s)
+	if err != nil {
+		return false, err
+	}
+	if stored != s { // a comparison has revised it
+		now.view.Replace(stored)
+		return a.expireSegment(ctx, conn, now, stored)
+	}
+	plan, err := l.PlanExpiry(ctx, now.view.Index, s, &now.header)
+	if err != nil {
+		return false, err
+	}
+	if plan.Segment != s { // a chunk has committed after the seal
+		plan.Unseen = 0
+		now.view.Replace(plan.Segment)
+		return false, l.Revise(ctx, &plan.Segment)
+	}
+	forgotten, err := now.emptyAround(ctx, conn, s)
+	if err != nil {
+		return false, err
+	}
+	if detaching, err := now.detaching(ctx, conn); detaching || err != nil { // since the probe
+		return false, err
+	}
+	err = l.Update(ctx, true, func(h *ledger.Header) error {
+		h.Forget(forgotten)
+		now.header.Forgotten = h.Forgotten
+		return l.Expire(ctx, &plan, h)
+	})
+	if err != nil {
+		return false, err
+	}
+	now.view.Remove(s)
+	return true, nil
+}
+
+// checkClaims finds the holes that the expiry of release 0.4.0 has opened, by dropping claims. The sweep from a snapshot closes
+// them, like any others. Left to the daily sweep, they would make the events of a slot that is lost meanwhile unknown.
+func (a *Auditor) checkClaims(ctx context.Context, conn *pgx.Conn, now *facts) (err error) {
+	if a.position.ClaimsChecked || a.unexplained {
+		return nil
+	}
+	if through := now.header.ForgottenThrough; through > 0 {
+		l := ledger.Ledger{Conn: conn, Slot: a.Slot.Slot}
+		if a.unexplained, err = l.LacksClaims(ctx, ledger.IDOf(now.stream.Observed.Created), through); err != nil {
+			return err
+		}
+	}
+	a.position.ClaimsChecked = !a.unexplained
+	return nil
+}
+
+// needs reports whether a row may still need an entry of the segment.
+func (f *facts) needs(ctx context.Context, conn *pgx.Conn, s *ledger.Segment) (bool, error) {
+	switch {
+	case s.Unseen >= ledger.UnseenPasses:
+		return false, nil
+	case s.Undated:
+		return true, nil
+	case !f.probeable():
+		return !s.Created.Empty(), nil
+	}
+	return f.hasRowIn(ctx, conn, s.Created)
+}
+
+// emptyAround returns a span without a row that has the segment's, and as many of the forgotten ones as possible, newest first.
+// It is empty if there is none.
+func (f *facts) emptyAround(ctx context.Context, conn *pgx.Conn, s ledger.Segment) (empty ledger.Span, err error) {
+	if !f.probeable() {
+		return empty, nil
+	}
+	if has, err := f.hasRowIn(ctx, conn, s.Created); has || err != nil {
+		return empty, err
+	}
+	empty = s.Created
+	for _, forgotten := range slices.Backward(f.header.Forgotten) {
+		wider := empty.Union(forgotten)
+		if has, err := f.hasRowIn(ctx, conn, wider); has || err != nil {
+			return empty, err
+		}
+		empty = wider
+	}
+	return empty, nil
+}
+
+func (f *facts) hasRowIn(ctx context.Context, conn *pgx.Conn, s ledger.Span) (has bool, err error) {
+	for i := 0; i < len(f.tables) && !s.Empty(); i++ {
+		t := &f.tables[i]
+		err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM "+t.From.SQL()+" WHERE "+t.CreatedIn(s)+")", pgx.QueryExecModeExec).Scan(&has)
+		if has || err != nil {
+			return has, err
+		}
+	}
+	return false, nil
+}

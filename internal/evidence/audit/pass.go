@@ -1,0 +1,96 @@
+package audit
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/evidence/reconcile"
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/evidence/verdict"
+)
+
+// pass is one comparison of the audit, of whatever rows.
+type pass struct {
+	selected reconcile.Selection
+	duty     Duty
+	progress rowset.Progress
+	// learn records the comparison, and returns its counts.
+	learn func(context.Context, *reconcile.Comparison) (reconcile.Tally, error)
+}
+
+// run compares. Under a duty it sends the rows that were never stored, and counts only those that are left.
+func (a *Auditor) run(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, p pass) (tally reconcile.Tally, err error) {
+	o := reconcile.Options{
+		Config: a.Config, Wait: catchUp, Passed: a.Relay.Passed, Background: true, Gap: a.Relay.Status().UnrecordedGap, Progress: p.progress,
+	}
+	var ended *reconcile.Comparison
+	err = reconcile.Run(ctx, conn, nc, p.selected, o, func(ctx context.Context, c *reconcile.Comparison) (err error) {
+		ended = c
+		tally, err = p.learn(ctx, c)
+		return err
+	})
+	missing := &tally.Counts[verdict.Missing]
+	if err != nil || *missing == 0 || ended.NoLedger != nil {
+		return tally, err
+	}
+	// This follows the comparison, whose lock on the table could make a migration and the sender wait for each other.
+	if p.duty != 0 {
+		left, err := a.SendLate(ctx, tally.Unsent, o)
+		if err != nil {
+			return tally, fmt.Errorf("send the events that the last repair has left to the sweep: %w", err)
+		}
+		if *missing = min(*missing, left); *missing == 0 {
+			return tally, nil
+		}
+	}
+	return tally, a.recordGap(ctx, conn, ended)
+}
+
+// record writes what a pass has learned. xmin is that of [reconcile.Comparison.ReviseSegments].
+func record(ctx context.Context, c *reconcile.Comparison, xmin uint64) (tally reconcile.Tally, err error) {
+	if c.NoLedger != nil && c.Unreadable != nil {
+		return tally, finding.List{finding.Of("audit", c.Unreadable)}.Err()
+	}
+	if tally, err = c.Record(ctx); err != nil || c.NoLedger != nil {
+		return tally, err
+	}
+	return tally, c.ReviseSegments(ctx, xmin)
+}
+
+// recordGap ends the slot rule for those who cannot read the ledger: a role without the grant, and an earlier release.
+func (a *Auditor) recordGap(ctx context.Context, conn *pgx.Conn, c *reconcile.Comparison) error {
+	latest, err := reconcile.LoadSummary(ctx, conn, a.Slot.Slot)
+	repairedSince := latest.Swept().After(c.Rows.Now)
+	if err != nil || repairedSince || c.SlotGone {
+		return err
+	}
+	if c.State.Gap(a.Slot) != "" {
+		return nil
+	}
+	return c.State.Record(ctx, conn, a.Slot, "the audit has found events that the slot never delivered")
+}
+
+// sliced is the result of one slice.
+type sliced struct {
+	reconcile.Tally
+	rows        uint64
+	blocks      int64
+	wholeLedger bool // was read, because the evidence around the rows' times did not settle them all
+}
+
+// compareSlice compares the rows of one slice.
+func (t *turn) compareSlice(ctx context.Context, slice rowset.Slice) (s sliced, err error) {
+	s.Tally, err = t.run(ctx, t.conn, t.nc, pass{
+		selected: reconcile.Slice(slice, t.now.view.Index), duty: t.now.duty, progress: t.progress,
+		learn: func(ctx context.Context, c *reconcile.Comparison) (reconcile.Tally, error) {
+			s.rows, s.blocks, s.wholeLedger = c.Rows.Len(), c.Rows.Blocks, c.ReadWholeLedger()
+			return record(ctx, c, 0)
+		},
+	})
+	t.alive()
+	return s, err
+}

@@ -1,0 +1,76 @@
+package audit
+
+import (
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/evidence/reconcile"
+)
+
+// backdating is the longest time from an event's created_at to its commit that leaders have seen in the last day or two.
+type backdating struct {
+	Day       int64         `json:"day"` // since the Unix epoch
+	Today     time.Duration `json:"today_ns"`
+	Yesterday time.Duration `json:"yesterday_ns"`
+}
+
+// with adds what a leader has seen by a time. Without events nothing changes, so an idle outbox writes nothing.
+func (b backdating) with(seen time.Duration, at time.Time) backdating {
+	const secondsOfDay = 24 * 60 * 60
+	switch day := at.Unix() / secondsOfDay; {
+	case seen <= 0:
+	case day <= b.Day:
+		b.Today = max(b.Today, seen)
+	case day == b.Day+1:
+		b = backdating{Day: day, Today: seen, Yesterday: b.Today}
+	default:
+		b = backdating{Day: day, Today: seen}
+	}
+	return b
+}
+
+func (b backdating) longest() time.Duration { return max(b.Today, b.Yesterday) }
+
+// pointAt completes what the ledger has shown of a point by the audit's position.
+func (a *Auditor) pointAt(p reconcile.Point, now *facts) *reconcile.Point {
+	p.At, p.Backdating, p.Relations = a.position.Moments[0].At.UTC(), a.position.Backdating.longest(), now.relations()
+	return &p
+}
+
+// checkPoint withdraws a point that the stream or the tables have left behind.
+func (a *Auditor) checkPoint(ctx context.Context, conn *pgx.Conn, now *facts) error {
+	p := now.point
+	if p == nil {
+		return nil
+	}
+	lostEvidence := now.stream.Stale || now.deletedMessages()
+	if lostEvidence || !p.Describes(now.stream.Observed, &now.header) || p.Lacks(now.heaps()) {
+		return a.withdrawPoint(ctx, conn, now)
+	}
+	a.position.Sequence = min(a.position.Sequence, p.Sequence) // the next pass must show that the ledger goes on from there
+	return nil
+}
+
+// movePoint follows a pass over the new rows. The ledger accounts for all sequences through a given one.
+func (a *Auditor) movePoint(ctx context.Context, conn *pgx.Conn, now *facts, through uint64, slotPassed bool) error {
+	if now.point == nil {
+		return nil
+	}
+	if through < a.position.Sequence { // the audit has left a hole to the sweep
+		return a.withdrawPoint(ctx, conn, now)
+	}
+	moved := a.pointAt(*now.point, now)
+	if moved.Sequence = through; !slotPassed {
+		moved.At = now.point.At
+	}
+	now.point = moved
+	return reconcile.SavePoint(ctx, conn, a.Slot.Slot, moved)
+}
+
+func (a *Auditor) withdrawPoint(ctx context.Context, conn *pgx.Conn, now *facts) error {
+	a.noteSign("the point of the automatic repair no longer holds")
+	now.point = nil
+	return reconcile.SavePoint(ctx, conn, a.Slot.Slot, nil)
+}

@@ -1,0 +1,81 @@
+package audit
+
+import (
+	"slices"
+	"time"
+
+	"github.com/relay/relay/internal/postgres/state"
+)
+
+// position is how far the audit has come. It is stored, so that a new leader continues from it. It says which rows to check next,
+// and proves nothing about any row.
+type position struct {
+	// Moments are those of recent passes, oldest first. Every row that was written before the first is checked.
+	Moments []moment `json:"marks"`
+	// Sequence is the stream's last one that the ledger was seen to account for.
+	Sequence uint64 `json:"sequence"`
+	History  string `json:"history"` // names cluster, timeline, slot and stream
+	Gap      string `json:"gap,omitempty"`
+	// Signs counts the signs of trouble, and Swept is that count at the start of the last finished sweep.
+	Signs int `json:"signs,omitempty"`
+	Swept int `json:"swept,omitempty"`
+	// ClaimsChecked means that checkClaims is done. A leader of release 0.4.0 drops this key.
+	ClaimsChecked bool `json:"claims_checked,omitempty"`
+
+	// A leader of release 0.5.0 drops these keys.
+	Duty       Duty       `json:"duty,omitempty"` // the last one for which a sign was counted
+	Sweep      *Progress  `json:"sweep,omitempty"`
+	SinceSweep faults     `json:"since_sweep,omitzero"` // the most that a pass over the new rows has found since the last sweep began
+	Backdating backdating `json:"backdating,omitzero"`
+}
+
+// faults counts events.
+type faults struct {
+	Missing uint64 `json:"missing"`
+	Unknown uint64 `json:"unknown"`
+}
+
+func (f faults) any() bool { return f != faults{} }
+
+func (f faults) atLeast(other faults) faults {
+	return faults{max(f.Missing, other.Missing), max(f.Unknown, other.Unknown)}
+}
+
+// moment is a time with the transactions that may have written rows by then.
+type moment struct {
+	At   time.Time `json:"at"`   // by PostgreSQL's clock
+	Xmin uint64    `json:"xmin"` // older transactions had ended
+	Next uint64    `json:"next"` // no transaction had this id, or a later one
+}
+
+func positionSection() state.Section[position] {
+	return state.Section[position]{Name: "position", Version: 1}
+}
+
+func (p *position) sweepDue() bool { return p.Signs != p.Swept }
+
+const mostMoments = 8
+
+// window returns the moment from which a pass must read, and the moments after it.
+//
+// A row becomes visible when its transaction commits, which can be long after its created_at. So a stretch of time stays open
+// until the writers that were running at its end have ended. Then it is read once more. Meanwhile a pass reads only what is
+// new, so a long transaction does not make every pass longer.
+func window(moments []moment, now moment) (from moment, next []moment) {
+	next = append(slices.Clone(moments), now)
+	closed := 0
+	for i, m := range next {
+		if m.Next <= now.Xmin {
+			closed = i
+		}
+	}
+	from = moments[len(moments)-1]
+	if closed > 0 {
+		from = moments[0]
+	}
+	next = next[closed:]
+	if len(next) > mostMoments { // a dropped moment only keeps a stretch open for longer
+		next = slices.Delete(next, mostMoments/2, mostMoments/2+1)
+	}
+	return from, next
+}

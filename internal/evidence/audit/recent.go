@@ -1,0 +1,211 @@
+package audit
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go"
+
+	"github.com/relay/relay/internal/diagnosis"
+	"github.com/relay/relay/internal/evidence/healing"
+	"github.com/relay/relay/internal/evidence/ledger"
+	"github.com/relay/relay/internal/evidence/reconcile"
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/evidence/verdict"
+	"github.com/relay/relay/stream"
+)
+
+// recent checks the rows that are new since the last pass, and those whose messages have just been lost.
+func (t *turn) recent(ctx context.Context) error {
+	now := t.now
+	at, err := awaitWriters(ctx, t.conn, now.moment)
+	if err != nil {
+		return err
+	}
+	if t.localTime, err = now.mayBeLocalTime(ctx, ledger.Ledger{Conn: t.conn, Slot: t.Slot.Slot}); err != nil {
+		return err
+	}
+	if err := rowset.PreferIndexes(ctx, t.conn); err != nil {
+		return err
+	}
+	from, moments := window(t.position.Moments, at)
+	rows := rowset.Slice{From: from.At.Add(-healing.Margin).UnixMicro(), To: at.At.Add(healing.Margin).UnixMicro()}
+	rows, tally, err := t.catchUp(ctx, rows, moments[0].At)
+	if err != nil {
+		return err
+	}
+	spans := append(slices.Clone(t.suspects), ledger.Span{From: rows.From, To: rows.To})
+	var accounted uint64
+	var slotPassed bool
+	last, err := t.run(ctx, t.conn, t.nc, pass{
+		selected: reconcile.Recent(func(of rowset.Table) string { return now.filter(of, spans, from.Xmin) }, t.position.Sequence, now.view.Index),
+		duty:     now.duty, progress: t.progress,
+		learn: func(ctx context.Context, c *reconcile.Comparison) (reconcile.Tally, error) {
+			last, err := record(ctx, c, 0)
+			if all := tally.Plus(last); err == nil && all.Counts[verdict.Pending] == 0 {
+				err = t.accountRecent(ctx, c, now, &all)
+			}
+			if now.point != nil {
+				accounted, slotPassed = c.AccountedAfter(now.point.Sequence), c.Unconfirmed == 0 && !c.SlotGone
+			}
+			return last, err
+		},
+	})
+	if err != nil {
+		return err
+	}
+	tally, t.suspects = tally.Plus(last), nil
+	if tally.Counts[verdict.Pending] == 0 {
+		t.position.Moments, t.compared = moments, now.fingerprint()
+	}
+	if err := t.reportRecent(ctx, &tally, at.At, moments[0].At); err != nil {
+		return err
+	}
+	return t.movePoint(ctx, t.conn, now, accounted, slotPassed)
+}
+
+// catchUp compares many new rows in slices, oldest first, and returns the last slice uncompared. The position follows as far as
+// the rows are settled and their writers have ended, so the work outlasts a failure and a change of leader.
+func (t *turn) catchUp(ctx context.Context, rows rowset.Slice, closed time.Time) (last rowset.Slice, tally reconcile.Tally, err error) {
+	if few := t.now.stream.Observed.LastSeq-t.position.Sequence <= rowset.SliceRows; few || !t.now.sliceable() {
+		return rows, tally, nil
+	}
+	for walk := (rowset.Walk{Rest: rows}); ; {
+		if last, walk, err = walk.Next(ctx, t.conn, t.now.plainTables(), rowset.SliceRows); err != nil || walk.Done() {
+			return last, tally, err
+		}
+		s, err := t.compareSlice(ctx, last)
+		if err != nil {
+			return last, tally, err
+		}
+		tally = tally.Plus(s.Tally)
+		oldest, reached := &t.position.Moments[0], time.UnixMicro(min(last.To, closed.UnixMicro()))
+		if settled := tally.Summary(reached).VerifiedAt != nil; settled && reached.After(oldest.At) {
+			oldest.At = reached
+			if err := t.savePosition(ctx, t.conn); err != nil {
+				return last, tally, err
+			}
+		}
+	}
+}
+
+// reportRecent reports a pass that began at a time, and has seen all rows that were written before closed.
+func (t *turn) reportRecent(ctx context.Context, tally *reconcile.Tally, at, closed time.Time) error {
+	found, known := tally.Summary(at), t.summary.Load()
+	// Older rows may have the same fault, and only a sweep can shorten the parked list.
+	firstFault := found.Faulty() && !t.foundBefore
+	unparked := tally.Unparked > 0 && !t.position.sweepDue()
+	if firstFault || unparked {
+		t.noteSign("a new row is missing, unknown or no longer parked")
+	}
+	t.foundBefore = found.Faulty()
+	t.position.SinceSweep = t.position.SinceSweep.atLeast(faults{found.Missing, found.Unknown})
+	if found.VerifiedAt != nil && t.vouches(t.now) {
+		found.VerifiedAt = new(closed.UTC())
+	} else {
+		found.VerifiedAt = nil
+	}
+	found.Partial, found.SweptAt = true, known.Swept()
+	return t.report(ctx, t.conn, t.now, diagnosis.Latest(known, &found))
+}
+
+// vouches reports whether a clean pass over the new rows extends the time up to which all rows are verified. After a sign of
+// trouble the older rows are in question, until the sweep has seen them or the operator has turned it off.
+func (a *Auditor) vouches(now *facts) bool {
+	awaitsSweep := a.position.sweepDue() && a.SweepRate >= 0
+	return now.searchable() && !a.localTime && !awaitsSweep
+}
+
+// filter selects a table's rows in some spans of created_at. In a small table the transaction ids select, so it also finds rows
+// that are backdated.
+func (f *facts) filter(of rowset.Table, spans []ledger.Span, xmin uint64) string {
+	i := slices.IndexFunc(f.tables, func(t table) bool { return t.Catalog.OID == of.Catalog.OID })
+	var conditions []string
+	switch {
+	case i < 0:
+	case f.tables[i].small():
+		h := f.horizon()
+		h.Xmin = xmin
+		return h.Unverified(of)
+	case f.tables[i].indexed:
+		for _, s := range spans {
+			conditions = append(conditions, of.CreatedIn(s))
+		}
+		return strings.Join(conditions, " OR ")
+	}
+	return "false"
+}
+
+// accountRecent accounts for the sequences that other publishers have taken since the last pass. Once their messages are gone
+// they would be holes, and make missing rows unknown.
+func (a *Auditor) accountRecent(ctx context.Context, c *reconcile.Comparison, now *facts, tally *reconcile.Tally) error {
+	recent := ledger.Range{First: a.position.Sequence + 1, Last: now.stream.Observed.LastSeq}
+	if open := c.Unaccounted(recent); now.hasLedger && !open.Empty() {
+		found, err := c.Unclaimed(ctx, open)
+		if found.Strays && a.strays { // the first time, a publisher may be about to write their receipts
+			a.unexplained = true
+		}
+		a.strays = found.Strays
+		if found.Strays || err != nil {
+			return err
+		}
+		// After a sign of trouble, a message that is gone may have been this slot's. The sweep then closes that hole.
+		summary := tally.Summary(now.At)
+		troubled := a.position.sweepDue() || summary.Faulty()
+		if !found.Holes || !troubled {
+			// The claims of successive passes then adjoin, and stay one when the receipts between them expire.
+			if err := c.Account(ctx, recent); err != nil {
+				return err
+			}
+		}
+	}
+	a.position.Sequence, a.strays = recent.Last, false
+	return nil
+}
+
+// Bounds of the search for messages that were deleted from the middle of the stream. The sweep finds the others.
+const (
+	mostDeleted  = 20_000
+	mostSuspects = 32
+)
+
+// findSuspects notes where the rows of lost messages are, so that the next pass reports them without waiting for the sweep.
+func (a *Auditor) findSuspects(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, now *facts) error {
+	o := now.stream.Observed
+	history := now.header.History(ledger.IDOf(o.Created))
+	var gone []ledger.Loss
+	if now.header.Unrepaired { // the recorder may have found the loss
+		gone = slices.DeleteFunc(slices.Clone(history.Losses), func(l ledger.Loss) bool {
+			return slices.Contains(a.last.header.History(history.Stream).Losses, l)
+		})
+	}
+	if now.deletedMessages() && o.Deleted() <= mostDeleted {
+		deleted, err := (&stream.Reader{Conn: nc, Domain: a.NATS.JSDomain, Stream: o.State}).Deleted(ctx)
+		if err != nil && !errors.Is(err, stream.ErrNoPermission) {
+			return err
+		}
+		for _, sequence := range deleted {
+			if _, known := slices.BinarySearch(a.deleted, sequence); !known {
+				gone = append(gone, ledger.Loss{Range: ledger.Range{First: sequence, Last: sequence}})
+			}
+		}
+		a.deleted = deleted
+	}
+	history.Losses = nil // the void receipts are the ones to find
+	receipts := ledger.Receipts{Ledger: ledger.Ledger{Conn: conn, Slot: a.Slot.Slot}, Index: now.view.Index, History: history}
+	for _, loss := range gone[max(0, len(gone)-mostSuspects):] {
+		receipts.Through = loss.Chunk
+		found, err := receipts.Last(ctx, loss.Range)
+		if err != nil {
+			return err
+		}
+		if found.Sequence != 0 && len(a.suspects) < mostSuspects {
+			a.suspects = append(a.suspects, found.Around())
+		}
+	}
+	return nil
+}

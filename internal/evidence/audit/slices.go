@@ -1,0 +1,145 @@
+package audit
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/diagnosis"
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/evidence/verdict"
+	"github.com/relay/relay/internal/postgres/state"
+)
+
+const (
+	sliceSeconds = 10              // a slice has about the rows of so many seconds
+	usualRow     = 1000            // bytes, for that estimate
+	slicesTime   = 5 * time.Second // after which a turn begins no further slice
+	// mostRereads bounds the slices that may read the whole ledger, as each does that has a fault. Beyond that, one scan is cheaper.
+	mostRereads = 8
+)
+
+// Progress is how far a sweep in slices has come. It is stored with the position, so a new leader continues it.
+//
+// Such a sweep never sees all rows together. So it neither lets a segment of the ledger expire, nor calls a parked row lost, nor
+// closes a hole: see slicesSuffice.
+type Progress struct {
+	Origin origin      `json:"origin"`
+	Walk   rowset.Walk `json:"walk"`
+
+	Rows     uint64 `json:"rows"`
+	Blocks   int64  `json:"blocks"`
+	OfBlocks int64  `json:"of_blocks"` // the tables' size at the start
+	Rereads  int    `json:"rereads,omitempty"`
+	Found    faults `json:"found,omitzero"`
+}
+
+// LoadProgress returns the stored progress, nil unless a sweep in slices is under way.
+func LoadProgress(ctx context.Context, conn *pgx.Conn, slot string) (*Progress, error) {
+	r, err := positionSection().Load(ctx, conn, slot)
+	if r.Restored {
+		r.Value.Sweep = nil
+	}
+	if errors.Is(err, state.ErrUnavailable) {
+		err = nil
+	}
+	return r.Value.Sweep, err
+}
+
+// Percent estimates how much is done.
+func (p *Progress) Percent() int { return int(min(99, 100*p.Blocks/max(p.OfBlocks, 1))) }
+
+// sliceable reports whether a walk serves all tables, and pays.
+func (f *facts) sliceable() bool {
+	return f.hasLedger && !f.small() && !slices.ContainsFunc(f.tables, func(t table) bool { return !t.indexed })
+}
+
+// slicesSuffice reports whether nothing needs a comparison of all rows at once. Only that can close holes, shorten the parked list,
+// show that no row depends on a loss of the stream, or find a segment unneeded that no index can release.
+func (a *Auditor) slicesSuffice(now *facts) bool {
+	needsAllRows := a.needsSnapshot(now) || now.parked || now.header.Unrepaired || now.expiryNeedsSweeps()
+	return now.sliceable() && !needsAllRows
+}
+
+// beginSlices begins a sweep with the newest rows, where an event that a repair has left is most likely.
+func (a *Auditor) beginSlices(now *facts) {
+	a.position.Sweep = &Progress{Origin: a.originOf(now), Walk: rowset.Walk{Rest: rowset.AllRows(), NewestFirst: true}, OfBlocks: now.blocks()}
+}
+
+// checkSlices abandons a sweep in slices that cannot go on. Whatever made it due still holds, so another one begins.
+func (a *Auditor) checkSlices(now *facts) {
+	p := a.position.Sweep
+	if p == nil || a.sweep != nil {
+		return
+	}
+	off := a.Every < 0 || a.SweepRate < 0
+	outdatedCounts := p.Found.any() && a.summary.Load().Swept().After(p.Origin.At) // a repair has compared all rows since
+	if off || outdatedCounts || !a.slicesSuffice(now) {
+		a.position.Sweep = nil
+	}
+}
+
+// sweepSlices compares the slices that the sweep's rate allows by now. What follows the last one can outlast the turn.
+func (t *turn) sweepSlices(ctx, term context.Context) error {
+	p := t.position.Sweep
+	if p == nil || t.sweep != nil || time.Now().Before(t.sweepRetry) {
+		return nil
+	}
+	began := time.Now()
+	if earliest := began.Add(-DefaultEvery); t.sliceDue.Before(earliest) { // a pause earns no burst
+		t.sliceDue = earliest
+	}
+	for !p.Walk.Done() && !time.Now().Before(t.sliceDue) && time.Since(began) < slicesTime {
+		if p.Rereads > mostRereads {
+			t.position.Sweep = nil
+			t.startSweep(term, t.newSweep(t.now))
+			return nil
+		}
+		pending, err := t.sweepSlice(ctx, p)
+		if t.noteSweepFailure(err, t.now); pending || err != nil {
+			return err
+		}
+	}
+	if p.Walk.Done() {
+		t.startSweep(term, t.endOfSlices(t.now))
+	}
+	return nil
+}
+
+// sweepSlice compares the next slice. One with a pending row is repeated at the next turn.
+func (t *turn) sweepSlice(ctx context.Context, p *Progress) (pending bool, err error) {
+	if err := rowset.PreferIndexes(ctx, t.conn); err != nil {
+		return false, err
+	}
+	rows := min(rowset.SliceRows, t.SweepRate/(usualRow/sliceSeconds))
+	slice, rest, err := p.Walk.Next(ctx, t.conn, t.now.plainTables(), int(rows))
+	if err != nil {
+		return false, err
+	}
+	s, err := t.compareSlice(ctx, slice)
+	t.sliceDue = t.sliceDue.Add(readingTime(s.blocks, t.SweepRate))
+	if pending = s.Counts[verdict.Pending] > 0; pending || err != nil {
+		return pending, err
+	}
+	found := s.Summary(t.now.At)
+	p.Walk, p.Rows, p.Blocks = rest, p.Rows+s.rows, p.Blocks+s.blocks
+	p.Found = faults{Missing: p.Found.Missing + found.Missing, Unknown: p.Found.Unknown + found.Unknown}
+	if s.wholeLedger {
+		p.Rereads++
+	}
+	if !found.Faulty() {
+		return false, nil
+	}
+	known := t.summary.Load()
+	found.Missing, found.Unknown, found.Partial, found.SweptAt = p.Found.Missing, p.Found.Unknown, true, known.Swept()
+	return false, t.report(ctx, t.conn, t.now, diagnosis.Latest(known, &found))
+}
+
+// endOfSlices returns the last step of a sweep in slices. It compares no row, and reads the whole ledger for its holes.
+func (a *Auditor) endOfSlices(now *facts) *sweep {
+	p := a.position.Sweep
+	return &sweep{start: *now, origin: p.Origin, afterSlices: true, found: p.Found}
+}

@@ -1,0 +1,329 @@
+package audit
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/evidence/ledger"
+	"github.com/relay/relay/internal/evidence/reconcile"
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/evidence/verdict"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/slot"
+)
+
+const (
+	pieceSeconds = 5         // a piece has the blocks of so many seconds
+	mostPiece    = 4096      // blocks
+	longestRetry = time.Hour // a failed sweep is repeated after ten times its duration, or this
+)
+
+// origin is what a sweep keeps of its start.
+type origin struct {
+	At      time.Time         `json:"at"`
+	Horizon reconcile.Horizon `json:"horizon"`
+	Signs   int               `json:"signs"` // of trouble, by then
+	Duty    Duty              `json:"duty,omitempty"`
+}
+
+// originOf begins a sweep.
+func (a *Auditor) originOf(now *facts) origin {
+	a.position.SinceSweep = faults{}
+	return origin{At: now.At, Horizon: now.horizon(), Signs: a.position.Signs, Duty: now.duty}
+}
+
+// sweep is one comparison of all rows, or the last step of a sweep in slices. That of a large table runs beside the passes over
+// the new rows.
+type sweep struct {
+	origin
+	start facts
+	named bool // rolled-back events are logged
+	// snapshot means that the rows are read at full speed from one snapshot. Only that can begin the ledger or close its holes.
+	snapshot bool
+	quiet    ledger.Range // the sequences in which every receipt is known to be written
+
+	afterSlices bool
+	found       faults // by the slices
+
+	withPostgres func(context.Context, func(context.Context, *pgx.Conn) error) error
+	withNATS     func(context.Context, func(context.Context, *nats.Conn) error) error
+
+	cancel context.CancelFunc
+	done   chan struct{}
+	tally  reconcile.Tally
+	point  reconcile.Point // as far as the ledger shows it
+	err    error
+}
+
+// sweepDue reports whether all rows must be compared now.
+func (a *Auditor) sweepDue(now *facts) bool {
+	if a.sweep != nil || a.position.Sweep != nil || time.Now().Before(a.sweepRetry) {
+		return false
+	}
+	known := a.summary.Load()
+	return occasion{
+		since:    now.At.Sub(known.Swept()),
+		holes:    a.needsSnapshot(now),
+		barred:   a.SweepRate < 0 && !now.small(),
+		auditOff: a.Every < 0,
+		unprobed: now.expiryNeedsSweeps(),
+		cheap:    now.readWhole(),
+		changed:  now.fingerprint() != a.compared || now.awaitsSecondSweep(),
+		sign:     a.position.sweepDue(),
+		faulty:   known.Faulty(),
+	}.due()
+}
+
+// needsSnapshot reports whether the ledger has yet to begin, or has holes. It cannot begin without all tables, and every turn
+// would read the others in vain.
+func (a *Auditor) needsSnapshot(now *facts) bool {
+	mayBegin := now.hasLedger && now.header.UnrecordedThrough != 0 && !now.unlisted
+	return mayBegin || a.unexplained
+}
+
+func (a *Auditor) newSweep(now *facts) *sweep {
+	s := &sweep{
+		origin: a.originOf(now), start: *now,
+		named:    !now.hasLedger && a.position.sweepDue(), // the ledger is what keeps them from being logged twice
+		snapshot: a.needsSnapshot(now),
+	}
+	if !a.position.sweepDue() {
+		s.quiet = ledger.Range{First: a.position.Sequence + 1, Last: now.stream.Observed.LastSeq}
+	}
+	return s
+}
+
+// sweepOn sweeps a small table on the connections of the turn, which saves two logins for each pass.
+func (a *Auditor) sweepOn(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, now *facts) *sweep {
+	s := a.newSweep(now)
+	s.withPostgres = func(ctx context.Context, do func(context.Context, *pgx.Conn) error) error { return do(ctx, conn) }
+	s.withNATS = func(ctx context.Context, do func(context.Context, *nats.Conn) error) error { return do(ctx, nc) }
+	a.runSweep(ctx, s)
+	return s
+}
+
+// startSweep sweeps a large table in the background.
+func (a *Auditor) startSweep(ctx context.Context, s *sweep) {
+	s.withPostgres, s.withNATS, s.done = a.WithPostgres, a.WithNATS, make(chan struct{})
+	ctx, s.cancel = context.WithCancel(ctx)
+	a.sweep = s
+	go func() {
+		defer close(s.done)
+		defer s.cancel()
+		a.runSweep(ctx, s)
+	}()
+}
+
+func (a *Auditor) runSweep(ctx context.Context, s *sweep) {
+	if !s.snapshot {
+		if s.afterSlices {
+			s.err = a.compareAll(ctx, s, reconcile.Accounts())
+		} else {
+			s.err = a.scanAndCompare(ctx, s)
+		}
+		s.snapshot = s.snapshot && !s.start.unlisted // it could close no hole
+	}
+	if s.snapshot && s.err == nil {
+		s.found = faults{} // it counts them again
+		s.err = a.compareAll(ctx, s, reconcile.Sweep(nil))
+	}
+}
+
+// stopSweep abandons what runs in the background. The progress of a sweep in slices stays.
+func (a *Auditor) stopSweep() {
+	if a.sweep != nil {
+		a.sweep.cancel()
+		<-a.sweep.done
+		a.sweep = nil
+	}
+}
+
+// scanAndCompare reads the rows at the sweep's rate. It holds no connection while it pauses, which can be for hours in all.
+func (a *Auditor) scanAndCompare(ctx context.Context, s *sweep) error {
+	var scan *rowset.Scan
+	defer func() { scan.Close() }()
+	piece, rate := int64(mostPiece), int64(math.MaxInt64)
+	if !s.start.small() {
+		piece, rate = min(max(1, a.SweepRate*pieceSeconds/rowset.BlockBytes), mostPiece), max(a.SweepRate, 1)
+	}
+	// The first piece has a pause before it too, so a sweep is never ahead of its rate.
+	for read := piece; scan == nil || !scan.Done(); {
+		if err := servers.Pause(ctx, readingTime(read, rate)); err != nil {
+			return err
+		}
+		err := watched(ctx, stalledAfter, func(ctx context.Context, _ func()) error {
+			return s.withPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+				if scan == nil {
+					if scan, err = rowset.NewScan(ctx, conn, s.start.plainTables()); err != nil {
+						return err
+					}
+				}
+				read, err = scan.Next(ctx, conn, piece)
+				return err
+			})
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return a.compareAll(ctx, s, reconcile.Sweep(scan))
+}
+
+// readingTime returns how long blocks take at a rate in bytes a second.
+func readingTime(blocks, rate int64) time.Duration {
+	return time.Duration(float64(blocks*rowset.BlockBytes) / float64(rate) * float64(time.Second))
+}
+
+// compareAll reads the whole ledger for a selection. It sets s.snapshot if that selection was not enough.
+func (a *Auditor) compareAll(ctx context.Context, s *sweep, selected reconcile.Selection) error {
+	return watched(ctx, stalledAfter, func(ctx context.Context, alive func()) error {
+		p := pass{selected: selected, duty: s.Duty, progress: func(string, uint64, uint64) { alive() }}
+		if !selected.Consistent() && !s.start.small() {
+			p.progress = resting(ctx, alive)
+		}
+		return s.withNATS(ctx, func(ctx context.Context, nc *nats.Conn) error {
+			return s.withPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+				p.learn = func(ctx context.Context, c *reconcile.Comparison) (reconcile.Tally, error) {
+					err := a.conclude(ctx, conn, c, s)
+					s.point = c.Point()
+					return s.tally, err
+				}
+				s.tally, err = a.run(ctx, conn, nc, p)
+				return err
+			})
+		})
+	})
+}
+
+func (a *Auditor) conclude(ctx context.Context, conn *pgx.Conn, c *reconcile.Comparison, s *sweep) error {
+	if c.Selection.Consistent() || s.named {
+		if err := c.LogRollbacks(ctx, a.Log); err != nil {
+			return err
+		}
+	}
+	detaching, err := s.start.detaching(ctx, conn)
+	if err != nil {
+		return err
+	}
+	xmin := s.start.Xmin
+	if s.start.partial || detaching || !c.Complete() { // some rows were not seen
+		xmin = 0
+	}
+	if s.tally, err = record(ctx, c, xmin); err != nil || c.Selection.Consistent() || c.NoLedger != nil {
+		return err
+	}
+	open := c.Unaccounted(ledger.Range{First: 1, Last: s.Horizon.Sequence})
+	s.snapshot = c.LacksBaseline()
+	if s.snapshot || open.Empty() || s.tally.Counts[verdict.Pending] > 0 {
+		return nil
+	}
+	found, err := c.Unclaimed(ctx, open)
+	mayBeOwn := found.Holes && !s.quiet.Has(open.First)
+	s.snapshot = found.Strays || mayBeOwn
+	if s.snapshot || err != nil {
+		return err
+	}
+	return c.Account(ctx, open) // the messages of other publishers
+}
+
+// noteSweepFailure counts the failures in a row, of whole sweeps or of slices. err may be nil.
+func (a *Auditor) noteSweepFailure(err error, of *facts) {
+	if a.failedSweeps++; err == nil {
+		a.failedSweeps = 0
+	}
+	// A small table's sweep is its only pass, and is overdue like one.
+	a.sweepsFail.Store(a.failedSweeps >= persistent && !of.small())
+}
+
+// finishSweep reports the result of a sweep that has ended.
+func (a *Auditor) finishSweep(ctx context.Context, conn *pgx.Conn, now *facts, s *sweep) error {
+	a.session.view = nil // the sweep has revised segments
+	if a.noteSweepFailure(s.err, &s.start); s.err != nil {
+		a.sweepRetry = time.Now().Add(min(10*now.At.Sub(s.start.At), longestRetry))
+		return s.err
+	}
+	if s.tally.Counts[verdict.Pending] == 0 {
+		if err := a.passSweep(ctx, conn, now, s); err != nil {
+			return err
+		}
+	}
+	a.position.Sweep = nil
+	summary := s.tally.Summary(s.At)
+	// A pass over the new rows may have read some that the sweep has not.
+	if found := s.found.atLeast(a.position.SinceSweep); found.any() {
+		summary.Missing, summary.Unknown = max(summary.Missing, found.Missing), max(summary.Unknown, found.Unknown)
+		summary.VerifiedAt = nil
+	}
+	if now.hasLedger && summary.VerifiedAt != nil {
+		if err := a.saveHorizon(ctx, conn, now, s); err != nil {
+			return err
+		}
+	}
+	if s.snapshot || !s.afterSlices {
+		a.tidyParked(ctx, conn, &s.tally)
+	}
+	err := a.report(ctx, conn, now, &summary)
+	a.Log.Debug("audit pass", "full", true, "snapshot", s.snapshot, "sliced", s.afterSlices, "took", time.Since(s.At).Round(time.Millisecond))
+	return err
+}
+
+// passSweep moves the position past a sweep that has left nothing pending.
+func (a *Auditor) passSweep(ctx context.Context, conn *pgx.Conn, now *facts, s *sweep) error {
+	if !s.start.unlisted { // else the late events of a table are still unsent
+		if err := s.Duty.End(ctx, conn, a.Slot.Slot); err != nil {
+			return err
+		}
+		if now.duty == s.Duty {
+			now.duty = 0
+		}
+	}
+	a.position.Swept = s.Signs
+	if s.snapshot {
+		a.unexplained, a.position.ClaimsChecked = false, true
+	}
+	a.position.Sequence = min(max(a.position.Sequence, s.Horizon.Sequence), now.stream.Observed.LastSeq)
+	if s.start.small() {
+		_, a.position.Moments = window(a.position.Moments, s.start.moment)
+		a.compared, a.suspects = s.start.fingerprint(), nil
+	}
+	return nil
+}
+
+// saveHorizon follows a clean sweep. That establishes the point, unless there has been trouble since it began.
+func (a *Auditor) saveHorizon(ctx context.Context, conn *pgx.Conn, now *facts, s *sweep) error {
+	if !a.position.sweepDue() && s.point.Sequence >= s.Horizon.Sequence {
+		now.point = a.pointAt(s.point, now)
+		a.position.Sequence = min(a.position.Sequence, s.point.Sequence)
+	}
+	horizon := s.Horizon
+	horizon.Point = now.point
+	return reconcile.SaveHorizon(ctx, conn, a.Slot.Slot, &horizon)
+}
+
+func (a *Auditor) tidyParked(ctx context.Context, conn *pgx.Conn, tally *reconcile.Tally) {
+	if len(tally.Lost) > a.lost {
+		a.Log.Error("parked events are lost: their rows were deleted, unless they have new ids", "code", finding.EventsParked,
+			"events", len(tally.Lost), "event_id", tally.Lost[len(tally.Lost)-1], "fix", "relay repair  # forgets them")
+	}
+	a.lost = len(tally.Lost)
+	if len(tally.Resolved) > 0 {
+		if err := slot.Unpark(ctx, conn, a.Slot, tally.Resolved); err != nil {
+			a.Log.Debug("stored events stay on the parked list", "reason", err)
+		}
+	}
+}
+
+// resting returns a progress function that rests as long as the last piece of work took.
+func resting(ctx context.Context, alive func()) func(string, uint64, uint64) {
+	rested := time.Now()
+	return func(string, uint64, uint64) {
+		alive()
+		_ = servers.Pause(ctx, min(time.Since(rested), 500*time.Millisecond)) // the next step sees the end of ctx
+		rested = time.Now()
+	}
+}

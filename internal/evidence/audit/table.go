@@ -1,0 +1,60 @@
+package audit
+
+import (
+	"context"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/evidence/rowset"
+)
+
+// table is an outbox table with the ways in which its new rows can be found.
+type table struct {
+	rowset.Table
+	indexed bool // an index finds rows by created_at
+}
+
+func inspectTable(ctx context.Context, conn *pgx.Conn, of rowset.Table) (t table, activity string, err error) {
+	t.Table = of
+	if err := t.FindHeaps(ctx, conn); err != nil {
+		return t, "", err
+	}
+	if t.indexed, err = t.TimeIndexed(ctx, conn); err != nil {
+		return t, "", err
+	}
+	activity, err = t.Activity(ctx, conn)
+	return t, activity, err
+}
+
+func (t *table) small() bool { return t.Blocks() <= rowset.SmallBlocks }
+
+func (f *facts) blocks() (blocks int64) {
+	for _, t := range f.tables {
+		blocks += t.Blocks()
+	}
+	return blocks
+}
+
+// small reports whether all tables together are.
+func (f *facts) small() bool { return f.blocks() <= rowset.SmallBlocks }
+
+// readWhole reports whether every pass reads all rows. Without the ledger that would also read the whole stream.
+func (f *facts) readWhole() bool { return f.small() && f.hasLedger }
+
+func (f *facts) plainTables() (all []rowset.Table) {
+	for _, t := range f.tables {
+		all = append(all, t.Table)
+	}
+	return all
+}
+
+// searchable reports whether the new rows of every table can be found cheaply.
+func (f *facts) searchable() bool {
+	return !slices.ContainsFunc(f.tables, func(t table) bool { return !t.indexed && !t.small() })
+}
+
+// detaching reports whether retention has a partition on its way out.
+func (f *facts) detaching(ctx context.Context, conn *pgx.Conn) (bool, error) {
+	return rowset.HasDetaching(ctx, conn, f.plainTables())
+}

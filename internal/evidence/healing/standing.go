@@ -1,0 +1,47 @@
+package healing
+
+import (
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/slot"
+)
+
+// Standing returns the facts that both servers show, as they are once the slot is gone.
+func Standing(s servers.Observation, cfg slot.Config) Facts {
+	var f Facts
+	if l := lacks(s.State, cfg); l != nil {
+		f.Lacks, f.LacksFix = l[0].Text, lines(l[0].Fix, "relay run")
+	} else if !s.KeepsLedger() {
+		f.Lacks = "relay's state is not available, so nothing records which events were stored"
+		f.LacksFix = fixRepair + "\nrelay doctor  # prints the statements that let the next repair run unattended"
+	}
+	s.Slot = nil
+	begin, marked := s.Begin(cfg)
+	f.Unrecorded, f.Dropped, f.Gap, f.Withheld = !marked, begin.Dropped, s.Gap(cfg), s.Unpublished(cfg)
+	for _, one := range s.JudgeOutbox(cfg) {
+		if one.Code == finding.TableNotPublished || one.Code == finding.RowFilter {
+			f.PublishSQL = lines(f.PublishSQL, one.Fix)
+		}
+	}
+	return f
+}
+
+// lacks returns what keeps the role from reading every row, and from creating the slot.
+func lacks(s slot.State, cfg slot.Config) (l finding.List) {
+	for _, f := range s.JudgeRights(cfg) {
+		if f.Code == finding.TableNotReadable {
+			l = append(l, f)
+		}
+	}
+	for cfg, s := range s.Each(cfg) {
+		if s.Table != nil && s.Table.Rights.RowSecurity {
+			hidden := rowset.RowSecurity(cfg.Table, s.Role)
+			l = append(l, finding.Finding{Text: hidden.Text, Fix: hidden.Fix})
+		}
+	}
+	if err := s.RoomToReplace(); err != nil {
+		l = append(l, finding.Of(slot.AboutSlot, err))
+	}
+	return l
+}

@@ -1,0 +1,158 @@
+package ledger
+
+import (
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/relay/relay/internal/evidence/history"
+	"github.com/relay/relay/internal/postgres/state"
+)
+
+// Header says how to read a slot's ledger.
+type Header struct {
+	// Since is when the first baseline was taken. An event of the slot from before proves that the slot was not new.
+	Since time.Time `json:"since,omitzero"`
+	// Inherited means that the slot is older than its ledger, so the publication's comment stands in for a baseline.
+	Inherited bool `json:"inherited"`
+	// Unmarked means that such a ledger began while the slot had no record. Both may have been erased, and an old copy of the
+	// record that returns knows nothing of what the erased ledger had found.
+	Unmarked bool `json:"unmarked,omitempty"`
+	// UnrecordedThrough is the last sequence that was stored before a leader wrote receipts. Only up to there can the slot
+	// stand in for them.
+	UnrecordedThrough uint64 `json:"unrecorded_through"`
+	// Stale means that state was lost or restored since the last observation.
+	Stale   bool            `json:"stale"`
+	Streams []StreamHistory `json:"streams"` // the most recently observed last
+
+	Era history.Era `json:"era,omitzero"`
+	// Forgotten are the values of created_at whose entries have expired or could not be written, and ForgottenThrough is the
+	// highest sequence of the former, in the stream that was observed last.
+	Forgotten        []Span `json:"forgotten,omitempty"`
+	ForgottenThrough uint64 `json:"forgotten_through,omitempty"`
+	// Doubt is why the slot could not stand in for receipts when the ledger was begun; "" if it could.
+	Doubt string `json:"doubt,omitempty"`
+	// RolledBack is the last time that stored events were found to be rolled back.
+	RolledBack Rollback `json:"rolled_back,omitzero"`
+	// Unrepaired means that a row may depend on a loss, or on a Removed entry that stands beside its receipt.
+	Unrepaired bool `json:"unrepaired,omitempty"`
+}
+
+// Distrust returns why the slot cannot stand in for receipts, whatever its record says now; "" if it can.
+func (h *Header) Distrust() string {
+	if h.Inherited && h.Unmarked {
+		return "the slot had no record when the ledger began"
+	}
+	return ""
+}
+
+// Rollback counts the stored events whose transactions a failover or a restore has undone.
+type Rollback struct {
+	Events uint64    `json:"events"`
+	Found  time.Time `json:"found"`
+}
+
+// ReaderVersion keeps a release that does not know losses from reading the ledger while a row depends on one. It would take
+// the row's message for expired in the end, and delete the row.
+func (h Header) ReaderVersion() int {
+	if h.Unrepaired {
+		return 2
+	}
+	return 1
+}
+
+// HasForgotten reports whether the entries of rows with a created_at have expired.
+func (h *Header) HasForgotten(created int64) bool {
+	return slices.ContainsFunc(h.Forgotten, func(s Span) bool { return s.Has(created) })
+}
+
+// mostForgotten bounds Forgotten. Neighbouring spans are joined unless a row lies between them.
+const mostForgotten = 64
+
+// Forget notes that the table has no row in a span whose entries expire. The span replaces those that it contains.
+func (h *Header) Forget(s Span) {
+	if s.Empty() {
+		return
+	}
+	spans := append(slices.DeleteFunc(slices.Clone(h.Forgotten), func(old Span) bool { return s.Union(old) == s }), s)
+	if len(spans) > mostForgotten { // the two oldest become one, which doubts too many rows rather than too few
+		spans[1] = spans[0].Union(spans[1])
+		spans = spans[1:]
+	}
+	h.Forgotten = spans
+}
+
+// Unrecorded is the UnrecordedThrough of a slot whose leaders have never written receipts.
+const Unrecorded = math.MaxInt64
+
+const mostStreams = 8
+
+func section() state.Section[Header] { return state.Section[Header]{Name: "ledger", Version: 2} }
+
+// Header reads the header. had tells whether the slot is known to have had a ledger. The result is also valid beside
+// [state.ErrUnavailable].
+func (l Ledger) Header(ctx context.Context, had bool) (Header, error) {
+	r, err := section().Load(ctx, l.Conn, l.Slot)
+	return trusted(r, had && !errors.Is(err, state.ErrDenied)), err
+}
+
+// Update changes the header. change runs inside the transaction, and may write chunks.
+func (l Ledger) Update(ctx context.Context, had bool, change func(*Header) error) error {
+	return section().Update(ctx, l.Conn, l.Slot, func(r *state.Record[Header]) error {
+		if r.Restored {
+			if err := l.advanceIDs(ctx); err != nil {
+				return err
+			}
+		}
+		r.Value = trusted(*r, had)
+		return change(&r.Value)
+	})
+}
+
+// advanceIDs moves the sequence past the chunks, if the role may. Logical replication copies rows without their sequence.
+func (l Ledger) advanceIDs(ctx context.Context) error {
+	_, err := l.Conn.Exec(ctx, `SELECT CASE WHEN NOT has_sequence_privilege(ids, 'UPDATE') OR NOT has_sequence_privilege(ids, 'SELECT') THEN NULL
+			WHEN newest > coalesce(pg_sequence_last_value(ids::regclass), 0) THEN setval(ids, newest) END
+		FROM pg_get_serial_sequence('relay_state.ledger', 'id') AS ids, (SELECT max(id) FROM relay_state.ledger) AS chunks (newest)`)
+	return err
+}
+
+// trusted returns what a record can be trusted for. Lost or restored state never lets the slot stand in for evidence.
+func trusted(r state.Record[Header], had bool) Header {
+	switch {
+	case r.Restored, !r.Found && had:
+		return Header{
+			Since: r.Value.Since, Streams: r.Value.Streams, Stale: true, Unrepaired: r.Value.Unrepaired,
+			Forgotten: r.Value.Forgotten, ForgottenThrough: r.Value.ForgottenThrough,
+		}
+	case !r.Found:
+		return Header{Inherited: true, UnrecordedThrough: Unrecorded}
+	}
+	return r.Value
+}
+
+// Observe adds an observation to the history of its stream.
+func (h *Header) Observe(o Observation) {
+	known := h.History(IDOf(o.Created))
+	if n := len(h.Streams); known.Stream == 0 && n > 0 && h.Streams[n-1].continuedBy(o) {
+		known = h.Streams[n-1]
+	}
+	next := known.observe(o, h.Stale)
+	if n := len(h.Streams); n > 0 && !next.of(h.Streams[n-1].Stream) {
+		h.Streams[n-1].ForgottenThrough, h.ForgottenThrough = h.ForgottenThrough, next.ForgottenThrough
+	}
+	others := slices.DeleteFunc(h.Streams, func(old StreamHistory) bool { return next.of(old.Stream) })
+	h.Streams, h.Stale = slices.Concat(others[len(others)/mostStreams:], []StreamHistory{next}), false
+}
+
+// History returns the history of a stream, the zero value if it was never observed.
+func (h *Header) History(id StreamID) StreamHistory {
+	for i := range h.Streams {
+		if h.Streams[i].of(id) {
+			return h.Streams[i]
+		}
+	}
+	return StreamHistory{}
+}

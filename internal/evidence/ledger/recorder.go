@@ -1,0 +1,368 @@
+package ledger
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/evidence/history"
+	"github.com/relay/relay/internal/postgres/pgtext"
+	"github.com/relay/relay/internal/postgres/state"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/stream"
+)
+
+const (
+	writeEvery   = 200 * time.Millisecond
+	holdMost     = 2 * time.Second // for which a write holds back a confirmation
+	writeTimeout = 5 * time.Second
+	retryEvery   = time.Second
+	persistent   = 30      // failures in a row, which a restart of PostgreSQL does not explain
+	mostBuffered = 1 << 17 // receipts; further ones are dropped, and a comparison reads the stream in their place
+)
+
+// openTimeout bounds the preparation of a session. It reads the list of all segments, which after years without retention takes
+// a busy server longer than a write may.
+const openTimeout = 20 * time.Second
+
+// idleAfter is how long the connection waits for the next receipt. That spares a slow outbox a login for each event, and a smart
+// shutdown of PostgreSQL waits for it. It ends before the server's own idle timeout, which is writeTimeout.
+const idleAfter = writeTimeout - time.Second
+
+// Recorder writes a publisher's receipts in the background. It is safe for concurrent use.
+type Recorder struct {
+	Repair bool // the publisher is a repair; set it before the first receipt
+
+	slot     string
+	database func(context.Context) (*pgx.ConnConfig, error)
+	open     Open
+	work     chan struct{}
+
+	// These belong to the goroutine of Start.
+	conn   *pgx.Conn
+	used   time.Time // when the last write began
+	opened StreamID
+	era    history.Era
+	server history.Server // that conn leads to
+
+	added, released atomic.Uint64
+	off, failing    atomic.Bool
+	dropped         atomic.Uint64
+	newSession      atomic.Bool // conn may lead to a former primary
+
+	mu       sync.Mutex
+	timeline string
+	opening  bool // the next receipt is the first of a session
+	chunks   []buffered
+	buffered int
+	wake     func()
+	backdate int64 // see Backdating
+}
+
+// buffered is a chunk that is yet to be written.
+type buffered struct {
+	Chunk
+	stream stream.State   // when its first event was stored
+	opens  bool           // it is the first of a session
+	last   history.Commit // the commit of its newest receipt
+}
+
+// Opening describes the first receipts of a session, or of a stream.
+type Opening struct {
+	Stream stream.State // as the publisher saw it before them
+	First  uint64       // the sequence of the first
+	// Latest returns the one with the highest sequence up to a limit, the zero Entry if there is none.
+	Latest func(limit uint64) Entry
+}
+
+// Open prepares the ledger for receipts, and returns the present era.
+type Open func(ctx context.Context, conn *pgx.Conn, o Opening) (history.Era, error)
+
+// NewRecorder returns a recorder that buffers receipts until it is started.
+func NewRecorder(slot string, database func(context.Context) (*pgx.ConnConfig, error), open Open) *Recorder {
+	return &Recorder{slot: slot, database: database, open: open, work: make(chan struct{}, 1), wake: func() {}}
+}
+
+// Enable sets whether receipts are kept. They are from the start, until the state proves unavailable.
+func (r *Recorder) Enable(on bool) { r.off.Store(!on) }
+
+// Stored takes the receipt of an event. It does not block.
+func (r *Recorder) Stored(ev *outbox.Event, in *stream.State, sequence uint64) {
+	r.take(ev, in, sequence, false)
+}
+
+// Duplicate is Stored for a duplicate ack whose message is gone, so that the publisher could not compare it with the event.
+func (r *Recorder) Duplicate(ev *outbox.Event, in *stream.State, sequence uint64) {
+	r.take(ev, in, sequence, true)
+}
+
+// Dropped counts the receipts that were not kept. It tells the audit that a sequence without one may be this slot's.
+func (r *Recorder) Dropped() uint64 { return r.dropped.Load() }
+
+// Backdating returns the longest time from an event's created_at to its commit since the last call.
+func (r *Recorder) Backdating() time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	longest := time.UnixMicro(r.backdate).Sub(time.UnixMicro(0)) // saturates
+	r.backdate = 0
+	return longest
+}
+
+func (r *Recorder) take(ev *outbox.Event, in *stream.State, sequence uint64, duplicate bool) {
+	if r.off.Load() {
+		r.dropped.Add(1)
+		return
+	}
+	id, e := IDOf(in.Created), Entry{
+		Key: stream.KeyOf(ev.ID), Kind: Receipt, Sequence: sequence, Committed: ev.CommitTime.UnixMicro(),
+		Content: ContentOf(ev.Subject, ev.Payload), Stamp: ev.Stamp(), Repair: r.Repair, Duplicate: duplicate,
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if created := ev.CreatedAt(); created != 0 {
+		r.backdate = max(r.backdate, e.Committed-created)
+	}
+	if r.buffered >= mostBuffered {
+		r.dropped.Add(1)
+		return
+	}
+	last := len(r.chunks) - 1
+	if last < 0 || r.opening || !r.chunks[last].takes(&e, id, r.timeline) {
+		r.chunks = append(r.chunks, buffered{Chunk: Chunk{Stream: id, Acked: true, Range: Range{First: sequence}}, stream: *in, opens: r.opening})
+		last, r.opening = last+1, false
+		r.signal()
+	}
+	c := &r.chunks[last]
+	c.Add(e, ev.CreatedAt())
+	c.Last, c.last = sequence, history.Commit{Timeline: r.timeline, LSN: ev.Position.CommitLSN}
+	if !r.Repair { // a repair's time is of another clock
+		c.last.At = e.Committed
+	}
+	r.buffered++
+	r.added.Add(1)
+}
+
+// takes reports whether a receipt can follow the chunk's. That of a duplicate ack stands alone, since it is checked by itself.
+func (c *buffered) takes(e *Entry, of StreamID, timeline string) bool {
+	sameHistory := c.Stream == of && c.last.Timeline == timeline
+	alone := e.Duplicate || c.packed[len(c.packed)-1]&duplicateBit != 0
+	fits := c.Last < e.Sequence && c.Len() < ChunkEntries
+	return sameHistory && !alone && fits
+}
+
+func (r *Recorder) signal() {
+	select {
+	case r.work <- struct{}{}:
+	default:
+	}
+}
+
+// Progress returns the number of receipts that were taken, and how many of them no longer hold back a confirmation: they
+// are written, or the ledger is failing.
+func (r *Recorder) Progress() (taken, released uint64) {
+	if taken = r.added.Load(); r.failing.Load() {
+		return taken, taken
+	}
+	return taken, r.released.Load()
+}
+
+// Notify sets the function to call after Progress has released receipts. A leader calls it as each session begins.
+func (r *Recorder) Notify(wake func()) {
+	r.newSession.Store(true)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.wake, r.opening = wake, true
+}
+
+// Start writes receipts until stop is called, which writes the rest.
+func (r *Recorder) Start(ctx context.Context, log *slog.Logger) (stop func()) {
+	ctx, stopped := context.WithoutCancel(ctx), make(chan struct{}) // a publisher still stores events while it drains
+	var owner sync.WaitGroup
+	owner.Go(func() {
+		defer r.disconnect(ctx)
+		for running, failures := true, 0; running; {
+			running = r.awaitWork(ctx, stopped)
+			pause := retryEvery
+			if err := r.flush(ctx); err == nil {
+				pause, failures = writeEvery, 0
+			} else if failures++; failures == persistent {
+				log.Warn("receipts cannot be written, trying again", "code", finding.AuditUnavailable, "reason", err)
+			}
+			select {
+			case <-stopped:
+			case <-time.After(pause):
+			}
+		}
+	})
+	return func() {
+		close(stopped)
+		owner.Wait()
+	}
+}
+
+func (r *Recorder) awaitWork(ctx context.Context, stopped <-chan struct{}) (running bool) {
+	for idle := time.After(idleAfter - time.Since(r.used)); ; {
+		select {
+		case <-stopped:
+			return false
+		default:
+		}
+		select {
+		case <-stopped:
+		case <-r.work:
+			return true
+		case <-idle:
+			r.disconnect(ctx)
+		}
+	}
+}
+
+// flush writes the buffer. After an ambiguous failure chunks can be written twice, which changes no verdict.
+func (r *Recorder) flush(ctx context.Context) (err error) {
+	r.mu.Lock()
+	chunks, n, taken := r.chunks, r.buffered, r.added.Load()
+	r.chunks = nil
+	r.mu.Unlock()
+	slow := time.AfterFunc(holdMost, func() { r.release(taken, true) })
+	for len(chunks) > 0 && !r.off.Load() && err == nil {
+		chunks, err = r.write(ctx, chunks)
+	}
+	slow.Stop()
+	if errors.Is(err, state.ErrUnavailable) {
+		r.opened, err = 0, nil
+		r.off.Store(true)
+	}
+	defer r.release(taken, err != nil)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.buffered -= n; err == nil {
+		r.dropped.Add(uint64(entriesOf(chunks)))
+	} else {
+		r.chunks, r.buffered = slices.Concat(chunks, r.chunks), r.buffered+entriesOf(chunks)
+		r.signal()
+	}
+	return err
+}
+
+func entriesOf(chunks []buffered) (n int) {
+	for i := range chunks {
+		n += chunks[i].Len()
+	}
+	return n
+}
+
+func (r *Recorder) release(taken uint64, failing bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.released.Store(max(r.released.Load(), taken))
+	r.failing.Store(failing)
+	r.wake()
+}
+
+// write stores the first chunks in one small transaction, and returns the others.
+func (r *Recorder) write(ctx context.Context, chunks []buffered) (rest []buffered, err error) {
+	if err := r.connect(ctx); err != nil {
+		return chunks, err
+	}
+	defer func() {
+		if err != nil {
+			r.disconnect(ctx)
+		}
+	}()
+	if err := r.prepare(ctx, chunks); err != nil {
+		return chunks, err
+	}
+	writing, cancel := context.WithTimeout(ctx, writeTimeout)
+	defer cancel()
+	n := oneTransaction(chunks)
+	written, err := r.surviving(writing, chunks[:n])
+	if err == nil {
+		err = Ledger{r.conn, r.slot}.Write(writing, written...)
+	}
+	if err != nil {
+		return chunks, err
+	}
+	return chunks[n:], nil
+}
+
+// prepare opens the ledger if the first chunk begins a session or a stream.
+func (r *Recorder) prepare(ctx context.Context, chunks []buffered) (err error) {
+	first := &chunks[0]
+	if !first.opens && r.opened == first.Stream {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, openTimeout)
+	defer cancel()
+	opening := Opening{Stream: first.stream, First: first.First, Latest: func(limit uint64) Entry { return latestIn(chunks, limit) }}
+	if r.era, err = r.open(ctx, r.conn, opening); err == nil {
+		r.opened, first.opens = first.Stream, false
+	}
+	return err
+}
+
+// oneTransaction returns how many of the chunks are written together: those of one session and stream, up to a size.
+func oneTransaction(chunks []buffered) int {
+	entries := 0
+	for i := range chunks {
+		c := &chunks[i]
+		if i > 0 && (c.opens || c.Stream != chunks[0].Stream) {
+			return i
+		}
+		if entries += c.Len(); entries > 2*ChunkEntries || i == segmentChunks {
+			return i
+		}
+	}
+	return len(chunks)
+}
+
+func latestIn(chunks []buffered, limit uint64) (latest Entry) {
+	for i := range chunks {
+		if chunks[i].First > limit || chunks[i].Stream != chunks[0].Stream {
+			continue
+		}
+		for e := range chunks[i].Entries() {
+			if latest.Sequence < e.Sequence && e.Sequence <= limit {
+				latest = e
+			}
+		}
+	}
+	return latest
+}
+
+func (r *Recorder) connect(ctx context.Context) error {
+	if r.newSession.Swap(false) || time.Since(r.used) > idleAfter { // after a stall the idle timeout may have struck
+		r.disconnect(ctx)
+	}
+	r.used = time.Now()
+	if r.conn != nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	defer cancel()
+	config, err := r.database(ctx)
+	if err != nil {
+		return err
+	}
+	// A frozen relay's transaction would block the creation of a slot, and its session a smart shutdown.
+	config = config.Copy()
+	pgtext.SetOnConnect(&config.Config,
+		pgtext.SetTimeout("idle_in_transaction_session_timeout", writeTimeout)+pgtext.SetTimeout("idle_session_timeout", writeTimeout))
+	r.conn, err = pgx.ConnectConfig(ctx, config)
+	return err
+}
+
+func (r *Recorder) disconnect(ctx context.Context) {
+	if r.conn != nil {
+		ctx, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		_ = r.conn.Close(ctx) // nothing is in flight
+		r.conn, r.server = nil, history.Server{}
+	}
+}

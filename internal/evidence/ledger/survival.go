@@ -1,0 +1,63 @@
+package ledger
+
+import (
+	"context"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/evidence/history"
+)
+
+// From sets the timeline of the events that are stored from now on.
+func (r *Recorder) From(timeline string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.timeline = timeline
+}
+
+// surviving returns the chunks whose transactions the connected server has. A receipt that was buffered across a failover or a
+// restore would otherwise vouch for an event that was rolled back. A comparison reads the stream in place of the others.
+func (r *Recorder) surviving(ctx context.Context, chunks []buffered) (kept []Chunk, err error) {
+	if r.server.Timeline == "" && slices.ContainsFunc(chunks, func(c buffered) bool { return c.last.Timeline != "" }) {
+		if r.server, err = r.inspectServer(ctx); err != nil {
+			return nil, err
+		}
+	}
+	for i := range chunks {
+		if c := &chunks[i]; r.server.Lacks(c.last) {
+			r.dropped.Add(uint64(c.Len()))
+		} else {
+			kept = append(kept, c.checked(r.era))
+		}
+	}
+	return kept, nil
+}
+
+// inspectServer asks on the recorder's own connection, which can lead to another server than the publisher's.
+func (r *Recorder) inspectServer(ctx context.Context) (s history.Server, err error) {
+	var fromCheckpoint bool
+	// The replay position stays where recovery has ended, until the next restart. Without recovery the server has started
+	// from a checkpoint.
+	err = r.conn.QueryRow(ctx, `SELECT left(pg_walfile_name(pg_current_wal_flush_lsn()), 8), coalesce(pg_last_wal_replay_lsn(), '0/0')::text,
+		(extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint, coalesce(pg_last_wal_replay_lsn(), pg_current_wal_flush_lsn())::text,
+		pg_last_wal_replay_lsn() IS NULL AND has_function_privilege('pg_control_checkpoint()', 'EXECUTE')`, pgx.QueryExecModeExec).
+		Scan(&s.Timeline, &s.Recovered, &s.Started, &s.Resumed, &fromCheckpoint)
+	if err == nil && fromCheckpoint {
+		err = r.conn.QueryRow(ctx, `SELECT checkpoint_lsn::text FROM pg_control_checkpoint()`).Scan(&s.Resumed)
+	}
+	return s, err
+}
+
+// checked returns the chunk to store. A duplicate ack that names a sequence from before the event's era is that of an event
+// which was rolled back, unless the ledger has that event's receipt: a comparison then tells them apart by content.
+func (c *buffered) checked(era history.Era) Chunk {
+	e := decode(c.packed)
+	if !e.Duplicate || !era.Precedes(e.Sequence, history.Commit{LSN: c.last.LSN, At: e.Committed}) {
+		return c.Chunk
+	}
+	note := Chunk{Stream: c.Stream}
+	e.Kind = Reused
+	note.Add(e, c.Created.From)
+	return note
+}

@@ -1,0 +1,51 @@
+package reconcile
+
+import (
+	"context"
+
+	"github.com/relay/relay/internal/evidence/verdict"
+)
+
+// Anomaly is something unusual about a message. None of them affects a verdict.
+type Anomaly uint8
+
+// The anomalies.
+const (
+	Duplicate  Anomaly = iota // an earlier message has the id
+	OutOfOrder                // it follows a later event
+	WithoutRow                // its row was deleted, and not by retention; or it was committing as the rows were read
+	RolledBack                // a failover or a restore has undone its transaction
+)
+
+// Anomalies passes the unusual messages among those that were read to visit, in no particular order.
+func (c *Comparison) Anomalies(ctx context.Context, visit func(a Anomaly, sequence uint64)) error {
+	if c.count == 0 {
+		return nil
+	}
+	complete := c.Complete()
+	return c.join(ctx, func(g group) error {
+		first := true
+		for i := range g.proofs {
+			p := &g.proofs[i]
+			if p.Source != verdict.Message || g.further {
+				continue
+			}
+			report := func(a Anomaly) { visit(a, p.Sequence) }
+			switch {
+			case !first && g.row != nil:
+				report(Duplicate)
+			case p.outOfOrder:
+				report(OutOfOrder)
+			}
+			first = false
+			switch {
+			case g.row != nil || !p.own || p.Committed > c.Rows.Now.UnixMicro():
+			case complete && c.outcomeOf(&g, p) == verdict.RolledBack:
+				report(RolledBack)
+			case !c.pruning.Explains(p.Sequence, p.Committed):
+				report(WithoutRow)
+			}
+		}
+		return nil
+	})
+}

@@ -1,0 +1,68 @@
+package reconcile
+
+import (
+	"context"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/evidence/ledger"
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/postgres/state"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/slot"
+)
+
+// Baseline records the rows that tables have when relay begins to serve them. rows sees exactly those rows. A table that has
+// a baseline keeps it: what a second slot does not deliver is a gap. progress gets a table's rows so far after each chunk.
+func Baseline(ctx context.Context, cfg servers.Config, rows *pgx.Conn, tables []outbox.Table, progress func(outbox.Table, int64)) error {
+	err := cfg.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		if err := state.Ensure(ctx, conn, cfg.Slot.Publication); err != nil {
+			return err
+		}
+		s, err := slot.Inspect(ctx, conn, cfg.Slot)
+		if err != nil {
+			return err
+		}
+		l := ledger.Ledger{Conn: conn, Slot: cfg.Slot.Slot}
+		var claims []ledger.Chunk // they follow the entries, so a baseline that is interrupted does not count
+		known, used, err := l.Baselines(ctx)
+		first := !used
+		for one, s := range s.Each(cfg.Slot) {
+			fresh := slices.Contains(tables, one.Table) && !slices.Contains(known, one.Table.String())
+			first = first && fresh
+			if fresh && err == nil {
+				err = writeEntries(ctx, l, rows, rowset.TableOf(one, s), progress)
+				claims = append(claims, ledger.Chunk{Baseline: one.Table.String()})
+			}
+		}
+		if err != nil {
+			return err
+		}
+		return Update(ctx, l, cfg.Slot, s, func(h *ledger.Header) error {
+			if first && len(h.Streams) == 0 {
+				h.Since, h.Inherited = s.ServedSince(cfg.Slot), false
+			}
+			return l.Append(ctx, claims...)
+		})
+	})
+	return optional(err)
+}
+
+func writeEntries(ctx context.Context, l ledger.Ledger, rows *pgx.Conn, t rowset.Table, progress func(outbox.Table, int64)) error {
+	var chunk ledger.Chunk
+	var written int64
+	err := t.Scan(ctx, rows, "true", func(r rowset.Row) (err error) {
+		if chunk.Add(ledger.Entry{Key: r.Key, Kind: ledger.Earlier, Committed: r.Created}, r.Created); chunk.Len() == ledger.ChunkEntries {
+			chunk, err = ledger.Chunk{}, l.Write(ctx, chunk)
+			written += ledger.ChunkEntries
+			progress(t.Table, written)
+		}
+		return err
+	})
+	if err != nil || chunk.Len() == 0 {
+		return err
+	}
+	return l.Write(ctx, chunk)
+}

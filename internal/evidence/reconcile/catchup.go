@@ -1,0 +1,105 @@
+package reconcile
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/evidence/verdict"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/replication"
+	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
+)
+
+const (
+	pollEvery = 100 * time.Millisecond
+	takeover  = 3 * time.Second // in which a standby takes an idle slot
+)
+
+// catchUp waits until the slot has confirmed all rows, or finds out which of them are pending.
+func (c *Comparison) catchUp(ctx context.Context) error {
+	s := c.State
+	if c.SlotGone = c.SlotGone || s.Slot == nil || s.Slot.Lost() || s.Stale(c.Slot) || s.Publication == nil; c.SlotGone {
+		return nil
+	}
+	patience := takeover
+	if c.NoLeader || !s.Publication.OlderThanSlot { // perhaps no relay can read the slot, and each exits at once
+		patience = 0
+	}
+	for began, led := time.Now(), time.Now(); ; {
+		active, err := c.pollSlot(ctx)
+		if err != nil || c.Unconfirmed == 0 {
+			return err
+		}
+		if active {
+			led = time.Now()
+		}
+		over := time.Since(began) >= c.Wait
+		switch {
+		case c.Peek && !active && (over || time.Since(led) > patience):
+			switch err := c.peek(ctx); {
+			case errors.Is(err, replication.ErrPublicationUnknown), errors.As(err, new(*outbox.TableError)):
+				c.SlotGone = true // its WAL cannot be decoded
+				return nil
+			case !slot.IsActive(err):
+				return err
+			}
+		case over:
+			c.Late = true
+			return nil
+		}
+		c.Progress.Report("waiting for the relay", uint64(time.Since(began).Seconds()), uint64(c.Wait.Seconds()))
+		if err := servers.Pause(ctx, pollEvery); err != nil {
+			return err
+		}
+	}
+}
+
+func (c *Comparison) pollSlot(ctx context.Context) (active bool, err error) {
+	var confirmed pglogrepl.LSN
+	err = c.ledger.Conn.QueryRow(ctx, `SELECT coalesce(confirmed_flush_lsn, '0/0')::text, active, coalesce(catalog_xmin, '0')
+		FROM pg_replication_slots WHERE slot_name = $1`, c.Slot.Slot).Scan(&confirmed, &active, &c.passed)
+	if c.Unconfirmed = 0; c.Passed != nil {
+		confirmed = max(confirmed, c.Passed())
+	}
+	switch {
+	case errors.Is(err, pgx.ErrNoRows):
+		c.SlotGone = true
+	case err != nil:
+		return false, fmt.Errorf("inspect slot %q: %w", c.Slot.Slot, err)
+	case !slot.Reached(confirmed, c.Rows.End):
+		c.Unconfirmed = int64(c.Rows.End - confirmed)
+	}
+	return active, nil
+}
+
+// peek reads the pending events from the slot, and confirms nothing.
+func (c *Comparison) peek(ctx context.Context) error {
+	database, err := c.DatabaseFor(ctx)
+	if err != nil {
+		return err
+	}
+	decoder := outbox.NewDecoder(c.Slot.Tables, c.Slot.Layout)
+	for _, t := range c.State.Tables {
+		decoder.Know(t.OID, t.Name)
+	}
+	decoder.Resolve(func(s outbox.Source) (outbox.Table, error) { return c.State.Parent(s.OID), nil })
+	cfg := replication.Config{Slot: c.Slot.Slot, Publication: c.Slot.Publication, Copy: c.State.MovedUnread(c.Slot)}
+	var read uint64
+	return replication.Peek(ctx, &database.Config, cfg, decoder, func(_ *replication.Session, m replication.Message, ev *outbox.Event) bool {
+		if m.Kind == replication.Event {
+			c.backlog.Add(proof{
+				Key: stream.KeyOf(ev.ID), Evidence: verdict.Evidence{Source: verdict.Backlog, Says: verdict.Pending, Committed: ev.CommitTime.UnixMicro()},
+			})
+			read++
+			c.Progress.Count("reading the pending events from the slot", read, 0)
+		}
+		return !slot.Reached(max(m.EndLSN, m.WALEnd), c.Rows.End)
+	})
+}

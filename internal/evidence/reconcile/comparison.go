@@ -1,0 +1,236 @@
+package reconcile
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go"
+
+	"github.com/relay/relay/internal/evidence/extsort"
+	"github.com/relay/relay/internal/evidence/ledger"
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
+)
+
+// Options say how a comparison goes about its work.
+type Options struct {
+	servers.Config
+
+	Wait     time.Duration        // for the slot to confirm the end of the WAL
+	Passed   func() pglogrepl.LSN // what the leader would confirm without its delay; may be nil
+	Peek     bool                 // read the pending events from a slot that stays idle, which can keep relays from taking it meanwhile
+	NoLeader bool                 // do not wait for a standby before that
+	// Replacing is set while the slot is being replaced. The rows are then those that its successor will not deliver.
+	Replacing *slot.Before
+
+	Gap   string // a gap that only the caller knows of
+	Prior Prior
+
+	SkipHidden bool // leave out tables under row level security, instead of failing
+	Background bool // fail rather than use more memory
+	Progress   rowset.Progress
+}
+
+// Prior is what the first comparison of a repair has found, and the later ones no longer can.
+type Prior struct {
+	NeverServed bool   // no relay had served the tables
+	RolledBack  uint64 // events that were logged as rolled back
+}
+
+// Comparison collects the evidence for a selection, and can read further rows and messages while it lasts. It belongs to one
+// goroutine.
+type Comparison struct {
+	Options
+	Evidence
+	// RolledBack counts the events that this comparison, or a prior one, has logged as rolled back. Record notes it for status.
+	RolledBack uint64
+
+	nc     *nats.Conn
+	ledger ledger.Ledger // outside the snapshot of the rows
+	needed []ledger.Need // for each segment; see Record
+}
+
+// Run collects the evidence, and calls do for the verdicts. nc may be nil: then only the ledger and the slot count.
+// conn keeps the settings for reading rows, among them row_security = off.
+func Run(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, s Selection, o Options, do func(context.Context, *Comparison) error) error {
+	c := &Comparison{Options: o, RolledBack: o.Prior.RolledBack, nc: nc, ledger: ledger.Ledger{Conn: conn, Slot: o.Slot.Slot}}
+	c.Evidence = Evidence{
+		Selection: s, NeverServed: o.Prior.NeverServed, progress: o.Progress,
+		backlog: extsort.New(byKey, o.Background), proofs: extsort.New(byKey, o.Background),
+	}
+	defer c.backlog.Close()
+	defer c.proofs.Close()
+	tables, err := c.inspect(ctx, conn)
+	if err != nil {
+		return err
+	}
+	query := s.rows
+	query.Background, query.Progress = o.Background, o.Progress
+	if o.Replacing != nil {
+		query.Snapshot = o.Replacing.Snapshot
+	}
+	err = rowset.Read(ctx, o.Config, conn, tables, query, func(ctx context.Context, rows *rowset.Set) error {
+		c.Rows = rows
+		if err := c.catchUp(ctx); err != nil {
+			return err
+		}
+		if err := c.gather(ctx); err != nil {
+			return err
+		}
+		return do(ctx, c)
+	})
+	if wider, is := errors.AsType[*widerError](err); is {
+		return Run(ctx, conn, nc, wider.Selection, o, do)
+	}
+	return err
+}
+
+// inspect notes the state of both servers before the rows are read, and returns the tables to read.
+func (c *Comparison) inspect(ctx context.Context, conn *pgx.Conn) (tables []rowset.Table, err error) {
+	if err := rowset.Prepare(ctx, conn); err != nil {
+		return nil, err
+	}
+	var catalog slot.State
+	if c.Replacing != nil {
+		catalog, c.SlotGone = *c.Replacing.State, true
+	} else if catalog, err = slot.Inspect(ctx, conn, c.Slot); err != nil {
+		return nil, err
+	}
+	c.State = servers.WithoutStream(catalog)
+	c.begin, c.recorded = c.State.Begin(c.Slot)
+	if tables, err = c.findTables(ctx, conn); err != nil {
+		return nil, err
+	}
+	newest, err := c.ledger.Newest(ctx)
+	if optional(err) != nil {
+		return nil, err
+	}
+	err = c.observe(ctx)
+	c.hadChunks, c.before = newest != 0, c.Observed
+	return tables, err
+}
+
+func (c *Comparison) findTables(ctx context.Context, conn *pgx.Conn) (tables []rowset.Table, err error) {
+	if tables, c.Skipped, err = rowset.Readable(ctx, conn, c.Slot, c.State.State); err != nil {
+		return nil, err
+	}
+	if err := rowset.Hidden(c.Skipped); err != nil && !c.SkipHidden {
+		return nil, err
+	}
+	for _, extra := range c.Selection.extra {
+		if i := slices.IndexFunc(tables, func(t rowset.Table) bool { return t.Table == extra.Table }); i >= 0 {
+			extra.Joined = tables[i].Joined
+		}
+		tables = append(tables, extra)
+	}
+	if c.Selection.ReadsStream() {
+		c.Skipped = append(c.Skipped, rowset.Unpublished(ctx, conn, c.Slot, c.State.State, tables)...)
+	}
+	return tables, nil
+}
+
+// Observe inspects the stream.
+func Observe(ctx context.Context, nc *nats.Conn, cfg servers.Config) (ledger.Observation, error) {
+	s, err := stream.Inspect(ctx, nc, cfg.NATS.JSDomain, cfg.Stream)
+	return ledger.Observation{State: s, At: time.Now(), MaxPayload: nc.MaxPayload()}, err
+}
+
+func (c *Comparison) observe(ctx context.Context) (err error) {
+	if c.nc == nil {
+		return nil
+	}
+	if c.Observed, err = Observe(ctx, c.nc, c.Config); err != nil {
+		return err
+	}
+	if !c.before.At.IsZero() && !c.before.Created.Equal(c.Observed.Created) {
+		return fmt.Errorf("stream %s was recreated during the comparison: try again", c.Stream)
+	}
+	return nil
+}
+
+// Complete reports whether every row that the slot is responsible for was selected.
+func (c *Comparison) Complete() bool {
+	for _, s := range c.Skipped {
+		if s.Served {
+			return false
+		}
+	}
+	return c.Selection.AllRows() && len(c.State.JudgeServed(c.Slot)) == 0
+}
+
+// gather reads the evidence. For a few rows it first looks where their times suggest, which costs what the selection does.
+// Time only guides that search: unless it settles every row, the whole ledger is read.
+func (c *Comparison) gather(ctx context.Context) error {
+	if s := &c.Selection; !s.exhaustive() && !s.ReadsStream() && !s.wholeLedger {
+		if err := c.read(ctx, true); err != nil || c.Selection.glance {
+			return err
+		}
+		if enough, err := c.firstLookSuffices(ctx); enough || err != nil {
+			return err
+		}
+	}
+	return c.read(ctx, false)
+}
+
+// read takes one look at ledger and stream.
+func (c *Comparison) read(ctx context.Context, first bool) error {
+	c.proofs.Close()
+	c.look = look{firstLook: first}
+	backlog := c.backlog.Sorted()
+	for backlog.Peek() != nil {
+		c.add(backlog.Pop())
+	}
+	if err := cmp.Or(backlog.Err(), c.readLedger(ctx)); err != nil {
+		return err
+	}
+	if err := c.checkSelection(); err != nil {
+		return err
+	}
+	if err := c.readStream(ctx); err != nil {
+		return err
+	}
+	if c.Selection.Windowed() {
+		if err := c.completeWindow(ctx); err != nil {
+			return err
+		}
+	}
+	return c.conclude(ctx)
+}
+
+// checkSelection returns a wider selection as an error if the ledger no longer supports what the audit has stored.
+func (e *Evidence) checkSelection() error {
+	switch s := &e.Selection; {
+	case s.Windowed():
+		return e.checkWindow()
+	case s.BeyondHorizon() && !e.supports(s.horizon):
+		return &widerError{unverified(nil, s.obstacle)}
+	}
+	return nil
+}
+
+// conclude derives the facts that hold for all rows.
+func (c *Comparison) conclude(ctx context.Context) error {
+	c.NeverServed = c.NeverServed || c.traces().NeverServed()
+	if err := c.inspectSlotRule(ctx); err != nil {
+		return err
+	}
+	if err := c.collectHistory(ctx); err != nil {
+		return err
+	}
+	if c.count > 0 {
+		c.noForks = c.readForks(ctx)
+		if err := c.join(ctx, c.survey); err != nil {
+			return err
+		}
+	}
+	c.past = c.pastOf()
+	return nil
+}

@@ -1,0 +1,98 @@
+package reconcile
+
+import (
+	"errors"
+
+	"github.com/relay/relay/internal/evidence/verdict"
+)
+
+// This file translates what a comparison has read into the facts of package verdict. It decides nothing.
+
+// pastOf returns the facts that hold for all rows.
+func (e *Evidence) pastOf() verdict.Past {
+	h := &e.header
+	return verdict.Past{
+		Hole:          e.hole,
+		Forgetful:     e.forgetful(),
+		Unrecorded:    verdict.PredatesReceipts(e.hole, h.UnrecordedThrough, h.Inherited),
+		Disturbed:     e.disturbed(),
+		FalseBaseline: !e.firstOwn.IsZero() && e.firstOwn.Before(h.Since),
+		NeverServed:   e.NeverServed,
+		SlotGone:      e.SlotGone,
+		Slot:          e.slotFacts(),
+		Fork:          e.history.Fork(),
+	}
+}
+
+// forgetful reports whether the stream may have removed messages by itself, or cannot be read.
+func (e *Evidence) forgetful() bool {
+	return e.Unreadable != nil || e.header.History(e.streamID()).Limited
+}
+
+func (c *Comparison) traces() verdict.Traces {
+	return verdict.Traces{
+		WholeStream: c.Selection.wholeStream() && c.Unreadable == nil, Messages: c.count > 0, OwnMessage: !c.firstOwn.IsZero(),
+		Ledger: c.hadChunks || !c.header.Inherited, Slot: c.State.Slot != nil || c.State.Served(c.Slot), Publication: c.State.Publication != nil,
+	}
+}
+
+// disturbed reports whether a restore or a promotion cannot be ruled out. Either takes the slot away, or breaks its continuity.
+// So do some harmless changes, which then only make the rules compare more content.
+func (e *Evidence) disturbed() bool { return e.SlotGone || e.broken != "" }
+
+func (e *Evidence) rowFacts(g *group) verdict.Row {
+	r, t := g.row, &e.Rows.Tables[g.row.Source]
+	_, parked := e.parked[r.Key]
+	return verdict.Row{
+		Created: r.Created, Stamp: uint32(r.Stamp), UUID: r.UUID, Shared: g.shared, Parked: parked,
+		ParkedAsReused: parked && e.reused[r.Key],
+		RandomID:       e.Rows.RandomID(r),
+		Unrepeatable:   e.Rows.Unique && e.Rows.RandomID(r),
+		Unconfirmed:    e.Late && !e.Rows.Older(r.Xmin, e.passed),
+		BeforeBaseline: !t.Zoneless && r.Created < e.header.Since.UnixMicro(),
+		Forgotten:      e.header.HasForgotten(r.Created),
+		Table: verdict.Table{
+			Baseline: e.hasBaseline[r.Source], Served: t.Served, Published: t.Catalog.Published, Undated: t.Created == "", Zoneless: t.Zoneless,
+		},
+		Age: verdict.Age{
+			BeforeJoin: e.Rows.Older(r.Xmin, t.Joined), AfterJoin: e.Rows.Older(t.Joined, r.Xmin),
+			AfterHoles: e.afterHoles != 0 && e.Rows.Older(e.afterHoles, r.Xmin),
+		},
+	}
+}
+
+// evidenceOf appends the evidence of a group to all, in the order of its proofs.
+func (e *Evidence) evidenceOf(g *group, all []verdict.Evidence) []verdict.Evidence {
+	for i := range g.proofs {
+		p := &g.proofs[i]
+		piece := p.Evidence
+		piece.Current, piece.Late = p.stream() == e.streamID(), e.Selection.rows.Namesakes && piece.Committed > e.Rows.Now.UnixMicro()
+		switch piece.Source {
+		case verdict.Receipt:
+			piece.Says = e.whereabouts(p).Fate()
+			piece.Unproved = p.duplicate && piece.Current && piece.Sequence <= e.header.ForgottenThrough
+		case verdict.Message:
+			piece.Doubted = !piece.Foreign && e.transactionOf(g, p).Doubtful()
+		default:
+		}
+		all = append(all, piece)
+	}
+	verdict.Prepare(all, g.shared)
+	return all
+}
+
+func (e *Evidence) whereabouts(receipt *proof) verdict.Whereabouts {
+	history, sequence := e.header.History(receipt.stream()), receipt.Sequence
+	current, deleted := receipt.stream() == e.streamID(), history.Stream != e.streamID()
+	mayRemove := history.Limited || history.Stream == 0 // nothing is known of a stream that was never observed
+	unobserved := !current && mayRemove && sequence > history.LastSeq
+	return verdict.Whereabouts{
+		Lost:        history.Lost(receipt.Chunk, sequence),
+		Unseen:      errors.Is(e.Unreadable, errNoConnection),
+		BeyondEnd:   current && sequence > e.Observed.LastSeq,
+		Unread:      current && sequence > e.Observed.Head() && !e.scanned.Has(sequence),
+		Undecidable: deleted && history.FirstSeq <= sequence && sequence <= history.ExpiredThrough,
+		Explained:   history.Expired(receipt.entry()),
+		Doubtful:    sequence <= history.DoubtfulThrough || unobserved,
+	}
+}

@@ -1,0 +1,195 @@
+package reconcile
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/evidence/history"
+	"github.com/relay/relay/internal/evidence/ledger"
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/evidence/verdict"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
+)
+
+// This file collects the facts for package history, and watches the stream where that asks for it.
+
+// HistoryFacts returns what an inspection of PostgreSQL shows about the database's past.
+func HistoryFacts(s slot.State, cfg slot.Config) history.Facts {
+	begin, recorded := s.Begin(cfg)
+	f := history.Facts{
+		Server: history.Server{System: s.SystemID, Timeline: s.Timeline, Started: s.Started.UnixMicro()},
+		Slot: history.Slot{
+			Recorded: recorded, Began: begin.At.UnixMicro(), Timeline: begin.Timeline, LedOn: begin.Promotion.Timeline,
+			ServedSince: s.ServedSince(cfg).UnixMicro(),
+		},
+	}
+	if s.RecoveredLSN != nil {
+		f.Server.Recovered = *s.RecoveredLSN
+	}
+	if s.ReplayedAt != nil {
+		f.Server.Replayed = s.ReplayedAt.UnixMicro()
+	}
+	if s.Slot != nil {
+		f.Slot.Exists, f.Slot.Active = true, s.Slot.Active
+	}
+	return f
+}
+
+// collectHistory collects the facts on which the verdicts depend.
+func (c *Comparison) collectHistory(ctx context.Context) error {
+	c.history = HistoryFacts(c.State.State, c.Slot)
+	c.history.Now, c.history.Slot.Gone = c.Rows.Now.UnixMicro(), c.SlotGone
+	if !c.SlotGone || c.hole == 0 || !c.forgetful() {
+		return nil
+	}
+	last, err := c.lastReceipt(ctx)
+	c.LastKey, c.history.Holes = last.Key, history.Holes{
+		First: c.firstHole, Last: c.hole, Count: c.holeCount, End: c.holesEnd,
+		LastReceipt:  history.Receipt{Sequence: last.Sequence, Committed: last.Committed},
+		Recording:    c.NoLedger == nil && c.header.UnrecordedThrough == 0 && !c.losses.Stale,
+		AfterHorizon: c.Selection.BeyondHorizon(), Shared: c.Observed.Shared(c.Subject.String()),
+	}
+	return err
+}
+
+// Doubts returns what is known about the holes of a lost slot. The caller adds the verdicts.
+func (e *Evidence) Doubts() verdict.Doubts {
+	return verdict.Doubts{
+		Holes: e.history.Holes.Count, Recent: e.history.RecentHoles(), Forked: e.past.Fork.At != 0,
+		RepeatableIDs: e.LastKey != stream.Key{} && !rowset.IsRandom(e.LastKey),
+	}
+}
+
+// Inquiry is what a repair adds to the facts, from its verdicts and its journal.
+type Inquiry struct {
+	Doubts verdict.Doubts
+	// Reissued counts the messages without a receipt whose ids belong to other rows now, and ReissuedIn has their sequences.
+	Reissued   uint64
+	ReissuedIn ledger.Range
+	Repairing  bool          // see [history.Facts]
+	Watch      time.Duration // for which the stream may be watched for a second primary
+}
+
+// History is the database's past, with the messages that it lacks.
+type History struct {
+	history.History
+	First     uint64 // the sequence of the first of the named events
+	NumericID bool   // the newest has an id that a sequence can issue again
+
+	sequences []uint64 // the first mostNamed
+}
+
+// History assesses the database's past. Only a comparison that is complete, or begins at a horizon, can name events.
+func (c *Comparison) History(ctx context.Context, in Inquiry) (h History, err error) {
+	f := c.history
+	f.Repairing, f.Holes.RowsInDoubt, f.Holes.BeforeFork = in.Repairing, in.Doubts.AtHole+in.Doubts.AfterFork > 0, in.Doubts.BeforeFork
+	if c.count > 0 && (c.Complete() || c.Selection.BeyondHorizon()) {
+		if f.Strays, err = c.findStrays(ctx, in, &h); err != nil {
+			return h, err
+		}
+	}
+	if f.Strays.LastCommit != 0 || f.Holes.Last != 0 {
+		// The WAL writer starts at the end of recovery.
+		err := c.ledger.Conn.QueryRow(ctx, `SELECT coalesce((SELECT (extract(epoch FROM backend_start) * 1000000)::bigint
+			FROM pg_stat_activity WHERE backend_type = 'walwriter'), 0)`, pgx.QueryExecModeExec).Scan(&f.Server.Writable)
+		if err != nil {
+			return h, err
+		}
+	}
+	h.History = history.Assess(f)
+	if !h.SecondPrimary && h.WatchEvents {
+		if h.SecondPrimary, err = c.eventArrives(ctx, in.Watch); err != nil {
+			return h, err
+		}
+	}
+	if !h.SecondPrimary && h.WatchSequence {
+		h.SecondPrimary, err = c.streamGrows(ctx, in.Watch)
+	}
+	return h, err
+}
+
+// findStrays goes through the slot's messages and receipts, and notes in h which messages are strays.
+func (c *Comparison) findStrays(ctx context.Context, in Inquiry, h *History) (s history.Strays, err error) {
+	var last uint64
+	ofAnotherHistory := func(p proof) {
+		s.FirstCommit = min(cmp.Or(s.FirstCommit, p.Committed), p.Committed)
+		if p.Committed >= s.LastCommit {
+			s.LastCommit, last = p.Committed, p.Sequence
+		}
+	}
+	err = c.join(ctx, func(g group) error {
+		for _, p := range g.proofs {
+			switch {
+			case g.further, p.Source != verdict.Receipt && !p.ofLineage:
+			case c.needsNoReceipt(p.Sequence):
+				s.LastKnown = max(s.LastKnown, p.Committed)
+			case c.outcomeOf(&g, &p) != verdict.Committed:
+				s.Events++
+				at, _ := slices.BinarySearch(h.sequences, p.Sequence)
+				h.sequences = slices.Insert(h.sequences, at, p.Sequence)[:min(s.Events, mostNamed)]
+				ofAnotherHistory(p)
+			case in.ReissuedIn.Has(p.Sequence) && c.hadChunks: // without any receipt, they may be this server's own
+				ofAnotherHistory(p)
+			default:
+				s.LastKnown = max(s.LastKnown, p.Committed)
+			}
+		}
+		return nil
+	})
+	if err != nil || last == 0 {
+		return s, err
+	}
+	if s.Events > 0 {
+		h.First = in.ReissuedIn.With(h.sequences[0]).First
+	}
+	newest, err := c.Reader().At(ctx, last)
+	if err != nil && !errors.Is(err, stream.ErrNoMessage) {
+		return s, err
+	}
+	_, noNumber := strconv.ParseInt(newest.EventID, 10, 64)
+	h.NumericID, s.SameCluster, s.Reissued = noNumber == nil, newest.Origin.System == c.State.SystemID, in.Reissued
+	// Retention leaves messages without rows only from the start of the stream, and at sequences that the ledger accounts for.
+	recording := c.header.UnrecordedThrough == 0 && len(c.baselines) > 0
+	s.Unpruned = c.pruning.AmongRows(last) || recording && !c.needsNoReceipt(last)
+	return s, nil
+}
+
+// eventArrives reports whether an event of the slot arrives that was committed after this server was seen without the slot.
+func (c *Comparison) eventArrives(ctx context.Context, watch time.Duration) (bool, error) {
+	for began := time.Now(); ; {
+		m, err := c.lastOfLineage(ctx)
+		if err != nil {
+			return false, err
+		}
+		if arrived := m.CommittedAt.After(c.State.At); arrived || time.Since(began) > watch {
+			return arrived, nil
+		}
+		if err := servers.Pause(ctx, pollEvery); err != nil {
+			return false, err
+		}
+	}
+}
+
+// streamGrows counts only the second half of the time, since the last events of a former primary can still be on their way.
+func (c *Comparison) streamGrows(ctx context.Context, watch time.Duration) (bool, error) {
+	var seen [2]uint64
+	for i := range seen {
+		if err := servers.Pause(ctx, watch/2); err != nil {
+			return false, err
+		}
+		o, err := Observe(ctx, c.nc, c.Config)
+		if err != nil {
+			return false, err
+		}
+		seen[i] = o.LastSeq
+	}
+	return seen[1] > seen[0], nil
+}

@@ -1,0 +1,75 @@
+package reconcile
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/evidence/verdict"
+	"github.com/relay/relay/stream"
+)
+
+// group is a row and the evidence about its id.
+type group struct {
+	row     *rowset.Row // nil for evidence without a row
+	proofs  []proof
+	shared  bool // other rows have the id
+	further bool // one of them came before
+}
+
+// mostProofs bounds the evidence about one id. The newest is kept.
+const mostProofs = 1024
+
+// join merges rows and evidence. A group is valid during the call.
+func (e *Evidence) join(ctx context.Context, visit func(group) error) error {
+	rows, proofs := e.Rows.Sorted(), e.proofs.Sorted()
+	var g group
+	var row rowset.Row
+	for done := uint64(0); ctx.Err() == nil; {
+		r, p := rows.Peek(), proofs.Peek()
+		if r == nil && p == nil {
+			break
+		}
+		if r != nil && r.Namesake { // no selected row came before it
+			rows.Pop()
+			continue
+		}
+		var key stream.Key
+		if r != nil && (p == nil || bytes.Compare(r.Key[:], p.Key[:]) <= 0) {
+			key = r.Key
+		} else {
+			key = p.Key
+		}
+		for g = (group{proofs: g.proofs[:0]}); p != nil && p.Key == key; p = proofs.Peek() {
+			g.proofs = append(g.proofs[len(g.proofs)/mostProofs:], proofs.Pop())
+		}
+		if err := cmp.Or(rows.Err(), proofs.Err()); err != nil {
+			return err
+		}
+		for first := true; first || r != nil && r.Key == key; first = false {
+			if r != nil && r.Key == key {
+				row, r = rows.Pop(), rows.Peek()
+				g.row, g.further, g.shared = &row, !first, !first || r != nil && r.Key == key
+				done++
+				e.progress.Count("comparing", done, e.Rows.Len())
+			}
+			if err := visit(g); err != nil {
+				return err
+			}
+		}
+	}
+	return cmp.Or(rows.Err(), proofs.Err(), ctx.Err())
+}
+
+func (g *group) has(source verdict.Source) bool {
+	return slices.ContainsFunc(g.proofs, func(p proof) bool { return p.Source == source })
+}
+
+// hasReceiptAt reports whether the ledger has a receipt for the sequence of a message.
+func (g *group) hasReceiptAt(message *proof) bool {
+	return slices.ContainsFunc(g.proofs, func(p proof) bool {
+		return p.Source == verdict.Receipt && p.Stream == message.Stream && p.Sequence == message.Sequence
+	})
+}

@@ -1,0 +1,127 @@
+package reconcile
+
+import (
+	"context"
+	"errors"
+	"math"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/evidence/ledger"
+	"github.com/relay/relay/internal/evidence/verdict"
+	"github.com/relay/relay/internal/postgres/state"
+	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
+)
+
+// pruned is the last message whose row relay's retention has released for deletion.
+type pruned struct {
+	Stream   ledger.StreamID `json:"stream"`
+	Sequence uint64          `json:"sequence"`
+}
+
+func prunedSection() state.Section[pruned] { return state.Section[pruned]{Name: "pruned", Version: 1} }
+
+// NotePruned records that retention is about to delete the row of the message at a sequence, the highest of its pass.
+// Otherwise an outbox that retention has emptied would look like one whose rows are deleted at once.
+func (c *Comparison) NotePruned(ctx context.Context, sequence uint64) error {
+	if sequence == 0 || c.NoLedger != nil {
+		return nil
+	}
+	return optional(prunedSection().Update(ctx, c.ledger.Conn, c.Slot.Slot, func(r *state.Record[pruned]) error {
+		if r.Value.Stream != c.streamID() || r.Value.Sequence < sequence {
+			r.Value = pruned{c.streamID(), sequence}
+		}
+		return nil
+	}))
+}
+
+// delivered is an event that the slot or a repair has stored.
+type delivered struct {
+	sequence  uint64 // 0 if there is none
+	key       stream.Key
+	id        string // empty if its message is gone
+	committed time.Time
+}
+
+// KeepsRows collects the evidence about whether the tables keep their rows, apart from that about a gap. It also returns the
+// commit time of the last delivered event, zero if that is not known.
+func (c *Comparison) KeepsRows(ctx context.Context) (rows verdict.KeptRows, lastCommit time.Time, err error) {
+	last, err := c.lastDelivered(ctx)
+	if err != nil {
+		return rows, lastCommit, err
+	}
+	rows.Named = last.sequence != 0
+	if rows.Named {
+		if rows.LastKept, err = c.Rows.HasRow(ctx, c.ledger.Conn, last.id, last.key); err != nil {
+			return rows, lastCommit, err
+		}
+	} else {
+		last.sequence = c.Observed.LastSeq
+		rows.Fewer = c.Rows.Len() < c.Observed.LastSeq-c.Observed.Messages
+	}
+	if rows.LastKept && c.SlotGone && !c.State.Outage(c.Slot).Gap { // no further evidence changes the verdict
+		return rows, last.committed, nil
+	}
+	if c.NoLedger == nil {
+		r, err := prunedSection().Load(ctx, c.ledger.Conn, c.Slot.Slot)
+		if optional(err) != nil {
+			return rows, lastCommit, err
+		}
+		rows.Prunes, rows.LastPruned = r.Found, r.Found && r.Value.Stream == c.streamID() && r.Value.Sequence >= last.sequence
+	}
+	rows.Deletions, err = c.Rows.Deletions(ctx)
+	return rows, last.committed, err
+}
+
+// lastDelivered prefers the ledger to the stream: after a failover, the stream's last event may have been rolled back.
+func (c *Comparison) lastDelivered(ctx context.Context) (delivered, error) {
+	var m stream.Message
+	receipt, err := c.lastReceipt(ctx)
+	if err != nil {
+		return delivered{}, err
+	}
+	switch {
+	case c.Unreadable != nil:
+	case receipt.Sequence == 0:
+		m, err = c.lastOfLineage(ctx)
+		newest := proof{Evidence: verdict.Evidence{Sequence: m.Sequence, Committed: m.CommittedAt.UnixMicro()}}
+		if c.outcomeOf(&group{}, &newest) == verdict.RolledBack { // its row is gone for that reason
+			m = stream.Message{}
+		}
+	default:
+		if m, err = c.Reader().At(ctx, receipt.Sequence); errors.Is(err, stream.ErrNoMessage) {
+			err = nil
+		}
+	}
+	key := stream.KeyOf(m.EventID)
+	switch {
+	case m.Sequence != 0 && (receipt.Sequence == 0 || receipt.Key == key):
+		return delivered{m.Sequence, key, m.EventID, m.CommittedAt}, err
+	case receipt.Repair: // it has the time of the repair, which can have left out events from before that
+		return delivered{sequence: receipt.Sequence, key: receipt.Key}, err
+	case receipt.Sequence != 0:
+		return delivered{sequence: receipt.Sequence, key: receipt.Key, committed: time.UnixMicro(receipt.Committed)}, err
+	}
+	return delivered{}, err
+}
+
+// LastCommit returns the commit time of the last event that the slot has stored in a stream, zero if no receipt tells it.
+func LastCommit(ctx context.Context, conn *pgx.Conn, cfg slot.Config, of slot.Stream) (time.Time, error) {
+	l := ledger.Ledger{Conn: conn, Slot: cfg.Slot}
+	h, err := l.Header(ctx, false)
+	if err != nil {
+		return time.Time{}, err
+	}
+	index, err := l.Index(ctx)
+	if err != nil {
+		return time.Time{}, err
+	}
+	receipts := ledger.Receipts{Ledger: l, Index: index, History: h.History(ledger.IDOf(of.Created))}
+	last, err := receipts.Last(ctx, ledger.Range{First: 1, Last: math.MaxInt64})
+	if err != nil || last.Sequence == 0 || last.Repair { // a repair's receipt has the time of the repair
+		return time.Time{}, err
+	}
+	return time.UnixMicro(last.Committed), nil
+}

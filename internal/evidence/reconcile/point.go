@@ -1,0 +1,85 @@
+package reconcile
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/evidence/ledger"
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/postgres/state"
+)
+
+// Point is where the short path of an automatic repair begins to compare. A clean sweep establishes it, and each pass of the
+// audit moves it on.
+//
+// Its time only selects rows, and a sweep must follow for the others. The rest is evidence, and stands in for the part of the
+// ledger that the repair does not read.
+type Point struct {
+	At         time.Time     `json:"at"`            // the audit's oldest open moment; the slot has passed it
+	Backdating time.Duration `json:"backdating_ns"` // the longest recent time from a created_at to its commit
+	Relations  []uint32      `json:"relations"`     // the tables and partitions
+
+	Stream    ledger.StreamID `json:"stream"`
+	Sequence  uint64          `json:"sequence"`  // the ledger accounts for every sequence up to here
+	LastLoss  int64           `json:"last_loss"` // see lastLoss
+	Baselines []string        `json:"baselines"` // the tables whose pre-existing rows it lists
+}
+
+// Point returns what a comparison that has read the whole ledger shows of a point. The audit adds the rest.
+func (e *Evidence) Point() Point {
+	return Point{
+		Stream: e.streamID(), Sequence: e.AccountedAfter(0), LastLoss: lastLoss(e.header.History(e.streamID())),
+		Baselines: slices.Compact(slices.Sorted(slices.Values(e.baselines))),
+	}
+}
+
+// lastLoss changes whenever the stream is found to have lost messages, even if a repair has made up for them since.
+func lastLoss(h ledger.StreamHistory) (chunk int64) {
+	for _, loss := range h.Losses {
+		chunk = max(chunk, loss.Chunk)
+	}
+	return chunk
+}
+
+// Describes reports whether the stream still has the history that the point knows.
+func (p *Point) Describes(o ledger.Observation, h *ledger.Header) bool {
+	sameStream := p.Stream == ledger.IDOf(o.Created) && p.Sequence <= o.LastSeq
+	return sameStream && !h.Unrepaired && p.LastLoss == lastLoss(h.History(p.Stream))
+}
+
+// Lacks reports whether a table or a partition with rows has joined since the point.
+func (p *Point) Lacks(heaps []rowset.Heap) bool {
+	return slices.ContainsFunc(heaps, func(h rowset.Heap) bool { return h.Blocks > 0 && !slices.Contains(p.Relations, h.OID) })
+}
+
+// chunks returns the part of the ledger that rows of some times need, and the sequence up to which the point vouches for the rest.
+// That ends in a segment that is read, so a ledger that has lost its newer chunks shows holes.
+func (p *Point) chunks(x ledger.Index, rows ledger.Span) (wanted []ledger.IDs, vouched uint64) {
+	needed := func(s *ledger.Segment) bool {
+		followsPoint := s.Stream == p.Stream && s.Last > p.Sequence
+		return followsPoint || s.Undated || s.Created.Overlaps(rows, 0)
+	}
+	anchor := 0
+	for i := range x {
+		if s := &x[i]; s.Stream == p.Stream && !s.Empty() && !needed(s) {
+			anchor, vouched = i, max(vouched, s.Last)
+		}
+	}
+	return x[:anchor].Select(needed), vouched
+}
+
+// SavePoint moves the stored point, or withdraws it if p is nil. It does not bring back one that is withdrawn.
+func SavePoint(ctx context.Context, conn *pgx.Conn, slot string, p *Point) error {
+	return optional(horizonSection().Update(ctx, conn, slot, func(r *state.Record[*Horizon]) error {
+		switch {
+		case r.Restored:
+			r.Value = nil
+		case r.Value != nil && r.Value.Point != nil:
+			r.Value.Point = p
+		}
+		return nil
+	}))
+}

@@ -1,0 +1,185 @@
+package reconcile
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/relay/relay/internal/evidence/history"
+	"github.com/relay/relay/internal/evidence/ledger"
+	"github.com/relay/relay/internal/evidence/verdict"
+	"github.com/relay/relay/internal/postgres/state"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
+)
+
+func proofOf(c *ledger.Chunk, e *ledger.Entry) proof {
+	p := proof{Key: e.Key, duplicate: e.Duplicate, Evidence: verdict.Evidence{
+		Chunk: c.ID, Stream: int64(c.Stream), Sequence: e.Sequence, Committed: e.Committed, Content: e.Content, Stamp: uint32(e.Stamp),
+		Source: verdict.Note, Says: e.Kind.Says(), Repair: e.Repair,
+	}}
+	if e.Kind == ledger.Receipt {
+		p.Source = verdict.Receipt
+	}
+	return p
+}
+
+// readLedger reads what relay has recorded. A leader records before it confirms, so this follows catchUp.
+func (c *Comparison) readLedger(ctx context.Context) (err error) {
+	if err := c.readParked(ctx); err != nil {
+		return err
+	}
+	if err := c.observe(ctx); err != nil {
+		return err
+	}
+	c.bound = c.Observed.LastSeq
+	c.header, err = c.ledger.Header(ctx, c.State.HadLedger(c.Slot))
+	if c.index = c.Selection.index; err == nil && c.index == nil {
+		c.index, err = c.ledger.Index(ctx)
+	}
+	if err == nil && c.nc != nil {
+		c.losses, err = lossSearch{ledger: c.ledger, index: c.index}.run(ctx, c.nc, c.Config, &c.header)
+	}
+	if err == nil {
+		err = c.awaitReceipts(ctx)
+	}
+	if err == nil {
+		err = c.readChunks(ctx)
+	}
+	for _, t := range c.Rows.Tables {
+		c.hasBaseline = append(c.hasBaseline, slices.Contains(c.baselines, t.Table.String()))
+	}
+	if errors.Is(err, state.ErrUnavailable) {
+		c.NoLedger, err = err, nil
+	}
+	return err
+}
+
+func (c *Comparison) readParked(ctx context.Context) error {
+	c.parked, c.reused = map[stream.Key]string{}, map[stream.Key]bool{}
+	if c.State.Publication == nil {
+		return nil
+	}
+	mark := c.State.Publication.Mark()
+	if !c.SlotGone { // a leader may have parked more since
+		var err error
+		if mark, err = slot.ReadMark(ctx, c.ledger.Conn, c.Slot); err != nil {
+			return fmt.Errorf("list the parked events: %w", err)
+		}
+	}
+	for _, id := range mark.Parked {
+		c.parked[stream.KeyOf(id)] = id
+	}
+	for _, id := range mark.Reused {
+		c.reused[stream.KeyOf(id)] = true
+	}
+	return nil
+}
+
+// lastReceipt returns the receipt with the highest sequence that the comparison knows of.
+func (c *Comparison) lastReceipt(ctx context.Context) (ledger.Entry, error) {
+	if seen := c.losses.last; c.SlotGone && len(c.losses.Losses) == 0 && (ledger.Range{First: 1, Last: c.bound}).Has(seen.Sequence) {
+		c.receipt = cmp.Or(c.receipt, &seen)
+	}
+	if c.receipt == nil && c.NoLedger == nil {
+		receipts := ledger.Receipts{Ledger: c.ledger, Index: c.index, History: c.header.History(c.streamID())}
+		found, err := receipts.Last(ctx, ledger.Range{First: 1, Last: c.bound})
+		if err != nil {
+			return ledger.Entry{}, err
+		}
+		c.receipt = &found.Entry
+	}
+	return *cmp.Or(c.receipt, &ledger.Entry{}), nil
+}
+
+// awaitReceipts gives a busy leader a moment for the newest messages. Consumed before their receipts are written, they
+// would turn missing rows into unknown ones. A first look needs no such care, since it only settles rows.
+func (c *Comparison) awaitReceipts(ctx context.Context) error {
+	limits := ledger.LimitsOf(c.Observed.State)
+	removesAtOnce := limits.Anywhere || limits.DiscardOld
+	recording := !c.SlotGone && c.header.UnrecordedThrough != ledger.Unrecorded
+	onlySettles := c.firstLook && c.Selection.after == nil
+	if !removesAtOnce || !recording || onlySettles {
+		return nil
+	}
+	for began := time.Now(); time.Since(began) < time.Second; {
+		through, err := c.ledger.AccountedThrough(ctx, c.index, c.streamID())
+		if err != nil || through >= c.bound {
+			return err
+		}
+		if err := servers.Pause(ctx, pollEvery); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// wantedChunks returns the part of the ledger to read, newest first.
+func (e *Evidence) wantedChunks() []ledger.IDs {
+	if !e.firstLook {
+		return []ledger.IDs{ledger.Since(0)}
+	}
+	nearNamesakes := e.nearNamesakes()
+	return e.index.Select(func(s *ledger.Segment) bool {
+		if e.Selection.after != nil && s.Stream == e.streamID() && s.Last > *e.Selection.after {
+			return true
+		}
+		if s.Undated {
+			return e.Rows.Undated || s.Created.Overlaps(e.Rows.Created, history.ClockSkew.Microseconds())
+		}
+		return s.Created.Overlaps(e.Rows.Created, 0) || nearNamesakes(s.Created)
+	})
+}
+
+func (c *Comparison) readChunks(ctx context.Context) error {
+	var only *stream.Key
+	if c.Selection.id != "" {
+		only = new(stream.KeyOf(c.Selection.id))
+	}
+	var entries uint64
+	var acked ledger.Bitmap // in newer chunks
+	defer acked.AddTo(&c.accounted)
+	history := c.header.History(c.streamID())
+	visit := func(chunk *ledger.Chunk) error {
+		var valid ledger.Range
+		if chunk.Stream == c.streamID() {
+			valid = history.Accounts(chunk)
+		}
+		for e := range chunk.Entries() {
+			p := proofOf(chunk, &e)
+			if e.Kind == ledger.Receipt && valid.Has(e.Sequence) {
+				p.Repeated = acked.Has(e.Sequence)
+				if chunk.Acked {
+					acked.Add(e.Sequence)
+				}
+			}
+			c.add(p)
+			entries++
+			c.Progress.Count("reading the ledger", entries, 0)
+		}
+		if !chunk.Acked || chunk.Len() == 0 {
+			c.accounted.Add(valid)
+		}
+		if chunk.Baseline != "" {
+			c.baselines = append(c.baselines, chunk.Baseline)
+		}
+		return nil
+	}
+	wanted := c.wantedChunks()
+	if c.Selection.Windowed() {
+		point, vouched := c.Selection.horizon.Point, ledger.Range{First: 1}
+		wanted, vouched.Last = point.chunks(c.index, c.Rows.Created)
+		c.accounted.Add(vouched)
+		c.baselines = slices.Clone(point.Baselines)
+	}
+	for _, ids := range wanted {
+		if err := c.ledger.Read(ctx, ids, only, visit); err != nil {
+			return err
+		}
+	}
+	return nil
+}

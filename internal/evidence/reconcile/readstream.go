@@ -1,0 +1,195 @@
+package reconcile
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/relay/relay/internal/evidence/history"
+	"github.com/relay/relay/internal/evidence/ledger"
+	"github.com/relay/relay/internal/evidence/verdict"
+	"github.com/relay/relay/stream"
+)
+
+var errNoConnection = errors.New("there is no connection to NATS")
+
+// Reader returns a reader of the stream.
+func (c *Comparison) Reader() *stream.Reader {
+	return &stream.Reader{Conn: c.nc, Domain: c.NATS.JSDomain, Stream: c.Observed.State, Subjects: ">"}
+}
+
+// Unclaimed is what is at the sequences that the ledger does not account for, apart from the messages of other publishers.
+type Unclaimed struct {
+	Strays bool // a message of this slot
+	Holes  bool // a message is gone, or cannot be read
+}
+
+// Unclaimed reads the unaccounted sequences of a range.
+func (c *Comparison) Unclaimed(ctx context.Context, r ledger.Range) (u Unclaimed, err error) {
+	r = c.Unaccounted(r)
+	if r.Empty() {
+		return u, nil
+	}
+	next := r.First
+	goneBefore := func(sequence uint64) bool {
+		return !c.Unaccounted(ledger.Range{First: next, Last: sequence - 1}).Empty()
+	}
+	err = c.Reader().Scan(ctx, r.First, r.Last, func(m stream.Message) bool {
+		u.Strays = m.Of(c.Slot.Slot) && !c.accounted.Has(m.Sequence)
+		u.Holes = u.Holes || goneBefore(m.Sequence)
+		next = m.Sequence + 1
+		return !u.Strays
+	})
+	u.Holes = u.Holes || goneBefore(r.Last+1)
+	if errors.Is(err, stream.ErrNoPermission) {
+		return u, nil
+	}
+	return u, err
+}
+
+func (c *Comparison) readStream(ctx context.Context) error {
+	if c.nc == nil {
+		c.Unreadable, c.hole = errNoConnection, 1
+		return nil
+	}
+	if err := c.observe(ctx); err != nil {
+		return err
+	}
+	c.header.Observe(c.Observed)
+	c.noteAbsent(1, c.Observed.Head())
+	err := c.scanNeeded(ctx)
+	if errors.Is(err, stream.ErrNoPermission) && c.count == 0 {
+		c.Unreadable, err = err, nil
+		c.noteAbsent(1, c.bound)
+	}
+	if err == nil {
+		err = c.observe(ctx) // explains the messages that expired during the scan
+	}
+	if err != nil {
+		return err
+	}
+	c.header.Observe(c.Observed)
+	return nil
+}
+
+func (c *Comparison) scanNeeded(ctx context.Context) error {
+	needed, err := c.wantedSequences(ctx)
+	if err != nil {
+		return err
+	}
+	for _, r := range needed {
+		if r = (ledger.Range{First: max(r.First, c.Observed.Head()+1), Last: min(r.Last, c.Observed.LastSeq)}); r.Empty() {
+			continue
+		}
+		if err := c.scan(ctx, r); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// wantedSequences returns the sequences to read.
+func (c *Comparison) wantedSequences(ctx context.Context) (needed ledger.Ranges, err error) {
+	all := ledger.Range{First: 1, Last: c.Observed.LastSeq}
+	if c.Selection.wholeStream() {
+		return ledger.Ranges{all}, nil
+	}
+	withReceipt, disputed := spread{}, spread{}
+	var d dossier
+	c.past = c.pastOf()
+	unproved := c.Selection.exhaustive() // Record accounts for every sequence
+	err = c.join(ctx, func(g group) error {
+		if g.row == nil {
+			return nil
+		}
+		c.fill(&d, g)
+		v, decided := c.judge(&d)
+		proved := decided && v.Kind.Settled() && v.Kind != verdict.Presumed
+		for _, p := range g.proofs {
+			if p.stream() != c.streamID() || p.Sequence == 0 {
+				continue
+			}
+			withReceipt.add(p.Sequence)
+			if !proved {
+				disputed.add(p.Sequence)
+			}
+		}
+		// A search for one event stops at its message, and at a row that the slot has not reached.
+		pending := decided && v.Kind == verdict.Pending
+		found := c.Selection.id != "" && (c.Selection.hint != 0 || pending)
+		unproved = unproved || !proved && !found
+		return nil
+	})
+	needed.Add(ledger.Range{First: c.Selection.hint, Last: c.Selection.hint})
+	disputed.addTo(&needed)
+	// Counting messages confirms the receipts, unless some were deleted from the middle.
+	if (c.Selection.depth >= receipted || c.Observed.Deleted() > 0) && !ledger.LimitsOf(c.Observed.State).Anywhere {
+		withReceipt.addTo(&needed)
+	}
+	switch {
+	case unproved && !c.firstLook:
+		needed.Add(c.accounted.Lacks(all))
+	case unproved && c.Selection.after != nil:
+		needed.Add(c.accounted.Lacks(ledger.Range{First: *c.Selection.after + 1, Last: all.Last}))
+	}
+	if err == nil && c.Selection.ReadsStream() {
+		all.First, err = c.Reader().Since(ctx, c.Selection.since.Add(-history.ClockSkew))
+		needed.Add(all)
+	}
+	return needed, err
+}
+
+func (c *Comparison) scan(ctx context.Context, r ledger.Range) error {
+	next, enough := r.First, false
+	err := c.Reader().Scan(ctx, r.First, r.Last, func(m stream.Message) bool {
+		if enough = c.Selection.most > 0 && c.count == c.Selection.most; enough {
+			return false
+		}
+		c.noteAbsent(next, m.Sequence-1)
+		next = m.Sequence + 1
+		c.take(m)
+		c.count++
+		c.Progress.Count("reading the stream", m.Sequence-r.First, r.Last+1-r.First)
+		return true
+	})
+	if enough {
+		return ErrMost
+	}
+	if err == nil {
+		c.noteAbsent(next, r.Last)
+		c.scanned.Add(r)
+	}
+	return err
+}
+
+func (e *Evidence) noteAbsent(first, last uint64) {
+	if r := e.accounted.Lacks(ledger.Range{First: first, Last: min(last, e.bound)}); !r.Empty() {
+		e.hole, e.holeCount = max(e.hole, r.Last), e.holeCount+r.Last+1-r.First
+		e.firstHole = min(cmp.Or(e.firstHole, r.First), r.First)
+	}
+}
+
+func (c *Comparison) take(m stream.Message) {
+	if m.EventID == "" {
+		return
+	}
+	p := proof{Key: stream.KeyOf(m.EventID), Evidence: verdict.Evidence{
+		Source: verdict.Message, Says: verdict.Stored, Stream: int64(c.streamID()), Sequence: m.Sequence,
+		Committed: cmp.Or(m.CommittedAt, m.StoredAt).UnixMicro(), Foreign: !m.Of(c.Slot.Slot),
+	}}
+	p.ofLineage = c.ofLineage(&m)
+	if m.Repaired { // its commit time may be no more than created_at
+		p.Committed, p.Repair = m.StoredAt.UnixMicro(), true
+	}
+	p.own = !p.Foreign && !m.Origin.Repair()
+	if p.own {
+		p.outOfOrder = c.follow(m)
+		if m.Origin.System == cmp.Or(c.State.SystemID, m.Origin.System) {
+			p.lsn = m.Position.CommitLSN
+		}
+		if c.firstOwn.IsZero() && !m.Repaired {
+			c.firstOwn = m.CommittedAt
+		}
+	}
+	c.add(p)
+}

@@ -1,0 +1,114 @@
+package reconcile
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"time"
+
+	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go"
+
+	"github.com/relay/relay/internal/evidence/history"
+	"github.com/relay/relay/internal/evidence/ledger"
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/postgres/state"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/slot"
+)
+
+// NewRecorder returns the recorder of a leader. If the role cannot read all rows it records nothing, since nothing could tell
+// when an entry may expire.
+func NewRecorder(cfg servers.Config) *ledger.Recorder {
+	return ledger.NewRecorder(cfg.Slot.Slot, cfg.DatabaseFor, func(ctx context.Context, conn *pgx.Conn, o ledger.Opening) (history.Era, error) {
+		s, err := slot.Inspect(ctx, conn, cfg.Slot)
+		if err != nil {
+			return history.Era{}, err
+		}
+		if _, skipped, err := rowset.Readable(ctx, conn, cfg.Slot, s); rowset.Unprivileged(cmp.Or(err, rowset.Hidden(skipped))) {
+			return history.Era{}, state.ErrUnavailable
+		}
+		if err := state.Ensure(ctx, conn, cfg.Slot.Publication); err != nil {
+			return history.Era{}, err
+		}
+		return open(ctx, ledger.Ledger{Conn: conn, Slot: cfg.Slot.Slot}, cfg, s, o, true)
+	})
+}
+
+// NewRecorder returns the recorder of a repair that follows from the comparison.
+func (c *Comparison) NewRecorder() *ledger.Recorder {
+	cfg, s, available := c.Config, c.State.State, c.NoLedger == nil && rowset.Hidden(c.Skipped) == nil
+	r := ledger.NewRecorder(cfg.Slot.Slot, cfg.DatabaseFor, func(ctx context.Context, conn *pgx.Conn, o ledger.Opening) (history.Era, error) {
+		if !available {
+			return history.Era{}, state.ErrUnavailable
+		}
+		return open(ctx, ledger.Ledger{Conn: conn, Slot: cfg.Slot.Slot}, cfg, s, o, false)
+	})
+	r.Repair = true
+	r.From(s.Timeline)
+	return r
+}
+
+// open prepares the ledger for a session's receipts. They would hide from every later check that the broker has gone back
+// to before the last session's, so it checks that first. A repair has done so in its comparison.
+func open(ctx context.Context, l ledger.Ledger, cfg servers.Config, s slot.State, o ledger.Opening, leader bool) (era history.Era, err error) {
+	id := ledger.IDOf(o.Stream.Created)
+	var seen StreamCheck
+	if leader {
+		begin, _ := s.Begin(cfg.Slot)
+		era = HistoryFacts(s, cfg.Slot).Server.Era(pglogrepl.LSN(begin.Start), int64(id))
+		if seen, err = lossesBefore(ctx, l, cfg, s, o); err != nil {
+			return era, err
+		}
+	}
+	err = Update(ctx, l, cfg.Slot, s, func(h *ledger.Header) error {
+		switch {
+		case len(seen.Losses) > 0:
+			seen.applyTo(h)
+		case h.History(id).Stream == 0 && !h.Stale: // else a newer observation exists or is needed
+			h.Observe(ledger.Observation{State: o.Stream, At: time.Now()})
+		}
+		if !leader {
+			return nil
+		}
+		if h.Era.Name != era.Name {
+			h.Era, h.Era.Through = era, math.MaxInt64
+		}
+		h.Era.Through = min(h.Era.Through, o.Stream.LastSeq) // a broker that has gone back issues its sequences again
+		era, h.UnrecordedThrough = h.Era, min(h.UnrecordedThrough, o.First-1)
+		return nil
+	})
+	return era, err
+}
+
+func lossesBefore(ctx context.Context, l ledger.Ledger, cfg servers.Config, s slot.State, o ledger.Opening) (seen StreamCheck, err error) {
+	h, err := l.Header(ctx, s.HadLedger(cfg.Slot))
+	if err != nil {
+		return seen, err
+	}
+	known := h.History(ledger.IDOf(o.Stream.Created))
+	index, err := l.Index(ctx)
+	if err != nil || known.Stream == 0 && !h.Stale { // the stream has no receipts yet
+		return seen, err
+	}
+	err = cfg.WithNATS(ctx, func(ctx context.Context, nc *nats.Conn) (err error) {
+		seen, err = lossSearch{ledger: l, index: index, opening: &o}.run(ctx, nc, cfg, &h)
+		return err
+	})
+	return seen, err
+}
+
+// Update changes the ledger, and notes its existence outside of it, so that its loss is not taken for an upgrade.
+func Update(ctx context.Context, l ledger.Ledger, cfg slot.Config, s slot.State, change func(*ledger.Header) error) error {
+	had := s.HadLedger(cfg)
+	_, recorded := s.Begin(cfg)
+	err := l.Update(ctx, had, func(h *ledger.Header) error {
+		h.Unmarked = h.Inherited && (h.Unmarked || !recorded)
+		return change(h)
+	})
+	if err == nil && !had && s.Publication != nil && s.Publication.MayComment {
+		err = slot.NoteLedger(ctx, l.Conn, cfg)
+	}
+	return err
+}

@@ -1,0 +1,122 @@
+package reconcile
+
+import (
+	"cmp"
+	"context"
+	"math"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/relay/relay/internal/evidence/ledger"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
+)
+
+// StreamCheck is what a look at the stream has added to its history.
+type StreamCheck struct {
+	Observed ledger.Observation
+	Before   ledger.StreamHistory
+	Stale    bool // see ledger.Header.Stale
+	Losses   []ledger.Loss
+
+	newest int64        // the ledger's newest chunk
+	last   ledger.Entry // the receipt with the highest sequence; zero if there is none, or if it was not looked up
+}
+
+// applyTo adds the observation and its losses to a header.
+func (w *StreamCheck) applyTo(h *ledger.Header) {
+	h.Observe(w.Observed)
+	for _, loss := range w.Losses {
+		h.Lose(loss)
+	}
+}
+
+// CheckStream checks that the stream still has the history that the receipts describe, and records what it has lost. It is the
+// leader's, and returns the new header. previous is its last result in this session, or else the zero value.
+func CheckStream(
+	ctx context.Context, l ledger.Ledger, x ledger.Index, nc *nats.Conn, cfg servers.Config, s slot.State, previous StreamCheck,
+) (w StreamCheck, h ledger.Header, err error) {
+	if h, err = l.Header(ctx, s.HadLedger(cfg.Slot)); err == nil {
+		w, err = lossSearch{ledger: l, index: x, previous: previous}.run(ctx, nc, cfg, &h)
+	}
+	if err != nil {
+		return w, h, err
+	}
+	err = Update(ctx, l, cfg.Slot, s, func(stored *ledger.Header) error {
+		w.applyTo(stored)
+		stored.UnrecordedThrough = min(stored.UnrecordedThrough, w.Observed.LastSeq)
+		h = *stored
+		return nil
+	})
+	return w, h, err
+}
+
+// lossSearch finds the receipts whose messages were purged, or lost with a part of the broker's store.
+type lossSearch struct {
+	ledger   ledger.Ledger
+	index    ledger.Index
+	opening  *ledger.Opening // what a publisher has stored and not recorded yet; may be nil
+	previous StreamCheck     // an earlier search whose result is stored; may be zero
+}
+
+// run observes the stream, and adds that and its losses to a header in memory.
+func (s lossSearch) run(ctx context.Context, nc *nats.Conn, cfg servers.Config, h *ledger.Header) (w StreamCheck, err error) {
+	// Each receipt that is examined must be older than the observation.
+	if w.newest, err = s.ledger.Newest(ctx); err != nil {
+		return w, err
+	}
+	if w.Observed, err = Observe(ctx, nc, cfg); err != nil {
+		return w, err
+	}
+	id := ledger.IDOf(w.Observed.Created)
+	w.Before, w.Stale = h.History(id), h.Stale
+	h.Observe(w.Observed)
+	receipts := ledger.Receipts{Ledger: s.ledger, Index: s.index, History: h.History(id), Through: w.newest}
+	if w.newest == 0 {
+		return w, nil
+	}
+	reader := &stream.Reader{Conn: nc, Domain: cfg.NATS.JSDomain, Stream: w.Observed.State, Subjects: ">"}
+	var rewound ledger.Range
+	if !w.endsLike(&s.previous) {
+		rewound, err = receipts.Suffix(ctx, ledger.Range{First: 1, Last: math.MaxInt64}, func(e ledger.Entry) (bool, error) {
+			w.last = cmp.Or(w.last, e) // the search begins there
+			return present{reader, s.opening}.overwrites(ctx, receipts, e)
+		})
+	}
+	if err != nil {
+		return w, err
+	}
+	left := ledger.Range{First: max(w.Before.FirstSeq, 1), Last: w.Observed.Head()} // since the last observation
+	purged, err := findPurged(ctx, receipts, reader, left)
+	for _, loss := range []ledger.Loss{{Range: rewound, Chunk: w.newest, Rewound: true}, {Range: purged, Chunk: w.newest}} {
+		if !loss.Empty() {
+			w.Losses = append(w.Losses, loss)
+			h.Lose(loss)
+		}
+	}
+	return w, err
+}
+
+// endsLike reports whether ledger and stream end where they did at an earlier search. A broker that has gone back has another
+// last sequence, or has stored it at another time.
+func (w *StreamCheck) endsLike(earlier *StreamCheck) bool {
+	now, then := &w.Observed, &earlier.Observed
+	sameStream := now.Created.Equal(then.Created) && now.LastSeq == then.LastSeq && now.LastTime.Equal(then.LastTime)
+	sameLedger := w.newest == earlier.newest && !w.Stale
+	return sameStream && sameLedger
+}
+
+// findPurged returns the receipts at the end of a range that has left the stream, as far as its limits do not explain that.
+func findPurged(ctx context.Context, receipts ledger.Receipts, reader *stream.Reader, left ledger.Range) (ledger.Range, error) {
+	history := &receipts.History
+	if !left.Empty() && history.Limits.Age > 0 {
+		// While messages expire steadily, the next one is about to expire too. That spares each check a search of the ledger.
+		if next, err := reader.Next(ctx, left.Last+1); err == nil && next.StoredAt.UnixMicro() < history.ExpiredBefore {
+			return ledger.Range{}, nil
+		}
+	}
+	return receipts.Suffix(ctx, left, func(e ledger.Entry) (bool, error) {
+		return !history.Expired(e) && e.Sequence > history.DoubtfulThrough, nil
+	})
+}

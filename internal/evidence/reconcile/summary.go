@@ -1,0 +1,40 @@
+package reconcile
+
+import (
+	"context"
+	"errors"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/diagnosis"
+	"github.com/relay/relay/internal/postgres/state"
+)
+
+func summarySection() state.Section[*diagnosis.Summary] {
+	return state.Section[*diagnosis.Summary]{Name: "audit", Version: 1}
+}
+
+// LoadSummary returns the stored summary, nil if there is none to trust.
+func LoadSummary(ctx context.Context, conn *pgx.Conn, slot string) (*diagnosis.Summary, error) {
+	r, err := summarySection().Load(ctx, conn, slot)
+	if r.Restored || errors.Is(err, state.ErrUnavailable) {
+		return nil, nil
+	}
+	return r.Value, err
+}
+
+// SaveSummary stores a summary where state is available, unless a later one is there.
+func SaveSummary(ctx context.Context, conn *pgx.Conn, slot string, s *diagnosis.Summary) error {
+	return optional(summarySection().Update(ctx, conn, slot, func(r *state.Record[*diagnosis.Summary]) error {
+		r.Value = diagnosis.Latest(r.Value, s)
+		return nil
+	}))
+}
+
+// optional drops the error of a state that is not available.
+func optional(err error) error {
+	if errors.Is(err, state.ErrUnavailable) {
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,149 @@
+package reconcile
+
+import (
+	"context"
+	"slices"
+
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/evidence/verdict"
+	"github.com/relay/relay/outbox"
+)
+
+// Verdict is the result for one row.
+type Verdict struct {
+	rowset.Row
+	Kind   verdict.Kind
+	Rule   verdict.Rule
+	Parked bool // a relay has skipped an event with this id
+	Shared bool // another compared row has the id
+	// BeforeFork means that a row without evidence was certainly committed before the fork.
+	BeforeFork bool
+	// Unproved means that only a part of the evidence was read, and another part can change the verdict. Nothing may be done or
+	// reported on its strength. Only [OldSlice] leaves such a row.
+	Unproved bool
+	by       verdict.Evidence
+}
+
+// Sequence returns where the event, or the other event of a reused id, is or was stored.
+func (v Verdict) Sequence() uint64 { return v.by.Sequence }
+
+// Committed returns the commit time of a stored event in Unix microseconds, 0 if it is not known.
+func (v Verdict) Committed() int64 { return v.by.Committed }
+
+// dossier is a row with all that is known about its id.
+type dossier struct {
+	group
+	facts    verdict.Row
+	evidence []verdict.Evidence // one for each proof
+}
+
+// fill reuses the dossier's memory for a group.
+func (e *Evidence) fill(d *dossier, g group) {
+	d.group = g
+	d.facts, d.evidence = e.rowFacts(&d.group), e.evidenceOf(&d.group, d.evidence[:0])
+}
+
+func (d *dossier) clone() dossier {
+	kept := *d
+	kept.row, kept.proofs, kept.evidence = new(*d.row), slices.Clone(d.proofs), slices.Clone(d.evidence)
+	return kept
+}
+
+// judge applies the rules. If they need a comparison of content first, decided is false and the row counts as pending.
+func (e *Evidence) judge(d *dossier) (v Verdict, decided bool) {
+	result, decided := verdict.Judge(&d.facts, d.evidence, &e.past)
+	v = Verdict{Row: *d.row, Kind: result.Kind, Rule: result.Rule, Parked: d.facts.Parked, Shared: d.shared, BeforeFork: d.facts.BeforeFork(e.past.Fork)}
+	if result.By >= 0 {
+		v.by = d.evidence[result.By]
+	}
+	v.Unproved = e.firstLook && !v.standsOnFirstLook(d.proofs)
+	return v, decided
+}
+
+// standsOnFirstLook reports whether no further evidence can change the verdict.
+func (v Verdict) standsOnFirstLook(proofs []proof) bool {
+	shown := v.by != verdict.Evidence{} || v.Kind == verdict.Pending // other verdicts rest on the absence of evidence
+	// The receipt of a duplicate ack must be compared with that of the first ack, which can be anywhere.
+	needsFirstAck := slices.ContainsFunc(proofs, func(p proof) bool { return p.duplicate })
+	return shown && !v.Kind.Faulty() && !needsFirstAck
+}
+
+// Each passes the verdict on every selected row to visit, in no particular order.
+func (c *Comparison) Each(ctx context.Context, visit func(Verdict)) error {
+	return c.each(ctx, func(v Verdict, _ *dossier) { visit(v) }, func([]proof) {})
+}
+
+func (c *Comparison) each(ctx context.Context, visit func(Verdict, *dossier), withoutRow func([]proof)) error {
+	var d dossier
+	var open []dossier
+	held := 0
+	err := c.join(ctx, func(g group) error {
+		if g.row == nil {
+			withoutRow(g.proofs)
+			return nil
+		}
+		c.fill(&d, g)
+		if v, decided := c.judge(&d); decided && !c.needsWholeRow(v) {
+			visit(v, &d)
+			return nil
+		}
+		open = append(open, d.clone())
+		held += 1 + len(g.proofs)
+		if held < rowset.FetchRows {
+			return nil
+		}
+		err := c.judgeWholeRows(ctx, open, visit)
+		open, held = open[:0], 0
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return c.judgeWholeRows(ctx, open, visit)
+}
+
+// needsWholeRow reports whether a row must be read again although the rules have decided.
+func (e *Evidence) needsWholeRow(v Verdict) bool {
+	mayBeDeleted := e.Selection.unlocked && v.Kind.Faulty()
+	// Its commit time tells its side of the fork. Reading that of every row would slow all comparisons down.
+	placeable := e.Rows.CommitTimes && e.past.Fork.At != 0
+	dependsOnFork := v.Rule.AtHole() || v.Rule.AfterFork()
+	return mayBeDeleted || placeable && dependsOnFork
+}
+
+// judgeWholeRows reads rows again, and judges them with their content. A row that has changed since is left to the next
+// comparison: it counts as pending, or not at all in a sweep.
+func (c *Comparison) judgeWholeRows(ctx context.Context, open []dossier, visit func(Verdict, *dossier)) error {
+	rows, fetched := make([]rowset.Row, len(open)), make([]bool, len(open))
+	for i := range open {
+		rows[i] = *open[i].row
+	}
+	err := c.Rows.Fetch(ctx, rows, func(i int, order rowset.Order, ev *outbox.Event) error {
+		fetched[i], open[i].facts.Committed = true, order.Committed
+		return c.matchContent(ctx, &open[i], ev)
+	})
+	if err != nil {
+		return err
+	}
+	for i := range open {
+		if fetched[i] || !c.Selection.unlocked {
+			v, _ := c.judge(&open[i])
+			visit(v, &open[i])
+		}
+	}
+	return nil
+}
+
+func (e *Evidence) firstLookSuffices(ctx context.Context) (enough bool, err error) {
+	var d dossier
+	enough = true
+	err = e.join(ctx, func(g group) error {
+		if g.row != nil && enough {
+			e.fill(&d, g)
+			v, decided := e.judge(&d)
+			enough = decided && !v.Unproved
+		}
+		return nil
+	})
+	return enough, err
+}

@@ -1,0 +1,126 @@
+package reconcile
+
+import (
+	"bytes"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/evidence/extsort"
+	"github.com/relay/relay/internal/evidence/healing"
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/evidence/verdict"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
+)
+
+// This file collects the facts for [healing.Recovery], and the rows of its short path.
+
+// Recovery is what is known of an automatic repair's path before its comparison, which can find further obstacles.
+type Recovery struct {
+	healing.Recovery
+	horizon *Horizon // may be nil
+}
+
+// InspectRecovery reads the audit's horizon and the catalog. sweeps tells whether the relay audits and sweeps.
+func InspectRecovery(ctx context.Context, conn *pgx.Conn, cfg slot.Config, s slot.State, sweeps bool) (r Recovery, err error) {
+	if r.horizon, err = LoadHorizon(ctx, conn, cfg.Slot, s.Snapshot.Xmax); err != nil {
+		return r, err
+	}
+	var tables []rowset.Table
+	for cfg, s := range s.Each(cfg) {
+		if s.Table == nil {
+			continue
+		}
+		t := rowset.TableOf(cfg, s)
+		if err := t.FindHeaps(ctx, conn); err != nil {
+			return r, err
+		}
+		tables, r.Bytes = append(tables, t), r.Bytes+t.Blocks()*rowset.BlockBytes
+		r.Inherited = r.Inherited || len(t.Catalog.Children) > 0
+	}
+	for i := 0; i < len(tables) && r.Obstacle() == ""; i++ {
+		if err := r.inspectTable(ctx, conn, &tables[i]); err != nil {
+			return r, err
+		}
+	}
+	r.NoSweep, r.NoPoint = !sweeps, r.horizon == nil || r.horizon.Point == nil
+	if r.Obstacle() != "" {
+		return r, nil
+	}
+	r.noteTables(tables)
+	random, err := rowset.SampleIsRandom(ctx, conn, cfg.Slot, tables)
+	r.OtherIDs = !random
+	return r, err
+}
+
+func (r *Recovery) inspectTable(ctx context.Context, conn *pgx.Conn, t *rowset.Table) error {
+	indexed, err := t.TimeIndexed(ctx, conn)
+	if indexed {
+		indexed, err = t.Indexed(ctx, conn, outbox.ColumnID)
+	}
+	r.NoIndex, r.OtherIDs = !indexed || t.Zoneless, !t.UUIDColumn()
+	return err
+}
+
+func (r *Recovery) noteTables(tables []rowset.Table) {
+	r.Attached = slices.ContainsFunc(tables, func(t rowset.Table) bool { return r.horizon.Point.Lacks(t.Heaps) })
+	r.OtherIDs = slices.ContainsFunc(tables, rowset.Table.DerivedIDs)
+}
+
+// From returns the created_at at which the window begins. There must be no obstacle.
+func (r *Recovery) From() time.Time {
+	p := r.horizon.Point
+	return p.At.Add(-p.Backdating).Add(-healing.Margin)
+}
+
+// Selection selects the rows of one snapshot, and all messages without a receipt. The rows are those of the window unless there
+// is an obstacle, and otherwise those beyond the horizon.
+func (r Recovery) Selection() Selection {
+	if obstacle := r.Obstacle(); obstacle != "" {
+		return r.LongPath(obstacle)
+	}
+	window := rowset.Slice{From: r.From().UnixMicro(), To: rowset.Latest, Null: true}
+	return Selection{rows: rowset.Query{Consistent: true, Indexed: true, Filter: window.Filter}, horizon: r.horizon, window: &r}
+}
+
+// LongPath selects the rows beyond the horizon, for a reason.
+func (r Recovery) LongPath(obstacle string) Selection { return unverified(r.horizon, obstacle) }
+
+// checkWindow returns the long path as an error if what was read so far rules out the short one.
+func (e *Evidence) checkWindow() error {
+	r := *e.Selection.window
+	r.noteTables(e.Rows.Tables)
+	recording := e.NoLedger == nil && e.header.UnrecordedThrough == 0
+	r.Restored = !recording || e.losses.Stale || e.LacksBaseline()
+	r.StreamLoss = !r.horizon.Point.Describes(e.Observed, &e.header)
+	r.Holes = e.hole != 0 || e.Unreadable != nil
+	if obstacle := r.Obstacle(); obstacle != "" {
+		return &widerError{r.LongPath(obstacle)}
+	}
+	return nil
+}
+
+// completeWindow adds the row of each message that has no receipt. A standby can have an event's row and lack its receipt, and
+// if that row lay outside the window, its event would look rolled back now and missing later.
+func (c *Comparison) completeWindow(ctx context.Context) error {
+	ids := extsort.New(func(a, b stream.Key) int { return bytes.Compare(a[:], b[:]) }, c.Background)
+	defer ids.Close()
+	lacksReceipt := func(p proof) bool { return p.Source == verdict.Message && !c.accounted.Has(p.Sequence) }
+	err := c.join(ctx, func(g group) error {
+		if g.row == nil && slices.ContainsFunc(g.proofs, lacksReceipt) {
+			ids.Add(g.proofs[0].Key)
+		}
+		return nil
+	})
+	if err == nil {
+		err = ids.Batches(rowset.FetchRows, func(batch []stream.Key) error { return c.Rows.AddByID(ctx, batch) })
+	}
+	if err != nil {
+		return err
+	}
+	return c.checkWindow()
+}

@@ -1,0 +1,270 @@
+package reconcile
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/relay/relay/internal/evidence/extsort"
+	"github.com/relay/relay/internal/evidence/ledger"
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/evidence/verdict"
+)
+
+// addition is an entry that the ledger lacks.
+type addition struct {
+	ledger.Entry
+	stream  ledger.StreamID
+	created int64
+}
+
+func byPlace(a, b addition) int {
+	return cmp.Or(cmp.Compare(a.stream, b.stream), cmp.Compare(a.Sequence, b.Sequence), cmp.Compare(a.created, b.created))
+}
+
+// Record counts the verdicts, and appends what the comparison has learned to the ledger.
+//
+// Every comparison records facts about the stream: the receipts of messages that it has read, and the messages that were
+// removed. Only one that has seen every row in one snapshot records other verdicts, and closes the holes.
+func (c *Comparison) Record(ctx context.Context) (tally Tally, err error) {
+	return c.record(ctx, c.Selection.Consistent() && c.Complete())
+}
+
+// RecordTail is Record for a comparison beyond a horizon in which no row is pending. It notes the unknown rows and closes the
+// holes, since no row behind the horizon can have been stored after it. A window has no holes, and the rows of all messages.
+func (c *Comparison) RecordTail(ctx context.Context) error {
+	_, err := c.record(ctx, false)
+	if err != nil {
+		return err
+	}
+	return c.Account(ctx, c.Unaccounted(ledger.Range{First: 1, Last: c.bound}))
+}
+
+// Account records that no row's event is stored in a range without an entry.
+func (c *Comparison) Account(ctx context.Context, r ledger.Range) error {
+	if r.Empty() || c.NoLedger != nil {
+		return nil
+	}
+	c.accounted.Add(r)
+	return c.ledger.Write(ctx, ledger.Chunk{Stream: c.streamID(), Range: r})
+}
+
+func (c *Comparison) record(ctx context.Context, final bool) (tally Tally, err error) {
+	additions := extsort.New(byPlace, c.Background)
+	defer additions.Close()
+	lost, open, unrepaired := maps.Clone(c.parked), map[string]bool{}, false
+	scope, oldestOwed := verdict.Scope{Final: final, BeyondHorizon: c.Selection.BeyondHorizon()}, c.Rows.Now.UnixMicro()
+	c.needed = make([]ledger.Need, len(c.index))
+	err = c.each(ctx, func(v Verdict, d *dossier) {
+		tally.Add(v)
+		if id, parked := c.parked[v.Key]; parked {
+			delete(lost, v.Key)
+			open[id] = open[id] || !v.Kind.Settled()
+		}
+		if scope.NeedsEntry(v.Kind, v.by, c.entriesOf(d, v.by), &c.past) {
+			additions.Add(additionOf(v))
+		}
+		unrepaired = unrepaired || !v.Kind.Settled() && slices.ContainsFunc(d.evidence, func(e verdict.Evidence) bool { return e.Says == verdict.Removed })
+		c.noteNeed(d)
+		if v.owed() && v.Created != 0 {
+			oldestOwed = min(oldestOwed, v.Created)
+		}
+	}, func(proofs []proof) {
+		for _, p := range proofs {
+			if p.Source == verdict.Receipt || p.Says == verdict.Stored || p.Says == verdict.Accepted {
+				delete(lost, p.Key)
+			}
+		}
+	})
+	if err != nil {
+		return tally, err
+	}
+	if c.Complete() && c.State.Publication != nil {
+		gone := slices.Sorted(maps.Values(lost))
+		for _, id := range c.State.Publication.Mark().Parked { // the rows of later ones may not have been read
+			if _, is := slices.BinarySearch(gone, id); is {
+				tally.Lost = append(tally.Lost, id)
+			} else if !open[id] {
+				tally.Resolved = append(tally.Resolved, id)
+			}
+		}
+	}
+	if c.NoLedger != nil {
+		return tally, nil
+	}
+	// The entries come before what depends on them, so a crash in between leaves holes.
+	err = c.write(ctx, additions, unrepaired)
+	// Pre-existing rows may be among the pending ones.
+	undecided := c.Late && tally.Counts[verdict.Pending] > 0 && c.LacksBaseline()
+	if err == nil && final && !undecided {
+		err = c.closeHoles(ctx, oldestOwed)
+	}
+	if optional(err) != nil {
+		return tally, fmt.Errorf("record the comparison: %w", err)
+	}
+	return tally, nil
+}
+
+// entriesOf returns what the ledger has on a row. by is the evidence that has decided.
+func (e *Evidence) entriesOf(d *dossier, by verdict.Evidence) (has verdict.Entries) {
+	var stands, valid bool
+	for i := range d.proofs {
+		switch p := &d.proofs[i]; {
+		case p.Source == verdict.Note:
+			has.Notes[p.Says] = true
+		case p.Source == verdict.Receipt && p.Stream == by.Stream && p.Sequence == by.Sequence:
+			stands = stands || d.evidence[i].Source == verdict.Receipt // no other receipt contradicts it
+			valid = valid || !e.header.History(p.stream()).Lost(p.Chunk, p.Sequence)
+		}
+	}
+	has.Receipt = stands && valid
+	return has
+}
+
+// additionOf returns the entry that reproduces a verdict.
+func additionOf(v Verdict) addition {
+	a := addition{stream: ledger.StreamID(v.by.Stream), created: v.Created, Entry: ledger.Entry{
+		Key: v.Key, Kind: ledger.KindOf(v.Kind), Sequence: v.by.Sequence, Committed: v.by.Committed, Content: v.by.Content,
+	}}
+	switch v.Kind {
+	case verdict.Stored:
+		a.Stamp = v.Stamp
+	case verdict.Accepted, verdict.Presumed, verdict.Earlier:
+		a.Committed = v.Created
+	case verdict.Unknown, verdict.Pending:
+		a.stream, a.Entry = 0, ledger.Entry{Key: v.Key, Kind: ledger.Unknown}
+	default:
+	}
+	return a
+}
+
+// write updates the header, and appends the entries.
+func (c *Comparison) write(ctx context.Context, additions *extsort.Sorter[addition], unrepaired bool) error {
+	err := Update(ctx, c.ledger, c.Slot, c.State.State, func(h *ledger.Header) error {
+		sameLosses := len(h.History(c.streamID()).Losses)+len(c.losses.Losses) == len(c.header.History(c.streamID()).Losses)
+		if c.nc != nil && (!c.Background || len(c.losses.Losses) > 0) { // the audit has its own, later observations
+			c.losses.Observed = c.Observed
+			c.losses.applyTo(h)
+		}
+		if c.RolledBack > 0 {
+			h.RolledBack = ledger.Rollback{Events: c.RolledBack, Found: c.Rows.Now.UTC()}
+		}
+		if unrepaired || c.Complete() && sameLosses {
+			h.Unrepaired = unrepaired
+		}
+		return nil
+	})
+	c.losses.Losses = nil
+	if err != nil {
+		return err
+	}
+	return c.appendEntries(ctx, additions)
+}
+
+func (c *Comparison) appendEntries(ctx context.Context, additions *extsort.Sorter[addition]) error {
+	sorted := additions.Sorted()
+	for a := sorted.Peek(); a != nil; {
+		// Such a chunk accounts for the sequences of its receipts, as a publisher's does, or else for none.
+		chunk := ledger.Chunk{Stream: a.stream, Acked: a.Kind == ledger.Receipt}
+		for ; a != nil && a.stream == chunk.Stream && (a.Kind == ledger.Receipt) == chunk.Acked; a = sorted.Peek() {
+			if chunk.Len() == ledger.ChunkEntries {
+				break
+			}
+			if chunk.Add(a.Entry, a.created); chunk.Acked {
+				chunk.Range = chunk.With(a.Sequence)
+				c.accounted.Add(ledger.Range{First: a.Sequence, Last: a.Sequence})
+			}
+			sorted.Pop()
+		}
+		if err := c.ledger.Write(ctx, chunk); err != nil {
+			return err
+		}
+	}
+	return sorted.Err()
+}
+
+// closeHoles records that every row has the entry that it needs, which also ends the slot rule.
+func (c *Comparison) closeHoles(ctx context.Context, oldestOwed int64) error {
+	var claims []ledger.Chunk
+	for i, t := range c.Rows.Tables {
+		if !c.hasBaseline[i] {
+			claims = append(claims, ledger.Chunk{Baseline: t.Table.String()})
+		}
+	}
+	if open := c.Unaccounted(ledger.Range{First: 1, Last: c.before.LastSeq}); !open.Empty() {
+		claims = append(claims, ledger.Chunk{Stream: c.streamID(), Range: open})
+	}
+	unseen, err := c.unseen(ctx, oldestOwed)
+	if err != nil {
+		return err
+	}
+	return Update(ctx, c.ledger, c.Slot, c.State.State, func(h *ledger.Header) error {
+		h.Forget(unseen)
+		if h.UnrecordedThrough != 0 && c.hole != 0 {
+			h.Doubt = c.broken
+		}
+		h.Inherited = false
+		if h.UnrecordedThrough <= c.before.LastSeq {
+			h.UnrecordedThrough = 0
+		}
+		return c.ledger.Append(ctx, claims...)
+	})
+}
+
+// owed reports whether relay has yet to deliver a row that would turn unknown in the unseen span. A parked row is missing by its
+// own, earlier rule.
+func (v Verdict) owed() bool {
+	return v.Kind == verdict.Pending || v.Kind == verdict.Missing && !v.Parked
+}
+
+// unseen returns the times of the rows that get no entry because their partition is half detached while the ledger begins.
+// They must be unknown if it comes back: as missing rows a repair would send them again. The role may be unable to read that
+// partition, so the span has every time before the oldest row that relay still owes.
+func (c *Comparison) unseen(ctx context.Context, oldestOwed int64) (ledger.Span, error) {
+	if begins := c.header.UnrecordedThrough != 0 || c.LacksBaseline(); !begins {
+		return ledger.Span{}, nil
+	}
+	if detaching, err := c.Rows.HasDetaching(ctx); !detaching || err != nil {
+		return ledger.Span{}, err
+	}
+	return ledger.Span{From: 1, To: oldestOwed - 1}, nil
+}
+
+// Accept records that the operator gives up the events of rows.
+func (c *Comparison) Accept(ctx context.Context, rows *extsort.Sorter[rowset.Row]) error {
+	if err := Update(ctx, c.ledger, c.Slot, c.State.State, func(*ledger.Header) error { return nil }); err != nil {
+		return err
+	}
+	return rows.Batches(ledger.ChunkEntries, func(batch []rowset.Row) error {
+		var chunk ledger.Chunk
+		for _, r := range batch {
+			chunk.Add(ledger.Entry{Key: r.Key, Kind: ledger.Accepted, Committed: r.Created}, r.Created)
+		}
+		return c.ledger.Write(ctx, chunk)
+	})
+}
+
+// noteNeed notes that a row needs the segments that have entries for its id.
+func (c *Comparison) noteNeed(d *dossier) {
+	for i := range d.proofs {
+		if at := c.index.Of(d.proofs[i].Chunk); at >= 0 {
+			c.needed[at].Add(d.row.Created)
+		}
+	}
+}
+
+// ReviseSegments stores which segments the rows have needed. Call it after Record. If the comparison has seen every row, xmin
+// is the oldest transaction that was running when it began to read them, and otherwise 0.
+func (c *Comparison) ReviseSegments(ctx context.Context, xmin uint64) error {
+	for i, s := range c.index {
+		if revised := s.Revised(c.needed[i], xmin); revised != s {
+			if err := c.ledger.Revise(ctx, &revised); err != nil {
+				return err
+			}
+			c.index[i] = revised
+		}
+	}
+	return nil
+}

@@ -1,0 +1,67 @@
+package rowset
+
+import (
+	"context"
+	"encoding/hex"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/text/quote"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/stream"
+)
+
+// HasRow looks for the row of an event, also among those that were not selected. id is empty if only its key is known. Beside a
+// leader the event can be younger than the snapshot, so a second look uses outside, a connection without that.
+func (s *Set) HasRow(ctx context.Context, outside *pgx.Conn, id string, key stream.Key) (bool, error) {
+	if found, err := s.hasRow(ctx, s.conn, id, key); found || err != nil {
+		return found, err
+	}
+	// A statement that waits for the snapshot's lock would block this one, and PostgreSQL could not see the deadlock.
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	return s.hasRow(ctx, outside, id, key)
+}
+
+func (s *Set) hasRow(ctx context.Context, conn *pgx.Conn, id string, key stream.Key) (found bool, err error) {
+	for _, t := range s.Tables {
+		where := t.Column(outbox.ColumnID) + " = " + quote.SQL(id)
+		if id == "" {
+			where = hasKey(t, key)
+		}
+		err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM "+t.From.SQL()+" WHERE "+where+")", pgx.QueryExecModeExec).Scan(&found)
+		if found || err != nil {
+			return found, err
+		}
+	}
+	return false, nil
+}
+
+// hasKey returns an SQL condition: [stream.KeyOf] the row's id is key. Only a column of type uuid can use an index for it.
+func hasKey(t Table, key stream.Key) string {
+	id, digits := t.Column(outbox.ColumnID), quote.SQL(hex.EncodeToString(key[:]))
+	if t.UUIDColumn() {
+		return id + " = " + digits
+	}
+	text := "format('%s', " + id + ")"
+	return digits + " IN (lower(replace(" + text + ", '-', '')), left(encode(sha256(convert_to(" + text + ", 'UTF8')), 'hex'), 32))"
+}
+
+// Deletions reports whether PostgreSQL shows that rows were deleted. A crash or a promotion resets its counters, but leaves
+// the empty pages.
+func (s *Set) Deletions(ctx context.Context) (found bool, err error) {
+	for _, t := range s.Tables {
+		var heaps []uint32
+		var blocks int64
+		for _, heap := range t.Heaps {
+			heaps, blocks = append(heaps, heap.OID), blocks+heap.Blocks
+		}
+		err := s.conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM unnest($1::oid[]) AS heap WHERE pg_stat_get_tuples_deleted(heap) > 0)
+			OR $2::bigint > 0 AND NOT EXISTS (SELECT FROM `+t.From.SQL()+`)`, pgx.QueryExecModeExec, heaps, blocks).Scan(&found)
+		if found || err != nil {
+			return found, err
+		}
+	}
+	return false, nil
+}

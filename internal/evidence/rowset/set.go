@@ -1,0 +1,229 @@
+// Package rowset reads outbox tables: first the ids of the selected rows, which it sorts on disk so that memory does not grow
+// with the table, and then, for the few that a caller asks about, whole rows as events.
+//
+// It knows nothing of the ledger's entries or of the stream. Package reconcile compares a [Set] with those.
+package rowset
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"fmt"
+	"math"
+	"strings"
+	"time"
+
+	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/evidence/extsort"
+	"github.com/relay/relay/internal/evidence/ledger"
+	"github.com/relay/relay/internal/postgres/pgtext"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/text/quote"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
+)
+
+// Query selects rows. The zero value reads all, without a snapshot.
+type Query struct {
+	// Filter returns an SQL condition on the rows of a table. Nil or "": all rows.
+	Filter func(Table) string
+	// Indexed says that an index serves Filter, so that no other row is read.
+	Indexed bool
+	// Namesakes also reads the rows outside Filter that have a selected row's id, since a receipt may be theirs.
+	Namesakes bool
+	// Scan has read all rows already.
+	Scan *Scan
+	// Consistent reads all rows from one snapshot, Snapshot if that names an exported one. Otherwise each piece of a table
+	// has its own snapshot, and a row that is updated meanwhile can be left out.
+	Consistent bool
+	Snapshot   string
+
+	Background bool // fail rather than use more memory
+	Progress   Progress
+}
+
+// Set holds the ids of the rows that a query has selected. It belongs to one goroutine.
+type Set struct {
+	Tables      []Table
+	Now         time.Time     // by PostgreSQL's clock; all transactions that committed before were read
+	End         pglogrepl.LSN // the commit records of all rows lie before
+	CommitTimes bool          // track_commit_timestamp is on
+	Created     ledger.Span   // has the created_at of the selected rows
+	Undated     bool          // one of them has none
+	Blocks      int64         // that were read for them, about
+	Unique      bool          // an index lets no two rows share an id
+
+	query    Query
+	slot     slot.Config
+	conn     *pgx.Conn // holds the snapshot, if there is one
+	rows     *extsort.Sorter[Row]
+	selected keyFilter
+	nextXID  uint32 // newer than every row
+}
+
+// Read reads the rows of tables, and calls do while they can still be fetched. conn must be prepared. A consistent query opens
+// a connection of its own, so that the caller can go on using conn outside the snapshot.
+func Read(ctx context.Context, cfg servers.Config, conn *pgx.Conn, tables []Table, q Query, do func(context.Context, *Set) error) error {
+	read := func(ctx context.Context, conn *pgx.Conn) error {
+		s := &Set{Tables: tables, query: q, slot: cfg.Slot, conn: conn, rows: extsort.New(byID, q.Background)}
+		defer func() { s.rows.Close() }() // the steps can replace the sorter
+		if err := s.read(ctx); err != nil {
+			return err
+		}
+		if err := s.dropOldVersions(ctx); err != nil {
+			return err
+		}
+		return do(ctx, s)
+	}
+	if !q.Consistent {
+		return read(ctx, conn)
+	}
+	begin := "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY"
+	if q.Snapshot != "" {
+		begin += "; SET TRANSACTION SNAPSHOT " + quote.SQL(q.Snapshot)
+	}
+	if q.Indexed { // a promoted standby may have stale statistics
+		begin += "; SET LOCAL enable_seqscan = off"
+	}
+	for _, t := range tables { // LOCK takes no snapshot, so a rewrite in progress ends first
+		begin += "; LOCK TABLE " + t.From.SQL() + " IN ACCESS SHARE MODE"
+	}
+	return servers.Setting(cfg, readingSettings()).WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		return pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{BeginQuery: begin}, func(pgx.Tx) error { return read(ctx, conn) })
+	})
+}
+
+// readingSettings set up a session for reading rows. With row_security on, a query would silently omit rows. JIT compilation for
+// each partition takes far longer than the query.
+func readingSettings() string {
+	return pgtext.Unlimited + pgtext.Set() + "SET row_security = off; SET jit = off; SET max_parallel_workers_per_gather = 0;"
+}
+
+// Prepare applies the settings for reading rows, which the session keeps.
+func Prepare(ctx context.Context, conn *pgx.Conn) error {
+	return pgtext.Apply(ctx, conn.PgConn(), readingSettings())
+}
+
+func (s *Set) read(ctx context.Context) error {
+	err := s.conn.QueryRow(ctx, `SELECT statement_timestamp(), current_setting('track_commit_timestamp')::bool`, pgx.QueryExecModeExec).
+		Scan(&s.Now, &s.CommitTimes)
+	if err != nil {
+		return fmt.Errorf("take a snapshot: %w", err)
+	}
+	if s.query.Filter != nil {
+		s.selected = newKeyFilter()
+	}
+	if s.query.Scan != nil {
+		err = s.takeScan(ctx, s.query.Scan)
+	} else {
+		var previous Row
+		err = s.readTables(ctx, s.filter, func(r Row) {
+			s.add(r)
+			s.Created, s.Undated = s.Created.With(r.Created), s.Undated || r.Created == 0
+			if r.Heap != previous.Heap || r.Block != previous.Block {
+				s.Blocks++
+			}
+			previous = r
+		})
+	}
+	if err == nil && s.rows.Len() > 0 {
+		if s.Unique, err = s.uniqueIDs(ctx); err == nil {
+			err = s.readNamesakes(ctx)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return s.conn.QueryRow(ctx, `SELECT pg_current_wal_insert_lsn()::text, pg_snapshot_xmax(pg_current_snapshot())::xid`, pgx.QueryExecModeExec).
+		Scan(&s.End, &s.nextXID)
+}
+
+func (s *Set) add(r Row) {
+	s.rows.Add(r)
+	s.Tables[r.Source].noteID(r)
+	s.selected.add(r.Key)
+}
+
+// AddByID adds the rows outside the filter that have one of some UUIDs. The query must be Indexed, and so must the ids be.
+func (s *Set) AddByID(ctx context.Context, ids []stream.Key) (err error) {
+	if s.rows.Len() == 0 { // read has not asked
+		if s.Unique, err = s.uniqueIDs(ctx); err != nil {
+			return err
+		}
+	}
+	literals := make([]string, len(ids))
+	for i, id := range ids {
+		literals[i] = "'" + hex.EncodeToString(id[:]) + "'"
+	}
+	return s.readTables(ctx, func(t Table) string {
+		return t.Column(outbox.ColumnID) + " IN (" + strings.Join(literals, ", ") + ") AND (" + s.filter(t) + ") IS NOT TRUE"
+	}, s.add)
+}
+
+func (s *Set) filter(t Table) string {
+	if s.query.Filter == nil {
+		return "true"
+	}
+	return cmp.Or(s.query.Filter(t), "true")
+}
+
+// pieceBlocks is the number of blocks that one statement reads.
+const pieceBlocks = 4096
+
+func (s *Set) readTables(ctx context.Context, where func(Table) string, visit func(Row)) error {
+	for i := range s.Tables {
+		if err := s.readTable(ctx, i, where, visit); err != nil {
+			return fmt.Errorf("read table %s: %w", s.Tables[i].From, err)
+		}
+	}
+	return nil
+}
+
+func (s *Set) readTable(ctx context.Context, source int, where func(Table) string, visit func(Row)) error {
+	t := &s.Tables[source]
+	if len(t.Heaps) == 0 { // a second scan keeps the first one's files, so that it notices a rewrite in between
+		if err := t.FindHeaps(ctx, s.conn); err != nil {
+			return err
+		}
+	}
+	take := func(r Row) error {
+		r.Source = uint32(source)
+		visit(r)
+		return nil
+	}
+	filter := where(*t)
+	if s.query.Indexed {
+		return cmp.Or(t.Scan(ctx, s.conn, filter, take), t.checkFiles(ctx, s.conn))
+	}
+	for at, step := int64(0), t.step(pieceBlocks); at < t.longest(); at += step {
+		s.query.Progress.Report("reading the table", uint64(at), uint64(t.longest()))
+		if err := t.Scan(ctx, s.conn, inBlocks(at, at+step)+" AND ("+filter+")", take); err != nil {
+			return err
+		}
+	}
+	return t.checkFiles(ctx, s.conn)
+}
+
+// Len returns the number of rows.
+func (s *Set) Len() uint64 { return uint64(s.rows.Len()) }
+
+// Sorted returns the rows by id, and the selected ones of an id before their namesakes.
+func (s *Set) Sorted() *extsort.Cursor[Row] { return s.rows.Sorted() }
+
+// MayHave reports false for most ids that no selected row has.
+func (s *Set) MayHave(key stream.Key) bool { return s.selected.mayHave(key) }
+
+// RandomID reports whether a row's id is a random UUID. One hash in 32 looks like one, so the table's other UUIDs must, too.
+// r may be nil.
+func (s *Set) RandomID(r *Row) bool { return r != nil && r.RandomID() && !s.Tables[r.Source].derived }
+
+// Older reports whether a transaction began before another. An id from before the last wraparound can seem younger than
+// it is.
+func (s *Set) Older(xid, than uint32) bool {
+	const firstNormal = 3
+	reference := s.nextXID + math.MaxInt32/16 // than may have begun after the rows were read
+	return than != 0 && (xid < firstNormal || reference-xid > reference-than)
+}

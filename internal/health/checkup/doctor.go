@@ -1,0 +1,107 @@
+package checkup
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/diagnosis"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/setup"
+	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/slot"
+)
+
+// The servers that a check is about.
+const (
+	onPostgres = "postgresql"
+	onNATS     = "nats"
+)
+
+// DoctorReport is the answer of doctor. Its keys are stable.
+type DoctorReport struct {
+	Verdict string        `json:"verdict"` // ok, or broken if a check failed
+	Checks  []DoctorCheck `json:"checks"`
+
+	fixes human.Fixes
+}
+
+// DoctorCheck is a finding about one of the servers.
+type DoctorCheck struct {
+	Server string `json:"server"` // postgresql or nats
+	finding.Finding
+}
+
+// DoctorOptions describe the installation that the operator wants.
+type DoctorOptions struct {
+	Retention     time.Duration // of the outbox's rows; 0: not known
+	CheckFunction bool          // the tables' constraints are to call a function
+	Leader        setup.Leader  // as stored
+	NeverLed      bool          // a set-up is stored, and no relay has led with it
+}
+
+// Examine checks PostgreSQL and NATS. It returns an error if PostgreSQL could not be asked; the report is valid in any case.
+func Examine(ctx context.Context, c servers.Config, o DoctorOptions) (*DoctorReport, error) {
+	s := takeSnapshot(ctx, c)
+	defer s.close(ctx)
+	pg, asked := s.examinePostgres(ctx)
+	nats := s.examineNATS(ctx, outbox.Origin{Slot: c.Slot.Slot, System: cmp.Or(pg.SystemID, pg.ReplicationSystemID)})
+	nats.ConfirmDelay = o.Leader.ConfirmDelay
+
+	report := &DoctorReport{Verdict: VerdictOK, fixes: human.Fixes{Complete: c.Typed}}
+	if asked != nil {
+		report.add(onPostgres, finding.Of("connection", asked))
+	} else {
+		nats.Restore = s.restoreLostStream(ctx)
+		var connection finding.List
+		connection.OK("connection", "%s as %s", pg.Where, pg.Role)
+		report.add(onPostgres, append(connection,
+			encryption(pg.TLS, pg.Address, "add sslmode=verify-full and sslrootcert to --database-url"))...)
+		repair, heals := s.judgeHealing(ctx)
+		repair = append(repair, s.judgeRecovery(ctx, !o.Leader.NoSweep)...)
+		pg.RepairsFailover = heals && o.Leader.RepairLostSlot
+		report.add(onPostgres, s.withFailedRepair(report.judgeTables(ctx, s, &pg, nats, o))...)
+		report.add(onPostgres, slices.Concat(s.judgeExposure(ctx), s.judgeState(ctx), s.judgeEvidence(ctx), repair, s.judgeNextEvent(ctx))...)
+	}
+	report.add(onNATS, nats.Findings()...)
+	if nats.ConnectErr == nil {
+		report.add(onNATS, judgePayload(nats, pg, asked)...)
+	}
+	report.add(onNATS, nats.JudgeRetention(o.Retention)...)
+	return report, asked
+}
+
+func (r *DoctorReport) add(server string, findings ...finding.Finding) {
+	for _, f := range findings {
+		f = diagnosis.Prerequisites.Weigh(f)
+		if f.Level == finding.Fail {
+			r.Verdict = VerdictBroken
+		}
+		f.Fix = r.fixes.Of(f.Fix)
+		r.Checks = append(r.Checks, DoctorCheck{server, f})
+	}
+}
+
+// judgePayload compares the payloads in PostgreSQL with the limits of NATS.
+func judgePayload(nats NATS, pg Postgres, asked error) (l finding.List) {
+	why := ""
+	switch sample, err := pg.payloads(); {
+	case asked != nil:
+		why = "PostgreSQL could not be asked"
+	case err != nil:
+		why = slot.Explain(err).Error()
+	case sample == nil:
+		why = "there is no table with payloads that this role may read"
+	case sample.Whole && sample.Rows == 0:
+		return nats.JudgePayload(0, "the table")
+	case sample.Whole:
+		return nats.JudgePayload(sample.LargestBytes, human.Plural(int(sample.Rows), "row", "rows"))
+	default:
+		return nats.JudgePayload(sample.LargestBytes, "a sample of "+human.Plural(int(sample.Rows), "row", "rows"))
+	}
+	l.Unknown("payload", "not checked: %s", why)
+	return l
+}

@@ -1,0 +1,121 @@
+package checkup
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/text/human"
+)
+
+// doctorWidth is the width of doctor's text. Lines to type are never broken.
+const doctorWidth = 80
+
+// PrintDoctor writes the report for people: the checks of each server, one a line, each with its fix below. On a terminal,
+// where the beginning scrolls away, the checks that need attention come last.
+func PrintDoctor(w io.Writer, p human.Paper, c servers.Config, r *DoctorReport) error {
+	first, last := r.Checks, []DoctorCheck(nil)
+	if p.Width > 0 {
+		first, last = byUrgency(r.Checks)
+	}
+	text := checksText(p, c, first)
+	if len(last) > 0 {
+		text += p.Paint(human.Yellow, "Needs attention:") + "\n\n" + checksText(p, c, last)
+	}
+	_, err := io.WriteString(w, p.Flow(text+doctorSummary(r)+"\n"))
+	return err
+}
+
+// byUrgency separates the checks that passed from the others, which end with the failures. The order is otherwise kept,
+// since one fix can depend on an earlier one.
+func byUrgency(checks []DoctorCheck) (passed, others []DoctorCheck) {
+	var failed []DoctorCheck
+	for _, check := range checks {
+		switch check.Level {
+		case finding.OK:
+			passed = append(passed, check)
+		case finding.Unknown, finding.Warn:
+			others = append(others, check)
+		default:
+			failed = append(failed, check)
+		}
+	}
+	return passed, append(others, failed...)
+}
+
+// checksText writes checks under the headings of their servers, and an empty line after them.
+func checksText(p human.Paper, c servers.Config, checks []DoctorCheck) string {
+	if len(checks) == 0 {
+		return ""
+	}
+	names := 0
+	for _, check := range checks {
+		names = max(names, len(check.About))
+	}
+	b, width := &strings.Builder{}, min(doctorWidth, cmp.Or(p.Width, doctorWidth))
+	server := ""
+	for i, check := range checks {
+		if check.Server != server {
+			if server != "" {
+				b.WriteByte('\n')
+			}
+			server = check.Server
+			b.WriteString(doctorHeading(c, server))
+		}
+		name := fmt.Sprintf("  %-*s  ", names, check.About)
+		used := len("  FAIL") + len(name)
+		b.WriteString("  " + mark(p, check.Level) + name)
+		b.WriteString(strings.Join(human.Wrap(check.Text, width-used), "\n"+strings.Repeat(" ", used)) + "\n")
+		if i+1 < len(checks) && checks[i+1].Fix == check.Fix {
+			continue // once is enough
+		}
+		for _, line := range human.Lines(check.Fix) {
+			b.WriteString("        " + line + "\n")
+		}
+	}
+	return b.String() + "\n"
+}
+
+func doctorHeading(c servers.Config, server string) string {
+	if server == onPostgres {
+		return fmt.Sprintf("PostgreSQL %s, slot %s, table %s\n", c.Where(), c.Slot.Slot, c.Slot.TableNames())
+	}
+	return fmt.Sprintf("NATS %s, stream %s, subject %s\n", c.NATS.Servers(), c.Stream, c.Subject)
+}
+
+// mark writes a level in four characters.
+func mark(p human.Paper, level finding.Level) string {
+	switch level {
+	case finding.OK:
+		return p.Paint(human.Green, "ok  ")
+	case finding.Unknown:
+		return p.Paint(human.Yellow, "?   ")
+	case finding.Warn:
+		return p.Paint(human.Yellow, "warn")
+	default:
+		return p.Paint(human.Red, "FAIL")
+	}
+}
+
+func doctorSummary(r *DoctorReport) string {
+	n := map[finding.Level]int{}
+	for _, check := range r.Checks {
+		n[check.Level]++
+	}
+	parts := []string{fmt.Sprintf("%d ok", n[finding.OK])}
+	if warn := n[finding.Warn]; warn > 0 {
+		parts = append(parts, human.Plural(warn, "warning", "warnings"))
+	}
+	if unknown := n[finding.Unknown]; unknown > 0 {
+		parts = append(parts, fmt.Sprintf("%d not checked", unknown))
+	}
+	verdict := "the relay can run"
+	if fail := n[finding.Fail]; fail > 0 {
+		parts = append(parts, fmt.Sprintf("%d failed", fail))
+		verdict = "fix what failed, then run relay doctor again"
+	}
+	return strings.Join(parts, ", ") + ": " + verdict
+}

@@ -1,0 +1,59 @@
+package checkup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/diagnosis"
+	"github.com/relay/relay/internal/evidence/ledger"
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/postgres/state"
+	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/slot"
+)
+
+// judgeEvidence tells by which rule retention deletes, and what the audit has found.
+func (s *snapshot) judgeEvidence(ctx context.Context) (l finding.List) {
+	err := s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		tables, _, err := rowset.Readable(ctx, conn, s.Slot, *s.state)
+		if err != nil {
+			return err
+		}
+		l = append(l, judgeRepairOrder(ctx, conn, tables)...)
+		l = append(l, judgeTimeIndex(ctx, conn, tables)...)
+		if s.state.Slot == nil {
+			return nil
+		}
+		header, err := ledger.Ledger{Conn: conn, Slot: s.Slot.Slot}.Header(ctx, s.state.HadLedger(s.Slot))
+		if err != nil && !errors.Is(err, state.ErrUnavailable) {
+			return err
+		}
+		_, broken := s.seen.Continuity(s.Slot)
+		switch broken = cmp.Or(broken, header.Distrust()); {
+		case header.UnrecordedThrough == 0:
+			l.OK("retention_rule", "evidence: a row is deleted only with a message or a receipt")
+		case broken == "":
+			l.OK("retention_rule", "slot: until a leader writes receipts, the slot's position counts for messages that are gone")
+		default:
+			l.OK("retention_rule", "evidence: the slot's position does not count, because %s", broken)
+		}
+		l = append(l, s.audit.Findings()...)
+		return nil
+	})
+	if err != nil && !errors.As(err, new(*finding.UnfitError)) { // other checks report that
+		l.Unknown("retention_rule", "not checked: %s", slot.Explain(err))
+	}
+	return l
+}
+
+func verifiedText(s *diagnosis.Summary) string {
+	if s.VerifiedAt == nil {
+		return "nothing yet"
+	}
+	return "up to " + s.VerifiedAt.Format(time.RFC3339) + ", " + human.Span(max(0, time.Since(*s.VerifiedAt))) + " ago"
+}

@@ -1,0 +1,106 @@
+package checkup
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/evidence/healing"
+	"github.com/relay/relay/internal/evidence/reconcile"
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/slot"
+)
+
+// judgeHealing only informs: the automatic repair is optional, and other checks warn of each cause. heals means that it would
+// recover from any failover, even one that loses commits.
+func (s *snapshot) judgeHealing(ctx context.Context) (l finding.List, heals bool) {
+	const about = "failover_repair"
+	if s.state.Slot == nil || s.stream == nil {
+		return nil, false
+	}
+	facts, ids := healing.Standing(s.seen, s.Slot), healing.Random
+	if s.audit != nil { // other missing events have opened a gap
+		facts.Removed = s.audit.Missing
+	}
+	var err error
+	if healing.Judge(facts).Rule == "" {
+		err = s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+			ids, err = kindOfIDs(ctx, conn, s.Slot, *s.state)
+			return err
+		})
+	}
+	switch {
+	case errors.As(err, new(*finding.UnfitError)): // other checks report that
+	case err != nil:
+		l.Unknown(about, "not checked: %s", slot.Explain(err))
+	default:
+		lossless, lossy := healing.Predict(facts, ids)
+		l.OK(about, "would --on-slot-lost repair heal a failover? %s", predictionText(lossless, lossy))
+		heals = lossless.Rule == "" && lossy.Rule == ""
+	}
+	return l, heals
+}
+
+// judgeRecovery says what an automatic repair would read before delivery resumes. Only the repair itself reads the stream's tail,
+// and can find an obstacle there.
+func (s *snapshot) judgeRecovery(ctx context.Context, sweeps bool) (l finding.List) {
+	const about = "failover_pause"
+	if s.state.Slot == nil || len(s.state.Tables) == 0 {
+		return nil
+	}
+	var r reconcile.Recovery
+	err := s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+		r, err = reconcile.InspectRecovery(ctx, conn, s.Slot, *s.state, sweeps)
+		return err
+	})
+	switch {
+	case err != nil: // failover_repair names the cause
+	case r.Obstacle() != "":
+		l.OK(about, "an automatic repair would read the whole table (%s) before it delivers: %s", human.Size(r.Bytes), r.Obstacle())
+	default:
+		l.OK(about, "an automatic repair would read the rows created since %s, and sweep the others beside delivery",
+			r.From().UTC().Format(time.RFC3339))
+	}
+	return l
+}
+
+func predictionText(lossless, lossy healing.Refusal) string {
+	switch {
+	case lossless.Rule != "":
+		return "no: " + lossless.Text
+	case lossy.Rule != "":
+		return "yes, unless the ids of rolled-back events are issued again"
+	}
+	return "yes"
+}
+
+func kindOfIDs(ctx context.Context, conn *pgx.Conn, cfg slot.Config, s slot.State) (healing.IDs, error) {
+	tables, _, err := rowset.Readable(ctx, conn, cfg, s)
+	if err != nil || slices.ContainsFunc(tables, rowset.Table.NumericID) {
+		return healing.Numeric, err
+	}
+	if random, err := rowset.SampleIsRandom(ctx, conn, cfg.Slot, tables); !random {
+		return healing.Derived, err
+	}
+	return healing.Random, nil
+}
+
+// withFailedRepair puts the reason why the automatic repair fails before the findings about the slot. During the next attempt
+// those lose their advice to wait for it.
+func (s *snapshot) withFailedRepair(found finding.List) finding.List {
+	if s.repair == nil {
+		return found
+	}
+	all := slices.Concat(s.repair, found)
+	for i, f := range all {
+		if s.state.Replacing && f.About == slot.AboutSlot {
+			all[i].Fix = ""
+		}
+	}
+	return all
+}

@@ -1,0 +1,73 @@
+package checkup
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"time"
+
+	"github.com/relay/relay/internal/health/monitor"
+	"github.com/relay/relay/pump"
+	"github.com/relay/relay/slot"
+)
+
+// leaderTimeout limits the question to the leader.
+const leaderTimeout = 2 * time.Second
+
+// Relay is the address of the leader.
+type Relay struct {
+	URL   *url.URL // nil: nowhere
+	Given bool     // by the operator; otherwise it is the local port, on which another program may answer
+}
+
+// errNotLeader means that a relay answers but does not hold the slot.
+var errNotLeader = errors.New("does not hold the slot")
+
+// ask asks the leader for its status. It recognizes the leader by the process and the start of the session that holds
+// the slot, not by the name of the slot alone: a relay of another database can use the same name. Any other relay's
+// status comes with errNotLeader.
+func (r Relay) ask(ctx context.Context, held *slot.Slot) (*monitor.Self, error) {
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
+	defer cancel()
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, r.URL.JoinPath("status").String(), http.NoBody)
+	if err != nil {
+		return nil, err
+	}
+	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true}
+	response, err := transport.RoundTrip(request)
+	if err != nil {
+		return nil, fmt.Errorf("cannot ask the relay at %s: %w", r.name(), err)
+	}
+	defer func() { _ = response.Body.Close() }()
+	var status monitor.Self
+	const most = 1 << 20
+	if err := json.NewDecoder(io.LimitReader(response.Body, most)).Decode(&status); err != nil || status.State == "" ||
+		response.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("%s does not answer as a relay does: %s", r.name(), response.Status)
+	}
+	if !r.holds(&status, held) {
+		return &status, fmt.Errorf("the relay at %s %w: it is in state %s, for the slot %q", r.name(), errNotLeader, status.State,
+			status.Slot)
+	}
+	return &status, nil
+}
+
+func (r Relay) holds(status *monitor.Self, held *slot.Slot) bool {
+	state := pump.State(status.State)
+	leading := (&pump.Status{State: state}).Leading() || status.DecodingSince != nil // also while its session starts
+	if !leading || status.Slot != held.Name || status.Holder == nil || held.ActivePID == nil ||
+		status.Holder.PID != *held.ActivePID {
+		return false
+	}
+	if held.Holder == nil || held.Holder.Since == nil || status.Holder.Since == nil { // hidden from one of the two roles
+		return r.Given
+	}
+	return held.Holder.Since.Equal(*status.Holder.Since)
+}
+
+// name returns the address without a password.
+func (r Relay) name() string { return r.URL.Redacted() }

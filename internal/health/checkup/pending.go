@@ -1,0 +1,110 @@
+package checkup
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strconv"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/internal/text/quote"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
+)
+
+// The sources of the number of pending events.
+const (
+	pendingConfirmed = "confirmed" // all WAL is confirmed
+	PendingLeader    = "leader"    // counted by the leader
+	PendingRows      = "rows"      // estimated from the rows
+)
+
+// rowEstimate is the number of rows that are newer than the newest event in the stream.
+type rowEstimate struct {
+	known   bool
+	events  int64
+	atLeast bool   // counting stopped at the limit
+	reason  string // why the number is not known
+	fix     string // what makes the number known next time
+}
+
+// EstimateMost is the largest number of rows to count.
+const EstimateMost = 10_000
+
+// estimateRows counts the rows of all tables that were created after the commit of the newest stored event. It does not count
+// without an index on created_at, because it would read the whole table.
+func (s *snapshot) estimateRows(ctx context.Context, conn *pgx.Conn) (all rowEstimate) {
+	switch {
+	case s.state.InRecovery:
+		return all
+	case s.stream == nil:
+		return rowEstimate{reason: "the stream's newest message is not known"}
+	}
+	for cfg, state := range s.state.Each(s.Slot) {
+		if state.Table == nil {
+			continue
+		}
+		one := estimateTable(ctx, conn, state, cfg, s.newest)
+		if !one.known {
+			return one
+		}
+		events := all.events + one.events
+		all = rowEstimate{known: true, events: min(events, EstimateMost), atLeast: all.atLeast || one.atLeast || events > EstimateMost}
+	}
+	return all
+}
+
+func estimateTable(ctx context.Context, conn *pgx.Conn, state slot.State, cfg slot.Config, last *stream.Message) rowEstimate {
+	name := cfg.Layout.Column(outbox.ColumnCreatedAt)
+	switch created := state.Table.Column(name); {
+	case state.Table.Rights.RowSecurity:
+		hidden := rowset.RowSecurity(cfg.Table, state.Role)
+		return rowEstimate{reason: hidden.Text, fix: hidden.Fix}
+	case created == nil || !created.Is("timestamp with time zone"):
+		return rowEstimate{reason: fmt.Sprintf("%s has no timestamptz column created_at", cfg.Table)}
+	case last == nil:
+		return rowEstimate{reason: "the stream has no message to count from"}
+	case !last.From(outbox.Origin{Slot: cfg.Slot, System: cmp.Or(state.SystemID, last.Origin.System)}):
+		return rowEstimate{reason: "the newest message of the stream is not of this slot"}
+	case last.Repaired || last.CommittedAt.IsZero(): // later events may have been stored before it
+		return rowEstimate{reason: "the newest message of the stream was sent by a repair"}
+	}
+	text, err := askOne(ctx, conn, fmt.Sprintf(`
+		SET LOCAL statement_timeout = '1s'; SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL jit = off;
+		SELECT CASE WHEN EXISTS (
+			SELECT FROM pg_index i JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = i.indkey[0]
+			WHERE i.indrelid = %d AND i.indisvalid AND i.indpred IS NULL AND a.attname = %s)
+		THEN (SELECT count(*) FROM (
+			SELECT FROM %s WHERE %[4]s > '%[5]s' AND %[4]s <= now() ORDER BY %[4]s LIMIT %[6]d) newer) END`,
+		state.Table.OID, quote.SQL(name), cfg.Table.SQL(), cfg.Column(outbox.ColumnCreatedAt),
+		last.CommittedAt.UTC().Format("2006-01-02 15:04:05.999999+00"), EstimateMost+1))
+	if err != nil {
+		return rowEstimate{reason: human.OneLine(slot.Explain(err).Error())}
+	}
+	if n, err := strconv.ParseInt(text, 10, 64); err == nil { // otherwise it is NULL
+		return rowEstimate{known: true, events: min(n, EstimateMost), atLeast: n > EstimateMost}
+	}
+	concurrently := " CONCURRENTLY"
+	if state.Table.Kind == "p" { // PostgreSQL cannot do that for a partitioned table
+		concurrently = ""
+	}
+	return rowEstimate{
+		reason: fmt.Sprintf("%s has no index on %s", cfg.Table, name),
+		fix:    "CREATE INDEX" + concurrently + " ON " + cfg.Table.SQL() + " (" + cfg.Column(outbox.ColumnCreatedAt) + ");",
+	}
+}
+
+// askOne sends statements in one round trip and returns the last single value among the results.
+func askOne(ctx context.Context, conn *pgx.Conn, sql string) (value string, err error) {
+	results, err := conn.PgConn().Exec(ctx, sql).ReadAll()
+	for _, r := range results {
+		if len(r.Rows) > 0 {
+			value = string(r.Rows[0][0])
+		}
+	}
+	return value, err
+}

@@ -1,0 +1,46 @@
+package checkup
+
+import (
+	"context"
+	"time"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/pump"
+	"github.com/relay/relay/slot"
+)
+
+// poisonPatience bounds the look at the first pending event: PostgreSQL may have to read much WAL before it.
+const poisonPatience = 3 * time.Second
+
+// judgeNextEvent reports whether the next relay will halt at once. It looks only while no relay holds the slot, and says
+// nothing if it cannot look.
+func (s *snapshot) judgeNextEvent(ctx context.Context) (l finding.List) {
+	if s.stream == nil || !unread(s.state) || s.state.Findings(s.Slot).Err() != nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, poisonPatience)
+	defer cancel()
+	database, err := s.DatabaseFor(ctx)
+	if err != nil {
+		return nil
+	}
+	rules := s.stream.Rules(s.Subject, s.maxPayload, len(s.Slot.Slot)+1+len(s.state.SystemID))
+	if halts, err := pump.Ahead(ctx, database, s.Slot, *s.state.FlushLSN, rules); err == nil && halts != nil {
+		l = append(l, finding.Of("next_event", halts))
+	}
+	return l
+}
+
+// unread reports whether the slot has WAL to send, and no reader.
+func unread(s *slot.State) bool {
+	return unconfirmed(s.Slot) && !s.Slot.Active && s.FlushLSN != nil
+}
+
+// unconfirmed reports whether a usable slot lags behind the end of the WAL. s may be nil.
+func unconfirmed(s *slot.Slot) bool {
+	if s == nil || s.Type != "logical" || s.Lost() {
+		return false
+	}
+	return human.ValueOr(s.UnconfirmedBytes, 0) > 0
+}

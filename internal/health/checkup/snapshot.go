@@ -1,0 +1,130 @@
+package checkup
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/diagnosis"
+	"github.com/relay/relay/internal/evidence/reconcile"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
+)
+
+// snapshot is what status and doctor both know of the two servers. It keeps a connection to each, for the questions that only
+// one of the commands has. It is owned by one goroutine, which must close it.
+type snapshot struct {
+	servers.Config
+
+	seen     servers.Observation
+	state    *slot.State        // that of seen; nil after stateErr
+	audit    *diagnosis.Summary // as stored; nil if there is none
+	repair   finding.List       // why the automatic repair fails
+	stateErr error
+	conn     *pgx.Conn
+
+	nc         *nats.Conn // nil after dialErr
+	dialErr    error
+	maxPayload int64           // of the server
+	stream     *stream.State   // nil after dialErr or streamErr
+	newest     *stream.Message // nil if there is none, or it cannot be read
+	streamErr  error
+	natsTook   time.Duration
+}
+
+// takeSnapshot asks both servers at the same time, so that a silent one does not delay the other's answer. Failures are part of
+// the result.
+func takeSnapshot(ctx context.Context, c servers.Config) *snapshot {
+	s := &snapshot{Config: c}
+	var both sync.WaitGroup
+	both.Go(func() { s.inspectStream(ctx) })
+	s.stateErr = s.ask(ctx, s.inspectSlot)
+	both.Wait()
+	if s.state != nil && s.stream != nil {
+		s.seen = servers.WithStream(*s.state, c.Slot, *s.stream, s.newest)
+	}
+	return s
+}
+
+func (s *snapshot) inspectSlot(ctx context.Context, conn *pgx.Conn) error {
+	state, err := slot.Inspect(ctx, conn, s.Slot)
+	if err != nil {
+		return servers.Explain("cannot ask PostgreSQL", err)
+	}
+	if s.audit, err = reconcile.LoadSummary(ctx, conn, s.Slot.Slot); err != nil {
+		return servers.Explain("cannot read the result of the audit", err)
+	}
+	if s.repair, err = reconcile.JudgeFailedRepair(ctx, conn, s.Slot, state); err != nil {
+		return servers.Explain("cannot read the result of the last repair", err)
+	}
+	s.seen = servers.WithoutStream(state) // until NATS has answered, too
+	s.state = &s.seen.State
+	return nil
+}
+
+func (s *snapshot) inspectStream(ctx context.Context) {
+	defer func(began time.Time) { s.natsTook = time.Since(began) }(time.Now())
+	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
+	defer cancel()
+	s.nc, s.dialErr = stream.DialAPI(ctx, s.NATS)
+	if s.dialErr != nil {
+		return
+	}
+	state, newest, err := stream.InspectNewest(ctx, s.nc, s.NATS.JSDomain, s.Stream)
+	s.streamErr = err
+	if err == nil {
+		s.stream, s.newest = &state, state.NewestUnder(ctx, s.nc, s.NATS.JSDomain, s.Subject.String(), newest)
+	}
+	s.maxPayload = s.nc.MaxPayload() // after a round trip: the limit of an account follows the handshake
+}
+
+// forNATS limits further questions to what the snapshot has left of the time for NATS, so that a silent server is waited for
+// once. A server that only lacks a leader for the stream still gets a moment for its other answers.
+func (s *snapshot) forNATS(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(ctx, max(servers.QuestionTimeout-s.natsTook, 2*time.Second))
+}
+
+// ask runs a question to PostgreSQL under a time limit of its own.
+func (s *snapshot) ask(ctx context.Context, question func(context.Context, *pgx.Conn) error) error {
+	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
+	defer cancel()
+	return s.askUntimed(ctx, question)
+}
+
+// askUntimed is ask for a question that sets its own limits.
+func (s *snapshot) askUntimed(ctx context.Context, question func(context.Context, *pgx.Conn) error) error {
+	if !s.connected() {
+		s.hangUp(ctx)
+		conn, err := s.Connect(ctx)
+		if err != nil {
+			return s.ConnectError(err)
+		}
+		s.conn = conn
+	}
+	return question(ctx, s.conn)
+}
+
+// connected reports whether the connection still works. A question that has run out of time closes it, and so can the server's
+// idle_session_timeout while NATS is silent.
+func (s *snapshot) connected() bool {
+	return s.conn != nil && !s.conn.IsClosed() && s.conn.PgConn().CheckConn() == nil //nolint:staticcheck // Ping costs a round trip
+}
+
+func (s *snapshot) hangUp(ctx context.Context) {
+	if s.conn != nil {
+		servers.HangUp(ctx, s.conn)
+		s.conn = nil
+	}
+}
+
+func (s *snapshot) close(ctx context.Context) {
+	s.hangUp(ctx)
+	if s.nc != nil {
+		s.nc.Close()
+	}
+}

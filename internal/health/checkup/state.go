@@ -1,0 +1,78 @@
+package checkup
+
+import (
+	"context"
+	"errors"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/postgres/state"
+	"github.com/relay/relay/internal/setup"
+	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
+)
+
+const undumpableSQL = `SELECT EXISTS (SELECT FROM pg_database d, pg_namespace n JOIN pg_class c ON c.relnamespace = n.oid
+	WHERE datname = current_database() AND nspname = 'relay_state' AND relkind IN ('r', 'S')
+	AND NOT (has_schema_privilege(datdba, n.oid, 'USAGE') AND has_table_privilege(datdba, c.oid, 'SELECT')))`
+
+// judgeState reports whether the role can use relay's state, and whether the slot's set-up is stored there.
+func (s *snapshot) judgeState(ctx context.Context) (l finding.List) {
+	const about, effect = "state", "relay delivers, but stores neither its set-up nor evidence of delivery"
+	var access state.Access
+	var stored setup.Stored
+	var undumpable bool
+	err := s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+		if access, err = state.CheckAccess(ctx, conn); err == nil && access.Read {
+			stored, err = setup.Load(ctx, conn, s.Slot.Slot)
+		}
+		if err == nil {
+			err = conn.QueryRow(ctx, undumpableSQL, pgx.QueryExecModeExec).Scan(&undumpable)
+		}
+		if err == nil && !access.Exists {
+			_, err = state.Probe(ctx, conn, s.Slot.Publication)
+		}
+		return err
+	})
+	published, withheld := errors.AsType[*state.PublishedError](err)
+	switch {
+	case withheld:
+		l.Add(finding.Warn, about, finding.StateUnavailable, published.Fix(s.Slot.TableNames())+"; then, here:\n"+access.Fix(),
+			"relay does not create schema relay_state, because %s: without it %s", published, effect)
+	case errors.Is(err, state.ErrUnavailable):
+		l.Add(finding.Warn, about, finding.StateUnavailable, "relay explain state_unavailable", "%s", err)
+	case err != nil:
+		l.Unknown(about, "not checked: %s", slot.Explain(err))
+	case !access.Exists && s.state.Slot == nil:
+		l.OK(about, "none yet: schema relay_state is created with the slot")
+	case !access.Exists:
+		l.Add(finding.Warn, about, finding.StateUnavailable, access.Fix(), "schema relay_state does not exist: without it %s", effect)
+	case !access.Write:
+		l.Add(finding.Warn, about, finding.StateUnavailable, access.Fix(), "role %s lacks privileges on relay_state: %s", access.Role, effect)
+	case !stored.Complete:
+		l.OK(about, "available in relay_state; the next leader stores its set-up")
+	default:
+		l.OK(about, "available in relay_state; the set-up is stored")
+	}
+	if undumpable {
+		l.Add(finding.Warn, "backup", finding.StateUndumpable, state.DumpSQL, "the database's owner cannot read relay_state, so its pg_dump fails")
+	}
+	return l
+}
+
+// restoreLostStream returns the commands that recreate a missing stream with its accepted settings, or "" if none are known.
+func (s *snapshot) restoreLostStream(ctx context.Context) string {
+	if !errors.Is(s.streamErr, stream.ErrStreamMissing) {
+		return ""
+	}
+	var accepted setup.StreamSettings
+	err := s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+		accepted, err = setup.Accepted(ctx, conn, s.Slot.Slot)
+		return err
+	})
+	if err != nil || accepted.Name != s.Stream { // judgeState reports the error
+		return ""
+	}
+	return accepted.Restore()
+}

@@ -1,0 +1,151 @@
+package checkup
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/evidence/reconcile"
+	"github.com/relay/relay/internal/health/monitor"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/setup"
+	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
+)
+
+// Limits are the largest lags that the caller accepts; nil = any.
+type Limits struct {
+	Lag      *time.Duration
+	LagBytes *int64
+	Consumer *time.Duration // without an ack while messages wait; nil: such a consumer is only a warning
+}
+
+// Status has the checked settings of status.
+type Status struct {
+	servers.Config
+	JSON   bool
+	Limits Limits
+	Relay  Relay
+	Leader setup.Leader                      // as stored
+	rates  func(slot.State) monitor.WALRates // from earlier looks; nil if status looks only once
+}
+
+// answers has the snapshot, and the answers to the questions that only status has. A missing answer is nil.
+type answers struct {
+	*snapshot
+	view      *stream.View         // the stream with its consumers
+	accepted  setup.StreamSettings // zero if there are none
+	wal       serverWAL
+	leader    *monitor.Self
+	leaderErr error
+	standby   *monitor.Self // of a relay that runs while there is no leader
+	rows      *rowEstimate
+	sweep     *sweepReport
+	next      finding.List // about the next event
+	standbys  finding.List // that hold events back
+	rollback  finding.List // of stored events
+	waiting   finding.List // about the rows of unpublished tables
+	hosts     finding.List // that are writable at once
+	overdue   bool
+	still     time.Duration // for so long nothing has moved; 0 if something has, or if it was not checked
+}
+
+// Look asks the servers and the leader once. It returns an error if PostgreSQL could not be asked; the report is valid
+// in any case.
+func (q Status) Look(ctx context.Context) (*StatusReport, *slot.State, error) {
+	servers.Survey(ctx, q.Config)
+	a := &answers{snapshot: takeSnapshot(ctx, q.Config), hosts: servers.JudgeHosts(q.Config)}
+	defer a.close(ctx)
+	a.askConsumers(ctx)
+	if a.stateErr == nil {
+		a.stateErr = a.askUntimed(ctx, func(ctx context.Context, conn *pgx.Conn) error { return q.askDelivery(ctx, conn, a) })
+	}
+	if a.stateErr == nil {
+		a.stateErr = a.askStandbysAgain(ctx)
+	}
+	if a.stateErr == nil {
+		a.next, a.waiting = a.judgeNextEvent(ctx), a.judgeWaitingRows(ctx)
+	}
+	return q.judge(a), a.state, a.stateErr
+}
+
+func (a *answers) askConsumers(ctx context.Context) {
+	if a.stream == nil {
+		return
+	}
+	ctx, cancel := a.forNATS(ctx)
+	defer cancel()
+	a.view = &stream.View{State: *a.stream}
+	reader := &stream.Reader{Conn: a.nc, Domain: a.NATS.JSDomain, Stream: *a.stream}
+	a.view.Consumers, a.view.Unknown = reader.Consumers(ctx)
+	reader.FindCutOff(ctx, a.view.Consumers, a.Slot.Slot, a.Subject.String())
+}
+
+// askDelivery finds out what is pending, and whether it moves. The leader is asked after the snapshot, so that its answer covers
+// the snapshot's end of WAL.
+func (q Status) askDelivery(ctx context.Context, conn *pgx.Conn, a *answers) (err error) {
+	limited, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
+	defer cancel()
+	a.standbys, a.wal = a.state.JudgeStandbySlots(0), lookAtWAL(limited, conn, *a.state)
+	if a.rollback, err = reconcile.JudgeRollback(limited, conn, q.Slot, *a.state); err != nil {
+		return servers.Explain("cannot read the ledger", err)
+	}
+	if silent := servers.Unanswered(q.Config); silent != nil && a.rollback != nil {
+		a.rollback[0].Text += fmt.Sprintf("; that is false if %s is a former primary, and the application writes to %s, which does not answer",
+			a.state.Where, strings.Join(silent, " or "))
+	}
+	if a.accepted, err = setup.Accepted(limited, conn, q.Slot.Slot); err != nil {
+		return servers.Explain("cannot read the accepted settings of the stream", err)
+	}
+	if a.sweep, err = askSweep(limited, conn, q.Slot.Slot); err != nil {
+		return servers.Explain("cannot read the position of the audit", err)
+	}
+	q.askRelay(limited, a)
+	if a.leader != nil || !unconfirmed(a.state.Slot) {
+		return nil
+	}
+	a.rows = new(a.estimateRows(limited, conn))
+	switch {
+	case !a.state.Slot.Active || a.state.InRecovery:
+	case q.Limits.Lag != nil && *q.Limits.Lag >= q.Leader.ConfirmDelay: // the slot cannot show a shorter lag than its delay
+		a.overdue, err = waitForLag(ctx, conn, a.state, *q.Limits.Lag)
+	case q.Leader.ConfirmDelay > 0 && a.rows.events == 0: // the slot stands still on purpose, and no row is known to wait
+	case q.rates == nil: // --watch shows by itself that nothing moves
+		a.still = a.askProgress(limited, conn)
+	}
+	return err
+}
+
+func (q Status) askRelay(ctx context.Context, a *answers) {
+	s := a.state.Slot
+	if q.Relay.URL == nil || s == nil || a.state.InRecovery {
+		return
+	}
+	switch asked, err := q.Relay.ask(ctx, s); {
+	case err == nil:
+		a.leader = asked
+	case s.Active:
+		a.leaderErr = err
+	default:
+		a.standby = asked
+	}
+}
+
+// askStandbysAgain blames the standbys that have not flushed the snapshot's WAL in the time for which delivery has stalled.
+func (a *answers) askStandbysAgain(ctx context.Context) error {
+	if stalled := a.overdue || a.still > 0; !stalled || a.state.StandbySlots == nil {
+		return nil
+	}
+	return a.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		later, err := slot.Inspect(ctx, conn, a.Slot)
+		if err != nil {
+			return servers.Explain("cannot ask PostgreSQL", err)
+		}
+		a.standbys = later.JudgeStandbySlots(*a.state.FlushLSN)
+		return nil
+	})
+}

@@ -1,0 +1,261 @@
+package checkup
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/diagnosis"
+	"github.com/relay/relay/internal/health/monitor"
+	"github.com/relay/relay/internal/setup"
+	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/slot"
+)
+
+// judge makes the report. It is pure.
+func (q Status) judge(a *answers) *StatusReport {
+	r := &StatusReport{}
+	both := diagnosis.Snapshot{
+		PostgresErr: a.stateErr, Stream: a.view, StreamErr: cmp.Or(a.dialErr, a.accepted.Advise(q.Stream, q.StreamError(a.streamErr))),
+		Subject: q.Subject.String(), Fence: q.Fence, StallLimit: q.Limits.Consumer,
+	}
+	if a.stateErr == nil {
+		r.Audit, r.Sweep = a.audit, a.sweep
+		if a.leader != nil {
+			r.Audit = diagnosis.Latest(a.audit, a.leader.Audit)
+		}
+		catalog := a.withFailedRepair(withWaitingRows(a.state.Findings(q.Slot), a.waiting))
+		both.Catalog, both.Audit = slices.Concat(catalog, a.state.JudgeServed(q.Slot), a.next, a.standbys, a.rollback, a.hosts), r.Audit
+		q.addState(r, a)
+	}
+	if a.view != nil {
+		r.Stream = reportStream(a.view.State)
+		r.Reasons = append(r.Reasons, setup.SettingsOf(a.view.State).Findings(a.accepted)...)
+		r.addConsumers(a.view)
+	}
+	r.Reasons = diagnosis.Diagnose(append(both.Faults(), r.Reasons...))
+	fixes := human.Fixes{Complete: q.Typed}
+	for i := range r.Reasons {
+		r.Reasons[i].Fix = fixes.Of(r.Reasons[i].Fix)
+	}
+	r.Verdict = verdictOf(r.Reasons.Worst())
+	return r
+}
+
+func verdictOf(worst finding.Level) string {
+	switch worst {
+	case finding.Fail:
+		return VerdictBroken
+	case finding.Behind:
+		return VerdictBehind
+	default:
+		return VerdictOK
+	}
+}
+
+func (r *StatusReport) addSlot(state *slot.State) {
+	s := state.Slot
+	if s == nil {
+		return
+	}
+	r.Slot, r.Leader = ReportSlot(s), ReportLeader(s.Holder)
+	r.Slot.MaxRetainedBytes = state.MaxSlotWALKeepBytes
+	if r.Leader == nil && s.ActivePID != nil {
+		r.Leader = &LeaderReport{PID: *s.ActivePID}
+	}
+	if !state.InRecovery && vacant(s) {
+		r.Reasons.Add(finding.Fail, "leader", finding.NoLeader,
+			"relay run\nif one has just ended, the last line of its log says why; relay doctor checks the pending rows",
+			"no relay holds the slot %q: no event is delivered", s.Name)
+	}
+}
+
+// vacant reports whether a relay could hold the slot, and none does.
+func vacant(s *slot.Slot) bool {
+	usable := s.Type == "logical" && !s.Lost() && !s.Unfinished()
+	return usable && !s.Active && s.ActivePID == nil
+}
+
+// addLag reports the lag. Only the leader knows the lag in seconds, unless nothing is pending.
+func (r *StatusReport) addLag(s *slot.Slot, leader *monitor.Self, limits Limits, overdue bool) {
+	r.Lag.Bytes = s.UnconfirmedBytes
+	switch {
+	case leader != nil && leader.LagSeconds != nil:
+		r.Lag.Seconds = leader.LagSeconds
+	case s.Active && s.UnconfirmedBytes != nil && *s.UnconfirmedBytes == 0:
+		r.Lag.Seconds = new(0.0)
+	case !s.Active:
+		r.Reasons.Add(finding.Unknown, "lag", finding.LagSecondsUnknown, "", "there is no leader that knows the lag in seconds")
+	case leader != nil:
+		r.Reasons.Add(finding.Unknown, "lag", finding.LagSecondsUnknown, "",
+			"PostgreSQL has not reported yet that it has nothing more to send")
+	default:
+		r.Reasons.Add(finding.Unknown, "lag", finding.LagSecondsUnknown, "",
+			"only the leader knows the age of the oldest pending event (--relay)")
+	}
+	if limits.LagBytes != nil && r.Lag.Bytes != nil && *r.Lag.Bytes > *limits.LagBytes {
+		r.Reasons.Add(finding.Behind, "lag", finding.LagBytesExceeded, "",
+			"%s of WAL are unconfirmed, over the limit of %s", human.Size(*r.Lag.Bytes), human.Size(*limits.LagBytes))
+	}
+	switch {
+	case overdue:
+		r.Reasons.Add(finding.Behind, "lag", finding.LagSecondsExceeded, "", "what was written %s ago is still unconfirmed",
+			human.Span(*limits.Lag))
+	case limits.Lag != nil && r.Lag.Seconds != nil && *r.Lag.Seconds > limits.Lag.Seconds():
+		r.Reasons.Add(finding.Behind, "lag", finding.LagSecondsExceeded, "",
+			"the oldest pending event is %s old, over the limit of %s",
+			human.Span(human.LongTime(*r.Lag.Seconds)), human.Span(*limits.Lag))
+	}
+}
+
+// addLeader adds what the leader reports.
+func (r *StatusReport) addLeader(address Relay, s *monitor.Self) {
+	name := address.name()
+	if r.Leader == nil {
+		return
+	}
+	r.Leader.State, r.Leader.WaitingFor, r.Leader.WaitingSince, r.Leader.URL = &s.State, s.WaitingFor, s.WaitingSince, &name
+	r.Leader.Protocol, r.Leader.DecodingSince = s.Protocol, s.DecodingSince
+	r.LastFailure, r.LastError = s.LastFailure, s.LastError
+	if !s.Ready {
+		r.Reasons.Add(finding.Fail, "leader", finding.LeaderNotReady, fixOf(s), "the leader is not ready: %s",
+			human.OneLine(human.ValueOr(s.Reason, s.State)))
+	}
+}
+
+// addStandby reports why a running relay does not take the free slot.
+// dialErr is why status cannot connect to NATS itself, which it reports already.
+func (r *StatusReport) addStandby(address Relay, s *monitor.Self, dialErr error) {
+	if s == nil || s.Slot != r.Slot.Name || s.Ready {
+		return
+	}
+	r.waitsForNATS = s.WaitsForNATS
+	reason := human.OneLine(human.ValueOr(s.Reason, s.State))
+	if dialErr != nil && strings.Contains(reason, human.OneLine(dialErr.Error())) {
+		reason = "it waits for NATS"
+	}
+	r.Reasons.Add(finding.Warn, "leader", finding.StandbyNotReady, fixOf(s), "the relay at %s could not lead: %s", address.name(), reason)
+}
+
+// fixOf returns the fix for what a relay waits for.
+func fixOf(s *monitor.Self) string {
+	if s.LastFailure == nil || s.WaitingFor == nil {
+		return ""
+	}
+	return human.ValueOr(s.LastFailure.Fix, "")
+}
+
+// addLeaderUnknown reports why the leader's own figures are missing. That is no finding if only the local port was
+// tried.
+func (r *StatusReport) addLeaderUnknown(address Relay, err error) {
+	if !address.Given {
+		return
+	}
+	code := finding.RelayUnreachable
+	if errors.Is(err, errNotLeader) {
+		code = finding.RelayNotLeader
+	}
+	r.Reasons.Add(finding.Warn, "leader", code, "give the address that the leader's log names, or leave --relay out", "%s",
+		human.OneLine(err.Error()))
+}
+
+func (q Status) addState(r *StatusReport, a *answers) {
+	r.addSlot(a.state)
+	s := a.state.Slot
+	if s == nil || s.Type != "logical" {
+		return
+	}
+	if a.state.InRecovery { // the primary knows
+		r.Lag.Bytes = s.UnconfirmedBytes
+		return
+	}
+	rates := monitor.WALRates{Written: a.wal.written}
+	// The two times are from the clocks of two machines.
+	if a.leader != nil && a.leader.Look != nil && a.state.At.Sub(a.leader.Look.At) >= leastCheckpoint*time.Second {
+		if its := a.leader.Look.Rates(monitor.LookAt(a.state)); its.Written != nil {
+			rates = its
+		}
+	}
+	if q.rates != nil {
+		if own := q.rates(*a.state); own.Written != nil {
+			rates = own
+		}
+	}
+	r.addWAL(a.state, rates)
+	switch {
+	case a.leader != nil:
+		r.addLeader(q.Relay, a.leader)
+	case a.leaderErr != nil:
+		r.addLeaderUnknown(q.Relay, a.leaderErr)
+	default:
+		r.addStandby(q.Relay, a.standby, a.dialErr)
+	}
+	r.addPending(a.state, a.wal, a.leader, a.rows)
+	r.addLag(s, a.leader, q.Limits, a.overdue)
+	r.addProgress(s, a.still)
+}
+
+// addPending reports how many events are pending, from the best source: the confirmed LSN, the leader, or an estimate.
+func (r *StatusReport) addPending(state *slot.State, look serverWAL, leader *monitor.Self, rows *rowEstimate) {
+	s := state.Slot
+	known := func(events int64, exact, atLeast bool, source string, oldest *float64) {
+		r.Pending = pendingReport{Events: &events, Exact: &exact, AtLeast: &atLeast, Source: &source, OldestAgeSeconds: oldest}
+	}
+	ask := "" // without a leader there is nobody to ask
+	if s.Active {
+		ask = " (--relay)"
+	}
+	switch {
+	case s.Lost():
+		r.Reasons.Add(finding.Unknown, "pending", finding.PendingUnknown, "", "the slot is lost: relay verify counts the missing events")
+	case s.UnconfirmedBytes == nil:
+		r.Reasons.Add(finding.Unknown, "pending", finding.PendingUnknown, "", "the slot has no confirmed LSN")
+	case *s.UnconfirmedBytes == 0:
+		known(0, true, false, pendingConfirmed, new(0.0))
+	case leader != nil:
+		all := look.sent != nil && state.FlushLSN != nil && *look.sent >= *state.FlushLSN && !leader.Full && leader.LagSeconds != nil
+		known(int64(leader.Events), all, !all, PendingLeader, leader.LagSeconds)
+	case rows != nil && rows.known:
+		known(rows.events, false, rows.atLeast, PendingRows, nil)
+		r.Reasons.Add(finding.Unknown, "pending", finding.PendingEstimated, "",
+			"WAL is unconfirmed: the number of pending events is estimated from created_at; only a leader knows it%s", ask)
+	default:
+		why, fix := "only a leader knows how many events are pending"+ask, ""
+		if rows != nil && rows.reason != "" {
+			why, fix = why+", and the table gives no estimate: "+rows.reason, rows.fix
+		}
+		r.Reasons.Add(finding.Unknown, "pending", finding.PendingUnknown, fix, "WAL is unconfirmed: %s", why)
+	}
+}
+
+// addProgress reports a leader that makes no progress.
+func (r *StatusReport) addProgress(s *slot.Slot, still time.Duration) {
+	if still == 0 {
+		return
+	}
+	address := "ADDRESS"
+	if s.Holder != nil && s.Holder.Address != "" && s.Holder.Address != "local" {
+		address = s.Holder.Address
+	}
+	r.Reasons.Add(finding.Behind, "leader", finding.NoProgress,
+		"relay status --relay http://"+address+":9464\nor read its log, which says why",
+		"%s of WAL are unconfirmed, and for %s nothing was confirmed or stored: "+
+			"relay is stuck, or PostgreSQL reads a large transaction",
+		human.SizeOr(s.UnconfirmedBytes), human.Span(still))
+}
+
+// addWAL reports how much WAL is written, and when the slot is lost if nothing is confirmed from now on.
+func (r *StatusReport) addWAL(s *slot.State, rates monitor.WALRates) {
+	if r.Slot == nil || s.InRecovery {
+		return
+	}
+	r.Slot.WALBytesPerSecond = rates.Written
+	d := monitor.JudgeSlot(s.Slot, s.Provider, rates)
+	r.Slot.LostInSeconds = d.LostIn
+	if d.Level > finding.Unknown && !s.Slot.Lost() && s.Slot.WALStatus != "unreserved" { // these two are reported already
+		r.Reasons = append(r.Reasons, d.Finding)
+	}
+}

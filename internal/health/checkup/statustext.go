@@ -1,0 +1,227 @@
+package checkup
+
+import (
+	"fmt"
+	"io"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/health/monitor"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/slot"
+)
+
+// The columns of status.
+const (
+	statusWidth  = 96 // the verdict of the first line ends here, or at the end of a narrower terminal
+	statusIndent = 15
+	statusColumn = 30 // the first of two
+)
+
+// PrintStatus writes the report for people: the verdict, the pending events, the room that is left, the stream, then
+// each problem with its fix. state is nil if PostgreSQL could not be asked.
+func PrintStatus(w io.Writer, p human.Paper, c servers.Config, r *StatusReport, state *slot.State) error {
+	b := &strings.Builder{}
+	headline, verdict := c.Slot.Slot+"   "+leaderText(r, state), strings.ToUpper(r.Verdict)
+	width := statusWidth
+	if p.Width > 0 {
+		width = min(width, p.Width)
+	}
+	const apart = 3
+	rest := ""
+	if !p.Holds(headline + strings.Repeat(" ", apart) + verdict) { // the verdict stays whole, in the first line
+		headline, rest = c.Slot.Slot, leaderText(r, state)
+	}
+	gap := max(apart, width-utf8.RuneCountInString(headline)-len(verdict))
+	colour := map[string]int{VerdictOK: human.Green, VerdictBehind: human.Yellow, VerdictBroken: human.Red}[r.Verdict]
+	fmt.Fprintf(b, "%s%s%s\n", headline, strings.Repeat(" ", gap), p.Paint(colour, verdict))
+	if rest != "" {
+		statusRow(b, p, "leader", rest, "")
+	}
+	if r.Slot != nil {
+		statusRow(b, p, "pending", pendingText(r), "lag "+lagText(r))
+		statusRow(b, p, "WAL held", heldText(r, state), walText(r))
+		if text := roomText(r); text != "" {
+			statusRow(b, p, "room", text, "")
+		}
+	}
+	if s := r.Stream; s != nil {
+		messages := human.Plural(int(min(s.Messages, 1<<60)), "message", "messages")
+		if s.LastStoredAt != nil {
+			messages += ", the last " + human.Span(time.Since(*s.LastStoredAt)) + " ago"
+		}
+		statusRow(b, p, "stream", fmt.Sprintf("%s, %s, %s", s.Name, s.Storage, human.Plural(s.Replicas, "replica", "replicas")+behindText(s.ReplicasBehind)),
+			messages)
+	}
+	if r.Audit != nil {
+		statusRow(b, p, "verified", verifiedText(r.Audit), "")
+	}
+	if r.Sweep != nil {
+		statusRow(b, p, "sweep", sweepText(r.Sweep), "")
+	}
+	if len(r.Consumers) > 0 {
+		statusRow(b, p, "read by", consumersText(r.Consumers), "")
+	}
+	if f := r.LastFailure; f != nil {
+		statusRow(b, p, "last failure", failureText(f), "")
+	}
+	if f := r.LastError; f != nil && !reflect.DeepEqual(f, r.LastFailure) {
+		statusRow(b, p, "last error", failureText(f), "")
+	}
+	printReasons(b, p, r)
+	_, err := io.WriteString(w, p.Flow(b.String()))
+	return err
+}
+
+// statusRow writes one or two cells after a name.
+func statusRow(b *strings.Builder, p human.Paper, name, left, right string) {
+	long := utf8.RuneCountInString(left) > statusColumn && p.Width > 0
+	switch {
+	case right == "":
+		fmt.Fprintf(b, "  %-12s %s\n", name, p.Fit(left, statusIndent))
+	case long:
+		fmt.Fprintf(b, "  %-12s %s\n%*s%s\n", name, p.Fit(left, statusIndent), statusIndent, "", p.Fit(right, statusIndent))
+	default:
+		fmt.Fprintf(b, "  %-12s %-*s %s\n", name, statusColumn, left, p.Fit(right, statusIndent+statusColumn+1))
+	}
+}
+
+// printReasons writes what is wrong, and what fixes it.
+func printReasons(b *strings.Builder, p human.Paper, r *StatusReport) {
+	reasons := slices.DeleteFunc(slices.Clone(r.Reasons), func(f finding.Finding) bool {
+		// Few people miss the other unknown values.
+		return f.Level <= finding.Unknown && (r.Verdict == VerdictOK || f.Code != finding.PendingUnknown)
+	})
+	for i, f := range reasons {
+		fmt.Fprintf(b, "  %s%*s%s\n", mark(p, f.Level), statusIndent-6, "", p.Fit(f.Text, statusIndent))
+		if i+1 < len(reasons) && reasons[i+1].Fix == f.Fix {
+			continue // once is enough
+		}
+		for _, line := range human.Lines(f.Fix) {
+			fmt.Fprintf(b, "%*s  %s\n", statusIndent, "", line)
+		}
+	}
+}
+
+func leaderText(r *StatusReport, state *slot.State) string {
+	switch {
+	case state == nil:
+		return "not known: PostgreSQL could not be asked"
+	case state.InRecovery:
+		return state.Where + " is a standby"
+	case r.Slot == nil:
+		return "no such slot on " + state.Where
+	case r.Leader == nil && r.waitsForNATS:
+		return "a relay is running, and waits for NATS"
+	case r.Leader == nil && state.Slot.InactiveSince != nil:
+		return "no leader for " + human.Span(state.At.Sub(*state.Slot.InactiveSince))
+	case r.Leader == nil:
+		return "no leader"
+	}
+	text := "leading"
+	if r.Leader.Since != nil {
+		text += " for " + human.Span(state.At.Sub(*r.Leader.Since))
+	}
+	switch {
+	case r.Leader.DecodingSince != nil:
+		text += ", PostgreSQL is decoding"
+	case r.Leader.URL != nil && r.Leader.State != nil:
+		text += ", " + *r.Leader.State
+	}
+	text += fmt.Sprintf("  (walsender %d", r.Leader.PID)
+	if r.Leader.Address != nil {
+		text += " for " + *r.Leader.Address
+	}
+	if r.Leader.Protocol != nil {
+		text += fmt.Sprintf(", protocol %d", *r.Leader.Protocol)
+	}
+	return text + ")"
+}
+
+func pendingText(r *StatusReport) string {
+	p := r.Pending
+	switch {
+	case p.Events == nil && r.Leader != nil && r.Leader.URL == nil:
+		return "not known, ask with --relay"
+	case p.Events == nil:
+		return "not known"
+	}
+	text := human.Plural(int(*p.Events), "event", "events")
+	switch {
+	case *p.AtLeast && *p.Source == PendingLeader:
+		text += " in the relay, perhaps more in PostgreSQL"
+	case *p.AtLeast:
+		text = "~ " + text + " or more"
+	case !*p.Exact:
+		text = "~ " + text
+	}
+	if p.OldestAgeSeconds != nil && *p.OldestAgeSeconds > 0 {
+		text += ", the oldest " + human.Span(human.LongTime(*p.OldestAgeSeconds))
+	}
+	return text
+}
+
+// roomText returns how long the slot is safe if nothing more is confirmed.
+func roomText(r *StatusReport) string {
+	switch {
+	case r.Slot.LostInSeconds == nil || r.Slot.WALBytesPerSecond == nil:
+		return ""
+	case *r.Slot.LostInSeconds <= 0:
+		return "none: the slot is lost at the next checkpoint, unless it moves"
+	}
+	return fmt.Sprintf("for %s if nothing is confirmed, at %s of WAL a second",
+		human.Span(human.LongTime(*r.Slot.LostInSeconds)), human.Size(int64(*r.Slot.WALBytesPerSecond)))
+}
+
+func failureText(f *monitor.Failure) string {
+	text := human.Span(time.Since(f.Last)) + " ago"
+	if f.Resolved {
+		text += ", resolved"
+	}
+	text += ": " + f.Message
+	if f.Reason != nil {
+		text += ": " + *f.Reason
+	}
+	if f.Times > 1 {
+		text += fmt.Sprintf(" (%d times in %s)", f.Times, human.Span(f.Last.Sub(f.First)))
+	}
+	return text
+}
+
+func lagText(r *StatusReport) string {
+	text := human.SizeOr(r.Lag.Bytes)
+	if r.Lag.Seconds != nil {
+		text += ", " + human.Span(time.Duration(*r.Lag.Seconds*float64(time.Second)))
+	}
+	return text
+}
+
+func heldText(r *StatusReport, state *slot.State) string {
+	text := human.SizeOr(r.Slot.RetainedBytes)
+	if state.MaxSlotWALKeepBytes != nil {
+		return text + " of " + human.Size(*state.MaxSlotWALKeepBytes)
+	}
+	return text + ", no limit"
+}
+
+// walText divides the held WAL into the unconfirmed part and the part that is kept for the oldest running transaction.
+func walText(r *StatusReport) string {
+	if r.Lag.Bytes == nil || r.Slot.TransactionBytes == nil {
+		return ""
+	}
+	return fmt.Sprintf("%s unconfirmed, %s by the oldest transaction", human.Size(*r.Lag.Bytes),
+		human.Size(*r.Slot.TransactionBytes))
+}
+
+// behindText follows the number of a stream's replicas.
+func behindText(replicas int) string {
+	if replicas == 0 {
+		return ""
+	}
+	return fmt.Sprintf(" (%d behind)", replicas)
+}

@@ -1,0 +1,214 @@
+package checkup
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"golang.org/x/term"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/health/monitor"
+	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/slot"
+)
+
+// MinWatchInterval is the shortest interval of status --watch.
+const MinWatchInterval = 200 * time.Millisecond
+
+// watchLook is one look of status --watch. Unknown is nil.
+type watchLook struct {
+	monitor.WALLook
+	stream *uint64 // its last sequence
+	lag    *float64
+	bytes  *int64
+}
+
+// statusWatch is a running status --watch with its earlier looks, oldest first.
+type statusWatch struct {
+	q     Status
+	out   io.Writer
+	every time.Duration
+	looks []watchLook
+}
+
+// maxLooks is enough for a wide terminal.
+const maxLooks = 300
+
+// Watch looks repeatedly until ctx ends, and draws a live view if out is a terminal.
+func (q Status) Watch(ctx context.Context, out io.Writer, env map[string]string, every time.Duration) error {
+	w := &statusWatch{q: q, out: out, every: every}
+	w.q.rates = w.rates
+	file, is := out.(*os.File)
+	if !is || q.JSON || !term.IsTerminal(int(file.Fd())) {
+		return w.run(ctx, w.writeLine)
+	}
+	sheet := human.PaperOf(out, env)
+	screen := &human.Screen{Out: out, Size: func() (int, int, error) { return term.GetSize(int(file.Fd())) }}
+	if err := screen.Open(); err != nil {
+		return err
+	}
+	defer screen.Close()
+	return w.run(ctx, func(r *StatusReport, s *slot.State) error {
+		var b bytes.Buffer
+		var height int
+		sheet.Width, height = screen.Dimensions()
+		if err := w.draw(&b, r, s, sheet); err != nil {
+			return err
+		}
+		return screen.Show(b.String(), sheet.Width, height)
+	})
+}
+
+// run looks and shows until ctx ends, which is no error.
+func (w *statusWatch) run(ctx context.Context, show func(*StatusReport, *slot.State) error) error {
+	ticker := time.NewTicker(w.every)
+	defer ticker.Stop()
+	for {
+		report, state, _ := w.q.Look(ctx) // what could not be asked is in the report
+		if ctx.Err() != nil {
+			return nil
+		}
+		w.remember(report, state)
+		if err := show(report, state); err != nil {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-ticker.C:
+		}
+	}
+}
+
+func (w *statusWatch) remember(r *StatusReport, s *slot.State) {
+	look := watchLook{WALLook: monitor.WALLook{At: time.Now()}, lag: r.Lag.Seconds, bytes: r.Lag.Bytes}
+	if s != nil {
+		look.WALLook = monitor.LookAt(s)
+	}
+	if r.Stream != nil {
+		look.stream = &r.Stream.LastSequence
+	}
+	if len(w.looks) == maxLooks {
+		w.looks = append(w.looks[:0], w.looks[1:]...)
+	}
+	w.looks = append(w.looks, look)
+}
+
+// rates returns the rates between an earlier look and this one.
+func (w *statusWatch) rates(s slot.State) monitor.WALRates {
+	looks := make([]monitor.WALLook, 0, len(w.looks)+1)
+	for _, l := range w.looks {
+		looks = append(looks, l.WALLook)
+	}
+	return monitor.RatesOf(append(looks, monitor.LookAt(&s)))
+}
+
+// storedRates are the events stored a second between two looks, oldest first; nil where a look or its stream is
+// missing.
+func (w *statusWatch) storedRates() []*float64 {
+	var all []*float64
+	for i := 1; i < len(w.looks); i++ {
+		before, now := w.looks[i-1], w.looks[i]
+		var rate *float64
+		if gone := now.At.Sub(before.At).Seconds(); before.stream != nil && now.stream != nil && *now.stream >= *before.stream &&
+			gone > 0 {
+			rate = new(float64(*now.stream-*before.stream) / gone)
+		}
+		all = append(all, rate)
+	}
+	return all
+}
+
+// lags are the lags in seconds, if they were known at any look, else in bytes.
+func (w *statusWatch) lags() (values []*float64, write func(float64) string) {
+	inSeconds := false
+	for _, l := range w.looks {
+		values = append(values, l.lag)
+		inSeconds = inSeconds || l.lag != nil
+	}
+	if inSeconds {
+		return values, human.ShortSpan
+	}
+	values = values[:0]
+	for _, l := range w.looks {
+		var v *float64
+		if l.bytes != nil {
+			v = new(float64(*l.bytes))
+		}
+		values = append(values, v)
+	}
+	return values, func(n float64) string { return human.Size(int64(n)) }
+}
+
+// draw writes one screen: the status, and charts of rate and lag.
+func (w *statusWatch) draw(b *bytes.Buffer, r *StatusReport, s *slot.State, p human.Paper) error {
+	if err := PrintStatus(b, p, w.q.Config, r, s); err != nil {
+		return err
+	}
+	b.WriteByte('\n')
+	lags, writeLag := w.lags()
+	drawSeries(b, "stored/s", w.storedRates(), human.PerSecond, p.Width)
+	drawSeries(b, "lag", lags, writeLag, p.Width)
+	fmt.Fprintf(b, "\n  %s, every %s; Ctrl-C ends\n", time.Now().Format("15:04:05"), w.every)
+	return nil
+}
+
+// drawSeries writes the newest values as bars, and the last and the largest one as numbers.
+func drawSeries(b *bytes.Buffer, name string, values []*float64, write func(float64) string, width int) {
+	const besides = 40
+	values = values[max(0, len(values)-max(10, width-besides)):]
+	last, most := human.Unknown, 0.0
+	for _, v := range values {
+		last = human.Unknown
+		if v != nil {
+			last, most = write(*v), max(most, *v)
+		}
+	}
+	fmt.Fprintf(b, "  %-12s %-10s %s  most %s\n", name, last, sparkline(values, most), write(most))
+}
+
+// sparkline draws values as bars of eight heights; a dot is nothing, a blank is unknown.
+func sparkline(values []*float64, most float64) string {
+	bars := []rune("▁▂▃▄▅▆▇█")
+	b := &strings.Builder{}
+	for _, v := range values {
+		switch {
+		case v == nil:
+			b.WriteRune(' ')
+		case *v <= 0 || most <= 0:
+			b.WriteRune('·')
+		default:
+			b.WriteRune(bars[min(int(*v/most*float64(len(bars))), len(bars)-1)])
+		}
+	}
+	return b.String()
+}
+
+// writeLine writes a look as one line, for a file or a pipe.
+func (w *statusWatch) writeLine(r *StatusReport, _ *slot.State) error {
+	if w.q.JSON {
+		encoder := json.NewEncoder(w.out)
+		encoder.SetEscapeHTML(false)
+		return encoder.Encode(r)
+	}
+	rate := human.Unknown
+	if all := w.storedRates(); len(all) > 0 && all[len(all)-1] != nil {
+		rate = human.PerSecond(*all[len(all)-1])
+	}
+	held, why := human.Unknown, ""
+	if r.Slot != nil && r.Slot.RetainedBytes != nil {
+		held = human.Size(*r.Slot.RetainedBytes)
+	}
+	for _, f := range r.Reasons.From(finding.Warn) {
+		why += "  " + string(f.Code)
+	}
+	_, err := fmt.Fprintf(w.out, "%s  %-6s  pending %s, lag %s, stored/s %s, WAL held %s%s\n",
+		time.Now().Format(time.RFC3339), r.Verdict, pendingText(r), lagText(r), rate, held, why)
+	return err
+}

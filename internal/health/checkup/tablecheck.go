@@ -1,0 +1,111 @@
+package checkup
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/setup/fit"
+	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/slot"
+)
+
+const aboutCheck = "table_check"
+
+// judgeCheck reports whether the tables refuse poison events; the fix adds or replaces the constraint. A table that cannot
+// have one is left out.
+func (e Postgres) judgeCheck(ctx context.Context, conn *pgx.Conn, cfg slot.Config, want outbox.DDLOptions) (l finding.List) {
+	o := want.Check
+	for cfg, e := range e.each(cfg) {
+		if !checkable(e.Table, o) || e.Table.IsPartition {
+			continue
+		}
+		defect, err := e.checkDefect(ctx, conn, want)
+		var limit fit.Limit
+		if err == nil && defect == "" {
+			limit, err = fit.ReadLimit(ctx, conn, cfg.Table)
+		}
+		switch {
+		case err != nil:
+			l.Unknown(aboutCheck, "%s of %s was not tested: %s", outbox.CheckName, cfg.Table, slot.Explain(err))
+		case defect != "":
+			fix, remark := fit.Recommend(ctx, conn, e.Table, o, e.checkFix(want))
+			l.Add(finding.Warn, aboutCheck, finding.TableUnchecked, fix, "%s %s%s", cfg.Table, defect, remark)
+		default:
+			l = append(l, e.judgeLimit(ctx, conn, limit, o)...)
+		}
+	}
+	return l
+}
+
+// fileMessageBytes is the largest message that a stream in files stores, whatever max_payload is.
+const fileMessageBytes = 32 << 20
+
+// judgeLimit compares a sound constraint with the limit of NATS. A lower limit can be intended, so it is no warning. The fix keeps
+// the constraint's form.
+func (e Postgres) judgeLimit(ctx context.Context, conn *pgx.Conn, limit fit.Limit, o outbox.CheckOptions) (l finding.List) {
+	excess := limit.Excess(o.MessageBytes)
+	o.MessageBytes = min(o.MessageBytes, fileMessageBytes)
+	alter := e.checkFix(outbox.DDLOptions{Check: o, CheckFunction: e.CheckCalls})
+	switch {
+	case excess != "":
+		fix, remark := fit.Recommend(ctx, conn, e.Table, o, alter)
+		l.Add(finding.Warn, aboutCheck, finding.TableUnchecked, fix, "%s %s%s", e.Table.Name, excess, remark)
+	case limit > 0 && int(limit)+headerRoom < o.MessageBytes:
+		l.Add(finding.OK, aboutCheck, "", alter, "%s refuses payloads over %s, although a message may have %s; to admit them in %s:",
+			outbox.CheckName, human.Size(int64(limit)), human.Size(int64(o.MessageBytes)), e.Table.Name)
+	default:
+		l.OK(aboutCheck, "%s refuses rows that can never be stored", outbox.CheckName)
+	}
+	return l
+}
+
+// checkDefect returns why the table needs a new constraint, as the rest of a sentence about it, or "".
+func (e Postgres) checkDefect(ctx context.Context, conn *pgx.Conn, want outbox.DDLOptions) (string, error) {
+	const has = "has a " + outbox.CheckName
+	switch {
+	case !e.Check:
+		return "takes rows that can never be stored, and one of them halts the relay for all", nil
+	case e.CheckOutdated:
+		return "has the " + outbox.CheckName + " of an earlier release, which refuses JSON null and numbers in headers and may accept " +
+			"names like @type: update it once all relays are upgraded", nil
+	}
+	accepted, err := fit.Probe(ctx, conn, e.Table, want.Check)
+	switch {
+	case errors.Is(err, fit.ErrForeignCode):
+		return has + " that doctor does not test, because " + err.Error(), nil
+	case accepted != "":
+		return has + " that accepts " + accepted + ", which would halt the relay: it was altered, or is for another set-up", nil
+	case e.CheckRaw:
+		return has + " of an earlier release, which works, but slows each INSERT and has control characters that git and schema tools alter", nil
+	case want.CheckFunction && !e.CheckCalls:
+		return has + " that calls no function, so its error does not name the rule", nil
+	}
+	return "", err
+}
+
+// checkFix returns the statements that give the table a new constraint, one on each line. They scan no rows, and one
+// statement drops and adds, so the table is never without a constraint.
+func (e Postgres) checkFix(want outbox.DDLOptions) string {
+	t, alter := e.Table, "ALTER TABLE "+e.Table.Name.SQL()
+	prepare, add := "", strings.TrimPrefix(outbox.AddCheck(t.Name, t.Types(), want.Check), alter)
+	if want.CheckFunction {
+		f := outbox.NewCheckFunction(t.Name, t.Types(), want.Check)
+		prepare = strings.NewReplacer("\n    ", " ", "\n  ", " ", "\n", " ").Replace(f.Create) + "\n" + f.Grant + "\n"
+		add = " ADD CONSTRAINT " + outbox.CheckName + " CHECK (" + f.Call + ") NOT VALID;"
+	}
+	if e.Check {
+		alter += " DROP CONSTRAINT " + outbox.CheckName + ","
+	}
+	return prepare + alter + add
+}
+
+// checkable reports whether the table has all columns that the check constraint needs.
+func checkable(t *slot.Table, o outbox.CheckOptions) bool {
+	return t.HoldsRows() && !slices.ContainsFunc(o.Layout.Required(), func(name string) bool { return t.Column(name) == nil })
+}

@@ -1,0 +1,58 @@
+package checkup
+
+import (
+	"context"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/setup/fit"
+	"github.com/relay/relay/outbox"
+)
+
+// judgeTables returns the findings of pg together with those that depend on the tables' rows. A layout that it proposes
+// becomes the report's setup line, and decides which columns are judged and measured.
+func (r *DoctorReport) judgeTables(ctx context.Context, s *snapshot, pg *Postgres, nats NATS, o DoctorOptions) finding.List {
+	c := s.Config
+	l := pg.Findings(c.Slot)
+	if pg.InRecovery {
+		return l
+	}
+	err := s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		found := fit.Examine(ctx, conn, c.Slot, s.seen)
+		l = append(found.Amend(l), found.Findings...)
+		has := func(code finding.Code) int {
+			return slices.IndexFunc(l, func(f finding.Finding) bool { return f.Code == code })
+		}
+		if o.Retention > 0 && found.AgeFix != "" && has(finding.TimeMissing) < 0 {
+			l.Add(finding.Warn, outbox.ColumnCreatedAt, finding.TimeMissing, found.AgeFix, "retention needs a column that tells the age of rows")
+		}
+		if slices.ContainsFunc(l, func(f finding.Finding) bool { return f.Fix == fit.MapByHand }) {
+			r.fixes.Setup = fit.MapByHand // setup would refuse the table
+		}
+		if found.Fresh && found.Setup != "" { // a constraint has to wait until the layout is settled
+			replaced := pg.judgeColumns(c.Slot)
+			r.fixes.Setup, c.Slot.Layout = found.Setup, found.Layout
+			if err := pg.askTables(ctx, conn, c.Slot); err != nil {
+				return err
+			}
+			l = slices.DeleteFunc(l, func(f finding.Finding) bool { return f.Level != finding.Fail && slices.Contains(replaced, f) })
+			l = append(l, slices.DeleteFunc(pg.judgeColumns(c.Slot), func(f finding.Finding) bool { return slices.Contains(l, f) })...)
+			return nil
+		}
+		check := outbox.CheckOptions{Layout: c.Slot.Layout, MessageBytes: int(nats.MessageBytes())}
+		l = append(l, pg.judgeCheck(ctx, conn, c.Slot, outbox.DDLOptions{Check: check, CheckFunction: o.CheckFunction})...)
+		if i := has(finding.TableMissing); i >= 0 && found.Fresh && len(c.Slot.Tables) == 1 {
+			hint, err := fit.Similar(ctx, conn, c.Slot.Tables[0])
+			l[i].Text += hint
+			return err
+		}
+		return nil
+	})
+	if err != nil {
+		l.Unknown("rows", "not checked: %s", err)
+		return l
+	}
+	return append(l, s.judgePredecessor(ctx, c.Slot, nats.Tail, o)...)
+}

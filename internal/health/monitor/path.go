@@ -1,0 +1,139 @@
+package monitor
+
+import (
+	"fmt"
+	"net"
+	"net/url"
+	"time"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/pump"
+	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
+)
+
+// station is one place on the path of the events, with the figure that counts there.
+type station struct {
+	Kind, Name string // slot, outbox_relay
+	Figure     string
+	Unit       string
+	Level      finding.Level // worse than OK: something here needs a look
+	Cut        bool          // events do not get here from the station before
+}
+
+// The stations.
+const (
+	atTable = iota
+	atSlot
+	atRelay
+	atStream
+	atConsumers
+)
+
+// path returns the stations. judged is the verdict on the relay alone.
+func (v pageView) path(judged verdict, snap snapshot) []station {
+	s, stuck := v.Status, snap.Stalled()
+	p := []station{
+		atTable:     {Kind: "table", Name: v.Table, Figure: human.Unknown, Unit: "oldest pending"},
+		atSlot:      {Kind: "slot", Name: v.Slot, Figure: human.Unknown, Unit: "WAL retained", Level: v.Danger.Level},
+		atRelay:     {Kind: "relay", Name: string(s.State), Figure: v.Figures[0].Now, Unit: v.Figures[0].Suffix, Level: judged.Level},
+		atStream:    {Kind: "stream", Name: v.Stream, Figure: human.Unknown, Unit: "messages", Level: streamLevel(snap)},
+		atConsumers: {Kind: "consumers", Name: "unknown", Figure: human.Unknown, Level: stuck.Worst(), Cut: len(stuck) > 0},
+	}
+	if lag, known := shownLag(s, v.Now); known {
+		p[atTable].Figure = human.ShortSpan(lag.Seconds())
+		if lag == 0 {
+			p[atTable].Figure, p[atTable].Unit = "0", "pending"
+		}
+	}
+	if s.Slot != nil {
+		p[atSlot].Figure = human.SizeOr(s.Slot.RetainedBytes)
+	}
+	switch {
+	case s.Leading() && s.Events > 0 && judged.Level >= finding.Warn:
+		p[atRelay].Figure, p[atRelay].Unit = human.Count(uint64(s.Events)), "pending"
+	case waitsForNATS(s):
+		p[atRelay].Name, p[atRelay].Figure, p[atRelay].Unit = "paused", "", "waits for NATS"
+	case !s.Leading():
+		p[atRelay].Figure, p[atRelay].Unit = "", "not the leader"
+	}
+	if v.Live != nil {
+		p[atStream].Figure = human.Count(v.Live.Messages)
+		p[atConsumers].consumers(v.Live)
+	}
+	if cut := cutAt(s, judged.Level); cut != 0 {
+		p[cut].Cut = true
+		if cut == atStream && s.WaitingFor != "" { // the fault is on the side of NATS
+			p[atStream].Level, p[atRelay].Level = max(p[atStream].Level, judged.Level), finding.Warn
+			if s.State == pump.StateResuming {
+				p[atRelay].Name = "paused"
+			}
+		}
+	}
+	return p
+}
+
+// streamLevel colours the stream by what limits delivery, not by advice about its settings.
+func streamLevel(snap snapshot) finding.Level {
+	if snap.Stream == nil {
+		return finding.OK
+	}
+	return max(snap.Stream.JudgeLimits().Worst(), snap.StreamFaults().From(finding.Fail).Worst())
+}
+
+// cutAt returns the station that no event reaches, 0 if this relay knows of none.
+func cutAt(s pump.Status, level finding.Level) int {
+	switch {
+	case level < finding.Fail && s.WaitingFor == "":
+		return 0
+	case s.Leading() || s.NoBroker:
+		return atStream
+	}
+	return atRelay
+}
+
+// consumers tells how far behind the last of the consumers is.
+func (s *station) consumers(live *stream.View) {
+	s.Name = fmt.Sprint(len(live.Consumers))
+	switch {
+	case live.Unknown != nil:
+		s.Name = "unknown"
+		return
+	case len(live.Consumers) == 0:
+		s.Name, s.Figure = "none yet", ""
+		return
+	}
+	most := live.Consumers[0]
+	for _, c := range live.Consumers {
+		if c.Behind > most.Behind {
+			most = c
+		}
+	}
+	if s.Figure, s.Unit = human.Count(most.Behind), "behind"; most.Behind > 0 && len(live.Consumers) > 1 {
+		s.Unit = "behind: " + most.Name
+	}
+}
+
+// leaderPage returns the address of the leader's page, "" if nobody knows it. Relays of one slot have the same settings:
+// one that listens for other machines tells the port of the leader.
+func leaderPage(s *slot.Slot, listen string) string {
+	host, port, err := net.SplitHostPort(listen)
+	if err != nil || s == nil || s.Holder == nil || net.ParseIP(s.Holder.Address) == nil {
+		return ""
+	}
+	if ip := net.ParseIP(host); host == "localhost" || ip != nil && ip.IsLoopback() || net.ParseIP(s.Holder.Address).IsLoopback() {
+		return ""
+	}
+	return (&url.URL{Scheme: "http", Host: net.JoinHostPort(s.Holder.Address, port), Path: "/"}).String()
+}
+
+// LostAt returns when the slot is lost if this relay stays paused, nil if that is far away or not known. While PostgreSQL
+// is unreachable nobody knows.
+func (v pageView) LostAt() *time.Time {
+	s := v.Status
+	if s.WaitingFor == "" || cutAt(s, finding.Fail) != atStream || v.Danger.LostIn == nil || s.Slot.Lost() || *v.Danger.LostIn > warningLeft.Seconds() {
+		return nil
+	}
+	return new(s.SlotAt.Add(human.LongTime(*v.Danger.LostIn)))
+}

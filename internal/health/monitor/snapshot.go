@@ -1,0 +1,77 @@
+package monitor
+
+import (
+	"slices"
+	"time"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/diagnosis"
+	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/pump"
+)
+
+// snapshot is what a running relay knows of itself and of both servers at one moment. Taking it asks no server.
+type snapshot struct {
+	diagnosis.Snapshot
+	status   pump.Status
+	rates    WALRates
+	danger   danger
+	streamAt time.Time // when NATS last answered
+	settled  time.Time // when the stream last had the accepted settings
+	viewErr  error     // of the monitor's own connection to NATS; whether relay can publish is in status
+}
+
+func (m *Monitor) snapshot(now time.Time) snapshot {
+	s := snapshot{status: m.relay.Status(), rates: RatesOf(m.history.looks())}
+	s.danger = JudgeSlot(s.status.Slot, s.status.Provider, s.rates)
+	s.Catalog, s.Audit, s.Subject, s.Fence = slices.Concat(s.status.Findings, m.Hosts()), m.audited(), m.facts.Subject, m.facts.Fence
+	s.Stream, s.streamAt, s.viewErr = m.stream.last()
+	if m.StreamSettled != nil {
+		s.settled = m.StreamSettled()
+	}
+	if now.Sub(s.streamAt) > streamFresh {
+		s.Stream = nil
+	}
+	return s
+}
+
+// markResolved marks the failures that the snapshot shows to be over.
+func (s snapshot) markResolved(all []Failure) {
+	for i, f := range all {
+		all[i].Resolved = s.resolves(finding.Code(human.ValueOr(f.Code, "")), f.Last)
+	}
+}
+
+// resolves reports whether an observation from after a failure contradicts it.
+func (s snapshot) resolves(code finding.Code, at time.Time) bool {
+	relay := s.status
+	inspected := relay.SlotAt.After(at) && !slices.ContainsFunc(s.Catalog, func(f finding.Finding) bool { return f.Code == code })
+	audited := s.Audit != nil && s.Audit.ComparedAt.After(at)
+	switch diagnosis.ResolutionOf(code) {
+	case diagnosis.Never:
+	case diagnosis.ByRecovery:
+		return relay.WaitingFor == "" && relay.RecoveredAt.After(at)
+	case diagnosis.ByInspection:
+		return inspected
+	case diagnosis.ByClosedGap:
+		return inspected && relay.UnrecordedGap == ""
+	case diagnosis.BySafeSlot:
+		return inspected && s.danger.Level == finding.OK
+	case diagnosis.ByProgress:
+		return inspected && relay.Leading() && relay.UnreadSince.IsZero()
+	case diagnosis.ByNoneMissing:
+		return audited && s.Audit.Missing == 0
+	case diagnosis.ByNoneUnknown:
+		return audited && s.Audit.Unknown == 0
+	case diagnosis.ByFreshAudit:
+		return audited && !s.Audit.Stale
+	case diagnosis.ByCleanSweep:
+		return s.Audit.Swept().After(at) && !s.Audit.Faulty()
+	case diagnosis.ByAcceptedStream:
+		return s.settled.After(at)
+	case diagnosis.ByMovingConsumers:
+		listed := s.Stream != nil && s.Stream.Unknown == nil
+		return listed && s.streamAt.After(at) && len(s.Stalled()) == 0
+	}
+	return false
+}

@@ -1,0 +1,105 @@
+package monitor
+
+import (
+	"log/slog"
+	"math"
+	"time"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/pump"
+)
+
+// summaryEvery is the interval of the summary in a leader's log. A standby logs none.
+const summaryEvery = time.Minute
+
+// summary logs the regular line of a leader, and warns of the slot and of the consumers.
+type summary struct {
+	log    *slog.Logger
+	before pump.Status // at the last line, or when this relay last did not lead
+	at     time.Time
+
+	slot, consumers alarm
+}
+
+// tell writes the line if this relay leads.
+func (s *summary) tell(status pump.Status, now time.Time) {
+	if status.Leading() {
+		s.log.Info("summary", s.attributes(status, now)...)
+	}
+	s.before, s.at = status, now
+}
+
+// alarm decides when the log has a warning that is judged once a minute: at once, when it gets worse, and then at times.
+type alarm struct{ level, minutes int }
+
+// due takes the present level; 0: there is nothing to warn of.
+func (a *alarm) due(level, every int) bool {
+	before := *a
+	if *a = (alarm{level, before.minutes + 1}); level == 0 {
+		*a = alarm{}
+	}
+	return level > before.level || level > 0 && before.minutes%every == 0
+}
+
+// warn logs that the slot is in danger. A calm standby leaves it to the leader.
+func (s *summary) warn(status pump.Status, d danger) {
+	if d.Level < finding.Warn || !status.Leading() && status.WaitingFor == "" {
+		d.Level = 0
+	}
+	if s.slot.due(int(d.Level), 10) {
+		s.log.Warn("the slot is in danger", "code", d.Code, "reason", d.Text, "fix", d.Fix)
+	}
+}
+
+// warnOfConsumers logs which consumers stand still. Perhaps nobody needs one of them any more: so it does so once an hour.
+func (s *summary) warnOfConsumers(stuck finding.List) {
+	if !s.consumers.due(len(stuck), 60) {
+		return
+	}
+	for _, f := range stuck {
+		s.log.Warn("a consumer stands still", "code", f.Code, "reason", f.Text, "fix", f.Fix)
+	}
+}
+
+// attributes returns the changes since the last line and the present state, without unknown values.
+func (s *summary) attributes(status pump.Status, now time.Time) []any {
+	stored := status.Counts.Published - s.before.Counts.Published
+	attrs := []any{
+		"state", status.State, "stored", stored,
+		"per_second", round(float64(stored)/now.Sub(s.at).Seconds(), 1), "events_waiting", status.Events,
+	}
+	add := func(key string, value any) { attrs = append(attrs, key, value) }
+	if found := status.Counts.Skipped - s.before.Counts.Skipped; found > 0 {
+		add("found_in_stream", found)
+	}
+	if lag, known := status.Lag(now); known {
+		add("lag_seconds", round(lag.Seconds(), 3))
+	}
+	if status.WaitingFor != "" {
+		add("waiting_for", human.OneLine(status.WaitingFor))
+	}
+	if status.HeldBackBy != "" {
+		add("held_back_by", status.HeldBackBy)
+	}
+	if status.Confirmed > 0 {
+		add("confirmed_lsn", status.Confirmed.String())
+	}
+	if slot := status.Slot; slot != nil {
+		if slot.UnconfirmedBytes != nil {
+			add("wal_unconfirmed_bytes", *slot.UnconfirmedBytes)
+		}
+		if slot.RetainedBytes != nil {
+			add("wal_held_bytes", *slot.RetainedBytes)
+		}
+		if slot.SafeWALBytes != nil {
+			add("wal_safe_bytes", *slot.SafeWALBytes)
+		}
+	}
+	return attrs
+}
+
+func round(f float64, digits int) float64 {
+	unit := math.Pow10(digits)
+	return math.Round(f*unit) / unit
+}

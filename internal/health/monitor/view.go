@@ -1,0 +1,218 @@
+package monitor
+
+import (
+	"fmt"
+	"html/template"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/diagnosis"
+	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/pump"
+	"github.com/relay/relay/stream"
+)
+
+// pageView is the content of the page at one moment.
+type pageView struct {
+	Facts
+	Now      time.Time
+	Status   pump.Status
+	Verdict  verdict
+	Danger   danger
+	Rates    WALRates
+	Audit    *diagnosis.Summary
+	Fix      string // of the present trouble, as the log gave it
+	Failures []Failure
+	Figures  []figure
+	Path     []station
+	Leader   string // the address of the leader's page; "" if this relay leads, or does not know it
+
+	Live       *stream.View
+	LiveAt     time.Time
+	LiveError  string
+	LiveFix    string
+	Trouble    finding.List // beside the verdict
+	LiveAdvice finding.List // about the stream's settings
+	SlotAdvice finding.List // about the slot, the publication and the tables
+
+	Style  template.CSS
+	Script template.JS
+
+	samples []sample
+}
+
+// figure is one number of the page and the series of its chart.
+type figure struct {
+	Title  string
+	Series string // the sample's keys, the one that is drawn as a line first
+	Unit   string // for the script: count, seconds
+	Now    string
+	Suffix string
+	Help   string
+}
+
+// aboutView is the About of the finding that the page's own connection to NATS fails.
+const aboutView = "stream_view"
+
+func (p *page) view(now time.Time) pageView {
+	snap := p.snapshot(now)
+	s := snap.status
+	v := pageView{
+		Facts: p.facts, Now: now, Status: s, Audit: snap.Audit, Rates: snap.rates, Danger: snap.danger, Failures: p.failures.list(),
+		Live: snap.Stream, LiveAt: snap.streamAt,
+		Style: template.CSS(p.style), Script: template.JS(p.script), samples: p.history.all(),
+	}
+	snap.markResolved(v.Failures)
+	v.Figures = figuresOf(s, v.samples, now)
+	v.addFaults(snap)
+	if s.WaitingFor != "" && !diagnosis.Stops(v.Trouble) { // a cause has the more exact fix
+		v.Fix = fixSince(v.Failures, s.WaitingSince)
+	}
+	own := judgeSelf(s, now).unlessHung(p.relay.Turned(), now)
+	v.Path = v.path(own, snap)
+
+	objections := append(slices.Clone(v.Trouble), v.Danger.Finding)
+	if snap.viewErr != nil {
+		v.LiveError, v.LiveFix = human.OneLine(snap.viewErr.Error()), finding.Fix(snap.viewErr)
+		if s.WaitingFor != "" { // the headline has the cause and its fix
+			v.LiveFix = ""
+		}
+		objections.Add(finding.Warn, aboutView, "", "", "")
+	}
+	v.Verdict = own.with(diagnosis.Diagnose(objections), s.Leading())
+	if s.State == pump.StateStandby && s.WaitingFor == "" {
+		v.Leader = leaderPage(s.Slot, p.facts.Listen)
+	}
+	return v
+}
+
+// addFaults puts each fault of the servers where the page shows it.
+func (v *pageView) addFaults(snap snapshot) {
+	settings, limits := snap.StreamFaults(), finding.List{}
+	if snap.Stream != nil {
+		limits = snap.Stream.JudgeLimits()
+	}
+	for _, f := range diagnosis.Diagnose(snap.Faults()) {
+		switch mild := f.Level < finding.Fail; {
+		case f.Code == finding.SlotUnreserved, f.Code == finding.EventsParked: // the page has its own words for these
+		case f.Code == finding.SecondPrimary, f.Code == finding.StreamReplicaBehind: // incidents, unlike the advice below
+			v.Trouble = append(v.Trouble, f)
+		case mild && slices.Contains(snap.Catalog, f):
+			v.SlotAdvice = append(v.SlotAdvice, f)
+		case mild && slices.Contains(settings, f) && !slices.Contains(limits, f):
+			v.LiveAdvice = append(v.LiveAdvice, f)
+		default:
+			if last := len(v.Trouble) - 1; last >= 0 && v.Trouble[last].Fix == f.Fix { // once, below both
+				v.Trouble[last].Fix = ""
+			}
+			v.Trouble = append(v.Trouble, f)
+		}
+	}
+}
+
+// fixSince returns the fix of the latest failure, unless that is older than a time.
+func fixSince(failures []Failure, t time.Time) string {
+	if len(failures) == 0 || failures[0].Last.Before(t) {
+		return ""
+	}
+	return human.ValueOr(failures[0].Fix, "")
+}
+
+// yieldedStillPending reports whether the relay has given up the slot for want of NATS, and no other has delivered since.
+func yieldedStillPending(s pump.Status) bool {
+	if !waitsForNATS(s) || s.Yielded.Events == 0 || s.Slot == nil || s.Slot.ConfirmedFlushLSN == nil {
+		return false
+	}
+	return !s.Slot.Active && *s.Slot.ConfirmedFlushLSN <= s.Yielded.LSN
+}
+
+// shownLag is the lag of a leader, or of the events that the relay has left in the slot.
+func shownLag(s pump.Status, now time.Time) (time.Duration, bool) {
+	if yieldedStillPending(s) {
+		return max(0, now.Sub(s.Yielded.Oldest)), true
+	}
+	return s.Lag(now)
+}
+
+// figuresOf returns the figures that have a chart.
+func figuresOf(s pump.Status, samples []sample, now time.Time) []figure {
+	rate, latency := human.Unknown, human.Unknown
+	const recent = 12 // samples: a minute
+	for _, sample := range samples[max(0, len(samples)-recent):] {
+		if sample.Rate != nil {
+			rate = human.PerSecond(*sample.Rate)
+		}
+		if sample.LatencyMean != nil {
+			latency = human.ShortSpan(*sample.LatencyMean)
+		}
+	}
+	lagText, unit := human.Unknown, "events"
+	if lag, known := shownLag(s, now); known {
+		lagText = human.ShortSpan(lag.Seconds())
+	}
+	if s.Events == 1 {
+		unit = "event"
+	}
+	events := human.Unknown // a standby reads none
+	if s.Leading() {
+		events = human.Count(uint64(s.Events))
+	} else if yieldedStillPending(s) {
+		events, unit = human.Count(uint64(s.Yielded.Events)), "or more"
+	}
+	return []figure{
+		{"Rate", "events_per_second", "count", rate, "events/s", "Events stored in the stream, each second."},
+		{"Lag", "lag_seconds", "seconds", lagText, "", "Age of the oldest pending event; 0 when none is pending."},
+		{
+			"Latency", "latency_mean_seconds latency_max_seconds", "seconds", latency, "",
+			"From commit to stored: mean, and the slowest as a thin line.",
+		},
+		{"Pending", "events", "count", events, unit, "Events that relay has read and not yet stored. PostgreSQL may have more."},
+	}
+}
+
+// LostIn returns how long the slot is safe if nothing is confirmed from now on.
+func (v pageView) LostIn() string {
+	s := v.Status.Slot
+	switch {
+	case s == nil || s.RetainedBytes == nil:
+		return "unknown"
+	case s.Lost():
+		return "invalidated"
+	case s.SafeWALBytes == nil:
+		return "until the disk is full"
+	case v.Rates.Written == nil:
+		return "unknown"
+	case v.Danger.LostIn == nil:
+		return "no WAL is written"
+	}
+	return human.Span(human.LongTime(*v.Danger.LostIn))
+}
+
+// Used returns how much of the permitted WAL the slot holds, in whole percent.
+func (v pageView) Used() string {
+	if v.Danger.UsedPart == nil {
+		return ""
+	}
+	return fmt.Sprintf("%.0f", *v.Danger.UsedPart*100)
+}
+
+// BarWidth returns the same for the drawing, from 0 to 200.
+func (v pageView) BarWidth() string {
+	return fmt.Sprintf("%.1f", human.ValueOr(v.Danger.UsedPart, 0)*200)
+}
+
+// WALRate returns how much WAL the server writes.
+func (v pageView) WALRate() string {
+	if v.Rates.Written == nil {
+		return "unknown"
+	}
+	return human.Size(int64(*v.Rates.Written)) + "/s"
+}
+
+// Most returns how many events the page shows.
+func (v pageView) Most() int { return newestMessages }
+
+// Title returns the title for the browser's tab.
+func (v pageView) Title() string { return strings.TrimSuffix(v.Verdict.Text, ".") + " · " + v.Slot }

@@ -1,0 +1,199 @@
+package dburl
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/relay/relay/internal/text/typed"
+)
+
+// maxParams bounds the work of diagnose. libpq has about 50.
+const maxParams = 256
+
+var errSyntax = errors.New("cannot be read (not shown, it may hold a password): want postgres://user:password@host:5432/database " +
+	"with special characters percent-encoded, or host=... dbname=... user=... password='...'")
+
+type dialect string
+
+const (
+	libpq  dialect = "libpq"
+	jdbc   dialect = "JDBC"
+	npgsql dialect = "Npgsql"
+)
+
+// source is a connection string taken apart.
+type source struct {
+	dialect dialect
+	base    string  // a URL up to its query, untouched but for the scheme; "" for a list of keywords
+	params  []param // decoded; the last of a key wins
+}
+
+type param struct{ key, value string }
+
+const keyPattern = `[A-Za-z_][\w.$-]*`
+
+var (
+	// As in libpq, the user part ends at the first @ before a slash, and may contain a question mark.
+	urlForm     = regexp.MustCompile(`(?s)^(?P<scheme>[A-Za-z][\w+:-]*)://(?P<user>[^@/]*@)?(?P<hosts>[^/?]*)(?P<path>[^?]*)\??(?P<query>.*)$`)
+	schemes     = regexp.MustCompile(`^((jdbc|r2dbc):([\w-]+:)?)?(postgres|postgresql|postgis|pgsql|psql|pg|pgx5?|ecto)(\+\w+)?$`)
+	urlThenMore = regexp.MustCompile(`^["']?[\w+:-]+://\S*(\s+[#;]|\s*[\r\n])`)
+	hostInPath  = regexp.MustCompile(`@.*(/|:\d+$)`) // after a slash in a password, whose rest would be logged as the database
+	keyForm     = regexp.MustCompile(`^` + keyPattern + `$`)
+
+	keywordPair = regexp.MustCompile(`(?s)^\s*(` + keyPattern + `)\s*=\s*(?:'((?:\\.|[^\\'])*)'|((?:\\.?|[^\\\s'])(?:\\.?|[^\\\s])*)|$)\s*`)
+	escaped     = regexp.MustCompile(`(?s)\\(.?)`)
+	npgsqlPair  = regexp.MustCompile(`^[\s;]*([A-Za-z][\w ]*?)\s*=\s*(?:"((?:""|[^"])*)"|'((?:''|[^'])*)'|([^;"'][^;]*?|))\s*(?:;[\s;]*|$)`)
+	npgsqlSign  = regexp.MustCompile(`(?i)^\s*(host|server)\s*=|;\s*(host|server|port|database|user ?(name|id)?|password)\s*=`)
+)
+
+func split(text string) (s source, err error) {
+	plain := typed.Unquote(text)
+	if strings.HasSuffix(plain, `\`) { // the blank that it escapes is part of a password
+		plain = text
+	}
+	if urlThenMore.MatchString(plain) {
+		return s, errors.New("the URL is followed by a comment or another line: remove that")
+	}
+	if m := urlForm.FindStringSubmatch(plain); m != nil {
+		if hostInPath.MatchString(m[4]) {
+			return s, errSyntax
+		}
+		s, err = splitURL(strings.ToLower(m[1]), m[2]+m[3]+m[4], m[5])
+	} else {
+		s, err = splitList(strings.TrimPrefix(plain, "pgsql:")) // PHP's PDO
+	}
+	if len(s.params) > maxParams {
+		return s, tooMany(len(s.params))
+	}
+	return s, err
+}
+
+func tooMany(params int) error {
+	return fmt.Errorf("has %d parameters, over the limit of %d", params, maxParams)
+}
+
+func splitURL(scheme, address, query string) (source, error) {
+	if !schemes.MatchString(scheme) {
+		name, _, _ := strings.Cut(strings.TrimPrefix(scheme, "jdbc:"), ":")
+		return source{}, fmt.Errorf("scheme %q is not postgres or postgresql", name)
+	}
+	s, decode := source{dialect: libpq, base: "postgres://" + address}, url.PathUnescape
+	if strings.HasPrefix(scheme, "jdbc:") {
+		s.dialect, decode = jdbc, url.QueryUnescape // + is a blank
+	}
+	pairs := strings.FieldsFunc(query, func(r rune) bool { return r == '&' })
+	if len(pairs) > maxParams { // before a malformed one hides that
+		return s, tooMany(len(pairs))
+	}
+	for _, pair := range pairs {
+		key, value, paired := strings.Cut(pair, "=")
+		// The rest of a password with /, ? and =, whose beginning would be logged as port and database.
+		if hostInPath.MatchString(value) && canonical[fold(key)] == "" {
+			return s, errSyntax
+		}
+		key, badKey := decode(strings.Trim(key, " "))
+		value, badValue := decode(strings.Trim(value, " "))
+		if badKey != nil || badValue != nil || !keyForm.MatchString(key) || !paired && s.dialect != jdbc {
+			return s, errSyntax
+		}
+		s.params = append(s.params, param{key, value})
+	}
+	return s, nil
+}
+
+// splitList tells libpq's keywords from Npgsql's, although libpq allows a semicolon in any value.
+func splitList(text string) (source, error) {
+	if strings.HasPrefix(strings.ToLower(text), "jdbc:") {
+		return source{}, errors.New("the JDBC connection string names no host: want jdbc:postgresql://host:5432/database")
+	}
+	params, ok := scan(keywordPair, text, func(m []string) string { return escaped.ReplaceAllString(m[2]+m[3], "$1") })
+	foreign := !ok && strings.Contains(text, ";")
+	if ok && len(params) > 0 {
+		first := params[0]
+		if urlForm.MatchString(typed.Unquote(first.value)) && canonical[fold(first.key)] == "" && !strings.Contains(first.key, ".") {
+			return source{}, fmt.Errorf("the URL is preceded by %s=: remove that", first.key)
+		}
+		plainHost := slices.ContainsFunc(params, func(p param) bool { return p.key == "host" && !strings.Contains(p.value, ";") })
+		foreign = strings.Contains(first.value, ";") && (first.key != strings.ToLower(first.key) || !plainHost && npgsqlSign.MatchString(text))
+	}
+	s := source{dialect: libpq, params: params}
+	if foreign {
+		s.dialect = npgsql
+		s.params, ok = scan(npgsqlPair, text, func(m []string) string {
+			return strings.ReplaceAll(m[2], `""`, `"`) + strings.ReplaceAll(m[3], "''", "'") + m[4]
+		})
+	}
+	switch {
+	case ok:
+		return s, nil
+	case foreign:
+		return s, errors.New(`cannot be read as an Npgsql connection string (not shown, it may hold a password): ` +
+			`want Host=...;Database=...;Username=...;Password="..."`)
+	}
+	return s, errSyntax
+}
+
+// scan reads a text that consists of pairs and nothing else.
+func scan(pair *regexp.Regexp, text string, value func(match []string) string) (params []param, ok bool) {
+	for text != "" {
+		m := pair.FindStringSubmatch(text)
+		if m == nil {
+			return nil, false
+		}
+		params, text = append(params, param{m[1], value(m)}), text[len(m[0]):]
+	}
+	return params, true
+}
+
+// String returns the source in libpq's syntax.
+func (s source) String() string {
+	var pairs []string
+	if s.base == "" {
+		escape := strings.NewReplacer(`\`, `\\`, `'`, `\'`)
+		for _, p := range s.params {
+			pairs = append(pairs, p.key+"='"+escape.Replace(p.value)+"'")
+		}
+		return strings.Join(pairs, " ")
+	}
+	for _, p := range s.params {
+		pairs = append(pairs, p.key+"="+strings.ReplaceAll(url.QueryEscape(p.value), "+", "%20"))
+	}
+	return strings.TrimSuffix(s.base+"?"+strings.Join(pairs, "&"), "?")
+}
+
+func (s source) get(key string) (value string, given bool) {
+	for _, p := range slices.Backward(s.params) {
+		if p.key == key {
+			return p.value, true
+		}
+	}
+	return "", false
+}
+
+// take removes a parameter and returns its value.
+func (s *source) take(key string) string {
+	value, _ := s.get(key)
+	s.params = slices.DeleteFunc(s.params, func(p param) bool { return p.key == key })
+	return value
+}
+
+// part returns a named group of urlForm.
+func (s source) part(name string) string {
+	if m := urlForm.FindStringSubmatch(s.base); m != nil {
+		return m[urlForm.SubexpIndex(name)]
+	}
+	return ""
+}
+
+// hasHost reports whether the source names every host itself. An empty element of the list stands for the default server.
+func (s source) hasHost() bool {
+	hosts, given := s.get("host")
+	if !given {
+		hosts = s.part("hosts")
+	}
+	return !slices.ContainsFunc(strings.Split(hosts, ","), func(h string) bool { return h == "" || !given && h[0] == ':' })
+}

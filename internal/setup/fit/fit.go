@@ -1,0 +1,205 @@
+// Package fit tells whether a layout works for the rows of existing tables, and proposes one that does.
+//
+// Names and types only nominate columns. A sample of the rows and the constant defaults decide, through the decoder and the
+// rules of a running relay. Nothing here writes, and the payloads of a sample stay in PostgreSQL.
+package fit
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/slot"
+)
+
+// Report is the result of [Examine].
+type Report struct {
+	Findings finding.List
+	Fresh    bool          // no slot has served the tables
+	Setup    string        // the command that sets Layout up; "" if there is none better than the given one
+	Layout   outbox.Layout // proposed, or else given
+	AgeFix   string        // what lets retention tell the age of rows; "" if it can
+
+	setup func(outbox.Layout) string // Setup without the flags of a proposal
+	entry string                     // the command that examines the partition for new rows; "" if none is proposed
+}
+
+// Proposes reports whether a finding's fix is one of the report's commands for another layout or table.
+func (r *Report) Proposes(f finding.Finding) bool {
+	return f.Fix != "" && (f.Fix == r.Setup || f.Fix == r.entry)
+}
+
+// command returns the relay setup for a proposal. A subject that another database's relay makes necessary takes precedence.
+func (r *Report) command(p *proposal) string { return human.Complete(r.setup(p.layout), p.flags()) }
+
+// Examine judges the tables that exist. What cannot be read is a finding of level Unknown.
+func Examine(ctx context.Context, conn *pgx.Conn, cfg slot.Config, seen servers.Observation) Report {
+	r := Report{Layout: cfg.Layout, Fresh: seen.Fresh(cfg)}
+	r.setup = func(l outbox.Layout) string {
+		cfg := cfg
+		cfg.Layout = l
+		return seen.SetupCommand(cfg)
+	}
+	tables := existing(cfg, seen.State)
+	if len(tables) == 0 {
+		return r
+	}
+	samples, trials := make([]*sample, len(tables)), make([]trial, len(tables))
+	lead := 0 // the table that a proposal is derived from
+	for i, t := range tables {
+		samples[i] = newSample(ctx, conn, t, max(fewestPages, samplePages/len(tables)))
+		trials[i] = samples[i].try(ctx, cfg.Layout)
+		if trials[i].failed > trials[lead].failed || samples[lead].rows == 0 {
+			lead = i
+		}
+	}
+	// Where events have been delivered, odd rows are no reason to change all messages.
+	open := r.Fresh || !seen.Streamed && 2*trials[lead].failed > trials[lead].rows
+	p := &proposal{sample: samples[lead], given: cfg.Layout, layout: cfg.Layout, live: !r.Fresh}
+	if open {
+		p.all(ctx, subjectName(cfg))
+	}
+	if p.age(ctx); p.changed() {
+		r.adopt(ctx, p, samples, open)
+	}
+	for i, s := range samples {
+		r.rows(s, trials[i], open)
+		r.age(ctx, cfg, s)
+		r.unsent(ctx, cfg, s)
+		if payload := s.Column(r.Layout.Column(outbox.ColumnPayload)); payload != nil &&
+			(payload.Is("oid") && payload.Name != cfg.Layout.Column(outbox.ColumnPayload) || s.largeObjects(ctx, payload.Name)) {
+			r.Findings = append(r.Findings, s.LargeObjects(payload))
+		}
+		if s.Rights.RowSecurity {
+			hidden := rowset.RowSecurity(s.Name, seen.Role)
+			r.Findings.Add(finding.Warn, "row_security", finding.RowSecurity, hidden.Fix,
+				"%s: events are delivered, but not audited, repaired or pruned", hidden.Text)
+		}
+		r.moves(ctx, conn, cfg, s.Table)
+	}
+	return r
+}
+
+func existing(cfg slot.Config, state slot.State) (tables []*slot.Table) {
+	for _, one := range state.Each(cfg) {
+		if one.Table.HoldsRows() {
+			tables = append(tables, one.Table)
+		}
+	}
+	if len(tables) > 0 {
+		return tables
+	}
+	for i := range state.Tables { // a pattern passes over tables that need a layout
+		if state.Tables[i].HoldsRows() {
+			tables = append(tables, &state.Tables[i])
+		}
+	}
+	return tables
+}
+
+// adopt takes a proposal if it works for all tables. One that leaves the messages alone needs no trial.
+func (r *Report) adopt(ctx context.Context, p *proposal, samples []*sample, messages bool) {
+	tested := 0
+	for _, s := range samples {
+		if !s.has(p.layout) || s.Column(p.layout.Column(outbox.ColumnCreatedAt)) == nil && s.Column(p.given.Column(outbox.ColumnCreatedAt)) != nil {
+			return
+		}
+		if messages {
+			t := s.try(ctx, p.layout)
+			if !t.passed() && !s.has(p.given) {
+				r.rows(s, t, true)
+			}
+			if !t.passed() {
+				return
+			}
+		}
+		tested += s.rows
+	}
+	r.Layout, r.Setup = p.layout, r.command(p)
+	if !r.Fresh {
+		r.Setup += " --change-setup"
+	}
+	r.Setup += "  # if these are the right columns; "
+	if tested == 0 {
+		r.Setup += "not tested on any row"
+	} else {
+		r.Setup += "tested on " + human.Plural(tested, "row", "rows")
+	}
+}
+
+func (r *Report) rows(s *sample, t trial, open bool) {
+	unstorable := func(fix, text string, args ...any) {
+		level := finding.Warn
+		if open && r.Setup != "" {
+			level, fix = finding.Fail, r.Setup
+		}
+		r.Findings.Add(level, "rows", finding.RowsUnstorable, fix, text, args...)
+	}
+	switch {
+	case t.failed > 0:
+		unstorable("correct such rows and their writer, or map other columns with --column and --subject",
+			"%d of %d sampled rows of %s cannot be stored, and a new one like them halts the relay: id %.80q, subject %.120q: %s",
+			t.failed, t.rows, s.Name, t.first.ID, t.first.Subject, t.first.Reason)
+	case t.bad != nil:
+		unstorable(t.bad.fix(), "a row of %s with the default of column %s cannot be stored, and halts the relay: %s",
+			s.Name, t.bad.column, t.bad.reason)
+	case s.err != nil:
+		r.Findings.Unknown("rows", "the rows of %s were not checked: %s", s.Name, s.err)
+	case t.rows > 0:
+		r.Findings.OK("rows", "%s of %s decoded to valid events", human.Plural(t.rows, "row", "rows"), s.Name)
+	}
+}
+
+// age judges the column that retention goes by. A table that simply has none gets no finding: it may need no retention.
+func (r *Report) age(ctx context.Context, cfg slot.Config, s *sample) {
+	const part = outbox.ColumnCreatedAt
+	given, proposed := cfg.Layout.Column(part), r.Layout.Column(part)
+	if s.Column(proposed).Zoneless() {
+		r.Findings.Add(finding.Warn, part, finding.TimeWithoutZone, "",
+			"column %s of %s has no time zone: retention, --since and the audit's search for new rows read it as UTC", proposed, s.Name)
+	}
+	switch c := s.Column(given); {
+	case s.dates(ctx, given):
+	case proposed != given && proposed != "":
+		if r.AgeFix = r.Setup; !r.Fresh {
+			r.Findings.Add(finding.Warn, part, finding.TimeMissing, r.AgeFix, "retention cannot tell the age of rows of %s: column %s would do",
+				s.Name, proposed)
+		}
+	case c == nil && given == part:
+		r.AgeFix = fmt.Sprintf("ALTER TABLE %s ADD COLUMN %s timestamptz NOT NULL DEFAULT now();", s.Name.SQL(), part)
+	default:
+		if r.AgeFix = "map a timestamp, a Unix time or RFC 3339 text with --column created_at=NAME"; c != nil {
+			r.Findings.Add(finding.Warn, part, finding.TimeMissing, r.AgeFix, "column %s of %s (%s) holds no times that retention can read",
+				given, s.Name, c.Type)
+		}
+	}
+}
+
+// MapByHand is the fix for tables that lack columns of the layout, if no other layout was found.
+const MapByHand = "map a unique id and the body with --column id=NAME --column payload=NAME, and use only existing columns in --subject and --header"
+
+// Amend completes the findings about columns that slot.State has made from the catalog alone.
+func (r *Report) Amend(found finding.List) finding.List {
+	found = slices.Clone(found)
+	for i := range found {
+		f := &found[i]
+		if f.Code == finding.ColumnUnknown {
+			f.Level = finding.Fail
+		}
+		switch {
+		case !r.Fresh || f.Code != finding.ColumnMissing && f.Code != finding.ColumnUnknown:
+		case r.Setup != "":
+			f.Fix = r.Setup
+		default:
+			f.Fix = MapByHand
+		}
+	}
+	return found
+}

@@ -1,0 +1,120 @@
+package fit
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/text/quote"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/slot"
+)
+
+// ErrForeignCode means that the constraint was not evaluated, because that would run another role's code with relay's
+// privileges.
+var ErrForeignCode = errors.New("it calls code of another role that relay would not create")
+
+// constraintSQL returns the constraint's condition, and whether it is safe to evaluate: each of its functions is immutable,
+// and either has relay's source or belongs to a role that has this role's privileges anyway. A domain can call anything.
+const constraintSQL = `SELECT pg_get_expr(k.conbin, k.conrelid), k.conbin::text !~ 'COERCETODOMAIN' AND NOT EXISTS (
+		SELECT FROM regexp_matches(k.conbin::text, 'funcid ([0-9]+)', 'g') AS called JOIN pg_proc p ON p.oid = called[1]::oid
+		WHERE p.provolatile <> 'i' OR NOT pg_has_role(p.proowner, current_user, 'MEMBER') AND (p.proconfig IS NOT NULL
+			OR regexp_replace(p.prosrc, '[[:space:]]+', ' ', 'g') <> regexp_replace($3::text, '[[:space:]]+', ' ', 'g')))
+	FROM pg_constraint k WHERE k.conrelid = $1::oid AND k.conname = $2::name AND k.contype = 'c'`
+
+// probe is a row with a suspect value in one column.
+type probe struct{ column, value string }
+
+// Probe evaluates the table's constraint on made-up rows, without writing any. It describes the first poison row that the
+// constraint accepts, or returns "".
+func Probe(ctx context.Context, conn *pgx.Conn, t *slot.Table, o outbox.CheckOptions) (accepted string, err error) {
+	all := probes(t, o.Layout)
+	if all == nil {
+		return "", nil
+	}
+	err = brief(ctx, conn, func(tx pgx.Tx) error {
+		var condition string
+		var safe bool
+		source := outbox.NewCheckFunction(t.Name, t.Types(), o).Source
+		if err := tx.QueryRow(ctx, constraintSQL, pgx.QueryExecModeExec, t.OID, outbox.CheckName, source).Scan(&condition, &safe); err != nil {
+			return err
+		}
+		if !safe {
+			return ErrForeignCode
+		}
+		// The function raises an error for each row, which a block catches before it reaches the server's log.
+		query := fmt.Sprintf("SELECT CASE WHEN NOT (%s) THEN (%s) IS NOT FALSE END FROM (SELECT * FROM %s OFFSET $1 LIMIT 1) AS probe",
+			outbox.CheckSQL(t.Types(), o), condition, probeRows(t, o.Layout, all))
+		block := fmt.Sprintf(`DECLARE accepted boolean; BEGIN
+			PERFORM set_config('relay.probe', '-1', true);
+			FOR i IN REVERSE %d..0 LOOP BEGIN
+				EXECUTE %s INTO accepted USING i;
+				IF accepted THEN PERFORM set_config('relay.probe', i::text, true); END IF;
+			EXCEPTION WHEN check_violation THEN NULL; END; END LOOP; END`, len(all)-1, quote.SQL(query))
+		if _, err := tx.Exec(ctx, "DO "+quote.SQL(block)); err != nil {
+			return err
+		}
+		var first int
+		err := tx.QueryRow(ctx, "SELECT current_setting('relay.probe')::int", pgx.QueryExecModeExec).Scan(&first)
+		if err == nil && first >= 0 {
+			accepted = fmt.Sprintf("%s = %q", all[first].column, all[first].value)
+		}
+		return err
+	})
+	return accepted, err
+}
+
+// probes returns values that break one rule each, or none in some columns: the rules themselves decide which are poison.
+func probes(t *slot.Table, l outbox.Layout) (all []probe) {
+	texts := []string{"", "a b", " a", "a\t", "a\v", "a\f", "a\rb", "a\nb", "a..b", "a.", "*", "a.>"}
+	headers := []string{
+		`1`, `{"Nats-Msg-Id": "a"}`, `{"relay-position": "a"}`, `{"a b": "a"}`, `{"@type": "a"}`,
+		`{"a": " a"}`, `{"a": "a\t"}`, `{"a": "a\u000b"}`, `{"a": "a\f"}`, `{"a": "a\rb"}`, `{"a": ["a\nb"]}`,
+	}
+	for _, name := range slices.Concat(l.Required(), l.Optional()) {
+		var values []string
+		switch c := t.Column(name); {
+		case c == nil || name == l.Column(outbox.ColumnPayload):
+		case name == l.Column(outbox.ColumnHeaders) && c.Is("jsonb", "json"):
+			values = headers
+		case c.HoldsText():
+			values = texts
+		}
+		for _, value := range values {
+			all = append(all, probe{name, value})
+		}
+	}
+	return all
+}
+
+// probeRows returns the probes as a table with t's columns. A type that the rules read as text is text here.
+func probeRows(t *slot.Table, l outbox.Layout, all []probe) string {
+	var names, rows []string
+	for _, c := range t.Columns {
+		names = append(names, identifier(c.Name))
+	}
+	for _, p := range all {
+		var values []string
+		for _, c := range t.Columns {
+			value, typ := "1", "text"
+			if c.Name == l.Column(outbox.ColumnHeaders) {
+				value = "{}"
+			}
+			for _, own := range []string{"jsonb", "json", "bytea"} {
+				if c.Is(own) {
+					typ = own
+				}
+			}
+			if c.Name == p.column {
+				value = p.value
+			}
+			values = append(values, quote.SQL(value)+"::"+typ)
+		}
+		rows = append(rows, "("+strings.Join(values, ", ")+")")
+	}
+	return "(VALUES " + strings.Join(rows, ", ") + ") AS probes (" + strings.Join(names, ", ") + ")"
+}

@@ -1,0 +1,250 @@
+package fit
+
+import (
+	"cmp"
+	"context"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/slot"
+)
+
+// proposal derives a layout that works for a sample from the given one, part by part. It keeps what works.
+type proposal struct {
+	*sample
+	given, layout outbox.Layout
+	debezium      bool
+	// live: consumers may depend on the messages, so the id stays and no optional part is added.
+	live  bool
+	taken []string // columns that have a part
+}
+
+// with maps a part. Only an empty id or payload is refused, which leaves the layout as it is.
+func with(l outbox.Layout, part, column string) outbox.Layout {
+	l, _ = l.WithColumn(part + "=" + column)
+	return l
+}
+
+// all chooses a column for every part of a message. name is the last token of a subject without a topic.
+func (p *proposal) all(ctx context.Context, name string) {
+	if d := outbox.DebeziumLayout(); !p.has(p.given) && p.has(d) && p.Column(d.Column(outbox.ColumnAggregateID)) != nil {
+		if p.debezium = true; p.layout.Subject.String() == outbox.DefaultTemplate {
+			p.layout.Subject = d.Subject
+		}
+		for _, part := range outbox.Parts() {
+			if p.layout.Column(part) == part {
+				p.layout = with(p.layout, part, d.Column(part))
+			}
+		}
+	}
+	if !p.live {
+		p.id(ctx)
+		p.payload(ctx)
+	}
+	p.topic(ctx, name)
+	for _, part := range outbox.OptionalColumns() {
+		if p.live && p.layout.Column(part) == part && p.Column(part) == nil {
+			continue
+		}
+		columns := p.candidates(part)
+		chosen := p.choose(part, columns, func(c string) bool {
+			guessed := part == outbox.ColumnHeaders && c != p.given.Column(part) && !p.Column(c).Is("json", "jsonb")
+			return (!guessed || p.filled(ctx, identifier(c))) && p.works(ctx, part, c)
+		})
+		// Headers in another format often carry the event's type. A layout that works without them stays as it is.
+		if part == outbox.ColumnHeaders && !chosen && p.changed() && len(columns) > 0 && p.filled(ctx, identifier(columns[0])) {
+			p.header(ctx, "Headers", columns[0])
+		}
+	}
+}
+
+// candidates returns the free columns for a part: the one that was given or meant, those with usual names, and then others.
+func (p *proposal) candidates(part string, others ...string) []string {
+	given := p.layout.Column(part)
+	if given == "" {
+		return nil
+	}
+	if given != part && p.Column(given) == nil {
+		given = p.Nearest(given)
+	}
+	types := map[string]string{}
+	for _, c := range p.Columns {
+		types[c.Name] = cmp.Or(c.Base, c.Type)
+	}
+	var all []string
+	for _, name := range slices.Concat([]string{given}, outbox.Candidates(types, part), others) {
+		c := p.Column(name)
+		if c != nil && !slices.Contains(all, name) && (name == given || !c.Generated && !slices.Contains(p.taken, name)) {
+			all = append(all, name)
+		}
+	}
+	return all
+}
+
+// choose gives a part the first column that works, or none.
+func (p *proposal) choose(part string, columns []string, works func(string) bool) bool {
+	i := slices.IndexFunc(columns, works)
+	switch {
+	case i >= 0:
+		p.layout, p.taken = with(p.layout, part, columns[i]), append(p.taken, columns[i])
+	case p.layout.Column(part) != part || p.Column(part) != nil:
+		p.layout = with(p.layout, part, "")
+	}
+	return i >= 0
+}
+
+// works reports whether a column, as this part, makes no row unstorable. The other parts are left out of the trial.
+func (p *proposal) works(ctx context.Context, part, column string) bool {
+	l := with(outbox.Layout{}, outbox.ColumnID, p.layout.Column(outbox.ColumnID))
+	for _, other := range outbox.OptionalColumns() {
+		l = with(l, other, "")
+	}
+	if part != outbox.ColumnTopic {
+		l.Subject, _ = outbox.ParseTemplate("constant")
+	}
+	return p.try(ctx, with(with(l, outbox.ColumnPayload, column), part, column)).passed()
+}
+
+// id prefers UUIDs to numbers, which can restart, and then a column that PostgreSQL keeps unique. Any key is the fallback.
+func (p *proposal) id(ctx context.Context) {
+	columns := p.candidates(outbox.ColumnID)
+	rank := func(name string) (n int) {
+		c := p.Column(name)
+		for _, good := range []bool{c.NotNull || p.rows > 0, c.HoldsUUIDs(), slices.Contains(p.unique, name)} {
+			if n *= 2; !good {
+				n++
+			}
+		}
+		return n
+	}
+	if !p.has(p.layout) && p.layout.Column(outbox.ColumnID) == outbox.ColumnID {
+		slices.SortStableFunc(columns, func(a, b string) int { return rank(a) - rank(b) })
+	}
+	columns = append(columns, p.unique...)
+	p.choose(outbox.ColumnID, columns, func(c string) bool { return p.distinct(ctx, c) && p.works(ctx, outbox.ColumnID, c) })
+}
+
+// priorState matches the name of a column with a record's state before the event, which is NULL when the record is created.
+var priorState = regexp.MustCompile(`(?i)^(old|prev|before)|(_old|previous|before)$`)
+
+// noBody matches the name of a text column for a key, or in which a polling job notes how it fared.
+var noBody = regexp.MustCompile(`(?i)(id|key)$|err(or|$|_)|exception|fail|reason|trace|status`)
+
+// payload falls back on any column of documents that is not for headers, and in an empty table on a text of any length.
+func (p *proposal) payload(ctx context.Context) {
+	var documents []string
+	headers := outbox.Candidates(p.Types(), outbox.ColumnHeaders)
+	for _, c := range p.Columns {
+		if !slices.Contains(headers, c.Name) && p.documents(ctx, c) {
+			documents = append(documents, c.Name)
+		}
+	}
+	topics := outbox.Candidates(p.Types(), outbox.ColumnTopic)
+	var optional []string
+	for _, c := range p.Columns {
+		switch unbounded := c.Is("text") || cmp.Or(c.Base, c.Type) == "character varying"; {
+		case p.rows > 0 || !unbounded || slices.Contains(headers, c.Name) || slices.Index(topics, c.Name) == 0 || noBody.MatchString(c.Name):
+		case c.NotNull:
+			documents = append(documents, c.Name)
+		default:
+			optional = append(optional, c.Name)
+		}
+	}
+	documents = append(documents, optional...)
+	// Applications erase delivered payloads, so an empty column with a usual name beats any other name.
+	named, part := p.candidates(outbox.ColumnPayload), outbox.ColumnPayload
+	if len(named) == 0 {
+		named = p.candidates(part, documents...)
+	}
+	prior := func(c string) bool { return c != p.given.Column(part) && priorState.MatchString(c) }
+	if current := slices.DeleteFunc(slices.Clone(named), prior); len(current) > 0 {
+		named = current
+	}
+	if !p.choose(part, named, func(c string) bool { return c != part && c == p.given.Column(part) || p.filled(ctx, identifier(c)) }) {
+		p.choose(part, named, func(string) bool { return true })
+	}
+}
+
+// topic falls back on a subject without one. A type that cannot be in a subject becomes a header.
+func (p *proposal) topic(ctx context.Context, name string) {
+	if !slices.Contains(p.layout.Subject.Columns(), outbox.ColumnTopic) {
+		return
+	}
+	columns := p.candidates(outbox.ColumnTopic)
+	if !p.choose(outbox.ColumnTopic, columns, func(c string) bool { return p.works(ctx, outbox.ColumnTopic, c) }) {
+		if subject, err := outbox.ParseTemplate(strings.ReplaceAll(p.layout.Subject.String(), "{topic}", name)); err == nil {
+			p.layout.Subject = subject
+		}
+	}
+	if len(columns) > 0 && columns[0] != p.layout.Column(outbox.ColumnTopic) {
+		p.header(ctx, "Type", columns[0])
+	}
+}
+
+// header sends a whole column as one header, if its values allow that.
+func (p *proposal) header(ctx context.Context, name, column string) {
+	header := name + "={" + column + "}"
+	if l, err := p.layout.WithHeader(header); err == nil && !slices.Contains(p.layout.Headers(), header) &&
+		p.works(ctx, outbox.ColumnAggregateID, column) { // which is a header value, too
+		p.layout = l
+	}
+}
+
+// age falls back on a timestamp that every row must have, such as the time of its last update.
+func (p *proposal) age(ctx context.Context) {
+	var stamps []string
+	for _, c := range p.Columns {
+		// A default such as the epoch would make every row old.
+		if c.NotNull && strings.HasPrefix(c.Type, "timestamp") && !p.filled(ctx, "nullif("+c.Instant()+" < '2001-01-01Z', false)") {
+			stamps = append(stamps, c.Name)
+		}
+	}
+	part := outbox.ColumnCreatedAt
+	before := p.layout
+	if !p.choose(part, p.candidates(part, stamps...), func(c string) bool { return p.dates(ctx, c) }) && p.Column(before.Column(part)) != nil {
+		p.layout = before // it does no harm, and later rows may have times
+	}
+}
+
+// subjectName returns what stands for the tables in a subject.
+func subjectName(cfg slot.Config) string {
+	if len(cfg.Tables) > 1 {
+		return "{table}"
+	}
+	words := strings.FieldsFunc(cfg.Tables[0].Name, func(r rune) bool {
+		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && r != '_' && r != '-'
+	})
+	return cmp.Or(strings.Join(words, "."), "events")
+}
+
+// changed reports whether the proposal differs from what was given.
+func (p *proposal) changed() bool {
+	return p.layout.Subject.String() != p.given.Subject.String() ||
+		slices.ContainsFunc(outbox.Parts(), func(part string) bool { return p.layout.Column(part) != p.given.Column(part) })
+}
+
+// flags returns the layout as flags. The lists are complete, since a repeatable flag replaces its whole list.
+func (p *proposal) flags() (flags []human.Flag) {
+	add := func(name, value string) { flags = append(flags, human.Flag{Name: name, Value: value}) }
+	base := outbox.Layout{}
+	if p.debezium {
+		base = outbox.DebeziumLayout()
+		add("layout", "debezium")
+	}
+	for _, part := range outbox.Parts() {
+		if column := p.layout.Column(part); column != base.Column(part) || p.given.Column(part) != part {
+			add("column", part+"="+column)
+		}
+	}
+	if subject := p.layout.Subject.String(); subject != p.given.Subject.String() && subject != base.Subject.String() {
+		add("subject", subject)
+	}
+	for _, header := range p.layout.Headers() {
+		add("header", header)
+	}
+	return flags
+}
