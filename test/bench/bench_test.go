@@ -93,9 +93,23 @@ func TestChartScalesItsBars(t *testing.T) {
 	}
 }
 
+func TestTrendNamesWhatGrows(t *testing.T) {
+	settled := period{lag: 0.1, table: 4000, ledger: 150, rss: 60}
+	for want, last := range map[string]period{
+		"stay level":       {lag: 1, table: 4400, ledger: 100, rss: 70},
+		": lag, ledger.":   {lag: 2, table: 4000, ledger: 200, rss: 60},
+		": table, memory.": {lag: 0.1, table: 6000, ledger: 150, rss: 90},
+	} {
+		if got := trend(settled, last); !strings.Contains(got, want) {
+			t.Errorf("%+v: %s, want %s", last, got, want)
+		}
+	}
+}
+
 func TestUsage(t *testing.T) {
 	for arg, want := range map[string]string{
 		"--parts=x": `--parts "x"`, "--parts=debezium": "needs --debezium", "--rtt=70": `--rtt "70"`, "--turns=0": "--turns", "--write=absent": "absent",
+		"--parts=heal --sustain=1s":                "--sustain",
 		"--repair --markdown --svg=chart.svg more": `unexpected argument "more"`,
 	} {
 		if err := command(io.Discard).RunContext(t.Context(), strings.Fields("bench "+arg)); err == nil || !strings.Contains(err.Error(), want) {

@@ -82,12 +82,21 @@ func (l *lane) command(ctx context.Context, t *table, label, want string, args [
 
 // costOf runs a relay command. Its JSON must contain want, which shows that it did the work.
 func (l *lane) costOf(ctx context.Context, want string, args ...string) (cost, error) {
+	out, c, err := l.output(ctx, args...)
+	if err == nil && !strings.Contains(out, want) {
+		err = fmt.Errorf("it does not report %s: %s", want, out)
+	}
+	return c, err
+}
+
+// output runs a relay command, and returns its JSON.
+func (l *lane) output(ctx context.Context, args ...string) (string, cost, error) {
 	var out strings.Builder
 	cfg, began := l.process(append(args, "--json")...), time.Now()
 	cfg.Stdout = &out
 	p, err := sandbox.StartProcess(ctx, cfg)
 	if err != nil {
-		return cost{}, err
+		return "", cost{}, err
 	}
 	defer func() { _ = p.Close() }()
 	rss := unknown()
@@ -96,14 +105,14 @@ func (l *lane) costOf(ctx context.Context, want string, args ...string) (cost, e
 			rss = mebibytes(usage.PeakRSSBytes)
 		}
 		if err := pause(ctx, 20*time.Millisecond); err != nil {
-			return cost{}, err
+			return "", cost{}, err
 		}
 	}
-	if !strings.Contains(out.String(), want) {
-		return cost{}, fmt.Errorf("it does not report %s: %s", want, p.Tail())
+	if out.Len() == 0 {
+		return "", cost{}, fmt.Errorf("it reports nothing: %s", p.Tail())
 	}
 	usage, err := p.Usage()
-	return cost{figure(time.Since(began).Seconds()), figure(usage.CPU.Seconds()), rss}, err
+	return out.String(), cost{figure(time.Since(began).Seconds()), figure(usage.CPU.Seconds()), rss}, err
 }
 
 // longestWait adds the highest latency among the events that follow so many old ones in the stream.

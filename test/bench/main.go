@@ -86,8 +86,10 @@ type config struct {
 
 	sizes         []int // of the outbox, in rows
 	migrationRows int
+	rate          int // events a second, of the part sustained
 
-	steady, idle, outage, period time.Duration
+	steady, idle, outage, period, sustain time.Duration
+	maxAge                                time.Duration // of the stream in the part scale; 0: unlimited
 
 	pg, nats       string // URLs of the user's own servers; "": temporary ones
 	relay, against string // programs; relay "": this one
@@ -115,6 +117,8 @@ func (c config) validate() error {
 		return errors.New("choose at least 1000 events, 1 for --per-tx, --turns and --foreign, and 1s for each time")
 	case len(c.sizes) == 0 || min(slices.Min(c.sizes), c.migrationRows) < 1000 || c.period < time.Second:
 		return errors.New("choose at least 1000 for --migration-rows and each of --rows, and 1s for --period")
+	case c.rate < 10 || c.sustain < time.Minute || c.maxAge != 0 && c.maxAge < time.Minute:
+		return errors.New("choose at least 10 for --rate, and 1m for --sustain and --max-age")
 	case c.profile != "" && c.relay != "":
 		return errors.New("--profile works only for the relay in this program: leave out --relay")
 	case slices.Contains(c.parts, "debezium") && c.debezium == "":
@@ -146,13 +150,16 @@ func command(out io.Writer) *cli.App {
 			&cli.DurationFlag{Name: "steady", Value: 8 * time.Second, Usage: "`time` for each steady flow", Destination: &cfg.steady},
 			&cli.DurationFlag{Name: "idle", Value: 5 * time.Second, Usage: "`time` for each idle measurement", Destination: &cfg.idle},
 			&cli.DurationFlag{Name: "outage", Value: 5 * time.Second, Usage: "`time` for which NATS is frozen", Destination: &cfg.outage},
-			&cli.IntSliceFlag{Name: "rows", Value: cli.NewIntSlice(1_000_000, 10_000_000), Usage: "`sizes` of the outbox in the part audit; heal and effects take the first"},
+			&cli.IntSliceFlag{Name: "rows", Value: cli.NewIntSlice(1_000_000, 10_000_000), Usage: "`sizes` of the outbox in the parts audit and scale; effects takes the first"},
+			&cli.DurationFlag{Name: "max-age", Usage: "`time` for which the stream of the part scale keeps messages, to save disk space; 0: for ever", Destination: &cfg.maxAge},
+			&cli.IntFlag{Name: "rate", Value: 5000, Usage: "`events` a second in the part sustained", Destination: &cfg.rate},
+			&cli.DurationFlag{Name: "sustain", Value: 30 * time.Minute, Usage: "`time` for the part sustained, whose retention is a third of it", Destination: &cfg.sustain},
 			&cli.IntFlag{Name: "migration-rows", Value: 5_000_000, Usage: "`number` of rows in the transaction of the part migration; bulk takes a fifth", Destination: &cfg.migrationRows},
 			&cli.DurationFlag{Name: "period", Value: time.Minute, Usage: "`time` for each count in the part audit", Destination: &cfg.period},
-			&cli.StringFlag{Name: "pg", Usage: "`URL` of a PostgreSQL to use: bench creates and drops databases there", Destination: &cfg.pg},
+			&cli.StringFlag{Name: "pg", Usage: "`URL` of a PostgreSQL to use: bench creates and drops databases there; scale and sustained start their own servers", Destination: &cfg.pg},
 			&cli.StringFlag{Name: "nats", Usage: "`URL` of a NATS server to use: bench creates and deletes streams there", Destination: &cfg.nats},
 			&cli.StringFlag{Name: "relay", Usage: "`program` to measure; default: build the working tree", Destination: &cfg.relay},
-			&cli.StringFlag{Name: "against", Usage: "compare backlog, latency, bulk, heal and verify with this relay `program`; --write leaves that out", Destination: &cfg.against},
+			&cli.StringFlag{Name: "against", Usage: "compare backlog, latency, bulk, scale and verify with this relay `program`; --write leaves that out", Destination: &cfg.against},
 			&cli.StringFlag{Name: "debezium", Usage: "compare with the Debezium Server in this `folder`", Destination: &cfg.debezium},
 			&cli.StringFlag{Name: "profile", Usage: "write a CPU profile of each set-up's relay to `file`.SET-UP", Destination: &cfg.profile},
 			&cli.StringFlag{Name: "write", Usage: "replace the measured parts between their markers in this `page`", Destination: &cfg.page},
@@ -175,13 +182,16 @@ func command(out io.Writer) *cli.App {
 			if c.IsSet("events") && !c.IsSet("rows") { // it was the size in the part audit before --rows existed
 				cfg.sizes = []int{cfg.events}
 			}
+			if i := slices.Index(cfg.parts, "heal"); i >= 0 { // its name in earlier releases
+				cfg.parts[i] = "scale"
+			}
 			if cfg.repair {
 				cfg.parts = append(cfg.parts, "commands")
 			}
 			if c.Bool("quick") {
 				cfg.events, cfg.turns, cfg.steady, cfg.idle = min(cfg.events, 100_000), 1, min(cfg.steady, 2*time.Second), time.Second
 				cfg.sizes, cfg.period = []int{cfg.events}, min(cfg.period, 10*time.Second)
-				cfg.migrationRows = min(cfg.migrationRows, 500_000)
+				cfg.migrationRows, cfg.sustain = min(cfg.migrationRows, 500_000), min(cfg.sustain, 6*time.Minute)
 				if len(cfg.parts) == 0 {
 					cfg.parts = []string{"backlog", "ceiling", "latency"}
 				}

@@ -33,7 +33,8 @@ func parts() []part {
 		{"bulk", measureBulk},
 		{"insert", measureInsert},
 		{"audit", measureAudit},
-		{"heal", measureHeal},
+		{"scale", measureScale},
+		{"sustained", measureSustained},
 		{"commands", measureCommands},
 		{"consumer", measureConsumer},
 		{"handover", measureHandover},
@@ -67,7 +68,7 @@ func measure(ctx context.Context, cfg config, out io.Writer) (err error) {
 			return fmt.Errorf("build relay: %w: %s", err, text)
 		}
 	}
-	s, err := startServers(ctx, cfg)
+	s, err := startServers(ctx, cfg, nil)
 	if err != nil {
 		return err
 	}

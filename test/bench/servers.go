@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"maps"
 	"net/url"
 	"strings"
 
@@ -26,7 +27,8 @@ type servers struct {
 	js      jetstream.JetStream
 }
 
-func startServers(ctx context.Context, cfg config) (_ *servers, err error) {
+// startServers starts those that the user has not named. tuning adds to the settings of PostgreSQL.
+func startServers(ctx context.Context, cfg config, tuning map[string]string) (_ *servers, err error) {
 	s := &servers{pgURL: cfg.pg, natsURL: cfg.nats}
 	defer func() {
 		if err != nil {
@@ -34,12 +36,13 @@ func startServers(ctx context.Context, cfg config) (_ *servers, err error) {
 		}
 	}()
 	if s.pgURL == "" {
-		s.pg, err = sandbox.StartPostgres(ctx, sandbox.PostgresConfig{TLS: true, Settings: map[string]string{
+		settings := map[string]string{
 			"fsync": "on", "log_connections": "off", "log_replication_commands": "off", "log_line_prefix": "%m [%p] ",
 			"max_connections": "100", "max_wal_senders": "10", // all of these undo the sandbox's settings
 			"max_replication_slots": "500", // each turn of each set-up has one
-		}})
-		if err != nil {
+		}
+		maps.Copy(settings, tuning)
+		if s.pg, err = sandbox.StartPostgres(ctx, sandbox.PostgresConfig{TLS: true, Settings: settings}); err != nil {
 			return nil, err
 		}
 		s.pgURL = s.pg.URL("postgres")

@@ -44,12 +44,21 @@ func (t *table) addFor(s setup, name string, figures ...figure) {
 }
 
 // set enters one figure, and adds its row if that is new.
-func (t *table) set(name, column string, f figure) {
+func (t *table) set(name, column string, f figure) *row {
 	i := slices.IndexFunc(t.Rows, func(r row) bool { return r.Name == name })
 	if i < 0 {
 		i, t.Rows = len(t.Rows), append(t.Rows, row{Name: name, Figures: map[string]figure{}})
 	}
 	t.Rows[i].Figures[column] = f
+	return &t.Rows[i]
+}
+
+// setFor enters a figure that was measured with a set-up. One of --against has rows of its own.
+func (t *table) setFor(s setup, name, column string, f figure) {
+	if s.against {
+		name = s.label + ", " + name
+	}
+	t.set(name, column, f).against = s.against
 }
 
 // String returns Markdown. An unknown figure leaves its cell empty.
@@ -67,7 +76,7 @@ func (t *table) String() string {
 	for _, r := range t.Rows {
 		b.WriteString("\n| " + r.Name + " |")
 		for _, c := range columns {
-			if f := r.Figures[c.name]; f.known() {
+			if f, has := r.Figures[c.name]; has && f.known() {
 				fmt.Fprintf(&b, " %.*f", c.digits, f)
 			}
 			b.WriteString(" |")

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 
 	"github.com/relay/relay/internal/sandbox"
 )
@@ -51,3 +52,27 @@ func spentBy(pid int) (s spent) {
 func unmeasured() spent { return spent{unknown(), unknown()} }
 
 func mebibytes(n int64) figure { return figure(n) / (1 << 20) }
+
+// temporaryMB returns the size of the files that a process holds open after it has unlinked them, as relay does with those of its
+// sorts. It is unknown without /proc.
+func temporaryMB(pid int) (mb figure) {
+	paths, _ := filepath.Glob("/proc/" + strconv.Itoa(pid) + "/fd/*") // the pattern is valid
+	if paths == nil {
+		return unknown()
+	}
+	for _, path := range paths {
+		target, _ := os.Readlink(path) // the file may have just been closed
+		if info, err := os.Stat(path); err == nil && strings.HasSuffix(target, " (deleted)") {
+			mb += figure(info.Size()) / 1e6
+		}
+	}
+	return mb
+}
+
+// loadAverage returns the machine's for the last minute. It is unknown without /proc.
+func loadAverage() figure {
+	load := unknown()
+	text, _ := os.ReadFile("/proc/loadavg")
+	_, _ = fmt.Sscan(string(text), &load)
+	return load
+}

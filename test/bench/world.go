@@ -50,6 +50,13 @@ func newWorld(ctx context.Context, s *servers, cfg config) (_ *world, err error)
 	return w, err
 }
 
+// reconnect replaces the world's connection, which may be broken.
+func (w *world) reconnect(ctx context.Context) (err error) {
+	_ = w.conn.Close(ctx)
+	w.conn, err = pgx.Connect(ctx, w.database)
+	return err
+}
+
 // do runs a relay command in this process.
 func (w *world) do(ctx context.Context, command ...string) error {
 	var log bytes.Buffer
@@ -90,14 +97,18 @@ func (w *world) insert(from, to string) string {
 
 // backlog commits the configured number of events, and for each event so many rows in a table that is not published.
 func (w *world) backlog(ctx context.Context, neighbours int) error {
+	return errors.Join(w.commitBacklog(ctx, w.cfg.events, neighbours), w.settle(ctx))
+}
+
+func (w *world) commitBacklog(ctx context.Context, events, neighbours int) error {
 	other := ""
 	if neighbours > 0 {
 		other = fmt.Sprintf(`INSERT INTO neighbour SELECT i, 'not an event' FROM generate_series(1, %d) i;`, neighbours*w.cfg.perTx)
 	}
 	_, err := w.conn.Exec(ctx, fmt.Sprintf(`DO $$ DECLARE n int := 1; BEGIN
 		WHILE n <= %d LOOP SET LOCAL synchronous_commit = off; %s; %s COMMIT; n := n + %d; END LOOP; END $$`,
-		w.cfg.events, w.insert("n", fmt.Sprintf("least(n + %d, %d)", w.cfg.perTx-1, w.cfg.events)), other, w.cfg.perTx))
-	return errors.Join(err, w.settle(ctx))
+		events, w.insert("n", fmt.Sprintf("least(n + %d, %d)", w.cfg.perTx-1, events)), other, w.cfg.perTx))
+	return err
 }
 
 // fill inserts small rows into the outbox.
