@@ -224,6 +224,9 @@ func TestBackdatingWidensTheWindow(t *testing.T) {
 	s.createdAt = "now()"
 	s.deliver(1)
 	s.stop()
+	// Unless its position is on disk, the slot falls back to where relay created it, and needs no comparison.
+	s.Exec(`SELECT pg_replication_slot_advance(slot_name, confirmed_flush_lsn) FROM pg_replication_slots`)
+	s.Exec(`CHECKPOINT`)
 	s.write(1)
 	stopPostgres(t, pg, sandbox.Immediate, harness.Limit)
 	startPostgres(t, pg, s.World)

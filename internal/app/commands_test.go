@@ -88,7 +88,7 @@ func TestStatusWithoutServers(t *testing.T) {
 	if err := json.Unmarshal([]byte(got.stdout), &report); err != nil || got.code != exitFailed {
 		t.Fatalf("%v: %+v", err, got)
 	}
-	keys := []string{"audit", "consumers", "lag", "last_error", "last_failure", "leader", "pending", "reasons", "slot", "stream", "verdict"}
+	keys := []string{"audit", "consumers", "lag", "last_error", "last_failure", "leader", "pending", "reasons", "slot", "stream", "sweep", "verdict"}
 	for _, key := range keys {
 		if _, ok := report[key]; !ok {
 			t.Errorf("%s is missing in %s", key, got.stdout)

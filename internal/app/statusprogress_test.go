@@ -18,7 +18,7 @@ import (
 const (
 	connectTrips  = 4                // start-up, two for SCRAM, search_path
 	setupTrips    = connectTrips + 2 // privileges, stored set-up
-	stateTrips    = connectTrips + 8 // catalog, mark, system identifier, WAL, audit, rollbacks, stream's settings, pending rows
+	stateTrips    = connectTrips + 9 // catalog, mark, system identifier, WAL, audit, rollbacks, stream's settings, sweep, pending rows
 	peekTrips     = connectTrips + 4 // settings, IDENTIFY_SYSTEM, START_REPLICATION, CopyDone
 	progressTrips = 2
 	repairTrips   = 1 // the last failure, while nobody holds the slot
