@@ -271,6 +271,44 @@ func TestSecondPromotionRollsBackOnlyWhatFollowsIt(t *testing.T) {
 	s.expect(3, reply{"rolled_back": 3}, "verify")
 }
 
+// The stream's last event has no row because the promotion has rolled it back, not because the application deletes its rows.
+func TestRolledBackEventIsNoDeletedRowWithoutALedger(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	pg := startRestorable(t)
+	s := newScene(t, harness.Config{Postgres: pg.Postgres})
+	_, as := leastRole(t, s.World)
+	s.deliver(2)
+	s.stop()
+	pg.keep(s.World)
+	s.deliver(1, as)
+	s.stop()
+	pg.restore(s.World)
+	pg.change(s.World, pg.Promote)
+	s.loseSlot(1)
+	s.expect(3, reply{"missing": 1, "rolled_back": 1, "may_be_lost": []any{}}, "verify", as)
+}
+
+// A repair has read its events from this server's table, so an update of their rows does not make them rolled-back ones.
+func TestRepairedRowThatIsUpdatedKeepsItsIDWithoutALedger(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	const insert = `INSERT INTO outbox (id, topic, payload) VALUES ($1, 'a', '1')`
+	pg := startRestorable(t)
+	s := newScene(t, harness.Config{Postgres: pg.Postgres})
+	role, as := leastRole(t, s.World)
+	s.Exec(`ALTER PUBLICATION ` + s.Publication + ` OWNER TO ` + role) // so that it can record where the new slot starts
+	s.Exec(insert, "00000000-0000-5000-8000-000000000001")
+	s.run(as)
+	s.stop()
+	pg.change(s.World, pg.Promote)
+	s.loseSlot(0)
+	s.Exec(insert, "00000000-0000-5000-8000-000000000002")
+	s.expect(0, reply{"sent": 1}, "repair", "--yes", as)
+	s.Exec(`UPDATE outbox SET payload = '2'`)
+	s.expect(0, reply{"stored": 2, "id_reused": 0}, "verify", as)
+}
+
 // Retention has passed the promotion. One old row stays, which does not make the rowless messages after it rolled back.
 func TestPrunedEventsAfterAPromotionAreNotRolledBack(t *testing.T) {
 	t.Parallel()

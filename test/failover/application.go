@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -12,13 +13,19 @@ import (
 )
 
 const (
-	shortAge   = 5 * time.Second // of messages under a short max_age, and of rows that the application changes
+	shortAge   = 5 * time.Second // of messages under a short max_age, and of rows that the application deletes
 	choreEvery = 2 * time.Second
+	// updateAge is so short that rows are updated between their delivery and the repair, however fast the machine is.
+	updateAge = 500 * time.Millisecond
 
 	// applicationSQL creates the application's own record of its events, which outlasts their rows.
 	applicationSQL = "CREATE SEQUENCE aggregate_version; CREATE TABLE written (id text, token text, at timestamptz DEFAULT now())"
-	oldRows        = " WHERE (id::text, payload ->> 'token') IN (SELECT id, token FROM written WHERE at < now() - interval '5 s')"
 )
+
+// olderThan returns the WHERE clause for the rows of an age.
+func olderThan(age time.Duration) string {
+	return fmt.Sprintf(" WHERE (id::text, payload ->> 'token') IN (SELECT id, token FROM written WHERE at < now() - interval '%d ms')", age.Milliseconds())
+}
 
 // removesMessages reports whether the stream may lack a delivered message, so that only its window prevents a duplicate.
 func removesMessages(s setups.Setup) bool {
@@ -60,12 +67,16 @@ func (r *run) doChores(ctx context.Context, nodes []*node) {
 			cancel()
 		}
 	}
-	for pause(ctx, choreEvery) == nil {
+	every := choreEvery
+	if r.drawn.Has(setups.Updated) {
+		every = updateAge
+	}
+	for pause(ctx, every) == nil {
 		switch {
 		case r.drawn.Has(setups.CleanupJob):
-			onPrimary("DELETE FROM outbox" + oldRows)
+			onPrimary("DELETE FROM outbox" + olderThan(shortAge))
 		case r.drawn.Has(setups.Updated):
-			onPrimary(`UPDATE outbox SET payload = payload || '{"seen": true}'` + oldRows + " AND NOT payload ? 'seen'")
+			onPrimary(`UPDATE outbox SET payload = payload || '{"seen": true}'` + olderThan(updateAge) + " AND NOT payload ? 'seen'")
 		case r.drawn.Has(setups.Pruned):
 			_, _, _ = r.execute(ctx, "outbox prune --wait 2s --older-than "+r.window().String())
 		}

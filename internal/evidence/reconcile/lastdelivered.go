@@ -86,7 +86,7 @@ func (c *Comparison) lastDelivered(ctx context.Context) (delivered, error) {
 	case c.Unreadable != nil:
 	case receipt.Sequence == 0:
 		m, err = c.lastOfLineage(ctx)
-		newest := proof{Evidence: verdict.Evidence{Sequence: m.Sequence, Committed: m.CommittedAt.UnixMicro()}}
+		newest := proof{Evidence: verdict.Evidence{Sequence: m.Sequence, Committed: m.CommittedAt.UnixMicro()}, lsn: c.commitLSN(&m)}
 		if c.outcomeOf(&group{}, &newest) == verdict.RolledBack { // its row is gone for that reason
 			m = stream.Message{}
 		}

@@ -183,10 +183,7 @@ func (c *Comparison) take(m stream.Message) {
 	}
 	p.own = !p.Foreign && !m.Origin.Repair()
 	if p.own {
-		p.outOfOrder = c.follow(m)
-		if m.Origin.System == cmp.Or(c.State.SystemID, m.Origin.System) {
-			p.lsn = m.Position.CommitLSN
-		}
+		p.outOfOrder, p.lsn = c.follow(m), c.commitLSN(&m)
 		if c.firstOwn.IsZero() && !m.Repaired {
 			c.firstOwn = m.CommittedAt
 		}

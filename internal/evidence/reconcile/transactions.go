@@ -65,7 +65,13 @@ func (e *Evidence) survey(g group) error {
 
 // knows reports whether the database shows a message's transaction as committed. Without receipts that takes a row whose id
 // is random: a sequence, or an application that derives its UUIDs, issues an id again.
+//
+// The messages that precede the slot which relay created last need neither: they were read from this database's table, and
+// have the position just before that slot's start.
 func (e *Evidence) knows(g *group, message *proof) bool {
+	if message.Repair && message.lsn+1 == pglogrepl.LSN(e.begin.Start) {
+		return true
+	}
 	if e.expectsReceipt(message) {
 		return g.hasReceiptAt(message)
 	}
@@ -109,6 +115,14 @@ func (e *Evidence) outcomeOf(g *group, message *proof) verdict.Outcome {
 // ofLineage tells the slot's messages from those of an unrelated cluster that shares the stream and the slot's name.
 func (c *Comparison) ofLineage(m *stream.Message) bool {
 	return m.Of(c.Slot.Slot) && (m.Origin.System == cmp.Or(c.State.SystemID, m.Origin.System) || m.Origin.System == c.begin.Identity.System)
+}
+
+// commitLSN returns the place of a message's commit in this cluster's WAL, 0 if it has none there.
+func (c *Comparison) commitLSN(m *stream.Message) pglogrepl.LSN {
+	if m.Origin.Repair() || m.Origin.System != cmp.Or(c.State.SystemID, m.Origin.System) {
+		return 0
+	}
+	return m.Position.CommitLSN
 }
 
 // lastOfLineage returns the newest message under relay's subjects, the zero Message unless that is the slot's.

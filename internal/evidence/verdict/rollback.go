@@ -57,8 +57,8 @@ func (t Transaction) Doubtful() bool {
 	if t.survived() {
 		// The commit LSN is before the promotion, so the transaction seems to have been kept. But a backup may have been restored
 		// first, and that server may have written past the LSN before it was promoted. The missing receipt is then the only sign
-		// of the rollback, and it matters unless the id is random.
-		return t.Expected && !t.RandomID
+		// of the rollback, and it matters unless the id is random. A standby that was running at the commit was not restored since.
+		return t.Expected && !t.RandomID && t.BeforeStart
 	}
 	ofLostWAL := t.Forked || t.Overwritten // its commit is not in this server's history
 	return t.Expected || ofLostWAL || mayBeRestored

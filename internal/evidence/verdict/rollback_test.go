@@ -8,8 +8,9 @@ func TestRowBesideAMessageWithoutAReceipt(t *testing.T) {
 		doubtful bool
 	}{
 		"after a restore":                           {Transaction{Expected: true, RandomID: true}, true},
-		"from before a promotion, random id":        {Transaction{Expected: true, BeforeFork: true, RandomID: true}, false},
-		"from before a promotion, any other id":     {Transaction{Expected: true, BeforeFork: true}, true},
+		"from before a promotion, random id":        {Transaction{Expected: true, BeforeFork: true, BeforeStart: true, RandomID: true}, false},
+		"from before a promotion, any other id":     {Transaction{Expected: true, BeforeFork: true, BeforeStart: true}, true},
+		"likewise, and the standby was running":     {Transaction{Expected: true, BeforeFork: true}, false},
 		"from before a promotion, without ledger":   {Transaction{BeforeFork: true, Undated: true, Disturbed: true, BeforeStart: true}, false},
 		"from after a promotion, without ledger":    {Transaction{Forked: true, RandomID: true}, true},
 		"after a restart, in any time zone":         {Transaction{Zoneless: true, Disturbed: true, BeforeStart: true}, true},
