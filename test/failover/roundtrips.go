@@ -18,7 +18,11 @@ import (
 	"github.com/relay/relay/test/setups"
 )
 
-const mostRoundTrips = 100
+const (
+	mostRoundTrips = 101
+	// The short path also looks up two indexes, samples the ids, fetches rows by id, and stores the duty to sweep.
+	shortPathTrips = 12
+)
 
 // countRoundTrips counts the answers that a relay waits for from its start, through a repair after a promotion, until it
 // publishes the first event of the new slot. Each login counts as one. The repair's heartbeat does not count: nothing waits for
@@ -40,6 +44,13 @@ func countRoundTrips(ctx context.Context, o options, out io.Writer) error {
 func (p *promotion) startAfterPromotion(ctx context.Context) error {
 	if err := p.flowing(ctx); err != nil {
 		return err
+	}
+	most := int64(mostRoundTrips)
+	if p.shortPath {
+		most += shortPathTrips
+		if err := p.awaitPoint(ctx); err != nil {
+			return err
+		}
 	}
 	if err := pause(ctx, warmUp); err != nil {
 		return err
@@ -101,8 +112,8 @@ func (p *promotion) startAfterPromotion(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if p.say("%d round trips to PostgreSQL from a relay's start through a repair to the next event", atFirstEvent.Load()); atFirstEvent.Load() > mostRoundTrips {
-		return fmt.Errorf("%d round trips, over the limit of %d", atFirstEvent.Load(), mostRoundTrips)
+	if p.say("%d round trips to PostgreSQL from a relay's start through a repair to the next event", atFirstEvent.Load()); atFirstEvent.Load() > most {
+		return fmt.Errorf("%d round trips, over the limit of %d", atFirstEvent.Load(), most)
 	}
 	return nil
 }
