@@ -250,12 +250,15 @@ func (r *round) recover() {
 		case rep == nil:
 			r.followAdvice(r.leader.Tail())
 		case rep.code == 0:
-			code, text := r.statusAfterAudit()
-			if code == 0 {
+			switch code, text := r.statusAfterAudit(); {
+			case code != 0:
+				r.followAdvice(text)
+			case r.stateLost && r.lastAudit().Unknown > 0 && r.verify().code != 0:
+				// A message without a receipt has expired since the first verify. status warns of that, so the operator goes on.
+			default:
 				r.damaged, r.healthySince = false, len(r.events)
 				return
 			}
-			r.followAdvice(text)
 		case rep.counts[idReused] > 0: // the application would insert these again with new ids
 			r.allowState()
 			r.acceptNamed(r.where(func(e *event) bool { return rep.kindOf(e) == idReused })...)
