@@ -174,9 +174,10 @@ async function withDatabase(work: (db: pg.Client) => Promise<unknown>): Promise<
 
 await withDatabase(async (db) => db.query(await readFile(new URL("tables.sql", import.meta.url), "utf8")));
 // By default the client needs six minutes to notice a silent server, and stops reconnecting after ten attempts.
+// Without waitOnFirstConnect it also forgets each server that is down at the start, and cannot fall back on it later.
 // A user and a password in the URL do not count here: they are options of their own, user and pass.
 const servers = process.env.NATS_URL?.split(",");
-const nc = await connect({ servers, pingInterval: 3000, timeout: 2000, maxReconnectAttempts: -1 });
+const nc = await connect({ servers, pingInterval: 3000, timeout: 2000, maxReconnectAttempts: -1, waitOnFirstConnect: true });
 const stream = process.env.STREAM ?? "OUTBOX";
 const config = { durable_name: CONSUMER, ack_policy: AckPolicy.Explicit, ack_wait: nanos(5000), max_ack_pending: 1 };
 await (await jetstreamManager(nc)).consumers.add(stream, config);
