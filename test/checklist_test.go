@@ -173,7 +173,11 @@ func (g *guide) warnings(doctor string) (codes []string) {
 // prunesInbox does what the page asks of a consumer each day. Prune refuses an age that does not fit the stream's.
 func (g *guide) prunesInbox() {
 	g.t.Helper()
-	days, err := strconv.Atoi(regexp.MustCompile("`OlderThan` of (\\d+) days").FindStringSubmatch(g.rest)[1])
+	age := regexp.MustCompile("`PruneOlderThan`\\S* to (\\d+) days").FindStringSubmatch(g.rest)
+	if age == nil {
+		g.t.Fatal("the page names no age for pruning")
+	}
+	days, err := strconv.Atoi(age[1])
 	g.must(err)
 	nc, err := nats.Connect(g.natsURL)
 	g.must(err)
