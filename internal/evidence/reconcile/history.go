@@ -64,7 +64,8 @@ func (c *Comparison) collectHistory(ctx context.Context) error {
 func (e *Evidence) Doubts() verdict.Doubts {
 	return verdict.Doubts{
 		Holes: e.history.Holes.Count, Recent: e.history.RecentHoles(), Forked: e.past.Fork.At != 0,
-		RepeatableIDs: e.LastKey != stream.Key{} && !rowset.IsRandom(e.LastKey),
+		RepeatableIDs:  e.LastKey != stream.Key{} && !rowset.IsRandom(e.LastKey),
+		UpdatesLookNew: slices.ContainsFunc(e.Rows.Tables, func(t rowset.Table) bool { return t.Created == "" || t.Zoneless }),
 	}
 }
 

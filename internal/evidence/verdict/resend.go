@@ -9,6 +9,8 @@ type Doubts struct {
 	Forked bool   // a promotion or a restart has followed the last delivery
 	// RepeatableIDs means that some id is not a random UUID. One derived UUID in 32 looks like a random one, so all ids count.
 	RepeatableIDs bool
+	// UpdatesLookNew means that no created_at tells a row that was inserted after the fork from one that was only updated then.
+	UpdatesLookNew bool
 
 	AfterFork  uint64 // rows that no slot has seen
 	AtHole     uint64 // rows that may have been stored
@@ -49,8 +51,12 @@ func (d *Doubts) SettledByDuplicate(rule Rule, beforeFork bool) bool {
 // MayRepeat returns how many events a repair may have stored a second time, if it has sent so many unknown rows and JetStream
 // has acked so many as duplicates.
 func (d *Doubts) MayRepeat(unknown, duplicates uint64) uint64 {
-	if d.Recent && unknown <= d.AtHole { // each one that was stored before has taken a hole
-		unknown = min(unknown, d.Holes)
+	repeated := unknown
+	if d.UpdatesLookNew {
+		repeated += min(d.AfterFork, d.Holes)
 	}
-	return unknown - min(unknown, duplicates)
+	if d.Recent && unknown <= d.AtHole { // each one that was stored before has taken a hole
+		repeated = min(repeated, d.Holes)
+	}
+	return repeated - min(repeated, duplicates)
 }

@@ -45,6 +45,10 @@ func TestEventsThatARepairMayRepeat(t *testing.T) {
 		"at most one for each hole":       {Doubts{Recent: true, Holes: 5, AtHole: 100}, 100, 3},
 		"the operator has sent more rows": {Doubts{Recent: true, Holes: 5, AtHole: 100}, 120, 118},
 		"the holes are older":             {Doubts{Holes: 5, AtHole: 100}, 100, 98},
+		"created_at shows new rows":       {Doubts{Recent: true, Holes: 5, AfterFork: 100}, 0, 0},
+		"new rows may be updated ones":    {Doubts{Recent: true, Holes: 5, AfterFork: 100, UpdatesLookNew: true}, 0, 3},
+		"they share the holes":            {Doubts{Recent: true, Holes: 5, AtHole: 4, AfterFork: 100, UpdatesLookNew: true}, 4, 3},
+		"also beside older holes":         {Doubts{Holes: 5, AtHole: 100, AfterFork: 100, UpdatesLookNew: true}, 0, 3},
 	} {
 		if got := c.MayRepeat(c.unknown, 2); got != c.want {
 			t.Errorf("%s: %d, want %d", name, got, c.want)
