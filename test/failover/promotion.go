@@ -141,6 +141,10 @@ func (p *promotion) failOver(ctx context.Context) (err error) {
 	if err := pause(ctx, warmUp-time.Since(began)); err != nil {
 		return err
 	}
+	// The goals assume a leader that has worked off the backlog of its start, which is slow with one message in flight.
+	if err := p.flowing(ctx); err != nil {
+		return err
+	}
 	old, from := p.ledger.server(), p.ledger.size()
 	p.seen.rate = p.ledger.rate()
 	if err := p.promote(ctx); err != nil {
