@@ -178,9 +178,11 @@ func (c *comparison) choose(ctx context.Context, conn *pgx.Conn, where, only str
 
 func (c *comparison) plan(s *outgoing) Plan {
 	o, earlier := c.Observed, int(s.counts[verdict.Earlier])
+	// Rows from before the slot go by created_at, and pages only suggest an order.
+	byCommitTimes := s.untimed == 0 && !s.guessed && earlier == 0
 	p := Plan{
 		Report: c.report, Send: s.events.Len(), Late: s.late, Slot: c.SlotGone, Undated: s.undated, Estimated: s.estimated,
-		Exact: s.untimed == 0 && !s.guessed && earlier == 0 || s.events.Len() == 1, Sequenced: s.unnumbered == 0,
+		Exact: byCommitTimes || s.events.Len() == 1, Sequenced: s.unnumbered == 0,
 		Single:  !c.SlotGone && !o.AllowBatched && o.Fence(c.Fence, c.Subject.String()) == stream.FenceStream,
 		Removed: int(s.counts[verdict.Removed]), Unknown: int(s.counts[verdict.Unknown]), Earlier: earlier,
 	}

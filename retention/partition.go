@@ -106,7 +106,8 @@ func (p *pruner) dropPartitions(ctx context.Context, compared func(*partition) b
 	all := slices.SortedFunc(maps.Values(p.partitions), func(a, b *partition) int { return cmp.Compare(a.bound, b.bound) })
 	for _, pending := range []bool{true, false} {
 		for _, q := range all {
-			if q.pending != pending || q.young || q.done || !compared(q) {
+			due := q.pending == pending && !q.young && !q.done
+			if !due || !compared(q) {
 				continue
 			}
 			q.done = true

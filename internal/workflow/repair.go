@@ -25,7 +25,8 @@ func (p Pipeline) Repair(ctx context.Context, r balance.Repair) (report *balance
 		var isNew bool
 		establishes, isNew = p.repairEstablishesSetup(ctx, newest)
 		// A relay sends the header only if it finds it in the stored set-up, so without one the repair must not begin to.
-		p.Given.IDHeader = hasIDHeader(newest) || isNew && (r.DryRun || p.prepareState(ctx))
+		canStoreSetup := func() bool { return r.DryRun || p.prepareState(ctx) }
+		p.Given.IDHeader = hasIDHeader(newest) || isNew && canStoreSetup()
 		if p, err = p.with(p.Stored); err != nil {
 			return nil, false, err
 		}
