@@ -7,12 +7,14 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/outbox"
 )
 
 // No deadline may end the listing of earlier rows, which takes as long as the table is large.
 func TestCreateCountsALargeTableInSteps(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	const rows = countStep + 1
 	b := newBed(t)
 	b.exec(`CREATE TABLE later (LIKE outbox INCLUDING DEFAULTS)`)

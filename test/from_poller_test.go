@@ -269,6 +269,7 @@ func TestFromPoller_EarlySlot(t *testing.T) {
 // Rows from before the slot go as the job would send them, and missing ones in the order of their commits.
 func TestFromPoller_Order(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	n := newJobUser(t, `(id bigserial PRIMARY KEY, topic text NOT NULL DEFAULT 'order', payload jsonb NOT NULL DEFAULT '{}',
 		created_at timestamptz NOT NULL, aggregate_id text, sequence bigint, attempts int)`)
 	insert := func(rows ...string) {

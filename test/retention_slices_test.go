@@ -141,6 +141,7 @@ func TestPruneReadsOnlyWhatHasExpired(t *testing.T) {
 // An update has moved two rows away from the time of their segment, and only one of them was delivered.
 func TestPruneFindsReceiptsAnywhere(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	s := newScene(t, harness.Config{})
 	s.writeUnpublished(1)
 	s.deliver(1, noAudit)

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/workflow"
 	"github.com/relay/relay/outbox"
@@ -17,6 +18,7 @@ import (
 // A trigger holds a deletion up until the warning has appeared.
 func TestRetentionWarnsThatItFallsBehind(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	w, log := harness.New(t, harness.Config{}), &command{t: t}
 	pass := workflow.RetentionPasses(workflow.Pipeline{Log: slog.New(slog.NewTextHandler(log, nil)), Config: servers.Config{
 		DatabaseURL: w.Database, Database: w.Conn.Config(), NATS: stream.ConnConfig{URL: w.NC.ConnectedUrl()}, Stream: w.StreamName,

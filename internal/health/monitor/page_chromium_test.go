@@ -73,9 +73,7 @@ func TestPageInChromium(t *testing.T) {
 
 // The filter and an open event outlast the refreshes of the page.
 func TestPageKeepsWhatTheReaderDid(t *testing.T) {
-	if testing.Short() {
-		t.Skip("a browser takes some seconds")
-	}
+	sandbox.Long(t)
 	b := startBrowser(t)
 	now := time.Now()
 	var present atomic.Value
@@ -107,9 +105,7 @@ func TestPageKeepsWhatTheReaderDid(t *testing.T) {
 
 // A page whose relay is gone says so.
 func TestPageTellsThatItIsOld(t *testing.T) {
-	if testing.Short() {
-		t.Skip("a browser takes some seconds")
-	}
+	sandbox.Long(t)
 	b := startBrowser(t)
 	now := time.Now()
 	server := httptest.NewServer(scenes(now)[0].page(t, now))

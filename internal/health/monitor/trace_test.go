@@ -18,9 +18,7 @@ import (
 
 // Whoever knows an id types it, or clicks it, and reads where the event is.
 func TestPageFindsAnEvent(t *testing.T) {
-	if testing.Short() {
-		t.Skip("a browser takes some seconds")
-	}
+	sandbox.Long(t)
 	b := startBrowser(t)
 	now := time.Now()
 	server := httptest.NewServer(scenes(now)[0].page(t, now))
