@@ -287,6 +287,11 @@ func TestRolledBackEventIsNoDeletedRowWithoutALedger(t *testing.T) {
 	pg.change(s.World, pg.Promote)
 	s.loseSlot(1)
 	s.expect(3, reply{"missing": 1, "rolled_back": 1, "may_be_lost": []any{}}, "verify", as)
+
+	// A cleanup job has not reached the last event from before the promotion, and so none that is missing.
+	s.Exec(`DELETE FROM outbox WHERE ` + whereEvent("=", 1))
+	s.await(`(SELECT n_tup_del > 0 FROM pg_stat_user_tables WHERE relname = 'outbox')`)
+	s.expect(3, reply{"missing": 1, "rolled_back": 1, "may_be_lost": []any{}}, "verify", as)
 }
 
 // A repair has read its events from this server's table, so an update of their rows does not make them rolled-back ones.

@@ -110,6 +110,14 @@ func (t *Timelines) Place(sequence uint64, lsn pglogrepl.LSN) (p Place) {
 	return p
 }
 
+// LastBeforeFork returns the sequence of the last message from before the fork that an LSN follows, 0 if there is none.
+func (t *Timelines) LastBeforeFork(lsn pglogrepl.LSN) uint64 {
+	if forks := t.forksFrom(lsn); forks != nil {
+		return forks[0].last.Sequence
+	}
+	return 0
+}
+
 // forksFrom returns the last fork at or before an LSN and all later ones, nil if the LSN is on the first timeline.
 func (t *Timelines) forksFrom(lsn pglogrepl.LSN) []fork {
 	for i, f := range slices.Backward(t.forks) {

@@ -85,11 +85,7 @@ func (c *Comparison) lastDelivered(ctx context.Context) (delivered, error) {
 	switch {
 	case c.Unreadable != nil:
 	case receipt.Sequence == 0:
-		m, err = c.lastOfLineage(ctx)
-		newest := proof{Evidence: verdict.Evidence{Sequence: m.Sequence, Committed: m.CommittedAt.UnixMicro()}, lsn: c.commitLSN(&m)}
-		if c.outcomeOf(&group{}, &newest) == verdict.RolledBack { // its row is gone for that reason
-			m = stream.Message{}
-		}
+		m, err = c.lastSurviving(ctx)
 	default:
 		if m, err = c.Reader().At(ctx, receipt.Sequence); errors.Is(err, stream.ErrNoMessage) {
 			err = nil
@@ -105,6 +101,29 @@ func (c *Comparison) lastDelivered(ctx context.Context) (delivered, error) {
 		return delivered{sequence: receipt.Sequence, key: receipt.Key, committed: time.UnixMicro(receipt.Committed)}, err
 	}
 	return delivered{}, err
+}
+
+// lastSurviving returns the slot's newest message, or the last one from before the fork that has rolled that back: the row of a
+// rolled-back event is gone without any deletion. It returns the zero Message if there is none.
+func (c *Comparison) lastSurviving(ctx context.Context) (stream.Message, error) {
+	m, err := c.lastOfLineage(ctx)
+	if err != nil || !c.isRolledBack(&m) {
+		return m, err
+	}
+	sequence := c.timelines.LastBeforeFork(c.commitLSN(&m))
+	if sequence == 0 {
+		return stream.Message{}, nil
+	}
+	m, err = c.Reader().At(ctx, sequence)
+	if errors.Is(err, stream.ErrNoMessage) || err == nil && c.isRolledBack(&m) {
+		return stream.Message{}, nil
+	}
+	return m, err
+}
+
+func (c *Comparison) isRolledBack(m *stream.Message) bool {
+	p := proof{Evidence: verdict.Evidence{Sequence: m.Sequence, Committed: m.CommittedAt.UnixMicro()}, lsn: c.commitLSN(m)}
+	return c.outcomeOf(&group{}, &p) == verdict.RolledBack
 }
 
 // LastCommit returns the commit time of the last event that the slot has stored in a stream, zero if no receipt tells it.
