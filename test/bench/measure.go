@@ -33,6 +33,7 @@ func parts() []part {
 		{"bulk", measureBulk},
 		{"insert", measureInsert},
 		{"audit", measureAudit},
+		{"pauses", measurePauses},
 		{"scale", measureScale},
 		{"sustained", measureSustained},
 		{"commands", measureCommands},

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/relay/relay/internal/sandbox"
 )
 
@@ -51,12 +49,8 @@ func (s *scaleTrial) recoverFrom(ctx context.Context, fault string, steps ...fun
 // resume commits the gap on the restarted server, and measures from the start of a relay until it has stored the gap and an event
 // that was committed once it led.
 func (s *scaleTrial) resume(ctx context.Context) (r recovered, err error) {
-	_ = s.admin.Close(ctx) // the restart has broken it
-	if s.admin, err = pgx.Connect(ctx, s.pgURL); err != nil {
-		return r, err
-	}
 	s.committed += recoveryGap
-	if err := inOrder(func() error { return s.reconnect(ctx) }, func() error { return s.commitBacklog(ctx, recoveryGap, 0) }); err != nil {
+	if err := inOrder(func() error { return s.reconnectAfterRestart(ctx) }, func() error { return s.commitBacklog(ctx, recoveryGap, 0) }); err != nil {
 		return r, err
 	}
 	r.read, err = s.blocksDuring(ctx, func() error {

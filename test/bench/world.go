@@ -57,6 +57,15 @@ func (w *world) reconnect(ctx context.Context) (err error) {
 	return err
 }
 
+// reconnectAfterRestart also replaces the connection of the servers.
+func (w *world) reconnectAfterRestart(ctx context.Context) (err error) {
+	_ = w.admin.Close(ctx)
+	if w.admin, err = pgx.Connect(ctx, w.pgURL); err != nil {
+		return err
+	}
+	return w.reconnect(ctx)
+}
+
 // do runs a relay command in this process.
 func (w *world) do(ctx context.Context, command ...string) error {
 	var log bytes.Buffer
