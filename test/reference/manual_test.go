@@ -39,7 +39,7 @@ func TestReadmeRepeatsMeasuredFigures(t *testing.T) {
 		"transactions/s":   "\\| `Handle` \\| (\\d+)",
 		"handled events/s": "\\| `HandleBatch` \\| (\\d+)",
 	} {
-		claimed, measured := figure("README.md", `\*\*([\d ]+) `+unit+`\*\*`), figure("docs/performance.md", cell)
+		claimed, measured := figure("README.md", `\*\*([\d .]+) `+unit+`\*\*`), figure("docs/performance.md", cell)
 		if claimed < 0.75*measured || claimed > 1.25*measured {
 			t.Errorf("the README is stale: it says %v %s, and docs/performance.md %v", claimed, unit, measured)
 		}
