@@ -2,11 +2,13 @@ package main
 
 import (
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
@@ -210,6 +212,44 @@ func (s *shop) testRetries(t *testing.T, consumer, unreadable string, open map[s
 	}
 	open[o.ID.String()] = true
 	s.expectShipped(t, consumer, 83, open)
+}
+
+// A consumer must keep a NATS server that was down at its start, because it may later be the only one. The clients shuffle
+// their servers, so the one that is dialled first is made to fail.
+func TestShippingReturnsToAServerThatWasDown(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	for name, command := range map[string]func(*testing.T) language{"python": python, "typescript": typescript} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			programs, s := command(t), openShop(t)
+			var down atomic.Pointer[sandbox.Proxy]
+			var servers []*sandbox.Proxy
+			var urls []string
+			for range 2 {
+				server := harness.Proxy(t, s.NC.ConnectedAddr())
+				server.OnNATS(func(sandbox.NATSMessage) sandbox.Action {
+					if down.CompareAndSwap(nil, server) || down.Load() == server {
+						return sandbox.CutConnection
+					}
+					return sandbox.Forward
+				})
+				servers, urls = append(servers, server), append(urls, "nats://"+server.Addr())
+			}
+			programs.start(t, "DATABASE_URL="+s.Database, "NATS_URL="+strings.Join(urls, ","), "STREAM="+s.StreamName)
+			open := s.place(t, 3)
+			s.expectShipped(t, "shipping-"+name, 4, open)
+
+			for _, server := range servers {
+				server.OnNATS(nil)
+				if server != down.Load() {
+					check(t, server.Close())
+				}
+			}
+			maps.Copy(open, s.place(t, 3))
+			s.expectShipped(t, "shipping-"+name, 8, open)
+		})
+	}
 }
 
 func TestAllLanguagesHaveTheSameTables(t *testing.T) {
