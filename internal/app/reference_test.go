@@ -111,18 +111,20 @@ func TestReferenceOfJSON(t *testing.T) {
 	a, p := &app{shared: newSharedSettings()}, reference.New(t, "JSON output")
 	p.Text("With `--json` a command prints these keys on stdout; `tail` and `status --watch` print one document per line.",
 		"Releases add keys and never remove one.", "`null` means unknown or none, and a time is an RFC 3339 string.")
+	for name, document := range documents {
+		p.Reserve("relay "+name, document)
+	}
 	for name, c := range leaves(a.commands()) {
 		if !slices.Contains(c.VisibleFlags(), cli.Flag(flagOf{a.shared.json, true})) {
 			continue
 		}
-		p.Text("## relay " + name)
 		switch document := documents[name].(type) {
 		case nil:
 			t.Errorf("relay %s has --json: add its document to this test", name)
 		case string:
-			p.Text(document)
+			p.Text("## relay "+name, "", document)
 		default:
-			p.Keys(document, notes)
+			p.Keys("relay "+name, document, notes)
 		}
 	}
 	p.Check("json.md")

@@ -48,7 +48,7 @@ type traced struct {
 	Reason    *string          `json:"reason"`     // why the stream does not have the event
 	Table     *string          `json:"table"`      // that has the row
 	CreatedAt *time.Time       `json:"created_at"` // of the row, or else of the id
-	Message   *tailEvent       `json:"message"`    // as in tail --json
+	Message   *tailEvent       `json:"message"`    // null if the stream does not have it
 	Consumers []tracedConsumer `json:"consumers"`
 	Findings  finding.List     `json:"findings"` // of status, if the event is pending
 	MendSQL   *string          `json:"mend_sql"` // template of the statement that corrects a poison event
@@ -62,7 +62,7 @@ type traced struct {
 type tracedConsumer struct {
 	Name     string          `json:"name"`
 	Progress stream.Progress `json:"progress"`        // done, in_work, not_delivered, began_later, other_subject or unavailable
-	Dead     *deadReport     `json:"dead,omitempty"`  // as in inbox dead --json, if --inbox-url tells so
+	Dead     *deadReport     `json:"dead,omitempty"`  // its dead letter, if --inbox-url has one
 	Retry    string          `json:"retry,omitempty"` // the command that requests a retry
 
 	Effect   effects.State `json:"effect,omitempty"`    // by --inbox-url: handled, dead, discarded, waiting or no_record

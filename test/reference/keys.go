@@ -11,10 +11,35 @@ import (
 	"time"
 )
 
-// Keys adds a table of the JSON keys of a document. The comments of its fields describe a struct, and notes a map.
-func (p *Page) Keys(document any, notes map[string]string) {
+// place is where a page lists the keys of a struct. Each struct has one, to which its other uses refer.
+type place struct{ section, path string }
+
+// from words a reference to the place, for a reader in some section.
+func (p place) from(section string) string {
+	link := "[" + p.section + "](#" + strings.NewReplacer(" ", "-", "/", "").Replace(p.section) + ")"
+	switch {
+	case p.section == section:
+		return Code(p.path)
+	case p.path == "":
+		return link
+	}
+	return Code(p.path) + " of " + link
+}
+
+// Reserve lists a document's keys in its own section, even if an earlier section includes that document.
+func (p *Page) Reserve(section string, document any) {
+	t, path := reflect.TypeOf(document), ""
+	if t.Kind() == reflect.Slice {
+		t, path = t.Elem(), "[]"
+	}
+	p.places[t] = place{section, path}
+}
+
+// Keys adds a section with the JSON keys of a document. The comments of its fields describe a struct, and notes a map.
+func (p *Page) Keys(section string, document any, notes map[string]string) {
+	p.Text("## " + section)
 	p.Table("key", "type", "notes")
-	w := walk{Page: p, first: map[reflect.Type]string{}}
+	w := walk{p, section}
 	if object, ok := document.(map[string]any); ok {
 		for _, key := range slices.Sorted(maps.Keys(object)) {
 			w.key(key, reflect.TypeOf(object[key]), notes[key], false)
@@ -26,7 +51,7 @@ func (p *Page) Keys(document any, notes map[string]string) {
 
 type walk struct {
 	*Page
-	first map[reflect.Type]string // the path at which a struct was listed
+	section string
 }
 
 func (w walk) key(path string, t reflect.Type, note string, optional bool) {
@@ -50,22 +75,25 @@ func (w walk) below(path string, t reflect.Type) {
 	case reflect.Map:
 		w.below(path+".*", t.Elem())
 	case reflect.Struct:
-		if first, listed := w.first[t]; listed {
-			w.Row(Code(path+".*"), "", "as in "+Code(first))
-		} else if jsonType(t) == "object" {
-			w.first[t] = path
-			w.fields(path, t)
+		if jsonType(t) == "object" {
+			w.object(path, t)
 		}
 	default:
 	}
 }
 
-func (w walk) fields(path string, t reflect.Type) {
+func (w walk) object(path string, t reflect.Type) {
+	here := place{w.section, path}
+	if listed, ok := w.places[t]; ok && listed != here {
+		w.Row(Code(strings.TrimPrefix(path+".*", ".")), "", "as in "+listed.from(w.section))
+		return
+	}
+	w.places[t] = here
 	for field := range t.Fields() {
 		name, options, _ := strings.Cut(field.Tag.Get("json"), ",")
 		switch {
 		case field.Anonymous && name == "":
-			w.fields(path, field.Type)
+			w.object(path, field.Type)
 		case field.IsExported() && name != "-":
 			w.key(strings.TrimPrefix(path+"."+cmp.Or(name, field.Name), "."), field.Type,
 				w.comments(t.PkgPath())[t.Name()+"."+field.Name], strings.HasPrefix(options, "omit"))

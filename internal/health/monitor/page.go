@@ -70,7 +70,7 @@ type historyReport struct {
 	Every    float64      `json:"every_seconds"` // interval between samples
 	Verdict  verdict      `json:"verdict"`       // the headline of the status page
 	Danger   dangerReport `json:"slot_danger"`   // the risk that PostgreSQL invalidates the slot
-	Rates    WALRates     `json:"slot_rates"`    // as in /status
+	Rates    WALRates     `json:"slot_rates"`    // averages over up to 5 minutes
 	Failures []Failure    `json:"failures"`      // the last kinds of failures, the newest first
 	Samples  []sample     `json:"samples"`       // oldest first
 }

@@ -17,9 +17,7 @@ func TestReferenceOfRoutes(t *testing.T) {
 	for _, r := range New(Facts{}, slog.New(slog.DiscardHandler)).routes() {
 		p.Row(reference.Code(strings.TrimSuffix(r.pattern, "{$}")), r.help)
 	}
-	p.Text("## /status")
-	p.Keys(Self{}, nil)
-	p.Text("## /status/history")
-	p.Keys(historyReport{}, nil)
+	p.Keys("/status", Self{}, nil)
+	p.Keys("/status/history", historyReport{}, nil)
 	p.Check("http.md")
 }
