@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"testing"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -75,31 +76,36 @@ func newMessage(sequence uint64, subject string, data []byte, h nats.Header) Mes
 // Messages reads the whole stream.
 func (w *World) Messages() []Message {
 	w.t.Helper()
-	ctx, cancel := context.WithTimeout(w.t.Context(), sandbox.Stretch(Limit))
+	return Messages(w.t, w.Stream())
+}
+
+// Messages reads a stream up to the last sequence of its cached information.
+func Messages(t testing.TB, stream jetstream.Stream) []Message {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), sandbox.Stretch(Limit))
 	defer cancel()
-	stream := w.Stream()
 	last := stream.CachedInfo().State.LastSeq
 	if stream.CachedInfo().State.Msgs == 0 {
 		return nil
 	}
 	consumer, err := stream.OrderedConsumer(ctx, jetstream.OrderedConsumerConfig{})
 	if err != nil {
-		w.t.Fatal(err)
+		t.Fatal(err)
 	}
 	it, err := consumer.Messages()
 	if err != nil {
-		w.t.Fatal(err)
+		t.Fatal(err)
 	}
 	defer it.Stop()
 	var all []Message
 	for {
 		m, err := it.Next(jetstream.NextContext(ctx))
 		if err != nil {
-			w.t.Fatal(fmt.Errorf("read stream after %d of %d messages: %w", len(all), last, err))
+			t.Fatal(fmt.Errorf("read stream after %d of %d messages: %w", len(all), last, err))
 		}
 		meta, err := m.Metadata()
 		if err != nil {
-			w.t.Fatal(err)
+			t.Fatal(err)
 		}
 		all = append(all, newMessage(meta.Sequence.Stream, m.Subject(), m.Data(), m.Headers()))
 		if meta.Sequence.Stream >= last || meta.NumPending == 0 {

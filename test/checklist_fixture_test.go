@@ -1,0 +1,262 @@
+package test
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/internal/app"
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
+)
+
+// checklist has the choices of a reader of docs/production.md. The zero value is a plain table and a single NATS server.
+type checklist struct {
+	partitioned bool
+	cluster     bool                     // three NATS servers, to which the sandbox cannot give the page's permissions
+	installed   bool                     // the installed PostgreSQL, for a test that needs its utilities
+	edit        func(page string) string // for a reader who departs from the page
+	env         []string                 // further variables of every command
+}
+
+// production is a set-up that has followed the checklist: two relays, four writers and a consumer are running.
+// Commands have relay's own credentials, and SQL is the superuser's unless it goes through app.
+// Only the URLs differ from the page's: they name loopback, where doctor asks for no TLS.
+type production struct {
+	*guide
+	choices checklist
+	page    string // the checklist, with the reader's choices
+
+	pg  *sandbox.Postgres
+	app *pgxpool.Pool // of the role that owns the database and writes the events
+
+	broker  *sandbox.NATS // nil with a cluster
+	natsFor func(user string) string
+	js      jetstream.JetStream // of the user admin
+
+	runLine    string // the command of step 5
+	logPath    string // of all relays
+	stopRelays func()
+
+	shop
+}
+
+func followChecklist(t *testing.T, c checklist) *production {
+	t.Helper()
+	p := &production{guide: &guide{t: t}, choices: c, logPath: filepath.Join(t.TempDir(), "relays.log")}
+	p.page = p.choose(manualPage(t, "production.md"))
+	p.env = slices.Concat(p.ownListener(), c.env)
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("the relays:\n%s", p.log())
+		}
+	})
+
+	major := 0
+	if !c.installed {
+		major = sandbox.PG(t).Major()
+	}
+	pg := postgresOf(t, major, map[string]string{"wal_level": "replica"})
+	p.createShop(pg)
+	p.usePostgres(pg)
+	p.configurePostgres()
+	p.useNATS(c.cluster)
+
+	p.openChecklist("Create the table")
+	if c.partitioned {
+		p.createPartitioned()
+	}
+	p.succeeds(p.next("relay setup"))
+
+	p.openChecklist("Grant the privileges")
+	p.runsSQL()
+	p.must(pg.SetPassword(t.Context(), "relay", "secret")) // the same password, but cheaper to check
+	p.exec("ALTER TABLE outbox OWNER TO app")
+	if c.partitioned {
+		p.grantPartitioned()
+	}
+
+	p.openChecklist("Run two relays")
+	p.runLine = p.next("relay run")
+	p.startRelays()
+
+	p.openChecklist("Prepare the consumers")
+	p.openShop()
+	return p
+}
+
+// choose applies the page's alternative for a single NATS server, and the test's own changes.
+func (p *production) choose(page string) string {
+	p.t.Helper()
+	if !p.choices.cluster {
+		change := regexp.MustCompile("omit `(.*?)` in step 3, and add `(.*?)` here").FindStringSubmatch(page)
+		if change == nil {
+			p.t.Fatal("the page has no alternative for a single server")
+		}
+		page = strings.NewReplacer(change[1], "", "\nrelay run ", "\nrelay run "+change[2]+" ").Replace(page)
+	}
+	if p.choices.edit != nil {
+		page = p.choices.edit(page)
+	}
+	return page
+}
+
+// createShop creates what the checklist assumes.
+func (p *production) createShop(pg *sandbox.Postgres) {
+	p.t.Helper()
+	admin := connectTo(p.t, pg.URL("postgres"))
+	defer admin.Close(p.t.Context())
+	for _, sql := range []string{"CREATE ROLE app LOGIN", "CREATE DATABASE shop OWNER app"} {
+		_, err := admin.Exec(p.t.Context(), sql)
+		p.must(err)
+	}
+	p.must(pg.SetPassword(p.t.Context(), "app", "secret"))
+}
+
+// usePostgres points the commands, and the relays and writers that start from now on, at a server.
+func (p *production) usePostgres(pg *sandbox.Postgres) {
+	p.t.Helper()
+	p.pg, p.pool, p.app = pg, p.openPool(pg.URL("shop")), p.openPool(shopURL(pg, "app"))
+	p.setenv("ADMIN_DATABASE_URL", pg.URL("shop"))
+	p.setenv("DATABASE_URL", shopURL(pg, "relay"))
+}
+
+func shopURL(pg *sandbox.Postgres, role string) string {
+	return "postgres://" + role + ":secret@" + pg.Addr() + "/shop"
+}
+
+func (p *production) openPool(url string) *pgxpool.Pool {
+	p.t.Helper()
+	cfg, err := pgxpool.ParseConfig(url)
+	p.must(err)
+	cfg.MaxConns = 2 * shopWriters
+	cfg.ShouldPing = func(context.Context, pgxpool.ShouldPingParams) bool { return true } // procedures restart the server
+	pool, err := pgxpool.NewWithConfig(p.t.Context(), cfg)
+	p.must(err)
+	p.t.Cleanup(pool.Close)
+	return pool
+}
+
+// configurePostgres is step 1.
+func (p *production) configurePostgres() {
+	p.t.Helper()
+	reader := *p.guide // a procedure that repeats this step keeps its place on its own page
+	reader.rest = section(p.t, p.page, "Configure PostgreSQL")
+	reader.runsSQL()
+	p.must(p.pg.Stop(p.t.Context(), sandbox.Fast))
+	p.must(p.pg.Start(p.t.Context()))
+}
+
+// useNATS is step 2: it starts empty servers, and points the commands, and what starts from now on, at them.
+func (p *production) useNATS(cluster bool) {
+	p.t.Helper()
+	if cluster {
+		url := startCluster(p.t).URL()
+		p.broker, p.natsFor = nil, func(string) string { return url }
+	} else {
+		broker := startNATSWithPermissions(p.t, p.page)
+		p.broker, p.natsFor = broker, func(user string) string { return "nats://" + user + ":secret@" + broker.Addr() }
+	}
+	p.setenv("ADMIN_NATS_URL", p.natsFor("admin"))
+	p.setenv("NATS_URL", p.natsFor("relay"))
+	nc, err := nats.Connect(p.natsFor("admin"))
+	p.must(err)
+	p.t.Cleanup(nc.Close)
+	p.js, err = jetstream.New(nc)
+	p.must(err)
+}
+
+// startNATSWithPermissions starts a server with the user admin, and the page's users relay and shipping.
+func startNATSWithPermissions(t *testing.T, page string) *sandbox.NATS {
+	t.Helper()
+	blocks := regexp.MustCompile(`(?ms)^permissions: \{.*?^\}`).FindAllString(page, -1)
+	if len(blocks) != 2 {
+		t.Fatalf("the page has permissions for %d users, want 2", len(blocks))
+	}
+	var parsed server.Options
+	if err := parsed.ProcessConfigString(fmt.Sprintf(`authorization: {users: [
+		{user: admin, password: secret}
+		{user: relay, password: secret, %s}
+		{user: shipping, password: secret, %s}
+	]}`, blocks[0], blocks[1])); err != nil {
+		t.Fatal(err)
+	}
+	broker, err := sandbox.StartNATS(t.Context(), sandbox.NATSConfig{Configure: func(o *server.Options) { o.Users = parsed.Users }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = broker.Close() })
+	return broker
+}
+
+func (p *production) setenv(name, value string) {
+	others := slices.DeleteFunc(slices.Clone(p.env), func(pair string) bool { return strings.HasPrefix(pair, name+"=") })
+	p.env = slices.Concat(others, []string{name + "=" + value})
+}
+
+// startRelays starts a leader, which status can reach, and a standby. Each must end with 0 at stopRelays, and not before.
+func (p *production) startRelays() {
+	p.t.Helper()
+	log, err := os.OpenFile(p.logPath, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
+	p.must(err)
+	ctx, cancel := context.WithCancel(p.t.Context())
+	var relays sync.WaitGroup
+	p.stopRelays = sync.OnceFunc(func() {
+		cancel()
+		relays.Wait()
+		p.must(log.Close())
+	})
+	p.t.Cleanup(p.stopRelays)
+	start := func(line string, env []string) {
+		relays.Go(func() {
+			if code := app.Run(ctx, strings.Fields(line), log, log, env); code != 0 {
+				p.t.Errorf("relay run exits with %d", code)
+			}
+		})
+	}
+	led := strings.Count(p.log(), "msg=leading")
+	start(p.runLine, p.env)
+	sandbox.WaitFor(p.t, harness.Limit, "a relay leads", func() (bool, error) { return strings.Count(p.log(), "msg=leading") > led, nil })
+	start(p.runLine+" --listen=", p.env)
+}
+
+// log returns what all relays have logged so far.
+func (p *production) log() string {
+	log, _ := os.ReadFile(p.logPath) // there is none before the first relay
+	return string(log)
+}
+
+func (p *production) stream() jetstream.Stream {
+	p.t.Helper()
+	stream, err := p.js.Stream(p.t.Context(), "OUTBOX")
+	p.must(err)
+	return stream
+}
+
+// outlastDuplicateWindow makes the stream forget its ids until the judge comes, as it does in a procedure that takes minutes.
+// Otherwise JetStream would hide every event that relay sends twice.
+func (p *production) outlastDuplicateWindow() {
+	p.t.Helper()
+	p.setDuplicateWindow(100 * time.Millisecond)
+}
+
+func (p *production) setDuplicateWindow(window time.Duration) {
+	p.t.Helper()
+	if cfg := p.stream().CachedInfo().Config; cfg.Duplicates != window {
+		cfg.Duplicates = window
+		_, err := p.js.UpdateStream(p.t.Context(), cfg)
+		p.must(err)
+	}
+}

@@ -1,0 +1,136 @@
+package test
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
+)
+
+// aftermath is what a procedure's page tells its reader to expect. The zero value is no trace at all.
+type aftermath struct {
+	warnings   []string // the codes of doctor's warnings
+	rolledBack bool     // the database has lost commits, whose events stay in the stream
+	late       bool     // repaired events can follow newer ones
+}
+
+// judge lets the shop work a little longer, and then checks that each event that the database has committed and kept is
+// stored once and has one effect, that relay's own checks agree, and that the owner can dump and alter its table.
+// The relays, the consumer and the writers must be running, and they go on afterwards.
+func (p *production) judge(want aftermath) {
+	p.t.Helper()
+	p.more(2 * shopWriters)
+	p.stopWriters()
+	defer p.startWriters()
+
+	orders := p.column(p.app, "SELECT id::text FROM orders")
+	if placed := int(p.placed.Load()); len(orders) < placed && !want.rolledBack {
+		p.t.Errorf("the database has %d of %d committed orders", len(orders), placed)
+	}
+	p.eachOnce("the stream", orders, want, func() (ids []string) {
+		for _, order := range p.storedOrders() {
+			ids = append(ids, order.ID)
+		}
+		return ids
+	})
+	p.eachOnce("the consumer", orders, want, func() []string { return p.column(p.inbox, "SELECT order_id::text FROM shipments") })
+	if !want.late {
+		p.inCommitOrder()
+	}
+
+	p.setDuplicateWindow(2 * time.Minute) // as setup has created it
+	p.comesToSucceed("relay status")
+	p.comesToSucceed(`relay verify --inbox-url "` + p.inboxURL + `"`)
+	sandbox.WaitFor(p.t, harness.Limit, fmt.Sprintf("doctor warns of %v", want.warnings), func() (bool, error) {
+		got := p.warnings()
+		return slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(want.warnings))), fmt.Errorf("it warns of %v", got)
+	})
+	p.ownerKeepsControl()
+}
+
+// eachOnce waits until a place has all orders, and then checks that it has none twice, and no others.
+func (p *production) eachOnce(place string, orders []string, want aftermath, read func() []string) {
+	p.t.Helper()
+	var times map[string]int
+	sandbox.WaitFor(p.t, harness.Limit, place+" has every event", func() (bool, error) {
+		times = map[string]int{}
+		for _, id := range read() {
+			times[id]++
+		}
+		missing := slices.DeleteFunc(slices.Clone(orders), func(id string) bool { return times[id] > 0 })
+		return len(missing) == 0, fmt.Errorf("%d of %d are missing", len(missing), len(orders))
+	})
+	duplicates := 0
+	for _, n := range times {
+		duplicates += n - 1
+	}
+	if duplicates > 0 {
+		p.t.Errorf("%s has %d duplicates among %d events", place, duplicates, len(orders))
+	}
+	if others := len(times) - len(orders); (others > 0) != want.rolledBack {
+		p.t.Errorf("%s has %d events without an order; rolled back: %t", place, others, want.rolledBack)
+	}
+}
+
+func (p *production) inCommitOrder() {
+	p.t.Helper()
+	last := map[int]int64{}
+	for _, order := range p.storedOrders() {
+		if order.Number < last[order.Writer] {
+			p.t.Errorf("the stream has order %d of writer %d after its order %d", order.Number, order.Writer, last[order.Writer])
+			return
+		}
+		last[order.Writer] = order.Number
+	}
+}
+
+// storedOrders reads the shop's events from the stream.
+func (p *production) storedOrders() (orders []shopOrder) {
+	p.t.Helper()
+	for _, m := range harness.Messages(p.t, p.stream()) {
+		if m.Subject == "outbox.order.placed" {
+			var order shopOrder
+			p.must(json.Unmarshal([]byte(m.Body), &order))
+			orders = append(orders, order)
+		}
+	}
+	return orders
+}
+
+// comesToSucceed repeats a command that only reads, since the leader learns of a change within seconds.
+func (p *production) comesToSucceed(line string) {
+	p.t.Helper()
+	sandbox.WaitFor(p.t, harness.Limit, line+" exits with 0", func() (bool, error) {
+		code, _ := p.run(line)
+		return code == 0, nil
+	})
+}
+
+// ownerKeepsControl checks the privileges that pg_dump needs, since a downloaded server lacks the program, and alters the outbox.
+func (p *production) ownerKeepsControl() {
+	p.t.Helper()
+	if p.column(p.pool, "SELECT relowner::regrole::text FROM pg_class WHERE oid = 'outbox'::regclass")[0] != "app" {
+		p.t.Error("the outbox no longer belongs to app")
+	}
+	unreadable := p.column(p.app, `SELECT c.oid::regclass::text FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+		WHERE relkind IN ('r', 'p', 'S') AND nspname NOT IN ('pg_catalog', 'information_schema') AND relpersistence <> 't'
+			AND NOT (has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT'))`)
+	if len(unreadable) > 0 {
+		p.t.Errorf("the owner cannot dump %v", unreadable)
+	}
+	p.asApp("BEGIN; ALTER TABLE outbox ADD COLUMN migrated int; ROLLBACK")
+}
+
+func (p *production) column(pool *pgxpool.Pool, query string) []string {
+	p.t.Helper()
+	rows, _ := pool.Query(p.t.Context(), query)
+	values, err := pgx.CollectRows(rows, pgx.RowTo[string])
+	p.must(err)
+	return values
+}

@@ -1,0 +1,106 @@
+package test
+
+import (
+	"encoding/json"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+func manualPage(t *testing.T, name string) string {
+	t.Helper()
+	page, err := os.ReadFile("../docs/" + name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(page)
+}
+
+// section returns the text from the heading that contains these words to the next heading of the second level.
+func section(t *testing.T, page, heading string) string {
+	t.Helper()
+	at := regexp.MustCompile(`(?m)^##+ .*` + regexp.QuoteMeta(heading) + `.*$`).FindStringIndex(page)
+	if at == nil {
+		t.Fatalf("the page has no heading with %q", heading)
+	}
+	text, _, _ := strings.Cut(page[at[1]:], "\n## ")
+	return text
+}
+
+// open turns to a section of the manual, from which next, quoted and runsSQL then read.
+func (g *guide) open(page, heading string) {
+	g.t.Helper()
+	g.rest = section(g.t, manualPage(g.t, page), heading)
+}
+
+func (p *production) openChecklist(heading string) {
+	p.t.Helper()
+	p.rest = section(p.t, p.page, heading)
+}
+
+// quoted reads on to the next code span that begins so, and returns its text.
+func (g *guide) quoted(prefix string) string {
+	g.t.Helper()
+	_, after, found := strings.Cut(g.rest, "`"+prefix)
+	if !found {
+		g.t.Fatalf("the section has no further code span that begins with %q", prefix)
+	}
+	span, after, _ := strings.Cut(after, "`")
+	g.rest = after
+	return prefix + span
+}
+
+// runsSQL runs the page's next block of SQL, which has one statement on each line.
+func (g *guide) runsSQL() {
+	g.t.Helper()
+	g.next("```sql")
+	for line := g.next(""); line != "```"; line = g.next("") {
+		g.exec(line)
+	}
+}
+
+func (g *guide) exec(sql string) {
+	g.t.Helper()
+	if _, err := g.pool.Exec(g.t.Context(), sql); err != nil {
+		g.t.Fatalf("%s: %v", sql, err)
+	}
+}
+
+func (g *guide) succeeds(line string) (output string) {
+	g.t.Helper()
+	code, output := g.run(line)
+	if code != 0 {
+		g.t.Fatalf("%s exits with %d", line, code)
+	}
+	return output
+}
+
+// doctorCheck is a line of doctor's report.
+type doctorCheck struct{ Status, Code, Text, Fix string }
+
+// complaints returns doctor's checks that are not ok.
+func (g *guide) complaints() (checks []doctorCheck) {
+	g.t.Helper()
+	var report struct{ Checks []doctorCheck }
+	_, output := g.run("relay doctor --json")
+	g.must(json.NewDecoder(strings.NewReader(output)).Decode(&report))
+	if len(report.Checks) == 0 {
+		g.t.Fatal("doctor has checked nothing")
+	}
+	for _, check := range report.Checks {
+		if check.Status != "ok" {
+			checks = append(checks, check)
+		}
+	}
+	return checks
+}
+
+// warnings returns the codes of the complaints.
+func (g *guide) warnings() (codes []string) {
+	g.t.Helper()
+	for _, check := range g.complaints() {
+		codes = append(codes, check.Code)
+	}
+	return codes
+}

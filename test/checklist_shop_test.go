@@ -1,0 +1,156 @@
+package test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/url"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/relay/relay/inbox"
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
+)
+
+const shopWriters = 4
+
+// shop is the application of a [production]. Each order has one event, so the table orders is a record of the committed events
+// that relay never touches.
+type shop struct {
+	placed      atomic.Int64 // commits that the writers have seen succeed
+	numbers     atomic.Int64
+	stopWriters func()
+
+	inboxURL     string // the consumer's database is on another server, which no procedure restores
+	inbox        *pgxpool.Pool
+	pruneAge     time.Duration
+	stopConsumer func()
+}
+
+// shopOrder is a row of orders, and the payload of its event. The numbers of one writer rise in commit order.
+type shopOrder struct {
+	ID     string
+	Writer int
+	Number int64
+}
+
+// openShop is step 6, with an ordinary role in the consumer's database. Then it starts the consumer and the writers.
+func (p *production) openShop() {
+	p.t.Helper()
+	ctx := p.t.Context()
+	database, role := sandbox.Database(p.t), sandbox.Name(p.t)
+	_, err := connectTo(p.t, database).Exec(ctx, fmt.Sprintf("CREATE ROLE %[1]s LOGIN; GRANT CREATE ON SCHEMA public TO %[1]s", role))
+	p.must(err)
+	p.must(sandbox.PG(p.t).SetPassword(ctx, role, "secret"))
+	login, err := url.Parse(database)
+	p.must(err)
+	login.User = url.UserPassword(role, "secret")
+	p.inboxURL, p.inbox = login.String(), p.openPool(login.String())
+
+	ddl, _, _ := strings.Cut(p.next("relay outbox ddl"), "|")
+	_, err = p.inbox.Exec(ctx, p.succeeds(ddl)+"; CREATE TABLE shipments (order_id uuid NOT NULL)")
+	p.must(err)
+	age := regexp.MustCompile("`PruneOlderThan`\\S* to (\\d+) days").FindStringSubmatch(p.rest)
+	if age == nil {
+		p.t.Fatal("the page names no age for pruning")
+	}
+	days, err := strconv.Atoi(age[1])
+	p.must(err)
+	p.pruneAge = time.Duration(days) * 24 * time.Hour
+	p.startConsumer()
+
+	p.asApp("CREATE TABLE orders (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), writer int NOT NULL, number bigint NOT NULL)")
+	p.startWriters()
+}
+
+func (p *production) asApp(sql string, args ...any) {
+	p.t.Helper()
+	if _, err := p.app.Exec(p.t.Context(), sql, args...); err != nil {
+		p.t.Fatalf("%s: %v", sql, err)
+	}
+}
+
+// startConsumer runs the consumer of docs/consuming.md, whose source is in another module.
+func (p *production) startConsumer() {
+	service := inbox.Service{
+		Name: "shipping", Subjects: []string{"outbox.order.placed"},
+		DatabaseURL: p.inboxURL, NATSURL: p.natsFor("shipping"), PruneOlderThan: p.pruneAge,
+		Config: inbox.Config{Log: sandbox.Logger(p.t)},
+		Handle: func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
+			var order shopOrder
+			if err := json.Unmarshal(m.Data, &order); err != nil {
+				return errors.Join(err, inbox.ErrPermanent)
+			}
+			_, err := tx.Exec(ctx, `INSERT INTO shipments (order_id) VALUES ($1)`, order.ID)
+			return err
+		},
+	}
+	ctx, cancel := context.WithCancel(p.t.Context())
+	var consumer sync.WaitGroup
+	consumer.Go(func() {
+		if err := inbox.Serve(ctx, service); err != nil {
+			p.t.Error(err)
+		}
+	})
+	p.stopConsumer = func() { cancel(); consumer.Wait() }
+	p.t.Cleanup(p.stopConsumer)
+}
+
+// placeSQL commits an order with its event. The pause before the commit makes the writers' transactions overlap.
+const placeSQL = `WITH placed AS (INSERT INTO orders (writer, number) VALUES ($1, $2) RETURNING *),
+	event AS (INSERT INTO outbox (topic, aggregate_id, payload) SELECT 'order.placed', id, to_jsonb(placed) FROM placed RETURNING 1)
+	SELECT pg_sleep(0.1 * random()) FROM event`
+
+// startWriters starts writers that outlast a server's restart. Any other error of theirs fails the test.
+func (p *production) startWriters() {
+	pool := p.app
+	var stops []func()
+	for writer := 1; writer <= shopWriters; writer++ {
+		stops = append(stops, repeat(20*time.Millisecond, func() {
+			_, err := pool.Exec(p.t.Context(), placeSQL, writer, p.numbers.Add(1))
+			if err == nil {
+				p.placed.Add(1)
+			} else if refusedStatement(err) {
+				p.t.Errorf("the application cannot write: %v", err)
+			}
+		}))
+	}
+	p.stopWriters = func() {
+		for _, stop := range stops {
+			stop()
+		}
+	}
+	p.t.Cleanup(p.stopWriters)
+}
+
+// refusedStatement tells a server that rejects a statement from one that is stopping, starting or gone.
+func refusedStatement(err error) bool {
+	var refusal *pgconn.PgError
+	return errors.As(err, &refusal) && !strings.HasPrefix(refusal.Code, "57")
+}
+
+// more waits until the writers have committed n further events.
+func (p *production) more(n int64) {
+	p.t.Helper()
+	goal := p.placed.Load() + n
+	sandbox.WaitFor(p.t, harness.Limit, "the writers go on", func() (bool, error) { return p.placed.Load() >= goal, nil })
+}
+
+// place commits n orders at once, whose events have the created_at of an SQL expression.
+func (p *production) place(n int, createdAt string) {
+	p.t.Helper()
+	p.asApp(`WITH placed AS (INSERT INTO orders (writer, number) SELECT 0, 0 FROM generate_series(1, $1::int) RETURNING *)
+		INSERT INTO outbox (topic, aggregate_id, payload, created_at)
+		SELECT 'order.placed', id, to_jsonb(placed), `+createdAt+` FROM placed`, n)
+	p.placed.Add(int64(n))
+}
