@@ -33,6 +33,8 @@ type service struct {
 	heldWork chan struct{}  // inbox_held has changed
 	follows  atomic.Bool    // another replica serves inbox_held and the retries
 
+	unhandled unhandled
+
 	outage     sync.Mutex // held while a worker waits for the database
 	lastOutage time.Time  // when the database last did not answer; guarded by outage
 }
@@ -76,6 +78,7 @@ func Run(ctx context.Context, cfg Config) error {
 	if err := s.checkDatabase(ctx); err != nil || ctx.Err() != nil {
 		return err
 	}
+	s.Log.Info("the consumer is ready")
 	return s.serve(ctx)
 }
 

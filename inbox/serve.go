@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -17,20 +18,26 @@ import (
 type Service struct {
 	Name string // of the consumer, in JetStream and in the inbox's tables
 
-	// Subjects are the events to consume, with wildcards if need be; none: the whole stream. If they have a partition as a
-	// token, as in "outbox.{partition:16}.order.placed", all replicas work at the same time; see [CreatePartitions].
+	// Handlers has the subjects to consume, each with its handler. It replaces Subjects and Handle.
+	Handlers Handlers
+
+	// Subjects are the events for Handle or Config.HandleBatch, with wildcards if need be; none: the whole stream. If they have a
+	// partition as a token, as in "outbox.{partition:16}.order.placed", all replicas work at the same time; see [CreatePartitions].
 	Subjects []string
 
 	DatabaseURL string // of the consumer's database, with one host or several
 	NATSURL     string // several are separated by commas
 
-	// Handle gives an event its effect; see Config.Handle.
+	// Handle gives an event its effect; see Config.Handle. It gets every event of the JetStream consumer, also those of a subject
+	// that another version of the service has added, so it must check Message.Subject.
 	Handle func(ctx context.Context, tx pgx.Tx, m Message) error
 
 	Stream string // "": OUTBOX
 	Domain string // the JetStream domain of the stream, if the server has another one
 
 	// PruneOlderThan is the OlderThan of a [Prune] that runs at the start and about once a day. 0: nothing is pruned.
+	// If it is too low for the stream's max age, Serve returns ErrTooYoung instead of creating the JetStream consumer. With one
+	// that exists, Serve consumes, prunes nothing, and warns.
 	PruneOlderThan time.Duration
 
 	// Config has the other options of [Run], such as HandleBatch, Hold and Log. Its DB can replace DatabaseURL; that pool stays
@@ -49,11 +56,11 @@ type Service struct {
 // inbox's tables if some are missing and its role may, and the JetStream consumer if that is missing.
 //
 // On an existing consumer it only adds subjects, and logs other differences: during a rollout, an old replica that narrowed the
-// filter would make the new ones skip events. So Handle still gets a subject that you have removed from Subjects, until you
-// edit the consumer.
+// filter would make the new ones skip events. So a subject that you have removed from the service is still delivered, until you
+// edit the consumer; see [Handlers].
 //
-// Serve returns an error if waiting would not help: credentials or settings are wrong, the stream does not exist, or Run
-// returns one.
+// Serve returns an error if waiting would not help: credentials or settings are wrong, the stream does not exist or can have
+// none of the keys of Handlers, or Run returns one.
 func Serve(ctx context.Context, s Service) error {
 	if err := s.serve(ctx); err != nil && ctx.Err() == nil {
 		return fmt.Errorf("serve consumer %q: %w", s.Name, err)
@@ -95,6 +102,7 @@ func (s Service) serve(ctx context.Context) error {
 		if err != nil {
 			return withRefusal(nc, err)
 		}
+		cfg := s.withHandler(cfg, consumers, log)
 		cfg.Stream = stream
 		if partitioned {
 			cfg.Partitions = consumers
@@ -106,12 +114,13 @@ func (s Service) serve(ctx context.Context) error {
 	})
 }
 
-// runConfig returns the configuration of Run, without the connections.
+// runConfig returns the configuration of Run, without the connections and Handlers.
 func (s Service) runConfig() (Config, error) {
 	cfg := s.Config
 	if s.Handle != nil {
 		cfg.Handle = s.Handle
 	}
+	hasHandle, hasHandlers := cfg.Handle != nil || cfg.HandleBatch != nil, len(s.Handlers) > 0
 	switch {
 	case s.Name == "":
 		return cfg, configError("want a Name")
@@ -119,16 +128,34 @@ func (s Service) runConfig() (Config, error) {
 		return cfg, configError("want a NATSURL")
 	case (s.DatabaseURL == "") == (cfg.DB == nil):
 		return cfg, configError("want either a DatabaseURL or Config.DB")
-	case cfg.Handle == nil && cfg.HandleBatch == nil:
-		return cfg, configError("want Handle or Config.HandleBatch")
+	case !hasHandle && !hasHandlers:
+		return cfg, configError("want Handlers, Handle or Config.HandleBatch")
+	case hasHandlers && (hasHandle || len(s.Subjects) > 0):
+		return cfg, configError("Handlers replaces Subjects, Handle and HandleBatch: leave those empty")
 	case s.Handle != nil && s.Config.Handle != nil:
 		return cfg, configError("want either Handle or Config.Handle")
 	case cfg.Name != "", cfg.Consumer != nil, cfg.Partitions != nil, cfg.Stream != nil:
 		return cfg, configError("leave Name, Consumer, Partitions and Stream of Config to Serve, or call Run")
 	}
 	cfg.Name = s.Name
-	return cfg, cfg.validateOptions()
+	return cfg, cmp.Or(s.Handlers.validate(), cfg.validateOptions())
 }
+
+// withHandler completes the handler of cfg, which depends on the filters that the consumers have at the start.
+func (s Service) withHandler(cfg Config, consumers []jetstream.Consumer, log *slog.Logger) Config {
+	if len(s.Handlers) == 0 {
+		return warnOfOtherSubjects(cfg, s.Subjects, log)
+	}
+	var filter []string
+	for _, consumer := range consumers {
+		filter = append(filter, everything(subjectsOf(consumer.CachedInfo()))...)
+	}
+	cfg.Handle = s.Handlers.router(filter)
+	return cfg
+}
+
+// subjects returns a copy of Subjects, or the keys of Handlers.
+func (s Service) subjects() []string { return slices.Concat(s.Subjects, s.Handlers.subjects()) }
 
 func (s Service) streamName() string { return cmp.Or(s.Stream, "OUTBOX") }
 

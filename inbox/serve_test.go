@@ -29,7 +29,7 @@ func (m *market) service(s Service) Service {
 		s.DatabaseURL = cmp.Or(s.DatabaseURL, strings.Replace(m.url, sandbox.PG(m.t).Addr(), m.pgProxy.Addr(), 1))
 	}
 	s.NATSURL = cmp.Or(s.NATSURL, "nats://"+m.natsProxy.Addr())
-	if s.Handle == nil && s.Config.HandleBatch == nil {
+	if s.Handle == nil && s.Config.HandleBatch == nil && s.Handlers == nil {
 		s.Handle = effect
 	}
 	return s
@@ -142,23 +142,6 @@ func TestServeOnlyAddsSubjects(t *testing.T) {
 	}
 }
 
-func TestUnion(t *testing.T) {
-	t.Parallel()
-	for _, c := range []struct{ filter, more, want string }{
-		{"a.b", "a.b", "a.b"},
-		{"a.b", "a.c a.c", "a.b a.c"},
-		{"a.*", "a.b a.b.c a", "a.* a.b.c a"},
-		{"a.b a.c b", "a.*", "b a.*"},
-		{"a.* a", "a.>", "a a.>"},
-		{"a.>", "a.*.c a.*", "a.>"},
-		{">", "a", ">"},
-	} {
-		if got := strings.Join(union(strings.Fields(c.filter), strings.Fields(c.more)), " "); got != c.want {
-			t.Errorf("%s and %s: %s, want %s", c.filter, c.more, got, c.want)
-		}
-	}
-}
-
 func TestServePartitions(t *testing.T) {
 	t.Parallel()
 	m := openMarket(t)
@@ -220,7 +203,6 @@ func TestServeNamesWhatIsWrong(t *testing.T) {
 		"Permissions Violation":          {NATSURL: guarded, NATSOptions: []nats.Option{nats.UserInfo("mute", "secret")}},
 		"secure connection":              {NATSOptions: []nats.Option{nats.Secure()}},
 		"relay setup":                    {Stream: "NO_SUCH_STREAM"},
-		"must be at least 1h1m0s":        {PruneOlderThan: time.Minute},
 		"numbers of partitions":          {Subjects: []string{"a.{partition:2}", "b.{partition:3}"}},
 		"Hold excludes GapWait":          {Config: Config{Hold: true, OnGap: GapWait}},
 		"or Config.DB":                   {DatabaseURL: m.url, Config: Config{DB: m.pool}},

@@ -16,19 +16,19 @@ import (
 
 // consumerConfigs returns the JetStream consumers that the service wants: one, or one for each partition.
 func (s Service) consumerConfigs() (wanted []jetstream.ConsumerConfig, partitioned bool, err error) {
-	base := ConsumerConfig(s.Name)
+	base, subjects := ConsumerConfig(s.Name), s.subjects()
 	if s.ConfigureConsumer != nil {
 		s.ConfigureConsumer(&base)
 	}
 	switch {
 	case len(filterOf(base)) > 0:
-		return nil, false, configError("ConfigureConsumer sets a filter: use Subjects")
-	case slices.Contains(s.Subjects, ""):
+		return nil, false, configError("ConfigureConsumer sets a filter: use Handlers or Subjects")
+	case slices.Contains(subjects, ""):
 		return nil, false, configError("one of Subjects is empty")
-	case !slices.ContainsFunc(s.Subjects, func(subject string) bool { return strings.Contains(subject, "{") }):
-		return []jetstream.ConsumerConfig{withFilter(base, union(nil, s.Subjects))}, false, nil
+	case !slices.ContainsFunc(subjects, func(subject string) bool { return strings.Contains(subject, "{") }):
+		return []jetstream.ConsumerConfig{withFilter(base, union(nil, subjects))}, false, nil
 	}
-	for _, subject := range s.Subjects {
+	for _, subject := range subjects {
 		parts, err := partitionConfigs(base, subject)
 		switch {
 		case err != nil:
@@ -36,7 +36,7 @@ func (s Service) consumerConfigs() (wanted []jetstream.ConsumerConfig, partition
 		case wanted == nil:
 			wanted = parts
 		case len(parts) != len(wanted):
-			return nil, true, configError("Subjects have different numbers of partitions")
+			return nil, true, configError("the subjects have different numbers of partitions")
 		}
 		for i, part := range parts {
 			wanted[i] = withFilter(wanted[i], union(filterOf(wanted[i]), filterOf(part)))
@@ -60,6 +60,12 @@ func (s Service) ensureConsumers(ctx context.Context, nc *nats.Conn, wanted []je
 	if stream, err = js.Stream(ask, s.streamName()); err != nil {
 		return nil, nil, fmt.Errorf("ask for stream %q, which relay setup creates: %w", s.streamName(), err)
 	}
+	if err := s.checkSubjects(stream.CachedInfo().Config, log); err != nil {
+		return nil, nil, err
+	}
+	if err := s.checkFirstDeployment(ctx, stream, wanted[0].Durable); err != nil {
+		return nil, nil, err
+	}
 	for _, want := range wanted {
 		consumer, err := ensureConsumer(ctx, stream, want, log.With("durable", want.Durable))
 		if err != nil {
@@ -68,6 +74,32 @@ func (s Service) ensureConsumers(ctx context.Context, nc *nats.Conn, wanted []je
 		consumers = append(consumers, consumer)
 	}
 	return stream, consumers, nil
+}
+
+// checkSubjects looks for subjects that the stream cannot have. JetStream accepts such a filter, and moves the consumer past the
+// events that were meant, so correcting it later would not bring them back.
+func (s Service) checkSubjects(stream jetstream.StreamConfig, log *slog.Logger) error {
+	impossible := slices.DeleteFunc(s.subjects(), func(subject string) bool { return canHave(stream, subject) })
+	switch {
+	case len(impossible) == 0:
+	case len(impossible) == len(s.Handlers):
+		return configError(fmt.Sprintf("stream %q has the subjects %q, and none of the keys of Handlers matches them: %q",
+			stream.Name, stream.Subjects, impossible))
+	default:
+		log.Warn("the stream cannot have these subjects, so the service gets no events for them",
+			"subjects", impossible, "stream", stream.Name, "stream_subjects", stream.Subjects)
+	}
+	return nil
+}
+
+// canHave reports whether a message of the stream can match a service's subject.
+func canHave(stream jetstream.StreamConfig, subject string) bool {
+	if stream.Mirror != nil || len(stream.Sources) > 0 || stream.SubjectTransform != nil { // its messages can have any subject
+		return true
+	}
+	return slices.ContainsFunc(filtersOf(subject), func(filter string) bool {
+		return slices.ContainsFunc(stream.Subjects, func(stored string) bool { return overlaps(stored, filter) })
+	})
 }
 
 // ensureConsumer creates a consumer, or adds the wanted subjects to the one that exists.
@@ -137,31 +169,4 @@ func withFilter(c jetstream.ConsumerConfig, subjects []string) jetstream.Consume
 		c.FilterSubject = subjects[0]
 	}
 	return c
-}
-
-// union returns a filter that passes the subjects of both. JetStream refuses a filter in which one subject covers another.
-func union(filter, more []string) []string {
-	all := slices.Clone(filter)
-	for _, subject := range more {
-		if !slices.ContainsFunc(all, func(other string) bool { return covers(other, subject) }) {
-			all = append(slices.DeleteFunc(all, func(other string) bool { return covers(subject, other) }), subject)
-		}
-	}
-	return all
-}
-
-// covers reports whether wide matches every subject that narrow matches.
-func covers(wide, narrow string) bool {
-	w, n := strings.Split(wide, "."), strings.Split(narrow, ".")
-	for i, token := range w {
-		switch {
-		case i == len(n):
-			return false
-		case token == ">":
-			return true
-		case n[i] == ">", token != "*" && token != n[i]:
-			return false
-		}
-	}
-	return len(w) == len(n)
 }

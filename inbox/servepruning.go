@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go/jetstream"
 )
 
 // The time between two prunes, each of which reads processed_events once.
@@ -17,14 +18,41 @@ const (
 	pruneAgainAfter = 10 * time.Minute // one that failed
 )
 
-// runAndPrune calls Run, and Prune beside it. An age that is too low is refused at the start. A later failure of Prune is only
-// logged, because it does no harm to the events.
+// checkFirstDeployment refuses a PruneOlderThan that is too low, unless the JetStream consumer exists. Then the service has run
+// before, and somebody has probably raised the stream's max age, which must not stop it.
+func (s Service) checkFirstDeployment(ctx context.Context, stream jetstream.Stream, durable string) error {
+	tooYoung := checkPruneAge(s.PruneOlderThan, stream.CachedInfo().Config)
+	if tooYoung == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, questionTimeout)
+	defer cancel()
+	switch _, err := stream.Consumer(ctx, durable); {
+	case errors.Is(err, jetstream.ErrConsumerNotFound):
+		return tooYoung
+	case err != nil:
+		return fmt.Errorf("ask for JetStream consumer %q: %w", durable, err)
+	}
+	return nil
+}
+
+// checkPruneAge is the check of [Prune], in the terms of [Service].
+func checkPruneAge(olderThan time.Duration, stream jetstream.StreamConfig) error {
+	switch least := stream.MaxAge + pruneMargin; {
+	case olderThan == 0:
+	case stream.MaxAge == 0:
+		return fmt.Errorf("stream %q keeps its messages without a max age: give it one, or leave PruneOlderThan at 0: %w", stream.Name, ErrTooYoung)
+	case olderThan < least:
+		return fmt.Errorf("stream %q keeps its messages for %s, so PruneOlderThan must be at least %s, not %s: %w",
+			stream.Name, stream.MaxAge, least, olderThan, ErrTooYoung)
+	}
+	return nil
+}
+
+// runAndPrune calls Run, and Prune beside it. A failure of Prune is only logged, because it does no harm to the events.
 func runAndPrune(ctx context.Context, cfg Config, prune PruneConfig, log *slog.Logger) error {
 	if prune.OlderThan == 0 {
 		return Run(ctx, cfg)
-	}
-	if _, err := prune.before(ctx); err != nil {
-		return fmt.Errorf("check PruneOlderThan: %w", err)
 	}
 	var pruning sync.WaitGroup
 	defer pruning.Wait()
@@ -37,7 +65,7 @@ func runAndPrune(ctx context.Context, cfg Config, prune PruneConfig, log *slog.L
 				attempt = Prune
 			}
 			pause = pruneEvery
-			switch deleted, err := attempt(ctx, prune); {
+			switch deleted, err := pruneIfSafe(ctx, prune, attempt); {
 			case errors.Is(err, context.Canceled):
 			case err != nil:
 				pause = pruneAgainAfter
@@ -48,6 +76,18 @@ func runAndPrune(ctx context.Context, cfg Config, prune PruneConfig, log *slog.L
 		}
 	})
 	return Run(ctx, cfg)
+}
+
+// pruneIfSafe checks the age also when no prune is due, so that a replica warns at its start.
+func pruneIfSafe(ctx context.Context, cfg PruneConfig, prune func(context.Context, PruneConfig) (int64, error)) (deleted int64, err error) {
+	stream, err := cfg.Stream.Info(ctx)
+	if err != nil {
+		return 0, fmt.Errorf("ask for the stream: %w", err)
+	}
+	if err := checkPruneAge(cfg.OlderThan, stream.Config); err != nil {
+		return 0, err
+	}
+	return prune(ctx, cfg)
 }
 
 // A prune raises the horizon at its beginning, so the horizon tells when the last one began.

@@ -116,6 +116,7 @@ func (r *runner) partSize(events int, reason error) int {
 func (r *runner) failed(ctx context.Context, d *delivery, err error, began time.Time) (dead bool) {
 	log := r.eventLog(d).With("reason", err)
 	lost, isLost := errors.AsType[*lostError](err)
+	lastAttempt := d.attempts+1 >= r.Attempts
 	switch {
 	case ctx.Err() != nil:
 		r.lanes.retry(d, 0)
@@ -128,14 +129,16 @@ func (r *runner) failed(ctx context.Context, d *delivery, err error, began time.
 		r.lanes.retry(d, r.nextPause(d))
 	case errors.Is(err, errNoID), errors.As(err, new(*GapError)), errors.As(err, new(*collisionError)): // trying again changes nothing
 		return r.giveUp(ctx, d, err)
-	case errors.Is(err, ErrPermanent), d.attempts+1 >= r.Attempts:
+	case r.unhandled.hopeless(err, lastAttempt), errors.Is(err, ErrPermanent), lastAttempt:
 		d.attempts++
 		return r.giveUp(ctx, d, err)
 	default:
 		d.attempts++
 		pause := r.nextPause(d)
 		r.Observe(d.Message, Failed)
-		log.Warn("an event failed, trying again", "attempt", d.attempts, "pause", pause)
+		if !r.unhandled.mutes(err, Failed) {
+			log.Warn("an event failed, trying again", "attempt", d.attempts, "pause", pause)
+		}
 		if r.waitsInTable(d) {
 			r.hold(ctx, d, pause)
 		} else {
@@ -155,7 +158,9 @@ func (r *runner) giveUp(ctx context.Context, d *delivery, reason error) bool {
 		r.lanes.retry(d, pause)
 		return false
 	}
-	log.Error("an event failed for good: it is in inbox_dead", "attempts", d.attempts)
+	if !r.unhandled.mutes(reason, DeadLettered) {
+		log.Error("an event failed for good: it is in inbox_dead", "attempts", d.attempts)
+	}
 	r.lanes.done(d)
 	return true
 }

@@ -1,0 +1,75 @@
+package inbox
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/relay/relay/outbox"
+)
+
+// union returns a filter that passes the subjects of both. JetStream refuses a filter in which one subject covers another.
+func union(filter, more []string) []string {
+	all := slices.Clone(filter)
+	for _, subject := range more {
+		if !anyCovers(all, subject) {
+			all = append(slices.DeleteFunc(all, func(other string) bool { return covers(subject, other) }), subject)
+		}
+	}
+	return all
+}
+
+func anyCovers(filter []string, subject string) bool {
+	return slices.ContainsFunc(filter, func(wide string) bool { return covers(wide, subject) })
+}
+
+// covers reports whether wide matches every subject that narrow matches. It runs for each event, and does not allocate.
+func covers(wide, narrow string) bool {
+	for {
+		w, wideRest, wideGoesOn := strings.Cut(wide, ".")
+		n, narrowRest, narrowGoesOn := strings.Cut(narrow, ".")
+		switch {
+		case w == ">":
+			return true
+		case n == ">", w != "*" && w != n:
+			return false
+		case !wideGoesOn || !narrowGoesOn:
+			return wideGoesOn == narrowGoesOn
+		}
+		wide, narrow = wideRest, narrowRest
+	}
+}
+
+// overlaps reports whether some subject matches both.
+func overlaps(one, other string) bool {
+	a, b := strings.Split(one, "."), strings.Split(other, ".")
+	for i := range min(len(a), len(b)) {
+		switch {
+		case a[i] == ">", b[i] == ">":
+			return true
+		case a[i] != b[i] && a[i] != "*" && b[i] != "*":
+			return false
+		}
+	}
+	return len(a) == len(b)
+}
+
+// filtersOf returns the filters that a service's subject stands for: one for each of its partitions, or else the subject itself.
+func filtersOf(subject string) []string {
+	if filters, err := outbox.PartitionFilters(subject); err == nil {
+		return filters
+	}
+	return []string{subject} // consumerConfigs refuses a malformed template
+}
+
+// patternOf returns a service's subject as one filter. Its partition becomes a wildcard, so that a dead letter still finds its
+// handler after the number of partitions has changed.
+func patternOf(subject string) string {
+	filters := filtersOf(subject)
+	tokens, last := strings.Split(filters[0], "."), strings.Split(filters[len(filters)-1], ".")
+	for i := range tokens {
+		if tokens[i] != last[i] {
+			tokens[i] = "*"
+		}
+	}
+	return strings.Join(tokens, ".")
+}
