@@ -32,7 +32,17 @@ type DDLOptions struct {
 	// CheckFunction puts the rules into a [CheckFunction]. An INSERT then costs less, and its error names the rule, but tools
 	// that copy a table without functions fail.
 	CheckFunction bool
+	// OrderedIDs makes [OrderedIDDefault] the default of the id, in place of a random UUID.
+	OrderedIDs bool
 }
+
+// OrderedIDDefault is an SQL expression for a UUID of version 7: the time in milliseconds, and 74 random bits. Such ids go to
+// the end of the primary key's index, whereas a random one usually makes PostgreSQL write a whole index page to the WAL.
+//
+// It needs neither PostgreSQL 18 nor an extension. The coalesce only keeps it from ending in a cast, which some schema tools
+// cut off.
+const OrderedIDDefault = `coalesce((lpad(to_hex((date_part('epoch', clock_timestamp()) * 1000)::bigint), 12, '0')` +
+	` || '7' || substr(gen_random_uuid()::text, 16))::uuid)`
 
 // PayloadTypes returns the types that the payload column of a new outbox may have.
 func PayloadTypes() []string { return []string{"jsonb", "json", "text", "bytea"} }
@@ -49,6 +59,11 @@ func DDL(t Table, o DDLOptions) (string, error) {
 		id, by = "NOT NULL", " PARTITION BY RANGE ("+ColumnCreatedAt+")"
 		constraints = append(constraints, "  PRIMARY KEY ("+ColumnID+", "+ColumnCreatedAt+")")
 	}
+	if o.OrderedIDs {
+		id += "\n    DEFAULT " + OrderedIDDefault
+	} else {
+		id += " DEFAULT gen_random_uuid()"
+	}
 	types := map[string]string{
 		ColumnID: "uuid", ColumnTopic: "text", ColumnPayload: payload, ColumnAggregateID: "text", ColumnSequence: "bigint", ColumnHeaders: "jsonb",
 		ColumnCreatedAt: "timestamptz",
@@ -59,7 +74,7 @@ func DDL(t Table, o DDLOptions) (string, error) {
 	}
 	ddl := "CREATE TABLE " + t.statementName() + " (\n"
 	for _, c := range []struct{ name, constraint, comment string }{
-		{ColumnID, id + " DEFAULT gen_random_uuid()", "the event's id, never used twice"},
+		{ColumnID, id, "the event's id, never used twice"},
 		{ColumnTopic, "NOT NULL", "what happened, 'order.created'; part of the subject"},
 		{ColumnPayload, "NOT NULL", "the message's body, sent as it is stored"},
 		{ColumnAggregateID, "", "scope of ordering, for example the order's id"},
@@ -71,7 +86,11 @@ func DDL(t Table, o DDLOptions) (string, error) {
 		if c.name != ColumnCreatedAt || constraints != nil {
 			definition += ","
 		}
+		definition, continued, long := strings.Cut(definition, "\n")
 		ddl += fmt.Sprintf("  %-12s %-51s -- %s\n", c.name, definition, c.comment)
+		if long {
+			ddl += continued + "\n"
+		}
 	}
 	if constraints != nil {
 		ddl += strings.Join(constraints, ",\n") + "\n"

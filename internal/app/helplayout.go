@@ -32,7 +32,7 @@ var flagSections = []section{ //nolint:gochecknoglobals // constant
 	{sectionFlags, []string{"json"}},
 	{"Tuning", []string{
 		"window", "window-bytes", "ack-timeout", "drain-timeout", "session-timeout", "yield-after", "audit-every", "audit-sweep-rate",
-		"no-streaming", "duplicate-window", "check-function", "wait", "timeout",
+		"no-streaming", "duplicate-window", "check-function", "ordered-ids", "wait", "timeout",
 	}},
 	{"Rarely needed", []string{"skip-event", "show-payloads", "change-setup", "take-over", "durable", "pruned-before"}},
 	{sectionSetup, nil},

@@ -27,21 +27,21 @@ func (a *app) outboxCommand() *cli.Command {
 	message := newSetting("message-bytes", "32MiB",
 		"maximum message `size` in NATS (the smaller of max_payload and the stream's max_msg_size): "+
 			"a CHECK constraint rejects larger events")
-	function := newCheckFunction()
+	function, ordered := newCheckFunction(), newOrderedIDs()
 	consumers := newSwitch("inbox", "print the consumers' inbox tables instead")
 	return a.family(
 		"outbox", "manage the outbox table",
 		a.command("create", "create the outbox table and its next partitions, unless they exist",
 			groupPostgres|groupTable|groupSubject|groupOutput,
-			[]*setting{payload, partition, message, function}, func(*common) work {
-				opts := a.ddlOptions(payload, partition, message, function)
+			[]*setting{payload, partition, message, function, ordered}, func(*common) work {
+				opts := a.ddlOptions(payload, partition, message, function, ordered)
 				return func(ctx context.Context, c common) error {
 					return c.eachTable(func(c common) error { return a.outboxCreate(ctx, c, forSubject(opts, c)) })
 				}
 			}),
 		a.command("ddl", "print the SQL that creates the outbox table; needs no connection", groupTable|groupSubject|groupOutput,
-			[]*setting{payload, partition, message, function, consumers}, func(*common) work {
-				opts := a.ddlOptions(payload, partition, message, function)
+			[]*setting{payload, partition, message, function, ordered, consumers}, func(*common) work {
+				opts := a.ddlOptions(payload, partition, message, function, ordered)
 				if a.reader.flag(consumers) {
 					return func(_ context.Context, c common) error { return a.printDDL(c, inbox.DDL()) }
 				}
@@ -58,6 +58,11 @@ func newCheckFunction() *setting {
 		"but schema tools must copy the function, too")
 }
 
+func newOrderedIDs() *setting {
+	return newSwitch("ordered-ids", "let the id of a new table default to a UUID of version 7: a large table writes far less WAL, "+
+		"and the id shows its time")
+}
+
 // eachTable makes one table after the other. Nobody can make a table for all schemas.
 func (c common) eachTable(create func(common) error) error {
 	for _, c.Slot.Table = range c.Slot.Tables {
@@ -71,12 +76,13 @@ func (c common) eachTable(create func(common) error) error {
 	return nil
 }
 
-func (a *app) ddlOptions(payload, partition, message, function *setting) outbox.DDLOptions {
+func (a *app) ddlOptions(payload, partition, message, function, ordered *setting) outbox.DDLOptions {
 	return outbox.DDLOptions{
 		PayloadType:    a.reader.oneOf(payload),
 		Check:          outbox.CheckOptions{MessageBytes: int(a.reader.bytes(message, 1024))},
 		PartitionByDay: a.reader.oneOf(partition) == "day",
 		CheckFunction:  a.reader.flag(function),
+		OrderedIDs:     a.reader.flag(ordered),
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 )
 
 func (a *app) setupCommand() *cli.Command {
-	failover, newStream, function := newFailover(), newStreamSettings(), newCheckFunction()
+	failover, newStream, function, ordered := newFailover(), newStreamSettings(), newCheckFunction(), newOrderedIDs()
 	onSlotLost := newOnSlotLost("`action` of relay run on a lost slot: with halt, setup fails on such a slot; with repair, it leaves it to run")
 	change := newChangeSetup("replace the stored set-up with these flags now; running relays without such flags follow")
 	reset := newSwitch("reset", "start over, in development: destroy the slot, the publication, the slot's state and its messages first")
@@ -19,11 +19,11 @@ func (a *app) setupCommand() *cli.Command {
 	reset.env, yes.env, takeOver.env = nil, nil, nil // each reset needs its own
 	groups := groupPostgres | groupTable | groupSlot | groupNATS | groupStream | groupSubject | groupOutput
 	return a.command("setup", "create the table, stream, publication and slot if missing; idempotent", groups,
-		append(newStream.all(), failover, function, onSlotLost, change, reset, yes, takeOver), func(given *common) work {
+		append(newStream.all(), failover, function, ordered, onSlotLost, change, reset, yes, takeOver), func(given *common) work {
 			a.readFailover(given, failover)
 			given.changeSetup = a.reader.flag(change)
 			streamOptions := newStream.read(a.reader)
-			repair, calls := a.reader.oneOf(onSlotLost) == "repair", a.reader.flag(function)
+			repair, calls, orderedIDs := a.reader.oneOf(onSlotLost) == "repair", a.reader.flag(function), a.reader.flag(ordered)
 			startOver, sure, takesOver := a.reader.flag(reset), a.reader.flag(yes), a.reader.flag(takeOver)
 			if takesOver && !startOver {
 				a.reader.wrong(takeOver, "true", "needs --reset")
@@ -32,7 +32,7 @@ func (a *app) setupCommand() *cli.Command {
 				ctx, stop := withSignals(ctx, exitNow) // an interrupted slot creation cleans up
 				defer stop()
 				p := c.pipeline()
-				p.NewStream, p.RepairLostSlot, p.CheckFunction = streamOptions, repair, calls
+				p.NewStream, p.RepairLostSlot, p.CheckFunction, p.OrderedIDs = streamOptions, repair, calls, orderedIDs
 				if startOver {
 					if p, err = a.reset(ctx, c, p, sure, takesOver); err != nil {
 						return err

@@ -23,6 +23,7 @@ type Pipeline struct {
 	ChangeSetup    bool           // the caller confirms that Given replaces Stored
 	NewStream      stream.Options // of a stream that Setup creates; its name and subject come from Config
 	CheckFunction  bool           // of a table that Setup creates: see outbox.DDLOptions
+	OrderedIDs     bool           // likewise
 	RepairLostSlot bool           // Run recreates a lost slot, and Setup leaves one to it
 	Log            *slog.Logger
 }

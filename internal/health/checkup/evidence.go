@@ -26,6 +26,7 @@ func (s *snapshot) judgeEvidence(ctx context.Context) (l finding.List) {
 		}
 		l = append(l, judgeRepairOrder(ctx, conn, tables)...)
 		l = append(l, judgeTimeIndex(ctx, conn, tables)...)
+		l = append(l, judgeIDDefault(ctx, conn, tables)...)
 		if s.state.Slot == nil {
 			return nil
 		}

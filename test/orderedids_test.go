@@ -1,0 +1,73 @@
+package test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
+)
+
+const insertWithDefaultIDs = `INSERT INTO outbox (topic, payload, created_at) SELECT 'a', '{}', now() FROM generate_series(1, 10)`
+
+func TestOrderedIDsOfANewTable(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	for name, c := range map[string]struct {
+		command []string
+		version string
+	}{
+		"without the flag": {[]string{"setup"}, "4"},
+		"setup":            {[]string{"setup", "--ordered-ids"}, "7"},
+		"create":           {[]string{"outbox", "create", "--ordered-ids", "--partition-by=day", "--check-function"}, "7"},
+		"ddl":              {[]string{"outbox", "ddl", "--ordered-ids"}, "7"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newScene(t, harness.Config{DDL: []string{}, NoSlot: true})
+			if printed := s.MustDo(c.command...); name == "ddl" {
+				typeInto(t, s.World, printed)
+			}
+			s.Exec(insertWithDefaultIDs)
+			if got := s.text(`SELECT string_agg(DISTINCT substr(id::text, 15, 1), ',') FROM outbox`); got != c.version {
+				t.Errorf("the ids have version %s, want %s", got, c.version)
+			}
+		})
+	}
+}
+
+// A large table takes doctor's statement under a running relay. With both kinds of id it balances, and keeps the short path.
+func TestLargeTableSwitchesToOrderedIDs(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	const statement = "BEGIN; SET LOCAL lock_timeout"
+	offered := func(w *harness.World) bool { return strings.Contains(answer(w, "doctor"), "ordered_ids") }
+	if offered(harness.New(t, harness.Config{})) {
+		t.Error("doctor offers ordered ids to a small table")
+	}
+	s, _ := fullScene(t)
+	if offered(s.World) {
+		t.Error("doctor offers a default to a table whose application draws the ids")
+	}
+	s.Exec(`ALTER TABLE outbox ALTER id SET DEFAULT gen_random_uuid()`)
+	s.Exec(insertWithDefaultIDs)
+	s.run(noAudit)
+	report := answer(s.World, "doctor")
+	says(t, "doctor", report, "ok    ordered_ids")
+	pasteStatement(t, s.World, report, statement)
+	if offered(s.World) {
+		t.Error("doctor offers ordered ids again")
+	}
+	s.Exec(insertWithDefaultIDs)
+	s.WaitConfirmed()
+
+	s.loseSlot(0)
+	s.Exec(insertWithDefaultIDs)
+	s.resumesShort()
+	if got := s.text(`SELECT count(*) FROM outbox WHERE substr(id::text, 15, 1) = '7' AND payload = '{}'`); got != "20" {
+		t.Errorf("%s ids of version 7, want 20", got)
+	}
+	s.written += 30
+	s.expectOnce()
+	s.expect(0, reply{"stored": s.written}, "verify")
+}
