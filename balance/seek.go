@@ -15,25 +15,39 @@ const (
 )
 
 // seek looks for the message where the time of its row or id suggests. Not finding it there proves nothing.
-func (cfg Config) seek(ctx context.Context, r *stream.Reader, t *Trace, committed time.Time) (err error) {
-	last := r.Stream.LastSeq
-	from, until := last-min(last, newest), time.Time{}
+func (cfg Config) seek(ctx context.Context, r *stream.Reader, t *Trace, committed time.Time) error {
 	switch {
 	case t.Table == nil && !cfg.Since.IsZero():
-		from, err = r.Since(ctx, cfg.Since.Add(-history.ClockSkew))
+		from, err := r.Since(ctx, cfg.Since.Add(-history.ClockSkew))
+		if err != nil {
+			return err
+		}
+		return cfg.scan(ctx, r, t, from, time.Time{})
 	case !committed.IsZero():
-		from, err = r.Committed(ctx, committed.Add(-overlap), cfg.Slot.Slot)
-		until = committed.Add(soon)
+		return cfg.scanAround(ctx, r, t, committed, overlap)
 	case !t.CreatedAt.IsZero(): // the time in an id is that of another clock
-		from, err = r.Committed(ctx, t.CreatedAt.Add(-soon), cfg.Slot.Slot)
-		until = t.CreatedAt.Add(soon)
+		if err := cfg.scanAround(ctx, r, t, t.CreatedAt, soon); err != nil || t.Message != nil {
+			return err
+		}
 	}
+	// Nothing tells the time, or the id's transaction has committed long after it.
+	return cfg.scan(ctx, r, t, r.Stream.LastSeq-min(r.Stream.LastSeq, newest), time.Time{})
+}
+
+// scanAround reads the messages that were committed from a while before a time until soon after it.
+func (cfg Config) scanAround(ctx context.Context, r *stream.Reader, t *Trace, at time.Time, before time.Duration) error {
+	from, err := r.Committed(ctx, at.Add(-before), cfg.Slot.Slot)
 	if err != nil {
 		return err
 	}
+	return cfg.scan(ctx, r, t, from, at.Add(soon))
+}
+
+// scan reads from a sequence until it has the event's message, or has passed a commit time that is not zero.
+func (cfg Config) scan(ctx context.Context, r *stream.Reader, t *Trace, from uint64, until time.Time) error {
 	const progressEvery = 20_000
-	key, read := stream.KeyOf(t.ID), uint64(0)
-	err = r.Scan(ctx, max(from, 1), last, func(m stream.Message) bool {
+	key, last, read := stream.KeyOf(t.ID), r.Stream.LastSeq, uint64(0)
+	err := r.Scan(ctx, max(from, 1), last, func(m stream.Message) bool {
 		if cfg.Progress != nil && m.Sequence%progressEvery == 0 {
 			cfg.Progress("reading the stream", m.Sequence-from, last-from)
 		}

@@ -41,7 +41,7 @@ type Trace struct {
 var ErrMost = reconcile.ErrMost
 
 // Find looks for one event in the tables and in the stream, and changes nothing. A row gets the verdict of [Compare].
-// Without a row it seeks the message by time, since JetStream has no index of ids: by that of a UUIDv7, from Since, or else
+// Without a row it seeks the message by time, since JetStream has no index of ids: from Since, or else by that of a UUIDv7 and
 // among the newest messages. Beside an error the trace is valid as far as it goes: without NATS it has the row, and without
 // the right to read the tables it has the message.
 func Find(ctx context.Context, cfg Config, id string) (t *Trace, err error) {
@@ -172,8 +172,12 @@ func (cfg Config) whyUnknown(t *Trace) string {
 		return fmt.Sprintf("nothing tells when the event was written, so only the newest %d messages were looked at; "+
 			"--since looks at more", newest)
 	}
+	why := "its transaction has not committed, or the event is gone from both"
 	if !t.Read {
-		return "no message of about that time has the id"
+		why = "no message of about that time has the id"
 	}
-	return "its transaction has not committed, or the event is gone from both"
+	if cfg.Since.IsZero() {
+		why += fmt.Sprintf("; of the later messages only the newest %d were read, and --since reads more", newest)
+	}
+	return why
 }

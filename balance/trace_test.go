@@ -3,6 +3,7 @@ package balance_test
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -133,6 +134,22 @@ func TestTraceTellsThePlaces(t *testing.T) {
 		t.Errorf("nothing says that no relay leads: %+v", got)
 	}
 	if got := trace(t, w, add("a b"), "unstorable", 3); !strings.Contains(got.Reason, "blank") {
+		t.Errorf("%+v", got)
+	}
+}
+
+// An id of version 7 has the time of the insert, which can be long before the commit.
+func TestTraceFindsTheDeletedRowOfALongTransaction(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	w := harness.New(t, harness.Config{})
+	w.Start()
+	id := fmt.Sprintf("%012x7000", time.Now().Add(-time.Hour).UnixMilli()) + "8000000000000001"
+	w.Exec(`INSERT INTO outbox (topic, payload) VALUES ('x', '{}')`)
+	w.Exec(`INSERT INTO outbox (id, topic, payload) VALUES ($1, 'x', '{}')`, id)
+	w.WaitCount(2)
+	w.Exec(`DELETE FROM outbox`)
+	if got := trace(t, w, uuid.MustParse(id).String(), "stored", 0); got.Message == nil || got.Message.Sequence != 2 {
 		t.Errorf("%+v", got)
 	}
 }
