@@ -132,6 +132,44 @@ func TestMoveToAnotherClusterLosesNothing(t *testing.T) {
 	s.recovers(6)
 }
 
+// Five events are stored after relay has last inspected the stream, which is then lost.
+func TestRepairAfterALostStreamGoesByItsLimits(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	const shortAge = 3 * time.Second
+	for name, c := range map[string]struct {
+		limits  func(*jetstream.StreamConfig)
+		age     time.Duration // of the events at the repair
+		unknown int
+	}{
+		"seven days":        {limits: func(c *jetstream.StreamConfig) { c.MaxAge = 7 * 24 * time.Hour }},
+		"an age that is up": {limits: func(c *jetstream.StreamConfig) { c.MaxAge = shortAge }, age: shortAge, unknown: 5},
+		"few messages":      {limits: limitMessages(2), unknown: 5},
+		"work queue":        {limits: asWorkQueue, unknown: 5},
+		"interest":          {limits: asInterest, unknown: 5},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newScene(t, harness.Config{Stream: c.limits})
+			s.MustDo("repair", "--yes") // records the stream's limits
+			s.deliver(5, noAudit)
+			s.awaitReceipts()
+			s.stop()
+			lost := s.Stream().CachedInfo().Config
+			s.must(s.JS.DeleteStream(t.Context(), s.StreamName))
+			_, err := s.JS.CreateStream(t.Context(), lost)
+			s.must(err)
+			s.awaitAge(c.age)
+			if c.unknown == 0 {
+				s.repairs(5)
+				s.ExpectIDs(eventIDs(1, 5))
+			} else {
+				s.expect(3, reply{"sent": 0, "unknown": c.unknown}, "repair", "--yes")
+			}
+		})
+	}
+}
+
 func TestLostEventsAreMissingInAnyTimeZone(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)

@@ -138,3 +138,9 @@ func (h StreamHistory) observe(o Observation, stale bool) StreamHistory {
 func (h StreamHistory) Expired(receipt Entry) bool {
 	return receipt.Sequence <= h.ExpiredThrough || receipt.Sequence < h.FirstSeq && receipt.Committed < h.ExpiredBefore
 }
+
+// MayHaveRemoved reports whether the limits that were last observed can have removed a receipt's message by now. Nothing is known
+// of a stream that was never observed.
+func (h StreamHistory) MayHaveRemoved(receipt Entry, now time.Time) bool {
+	return h.Stream == 0 || h.Limits.Remove() && receipt.Committed < h.Limits.ExplainUntil(now)
+}

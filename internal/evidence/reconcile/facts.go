@@ -84,8 +84,7 @@ func (e *Evidence) evidenceOf(g *group, all []verdict.Evidence) []verdict.Eviden
 func (e *Evidence) whereabouts(receipt *proof) verdict.Whereabouts {
 	history, sequence := e.header.History(receipt.stream()), receipt.Sequence
 	current, deleted := receipt.stream() == e.streamID(), history.Stream != e.streamID()
-	mayRemove := history.Limited || history.Stream == 0 // nothing is known of a stream that was never observed
-	unobserved := !current && mayRemove && sequence > history.LastSeq
+	unobserved := !current && sequence > history.LastSeq && history.MayHaveRemoved(receipt.entry(), e.Rows.Now)
 	return verdict.Whereabouts{
 		Lost:        history.Lost(receipt.Chunk, sequence),
 		Unseen:      errors.Is(e.Unreadable, errNoConnection),
