@@ -24,11 +24,19 @@ const (
 	indexOnTime   = `CREATE INDEX ON outbox (created_at)`
 )
 
+// awaitStatistics waits until PostgreSQL's counters have all that the database's other sessions did. A session reports at its
+// end, and PostgreSQL 14 answers from a snapshot that can be half a second old.
+func (s *scene) awaitStatistics() {
+	s.t.Helper()
+	s.await(`NOT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid())`)
+	s.await(`coalesce(pg_stat_get_snapshot_timestamp() > $1::text::timestamptz, true)`, s.text(`clock_timestamp()`))
+}
+
 // blocksDuring returns how often PostgreSQL has accessed the blocks of the tables whose names match, during do. No relay may run.
 func (s *scene) blocksDuring(do func(), names ...string) []int {
 	s.t.Helper()
 	count := func(name string) int {
-		s.await(`NOT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid())`)
+		s.awaitStatistics()
 		n, err := strconv.Atoi(s.text(`SELECT sum(heap_blks_read + heap_blks_hit + coalesce(idx_blks_read + idx_blks_hit, 0)
 			+ coalesce(toast_blks_read + toast_blks_hit, 0)) FROM pg_statio_user_tables WHERE relname LIKE $1`, name))
 		s.must(err)
