@@ -114,6 +114,7 @@ const (
 	RetentionFailed  Code = "retention_failed"    // old rows could not be deleted
 	RowsBeforeSlot   Code = "rows_before_slot"    // old rows stay, since the slot may never have sent them
 	PartitionsEnd    Code = "partitions_end"      // rows of a day to come have no partition
+	PartitionOwner   Code = "partition_owner"     // the leader cannot add or drop partitions, or the table's owner cannot use them
 )
 
 // NATS and the stream.
@@ -263,7 +264,7 @@ func (c Code) Section() string {
 		return "consumer-expired"
 	case EventLeftOut, EventsParked, PoisonWaits:
 		return "poison"
-	case RetentionFailed, RowsBeforeSlot, PartitionsEnd:
+	case RetentionFailed, RowsBeforeSlot, PartitionsEnd, PartitionOwner:
 		return "retention"
 	case EventsMissing, EventsUnknown, EventsRolledBack, AuditUnavailable, AuditStale, AuditNoIndex:
 		return "events-missing"
