@@ -1,4 +1,5 @@
 // Package docs has the runbook of this version, for the page of a relay and for relay explain.
+// Applications need not import it.
 package docs
 
 import (
