@@ -1,6 +1,7 @@
 package sandbox
 
 import (
+	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -59,6 +60,14 @@ func (p *Postgres) encrypt() (map[string]string, error) {
 		return nil, err
 	}
 	return map[string]string{"ssl": "on", "ssl_cert_file": p.folder.join(certificateFile), "ssl_key_file": path}, p.acc.own(path)
+}
+
+// RenewCertificate gives the server a certificate of another authority, and replaces the file that [Postgres.URLWithTLS] names.
+func (p *Postgres) RenewCertificate(ctx context.Context) error {
+	if _, err := p.encrypt(); err != nil {
+		return err
+	}
+	return p.Set(ctx, "ssl", "on") // which reloads the files
 }
 
 // URLWithTLS is like [Postgres.URL], but clients connect over TLS and verify the server's certificate. The
