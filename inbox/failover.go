@@ -66,7 +66,8 @@ func (s *service) followPrimary(ctx context.Context, known time.Time) {
 			known, replaced = server, true
 			s.resetPool()
 			n := s.flights.interrupt(func(f *flight) bool { return !f.server.Equal(server) })
-			s.Log.Info("the database has restarted, or another server has replaced it", "started", server, "interrupted_transactions", n)
+			s.Log.Warn("the database has restarted, or another server has replaced it: a failover or a restore can lose effects, "+
+				"which relay verify --inbox-url finds while the stream has their messages", "started", server, "interrupted_transactions", n)
 		case replaced && !resettable: // its pool still hands out connections to the former server
 			s.flights.interrupt(func(f *flight) bool { return f.socket == nil && time.Since(f.began) > questionTimeout })
 		}
