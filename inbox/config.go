@@ -98,8 +98,11 @@ type Config struct {
 	// Deprecated: Use Partitions, which keep the order without numbers.
 	Shared bool
 
-	StopTimeout time.Duration // how long a stopping runner waits for its handlers; 0: 10 s
-	Log         *slog.Logger  // nil: slog.Default
+	// StopTimeout is how long a stopping runner lets its handlers work before it cancels their context; 0: 10 s. It still waits
+	// until they return.
+	StopTimeout time.Duration
+
+	Log *slog.Logger // nil: slog.Default
 
 	// Observe, if set, is told the outcome of each attempt after its transaction has ended, for metrics. It is called
 	// concurrently and must not block. A crash can lose a call, so alert on the rows of [DeadTable].

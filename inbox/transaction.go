@@ -95,7 +95,7 @@ func complete(ctx context.Context, tx pgx.Tx, opening *pgx.Batch, do func(pgx.Tx
 	}
 	if err != nil {
 		lost := !errors.Is(err, errHandlerEnded) && tx.Conn().IsClosed() // otherwise the connection may be back in the pool
-		_ = tx.Rollback(context.WithoutCancel(ctx))                      // without it nothing is committed either
+		rollBack(ctx, tx)
 		if lost {
 			err = &lostError{error: err, begun: begun}
 		}
@@ -106,6 +106,13 @@ func complete(ctx context.Context, tx pgx.Tx, opening *pgx.Batch, do func(pgx.Tx
 		return err
 	}
 	return &lostError{error: err, begun: true}
+}
+
+// rollBack also works when ctx has ended. If the server is silent, pgx closes the connection, which commits nothing either.
+func rollBack(ctx context.Context, tx pgx.Tx) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), questionTimeout)
+	defer cancel()
+	_ = tx.Rollback(ctx)
 }
 
 // closeIfReadOnly keeps a session that cannot write from returning to the pool, where it would outlast the database's recovery.
