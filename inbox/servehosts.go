@@ -1,0 +1,116 @@
+package inbox
+
+import (
+	"context"
+	"maps"
+	"net"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+// silenceLasts is how long an address that did not answer is tried last. Afterwards the URL's order applies again.
+const silenceLasts = time.Minute
+
+// silentHosts remembers the addresses that did not answer. pgx tries one host after the other, so each new connection would wait
+// for a dead one. No address is skipped, so a host that comes back is found at once. It is safe for concurrent use.
+type silentHosts struct {
+	mu    sync.Mutex
+	noted silences
+}
+
+// silences has the time at which an address last did not answer.
+type silences map[string]time.Time
+
+func (s *silentHosts) note(address string, now time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.noted == nil {
+		s.noted = silences{}
+	}
+	s.noted[address] = now
+}
+
+// recent forgets the old silences, and returns the others.
+func (s *silentHosts) recent(now time.Time) silences {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.noted, func(_ string, at time.Time) bool { return now.Sub(at) > silenceLasts })
+	return maps.Clone(s.noted)
+}
+
+// watch notes the addresses that leave a login or a cancel request of this connection unanswered for the connect timeout, and
+// ends the wait. pgx gives a cancel request 15 s, during which the broken connection keeps its place in the pool.
+func (s *silentHosts) watch(conn *pgx.ConnConfig) {
+	dial, limit := conn.DialFunc, conn.ConnectTimeout
+	conn.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
+		// pgx gives both a deadline, and cancels ctx when they are over.
+		if _, bounded := ctx.Deadline(); !bounded || limit <= 0 {
+			return dial(ctx, network, address)
+		}
+		ctx, cancel := context.WithTimeout(ctx, limit)
+		deadline, _ := ctx.Deadline()
+		socket, err := dial(ctx, network, address)
+		ended := func() {
+			cancel()
+			if time.Now().Before(deadline) {
+				return
+			}
+			s.note(address, deadline)
+			if err == nil {
+				_ = socket.Close()
+			}
+		}
+		if err != nil {
+			ended()
+			return nil, err
+		}
+		context.AfterFunc(ctx, ended)
+		return socket, nil
+	}
+}
+
+// postpone moves the silent hosts of one connection to the end, and likewise the silent addresses of a host name. The one that
+// was silent most recently comes last.
+func (s silences) postpone(ctx context.Context, conn *pgx.ConnConfig) {
+	if len(s) == 0 {
+		return
+	}
+	hosts, lookup := attempts(conn), conn.LookupFunc
+	resolved := map[string][]string{}
+	silent := map[*pgconn.FallbackConfig]time.Time{}
+	for _, host := range hosts {
+		network, path := pgconn.NetworkAddress(host.Host, host.Port)
+		if network == "unix" {
+			silent[host] = s[path]
+			continue
+		}
+		if _, asked := resolved[host.Host]; !asked {
+			resolved[host.Host], _ = lookup(ctx, host.Host) // pgx asks again, and reports the error
+		}
+		if ips := resolved[host.Host]; len(ips) > 0 {
+			ips = slices.SortedStableFunc(slices.Values(ips), func(a, b string) int { return s.of(a, host.Port).Compare(s.of(b, host.Port)) })
+			resolved[host.Host], silent[host] = ips, s.of(ips[0], host.Port)
+		}
+	}
+	slices.SortStableFunc(hosts, func(a, b *pgconn.FallbackConfig) int { return silent[a].Compare(silent[b]) })
+	conn.Host, conn.Port, conn.TLSConfig, conn.Fallbacks = hosts[0].Host, hosts[0].Port, hosts[0].TLSConfig, hosts[1:]
+	conn.LookupFunc = func(ctx context.Context, host string) ([]string, error) {
+		if ips := resolved[host]; len(ips) > 0 {
+			return ips, nil
+		}
+		return lookup(ctx, host)
+	}
+}
+
+// of takes a result of a LookupFunc, which may have a port of its own. It returns the zero time for an address that was not silent.
+func (s silences) of(ip string, port uint16) time.Time {
+	if at, hasPort := s[ip]; hasPort {
+		return at
+	}
+	return s[net.JoinHostPort(ip, strconv.Itoa(int(port)))]
+}
