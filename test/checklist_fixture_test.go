@@ -26,21 +26,22 @@ import (
 type checklist struct {
 	partitioned bool
 	cluster     bool                     // three NATS servers, to which the sandbox cannot give the page's permissions
-	installed   bool                     // the installed PostgreSQL, for a test that needs its utilities
+	postgres    *sandbox.Postgres        // an empty server; nil: one of the usual version
 	edit        func(page string) string // for a reader who departs from the page
 	env         []string                 // further variables of every command
 }
 
 // production is a set-up that has followed the checklist: two relays, four writers and a consumer are running.
-// Commands have relay's own credentials, and SQL is the superuser's unless it goes through app.
+// Commands have relay's own credentials, and SQL is the superuser's unless it goes through another pool.
 // Only the URLs differ from the page's: they name loopback, where doctor asks for no TLS.
 type production struct {
 	*guide
 	choices checklist
 	page    string // the checklist, with the reader's choices
 
-	pg  *sandbox.Postgres
-	app *pgxpool.Pool // of the role that owns the database and writes the events
+	pg    *sandbox.Postgres
+	app   *pgxpool.Pool // of the role that writes the events
+	owner *pgxpool.Pool // of the role migrator, which owns the database, and runs its migrations and dumps
 
 	broker  *sandbox.NATS // nil with a cluster
 	natsFor func(user string) string
@@ -64,11 +65,10 @@ func followChecklist(t *testing.T, c checklist) *production {
 		}
 	})
 
-	major := 0
-	if !c.installed {
-		major = sandbox.PG(t).Major()
+	pg := c.postgres
+	if pg == nil {
+		pg = emptyPostgres(t, sandbox.PG(t).Major())
 	}
-	pg := postgresOf(t, major, map[string]string{"wal_level": "replica"})
 	p.createShop(pg)
 	p.usePostgres(pg)
 	p.configurePostgres()
@@ -83,7 +83,10 @@ func followChecklist(t *testing.T, c checklist) *production {
 	p.openChecklist("Grant the privileges")
 	p.runsSQL()
 	p.must(pg.SetPassword(t.Context(), "relay", "secret")) // the same password, but cheaper to check
-	p.exec("ALTER TABLE outbox OWNER TO app")
+	if !strings.Contains(p.page, "outbox_owner") {
+		p.exec("CREATE ROLE outbox_owner; ALTER TABLE outbox OWNER TO outbox_owner")
+	}
+	p.exec("GRANT outbox_owner TO migrator")
 	if c.partitioned {
 		p.grantPartitioned()
 	}
@@ -113,22 +116,30 @@ func (p *production) choose(page string) string {
 	return page
 }
 
+// emptyPostgres starts a server that step 1 has yet to configure. Major 0 is the installed one.
+func emptyPostgres(t *testing.T, major int) *sandbox.Postgres {
+	t.Helper()
+	return postgresOf(t, major, map[string]string{"wal_level": "replica"})
+}
+
 // createShop creates what the checklist assumes.
 func (p *production) createShop(pg *sandbox.Postgres) {
 	p.t.Helper()
 	admin := connectTo(p.t, pg.URL("postgres"))
 	defer admin.Close(p.t.Context())
-	for _, sql := range []string{"CREATE ROLE app LOGIN", "CREATE DATABASE shop OWNER app"} {
+	for _, sql := range []string{"CREATE ROLE app LOGIN", "CREATE ROLE migrator LOGIN", "CREATE DATABASE shop OWNER migrator"} {
 		_, err := admin.Exec(p.t.Context(), sql)
 		p.must(err)
 	}
 	p.must(pg.SetPassword(p.t.Context(), "app", "secret"))
+	p.must(pg.SetPassword(p.t.Context(), "migrator", "secret"))
 }
 
 // usePostgres points the commands, and the relays and writers that start from now on, at a server.
 func (p *production) usePostgres(pg *sandbox.Postgres) {
 	p.t.Helper()
-	p.pg, p.pool, p.app = pg, p.openPool(pg.URL("shop")), p.openPool(shopURL(pg, "app"))
+	p.pg, p.pool = pg, p.openPool(pg.URL("shop"))
+	p.app, p.owner = p.openPool(shopURL(pg, "app")), p.openPool(shopURL(pg, "migrator"))
 	p.setenv("ADMIN_DATABASE_URL", pg.URL("shop"))
 	p.setenv("DATABASE_URL", shopURL(pg, "relay"))
 }

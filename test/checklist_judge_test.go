@@ -115,16 +115,13 @@ func (p *production) comesToSucceed(line string) {
 // ownerKeepsControl checks the privileges that pg_dump needs, since a downloaded server lacks the program, and alters the outbox.
 func (p *production) ownerKeepsControl() {
 	p.t.Helper()
-	if p.column(p.pool, "SELECT relowner::regrole::text FROM pg_class WHERE oid = 'outbox'::regclass")[0] != "app" {
-		p.t.Error("the outbox no longer belongs to app")
-	}
-	unreadable := p.column(p.app, `SELECT c.oid::regclass::text FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+	unreadable := p.column(p.owner, `SELECT c.oid::regclass::text FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
 		WHERE relkind IN ('r', 'p', 'S') AND nspname NOT IN ('pg_catalog', 'information_schema') AND relpersistence <> 't'
 			AND NOT (has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT'))`)
 	if len(unreadable) > 0 {
 		p.t.Errorf("the owner cannot dump %v", unreadable)
 	}
-	p.asApp("BEGIN; ALTER TABLE outbox ADD COLUMN migrated int; ROLLBACK")
+	p.asOwner("BEGIN; ALTER TABLE outbox ADD COLUMN migrated int; ROLLBACK")
 }
 
 func (p *production) column(pool *pgxpool.Pool, query string) []string {

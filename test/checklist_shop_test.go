@@ -69,7 +69,8 @@ func (p *production) openShop() {
 	p.pruneAge = time.Duration(days) * 24 * time.Hour
 	p.startConsumer()
 
-	p.asApp("CREATE TABLE orders (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), writer int NOT NULL, number bigint NOT NULL)")
+	p.asOwner(`CREATE TABLE orders (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), writer int NOT NULL, number bigint NOT NULL);
+		GRANT SELECT, INSERT ON orders TO app`)
 	p.startWriters()
 }
 
@@ -80,20 +81,19 @@ func (p *production) asApp(sql string, args ...any) {
 	}
 }
 
+func (p *production) asOwner(sql string) {
+	p.t.Helper()
+	if _, err := p.owner.Exec(p.t.Context(), sql); err != nil {
+		p.t.Fatalf("%s: %v", sql, err)
+	}
+}
+
 // startConsumer runs the consumer of docs/consuming.md, whose source is in another module.
 func (p *production) startConsumer() {
 	service := inbox.Service{
-		Name: "shipping", Subjects: []string{"outbox.order.placed"},
-		DatabaseURL: p.inboxURL, NATSURL: p.natsFor("shipping"), PruneOlderThan: p.pruneAge,
-		Config: inbox.Config{Log: sandbox.Logger(p.t)},
-		Handle: func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
-			var order shopOrder
-			if err := json.Unmarshal(m.Data, &order); err != nil {
-				return errors.Join(err, inbox.ErrPermanent)
-			}
-			_, err := tx.Exec(ctx, `INSERT INTO shipments (order_id) VALUES ($1)`, order.ID)
-			return err
-		},
+		Name: "shipping", DatabaseURL: p.inboxURL, NATSURL: p.natsFor("shipping"), PruneOlderThan: p.pruneAge,
+		Config:   inbox.Config{Log: sandbox.Logger(p.t)},
+		Handlers: inbox.Handlers{"outbox.order.placed": ship},
 	}
 	ctx, cancel := context.WithCancel(p.t.Context())
 	var consumer sync.WaitGroup
@@ -104,6 +104,15 @@ func (p *production) startConsumer() {
 	})
 	p.stopConsumer = func() { cancel(); consumer.Wait() }
 	p.t.Cleanup(p.stopConsumer)
+}
+
+func ship(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
+	var order shopOrder
+	if err := json.Unmarshal(m.Data, &order); err != nil {
+		return errors.Join(err, inbox.ErrPermanent)
+	}
+	_, err := tx.Exec(ctx, `INSERT INTO shipments (order_id) VALUES ($1)`, order.ID)
+	return err
 }
 
 // placeSQL commits an order with its event. The pause before the commit makes the writers' transactions overlap.
