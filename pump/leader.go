@@ -88,6 +88,7 @@ func (p *Pump) lead(ctx context.Context, held *lease) error {
 	} else {
 		p.log.Info("leading", "slot", p.cfg.Slot.Slot, "confirmed_lsn", confirmed, "walsender_pid", session.PID(), "protocol", p.protocol())
 		p.shared(l.origin)
+		p.held.Store(new(held.holder))
 		p.note(func(s *Status) { s.Sessions, s.Protocol = s.Sessions+1, p.protocol() })
 		p.setState(StateResuming, "")
 	}
@@ -95,6 +96,7 @@ func (p *Pump) lead(ctx context.Context, held *lease) error {
 	work, cancel := context.WithCancel(context.WithoutCancel(ctx)) // a stopping leader still needs its tasks
 	unhook := context.AfterFunc(ctx, l.wake)
 	defer func() {
+		p.held.Store(nil)
 		p.passed.Store(0)
 		unhook()
 		cancel()

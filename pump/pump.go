@@ -47,8 +47,9 @@ type Pump struct {
 	unread      unread
 	warned      map[string]bool // codes with their fixes
 	status      atomic.Pointer[Status]
-	passed      atomic.Uint64 // an LSN
-	turned      atomic.Int64  // Unix nanoseconds
+	held        atomic.Pointer[holder] // the session of a leader; nil without one
+	passed      atomic.Uint64          // an LSN
+	turned      atomic.Int64           // Unix nanoseconds
 }
 
 // New returns a relay. It calls database before each connection to PostgreSQL. cfg must be valid.

@@ -46,6 +46,13 @@ func holderIn(state slot.State) holder {
 	return holder{state.Timeline, state.Where, *state.Slot.ActivePID}
 }
 
+// Holds reports whether an inspection shows the slot held by the session in which this relay leads, on that session's server and
+// timeline. It is safe for concurrent use.
+func (p *Pump) Holds(state slot.State) bool {
+	held := p.held.Load()
+	return held != nil && *held == holderIn(state)
+}
+
 // standby waits until this relay holds the slot. It does not take the slot while it could not publish.
 func (p *Pump) standby(ctx context.Context) (*lease, error) {
 	p.visitAt, p.refusedAt = time.Now().Add(p.cfg.VisitEvery), time.Time{}

@@ -91,7 +91,8 @@ func (a *Auditor) Start(ctx context.Context) (stop func()) {
 	owner.Go(func() {
 		defer a.stopSweep()
 		for servers.Pause(ctx, tick) == nil {
-			if s := a.Relay.Status(); !s.Leading() {
+			status := a.Relay.Status()
+			if !status.Leading() {
 				a.stopSweep()
 				a.term = term{}
 				a.working.Store(0)
@@ -99,11 +100,7 @@ func (a *Auditor) Start(ctx context.Context) (stop func()) {
 				continue
 			}
 			a.working.CompareAndSwap(0, time.Now().UnixNano())
-			err := watched(ctx, servers.QuestionTimeout, func(limited context.Context, alive func()) error {
-				return a.connected(limited, func(limited context.Context, conn *pgx.Conn, nc *nats.Conn) error {
-					return (&turn{Auditor: a, conn: conn, nc: nc, alive: alive}).take(limited, ctx)
-				})
-			})
+			err := a.takeTurn(ctx, status.Sessions)
 			if ctx.Err() == nil {
 				a.noteFailure(err)
 			}
@@ -113,6 +110,17 @@ func (a *Auditor) Start(ctx context.Context) (stop func()) {
 		cancel()
 		owner.Wait()
 	}
+}
+
+// takeTurn connects and takes a turn, which ends with a session of the relay, or when it stalls.
+func (a *Auditor) takeTurn(term context.Context, session uint64) error {
+	return a.duringSession(term, session, func(ctx context.Context) error {
+		return watched(ctx, servers.QuestionTimeout, func(ctx context.Context, alive func()) error {
+			return a.connected(ctx, func(ctx context.Context, conn *pgx.Conn, nc *nats.Conn) error {
+				return (&turn{Auditor: a, conn: conn, nc: nc, alive: alive}).take(ctx, term)
+			})
+		})
+	})
 }
 
 // stalledAfter ends work that makes no progress, as on a silent connection.
@@ -140,6 +148,10 @@ const persistent = 3
 func (a *Auditor) noteFailure(err error) {
 	if err == nil {
 		a.failures, a.warned = 0, a.warned && a.failedSweeps > 0
+		return
+	}
+	if errors.Is(err, errNotHeld) {
+		a.Log.Debug("the audit waits", "reason", err)
 		return
 	}
 	if a.Relay.Status().WaitingFor == "" {

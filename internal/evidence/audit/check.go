@@ -20,23 +20,24 @@ import (
 
 // facts are what a check learns without reading a table.
 type facts struct {
-	moment           // taken after the rest
-	history   string // see position.History
-	gap       string
-	tables    []table
-	activity  string // of all tables
-	unlisted  bool   // the slot serves a table that --table lacks
-	partial   bool   // some of the slot's rows are out of sight: for that reason, or because a partition is half detached
-	stream    reconcile.StreamCheck
-	header    ledger.Header
-	view      *ledger.View // empty without a ledger
-	newest    int64        // chunk
-	hasLedger bool
-	parked    bool // the slot's record lists a parked event
-	duty      Duty
-	point     *reconcile.Point // as stored; nil if there is none
-	regressed uint64           // how often the broker has lost messages that this relay had stored
-	dropped   uint64           // receipts that this relay did not write
+	moment             // taken after the rest
+	history     string // see position.History
+	slotHistory string // the part of it that PostgreSQL shows
+	gap         string
+	tables      []table
+	activity    string // of all tables
+	unlisted    bool   // the slot serves a table that --table lacks
+	partial     bool   // some of the slot's rows are out of sight: for that reason, or because a partition is half detached
+	stream      reconcile.StreamCheck
+	header      ledger.Header
+	view        *ledger.View // empty without a ledger
+	newest      int64        // chunk
+	hasLedger   bool
+	parked      bool // the slot's record lists a parked event
+	duty        Duty
+	point       *reconcile.Point // as stored; nil if there is none
+	regressed   uint64           // how often the broker has lost messages that this relay had stored
+	dropped     uint64           // receipts that this relay did not write
 }
 
 // fingerprint changes with everything that can change a verdict.
@@ -78,7 +79,7 @@ func (a *Auditor) check(ctx context.Context, conn *pgx.Conn, nc *nats.Conn) (now
 		}
 		a.publish(stored)
 	}
-	s, err := slot.Inspect(ctx, conn, a.Slot)
+	s, err := a.inspectHeld(ctx, conn)
 	if err != nil {
 		return now, err
 	}
@@ -111,8 +112,8 @@ func (a *Auditor) check(ctx context.Context, conn *pgx.Conn, nc *nats.Conn) (now
 	if err != nil {
 		return now, err
 	}
-	begin, _ := s.Begin(a.Slot)
-	now.history = fmt.Sprint(s.SystemID, " ", s.Timeline, " ", begin.Start, " ", ledger.IDOf(now.stream.Observed.Created))
+	now.slotHistory = a.slotHistory(s)
+	now.history = fmt.Sprint(now.slotHistory, " ", ledger.IDOf(now.stream.Observed.Created))
 	now.gap, now.regressed, now.dropped = servers.WithoutStream(s).Gap(a.Slot), a.Relay.Status().Regressed, a.Recorder.Dropped()
 	// A snapshot's xmax is one more than the newest transaction that has ended. age counts from the next one to begin.
 	err = conn.QueryRow(ctx, `SELECT statement_timestamp(), pg_snapshot_xmin(s), pg_snapshot_xmax(s)::text::bigint + age(pg_snapshot_xmax(s)::xid)
@@ -122,8 +123,8 @@ func (a *Auditor) check(ctx context.Context, conn *pgx.Conn, nc *nats.Conn) (now
 
 func (a *Auditor) checkLedger(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, s slot.State, now *facts) (err error) {
 	l := ledger.Ledger{Conn: conn, Slot: a.Slot.Slot}
-	if number := a.Relay.Status().Sessions; number != a.session.number || s.Timeline != a.session.timeline {
-		a.session = session{number: number, timeline: s.Timeline}
+	if number := a.Relay.Status().Sessions; number != a.session.number {
+		a.session = session{number: number}
 	}
 	if a.session.view == nil {
 		a.session.view = &ledger.View{}

@@ -15,6 +15,7 @@ import (
 
 // pass is one comparison of the audit, of whatever rows.
 type pass struct {
+	began    *facts // the check that it follows
 	selected reconcile.Selection
 	duty     Duty
 	progress rowset.Progress
@@ -29,6 +30,9 @@ func (a *Auditor) run(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, p pass
 	}
 	var ended *reconcile.Comparison
 	err = reconcile.Run(ctx, conn, nc, p.selected, o, func(ctx context.Context, c *reconcile.Comparison) (err error) {
+		if err := a.stillHeld(ctx, conn, c, p.began); err != nil {
+			return err
+		}
 		ended = c
 		tally, err = p.learn(ctx, c)
 		return err
@@ -65,7 +69,7 @@ func record(ctx context.Context, c *reconcile.Comparison, xmin uint64) (tally re
 func (a *Auditor) recordGap(ctx context.Context, conn *pgx.Conn, c *reconcile.Comparison) error {
 	latest, err := reconcile.LoadSummary(ctx, conn, a.Slot.Slot)
 	repairedSince := latest.Swept().After(c.Rows.Now)
-	if err != nil || repairedSince || c.SlotGone {
+	if err != nil || repairedSince {
 		return err
 	}
 	if c.State.Gap(a.Slot) != "" {
@@ -85,7 +89,7 @@ type sliced struct {
 // compareSlice compares the rows of one slice.
 func (t *turn) compareSlice(ctx context.Context, slice rowset.Slice) (s sliced, err error) {
 	s.Tally, err = t.run(ctx, t.conn, t.nc, pass{
-		selected: reconcile.Slice(slice, t.now.view.Index), duty: t.now.duty, progress: t.progress,
+		began: t.now, selected: reconcile.Slice(slice, t.now.view.Index), duty: t.now.duty, progress: t.progress,
 		learn: func(ctx context.Context, c *reconcile.Comparison) (reconcile.Tally, error) {
 			s.rows, s.blocks, s.wholeLedger = c.Rows.Len(), c.Rows.Blocks, c.ReadWholeLedger()
 			return record(ctx, c, 0)

@@ -43,14 +43,14 @@ func (t *turn) recent(ctx context.Context) error {
 	var slotPassed bool
 	last, err := t.run(ctx, t.conn, t.nc, pass{
 		selected: reconcile.Recent(func(of rowset.Table) string { return now.filter(of, spans, from.Xmin) }, t.position.Sequence, now.view.Index),
-		duty:     now.duty, progress: t.progress,
+		began:    now, duty: now.duty, progress: t.progress,
 		learn: func(ctx context.Context, c *reconcile.Comparison) (reconcile.Tally, error) {
 			last, err := record(ctx, c, 0)
 			if all := tally.Plus(last); err == nil && all.Counts[verdict.Pending] == 0 {
 				err = t.accountRecent(ctx, c, now, &all)
 			}
 			if now.point != nil {
-				accounted, slotPassed = c.AccountedAfter(now.point.Sequence), c.Unconfirmed == 0 && !c.SlotGone
+				accounted, slotPassed = c.AccountedAfter(now.point.Sequence), c.Unconfirmed == 0
 			}
 			return last, err
 		},

@@ -2,6 +2,7 @@ package audit
 
 import (
 	"context"
+	"errors"
 	"math"
 	"time"
 
@@ -52,6 +53,7 @@ type sweep struct {
 
 	withPostgres func(context.Context, func(context.Context, *pgx.Conn) error) error
 	withNATS     func(context.Context, func(context.Context, *nats.Conn) error) error
+	progress     rowset.Progress // of the turn that waits for it; nil in the background
 
 	cancel context.CancelFunc
 	done   chan struct{}
@@ -98,12 +100,13 @@ func (a *Auditor) newSweep(now *facts) *sweep {
 	return s
 }
 
-// sweepOn sweeps a small table on the connections of the turn, which saves two logins for each pass.
-func (a *Auditor) sweepOn(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, now *facts) *sweep {
-	s := a.newSweep(now)
-	s.withPostgres = func(ctx context.Context, do func(context.Context, *pgx.Conn) error) error { return do(ctx, conn) }
-	s.withNATS = func(ctx context.Context, do func(context.Context, *nats.Conn) error) error { return do(ctx, nc) }
-	a.runSweep(ctx, s)
+// sweepSmall sweeps a small table on the connections of the turn, which saves two logins for each pass.
+func (t *turn) sweepSmall(ctx context.Context) *sweep {
+	s := t.newSweep(t.now)
+	s.progress = t.progress
+	s.withPostgres = func(ctx context.Context, do func(context.Context, *pgx.Conn) error) error { return do(ctx, t.conn) }
+	s.withNATS = func(ctx context.Context, do func(context.Context, *nats.Conn) error) error { return do(ctx, t.nc) }
+	t.runSweep(ctx, s)
 	return s
 }
 
@@ -182,7 +185,10 @@ func readingTime(blocks, rate int64) time.Duration {
 // compareAll reads the whole ledger for a selection. It sets s.snapshot if that selection was not enough.
 func (a *Auditor) compareAll(ctx context.Context, s *sweep, selected reconcile.Selection) error {
 	return watched(ctx, stalledAfter, func(ctx context.Context, alive func()) error {
-		p := pass{selected: selected, duty: s.Duty, progress: func(string, uint64, uint64) { alive() }}
+		p := pass{began: &s.start, selected: selected, duty: s.Duty, progress: func(step string, done, of uint64) {
+			alive()
+			s.progress.Report(step, done, of)
+		}}
 		if !selected.Consistent() && !s.start.small() {
 			p.progress = resting(ctx, alive)
 		}
@@ -233,6 +239,9 @@ func (a *Auditor) conclude(ctx context.Context, conn *pgx.Conn, c *reconcile.Com
 
 // noteSweepFailure counts the failures in a row, of whole sweeps or of slices. err may be nil.
 func (a *Auditor) noteSweepFailure(err error, of *facts) {
+	if errors.Is(err, errNotHeld) {
+		return
+	}
 	if a.failedSweeps++; err == nil {
 		a.failedSweeps = 0
 	}

@@ -45,14 +45,6 @@ type term struct {
 	round        round
 }
 
-// session is what the audit remembers of the ledger while one session holds the slot. Between two, another relay may have led.
-type session struct {
-	timeline string // the audit can reach a new primary before the session on the old one has ended
-	number   uint64
-	view     *ledger.View // nil if it must be read
-	checked  reconcile.StreamCheck
-}
-
 // turn is the work of one tick, on its connections.
 type turn struct {
 	*Auditor
@@ -193,7 +185,7 @@ func (t *turn) compare(ctx, term context.Context) error {
 	switch {
 	case !t.sweepDue(now):
 	case now.small():
-		err = cmp.Or(t.finishSweep(ctx, t.conn, now, t.sweepOn(term, t.conn, t.nc, now)), err)
+		err = cmp.Or(t.finishSweep(ctx, t.conn, now, t.sweepSmall(ctx)), err)
 	case t.slicesSuffice(now):
 		t.beginSlices(now)
 	default:

@@ -1,0 +1,76 @@
+package audit
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/evidence/ledger"
+	"github.com/relay/relay/internal/evidence/reconcile"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/slot"
+)
+
+// errNotHeld ends work that has no valid result. It is no failure of the audit: the relay is about to notice that it no longer
+// leads, or has a new session already.
+var errNotHeld = errors.New("this relay's session does not hold the slot that the audit has read")
+
+// session is what the audit remembers of the ledger while one session holds the slot. Between two, another relay may have led.
+type session struct {
+	number  uint64
+	view    *ledger.View // nil if it must be read
+	checked reconcile.StreamCheck
+}
+
+// inspectHeld inspects the slot on a connection, and returns errNotHeld unless this relay's session holds it there.
+//
+// After a failover from a silent primary, a new connection reaches the promoted standby while the session on the old one lasts.
+// The new primary then has no slot, or one that another relay holds, and what this relay has confirmed says nothing about its rows.
+func (a *Auditor) inspectHeld(ctx context.Context, conn *pgx.Conn) (slot.State, error) {
+	s, err := slot.Inspect(ctx, conn, a.Slot)
+	if err == nil && !a.Relay.Holds(s) {
+		err = errNotHeld
+	}
+	return s, err
+}
+
+// slotHistory names the cluster, the timeline and the slot's start.
+func (a *Auditor) slotHistory(s slot.State) string {
+	begin, _ := s.Begin(a.Slot)
+	return fmt.Sprint(s.SystemID, " ", s.Timeline, " ", begin.Start)
+}
+
+// stillHeld returns errNotHeld unless this relay holds the same slot after a comparison as at the check that began the pass.
+// A repair may have replaced it in between, and left rows to a duty that the pass does not know.
+func (a *Auditor) stillHeld(ctx context.Context, conn *pgx.Conn, c *reconcile.Comparison, began *facts) error {
+	s, err := a.inspectHeld(ctx, conn)
+	if err == nil && (c.SlotGone || a.slotHistory(s) != began.slotHistory) {
+		err = errNotHeld
+	}
+	return err
+}
+
+// duringSession ends the context of do with the session of a number, since its connections may be waiting for a silent primary.
+func (a *Auditor) duringSession(ctx context.Context, number uint64, do func(context.Context) error) error {
+	const poll = 250 * time.Millisecond
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	watcher.Go(func() {
+		for servers.Pause(ctx, poll) == nil {
+			if s := a.Relay.Status(); !s.Leading() || s.Sessions != number {
+				cancel(errNotHeld)
+			}
+		}
+	})
+	err := do(ctx)
+	if err != nil && errors.Is(context.Cause(ctx), errNotHeld) {
+		return errNotHeld
+	}
+	return err
+}

@@ -1,0 +1,137 @@
+package test
+
+import (
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/relay/relay/internal/postgres/state"
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
+)
+
+// The proxy shows no SQL, so these tell two statements by their sizes.
+
+// beginsTurn reports whether a message is the first statement of a turn of the audit.
+func beginsTurn(m sandbox.PgMessage) bool {
+	const framing = 9
+	return m.ToServer && m.Type == 'P' && m.SizeBytes == len("SELECT "+state.AccessSQL)+framing
+}
+
+// inspectsSlot reports whether a message is the query of slot.Inspect, which is by far relay's longest.
+func inspectsSlot(m sandbox.PgMessage) bool { return m.ToServer && m.Type == 'P' && m.SizeBytes > 6000 }
+
+// prolongSession silences a leader's replication connection, and holds the inspections by which it would notice another primary.
+// That prolongs the seconds in which only its audit reaches the new one. The result waits for a whole turn of that audit.
+func prolongSession(t *testing.T, proxy *sandbox.Proxy) (awaitTurn func()) {
+	var turns atomic.Int64
+	ofAudit := map[int]bool{}
+	proxy.OnPg(func(m sandbox.PgMessage) sandbox.Action {
+		switch {
+		case beginsTurn(m):
+			ofAudit[m.Connection] = true
+			turns.Add(1)
+		case m.Copy != 0, inspectsSlot(m) && !ofAudit[m.Connection]:
+			return sandbox.Hold
+		}
+		return sandbox.Forward
+	})
+	return func() {
+		t.Helper()
+		want := turns.Load() + 3 // the first may be on an older connection, and the third shows that the second has ended
+		sandbox.WaitFor(t, harness.Limit, "the audit takes a turn", func() (bool, error) { return turns.Load() >= want, nil })
+	}
+}
+
+// The leader still has its session on a silent primary, while its other connections reach the promoted standby.
+func TestAuditJudgesOnlyWhereItsSessionHoldsTheSlot(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s, primary := fullScene(t)
+	standby, err := primary.StartStandby(t.Context())
+	s.must(err)
+	t.Cleanup(func() { _ = standby.Close() })
+	s.Conn = connect(t, s.World)
+	s.deliver(1, healing, auditOften, fastSweep, sessionTimeout(10*time.Minute))
+	former, onPrimary := s.relay, s.Conn
+	promoted := strings.Replace(s.Database, primary.Addr(), standby.Addr(), 1)
+	onStandby := connectTo(t, promoted)
+	s.Conn = onStandby
+	s.await(hasPoint, s.written)
+	s.must(standby.TakeOver(t.Context()))
+	// What the leader has confirmed on the old timeline is then beyond every LSN of the new one.
+	s.Conn = onPrimary
+	for range 3 {
+		s.Exec(`SELECT pg_logical_emit_message(false, '', ''), pg_switch_wal()`)
+	}
+	s.WaitConfirmed()
+
+	s.Conn = onStandby
+	awaitTurn := prolongSession(t, s.PGProxy)
+	leavesAlone := func() {
+		t.Helper()
+		const audited = `SELECT jsonb_object_agg(section, value) FROM relay_state.slots WHERE section IN ('audit', 'position', 'horizon', 'duty')`
+		before, stored := s.text(audited), s.lastSequence()
+		s.write(20)
+		s.PGProxy.SetTarget(standby.Addr())
+		awaitTurn()
+		if after := s.text(audited); after != before {
+			t.Fatalf("the former leader has changed the audit's state on the new primary from\n%s\nto\n%s", before, after)
+		}
+		if sent := s.lastSequence() - stored; sent != 0 {
+			t.Fatalf("the former leader has sent %d events of the new primary", sent)
+		}
+	}
+	t.Log("the new primary has no slot")
+	leavesAlone()
+
+	t.Log("the other relay holds the new slot, and is behind")
+	next := s.Start(healing, "--audit-every=1h", "--audit-sweep-rate=1kB", sessionTimeout(10*time.Minute), "--database-url="+promoted)
+	next.WaitLog("compared=window")
+	next.WaitLog("msg=leading")
+	s.WaitConfirmed()
+	s.must(next.Freeze(t.Context()))
+	leavesAlone()
+
+	t.Log("the former leader notices, takes over, and completes the repair")
+	next.Crash()
+	s.PGProxy.OnPg(nil)
+	s.PGProxy.Release()
+	s.await(`NOT ` + hasDuty)
+	s.await(hasPoint, s.written)
+	s.expectOnce(s.written-1, s.written)
+	if log := former.Log(); strings.Contains(log, "code=events_missing") || strings.Contains(log, "code=audit_unavailable") {
+		t.Error("the failover has raised a false alarm")
+	}
+	if code, stdout, _ := s.Do("status"); code > 1 {
+		t.Errorf("status exits with %d:\n%s", code, stdout)
+	}
+}
+
+// A pass that waits for a silent primary must not keep the next session from being audited.
+func TestAuditPassEndsWithItsSession(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{})
+	s.deliver(1, auditOften)
+	inspections := map[int]int{}
+	hook, held := sandbox.HoldFirst(func(m sandbox.PgMessage) bool {
+		if _, ofAudit := inspections[m.Connection]; beginsTurn(m) && !ofAudit {
+			inspections[m.Connection] = 0
+		} else if ofAudit && inspectsSlot(m) {
+			inspections[m.Connection]++
+		}
+		return inspections[m.Connection] == 2 // the first is that of the check
+	})
+	s.PGProxy.OnPg(hook)
+	s.deliver(1)
+	select {
+	case <-held:
+	case <-time.After(harness.Limit):
+		t.Fatal("no pass has begun")
+	}
+	s.Exec(`SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = $1`, s.Slot)
+	s.writeUnpublished(1)
+	s.relay.WaitLog("code=events_missing events=1")
+}
