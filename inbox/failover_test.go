@@ -61,7 +61,7 @@ func TestFollowsASilentDatabase(t *testing.T) {
 				return effect(context.WithoutCancel(ctx), tx, msg)
 			}
 			if kind == "another DB" {
-				pool, err := s.openPool(t.Context())
+				pool, err := s.openPool(t.Context(), func(err error) { t.Error(err) })
 				m.must(err)
 				t.Cleanup(pool.Close)
 				s.DatabaseURL, s.Config.DB = "", otherDB{pool}

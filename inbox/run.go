@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
@@ -106,11 +107,15 @@ func (s *service) serve(outer context.Context) error {
 	defer fail(nil)
 	consume := func(ctx context.Context, from source) {
 		if err := s.consume(ctx, from); err != nil {
-			fail(err)
+			stopWith(ctx, fail, s.Log, err)
 		}
 	}
-	var tasks sync.WaitGroup
-	tasks.Go(func() { s.followPrimary(ctx, s.firstServer) })
+	// A failover during the stop must still interrupt the handlers that wait for the former primary.
+	following, stopFollowing := context.WithCancel(context.WithoutCancel(ctx))
+	var follower, tasks sync.WaitGroup
+	follower.Go(func() { s.followPrimary(following, s.firstServer) })
+	defer follower.Wait()
+	defer stopFollowing()
 	tasks.Go(func() { s.serveRetries(ctx) })
 	if s.extended {
 		tasks.Go(func() { s.share(ctx, consume) })
@@ -124,6 +129,15 @@ func (s *service) serve(outer context.Context) error {
 		return nil
 	}
 	return context.Cause(ctx)
+}
+
+// stopWith ends ctx with an error that Run or Serve is going to return. It also logs the error, because both first wait for the
+// handlers, and one that ignores its context may never return.
+func stopWith(ctx context.Context, fail func(error), log *slog.Logger, err error) {
+	if ctx.Err() == nil {
+		log.Error("the consumer stops, and returns this error once its handlers have returned", "reason", err)
+	}
+	fail(err)
 }
 
 // handling returns the context of handlers, which ends StopTimeout after ctx.

@@ -61,14 +61,20 @@ type Service struct {
 //
 // Serve returns an error if waiting would not help: credentials or settings are wrong, the stream does not exist or can have
 // none of the keys of Handlers, or Run returns one.
+//
+// Each new connection to DatabaseURL rereads its passfile and its CA. If PostgreSQL later refuses every login for a minute, Serve
+// returns, so that a replica with the new password takes over; with Config.DB it keeps waiting.
 func Serve(ctx context.Context, s Service) error {
-	if err := s.serve(ctx); err != nil && ctx.Err() == nil {
-		return fmt.Errorf("serve consumer %q: %w", s.Name, err)
+	serving, fail := context.WithCancelCause(ctx)
+	fail(s.serve(serving, fail)) // the first error counts
+	if ctx.Err() != nil {
+		return nil
 	}
-	return nil
+	return fmt.Errorf("serve consumer %q: %w", s.Name, context.Cause(serving))
 }
 
-func (s Service) serve(ctx context.Context) error {
+// serve returns nil only when ctx has ended, which fail brings about.
+func (s Service) serve(ctx context.Context, fail func(error)) error {
 	cfg, err := s.runConfig()
 	if err != nil {
 		return err
@@ -79,7 +85,7 @@ func (s Service) serve(ctx context.Context) error {
 	}
 	log := cfg.withDefaults().Log
 	if cfg.DB == nil {
-		pool, err := s.openPool(ctx)
+		pool, err := s.openPool(ctx, fail)
 		if err != nil {
 			return err
 		}

@@ -1,12 +1,14 @@
 package inbox
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"net"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -16,6 +18,7 @@ import (
 
 const (
 	connectTimeout   = 3 * time.Second // for each host
+	pingTimeout      = 3 * time.Second // for an idle connection, which pgx pings before it hands it out
 	extraConnections = 4               // beside those of the handlers: for retries, held events, the history and Prune
 
 	// tablesState finds the tables as Run does, by the search_path.
@@ -27,29 +30,59 @@ const (
 )
 
 // openPool returns a pool that has not connected yet. What the URL sets takes precedence, unless the pool would be too small.
-func (s Service) openPool(ctx context.Context) (*pgxpool.Pool, error) {
+// The pool calls fail if PostgreSQL has locked it out.
+func (s Service) openPool(ctx context.Context, fail func(error)) (*pgxpool.Pool, error) {
 	config, err := pgxpool.ParseConfig(s.DatabaseURL)
 	if err != nil {
 		return nil, fmt.Errorf("read DatabaseURL: %w", err)
 	}
-	config.MaxConns = max(config.MaxConns, int32(s.Config.withDefaults().Concurrency)+extraConnections)
+	s.Config.Name = s.Name
+	cfg := s.Config.withDefaults()
+	config.MaxConns = max(config.MaxConns, int32(cfg.Concurrency)+extraConnections)
+	config.PingTimeout = cmp.Or(config.PingTimeout, pingTimeout)
 	conn := config.ConnConfig
-	if conn.ConnectTimeout == 0 {
-		// The dialler has the limit, too: pgx keeps the place of a broken connection until it has sent a cancel request.
-		conn.ConnectTimeout, conn.DialFunc = connectTimeout, (&net.Dialer{Timeout: connectTimeout}).DialContext
-	}
+	conn.ConnectTimeout = cmp.Or(conn.ConnectTimeout, connectTimeout)
 	if conn.ValidateConnect == nil {
 		conn.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsReadWrite
 	}
+	files := newCredentials(conn, cfg.Log)
 	if s.ConfigurePool != nil {
 		s.ConfigurePool(config)
 	}
 	abandonBroken(config)
+
+	var opened atomic.Pointer[pgxpool.Pool] // with pool_min_conns, logins begin before NewWithConfig returns
+	var refusals lockout
+	prepareLogins(config, files, func(refusal error) {
+		if pool := opened.Load(); pool != nil && refusals.refused(time.Now(), pool.Stat().AcquireCount()) {
+			stopWith(ctx, fail, cfg.Log, fmt.Errorf("PostgreSQL has refused every login for a minute: %w", refusal))
+		}
+	})
 	pool, err := pgxpool.NewWithConfig(ctx, config)
 	if err != nil {
 		return nil, fmt.Errorf("configure the pool: %w", err)
 	}
+	opened.Store(pool)
 	return pool, nil
+}
+
+// prepareLogins adds what Serve does for each new connection, which the spare pool inherits. The caller's BeforeConnect sees
+// the current credentials, and may replace any setting.
+func prepareLogins(config *pgxpool.Config, files credentials, refused func(error)) {
+	var silent silentHosts
+	callers := config.BeforeConnect
+	config.BeforeConnect = func(ctx context.Context, conn *pgx.ConnConfig) error {
+		files.reread(conn)
+		if callers != nil {
+			if err := callers(ctx, conn); err != nil {
+				return err
+			}
+		}
+		onRefusal(conn, refused)
+		silent.watch(conn)
+		silent.recent(time.Now()).postpone(ctx, conn)
+		return nil
+	}
 }
 
 // databaseDown tells a database that may come back from one that refuses these credentials or settings.

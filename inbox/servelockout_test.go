@@ -1,0 +1,111 @@
+package inbox
+
+import (
+	"context"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/relay/relay/internal/sandbox"
+)
+
+func TestLockout(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		seconds  []int // of the refusals
+		acquired []int64
+		want     bool
+	}{
+		"a minute":              {[]int{0, 15, 30, 45, 60}, []int64{7, 7, 7, 7, 7}, true},
+		"less than a minute":    {[]int{0, 15, 30, 45, 59}, []int64{0, 0, 0, 0, 0}, false},
+		"an outage in between":  {[]int{0, 15, 50, 60, 70}, []int64{7, 7, 7, 7, 7}, false},
+		"an older session goes": {[]int{0, 15, 30, 45, 60}, []int64{7, 7, 8, 8, 8}, false},
+	} {
+		var l lockout
+		for i, second := range c.seconds {
+			if got, last := l.refused(time.Unix(int64(second), 0), c.acquired[i]), i == len(c.seconds)-1; got != (last && c.want) {
+				t.Errorf("%s: after %d s: %t", name, second, got)
+			}
+		}
+	}
+}
+
+// The replica with the old password has the pin. Two consumers whose logins are refused before its own must outlast it.
+func TestRefusedLoginsEndServe(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	pg := sandbox.PG(t)
+	withRole := func() (m *market, role string) {
+		m = openMarket(t, quick)
+		return m, m.newRole(pg)
+	}
+
+	waiting, role := withRole()
+	pool, err := pgxpool.New(t.Context(), waiting.asUser(role, "old"))
+	waiting.must(err)
+	t.Cleanup(pool.Close)
+	callers := waiting.serve(Service{Config: Config{DB: pool}})
+	waiting.publishNumbered(0, 1)
+	waiting.expect(1, 1)
+	waiting.must(pg.SetPassword(t.Context(), role, "new"))
+	waiting.endSessions(role)
+	waiting.publishNumbered(1, 1)
+	callers.log.wait(t, "28P01")
+	waitingRole := role
+
+	// This one loses only its spare connection.
+	working, role := withRole()
+	var spare atomic.Uint32
+	working.serve(Service{DatabaseURL: working.asUser(role, "old"), ConfigurePool: func(c *pgxpool.Config) {
+		c.ConnConfig.Tracer = spareTracer{&spare}
+	}})
+	sandbox.WaitFor(t, limit, "the spare connection is used", func() (bool, error) { return spare.Load() != 0, nil })
+	working.must(pg.SetPassword(t.Context(), role, "new"))
+	working.exec(`SELECT pg_terminate_backend($1)`, spare.Load())
+
+	m, role := withRole()
+	ended := make(chan error, 1)
+	go func() {
+		ended <- Serve(t.Context(), m.service(Service{DatabaseURL: m.asUser(role, "old"), Config: Config{Log: sandbox.Logger(t)}}))
+	}()
+	m.publishNumbered(0, 1)
+	m.expect(1, 1)
+	m.must(pg.SetPassword(t.Context(), role, "new"))
+	refused := time.Now()
+	m.endSessions(role)
+	m.publishNumbered(1, 1)
+	m.serve(Service{DatabaseURL: m.asUser(role, "new"), Config: Config{Observe: noFailure(t)}})
+	select {
+	case err := <-ended:
+		if took := time.Since(refused); sqlState(err) != "28P01" || !strings.Contains(err.Error(), "for a minute") || took < time.Minute {
+			t.Errorf("after %s Serve returns %v", took, err)
+		}
+	case <-time.After(time.Minute + sandbox.Stretch(limit/2)):
+		t.Fatal("Serve goes on")
+	}
+	m.expect(2, 1)
+
+	working.publishNumbered(0, 1)
+	working.expect(1, 1)
+	waiting.must(pg.SetPassword(t.Context(), waitingRole, "old"))
+	waiting.expect(2, 1)
+}
+
+// spareTracer finds the backend of the pool that has a single connection.
+type spareTracer struct{ backend *atomic.Uint32 }
+
+func (s spareTracer) TraceRelease(pool *pgxpool.Pool, data pgxpool.TraceReleaseData) {
+	if pool.Stat().MaxConns() == 1 {
+		s.backend.Store(data.Conn.PgConn().PID())
+	}
+}
+
+func (spareTracer) TraceQueryStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryStartData) context.Context {
+	return ctx
+}
+
+func (spareTracer) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
