@@ -16,6 +16,10 @@ type Heap struct {
 	Name   outbox.Table
 	File   uint32 // relfilenode: a rewrite changes it, and moves every row
 	Blocks int64
+
+	// What ANALYZE or VACUUM last saw.
+	countedBlocks int64
+	countedRows   float64
 }
 
 // treeSQL lists the relation $1 and all that inherit from it.
@@ -25,11 +29,11 @@ const treeSQL = `WITH RECURSIVE tree (relid) AS (
 // FindHeaps fills in Heaps.
 func (t *Table) FindHeaps(ctx context.Context, conn *pgx.Conn) (err error) {
 	rows, _ := conn.Query(ctx, treeSQL+`SELECT c.oid, n.nspname::text, c.relname::text, c.relfilenode,
-		coalesce(pg_relation_size(c.oid), 0) / current_setting('block_size')::int
+		coalesce(pg_relation_size(c.oid), 0) / current_setting('block_size')::int, c.relpages, greatest(c.reltuples, 0)::float8
 		FROM tree JOIN pg_class c ON c.oid = relid JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.relkind = 'r'`,
 		pgx.QueryExecModeExec, t.From.SQL())
 	t.Heaps, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (h Heap, err error) {
-		err = row.Scan(&h.OID, &h.Name.Schema, &h.Name.Name, &h.File, &h.Blocks)
+		err = row.Scan(&h.OID, &h.Name.Schema, &h.Name.Name, &h.File, &h.Blocks, &h.countedBlocks, &h.countedRows)
 		return h, err
 	})
 	return err

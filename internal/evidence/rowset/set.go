@@ -119,15 +119,13 @@ func (s *Set) read(ctx context.Context) error {
 	if s.query.Scan != nil {
 		err = s.takeScan(ctx, s.query.Scan)
 	} else {
-		var previous Row
+		var blocks blockCounter
 		err = s.readTables(ctx, s.filter, func(r Row) {
 			s.add(r)
 			s.Created, s.Undated = s.Created.With(r.Created), s.Undated || r.Created == 0
-			if r.Heap != previous.Heap || r.Block != previous.Block {
-				s.Blocks++
-			}
-			previous = r
+			blocks.add(r)
 		})
+		s.Blocks = blocks.count
 	}
 	if err == nil && s.rows.Len() > 0 {
 		if s.Unique, err = s.uniqueIDs(ctx); err == nil {
