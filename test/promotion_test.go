@@ -32,16 +32,19 @@ func prolongSession(t *testing.T, proxy *sandbox.Proxy) (awaitTurn func()) {
 		case beginsTurn(m):
 			ofAudit[m.Connection] = true
 			turns.Add(1)
+		case turns.Load() == 0: // a turn that is under way would be taken for an inspection
 		case m.Copy != 0, inspectsSlot(m) && !ofAudit[m.Connection]:
 			return sandbox.Hold
 		}
 		return sandbox.Forward
 	})
-	return func() {
+	awaitTurn = func() {
 		t.Helper()
 		want := turns.Load() + 3 // the first may be on an older connection, and the third shows that the second has ended
 		sandbox.WaitFor(t, harness.Limit, "the audit takes a turn", func() (bool, error) { return turns.Load() >= want, nil })
 	}
+	awaitTurn()
+	return awaitTurn
 }
 
 // The leader still has its session on a silent primary, while its other connections reach the promoted standby.
