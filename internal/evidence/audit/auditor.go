@@ -1,16 +1,3 @@
-// Package audit lets the leader compare the outbox with the stream continuously.
-//
-// Every few seconds it checks what costs no read of a table: the tables' statistics, and whether the stream still has what the
-// ledger says (check.go). Three kinds of work follow from that:
-//
-//   - A pass over the new rows finds them by their created_at, and costs what is new (recent.go, position.go).
-//   - A sweep compares all rows at a limited rate, once a day or after a sign of trouble. It finds the rows that no window of
-//     time has, and is the only pass over a small table (sweep.go, schedule.go). On an indexed table it goes in slices, and
-//     a new leader continues it (slices.go).
-//   - Segments of the ledger expire once no row needs them (expiry.go).
-//
-// The passes keep the point at which an automatic repair may begin to compare (point.go). Such a repair leaves a duty to sweep,
-// under which the audit sends the rows that were never stored (duty.go, pass.go). At all other times it only reports.
 package audit
 
 import (

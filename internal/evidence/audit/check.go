@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -64,7 +63,8 @@ func (f *facts) horizon() reconcile.Horizon {
 	return reconcile.Horizon{Xmin: f.Xmin, Relations: f.relations(), Stream: ledger.IDOf(f.stream.Observed.Created), Sequence: f.stream.Observed.LastSeq}
 }
 
-// check gathers the facts, and records the stream's limits and losses.
+// check gathers the facts. It also publishes the stored result, records the stream's limits and losses, and turns the recorder on
+// or off by the role's privileges.
 func (a *Auditor) check(ctx context.Context, conn *pgx.Conn, nc *nats.Conn) (now facts, err error) {
 	now.view = &ledger.View{}
 	access, err := state.CheckAccess(ctx, conn) // a refused statement would go to the server's log each time
@@ -159,57 +159,6 @@ func (a *Auditor) checkStream(ctx context.Context, nc *nats.Conn, now *facts) (e
 	now.stream.Before = now.header.History(ledger.IDOf(now.stream.Observed.Created))
 	now.header.Observe(now.stream.Observed)
 	return nil
-}
-
-// signOfTrouble returns why events may be missing that no pass over the new rows would find, "" if nothing suggests that. last
-// is the previous check of this leader, or else the zero value.
-func signOfTrouble(p *position, last, now *facts, faulty bool) string {
-	switch {
-	case p.History != now.history:
-		return "the server, the slot or the stream is another one"
-	case now.duty != 0 && now.duty != p.Duty:
-		return "a repair has compared only the recent rows"
-	case now.gap != p.Gap && now.gap != "" && !faulty:
-		return "the slot has a gap"
-	case now.stream.Stale:
-		return "relay's state was lost or restored"
-	case len(now.stream.Losses) > 0, now.deletedMessages(), !now.hasLedger && now.unexplainedHead():
-		return "the stream has lost messages"
-	case now.header.Unrepaired && !last.header.Unrepaired && !faulty:
-		return "the ledger notes lost messages"
-	case last.At.IsZero():
-		return ""
-	case now.regressed != last.regressed:
-		return "the broker has lost messages"
-	case now.hasLedger != last.hasLedger, now.newest < last.newest, now.hasLedger && now.dropped != last.dropped:
-		return "the ledger lacks receipts"
-	case attached(last.heaps(), now.heaps()):
-		return "a table or a partition with rows has joined"
-	}
-	return ""
-}
-
-// deletedMessages reports whether messages were deleted from the middle of a stream that does not do that by itself.
-func (f *facts) deletedMessages() bool {
-	o := f.stream.Observed
-	return f.stream.Before.Stream != 0 && o.Deleted() > f.stream.Before.Deleted && !ledger.LimitsOf(o.State).Anywhere
-}
-
-// unexplainedHead stands in for the search for a purge where there are no receipts. Only the oldest remaining message tells
-// the age of the removed ones.
-func (f *facts) unexplainedHead() bool {
-	o, before := f.stream.Observed, f.stream.Before
-	history := f.header.History(before.Stream)
-	if before.Stream == 0 || o.Head() < before.FirstSeq || o.Head() <= history.ExpiredThrough {
-		return false
-	}
-	return cmp.Or(o.FirstTime, o.LastTime).UnixMicro() >= history.ExpiredBefore
-}
-
-func attached(before, now []rowset.Heap) bool {
-	return slices.ContainsFunc(now, func(h rowset.Heap) bool {
-		return h.Blocks > 0 && !slices.ContainsFunc(before, func(old rowset.Heap) bool { return old.OID == h.OID })
-	})
 }
 
 // awaitWriters gives the transactions that were running at a moment a second to end, which spares the next pass their stretch

@@ -23,7 +23,7 @@ func dutySection() state.Section[dutyDocument] {
 	return state.Section[dutyDocument]{Name: "duty", Version: 1}
 }
 
-// Owe stores a new duty. It must precede the delivery of any newer event.
+// Owe stores a new duty. It must precede the delivery of any newer event (I13).
 func Owe(ctx context.Context, conn *pgx.Conn, slot string, at time.Time) error {
 	// Release 0.5.0 knows no duty, but sweeps after a sign of trouble, and then reports what is unsent.
 	err := positionSection().Update(ctx, conn, slot, func(r *state.Record[position]) error {
@@ -31,7 +31,7 @@ func Owe(ctx context.Context, conn *pgx.Conn, slot string, at time.Time) error {
 			r.Value = position{Moments: []moment{{At: at}}}
 		}
 		r.Value.Signs++
-		r.Value.Sweep = nil // it must begin again
+		r.Value.dropSlices()
 		return nil
 	})
 	if err != nil {

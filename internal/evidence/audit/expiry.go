@@ -144,7 +144,7 @@ func (a *Auditor) checkClaims(ctx context.Context, conn *pgx.Conn, now *facts) (
 	return nil
 }
 
-// needs reports whether a row may still need an entry of the segment.
+// needs reports whether a row may still need an entry of the segment (I11).
 func (f *facts) needs(ctx context.Context, conn *pgx.Conn, s *ledger.Segment) (bool, error) {
 	switch {
 	case s.Unseen >= ledger.UnseenPasses:

@@ -23,7 +23,7 @@ type pass struct {
 	learn func(context.Context, *reconcile.Comparison) (reconcile.Tally, error)
 }
 
-// run compares. Under a duty it sends the rows that were never stored, and counts only those that are left.
+// run compares. Under a duty it sends the rows that were never stored (I12), and counts only those that are left.
 func (a *Auditor) run(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, p pass) (tally reconcile.Tally, err error) {
 	o := reconcile.Options{
 		Config: a.Config, Wait: catchUp, Passed: a.Relay.Passed, Background: true, Gap: a.Relay.Status().UnrecordedGap, Progress: p.progress,

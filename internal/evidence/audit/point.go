@@ -39,8 +39,8 @@ func (a *Auditor) pointAt(p reconcile.Point, now *facts) *reconcile.Point {
 	return &p
 }
 
-// checkPoint withdraws a point that the stream or the tables have left behind.
-func (a *Auditor) checkPoint(ctx context.Context, conn *pgx.Conn, now *facts) error {
+// keepOrWithdrawPoint withdraws a point that the stream or the tables have left behind (I14), and otherwise ties the position to it.
+func (a *Auditor) keepOrWithdrawPoint(ctx context.Context, conn *pgx.Conn, now *facts) error {
 	p := now.point
 	if p == nil {
 		return nil
@@ -49,7 +49,7 @@ func (a *Auditor) checkPoint(ctx context.Context, conn *pgx.Conn, now *facts) er
 	if lostEvidence || !p.Describes(now.stream.Observed, &now.header) || p.Lacks(now.heaps()) {
 		return a.withdrawPoint(ctx, conn, now)
 	}
-	a.position.Sequence = min(a.position.Sequence, p.Sequence) // the next pass must show that the ledger goes on from there
+	a.position.recheckAfter(p.Sequence) // the next pass must show that the ledger goes on from there
 	return nil
 }
 

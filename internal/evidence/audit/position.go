@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/relay/relay/internal/evidence/rowset"
 	"github.com/relay/relay/internal/postgres/state"
 )
 
@@ -53,6 +54,42 @@ func positionSection() state.Section[position] {
 }
 
 func (p *position) sweepDue() bool { return p.Signs != p.Swept }
+
+// accountThrough notes that the ledger accounts for the stream up to a sequence.
+func (p *position) accountThrough(sequence uint64) { p.Sequence = max(p.Sequence, sequence) }
+
+// recheckAfter makes the next pass account for everything after a sequence.
+func (p *position) recheckAfter(sequence uint64) { p.Sequence = min(p.Sequence, sequence) }
+
+// beginSweep returns the origin of a sweep that begins now, and forgets the faults that this sweep will count again.
+func (p *position) beginSweep(now *facts) origin {
+	p.SinceSweep = faults{}
+	return origin{At: now.At, Horizon: now.horizon(), Signs: p.Signs, Duty: now.duty}
+}
+
+// beginSlices begins a sweep with the newest rows, where an event that a repair has left is most likely.
+func (p *position) beginSlices(now *facts) {
+	p.Sweep = &Progress{Origin: p.beginSweep(now), Walk: rowset.Walk{Rest: rowset.AllRows(), NewestFirst: true}, OfBlocks: now.blocks()}
+}
+
+// dropSlices forgets the progress of a sweep in slices. Unless that sweep has passed, it stays due.
+func (p *position) dropSlices() { p.Sweep = nil }
+
+// outdatedBy reports whether what a sweep has seen so far no longer counts.
+func (p *position) outdatedBy(now *facts) bool {
+	newDuty := now.duty != 0 && now.duty != p.Duty
+	return newDuty || p.History != now.history
+}
+
+// adopt moves the position into the history that a check has found.
+func (p *position) adopt(now *facts) {
+	if p.History != now.history { // the transaction ids and sequences are of another history
+		p.Moments = []moment{{At: p.Moments[0].At, Xmin: now.Xmin}}
+		p.recheckAfter(now.stream.Before.LastSeq)
+	}
+	p.History, p.Gap, p.Duty = now.history, now.gap, now.duty
+	p.recheckAfter(now.stream.Observed.LastSeq)
+}
 
 const mostMoments = 8
 

@@ -19,6 +19,17 @@ import (
 	"github.com/relay/relay/stream"
 )
 
+// recentState is the part of a term that concerns the passes over the new rows.
+type recentState struct {
+	suspects    []ledger.Span // of the rows whose messages were lost since the last pass
+	deleted     []uint64      // the sequences that were last seen deleted
+	foundBefore bool          // the last pass found a fault
+	localTime   bool          // it may have missed all new rows: see mayBeLocalTime
+	// strays means that the last pass has found messages of this slot without row and receipt, as a rollback leaves them, and
+	// unexplained that two have.
+	strays, unexplained bool
+}
+
 // recent checks the rows that are new since the last pass, and those whose messages have just been lost.
 func (t *turn) recent(ctx context.Context) error {
 	now := t.now
@@ -163,7 +174,8 @@ func (a *Auditor) accountRecent(ctx context.Context, c *reconcile.Comparison, no
 			}
 		}
 	}
-	a.position.Sequence, a.strays = recent.Last, false
+	a.position.accountThrough(recent.Last)
+	a.strays = false
 	return nil
 }
 

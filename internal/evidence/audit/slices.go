@@ -64,13 +64,8 @@ func (a *Auditor) slicesSuffice(now *facts) bool {
 	return now.sliceable() && !needsAllRows
 }
 
-// beginSlices begins a sweep with the newest rows, where an event that a repair has left is most likely.
-func (a *Auditor) beginSlices(now *facts) {
-	a.position.Sweep = &Progress{Origin: a.originOf(now), Walk: rowset.Walk{Rest: rowset.AllRows(), NewestFirst: true}, OfBlocks: now.blocks()}
-}
-
-// checkSlices abandons a sweep in slices that cannot go on. Whatever made it due still holds, so another one begins.
-func (a *Auditor) checkSlices(now *facts) {
+// dropUnfitSlices abandons a sweep in slices that cannot go on. Whatever made it due still holds, so another one begins.
+func (a *Auditor) dropUnfitSlices(now *facts) {
 	p := a.position.Sweep
 	if p == nil || a.sweep != nil {
 		return
@@ -78,7 +73,7 @@ func (a *Auditor) checkSlices(now *facts) {
 	off := a.Every < 0 || a.SweepRate < 0
 	outdatedCounts := p.Found.any() && a.summary.Load().Swept().After(p.Origin.At) // a repair has compared all rows since
 	if off || outdatedCounts || !a.slicesSuffice(now) {
-		a.position.Sweep = nil
+		a.position.dropSlices()
 	}
 }
 
@@ -94,8 +89,8 @@ func (t *turn) sweepSlices(ctx, term context.Context) error {
 	}
 	for !p.Walk.Done() && !time.Now().Before(t.sliceDue) && time.Since(began) < slicesTime {
 		if p.Rereads > mostRereads {
-			t.position.Sweep = nil
-			t.startSweep(term, t.newSweep(t.now))
+			t.position.dropSlices()
+			t.startSweep(term, t.beginSweep(t.now))
 			return nil
 		}
 		pending, err := t.sweepSlice(ctx, p)

@@ -24,18 +24,21 @@ const (
 	longestRetry = time.Hour // a failed sweep is repeated after ten times its duration, or this
 )
 
+// sweepState is the part of a term that concerns sweeps.
+type sweepState struct {
+	sweep        *sweep    // that runs in the background
+	sliceDue     time.Time // by the sweep's rate
+	sweepRetry   time.Time
+	failedSweeps int // in a row
+	lost         int // parked events without a row
+}
+
 // origin is what a sweep keeps of its start.
 type origin struct {
 	At      time.Time         `json:"at"`
 	Horizon reconcile.Horizon `json:"horizon"`
 	Signs   int               `json:"signs"` // of trouble, by then
 	Duty    Duty              `json:"duty,omitempty"`
-}
-
-// originOf begins a sweep.
-func (a *Auditor) originOf(now *facts) origin {
-	a.position.SinceSweep = faults{}
-	return origin{At: now.At, Horizon: now.horizon(), Signs: a.position.Signs, Duty: now.duty}
 }
 
 // sweep is one comparison of all rows, or the last step of a sweep in slices. That of a large table runs beside the passes over
@@ -88,9 +91,10 @@ func (a *Auditor) needsSnapshot(now *facts) bool {
 	return mayBegin || a.unexplained
 }
 
-func (a *Auditor) newSweep(now *facts) *sweep {
+// beginSweep begins a sweep of all rows at once in the position, and returns it for the caller to run.
+func (a *Auditor) beginSweep(now *facts) *sweep {
 	s := &sweep{
-		origin: a.originOf(now), start: *now,
+		origin: a.position.beginSweep(now), start: *now,
 		named:    !now.hasLedger && a.position.sweepDue(), // the ledger is what keeps them from being logged twice
 		snapshot: a.needsSnapshot(now),
 	}
@@ -102,7 +106,7 @@ func (a *Auditor) newSweep(now *facts) *sweep {
 
 // sweepSmall sweeps a small table on the connections of the turn, which saves two logins for each pass.
 func (t *turn) sweepSmall(ctx context.Context) *sweep {
-	s := t.newSweep(t.now)
+	s := t.beginSweep(t.now)
 	s.progress = t.progress
 	s.withPostgres = func(ctx context.Context, do func(context.Context, *pgx.Conn) error) error { return do(ctx, t.conn) }
 	s.withNATS = func(ctx context.Context, do func(context.Context, *nats.Conn) error) error { return do(ctx, t.nc) }
@@ -261,7 +265,7 @@ func (a *Auditor) finishSweep(ctx context.Context, conn *pgx.Conn, now *facts, s
 			return err
 		}
 	}
-	a.position.Sweep = nil
+	a.position.dropSlices()
 	summary := s.tally.Summary(s.At)
 	// A pass over the new rows may have read some that the sweep has not.
 	if found := s.found.atLeast(a.position.SinceSweep); found.any() {
@@ -281,7 +285,7 @@ func (a *Auditor) finishSweep(ctx context.Context, conn *pgx.Conn, now *facts, s
 	return err
 }
 
-// passSweep moves the position past a sweep that has left nothing pending.
+// passSweep moves the position past a sweep that has left nothing pending, and ends the duty under which it began (I13).
 func (a *Auditor) passSweep(ctx context.Context, conn *pgx.Conn, now *facts, s *sweep) error {
 	if !s.start.unlisted { // else the late events of a table are still unsent
 		if err := s.Duty.End(ctx, conn, a.Slot.Slot); err != nil {
@@ -295,7 +299,7 @@ func (a *Auditor) passSweep(ctx context.Context, conn *pgx.Conn, now *facts, s *
 	if s.snapshot {
 		a.unexplained, a.position.ClaimsChecked = false, true
 	}
-	a.position.Sequence = min(max(a.position.Sequence, s.Horizon.Sequence), now.stream.Observed.LastSeq)
+	a.position.accountThrough(min(s.Horizon.Sequence, now.stream.Observed.LastSeq))
 	if s.start.small() {
 		_, a.position.Moments = window(a.position.Moments, s.start.moment)
 		a.compared, a.suspects = s.start.fingerprint(), nil
@@ -307,7 +311,7 @@ func (a *Auditor) passSweep(ctx context.Context, conn *pgx.Conn, now *facts, s *
 func (a *Auditor) saveHorizon(ctx context.Context, conn *pgx.Conn, now *facts, s *sweep) error {
 	if !a.position.sweepDue() && s.point.Sequence >= s.Horizon.Sequence {
 		now.point = a.pointAt(s.point, now)
-		a.position.Sequence = min(a.position.Sequence, s.point.Sequence)
+		a.position.recheckAfter(s.point.Sequence)
 	}
 	horizon := s.Horizon
 	horizon.Point = now.point

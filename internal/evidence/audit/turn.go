@@ -3,15 +3,14 @@ package audit
 import (
 	"cmp"
 	"context"
+	"errors"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go"
 
 	"github.com/relay/relay/internal/diagnosis"
-	"github.com/relay/relay/internal/evidence/ledger"
 	"github.com/relay/relay/internal/evidence/reconcile"
-	"github.com/relay/relay/internal/postgres/state"
 )
 
 const (
@@ -28,21 +27,12 @@ type term struct {
 	session  session
 	compared string // the fingerprint of the last pass that left nothing pending
 
-	due, postponed time.Time
-	suspects       []ledger.Span // of the rows whose messages were lost since the last pass
-	deleted        []uint64      // the sequences that were last seen deleted
-	foundBefore    bool          // the last pass over the new rows found a fault
-	localTime      bool          // it may have missed them all: see mayBeLocalTime
-	// strays means that the last pass has found messages of this slot without row and receipt, as a rollback leaves them, and
-	// unexplained that two have.
-	strays, unexplained bool
+	due       time.Time // of the next pass
+	postponed time.Time // since when a backlog has kept it waiting
 
-	sweep        *sweep    // that runs in the background
-	sliceDue     time.Time // by the sweep's rate
-	sweepRetry   time.Time
-	failedSweeps int // in a row
-	lost         int // parked events without a row
-	round        round
+	recentState
+	sweepState
+	round round
 }
 
 // turn is the work of one tick, on its connections.
@@ -68,86 +58,17 @@ func (t *turn) take(ctx, term context.Context) error {
 		return err
 	}
 	err = t.compare(ctx, term)
-	if !now.hasLedger {
+	if !now.hasLedger || errors.Is(err, errNotHeld) {
 		return err
 	}
-	return cmp.Or(err, t.sweepSlices(ctx, term), t.savePosition(ctx, t.conn), t.expire(ctx, t.conn, t.now))
-}
-
-// follow notes what has changed since the last check.
-func (a *Auditor) follow(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, now *facts) error {
-	if a.last.At.IsZero() {
-		if err := a.loadPosition(ctx, conn, now); err != nil {
-			return err
-		}
+	// The other steps run in spite of an error, so that a pass that keeps failing stops neither the sweep nor the ledger's expiry.
+	errSlices := t.sweepSlices(ctx, term)
+	if errors.Is(errSlices, errNotHeld) {
+		return errSlices
 	}
-	p := &a.position
-	if sign := signOfTrouble(p, &a.last, now, a.summary.Load().Faulty()); sign != "" {
-		a.noteSign(sign)
-	}
-	newDuty := now.duty != 0 && now.duty != p.Duty
-	if newDuty || p.History != now.history { // what a sweep has seen so far no longer counts
-		a.stopSweep()
-		p.Sweep, a.sweepRetry = nil, time.Time{}
-	}
-	if p.History != now.history { // the transaction ids and sequences are of another history
-		p.Moments = []moment{{At: p.Moments[0].At, Xmin: now.Xmin}}
-		p.Sequence = min(p.Sequence, now.stream.Before.LastSeq)
-	}
-	p.History, p.Gap, p.Duty = now.history, now.gap, now.duty
-	p.Backdating = p.Backdating.with(a.Recorder.Backdating(), now.At)
-	p.Sequence = min(p.Sequence, now.stream.Observed.LastSeq)
-	if now.hasLedger {
-		if err := cmp.Or(a.checkClaims(ctx, conn, now), a.checkPoint(ctx, conn, now)); err != nil {
-			return err
-		}
-		if err := a.savePosition(ctx, conn); err != nil { // the next leader would not see the sign again
-			return err
-		}
-		if err := a.findSuspects(ctx, conn, nc, now); err != nil {
-			return err
-		}
-	}
-	a.checkSlices(now)
-	a.last = *now
-	return nil
-}
-
-func (a *Auditor) noteSign(sign string) {
-	a.position.Signs++
-	a.Log.Debug("a sweep is due", "reason", sign)
-}
-
-func (a *Auditor) loadPosition(ctx context.Context, conn *pgx.Conn, now *facts) error {
-	if now.hasLedger {
-		r, err := positionSection().Load(ctx, conn, a.Slot.Slot)
-		if err != nil {
-			return err
-		}
-		if !r.Restored && len(r.Value.Moments) > 0 {
-			a.position = r.Value
-			return nil
-		}
-	}
-	from := now.At.Add(-firstSpan)
-	if known := a.summary.Load(); known != nil && known.ComparedAt.After(from) {
-		from = known.ComparedAt
-	}
-	a.position = position{Moments: []moment{{At: from, Xmin: now.Xmin}}, Sequence: now.stream.Observed.LastSeq, History: now.history}
-	if !now.hasLedger || a.summary.Load() == nil {
-		a.noteSign("nothing tells what was audited")
-	}
-	return nil
-}
-
-func (a *Auditor) savePosition(ctx context.Context, conn *pgx.Conn) error {
-	return positionSection().Update(ctx, conn, a.Slot.Slot, func(r *state.Record[position]) error {
-		if !r.Restored { // see Owe
-			a.position.Signs = max(a.position.Signs, r.Value.Signs)
-		}
-		r.Value = a.position
-		return nil
-	})
+	errSave := t.savePosition(ctx, t.conn)
+	errExpiry := t.expire(ctx, t.conn, t.now)
+	return cmp.Or(err, errSlices, errSave, errExpiry)
 }
 
 // compare runs the passes that are due.
@@ -168,8 +89,11 @@ func (t *turn) compare(ctx, term context.Context) error {
 	if time.Now().Before(t.due) {
 		return nil
 	}
-	if (changed || t.sweepDue(now)) && t.yields() {
-		return nil
+	if (changed || t.sweepDue(now)) && t.hasBacklog() {
+		t.postponed = cmp.Or(t.postponed, time.Now())
+		if time.Since(t.postponed) < yieldMost {
+			return nil
+		}
 	}
 	var err error
 	switch {
@@ -185,11 +109,14 @@ func (t *turn) compare(ctx, term context.Context) error {
 	switch {
 	case !t.sweepDue(now):
 	case now.small():
-		err = cmp.Or(t.finishSweep(ctx, t.conn, now, t.sweepSmall(ctx)), err)
+		swept := t.sweepSmall(ctx)
+		if failed := t.finishSweep(ctx, t.conn, now, swept); failed != nil {
+			err = failed
+		}
 	case t.slicesSuffice(now):
-		t.beginSlices(now)
+		t.position.beginSlices(now)
 	default:
-		t.startSweep(term, t.newSweep(now))
+		t.startSweep(term, t.beginSweep(now))
 	}
 	t.due, t.postponed = time.Now().Add(t.Every), time.Time{}
 	if err == nil {
@@ -198,14 +125,11 @@ func (t *turn) compare(ctx, term context.Context) error {
 	return err
 }
 
-// yields reports whether a backlog postpones the pass.
-func (a *Auditor) yields() bool {
+// hasBacklog reports whether delivery is behind, or not known to have caught up.
+func (a *Auditor) hasBacklog() bool {
 	status := a.Relay.Status()
-	if lag, known := status.Lag(time.Now()); known && lag <= time.Second {
-		return false
-	}
-	a.postponed = cmp.Or(a.postponed, time.Now())
-	return time.Since(a.postponed) < yieldMost
+	lag, known := status.Lag(time.Now())
+	return !known || lag > time.Second
 }
 
 // noteIdle extends the last result, which holds as long as nothing changes. It writes nothing.
@@ -217,7 +141,8 @@ func (a *Auditor) noteIdle(now *facts) {
 	}
 }
 
-// report publishes and stores a result. A fault withdraws the horizon with its point, so that an automatic repair compares all rows.
+// report publishes and stores a result. A fault withdraws the horizon with its point, so that an automatic repair compares all
+// rows (I14).
 func (a *Auditor) report(ctx context.Context, conn *pgx.Conn, now *facts, s *diagnosis.Summary) error {
 	a.publish(s)
 	if !now.hasLedger {

@@ -1,0 +1,141 @@
+package audit
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go"
+
+	"github.com/relay/relay/internal/evidence/ledger"
+	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/postgres/state"
+)
+
+// follow notes what has changed since the last check.
+func (a *Auditor) follow(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, now *facts) error {
+	if a.last.At.IsZero() {
+		if err := a.loadPosition(ctx, conn, now); err != nil {
+			return err
+		}
+	}
+	p := &a.position
+	if sign := signOfTrouble(p, &a.last, now, a.summary.Load().Faulty()); sign != "" {
+		a.noteSign(sign)
+	}
+	if p.outdatedBy(now) {
+		a.stopSweep()
+		p.dropSlices()
+		a.sweepRetry = time.Time{}
+	}
+	p.adopt(now)
+	p.Backdating = p.Backdating.with(a.Recorder.Backdating(), now.At)
+	if now.hasLedger {
+		if err := a.keepOrWithdrawPoint(ctx, conn, now); err != nil {
+			return err
+		}
+		if err := a.checkClaims(ctx, conn, now); err != nil {
+			return err
+		}
+		if err := a.savePosition(ctx, conn); err != nil { // the next leader would not see the sign again
+			return err
+		}
+		if err := a.findSuspects(ctx, conn, nc, now); err != nil {
+			return err
+		}
+	}
+	a.dropUnfitSlices(now)
+	a.last = *now
+	return nil
+}
+
+func (a *Auditor) noteSign(sign string) {
+	a.position.Signs++
+	a.Log.Debug("a sweep is due", "reason", sign)
+}
+
+func (a *Auditor) loadPosition(ctx context.Context, conn *pgx.Conn, now *facts) error {
+	if now.hasLedger {
+		r, err := positionSection().Load(ctx, conn, a.Slot.Slot)
+		if err != nil {
+			return err
+		}
+		if !r.Restored && len(r.Value.Moments) > 0 {
+			a.position = r.Value
+			return nil
+		}
+	}
+	from := now.At.Add(-firstSpan)
+	if known := a.summary.Load(); known != nil && known.ComparedAt.After(from) {
+		from = known.ComparedAt
+	}
+	a.position = position{Moments: []moment{{At: from, Xmin: now.Xmin}}, Sequence: now.stream.Observed.LastSeq, History: now.history}
+	if !now.hasLedger || a.summary.Load() == nil {
+		a.noteSign("nothing tells what was audited")
+	}
+	return nil
+}
+
+// savePosition stores the position, after taking over the signs that a repair has added to the stored one.
+func (a *Auditor) savePosition(ctx context.Context, conn *pgx.Conn) error {
+	return positionSection().Update(ctx, conn, a.Slot.Slot, func(r *state.Record[position]) error {
+		if !r.Restored {
+			a.position.Signs = max(a.position.Signs, r.Value.Signs)
+		}
+		r.Value = a.position
+		return nil
+	})
+}
+
+// signOfTrouble returns why events may be missing that no pass over the new rows would find, "" if nothing suggests that. last
+// is the previous check of this leader, or else the zero value.
+func signOfTrouble(p *position, last, now *facts, faulty bool) string {
+	switch {
+	case p.History != now.history:
+		return "the server, the slot or the stream is another one"
+	case now.duty != 0 && now.duty != p.Duty:
+		return "a repair has compared only the recent rows"
+	case now.gap != p.Gap && now.gap != "" && !faulty:
+		return "the slot has a gap"
+	case now.stream.Stale:
+		return "relay's state was lost or restored"
+	case len(now.stream.Losses) > 0, now.deletedMessages(), !now.hasLedger && now.unexplainedHead():
+		return "the stream has lost messages"
+	case now.header.Unrepaired && !last.header.Unrepaired && !faulty:
+		return "the ledger notes lost messages"
+	case last.At.IsZero():
+		return ""
+	case now.regressed != last.regressed:
+		return "the broker has lost messages"
+	case now.hasLedger != last.hasLedger, now.newest < last.newest, now.hasLedger && now.dropped != last.dropped:
+		return "the ledger lacks receipts"
+	case attached(last.heaps(), now.heaps()):
+		return "a table or a partition with rows has joined"
+	}
+	return ""
+}
+
+// deletedMessages reports whether messages were deleted from the middle of a stream that does not do that by itself.
+func (f *facts) deletedMessages() bool {
+	o := f.stream.Observed
+	return f.stream.Before.Stream != 0 && o.Deleted() > f.stream.Before.Deleted && !ledger.LimitsOf(o.State).Anywhere
+}
+
+// unexplainedHead stands in for the search for a purge where there are no receipts. Only the oldest remaining message tells
+// the age of the removed ones.
+func (f *facts) unexplainedHead() bool {
+	o, before := f.stream.Observed, f.stream.Before
+	history := f.header.History(before.Stream)
+	if before.Stream == 0 || o.Head() < before.FirstSeq || o.Head() <= history.ExpiredThrough {
+		return false
+	}
+	return cmp.Or(o.FirstTime, o.LastTime).UnixMicro() >= history.ExpiredBefore
+}
+
+func attached(before, now []rowset.Heap) bool {
+	return slices.ContainsFunc(now, func(h rowset.Heap) bool {
+		return h.Blocks > 0 && !slices.ContainsFunc(before, func(old rowset.Heap) bool { return old.OID == h.OID })
+	})
+}
