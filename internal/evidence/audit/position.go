@@ -69,7 +69,10 @@ func (p *position) beginSweep(now *facts) origin {
 
 // beginSlices begins a sweep with the newest rows, where an event that a repair has left is most likely.
 func (p *position) beginSlices(now *facts) {
-	p.Sweep = &Progress{Origin: p.beginSweep(now), Walk: rowset.Walk{Rest: rowset.AllRows(), NewestFirst: true}, OfBlocks: now.blocks()}
+	p.Sweep = &Progress{
+		Origin: p.beginSweep(now), Walk: rowset.Walk{Rest: rowset.AllRows(), NewestFirst: true},
+		OfRows: rowset.EstimateRows(now.plainTables()), OfBlocks: now.blocks(),
+	}
 }
 
 // dropSlices forgets the progress of a sweep in slices. Unless that sweep has passed, it stays due.

@@ -31,6 +31,7 @@ type Progress struct {
 	Walk   rowset.Walk `json:"walk"`
 
 	Rows     uint64 `json:"rows"`
+	OfRows   uint64 `json:"of_rows,omitempty"` // an estimate at the start; 0: none
 	Blocks   int64  `json:"blocks"`
 	OfBlocks int64  `json:"of_blocks"` // the tables' size at the start
 	Rereads  int    `json:"rereads,omitempty"`
@@ -49,8 +50,14 @@ func LoadProgress(ctx context.Context, conn *pgx.Conn, slot string) (*Progress, 
 	return r.Value.Sweep, err
 }
 
-// Percent estimates how much is done.
-func (p *Progress) Percent() int { return int(min(99, 100*p.Blocks/max(p.OfBlocks, 1))) }
+// Percent estimates how much is done. Blocks serve only where the rows are not known: a sweep skips those that retention has
+// emptied, and reads those of scattered rows again for each slice.
+func (p *Progress) Percent() int {
+	if p.OfRows > 0 {
+		return int(min(99, 100*p.Rows/p.OfRows))
+	}
+	return int(min(99, 100*p.Blocks/max(p.OfBlocks, 1)))
+}
 
 // sliceable reports whether a walk serves all tables, and pays.
 func (f *facts) sliceable() bool {
