@@ -55,6 +55,8 @@ type Config struct {
 
 	// CheckFunction is --check-function: the constraint of a table that Setup creates calls a function.
 	CheckFunction bool
+	// OrderedIDs is --ordered-ids: the default id of a table that Setup creates is a time-ordered UUID.
+	OrderedIDs bool
 
 	Retention      time.Duration // Run deletes delivered rows of this age; 0: never
 	AuditEvery     time.Duration // least pause between two passes of Run's audit; default 10 s; negative: no audit
@@ -63,6 +65,7 @@ type Config struct {
 	Window         int           // limit of pending events in memory; default 8192
 	WindowBytes    int           // limit of their size; default 64 MiB
 	DrainTimeout   time.Duration // for storing pending events after Run's context has ended; default 10 s
+	YieldAfter     time.Duration // without NATS, after which Run releases the slot for a standby; default 1 min; negative: never
 	ConfirmDelay   time.Duration // between storing and confirming, for NATS servers that can lose acked messages
 	NoStreaming    bool          // PostgreSQL buffers each transaction until its commit, so a large one in any table delays all events
 
@@ -117,7 +120,7 @@ func (c Config) runOptions() workflow.RunOptions {
 		Retention: c.Retention, AuditEvery: c.AuditEvery, SweepRate: c.AuditSweepRate, Version: version(),
 		Pump: pump.Config{
 			Publisher:    publisher.Config{Window: c.Window, WindowBytes: c.WindowBytes, Park: c.Park},
-			DrainTimeout: c.DrainTimeout, ConfirmDelay: c.ConfirmDelay, Streaming: !c.NoStreaming,
+			DrainTimeout: c.DrainTimeout, YieldAfter: c.YieldAfter, ConfirmDelay: c.ConfirmDelay, Streaming: !c.NoStreaming,
 		},
 	}
 }

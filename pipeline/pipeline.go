@@ -54,7 +54,7 @@ func New(c Config) (*Pipeline, error) {
 		},
 		options: c.runOptions(),
 	}
-	p.flow.NewStream, p.flow.CheckFunction = newStream, c.CheckFunction
+	p.flow.NewStream, p.flow.CheckFunction, p.flow.OrderedIDs = newStream, c.CheckFunction, c.OrderedIDs
 	p.options.Serve = p.handler.Serve
 	if err := p.flow.Validate(p.options); err != nil {
 		return nil, err
