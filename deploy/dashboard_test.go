@@ -9,22 +9,28 @@ import (
 	"github.com/prometheus/prometheus/promql/parser"
 )
 
-// The dashboard is JSON whose questions are PromQL, its panels do not overlap, and each says what it shows.
-func TestDashboard(t *testing.T) {
-	t.Parallel()
+// panel has what the tests read of a Grafana panel.
+type panel struct {
+	ID      int
+	Type    string
+	Title   string
+	GridPos struct{ X, Y, W, H int }
+	Targets []struct {
+		Expr           string
+		Instant, Range bool
+	}
+	FieldConfig struct{ Defaults colouring }
+}
+
+func readPanels(t *testing.T) []panel {
+	t.Helper()
 	text, err := os.ReadFile("grafana/relay.json")
 	if err != nil {
 		t.Fatal(err)
 	}
 	var board struct {
 		Title, UID string
-		Panels     []struct {
-			ID      int
-			Type    string
-			Title   string
-			GridPos struct{ X, Y, W, H int }
-			Targets []struct{ Expr string }
-		}
+		Panels     []panel
 	}
 	if err := json.Unmarshal(text, &board); err != nil {
 		t.Fatal(err)
@@ -32,9 +38,19 @@ func TestDashboard(t *testing.T) {
 	if board.Title == "" || board.UID == "" || len(board.Panels) == 0 {
 		t.Fatalf("%+v", board)
 	}
+	return board.Panels
+}
+
+// forAllJobs replaces Grafana's variables in a query.
+func forAllJobs(expr string) string {
+	return strings.NewReplacer("$job", ".*", "$__rate_interval", "2m").Replace(expr)
+}
+
+// The dashboard is JSON whose questions are PromQL, its panels do not overlap, and each says what it shows.
+func TestDashboard(t *testing.T) {
+	t.Parallel()
 	taken, ids, titles := map[[2]int]string{}, map[int]bool{}, map[string]bool{}
-	variables := strings.NewReplacer("$job", "relay", "$__rate_interval", "1m")
-	for _, p := range board.Panels {
+	for _, p := range readPanels(t) {
 		if ids[p.ID] || titles[p.Title] || p.Title == "" {
 			t.Errorf("panel %d %q: id or title is there twice", p.ID, p.Title)
 		}
@@ -51,7 +67,7 @@ func TestDashboard(t *testing.T) {
 			t.Errorf("panel %q asks nothing", p.Title)
 		}
 		for _, target := range p.Targets {
-			if _, err := parser.NewParser(parser.Options{}).ParseExpr(variables.Replace(target.Expr)); err != nil {
+			if _, err := parser.NewParser(parser.Options{}).ParseExpr(forAllJobs(target.Expr)); err != nil {
 				t.Errorf("panel %q: %v", p.Title, err)
 			}
 		}

@@ -20,16 +20,16 @@ import (
 	"github.com/prometheus/prometheus/util/annotations"
 )
 
-// evaluate asks for the alert once a minute, as Prometheus does, and returns what it said at the minutes at which it fired.
-func evaluate(t *testing.T, alert string, series []string, last int) map[int]string {
+// promtoolSamples is the most samples that promtool test rules lets a query hold. Users test their copies of the rules with it.
+const promtoolSamples = 10_000
+
+// prometheus returns a function that runs instant queries on the series.
+func prometheus(t *testing.T, series []string) template.QueryFunc {
 	t.Helper()
-	all := load(t, rulesFile, inboxRulesFile)
-	rule := all[slices.IndexFunc(all, func(r rulefmt.Rule) bool { return r.Alert == alert })]
-	engine := promql.NewEngine(promql.EngineOpts{MaxSamples: 1e6, Timeout: time.Minute, LookbackDelta: 5 * time.Minute})
-	defer engine.Close()
-	fired, since := map[int]string{}, map[string]int{}
+	engine := promql.NewEngine(promql.EngineOpts{MaxSamples: promtoolSamples, Timeout: time.Minute, LookbackDelta: 5 * time.Minute})
+	t.Cleanup(func() { engine.Close() })
 	stored := parse(t, series)
-	ask := func(ctx context.Context, expr string, at time.Time) (promql.Vector, error) {
+	return func(ctx context.Context, expr string, at time.Time) (promql.Vector, error) {
 		query, err := engine.NewInstantQuery(ctx, stored, nil, expr, at)
 		if err != nil {
 			return nil, err
@@ -38,7 +38,22 @@ func evaluate(t *testing.T, alert string, series []string, last int) map[int]str
 		result, err := query.Exec(ctx).Vector()
 		return slices.Clone(result), err
 	}
-	for minute := range last + 1 {
+}
+
+// evaluate asks for the alert once a minute, as Prometheus does, and returns what it said at the minutes at which it fired.
+func evaluate(t *testing.T, alert string, series []string, last int) map[int]string {
+	t.Helper()
+	return evaluateFrom(t, alert, series, 0, last)
+}
+
+// evaluateFrom is evaluate for a Prometheus that loads the rule at the first minute.
+func evaluateFrom(t *testing.T, alert string, series []string, first, last int) map[int]string {
+	t.Helper()
+	all := load(t, rulesFile, inboxRulesFile)
+	rule := all[slices.IndexFunc(all, func(r rulefmt.Rule) bool { return r.Alert == alert })]
+	fired, since := map[int]string{}, map[string]int{}
+	ask := prometheus(t, series)
+	for minute := first; minute <= last; minute++ {
 		at := start().Add(time.Duration(minute) * time.Minute)
 		result, err := ask(t.Context(), rule.Expr, at)
 		if err != nil {
@@ -52,7 +67,7 @@ func evaluate(t *testing.T, alert string, series []string, last int) map[int]str
 				now[key] = began
 			}
 			if time.Duration(minute-now[key])*time.Minute >= time.Duration(rule.For) {
-				fired[minute] = expand(t, rule, sample, at, ask)
+				fired[minute] += expand(t, rule, sample, at, ask)
 			}
 		}
 		since = now

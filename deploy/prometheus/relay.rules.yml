@@ -6,15 +6,16 @@ groups:
   - name: relay
     rules:
       - alert: RelayNoLeader
-        # A job that had relays within the hour and has no ready leader, also when no relay can be scraped any more.
+        # A job that had relays within the week and has no ready leader, also when no relay can be scraped any more: the other
+        # alerts then resolve for lack of data. The runbook says how to retire a job.
         # A leader that is not ready counts as none, so that the minute does not begin again when it yields.
         expr: |
           (
-            group by (job) (last_over_time(relay_leader[1h]))
+            group by (job) (last_over_time(relay_leader[7d]))
             unless
             group by (job) (relay_leader == 1 unless relay_ready == 0)
           )
-          or absent(last_over_time(relay_leader[1h]))
+          or absent(last_over_time(relay_leader[7d]))
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -66,7 +67,7 @@ groups:
         expr: |
           count by (job) (relay_leader) == 1
           and
-          max_over_time(count_over_time((count by (job) (relay_leader) > 1)[15m:1m])[7d:5m]) >= 15
+          max_over_time(count_over_time((count by (job) (relay_leader) > 1)[20m:5m])[7d:5m]) >= 4
         for: 10m
         labels: {severity: warning}
         annotations:
