@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -141,6 +142,7 @@ func TestKubernetes(t *testing.T) {
 		"the settings reach the pods":            c.EnvFrom[0].ConfigMapRef.Name == m.configs[0].Name,
 		"the annotation names the port":          ":"+d.Spec.Template.Annotations["prometheus.io/port"] == env["RELAY_LISTEN"],
 		"the monitor finds the port":             reflect.DeepEqual(m.monitors[0].Spec.Selector, *d.Spec.Selector) && m.monitors[0].Spec.PodMetricsEndpoints[0].Port == c.Ports[0].Name,
+		"a rollout keeps them apart":             slices.Contains(pod.TopologySpreadConstraints[0].MatchLabelKeys, appsv1.DefaultDeploymentUniqueLabelKey),
 		"two relays":                             *d.Spec.Replicas == 2,
 		"the selector finds the pods":            d.Spec.Selector.MatchLabels["app.kubernetes.io/name"] == d.Spec.Template.Labels["app.kubernetes.io/name"],
 		"the budget finds the pods":              budget.Matches(labels.Set(d.Spec.Template.Labels)) && m.budgets[0].Spec.MaxUnavailable.IntValue() == 1,

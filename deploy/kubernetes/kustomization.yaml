@@ -9,7 +9,7 @@ resources:
 images:
   - name: relay
     newName: ghcr.io/relay/relay
-    newTag: CHANGE-ME # a release's tag
+    newTag: "CHANGE-ME" # such as v1.2.3; keep the quotes, or YAML may take a commit for a number
 # Shared by the relays and the Jobs. A change rolls the Deployment.
 configMapGenerator:
   - name: relay

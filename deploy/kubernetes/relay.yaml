@@ -7,6 +7,8 @@ metadata:
   labels: {app.kubernetes.io/name: relay}
 # A relay never speaks to Kubernetes.
 automountServiceAccountToken: false
+# For a private registry. Here it also applies to the Jobs.
+# imagePullSecrets: [{name: registry}]
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -45,6 +47,8 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {app.kubernetes.io/name: relay}
+          # Counting the pods that a rollout is about to remove could put both new ones on one node.
+          matchLabelKeys: [pod-template-hash]
       containers:
         - name: relay
           image: relay:local

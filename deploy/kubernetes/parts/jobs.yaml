@@ -11,7 +11,8 @@ metadata:
     argocd.argoproj.io/hook: Sync
     argocd.argoproj.io/hook-delete-policy: BeforeHookCreation
 spec:
-  # A Job is immutable and runs once, so it has to be gone before the next kubectl apply.
+  # A Job is immutable and runs once, so it has to be gone before the next kubectl apply. One that never ends, as with a wrong
+  # image, stays: the manual's commands therefore delete it first.
   ttlSecondsAfterFinished: 30
   template:
     spec:
