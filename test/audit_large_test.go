@@ -43,7 +43,6 @@ func largeScene(t *testing.T, ddl ...string) *scene {
 // PostgreSQL's counters are the record of what was read.
 func TestAuditReadsOnlyNewRows(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
 	s := largeScene(t, `CREATE INDEX ON outbox (created_at)`)
 	rowsRead := func() int {
 		s.stop()
