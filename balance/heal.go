@@ -177,6 +177,9 @@ func (h *healer) selection(ctx context.Context) (reconcile.Selection, error) {
 		return reconcile.Selection{}, err
 	}
 	h.way = &way
+	if way.Obstacle() == "" && way.Widening() != "" { // logged before the comparison, which can then take minutes
+		h.Log.Info("the repair must compare a wide window", "from", way.From().UTC(), "reason", way.Widening())
+	}
 	return way.Selection(), nil
 }
 

@@ -2,6 +2,7 @@ package test
 
 import (
 	"fmt"
+	"os"
 	"regexp"
 	"strconv"
 	"strings"
@@ -22,6 +23,8 @@ const (
 	position = `(SELECT value FROM relay_state.slots WHERE section = 'position')`
 	hasPoint = `EXISTS (SELECT FROM relay_state.slots WHERE section = 'horizon' AND (value -> 'point' ->> 'sequence')::int >= $1)`
 	hasDuty  = `EXISTS (SELECT FROM relay_state.slots WHERE section = 'duty' AND value ->> 'since' <> '0')`
+
+	hasBackdating = `EXISTS (SELECT FROM relay_state.slots WHERE section = 'horizon' AND (value -> 'point' ->> 'backdating_ns')::bigint > 3e12)`
 )
 
 // fullScene has a server of its own, since a new slot waits for the transactions of all databases, and a swept table of old rows.
@@ -34,6 +37,23 @@ func fullScene(t *testing.T) (*scene, *sandbox.Postgres) {
 		`CREATE INDEX ON outbox (created_at)`,
 	}})
 	s.addHistory(fullRows)
+	return s, pg
+}
+
+// bloatedScene is a cheap fullScene for a test that counts no reads. Its table has that size and few rows: the rest of the file
+// is zeroed blocks, which PostgreSQL treats as empty pages. All events have the given created_at.
+func bloatedScene(t *testing.T, createdAt string) (*scene, *sandbox.Postgres) {
+	t.Helper()
+	pg := ownPostgres(t, nil)
+	s := newScene(t, harness.Config{Postgres: pg, DDL: []string{
+		`CREATE TABLE outbox (id uuid PRIMARY KEY, topic text, payload jsonb, created_at timestamptz) WITH (autovacuum_enabled = false)`,
+		`CREATE INDEX ON outbox (created_at)`,
+	}})
+	s.createdAt = createdAt
+	s.write(3)
+	s.must(os.Truncate(s.text(`current_setting('data_directory') || '/' || pg_relation_filepath('outbox')`), fullRows*rowset.BlockBytes))
+	s.run(auditOften, fastSweep)
+	s.await(hasPoint, s.written)
 	return s, pg
 }
 
@@ -91,6 +111,27 @@ func (s *scene) expectOnce(last ...int) {
 		if got := m.Header.Get("Nats-Msg-Id"); got != eventID(event) {
 			s.t.Errorf("sequence %d has %s, want event %d", m.Sequence, got, event)
 		}
+	}
+}
+
+// I13: delivery resumes after the recent rows, and the sweep sends the one that the window has missed.
+func TestShortPathSendsABackdatedRowLate(t *testing.T) {
+	t.Parallel()
+	s, _ := bloatedScene(t, "now()")
+	s.stop()
+	doctor := answer(s.World, "doctor", "--json")
+	says(t, "doctor", doctor, "would read the rows created since")
+	s.createdAt = longAgo
+	s.write(1)
+	backdated := s.written
+	s.createdAt = "now()"
+	s.loseSlot(2)
+	s.run(healing, auditOften, fastSweep)
+	s.relay.WaitLog("code=events_late events=1")
+	s.await(`NOT ` + hasDuty)
+	s.expectOnce(backdated+1, backdated+2, backdated)
+	if said := doctor + s.relay.Log(); strings.Contains(said, "backdated by") {
+		t.Errorf("no delivered event was backdated, and relay says:\n%s", said)
 	}
 }
 
@@ -207,15 +248,18 @@ func TestShortPath(t *testing.T) {
 func TestBackdatingWidensTheWindow(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	s, pg := fullScene(t)
-	s.createdAt = longAgo
-	s.deliver(1, auditOften)
-	s.await(hasPoint+` AND (`+position+` -> 'backdating') IS NOT NULL`, s.written)
-	s.await(`(SELECT (value -> 'point' ->> 'backdating_ns')::bigint > 3e12 FROM relay_state.slots WHERE section = 'horizon')`)
+	s, pg := bloatedScene(t, "now()")
+	s.createdAt = "now() - interval '30 d'"
+	s.deliver(1)
+	s.await(hasBackdating)
+	const cause = "an event was backdated by 30 d"
+	says(t, "doctor", answer(s.World, "doctor", "--json"), cause)
+	s.createdAt = "now() - interval '29 d'"
 	s.loseSlot(2)
 	s.createdAt = "NULL"
 	s.write(1)
 	s.resumesShort()
+	says(t, "the log", s.relay.Log(), cause)
 	s.expectOnce(s.written-2, s.written-1, s.written)
 
 	t.Log("a slot that stays after a crash")
@@ -233,6 +277,26 @@ func TestBackdatingWidensTheWindow(t *testing.T) {
 	s.resumesShort()
 	s.await(hasDuty)
 	s.expectOnce(s.written)
+}
+
+// An application that writes its local time into created_at backdates every event. A bound on the window would send them late.
+func TestEventsFiveHoursOldKeepTheirOrder(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s, _ := bloatedScene(t, "clock_timestamp() - interval '5 h'")
+	s.deliver(1)
+	s.await(hasBackdating)
+	s.stop()
+	for range 20 {
+		s.write(100)
+	}
+	s.loseSlot(1)
+	s.resumesShort()
+	s.deliver(10)
+	s.stop()
+	s.run(auditOften, fastSweep)
+	s.await(`NOT ` + hasDuty)
+	s.ExpectIDs(eventIDs(1, s.written))
 }
 
 // After a pause of the audit, the new rows are more than one slice.

@@ -1,8 +1,10 @@
 package healing
 
 import (
+	"math"
 	"reflect"
 	"testing"
+	"time"
 )
 
 func TestEachFactIsAnObstacleOfItsOwn(t *testing.T) {
@@ -23,5 +25,14 @@ func TestEachFactIsAnObstacleOfItsOwn(t *testing.T) {
 			t.Errorf("%s has the reason of %s: %q", field.Name, other, r.Obstacle())
 		}
 		seen[r.Obstacle()] = field.Name
+	}
+}
+
+func TestOnlyUnusualBackdatingIsNamed(t *testing.T) {
+	t.Parallel()
+	for backdating, named := range map[time.Duration]bool{0: false, 25 * time.Second: false, 2 * time.Minute: true, math.MaxInt64: true} {
+		if got := Widening(backdating); (got != "") != named {
+			t.Errorf("%s: got %q", backdating, got)
+		}
 	}
 }

@@ -77,6 +77,9 @@ func (r *Recovery) From() time.Time {
 	return p.At.Add(-p.Backdating).Add(-healing.Margin)
 }
 
+// Widening returns why the window is much wider than usual, "" if it is not. There must be no obstacle.
+func (r *Recovery) Widening() string { return healing.Widening(r.horizon.Point.Backdating) }
+
 // Selection selects the rows of one snapshot, and all messages without a receipt. The rows are those of the window unless there
 // is an obstacle, and otherwise those beyond the horizon.
 func (r Recovery) Selection() Selection {

@@ -63,8 +63,12 @@ func (s *snapshot) judgeRecovery(ctx context.Context, sweeps bool) (l finding.Li
 	case r.Obstacle() != "":
 		l.OK(about, "an automatic repair would read the whole table (%s) before it delivers: %s", human.Size(r.Bytes), r.Obstacle())
 	default:
-		l.OK(about, "an automatic repair would read the rows created since %s, and sweep the others beside delivery",
-			r.From().UTC().Format(time.RFC3339))
+		text := "an automatic repair would read the rows created since " + r.From().UTC().Format(time.RFC3339) +
+			", and sweep the others beside delivery"
+		if cause := r.Widening(); cause != "" {
+			text += "; that window is wide because " + cause
+		}
+		l.OK(about, "%s", text)
 	}
 	return l
 }
