@@ -46,7 +46,7 @@ func TestAuditReadsOnlyNewRows(t *testing.T) {
 	s := largeScene(t, `CREATE INDEX ON outbox (created_at)`)
 	rowsRead := func() int {
 		s.stop()
-		s.await(`NOT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid())`)
+		s.awaitStatistics()
 		n, err := strconv.Atoi(s.text(`SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_user_tables WHERE relname = 'outbox'`))
 		s.must(err)
 		return n

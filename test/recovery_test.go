@@ -76,7 +76,7 @@ func (s *scene) addHistory(rows int) {
 func (s *scene) blocksRead() int {
 	s.t.Helper()
 	s.stop()
-	s.await(`NOT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type IN ('client backend', 'walsender') AND pid <> pg_backend_pid())`)
+	s.awaitStatistics()
 	n, err := strconv.Atoi(s.text(`SELECT sum(heap_blks_read + heap_blks_hit + idx_blks_read + idx_blks_hit)
 		FROM pg_statio_user_tables WHERE relname IN ('outbox', 'ledger')`))
 	s.must(err)
