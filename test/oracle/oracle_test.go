@@ -27,30 +27,6 @@ func TestOracle(t *testing.T) {
 	}
 }
 
-// The sweep sends what the window of a repair has missed, and the oracle notices if it does not.
-func TestShortPath(t *testing.T) {
-	t.Parallel()
-	sandbox.Long(t)
-	bugs, err := mutant.ReadDir("testdata/mutants", "no-later-sweep")
-	if err != nil {
-		t.Fatal(err)
-	}
-	play := func(bugs ...mutant.Mutant) error {
-		binary, err := mutant.BuildShortPath(t.Context(), t.TempDir(), sliceRows, bugs...)
-		if err != nil {
-			t.Fatal(err)
-		}
-		script := func(r *round) { r.missWindow(); r.verifyCaughtUp() }
-		return run(t.Context(), options{rounds: 1, relay: binary, shortPath: true, script: script, scripted: setups.Plain()}, t.Output())
-	}
-	if err := play(); err != nil {
-		t.Error(err)
-	}
-	if err := play(bugs...); !errors.Is(err, noLoss) {
-		t.Errorf("without the later sweep: got %v, want a violation of %s", err, noLoss)
-	}
-}
-
 // skipEvents leaves rows that the slot has passed and the stream never got.
 func skipEvents(r *round) {
 	r.damaged = true

@@ -49,11 +49,7 @@ func (r *round) missWindow() {
 	r.stop()
 	r.startAuditing(oftenAudit)
 	if ordinary {
-		r.await("the audit has stored its point", func() bool {
-			next := column[uint64](r, "SELECT pg_snapshot_xmax(pg_current_snapshot())::text::bigint")[0]
-			h := get(reconcile.LoadHorizon(r.ctx, r.conn, "outbox_relay", next))
-			return h != nil && h.Point != nil
-		})
+		r.awaitPoint()
 	}
 	r.damaged = true
 	first := len(r.events)
@@ -71,6 +67,15 @@ func (r *round) missWindow() {
 	if ordinary {
 		r.checkSentUnattended(first)
 	}
+}
+
+// awaitPoint waits until a repair could take the short path.
+func (r *round) awaitPoint() {
+	r.await("the audit has stored its point", func() bool {
+		next := column[uint64](r, "SELECT pg_snapshot_xmax(pg_current_snapshot())::text::bigint")[0]
+		h := get(reconcile.LoadHorizon(r.ctx, r.conn, "outbox_relay", next))
+		return h != nil && h.Point != nil
+	})
 }
 
 // writeBackdated commits a long transaction, whose created_at is two hours old if the table allows that.
