@@ -15,7 +15,7 @@ import (
 type sweepReport struct {
 	BeganAt   time.Time `json:"began_at"`
 	Rows      uint64    `json:"rows"`       // compared so far, newest first
-	Percent   int       `json:"percent"`    // an estimate, by blocks
+	Percent   int       `json:"percent"`    // an estimate, by PostgreSQL's statistics
 	SendsLate bool      `json:"sends_late"` // it follows an automatic repair, and sends the rows that were never stored
 }
 
