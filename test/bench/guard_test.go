@@ -16,6 +16,9 @@ import (
 // bench is built anew: the race detector of this test would be most of what is measured.
 func TestGuard(t *testing.T) {
 	sandbox.Long(t)
+	if _, err := sandbox.UsageOf(os.Getpid()); errors.Is(err, errors.ErrUnsupported) {
+		t.Skip(err)
+	}
 	var tables struct {
 		Setup, Backlog table
 		Drain          figure
