@@ -1,4 +1,5 @@
-# CI runs four fixed seeds of test/oracle. This runs 40 new ones each night, which cover every pair of set-up values.
+# CI runs a few fixed seeds of test/oracle. This runs new ones each night: 40 cover every pair of set-up values. With --short-path,
+# relay treats every table as a large one, as it does in production.
 name: oracle
 
 on:
@@ -13,12 +14,16 @@ jobs:
   rounds:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        flags: [--rounds 40, --short-path --seconds 1200]
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with:
           go-version: 1.26.8
-      - run: go run ./test/oracle --rounds 40 --parallel 2 2>&1 | tee "$RUNNER_TEMP/oracle.log"
+      - run: go run ./test/oracle ${{ matrix.flags }} --parallel 2 2>&1 | tee "$RUNNER_TEMP/oracle.log"
         shell: bash # with pipefail
       - name: How to repeat a failure
         if: failure()
@@ -30,3 +35,13 @@ jobs:
             sed -n -e 's/^PostgreSQL [0-9]*$/# with &/p' -e 's/^repeat: //p' "$RUNNER_TEMP/oracle.log"
             echo '```'
           } | tee -a "$GITHUB_STEP_SUMMARY"
+
+  promotions:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+      - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
+        with:
+          go-version: 1.26.8
+      - run: go run ./test/failover --promotions 40 --short-path
