@@ -2,6 +2,7 @@ package setup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -69,4 +70,21 @@ func Update(ctx context.Context, conn *pgx.Conn, of slot.Config, change func(*St
 		r.Value.Setup = r.Value.With(nil) // spells out the default table
 		return nil
 	})
+}
+
+// StoreStart records that a relay leads on a server that has restarted, in two round trips. It changes nothing else, and never
+// creates a set-up.
+func StoreStart(ctx context.Context, conn *pgx.Conn, slot string, now history.Led) error {
+	unchanged := errors.New("no earlier start is stored")
+	err := section().Update(ctx, conn, slot, func(r *state.Record[Stored]) error {
+		if !r.Value.Led.Restarted(now) {
+			return unchanged
+		}
+		r.Value.Led.Started = now.Started
+		return nil
+	})
+	if errors.Is(err, unchanged) {
+		return nil
+	}
+	return err
 }

@@ -37,6 +37,7 @@ type follower struct {
 	unreadable bool           // at the last inspection
 	lossJudged bool           // the settings may replace a set-up that is lost
 	failed     error          // of the last attempt to store
+	start      serverStart
 }
 
 // inspected is for pump.Config.Inspected.
@@ -61,7 +62,7 @@ func (f *follower) inspected(ctx context.Context, conn *pgx.Conn, catalog slot.S
 		unfit = errSetupLost
 	}
 	if unfit == nil {
-		if unfit, err = f.judgeSnapshot(ctx, f.known.Led, catalog); err != nil {
+		if unfit, err = f.judgeSnapshot(ctx, f.start.lastLed(f.known.Led, f.led), catalog); err != nil {
 			return err
 		}
 	}
@@ -76,6 +77,7 @@ func (f *follower) inspected(ctx context.Context, conn *pgx.Conn, catalog slot.S
 			f.save(ctx)
 		}
 	}
+	f.storeStart(ctx, conn, catalog)
 	return nil
 }
 
@@ -149,7 +151,13 @@ func (f *follower) wantsFailover() bool {
 func (f *follower) leading(ctx context.Context) (timeline string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if !f.start.deadline.IsZero() {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, f.start.deadline)
+		defer cancel()
+	}
 	f.save(ctx)
+	f.start.leads(f.known.Led, f.led)
 	return f.led.Timeline
 }
 

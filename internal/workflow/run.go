@@ -12,6 +12,7 @@ import (
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/evidence/audit"
+	"github.com/relay/relay/internal/evidence/history"
 	"github.com/relay/relay/internal/evidence/reconcile"
 	"github.com/relay/relay/internal/health/monitor"
 	"github.com/relay/relay/internal/servers"
@@ -19,6 +20,7 @@ import (
 	"github.com/relay/relay/internal/text/quote"
 	"github.com/relay/relay/publisher"
 	"github.com/relay/relay/pump"
+	"github.com/relay/relay/replication"
 	"github.com/relay/relay/slot"
 )
 
@@ -62,7 +64,9 @@ func (p Pipeline) Run(ctx context.Context, o RunOptions) error {
 		return func() {} // probes are answered between two relays, too
 	}
 	options := setup.Leader{ConfirmDelay: o.Pump.ConfirmDelay, RepairLostSlot: p.RepairLostSlot, NoSweep: !o.sweeps()}
-	for f := (&follower{Pipeline: p, known: p.Stored, options: options}); ; {
+	start := serverStart{patience: cmp.Or(o.Pump.SessionTimeout, replication.DefaultTimeout) / 3, unstored: make(chan history.Led, 1)}
+	defer p.retryStarts(ctx, start.unstored)()
+	for f := (&follower{Pipeline: p, known: p.Stored, options: options, start: start}); ; {
 		running, stop := context.WithCancelCause(ctx)
 		f.stop = stop
 		err := f.relay(running, o, f)

@@ -47,12 +47,14 @@ type Led struct {
 	Started  time.Time `json:"started"` // of the server
 }
 
-// Moved reports whether the database has been started under another address since, and no relay has led there yet. The original
-// keeps its address, and so is never in doubt.
-func (last Led) Moved(now Led) bool {
+// Restarted reports whether the database, or a copy of it, has been started since, and no relay has led there yet.
+func (last Led) Restarted(now Led) bool {
 	known := last.Hosts != "" && last.Timeline == now.Timeline // a promoted standby was started long before it took over
-	return known && last.Hosts != now.Hosts && !last.Started.Equal(now.Started)
+	return known && !last.Started.Equal(now.Started)
 }
+
+// Moved is Restarted under another address. The original keeps its address, and so is never in doubt.
+func (last Led) Moved(now Led) bool { return last.Restarted(now) && last.Hosts != now.Hosts }
 
 // MayBeSnapshot reports whether the caller must collect Delivered before a relay reads the slot.
 //

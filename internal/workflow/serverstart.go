@@ -1,0 +1,116 @@
+package workflow
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/evidence/history"
+	"github.com/relay/relay/internal/postgres/state"
+	"github.com/relay/relay/internal/setup"
+	"github.com/relay/relay/slot"
+)
+
+// A restarted server that has delivered events looks like a disk snapshot, to a relay with other hosts in its URL, until its
+// start is stored; see judgeSnapshot. A new leader stores it with the set-up, but that needs a login, for which a slow link leaves
+// no time. So the inspection that follows the taking of the slot stores the start on its own connection, and if that fails
+// too, a task retries while the leader delivers.
+const (
+	firstStartPause = 100 * time.Millisecond
+	maxStartPause   = 5 * time.Second
+)
+
+// serverStart is what a follower needs for that. The follower's mutex guards the times.
+type serverStart struct {
+	patience time.Duration    // how long a new leader waits for its writes, in all
+	unstored chan history.Led // for the task; holds the newest
+
+	cleared  time.Time // the start of the server whose idle slot has passed the last inspection; else zero
+	led      time.Time // the start of the server on which this process has last led
+	deadline time.Time // of patience; zero unless the last inspection has tried to store the start
+}
+
+// lastLed corrects the stored record by what this process knows.
+func (s *serverStart) lastLed(stored, now history.Led) history.Led {
+	if s.led.Equal(now.Started) {
+		stored.Started = s.led
+	}
+	return stored
+}
+
+// storeStart follows each inspection that has passed. It stores the start if the slot was taken since the previous one.
+func (f *follower) storeStart(ctx context.Context, conn *pgx.Conn, catalog slot.State) {
+	s := &f.start
+	active := catalog.Slot != nil && catalog.Slot.Active
+	justTaken := active && s.cleared.Equal(f.led.Started)
+	s.cleared, s.deadline = time.Time{}, time.Time{}
+	if !active {
+		s.cleared = f.led.Started
+	}
+	if !justTaken || f.unreadable || !f.known.Led.Restarted(f.led) {
+		return
+	}
+	s.deadline = time.Now().Add(s.patience)
+	ctx, cancel := context.WithDeadline(ctx, s.deadline)
+	defer cancel()
+	if err := setup.StoreStart(ctx, conn, f.Slot.Slot, f.led); err != nil {
+		f.Log.Debug("the server's start could not be stored, trying again", "err", err)
+		return
+	}
+	f.known.Led.Started = f.led.Started
+}
+
+// leads notes that this process leads on a server, and has the task store its start unless that is done. Only the holder of the
+// mutex sends, so the send cannot block.
+func (s *serverStart) leads(stored, now history.Led) {
+	s.led, s.deadline = now.Started, time.Time{}
+	if !stored.Restarted(now) {
+		return
+	}
+	select {
+	case <-s.unstored:
+	default:
+	}
+	s.unstored <- now
+}
+
+// retryStarts runs the task. It outlasts the session, because the events that were delivered in it stay in the stream.
+func (p Pipeline) retryStarts(ctx context.Context, unstored <-chan history.Led) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var task sync.WaitGroup
+	task.Go(func() {
+		var led history.Led
+		var again <-chan time.Time
+		for pause := firstStartPause; ; {
+			select {
+			case <-ctx.Done():
+				return
+			case led = <-unstored:
+				pause = firstStartPause
+			case <-again:
+			}
+			if err := p.storeStartOf(ctx, led); err != nil && !errors.Is(err, state.ErrUnavailable) {
+				p.Log.Debug("the server's start could not be stored, trying again", "err", err, "backoff", pause)
+				again, pause = time.After(pause), min(2*pause, maxStartPause)
+			}
+		}
+	})
+	return func() {
+		cancel()
+		task.Wait()
+	}
+}
+
+// storeStartOf does nothing if the server has restarted again, or another one has replaced it.
+func (p Pipeline) storeStartOf(ctx context.Context, led history.Led) error {
+	return p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		catalog, err := slot.Inspect(ctx, conn, p.Slot)
+		if err != nil || !catalog.Started.Equal(led.Started) {
+			return err
+		}
+		return setup.StoreStart(ctx, conn, p.Slot.Slot, led)
+	})
+}
