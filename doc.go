@@ -11,7 +11,9 @@
 //
 // [github.com/relay/relay/inbox] consumes events, and applies each one once to the consumer's database:
 //
-//	err := inbox.Serve(ctx, inbox.Service{Name: "shipping", DatabaseURL: databaseURL, NATSURL: natsURL, Handle: ship})
+//	err := inbox.Serve(ctx, inbox.Service{
+//		Name: "shipping", DatabaseURL: databaseURL, NATSURL: natsURL, Handlers: inbox.Handlers{"outbox.order.created": ship},
+//	})
 //
 // [github.com/relay/relay/pipeline] runs relay inside a service, with a method for each command:
 //

@@ -3,13 +3,13 @@
 //
 // [Serve] is a whole consumer:
 //
+//	ship := func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
+//		_, err := tx.Exec(ctx, "INSERT INTO shipments (details) VALUES ($1)", m.Data)
+//		return err
+//	}
 //	err := inbox.Serve(ctx, inbox.Service{
-//		Name: "shipping", Subjects: []string{"outbox.order.placed"},
-//		DatabaseURL: databaseURL, NATSURL: natsURL,
-//		Handle: func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
-//			_, err := tx.Exec(ctx, "INSERT INTO shipments (details) VALUES ($1)", m.Data)
-//			return err
-//		},
+//		Name: "shipping", DatabaseURL: databaseURL, NATSURL: natsURL,
+//		Handlers: inbox.Handlers{"outbox.order.placed": ship},
 //	})
 //
 // [Run] is that consumer on connections of your own. [Once] is their core, for a loop of your own: it writes the event's id into
@@ -51,6 +51,7 @@
 // database accepts others, for example after a handler's own deadline. An event is dead after 20 failures, which take ten
 // minutes, or at once if the handler's error wraps [ErrPermanent]. While the database is unreachable or read-only the runner
 // waits, and nothing counts. A message without a Nats-Msg-Id is dead at once: nothing tells its second delivery from its first.
+// [Handlers] has the rules for an event without a handler.
 //
 // An event whose handler ends the process is dead after five processes. From its third delivery on it is noted in inbox_dead
 // before it is handled. Events that were in work when a process ended are then handled alone, while all others wait

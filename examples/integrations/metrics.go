@@ -12,7 +12,7 @@ import (
 )
 
 // Metrics registers the metrics of a consumer, and returns its inbox.Config.Observe. deploy/prometheus/inbox.rules.yml has
-// the alerts.
+// the alerts. inbox.Serve keeps its pool to itself, so open a second one for db.
 func Metrics(registry prometheus.Registerer, db *pgxpool.Pool, consumer string) func(inbox.Message, inbox.Outcome) {
 	labels := prometheus.Labels{"consumer": consumer}
 	attempts := prometheus.NewCounterVec(prometheus.CounterOpts{

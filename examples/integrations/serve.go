@@ -2,14 +2,40 @@ package integrations
 
 import (
 	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go"
 
 	"github.com/relay/relay/inbox"
+	"github.com/relay/relay/outbox"
 )
 
-// Serve ships orders until ctx ends. [Consume] does the same on connections of your own.
+// Serve ships orders until ctx ends. [Consume] shows a consumer on connections of your own.
 func Serve(ctx context.Context, databaseURL, natsURL string) error {
 	return inbox.Serve(ctx, inbox.Service{
-		Name: "shipping", Subjects: []string{"outbox.order.placed"},
-		DatabaseURL: databaseURL, NATSURL: natsURL, Handle: Ship,
+		Name: "shipping", DatabaseURL: databaseURL, NATSURL: natsURL,
+		Handlers: inbox.Handlers{"outbox.order.placed": Ship, "outbox.order.cancelled": Cancel},
+		Config:   inbox.Config{Timeout: 30 * time.Second},
 	})
+}
+
+// Cancel takes a shipment back, and writes a follow-up event, which commits together with the effect.
+func Cancel(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
+	if _, err := tx.Exec(ctx, `DELETE FROM shipments WHERE order_id = $1`, m.AggregateID); err != nil {
+		return err
+	}
+	_, err := outbox.Insert(ctx, tx, outbox.Draft{Topic: "shipment.cancelled", Payload: m.Data})
+	return err
+}
+
+// Secure prepares a service for a NATS server with a private CA and passwords.
+func Secure(service *inbox.Service, caFile, password string) {
+	service.NATSOptions = []nats.Option{nats.RootCAs(caFile), nats.UserInfo("shipping", password)}
+}
+
+// ServePartitions is one replica of a service whose replicas share the partitions.
+func ServePartitions(ctx context.Context, service inbox.Service) error {
+	service.Handlers = inbox.Handlers{"outbox.{partition:16}.order.placed": Ship}
+	return inbox.Serve(ctx, service)
 }

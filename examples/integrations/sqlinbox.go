@@ -94,7 +94,7 @@ func ConsumeWithGORM(ctx context.Context, natsURL string, db *gorm.DB) error {
 		return session.Create(&Shipment{OrderID: m.AggregateID}).Error
 	}
 	return inbox.Serve(ctx, inbox.Service{
-		Name: "shipping", Subjects: []string{"outbox.order.placed"},
-		NATSURL: natsURL, Handle: ship, Config: inbox.Config{DB: SQLInbox{pool}},
+		Name: "shipping", Handlers: inbox.Handlers{"outbox.order.placed": ship},
+		NATSURL: natsURL, Config: inbox.Config{DB: SQLInbox{pool}},
 	})
 }

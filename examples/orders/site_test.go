@@ -139,8 +139,8 @@ func (s *site) startConsumers() {
 	t.Cleanup(serving.Wait)
 	serving.Go(func() {
 		err := inbox.Serve(t.Context(), inbox.Service{
-			Name: manualsConsumer, Subjects: []string{"outbox.order.placed"},
-			DatabaseURL: s.url("shipping"), NATSURL: s.cluster.URL(), Handle: shipOrder,
+			Name: manualsConsumer, Handlers: inbox.Handlers{"outbox.order.placed": shipOrder},
+			DatabaseURL: s.url("shipping"), NATSURL: s.cluster.URL(),
 		})
 		if err != nil {
 			t.Error(err)

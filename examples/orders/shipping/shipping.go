@@ -35,8 +35,10 @@ const Tables = `CREATE TABLE IF NOT EXISTS shipments (
 // Serve ships orders until ctx ends. It handles several orders at the same time, but the events of one order one after the other.
 func Serve(ctx context.Context, databaseURL, natsURL, stream string) error {
 	return inbox.Serve(ctx, inbox.Service{
-		Name: Name, DatabaseURL: databaseURL, NATSURL: natsURL, Stream: stream, Handle: handle,
-		Config: inbox.Config{RefuseGaps: true}, // do not handle an event while an earlier event of the same order is missing
+		Name: Name, DatabaseURL: databaseURL, NATSURL: natsURL, Stream: stream,
+		// The first token is that of relay's --subject, "outbox" by default.
+		Handlers: inbox.Handlers{"*." + order.Placed: ship, "*." + order.Cancelled: cancel},
+		Config:   inbox.Config{RefuseGaps: true}, // do not handle an event while an earlier event of the same order is missing
 	})
 }
 
@@ -49,20 +51,40 @@ func Consume(ctx context.Context, db inbox.DB, consumer jetstream.Consumer) erro
 // because a newer version may start soon, and finally keeps it in inbox_dead.
 var errUnknown = errors.New("unknown kind of event")
 
-// handle applies an event, in the transaction that marks the event as processed.
+// handle chooses the handler for inbox.Run, which takes only one.
 func handle(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
-	var o order.Order
-	if err := json.Unmarshal(m.Data, &o); err != nil {
-		return fmt.Errorf("read the order: %w: %w", err, inbox.ErrPermanent)
-	}
 	switch {
 	case strings.HasSuffix(m.Subject, order.Placed):
-		_, err := tx.Exec(ctx, `INSERT INTO shipments (consumer, order_id, customer, cents) VALUES ($1, $2, $3, $4)`,
-			Name, o.ID.String(), o.Customer, o.Cents)
-		return err
+		return ship(ctx, tx, m)
 	case strings.HasSuffix(m.Subject, order.Cancelled):
-		_, err := tx.Exec(ctx, `DELETE FROM shipments WHERE consumer = $1 AND order_id = $2`, Name, o.ID.String())
-		return err
+		return cancel(ctx, tx, m)
 	}
 	return fmt.Errorf("subject %s: %w", m.Subject, errUnknown)
+}
+
+// ship records a shipment, in the transaction that marks the event as processed.
+func ship(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
+	o, err := orderOf(m)
+	if err != nil {
+		return err
+	}
+	_, err = tx.Exec(ctx, `INSERT INTO shipments (consumer, order_id, customer, cents) VALUES ($1, $2, $3, $4)`,
+		Name, o.ID.String(), o.Customer, o.Cents)
+	return err
+}
+
+func cancel(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
+	o, err := orderOf(m)
+	if err != nil {
+		return err
+	}
+	_, err = tx.Exec(ctx, `DELETE FROM shipments WHERE consumer = $1 AND order_id = $2`, Name, o.ID.String())
+	return err
+}
+
+func orderOf(m inbox.Message) (o order.Order, err error) {
+	if err := json.Unmarshal(m.Data, &o); err != nil {
+		return o, fmt.Errorf("read the order: %w: %w", err, inbox.ErrPermanent)
+	}
+	return o, nil
 }
