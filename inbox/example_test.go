@@ -62,7 +62,7 @@ func ExampleRun() {
 	fmt.Println(err)
 }
 
-// List the events that a consumer has given up, and retry them when the cause is mended.
+// Retry the events that a consumer has given up, with a corrected handler. This one also accepts an order's id as a string.
 func ExampleRetry() {
 	ctx := context.Background()
 	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
@@ -70,26 +70,58 @@ func ExampleRetry() {
 		panic(err)
 	}
 	defer pool.Close()
+	ship := func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
+		var order struct{ ID json.Number }
+		if err := json.Unmarshal(m.Data, &order); err != nil {
+			return err
+		}
+		_, err := tx.Exec(ctx, `INSERT INTO shipments (order_id) VALUES ($1)`, order.ID.String())
+		return err
+	}
 
 	dead, err := inbox.Dead(ctx, pool, "shipping", 100)
-	for _, d := range dead {
-		fmt.Println(d.ID, d.Subject, d.Reason)
-		err = errors.Join(err, inbox.Retry(ctx, pool, "shipping", d.ID, func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
-			_, err := tx.Exec(ctx, `INSERT INTO shipments (order_id) VALUES (-1)`)
-			return err
-		}))
+	if err != nil {
+		panic(err)
 	}
-	fmt.Println(err)
+	for _, d := range dead {
+		if err := inbox.Retry(ctx, pool, "shipping", d.ID, ship); err != nil {
+			fmt.Println("it stays dead:", err)
+		}
+	}
 }
 
 // To be run each night. The stream keeps its messages for a week, and the outbox its rows for three days, in which they
 // could be sent again. So an event that was processed eleven days ago cannot be delivered again.
 func ExamplePrune() {
 	ctx := context.Background()
-	prune := func(pool *pgxpool.Pool, stream jetstream.Stream, consumer jetstream.Consumer) (int64, error) {
-		return inbox.Prune(ctx, inbox.PruneConfig{
-			DB: pool, Name: "shipping", Stream: stream, Consumer: consumer, OlderThan: 11 * 24 * time.Hour,
-		})
+	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
+	if err != nil {
+		panic(err)
 	}
-	_ = prune
+	defer pool.Close()
+	nc, err := nats.Connect(os.Getenv("NATS_URL"))
+	if err != nil {
+		panic(err)
+	}
+	defer nc.Close()
+	js, err := jetstream.New(nc)
+	if err != nil {
+		panic(err)
+	}
+	stream, err := js.Stream(ctx, "OUTBOX")
+	if err != nil {
+		panic(err)
+	}
+	consumer, err := stream.Consumer(ctx, "shipping")
+	if err != nil {
+		panic(err)
+	}
+
+	deleted, err := inbox.Prune(ctx, inbox.PruneConfig{
+		DB: pool, Name: "shipping", Stream: stream, Consumer: consumer, OlderThan: 11 * 24 * time.Hour,
+	})
+	if err != nil {
+		panic(err)
+	}
+	fmt.Println("deleted the ids of", deleted, "events")
 }

@@ -40,10 +40,11 @@ func TestExamples(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OUTBOX", Subjects: []string{"outbox.>"}}); err != nil {
+	stream := jetstream.StreamConfig{Name: "OUTBOX", Subjects: []string{"outbox.>"}, MaxAge: 7 * 24 * time.Hour}
+	if _, err := js.CreateStream(t.Context(), stream); err != nil {
 		t.Fatal(err)
 	}
-	for i, payload := range []string{`{"id": 1}`, `{"id": 2}`, `no order`} {
+	for i, payload := range []string{`{"id": 1}`, `{"id": 2}`, `{"id": "3"}`} {
 		if _, err := js.Publish(t.Context(), "outbox.order.placed", []byte(payload), jetstream.WithMsgID(fmt.Sprint(i))); err != nil {
 			t.Fatal(err)
 		}
@@ -80,6 +81,13 @@ func TestExamples(t *testing.T) {
 		t.Errorf("the example warns:\n%s", &logged)
 	}
 	ExampleRetry()
-	expect("shipments", 3)
+	expect("shipments WHERE order_id = 3", 1)
 	expect("inbox_dead", 0)
+
+	const age = `UPDATE processed_events SET processed_at = now() - make_interval(days => 8 + 2 * event_id::int) WHERE consumer = 'shipping'`
+	if _, err := conn.Exec(t.Context(), age); err != nil {
+		t.Fatal(err)
+	}
+	ExamplePrune()
+	expect("processed_events WHERE consumer = 'shipping'", 2) // those of 8 and 10 days
 }
