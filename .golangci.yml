@@ -55,6 +55,7 @@ linters:
         leaves:
           files: ["!$test", "${config-path}/{checkpoint,docs,finding,outbox,internal/sandbox}/**"]
           list-mode: lax
+          allow: [github.com/relay/relay/internal/text/runbook$] # for the section of a code
           deny:
             - {pkg: github.com/relay/relay/, desc: this package imports no other of ours}
 
@@ -68,7 +69,7 @@ linters:
         postgres:
           files: ["!$test", "${config-path}/{finding,outbox,replication,slot,internal/postgres,internal/text}/**"]
           list-mode: lax
-          allow: [github.com/relay/relay/finding$, github.com/relay/relay/internal/postgres/, github.com/relay/relay/internal/text/, github.com/relay/relay/outbox$]
+          allow: [github.com/relay/relay/docs$, github.com/relay/relay/finding$, github.com/relay/relay/internal/postgres/, github.com/relay/relay/internal/text/, github.com/relay/relay/outbox$]
           deny:
             - {pkg: github.com/relay/relay/, desc: the basics and the packages of PostgreSQL import only the basics}
             - {pkg: github.com/nats-io/, desc: the basics and the packages of PostgreSQL do not know NATS}

@@ -39,6 +39,8 @@ func Section(anchor string) string {
 }
 
 // Meaning returns what the tables of the runbook say about a code, "" if they do not have it.
+//
+// Deprecated: relay explain prints a code's row together with its section.
 func Meaning(code string) string {
 	for line := range strings.Lines(Runbook) {
 		cells := strings.Split(strings.Trim(strings.TrimSpace(line), "|"), " | ")

@@ -1,5 +1,7 @@
 package finding
 
+import "github.com/relay/relay/internal/text/runbook"
+
 // Code names a fault. Status, doctor, the log, the page, metrics and the runbook use only the codes of this file.
 type Code string
 
@@ -209,68 +211,4 @@ const (
 )
 
 // Section returns the section of the runbook for a code in the log.
-func (c Code) Section() string {
-	switch c {
-	case Refused, NoResponders, Sequence, OtherStream, Answer, Timeout, Connection, Permission, Gap,
-		NATSUnreachable, NATSPermission, JetStreamOff, StreamMissing, StreamNoLeader, StreamUnknown:
-		return "stalled"
-	case SessionEnded, ProcessStopped:
-		return "sessions-end"
-	case PostgresUnreachable, StandbyNotReady:
-		return "standby-not-ready"
-	case SecondPrimary:
-		return "second-primary"
-	case StreamReplicaBehind:
-		return "replica-behind"
-	case LoginRefused:
-		return "login-refused"
-	case StandbySlotsBlocking:
-		return "held-back"
-	case NoProgress:
-		return "lag"
-	case SynchronousStandby:
-		return "synchronous-standby"
-	case Halted:
-		return "the-relay-does-not-run"
-	case SlotMissing, SlotLost, SlotStale, SlotRepaired, EventsLate, RepairRefused, RepairFailed, SlotGap, EventsMayBeLost:
-		return "the-slot-is-lost"
-	case SlotDanger, SlotUnreserved:
-		return "slot-danger"
-	case SlotCatalogOld:
-		return "catalogue-held"
-	case SlotUnreadable, TableUnlisted, ChildNotPublished:
-		return "table-or-publication"
-	case EventsLeft, ConfirmationLost:
-		return "exit-0"
-	case SecondSignal:
-		return "exit-1"
-	case StateUnavailable:
-		return "state-unavailable"
-	case SettingUnknown, SettingAmbiguous, SetupConflict:
-		return "exit-2"
-	case StreamRegressed, StreamRemade:
-		return "stream-regressed"
-	case StreamForeign, EventsKnown:
-		return "foreign-writer"
-	case ReadBackDeferred, BatchesRefused:
-		return "one-event-at-a-time"
-	case StoredAgain:
-		return "stored-again"
-	case OrderBroken:
-		return "order-broken"
-	case ConsumerStuck:
-		return "consumer-stuck"
-	case ConsumerExpired:
-		return "consumer-expired"
-	case EventLeftOut, EventsParked, PoisonWaits:
-		return "poison"
-	case RetentionFailed, RowsBeforeSlot, PartitionsEnd, PartitionOwner:
-		return "retention"
-	case EventsMissing, EventsUnknown, EventsRolledBack, AuditUnavailable, AuditStale, AuditNoIndex:
-		return "events-missing"
-	case PortTaken:
-		return "no-health-and-no-metrics"
-	default:
-		return "codes"
-	}
-}
+func (c Code) Section() string { return runbook.SectionOf(string(c)) }

@@ -5,7 +5,7 @@
 // The package that knows the cause makes the finding: slot and stream judge the state of their servers, without asking
 // again. Status, doctor and the page add those that need both servers, or the running relay.
 //
-// A new finding needs a line in codes.go, and the function that makes it.
+// A new finding needs a line in codes.go, a row in docs/runbook.md, and the function that makes it.
 package finding
 
 import (

@@ -1,53 +1,43 @@
 package app
 
 import (
-	"regexp"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/relay/relay/docs"
-	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/text/runbook"
 )
 
-// explainCommand prints the runbook's section about a code, or the one with that name. It takes the code as its argument, unlike the other commands.
+// explainCommand prints an entry of the runbook. It takes the name as its argument, unlike the other commands.
 func (a *app) explainCommand() *cli.Command {
-	return a.node("explain", "print the runbook entry for a CODE from the log or relay status",
+	return a.node("explain", "print the runbook entry for a CODE from the log or relay status, an alert, or a section's title",
 		a.flags(nil, 0), func(c *cli.Context) error {
 			if len(a.shared.help.given) > 0 {
 				printHelp(a.stdout, c.Command)
 				return nil
 			}
-			code := c.Args().First()
-			meaning := docs.Meaning(code)
-			section := docs.Section(code)
-			if c.Args().Len() != 1 || meaning == "" && section == "" {
-				return unknownCode(code)
+			name := strings.Join(c.Args().Slice(), " ") // a title needs no quotes
+			entry, found := runbook.Lookup(name)
+			if !found {
+				return unknownCode(name)
 			}
-			if meaning == "" {
-				return a.print(section + "\n")
+			lines := []string{entry.Text}
+			if len(entry.See) > 0 {
+				lines = append(lines, "")
 			}
-			text := docs.Section(finding.Code(code).Section()) + "\n"
-			if !strings.HasPrefix(meaning, "*") { // more than the name of the section
-				text = code + ": " + meaning + "\n\n" + text
+			for _, section := range entry.See {
+				lines = append(lines, seeRunbook(section))
 			}
-			if finding.Code(code).Section() == "codes" { // the whole table
-				text = code + ": " + meaning + "\n"
-			}
-			return a.print(text)
+			return a.print(strings.Join(lines, "\n") + "\n")
 		})
 }
 
 func unknownCode(code string) error {
-	var all []string
-	for _, found := range regexp.MustCompile("`([a-z_]+)`").FindAllStringSubmatch(docs.Section("codes"), -1) {
-		all = append(all, found[1])
-	}
 	wrong := complaint{
-		key: "code", value: code, text: "want one code, as the log and relay status --json have it",
+		key: "code", value: code, text: "want one code, as the log and relay status --json have it, an alert, or a section's title",
 		try: "relay explain slot_danger",
 	}
-	if near := nearest(code, all); code != "" && near != "" {
+	if near := nearest(code, runbook.Names()); code != "" && near != "" {
 		wrong.try = "relay explain " + near
 	}
 	return usage([]complaint{wrong})

@@ -81,7 +81,7 @@ var examples = map[string][]string{ //nolint:gochecknoglobals // constant
 	"relay tail":    {"relay tail --since 10m --body"},
 	"relay trace":   {"relay trace " + exampleID},
 	"relay verify":  {"relay verify --since 24h"},
-	"relay explain": {"relay explain slot_missing"},
+	"relay explain": {"relay explain slot_missing", "relay explain RelayNoLeader"},
 	"relay repair":  {"# Read the plan, then carry it out:", "relay repair --dry-run", "relay repair"},
 	"relay accept":  {`relay accept --only "topic = 'order.test'"`},
 	"relay version": {"relay version --json"},

@@ -17,10 +17,12 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/relay/relay/docs"
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/health/monitor"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/internal/text/runbook"
 	"github.com/relay/relay/internal/workflow"
 	"github.com/relay/relay/outbox"
 )
@@ -181,6 +183,13 @@ func TestExplain(t *testing.T) {
 			t.Errorf("%s: %+v", code, got)
 		}
 	}
+	for code, want := range map[string]string{
+		"leader_not_ready": "### Stalled", "table_not_published": "## Table or publication", "slot_gap": "slot_gap: Events may be missing",
+	} {
+		if got := relay(t, nil, "explain "+code); !strings.Contains(got.stdout, want) {
+			t.Errorf("%s: %+v", code, got)
+		}
+	}
 	if got := relay(t, nil, "explain slot_danger"); !strings.Contains(got.stdout, "### Slot danger") || strings.Contains(got.stdout, "### WAL held") {
 		t.Errorf("%+v", got)
 	}
@@ -190,6 +199,71 @@ func TestExplain(t *testing.T) {
 	for _, wrong := range []string{"explain", "explain slot_dangr", "explain slot_danger slot_lost"} {
 		if got := relay(t, nil, wrong); got.code != exitUsage || !strings.Contains(got.stderr, "relay explain slot_danger") {
 			t.Errorf("relay %s: %+v", wrong, got)
+		}
+	}
+}
+
+// Whatever relay explain refers to, a reader can open: a section by the printed line or by its title, and a page by its address.
+func TestExplainLeadsOn(t *testing.T) {
+	t.Parallel()
+	heading := regexp.MustCompile(`(?m)^#+ (.+)$`)
+	explain := func(name string) (text string, titles []string) {
+		got := relay(t, nil, "", append([]string{"explain"}, strings.Fields(name)...)...)
+		if got.code != exitOK {
+			t.Errorf("relay explain %s: %+v", name, got)
+		}
+		for _, m := range heading.FindAllStringSubmatch(got.stdout, -1) {
+			titles = append(titles, m[1])
+		}
+		return got.stdout, titles
+	}
+	var sections []string
+	for _, m := range heading.FindAllStringSubmatch(docs.Runbook, -1) {
+		sections = append(sections, m[1])
+		if _, titles := explain(m[1]); !slices.Contains(titles, m[1]) {
+			t.Errorf("relay explain %s prints %q", m[1], titles)
+		}
+	}
+	see, emphasis := regexp.MustCompile(`(?m)^see: relay explain (.+)$`), regexp.MustCompile(`[^*]\*([^*\n]+)\*`)
+	link := regexp.MustCompile(`\]\(([^#)]*)`)
+	for _, name := range runbook.Names() {
+		text, reachable := explain(name)
+		for _, m := range see.FindAllStringSubmatch(text, -1) {
+			_, titles := explain(m[1])
+			reachable = append(reachable, titles...)
+		}
+		for _, m := range emphasis.FindAllStringSubmatch(text, -1) {
+			if slices.Contains(sections, m[1]) && !slices.Contains(reachable, m[1]) {
+				t.Errorf("%s refers to %q, and neither prints it nor says how to", name, m[1])
+			}
+		}
+		for _, m := range link.FindAllStringSubmatch(text, -1) {
+			file, found := strings.CutPrefix(m[1], "https://github.com/relay/relay/blob/main/")
+			if _, err := os.Stat("../../" + file); !found || err != nil {
+				t.Errorf("%s links to %q", name, m[1])
+			}
+		}
+	}
+}
+
+// An alert's name prints the section to which its rule links.
+func TestExplainTakesAlerts(t *testing.T) {
+	t.Parallel()
+	rule := regexp.MustCompile(`(?s)- alert: (\w+).*?runbook_url: (\S+)`)
+	for _, file := range []string{"relay.rules.yml", "inbox.rules.yml"} {
+		text, err := os.ReadFile("../../deploy/prometheus/" + file)
+		alerts := rule.FindAllStringSubmatch(string(text), -1)
+		if err != nil || len(alerts) == 0 {
+			t.Fatalf("%s has no alerts: %v", file, err)
+		}
+		for _, alert := range alerts {
+			want := alert[2]
+			if _, anchor, found := strings.Cut(want, runbookPage+"#"); found {
+				want, _, _ = strings.Cut(docs.Section(anchor), "\n")
+			}
+			if got := relay(t, nil, "explain "+alert[1]); want == "" || !strings.Contains(got.stdout, want) {
+				t.Errorf("%s does not lead to %q: %+v", alert[1], want, got)
+			}
 		}
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path"
 	"strings"
 	"testing"
 	"time"
@@ -182,8 +184,27 @@ func TestRunbookPage(t *testing.T) {
 		}
 	}
 	doc.walk(func(n *html.Node) {
-		if href := attribute(n, "href"); attribute(n, "style") != "" || strings.HasSuffix(href, ".md") && !strings.HasPrefix(href, "https://github.com/") {
+		if attribute(n, "style") != "" {
 			t.Errorf("<%s %v>", n.Data, n.Attr)
+		}
+		if n.DataAtom != atom.A {
+			return
+		}
+		href := attribute(n, "href")
+		address, anchor, _ := strings.Cut(href, "#")
+		file, inRepository := strings.CutPrefix(address, "https://github.com/relay/relay/blob/main/")
+		var resolves bool
+		switch {
+		case inRepository: // test/reference checks the anchors of the manual
+			_, err := os.Stat("../../../" + file)
+			resolves = err == nil
+		case address == "":
+			resolves = doc.byID(anchor) != nil
+		default:
+			resolves = ask(t, scenes(now)[0].page(t, now), path.Join("/", address)).Code == http.StatusOK
+		}
+		if !resolves {
+			t.Errorf("the link to %s is broken", href)
 		}
 	})
 	if len(doc.find("table")) != 3 || answer.Header().Get("Content-Security-Policy") == "" {

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"html/template"
 	"net/http"
-	"regexp"
 	"sync"
 
 	"github.com/yuin/goldmark"
@@ -12,14 +11,12 @@ import (
 	"github.com/yuin/goldmark/parser"
 
 	"github.com/relay/relay/docs"
+	"github.com/relay/relay/internal/text/runbook"
 )
-
-// otherPages finds the links of the runbook to its neighbours, which the binary does not have.
-var otherPages = regexp.MustCompile(`\]\(([a-z/-]+\.md)`)
 
 // runbookHTML makes the runbook once, when somebody first reads it.
 var runbookHTML = sync.OnceValues(func() (template.HTML, error) {
-	source := otherPages.ReplaceAllString(docs.Runbook, "](https://github.com/relay/relay/blob/main/docs/$1")
+	source := runbook.WithAddresses(docs.Runbook)
 	var b bytes.Buffer
 	err := goldmark.New(goldmark.WithExtensions(extension.Table), goldmark.WithParserOptions(parser.WithAutoHeadingID())).
 		Convert([]byte(source), &b)
