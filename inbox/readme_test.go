@@ -13,15 +13,15 @@ import (
 // This is the consumer of relay's README.
 func ExampleServe_shipping() {
 	ctx := context.Background()
+	ship := func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
+		_, err := tx.Exec(ctx, "INSERT INTO shipments (details) VALUES ($1)", m.Data)
+		return err
+	}
 	err := inbox.Serve(ctx, inbox.Service{
 		Name:        "shipping",
-		Subjects:    []string{"outbox.order.created"},
 		DatabaseURL: os.Getenv("DATABASE_URL"),
 		NATSURL:     os.Getenv("NATS_URL"),
-		Handle: func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
-			_, err := tx.Exec(ctx, "INSERT INTO shipments (details) VALUES ($1)", m.Data)
-			return err
-		},
+		Handlers:    inbox.Handlers{"outbox.order.created": ship},
 	})
 	if err != nil {
 		log.Fatal(err)
