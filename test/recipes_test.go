@@ -2,7 +2,9 @@ package test
 
 import (
 	"os"
+	"os/exec"
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/relay/relay/internal/sandbox"
@@ -50,6 +52,30 @@ func TestRecipeSendsExpiredEventsAgain(t *testing.T) {
 		t.Errorf("the stream has stored %d events again, want 3", stored)
 	}
 	s.expect(0, reply{"missing": 0, "unknown": 0}, "verify")
+}
+
+func TestRecipeFindsAPersonsMessagesWithoutTheirRows(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{})
+	s.Exec(`INSERT INTO outbox (topic, payload, aggregate_id) SELECT 'a', '{}', 'customer-' || n FROM unnest(ARRAY[17, 170, 17, 1]) n`)
+	s.run()
+	s.Exec(`DELETE FROM outbox`)
+
+	page, err := os.ReadFile("../docs/repair.md")
+	s.must(err)
+	line := regexp.MustCompile(`(?m)^relay (tail .*) \| (.*)$`).FindStringSubmatch(string(page))
+	if line == nil {
+		t.Fatal("the page filters no relay tail")
+	}
+	filter := exec.CommandContext(t.Context(), "sh", "-c", line[2])
+	filter.Stdin = strings.NewReader(s.MustDo(strings.Fields(line[1])...))
+	found, err := filter.Output()
+	s.must(err)
+	says(t, "the recipe", string(found), `"sequence":1,`, `"sequence":3,`)
+	if n := strings.Count(string(found), "\n"); n != 2 {
+		t.Errorf("%d messages, want 2:\n%s", n, found)
+	}
 }
 
 func TestRecipeEmptiesEveryTableOfTheInbox(t *testing.T) {
