@@ -233,7 +233,7 @@ func (h *healer) mayLeaveRest(ctx context.Context, c *comparison) error {
 	return err
 }
 
-// leaveRest stores the duty to sweep if the comparison has seen only a window, since created_at proves nothing.
+// leaveRest stores the duty to sweep if the comparison has seen only a window, since created_at proves nothing (I13).
 func (h *healer) leaveRest(ctx context.Context, c *comparison) error {
 	if !c.Selection.Windowed() {
 		h.Log.Info("compared all rows that no sweep has verified", "compared", "unverified", "reason", c.Selection.Obstacle())

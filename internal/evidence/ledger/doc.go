@@ -1,7 +1,7 @@
 // Package ledger records which events a stream has stored, so that the evidence outlives the message.
 //
 // The ledger is a list of chunks in relay_state.ledger. A chunk holds entries, keyed by event id, and accounts for a range
-// of stream sequences: if a row's event was stored at one of them, the ledger has an entry for the row. Because the
+// of stream sequences: if a row's event was stored at one of them, the ledger has an entry for the row (I11). Because the
 // range is stored with the entries, losing a chunk also loses the claim, and the result is "unknown".
 //
 // Chunks are only appended. The leader groups them into segments, which tell a reader where to look (segment.go), and deletes

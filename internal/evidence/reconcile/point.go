@@ -44,7 +44,7 @@ func lastLoss(h ledger.StreamHistory) (chunk int64) {
 	return chunk
 }
 
-// Describes reports whether the stream still has the history that the point knows.
+// Describes reports whether the stream still has the history that the point knows (I14).
 func (p *Point) Describes(o ledger.Observation, h *ledger.Header) bool {
 	sameStream := p.Stream == ledger.IDOf(o.Created) && p.Sequence <= o.LastSeq
 	return sameStream && !h.Unrepaired && p.LastLoss == lastLoss(h.History(p.Stream))

@@ -19,7 +19,7 @@ type Verdict struct {
 	// BeforeFork means that a row without evidence was certainly committed before the fork.
 	BeforeFork bool
 	// Unproved means that only a part of the evidence was read, and another part can change the verdict. Nothing may be done or
-	// reported on its strength. Only [OldSlice] leaves such a row.
+	// reported on its strength (I10). Only [OldSlice] leaves such a row.
 	Unproved bool
 	by       verdict.Evidence
 }

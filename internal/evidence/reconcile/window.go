@@ -108,7 +108,7 @@ func (e *Evidence) checkWindow() error {
 }
 
 // completeWindow adds the row of each message that has no receipt. A standby can have an event's row and lack its receipt, and
-// if that row lay outside the window, its event would look rolled back now and missing later.
+// if that row lay outside the window, its event would look rolled back now and missing later (I11).
 func (c *Comparison) completeWindow(ctx context.Context) error {
 	ids := extsort.New(func(a, b stream.Key) int { return bytes.Compare(a[:], b[:]) }, c.Background)
 	defer ids.Close()
