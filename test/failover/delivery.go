@@ -151,7 +151,7 @@ func (r *run) preload(ctx context.Context) error {
 	const batch = 20_000
 	for done := 0; done < r.rows; done += batch {
 		sql := fmt.Sprintf(`INSERT INTO outbox (id, topic, payload)
-			SELECT %s, 'old', '{}' FROM generate_series(%d, %d) n`, r.drawn.IDSQL("-n"), done+1, min(done+batch, r.rows))
+			SELECT %s, 'old', jsonb_build_object('filler', repeat('x', 1000)) FROM generate_series(%d, %d) n`, r.drawn.IDSQL("-n"), done+1, min(done+batch, r.rows))
 		if err := r.primary.query(ctx, "shop", sql); err != nil {
 			return err
 		}

@@ -32,14 +32,15 @@ type observed struct {
 	refusal    string // empty if a relay has healed
 	left       verdicts
 	announced  int // possible duplicates
+	alarms     int // how often an audit has reported missing events
 
 	short, late int      // repairs on the short path, and events that the sweep has sent
 	long        []string // why each other repair took the long path
 
 	rate              float64
-	failed, recovered time.Time // the first is when the standby fell behind or the primary ended
-	delay             time.Duration
-	sequence          int64 // the last id by the promoted server's sequence
+	failed, recovered time.Time     // the first is when the standby fell behind or the primary ended
+	delay, outage     time.Duration // until delivery resumed: from the first commit on the new primary, and from the failure
+	sequence          int64         // the last id by the promoted server's sequence
 
 	tally
 	outside    int  // of the lost events, those outside the intervals whose ids were not issued again
@@ -138,6 +139,7 @@ func (o *observed) judge(s setups.Setup, c circumstances) error {
 	expect(o.person() != forOther, "a person is needed: %q, %+v", o.refusal, o.left)
 	expect(o.person() != forPrivileges || s.Has(setups.NoState), "the role has its privileges: %s", o.refusal)
 	expect(o.person() != forIDs || !s.Has(setups.RandomUUID), "the ids are random: %s", o.refusal)
+	expect(o.alarms == 0, "the audit has reported missing events %d times", o.alarms)
 	expect(o.predicted(), "doctor has predicted %q, and the person needed was for: %s", o.prediction, o.person())
 	expect(o.rate >= leastRate, "the machine has written only %.0f events a second: try a lower --parallel", o.rate)
 	return errors.Join(missed...)
@@ -151,8 +153,10 @@ func (o *observed) String() string {
 	if o.needless() {
 		person += " (needlessly)"
 	}
-	return fmt.Sprintf("person: %s; %d events at %.0f/s, %d rolled back, %d lost, %d of %d announced duplicates, %d intervals; %.1f s; %d short, %d late, long: %q",
-		person, o.rows, o.rate, o.rolledBack, o.lost, o.duplicated, o.announced, len(o.left.Intervals), o.delay.Seconds(), o.short, o.late, o.long)
+	return fmt.Sprintf("person: %s; %d events at %.0f/s, %d rolled back, %d lost, %d of %d announced duplicates, %d intervals; "+
+		"%.1f s, %.1f s since the failure; %d short, %d late, long: %q",
+		person, o.rows, o.rate, o.rolledBack, o.lost, o.duplicated, o.announced, len(o.left.Intervals),
+		o.delay.Seconds(), o.outage.Seconds(), o.short, o.late, o.long)
 }
 
 // reportPromotions prints the outcomes for each value of a set-up.

@@ -6,12 +6,13 @@
 //	go run ./test/failover --promotions 60
 //	go run ./test/failover --promotions 60 --short-path
 //	go run ./test/failover --promotions 1 --seed 47 --logs /tmp/logs
+//	go run ./test/failover --promotions 3 --ends frozen --rows 1000000 --only random-uuid,default-table,least-privilege
 //	go run ./test/failover --setups permanent --faults kill,freeze --rounds 3 --rows 1000000
 //
 // Each promotion and each cluster draws its ids, stream, rows, table and role from package setups.
 //
-// The first part promotes standbys of plain PostgreSQL, which have no copy of the slot. If the relays refuse, it pastes their
-// fix. goals.go has what a promotion must meet. It ends with a count of the round trips that a repair takes.
+// The first part stops, crashes or freezes a plain PostgreSQL, and promotes its standby, which has no copy of the slot. If the
+// relays refuse, it pastes their fix. goals.go has what a promotion must meet. It ends with a count of a repair's round trips.
 // With --short-path, relay is built to treat every table as a large one. Backdated rows then commit during the outage, and a
 // second failover follows half of the first ones.
 //
@@ -62,6 +63,7 @@ func main() {
 type options struct {
 	setups               []setup
 	faults               []fault
+	ends                 []end
 	rounds, rows         int
 	promotions, parallel int
 	major                int
@@ -75,10 +77,11 @@ func parse(args []string) (o options, err error) {
 	flags := flag.NewFlagSet("go run ./test/failover", flag.ContinueOnError)
 	setupNames := flags.String("setups", names(clusters), "the Patroni clusters, which run concurrently; without --promotions, only these run")
 	faultNames := flags.String("faults", "restart,switchover,switchover,kill,freeze", "one round; a second switchover switches back")
+	endNames := flags.String("ends", "switchover,crash,lagging-crash,lagging-crash,frozen,frozen", "each promotion draws its primary's end from this list")
 	flags.IntVar(&o.promotions, "promotions", 60, "of plain PostgreSQL; without --setups, no Patroni cluster follows")
 	flags.IntVar(&o.parallel, "parallel", 1, "promotions at a time")
 	flags.IntVar(&o.rounds, "rounds", 1, "rounds for each cluster")
-	flags.IntVar(&o.rows, "rows", 0, "delivered and audited rows in the outbox before the first fault; implies --only limits,kept")
+	flags.IntVar(&o.rows, "rows", 0, "delivered and audited rows of 1 KB in the outbox before the first fault; implies --only limits,kept")
 	flags.Uint64Var(&o.seed, "seed", rand.Uint64N(1e7)*setups.Block, "seed of the first set-up; the others count up from it")
 	only := flags.String("only", "", "skip the seeds whose set-up lacks one of these comma-separated values")
 	flags.IntVar(&o.major, "postgres", 0, "major version, except for failover-slots, which uses 17 (default: any installed)")
@@ -110,6 +113,9 @@ func parse(args []string) (o options, err error) {
 	}
 	if o.faults, err = choose(faults, *faultNames); err != nil {
 		return o, fmt.Errorf("--faults: %w", err)
+	}
+	if o.ends, err = choose(ends, *endNames); err != nil {
+		return o, fmt.Errorf("--ends: %w", err)
 	}
 	given := map[string]bool{}
 	flags.Visit(func(f *flag.Flag) { given[f.Name] = true })

@@ -20,7 +20,8 @@ import (
 )
 
 const (
-	warmUp      = 2 * time.Second // from the first delivery to the failover
+	warmUp      = 2 * time.Second  // from the first delivery to the failover
+	agedWarmUp  = 30 * time.Second // with preloaded rows, which must have left the window of a repair
 	standbyLag  = 500 * time.Millisecond
 	personDelay = time.Second // from a refusal to its fix, while the application writes on
 
@@ -46,6 +47,13 @@ func (p *promotion) plot(ctx context.Context) error {
 	if err := p.startTwoRelays(ctx); err != nil {
 		return err
 	}
+	if err := p.preload(ctx); err != nil {
+		return err
+	}
+	if err := p.primary.await(ctx, "has no lagging standby",
+		"SELECT pg_current_wal_lsn() - replay_lsn < 1e6 FROM pg_stat_replication WHERE usename = 'postgres'"); err != nil {
+		return err
+	}
 	if err := p.whileWriting(ctx, p.failOver); err != nil {
 		return err
 	}
@@ -62,7 +70,7 @@ func nodeOf(name string, pg *sandbox.Postgres) *node {
 
 // startPair starts NATS, a primary with the set-up, and its standby.
 func (p *promotion) startPair(ctx context.Context) (err error) {
-	settings := map[string]string{"track_commit_timestamp": fmt.Sprint(p.commitTimes), "wal_keep_size": "256MB"}
+	settings := map[string]string{"track_commit_timestamp": fmt.Sprint(p.commitTimes), "wal_keep_size": fmt.Sprint(256+p.rows/500, "MB")}
 	if p.old, err = sandbox.StartPostgres(ctx, sandbox.PostgresConfig{Major: p.major, Settings: settings}); err != nil {
 		return err
 	}
@@ -88,7 +96,7 @@ func (p *promotion) startPair(ctx context.Context) (err error) {
 }
 
 func (p *promotion) startTwoRelays(ctx context.Context) error {
-	p.running = nil
+	p.running, p.relays = nil, nil
 	for range 2 {
 		addr, err := sandbox.FreeAddr(ctx)
 		if err != nil {
@@ -108,7 +116,7 @@ func (p *promotion) startRelay(ctx context.Context, listen string) error {
 	}
 	relay, err := p.program.Start(ctx, log, p.runArgs(listen, "--log-format", "json", "--audit-every", "1s")...)
 	if err == nil {
-		p.closers, p.running = append(p.closers, relay.Close), append(p.running, relay)
+		p.closers, p.running, p.relays = append(p.closers, relay.Close), append(p.running, relay), append(p.relays, listen)
 	}
 	return err
 }
@@ -134,11 +142,14 @@ func (p *promotion) failOver(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	began := time.Now()
+	warm := time.Now().Add(warmUp)
+	if p.rows > 0 {
+		warm = time.Now().Add(agedWarmUp)
+	}
 	if p.seen.prediction, err = p.predict(ctx); err != nil {
 		return err
 	}
-	if err := pause(ctx, warmUp-time.Since(began)); err != nil {
+	if err := pause(ctx, time.Until(warm)); err != nil {
 		return err
 	}
 	// The goals assume a leader that has worked off the backlog of its start, which is slow with one message in flight.
@@ -158,7 +169,7 @@ func (p *promotion) failOver(ctx context.Context) (err error) {
 		return err
 	}
 	at, err := p.awaitDelivery(ctx, first)
-	p.seen.delay = at.Sub(first.acked)
+	p.seen.delay, p.seen.outage = at.Sub(first.acked), at.Sub(p.seen.failed)
 	if err == nil && p.twice && p.backdates() && p.seen.refusal == "" {
 		err = p.failOverAgain(ctx)
 	}
@@ -206,10 +217,13 @@ func (p *promotion) promote(ctx context.Context) error {
 }
 
 func (p *promotion) endPrimary(ctx context.Context) error {
-	if p.end == switchover {
+	switch p.end {
+	case switchover:
 		return p.old.Stop(ctx, sandbox.Fast)
-	}
-	if p.end == lagging {
+	case frozen:
+		return p.freezePrimary()
+	case crash:
+	case lagging:
 		var walsender int
 		if err := p.primary.query(ctx, "postgres", "SELECT pid FROM pg_stat_replication WHERE usename = 'postgres'", &walsender); err != nil {
 			return err
@@ -225,6 +239,22 @@ func (p *promotion) endPrimary(ctx context.Context) error {
 		}
 	}
 	return p.old.Stop(ctx, sandbox.Immediate)
+}
+
+// freezePrimary suspends all processes of the primary until the promotion is over.
+func (p *promotion) freezePrimary() error {
+	postmaster := p.old.PID()
+	if err := syscall.Kill(postmaster, syscall.SIGSTOP); err != nil {
+		return err
+	}
+	suspended := append(stopDescendants(postmaster), postmaster)
+	p.closers = append(p.closers, func() error {
+		for _, pid := range suspended {
+			_ = syscall.Kill(pid, syscall.SIGCONT) // it may have exited before it was suspended
+		}
+		return nil
+	})
+	return nil
 }
 
 // awaitOutcome waits until a relay has recreated the slot. If all refuse instead, it pastes their fix.
@@ -353,6 +383,7 @@ func (p *promotion) conclude(ctx context.Context) (err error) {
 		p.seen.announced += line.Repeated
 	}
 	p.seen.compare(&p.ledger, written, p.drawn, p.linesWith("event_left_out"))
+	p.seen.alarms = len(p.linesWith("events_missing"))
 	p.countPaths()
 	p.tally = &p.seen.tally
 	return nil

@@ -14,32 +14,39 @@ import (
 	"github.com/relay/relay/test/setups"
 )
 
-// The ways in which a primary goes.
+// end is a way in which a primary goes.
+type end string
+
 const (
-	switchover = "switchover" // a clean shutdown
-	crash      = "crash"
-	lagging    = "lagging-crash" // while the standby is behind
+	switchover end = "switchover" // a clean shutdown
+	crash      end = "crash"
+	lagging    end = "lagging-crash" // while the standby is behind
+	frozen     end = "frozen"        // its connections stay open, and the standby is promoted while the leader's session lasts
 )
+
+var ends = []end{switchover, crash, lagging, frozen}
+
+func (e end) String() string { return string(e) }
 
 // circumstances are what a seed draws besides the set-up.
 type circumstances struct {
-	end         string
+	end         end
 	multiHost   bool // otherwise one address switches
 	commitTimes bool // track_commit_timestamp
 	twice       bool // with --short-path, a second failover follows
 	advances    bool // the promotion advances the sequence of the ids, as the manual advises
 }
 
-func drawCircumstances(seed uint64, s setups.Setup) circumstances {
+func drawCircumstances(seed uint64, s setups.Setup, ends []end) circumstances {
 	random := rand.New(rand.NewPCG(seed, 1))
 	return circumstances{
-		end: []string{switchover, crash, lagging, lagging}[random.IntN(4)], multiHost: seed%2 == 0, commitTimes: random.IntN(4) > 0,
+		end: ends[random.IntN(len(ends))], multiHost: seed%2 == 0, commitTimes: random.IntN(4) > 0,
 		advances: random.IntN(2) == 0 && s.Has(setups.Bigserial), twice: random.IntN(2) == 0,
 	}
 }
 
 func (c circumstances) String() string {
-	words := []string{c.end, "switching-address"}
+	words := []string{c.end.String(), "switching-address"}
 	if c.multiHost {
 		words[1] = "multi-host"
 	}
@@ -60,7 +67,7 @@ func promoteAll(ctx context.Context, o options, out io.Writer) error {
 	turns := make(chan struct{}, o.parallel)
 	for i := range all {
 		seed, drawn := generator.Next(o.seed, o.only)
-		p := &promotion{circumstances: drawCircumstances(seed, drawn)}
+		p := &promotion{circumstances: drawCircumstances(seed, drawn, o.ends)}
 		p.options, p.setup, p.drawn, p.out = o, setup{name: fmt.Sprint("seed-", seed)}, drawn, out
 		p.brief = true
 		all[i], o.seed = p, seed+1
