@@ -164,7 +164,8 @@ func TestRepairAfterALostStreamGoesByItsLimits(t *testing.T) {
 				s.repairs(5)
 				s.ExpectIDs(eventIDs(1, 5))
 			} else {
-				s.expect(3, reply{"sent": 0, "unknown": c.unknown}, "repair", "--yes")
+				s.expect(3, reply{"sent": 0}, "repair", "--yes")
+				s.expect(3, reply{"unknown": c.unknown}, "verify")
 			}
 		})
 	}
