@@ -103,10 +103,7 @@ func TestBrokenConnectionsCostNoMemory(t *testing.T) {
 	insertAtOnce(w, 1, events)
 	w.WaitCount(events)
 	w.WaitConfirmed()
-	calm, err := relay.Usage()
-	if err != nil {
-		t.Fatal(err)
-	}
+	calm := usageOf(t, relay.Process)
 	acked, cut := 0, 0
 	w.NATSProxy.OnNATS(func(m sandbox.NATSMessage) sandbox.Action {
 		if !acknowledges(m) || cut == cuts {
@@ -122,10 +119,7 @@ func TestBrokenConnectionsCostNoMemory(t *testing.T) {
 	insertAtOnce(w, events+1, 2*events)
 	w.ExpectIDs(eventIDs(1, 2*events))
 	goesOn(t, w, relay)
-	cutUp, err := relay.Usage()
-	if err != nil {
-		t.Fatal(err)
-	}
+	cutUp := usageOf(t, relay.Process)
 	const slack = 32 << 20
 	if cutUp.PeakRSSBytes > calm.PeakRSSBytes+slack {
 		t.Errorf("at most %d MiB of memory with cuts, %d MiB before them", cutUp.PeakRSSBytes>>20, calm.PeakRSSBytes>>20)

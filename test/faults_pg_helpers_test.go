@@ -2,6 +2,7 @@ package test
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -130,14 +131,23 @@ next:
 	return n
 }
 
-// cpuOf returns the processor time that a relay has used.
-func cpuOf(t *testing.T, relay *harness.Relay) time.Duration {
+// usageOf returns what a process has used. It skips the test on a system that cannot tell.
+func usageOf(t testing.TB, p *sandbox.Process) sandbox.Usage {
 	t.Helper()
-	usage, err := relay.Usage()
+	usage, err := p.Usage()
+	if errors.Is(err, errors.ErrUnsupported) {
+		t.Skip(err)
+	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	return usage.CPU
+	return usage
+}
+
+// cpuOf returns the processor time that a relay has used.
+func cpuOf(t *testing.T, relay *harness.Relay) time.Duration {
+	t.Helper()
+	return usageOf(t, relay.Process).CPU
 }
 
 // passes waits for a time in which something must not happen.

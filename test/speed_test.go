@@ -84,10 +84,7 @@ func stopProgram(t *testing.T, p *sandbox.Process) {
 // tells the larger of its own and its parent's.
 func withinRSS(t *testing.T, p *sandbox.Process, limit int64) {
 	t.Helper()
-	u, err := p.Usage()
-	if err != nil {
-		t.Fatal(err)
-	}
+	u := usageOf(t, p)
 	if u.RSSBytes == 0 {
 		t.Fatalf("the relay has ended: %s", p.Tail())
 	}

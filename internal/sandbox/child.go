@@ -144,12 +144,12 @@ func (p *Process) Wait(ctx context.Context) (int, error) {
 // Signal sends a signal. It returns os.ErrProcessDone when the process has ended.
 func (p *Process) Signal(sig os.Signal) error { return p.cmd.Process.Signal(sig) }
 
-// Freeze stops the process with SIGSTOP. On Linux it also waits until all threads are stopped: a busy process still
+// Freeze stops the process with SIGSTOP, and waits until it is stopped: a busy process still
 // runs for a moment after the signal. Thaw lets it continue.
 func (p *Process) Freeze(ctx context.Context) error {
 	err := p.Signal(syscall.SIGSTOP)
 	if err == nil {
-		err = poll(ctx, freezeLimit, func() (bool, error) { return frozen(p.PID()) })
+		err = poll(ctx, freezeLimit, func() (bool, error) { return frozen(ctx, p.PID()) })
 	}
 	if err != nil {
 		return fmt.Errorf("freeze process %d: %w", p.PID(), err)

@@ -126,7 +126,7 @@ func TestNATSProcess(t *testing.T) {
 	}
 	publish(t, js, stream)
 
-	if runtime.GOOS == "linux" {
+	if _, err := n.Process().Usage(); !errors.Is(err, errors.ErrUnsupported) {
 		sandbox.WaitFor(t, 10*time.Second, "the server has used some CPU", func() (bool, error) { // counted by the tick
 			publish(t, js, stream)
 			u, err := n.Process().Usage()

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
@@ -65,18 +66,24 @@ func TestNothingOutlivesAKilledOwner(t *testing.T) {
 	if err := owner.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	for _, pid := range pids {
-		sandbox.WaitFor(t, limit, fmt.Sprintf("end of process %d", pid), func() (bool, error) {
-			return gone(pid), nil
-		})
+	serversEnd := func() {
+		for _, pid := range pids {
+			sandbox.WaitFor(t, limit, fmt.Sprintf("end of process %d", pid), func() (bool, error) {
+				return gone(pid), nil
+			})
+		}
+	}
+	if runtime.GOOS == "linux" { // only Linux signals a process when its parent dies
+		serversEnd()
 	}
 
-	// The folder goes with the next start of anything.
+	// The folder, and any server that is left, go with the next start of anything.
 	n, err := sandbox.StartNATS(t.Context(), sandbox.NATSConfig{Logger: sandbox.Logger(t)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer n.Close()
+	serversEnd()
 	sandbox.WaitFor(t, limit, "removal of "+folder, func() (bool, error) { // other tests sweep too
 		_, err := os.Stat(folder)
 		return errors.Is(err, os.ErrNotExist), err

@@ -41,7 +41,7 @@ func UsageOf(pid int) (Usage, error) {
 }
 
 // frozen reports whether all threads of a process are stopped.
-func frozen(pid int) (bool, error) {
+func frozen(_ context.Context, pid int) (bool, error) {
 	paths, err := filepath.Glob("/proc/" + strconv.Itoa(pid) + "/task/*/stat")
 	if err != nil || len(paths) == 0 {
 		return true, errors.Join(err, os.ErrProcessDone)

@@ -3,8 +3,10 @@ package main
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -94,7 +96,9 @@ func TestChaos(t *testing.T) {
 	if err := json.Unmarshal(stdout.Bytes(), &r); err != nil {
 		t.Fatal(err)
 	}
-	if r.Committed == 0 || r.Stored != r.Committed || len(r.Faults) == 0 || r.Seed == 0 || r.RSSEnd == 0 || r.GoroutinesEnd == 0 {
+	_, err := sandbox.UsageOf(os.Getpid())
+	measured := r.GoroutinesEnd > 0 && (r.RSSEnd > 0 || errors.Is(err, errors.ErrUnsupported))
+	if r.Committed == 0 || r.Stored != r.Committed || len(r.Faults) == 0 || r.Seed == 0 || !measured {
 		t.Errorf("%s", stdout.String())
 	}
 	for _, key := range []string{"committed", "stored", "lost", "doubled", "reordered", "faults", "longest_stall_seconds", "seed"} {

@@ -197,10 +197,11 @@ func (w *world) watch(ctx context.Context, every time.Duration) *watcher {
 // measure samples the relays' usage, and reports whether one of them has answered.
 func (x *watcher) measure(ctx context.Context, w *world) bool {
 	u := w.usage(ctx)
-	if u.rss > 0 {
+	answered := u.goroutines > 0
+	if answered {
 		x.used = append(x.used, u)
 	}
-	return u.rss > 0
+	return answered
 }
 
 func (x *watcher) stop() *watcher {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"regexp"
@@ -57,6 +58,9 @@ func (m *member) usage(ctx context.Context) (u usage, err error) {
 	}
 	u.goroutines = metrics["go_goroutines"]
 	used, err := m.proc().Usage()
+	if errors.Is(err, errors.ErrUnsupported) {
+		return u, nil // only Linux tells the memory
+	}
 	if err != nil {
 		return u, err
 	}
