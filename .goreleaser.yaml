@@ -10,12 +10,17 @@ builds:
     goos: [linux, darwin]
     goarch: [amd64, arm64]
     mod_timestamp: "{{ .CommitTimestamp }}"
+    hooks:
+      post:
+        - cmd: sh deploy/notices.sh dist/notices/{{ .Os }}_{{ .Arch }}/THIRD_PARTY_NOTICES
+          env: ["GOOS={{ .Os }}", "GOARCH={{ .Arch }}"]
 
 # With the times of the commit, the same commit and the same Go make the same archives again.
 archives:
   - builds_info: {mtime: "{{ .CommitDate }}"}
     files:
       - {src: "{LICENSE,README.md,CHANGELOG.md,CONTRIBUTING.md,SECURITY.md}", info: {mtime: "{{ .CommitDate }}"}}
+      - {src: "dist/notices/{{ .Os }}_{{ .Arch }}/THIRD_PARTY_NOTICES", strip_parent: true, info: {mtime: "{{ .CommitDate }}"}}
       - {src: "docs/**.{md,png,svg}", info: {mtime: "{{ .CommitDate }}"}}
       - {src: "deploy/*/**", info: {mtime: "{{ .CommitDate }}"}}
       - {src: "examples/*/**", info: {mtime: "{{ .CommitDate }}"}} # the manual links to them

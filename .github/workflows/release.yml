@@ -5,7 +5,7 @@ on:
     tags: ["v*"]
   # Who changes how a release is made sees it built, and nothing is published.
   pull_request:
-    paths: [.github/workflows/release.yml, .goreleaser.yaml, Dockerfile]
+    paths: [.github/workflows/release.yml, .goreleaser.yaml, Dockerfile, .dockerignore, deploy/notices.sh]
 
 permissions: {}
 
@@ -40,6 +40,7 @@ jobs:
           cache: false
       - run: go run "$GORELEASER" release --snapshot --skip=sbom,sign
       - run: dist/relay_linux_amd64_v1/relay version | grep SNAPSHOT
+      - run: for archive in dist/*.tar.gz; do tar -tzf "$archive" LICENSE THIRD_PARTY_NOTICES; done
       - run: docker buildx create --use && docker buildx build --platform linux/amd64,linux/arm64 .
 
   publish:

@@ -70,16 +70,23 @@ func sources(t *testing.T) []string {
 	return paths
 }
 
+// runLine returns the command of the Dockerfile's RUN instruction that contains a text.
+func runLine(t *testing.T, text string) string {
+	t.Helper()
+	for line := range strings.Lines(dockerfile(t)) {
+		if command, ok := strings.CutPrefix(strings.TrimSpace(line), "RUN "); ok && strings.Contains(command, text) {
+			return command
+		}
+	}
+	t.Fatalf("the Dockerfile does not run %s", text)
+	return ""
+}
+
 // build runs the Dockerfile's own build line, with the output in a folder of the test. Unless the run is thorough it leaves out the
 // flags with which Go would have to compile every dependency once more.
 func build(t *testing.T, v string) string {
 	t.Helper()
-	var line string
-	for text := range strings.Lines(dockerfile(t)) {
-		if command, ok := strings.CutPrefix(strings.TrimSpace(text), "RUN "); ok && strings.Contains(command, "go build") {
-			line = command
-		}
-	}
+	line := runLine(t, "go build")
 	if !strings.Contains(line, "-o "+builtFile+" ") {
 		t.Fatalf("want a line that runs go build with -o %s, got %q", builtFile, line)
 	}
@@ -103,6 +110,7 @@ func TestImageRuns(t *testing.T) {
 		t.Errorf("built with VERSION=%s, relay version says %q", want, got)
 	}
 	t.Run("command lines", func(t *testing.T) { commandLines(t, binary) })
+	t.Run("notices", func(t *testing.T) { notices(t, binary) })
 	t.Run("up", func(t *testing.T) { up(t, binary) })
 }
 
@@ -118,7 +126,7 @@ func TestImage(t *testing.T) {
 	if len(images) < 2 || images[len(images)-1][1] != "scratch" {
 		t.Errorf("want a build and then FROM scratch, got %q", images)
 	}
-	for _, line := range []string{"USER 65532:65532", `ENTRYPOINT ["/relay"]`} {
+	for _, line := range []string{"USER 65532:65532", `ENTRYPOINT ["/relay"]`, "COPY --from=build /src/LICENSE " + noticesFile + " /licenses/"} {
 		if !strings.Contains(text, "\n"+line+"\n") {
 			t.Errorf("no line %s", line)
 		}
@@ -154,8 +162,10 @@ func TestRelease(t *testing.T) {
 	if compiler == nil || !strings.Contains(image, "golang:"+compiler[1]+"-") {
 		t.Errorf("the archives are built with Go %q, the image with another one", compiler)
 	}
-	if compiler != nil && !strings.Contains(read(".github/workflows/ci.yml"), "go-version: "+compiler[1]+" ") {
-		t.Errorf("CI does not test Go %s, which builds the releases", compiler[1])
+	for _, workflow := range []string{"ci.yml", "macos.yml", "vulnerabilities.yml"} {
+		if compiler != nil && !strings.Contains(read(".github/workflows/"+workflow), "go-version: "+compiler[1]+" ") {
+			t.Errorf("%s does not check Go %s, which builds the releases", workflow, compiler[1])
+		}
 	}
 }
 
@@ -172,7 +182,7 @@ func TestBuildContext(t *testing.T) {
 			allowed = append(allowed, path)
 		}
 	}
-	read := sources(t)
+	read := append(sources(t), "LICENSE", noticesScript)
 	for _, path := range read {
 		if !slices.ContainsFunc(allowed, func(a string) bool { return path == a || strings.HasPrefix(path, a+"/") }) {
 			t.Errorf("%s is read by the build but .dockerignore keeps it out", path)

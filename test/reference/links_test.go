@@ -29,7 +29,10 @@ func TestLinksWorkInTheArchive(t *testing.T) {
 	for _, m := range regexp.MustCompile(`\{src: "([^"]+)"`).FindAllStringSubmatch(read(t, ".goreleaser.yaml"), -1) {
 		sources = append(sources, m[1])
 	}
-	want := []string{"{LICENSE,README.md,CHANGELOG.md,CONTRIBUTING.md,SECURITY.md}", "docs/**.{md,png,svg}", "deploy/*/**", "examples/*/**"}
+	want := []string{
+		"{LICENSE,README.md,CHANGELOG.md,CONTRIBUTING.md,SECURITY.md}", "dist/notices/{{ .Os }}_{{ .Arch }}/THIRD_PARTY_NOTICES",
+		"docs/**.{md,png,svg}", "deploy/*/**", "examples/*/**",
+	}
 	if !slices.Equal(sources, want) {
 		t.Fatalf("the archive has %v: adapt shipped", sources)
 	}
