@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"math/bits"
+	"os"
 	"testing"
 	"time"
 
@@ -36,6 +37,14 @@ func TestOrderedIDs(t *testing.T) {
 				t.Fatal(err)
 			}
 			checkOrderedIDs(t, events)
+
+			var spelling string
+			err = conn.QueryRow(t.Context(), `SELECT column_default FROM information_schema.columns
+				WHERE table_name = 'outbox' AND column_name = 'id'`).Scan(&spelling)
+			page, readErr := os.ReadFile("../docs/development.md")
+			if err != nil || readErr != nil || !bytes.Contains(page, []byte("\n"+spelling+"\n")) {
+				t.Errorf("development.md lacks PostgreSQL's spelling %s: %v, %v", spelling, err, readErr)
+			}
 		})
 	}
 }
