@@ -33,7 +33,7 @@ func withDelivered(ctx context.Context, s *servers, cfg config, setup setup, f f
 
 // measureAudit measures what a relay costs the database beside a steady flow, with a column for each size of the table.
 func measureAudit(ctx context.Context, s *servers, cfg config) (*table, error) {
-	t := &table{Caption: fmt.Sprintf("Small delivered rows, 100 events/s, %v for each period; the sweep is off except in its own row.", cfg.period)}
+	t := &table{Caption: fmt.Sprintf("Small delivered rows, 100 events/s, %v for each period; no sweep, unless a row names it.", cfg.period)}
 	for _, rows := range cfg.sizes {
 		name := fmt.Sprint(rows, " rows")
 		t.columns, cfg.events = append(t.columns, column{name, 1}), rows

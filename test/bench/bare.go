@@ -11,8 +11,10 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// bareReader is the floor for a migration's cost: it asks for streaming, holds nothing and publishes nothing.
+// bareReader is the floor for the cost of logical decoding: it asks for streaming, holds nothing and publishes nothing.
 type bareReader struct {
+	onRow func(message []byte) error // may be nil
+
 	events  atomic.Int64  // of committed transactions
 	longest time.Duration // from the commit of an event to its arrival; valid when read has returned
 
@@ -70,6 +72,9 @@ func (r *bareReader) take(data []byte) error {
 			r.rows++
 		} else {
 			r.streamed[r.block]++
+		}
+		if r.onRow != nil {
+			return r.onRow(wal.WALData)
 		}
 		return nil
 	}

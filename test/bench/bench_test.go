@@ -40,6 +40,22 @@ func TestPageTakesEveryPart(t *testing.T) {
 	}
 }
 
+func TestPageOmitsDetails(t *testing.T) {
+	result := &table{columns: []column{{"lag s", 1}, {"load average", 1}}}
+	result.add("until 5m0s", 1, 2)
+	result.add("the worst", 3, 4)
+	if got, want := result.forPage("sustained").String(), "\n\n| | lag s |\n|---|---:|\n| the worst | 3.0 |\n"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestWorstPeriodHasTheLowestRate(t *testing.T) {
+	got := worst([]period{{written: 5000, lag: 0.9, rss: 60}, {written: 4000, lag: 0.2, rss: 90}})
+	if want := (period{written: 4000, lag: 0.9, rss: 90}); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
 // A machine that slows down from turn to turn changes no ratio, and no contender is always first.
 func TestTurnsCancelDrift(t *testing.T) {
 	var order []int

@@ -86,8 +86,7 @@ func measureConsumer(ctx context.Context, s *servers, cfg config) (_ *table, err
 	single, batched, err := m.latencies(ctx)
 	t := &table{
 		Caption: fmt.Sprintf("`inbox.Run` at its defaults, on a backlog of %d aggregates and %d bytes an event; the handler inserts one row for each; "+
-			"%s.\nThe servers share the processors, so their ceiling is 1 / (1/PostgreSQL + 1/NATS), %.0f events/s. "+
-			"Replicas have their own connections, and run in one process.\n"+
+			"%s.\nSharing the processors, the servers allow %.0f events/s. Replicas run in one process.\n"+
 			"At a low rate the median time from publication to effect is %.2f ms with `Handle`, and %.2f ms with `HandleBatch`.",
 			consumerAggregates, cfg.payload, cfg.turnsText(), ceiling, single, batched),
 		columns: []column{{"events/s", 0}, {"of the ceiling", 2}},

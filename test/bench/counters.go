@@ -6,8 +6,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
-
-	"github.com/relay/relay/internal/sandbox"
 )
 
 // reads are PostgreSQL's counters of the outbox and its indexes. Blocks include those that inserts touch.
@@ -63,45 +61,6 @@ func (w *world) walDuring(ctx context.Context, work func() error) (_ written, er
 		from).Scan(&wal.total, &wal.largest)
 	_, errDrop := w.conn.Exec(ctx, "SELECT pg_drop_replication_slot($1)", slot)
 	return wal, errors.Join(err, errDrop)
-}
-
-// blocks are accesses to the outbox and to the ledger, with their indexes and TOAST tables, whether cached or not. The ledger's list
-// of segments is counted apart: it has one row for about 8 000 events, and so grows with the table.
-type blocks struct{ table, ledger, segments figure }
-
-// blocksDuring returns by how much the counters grow during work. No other backend may be left in the database after it.
-func (w *world) blocksDuring(ctx context.Context, work func() error) (blocks, error) {
-	before, err := w.blocksSoFar(ctx)
-	if err == nil {
-		err = work()
-	}
-	if err != nil {
-		return blocks{}, err
-	}
-	after, err := w.blocksSoFar(ctx)
-	return blocks{after.table - before.table, after.ledger - before.ledger, after.segments - before.segments}, err
-}
-
-// blocksSoFar first lets every backend end, which makes it report its counters. It needs pg_stat_statements.
-func (w *world) blocksSoFar(ctx context.Context) (b blocks, err error) {
-	if err := w.reconnect(ctx); err != nil {
-		return b, err
-	}
-	err = sandbox.Until(ctx, auditPatience, "the other backends have ended", func() (alone bool, err error) {
-		err = w.conn.QueryRow(ctx, "SELECT count(*) = 1 FROM pg_stat_activity WHERE datname = current_database()").Scan(&alone)
-		return alone, err
-	})
-	if err != nil {
-		return b, err
-	}
-	err = w.conn.QueryRow(ctx, `SELECT sum(n) FILTER (WHERE relid = 'outbox'::regclass)::float8,
-			sum(n) FILTER (WHERE relid = 'relay_state.ledger'::regclass)::float8,
-			(SELECT coalesce(sum(shared_blks_hit + shared_blks_read), 0)::float8 FROM pg_stat_statements
-				WHERE query LIKE 'SELECT entries FROM relay_state.ledger %ORDER BY id DESC')
-		FROM pg_statio_user_tables, LATERAL (SELECT sum(n) AS n FROM unnest(ARRAY[heap_blks_read, heap_blks_hit, idx_blks_read, idx_blks_hit,
-			toast_blks_read, toast_blks_hit, tidx_blks_read, tidx_blks_hit]) n) accesses`).Scan(&b.table, &b.ledger, &b.segments)
-	b.ledger -= b.segments
-	return b, err
 }
 
 // storage has the bytes of the outbox and the ledger with their indexes, and the bytes of WAL and the events that were ever written.

@@ -11,6 +11,11 @@ import (
 )
 
 // measureDebezium drains the same WAL with relay and with Debezium Server, on loopback and at the last round-trip time.
+// It needs Java 21 or later:
+//
+//	mvn dependency:copy -Dartifact=io.debezium:debezium-server-dist:3.6.1.Final:tar.gz -DoutputDirectory=.
+//	tar -xzf debezium-server-dist-3.6.1.Final.tar.gz
+//	go run ./test/bench --parts debezium --debezium debezium-server
 func measureDebezium(ctx context.Context, s *servers, cfg config) (*table, error) {
 	const prefix, suffix = "debezium-server-dist-", "-runner.jar"
 	jars, _ := fs.Glob(os.DirFS(cfg.debezium), prefix+"*"+suffix) // the pattern is valid

@@ -27,7 +27,7 @@ func measureInsert(ctx context.Context, s *servers, cfg config) (_ *table, err e
 	}
 	defer closing(ctx, &err, w.close)
 	for _, name := range []string{"plain", "called"} {
-		if _, err := outbox.Create(ctx, w.conn, outbox.Table{Schema: "public", Name: name}, outbox.DDLOptions{CheckFunction: true}); err != nil {
+		if _, err := outbox.Create(ctx, w.conn, outbox.Table{Schema: "public", Name: name}, outbox.DDLOptions{CheckFunction: true, OrderedIDs: true}); err != nil {
 			return nil, err
 		}
 	}

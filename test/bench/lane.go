@@ -66,16 +66,26 @@ type lane struct {
 
 // newLane creates the slot, which delivers what commits from now on.
 func (w *world) newLane(ctx context.Context, s setup) (*lane, error) {
+	l := w.addLane(s)
+	return l, l.createSlot(ctx)
+}
+
+// addLane returns a lane without a slot.
+func (w *world) addLane(s setup) *lane {
 	l := &lane{world: w, setup: s, name: newName(), via: w.natsURL}
 	w.lanes = append(w.lanes, l)
-	create := []string{"slot", "create", "--database-url", w.database, "--slot", l.name, "--publication", l.name}
-	if s.creator == "" {
-		return l, w.do(ctx, create...)
+	return l
+}
+
+func (l *lane) createSlot(ctx context.Context) error {
+	create := []string{"slot", "create", "--database-url", l.database, "--slot", l.name, "--publication", l.name}
+	if l.creator == "" {
+		return l.do(ctx, create...)
 	}
-	if out, err := exec.CommandContext(ctx, s.creator, create...).CombinedOutput(); err != nil {
-		return l, fmt.Errorf("%s slot create: %w: %s", s.creator, err, out)
+	if out, err := exec.CommandContext(ctx, l.creator, create...).CombinedOutput(); err != nil {
+		return fmt.Errorf("%s slot create: %w: %s", l.creator, err, out)
 	}
-	return l, nil
+	return nil
 }
 
 func (l *lane) subject() string { return l.name + ".order.created" }

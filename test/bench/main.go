@@ -79,6 +79,7 @@ type config struct {
 	events  int // of a backlog
 	payload int // bytes
 	perTx   int
+	writers int // connections
 	headers int // in each event, besides the relay's own
 	turns   int
 	rtts    []time.Duration
@@ -87,6 +88,8 @@ type config struct {
 	sizes         []int // of the outbox, in rows
 	migrationRows int
 	rate          int // events a second, of the part sustained
+	largePayload  int // bytes, in the parts scale and sustained
+	sweepMB       int // a second, in the part scale
 
 	steady, idle, outage, period, sustain time.Duration
 	maxAge                                time.Duration // of the stream in the part scale; 0: unlimited
@@ -113,8 +116,8 @@ func (c config) validate() error {
 		}
 	}
 	switch {
-	case c.events < 1000 || min(c.perTx, c.turns, c.foreign) < 1 || min(c.payload, c.headers) < 0 || min(c.steady, c.idle, c.outage) < time.Second:
-		return errors.New("choose at least 1000 events, 1 for --per-tx, --turns and --foreign, and 1s for each time")
+	case c.events < 1000 || min(c.perTx, c.turns, c.foreign, c.sweepMB) < 1 || min(c.payload, c.headers) < 0 || min(c.steady, c.idle, c.outage) < time.Second:
+		return errors.New("choose at least 1000 events, 1 for --per-tx, --turns, --foreign and --sweep-mb, and 1s for each time")
 	case len(c.sizes) == 0 || min(slices.Min(c.sizes), c.migrationRows) < 1000 || c.period < time.Second:
 		return errors.New("choose at least 1000 for --migration-rows and each of --rows, and 1s for --period")
 	case c.rate < 10 || c.sustain < time.Minute || c.maxAge != 0 && c.maxAge < time.Minute:
@@ -133,7 +136,7 @@ func (c config) validate() error {
 }
 
 func command(out io.Writer) *cli.App {
-	var cfg config
+	cfg := config{writers: usualWriters, largePayload: usualLargePayload}
 	return &cli.App{
 		Name: "bench", HelpName: "go run ./test/bench", HideHelpCommand: true,
 		Usage: "measure the speed and the cost of a relay on this machine",
@@ -141,8 +144,8 @@ func command(out io.Writer) *cli.App {
 			&cli.StringSliceFlag{Name: "parts", Usage: "measure only these `parts`: " + strings.Join(partNames(), ",")},
 			&cli.BoolFlag{Name: "quick", Usage: "at most 100 000 events, one turn, short times; by default only backlog, ceiling and latency"},
 			&cli.IntFlag{Name: "events", Value: 300_000, Usage: "`number` of events in a backlog; some parts take a third", Destination: &cfg.events},
-			&cli.IntFlag{Name: "payload", Value: 250, Usage: "`bytes` of an event's payload", Destination: &cfg.payload},
-			&cli.IntFlag{Name: "per-tx", Value: 10, Usage: "`number` of events in a backlog's transaction", Destination: &cfg.perTx},
+			&cli.IntFlag{Name: "payload", Value: 250, Usage: "`bytes` of an event's payload; scale and sustained take 1000 unless it is given", Destination: &cfg.payload},
+			&cli.IntFlag{Name: "per-tx", Value: 10, Usage: "`number` of events in a transaction of a backlog, and of the part sustained", Destination: &cfg.perTx},
 			&cli.IntFlag{Name: "headers", Usage: "`number` of headers in each event, besides the relay's own", Destination: &cfg.headers},
 			&cli.IntFlag{Name: "turns", Value: 3, Usage: "`number` of measurements of each compared set-up", Destination: &cfg.turns},
 			&cli.StringSliceFlag{Name: "rtt", Value: cli.NewStringSlice("20ms", "70ms"), Usage: "round-trip `times` to NATS, besides loopback; 0: none"},
@@ -150,13 +153,14 @@ func command(out io.Writer) *cli.App {
 			&cli.DurationFlag{Name: "steady", Value: 8 * time.Second, Usage: "`time` for each steady flow", Destination: &cfg.steady},
 			&cli.DurationFlag{Name: "idle", Value: 5 * time.Second, Usage: "`time` for each idle measurement", Destination: &cfg.idle},
 			&cli.DurationFlag{Name: "outage", Value: 5 * time.Second, Usage: "`time` for which a server is frozen or down", Destination: &cfg.outage},
-			&cli.IntSliceFlag{Name: "rows", Value: cli.NewIntSlice(1_000_000, 10_000_000), Usage: "`sizes` of the outbox in the parts audit and scale; effects takes the first"},
+			&cli.IntSliceFlag{Name: "rows", Value: cli.NewIntSlice(1_000_000, 10_000_000), Usage: "`sizes` of the outbox in the parts audit and scale; cost and effects take the first"},
 			&cli.DurationFlag{Name: "max-age", Usage: "`time` for which the stream of the part scale keeps messages, to save disk space; 0: for ever", Destination: &cfg.maxAge},
+			&cli.IntFlag{Name: "sweep-mb", Value: 10, Usage: "`megabytes` a second for the sweep of the part scale", Destination: &cfg.sweepMB},
 			&cli.IntFlag{Name: "rate", Value: 5000, Usage: "`events` a second in the part sustained", Destination: &cfg.rate},
 			&cli.DurationFlag{Name: "sustain", Value: 30 * time.Minute, Usage: "`time` for the part sustained, whose retention is a third of it", Destination: &cfg.sustain},
 			&cli.IntFlag{Name: "migration-rows", Value: 5_000_000, Usage: "`number` of rows in the transaction of the part migration; bulk takes a fifth", Destination: &cfg.migrationRows},
 			&cli.DurationFlag{Name: "period", Value: time.Minute, Usage: "`time` for each count in the part audit", Destination: &cfg.period},
-			&cli.StringFlag{Name: "pg", Usage: "`URL` of a PostgreSQL to use: bench creates and drops databases there; pauses, scale and sustained start their own servers", Destination: &cfg.pg},
+			&cli.StringFlag{Name: "pg", Usage: "`URL` of a PostgreSQL to use: bench creates and drops databases there; cost, pauses, scale and sustained start their own servers", Destination: &cfg.pg},
 			&cli.StringFlag{Name: "nats", Usage: "`URL` of a NATS server to use: bench creates and deletes streams there", Destination: &cfg.nats},
 			&cli.StringFlag{Name: "relay", Usage: "`program` to measure; default: build the working tree", Destination: &cfg.relay},
 			&cli.StringFlag{Name: "against", Usage: "compare backlog, latency, bulk, scale and verify with this relay `program`; --write leaves that out", Destination: &cfg.against},
@@ -181,6 +185,9 @@ func command(out io.Writer) *cli.App {
 			cfg.parts, cfg.sizes = c.StringSlice("parts"), c.IntSlice("rows")
 			if c.IsSet("events") && !c.IsSet("rows") { // it was the size in the part audit before --rows existed
 				cfg.sizes = []int{cfg.events}
+			}
+			if c.IsSet("payload") {
+				cfg.largePayload = cfg.payload
 			}
 			if i := slices.Index(cfg.parts, "heal"); i >= 0 { // its name in earlier releases
 				cfg.parts[i] = "scale"

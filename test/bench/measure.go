@@ -31,6 +31,7 @@ func parts() []part {
 		{"shapes", measureShapes},
 		{"migration", measureMigration},
 		{"bulk", measureBulk},
+		{"cost", measureCost},
 		{"insert", measureInsert},
 		{"audit", measureAudit},
 		{"pauses", measurePauses},

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -12,17 +11,13 @@ import (
 	"github.com/relay/relay/internal/sandbox"
 )
 
-const (
-	largePayload = 1000 // bytes
-	sweepLimit   = time.Hour
-)
+// usualLargePayload is the bytes of an event in a large outbox, unless --payload is given.
+const usualLargePayload = 1000
 
-// withLargeOutbox calls f like withRelay, but with rows of 1 KB, and on servers of its own: f may crash PostgreSQL.
+// withLargeOutbox calls f like withRelay, but with larger rows and more writers, and on servers of its own: f may crash PostgreSQL.
 func withLargeOutbox(ctx context.Context, cfg config, setup setup, f func(*lane) error, flags ...string) (err error) {
-	cfg.pg, cfg.nats, cfg.payload = "", "", largePayload
-	s, err := startServers(ctx, cfg, map[string]string{
-		"shared_buffers": "1GB", "max_wal_size": "4GB", "shared_preload_libraries": "pg_stat_statements",
-	})
+	cfg.pg, cfg.nats, cfg.payload, cfg.writers = "", "", cfg.largePayload, largeWriters
+	s, err := startServers(ctx, cfg, map[string]string{"shared_buffers": "1GB", "max_wal_size": "4GB"})
 	if err != nil {
 		return err
 	}
@@ -37,8 +32,8 @@ func measureScale(ctx context.Context, _ *servers, cfg config) (*table, error) {
 	if cfg.maxAge > 0 {
 		stream, keeps = append(stream, "--max-age="+cfg.maxAge.String()), "messages for "+cfg.maxAge.String()
 	}
-	t := &table{Caption: fmt.Sprintf("Delivered rows of %d bytes, and a gap of %d events; the stream keeps %s; %s for each fault.",
-		largePayload, recoveryGap, keeps, cfg.turnsText())}
+	t := &table{Caption: fmt.Sprintf("Delivered rows of %d bytes from %d writers, a sweep at %d MB/s, and a gap of %d events; "+
+		"the stream keeps %s; %s for each fault.", cfg.largePayload, largeWriters, cfg.sweepMB, recoveryGap, keeps, cfg.turnsText())}
 	for _, rows := range append(slices.Clone(cfg.sizes), 0) {
 		name := fmt.Sprint(rows, " rows")
 		t.columns = append(t.columns, column{name, 1})
@@ -78,15 +73,11 @@ func (s *scaleTrial) noteIfFull(row string, f figure) {
 }
 
 func (s *scaleTrial) run(ctx context.Context) error {
-	if _, err := s.conn.Exec(ctx, "CREATE EXTENSION pg_stat_statements"); err != nil {
-		return err
-	}
 	return inOrder(
 		func() error { return s.grow(ctx) },
 		func() error { return s.sweep(ctx) },
 		func() error { return s.age(ctx) },
 		func() error { return s.stopRelay(ctx) },
-		func() error { return s.findExpired(ctx) },
 		func() error { return s.recoverFromFaults(ctx) },
 		func() error { return s.startRelay(ctx, auditOff) }, // for withRelay to stop
 		func() error { return s.deliverOne(ctx) },
@@ -99,7 +90,7 @@ func (s *scaleTrial) grow(ctx context.Context) error {
 	for left := s.rows; left > 0; left -= step {
 		n, before := min(left, step), s.committed
 		s.committed += n
-		if err := errors.Join(s.commitBacklog(ctx, n, 0), s.awaitSequence(ctx, before)); err != nil {
+		if err := errors.Join(s.interleave(ctx, n), s.awaitSequence(ctx, before)); err != nil {
 			return err
 		}
 	}
@@ -133,19 +124,25 @@ func (s *scaleTrial) deliverOne(ctx context.Context) error {
 	return s.awaitSequence(ctx, s.committed)
 }
 
-// sweep has a new leader compare all rows as fast as it will. Its horizon is the sign of a clean result.
+// sweep has a new leader compare all rows at the configured rate. Its horizon is the sign of a clean result. The time counts
+// from the relay's start, and the size is that of the table without its indexes.
 func (s *scaleTrial) sweep(ctx context.Context) error {
-	const unlimited = "1GB"
-	if err := inOrder(func() error { return s.stopRelay(ctx) }, func() error { return s.startSweeping(ctx, unlimited, "--audit-every=1s") }); err != nil {
+	var size figure
+	err := inOrder(
+		func() error { return s.conn.QueryRow(ctx, "SELECT pg_relation_size('outbox')::float8").Scan(&size) },
+		func() error { return s.restart(ctx, fmt.Sprint(s.cfg.sweepMB, "MB")) },
+	)
+	if err != nil {
 		return err
 	}
+	began, due := time.Now(), size/1e6/figure(s.cfg.sweepMB)
 	var temporary figure
 	stop := s.beside(ctx, func(ctx context.Context) {
 		for pause(ctx, 50*time.Millisecond) == nil {
 			temporary = max(temporary, temporaryMB(s.relay.PID()))
 		}
 	})
-	err := sandbox.Until(ctx, sweepLimit, "the audit has stored a horizon", func() (yes bool, err error) {
+	err = sandbox.Until(ctx, auditPatience+10*time.Duration(due)*time.Second, "the audit has stored a horizon", func() (yes bool, err error) {
 		if !s.relay.Running() {
 			return false, errors.New(s.relay.Tail())
 		}
@@ -154,6 +151,7 @@ func (s *scaleTrial) sweep(ctx context.Context) error {
 	})
 	stop()
 	usage, errUsage := s.relay.Usage()
+	s.noteIfFull("sweep: time, of the table's size divided by the rate", figure(time.Since(began).Seconds())/due)
 	s.noteIfFull("sweep: relay's CPU seconds", figure(usage.CPU.Seconds()))
 	s.noteIfFull("sweep: peak MB of temporary files", temporary)
 	s.noteIfFull("sweep: peak MiB of memory", mebibytes(usage.PeakRSSBytes))
@@ -161,14 +159,12 @@ func (s *scaleTrial) sweep(ctx context.Context) error {
 }
 
 // age lets a slow flow follow the fill, because a recovery compares the last seconds' rows, of which the fill has made far more
-// than an application would. The flow begins at a checkpoint, so its WAL has as many full-page images as it can have.
+// than an application would.
 func (s *scaleTrial) age(ctx context.Context) error {
 	const rate, events = 10, 300
-	var before, after storage
+	var after storage
 	s.committed += events
 	err := inOrder(
-		func() error { _, err := s.conn.Exec(ctx, "CHECKPOINT"); return err },
-		func() (err error) { before, err = s.storage(ctx); return err },
 		func() error { return s.write(ctx, load{rate, 1}, events) },
 		func() error { return s.awaitSequence(ctx, s.committed) },
 		func() (err error) { after, err = s.storage(ctx); return err },
@@ -183,35 +179,5 @@ func (s *scaleTrial) age(ctx context.Context) error {
 	s.noteIfFull("bytes an event: table and indexes", after.table/figure(s.committed))
 	s.noteIfFull("bytes an event: ledger", after.ledger/figure(s.committed))
 	s.noteIfFull("bytes an event: stream", figure(info.State.Bytes)/figure(info.State.Msgs))
-	s.noteIfFull("bytes an event: WAL just after a checkpoint", (after.wal-before.wal)/events)
 	return nil
-}
-
-// findExpired has retention find the oldest 2 % of the rows, as an hourly pass does that keeps two days. It deletes nothing.
-func (s *scaleTrial) findExpired(ctx context.Context) error {
-	const oldest = "SELECT ctid, created_at FROM outbox ORDER BY created_at LIMIT $1"
-	if s.rows == 0 {
-		return nil
-	}
-	var cutoff time.Time
-	if err := s.conn.QueryRow(ctx, "SELECT max(created_at) FROM ("+oldest+") expired", s.rows/50).Scan(&cutoff); err != nil {
-		return err
-	}
-	var expired struct{ Rows int } // more than were chosen, because time passes until the command has started
-	read, err := s.blocksDuring(ctx, func() error {
-		out, _, err := s.output(ctx, "outbox", "prune", "--dry-run", "--older-than", time.Since(cutoff).Round(time.Millisecond).String())
-		return errors.Join(err, json.Unmarshal([]byte(out), &expired))
-	})
-	if err != nil {
-		return err
-	}
-	if expired.Rows < s.rows/100 {
-		return fmt.Errorf("retention has found %d of %d expired rows", expired.Rows, s.rows/50)
-	}
-	var own figure
-	err = s.conn.QueryRow(ctx, "SELECT count(DISTINCT (ctid::text::point)[0])::float8 FROM ("+oldest+") expired", expired.Rows).Scan(&own)
-	s.note("retention: blocks that hold the expired rows", own)
-	s.note("retention: table blocks read for each of those", read.table/own)
-	s.note("retention: ledger blocks read for each of those", (read.ledger+read.segments)/own)
-	return err
 }

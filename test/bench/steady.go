@@ -6,10 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go/jetstream"
 )
 
@@ -133,68 +131,43 @@ func (l *lane) cpuDuring(work func() error) (figure, error) {
 	return 100 * (spentBy(l.relay.PID()).cpu - before.cpu) / figure(time.Since(began).Seconds()), err
 }
 
-// write commits transactions at a load's rate.
-func (w *world) write(ctx context.Context, l load, transactions int) error {
-	return w.commit(ctx, w.insert("1", fmt.Sprint(l.perTx)), time.Second*time.Duration(l.perTx)/time.Duration(l.rate), transactions)
-}
-
-// commit runs a statement n times at a fixed pace. Several connections share them, so that a slow commit does not delay the next.
-func (w *world) commit(ctx context.Context, sql string, every time.Duration, n int) error {
-	const writers = 4
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	start := time.Now()
-	writer := func(first int) (err error) {
-		conn, err := pgx.Connect(ctx, w.database)
-		if err != nil {
-			return err
-		}
-		defer closing(ctx, &err, conn.Close)
-		_, err = conn.Prepare(ctx, "statement", sql)
-		for i := first; i < n && err == nil; i += writers {
-			if err = pause(ctx, time.Until(start.Add(time.Duration(i)*every))); err == nil {
-				_, err = conn.Exec(ctx, "statement")
-			}
-		}
-		return err
-	}
-	var all sync.WaitGroup
-	for first := range writers {
-		all.Go(func() {
-			if err := writer(first); err != nil {
-				cancel(err)
-			}
-		})
-	}
-	all.Wait()
-	return context.Cause(ctx)
-}
-
 // latencies returns the milliseconds from commit to storage of the first n events in the stream, except for repaired ones.
 func (l *lane) latencies(ctx context.Context, n int) (all []figure, err error) {
-	consumer, err := l.into.OrderedConsumer(ctx, jetstream.OrderedConsumerConfig{FilterSubjects: []string{l.subject()}, HeadersOnly: true})
+	events := jetstream.OrderedConsumerConfig{FilterSubjects: []string{l.subject()}, HeadersOnly: true}
+	err = l.readMessages(ctx, events, n, func(m jetstream.Msg, stored time.Time) error {
+		if m.Headers().Get("Relay-Repaired") != "" {
+			return nil
+		}
+		committed, err := time.Parse(time.RFC3339Nano, m.Headers().Get("Relay-Committed-At"))
+		all = append(all, figure(stored.Sub(committed).Seconds())*1000)
+		return err
+	})
+	return all, err
+}
+
+// readMessages visits n messages of the stream, each with the time at which it was stored.
+func (l *lane) readMessages(ctx context.Context, which jetstream.OrderedConsumerConfig, n int, visit func(jetstream.Msg, time.Time) error) error {
+	consumer, err := l.into.OrderedConsumer(ctx, which)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	messages, err := consumer.Messages()
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer messages.Stop()
 	for range n {
 		m, err := messages.Next(jetstream.NextContext(ctx))
 		if err != nil {
-			return nil, err
+			return err
 		}
-		if m.Headers().Get("Relay-Repaired") != "" {
-			continue
+		meta, err := m.Metadata()
+		if err != nil {
+			return err
 		}
-		meta, errMeta := m.Metadata()
-		committed, err := time.Parse(time.RFC3339Nano, m.Headers().Get("Relay-Committed-At"))
-		if err := errors.Join(err, errMeta); err != nil {
-			return nil, err
+		if err := visit(m, meta.Timestamp); err != nil {
+			return err
 		}
-		all = append(all, figure(meta.Timestamp.Sub(committed).Seconds())*1000)
 	}
-	return all, nil
+	return nil
 }

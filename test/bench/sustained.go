@@ -26,9 +26,27 @@ type period struct {
 	rss                                figure // MiB
 }
 
+// figures returns them in the order of the table's columns.
+func (p period) figures() []figure {
+	return []figure{p.written, p.lag, p.oldest, p.table, p.ledger, p.rss, p.temporary, p.retained, p.wal, p.cpu, p.load}
+}
+
+// worst returns the lowest rate of some periods, and the highest of each other figure.
+func worst(periods []period) period {
+	w := periods[0]
+	for _, p := range periods {
+		w = period{
+			written: min(w.written, p.written), cpu: max(w.cpu, p.cpu), wal: max(w.wal, p.wal), load: max(w.load, p.load),
+			lag: max(w.lag, p.lag), oldest: max(w.oldest, p.oldest), table: max(w.table, p.table), ledger: max(w.ledger, p.ledger),
+			retained: max(w.retained, p.retained), temporary: max(w.temporary, p.temporary), rss: max(w.rss, p.rss),
+		}
+	}
+	return w
+}
+
 // measureSustained writes steadily for several times the retention, beside a relay with the flags of docs/production.md.
 func measureSustained(ctx context.Context, _ *servers, cfg config) (*table, error) {
-	flow, length := load{cfg.rate, 10}, cfg.sustain/sustainedPeriods
+	flow, length := load{cfg.rate, cfg.perTx}, cfg.sustain/sustainedPeriods
 	retention := (retainedPeriods * length).String()
 	t := &table{columns: []column{
 		{"events/s", 0},
@@ -43,6 +61,9 @@ func measureSustained(ctx context.Context, _ *servers, cfg config) (*table, erro
 		{"relay, % of a core", 0},
 		{"load average", 1},
 	}}
+	if cfg.largePayload != usualLargePayload {
+		t.variant = fmt.Sprint("-", cfg.largePayload)
+	}
 	limits := []string{"--max-age=" + retention, "--duplicate-window=" + min(2*time.Minute, length).String()}
 	return t, withLargeOutbox(ctx, cfg, setup{label: "sustained", stream: limits}, func(l *lane) error {
 		var periods []period
@@ -54,21 +75,22 @@ func measureSustained(ctx context.Context, _ *servers, cfg config) (*table, erro
 				}
 				fmt.Fprintf(os.Stderr, "period %d of %d: %+.5v\n", i+1, sustainedPeriods, p)
 				periods = append(periods, p)
-				t.add(fmt.Sprint("until ", time.Duration(i+1)*length),
-					p.written, p.lag, p.oldest, p.table, p.ledger, p.rss, p.temporary, p.retained, p.wal, p.cpu, p.load)
+				t.add(fmt.Sprint("until ", time.Duration(i+1)*length), p.figures()...)
 			}
 			return nil
 		})
 		if err != nil {
 			return err
 		}
+		t.add(fmt.Sprint("the worst of ", cfg.sustain), worst(periods).figures()...)
 		for _, line := range l.log.find(`.*level=(?:WARN|ERROR).*`) {
 			fmt.Fprintln(os.Stderr, line[0])
 		}
 		audit, err := l.audited(ctx)
-		t.Caption = fmt.Sprintf("%d events/s of %d bytes, %d in a transaction; `--retention` and the stream's `--max-age` are %s.\n"+
+		t.Caption = fmt.Sprintf("%d events/s of %d bytes, %d in a transaction, from %d writers; `--retention` and the stream's `--max-age` are %s; %s.\n"+
 			"%s\nThe leader logged %.0f warnings; its last audit, %.0f s before the end, counted %d missing or unknown events.",
-			flow.rate, largePayload, flow.perTx, retention, trend(periods[settledPeriod], periods[sustainedPeriods-1]),
+			flow.rate, cfg.largePayload, flow.perTx, largeWriters, retention, machine(),
+			trend(periods[settledPeriod], periods[sustainedPeriods-1]),
 			l.log.warnings(), time.Since(audit.ComparedAt).Seconds(), audit.faults())
 		return err
 	}, "--on-slot-lost=repair", "--retention="+retention)

@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 )
@@ -12,6 +11,7 @@ type table struct {
 	Caption string `json:"caption"`
 	Rows    []row  `json:"rows,omitempty"`
 	columns []column
+	variant string // ends the name of its markers, if a part has several tables in the page
 }
 
 type column struct {
@@ -83,21 +83,4 @@ func (t *table) String() string {
 		}
 	}
 	return b.String() + "\n"
-}
-
-// writeInto replaces the text between a part's markers in a page.
-func (t *table) writeInto(path, part string) error {
-	page, err := os.ReadFile(path)
-	if err != nil {
-		return err
-	}
-	begin, end := "<!-- bench:"+part+" -->", "<!-- /bench:"+part+" -->"
-	before, rest, _ := strings.Cut(string(page), begin)
-	_, after, found := strings.Cut(rest, end)
-	if !found {
-		return fmt.Errorf("%s lacks the markers %s and %s", path, begin, end)
-	}
-	own := *t
-	own.Rows = slices.DeleteFunc(slices.Clone(t.Rows), func(r row) bool { return r.against })
-	return os.WriteFile(path, []byte(before+begin+"\n"+own.String()+end+after), 0o644)
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"math"
@@ -47,6 +48,38 @@ func spentBy(pid int) (s spent) {
 		return unmeasured()
 	}
 	return spent{figure(u.CPU.Seconds()), unknown()}
+}
+
+// familyCPU returns the seconds for which a process and its children have run, those that have ended included. It is unknown
+// without /proc.
+func familyCPU(parent int) figure {
+	for {
+		_, ended := statOf(parent)
+		seconds := spentBy(parent).cpu + ended
+		paths, _ := filepath.Glob("/proc/[0-9]*") // the pattern is valid
+		for _, path := range paths {
+			pid, _ := strconv.Atoi(filepath.Base(path))
+			if of, _ := statOf(pid); of == parent {
+				seconds += spentBy(pid).cpu
+			}
+		}
+		if _, now := statOf(parent); !ended.known() || now == ended && seconds.known() { // else a child has ended meanwhile
+			return seconds
+		}
+	}
+}
+
+// statOf returns a process's parent, and the CPU seconds of its children that have ended.
+func statOf(pid int) (parent int, ended figure) {
+	const ppid, cutime, cstime, ticks = 4 - 3, 16 - 3, 17 - 3, 100 // proc(5) numbers the field after the name 3
+	text, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat") // the process may have just ended
+	fields := strings.Fields(string(text[bytes.LastIndexByte(text, ')')+1:]))
+	var user, system figure
+	if len(fields) <= cstime {
+		return 0, unknown()
+	}
+	_, _ = fmt.Sscan(fields[ppid]+" "+fields[cutime]+" "+fields[cstime], &parent, &user, &system)
+	return parent, (user + system) / ticks
 }
 
 func unmeasured() spent { return spent{unknown(), unknown()} }

@@ -17,7 +17,7 @@ import (
 // patience bounds any wait without progress.
 const patience = time.Minute
 
-// world is a database with an outbox.
+// world is a database with the outbox of docs/production.md.
 type world struct {
 	*servers
 	cfg      config
@@ -43,7 +43,7 @@ func newWorld(ctx context.Context, s *servers, cfg config) (_ *world, err error)
 	if w.conn, err = pgx.Connect(ctx, w.database); err != nil {
 		return nil, err
 	}
-	if err := w.do(ctx, "outbox", "create", "--database-url", w.database); err != nil {
+	if err := w.do(ctx, "outbox", "create", "--ordered-ids", "--database-url", w.database); err != nil {
 		return nil, err
 	}
 	_, err = w.conn.Exec(ctx, `CREATE TABLE neighbour (n int, text text)`)
@@ -88,8 +88,16 @@ func (w *world) close(ctx context.Context) error {
 	return errors.Join(append(errs, err)...)
 }
 
+// eventColumns are those that an application writes. The id is the table's default.
+const eventColumns = "topic, payload, aggregate_id, sequence, headers"
+
 // insert returns a statement that inserts the events with the numbers from to to.
 func (w *world) insert(from, to string) string {
+	return "INSERT INTO outbox (" + eventColumns + ") " + w.events(from, to)
+}
+
+// events returns a query for the eventColumns of those events.
+func (w *world) events(from, to string) string {
 	headers := "NULL"
 	if w.cfg.headers > 0 {
 		pairs := make([]string, w.cfg.headers)
@@ -99,8 +107,7 @@ func (w *world) insert(from, to string) string {
 		headers = "'{" + strings.Join(pairs, ",") + "}'"
 	}
 	body := max(0, w.cfg.payload-len(`{"text": "", "order": 123456}`))
-	return fmt.Sprintf(`INSERT INTO outbox (id, topic, payload, aggregate_id, sequence, headers)
-		SELECT gen_random_uuid(), 'order.created', jsonb_build_object('order', i, 'text', repeat('x', %d)), 'order-' || i, 1, %s
+	return fmt.Sprintf(`SELECT 'order.created', jsonb_build_object('order', i, 'text', repeat('x', %d)), 'order-' || i, 1, %s::jsonb
 		FROM generate_series(%s, %s) i`, body, headers, from, to)
 }
 
@@ -123,9 +130,8 @@ func (w *world) commitBacklog(ctx context.Context, events, neighbours int) error
 // fill inserts small rows into the outbox.
 func (w *world) fill(ctx context.Context, rows int) error {
 	const step = 500_000
-	for n := 1; n <= rows; n += step {
-		_, err := w.conn.Exec(ctx, fmt.Sprintf(`INSERT INTO outbox (id, topic, payload)
-			SELECT lpad(to_hex(i), 32, '0')::uuid, 'order.created', '{}' FROM generate_series(%d, %d) i`, n, min(n+step-1, rows)))
+	for left := rows; left > 0; left -= step {
+		_, err := w.conn.Exec(ctx, `INSERT INTO outbox (topic, payload) SELECT 'order.created', '{}' FROM generate_series(1, $1)`, min(left, step))
 		if err != nil {
 			return err
 		}
