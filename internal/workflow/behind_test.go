@@ -1,6 +1,7 @@
 package workflow_test
 
 import (
+	"context"
 	"log/slog"
 	"sync"
 	"testing"
@@ -20,10 +21,7 @@ func TestRetentionWarnsThatItFallsBehind(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	w, log := harness.New(t, harness.Config{}), &command{t: t}
-	pass := workflow.RetentionPasses(workflow.Pipeline{Log: slog.New(slog.NewTextHandler(log, nil)), Config: servers.Config{
-		DatabaseURL: w.Database, Database: w.Conn.Config(), NATS: stream.ConnConfig{URL: w.NC.ConnectedUrl()}, Stream: w.StreamName,
-		Slot: slot.Config{Slot: w.Slot, Publication: w.Publication, Tables: []outbox.Table{{Schema: "public", Name: "outbox"}}},
-	}}, time.Hour)
+	pass := retentionPasses(w, log)
 	w.Exec(`CREATE TABLE released ();
 		CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql AS
 			$$ BEGIN WHILE NOT EXISTS (SELECT FROM public.released) LOOP PERFORM pg_sleep(0.02); END LOOP; RETURN NULL; END $$;
@@ -46,4 +44,41 @@ func TestRetentionWarnsThatItFallsBehind(t *testing.T) {
 		t.Error("a pass that has deleted nothing is to be continued at once")
 	}
 	log.await("a pass has not ended within")
+}
+
+// A day's rows come due at once, so their pass takes longer than the time since the last one. A lock holds it up for seconds here.
+func TestPartitionIsNotBehind(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	w, log := harness.New(t, harness.Config{DDL: []string{
+		`CREATE TABLE outbox (id uuid, topic text NOT NULL, payload jsonb NOT NULL, created_at timestamptz NOT NULL) PARTITION BY RANGE (created_at)`,
+		`CREATE TABLE young PARTITION OF outbox FOR VALUES FROM ('2021-01-01') TO (MAXVALUE)`,
+	}}), &command{t: t}
+	pass, began := retentionPasses(w, log), time.Now()
+	pass(t.Context(), time.Hour)
+	w.Exec(`CREATE TABLE old PARTITION OF outbox FOR VALUES FROM ('2020-01-01') TO ('2020-01-02')`)
+	w.Exec(`BEGIN; SELECT FROM outbox`)
+	var slow sync.WaitGroup
+	slow.Go(func() { pass(t.Context(), time.Hour) })
+	t.Cleanup(slow.Wait)
+	var waits time.Time
+	sandbox.WaitFor(t, harness.Limit, "the pass has waited for longer than the time before it", func() (bool, error) {
+		var waiting bool
+		err := w.Conn.QueryRow(t.Context(), `SELECT EXISTS (SELECT FROM pg_inherits WHERE inhdetachpending)`).Scan(&waiting)
+		if waiting && waits.IsZero() {
+			waits = time.Now()
+		}
+		return waiting && time.Since(waits) > waits.Sub(began), err
+	})
+	w.Exec(`ROLLBACK`)
+	slow.Wait()
+	log.await(`partitions=[public.old]`)
+	lacks(t, log.String(), "WARN")
+}
+
+func retentionPasses(w *harness.World, log *command) func(ctx context.Context, limit time.Duration) (unfinished bool) {
+	return workflow.RetentionPasses(workflow.Pipeline{Log: slog.New(slog.NewTextHandler(log, nil)), Config: servers.Config{
+		DatabaseURL: w.Database, Database: w.Conn.Config(), NATS: stream.ConnConfig{URL: w.NC.ConnectedUrl()}, Stream: w.StreamName,
+		Slot: slot.Config{Slot: w.Slot, Publication: w.Publication, Tables: []outbox.Table{{Schema: "public", Name: "outbox"}}},
+	}}, time.Hour)
 }

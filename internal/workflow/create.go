@@ -13,11 +13,11 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/postgres/partition"
 	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/text/quote"
 	"github.com/relay/relay/outbox"
-	"github.com/relay/relay/retention"
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
 )
@@ -29,8 +29,12 @@ type Table struct {
 	Partitions []string // created
 }
 
-// CreateTable creates an outbox table and its next partitions, unless they exist.
+// CreateTable creates an outbox table and its next partitions, unless they exist. A cron job may repeat it in the leader's place.
 func (p Pipeline) CreateTable(ctx context.Context, table outbox.Table, opts outbox.DDLOptions) (Table, error) {
+	return p.createTable(ctx, table, opts, partition.Scheduled)
+}
+
+func (p Pipeline) createTable(ctx context.Context, table outbox.Table, opts outbox.DDLOptions, comment string) (Table, error) {
 	t := Table{Name: table}
 	err := p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
 		t.Existed, err = outbox.Create(ctx, conn, table, opts)
@@ -46,18 +50,8 @@ func (p Pipeline) CreateTable(ctx context.Context, table outbox.Table, opts outb
 		if err != nil {
 			return servers.Explain(fmt.Sprintf("cannot create table %s on %s", table, p.Where()), err)
 		}
-		made, partitioned, err := retention.KeepAhead(ctx, conn, table, time.Now())
-		switch {
-		case err != nil:
-			return servers.Explain(fmt.Sprintf("cannot make the partitions of table %s on %s", table, p.Where()), err)
-		case opts.PartitionByDay && !partitioned:
-			return &finding.Error{
-				Err: fmt.Errorf("table %s exists on %s and is not partitioned by created_at", table, p.Where()),
-				Fix: "choose another name with --table, or leave --partition-by out",
-			}
-		}
-		t.Partitions = made
-		return nil
+		t.Partitions, err = p.addPartitions(ctx, conn, table, opts.PartitionByDay, comment)
+		return err
 	})
 	return t, err
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/postgres/partition"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/outbox"
@@ -23,15 +24,19 @@ func (p Pipeline) Prune(ctx context.Context, cfg retention.Config) (result reten
 	if err := p.longEnough(ctx, cfg.OlderThan); err != nil {
 		return result, err
 	}
+	var failed *partition.Table // if the pass has failed at a partitioned table
 	err = p.WithNATS(ctx, func(ctx context.Context, nc *nats.Conn) error {
 		cfg.Slot, cfg.NATS, cfg.Stream, cfg.JSDomain = p.Slot, nc, p.Stream, p.NATS.JSDomain
 		return p.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
 			result, err = retention.Prune(ctx, conn, cfg)
+			if partition.Denied(err) {
+				failed, _ = partition.Inspect(ctx, conn, result.Failed, "") // without it, the fix is that for a plain table
+			}
 			return p.adviseAge(ctx, conn, err)
 		})
 	})
 	if err != nil {
-		return result, p.pruneError(result.Failed, err)
+		return result, withGrants(p.pruneError(result.Failed, err), failed)
 	}
 	return result, nil
 }
@@ -60,8 +65,7 @@ func (p Pipeline) pruneError(table outbox.Table, err error) *finding.Error {
 	if denied, ok := errors.AsType[*pgconn.PgError](err); ok && denied.Code == "42501" {
 		return &finding.Error{
 			Code: finding.RetentionFailed, Err: err, Text: fmt.Sprintf("%s table %s: %s", doing, table, denied.Message),
-			Fix: "GRANT SELECT, DELETE ON " + table.SQL() + " TO " + pgx.Identifier{p.Database.User}.Sanitize() +
-				";\nor, where partitions are dropped, connect as the table's owner",
+			Fix: "GRANT SELECT, DELETE ON " + table.SQL() + " TO " + pgx.Identifier{p.Database.User}.Sanitize() + ";",
 		}
 	}
 	for known, fix := range map[error]string{

@@ -7,16 +7,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/text/human"
-	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/pump"
 	"github.com/relay/relay/retention"
-	"github.com/relay/relay/slot"
 )
 
 // retentionWorker looks after the outbox while this relay leads: it makes the partitions of the days ahead, and with
@@ -27,8 +23,9 @@ type retentionWorker struct {
 	age    time.Duration // 0: delete nothing
 	status func() pump.Status
 
-	caughtUp time.Time // when the last successful pass began
-	memo     retention.Memo
+	nextPrune time.Time
+	caughtUp  time.Time // when the last successful pass began
+	memo      retention.Memo
 
 	deleted     atomic.Uint64 // rows; those of dropped partitions are not counted
 	lastSuccess atomic.Int64  // Unix seconds, 0: never
@@ -41,9 +38,8 @@ const (
 	retentionMostOften = time.Minute
 	retentionLeast     = time.Hour
 
-	retentionWait  = 30 * time.Second   // for the confirmed LSN
-	aheadWarning   = 3 * 24 * time.Hour // of partitions
-	retentionLimit = 6 * time.Hour      // of a pass
+	retentionWait  = 30 * time.Second // for the confirmed LSN
+	retentionLimit = 6 * time.Hour    // of a pass
 )
 
 // RegisterMetrics adds the metrics that Run has beside the monitor's, without values. It serves to check alert rules and dashboards.
@@ -92,9 +88,7 @@ func (w *retentionWorker) start(ctx context.Context) (stop func()) {
 			}
 			pause = retentionStart
 			if s := w.status(); s.Leading() {
-				if unfinished := w.pass(ctx); !unfinished {
-					pause = every
-				}
+				pause = max(pause, time.Until(w.pass(ctx, every)))
 			}
 		}
 	})
@@ -104,26 +98,39 @@ func (w *retentionWorker) start(ctx context.Context) (stop func()) {
 	}
 }
 
-// pass reports whether it was still deleting rows at its time limit.
-func (w *retentionWorker) pass(ctx context.Context) (unfinished bool) {
-	w.keepAhead(ctx)
-	if w.age == 0 {
-		return false
+// pass does what is due, and returns when the next one is.
+func (w *retentionWorker) pass(ctx context.Context, every time.Duration) (next time.Time) {
+	found := w.keepAhead(ctx)
+	if !time.Now().Before(w.nextPrune) {
+		unfinished := false
+		if w.age > 0 {
+			w.lastSuccess.CompareAndSwap(0, time.Now().Unix()) // an alert counts from here
+			unfinished = w.prune(ctx, retentionWait, retentionLimit, found.due)
+		}
+		if !unfinished {
+			w.nextPrune = time.Now().Add(every)
+		}
 	}
-	w.lastSuccess.CompareAndSwap(0, time.Now().Unix()) // an alert counts from here
-	return w.prune(ctx, retentionWait, retentionLimit)
+	if !found.retry.IsZero() && found.retry.Before(w.nextPrune) {
+		return found.retry
+	}
+	return w.nextPrune
 }
 
-// prune deletes what is old and delivered. slack is the time that a pass may spend waiting without counting as slow.
-func (w *retentionWorker) prune(ctx context.Context, slack, limit time.Duration) (unfinished bool) {
+// prune deletes what is old and delivered. slack is the time that a pass may spend waiting without counting as slow. It reports
+// whether it was still deleting rows at its time limit.
+func (w *retentionWorker) prune(ctx context.Context, slack, limit time.Duration, partitionDue bool) (unfinished bool) {
 	bounded, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	began := time.Now()
-	if !w.caughtUp.IsZero() {
+	fix := "index created_at and the id; if both have an index, partition the outbox by day"
+	if partitionDue { // its rows come due all at once, so only the limit applies
+		fix = "a pass must compare a partition whole: index created_at and the id, and see the sizing in docs/production.md"
+	} else if !w.caughtUp.IsZero() {
 		// The pass has the rows that were written in so long a time. If it works for longer, the next one has more.
 		written := began.Sub(w.caughtUp)
 		behind := time.AfterFunc(written+slack, func() {
-			w.warnBehind("the rows that were written in " + human.Span(written) + " take longer than that to delete")
+			w.warnBehind("the rows that were written in "+human.Span(written)+" take longer than that to delete", fix)
 		})
 		defer behind.Stop()
 	}
@@ -139,7 +146,7 @@ func (w *retentionWorker) prune(ctx context.Context, slack, limit time.Duration)
 		w.caughtUp = began
 		w.lastSuccess.Store(time.Now().Unix())
 	case bounded.Err() != nil:
-		w.warnBehind("a pass has not ended within " + human.Span(limit))
+		w.warnBehind("a pass has not ended within "+human.Span(limit), fix)
 		return result.Rows > 0 || len(result.Partitions) > 0
 	default:
 		w.Log.Warn("old events could not be deleted, trying again later",
@@ -148,9 +155,8 @@ func (w *retentionWorker) prune(ctx context.Context, slack, limit time.Duration)
 	return false
 }
 
-func (w *retentionWorker) warnBehind(reason string) {
-	w.Log.Warn("retention falls behind the writers", "code", finding.RetentionFailed, "reason", reason,
-		"fix", "index created_at and the id; if both have an index, partition the outbox by day")
+func (w *retentionWorker) warnBehind(reason, fix string) {
+	w.Log.Warn("retention falls behind the writers", "code", finding.RetentionFailed, "reason", reason, "fix", fix)
 }
 
 // warnKept logs the old rows that stay.
@@ -179,63 +185,4 @@ func (w *retentionWorker) attempt(ctx context.Context) (retention.Result, error)
 		w.Log.Info("old events are deleted", "rows", result.Rows, "partitions", result.Partitions, "older_than", w.age, "rule", result.Rule)
 	}
 	return result, err
-}
-
-// keepAhead makes partitions for the days to come, with --retention and without: where a partition is missing, the
-// application's transactions fail.
-func (w *retentionWorker) keepAhead(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
-	defer cancel()
-	first := time.Time{} // when the first table has no partition any more
-	err := w.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		state, err := slot.Inspect(ctx, conn, w.Slot)
-		if err != nil {
-			return err
-		}
-		for cfg := range state.Each(w.Slot) {
-			if until := w.keepTable(ctx, conn, cfg.Table); !until.IsZero() && (first.IsZero() || until.Before(first)) {
-				first = until
-			}
-		}
-		return nil
-	})
-	if !first.IsZero() {
-		w.until.Store(first.Unix())
-	}
-	if err != nil && ctx.Err() == nil {
-		w.Log.Debug("the partitions could not be checked", "reason", human.OneLine(err.Error()))
-	}
-}
-
-// keepTable makes the partitions of one table, and returns when the last one ends; zero: not known, or not partitioned.
-func (w *retentionWorker) keepTable(ctx context.Context, conn *pgx.Conn, table outbox.Table) (until time.Time) {
-	now := time.Now()
-	made, partitioned, err := retention.KeepAhead(ctx, conn, table, now)
-	if !partitioned && err == nil {
-		return until
-	}
-	if len(made) > 0 {
-		w.Log.Info("partitions are made", "partitions", made)
-	}
-	until, errAhead := retention.Ahead(ctx, conn, table, now)
-	if ctx.Err() == nil {
-		w.warnAhead(table, err, until, errAhead == nil && until.Sub(now) < aheadWarning)
-	}
-	return until
-}
-
-// warnAhead logs that partitions could not be made, or that the last one ends soon.
-func (w *retentionWorker) warnAhead(table outbox.Table, err error, until time.Time, soon bool) {
-	reason, fix := "the table is not partitioned by day, so relay makes no partitions", "make the partitions of the days to come"
-	if err != nil {
-		explained := w.pruneError(table, err)
-		reason, fix = human.OneLine(explained.Error()), explained.Fix
-	}
-	attrs := []any{"code", finding.PartitionsEnd, "table", table.String(), "until", until, "reason", reason, "fix", fix}
-	switch {
-	case soon:
-		w.Log.Error("the partitions end soon: rows of a later day will be refused", attrs...)
-	case err != nil:
-		w.Log.Warn("partitions could not be made, trying again later", attrs...)
-	}
 }

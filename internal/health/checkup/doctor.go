@@ -64,6 +64,7 @@ func Examine(ctx context.Context, c servers.Config, o DoctorOptions) (*DoctorRep
 		repair = append(repair, s.judgeRecovery(ctx, !o.Leader.NoSweep)...)
 		pg.RepairsFailover = heals && o.Leader.RepairLostSlot
 		report.add(onPostgres, s.withFailedRepair(report.judgeTables(ctx, s, &pg, nats, o))...)
+		report.add(onPostgres, s.judgePartitions(ctx, o)...)
 		report.add(onPostgres, slices.Concat(s.judgeExposure(ctx), s.judgeState(ctx), s.judgeEvidence(ctx), repair, s.judgeNextEvent(ctx))...)
 	}
 	report.add(onNATS, nats.Findings()...)

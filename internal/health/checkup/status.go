@@ -50,6 +50,7 @@ type answers struct {
 	rollback  finding.List // of stored events
 	waiting   finding.List // about the rows of unpublished tables
 	hosts     finding.List // that are writable at once
+	ending    finding.List // about partitions
 	overdue   bool
 	still     time.Duration // for so long nothing has moved; 0 if something has, or if it was not checked
 }
@@ -68,7 +69,7 @@ func (q Status) Look(ctx context.Context) (*StatusReport, *slot.State, error) {
 		a.stateErr = a.askStandbysAgain(ctx)
 	}
 	if a.stateErr == nil {
-		a.next, a.waiting = a.judgeNextEvent(ctx), a.judgeWaitingRows(ctx)
+		a.next, a.waiting, a.ending = a.judgeNextEvent(ctx), a.judgeWaitingRows(ctx), a.judgePartitionsEnd(ctx)
 	}
 	return q.judge(a), a.state, a.stateErr
 }

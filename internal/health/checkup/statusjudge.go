@@ -28,7 +28,7 @@ func (q Status) judge(a *answers) *StatusReport {
 			r.Audit = diagnosis.Latest(a.audit, a.leader.Audit)
 		}
 		catalog := a.withFailedRepair(withWaitingRows(a.state.Findings(q.Slot), a.waiting))
-		both.Catalog, both.Audit = slices.Concat(catalog, a.state.JudgeServed(q.Slot), a.next, a.standbys, a.rollback, a.hosts), r.Audit
+		both.Catalog, both.Audit = slices.Concat(catalog, a.state.JudgeServed(q.Slot), a.next, a.standbys, a.rollback, a.hosts, a.ending), r.Audit
 		q.addState(r, a)
 	}
 	if a.view != nil {

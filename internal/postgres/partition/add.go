@@ -1,0 +1,90 @@
+package partition
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/relay/relay/internal/postgres/pgtext"
+	"github.com/relay/relay/internal/text/quote"
+	"github.com/relay/relay/outbox"
+)
+
+// AheadDays is the number of days after today for which Add creates partitions.
+const AheadDays = 14
+
+// Scheduled is the comment of a partition that a repeated relay outbox create has added. Nothing else in the system catalog tells a
+// table that a cron job maintains from one that nobody does.
+const Scheduled = "relay: added by relay outbox create"
+
+// lockTimeout bounds the wait of a statement for a lock. Others wait behind the statement.
+const lockTimeout = 2 * time.Second
+
+// Add creates the missing partitions of today and the days after it, unless the table's are [Table.Foreign], and returns their
+// names, also with an error. They get the comment unless it is empty. t does not change.
+func (t *Table) Add(ctx context.Context, conn *pgx.Conn, now time.Time, comment string) (added []string, err error) {
+	if t.Foreign() != "" {
+		return nil, nil
+	}
+	if err := pgtext.Apply(ctx, conn.PgConn(), pgtext.SetTimeout("lock_timeout", lockTimeout)); err != nil {
+		return nil, fmt.Errorf("prepare the session: %w", err)
+	}
+	for i := range AheadDays + 1 {
+		from := now.Truncate(day).Add(time.Duration(i) * day) // days of UTC: a local one can have 23 or 25 hours
+		if t.overlaps(from, from.Add(day)) {
+			continue
+		}
+		name := t.Name.Partition(from).String()
+		switch err := t.create(ctx, conn, from, comment); sqlState(err) {
+		case "42P07", "42P17": // somebody has just created it, or another partition for the day
+		default:
+			if err != nil {
+				return added, fmt.Errorf("add partition %s: %w", name, err)
+			}
+			added = append(added, name)
+		}
+	}
+	return added, nil
+}
+
+func (t *Table) create(ctx context.Context, conn *pgx.Conn, from time.Time, comment string) error {
+	statements, err := outbox.PartitionDDL(t.Name, from)
+	if err != nil {
+		return err
+	}
+	name := t.Name.Partition(from).SQL()
+	if comment != "" {
+		statements = append(statements, "COMMENT ON TABLE "+name+" IS "+quote.SQL(comment))
+	}
+	return pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
+		for _, s := range statements {
+			if _, err := tx.Exec(ctx, s); err != nil {
+				return err
+			}
+		}
+		// A partition of another owner fails the dumps and migrations of the table's, but a missing one fails the application.
+		err := pgx.BeginFunc(ctx, tx, func(savepoint pgx.Tx) error {
+			_, err := savepoint.Exec(ctx, "ALTER TABLE "+name+" OWNER TO "+t.owner)
+			return err
+		})
+		if sqlState(err) != "" {
+			return nil
+		}
+		return err
+	})
+}
+
+// Denied reports whether PostgreSQL has refused a statement for lack of a privilege.
+func Denied(err error) bool { return sqlState(err) == "42501" }
+
+// sqlState returns "" for an error that is not PostgreSQL's.
+func sqlState(err error) string {
+	if refused, ok := errors.AsType[*pgconn.PgError](err); ok {
+		return refused.Code
+	}
+	return ""
+}

@@ -1,0 +1,100 @@
+package partition
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/outbox"
+)
+
+// Notice is how long before the partitions end relay warns of that: it spans a weekend.
+const Notice = 3 * day
+
+// AddYourself is the fix for a table to which relay adds no partition.
+const AddYourself = "add the partitions of the coming days yourself, or check the job that does"
+
+const about = "partitions"
+
+// JudgeEnd fails if an insert would fail now, and warns if relay's own partitions end soon. Another tool may well add its own at
+// the last moment.
+func (t *Table) JudgeEnd(now time.Time) (l finding.List) {
+	switch end := t.End(now); {
+	case t.refusesInserts(now):
+		l.Add(finding.Fail, about, finding.PartitionsEnd, t.extension(), "table %s has no partition for the current time: inserts fail", t.Name)
+	case t.own() && end.Sub(now) < Notice:
+		l.Add(finding.Warn, about, finding.PartitionsEnd, t.extension(), "the partitions of table %s end in %s, at %s: inserts fail from then on",
+			t.Name, human.Span(end.Sub(now)), end.UTC().Format(time.RFC3339))
+	case end.After(now.AddDate(99, 0, 0)):
+		l.OK(about, "table %s has a partition for any later time", t.Name)
+	default:
+		l.OK(about, "table %s has partitions until %s", t.Name, end.UTC().Format(time.RFC3339))
+	}
+	return l
+}
+
+func (t *Table) refusesInserts(now time.Time) bool {
+	if t.zoneless && !t.own() { // the column may hold the local time of any zone
+		return !t.overlaps(now.Add(-12*time.Hour), now.Add(14*time.Hour))
+	}
+	return t.End(now).Equal(now)
+}
+
+// extension returns the fix for partitions that end.
+func (t *Table) extension() string {
+	if !t.own() {
+		return AddYourself
+	}
+	create := "relay outbox create"
+	if name := t.Name.String(); name != outbox.DefaultTable {
+		create += human.Arguments(human.Flag{Name: "table", Value: name})
+	}
+	var grants []string
+	if !t.canAdd() {
+		grants = t.Grants()
+	}
+	return strings.Join(append(grants, create+"  # adds the partitions at once"), "\n")
+}
+
+// JudgePrivileges warns if the role, a leader's, cannot maintain relay's own partitions. retention says whether it is to drop them.
+func (t *Table) JudgePrivileges(retention bool) (l finding.List) {
+	if !t.own() {
+		return nil
+	}
+	warn := func(cannot, consequence string) {
+		l.Add(finding.Warn, about, finding.PartitionOwner, strings.Join(t.Grants(), "\n"),
+			"role %s cannot %s the partitions of table %s: %s", t.role, cannot, t.Name, consequence)
+	}
+	switch {
+	case t.canAdd():
+	case t.AddedByJob():
+		l.OK(about, "relay outbox create has added the newest partition of table %s, and must be repeated, since role %s cannot add any", t.Name, t.role)
+	default:
+		warn("add to", "inserts fail when they end, unless a job repeats relay outbox create")
+	}
+	if retention && !t.canDrop() {
+		warn("drop", "retention fails, and the table grows")
+	}
+	return l
+}
+
+// JudgeOwners names the partitions that do not belong to the table's owner. That is only a hint where it does no harm, or where
+// another tool chooses the owner.
+func (t *Table) JudgeOwners() (l finding.List) {
+	others := t.withOtherOwner()
+	if len(others) == 0 {
+		return nil
+	}
+	which := "partition " + others[0].Name + " has"
+	if len(others) > 1 {
+		which = human.Plural(len(others), "partition", "partitions") + ", from " + others[0].Name + " on, have"
+	}
+	level, code, consequence := finding.OK, finding.Code(""), ""
+	if t.own() && slices.ContainsFunc(others, func(p Partition) bool { return !p.ownerOwns }) {
+		level, code, consequence = finding.Warn, finding.PartitionOwner, ": role "+t.owner+" cannot dump or alter the table"
+	}
+	l.Add(level, about, code, strings.Join(t.ownership(), "\n"), "%s another owner than table %s%s", which, t.Name, consequence)
+	return l
+}

@@ -1,0 +1,88 @@
+package partition
+
+import (
+	"slices"
+	"time"
+
+	"github.com/relay/relay/outbox"
+)
+
+const day = 24 * time.Hour
+
+// Table is an outbox that is partitioned by ranges of created_at, as one role sees it.
+type Table struct {
+	Name       outbox.Table
+	Partitions []Partition // the oldest first
+
+	zoneless bool // created_at has no time zone, and the bounds are read as UTC
+
+	// Names for SQL, with quotes only where it needs them: a log in text format would escape those.
+	table, schema, role, owner string
+	unusedRole                 string // a name for a role that would own only this table
+
+	roleOwns     bool // the role has the privileges of the table's owner
+	roleCreates  bool // it has CREATE on the schema
+	ownerCreates bool // so has the owner, or else PostgreSQL lets only a superuser give it a table
+	ownerIsAdmin bool // the owner can act as a superuser, or as a role that manages others
+}
+
+// Partition is a partition of a [Table]. A missing bound, for example of a default partition, is a century away.
+type Partition struct {
+	Name     string
+	From, To time.Time
+
+	scheduled  bool // it has the comment [Scheduled]
+	otherOwner bool // than the table's
+	roleOwns   bool // the role has the privileges of the partition's owner
+	ownerOwns  bool // so has the table's owner
+}
+
+// End returns the end of the time, from now on, for which the table has partitions without a gap.
+func (t *Table) End(now time.Time) time.Time {
+	end := now
+	for _, p := range t.Partitions {
+		if !p.From.After(end) && p.To.After(end) {
+			end = p.To
+		}
+	}
+	return end
+}
+
+// HasOlder reports whether a partition ends before a time.
+func (t *Table) HasOlder(than time.Time) bool {
+	return slices.ContainsFunc(t.Partitions, func(p Partition) bool { return p.To.Before(than) })
+}
+
+// overlaps reports whether a partition has any of the times from from until just before to.
+func (t *Table) overlaps(from, to time.Time) bool {
+	return slices.ContainsFunc(t.Partitions, func(p Partition) bool { return p.From.Before(to) && p.To.After(from) })
+}
+
+// newest returns the partition that ends last, or nil.
+func (t *Table) newest() *Partition {
+	if len(t.Partitions) == 0 {
+		return nil
+	}
+	return new(slices.MaxFunc(t.Partitions, func(a, b Partition) int { return a.To.Compare(b.To) }))
+}
+
+// Foreign returns the name of the newest partition unless it is one that relay gives. Somebody else then adds the partitions,
+// for example by month, and one of relay's would be in their way.
+func (t *Table) Foreign() string {
+	if p := t.newest(); p != nil && p.Name != t.Name.Partition(p.From).Name {
+		return p.Name
+	}
+	return ""
+}
+
+// own reports whether the partitions are relay's. The name alone does not tell: pg_partman gives the same to a week or a month.
+func (t *Table) own() bool {
+	p := t.newest()
+	return p == nil || t.Foreign() == "" && p.From.Equal(p.From.Truncate(day)) && p.To.Sub(p.From) == day
+}
+
+// AddedByJob reports whether a repeated relay outbox create has added the newest partition, so that the leader need not.
+func (t *Table) AddedByJob() bool {
+	p := t.newest()
+	return p != nil && p.scheduled
+}

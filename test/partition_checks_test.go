@@ -1,0 +1,224 @@
+package test
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/test/harness"
+)
+
+const partitionedOutbox = `CREATE TABLE outbox (id uuid, topic text NOT NULL, payload jsonb NOT NULL,
+	created_at timestamptz NOT NULL DEFAULT now(), PRIMARY KEY (id, created_at)) PARTITION BY RANGE (created_at);` + indexOnTime
+
+// daysDDL creates relay's partitions of the outbox, from first to last days after today.
+func daysDDL(t testing.TB, today time.Time, first, last int) (ddl string) {
+	t.Helper()
+	for day := first; day <= last; day++ {
+		statements, err := outbox.PartitionDDL(outbox.Table{Schema: "public", Name: "outbox"}, today.UTC().AddDate(0, 0, day))
+		if err != nil {
+			t.Fatal(err)
+		}
+		ddl += strings.Join(statements, ";") + ";"
+	}
+	return ddl
+}
+
+// aboutPartitions returns what status or doctor says about partitions.
+func (s *scene) aboutPartitions(command ...string) finding.List {
+	s.t.Helper()
+	_, stdout, stderr := s.Do(append(command, "--json")...)
+	var report struct{ Checks, Reasons finding.List }
+	if err := json.Unmarshal([]byte(stdout), &report); err != nil {
+		s.t.Fatalf("%v: %s%s", err, stdout, stderr)
+	}
+	return slices.DeleteFunc(append(report.Checks, report.Reasons...), func(f finding.Finding) bool {
+		return f.About != "partitions" || f.Code == finding.RowsMove // that is about duplicates
+	})
+}
+
+// expectComplaints checks the levels and codes of what is not ok about partitions, and returns those findings.
+func (s *scene) expectComplaints(want string, command ...string) finding.List {
+	s.t.Helper()
+	found, got := s.aboutPartitions(command...).From(finding.Unknown), ""
+	for _, f := range found {
+		got += fmt.Sprintf("%s %s, ", f.Level, f.Code)
+	}
+	if got = strings.TrimSuffix(got, ", "); got != want {
+		s.t.Fatalf("relay %s: got %q, want %q: %v", command[0], got, want, found)
+	}
+	return found
+}
+
+// pasteSQL runs the statements of a fix as the superuser.
+func (s *scene) pasteSQL(fix string) {
+	s.t.Helper()
+	for line := range strings.Lines(fix) {
+		if human.IsSQL(line) {
+			s.Exec(line)
+		}
+	}
+}
+
+// Each case holds just before and after midnight. PostgreSQL itself shows whether an insert fails.
+func TestChecksOfPartitionsThatEnd(t *testing.T) {
+	t.Parallel()
+	const warns, fails = "warn partitions_end", "fail partitions_end"
+	now := time.Now().UTC()
+	foreign := func(name, from, to string) string {
+		return fmt.Sprintf("CREATE TABLE %s PARTITION OF outbox FOR VALUES FROM (%s) TO (%s)", name, from, to)
+	}
+	weekAgo := now.AddDate(0, 0, -7)
+	for name, c := range map[string]struct{ ddl, want string }{
+		"for five days":   {daysDDL(t, now, 0, 5), ""},
+		"until tomorrow":  {daysDDL(t, now, 0, 1), warns},
+		"with a hole":     {daysDDL(t, now, 0, 1) + daysDDL(t, now, 3, 6), warns},
+		"until yesterday": {daysDDL(t, now, -2, -1), fails},
+		"none":            {"SELECT", fails},
+		"with a default":  {daysDDL(t, now, -2, -1) + "CREATE TABLE rest PARTITION OF outbox DEFAULT", ""},
+		"without an end":  {foreign("rest", "'-infinity'", "'infinity'"), ""},
+		"another tool's":  {foreign("hourly", "now() - interval '1 h'", "now() + interval '1 h'"), ""},
+		"a stopped tool":  {foreign("hourly", "MINVALUE", "now()"), fails},
+		"pg_partman's": {
+			foreign(weekAgo.Format("outbox_p20060102"), weekAgo.Format("'2006-01-02 +00'"), now.AddDate(0, 0, 2).Format("'2006-01-02 +00'")), "",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			if name != "until yesterday" {
+				sandbox.Long(t)
+			}
+			s := newScene(t, harness.Config{DDL: []string{partitionedOutbox, c.ddl}})
+			s.expectComplaints(c.want, "status")
+			s.expectComplaints(c.want, "doctor")
+			code := map[bool]int{true: 3}[c.want == fails]
+			s.expect(code, nil, "doctor")
+			if _, err := s.Conn.Exec(t.Context(), insertSQL, eventID(1)); (err != nil) != (c.want == fails) {
+				t.Errorf("an insert returns %v", err)
+			}
+		})
+	}
+}
+
+func TestCreateWarnsOfPartitionsThatItWillNotExtend(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{NoSlot: true, DDL: []string{
+		partitionedOutbox, `CREATE TABLE outbox_old PARTITION OF outbox FOR VALUES FROM (MINVALUE) TO (now() + interval '1 day')`,
+	}})
+	code, stdout, stderr := s.Do("outbox", "create", "--partition-by=day", "--json")
+	if got := strings.Join(strings.Fields(stdout), ""); code != 0 || got != `{"table":"public.outbox","created":false,"partitions":[]}` {
+		t.Errorf("exit %d: %s", code, stdout)
+	}
+	if !strings.Contains(stderr, "relay will add no partition") || !strings.Contains(stderr, "outbox_old") {
+		t.Errorf("no warning: %q", stderr)
+	}
+	s.Exec(`DROP TABLE outbox_old`)
+	if _, _, stderr := s.Do("outbox", "create", "--partition-by=day"); stderr != "" {
+		t.Errorf("with relay's own partitions: %s", stderr)
+	}
+}
+
+// ownedScene has partitions for five days that belong to an ordinary role, and the flag of another role that may run relay.
+func ownedScene(t *testing.T) (s *scene, role, as string) {
+	t.Helper()
+	s = newScene(t, harness.Config{Postgres: ownPostgres(t, nil), DDL: []string{
+		`CREATE ROLE "The Owner"; REVOKE CREATE ON SCHEMA public FROM PUBLIC; GRANT CREATE ON SCHEMA public TO "The Owner"`,
+		`SET ROLE "The Owner"`, partitionedOutbox, daysDDL(t, time.Now(), 0, 5), `RESET ROLE`,
+	}})
+	role, as = leastRole(t, s.World)
+	s.Exec(`GRANT USAGE ON SCHEMA relay_state TO ` + role + `; GRANT ALL ON ALL TABLES IN SCHEMA relay_state TO ` + role)
+	return s, role, as
+}
+
+// PostgreSQL gives a table only to a role that has CREATE on its schema.
+func TestPartitionsGetTheirParentsOwner(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s, role, as := ownedScene(t)
+	const migration = `BEGIN; SET LOCAL ROLE "The Owner"; ALTER TABLE outbox ADD COLUMN migrated int; ROLLBACK`
+	s.Exec(`GRANT "The Owner" TO ` + role)
+	s.MustDo("outbox", "create", as)
+	s.Exec(migration)
+	s.expectComplaints("", "doctor", as)
+
+	s.Exec(`REVOKE CREATE ON SCHEMA public FROM "The Owner"; GRANT CREATE ON SCHEMA public TO ` + role)
+	last := slices.Max(dayPartitions(t, s.World))
+	s.Exec(`DROP TABLE ` + last)
+	s.MustDo("outbox", "create", as)
+	if owner := s.text(`SELECT pg_get_userbyid(relowner) FROM pg_class WHERE relname = $1 AND relispartition`, last); owner != role {
+		t.Fatalf("the partition belongs to %s", owner)
+	}
+	s.pasteSQL(s.expectComplaints("warn partition_owner", "doctor", as)[0].Fix)
+	s.Exec(migration)
+	s.expectComplaints("", "doctor", as)
+}
+
+// doctor runs as the superuser here, and must still judge the leader's role and flags.
+func TestDoctorChecksWhoMaintainsPartitions(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s, _, as := ownedScene(t)
+	s.run(as)
+	if f := s.expectComplaints("warn partition_owner", "doctor")[0]; !strings.Contains(f.Text, "cannot add") {
+		t.Error(f.Text)
+	}
+	s.expectComplaints("", "status")
+	s.stop()
+
+	s.MustDo("outbox", "create") // a cron job
+	s.run(as, "--retention=72h")
+	s.await(`(SELECT count(*) FROM relay_state.slots WHERE slots::text LIKE '%retention%') > 0`)
+	fix := s.expectComplaints("warn partition_owner", "doctor")[0]
+	if !strings.Contains(fix.Text, "cannot drop") {
+		t.Error(fix.Text)
+	}
+	s.stop()
+	s.run(as)
+	s.await(`NOT EXISTS (SELECT FROM relay_state.slots WHERE slots::text LIKE '%retention%')`)
+	s.expectComplaints("", "doctor")
+
+	s.Exec(`SET ROLE "The Owner";` + daysDDL(t, time.Now(), -9, -9) + `RESET ROLE`)
+	code, _, stderr := s.Do("outbox", "prune", pruneAge, as)
+	if code != 1 || !strings.Contains(stderr, fix.Fix) {
+		t.Errorf("exit %d, and not doctor's fix: %s", code, stderr)
+	}
+	s.pasteSQL(fix.Fix)
+	if out := s.MustDo("outbox", "prune", pruneAge, as); !strings.Contains(out, "dropped") {
+		t.Error(out)
+	}
+}
+
+// A member of the owner must not gain a way to administer the server, and no part of a name may become SQL.
+func TestPartitionAdviceGrantsNoAdministrator(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	for name, owner := range map[string]string{"a superuser": "SUPERUSER", "its member": "IN ROLE postgres", "a provider's": "CREATEROLE"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			table := outbox.Table{Schema: `it's $$ "%s"`, Name: "order"}
+			s := newScene(t, harness.Config{Postgres: ownPostgres(t, nil), Table: table.String(), DDL: []string{
+				`CREATE ROLE boss ` + owner + `; CREATE TABLE outbox ()`,
+				`CREATE SCHEMA ` + pgx.Identifier{table.Schema}.Sanitize() + ` AUTHORIZATION boss`, `SET ROLE boss`,
+				strings.ReplaceAll(partitionedOutbox, "outbox", table.SQL()), `RESET ROLE`,
+			}})
+			role, as := leastRole(t, s.World)
+			s.pasteSQL(s.expectComplaints("warn partition_owner, fail partitions_end", "doctor", as)[0].Fix)
+			s.MustDo("outbox", "create", as)
+			s.expectComplaints("", "doctor", as, "--retention=72h")
+			if s.text(`pg_has_role($1::name, 'boss', 'MEMBER')`, role) != "false" {
+				t.Error("relay's role is a member of the administrator")
+			}
+			s.Exec(`SET ROLE boss; ALTER TABLE ` + table.SQL() + ` ADD COLUMN migrated int; RESET ROLE`)
+		})
+	}
+}
