@@ -158,12 +158,18 @@ func (p *pruner) include(ctx context.Context, one slot.Config, state slot.State)
 	return nil
 }
 
-// old selects the rows that are old enough, without those of partitions that are not.
+// old selects the rows that are old enough.
 func (p *pruner) old(t rowset.Table) string {
 	condition := t.Created + " < " + rowset.Timestamp(p.before)
 	if t.Catalog.Kind != "p" { // an inheritance child may be an archive
 		condition += fmt.Sprintf(" AND tableoid = %d", t.Catalog.OID)
 	}
+	return condition
+}
+
+// due is old without the rows of young partitions. Slices end before those instead, since tableoid rules out an index-only scan.
+func (p *pruner) due(t rowset.Table) string {
+	condition := p.old(t)
 	for oid, part := range p.partitions {
 		if part.parent == t.Table && part.young {
 			condition += fmt.Sprintf(" AND tableoid <> %d", oid)

@@ -22,7 +22,7 @@ func (p *pruner) walk(ctx context.Context) error {
 		}
 	}
 	if len(unindexed) > 0 {
-		if _, err := p.prune(ctx, reconcile.Old(only(unindexed, p.old), p.leftovers)); err != nil {
+		if _, err := p.prune(ctx, reconcile.Old(only(unindexed, p.due), p.leftovers)); err != nil {
 			return err
 		}
 	}

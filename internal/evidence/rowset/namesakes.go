@@ -45,6 +45,13 @@ func FindsNamesakes(ctx context.Context, conn *pgx.Conn, tables []Table) (bool, 
 func (s *Set) lookUpNamesakes(ctx context.Context) error {
 	found := extsort.New(byID, s.query.Background) // an addition to the set would end its cursor
 	defer found.Close()
+	searches := map[outbox.Table]*idSearch{}
+	for _, t := range s.Tables {
+		var err error
+		if searches[t.From], err = newIDSearch(ctx, s.conn, t, s.filter(t)); err != nil {
+			return fmt.Errorf("read table %s: %w", t.From, err)
+		}
+	}
 	var previous map[stream.Key]bool
 	err := s.rows.Batches(FetchRows, func(batch []Row) error {
 		wanted := make(map[stream.Key]bool, len(batch))
@@ -57,7 +64,13 @@ func (s *Set) lookUpNamesakes(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		return s.readTables(ctx, func(t Table) string { return t.hasID(ids) + " AND (" + s.filter(t) + ") IS NOT TRUE" }, func(r Row) {
+		where := map[outbox.Table]string{}
+		for from, search := range searches {
+			if where[from], err = search.condition(ctx, s.conn, batch, ids); err != nil {
+				return fmt.Errorf("read table %s: %w", from, err)
+			}
+		}
+		return s.readTables(ctx, func(t Table) string { return where[t.From] }, func(r Row) {
 			if r.Namesake = true; wanted[r.Key] {
 				found.Add(r)
 			}

@@ -1,0 +1,75 @@
+package test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
+)
+
+// The ids of rows whose created_at is at.
+const (
+	randomID  = `gen_random_uuid()`
+	orderedID = `(lpad(to_hex((date_part('epoch', at) * 1000)::bigint), 12, '0') || '7' || substr(gen_random_uuid()::text, 16))::uuid`
+)
+
+// fillDaySQL spreads small rows evenly over a day, and inserts those from first to last.
+func fillDaySQL(day time.Time, id string, first, last, of int) string {
+	return fmt.Sprintf(`INSERT INTO outbox (id, topic, payload, created_at) SELECT %s, 'a', to_jsonb(i), at
+		FROM generate_series(%d, %d) i, LATERAL (SELECT '%s'::timestamptz + interval '24 h' * (i - 1) / %d) AS t (at)`,
+		id, first, last, day.UTC().Format("2006-01-02 +00"), of)
+}
+
+// beforeDay returns the flag by which prune takes the partitions before a day.
+func beforeDay(day time.Time) string {
+	return fmt.Sprintf("--older-than=%dh", int(time.Since(day.Truncate(24*time.Hour)).Hours())-1)
+}
+
+// Five days have rows, and fourteen are empty. The table has no statistics, as after a restore.
+// The partition still stays if a row that was never delivered has one of its ids.
+func TestDroppingAPartitionReadsLittle(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	const old = 3000
+	for name, c := range map[string]struct {
+		id     string
+		others int // rows of each later day
+		most   int // blocks for each old row
+	}{
+		"like days":   {randomID, old, 15},
+		"larger days": {randomID, 5 * old, 15}, // too many ids lie between those of a batch
+		"ordered ids": {orderedID, 5 * old, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			today := time.Now().UTC()
+			s := newScene(t, harness.Config{
+				Postgres: ownPostgres(t, map[string]string{"autovacuum": "off"}), DDL: []string{partitionedOutbox, daysDDL(t, today, -4, 14)},
+			})
+			s.Exec(fillDaySQL(today.AddDate(0, 0, -4), c.id, 1, old, old))
+			s.run(noAudit)
+			s.awaitReceipts()
+			s.stop()
+			for day := -3; day <= 0; day++ {
+				s.Exec(fillDaySQL(today.AddDate(0, 0, day), c.id, 1, c.others, c.others))
+			}
+			s.skipWAL()
+			prune := []string{"outbox", "prune", beforeDay(today.AddDate(0, 0, -3)), "--wait=0s", "--dry-run"}
+			oldest := []string{"public." + dayPartitions(t, s.World)[0]}
+			blocks := s.blocksDuring(func() { s.expect(0, reply{"partitions": oldest}, prune...) }, "outbox%")[0]
+			t.Logf("%.1f blocks a row", float64(blocks)/old)
+			if blocks > c.most*old {
+				t.Errorf("%d blocks for %d rows", blocks, old)
+			}
+
+			for _, end := range []string{"ASC", "DESC"} { // of the ids, and so of a batch
+				s.Exec(`INSERT INTO outbox SELECT id, topic, '"again"', now() + interval '10 days' FROM ` + oldest[0] + ` ORDER BY id ` + end + ` LIMIT 1`)
+				s.skipWAL()
+				s.expect(0, reply{"partitions": []string{}}, prune...)
+				s.Exec(`DELETE FROM outbox WHERE payload = '"again"'`)
+			}
+		})
+	}
+}
