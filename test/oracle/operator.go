@@ -263,8 +263,11 @@ func (r *round) recover() {
 			r.allowState()
 			r.acceptNamed(r.where(func(e *event) bool { return rep.kindOf(e) == idReused })...)
 		default:
-			_, text := r.shell("relay verify" + r.comparing())
-			r.followAdvice(text)
+			// Under a duty the leader may have sent the missing events since the first verify.
+			code, text := r.shell("relay verify" + r.comparing())
+			if r.checkSuccess("verify", code); code != 0 {
+				r.followAdvice(text)
+			}
 		}
 	}
 }
