@@ -23,6 +23,9 @@ var meanings = map[finding.Code]meaning{ //nolint:gochecknoglobals // constant
 	finding.SecondPrimary:   {headline: twoPrimaries, resolution: ByInspection},
 	finding.TableWaits:      {stage: apart, resolution: ByInspection},
 
+	// The application's inserts fail, and a leader is what can add the partition.
+	finding.PartitionsEnd: {stage: apart},
+
 	// Events of the past keep no relay from running.
 	finding.EventsMissing:   {prerequisites: finding.Warn, stage: apart, headline: eventsMissing, resolution: ByNoneMissing},
 	finding.EventsUnknown:   {headline: eventsUnverified, resolution: ByNoneUnknown},

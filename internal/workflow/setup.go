@@ -49,7 +49,7 @@ func (p Pipeline) Setup(ctx context.Context) (done Steps, err error) {
 			continue
 		}
 		check := outbox.CheckOptions{Layout: p.Slot.Layout, MessageBytes: limit}
-		table, err := p.CreateTable(ctx, name, outbox.DDLOptions{Check: check, CheckFunction: p.CheckFunction, OrderedIDs: p.OrderedIDs})
+		table, err := p.createTable(ctx, name, outbox.DDLOptions{Check: check, CheckFunction: p.CheckFunction, OrderedIDs: p.OrderedIDs}, "")
 		if err != nil {
 			return done, err
 		}
