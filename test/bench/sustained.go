@@ -21,6 +21,7 @@ const (
 // period has the rates of one period of a sustained flow, and its peaks.
 type period struct {
 	written, cpu, wal, load            figure // events a second; percent of a core; bytes an event; the machine's load average
+	postgres, broker                   figure // percent of a core; PostgreSQL's includes the inserts
 	lag, oldest                        figure // seconds
 	table, ledger, retained, temporary figure // MB; retained is the WAL that the slot holds
 	rss                                figure // MiB
@@ -28,7 +29,7 @@ type period struct {
 
 // figures returns them in the order of the table's columns.
 func (p period) figures() []figure {
-	return []figure{p.written, p.lag, p.oldest, p.table, p.ledger, p.rss, p.temporary, p.retained, p.wal, p.cpu, p.load}
+	return []figure{p.written, p.lag, p.oldest, p.table, p.ledger, p.rss, p.temporary, p.retained, p.wal, p.cpu, p.postgres, p.broker, p.load}
 }
 
 // worst returns the lowest rate of some periods, and the highest of each other figure.
@@ -37,6 +38,7 @@ func worst(periods []period) period {
 	for _, p := range periods {
 		w = period{
 			written: min(w.written, p.written), cpu: max(w.cpu, p.cpu), wal: max(w.wal, p.wal), load: max(w.load, p.load),
+			postgres: max(w.postgres, p.postgres), broker: max(w.broker, p.broker),
 			lag: max(w.lag, p.lag), oldest: max(w.oldest, p.oldest), table: max(w.table, p.table), ledger: max(w.ledger, p.ledger),
 			retained: max(w.retained, p.retained), temporary: max(w.temporary, p.temporary), rss: max(w.rss, p.rss),
 		}
@@ -59,6 +61,8 @@ func measureSustained(ctx context.Context, _ *servers, cfg config) (*table, erro
 		{"slot's WAL MB", 0},
 		{"WAL bytes an event", 0},
 		{"relay, % of a core", 0},
+		{"PostgreSQL, %", 0},
+		{"NATS, %", 0},
 		{"load average", 1},
 	}}
 	if cfg.largePayload != usualLargePayload {
@@ -88,12 +92,19 @@ func measureSustained(ctx context.Context, _ *servers, cfg config) (*table, erro
 		}
 		audit, err := l.audited(ctx)
 		t.Caption = fmt.Sprintf("%d events/s of %d bytes, %d in a transaction, from %d writers; `--retention` and the stream's `--max-age` are %s; %s.\n"+
-			"%s\nThe leader logged %.0f warnings; its last audit, %.0f s before the end, counted %d missing or unknown events.",
+			"%s\nThe leader logged %.0f warnings; %s.",
 			flow.rate, cfg.largePayload, flow.perTx, largeWriters, retention, machine(),
 			trend(periods[settledPeriod], periods[sustainedPeriods-1]),
-			l.log.warnings(), time.Since(audit.ComparedAt).Seconds(), audit.faults())
+			l.log.warnings(), lastAudit(audit))
 		return err
 	}, "--on-slot-lost=repair", "--retention="+retention)
+}
+
+func lastAudit(a audited) string {
+	if a.ComparedAt.IsZero() {
+		return "its audit has finished no pass"
+	}
+	return fmt.Sprintf("its last audit, %.0f s before the end, counted %d missing or unknown events", time.Since(a.ComparedAt).Seconds(), a.faults())
 }
 
 // trend says which peaks have grown by more than a fifth, which is the noise of this method. The lag may grow by a second more.
@@ -125,6 +136,7 @@ func (l *lane) watch(ctx context.Context, length time.Duration) (p period, err e
 	if err != nil {
 		return p, err
 	}
+	postgres, broker := familyCPU(l.pg.PID()), l.brokerSpent().cpu
 	last, began, samples := first, time.Now(), figure(0)
 	p.cpu, err = l.cpuDuring(func() (err error) {
 		for ; err == nil && time.Since(began) < length; samples++ {
@@ -134,8 +146,9 @@ func (l *lane) watch(ctx context.Context, length time.Duration) (p period, err e
 		}
 		return err
 	})
-	events := last.inserted - first.inserted
-	p.written, p.wal, p.load = events/figure(time.Since(began).Seconds()), (last.wal-first.wal)/events, p.load/samples
+	events, seconds := last.inserted-first.inserted, figure(time.Since(began).Seconds())
+	p.written, p.wal, p.load = events/seconds, (last.wal-first.wal)/events, p.load/samples
+	p.postgres, p.broker = 100*(familyCPU(l.pg.PID())-postgres)/seconds, 100*(l.brokerSpent().cpu-broker)/seconds
 	return p, err
 }
 
