@@ -23,8 +23,9 @@ func beginsTurn(m sandbox.PgMessage) bool {
 func inspectsSlot(m sandbox.PgMessage) bool { return m.ToServer && m.Type == 'P' && m.SizeBytes > 6000 }
 
 // prolongSession silences a leader's replication connection, and holds the inspections by which it would notice another primary.
-// That prolongs the seconds in which only its audit reaches the new one. The result waits for a whole turn of that audit.
-func prolongSession(t *testing.T, proxy *sandbox.Proxy) (awaitTurn func()) {
+// That prolongs the seconds in which only its audit reaches the new one. The result waits for a whole turn of that audit,
+// and calls check meanwhile and afterwards.
+func prolongSession(t *testing.T, proxy *sandbox.Proxy) (awaitTurn func(check func())) {
 	var turns atomic.Int64
 	ofAudit := map[int]bool{}
 	proxy.OnPg(func(m sandbox.PgMessage) sandbox.Action {
@@ -38,12 +39,16 @@ func prolongSession(t *testing.T, proxy *sandbox.Proxy) (awaitTurn func()) {
 		}
 		return sandbox.Forward
 	})
-	awaitTurn = func() {
+	awaitTurn = func(check func()) {
 		t.Helper()
 		want := turns.Load() + 3 // the first may be on an older connection, and the third shows that the second has ended
-		sandbox.WaitFor(t, harness.Limit, "the audit takes a turn", func() (bool, error) { return turns.Load() >= want, nil })
+		sandbox.WaitFor(t, harness.Limit, "the audit takes a turn", func() (bool, error) {
+			ended := turns.Load() >= want
+			check()
+			return ended, nil
+		})
 	}
-	awaitTurn()
+	awaitTurn(func() {})
 	return awaitTurn
 }
 
@@ -78,13 +83,14 @@ func TestAuditJudgesOnlyWhereItsSessionHoldsTheSlot(t *testing.T) {
 		before, stored := s.text(audited), s.lastSequence()
 		s.write(20)
 		s.PGProxy.SetTarget(standby.Addr())
-		awaitTurn()
-		if after := s.text(audited); after != before {
-			t.Fatalf("the former leader has changed the audit's state on the new primary from\n%s\nto\n%s", before, after)
-		}
-		if sent := s.lastSequence() - stored; sent != 0 {
-			t.Fatalf("the former leader has sent %d events of the new primary", sent)
-		}
+		awaitTurn(func() {
+			if after := s.text(audited); after != before {
+				t.Fatalf("the former leader has changed the audit's state on the new primary from\n%s\nto\n%s", before, after)
+			}
+			if sent := s.lastSequence() - stored; sent != 0 {
+				t.Fatalf("the former leader has sent %d events of the new primary", sent)
+			}
+		})
 	}
 	t.Log("the new primary has no slot")
 	leavesAlone()
