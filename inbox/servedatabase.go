@@ -41,7 +41,9 @@ func (s Service) openPool(ctx context.Context, fail func(error)) (*pgxpool.Pool,
 	config.MaxConns = max(config.MaxConns, int32(cfg.Concurrency)+extraConnections)
 	config.PingTimeout = cmp.Or(config.PingTimeout, pingTimeout)
 	conn := config.ConnConfig
-	conn.ConnectTimeout = cmp.Or(conn.ConnectTimeout, connectTimeout)
+	if conn.ConnectTimeout == 0 { // connect_timeout sets both
+		conn.ConnectTimeout, conn.DialFunc = connectTimeout, (&net.Dialer{Timeout: connectTimeout}).DialContext
+	}
 	if conn.ValidateConnect == nil {
 		conn.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsReadWrite
 	}
