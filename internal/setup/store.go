@@ -28,6 +28,7 @@ type Leader struct {
 	ConfirmDelay   time.Duration `json:"confirm_delay_ns,omitzero"`
 	RepairLostSlot bool          `json:"repair_lost_slot,omitzero"`
 	NoSweep        bool          `json:"no_sweep,omitzero"`
+	Retention      bool          `json:"retention,omitzero"`
 }
 
 // Found reports whether anything is stored.

@@ -63,7 +63,7 @@ func (p Pipeline) Run(ctx context.Context, o RunOptions) error {
 		begin()
 		return func() {} // probes are answered between two relays, too
 	}
-	options := setup.Leader{ConfirmDelay: o.Pump.ConfirmDelay, RepairLostSlot: p.RepairLostSlot, NoSweep: !o.sweeps()}
+	options := setup.Leader{ConfirmDelay: o.Pump.ConfirmDelay, RepairLostSlot: p.RepairLostSlot, NoSweep: !o.sweeps(), Retention: o.Retention > 0}
 	start := serverStart{patience: cmp.Or(o.Pump.SessionTimeout, replication.DefaultTimeout) / 3, unstored: make(chan history.Led, 1)}
 	defer p.retryStarts(ctx, start.unstored)()
 	for f := (&follower{Pipeline: p, known: p.Stored, options: options, start: start}); ; {
