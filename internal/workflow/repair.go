@@ -6,6 +6,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/balance"
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/evidence/ledger"
 	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/stream"
@@ -20,6 +22,7 @@ func (p Pipeline) Repair(ctx context.Context, r balance.Repair) (report *balance
 	if err == nil { // otherwise the repair reports the error
 		p.warnRepeatedIDs(ctx, newest)
 	}
+	p.warnOfCopiedLedger(ctx)
 	var establishes bool
 	if !p.Stored.Found() {
 		var isNew bool
@@ -41,6 +44,21 @@ func (p Pipeline) Repair(ctx context.Context, r balance.Repair) (report *balance
 		err = p.noteTakeOver(ctx)
 	}
 	return report, done, err
+}
+
+// warnOfCopiedLedger names the grant without which the repair sends its events, but writes no receipts.
+func (p Pipeline) warnOfCopiedLedger(ctx context.Context) {
+	var refusal error
+	_ = p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error { // the repair reports any other error
+		access, err := state.CheckAccess(ctx, conn)
+		if err == nil && access.Write {
+			refusal = ledger.Ledger{Conn: conn, Slot: p.Slot.Slot}.CheckSequence(ctx)
+		}
+		return err
+	})
+	if fix := finding.Fix(refusal); fix != "" {
+		p.Log.Warn(refusal.Error(), "code", finding.StateUnavailable, "fix", fix)
+	}
 }
 
 // repairEstablishesSetup reports whether a repair without a stored set-up would create a slot that has lost none, as after slot

@@ -111,14 +111,6 @@ func (l Ledger) Update(ctx context.Context, had bool, change func(*Header) error
 	})
 }
 
-// advanceIDs moves the sequence past the chunks, if the role may. Logical replication copies rows without their sequence.
-func (l Ledger) advanceIDs(ctx context.Context) error {
-	_, err := l.Conn.Exec(ctx, `SELECT CASE WHEN NOT has_sequence_privilege(ids, 'UPDATE') OR NOT has_sequence_privilege(ids, 'SELECT') THEN NULL
-			WHEN newest > coalesce(pg_sequence_last_value(ids::regclass), 0) THEN setval(ids, newest) END
-		FROM pg_get_serial_sequence('relay_state.ledger', 'id') AS ids, (SELECT max(id) FROM relay_state.ledger) AS chunks (newest)`)
-	return err
-}
-
 // trusted returns what a record can be trusted for. Lost or restored state never lets the slot stand in for evidence.
 func trusted(r state.Record[Header], had bool) Header {
 	switch {

@@ -1,12 +1,14 @@
 package checkup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/evidence/ledger"
 	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/internal/setup"
 	"github.com/relay/relay/slot"
@@ -30,6 +32,9 @@ func (s *snapshot) judgeState(ctx context.Context) (l finding.List) {
 		if err == nil {
 			err = conn.QueryRow(ctx, undumpableSQL, pgx.QueryExecModeExec).Scan(&undumpable)
 		}
+		if err == nil && access.Write && !s.state.InRecovery {
+			err = ledger.Ledger{Conn: conn, Slot: s.Slot.Slot}.CheckSequence(ctx)
+		}
 		if err == nil && !access.Exists {
 			_, err = state.Probe(ctx, conn, s.Slot.Publication)
 		}
@@ -41,7 +46,7 @@ func (s *snapshot) judgeState(ctx context.Context) (l finding.List) {
 		l.Add(finding.Warn, about, finding.StateUnavailable, published.Fix(s.Slot.TableNames())+"; then, here:\n"+access.Fix(),
 			"relay does not create schema relay_state, because %s: without it %s", published, effect)
 	case errors.Is(err, state.ErrUnavailable):
-		l.Add(finding.Warn, about, finding.StateUnavailable, "relay explain state_unavailable", "%s", err)
+		l.Add(finding.Warn, about, finding.StateUnavailable, cmp.Or(finding.Fix(err), "relay explain state_unavailable"), "%s", err)
 	case err != nil:
 		l.Unknown(about, "not checked: %s", slot.Explain(err))
 	case !access.Exists && s.state.Slot == nil:

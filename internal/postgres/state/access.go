@@ -14,7 +14,7 @@ type Access struct {
 	Exists bool // the table of the sections does
 	// Read and Update are about the sections.
 	Read, Update bool
-	// Write means that the role has all privileges of [GrantSQL], on the ledger too.
+	// Write means that the role has the privileges of [GrantSQL] on both tables.
 	Write bool
 }
 

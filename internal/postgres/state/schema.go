@@ -41,7 +41,13 @@ GRANT SELECT ON ALL SEQUENCES IN SCHEMA relay_state TO pg_database_owner;`
 // GrantSQL returns the statements that let a role use the state, one on each line.
 func GrantSQL(role string) string {
 	to := " TO " + pgx.Identifier{role}.Sanitize() + ";"
-	return "GRANT USAGE ON SCHEMA relay_state" + to + "\nGRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA relay_state" + to
+	return "GRANT USAGE ON SCHEMA relay_state" + to + "\nGRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA relay_state" + to +
+		"\n" + GrantSequencesSQL(role)
+}
+
+// GrantSequencesSQL is the part of [GrantSQL] that a role needs only once logical replication has copied the ledger.
+func GrantSequencesSQL(role string) string {
+	return "GRANT SELECT, UPDATE ON ALL SEQUENCES IN SCHEMA relay_state TO " + pgx.Identifier{role}.Sanitize() + ";"
 }
 
 // PublishedError means that Ensure left the schema to the operator: a subscriber of a FOR ALL TABLES publication stops at
