@@ -83,9 +83,6 @@ func followChecklist(t *testing.T, c checklist) *production {
 	p.openChecklist("Grant the privileges")
 	p.runsSQL()
 	p.must(pg.SetPassword(t.Context(), "relay", "secret")) // the same password, but cheaper to check
-	if !strings.Contains(p.page, "outbox_owner") {
-		p.exec("CREATE ROLE outbox_owner; ALTER TABLE outbox OWNER TO outbox_owner")
-	}
 	p.exec("GRANT outbox_owner TO migrator")
 	if c.partitioned {
 		p.grantPartitioned()
@@ -120,6 +117,17 @@ func (p *production) choose(page string) string {
 func emptyPostgres(t *testing.T, major int) *sandbox.Postgres {
 	t.Helper()
 	return postgresOf(t, major, map[string]string{"wal_level": "replica"})
+}
+
+// otherCluster starts an empty server of the same version, with a system identifier of its own.
+func (p *production) otherCluster() *sandbox.Postgres {
+	p.t.Helper()
+	pg, err := sandbox.StartPostgres(p.t.Context(), sandbox.PostgresConfig{
+		Major: p.pg.Major(), Fresh: true, Settings: map[string]string{"wal_level": "replica"},
+	})
+	p.must(err)
+	p.t.Cleanup(func() { _ = pg.Close() })
+	return pg
 }
 
 // createShop creates what the checklist assumes.
@@ -165,6 +173,7 @@ func (p *production) configurePostgres() {
 	p.t.Helper()
 	reader := *p.guide // a procedure that repeats this step keeps its place on its own page
 	reader.rest = section(p.t, p.page, "Configure PostgreSQL")
+	reader.pool = p.openPool(p.pg.URL("postgres"))
 	reader.runsSQL()
 	p.must(p.pg.Stop(p.t.Context(), sandbox.Fast))
 	p.must(p.pg.Start(p.t.Context()))

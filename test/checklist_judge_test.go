@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -25,7 +26,7 @@ type aftermath struct {
 // The relays, the consumer and the writers must be running, and they go on afterwards.
 func (p *production) judge(want aftermath) {
 	p.t.Helper()
-	p.more(2 * shopWriters)
+	p.more(20) // doctor examines so many of the last messages
 	p.stopWriters()
 	defer p.startWriters()
 
@@ -46,7 +47,7 @@ func (p *production) judge(want aftermath) {
 
 	p.setDuplicateWindow(2 * time.Minute) // as setup has created it
 	p.comesToSucceed("relay status")
-	p.comesToSucceed(`relay verify --inbox-url "` + p.inboxURL + `"`)
+	p.comesToSucceed(`relay verify --wait=0s --inbox-url "` + p.inboxURL + `"`)
 	sandbox.WaitFor(p.t, harness.Limit, fmt.Sprintf("doctor warns of %v", want.warnings), func() (bool, error) {
 		got := p.warnings()
 		return slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(want.warnings))), fmt.Errorf("it warns of %v", got)
@@ -104,11 +105,13 @@ func (p *production) storedOrders() (orders []shopOrder) {
 }
 
 // comesToSucceed repeats a command that only reads, since the leader learns of a change within seconds.
-func (p *production) comesToSucceed(line string) {
+// Its output must also have the texts.
+func (p *production) comesToSucceed(line string, texts ...string) {
 	p.t.Helper()
 	sandbox.WaitFor(p.t, harness.Limit, line+" exits with 0", func() (bool, error) {
-		code, _ := p.run(line)
-		return code == 0, nil
+		code, output := p.run(line)
+		lacking := slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(output, text) })
+		return code == 0 && !lacking, nil
 	})
 }
 

@@ -6,6 +6,9 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/relay/relay/internal/sandbox"
 )
 
 func manualPage(t *testing.T, name string) string {
@@ -103,4 +106,10 @@ func (g *guide) warnings() (codes []string) {
 		codes = append(codes, check.Code)
 	}
 	return codes
+}
+
+// repairs runs a page's relay repair, and answers its question. Under a confirm delay, each of its waits lasts to the limit.
+func (g *guide) repairs(line string) (output string) {
+	g.t.Helper()
+	return g.succeeds(line + " --yes --wait=" + sandbox.Stretch(2*time.Second).String())
 }

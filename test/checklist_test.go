@@ -36,18 +36,3 @@ func TestProductionChecklist(t *testing.T) {
 		})
 	}
 }
-
-// The slot is dropped while no relay runs, and the next one recreates it.
-func TestProcedureLostSlot(t *testing.T) {
-	t.Parallel()
-	p := followChecklist(t, checklist{})
-	p.more(10)
-	p.stopRelays()
-	p.await("NOT EXISTS (SELECT FROM pg_replication_slots WHERE active)")
-	p.exec("SELECT pg_drop_replication_slot('outbox_relay')")
-	p.outlastDuplicateWindow()
-	p.more(10)
-	p.succeeds("relay setup --on-slot-lost repair") // as the Job of the Kubernetes manifests does, with relay's own role
-	p.startRelays()
-	p.judge(aftermath{})
-}

@@ -10,26 +10,6 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-// The broker comes back with an older copy of its store: what it had acked since then is gone, and PostgreSQL was told of it.
-func TestDisasterBrokerRestored(t *testing.T) {
-	t.Parallel()
-	sandbox.Long(t)
-	f := startForgetful(t)
-	d := startDisaster(t, f.w)
-	defer d.stop()
-	d.WaitCount(100)
-	f.keep()
-	d.more(100)
-	d.WaitConfirmed()
-	f.forget()
-	d.more(100)
-	d.waitGap()
-	if p := d.repair(); p.SlotCreated || p.Sent == 0 {
-		t.Errorf("%d events sent, slot created: %t", p.Sent, p.SlotCreated)
-	}
-	d.settle()
-}
-
 // The stream still knows the ids of the messages that somebody has just purged: a repair waits until the duplicate window has
 // passed, and takes no answer for an ack.
 func TestDisasterPurgeRemembered(t *testing.T) {

@@ -16,28 +16,6 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-// NATS is unreachable for so long that PostgreSQL invalidates the slot.
-func TestDisasterSlotLost(t *testing.T) {
-	t.Parallel()
-	sandbox.Long(t)
-	for _, major := range sandbox.Majors(t) {
-		t.Run(fmt.Sprint(major), func(t *testing.T) {
-			pg := postgresOf(t, major, map[string]string{"max_slot_wal_keep_size": "16MB", "track_commit_timestamp": "on"})
-			d := startDisaster(t, harness.New(t, harness.Config{Postgres: pg, Stream: batched}))
-			defer d.stop()
-			d.WaitCount(100)
-			d.NATSProxy.Freeze()
-			loseSlot(t, d.World)
-			d.NATSProxy.Thaw()
-			d.more(100)
-			if p := d.repair(); !p.SlotCreated || p.Sent < 100 || p.Late > 0 {
-				t.Errorf("%d events sent, %d late, slot created: %t", p.Sent, p.Late, p.SlotCreated)
-			}
-			d.settle()
-		})
-	}
-}
-
 // A standby is promoted that lacks the last transactions. Without a copy of the slot a repair is needed, with one it is not.
 func TestDisasterFailover(t *testing.T) {
 	t.Parallel()
@@ -130,45 +108,8 @@ func (r *restorable) change(w *harness.World, do func(context.Context) error) {
 	w.Conn = connect(r.t, w)
 }
 
-// The database is set back: the stream has events that the database has lost, and later events get the LSNs of lost ones. If the copy
-// has the slot, the relay copes by itself. A base backup has none, and needs a repair. A comparison tells of the lost events.
-func TestDisasterRestore(t *testing.T) {
-	t.Parallel()
-	sandbox.Long(t)
-	for _, copied := range variants("data folder", "base backup") {
-		t.Run(copied, func(t *testing.T) {
-			t.Parallel()
-			pg := startRestorable(t)
-			d := startDisaster(t, harness.New(t, harness.Config{Postgres: pg.Postgres, Stream: batched}))
-			defer d.stop()
-			keep, restore := pg.keep, pg.restore
-			if copied == "base backup" {
-				keep = func(w *harness.World) {
-					pg.awaitLedger(w)
-					pg.change(w, pg.Backup)
-				}
-				restore = func(w *harness.World) { pg.change(w, pg.Restore) }
-			}
-			d.phantoms = true
-			d.WaitCount(100)
-			keep(d.World)
-			d.more(100)
-			d.WaitConfirmed()
-			restore(d.World)
-			d.more(100)
-			if p := d.repair(); p.SlotCreated != (copied == "base backup") || p.SlotCreated != (p.Sent >= 100) {
-				t.Errorf("%d events sent, slot created: %t", p.Sent, p.SlotCreated)
-			}
-			if b, _ := d.verify(); b.WithoutRow == 0 {
-				t.Error("nothing tells of the events that the database has lost")
-			}
-			d.settle()
-		})
-	}
-}
-
-// The same with numbers for ids: new events get the ids of lost ones, and the relay halts. Once nobody uses an id twice, a new slot
-// and a repair are the way out.
+// The database is set back, and has numbers for ids: new events get the ids of lost ones, and the relay halts. Once nobody uses an
+// id twice, a new slot and a repair are the way out.
 func TestDisasterRestoreWithNumbers(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)

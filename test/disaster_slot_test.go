@@ -76,32 +76,9 @@ func TestDisaster(t *testing.T) {
 			d.waitGap()
 			d.relays = supervise(d.t, d.World, "--session-timeout=5s")
 		},
-		"stream made again without a relay": func(d *disaster) {
-			d.relays.stop()
-			config := d.Stream().CachedInfo().Config
-			if err := d.JS.DeleteStream(d.t.Context(), d.StreamName); err != nil {
-				d.t.Fatal(err)
-			}
-			if _, err := d.JS.CreateStream(d.t.Context(), config); err != nil {
-				d.t.Fatal(err)
-			}
-			d.relays = supervise(d.t, d.World, "--session-timeout=5s")
-			d.waitGap()
-		},
 		"stream purged": func(d *disaster) {
 			d.Exec(`UPDATE outbox SET topic = topic WHERE sequence % 2 = 0`) // as an application does that notes what it has handled
 			d.purge()
-		},
-		"stream made again": func(d *disaster) {
-			config := d.Stream().CachedInfo().Config
-			if err := d.JS.DeleteStream(d.t.Context(), d.StreamName); err != nil {
-				d.t.Fatal(err)
-			}
-			d.more(20)
-			if _, err := d.JS.CreateStream(d.t.Context(), config); err != nil {
-				d.t.Fatal(err)
-			}
-			d.waitGap()
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

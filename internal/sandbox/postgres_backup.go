@@ -67,3 +67,27 @@ func (p *Postgres) Restore(ctx context.Context) error {
 	}
 	return p.Start(ctx)
 }
+
+// RestoreTo is [Postgres.Restore] with a point-in-time recovery: it replays the server's WAL up to a restore point, and promotes
+// the server. pg_wal stands in for the archive, so it must still have all WAL since the Backup.
+func (p *Postgres) RestoreTo(ctx context.Context, restorePoint string) error {
+	archive, backup := p.folder.join("archive"), p.folder.join(backupFolder)
+	if err := p.Stop(ctx, Immediate); err != nil {
+		return err
+	}
+	settings, err := os.ReadFile(filepath.Join(backup, "postgresql.auto.conf"))
+	if err != nil {
+		return err
+	}
+	// Without hot_standby the server accepts connections only after its promotion.
+	settings = fmt.Appendf(settings, "restore_command = %s\nrecovery_target_name = %s\nrecovery_target_action = promote\nhot_standby = off\n",
+		literal(`cp "../archive/%f" "%p"`), literal(restorePoint))
+	if err := errors.Join(
+		os.Rename(filepath.Join(p.data(), "pg_wal"), archive),
+		os.WriteFile(filepath.Join(backup, "postgresql.auto.conf"), settings, 0o600),
+		os.WriteFile(filepath.Join(backup, "recovery.signal"), nil, 0o600),
+	); err != nil {
+		return fmt.Errorf("prepare the recovery of PostgreSQL: %w", err)
+	}
+	return errors.Join(p.Restore(ctx), os.RemoveAll(archive))
+}

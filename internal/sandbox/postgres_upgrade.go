@@ -8,15 +8,17 @@ import (
 	"path/filepath"
 )
 
-// CanUpgrade reports whether the server's installation has pg_upgrade. A downloaded one does not.
-func (p *Postgres) CanUpgrade() bool {
-	_, err := os.Stat(filepath.Join(p.bin.dir, "pg_upgrade"))
-	return err == nil
+// Program returns the path of one of the server's programs. A downloaded installation lacks pg_dump, pg_upgrade and most others.
+func (p *Postgres) Program(name string) (path string, found bool) {
+	path = filepath.Join(p.bin.dir, name)
+	_, err := os.Stat(path)
+	return path, err == nil
 }
 
 // Upgrade stops the server, moves its data into a new cluster of the same version with pg_upgrade, and starts that one at
-// the same address. From version 17 on, the logical replication slots are kept.
-func (p *Postgres) Upgrade(ctx context.Context) error {
+// the same address. From version 17 on, the logical replication slots are kept. The settings of ALTER SYSTEM are not, so
+// configure is called while the new cluster runs and is still empty.
+func (p *Postgres) Upgrade(ctx context.Context, configure func()) error {
 	const conf = "postgresql.conf"
 	old := p.folder.join("old")
 	if err := p.Stop(ctx, Fast); err != nil {
@@ -33,6 +35,13 @@ func (p *Postgres) Upgrade(ctx context.Context) error {
 		return err
 	}
 	if err := os.WriteFile(filepath.Join(p.data(), conf), settings, 0o600); err != nil {
+		return err
+	}
+	if err := p.Start(ctx); err != nil {
+		return err
+	}
+	configure()
+	if err := p.Stop(ctx, Fast); err != nil {
 		return err
 	}
 	err = p.runProgram(ctx, []string{"PGPASSWORD=" + p.password}, "pg_upgrade",

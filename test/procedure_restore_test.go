@@ -1,0 +1,190 @@
+package test
+
+import (
+	"encoding/json"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/relay/relay/internal/sandbox"
+)
+
+// The stream has events that were committed after the backup, or after the recovery target.
+func TestProcedureRestoreBackup(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	// Each case takes its backup, and returns the restore.
+	for name, backUp := range map[string]func(*production) func(){
+		"a base backup": func(p *production) func() {
+			p.must(p.pg.Backup(p.t.Context()))
+			return func() { p.must(p.pg.Restore(p.t.Context())) }
+		},
+		"a snapshot with the slot": func(p *production) func() {
+			p.must(p.pg.Snapshot(p.t.Context()))
+			return func() { p.must(p.pg.Restore(p.t.Context())) }
+		},
+		"a point in time": func(p *production) func() {
+			p.must(p.pg.Backup(p.t.Context()))
+			p.more(20)
+			p.exec("SELECT pg_create_restore_point('before the mistake')")
+			return func() { p.must(p.pg.RestoreTo(p.t.Context(), "before the mistake")) }
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			p := followChecklist(t, checklist{})
+			p.judge(aftermath{})
+			restore := backUp(p)
+			p.judge(aftermath{})
+			p.restoresBackup(restore, true)
+		})
+	}
+}
+
+func TestProcedureRestoreDump(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	for name, c := range map[string]struct{ partitioned, rolledBack bool }{
+		"last night's dump":               {rolledBack: true},
+		"a move with a partitioned table": {partitioned: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			p := followChecklist(t, checklist{postgres: fullPostgres(t), partitioned: c.partitioned})
+			p.judge(aftermath{})
+			if !c.rolledBack { // the dump has all events, and the last ones are undelivered
+				p.stopRelays()
+				p.more(20)
+				p.stopWriters()
+			}
+			restore := p.dumpShop()
+			if c.rolledBack {
+				p.judge(aftermath{})
+			}
+			p.restoresBackup(func() {
+				original := p.pg
+				restore(p.otherCluster())
+				p.must(original.Stop(t.Context(), sandbox.Fast))
+			}, c.rolledBack)
+		})
+	}
+}
+
+// restoresBackup follows the page, whose second step is restore.
+func (p *production) restoresBackup(restore func(), rolledBack bool) {
+	p.t.Helper()
+	p.open("maintenance.md", "Restore a backup")
+	p.stopRelays()
+	p.stopWriters()
+	p.outlastDuplicateWindow()
+	restore()
+	p.listsRolledBack()
+	p.repairs(p.quoted("relay repair"))
+	p.startRelays()
+	p.startWriters()
+	p.judge(aftermath{rolledBack: rolledBack})
+}
+
+// listsRolledBack checks that the page's commands print exactly the events whose orders the database has lost.
+func (p *production) listsRolledBack() {
+	p.t.Helper()
+	var report struct {
+		RolledBack uint64 `json:"rolled_back"`
+	}
+	_, output := p.run(p.quoted("relay verify") + " --log-level=error") // a missing slot is a fault
+	p.must(json.NewDecoder(strings.NewReader(output)).Decode(&report))
+	first := p.stream().CachedInfo().State.LastSeq - report.RolledBack + 1
+	listed := p.succeeds(strings.Replace(p.quoted("relay tail"), "SEQUENCE", strconv.FormatUint(first, 10), 1))
+
+	kept := p.column(p.app, "SELECT id::text FROM orders")
+	for _, order := range p.storedOrders() {
+		if lost := !slices.Contains(kept, order.ID); lost != strings.Contains(listed, order.ID) {
+			p.t.Fatalf("order %s is lost: %t, which the %d listed events contradict", order.ID, lost, report.RolledBack)
+		}
+	}
+}
+
+// pg_upgrade gives the publication new OIDs and resets the slot's statistics, which must not be reported as a changed
+// publication or a recreated slot.
+//
+// The slot is kept from version 17 on: set RELAY_SANDBOX_POSTGRES to the bin folder of such an installation.
+func TestProcedurePgUpgrade(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	p := followChecklist(t, checklist{postgres: fullPostgres(t)})
+	p.judge(aftermath{})
+	p.outlastDuplicateWindow()
+
+	p.open("upgrading.md", "PostgreSQL")
+	says(t, "the page", p.rest, "production.md#1-configure-postgresql")
+	p.must(p.pg.Stop(t.Context(), sandbox.Fast))
+	p.stopRelays()
+	p.stopWriters()
+	p.must(p.pg.Upgrade(t.Context(), p.configurePostgres))
+	p.startWriters()
+	p.more(20)
+
+	cause := "slot_missing"
+	if slotKept := p.pg.Major() >= 17; slotKept {
+		cause = "another cluster"
+	}
+	var reports string
+	for _, command := range []string{"relay status --json", "relay doctor --json"} {
+		_, output := p.run(command)
+		says(t, command, output, cause)
+		reports += output
+	}
+	reports += p.repairs(p.quoted("relay repair"))
+	p.startRelays()
+	p.judge(aftermath{})
+	for _, untrue := range []string{"out of the publication", "slot was recreated", "withheld"} {
+		if strings.Contains(reports+p.log(), untrue) {
+			t.Errorf("relay says %q", untrue)
+		}
+	}
+}
+
+// fullPostgres is emptyPostgres of an installation with pg_dump and pg_upgrade.
+func fullPostgres(t *testing.T) *sandbox.Postgres {
+	t.Helper()
+	pg := emptyPostgres(t, 0)
+	if _, found := pg.Program("pg_upgrade"); !found {
+		t.Skip("no PostgreSQL is installed, and a downloaded one lacks the utilities")
+	}
+	return pg
+}
+
+// dumpShop dumps the roles as the superuser, and the database as its owner. restore loads both into an empty server, gives
+// that the checklist's settings, and uses it from then on.
+func (p *production) dumpShop(flags ...string) (restore func(*sandbox.Postgres)) {
+	p.t.Helper()
+	roles := p.utility("pg_dumpall", "--roles-only", "--dbname", p.pg.URL("postgres"))
+	dump := filepath.Join(p.t.TempDir(), "shop.dump")
+	p.utility("pg_dump", append(flags, "--format=custom", "--file", dump, shopURL(p.pg, "migrator"))...)
+	return func(pg *sandbox.Postgres) {
+		admin := connectTo(p.t, pg.URL("postgres"))
+		for line := range strings.Lines(roles) {
+			ofSuperuser := strings.Contains(line, " ROLE "+sandbox.Superuser)
+			if strings.HasSuffix(line, ";\n") && !ofSuperuser {
+				_, err := admin.Exec(p.t.Context(), line)
+				p.must(err)
+			}
+		}
+		p.utility("pg_restore", "--exit-on-error", "--create", "--dbname", pg.URL("postgres"), dump)
+		p.usePostgres(pg)
+		p.configurePostgres()
+	}
+}
+
+func (p *production) utility(name string, args ...string) (output string) {
+	p.t.Helper()
+	path, _ := p.pg.Program(name)
+	out, err := exec.CommandContext(p.t.Context(), path, args...).CombinedOutput()
+	if err != nil {
+		p.t.Fatalf("%s: %v\n%s", name, err, out)
+	}
+	return string(out)
+}
