@@ -13,7 +13,8 @@
 //	repair_        unfit rows and changed tables that stop a relay; not the command repair
 //	evidence_      what verify, repair and prune conclude from a given history
 //	gap, maybelost what the commands report when events were or may have been lost
-//	disaster_      lost slots, restores and killed repairs, under load
+//	procedure_     the manual's procedures, on the set-up of the production checklist
+//	disaster_      dropped slots and publications, failovers and killed repairs, under load
 //	heal           the automatic repair, and when it refuses
 //	audit          the leader's periodic comparison of table and stream
 //	retention      the deletion of delivered rows; partition has the partitions
@@ -21,17 +22,18 @@
 //	from_          the move from a poller or from Debezium
 //	upgrade        the data of earlier releases; deprecated has their flags
 //
-// The pages of the manual are run by guide, checklist, recipes, walbound, delayed and bluegreen.
-// Other servers and proxies are in versions, nats_versions, nats_accounts, postgres14, pgupgrade, aurora, pooler and providers.
+// The pages of the manual are run by guide, checklist, recipes, walbound and delayed.
+// Other servers and proxies are in versions, nats_versions, nats_accounts, postgres14, aurora, pooler and providers.
 // Each remaining file tests the one feature that it is named for.
 //
 // # Fixtures
 //
-//	harness.New    a database, a stream, a slot and proxies: the default for a new test
-//	newScene       adds numbered events and the commands' JSON, for verify, repair and prune
-//	startDisaster  adds writers, and a supervisor that restarts the relay
-//	newTour        runs every command on an unusual server or behind a proxy
-//	ownPostgres    a server for a test that stops it or changes its settings
+//	followChecklist  docs/production.md, with writers, a consumer and a judge: for a procedure of the manual
+//	harness.New      a database, a stream, a slot and proxies: the default for a new test
+//	newScene         adds numbered events and the commands' JSON, for verify, repair and prune
+//	startDisaster    adds writers, and a supervisor that restarts the relay
+//	newTour          runs every command on an unusual server or behind a proxy
+//	ownPostgres      a server for a test that stops it or changes its settings
 //
 // # Folders
 //
