@@ -20,7 +20,7 @@ func (s *snapshot) judgePartitionsEnd(ctx context.Context) finding.List {
 // judgePartitions is the check of doctor, which adds who can maintain the partitions.
 func (s *snapshot) judgePartitions(ctx context.Context, o DoctorOptions) finding.List {
 	return s.eachPartitioned(ctx, func(t *partition.Table) finding.List {
-		return slices.Concat(t.JudgeOwners(), t.JudgePrivileges(o.Retention > 0), t.JudgeEnd(s.state.At))
+		return slices.Concat(t.JudgeOwners(), t.JudgePrivileges(o.Leader.Retention || o.Retention > 0), t.JudgeEnd(s.state.At))
 	})
 }
 
