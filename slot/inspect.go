@@ -141,7 +141,9 @@ func Inspect(ctx context.Context, conn *pgx.Conn, cfg Config) (State, error) {
 		return State{}, err
 	}
 	state, err := inspectOnce(ctx, conn, cfg)
-	if err == nil && state.Slot != nil && state.Publication == nil { // the view of slots is newer than the query's snapshot
+	// The views of slots and of published tables are newer than the query's snapshot. So a publication that was just created seems
+	// to be missing, and a table that was just dropped seems to be unpublished.
+	if torn := state.Slot != nil && state.Publication == nil || state.Unpublished(cfg); err == nil && torn {
 		state, err = inspectOnce(ctx, conn, cfg)
 	}
 	if err != nil {

@@ -1,8 +1,11 @@
 package slot
 
 import (
+	"context"
 	"slices"
 	"testing"
+
+	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/sandbox"
@@ -281,3 +284,35 @@ func TestForeignSlots(t *testing.T) {
 	b.cfg.Slot = other.cfg.Slot
 	b.wantFindings("!slot_wrong_database")
 }
+
+// A DROP commits while the query runs, which a transaction with an older snapshot imitates. A leader that took the table for
+// unpublished would record a false gap.
+func TestInspectDuringDropOfTable(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	b := newBed(t)
+	b.create()
+	cc := b.cc.Copy()
+	cc.Tracer = &commitAfterInspection{}
+	conn := connect(t, cc)
+	if _, err := conn.Exec(t.Context(), `BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1`); err != nil {
+		t.Fatal(err)
+	}
+	b.exec(`DROP TABLE outbox`)
+	if s, err := Inspect(t.Context(), conn, b.cfg); err != nil || s.Unpublished(b.cfg) {
+		t.Errorf("unpublished: %t, %v", s.Unpublished(b.cfg), err)
+	}
+}
+
+// commitAfterInspection ends the transaction before the query that follows the first inspectSQL.
+type commitAfterInspection struct{ inspected bool }
+
+func (c *commitAfterInspection) TraceQueryStart(ctx context.Context, conn *pgx.Conn, q pgx.TraceQueryStartData) context.Context {
+	if c.inspected && conn.PgConn().TxStatus() != 'I' {
+		_ = conn.PgConn().Exec(ctx, "COMMIT").Close() // a failure shows in the next query
+	}
+	c.inspected = c.inspected || q.SQL == inspectSQL
+	return ctx
+}
+
+func (*commitAfterInspection) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
