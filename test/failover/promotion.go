@@ -285,7 +285,7 @@ func (p *promotion) awaitOutcome(ctx context.Context) error {
 // logLine is a part of a line of a relay's log.
 type logLine struct {
 	Code, Reason, Fix string
-	Compared          string
+	Level, Compared   string
 	Events            int
 	EventID           string `json:"event_id"`
 	Repeated          int    `json:"possible_duplicates"`
@@ -383,7 +383,11 @@ func (p *promotion) conclude(ctx context.Context) (err error) {
 		p.seen.announced += line.Repeated
 	}
 	p.seen.compare(&p.ledger, written, p.drawn, p.linesWith("event_left_out"))
-	p.seen.alarms = len(p.linesWith("events_missing"))
+	for _, line := range p.linesWith("events_missing") {
+		if line.Level == "ERROR" { // the audit's; retention warns with that code of a row that a duty has yet to send
+			p.seen.alarms++
+		}
+	}
 	p.countPaths()
 	p.tally = &p.seen.tally
 	return nil
