@@ -54,6 +54,10 @@ func (f *follower) inspected(ctx context.Context, conn *pgx.Conn, catalog slot.S
 	}
 	if f.unreadable = err != nil; stored.Found() {
 		f.known = stored
+		// Once the leader has stored them, a standby must not bring them back after the operator has removed one.
+		if slices.Equal(stored.With(f.joined).Tables, stored.Tables) {
+			f.joined = nil
+		}
 	}
 	f.led = f.ledAt(catalog)
 	f.failover = catalog.Slot != nil && catalog.Slot.Failover != nil && *catalog.Slot.Failover
