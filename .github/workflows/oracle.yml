@@ -17,7 +17,10 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        flags: [--rounds 40, --short-path --seconds 1200]
+        flags:
+          - --rounds 40
+          - --short-path --rounds 40 # the audit in slices, on every set-up; most of them still repair on the long path
+          - --short-path --seconds 1200 --only random-uuid,default-table
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
