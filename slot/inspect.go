@@ -141,9 +141,7 @@ func Inspect(ctx context.Context, conn *pgx.Conn, cfg Config) (State, error) {
 		return State{}, err
 	}
 	state, err := inspectOnce(ctx, conn, cfg)
-	// The views of slots and of published tables are newer than the query's snapshot. So a publication that was just created seems
-	// to be missing, and a table that was just dropped seems to be unpublished.
-	if torn := state.Slot != nil && state.Publication == nil || state.Unpublished(cfg); err == nil && torn {
+	if err == nil && state.mayBeTorn(cfg) {
 		state, err = inspectOnce(ctx, conn, cfg)
 	}
 	if err != nil {
@@ -157,6 +155,20 @@ func Inspect(ctx context.Context, conn *pgx.Conn, cfg Config) (State, error) {
 		state.Publication.OlderThanSlot = state.createdInOrder(cfg)
 	}
 	return state, nil
+}
+
+// mayBeTorn reports a fault that a concurrent commit can feign. The views of slots and of published tables are newer than the query's
+// snapshot, so a publication that was just created seems to be missing, and a table that was just dropped seems to be unpublished.
+func (s State) mayBeTorn(cfg Config) bool {
+	if s.Publication == nil {
+		return s.Slot != nil
+	}
+	for _, one := range s.Each(cfg) {
+		if one.Table != nil && !one.Table.Published {
+			return true
+		}
+	}
+	return false
 }
 
 func inspectOnce(ctx context.Context, conn *pgx.Conn, cfg Config) (s State, err error) {
