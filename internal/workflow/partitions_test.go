@@ -1,0 +1,36 @@
+package workflow_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
+)
+
+// After midnight a partition is missing until the job runs, and the leader's role cannot add it.
+func TestLeaderLeavesPartitionsToAJob(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	w := harness.New(t, harness.Config{NoSlot: true, DDL: []string{"SELECT"}})
+	today := time.Now().UTC()
+	drop := func(day int) { w.Exec(`DROP TABLE ` + today.AddDate(0, 0, day).Format("outbox_p20060102")) }
+	leadersLog := func() *command {
+		log := &command{t: t}
+		w.Exec(`ALTER DATABASE ` + w.Conn.Config().Database + ` SET role = pg_monitor`)
+		retentionPasses(w, log)(t.Context(), time.Hour)
+		w.Exec(`ALTER DATABASE ` + w.Conn.Config().Database + ` RESET role`)
+		return log
+	}
+	w.MustDo("outbox", "create", "--partition-by=day")
+	w.MustDo("slot", "create")
+	drop(14)
+	leadersLog().await(`msg="partitions could not be made`)
+
+	w.MustDo("outbox", "create")
+	drop(10)
+	lacks(t, leadersLog().String(), "partitions_end")
+
+	drop(2)
+	leadersLog().await(`msg="the partitions end soon`)
+}
