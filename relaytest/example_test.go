@@ -35,7 +35,7 @@ func Example() {
 	}
 
 	err = pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
-		if err := placeOrder(ctx, tx); err != nil {
+		if err := placeOrder(t.Context(), tx); err != nil {
 			return err
 		}
 		relaytest.RequireEvent(t, tx, "order.placed")

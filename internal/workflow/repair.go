@@ -56,8 +56,8 @@ func (p Pipeline) warnOfCopiedLedger(ctx context.Context) {
 		}
 		return err
 	})
-	if fix := finding.Fix(refusal); fix != "" {
-		p.Log.Warn(refusal.Error(), "code", finding.StateUnavailable, "fix", fix)
+	if finding.Fix(refusal) != "" {
+		p.Log.Warn("the repair writes no receipts", finding.Attrs(refusal)...)
 	}
 }
 
