@@ -3,6 +3,7 @@ package app
 import (
 	"cmp"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -20,22 +21,17 @@ import (
 func TestReferenceOfCommands(t *testing.T) {
 	t.Parallel()
 	a, p := &app{shared: newSharedSettings()}, reference.New(t, "Commands, flags and exit codes")
-	table := func(settings []*setting) {
-		p.Table("flag", "variable", "default", "meaning")
-		for _, s := range settings {
-			synopsis, help := s.usage()
-			p.Row(reference.Code(synopsis), reference.Code(s.env...), reference.Code(s.def), help)
-		}
-	}
+	flags := flagTables{page: p, described: map[[4]string]string{}}
 	p.Text("[settings.md](settings.md) has the syntax of values, and [json.md](json.md) the output of `--json`.")
 	p.Text("## Exit codes")
 	p.Table("code", "meaning")
 	p.Constants("exit.go")
 	p.Text("## Shared flags")
 	p.Text("Every command accepts these; its `--help` shows those that it uses.")
-	table(a.shared.all)
+	flags.add("", a.shared.all)
 	for name, c := range leaves(a.commands()) {
-		p.Text(strings.TrimSpace("## relay " + name + " " + c.ArgsUsage))
+		heading := strings.TrimSpace("relay " + name + " " + c.ArgsUsage)
+		p.Text("## " + heading)
 		p.Text(strings.ToUpper(c.Usage[:1]) + c.Usage[1:] + ".")
 		var own []*setting
 		for _, f := range c.Flags {
@@ -43,11 +39,44 @@ func TestReferenceOfCommands(t *testing.T) {
 				own = append(own, s)
 			}
 		}
-		if own != nil {
-			table(own)
-		}
+		flags.add(heading, own)
 	}
 	p.Check("cli.md")
+}
+
+// flagTables describes each flag once: a later command that has the very same row links to the first.
+type flagTables struct {
+	page      *reference.Page
+	described map[[4]string]string // the heading above each row
+}
+
+func (f flagTables) add(heading string, settings []*setting) {
+	var rows [][4]string
+	elsewhere := map[string][]string{}
+	for _, s := range settings {
+		synopsis, help := s.usage()
+		row := [4]string{reference.Code(synopsis), reference.Code(s.env...), reference.Code(s.def), help}
+		if first, found := f.described[row]; found {
+			elsewhere[first] = append(elsewhere[first], strings.Fields(synopsis)[0])
+			continue
+		}
+		f.described[row] = heading
+		rows = append(rows, row)
+	}
+	if rows != nil {
+		f.page.Table("flag", "variable", "default", "meaning")
+	}
+	for _, row := range rows {
+		f.page.Row(row[:]...)
+	}
+	var links []string
+	for _, first := range slices.Sorted(maps.Keys(elsewhere)) {
+		anchor := strings.ToLower(strings.ReplaceAll(first, " ", "-"))
+		links = append(links, reference.Code(elsewhere[first]...)+" of ["+first+"](#"+anchor+")")
+	}
+	if links != nil {
+		f.page.Text("Flags described above: " + strings.Join(links, "; ") + ".")
+	}
 }
 
 func TestReferenceOfMetrics(t *testing.T) {
