@@ -36,7 +36,7 @@ func TestOrderedIDsOfANewTable(t *testing.T) {
 	}
 }
 
-// A large table takes doctor's statement under a running relay. With both kinds of id it balances, and keeps the short path.
+// A large table takes doctor's statement beside a relay and an autovacuum. With both kinds of id it balances, and keeps the short path.
 func TestLargeTableSwitchesToOrderedIDs(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
@@ -54,7 +54,14 @@ func TestLargeTableSwitchesToOrderedIDs(t *testing.T) {
 	s.run(noAudit)
 	report := answer(s.World, "doctor")
 	says(t, "doctor", report, "ok    ordered_ids")
+	s.Exec(`ALTER TABLE outbox SET (autovacuum_enabled = true, autovacuum_vacuum_insert_threshold = 1,
+		autovacuum_vacuum_cost_limit = 1, autovacuum_vacuum_cost_delay = 100)`)
+	s.Exec(`ALTER SYSTEM SET autovacuum = on`)
+	s.Exec(`ALTER SYSTEM SET autovacuum_naptime = 1`)
+	s.Exec(`SELECT pg_reload_conf()`)
+	s.await(`EXISTS (SELECT FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE relation = 'outbox'::regclass AND backend_type = 'autovacuum worker')`)
 	pasteStatement(t, s.World, report, statement)
+	s.Exec(`ALTER TABLE outbox SET (autovacuum_enabled = false)`)
 	if offered(s.World) {
 		t.Error("doctor offers ordered ids again")
 	}

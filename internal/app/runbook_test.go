@@ -185,6 +185,7 @@ func TestExplain(t *testing.T) {
 	}
 	for code, want := range map[string]string{
 		"leader_not_ready": "### Stalled", "table_not_published": "## Table or publication", "slot_gap": "slot_gap: Events may be missing",
+		runbookPage + "#exit-2": "### Exit 2",
 	} {
 		if got := relay(t, nil, "explain "+code); !strings.Contains(got.stdout, want) {
 			t.Errorf("%s: %+v", code, got)

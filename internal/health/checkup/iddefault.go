@@ -43,8 +43,9 @@ func drawsRandomIDs(ctx context.Context, conn *pgx.Conn, t *rowset.Table) (rando
 	return random, err
 }
 
-// orderIDsSQL changes no row, but needs an exclusive lock, and inserts would queue behind it while it waits for that.
+// orderIDsSQL changes no row, but needs an exclusive lock, and inserts would queue behind it while it waits for that. The
+// timeout exceeds the default deadlock_timeout, after which PostgreSQL cancels an autovacuum that is in the way.
 func orderIDsSQL(t *rowset.Table) string {
-	return "BEGIN; SET LOCAL lock_timeout = '1s'; ALTER TABLE " + t.Table.SQL() + " ALTER " + t.Column(outbox.ColumnID) +
+	return "BEGIN; SET LOCAL lock_timeout = '2s'; ALTER TABLE " + t.Table.SQL() + " ALTER " + t.Column(outbox.ColumnID) +
 		" SET DEFAULT " + outbox.OrderedIDDefault + "; COMMIT;"
 }

@@ -70,8 +70,10 @@ func anchors(text string) (all []string) {
 	return all
 }
 
-// find ignores case and punctuation, so "Slot danger", slot-danger and the alert RelaySlotDanger all find slot_danger.
+// find ignores case and punctuation, so "Slot danger", slot-danger and the alert RelaySlotDanger all find slot_danger. So does
+// a link to that section, as the log and the alerts have it.
 func find(name string) (topic, bool) {
+	name = name[strings.LastIndex(name, "#")+1:]
 	key := func(name string) string { return notInKeys.ReplaceAllString(strings.ToLower(name), "") }
 	for _, want := range []string{key(name), strings.TrimPrefix(key(name), "relay")} {
 		for _, t := range topics() {
