@@ -71,7 +71,7 @@ func TestProcedurePartitionsRunOut(t *testing.T) {
 
 	var advice []string
 	sandbox.WaitFor(t, harness.Limit, "the leader logs the end of the partitions", func() (bool, error) {
-		advice = regexp.MustCompile(`level=ERROR msg="the partitions end soon.* fix="(.*)" runbook`).FindStringSubmatch(p.log())
+		advice = regexp.MustCompile(`level=ERROR msg="the partitions have ended.* fix="(.*)" runbook`).FindStringSubmatch(p.log())
 		return advice != nil, nil
 	})
 	p.exec(advice[1])

@@ -3,6 +3,7 @@ package workflow_test
 import (
 	"context"
 	"log/slog"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -74,6 +75,26 @@ func TestPartitionIsNotBehind(t *testing.T) {
 	slow.Wait()
 	log.await(`partitions=[public.old]`)
 	lacks(t, log.String(), "WARN")
+}
+
+// A bare relay setup would recreate the stream without its limits.
+func TestRetentionAdvisesOnALostStream(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newShop(t)
+	lose := func() {
+		if err := s.JS.DeleteStream(t.Context(), s.StreamName); err != nil {
+			t.Fatal(err)
+		}
+	}
+	lose()
+	s.do("setup --max-age 7d"+s.mapping, 0, "")
+	relay := s.start("run --retention 72h --log-format json").await(`"msg":"leading"`)
+	lose()
+	_, line, _ := strings.Cut(relay.await(`"code":"retention_failed"`).String(), `"code":"retention_failed"`)
+	if line, _, _ = strings.Cut(line, "\n"); !strings.Contains(line, "relay setup --max-age") {
+		t.Error(line)
+	}
 }
 
 func retentionPasses(w *harness.World, log *command) func(ctx context.Context, limit time.Duration) (unfinished bool) {

@@ -143,6 +143,8 @@ func (w *retentionWorker) warnAhead(table outbox.Table, t *partition.Table, fail
 	}
 	attrs := []any{"code", finding.PartitionsEnd, "table", table.String(), "until", until, "reason", reason, "fix", fix}
 	switch {
+	case t != nil && t.RefusesInserts(now):
+		w.Log.Error("the partitions have ended: inserts fail", attrs...)
 	case soon:
 		w.Log.Error("the partitions end soon: rows of a later day will be refused", attrs...)
 	case failed != nil && !leftToJob:

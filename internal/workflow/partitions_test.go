@@ -33,4 +33,7 @@ func TestLeaderLeavesPartitionsToAJob(t *testing.T) {
 
 	drop(2)
 	leadersLog().await(`msg="the partitions end soon`)
+	drop(0)
+	drop(1)
+	leadersLog().await(`msg="the partitions have ended: inserts fail"`)
 }

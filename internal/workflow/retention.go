@@ -150,7 +150,7 @@ func (w *retentionWorker) prune(ctx context.Context, slack, limit time.Duration,
 		return result.Rows > 0 || len(result.Partitions) > 0
 	default:
 		w.Log.Warn("old events could not be deleted, trying again later",
-			"code", finding.RetentionFailed, "reason", human.OneLine(err.Error()), "fix", finding.Fix(err))
+			"code", finding.RetentionFailed, "reason", human.OneLine(err.Error()), "fix", finding.Fix(w.AdviseOnLostStream(ctx, err)))
 	}
 	return false
 }

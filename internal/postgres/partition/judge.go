@@ -22,7 +22,7 @@ const about = "partitions"
 // the last moment.
 func (t *Table) JudgeEnd(now time.Time) (l finding.List) {
 	switch end := t.End(now); {
-	case t.refusesInserts(now):
+	case t.RefusesInserts(now):
 		l.Add(finding.Fail, about, finding.PartitionsEnd, t.extension(), "table %s has no partition for the current time: inserts fail", t.Name)
 	case t.own() && end.Sub(now) < Notice:
 		l.Add(finding.Warn, about, finding.PartitionsEnd, t.extension(), "the partitions of table %s end in %s, at %s: inserts fail from then on",
@@ -35,7 +35,8 @@ func (t *Table) JudgeEnd(now time.Time) (l finding.List) {
 	return l
 }
 
-func (t *Table) refusesInserts(now time.Time) bool {
+// RefusesInserts reports whether a row that is created now has no partition.
+func (t *Table) RefusesInserts(now time.Time) bool {
 	if t.zoneless && !t.own() { // the column may hold the local time of any zone
 		return !t.overlaps(now.Add(-12*time.Hour), now.Add(14*time.Hour))
 	}
