@@ -58,6 +58,9 @@ func (r *run) runArgs(listen string, more ...string) []string {
 	if r.drawn.Has(setups.Retention) {
 		more = append(more, "--retention", r.window().String())
 	}
+	if r.rows > 0 { // the first sweep can meet the preloaded rows, and would take 20 minutes for each million
+		more = append(more, "--audit-sweep-rate", "100MB")
+	}
 	return append([]string{"run", "--listen", listen}, more...)
 }
 
