@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/relay/relay/internal/postgres/pgtext"
 	"github.com/relay/relay/outbox"
 )
 
@@ -56,10 +57,14 @@ func Inspect(ctx context.Context, conn *pgx.Conn, name outbox.Table, role string
 	if t.zoneless {
 		cast = "::timestamp AT TIME ZONE 'UTC'"
 	}
-	rows, _ := conn.Query(ctx, fmt.Sprintf(partitionsSQL, cast), pgx.QueryExecModeExec, tableOID, roleOID, Scheduled)
-	t.Partitions, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (p Partition, err error) {
-		err = row.Scan(&p.Name, &p.From, &p.To, &p.scheduled, &p.otherOwner, &p.roleOwns, &p.ownerOwns)
-		return p, err
+	// The bounds pass through text, which the session's own DateStyle could make unreadable or ambiguous.
+	err = pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{BeginQuery: "BEGIN READ ONLY; " + pgtext.SetLocal()}, func(tx pgx.Tx) (err error) {
+		rows, _ := tx.Query(ctx, fmt.Sprintf(partitionsSQL, cast), pgx.QueryExecModeExec, tableOID, roleOID, Scheduled)
+		t.Partitions, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (p Partition, err error) {
+			err = row.Scan(&p.Name, &p.From, &p.To, &p.scheduled, &p.otherOwner, &p.roleOwns, &p.ownerOwns)
+			return p, err
+		})
+		return err
 	})
 	if err != nil {
 		return nil, fmt.Errorf("inspect the partitions: %w", err)
