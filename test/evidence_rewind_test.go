@@ -118,9 +118,12 @@ func TestPurgeStaysALoss(t *testing.T) {
 	s := newScene(t, harness.Config{})
 	s.deliver(50, auditOften)
 	s.awaitReceipts()
+	s.relay.WaitLog("audit pass")
+	s.stop() // a comparison that a purge overtakes notes each message
 	const entries = `SELECT sum(length(entries)) FROM relay_state.ledger`
 	before := s.text(entries)
 	s.must(s.Stream().Purge(t.Context(), jetstream.WithPurgeKeep(10)))
+	s.run(auditOften)
 	s.relay.WaitLog("code=events_missing events=40")
 	if after := s.text(entries); after != before {
 		t.Errorf("the ledger has grown from %s to %s bytes", before, after)
