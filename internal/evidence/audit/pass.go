@@ -8,6 +8,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/evidence/ledger"
 	"github.com/relay/relay/internal/evidence/reconcile"
 	"github.com/relay/relay/internal/evidence/rowset"
 	"github.com/relay/relay/internal/evidence/verdict"
@@ -86,8 +87,14 @@ type sliced struct {
 	wholeLedger bool // was read, because the evidence around the rows' times did not settle them all
 }
 
-// compareSlice compares the rows of one slice.
+// compareSlice compares the rows of one slice. It first seals the receipts that have arrived during this turn, because every
+// comparison reads all that are unsealed.
 func (t *turn) compareSlice(ctx context.Context, slice rowset.Slice) (s sliced, err error) {
+	if t.now.hasLedger {
+		if err := (ledger.Ledger{Conn: t.conn, Slot: t.Slot.Slot}).Refresh(ctx, t.now.view); err != nil {
+			return s, err
+		}
+	}
 	s.Tally, err = t.run(ctx, t.conn, t.nc, pass{
 		began: t.now, selected: reconcile.Slice(slice, t.now.view.Index), duty: t.now.duty, progress: t.progress,
 		learn: func(ctx context.Context, c *reconcile.Comparison) (reconcile.Tally, error) {
