@@ -57,9 +57,8 @@ func Inspect(ctx context.Context, conn *pgx.Conn, name outbox.Table, role string
 	if t.zoneless {
 		cast = "::timestamp AT TIME ZONE 'UTC'"
 	}
-	// The bounds pass through text, which the session's own DateStyle could make unreadable or ambiguous.
-	err = pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{BeginQuery: "BEGIN READ ONLY; " + pgtext.SetLocal()}, func(tx pgx.Tx) (err error) {
-		rows, _ := tx.Query(ctx, fmt.Sprintf(partitionsSQL, cast), pgx.QueryExecModeExec, tableOID, roleOID, Scheduled)
+	err = withFixedStyles(ctx, conn, func() (err error) {
+		rows, _ := conn.Query(ctx, fmt.Sprintf(partitionsSQL, cast), pgx.QueryExecModeExec, tableOID, roleOID, Scheduled)
 		t.Partitions, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (p Partition, err error) {
 			err = row.Scan(&p.Name, &p.From, &p.To, &p.scheduled, &p.otherOwner, &p.roleOwns, &p.ownerOwns)
 			return p, err
@@ -70,4 +69,13 @@ func Inspect(ctx context.Context, conn *pgx.Conn, name outbox.Table, role string
 		return nil, fmt.Errorf("inspect the partitions: %w", err)
 	}
 	return t, nil
+}
+
+// withFixedStyles is for reading bounds, which pass through text: the session's own DateStyle could make them unreadable or
+// ambiguous. A transaction of the caller is left as it is.
+func withFixedStyles(ctx context.Context, conn *pgx.Conn, read func() error) error {
+	if conn.PgConn().TxStatus() != 'I' {
+		return read()
+	}
+	return pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{BeginQuery: "BEGIN READ ONLY; " + pgtext.SetLocal()}, func(pgx.Tx) error { return read() })
 }
