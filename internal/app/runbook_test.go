@@ -20,6 +20,7 @@ import (
 	"github.com/relay/relay/docs"
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/health/monitor"
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/internal/text/runbook"
@@ -207,6 +208,7 @@ func TestExplain(t *testing.T) {
 // Whatever relay explain refers to, a reader can open: a section by the printed line or by its title, and a page by its address.
 func TestExplainLeadsOn(t *testing.T) {
 	t.Parallel()
+	sandbox.Long(t)
 	heading := regexp.MustCompile(`(?m)^#+ (.+)$`)
 	explain := func(name string) (text string, titles []string) {
 		got := relay(t, nil, "", append([]string{"explain"}, strings.Fields(name)...)...)
