@@ -34,7 +34,7 @@ func TestPageTakesEveryPart(t *testing.T) {
 		t.Error("wrote a part without markers")
 	}
 	want := regexp.MustCompile(`(?s)(<!-- bench:\w+ -->\n).*?(<!--)`).
-		ReplaceAllString(string(page), "${1}Caption.\n\n| | a | b |\n|---|---:|---:|\n| row | 1.3 | |\n$2")
+		ReplaceAllString(string(page), "${1}Caption.\nMeasured on "+machine()+".\n\n| | a | b |\n|---|---:|---:|\n| row | 1.3 | |\n$2")
 	if got, err := os.ReadFile(path); err != nil || string(got) != want {
 		t.Errorf("%v\n%s", err, got)
 	}
@@ -44,7 +44,8 @@ func TestPageOmitsDetails(t *testing.T) {
 	result := &table{columns: []column{{"lag s", 1}, {"load average", 1}}}
 	result.add("until 5m0s", 1, 2)
 	result.add("the worst", 3, 4)
-	if got, want := result.forPage("sustained").String(), "\n\n| | lag s |\n|---|---:|\n| the worst | 3.0 |\n"; got != want {
+	want := "\nMeasured on " + machine() + ".\n\n| | lag s |\n|---|---:|\n| the worst | 3.0 |\n"
+	if got := result.forPage("sustained").String(); got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -24,8 +24,8 @@ type eventCost struct {
 func measureCost(ctx context.Context, _ *servers, cfg config) (*table, error) {
 	cfg.pg, cfg.nats = "", ""
 	t := &table{
-		Caption: fmt.Sprintf("Single events of %d bytes beside %d old rows, with a checkpoint for each %d events; %s on %s.",
-			cfg.payload, cfg.sizes[0], cfg.checkpointEvents(), cfg.turnsText(), machine()),
+		Caption: fmt.Sprintf("Single events of %d bytes beside %d old rows, with a checkpoint for each %d events; %s.",
+			cfg.payload, cfg.sizes[0], cfg.checkpointEvents(), cfg.turnsText()),
 		columns: []column{{"events/s", 0}, {"WAL bytes", 0}, {"WAL ratio", 2}, {"CPU µs", 0}, {"CPU ratio", 2}, {"p50 ms", 1}, {"p99 ms", 1}},
 	}
 	ctx, fail := context.WithCancelCause(ctx)

@@ -8,7 +8,8 @@ import (
 )
 
 // details returns how the names of those columns and rows of a part begin that the page omits: what follows from other figures,
-// or serves only to diagnose a run.
+// or serves only to diagnose a run. A column stays if the page shows a ratio of it, or the ratio would seem to belong to
+// another column.
 func details(part string) []string {
 	return map[string][]string{
 		"backlog":   {"load", "allocations"},
@@ -17,7 +18,7 @@ func details(part string) []string {
 		"shapes":    {"events"},
 		"latency":   {"p99 above"},
 		"migration": {
-			"walsender CPU", "peak MiB", "with an event in it: bare", "a savepoint for each 100 rows: bare",
+			"peak MiB", "with an event in it: bare", "a savepoint for each 100 rows: bare",
 			"1 % of those savepoints roll back: bare", "the last tenth rolls back: bare",
 		},
 		"cost":     {"events/s"},
@@ -50,6 +51,9 @@ func (t *table) forPage(part string) *table {
 		return slices.ContainsFunc(details(part), func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 	}
 	own := *t
+	if len(t.Rows) > 0 { // The page's tables come from different runs, and so from different machines.
+		own.Caption += "\nMeasured on " + machine() + "."
+	}
 	own.Rows = slices.DeleteFunc(slices.Clone(t.Rows), func(r row) bool { return r.against || detail(r.Name) })
 	own.columns = slices.DeleteFunc(slices.Clone(t.columns), func(c column) bool { return detail(c.name) })
 	return &own

@@ -91,9 +91,9 @@ func measureSustained(ctx context.Context, _ *servers, cfg config) (*table, erro
 			fmt.Fprintln(os.Stderr, line[0])
 		}
 		audit, err := l.audited(ctx)
-		t.Caption = fmt.Sprintf("%d events/s of %d bytes, %d in a transaction, from %d writers; `--retention` and the stream's `--max-age` are %s; %s.\n"+
+		t.Caption = fmt.Sprintf("%d events/s of %d bytes, %d in a transaction, from %d writers; `--retention` and the stream's `--max-age` are %s.\n"+
 			"%s\nThe leader logged %.0f warnings; %s.",
-			flow.rate, cfg.largePayload, flow.perTx, largeWriters, retention, machine(),
+			flow.rate, cfg.largePayload, flow.perTx, largeWriters, retention,
 			trend(periods[settledPeriod], periods[sustainedPeriods-1]),
 			l.log.warnings(), lastAudit(audit))
 		return err
