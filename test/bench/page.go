@@ -17,16 +17,12 @@ func details(part string) []string {
 		"sustained": {"until", "oldest row", "load average"},
 		"shapes":    {"events"},
 		"latency":   {"p99 above"},
-		"migration": {
-			"peak MiB", "with an event in it: bare", "a savepoint for each 100 rows: bare",
-			"1 % of those savepoints roll back: bare", "the last tenth rolls back: bare",
-		},
-		"cost":     {"events/s"},
-		"insert":   {"default µs", "function µs"},
-		"audit":    {"outbox blocks", "its largest", "its CPU", "relay's largest", "the sweep"},
-		"commands": {"CPU"},
-		"consumer": {"of the ceiling"},
-		"effects":  {"CPU"},
+		"migration": {"peak MiB"},
+		"cost":      {"events/s"},
+		"audit":     {"outbox blocks", "its largest", "its CPU", "relay's largest", "the sweep"},
+		"commands":  {"CPU"},
+		"consumer":  {"of the ceiling"},
+		"effects":   {"CPU"},
 	}[part]
 }
 
