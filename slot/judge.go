@@ -9,6 +9,7 @@ import (
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/text/quote"
+	"github.com/relay/relay/internal/text/sqlfix"
 )
 
 // AboutSlot is the About of findings about the slot itself.
@@ -161,7 +162,8 @@ func (j *judge) slot() {
 		j.begin(add)
 	}
 	if s.WALStatus == "unreserved" {
-		add(finding.Warn, finding.SlotUnreserved, j.Provider.Set("max_slot_wal_keep_size", "20GB"),
+		limit := sqlfix.HigherWALLimit(s.RetainedBytes, s.SafeWALBytes)
+		add(finding.Warn, finding.SlotUnreserved, j.Provider.Set("max_slot_wal_keep_size", limit),
 			"holds more WAL than max_slot_wal_keep_size: it is lost at the next checkpoint unless it moves")
 	}
 	if s.CatalogAge != nil && *s.CatalogAge >= oldCatalog {

@@ -3,6 +3,7 @@ package slot
 import (
 	"fmt"
 	"regexp"
+	"strconv"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -20,7 +21,7 @@ type provider struct {
 	name    Provider
 	sign    string            // an SQL condition that every role may ask and that is never an error
 	set     string            // the step that changes a setting; %s becomes name=value
-	steps   map[string]string // settings that need another step
+	steps   map[string]string // settings that need another step; MEGABYTES becomes the value, in that unit
 	restart string            // the restart after a change that needs one; empty if the user has no part in it
 	grant   string            // lets ROLE replicate; empty if that is the attribute REPLICATION, as on any server
 	tokens  string            // the setting that admits IAM tokens on replication connections; empty if there is none
@@ -48,7 +49,7 @@ func providers() []provider {
 		set: "set %s in a custom DB cluster parameter group", restart: "then reboot the writer",
 		steps: map[string]string{
 			"wal_level":              "set rds.logical_replication=1 in a custom DB cluster parameter group",
-			"max_slot_wal_keep_size": "set max_slot_wal_keep_size=20480 (MB) in a custom DB cluster parameter group",
+			"max_slot_wal_keep_size": "set max_slot_wal_keep_size=MEGABYTES (MB) in a custom DB cluster parameter group",
 		},
 		tokens: "rds.iam_auth_for_replication",
 		grant:  "GRANT rds_replication TO ROLE;", pooler: `\.proxy-[^:]*\.rds\.`, direct: "the cluster's writer endpoint",
@@ -57,7 +58,7 @@ func providers() []provider {
 		set: "set %s in a custom DB parameter group", restart: "then reboot the instance",
 		steps: map[string]string{
 			"wal_level":              "set rds.logical_replication=1 in a custom DB parameter group",
-			"max_slot_wal_keep_size": "set max_slot_wal_keep_size=20480 (MB) in a custom DB parameter group",
+			"max_slot_wal_keep_size": "set max_slot_wal_keep_size=MEGABYTES (MB) in a custom DB parameter group",
 		},
 		tokens: "rds.iam_auth_for_replication",
 		grant:  "GRANT rds_replication TO ROLE;", pooler: `\.proxy-[^:]*\.rds\.`, direct: "the instance's endpoint",
@@ -129,7 +130,7 @@ func (p Provider) Set(name, value string) string {
 		}
 		return sqlfix.Noted(line+" SELECT pg_reload_conf();", sqlfix.AsSuperuser)
 	}
-	step := known.steps[name]
+	step := strings.ReplaceAll(known.steps[name], "MEGABYTES", megabytes(value))
 	way := known.set
 	if name == "synchronous_standby_names" { // relay knows no provider whose users may set it
 		way = bySupport
@@ -141,6 +142,16 @@ func (p Provider) Set(name, value string) string {
 		step += ", " + known.restart
 	}
 	return string(p) + ": " + step
+}
+
+// megabytes returns a size such as 20GB or 512MB as a bare number of megabytes, which Amazon's parameter groups take.
+func megabytes(size string) string {
+	number, inGigabytes := strings.CutSuffix(size, "GB")
+	gigabytes, err := strconv.Atoi(number)
+	if !inGigabytes || err != nil {
+		return strings.TrimSuffix(size, "MB")
+	}
+	return strconv.Itoa(gigabytes * 1024)
 }
 
 // LetReplicate returns what lets a role replicate.

@@ -142,6 +142,17 @@ func TestFixedWALLimitPointsToTheScheduledStatement(t *testing.T) {
 	}
 }
 
+func TestAmazonGetsTheGivenWALLimit(t *testing.T) {
+	t.Parallel()
+	for _, p := range []Provider{"Amazon RDS", "Amazon Aurora"} {
+		for size, want := range map[string]string{"20GB": "=20480 (MB)", "200GB": "=204800 (MB)", "512MB": "=512 (MB)"} {
+			if step := p.Set("max_slot_wal_keep_size", size); !strings.Contains(step, want) {
+				t.Errorf("%s: %s", size, step)
+			}
+		}
+	}
+}
+
 func TestProviderPooler(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

@@ -33,6 +33,20 @@ func server(t *testing.T, settings map[string]string) *sandbox.Postgres {
 	return pg
 }
 
+func TestFixOfAnUnreservedSlotRaisesAHighLimit(t *testing.T) {
+	t.Parallel()
+	b := bedAt(t, sandbox.DatabaseOn(t, sandbox.PG(t)))
+	b.table()
+	b.create()
+	s := b.inspect()
+	s.Slot.WALStatus = "unreserved"
+	s.Slot.RetainedBytes = new(int64(100 << 30))
+	p := s.JudgeOutbox(b.cfg).From(finding.Warn)[0]
+	if p.Code != finding.SlotUnreserved || !strings.Contains(p.Fix, "max_slot_wal_keep_size = '200GB'") {
+		t.Errorf("finding %+v", p)
+	}
+}
+
 func TestLostSlotIsReportedAndCanBeDropped(t *testing.T) {
 	t.Parallel()
 	pg := server(t, map[string]string{"max_slot_wal_keep_size": "1MB"})

@@ -78,6 +78,27 @@ func TestRecipeFindsAPersonsMessagesWithoutTheirRows(t *testing.T) {
 	}
 }
 
+func TestRecipeRaisesTheWALLimit(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	pg := postgresOf(t, sandbox.PG(t).Major(), map[string]string{"max_slot_wal_keep_size": "100GB"})
+	conn := connectTo(t, pg.URL("postgres"))
+	defer conn.Close(t.Context())
+	g := &guide{t: t}
+	g.open("runbook.md", "Slot danger")
+	query, reload, _ := strings.Cut(strings.Join(g.sqlBlock(), "\n"), `\gexec`)
+
+	// psql's \gexec runs the statement that the query returns.
+	var statement string
+	g.must(conn.QueryRow(t.Context(), query).Scan(&statement))
+	g.execAt(pg.URL("postgres"), statement, reload)
+	sandbox.WaitFor(t, harness.Limit, "the limit has doubled", func() (bool, error) {
+		var limit string
+		err := conn.QueryRow(t.Context(), "SHOW max_slot_wal_keep_size").Scan(&limit)
+		return limit == "200GB", err
+	})
+}
+
 func TestRecipeEmptiesEveryTableOfTheInbox(t *testing.T) {
 	t.Parallel()
 	s := newScene(t, harness.Config{NoSlot: true, DDL: []string{}})

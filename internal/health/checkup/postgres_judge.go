@@ -169,11 +169,21 @@ func (j *postgresJudge) replication() {
 	}
 }
 
+// firstWALLimit returns the limit to suggest to a server that has none. That is the checklist's value, unless the slot
+// already retains so much that this value could invalidate it at the next checkpoint.
+func firstWALLimit(s *slot.Slot) string {
+	const halfOfTheUsualLimit = 10 << 30
+	if s == nil || s.RetainedBytes == nil || *s.RetainedBytes < halfOfTheUsualLimit {
+		return "20GB"
+	}
+	return sqlfix.HigherWALLimit(s.RetainedBytes, nil)
+}
+
 // settings judges what can invalidate the slot or fill the disk.
 func (j *postgresJudge) settings() {
 	if j.MaxSlotWALKeepBytes == nil {
 		j.Add(finding.Warn, "wal_keep", finding.WALKeepUnlimited,
-			j.Provider.Set("max_slot_wal_keep_size", "20GB"),
+			j.Provider.Set("max_slot_wal_keep_size", firstWALLimit(j.Slot)),
 			"max_slot_wal_keep_size has no limit: while no relay reads, WAL fills the disk, and then PostgreSQL stops. "+
 				"With a limit the slot is lost instead: choose what the disk can spare")
 	} else {

@@ -49,6 +49,20 @@ func wellExamined() Postgres {
 	}
 }
 
+func TestFirstWALLimitKeepsTheSlot(t *testing.T) {
+	t.Parallel()
+	for retained, want := range map[int64]string{0: "'20GB'", 9 << 30: "'20GB'", 30 << 30: "'60GB'"} {
+		e := wellExamined()
+		e.MaxSlotWALKeepBytes = nil
+		e.Slot.RetainedBytes = &retained
+		j := postgresJudge{Postgres: e}
+		j.settings()
+		if got := j.List[0]; got.Code != finding.WALKeepUnlimited || !strings.Contains(got.Fix, want) {
+			t.Errorf("%d bytes are retained: %+v", retained, got)
+		}
+	}
+}
+
 // TestDoctorChecks has what the servers of the other tests cannot show: other versions, standbys, poolers.
 func TestDoctorChecks(t *testing.T) {
 	t.Parallel()

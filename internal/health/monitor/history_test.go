@@ -155,6 +155,18 @@ func TestSlotDanger(t *testing.T) {
 	}
 }
 
+func TestFixOfASlotInDangerRaisesAHighLimit(t *testing.T) {
+	t.Parallel()
+	retained := int64(95 << 30)
+	s := &slot.Slot{
+		WALStatus: "extended", ConfirmedFlushLSN: new(pglogrepl.LSN(1)),
+		RetainedBytes: &retained, UnconfirmedBytes: &retained, SafeWALBytes: new(int64(5 << 30)),
+	}
+	if got := JudgeSlot(s, "", WALRates{}); !strings.Contains(got.Fix, "max_slot_wal_keep_size = '200GB'") {
+		t.Errorf("%+v", got)
+	}
+}
+
 // The page shows what the log told, without a limit on what the log may tell.
 func TestFailures(t *testing.T) {
 	t.Parallel()

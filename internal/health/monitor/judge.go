@@ -9,6 +9,7 @@ import (
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/diagnosis"
 	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/internal/text/sqlfix"
 	"github.com/relay/relay/pump"
 	"github.com/relay/relay/slot"
 )
@@ -263,5 +264,6 @@ func rescue(s *slot.Slot, on slot.Provider) string {
 		return "an old transaction holds most of it: end it\n" +
 			"SELECT pid, state, xact_start, query FROM pg_stat_activity WHERE backend_xid IS NOT NULL ORDER BY xact_start LIMIT 3;"
 	}
-	return "restore delivery. If the disk has room, a higher limit buys time:\n" + on.Set("max_slot_wal_keep_size", "20GB")
+	limit := sqlfix.HigherWALLimit(s.RetainedBytes, s.SafeWALBytes)
+	return "restore delivery. If the disk has room, a higher limit buys time:\n" + on.Set("max_slot_wal_keep_size", limit)
 }
