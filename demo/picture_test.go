@@ -74,7 +74,7 @@ func TestPictures(t *testing.T) {
 	// At a normal priority, the browser's own start would show in the latencies.
 	out, err := exec.CommandContext(ctx, "nice", "-n", "19", "chromium", "--headless", "--no-sandbox", "--disable-gpu",
 		"--disable-dev-shm-usage", "--disable-background-networking", "--hide-scrollbars", "--user-data-dir="+t.TempDir(),
-		"--window-size=1160,838", "--blink-settings=preferredColorScheme=0", "--screenshot=../docs/pictures/page.png", page).CombinedOutput()
+		"--window-size=1160,827", "--blink-settings=preferredColorScheme=0", "--screenshot=../docs/pictures/page.png", page).CombinedOutput()
 	t.Logf("%s", out)
 	check(err)
 }
