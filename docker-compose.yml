@@ -2,7 +2,7 @@
 #
 #   docker compose up --build --detach
 #
-# README has the lines that send an event through and show it.
+# docs/deploying.md has the lines that send an event through and show it.
 #
 # The service setup creates the table, the stream and the slot, and exits. What exists already stays as it is. The set-up
 # connects as PostgreSQL's superuser, the relay does not. Passwords come from the environment or an .env file; the defaults are

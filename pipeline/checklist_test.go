@@ -74,6 +74,7 @@ func TestConfigHasEveryFlagOfTheChecklist(t *testing.T) {
 		"--retention":          {Retention: 72 * time.Hour},
 		"--yield-after":        {YieldAfter: 10 * time.Second},
 		"--on-poison":          {Park: true},
+		"--failover":           {Failover: true},
 		"--confirm-delay":      {ConfirmDelay: 130 * time.Second},
 		"--audit-sweep-rate":   {AuditSweepRate: 4e6},
 	}

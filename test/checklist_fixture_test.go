@@ -98,7 +98,8 @@ func followChecklist(t *testing.T, c checklist) *production {
 func (p *production) choose(page string) string {
 	p.t.Helper()
 	if !p.choices.cluster {
-		change := regexp.MustCompile("omit `(.*?)` in step 3, and add `(.*?)` here").FindStringSubmatch(page)
+		const note = `\*\*With a single NATS server,\*\* `
+		change := regexp.MustCompile("(?s)" + note + "omit `(.*?)`.*" + note + "add `(.*?)`").FindStringSubmatch(page)
 		if change == nil {
 			p.t.Fatal("the page has no alternative for a single server")
 		}

@@ -164,17 +164,17 @@ func makeRole(t *testing.T, project *types.Project, database string) {
 	}
 }
 
-// nextSteps returns the statement and the relay's command that README gives to somebody who has brought the project up.
+// nextSteps returns the statement and the relay's command that the manual gives to a reader who has brought the project up.
 func nextSteps(t *testing.T) (sql, tail string) {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(root, "README.md"))
+	text, err := os.ReadFile(filepath.Join(root, "docs", "deploying.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	insert := regexp.MustCompile(`(?m)^docker compose exec postgres psql --username=postgres shop --command="(INSERT .*)"$`).FindSubmatch(text)
 	look := regexp.MustCompile(`(?m)^docker compose exec relay /relay (\S+)`).FindSubmatch(text)
 	if insert == nil || look == nil {
-		t.Fatal("README has no line that inserts an event, or none that shows it")
+		t.Fatal("docs/deploying.md has no line that inserts an event, or none that shows it")
 	}
 	return strings.ReplaceAll(string(insert[1]), `\"`, `"`), string(look[1])
 }

@@ -34,11 +34,11 @@ func TestReadmeRepeatsMeasuredFigures(t *testing.T) {
 		return n
 	}
 	for unit, cell := range map[string]string{
-		"events/s":           `(?s)bench:backlog.*?\| loopback \| (\d+)`,
-		"a second sustained": `(?s)bench:sustained -->\n(\d+) events/s`,
-		"ms":                 `(?s)bench:latency.*?\| loopback \| 200 \| ([\d.]+)`,
-		"transactions/s":     "\\| `Handle` \\| (\\d+)",
-		"handled events/s":   "\\| `HandleBatch` \\| (\\d+)",
+		"events/s":         `(?s)bench:backlog.*?\| loopback \| (\d+)`,
+		"events a second":  `(?s)bench:sustained -->\n(\d+) events/s`,
+		"ms":               `(?s)bench:latency.*?\| loopback \| 200 \| ([\d.]+)`,
+		"transactions/s":   "\\| `Handle` \\| (\\d+)",
+		"handled events/s": "\\| `HandleBatch` \\| (\\d+)",
 	} {
 		claimed, measured := figure("README.md", `\*\*([\d .]+) `+unit+`\*\*`), figure("docs/performance.md", cell)
 		if claimed < 0.75*measured || claimed > 1.25*measured {

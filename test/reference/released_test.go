@@ -32,6 +32,23 @@ func TestReleasedLinksResolve(t *testing.T) {
 	}
 }
 
+// A reader who installs what the manual says must get the release that it describes.
+func TestManualInstallsTheNewestRelease(t *testing.T) {
+	t.Parallel()
+	newest := regexp.MustCompile(`(?m)^## (.*?)(,.*)?$`).FindStringSubmatch(read(t, "CHANGELOG.md"))[1]
+	if row := "| " + newest + " | the head of `main` |"; !strings.Contains(read(t, "docs/upgrading.md"), row) {
+		t.Errorf("the changelog begins with %s, but docs/upgrading.md lacks the row %s", newest, row)
+	}
+	install := regexp.MustCompile(`github\.com/relay/relay[\w/]*@(\w+)`)
+	for _, page := range sources(t, func(name string) bool { return path.Ext(name) == ".md" }) {
+		for _, m := range install.FindAllStringSubmatch(read(t, page), -1) {
+			if m[1] != "main" {
+				t.Errorf("%s installs %s, and describes main", page, m[0])
+			}
+		}
+	}
+}
+
 // sources returns the repository's files that match, outside hidden folders and test data.
 func sources(t *testing.T, match func(name string) bool) (files []string) {
 	t.Helper()
