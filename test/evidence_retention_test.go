@@ -4,9 +4,11 @@ import (
 	"testing"
 
 	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/test/harness"
 )
 
@@ -78,19 +80,29 @@ func TestPruneWithoutStateTrustsOnlyAnUnchangedSlot(t *testing.T) {
 func TestPruneWithoutStateSeesARecreatedSlotInASharedStream(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	foreign := sandbox.Name(t) + ".foreign"
-	s := newScene(t, harness.Config{Stream: func(c *jetstream.StreamConfig) {
-		c.MaxMsgs = 2
-		c.Subjects = append(c.Subjects, foreign)
-	}})
-	_, as := leastRole(t, s.World)
-	s.createdAt = "'" + s.text("now()") + "'"
-	s.deliver(5, as)
-	s.loseSlot(1)
-	s.createSlotBySQL()
-	_, err := s.JS.Publish(t.Context(), foreign, nil)
-	s.must(err)
-	s.pruneKeeps(6, 6, as)
+	for name, header := range map[string]func(slot string) nats.Header{
+		"a publisher that is no relay": func(string) nats.Header { return nil },
+		"the relay of another cluster, whose slot has the same name": func(slot string) nats.Header {
+			return nats.Header{outbox.HeaderMsgID: {"foreign"}, outbox.HeaderPosition: {slot + "@1 0/1 0"}}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			foreign := sandbox.Name(t) + ".foreign"
+			s := newScene(t, harness.Config{Stream: func(c *jetstream.StreamConfig) {
+				c.MaxMsgs = 2
+				c.Subjects = append(c.Subjects, foreign)
+			}})
+			_, as := leastRole(t, s.World)
+			s.createdAt = "'" + s.text("now()") + "'"
+			s.deliver(5, as)
+			s.loseSlot(1)
+			s.createSlotBySQL()
+			_, err := s.JS.PublishMsg(t.Context(), &nats.Msg{Subject: foreign, Header: header(s.Slot)})
+			s.must(err)
+			s.pruneKeeps(6, 6, as)
+		})
+	}
 }
 
 // partitionedScene has an old partition and a DEFAULT partition. The next events go to the old one.

@@ -78,6 +78,9 @@ type fromStream struct {
 	Unreadable error          // why it cannot be had, nil if it can
 	Newest     stream.Message // of those that the slot's relay has sent
 
+	// newestOwn leaves out the messages of another cluster whose slot has the same name, which Newest includes.
+	newestOwn stream.Message
+
 	bound   uint64        // the last sequence once the slot had passed the rows
 	scanned ledger.Ranges // the sequences that were read
 	count   uint64

@@ -217,6 +217,9 @@ func (c *Comparison) take(m stream.Message) {
 	p.own = !p.Foreign && !m.Origin.Repair()
 	if p.own {
 		p.outOfOrder = c.follow(m)
+		if p.ofLineage && !p.outOfOrder {
+			c.newestOwn = m
+		}
 		p.lsn = c.commitLSN(&m)
 		if c.firstOwn.IsZero() && !m.Repaired {
 			c.firstOwn = m.CommittedAt

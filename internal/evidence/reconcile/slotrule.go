@@ -50,7 +50,10 @@ func (c *Comparison) inspectSlotRule(ctx context.Context) error {
 // costs requests, so it is read only for the slot rule and for a lost slot. The stream's last message is then read
 // as well. Unless that is the slot's, newest is the last one of the slot's relay that the scan has read.
 func (c *Comparison) inspectHolesEnd(ctx context.Context) (newest *stream.Message, err error) {
-	if c.Newest.Sequence != 0 {
+	switch {
+	case c.newestOwn.Sequence != 0:
+		newest = &c.newestOwn
+	case c.Newest.Sequence != 0:
 		newest = &c.Newest
 	}
 	c.holesEnd = c.Observed.LastTime.UnixMicro()
@@ -70,11 +73,14 @@ func (c *Comparison) inspectHolesEnd(ctx context.Context) (newest *stream.Messag
 	if err != nil && !goneOrDenied(err) {
 		return nil, err
 	}
-	// Another publisher's message must not hide the slot's, which can be the only sign that the slot was recreated.
-	if !last.Of(c.Slot.Slot) {
-		return newest, nil
+	// Only a message that this database's slot has delivered can show that the slot was recreated. So the message of
+	// another publisher, of another cluster's slot or of a repair must not hide one.
+	delivered := c.ofLineage(&last) && !last.Origin.Repair()
+	hidesNothing := c.newestOwn.Sequence == 0 && last.Of(c.Slot.Slot)
+	if delivered || hidesNothing {
+		return &last, nil
 	}
-	return &last, nil
+	return newest, nil
 }
 
 func (e *Evidence) slotFacts() verdict.SlotRule {
