@@ -57,7 +57,7 @@ func (r *Repair) send(
 		Passed:   func(*outbox.PoisonError) {}, // the comparison after this names the event
 		Yield:    func(ctx context.Context) error { return yield(ctx, conn, r.Slot.Slot) },
 	})
-	if errStore == nil && from.interrupted != nil {
+	if errStore == nil && c.Rows.Interrupted() != nil {
 		// The next attempt knows the sent events by their receipts. Behind the migration, no connection may be free.
 		errStore = recorder.AwaitWritten(ctx)
 	}

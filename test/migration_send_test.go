@@ -238,6 +238,31 @@ func TestInterruptedRepairWaitsForItsReceipts(t *testing.T) {
 	s.hasReceived(worker, eventIDs(1, s.written))
 }
 
+// The same, if the migration comes when the repair has read all its rows, and waits only for their acks.
+func TestRepairThatHasReadItsRowsWaitsForItsReceipts(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{Stream: asWorkQueue})
+	s.createdAt = "now() + i * interval '1 us'"
+	worker := s.startWorker()
+	s.deliver(3, noAudit)
+	s.writeUnpublished(50)
+	s.WaitConfirmed()
+	role, database := s.limitedRole(10)
+
+	var repair *harness.Relay
+	s.holdAcks(1, func() { repair = s.StartCommand("repair", "--yes", "--database-url", database) })
+	s.await(`SELECT count(*) = 3 AND bool_or(query LIKE '%pg_blocking_pids%') FROM pg_stat_activity WHERE usename = $1`, role)
+	s.Exec(fmt.Sprintf(`ALTER ROLE %q CONNECTION LIMIT 0`, role))
+	s.startMigration(addColumn)()
+	s.NATSProxy.Release()
+	s.awaitAge(8 * time.Second) // a repair that ends gives its receipts up sooner
+	s.Exec(fmt.Sprintf(`ALTER ROLE %q CONNECTION LIMIT 10`, role))
+	s.endsWith(repair, 0)
+	s.hasReceived(worker, eventIDs(1, s.written))
+	s.expect(0, reply{"unknown": 0, "missing": 0}, "verify")
+}
+
 // limitedRole creates a role with the owner's privileges and so many connections, and returns it with its URL.
 func (s *scene) limitedRole(connections int) (role, database string) {
 	s.t.Helper()
