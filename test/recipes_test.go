@@ -86,7 +86,10 @@ func TestRecipeRaisesTheWALLimit(t *testing.T) {
 	defer conn.Close(t.Context())
 	g := &guide{t: t}
 	g.open("runbook.md", "Slot danger")
-	query, reload, _ := strings.Cut(strings.Join(g.sqlBlock(), "\n"), `\gexec`)
+	query, reload, found := strings.Cut(strings.Join(g.sqlBlock(), "\n"), `\gexec \\`)
+	if !found {
+		t.Fatal(`without \\, psql takes the next line of a pasted block for arguments of \gexec`)
+	}
 
 	// psql's \gexec runs the statement that the query returns.
 	var statement string

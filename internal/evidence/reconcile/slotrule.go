@@ -48,7 +48,7 @@ func (c *Comparison) inspectSlotRule(ctx context.Context) error {
 //
 // The time of the stream's last message is always a bound. That of the first message after the holes is closer, but
 // costs requests, so it is read only for the slot rule and for a lost slot. The stream's last message is then read
-// as well. Unless that is the slot's, newest is the last one of the slot's relay that the scan has read.
+// as well. Unless this database's slot has delivered that message, newest is the last such message of the scan.
 func (c *Comparison) inspectHolesEnd(ctx context.Context) (newest *stream.Message, err error) {
 	switch {
 	case c.newestOwn.Sequence != 0:
