@@ -252,7 +252,6 @@ func TestRepairThatHasReadItsRowsWaitsForItsReceipts(t *testing.T) {
 	sandbox.Long(t)
 	s := newScene(t, harness.Config{Stream: asWorkQueue})
 	s.createdAt = "now() + i * interval '1 us'"
-	worker := s.startWorker()
 	s.deliver(3, noAudit)
 	s.writeUnpublished(50)
 	s.WaitConfirmed()
@@ -264,6 +263,9 @@ func TestRepairThatHasReadItsRowsWaitsForItsReceipts(t *testing.T) {
 	s.Exec(fmt.Sprintf(`ALTER ROLE %q CONNECTION LIMIT 0`, role))
 	s.startMigration(addColumn)()
 	s.NATSProxy.Release()
+	// On a busy machine the held acks time out, and the repair reads its messages back, so they must stay until then.
+	s.awaitCount(53)
+	worker := s.startWorker()
 	s.awaitAge(8 * time.Second) // a repair that ends gives its receipts up sooner
 	s.Exec(fmt.Sprintf(`ALTER ROLE %q CONNECTION LIMIT 10`, role))
 	s.endsWith(repair, 0)
