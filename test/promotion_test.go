@@ -124,16 +124,21 @@ func TestAuditPassEndsWithItsSession(t *testing.T) {
 	sandbox.Long(t)
 	s := newScene(t, harness.Config{})
 	s.deliver(1, auditOften)
+	s.relay.WaitLog("audit pass")
+	var turnBegun atomic.Bool
 	inspections := map[int]int{}
 	hook, held := sandbox.HoldFirst(func(m sandbox.PgMessage) bool {
 		if _, ofAudit := inspections[m.Connection]; beginsTurn(m) && !ofAudit {
 			inspections[m.Connection] = 0
+			turnBegun.Store(true)
 		} else if ofAudit && inspectsSlot(m) {
 			inspections[m.Connection]++
 		}
 		return inspections[m.Connection] == 2 // the first is that of the check
 	})
 	s.PGProxy.OnPg(hook)
+	// The hook does not recognize a turn that is under way. If that turn compared the next event, no pass would follow.
+	sandbox.WaitFor(t, harness.Limit, "the audit begins a turn", func() (bool, error) { return turnBegun.Load(), nil })
 	s.deliver(1)
 	select {
 	case <-held:
