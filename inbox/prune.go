@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/nats-io/nats.go/jetstream"
 )
 
@@ -98,17 +99,26 @@ func (cfg PruneConfig) prepare(ctx context.Context, before time.Time) error {
 // delete removes the consumer's rows that were processed before a time. It reads the table once, pruneBlocks in each
 // transaction. A table that does not exist has no blocks.
 func (cfg PruneConfig) delete(ctx context.Context, table string, before time.Time) (deleted int64, err error) {
+	defer func() {
+		if err != nil {
+			err = fmt.Errorf("prune %s of consumer %q, after %d rows: %w", table, cfg.Name, deleted, err)
+		}
+	}()
 	var blocks int64
 	err = pgx.BeginFunc(ctx, cfg.DB, func(tx pgx.Tx) error { return tx.QueryRow(ctx, pruneSize, table).Scan(&blocks) })
-	for at := int64(0); at < blocks && err == nil; at += pruneBlocks {
-		err = pgx.BeginFunc(ctx, cfg.DB, func(tx pgx.Tx) error {
-			tag, err := tx.Exec(ctx, `DELETE FROM `+table+pruneDelete, at, at+pruneBlocks, cfg.Name, before)
-			deleted += tag.RowsAffected()
+	if err != nil {
+		return 0, err
+	}
+	for at := int64(0); at < blocks; at += pruneBlocks {
+		var tag pgconn.CommandTag
+		err := pgx.BeginFunc(ctx, cfg.DB, func(tx pgx.Tx) (err error) {
+			tag, err = tx.Exec(ctx, `DELETE FROM `+table+pruneDelete, at, at+pruneBlocks, cfg.Name, before)
 			return err
 		})
-	}
-	if err != nil {
-		return deleted, fmt.Errorf("prune %s of consumer %q, after %d rows: %w", table, cfg.Name, deleted, err)
+		if err != nil {
+			return deleted, err
+		}
+		deleted += tag.RowsAffected()
 	}
 	return deleted, nil
 }

@@ -92,6 +92,29 @@ func TestPruneOtherStream(t *testing.T) {
 	}
 }
 
+// The rows of a transaction whose commit has failed are still there, so they do not count.
+func TestPruneCountsOnlyWhatItHasCommitted(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	m := openMarket(t)
+	_, err := m.pool.Exec(t.Context(), claim, m.name, "e1")
+	m.must(err)
+	m.age(3 * time.Hour)
+	_, err = m.pool.Exec(t.Context(), `
+		CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'refused at the commit'; END $$;
+		CREATE CONSTRAINT TRIGGER refuse AFTER DELETE ON processed_events INITIALLY DEFERRED
+			FOR EACH ROW EXECUTE FUNCTION refuse()`)
+	m.must(err)
+
+	deleted, err := m.prune(PruneConfig{OlderThan: 2 * time.Hour})
+	if err == nil || !strings.Contains(err.Error(), "refused at the commit") {
+		t.Fatalf("the error is %v, want that of the commit", err)
+	}
+	if deleted != 0 || !strings.Contains(err.Error(), "after 0 rows") {
+		t.Errorf("%d rows count as deleted: %v", deleted, err)
+	}
+}
+
 // The row of an event without an ack stays, however old it is: the event will be delivered again.
 func TestPruneKeepsWhatIsNotAcked(t *testing.T) {
 	t.Parallel()
