@@ -54,3 +54,42 @@ func TestHandlerThatEndsItsTransaction(t *testing.T) {
 		})
 	}
 }
+
+// A handler's rollback returns the connection to the pool. If the connection breaks for its next user, the handler's
+// error must still count as the event's failure, and not as the loss of the database.
+func TestAbortIgnoresAReleasedConnection(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	m := openMarket(t)
+	errHandler := errors.New("the handler fails")
+	failAfter := func(steps func(pgx.Tx)) (lost bool) {
+		opening := &pgx.Batch{}
+		opening.Queue(`SELECT`)
+		err := transact(t.Context(), m.pool, opening, func(tx pgx.Tx) error {
+			steps(tx)
+			return errHandler
+		})
+		if !errors.Is(err, errHandler) {
+			t.Fatalf("the error is %v, want the handler's", err)
+		}
+		return errors.As(err, new(*lostError))
+	}
+
+	lost := failAfter(func(tx pgx.Tx) {
+		m.must(tx.Rollback(t.Context()))
+		for _, next := range m.pool.AcquireAllIdle(t.Context()) {
+			m.must(next.Hijack().Close(t.Context()))
+		}
+	})
+	if lost {
+		t.Error("a connection that was closed after the rollback counts as lost")
+	}
+
+	lost = failAfter(func(tx pgx.Tx) {
+		m.must(tx.Conn().Close(t.Context()))
+		_ = tx.Rollback(t.Context()) // as a handler's deferred rollback, which fails
+	})
+	if !lost {
+		t.Error("a connection that was closed before the rollback does not count as lost")
+	}
+}

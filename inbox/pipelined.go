@@ -17,6 +17,7 @@ type pipelinedTx struct {
 	native pgx.Tx          // nil until the handler needs savepoints or large objects
 
 	beforeCommit string // statements that travel with COMMIT
+	closedAtEnd  bool   // the connection was closed when it went back to the pool
 }
 
 // adopt returns the same transaction as one of pgx. The transaction is open already, so pgx gets an empty statement in
@@ -64,8 +65,12 @@ func (tx *pipelinedTx) end(ctx context.Context, statement string, native func(pg
 	if tx.pooled == nil {
 		return pgx.ErrTxClosed
 	}
-	defer tx.pooled.Release() // which closes a connection that is still in a transaction
+	pooled := tx.pooled
 	tx.pooled = nil
+	defer func() {
+		tx.closedAtEnd = tx.conn.IsClosed()
+		pooled.Release() // which closes a connection that is still in a transaction
+	}()
 	if tx.native != nil {
 		return native(tx.native, ctx)
 	}

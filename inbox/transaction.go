@@ -109,13 +109,22 @@ func complete(ctx context.Context, tx pgx.Tx, opening *pgx.Batch, do func(pgx.Tx
 // abort rolls back after err. It returns err, as a *lostError if the connection is closed. begun tells whether the
 // opening statements have succeeded.
 func abort(ctx context.Context, tx pgx.Tx, err error, begun bool) error {
-	// After a handler has ended the transaction, the connection may be back in the pool and must not be touched.
-	lost := !errors.Is(err, errHandlerEnded) && tx.Conn().IsClosed()
+	lost := !errors.Is(err, errHandlerEnded) && connectionClosed(tx)
 	rollBack(ctx, tx)
 	if lost {
 		return &lostError{error: err, begun: begun}
 	}
 	return err
+}
+
+// connectionClosed reports whether a transaction has lost its connection. If a handler has ended the transaction, the
+// connection is back in the pool, and its present state concerns its next user. Only a pipelinedTx tells that it has
+// ended; for the transaction of any other DB, the present state is all that is known.
+func connectionClosed(tx pgx.Tx) bool {
+	if own, ok := tx.(*pipelinedTx); ok && own.pooled == nil {
+		return own.closedAtEnd
+	}
+	return tx.Conn().IsClosed()
 }
 
 // rollBack also works when ctx has ended. If the server is silent, pgx closes the connection, which commits nothing
