@@ -256,8 +256,9 @@ func repairError(c common, err error) error {
 		return &finding.Error{Err: err, Text: text, Fix: "relay repair  # compares again, and sends what is missing"}
 	}
 	explained := servers.Explain("cannot repair stream "+c.Stream, err)
-	// The explanation of a server's error keeps only that error's own text.
-	if hasSent && part.Sent > 0 && !strings.Contains(explained.Error(), part.Error()) {
+	// The explanation of a server's error keeps only that error's own text. Any other explanation has the count already.
+	hasCount := strings.Contains(explained.Error(), "missing events were sent")
+	if hasSent && part.Sent > 0 && !hasCount {
 		explained.Text = fmt.Sprintf("%s; %s of %s missing events were sent",
 			explained.Error(), human.Count(part.Sent), human.Count(part.Of))
 	}

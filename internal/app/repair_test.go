@@ -114,6 +114,7 @@ func TestStoppedRepairTellsWhatItHasSent(t *testing.T) {
 	for _, cause := range []error{
 		errDeclined,
 		errors.New("another stream"),
+		errors.Join(errors.New("one line"), errors.New("another line")),
 		&pgconn.PgError{Code: "57P01", Message: "terminating connection"},
 		&finding.Error{Err: balance.ErrRefused, Text: "this is a clone"},
 	} {
