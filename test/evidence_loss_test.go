@@ -1,14 +1,20 @@
 package test
 
 import (
+	"context"
 	"regexp"
 	"testing"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/relay/relay/internal/evidence/ledger"
+	"github.com/relay/relay/internal/evidence/reconcile"
 	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/slot"
 	"github.com/relay/relay/test/harness"
 )
 
@@ -288,4 +294,57 @@ func TestSlotLostWithAllStateNamesTheRepair(t *testing.T) {
 	s.expect(3, nil, "repair", "--yes")
 	s.run()
 	s.expect(3, reply{"unknown": 2, "earlier": 0}, "verify")
+}
+
+// A comparison's verdicts say nothing about a loss that another process has recorded meanwhile. That must also hold
+// when the history is full, so that a further loss no longer changes the number of its entries.
+func TestLossRecordedDuringAComparisonStaysUnrepaired(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	for name, earlierLosses := range map[string]int{"the first loss": 0, "a full history": 1000} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newScene(t, harness.Config{})
+			s.deliver(1, noAudit)
+			s.awaitReceipts()
+			s.stop()
+			l := ledger.Ledger{Conn: s.Conn, Slot: s.Slot}
+			sequence := uint64(100) // beyond the only event, which these losses therefore do not concern
+			record := func(losses int) {
+				s.must(l.Update(t.Context(), true, func(h *ledger.Header) error {
+					for range losses {
+						sequence++
+						h.Lose(ledger.Loss{Range: ledger.Range{First: sequence, Last: sequence}})
+					}
+					return nil
+				}))
+			}
+			o := reconcile.Options{Wait: harness.Limit, Config: servers.Config{
+				DatabaseURL: s.Database,
+				Stream:      s.StreamName,
+				Slot: slot.Config{
+					Slot: s.Slot, Publication: s.Publication, Tables: []outbox.Table{{Schema: "public", Name: "outbox"}},
+				},
+			}}
+			unrepairedAfterComparison := func(lossesMeanwhile int) bool {
+				write := func(ctx context.Context, c *reconcile.Comparison) error {
+					record(lossesMeanwhile)
+					_, err := c.WriteLedger(ctx)
+					return err
+				}
+				s.must(reconcile.Run(t.Context(), connect(t, s.World), s.NC, reconcile.Everything(time.Time{}), o, write))
+				header, err := l.Header(t.Context(), true)
+				s.must(err)
+				return header.Unrepaired
+			}
+
+			record(earlierLosses)
+			if !unrepairedAfterComparison(1) {
+				t.Error("the comparison has declared a loss repaired that it did not know")
+			}
+			if unrepairedAfterComparison(0) {
+				t.Error("the next comparison knows the loss and misses no event, but leaves the loss unrepaired")
+			}
+		})
+	}
 }

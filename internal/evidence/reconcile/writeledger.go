@@ -181,12 +181,6 @@ func additionOf(v Verdict) addition {
 // write updates the header, and appends the entries.
 func (c *Comparison) write(ctx context.Context, additions *extsort.Sorter[addition], unrepaired bool) error {
 	err := Update(ctx, c.ledger, c.Slot, c.State.State, func(h *ledger.Header) error {
-		// The comparison's own header has the losses that were stored when it was read, and those that it has found. If
-		// another process has stored a loss since, the verdicts do not reflect it, and cannot clear Unrepaired.
-		// The counts do not show that once the history has as many losses as it can hold.
-		storedLosses := len(h.History(c.streamID()).Losses)
-		knownLosses := len(c.header.History(c.streamID()).Losses)
-		sameLosses := storedLosses+len(c.losses.Losses) == knownLosses
 		if c.nc != nil && (!c.Background || len(c.losses.Losses) > 0) { // the audit has its own, later observations
 			c.losses.Observed = c.Observed
 			c.losses.applyTo(h)
@@ -194,6 +188,9 @@ func (c *Comparison) write(ctx context.Context, additions *extsort.Sorter[additi
 		if c.RolledBack > 0 {
 			h.RolledBack = ledger.Rollback{Events: c.RolledBack, Found: c.Rows.Now.UTC()}
 		}
+		// Both headers now have the losses that were stored when the comparison began, and those that it has found. If
+		// another process has stored a loss since, the verdicts do not reflect it, and cannot clear Unrepaired.
+		sameLosses := slices.Equal(h.History(c.streamID()).Losses, c.header.History(c.streamID()).Losses)
 		if unrepaired || c.Complete() && sameLosses {
 			h.Unrepaired = unrepaired
 		}
