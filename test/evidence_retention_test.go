@@ -80,10 +80,16 @@ func TestPruneWithoutStateTrustsOnlyAnUnchangedSlot(t *testing.T) {
 func TestPruneWithoutStateSeesARecreatedSlotInASharedStream(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	for name, header := range map[string]func(slot string) nats.Header{
-		"a publisher that is no relay": func(string) nats.Header { return nil },
-		"the relay of another cluster, whose slot has the same name": func(slot string) nats.Header {
-			return nats.Header{outbox.HeaderMsgID: {"foreign"}, outbox.HeaderPosition: {slot + "@1 0/1 0"}}
+	from := func(slot, system string) nats.Header {
+		return nats.Header{outbox.HeaderMsgID: {"later"}, outbox.HeaderPosition: {slot + "@" + system + " 0/1 0"}}
+	}
+	for name, header := range map[string]func(*scene) nats.Header{
+		"a publisher that is no relay": func(*scene) nats.Header { return nil },
+		"the relay of another cluster, whose slot has the same name": func(s *scene) nats.Header {
+			return from(s.Slot, "1")
+		},
+		"a repair of this slot": func(s *scene) nats.Header {
+			return from(s.Slot+outbox.RepairSuffix, s.text(`SELECT system_identifier FROM pg_control_system()`))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -98,7 +104,7 @@ func TestPruneWithoutStateSeesARecreatedSlotInASharedStream(t *testing.T) {
 			s.deliver(5, as)
 			s.loseSlot(1)
 			s.createSlotBySQL()
-			_, err := s.JS.PublishMsg(t.Context(), &nats.Msg{Subject: foreign, Header: header(s.Slot)})
+			_, err := s.JS.PublishMsg(t.Context(), &nats.Msg{Subject: foreign, Header: header(s)})
 			s.must(err)
 			s.pruneKeeps(6, 6, as)
 		})
