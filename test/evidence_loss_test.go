@@ -319,7 +319,7 @@ func TestLossRecordedDuringAComparisonStaysUnrepaired(t *testing.T) {
 					return nil
 				}))
 			}
-			o := reconcile.Options{Wait: harness.Limit, Config: servers.Config{
+			o := reconcile.Options{Config: servers.Config{
 				DatabaseURL: s.Database,
 				Stream:      s.StreamName,
 				Slot: slot.Config{
