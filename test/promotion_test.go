@@ -130,9 +130,9 @@ func TestAuditPassEndsWithItsSession(t *testing.T) {
 	hook, held := sandbox.HoldFirst(func(m sandbox.PgMessage) bool {
 		if _, ofAudit := inspections[m.Connection]; beginsTurn(m) && !ofAudit {
 			inspections[m.Connection] = 0
-			turnBegun.Store(true)
 		} else if ofAudit && inspectsSlot(m) {
 			inspections[m.Connection]++
+			turnBegun.Store(true)
 		}
 		return inspections[m.Connection] == 2 // the first is that of the check
 	})
