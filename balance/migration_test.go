@@ -80,7 +80,7 @@ func TestRepairKeepsTheAnswer(t *testing.T) {
 			t.Parallel()
 			w, r := withMissingEvents(t, harness.Config{})
 			if c.pooled { // no slot can be read through a pooler, so a leader must tell that nothing is pending
-				w.Start("--audit-every=0")
+				w.Start("--audit-every=0").WaitLog("msg=leading")
 				r.DatabaseURL = sandbox.Pooled(t, w.Database)
 				r.Wait = harness.Limit
 				w.WaitConfirmed()

@@ -100,11 +100,13 @@ func (s *scene) holdResponse(matches func(sandbox.PgMessage) bool, start func())
 // holdAcks calls start, and returns when a repair has sent so many events, and gets no further response from NATS.
 func (s *scene) holdAcks(events int, start func()) {
 	s.t.Helper()
+	var publishing int // the repair's connection; the server also answers the pings of the others
 	hook, held := sandbox.HoldFirst(func(m sandbox.NATSMessage) bool {
 		if sandbox.IsPublish(m) {
 			events--
+			publishing = m.Connection
 		}
-		return events <= 0 && !m.ToServer
+		return events <= 0 && !m.ToServer && m.Connection == publishing
 	})
 	s.NATSProxy.OnNATS(hook)
 	start()

@@ -176,7 +176,10 @@ func TestInterruptedRepairWaitsForTheLeader(t *testing.T) {
 	s.must(s.relay.Freeze(t.Context()))
 	s.migrateAndWrite()
 	s.PGProxy.Release()
-	repair.WaitLog(givingWay)
+	// The repair first stores the events that it has read, and yields to the frozen leader for 10 s after each second.
+	sandbox.WaitFor(t, 4*harness.Limit, "the repair gives way", func() (bool, error) {
+		return strings.Contains(repair.Log(), givingWay), nil
+	})
 	s.awaitAge(3 * unhurried(2*time.Second))
 	s.must(s.relay.Thaw())
 	repair.Exit()
@@ -190,7 +193,8 @@ func TestInterruptedRepairWaitsForTheLeader(t *testing.T) {
 func TestInterruptedRepairOutwaitsTheMigration(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	s := newScene(t, harness.Config{})
+	// The lock_timeout also limits a new slot's wait for the transactions of all databases.
+	s := newScene(t, harness.Config{Postgres: ownPostgres(t, nil)})
 	s.deliver(3, noAudit)
 	s.loseSlot(2)
 	s.Exec(fmt.Sprintf(`ALTER DATABASE %q SET lock_timeout = '1s'`, s.Conn.Config().Database))
@@ -206,7 +210,6 @@ func TestWatcherLeavesAConnectionForTheReceipts(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	s := newScene(t, harness.Config{Stream: asLongWorkQueue})
-	worker := s.startWorker()
 	s.deliver(3, noAudit)
 	s.writeUnpublished(50)
 	s.WaitConfirmed()
@@ -216,6 +219,9 @@ func TestWatcherLeavesAConnectionForTheReceipts(t *testing.T) {
 	s.holdAcks(1, func() { repair = s.StartCommand("repair", "--yes", "--database-url", database) })
 	s.awaitAge(3 * time.Second) // the watcher has looked by then
 	s.NATSProxy.Release()
+	// On a busy machine the held acks time out, and the repair reads its messages back, so they must stay until then.
+	s.awaitCount(53)
+	worker := s.startWorker()
 	s.endsWith(repair, 0)
 	s.hasReceived(worker, eventIDs(1, 53))
 }
@@ -237,11 +243,11 @@ func TestInterruptedRepairWaitsForItsReceipts(t *testing.T) {
 	s.holdSupply(heldAfter, func() { repair = s.StartCommand("repair", "--yes", "--database-url", database) })
 	// The watcher has connected, and the recorder has hung up.
 	s.await(`SELECT count(*) = 3 AND bool_or(query LIKE '%pg_blocking_pids%') FROM pg_stat_activity WHERE usename = $1`, role)
-	s.Exec(fmt.Sprintf(`ALTER ROLE %q CONNECTION LIMIT 0`, role))
+	admit := s.refuseLogins(role)
 	s.startMigration(addColumn)()
 	s.PGProxy.Release()
 	s.awaitAge(8 * time.Second) // a repair that ends gives its receipts up sooner
-	s.Exec(fmt.Sprintf(`ALTER ROLE %q CONNECTION LIMIT 10`, role))
+	admit()
 	s.endsWith(repair, 0, givingWay)
 	s.hasReceived(worker, eventIDs(1, s.written))
 }
@@ -260,14 +266,14 @@ func TestRepairThatHasReadItsRowsWaitsForItsReceipts(t *testing.T) {
 	var repair *harness.Relay
 	s.holdAcks(1, func() { repair = s.StartCommand("repair", "--yes", "--database-url", database) })
 	s.await(`SELECT count(*) = 3 AND bool_or(query LIKE '%pg_blocking_pids%') FROM pg_stat_activity WHERE usename = $1`, role)
-	s.Exec(fmt.Sprintf(`ALTER ROLE %q CONNECTION LIMIT 0`, role))
+	admit := s.refuseLogins(role)
 	s.startMigration(addColumn)()
 	s.NATSProxy.Release()
 	// On a busy machine the held acks time out, and the repair reads its messages back, so they must stay until then.
 	s.awaitCount(53)
 	worker := s.startWorker()
 	s.awaitAge(8 * time.Second) // a repair that ends gives its receipts up sooner
-	s.Exec(fmt.Sprintf(`ALTER ROLE %q CONNECTION LIMIT 10`, role))
+	admit()
 	s.endsWith(repair, 0)
 	s.hasReceived(worker, eventIDs(1, s.written))
 	s.expect(0, reply{"unknown": 0, "missing": 0}, "verify")
@@ -282,6 +288,13 @@ func (s *scene) limitedRole(connections int) (role, database string) {
 	s.Exec(fmt.Sprintf(`CREATE ROLE %q LOGIN PASSWORD 'secret' CONNECTION LIMIT %d IN ROLE %q`, role, connections, parsed.User.Username()))
 	parsed.User = url.UserPassword(role, "secret")
 	return role, parsed.String()
+}
+
+// refuseLogins makes PostgreSQL refuse new connections of a role until admit is called. A lower connection limit would
+// not do: the watcher gives its own connection up if it finds none free before a migration waits.
+func (s *scene) refuseLogins(role string) (admit func()) {
+	s.Exec(fmt.Sprintf(`ALTER ROLE %q NOLOGIN`, role))
+	return func() { s.Exec(fmt.Sprintf(`ALTER ROLE %q LOGIN`, role)) }
 }
 
 // migrateInMidSend starts a repair, and makes it give way while events are in flight.
