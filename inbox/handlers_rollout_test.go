@@ -58,8 +58,11 @@ func (r *rollout) deployWith(keys ...string) *running {
 	for i := range keys {
 		keys[i] = r.key + keys[i]
 	}
-	window := func(c *jetstream.ConsumerConfig) { c.MaxAckPending = rolloutWindow }
-	return r.deploy(Service{Handlers: r.handlers(keys...), Config: r.config, ConfigureConsumer: window})
+	configure := func(c *jetstream.ConsumerConfig) {
+		c.MaxAckPending = rolloutWindow
+		c.PinnedTTL = 20 * time.Second // so that a short stall of the machine does not hand the pin to another replica
+	}
+	return r.deploy(Service{Handlers: r.handlers(keys...), Config: r.config, ConfigureConsumer: configure})
 }
 
 // abort lets a newer replica add its subject and end. Then come so many events of that subject, and one of the old

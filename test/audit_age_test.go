@@ -102,6 +102,11 @@ func TestIdleCheckDoesNotReadAnOldLedger(t *testing.T) {
 	}
 	// The last pass is repeated until PostgreSQL's statistics have the insert.
 	s.await(`(SELECT n_tup_ins = $1 FROM pg_stat_user_tables WHERE relname = 'outbox')`, s.written)
+	// The connections that have read the whole ledger so far may report that only when they end.
+	s.stop()
+	s.reconnect()
+	s.awaitStatistics()
+	s.run(auditOften, "--audit-sweep-rate=1GB")
 	before, first := rowsAfter(4)
 	after, last := rowsAfter(checks)
 	t.Logf("%d rows in %d checks", after-before, last-first)
@@ -132,7 +137,10 @@ func TestSweepsThatKeepFailingAreReported(t *testing.T) {
 		return sandbox.Forward
 	})
 	s.deliver(1, auditOften, "--audit-sweep-rate=1GB", "--listen=127.0.0.1:0")
-	s.relay.WaitLog("the audit fails, trying again")
+	// The pause after a failed sweep is ten times its duration, and so is every stall of the machine.
+	sandbox.WaitFor(t, 10*harness.Limit, "the audit warns", func() (bool, error) {
+		return strings.Contains(s.relay.Log(), "the audit fails, trying again"), nil
+	})
 	s.awaitPage("/metrics", "relay_audit_stale 1")
 	s.awaitPage("/", "sweeps keep failing")
 
@@ -154,6 +162,8 @@ func TestVerifiedTimeAdvancesOnlyWhereNewRowsAreRead(t *testing.T) {
 			s.deliver(1, auditOften, noSweep)
 			s.awaitReceipts()
 			since := s.text(`now()`)
+			// The verified time stays before the begin of any transaction that is still running, in whatever database.
+			s.await(`pg_snapshot_xmin(pg_current_snapshot()) > $1::text::xid8`, s.text(`pg_current_xact_id()`))
 			s.auditNewRow("outbox")
 			s.auditNewRow("outbox")
 			verified := `EXISTS (SELECT FROM relay_state.slots WHERE section = 'audit' AND (value ->> 'verified_at')::timestamptz > $1::text::timestamptz)`

@@ -13,7 +13,7 @@ import (
 )
 
 // insertPatience is the lock_timeout of the application's sessions, which turns a longer wait into a failed insert.
-// The server counts only the time in a lock's queue, so a machine that is merely busy does not use it up.
+// The server counts only the time in a lock's queue, so a busy machine uses it up only if the holder stalls that long.
 const insertPatience = "5s"
 
 // failedInserts is the record of the application's inserts that have failed. The writers share it.
