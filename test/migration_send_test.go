@@ -243,8 +243,7 @@ func TestInterruptedRepairWaitsForItsReceipts(t *testing.T) {
 	s.holdSupply(heldAfter, func() { repair = s.StartCommand("repair", "--yes", "--database-url", database) })
 	// The watcher has connected, and the recorder has hung up.
 	s.await(`SELECT count(*) = 3 AND bool_or(query LIKE '%pg_blocking_pids%') FROM pg_stat_activity WHERE usename = $1`, role)
-	admit := s.refuseLogins(role)
-	s.startMigration(addColumn)()
+	admit := s.migrateWithoutFreeConnections(role)
 	s.PGProxy.Release()
 	s.awaitAge(8 * time.Second) // a repair that ends gives its receipts up sooner
 	admit()
@@ -266,8 +265,7 @@ func TestRepairThatHasReadItsRowsWaitsForItsReceipts(t *testing.T) {
 	var repair *harness.Relay
 	s.holdAcks(1, func() { repair = s.StartCommand("repair", "--yes", "--database-url", database) })
 	s.await(`SELECT count(*) = 3 AND bool_or(query LIKE '%pg_blocking_pids%') FROM pg_stat_activity WHERE usename = $1`, role)
-	admit := s.refuseLogins(role)
-	s.startMigration(addColumn)()
+	admit := s.migrateWithoutFreeConnections(role)
 	s.NATSProxy.Release()
 	// On a busy machine the held acks time out, and the repair reads its messages back, so they must stay until then.
 	s.awaitCount(53)
@@ -290,11 +288,17 @@ func (s *scene) limitedRole(connections int) (role, database string) {
 	return role, parsed.String()
 }
 
-// refuseLogins makes PostgreSQL refuse new connections of a role until admit is called. A lower connection limit would
-// not do: the watcher gives its own connection up if it finds none free before a migration waits.
-func (s *scene) refuseLogins(role string) (admit func()) {
+// migrateWithoutFreeConnections runs a migration, and leaves a role no further connection until admit is called.
+//
+// The limit falls only when the migration waits, because until then the watcher would give its own connection up.
+// Before that, NOLOGIN keeps the recorder from connecting.
+func (s *scene) migrateWithoutFreeConnections(role string) (admit func()) {
+	s.t.Helper()
 	s.Exec(fmt.Sprintf(`ALTER ROLE %q NOLOGIN`, role))
-	return func() { s.Exec(fmt.Sprintf(`ALTER ROLE %q LOGIN`, role)) }
+	awaitMigration := s.startMigration(addColumn)
+	s.Exec(fmt.Sprintf(`ALTER ROLE %q LOGIN CONNECTION LIMIT 0`, role))
+	awaitMigration()
+	return func() { s.Exec(fmt.Sprintf(`ALTER ROLE %q CONNECTION LIMIT 10`, role)) }
 }
 
 // migrateInMidSend starts a repair, and makes it give way while events are in flight.
