@@ -65,6 +65,9 @@ func (r *runner) jumpIsExpiry(ctx context.Context, d *delivery) bool {
 	if r.filtered.Load() {
 		return false
 	}
+	// Without an answer the jump counts as a loss, so a stop of this replica must not cut the question short.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), questionTimeout)
+	defer cancel()
 	info, err := r.Consumer.Info(ctx)
 	if err != nil {
 		return true

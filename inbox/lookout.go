@@ -145,7 +145,11 @@ func (l *lookout) findExpired(
 	if stream.FirstSeq <= next || l.keptUp(info) || beginsAtEdge(info.Created, stream.FirstTime, info.TimeStamp) {
 		return span{}, false
 	}
-	if h, err := l.loadHistory(ctx, info); err == nil { // another replica may have served it since
+	// Another replica may have served the consumer since. Without the history that would look like a loss, so a stop of
+	// this replica must not cut the question short.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), questionTimeout)
+	defer cancel()
+	if h, err := l.loadHistory(ctx, info); err == nil {
 		l.seen.caughtUp = max(l.seen.caughtUp, h.CaughtUp)
 		next = l.nextNeeded(info)
 	}

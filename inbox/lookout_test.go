@@ -1,6 +1,8 @@
 package inbox
 
 import (
+	"context"
+	"log/slog"
 	"strings"
 	"testing"
 	"time"
@@ -69,7 +71,84 @@ func TestQuietSubject(t *testing.T) {
 	m.until(`SELECT array_agg(first_sequence || '-' || last_sequence) = '{5-5}' FROM inbox_expired`)
 }
 
-// A running consumer needs no history for that.
+// stoppedAfterInfo stops a replica at the moment when it has learned the consumer's position.
+type stoppedAfterInfo struct {
+	jetstream.Consumer
+	stop context.CancelFunc
+}
+
+func (c stoppedAfterInfo) Info(ctx context.Context) (*jetstream.ConsumerInfo, error) {
+	defer c.stop()
+	return c.Consumer.Info(ctx)
+}
+
+// idleRunner returns a runner before its session. It knows no history, like a replica that started long ago, and now
+// takes a partition over.
+func (m *market) idleRunner() (*runner, source) {
+	m.t.Helper()
+	consumer, err := m.stream.Consumer(m.t.Context(), m.name)
+	m.must(err)
+	sandbox.WaitFor(m.t, limit, "no replica asks for messages", func() (bool, error) {
+		info, err := consumer.Info(m.t.Context())
+		return err == nil && info.NumWaiting == 0, err
+	})
+	from := source{consumer: consumer, info: consumer.CachedInfo()}
+	s := &service{Config: Config{DB: m.pool, Name: m.name, Stream: m.stream}, spare: m.pool, extended: true, keepsHistory: true}
+	return &runner{
+		service: s, Consumer: consumer, Log: slog.New(slog.DiscardHandler), info: from.info,
+		expired: make(chan span, expiredBacklog),
+	}, from
+}
+
+// In a rolling deployment, a replica can be stopped just as it takes a quiet partition over. It must still read how far
+// the other replicas have come, before it reports a loss.
+func TestStopDuringTheFirstLook(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	m := openMarket(t, func(c *jetstream.ConsumerConfig) { c.FilterSubject = "*.x" })
+	m.changeStream(func(c *jetstream.StreamConfig) { c.MaxMsgs = 1 })
+	first := m.start(Config{Stream: m.stream})
+	m.publishMany(1, 1)
+	m.untilRows("effects", 1)
+	m.publishOther()
+	m.publishOther()
+	m.expectNoExpiry(first)
+	reported := func() (spans string) {
+		r, from := m.idleRunner()
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		r.Consumer = stoppedAfterInfo{r.Consumer, stop}
+		r.newLookout(ctx, from)
+		const recorded = `SELECT coalesce(string_agg(first_sequence || '-' || last_sequence, ','), '') FROM inbox_expired`
+		m.must(m.pool.QueryRow(t.Context(), recorded).Scan(&spans))
+		return spans
+	}
+
+	if spans := reported(); spans != "" {
+		t.Fatalf("the sequences %s count as expired, although the consumer has missed nothing", spans)
+	}
+	m.publish("missed", "", 0)
+	m.publishOther()
+	if spans := reported(); spans != "4-4" {
+		t.Errorf("the sequences %q count as expired, want 4-4", spans)
+	}
+}
+
+// A newer replica adds a filter, and this one is stopped when its deliveries jump for the first time.
+func TestStopDuringAJump(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	m := openMarket(t)
+	r, _ := m.idleRunner()
+	m.setFilter("*.x")
+	stopped, stop := context.WithCancel(t.Context())
+	stop()
+	if r.jumpIsExpiry(stopped, &delivery{}) {
+		t.Error("the messages that the filter skips count as expired")
+	}
+}
+
+// A running consumer needs no history to know that a quiet subject has missed nothing.
 func TestQuietSubjectWithOldTables(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
