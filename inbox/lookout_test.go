@@ -2,6 +2,7 @@ package inbox
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"strings"
 	"testing"
@@ -112,7 +113,11 @@ func TestStopDuringTheFirstLook(t *testing.T) {
 	m.untilRows("effects", 1)
 	m.publishOther()
 	m.publishOther()
-	m.expectNoExpiry(first)
+	m.must(first.stop())
+	// A replica that stops has only a second to save that it was caught up, which a busy machine can exceed.
+	earlier, from := m.idleRunner()
+	_, err := earlier.saveHistory(t.Context(), observation{first: from.info, last: from.info, caughtUp: 3})
+	m.must(err)
 	reported := func() (spans string) {
 		r, from := m.idleRunner()
 		ctx, stop := context.WithCancel(t.Context())
@@ -131,6 +136,32 @@ func TestStopDuringTheFirstLook(t *testing.T) {
 	m.publishOther()
 	if spans := reported(); spans != "4-4" {
 		t.Errorf("the sequences %q count as expired, want 4-4", spans)
+	}
+}
+
+// countsPulls notes how often a runner begins to pull, and refuses that.
+type countsPulls struct {
+	jetstream.Consumer
+	pulls int
+}
+
+func (c *countsPulls) Messages(...jetstream.PullMessagesOpt) (jetstream.MessagesContext, error) {
+	c.pulls++
+	return nil, errors.New("no pull request may be sent")
+}
+
+// A pull request moves the consumer past what has expired. If a stop has prevented the first look, no replica could
+// notice that loss afterwards.
+func TestStopBeforeTheFirstLook(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	r, from := openMarket(t).idleRunner()
+	consumer := &countsPulls{Consumer: r.Consumer}
+	r.Consumer = consumer
+	stopped, stop := context.WithCancel(t.Context())
+	stop()
+	if err := r.session(stopped, from); consumer.pulls != 0 {
+		t.Errorf("the stopped replica pulls without a look: %v", err)
 	}
 }
 

@@ -80,6 +80,9 @@ func (s *service) consume(ctx context.Context, from source) error {
 func (r *runner) session(outer context.Context, from source) error {
 	// The lookout comes first, because the first pull request moves the consumer past what has expired.
 	lookout, at := r.newLookout(outer, from)
+	if outer.Err() != nil { // the look may be incomplete, so the next replica must find the position unchanged
+		return context.Cause(outer)
+	}
 	messages, err := r.Consumer.Messages(r.pullOptions(r.info.Config)...)
 	if err != nil {
 		return fmt.Errorf("consume: %w", err)
