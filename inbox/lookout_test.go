@@ -47,18 +47,26 @@ func (m *market) expectNoExpiry(replicas ...*running) {
 	m.untilRows(ExpiredTable, 0)
 }
 
+// openQuietMarket returns a replica that has handled sequence 1. Sequences 2 and 3 have another subject, and the stream
+// keeps only the last of them.
+func openQuietMarket(t *testing.T) (*market, *running) {
+	t.Helper()
+	m := openMarket(t, func(c *jetstream.ConsumerConfig) { c.FilterSubject = "*.x" })
+	m.changeStream(func(c *jetstream.StreamConfig) { c.MaxMsgs = 1 })
+	replica := m.start(Config{Stream: m.stream})
+	m.publishMany(1, 1)
+	m.untilRows("effects", 1)
+	m.publishOther()
+	m.publishOther()
+	return m, replica
+}
+
 // Other subjects come and expire while a consumer's own is quiet. That is no loss, neither while it runs nor at a restart. A
 // message that expires while it is stopped is one.
 func TestQuietSubject(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t, func(c *jetstream.ConsumerConfig) { c.FilterSubject = "*.x" })
-	m.changeStream(func(c *jetstream.StreamConfig) { c.MaxMsgs = 1 })
-	first := m.start(Config{Stream: m.stream})
-	m.publishMany(1, 1)
-	m.untilRows("effects", 1)
-	m.publishOther()
-	m.publishOther()
+	m, first := openQuietMarket(t)
 	m.expectNoExpiry(first)
 
 	second := m.start(Config{Stream: m.stream})
@@ -106,13 +114,7 @@ func (m *market) idleRunner() (*runner, source) {
 func TestStopDuringTheFirstLook(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t, func(c *jetstream.ConsumerConfig) { c.FilterSubject = "*.x" })
-	m.changeStream(func(c *jetstream.StreamConfig) { c.MaxMsgs = 1 })
-	first := m.start(Config{Stream: m.stream})
-	m.publishMany(1, 1)
-	m.untilRows("effects", 1)
-	m.publishOther()
-	m.publishOther()
+	m, first := openQuietMarket(t)
 	m.must(first.stop())
 	// A replica that stops has only a second to save that it was caught up, which a busy machine can exceed.
 	earlier, from := m.idleRunner()

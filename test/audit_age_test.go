@@ -137,7 +137,7 @@ func TestSweepsThatKeepFailingAreReported(t *testing.T) {
 		return sandbox.Forward
 	})
 	s.deliver(1, auditOften, "--audit-sweep-rate=1GB", "--listen=127.0.0.1:0")
-	// The pause after a failed sweep is ten times its duration, and so is every stall of the machine.
+	// The pause after a failed sweep is ten times the sweep's duration, so a stall of the machine counts tenfold.
 	sandbox.WaitFor(t, 10*harness.Limit, "the audit warns", func() (bool, error) {
 		return strings.Contains(s.relay.Log(), "the audit fails, trying again"), nil
 	})
@@ -162,7 +162,7 @@ func TestVerifiedTimeAdvancesOnlyWhereNewRowsAreRead(t *testing.T) {
 			s.deliver(1, auditOften, noSweep)
 			s.awaitReceipts()
 			since := s.text(`now()`)
-			// The verified time stays before the begin of any transaction that is still running, in whatever database.
+			// The verified time stays before the start of any transaction that is still running, in whatever database.
 			s.await(`pg_snapshot_xmin(pg_current_snapshot()) > $1::text::xid8`, s.text(`pg_current_xact_id()`))
 			s.auditNewRow("outbox")
 			s.auditNewRow("outbox")
