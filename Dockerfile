@@ -3,7 +3,8 @@
 #   docker build --build-arg VERSION=v1.2.3 -t relay .
 #
 # The compiler runs on the machine's own platform, for whatever platform the image is.
-FROM --platform=$BUILDPLATFORM golang:1.26.8-alpine@sha256:ce864e7223ac17b1775e6fd0b4c0db580c2eb50e7953a427916379e4b92a1628 AS build
+# Its version also builds the archives of a release, and runs CI: .github/actions/go reads it from this line.
+FROM --platform=$BUILDPLATFORM golang:1.27.5-alpine AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download

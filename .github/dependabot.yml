@@ -7,8 +7,13 @@ updates:
     commit-message: {prefix: deps}
     groups:
       go: {patterns: ["*"]}
-  - package-ecosystem: github-actions
+  # The Dockerfile has the only pin of Go: the workflows read it from there.
+  - package-ecosystem: docker
     directory: /
+    schedule: {interval: weekly}
+    commit-message: {prefix: deps}
+  - package-ecosystem: github-actions
+    directories: [/, /.github/actions/go]
     schedule: {interval: weekly}
     commit-message: {prefix: ci}
     groups:

@@ -32,9 +32,7 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           fetch-depth: 0 # .ci/api and TestUpgrade build the releases
-      - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
-        with:
-          go-version: 1.26.8 # that of the releases: go.mod names the oldest that will do
+      - uses: ./.github/actions/go
       # The tools that .ci/run builds, kept for as long as their versions, which stand in that file, stay the same.
       - uses: actions/cache@55cc8345863c7cc4c66a329aec7e433d2d1c52a9 # v6.1.0
         with:

@@ -24,8 +24,6 @@ jobs:
         with:
           fetch-depth: 0
           persist-credentials: false
-      - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
-        with:
-          go-version: 1.26.8 # that of the releases
+      - uses: ./.github/actions/go
       - run: go run ./demo
       - run: go test ./...

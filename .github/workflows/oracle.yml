@@ -24,9 +24,7 @@ jobs:
           - --short-path --migrations --seconds 1200
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
-      - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
-        with:
-          go-version: 1.26.8
+      - uses: ./.github/actions/go
       - run: go run ./test/oracle ${{ matrix.flags }} --parallel 2 2>&1 | tee "$RUNNER_TEMP/oracle.log"
         shell: bash # with pipefail
       - name: How to repeat a failure
@@ -45,8 +43,6 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
-      - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
-        with:
-          go-version: 1.26.8
+      - uses: ./.github/actions/go
       - run: go run ./test/failover --promotions 40 --short-path
       - run: go run ./test/failover --promotions 20 --short-path --migrations

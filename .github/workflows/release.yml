@@ -10,7 +10,6 @@ on:
 permissions: {}
 
 env:
-  GO_VERSION: 1.26.8 # the Dockerfile's: go.mod names the oldest that will do
   # Built here, from sources that Go compares with its checksum database.
   GORELEASER: github.com/goreleaser/goreleaser/v2@v2.17.0
   SYFT: github.com/anchore/syft/cmd/syft@v1.57.2
@@ -34,10 +33,9 @@ jobs:
         with:
           fetch-depth: 0
           persist-credentials: false
-      - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
+      - uses: ./.github/actions/go
         with:
-          go-version: ${{ env.GO_VERSION }}
-          cache: false
+          cache: "false"
       - run: go run "$GORELEASER" release --snapshot --skip=sbom,sign
       - run: dist/relay_linux_amd64_v1/relay version | grep SNAPSHOT
       - run: for archive in dist/*.tar.gz; do tar -tzf "$archive" LICENSE THIRD_PARTY_NOTICES; done
@@ -56,10 +54,9 @@ jobs:
         with:
           fetch-depth: 0
           persist-credentials: false
-      - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
+      - uses: ./.github/actions/go
         with:
-          go-version: ${{ env.GO_VERSION }}
-          cache: false
+          cache: "false"
       - run: go install "$GORELEASER" && go install "$SYFT" && go install "$COSIGN"
       # Before the release, which names the image.
       - name: image

@@ -144,29 +144,56 @@ func TestImage(t *testing.T) {
 // The archives of a release have the same program as the image: same compiler, same flags.
 func TestRelease(t *testing.T) {
 	t.Parallel()
-	read := func(name string) string {
-		text, err := os.ReadFile(filepath.Join(root, name))
-		if err != nil {
-			t.Fatal(err)
-		}
-		return string(text)
-	}
 	image := dockerfile(t)
-	archives := read(".goreleaser.yaml")
+	archives := readFile(t, ".goreleaser.yaml")
 	for _, flags := range []string{`CGO_ENABLED=0`, `-trimpath`, `"-s -w -X github.com/relay/relay/internal/app.version=${VERSION}"`} {
 		if !strings.Contains(image, flags) || !strings.Contains(archives, strings.ReplaceAll(flags, "${VERSION}", "v{{ .Version }}")) {
 			t.Errorf("Dockerfile and .goreleaser.yaml do not both build with %s", flags)
 		}
 	}
-	compiler := regexp.MustCompile(`GO_VERSION: (\S+)`).FindStringSubmatch(read(".github/workflows/release.yml"))
-	if compiler == nil || !strings.Contains(image, "golang:"+compiler[1]+"-") {
-		t.Errorf("the archives are built with Go %q, the image with another one", compiler)
+}
+
+// The Dockerfile has the only pin of Go, so one update by Dependabot changes the image, the archives and CI.
+func TestGoIsPinnedOnce(t *testing.T) {
+	t.Parallel()
+	workflows, err := filepath.Glob(filepath.Join(root, ".github/workflows/*.yml"))
+	if err != nil || len(workflows) == 0 {
+		t.Fatalf("no workflows: %v", err)
 	}
-	for _, workflow := range []string{"ci.yml", "macos.yml", "vulnerabilities.yml"} {
-		if compiler != nil && !strings.Contains(read(".github/workflows/"+workflow), "go-version: "+compiler[1]+" ") {
-			t.Errorf("%s does not check Go %s, which builds the releases", workflow, compiler[1])
+	for _, path := range workflows {
+		name := ".github/workflows/" + filepath.Base(path)
+		workflow := readFile(t, name)
+		if strings.Contains(workflow, "setup-go") || !strings.Contains(workflow, "uses: ./.github/actions/go\n") {
+			t.Errorf("%s does not get its Go from .github/actions/go", name)
 		}
 	}
+	if !strings.Contains(readFile(t, ".github/dependabot.yml"), "package-ecosystem: docker\n") {
+		t.Error("Dependabot does not update the Dockerfile")
+	}
+
+	script := regexp.MustCompile(`run: (.*)`).FindStringSubmatch(readFile(t, ".github/actions/go/action.yml"))
+	if script == nil {
+		t.Fatal("the action runs no script")
+	}
+	outputs := filepath.Join(t.TempDir(), "outputs")
+	output(t, "sh", []string{"-c", script[1]}, []string{"GITHUB_OUTPUT=" + outputs})
+	written, err := os.ReadFile(outputs)
+	if err != nil {
+		t.Fatal(err)
+	}
+	pin := strings.TrimPrefix(strings.TrimSpace(string(written)), "version=")
+	if !strings.Contains(dockerfile(t), " golang:"+pin+"-") {
+		t.Errorf("the action installs Go %q, which is not the Dockerfile's", pin)
+	}
+}
+
+func readFile(t *testing.T, name string) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(root, name))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
 }
 
 // TestBuildContext looks whether .dockerignore, which names what may go into the build, lets in all that the build reads.
