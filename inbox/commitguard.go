@@ -16,25 +16,11 @@ const (
 	guardClose   = `CLOSE inbox_guard`
 )
 
-// The states of a session, as PostgreSQL reports them after each statement.
-const (
-	sessionIdle          = 'I'
-	sessionInTransaction = 'T'
-)
-
-var errHandlerEnded = errors.New("the handler has committed or rolled back the transaction of its batch")
-
-// transactionState returns the state of a transaction's session.
-func transactionState(tx pgx.Tx) byte {
-	if own, ok := tx.(*pipelinedTx); ok && own.pooled == nil { // its connection is back in the pool
-		return sessionIdle
-	}
-	return tx.Conn().PgConn().TxStatus()
-}
+var errHandlerEnded = errors.New("the handler has committed or rolled back its transaction")
 
 // closeGuard allows the commit. A pipelinedTx needs no round trip for that.
 func closeGuard(ctx context.Context, tx pgx.Tx) error {
-	if transactionState(tx) != sessionInTransaction { // a statement has failed, which the commit reports
+	if sessionOf(ctx, tx).status != sessionInTransaction { // a statement has failed, which the commit reports
 		return nil
 	}
 	if own, ok := tx.(*pipelinedTx); ok && own.native == nil {

@@ -62,10 +62,10 @@ func TestAbortIgnoresAReleasedConnection(t *testing.T) {
 	sandbox.Long(t)
 	m := openMarket(t)
 	errHandler := errors.New("the handler fails")
-	failAfter := func(steps func(pgx.Tx)) (lost bool) {
+	failAfter := func(db DB, steps func(pgx.Tx)) (lost bool) {
 		opening := &pgx.Batch{}
 		opening.Queue(`SELECT`)
-		err := transact(t.Context(), m.pool, opening, func(tx pgx.Tx) error {
+		err := transact(t.Context(), db, opening, func(tx pgx.Tx) error {
 			steps(tx)
 			return errHandler
 		})
@@ -75,17 +75,19 @@ func TestAbortIgnoresAReleasedConnection(t *testing.T) {
 		return errors.As(err, new(*lostError))
 	}
 
-	lost := failAfter(func(tx pgx.Tx) {
-		m.must(tx.Rollback(t.Context()))
-		for _, next := range m.pool.AcquireAllIdle(t.Context()) {
-			m.must(next.Hijack().Close(t.Context()))
+	for _, db := range []DB{m.pool, wrappedPool{m.pool}} {
+		lost := failAfter(db, func(tx pgx.Tx) {
+			m.must(tx.Rollback(t.Context()))
+			for _, next := range m.pool.AcquireAllIdle(t.Context()) {
+				m.must(next.Hijack().Close(t.Context()))
+			}
+		})
+		if lost {
+			t.Errorf("%T: a connection that was closed after the rollback counts as lost", db)
 		}
-	})
-	if lost {
-		t.Error("a connection that was closed after the rollback counts as lost")
 	}
 
-	lost = failAfter(func(tx pgx.Tx) {
+	lost := failAfter(m.pool, func(tx pgx.Tx) {
 		m.must(tx.Conn().Close(t.Context()))
 		_ = tx.Rollback(t.Context()) // as a handler's deferred rollback, which fails
 	})

@@ -36,7 +36,7 @@ const (
 	deadList = `SELECT d.* FROM (SELECT $1::text UNION SELECT DISTINCT consumer FROM inbox_dead WHERE $1 = '') c (name),
 		LATERAL (` + deadSelect + `WHERE consumer = c.name ORDER BY failed_at LIMIT $2) d ORDER BY consumer, failed_at`
 	deadDelete = `DELETE FROM inbox_dead d WHERE consumer = $1 AND event_id = $2`
-	claimRenew = `UPDATE processed_events SET processed_at = now() WHERE consumer = $1 AND event_id = $2`
+	claimRenew = `UPDATE processed_events SET processed_at = now() WHERE consumer = $1 AND event_id = $2 RETURNING processed_at`
 
 	numberRaise = `INSERT INTO inbox_sequences AS s (consumer, aggregate_id, sequence) VALUES ($1, $2, $3)
 		ON CONFLICT (consumer, aggregate_id) DO UPDATE
@@ -62,13 +62,19 @@ func (r *runner) bury(ctx context.Context, d *delivery, reason error) error {
 	if err != nil {
 		return err
 	}
+	d.terminate(reason)
+	return nil
+}
+
+// terminate tells JetStream that the event is in inbox_dead.
+func (d *delivery) terminate(reason error) {
 	if d.msg == nil { // it was acked when it went into inbox_held
-		return nil
+		return
 	}
 	const longest = 200 // bytes: JetStream puts it into an advisory
+	text := reasonText(reason)
 	text = strings.ToValidUTF8(text[:min(len(text), longest)], "")
 	_ = d.msg.TermWithReason(text) // if this is lost, the next delivery finds the event processed
-	return nil
 }
 
 // unstorable reports whether the database has refused a value, such as an id that is no text or too long for an index.
@@ -105,7 +111,7 @@ func (r *runner) moveToDead(ctx context.Context, d *delivery, id, reason string)
 			return err
 		}
 		outcome = DeadLettered
-		_, err = tx.Exec(ctx, deadInsert, r.deadRow(d, id, reason, d.attempts)...)
+		_, err = tx.Exec(ctx, deadInsert, deadRow(r.Name, d, id, reason, d.attempts)...)
 		return err
 	})
 	if err != nil {
@@ -116,10 +122,10 @@ func (r *runner) moveToDead(ctx context.Context, d *delivery, id, reason string)
 }
 
 // deadRow returns the arguments of deadInsert.
-func (s *service) deadRow(d *delivery, id, reason string, attempts int) []any {
+func deadRow(consumer string, d *delivery, id, reason string, attempts int) []any {
 	data := append([]byte{}, d.Data...) // nil would be NULL
 	return []any{
-		s.Name, id, d.Stream, d.StreamSequence, inboxrow.Text(d.Subject), inboxrow.Headers(d.Header), data,
+		consumer, id, d.Stream, d.StreamSequence, inboxrow.Text(d.Subject), inboxrow.Headers(d.Header), data,
 		reason, attempts,
 	}
 }
@@ -171,12 +177,18 @@ func findDead(ctx context.Context, tx pgx.Tx, consumer, eventID, lock string) (e
 func Retry(
 	ctx context.Context, db DB, consumer, eventID string, handle func(context.Context, pgx.Tx, Message) error,
 ) error {
-	var handled bool
-	err := pgx.BeginFunc(ctx, db, func(tx pgx.Tx) (err error) {
-		handled, err = retryIn(ctx, tx, consumer, eventID, handle)
-		return err
+	d := &delivery{Message: Message{ID: eventID}}
+	a := &attempt{consumer: consumer, event: d}
+	err := pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
+		return retryIn(ctx, tx, a, func() error {
+			d.handled = true
+			return handle(ctx, tx, d.clone())
+		})
 	})
-	if err == nil && !handled { // only after the commit, which has deleted the event's stale note
+	if a.unclear {
+		err = settleRetry(ctx, db, a, err)
+	}
+	if err == nil && !d.handled { // only after the commit, which has deleted the event's stale note
 		err = ErrNotDead
 	}
 	if err != nil {
@@ -185,18 +197,31 @@ func Retry(
 	return nil
 }
 
-// retryIn is Retry inside a transaction. It reports whether it has called handle.
-func retryIn(
-	ctx context.Context, tx pgx.Tx, consumer, eventID string, handle func(context.Context, pgx.Tx, Message) error,
-) (handled bool, err error) {
-	dead, open, err := takeDead(ctx, tx, consumer, eventID)
+// settleRetry returns the result of an unclear attempt whose transaction has returned err. It also works when ctx has
+// ended, because a handler's commit has deleted the only copy of the event.
+func settleRetry(ctx context.Context, db DB, a *attempt, err error) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), questionTimeout)
+	defer cancel()
+	unanswered := pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error { return a.settle(ctx, tx) })
+	if unanswered != nil {
+		return fmt.Errorf("%w; ask whether the handler has committed: %w", err, unanswered)
+	}
+	return a.result(err)
+}
+
+// retryIn is Retry inside a transaction. The attempt's event has only an id, and gets the rest from inbox_dead before
+// handle is called.
+func retryIn(ctx context.Context, tx pgx.Tx, a *attempt, handle func() error) error {
+	dead, open, err := takeDead(ctx, tx, a.consumer, a.event.ID)
 	if err != nil || !open {
-		return false, err
+		return err
 	}
-	if _, err := tx.Exec(ctx, claimRenew, consumer, eventID); err != nil {
-		return false, err
+	a.event.Message = dead.Message
+	a.event.attempts = dead.Attempts
+	if err := tx.QueryRow(ctx, claimRenew, a.consumer, dead.ID).Scan(&a.claimedAt); err != nil {
+		return err
 	}
-	return true, handle(ctx, tx, dead.Message)
+	return a.call(ctx, tx, handle)
 }
 
 // takeDead claims an event and deletes its row from inbox_dead. open reports whether the event is still without its

@@ -14,7 +14,7 @@ import (
 var errNoID = errors.New("the message has no Nats-Msg-Id: nothing tells its second delivery from its first")
 
 // process gives the events of a batch their effects, unless they had them before. After an error none has had its
-// effect.
+// effect, except after a *committedError.
 func (r *runner) process(ctx context.Context, batch []*delivery) error {
 	for _, d := range batch {
 		d.handled = false
@@ -44,7 +44,8 @@ func (r *runner) effects(ctx context.Context, batch []*delivery) error {
 	if guarded {
 		opening.Queue(guardDeclare)
 	}
-	return r.transact(ctx, opening, func(tx pgx.Tx) error {
+	single := &attempt{consumer: r.Name, event: batch[0]} // without a guard; see attempt.go
+	err := r.transact(ctx, opening, func(tx pgx.Tx) error {
 		fresh, err := c.fresh(ctx, tx)
 		if err != nil {
 			return err
@@ -52,14 +53,16 @@ func (r *runner) effects(ctx context.Context, batch []*delivery) error {
 		if slices.ContainsFunc(fresh, func(d *delivery) bool { return held[d.AggregateID] }) {
 			return held
 		}
-		if err := r.handle(ctx, tx, fresh, c.last, guarded); err != nil {
-			return err
+		if guarded {
+			return r.handleGuarded(ctx, tx, fresh, c.last)
 		}
-		if !guarded {
+		if len(fresh) == 0 {
 			return nil
 		}
-		return closeGuard(ctx, tx)
+		single.claimedAt = c.at
+		return r.handleSingle(ctx, tx, single, c.last)
 	})
+	return r.conclude(ctx, single, err)
 }
 
 // warnIfSlow logs a warning after MaxPause, unless the caller has stopped the timer by then. Nothing else would show
@@ -70,8 +73,16 @@ func (r *runner) warnIfSlow(d *delivery) *time.Timer {
 	})
 }
 
-// handle checks the numbers of events that were not processed before, and calls the application for them.
-func (r *runner) handle(ctx context.Context, tx pgx.Tx, events []*delivery, last map[string]int64, guarded bool) error {
+// handleSingle checks the number of an event that was not processed before, and calls the application for it.
+func (r *runner) handleSingle(ctx context.Context, tx pgx.Tx, a *attempt, last map[string]int64) error {
+	if err := r.checkNumber(a.event, last); err != nil {
+		return err
+	}
+	return a.call(ctx, tx, func() error { return r.call(ctx, tx, a.event) })
+}
+
+// handleGuarded does the same for the events of a larger batch, and then allows the commit.
+func (r *runner) handleGuarded(ctx context.Context, tx pgx.Tx, events []*delivery, last map[string]int64) error {
 	perCall := 1
 	if r.HandleBatch != nil {
 		perCall = r.Batch
@@ -83,14 +94,14 @@ func (r *runner) handle(ctx context.Context, tx pgx.Tx, events []*delivery, last
 			}
 		}
 		err := r.call(ctx, tx, part...)
-		if guarded && transactionState(tx) == sessionIdle { // the next call would write without a transaction
+		if sessionOf(ctx, tx).status == sessionIdle { // the next call would write without a transaction
 			return errHandlerEnded
 		}
 		if err != nil {
 			return err
 		}
 	}
-	return nil
+	return closeGuard(ctx, tx)
 }
 
 // call calls the application once, and turns its panic into an error.
@@ -109,11 +120,11 @@ func (r *runner) call(ctx context.Context, tx pgx.Tx, events ...*delivery) (err 
 		d.handled = true
 	}
 	if r.HandleBatch == nil {
-		return r.Handle(ctx, tx, events[0].Message)
+		return r.Handle(ctx, tx, events[0].clone())
 	}
 	messages := make([]Message, len(events))
 	for i, d := range events {
-		messages[i] = d.Message
+		messages[i] = d.clone()
 	}
 	return r.HandleBatch(ctx, tx, messages)
 }

@@ -1,8 +1,10 @@
 package inbox
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
+	"net/http"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -37,6 +39,15 @@ func (m *Message) Carrier() outbox.Carrier {
 	for name := range m.Header {
 		c[name] = m.Header.Get(name)
 	}
+	return c
+}
+
+// clone returns a copy for a handler, which may decode the payload in place. The next attempt and the dead letter need
+// the original.
+func (m *Message) clone() Message {
+	c := *m
+	c.Data = bytes.Clone(m.Data)
+	c.Header = nats.Header(http.Header(m.Header).Clone())
 	return c
 }
 

@@ -16,8 +16,18 @@ type pipelinedTx struct {
 	ctx    context.Context //nolint:containedctx // for LargeObjects, which takes none
 	native pgx.Tx          // nil until the handler needs savepoints or large objects
 
-	beforeCommit string // statements that travel with COMMIT
-	closedAtEnd  bool   // the connection was closed when it went back to the pool
+	beforeCommit string       // statements that travel with COMMIT
+	atEnd        sessionState // of the connection, when it went back to the pool
+}
+
+func (tx *pipelinedTx) session() sessionState {
+	switch {
+	case tx.pooled != nil:
+		return stateOf(tx.conn)
+	case tx.atEnd.closed:
+		return tx.atEnd
+	}
+	return sessionState{status: sessionIdle} // if COMMIT was never sent, the release has ended the transaction
 }
 
 // adopt returns the same transaction as one of pgx. The transaction is open already, so pgx gets an empty statement in
@@ -68,7 +78,7 @@ func (tx *pipelinedTx) end(ctx context.Context, statement string, native func(pg
 	pooled := tx.pooled
 	tx.pooled = nil
 	defer func() {
-		tx.closedAtEnd = tx.conn.IsClosed()
+		tx.atEnd = stateOf(tx.conn)
 		pooled.Release() // which closes a connection that is still in a transaction
 	}()
 	if tx.native != nil {

@@ -187,7 +187,7 @@ func (r *runner) retryOne(ctx context.Context, asked request) bool {
 		r.Observe(d.Message, Handled)
 		r.Log.Info("a dead event was handled after all", "event_id", id)
 	case err == nil, errors.Is(err, ErrNotDead): // somebody else has handled it
-	case r.retryWasInterrupted(ctx, d, err, began):
+	case !errors.As(err, new(*committedError)) && r.retryWasInterrupted(ctx, d, err, began):
 		r.restoreRequest(ctx, id)
 		return false
 	default:
@@ -200,13 +200,11 @@ func (r *runner) retryOne(ctx context.Context, asked request) bool {
 
 // handleDead is Retry with the service's handler. d has only an id, and gets the message from inbox_dead.
 func (r *runner) handleDead(ctx context.Context, d *delivery) error {
-	return r.transaction(ctx, func(tx pgx.Tx) error {
-		_, err := retryIn(ctx, tx, r.Name, d.ID, func(ctx context.Context, tx pgx.Tx, m Message) error {
-			d.Message = m
-			return r.call(ctx, tx, d)
-		})
-		return err
+	a := &attempt{consumer: r.Name, event: d}
+	err := r.transaction(ctx, func(tx pgx.Tx) error {
+		return retryIn(ctx, tx, a, func() error { return r.call(ctx, tx, d) })
 	})
+	return r.conclude(ctx, a, err)
 }
 
 // retryWasInterrupted reports whether a retry has failed through no fault of its event: the runner stops, the database

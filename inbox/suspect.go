@@ -128,7 +128,7 @@ func (r *runner) writeNotes(ctx context.Context, batch []*delivery) error {
 		for _, d := range unprocessed {
 			if !seen[d.lane] && d.suspect() {
 				ends := d.ends + 1 // if another process finds the note, this one has ended too
-				notes.Queue(deadInsert, r.deadRow(d, d.ID, inboxrow.NoteMark+processEnded(ends).Error(), ends)...)
+				notes.Queue(deadInsert, deadRow(r.Name, d, d.ID, inboxrow.NoteMark+processEnded(ends).Error(), ends)...)
 			}
 			seen[d.lane] = true
 		}

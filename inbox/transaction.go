@@ -109,7 +109,7 @@ func complete(ctx context.Context, tx pgx.Tx, opening *pgx.Batch, do func(pgx.Tx
 // abort rolls back after err. It returns err, as a *lostError if the connection is closed. begun tells whether the
 // opening statements have succeeded.
 func abort(ctx context.Context, tx pgx.Tx, err error, begun bool) error {
-	lost := !errors.Is(err, errHandlerEnded) && connectionClosed(tx)
+	lost := sessionOf(ctx, tx).closed
 	rollBack(ctx, tx)
 	if lost {
 		return &lostError{error: err, begun: begun}
@@ -117,14 +117,33 @@ func abort(ctx context.Context, tx pgx.Tx, err error, begun bool) error {
 	return err
 }
 
-// connectionClosed reports whether a transaction has lost its connection. If a handler has ended the transaction, the
-// connection is back in the pool, and its present state concerns its next user. Only a pipelinedTx tells that it has
-// ended; for the transaction of any other DB, the present state is all that is known.
-func connectionClosed(tx pgx.Tx) bool {
-	if own, ok := tx.(*pipelinedTx); ok && own.pooled == nil {
-		return own.closedAtEnd
+// The statuses of a session, as PostgreSQL reports them after each statement.
+const (
+	sessionIdle          = 'I'
+	sessionInTransaction = 'T'
+)
+
+// sessionState is the state of a transaction's connection.
+type sessionState struct {
+	status byte // the last one that the server has reported
+	closed bool
+}
+
+func stateOf(conn *pgx.Conn) sessionState {
+	return sessionState{status: conn.PgConn().TxStatus(), closed: conn.IsClosed()}
+}
+
+// sessionOf returns the state of a transaction's connection. If a handler has called Commit or Rollback, the connection
+// is back in the pool, and belongs to its next user. A pipelinedTx remembers its last state; any other counts as idle.
+func sessionOf(ctx context.Context, tx pgx.Tx) sessionState {
+	if own, ok := tx.(*pipelinedTx); ok {
+		return own.session()
 	}
-	return tx.Conn().IsClosed()
+	err := tx.SendBatch(ctx, &pgx.Batch{}).Close() // pgx sends nothing for an empty batch
+	if errors.Is(err, pgx.ErrTxClosed) {
+		return sessionState{status: sessionIdle}
+	}
+	return stateOf(tx.Conn())
 }
 
 // rollBack also works when ctx has ended. If the server is silent, pgx closes the connection, which commits nothing

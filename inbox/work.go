@@ -84,6 +84,11 @@ func (r *runner) work(ctx context.Context, batch []*delivery, left map[string]bo
 			}
 		}
 		r.work(ctx, batch, left)
+	case errors.As(err, new(*committedError)):
+		batch[0].attempts++
+		r.Observe(batch[0].Message, DeadLettered)
+		batch[0].terminate(err)
+		r.finishDead(batch[0], err)
 	case len(batch) == 1:
 		dead := r.failed(ctx, batch[0], err, began)
 		left[batch[0].lane] = !dead
@@ -182,19 +187,23 @@ func (r *runner) logRetry(d *delivery, reason error, pause time.Duration) {
 
 // giveUp moves an event to inbox_dead, and reports whether that worked. If not, the event is tried again.
 func (r *runner) giveUp(ctx context.Context, d *delivery, reason error) bool {
-	log := r.eventLog(d).With("reason", reason)
 	if err := r.bury(ctx, d, reason); err != nil {
 		pause := r.nextPause(d)
 		r.Observe(d.Message, Failed)
-		log.Warn("an event failed for good and could not be moved to inbox_dead, trying again", "err", err, "pause", pause)
+		r.eventLog(d).Warn("an event failed for good and could not be moved to inbox_dead, trying again", "reason", reason, "err", err, "pause", pause)
 		r.lanes.retry(d, pause)
 		return false
 	}
+	r.finishDead(d, reason)
+	return true
+}
+
+// finishDead reports an event that is in inbox_dead, and lets its lane go on.
+func (r *runner) finishDead(d *delivery, reason error) {
 	if !r.unhandled.mutes(reason, DeadLettered) {
-		log.Error("an event failed for good: it is in inbox_dead", "attempts", d.attempts)
+		r.eventLog(d).Error("an event failed for good: it is in inbox_dead", "reason", reason, "attempts", d.attempts)
 	}
 	r.lanes.done(d)
-	return true
 }
 
 // replaced reports whether JetStream is known to serve another process, which may have ended this one's transactions.

@@ -1,0 +1,235 @@
+package inbox
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/relay/relay/internal/sandbox"
+)
+
+// wrappedPool is a DB whose transactions are pgx's own.
+type wrappedPool struct{ *pgxpool.Pool }
+
+// onBothPools runs a test with a pool of pgx, and in a long run also with another DB.
+func onBothPools(t *testing.T, test func(t *testing.T, m *market, db DB)) {
+	t.Helper()
+	t.Run("pool", func(t *testing.T) {
+		t.Parallel()
+		m := openMarket(t)
+		test(t, m, m.pool)
+	})
+	t.Run("wrapped pool", func(t *testing.T) {
+		t.Parallel()
+		sandbox.Long(t)
+		m := openMarket(t)
+		test(t, m, wrappedPool{m.pool})
+	})
+}
+
+// endings are the ways in which a handler ends its transaction, by the id of the event for which it does so.
+func endings() map[string]func(context.Context, pgx.Tx) error {
+	all := map[string]func(context.Context, pgx.Tx) error{
+		"commit by method":   func(ctx context.Context, tx pgx.Tx) error { return tx.Commit(ctx) },
+		"rollback by method": func(ctx context.Context, tx pgx.Tx) error { return tx.Rollback(ctx) },
+		"commit by helper": func(ctx context.Context, tx pgx.Tx) error {
+			return pgx.BeginFunc(ctx, tx.Conn(), func(pgx.Tx) error { return nil })
+		},
+	}
+	for _, statement := range []string{"commit", "commit and chain", "rollback"} {
+		all[statement] = func(ctx context.Context, tx pgx.Tx) error {
+			_, err := tx.Exec(ctx, statement)
+			return err
+		}
+	}
+	return all
+}
+
+// endingHandler gives an event its effect, ends the transaction as the event's id says, and returns result.
+func endingHandler(result error) func(context.Context, pgx.Tx, Message) error {
+	return func(ctx context.Context, tx pgx.Tx, msg Message) error {
+		if err := effect(ctx, tx, msg); err != nil {
+			return err
+		}
+		if err := endings()[msg.ID](ctx, tx); err != nil {
+			return err
+		}
+		return result
+	}
+}
+
+// expectEnding checks what an event of endingHandler has left after at most two attempts.
+func (m *market) expectEnding(id string, result error) {
+	m.t.Helper()
+	committed := strings.HasPrefix(id, "commit")
+	effects := slices.DeleteFunc(m.effects(""), func(other string) bool { return other != id })
+	if committed && len(effects) != 1 || !committed && len(effects) != 0 {
+		m.t.Errorf("%s: %d effects", id, len(effects))
+	}
+	dead, err := FindDead(m.t.Context(), m.pool, m.name, id)
+	if committed && result == nil {
+		if !errors.Is(err, ErrNotDead) {
+			m.t.Errorf("%s: a dead letter %q, or %v", id, dead.Reason, err)
+		}
+		return
+	}
+	if err != nil {
+		m.t.Errorf("%s: %v", id, err)
+		return
+	}
+	if warns := strings.Contains(dead.Reason, "a retry may repeat what was committed"); warns != committed {
+		m.t.Errorf("%s: the reason is %q", id, dead.Reason)
+	}
+	if string(dead.Data) != `{"n":1}` {
+		m.t.Errorf("%s: the payload is %q", id, dead.Data)
+	}
+}
+
+// A handler that commits and then fails leaves a dead letter, even if its error is that of another service's network.
+// One that rolls back is tried again, whatever it returns.
+func TestHandlerEndsTheTransactionOfOneEvent(t *testing.T) {
+	t.Parallel()
+	for name, result := range map[string]error{"and returns nil": nil, "and fails": io.ErrUnexpectedEOF} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			onBothPools(t, func(t *testing.T, m *market, db DB) {
+				for id := range endings() {
+					m.publish(id, "", 0)
+				}
+				var retries atomic.Int64
+				count := func(_ Message, outcome Outcome) {
+					if outcome == Failed {
+						retries.Add(1)
+					}
+				}
+				m.serve(Service{Handle: endingHandler(result), Config: Config{DB: db, Attempts: 2, Observe: count}})
+				m.settled()
+				for id := range endings() {
+					m.expectEnding(id, result)
+				}
+				if n := retries.Load(); n != 2 {
+					t.Errorf("%d events were tried again, want the two that were rolled back", n)
+				}
+			})
+		})
+	}
+}
+
+// With Hold, the dead letter of a handler that has committed holds its aggregate like any other.
+func TestCommitAndFailureHoldTheAggregate(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	m := openMarket(t)
+	m.publish("commit", "a", 0)
+	m.publish("commit by method", "a", 0)
+	result := errors.New("no mail was sent")
+	m.start(Config{Hold: true, Batch: 10, Handle: endingHandler(result)})
+	m.settled()
+	m.expectEnding("commit", result)
+	m.untilRows("inbox_held", 1)
+}
+
+// The transaction of a retry deletes the dead letter, so a handler that commits it and fails must leave a new one.
+func TestHandlerEndsTheTransactionOfARetry(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	for name, result := range map[string]error{"and returns nil": nil, "and fails": errors.New("no mail was sent")} {
+		openDead := func(t *testing.T) *market {
+			t.Helper()
+			m := openMarket(t)
+			for id := range endings() {
+				m.publish(id, "", 0)
+			}
+			r := m.start(Config{Attempts: 1, Handle: failing(set())})
+			m.settled()
+			m.must(r.stop())
+			return m
+		}
+		t.Run("Retry "+name, func(t *testing.T) {
+			t.Parallel()
+			m := openDead(t)
+			for id := range endings() {
+				err := Retry(t.Context(), m.pool, m.name, id, endingHandler(result))
+				if handled := result == nil && strings.HasPrefix(id, "commit"); handled != (err == nil) {
+					t.Errorf("%s: Retry returns %v", id, err)
+				}
+				m.expectEnding(id, result)
+			}
+		})
+		t.Run("AskRetry "+name, func(t *testing.T) {
+			t.Parallel()
+			m := openDead(t)
+			asked, err := AskRetryAll(t.Context(), m.pool, m.name, nil)
+			m.must(err)
+			var served atomic.Int64
+			m.start(Config{Handle: endingHandler(result), Observe: func(Message, Outcome) { served.Add(1) }})
+			sandbox.WaitFor(t, limit, "all requests are served", func() (bool, error) { return served.Load() == asked, nil })
+			for id := range endings() {
+				m.expectEnding(id, result)
+			}
+		})
+	}
+}
+
+// A handler ends with "return tx.Commit(ctx)", and the connection breaks after the server has committed. The event is
+// tried again, and is a duplicate then.
+func TestHandlersCommitInDoubt(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	onBothPools(t, func(t *testing.T, m *market, db DB) {
+		m.publish("e0", "a0", 0)
+		m.serve(Service{Config: Config{DB: db}, Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {
+			if err := effect(ctx, tx, msg); err != nil {
+				return err
+			}
+			// The server commits, but pgx reads no answer, and so believes that the transaction is open.
+			socket := tx.Conn().PgConn().Conn()
+			if _, err := io.WriteString(socket, "Q\x00\x00\x00\x0bcommit\x00"); err != nil {
+				return err
+			}
+			if _, err := socket.Read(make([]byte, 1)); err != nil {
+				return err
+			}
+			_ = socket.Close()
+			return tx.Commit(ctx)
+		}})
+		m.expect(1, 1)
+		if dead, err := Dead(t.Context(), m.pool, m.name, 1); err != nil || len(dead) > 0 {
+			t.Errorf("dead letters %+v, error %v", dead, err)
+		}
+	})
+}
+
+// A handler that decodes in place changes neither the next attempt's message nor the dead letter.
+func TestEachAttemptGetsTheCommittedMessage(t *testing.T) {
+	t.Parallel()
+	var intact atomic.Int64
+	garble := func(_ context.Context, _ pgx.Tx, msg Message) error {
+		if string(msg.Data) == `{"n":1}` && msg.Header.Get("Relay-Aggregate-Id") == "a0" {
+			intact.Add(1)
+		}
+		clear(msg.Data)
+		msg.Header["Relay-Aggregate-Id"][0] = "garbled"
+		return errors.New("out of stock")
+	}
+	garbleBatch := func(ctx context.Context, tx pgx.Tx, batch []Message) error { return garble(ctx, tx, batch[0]) }
+	for _, cfg := range []Config{{Attempts: 3, Handle: garble}, {Attempts: 3, HandleBatch: garbleBatch}} {
+		intact.Store(0)
+		m := openMarket(t)
+		m.publish("e0", "a0", 0)
+		m.start(cfg)
+		m.settled()
+		dead, err := FindDead(t.Context(), m.pool, m.name, "e0")
+		m.must(err)
+		if intact.Load() != 3 || string(dead.Data) != `{"n":1}` || dead.AggregateID != "a0" {
+			t.Errorf("%d of 3 attempts got the message; the dead letter has %q of aggregate %q", intact.Load(), dead.Data, dead.AggregateID)
+		}
+	}
+}
