@@ -127,5 +127,8 @@ func (r *runner) conclude(ctx context.Context, a *attempt, err error) error {
 func (r *runner) settle(ctx context.Context, a *attempt) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), questionTimeout)
 	defer cancel()
-	return transact(ctx, r.spare, &pgx.Batch{}, func(tx pgx.Tx) error { return a.settle(ctx, tx) })
+	db := r.restored(r.spare)
+	err := transact(ctx, db, &pgx.Batch{}, func(tx pgx.Tx) error { return a.settle(ctx, tx) })
+	r.beginRestoring(db, err)
+	return err
 }

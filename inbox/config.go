@@ -48,8 +48,10 @@ type Config struct {
 	// Handle gives an event its effect, in the transaction that notes the event as processed; it must not commit or
 	// roll back itself. After an error or a panic the transaction is rolled back, and the event is tried again after a
 	// pause, unless the error wraps ErrPermanent. ctx ends after Timeout, or when a stopping runner waits no longer. A
-	// handler that hangs blocks its aggregate, and those of its batch. In a batch of several events a handler's commit
-	// fails, and each event then gets a transaction of its own.
+	// handler that hangs blocks its aggregate, and those of its batch. Change a setting with SET LOCAL, never with SET.
+	//
+	// If a handler commits anyway and then fails, the event is dead at once. If it rolls back, the attempt has failed.
+	// In a batch of several events its commit fails, and each event then gets a transaction of its own.
 	Handle func(ctx context.Context, tx pgx.Tx, m Message) error
 
 	// HandleBatch replaces Handle for a handler that writes many events with one statement. It gets the events that are

@@ -135,14 +135,15 @@ func (s *service) inspect(ctx context.Context) error {
 	return s.register(ctx)
 }
 
-// runProbes sets extended, keepsHistory and firstServer, and returns the process id of the transaction's backend.
+// runProbes sets extended, keepsHistory, firstServer and settings, and returns the id of the transaction's backend.
 func (s *service) runProbes(ctx context.Context, tx pgx.Tx) (backend uint32, err error) {
 	if _, err := tx.Exec(ctx, probe); err != nil {
 		return 0, err
 	}
-	const query = `SELECT pg_backend_pid(), (` + probeExtension + `), (` + probeHistory + `), pg_postmaster_start_time()`
+	const query = `SELECT pg_backend_pid(), (` + probeExtension + `), (` + probeHistory + `), pg_postmaster_start_time(), ` +
+		settingsColumns
 	row := tx.QueryRow(ctx, query, pgx.QueryExecModeSimpleProtocol)
-	err = row.Scan(&backend, &s.extended, &s.keepsHistory, &s.firstServer)
+	err = row.Scan(&backend, &s.extended, &s.keepsHistory, &s.firstServer, &s.settings.searchPath, &s.settings.role)
 	return backend, err
 }
 
@@ -191,7 +192,7 @@ func (r *runner) awaitDatabase(ctx context.Context, lost *lostError, since time.
 	pauses := newPauses(serverFirstPause, databaseMaxPause)
 	reason := error(lost)
 	for {
-		server, err := askPrimary(ctx, r.DB)
+		server, err := askPrimary(ctx, r.restored(r.DB))
 		if err == nil {
 			otherServer := !server.Equal(lost.server)
 			outageSeen := r.lastOutage.After(since) // by this worker or another one

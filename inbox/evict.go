@@ -117,7 +117,7 @@ func (r *runner) evict(ctx context.Context, statement string, args ...any) {
 	statements := &pgx.Batch{}
 	statements.Queue(statement, args...).QueryRow(func(row pgx.Row) error { return row.Scan(&ended) })
 	const notAllowed = "42501"
-	err := transact(question, r.spare, statements, nil)
+	err := transact(question, r.restored(r.spare), statements, nil)
 	switch {
 	case sqlState(err) == notAllowed:
 		r.Log.Error("a replaced replica has open transactions, and this role may not end them: use one role for all replicas, "+

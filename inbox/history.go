@@ -67,7 +67,7 @@ func (s *service) register(ctx context.Context) error {
 	for i, h := range histories {
 		s.sources[i].history = h
 	}
-	return transact(ctx, s.DB, statements, nil)
+	return transact(ctx, s.restored(s.DB), statements, nil)
 }
 
 // saveHistory adds observations to the histories of their consumers, and returns these. Without the column it does
@@ -92,7 +92,7 @@ func (s *service) saveHistory(ctx context.Context, seen ...observation) (histori
 			return err
 		})
 	}
-	err = transact(ctx, s.DB, opening, func(tx pgx.Tx) error { return tx.SendBatch(ctx, updates).Close() })
+	err = transact(ctx, s.restored(s.DB), opening, func(tx pgx.Tx) error { return tx.SendBatch(ctx, updates).Close() })
 	return histories, err
 }
 
@@ -106,7 +106,7 @@ func (s *service) loadHistory(ctx context.Context, info *jetstream.ConsumerInfo)
 		h, err = scanHistory(row, info)
 		return err
 	})
-	err = transact(ctx, s.spare, statements, nil)
+	err = transact(ctx, s.restored(s.spare), statements, nil)
 	return h, err
 }
 

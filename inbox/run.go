@@ -27,6 +27,9 @@ type service struct {
 	keepsHistory bool      // inbox_consumers has the column history
 	firstServer  time.Time // the primary at the start; see failover.go
 
+	settings sessionSettings // at the start; see settings.go
+	restores atomic.Bool     // each transaction begins by restoring them
+
 	gate     *gate
 	flights  flights
 	slots    chan struct{}  // one for each batch or retry in work

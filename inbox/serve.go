@@ -95,7 +95,14 @@ func (s Service) serve(ctx context.Context, fail func(error)) error {
 		defer pool.Close()
 		cfg.DB = pool
 	}
-	err = untilUp(ctx, log, "PostgreSQL", databaseDown, func() error { return ensureTables(ctx, cfg.DB, log) })
+	ownDB := restoringDB{db: cfg.DB} // for Serve's own work, on connections that handlers have used
+	err = untilUp(ctx, log, "PostgreSQL", databaseDown, func() (err error) {
+		if err := ensureTables(ctx, cfg.DB, log); err != nil {
+			return err
+		}
+		ownDB.settings, err = readSettings(ctx, cfg.DB)
+		return err
+	})
 	if err != nil {
 		return err
 	}
@@ -122,7 +129,7 @@ func (s Service) serve(ctx context.Context, fail func(error)) error {
 			cfg.Consumer = consumers[0]
 		}
 		prune := PruneConfig{
-			DB: cfg.DB, Name: s.Name, Stream: stream, Consumer: consumers[0], OlderThan: s.PruneOlderThan,
+			DB: ownDB, Name: s.Name, Stream: stream, Consumer: consumers[0], OlderThan: s.PruneOlderThan,
 		}
 		return withRefusal(nc, runAndPrune(ctx, cfg, prune, log))
 	})

@@ -92,7 +92,7 @@ func (s *service) anyHeld(ctx context.Context) (found bool) {
 	defer cancel()
 	statements := &pgx.Batch{}
 	statements.Queue(heldExists, s.Name).QueryRow(func(row pgx.Row) error { return row.Scan(&found) })
-	return transact(ctx, s.DB, statements, nil) == nil && found
+	return transact(ctx, s.restored(s.DB), statements, nil) == nil && found
 }
 
 // beat announces this replica, and returns the live ones. A replica that cannot reach NATS keeps quiet, so that the
@@ -110,7 +110,7 @@ func (s *service) beat(ctx context.Context) (live []member) {
 		live, err = pgx.CollectRows(rows, pgx.RowToStructByPos[member])
 		return err
 	})
-	if err := transact(ctx, s.spare, statements, nil); err != nil {
+	if err := transact(ctx, s.restored(s.spare), statements, nil); err != nil {
 		s.Log.Debug("a heartbeat failed", "reason", err) // the workers tell of a database that is unreachable
 		return nil
 	}
@@ -130,5 +130,5 @@ func (s *service) leave(ctx context.Context) {
 	defer cancel()
 	statements := &pgx.Batch{}
 	statements.Queue(replicaLeave, s.Name, s.replica)
-	_ = transact(ctx, s.spare, statements, nil)
+	_ = transact(ctx, s.restored(s.spare), statements, nil)
 }

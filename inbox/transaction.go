@@ -13,7 +13,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// lostError means that the connection to the database broke, could not be made, or was closed because it is read-only.
+// lostError means that the connection to the database broke, could not be made, or was of no use: it is read-only, or
+// an earlier handler has changed its settings.
 type lostError struct {
 	error
 	begun  bool      // a transaction had begun, so the event may be the cause
@@ -56,14 +57,25 @@ func (r *runner) transact(ctx context.Context, statements *pgx.Batch, do func(pg
 	beginning, f := r.flights.start(ctx)
 	opening := r.opening(f)
 	opening.QueuedQueries = append(opening.QueuedQueries, statements.QueuedQueries...)
-	tx, err := begin(beginning, r.DB, opening)
+	db := r.restored(r.DB)
+	opened := false
+	tx, err := begin(beginning, db, opening)
 	if err == nil {
 		r.flights.update(func() { f.socket = socketOf(tx) })
-		err = complete(ctx, tx, opening, do)
+		err = complete(ctx, tx, opening, func(tx pgx.Tx) error {
+			opened = true
+			if do == nil {
+				return nil
+			}
+			return do(tx)
+		})
 	}
 	r.flights.end(f) // also if begin has failed, which an interruption can have caused
 	if err != nil && f.interrupted {
 		return &lostError{error: errNewPrimary}
+	}
+	if !opened && r.beginRestoring(db, err) {
+		return &lostError{error: err}
 	}
 	if lost, ok := errors.AsType[*lostError](err); ok {
 		lost.server = f.server
@@ -71,8 +83,11 @@ func (r *runner) transact(ctx context.Context, statements *pgx.Batch, do func(pg
 	return err
 }
 
+// transaction is transact for work on inbox_dead that has no opening statements of its own.
 func (r *runner) transaction(ctx context.Context, do func(pgx.Tx) error) error {
-	return r.transact(ctx, &pgx.Batch{}, do)
+	opening := &pgx.Batch{}
+	opening.Queue(`SELECT FROM inbox_dead WHERE false`) // fails in a session that a handler has changed
+	return r.transact(ctx, opening, do)
 }
 
 // transact runs the opening statements and then do, if it is not nil, in a transaction, and commits. If the commit

@@ -1,0 +1,74 @@
+package inbox
+
+import (
+	"context"
+	"errors"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// A handler's SET without LOCAL outlives its transaction. After SET search_path or SET ROLE, the inbox's statements no
+// longer reach its tables on that connection. From the first such failure on, each transaction therefore begins by
+// restoring both settings. That costs a round trip, and unlike closing the connection it also works behind a pooler.
+const (
+	settingsColumns = `current_setting('search_path'), current_setting('role')`
+	settingsRestore = `SELECT set_config('search_path', $1, true), set_config('role', $2, true)`
+)
+
+// sessionSettings are those of a session before any handler has run.
+type sessionSettings struct{ searchPath, role string }
+
+func readSettings(ctx context.Context, db DB) (s sessionSettings, err error) {
+	ctx, cancel := context.WithTimeout(ctx, questionTimeout)
+	defer cancel()
+	err = pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
+		return tx.QueryRow(ctx, `SELECT `+settingsColumns, pgx.QueryExecModeSimpleProtocol).Scan(&s.searchPath, &s.role)
+	})
+	return s, err
+}
+
+// restoringDB begins each transaction with the given settings.
+type restoringDB struct {
+	db       DB
+	settings sessionSettings
+}
+
+func (r restoringDB) Begin(ctx context.Context) (pgx.Tx, error) {
+	opening := &pgx.Batch{}
+	opening.Queue(settingsRestore, r.settings.searchPath, r.settings.role)
+	tx, err := begin(ctx, r.db, opening)
+	if err != nil {
+		return nil, err
+	}
+	if err := tx.SendBatch(ctx, opening).Close(); err != nil {
+		rollBack(ctx, tx)
+		return nil, err
+	}
+	return tx, nil
+}
+
+// restored returns db, or a restoringDB once a handler seems to have changed a session.
+func (s *service) restored(db DB) DB {
+	if s.restores.Load() {
+		return restoringDB{db, s.settings}
+	}
+	return db
+}
+
+// beginRestoring takes the error of the inbox's own statements on db. It reports whether a handler's SET can be the
+// cause; later transactions then restore the settings.
+func (s *service) beginRestoring(db DB, err error) bool {
+	const undefinedTable, insufficientPrivilege = "42P01", "42501"
+	code := sqlState(err)
+	outOfReach := code == undefinedTable || code == insufficientPrivilege
+	noSession := errors.As(err, new(*lostError)) // a refused login can have the second code, too
+	_, restored := db.(restoringDB)
+	if !outOfReach || noSession || restored {
+		return false
+	}
+	if !s.restores.Swap(true) {
+		s.Log.Warn("a session cannot reach the inbox's tables, so each transaction now restores search_path and role: "+
+			"if a handler sets either, use SET LOCAL", "reason", err)
+	}
+	return true
+}
