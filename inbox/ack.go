@@ -25,7 +25,7 @@ func (r *runner) ack(ctx context.Context, batch []*delivery) {
 	if err == nil {
 		return
 	}
-	log := r.eventLog(last).With("reason", err)
+	log := r.failureLog(last, err).With("reason", err)
 	if r.acksAreIgnored(ctx, last) {
 		log.Error("JetStream gets no acks and delivers every event again and again: allow this NATS user to publish to the ack_subject",
 			"ack_subject", last.ackSubject())

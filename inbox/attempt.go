@@ -116,7 +116,7 @@ func (r *runner) conclude(ctx context.Context, a *attempt, err error) error {
 			return a.result(err)
 		}
 		pause := pauses.NextBackOff()
-		r.eventLog(a.event).Warn("the database does not tell whether a handler has committed, asking again",
+		r.failureLog(a.event, unanswered).Warn("the database does not tell whether a handler has committed, asking again",
 			"reason", unanswered, "handler_error", a.failure, "pause", pause)
 		if !wait(r.ending, pause) {
 			return &lostError{error: err}

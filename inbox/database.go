@@ -203,7 +203,7 @@ func (r *runner) awaitDatabase(ctx context.Context, lost *lostError, since time.
 		}
 		r.lastOutage = time.Now()
 		pause := pauses.NextBackOff()
-		r.Log.Warn("the database is unreachable, trying again", "reason", reason, "pause", pause)
+		r.repeatedLog().Warn("the database is unreachable, trying again", "reason", reason, "pause", pause)
 		reason = err
 		if !wait(r.ending, pause) {
 			return true

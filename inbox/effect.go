@@ -69,7 +69,7 @@ func (r *runner) effects(ctx context.Context, batch []*delivery) error {
 // that a slow transaction blocks its aggregate and a worker.
 func (r *runner) warnIfSlow(d *delivery) *time.Timer {
 	return time.AfterFunc(r.MaxPause, func() {
-		r.eventLog(d).Warn("a handler is slow and blocks its aggregate, or waits for a connection or a lock", "since", r.MaxPause)
+		r.failureLog(d, nil).Warn("a handler is slow and blocks its aggregate, or waits for a connection or a lock", "since", r.MaxPause)
 	})
 }
 

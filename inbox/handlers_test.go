@@ -173,7 +173,7 @@ func TestHandlersAfterAnAbortedRollout(t *testing.T) {
 	m.expectEffects(fmt.Sprint("a/", foreign+2, "=a"))
 	m.untilRows("inbox_dead", foreign+1)
 	m.until(fmt.Sprint(`SELECT max(attempts) = `, attempts, ` AND count(*) FILTER (WHERE attempts > 1) <= `, window, ` FROM inbox_dead`))
-	if lines := strings.Count(old.log.String(), "no handler"); lines >= foreign/2 {
+	if lines := old.log.count("no handler"); lines >= foreign/2 {
 		t.Errorf("the log has %d lines about %d events without a handler", lines, foreign)
 	}
 }

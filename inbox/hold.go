@@ -105,7 +105,7 @@ func (r *runner) hold(ctx context.Context, front *delivery, pause time.Duration)
 	}
 	if err := r.transact(ctx, statements, nil); err != nil {
 		pause = max(pause, r.nextPause(front))
-		r.eventLog(front).Warn("events could not be moved to inbox_held, trying again", "reason", err, "pause", pause)
+		r.failureLog(front, err).Warn("events could not be moved to inbox_held, trying again", "reason", err, "pause", pause)
 		r.lanes.retry(front, pause)
 		return
 	}

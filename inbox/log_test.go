@@ -32,6 +32,16 @@ func (b *logBuffer) logger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(b, &slog.HandlerOptions{Level: slog.LevelDebug}))
 }
 
+// count returns how many lines above the level DEBUG have a text.
+func (b *logBuffer) count(text string) (lines int) {
+	for line := range strings.Lines(b.String()) {
+		if strings.Contains(line, text) && !strings.Contains(line, "level=DEBUG") {
+			lines++
+		}
+	}
+	return lines
+}
+
 // wait waits until the log has a text.
 func (b *logBuffer) wait(t testing.TB, text string) {
 	t.Helper()

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 )
@@ -60,9 +59,8 @@ func isNew(m *Message, views []filterView) bool {
 
 // unhandled is what a replica remembers about events without a handler. It is safe for concurrent use.
 type unhandled struct {
-	mu     sync.Mutex
-	views  map[string]filterView // by JetStream consumer
-	logged map[Outcome]time.Time
+	mu    sync.Mutex
+	views map[string]filterView // by JetStream consumer
 }
 
 // observe takes a look at a JetStream consumer.
@@ -102,22 +100,4 @@ func (u *unhandled) hopeless(m *Message, from *jetstream.ConsumerInfo, lastAttem
 		}
 	}
 	return lastAttempt
-}
-
-// mutes reports whether to leave a failure out of the log. All events of a subject without a handler fail alike, so
-// each outcome gets one line a minute.
-func (u *unhandled) mutes(reason error, outcome Outcome) bool {
-	if !errors.Is(reason, errNoHandler) {
-		return false
-	}
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	if time.Since(u.logged[outcome]) < time.Minute {
-		return true
-	}
-	if u.logged == nil {
-		u.logged = map[Outcome]time.Time{}
-	}
-	u.logged[outcome] = time.Now()
-	return false
 }

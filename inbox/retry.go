@@ -192,7 +192,7 @@ func (r *runner) retryOne(ctx context.Context, asked request) bool {
 		return false
 	default:
 		r.Observe(d.Message, Failed)
-		r.Log.Error("a dead event failed once more", "event_id", id, "reason", err)
+		r.repeatedLog().Error("a dead event failed once more", "event_id", id, "reason", err)
 		_, _ = r.updateDead(ctx, retryFailed, id, reasonText(err)) // it stays dead in any case
 	}
 	return true

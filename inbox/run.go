@@ -38,6 +38,7 @@ type service struct {
 	follows  atomic.Bool    // another replica serves inbox_held and the retries
 
 	unhandled unhandled
+	repeats   repeats
 
 	outage     sync.Mutex // held while a worker waits for the database
 	lastOutage time.Time  // when the database last did not answer; guarded by outage
@@ -69,6 +70,7 @@ func Run(ctx context.Context, cfg Config) error {
 		Config: cfg, replica: rand.Int32(), gate: newGate(cfg.MaxPause), slots: make(chan struct{}, cfg.Concurrency),
 		heldWork: make(chan struct{}, 1),
 	}
+	defer s.repeats.flush()
 	err := s.openSources(ctx)
 	if errors.Is(err, context.Canceled) && ctx.Err() != nil {
 		return nil

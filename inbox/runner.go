@@ -178,7 +178,7 @@ func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext, a
 			return fmt.Errorf("consume: %w", err)
 		case err != nil: // an unreachable server
 			pause := pauses.NextBackOff()
-			r.Log.Warn("JetStream delivers no events, trying again", "reason", err, "pause", pause)
+			r.repeatedLog().Warn("JetStream delivers no events, trying again", "reason", err, "pause", pause)
 			wait(ctx.Done(), pause)
 			continue
 		}

@@ -107,9 +107,11 @@ func (s Service) serve(ctx context.Context, fail func(error)) error {
 		return err
 	}
 	warnIfExposed(ctx, cfg.DB, log)
+	var natsErrors repeats // a missing permission causes one for each ack
+	defer natsErrors.flush()
 	var nc *nats.Conn
 	err = untilUp(ctx, log, "NATS", brokerDown, func() (err error) {
-		nc, err = s.connect(log)
+		nc, err = s.connect(log, natsErrors.of(log, ""))
 		return err
 	})
 	if err != nil {

@@ -21,7 +21,7 @@ const (
 	reconnectWait = 500 * time.Millisecond
 )
 
-func (s Service) connect(log *slog.Logger) (*nats.Conn, error) {
+func (s Service) connect(log, errorLog *slog.Logger) (*nats.Conn, error) {
 	options := []nats.Option{
 		nats.Name(s.Name), nats.MaxReconnects(-1), nats.ReconnectWait(reconnectWait),
 		nats.PingInterval(pingInterval), nats.MaxPingsOutstanding(maxPings),
@@ -31,7 +31,7 @@ func (s Service) connect(log *slog.Logger) (*nats.Conn, error) {
 		}),
 		nats.ReconnectHandler(func(nc *nats.Conn) { log.Info("reconnected to NATS", "server", nc.ConnectedAddr()) }),
 		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) {
-			log.Warn("NATS reports an error", "reason", err)
+			errorLog.Warn("NATS reports an error", "reason", err)
 		}),
 	}
 	nc, err := nats.Connect(s.NATSURL, append(options, s.NATSOptions...)...)

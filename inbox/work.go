@@ -105,10 +105,10 @@ func (r *runner) partSize(events int, reason error) int {
 	const deadlock = "40P01"
 	switch {
 	case errors.Is(reason, errHandlerEnded):
-		r.Log.Warn("a handler has committed or rolled back, so its batch is handled one event at a time: leave both to inbox.Run", "events", events)
+		r.repeatedLog().Warn("a handler has committed or rolled back, so its batch is handled one event at a time: leave both to inbox.Run", "events", events)
 		return 1
 	case sqlState(reason) == deadlock:
-		r.Log.Warn("a batch was in a deadlock, which stalls it for deadlock_timeout: lock shared rows in one order, or lower Batch or Concurrency",
+		r.repeatedLog().Warn("a batch was in a deadlock, which stalls it for deadlock_timeout: lock shared rows in one order, or lower Batch or Concurrency",
 			"events", events, "reason", reason)
 	default:
 		r.Log.Debug("a batch failed, handling it in parts", "events", events, "reason", reason)
@@ -130,7 +130,7 @@ func (r *runner) failed(ctx context.Context, d *delivery, err error, began time.
 	case isLost && (r.awaitDatabase(ctx, lost, began) || r.replaced(ctx)):
 		r.lanes.retry(d, serverFirstPause)
 	case r.poolerFault(err):
-		r.eventLog(d).Error(poolerText, "reason", err)
+		r.failureLog(d, err).Error(poolerText, "reason", err)
 		r.lanes.retry(d, r.nextPause(d))
 	case errors.Is(err, errEarly):
 		r.lanes.retry(d, r.nextPause(d))
@@ -176,13 +176,11 @@ func (r *runner) retryLater(ctx context.Context, d *delivery, reason error) {
 }
 
 func (r *runner) logRetry(d *delivery, reason error, pause time.Duration) {
-	if r.unhandled.mutes(reason, Failed) {
-		return
-	}
+	log := r.failureLog(d, reason)
 	if errors.Is(reason, errNoHandler) {
 		reason = errAwaitsHandler
 	}
-	r.eventLog(d).Warn("an event failed, trying again", "reason", reason, "attempt", d.attempts, "pause", pause)
+	log.Warn("an event failed, trying again", "reason", reason, "attempt", d.attempts, "pause", pause)
 }
 
 // giveUp moves an event to inbox_dead, and reports whether that worked. If not, the event is tried again.
@@ -190,7 +188,7 @@ func (r *runner) giveUp(ctx context.Context, d *delivery, reason error) bool {
 	if err := r.bury(ctx, d, reason); err != nil {
 		pause := r.nextPause(d)
 		r.Observe(d.Message, Failed)
-		r.eventLog(d).Warn("an event failed for good and could not be moved to inbox_dead, trying again", "reason", reason, "err", err, "pause", pause)
+		r.failureLog(d, err).Warn("an event failed for good and could not be moved to inbox_dead, trying again", "reason", reason, "err", err, "pause", pause)
 		r.lanes.retry(d, pause)
 		return false
 	}
@@ -200,9 +198,7 @@ func (r *runner) giveUp(ctx context.Context, d *delivery, reason error) bool {
 
 // finishDead reports an event that is in inbox_dead, and lets its lane go on.
 func (r *runner) finishDead(d *delivery, reason error) {
-	if !r.unhandled.mutes(reason, DeadLettered) {
-		r.eventLog(d).Error("an event failed for good: it is in inbox_dead", "reason", reason, "attempts", d.attempts)
-	}
+	r.failureLog(d, reason).Error("an event failed for good: it is in inbox_dead", "reason", reason, "attempts", d.attempts)
 	r.lanes.done(d)
 }
 
@@ -225,3 +221,19 @@ func (s *service) nextPause(d *delivery) time.Duration {
 func (r *runner) eventLog(d *delivery) *slog.Logger {
 	return r.Log.With("event_id", d.ID, "subject", d.Subject, "stream_sequence", d.StreamSequence)
 }
+
+// failureLog is eventLog for a line that many events can cause at once; see repeats.go. The lines about a missing
+// handler or a handler's commit have their own advice, which a flood of other failures must not hide.
+func (r *runner) failureLog(d *delivery, reason error) *slog.Logger {
+	cause := ""
+	switch {
+	case errors.Is(reason, errNoHandler):
+		cause = "no handler"
+	case errors.As(reason, new(*committedError)):
+		cause = "committed"
+	}
+	return r.repeats.of(r.eventLog(d), cause)
+}
+
+// repeatedLog is for such a line that is not about one event.
+func (r *runner) repeatedLog() *slog.Logger { return r.repeats.of(r.Log, "") }

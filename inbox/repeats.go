@@ -1,0 +1,121 @@
+package inbox
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"time"
+)
+
+// While a dependency is down, thousands of attempts fail alike. So the log gets the first lines of each kind, and then
+// one a minute: the latest, with the number of lines that it stands for. The lines in between have the level DEBUG.
+const (
+	firstLines   = 3
+	summaryEvery = time.Minute
+)
+
+// lineKind is what the lines have in common that stand for each other.
+type lineKind struct {
+	message string
+	cause   string // keeps apart the lines that have one message and call for different actions
+}
+
+// lineRun is the lines of one kind, until a minute has had none to sum up.
+type lineRun struct {
+	logged  int // at their own level
+	omitted int // since the last summary
+	latest  slog.Record
+	handler slog.Handler // of latest
+	timer   *time.Timer
+}
+
+// repeats sums up repeated lines of the log. Its zero value is ready, and it is safe for concurrent use.
+type repeats struct {
+	mu   sync.Mutex
+	runs map[lineKind]*lineRun
+}
+
+// of returns a logger whose repeated lines are summed up.
+func (r *repeats) of(log *slog.Logger, cause string) *slog.Logger {
+	return slog.New(repeatHandler{Handler: log.Handler(), repeats: r, cause: cause})
+}
+
+// omits counts a line, and reports whether a summary will stand for it.
+func (r *repeats) omits(kind lineKind, handler slog.Handler, line slog.Record) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	run := r.runs[kind]
+	if run == nil {
+		run = &lineRun{timer: time.AfterFunc(summaryEvery, func() { r.endMinute(kind) })}
+		if r.runs == nil {
+			r.runs = map[lineKind]*lineRun{}
+		}
+		r.runs[kind] = run
+	}
+	if run.logged < firstLines {
+		run.logged++
+		return false
+	}
+	run.omitted++
+	run.latest = line.Clone()
+	run.handler = handler
+	return true
+}
+
+func (r *repeats) endMinute(kind lineKind) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	run := r.runs[kind]
+	if run == nil || run.omitted == 0 {
+		delete(r.runs, kind)
+		return
+	}
+	run.sumUp()
+	run.timer.Reset(summaryEvery)
+}
+
+// flush logs the summaries that are outstanding, and stops the timers.
+func (r *repeats) flush() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, run := range r.runs {
+		run.timer.Stop()
+		if run.omitted > 0 {
+			run.sumUp()
+		}
+	}
+	clear(r.runs)
+}
+
+func (run *lineRun) sumUp() {
+	run.latest.AddAttrs(slog.Int("times", run.omitted))
+	_ = run.handler.Handle(context.Background(), run.latest) // slog.Logger ignores this error, too
+	run.omitted = 0
+}
+
+// repeatHandler passes lines on, and lowers the level of those that its repeats omit.
+type repeatHandler struct {
+	slog.Handler
+	repeats *repeats
+	cause   string
+}
+
+func (h repeatHandler) Handle(ctx context.Context, line slog.Record) error {
+	if h.repeats.omits(lineKind{line.Message, h.cause}, h.Handler, line) {
+		line.Level = slog.LevelDebug
+	}
+	if !h.Enabled(ctx, line.Level) {
+		return nil
+	}
+	return h.Handler.Handle(ctx, line)
+}
+
+func (h repeatHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	h.Handler = h.Handler.WithAttrs(attrs)
+	return h
+}
+
+func (h repeatHandler) WithGroup(name string) slog.Handler {
+	h.Handler = h.Handler.WithGroup(name)
+	return h
+}

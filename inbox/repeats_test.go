@@ -1,0 +1,46 @@
+package inbox
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestRepeatedLinesAreSummedUpEachMinute(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		log := &logBuffer{}
+		var r repeats
+		defer r.flush()
+		fail := func(times int, cause string) {
+			for i := range times {
+				r.of(log.logger(), cause).With("n", i).Warn("failed")
+			}
+		}
+		expect := func(text string, lines int) {
+			t.Helper()
+			if got := log.count(text); got != lines {
+				t.Fatalf("%d lines have %q, want %d:\n%s", got, text, lines, log)
+			}
+		}
+		aMinutePasses := func() {
+			<-time.After(summaryEvery)
+			synctest.Wait()
+		}
+
+		fail(10, "")
+		fail(1, "another")
+		expect("failed", firstLines+1)
+		aMinutePasses()
+		expect("level=WARN msg=failed n=9 times=7", 1)
+
+		fail(5, "") // the failures go on, so this minute has only its summary
+		aMinutePasses()
+		expect("n=4 times=5", 1)
+		expect("failed", firstLines+3)
+
+		aMinutePasses() // a quiet minute ends the run
+		fail(1, "")
+		expect("failed", firstLines+4)
+	})
+}
