@@ -143,6 +143,8 @@ func (e configError) Error() string { return string(e) }
 
 func (configError) Unwrap() error { return ErrConfig }
 
+const errSharedOrder = configError("Shared keeps no order, so it excludes Hold and Partitions")
+
 func (cfg Config) validate() error {
 	hasConsumer := cfg.Consumer != nil || len(cfg.Partitions) > 0
 	hasHandler := cfg.Handle != nil || cfg.HandleBatch != nil
@@ -164,7 +166,7 @@ func (cfg Config) validateOptions() error {
 	case cfg.Handle != nil && cfg.HandleBatch != nil:
 		return configError("want either Handle or HandleBatch")
 	case cfg.Shared && (cfg.Hold || len(cfg.Partitions) > 0):
-		return configError("Shared keeps no order, so it excludes Hold and Partitions")
+		return errSharedOrder
 	case cfg.Hold && cfg.OnGap == GapWait:
 		return configError("Hold excludes GapWait: a missing event would be held behind the one that waits for it")
 	case cfg.Timeout < 0:

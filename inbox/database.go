@@ -17,6 +17,9 @@ import (
 // questionTimeout bounds a transaction that runs no handler and waits for no claim.
 const questionTimeout = 5 * time.Second
 
+// unprepared is the mode of the statements that run before checkPooler has found that prepared ones work.
+const unprepared = pgx.QueryExecModeSimpleProtocol
+
 // The probes change nothing, and fail where a runner's own statements would.
 const (
 	probe = `INSERT INTO processed_events (consumer, event_id) SELECT '', '' WHERE false ON CONFLICT DO NOTHING;

@@ -18,6 +18,7 @@ var errNoID = errors.New("the message has no Nats-Msg-Id: nothing tells its seco
 func (r *runner) process(ctx context.Context, batch []*delivery) error {
 	for _, d := range batch {
 		d.handled = false
+		d.discarded = false
 		if d.ID == "" {
 			return errNoID
 		}
@@ -47,6 +48,10 @@ func (r *runner) effects(ctx context.Context, batch []*delivery) error {
 	single := &attempt{consumer: r.Name, event: batch[0]} // without a guard; see attempt.go
 	err := r.transact(ctx, opening, func(tx pgx.Tx) error {
 		fresh, err := c.fresh(ctx, tx)
+		if err != nil {
+			return err
+		}
+		fresh, err = r.discardHistory(ctx, tx, fresh, c.last)
 		if err != nil {
 			return err
 		}

@@ -13,14 +13,19 @@ const (
 	Failed       Outcome = "failed"        // the event will be tried again, or stays dead after a requested retry
 	DeadLettered Outcome = "dead_lettered" // the event was moved to inbox_dead
 	Held         Outcome = "held"          // the event was moved to inbox_held, behind an event of its aggregate that failed
+	Discarded    Outcome = "discarded"     // a repair has sent the event, which is from before the service's start; see [Serve]
 )
 
 // succeeded reports and acks events whose transaction has committed.
 func (r *runner) succeeded(ctx context.Context, batch ...*delivery) {
 	for _, d := range batch {
-		if d.handled {
+		switch {
+		case d.handled:
 			r.Observe(d.Message, Handled)
-		} else {
+		case d.discarded:
+			r.Observe(d.Message, Discarded)
+			r.failureLog(d, nil).Info("an event is in inbox_discarded", "reason", beforeStartReason)
+		default:
 			r.Observe(d.Message, Duplicate)
 		}
 	}

@@ -18,6 +18,7 @@ import (
 // service is one call of Run: what its runners share. It is safe for concurrent use.
 type service struct {
 	Config
+	served   *served  // nil if the program has called Run itself
 	replica  int32    // tells this call from all others
 	sources  []source // Consumer, or Partitions
 	spare    DB       // answers even if the workers have taken all connections of DB
@@ -44,11 +45,19 @@ type service struct {
 	lastOutage time.Time  // when the database last did not answer; guarded by outage
 }
 
+// served is what Serve tells a service beside its Config.
+type served struct {
+	headersOnly bool      // ConfigureConsumer has set that
+	historyEnd  time.Time // repaired events that were committed before it are discarded; zero: none
+}
+
 // source is a JetStream consumer, with its state at the start.
 type source struct {
 	consumer jetstream.Consumer
 	info     *jetstream.ConsumerInfo
 	history  inboxrow.History
+
+	headersOnly bool // the program has asked for messages without payloads
 }
 
 // Run consumes until ctx ends. Then it waits for the handlers and returns nil. It returns an error earlier only if
@@ -61,14 +70,17 @@ type source struct {
 //
 // Run needs pgx. A service on database/sql or GORM can use pgx's driver there, with the adapter in
 // examples/integrations, or write its own loop around [OnceSQL].
-func Run(ctx context.Context, cfg Config) error {
+func Run(ctx context.Context, cfg Config) error { return runService(ctx, cfg, nil) }
+
+func runService(ctx context.Context, cfg Config, served *served) error {
 	if err := cfg.validate(); err != nil {
 		return err
 	}
 	cfg = cfg.withDefaults()
+	cfg.warnOfUnitlessDurations()
 	s := &service{
 		Config: cfg, replica: rand.Int32(), gate: newGate(cfg.MaxPause), slots: make(chan struct{}, cfg.Concurrency),
-		heldWork: make(chan struct{}, 1),
+		heldWork: make(chan struct{}, 1), served: served,
 	}
 	defer s.repeats.flush()
 	err := s.openSources(ctx)
@@ -103,8 +115,13 @@ func (s *service) openSources(ctx context.Context) error {
 		if err := s.checkConsumer(info); err != nil {
 			return err
 		}
+		headersOnly, err := s.checkHeadersOnly(info)
+		if err != nil {
+			return err
+		}
+		warnIfUnitless(s.Log.With("durable", info.Name), "AckWait or BackOff", info.Config.AckWait)
 		s.unhandled.observe(info)
-		s.sources = append(s.sources, source{consumer: consumer, info: info})
+		s.sources = append(s.sources, source{consumer: consumer, info: info, headersOnly: headersOnly})
 	}
 	return nil
 }

@@ -94,7 +94,7 @@ func (r *runner) session(outer context.Context, from source) error {
 	helpers.Go(func() { r.resumeWhenComplete(ctx, r.info.Config.AckWait) })
 	helpers.Go(func() { r.watch(ctx) })
 	helpers.Go(func() { lookout.run(ctx) })
-	end(r.read(ctx, messages, at)) // returns when the session is over; the first cause counts
+	end(r.read(ctx, messages, at, from.headersOnly)) // returns when the session is over; the first cause counts
 
 	// The events that no worker has go back now.
 	idle := append(r.stopWorkers(), drain(messages)...)
@@ -160,8 +160,8 @@ func (r *runner) isPinnedIn(info *jetstream.ConsumerInfo) bool {
 	return own != nil && len(info.PriorityGroups) > 0 && info.PriorityGroups[0].PinnedClientID == own.pin
 }
 
-// read puts the deliveries into the lanes, until ctx ends.
-func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext, at position) error {
+// read puts the deliveries into the lanes, until ctx ends. With headersOnly it accepts those without a payload.
+func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext, at position, headersOnly bool) error {
 	pauses := newPauses(serverFirstPause, serverMaxPause)
 	untilEnd := jetstream.NextContext(ctx)
 	var last uint64 // the number of the last delivery; 0 makes all deliveries before this session count as missed
@@ -190,6 +190,10 @@ func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext, a
 		if !r.acceptPin(d) {
 			_ = msg.Nak()
 			return errReplaced
+		}
+		if d.lacksPayload() && !headersOnly {
+			_ = msg.Nak()
+			return headersOnlyError(d.Stream, r.info.Name)
 		}
 		// receive counts each earlier delivery as a failed attempt, but a delivery may also have gone to a process that
 		// ended without trying. So the event keeps at least two attempts here, if Attempts allows two.
@@ -281,7 +285,7 @@ func newPauses(first, most time.Duration) *backoff.ExponentialBackOff {
 // and an extension would keep it waiting. So extendAcks checks the pin first. If the pin is lost, it returns
 // errReplaced, which ends the session and gives the events back.
 func (r *runner) extendAcks(ctx context.Context, every time.Duration) error {
-	tick := time.NewTicker(every / 2)
+	tick := time.NewTicker(max(every/2, time.Millisecond)) // an AckWait without a unit would give 0
 	defer tick.Stop()
 	for {
 		select {

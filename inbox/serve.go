@@ -62,6 +62,11 @@ type Service struct {
 // narrowed the filter would make the new ones skip events. So a subject that you have removed from the service is still
 // delivered, until you edit the consumer; see [Handlers].
 //
+// A service starts without history if ConfigureConsumer sets DeliverNewPolicy. That means the moment at which this Name
+// first asked for it, which Serve records in inbox_consumers: a JetStream consumer that is created again begins there,
+// and skips no backlog. If the stream is lost, the events from before that moment that a repair sends to the new stream
+// are recorded in inbox_discarded, and are not handled.
+//
 // Serve returns an error if waiting would not help: credentials or settings are wrong, the stream does not exist or can
 // have none of the keys of Handlers, or Run returns one.
 //
@@ -87,6 +92,8 @@ func (s Service) serve(ctx context.Context, fail func(error)) error {
 		return err
 	}
 	log := cfg.withDefaults().Log
+	warnIfUnitless(log, "PruneOlderThan", s.PruneOlderThan)
+	warnOfPartialWildcards(s.subjects(), log)
 	if cfg.DB == nil {
 		pool, err := s.openPool(ctx, fail)
 		if err != nil {
@@ -119,10 +126,22 @@ func (s Service) serve(ctx context.Context, fail func(error)) error {
 	}
 	defer nc.Close()
 	return untilUp(ctx, log, "JetStream", brokerDown, func() error {
-		stream, consumers, err := s.ensureConsumers(ctx, nc, wanted, log)
+		stream, err := s.openStream(ctx, nc, log)
 		if err != nil {
 			return withRefusal(nc, err)
 		}
+		if err := s.checkCreation(ctx, stream, wanted); err != nil {
+			return withRefusal(nc, err)
+		}
+		start, err := s.decideStart(ctx, cfg.DB, stream.CachedInfo(), wanted[0].DeliverPolicy, log)
+		if err != nil {
+			return err
+		}
+		consumers, err := ensureConsumers(ctx, stream, wanted, start, log)
+		if err != nil {
+			return withRefusal(nc, err)
+		}
+		known := &served{headersOnly: wanted[0].HeadersOnly, historyEnd: start.historyEnd(stream.CachedInfo())}
 		cfg := s.withHandler(cfg, log)
 		cfg.Stream = stream
 		if partitioned {
@@ -133,7 +152,7 @@ func (s Service) serve(ctx context.Context, fail func(error)) error {
 		prune := PruneConfig{
 			DB: ownDB, Name: s.Name, Stream: stream, Consumer: consumers[0], OlderThan: s.PruneOlderThan,
 		}
-		return withRefusal(nc, runAndPrune(ctx, cfg, prune, log))
+		return withRefusal(nc, runAndPrune(ctx, cfg, known, prune, log))
 	})
 }
 

@@ -29,6 +29,9 @@ func (s Service) consumerConfigs() (wanted []jetstream.ConsumerConfig, partition
 	case !slices.ContainsFunc(subjects, func(subject string) bool { return strings.Contains(subject, "{") }):
 		return []jetstream.ConsumerConfig{withFilter(base, union(nil, subjects))}, false, nil
 	}
+	if s.Config.Shared {
+		return nil, true, errSharedOrder
+	}
 	// The consumer of a partition gets that partition's filter of every subject.
 	for _, subject := range subjects {
 		parts, err := partitionConfigs(base, subject)
@@ -47,36 +50,36 @@ func (s Service) consumerConfigs() (wanted []jetstream.ConsumerConfig, partition
 	return wanted, true, nil
 }
 
-// ensureConsumers checks the service against its stream, and then calls ensureConsumer for each wanted consumer.
-func (s Service) ensureConsumers(
-	ctx context.Context, nc *nats.Conn, wanted []jetstream.ConsumerConfig, log *slog.Logger,
-) (stream jetstream.Stream, consumers []jetstream.Consumer, err error) {
+// openStream returns the service's stream, if that can have its subjects.
+func (s Service) openStream(ctx context.Context, nc *nats.Conn, log *slog.Logger) (jetstream.Stream, error) {
 	js, err := jetstream.New(nc)
 	if s.Domain != "" {
 		js, err = jetstream.NewWithDomain(nc, s.Domain)
 	}
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	ask, cancel := context.WithTimeout(ctx, questionTimeout)
+	ctx, cancel := context.WithTimeout(ctx, questionTimeout)
 	defer cancel()
-	if stream, err = js.Stream(ask, s.streamName()); err != nil {
-		return nil, nil, fmt.Errorf("ask for stream %q, which relay setup creates: %w", s.streamName(), err)
+	stream, err := js.Stream(ctx, s.streamName())
+	if err != nil {
+		return nil, fmt.Errorf("ask for stream %q, which relay setup creates: %w", s.streamName(), err)
 	}
-	if err := s.checkSubjects(stream.CachedInfo().Config, log); err != nil {
-		return nil, nil, err
-	}
-	if err := s.checkFirstDeployment(ctx, stream, wanted[0].Durable); err != nil {
-		return nil, nil, err
-	}
+	return stream, s.checkSubjects(stream.CachedInfo().Config, log)
+}
+
+// ensureConsumers calls ensureConsumer for each wanted consumer.
+func ensureConsumers(
+	ctx context.Context, stream jetstream.Stream, wanted []jetstream.ConsumerConfig, start recordedStart, log *slog.Logger,
+) (consumers []jetstream.Consumer, err error) {
 	for _, want := range wanted {
-		consumer, err := ensureConsumer(ctx, stream, want, log.With("durable", want.Durable))
+		consumer, err := ensureConsumer(ctx, stream, want, start, log.With("durable", want.Durable))
 		if err != nil {
-			return nil, nil, fmt.Errorf("prepare JetStream consumer %q: %w", want.Durable, err)
+			return nil, fmt.Errorf("prepare JetStream consumer %q: %w", want.Durable, err)
 		}
 		consumers = append(consumers, consumer)
 	}
-	return stream, consumers, nil
+	return consumers, nil
 }
 
 // checkSubjects looks for subjects that the stream cannot have. JetStream accepts such a filter, and moves the consumer
@@ -108,11 +111,11 @@ func canHave(stream jetstream.StreamConfig, subject string) bool {
 
 // ensureConsumer creates a consumer, or adds the wanted subjects to the one that exists.
 func ensureConsumer(
-	ctx context.Context, stream jetstream.Stream, want jetstream.ConsumerConfig, log *slog.Logger,
+	ctx context.Context, stream jetstream.Stream, want jetstream.ConsumerConfig, start recordedStart, log *slog.Logger,
 ) (jetstream.Consumer, error) {
 	ctx, cancel := context.WithTimeout(ctx, questionTimeout)
 	defer cancel()
-	consumer, err := findOrCreateConsumer(ctx, stream, want, log)
+	consumer, err := findOrCreateConsumer(ctx, stream, start.applyTo(want, stream.CachedInfo().State), log)
 	if err != nil {
 		return nil, err
 	}
@@ -160,7 +163,9 @@ func differences(have, want jetstream.ConsumerConfig) (found []string) {
 		}
 	}
 	compare("the filter", everything(filterOf(have)), everything(filterOf(want)), true)
-	compare("deliver_policy", have.DeliverPolicy, want.DeliverPolicy, true)
+	// Serve creates a consumer that wants new messages from the recorded start; see serve_start.go.
+	fromStart := want.DeliverPolicy == jetstream.DeliverNewPolicy && (have.OptStartTime != nil || have.OptStartSeq > 0)
+	compare("deliver_policy", have.DeliverPolicy, want.DeliverPolicy, !fromStart)
 	compare("ack_wait", have.AckWait, want.AckWait, want.AckWait != 0)
 	compare("max_ack_pending", have.MaxAckPending, want.MaxAckPending, want.MaxAckPending != 0)
 	compare("priority_timeout", have.PinnedTTL, want.PinnedTTL, pinned(have) && want.PinnedTTL != 0)

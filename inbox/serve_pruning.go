@@ -18,25 +18,6 @@ const (
 	pruneAgainAfter = 10 * time.Minute // one that failed
 )
 
-// checkFirstDeployment refuses a PruneOlderThan that is too low, unless the JetStream consumer exists. Then the service
-// has run before, and somebody has probably raised the stream's max age, which must not stop it.
-func (s Service) checkFirstDeployment(ctx context.Context, stream jetstream.Stream, durable string) error {
-	tooYoung := checkPruneAge(s.PruneOlderThan, stream.CachedInfo().Config)
-	if tooYoung == nil {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, questionTimeout)
-	defer cancel()
-	_, err := stream.Consumer(ctx, durable)
-	switch {
-	case errors.Is(err, jetstream.ErrConsumerNotFound):
-		return tooYoung
-	case err != nil:
-		return fmt.Errorf("ask for JetStream consumer %q: %w", durable, err)
-	}
-	return nil
-}
-
 // checkPruneAge is the check of [Prune], in the terms of [Service].
 func checkPruneAge(olderThan time.Duration, stream jetstream.StreamConfig) error {
 	switch least := stream.MaxAge + pruneMargin; {
@@ -51,16 +32,16 @@ func checkPruneAge(olderThan time.Duration, stream jetstream.StreamConfig) error
 }
 
 // runAndPrune calls Run, and Prune beside it. A failure of Prune is only logged, because it does no harm to the events.
-func runAndPrune(ctx context.Context, cfg Config, prune PruneConfig, log *slog.Logger) error {
+func runAndPrune(ctx context.Context, cfg Config, served *served, prune PruneConfig, log *slog.Logger) error {
 	if prune.OlderThan == 0 {
-		return Run(ctx, cfg)
+		return runService(ctx, cfg, served)
 	}
 	var pruning sync.WaitGroup
 	defer pruning.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	pruning.Go(func() { keepPruning(ctx, prune, log) })
-	return Run(ctx, cfg)
+	return runService(ctx, cfg, served)
 }
 
 // keepPruning prunes at once and then periodically, until ctx ends.

@@ -22,7 +22,7 @@ func readSettings(ctx context.Context, db DB) (s sessionSettings, err error) {
 	ctx, cancel := context.WithTimeout(ctx, questionTimeout)
 	defer cancel()
 	err = pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
-		return tx.QueryRow(ctx, `SELECT `+settingsColumns, pgx.QueryExecModeSimpleProtocol).Scan(&s.searchPath, &s.role)
+		return tx.QueryRow(ctx, `SELECT `+settingsColumns, unprepared).Scan(&s.searchPath, &s.role)
 	})
 	return s, err
 }

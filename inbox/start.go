@@ -81,7 +81,7 @@ func (cfg Config) checkConsumer(info *jetstream.ConsumerInfo) error {
 		fault = "it is pinned to one process (priority_policy), and Shared is set"
 	case !pinned(c) && (cfg.Shared || c.MaxAckPending == 1): // Shared needs no pin, and nor does one event at a time
 		return nil
-	case !pinned(c) && c.Metadata["_nats.level"] == "":
+	case !pinned(c) && c.Metadata[apiLevel] == "":
 		// NATS 2.10 reports no API level, and silently drops the priority settings.
 		return fmt.Errorf("consumer %q: %w", info.Name, oldServerError{})
 	case !pinned(c) || c.PinnedTTL < shortestPin:

@@ -1,0 +1,110 @@
+package inbox
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/internal/consumer/inboxrow"
+)
+
+// To JetStream, "new" means the moment at which a consumer is created, so a consumer that is created again would skip
+// its backlog. Serve therefore records the moment at which a Name first asks for it, and creates every consumer from
+// there.
+const (
+	startInsert = `INSERT INTO inbox_consumers (stream, durable, consumer, history) VALUES ($1, $2, $3, $4::text::jsonb)
+		ON CONFLICT DO NOTHING`
+	startSelect = `SELECT history, (SELECT pruned_before FROM inbox_horizons h WHERE h.consumer = c.consumer)
+		FROM inbox_consumers c WHERE stream = $1 AND durable = $2`
+)
+
+// recordedStart is where the consumers of a service begin. The zero value changes no consumer.
+type recordedStart struct {
+	inboxrow.Start
+	prunedBefore *time.Time // the pruning horizon; nil: none
+}
+
+// decideStart returns the service's start if it wants new messages only, and records the present moment if it has none.
+func (s Service) decideStart(
+	ctx context.Context, db DB, stream *jetstream.StreamInfo, policy jetstream.DeliverPolicy, log *slog.Logger,
+) (start recordedStart, err error) {
+	if policy != jetstream.DeliverNewPolicy {
+		return start, nil
+	}
+	err = untilUp(ctx, log, "PostgreSQL", databaseDown, func() (err error) {
+		start, err = s.recordStart(ctx, db, stream)
+		return err
+	})
+	if err != nil {
+		return start, fmt.Errorf("record the service's start in inbox_consumers: %w", err)
+	}
+	if start.At.IsZero() {
+		log.Warn("the service's start cannot be recorded, so a JetStream consumer that is created again skips its backlog: " +
+			"run relay outbox ddl --inbox, and grant this role the privileges on all tables")
+	}
+	return start, nil
+}
+
+// recordStart returns the zero value if the tables are those of an earlier version.
+func (s Service) recordStart(ctx context.Context, db DB, stream *jetstream.StreamInfo) (start recordedStart, err error) {
+	ctx, cancel := context.WithTimeout(ctx, questionTimeout)
+	defer cancel()
+	now := inboxrow.Start{At: stream.TimeStamp, Sequence: stream.State.LastSeq + 1}
+	key := inboxrow.StartKey(s.Name)
+	err = pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
+		var current bool
+		err := tx.QueryRow(ctx, `SELECT (`+probeExtension+`) AND (`+probeHistory+`)`, unprepared).Scan(&current)
+		if err != nil || !current {
+			return err
+		}
+		if _, err := tx.Exec(ctx, startInsert, unprepared, stream.Config.Name, key, s.Name, now.String()); err != nil {
+			return err
+		}
+		var column []byte
+		err = tx.QueryRow(ctx, startSelect, unprepared, stream.Config.Name, key).Scan(&column, &start.prunedBefore)
+		if err != nil {
+			return err
+		}
+		return json.Unmarshal(column, &start.Start)
+	})
+	return start, err
+}
+
+// applyTo returns the configuration with which a missing consumer is created.
+func (s recordedStart) applyTo(c jetstream.ConsumerConfig, stream jetstream.StreamState) jetstream.ConsumerConfig {
+	if s.At.IsZero() {
+		return c
+	}
+	from := s.At
+	// A message from before the horizon may have lost its record, and would take effect twice.
+	pruned := s.prunedBefore != nil && s.prunedBefore.Add(pruneMargin).After(from)
+	if pruned {
+		from = s.prunedBefore.Add(pruneMargin)
+	}
+	// With a start time and several subjects, JetStream can skip ahead to the first message ever of one subject, past
+	// those of another subject that also has messages before that time. A sequence has no such fault, but it means
+	// something only in the stream that it was read from.
+	hasHistory := stream.Msgs > 0 && stream.FirstTime.Before(s.At)
+	if len(filterOf(c)) > 1 && hasHistory && !pruned && s.Sequence <= stream.LastSeq+1 {
+		c.DeliverPolicy = jetstream.DeliverByStartSequencePolicy
+		c.OptStartSeq = s.Sequence
+		return c
+	}
+	c.DeliverPolicy = jetstream.DeliverByStartTimePolicy
+	c.OptStartTime = &from
+	return c
+}
+
+// historyEnd returns the start if the stream was lost and created again since then, and otherwise zero. Such a stream
+// can have events from before the start, which a repair has stored with new times; see discard.go.
+func (s recordedStart) historyEnd(stream *jetstream.StreamInfo) time.Time {
+	if stream.Created.After(s.At) {
+		return s.At
+	}
+	return time.Time{}
+}

@@ -1,0 +1,241 @@
+package inbox
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/outbox"
+)
+
+func onlyNew(c *jetstream.ConsumerConfig) { c.DeliverPolicy = jetstream.DeliverNewPolicy }
+
+func effectOfBatch(ctx context.Context, tx pgx.Tx, batch []Message) error {
+	for _, msg := range batch {
+		if err := effect(ctx, tx, msg); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (m *market) deleteConsumers() {
+	m.t.Helper()
+	var names []string
+	for name := range m.stream.ConsumerNames(m.t.Context()).Name() {
+		names = append(names, name)
+	}
+	for _, name := range names {
+		m.must(m.stream.DeleteConsumer(m.t.Context(), name))
+	}
+}
+
+// expectEffectsOf waits until no consumer has work left, and compares the effects in any order.
+func (m *market) expectEffectsOf(want ...string) {
+	m.t.Helper()
+	m.until(fmt.Sprintf(`SELECT EXISTS (SELECT FROM effects WHERE event_id = '%s')`, want[len(want)-1]))
+	sandbox.WaitFor(m.t, limit, "all consumers are idle", func() (bool, error) {
+		idle := true
+		consumers := m.stream.ListConsumers(m.t.Context())
+		for info := range consumers.Info() {
+			idle = idle && info.NumPending == 0 && info.NumAckPending == 0
+		}
+		return idle, consumers.Err()
+	})
+	got := slices.Sorted(slices.Values(m.effects("")))
+	if !slices.Equal(got, slices.Sorted(slices.Values(want))) {
+		m.t.Errorf("the effects are %v, want %v", got, want)
+	}
+}
+
+// recreateTwice deploys a service without history, and has its consumers deleted twice before it catches up.
+func (m *market) recreateTwice(s Service) {
+	m.t.Helper()
+	m.deleteConsumers()
+	m.publishOn("0.a", "")
+	m.must(m.deploy(s).stop())
+	m.publishOn("0.a", "")
+	m.publishOn("0.b", "") // the first message ever on this subject
+	m.publishOn("1.a", "")
+	m.deleteConsumers()
+
+	stalled := s
+	stalled.Config.HandleBatch = nil
+	stalled.Handle = failing(set())
+	m.must(m.deploy(stalled).stop())
+	m.deleteConsumers()
+
+	r := m.deploy(s)
+	m.publishOn("1.b", "")
+	m.expectEffectsOf("0.a/2", "0.b/3", "1.a/4", "1.b/5")
+	if strings.Contains(r.log.String(), "other settings") {
+		m.t.Error("Serve warns of its own settings")
+	}
+}
+
+func TestRecreatedConsumerBeginsAtTheStart(t *testing.T) {
+	t.Parallel()
+	for name, s := range map[string]Service{
+		"whole stream":       {},
+		"one subject":        {Subjects: []string{"*.*.*"}},
+		"several subjects":   {Subjects: []string{"*.*.a", "*.*.b"}},
+		"partitions":         {Subjects: []string{"*.{partition:2}.a", "*.{partition:2}.b"}},
+		"a handler of batch": {Config: Config{HandleBatch: effectOfBatch}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			if name != "several subjects" {
+				sandbox.Long(t)
+			}
+			s.ConfigureConsumer = func(c *jetstream.ConsumerConfig) {
+				onlyNew(c)
+				quick(c)
+			}
+			openMarket(t).recreateTwice(s)
+		})
+	}
+}
+
+// On 2.10 Serve first refuses the default window, and must leave no consumer that the corrected service would find.
+func TestStartOnOlderServers(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	for _, binary := range sandbox.NATSBinaries() {
+		t.Run(filepath.Base(filepath.Dir(binary)), func(t *testing.T) {
+			t.Parallel()
+			server, err := sandbox.StartNATSProcess(t.Context(), sandbox.NATSConfig{Binary: binary})
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { server.Close() })
+			m := openMarketOn(t, server.Addr())
+			m.deleteConsumers()
+			s := Service{Subjects: []string{"*.*.a", "*.*.b"}, ConfigureConsumer: onlyNew}
+			if strings.HasPrefix(m.nc.ConnectedServerVersion(), "2.10.") {
+				if err := m.refused(s); !strings.Contains(err.Error(), "NATS 2.11") {
+					t.Fatal(err)
+				}
+				s.ConfigureConsumer = func(c *jetstream.ConsumerConfig) {
+					onlyNew(c)
+					c.MaxAckPending = 1
+				}
+			}
+			m.recreateTwice(s)
+		})
+	}
+}
+
+// The records of the events before the horizon are gone, so those events must not come again.
+func TestRecreatedConsumerBeginsAfterTheHorizon(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	m := openUndeployed(t)
+	s := Service{ConfigureConsumer: onlyNew}
+	first := m.deploy(s)
+	m.publishOn("a", "")
+	m.expectEffectsOf("a/1")
+	m.must(first.stop())
+	m.exec(`DELETE FROM processed_events; UPDATE inbox_horizons SET pruned_before = now() - interval '1 minute'`)
+	m.publishOn("a", "")
+	m.deleteConsumers()
+	m.deploy(s)
+	m.expectEffectsOf("a/1", "a/2")
+}
+
+// A Name that takes over a JetStream consumer has no records, so it must not begin where that consumer did.
+func TestNewNameGetsItsOwnStart(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	m := openUndeployed(t)
+	s := Service{ConfigureConsumer: func(c *jetstream.ConsumerConfig) {
+		onlyNew(c)
+		c.Durable = "durable"
+	}}
+	first := m.deploy(s)
+	m.publishOn("a", "")
+	m.expectEffectsOf("a/1")
+	m.must(first.stop())
+
+	renamed := *m
+	renamed.name = "renamed"
+	s.Stream = m.name
+	m.must(renamed.deploy(s).stop())
+	m.publishOn("a", "")
+	m.deleteConsumers()
+	renamed.deploy(s)
+	m.expectEffectsOf("a/1", "a/2")
+}
+
+// A service that no longer asks for new messages gets what it asks for, such as the whole stream for a read model.
+func TestOtherPoliciesIgnoreTheStart(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	m := openUndeployed(t)
+	m.publishOn("a", "")
+	m.must(m.deploy(Service{ConfigureConsumer: onlyNew}).stop())
+	m.deleteConsumers()
+	m.deploy(Service{})
+	m.expectEffectsOf("a/1")
+}
+
+func TestStartNeedsCurrentTables(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	m := openUndeployed(t)
+	m.oldTables()
+	m.publishOn("a", "")
+	r := m.deploy(Service{ConfigureConsumer: onlyNew, DatabaseURL: m.asRole("ALL ON ALL TABLES IN SCHEMA public")})
+	r.log.wait(t, "start cannot be recorded")
+	m.publishOn("a", "")
+	m.expectEffectsOf("a/2")
+}
+
+// publishCommitted stores a numbered event of one aggregate, as relay or a repair would.
+func (m *market) publishCommitted(number int, at time.Time, repaired bool) {
+	m.t.Helper()
+	msg := m.message(fmt.Sprint("e", number), "a", number)
+	msg.Header.Set(outbox.HeaderCommittedAt, at.Format(time.RFC3339Nano))
+	if repaired {
+		msg.Header.Set(outbox.HeaderRepaired, "true")
+	}
+	_, err := m.js.PublishMsg(m.t.Context(), msg)
+	m.must(err)
+}
+
+// After a lost stream, a repair sends the history again, with new times. The service still does not get it.
+func TestRepairedHistoryIsDiscarded(t *testing.T) {
+	t.Parallel()
+	for name, cfg := range map[string]Config{"Handle": {}, "HandleBatch": {HandleBatch: effectOfBatch}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			m := openUndeployed(t)
+			cfg.OnGap = GapFail
+			s := Service{ConfigureConsumer: onlyNew, Config: cfg}
+			yesterday := time.Now().Add(-24 * time.Hour)
+			first := m.deploy(s)
+			m.publishCommitted(1, yesterday, true) // the stream is older than the start, so this repair is a backfill
+			m.expectEffectsOf("e1")
+			m.must(first.stop())
+
+			m.must(m.js.DeleteStream(t.Context(), m.name))
+			_, err := m.js.CreateStream(t.Context(), m.stream.CachedInfo().Config)
+			m.must(err)
+			m.publishCommitted(1, yesterday, true)
+			m.publishCommitted(2, yesterday, true)
+			m.publishCommitted(3, yesterday, true)
+			m.publishCommitted(4, yesterday, false) // relay had not published it at the start
+			m.publishCommitted(5, time.Now(), true)
+			m.deploy(s)
+			m.expectEffectsOf("e1", "e4", "e5")
+			m.until(`SELECT array_agg(event_id ORDER BY event_id) = '{e2,e3}' FROM inbox_discarded`)
+		})
+	}
+}
