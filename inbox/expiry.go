@@ -60,23 +60,43 @@ func deliverable(info *jetstream.ConsumerInfo) bool {
 	return !info.Paused && info.NumAckPending < info.Config.MaxAckPending
 }
 
-// jumpIsExpiry reports whether the messages that JetStream has skipped before a delivery have expired.
-func (r *runner) jumpIsExpiry(ctx context.Context, d *delivery) bool {
+// jumpIsExpiry reports whether the messages that JetStream has skipped before a delivery have expired. It asks until
+// JetStream answers, and at least once even during a stop. Meanwhile its caller sends no pull request.
+func (r *runner) jumpIsExpiry(ctx context.Context, d *delivery) (expired, known bool) {
 	if r.filtered.Load() {
-		return false
+		return false, true
 	}
-	// Without an answer the jump counts as a loss, so a stop of this replica must not cut the question short.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), questionTimeout)
-	defer cancel()
-	info, err := r.Consumer.Info(ctx)
-	if err != nil {
-		return true
+	pauses := newPauses(serverFirstPause, serverMaxPause)
+	for {
+		question, cancel := context.WithTimeout(context.WithoutCancel(ctx), questionTimeout)
+		info, err := r.Consumer.Info(question)
+		cancel()
+		switch {
+		case err == nil && filtered(info.Config): // a newer replica has added the filter
+			r.filtered.Store(true)
+			return false, true
+		case err == nil:
+			return !beginsAtEdge(info.Created, d.stored, info.TimeStamp), true
+		case gone(err), endsDeliveries(err), !wait(ctx.Done(), pauses.NextBackOff()):
+			return false, false
+		}
 	}
-	if filtered(info.Config) { // a newer replica has added the filter
-		r.filtered.Store(true)
-		return false
+}
+
+// checkJump reports the messages that JetStream has skipped before a delivery, if they have expired.
+func (r *runner) checkJump(ctx context.Context, d *delivery, skipped span) {
+	switch expired, known := r.jumpIsExpiry(ctx, d); {
+	case !known:
+		r.logUndecided(skipped)
+	case expired:
+		r.noteExpired(skipped)
 	}
-	return !beginsAtEdge(info.Created, d.stored, info.TimeStamp)
+}
+
+// logUndecided is for messages about which a server has not answered until the session's end.
+func (r *runner) logUndecided(s span) {
+	r.Log.Warn("messages may have left the stream before this consumer had them, and a server that could tell has not answered",
+		"first_sequence", s.first, "last_sequence", s.last)
 }
 
 func (r *runner) noteExpired(s span) {

@@ -2,6 +2,7 @@ package inbox
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strconv"
 
@@ -104,6 +105,9 @@ func (s *service) loadHistory(ctx context.Context, info *jetstream.ConsumerInfo)
 	statements := &pgx.Batch{}
 	statements.Queue(historySelect, info.Stream, info.Name).QueryRow(func(row pgx.Row) error {
 		h, err = scanHistory(row, info)
+		if errors.Is(err, pgx.ErrNoRows) { // an operator has deleted it, or a restore
+			return nil
+		}
 		return err
 	})
 	err = transact(ctx, s.restored(s.spare), statements, nil)

@@ -26,17 +26,24 @@ type lookout struct {
 	maxAge  time.Duration // of the stream; 0: none, or not known
 	unsaved bool
 	savedAt time.Time
+
+	// undecided is the messages that have left the stream, and that another replica may have passed in time. It stays
+	// until the history has been read; nil: none.
+	undecided *span
 }
 
-// newLookout takes the first look, and returns the consumer's position.
+// newLookout takes the first look, and returns the consumer's position. While the look leaves messages undecided it
+// looks again, until ctx ends: the first pull request would move the consumer past them.
 func (r *runner) newLookout(ctx context.Context, from source) (*lookout, position) {
-	ctx, cancel := context.WithTimeout(ctx, questionTimeout)
-	defer cancel()
 	l := &lookout{runner: r, seen: observation{caughtUp: from.history.CaughtUp}}
 	l.identify(from.info)
-	first, ok := l.look(ctx)
-	if !ok {
-		return l, position{} // the pull requests tell of a broker that is unreachable
+	first, ok := l.lookWithin(ctx, questionTimeout)
+	pauses := newPauses(serverFirstPause, serverMaxPause)
+	for ok && l.undecided != nil && wait(ctx.Done(), pauses.NextBackOff()) {
+		first, ok = l.lookWithin(ctx, questionTimeout)
+	}
+	if !ok || l.undecided != nil {
+		return l, position{} // the replica stops, or the pull requests tell of a broker that is unreachable
 	}
 	delivered := l.seen.last.Delivered
 	// The first delivery after a change of the filter jumps over what the former filter has skipped.
@@ -64,6 +71,9 @@ func (l *lookout) run(ctx context.Context) {
 			l.lookAndSave(ctx, questionTimeout, l.within(saveEvery))
 		case <-ctx.Done():
 			l.lookAndSave(context.WithoutCancel(ctx), time.Second, 0)
+			if l.undecided != nil {
+				l.logUndecided(*l.undecided)
+			}
 			return
 		}
 	}
@@ -99,6 +109,12 @@ func (l *lookout) lookAndSave(ctx context.Context, timeout, saveAfter time.Durat
 	}
 }
 
+func (l *lookout) lookWithin(ctx context.Context, timeout time.Duration) (first uint64, ok bool) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	return l.look(ctx)
+}
+
 // look reports what has expired, and returns the stream's first sequence, 0 if that is not known.
 func (l *lookout) look(ctx context.Context) (first uint64, ok bool) {
 	var stream jetstream.StreamState
@@ -111,10 +127,13 @@ func (l *lookout) look(ctx context.Context) (first uint64, ok bool) {
 	}
 	l.identify(info)
 	l.unhandled.observe(info)
-	if lost, found := l.findExpired(ctx, stream, info); found {
-		l.noteExpired(lost)
+	l.findExpired(stream, info)
+	if l.undecided != nil {
+		l.decide(ctx, info)
 	}
-	l.remember(ctx, stream, info)
+	if l.undecided == nil { // otherwise a later position in the history would hide a loss
+		l.remember(ctx, stream, info)
+	}
 	return stream.FirstSeq, true
 }
 
@@ -136,24 +155,35 @@ func (l *lookout) remember(ctx context.Context, stream jetstream.StreamState, in
 	}
 }
 
-// findExpired returns the messages between the consumer's position and the stream's first one, unless it cannot have
-// missed any.
-func (l *lookout) findExpired(
-	ctx context.Context, stream jetstream.StreamState, info *jetstream.ConsumerInfo,
-) (_ span, found bool) {
+// findExpired adds the messages between the consumer's position and the stream's first one to the undecided ones,
+// unless the consumer cannot have missed any.
+func (l *lookout) findExpired(stream jetstream.StreamState, info *jetstream.ConsumerInfo) {
 	next := l.nextNeeded(info)
 	if stream.FirstSeq <= next || l.keptUp(info) || beginsAtEdge(info.Created, stream.FirstTime, info.TimeStamp) {
-		return span{}, false
+		return
 	}
-	// Another replica may have served the consumer since. Without the history that would look like a loss, so a stop of
-	// this replica must not cut the question short.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), questionTimeout)
+	if l.undecided == nil {
+		l.undecided = &span{first: next}
+	}
+	l.undecided.last = stream.FirstSeq - 1
+}
+
+// decide reports the undecided messages as expired, except those that another replica has passed in time. If the
+// history cannot be read, they stay undecided.
+func (l *lookout) decide(ctx context.Context, info *jetstream.ConsumerInfo) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), questionTimeout) // a stop must not hide a loss
 	defer cancel()
-	if h, err := l.loadHistory(ctx, info); err == nil {
-		l.seen.caughtUp = max(l.seen.caughtUp, h.CaughtUp)
-		next = l.nextNeeded(info)
+	h, err := l.loadHistory(ctx, info)
+	if err != nil {
+		l.repeatedLog().Warn("inbox_consumers could not be read, which tells whether messages have expired, trying again", "reason", err)
+		return
 	}
-	return span{next, stream.FirstSeq - 1}, stream.FirstSeq > next
+	l.seen.caughtUp = max(l.seen.caughtUp, h.CaughtUp)
+	lost := span{first: max(l.undecided.first, h.CaughtUp+1), last: l.undecided.last}
+	l.undecided = nil
+	if lost.first <= lost.last {
+		l.noteExpired(lost)
+	}
 }
 
 // nextNeeded returns the first stream sequence that the consumer may still need. It follows both the last delivery and

@@ -176,7 +176,7 @@ func TestStopDuringAJump(t *testing.T) {
 	m.setFilter("*.x")
 	stopped, stop := context.WithCancel(t.Context())
 	stop()
-	if r.jumpIsExpiry(stopped, &delivery{}) {
+	if expired, known := r.jumpIsExpiry(stopped, &delivery{}); expired || !known {
 		t.Error("the messages that the filter skips count as expired")
 	}
 }

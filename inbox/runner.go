@@ -202,8 +202,8 @@ func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext, a
 			r.missedDelivery()
 		}
 		last = d.number
-		if skipped, ok := at.advance(d); ok && r.jumpIsExpiry(ctx, d) {
-			r.noteExpired(skipped)
+		if skipped, ok := at.advance(d); ok {
+			r.checkJump(ctx, d, skipped)
 		}
 		r.lanes.put(d)
 		if window, err = r.checkBound(ctx, window); err != nil {
