@@ -28,15 +28,17 @@ const (
 var errOverflow = errors.New("the lanes hold more messages than JetStream's window explains")
 
 // checkBound returns errOverflow if the lanes hold too much for window, which is the consumer's MaxAckPending. It also
-// returns the window for the next call, which is larger if somebody has raised MaxAckPending.
+// returns the window for the next call, which can be larger.
 func (r *runner) checkBound(ctx context.Context, window int) (int, error) {
 	// A message stays for a moment after its ack, while the next one is already here.
 	overflows := func() bool { return r.lanes.len() > 2*window+r.Concurrency*r.Batch }
 	if !overflows() {
 		return window, nil
 	}
-	if info, err := r.Consumer.Info(ctx); err == nil { // somebody may have raised it
-		window = max(window, info.Config.MaxAckPending)
+	// Somebody may have raised MaxAckPending, or lowered it below the number of unacked events. Those are all needed
+	// here before any is handled.
+	if info, err := r.Consumer.Info(ctx); err == nil {
+		window = max(window, info.Config.MaxAckPending, info.NumAckPending)
 	}
 	if !overflows() {
 		return window, nil

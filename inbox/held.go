@@ -16,13 +16,16 @@ const (
 )
 
 const (
-	// heldFronts skips through the index from one aggregate to the next, however long their queues are.
+	// heldFronts skips through the index from one aggregate to the next, however long their queues are. It
+	// returns the size of the payloads that heldLoad would load, or NULL if the queue is not due.
 	heldFronts = `WITH RECURSIVE e AS (
 			(SELECT aggregate_id, due_at FROM inbox_held WHERE consumer = $1 AND aggregate_id > $2 ORDER BY aggregate_id, place LIMIT 1)
 			UNION ALL
 			SELECT n.* FROM e, LATERAL (SELECT aggregate_id, due_at FROM inbox_held
 				WHERE consumer = $1 AND aggregate_id > e.aggregate_id ORDER BY aggregate_id, place LIMIT 1) n)
-		SELECT aggregate_id, due_at <= now() AND NOT ` + hasDead + ` FROM e LIMIT $3`
+		SELECT aggregate_id, CASE WHEN due_at <= now() AND NOT ` + hasDead + ` THEN (SELECT sum(octet_length(payload)) FROM (
+			SELECT payload FROM inbox_held WHERE consumer = $1 AND aggregate_id = e.aggregate_id ORDER BY place LIMIT $4) front) END
+		FROM e LIMIT $3`
 
 	// heldLoad leaves out a queue whose front is locked: another process is handling it, or is frozen there.
 	heldLoad = `WITH front AS (SELECT place FROM inbox_held WHERE consumer = $1 AND aggregate_id = $2 ORDER BY place LIMIT $3),
@@ -70,11 +73,12 @@ func (r *runner) loadDue(ctx context.Context) (loaded int, err error) {
 	after := ""
 	for ctx.Err() == nil {
 		here := r.lanes.census()
-		if here.messages >= heldInMemory {
+		room := payloadBudget - r.lanes.bytes.Load()
+		if here.messages >= heldInMemory || room <= 0 {
 			r.awaitHeldWork(ctx)
 			continue
 		}
-		page, err := r.loadHeldPage(ctx, after, here)
+		page, err := r.loadHeldPage(ctx, after, here, room)
 		if err != nil {
 			return loaded, err
 		}
@@ -96,25 +100,29 @@ type heldPage struct {
 }
 
 // loadHeldPage looks at the aggregates whose ids follow after. It loads the queues that are due, except those that
-// have a lane here already.
-func (r *runner) loadHeldPage(ctx context.Context, after string, here census) (page heldPage, err error) {
+// have a lane here already. It ends with the queue whose payloads use up the room, which is in bytes.
+func (r *runner) loadHeldPage(ctx context.Context, after string, here census, room int64) (page heldPage, err error) {
 	collect := func(rows pgx.Rows) (err error) {
 		page.events, err = pgx.AppendRows(page.events, rows, scanHeld)
 		return err
 	}
 	opening := &pgx.Batch{}
 	loads := &pgx.Batch{} // filled while the result of opening is read
-	opening.Queue(heldFronts, r.Name, after, heldAggregates).Query(func(rows pgx.Rows) error {
+	opening.Queue(heldFronts, r.Name, after, heldAggregates, heldPerQueue).Query(func(rows pgx.Rows) error {
 		var aggregate string
-		var due bool
-		tag, err := pgx.ForEachRow(rows, []any{&aggregate, &due}, func() error {
-			if due && !here.has(aggregate) {
+		var dueBytes *int64
+		tag, err := pgx.ForEachRow(rows, []any{&aggregate, &dueBytes}, func() error {
+			if room <= 0 { // the next page begins with this aggregate
+				return nil
+			}
+			page.last = aggregate
+			if dueBytes != nil && !here.has(aggregate) {
+				room -= *dueBytes
 				loads.Queue(heldLoad, r.Name, aggregate, heldPerQueue).Query(collect)
 			}
 			return nil
 		})
-		page.last = aggregate
-		page.full = tag.RowsAffected() == heldAggregates
+		page.full = tag.RowsAffected() == heldAggregates || room <= 0
 		return err
 	})
 	err = r.transact(ctx, opening, func(tx pgx.Tx) error {

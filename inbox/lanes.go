@@ -3,6 +3,7 @@ package inbox
 import (
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -18,6 +19,8 @@ type lanes struct {
 	pauses  int     // while there are any, nothing is handed out: an event may be missing before those that are here
 	stopped bool    // nothing is handed out any more
 	removed uint64  // messages that were done so far
+
+	bytes *atomic.Int64 // of the payloads in the lanes until stop; several lanes may add to one counter
 }
 
 // lane is the queue of an aggregate.
@@ -28,8 +31,10 @@ type lane struct {
 	timer *time.Timer // ends the pause after a failure
 }
 
-func newLanes() *lanes {
-	l := &lanes{lanes: map[string]*lane{}}
+func newLanes() *lanes { return newCountedLanes(&atomic.Int64{}) }
+
+func newCountedLanes(bytes *atomic.Int64) *lanes {
+	l := &lanes{lanes: map[string]*lane{}, bytes: bytes}
 	l.cond = sync.NewCond(&l.mu)
 	return l
 }
@@ -54,6 +59,7 @@ func (l *lanes) insert(d *delivery) {
 		return // delivered twice: one ack is enough for both
 	}
 	l.size++
+	l.count(len(d.Data))
 	// Under GapWait the front may be waiting for this very event, which then goes first and ends the lane's pause.
 	awaited := at.taken == 0 && len(at.queue) > 0 && at.queue[0].waitsFor(d)
 	if awaited {
@@ -70,6 +76,13 @@ func (l *lanes) insert(d *delivery) {
 	at.queue = slices.Insert(at.queue, place, d)
 	if len(at.queue) == 1 {
 		l.offer(at)
+	}
+}
+
+// count adds to the size of the payloads. The caller holds the mutex.
+func (l *lanes) count(bytes int) {
+	if !l.stopped {
+		l.bytes.Add(int64(bytes))
 	}
 }
 
@@ -128,6 +141,7 @@ func (l *lanes) done(batch ...*delivery) {
 		at.queue = slices.DeleteFunc(at.queue, func(q *delivery) bool { return q == d })
 		at.taken--
 		l.size--
+		l.count(-len(d.Data))
 		l.removed++
 		switch {
 		case at.taken > 0: // the worker still has messages of this lane
@@ -250,8 +264,10 @@ func (l *lanes) census() (c census) {
 func (l *lanes) stop() (idle []*delivery) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.stopped = true
 	for _, at := range l.lanes {
+		for _, d := range at.queue {
+			l.count(-len(d.Data))
+		}
 		if at.timer != nil {
 			at.timer.Stop()
 		}
@@ -259,6 +275,7 @@ func (l *lanes) stop() (idle []*delivery) {
 		at.queue = at.queue[:at.taken]
 	}
 	l.size -= len(idle)
+	l.stopped = true
 	l.cond.Broadcast()
 	return idle
 }

@@ -40,6 +40,7 @@ type service struct {
 
 	unhandled unhandled
 	repeats   repeats
+	payloads  deliveredPayloads
 
 	outage     sync.Mutex // held while a worker waits for the database
 	lastOutage time.Time  // when the database last did not answer; guarded by outage

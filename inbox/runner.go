@@ -56,7 +56,7 @@ func (s *service) consume(ctx context.Context, from source) error {
 			info:     from.info,
 			pinned:   pinned(from.info.Config),
 			scope:    scopeOf("consumer", from.info.Stream, from.info.Name),
-			lanes:    newLanes(),
+			lanes:    newCountedLanes(&s.payloads.bytes),
 			missed:   make(chan struct{}, 1),
 			expired:  make(chan span, expiredBacklog),
 		}
@@ -206,6 +206,7 @@ func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext, a
 			r.checkJump(ctx, d, skipped)
 		}
 		r.lanes.put(d)
+		r.warnOfMemory()
 		if window, err = r.checkBound(ctx, window); err != nil {
 			return err
 		}

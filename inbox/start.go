@@ -22,8 +22,8 @@ var (
 //
 // JetStream pins the consumer to one runner while others stand by. It serves the next one when it has heard nothing
 // from the first for PinnedTTL. AckWait is how long the events of a killed runner wait for the next one; a live runner
-// extends it. Up to MaxAckPending messages are in memory, and twice as many while they expire. Lower it if the server,
-// the account or the stream allows fewer than 1000.
+// extends it. Up to MaxAckPending messages are in memory, and twice as many while they expire. Lower it for large
+// events, or if the server, the account or the stream allows fewer than 1000.
 //
 // Pinning needs NATS 2.11. On 2.10 set MaxAckPending to 1, which keeps the order by having one event in flight.
 func ConsumerConfig(name string) jetstream.ConsumerConfig {
