@@ -1,5 +1,12 @@
 package stream
 
+import (
+	"strconv"
+	"time"
+
+	"github.com/relay/relay/outbox"
+)
+
 // Progress is how far a consumer is with a message.
 type Progress string
 
@@ -16,6 +23,28 @@ const (
 // MaxDeliver returns after how many deliveries JetStream gives a message up, or 0 if it never does. The consumer's
 // state does not distinguish such a message from an acked one.
 func (c *Consumer) MaxDeliver() int { return max(0, c.info.Config.MaxDeliver) }
+
+// Partitions returns the number of partitions of which the consumer was created for one, or 0.
+func (c *Consumer) Partitions() int {
+	n, err := strconv.Atoi(c.info.Config.Metadata[outbox.PartitionsKey])
+	if err != nil || n < 0 || n > outbox.MaxPartitions {
+		return 0
+	}
+	return n
+}
+
+// AssumeStart makes Progress count from the start that inbox.Serve has recorded, as a time and a sequence. It applies
+// to a consumer that was created later for new messages, or for that sequence; any other has a start of its own.
+func (c *Consumer) AssumeStart(at time.Time, sequence uint64) {
+	config := &c.info.Config
+	fromNew := config.DeliverPolicy == "new" && at.Before(c.info.Created)
+	fromSequence := config.StartSequence > 0 && config.StartSequence == sequence
+	if fromNew || fromSequence {
+		config.DeliverPolicy = "by_start_time"
+		config.StartTime = at
+		config.StartSequence = 0
+	}
+}
 
 // Progress returns how far the consumer is with a message.
 func (c *Consumer) Progress(m *Message) Progress {

@@ -174,9 +174,9 @@ func (a *app) inboxDead(ctx context.Context, i consumerInbox, most int, onTermin
 	var summaries []deadSummary
 	var held []int64
 	err := i.with(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
-		dead, err = inbox.Dead(ctx, conn, i.consumer, most+1) // one more shows that the list is cut
+		dead, err = listDead(ctx, conn, i.consumer, most+1) // one more shows that the list is cut
 		if err == nil && len(dead) == 0 && i.consumer != "" && !i.json {
-			others, err = inbox.Dead(ctx, conn, "", 1) // the name may be misspelt
+			others, err = listDead(ctx, conn, "", 1) // the name may be misspelt
 		}
 		if err == nil {
 			held, err = countHeld(ctx, conn, dead)

@@ -88,6 +88,10 @@ func (e *effectCheck) reconcile(ctx context.Context, progress func(doing string,
 		report, err = effects.Reconcile(ctx, e.Config, conn, e.options)
 		return err
 	})
+	if gone, ok := errors.AsType[*effects.GoneError](err); ok {
+		text := fmt.Sprintf("%s: the JetStream consumer of %s is gone", gone, human.Printable(strings.Join(gone.Names, ", ")))
+		return nil, &finding.Error{Err: err, Text: text, Fix: "start the service, which creates it again"}
+	}
 	if errors.Is(err, effects.ErrNoConsumer) {
 		err = &finding.Error{Err: err, Fix: "give the database of the service that consumes, and name the consumer with --consumer and --durable"}
 	}
@@ -128,18 +132,42 @@ func (e *effectCheck) text(p human.Paper, r *effects.Report) string {
 			}
 		}
 		out.WriteString(lostBySubject(p, b))
+		if b.BeforeStart > 0 {
+			row(b.BeforeStart, "before_start", "stored before the consumer's start, so not judged")
+		}
 		if b.Expired > 0 {
 			row(b.Expired, "expired", "left the stream before they were handled; at most so many")
 		}
 		for _, misfit := range b.Misfits {
 			fmt.Fprintf(&out, "  %s\n", p.Fit(misfit, 2))
 		}
+		out.WriteString(missingPartitionsText(b))
 		out.WriteString(e.nextFor(b))
+	}
+	for _, name := range r.Gone {
+		out.WriteString(e.goneText(p, name))
 	}
 	if len(r.Others) > 0 && e.options.Only == "" {
 		fmt.Fprintf(&out, "  without records in this database: %s\n", human.Printable(strings.Join(r.Others, ", ")))
 	}
 	return out.String()
+}
+
+func missingPartitionsText(b *effects.Balance) string {
+	if len(b.MissingPartitions) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("  not judged, because these partitions have no JetStream consumer: %s\n"+
+		"  start the service, which creates them again\n", human.Printable(strings.Join(b.MissingPartitions, ", ")))
+}
+
+// goneText is for a registered service that has no JetStream consumer.
+func (e *effectCheck) goneText(p human.Paper, name string) string {
+	return fmt.Sprintf("stream %s and consumer %s   %s\n"+
+		"  its JetStream consumer is gone: start the service, which creates it again\n"+
+		"  if the service is retired, run this in its database:\n"+
+		"    DELETE FROM inbox_consumers WHERE stream = %s AND consumer = %s;\n",
+		e.Stream, human.Printable(name), p.Paint(human.Yellow, "NOT JUDGED"), quote.SQL(e.Stream), quote.SQL(name))
 }
 
 func (e *effectCheck) nextFor(b *effects.Balance) (text string) {

@@ -129,10 +129,12 @@ func TestReferenceOfJSON(t *testing.T) {
 		"setup": "The documents of `outbox create`, `stream create` and `slot create`, one after the other.",
 	}
 	verified["consumers"] = []effects.Balance{}
+	verified["consumers_gone"] = []string{}
 	verified["inbox_warnings"] = []inboxrow.Warning{}
 	notes := map[string]string{
 		"discarded": "event ids", "consumers": "only with --inbox-url", "inbox_warnings": "only with --inbox-url",
-		"retry_asked": "event ids", "balanced": "the table and the stream are consistent", "table_rows": "rows compared",
+		"consumers_gone": "only with --inbox-url: the registered services that have no JetStream consumer",
+		"retry_asked":    "event ids", "balanced": "the table and the stream are consistent", "table_rows": "rows compared",
 		"examples": "up to 100 events for each count, under its key", "untold": "what could not be determined",
 		"waiting_wal_bytes": "WAL that the slot has not confirmed", "removed": "missing events that the stream once had",
 		"rolled_back": "stored events whose transactions a failover or restore undid",

@@ -80,6 +80,7 @@ func (a *app) verify(ctx context.Context, c common, cfg balance.Config, check *e
 		faulty = consumers.Faulty()
 		text += check.text(paper, consumers)
 		answer["consumers"], answer["balanced"] = consumers.Consumers, report.Balanced() && !faulty
+		answer["consumers_gone"] = consumers.Gone
 		warnings := check.warnings(ctx)
 		answer["inbox_warnings"] = warnings
 		text += inboxWarningsText(paper, warnings)

@@ -67,6 +67,18 @@ func (db *Database) History(ctx context.Context, c *stream.Consumer, name string
 	return h, nil
 }
 
+// start returns the start that inbox.Serve has recorded for a service, or nil.
+func (db *Database) start(ctx context.Context, name string) (start *inboxrow.Start, err error) {
+	if !db.history {
+		return nil, nil //nolint:nilnil // tables of an earlier version have no start
+	}
+	const query = `SELECT (SELECT history FROM inbox_consumers WHERE stream = $1 AND durable = $2)`
+	if err := db.conn.QueryRow(ctx, query, db.stream, inboxrow.StartKey(name)).Scan(&start); err != nil {
+		return nil, fmt.Errorf("read the start of consumer %q: %w", name, err)
+	}
+	return start, nil
+}
+
 // One statement reads all tables, since an event moves between them. Each LIMIT keeps the look-up on its index.
 const (
 	recordsSelect = `SELECT id, r.* FROM unnest($2::text[]) id, LATERAL (%s

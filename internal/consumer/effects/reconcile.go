@@ -49,6 +49,7 @@ func (o Options) mayChange(m *stream.Message) bool {
 type Report struct {
 	Consumers []*Balance
 	Others    []string // the JetStream consumers that have no records in the database
+	Gone      []string // the registered services that have no JetStream consumer
 }
 
 // Balance counts the messages of the stream that are meant for one consumer. Its keys are stable.
@@ -64,6 +65,9 @@ type Balance struct {
 	FilterUnknown uint64            `json:"filter_unknown"`  // of the lost, those that an unrecorded earlier filter may have left out
 	Misfits       []string          `json:"misfits"`         // why its filters or partitions do not fit relay's subject
 	LastToChange  uint64            `json:"-"`               // the highest sequence of a lost or rolled-back event
+
+	BeforeStart       uint64   `json:"before_start"`       // messages before the consumer's start, which are not judged
+	MissingPartitions []string `json:"missing_partitions"` // JetStream consumers that are gone, whose messages are not judged
 
 	RolledBackAt []string `json:"rolled_back_at"` // the values for --rolled-back; none if there are more than 100
 	WithoutRow   uint64   `json:"without_row"`    // of the lost, those for which verify has found no row
@@ -122,10 +126,7 @@ func reconcile(ctx context.Context, reader *stream.Reader, db *Database, slot st
 		err = reader.Scan(ctx, first, last, func(m stream.Message) bool {
 			transaction := o.Transaction(&m)
 			for _, b := range report.Consumers {
-				if slices.ContainsFunc(b.readers, func(d *durable) bool { return d.concerns(&m) }) {
-					b.pending = append(b.pending, m)
-					b.transactions = append(b.transactions, transaction)
-				}
+				b.take(&m, transaction)
 				if len(b.pending) == chunk && failed == nil {
 					failed = b.settle(ctx, reader, db, o)
 					o.Progress(m.Sequence-first, last-first)
@@ -171,18 +172,39 @@ func consumersOf(ctx context.Context, reader *stream.Reader, db *Database, o Opt
 			if err != nil {
 				return nil, err
 			}
+			start, err := db.start(ctx, name)
+			if err != nil {
+				return nil, err
+			}
+			if start != nil {
+				c.AssumeStart(start.At, start.Sequence)
+			}
 			report.balance(name).add(c, history, reader.Stream.FirstSeq)
 		}
 	}
-	if len(report.Consumers) == 0 {
+	report.Gone, err = db.gone(ctx, all, o.Only)
+	if err != nil {
+		return nil, fmt.Errorf("read inbox_consumers: %w", err)
+	}
+	// A service without a registered consumer can have another one, by --durable or by its records.
+	report.Gone = slices.DeleteFunc(report.Gone, report.has)
+	switch {
+	case len(report.Consumers) == 0 && len(report.Gone) > 0:
+		return nil, &GoneError{report.Gone}
+	case len(report.Consumers) == 0:
 		return nil, ErrNoConsumer
 	}
 	for _, b := range report.Consumers {
+		b.MissingPartitions = b.missingPartitions(all)
 		if b.Expired, err = db.expired(ctx, b.names, b.Expired, reader.Stream.FirstSeq); err != nil {
 			return nil, fmt.Errorf("read inbox_expired: %w", err)
 		}
 	}
 	return report, nil
+}
+
+func (r *Report) has(name string) bool {
+	return slices.ContainsFunc(r.Consumers, func(b *Balance) bool { return b.Name == name })
 }
 
 func (r *Report) balance(name string) *Balance {
@@ -221,6 +243,17 @@ func (b *Balance) findMisfits(ctx context.Context, reader *stream.Reader, slot, 
 	reader.FindCutOff(ctx, all, slot, subject)
 	for _, f := range stream.JudgePartitions(all, subject, 0) { // only the texts matter, not the level
 		b.Misfits = append(b.Misfits, f.Text)
+	}
+}
+
+// take keeps a message for settle if it concerns the consumer, and counts it if only the consumer's start is too late.
+func (b *Balance) take(m *stream.Message, t Transaction) {
+	switch {
+	case slices.ContainsFunc(b.readers, func(d *durable) bool { return d.concerns(m) }):
+		b.pending = append(b.pending, *m)
+		b.transactions = append(b.transactions, t)
+	case slices.ContainsFunc(b.readers, func(d *durable) bool { return d.filters.concerns(m) }):
+		b.BeforeStart++
 	}
 }
 
