@@ -25,6 +25,7 @@ type checklist struct {
 	partitioned bool
 	superuser   bool                     // the reader is one; otherwise an administrator, as on a managed service
 	cluster     bool                     // three NATS servers, to which the sandbox cannot give the page's permissions
+	features    []string                 // feature flags of the single NATS server
 	remote      remoteJetStream          // in place of a single server with JetStream
 	oneCluster  bool                     // the consumer's database is on the shop's server, and so shares its restores
 	postgres    *sandbox.Postgres        // an empty server; nil: one of the usual version
@@ -174,7 +175,7 @@ func (p *production) useNATS(cluster bool) {
 	case remote.start != nil:
 		p.natsFor = loginAt(remote.start(p.t, sandbox.ChecklistUsers(p.t, p.page)))
 	default:
-		p.broker = sandbox.NATSWithPermissions(p.t, p.page)
+		p.broker = sandbox.NATSWithPermissions(p.t, p.page, p.choices.features...)
 		p.natsFor = loginAt(p.broker.Addr())
 	}
 	p.setenv("ADMIN_NATS_URL", p.natsFor("admin"))

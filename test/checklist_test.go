@@ -2,7 +2,11 @@ package test
 
 import (
 	"slices"
+	"strings"
 	"testing"
+
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/inbox"
 	"github.com/relay/relay/internal/sandbox"
@@ -34,5 +38,23 @@ func TestProductionChecklist(t *testing.T) {
 				t.Errorf("with a standby, doctor warns of %v", got)
 			}
 		})
+	}
+}
+
+// NATS has a newer format of the subjects of acks, with a domain and an account, which is to become its default.
+func TestChecklistAllowsTheNewerAckSubject(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	p := followChecklist(t, checklist{features: []string{server.FeatureFlagJsAckFormatV2}})
+	p.more(20)
+	p.stopWriters()
+	p.awaitAcks()
+
+	witness, err := p.stream().CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "witness"})
+	p.must(err)
+	m, err := witness.Next()
+	p.must(err)
+	if strings.HasPrefix(m.Reply(), "$JS.ACK.OUTBOX.") {
+		t.Errorf("the server uses the older format: %s", m.Reply())
 	}
 }

@@ -39,7 +39,10 @@ func TestRights(t *testing.T) {
 			t.Parallel()
 			w := newRestricted(t, quoted(cells[1]), quoted(cells[2]), quoted(cells[3]))
 			for _, u := range sandbox.Scale(w.users[1:2], w.users[1:]) { // a missing NATS permission costs a timeout
-				w.lacks(u)
+				unusedAckFormat := strings.HasPrefix(u.lacks, "$JS.ACK.*.*.") // a server uses one of the two formats
+				if !unusedAckFormat {
+					w.lacks(u)
+				}
 			}
 			if w.commands[0] == "relay verify" { // it exits with 0 only after the repair
 				slices.Reverse(w.commands)

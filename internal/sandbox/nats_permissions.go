@@ -23,15 +23,22 @@ func ChecklistUsers(t testing.TB, checklist string) string {
 	]`, blocks[0], blocks[1])
 }
 
-// NATSWithPermissions starts a server with the [ChecklistUsers], which ends with the test.
-func NATSWithPermissions(t testing.TB, checklist string) *NATS {
+// NATSWithPermissions starts a server with the [ChecklistUsers], which ends with the test. It has the given
+// feature flags turned on.
+func NATSWithPermissions(t testing.TB, checklist string, features ...string) *NATS {
 	t.Helper()
 	var parsed server.Options
 	if err := parsed.ProcessConfigString("authorization: {" + ChecklistUsers(t, checklist) + "}"); err != nil {
 		t.Fatal(err)
 	}
-	addUsers := func(o *server.Options) { o.Users = parsed.Users }
-	broker, err := StartNATS(t.Context(), NATSConfig{Configure: addUsers})
+	configure := func(o *server.Options) {
+		o.Users = parsed.Users
+		o.FeatureFlags = map[string]bool{}
+		for _, feature := range features {
+			o.FeatureFlags[feature] = true
+		}
+	}
+	broker, err := StartNATS(t.Context(), NATSConfig{Configure: configure})
 	if err != nil {
 		t.Fatal(err)
 	}
