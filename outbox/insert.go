@@ -84,7 +84,8 @@ func InsertTx(ctx context.Context, tx any, events ...Draft) ([]string, error) {
 }
 
 // Insert writes events in their order, in one round trip, and returns their ids. A *PoisonError names the first event
-// that could never be stored. After an error roll back the transaction.
+// that could never be stored. If a wrong PayloadType would change a payload, the statement fails. After an error roll
+// back the transaction.
 func (w *Writer) Insert(ctx context.Context, tx pgx.Tx, events ...Draft) ([]string, error) {
 	return w.insert(ctx, events, func(all []statement) error {
 		if len(all) == 1 && all[0].ids == nil {
@@ -211,7 +212,7 @@ func (w *Writer) insert(ctx context.Context, drafts []Draft, exec func([]stateme
 	for from, to := 0, 0; from < len(rows); from = to {
 		for to = from; to < len(rows) && to < from+statementEvents && slices.Equal(rows[to].columns, rows[from].columns); to++ {
 		}
-		statements = append(statements, e.statement(rows[from:to], ids[from:to]))
+		statements = append(statements, e.statement(rows[from:to], ids[from:to], e.needsGuard(drafts[from:to])))
 	}
 	if err := exec(statements); err != nil {
 		return nil, e.explain(drafts, err)
@@ -219,15 +220,23 @@ func (w *Writer) insert(ctx context.Context, drafts []Draft, exec func([]stateme
 	return ids, nil
 }
 
-// explain returns the error of a statement. PostgreSQL does not tell which event has a payload that is not JSON, so
-// explain does.
+// explain returns the error of a statement. PostgreSQL does not tell which event has a payload that is not JSON, nor
+// that PayloadType may be the cause, so explain does.
 func (w *Writer) explain(drafts []Draft, err error) error {
+	if isGuardRefusal(err) {
+		return fmt.Errorf("insert into %s: Writer.PayloadType is %q, but column %q has another type and would store other bytes: %w",
+			w.tableSQL(), w.PayloadType, w.Layout.Column(ColumnPayload), err)
+	}
 	if w.PayloadType == "jsonb" || w.PayloadType == "json" {
 		for i, d := range drafts {
 			if !json.Valid(d.Payload) {
-				return fmt.Errorf("event %d of %d, on %q: its payload is not JSON: %w", i+1, len(drafts), d.Topic, err)
+				return fmt.Errorf("event %d of %d, on %q: its payload is not JSON, but Writer.PayloadType is %q: %w",
+					i+1, len(drafts), d.Topic, w.PayloadType, err)
 			}
 		}
+	}
+	if isRefusedValue(err) { // a column of another type can refuse a payload before the guard runs
+		return fmt.Errorf("insert into %s with Writer.PayloadType %q: %w", w.tableSQL(), w.PayloadType, err)
 	}
 	return fmt.Errorf("insert into %s: %w", w.tableSQL(), err)
 }
@@ -239,9 +248,10 @@ func (w *Writer) tableSQL() string {
 	return w.Table.statementName()
 }
 
-// statement makes one INSERT of rows that have the same columns.
-func (w *Writer) statement(rows []written, ids []string) statement {
-	args := make([]any, 0, len(rows)*len(rows[0].columns))
+// statement makes one INSERT of rows that have the same columns. A guarded statement has the probe of the payload guard
+// as its first argument.
+func (w *Writer) statement(rows []written, ids []string, guarded bool) statement {
+	args := make([]any, 0, len(rows)*len(rows[0].columns)+1)
 	text := fmt.Appendf(make([]byte, 0, 128+8*cap(args)), "INSERT INTO %s (", w.tableSQL())
 	for i, column := range rows[0].columns {
 		if i > 0 {
@@ -249,18 +259,34 @@ func (w *Writer) statement(rows []written, ids []string) statement {
 		}
 		text = append(text, pgx.Identifier{column}.Sanitize()...)
 	}
+	guardedColumn := -1
+	null := ""
+	if guarded {
+		guardedColumn = slices.Index(rows[0].columns, w.Layout.Column(ColumnPayload))
+		null = w.nullPayloadSQL()
+		args = append(args, w.payloadArgument([]byte(payloadProbe)))
+	}
 	for i := range rows {
 		for j, value := range rows[i].values {
 			args = append(args, value)
 			switch {
 			case j > 0:
-				text = append(text, ", $"...)
+				text = append(text, ", "...)
 			case i > 0:
-				text = append(text, "), ($"...)
+				text = append(text, "), ("...)
 			default:
-				text = append(text, ") VALUES ($"...)
+				text = append(text, ") VALUES ("...)
 			}
-			text = strconv.AppendInt(text, int64(len(args)), 10)
+			if j != guardedColumn {
+				text = append(text, '$')
+				text = strconv.AppendInt(text, int64(len(args)), 10)
+				continue
+			}
+			payload := typedSQL(null, "$"+strconv.Itoa(len(args)))
+			if i == 0 {
+				payload = guardedSQL(payload, typedSQL(null, "$1"))
+			}
+			text = append(text, payload...)
 		}
 	}
 	text = append(text, ')')

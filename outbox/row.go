@@ -92,11 +92,7 @@ func (e *encoder) addFields(r *written, d *Draft) error {
 		switch column, text := e.decoder.names[at], texts[field]; {
 		case field == fieldPayload:
 			cells[at] = d.Payload
-			if e.PayloadType == "bytea" {
-				r.add(column, d.Payload)
-			} else {
-				r.add(column, string(d.Payload))
-			}
+			r.add(column, e.payloadArgument(d.Payload))
 		case text == "":
 		case column == "":
 			return fmt.Errorf("the layout has no column for its %s", eventColumns()[field])

@@ -45,6 +45,15 @@ func PlaceInDebeziumTable(ctx context.Context, tx pgx.Tx, payload []byte) error 
 	return err
 }
 
+// Binary writes events into a table whose payload column has the type bytea.
+var Binary = outbox.Writer{PayloadType: "bytea"}
+
+// PlaceBinary writes an event with a binary payload, such as a Protobuf message.
+func PlaceBinary(ctx context.Context, tx pgx.Tx, encoded []byte) error {
+	_, err := Binary.Insert(ctx, tx, outbox.Draft{Topic: "order.placed", Payload: encoded})
+	return err
+}
+
 // Ship handles an event.
 func Ship(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
 	var order Order

@@ -61,6 +61,27 @@ func TestWriters(t *testing.T) {
 	}
 }
 
+func TestBinaryPayloads(t *testing.T) {
+	db, config := servers(t)
+	ddl, err := outbox.DDL(outbox.Table{Schema: "public", Name: "outbox"}, outbox.DDLOptions{PayloadType: "bytea"})
+	check(t, err)
+	_, err = db.Exec(t.Context(), ddl)
+	check(t, err)
+	relay := relaytest.Start(t, config)
+	want := []string{"\x08\xff\x00\\\\", ""}
+	check(t, pgx.BeginFunc(t.Context(), db, func(tx pgx.Tx) error {
+		check(t, PlaceBinary(t.Context(), tx, []byte(want[0])))
+		return PlaceBinary(t.Context(), tx, nil)
+	}))
+	var got []string
+	for _, m := range relay.Published(t) {
+		got = append(got, string(m.Data))
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("published %q, want %q", got, want)
+	}
+}
+
 func TestDebeziumTable(t *testing.T) {
 	db, config := servers(t)
 	_, err := db.Exec(t.Context(), `CREATE TABLE outboxevent (
