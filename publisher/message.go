@@ -56,9 +56,13 @@ func (m *message) of(ev *outbox.Event) *nats.Msg {
 	m.set(outbox.HeaderSequence, &m.sequence, ev.Sequence)
 	relayID := ""
 	for _, h := range ev.Headers {
-		if h.Name == outbox.HeaderID { // every event of a set-up has it, or none
+		switch {
+		case h.Name == outbox.HeaderID: // every event of a set-up has it, or none
 			relayID = h.Value
-		} else {
+		case h.Name == "Status" && len(ev.Payload) == 0:
+			// nats.go would take the message for a status message of the server, and never pass it to a consumer.
+			m.add("status", h.Value)
+		default:
 			m.add(h.Name, h.Value)
 		}
 	}

@@ -114,6 +114,36 @@ func TestMessageForm(t *testing.T) {
 	})
 }
 
+// nats.go takes a message with a header Status and no payload for a status message of the server.
+func TestEmptyEventWithAHeaderStatusReachesAConsumer(t *testing.T) {
+	eachMode(t, nil, func(t *testing.T, d *driver) {
+		d.begin(0)
+		events, _ := series(1, 3)
+		for i := range events {
+			events[i].Headers = []outbox.Header{{Name: "Description", Value: "d"}, {Name: "Status", Value: "400"}}
+		}
+		events[0].Payload = nil
+		events[2].Payload = []byte{}
+		d.read(events...)
+		d.mustRun()
+
+		consumer, err := d.stream.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "c"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i, name := range []string{"status", "Status", "status"} {
+			m, err := consumer.Next(jetstream.FetchContext(t.Context()))
+			if err != nil {
+				t.Fatalf("event %d: %v", i+1, err)
+			}
+			h := m.Headers()
+			if h.Get(outbox.HeaderMsgID) != events[i].ID || h.Get(name) != "400" || h.Get("Description") != "d" {
+				t.Errorf("event %d has the headers %v, want %s", i+1, h, name)
+			}
+		}
+	})
+}
+
 // A foreign message among those in flight takes the place of one event, so that the next event fits its place unless
 // both are in one batch. Relay loses and doubles nothing, and reports the broken order.
 func TestForeignWriterIsReported(t *testing.T) {

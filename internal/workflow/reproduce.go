@@ -124,6 +124,11 @@ func differ(ev *outbox.Event, m *stream.Message) string {
 
 func userHeaders(names []string) string {
 	names = slices.DeleteFunc(names, func(name string) bool { return strings.HasPrefix(name, "Nats-") || strings.HasPrefix(name, "Relay-") })
+	for i, name := range names {
+		if name == "status" { // the publisher's spelling if the payload is empty, and the row's payload may be erased by now
+			names[i] = "Status"
+		}
+	}
 	slices.Sort(names)
 	return strings.Join(slices.Compact(names), ", ")
 }
