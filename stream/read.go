@@ -170,11 +170,12 @@ const (
 	firstPiece   = 64               // messages that are read singly after a consumer has stalled
 	scanPatience = 3 * time.Second  // for the creation of the consumer, and for each message
 	scanLifetime = 10 * time.Second // of a consumer that was not deleted
-	scanBatch    = 5000             // messages in one pull request
+	scanBatch    = 5000             // messages that are requested and not yet read
 	scanPrefix   = "relay-scan-"    // of the names of the consumers
 )
 
-var errScanStalled = fmt.Errorf("the consumer delivered nothing for %s", scanPatience)
+// errScanStalled is a failure of a consumer that a new consumer need not have.
+var errScanStalled = errors.New("the consumer has stalled")
 
 // Scan calls visit for the messages from one sequence to another, in order, until visit returns false. Without Bodies
 // they may have no payload.
@@ -227,7 +228,7 @@ func (r *Reader) singly(ctx context.Context, from, to uint64, take func(Message)
 	return nil
 }
 
-// consume reads the headers through an ordered consumer.
+// consume reads the headers through a temporary consumer.
 func (r *Reader) consume(ctx context.Context, from, to uint64, take func(Message) bool) error {
 	// Ask the leader for the last message: a consumer on a lagging replica would report its end too early.
 	last, err := r.Last(ctx)
@@ -240,7 +241,9 @@ func (r *Reader) consume(ctx context.Context, from, to uint64, take func(Message
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	patience := time.AfterFunc(scanPatience, func() { cancel(errScanStalled) })
+	patience := time.AfterFunc(scanPatience, func() {
+		cancel(fmt.Errorf("%w: it delivered nothing for %s", errScanStalled, scanPatience))
+	})
 	defer patience.Stop()
 	create, created := refusable(ctx, r.Conn)
 	consumer, err := r.createConsumer(create, from)
@@ -249,45 +252,41 @@ func (r *Reader) consume(ctx context.Context, from, to uint64, take func(Message
 	if err != nil {
 		return r.failed(cmp.Or(cause, err))
 	}
-	defer func() { r.deleteConsumer(ctx, consumer.CachedInfo().Name) }()
-	batch := scanBatch
-	if most := consumer.CachedInfo().Config.MaxRequestBatch; most > 0 { // the server's max_request_batch
-		batch = min(batch, most)
-	}
-	messages, err := consumer.Messages(jetstream.PullMaxMessages(batch))
+	defer r.deleteConsumer(ctx, consumer.Name)
+	messages, err := r.subscribe(consumer)
 	if err != nil {
 		return r.failed(err)
 	}
-	defer messages.Stop()
+	defer messages.stop()
 	for {
 		patience.Reset(scanPatience)
-		raw, err := messages.Next(jetstream.NextContext(ctx))
-		if err != nil {
-			return r.failed(cmp.Or(context.Cause(ctx), err))
-		}
-		about, err := raw.Metadata()
+		raw, about, err := messages.next(ctx)
 		if err != nil {
 			return r.failed(err)
 		}
-		m := Message{Sequence: about.Sequence.Stream, Subject: raw.Subject(), StoredAt: about.Timestamp}
-		m.PayloadBytes, _ = strconv.Atoi(header(raw.Headers(), nats.MsgSize)) // the server adds this header
-		m.read(raw.Headers())
+		m := Message{Sequence: about.Sequence.Stream, Subject: raw.Subject, StoredAt: about.Timestamp}
+		m.PayloadBytes, _ = strconv.Atoi(header(raw.Header, nats.MsgSize)) // the server adds this header
+		m.read(raw.Header)
 		if m.Sequence > to || !take(m) || m.Sequence == to {
 			return nil
 		}
 	}
 }
 
-func (r *Reader) createConsumer(ctx context.Context, from uint64) (jetstream.Consumer, error) {
+func (r *Reader) createConsumer(ctx context.Context, from uint64) (*jetstream.ConsumerInfo, error) {
 	js, err := jetstream.NewWithAPIPrefix(r.Conn, apiPrefix(r.Domain))
 	if err != nil {
 		return nil, err
 	}
-	return js.OrderedConsumer(ctx, r.Stream.Name, jetstream.OrderedConsumerConfig{
-		NamePrefix: scanPrefix + rand.Text()[:11], HeadersOnly: true, FilterSubjects: []string{r.Subjects},
-		DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: from,
-		InactiveThreshold: scanLifetime, MaxResetAttempts: 2,
+	consumer, err := js.CreateOrUpdateConsumer(ctx, r.Stream.Name, jetstream.ConsumerConfig{
+		Name: scanPrefix + rand.Text()[:11], HeadersOnly: true, FilterSubject: r.Subjects,
+		DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: max(from, 1),
+		AckPolicy: jetstream.AckNonePolicy, MemoryStorage: true, Replicas: 1, InactiveThreshold: scanLifetime,
 	})
+	if err != nil {
+		return nil, err
+	}
+	return consumer.CachedInfo(), nil
 }
 
 // deleteConsumer frees the consumer's place in the account's quota. After the end of ctx it still sends the request.

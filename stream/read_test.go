@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/internal/sandbox"
@@ -76,6 +77,62 @@ func TestScanReturnsToAConsumerAfterAStall(t *testing.T) {
 	err = r.Scan(t.Context(), 1, stored, func(m Message) bool { read++; return m.Sequence == read })
 	if err != nil || read != stored || requests.Load() >= stored {
 		t.Errorf("%d messages by %d single requests, %v", read, requests.Load(), err)
+	}
+}
+
+// A scan reads no payloads, so nats.go would take each message with a header Status for a status message of the server.
+func TestScanOfMessagesWithAHeaderStatus(t *testing.T) {
+	t.Parallel()
+	nc := dial(t, ConnConfig{URL: sandbox.JetStream(t).URL()})
+	name := sandbox.Name(t)
+	if _, _, _, err := Create(t.Context(), nc, "", Options{Name: name, SubjectTemplate: name + ".{topic}"}); err != nil {
+		t.Fatal(err)
+	}
+	values := []string{"paid", "100", "400", "404", "408", "409", "423", "503"}
+	for _, value := range values {
+		if _, err := nc.RequestMsgWithContext(t.Context(), &nats.Msg{Subject: name + ".x", Header: nats.Header{"Status": {value}}, Data: []byte("1")}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	r := &Reader{Conn: nc, Stream: State{Name: name, Retention: "limits"}, Subjects: ">"}
+	read := 0
+	err := r.consume(t.Context(), 1, uint64(len(values)), func(Message) bool { read++; return true })
+	if err != nil || read != len(values) {
+		t.Errorf("the consumer delivered %d of %d messages: %v", read, len(values), err)
+	}
+}
+
+// The consumer needs no acks, so the server does not repeat a delivery that was lost on the way.
+func TestScanNoticesALostDelivery(t *testing.T) {
+	t.Parallel()
+	proxy, err := sandbox.StartProxy(t.Context(), sandbox.JetStream(t).Addr())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer proxy.Close()
+	var delivered atomic.Int64
+	proxy.OnNATS(func(m sandbox.NATSMessage) sandbox.Action {
+		if strings.HasPrefix(m.Reply, "$JS.ACK.") && delivered.Add(1) == 5 {
+			return sandbox.Drop
+		}
+		return sandbox.Forward
+	})
+	nc := dial(t, ConnConfig{URL: "nats://" + proxy.Addr()})
+	name := sandbox.Name(t)
+	if _, _, _, err := Create(t.Context(), nc, "", Options{Name: name, SubjectTemplate: name + ".{topic}"}); err != nil {
+		t.Fatal(err)
+	}
+	const stored = 2 * firstPiece
+	for range stored {
+		if _, err := nc.RequestWithContext(t.Context(), name+".x", nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	r := &Reader{Conn: nc, Stream: State{Name: name, Retention: "limits"}, Subjects: ">"}
+	read := uint64(0)
+	err = r.Scan(t.Context(), 1, stored, func(m Message) bool { read++; return m.Sequence == read })
+	if err != nil || read != stored || delivered.Load() < 5 {
+		t.Errorf("%d messages in order after %d deliveries, %v", read, delivered.Load(), err)
 	}
 }
 
