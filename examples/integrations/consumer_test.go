@@ -18,10 +18,36 @@ import (
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 
+	"github.com/relay/relay/inbox"
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/relaytest"
 )
+
+// A newer version of the service has added a subject, and then an old replica starts.
+func TestConsumeKeepsTheFilterOfAnExistingConsumer(t *testing.T) {
+	db, config := servers(t)
+	relaytest.Start(t, config)
+	nc, err := nats.Connect(config.NATS.URL)
+	check(t, err)
+	defer nc.Close()
+	js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(time.Minute))
+	check(t, err)
+	newer := inbox.ConsumerConfig("shipping")
+	newer.FilterSubject = "outbox.order.*"
+	shipping, err := js.CreateConsumer(t.Context(), "OUTBOX", newer)
+	check(t, err)
+	check(t, pgx.BeginFunc(t.Context(), db, func(tx pgx.Tx) error { return Place(t.Context(), tx, "ann") }))
+
+	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+	defer stop()
+	check(t, Consume(ctx, js, db, func(inbox.Message, inbox.Outcome) { stop() }))
+	info, err := shipping.Info(t.Context())
+	check(t, err)
+	if n := count(t, db, "shipments"); n != 1 || info.Config.FilterSubject != newer.FilterSubject {
+		t.Errorf("%d shipments, and the filter is %q", n, info.Config.FilterSubject)
+	}
+}
 
 // A good and a malformed event go from the writer through relay to inbox.Run.
 func TestConsumer(t *testing.T) {

@@ -70,9 +70,14 @@ func Consume(ctx context.Context, js jetstream.JetStream, db inbox.DB, observe f
 	if err != nil {
 		return err
 	}
-	config := inbox.ConsumerConfig("shipping")
-	config.FilterSubject = "outbox.order.placed"
-	consumer, err := stream.CreateOrUpdateConsumer(ctx, config)
+	// An existing consumer keeps its settings. If each replica updated them, an old one would restore its filter during
+	// a rollout, and JetStream would skip the events of a new subject for good.
+	consumer, err := stream.Consumer(ctx, "shipping")
+	if errors.Is(err, jetstream.ErrConsumerNotFound) {
+		config := inbox.ConsumerConfig("shipping")
+		config.FilterSubject = "outbox.order.placed"
+		consumer, err = stream.CreateConsumer(ctx, config)
+	}
 	if err != nil {
 		return err
 	}
