@@ -13,7 +13,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// lostError means that the connection to the database broke, could not be made, or was closed because it is read-only.
+// lostError means that the connection to the database broke, could not be made, or was of no use: it is read-only, or
+// an earlier handler has changed its settings.
 type lostError struct {
 	error
 	begun  bool      // a transaction had begun, so the event may be the cause
@@ -56,14 +57,25 @@ func (r *runner) transact(ctx context.Context, statements *pgx.Batch, do func(pg
 	beginning, f := r.flights.start(ctx)
 	opening := r.opening(f)
 	opening.QueuedQueries = append(opening.QueuedQueries, statements.QueuedQueries...)
-	tx, err := begin(beginning, r.DB, opening)
+	db := r.restored(r.DB)
+	opened := false
+	tx, err := begin(beginning, db, opening)
 	if err == nil {
 		r.flights.update(func() { f.socket = socketOf(tx) })
-		err = complete(ctx, tx, opening, do)
+		err = complete(ctx, tx, opening, func(tx pgx.Tx) error {
+			opened = true
+			if do == nil {
+				return nil
+			}
+			return do(tx)
+		})
 	}
 	r.flights.end(f) // also if begin has failed, which an interruption can have caused
 	if err != nil && f.interrupted {
 		return &lostError{error: errNewPrimary}
+	}
+	if !opened && r.beginRestoring(db, err) {
+		return &lostError{error: err}
 	}
 	if lost, ok := errors.AsType[*lostError](err); ok {
 		lost.server = f.server
@@ -71,8 +83,11 @@ func (r *runner) transact(ctx context.Context, statements *pgx.Batch, do func(pg
 	return err
 }
 
+// transaction is transact for work on inbox_dead that has no opening statements of its own.
 func (r *runner) transaction(ctx context.Context, do func(pgx.Tx) error) error {
-	return r.transact(ctx, &pgx.Batch{}, do)
+	opening := &pgx.Batch{}
+	opening.Queue(`SELECT FROM inbox_dead WHERE false`) // fails in a session that a handler has changed
+	return r.transact(ctx, opening, do)
 }
 
 // transact runs the opening statements and then do, if it is not nil, in a transaction, and commits. If the commit
@@ -109,7 +124,7 @@ func complete(ctx context.Context, tx pgx.Tx, opening *pgx.Batch, do func(pgx.Tx
 // abort rolls back after err. It returns err, as a *lostError if the connection is closed. begun tells whether the
 // opening statements have succeeded.
 func abort(ctx context.Context, tx pgx.Tx, err error, begun bool) error {
-	lost := !errors.Is(err, errHandlerEnded) && connectionClosed(tx)
+	lost := sessionOf(ctx, tx).closed
 	rollBack(ctx, tx)
 	if lost {
 		return &lostError{error: err, begun: begun}
@@ -117,14 +132,33 @@ func abort(ctx context.Context, tx pgx.Tx, err error, begun bool) error {
 	return err
 }
 
-// connectionClosed reports whether a transaction has lost its connection. If a handler has ended the transaction, the
-// connection is back in the pool, and its present state concerns its next user. Only a pipelinedTx tells that it has
-// ended; for the transaction of any other DB, the present state is all that is known.
-func connectionClosed(tx pgx.Tx) bool {
-	if own, ok := tx.(*pipelinedTx); ok && own.pooled == nil {
-		return own.closedAtEnd
+// The statuses of a session, as PostgreSQL reports them after each statement.
+const (
+	sessionIdle          = 'I'
+	sessionInTransaction = 'T'
+)
+
+// sessionState is the state of a transaction's connection.
+type sessionState struct {
+	status byte // the last one that the server has reported
+	closed bool
+}
+
+func stateOf(conn *pgx.Conn) sessionState {
+	return sessionState{status: conn.PgConn().TxStatus(), closed: conn.IsClosed()}
+}
+
+// sessionOf returns the state of a transaction's connection. If a handler has called Commit or Rollback, the connection
+// is back in the pool, and belongs to its next user. A pipelinedTx remembers its last state; any other counts as idle.
+func sessionOf(ctx context.Context, tx pgx.Tx) sessionState {
+	if own, ok := tx.(*pipelinedTx); ok {
+		return own.session()
 	}
-	return tx.Conn().IsClosed()
+	err := tx.SendBatch(ctx, &pgx.Batch{}).Close() // pgx sends nothing for an empty batch
+	if errors.Is(err, pgx.ErrTxClosed) {
+		return sessionState{status: sessionIdle}
+	}
+	return stateOf(tx.Conn())
 }
 
 // rollBack also works when ctx has ended. If the server is silent, pgx closes the connection, which commits nothing
