@@ -45,6 +45,15 @@ func PlaceInDebeziumTable(ctx context.Context, tx pgx.Tx, payload []byte) error 
 	return err
 }
 
+// Binary writes events into a table whose payload column has the type bytea.
+var Binary = outbox.Writer{PayloadType: "bytea"}
+
+// PlaceBinary writes an event with a binary payload, such as a Protobuf message.
+func PlaceBinary(ctx context.Context, tx pgx.Tx, encoded []byte) error {
+	_, err := Binary.Insert(ctx, tx, outbox.Draft{Topic: "order.placed", Payload: encoded})
+	return err
+}
+
 // Ship handles an event.
 func Ship(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
 	var order Order
@@ -61,9 +70,14 @@ func Consume(ctx context.Context, js jetstream.JetStream, db inbox.DB, observe f
 	if err != nil {
 		return err
 	}
-	config := inbox.ConsumerConfig("shipping")
-	config.FilterSubject = "outbox.order.placed"
-	consumer, err := stream.CreateOrUpdateConsumer(ctx, config)
+	// An existing consumer keeps its settings. If each replica updated them, an old one would restore its filter during
+	// a rollout, and JetStream would skip the events of a new subject for good.
+	consumer, err := stream.Consumer(ctx, "shipping")
+	if errors.Is(err, jetstream.ErrConsumerNotFound) {
+		config := inbox.ConsumerConfig("shipping")
+		config.FilterSubject = "outbox.order.placed"
+		consumer, err = stream.CreateConsumer(ctx, config)
+	}
 	if err != nil {
 		return err
 	}
