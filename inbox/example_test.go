@@ -18,7 +18,8 @@ import (
 	"github.com/relay/relay/inbox"
 )
 
-// A whole consumer, which runs until SIGTERM. Start as many as you like.
+// A whole consumer, which runs until SIGTERM. Start as many as you like. DATABASE_URL should have
+// connect_timeout=3 and target_session_attrs=read-write.
 func ExampleRun() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
@@ -27,12 +28,13 @@ func ExampleRun() {
 		panic(err)
 	}
 	database.MaxConns = inbox.DefaultConcurrency + 2 // one for each transaction, and some for other work
+	database.PingTimeout = 3 * time.Second
 	pool, err := pgxpool.NewWithConfig(ctx, database)
 	if err != nil {
 		panic(err)
 	}
 	defer pool.Close()
-	nc, err := nats.Connect(os.Getenv("NATS_URL"), nats.MaxReconnects(-1))
+	nc, err := nats.Connect(os.Getenv("NATS_URL"), nats.MaxReconnects(-1), nats.PingInterval(2*time.Second))
 	if err != nil {
 		panic(err)
 	}
@@ -41,15 +43,23 @@ func ExampleRun() {
 	if err != nil {
 		panic(err)
 	}
-	config := inbox.ConsumerConfig("shipping")
-	config.FilterSubject = "outbox.order.placed"
-	consumer, err := js.CreateOrUpdateConsumer(ctx, "OUTBOX", config)
+	stream, err := js.Stream(ctx, "OUTBOX")
+	if err != nil {
+		panic(err)
+	}
+	// An existing consumer is not updated: during a rollout, an old replica would restore the old filter.
+	consumer, err := stream.Consumer(ctx, "shipping")
+	if errors.Is(err, jetstream.ErrConsumerNotFound) {
+		config := inbox.ConsumerConfig("shipping")
+		config.FilterSubject = "outbox.order.placed"
+		consumer, err = stream.CreateConsumer(ctx, config)
+	}
 	if err != nil {
 		panic(err)
 	}
 
 	err = inbox.Run(ctx, inbox.Config{
-		Consumer: consumer, DB: pool, Name: "shipping",
+		Consumer: consumer, Stream: stream, DB: pool, Name: "shipping",
 		Handle: func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
 			var order struct{ ID int64 }
 			if err := json.Unmarshal(m.Data, &order); err != nil {

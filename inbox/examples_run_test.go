@@ -6,6 +6,7 @@ import (
 	"log"
 	"os"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -83,6 +84,31 @@ func TestExamples(t *testing.T) {
 	ExampleRetry()
 	expect("shipments WHERE order_id = 3", 1)
 	expect("inbox_dead", 0)
+
+	const tables = `CREATE TABLE bookings (account text, details text); CREATE TABLE search_index (document text);
+		CREATE TABLE invoices (details text); CREATE TABLE confirmations (details text)`
+	if _, err := conn.Exec(t.Context(), tables); err != nil {
+		t.Fatal(err)
+	}
+	var services sync.WaitGroup
+	for _, example := range []func(){ExampleServe_hold, ExampleServe_batches, ExampleServe_pruning, ExampleServe_withoutHistory} {
+		services.Go(example)
+	}
+	expect("inbox_consumers WHERE durable = 'confirming'", 1)
+	if _, err := js.Publish(t.Context(), "outbox.order.placed", []byte(`{"id": 4}`), jetstream.WithMsgID("3")); err != nil {
+		t.Fatal(err)
+	}
+	for table, rows := range map[string]int{"bookings": 4, "search_index": 4, "invoices": 4, "confirmations": 1} {
+		expect(table, rows)
+	}
+	expect("inbox_horizons WHERE consumer = 'invoicing' AND pruned_before IS NOT NULL", 1)
+	if err := syscall.Kill(syscall.Getpid(), syscall.SIGINT); err != nil {
+		t.Fatal(err)
+	}
+	services.Wait()
+	if strings.Contains(logged.String(), "WARN") {
+		t.Errorf("an example of Serve warns:\n%s", &logged)
+	}
 
 	const age = `UPDATE processed_events SET processed_at = now() - make_interval(days => 8 + 2 * event_id::int) WHERE consumer = 'shipping'`
 	if _, err := conn.Exec(t.Context(), age); err != nil {

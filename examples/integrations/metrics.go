@@ -18,7 +18,7 @@ func Metrics(registry prometheus.Registerer, db *pgxpool.Pool, consumer string) 
 	attempts := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "inbox_attempts_total", Help: "Attempts to handle an event, by outcome.", ConstLabels: labels,
 	}, []string{"outcome"})
-	for _, outcome := range []inbox.Outcome{inbox.Handled, inbox.Duplicate, inbox.Failed, inbox.DeadLettered, inbox.Held} {
+	for _, outcome := range []inbox.Outcome{inbox.Handled, inbox.Duplicate, inbox.Failed, inbox.DeadLettered, inbox.Held, inbox.Discarded} {
 		attempts.WithLabelValues(string(outcome)) // increase() misses the first step of a series that does not start at 0
 	}
 	// Read from the tables, so that they survive restarts and fall when the rows go.
