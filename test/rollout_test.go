@@ -39,20 +39,13 @@ func TestRollout(t *testing.T) {
 	t.Run("0.4.0", func(t *testing.T) { rollOut(t, "da115ac", string(oldTables)) })
 	t.Run("0.5.0", func(t *testing.T) { rollOut(t, "d06f5ec", inbox.DDL()) })
 	t.Run("0.7.0", func(t *testing.T) { rollOut(t, "ab73fee", inbox.DDL()) })
+	t.Run("0.8.0", func(t *testing.T) { rollOut(t, "e42558d", inbox.DDL()) })
 }
 
 func rollOut(t *testing.T, release, oldTables string) {
 	t.Helper()
 	t.Parallel()
-	source := sourceOf(t, release)
-	if err := os.CopyFS(filepath.Join(source, "test/testdata/replica"), os.DirFS("testdata/replica")); err != nil {
-		t.Fatal(err)
-	}
-	programs := map[string]string{}
-	for version, dir := range map[string]string{"old": source, "new": ".."} {
-		programs[version] = filepath.Join(t.TempDir(), "replica")
-		execute(t, dir, "go", "build", "-ldflags=-s", "-o", programs[version], "./test/testdata/replica")
-	}
+	programs := buildBoth(t, release, "testdata/replica")
 	r := &rollout{t: t, World: harness.New(t, harness.Config{NoSlot: true, DDL: []string{
 		oldTables, `CREATE TABLE effects (n bigserial, aggregate_id text, sequence bigint, replica text); CREATE TABLE refused (event_id text)`,
 	}})}
@@ -86,6 +79,58 @@ func rollOut(t *testing.T, release, oldTables string) {
 	if want := r.rounds * rolloutAggregates; err != nil || effects != want || misplaced > 0 {
 		t.Errorf("%d effects of %d events, %d out of order: %v", effects, want, misplaced, err)
 	}
+}
+
+// buildBoth compiles a service against a release and against the working tree, as "old" and "new".
+func buildBoth(t *testing.T, release, folder string) (programs map[string]string) {
+	t.Helper()
+	source := sourceOf(t, release)
+	if err := os.CopyFS(filepath.Join(source, "test", folder), os.DirFS(folder)); err != nil {
+		t.Fatal(err)
+	}
+	programs = map[string]string{}
+	for version, dir := range map[string]string{"old": source, "new": ".."} {
+		programs[version] = filepath.Join(t.TempDir(), filepath.Base(folder))
+		execute(t, dir, "go", "build", "-ldflags=-s", "-o", programs[version], "./test/"+folder)
+	}
+	return programs
+}
+
+// A service without history is upgraded from 0.8.0 and rolled back. The earlier release leaves the recorded start as
+// it is, and works with the JetStream consumers that were created from it.
+func TestRolloutKeepsTheStart(t *testing.T) {
+	sandbox.Long(t)
+	t.Parallel()
+	programs := buildBoth(t, "e42558d", "testdata/mail")
+	r := &rollout{t: t, World: harness.New(t, harness.Config{NoSlot: true, DDL: []string{
+		inbox.DDL(), `CREATE TABLE effects (aggregate_id text, sequence bigint, replica text)`,
+	}})}
+	r.publish() // the history
+	stop := r.start(programs["old"], "old 0")
+	r.await(`SELECT count(*) = $1 FROM inbox_consumers`, rolloutPartitions)
+	r.awaitWork("old 0")
+	for i := 1; i <= 2; i++ {
+		before, upgraded, rolledBack := fmt.Sprint("old ", i-1), fmt.Sprint("new ", i), fmt.Sprint("old ", i)
+		stopNew := r.start(programs["new"], upgraded)
+		r.awaitWork(before, upgraded)
+		r.await(`SELECT count(*) >= $1 FROM effects`, (r.rounds-1)*rolloutAggregates)
+		stop()
+		stopNew()
+		r.publish() // a backlog
+		for partition := range rolloutPartitions {
+			if err := r.JS.DeleteConsumer(t.Context(), r.StreamName, fmt.Sprint("mail-", partition)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		stopNew = r.start(programs["new"], upgraded)
+		r.await(`SELECT count(*) >= $1 FROM effects`, (r.rounds-1)*rolloutAggregates)
+		stop = r.start(programs["old"], rolledBack)
+		r.awaitWork(upgraded, rolledBack)
+		stopNew()
+	}
+	r.await(`SELECT count(*) >= $1 FROM effects`, (r.rounds-1)*rolloutAggregates)
+	stop()
+	r.await(`SELECT count(*) = count(DISTINCT (aggregate_id, sequence)) AND min(sequence) = 2 FROM effects`)
 }
 
 func (r *rollout) start(program, label string) (stop func()) {
