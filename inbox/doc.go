@@ -55,6 +55,9 @@
 // the runner waits, and nothing counts. A message without a Nats-Msg-Id is dead at once: nothing tells its second
 // delivery from its first. [Handlers] has the rules for an event without a handler.
 //
+// A handler must leave its transaction open. If it rolls back, that is a failure, even if it returns nil. If it commits
+// and then fails, the event is dead at once, because its id is recorded and no further attempt would call the handler.
+//
 // An event whose handler ends the process is dead after five processes. From its third delivery on it is noted in
 // inbox_dead before it is handled. Events that were in work when a process ended are then handled alone, while all
 // others wait for at most Config.MaxPause.
