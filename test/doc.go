@@ -44,6 +44,7 @@
 //	sim        the delivery loop against models of both servers, in simulated time
 //	chaos      random faults on real servers, and routine work without faults
 //	oracle     verify, status, repair and prune against an independent record
+//	careless   an application and an operator that make mistakes, against an independent record
 //	failover   Patroni clusters under load
 //	mutant     deliberate bugs that the tests must find
 //	operands   the operands of conditions that no test needs

@@ -1,5 +1,6 @@
 # CI runs a few fixed seeds of test/oracle. This runs new ones each night: 40 cover every pair of set-up values. With --short-path,
 # relay treats every table as a large one, as it does in production. With --migrations, it must give way to ALTER TABLE.
+# test/careless gets new seeds here, too.
 name: oracle
 
 on:
@@ -46,3 +47,12 @@ jobs:
       - uses: ./.github/actions/go
       - run: go run ./test/failover --promotions 40 --short-path
       - run: go run ./test/failover --promotions 20 --short-path --migrations
+
+  careless:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+      - uses: ./.github/actions/go
+      # A failed round prints the command that repeats it.
+      - run: go test ./test/careless -v -timeout 50m -parallel 6 -duration 30m
