@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 	"testing"
 	"unicode/utf8"
@@ -142,12 +143,21 @@ func plainInsertWorks(t *testing.T, conn *pgx.Conn, inTx transact, c payloadColu
 func TestInsertStoresTheBytesOrNamesPayloadType(t *testing.T) {
 	t.Parallel()
 	columns := []payloadColumn{
-		{"jsonb", "jsonb"}, {"json", "json"}, {"text", "text"}, {"varchar", "text"}, {"bytea", "bytea"},
-		{"blob", "bytea"}, {"note", "text"}, {"document", "jsonb"},
+		{"jsonb", "jsonb"},
+		{"json", "json"},
+		{"text", "text"},
+		{"varchar", "text"},
+		{"bytea", "bytea"},
+		{"blob", "bytea"},
+		{"note", "text"},
+		{"document", "jsonb"},
 	}
 	payloads := [][]byte{
-		nil, {}, []byte(` {"name": "Müller"} `), []byte(`{"dir":"C:\\tmp"}`), []byte(`{"q":"say \"hi\""}`),
-		[]byte(`\x4142`), []byte(`\x`), []byte(`it's \101 $1`), {8, 0xff, 0, '\\', '\\'},
+		nil,
+		{},
+		[]byte(` {"name": "Müller"} `), []byte(`{"dir":"C:\\tmp"}`), []byte(`{"q":"say \"hi\""}`),
+		[]byte(`\x4142`), []byte(`\x`), []byte(`it's \101 $1`),
+		{8, 0xff, 0, '\\', '\\'},
 	}
 	for name, c := range map[string]client{
 		"pgx":                       {},
@@ -184,7 +194,7 @@ func checkInsert(t *testing.T, conn *pgx.Conn, inTx transact, c payloadColumn, p
 	w := Writer{Table: c.table(), PayloadType: payloadType}
 	// One event makes a statement of another form than several, in which the payload does not come first.
 	for _, before := range [][]Draft{nil, {{Topic: "t", Payload: []byte("1")}}} {
-		drafts := append(before, Draft{Topic: "t", Payload: payload})
+		drafts := slices.Concat(before, []Draft{{Topic: "t", Payload: payload}})
 		var given [][]byte
 		for _, d := range drafts {
 			given = append(given, append([]byte{}, d.Payload...))

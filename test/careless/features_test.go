@@ -61,18 +61,20 @@ func (p plan) addFeatures(to map[string]bool) {
 }
 
 func (tx transaction) addFeatures(to map[string]bool, column string) {
-	if column == "text" && tx.payloadType == "bytea" && tx.client.mode == "exec" {
-		to[bytesInText] = true
-	}
-	// lib/pq escapes the string, and another event might fail the transaction anyway.
-	unescaped := column == "bytea" && tx.payloadType != "bytea" && tx.client.driver != "postgres" && len(tx.events) == 1
 	for _, e := range tx.events {
 		to[string(e.mistake)] = true
-		if unescaped && bytes.Contains(e.payload, []byte(`:\\`)) {
-			to[escapeInBytea] = true
-		}
-		if fits(column, e.payload) && len(e.payload) == 0 && e.headers["Status"] != "" {
-			to[emptyWithStatus] = true
-		}
+	}
+	// Another event of the transaction, or a payload that is refused for another reason, would hide a combination.
+	e := tx.events[0]
+	if len(tx.events) > 1 || e.payload == nil || !fits(column, e.payload) {
+		return
+	}
+	switch {
+	case column == "text" && tx.payloadType == "bytea" && tx.client.mode == "exec":
+		to[bytesInText] = true
+	case column == "bytea" && tx.payloadType != "bytea" && tx.client.mode != "" && bytes.Contains(e.payload, []byte(`:\\`)):
+		to[escapeInBytea] = true
+	case tx.payloadType == column && len(e.payload) == 0 && e.headers["Status"] != "":
+		to[emptyWithStatus] = true
 	}
 }

@@ -81,11 +81,20 @@ var (
 	topics   = []string{"placed", "paid"}
 	payloads = [][]byte{
 		[]byte(`{"id": 1}`), []byte(` {"b":1,  "a":"Müller"}`), []byte(`{"dir":"C:\\tmp"}`), []byte(`{"q":"say \"hi\""}`),
-		[]byte(`"\\\\"`), []byte(`plain text`), []byte(`\x4142`), []byte(`it's \101`), {8, 0xff, 0, '\\', '\\'}, {}, {}, nil,
+		[]byte(`"\\\\"`), []byte(`plain text`), []byte(`\x4142`), []byte(`it's \101`),
+		{8, 0xff, 0, '\\', '\\'},
+		{},
+		{},
+		nil,
 	}
 	headerSets = []map[string]string{
-		nil, nil, {"tenant": "a"}, {"tenant": `ü\`, "Description": "consumer deleted"},
-		{"Status": "paid"}, {"Status": "400"}, {"Status": "409", "Description": "consumer deleted"}, {"status": "503"},
+		nil, nil,
+		{"tenant": "a"},
+		{"tenant": `ü\`, "Description": "consumer deleted"},
+		{"Status": "paid"},
+		{"Status": "400"},
+		{"Status": "409", "Description": "consumer deleted"},
+		{"status": "503"},
 	}
 )
 
