@@ -22,10 +22,9 @@ type lineKind struct {
 
 // lineRun is the lines of one kind, until a minute has had none to sum up.
 type lineRun struct {
-	logged  int // at their own level
-	omitted int // since the last summary
-	latest  slog.Record
-	handler slog.Handler // of latest
+	logged  int             // at their own level
+	omitted int             // since the last summary
+	latest  func(times int) // logs the latest omitted line as a summary
 	timer   *time.Timer
 }
 
@@ -41,7 +40,7 @@ func (r *repeats) of(log *slog.Logger, cause string) *slog.Logger {
 }
 
 // omits counts a line, and reports whether a summary will stand for it.
-func (r *repeats) omits(kind lineKind, handler slog.Handler, line slog.Record) bool {
+func (r *repeats) omits(kind lineKind, asSummary func(times int)) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	run := r.runs[kind]
@@ -57,8 +56,7 @@ func (r *repeats) omits(kind lineKind, handler slog.Handler, line slog.Record) b
 		return false
 	}
 	run.omitted++
-	run.latest = line.Clone()
-	run.handler = handler
+	run.latest = asSummary
 	return true
 }
 
@@ -88,8 +86,7 @@ func (r *repeats) flush() {
 }
 
 func (run *lineRun) sumUp() {
-	run.latest.AddAttrs(slog.Int("times", run.omitted))
-	_ = run.handler.Handle(context.Background(), run.latest) // slog.Logger ignores this error, too
+	run.latest(run.omitted)
 	run.omitted = 0
 }
 
@@ -101,7 +98,12 @@ type repeatHandler struct {
 }
 
 func (h repeatHandler) Handle(ctx context.Context, line slog.Record) error {
-	if h.repeats.omits(lineKind{line.Message, h.cause}, h.Handler, line) {
+	summary := line.Clone()
+	asSummary := func(times int) {
+		summary.AddAttrs(slog.Int("times", times))
+		_ = h.Handler.Handle(ctx, summary) // slog.Logger ignores this error, too
+	}
+	if h.repeats.omits(lineKind{line.Message, h.cause}, asSummary) {
 		line.Level = slog.LevelDebug
 	}
 	if !h.Enabled(ctx, line.Level) {

@@ -22,6 +22,8 @@ type sharedTx struct {
 	pgx.Tx
 	sql  *sql.Tx
 	conn *sql.Conn // keeps the connection out of the pool, even if the handler ends the transaction
+
+	released bool // the connection is back in the pool
 }
 
 // SQLTx returns the transaction of a handler under [SQLInbox].
@@ -68,9 +70,18 @@ func (tx *sharedTx) Commit(ctx context.Context) error { return tx.end(ctx, tx.sq
 
 func (tx *sharedTx) Rollback(ctx context.Context) error { return tx.end(ctx, tx.sql.Rollback) }
 
+// SendBatch refuses after the end, like pgx's own transactions. That tells Run to leave the connection alone.
+func (tx *sharedTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
+	if tx.released {
+		return pgx.FailedBatchResults(b, pgx.ErrTxClosed)
+	}
+	return tx.Tx.SendBatch(ctx, b)
+}
+
 func (tx *sharedTx) end(ctx context.Context, end func() error) error {
 	defer tx.conn.Close() //nolint:errcheck // it only returns the connection to the pool
 	defer tx.interruptOn(ctx)()
+	tx.released = true
 	err := end()
 	if errors.Is(err, sql.ErrTxDone) {
 		return pgx.ErrTxClosed // pgx.BeginFunc always ends with a rollback, and ignores only this error

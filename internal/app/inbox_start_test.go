@@ -80,12 +80,13 @@ func TestVerifyCountsMessagesBeforeTheStart(t *testing.T) {
 // serveNew runs a service without history until its JetStream consumer exists, and returns its stop.
 func (b *billing) serveNew(database string) (stop func()) {
 	b.t.Helper()
+	broker := b.js().Conn().ConnectedUrl()
 	ctx, cancel := context.WithCancel(b.t.Context())
 	var running sync.WaitGroup
 	b.t.Cleanup(running.Wait)
 	running.Go(func() {
 		err := inbox.Serve(ctx, inbox.Service{
-			Name: b.name, Stream: b.stream, DatabaseURL: database, NATSURL: b.js().Conn().ConnectedUrl(),
+			Name: b.name, Stream: b.stream, DatabaseURL: database, NATSURL: broker,
 			Config:            inbox.Config{Log: sandbox.Logger(b.t)},
 			ConfigureConsumer: func(c *jetstream.ConsumerConfig) { c.DeliverPolicy = jetstream.DeliverNewPolicy },
 			Handle: func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
