@@ -39,3 +39,14 @@ jobs:
           path: ~/.cache/relay-ci
           key: relay-ci-${{ matrix.part }}-${{ runner.os }}-${{ runner.arch }}-${{ hashFiles('.ci/run') }}
       - run: bash .ci/run ${{ matrix.part }}
+
+  # Users may build with the oldest Go that go.mod allows.
+  oldest-go:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+      - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
+        with:
+          go-version-file: go.mod
+      - run: go vet ./...

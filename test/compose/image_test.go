@@ -163,7 +163,7 @@ func TestGoIsPinnedOnce(t *testing.T) {
 	for _, path := range workflows {
 		name := ".github/workflows/" + filepath.Base(path)
 		workflow := readFile(t, name)
-		if strings.Contains(workflow, "setup-go") || !strings.Contains(workflow, "uses: ./.github/actions/go\n") {
+		if strings.Contains(workflow, "go-version:") || !strings.Contains(workflow, "uses: ./.github/actions/go\n") {
 			t.Errorf("%s does not get its Go from .github/actions/go", name)
 		}
 	}
