@@ -1,12 +1,15 @@
 package inbox
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
 )
 
 // A handler must not end its transaction, but a helper that it shares with other code may do so. A batch has a guard
@@ -38,97 +41,136 @@ func (e *committedError) Unwrap() error { return e.failure }
 type attempt struct {
 	consumer  string
 	event     *delivery
-	claimedAt time.Time       // the claim's processed_at
-	closed    <-chan struct{} // closed some time after the transaction's connection
+	claimedAt time.Time // the claim's processed_at
 
-	unclear   bool  // only the database can tell the result
-	failure   error // of the handler
-	committed bool  // the database's answer
-	dead      bool  // settle has written a dead letter
+	called  bool
+	failure error // of the handler
+	ended   bool  // the handler has left no open transaction
+	inDoubt bool  // the handler has called Commit, which got no answer
+
+	committed bool // the database has the attempt's claim; set by settle
 }
 
 // call calls the handler. It returns nil if the transaction is to be committed.
-func (a *attempt) call(ctx context.Context, tx pgx.Tx, handle func() error) error {
-	a.closed = tx.Conn().PgConn().CleanupDone()
-	a.failure = handle()
-	session := sessionOf(ctx, tx)
-	open := session.status != sessionIdle
-	// If the connection broke in an open transaction, nothing was committed, or a commit is in doubt. Both are retried.
-	if open && (a.failure == nil || session.closed) {
-		return a.failure
-	}
-	a.unclear = true
-	if a.failure == nil {
+func (a *attempt) call(ctx context.Context, tx pgx.Tx, handle func(pgx.Tx) error) error {
+	a.called = true
+	a.failure = handle(a.watch(tx))
+	a.ended = sessionOf(ctx, tx).status == sessionIdle
+	if a.ended && a.failure == nil {
 		return errHandlerEnded
 	}
 	return a.failure
 }
 
-// settle finds out what has become of an unclear attempt, and writes its dead letter if it needs one. tx is a later
-// transaction than the attempt's.
-func (a *attempt) settle(ctx context.Context, tx pgx.Tx) error {
-	err := tx.QueryRow(ctx, claimIsOwn, a.consumer, a.event.ID, a.claimedAt).Scan(&a.committed)
-	if err != nil {
-		return err
+// watch returns the transaction for the handler. One of the program's own type is passed on as it is, because the
+// handler may assert that type.
+func (a *attempt) watch(tx pgx.Tx) pgx.Tx {
+	switch tx.(type) {
+	case *pipelinedTx, *pgxpool.Tx:
+		return watchedTx{tx, a}
 	}
-	a.dead = a.committed && a.failure != nil && !a.failedInCommit()
-	if !a.dead {
-		return nil
+	return tx
+}
+
+// watchedTx notes a handler's commit that is in doubt. The handler's error cannot tell: it may be that of any server.
+type watchedTx struct {
+	pgx.Tx
+	attempt *attempt
+}
+
+func (tx watchedTx) Commit(ctx context.Context) error {
+	err := tx.Tx.Commit(ctx)
+	unsent := errors.Is(err, pgx.ErrTxClosed) || pgconn.SafeToRetry(err)
+	if err != nil && !unsent && !refusal(err) {
+		tx.attempt.inDoubt = true
 	}
-	reason := reasonText(&committedError{a.failure})
-	_, err = tx.Exec(ctx, deadInsert, deadRow(a.consumer, a.event, a.event.ID, reason, a.event.attempts+1)...)
 	return err
 }
 
-// failedInCommit reports whether the handler's error is that of its own commit, whose answer was lost with the
-// connection. It is for a DB other than a pool of pgx: sessionOf cannot see a connection that such a DB has taken back.
-func (a *attempt) failedInCommit() bool {
-	const closing = time.Second // pgx closes a broken connection in the background
-	return databaseDown(a.failure) && !wait(a.closed, closing)
+// unclear reports whether only the database can tell the result of an attempt whose transaction has returned err. A
+// commit that is in doubt is retried: if it has succeeded, the next attempt rightly finds a duplicate.
+func (a *attempt) unclear(err error) bool {
+	if !a.called || err == nil || a.inDoubt {
+		return false
+	}
+	// Otherwise err is that of the inbox's commit. A refusal can follow a handler's COMMIT AND CHAIN.
+	return a.failure != nil || a.ended || refusal(err)
 }
 
-// result returns the result of an attempt that is settled. err is the error of its transaction.
-func (a *attempt) result(err error) error {
-	switch {
-	case a.dead:
-		return &committedError{a.failure}
-	case a.failure != nil:
+// settle finds out what has become of an unclear attempt, and writes its dead letter if it needs one. tx is a later
+// transaction, and err is the error of the attempt's own.
+func (a *attempt) settle(ctx context.Context, tx pgx.Tx, err error) error {
+	if err := tx.QueryRow(ctx, claimIsOwn, a.consumer, a.event.ID, a.claimedAt).Scan(&a.committed); err != nil {
 		return err
-	case a.committed:
+	}
+	dead, isDead := a.deadLetter(err)
+	if !isDead {
 		return nil
 	}
-	return errRolledBack
+	_, err = tx.Exec(ctx, deadInsert, deadRow(a.consumer, a.event, a.event.ID, reasonText(dead), a.event.attempts+1)...)
+	return err
+}
+
+// deadLetter returns the reason of a settled attempt's dead letter, if it needs one.
+func (a *attempt) deadLetter(err error) (reason *committedError, needed bool) {
+	return &committedError{cmp.Or(a.failure, err)}, a.committed && !a.endedWithoutError()
+}
+
+func (a *attempt) endedWithoutError() bool { return a.ended && a.failure == nil }
+
+// result returns the result of a settled attempt, and notes a dead letter in its event.
+func (a *attempt) result(err error) error {
+	dead, isDead := a.deadLetter(err)
+	switch {
+	case isDead:
+		a.event.buried = true
+		return dead
+	case a.committed:
+		return nil
+	case a.endedWithoutError():
+		return errRolledBack
+	}
+	return err
 }
 
 // conclude returns the result of an attempt whose transaction has returned err. If the attempt is unclear, it asks
 // until the database answers, and at least once even during a stop: no other process could find out.
 func (r *runner) conclude(ctx context.Context, a *attempt, err error) error {
-	if !a.unclear {
+	if !a.unclear(err) {
 		return err
 	}
+	// Most failures show no sign of a commit, and must not delay a stop during an outage.
+	patience := (<-chan struct{})(r.ending)
+	if a.ended {
+		patience = ctx.Done()
+	}
 	pauses := newPauses(serverFirstPause, databaseMaxPause)
-	for outage := false; ; outage = true {
-		unanswered := r.settle(ctx, a)
-		if unanswered == nil && outage && !a.committed { // the outage may be why the handler failed
-			return &lostError{error: err}
-		}
+	for {
+		began := time.Now()
+		unanswered := r.settle(ctx, a, err)
 		if unanswered == nil {
 			return a.result(err)
 		}
-		pause := pauses.NextBackOff()
-		r.failureLog(a.event, unanswered).Warn("the database does not tell whether a handler has committed, asking again",
-			"reason", unanswered, "handler_error", a.failure, "pause", pause)
-		if !wait(r.ending, pause) {
-			return &lostError{error: err}
+		lost, isLost := errors.AsType[*lostError](unanswered)
+		if isLost && r.awaitDatabase(ctx, lost, began) {
+			// The outage may be why the handler has failed, so the attempt does not count.
+			err = &lostError{error: cmp.Or(a.failure, err)}
+		} else {
+			r.failureLog(a.event, unanswered).Warn("the database does not tell whether a handler has committed, asking again", "reason", unanswered)
 		}
+		if wait(patience, pauses.NextBackOff()) {
+			continue
+		}
+		if a.ended {
+			r.eventLog(a.event).Error("a handler has ended its transaction, and the database does not tell how: "+
+				"if it has committed, the event counts as handled", "handler_error", a.failure, "reason", unanswered)
+		}
+		return &lostError{error: err}
 	}
 }
 
-func (r *runner) settle(ctx context.Context, a *attempt) error {
+func (r *runner) settle(ctx context.Context, a *attempt, err error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), questionTimeout)
 	defer cancel()
-	db := r.restored(r.spare)
-	err := transact(ctx, db, &pgx.Batch{}, func(tx pgx.Tx) error { return a.settle(ctx, tx) })
-	r.beginRestoring(db, err)
-	return err
+	return r.transaction(ctx, func(tx pgx.Tx) error { return a.settle(ctx, tx, err) })
 }

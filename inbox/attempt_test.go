@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -185,24 +186,64 @@ func TestHandlersCommitInDoubt(t *testing.T) {
 	sandbox.Long(t)
 	onBothPools(t, func(t *testing.T, m *market, db DB) {
 		m.publish("e0", "a0", 0)
+		var calls atomic.Int64
 		m.serve(Service{Config: Config{DB: db}, Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {
 			if err := effect(ctx, tx, msg); err != nil {
 				return err
 			}
-			// The server commits, but pgx reads no answer, and so believes that the transaction is open.
-			socket := tx.Conn().PgConn().Conn()
-			if _, err := io.WriteString(socket, "Q\x00\x00\x00\x0bcommit\x00"); err != nil {
+			var xid string
+			if err := tx.QueryRow(ctx, `SELECT pg_current_xact_id()::text`).Scan(&xid); err != nil {
 				return err
 			}
-			if _, err := socket.Read(make([]byte, 1)); err != nil {
+			if calls.Add(1) > 1 { // pgx has cancelled the first commit in time
+				return nil
+			}
+			if err := tx.Conn().PgConn().Conn().SetReadDeadline(time.Unix(1, 0)); err != nil { // pgx reads no answer
 				return err
 			}
-			_ = socket.Close()
-			return tx.Commit(ctx)
+			inDoubt := tx.Commit(context.WithoutCancel(ctx))
+			for open := true; open && ctx.Err() == nil; {
+				_ = m.pool.QueryRow(ctx, `SELECT pg_xact_status($1::text::xid8) = 'in progress'`, xid).Scan(&open)
+			}
+			return inDoubt
 		}})
 		m.expect(1, 1)
 		if dead, err := Dead(t.Context(), m.pool, m.name, 1); err != nil || len(dead) > 0 {
 			t.Errorf("dead letters %+v, error %v", dead, err)
+		}
+	})
+}
+
+// A helper has committed the claim. What fails afterwards looks like a commit in doubt, or like an ordinary refusal.
+func TestFailuresAfterAHelpersCommit(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	const terminate = `SELECT pg_terminate_backend(pg_backend_pid())`
+	afterwards := map[string]string{
+		"the connection breaks":                    terminate,
+		"it breaks in another transaction":         `BEGIN; ` + terminate,
+		"another transaction fails, and is hidden": `BEGIN; SELECT 1 / 0`,
+	}
+	onBothPools(t, func(t *testing.T, m *market, db DB) {
+		for id := range afterwards {
+			m.publish(id, "", 0)
+		}
+		m.serve(Service{Config: Config{DB: db}, Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {
+			if err := endings()["commit by helper"](ctx, tx); err != nil {
+				return err
+			}
+			_, err := tx.Exec(ctx, afterwards[msg.ID])
+			if strings.HasSuffix(msg.ID, "hidden") {
+				return nil
+			}
+			return err
+		}})
+		m.settled()
+		for id := range afterwards {
+			dead, err := FindDead(t.Context(), m.pool, m.name, id)
+			if err != nil || !strings.Contains(dead.Reason, "a retry may repeat") {
+				t.Errorf("%s: the reason is %q, the error %v", id, dead.Reason, err)
+			}
 		}
 	})
 }

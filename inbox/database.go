@@ -103,7 +103,7 @@ func (s *service) checkDatabase(ctx context.Context) error {
 			return fmt.Errorf("%w: %w", ErrTables, err)
 		}
 		pause := pauses.NextBackOff()
-		s.Log.Warn("the database is unreachable, trying again", "reason", err, "pause", pause)
+		s.repeats.of(s.Log, "").Warn("the database is unreachable, trying again", "reason", err, "pause", pause)
 		if !wait(ctx.Done(), pause) {
 			return nil
 		}

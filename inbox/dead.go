@@ -174,18 +174,21 @@ func findDead(ctx context.Context, tx pgx.Tx, consumer, eventID, lock string) (e
 // Retry handles a dead event once more. The same transaction deletes it from inbox_dead and marks it as processed; if
 // handle fails, the event stays dead. The error wraps ErrNotDead if there is no such event, or if it has had its
 // effect.
+//
+// handle must not commit. If it does and then fails, Retry writes the dead letter again; should that fail too, the
+// error says so, and the event counts as handled.
 func Retry(
 	ctx context.Context, db DB, consumer, eventID string, handle func(context.Context, pgx.Tx, Message) error,
 ) error {
 	d := &delivery{Message: Message{ID: eventID}}
 	a := &attempt{consumer: consumer, event: d}
 	err := pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
-		return retryIn(ctx, tx, a, func() error {
+		return retryIn(ctx, tx, a, func(tx pgx.Tx) error {
 			d.handled = true
 			return handle(ctx, tx, d.clone())
 		})
 	})
-	if a.unclear {
+	if a.unclear(err) {
 		err = settleRetry(ctx, db, a, err)
 	}
 	if err == nil && !d.handled { // only after the commit, which has deleted the event's stale note
@@ -202,16 +205,16 @@ func Retry(
 func settleRetry(ctx context.Context, db DB, a *attempt, err error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), questionTimeout)
 	defer cancel()
-	unanswered := pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error { return a.settle(ctx, tx) })
+	unanswered := pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error { return a.settle(ctx, tx, err) })
 	if unanswered != nil {
-		return fmt.Errorf("%w; ask whether the handler has committed: %w", err, unanswered)
+		return fmt.Errorf("%w; if the handler has committed, the event is no longer dead, because the database did not answer: %w", err, unanswered)
 	}
 	return a.result(err)
 }
 
 // retryIn is Retry inside a transaction. The attempt's event has only an id, and gets the rest from inbox_dead before
 // handle is called.
-func retryIn(ctx context.Context, tx pgx.Tx, a *attempt, handle func() error) error {
+func retryIn(ctx context.Context, tx pgx.Tx, a *attempt, handle func(pgx.Tx) error) error {
 	dead, open, err := takeDead(ctx, tx, a.consumer, a.event.ID)
 	if err != nil || !open {
 		return err

@@ -14,7 +14,7 @@ import (
 var errNoID = errors.New("the message has no Nats-Msg-Id: nothing tells its second delivery from its first")
 
 // process gives the events of a batch their effects, unless they had them before. After an error none has had its
-// effect, except after a *committedError.
+// effect, unless it is buried.
 func (r *runner) process(ctx context.Context, batch []*delivery) error {
 	for _, d := range batch {
 		d.handled = false
@@ -83,7 +83,7 @@ func (r *runner) handleSingle(ctx context.Context, tx pgx.Tx, a *attempt, last m
 	if err := r.checkNumber(a.event, last); err != nil {
 		return err
 	}
-	return a.call(ctx, tx, func() error { return r.call(ctx, tx, a.event) })
+	return a.call(ctx, tx, func(tx pgx.Tx) error { return r.call(ctx, tx, a.event) })
 }
 
 // handleGuarded does the same for the events of a larger batch, and then allows the commit.

@@ -77,7 +77,7 @@ func (r *runner) jumpIsExpiry(ctx context.Context, d *delivery) (expired, known 
 			return false, true
 		case err == nil:
 			return !beginsAtEdge(info.Created, d.stored, info.TimeStamp), true
-		case gone(err), endsDeliveries(err), !wait(ctx.Done(), pauses.NextBackOff()):
+		case endsDeliveries(err), !wait(ctx.Done(), pauses.NextBackOff()):
 			return false, false
 		}
 	}

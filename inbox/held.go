@@ -50,7 +50,7 @@ func (s *service) serveHeld(ctx context.Context) {
 		began := time.Now()
 		loaded, err := r.loadDue(ctx)
 		if err != nil && ctx.Err() == nil {
-			r.Log.Warn("inbox_held could not be read, trying again", "reason", err, "pause", serverMaxPause)
+			r.repeatedLog().Warn("inbox_held could not be read, trying again", "reason", err, "pause", serverMaxPause)
 			wait(ctx.Done(), serverMaxPause)
 		}
 		if loaded == 0 { // many queues that are not due must not keep the database busy

@@ -37,12 +37,12 @@ type lookout struct {
 func (r *runner) newLookout(ctx context.Context, from source) (*lookout, position) {
 	l := &lookout{runner: r, seen: observation{caughtUp: from.history.CaughtUp}}
 	l.identify(from.info)
-	first, ok := l.lookWithin(ctx, questionTimeout)
+	first, err := l.lookWithin(ctx, questionTimeout)
 	pauses := newPauses(serverFirstPause, serverMaxPause)
-	for ok && l.undecided != nil && wait(ctx.Done(), pauses.NextBackOff()) {
-		first, ok = l.lookWithin(ctx, questionTimeout)
+	for l.undecided != nil && !endsDeliveries(err) && wait(ctx.Done(), pauses.NextBackOff()) {
+		first, err = l.lookWithin(ctx, questionTimeout)
 	}
-	if !ok || l.undecided != nil {
+	if err != nil || l.undecided != nil {
 		return l, position{} // the replica stops, or the pull requests tell of a broker that is unreachable
 	}
 	delivered := l.seen.last.Delivered
@@ -103,27 +103,27 @@ func (l *lookout) within(interval time.Duration) time.Duration {
 func (l *lookout) lookAndSave(ctx context.Context, timeout, saveAfter time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	l.look(ctx)
+	_, _ = l.look(ctx) // the pull requests tell of a broker that is unreachable
 	if time.Since(l.savedAt) >= saveAfter {
 		l.save(ctx)
 	}
 }
 
-func (l *lookout) lookWithin(ctx context.Context, timeout time.Duration) (first uint64, ok bool) {
+func (l *lookout) lookWithin(ctx context.Context, timeout time.Duration) (first uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	return l.look(ctx)
 }
 
 // look reports what has expired, and returns the stream's first sequence, 0 if that is not known.
-func (l *lookout) look(ctx context.Context) (first uint64, ok bool) {
+func (l *lookout) look(ctx context.Context) (first uint64, err error) {
 	var stream jetstream.StreamState
 	if l.seen.last == nil || l.filtered.Load() {
 		stream = l.streamState(ctx) // before the position, which may only be later than it
 	}
 	info, err := l.Consumer.Info(ctx)
 	if err != nil {
-		return 0, false
+		return 0, err
 	}
 	l.identify(info)
 	l.unhandled.observe(info)
@@ -134,7 +134,7 @@ func (l *lookout) look(ctx context.Context) (first uint64, ok bool) {
 	if l.undecided == nil { // otherwise a later position in the history would hide a loss
 		l.remember(ctx, stream, info)
 	}
-	return stream.FirstSeq, true
+	return stream.FirstSeq, nil
 }
 
 // remember adds a look to the observation. A change of the consumer's filter begins a new observation, which is due to

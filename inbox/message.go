@@ -65,6 +65,7 @@ type delivery struct {
 	pauses     int           // between its attempts so far
 	handled    bool          // the last attempt called the handler; otherwise the event is a duplicate
 	discarded  bool          // instead, the last attempt found that it precedes the service's start
+	buried     bool          // its handler has committed and then failed, so it is in inbox_dead; see attempt.go
 	asked      bool          // its note in inbox_dead was looked for; see countEnds
 	ends       int           // how many processes ended while they handled the event
 

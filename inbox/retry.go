@@ -186,8 +186,8 @@ func (r *runner) retryOne(ctx context.Context, asked request) bool {
 	case err == nil && d.handled:
 		r.Observe(d.Message, Handled)
 		r.Log.Info("a dead event was handled after all", "event_id", id)
-	case err == nil, errors.Is(err, ErrNotDead): // somebody else has handled it
-	case !errors.As(err, new(*committedError)) && r.retryWasInterrupted(ctx, d, err, began):
+	case err == nil, errors.Is(err, ErrNotDead) && !d.handled: // somebody else has handled it
+	case !d.buried && r.retryWasInterrupted(ctx, d, err, began):
 		r.restoreRequest(ctx, id)
 		return false
 	default:
@@ -202,7 +202,7 @@ func (r *runner) retryOne(ctx context.Context, asked request) bool {
 func (r *runner) handleDead(ctx context.Context, d *delivery) error {
 	a := &attempt{consumer: r.Name, event: d}
 	err := r.transaction(ctx, func(tx pgx.Tx) error {
-		return retryIn(ctx, tx, a, func() error { return r.call(ctx, tx, d) })
+		return retryIn(ctx, tx, a, func(tx pgx.Tx) error { return r.call(ctx, tx, d) })
 	})
 	return r.conclude(ctx, a, err)
 }

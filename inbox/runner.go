@@ -216,7 +216,7 @@ func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext, a
 // endsDeliveries reports whether waiting for the next message is of no use after this error.
 func endsDeliveries(err error) bool {
 	return errors.Is(err, jetstream.ErrMsgIteratorClosed) || errors.Is(err, nats.ErrConnectionClosed) ||
-		errors.Is(err, jetstream.ErrConsumerDeleted) || errors.Is(err, jetstream.ErrConsumerNotFound)
+		errors.Is(err, jetstream.ErrConsumerDeleted) || gone(err)
 }
 
 // acceptPin reports whether a delivery belongs to this session's tenure. The first delivery begins the tenure, and so

@@ -203,6 +203,8 @@ func (s Service) streamName() string { return cmp.Or(s.Stream, "OUTBOX") }
 
 // untilUp calls try until it returns anything but the error of a server that is down.
 func untilUp(ctx context.Context, log *slog.Logger, server string, down func(error) bool, try func() error) error {
+	var lines repeats
+	defer lines.flush()
 	pauses := newPauses(serverFirstPause, databaseMaxPause)
 	for {
 		err := try()
@@ -210,7 +212,7 @@ func untilUp(ctx context.Context, log *slog.Logger, server string, down func(err
 			return err
 		}
 		pause := pauses.NextBackOff()
-		log.Warn("a server is unreachable, trying again", "server", server, "reason", err, "pause", pause)
+		lines.of(log, "").Warn("a server is unreachable, trying again", "server", server, "reason", err, "pause", pause)
 		if !wait(ctx.Done(), pause) {
 			return err
 		}

@@ -68,7 +68,7 @@ func (s *service) beginRestoring(db DB, err error) bool {
 	}
 	if !s.restores.Swap(true) {
 		s.Log.Warn("a session cannot reach the inbox's tables, so each transaction now restores search_path and role: "+
-			"if a handler sets either, use SET LOCAL", "reason", err)
+			"if a handler sets either, use SET LOCAL, and have a pooler reconnect its sessions", "reason", err)
 	}
 	return true
 }

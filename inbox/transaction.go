@@ -158,6 +158,9 @@ func sessionOf(ctx context.Context, tx pgx.Tx) sessionState {
 	if errors.Is(err, pgx.ErrTxClosed) {
 		return sessionState{status: sessionIdle}
 	}
+	if tx.Conn() == nil { // an adapter that serves only Retry
+		return sessionState{status: sessionInTransaction}
+	}
 	return stateOf(tx.Conn())
 }
 

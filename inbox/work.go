@@ -84,7 +84,7 @@ func (r *runner) work(ctx context.Context, batch []*delivery, left map[string]bo
 			}
 		}
 		r.work(ctx, batch, left)
-	case errors.As(err, new(*committedError)):
+	case batch[0].buried:
 		batch[0].attempts++
 		r.Observe(batch[0].Message, DeadLettered)
 		batch[0].terminate(err)
