@@ -40,10 +40,11 @@ func (r *round) observe() observation {
 	return observation{effects: tables["effects"], dead: tables["dead"], held: tables["held"]}
 }
 
-// behindDeadLetter reports whether another event of the same aggregate is dead.
+// behindDeadLetter reports whether an event of the same aggregate is dead. That can be the event itself: a second
+// delivery of a dead event is held together with the events that follow it.
 func (o observation) behindDeadLetter(e *event, all []*event) bool {
 	return slices.ContainsFunc(all, func(other *event) bool {
-		return other != e && other.aggregate == e.aggregate && len(o.dead[other.id]) > 0
+		return other.aggregate == e.aggregate && len(o.dead[other.id]) > 0
 	})
 }
 

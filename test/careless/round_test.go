@@ -3,8 +3,10 @@ package careless
 import (
 	"fmt"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -117,7 +119,7 @@ func (r *round) catchUp() {
 	if err == nil {
 		return
 	}
-	r.t.Errorf("the service is stalled: %v\n%s", err, r.describeConsumers())
+	r.t.Errorf("the service is stalled: %v\n%s", err, r.describeBacklog())
 	r.stopService()
 	_, faults := judge(r.service, r.record.events, r.observe(), r.verify())
 	r.report(faults)
@@ -141,7 +143,7 @@ func (r *round) idle() bool {
 	return true
 }
 
-func (r *round) describeConsumers() string {
+func (r *round) describeBacklog() string {
 	var lines []string
 	for _, name := range r.durables() {
 		state := "deleted"
@@ -152,6 +154,8 @@ func (r *round) describeConsumers() string {
 		}
 		lines = append(lines, name+": "+state)
 	}
+	seen := r.observe()
+	lines = append(lines, fmt.Sprintf("held: %v, dead: %v", slices.Sorted(maps.Keys(seen.held)), slices.Sorted(maps.Keys(seen.dead))))
 	return strings.Join(lines, "\n")
 }
 
