@@ -2,6 +2,7 @@ package inbox_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"time"
@@ -46,9 +47,12 @@ func ExampleOnce() {
 	if err != nil {
 		panic(err)
 	}
-	consumer, err := js.CreateOrUpdateConsumer(ctx, "OUTBOX", jetstream.ConsumerConfig{
-		Durable: "mail", AckPolicy: jetstream.AckExplicitPolicy, MaxAckPending: 1, // one at a time: in order
-	})
+	consumer, err := js.Consumer(ctx, "OUTBOX", "mail")
+	if errors.Is(err, jetstream.ErrConsumerNotFound) { // an existing one keeps its settings
+		consumer, err = js.CreateConsumer(ctx, "OUTBOX", jetstream.ConsumerConfig{
+			Durable: "mail", AckPolicy: jetstream.AckExplicitPolicy, MaxAckPending: 1, // one at a time: in order
+		})
+	}
 	if err != nil {
 		panic(err)
 	}

@@ -3,6 +3,7 @@ package inbox_test
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"os"
 	"time"
@@ -51,9 +52,12 @@ func ExampleOnceSQL() {
 	if err != nil {
 		panic(err)
 	}
-	consumer, err := js.CreateOrUpdateConsumer(ctx, "OUTBOX", jetstream.ConsumerConfig{
-		Durable: "billing", AckPolicy: jetstream.AckExplicitPolicy, MaxAckPending: 1, // one at a time: in order
-	})
+	consumer, err := js.Consumer(ctx, "OUTBOX", "billing")
+	if errors.Is(err, jetstream.ErrConsumerNotFound) { // an existing one keeps its settings
+		consumer, err = js.CreateConsumer(ctx, "OUTBOX", jetstream.ConsumerConfig{
+			Durable: "billing", AckPolicy: jetstream.AckExplicitPolicy, MaxAckPending: 1, // one at a time: in order
+		})
+	}
 	if err != nil {
 		panic(err)
 	}
