@@ -26,7 +26,8 @@ import (
 // claimIsOwn tells this attempt's claim from that of another replica by the start of its transaction.
 const claimIsOwn = `SELECT EXISTS (SELECT FROM processed_events WHERE consumer = $1 AND event_id = $2 AND processed_at = $3)`
 
-var errRolledBack = errors.New("the handler has rolled its transaction back and returned nil, so the event has had no effect")
+var errRolledBack = errors.New("the handler has rolled its transaction back and returned nil: " +
+	"whatever it writes after the rollback is committed, and each attempt repeats it")
 
 // committedError is the failure of a handler that had committed the event's claim. The event is in inbox_dead.
 type committedError struct{ failure error }
@@ -46,6 +47,7 @@ type attempt struct {
 	called  bool
 	failure error // of the handler
 	ended   bool  // the handler has left no open transaction
+	broken  bool  // its connection is closed, so the server may still be working on a commit
 	inDoubt bool  // the handler has called Commit, which got no answer
 
 	committed bool // the database has the attempt's claim; set by settle
@@ -55,7 +57,9 @@ type attempt struct {
 func (a *attempt) call(ctx context.Context, tx pgx.Tx, handle func(pgx.Tx) error) error {
 	a.called = true
 	a.failure = handle(a.watch(tx))
-	a.ended = sessionOf(ctx, tx).status == sessionIdle
+	session := sessionOf(ctx, tx)
+	a.ended = session.status == sessionIdle
+	a.broken = session.closed
 	if a.ended && a.failure == nil {
 		return errHandlerEnded
 	}
@@ -100,6 +104,11 @@ func (a *attempt) unclear(err error) bool {
 // settle finds out what has become of an unclear attempt, and writes its dead letter if it needs one. tx is a later
 // transaction, and err is the error of the attempt's own.
 func (a *attempt) settle(ctx context.Context, tx pgx.Tx, err error) error {
+	if a.broken {
+		if err := a.awaitEnd(ctx, tx); err != nil {
+			return err
+		}
+	}
 	if err := tx.QueryRow(ctx, claimIsOwn, a.consumer, a.event.ID, a.claimedAt).Scan(&a.committed); err != nil {
 		return err
 	}
@@ -108,6 +117,16 @@ func (a *attempt) settle(ctx context.Context, tx pgx.Tx, err error) error {
 		return nil
 	}
 	_, err = tx.Exec(ctx, deadInsert, deadRow(a.consumer, a.event, a.event.ID, reasonText(dead), a.event.attempts+1)...)
+	return err
+}
+
+// awaitEnd waits until the attempt's transaction has ended on the server, by using the claim as a lock.
+func (a *attempt) awaitEnd(ctx context.Context, tx pgx.Tx) error {
+	tag, err := tx.Exec(ctx, claim, a.consumer, a.event.ID)
+	if err != nil || tag.RowsAffected() == 0 {
+		return err
+	}
+	_, err = tx.Exec(ctx, claimsDelete, a.consumer, []string{a.event.ID})
 	return err
 }
 
@@ -169,8 +188,9 @@ func (r *runner) conclude(ctx context.Context, a *attempt, err error) error {
 	}
 }
 
+// settle has no deadline while ctx lasts, because a busy pool is no outage.
 func (r *runner) settle(ctx context.Context, a *attempt, err error) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), questionTimeout)
-	defer cancel()
-	return r.transaction(ctx, func(tx pgx.Tx) error { return a.settle(ctx, tx, err) })
+	question, release := outlasting(ctx, questionTimeout)
+	defer release()
+	return r.transaction(question, func(tx pgx.Tx) error { return a.settle(question, tx, err) })
 }

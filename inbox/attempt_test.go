@@ -248,6 +248,39 @@ func TestFailuresAfterAHelpersCommit(t *testing.T) {
 	})
 }
 
+// A helper's commit is still running on the server when the handler's connection breaks.
+func TestHelpersCommitOutlastsItsConnection(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	m := openMarket(t)
+	// The commit ignores pgx's cancel request, and goes on until another transaction waits for it.
+	m.exec(`CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+			WHILE NOT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND transactionid = pg_current_xact_id()::xid) LOOP
+				BEGIN PERFORM pg_sleep(0.5); EXCEPTION WHEN query_canceled THEN NULL; END;
+			END LOOP;
+			RETURN NULL;
+		END $$;
+		CREATE CONSTRAINT TRIGGER slow AFTER INSERT ON effects INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION slow()`)
+	m.publish("e0", "", 0)
+	m.serve(Service{Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {
+		if err := effect(ctx, tx, msg); err != nil {
+			return err
+		}
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		go func() {
+			defer cancel()
+			const sleeping = `SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep')`
+			for committing := false; !committing && ctx.Err() == nil; {
+				_ = m.pool.QueryRow(ctx, sleeping).Scan(&committing)
+			}
+		}()
+		return endings()["commit"](ctx, tx)
+	}})
+	m.settled()
+	m.until(`SELECT (SELECT count(*) FROM inbox_dead WHERE reason LIKE '%a retry may repeat%') = 1`)
+}
+
 // A handler that decodes in place changes neither the next attempt's message nor the dead letter.
 func TestEachAttemptGetsTheCommittedMessage(t *testing.T) {
 	t.Parallel()

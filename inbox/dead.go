@@ -220,7 +220,7 @@ func retryIn(ctx context.Context, tx pgx.Tx, a *attempt, handle func(pgx.Tx) err
 		return err
 	}
 	a.event.Message = dead.Message
-	a.event.attempts = dead.Attempts
+	a.event.attempts = max(0, dead.Attempts-1) // a new dead letter counts this attempt, and so has its request
 	if err := tx.QueryRow(ctx, claimRenew, a.consumer, dead.ID).Scan(&a.claimedAt); err != nil {
 		return err
 	}

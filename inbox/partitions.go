@@ -18,6 +18,9 @@ import (
 //
 // base is usually [ConsumerConfig]. Each consumer gets its filter, and base's name with its number: shipping-0,
 // shipping-1.
+//
+// Because it updates, an old replica that starts during a rollout restores its own filter, and JetStream then skips the
+// events that only the new filter matches. If a service's subjects can change, use [Serve], which never narrows one.
 func CreatePartitions(
 	ctx context.Context, stream jetstream.Stream, base jetstream.ConsumerConfig, subject string,
 ) ([]jetstream.Consumer, error) {

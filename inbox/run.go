@@ -168,9 +168,14 @@ func stopWith(ctx context.Context, fail func(error), log *slog.Logger, err error
 
 // handling returns the context of handlers, which ends StopTimeout after ctx.
 func (s *service) handling(ctx context.Context) (handling context.Context, release func()) {
-	handling, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	unhook := context.AfterFunc(ctx, func() { time.AfterFunc(s.StopTimeout, cancel) })
-	return handling, func() {
+	return outlasting(ctx, s.StopTimeout)
+}
+
+// outlasting returns a context that ends some time after ctx.
+func outlasting(ctx context.Context, by time.Duration) (later context.Context, release func()) {
+	later, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	unhook := context.AfterFunc(ctx, func() { time.AfterFunc(by, cancel) })
+	return later, func() {
 		unhook()
 		cancel()
 	}
