@@ -130,7 +130,12 @@ func (r *round) catchUp() {
 func (r *round) idle() bool {
 	for _, name := range r.durables() {
 		consumer := r.consumer(name)
-		if consumer == nil || consumer.CachedInfo().NumPending > 0 || consumer.CachedInfo().NumAckPending > 0 {
+		if consumer == nil {
+			return false
+		}
+		// A consumer can report no backlog while it is being created, so the service must also be asking for messages.
+		info := consumer.CachedInfo()
+		if info.NumWaiting == 0 || info.NumPending > 0 || info.NumAckPending > 0 {
 			return false
 		}
 	}
