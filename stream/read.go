@@ -190,9 +190,13 @@ func (r *Reader) Scan(ctx context.Context, from, to uint64, visit func(Message) 
 		return r.singly(ctx, from, to, take)
 	}
 	for piece := uint64(firstPiece); ; piece *= 4 {
+		began := from
 		err := r.consume(ctx, from, to, take)
 		if err == nil || enough || ctx.Err() != nil {
 			return err
+		}
+		if from-began > piece { // this consumer has worked for a while, so its stall is no continuation of the last one
+			piece = firstPiece
 		}
 		// Some users may not create a consumer. A stall, as after the death of a node, passes: single requests are far
 		// too slow for the whole rest of a large stream.
@@ -263,6 +267,9 @@ func (r *Reader) consume(ctx context.Context, from, to uint64, take func(Message
 		raw, about, err := messages.next(ctx)
 		if err != nil {
 			return r.failed(err)
+		}
+		if about.Sequence.Stream < from { // a consumer on a lagging replica can begin earlier than it was asked to
+			continue
 		}
 		m := Message{Sequence: about.Sequence.Stream, Subject: raw.Subject, StoredAt: about.Timestamp}
 		m.PayloadBytes, _ = strconv.Atoi(header(raw.Header, nats.MsgSize)) // the server adds this header

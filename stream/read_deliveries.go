@@ -3,6 +3,7 @@ package stream
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -83,5 +84,7 @@ func (d *deliveries) request() error {
 	}
 	more := d.batch - outstanding
 	d.requested += more
-	return d.conn.PublishRequest(d.subject, d.inbox.Subject, fmt.Appendf(nil, `{"batch":%d}`, more))
+	// A request that waits for ever can keep the consumer from expiring after this process has died.
+	const expires = 30 * time.Second
+	return d.conn.PublishRequest(d.subject, d.inbox.Subject, fmt.Appendf(nil, `{"batch":%d,"expires":%d}`, more, expires))
 }
