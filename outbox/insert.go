@@ -189,7 +189,7 @@ func (s *statement) read(rows interface {
 
 // statementEvents is the most events of one statement. Each number of events has a text of its own, which drivers keep
 // prepared on the server: for up to 100 events they need 5 MB of a connection's memory, for up to 1 000 they would need
-// 400 MB.
+// 400 MB. The payload guard adds a second text for each number.
 const statementEvents = 100
 
 func (w *Writer) insert(ctx context.Context, drafts []Draft, exec func([]statement) error) ([]string, error) {
@@ -236,7 +236,7 @@ func (w *Writer) explain(drafts []Draft, err error) error {
 		}
 	}
 	if isRefusedValue(err) { // a column of another type can refuse a payload before the guard runs
-		return fmt.Errorf("insert into %s with Writer.PayloadType %q: %w", w.tableSQL(), w.PayloadType, err)
+		return fmt.Errorf("insert into %s: %w (if that concerns the payload, check Writer.PayloadType, which is %q)", w.tableSQL(), err, w.PayloadType)
 	}
 	return fmt.Errorf("insert into %s: %w", w.tableSQL(), err)
 }
