@@ -21,7 +21,7 @@ var (
 
 func TestMain(m *testing.M) { os.Exit(harness.Run(m)) }
 
-// quickSeeds together draw every feature; see TestQuickSeedsDrawEverything.
+// quickSeeds together draw everything that allFeatures lists.
 var quickSeeds = []uint64{3, 47, 74, 224, 375, 738, 3201, 7195}
 
 // moreSeeds is how many seeds a thorough run adds, from firstOfMore on.

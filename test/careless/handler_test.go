@@ -58,6 +58,9 @@ func (m mistake) precedesEffect() bool {
 	return m == commitFirst || m == commitStatement || m == commitInHelper
 }
 
+// commits reports whether the handler commits the event's id, and then fails.
+func (m mistake) commits() bool { return m.precedesEffect() || m == commitLast }
+
 var errDrawn = errors.New("a drawn failure")
 
 func (r *round) handle(ctx context.Context, tx pgx.Tx, m inbox.Message) error {

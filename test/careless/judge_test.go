@@ -76,6 +76,10 @@ func (t *trial) checkExcuse(e *event, f fate) {
 		t.blame("%v has no effect, and nothing accounts for it", e)
 	case f == dead && !slices.Contains(deadly, e.mistake):
 		t.blame("%v has a dead letter that it does not deserve", e)
+	case f == dead && e.mistake.commits() != e.committedAndFailed.Load():
+		t.blame("%v has a dead letter, although its handler has never reached its mistake", e)
+	case f == dead && e.mistake.commits() != strings.Contains(t.seen.dead[e.id][0].reason, "a retry may repeat"):
+		t.blame("the dead letter of %v misleads about a retry: %s", e, t.seen.dead[e.id][0].reason)
 	case f != dead && e.committedAndFailed.Load():
 		t.blame("%v has no dead letter, although its handler has committed and then failed", e)
 	case f == held && (!t.service.hold || !t.seen.behindDeadLetter(e, t.events)):

@@ -14,6 +14,7 @@ import (
 type content struct {
 	headers map[string][]string
 	payload []byte
+	reason  string // of a dead letter
 }
 
 // observation has the rows of the service's database, by event id.
@@ -21,15 +22,15 @@ type observation struct{ effects, dead, held map[string][]content }
 
 // observe reads the tables in one snapshot, because events move between them.
 func (r *round) observe() observation {
-	const query = `SELECT 'effects', event_id, headers, payload FROM effects
-		UNION ALL SELECT 'dead', event_id, headers, payload FROM inbox_dead d WHERE NOT (` + inboxrow.IsNote + `)
-		UNION ALL SELECT 'held', event_id, headers, payload FROM inbox_held`
+	const query = `SELECT 'effects', event_id, headers, payload, '' FROM effects
+		UNION ALL SELECT 'dead', event_id, headers, payload, reason FROM inbox_dead d WHERE NOT (` + inboxrow.IsNote + `)
+		UNION ALL SELECT 'held', event_id, headers, payload, '' FROM inbox_held`
 	tables := map[string]map[string][]content{"effects": {}, "dead": {}, "held": {}}
-	var table, id string
+	var table, id, reason string
 	var headers, payload []byte
 	rows, _ := r.world.Conn.Query(r.t.Context(), query)
-	_, err := pgx.ForEachRow(rows, []any{&table, &id, &headers, &payload}, func() error {
-		c := content{payload: bytes.Clone(payload)}
+	_, err := pgx.ForEachRow(rows, []any{&table, &id, &headers, &payload, &reason}, func() error {
+		c := content{payload: bytes.Clone(payload), reason: reason}
 		if err := json.Unmarshal(headers, &c.headers); err != nil {
 			return err
 		}
@@ -40,10 +41,15 @@ func (r *round) observe() observation {
 	return observation{effects: tables["effects"], dead: tables["dead"], held: tables["held"]}
 }
 
-// behindDeadLetter reports whether an event of the same aggregate is dead. That can be the event itself: a second
-// delivery of a dead event is held together with the events that follow it.
+// behindDeadLetter reports whether an earlier event of the same aggregate is dead. That can be the event itself: a second
+// delivery of a dead event is held together with the events that follow it. An event that the operator has skipped can
+// come after later ones.
 func (o observation) behindDeadLetter(e *event, all []*event) bool {
-	return slices.ContainsFunc(all, func(other *event) bool {
+	before := all[:slices.Index(all, e)+1]
+	if slices.ContainsFunc(before, func(other *event) bool { return other.aggregate == e.aggregate && other.mayBeSkipped }) {
+		before = all
+	}
+	return slices.ContainsFunc(before, func(other *event) bool {
 		return other.aggregate == e.aggregate && len(o.dead[other.id]) > 0
 	})
 }

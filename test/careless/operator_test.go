@@ -1,6 +1,7 @@
 package careless
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"time"
@@ -105,11 +106,25 @@ func (r *round) editForAWhile(writes []transaction, change, undo func(*jetstream
 
 // limitDeliveries sets MaxDeliver for a while. JetStream may then give up any event that it has not seen acked.
 func (r *round) limitDeliveries(writes []transaction, limit int) {
+	durables := r.durables()
+	ackFloors := make([]uint64, len(durables))
+	for i, name := range durables {
+		if consumer := r.consumer(name); consumer != nil {
+			ackFloors[i] = consumer.CachedInfo().AckFloor.Stream
+		}
+	}
 	r.editForAWhile(writes,
 		func(c *jetstream.ConsumerConfig) { c.MaxDeliver = limit },
 		func(c *jetstream.ConsumerConfig) { c.MaxDeliver = -1 })
+	var sequence uint64
 	for _, e := range r.record.events {
-		e.mayBeSkipped = true
+		if !e.committed {
+			continue
+		}
+		sequence++
+		if sequence > ackFloors[outbox.PartitionOf(cmp.Or(e.aggregate, e.id), len(durables))] {
+			e.mayBeSkipped = true
+		}
 	}
 }
 
