@@ -166,7 +166,8 @@ func begin(ctx context.Context, cc *pgx.ConnConfig, cfg Config, o CreateOptions)
 		o.Timeout = DefaultCreateTimeout
 	}
 	cc = cc.Copy()
-	pgtext.SetOnConnect(&cc.Config, pgtext.Unlimited) // one session waits for old transactions, and another holds the snapshot
+	// One session waits for old transactions, and another holds the snapshot.
+	pgtext.SetOnConnect(&cc.Config, pgtext.Baseline+pgtext.Unlimited)
 	c = &creation{cc: cc, cfg: cfg, opts: o, started: time.Now()}
 	bounded, cancel := context.WithTimeout(ctx, o.Timeout)
 	if c.conn, err = pgx.ConnectConfig(bounded, cc); err != nil {

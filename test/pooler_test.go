@@ -34,12 +34,8 @@ func TestEveryCommandBehindPgBouncer(t *testing.T) {
 				tr.Exec(`CREATE FUNCTION trap.` + f + ` RETURNS text ` + trap)
 			}
 			direct := tr.Database + "&user=" + role + "&password=of-the-application"
-			tr.database = sandbox.Pooled(t, direct, "pool_mode = "+mode, fmt.Sprint("default_pool_size = ", poolSize),
+			tr.usePgBouncer(direct, "pool_mode = "+mode, fmt.Sprint("default_pool_size = ", poolSize),
 				"server_round_robin = 1", "server_reset_query =")
-			config, err := pgconn.ParseConfig(tr.database)
-			tr.must(err)
-			_, err = slot.IdentifySystem(t.Context(), config) // PgBouncer forwards replication from version 1.23 on
-			tr.pgBouncer, tr.noReplication = true, err != nil
 
 			fresh := connectTo(t, direct)
 			pristine := sessionState(t, fresh)
@@ -55,6 +51,17 @@ func TestEveryCommandBehindPgBouncer(t *testing.T) {
 			tr.take()
 		})
 	}
+}
+
+// usePgBouncer lets the tour reach a URL through a PgBouncer with some settings.
+func (tr *tour) usePgBouncer(direct string, settings ...string) {
+	tr.t.Helper()
+	tr.database = sandbox.Pooled(tr.t, direct, settings...)
+	config, err := pgconn.ParseConfig(tr.database)
+	tr.must(err)
+	_, err = slot.IdentifySystem(tr.t.Context(), config) // PgBouncer forwards replication from version 1.23 on
+	tr.pgBouncer = true
+	tr.noReplication = err != nil
 }
 
 // pooledSessions returns the state of every session of the pool, by occupying all of them at once.

@@ -55,7 +55,7 @@ func ParseDatabase(text string) (*pgx.ConnConfig, error) {
 	if config.RuntimeParams["application_name"] == "" {
 		config.RuntimeParams["application_name"] = "relay"
 	}
-	pgtext.SetOnConnect(&config.Config, inUTF8+catalogOnly)
+	pgtext.SetOnConnect(&config.Config, inUTF8+pgtext.Baseline+catalogOnly)
 	// The other modes prepare a statement in one transaction and run it in the next, which a pooler may give another
 	// session.
 	if mode := config.DefaultQueryExecMode; mode == pgx.QueryExecModeCacheStatement || mode == pgx.QueryExecModeDescribeExec {
@@ -79,7 +79,7 @@ const inUTF8 = "SET client_encoding = 'UTF8';"
 // KeepSearchPath lets a connection of ParseDatabase find tables as its role does.
 func KeepSearchPath(config *pgx.ConnConfig) {
 	config.AfterConnect = nil
-	pgtext.SetOnConnect(&config.Config, inUTF8)
+	pgtext.SetOnConnect(&config.Config, inUTF8+pgtext.Baseline)
 }
 
 // Explain adds what relay was doing when PostgreSQL failed, unless the error is explained already.

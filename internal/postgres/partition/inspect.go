@@ -32,8 +32,8 @@ WHERE n.nspname = $1::name AND c.relname = $2::name AND r.rolname = coalesce(nul
 // cast for %[1]s. Given a relation, pg_get_expr would wait for a lock on it.
 const partitionsSQL = `
 SELECT c.relname::text,
-	greatest(substring(bound FROM 'FROM \(''([^'']+)''\)')%[1]s, now() - interval '100 years') AS since,
-	least(substring(bound FROM 'TO \(''([^'']+)''\)')%[1]s, now() + interval '100 years'),
+	greatest(substring(bound FROM 'FROM [(]''([^'']+)''[)]')%[1]s, now() - interval '100 years') AS since,
+	least(substring(bound FROM 'TO [(]''([^'']+)''[)]')%[1]s, now() + interval '100 years'),
 	obj_description(c.oid, 'pg_class') IS NOT DISTINCT FROM $3::text, c.relowner <> parent.relowner,
 	pg_has_role($2::oid, c.relowner, 'USAGE'), pg_has_role(parent.relowner, c.relowner, 'USAGE')
 FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid JOIN pg_class parent ON parent.oid = i.inhparent,

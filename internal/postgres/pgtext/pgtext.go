@@ -25,7 +25,21 @@ func Startup(params map[string]string) {
 	}
 }
 
-// Unlimited is the script for [Apply] that removes the time limits of a session.
+// Baseline is the script for [Apply] with which each of relay's connections begins. It restores the defaults that
+// relay's statements rely on, whatever the role or the database has set:
+//   - relay limits its waits itself. A new slot waits for the locks of all write transactions, a comparison waits
+//     behind a migration, and a walsender stays in a transaction for as long as NATS is away.
+//   - The predicate locks of a serializable reader could make the application's inserts fail.
+//   - The driver reads times, intervals and bytea only in their default formats, and relay compares the names of types.
+//
+// The idle timeouts stay, because they end the sessions of a frozen process. So does TimeZone, which gives a timestamp
+// without a time zone its meaning.
+const Baseline = "SET lock_timeout = 0; SET statement_timeout = 0; SET transaction_timeout = 0; " +
+	"SET default_transaction_isolation = 'read committed'; " +
+	"SET DateStyle = ISO; SET IntervalStyle = postgres; SET bytea_output = hex; SET quote_all_identifiers = off;"
+
+// Unlimited is the script for [Apply] that removes the time limits of a session. It leaves lock_timeout, of which
+// retention has its own.
 const Unlimited = "SET idle_in_transaction_session_timeout = 0; SET idle_session_timeout = 0; SET statement_timeout = 0; " +
 	"SET transaction_timeout = 0;"
 

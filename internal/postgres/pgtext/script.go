@@ -12,7 +12,7 @@ import (
 // setting is a parameter of the server with its value, which needs no escaping. An empty value stands for the default.
 type setting struct{ name, value string }
 
-var statement = regexp.MustCompile(`^(?:SET (\w+) = '?([\w/]+)'?|RESET (\w+))$`)
+var statement = regexp.MustCompile(`^(?:SET (\w+) = '?([\w/ ]+)'?|RESET (\w+))$`)
 
 // parseScript returns the settings of a script for [Apply], without those that the server's version lacks.
 func parseScript(script string, version int) (list []setting, err error) {
