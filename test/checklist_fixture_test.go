@@ -36,6 +36,7 @@ type checklist struct {
 // production is a set-up that has followed the checklist: two relays, four writers and a consumer are running.
 // Commands have relay's own credentials, and the pages' SQL is the administrator's. The superuser of exec and pool only
 // stands in for a managed service, causes faults, and observes.
+// relay's role also has the timeouts and other settings of a careful administrator.
 // Only the URLs differ from the page's: they name loopback, where doctor asks for no TLS.
 type production struct {
 	*guide

@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/setups"
 )
 
 // createAdministrator creates the role that a managed service gives its customer.
@@ -58,6 +59,7 @@ func (p *production) createRoles() *guide {
 	p.asAdmin(step.sqlBlock()...)
 	p.must(p.pg.SetPassword(p.t.Context(), "relay", "secret")) // the same password, but cheaper to check
 	step.letRelayReplicate(p.pg)
+	p.execAt(p.pg.URL("postgres"), setups.CarefulSettingsSQL())
 	return step
 }
 

@@ -23,6 +23,7 @@ type Step struct {
 // TableSteps creates Role, the outbox, and the application's own table.
 func (s Setup) TableSteps(database, password string) []Step {
 	role := fmt.Sprintf("CREATE ROLE %s LOGIN REPLICATION PASSWORD '%s';", Role, password)
+	role += CarefulSettingsSQL()
 	if !s.Has(LeastPrivilege) {
 		role += "GRANT pg_monitor TO " + Role + "; GRANT CREATE ON SCHEMA public TO " + Role + ";"
 	}
