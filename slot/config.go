@@ -111,12 +111,26 @@ func (c Config) renamed(database string) Config {
 // ownStream returns the flags for a stream and a subject prefix that are named after the slot. It returns none if the
 // subjects have a prefix of the user's choice.
 func (c Config) ownStream() string {
-	rest, isDefault := strings.CutPrefix(cmp.Or(c.Layout.Subject.String(), outbox.DefaultTemplate), "outbox.")
+	rest, isDefault := c.subjectAfterPrefix()
 	if !isDefault {
 		return ""
 	}
+	return c.streamNamedAfterSlot(rest)
+}
+
+// subjectAfterPrefix returns the subject's template without the default prefix, or all of it if it has another.
+func (c Config) subjectAfterPrefix() (rest string, isDefault bool) {
+	return strings.CutPrefix(cmp.Or(c.Layout.Subject.String(), outbox.DefaultTemplate), "outbox.")
+}
+
+// streamNamedAfterSlot returns the flags for a stream and a subject prefix. The subjects continue with rest.
+func (c Config) streamNamedAfterSlot(rest string) string {
 	name := strings.TrimSuffix(c.Slot, "_relay")
-	return human.Arguments(human.Flag{Name: "stream", Value: strings.ToUpper(name)}, human.Flag{Name: "subject", Value: name + "." + rest})
+	return streamFlags(strings.ToUpper(name), name+"."+rest)
+}
+
+func streamFlags(stream, subject string) string {
+	return human.Arguments(human.Flag{Name: "stream", Value: stream}, human.Flag{Name: "subject", Value: subject})
 }
 
 // TableNames returns the names of the tables as a person gave them.

@@ -86,6 +86,7 @@ SELECT jsonb_build_object(
 		FROM s LEFT JOIN LATERAL (SELECT total_txns, spill_bytes, stream_bytes,
 				greatest(stats_reset, pg_stat_get_bgwriter_stat_reset_time()) AS since
 			FROM pg_stat_get_replication_slot(s.slot_name::text) WHERE s.datoid IS NOT NULL) r ON true),
+	'foreign_slots', (SELECT jsonb_object_agg(r.slot_name, r.database) FROM pg_replication_slots r WHERE r.database <> current_database()),
 	'replacing', EXISTS (SELECT FROM pg_get_replication_slots() r WHERE r.slot_name = $6::name AND r.temporary),
 	'refilling', (SELECT r.confirmed_flush_lsn IS NOT NULL FROM pg_get_replication_slots() r WHERE r.slot_name = $6::name AND r.temporary),
 	'publication', (SELECT to_jsonb(p) || jsonb_build_object(
@@ -184,10 +185,12 @@ func inspectOnce(ctx context.Context, conn *pgx.Conn, cfg Config) (s State, err 
 		temporaryName(cfg.Slot)).Scan(&doc)
 	all := struct {
 		*State
-		Catalog *catalog `json:"catalog"`
+		Catalog      *catalog          `json:"catalog"`
+		ForeignSlots map[string]string `json:"foreign_slots"`
 	}{State: &s}
 	if err == nil {
 		err = json.Unmarshal(doc, &all)
+		s.foreignSlots = all.ForeignSlots
 	}
 	if err == nil && s.Publication != nil {
 		s.Publication.details = all.Catalog

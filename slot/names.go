@@ -31,9 +31,15 @@ func (s State) JudgeNames(ctx context.Context, conn *pgx.Conn, cfg Config) error
 			found.Add(finding.Fail, "publication", finding.PublicationMissing, "give the right name: --publication "+quote.Shell(publication),
 				"publication %q does not exist, and slot %q is used with publication %q", cfg.Publication, cfg.Slot, publication)
 		case s.Slot == nil && publication == cfg.Publication && !own:
-			for _, name := range slices.Sorted(maps.Keys(m.Slots)) {
+			usable, foreign := s.recordedSlots(m)
+			for _, name := range usable {
 				found.Add(finding.Fail, AboutSlot, finding.SlotMissing, "give the right name: --slot "+quote.Shell(name),
 					"slot %q does not exist, and publication %q is used with slot %q", cfg.Slot, publication, name)
+			}
+			if len(usable) == 0 && len(foreign) > 0 {
+				found.Add(finding.Fail, AboutSlot, finding.SlotMissing, s.copyAdvice(cfg, foreign[0]),
+					"slot %q does not exist, and publication %q has the record of slot %q, which belongs to database %q",
+					cfg.Slot, publication, foreign[0], s.foreignSlots[foreign[0]])
 			}
 		}
 		return nil
@@ -45,17 +51,65 @@ func (s State) JudgeNames(ctx context.Context, conn *pgx.Conn, cfg Config) error
 }
 
 // NameAdvice returns the fix for a forgotten or misspelt --slot: the tables are set up, but with another slot, and
-// nothing records one of this name. Otherwise it is empty.
+// nothing records one of this name that this database can use. If all recorded slots belong to other databases, this
+// database is a copy, and the fix gives it a slot of its own. Otherwise the result is empty.
 func (s State) NameAdvice(cfg Config) string {
-	if _, own := s.Begin(cfg); own || s.ownSlot() || s.ServedSince(cfg).IsZero() {
+	if s.ownSlot() || s.ServedSince(cfg).IsZero() {
 		return ""
 	}
-	names := slices.Sorted(maps.Keys(s.Publication.record().Slots))
-	if len(names) == 0 {
+	usable, foreign := s.recordedSlots(s.Publication.record())
+	switch {
+	case slices.Contains(usable, cfg.Slot):
 		return ""
+	case len(usable) > 0:
+		for i, name := range usable {
+			usable[i] = quote.Shell(name)
+		}
+		return "give the right name: --slot " + strings.Join(usable, " or --slot ")
+	case len(foreign) > 0:
+		return s.copyAdvice(cfg, foreign[0])
 	}
-	for i, name := range names {
-		names[i] = quote.Shell(name)
+	return ""
+}
+
+// recordedSlots returns the sorted names of a record's slots: those that this database can use, and those that belong
+// to another database. A copy of a database has the original's record, and a cluster has each name only once.
+func (s State) recordedSlots(m Mark) (usable, foreign []string) {
+	for _, name := range slices.Sorted(maps.Keys(m.Slots)) {
+		if _, taken := s.foreignSlots[name]; taken {
+			foreign = append(foreign, name)
+		} else {
+			usable = append(usable, name)
+		}
 	}
-	return "give the right name: --slot " + strings.Join(names, " or --slot ")
+	return usable, foreign
+}
+
+// copyAdvice returns the steps that start a copy of a database beside the original, whose slot has the given name. The
+// copy must not publish into the original's stream, which a repair would do.
+func (s State) copyAdvice(cfg Config, originalSlot string) string {
+	if _, taken := s.foreignSlots[cfg.Slot]; taken || s.Slot != nil {
+		cfg = cfg.renamed(s.Database)
+	}
+	stream := s.streamOfCopy(cfg, originalSlot)
+	original := s.foreignSlots[originalSlot]
+	return strings.Join([]string{
+		fmt.Sprintf("if this database is a copy of %q, give it a slot and a stream of its own, which begin with its next event:", original),
+		cfg.Command("relay slot create"),
+		cfg.Command("relay setup") + " --change-setup" + stream,
+		cfg.Command("relay accept") + stream + " --only true",
+		fmt.Sprintf("if it replaces %q, first drop slot %q in that database", original, originalSlot),
+	}, "\n")
+}
+
+// streamOfCopy returns the flags for the stream and the subjects of a copy. They are named after its slot, unless the
+// user has evidently chosen both already.
+func (s State) streamOfCopy(cfg Config, originalSlot string) string {
+	ofOriginal := s.Publication.record().Slots[originalSlot].Stream.Name
+	otherStream := ofOriginal != "" && s.Stream.Name != "" && s.Stream.Name != ofOriginal
+	rest, defaultPrefix := cfg.subjectAfterPrefix()
+	if otherStream && !defaultPrefix {
+		return streamFlags(s.Stream.Name, rest)
+	}
+	return cfg.streamNamedAfterSlot(rest)
 }

@@ -63,6 +63,8 @@ type State struct {
 	Others   []outbox.Source `json:"other_tables"` // the tables that Publication.OtherTables counts
 	Snapshot *Snapshot       `json:"snapshot"`
 
+	foreignSlots map[string]string // the database of each logical slot that is not of this one, by the slot's name
+
 	joining   bool // the tables that wait to be served count as served
 	accounted bool // earlier rows of all children are stored, or count as rows from before the slot
 }

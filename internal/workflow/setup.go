@@ -127,7 +127,7 @@ func (p Pipeline) setUpSlot(ctx context.Context, s Stream, done *Steps) error {
 		case err != nil:
 			return err
 		case !safe:
-			return p.missingSlotError(ctx, catalog, refusal)
+			return p.missingSlotError(ctx, seen.State, refusal)
 		}
 		isNew = !p.Stored.Found() // the traces are those of another database, or of a clean-up
 	}
