@@ -49,6 +49,8 @@ const OrderedIDDefault = `coalesce((lpad(to_hex((date_part('epoch', clock_timest
 func PayloadTypes() []string { return []string{"jsonb", "json", "text", "bytea"} }
 
 // DDL returns the statements that create an outbox table, its index and its constraint, with a comment on each column.
+// Some migration tools split a script at each semicolon, so one stands only at the end of a statement, and in the body
+// of a [CheckFunction].
 func DDL(t Table, o DDLOptions) (string, error) {
 	payload := cmp.Or(o.PayloadType, DefaultPayloadType)
 	if !slices.Contains(PayloadTypes(), payload) {
@@ -78,7 +80,7 @@ func DDL(t Table, o DDLOptions) (string, error) {
 	ddl := "CREATE TABLE " + t.statementName() + " (\n"
 	for _, c := range []struct{ name, constraint, comment string }{
 		{ColumnID, id, "the event's id, never used twice"},
-		{ColumnTopic, "NOT NULL", "what happened, 'order.created'; part of the subject"},
+		{ColumnTopic, "NOT NULL", "what happened, 'order.created', and part of the subject"},
 		{ColumnPayload, "NOT NULL", "the message's body, sent as it is stored"},
 		{ColumnAggregateID, "", "scope of ordering, for example the order's id"},
 		{ColumnSequence, "", "number inside the aggregate, if the application numbers its events"},

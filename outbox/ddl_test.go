@@ -29,6 +29,36 @@ func TestDDL(t *testing.T) {
 	}
 }
 
+// Some migration tools split a script at each semicolon, also inside a comment or a string.
+func TestDDLCanBeSplitAtEachSemicolon(t *testing.T) {
+	t.Parallel()
+	conn := ddlConn(t)
+	for _, payload := range PayloadTypes() {
+		for _, o := range []DDLOptions{{}, {OrderedIDs: true}, {PartitionByDay: true, Check: CheckOptions{MessageBytes: 1 << 20}}} {
+			o.PayloadType = payload
+			exec(t, conn, strings.SplitAfter(mustDDL(t, o), ";")...)
+			exec(t, conn, `DROP TABLE outbox`)
+		}
+	}
+}
+
+// A function's body needs semicolons. For tools that split at the end of a line, none of them stands there.
+func TestDDLWithFunctionCanBeSplitAtLineEnds(t *testing.T) {
+	t.Parallel()
+	o := DDLOptions{CheckFunction: true}
+	ddl := mustDDL(t, o)
+	exec(t, ddlConn(t), strings.SplitAfter(ddl, ";\n")...)
+
+	parts := strings.Split(ddl, "$relay$")
+	if len(parts) != 3 {
+		t.Fatalf("no body in %s", ddl)
+	}
+	const statements = 5 // table, index, function, grant and constraint
+	if outside := strings.Count(parts[0]+parts[2], ";"); outside != statements {
+		t.Errorf("%d semicolons stand outside the body of the function:\n%s", outside, ddl)
+	}
+}
+
 func TestCreateTable(t *testing.T) {
 	t.Parallel()
 	conn := ddlConn(t)
