@@ -59,3 +59,75 @@ func TestEachPrivilegeIsFoundAndRevoked(t *testing.T) {
 		t.Errorf("with a policy for DELETE: %+v", e)
 	}
 }
+
+// PostgreSQL gives a role the grants and the policies of every role whose privileges it inherits. The printed line must
+// shut the stranger out, and leave the application its access.
+func TestMembershipIsFollowed(t *testing.T) {
+	t.Parallel()
+	pg, err := sandbox.StartPostgres(t.Context(), sandbox.PostgresConfig{Major: sandbox.PG(t).Major()}) // roles are the cluster's
+	sandbox.Require(t, err)
+	defer pg.Close()
+	conn, err := pgx.Connect(t.Context(), pg.URL("postgres"))
+	sandbox.Require(t, err)
+	defer conn.Close(t.Context())
+
+	const (
+		common = `BEGIN; CREATE ROLE authenticated; CREATE ROLE anonymous; CREATE ROLE "Members"; CREATE ROLE team;
+			CREATE ROLE owner; CREATE ROLE app LOGIN BYPASSRLS; CREATE TABLE events AS SELECT 1 AS id;
+			ALTER TABLE events OWNER TO owner; GRANT SELECT ON events TO app;`
+		member  = `GRANT "Members" TO team; GRANT team TO authenticated;`
+		secured = `GRANT SELECT ON events TO authenticated; ALTER TABLE events ENABLE ROW LEVEL SECURITY;`
+		policy  = `CREATE POLICY members ON events TO "Members" USING (true);`
+	)
+	for _, c := range []struct {
+		name, stranger, setUp string
+		reaches               bool
+	}{
+		{"the name at Neon", "anonymous", `GRANT ALL ON events TO anonymous`, true},
+		{"a grant to a group", "authenticated", member + `GRANT SELECT ON events TO "Members"`, true},
+		{"a column's grant to a group", "authenticated", member + `GRANT SELECT (id) ON events TO "Members"`, true},
+		{"a policy for a group", "authenticated", member + secured + policy, true},
+		{"a policy for another group", "authenticated", secured + policy, false},
+		{"no inheritance", "authenticated", `ALTER ROLE authenticated NOINHERIT;` + member + secured + policy, false},
+		{"BYPASSRLS", "authenticated", secured + `ALTER ROLE authenticated BYPASSRLS`, true},
+		{"a member of the application", "authenticated", `GRANT app TO authenticated`, true},
+		{"a member of the owner", "authenticated", secured + `GRANT owner TO team; GRANT team TO authenticated`, true},
+		{"forced policies", "authenticated", secured + `GRANT owner TO authenticated; ALTER TABLE events FORCE ROW LEVEL SECURITY`, false},
+		{"a predefined role", "authenticated", `GRANT pg_read_all_data TO authenticated`, true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			exec := func(sql string) {
+				t.Helper()
+				_, err := conn.Exec(t.Context(), sql)
+				sandbox.Require(t, err)
+			}
+			reads := func(role string) bool {
+				exec("SAVEPOINT trial; SET LOCAL ROLE " + role)
+				defer exec("ROLLBACK TO trial")
+				read, err := conn.Exec(t.Context(), "SELECT id FROM events")
+				return err == nil && read.RowsAffected() == 1
+			}
+			examine := func(want bool) Exposure {
+				t.Helper()
+				e, err := OfNames(t.Context(), conn, "events")
+				sandbox.Require(t, err)
+				if can := reads(c.stranger); can != want || e.Found() != want {
+					t.Fatalf("%s can read: %t, want %t; found %+v", c.stranger, can, want, e)
+				}
+				return e
+			}
+			defer exec("ROLLBACK")
+			exec(common + c.setUp)
+			e := examine(c.reaches)
+			if !c.reaches {
+				return
+			}
+			revoke := e.Revoke("its users")
+			exec(revoke)
+			examine(false)
+			if !reads("app") || !reads("owner") {
+				t.Errorf("the application or the owner cannot read after %s", revoke)
+			}
+		})
+	}
+}
