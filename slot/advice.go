@@ -20,6 +20,10 @@ func classify(err error) (permanent bool, fix string) {
 		op := operationOf(refusal, connecting)
 		permanent = op == applyingParameter || IsRefused(err) ||
 			slices.Contains([]string{"3D000", codeInsufficientPrivilege, "08P01", "55000", "53400"}, refusal.Code)
+		// A setting such as output_plugin_libraries refuses with the same code as a missing attribute, but with a hint.
+		if op == replicating && refusal.Code == codeInsufficientPrivilege && refusal.Hint != "" {
+			return permanent, "PostgreSQL's hint: " + strings.Join(strings.Fields(refusal.Hint), " ")
+		}
 		return permanent, adviceFor(op, refusal.Code)
 	}
 	switch {

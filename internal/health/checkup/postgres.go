@@ -33,6 +33,8 @@ type Postgres struct {
 	Standbys               int    `json:"standbys"`     // physical slots, and walsenders without a slot
 	IdleSlotTimeoutSeconds *int64 `json:"idle_seconds"` // the setting idle_replication_slot_timeout; nil before 18
 	Patroni                bool   `json:"patroni"`      // cluster_name is on the command line, where Patroni puts it
+	// OutputPlugins is the setting output_plugin_libraries; nil if the server lacks it, or the role may not read it.
+	OutputPlugins *string `json:"output_plugins"`
 
 	OtherHosts []servers.Host `json:"-"` // of the database URL
 	// RepairsFailover: the last leader ran with --on-slot-lost repair, and nothing is known that would make that
@@ -88,6 +90,7 @@ SELECT jsonb_build_object(
 			WHERE a.datid IS NULL AND a.usesysid IS NOT NULL AND pid NOT IN (SELECT active_pid FROM pg_replication_slots WHERE active_pid IS NOT NULL)),
 	'idle_seconds', (SELECT setting::bigint * CASE unit WHEN 'min' THEN 60 ELSE 1 END
 		FROM pg_settings WHERE name = 'idle_replication_slot_timeout'),
+	'output_plugins', (SELECT setting FROM pg_settings WHERE name = 'output_plugin_libraries'),
 	'patroni', (SELECT source = 'command line' FROM pg_settings WHERE name = 'cluster_name'),
 	'check', EXISTS (SELECT FROM t JOIN pg_constraint k ON k.conrelid = t.oid
 		WHERE k.contype = 'c' AND k.conname = '` + outbox.CheckName + `'),

@@ -34,6 +34,7 @@ func (e Postgres) Findings(cfg slot.Config) finding.List {
 	j.server()
 	j.role()
 	j.replication()
+	j.plugins()
 	j.settings()
 	j.List = append(j.List, e.JudgeOutbox(cfg)...)
 	j.List = append(j.List, e.JudgeServed(cfg)...)
