@@ -1,6 +1,7 @@
 package test
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 
@@ -42,4 +43,29 @@ func TestRecipeBoundsTheWAL(t *testing.T) {
 	s.relay.WaitLog("code=slot_repaired")
 	s.write(1)
 	s.ExpectIDs(eventIDs(1, s.written))
+}
+
+// The statement matches no row while the slot is small, so a role that may not end relay's session would fail only on
+// the day of need. From PostgreSQL 16 on, the administrator is such a role.
+func TestRecipeBoundsTheWALAsTheRoleThatThePageNames(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	page := section(t, manualPage(t, "postgres-providers.md"), "A bound on the WAL")
+	role := regexp.MustCompile("Run it every minute as the role `(\\w+)`").FindStringSubmatch(page)
+	statement := regexp.MustCompile(`SELECT CASE WHEN[^;]*;`).FindString(page)
+	if role == nil {
+		t.Fatal("the page names no role")
+	}
+	p := followChecklist(t, checklist{})
+	p.more(20)
+
+	scheduled := connectTo(t, shopURL(p.pg, role[1]))
+	sandbox.WaitFor(t, harness.Limit, "a scheduled run drops the slot", func() (bool, error) {
+		dropped, err := scheduled.Exec(t.Context(), strings.Replace(statement, "50GB", "-1", 1))
+		return dropped.RowsAffected() == 1, err
+	})
+	sandbox.WaitFor(t, harness.Limit, "the slot is repaired", func() (bool, error) {
+		return strings.Contains(p.log(), "code=slot_repaired"), nil
+	})
+	p.judge(aftermath{})
 }
