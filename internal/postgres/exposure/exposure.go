@@ -38,8 +38,11 @@ type Exposure struct {
 //
 // The owner, a role that logs in and a predefined role must keep their privileges. If a stranger inherits from such a
 // role, the row has the membership that leads there. Otherwise it has the grantee.
+//
+// The array hides the planner's guess of 1 000 partitions for each table, for which it would compile the query (JIT).
 const reachSQL = `,
-family AS (SELECT relid FROM wanted UNION SELECT tree.relid::oid FROM wanted, pg_partition_tree(wanted.relid) tree),
+family (relid) AS (SELECT unnest(ARRAY(
+	SELECT relid FROM wanted UNION SELECT tree.relid::oid FROM wanted, pg_partition_tree(wanted.relid) tree))),
 strangers (name, oid, bypasses) AS (
 	SELECT 'public'::name, 0::oid, false
 	UNION ALL SELECT rolname, oid, rolbypassrls OR rolsuper FROM pg_roles WHERE rolname IN ('anon', 'anonymous', 'authenticated')),
