@@ -78,6 +78,10 @@ func TestProcedureCopyOnTheSameCluster(t *testing.T) {
 			t.Fatalf("%s exits with %d, and prints:\n%s", line, code, output)
 		}
 	}
+	const chosen = ` --stream ORDERS --subject 'orders.{topic}'`
+	if _, output := advised.run("relay setup --slot relay_orders" + chosen); !strings.Contains(output, "--change-setup"+chosen) {
+		t.Errorf("the recipe lacks the reader's own names:\n%s", output)
+	}
 	advised.deliversAsCopy(recipe, "pr2_relay", "PR2")
 	if _, output := advised.run("relay setup"); !strings.Contains(output, "give the right name: --slot pr2_relay\n") {
 		t.Errorf("without --slot, setup prints:\n%s", output)
