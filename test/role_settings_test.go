@@ -204,10 +204,11 @@ func TestEveryCommandWithUnusualSettings(t *testing.T) {
 func TestPartitionsAreAddedWithoutStandardStrings(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	if sandbox.PG(t).Major() >= 19 {
+	major := slices.Min(sandbox.Majors(t))
+	if major >= 19 {
 		t.Skip("PostgreSQL 19 has only standard strings")
 	}
-	s := newScene(t, harness.Config{NoSlot: true, DDL: []string{}})
+	s := newScene(t, harness.Config{Postgres: postgresOf(t, major, nil), NoSlot: true, DDL: []string{}})
 	create := []string{"outbox", "create", "--partition-by=day"}
 	s.MustDo(create...)
 	newest := s.text(`SELECT max(relid::text) FROM pg_partition_tree('outbox')`)
