@@ -109,7 +109,8 @@ func Connect(ctx context.Context, base *pgconn.Config, cfg Config, decoder *outb
 	pg.RuntimeParams["client_encoding"] = "UTF8"
 	pgtext.Startup(pg.RuntimeParams)
 	pg.RuntimeParams["wal_sender_timeout"] = strconv.FormatInt(s.timeout.Milliseconds(), 10)
-	pgtext.SetOnConnect(pg, pgtext.Baseline+pgtext.Set()+pgtext.SetTimeout("wal_sender_timeout", s.timeout))
+	pgtext.SetOnConnect(pg, pgtext.Baseline+pgtext.LongTransactions)
+	pgtext.SetOnConnect(pg, pgtext.Set()+pgtext.SetTimeout("wal_sender_timeout", s.timeout))
 	// The driver reads the login and the first commands, and frames reads the stream, both from one buffer. The driver
 	// gets one byte at a time, so that it takes none of the stream's.
 	pg.BuildFrontend = func(r io.Reader, w io.Writer) *pgproto3.Frontend {

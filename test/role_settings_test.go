@@ -22,24 +22,25 @@ func roleWith(t *testing.T, w *harness.World, settings ...string) (database stri
 	return w.Database + "&user=" + role + "&password=of-the-role"
 }
 
-// shortTimeouts returns the settings that end a statement which waits for a second.
+// shortTimeouts returns the settings that end a statement which waits for 4 s. Other statements must fit into them, also
+// on a busy machine.
 func shortTimeouts(major int) []string {
-	settings := []string{"lock_timeout = '100ms'", "statement_timeout = '900ms'"}
+	settings := []string{"lock_timeout = '100ms'", "statement_timeout = '4s'"}
 	if major >= 17 {
-		settings = append(settings, "transaction_timeout = '900ms'")
+		settings = append(settings, "transaction_timeout = '4s'")
 	}
 	return settings
 }
 
-// awaitLockWait returns when a session of the database has waited for a lock for longer than the short timeouts allow.
-func (s *scene) awaitLockWait(command *harness.Relay) {
+// awaitLockWait returns when a session of the database has waited for a lock for some time.
+func (s *scene) awaitLockWait(command *harness.Relay, atLeast time.Duration) {
 	s.t.Helper()
 	sandbox.WaitFor(s.t, harness.Limit, "relay waits for a lock", func() (bool, error) {
 		if !command.Running() {
 			s.t.Fatalf("relay has not waited:\n%s", command.Log())
 		}
 		return s.text(`EXISTS (SELECT FROM pg_locks JOIN pg_stat_activity USING (pid)
-			WHERE datname = current_database() AND waitstart < clock_timestamp() - interval '1.5 s')`) == "true", nil
+			WHERE datname = current_database() AND waitstart < clock_timestamp() - $1::interval)`, atLeast) == "true", nil
 	})
 }
 
@@ -69,7 +70,7 @@ func TestRoleSettingsFailNoCreationOfASlot(t *testing.T) {
 			writer(`BEGIN; SELECT pg_current_xact_id()`)
 
 			command := s.StartCommand(slices.Concat(c.command, []string{"--database-url", database})...)
-			s.awaitLockWait(command)
+			s.awaitLockWait(command, 1500*time.Millisecond)
 			writer(`COMMIT`)
 			if c.command[0] == "run" {
 				command.WaitLog("code=slot_repaired")
@@ -102,7 +103,7 @@ func TestRoleTimeoutsFailNoComparison(t *testing.T) {
 			for _, line := range [][]string{{"repair", "--yes"}, {"verify"}} {
 				migration(`BEGIN; ` + addColumn)
 				command := s.StartCommand(append(line, "--database-url", database)...)
-				s.awaitLockWait(command)
+				s.awaitLockWait(command, 4500*time.Millisecond)
 				migration(`COMMIT`)
 				s.endsWith(command, 0)
 			}
@@ -217,4 +218,15 @@ func TestPartitionsAreAddedWithoutStandardStrings(t *testing.T) {
 	if s.text(`to_regclass($1) IS NULL`, newest) == "true" {
 		t.Errorf("%s is not added", newest)
 	}
+}
+
+// No watcher ends the search of trace, which holds a lock on the outbox. An operator can bound it with a timeout.
+func TestStatementTimeoutEndsATrace(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{Postgres: ownPostgres(t, nil), DDL: outboxByTopic()})
+	s.deliver(1, noAudit)
+	inSession(t, s.World)(`BEGIN; LOCK TABLE outbox_b`)
+	trace := s.StartCommand("trace", "--relay=", eventID(2), "--database-url", s.Database+"&statement_timeout=2s")
+	s.endsWith(trace, 1, "statement timeout")
 }

@@ -27,16 +27,18 @@ func Startup(params map[string]string) {
 
 // Baseline is the script for [Apply] with which each of relay's connections begins. It restores the defaults that
 // relay's statements rely on, whatever the role or the database has set:
-//   - relay limits its waits itself. A new slot waits for the locks of all write transactions, a comparison waits
-//     behind a migration, and a walsender stays in a transaction for as long as NATS is away.
+//   - A new slot waits for the locks of all write transactions, and a comparison waits behind a migration.
 //   - The predicate locks of a serializable reader could make the application's inserts fail.
 //   - The driver reads times, intervals and bytea only in their default formats, and relay compares the names of types.
 //
-// The idle timeouts stay, because they end the sessions of a frozen process. So does TimeZone, which gives a timestamp
-// without a time zone its meaning.
-const Baseline = "SET lock_timeout = 0; SET statement_timeout = 0; SET transaction_timeout = 0; " +
-	"SET default_transaction_isolation = 'read committed'; " +
+// The other timeouts stay, because they end a query that holds a lock on the outbox for long, and the sessions of a
+// frozen process. TimeZone stays, too, because it gives a timestamp without a time zone its meaning.
+const Baseline = "SET lock_timeout = 0; SET default_transaction_isolation = 'read committed'; " +
 	"SET DateStyle = ISO; SET IntervalStyle = postgres; SET bytea_output = hex; SET quote_all_identifiers = off;"
+
+// LongTransactions is the script for [Apply] that a walsender needs. It sends each transaction inside one of its own,
+// which lasts for as long as relay does not read.
+const LongTransactions = "SET transaction_timeout = 0;"
 
 // Unlimited is the script for [Apply] that removes the time limits of a session. It leaves lock_timeout, of which
 // retention has its own.
