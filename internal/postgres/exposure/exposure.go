@@ -37,18 +37,20 @@ type Exposure struct {
 // privilege that no column can have.
 //
 // The owner, a role that logs in and a predefined role must keep their privileges. If a stranger inherits from such a
-// role, the row has the membership that leads there. Otherwise it has the grantee.
+// role, the row has the membership that leads there. Otherwise it has the grantee. A superuser needs no grant, so
+// its row has the superuser itself, although PostgreSQL counts it as a member of every role.
 //
 // The array hides the planner's guess of 1 000 partitions for each table, for which it would compile the query (JIT).
 const reachSQL = `,
 family (relid) AS (SELECT unnest(ARRAY(
 	SELECT relid FROM wanted UNION SELECT tree.relid::oid FROM wanted, pg_partition_tree(wanted.relid) tree))),
-strangers (name, oid, bypasses) AS (
-	SELECT 'public'::name, 0::oid, false
-	UNION ALL SELECT rolname, oid, rolbypassrls OR rolsuper FROM pg_roles WHERE rolname IN ('anon', 'anonymous', 'authenticated')),
+strangers (name, oid, bypasses, inherits) AS (
+	SELECT 'public'::name, 0::oid, false, false
+	UNION ALL SELECT rolname, oid, rolbypassrls OR rolsuper, NOT rolsuper
+	FROM pg_roles WHERE rolname IN ('anon', 'anonymous', 'authenticated')),
 inherited (stranger, role) AS (
 	SELECT oid, 0::oid FROM strangers
-	UNION ALL SELECT s.oid, g.oid FROM strangers s, pg_roles g WHERE CASE WHEN s.oid <> 0 THEN pg_has_role(s.oid, g.oid, 'USAGE') END),
+	UNION ALL SELECT s.oid, g.oid FROM strangers s, pg_roles g WHERE CASE WHEN s.inherits THEN pg_has_role(s.oid, g.oid, 'USAGE') END),
 privileges (privilege, command, action, predefined) AS (
 	VALUES ('SELECT', 'r', 'read', 'pg_read_all_data'), ('INSERT', 'a', 'insert', 'pg_write_all_data'),
 		('UPDATE', 'w', 'update', 'pg_write_all_data'), ('DELETE', 'd', 'delete', 'pg_write_all_data')),

@@ -131,3 +131,29 @@ func TestMembershipIsFollowed(t *testing.T) {
 		})
 	}
 }
+
+// PostgreSQL counts a superuser as a member of every role. No REVOKE shuts it out, but the printed one must do no harm.
+func TestSuperuserCostsNoOtherRoleItsPrivileges(t *testing.T) {
+	t.Parallel()
+	pg, err := sandbox.StartPostgres(t.Context(), sandbox.PostgresConfig{Major: sandbox.PG(t).Major()}) // roles are the cluster's
+	sandbox.Require(t, err)
+	defer pg.Close()
+	conn, err := pgx.Connect(t.Context(), pg.URL("postgres"))
+	sandbox.Require(t, err)
+	defer conn.Close(t.Context())
+	_, err = conn.Exec(t.Context(), `CREATE ROLE anonymous SUPERUSER; CREATE ROLE app LOGIN;
+		CREATE TABLE events (id int); GRANT INSERT ON events TO app`)
+	sandbox.Require(t, err)
+
+	e, err := OfNames(t.Context(), conn, "events")
+	sandbox.Require(t, err)
+	if !e.Found() {
+		t.Fatal("the superuser is not found")
+	}
+	revoke := e.Revoke("its users")
+	_, err = conn.Exec(t.Context(), revoke)
+	sandbox.Require(t, err)
+	if _, err := conn.Exec(t.Context(), "SET ROLE app; INSERT INTO events VALUES (1)"); err != nil {
+		t.Errorf("after %s: %v", revoke, err)
+	}
+}
