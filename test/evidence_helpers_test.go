@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -200,12 +199,6 @@ type reply map[string]any
 // expect runs a command with --json, and checks its exit code and the given keys.
 func (s *scene) expect(code int, want reply, command ...string) {
 	s.t.Helper()
-	// An idle server can leave the end of its WAL unflushed for longer than verify waits by default. A missing event
-	// would then count as pending.
-	hasWait := slices.ContainsFunc(command, func(arg string) bool { return strings.HasPrefix(arg, "--wait") })
-	if command[0] == "verify" && !hasWait {
-		command = slices.Concat(command, []string{"--wait=" + harness.Limit.String()})
-	}
 	gotCode, stdout, stderr := s.Do(slices.Concat(command, []string{"--json"})...)
 	var got reply
 	ok := gotCode == code && (want == nil || json.Unmarshal([]byte(stdout), &got) == nil)

@@ -3,6 +3,7 @@ package test
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -130,4 +131,31 @@ func TestUnknownNamesItsCause(t *testing.T) {
 	s.stop()
 	s.Exec(`ALTER PUBLICATION ` + s.Publication + ` OWNER TO ` + role)
 	says(t, "verify", answer(s.World, "verify"), "predates the ledger", "the publication was altered", "duplicate")
+}
+
+// Without a commit, PostgreSQL flushes its WAL every 15 s, which is longer than verify waits by default.
+func TestVerifyOnAnIdleServer(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{Postgres: ownPostgres(t, map[string]string{"autovacuum": "off"})})
+	s.Exec(`CREATE TABLE other (n int)`)
+	s.deliver(3, noAudit)
+	s.awaitReceipts()
+	open := connect(t, s.World)
+	write := func(statement string) {
+		_, err := open.Exec(t.Context(), statement)
+		s.must(err)
+	}
+	write(`BEGIN; INSERT INTO other VALUES (1)`)
+	s.writeUnpublished(2) // the open transaction is older, so the slot's xmin says nothing about these rows
+	s.WaitConfirmed()
+	// A new leader still commits for a while. A flush that was long in coming is the periodic one.
+	sandbox.WaitFor(t, 4*harness.Limit, "the server is idle", func() (bool, error) {
+		began := time.Now()
+		write(`INSERT INTO other VALUES (2)`)
+		s.await(`pg_current_wal_flush_lsn() >= $1::text::pg_lsn`, s.text(`pg_current_wal_insert_lsn()`))
+		return time.Since(began) > 11*time.Second, nil
+	})
+	write(`INSERT INTO other VALUES (3)`)
+	s.expect(3, reply{"missing": 2, "waiting": 0}, "verify")
 }

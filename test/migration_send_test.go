@@ -164,15 +164,7 @@ func TestInterruptedRepairWaitsForTheLeader(t *testing.T) {
 	s.WaitConfirmed()
 	var repair *harness.Relay
 	wait := "--wait=" + unhurried(2*time.Second).String()
-	s.holdSupply(heldAfter, func() {
-		repair = s.StartCommand("repair", "--yes", wait)
-		// The first attempt has the short wait, too. The leader can confirm only flushed WAL, and a quiet server leaves
-		// the end of its WAL unflushed for up to 15 s, so this commits until the repair sends.
-		sandbox.WaitFor(t, harness.Limit, "the repair sends", func() (bool, error) {
-			s.Exec(`SELECT pg_logical_emit_message(true, '', '')`)
-			return s.Count() > 3, nil
-		})
-	})
+	s.holdSupply(heldAfter, func() { repair = s.StartCommand("repair", "--yes", wait) })
 	s.must(s.relay.Freeze(t.Context()))
 	s.migrateAndWrite()
 	s.PGProxy.Release()

@@ -215,8 +215,7 @@ func (r *run) count(ctx context.Context) error {
 		return t.excuse(r.drawn, false).err()
 	}
 	const exitFaulty = 3
-	// A lost event counts as pending until the leader has confirmed the WAL, which an idle server flushes late.
-	code, output, err := r.execute(ctx, "verify --wait 20s")
+	code, output, err := r.execute(ctx, "verify")
 	r.say("%d events are undelivered, and verify exits %d:\n%s", t.lost, code, output)
 	return errors.Join(err, t.excuse(r.drawn, code == exitFaulty).err())
 }

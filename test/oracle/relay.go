@@ -75,7 +75,7 @@ func (r *round) flags() string {
 // comparing returns the flags of a command that waits for pending events.
 func (r *round) comparing() string {
 	if r.running() {
-		return r.flags() + " --wait 20s"
+		return r.flags()
 	}
 	return r.flags() + " --wait 0s"
 }

@@ -47,6 +47,9 @@ func (c *Comparison) catchUp(ctx context.Context) error {
 	if c.NoLeader || !s.Publication.OlderThanSlot {
 		patience = 0
 	}
+	if c.Peek {
+		c.promptFlush(ctx)
+	}
 	began := time.Now()
 	lastActive := time.Now()
 	for {
@@ -82,6 +85,14 @@ func (c *Comparison) catchUp(ctx context.Context) error {
 			return err
 		}
 	}
+}
+
+// promptFlush makes PostgreSQL flush its WAL up to the end of the rows. A slot sends only flushed WAL, and a server
+// without commits can leave the records of an open transaction unflushed for 15 s. An empty commit has the WAL writer
+// flush them in its next round.
+func (c *Comparison) promptFlush(ctx context.Context) {
+	const commit = `SET LOCAL synchronous_commit = off; SELECT pg_current_xact_id() WHERE pg_current_wal_flush_lsn() < '%s'`
+	_, _ = c.ledger.Conn.Exec(ctx, fmt.Sprintf(commit, c.Rows.End)) // a failure only makes the wait longer
 }
 
 // undecodable reports whether an error of peek means that the slot's WAL cannot be decoded.
