@@ -57,8 +57,9 @@ func (r *Repair) send(
 		Passed:   func(*outbox.PoisonError) {}, // the comparison after this names the event
 		Yield:    func(ctx context.Context) error { return yield(ctx, conn, r.Slot.Slot) },
 	})
-	if errStore == nil && c.Rows.Interrupted() != nil {
-		// The next attempt knows the sent events by their receipts. Behind the migration, no connection may be free.
+	if errStore == nil {
+		// Once a consumer has removed a message, only its receipt shows that it was sent. The recorder may have to wait
+		// for a free connection, as behind a migration.
 		errStore = recorder.AwaitWritten(ctx)
 	}
 	// Also after an error, the events that were stored are unparked and counted.

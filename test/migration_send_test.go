@@ -269,6 +269,30 @@ func TestRepairThatHasReadItsRowsWaitsForItsReceipts(t *testing.T) {
 	s.expect(0, reply{"unknown": 0, "missing": 0}, "verify")
 }
 
+// No migration is involved: PostgreSQL refuses new connections when the last acks arrive.
+func TestRepairOutwaitsARefusalOfItsReceipts(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{Stream: asWorkQueue})
+	s.createdAt = "now() + i * interval '1 us'"
+	s.deliver(3, noAudit)
+	s.writeUnpublished(50)
+	s.WaitConfirmed()
+	role, database := s.limitedRole(10)
+
+	var repair *harness.Relay
+	s.holdAcks(1, func() { repair = s.StartCommand("repair", "--yes", "--database-url", database) })
+	s.Exec(fmt.Sprintf(`ALTER ROLE %q NOLOGIN`, role))
+	s.NATSProxy.Release()
+	s.awaitCount(53)
+	worker := s.startWorker()
+	s.awaitAge(8 * time.Second) // a repair that ends gives its receipts up sooner
+	s.Exec(fmt.Sprintf(`ALTER ROLE %q LOGIN`, role))
+	s.endsWith(repair, 0)
+	s.hasReceived(worker, eventIDs(1, s.written))
+	s.expect(0, reply{"unknown": 0, "missing": 0}, "verify")
+}
+
 // limitedRole creates a role with the owner's privileges and so many connections, and returns it with its URL.
 func (s *scene) limitedRole(connections int) (role, database string) {
 	s.t.Helper()
