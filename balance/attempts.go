@@ -66,6 +66,7 @@ type sending struct {
 	repeated uint64 // see Report
 	// An attempt has sent events that lack their commit times, or their sequences: see Plan.Exact and Plan.Sequenced.
 	inexact, unsequenced bool
+	orderLost            bool // see Report
 }
 
 // add counts an attempt that has sent a part of a plan.

@@ -79,6 +79,8 @@ type comparison struct {
 	ids     unsentIDs
 
 	parkedAlone map[stream.Key]bool // the parked ids that only one row has
+	// planRewritten is [reconcile.Planned.Rewritten]. It shows a rewrite also where no delivered row does.
+	planRewritten bool
 }
 
 // compare writes the report, and calls do while the rows can still be read. It is one attempt: see [Config.persist].

@@ -5,6 +5,7 @@ type consent struct {
 	agreed     *Plan  // nil until the operator has agreed
 	sentBefore uint64 // events that the repair had sent when it showed that plan
 	refusal    error  // of the last question
+	toOrder    bool   // a plan to which the operator has agreed has announced the order of the commits
 }
 
 // ask calls agree, unless the operator's last answer covers the plan. sent counts the events of all attempts so far.
@@ -19,6 +20,7 @@ func (c *consent) ask(plan Plan, sent uint64, agree func(Plan) (bool, error)) (b
 	}
 	c.agreed = &plan
 	c.sentBefore = sent
+	c.toOrder = c.toOrder || plan.Exact && plan.Send > 0
 	return true, nil
 }
 

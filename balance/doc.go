@@ -39,7 +39,7 @@
 //
 //	Heal.SendLate
 //	  leased                  as above
-//	    compare               a NATS connection, and a snapshot
+//	    compare               a NATS connection, and a snapshot; persist repeats it after a migration
 //	      sendNeverStored     the chosen events
 //	        send              a publisher and a recorder
 //
@@ -63,7 +63,9 @@
 //
 // A comparison gives way to a migration by losing its snapshot (I15). Each command then makes another attempt on the
 // same connection (attempts.go). An attempt finds what an earlier one has sent as it would after a crash: by the
-// receipts and the journal. Only the counts and the operator's answer (consent.go) pass from one to the next in memory.
+// receipts and the journal. Only the counts, the operator's answer (consent.go) and the ids of the unsent events pass
+// from one to the next in memory. Each comparison of a repair first looks for those events, and reports the ones whose
+// rows have vanished (planned.go).
 //
 // # The automatic repair
 //

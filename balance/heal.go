@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"time"
 
@@ -33,6 +34,8 @@ type Heal struct {
 	// has resumed.
 	Sweeps bool
 	Log    *slog.Logger
+	// Planned carries the plan of a Run that has failed to the next one. May be nil.
+	Planned *reconcile.Planned
 }
 
 // healer is one call of Heal.Run.
@@ -52,6 +55,21 @@ type healer struct {
 // seen is the relay's last inspection, with the stream's facts. Run returns what it has carried out, nil if the slot
 // stays.
 func (h Heal) Run(ctx context.Context, seen slot.State) (done *Plan, err error) {
+	if h.Planned == nil {
+		h.Planned = &reconcile.Planned{}
+		defer h.Planned.Close()
+	}
+	// A failed repair's plan is void once another process has replaced the slot, or a failover may have undone rows.
+	begin, _ := seen.Begin(h.Slot)
+	h.Planned.KeepWithin(fmt.Sprint(seen.Timeline, " ", begin.Start, " ", begin.LSN))
+	done, err = h.runIfDue(ctx, seen)
+	if err == nil {
+		h.Planned.Close()
+	}
+	return done, err
+}
+
+func (h Heal) runIfDue(ctx context.Context, seen slot.State) (done *Plan, err error) {
 	last := servers.Observation{State: seen}
 	if due, err := h.due(ctx, last); !due || err != nil {
 		return nil, err
@@ -63,7 +81,9 @@ func (h Heal) Run(ctx context.Context, seen slot.State) (done *Plan, err error) 
 	h.Slot.Tables = served
 	err = h.leased(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		one := &healer{Heal: h, conn: conn, state: last}
-		one.sender = Repair{Config: h.Config, Create: h.Create, Log: h.Log, Paused: h.paused, unattended: true}
+		one.sender = Repair{
+			Config: h.Config, Create: h.Create, Log: h.Log, Paused: h.paused, unattended: true, planned: h.Planned,
+		}
 		return h.persist(ctx, conn, one.sender.awaitStream, func() (err error) {
 			done, err = one.attempt(ctx)
 			return err
@@ -263,9 +283,9 @@ func (h *healer) skipsEvents(ctx context.Context) (skips bool, err error) {
 		}
 		return h.keep(ctx, c)
 	}
-	err = compare(ctx, h.conn, selected, o, examine)
+	err = h.sender.compare(ctx, h.conn, selected, o, examine)
 	if errors.Is(err, errWouldRefuse) {
-		err = compare(ctx, h.conn, h.way.LongPath(errWouldRefuse.Error()), o, examine)
+		err = h.sender.compare(ctx, h.conn, h.way.LongPath(errWouldRefuse.Error()), o, examine)
 	}
 	return skips, err
 }
@@ -372,8 +392,7 @@ func (h *healer) replace(ctx context.Context) (*Plan, error) {
 // ofAllAttempts completes the last attempt's plan with what the earlier attempts have done.
 func (h *healer) ofAllAttempts(last Plan) *Plan {
 	all := h.sender.sending
-	last.Report.Sent = all.sent
-	last.Report.Repeated = all.repeated
+	h.sender.complete(last.Report)
 	last.Report.RolledBack = h.rolledBack
 	last.Exact = last.Exact && !all.inexact
 	last.Sequenced = last.Sequenced && !all.unsequenced

@@ -15,25 +15,30 @@ import (
 
 // SendLate is the leader's part of a repair that has compared only a window. It sends the rows of a slice that were
 // never stored and are not parked, and returns how many it has sent and how many others there lack their events. It
-// compares under the repair's lock, so no other repair can have sent them in between (I12). If it gives way to a
-// migration, the audit repeats its pass.
+// compares under the repair's lock, so no other repair can have sent them in between (I12). After a migration it
+// compares again itself, because the audit's next pass would not miss the rows that the migration has destroyed.
 func (h Heal) SendLate(ctx context.Context, rows rowset.Slice, o reconcile.Options) (sent, left uint64, err error) {
-	r := Repair{Config: h.Config, Log: h.Log, Paused: h.paused, unattended: true}
-	err = h.leased(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		return compare(ctx, conn, reconcile.Unsent(rows), o, func(ctx context.Context, c *comparison) error {
+	r := Repair{Config: h.Config, Log: h.Log, Paused: h.paused, unattended: true, planned: &reconcile.Planned{}}
+	defer r.planned.Close()
+	var missing uint64 // the events that earlier attempts have sent, and those that the last one has found
+	attempt := func(ctx context.Context, conn *pgx.Conn) error {
+		return r.compare(ctx, conn, reconcile.Unsent(rows), o, func(ctx context.Context, c *comparison) error {
 			if c.SlotGone {
 				return errors.New("the slot is gone")
 			}
 			duty, err := audit.LoadDuty(ctx, conn, h.Slot.Slot)
-			left = uint64(c.absent.Len())
+			missing = r.sending.sent + uint64(c.absent.Len())
 			if err != nil || duty == 0 {
 				return err
 			}
 			return r.sendNeverStored(ctx, conn, c)
 		})
+	}
+	err = h.leased(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		return h.persist(ctx, conn, nil, func() error { return attempt(ctx, conn) })
 	})
 	sent = r.sending.sent
-	return sent, left - min(left, sent), err
+	return sent, missing - min(missing, sent), err
 }
 
 // sendNeverStored narrows the comparison's absent rows to those that were never stored and are not parked, and sends
@@ -56,6 +61,9 @@ func (r *Repair) sendNeverStored(ctx context.Context, conn *pgx.Conn, c *compari
 		return err
 	}
 	defer chosen.events.Close()
+	if err := r.expect(chosen, 0); err != nil {
+		return err
+	}
 	if _, err := c.WriteLedger(ctx); err != nil { // sending can push the evidence about other rows out of the stream
 		return err
 	}

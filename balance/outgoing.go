@@ -6,6 +6,7 @@ import (
 	"hash/maphash"
 	"strconv"
 
+	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/internal/evidence/extsort"
@@ -43,6 +44,9 @@ const (
 
 func (w writers) add(v reconcile.Verdict) {
 	if v.Kind != verdict.Stored && v.Kind != verdict.Expired {
+		return
+	}
+	if v.Repaired() { // an interrupted repair gives the events of one transaction different times
 		return
 	}
 	switch committed, seen := w[v.Xmin]; {
@@ -197,6 +201,7 @@ func (ch *chooser) add(a reconcile.Verdict, order rowset.Order, ev *outbox.Event
 		unknown:  a.Kind == verdict.Unknown,
 		doubtful: ch.from.doubts.SettledByDuplicate(a.Rule, a.BeforeFork),
 	}
+	e.row.UUID = a.UUID && uuid.Validate(ev.ID) == nil // only then can the key name an event that has vanished
 	if ch.serialIDs {
 		e.rank.serial, _ = strconv.ParseInt(ev.ID, 10, 64) // the column is an integer
 	}
@@ -248,7 +253,7 @@ func (c *comparison) plan(s *outgoing) Plan {
 	o := c.Observed
 	earlier := int(s.counts[verdict.Earlier])
 	// Rows from before the slot go by created_at, and pages only suggest an order.
-	byCommitTimes := s.untimed == 0 && !s.guessed && earlier == 0
+	byCommitTimes := s.untimed == 0 && !c.planRewritten && !s.guessed && earlier == 0
 	p := Plan{
 		Report:    c.report,
 		Send:      s.events.Len(),

@@ -39,6 +39,7 @@ type Repair struct {
 	unattended bool
 	consent    consent
 	sending    sending
+	planned    *reconcile.Planned
 }
 
 // Plan is what a repair is about to do.
@@ -98,6 +99,8 @@ func (r Repair) Run(ctx context.Context) (report *Report, done bool, err error) 
 	if r.Paused == nil {
 		r.Paused = func(string) {}
 	}
+	r.planned = &reconcile.Planned{}
+	defer r.planned.Close()
 	err = r.exclusively(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		report, done, err = r.run(ctx, conn)
 		return err
@@ -155,7 +158,7 @@ func (m *manual) repairAndVerify(ctx context.Context) error {
 // attempt compares, asks, and sends. Beside a living slot, one comparison serves all three. If the slot is gone, the
 // first comparison only yields the plan, and the replacement compares again in the new slot's snapshot.
 func (m *manual) attempt(ctx context.Context) error {
-	err := compare(ctx, m.conn, m.selected, m.options, func(ctx context.Context, c *comparison) error {
+	err := m.compare(ctx, m.conn, m.selected, m.options, func(ctx context.Context, c *comparison) error {
 		agreed, err := m.planAndSend(ctx, m.conn, c)
 		m.agreed = agreed && !m.DryRun // a dry run shows its plan, and carries nothing out
 		m.report = c.report
@@ -189,7 +192,7 @@ func (m *manual) compareAgain(ctx context.Context) error {
 	m.options.Wait = m.Wait
 	m.options.NoLeader = m.slotGone
 	m.options.Prior.NeverServed = false
-	return compare(ctx, m.conn, m.selected, m.options, func(ctx context.Context, c *comparison) error {
+	return m.compare(ctx, m.conn, m.selected, m.options, func(ctx context.Context, c *comparison) error {
 		m.report = c.report
 		return c.storeResult(ctx, m.conn)
 	})
@@ -198,8 +201,7 @@ func (m *manual) compareAgain(ctx context.Context) error {
 // finalReport adds to the last comparison what only the repair knows.
 func (m *manual) finalReport() *Report {
 	report := m.report
-	report.Sent = m.sending.sent
-	report.Repeated = m.sending.repeated
+	m.complete(report)
 	report.NoteSQL = cmp.Or(report.NoteSQL, m.made.ownerSQL)
 	// A role that may not write the slot's record has not stored the intervals that may be lost. The last comparison
 	// could not read them from there, so they come from the comparison of the replacement.
@@ -247,9 +249,14 @@ func (r *Repair) planAndSend(ctx context.Context, conn *pgx.Conn, c *comparison)
 		return false, r.endWithoutSending(ctx, conn, c)
 	}
 	agreed, err = r.consent.ask(plan, r.sending.sent, r.Agree)
-	sendsNow := agreed && !r.DryRun && !c.SlotGone // without a slot, its replacement sends
-	if err != nil || !sendsNow {
+	if err != nil || !agreed || r.DryRun {
 		return agreed, err
+	}
+	if err := r.expect(chosen, 0); err != nil {
+		return true, err
+	}
+	if c.SlotGone { // its replacement sends
+		return true, nil
 	}
 	if err := c.recordLosses(ctx, conn); err != nil {
 		return true, err

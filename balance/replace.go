@@ -32,7 +32,7 @@ func (r *Repair) replaceSlot(
 	// slot.Replace calls this while the temporary slot and its snapshot exist.
 	compareAndFill := func(ctx context.Context, b slot.Before) (f slot.Filled, err error) {
 		o.Replacing = &b
-		err = compare(ctx, conn, s, o, func(ctx context.Context, c *comparison) (err error) {
+		err = r.compare(ctx, conn, s, o, func(ctx context.Context, c *comparison) (err error) {
 			if err := admit(ctx, c); err != nil {
 				return err
 			}
@@ -55,6 +55,9 @@ func (r *Repair) fill(
 		return Plan{}, slot.Filled{}, err
 	}
 	defer chosen.events.Close()
+	if err := r.expect(chosen, 0); err != nil {
+		return Plan{}, slot.Filled{}, err
+	}
 	if err := c.recordLosses(ctx, conn); err != nil {
 		return Plan{}, slot.Filled{}, err
 	}

@@ -74,6 +74,13 @@ type Report struct {
 	// Acceptable has those of them that Accept.Agree is asked about.
 	Acceptable []slot.Interval
 
+	// Vanished counts the events that the repair had planned, and whose rows left the table before it could send them.
+	// No later comparison finds them. VanishedIDs has up to 100 of their ids, if those are UUIDs.
+	Vanished    uint64
+	VanishedIDs []string
+	// OrderLost means that the repair has announced the order of the commits, and could not keep to it.
+	OrderLost bool
+
 	further [Presumed + 1 - kinds]struct {
 		count    uint64
 		examples []Example
@@ -86,7 +93,7 @@ func (r *Report) Balanced() bool { return !r.Faulty() && !r.Undecided }
 // Faulty reports whether the operator has to act.
 func (r *Report) Faulty() bool {
 	unsettled := r.Counts[Missing] + r.Counts[Unstorable] + r.Counts[IDReused] + r.Count(Unknown)
-	return unsettled > 0 || len(r.Uncompared) > 0 || len(r.MayBeLost) > 0
+	return unsettled > 0 || r.Vanished > 0 || len(r.Uncompared) > 0 || len(r.MayBeLost) > 0
 }
 
 // Count returns the number of events of any kind.

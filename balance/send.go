@@ -28,13 +28,21 @@ func (r *Repair) send(
 	if s.events.Len() == 0 {
 		return nil
 	}
+	plan := c.plan(s)
+	r.checkOrder(plan)
 	from := newSupply(c, s)
 	recorder := c.NewRecorder()
 	stopRecorder := recorder.Start(ctx, r.Log)
 	defer stopRecorder()
 	began := time.Now()
 	var unparked []string
+	var done uint64 // the events are stored in their order, so these are the first ones
+	duplicate := func(ev *outbox.Event, in *stream.State, sequence uint64) {
+		done++
+		recorder.Duplicate(ev, in, sequence)
+	}
 	stored := func(ev *outbox.Event, in *stream.State, sequence uint64) {
+		done++
 		sent := *ev
 		// The message's age counts from here. By the time of its ack, it would seem too young to have expired.
 		sent.CommitTime = began
@@ -46,7 +54,7 @@ func (r *Repair) send(
 	}
 	p := publisher.New(publisher.Config{
 		Conn: r.NATS, Stream: r.Stream, Template: r.Subject, Fence: r.Fence,
-		Stored: stored, Duplicate: recorder.Duplicate,
+		Stored: stored, Duplicate: duplicate,
 	}, r.Log)
 	defer p.Close()
 
@@ -58,16 +66,18 @@ func (r *Repair) send(
 		Yield:    func(ctx context.Context) error { return yield(ctx, conn, r.Slot.Slot) },
 	})
 	if errStore == nil {
+		done = from.read // with the poison events that were passed
 		// Once a consumer has removed a message, only its receipt shows that it was sent. The recorder may have to wait
 		// for a free connection, as behind a migration.
 		errStore = recorder.AwaitWritten(ctx)
 	}
-	// Also after an error, the events that were stored are unparked and counted.
+	// Also after an error, the events that were stored are unparked, taken off the plan, and counted.
 	errUnpark := r.unpark(ctx, conn, unparked)
+	errExpect := r.expect(s, done)
 	counts := p.Counts()
 	sent := counts.Published + counts.Skipped // an ack can get lost when the relay stores events in between
-	r.sending.add(c.plan(s), sent, c.doubts.MayRepeat(from.unknown, counts.Duplicates))
-	if err := cmp.Or(errStore, errUnpark, from.interrupted); err != nil {
+	r.sending.add(plan, sent, c.doubts.MayRepeat(from.unknown, counts.Duplicates))
+	if err := cmp.Or(errStore, errUnpark, errExpect, from.interrupted); err != nil {
 		return r.sending.stopped(err)
 	}
 	return nil

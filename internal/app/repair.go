@@ -70,6 +70,9 @@ type repaired struct {
 	AdvanceSQL  *string        `json:"advance_sql"`         // keeps the sequence of the ids from issuing those of rolled-back events again
 	RenumberSQL *string        `json:"renumber_sql"`        // of a dry run: follows it before the repair, and gives new ids to the rows that have got one of those
 	Repeated    uint64         `json:"possible_duplicates"` // of the events sent, at most so many had been stored before
+	Vanished    uint64         `json:"vanished"`            // planned events whose rows left the table before they could be sent
+	VanishedIDs []string       `json:"vanished_ids"`        // up to 100 of their ids, if those are UUIDs
+	OrderLost   bool           `json:"order_lost"`          // the plan has announced the order of the commits, and the repair could not keep to it
 	Balance     map[string]any `json:"balance"`             // after the repair, as verify --json has it
 }
 
@@ -105,7 +108,8 @@ func (r *repair) run(ctx context.Context) error {
 	case r.c.json:
 		err = human.PrintJSON(r.stdout, repaired{
 			r.DryRun, r.sent(report), r.plan.Late, r.plan.Undated, r.plan.Slot, human.OrNil(r.plan.AdvanceSQL),
-			human.OrNil(r.plan.RenumberSQL), report.Repeated, balanceOf(report),
+			human.OrNil(r.plan.RenumberSQL), report.Repeated,
+			report.Vanished, append([]string{}, report.VanishedIDs...), report.OrderLost, balanceOf(report),
 		})
 	case !r.DryRun || r.plan.Report == nil: // a plan was shown with its comparison
 		text := balanceText(human.PaperOf(r.stdout, r.reader.env), r.c, report, false) + r.doneText(report, done)
@@ -152,11 +156,32 @@ func (r *repair) doneText(report *balance.Report, done bool) string {
 	if report.Repeated > 0 {
 		text += fmt.Sprintf("  consumers may get up to %s of them twice\n", human.Count(report.Repeated))
 	}
+	if report.OrderLost {
+		text += "  contrary to the plan, they may not be in the order of the commits: rows were rewritten, updated or added meanwhile\n"
+	}
+	text += vanishedText(report)
 	if r.plan.Slot {
 		return text + fmt.Sprintf("  slot %q is made\n%s", r.c.Slot.Slot, r.c.next("relay run  # unless a supervisor starts it")) +
 			openText(r.c, report)
 	}
 	return text + nextText(r.c, report)
+}
+
+// vanishedText names the events that no later command can find.
+func vanishedText(r *balance.Report) string {
+	if r.Vanished == 0 {
+		return ""
+	}
+	events := human.Plural(int(min(r.Vanished, 1<<62)), "planned event has", "planned events have")
+	lines := []string{"  " + events + " vanished: the rows left the table before the repair could send them"}
+	for _, id := range r.VanishedIDs {
+		lines = append(lines, "    "+id)
+	}
+	if named := uint64(len(r.VanishedIDs)); named > 0 && named < r.Vanished {
+		lines = append(lines, "    and "+human.Count(r.Vanished-named)+" more")
+	}
+	lines = append(lines, "  keep this output: relay verify cannot find such events (relay explain "+string(finding.EventsVanished)+")")
+	return strings.Join(lines, "\n") + "\n"
 }
 
 func noteText(c common, r *balance.Report) string {

@@ -22,6 +22,7 @@ import (
 type healer struct {
 	Pipeline
 	options RunOptions
+	planned reconcile.Planned // by a repair that has failed; only heal uses it
 
 	repairs                    *prometheus.CounterVec
 	sent, rolledBack, repeated prometheus.Counter
@@ -66,6 +67,7 @@ func (h *healer) heal(ctx context.Context, seen slot.State, failover bool) (busy
 	create.Timeout = math.MaxInt64 // a new attempt would wait for the same transactions
 	repair := h.repair()
 	repair.Create = create
+	repair.Planned = &h.planned
 	done, err := repair.Run(ctx, seen)
 	if done != nil {
 		h.report(done, time.Since(began))

@@ -126,6 +126,7 @@ func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 		recorder.From(f.leading(ctx))
 	}
 	healer := &healer{Pipeline: p, options: o}
+	defer healer.planned.Close()
 	healer.register(m.Metrics.Registry)
 	if p.RepairLostSlot {
 		config.Heal = func(ctx context.Context, s slot.State) (bool, error) { return healer.heal(ctx, s, f.wantsFailover()) }

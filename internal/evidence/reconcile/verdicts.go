@@ -30,6 +30,9 @@ func (v Verdict) Sequence() uint64 { return v.by.Sequence }
 // Committed returns the commit time of a stored event in Unix microseconds, 0 if it is not known.
 func (v Verdict) Committed() int64 { return v.by.Committed }
 
+// Repaired reports whether a repair has stored the event. Committed is then the time of that repair.
+func (v Verdict) Repaired() bool { return v.by.Repair }
+
 // dossier is a row with all that is known about its id.
 type dossier struct {
 	group

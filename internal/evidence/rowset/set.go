@@ -179,13 +179,49 @@ func (s *Set) AddByID(ctx context.Context, ids []stream.Key) (err error) {
 			return err
 		}
 	}
+	return s.readByID(ctx, ids, s.add)
+}
+
+// readByID reads the rows outside the filter that have one of some UUIDs.
+func (s *Set) readByID(ctx context.Context, ids []stream.Key, visit func(Row)) error {
 	literals := make([]string, len(ids))
 	for i, id := range ids {
 		literals[i] = "'" + hex.EncodeToString(id[:]) + "'"
 	}
 	return s.readTables(ctx, func(t Table) string {
 		return t.Column(outbox.ColumnID) + " IN (" + strings.Join(literals, ", ") + ") AND (" + s.filter(t) + ") IS NOT TRUE"
-	}, s.add)
+	}, visit)
+}
+
+// FindUnselected passes the rows outside the filter that have the id of a wanted row to visit, and perhaps some others.
+// If the query is Indexed, the ids must be UUIDs with an index. Any other query has read the whole table, and so does
+// this.
+func (s *Set) FindUnselected(ctx context.Context, wanted *extsort.Sorter[Row], visit func(Row)) error {
+	if s.query.Filter == nil || wanted.Len() == 0 {
+		return nil
+	}
+	if s.query.Indexed {
+		return wanted.Batches(FetchRows, func(rows []Row) error {
+			ids := make([]stream.Key, len(rows))
+			for i, r := range rows {
+				ids[i] = r.Key
+			}
+			return s.readByID(ctx, ids, visit)
+		})
+	}
+	ids := newKeyFilter()
+	sorted := wanted.Sorted()
+	for sorted.Peek() != nil {
+		ids.add(sorted.Pop().Key)
+	}
+	if err := sorted.Err(); err != nil {
+		return err
+	}
+	return s.readTables(ctx, func(Table) string { return "true" }, func(r Row) {
+		if ids.mayHave(r.Key) {
+			visit(r)
+		}
+	})
 }
 
 func (s *Set) filter(t Table) string {

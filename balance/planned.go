@@ -1,0 +1,66 @@
+package balance
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/evidence/reconcile"
+	"github.com/relay/relay/internal/evidence/rowset"
+)
+
+// expect notes the chosen events as planned, apart from the first ones, which are done. The events of an earlier plan
+// that are not chosen again still have their rows, and the comparison has a verdict on each.
+func (r *Repair) expect(chosen *outgoing, done uint64) error {
+	return r.planned.Set(func(add func(rowset.Row)) error {
+		events := chosen.events.Sorted()
+		for i := uint64(0); events.Peek() != nil; i++ {
+			e := events.Pop()
+			if i >= done {
+				add(e.row)
+			}
+		}
+		return events.Err()
+	})
+}
+
+// compare is the comparison of a repair, which first accounts for what the repair has planned and not sent. It logs the
+// vanished events at once, because the repair may yet fail.
+func (r *Repair) compare(
+	ctx context.Context, conn *pgx.Conn, s reconcile.Selection, o reconcile.Options,
+	do func(context.Context, *comparison) error,
+) error {
+	return compare(ctx, conn, s, o, func(ctx context.Context, c *comparison) error {
+		vanished, err := r.planned.Review(ctx, c.Comparison)
+		if err != nil {
+			return err
+		}
+		if vanished.Events > 0 {
+			r.Log.Error("events have vanished", "code", finding.EventsVanished, "events", vanished.Events,
+				"reason", "their rows left the outbox before the repair could send them", "event_ids", vanished.IDs,
+				"fix", "restore the rows and repair again, or recover the events from the application's own data")
+		}
+		c.planRewritten = r.planned.Rewritten
+		return do(ctx, c)
+	})
+}
+
+// checkOrder warns once if the repair has announced the order of the commits, and is about to send without it.
+func (r *Repair) checkOrder(plan Plan) {
+	if !r.consent.toOrder || plan.Exact || r.sending.orderLost {
+		return
+	}
+	r.sending.orderLost = true
+	r.Log.Warn("the repair can no longer keep the order of the commits", "code", finding.RepairOrderLost,
+		"events", plan.Send, "reason", "rows were rewritten, updated or added since the plan was shown")
+}
+
+// complete adds to the last comparison's report what all attempts have done.
+func (r *Repair) complete(report *Report) {
+	report.Sent = r.sending.sent
+	report.Repeated = r.sending.repeated
+	report.OrderLost = r.sending.orderLost
+	report.Vanished = r.planned.Vanished.Events
+	report.VanishedIDs = r.planned.Vanished.IDs
+}
