@@ -18,6 +18,7 @@ import (
 func (cfg Config) persist(
 	ctx context.Context, conn *pgx.Conn, ready func(context.Context) error, attempt func() error,
 ) error {
+	var restarts rowset.Restarts
 	for {
 		err := attempt()
 		gaveWay, is := errors.AsType[*rowset.GaveWayError](err)
@@ -29,6 +30,10 @@ func (cfg Config) persist(
 		}
 		if err := gaveWay.Await(ctx, conn); err != nil {
 			return err
+		}
+		restarts.Spend(gaveWay.Worked)
+		if reason := restarts.Add(gaveWay); reason != "" && cfg.Starved != nil {
+			cfg.Starved(reason)
 		}
 		if ready == nil {
 			continue

@@ -34,6 +34,9 @@ type Config struct {
 	// GaveWay gets the reason when the work starts again, because it has released its lock on the tables for a
 	// migration. May be nil.
 	GaveWay func(reason string)
+	// Starved gets the reason, with the session that wanted the lock, when the work has given way three times and still
+	// restarts a minute after the first. It is called at most once a minute, and the work goes on. May be nil.
+	Starved func(reason string)
 }
 
 // Errors of comparisons that could not be made without a ledger.

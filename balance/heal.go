@@ -84,6 +84,10 @@ func (h Heal) runIfDue(ctx context.Context, seen slot.State) (done *Plan, err er
 		one.sender = Repair{
 			Config: h.Config, Create: h.Create, Log: h.Log, Paused: h.paused, unattended: true, planned: h.Planned,
 		}
+		h.Starved = func(reason string) {
+			failure := reconcile.RepairStarved(ctx, conn, h.Slot, reason)
+			h.Log.Warn("the slot is not repaired, trying again", finding.Attrs(failure)...)
+		}
 		return h.persist(ctx, conn, one.sender.awaitStream, func() (err error) {
 			done, err = one.attempt(ctx)
 			return err

@@ -35,6 +35,7 @@ func (h Heal) SendLate(ctx context.Context, rows rowset.Slice, o reconcile.Optio
 		})
 	}
 	err = h.leased(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		h.Starved = func(reason string) { audit.Starved(ctx, conn, h.Slot.Slot, h.Log, reason) }
 		return h.persist(ctx, conn, nil, func() error { return attempt(ctx, conn) })
 	})
 	sent = r.sending.sent

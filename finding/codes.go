@@ -111,6 +111,7 @@ const (
 	AuditStale       Code = "audit_stale"         // the leader's audit has had no result for minutes
 	AuditNoIndex     Code = "audit_no_index"      // no index lets the audit find a table's new rows
 	AuditUnavailable Code = "audit_unavailable"   // the leader cannot compare table and stream, or write receipts
+	KeepsRestarting  Code = "keeps_restarting"    // a command gives way to other sessions so often that it does not end
 	RowSecurity      Code = "row_security"        // a policy hides rows from the role
 	TimeWithoutZone  Code = "time_without_zone"   // the column for a row's age has no time zone
 	PayloadTooLarge  Code = "payload_too_large"   // the table has payloads that the server or the stream refuses

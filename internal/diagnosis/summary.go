@@ -20,7 +20,12 @@ type Summary struct {
 	Stale   bool      `json:"stale,omitempty"`   // the leader's audit is overdue
 
 	SweepsFail bool `json:"sweeps_fail,omitempty"` // it is stale only because its sweeps keep failing; new rows are still compared
+
+	Restarts string `json:"restarts,omitempty"` // why the sweep keeps restarting, with the session that wanted the lock on the outbox
 }
+
+// RestartsFix is the advice for work that keeps giving way to other sessions.
+const RestartsFix = "pause the job that keeps locking the outbox, or give it a lock_timeout of 2 s, until this work has ended"
 
 // Faulty reports whether events are missing or unknown. s may be nil.
 func (s *Summary) Faulty() bool { return s != nil && s.Missing+s.Unknown > 0 }
@@ -50,6 +55,9 @@ func Latest(a, b *Summary) *Summary {
 		latest.Missing = max(a.Missing, b.Missing)
 		latest.Unknown = max(a.Unknown, b.Unknown)
 	}
+	if a.Swept().Equal(b.Swept()) { // no sweep has ended in between
+		latest.Restarts = cmp.Or(a.Restarts, b.Restarts)
+	}
 	if latest.VerifiedAt == nil || latest.Faulty() {
 		latest.VerifiedAt = cmp.Or(b.VerifiedAt, a.VerifiedAt)
 	}
@@ -67,6 +75,10 @@ func (s *Summary) Findings() (l finding.List) {
 			"there is no evidence that %s stored; retention keeps such rows", human.Plural(int(s.Unknown), "event was", "events were"))
 	}
 	switch {
+	case s != nil && s.Restarts != "":
+		l.Add(finding.Warn, "audit", finding.AuditStale, RestartsFix,
+			"the audit's sweep keeps restarting, so it would not report a missing event among the older rows: %s",
+			human.OneLine(s.Restarts))
 	case s == nil || !s.Stale:
 	case s.SweepsFail:
 		l.Add(finding.Warn, "audit", finding.AuditStale, "relay verify",

@@ -4,6 +4,8 @@ import (
 	"context"
 
 	"github.com/relay/relay/balance"
+	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/diagnosis"
 	"github.com/relay/relay/internal/servers"
 )
 
@@ -25,6 +27,10 @@ func (p Pipeline) comparing(cfg balance.Config, work string) balance.Config {
 			cfg.Progress("", 0, 0)
 		}
 		p.Log.Info("giving way, and starting again", "work", work, "reason", reason)
+	}
+	cfg.Starved = func(reason string) { // it follows GaveWay, so the terminal has no line of progress
+		p.Log.Warn("the work keeps restarting", "code", finding.KeepsRestarting, "work", work, "reason", reason,
+			"fix", diagnosis.RestartsFix)
 	}
 	return cfg
 }

@@ -60,7 +60,7 @@ func (a *Auditor) Summary() *diagnosis.Summary {
 	s := a.summary.Load()
 	working := a.working.Load()
 	late := working != 0 && overdue(time.Unix(0, working), time.Now(), a.Every)
-	if s != nil && (late || a.sweepsFail.Load()) {
+	if s != nil && (late || a.sweepsFail.Load() || s.Restarts != "") {
 		s = new(*s)
 		s.Stale = true
 		s.SweepsFail = !late
@@ -71,15 +71,11 @@ func (a *Auditor) Summary() *diagnosis.Summary {
 // Start audits until stop is called. A failure is logged and retried, and never affects delivery.
 func (a *Auditor) Start(ctx context.Context) (stop func()) {
 	a.said = map[string]bool{}
-	tick := DefaultEvery
-	if a.Every > 0 {
-		tick = min(tick, a.Every)
-	}
 	ctx, cancel := context.WithCancel(ctx)
 	var owner sync.WaitGroup
 	owner.Go(func() {
 		defer a.stopSweep()
-		for servers.Pause(ctx, tick) == nil {
+		for servers.Pause(ctx, a.tick()) == nil {
 			status := a.Relay.Status()
 			if !status.Leading() {
 				a.endTerm()
@@ -96,6 +92,14 @@ func (a *Auditor) Start(ctx context.Context) (stop func()) {
 		cancel()
 		owner.Wait()
 	}
+}
+
+// tick returns the pause between two turns.
+func (a *Auditor) tick() time.Duration {
+	if a.Every > 0 {
+		return min(DefaultEvery, a.Every)
+	}
+	return DefaultEvery
 }
 
 // endTerm forgets what the audit has learned while its relay led.

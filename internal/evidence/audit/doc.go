@@ -30,7 +30,7 @@
 //	Inline, Scan, Accounts           --> Snapshot  it has found a hole that may hide one of this slot's events
 //	Inline, Scan, Accounts, Snapshot --> Idle      no row is pending: the sweep has passed, with or without faults
 //	Inline, Scan, Accounts, Snapshot --> Due       a row is pending, or the sweep has failed (Accounts is then repeated)
-//	Snapshot                         --> Due       it has given way to a migration (I15), which is no failure
+//	Snapshot                         --> Due       it has given way to a migration (I15), which is reported only if it keeps happening (starved.go)
 //	Slices, Scan, Accounts, Snapshot --> Due       a new duty, or another timeline, slot or stream: what it has seen is outdated
 //	Slices                           --> Due       something needs all rows at once, or a repair has outdated its counts
 //

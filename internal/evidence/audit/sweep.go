@@ -29,8 +29,9 @@ type sweepState struct {
 	sweep        *sweep    // that runs in the background
 	sliceDue     time.Time // by the sweep's rate
 	sweepRetry   time.Time
-	failedSweeps int // in a row
-	lost         int // parked events without a row
+	failedSweeps int             // in a row
+	lost         int             // parked events without a row
+	restarts     rowset.Restarts // since the last sweep that did not give way
 }
 
 // origin is what a sweep keeps of its start.
@@ -282,9 +283,11 @@ func (a *Auditor) noteSweepFailure(err error, of *facts) {
 func (a *Auditor) finishSweep(ctx context.Context, conn *pgx.Conn, now *facts, s *sweep) error {
 	a.session.view = nil // the sweep has revised segments
 	a.noteSweepFailure(s.err, &s.start)
-	if rowset.GaveWay(s.err) { // the next turn begins it again
+	if gaveWay, is := errors.AsType[*rowset.GaveWayError](s.err); is { // the next turn begins it again
+		a.noteRestart(ctx, conn, s, gaveWay)
 		return s.err
 	}
+	a.restarts = rowset.Restarts{}
 	if s.err != nil {
 		a.sweepRetry = time.Now().Add(min(10*now.At.Sub(s.start.At), longestRetry))
 		return s.err

@@ -54,6 +54,7 @@ func (t *turn) take(ctx, term context.Context) error {
 	}
 	t.now = &now
 	t.alive()
+	t.restarts.Spend(t.tick()) // no check ends while a migration has its lock, so that time does not count
 	if err := t.follow(ctx, t.conn, t.nc, t.now); err != nil {
 		return err
 	}

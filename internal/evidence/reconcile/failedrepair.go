@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/diagnosis"
 	"github.com/relay/relay/internal/evidence/extsort"
 	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/internal/text/human"
@@ -22,6 +23,7 @@ type failedRepair struct {
 	Host    string    `json:"host"` // of the relay
 	Reason  string    `json:"reason"`
 	NoSpace bool      `json:"no_space,omitempty"` // in that relay's temporary directory
+	Starved bool      `json:"starved,omitempty"`  // it keeps giving way
 	// Slot is where the slot stood. The failure is over once that changes, so nothing has to erase it.
 	Slot slotPosition `json:"slot"`
 }
@@ -57,20 +59,35 @@ func RepairFailed(ctx context.Context, conn *pgx.Conn, cfg slot.Config, cause er
 	case errors.As(cause, new(*pgconn.PgError)):
 		found.Fix = slot.Explain(cause).Fix
 	}
-	if now, err := slot.Inspect(ctx, conn, cfg); err == nil { // the attempt may have changed the slot or its record
-		failure.At = now.At
-		failure.Slot = positionOf(now, cfg)
-		failure.Host, _ = os.Hostname() // it is only a hint
-		// If the failure cannot be stored, the log still has it.
-		_ = failedRepairSection().Update(ctx, conn, cfg.Slot, func(r *state.Record[failedRepair]) error {
-			r.Value = failure
-			return nil
-		})
-	}
+	failure.store(ctx, conn, cfg)
 	return &finding.Error{
 		Code: finding.RepairFailed, Err: cause,
 		Text: "the repair of the slot has failed: " + found.Text, Fix: found.Fix,
 	}
+}
+
+// RepairStarved is RepairFailed for a repair that keeps giving way. The reason is that of rowset.Restarts.
+func RepairStarved(ctx context.Context, conn *pgx.Conn, cfg slot.Config, reason string) error {
+	failedRepair{Reason: reason, Starved: true}.store(ctx, conn, cfg)
+	return &finding.Error{
+		Code: finding.RepairFailed, Err: errors.New("the repair of the slot keeps restarting: " + reason),
+		Fix: diagnosis.RestartsFix,
+	}
+}
+
+// store ignores errors, because the log has the failure, too.
+func (f failedRepair) store(ctx context.Context, conn *pgx.Conn, cfg slot.Config) {
+	now, err := slot.Inspect(ctx, conn, cfg) // the attempt may have changed the slot or its record
+	if err != nil {
+		return
+	}
+	f.At = now.At
+	f.Slot = positionOf(now, cfg)
+	f.Host, _ = os.Hostname() // it is only a hint
+	_ = failedRepairSection().Update(ctx, conn, cfg.Slot, func(r *state.Record[failedRepair]) error {
+		r.Value = f
+		return nil
+	})
 }
 
 // JudgeFailedRepair reports the last failure of the automatic repair, until a repair succeeds or the slot delivers.
@@ -84,6 +101,9 @@ func JudgeFailedRepair(ctx context.Context, conn *pgx.Conn, cfg slot.Config, s s
 		fix := "remove that cause, on which the relay's log may have advice; a running relay keeps trying"
 		if f.NoSpace {
 			fix = noSpaceFix
+		}
+		if f.Starved {
+			fix = diagnosis.RestartsFix
 		}
 		l.Add(finding.Fail, "repair", finding.RepairFailed, fix, "the relay on %s could not repair the slot at %s: %s",
 			human.OneLine(f.Host), f.At.UTC().Format(time.RFC3339), human.OneLine(f.Reason))

@@ -3,6 +3,7 @@ package reconcile
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -27,6 +28,17 @@ func LoadSummary(ctx context.Context, conn *pgx.Conn, slot string) (*diagnosis.S
 func SaveSummary(ctx context.Context, conn *pgx.Conn, slot string, s *diagnosis.Summary) error {
 	return optional(summarySection().Update(ctx, conn, slot, func(r *state.Record[*diagnosis.Summary]) error {
 		r.Value = diagnosis.Latest(r.Value, s)
+		return nil
+	}))
+}
+
+// SaveRestarts adds to the stored summary why the sweep keeps restarting. The result of a later sweep replaces that.
+func SaveRestarts(ctx context.Context, conn *pgx.Conn, slot, reason string) error {
+	return optional(summarySection().Update(ctx, conn, slot, func(r *state.Record[*diagnosis.Summary]) error {
+		if r.Value == nil {
+			r.Value = &diagnosis.Summary{ComparedAt: time.Now().UTC(), Partial: true}
+		}
+		r.Value.Restarts = reason
 		return nil
 	}))
 }

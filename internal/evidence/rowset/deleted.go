@@ -23,7 +23,7 @@ func (s *Set) HasRow(ctx context.Context, outside *pgx.Conn, id string, key stre
 	defer cancel()
 	found, err := s.hasRow(brief, outside, id, key)
 	if s.watcher != nil && lockNotAvailable(err) { // a migration stands between the snapshot and this query
-		s.watcher.giveWay(ctx)
+		s.watcher.giveWay(ctx, "")
 	}
 	return found, err
 }

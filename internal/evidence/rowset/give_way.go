@@ -31,13 +31,15 @@ const (
 // the leader open connections for their receipts at any time.
 const spareConnections = 2
 
-// lookSQL returns for how long a statement has been waiting for a relation that the process $1 has locked, and how many
-// further connections this role can open. It needs no privilege. The CASE keeps the costly pg_blocking_pids away from
-// the queued inserts.
-const lookSQL = `SELECT
-	(SELECT coalesce(max(clock_timestamp() - waitstart), '0') FROM pg_locks
+// lookSQL returns the longest wait of a statement for a relation that the process $1 has locked, that statement's
+// session, and how many further connections this role can open. It needs no privilege. The CASE keeps the costly
+// pg_blocking_pids away from the queued inserts.
+const lookSQL = `WITH waiter AS (SELECT pid, clock_timestamp() - waitstart AS waited FROM pg_locks
 		WHERE CASE WHEN locktype = 'relation' AND mode = 'AccessExclusiveLock' AND NOT granted
-			THEN $1::int = ANY (pg_blocking_pids(pid)) END),
+			THEN $1::int = ANY (pg_blocking_pids(pid)) END ORDER BY waitstart LIMIT 1)
+	SELECT coalesce((SELECT waited FROM waiter), '0'),
+	coalesce((SELECT format('process %s (role %L, application %L)', pid, pg_get_userbyid(usesysid), application_name)
+		FROM waiter JOIN pg_stat_get_activity(NULL) USING (pid)), ''),
 	least(current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
 			- coalesce(current_setting('reserved_connections', true)::int, 0) - count(*),
 		nullif(max(r.rolconnlimit), -1) - count(*) FILTER (WHERE a.usesysid = r.oid),
@@ -47,7 +49,11 @@ const lookSQL = `SELECT
 
 // GaveWayError ends a comparison that has released its snapshot for another session. It is no failure: the caller
 // starts again.
-type GaveWayError struct{ tables []Table }
+type GaveWayError struct {
+	Session string        // that wanted the lock; "" if not known
+	Worked  time.Duration // since the snapshot had its lock, so without any wait for a migration
+	tables  []Table
+}
 
 func (*GaveWayError) Error() string {
 	return "a migration or another statement needs an exclusive lock on the outbox, and inserts wait behind it"
@@ -71,16 +77,21 @@ func (e *GaveWayError) Await(ctx context.Context, conn *pgx.Conn) error {
 // Interrupted returns a [GaveWayError] once the set has lost its snapshot, and nil before. Every further query then
 // fails. Work that needs no row for a long time calls it, so that it does not go on in vain.
 func (s *Set) Interrupted() error {
-	if s.watcher == nil || !s.watcher.gaveWay.Load() {
+	if s.watcher == nil {
 		return nil
 	}
-	return &GaveWayError{tables: s.Tables}
+	session := s.watcher.gaveWayTo.Load()
+	if session == nil {
+		return nil
+	}
+	return &GaveWayError{Session: *session, Worked: time.Since(s.watcher.began), tables: s.Tables}
 }
 
 // watcher ends the snapshot of one connection when that blocks another session.
 type watcher struct {
-	holder  *pgconn.PgConn
-	gaveWay atomic.Bool
+	holder    *pgconn.PgConn
+	began     time.Time
+	gaveWayTo atomic.Pointer[string] // see GaveWayError.Session; nil until it has given way
 
 	cancel  context.CancelFunc
 	running sync.WaitGroup
@@ -88,17 +99,19 @@ type watcher struct {
 
 // watch starts a watcher. pid is the server process of holder.
 func watch(ctx context.Context, cfg servers.Config, holder *pgconn.PgConn, pid uint32) *watcher {
-	w := &watcher{holder: holder}
+	w := &watcher{holder: holder, began: time.Now()}
 	// After a signal, a repair keeps its snapshot while it waits for its last acks.
 	ctx, w.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	w.running.Go(func() {
 		for servers.Pause(ctx, lookEvery) == nil {
 			// Without a connection, as at max_connections, the comparison goes on unwatched until the next attempt.
-			err := cfg.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-				return awaitBlocked(ctx, conn, pid)
+			var session string
+			err := cfg.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+				session, err = awaitBlocked(ctx, conn, pid)
+				return err
 			})
 			if err == nil {
-				w.giveWay(ctx)
+				w.giveWay(ctx, session)
 				return
 			}
 		}
@@ -113,29 +126,29 @@ func (w *watcher) stop() {
 
 var errNoRoom = errors.New("the watcher's connection may be needed")
 
-// awaitBlocked returns nil when a statement has waited long enough for a process.
-func awaitBlocked(ctx context.Context, conn *pgx.Conn, pid uint32) error {
+// awaitBlocked returns the session of a statement when that has waited long enough for a process.
+func awaitBlocked(ctx context.Context, conn *pgx.Conn, pid uint32) (session string, err error) {
 	for {
-		waited, free, err := look(ctx, conn, pid)
+		waited, session, free, err := look(ctx, conn, pid)
 		switch {
 		case err != nil:
-			return err
+			return "", err
 		case waited >= patience:
-			return nil
+			return session, nil
 		case waited == 0 && free < spareConnections: // behind a migration, the application's pools can take every connection
-			return errNoRoom
+			return "", errNoRoom
 		}
 		if err := servers.Pause(ctx, nextLook(waited)); err != nil {
-			return err
+			return "", err
 		}
 	}
 }
 
-func look(ctx context.Context, conn *pgx.Conn, pid uint32) (waited time.Duration, free int64, err error) {
+func look(ctx context.Context, conn *pgx.Conn, pid uint32) (waited time.Duration, session string, free int64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, lookTimeout)
 	defer cancel()
-	err = conn.QueryRow(ctx, lookSQL, pgx.QueryExecModeExec, pid).Scan(&waited, &free)
-	return waited, free, err
+	err = conn.QueryRow(ctx, lookSQL, pgx.QueryExecModeExec, pid).Scan(&waited, &session, &free)
+	return waited, session, free, err
 }
 
 // nextLook returns the pause after a look. If a statement waits, the next look comes just when the patience with it
@@ -150,8 +163,8 @@ func nextLook(waited time.Duration) time.Duration {
 // giveWay ends the transaction without the help of the connection's owner, which may be waiting for NATS, for an
 // operator, or for a reader of its output. It cancels no context, so the events in flight get their acks, and a repair
 // keeps its advisory lock.
-func (w *watcher) giveWay(ctx context.Context) {
-	w.gaveWay.Store(true)
+func (w *watcher) giveWay(ctx context.Context, session string) {
+	w.gaveWayTo.Store(&session)
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	// A server process that is busy with a statement does not notice the closed socket, and an idle one ignores the
