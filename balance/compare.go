@@ -37,6 +37,8 @@ type Config struct {
 	// Starved gets the reason, with the session that wanted the lock, when the work has given way three times and still
 	// restarts a minute after the first. It is called at most once a minute, and the work goes on. May be nil.
 	Starved func(reason string)
+	// KeepsSnapshot gets the reason when [Compare] starts again, and then keeps its snapshot to the end. May be nil.
+	KeepsSnapshot func(reason string)
 }
 
 // Errors of comparisons that could not be made without a ledger.
@@ -48,17 +50,27 @@ var (
 	ErrWhere     = errors.New("the table has no created_at: nothing tells which events are older than relay's service")
 )
 
-// Compare compares tables and stream, and changes nothing.
+// Compare compares tables and stream, and changes nothing. It holds a snapshot only while it reads the tables. If a row
+// that a verdict needs has changed after that, it starts again and keeps its snapshot.
 func Compare(ctx context.Context, cfg Config) (*Report, error) {
 	report := &Report{}
 	err := servers.KeptAlive(cfg.Config).WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		return cfg.persist(ctx, conn, nil, func() error {
-			all := reconcile.Everything(cfg.Since)
-			return compare(ctx, conn, all, cfg.options(), func(ctx context.Context, c *comparison) error {
-				report = c.report
-				return c.tellTransactions(ctx, cfg.OnTransaction)
+		verify := func(s reconcile.Selection) error {
+			return cfg.persist(ctx, conn, nil, func() error {
+				return compare(ctx, conn, s, cfg.options(), func(ctx context.Context, c *comparison) error {
+					report = c.report
+					return c.tellTransactions(ctx, cfg.OnTransaction)
+				})
 			})
-		})
+		}
+		err := verify(reconcile.Briefly(cfg.Since))
+		if !errors.Is(err, rowset.ErrChanged) {
+			return err
+		}
+		if cfg.KeepsSnapshot != nil {
+			cfg.KeepsSnapshot(err.Error())
+		}
+		return verify(reconcile.Everything(cfg.Since))
 	})
 	return report, err
 }
@@ -162,12 +174,16 @@ func (c *comparison) fetch(
 
 // fetchAll reads the rows of some verdicts, and visits those that meet an SQL condition.
 func (c *comparison) fetchAll(ctx context.Context, all []reconcile.Verdict, where string, visit rowVisitor) error {
+	return c.Rows.FetchWhere(ctx, rowsOf(all), where, func(i int, order rowset.Order, ev *outbox.Event) error {
+		visit(all[i], order, ev)
+		return nil
+	})
+}
+
+func rowsOf(all []reconcile.Verdict) []rowset.Row {
 	rows := make([]rowset.Row, len(all))
 	for i, a := range all {
 		rows[i] = a.Row
 	}
-	return c.Rows.FetchWhere(ctx, rows, where, func(i int, order rowset.Order, ev *outbox.Event) error {
-		visit(all[i], order, ev)
-		return nil
-	})
+	return rows
 }

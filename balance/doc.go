@@ -59,6 +59,8 @@
 // comparison may also read the pending events from an idle slot, on a replication connection that it closes before
 // its callback.
 //
+// [Compare] ends its snapshot once it has read the tables, and only after rowset.ErrChanged keeps a second one.
+//
 // # Attempts
 //
 // A comparison gives way to a migration by losing its snapshot (I15). Each command then makes another attempt on the

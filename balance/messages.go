@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -79,9 +78,6 @@ func (c *comparison) messagesAt(ctx context.Context, sequences []uint64) (all []
 func (c *comparison) stillWithoutRow(
 	ctx context.Context, conn *pgx.Conn, messages []stream.Message,
 ) ([]stream.Message, error) {
-	// A statement that waits for the snapshot's lock would block this one, and PostgreSQL could not see the deadlock.
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
 	ids := make([]string, len(messages))
 	for i, m := range messages {
 		ids[i] = m.EventID
@@ -91,7 +87,9 @@ func (c *comparison) stillWithoutRow(
 		found := []string{}
 		query := "SELECT array_agg(DISTINCT " + id + ") FROM " + c.Rows.Tables[i].From.SQL() +
 			" WHERE " + id + " = ANY ($1)"
-		err := conn.QueryRow(ctx, query, ids).Scan(&found)
+		err := c.Rows.QueryLatest(ctx, conn, func(ctx context.Context, conn *pgx.Conn) error {
+			return conn.QueryRow(ctx, query, ids).Scan(&found)
+		})
 		if err != nil {
 			return nil, fmt.Errorf("look for the rows of %d messages: %w", len(ids), err)
 		}

@@ -57,6 +57,14 @@ func (c *comparison) reportRows(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// Entries of the ledger outlive their rows (I11). So a row that is still there has lost no evidence since the
+	// snapshot, and does not merely seem undelivered.
+	err = c.absent.Batches(rowset.FetchRows, func(batch []reconcile.Verdict) error {
+		return c.Rows.CheckUnchanged(ctx, rowsOf(batch))
+	})
+	if err != nil {
+		return err
+	}
 	r.Undecided = c.Late && r.Counts[Pending] > 0
 	for _, s := range c.Skipped {
 		r.Untold = append(r.Untold, s.Text)
@@ -67,15 +75,32 @@ func (c *comparison) reportRows(ctx context.Context) error {
 	if c.Unreadable != nil {
 		r.Untold = append(r.Untold, "whether single messages were deleted, since only receipts were compared: "+c.Unreadable.Error())
 	}
-	err = c.fetchAll(ctx, examples, "", func(a reconcile.Verdict, _ rowset.Order, ev *outbox.Event) {
-		r.example(kindOf(a.Kind), Example{ID: ev.ID, Subject: ev.Subject, Reason: c.reason(a)})
-	})
-	if err != nil {
+	if err := c.reportExamples(ctx, examples); err != nil {
 		return err
 	}
 	err = c.fetch(ctx, owed, "", c.reportOwed)
 	r.RenumberSQL = c.renumberSQL()
 	return err
+}
+
+// reportExamples reads the examples of each kind. If a kind has more events than are named, a row that has changed
+// since the snapshot is left out: beside retention, some of many expired rows are always gone.
+func (c *comparison) reportExamples(ctx context.Context, examples []reconcile.Verdict) error {
+	var complete, sample []reconcile.Verdict
+	for _, v := range examples {
+		if c.report.Count(kindOf(v.Kind)) > mostExamples {
+			sample = append(sample, v)
+		} else {
+			complete = append(complete, v)
+		}
+	}
+	add := func(a reconcile.Verdict, _ rowset.Order, ev *outbox.Event) {
+		c.report.example(kindOf(a.Kind), Example{ID: ev.ID, Subject: ev.Subject, Reason: c.reason(a)})
+	}
+	if err := c.fetchAll(ctx, sample, "", add); err != nil && !errors.Is(err, rowset.ErrChanged) {
+		return err
+	}
+	return c.fetchAll(ctx, complete, "", add)
 }
 
 // reportOwed counts a row whose event relay owes: as missing, as one with a reused id, or as unstorable.

@@ -221,19 +221,19 @@ func TestNoDeadlockWithAMigration(t *testing.T) {
 		queueBehind(s)
 		repair.WaitLog("there is nothing to send")
 	})
-	t.Run("verify of deleted rows", func(t *testing.T) {
+	t.Run("repair of deleted rows", func(t *testing.T) {
 		t.Parallel()
 		s := newScene(t, harness.Config{DDL: outboxByTopic()})
 		s.deliver(3, noAudit)
 		s.loseSlot(0)
 		s.Exec(`DELETE FROM outbox`)
-		var verify *harness.Relay
-		s.holdResponse(readOfSnapshot(), func() { verify = s.StartCommand("verify") })
+		var repair *harness.Relay
+		s.holdResponse(readOfSnapshot(), func() { repair = s.StartCommand("repair", "--dry-run") })
 		wait := s.startMigration(migration)
 		s.must(s.PGProxy.Refuse(t.Context(), true))
 		s.PGProxy.Release()
 		wait() // the second look for the last delivered row is the one query that must lock the table from outside
-		verify.WaitLog(givingWay)
+		repair.WaitLog(givingWay)
 	})
 	t.Run("setup", func(t *testing.T) {
 		t.Parallel()

@@ -12,6 +12,10 @@ import (
 // Verify compares the outbox with the stream and changes nothing. It fills in the servers.
 func (p Pipeline) Verify(ctx context.Context, cfg balance.Config) (*balance.Report, error) {
 	cfg = p.comparing(cfg, "verify")
+	cfg.KeepsSnapshot = func(reason string) {
+		clearProgress(cfg)
+		p.Log.Info("starting again, and keeping the snapshot", "work", "verify", "reason", reason)
+	}
 	report, err := balance.Compare(ctx, cfg)
 	if err != nil {
 		return nil, servers.Explain("cannot compare table "+p.Slot.TableNames()+" with stream "+p.Stream, err)
@@ -23,9 +27,7 @@ func (p Pipeline) Verify(ctx context.Context, cfg balance.Config) (*balance.Repo
 func (p Pipeline) comparing(cfg balance.Config, work string) balance.Config {
 	cfg.Config = p.Config
 	cfg.GaveWay = func(reason string) {
-		if cfg.Progress != nil { // it has a line on the same terminal
-			cfg.Progress("", 0, 0)
-		}
+		clearProgress(cfg)
 		p.Log.Info("giving way, and starting again", "work", work, "reason", reason)
 	}
 	cfg.Starved = func(reason string) { // it follows GaveWay, so the terminal has no line of progress
@@ -33,4 +35,11 @@ func (p Pipeline) comparing(cfg balance.Config, work string) balance.Config {
 			"fix", diagnosis.RestartsFix)
 	}
 	return cfg
+}
+
+// clearProgress makes room for a line of the log, which goes to the same terminal.
+func clearProgress(cfg balance.Config) {
+	if cfg.Progress != nil {
+		cfg.Progress("", 0, 0)
+	}
 }

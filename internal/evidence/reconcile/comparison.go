@@ -94,6 +94,7 @@ func Run(
 			return err
 		}
 		// Once the lock is gone, retention can drop a partition, and its receipts can expire before they are read.
+		// The caller of a brief selection checks for that row by row.
 		if err := rows.Interrupted(); err != nil {
 			return err
 		}

@@ -15,6 +15,8 @@
 // The order is why a late event is never called missing: a row is visible only after its commit record is written, the
 // slot confirms only what is stored, and the evidence is read last.
 //
+// A selection from one snapshot keeps that through all steps, except for [Briefly].
+//
 // The package only collects facts; the rules are in packages verdict and history. Rows and evidence are sorted
 // externally and merged by event id, so memory does not grow with the table or the stream.
 package reconcile

@@ -41,13 +41,22 @@ const (
 	everything
 )
 
-// Everything selects, for verify, repair and accept, all rows of one snapshot and all messages; or those since a time,
-// unless that is zero.
+// Everything selects, for repair and accept, all rows of one snapshot and all messages; or those since a time, unless
+// that is zero.
 func Everything(since time.Time) Selection {
 	s := Selection{rows: rowset.Query{Consistent: true}, depth: everything, since: since}
 	if !since.IsZero() {
 		s.rows.Filter = func(t rowset.Table) string { return t.MayBeSince(since) }
 	}
+	return s
+}
+
+// Briefly is Everything for verify, with a snapshot that ends once the rows are read. Retention can then delete a row,
+// and the leader its receipt, before the evidence is read. So the caller must check that a row is unchanged before it
+// reports a fault of it, and start again with Everything after [rowset.ErrChanged].
+func Briefly(since time.Time) Selection {
+	s := Everything(since)
+	s.rows.Brief = true
 	return s
 }
 

@@ -25,7 +25,8 @@ func (s *Set) CheckCondition(ctx context.Context, condition string) error {
 	return nil
 }
 
-// FetchWhere is Fetch for those of the rows that meet a checked SQL condition; "" for all.
+// FetchWhere is Fetch for those of the rows that meet a checked SQL condition; "" for all. A brief query allows no
+// condition.
 func (s *Set) FetchWhere(ctx context.Context, rows []Row, condition string, visit func(int, Order, *outbox.Event) error) error {
 	if condition == "" || len(rows) == 0 {
 		return s.Fetch(ctx, rows, visit)
@@ -34,11 +35,7 @@ func (s *Set) FetchWhere(ctx context.Context, rows []Row, condition string, visi
 	if err != nil {
 		return fmt.Errorf("read rows of the outbox: %w", err)
 	}
-	chosen := make([]Row, len(indexes))
-	for i, index := range indexes {
-		chosen[i] = rows[index]
-	}
-	return s.Fetch(ctx, chosen, func(i int, o Order, ev *outbox.Event) error { return visit(indexes[i], o, ev) })
+	return s.fetchSome(ctx, rows, indexes, visit)
 }
 
 // matching returns the indexes of the rows that meet a condition. It is a query of its own, since events are read in

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/hex"
 	"fmt"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -15,17 +14,35 @@ import (
 
 // HasRow looks for the row of an event, also among those that were not selected. id is empty if only its key is known.
 // Beside a leader the event can be younger than the snapshot, so a second look uses outside, a connection without that.
-func (s *Set) HasRow(ctx context.Context, outside *pgx.Conn, id string, key stream.Key) (bool, error) {
-	if found, err := s.hasRow(ctx, s.conn, id, key); found || err != nil {
+func (s *Set) HasRow(ctx context.Context, outside *pgx.Conn, id string, key stream.Key) (found bool, err error) {
+	if s.afterSnapshot {
+		found, err = s.hasRead(key)
+	} else {
+		found, err = s.hasRow(ctx, s.conn, id, key)
+	}
+	if found || err != nil {
 		return found, err
 	}
-	brief, cancel := context.WithTimeout(ctx, time.Minute) // no watcher ends this query
-	defer cancel()
-	found, err := s.hasRow(brief, outside, id, key)
-	if s.watcher != nil && lockNotAvailable(err) { // a migration stands between the snapshot and this query
+	err = s.QueryLatest(ctx, outside, func(ctx context.Context, conn *pgx.Conn) (err error) {
+		found, err = s.hasRow(ctx, conn, id, key)
+		return err
+	})
+	holdsLock := s.watcher != nil && !s.afterSnapshot
+	if holdsLock && lockNotAvailable(err) { // a migration stands between the snapshot and this query
 		s.watcher.giveWay(ctx, "")
 	}
 	return found, err
+}
+
+// hasRead reports whether a selected row has an id.
+func (s *Set) hasRead(key stream.Key) (bool, error) {
+	sorted := s.Sorted()
+	for sorted.Peek() != nil {
+		if sorted.Pop().Key == key {
+			return true, nil
+		}
+	}
+	return false, sorted.Err()
 }
 
 // hasRow waits for its lock no longer than the snapshot would keep a migration waiting.
@@ -62,6 +79,13 @@ func hasKey(t Table, key stream.Key) string {
 // Deletions reports whether PostgreSQL shows that rows were deleted. A crash or a promotion resets its counters, but
 // leaves the empty pages.
 func (s *Set) Deletions(ctx context.Context) (found bool, err error) {
+	if s.afterSnapshot {
+		return s.hadDeletions, nil
+	}
+	return s.deletions(ctx)
+}
+
+func (s *Set) deletions(ctx context.Context) (found bool, err error) {
 	for _, t := range s.Tables {
 		var heaps []uint32
 		var blocks int64

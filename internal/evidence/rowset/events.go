@@ -159,11 +159,30 @@ func (r *EventReader) Close() {
 	}
 }
 
-// Fetch passes the events of rows to visit, each with its index.
+// Fetch passes the events of rows to visit, each with its index. See also [Query.Brief].
 func (s *Set) Fetch(ctx context.Context, rows []Row, visit func(int, Order, *outbox.Event) error) error {
 	if len(rows) == 0 || len(s.Tables) == 0 {
 		return nil
 	}
+	if s.afterSnapshot {
+		return s.fetchUnchanged(ctx, rows, visit)
+	}
+	return s.fetch(ctx, rows, visit)
+}
+
+// fetchSome fetches the rows with some indexes.
+func (s *Set) fetchSome(ctx context.Context, rows []Row, indexes []int, visit func(int, Order, *outbox.Event) error) error {
+	if len(indexes) == 0 {
+		return nil
+	}
+	chosen := make([]Row, len(indexes))
+	for i, index := range indexes {
+		chosen[i] = rows[index]
+	}
+	return s.fetch(ctx, chosen, func(i int, o Order, ev *outbox.Event) error { return visit(indexes[i], o, ev) })
+}
+
+func (s *Set) fetch(ctx context.Context, rows []Row, visit func(int, Order, *outbox.Event) error) error {
 	r, err := s.NewEventReader()
 	if err != nil {
 		return err

@@ -39,6 +39,9 @@ type Query struct {
 	// table has its own snapshot, and a row that is updated meanwhile can be left out.
 	Consistent bool
 	Snapshot   string
+	// Brief ends that snapshot as soon as the ids are read. A later query for a row that has changed since returns
+	// [ErrChanged].
+	Brief bool
 
 	Background bool // fail rather than use more memory
 	Progress   Progress
@@ -62,13 +65,16 @@ type Set struct {
 	rows     *extsort.Sorter[Row]
 	selected keyFilter
 	nextXID  uint32 // newer than every row
+
+	afterSnapshot bool // the snapshot of a brief query has ended
+	hadDeletions  bool // the result of Deletions in that snapshot
 }
 
 // Read reads the rows of tables, and calls do while they can still be fetched. conn must be prepared.
 //
 // A consistent query opens a connection of its own, so that the caller can go on using conn outside the snapshot. It
-// locks the tables until do returns or calls [Set.Release]. Meanwhile conn must not lock them too: behind a migration
-// it would wait for the snapshot, in a cycle that PostgreSQL cannot see.
+// locks the tables until do returns or calls [Set.Release], or if it is brief, until do is called. Meanwhile conn must
+// not lock them too: behind a migration it would wait for the snapshot, in a cycle that PostgreSQL cannot see.
 //
 // The snapshot gives way to a session that waits for it. If do fails after that, Read returns a [GaveWayError].
 func Read(ctx context.Context, cfg servers.Config, conn *pgx.Conn, tables []Table, q Query, do func(context.Context, *Set) error) error {
@@ -113,6 +119,11 @@ func (s *Set) readFor(ctx context.Context, do func(context.Context, *Set) error)
 	}
 	if err := s.dropOldVersions(ctx); err != nil {
 		return err
+	}
+	if s.query.Brief {
+		if err := s.endSnapshot(ctx); err != nil {
+			return err
+		}
 	}
 	return do(ctx, s)
 }

@@ -66,10 +66,11 @@ func lockNotAvailable(err error) bool {
 	return is && refusal.Code == codeLockNotAvailable
 }
 
-// Release ends the snapshot of a consistent query, and with it the locks on the tables. No row can be fetched
-// afterwards. [Read] calls it in the end; a caller does so earlier before it lets another connection lock the tables.
+// Release ends the snapshot of a consistent query, and with it the locks on the tables. Unless the query is
+// brief, no row can be fetched afterwards. [Read] calls it in the end; a caller does so earlier before it lets another
+// connection lock the tables.
 func (s *Set) Release(ctx context.Context) error {
-	if s.watcher == nil {
+	if s.watcher == nil || s.afterSnapshot {
 		return nil
 	}
 	s.watcher.stop()

@@ -1,0 +1,166 @@
+package test
+
+import (
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/relay/relay/balance"
+	"github.com/relay/relay/inbox"
+	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
+	"github.com/relay/relay/test/harness"
+)
+
+// verify is held at its first request to NATS after it has locked the table.
+func TestVerifyReleasesItsSnapshot(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"plain", "with an inbox", "without a slot"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			sandbox.LongExcept(t, "plain")
+			s := newScene(t, harness.Config{})
+			s.Exec(`CREATE TABLE other (n int)`)
+			s.deliver(3, noAudit)
+			s.writeUnpublished(2)
+			s.WaitConfirmed()
+			s.stop()
+			command := []string{"verify", "--json"}
+			switch name {
+			case "with an inbox":
+				s.Exec(inbox.DDL())
+				_, err := s.Stream().CreateConsumer(t.Context(), inbox.ConsumerConfig("billing"))
+				s.must(err)
+				command = append(command, "--inbox-url", s.Database, "--consumer=billing")
+			case "without a slot":
+				s.loseSlot(0)
+			}
+
+			var locked atomic.Bool
+			inSnapshot := afterLock()
+			s.PGProxy.OnPg(func(m sandbox.PgMessage) sandbox.Action {
+				if inSnapshot(m) {
+					locked.Store(true)
+				}
+				return sandbox.Forward
+			})
+			hook, held := sandbox.HoldFirst(func(m sandbox.NATSMessage) bool { return locked.Load() && m.ToServer && m.Subject != "" })
+			s.NATSProxy.OnNATS(hook)
+			verify := s.StartCommand(command...)
+			s.awaitHold(held)
+			s.Exec(`SET lock_timeout = '1s'`)
+			s.Exec(`CREATE INDEX CONCURRENTLY ON other (n)`) // it waits for every older snapshot
+			s.Exec(`BEGIN; LOCK outbox NOWAIT; COMMIT`)
+			s.NATSProxy.Release()
+			s.endsWith(verify, 3, `"missing": 2`, `"stored": 3`)
+		})
+	}
+}
+
+// verifyBeside compares, and calls change when the table is read and the evidence is not. It returns how often the
+// table was read. No relay may run, so that the comparison waits for one.
+func (s *scene) verifyBeside(database string, change func()) (report *balance.Report, reads int) {
+	s.t.Helper()
+	s.Exec(`CREATE TABLE unconfirmed ()`)
+	subject, err := outbox.ParseTemplate(s.Subject("{topic}"))
+	s.must(err)
+	changed := false
+	report, err = balance.Compare(s.t.Context(), balance.Config{
+		Config: servers.Config{
+			DatabaseURL: database, NATS: stream.ConnConfig{URL: s.NC.ConnectedUrl()}, Stream: s.StreamName, Subject: subject,
+			Slot: slot.Config{
+				Slot: s.Slot, Publication: s.Publication, Tables: []outbox.Table{{Schema: "public", Name: "outbox"}},
+				Layout: outbox.Layout{Subject: subject},
+			},
+		},
+		Wait: sandbox.Stretch(2 * harness.Limit),
+		Progress: func(doing string, done, _ uint64) {
+			switch {
+			case doing == "reading the table" && done == 0:
+				reads++
+			case doing == "waiting for the relay" && !changed:
+				changed = true
+				change()
+			}
+		},
+	})
+	s.must(err)
+	return report, reads
+}
+
+// The events 1 to 150 have expired, and 151 and 152 are missing. The partition outbox_b has 1 to 50.
+func TestVerifyKeepsItsVerdicts(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	for name, c := range map[string]struct {
+		statement               string
+		pooled                  bool
+		reads, expired, missing int
+	}{
+		"an insert":                {`INSERT INTO outbox VALUES (gen_random_uuid(), 'a', '{}', now())`, false, 1, 150, 2},
+		"delivered rows updated":   {`UPDATE outbox SET payload = '{}' WHERE ` + whereEvent("<=", 150), false, 1, 150, 2},
+		"delivered rows deleted":   {`DELETE FROM outbox WHERE ` + whereEvent("<=", 150), false, 1, 150, 2},
+		"their partition dropped":  {`DROP TABLE outbox_b`, false, 1, 150, 2},
+		"a column added":           {addColumn, false, 1, 150, 2},
+		"a column added, pooled":   {addColumn, true, 1, 150, 2},
+		"a missing row updated":    {`UPDATE outbox SET created_at = created_at WHERE ` + whereEvent("=", 151), false, 2, 150, 2},
+		"a missing row deleted":    {`DELETE FROM outbox WHERE ` + whereEvent("=", 151), false, 2, 150, 1},
+		"the rows moved":           {`VACUUM FULL outbox`, false, 2, 150, 2},
+		"the rows rewritten":       {`ALTER TABLE outbox ADD token uuid DEFAULT gen_random_uuid()`, false, 2, 150, 2},
+		"a column dropped, pooled": {`ALTER TABLE outbox DROP headers`, true, 2, 150, 2},
+		"a column dropped":         {`ALTER TABLE outbox DROP headers`, false, 2, 150, 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newScene(t, harness.Config{Stream: asInterest, DDL: append(outboxByTopic(), `ALTER TABLE outbox ADD headers jsonb`)})
+			s.writeTo("outbox", "b", 50)
+			s.deliver(100, noAudit)
+			s.awaitReceipts()
+			s.unpublished(func() { s.write(2) })
+			s.stop()
+			database := s.Database
+			if c.pooled {
+				database = sandbox.Pooled(t, database)
+			}
+			report, reads := s.verifyBeside(database, func() {
+				s.Exec(`SET lock_timeout = '1s'`)
+				s.Exec(c.statement)
+				s.run(noAudit)
+			})
+			got := fmt.Sprint(reads, report.Count(balance.Expired), report.Count(balance.Missing), report.Count(balance.Unknown))
+			if want := fmt.Sprint(c.reads, c.expired, c.missing, 0); got != want {
+				t.Errorf("reads, and expired, missing and unknown events: %s, want %s", got, want)
+			}
+			if named := len(report.ExamplesOf(balance.Missing)); named != c.missing {
+				t.Errorf("%d missing events are named", named)
+			}
+		})
+	}
+}
+
+// Retention drops a partition that verify has read, and the leader lets its receipts expire before verify reads them.
+// The stream keeps no message, so nothing shows any more that those events were delivered.
+func TestVerifyBesideRetention(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	const old = 150 // more than verify reads as examples
+	s := twoPartitions(t)
+	s.deliver(old, auditOften)
+	s.sealSegment()
+	s.createdAt = "now()"
+	s.deliver(2)
+	s.sealSegment()
+	s.stop()
+	report, reads := s.verifyBeside(s.Database, func() {
+		s.run(auditOften)
+		s.expect(0, reply{"partitions": []string{"public.half"}}, "outbox", "prune", "--older-than="+(24*time.Hour).String())
+		s.awaitEntries(2)
+	})
+	if !report.Balanced() || reads != 2 || report.Count(balance.Expired) != 2 {
+		t.Errorf("after %d reads: %d unknown, and %v", reads, report.Count(balance.Unknown), report.Counts)
+	}
+}
