@@ -39,10 +39,15 @@ func (p *promotion) startMigrator(ctx context.Context) (err error) {
 	return nil
 }
 
-// planMigration has a migration meet the next comparison on the promoted server. sends says that this is a repair.
+// planMigration has a migration meet the next comparison on the promoted server: a repair's if it sends, and else
+// verify's.
 func (p *promotion) planMigration(sends bool) {
-	if p.migrator != nil {
-		p.migrator.Plan(p.primary.url("shop"), rig.DrawMigration(p.arrivals, sends))
+	switch {
+	case p.migrator == nil:
+	case sends:
+		p.migrator.Plan(p.primary.url("shop"), rig.DrawMigration(p.arrivals, true))
+	default:
+		p.migrator.Plan(p.primary.url("shop"), rig.DrawUnlockedMigration(p.arrivals))
 	}
 }
 
@@ -72,7 +77,7 @@ func reportMigrations(out io.Writer, all []*promotion) error {
 		sum.migrated.InSend += p.migrated.InSend
 		sum.gaveWay += p.gaveWay
 	}
-	_, err := fmt.Fprintf(out, "%d migrations while relay had locked the outbox; %d of them ended while NATS was silent, "+
+	_, err := fmt.Fprintf(out, "%d migrations beside a comparison; %d of them ended while NATS was silent, "+
 		"%d of those with a repair's event in flight; relay gave way %d times\n",
 		sum.migrated.All, sum.migrated.Forced, sum.migrated.InSend, sum.gaveWay)
 	if sum.gaveWay == 0 {

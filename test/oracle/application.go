@@ -37,7 +37,11 @@ func (r *round) transact(do func() []*event) {
 
 // insertRows inserts events in the open transaction. Each payload names its event, so no two have the same content.
 func (r *round) insertRows(topic string, count int) []*event {
-	first, createdAt := len(r.events), r.createdAt()
+	return r.insertRowsAt(topic, count, r.createdAt())
+}
+
+func (r *round) insertRowsAt(topic string, count int, createdAt string) []*event {
+	first := len(r.events)
 	columns, values := "", ""
 	if !r.setup.Has(setups.NoCreatedAt) {
 		columns, values = ", created_at", ", "+createdAt
@@ -68,7 +72,8 @@ func (r *round) anyCreatedAt() bool { return !r.setup.Has(setups.Partitioned, se
 
 func (r *round) createdAt() string {
 	if r.setup.Has(setups.Partitioned) && r.oneIn(2) {
-		return r.addPastPartition()
+		_, at := r.addPastPartition()
+		return at
 	}
 	if !r.anyCreatedAt() {
 		return r.now
@@ -76,8 +81,8 @@ func (r *round) createdAt() string {
 	return pick(r, r.now, r.now, r.now, r.now, r.now+" - interval '2 h'", r.now+" - interval '400 d'", r.now+" + interval '5 min'", "NULL")
 }
 
-// addPastPartition gives retention a partition to drop, and returns a time in it.
-func (r *round) addPastPartition() string {
+// addPastPartition gives retention a partition to drop, and returns its name and a time in it.
+func (r *round) addPastPartition() (name, at string) {
 	r.partitions++
 	day := r.began.UTC().AddDate(0, 0, -1-r.partitions)
 	name, from, to := "outbox_p"+day.Format("20060102"), day.Format(time.DateOnly), day.AddDate(0, 0, 1).Format(time.DateOnly)
@@ -87,7 +92,7 @@ func (r *round) addPastPartition() string {
 		sql += "; ALTER TABLE " + name + " OWNER TO " + setups.Role
 	}
 	r.exec(sql)
-	return "'" + from + " 12:00Z'"
+	return name, "'" + from + " 12:00Z'"
 }
 
 // update changes half of the rows. It leaves a partition key alone, since a row that moves is sent again.

@@ -16,6 +16,7 @@ const (
 	noResend    check = "no-resend"
 	recovers    check = "recovers"
 	givesWay    check = "gives-way"
+	accounted   check = "accounted"
 	sameAnswer  check = "same-answer"
 	readOnly    check = "read-only"
 )

@@ -49,11 +49,14 @@
 // With --short-path, relay is built to treat every table as a large one, and each round loses the slot with backdated rows.
 // On a system that was healthy the leader must send them unattended. A run in which no event was sent late fails.
 //
-// With --migrations, an ALTER TABLE without a lock_timeout arrives while the leader, verify, repair or accept has locked the
-// outbox, and mostly NATS is silent until it has ended. A seed has the same steps as without the flag. A run in which relay
-// never gave way fails.
+// With --migrations, an ALTER TABLE without a lock_timeout arrives while the leader, repair or accept has locked the outbox,
+// or while verify asks NATS. One in three rewrites the table, and mostly NATS is silent until it has ended. A seed has the
+// same steps as without the flag. With a partitioned table and a ledger, a further step follows them, in which a partition
+// is dropped after a repair has planned its events. A run in which relay never gave way fails.
 //
-//   - gives-way: the migration succeeds. It is no damage, so all other checks hold as without it.
+//   - gives-way: the migration succeeds. An ALTER TABLE is no damage, so all other checks hold as without it.
+//   - accounted: the repair sends each event of the dropped partition, or else reports it as vanished, and a manual one then
+//     exits 3. It reports no other event.
 //
 // # Excuses
 //

@@ -10,9 +10,10 @@ import (
 	"github.com/relay/relay/test/setups"
 )
 
-// The counts of a run with --migrations. The migrator has the first three, and relay's logs the others.
+// The counts of a run with --migrations. The migrator has the first four, and relay's logs the others.
 const (
-	allMigrations    = "migrations while relay had locked the outbox"
+	allMigrations    = "migrations beside a comparison"
+	rewrites         = "of them rewrote the table"
 	forcedMigrations = "of them ended while NATS was silent"
 	inSendMigrations = "of those met a repair's event in flight"
 	gaveWayIn        = "times relay gave way in "
@@ -22,15 +23,21 @@ const (
 type locker struct {
 	command string
 	sends   bool // events, while it holds the lock
+	brief   bool // it has released the lock when it asks NATS
 	oneIn   int  // of its runs meets a migration; the frequent commands would otherwise take all the time
 }
 
 func lockers() []locker {
-	return []locker{{"run", true, 2}, {"verify", false, 5}, {"repair", true, 1}, {"accept", false, 1}}
+	return []locker{
+		{command: "run", sends: true, oneIn: 2},
+		{command: "verify", brief: true, oneIn: 5},
+		{command: "repair", sends: true, oneIn: 1},
+		{command: "accept", oneIn: 1},
+	}
 }
 
 func migrationCounts() []string {
-	names := []string{allMigrations, forcedMigrations, inSendMigrations}
+	names := []string{allMigrations, rewrites, forcedMigrations, inSendMigrations, droppedPartitions, vanishedEvents}
 	for _, l := range lockers() {
 		names = append(names, gaveWayIn+l.command)
 	}
@@ -89,6 +96,11 @@ func (r *round) planMigration(line string) (command string) {
 	l := lockers()[i]
 	if r.arrivals != nil && r.arrivals.IntN(l.oneIn) == 0 {
 		migration := rig.DrawMigration(r.arrivals, l.sends)
+		if l.brief {
+			migration = rig.DrawUnlockedMigration(r.arrivals)
+		}
+		migration.Rewrites = r.arrivals.IntN(3) == 0
+		r.rewritten = r.rewritten || migration.Rewrites // it can arrive before the next check
 		r.logf("a migration is planned: %+v", migration)
 		r.migrator.Plan(r.pg.URL(database), migration)
 	}
@@ -107,6 +119,7 @@ func (r *round) settleMigrations() {
 	if arrived := ended.All - r.counts[allMigrations]; arrived > 0 {
 		r.logf("%d migrations have ended", arrived)
 		r.count(allMigrations, arrived)
+		r.count(rewrites, ended.Rewrites-r.counts[rewrites])
 		r.count(forcedMigrations, ended.Forced-r.counts[forcedMigrations])
 		r.count(inSendMigrations, ended.InSend-r.counts[inSendMigrations])
 	}

@@ -99,5 +99,9 @@ func (r *round) plan() []step {
 		plan = slices.Insert(slices.Insert(plan, r.rand.IntN(len(plan)), miss), 0, miss)
 	}
 	// A prune shows what relay takes for settled, so every round ends with one before the recovery and one after it.
-	return append(plan, named["prune"], named["recover"], named["prune"], named["verify-caught-up"])
+	plan = append(plan, named["prune"], named["recover"], named["prune"], named["verify-caught-up"])
+	if r.dropsPlanned() {
+		plan = append(plan, step{name: "drop-planned", damage: true, do: (*round).dropPlanned}, named["recover"])
+	}
+	return plan
 }

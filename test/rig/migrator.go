@@ -34,6 +34,30 @@ type Migration struct {
 	InSend bool // only the events of a repair count; otherwise requests to JetStream do, too
 	After  int  // so many of those messages pass first
 	Forced bool // NATS stays silent until the migration has ended, so relay must give way; otherwise only briefly
+	// BeforeSend counts only the requests on a connection that relay has opened under its lock. Without a leader that is
+	// the publisher of a repair, which has then made its plan, and read no event for sending.
+	BeforeSend bool
+	Unlocked   bool // relay need not hold its lock
+
+	Rewrites  bool   // the new column has a volatile default, so every row is written anew
+	Statement string // in place of the new column
+}
+
+// DrawUnlockedMigration draws a migration for verify, which asks NATS before and after it has locked the outbox.
+func DrawUnlockedMigration(random *rand.Rand) Migration {
+	const requests = 8 // about so many precede verify's last read of rows
+	return Migration{Unlocked: true, After: random.IntN(requests), Forced: true}
+}
+
+// statement returns the SQL of the migration with a number.
+func (m Migration) statement(number int) string {
+	switch {
+	case m.Statement != "":
+		return m.Statement
+	case m.Rewrites:
+		return fmt.Sprintf("ALTER TABLE outbox ADD COLUMN migrated_%d float8 DEFAULT random()", number)
+	}
+	return fmt.Sprintf("ALTER TABLE outbox ADD COLUMN migrated_%d text", number)
 }
 
 // DrawMigration draws a migration for work that sends events, or for work that only compares.
@@ -52,9 +76,10 @@ func (m Migration) counts(msg sandbox.NATSMessage) bool {
 
 // Migrations counts the migrations that have ended.
 type Migrations struct {
-	All    int
-	Forced int // relay has released its lock while NATS was silent
-	InSend int // of the forced ones, those that met a repair's event in flight
+	All      int
+	Rewrites int
+	Forced   int // NATS was silent meanwhile, so relay had to release any lock
+	InSend   int // of the forced ones, those that met a repair's event in flight
 }
 
 // Migrator alters the table outbox without a lock_timeout, while a comparison of relay has locked it. A small table is
@@ -70,6 +95,7 @@ type Migrator struct {
 	database string     // a superuser's URL
 	conn     *pgx.Conn  // to that database, for finding relay's lock; nil until it is needed
 	next     *Migration // nil: none is planned
+	opened   int        // the last connection that relay has opened under its lock, if next is BeforeSend
 	begun    int
 	ended    Migrations
 	err      error
@@ -99,6 +125,7 @@ func (m *Migrator) Plan(database string, next Migration) {
 	m.hangUp()
 	m.database = database
 	m.next = &next
+	m.opened = 0
 }
 
 // Settle drops the migration that has yet to arrive, and waits for a running one. It returns the counts and the errors
@@ -148,7 +175,7 @@ func (m *Migrator) intercept(ctx context.Context, msg sandbox.NATSMessage) {
 func (m *Migrator) beginIfDue(ctx context.Context, msg sandbox.NATSMessage) (ended chan struct{}, forced bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.next == nil || !m.next.counts(msg) || !m.relayHasLocked(ctx) {
+	if m.next == nil || !m.comesNearer(ctx, msg) {
 		return nil, false
 	}
 	if m.next.After > 0 {
@@ -158,13 +185,24 @@ func (m *Migrator) beginIfDue(ctx context.Context, msg sandbox.NATSMessage) (end
 	plan, database := *m.next, m.database
 	m.next = nil
 	m.begun++
-	statement := fmt.Sprintf("ALTER TABLE outbox ADD COLUMN migrated_%d text", m.begun)
+	statement := plan.statement(m.begun)
 	ended = make(chan struct{})
 	m.running.Go(func() {
 		defer close(ended)
 		m.record(plan, migrate(ctx, database, statement))
 	})
 	return ended, plan.Forced
+}
+
+// comesNearer reports whether a message counts towards the planned migration.
+func (m *Migrator) comesNearer(ctx context.Context, msg sandbox.NATSMessage) bool {
+	if !m.next.BeforeSend {
+		return m.next.counts(msg) && (m.next.Unlocked || m.relayHasLocked(ctx))
+	}
+	if msg.Op == "CONNECT" && m.relayHasLocked(ctx) {
+		m.opened = msg.Connection
+	}
+	return msg.Connection == m.opened && m.next.counts(msg)
 }
 
 // relayHasLocked reports false while the server is unavailable, as during a promotion.
@@ -192,6 +230,9 @@ func (m *Migrator) record(plan Migration, err error) {
 		return
 	}
 	m.ended.All++
+	if plan.Rewrites {
+		m.ended.Rewrites++
+	}
 	if plan.Forced {
 		m.ended.Forced++
 	}
