@@ -1,8 +1,10 @@
 package inbox
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
+	"net/http"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -40,6 +42,15 @@ func (m *Message) Carrier() outbox.Carrier {
 	return c
 }
 
+// clone returns a copy for a handler, which may decode the payload in place. The next attempt and the dead letter need
+// the original.
+func (m *Message) clone() Message {
+	c := *m
+	c.Data = bytes.Clone(m.Data)
+	c.Header = nats.Header(http.Header(m.Header).Clone())
+	return c
+}
+
 // delivery is a message on its way through the runner. Its fields belong to whoever was handed it.
 type delivery struct {
 	Message
@@ -53,6 +64,8 @@ type delivery struct {
 	attempts   int           // that failed
 	pauses     int           // between its attempts so far
 	handled    bool          // the last attempt called the handler; otherwise the event is a duplicate
+	discarded  bool          // instead, the last attempt found that it precedes the service's start
+	buried     bool          // its handler has committed and then failed, so it is in inbox_dead; see attempt.go
 	asked      bool          // its note in inbox_dead was looked for; see countEnds
 	ends       int           // how many processes ended while they handled the event
 

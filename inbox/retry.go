@@ -186,13 +186,13 @@ func (r *runner) retryOne(ctx context.Context, asked request) bool {
 	case err == nil && d.handled:
 		r.Observe(d.Message, Handled)
 		r.Log.Info("a dead event was handled after all", "event_id", id)
-	case err == nil, errors.Is(err, ErrNotDead): // somebody else has handled it
-	case r.retryWasInterrupted(ctx, d, err, began):
+	case err == nil, errors.Is(err, ErrNotDead) && !d.handled: // somebody else has handled it
+	case !d.buried && r.retryWasInterrupted(ctx, d, err, began):
 		r.restoreRequest(ctx, id)
 		return false
 	default:
 		r.Observe(d.Message, Failed)
-		r.Log.Error("a dead event failed once more", "event_id", id, "reason", err)
+		r.repeatedLog().Error("a dead event failed once more", "event_id", id, "reason", err)
 		_, _ = r.updateDead(ctx, retryFailed, id, reasonText(err)) // it stays dead in any case
 	}
 	return true
@@ -200,13 +200,11 @@ func (r *runner) retryOne(ctx context.Context, asked request) bool {
 
 // handleDead is Retry with the service's handler. d has only an id, and gets the message from inbox_dead.
 func (r *runner) handleDead(ctx context.Context, d *delivery) error {
-	return r.transaction(ctx, func(tx pgx.Tx) error {
-		_, err := retryIn(ctx, tx, r.Name, d.ID, func(ctx context.Context, tx pgx.Tx, m Message) error {
-			d.Message = m
-			return r.call(ctx, tx, d)
-		})
-		return err
+	a := &attempt{consumer: r.Name, event: d}
+	err := r.transaction(ctx, func(tx pgx.Tx) error {
+		return retryIn(ctx, tx, a, func(tx pgx.Tx) error { return r.call(ctx, tx, d) })
 	})
+	return r.conclude(ctx, a, err)
 }
 
 // retryWasInterrupted reports whether a retry has failed through no fault of its event: the runner stops, the database

@@ -18,6 +18,7 @@ import (
 // service is one call of Run: what its runners share. It is safe for concurrent use.
 type service struct {
 	Config
+	served   *served  // nil if the program has called Run itself
 	replica  int32    // tells this call from all others
 	sources  []source // Consumer, or Partitions
 	spare    DB       // answers even if the workers have taken all connections of DB
@@ -27,6 +28,9 @@ type service struct {
 	keepsHistory bool      // inbox_consumers has the column history
 	firstServer  time.Time // the primary at the start; see failover.go
 
+	settings sessionSettings // at the start; see settings.go
+	restores atomic.Bool     // each transaction begins by restoring them
+
 	gate     *gate
 	flights  flights
 	slots    chan struct{}  // one for each batch or retry in work
@@ -35,9 +39,17 @@ type service struct {
 	follows  atomic.Bool    // another replica serves inbox_held and the retries
 
 	unhandled unhandled
+	repeats   repeats
+	payloads  deliveredPayloads
 
 	outage     sync.Mutex // held while a worker waits for the database
 	lastOutage time.Time  // when the database last did not answer; guarded by outage
+}
+
+// served is what Serve tells a service beside its Config.
+type served struct {
+	headersOnly bool      // ConfigureConsumer has set that
+	historyEnd  time.Time // repaired events that were committed before it are discarded; zero: none
 }
 
 // source is a JetStream consumer, with its state at the start.
@@ -45,6 +57,8 @@ type source struct {
 	consumer jetstream.Consumer
 	info     *jetstream.ConsumerInfo
 	history  inboxrow.History
+
+	headersOnly bool // the program has asked for messages without payloads
 }
 
 // Run consumes until ctx ends. Then it waits for the handlers and returns nil. It returns an error earlier only if
@@ -57,15 +71,19 @@ type source struct {
 //
 // Run needs pgx. A service on database/sql or GORM can use pgx's driver there, with the adapter in
 // examples/integrations, or write its own loop around [OnceSQL].
-func Run(ctx context.Context, cfg Config) error {
+func Run(ctx context.Context, cfg Config) error { return runService(ctx, cfg, nil) }
+
+func runService(ctx context.Context, cfg Config, served *served) error {
 	if err := cfg.validate(); err != nil {
 		return err
 	}
 	cfg = cfg.withDefaults()
+	cfg.warnOfUnitlessDurations()
 	s := &service{
 		Config: cfg, replica: rand.Int32(), gate: newGate(cfg.MaxPause), slots: make(chan struct{}, cfg.Concurrency),
-		heldWork: make(chan struct{}, 1),
+		heldWork: make(chan struct{}, 1), served: served,
 	}
+	defer s.repeats.flush()
 	err := s.openSources(ctx)
 	if errors.Is(err, context.Canceled) && ctx.Err() != nil {
 		return nil
@@ -98,8 +116,13 @@ func (s *service) openSources(ctx context.Context) error {
 		if err := s.checkConsumer(info); err != nil {
 			return err
 		}
+		headersOnly, err := s.checkHeadersOnly(info)
+		if err != nil {
+			return err
+		}
+		warnIfUnitless(s.Log.With("durable", info.Name), "AckWait or BackOff", info.Config.AckWait)
 		s.unhandled.observe(info)
-		s.sources = append(s.sources, source{consumer: consumer, info: info})
+		s.sources = append(s.sources, source{consumer: consumer, info: info, headersOnly: headersOnly})
 	}
 	return nil
 }
@@ -145,9 +168,14 @@ func stopWith(ctx context.Context, fail func(error), log *slog.Logger, err error
 
 // handling returns the context of handlers, which ends StopTimeout after ctx.
 func (s *service) handling(ctx context.Context) (handling context.Context, release func()) {
-	handling, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	unhook := context.AfterFunc(ctx, func() { time.AfterFunc(s.StopTimeout, cancel) })
-	return handling, func() {
+	return outlasting(ctx, s.StopTimeout)
+}
+
+// outlasting returns a context that ends some time after ctx.
+func outlasting(ctx context.Context, by time.Duration) (later context.Context, release func()) {
+	later, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	unhook := context.AfterFunc(ctx, func() { time.AfterFunc(by, cancel) })
+	return later, func() {
 		unhook()
 		cancel()
 	}

@@ -56,7 +56,7 @@ func (s *service) consume(ctx context.Context, from source) error {
 			info:     from.info,
 			pinned:   pinned(from.info.Config),
 			scope:    scopeOf("consumer", from.info.Stream, from.info.Name),
-			lanes:    newLanes(),
+			lanes:    newCountedLanes(&s.payloads.bytes),
 			missed:   make(chan struct{}, 1),
 			expired:  make(chan span, expiredBacklog),
 		}
@@ -94,7 +94,7 @@ func (r *runner) session(outer context.Context, from source) error {
 	helpers.Go(func() { r.resumeWhenComplete(ctx, r.info.Config.AckWait) })
 	helpers.Go(func() { r.watch(ctx) })
 	helpers.Go(func() { lookout.run(ctx) })
-	end(r.read(ctx, messages, at)) // returns when the session is over; the first cause counts
+	end(r.read(ctx, messages, at, from.headersOnly)) // returns when the session is over; the first cause counts
 
 	// The events that no worker has go back now.
 	idle := append(r.stopWorkers(), drain(messages)...)
@@ -160,8 +160,8 @@ func (r *runner) isPinnedIn(info *jetstream.ConsumerInfo) bool {
 	return own != nil && len(info.PriorityGroups) > 0 && info.PriorityGroups[0].PinnedClientID == own.pin
 }
 
-// read puts the deliveries into the lanes, until ctx ends.
-func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext, at position) error {
+// read puts the deliveries into the lanes, until ctx ends. With headersOnly it accepts those without a payload.
+func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext, at position, headersOnly bool) error {
 	pauses := newPauses(serverFirstPause, serverMaxPause)
 	untilEnd := jetstream.NextContext(ctx)
 	var last uint64 // the number of the last delivery; 0 makes all deliveries before this session count as missed
@@ -178,7 +178,7 @@ func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext, a
 			return fmt.Errorf("consume: %w", err)
 		case err != nil: // an unreachable server
 			pause := pauses.NextBackOff()
-			r.Log.Warn("JetStream delivers no events, trying again", "reason", err, "pause", pause)
+			r.repeatedLog().Warn("JetStream delivers no events, trying again", "reason", err, "pause", pause)
 			wait(ctx.Done(), pause)
 			continue
 		}
@@ -191,6 +191,10 @@ func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext, a
 			_ = msg.Nak()
 			return errReplaced
 		}
+		if d.lacksPayload() && !headersOnly {
+			_ = msg.Nak()
+			return headersOnlyError(d.Stream, r.info.Name)
+		}
 		// receive counts each earlier delivery as a failed attempt, but a delivery may also have gone to a process that
 		// ended without trying. So the event keeps at least two attempts here, if Attempts allows two.
 		d.attempts = max(0, min(d.attempts, r.Attempts-2))
@@ -198,10 +202,11 @@ func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext, a
 			r.missedDelivery()
 		}
 		last = d.number
-		if skipped, ok := at.advance(d); ok && r.jumpIsExpiry(ctx, d) {
-			r.noteExpired(skipped)
+		if skipped, ok := at.advance(d); ok {
+			r.checkJump(ctx, d, skipped)
 		}
 		r.lanes.put(d)
+		r.warnOfMemory()
 		if window, err = r.checkBound(ctx, window); err != nil {
 			return err
 		}
@@ -211,7 +216,7 @@ func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext, a
 // endsDeliveries reports whether waiting for the next message is of no use after this error.
 func endsDeliveries(err error) bool {
 	return errors.Is(err, jetstream.ErrMsgIteratorClosed) || errors.Is(err, nats.ErrConnectionClosed) ||
-		errors.Is(err, jetstream.ErrConsumerDeleted) || errors.Is(err, jetstream.ErrConsumerNotFound)
+		errors.Is(err, jetstream.ErrConsumerDeleted) || gone(err)
 }
 
 // acceptPin reports whether a delivery belongs to this session's tenure. The first delivery begins the tenure, and so
@@ -281,7 +286,7 @@ func newPauses(first, most time.Duration) *backoff.ExponentialBackOff {
 // and an extension would keep it waiting. So extendAcks checks the pin first. If the pin is lost, it returns
 // errReplaced, which ends the session and gives the events back.
 func (r *runner) extendAcks(ctx context.Context, every time.Duration) error {
-	tick := time.NewTicker(every / 2)
+	tick := time.NewTicker(max(every/2, time.Millisecond)) // an AckWait without a unit would give 0
 	defer tick.Stop()
 	for {
 		select {

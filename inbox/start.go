@@ -22,8 +22,8 @@ var (
 //
 // JetStream pins the consumer to one runner while others stand by. It serves the next one when it has heard nothing
 // from the first for PinnedTTL. AckWait is how long the events of a killed runner wait for the next one; a live runner
-// extends it. Up to MaxAckPending messages are in memory, and twice as many while they expire. Lower it if the server,
-// the account or the stream allows fewer than 1000.
+// extends it. Up to MaxAckPending messages are in memory, and twice as many while they expire. Lower it for large
+// events, or if the server, the account or the stream allows fewer than 1000.
 //
 // Pinning needs NATS 2.11. On 2.10 set MaxAckPending to 1, which keeps the order by having one event in flight.
 func ConsumerConfig(name string) jetstream.ConsumerConfig {
@@ -81,7 +81,7 @@ func (cfg Config) checkConsumer(info *jetstream.ConsumerInfo) error {
 		fault = "it is pinned to one process (priority_policy), and Shared is set"
 	case !pinned(c) && (cfg.Shared || c.MaxAckPending == 1): // Shared needs no pin, and nor does one event at a time
 		return nil
-	case !pinned(c) && c.Metadata["_nats.level"] == "":
+	case !pinned(c) && c.Metadata[apiLevel] == "":
 		// NATS 2.10 reports no API level, and silently drops the priority settings.
 		return fmt.Errorf("consumer %q: %w", info.Name, oldServerError{})
 	case !pinned(c) || c.PinnedTTL < shortestPin:

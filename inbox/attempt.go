@@ -1,0 +1,196 @@
+package inbox
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+// A handler must not end its transaction, but a helper that it shares with other code may do so. A batch has a guard
+// against that (commitguard.go). A single event has none, because a handler that ends with "return tx.Commit(ctx)"
+// does no harm. So unless such a handler succeeds and leaves its transaction open, the database is asked whether the
+// event's claim was committed:
+//
+//	                 the claim is committed    it is not
+//	returned nil     handled                   failed: errRolledBack
+//	failed           a dead letter at once     failed, with the handler's error
+//
+// Another attempt would find a committed claim, and ack the event as a duplicate. Hence the dead letter.
+
+// claimIsOwn tells this attempt's claim from that of another replica by the start of its transaction.
+const claimIsOwn = `SELECT EXISTS (SELECT FROM processed_events WHERE consumer = $1 AND event_id = $2 AND processed_at = $3)`
+
+var errRolledBack = errors.New("the handler has rolled its transaction back and returned nil: " +
+	"whatever it writes after the rollback is committed, and each attempt repeats it")
+
+// committedError is the failure of a handler that had committed the event's claim. The event is in inbox_dead.
+type committedError struct{ failure error }
+
+func (e *committedError) Error() string {
+	return fmt.Sprintf("the handler has committed and then failed, so a retry may repeat what was committed: %v", e.failure)
+}
+
+func (e *committedError) Unwrap() error { return e.failure }
+
+// attempt is one call of a handler for a single event. It belongs to one goroutine.
+type attempt struct {
+	consumer  string
+	event     *delivery
+	claimedAt time.Time // the claim's processed_at
+
+	called  bool
+	failure error // of the handler
+	ended   bool  // the handler has left no open transaction
+	broken  bool  // its connection is closed, so the server may still be working on a commit
+	inDoubt bool  // the handler has called Commit, which got no answer
+
+	committed bool // the database has the attempt's claim; set by settle
+}
+
+// call calls the handler. It returns nil if the transaction is to be committed.
+func (a *attempt) call(ctx context.Context, tx pgx.Tx, handle func(pgx.Tx) error) error {
+	a.called = true
+	a.failure = handle(a.watch(tx))
+	session := sessionOf(ctx, tx)
+	a.ended = session.status == sessionIdle
+	a.broken = session.closed
+	if a.ended && a.failure == nil {
+		return errHandlerEnded
+	}
+	return a.failure
+}
+
+// watch returns the transaction for the handler. One of the program's own type is passed on as it is, because the
+// handler may assert that type.
+func (a *attempt) watch(tx pgx.Tx) pgx.Tx {
+	switch tx.(type) {
+	case *pipelinedTx, *pgxpool.Tx:
+		return watchedTx{tx, a}
+	}
+	return tx
+}
+
+// watchedTx notes a handler's commit that is in doubt. The handler's error cannot tell: it may be that of any server.
+type watchedTx struct {
+	pgx.Tx
+	attempt *attempt
+}
+
+func (tx watchedTx) Commit(ctx context.Context) error {
+	err := tx.Tx.Commit(ctx)
+	unsent := errors.Is(err, pgx.ErrTxClosed) || pgconn.SafeToRetry(err)
+	if err != nil && !unsent && !refusal(err) {
+		tx.attempt.inDoubt = true
+	}
+	return err
+}
+
+// unclear reports whether only the database can tell the result of an attempt whose transaction has returned err. A
+// commit that is in doubt is retried: if it has succeeded, the next attempt rightly finds a duplicate.
+func (a *attempt) unclear(err error) bool {
+	if !a.called || err == nil || a.inDoubt {
+		return false
+	}
+	// Otherwise err is that of the inbox's commit. A refusal can follow a handler's COMMIT AND CHAIN.
+	return a.failure != nil || a.ended || refusal(err)
+}
+
+// settle finds out what has become of an unclear attempt, and writes its dead letter if it needs one. tx is a later
+// transaction, and err is the error of the attempt's own.
+func (a *attempt) settle(ctx context.Context, tx pgx.Tx, err error) error {
+	if a.broken {
+		if err := a.awaitEnd(ctx, tx); err != nil {
+			return err
+		}
+	}
+	if err := tx.QueryRow(ctx, claimIsOwn, a.consumer, a.event.ID, a.claimedAt).Scan(&a.committed); err != nil {
+		return err
+	}
+	dead, isDead := a.deadLetter(err)
+	if !isDead {
+		return nil
+	}
+	_, err = tx.Exec(ctx, deadInsert, deadRow(a.consumer, a.event, a.event.ID, reasonText(dead), a.event.attempts+1)...)
+	return err
+}
+
+// awaitEnd waits until the attempt's transaction has ended on the server, by using the claim as a lock.
+func (a *attempt) awaitEnd(ctx context.Context, tx pgx.Tx) error {
+	tag, err := tx.Exec(ctx, claim, a.consumer, a.event.ID)
+	if err != nil || tag.RowsAffected() == 0 {
+		return err
+	}
+	_, err = tx.Exec(ctx, claimsDelete, a.consumer, []string{a.event.ID})
+	return err
+}
+
+// deadLetter returns the reason of a settled attempt's dead letter, if it needs one.
+func (a *attempt) deadLetter(err error) (reason *committedError, needed bool) {
+	return &committedError{cmp.Or(a.failure, err)}, a.committed && !a.endedWithoutError()
+}
+
+func (a *attempt) endedWithoutError() bool { return a.ended && a.failure == nil }
+
+// result returns the result of a settled attempt, and notes a dead letter in its event.
+func (a *attempt) result(err error) error {
+	dead, isDead := a.deadLetter(err)
+	switch {
+	case isDead:
+		a.event.buried = true
+		return dead
+	case a.committed:
+		return nil
+	case a.endedWithoutError():
+		return errRolledBack
+	}
+	return err
+}
+
+// conclude returns the result of an attempt whose transaction has returned err. If the attempt is unclear, it asks
+// until the database answers, and at least once even during a stop: no other process could find out.
+func (r *runner) conclude(ctx context.Context, a *attempt, err error) error {
+	if !a.unclear(err) {
+		return err
+	}
+	// Most failures show no sign of a commit, and must not delay a stop during an outage.
+	patience := (<-chan struct{})(r.ending)
+	if a.ended {
+		patience = ctx.Done()
+	}
+	pauses := newPauses(serverFirstPause, databaseMaxPause)
+	for {
+		began := time.Now()
+		unanswered := r.settle(ctx, a, err)
+		if unanswered == nil {
+			return a.result(err)
+		}
+		lost, isLost := errors.AsType[*lostError](unanswered)
+		if isLost && r.awaitDatabase(ctx, lost, began) {
+			// The outage may be why the handler has failed, so the attempt does not count.
+			err = &lostError{error: cmp.Or(a.failure, err)}
+		} else {
+			r.failureLog(a.event, unanswered).Warn("the database does not tell whether a handler has committed, asking again", "reason", unanswered)
+		}
+		if wait(patience, pauses.NextBackOff()) {
+			continue
+		}
+		if a.ended {
+			r.eventLog(a.event).Error("a handler has ended its transaction, and the database does not tell how: "+
+				"if it has committed, the event counts as handled", "handler_error", a.failure, "reason", unanswered)
+		}
+		return &lostError{error: err}
+	}
+}
+
+// settle has no deadline while ctx lasts, because a busy pool is no outage.
+func (r *runner) settle(ctx context.Context, a *attempt, err error) error {
+	question, release := outlasting(ctx, questionTimeout)
+	defer release()
+	return r.transaction(question, func(tx pgx.Tx) error { return a.settle(question, tx, err) })
+}
