@@ -1,7 +1,9 @@
 package test
 
 import (
+	"slices"
 	"testing"
+	"time"
 
 	"github.com/relay/relay/test/harness"
 )
@@ -73,4 +75,35 @@ func inheritsEvidence(t *testing.T, release, old string) {
 	}
 	s.MustDo(s.pruneAll()...)
 	expectKept(t, w)
+}
+
+// inheritsInterruptedRepair has a release's manual repair stop while it sends rows in doubt. Its receipts then follow the
+// holes of the failover, so only the journal tells the present version to send the rest unasked.
+func inheritsInterruptedRepair(t *testing.T, old string) {
+	pg := ownPostgres(t, map[string]string{"track_commit_timestamp": "on"})
+	s := newScene(t, harness.Config{Postgres: pg, Stream: asWorkQueue})
+	s.deliver(3, noAudit)
+	s.stop()
+	s.createdAt = "now() - interval '1 s' + i * interval '1 us'"
+	s.write(2)
+	s.write(beyondWindow)
+	changeFor(t, pg.Backup, s)
+	s.deliverOnly(2) // the failover loses their receipts
+	worker := s.startWorker()
+	s.awaitCount(0)
+	changeFor(t, pg.Restore)
+	changeFor(t, pg.Promote, s)
+	s.awaitAge(200 * time.Millisecond) // the duplicate window
+
+	var repair *harness.Relay
+	s.holdSupply(heldAfter, func() { repair = s.StartProgram(old, "repair", "--yes") })
+	if code := terminate(t, repair); code != 1 {
+		t.Fatalf("the release's repair: exit %d", code)
+	}
+	s.PGProxy.Release()
+	s.await(`EXISTS (SELECT FROM relay_state.slots WHERE section = 'heal' AND value ? 'recent_after')`)
+	s.await(`NOT EXISTS (SELECT FROM pg_replication_slots WHERE temporary)`)
+
+	s.expect(0, nil, "repair", "--yes")
+	s.hasReceived(worker, slices.Concat(eventIDs(1, 5), eventIDs(4, s.written)))
 }

@@ -54,7 +54,7 @@ func TestUpgrade(t *testing.T) {
 					inheritsAgedLedger(t, old.relay)
 				})
 			}
-			if release == "ab73fee" { // the first that counts a sweep's rows, and marks the partitions of a job
+			if release == "ab73fee" || release == "e42558d" { // those count a sweep's rows, and mark the partitions of a job
 				t.Run("sweep", func(t *testing.T) {
 					t.Parallel()
 					inheritsSweep(t, old.relay)
@@ -62,6 +62,12 @@ func TestUpgrade(t *testing.T) {
 				t.Run("partitions", func(t *testing.T) {
 					t.Parallel()
 					inheritsPartitions(t, old.relay)
+				})
+			}
+			if release == "e42558d" { // the first whose manual repair notes its rows in doubt
+				t.Run("repair", func(t *testing.T) {
+					t.Parallel()
+					inheritsInterruptedRepair(t, old.relay)
 				})
 			}
 			if release == "be3f051" { // the last without Config.Hold
