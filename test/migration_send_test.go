@@ -164,15 +164,7 @@ func TestInterruptedRepairWaitsForTheLeader(t *testing.T) {
 	s.WaitConfirmed()
 	var repair *harness.Relay
 	wait := "--wait=" + unhurried(2*time.Second).String()
-	s.holdSupply(heldAfter, func() {
-		repair = s.StartCommand("repair", "--yes", wait)
-		// The first attempt has the short wait, too. The leader can confirm only flushed WAL, and a quiet server leaves
-		// the end of its WAL unflushed for up to 15 s, so this commits until the repair sends.
-		sandbox.WaitFor(t, harness.Limit, "the repair sends", func() (bool, error) {
-			s.Exec(`SELECT pg_logical_emit_message(true, '', '')`)
-			return s.Count() > 3, nil
-		})
-	})
+	s.holdSupply(heldAfter, func() { repair = s.StartCommand("repair", "--yes", wait) })
 	s.must(s.relay.Freeze(t.Context()))
 	s.migrateAndWrite()
 	s.PGProxy.Release()
@@ -272,6 +264,30 @@ func TestRepairThatHasReadItsRowsWaitsForItsReceipts(t *testing.T) {
 	worker := s.startWorker()
 	s.awaitAge(8 * time.Second) // a repair that ends gives its receipts up sooner
 	admit()
+	s.endsWith(repair, 0)
+	s.hasReceived(worker, eventIDs(1, s.written))
+	s.expect(0, reply{"unknown": 0, "missing": 0}, "verify")
+}
+
+// No migration is involved: PostgreSQL refuses new connections when the last acks arrive.
+func TestRepairOutwaitsARefusalOfItsReceipts(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	s := newScene(t, harness.Config{Stream: asWorkQueue})
+	s.createdAt = "now() + i * interval '1 us'"
+	s.deliver(3, noAudit)
+	s.writeUnpublished(50)
+	s.WaitConfirmed()
+	role, database := s.limitedRole(10)
+
+	var repair *harness.Relay
+	s.holdAcks(1, func() { repair = s.StartCommand("repair", "--yes", "--database-url", database) })
+	s.Exec(fmt.Sprintf(`ALTER ROLE %q NOLOGIN`, role))
+	s.NATSProxy.Release()
+	s.awaitCount(53)
+	worker := s.startWorker()
+	s.awaitAge(8 * time.Second) // a repair that ends gives its receipts up sooner
+	s.Exec(fmt.Sprintf(`ALTER ROLE %q LOGIN`, role))
 	s.endsWith(repair, 0)
 	s.hasReceived(worker, eventIDs(1, s.written))
 	s.expect(0, reply{"unknown": 0, "missing": 0}, "verify")

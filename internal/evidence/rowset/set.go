@@ -39,6 +39,9 @@ type Query struct {
 	// table has its own snapshot, and a row that is updated meanwhile can be left out.
 	Consistent bool
 	Snapshot   string
+	// Brief ends that snapshot as soon as the ids are read. A later query for a row that has changed since returns
+	// [ErrChanged].
+	Brief bool
 
 	Background bool // fail rather than use more memory
 	Progress   Progress
@@ -62,13 +65,16 @@ type Set struct {
 	rows     *extsort.Sorter[Row]
 	selected keyFilter
 	nextXID  uint32 // newer than every row
+
+	afterSnapshot bool // the snapshot of a brief query has ended
+	hadDeletions  bool // the result of Deletions in that snapshot
 }
 
 // Read reads the rows of tables, and calls do while they can still be fetched. conn must be prepared.
 //
 // A consistent query opens a connection of its own, so that the caller can go on using conn outside the snapshot. It
-// locks the tables until do returns or calls [Set.Release]. Meanwhile conn must not lock them too: behind a migration
-// it would wait for the snapshot, in a cycle that PostgreSQL cannot see.
+// locks the tables until do returns or calls [Set.Release], or if it is brief, until do is called. Meanwhile conn must
+// not lock them too: behind a migration it would wait for the snapshot, in a cycle that PostgreSQL cannot see.
 //
 // The snapshot gives way to a session that waits for it. If do fails after that, Read returns a [GaveWayError].
 func Read(ctx context.Context, cfg servers.Config, conn *pgx.Conn, tables []Table, q Query, do func(context.Context, *Set) error) error {
@@ -113,6 +119,11 @@ func (s *Set) readFor(ctx context.Context, do func(context.Context, *Set) error)
 	}
 	if err := s.dropOldVersions(ctx); err != nil {
 		return err
+	}
+	if s.query.Brief {
+		if err := s.endSnapshot(ctx); err != nil {
+			return err
+		}
 	}
 	return do(ctx, s)
 }
@@ -179,13 +190,49 @@ func (s *Set) AddByID(ctx context.Context, ids []stream.Key) (err error) {
 			return err
 		}
 	}
+	return s.readByID(ctx, ids, s.add)
+}
+
+// readByID reads the rows outside the filter that have one of some UUIDs.
+func (s *Set) readByID(ctx context.Context, ids []stream.Key, visit func(Row)) error {
 	literals := make([]string, len(ids))
 	for i, id := range ids {
 		literals[i] = "'" + hex.EncodeToString(id[:]) + "'"
 	}
 	return s.readTables(ctx, func(t Table) string {
 		return t.Column(outbox.ColumnID) + " IN (" + strings.Join(literals, ", ") + ") AND (" + s.filter(t) + ") IS NOT TRUE"
-	}, s.add)
+	}, visit)
+}
+
+// FindUnselected passes the rows outside the filter that have the id of a wanted row to visit, and perhaps some others.
+// If the query is Indexed, the ids must be UUIDs with an index. Any other query has read the whole table, and so does
+// this.
+func (s *Set) FindUnselected(ctx context.Context, wanted *extsort.Sorter[Row], visit func(Row)) error {
+	if s.query.Filter == nil || wanted.Len() == 0 {
+		return nil
+	}
+	if s.query.Indexed {
+		return wanted.Batches(FetchRows, func(rows []Row) error {
+			ids := make([]stream.Key, len(rows))
+			for i, r := range rows {
+				ids[i] = r.Key
+			}
+			return s.readByID(ctx, ids, visit)
+		})
+	}
+	ids := newKeyFilter()
+	sorted := wanted.Sorted()
+	for sorted.Peek() != nil {
+		ids.add(sorted.Pop().Key)
+	}
+	if err := sorted.Err(); err != nil {
+		return err
+	}
+	return s.readTables(ctx, func(Table) string { return "true" }, func(r Row) {
+		if ids.mayHave(r.Key) {
+			visit(r)
+		}
+	})
 }
 
 func (s *Set) filter(t Table) string {
