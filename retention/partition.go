@@ -62,7 +62,7 @@ const partitionsSQL = `
 	FROM pg_partitioned_table pt JOIN pg_attribute a ON a.attrelid = pt.partrelid AND a.attnum = pt.partattrs[0],
 		pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace LEFT JOIN pg_inherits i ON i.inhrelid = c.oid,
 		pg_get_expr(CASE WHEN i.inhparent = $1::oid THEN c.relpartbound END, c.oid) AS bound,
-		substring(bound FROM 'FROM \(''([^'']+)''\)') AS lower, substring(bound FROM 'TO \(''([^'']+)''\)') AS upper,
+		substring(bound FROM 'FROM [(]''([^'']+)''[)]') AS lower, substring(bound FROM 'TO [(]''([^'']+)''[)]') AS upper,
 		LATERAL (SELECT CASE a.atttypid WHEN 'timestamptz'::regtype THEN lower::timestamptz
 				WHEN 'timestamp'::regtype THEN lower::timestamp AT TIME ZONE 'UTC' END,
 			CASE a.atttypid WHEN 'timestamptz'::regtype THEN upper::timestamptz

@@ -173,8 +173,8 @@ func TestCommandsTakeNoPredicateLocks(t *testing.T) {
 
 // unusualSettings has another value than the default for each setting that could change what a statement means, or
 // how its result is printed.
-func unusualSettings() []string {
-	return []string{
+func unusualSettings(major int) []string {
+	settings := []string{
 		"array_nulls = off", "backslash_quote = off", "bytea_output = escape", "check_function_bodies = off",
 		"client_encoding = LATIN1", "client_min_messages = debug1", "constraint_exclusion = on", "cursor_tuple_fraction = 1",
 		"DateStyle = 'SQL, DMY'", "default_transaction_deferrable = on", "default_transaction_isolation = serializable",
@@ -183,6 +183,10 @@ func unusualSettings() []string {
 		"synchronous_commit = off", "temp_file_limit = 0", "TimeZone = 'Asia/Kathmandu'",
 		"timezone_abbreviations = 'India'", "transform_null_equals = on", "xmloption = document",
 	}
+	if major < 19 {
+		settings = append(settings, "standard_conforming_strings = off")
+	}
+	return settings
 }
 
 func TestEveryCommandWithUnusualSettings(t *testing.T) {
@@ -192,7 +196,7 @@ func TestEveryCommandWithUnusualSettings(t *testing.T) {
 		t.Run(path, func(t *testing.T) {
 			t.Parallel()
 			tr := newTour(t)
-			tr.database = roleWith(t, tr.World, unusualSettings()...)
+			tr.database = roleWith(t, tr.World, unusualSettings(sandbox.PG(t).Major())...)
 			if path == "pooled" {
 				tr.usePgBouncer(tr.database)
 			}
