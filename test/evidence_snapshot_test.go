@@ -89,6 +89,9 @@ func (s *scene) verifyBeside(database string, change func()) (report *balance.Re
 		},
 	})
 	s.must(err)
+	if !changed {
+		s.t.Fatal("the comparison has not waited for a relay, so nothing was changed beside it")
+	}
 	return report, reads
 }
 

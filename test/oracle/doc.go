@@ -52,9 +52,11 @@
 // With --migrations, an ALTER TABLE without a lock_timeout arrives while the leader, repair or accept has locked the outbox,
 // or while verify asks NATS. One in three rewrites the table, and mostly NATS is silent until it has ended. A seed has the
 // same steps as without the flag. With a partitioned table and a ledger, a further step follows them, in which a partition
-// is dropped after a repair has planned its events. A run in which relay never gave way fails.
+// is dropped after a repair has planned its events. A run fails if relay never gave way, or if
+// that step ran and no event vanished.
 //
-//   - gives-way: the migration succeeds. An ALTER TABLE is no damage, so all other checks hold as without it.
+//   - gives-way: the migration succeeds. An ALTER TABLE is no damage, so all other checks hold as without it, except
+//     that without a ledger a rewrite hides the age of a row.
 //   - accounted: the repair sends each event of the dropped partition, or else reports it as vanished, and a manual one then
 //     exits 3. It reports no other event.
 //

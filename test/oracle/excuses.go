@@ -128,7 +128,7 @@ func (r *round) alarmExcuse(e *event) excuse {
 		return ""
 	case reusable && e.backdated && e.erased:
 		return erasedAndBackdated
-	case neverSent && (e.updated || r.rewritten):
+	case neverSent && (e.updated || r.wasRewritten()):
 		return ageLost
 	case r.messagesGone(e, len(r.messages)):
 		return noEvidence

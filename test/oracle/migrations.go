@@ -100,11 +100,15 @@ func (r *round) planMigration(line string) (command string) {
 			migration = rig.DrawUnlockedMigration(r.arrivals)
 		}
 		migration.Rewrites = r.arrivals.IntN(3) == 0
-		r.rewritten = r.rewritten || migration.Rewrites // it can arrive before the next check
 		r.logf("a migration is planned: %+v", migration)
 		r.migrator.Plan(r.pg.URL(database), migration)
 	}
 	return l.command
+}
+
+// wasRewritten reports whether a step or a migration may have given the rows the id of a later transaction.
+func (r *round) wasRewritten() bool {
+	return r.rewritten || r.migrator != nil && r.migrator.RewriteHasBegun()
 }
 
 // settleMigrations waits for a running migration, and checks that all have succeeded.

@@ -87,6 +87,9 @@ func run(ctx context.Context, o options, out io.Writer) (err error) {
 	if o.migrations && !s.gaveWay() {
 		s.failures = append(s.failures, errors.New("relay never gave way to a migration"))
 	}
+	if s.tallies[plannedDrops].count > 0 && s.tallies[vanishedEvents].count == 0 {
+		s.failures = append(s.failures, errors.New("no dropped partition took an event out of a repair's plan"))
+	}
 	s.summarize()
 	return errors.Join(append(s.failures, ctx.Err())...)
 }

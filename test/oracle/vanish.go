@@ -12,6 +12,7 @@ import (
 
 // The counts of the step drop-planned.
 const (
+	plannedDrops      = "repairs under which a partition was to be dropped"
 	droppedPartitions = "partitions dropped under a repair's plan"
 	vanishedEvents    = "planned events that vanished with them"
 )
@@ -25,6 +26,7 @@ func (r *round) dropsPlanned() bool {
 // dropPlanned follows a recovery, so the only undelivered events are those that it writes itself, and a repair must plan
 // them all. A job drops the partition of some when the repair is about to send its first event.
 func (r *round) dropPlanned() {
+	r.count(plannedDrops, 1)
 	r.stop()
 	slotLost := r.oneIn(2)
 	// The short path would leave the rows of a past partition out of its plan.
@@ -60,6 +62,9 @@ func (r *round) dropPlanned() {
 	}
 	r.settleMigrations()
 	if len(column[int](r, "SELECT 1 FROM pg_class WHERE relname = $1", partition)) > 0 {
+		if code == 0 {
+			accounted.failf("the repair has ended without an error, and without beginning to send %v", doomed)
+		}
 		r.use(repairUnfinished, "repair")
 		return
 	}

@@ -97,6 +97,7 @@ type Migrator struct {
 	next     *Migration // nil: none is planned
 	opened   int        // the last connection that relay has opened under its lock, if next is BeforeSend
 	begun    int
+	rewrote  bool // one of those that have begun rewrites the table
 	ended    Migrations
 	err      error
 }
@@ -148,6 +149,13 @@ func (m *Migrator) Close() error {
 	return m.proxy.Close()
 }
 
+// RewriteHasBegun reports whether a migration has rewritten the table, or is doing so.
+func (m *Migrator) RewriteHasBegun() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.rewrote
+}
+
 func (m *Migrator) hangUp() {
 	if m.conn != nil {
 		_ = m.conn.PgConn().Conn().Close() // without a farewell, since its server may be gone
@@ -185,6 +193,7 @@ func (m *Migrator) beginIfDue(ctx context.Context, msg sandbox.NATSMessage) (end
 	plan, database := *m.next, m.database
 	m.next = nil
 	m.begun++
+	m.rewrote = m.rewrote || plan.Rewrites
 	statement := plan.statement(m.begun)
 	ended = make(chan struct{})
 	m.running.Go(func() {
