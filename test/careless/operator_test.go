@@ -51,6 +51,8 @@ func (r *round) take(s step) {
 // deleteConsumers deletes JetStream consumers. While no service runs that would create them again, verify must name them.
 func (r *round) deleteConsumers(durables []string) {
 	r.supervisor.meddle(func() {
+		reopen := r.supervisor.starts.close(r.t)
+		defer reopen()
 		for _, name := range durables {
 			if err := r.stream.DeleteConsumer(r.t.Context(), name); !errors.Is(err, jetstream.ErrConsumerNotFound) {
 				r.check(err)

@@ -28,6 +28,8 @@ type supervisor struct {
 	// meddling rises at the beginning and at the end of an action that may make Serve return. So it is odd during
 	// such an action.
 	meddling atomic.Int64
+
+	starts startGate
 }
 
 // meddle runs an action that excuses the errors of every call of Serve which overlaps it.
@@ -61,7 +63,9 @@ func (r *round) supervise(ctx context.Context, log *slog.Logger) {
 	const restartDelay = 300 * time.Millisecond
 	for {
 		before := r.supervisor.meddling.Load()
-		err := r.serve(ctx, log, r.configureConsumer)
+		ended := r.supervisor.starts.begin()
+		err := r.serve(ctx, slog.New(readyHandler{log.Handler(), ended}), r.configureConsumer)
+		ended()
 		if ctx.Err() != nil {
 			return
 		}
