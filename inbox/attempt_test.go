@@ -307,3 +307,24 @@ func TestEachAttemptGetsTheCommittedMessage(t *testing.T) {
 		}
 	}
 }
+
+// The first event's handler succeeds and changes its message, and the second one fails the batch.
+func TestSplitBatchGetsTheCommittedMessages(t *testing.T) {
+	t.Parallel()
+	m := openMarket(t)
+	m.publishMany(3, 1)
+	m.redeliver(3, 1) // so that all are there before the first batch
+	firstTry := set()
+	m.start(Config{Batch: 3, Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {
+		if string(msg.Data) != `{"n":1}` || msg.Header.Get("Nats-Msg-Id") != msg.ID {
+			t.Errorf("%s has the payload %q and the headers %v", msg.ID, msg.Data, msg.Header)
+		}
+		clear(msg.Data)
+		clear(msg.Header)
+		if msg.ID == "e1" && firstTry.Swap(false) {
+			return errors.New("out of stock")
+		}
+		return effect(ctx, tx, msg)
+	}})
+	m.expect(3, 1)
+}

@@ -19,7 +19,7 @@ type claims struct {
 	fingerprinted bool             // the claim stores fingerprints; see collision.go
 	won           map[string]bool  // the ids that were not processed before
 	last          map[string]int64 // the aggregates' last numbers before the batch; 0: none
-	at            time.Time        // the processed_at of the claims that were won
+	at            time.Time        // the processed_at of the claim, if the batch has one event; see attempt.go
 }
 
 // queueClaim adds the claim to the statements. Its result is valid when they have run.
@@ -51,15 +51,21 @@ func (s *service) queueClaim(statements *pgx.Batch, batch []*delivery) *claims {
 		})
 		addColumn(from, "sequence", "bigint", events, func(d *delivery) int64 { return d.Sequence })
 	}
-	statements.Queue(claimSQL(from.sql(), stored, numbered), from.args...).Query(c.scan)
+	statements.Queue(claimSQL(from.sql(), stored, numbered, c.timed()), from.args...).Query(c.scan)
 	return c
 }
+
+func (c *claims) timed() bool { return len(c.batch) == 1 }
 
 // scan reads the two kinds of rows that claimSQL returns.
 func (c *claims) scan(rows pgx.Rows) error {
 	var name string // the id of an event or of an aggregate
 	var previous int64
-	_, err := pgx.ForEachRow(rows, []any{&name, &previous, &c.at}, func() error {
+	columns := []any{&name, &previous}
+	if c.timed() {
+		columns = append(columns, &c.at)
+	}
+	_, err := pgx.ForEachRow(rows, columns, func() error {
 		isEvent := previous < 0
 		if isEvent {
 			c.won[name] = true
@@ -71,15 +77,20 @@ func (c *claims) scan(rows pgx.Rows) error {
 	return err
 }
 
-// claimSQL returns a row (id, -1, now) for each event that it claims, and (aggregate, last number, now) for each of
-// their aggregates. It takes both in sorted order, so that two claims never deadlock. IS TRUE makes PostgreSQL hash the
-// claimed ids; as a join it would loop over them, since it expects ten elements in an array.
+// claimSQL returns a row (id, -1) for each event that it claims, and (aggregate, last number) for each of their
+// aggregates. It takes both in sorted order, so that two claims never deadlock. IS TRUE makes PostgreSQL hash the
+// claimed ids; as a join it would loop over them, since it expects ten elements in an array. If timed, each row also
+// has its processed_at.
 //
 // A dead letter keeps its claim. So if the claim is won again, somebody has deleted it for a replay, and the dead
 // letter goes: its retry would be a second effect.
-func claimSQL(events, stored string, numbered bool) string {
+func claimSQL(events, stored string, numbered, timed bool) string {
+	at := ""
+	if timed {
+		at = ", processed_at"
+	}
 	claimed := `WITH claimed AS (INSERT INTO processed_events (consumer, ` + stored + `) SELECT $1, ` + stored + ` FROM ` + events + `
-		ORDER BY event_id ON CONFLICT DO NOTHING RETURNING event_id, -1::bigint, processed_at),
+		ORDER BY event_id ON CONFLICT DO NOTHING RETURNING event_id, -1::bigint` + at + `),
 		revived AS (DELETE FROM inbox_dead WHERE consumer = $1 AND event_id = ANY (ARRAY(SELECT event_id FROM claimed)))`
 	if !numbered {
 		return claimed + ` TABLE claimed`
@@ -90,7 +101,7 @@ func claimSQL(events, stored string, numbered bool) string {
 		WHERE aggregate_id <> '' AND (event_id IN (SELECT event_id FROM claimed)) IS TRUE GROUP BY aggregate_id ORDER BY aggregate_id
 		ON CONFLICT (consumer, aggregate_id) DO UPDATE
 		SET previous = s.sequence, sequence = greatest(s.sequence, excluded.sequence), processed_at = now()
-		RETURNING aggregate_id, previous, processed_at)
+		RETURNING aggregate_id, previous` + at + `)
 	TABLE claimed UNION ALL TABLE advanced`
 }
 

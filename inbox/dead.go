@@ -185,7 +185,7 @@ func Retry(
 	err := pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
 		return retryIn(ctx, tx, a, func(tx pgx.Tx) error {
 			d.handled = true
-			return handle(ctx, tx, d.clone())
+			return handle(ctx, tx, d.Message)
 		})
 	})
 	if a.unclear(err) {
@@ -224,6 +224,9 @@ func retryIn(ctx context.Context, tx pgx.Tx, a *attempt, handle func(pgx.Tx) err
 	if err := tx.QueryRow(ctx, claimRenew, a.consumer, dead.ID).Scan(&a.claimedAt); err != nil {
 		return err
 	}
+	originals := keepOriginals(a.event)
+	defer originals.release()
+	defer originals.restore(a.event)
 	return a.call(ctx, tx, handle)
 }
 

@@ -45,6 +45,8 @@ func (r *runner) effects(ctx context.Context, batch []*delivery) error {
 	if guarded {
 		opening.Queue(guardDeclare)
 	}
+	originals := keepOriginals(batch...)
+	defer originals.release()
 	single := &attempt{consumer: r.Name, event: batch[0]} // without a guard; see attempt.go
 	err := r.transact(ctx, opening, func(tx pgx.Tx) error {
 		fresh, err := c.fresh(ctx, tx)
@@ -67,6 +69,9 @@ func (r *runner) effects(ctx context.Context, batch []*delivery) error {
 		single.claimedAt = c.at
 		return r.handleSingle(ctx, tx, single, c.last)
 	})
+	if err != nil {
+		originals.restore(batch...)
+	}
 	return r.conclude(ctx, single, err)
 }
 
@@ -125,11 +130,11 @@ func (r *runner) call(ctx context.Context, tx pgx.Tx, events ...*delivery) (err 
 		d.handled = true
 	}
 	if r.HandleBatch == nil {
-		return r.Handle(ctx, tx, events[0].clone())
+		return r.Handle(ctx, tx, events[0].Message)
 	}
 	messages := make([]Message, len(events))
 	for i, d := range events {
-		messages[i] = d.clone()
+		messages[i] = d.Message
 	}
 	return r.HandleBatch(ctx, tx, messages)
 }

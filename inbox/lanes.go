@@ -59,7 +59,8 @@ func (l *lanes) insert(d *delivery) {
 		return // delivered twice: one ack is enough for both
 	}
 	l.size++
-	l.count(len(d.Data))
+	d.bytes = len(d.Data)
+	l.count(d.bytes)
 	// Under GapWait the front may be waiting for this very event, which then goes first and ends the lane's pause.
 	awaited := at.taken == 0 && len(at.queue) > 0 && at.queue[0].waitsFor(d)
 	if awaited {
@@ -141,7 +142,7 @@ func (l *lanes) done(batch ...*delivery) {
 		at.queue = slices.DeleteFunc(at.queue, func(q *delivery) bool { return q == d })
 		at.taken--
 		l.size--
-		l.count(-len(d.Data))
+		l.count(-d.bytes)
 		l.removed++
 		switch {
 		case at.taken > 0: // the worker still has messages of this lane
@@ -266,7 +267,7 @@ func (l *lanes) stop() (idle []*delivery) {
 	defer l.mu.Unlock()
 	for _, at := range l.lanes {
 		for _, d := range at.queue {
-			l.count(-len(d.Data))
+			l.count(-d.bytes)
 		}
 		if at.timer != nil {
 			at.timer.Stop()

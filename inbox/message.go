@@ -1,10 +1,8 @@
 package inbox
 
 import (
-	"bytes"
 	"cmp"
 	"fmt"
-	"net/http"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -42,21 +40,13 @@ func (m *Message) Carrier() outbox.Carrier {
 	return c
 }
 
-// clone returns a copy for a handler, which may decode the payload in place. The next attempt and the dead letter need
-// the original.
-func (m *Message) clone() Message {
-	c := *m
-	c.Data = bytes.Clone(m.Data)
-	c.Header = nats.Header(http.Header(m.Header).Clone())
-	return c
-}
-
 // delivery is a message on its way through the runner. Its fields belong to whoever was handed it.
 type delivery struct {
 	Message
 	msg        jetstream.Msg // nil if the event comes from a table
 	lane       string        // the same for events that keep their order
 	place      int64         // in inbox_held; 0: the event does not come from there
+	bytes      int           // of its payload, as the lanes have counted it
 	number     uint64        // of the delivery, among all of the consumer
 	deliveries uint64        // of this message
 	stored     time.Time     // by the broker's clock

@@ -25,7 +25,7 @@ func DeliverTwice(t testing.TB, db inbox.DB, handle func(context.Context, pgx.Tx
 	for _, m := range messages {
 		for i, ending := range []error{crash, nil} {
 			delivered := m
-			delivered.Data = bytes.Clone(m.Data) // as inbox.Run does, because a handler may decode in place
+			delivered.Data = bytes.Clone(m.Data) // a handler may decode in place
 			err := pgx.BeginFunc(t.Context(), db, func(tx pgx.Tx) error {
 				if err := handle(t.Context(), tx, delivered); err != nil {
 					return err
