@@ -26,6 +26,9 @@ func (h Heal) SendLate(ctx context.Context, rows rowset.Slice, o reconcile.Optio
 			if c.SlotGone {
 				return errors.New("the slot is gone")
 			}
+			if c.report.Undecided { // after a rewrite, that goes for every row
+				return errLeaderBehind
+			}
 			duty, err := audit.LoadDuty(ctx, conn, h.Slot.Slot)
 			missing = r.sending.sent + uint64(c.absent.Len())
 			if err != nil || duty == 0 {
@@ -36,7 +39,16 @@ func (h Heal) SendLate(ctx context.Context, rows rowset.Slice, o reconcile.Optio
 	}
 	err = h.leased(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		h.Starved = func(reason string) { audit.Starved(ctx, conn, h.Slot.Slot, h.Log, reason) }
-		return h.persist(ctx, conn, nil, func() error { return attempt(ctx, conn) })
+		return h.persist(ctx, conn, nil, func() error {
+			err := attempt(ctx, conn)
+			if !errors.Is(err, errLeaderBehind) {
+				return err
+			}
+			// The audit takes the rows that are neither sent nor left for delivered, so none may stay pending.
+			h.Log.Info("waiting for the relay without a limit", "reason", err)
+			o.Wait = reconcile.Forever
+			return attempt(ctx, conn)
+		})
 	})
 	sent = r.sending.sent
 	return sent, missing - min(missing, sent), err
