@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/relay/relay/internal/evidence/ledger"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/publisher"
 	"github.com/relay/relay/slot"
@@ -17,6 +18,9 @@ import (
 
 // unparkTimeout bounds the last write of a repair that has been stopped.
 const unparkTimeout = 5 * time.Second
+
+// receiptsTimeout outlasts a restart of PostgreSQL or of a pooler, or a burst that takes all connections.
+const receiptsTimeout = 30 * time.Second
 
 // send stores the selected events, and writes their receipts. They committed before an LSN.
 //
@@ -67,9 +71,7 @@ func (r *Repair) send(
 	})
 	if errStore == nil {
 		done = from.read // with the poison events that were passed
-		// Once a consumer has removed a message, only its receipt shows that it was sent. The recorder may have to wait
-		// for a free connection, as behind a migration.
-		errStore = recorder.AwaitWritten(ctx)
+		errStore = c.awaitReceipts(ctx, recorder)
 	}
 	// Also after an error, the events that were stored are unparked, taken off the plan, and counted.
 	errUnpark := r.unpark(ctx, conn, unparked)
@@ -81,6 +83,24 @@ func (r *Repair) send(
 		return r.sending.stopped(err)
 	}
 	return nil
+}
+
+// awaitReceipts waits for the recorder, which may need a free connection. Once a consumer has removed a message, only
+// its receipt shows that it was sent.
+//
+// While the snapshot lasts the wait is limited, because the snapshot may have the connection that the recorder needs.
+// The recorder warns of what it gives up. After giving way there is no limit: the next attempt would send those events
+// again.
+func (c *comparison) awaitReceipts(ctx context.Context, recorder *ledger.Recorder) error {
+	limited, cancel := context.WithTimeout(ctx, receiptsTimeout)
+	defer cancel()
+	if recorder.AwaitWritten(limited) == nil {
+		return nil
+	}
+	if c.Rows.Interrupted() != nil {
+		return recorder.AwaitWritten(ctx)
+	}
+	return ctx.Err()
 }
 
 // unpark takes ids off the parked list, also after a signal: it stands in for their receipts.
