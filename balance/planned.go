@@ -31,6 +31,7 @@ func (r *Repair) compare(
 	ctx context.Context, conn *pgx.Conn, s reconcile.Selection, o reconcile.Options,
 	do func(context.Context, *comparison) error,
 ) error {
+	o.Planned = r.planned
 	return compare(ctx, conn, s, o, func(ctx context.Context, c *comparison) error {
 		vanished, err := r.planned.Review(ctx, c.Comparison)
 		if err != nil {

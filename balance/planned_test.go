@@ -163,3 +163,39 @@ func TestLateEventsOutwaitALeaderThatIsBehind(t *testing.T) {
 		t.Errorf("%d events are sent, %d stored and %d left: %v", sent, w.Count(), left, err)
 	}
 }
+
+// Another process sends the planned events, and then their rows are removed.
+func TestEventsWithReceiptsHaveNotVanished(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	w, other := withMissingEvents(t, harness.Config{})
+	var planned reconcile.Planned
+	defer planned.Close()
+	o := reconcile.Options{Config: other.Config.Config}
+	o.Planned = &planned
+	run := func(do func(context.Context, *reconcile.Comparison) error) {
+		if err := reconcile.Run(t.Context(), w.Conn, w.NC, reconcile.Unsent(rowset.Slice{From: 1, To: rowset.Latest}), o, do); err != nil {
+			t.Fatal(err)
+		}
+	}
+	run(func(ctx context.Context, c *reconcile.Comparison) error {
+		if c.Rows.Len() != 2 {
+			t.Errorf("%d rows are selected", c.Rows.Len())
+		}
+		return planned.Set(func(add func(rowset.Row)) error {
+			return c.Each(ctx, func(v reconcile.Verdict) { add(v.Row) })
+		})
+	})
+	other.Agree = func(balance.Plan) (bool, error) { return true, nil }
+	if _, _, err := other.Run(t.Context()); err != nil || w.Count() != 2 {
+		t.Fatalf("%d events are stored: %v", w.Count(), err)
+	}
+	w.Exec(`TRUNCATE public.outbox`)
+	run(func(ctx context.Context, c *reconcile.Comparison) error {
+		_, err := planned.Review(ctx, c)
+		return err
+	})
+	if planned.Vanished.Events != 0 {
+		t.Errorf("%+v have vanished", planned.Vanished)
+	}
+}

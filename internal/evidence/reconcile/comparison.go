@@ -34,6 +34,8 @@ type Options struct {
 
 	Gap   string // a gap that only the caller knows of
 	Prior Prior
+	// Planned has events whose evidence is kept although no selected row has their ids. May be nil.
+	Planned *Planned
 
 	SkipHidden bool // leave out tables under row level security, instead of failing
 	Background bool // fail rather than use more memory
@@ -87,6 +89,9 @@ func Run(
 	}
 	err = rowset.Read(ctx, o.Config, conn, tables, query, func(ctx context.Context, rows *rowset.Set) error {
 		c.Rows = rows
+		if err := o.Planned.announce(rows); err != nil {
+			return err
+		}
 		if err := c.catchUp(ctx); err != nil {
 			return err
 		}

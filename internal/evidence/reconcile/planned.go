@@ -76,8 +76,21 @@ func (p *Planned) Set(fill func(add func(rowset.Row)) error) error {
 	return nil
 }
 
-// Review looks for the events in a later comparison, and returns those that have vanished since the last review. Only
-// the events that still have a row stay planned. After an error nothing has changed.
+// announce makes a comparison keep the evidence about the events, whose rows may be gone. p may be nil.
+func (p *Planned) announce(to *rowset.Set) error {
+	if p == nil || p.rows == nil {
+		return nil
+	}
+	planned := p.rows.Sorted()
+	for planned.Peek() != nil {
+		to.Expect(planned.Pop().Key)
+	}
+	return planned.Err()
+}
+
+// Review looks for the events in a later comparison, which must have p as [Options.Planned]. It returns those that have
+// vanished since the last review. Only the events that still have a row stay planned. After an error nothing has
+// changed.
 func (p *Planned) Review(ctx context.Context, c *Comparison) (Vanished, error) {
 	if p.rows == nil || p.rows.Len() == 0 {
 		return Vanished{}, nil

@@ -288,6 +288,9 @@ func (s *Set) Sorted() *extsort.Cursor[Row] { return s.rows.Sorted() }
 // MayHave reports false for most ids that no selected row has.
 func (s *Set) MayHave(key stream.Key) bool { return s.selected.mayHave(key) }
 
+// Expect makes MayHave report true for an id, whether or not a row has it.
+func (s *Set) Expect(key stream.Key) { s.selected.add(key) }
+
 // RandomID reports whether a row's id is a random UUID. One hash in 32 looks like one, so the table's other UUIDs must,
 // too. r may be nil.
 func (s *Set) RandomID(r *Row) bool { return r != nil && r.RandomID() && !s.Tables[r.Source].derived }
