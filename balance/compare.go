@@ -36,6 +36,7 @@ type Config struct {
 	GaveWay func(reason string)
 	// Starved gets the reason, with the session that wanted the lock, when the work has given way three times and still
 	// restarts a minute after the first. It is called at most once a minute, and the work goes on. May be nil.
+	// [Heal] does not call it, but logs the reason and stores it for status.
 	Starved func(reason string)
 	// KeepsSnapshot gets the reason when [Compare] starts again, and then keeps its snapshot to the end. May be nil.
 	KeepsSnapshot func(reason string)

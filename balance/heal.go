@@ -35,8 +35,15 @@ type Heal struct {
 	Sweeps bool
 	Log    *slog.Logger
 	// Planned carries the plan of a Run that has failed to the next one. May be nil.
-	Planned *reconcile.Planned
+	Planned *Planned
 }
+
+// Planned remembers the events that a failed [Heal.Run] has not sent, so that the next one can report those whose rows
+// are gone by then. The zero value is empty. It serves one Run at a time, and must be closed.
+type Planned struct{ events reconcile.Planned }
+
+// Close forgets the events.
+func (p *Planned) Close() { p.events.Close() }
 
 // healer is one call of Heal.Run.
 type healer struct {
@@ -56,12 +63,12 @@ type healer struct {
 // stays.
 func (h Heal) Run(ctx context.Context, seen slot.State) (done *Plan, err error) {
 	if h.Planned == nil {
-		h.Planned = &reconcile.Planned{}
+		h.Planned = &Planned{}
 		defer h.Planned.Close()
 	}
 	// A failed repair's plan is void once another process has replaced the slot, or a failover may have undone rows.
 	begin, _ := seen.Begin(h.Slot)
-	h.Planned.KeepWithin(fmt.Sprint(seen.Timeline, " ", begin.Start, " ", begin.LSN))
+	h.Planned.events.KeepWithin(fmt.Sprint(seen.Timeline, " ", begin.Start, " ", begin.LSN))
 	done, err = h.runIfDue(ctx, seen)
 	if err == nil {
 		h.Planned.Close()
@@ -82,7 +89,8 @@ func (h Heal) runIfDue(ctx context.Context, seen slot.State) (done *Plan, err er
 	err = h.leased(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		one := &healer{Heal: h, conn: conn, state: last}
 		one.sender = Repair{
-			Config: h.Config, Create: h.Create, Log: h.Log, Paused: h.paused, unattended: true, planned: h.Planned,
+			Config: h.Config, Create: h.Create, Log: h.Log, Paused: h.paused, unattended: true,
+			planned: &h.Planned.events,
 		}
 		h.Starved = func(reason string) {
 			failure := reconcile.RepairStarved(ctx, conn, h.Slot, reason)

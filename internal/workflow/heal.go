@@ -22,7 +22,7 @@ import (
 type healer struct {
 	Pipeline
 	options RunOptions
-	planned reconcile.Planned // by a repair that has failed; only heal uses it
+	planned balance.Planned // by a repair that has failed; only heal uses it
 
 	repairs                    *prometheus.CounterVec
 	sent, rolledBack, repeated prometheus.Counter
