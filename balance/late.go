@@ -39,7 +39,7 @@ func (h Heal) SendLate(ctx context.Context, rows rowset.Slice, o reconcile.Optio
 	}
 	err = h.leased(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		h.Starved = func(reason string) { audit.Starved(ctx, conn, h.Slot.Slot, h.Log, reason) }
-		return h.persist(ctx, conn, nil, func() error {
+		err := h.persist(ctx, conn, nil, func() error {
 			err := attempt(ctx, conn)
 			if !errors.Is(err, errLeaderBehind) {
 				return err
@@ -49,6 +49,10 @@ func (h Heal) SendLate(ctx context.Context, rows rowset.Slice, o reconcile.Optio
 			o.Wait = reconcile.Forever
 			return attempt(ctx, conn)
 		})
+		if err != nil {
+			return err
+		}
+		return reconcile.ClearRestarts(ctx, conn, h.Slot.Slot) // the rest of the sweep can take a day
 	})
 	sent = r.sending.sent
 	return sent, missing - min(missing, sent), err

@@ -199,3 +199,23 @@ func TestEventsWithReceiptsHaveNotVanished(t *testing.T) {
 		t.Errorf("%+v have vanished", planned.Vanished)
 	}
 }
+
+func TestSentLateEventsEndTheWarningOfRestarts(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	w, r := withMissingEvents(t, harness.Config{})
+	if err := audit.Owe(t.Context(), w.Conn, w.Slot, time.Now()); err != nil {
+		t.Fatal(err)
+	}
+	if err := reconcile.SaveRestarts(t.Context(), w.Conn, w.Slot, "a job"); err != nil {
+		t.Fatal(err)
+	}
+	heal := balance.Heal{Config: r.Config, Timeout: harness.Limit, Log: slog.New(slog.DiscardHandler)}
+	o := reconcile.Options{Config: heal.Config.Config, Peek: true}
+	if sent, _, err := heal.SendLate(t.Context(), rowset.AllRows(), o); err != nil || sent != 2 {
+		t.Fatalf("%d events are sent: %v", sent, err)
+	}
+	if s, err := reconcile.LoadSummary(t.Context(), w.Conn, w.Slot); err != nil || s == nil || s.Restarts != "" {
+		t.Errorf("the summary is %+v: %v", s, err)
+	}
+}

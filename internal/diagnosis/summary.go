@@ -64,6 +64,19 @@ func Latest(a, b *Summary) *Summary {
 	return &latest
 }
 
+// LatestWithStored is Latest for the stored summary and another one. Restarts is set and cleared in the stored one, so
+// the other can only have an older copy of it.
+func LatestWithStored(stored, other *Summary) *Summary {
+	if stored == nil || other == nil {
+		return cmp.Or(stored, other)
+	}
+	latest := Latest(stored, other)
+	if latest.Swept().Equal(stored.Swept()) {
+		latest.Restarts = stored.Restarts
+	}
+	return latest
+}
+
 // Findings returns what is wrong. s may be nil.
 func (s *Summary) Findings() (l finding.List) {
 	if s != nil && s.Missing > 0 {
@@ -74,18 +87,19 @@ func (s *Summary) Findings() (l finding.List) {
 		l.Add(finding.Warn, "audit", finding.EventsUnknown, "relay verify",
 			"there is no evidence that %s stored; retention keeps such rows", human.Plural(int(s.Unknown), "event was", "events were"))
 	}
+	if s != nil && s.Stale && !s.SweepsFail {
+		l.Add(finding.Warn, "audit", finding.AuditStale, "relay verify",
+			"the audit has had no result since %s, so it would not report a missing event", s.ComparedAt.Format(time.RFC3339))
+	}
 	switch {
-	case s != nil && s.Restarts != "":
+	case s == nil:
+	case s.Restarts != "":
 		l.Add(finding.Warn, "audit", finding.AuditStale, RestartsFix,
 			"the audit's sweep keeps restarting, so it would not report a missing event among the older rows: %s",
 			human.OneLine(s.Restarts))
-	case s == nil || !s.Stale:
-	case s.SweepsFail:
+	case s.Stale && s.SweepsFail:
 		l.Add(finding.Warn, "audit", finding.AuditStale, "relay verify",
 			"the audit's sweeps keep failing, so it would not report a missing event among the older rows")
-	default:
-		l.Add(finding.Warn, "audit", finding.AuditStale, "relay verify",
-			"the audit has had no result since %s, so it would not report a missing event", s.ComparedAt.Format(time.RFC3339))
 	}
 	return l
 }

@@ -27,3 +27,24 @@ func TestStaleAuditIsAFinding(t *testing.T) {
 		t.Errorf("%+v", l)
 	}
 }
+
+func TestRestartsDoNotHideAnOverdueAudit(t *testing.T) {
+	l := (&Summary{Stale: true, Restarts: "a job"}).Findings()
+	if len(l) != 2 || l[0].Fix != "relay verify" || l[1].Fix != RestartsFix {
+		t.Errorf("%+v", l)
+	}
+}
+
+func TestStoredRestartsReplaceTheLeadersCopy(t *testing.T) {
+	swept := time.Unix(10, 0)
+	leaders := &Summary{ComparedAt: swept.Add(time.Second), Partial: true, SweptAt: swept, Restarts: "the first job"}
+	for _, reason := range []string{"", "another job"} {
+		stored := &Summary{ComparedAt: swept, Restarts: reason}
+		if got := LatestWithStored(stored, leaders); got.Restarts != reason || !got.ComparedAt.Equal(leaders.ComparedAt) {
+			t.Errorf("with %q stored: %+v", reason, got)
+		}
+		if got := LatestWithStored(stored, &Summary{ComparedAt: swept.Add(time.Minute)}); got.Restarts != "" {
+			t.Errorf("after a sweep: %+v", got)
+		}
+	}
+}

@@ -188,9 +188,15 @@ func (a *Auditor) warnOnce(reason, fix string) {
 }
 
 // publish makes a result visible, and logs a change.
-func (a *Auditor) publish(s *diagnosis.Summary) {
+func (a *Auditor) publish(s *diagnosis.Summary) { a.show(diagnosis.Latest(a.summary.Load(), s)) }
+
+// publishStored is publish for the result that relay_state has.
+func (a *Auditor) publishStored(s *diagnosis.Summary) {
+	a.show(diagnosis.LatestWithStored(s, a.summary.Load()))
+}
+
+func (a *Auditor) show(s *diagnosis.Summary) {
 	old := a.summary.Load()
-	s = diagnosis.Latest(old, s)
 	if s == nil {
 		return
 	}

@@ -83,7 +83,7 @@ func (a *Auditor) check(ctx context.Context, conn *pgx.Conn, nc *nats.Conn) (now
 		if err != nil {
 			return now, err
 		}
-		a.publish(stored)
+		a.publishStored(stored)
 	}
 	s, err := a.inspectHeld(ctx, conn)
 	if err != nil {

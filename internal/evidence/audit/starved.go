@@ -23,7 +23,7 @@ func (a *Auditor) noteRestart(ctx context.Context, conn *pgx.Conn, s *sweep, gav
 }
 
 // Starved reports a sweep that keeps giving way. It stores the reason with the audit's result, where status and the
-// leader's next check find it until a sweep has ended.
+// leader's next check find it until a sweep has ended, or its late events are sent.
 func Starved(ctx context.Context, conn *pgx.Conn, slot string, log *slog.Logger, reason string) {
 	log.Warn("the audit's sweep keeps restarting", "code", finding.AuditStale, "reason", reason,
 		"fix", diagnosis.RestartsFix)

@@ -27,7 +27,7 @@ func LoadSummary(ctx context.Context, conn *pgx.Conn, slot string) (*diagnosis.S
 // SaveSummary stores a summary where state is available, unless a later one is there.
 func SaveSummary(ctx context.Context, conn *pgx.Conn, slot string, s *diagnosis.Summary) error {
 	return optional(summarySection().Update(ctx, conn, slot, func(r *state.Record[*diagnosis.Summary]) error {
-		r.Value = diagnosis.Latest(r.Value, s)
+		r.Value = diagnosis.LatestWithStored(r.Value, s)
 		return nil
 	}))
 }
@@ -41,6 +41,15 @@ func SaveRestarts(ctx context.Context, conn *pgx.Conn, slot, reason string) erro
 		r.Value.Restarts = reason
 		return nil
 	}))
+}
+
+// ClearRestarts removes that reason, if there is one.
+func ClearRestarts(ctx context.Context, conn *pgx.Conn, slot string) error {
+	stored, err := LoadSummary(ctx, conn, slot)
+	if err != nil || stored == nil || stored.Restarts == "" {
+		return err
+	}
+	return SaveRestarts(ctx, conn, slot, "")
 }
 
 // optional drops the error of a state that is not available.
