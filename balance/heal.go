@@ -68,10 +68,10 @@ func (h Heal) Run(ctx context.Context, seen slot.State) (done *Plan, err error) 
 	}
 	// A failed repair's plan is void once another process has replaced the slot, or a failover may have undone rows.
 	begin, _ := seen.Begin(h.Slot)
-	h.Planned.events.KeepWithin(fmt.Sprint(seen.Timeline, " ", begin.Start, " ", begin.LSN))
+	h.Planned.events.KeepWithin(fmt.Sprint(seen.Timeline, " ", begin.Start, " ", begin.LSN), h.Log)
 	done, err = h.runIfDue(ctx, seen)
-	if err == nil {
-		h.Planned.Close()
+	if err == nil { // a repair that has sent everything leaves nothing to warn of
+		h.Planned.events.Abandon(h.Log, "the slot no longer needs the repair that had planned them")
 	}
 	return done, err
 }

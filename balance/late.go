@@ -19,7 +19,7 @@ import (
 // compares again itself, because the audit's next pass would not miss the rows that the migration has destroyed.
 func (h Heal) SendLate(ctx context.Context, rows rowset.Slice, o reconcile.Options) (sent, left uint64, err error) {
 	r := Repair{Config: h.Config, Log: h.Log, Paused: h.paused, unattended: true, planned: &reconcile.Planned{}}
-	defer r.planned.Close()
+	defer r.closePlan()
 	var missing uint64 // the events that earlier attempts have sent, and those that the last one has found
 	attempt := func(ctx context.Context, conn *pgx.Conn) error {
 		return r.compare(ctx, conn, reconcile.Unsent(rows), o, func(ctx context.Context, c *comparison) error {

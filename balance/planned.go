@@ -32,11 +32,12 @@ func (r *Repair) compare(
 	do func(context.Context, *comparison) error,
 ) error {
 	o.Planned = r.planned
-	return compare(ctx, conn, s, o, func(ctx context.Context, c *comparison) error {
+	err := compare(ctx, conn, s, o, func(ctx context.Context, c *comparison) error {
 		vanished, err := r.planned.Review(ctx, c.Comparison)
 		if err != nil {
 			return err
 		}
+		r.unreviewed = false
 		if vanished.Events > 0 {
 			r.Log.Error("events have vanished", "code", finding.EventsVanished, "events", vanished.Events,
 				"reason", "their rows left the outbox before the repair could send them", "event_ids", vanished.IDs,
@@ -45,6 +46,16 @@ func (r *Repair) compare(
 		c.planRewritten = r.planned.Rewritten
 		return do(ctx, c)
 	})
+	r.unreviewed = r.unreviewed || rowset.GaveWay(err)
+	return err
+}
+
+// closePlan ends a plan that no later call takes over. It warns if a migration may have removed its rows unseen.
+func (r *Repair) closePlan() {
+	if r.unreviewed {
+		r.planned.Abandon(r.Log, "the repair gave way to another statement, and ended before it had compared again")
+	}
+	r.planned.Close()
 }
 
 // checkOrder warns once if the repair has announced the order of the commits, and is about to send without it.

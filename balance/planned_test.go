@@ -219,3 +219,29 @@ func TestSentLateEventsEndTheWarningOfRestarts(t *testing.T) {
 		t.Errorf("the summary is %+v: %v", s, err)
 	}
 }
+
+// The repair gives way to a TRUNCATE, and is stopped before it has compared again.
+func TestStoppedRepairNamesWhatItCouldNotAccountFor(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	w, r := withMissingEvents(t, harness.Config{})
+	var id string
+	if err := w.Conn.QueryRow(t.Context(), `SELECT min(id::text) FROM outbox`).Scan(&id); err != nil {
+		t.Fatal(err)
+	}
+	var log bytes.Buffer
+	r.Log = slog.New(slog.NewTextHandler(&log, nil))
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	r.GaveWay = func(string) { cancel() }
+	r.Agree = func(balance.Plan) (bool, error) {
+		w.Exec(`TRUNCATE outbox`)
+		return true, nil
+	}
+	if _, _, err := r.Run(ctx); err == nil {
+		t.Error("the repair has succeeded")
+	}
+	if !strings.Contains(log.String(), "code=repair_failed events=2 ") || !strings.Contains(log.String(), id) {
+		t.Errorf("the log:\n%s", &log)
+	}
+}

@@ -40,6 +40,7 @@ type Repair struct {
 	consent    consent
 	sending    sending
 	planned    *reconcile.Planned
+	unreviewed bool // it has given way, and no comparison has looked for the planned events since
 }
 
 // Plan is what a repair is about to do.
@@ -100,7 +101,7 @@ func (r Repair) Run(ctx context.Context) (report *Report, done bool, err error) 
 		r.Paused = func(string) {}
 	}
 	r.planned = &reconcile.Planned{}
-	defer r.planned.Close()
+	defer r.closePlan()
 	err = r.exclusively(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		report, done, err = r.run(ctx, conn)
 		return err

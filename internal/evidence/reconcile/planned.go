@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"log/slog"
 	"slices"
 
 	"github.com/google/uuid"
 
+	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/evidence/extsort"
 	"github.com/relay/relay/internal/evidence/rowset"
 	"github.com/relay/relay/internal/evidence/verdict"
@@ -49,10 +51,26 @@ func (p *Planned) Close() {
 	*p = Planned{}
 }
 
-// KeepWithin forgets everything unless the scope is that of the last call.
-func (p *Planned) KeepWithin(scope string) {
+// Abandon is Close for a plan that no comparison will review. It names the events that are left, since nothing else
+// would tell if their rows have vanished.
+func (p *Planned) Abandon(log *slog.Logger, reason string) {
+	defer p.Close()
+	if p.rows == nil || p.rows.Len() == 0 {
+		return
+	}
+	var left Vanished
+	for planned := p.rows.Sorted(); planned.Peek() != nil && left.Events < mostVanishedIDs; {
+		left.add(planned.Pop())
+	}
+	log.Warn("planned events are not accounted for", "code", finding.RepairFailed, "events", p.rows.Len(),
+		"reason", reason, "event_ids", left.IDs,
+		"fix", "if rows have left the outbox meanwhile, check with relay trace that these events are stored")
+}
+
+// KeepWithin abandons the plan unless the scope is that of the last call.
+func (p *Planned) KeepWithin(scope string, log *slog.Logger) {
 	if p.scope != scope {
-		p.Close()
+		p.Abandon(log, "since the repair failed, another process has created the slot, or the server has failed over")
 	}
 	p.scope = scope
 }
