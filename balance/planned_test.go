@@ -3,7 +3,9 @@ package balance_test
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"log/slog"
+	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -243,5 +245,29 @@ func TestStoppedRepairNamesWhatItCouldNotAccountFor(t *testing.T) {
 	}
 	if !strings.Contains(log.String(), "code=repair_failed events=2 ") || !strings.Contains(log.String(), id) {
 		t.Errorf("the log:\n%s", &log)
+	}
+}
+
+// Row-level security is enabled while the operator reads the plan.
+func TestHiddenRowsHaveNotVanished(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	w, r := withMissingEvents(t, harness.Config{})
+	database, err := url.Parse(w.Database)
+	if err != nil {
+		t.Fatal(err)
+	}
+	role := sandbox.Name(t)
+	w.Exec(fmt.Sprintf(`CREATE ROLE %q LOGIN REPLICATION PASSWORD 'secret' IN ROLE %q`, role, database.User.Username()))
+	database.User = url.UserPassword(role, "secret")
+	r.DatabaseURL = database.String()
+	hide := sync.OnceFunc(func() { w.Exec(`ALTER TABLE outbox ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY`) })
+	r.Agree = func(balance.Plan) (bool, error) {
+		hide()
+		return true, nil
+	}
+	report, _, err := r.Run(t.Context())
+	if err != nil || report.Vanished != 0 || len(report.Uncompared) == 0 || report.Balanced() {
+		t.Errorf("%+v: %v", report, err)
 	}
 }

@@ -110,7 +110,8 @@ func (p *Planned) announce(to *rowset.Set) error {
 // vanished since the last review. Only the events that still have a row stay planned. After an error nothing has
 // changed.
 func (p *Planned) Review(ctx context.Context, c *Comparison) (Vanished, error) {
-	if p.rows == nil || p.rows.Len() == 0 {
+	hidden := rowset.Hidden(c.Skipped) != nil // a row that the comparison lacks may then still be there
+	if p.rows == nil || p.rows.Len() == 0 || hidden {
 		return Vanished{}, nil
 	}
 	r := review{Comparison: c, unseen: extsort.New(byRowKey, false)}
