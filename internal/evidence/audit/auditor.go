@@ -206,9 +206,10 @@ func (a *Auditor) show(s *diagnosis.Summary) {
 		return
 	}
 	for _, f := range s.Findings() {
-		if f.Level == finding.Fail {
+		if f.Code == finding.EventsMissing {
 			a.Log.Error("events are missing", "code", f.Code, "events", s.Missing, "reason", f.Text, "fix", f.Fix)
-		} else {
+		}
+		if f.Code == finding.EventsUnknown {
 			a.Log.Warn("the delivery of events is unknown",
 				"code", f.Code, "events", s.Unknown, "reason", f.Text, "fix", f.Fix)
 		}

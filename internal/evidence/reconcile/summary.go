@@ -35,7 +35,7 @@ func SaveSummary(ctx context.Context, conn *pgx.Conn, slot string, s *diagnosis.
 // SaveRestarts adds to the stored summary why the sweep keeps restarting. The result of a later sweep replaces that.
 func SaveRestarts(ctx context.Context, conn *pgx.Conn, slot, reason string) error {
 	return optional(summarySection().Update(ctx, conn, slot, func(r *state.Record[*diagnosis.Summary]) error {
-		if r.Value == nil {
+		if r.Value == nil || r.Restored { // the update would make a restored summary trusted again
 			r.Value = &diagnosis.Summary{ComparedAt: time.Now().UTC(), Partial: true}
 		}
 		r.Value.Restarts = reason

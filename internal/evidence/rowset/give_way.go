@@ -51,7 +51,7 @@ const lookSQL = `WITH waiter AS (SELECT pid, clock_timestamp() - waitstart AS wa
 // starts again.
 type GaveWayError struct {
 	Session string        // that wanted the lock; "" if not known
-	Worked  time.Duration // since the snapshot had its lock, so without any wait for a migration
+	Worked  time.Duration // for which the snapshot had its lock, so without any wait for a migration
 	tables  []Table
 }
 
@@ -80,18 +80,18 @@ func (s *Set) Interrupted() error {
 	if s.watcher == nil {
 		return nil
 	}
-	session := s.watcher.gaveWayTo.Load()
-	if session == nil {
+	gaveWay := s.watcher.gaveWay.Load()
+	if gaveWay == nil {
 		return nil
 	}
-	return &GaveWayError{Session: *session, Worked: time.Since(s.watcher.began), tables: s.Tables}
+	return &GaveWayError{Session: gaveWay.Session, Worked: gaveWay.Worked, tables: s.Tables}
 }
 
 // watcher ends the snapshot of one connection when that blocks another session.
 type watcher struct {
-	holder    *pgconn.PgConn
-	began     time.Time
-	gaveWayTo atomic.Pointer[string] // see GaveWayError.Session; nil until it has given way
+	holder  *pgconn.PgConn
+	began   time.Time
+	gaveWay atomic.Pointer[GaveWayError] // nil until it has given way
 
 	cancel  context.CancelFunc
 	running sync.WaitGroup
@@ -164,7 +164,7 @@ func nextLook(waited time.Duration) time.Duration {
 // operator, or for a reader of its output. It cancels no context, so the events in flight get their acks, and a repair
 // keeps its advisory lock.
 func (w *watcher) giveWay(ctx context.Context, session string) {
-	w.gaveWayTo.Store(&session)
+	w.gaveWay.Store(&GaveWayError{Session: session, Worked: time.Since(w.began)})
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	// A server process that is busy with a statement does not notice the closed socket, and an idle one ignores the
