@@ -1,6 +1,7 @@
 package rowset
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,15 +35,19 @@ func (s *Set) endSnapshot(ctx context.Context) (err error) {
 // revisit runs queries after the snapshot has ended, in a transaction that locks the tables as the snapshot did. No
 // watcher ends it, so queries must wait for nothing but PostgreSQL.
 //
-// Every failure counts as ErrChanged, because a migration can make a query fail in many ways. Any other cause shows
-// again when the caller starts anew.
+// A failure counts as ErrChanged, because a migration can make a query fail in many ways. Any other cause shows again
+// when the caller starts anew. But no migration explains a timeout or a broken connection.
 func (s *Set) revisit(ctx context.Context, queries func() error) error {
 	errQueries := s.lockAndQuery(ctx, queries)
 	_, errEnd := s.conn.Exec(ctx, "ROLLBACK") // also after an error, since the caller may go on
-	if err := errors.Join(errQueries, errEnd); err != nil && ctx.Err() == nil {
-		return fmt.Errorf("%w: %w", ErrChanged, err)
+	err := cmp.Or(errQueries, errEnd)
+	switch {
+	case err == nil, ctx.Err() != nil:
+		return ctx.Err()
+	case s.conn.IsClosed(), errors.Is(err, context.DeadlineExceeded):
+		return err
 	}
-	return ctx.Err()
+	return fmt.Errorf("%w: %w", ErrChanged, err)
 }
 
 func (s *Set) lockAndQuery(ctx context.Context, queries func() error) error {
