@@ -11,7 +11,8 @@ import (
 )
 
 // expect notes the chosen events as planned, apart from the first ones, which are done. The events of an earlier plan
-// that are not chosen again still have their rows, and the comparison has a verdict on each.
+// that are not chosen again still have their rows. The comparison has a verdict on each that it has selected, and the
+// sweep takes the others.
 func (r *Repair) expect(chosen *outgoing, done uint64) error {
 	return r.planned.Set(func(add func(rowset.Row)) error {
 		events := chosen.events.Sorted()
