@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/relay/relay/internal/evidence/ledger"
@@ -58,9 +59,9 @@ func (c *comparison) reportRows(ctx context.Context) error {
 		return err
 	}
 	// Entries of the ledger outlive their rows (I11). So a row that is still there has lost no evidence since the
-	// snapshot, and does not merely seem undelivered.
+	// snapshot, and does not merely seem undelivered. The owed rows are checked when they are fetched.
 	err = c.absent.Batches(rowset.FetchRows, func(batch []reconcile.Verdict) error {
-		return c.Rows.CheckUnchanged(ctx, rowsOf(batch))
+		return c.Rows.CheckUnchanged(ctx, rowsOf(slices.DeleteFunc(batch, owed)))
 	})
 	if err != nil {
 		return err

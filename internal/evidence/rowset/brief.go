@@ -65,28 +65,26 @@ func (s *Set) lockAndQuery(ctx context.Context, queries func() error) error {
 // fetchUnchanged is Fetch after the snapshot. It visits the rows that have not changed, and then returns ErrChanged if
 // there are others.
 func (s *Set) fetchUnchanged(ctx context.Context, rows []Row, visit func(int, Order, *outbox.Event) error) error {
+	return s.withUnchanged(ctx, rows, func(indexes []int) error { return s.fetchSome(ctx, rows, indexes, visit) })
+}
+
+// CheckUnchanged returns [ErrChanged] if the snapshot has ended, and one of the rows has changed or is gone.
+func (s *Set) CheckUnchanged(ctx context.Context, rows []Row) error {
+	if !s.afterSnapshot || len(rows) == 0 {
+		return nil
+	}
+	return s.withUnchanged(ctx, rows, func([]int) error { return nil })
+}
+
+// withUnchanged calls do with the indexes of the rows that have not changed, and then returns ErrChanged if there are
+// others.
+func (s *Set) withUnchanged(ctx context.Context, rows []Row, do func(indexes []int) error) error {
 	var indexes []int
 	err := s.revisit(ctx, func() (err error) {
 		if indexes, err = s.present(ctx, rows); err != nil {
 			return err
 		}
-		return s.fetchSome(ctx, rows, indexes, visit)
-	})
-	if err == nil && len(indexes) < len(rows) {
-		return ErrChanged
-	}
-	return err
-}
-
-// CheckUnchanged returns [ErrChanged] if the snapshot has ended, and one of the rows has changed or is gone.
-func (s *Set) CheckUnchanged(ctx context.Context, rows []Row) error {
-	if !s.afterSnapshot {
-		return nil
-	}
-	var indexes []int
-	err := s.revisit(ctx, func() (err error) {
-		indexes, err = s.present(ctx, rows)
-		return err
+		return do(indexes)
 	})
 	if err == nil && len(indexes) < len(rows) {
 		return ErrChanged
