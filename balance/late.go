@@ -19,12 +19,15 @@ import (
 // compares again itself, because the audit's next pass would not miss the rows that the migration has destroyed.
 func (h Heal) SendLate(ctx context.Context, rows rowset.Slice, o reconcile.Options) (sent, left uint64, err error) {
 	r := Repair{Config: h.Config, Log: h.Log, Paused: h.paused, unattended: true, planned: &reconcile.Planned{}}
-	defer r.planned.Close()
+	defer r.closePlan()
 	var missing uint64 // the events that earlier attempts have sent, and those that the last one has found
 	attempt := func(ctx context.Context, conn *pgx.Conn) error {
 		return r.compare(ctx, conn, reconcile.Unsent(rows), o, func(ctx context.Context, c *comparison) error {
 			if c.SlotGone {
 				return errors.New("the slot is gone")
+			}
+			if c.report.Undecided { // after a rewrite, that goes for every row
+				return errLeaderBehind
 			}
 			duty, err := audit.LoadDuty(ctx, conn, h.Slot.Slot)
 			missing = r.sending.sent + uint64(c.absent.Len())
@@ -36,7 +39,20 @@ func (h Heal) SendLate(ctx context.Context, rows rowset.Slice, o reconcile.Optio
 	}
 	err = h.leased(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		h.Starved = func(reason string) { audit.Starved(ctx, conn, h.Slot.Slot, h.Log, reason) }
-		return h.persist(ctx, conn, nil, func() error { return attempt(ctx, conn) })
+		err := h.persist(ctx, conn, nil, func() error {
+			err := attempt(ctx, conn)
+			if !errors.Is(err, errLeaderBehind) {
+				return err
+			}
+			// The audit takes the rows that are neither sent nor left for delivered, so none may stay pending.
+			h.Log.Info("waiting for the relay without a limit", "reason", err)
+			o.Wait = reconcile.Forever
+			return attempt(ctx, conn)
+		})
+		if err != nil {
+			return err
+		}
+		return reconcile.ClearRestarts(ctx, conn, h.Slot.Slot) // the rest of the sweep can take a day
 	})
 	sent = r.sending.sent
 	return sent, missing - min(missing, sent), err

@@ -11,7 +11,8 @@ import (
 )
 
 // expect notes the chosen events as planned, apart from the first ones, which are done. The events of an earlier plan
-// that are not chosen again still have their rows, and the comparison has a verdict on each.
+// that are not chosen again still have their rows. The comparison has a verdict on each that it has selected, and the
+// sweep takes the others.
 func (r *Repair) expect(chosen *outgoing, done uint64) error {
 	return r.planned.Set(func(add func(rowset.Row)) error {
 		events := chosen.events.Sorted()
@@ -31,11 +32,13 @@ func (r *Repair) compare(
 	ctx context.Context, conn *pgx.Conn, s reconcile.Selection, o reconcile.Options,
 	do func(context.Context, *comparison) error,
 ) error {
-	return compare(ctx, conn, s, o, func(ctx context.Context, c *comparison) error {
+	o.Planned = r.planned
+	err := compare(ctx, conn, s, o, func(ctx context.Context, c *comparison) error {
 		vanished, err := r.planned.Review(ctx, c.Comparison)
 		if err != nil {
 			return err
 		}
+		r.unreviewed = false
 		if vanished.Events > 0 {
 			r.Log.Error("events have vanished", "code", finding.EventsVanished, "events", vanished.Events,
 				"reason", "their rows left the outbox before the repair could send them", "event_ids", vanished.IDs,
@@ -44,6 +47,16 @@ func (r *Repair) compare(
 		c.planRewritten = r.planned.Rewritten
 		return do(ctx, c)
 	})
+	r.unreviewed = r.unreviewed || rowset.GaveWay(err)
+	return err
+}
+
+// closePlan ends a plan that no later call takes over. It warns if a migration may have removed its rows unseen.
+func (r *Repair) closePlan() {
+	if r.unreviewed {
+		r.planned.Abandon(r.Log, "the repair gave way to another statement, and ended before it had compared again")
+	}
+	r.planned.Close()
 }
 
 // checkOrder warns once if the repair has announced the order of the commits, and is about to send without it.

@@ -3,7 +3,9 @@ package balance_test
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"log/slog"
+	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -139,5 +141,133 @@ func TestLateEventsThatVanishAreReported(t *testing.T) {
 	}
 	if !strings.Contains(log.String(), "code=events_vanished events=500 ") {
 		t.Errorf("the log:\n%s", &log)
+	}
+}
+
+// After a rewrite every row is as new as the rewrite, and counts as pending until the slot has confirmed that.
+func TestLateEventsOutwaitALeaderThatIsBehind(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	w, r := withMissingEvents(t, harness.Config{})
+	if err := audit.Owe(t.Context(), w.Conn, w.Slot, time.Now()); err != nil {
+		t.Fatal(err)
+	}
+	w.Exec(`ALTER TABLE outbox ALTER topic TYPE varchar(200)`)
+	catchUp := func(doing string, _, _ uint64) {
+		if doing == "waiting for the relay" {
+			w.Exec(`SELECT pg_replication_slot_advance($1, pg_current_wal_lsn())`, w.Slot)
+		}
+	}
+	heal := balance.Heal{Config: r.Config, Timeout: harness.Limit, Log: slog.New(slog.DiscardHandler)}
+	o := reconcile.Options{Config: heal.Config.Config, Progress: catchUp}
+	sent, left, err := heal.SendLate(t.Context(), rowset.AllRows(), o)
+	if err != nil || sent != 2 || left != 0 || w.Count() != 2 {
+		t.Errorf("%d events are sent, %d stored and %d left: %v", sent, w.Count(), left, err)
+	}
+}
+
+// Another process sends the planned events, and then their rows are removed.
+func TestEventsWithReceiptsHaveNotVanished(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	w, other := withMissingEvents(t, harness.Config{})
+	var planned reconcile.Planned
+	defer planned.Close()
+	o := reconcile.Options{Config: other.Config.Config}
+	o.Planned = &planned
+	run := func(do func(context.Context, *reconcile.Comparison) error) {
+		if err := reconcile.Run(t.Context(), w.Conn, w.NC, reconcile.Unsent(rowset.Slice{From: 1, To: rowset.Latest}), o, do); err != nil {
+			t.Fatal(err)
+		}
+	}
+	run(func(ctx context.Context, c *reconcile.Comparison) error {
+		if c.Rows.Len() != 2 {
+			t.Errorf("%d rows are selected", c.Rows.Len())
+		}
+		return planned.Set(func(add func(rowset.Row)) error {
+			return c.Each(ctx, func(v reconcile.Verdict) { add(v.Row) })
+		})
+	})
+	other.Agree = func(balance.Plan) (bool, error) { return true, nil }
+	if _, _, err := other.Run(t.Context()); err != nil || w.Count() != 2 {
+		t.Fatalf("%d events are stored: %v", w.Count(), err)
+	}
+	w.Exec(`TRUNCATE public.outbox`)
+	run(func(ctx context.Context, c *reconcile.Comparison) error {
+		_, err := planned.Review(ctx, c)
+		return err
+	})
+	if planned.Vanished.Events != 0 {
+		t.Errorf("%+v have vanished", planned.Vanished)
+	}
+}
+
+func TestSentLateEventsEndTheWarningOfRestarts(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	w, r := withMissingEvents(t, harness.Config{})
+	if err := audit.Owe(t.Context(), w.Conn, w.Slot, time.Now()); err != nil {
+		t.Fatal(err)
+	}
+	if err := reconcile.SaveRestarts(t.Context(), w.Conn, w.Slot, "a job"); err != nil {
+		t.Fatal(err)
+	}
+	heal := balance.Heal{Config: r.Config, Timeout: harness.Limit, Log: slog.New(slog.DiscardHandler)}
+	o := reconcile.Options{Config: heal.Config.Config, Peek: true}
+	if sent, _, err := heal.SendLate(t.Context(), rowset.AllRows(), o); err != nil || sent != 2 {
+		t.Fatalf("%d events are sent: %v", sent, err)
+	}
+	if s, err := reconcile.LoadSummary(t.Context(), w.Conn, w.Slot); err != nil || s == nil || s.Restarts != "" {
+		t.Errorf("the summary is %+v: %v", s, err)
+	}
+}
+
+// The repair gives way to a TRUNCATE, and is stopped before it has compared again.
+func TestStoppedRepairNamesWhatItCouldNotAccountFor(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	w, r := withMissingEvents(t, harness.Config{})
+	var id string
+	if err := w.Conn.QueryRow(t.Context(), `SELECT min(id::text) FROM outbox`).Scan(&id); err != nil {
+		t.Fatal(err)
+	}
+	var log bytes.Buffer
+	r.Log = slog.New(slog.NewTextHandler(&log, nil))
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	r.GaveWay = func(string) { cancel() }
+	r.Agree = func(balance.Plan) (bool, error) {
+		w.Exec(`TRUNCATE outbox`)
+		return true, nil
+	}
+	if _, _, err := r.Run(ctx); err == nil {
+		t.Error("the repair has succeeded")
+	}
+	if !strings.Contains(log.String(), "code=repair_failed events=2 ") || !strings.Contains(log.String(), id) {
+		t.Errorf("the log:\n%s", &log)
+	}
+}
+
+// Row-level security is enabled while the operator reads the plan.
+func TestHiddenRowsHaveNotVanished(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	w, r := withMissingEvents(t, harness.Config{})
+	database, err := url.Parse(w.Database)
+	if err != nil {
+		t.Fatal(err)
+	}
+	role := sandbox.Name(t)
+	w.Exec(fmt.Sprintf(`CREATE ROLE %q LOGIN REPLICATION PASSWORD 'secret' IN ROLE %q`, role, database.User.Username()))
+	database.User = url.UserPassword(role, "secret")
+	r.DatabaseURL = database.String()
+	hide := sync.OnceFunc(func() { w.Exec(`ALTER TABLE outbox ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY`) })
+	r.Agree = func(balance.Plan) (bool, error) {
+		hide()
+		return true, nil
+	}
+	report, _, err := r.Run(t.Context())
+	if err != nil || report.Vanished != 0 || len(report.Uncompared) == 0 || report.Balanced() {
+		t.Errorf("%+v: %v", report, err)
 	}
 }

@@ -188,9 +188,15 @@ func (a *Auditor) warnOnce(reason, fix string) {
 }
 
 // publish makes a result visible, and logs a change.
-func (a *Auditor) publish(s *diagnosis.Summary) {
+func (a *Auditor) publish(s *diagnosis.Summary) { a.show(diagnosis.Latest(a.summary.Load(), s)) }
+
+// publishStored is publish for the result that relay_state has.
+func (a *Auditor) publishStored(s *diagnosis.Summary) {
+	a.show(diagnosis.LatestWithStored(s, a.summary.Load()))
+}
+
+func (a *Auditor) show(s *diagnosis.Summary) {
 	old := a.summary.Load()
-	s = diagnosis.Latest(old, s)
 	if s == nil {
 		return
 	}
@@ -200,9 +206,10 @@ func (a *Auditor) publish(s *diagnosis.Summary) {
 		return
 	}
 	for _, f := range s.Findings() {
-		if f.Level == finding.Fail {
+		if f.Code == finding.EventsMissing {
 			a.Log.Error("events are missing", "code", f.Code, "events", s.Missing, "reason", f.Text, "fix", f.Fix)
-		} else {
+		}
+		if f.Code == finding.EventsUnknown {
 			a.Log.Warn("the delivery of events is unknown",
 				"code", f.Code, "events", s.Unknown, "reason", f.Text, "fix", f.Fix)
 		}

@@ -27,7 +27,7 @@ func LoadSummary(ctx context.Context, conn *pgx.Conn, slot string) (*diagnosis.S
 // SaveSummary stores a summary where state is available, unless a later one is there.
 func SaveSummary(ctx context.Context, conn *pgx.Conn, slot string, s *diagnosis.Summary) error {
 	return optional(summarySection().Update(ctx, conn, slot, func(r *state.Record[*diagnosis.Summary]) error {
-		r.Value = diagnosis.Latest(r.Value, s)
+		r.Value = diagnosis.LatestWithStored(r.Value, s)
 		return nil
 	}))
 }
@@ -35,12 +35,21 @@ func SaveSummary(ctx context.Context, conn *pgx.Conn, slot string, s *diagnosis.
 // SaveRestarts adds to the stored summary why the sweep keeps restarting. The result of a later sweep replaces that.
 func SaveRestarts(ctx context.Context, conn *pgx.Conn, slot, reason string) error {
 	return optional(summarySection().Update(ctx, conn, slot, func(r *state.Record[*diagnosis.Summary]) error {
-		if r.Value == nil {
+		if r.Value == nil || r.Restored { // the update would make a restored summary trusted again
 			r.Value = &diagnosis.Summary{ComparedAt: time.Now().UTC(), Partial: true}
 		}
 		r.Value.Restarts = reason
 		return nil
 	}))
+}
+
+// ClearRestarts removes that reason, if there is one.
+func ClearRestarts(ctx context.Context, conn *pgx.Conn, slot string) error {
+	stored, err := LoadSummary(ctx, conn, slot)
+	if err != nil || stored == nil || stored.Restarts == "" {
+		return err
+	}
+	return SaveRestarts(ctx, conn, slot, "")
 }
 
 // optional drops the error of a state that is not available.
