@@ -41,12 +41,14 @@ func (r *round) observe() observation {
 	return observation{effects: tables["effects"], dead: tables["dead"], held: tables["held"]}
 }
 
-// behindDeadLetter reports whether an earlier event of the same aggregate is dead. That can be the event itself: a second
-// delivery of a dead event is held together with the events that follow it. An event that the operator has skipped can
-// come after later ones.
+// behindDeadLetter reports whether an earlier event of the same aggregate is dead. A later one counts only if the event
+// can have been delivered after it: again, when it has had its effect or its dead letter, or after the operator has
+// skipped it or an earlier one.
 func (o observation) behindDeadLetter(e *event, all []*event) bool {
 	before := all[:slices.Index(all, e)+1]
-	if slices.ContainsFunc(before, func(other *event) bool { return other.aggregate == e.aggregate && other.mayBeSkipped }) {
+	again := len(o.effects[e.id])+len(o.dead[e.id]) > 0
+	skipped := slices.ContainsFunc(before, func(other *event) bool { return other.aggregate == e.aggregate && other.mayBeSkipped })
+	if again || skipped {
 		before = all
 	}
 	return slices.ContainsFunc(before, func(other *event) bool {
