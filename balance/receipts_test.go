@@ -24,7 +24,6 @@ func TestRepairGivesUpReceiptsThatItCannotWrite(t *testing.T) {
 	w, r := withMissingEvents(t, harness.Config{})
 	var log bytes.Buffer
 	r.Log = slog.New(slog.NewTextHandler(&log, nil))
-	r.Database = w.Conn.Config() // for the text of a failure to connect
 	var refusing atomic.Bool
 	errRefused := errors.New("no further connection")
 	r.BeforeConnect = func(context.Context, *pgx.ConnConfig) error {
@@ -44,5 +43,15 @@ func TestRepairGivesUpReceiptsThatItCannotWrite(t *testing.T) {
 	}
 	if !strings.Contains(log.String(), "the receipts of the repair's last events are not written") {
 		t.Errorf("the log:\n%s", &log)
+	}
+}
+
+func TestFailedConnectionWithOnlyADatabaseURL(t *testing.T) {
+	t.Parallel()
+	var cfg balance.Config
+	cfg.DatabaseURL = "postgres://app:secret@db.invalid/shop"
+	text := cfg.ConnectError(context.Canceled).Error()
+	if !strings.Contains(text, "db.invalid:5432/shop") || strings.Contains(text, "secret") {
+		t.Error(text)
 	}
 }

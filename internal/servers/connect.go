@@ -158,7 +158,16 @@ func (s Config) ConnectError(err error) error {
 }
 
 // Where returns host:port/database, with all hosts, and never a user or a password.
-func (s Config) Where() string { return where(s.Database) }
+func (s Config) Where() string {
+	if s.Database != nil {
+		return where(s.Database)
+	}
+	config, err := s.reparse() // a Go program can set only DatabaseURL
+	if err != nil {
+		return "the database URL"
+	}
+	return where(config)
+}
 
 func where(c *pgx.ConnConfig) string {
 	var hosts []string
