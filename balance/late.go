@@ -26,7 +26,9 @@ func (h Heal) SendLate(ctx context.Context, rows rowset.Slice, o reconcile.Optio
 			if c.SlotGone {
 				return errors.New("the slot is gone")
 			}
-			if c.report.Undecided { // after a rewrite, that goes for every row
+			// After a rewrite every row can count as pending. The audit would take the rows that are neither sent nor left
+			// for delivered, so its pass must fail, and is repeated.
+			if c.report.Undecided {
 				return errLeaderBehind
 			}
 			duty, err := audit.LoadDuty(ctx, conn, h.Slot.Slot)
@@ -39,16 +41,7 @@ func (h Heal) SendLate(ctx context.Context, rows rowset.Slice, o reconcile.Optio
 	}
 	err = h.leased(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		h.Starved = func(reason string) { audit.Starved(ctx, conn, h.Slot.Slot, h.Log, reason) }
-		err := h.persist(ctx, conn, nil, func() error {
-			err := attempt(ctx, conn)
-			if !errors.Is(err, errLeaderBehind) {
-				return err
-			}
-			// The audit takes the rows that are neither sent nor left for delivered, so none may stay pending.
-			h.Log.Info("waiting for the relay without a limit", "reason", err)
-			o.Wait = reconcile.Forever
-			return attempt(ctx, conn)
-		})
+		err := h.persist(ctx, conn, nil, func() error { return attempt(ctx, conn) })
 		if err != nil {
 			return err
 		}

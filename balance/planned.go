@@ -38,7 +38,8 @@ func (r *Repair) compare(
 		if err != nil {
 			return err
 		}
-		r.unreviewed = false
+		// If the caller stops the repair after its snapshot has given way, the error tells only of the stop.
+		defer func() { r.unreviewed = c.Rows.Interrupted() != nil }()
 		if vanished.Events > 0 {
 			r.Log.Error("events have vanished", "code", finding.EventsVanished, "events", vanished.Events,
 				"reason", "their rows left the outbox before the repair could send them", "event_ids", vanished.IDs,

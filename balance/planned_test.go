@@ -145,7 +145,7 @@ func TestLateEventsThatVanishAreReported(t *testing.T) {
 }
 
 // After a rewrite every row is as new as the rewrite, and counts as pending until the slot has confirmed that.
-func TestLateEventsOutwaitALeaderThatIsBehind(t *testing.T) {
+func TestLateEventsFailWhileTheLeaderIsBehind(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	w, r := withMissingEvents(t, harness.Config{})
@@ -153,13 +153,18 @@ func TestLateEventsOutwaitALeaderThatIsBehind(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.Exec(`ALTER TABLE outbox ALTER topic TYPE varchar(200)`)
+	heal := balance.Heal{Config: r.Config, Timeout: harness.Limit, Log: slog.New(slog.DiscardHandler)}
+	o := reconcile.Options{Config: heal.Config.Config}
+	if sent, left, err := heal.SendLate(t.Context(), rowset.AllRows(), o); err == nil {
+		t.Fatalf("%d events are sent and %d left, so the audit takes the others for delivered", sent, left)
+	}
 	catchUp := func(doing string, _, _ uint64) {
 		if doing == "waiting for the relay" {
 			w.Exec(`SELECT pg_replication_slot_advance($1, pg_current_wal_lsn())`, w.Slot)
 		}
 	}
-	heal := balance.Heal{Config: r.Config, Timeout: harness.Limit, Log: slog.New(slog.DiscardHandler)}
-	o := reconcile.Options{Config: heal.Config.Config, Progress: catchUp}
+	o.Progress = catchUp
+	o.Wait = sandbox.Stretch(harness.Limit)
 	sent, left, err := heal.SendLate(t.Context(), rowset.AllRows(), o)
 	if err != nil || sent != 2 || left != 0 || w.Count() != 2 {
 		t.Errorf("%d events are sent, %d stored and %d left: %v", sent, w.Count(), left, err)
