@@ -115,7 +115,11 @@ func ensureConsumer(
 ) (jetstream.Consumer, error) {
 	ctx, cancel := context.WithTimeout(ctx, questionTimeout)
 	defer cancel()
-	consumer, err := findOrCreateConsumer(ctx, stream, start.applyTo(want, stream.CachedInfo().State), log)
+	consumer, err := findOrCreateConsumer(ctx, stream, start.applyTo(want), log)
+	if err != nil {
+		return nil, err
+	}
+	consumer, err = completeFilter(ctx, stream, consumer, want)
 	if err != nil {
 		return nil, err
 	}
@@ -143,7 +147,7 @@ func findOrCreateConsumer(
 	if !errors.Is(err, jetstream.ErrConsumerNotFound) {
 		return consumer, err
 	}
-	consumer, err = stream.CreateConsumer(ctx, want)
+	consumer, err = stream.CreateConsumer(ctx, deferFilter(want, stream.CachedInfo().State))
 	if errors.Is(err, jetstream.ErrConsumerExists) { // a replica with other settings was faster
 		return stream.Consumer(ctx, want.Durable)
 	}
@@ -164,7 +168,7 @@ func differences(have, want jetstream.ConsumerConfig) (found []string) {
 	}
 	compare("the filter", everything(filterOf(have)), everything(filterOf(want)), true)
 	// Serve creates a consumer that wants new messages from the recorded start; see serve_start.go.
-	fromStart := want.DeliverPolicy == jetstream.DeliverNewPolicy && (have.OptStartTime != nil || have.OptStartSeq > 0)
+	fromStart := want.DeliverPolicy == jetstream.DeliverNewPolicy && have.OptStartTime != nil
 	compare("deliver_policy", have.DeliverPolicy, want.DeliverPolicy, !fromStart)
 	compare("ack_wait", have.AckWait, want.AckWait, want.AckWait != 0)
 	compare("max_ack_pending", have.MaxAckPending, want.MaxAckPending, want.MaxAckPending != 0)

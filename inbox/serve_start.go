@@ -54,7 +54,7 @@ func (s Service) decideStart(
 func (s Service) recordStart(ctx context.Context, db DB, stream *jetstream.StreamInfo) (start recordedStart, err error) {
 	ctx, cancel := context.WithTimeout(ctx, questionTimeout)
 	defer cancel()
-	now := inboxrow.Start{At: stream.TimeStamp, Sequence: stream.State.LastSeq + 1}
+	now := inboxrow.Start{At: stream.TimeStamp}
 	key := inboxrow.StartKey(s.Name)
 	err = pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
 		var current bool
@@ -76,24 +76,14 @@ func (s Service) recordStart(ctx context.Context, db DB, stream *jetstream.Strea
 }
 
 // applyTo returns the configuration with which a missing consumer is created.
-func (s recordedStart) applyTo(c jetstream.ConsumerConfig, stream jetstream.StreamState) jetstream.ConsumerConfig {
+func (s recordedStart) applyTo(c jetstream.ConsumerConfig) jetstream.ConsumerConfig {
 	if s.At.IsZero() {
 		return c
 	}
 	from := s.At
 	// A message from before the horizon may have lost its record, and would take effect twice.
-	pruned := s.prunedBefore != nil && s.prunedBefore.Add(pruneMargin).After(from)
-	if pruned {
+	if s.prunedBefore != nil && s.prunedBefore.Add(pruneMargin).After(from) {
 		from = s.prunedBefore.Add(pruneMargin)
-	}
-	// With a start time and several subjects, JetStream can skip ahead to the first message ever of one subject, past
-	// those of another subject that also has messages before that time. A sequence has no such fault, but it means
-	// something only in the stream that it was read from.
-	hasHistory := stream.Msgs > 0 && stream.FirstTime.Before(s.At)
-	if len(filterOf(c)) > 1 && hasHistory && !pruned && s.Sequence <= stream.LastSeq+1 {
-		c.DeliverPolicy = jetstream.DeliverByStartSequencePolicy
-		c.OptStartSeq = s.Sequence
-		return c
 	}
 	c.DeliverPolicy = jetstream.DeliverByStartTimePolicy
 	c.OptStartTime = &from

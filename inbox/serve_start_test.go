@@ -104,6 +104,33 @@ func TestRecreatedConsumerBeginsAtTheStart(t *testing.T) {
 	}
 }
 
+// A start time of the program's own meets the same fault of JetStream as a recorded one. The first replica dies between
+// the creation of the consumer and the addition of its filter.
+func TestStartTimeWithSeveralSubjects(t *testing.T) {
+	t.Parallel()
+	m := openUndeployed(t)
+	m.publishOn("a", "")
+	start := time.Now()
+	for _, subject := range []string{"a", "other", "b", "a"} {
+		m.publishOn(subject, "")
+	}
+	s := Service{Subjects: []string{"*.a", "*.b"}, ConfigureConsumer: func(c *jetstream.ConsumerConfig) {
+		c.DeliverPolicy = jetstream.DeliverByStartTimePolicy
+		c.OptStartTime = &start
+	}}
+	wanted, _, err := m.service(s).consumerConfigs()
+	m.must(err)
+	info, err := m.stream.Info(t.Context())
+	m.must(err)
+	_, err = m.stream.CreateConsumer(t.Context(), deferFilter(wanted[0], info.State))
+	m.must(err)
+	m.deploy(s)
+	m.expectEffectsOf("a/2", "b/4", "a/5")
+	if left := m.consumerConfig(m.name).Metadata[filterPendingKey]; left != "" {
+		t.Error("the next replica would replace the filter again")
+	}
+}
+
 // On 2.10 Serve first refuses the default window, and must leave no consumer that the corrected service would find.
 func TestStartOnOlderServers(t *testing.T) {
 	t.Parallel()

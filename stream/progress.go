@@ -33,16 +33,13 @@ func (c *Consumer) Partitions() int {
 	return n
 }
 
-// AssumeStart makes Progress count from the start that inbox.Serve has recorded, as a time and a sequence. It applies
-// to a consumer that was created later for new messages, or for that sequence; any other has a start of its own.
-func (c *Consumer) AssumeStart(at time.Time, sequence uint64) {
+// AssumeStart makes Progress count from the start that inbox.Serve has recorded. It applies to a consumer that was
+// created later for new messages; any other has a start of its own.
+func (c *Consumer) AssumeStart(at time.Time) {
 	config := &c.info.Config
-	fromNew := config.DeliverPolicy == "new" && at.Before(c.info.Created)
-	fromSequence := config.StartSequence > 0 && config.StartSequence == sequence
-	if fromNew || fromSequence {
+	if config.DeliverPolicy == "new" && at.Before(c.info.Created) {
 		config.DeliverPolicy = "by_start_time"
 		config.StartTime = at
-		config.StartSequence = 0
 	}
 }
 

@@ -177,7 +177,7 @@ func consumersOf(ctx context.Context, reader *stream.Reader, db *Database, o Opt
 				return nil, err
 			}
 			if start != nil {
-				c.AssumeStart(start.At, start.Sequence)
+				c.AssumeStart(start.At)
 			}
 			report.balance(name).add(c, history, reader.Stream.FirstSeq)
 		}

@@ -10,8 +10,7 @@ import (
 // It is the column history of a row of its own in inbox_consumers. It cannot be part of a [History], which ends with
 // its JetStream consumer, and from which release 0.8.0 drops the keys that it does not know.
 type Start struct {
-	At       time.Time `json:"start"`          // by the broker's clock
-	Sequence uint64    `json:"start_sequence"` // that the stream's next message would get
+	At time.Time `json:"start"` // by the broker's clock
 }
 
 // startSuffix has a blank, which no JetStream consumer has in its name.
@@ -25,6 +24,6 @@ func StartKey(name string) string { return name + startSuffix }
 
 // String returns the value of the column.
 func (s Start) String() string {
-	text, _ := json.Marshal(s) // numbers and times of this era have no error
+	text, _ := json.Marshal(s) // a time of this era has no error
 	return string(text)
 }
