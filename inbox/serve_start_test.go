@@ -124,6 +124,7 @@ func TestStartTimeWithSeveralSubjects(t *testing.T) {
 	m.must(err)
 	_, err = m.stream.CreateConsumer(t.Context(), deferFilter(wanted[0], info.State))
 	m.must(err)
+	s.Subjects = s.Subjects[:1] // an older version takes the second step, and must keep the creator's subjects
 	m.deploy(s)
 	m.expectEffectsOf("a/2", "b/4", "a/5")
 	if left := m.consumerConfig(m.name).Metadata[filterPendingKey]; left != "" {
