@@ -119,6 +119,7 @@ func TestVerifyJudgesFromTheRecordedStart(t *testing.T) {
 	b.exec(threeEvents)
 	b.awaitStored(3)
 	b.recreate(cfg)
+	b.serveNew(w.database)() // it records the new consumer's filter, as that replica would
 	b.expect("", exitVerdict, effectCounts{effects.Lost: 3})
 	b.redeliver("3 lost events")
 	stop := b.serveNew(w.database)
