@@ -6,6 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/inbox"
 	"github.com/relay/relay/outbox"
@@ -32,6 +33,11 @@ func Cancel(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
 // Secure prepares a service for a NATS server with a private CA and passwords.
 func Secure(service *inbox.Service, caFile, password string) {
 	service.NATSOptions = []nats.Option{nats.RootCAs(caFile), nats.UserInfo("shipping", password)}
+}
+
+// WithoutHistory makes a service begin with the events that follow its first start.
+func WithoutHistory(service *inbox.Service) {
+	service.ConfigureConsumer = func(c *jetstream.ConsumerConfig) { c.DeliverPolicy = jetstream.DeliverNewPolicy }
 }
 
 // ServePartitions is one replica of a service whose replicas share the partitions.
