@@ -18,7 +18,7 @@ import (
 // proves the sequence of one message; for those before it see claim.
 type batches struct {
 	*epoch
-	scope      *auditScope
+	scope      *readBackScope
 	doubts     *doubts
 	deferAfter time.Duration // without an answer to a read-back; 0: the epoch ends instead
 	maxBytes   int
@@ -35,12 +35,12 @@ type batches struct {
 	askedAt  time.Time // when tend last asked for an ack
 	claims   []claim   // that are still to be read back, by sequence
 
-	due      atomic.Uint64 // the value of placed after the ack of the batch in flight
-	placed   atomic.Uint64 // like acked, but moves before the audit
-	auditing atomic.Bool
-	deferred atomic.Pointer[deferral]   // by the audit, for the loop
-	refused  atomic.Pointer[EpochError] // fails the epoch once the placed messages are audited
-	done     uint64                     // the last batch that had its answer; only receive uses it
+	due         atomic.Uint64 // the value of placed after the ack of the batch in flight
+	placed      atomic.Uint64 // like acked, but moves before the read-back
+	readingBack atomic.Bool
+	deferred    atomic.Pointer[deferral]   // by the read-back, for the loop
+	refused     atomic.Pointer[EpochError] // fails the epoch once the placed messages are read back
+	done        uint64                     // the last batch that had its answer; only receive uses it
 }
 
 const (
@@ -126,7 +126,7 @@ func (b *batches) shape(o outgoing, large bool) (last, standing bool) {
 }
 
 // noteClaim is for a message that was just sent and does not end its batch: no ack will prove its sequence. The first
-// message in flight is always read back, and any other if the [auditScope] covers it.
+// message in flight is always read back, and any other if the [readBackScope] covers it.
 func (b *batches) noteClaim(o outgoing) {
 	c := claim{b.base + b.sent, o.event.ID, identityOf(o.event)}
 	firstInFlight := b.placed.Load()+1 == b.sent

@@ -120,7 +120,7 @@ type Publisher struct {
 	judged  uint64 // events up to this ordinal were read before relay asked for the rules
 
 	// What one epoch leaves for the next.
-	scope       auditScope
+	scope       readBackScope
 	doubts      doubts
 	staged      staged
 	atomicPause atomicPause

@@ -104,7 +104,7 @@ func (b *batches) watch(now time.Time) (placed bool) {
 // unread returns the claims to read along with the next sighting.
 func (w *witness) unread(claims []claim) (next []claim) {
 	for _, c := range claims {
-		if c.seq > w.readAhead && len(next) < auditors {
+		if c.seq > w.readAhead && len(next) < readBackRequests {
 			next = append(next, c)
 			w.readAhead = c.seq
 		}
@@ -112,8 +112,8 @@ func (w *witness) unread(claims []claim) (next []claim) {
 	return next
 }
 
-// sight reads the last message, and the claims in the same round trip: an audit afterwards would hold the window for a
-// second one. A claim that is not found yet is left to the audit.
+// sight reads the last message, and the claims in the same round trip: a read-back afterwards would hold the window for a
+// second one. A claim that is not found yet is left to the read-back.
 func sight(ctx context.Context, r *stream.Reader, claims []claim, began time.Time) sighting {
 	s := sighting{found: make([]claim, len(claims))}
 	var readers sync.WaitGroup

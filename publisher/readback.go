@@ -26,13 +26,13 @@ type claim struct {
 
 func claimOf(m *stream.Message) claim { return claim{m.Sequence, m.EventID, identityIn(m)} }
 
-// auditScope decides which messages of a batch are read back: reading all of a backlog would cost more than publishing
+// readBackScope decides which messages of a batch are read back: reading all of a backlog would cost more than publishing
 // it.
 //
 // Whatever is stored while nothing is in flight takes the sequence of the next message, so that one is always read. To
 // take another one, a writer must interleave with the batch. Those are read while there are signs of such a writer, and
 // otherwise as far as a budget allows.
-type auditScope struct {
+type readBackScope struct {
 	contended int       // so many messages are read whatever the budget
 	renewal   time.Time // of the budget
 	budget    int
@@ -41,21 +41,21 @@ type auditScope struct {
 const (
 	// contendedFor messages are read after a duplicate or an unexpected sequence: all of them beside a busy writer,
 	// while a rare one costs about as much as the pause that it causes anyway.
-	contendedFor = 2048
-	auditBudget  = 128 << 10 // bytes a second, as outbox.Event.Size counts them
-	auditors     = 128       // concurrent requests
+	contendedFor     = 2048
+	readBackBudget   = 128 << 10 // bytes a second, as outbox.Event.Size counts them
+	readBackRequests = 128       // concurrent requests
 )
 
 // covers reports whether a message of this size is read back, and charges it to the budget unless the stream is
 // contended. pending is the bytes in the window. If they exceed what is left of the budget, relay has a backlog, and
 // spends nothing on it.
-func (a *auditScope) covers(size, pending int, now time.Time) bool {
+func (a *readBackScope) covers(size, pending int, now time.Time) bool {
 	if a.contended > 0 {
 		a.contended--
 		return true
 	}
 	if now.After(a.renewal) {
-		a.budget = auditBudget
+		a.budget = readBackBudget
 		a.renewal = now.Add(time.Second)
 	}
 	if pending > a.budget {
@@ -65,23 +65,23 @@ func (a *auditScope) covers(size, pending int, now time.Time) bool {
 	return true
 }
 
-// deferral is an audit that has left claims unread.
+// deferral is a read-back that has left claims unread.
 type deferral struct {
 	readBack
 	placed uint64
 }
 
-// prove acks the placed messages once their claims hold, or have become [doubts]. The loop sends on during an audit, of
+// prove acks the placed messages once their claims hold, or have become [doubts]. The loop sends on during a read-back, of
 // which one runs at a time.
 func (b *batches) prove() {
 	if d := b.deferred.Swap(nil); d != nil {
 		b.doubts.unread = append(b.doubts.unread, d.unread...)
 		b.doubts.cause = d.failure
 		b.ack(d.placed)
-		b.auditing.Store(false)
+		b.readingBack.Store(false)
 	}
 	placed := b.placed.Load()
-	if b.auditing.Load() || placed == b.acked.Load() {
+	if b.readingBack.Load() || placed == b.acked.Load() {
 		return
 	}
 	n := sort.Search(len(b.claims), func(i int) bool { return b.claims[i].seq > b.base+placed })
@@ -96,13 +96,13 @@ func (b *batches) prove() {
 		b.ack(placed)
 		return
 	}
-	b.auditing.Store(true)
-	b.spawn(func(ctx context.Context) { b.audit(ctx, claims, placed) })
+	b.readingBack.Store(true)
+	b.spawn(func(ctx context.Context) { b.readBackAndAck(ctx, claims, placed) })
 }
 
-// audit reads claims back beside the loop, and acks the messages up to placed if all hold. If JetStream's API does not
+// readBackAndAck reads claims back beside the loop, and acks the messages up to placed if all hold. If JetStream's API does not
 // answer and read-backs may be deferred, it leaves the result to prove, since only the loop may touch the doubts.
-func (b *batches) audit(ctx context.Context, claims []claim, placed uint64) {
+func (b *batches) readBackAndAck(ctx context.Context, claims []claim, placed uint64) {
 	defer b.wake()
 	result := b.readBack(ctx, claims, b.deferAfter)
 	switch {
@@ -110,11 +110,11 @@ func (b *batches) audit(ctx context.Context, claims []claim, placed uint64) {
 		b.ack(placed)
 	case b.deferAfter > 0 && result.failure.Code == finding.Timeout && !b.link.nc.IsClosed():
 		b.deferred.Store(&deferral{result, placed})
-		return // auditing stays set until prove has taken the deferral
+		return // readingBack stays set until prove has taken the deferral
 	default:
 		b.fail(result.failure)
 	}
-	b.auditing.Store(false)
+	b.readingBack.Store(false)
 }
 
 // readBack is the result of reading claims back. A message that the stream has removed counts as stored, as it does
@@ -134,9 +134,9 @@ func (e *epoch) readBack(ctx context.Context, claims []claim, patience time.Dura
 	defer stop(nil)
 	found := make([]claim, len(claims))
 	var readers sync.WaitGroup
-	for first := range min(len(claims), auditors) {
+	for first := range min(len(claims), readBackRequests) {
 		readers.Go(func() {
-			for i := first; i < len(claims) && ctx.Err() == nil; i += auditors {
+			for i := first; i < len(claims) && ctx.Err() == nil; i += readBackRequests {
 				var err error
 				if found[i], err = claims[i].find(ctx, e.reader, patience); err != nil {
 					stop(err)

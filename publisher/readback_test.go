@@ -66,7 +66,7 @@ func TestForeignIDBeforeTheEvent(t *testing.T) {
 // one. Event 0 goes alone, event 1 begins the batch.
 func TestForeignMessageInsideABatch(t *testing.T) {
 	t.Parallel()
-	const backlog = 900 // events, over the budget for audits
+	const backlog = 900 // events, over the budget for read-backs
 	for name, c := range map[string]struct {
 		size, at  int
 		reused    bool // the event has the id of an earlier one, and the foreign message has none
@@ -138,7 +138,7 @@ func TestTakenSequenceWidensTheAudit(t *testing.T) {
 	t.Parallel()
 	d := newDriver(t, func(s *jetstream.StreamConfig) { s.AllowBatchPublish = true })
 	d.warm()
-	covered := func() bool { return d.p.scope.covers(1, 2*auditBudget, time.Now()) }
+	covered := func() bool { return d.p.scope.covers(1, 2*readBackBudget, time.Now()) }
 	if covered() {
 		t.Error("the only writer reads a backlog back")
 	}
