@@ -15,7 +15,7 @@ import (
 //
 // Near the server a batch ends with the pending events, and its ack has the sequence of the last one. Far from it,
 // waiting for that ack would empty the pipe: the batch stays open, and a witness takes the place of the ack. Either
-// proves the sequence of one message; for those before it see claim.
+// proves the sequence of one message; for those before it see placement.
 type batches struct {
 	*epoch
 	scope      *readBackScope
@@ -25,15 +25,15 @@ type batches struct {
 	replies    batchReplies
 	witness    witness
 
-	size     uint64 // messages in the open batch; 0: none is open
-	bytes    int
-	standing bool      // the open batch waits for further events
-	probed   uint64    // events up to this ordinal were read before the last message was sent
-	large    bool      // the last message cannot be read back: see [stream.State.Small]
-	subject  string    // of the last message
-	endedAt  time.Time // when the last message of the batch in flight was sent; zero once its round trip is taken
-	askedAt  time.Time // when tend last asked for an ack
-	claims   []claim   // that are still to be read back, by sequence
+	size       uint64 // messages in the open batch; 0: none is open
+	bytes      int
+	standing   bool        // the open batch waits for further events
+	probed     uint64      // events up to this ordinal were read before the last message was sent
+	large      bool        // the last message cannot be read back: see [stream.State.Small]
+	subject    string      // of the last message
+	endedAt    time.Time   // when the last message of the batch in flight was sent; zero once its round trip is taken
+	askedAt    time.Time   // when tend last asked for an ack
+	placements []placement // that are still to be read back, by sequence
 
 	due         atomic.Uint64 // the value of placed after the ack of the batch in flight
 	placed      atomic.Uint64 // like acked, but moves before the read-back
@@ -99,7 +99,7 @@ func (b *batches) send(o outgoing) error {
 		b.witness.unseen = nil
 		return nil
 	}
-	b.noteClaim(o)
+	b.notePlacement(o)
 	b.size++
 	b.bytes += ev.Size()
 	return nil
@@ -125,13 +125,13 @@ func (b *batches) shape(o outgoing, large bool) (last, standing bool) {
 	return !o.more || full, false
 }
 
-// noteClaim is for a message that was just sent and does not end its batch: no ack will prove its sequence. The first
+// notePlacement is for a message that was just sent and does not end its batch: no ack will prove its sequence. The first
 // message in flight is always read back, and any other if the [readBackScope] covers it.
-func (b *batches) noteClaim(o outgoing) {
-	c := claim{b.base + b.sent, o.event.ID, identityOf(o.event)}
+func (b *batches) notePlacement(o outgoing) {
+	c := placement{b.base + b.sent, o.event.ID, identityOf(o.event)}
 	firstInFlight := b.placed.Load()+1 == b.sent
 	if firstInFlight || b.scope.covers(o.event.Size(), o.pendingBytes, o.now) {
-		b.claims = append(b.claims, c)
+		b.placements = append(b.placements, c)
 	}
 	if b.standing {
 		b.witness.follow(unseen{c, b.bytes}, o.now)

@@ -16,13 +16,13 @@ import (
 // another stream. That event has left the window, so the session must end: PostgreSQL then sends it again.
 var ErrReplay = errors.New("an event that was read back late is not in the stream")
 
-// doubts are the events whose claims could not be read back, because JetStream's API does not answer. Publishing needs
-// only the stream's leader, so it goes on, with one message in flight, whose ack proves it. Hence no new claim arises,
+// doubts are the events whose placements could not be read back, because JetStream's API does not answer. Publishing needs
+// only the stream's leader, so it goes on, with one message in flight, whose ack proves it. Hence no new placement arises,
 // and there are never more doubts than a window has events. An event in doubt leaves the window, but has no receipt and
 // is not confirmed.
 type doubts struct {
-	unread  []claim // of this epoch, whose events are still in the window
-	cause   error   // why they are unread
+	unread  []placement // of this epoch, whose events are still in the window
+	cause   error       // why they are unread
 	events  []doubt
 	created time.Time     // of the stream that has acked the first of them
 	void    bool          // that stream no longer has their sequences
@@ -31,14 +31,14 @@ type doubts struct {
 }
 
 type doubt struct {
-	claim
+	placement
 	ordinal uint64
 	of      outbox.Event
 }
 
-// refutation is a claim whose sequence has another message.
+// refutation is a placement whose sequence has another message.
 type refutation struct {
-	claim
+	placement
 	sameID bool // that message has the event's id
 }
 
@@ -53,7 +53,7 @@ func (p *Publisher) Proved() uint64 {
 	return p.window.stored
 }
 
-// popInDoubt takes the oldest event out of the window if its claim at this sequence is unread, and reports whether it
+// popInDoubt takes the oldest event out of the window if its placement at this sequence is unread, and reports whether it
 // has.
 func (p *Publisher) popInDoubt(sequence uint64) bool {
 	d := &p.doubts
@@ -84,20 +84,20 @@ func (p *Publisher) tendDoubts(e *epoch) {
 	if len(d.events) == 0 || d.reading != nil || e.failed.Load() != nil {
 		return
 	}
-	claims := make([]claim, len(d.events))
+	placements := make([]placement, len(d.events))
 	for i := range d.events {
-		claims[i] = d.events[i].claim
+		placements[i] = d.events[i].placement
 	}
 	reading := make(chan readBack, 1)
 	created := d.created
 	d.reading = reading
 	e.spawn(func(ctx context.Context) {
-		reading <- e.readLate(ctx, claims, created)
+		reading <- e.readLate(ctx, placements, created)
 		e.wake()
 	})
 }
 
-// resolve takes the result of a late read. If all claims hold, their events are reported as stored and may be
+// resolve takes the result of a late read. If all placements hold, their events are reported as stored and may be
 // confirmed. Otherwise the epoch fails, and replay tells the next Resume whether the session must end.
 func (p *Publisher) resolve(e *epoch, result readBack) {
 	d := &p.doubts
@@ -121,19 +121,19 @@ func (p *Publisher) resolve(e *epoch, result readBack) {
 
 const readLateEvery = time.Second
 
-// readLate reads the claims back as soon as the API answers. It gives up only when the epoch ends.
-func (e *epoch) readLate(ctx context.Context, claims []claim, created time.Time) readBack {
+// readLate reads the placements back as soon as the API answers. It gives up only when the epoch ends.
+func (e *epoch) readLate(ctx context.Context, placements []placement, created time.Time) readBack {
 	r := e.reader
 	for {
 		s, err := stream.Inspect(ctx, r.Conn, r.Domain, r.Stream.Name)
 		if err == nil {
 			// A missing message counts as removed, which it is only in a stream that still has this history.
-			sameHistory := s.Created.Equal(created) && s.LastSeq >= claims[len(claims)-1].seq
+			sameHistory := s.Created.Equal(created) && s.LastSeq >= placements[len(placements)-1].seq
 			if !sameHistory {
 				failure := &EpochError{Code: finding.Sequence, Text: "the stream has lost messages, or is another one"}
 				return readBack{void: true, failure: failure}
 			}
-			if result := e.readBack(ctx, claims, 0); len(result.unread) == 0 {
+			if result := e.readBack(ctx, placements, 0); len(result.unread) == 0 {
 				return result
 			}
 		}

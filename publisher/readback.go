@@ -13,18 +13,18 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// claim says that an event is stored at a sequence, which the ack of its batch does not prove.
+// placement says that an event is stored at a sequence, which the ack of its batch does not prove.
 //
 // Inside a batch the server silently skips a duplicate id, before it checks the expected sequence. Normally the next
 // message is then refused. But if another writer's message has taken just that sequence, the rest of the batch fits,
 // and the ack is the predicted one. Only reading the sequence back shows the difference.
-type claim struct {
+type placement struct {
 	seq   uint64
 	id    string
 	event identity
 }
 
-func claimOf(m *stream.Message) claim { return claim{m.Sequence, m.EventID, identityIn(m)} }
+func placementOf(m *stream.Message) placement { return placement{m.Sequence, m.EventID, identityIn(m)} }
 
 // readBackScope decides which messages of a batch are read back: reading all of a backlog would cost more than publishing
 // it.
@@ -65,13 +65,13 @@ func (a *readBackScope) covers(size, pending int, now time.Time) bool {
 	return true
 }
 
-// deferral is a read-back that has left claims unread.
+// deferral is a read-back that has left placements unread.
 type deferral struct {
 	readBack
 	placed uint64
 }
 
-// prove acks the placed messages once their claims hold, or have become [doubts]. The loop sends on during a read-back, of
+// prove acks the placed messages once their placements hold, or have become [doubts]. The loop sends on during a read-back, of
 // which one runs at a time.
 func (b *batches) prove() {
 	if d := b.deferred.Swap(nil); d != nil {
@@ -84,27 +84,27 @@ func (b *batches) prove() {
 	if b.readingBack.Load() || placed == b.acked.Load() {
 		return
 	}
-	n := sort.Search(len(b.claims), func(i int) bool { return b.claims[i].seq > b.base+placed })
+	n := sort.Search(len(b.placements), func(i int) bool { return b.placements[i].seq > b.base+placed })
 	if n == 0 {
 		b.ack(placed)
 		return
 	}
-	claims := slices.Clone(b.claims[:n])
-	b.claims = slices.Delete(b.claims, 0, n)
-	if b.doubts.any() { // earlier claims still wait for the API, and these join them
-		b.doubts.unread = append(b.doubts.unread, claims...)
+	placements := slices.Clone(b.placements[:n])
+	b.placements = slices.Delete(b.placements, 0, n)
+	if b.doubts.any() { // earlier placements still wait for the API, and these join them
+		b.doubts.unread = append(b.doubts.unread, placements...)
 		b.ack(placed)
 		return
 	}
 	b.readingBack.Store(true)
-	b.spawn(func(ctx context.Context) { b.readBackAndAck(ctx, claims, placed) })
+	b.spawn(func(ctx context.Context) { b.readBackAndAck(ctx, placements, placed) })
 }
 
-// readBackAndAck reads claims back beside the loop, and acks the messages up to placed if all hold. If JetStream's API does not
+// readBackAndAck reads placements back beside the loop, and acks the messages up to placed if all hold. If JetStream's API does not
 // answer and read-backs may be deferred, it leaves the result to prove, since only the loop may touch the doubts.
-func (b *batches) readBackAndAck(ctx context.Context, claims []claim, placed uint64) {
+func (b *batches) readBackAndAck(ctx context.Context, placements []placement, placed uint64) {
 	defer b.wake()
-	result := b.readBack(ctx, claims, b.deferAfter)
+	result := b.readBack(ctx, placements, b.deferAfter)
 	switch {
 	case result.failure == nil:
 		b.ack(placed)
@@ -117,28 +117,28 @@ func (b *batches) readBackAndAck(ctx context.Context, claims []claim, placed uin
 	b.readingBack.Store(false)
 }
 
-// readBack is the result of reading claims back. A message that the stream has removed counts as stored, as it does
+// readBack is the result of reading placements back. A message that the stream has removed counts as stored, as it does
 // after a duplicate ack.
 type readBack struct {
-	read    int // claims
-	unread  []claim
+	read    int // placements
+	unread  []placement
 	refuted []refutation
-	void    bool        // the stream no longer has the history of the claims
-	failure *EpochError // nil if all claims hold
+	void    bool        // the stream no longer has the history of the placements
+	failure *EpochError // nil if all placements hold
 }
 
-// readBack reads the claims' messages, and stops at the first that cannot be read. patience limits each request, unless
+// readBack reads the placements' messages, and stops at the first that cannot be read. patience limits each request, unless
 // it is 0.
-func (e *epoch) readBack(ctx context.Context, claims []claim, patience time.Duration) (result readBack) {
+func (e *epoch) readBack(ctx context.Context, placements []placement, patience time.Duration) (result readBack) {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	found := make([]claim, len(claims))
+	found := make([]placement, len(placements))
 	var readers sync.WaitGroup
-	for first := range min(len(claims), readBackRequests) {
+	for first := range min(len(placements), readBackRequests) {
 		readers.Go(func() {
-			for i := first; i < len(claims) && ctx.Err() == nil; i += readBackRequests {
+			for i := first; i < len(placements) && ctx.Err() == nil; i += readBackRequests {
 				var err error
-				if found[i], err = claims[i].find(ctx, e.reader, patience); err != nil {
+				if found[i], err = placements[i].find(ctx, e.reader, patience); err != nil {
 					stop(err)
 				}
 				e.reports.Add(1)
@@ -146,9 +146,9 @@ func (e *epoch) readBack(ctx context.Context, claims []claim, patience time.Dura
 		})
 	}
 	readers.Wait()
-	for i, c := range claims {
+	for i, c := range placements {
 		switch found[i] {
-		case claim{}: // its read has failed, or was not begun
+		case placement{}: // its read has failed, or was not begun
 			result.unread = append(result.unread, c)
 		case c:
 			result.read++
@@ -160,7 +160,7 @@ func (e *epoch) readBack(ctx context.Context, claims []claim, patience time.Dura
 	return result
 }
 
-// explain returns why not all claims hold. err is that of the first read that has failed.
+// explain returns why not all placements hold. err is that of the first read that has failed.
 func (r *readBack) explain(err error) *EpochError {
 	switch {
 	case len(r.refuted) > 0:
@@ -177,8 +177,8 @@ func (r *readBack) explain(err error) *EpochError {
 	return &EpochError{Code: finding.Timeout, Text: "an acked batch could not be read back: " + err.Error(), cause: err}
 }
 
-// find returns the claim of the message at the claim's sequence, and the claim itself if the stream has removed that.
-func (c claim) find(ctx context.Context, r *stream.Reader, patience time.Duration) (claim, error) {
+// find returns the placement of the message at the placement's sequence, and the placement itself if the stream has removed that.
+func (c placement) find(ctx context.Context, r *stream.Reader, patience time.Duration) (placement, error) {
 	if patience > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, patience)
@@ -188,8 +188,8 @@ func (c claim) find(ctx context.Context, r *stream.Reader, patience time.Duratio
 	case errors.Is(err, stream.ErrNoMessage):
 		return c, nil
 	case err != nil:
-		return claim{}, err
+		return placement{}, err
 	default:
-		return claimOf(&m), nil
+		return placementOf(&m), nil
 	}
 }

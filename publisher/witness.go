@@ -19,21 +19,21 @@ type witness struct {
 	unseen    []unseen
 	askedAt   time.Time
 	asking    int
-	readAhead uint64 // claims up to this sequence were read along with a sighting
+	readAhead uint64 // placements up to this sequence were read along with a sighting
 	sightings chan sighting
 }
 
 // unseen is a message of the open batch after the last sighting.
 type unseen struct {
-	claim
+	placement
 	offset int // bytes of the batch before it
 }
 
-// sighting is the stream's last message; the zero claim if it could not be read.
+// sighting is the stream's last message; the zero placement if it could not be read.
 type sighting struct {
-	claim
+	placement
 	took  time.Duration
-	found []claim // the messages at the sequences of open claims
+	found []placement // the messages at the sequences of open placements
 }
 
 const (
@@ -80,8 +80,8 @@ func (b *batches) watch(now time.Time) (placed bool) {
 	for len(w.sightings) > 0 {
 		s := <-w.sightings
 		w.asking--
-		b.claims = slices.DeleteFunc(b.claims, func(c claim) bool { return slices.Contains(s.found, c) })
-		if i := slices.IndexFunc(w.unseen, func(u unseen) bool { return u.claim == s.claim }); i >= 0 {
+		b.placements = slices.DeleteFunc(b.placements, func(c placement) bool { return slices.Contains(s.found, c) })
+		if i := slices.IndexFunc(w.unseen, func(u unseen) bool { return u.placement == s.placement }); i >= 0 {
 			w.unseen = slices.Delete(w.unseen, 0, i+1)
 			placed = true
 			w.measured(s.took)
@@ -92,18 +92,18 @@ func (b *batches) watch(now time.Time) (placed bool) {
 	if at, due := w.next(); due && !now.Before(at) {
 		w.askedAt = now
 		w.asking++
-		claims := w.unread(b.claims)
+		placements := w.unread(b.placements)
 		b.spawn(func(ctx context.Context) {
-			w.sightings <- sight(ctx, b.reader, claims, now)
+			w.sightings <- sight(ctx, b.reader, placements, now)
 			b.wake()
 		})
 	}
 	return placed
 }
 
-// unread returns the claims to read along with the next sighting.
-func (w *witness) unread(claims []claim) (next []claim) {
-	for _, c := range claims {
+// unread returns the placements to read along with the next sighting.
+func (w *witness) unread(placements []placement) (next []placement) {
+	for _, c := range placements {
 		if c.seq > w.readAhead && len(next) < readBackRequests {
 			next = append(next, c)
 			w.readAhead = c.seq
@@ -112,20 +112,20 @@ func (w *witness) unread(claims []claim) (next []claim) {
 	return next
 }
 
-// sight reads the last message, and the claims in the same round trip: a read-back afterwards would hold the window for a
-// second one. A claim that is not found yet is left to the read-back.
-func sight(ctx context.Context, r *stream.Reader, claims []claim, began time.Time) sighting {
-	s := sighting{found: make([]claim, len(claims))}
+// sight reads the last message, and the placements in the same round trip: a read-back afterwards would hold the window for a
+// second one. A placement that is not found yet is left to the read-back.
+func sight(ctx context.Context, r *stream.Reader, placements []placement, began time.Time) sighting {
+	s := sighting{found: make([]placement, len(placements))}
 	var readers sync.WaitGroup
-	for i, c := range claims {
+	for i, c := range placements {
 		readers.Go(func() {
 			if m, err := r.At(ctx, c.seq); err == nil {
-				s.found[i] = claimOf(&m)
+				s.found[i] = placementOf(&m)
 			}
 		})
 	}
 	if m, err := r.Last(ctx); err == nil {
-		s.claim = claimOf(&m)
+		s.placement = placementOf(&m)
 		s.took = time.Since(began)
 	}
 	readers.Wait()

@@ -60,8 +60,8 @@ func TestOneSightingAcksAFarEvent(t *testing.T) {
 	d, _, now := farDriver(t)
 	b := d.p.epoch.protocol.(*batches)
 	b.witness.askedAt = time.Time{}
-	if err := d.p.Collect(now); err != nil || len(b.claims) == 0 {
-		t.Fatalf("%d messages are to be read back: %v", len(b.claims), err)
+	if err := d.p.Collect(now); err != nil || len(b.placements) == 0 {
+		t.Fatalf("%d messages are to be read back: %v", len(b.placements), err)
 	}
 	d.until(func() bool { return len(b.witness.sightings) == b.witness.asking })
 	if err := d.p.Collect(now); err != nil || d.p.Flight() != 0 {

@@ -39,9 +39,9 @@ const reaper = `DO $$ BEGIN
 	DROP PUBLICATION IF EXISTS %[1]s;
 END $$`
 
-// claimSlot marks the slot's name as in use until the test ends, and has PostgreSQL drop the slot then. It also removes
+// reserveSlot marks the slot's name as in use until the test ends, and has PostgreSQL drop the slot then. It also removes
 // the slots and publications of tests that were killed together with their server.
-func (r *Relay) claimSlot(ctx context.Context, t testing.TB) {
+func (r *Relay) reserveSlot(ctx context.Context, t testing.TB) {
 	t.Helper()
 	watcher := r.session(ctx, t, r.slot+"_reaper")
 	watching, stop := context.WithCancel(context.WithoutCancel(ctx))
@@ -121,8 +121,8 @@ func (r *Relay) freeStream(ctx context.Context) error {
 	return r.js.DeleteStream(ctx, r.stream)
 }
 
-// claimStream marks the stream as in use for as long as the test's connection lasts.
-func (r *Relay) claimStream(ctx context.Context, cfg stream.ConnConfig) error {
+// reserveStream marks the stream as in use for as long as the test's connection lasts.
+func (r *Relay) reserveStream(ctx context.Context, cfg stream.ConnConfig) error {
 	cfg, err := cfg.Resolve()
 	if err != nil {
 		return err

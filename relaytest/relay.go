@@ -69,11 +69,11 @@ func Start(t testing.TB, cfg pipeline.Config) *Relay {
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	r.js = connect(ctx, t, cfg.NATS)
-	r.claimSlot(ctx, t)
+	r.reserveSlot(ctx, t)
 	must(t, "create stream "+r.stream, r.freeStream(ctx))
 	t.Cleanup(func() { must(t, "remove slot, publication and stream", r.remove(context.WithoutCancel(ctx))) })
 	must(t, "set up the pipeline", p.Setup(ctx))
-	must(t, "mark the stream", r.claimStream(ctx, cfg.NATS))
+	must(t, "mark the stream", r.reserveStream(ctx, cfg.NATS))
 
 	running, ended := context.WithCancelCause(context.WithoutCancel(ctx))
 	r.running = running

@@ -138,9 +138,9 @@ func (c *creation) announce(ctx context.Context) error {
 	served, _ := record.serves(c.cfg.Slot)
 	var skipped []outbox.Table
 	for _, t := range c.state.Tables {
-		_, claimed := served[t.Name.String()]
+		_, recorded := served[t.Name.String()]
 		_, joined := record.Tables[t.Name.String()]
-		if t.Published && (!claimed || !joined && c.state.Publication.MayComment) {
+		if t.Published && (!recorded || !joined && c.state.Publication.MayComment) {
 			skipped = append(skipped, t.Name)
 		}
 	}

@@ -30,7 +30,7 @@ func (s State) sighting(begin JSONLSN) Sighting {
 
 // setBegin records the begin of the slot, and that it serves the tables of cfg.
 func (s State) setBegin(cfg Config, m *Mark, b Begin) {
-	s.claim(cfg, m)
+	s.recordTables(cfg, m)
 	for cfg := range s.Each(cfg) {
 		m.serveSince(cfg.Table.String(), b.At)
 	}
@@ -64,7 +64,7 @@ func (s State) Recorded(cfg Config, gap string) (m Mark, write bool) {
 
 // learn is the change that [State.Record] makes. A gap becomes a new begin at the slot's present position.
 func (s State) learn(cfg Config, m *Mark, gap string) {
-	s.claim(cfg, m)
+	s.recordTables(cfg, m)
 	b, recorded := m.Slots[cfg.Slot]
 	switch {
 	case gap != "":

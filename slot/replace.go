@@ -209,7 +209,7 @@ func (s State) repair(cfg Config, f Filled, next Begin) func(*Mark) {
 		case whole:
 			s.setBegin(cfg, m, next)
 		case recorded:
-			s.claim(cfg, m)
+			s.recordTables(cfg, m)
 		}
 	}
 }

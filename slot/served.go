@@ -60,14 +60,14 @@ func (m Mark) serves(slot string) (served Relations, recorded bool) {
 	begin, recorded := m.Slots[slot]
 	for name, since := range m.Tables {
 		belongsHere := len(m.Slots) == 1 || since.Equal(begin.At)
-		if recorded && belongsHere && !m.claimed(name) {
+		if recorded && belongsHere && !m.recordsTable(name) {
 			served[name] = nil
 		}
 	}
 	return served, recorded || len(served) > 0
 }
 
-func (m Mark) claimed(table string) bool {
+func (m Mark) recordsTable(table string) bool {
 	for _, served := range m.Serves {
 		if _, has := served[table]; has {
 			return true
@@ -76,8 +76,8 @@ func (m Mark) claimed(table string) bool {
 	return false
 }
 
-// claim adds the tables of cfg to the slot's record. It removes none.
-func (s State) claim(cfg Config, m *Mark) {
+// recordTables adds the tables of cfg to the slot's record. It removes none.
+func (s State) recordTables(cfg Config, m *Mark) {
 	all := map[string]Relations{}
 	maps.Copy(all, m.Serves)
 	for slot := range m.Slots { // before a second slot makes an earlier version's record ambiguous
@@ -121,7 +121,7 @@ func Release(ctx context.Context, conn *pgx.Conn, cfg Config, relations []string
 		}
 	}
 	err = updateRecord(ctx, conn, cfg, func(_ *Publication, m *Mark) error {
-		s.claim(cfg, m)
+		s.recordTables(cfg, m)
 		for name := range s.serves(cfg) { // also those that are served only for want of a record
 			if _, has := m.Serves[cfg.Slot][name]; !has {
 				m.Serves[cfg.Slot][name] = nil
@@ -162,7 +162,7 @@ func (m *Mark) release(slot string, source outbox.Source) {
 	table := source.Name.String()
 	delete(served, table)
 	delete(m.Slots[slot].Identity.Members, table)
-	if !m.claimed(table) {
+	if !m.recordsTable(table) {
 		delete(m.Tables, table)
 	}
 	for name, oids := range served {

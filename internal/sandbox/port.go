@@ -19,51 +19,51 @@ const (
 	portTries = 100
 )
 
-// listenClaimed opens a listener on a free port and claims the port for this program.
-func listenClaimed(ctx context.Context) (net.Listener, claim, error) {
+// listenReserved opens a listener on a free port and claims the port for this program.
+func listenReserved(ctx context.Context) (net.Listener, reservation, error) {
 	for range portTries {
 		port := firstPort + rand.IntN(lastPort-firstPort)
-		claimed, ok := claimPort(port)
+		reserved, ok := reservePort(port)
 		if !ok {
 			continue
 		}
 		l, err := listenOn(ctx, port)
 		if err == nil {
-			return l, claimed, nil
+			return l, reserved, nil
 		}
-		claimed.release()
+		reserved.release()
 		if !errors.Is(err, syscall.EADDRINUSE) {
-			return nil, noClaim, err
+			return nil, noReservation, err
 		}
 	}
-	return nil, noClaim, fmt.Errorf("find a free port between %d and %d: none in %d tries", firstPort, lastPort, portTries)
+	return nil, noReservation, fmt.Errorf("find a free port between %d and %d: none in %d tries", firstPort, lastPort, portTries)
 }
 
-// claim reserves a port until it is released or this program ends, so that a stopped server finds its port
-// free again. Only programs that use this package respect a claim. It is a lock on a file. Where the file
-// cannot be opened, nothing is claimed.
-type claim int
+// reservation reserves a port until it is released or this program ends, so that a stopped server finds its port
+// free again. Only programs that use this package respect a reservation. It is a lock on a file. Where the file
+// cannot be opened, nothing is reserved.
+type reservation int
 
-const noClaim claim = -1
+const noReservation reservation = -1
 
-func claimPort(port int) (_ claim, free bool) {
+func reservePort(port int) (_ reservation, free bool) {
 	folder := filepath.Join(os.TempDir(), "relay-sandbox-ports")
 	if err := os.Mkdir(folder, 0o777); err == nil {
 		_ = os.Chmod(folder, 0o1777) //nolint:gosec // programs of several users share this folder
 	}
 	fd, err := syscall.Open(filepath.Join(folder, strconv.Itoa(port)), syscall.O_CREAT|syscall.O_RDONLY|syscall.O_CLOEXEC, 0o644)
 	if err != nil {
-		return noClaim, true
+		return noReservation, true
 	}
 	if err := syscall.Flock(fd, syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
 		_ = syscall.Close(fd)
-		return noClaim, !errors.Is(err, syscall.EWOULDBLOCK)
+		return noReservation, !errors.Is(err, syscall.EWOULDBLOCK)
 	}
-	return claim(fd), true
+	return reservation(fd), true
 }
 
-func (c claim) release() {
-	if c != noClaim {
+func (c reservation) release() {
+	if c != noReservation {
 		_ = syscall.Flock(int(c), syscall.LOCK_UN) // a child between fork and exec has a copy of the descriptor
 		_ = syscall.Close(int(c))
 	}
@@ -85,7 +85,7 @@ func stopListening(l net.Listener) error {
 // freePort finds a free port and claims it. A program without this package may still take the port
 // first: then try the next free port.
 func freePort(ctx context.Context) (int, error) {
-	l, _, err := listenClaimed(ctx)
+	l, _, err := listenReserved(ctx)
 	if err != nil {
 		return 0, err
 	}

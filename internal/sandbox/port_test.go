@@ -13,16 +13,16 @@ func TestClaim(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, free := claimPort(port); free {
+	if _, free := reservePort(port); free {
 		t.Errorf("port %d is given away twice", port)
 	}
-	l, claimed, err := listenClaimed(t.Context())
+	l, claimed, err := listenReserved(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
 	claimed.release()
-	if claimed, free := claimPort(l.Addr().(*net.TCPAddr).Port); !free {
+	if claimed, free := reservePort(l.Addr().(*net.TCPAddr).Port); !free {
 		t.Error("a claim that was released stays")
 	} else {
 		claimed.release()
@@ -45,7 +45,7 @@ func TestRefusingProxyKeepsItsPort(t *testing.T) {
 	if err := p.Refuse(t.Context(), true); err != nil {
 		t.Fatal(err)
 	}
-	if _, free := claimPort(port); free {
+	if _, free := reservePort(port); free {
 		t.Error("another server can claim the port")
 	}
 	if err := p.Refuse(t.Context(), false); err != nil && runtime.GOOS == "linux" {

@@ -24,7 +24,7 @@ type Proxy struct {
 	mu       sync.Mutex
 	target   string
 	listener net.Listener // nil while connections are refused
-	claimed  claim        // keeps the port meanwhile
+	reserved reservation  // keeps the port meanwhile
 	conns    map[*proxyConn]struct{}
 	numbered int // number of the latest connection
 	closed   bool
@@ -48,12 +48,12 @@ const (
 
 // StartProxy starts a proxy to target (host:port) on a free port of 127.0.0.1. ctx bounds only the start.
 func StartProxy(ctx context.Context, target string) (*Proxy, error) {
-	l, claimed, err := listenClaimed(ctx)
+	l, reserved, err := listenReserved(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("start proxy: %w", err)
 	}
 	p := &Proxy{
-		addr: l.Addr().String(), target: target, listener: l, claimed: claimed, conns: map[*proxyConn]struct{}{},
+		addr: l.Addr().String(), target: target, listener: l, reserved: reserved, conns: map[*proxyConn]struct{}{},
 		gate: make(chan struct{}), released: make(chan struct{}),
 	}
 	close(p.gate)
@@ -201,8 +201,8 @@ func (p *Proxy) Close() error {
 		err = stopListening(p.listener)
 		p.listener = nil
 	}
-	p.claimed.release()
-	p.claimed = noClaim
+	p.reserved.release()
+	p.reserved = noReservation
 	for c := range p.conns {
 		c.reset()
 	}

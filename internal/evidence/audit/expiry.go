@@ -138,21 +138,21 @@ func (a *Auditor) expireSegment(
 	return true, nil
 }
 
-// checkClaims finds the holes that the expiry of release 0.4.0 has opened, by dropping claims. The sweep from a
+// checkAccounted finds the holes that the expiry of release 0.4.0 has opened, by dropping claims. The sweep from a
 // snapshot closes them, like any others. Left to the daily sweep, they would make the events of a slot that is lost
 // meanwhile unknown.
-func (a *Auditor) checkClaims(ctx context.Context, conn *pgx.Conn, now *facts) (err error) {
-	if a.position.ClaimsChecked || a.unexplained {
+func (a *Auditor) checkAccounted(ctx context.Context, conn *pgx.Conn, now *facts) (err error) {
+	if a.position.AccountedChecked || a.unexplained {
 		return nil
 	}
 	if through := now.header.ForgottenThrough; through > 0 {
 		l := ledger.Ledger{Conn: conn, Slot: a.Slot.Slot}
-		a.unexplained, err = l.LacksClaims(ctx, ledger.IDOf(now.stream.Observed.Created), through)
+		a.unexplained, err = l.HasUnaccounted(ctx, ledger.IDOf(now.stream.Observed.Created), through)
 		if err != nil {
 			return err
 		}
 	}
-	a.position.ClaimsChecked = !a.unexplained
+	a.position.AccountedChecked = !a.unexplained
 	return nil
 }
 

@@ -36,7 +36,7 @@ func (a *Auditor) follow(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, now
 		if err := a.keepOrWithdrawPoint(ctx, conn, now); err != nil {
 			return err
 		}
-		if err := a.checkClaims(ctx, conn, now); err != nil {
+		if err := a.checkAccounted(ctx, conn, now); err != nil {
 			return err
 		}
 		// The position is stored before any pass. After a crash, the next leader might not see the same sign again.

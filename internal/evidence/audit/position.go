@@ -20,8 +20,8 @@ type position struct {
 	// Signs counts the signs of trouble, and Swept is that count at the start of the last finished sweep.
 	Signs int `json:"signs,omitempty"`
 	Swept int `json:"swept,omitempty"`
-	// ClaimsChecked means that checkClaims is done. A leader of release 0.4.0 drops this key.
-	ClaimsChecked bool `json:"claims_checked,omitempty"`
+	// AccountedChecked means that checkAccounted is done. A leader of release 0.4.0 drops this key.
+	AccountedChecked bool `json:"claims_checked,omitempty"`
 
 	// A leader of release 0.5.0 drops these keys.
 	Duty  Duty      `json:"duty,omitempty"` // the last one for which a sign was counted

@@ -28,7 +28,7 @@ type recentState struct {
 	// strays means that the last pass has found messages of this slot without row and receipt, as a rollback leaves
 	// them.
 	strays bool
-	// unexplained means that two passes in a row have found strays, or that checkClaims has found a hole. Only a sweep
+	// unexplained means that two passes in a row have found strays, or that checkAccounted has found a hole. Only a sweep
 	// from a snapshot settles that.
 	unexplained bool
 }
@@ -185,7 +185,7 @@ func (a *Auditor) accountRecent(
 ) error {
 	recent := ledger.Range{First: a.position.Sequence + 1, Last: now.stream.Observed.LastSeq}
 	if open := c.Unaccounted(recent); now.hasLedger && !open.Empty() {
-		found, err := c.Unclaimed(ctx, open)
+		found, err := c.ReadUnaccounted(ctx, open)
 		if found.Strays && a.strays { // the first time, a publisher may be about to write their receipts
 			a.unexplained = true
 		}

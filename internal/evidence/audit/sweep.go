@@ -255,7 +255,7 @@ func (s *sweep) examineHoles(ctx context.Context, c *reconcile.Comparison) error
 	if s.snapshot || open.Empty() || s.tally.Counts[verdict.Pending] > 0 {
 		return nil
 	}
-	found, err := c.Unclaimed(ctx, open)
+	found, err := c.ReadUnaccounted(ctx, open)
 	// A message that is gone may have been this slot's, unless all receipts of that range are known to be written.
 	mayBeOwn := found.Holes && !s.quiet.Has(open.First)
 	s.snapshot = found.Strays || mayBeOwn
@@ -334,7 +334,7 @@ func (a *Auditor) passSweep(ctx context.Context, conn *pgx.Conn, now *facts, s *
 	a.position.Swept = s.Signs
 	if s.snapshot {
 		a.unexplained = false
-		a.position.ClaimsChecked = true
+		a.position.AccountedChecked = true
 	}
 	a.position.accountThrough(min(s.Horizon.Sequence, now.stream.Observed.LastSeq))
 	if s.start.small() {

@@ -8,31 +8,31 @@ import (
 	"github.com/relay/relay/internal/postgres/state"
 )
 
-// mostClaims bounds the claims between two segments. Adjacent claims merge, so there is a second one only beyond
+// mostPlaceholders bounds the placeholders between two segments. Adjacent placeholders merge, so there is a second one only beyond
 // sequences that were never accounted for, as those of another publisher are while the audit is off.
-const mostClaims = 256
+const mostPlaceholders = 256
 
 // Expiry is the deletion of one segment.
 //
-// What its chunks have accounted for stays as claims: chunks without entries, which take the place of the deleted ones.
-// They merge with the claims of its expired neighbours, and belong to no segment, so their number does not grow with
+// What its chunks have accounted for stays as placeholders: chunks without entries, which take the place of the deleted ones.
+// They merge with the placeholders of its expired neighbours, and belong to no segment, so their number does not grow with
 // the ledger's age.
 type Expiry struct {
-	Segment         // as its chunks are now: one with a lower id can have committed after the seal
-	chunks  []int64 // to delete, newest first
-	claims  Ranges
+	Segment           // as its chunks are now: one with a lower id can have committed after the seal
+	chunks    []int64 // to delete, newest first
+	accounted Ranges
 }
 
-// PlanExpiry reads the chunks of a segment, and the claims beside it.
+// PlanExpiry reads the chunks of a segment, and the placeholders beside it.
 func (l Ledger) PlanExpiry(ctx context.Context, x Index, s Segment, h *Header) (Expiry, error) {
 	e := Expiry{Segment: s}
 	history := h.History(s.Stream)
 	var acked Bitmap
 	err := l.Read(ctx, x.around(s), nil, func(c *Chunk) error {
-		isClaim := c.Len() == 0 && c.Stream == s.Stream
+		isPlaceholder := c.Len() == 0 && c.Stream == s.Stream
 		if s.IDs().has(c.ID) {
 			e.describe(c)
-		} else if !isClaim {
+		} else if !isPlaceholder {
 			return nil
 		}
 		if c.Baseline != "" && c.Len() == 0 { // it says that a table has a baseline, and stays
@@ -44,7 +44,7 @@ func (l Ledger) PlanExpiry(ctx context.Context, x Index, s Segment, h *Header) (
 		}
 		valid := history.Accounts(c)
 		if !c.Acked {
-			e.claims.Add(valid)
+			e.accounted.Add(valid)
 			return nil
 		}
 		for entry := range c.Entries() {
@@ -54,7 +54,7 @@ func (l Ledger) PlanExpiry(ctx context.Context, x Index, s Segment, h *Header) (
 		}
 		return nil
 	})
-	acked.AddTo(&e.claims)
+	acked.AddTo(&e.accounted)
 	return e, err
 }
 
@@ -71,12 +71,12 @@ func (l Ledger) Expire(ctx context.Context, e *Expiry, h *Header) error {
 		kept = append(kept, l.inserts([]Chunk{{Baseline: table}})...)
 	}
 	// A loss voids the chunks up to an id, so the highest sequences get the highest ids.
-	claims := widest(e.claims, min(len(e.chunks), mostClaims))
-	for i, r := range claims {
+	placeholders := widest(e.accounted, min(len(e.chunks), mostPlaceholders))
+	for i, r := range placeholders {
 		kept = append(kept, state.Statement{
 			SQL: `INSERT INTO relay_state.ledger (slot, id, version, acked, stream, first_seq, last_seq, baseline, entries)
 			VALUES ($1, $2, 1, false, $3, $4, $5, '', '')`,
-			Args: []any{l.Slot, e.chunks[len(claims)-1-i], e.Stream, r.First, r.Last},
+			Args: []any{l.Slot, e.chunks[len(placeholders)-1-i], e.Stream, r.First, r.Last},
 		})
 	}
 	if n := len(h.Streams); n > 0 && h.Streams[n-1].Stream == e.Stream {
@@ -97,9 +97,9 @@ func widest(all Ranges, n int) (kept Ranges) {
 	return kept
 }
 
-// LacksClaims reports whether a sequence of a stream up to through lies in the range of no chunk. The server reads
+// HasUnaccounted reports whether a sequence of a stream up to through lies in the range of no chunk. The server reads
 // every chunk for that, but no entry.
-func (l Ledger) LacksClaims(ctx context.Context, of StreamID, through uint64) (lacks bool, err error) {
+func (l Ledger) HasUnaccounted(ctx context.Context, of StreamID, through uint64) (lacks bool, err error) {
 	err = l.Conn.QueryRow(ctx, `SELECT coalesce(bool_or(first_seq > covered + 1) OR max(last_seq) < $3, true)
 		FROM (SELECT first_seq, last_seq,
 			coalesce(max(last_seq) OVER (ORDER BY first_seq ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING), 0) AS covered`+ofSlot+`

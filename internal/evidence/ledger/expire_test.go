@@ -67,7 +67,7 @@ func (a *aging) expire(at int) {
 	a.view.Remove(s)
 }
 
-// covered returns the sequences that the rows of the table claim, and the number of rows that have nothing but a claim.
+// covered returns the sequences that the rows of the table placeholder, and the number of rows that have nothing but a placeholder.
 func (a *aging) covered() (all Ranges, claims int) {
 	a.t.Helper()
 	rows, _ := a.Conn.Query(a.t.Context(), `SELECT first_seq, last_seq, entries = '' FROM relay_state.ledger WHERE version = 1`)
@@ -115,10 +115,10 @@ func TestExpiryClosesNoHole(t *testing.T) {
 	if covered, _ := a.covered(); !slices.Equal(covered, want) || len(want) != 2 {
 		t.Errorf("the ledger covers %v, and did cover %v", covered, want)
 	}
-	if has, err := a.LacksClaims(t.Context(), 1, a.header.ForgottenThrough); !has || err != nil {
+	if has, err := a.HasUnaccounted(t.Context(), 1, a.header.ForgottenThrough); !has || err != nil {
 		t.Errorf("the hole is not found: %v", err)
 	}
-	if has, err := a.LacksClaims(t.Context(), 1, want[0].Last); has || err != nil {
+	if has, err := a.HasUnaccounted(t.Context(), 1, want[0].Last); has || err != nil {
 		t.Errorf("a hole is found up to %d: %v", want[0].Last, err)
 	}
 }

@@ -33,7 +33,7 @@ func Baseline(
 		if err != nil {
 			return err
 		}
-		var claims []ledger.Chunk // they follow the entries, so a baseline that is interrupted does not count
+		var ranges []ledger.Chunk // they follow the entries, so a baseline that is interrupted does not count
 		first := !used            // the ledger begins with this baseline, which has all tables of the slot
 		for one, s := range s.Each(cfg.Slot) {
 			fresh := slices.Contains(tables, one.Table) && !slices.Contains(known, one.Table.String())
@@ -44,14 +44,14 @@ func Baseline(
 			if err := writeEntries(ctx, l, rows, rowset.TableOf(one, s), progress); err != nil {
 				return err
 			}
-			claims = append(claims, ledger.Chunk{Baseline: one.Table.String()})
+			ranges = append(ranges, ledger.Chunk{Baseline: one.Table.String()})
 		}
 		return Update(ctx, l, cfg.Slot, s, func(h *ledger.Header) error {
 			if first && len(h.Streams) == 0 {
 				h.Since = s.ServedSince(cfg.Slot)
 				h.Inherited = false
 			}
-			return l.Append(ctx, claims...)
+			return l.Append(ctx, ranges...)
 		})
 	})
 	return optional(err)

@@ -25,15 +25,15 @@ func goneOrDenied(err error) bool {
 	return errors.Is(err, stream.ErrNoMessage) || errors.Is(err, stream.ErrNoPermission)
 }
 
-// Unclaimed is what is at the sequences that the ledger does not account for, apart from the messages of other
+// UnaccountedMessages is what is at the sequences that the ledger does not account for, apart from the messages of other
 // publishers.
-type Unclaimed struct {
+type UnaccountedMessages struct {
 	Strays bool // a message of this slot
 	Holes  bool // a message is gone, or cannot be read
 }
 
-// Unclaimed reads the unaccounted sequences of a range.
-func (c *Comparison) Unclaimed(ctx context.Context, r ledger.Range) (u Unclaimed, err error) {
+// ReadUnaccounted reads the unaccounted sequences of a range.
+func (c *Comparison) ReadUnaccounted(ctx context.Context, r ledger.Range) (u UnaccountedMessages, err error) {
 	r = c.Unaccounted(r)
 	if r.Empty() {
 		return u, nil

@@ -226,14 +226,14 @@ func (c *Comparison) appendEntries(ctx context.Context, additions *extsort.Sorte
 
 // closeHoles records that every row has the entry that it needs, which also ends the slot rule.
 func (c *Comparison) closeHoles(ctx context.Context, oldestOwed int64) error {
-	var claims []ledger.Chunk
+	var ranges []ledger.Chunk
 	for i, t := range c.Rows.Tables {
 		if !c.hasBaseline[i] {
-			claims = append(claims, ledger.Chunk{Baseline: t.Table.String()})
+			ranges = append(ranges, ledger.Chunk{Baseline: t.Table.String()})
 		}
 	}
 	if open := c.Unaccounted(ledger.Range{First: 1, Last: c.before.LastSeq}); !open.Empty() {
-		claims = append(claims, ledger.Chunk{Stream: c.streamID(), Range: open})
+		ranges = append(ranges, ledger.Chunk{Stream: c.streamID(), Range: open})
 	}
 	unseen, err := c.unseen(ctx, oldestOwed)
 	if err != nil {
@@ -248,7 +248,7 @@ func (c *Comparison) closeHoles(ctx context.Context, oldestOwed int64) error {
 		if h.UnrecordedThrough <= c.before.LastSeq {
 			h.UnrecordedThrough = 0
 		}
-		return c.ledger.Append(ctx, claims...)
+		return c.ledger.Append(ctx, ranges...)
 	})
 }
 

@@ -15,8 +15,8 @@ const (
 	ByPayloadAndSubject             // the id may be that of several events
 )
 
-// claim is a message or a receipt, with all that is known about its id.
-type claim struct {
+// candidate is a message or a receipt, with all that is known about its id.
+type candidate struct {
 	*subject
 	*Evidence
 	receipt *Evidence // that describes the event; nil if the ledger has none
@@ -25,33 +25,33 @@ type claim struct {
 // ownershipRules choose the test. The first that applies wins, and if none does, the id is enough. A comparison of
 // content is always safe for the row's event, but calls the id reused if the application has merely updated the row.
 var ownershipRules = []struct { //nolint:gochecknoglobals // constant
-	applies func(claim) bool
+	applies func(candidate) bool
 	test    Test
 }{
 	// relay has seen the id twice, or has parked an event with it. Rows of one transaction have the same created_at, so
 	// a stamp may fit both of them, and only the content tells them apart.
-	{claim.contested, ByPayloadAndSubject},
+	{candidate.contested, ByPayloadAndSubject},
 	// The ordinary case: the receipt has the checksum of this row's created_at, so it was written from this row's own
 	// ack. Later updates of the payload do not matter.
-	{claim.hasRowsStamp, ByID},
+	{candidate.hasRowsStamp, ByID},
 	// The receipt lacks this row's stamp, but the id is a random UUID under a unique index. An application does not
 	// draw such an id twice, so it is the same row, and somebody has changed its created_at.
-	{claim.onlyEventWithID, ByID},
+	{candidate.onlyEventWithID, ByID},
 	// The receipt has another stamp, and the id can repeat. Either it was written for a deleted row with this id, or
 	// somebody has changed created_at.
-	{claim.stamped, ByPayloadAndSubject},
+	{candidate.stamped, ByPayloadAndSubject},
 	// A restore or a promotion takes rows and receipts back, and the application issues their ids again. The stream
 	// still has the message of the first event, now without a receipt, and the new row must not borrow it.
-	{claim.mayBeRolledBack, ByPayloadAndSubject},
+	{candidate.mayBeRolledBack, ByPayloadAndSubject},
 	// Another publisher has stored a message with the id, and no comparison has matched it yet. Whoever may publish can
 	// use any id, so the payload must show that it is the row's event.
-	{claim.unexplainedForeign, ByPayload},
+	{candidate.unexplainedForeign, ByPayload},
 	// No stamp names the row, and its created_at is after the event's commit. The row may be a later one that has taken
 	// the id, as after the restart of a sequence.
-	{claim.olderThanRow, ByPayloadAndSubject},
+	{candidate.olderThanRow, ByPayloadAndSubject},
 	// The row's created_at is long before the event's commit, so the application sets that column itself. After a
 	// restore such a row can be the later one without seeming so, and the rule above would miss it.
-	{claim.backdatedRow, ByPayloadAndSubject},
+	{candidate.backdatedRow, ByPayloadAndSubject},
 }
 
 // TestFor returns how the evidence at an index must be compared with the row.
@@ -80,7 +80,7 @@ func (s *subject) testFor(e *Evidence) Test {
 	if e.Source != Message && e.Source != Receipt {
 		return ByID
 	}
-	c := claim{subject: s, Evidence: e}
+	c := candidate{subject: s, Evidence: e}
 	for i := range s.all {
 		r := &s.all[i]
 		// Among the receipts of one message, that of this row counts most, and one without a stamp least.
@@ -101,7 +101,7 @@ func (s *subject) testFor(e *Evidence) Test {
 	return ByID
 }
 
-func (c claim) contested() bool {
+func (c candidate) contested() bool {
 	if c.Parked || c.Shared || c.Late {
 		return true
 	}
@@ -110,26 +110,26 @@ func (c claim) contested() bool {
 	})
 }
 
-func (c claim) stamped() bool { return c.receipt != nil && c.receipt.Stamp != 0 }
+func (c candidate) stamped() bool { return c.receipt != nil && c.receipt.Stamp != 0 }
 
-func (c claim) hasRowsStamp() bool { return c.stamped() && c.receipt.Stamp == c.Row.Stamp }
+func (c candidate) hasRowsStamp() bool { return c.stamped() && c.receipt.Stamp == c.Row.Stamp }
 
-func (c claim) onlyEventWithID() bool { return c.Unrepeatable && c.receipt != nil }
+func (c candidate) onlyEventWithID() bool { return c.Unrepeatable && c.receipt != nil }
 
-func (c claim) mayBeRolledBack() bool {
+func (c candidate) mayBeRolledBack() bool {
 	// Otherwise the slot is about to replay this very event, and its receipt is yet to come.
 	return c.Doubted && c.receipt == nil && !c.has(Backlog, Pending)
 }
 
 // unexplainedForeign exempts the rows that a polling job has published before relay served the table.
-func (c claim) unexplainedForeign() bool {
+func (c candidate) unexplainedForeign() bool {
 	preexisting := c.NeverServed || c.has(Note, Earlier)
 	return c.Foreign && c.receipt == nil && !preexisting
 }
 
 // olderThanRow exempts a UUID on an undisturbed history, where a clock that is ahead is far more likely than a repeated
 // id.
-func (c claim) olderThanRow() bool {
+func (c candidate) olderThanRow() bool {
 	return c.Created > c.Committed && (!c.UUID || c.Disturbed)
 }
 
@@ -140,7 +140,7 @@ const (
 )
 
 // backdatedRow holds where neither a receipt nor created_at can tell the row from a later one with its id.
-func (c claim) backdatedRow() bool {
+func (c candidate) backdatedRow() bool {
 	timed := c.Created != 0 && !c.Repair && !c.Foreign // such messages do not tell when the row was committed
 	created := c.Created
 	if c.Table.Zoneless { // a local time west of UTC only looks old
