@@ -38,14 +38,14 @@ func subjectsOf(info *jetstream.ConsumerInfo) []string { return filterOf(info.Co
 
 func sameFilter(a, b *jetstream.ConsumerInfo) bool { return slices.Equal(subjectsOf(a), subjectsOf(b)) }
 
-// addTo adds the observation to a history. It adds the first sighting with each call, because a restore of the database
+// addTo adds the observation to a history. It adds the first position with each call, because a restore of the database
 // can have removed that.
 func (o observation) addTo(h *inboxrow.History) {
 	if len(h.Filters) == 0 && o.first.Delivered.Consumer == 0 { // no earlier filter has let anything through
 		h.Filters = []inboxrow.Filter{{Subjects: subjectsOf(o.first)}}
 	}
 	for _, info := range []*jetstream.ConsumerInfo{o.first, o.last} {
-		h.AddSighting(subjectsOf(info), inboxrow.Sighting{Sequence: info.Delivered.Stream, At: info.TimeStamp})
+		h.AddPosition(subjectsOf(info), inboxrow.Position{Sequence: info.Delivered.Stream, At: info.TimeStamp})
 	}
 	h.CaughtUp = max(h.CaughtUp, o.caughtUp)
 }

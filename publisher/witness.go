@@ -19,18 +19,18 @@ type witness struct {
 	unseen    []unseen
 	askedAt   time.Time
 	asking    int
-	readAhead uint64 // placements up to this sequence were read along with a sighting
-	sightings chan sighting
+	readAhead uint64 // placements up to this sequence were read along with a progress read
+	reads     chan progressRead
 }
 
-// unseen is a message of the open batch after the last sighting.
+// unseen is a message of the open batch after the last progress read.
 type unseen struct {
 	placement
 	offset int // bytes of the batch before it
 }
 
-// sighting is the stream's last message; the zero placement if it could not be read.
-type sighting struct {
+// progressRead is the stream's last message; the zero placement if it could not be read.
+type progressRead struct {
 	placement
 	took  time.Duration
 	found []placement // the messages at the sequences of open placements
@@ -73,12 +73,12 @@ func (b *batches) witnessed(ev *outbox.Event) bool {
 	return far && b.reader.Stream.Retention == "limits" && ev.Size() <= witnessedBytes
 }
 
-// watch takes the sightings that have arrived, reports whether one has placed messages, and begins the next read. A
-// sighting of anything else is ignored: the batch is then refused, or asked about.
+// watch takes the progress reads that have arrived, reports whether one has placed messages, and begins the next read. A
+// progress read of anything else is ignored: the batch is then refused, or asked about.
 func (b *batches) watch(now time.Time) (placed bool) {
 	w := &b.witness
-	for len(w.sightings) > 0 {
-		s := <-w.sightings
+	for len(w.reads) > 0 {
+		s := <-w.reads
 		w.asking--
 		b.placements = slices.DeleteFunc(b.placements, func(c placement) bool { return slices.Contains(s.found, c) })
 		if i := slices.IndexFunc(w.unseen, func(u unseen) bool { return u.placement == s.placement }); i >= 0 {
@@ -94,14 +94,14 @@ func (b *batches) watch(now time.Time) (placed bool) {
 		w.asking++
 		placements := w.unread(b.placements)
 		b.spawn(func(ctx context.Context) {
-			w.sightings <- sight(ctx, b.reader, placements, now)
+			w.reads <- readProgress(ctx, b.reader, placements, now)
 			b.wake()
 		})
 	}
 	return placed
 }
 
-// unread returns the placements to read along with the next sighting.
+// unread returns the placements to read along with the next progress read.
 func (w *witness) unread(placements []placement) (next []placement) {
 	for _, c := range placements {
 		if c.seq > w.readAhead && len(next) < readBackRequests {
@@ -112,10 +112,10 @@ func (w *witness) unread(placements []placement) (next []placement) {
 	return next
 }
 
-// sight reads the last message, and the placements in the same round trip: a read-back afterwards would hold the window for a
+// readProgress reads the last message, and the placements in the same round trip: a read-back afterwards would hold the window for a
 // second one. A placement that is not found yet is left to the read-back.
-func sight(ctx context.Context, r *stream.Reader, placements []placement, began time.Time) sighting {
-	s := sighting{found: make([]placement, len(placements))}
+func readProgress(ctx context.Context, r *stream.Reader, placements []placement, began time.Time) progressRead {
+	s := progressRead{found: make([]placement, len(placements))}
 	var readers sync.WaitGroup
 	for i, c := range placements {
 		readers.Go(func() {

@@ -11,8 +11,8 @@ import (
 
 // This file decides, without I/O, what it means that several hosts of the database URL are writable.
 
-// sighting is what an inspection has shown of a host that is not in recovery.
-type sighting struct {
+// hostFacts is what an inspection has shown of a host that is not in recovery.
+type hostFacts struct {
 	system  string // empty if the role cannot read it
 	started time.Time
 	// Timelines have eight hexadecimal digits, so they compare as text. Aurora has none.
@@ -24,10 +24,10 @@ type sighting struct {
 	from, to time.Time // by this process's clock: the time through which it was seen as this primary
 }
 
-func sight(h Host, cfg slot.Config, from, to time.Time) sighting {
+func sight(h Host, cfg slot.Config, from, to time.Time) hostFacts {
 	state := h.State
 	begin, _ := state.Begin(cfg)
-	s := sighting{
+	s := hostFacts{
 		system: state.SystemID, started: state.Started, timeline: state.Timeline, active: state.Slot != nil && state.Slot.Active,
 		readOnly: !h.Writable, from: from, to: to,
 	}
@@ -38,13 +38,13 @@ func sight(h Host, cfg slot.Config, from, to time.Time) sighting {
 }
 
 // sameServer tells two addresses of one server from two servers.
-func (s sighting) sameServer(other sighting) bool {
+func (s hostFacts) sameServer(other hostFacts) bool {
 	return s.system == other.system && s.timeline == other.timeline && s.started.Equal(other.started)
 }
 
 // supersedes reports whether delivery has moved from the other host to this one. A later timeline alone does not show
 // that: a standby can be promoted by mistake while the application stays.
-func (s sighting) supersedes(other sighting) bool {
+func (s hostFacts) supersedes(other hostFacts) bool {
 	sameCluster := s.system != "" && s.system == other.system
 	ledLater := other.timeline != "" && s.ledOn > other.timeline
 	retired := s.readOnly && !other.readOnly
@@ -52,7 +52,7 @@ func (s sighting) supersedes(other sighting) bool {
 }
 
 // rivals reports whether two servers were writable at the same time. In a switchover they follow each other.
-func (s sighting) rivals(other sighting) bool {
+func (s hostFacts) rivals(other hostFacts) bool {
 	return !s.sameServer(other) && !s.to.Before(other.from) && !other.to.Before(s.from)
 }
 

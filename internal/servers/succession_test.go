@@ -9,16 +9,16 @@ import (
 
 func TestJudgeRivals(t *testing.T) {
 	t.Parallel()
-	seen := func(system, timeline, ledOn string, started, from, to int64) sighting {
-		return sighting{system: system, timeline: timeline, ledOn: ledOn, started: time.Unix(started, 0), from: time.Unix(from, 0), to: time.Unix(to, 0)}
+	seen := func(system, timeline, ledOn string, started, from, to int64) hostFacts {
+		return hostFacts{system: system, timeline: timeline, ledOn: ledOn, started: time.Unix(started, 0), from: time.Unix(from, 0), to: time.Unix(to, 0)}
 	}
 	const undecided = "only one"
 	old := seen("x", "00000009", "00000009", 1, 10, 20)
 	for name, c := range map[string]struct {
-		a, b sighting
+		a, b hostFacts
 		want string
 	}{
-		"a standby":                   {old, sighting{}, ""},
+		"a standby":                   {old, hostFacts{}, ""},
 		"two addresses of one server": {old, old, ""},
 		"a switchover":                {old, seen("x", "0000000A", "0000000A", 2, 21, 30), ""},
 		"a former primary":            {old, seen("x", "0000000A", "0000000A", 2, 15, 30), "a:1 is a former primary"},

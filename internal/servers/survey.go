@@ -35,7 +35,7 @@ type survey struct {
 // surveyed is one host of a survey.
 type surveyed struct {
 	address
-	seen   sighting  // zero unless it was a primary at its last answer
+	seen   hostFacts // zero unless it was a primary at its last answer
 	failed bool      // it has not answered since
 	due    time.Time // when it may be asked again
 }
@@ -153,7 +153,7 @@ func (v *survey) note(at address, answer Host, cfg slot.Config, began time.Time)
 		h.due = now.Add(redialAfter)
 	case h.failed:
 	case answer.State.InRecovery:
-		h.seen = sighting{}
+		h.seen = hostFacts{}
 	default:
 		seen := sight(answer, cfg, began, now)
 		if seen.sameServer(h.seen) && seen.readOnly == h.seen.readOnly {

@@ -60,8 +60,8 @@ func TestConnectDoesNotWaitForASurvey(t *testing.T) {
 
 func TestSuccessorCountsUntilItIsAStandby(t *testing.T) {
 	t.Parallel()
-	former := &surveyed{address: address{"a", 1}, seen: sighting{system: "x", timeline: "00000001", to: time.Now()}}
-	later := &surveyed{address: address{"b", 2}, seen: sighting{system: "x", ledOn: "00000002", to: time.Unix(1, 0)}}
+	former := &surveyed{address: address{"a", 1}, seen: hostFacts{system: "x", timeline: "00000001", to: time.Now()}}
+	later := &surveyed{address: address{"b", 2}, seen: hostFacts{system: "x", ledOn: "00000002", to: time.Unix(1, 0)}}
 	v := &survey{hosts: []*surveyed{former, later}}
 	for _, answer := range []Host{{Err: context.DeadlineExceeded, unreached: true}, {State: slot.State{InRecovery: true}}} {
 		v.note(later.address, answer, slot.Config{}, time.Now())

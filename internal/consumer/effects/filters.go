@@ -49,7 +49,7 @@ func (c *filterCursor) reach(m *stream.Message, hasRecord bool) reach {
 		}
 		return c.leftOut(m)
 	}
-	// After its last sighting, the filter may have been the next one already.
+	// After its last position, the filter may have been the next one already.
 	now := c.recorded[c.begun-1]
 	certain := m.Sequence <= now.Last.Sequence
 	switch {

@@ -22,12 +22,12 @@ type History struct {
 // between one filter's Last and the next one's First.
 type Filter struct {
 	Subjects []string `json:"subjects"`       // sorted; none: all
-	First    Sighting `json:"first,omitzero"` // zero: since the consumer was created
-	Last     Sighting `json:"last,omitzero"`
+	First    Position `json:"first,omitzero"` // zero: since the consumer was created
+	Last     Position `json:"last,omitzero"`
 }
 
-// Sighting is a consumer's position at one moment.
-type Sighting struct {
+// Position is a consumer's position at one moment.
+type Position struct {
 	Sequence uint64    `json:"sequence"` // of the last delivered message
 	At       time.Time `json:"at"`       // by the broker's clock
 }
@@ -67,9 +67,9 @@ func (h *History) AddName(name string) {
 	}
 }
 
-// AddSighting notes that the consumer had a filter. Replicas report in any order, so a sighting can be older than the
+// AddPosition notes that the consumer had a filter. Replicas report in any order, so a position can be older than the
 // last change.
-func (h *History) AddSighting(subjects []string, seen Sighting) {
+func (h *History) AddPosition(subjects []string, seen Position) {
 	i := len(h.Filters) - 1
 	for i >= 0 && h.Filters[i].First.At.After(seen.At) {
 		i--
