@@ -140,7 +140,7 @@ func TestRestoreIsReported(t *testing.T) {
 		}
 	}
 	deliver()
-	changeFor(t, pg.Snapshot, all...)
+	changeFor(t, pg.CopyDisk, all...)
 	deliver()
 	changeFor(t, pg.Restore, all...)
 

@@ -23,7 +23,7 @@ func TestProcedureRestoreBackup(t *testing.T) {
 			return func() { p.must(p.pg.Restore(p.t.Context())) }
 		},
 		"a snapshot with the slot": func(p *production) func() {
-			p.withoutWriters(p.pg.Snapshot)
+			p.withoutWriters(p.pg.CopyDisk)
 			return func() { p.must(p.pg.Restore(p.t.Context())) }
 		},
 		"a point in time": func(p *production) func() {
@@ -56,7 +56,7 @@ func TestProcedureRestoreAfterErasure(t *testing.T) {
 			p.judge(aftermath{})
 			backUp := p.pg.Backup
 			if withSlot {
-				backUp = p.pg.Snapshot
+				backUp = p.pg.CopyDisk
 			}
 			p.withoutWriters(backUp)
 			p.judge(aftermath{})

@@ -13,7 +13,7 @@ const backupFolder = "backup"
 // Backup stops the server, copies its data, and starts the server again. Like every base backup, the copy has no
 // replication slots. A second Backup replaces the first.
 func (p *Postgres) Backup(ctx context.Context) error {
-	if err := p.Snapshot(ctx); err != nil {
+	if err := p.CopyDisk(ctx); err != nil {
 		return err
 	}
 	slots, err := filepath.Glob(filepath.Join(p.folder.join(backupFolder), "pg_replslot", "*"))
@@ -23,8 +23,8 @@ func (p *Postgres) Backup(ctx context.Context) error {
 	return err
 }
 
-// Snapshot is like [Postgres.Backup], but the copy has the replication slots, as a snapshot of the disk does.
-func (p *Postgres) Snapshot(ctx context.Context) error {
+// CopyDisk is like [Postgres.Backup], but the copy has the replication slots, as a snapshot of the disk does.
+func (p *Postgres) CopyDisk(ctx context.Context) error {
 	err := p.Stop(ctx, Fast)
 	if err == nil {
 		err = p.copyData(ctx)

@@ -70,7 +70,7 @@ func (f *follower) inspected(ctx context.Context, conn *pgx.Conn, catalog slot.S
 		unfit = errSetupLost
 	}
 	if unfit == nil {
-		if unfit, err = f.judgeSnapshot(ctx, f.start.lastLed(f.known.Led, f.led), catalog); err != nil {
+		if unfit, err = f.checkClone(ctx, f.start.lastLed(f.known.Led, f.led), catalog); err != nil {
 			return err
 		}
 	}

@@ -15,7 +15,7 @@ import (
 )
 
 // A restarted server that has delivered events looks like a disk snapshot, to a relay with other hosts in its URL,
-// until its start is stored; see judgeSnapshot. A new leader stores it with the set-up, but that needs a login, for
+// until its start is stored; see checkClone. A new leader stores it with the set-up, but that needs a login, for
 // which a slow link leaves no time. So the inspection that follows the taking of the slot stores the start on its own
 // connection, and if that fails too, a task retries while the leader delivers.
 const (

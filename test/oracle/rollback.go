@@ -16,7 +16,7 @@ func (r *round) restore() {
 	}
 	r.logf("backup; with the slot: %t", keepsSlot)
 	if keepsSlot {
-		must(r.pg.Snapshot(r.ctx))
+		must(r.pg.CopyDisk(r.ctx))
 	} else {
 		must(r.pg.Backup(r.ctx))
 	}

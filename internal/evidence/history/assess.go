@@ -17,7 +17,7 @@ type Facts struct {
 	Holes  Holes
 	Strays Strays
 
-	// Delivered is the commit time of the newest event that this cluster's slot has sent: see [Facts.MayBeSnapshot].
+	// Delivered is the commit time of the newest event that this cluster's slot has sent: see [Facts.MayBeClone].
 	Delivered int64
 	// Repairing means that an interrupted repair from this server may have stored events without their receipts.
 	Repairing bool

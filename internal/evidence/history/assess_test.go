@@ -190,7 +190,7 @@ func TestMayBeSnapshot(t *testing.T) {
 		"a relay reads it already":      {Slot{Exists: true, Active: true, Began: at(-500)}, production, staging, false},
 		"it has created its own":        {Slot{Exists: true, Began: at(115)}, production, staging, false},
 	} {
-		if got := (Facts{Server: Server{Started: at(110)}, Slot: c.Slot}).MayBeSnapshot(c.last, c.now); got != c.want {
+		if got := (Facts{Server: Server{Started: at(110)}, Slot: c.Slot}).MayBeClone(c.last, c.now); got != c.want {
 			t.Errorf("%s: %t", name, got)
 		}
 	}

@@ -57,12 +57,12 @@ func (last Led) Restarted(now Led) bool {
 // Moved is Restarted under another address. The original keeps its address, and so is never in doubt.
 func (last Led) Moved(now Led) bool { return last.Restarted(now) && last.Hosts != now.Hosts }
 
-// MayBeSnapshot reports whether the caller must collect Delivered before a relay reads the slot.
+// MayBeClone reports whether the caller must collect Delivered before a relay reads the slot.
 //
 // A server that was started from a disk snapshot has the slot, so no repair ever judges it. It has moved, and has found
 // an idle slot. If that slot's name has delivered since the start all the same, the original has done so. The two can
 // show the same evidence, each about the other, so only the address tells which is the copy.
-func (f Facts) MayBeSnapshot(last, now Led) bool {
+func (f Facts) MayBeClone(last, now Led) bool {
 	copiedSlot := f.Slot.Exists && !f.Slot.Active && f.Slot.Began < f.Server.Started
 	return copiedSlot && last.Moved(now)
 }

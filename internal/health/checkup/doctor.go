@@ -46,7 +46,7 @@ type DoctorOptions struct {
 // Examine checks PostgreSQL and NATS. It returns an error if PostgreSQL could not be asked; the report is valid in any
 // case.
 func Examine(ctx context.Context, c servers.Config, o DoctorOptions) (*DoctorReport, error) {
-	s := takeSnapshot(ctx, c)
+	s := inspectServers(ctx, c)
 	defer s.close(ctx)
 	pg, asked := s.examinePostgres(ctx)
 	nats := s.examineNATS(ctx, outbox.Origin{Slot: c.Slot.Slot, System: cmp.Or(pg.SystemID, pg.ReplicationSystemID)})

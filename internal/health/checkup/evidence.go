@@ -18,7 +18,7 @@ import (
 )
 
 // judgeEvidence tells by which rule retention deletes, and what the audit has found.
-func (s *snapshot) judgeEvidence(ctx context.Context) (l finding.List) {
+func (s *inspection) judgeEvidence(ctx context.Context) (l finding.List) {
 	err := s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		tables, _, err := rowset.Readable(ctx, conn, s.Slot, *s.state)
 		if err != nil {

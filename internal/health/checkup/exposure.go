@@ -11,7 +11,7 @@ import (
 )
 
 // judgeExposure warns of tables whose events anybody can read, forge or remove.
-func (s *snapshot) judgeExposure(ctx context.Context) (l finding.List) {
+func (s *inspection) judgeExposure(ctx context.Context) (l finding.List) {
 	for _, one := range s.state.Each(s.Slot) {
 		err := s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 			found, err := fit.JudgeExposure(ctx, conn, one.Table)

@@ -18,7 +18,7 @@ import (
 
 // judgeHealing only informs: the automatic repair is optional, and other checks warn of each cause. heals means that it
 // would recover from any failover, even one that loses commits.
-func (s *snapshot) judgeHealing(ctx context.Context) (l finding.List, heals bool) {
+func (s *inspection) judgeHealing(ctx context.Context) (l finding.List, heals bool) {
 	const about = "failover_repair"
 	if s.state.Slot == nil || s.stream == nil {
 		return nil, false
@@ -49,7 +49,7 @@ func (s *snapshot) judgeHealing(ctx context.Context) (l finding.List, heals bool
 
 // judgeRecovery says what an automatic repair would read before delivery resumes. Only the repair itself reads the
 // stream's tail, and can find an obstacle there.
-func (s *snapshot) judgeRecovery(ctx context.Context, sweeps bool) (l finding.List) {
+func (s *inspection) judgeRecovery(ctx context.Context, sweeps bool) (l finding.List) {
 	const about = "failover_pause"
 	if s.state.Slot == nil || len(s.state.Tables) == 0 {
 		return nil
@@ -97,7 +97,7 @@ func kindOfIDs(ctx context.Context, conn *pgx.Conn, cfg slot.Config, s slot.Stat
 
 // withFailedRepair puts the reason why the automatic repair fails before the findings about the slot. During the next
 // attempt those lose their advice to wait for it.
-func (s *snapshot) withFailedRepair(found finding.List) finding.List {
+func (s *inspection) withFailedRepair(found finding.List) finding.List {
 	if s.repair == nil {
 		return found
 	}

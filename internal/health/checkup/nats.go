@@ -53,7 +53,7 @@ const tailMessages = 20
 
 // examineNATS checks every precondition in NATS and changes nothing: it publishes no event and makes no consumer.
 // Failures are part of the result. It does not read the tail if the origin has no system identifier.
-func (s *snapshot) examineNATS(ctx context.Context, origin outbox.Origin) NATS {
+func (s *inspection) examineNATS(ctx context.Context, origin outbox.Origin) NATS {
 	n := NATS{
 		Servers: s.NATS.Servers(), StreamName: s.Stream, Template: s.Subject.String(), Fence: s.Fence,
 		Domain: s.NATS.JSDomain, Inboxes: s.NATS.Answers(),

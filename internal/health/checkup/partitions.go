@@ -13,12 +13,12 @@ import (
 )
 
 // judgePartitionsEnd is the check of status: whether inserts have a partition, now and in the next days.
-func (s *snapshot) judgePartitionsEnd(ctx context.Context) finding.List {
+func (s *inspection) judgePartitionsEnd(ctx context.Context) finding.List {
 	return s.eachPartitioned(ctx, func(t *partition.Table) finding.List { return t.JudgeEnd(s.state.At) })
 }
 
 // judgePartitions is the check of doctor, which adds who can maintain the partitions.
-func (s *snapshot) judgePartitions(ctx context.Context, o DoctorOptions) finding.List {
+func (s *inspection) judgePartitions(ctx context.Context, o DoctorOptions) finding.List {
 	return s.eachPartitioned(ctx, func(t *partition.Table) finding.List {
 		return slices.Concat(t.JudgeOwners(), t.JudgePrivileges(o.Leader.Retention || o.Retention > 0), t.JudgeEnd(s.state.At))
 	})
@@ -26,7 +26,7 @@ func (s *snapshot) judgePartitions(ctx context.Context, o DoctorOptions) finding
 
 // eachPartitioned judges the tables that are partitioned by created_at, with the privileges of the leader's role. It
 // asks nothing about other tables.
-func (s *snapshot) eachPartitioned(ctx context.Context, judge func(*partition.Table) finding.List) (l finding.List) {
+func (s *inspection) eachPartitioned(ctx context.Context, judge func(*partition.Table) finding.List) (l finding.List) {
 	for cfg, one := range s.state.Each(s.Slot) {
 		if one.Table == nil || one.Table.Kind != "p" {
 			continue

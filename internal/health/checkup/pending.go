@@ -37,7 +37,7 @@ const EstimateMost = 10_000
 
 // estimateRows counts the rows of all tables that were created after the commit of the newest stored event. It does not
 // count without an index on created_at, because it would read the whole table.
-func (s *snapshot) estimateRows(ctx context.Context, conn *pgx.Conn) (all rowEstimate) {
+func (s *inspection) estimateRows(ctx context.Context, conn *pgx.Conn) (all rowEstimate) {
 	switch {
 	case s.state.InRecovery:
 		return all

@@ -107,7 +107,7 @@ SELECT jsonb_build_object(
 
 // examinePostgres checks every precondition in PostgreSQL and changes nothing. For a moment it opens a replication
 // connection; it touches no slot. It reads a bounded sample of the payloads of each table.
-func (s *snapshot) examinePostgres(ctx context.Context) (e Postgres, err error) {
+func (s *inspection) examinePostgres(ctx context.Context) (e Postgres, err error) {
 	if s.stateErr != nil {
 		return e, s.stateErr
 	}

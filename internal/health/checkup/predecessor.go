@@ -13,7 +13,7 @@ import (
 )
 
 // judgePredecessor compares relay with the job that it is to replace. Once a relay has led, it is too late for that.
-func (s *snapshot) judgePredecessor(ctx context.Context, cfg slot.Config, tail *Tail, o DoctorOptions) (l finding.List) {
+func (s *inspection) judgePredecessor(ctx context.Context, cfg slot.Config, tail *Tail, o DoctorOptions) (l finding.List) {
 	if beforeFirstLeader := s.seen.Fresh(cfg) || o.NeverLed && !s.seen.Streamed; !beforeFirstLeader {
 		return nil
 	}

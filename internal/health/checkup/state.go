@@ -23,7 +23,7 @@ const undumpableSQL = `SELECT coalesce(string_agg(DISTINCT c.relowner::regrole::
 	AND NOT (has_schema_privilege(datdba, n.oid, 'USAGE') AND has_table_privilege(datdba, c.oid, 'SELECT'))`
 
 // judgeState reports whether the role can use relay's state, and whether the slot's set-up is stored there.
-func (s *snapshot) judgeState(ctx context.Context) (l finding.List) {
+func (s *inspection) judgeState(ctx context.Context) (l finding.List) {
 	const about, effect = "state", "relay delivers, but stores neither its set-up nor evidence of delivery"
 	var access state.Access
 	var stored setup.Stored
@@ -73,7 +73,7 @@ func (s *snapshot) judgeState(ctx context.Context) (l finding.List) {
 
 // restoreLostStream returns the commands that recreate a missing stream with its accepted settings, or "" if none are
 // known.
-func (s *snapshot) restoreLostStream(ctx context.Context) string {
+func (s *inspection) restoreLostStream(ctx context.Context) string {
 	if !errors.Is(s.streamErr, stream.ErrStreamMissing) {
 		return ""
 	}

@@ -34,9 +34,9 @@ type StatusQuery struct {
 	rates  func(slot.State) monitor.WALRates // from earlier looks; nil if status looks only once
 }
 
-// answers has the snapshot, and the answers to the questions that only status has. A missing answer is nil.
+// answers has the inspection, and the answers to the questions that only status has. A missing answer is nil.
 type answers struct {
-	*snapshot
+	*inspection
 	view      *stream.View         // the stream with its consumers
 	accepted  setup.StreamSettings // zero if there are none
 	wal       serverWAL
@@ -59,7 +59,7 @@ type answers struct {
 // in any case.
 func (q StatusQuery) Look(ctx context.Context) (*StatusReport, *slot.State, error) {
 	servers.Survey(ctx, q.Config)
-	a := &answers{snapshot: takeSnapshot(ctx, q.Config), hosts: servers.JudgeHosts(q.Config)}
+	a := &answers{inspection: inspectServers(ctx, q.Config), hosts: servers.JudgeHosts(q.Config)}
 	defer a.close(ctx)
 	a.askConsumers(ctx)
 	if a.stateErr == nil {
@@ -86,8 +86,8 @@ func (a *answers) askConsumers(ctx context.Context) {
 	reader.FindCutOff(ctx, a.view.Consumers, a.Slot.Slot, a.Subject.String())
 }
 
-// askDelivery finds out what is pending, and whether it moves. The leader is asked after the snapshot, so that its
-// answer covers the snapshot's end of WAL.
+// askDelivery finds out what is pending, and whether it moves. The leader is asked after the inspection, so that its
+// answer covers the inspection's end of WAL.
 func (q StatusQuery) askDelivery(ctx context.Context, conn *pgx.Conn, a *answers) (err error) {
 	limited, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
 	defer cancel()
@@ -136,7 +136,7 @@ func (q StatusQuery) askRelay(ctx context.Context, a *answers) {
 	}
 }
 
-// askStandbysAgain blames the standbys that have not flushed the snapshot's WAL in the time for which delivery has
+// askStandbysAgain blames the standbys that have not flushed the inspection's WAL in the time for which delivery has
 // stalled.
 func (a *answers) askStandbysAgain(ctx context.Context) error {
 	if stalled := a.overdue || a.still > 0; !stalled || a.state.StandbySlots == nil {

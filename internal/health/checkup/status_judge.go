@@ -18,7 +18,7 @@ import (
 // judge makes the report. It is pure.
 func (q StatusQuery) judge(a *answers) *StatusReport {
 	r := &StatusReport{}
-	both := diagnosis.Snapshot{
+	both := diagnosis.Facts{
 		PostgresErr: a.stateErr, Stream: a.view, StreamErr: cmp.Or(a.dialErr, a.accepted.Advise(q.Stream, q.StreamError(a.streamErr))),
 		Subject: q.Subject.String(), Fence: q.Fence, StallLimit: q.Limits.Consumer,
 	}

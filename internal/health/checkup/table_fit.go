@@ -13,7 +13,7 @@ import (
 
 // judgeTables returns the findings of pg together with those that depend on the tables' rows. A layout that it proposes
 // becomes the report's setup line, and decides which columns are judged and measured.
-func (r *DoctorReport) judgeTables(ctx context.Context, s *snapshot, pg *Postgres, nats NATS, o DoctorOptions) finding.List {
+func (r *DoctorReport) judgeTables(ctx context.Context, s *inspection, pg *Postgres, nats NATS, o DoctorOptions) finding.List {
 	c := s.Config
 	l := pg.Findings(c.Slot)
 	if pg.InRecovery {

@@ -15,7 +15,7 @@ import (
 
 // judgeWaitingRows fails if a table that --table matches has rows, and is not published yet. It asks nothing unless
 // there is such a table, and reads at most one row of each.
-func (s *snapshot) judgeWaitingRows(ctx context.Context) (l finding.List) {
+func (s *inspection) judgeWaitingRows(ctx context.Context) (l finding.List) {
 	waiting := s.state.Waiting(s.Slot)
 	if len(waiting) == 0 || s.state.InRecovery {
 		return nil

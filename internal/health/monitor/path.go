@@ -32,7 +32,7 @@ const (
 )
 
 // path returns the stations. judged is the verdict on the relay alone.
-func (v pageView) path(judged verdict, snap snapshot) []station {
+func (v pageView) path(judged verdict, snap overview) []station {
 	s := v.Status
 	stuck := snap.Stalled()
 	p := []station{
@@ -82,7 +82,7 @@ func (v pageView) path(judged verdict, snap snapshot) []station {
 }
 
 // streamLevel colours the stream by what limits delivery, not by advice about its settings.
-func streamLevel(snap snapshot) finding.Level {
+func streamLevel(snap overview) finding.Level {
 	if snap.Stream == nil {
 		return finding.OK
 	}

@@ -46,7 +46,7 @@ func (m *Monitor) ready() string {
 // stuck finds the consumers that stand still.
 func (m *Monitor) stuck() finding.List {
 	all, _ := m.consumers()
-	return diagnosis.Snapshot{Stream: &stream.View{State: stream.State{Name: m.facts.Stream}, Consumers: all}}.Stalled()
+	return diagnosis.Facts{Stream: &stream.View{State: stream.State{Name: m.facts.Stream}, Consumers: all}}.Stalled()
 }
 
 // consumers returns those of recentView.

@@ -90,22 +90,22 @@ func TestOnlyALaterObservationResolvesAFailure(t *testing.T) {
 	t.Parallel()
 	logged := time.Now()
 	before, after := logged.Add(-time.Second), logged.Add(time.Second)
-	audit := func(at time.Time, missing uint64) (s snapshot) {
+	audit := func(at time.Time, missing uint64) (s overview) {
 		s.Audit = &diagnosis.Summary{ComparedAt: at, Missing: missing}
 		return s
 	}
-	relay := func(s pump.Status) snapshot { return snapshot{status: s} }
+	relay := func(s pump.Status) overview { return overview{status: s} }
 	stillGap := relay(pump.Status{SlotAt: after})
 	stillGap.Catalog = finding.List{{Code: finding.SlotGap}}
 	for name, test := range map[string]struct {
-		snapshot snapshot
+		overview overview
 		code     finding.Code
 		resolved bool
 	}{
 		"repaired":            {audit(after, 0), finding.EventsMissing, true},
 		"not repaired":        {audit(after, 3), finding.EventsMissing, false},
 		"not compared since":  {audit(before, 0), finding.EventsMissing, false},
-		"no audit":            {snapshot{}, finding.StreamRegressed, false},
+		"no audit":            {overview{}, finding.StreamRegressed, false},
 		"gap closed":          {relay(pump.Status{SlotAt: after}), finding.SlotGap, true},
 		"gap open":            {stillGap, finding.SlotGap, false},
 		"gap not recorded":    {relay(pump.Status{SlotAt: after, UnrecordedGap: "why"}), finding.SlotGap, false},
@@ -114,7 +114,7 @@ func TestOnlyALaterObservationResolvesAFailure(t *testing.T) {
 		"paused again":        {relay(pump.Status{RecoveredAt: after, WaitingFor: "NATS"}), finding.Timeout, false},
 		"order stays broken":  {relay(pump.Status{RecoveredAt: after, SlotAt: after}), finding.OrderBroken, false},
 	} {
-		if got := test.snapshot.resolves(test.code, logged); got != test.resolved {
+		if got := test.overview.resolves(test.code, logged); got != test.resolved {
 			t.Errorf("%s: resolved = %t", name, got)
 		}
 	}

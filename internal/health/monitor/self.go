@@ -49,7 +49,7 @@ type Holder struct {
 
 // self returns the answer at /status.
 func (m *Monitor) self(now time.Time) Self {
-	snap := m.snapshot(now)
+	snap := m.overview(now)
 	looks := m.history.looks()
 	failures := m.failures.list()
 	snap.markResolved(failures)

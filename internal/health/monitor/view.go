@@ -57,7 +57,7 @@ type figure struct {
 const aboutView = "stream_view"
 
 func (p *page) view(now time.Time) pageView {
-	snap := p.snapshot(now)
+	snap := p.overview(now)
 	s := snap.status
 	v := pageView{
 		Facts: p.facts, Now: now, Status: s, Audit: snap.Audit, Rates: snap.rates, Danger: snap.danger, Failures: p.failures.list(),
@@ -90,7 +90,7 @@ func (p *page) view(now time.Time) pageView {
 }
 
 // addFaults puts each fault of the servers where the page shows it.
-func (v *pageView) addFaults(snap snapshot) {
+func (v *pageView) addFaults(snap overview) {
 	settings := snap.StreamFaults()
 	limits := finding.List{}
 	if snap.Stream != nil {

@@ -16,9 +16,9 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// snapshot is what status and doctor both know of the two servers. It keeps a connection to each, for the questions
+// inspection is what status and doctor both know of the two servers. It keeps a connection to each, for the questions
 // that only one of the commands has. It is owned by one goroutine, which must close it.
-type snapshot struct {
+type inspection struct {
 	servers.Config
 
 	seen     servers.Observation
@@ -37,10 +37,10 @@ type snapshot struct {
 	natsTook   time.Duration
 }
 
-// takeSnapshot asks both servers at the same time, so that a silent one does not delay the other's answer. Failures are
+// inspectServers asks both servers at the same time, so that a silent one does not delay the other's answer. Failures are
 // part of the result.
-func takeSnapshot(ctx context.Context, c servers.Config) *snapshot {
-	s := &snapshot{Config: c}
+func inspectServers(ctx context.Context, c servers.Config) *inspection {
+	s := &inspection{Config: c}
 	var both sync.WaitGroup
 	both.Go(func() { s.inspectStream(ctx) })
 	s.stateErr = s.ask(ctx, s.inspectSlot)
@@ -51,7 +51,7 @@ func takeSnapshot(ctx context.Context, c servers.Config) *snapshot {
 	return s
 }
 
-func (s *snapshot) inspectSlot(ctx context.Context, conn *pgx.Conn) error {
+func (s *inspection) inspectSlot(ctx context.Context, conn *pgx.Conn) error {
 	state, err := slot.Inspect(ctx, conn, s.Slot)
 	if err != nil {
 		return servers.Explain("cannot ask PostgreSQL", err)
@@ -67,7 +67,7 @@ func (s *snapshot) inspectSlot(ctx context.Context, conn *pgx.Conn) error {
 	return nil
 }
 
-func (s *snapshot) inspectStream(ctx context.Context) {
+func (s *inspection) inspectStream(ctx context.Context) {
 	defer func(began time.Time) { s.natsTook = time.Since(began) }(time.Now())
 	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
 	defer cancel()
@@ -83,21 +83,21 @@ func (s *snapshot) inspectStream(ctx context.Context) {
 	s.maxPayload = s.nc.MaxPayload() // after a round trip: the limit of an account follows the handshake
 }
 
-// forNATS limits further questions to what the snapshot has left of the time for NATS, so that a silent server is
+// forNATS limits further questions to what the inspection has left of the time for NATS, so that a silent server is
 // waited for once. A server that only lacks a leader for the stream still gets a moment for its other answers.
-func (s *snapshot) forNATS(ctx context.Context) (context.Context, context.CancelFunc) {
+func (s *inspection) forNATS(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, max(servers.QuestionTimeout-s.natsTook, 2*time.Second))
 }
 
 // ask runs a question to PostgreSQL under a time limit of its own.
-func (s *snapshot) ask(ctx context.Context, question func(context.Context, *pgx.Conn) error) error {
+func (s *inspection) ask(ctx context.Context, question func(context.Context, *pgx.Conn) error) error {
 	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
 	defer cancel()
 	return s.askUntimed(ctx, question)
 }
 
 // askUntimed is ask for a question that sets its own limits.
-func (s *snapshot) askUntimed(ctx context.Context, question func(context.Context, *pgx.Conn) error) error {
+func (s *inspection) askUntimed(ctx context.Context, question func(context.Context, *pgx.Conn) error) error {
 	if !s.connected() {
 		s.hangUp(ctx)
 		conn, err := s.Connect(ctx)
@@ -111,18 +111,18 @@ func (s *snapshot) askUntimed(ctx context.Context, question func(context.Context
 
 // connected reports whether the connection still works. A question that has run out of time closes it, and so can the
 // server's idle_session_timeout while NATS is silent.
-func (s *snapshot) connected() bool {
+func (s *inspection) connected() bool {
 	return s.conn != nil && !s.conn.IsClosed() && s.conn.PgConn().CheckConn() == nil //nolint:staticcheck // Ping costs a round trip
 }
 
-func (s *snapshot) hangUp(ctx context.Context) {
+func (s *inspection) hangUp(ctx context.Context) {
 	if s.conn != nil {
 		servers.HangUp(ctx, s.conn)
 		s.conn = nil
 	}
 }
 
-func (s *snapshot) close(ctx context.Context) {
+func (s *inspection) close(ctx context.Context) {
 	s.hangUp(ctx)
 	if s.nc != nil {
 		s.nc.Close()

@@ -25,11 +25,11 @@ func (p Pipeline) ledAt(catalog slot.State) history.Led {
 	return history.Led{Hosts: p.Where(), Timeline: catalog.Timeline, Started: catalog.Started.UTC()}
 }
 
-// judgeSnapshot returns a refusal if the database is a copy with the slot, and the original still delivers to the
+// checkClone returns a refusal if the database is a copy with the slot, and the original still delivers to the
 // stream.
-func (p Pipeline) judgeSnapshot(ctx context.Context, last history.Led, catalog slot.State) (refusal, err error) {
+func (p Pipeline) checkClone(ctx context.Context, last history.Led, catalog slot.State) (refusal, err error) {
 	f := reconcile.HistoryFacts(catalog, p.Slot)
-	if !f.MayBeSnapshot(last, p.ledAt(catalog)) {
+	if !f.MayBeClone(last, p.ledAt(catalog)) {
 		return nil, nil
 	}
 	at, err := p.lastDelivery(ctx, catalog.SystemID)

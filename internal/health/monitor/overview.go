@@ -10,9 +10,9 @@ import (
 	"github.com/relay/relay/pump"
 )
 
-// snapshot is what a running relay knows of itself and of both servers at one moment. Taking it asks no server.
-type snapshot struct {
-	diagnosis.Snapshot
+// overview is what a running relay knows of itself and of both servers at one moment. Taking it asks no server.
+type overview struct {
+	diagnosis.Facts
 	status   pump.Status
 	rates    WALRates
 	danger   danger
@@ -21,8 +21,8 @@ type snapshot struct {
 	viewErr  error     // of the monitor's own connection to NATS; whether relay can publish is in status
 }
 
-func (m *Monitor) snapshot(now time.Time) snapshot {
-	s := snapshot{status: m.relay.Status(), rates: RatesOf(m.history.looks())}
+func (m *Monitor) overview(now time.Time) overview {
+	s := overview{status: m.relay.Status(), rates: RatesOf(m.history.looks())}
 	s.danger = JudgeSlot(s.status.Slot, s.status.Provider, s.rates)
 	s.Catalog, s.Audit, s.Subject, s.Fence = slices.Concat(s.status.Findings, m.Hosts()), m.audited(), m.facts.Subject, m.facts.Fence
 	s.Stream, s.streamAt, s.viewErr = m.stream.last()
@@ -35,15 +35,15 @@ func (m *Monitor) snapshot(now time.Time) snapshot {
 	return s
 }
 
-// markResolved marks the failures that the snapshot shows to be over.
-func (s snapshot) markResolved(all []Failure) {
+// markResolved marks the failures that the overview shows to be over.
+func (s overview) markResolved(all []Failure) {
 	for i, f := range all {
 		all[i].Resolved = s.resolves(finding.Code(human.ValueOr(f.Code, "")), f.Last)
 	}
 }
 
 // resolves reports whether an observation from after a failure contradicts it.
-func (s snapshot) resolves(code finding.Code, at time.Time) bool {
+func (s overview) resolves(code finding.Code, at time.Time) bool {
 	relay := s.status
 	inspected := relay.SlotAt.After(at) && !slices.ContainsFunc(s.Catalog, func(f finding.Finding) bool { return f.Code == code })
 	audited := s.Audit != nil && s.Audit.ComparedAt.After(at)

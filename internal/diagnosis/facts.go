@@ -8,8 +8,8 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// Snapshot is what is known of both servers at one moment. A part that is not known is nil.
-type Snapshot struct {
+// Facts is what is known of both servers at one moment. A part that is not known is nil.
+type Facts struct {
 	Catalog     finding.List // the findings about the server, the slot, the publication and the tables
 	Audit       *Summary     // the last comparison of table and stream
 	PostgresErr error        // why PostgreSQL could not be asked
@@ -25,7 +25,7 @@ type Snapshot struct {
 }
 
 // Faults returns what is wrong with the servers, each finding at the level that its check has given it.
-func (s Snapshot) Faults() finding.List {
+func (s Facts) Faults() finding.List {
 	var l finding.List
 	if s.PostgresErr != nil {
 		l = append(l, finding.Of("connection", s.PostgresErr))
@@ -38,7 +38,7 @@ func (s Snapshot) Faults() finding.List {
 }
 
 // StreamFaults returns what is wrong with the stream's limits and settings.
-func (s Snapshot) StreamFaults() finding.List {
+func (s Facts) StreamFaults() finding.List {
 	if s.Stream == nil {
 		return nil
 	}
@@ -46,7 +46,7 @@ func (s Snapshot) StreamFaults() finding.List {
 }
 
 // Stalled returns a finding for each consumer that acks nothing although messages wait.
-func (s Snapshot) Stalled() finding.List {
+func (s Facts) Stalled() finding.List {
 	if s.Stream == nil {
 		return nil
 	}
@@ -55,7 +55,7 @@ func (s Snapshot) Stalled() finding.List {
 }
 
 // Expired returns a finding for each consumer whose messages have left the stream before it had them.
-func (s Snapshot) Expired() finding.List {
+func (s Facts) Expired() finding.List {
 	if s.Stream == nil {
 		return nil
 	}
@@ -63,7 +63,7 @@ func (s Snapshot) Expired() finding.List {
 	return stream.JudgeExpired(s.Stream.Consumers, level)
 }
 
-func (s Snapshot) otherPartitions() finding.List {
+func (s Facts) otherPartitions() finding.List {
 	if s.Stream == nil {
 		return nil
 	}
@@ -71,7 +71,7 @@ func (s Snapshot) otherPartitions() finding.List {
 	return stream.JudgePartitions(s.Stream.Consumers, s.Subject, level)
 }
 
-func (s Snapshot) consumerRule() (level finding.Level, stalledAfter time.Duration) {
+func (s Facts) consumerRule() (level finding.Level, stalledAfter time.Duration) {
 	if s.StallLimit != nil {
 		return finding.Behind, *s.StallLimit
 	}
