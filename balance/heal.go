@@ -309,7 +309,7 @@ var errWouldRefuse = errors.New("relay would refuse to send a skipped event")
 // mayLeaveRest applies the refusals to a slot that stays, since the sweep would send what it has skipped outside the
 // window.
 func (h *healer) mayLeaveRest(ctx context.Context, c *comparison) error {
-	if !c.Selection.Windowed() {
+	if !c.Selection.OnShortPath() {
 		return nil
 	}
 	err := h.judgeAll(ctx, c)
@@ -330,7 +330,7 @@ func (h *healer) judgeAll(ctx context.Context, c *comparison) error {
 
 // leaveRest stores the duty to sweep if the comparison has seen only a window, since created_at proves nothing (I13).
 func (h *healer) leaveRest(ctx context.Context, c *comparison) error {
-	if !c.Selection.Windowed() {
+	if !c.Selection.OnShortPath() {
 		h.Log.Info("compared all rows that no sweep has verified",
 			"compared", "unverified", "reason", c.Selection.Obstacle())
 		return nil

@@ -45,7 +45,7 @@ func loadJournal(ctx context.Context, conn *pgx.Conn, name string, s slot.State)
 	if j.Server != server {
 		j = journal{Open: j.Open, Server: server}
 	}
-	j.Healed = slices.DeleteFunc(j.Healed, func(at time.Time) bool { return s.At.Sub(at) > healing.LoopWindow })
+	j.Healed = slices.DeleteFunc(j.Healed, func(at time.Time) bool { return s.At.Sub(at) > healing.LoopPeriod })
 	return j, err
 }
 

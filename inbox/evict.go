@@ -54,7 +54,7 @@ func (r *runner) watch(ctx context.Context) {
 	var reported time.Time
 	for wait(ctx.Done(), watchEvery) {
 		now := r.lanes.census()
-		if time.Since(reported) > time.Minute && r.reportFullWindow(before, now) {
+		if time.Since(reported) > time.Minute && r.reportMaxAckPending(before, now) {
 			reported = time.Now()
 		}
 		before = now
@@ -67,13 +67,13 @@ func (r *runner) watch(ctx context.Context) {
 	}
 }
 
-// reportFullWindow logs why JetStream delivers no more, and reports whether it has.
-func (r *runner) reportFullWindow(before, now census) bool {
-	switch window := r.info.Config.MaxAckPending; {
-	case stalledByRollout(before, now, window):
+// reportMaxAckPending logs why JetStream delivers no more, and reports whether it has.
+func (r *runner) reportMaxAckPending(before, now census) bool {
+	switch maxAckPending := r.info.Config.MaxAckPending; {
+	case stalledByRollout(before, now, maxAckPending):
 		r.Log.Warn("events that wait for a newer replica fill the consumer's window (MaxAckPending), "+
 			"so all subjects are stalled: "+restartAdvice, "waiting", now.withoutHandler)
-	case fillsWindow(before, now, window):
+	case fillsMaxAckPending(before, now, maxAckPending):
 		r.eventLog(now.front).Warn("one aggregate fills the consumer's window (MaxAckPending), "+
 			"so all others wait for this event: Config.Hold prevents that",
 			"aggregate_id", now.front.AggregateID, "waiting", now.longest)
@@ -84,16 +84,16 @@ func (r *runner) reportFullWindow(before, now census) bool {
 }
 
 // stalledByRollout reports whether no event was done between two looks, mostly because of events without a handler.
-func stalledByRollout(before, now census, window int) bool {
-	full := window > 0 && now.messages >= window
-	return full && 2*now.withoutHandler > window && now.removed == before.removed
+func stalledByRollout(before, now census, maxAckPending int) bool {
+	full := maxAckPending > 0 && now.messages >= maxAckPending
+	return full && 2*now.withoutHandler > maxAckPending && now.removed == before.removed
 }
 
-// fillsWindow reports whether JetStream delivers no more, mostly because of one lane that has not moved between two
+// fillsMaxAckPending reports whether JetStream delivers no more, mostly because of one lane that has not moved between two
 // looks.
-func fillsWindow(before, now census, window int) bool {
-	full := window > 1 && now.messages >= window
-	return full && 2*now.longest > window && now.front == before.front
+func fillsMaxAckPending(before, now census, maxAckPending int) bool {
+	full := maxAckPending > 1 && now.messages >= maxAckPending
+	return full && 2*now.longest > maxAckPending && now.front == before.front
 }
 
 // overdue reports whether earlier replicas have had their time to finish.

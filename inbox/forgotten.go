@@ -29,23 +29,23 @@ var errOverflow = errors.New("the lanes hold more messages than JetStream's wind
 
 // checkBound returns errOverflow if the lanes hold too much for window, which is the consumer's MaxAckPending. It also
 // returns the window for the next call, which can be larger.
-func (r *runner) checkBound(ctx context.Context, window int) (int, error) {
+func (r *runner) checkBound(ctx context.Context, maxAckPending int) (int, error) {
 	// A message stays for a moment after its ack, while the next one is already here.
-	overflows := func() bool { return r.lanes.len() > 2*window+r.Concurrency*r.Batch }
+	overflows := func() bool { return r.lanes.len() > 2*maxAckPending+r.Concurrency*r.Batch }
 	if !overflows() {
-		return window, nil
+		return maxAckPending, nil
 	}
 	// Somebody may have raised MaxAckPending, or lowered it below the number of unacked events. Those are all needed
 	// here before any is handled.
 	if info, err := r.Consumer.Info(ctx); err == nil {
-		window = max(window, info.Config.MaxAckPending, info.NumAckPending)
+		maxAckPending = max(maxAckPending, info.Config.MaxAckPending, info.NumAckPending)
 	}
 	if !overflows() {
-		return window, nil
+		return maxAckPending, nil
 	}
 	r.Log.Warn("messages leave the stream faster than this consumer handles them, so it drops those in memory: raise the stream's limits",
 		"messages", r.lanes.len())
-	return window, errOverflow
+	return maxAckPending, errOverflow
 }
 
 // reportForgotten logs and records which of the messages that were given back will not come again. known is the last

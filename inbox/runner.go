@@ -165,7 +165,7 @@ func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext, a
 	pauses := newPauses(serverFirstPause, serverMaxPause)
 	untilEnd := jetstream.NextContext(ctx)
 	var last uint64 // the number of the last delivery; 0 makes all deliveries before this session count as missed
-	window := r.info.Config.MaxAckPending
+	maxAckPending := r.info.Config.MaxAckPending
 	for {
 		msg, err := messages.Next(untilEnd)
 		if errors.Is(err, jetstream.ErrNoHeartbeat) && r.deleted(ctx) {
@@ -207,7 +207,7 @@ func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext, a
 		}
 		r.lanes.put(d)
 		r.warnOfMemory()
-		if window, err = r.checkBound(ctx, window); err != nil {
+		if maxAckPending, err = r.checkBound(ctx, maxAckPending); err != nil {
 			return err
 		}
 	}

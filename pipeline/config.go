@@ -101,7 +101,7 @@ func (c Config) servers() (servers.Config, error) {
 
 // newStream returns the settings of a stream that Setup creates, within the limits of the flags with the same names.
 func (c Config) newStream() (stream.Options, error) {
-	const mostReplicas, shortestWindow = 5, 100 * time.Millisecond // the limits of JetStream
+	const mostReplicas, shortestDuplicateWindow = 5, 100 * time.Millisecond // the limits of JetStream
 	var err error
 	switch {
 	case c.Replicas < 0 || c.Replicas > mostReplicas:
@@ -110,8 +110,8 @@ func (c Config) newStream() (stream.Options, error) {
 		err = fmt.Errorf("MaxBytes %d: must not be negative", c.MaxBytes)
 	case c.MaxAge != 0 && c.MaxAge < time.Second:
 		err = fmt.Errorf("MaxAge %s: must be at least 1s", c.MaxAge)
-	case c.DuplicateWindow != 0 && c.DuplicateWindow < shortestWindow:
-		err = fmt.Errorf("DuplicateWindow %s: must be at least %s", c.DuplicateWindow, shortestWindow)
+	case c.DuplicateWindow != 0 && c.DuplicateWindow < shortestDuplicateWindow:
+		err = fmt.Errorf("DuplicateWindow %s: must be at least %s", c.DuplicateWindow, shortestDuplicateWindow)
 	case c.MaxAge > 0 && c.DuplicateWindow > c.MaxAge:
 		err = fmt.Errorf("DuplicateWindow %s: must not be longer than MaxAge %s", c.DuplicateWindow, c.MaxAge)
 	}

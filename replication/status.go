@@ -99,18 +99,18 @@ type stopDetector struct {
 	count     int
 }
 
-// The server counts as stopping after stopRequests requests within stopWindow, during which the confirmed LSN has
+// The server counts as stopping after stopRequests requests within stopPeriod, during which the confirmed LSN has
 // stayed at one position below the end of the WAL.
 const (
 	stopRequests = 10
-	stopWindow   = 5 * time.Second
+	stopPeriod   = 5 * time.Second
 )
 
 // requested counts a request for an answer and reports whether the server is stopping.
 func (d *stopDetector) requested(walEnd, confirmed pglogrepl.LSN, now time.Time) bool {
 	serverWaits := walEnd > confirmed
 	progressed := confirmed != d.confirmed
-	if !serverWaits || progressed || now.Sub(d.since) > stopWindow {
+	if !serverWaits || progressed || now.Sub(d.since) > stopPeriod {
 		*d = stopDetector{confirmed: confirmed, since: now}
 	}
 	if serverWaits {

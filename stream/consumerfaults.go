@@ -16,8 +16,8 @@ const fullAfter = 10 * time.Second
 // blocked reports whether the consumer's processes ask for messages, and JetStream delivers none because too many wait
 // for an ack. With a window of one message that is the normal state.
 func (c *Consumer) blocked() bool {
-	window := c.info.Config.MaxAckPending
-	full := window > 1 && c.info.AckPending >= window && c.info.Pending > 0
+	maxAckPending := c.info.Config.MaxAckPending
+	full := maxAckPending > 1 && c.info.AckPending >= maxAckPending && c.info.Pending > 0
 	return full && c.Asked && c.Still() >= fullAfter
 }
 
@@ -37,8 +37,8 @@ func (c *Consumer) expiredBefore(s State) uint64 {
 // skipsOtherSubjects reports whether a consumer with a filter gets each of its messages at once. Its position is the
 // last of them, which on a quiet subject can have expired long ago.
 func (c *Consumer) skipsOtherSubjects() bool {
-	window := c.info.Config.MaxAckPending
-	hasRoom := window <= 0 || c.info.AckPending < window
+	maxAckPending := c.info.Config.MaxAckPending
+	hasRoom := maxAckPending <= 0 || c.info.AckPending < maxAckPending
 	return len(c.Subjects()) > 0 && c.Asked && !c.Paused && hasRoom
 }
 

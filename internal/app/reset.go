@@ -43,7 +43,7 @@ func resetText(c common, plan workflow.ResetPlan) string {
 	switch {
 	case plan.Shared:
 		step("delete this slot's %s from the shared stream %s, and wait up to %s until it forgets their ids",
-			messages, c.Stream, human.Span(plan.Window))
+			messages, c.Stream, human.Span(plan.DuplicateWindow))
 	case plan.Stream:
 		step("delete stream %s with its %s and its consumers, and recreate it with the same settings", c.Stream, messages)
 	}

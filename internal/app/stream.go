@@ -18,29 +18,29 @@ import (
 )
 
 // streamSettings describe a new stream, for stream create and setup.
-type streamSettings struct{ replicas, maxAge, maxBytes, window *setting }
+type streamSettings struct{ replicas, maxAge, maxBytes, duplicateWindow *setting }
 
 func newStreamSettings() streamSettings {
 	return streamSettings{
-		replicas: newSetting("replicas", "", "`number` of replicas of a new stream, 1 to 5; 1 by default"),
-		maxAge:   newSetting("max-age", "", "maximum `age` of messages in a new stream, for example 7d; unlimited by default"),
-		maxBytes: newSetting("max-bytes", "", "maximum `size` of a new stream, for example 10GiB; a full stream pauses delivery; unlimited by default"),
-		window:   newSetting("duplicate-window", "", "`time` for which a new stream deduplicates by message id; 2m by default"),
+		replicas:        newSetting("replicas", "", "`number` of replicas of a new stream, 1 to 5; 1 by default"),
+		maxAge:          newSetting("max-age", "", "maximum `age` of messages in a new stream, for example 7d; unlimited by default"),
+		maxBytes:        newSetting("max-bytes", "", "maximum `size` of a new stream, for example 10GiB; a full stream pauses delivery; unlimited by default"),
+		duplicateWindow: newSetting("duplicate-window", "", "`time` for which a new stream deduplicates by message id; 2m by default"),
 	}
 }
 
 func (s streamSettings) all() []*setting {
-	return []*setting{s.replicas, s.maxAge, s.maxBytes, s.window}
+	return []*setting{s.replicas, s.maxAge, s.maxBytes, s.duplicateWindow}
 }
 
 // read returns the options without name and subject, which the stored set-up may still replace.
 func (s streamSettings) read(r *reader) stream.Options {
 	opts := stream.Options{
 		Replicas: r.number(s.replicas, 1, 5), MaxAge: r.duration(s.maxAge, time.Second),
-		DuplicateWindow: r.duration(s.window, 100*time.Millisecond), MaxBytes: r.bytes(s.maxBytes, 1<<10),
+		DuplicateWindow: r.duration(s.duplicateWindow, 100*time.Millisecond), MaxBytes: r.bytes(s.maxBytes, 1<<10),
 	}
 	if opts.MaxAge > 0 && opts.DuplicateWindow > opts.MaxAge {
-		r.wrong(s.window, opts.DuplicateWindow.String(), "must not be longer than --max-age "+opts.MaxAge.String())
+		r.wrong(s.duplicateWindow, opts.DuplicateWindow.String(), "must not be longer than --max-age "+opts.MaxAge.String())
 	}
 	return opts
 }

@@ -105,11 +105,11 @@ func (s StreamSettings) Restore() string {
 		}
 		return fmt.Sprint(" --", name, " ", value)
 	}
-	defaultWindow := min(stream.DefaultDuplicateWindow, cmp.Or(s.MaxAge, stream.DefaultDuplicateWindow))
+	defaultDuplicateWindow := min(stream.DefaultDuplicateWindow, cmp.Or(s.MaxAge, stream.DefaultDuplicateWindow))
 	fix := "relay setup" + flag(s.Replicas > 1, "replicas", s.Replicas) +
 		flag(s.MaxAge > 0, "max-age", s.MaxAge) +
 		flag(s.MaxBytes > 0, "max-bytes", s.MaxBytes) +
-		flag(s.DuplicateWindow > 0 && s.DuplicateWindow != defaultWindow, "duplicate-window", s.DuplicateWindow)
+		flag(s.DuplicateWindow > 0 && s.DuplicateWindow != defaultDuplicateWindow, "duplicate-window", s.DuplicateWindow)
 	others := flag(s.MaxMsgs > 0, "max-msgs", s.MaxMsgs) +
 		flag(s.MaxMsgsPerSubject > 0, "max-msgs-per-subject", s.MaxMsgsPerSubject) +
 		flag(s.MaxMsgSize > 0, "max-msg-size", s.MaxMsgSize) +

@@ -75,7 +75,7 @@ func (p Pipeline) resetStream(ctx context.Context, plan ResetPlan) error {
 		// The server forgets them on a timer, hence the extra second.
 		info := s.CachedInfo()
 		if info.State.LastSeq > 0 {
-			wait = plan.Window - max(0, info.TimeStamp.Sub(info.State.LastTime)) + time.Second
+			wait = plan.DuplicateWindow - max(0, info.TimeStamp.Sub(info.State.LastTime)) + time.Second
 		}
 		return p.deleteOwnMessages(ctx, nc, s, plan)
 	})

@@ -28,8 +28,8 @@ type ResetPlan struct {
 	TakenOver         int           // of those, the messages that other PostgreSQL clusters have sent
 	// Shared means that others use the stream, so only this slot's messages are deleted. Otherwise the stream is
 	// recreated with its settings, which also deletes its consumers, and makes it forget the messages' ids at once.
-	Shared bool
-	Window time.Duration // for which a shared stream remembers an id
+	Shared          bool
+	DuplicateWindow time.Duration // for which a shared stream remembers an id
 
 	origin   outbox.Origin // of this slot and cluster
 	subjects string        // relay's part of a stream that has other subjects too; otherwise empty
@@ -178,7 +178,7 @@ func (p Pipeline) planStreamReset(ctx context.Context, nc *nats.Conn, plan *Rese
 	if err != nil {
 		return err
 	}
-	plan.Stream, plan.Shared, plan.Window = true, s.Shared(p.Subject.String()), s.DuplicateWindow
+	plan.Stream, plan.Shared, plan.DuplicateWindow = true, s.Shared(p.Subject.String()), s.DuplicateWindow
 	if plan.Shared {
 		plan.subjects, _ = stream.Pattern(p.Subject.String()) // "" only for a template that no relay runs with
 	}

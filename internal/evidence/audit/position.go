@@ -101,12 +101,12 @@ func (p *position) adopt(now *facts) {
 
 const mostMoments = 8
 
-// window returns the moment from which a pass must read, and the moments after it.
+// passStart returns the moment from which a pass must read, and the moments after it.
 //
 // A row becomes visible when its transaction commits, which can be long after its created_at. So a stretch of time
 // stays open until the writers that were running at its end have ended. Then it is read once more. Meanwhile a pass
 // reads only what is new, so a long transaction does not make every pass longer.
-func window(moments []moment, now moment) (from moment, next []moment) {
+func passStart(moments []moment, now moment) (from moment, next []moment) {
 	next = append(slices.Clone(moments), now)
 	closed := 0 // the index of the newest moment whose writers have all ended, or else of the oldest
 	for i, m := range next {

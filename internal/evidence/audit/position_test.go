@@ -30,7 +30,7 @@ func TestWindowsMissNoRow(t *testing.T) {
 				}
 			}
 			var from moment
-			from, moments = window(moments, now)
+			from, moments = passStart(moments, now)
 			read += tick - from.At.Unix()
 			for i, x := range all {
 				all[i].checked = x.checked || x.end <= tick && x.began > from.At.Unix()

@@ -46,7 +46,7 @@ func (t *turn) recent(ctx context.Context) error {
 	if err := rowset.PreferIndexes(ctx, t.conn); err != nil {
 		return err
 	}
-	from, moments := window(t.position.Moments, at)
+	from, moments := passStart(t.position.Moments, at)
 	rows := rowset.Slice{From: from.At.Add(-healing.Margin).UnixMicro(), To: at.At.Add(healing.Margin).UnixMicro()}
 	rows, tally, err := t.catchUp(ctx, rows, moments[0].At)
 	if err != nil {

@@ -338,7 +338,7 @@ func (a *Auditor) passSweep(ctx context.Context, conn *pgx.Conn, now *facts, s *
 	}
 	a.position.accountThrough(min(s.Horizon.Sequence, now.stream.Observed.LastSeq))
 	if s.start.small() {
-		_, a.position.Moments = window(a.position.Moments, s.start.moment)
+		_, a.position.Moments = passStart(a.position.Moments, s.start.moment)
 		a.compared = s.start.fingerprint()
 		a.suspects = nil
 	}

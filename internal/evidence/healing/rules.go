@@ -14,10 +14,10 @@ import (
 
 // Limits of the rules.
 const (
-	// A slot that is lost LoopRepairs times within LoopWindow, without a restart or a failover, is being dropped on
+	// A slot that is lost LoopRepairs times within LoopPeriod, without a restart or a failover, is being dropped on
 	// purpose.
 	LoopRepairs = 10
-	LoopWindow  = 10 * time.Minute
+	LoopPeriod  = 10 * time.Minute
 
 	mostLag = time.Minute // of a promoted standby; a server that is further behind counts as a restore or a clone
 )
@@ -30,7 +30,7 @@ type Facts struct {
 	Gap                           string
 	Lacks, LacksFix               string // a privilege or a free slot
 
-	Repairs int    // within LoopWindow
+	Repairs int    // within LoopPeriod
 	Rival   string // the address of another primary
 
 	// What the stream has had, and the database has not.
@@ -88,7 +88,7 @@ func Judge(f Facts) Refusal {
 		{f.Lacks != "", Refusal{Lacks, f.Lacks, f.LacksFix}},
 		{f.Repairs >= LoopRepairs, Refusal{
 			Loop, fmt.Sprintf("it was recreated %d times within %s, without a restart or a failover: something keeps dropping or invalidating it "+
-				"(under Patroni, see ignore_slots)", f.Repairs, LoopWindow),
+				"(under Patroni, see ignore_slots)", f.Repairs, LoopPeriod),
 			"stop what drops or invalidates the slot, then:\n" + fixRepair,
 		}},
 		{f.Rival != "", Refusal{Rival, f.Rival + " is a primary, too", "stop or demote the other primary, then:\nrelay run"}},

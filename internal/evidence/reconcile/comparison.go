@@ -224,8 +224,8 @@ func (c *Comparison) read(ctx context.Context, firstLook bool) error {
 	if err := c.readStream(ctx); err != nil {
 		return err
 	}
-	if c.Selection.Windowed() {
-		if err := c.completeWindow(ctx); err != nil {
+	if c.Selection.OnShortPath() {
+		if err := c.completeLookback(ctx); err != nil {
 			return err
 		}
 	}
@@ -235,8 +235,8 @@ func (c *Comparison) read(ctx context.Context, firstLook bool) error {
 // checkSelection returns a wider selection as an error if the ledger no longer supports what the audit has stored.
 func (e *Evidence) checkSelection() error {
 	switch s := &e.Selection; {
-	case s.Windowed():
-		return e.checkWindow()
+	case s.OnShortPath():
+		return e.checkShortPath()
 	case s.BeyondHorizon() && !e.supports(s.horizon):
 		return &widerError{unverified(nil, s.obstacle)}
 	}

@@ -198,7 +198,7 @@ func (c *Comparison) readChunks(ctx context.Context) error {
 		return c.Rows.Interrupted()
 	}
 	wanted := c.wantedChunks()
-	if c.Selection.Windowed() {
+	if c.Selection.OnShortPath() {
 		point := c.Selection.horizon.Point
 		vouched := ledger.Range{First: 1}
 		wanted, vouched.Last = point.chunks(c.index, c.Rows.Created)

@@ -12,12 +12,12 @@ import (
 
 // Selection says which rows a comparison reads, and which messages. Each kind of caller has a constructor.
 type Selection struct {
-	rows    rowset.Query
-	extra   []rowset.Table // further relations to read
-	horizon *Horizon
-	window  *Recovery    // on the short path
-	index   ledger.Index // nil: it is read
-	glance  bool         // the first look is the only one: see Verdict.Unproved
+	rows      rowset.Query
+	extra     []rowset.Table // further relations to read
+	horizon   *Horizon
+	shortPath *Recovery    // on the short path
+	index     ledger.Index // nil: it is read
+	glance    bool         // the first look is the only one: see Verdict.Unproved
 
 	obstacle    string // to the short path
 	wholeLedger bool   // is read at once, although only some rows are selected
@@ -134,12 +134,12 @@ func (s *Selection) AllRows() bool { return s.rows.Filter == nil }
 // Consistent reports whether the rows are those of one snapshot.
 func (s *Selection) Consistent() bool { return s.rows.Consistent }
 
-// BeyondHorizon reports whether the rows are those that the audit has not verified, or the window that stands in for
+// BeyondHorizon reports whether the rows are those that the audit has not verified, or the lookback that stands in for
 // them.
 func (s *Selection) BeyondHorizon() bool { return s.horizon != nil }
 
-// Windowed reports whether an automatic repair takes the short path, so that a sweep must follow.
-func (s *Selection) Windowed() bool { return s.window != nil }
+// OnShortPath reports whether an automatic repair takes the short path, so that a sweep must follow.
+func (s *Selection) OnShortPath() bool { return s.shortPath != nil }
 
 // Obstacle returns why an automatic repair takes the long path.
 func (s *Selection) Obstacle() string { return s.obstacle }

@@ -44,7 +44,7 @@ func (c *Comparison) WriteLedger(ctx context.Context) (tally Tally, err error) {
 }
 
 // WriteLedgerTail is WriteLedger for a comparison beyond a horizon in which no row is pending. It notes the unknown
-// rows and closes the holes, since no row behind the horizon can have been stored after it. A window has no holes, and
+// rows and closes the holes, since no row behind the horizon can have been stored after it. A lookback has no holes, and
 // the rows of all messages.
 func (c *Comparison) WriteLedgerTail(ctx context.Context) error {
 	_, err := c.writeLedger(ctx, false)

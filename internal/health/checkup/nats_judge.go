@@ -232,11 +232,11 @@ func (e NATS) JudgeRetention(retention time.Duration) (l finding.List) {
 		return nil
 	}
 	const about = "outbox_retention"
-	if window := e.Stream.DuplicateWindow; retention < window {
-		l.Add(finding.Fail, about, finding.RetentionShort, "keep rows for at least "+human.Span(window),
-			"rows stay for %s, less than the stream's duplicate window of %s", human.Span(retention), human.Span(window))
+	if duplicateWindow := e.Stream.DuplicateWindow; retention < duplicateWindow {
+		l.Add(finding.Fail, about, finding.RetentionShort, "keep rows for at least "+human.Span(duplicateWindow),
+			"rows stay for %s, less than the stream's duplicate window of %s", human.Span(retention), human.Span(duplicateWindow))
 	} else {
-		l.OK(about, "%s, longer than the stream's duplicate window of %s", human.Span(retention), human.Span(window))
+		l.OK(about, "%s, longer than the stream's duplicate window of %s", human.Span(retention), human.Span(duplicateWindow))
 	}
 	return l
 }

@@ -79,32 +79,32 @@ func (r *Recovery) noteTables(tables []rowset.Table) {
 	r.OtherIDs = slices.ContainsFunc(tables, rowset.Table.DerivedIDs)
 }
 
-// From returns the created_at at which the window begins. There must be no obstacle.
+// From returns the created_at at which the lookback begins. There must be no obstacle.
 func (r *Recovery) From() time.Time {
 	p := r.horizon.Point
 	return p.At.Add(-p.Backdating).Add(-healing.Margin)
 }
 
-// Widening returns why the window is much wider than usual, "" if it is not. There must be no obstacle.
+// Widening returns why the lookback is much wider than usual, "" if it is not. There must be no obstacle.
 func (r *Recovery) Widening() string { return healing.Widening(r.horizon.Point.Backdating) }
 
-// Selection selects the rows of one snapshot, and all messages without a receipt. The rows are those of the window
+// Selection selects the rows of one snapshot, and all messages without a receipt. The rows are those of the lookback
 // unless there is an obstacle, and otherwise those beyond the horizon.
 func (r Recovery) Selection() Selection {
 	if obstacle := r.Obstacle(); obstacle != "" {
 		return r.LongPath(obstacle)
 	}
-	window := rowset.Slice{From: r.From().UnixMicro(), To: rowset.Latest, Null: true}
-	rows := rowset.Query{Consistent: true, Indexed: true, Filter: window.Filter}
-	return Selection{rows: rows, horizon: r.horizon, window: &r}
+	lookback := rowset.Slice{From: r.From().UnixMicro(), To: rowset.Latest, Null: true}
+	rows := rowset.Query{Consistent: true, Indexed: true, Filter: lookback.Filter}
+	return Selection{rows: rows, horizon: r.horizon, shortPath: &r}
 }
 
 // LongPath selects the rows beyond the horizon, for a reason.
 func (r Recovery) LongPath(obstacle string) Selection { return unverified(r.horizon, obstacle) }
 
-// checkWindow returns the long path as an error if what was read so far rules out the short one.
-func (e *Evidence) checkWindow() error {
-	r := *e.Selection.window
+// checkShortPath returns the long path as an error if what was read so far rules out the short one.
+func (e *Evidence) checkShortPath() error {
+	r := *e.Selection.shortPath
 	r.noteTables(e.Rows.Tables)
 	recording := e.NoLedger == nil && e.header.UnrecordedThrough == 0
 	r.Restored = !recording || e.losses.Stale || e.LacksBaseline()
@@ -116,9 +116,9 @@ func (e *Evidence) checkWindow() error {
 	return nil
 }
 
-// completeWindow adds the row of each message that has no receipt. A standby can have an event's row and lack its
-// receipt, and if that row lay outside the window, its event would look rolled back now and missing later (I11).
-func (c *Comparison) completeWindow(ctx context.Context) error {
+// completeLookback adds the row of each message that has no receipt. A standby can have an event's row and lack its
+// receipt, and if that row lay outside the lookback, its event would look rolled back now and missing later (I11).
+func (c *Comparison) completeLookback(ctx context.Context) error {
 	ids := extsort.New(func(a, b stream.Key) int { return bytes.Compare(a[:], b[:]) }, c.Background)
 	defer ids.Close()
 	lacksReceipt := func(p proof) bool { return p.Source == verdict.Message && !c.accounted.Has(p.Sequence) }
@@ -135,5 +135,5 @@ func (c *Comparison) completeWindow(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return c.checkWindow()
+	return c.checkShortPath()
 }

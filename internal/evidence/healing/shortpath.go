@@ -11,14 +11,14 @@ import (
 // second, and keeps the order of every event.
 const shortFromBytes = 256_000_000
 
-// Margin widens every window of created_at. It covers a transaction that begins a while before its first write, and an
+// Margin widens every lookback of created_at. It covers a transaction that begins a while before its first write, and an
 // application's clock. The sweep finds a row whose created_at is further off.
 const Margin = 10 * time.Second
 
 // usualBackdating is the time from created_at to commit that a slow transaction or an application's clock explains.
 const usualBackdating = time.Minute
 
-// Widening explains a window that is wider by the given backdating, and returns "" if that is usual. The window has no
+// Widening explains a lookback that is wider by the given backdating, and returns "" if that is usual. The lookback has no
 // upper bound, because any bound would reorder the events of an application that backdates them all, as with a local
 // time.
 func Widening(backdating time.Duration) string {
@@ -29,7 +29,7 @@ func Widening(backdating time.Duration) string {
 }
 
 // Recovery are the facts that choose between the two paths of an automatic repair. The long path compares every row
-// that no sweep has verified, and reads the whole table to find them. The short path compares a window of recent rows
+// that no sweep has verified, and reads the whole table to find them. The short path compares a lookback of recent rows
 // through the index, resumes delivery, and leaves the others to a sweep.
 //
 // Apart from Bytes, the zero value of each fact is no obstacle, so they can be judged as they are collected.
