@@ -55,7 +55,7 @@ type healer struct {
 	// Of the present attempt.
 	state   servers.Observation
 	journal journal
-	way     *reconcile.Recovery // nil until a comparison needs it
+	way     *reconcile.PathFacts // nil until a comparison needs it
 }
 
 // Run replaces a slot that is missing, invalidated or stale, or that somebody has recreated past undelivered events.
@@ -250,7 +250,7 @@ func (h *healer) endDuty(ctx context.Context) error {
 
 // selection chooses between the short path and the long one.
 func (h *healer) selection(ctx context.Context) (reconcile.Selection, error) {
-	way, err := reconcile.InspectRecovery(ctx, h.conn, h.Slot, h.state.State, h.Sweeps)
+	way, err := reconcile.InspectPath(ctx, h.conn, h.Slot, h.state.State, h.Sweeps)
 	if err != nil {
 		return reconcile.Selection{}, err
 	}

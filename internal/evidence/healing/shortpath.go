@@ -7,7 +7,7 @@ import (
 	"github.com/relay/relay/internal/text/human"
 )
 
-// shortFromBytes is the size up to which a recovery reads the whole table before it delivers. That takes about a
+// shortFromBytes is the size up to which an automatic repair reads the whole table before it delivers. That takes about a
 // second, and keeps the order of every event.
 const shortFromBytes = 256_000_000
 
@@ -28,12 +28,12 @@ func Widening(backdating time.Duration) string {
 	return fmt.Sprintf("an event was backdated by %s, or its transaction took that long", human.Span(backdating))
 }
 
-// Recovery are the facts that choose between the two paths of an automatic repair. The long path compares every row
+// PathFacts are the facts that choose between the two paths of an automatic repair. The long path compares every row
 // that no sweep has verified, and reads the whole table to find them. The short path compares a lookback of recent rows
 // through the index, resumes delivery, and leaves the others to a sweep.
 //
 // Apart from Bytes, the zero value of each fact is no obstacle, so they can be judged as they are collected.
-type Recovery struct {
+type PathFacts struct {
 	Bytes int64 // of all tables
 
 	Inherited  bool // a table has inheritance children
@@ -47,8 +47,8 @@ type Recovery struct {
 	Holes      bool // a sequence has neither a message nor a receipt
 }
 
-// Obstacle returns why the recovery takes the long path, "" if it takes the short one.
-func (r Recovery) Obstacle() string {
+// Obstacle returns why the automatic repair takes the long path, "" if it takes the short one.
+func (r PathFacts) Obstacle() string {
 	for _, rule := range []struct {
 		applies bool
 		reason  string

@@ -9,12 +9,12 @@ import (
 
 func TestEachFactIsAnObstacleOfItsOwn(t *testing.T) {
 	t.Parallel()
-	large := Recovery{Bytes: shortFromBytes + 1}
+	large := PathFacts{Bytes: shortFromBytes + 1}
 	if got := large.Obstacle(); got != "" {
 		t.Fatalf("the ordinary set-up takes the long path: %s", got)
 	}
 	seen := map[string]string{"": "no fact"}
-	for i, field := range reflect.VisibleFields(reflect.TypeFor[Recovery]()) {
+	for i, field := range reflect.VisibleFields(reflect.TypeFor[PathFacts]()) {
 		r := large
 		if value := reflect.ValueOf(&r).Elem().Field(i); value.Kind() == reflect.Bool {
 			value.SetBool(true)

@@ -15,7 +15,7 @@ type Selection struct {
 	rows      rowset.Query
 	extra     []rowset.Table // further relations to read
 	horizon   *Horizon
-	shortPath *Recovery    // on the short path
+	shortPath *PathFacts   // on the short path
 	index     ledger.Index // nil: it is read
 	glance    bool         // the first look is the only one: see Verdict.Unproved
 

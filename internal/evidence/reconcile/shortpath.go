@@ -17,18 +17,18 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// This file collects the facts for [healing.Recovery], and the rows of its short path.
+// This file collects the facts for [healing.PathFacts], and the rows of its short path.
 
-// Recovery is what is known of an automatic repair's path before its comparison, which can find further obstacles.
-type Recovery struct {
-	healing.Recovery
+// PathFacts is what is known of an automatic repair's path before its comparison, which can find further obstacles.
+type PathFacts struct {
+	healing.PathFacts
 	horizon *Horizon // may be nil
 }
 
-// InspectRecovery reads the audit's horizon and the catalog. sweeps tells whether the relay audits and sweeps.
-func InspectRecovery(
+// InspectPath reads the audit's horizon and the catalog. sweeps tells whether the relay audits and sweeps.
+func InspectPath(
 	ctx context.Context, conn *pgx.Conn, cfg slot.Config, s slot.State, sweeps bool,
-) (r Recovery, err error) {
+) (r PathFacts, err error) {
 	if r.horizon, err = LoadHorizon(ctx, conn, cfg.Slot, s.Snapshot.Xmax); err != nil {
 		return r, err
 	}
@@ -63,7 +63,7 @@ func InspectRecovery(
 
 // inspectTable notes the obstacles in a table's columns and indexes. It overwrites those of an earlier table, so the
 // caller stops at the first obstacle.
-func (r *Recovery) inspectTable(ctx context.Context, conn *pgx.Conn, t *rowset.Table) error {
+func (r *PathFacts) inspectTable(ctx context.Context, conn *pgx.Conn, t *rowset.Table) error {
 	indexed, err := t.TimeIndexed(ctx, conn)
 	if indexed {
 		indexed, err = t.Indexed(ctx, conn, outbox.ColumnID)
@@ -74,23 +74,23 @@ func (r *Recovery) inspectTable(ctx context.Context, conn *pgx.Conn, t *rowset.T
 }
 
 // noteTables notes the obstacles that can also appear while the rows are read. There must be a point.
-func (r *Recovery) noteTables(tables []rowset.Table) {
+func (r *PathFacts) noteTables(tables []rowset.Table) {
 	r.Attached = slices.ContainsFunc(tables, func(t rowset.Table) bool { return r.horizon.Point.Lacks(t.Heaps) })
 	r.OtherIDs = slices.ContainsFunc(tables, rowset.Table.DerivedIDs)
 }
 
 // From returns the created_at at which the lookback begins. There must be no obstacle.
-func (r *Recovery) From() time.Time {
+func (r *PathFacts) From() time.Time {
 	p := r.horizon.Point
 	return p.At.Add(-p.Backdating).Add(-healing.Margin)
 }
 
 // Widening returns why the lookback is much wider than usual, "" if it is not. There must be no obstacle.
-func (r *Recovery) Widening() string { return healing.Widening(r.horizon.Point.Backdating) }
+func (r *PathFacts) Widening() string { return healing.Widening(r.horizon.Point.Backdating) }
 
 // Selection selects the rows of one snapshot, and all messages without a receipt. The rows are those of the lookback
 // unless there is an obstacle, and otherwise those beyond the horizon.
-func (r Recovery) Selection() Selection {
+func (r PathFacts) Selection() Selection {
 	if obstacle := r.Obstacle(); obstacle != "" {
 		return r.LongPath(obstacle)
 	}
@@ -100,7 +100,7 @@ func (r Recovery) Selection() Selection {
 }
 
 // LongPath selects the rows beyond the horizon, for a reason.
-func (r Recovery) LongPath(obstacle string) Selection { return unverified(r.horizon, obstacle) }
+func (r PathFacts) LongPath(obstacle string) Selection { return unverified(r.horizon, obstacle) }
 
 // checkShortPath returns the long path as an error if what was read so far rules out the short one.
 func (e *Evidence) checkShortPath() error {

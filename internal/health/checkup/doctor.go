@@ -62,7 +62,7 @@ func Examine(ctx context.Context, c servers.Config, o DoctorOptions) (*DoctorRep
 		report.add(onPostgres, append(connection,
 			encryption(pg.TLS, pg.Address, "add sslmode=verify-full and sslrootcert to --database-url"))...)
 		repair, heals := s.judgeHealing(ctx)
-		repair = append(repair, s.judgeRecovery(ctx, !o.Leader.NoSweep)...)
+		repair = append(repair, s.checkRepairPath(ctx, !o.Leader.NoSweep)...)
 		pg.RepairsFailover = heals && o.Leader.RepairLostSlot
 		report.add(onPostgres, s.withFailedRepair(report.judgeTables(ctx, s, &pg, nats, o))...)
 		report.add(onPostgres, s.judgePartitions(ctx, o)...)

@@ -47,16 +47,16 @@ func (s *inspection) judgeHealing(ctx context.Context) (l finding.List, heals bo
 	return l, heals
 }
 
-// judgeRecovery says what an automatic repair would read before delivery resumes. Only the repair itself reads the
+// checkRepairPath says what an automatic repair would read before delivery resumes. Only the repair itself reads the
 // stream's tail, and can find an obstacle there.
-func (s *inspection) judgeRecovery(ctx context.Context, sweeps bool) (l finding.List) {
+func (s *inspection) checkRepairPath(ctx context.Context, sweeps bool) (l finding.List) {
 	const about = "failover_pause"
 	if s.state.Slot == nil || len(s.state.Tables) == 0 {
 		return nil
 	}
-	var r reconcile.Recovery
+	var r reconcile.PathFacts
 	err := s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
-		r, err = reconcile.InspectRecovery(ctx, conn, s.Slot, *s.state, sweeps)
+		r, err = reconcile.InspectPath(ctx, conn, s.Slot, *s.state, sweeps)
 		return err
 	})
 	switch {
