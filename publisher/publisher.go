@@ -280,12 +280,12 @@ func (p *Publisher) found(s *entry, at place) bool {
 	if at.event != identityOf(&s.event) {
 		p.tail.put(s.event.ID, at)
 		if p.Judge(&s.event) == nil {
-			s.twin = at.seq
+			s.sameIDAt = at.seq
 		}
 		return false
 	}
 	s.done = true
-	s.twin = 0
+	s.sameIDAt = 0
 	s.sequence = at.seq
 	p.counts.Skipped++
 	if p.absent && !p.thinned {

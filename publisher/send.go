@@ -228,7 +228,7 @@ func (p *Publisher) abort(e *epoch, failure *EpochError, now time.Time) error {
 	// message after p.last needs no note here: the next Resume finds it in the tail.
 	attributed := p.suspect != 0 && p.ended.alone()
 	if attributed && failure.original <= p.last {
-		p.window.at(p.suspect).twin = failure.original
+		p.window.at(p.suspect).sameIDAt = failure.original
 	}
 	return nil
 }

@@ -28,11 +28,11 @@ type entry struct {
 	uncompared bool   // it is done by a duplicate ack whose message was gone
 	doubtful   bool   // see Supply.Doubtful
 	sequence   uint64 // at which an event that is done was found; 0 if it is left out
-	twin       uint64 // the sequence of a message with the event's id, to be compared before the event is sent; 0: none
+	sameIDAt   uint64 // the sequence of a message with the event's id, to be compared before the event is sent; 0: none
 }
 
 // open reports whether it is still unknown if the stream has the event.
-func (s *entry) open() bool { return s.unchecked || s.twin != 0 }
+func (s *entry) open() bool { return s.unchecked || s.sameIDAt != 0 }
 
 func newWindow(events, bytes int) *window {
 	size := 1 << bits.Len(uint(events)) // at least one more than the bound: the entry that is being filled
@@ -54,7 +54,7 @@ func (w *window) admit() *entry {
 	s.done = false
 	s.unchecked = false
 	s.uncompared = false
-	s.twin = 0
+	s.sameIDAt = 0
 	w.bytes += s.event.Size()
 	return s
 }

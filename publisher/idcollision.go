@@ -11,10 +11,10 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// twin compares an event with a message that has its id. The id alone proves nothing. A table with numbers for ids can
+// idCollision compares an event with a message that has its id. The id alone proves nothing. A table with numbers for ids can
 // use one twice, after a TRUNCATE or a failover that lost transactions. Another outbox can have the same numbers. And
 // whoever may publish can use an id before its event comes.
-type twin struct {
+type idCollision struct {
 	ordinal uint64
 	event   outbox.Event
 	seq     uint64 // of the message
@@ -24,17 +24,17 @@ type twin struct {
 	reason string // why the message is not the event; "" if it is
 }
 
-// twin returns the question about the oldest pending event, if there is one and it is the only question: the stream is
+// nextCollision returns the question about the oldest pending event, if there is one and it is the only question: the stream is
 // as the last epoch left it.
-func (p *Publisher) twin() *twin {
+func (p *Publisher) nextCollision() *idCollision {
 	if p.fresh || p.ended == nil || !p.ended.still() || p.link.dead.Load() {
 		return nil
 	}
 	for i := p.window.stored + 1; i <= p.window.read; i++ {
 		switch s := p.window.at(i); {
-		case s.twin != 0:
+		case s.sameIDAt != 0:
 			p.stream.LastSeq = p.last // the next epoch begins there, without asking for L
-			return &twin{ordinal: i, event: s.event, seq: s.twin, known: i == p.suspect}
+			return &idCollision{ordinal: i, event: s.event, seq: s.sameIDAt, known: i == p.suspect}
 		case !s.done:
 			return nil
 		}
@@ -44,7 +44,7 @@ func (p *Publisher) twin() *twin {
 
 // compare reads the message and compares it with the event. If the message is the event, it sets neither gone nor
 // reason.
-func (t *twin) compare(ctx context.Context, r *tailReader) error {
+func (t *idCollision) compare(ctx context.Context, r *tailReader) error {
 	m, err := r.At(ctx, t.seq)
 	replaced := err == nil && !t.known && m.EventID != t.event.ID // since the tail was read
 	if errors.Is(err, stream.ErrNoMessage) || replaced {
@@ -70,9 +70,9 @@ func (t *twin) compare(ctx context.Context, r *tailReader) error {
 }
 
 // decide applies the result of compare to the event.
-func (p *Publisher) decide(t *twin) {
+func (p *Publisher) decide(t *idCollision) {
 	s := p.window.at(t.ordinal)
-	s.twin = 0
+	s.sameIDAt = 0
 	switch {
 	case t.reason != "":
 		s.event.RefuseID(t.reason)
