@@ -23,7 +23,7 @@ type batches struct {
 	deferAfter time.Duration // without an answer to a read-back; 0: the epoch ends instead
 	maxBytes   int
 	replies    batchReplies
-	witness    witness
+	progress   batchProgress
 
 	size       uint64 // messages in the open batch; 0: none is open
 	bytes      int
@@ -55,7 +55,7 @@ func (b *batches) room() bool {
 	if b.refused.Load() != nil {
 		return false
 	}
-	if unseen := b.witness.unseen; b.standing && len(unseen) > 0 {
+	if unseen := b.progress.unseen; b.standing && len(unseen) > 0 {
 		// The witness's requests queue behind the messages that it has not seen yet, so their bytes are bounded.
 		unseenBytes := b.bytes - unseen[0].offset
 		return unseenBytes < 2*b.maxBytes
@@ -67,7 +67,7 @@ func (b *batches) send(o outgoing) error {
 	ev := o.event
 	size := ev.Size() + len(ev.AggregateID) + len(ev.Sequence) // Size leaves out those two headers
 	large := !b.reader.Stream.Small(size)
-	if large && b.witness.asking > 0 {
+	if large && b.progress.asking > 0 {
 		// A request for the stream's last message is under way, and could meet this one, which no request may read.
 		return errNotYet
 	}
@@ -96,7 +96,7 @@ func (b *batches) send(o outgoing) error {
 	if last {
 		b.size = 0
 		b.endedAt = o.now
-		b.witness.unseen = nil
+		b.progress.unseen = nil
 		return nil
 	}
 	b.notePlacement(o)
@@ -117,7 +117,7 @@ func (b *batches) shape(o outgoing, large bool) (last, standing bool) {
 	if probe || unreadable {
 		return true, false
 	}
-	if b.witnessed(o.event) {
+	if b.staysOpen(o.event) {
 		return false, true
 	}
 	// Batches double from one message on: a wrong base costs one refusal, and a full stream refuses few messages.
@@ -134,7 +134,7 @@ func (b *batches) notePlacement(o outgoing) {
 		b.placements = append(b.placements, c)
 	}
 	if b.standing {
-		b.witness.follow(unseen{c, b.bytes}, o.now)
+		b.progress.follow(unseen{c, b.bytes}, o.now)
 	}
 	b.disputed = c.seq
 }
@@ -153,7 +153,7 @@ func (b *batches) ask() error {
 	if b.size > 0 {
 		b.size = 0
 		b.standing = false
-		b.witness.unseen = nil
+		b.progress.unseen = nil
 		b.due.Store(b.sent)
 		b.asked++
 	}
@@ -192,7 +192,7 @@ func (b *batches) receive(m *nats.Msg) {
 // measure takes the round trip of a batch that has had its ack.
 func (b *batches) measure(now time.Time) {
 	if !b.endedAt.IsZero() && now.After(b.endedAt) && b.placed.Load() == b.sent {
-		b.witness.measured(now.Sub(b.endedAt))
+		b.progress.measured(now.Sub(b.endedAt))
 		b.endedAt = time.Time{}
 	}
 }
@@ -219,7 +219,7 @@ func (b *batches) tend(now, heard time.Time) error {
 
 // askAt returns when to ask for the ack of the batch in flight, if the server stays silent.
 func (b *batches) askAt(heard time.Time) time.Time {
-	return later(heard, b.askedAt).Add(batchPatience + 2*b.witness.roundTrip)
+	return later(heard, b.askedAt).Add(batchPatience + 2*b.progress.roundTrip)
 }
 
 func (b *batches) tendAt(heard time.Time) time.Time {
@@ -227,7 +227,7 @@ func (b *batches) tendAt(heard time.Time) time.Time {
 		return time.Time{}
 	}
 	at := b.askAt(heard)
-	if next, due := b.witness.next(); due && next.Before(at) {
+	if next, due := b.progress.next(); due && next.Before(at) {
 		return next
 	}
 	return at

@@ -59,7 +59,7 @@ func (p *Publisher) protocolFor(e *epoch, s stream.State) protocol {
 		return l
 	case s.AllowBatched:
 		b := &batches{epoch: e, scope: &p.scope, doubts: &p.doubts, maxBytes: batchBytes}
-		b.witness.reads = make(chan progressRead, witnesses)
+		b.progress.reads = make(chan progressRead, progressReads)
 		if p.cfg.DeferReadBacks {
 			b.deferAfter = p.cfg.AckTimeout / 2
 		}

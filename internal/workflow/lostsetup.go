@@ -25,8 +25,8 @@ var errSetupLost = errors.New("the stored set-up is gone")
 // reproduceTimeout bounds the search for the newest message's row, which reads the whole table.
 const reproduceTimeout = time.Minute
 
-// witnessTimeout bounds the question to the stream that is part of an inspection of the catalog.
-const witnessTimeout = 2 * time.Second
+// streamQuestionTimeout bounds the question to the stream that is part of an inspection of the catalog.
+const streamQuestionTimeout = 2 * time.Second
 
 // loss tells whether a slot has had a set-up, and relay can read none now.
 type loss int
@@ -54,7 +54,7 @@ func judgeLoss(catalog slot.State, cfg slot.Config, stored setup.Stored, unreada
 
 // askStream looks for the id header, which only a stored set-up adds. The question stays open if NATS does not answer.
 func (p Pipeline) askStream(ctx context.Context) loss {
-	ctx, cancel := context.WithTimeout(ctx, witnessTimeout)
+	ctx, cancel := context.WithTimeout(ctx, streamQuestionTimeout)
 	defer cancel()
 	switch newest, err := p.newest(ctx); {
 	case err != nil:

@@ -33,13 +33,13 @@ func (r KeptRows) MayBeLost() bool {
 
 	// Nothing was delivered yet, or nothing names it. Then no row is a witness, and only the absence of any deletion
 	// counts.
-	noWitness := !r.Named && !r.LastPruned
-	deletedUnwitnessed := noWitness && (r.Deletions || r.Fewer)
+	noLastRow := !r.Named && !r.LastPruned
+	deletedWithoutLastRow := noLastRow && (r.Deletions || r.Fewer)
 
 	// A new slot has delivered since, so the last delivered row is younger than the time in question, and says nothing
 	// about how far a job has come. Only a row from before that time does.
 	othersDelete := r.Deletions && !r.Prunes
 	olderDeleted := r.Resumed && !r.OlderKept && othersDelete
 
-	return lastDeleted || deletedUnwitnessed || olderDeleted
+	return lastDeleted || deletedWithoutLastRow || olderDeleted
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// witness follows an open batch by reading the stream's last message, several times per round trip. The server's own
+// batchProgress follows an open batch by reading the stream's last message, several times per round trip. The server's own
 // reports are no evidence: they name no stream, domain or sequence, and they count skipped duplicates.
-type witness struct {
+type batchProgress struct {
 	roundTrip time.Duration // the shortest of this epoch
 	samples   int
 
@@ -41,12 +41,12 @@ const (
 	farRoundTrip = 5 * time.Millisecond
 	farSamples   = 3
 
-	witnesses      = 8        // reads per round trip, and in flight
-	witnessedBytes = 64 << 10 // a larger event costs too much to read back repeatedly
+	progressReads     = 8        // reads per round trip, and in flight
+	mostProgressBytes = 64 << 10 // a larger event costs too much to read back repeatedly
 )
 
 // measured takes a sample of the round trip.
-func (w *witness) measured(roundTrip time.Duration) {
+func (w *batchProgress) measured(roundTrip time.Duration) {
 	w.samples++
 	if w.samples == 1 || roundTrip < w.roundTrip {
 		w.roundTrip = roundTrip
@@ -54,7 +54,7 @@ func (w *witness) measured(roundTrip time.Duration) {
 }
 
 // follow adds a message. The first read after a pause waits its interval, in which the server stores the message.
-func (w *witness) follow(u unseen, now time.Time) {
+func (w *batchProgress) follow(u unseen, now time.Time) {
 	if len(w.unseen) == 0 {
 		w.askedAt = now
 	}
@@ -62,21 +62,21 @@ func (w *witness) follow(u unseen, now time.Time) {
 }
 
 // next returns when the next read is due.
-func (w *witness) next() (at time.Time, due bool) {
-	return w.askedAt.Add(max(w.roundTrip/witnesses, farRoundTrip)), len(w.unseen) > 0 && w.asking < witnesses
+func (w *batchProgress) next() (at time.Time, due bool) {
+	return w.askedAt.Add(max(w.roundTrip/progressReads, farRoundTrip)), len(w.unseen) > 0 && w.asking < progressReads
 }
 
-// witnessed reports whether a batch stays open behind the event. That is worth it only far from the server, and works
+// staysOpen reports whether a batch stays open behind the event. That is worth it only far from the server, and works
 // only if the stream keeps its messages: a work queue can remove one before the witness has read it.
-func (b *batches) witnessed(ev *outbox.Event) bool {
-	far := b.witness.samples >= farSamples && b.witness.roundTrip >= farRoundTrip
-	return far && b.reader.Stream.Retention == "limits" && ev.Size() <= witnessedBytes
+func (b *batches) staysOpen(ev *outbox.Event) bool {
+	far := b.progress.samples >= farSamples && b.progress.roundTrip >= farRoundTrip
+	return far && b.reader.Stream.Retention == "limits" && ev.Size() <= mostProgressBytes
 }
 
 // watch takes the progress reads that have arrived, reports whether one has placed messages, and begins the next read. A
 // progress read of anything else is ignored: the batch is then refused, or asked about.
 func (b *batches) watch(now time.Time) (placed bool) {
-	w := &b.witness
+	w := &b.progress
 	for len(w.reads) > 0 {
 		s := <-w.reads
 		w.asking--
@@ -102,7 +102,7 @@ func (b *batches) watch(now time.Time) (placed bool) {
 }
 
 // unread returns the placements to read along with the next progress read.
-func (w *witness) unread(placements []placement) (next []placement) {
+func (w *batchProgress) unread(placements []placement) (next []placement) {
 	for _, c := range placements {
 		if c.seq > w.readAhead && len(next) < readBackRequests {
 			next = append(next, c)

@@ -48,7 +48,7 @@ func TestFarEventsDoNotWaitForAnAck(t *testing.T) {
 	}
 	d.until(func() bool { return len(d.ids()) == len(before)+len(ids) })
 	now = now.Add(batchPatience / 2)
-	d.p.epoch.protocol.(*batches).witness.askedAt = time.Time{}
+	d.p.epoch.protocol.(*batches).progress.askedAt = time.Time{}
 	d.until(func() bool { return d.p.Collect(now) == nil && d.p.Flight() == 0 }) // by a progress read: nothing ends the batch
 	d.expect(append(before, ids...))
 	d.expectCounts(Counts{Published: uint64(len(before) + len(ids))})
@@ -59,11 +59,11 @@ func TestOneSightingAcksAFarEvent(t *testing.T) {
 	t.Parallel()
 	d, _, now := farDriver(t)
 	b := d.p.epoch.protocol.(*batches)
-	b.witness.askedAt = time.Time{}
+	b.progress.askedAt = time.Time{}
 	if err := d.p.Collect(now); err != nil || len(b.placements) == 0 {
 		t.Fatalf("%d messages are to be read back: %v", len(b.placements), err)
 	}
-	d.until(func() bool { return len(b.witness.reads) == b.witness.asking })
+	d.until(func() bool { return len(b.progress.reads) == b.progress.asking })
 	if err := d.p.Collect(now); err != nil || d.p.Flight() != 0 {
 		t.Errorf("%d events are in flight: %v", d.p.Flight(), err)
 	}
