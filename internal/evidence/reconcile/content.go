@@ -21,7 +21,7 @@ type content struct {
 	payload  digest // only if the stream has a message to compare it with
 }
 
-func contentOf(d *dossier, ev *outbox.Event) content {
+func contentOf(d *rowEvidence, ev *outbox.Event) content {
 	own := content{checksum: ledger.ContentOf(ev.Subject, ev.Payload), subject: ev.Subject}
 	if slices.ContainsFunc(d.evidence, func(e verdict.Evidence) bool { return e.Current }) {
 		own.payload = digestOf("", ev.Payload)
@@ -30,7 +30,7 @@ func contentOf(d *dossier, ev *outbox.Event) content {
 }
 
 // matchContent compares a row's event with each piece of evidence for which the rules ask that.
-func (c *Comparison) matchContent(ctx context.Context, d *dossier, own *content) (err error) {
+func (c *Comparison) matchContent(ctx context.Context, d *rowEvidence, own *content) (err error) {
 	for i := range d.evidence {
 		e := &d.evidence[i]
 		test := verdict.TestFor(&d.facts, d.evidence, &c.past, i)

@@ -41,7 +41,7 @@ func (c *Comparison) findPredecessor(ctx context.Context, unsent string) (sequen
 	pending := extsort.New(rowset.ByLocation, c.Background)
 	defer pending.Close()
 	var withoutRow []uint64
-	err = c.each(ctx, func(v Verdict, d *dossier) {
+	err = c.each(ctx, func(v Verdict, d *rowEvidence) {
 		switch {
 		case !d.has(verdict.Backlog):
 		case v.Kind == verdict.Stored && v.by.Foreign: // the rules have told it from another event with the same id

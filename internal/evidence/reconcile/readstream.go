@@ -112,7 +112,7 @@ func (c *Comparison) wantedSequences(ctx context.Context) (needed ledger.Ranges,
 	}
 	withReceipt := spread{} // the sequences that the ledger names for the selected rows
 	disputed := spread{}    // those of the rows that it does not settle
-	var d dossier
+	var d rowEvidence
 	c.past = c.pastOf()
 	// unproved means that an event must be sought among the sequences that the ledger does not account for. An
 	// exhaustive comparison always reads those, since WriteLedger may then account for every sequence.

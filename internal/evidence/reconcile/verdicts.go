@@ -33,21 +33,21 @@ func (v Verdict) Committed() int64 { return v.by.Committed }
 // Repaired reports whether a repair has stored the event. Committed is then the time of that repair.
 func (v Verdict) Repaired() bool { return v.by.Repair }
 
-// dossier is a row with all that is known about its id.
-type dossier struct {
+// rowEvidence is a row with all that is known about its id.
+type rowEvidence struct {
 	group
 	facts    verdict.Row
 	evidence []verdict.Evidence // one for each proof
 }
 
-// fill reuses the dossier's memory for a group.
-func (e *Evidence) fill(d *dossier, g group) {
+// fill reuses the rowEvidence's memory for a group.
+func (e *Evidence) fill(d *rowEvidence, g group) {
 	d.group = g
 	d.facts = e.rowFacts(&d.group)
 	d.evidence = e.evidenceOf(&d.group, d.evidence[:0])
 }
 
-func (d *dossier) clone() dossier {
+func (d *rowEvidence) clone() rowEvidence {
 	kept := *d
 	kept.row = new(*d.row)
 	kept.proofs = slices.Clone(d.proofs)
@@ -56,7 +56,7 @@ func (d *dossier) clone() dossier {
 }
 
 // judge applies the rules. If they need a comparison of content first, decided is false and the row counts as pending.
-func (e *Evidence) judge(d *dossier) (v Verdict, decided bool) {
+func (e *Evidence) judge(d *rowEvidence) (v Verdict, decided bool) {
 	result, decided := verdict.Judge(&d.facts, d.evidence, &e.past)
 	v = Verdict{
 		Row: *d.row, Kind: result.Kind, Rule: result.Rule,
@@ -79,15 +79,15 @@ func (v Verdict) standsOnFirstLook(proofs []proof) bool {
 
 // Each passes the verdict on every selected row to visit, in no particular order.
 func (c *Comparison) Each(ctx context.Context, visit func(Verdict)) error {
-	return c.each(ctx, func(v Verdict, _ *dossier) { visit(v) }, func([]proof) {})
+	return c.each(ctx, func(v Verdict, _ *rowEvidence) { visit(v) }, func([]proof) {})
 }
 
 // each is Each with the dossiers, and passes the evidence about ids that have no row to withoutRow. A row that must be
 // read again for its verdict is held back, so that one query fetches a batch of them.
-func (c *Comparison) each(ctx context.Context, visit func(Verdict, *dossier), withoutRow func([]proof)) error {
-	var d dossier
-	var open []dossier // the rows that are held back
-	held := 0          // those rows and their proofs, which bounds the memory
+func (c *Comparison) each(ctx context.Context, visit func(Verdict, *rowEvidence), withoutRow func([]proof)) error {
+	var d rowEvidence
+	var open []rowEvidence // the rows that are held back
+	held := 0              // those rows and their proofs, which bounds the memory
 	err := c.join(ctx, func(g group) error {
 		if g.row == nil {
 			withoutRow(g.proofs)
@@ -125,7 +125,7 @@ func (e *Evidence) needsWholeRow(v Verdict) bool {
 
 // judgeWholeRows reads rows again, and judges them with their content. A row that has changed since is left to the next
 // comparison: it counts as pending, or not at all in a sweep.
-func (c *Comparison) judgeWholeRows(ctx context.Context, open []dossier, visit func(Verdict, *dossier)) error {
+func (c *Comparison) judgeWholeRows(ctx context.Context, open []rowEvidence, visit func(Verdict, *rowEvidence)) error {
 	rows := make([]rowset.Row, len(open))
 	for i := range open {
 		rows[i] = *open[i].row
@@ -156,7 +156,7 @@ func (c *Comparison) judgeWholeRows(ctx context.Context, open []dossier, visit f
 
 // firstLookSuffices reports whether every row has a verdict that the rest of the evidence cannot change.
 func (e *Evidence) firstLookSuffices(ctx context.Context) (enough bool, err error) {
-	var d dossier
+	var d rowEvidence
 	enough = true
 	err = e.join(ctx, func(g group) error {
 		if g.row != nil && enough {

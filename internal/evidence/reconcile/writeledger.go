@@ -73,7 +73,7 @@ func (c *Comparison) writeLedger(ctx context.Context, final bool) (tally Tally, 
 	scope := verdict.Scope{Final: final, BeyondHorizon: c.Selection.BeyondHorizon()}
 	oldestOwed := c.Rows.Now.UnixMicro()
 	c.needed = make([]ledger.Need, len(c.index))
-	err = c.each(ctx, func(v Verdict, d *dossier) {
+	err = c.each(ctx, func(v Verdict, d *rowEvidence) {
 		tally.Add(v)
 		if id, parked := c.parked[v.Key]; parked {
 			delete(lost, v.Key)
@@ -125,7 +125,7 @@ func recordingError(err error) error {
 }
 
 // saysRemoved reports whether any evidence says that a message with the row's id was removed.
-func (d *dossier) saysRemoved() bool {
+func (d *rowEvidence) saysRemoved() bool {
 	return slices.ContainsFunc(d.evidence, func(e verdict.Evidence) bool { return e.Says == verdict.Removed })
 }
 
@@ -144,7 +144,7 @@ func (e *Evidence) sortOutParked(noTrace map[stream.Key]string, open map[string]
 }
 
 // entriesOf returns what the ledger has on a row. by is the evidence that has decided.
-func (e *Evidence) entriesOf(d *dossier, by verdict.Evidence) (has verdict.Entries) {
+func (e *Evidence) entriesOf(d *rowEvidence, by verdict.Evidence) (has verdict.Entries) {
 	var stands, valid bool
 	for i := range d.proofs {
 		switch p := &d.proofs[i]; {
@@ -286,7 +286,7 @@ func (c *Comparison) Accept(ctx context.Context, rows *extsort.Sorter[rowset.Row
 }
 
 // noteNeed notes that a row needs the segments that have entries for its id.
-func (c *Comparison) noteNeed(d *dossier) {
+func (c *Comparison) noteNeed(d *rowEvidence) {
 	for i := range d.proofs {
 		if at := c.index.Of(d.proofs[i].Chunk); at >= 0 {
 			c.needed[at].Add(d.row.Created)
