@@ -10,7 +10,7 @@ import (
 
 // JetStream moves a consumer past messages that have left the stream, without a word. A consumer of all subjects sees
 // that as a jump in its deliveries. One with a filter sees jumps all the time, and has to ask where the stream begins;
-// see lookout.go.
+// see expiryWatch.go.
 const (
 	expiredBacklog = 64 // spans that wait for the database; further ones are only logged
 
@@ -106,7 +106,7 @@ func (r *runner) noteExpired(s span) {
 	r.queueExpired(s)
 }
 
-// queueExpired hands a span to the lookout, which records it. It drops the span if the backlog is full.
+// queueExpired hands a span to the expiryWatch, which records it. It drops the span if the backlog is full.
 func (r *runner) queueExpired(s span) {
 	select {
 	case r.expired <- s:

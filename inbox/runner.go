@@ -78,8 +78,8 @@ func (s *service) consume(ctx context.Context, from source) error {
 // Handlers that have begun may finish, until ctx has ended StopTimeout ago. The next session does not wait for a
 // handler that hangs: whoever gets the same event meanwhile waits in the database.
 func (r *runner) session(outer context.Context, from source) error {
-	// The lookout comes first, because the first pull request moves the consumer past what has expired.
-	lookout, at := r.newLookout(outer, from)
+	// The expiryWatch comes first, because the first pull request moves the consumer past what has expired.
+	expiry, at := r.newExpiryWatch(outer, from)
 	if outer.Err() != nil { // the look may be incomplete, so the next replica must find the position unchanged
 		return context.Cause(outer)
 	}
@@ -93,7 +93,7 @@ func (r *runner) session(outer context.Context, from source) error {
 	helpers.Go(func() { end(r.extendAcks(ctx, r.info.Config.AckWait/3)) })
 	helpers.Go(func() { r.resumeWhenComplete(ctx, r.info.Config.AckWait) })
 	helpers.Go(func() { r.watch(ctx) })
-	helpers.Go(func() { lookout.run(ctx) })
+	helpers.Go(func() { expiry.run(ctx) })
 	end(r.read(ctx, messages, at, from.headersOnly)) // returns when the session is over; the first cause counts
 
 	// The events that no worker has go back now.
@@ -107,9 +107,9 @@ func (r *runner) session(outer context.Context, from source) error {
 		<-finished
 		unfinished := r.lanes.all()
 		giveBack(unfinished)
-		r.reportForgotten(outer, unfinished, lookout.seen.last)
+		r.reportForgotten(outer, unfinished, expiry.seen.last)
 	})
-	r.reportForgotten(outer, idle, lookout.seen.last)
+	r.reportForgotten(outer, idle, expiry.seen.last)
 	return context.Cause(ctx)
 }
 

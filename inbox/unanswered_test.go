@@ -35,7 +35,7 @@ func TestFirstLookWaitsForTheHistory(t *testing.T) {
 			looked := make(chan struct{})
 			go func() {
 				defer close(looked)
-				r.newLookout(t.Context(), from)
+				r.newExpiryWatch(t.Context(), from)
 			}()
 			sandbox.WaitFor(t, limit, "the look fails twice", func() (bool, error) {
 				return log.count("could not be read") > 1 || ended(looked), nil

@@ -7,20 +7,20 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// A lookout compares the consumer with its stream so often, and saves what it has seen so often. Both are at most a
+// An expiryWatch compares the consumer with its stream so often, and saves what it has seen so often. Both are at most a
 // quarter of the stream's max age, so that no message comes and expires unseen.
 const (
 	lookEvery = 10 * time.Second
 	saveEvery = time.Minute
 )
 
-// lookout follows a consumer during one session: it reports messages that have expired before their delivery, and keeps
+// expiryWatch follows a consumer during one session: it reports messages that have expired before their delivery, and keeps
 // the consumer's history. It belongs to one goroutine.
 //
 // The position of a consumer with a filter is the last message that passed the filter. On a quiet subject the stream's
-// first message moves past that position, although nothing was missed. So the lookout remembers when nothing was
+// first message moves past that position, although nothing was missed. So the expiryWatch remembers when nothing was
 // pending.
-type lookout struct {
+type expiryWatch struct {
 	*runner
 	seen    observation
 	maxAge  time.Duration // of the stream; 0: none, or not known
@@ -32,10 +32,10 @@ type lookout struct {
 	undecided *span
 }
 
-// newLookout takes the first look, and returns the consumer's position. While the look leaves messages undecided it
+// newExpiryWatch takes the first look, and returns the consumer's position. While the look leaves messages undecided it
 // looks again, until ctx ends: the first pull request would move the consumer past them.
-func (r *runner) newLookout(ctx context.Context, from source) (*lookout, position) {
-	l := &lookout{runner: r, seen: observation{caughtUp: from.history.CaughtUp}}
+func (r *runner) newExpiryWatch(ctx context.Context, from source) (*expiryWatch, position) {
+	l := &expiryWatch{runner: r, seen: observation{caughtUp: from.history.CaughtUp}}
 	l.identify(from.info)
 	first, err := l.lookWithin(ctx, questionTimeout)
 	pauses := newPauses(serverFirstPause, serverMaxPause)
@@ -54,7 +54,7 @@ func (r *runner) newLookout(ctx context.Context, from source) (*lookout, positio
 	return l, position{number: delivered.Consumer, sequence: next - 1, known: !changed}
 }
 
-func (l *lookout) identify(info *jetstream.ConsumerInfo) {
+func (l *expiryWatch) identify(info *jetstream.ConsumerInfo) {
 	l.identity.Store(identityOf(info))
 	if filtered(info.Config) {
 		l.filtered.Store(true)
@@ -62,7 +62,7 @@ func (l *lookout) identify(info *jetstream.ConsumerInfo) {
 }
 
 // run looks until ctx ends, and once more then, for the replica that comes next.
-func (l *lookout) run(ctx context.Context) {
+func (l *expiryWatch) run(ctx context.Context) {
 	for {
 		select {
 		case s := <-l.expired:
@@ -81,7 +81,7 @@ func (l *lookout) run(ctx context.Context) {
 
 // recordPatiently tries to record a span in inbox_expired until that succeeds or ctx ends. Without that table it does
 // nothing.
-func (l *lookout) recordPatiently(ctx context.Context, s span) {
+func (l *expiryWatch) recordPatiently(ctx context.Context, s span) {
 	if !l.extended {
 		return
 	}
@@ -93,14 +93,14 @@ func (l *lookout) recordPatiently(ctx context.Context, s span) {
 }
 
 // within shortens an interval for a stream whose messages expire soon.
-func (l *lookout) within(interval time.Duration) time.Duration {
+func (l *expiryWatch) within(interval time.Duration) time.Duration {
 	if l.maxAge > 0 {
 		return min(interval, l.maxAge/4)
 	}
 	return interval
 }
 
-func (l *lookout) lookAndSave(ctx context.Context, timeout, saveAfter time.Duration) {
+func (l *expiryWatch) lookAndSave(ctx context.Context, timeout, saveAfter time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	_, _ = l.look(ctx) // the pull requests tell of a broker that is unreachable
@@ -109,14 +109,14 @@ func (l *lookout) lookAndSave(ctx context.Context, timeout, saveAfter time.Durat
 	}
 }
 
-func (l *lookout) lookWithin(ctx context.Context, timeout time.Duration) (first uint64, err error) {
+func (l *expiryWatch) lookWithin(ctx context.Context, timeout time.Duration) (first uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	return l.look(ctx)
 }
 
 // look reports what has expired, and returns the stream's first sequence, 0 if that is not known.
-func (l *lookout) look(ctx context.Context) (first uint64, err error) {
+func (l *expiryWatch) look(ctx context.Context) (first uint64, err error) {
 	var stream jetstream.StreamState
 	if l.seen.last == nil || l.filtered.Load() {
 		stream = l.streamState(ctx) // before the position, which may only be later than it
@@ -139,7 +139,7 @@ func (l *lookout) look(ctx context.Context) (first uint64, err error) {
 
 // remember adds a look to the observation. A change of the consumer's filter begins a new observation, which is due to
 // be saved at once.
-func (l *lookout) remember(ctx context.Context, stream jetstream.StreamState, info *jetstream.ConsumerInfo) {
+func (l *expiryWatch) remember(ctx context.Context, stream jetstream.StreamState, info *jetstream.ConsumerInfo) {
 	if l.seen.last == nil || !sameFilter(l.seen.last, info) {
 		l.save(ctx) // how far the former filter is known to have held
 		l.seen.first = info
@@ -157,7 +157,7 @@ func (l *lookout) remember(ctx context.Context, stream jetstream.StreamState, in
 
 // findExpired adds the messages between the consumer's position and the stream's first one to the undecided ones,
 // unless the consumer cannot have missed any.
-func (l *lookout) findExpired(stream jetstream.StreamState, info *jetstream.ConsumerInfo) {
+func (l *expiryWatch) findExpired(stream jetstream.StreamState, info *jetstream.ConsumerInfo) {
 	next := l.nextNeeded(info)
 	if stream.FirstSeq <= next || l.keptUp(info) || beginsAtEdge(info.Created, stream.FirstTime, info.TimeStamp) {
 		return
@@ -170,7 +170,7 @@ func (l *lookout) findExpired(stream jetstream.StreamState, info *jetstream.Cons
 
 // decide reports the undecided messages as expired, except those that another replica has passed in time. If the
 // history cannot be read, they stay undecided.
-func (l *lookout) decide(ctx context.Context, info *jetstream.ConsumerInfo) {
+func (l *expiryWatch) decide(ctx context.Context, info *jetstream.ConsumerInfo) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), questionTimeout) // a stop must not hide a loss
 	defer cancel()
 	h, err := l.loadHistory(ctx, info)
@@ -188,13 +188,13 @@ func (l *lookout) decide(ctx context.Context, info *jetstream.ConsumerInfo) {
 
 // nextNeeded returns the first stream sequence that the consumer may still need. It follows both the last delivery and
 // the end of the stream at the last time when nothing was pending.
-func (l *lookout) nextNeeded(info *jetstream.ConsumerInfo) uint64 {
+func (l *expiryWatch) nextNeeded(info *jetstream.ConsumerInfo) uint64 {
 	return max(info.Delivered.Stream, l.seen.caughtUp) + 1
 }
 
 // keptUp reports whether a consumer with a filter has been served without a break, so that only other subjects have
 // passed it.
-func (l *lookout) keptUp(now *jetstream.ConsumerInfo) bool {
+func (l *expiryWatch) keptUp(now *jetstream.ConsumerInfo) bool {
 	before := l.seen.last
 	switch {
 	case !l.filtered.Load() || !deliverable(now):
@@ -208,7 +208,7 @@ func (l *lookout) keptUp(now *jetstream.ConsumerInfo) bool {
 }
 
 // streamState returns the zero value without Config.Stream, and for a stream that deletes what nobody is interested in.
-func (l *lookout) streamState(ctx context.Context) jetstream.StreamState {
+func (l *expiryWatch) streamState(ctx context.Context) jetstream.StreamState {
 	if l.Stream == nil {
 		return jetstream.StreamState{}
 	}
@@ -222,7 +222,7 @@ func (l *lookout) streamState(ctx context.Context) jetstream.StreamState {
 
 // save records the expired messages first, because the history would hide them from the next replica. What fails is
 // tried again after the next look, and the workers tell of a database that is unreachable.
-func (l *lookout) save(ctx context.Context) {
+func (l *expiryWatch) save(ctx context.Context) {
 	for l.extended && len(l.expired) > 0 {
 		s := <-l.expired
 		if err := l.recordExpired(ctx, s); err != nil {

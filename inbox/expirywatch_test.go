@@ -125,7 +125,7 @@ func TestStopDuringTheFirstLook(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
 		r.Consumer = stoppedAfterInfo{r.Consumer, stop}
-		r.newLookout(ctx, from)
+		r.newExpiryWatch(ctx, from)
 		const recorded = `SELECT coalesce(string_agg(first_sequence || '-' || last_sequence, ','), '') FROM inbox_expired`
 		m.must(m.pool.QueryRow(t.Context(), recorded).Scan(&spans))
 		return spans
