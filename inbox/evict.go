@@ -98,7 +98,7 @@ func fillsMaxAckPending(before, now census, maxAckPending int) bool {
 
 // overdue reports whether earlier replicas have had their time to finish.
 func (r *runner) overdue() bool {
-	own := r.tenure.Load()
+	own := r.pinPeriod.Load()
 	return r.EvictAfter > 0 && own != nil && time.Since(own.since) >= r.EvictAfter
 }
 

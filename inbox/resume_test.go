@@ -68,7 +68,7 @@ func TestWaitCountsOnlyObservedTime(t *testing.T) {
 				}
 				return oneMissing("own")
 			}}}
-			r.tenure.Store(&tenure{pin: "own"})
+			r.pinPeriod.Store(&pinPeriod{pin: "own"})
 			r.awaitUnacked(t.Context(), patience)
 			if waited := time.Since(began) - absence; (waited - patience).Abs() > patience/4 {
 				t.Errorf("%s: waited %s after its return", name, waited)

@@ -19,22 +19,22 @@ import (
 // inbox_held and the retries have a runner each, too, without a consumer.
 type runner struct {
 	*service
-	Consumer jetstream.Consumer
-	Log      *slog.Logger
-	info     *jetstream.ConsumerInfo // from before the session
-	pinned   bool                    // JetStream serves one process at a time
-	scope    int32                   // marks its transactions; see evict.go
-	identity atomic.Int32            // likewise; a restart of an older NATS server changes it
-	lanes    *lanes
-	ending   chan struct{}          // closed when the session ends
-	missed   chan struct{}          // a delivery did not reach this runner
-	tenure   atomic.Pointer[tenure] // nil before the first delivery
-	filtered atomic.Bool            // the consumer has had a filter during this session
-	expired  chan span              // messages that left the stream before their delivery
+	Consumer  jetstream.Consumer
+	Log       *slog.Logger
+	info      *jetstream.ConsumerInfo // from before the session
+	pinned    bool                    // JetStream serves one process at a time
+	scope     int32                   // marks its transactions; see evict.go
+	identity  atomic.Int32            // likewise; a restart of an older NATS server changes it
+	lanes     *lanes
+	ending    chan struct{}             // closed when the session ends
+	missed    chan struct{}             // a delivery did not reach this runner
+	pinPeriod atomic.Pointer[pinPeriod] // nil before the first delivery
+	filtered  atomic.Bool               // the consumer has had a filter during this session
+	expired   chan span                 // messages that left the stream before their delivery
 }
 
-// tenure is the time in which JetStream serves this process.
-type tenure struct {
+// pinPeriod is the time in which JetStream serves this process.
+type pinPeriod struct {
 	pin   string
 	since time.Time
 }
@@ -145,7 +145,7 @@ func (r *runner) handOver(ctx context.Context, finished <-chan struct{}) {
 
 // holdsPin asks JetStream whether it still serves this session.
 func (r *runner) holdsPin(ctx context.Context) (bool, error) {
-	if r.tenure.Load() == nil {
+	if r.pinPeriod.Load() == nil {
 		return false, nil
 	}
 	info, err := r.Consumer.Info(ctx)
@@ -156,7 +156,7 @@ func (r *runner) holdsPin(ctx context.Context) (bool, error) {
 }
 
 func (r *runner) isPinnedIn(info *jetstream.ConsumerInfo) bool {
-	own := r.tenure.Load()
+	own := r.pinPeriod.Load()
 	return own != nil && len(info.PriorityGroups) > 0 && info.PriorityGroups[0].PinnedClientID == own.pin
 }
 
@@ -219,13 +219,13 @@ func endsDeliveries(err error) bool {
 		errors.Is(err, jetstream.ErrConsumerDeleted) || gone(err)
 }
 
-// acceptPin reports whether a delivery belongs to this session's tenure. The first delivery begins the tenure, and so
+// acceptPin reports whether a delivery belongs to this session's pin period. The first delivery begins the pin period, and so
 // does the first one with a pin. Any other pin after that means that JetStream has unpinned this process in between.
 func (r *runner) acceptPin(d *delivery) bool {
-	own := r.tenure.Load()
+	own := r.pinPeriod.Load()
 	pin := d.pin()
 	if own == nil || own.pin == "" && pin != "" {
-		r.tenure.Store(&tenure{pin: pin, since: time.Now()})
+		r.pinPeriod.Store(&pinPeriod{pin: pin, since: time.Now()})
 		return true
 	}
 	return pin == own.pin
