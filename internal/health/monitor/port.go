@@ -70,7 +70,7 @@ func (p *port) Serve(ctx context.Context, h http.Handler) (stop func()) {
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx)) // a relay that drains still answers
 	server := &http.Server{
-		ReadTimeout: portRequest, WriteTimeout: portAnswer, IdleTimeout: portIdle, ConnState: (&crowd{}).changed,
+		ReadTimeout: portRequest, WriteTimeout: portAnswer, IdleTimeout: portIdle, ConnState: (&connLimiter{}).changed,
 		ErrorLog: log.New(portLog{p.log}, "", 0), //nolint:forbidigo // the server takes no other; it ends in the injected one
 	}
 	var owner sync.WaitGroup
@@ -105,15 +105,15 @@ func (l portLog) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// crowd limits the connections. It always accepts a new one, so that a client with many connections cannot keep a probe
+// connLimiter limits the connections. It always accepts a new one, so that a client with many connections cannot keep a probe
 // out.
-type crowd struct {
+type connLimiter struct {
 	mu  sync.Mutex
 	all []net.Conn // the connection that has been idle longest first
 }
 
 // changed is for http.Server.ConnState.
-func (c *crowd) changed(conn net.Conn, state http.ConnState) {
+func (c *connLimiter) changed(conn net.Conn, state http.ConnState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.all = slices.DeleteFunc(c.all, func(other net.Conn) bool { return other == conn })
