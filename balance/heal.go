@@ -370,11 +370,11 @@ func (h *healer) judgeStanding(ctx context.Context) error {
 	if err := refuse(f); err != nil {
 		return err
 	}
-	rival, err := h.findRival(ctx)
+	secondPrimary, err := h.findSecondPrimary(ctx)
 	if err != nil {
 		return err
 	}
-	f.Rival = rival
+	f.SecondPrimary = secondPrimary
 	return refuse(f)
 }
 

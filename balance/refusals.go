@@ -50,9 +50,9 @@ func asRefusal(err error) error {
 	return err
 }
 
-// findRival returns another host of the URL that is a primary, too, or "" if there is none. A deposed primary gets
+// findSecondPrimary returns another host of the URL that is a primary, too, or "" if there is none. A deposed primary gets
 // three times the timeout to be demoted.
-func (h *healer) findRival(ctx context.Context) (address string, err error) {
+func (h *healer) findSecondPrimary(ctx context.Context) (address string, err error) {
 	own := reconcile.HistoryFacts(h.state.State, h.Slot)
 	began := time.Now()
 	patience := hostTimeout
@@ -60,14 +60,14 @@ func (h *healer) findRival(ctx context.Context) (address string, err error) {
 		brief, cancel := context.WithTimeout(ctx, patience)
 		hosts, err := h.OtherHosts(brief, h.conn)
 		cancel()
-		rival := slices.IndexFunc(hosts, func(host servers.Host) bool {
-			return host.Writable && own.Rival(reconcile.HistoryFacts(host.State, h.Slot))
+		secondPrimary := slices.IndexFunc(hosts, func(host servers.Host) bool {
+			return host.Writable && own.IsSecondPrimary(reconcile.HistoryFacts(host.State, h.Slot))
 		})
 		switch {
-		case err != nil || rival < 0:
+		case err != nil || secondPrimary < 0:
 			return "", err
 		case time.Since(began) > 3*h.Timeout:
-			return hosts[rival].Address, nil
+			return hosts[secondPrimary].Address, nil
 		}
 		if err := servers.Pause(ctx, hostTimeout); err != nil {
 			return "", err

@@ -30,14 +30,14 @@ type EpochError struct {
 	Subject string       // of the oldest event in flight; empty if there was none
 	EventID string       // of the same event
 
-	rival    rival  // who took the event's place, if that is the fault
-	known    bool   // the stream knows the id already
-	original uint64 // the sequence of the message that has the id
-	staged   bool   // a cluster has the id, but no message with it
-	routine  bool   // it needs no pause, unless it repeats
-	final    bool   // no further answer will come
-	stray    bool   // an ack from another JetStream domain
-	cause    error
+	otherWriter otherWriter // who took the event's place, if that is the fault
+	known       bool        // the stream knows the id already
+	original    uint64      // the sequence of the message that has the id
+	staged      bool        // a cluster has the id, but no message with it
+	routine     bool        // it needs no pause, unless it repeats
+	final       bool        // no further answer will come
+	stray       bool        // an ack from another JetStream domain
+	cause       error
 }
 
 func (e *EpochError) Error() string {
@@ -59,9 +59,9 @@ func (e *EpochError) Unwrap() error { return e.cause }
 // fix returns what an operator can do, empty if the fault passes by itself.
 func (e *EpochError) fix() string {
 	switch {
-	case e.taken() && e.rival == rivalRepair:
+	case e.taken() && e.otherWriter == writerRepair:
 		return ""
-	case e.taken() && e.rival == rivalStranger:
+	case e.taken() && e.otherWriter == writerStranger:
 		return "another publisher writes into the stream: " + stream.OwnStream + "; relay doctor tells how to share it"
 	case e.taken():
 		return "relay doctor" // says who writes into the stream
@@ -105,7 +105,7 @@ const (
 )
 
 // Repair reports whether a repair of the slot has taken the place. It leaves the stream to the relay soon.
-func (e *EpochError) Repair() bool { return e.taken() && e.rival == rivalRepair }
+func (e *EpochError) Repair() bool { return e.taken() && e.otherWriter == writerRepair }
 
 // taken reports whether another message has the place where the event should go.
 func (e *EpochError) taken() bool { return e.Code == finding.Sequence }

@@ -88,7 +88,7 @@ func (p *Publisher) takeTail(r *Resume, res *Resumed) {
 	p.own = res.own
 	p.thinned = res.thinned
 	p.counts.Foreign += res.tail.foreign
-	p.rival = res.tail.rival
+	p.otherWriter = res.tail.otherWriter
 	if r.session && res.tail.foreign > 0 && p.cfg.Fence.Guards() {
 		p.log.Warn("the stream holds messages of others among this slot's events: they cost time and can cost order",
 			"code", finding.StreamForeign, "messages", res.tail.foreign)

@@ -102,12 +102,12 @@ type Publisher struct {
 	wake       func()
 
 	// What relay knows about pending events that may be in the stream already.
-	tail    tail
-	fresh   bool   // the session has had no epoch yet: the whole tail must be read
-	absent  bool   // a pending event was compared with the whole tail, and is not in the stream
-	thinned bool   // the stream's own rules may have removed messages of the tail, so absence tells nothing about order
-	rival   rival  // who wrote into the stream before the epoch began
-	known   uint64 // events that count as stored because the stream knew their ids, since tellKnown last warned
+	tail        tail
+	fresh       bool        // the session has had no epoch yet: the whole tail must be read
+	absent      bool        // a pending event was compared with the whole tail, and is not in the stream
+	thinned     bool        // the stream's own rules may have removed messages of the tail, so absence tells nothing about order
+	otherWriter otherWriter // who wrote into the stream before the epoch began
+	known       uint64      // events that count as stored because the stream knew their ids, since tellKnown last warned
 
 	// Only for a repair: see Store.
 	before     pglogrepl.LSN // see Supply: the events were missing in the whole stream; 0: this is no repair

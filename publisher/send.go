@@ -195,9 +195,9 @@ func (p *Publisher) abort(e *epoch, failure *EpochError, now time.Time) error {
 	report := *failure
 	// The rival was seen before the epoch began. If a message was stored since, the rival may have gone.
 	if e.counted == 0 {
-		report.rival = p.rival
+		report.otherWriter = p.otherWriter
 	}
-	if report.taken() && report.rival == rivalRepair {
+	if report.taken() && report.otherWriter == writerRepair {
 		report.Text = "relay repair sends events, and this relay waits for its turn"
 	}
 	p.suspect = p.oldestSent()

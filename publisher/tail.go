@@ -97,9 +97,9 @@ func (r *tailReader) read(
 		switch {
 		case !m.Of(r.origin.Slot):
 			t.foreign++
-			t.rival = rivalStranger
+			t.otherWriter = writerStranger
 		case m.Origin.Repair():
-			t.rival = rivalRepair
+			t.otherWriter = writerRepair
 		}
 		k := stream.KeyOf(m.EventID)
 		at := place{m.Sequence, identityIn(&m)}

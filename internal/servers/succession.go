@@ -51,8 +51,8 @@ func (s hostFacts) supersedes(other hostFacts) bool {
 	return sameCluster && ledLater && !retired
 }
 
-// rivals reports whether two servers were writable at the same time. In a switchover they follow each other.
-func (s hostFacts) rivals(other hostFacts) bool {
+// writableBeside reports whether two servers were writable at the same time. In a switchover they follow each other.
+func (s hostFacts) writableBeside(other hostFacts) bool {
 	return !s.sameServer(other) && !s.to.Before(other.from) && !other.to.Before(s.from)
 }
 
@@ -68,12 +68,12 @@ func formerPrimary(successor address) error {
 	}
 }
 
-// judgeRivals warns of each pair of hosts that are writable at once.
-func judgeRivals(hosts []*surveyed) (l finding.List) {
+// judgeWritableHosts warns of each pair of hosts that are writable at once.
+func judgeWritableHosts(hosts []*surveyed) (l finding.List) {
 	for i, first := range hosts {
 		for _, b := range hosts[i+1:] {
 			a := first
-			if !a.writable() || !b.writable() || !a.seen.rivals(b.seen) {
+			if !a.writable() || !b.writable() || !a.seen.writableBeside(b.seen) {
 				continue
 			}
 			if b.seen.supersedes(a.seen) {

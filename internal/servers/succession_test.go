@@ -29,7 +29,7 @@ func TestJudgeRivals(t *testing.T) {
 	} {
 		a, b := &surveyed{address: address{"a", 1}, seen: c.a}, &surveyed{address: address{"b", 2}, seen: c.b}
 		for _, hosts := range [][]*surveyed{{a, b}, {b, a}} {
-			if found := judgeRivals(hosts); (found == nil) != (c.want == "") || !strings.Contains(fmt.Sprint(found), c.want) {
+			if found := judgeWritableHosts(hosts); (found == nil) != (c.want == "") || !strings.Contains(fmt.Sprint(found), c.want) {
 				t.Errorf("%s: %v, want %q", name, found, c.want)
 			}
 		}

@@ -81,7 +81,7 @@ func JudgeHosts(s Config) finding.List {
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return judgeRivals(v.hosts)
+	return judgeWritableHosts(v.hosts)
 }
 
 // Unanswered returns the hosts that have failed the last [Survey].

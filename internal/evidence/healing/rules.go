@@ -30,8 +30,8 @@ type Facts struct {
 	Gap                           string
 	Lacks, LacksFix               string // a privilege or a free slot
 
-	Repairs int    // within LoopPeriod
-	Rival   string // the address of another primary
+	Repairs       int    // within LoopPeriod
+	SecondPrimary string // the address of another primary
 
 	// What the stream has had, and the database has not.
 	Concurrent bool   // events that were committed or stored while this server was a primary
@@ -51,19 +51,19 @@ type Rule string
 
 // The rules, in their order.
 const (
-	Unrecorded Rule = "unrecorded"
-	Dropped    Rule = "dropped"
-	Gap        Rule = "gap"
-	Withheld   Rule = "withheld"
-	Lacks      Rule = "lacks"
-	Loop       Rule = "loop"
-	Rival      Rule = "rival"
-	Clone      Rule = "clone"
-	Restore    Rule = "restore"
-	Reissue    Rule = "reissue"
-	Removed    Rule = "removed"
-	Reused     Rule = "reused"
-	Poison     Rule = "poison"
+	Unrecorded    Rule = "unrecorded"
+	Dropped       Rule = "dropped"
+	Gap           Rule = "gap"
+	Withheld      Rule = "withheld"
+	Lacks         Rule = "lacks"
+	Loop          Rule = "loop"
+	SecondPrimary Rule = "rival"
+	Clone         Rule = "clone"
+	Restore       Rule = "restore"
+	Reissue       Rule = "reissue"
+	Removed       Rule = "removed"
+	Reused        Rule = "reused"
+	Poison        Rule = "poison"
 )
 
 // Refusal is a rule that applies. It is zero if none does.
@@ -91,7 +91,7 @@ func Judge(f Facts) Refusal {
 				"(under Patroni, see ignore_slots)", f.Repairs, LoopPeriod),
 			"stop what drops or invalidates the slot, then:\n" + fixRepair,
 		}},
-		{f.Rival != "", Refusal{Rival, f.Rival + " is a primary, too", "stop or demote the other primary, then:\nrelay run"}},
+		{f.SecondPrimary != "", Refusal{SecondPrimary, f.SecondPrimary + " is a primary, too", "stop or demote the other primary, then:\nrelay run"}},
 		{f.Concurrent, Refusal{
 			Clone, "the stream has had events of this slot from another server while this one was running as a primary: this is a clone or a second primary",
 			"give a clone its own stream; if this database is to succeed the other one, stop that one's relays, then:\nrelay repair --take-over",

@@ -20,7 +20,7 @@ func TestJudge(t *testing.T) {
 		{Facts{Withheld: true}, Withheld},
 		{Facts{Lacks: "what", LacksFix: "how"}, Lacks},
 		{Facts{Repairs: LoopRepairs}, Loop},
-		{Facts{Rival: "db1"}, Rival},
+		{Facts{SecondPrimary: "db1"}, SecondPrimary},
 		{Facts{Concurrent: true, RolledBack: 1, Restored: true}, Clone},
 		{Facts{RolledBack: 1, Restored: true, Reissue: true}, Restore},
 		{Facts{RolledBack: 9, Lag: time.Hour}, Restore},

@@ -209,7 +209,7 @@ func TestRival(t *testing.T) {
 		"another cluster":                {Slot{}, Facts{Server: Server{System: "7", Timeline: "2"}}, true},
 		"a copy's original":              {Slot{}, Facts{Server: this, Slot: reading}, true},
 	} {
-		if got := (Facts{Server: this, Slot: c.own}).Rival(c.other); got != c.want {
+		if got := (Facts{Server: this, Slot: c.own}).IsSecondPrimary(c.other); got != c.want {
 			t.Errorf("%s: %t", name, got)
 		}
 	}

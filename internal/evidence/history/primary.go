@@ -67,8 +67,8 @@ func (f Facts) MayBeClone(last, now Led) bool {
 	return copiedSlot && last.Moved(now)
 }
 
-// Rival reports whether another writable host of the URL is a second primary, and not just another address of this one.
-func (f Facts) Rival(other Facts) bool {
+// IsSecondPrimary reports whether another writable host of the URL is a second primary, and not just another address of this one.
+func (f Facts) IsSecondPrimary(other Facts) bool {
 	sameHistory := other.Server.System == f.Server.System && other.Server.Timeline == f.Server.Timeline
 	onlyItDelivers := other.Slot.Active && !f.Slot.Exists // as the original of a copy does
 	return !sameHistory || onlyItDelivers

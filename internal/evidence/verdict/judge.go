@@ -10,7 +10,7 @@ type subject struct {
 
 	own        [Kinds]int // by what it says: 1 + the index of the piece with the highest sequence, 0 if there is none
 	message    int        // likewise, of the row's own message
-	rival      int        // of another event with the id that the stream still has
+	otherEvent int        // of another event with the id that the stream still has
 	ambiguous  bool       // an event with the id is gone, and was not shown to be the row's
 	uncompared bool
 }
@@ -54,7 +54,7 @@ func (s *subject) file(i int) {
 		// The application may have updated the row just after its event was stored, before the leader wrote the
 		// receipt. The message is no rival then, and the next comparison has the receipt.
 	case match == Different && e.Says == Stored:
-		s.keep(&s.rival, i)
+		s.keep(&s.otherEvent, i)
 	default:
 		s.ambiguous = true
 	}

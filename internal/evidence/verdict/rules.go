@@ -80,7 +80,7 @@ var rules = [...]definition{ //nolint:gochecknoglobals // constant
 	// content, so JetStream or a consumer would drop the row's event as a duplicate. The row stays until it gets a new
 	// id. This precedes in_backlog, because the delivery that is still to come would not help.
 	{
-		name: "rival_message", kind: Reused, test: rival,
+		name: "rival_message", kind: Reused, test: otherEvent,
 		reason: "the stream has other content under its id",
 	},
 	// The comparison has found the event in the WAL that the slot has not confirmed. A relay will deliver it, so nobody
@@ -243,7 +243,7 @@ func says(k Kind) test {
 
 func ownMessage(s *subject) (int, bool) { return s.message, s.message != 0 }
 
-func rival(s *subject) (int, bool) { return s.rival, s.rival != 0 }
+func otherEvent(s *subject) (int, bool) { return s.otherEvent, s.otherEvent != 0 }
 
 func abandoned(s *subject) (int, bool) {
 	return s.own[Accepted], s.own[Accepted] != 0 && s.own[Pending] == 0
