@@ -38,26 +38,26 @@ type accepted struct {
 	Balance  map[string]any `json:"balance"`  // afterwards, as verify --json has it
 }
 
-func acceptPlanText(paper human.Paper, before *balance.Report, events int) string {
+func acceptPlanText(style human.OutputStyle, before *balance.Report, events int) string {
 	text := "relay accept will:\n"
 	if events > 0 {
 		plan := "abandon " + human.Plural(events, "event", "events") + " for good: no repair sends an accepted event, and retention may delete its row"
-		text += "  - " + paper.Fit(plan, 4) + "\n"
+		text += "  - " + style.Fit(plan, 4) + "\n"
 	}
 	for _, interval := range before.Acceptable {
-		text += "  - " + paper.Fit(fmt.Sprintf("stop reporting that events committed %s may be lost", interval), 4) + "\n"
+		text += "  - " + style.Fit(fmt.Sprintf("stop reporting that events committed %s may be lost", interval), 4) + "\n"
 	}
 	return text
 }
 
 func (a *app) accept(ctx context.Context, c common, request balance.Accept, yes bool) error {
-	paper := human.PaperOf(a.stdout, a.reader.env)
+	style := human.StyleOf(a.stdout, a.reader.env)
 	progress := a.progress()
 	request.Progress = progress
 	request.Agree = func(before *balance.Report, events int) (bool, error) {
 		progress("", 0, 0)
 		if !c.json {
-			if err := a.print(balanceText(paper, c, before, false) + acceptPlanText(paper, before, events)); err != nil {
+			if err := a.print(balanceText(style, c, before, false) + acceptPlanText(style, before, events)); err != nil {
 				return false, err
 			}
 		}
@@ -78,5 +78,5 @@ func (a *app) accept(ctx context.Context, c common, request balance.Accept, yes 
 	if request.Only == "" && report.Count(balance.Missing) > 0 {
 		result += "; to abandon missing events, select them with --only"
 	}
-	return a.print(balanceText(paper, c, report, false) + result + "\n" + nextText(c, report))
+	return a.print(balanceText(style, c, report, false) + result + "\n" + nextText(c, report))
 }

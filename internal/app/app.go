@@ -31,7 +31,7 @@ func start(ctx context.Context, args []string, stdout, stderr io.Writer, environ
 		reader: &reader{env: parseEnviron(environ), sources: map[string]string{}},
 	}
 	err := a.run(ctx, args)
-	return report(stderr, human.PaperOf(stderr, a.reader.env), err, servers.Config{Flags: a.shared.given()}.Typed)
+	return report(stderr, human.StyleOf(stderr, a.reader.env), err, servers.Config{Flags: a.shared.given()}.Typed)
 }
 
 // app is one invocation.
@@ -91,12 +91,12 @@ func (a *app) command(name, usageText string, groups group, own []*setting, read
 		}
 		level := a.reader.oneOf(a.shared.logLevel)
 		format := a.reader.oneOf(a.shared.logFormat)
-		paper := human.PaperOf(a.stderr, a.reader.env)
-		if format == "" && paper.Width > 0 {
+		style := human.StyleOf(a.stderr, a.reader.env)
+		if format == "" && style.Width > 0 {
 			format = logPeople
 		}
 		given := servers.Config{Flags: a.shared.given()}
-		log := newLogger(a.stderr, paper, level, format, given.Typed)
+		log := newLogger(a.stderr, style, level, format, given.Typed)
 		warnUnknown(log, a.reader.env, a.envNames())
 		common := a.shared.read(a.reader, groups)
 		common.log = log

@@ -23,7 +23,7 @@ func (a *app) doctorCommand() *cli.Command {
 			return func(ctx context.Context, c common) error {
 				options.Leader, options.NeverLed = c.stored.Leader, c.stored.Found() && c.stored.Led.Hosts == ""
 				report, asked := checkup.Examine(ctx, c.Config, options)
-				return a.answer(c.json, report, func(w io.Writer, p human.Paper) error {
+				return a.answer(c.json, report, func(w io.Writer, p human.OutputStyle) error {
 					return checkup.PrintDoctor(w, p, c.Config, report)
 				}, report.Verdict, asked)
 			}
@@ -32,12 +32,12 @@ func (a *app) doctorCommand() *cli.Command {
 
 // answer prints a report and turns its verdict into an exit code. asked is the reason why PostgreSQL could not be
 // asked. The text for people contains it already, so it is printed only beside JSON.
-func (a *app) answer(json bool, report any, text func(io.Writer, human.Paper) error, verdict string, asked error) error {
+func (a *app) answer(json bool, report any, text func(io.Writer, human.OutputStyle) error, verdict string, asked error) error {
 	var err error
 	if json {
 		err = human.PrintJSON(a.stdout, report)
 	} else {
-		err = text(a.stdout, human.PaperOf(a.stdout, a.reader.env))
+		err = text(a.stdout, human.StyleOf(a.stdout, a.reader.env))
 	}
 	switch {
 	case err != nil:

@@ -51,7 +51,7 @@ func usage(complaints []complaint) error {
 }
 
 // report prints an error for the operator and returns its exit code. complete adds the flags to the commands in a fix.
-func report(w io.Writer, p human.Paper, err error, complete func(string) string) int {
+func report(w io.Writer, p human.OutputStyle, err error, complete func(string) string) int {
 	if err == nil {
 		return exitOK
 	}
@@ -94,7 +94,7 @@ func findingsOf(err error) (all finding.List) {
 }
 
 // printFix writes the lines of a fix behind an indent, and marks those to type.
-func printFix(w io.Writer, p human.Paper, fix string, indent int) {
+func printFix(w io.Writer, p human.OutputStyle, fix string, indent int) {
 	for _, line := range human.Lines(fix) {
 		mark := ""
 		switch {

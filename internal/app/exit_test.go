@@ -15,7 +15,7 @@ func TestReportIsPrintable(t *testing.T) {
 	t.Parallel()
 	const hostile = "halted at \x1b[2J"
 	var b strings.Builder
-	report(&b, human.Paper{}, &finding.Error{Err: errors.New(hostile), Fix: hostile}, servers.Config{}.Typed)
+	report(&b, human.OutputStyle{}, &finding.Error{Err: errors.New(hostile), Fix: hostile}, servers.Config{}.Typed)
 	if strings.Contains(b.String(), "\x1b") || strings.Count(b.String(), `\x1b[2J`) != 2 {
 		t.Errorf("%q", b.String())
 	}

@@ -30,7 +30,7 @@ func TestFixTellsCommandsFromSentences(t *testing.T) {
 	cfg := servers.Config{Flags: []servers.Flag{{Name: "slot", Value: "s"}}}
 	for fix, want := range cases {
 		var got strings.Builder
-		printFix(&got, human.Paper{}, cfg.Typed(fix), 0)
+		printFix(&got, human.OutputStyle{}, cfg.Typed(fix), 0)
 		if got.String() != want+"\n" {
 			t.Errorf("%q is printed as %q, want %q", fix, got.String(), want)
 		}

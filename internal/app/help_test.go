@@ -114,10 +114,10 @@ func TestVerifyOmitsZerosOnlyOnATerminal(t *testing.T) {
 	t.Parallel()
 	report := &balance.Report{Rows: 3}
 	report.Counts[balance.Stored] = 3
-	if text := verifyText(human.Paper{Width: 80}, common{}, report); strings.Contains(text, " 0  ") || !strings.Contains(text, " 3  stored") {
+	if text := verifyText(human.OutputStyle{Width: 80}, common{}, report); strings.Contains(text, " 0  ") || !strings.Contains(text, " 3  stored") {
 		t.Errorf("on a terminal:\n%s", text)
 	}
-	if text := verifyText(human.Paper{}, common{}, report); !strings.Contains(text, " 0  missing") {
+	if text := verifyText(human.OutputStyle{}, common{}, report); !strings.Contains(text, " 0  missing") {
 		t.Errorf("in a pipe:\n%s", text)
 	}
 }

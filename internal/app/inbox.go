@@ -96,7 +96,7 @@ func (a *app) inboxCommand() *cli.Command {
 			func(*common) work {
 				i := read(address)
 				most := a.reader.number(limit, 1, 1<<20)
-				onTerminal := human.PaperOf(a.stdout, a.reader.env).Width > 0
+				onTerminal := human.StyleOf(a.stdout, a.reader.env).Width > 0
 				return func(ctx context.Context, c common) error { return a.inboxDead(ctx, i.under(c), most, onTerminal) }
 			}),
 		a.command("retry", "ask the running consumer to retry dead letters", groupOutput,

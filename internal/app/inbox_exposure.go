@@ -28,7 +28,7 @@ func (i consumerInbox) warnings(ctx context.Context) []inboxrow.Warning {
 	return []inboxrow.Warning{}
 }
 
-func inboxWarningsText(p human.Paper, warnings []inboxrow.Warning) string {
+func inboxWarningsText(p human.OutputStyle, warnings []inboxrow.Warning) string {
 	var out strings.Builder
 	for _, w := range warnings {
 		fmt.Fprintf(&out, "  warning: %s\n", p.Fit(w.Text, len("  warning: ")))

@@ -80,7 +80,7 @@ func (a *app) redeliver(ctx context.Context, e *effectCheck, dryRun bool) error 
 		return a.print(discardedText(b) + e.redeliveredText(b))
 	}
 	plan := fmt.Sprintf("consumer %s would handle %s\n%s", human.Printable(b.Name),
-		human.Plural(int(b.Counts[effects.Lost]), "lost event", "lost events"), lostBySubject(human.PaperOf(a.stdout, a.reader.env), b))
+		human.Plural(int(b.Counts[effects.Lost]), "lost event", "lost events"), lostBySubject(human.StyleOf(a.stdout, a.reader.env), b))
 	if n := b.Counts[effects.RolledBack]; n > 0 {
 		plan += rolledBackEvents(n) + " would be discarded\n"
 	}
@@ -149,7 +149,7 @@ func unknownText(b *effects.Balance) string {
 }
 
 // lostBySubject lists the lost events, so that a person can tell a loss from a subject that was added later.
-func lostBySubject(p human.Paper, b *effects.Balance) string {
+func lostBySubject(p human.OutputStyle, b *effects.Balance) string {
 	var out strings.Builder
 	rest := b.Counts[effects.Lost]
 	for _, subject := range slices.Sorted(maps.Keys(b.LostBySubject)) {

@@ -107,7 +107,7 @@ var effectTexts = map[effects.State]string{ //nolint:gochecknoglobals // constan
 }
 
 // text writes the balance of each consumer for people, with what to type next.
-func (e *effectCheck) text(p human.Paper, r *effects.Report) string {
+func (e *effectCheck) text(p human.OutputStyle, r *effects.Report) string {
 	var out strings.Builder
 	row := func(n uint64, name, text string) {
 		if n == 0 {
@@ -162,7 +162,7 @@ func missingPartitionsText(b *effects.Balance) string {
 }
 
 // goneText is for a registered service that has no JetStream consumer.
-func (e *effectCheck) goneText(p human.Paper, name string) string {
+func (e *effectCheck) goneText(p human.OutputStyle, name string) string {
 	return fmt.Sprintf("stream %s and consumer %s   %s\n"+
 		"  its JetStream consumer is gone: start the service, which creates it again\n"+
 		"  if the service is retired, run this in its database:\n"+

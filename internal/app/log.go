@@ -21,7 +21,7 @@ const (
 )
 
 // newLogger returns a logger. complete adds the flags to the commands in each fix.
-func newLogger(w io.Writer, paper human.Paper, level, format string, complete func(string) string) *slog.Logger {
+func newLogger(w io.Writer, style human.OutputStyle, level, format string, complete func(string) string) *slog.Logger {
 	var l slog.Level
 	if err := l.UnmarshalText([]byte(level)); err != nil {
 		l = slog.LevelInfo // command reports the mistake
@@ -34,7 +34,7 @@ func newLogger(w io.Writer, paper human.Paper, level, format string, complete fu
 		h.Handler = deprecatedKeys{slog.NewJSONHandler(w, opts)}
 		h.said = nil // a program may look at any line alone
 	case logPeople:
-		h.Handler = newPeopleHandler(w, paper, l)
+		h.Handler = newPeopleHandler(w, style, l)
 	default:
 		h.Handler = slog.NewTextHandler(w, opts)
 	}
@@ -58,13 +58,13 @@ type peopleHandler struct {
 
 type peopleLog struct {
 	out   io.Writer
-	paper human.Paper
+	style human.OutputStyle
 	mu    sync.Mutex
 	rest  bytes.Buffer
 }
 
-func newPeopleHandler(w io.Writer, paper human.Paper, level slog.Level) peopleHandler {
-	log := &peopleLog{out: w, paper: paper}
+func newPeopleHandler(w io.Writer, style human.OutputStyle, level slog.Level) peopleHandler {
+	log := &peopleLog{out: w, style: style}
 	hidden := []string{slog.TimeKey, slog.LevelKey, slog.MessageKey}
 	if level > slog.LevelDebug {
 		hidden = append(hidden, "code", "confirmed_lsn", "position", "walsender_pid", "attempt", "backoff", "waiting_since")
@@ -106,15 +106,15 @@ func (h peopleHandler) Handle(ctx context.Context, r slog.Record) error {
 	level := fmt.Sprintf("%-5s", r.Level)
 	switch {
 	case r.Level >= slog.LevelError:
-		level = h.paper.Paint(human.Red, level)
+		level = h.style.Paint(human.Red, level)
 	case r.Level >= slog.LevelWarn:
-		level = h.paper.Paint(human.Yellow, level)
+		level = h.style.Paint(human.Yellow, level)
 	}
 	var b strings.Builder
 	line := r.Time.Format("15:04:05 ") + level + " " + text + "  " + strings.TrimSpace(h.rest.String())
 	const indent = len("15:04:05 ERROR ")
-	b.WriteString(h.paper.Hang(strings.TrimRight(line, " "), indent) + "\n")
-	printFix(&b, h.paper, below, indent)
+	b.WriteString(h.style.Hang(strings.TrimRight(line, " "), indent) + "\n")
+	printFix(&b, h.style, below, indent)
 	_, err := io.WriteString(h.out, b.String())
 	return err
 }

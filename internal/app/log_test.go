@@ -22,7 +22,7 @@ import (
 func TestJSONLog(t *testing.T) {
 	t.Parallel()
 	var b bytes.Buffer
-	newLogger(&b, human.Paper{}, "info", "json", servers.Config{}.Typed).Info("x", "backoff", 1500*time.Millisecond, "lsn", pglogrepl.LSN(16), "events_waiting", 3)
+	newLogger(&b, human.OutputStyle{}, "info", "json", servers.Config{}.Typed).Info("x", "backoff", 1500*time.Millisecond, "lsn", pglogrepl.LSN(16), "events_waiting", 3)
 	for _, want := range []string{`"level":"INFO"`, `"backoff":"1.5s"`, `"lsn":"0/10"`, `"events_waiting":3`} {
 		if !strings.Contains(b.String(), want) {
 			t.Errorf("no %s in %s", want, b.String())
@@ -57,7 +57,7 @@ func TestLastWord(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 	var uncoded strings.Builder
-	report(&uncoded, human.Paper{}, &exitError{exitTable, errors.New("no code")}, servers.Config{}.Typed)
+	report(&uncoded, human.OutputStyle{}, &exitError{exitTable, errors.New("no code")}, servers.Config{}.Typed)
 	_, command, _ := strings.Cut(strings.TrimSpace(uncoded.String()), "see: relay ")
 	if got := relay(t, nil, command); !strings.HasPrefix(got.stdout, "### Exit 6") {
 		t.Errorf("%s leads to %+v", &uncoded, got)

@@ -9,7 +9,7 @@ import (
 
 // print writes an answer for people to stdout, fitted to the terminal.
 func (a *app) print(text string) error {
-	_, err := io.WriteString(a.stdout, human.PaperOf(a.stdout, a.reader.env).Flow(text))
+	_, err := io.WriteString(a.stdout, human.StyleOf(a.stdout, a.reader.env).Flow(text))
 	return err
 }
 

@@ -112,7 +112,7 @@ func (r *repair) run(ctx context.Context) error {
 			report.Vanished, append([]string{}, report.VanishedIDs...), report.OrderLost, balanceOf(report),
 		})
 	case !r.DryRun || r.plan.Report == nil: // a plan was shown with its comparison
-		text := balanceText(human.PaperOf(r.stdout, r.reader.env), r.c, report, false) + r.doneText(report, done)
+		text := balanceText(human.StyleOf(r.stdout, r.reader.env), r.c, report, false) + r.doneText(report, done)
 		err = r.print(text + noteText(r.c, report))
 	}
 	if err != nil || r.DryRun || !report.Faulty() { // events can be pending: the relay stores them
@@ -135,9 +135,9 @@ func (r *repair) agree(ctx context.Context, p balance.Plan) (bool, error) {
 		p.RenumberSQL = ""
 	}
 	r.plan = p
-	paper := human.PaperOf(r.stdout, r.reader.env)
+	style := human.StyleOf(r.stdout, r.reader.env)
 	if !r.c.json {
-		if err := r.print(balanceText(paper, r.c, p.Report, false) + planText(paper, r.c, p)); err != nil {
+		if err := r.print(balanceText(style, r.c, p.Report, false) + planText(style, r.c, p)); err != nil {
 			return false, err
 		}
 	}
@@ -195,10 +195,10 @@ func noteText(c common, r *balance.Report) string {
 	return ""
 }
 
-func planText(paper human.Paper, c common, p balance.Plan) string {
+func planText(style human.OutputStyle, c common, p balance.Plan) string {
 	var b strings.Builder
 	line := func(format string, args ...any) {
-		fmt.Fprintf(&b, "  - %s\n", paper.Fit(fmt.Sprintf(format, args...), 4))
+		fmt.Fprintf(&b, "  - %s\n", style.Fit(fmt.Sprintf(format, args...), 4))
 	}
 	b.WriteString("relay repair will:\n")
 	const jobOrder = "in a polling job's order, which can differ from that of the commits: by created_at, then by a serial id, " +

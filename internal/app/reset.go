@@ -18,7 +18,7 @@ func (a *app) reset(ctx context.Context, c common, p workflow.Pipeline, yes, tak
 		if c.json {
 			out = a.stderr
 		}
-		if _, err := io.WriteString(out, human.PaperOf(out, a.reader.env).Flow(resetText(c, plan))); err != nil || yes {
+		if _, err := io.WriteString(out, human.StyleOf(out, a.reader.env).Flow(resetText(c, plan))); err != nil || yes {
 			return yes, err
 		}
 		return a.confirm(ctx)

@@ -274,7 +274,7 @@ func TestExplainTakesAlerts(t *testing.T) {
 func TestLogNamesTheRunbook(t *testing.T) {
 	t.Parallel()
 	var b bytes.Buffer
-	log := newLogger(&b, human.Paper{}, "info", "text", servers.Config{}.Typed).With("slot", "s")
+	log := newLogger(&b, human.OutputStyle{}, "info", "text", servers.Config{}.Typed).With("slot", "s")
 	log.Warn("publishing is paused, trying again", "code", "refused")
 	log.Info("publishing resumed")
 	log.Warn("what nobody knows")

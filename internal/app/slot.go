@@ -180,11 +180,11 @@ func (a *app) slotList(ctx context.Context, c common) error {
 	if len(slots) == 0 {
 		return a.printf("no logical slots on %s\n%s", c.Where(), c.next("relay doctor"))
 	}
-	return a.print(slotsText(human.PaperOf(a.stdout, a.reader.env), slots))
+	return a.print(slotsText(human.StyleOf(a.stdout, a.reader.env), slots))
 }
 
 // slotsText returns a table of the slots or, if that is too wide for the terminal, a few lines about each.
-func slotsText(p human.Paper, slots []slot.Slot) string {
+func slotsText(p human.OutputStyle, slots []slot.Slot) string {
 	var wide, narrow strings.Builder
 	table := tabwriter.NewWriter(&wide, 0, 0, 3, ' ', 0)
 	_, _ = fmt.Fprintln(table, "SLOT\tDATABASE\tPLUGIN\tHELD BY\tCONFIRMED\tBEHIND\tWAL HELD\tWAL STATUS")

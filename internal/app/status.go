@@ -55,7 +55,7 @@ func (a *app) statusCommand() *cli.Command {
 					return q.Watch(ctx, a.stdout, a.reader.env, every)
 				}
 				report, state, asked := q.Look(ctx)
-				return a.answer(c.json, report, func(w io.Writer, p human.Paper) error {
+				return a.answer(c.json, report, func(w io.Writer, p human.OutputStyle) error {
 					return checkup.PrintStatus(w, p, q.Config, report, state)
 				}, report.Verdict, asked)
 			}

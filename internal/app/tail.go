@@ -45,7 +45,7 @@ func (a *app) tailCommand() *cli.Command {
 				defer stop()
 				t.c = c
 				t.cfg.Stream = c.Stream
-				if width := human.PaperOf(a.stdout, a.reader.env).Width; width > 0 && !t.c.json { // programs get no heading
+				if width := human.StyleOf(a.stdout, a.reader.env).Width; width > 0 && !t.c.json { // programs get no heading
 					t.narrow = width < tailWidth
 					heading := tailRow{"DAY", "STORED AT", "SEQUENCE", "AGE", "SIZE", "POSITION", "EVENT", "SUBJECT"}
 					if _, err := io.WriteString(a.stdout, heading.line(t.narrow)); err != nil {

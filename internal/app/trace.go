@@ -94,7 +94,7 @@ func (a *app) trace(ctx context.Context, c common, cfg balance.Config, leader ch
 	if c.json {
 		err = human.PrintJSON(a.stdout, t)
 	} else {
-		err = a.print(t.text(human.PaperOf(a.stdout, a.reader.env), c))
+		err = a.print(t.text(human.StyleOf(a.stdout, a.reader.env), c))
 	}
 	switch {
 	case err != nil || asked != nil:

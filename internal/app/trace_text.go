@@ -97,7 +97,7 @@ func (t *traced) next() string {
 }
 
 // text writes the answer for a terminal.
-func (t *traced) text(p human.Paper, c common) string {
+func (t *traced) text(p human.OutputStyle, c common) string {
 	var b strings.Builder
 	const indent = 13
 	colours := map[finding.Level]int{

@@ -64,9 +64,9 @@ func (a *app) verify(ctx context.Context, c common, cfg balance.Config, check *e
 	if err != nil {
 		return err
 	}
-	paper := human.PaperOf(a.stdout, a.reader.env)
+	style := human.StyleOf(a.stdout, a.reader.env)
 	answer := balanceOf(report)
-	text := verifyText(paper, c, report)
+	text := verifyText(style, c, report)
 	faulty := false
 	if check != nil {
 		check.common = c
@@ -78,12 +78,12 @@ func (a *app) verify(ctx context.Context, c common, cfg balance.Config, check *e
 			return err
 		}
 		faulty = consumers.Faulty()
-		text += check.text(paper, consumers)
+		text += check.text(style, consumers)
 		answer["consumers"], answer["balanced"] = consumers.Consumers, report.Balanced() && !faulty
 		answer["consumers_gone"] = consumers.Gone
 		warnings := check.warnings(ctx)
 		answer["inbox_warnings"] = warnings
-		text += inboxWarningsText(paper, warnings)
+		text += inboxWarningsText(style, warnings)
 	}
 	if c.json {
 		err = human.PrintJSON(a.stdout, answer)
@@ -100,7 +100,7 @@ func (a *app) verify(ctx context.Context, c common, cfg balance.Config, check *e
 }
 
 // verifyText omits counts of zero on a terminal. A pipe gets them, because a script may look for their lines.
-func verifyText(p human.Paper, c common, r *balance.Report) string {
+func verifyText(p human.OutputStyle, c common, r *balance.Report) string {
 	toPipe := p.Width == 0
 	return balanceText(p, c, r, toPipe) + nextText(c, r)
 }
@@ -119,7 +119,7 @@ func verdictOf(r *balance.Report) error {
 // watched reports whether stderr is a terminal.
 func (a *app) watched() bool {
 	file, is := a.stderr.(*os.File)
-	return is && human.PaperOf(file, a.reader.env).Width > 0
+	return is && human.StyleOf(file, a.reader.env).Width > 0
 }
 
 // progress returns a function that keeps one line on a terminal up to date. An empty text removes the line.
@@ -158,7 +158,7 @@ func balanceOf(r *balance.Report) map[string]any {
 
 // balanceText writes the balance for people: a line for each kind, and one example where something is wrong. Without
 // all it leaves out the kinds that no event has.
-func balanceText(p human.Paper, c common, r *balance.Report, all bool) string {
+func balanceText(p human.OutputStyle, c common, r *balance.Report, all bool) string {
 	var b strings.Builder
 	verdict := "BALANCED"
 	colour := human.Green

@@ -16,7 +16,7 @@ const doctorWidth = 80
 
 // PrintDoctor writes the report for people: the checks of each server, one a line, each with its fix below. On a
 // terminal, where the beginning scrolls away, the checks that need attention come last.
-func PrintDoctor(w io.Writer, p human.Paper, c servers.Config, r *DoctorReport) error {
+func PrintDoctor(w io.Writer, p human.OutputStyle, c servers.Config, r *DoctorReport) error {
 	first, last := r.Checks, []DoctorCheck(nil)
 	if p.Width > 0 {
 		first, last = byUrgency(r.Checks)
@@ -47,7 +47,7 @@ func byUrgency(checks []DoctorCheck) (passed, others []DoctorCheck) {
 }
 
 // checksText writes checks under the headings of their servers, and an empty line after them.
-func checksText(p human.Paper, c servers.Config, checks []DoctorCheck) string {
+func checksText(p human.OutputStyle, c servers.Config, checks []DoctorCheck) string {
 	if len(checks) == 0 {
 		return ""
 	}
@@ -88,7 +88,7 @@ func doctorHeading(c servers.Config, server string) string {
 }
 
 // mark writes a level in four characters.
-func mark(p human.Paper, level finding.Level) string {
+func mark(p human.OutputStyle, level finding.Level) string {
 	switch level {
 	case finding.OK:
 		return p.Paint(human.Green, "ok  ")

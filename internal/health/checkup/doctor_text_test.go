@@ -39,7 +39,7 @@ func TestDoctorEndsWithWhatNeedsAttentionOnlyOnATerminal(t *testing.T) {
 		{"none passed", 80, mixed[:1], "Needs attention, PostgreSQL, role, grant"},
 	} {
 		var b strings.Builder
-		if err := PrintDoctor(&b, human.Paper{Width: c.width}, servers.Config{Database: database}, &DoctorReport{Checks: c.checks}); err != nil {
+		if err := PrintDoctor(&b, human.OutputStyle{Width: c.width}, servers.Config{Database: database}, &DoctorReport{Checks: c.checks}); err != nil {
 			t.Fatal(err)
 		}
 		if got := strings.Join(landmarks.FindAllString(b.String(), -1), ", "); got != c.want {

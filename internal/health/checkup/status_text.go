@@ -25,7 +25,7 @@ const (
 
 // PrintStatus writes the report for people: the verdict, the pending events, the room that is left, the stream, then
 // each problem with its fix. state is nil if PostgreSQL could not be asked.
-func PrintStatus(w io.Writer, p human.Paper, c servers.Config, r *StatusReport, state *slot.State) error {
+func PrintStatus(w io.Writer, p human.OutputStyle, c servers.Config, r *StatusReport, state *slot.State) error {
 	b := &strings.Builder{}
 	headline := c.Slot.Slot + "   " + leaderText(r, state)
 	verdict := strings.ToUpper(r.Verdict)
@@ -81,7 +81,7 @@ func PrintStatus(w io.Writer, p human.Paper, c servers.Config, r *StatusReport, 
 }
 
 // statusRow writes one or two cells after a name.
-func statusRow(b *strings.Builder, p human.Paper, name, left, right string) {
+func statusRow(b *strings.Builder, p human.OutputStyle, name, left, right string) {
 	long := utf8.RuneCountInString(left) > statusColumn && p.Width > 0
 	switch {
 	case right == "":
@@ -94,7 +94,7 @@ func statusRow(b *strings.Builder, p human.Paper, name, left, right string) {
 }
 
 // printReasons writes what is wrong, and what fixes it.
-func printReasons(b *strings.Builder, p human.Paper, r *StatusReport) {
+func printReasons(b *strings.Builder, p human.OutputStyle, r *StatusReport) {
 	reasons := slices.DeleteFunc(slices.Clone(r.Reasons), func(f finding.Finding) bool {
 		// Few people miss the other unknown values.
 		return f.Level <= finding.Unknown && (r.Verdict == VerdictOK || f.Code != finding.PendingUnknown)

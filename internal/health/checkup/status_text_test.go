@@ -35,7 +35,7 @@ func TestStatusOnPaper(t *testing.T) {
 		"CREATE INDEX CONCURRENTLY ON \"public\".\"a table with a long name, as they come\" (created_at);", "only the relay itself knows")
 	r.Reasons.Add(finding.Fail, "leader", finding.LeaderNotReady, "make room", "the leader is not ready: waiting for 8s: %s", reason)
 	r.Reasons = diagnosis.Diagnose(r.Reasons)
-	text := func(p human.Paper) string {
+	text := func(p human.OutputStyle) string {
 		var b strings.Builder
 		if err := PrintStatus(&b, p, servers.Config{Slot: slot.Config{Slot: "outbox_relay"}}, r,
 			&slot.State{Slot: &slot.Slot{}}); err != nil {
@@ -43,23 +43,23 @@ func TestStatusOnPaper(t *testing.T) {
 		}
 		return b.String()
 	}
-	whole := text(human.Paper{})
+	whole := text(human.OutputStyle{})
 	for _, want := range []string{"BROKEN\n", "last error", "(7 times in 1 h)", "waiting for 8s: " + reason + "\n", "make room\n  ?    "} {
 		if !strings.Contains(whole, want) {
 			t.Errorf("%q is missing in\n%s", want, whole)
 		}
 	}
-	for line := range strings.Lines(text(human.Paper{Width: 80})) {
+	for line := range strings.Lines(text(human.OutputStyle{Width: 80})) {
 		if utf8.RuneCountInString(line) > 80+len("\n") && !strings.Contains(line, "CREATE INDEX") {
 			t.Errorf("sticks out: %s", line)
 		}
 	}
 	r.LastError = new(*r.LastFailure)
 	r.LastError.Reason = new(reason) // decoded from JSON, the two share no pointer
-	if got := text(human.Paper{}); strings.Count(got, r.LastError.Message) != 1 {
+	if got := text(human.OutputStyle{}); strings.Count(got, r.LastError.Message) != 1 {
 		t.Errorf("want the failure once:\n%s", got)
 	}
-	coloured := text(human.Paper{Coloured: true})
+	coloured := text(human.OutputStyle{Coloured: true})
 	if !strings.Contains(coloured, "\x1b[1;31mBROKEN\x1b[0m") || strings.Contains(whole, "\x1b") {
 		t.Errorf("%q", coloured)
 	}
@@ -75,11 +75,11 @@ func TestVerdictStaysWholeOnANarrowTerminal(t *testing.T) {
 		"if one has just ended, the last line of its log says why; relay doctor checks the pending rows", "events are missing")
 	var b strings.Builder
 	config := servers.Config{Slot: slot.Config{Slot: "outbox_relay"}}
-	if err := PrintStatus(&b, human.Paper{Width: 80}, config, r, &slot.State{At: now}); err != nil {
+	if err := PrintStatus(&b, human.OutputStyle{Width: 80}, config, r, &slot.State{At: now}); err != nil {
 		t.Fatal(err)
 	}
 	first, _, _ := strings.Cut(b.String(), "\n")
-	if !strings.HasSuffix(first, " BROKEN") || !strings.Contains(b.String(), "walsender 4711") || !(human.Paper{Width: 80}).Holds(b.String()) {
+	if !strings.HasSuffix(first, " BROKEN") || !strings.Contains(b.String(), "walsender 4711") || !(human.OutputStyle{Width: 80}).Holds(b.String()) {
 		t.Error(b.String())
 	}
 }

@@ -48,7 +48,7 @@ func (q StatusQuery) Watch(ctx context.Context, out io.Writer, env map[string]st
 	if !is || q.JSON || !term.IsTerminal(int(file.Fd())) {
 		return w.run(ctx, w.writeLine)
 	}
-	sheet := human.PaperOf(out, env)
+	sheet := human.StyleOf(out, env)
 	screen := &human.Screen{Out: out, Size: func() (int, int, error) { return term.GetSize(int(file.Fd())) }}
 	if err := screen.Open(); err != nil {
 		return err
@@ -148,7 +148,7 @@ func (w *statusWatch) lags() (values []*float64, write func(float64) string) {
 }
 
 // draw writes one screen: the status, and charts of rate and lag.
-func (w *statusWatch) draw(b *bytes.Buffer, r *StatusReport, s *slot.State, p human.Paper) error {
+func (w *statusWatch) draw(b *bytes.Buffer, r *StatusReport, s *slot.State, p human.OutputStyle) error {
 	if err := PrintStatus(b, p, w.q.Config, r, s); err != nil {
 		return err
 	}

@@ -18,7 +18,7 @@ var (
 
 // Flow fits a text to a terminal, which would otherwise break it inside words. Sentences are broken at blanks. A
 // command or a statement stays whole, so that it can be pasted; only its comment moves to the next line.
-func (p Paper) Flow(text string) string {
+func (p OutputStyle) Flow(text string) string {
 	if p.Width == 0 {
 		return text
 	}
@@ -41,7 +41,7 @@ func (p Paper) Flow(text string) string {
 }
 
 // Holds reports whether no line of a text is too wide for the paper.
-func (p Paper) Holds(text string) bool {
+func (p OutputStyle) Holds(text string) bool {
 	return p.Width == 0 || !slices.ContainsFunc(strings.Split(text, "\n"), func(line string) bool { return width(line) > p.Width })
 }
 
@@ -55,7 +55,7 @@ func hangOf(line string) int {
 	return len(lead) + 2
 }
 
-func (p Paper) moveComment(lead, typed string) string {
+func (p OutputStyle) moveComment(lead, typed string) string {
 	command := typed
 	comment := ""
 	if calls := Invocations(typed); calls != nil {
@@ -78,7 +78,7 @@ func (p Paper) moveComment(lead, typed string) string {
 const leastWidth = 20
 
 // Hang breaks one line at blanks, and indents the lines that follow. It keeps the line's own spacing and colours.
-func (p Paper) Hang(line string, indent int) string {
+func (p OutputStyle) Hang(line string, indent int) string {
 	if p.Width == 0 {
 		return line
 	}

@@ -16,10 +16,10 @@ func TestFlow(t *testing.T) {
 		statement: statement,
 		"table outbox and stream OUTBOX  \x1b[1;32mBALANCED\x1b[0m": "table outbox and stream OUTBOX  \x1b[1;32mBALANCED\x1b[0m",
 	} {
-		if got := (Paper{Width: 40}).Flow(text); got != want {
+		if got := (OutputStyle{Width: 40}).Flow(text); got != want {
 			t.Errorf("got\n%s\nwant\n%s", got, want)
 		}
-		if got := (Paper{}).Flow(text); got != text {
+		if got := (OutputStyle{}).Flow(text); got != text {
 			t.Errorf("a pipe gets %q of %q", got, text)
 		}
 	}

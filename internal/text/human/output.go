@@ -73,23 +73,23 @@ func Plural(n int, one, many string) string {
 	return Count(uint64(max(n, 0))) + " " + many
 }
 
-// Paper describes where a text for people goes. The zero value is a file or a pipe: lines stay whole, without colours.
-type Paper struct {
+// OutputStyle describes where a text for people goes. The zero value is a file or a pipe: lines stay whole, without colours.
+type OutputStyle struct {
 	Width    int // of a terminal; 0: none
 	Coloured bool
 }
 
-// PaperOf describes a writer.
-func PaperOf(w io.Writer, env map[string]string) Paper {
+// StyleOf describes a writer.
+func StyleOf(w io.Writer, env map[string]string) OutputStyle {
 	file, is := w.(*os.File)
 	if !is || !term.IsTerminal(int(file.Fd())) {
-		return Paper{}
+		return OutputStyle{}
 	}
 	width, _, err := term.GetSize(int(file.Fd()))
 	if err != nil || width < 40 {
 		width = 80
 	}
-	return Paper{Width: width, Coloured: env["NO_COLOR"] == "" && env["TERM"] != "dumb"}
+	return OutputStyle{Width: width, Coloured: env["NO_COLOR"] == "" && env["TERM"] != "dumb"}
 }
 
 // Printable escapes characters that a terminal would hide or act on, as Go does in a string: \x1b. Anybody who may
@@ -117,7 +117,7 @@ const (
 )
 
 // Paint colours a text if the paper has colours.
-func (p Paper) Paint(colour int, text string) string {
+func (p OutputStyle) Paint(colour int, text string) string {
 	if !p.Coloured {
 		return text
 	}
@@ -125,7 +125,7 @@ func (p Paper) Paint(colour int, text string) string {
 }
 
 // Fit breaks a text that is too long for the rest of its line. used is the number of characters before the text.
-func (p Paper) Fit(text string, used int) string {
+func (p OutputStyle) Fit(text string, used int) string {
 	text = Printable(text)
 	if p.Width == 0 || utf8.RuneCountInString(text) <= p.Width-used {
 		return text

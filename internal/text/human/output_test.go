@@ -38,7 +38,7 @@ func TestPrintable(t *testing.T) {
 		}
 	}
 	const hostile = "halted at \x1b[2J"
-	for _, got := range []string{Paper{Width: 80}.Fit(hostile, 10), strings.Join(Wrap(hostile, 80), ""), strings.Join(Lines(hostile), ""), OneLine(hostile)} {
+	for _, got := range []string{OutputStyle{Width: 80}.Fit(hostile, 10), strings.Join(Wrap(hostile, 80), ""), strings.Join(Lines(hostile), ""), OneLine(hostile)} {
 		if got != `halted at \x1b[2J` {
 			t.Errorf("%q", got)
 		}
