@@ -36,7 +36,7 @@ type EpochError struct {
 	staged      bool        // a cluster has the id, but no message with it
 	routine     bool        // it needs no pause, unless it repeats
 	final       bool        // no further answer will come
-	stray       bool        // an ack from another JetStream domain
+	otherDomain bool        // an ack from another JetStream domain
 	cause       error
 }
 
@@ -190,7 +190,7 @@ func (p *ackParser) decode(m *nats.Msg) (uint64, *EpochError) {
 		}
 	case answer.Domain != p.domain: // domains separate names and the API, not subjects
 		return 0, &EpochError{
-			Code: finding.OtherStream, stray: true,
+			Code: finding.OtherStream, otherDomain: true,
 			Text: fmt.Sprintf("stream %s in JetStream domain %q stores the events of stream %s in domain %q",
 				answer.Stream, answer.Domain, p.stream, p.domain),
 		}

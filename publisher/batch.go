@@ -170,7 +170,7 @@ func (b *batches) receive(m *nats.Msg) {
 	}
 	seq, failure := b.parser.parse(m)
 	batch := batchOf(m.Subject)
-	if b.strayed(failure) || batch <= b.done { // a batch that was asked about has several answers
+	if b.fromOtherDomain(failure) || batch <= b.done { // a batch that was asked about has several answers
 		return
 	}
 	due := b.due.Load()

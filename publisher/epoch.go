@@ -41,11 +41,11 @@ type epoch struct {
 	wake   func()
 	wakeAt atomic.Uint64 // wake the loop when so many messages are acked
 
-	acked    atomic.Uint64              // messages that are known to be stored, in order
-	stray    atomic.Pointer[EpochError] // the first ack from another JetStream domain
-	answered atomic.Uint64              // acks and refusals, out of asked
-	reports  atomic.Uint64              // other signs of progress
-	failed   atomic.Pointer[EpochError]
+	acked       atomic.Uint64              // messages that are known to be stored, in order
+	otherDomain atomic.Pointer[EpochError] // the first ack from another JetStream domain
+	answered    atomic.Uint64              // acks and refusals, out of asked
+	reports     atomic.Uint64              // other signs of progress
+	failed      atomic.Pointer[EpochError]
 
 	settled bool // no answer can arrive any more; only settle uses it
 }
@@ -124,13 +124,13 @@ func (e *epoch) progressed() bool {
 	return e.heard > before
 }
 
-// strayed reports whether an answer is from another JetStream domain. This stream may still give its own.
-func (e *epoch) strayed(failure *EpochError) bool {
-	stray := failure != nil && failure.stray
-	if stray && e.stray.CompareAndSwap(nil, failure) {
+// fromOtherDomain reports whether an answer is from another JetStream domain. This stream may still give its own.
+func (e *epoch) fromOtherDomain(failure *EpochError) bool {
+	otherDomain := failure != nil && failure.otherDomain
+	if otherDomain && e.otherDomain.CompareAndSwap(nil, failure) {
 		e.wake()
 	}
-	return stray
+	return otherDomain
 }
 
 // misplaced returns a failure unless message n was acked at its predicted sequence.

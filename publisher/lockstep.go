@@ -157,7 +157,7 @@ func (l *lockstep) receive(m *nats.Msg) {
 		}
 		return
 	}
-	if l.strayed(failure) {
+	if l.fromOtherDomain(failure) {
 		return
 	}
 	if failure != nil && failure.Refusal == codeAtomicIncomplete {

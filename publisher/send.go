@@ -154,10 +154,10 @@ func (p *Publisher) Collect(now time.Time) error {
 	if e.sent > e.counted && now.Sub(p.progress) >= p.cfg.AckTimeout {
 		e.fail(&EpochError{Code: finding.Timeout, Text: fmt.Sprintf("no answer within %s", p.cfg.AckTimeout)})
 	}
-	if stray := e.stray.Load(); stray != nil && !e.warned {
+	if otherDomain := e.otherDomain.Load(); otherDomain != nil && !e.warned {
 		e.warned = true
 		p.log.Warn("a stream in another JetStream domain acks events: its acks do not count",
-			"code", stray.Code, "reason", stray.Text, "fix", stray.fix())
+			"code", otherDomain.Code, "reason", otherDomain.Text, "fix", otherDomain.fix())
 	}
 	if failure == nil {
 		return nil

@@ -33,7 +33,7 @@ func (s *singles) send(o outgoing) error {
 
 func (s *singles) receive(m *nats.Msg) {
 	seq, failure := s.parser.parse(m)
-	if s.strayed(failure) {
+	if s.fromOtherDomain(failure) {
 		return
 	}
 	next := s.acked.Load() + 1

@@ -25,10 +25,10 @@ type recentState struct {
 	deleted     []uint64      // the sequences that were last seen deleted
 	foundBefore bool          // the last pass found a fault
 	localTime   bool          // it may have missed all new rows: see mayBeLocalTime
-	// strays means that the last pass has found messages of this slot without row and receipt, as a rollback leaves
+	// orphans means that the last pass has found messages of this slot without row and receipt, as a rollback leaves
 	// them.
-	strays bool
-	// unexplained means that two passes in a row have found strays, or that checkAccounted has found a hole. Only a sweep
+	orphans bool
+	// unexplained means that two passes in a row have found orphans, or that checkAccounted has found a hole. Only a sweep
 	// from a snapshot settles that.
 	unexplained bool
 }
@@ -186,11 +186,11 @@ func (a *Auditor) accountRecent(
 	recent := ledger.Range{First: a.position.Sequence + 1, Last: now.stream.Observed.LastSeq}
 	if open := c.Unaccounted(recent); now.hasLedger && !open.Empty() {
 		found, err := c.ReadUnaccounted(ctx, open)
-		if found.Strays && a.strays { // the first time, a publisher may be about to write their receipts
+		if found.Orphans && a.orphans { // the first time, a publisher may be about to write their receipts
 			a.unexplained = true
 		}
-		a.strays = found.Strays
-		if found.Strays || err != nil {
+		a.orphans = found.Orphans
+		if found.Orphans || err != nil {
 			return err
 		}
 		// After a sign of trouble, a message that is gone may have been this slot's. The sweep then closes that hole.
@@ -204,7 +204,7 @@ func (a *Auditor) accountRecent(
 		}
 	}
 	a.position.accountThrough(recent.Last)
-	a.strays = false
+	a.orphans = false
 	return nil
 }
 

@@ -258,7 +258,7 @@ func (s *sweep) examineHoles(ctx context.Context, c *reconcile.Comparison) error
 	found, err := c.ReadUnaccounted(ctx, open)
 	// A message that is gone may have been this slot's, unless all receipts of that range are known to be written.
 	mayBeOwn := found.Holes && !s.quiet.Has(open.First)
-	s.snapshot = found.Strays || mayBeOwn
+	s.snapshot = found.Orphans || mayBeOwn
 	if s.snapshot || err != nil {
 		return err
 	}

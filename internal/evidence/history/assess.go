@@ -11,11 +11,11 @@ const ClockSkew = time.Minute
 
 // Facts are all that [Assess] knows. A part that was not collected is zero, and is then no sign of anything.
 type Facts struct {
-	Now    int64 // by PostgreSQL's clock
-	Server Server
-	Slot   Slot
-	Holes  Holes
-	Strays Strays
+	Now     int64 // by PostgreSQL's clock
+	Server  Server
+	Slot    Slot
+	Holes   Holes
+	Orphans Orphans
 
 	// Delivered is the commit time of the newest event that this cluster's slot has sent: see [Facts.MayBeClone].
 	Delivered int64
@@ -57,7 +57,7 @@ type History struct {
 // Assess applies the rules.
 func Assess(f Facts) History {
 	h := History{Fork: f.Fork()}
-	if s := f.Strays; s.Events > 0 {
+	if s := f.Orphans; s.Events > 0 {
 		// By their ids alone, the messages whose ids were issued again seem to have rows.
 		h.Named, h.Restored, h.Lag = s.Events+s.Reissued, !f.promoted(), between(s.FirstCommit, s.LastCommit)
 	}

@@ -28,9 +28,9 @@ func restore(f *Facts) {
 	f.Server = Server{System: "7", Timeline: "00000001", Started: at(110), Writable: at(110)}
 }
 
-// strays leaves three unknown events in the stream, committed from 101 to 103.
-func strays(f *Facts) {
-	f.Strays = Strays{Events: 3, FirstCommit: at(101), LastCommit: at(103), LastKnown: at(100), SameCluster: true, Unpruned: true}
+// orphans leaves three unknown events in the stream, committed from 101 to 103.
+func orphans(f *Facts) {
+	f.Orphans = Orphans{Events: 3, FirstCommit: at(101), LastCommit: at(103), LastKnown: at(100), SameCluster: true, Unpruned: true}
 }
 
 // holes lets a work queue consume five events after the last receipt.
@@ -40,8 +40,8 @@ func holes(f *Facts) {
 
 // goesOn lets the original deliver until 119.
 func goesOn(f *Facts) {
-	if f.Strays.Events > 0 {
-		f.Strays.LastCommit = at(119)
+	if f.Orphans.Events > 0 {
+		f.Orphans.LastCommit = at(119)
 	}
 	f.Holes.End = at(119)
 }
@@ -100,10 +100,10 @@ func TestRolledBackEvents(t *testing.T) {
 		lag         time.Duration
 	}{
 		"a lossless failover":          {Facts: failover()},
-		"a lagging standby":            {failover(strays), 3, 3, false, 2 * time.Second},
-		"two ids were issued again":    {failover(strays, func(f *Facts) { f.Strays.Reissued = 2 }), 5, 5, false, 2 * time.Second},
-		"a restore":                    {failover(strays, restore), 3, 3, true, 2 * time.Second},
-		"no record shows a promotion":  {failover(strays, func(f *Facts) { f.Slot = Slot{Gone: true} }), 3, 3, true, 2 * time.Second},
+		"a lagging standby":            {failover(orphans), 3, 3, false, 2 * time.Second},
+		"two ids were issued again":    {failover(orphans, func(f *Facts) { f.Orphans.Reissued = 2 }), 5, 5, false, 2 * time.Second},
+		"a restore":                    {failover(orphans, restore), 3, 3, true, 2 * time.Second},
+		"no record shows a promotion":  {failover(orphans, func(f *Facts) { f.Slot = Slot{Gone: true} }), 3, 3, true, 2 * time.Second},
 		"a work queue":                 {failover(holes), 5, 0, false, 3 * time.Second},
 		"older rows took four":         {failover(holes, func(f *Facts) { f.Holes.BeforeFork = 4 }), 1, 0, false, 3 * time.Second},
 		"an interrupted repair":        {failover(holes, func(f *Facts) { f.Repairing = true }), 5, 0, false, 0},
@@ -112,7 +112,7 @@ func TestRolledBackEvents(t *testing.T) {
 		"holes without a fork":         {Facts: failover(holes, func(f *Facts) { f.Slot.LedOn = "00000002" })},
 		"holes of other publishers":    {Facts: failover(holes, shared)},
 		"which leave a row in doubt":   {failover(holes, shared, func(f *Facts) { f.Holes.RowsInDoubt = true }), 5, 0, false, 3 * time.Second},
-		"some are gone, and some stay": {failover(strays, holes), 8, 3, false, 3 * time.Second},
+		"some are gone, and some stay": {failover(orphans, holes), 8, 3, false, 3 * time.Second},
 	} {
 		if h := Assess(c.Facts); h.RolledBack != c.most || h.Named != c.named || h.Restored != c.restored || h.Lag != c.lag {
 			t.Errorf("%s: %+v", name, h)
@@ -128,32 +128,32 @@ func TestSecondPrimary(t *testing.T) {
 		Facts
 		want string
 	}{
-		"the former primary has stopped":    {failover(strays), no},
-		"it goes on":                        {failover(strays, goesOn), yes},
-		"the original of a restore goes on": {failover(strays, goesOn, restore), yes},
-		"its start shows that, too":         {failover(strays, goesOn, restore, withoutStatistics), yes},
-		"this server has delivered since":   {failover(strays, goesOn, func(f *Facts) { f.Strays.LastKnown = at(112) }), no},
-		"retention explains the strays":     {failover(strays, goesOn, func(f *Facts) { f.Strays.Unpruned = false }), no},
-		"its own relay is running":          {failover(strays, goesOn, withSlot, active), no},
-		"its slot is idle":                  {failover(strays, goesOn, withSlot), yes},
-		"its slot is stale, and being read": {failover(strays, goesOn, active), yes},
+		"the former primary has stopped":    {failover(orphans), no},
+		"it goes on":                        {failover(orphans, goesOn), yes},
+		"the original of a restore goes on": {failover(orphans, goesOn, restore), yes},
+		"its start shows that, too":         {failover(orphans, goesOn, restore, withoutStatistics), yes},
+		"this server has delivered since":   {failover(orphans, goesOn, func(f *Facts) { f.Orphans.LastKnown = at(112) }), no},
+		"retention explains the strays":     {failover(orphans, goesOn, func(f *Facts) { f.Orphans.Unpruned = false }), no},
+		"its own relay is running":          {failover(orphans, goesOn, withSlot, active), no},
+		"its slot is idle":                  {failover(orphans, goesOn, withSlot), yes},
+		"its slot is stale, and being read": {failover(orphans, goesOn, active), yes},
 
-		"a standby's start tells nothing": {failover(strays, withoutStatistics), watchEvents},
-		"nor one without a record":        {failover(strays, restore, withoutStatistics, func(f *Facts) { f.Slot = Slot{Gone: true} }), watchEvents},
+		"a standby's start tells nothing": {failover(orphans, withoutStatistics), watchEvents},
+		"nor one without a record":        {failover(orphans, restore, withoutStatistics, func(f *Facts) { f.Slot = Slot{Gone: true} }), watchEvents},
 		"nor one on Aurora": {
-			failover(strays, restore, withoutStatistics, func(f *Facts) { f.Server.Timeline, f.Slot.Timeline = "", "" }), watchEvents,
+			failover(orphans, restore, withoutStatistics, func(f *Facts) { f.Server.Timeline, f.Slot.Timeline = "", "" }), watchEvents,
 		},
-		"the WAL writer's start comes first": {failover(strays, restore, func(f *Facts) { f.Server.Started = at(102) }), no},
-		"a dump in another cluster":          {failover(strays, func(f *Facts) { f.Strays.SameCluster = false }), watchEvents},
-		"the strays are old":                 {failover(strays, withoutStatistics, later), no},
-		"its own slot may send the next":     {failover(strays, withoutStatistics, withSlot), no},
+		"the WAL writer's start comes first": {failover(orphans, restore, func(f *Facts) { f.Server.Started = at(102) }), no},
+		"a dump in another cluster":          {failover(orphans, func(f *Facts) { f.Orphans.SameCluster = false }), watchEvents},
+		"the strays are old":                 {failover(orphans, withoutStatistics, later), no},
+		"its own slot may send the next":     {failover(orphans, withoutStatistics, withSlot), no},
 
 		"a work queue has stopped":      {failover(holes), no},
 		"it goes on being filled":       {failover(holes, goesOn), yes},
 		"perhaps by a repair from here": {failover(holes, goesOn, func(f *Facts) { f.Repairing = true }), watchSequence},
 		"the promotion has no time":     {failover(holes, withoutStatistics), watchSequence},
 		"and the holes are old":         {failover(holes, withoutStatistics, later), no},
-		"only the strays are recent":    {failover(strays, goesOn, holes), yes},
+		"only the strays are recent":    {failover(orphans, goesOn, holes), yes},
 
 		"the original of a snapshot goes on": {failover(restore, func(f *Facts) { f.Delivered = at(119) }), yes},
 		"it had stopped before":              {failover(restore, func(f *Facts) { f.Delivered = at(105) }), no},

@@ -12,13 +12,13 @@ func (f Facts) primarySince() int64 {
 	return f.Server.Writable
 }
 
-// sentByAnotherPrimary looks at the strays.
+// sentByAnotherPrimary looks at the orphans.
 //
 // Somebody restores a backup beside the original, and gives it the same stream. The copy then sees events that it does
 // not know, and that were committed after it became a primary. Had it ever delivered as a primary itself, it would know
 // an event from that time. Where the times cannot be compared, the original still shows itself by going on.
 func (f Facts) sentByAnotherPrimary() (is, watch bool) {
-	s := f.Strays
+	s := f.Orphans
 	since := f.primarySince()
 	switch {
 	case s.LastCommit == 0:

@@ -2,9 +2,9 @@ package history
 
 import "time"
 
-// Strays are the slot's messages of which the database knows nothing: there is no row, no receipt, and no comparison
+// Orphans are the slot's messages of which the database knows nothing: there is no row, no receipt, and no comparison
 // that has accounted for them. They were committed on a history that this server does not share.
-type Strays struct {
+type Orphans struct {
 	Events uint64
 	// Reissued counts further messages without a receipt, whose ids now belong to rows with other content.
 	Reissued uint64

@@ -133,8 +133,8 @@ func (p *proof) entry() ledger.Entry {
 // add keeps a proof unless it is about a row that was not selected. A message without a selected row can still be an
 // anomaly, or that of a rolled-back transaction.
 func (e *Evidence) add(p proof) {
-	mayBeStray := p.Source == verdict.Message && e.Selection.BeyondHorizon()
-	if e.Selection.ReadsStream() || mayBeStray || e.Rows.MayHave(p.Key) {
+	mayBeOrphan := p.Source == verdict.Message && e.Selection.BeyondHorizon()
+	if e.Selection.ReadsStream() || mayBeOrphan || e.Rows.MayHave(p.Key) {
 		e.proofs.Add(p)
 	}
 }

@@ -106,11 +106,11 @@ func (c *Comparison) History(ctx context.Context, in Inquiry) (h History, err er
 	f.Holes.RowsInDoubt = in.Doubts.AtHole+in.Doubts.AfterFork > 0
 	f.Holes.BeforeFork = in.Doubts.BeforeFork
 	if c.count > 0 && (c.Complete() || c.Selection.BeyondHorizon()) {
-		if f.Strays, err = c.findStrays(ctx, in, &h); err != nil {
+		if f.Orphans, err = c.findOrphans(ctx, in, &h); err != nil {
 			return h, err
 		}
 	}
-	if f.Strays.LastCommit != 0 || f.Holes.Last != 0 {
+	if f.Orphans.LastCommit != 0 || f.Holes.Last != 0 {
 		// The WAL writer starts at the end of recovery.
 		err := c.ledger.Conn.QueryRow(ctx, `SELECT coalesce((SELECT (extract(epoch FROM backend_start) * 1000000)::bigint
 			FROM pg_stat_activity WHERE backend_type = 'walwriter'), 0)`, pgx.QueryExecModeExec).Scan(&f.Server.Writable)
@@ -130,8 +130,8 @@ func (c *Comparison) History(ctx context.Context, in Inquiry) (h History, err er
 	return h, err
 }
 
-// findStrays goes through the slot's messages and receipts, and notes in h which messages are strays.
-func (c *Comparison) findStrays(ctx context.Context, in Inquiry, h *History) (s history.Strays, err error) {
+// findOrphans goes through the slot's messages and receipts, and notes in h which messages are orphans.
+func (c *Comparison) findOrphans(ctx context.Context, in Inquiry, h *History) (s history.Orphans, err error) {
 	var last uint64 // the sequence of the stray that committed last
 	ofAnotherHistory := func(p proof) {
 		s.FirstCommit = min(cmp.Or(s.FirstCommit, p.Committed), p.Committed)

@@ -28,8 +28,8 @@ func goneOrDenied(err error) bool {
 // UnaccountedMessages is what is at the sequences that the ledger does not account for, apart from the messages of other
 // publishers.
 type UnaccountedMessages struct {
-	Strays bool // a message of this slot
-	Holes  bool // a message is gone, or cannot be read
+	Orphans bool // a message of this slot
+	Holes   bool // a message is gone, or cannot be read
 }
 
 // ReadUnaccounted reads the unaccounted sequences of a range.
@@ -44,10 +44,10 @@ func (c *Comparison) ReadUnaccounted(ctx context.Context, r ledger.Range) (u Una
 		return !c.Unaccounted(ledger.Range{First: next, Last: sequence - 1}).Empty()
 	}
 	err = c.Reader().Scan(ctx, r.First, r.Last, func(m stream.Message) bool {
-		u.Strays = m.Of(c.Slot.Slot) && !c.accounted.Has(m.Sequence)
+		u.Orphans = m.Of(c.Slot.Slot) && !c.accounted.Has(m.Sequence)
 		u.Holes = u.Holes || goneBefore(m.Sequence)
 		next = m.Sequence + 1
-		return !u.Strays
+		return !u.Orphans
 	})
 	u.Holes = u.Holes || goneBefore(r.Last+1)
 	if errors.Is(err, stream.ErrNoPermission) {
