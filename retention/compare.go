@@ -121,10 +121,10 @@ func (j *judged) close() {
 func (j *judged) count(v reconcile.Verdict) {
 	switch {
 	case v.Kind.Settled():
-		if v.Kind == verdict.Presumed && !v.Namesake {
+		if v.Kind == verdict.Presumed && !v.OnlySameID {
 			j.presumed = true
 		}
-	case v.Kind == verdict.Pending && v.Namesake: // the pass waits only for the rows that it has selected
+	case v.Kind == verdict.Pending && v.OnlySameID: // the pass waits only for the rows that it has selected
 	case v.Kind == verdict.Pending && !v.Parked:
 		j.pending++
 	default:

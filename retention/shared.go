@@ -32,7 +32,7 @@ func eachDeletable(ctx context.Context, c *reconcile.Comparison, count, visit fu
 		weakest := *sorted.Peek()
 		for sorted.Peek() != nil && sorted.Peek().Key == weakest.Key {
 			v := sorted.Pop()
-			if weakest.Kind.Settled() && !v.Namesake { // a namesake was not selected, and only has a say
+			if weakest.Kind.Settled() && !v.OnlySameID { // a namesake was not selected, and only has a say
 				v.Unproved = weakest.Unproved
 				visit(v)
 			}

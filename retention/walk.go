@@ -34,7 +34,7 @@ func (p *pruner) walk(ctx context.Context) error {
 func (p *pruner) plan(ctx context.Context) (byCutoff map[int64][]rowset.Table, unindexed []rowset.Table, err error) {
 	all := slices.Concat(p.tables, p.leftovers)
 	// Slices need an index on the id. Without one, each would scan the tables for the rows that share its ids.
-	findsNamesakes, err := rowset.FindsNamesakes(ctx, p.conn, all)
+	findsSameIDs, err := rowset.FindsSameIDs(ctx, p.conn, all)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -44,7 +44,7 @@ func (p *pruner) plan(ctx context.Context) (byCutoff map[int64][]rowset.Table, u
 		switch {
 		case err != nil:
 			return nil, nil, err
-		case indexed && findsNamesakes && !p.hidden[t.Table]:
+		case indexed && findsSameIDs && !p.hidden[t.Table]:
 			byCutoff[p.cutoff(t)] = append(byCutoff[p.cutoff(t)], t)
 		default:
 			unindexed = append(unindexed, t)

@@ -184,13 +184,13 @@ func (p Pipeline) planStreamReset(ctx context.Context, nc *nats.Conn, plan *Rese
 	}
 	var foreign error
 	err = p.scan(ctx, nc, s, func(m stream.Message) bool {
-		namesake := m.Of(p.Slot.Slot) && !m.From(plan.origin)
+		sameSlotName := m.Of(p.Slot.Slot) && !m.From(plan.origin)
 		switch {
-		case namesake && !takeOver:
+		case sameSlotName && !takeOver:
 			foreign = &otherClusterError{p.Stream, m.Origin, plan.origin.System}
 		case !plan.deletes(m):
 			plan.Shared = true
-		case namesake:
+		case sameSlotName:
 			plan.TakenOver++
 			plan.Messages++
 		default:

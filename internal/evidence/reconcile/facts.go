@@ -73,7 +73,7 @@ func (e *Evidence) evidenceOf(g *group, all []verdict.Evidence) []verdict.Eviden
 		p := &g.proofs[i]
 		piece := p.Evidence
 		piece.Current = p.stream() == e.streamID()
-		piece.Late = e.Selection.rows.Namesakes && piece.Committed > e.Rows.Now.UnixMicro()
+		piece.Late = e.Selection.rows.SameIDs && piece.Committed > e.Rows.Now.UnixMicro()
 		switch piece.Source {
 		case verdict.Receipt:
 			piece.Says = e.whereabouts(p).Fate()

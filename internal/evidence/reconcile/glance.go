@@ -16,16 +16,16 @@ type LedgerIndex = ledger.Index
 // LookFurther reads the whole ledger and the messages that it does not account for, so that no verdict is Unproved.
 func (c *Comparison) LookFurther(ctx context.Context) error { return c.read(ctx, false) }
 
-// nearNamesakes returns a test for whether a span has the created_at of a namesake. One span around all rows would have
+// nearSameIDs returns a test for whether a span has the created_at of a namesake. One span around all rows would have
 // the whole ledger between an old row and its new namesake.
-func (e *Evidence) nearNamesakes() func(ledger.Span) bool {
+func (e *Evidence) nearSameIDs() func(ledger.Span) bool {
 	const minute = int64(time.Minute / time.Microsecond)
 	var minutes []int64 // ascending
 	if e.Selection.glance && !e.Rows.Unique {
 		// The join that follows reports an error of the cursor.
 		for rows := e.Rows.Sorted(); rows.Peek() != nil; {
 			r := rows.Pop()
-			if at, has := slices.BinarySearch(minutes, r.Created/minute); r.Namesake && !has {
+			if at, has := slices.BinarySearch(minutes, r.Created/minute); r.OnlySameID && !has {
 				minutes = slices.Insert(minutes, at, r.Created/minute)
 			}
 		}

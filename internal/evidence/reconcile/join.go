@@ -36,7 +36,7 @@ func (e *Evidence) join(ctx context.Context, visit func(group) error) error {
 			break
 		}
 		// A namesake sorts after the selected rows with its id, and is visited with them. This one has no such row.
-		if r != nil && r.Namesake {
+		if r != nil && r.OnlySameID {
 			rows.Pop()
 			continue
 		}

@@ -147,7 +147,7 @@ func (e *Evidence) wantedChunks() []ledger.IDs {
 	if !e.firstLook {
 		return []ledger.IDs{ledger.Since(0)}
 	}
-	nearNamesakes := e.nearNamesakes()
+	nearSameIDs := e.nearSameIDs()
 	return e.index.Select(func(s *ledger.Segment) bool {
 		if e.Selection.after != nil && s.Stream == e.streamID() && s.Last > *e.Selection.after {
 			return true
@@ -155,7 +155,7 @@ func (e *Evidence) wantedChunks() []ledger.IDs {
 		if s.Undated { // its span is an estimate
 			return e.Rows.Undated || s.Created.Overlaps(e.Rows.Created, history.ClockSkew.Microseconds())
 		}
-		return s.Created.Overlaps(e.Rows.Created, 0) || nearNamesakes(s.Created)
+		return s.Created.Overlaps(e.Rows.Created, 0) || nearSameIDs(s.Created)
 	})
 }
 

@@ -94,7 +94,7 @@ func Event(id string, hint, most uint64) Selection {
 // Old selects, for retention, the rows that meet an SQL condition, also in partitions that it has begun to detach. The
 // other rows with their ids are compared too, since a receipt may be theirs.
 func Old(filter func(rowset.Table) string, detached []rowset.Table) Selection {
-	return Selection{rows: rowset.Query{Filter: filter, Namesakes: true}, extra: detached, depth: receipted}
+	return Selection{rows: rowset.Query{Filter: filter, SameIDs: true}, extra: detached, depth: receipted}
 }
 
 // OldSlice is Old for a condition that an index serves. It reads only the evidence around the rows' times, so a row

@@ -26,15 +26,15 @@ type Row struct {
 	Line    uint16
 	UUID    bool // the id looks like one
 
-	Namesake bool // not selected: see Query.Namesakes
+	OnlySameID bool // not selected: see Query.SameIDs
 }
 
 // byID orders rows by id, and the selected ones of an id first.
 func byID(a, b Row) int {
 	switch by := bytes.Compare(a.Key[:], b.Key[:]); {
-	case by != 0 || a.Namesake == b.Namesake:
+	case by != 0 || a.OnlySameID == b.OnlySameID:
 		return by
-	case a.Namesake:
+	case a.OnlySameID:
 		return 1
 	}
 	return -1

@@ -31,8 +31,8 @@ type Query struct {
 	Filter func(Table) string
 	// Indexed says that an index serves Filter, so that no other row is read.
 	Indexed bool
-	// Namesakes also reads the rows outside Filter that have a selected row's id, since a receipt may be theirs.
-	Namesakes bool
+	// SameIDs also reads the rows outside Filter that have a selected row's id, since a receipt may be theirs.
+	SameIDs bool
 	// Scan has read all rows already.
 	Scan *Scan
 	// Consistent reads all rows from one snapshot, Snapshot if that names an exported one. Otherwise each piece of a
@@ -166,7 +166,7 @@ func (s *Set) read(ctx context.Context) (err error) {
 	}
 	if err == nil && s.rows.Len() > 0 {
 		if s.Unique, err = s.uniqueIDs(ctx); err == nil {
-			err = s.readNamesakes(ctx)
+			err = s.readSameIDs(ctx)
 		}
 	}
 	if err != nil {

@@ -15,24 +15,24 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// readNamesakes adds the rows outside the filter that may have a selected row's id. join drops those that do not.
-func (s *Set) readNamesakes(ctx context.Context) error {
-	if !s.query.Namesakes || s.Unique {
+// readSameIDs adds the rows outside the filter that may have a selected row's id. join drops those that do not.
+func (s *Set) readSameIDs(ctx context.Context) error {
+	if !s.query.SameIDs || s.Unique {
 		return nil
 	}
 	if s.query.Indexed {
-		return s.lookUpNamesakes(ctx)
+		return s.lookUpSameIDs(ctx)
 	}
 	return s.readTables(ctx, func(t Table) string { return "(" + s.filter(t) + ") IS NOT TRUE" }, func(r Row) {
 		if s.selected.mayHave(r.Key) {
-			r.Namesake = true
+			r.OnlySameID = true
 			s.rows.Add(r)
 		}
 	})
 }
 
-// FindsNamesakes reports whether an Indexed query finds the namesakes of its rows without a scan.
-func FindsNamesakes(ctx context.Context, conn *pgx.Conn, tables []Table) (bool, error) {
+// FindsSameIDs reports whether an Indexed query finds the namesakes of its rows without a scan.
+func FindsSameIDs(ctx context.Context, conn *pgx.Conn, tables []Table) (bool, error) {
 	for _, t := range tables {
 		if indexed, err := t.Indexed(ctx, conn, outbox.ColumnID); !indexed || err != nil {
 			return false, err
@@ -41,8 +41,8 @@ func FindsNamesakes(ctx context.Context, conn *pgx.Conn, tables []Table) (bool, 
 	return true, nil
 }
 
-// lookUpNamesakes asks every table for the ids of the selected rows.
-func (s *Set) lookUpNamesakes(ctx context.Context) error {
+// lookUpSameIDs asks every table for the ids of the selected rows.
+func (s *Set) lookUpSameIDs(ctx context.Context) error {
 	found := extsort.New(byID, s.query.Background) // an addition to the set would end its cursor
 	defer found.Close()
 	searches := map[outbox.Table]*idSearch{}
@@ -71,7 +71,7 @@ func (s *Set) lookUpNamesakes(ctx context.Context) error {
 			}
 		}
 		return s.readTables(ctx, func(t Table) string { return where[t.From] }, func(r Row) {
-			r.Namesake = true
+			r.OnlySameID = true
 			if wanted[r.Key] {
 				found.Add(r)
 			}
