@@ -21,7 +21,7 @@ func (a *app) doctorCommand() *cli.Command {
 		[]*setting{retention, function}, func(*common) work {
 			options := checkup.DoctorOptions{Retention: a.reader.duration(retention, time.Nanosecond), CheckFunction: a.reader.flag(function)}
 			return func(ctx context.Context, c common) error {
-				options.Leader, options.NeverLed = c.stored.Leader, c.stored.Found() && c.stored.Led.Hosts == ""
+				options.Leader, options.NeverLed = c.stored.Leader, c.stored.Found() && c.stored.LastLeaderServer.Hosts == ""
 				report, asked := checkup.Examine(ctx, c.Config, options)
 				return a.answer(c.json, report, func(w io.Writer, p human.OutputStyle) error {
 					return checkup.PrintDoctor(w, p, c.Config, report)

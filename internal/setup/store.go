@@ -18,9 +18,9 @@ import (
 type Stored struct {
 	Setup
 	// Complete means that an unspecified field has its default. Otherwise it is unknown until a relay leads.
-	Complete bool        `json:"complete,omitzero"`
-	Led      history.Led `json:"led,omitzero"`
-	Leader   Leader      `json:"leader,omitzero"`
+	Complete         bool                 `json:"complete,omitzero"`
+	LastLeaderServer history.LeaderServer `json:"led,omitzero"`
+	Leader           Leader               `json:"leader,omitzero"`
 }
 
 // Leader has those options of the last leader by which doctor and status judge. No relay takes its options from here.
@@ -75,13 +75,13 @@ func Update(ctx context.Context, conn *pgx.Conn, of slot.Config, change func(*St
 
 // StoreStart records that a relay leads on a server that has restarted, in two round trips. It changes nothing else,
 // and never creates a set-up.
-func StoreStart(ctx context.Context, conn *pgx.Conn, slot string, now history.Led) error {
+func StoreStart(ctx context.Context, conn *pgx.Conn, slot string, now history.LeaderServer) error {
 	unchanged := errors.New("no earlier start is stored")
 	err := section().Update(ctx, conn, slot, func(r *state.Record[Stored]) error {
-		if !r.Value.Led.Restarted(now) {
+		if !r.Value.LastLeaderServer.Restarted(now) {
 			return unchanged
 		}
-		r.Value.Led.Started = now.Started
+		r.Value.LastLeaderServer.Started = now.Started
 		return nil
 	})
 	if errors.Is(err, unchanged) {

@@ -20,16 +20,16 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// ledAt returns what a relay records when it leads on a server.
-func (p Pipeline) ledAt(catalog slot.State) history.Led {
-	return history.Led{Hosts: p.Where(), Timeline: catalog.Timeline, Started: catalog.Started.UTC()}
+// leaderServerOf returns what a relay records when it leads on a server.
+func (p Pipeline) leaderServerOf(catalog slot.State) history.LeaderServer {
+	return history.LeaderServer{Hosts: p.Where(), Timeline: catalog.Timeline, Started: catalog.Started.UTC()}
 }
 
 // checkClone returns a refusal if the database is a copy with the slot, and the original still delivers to the
 // stream.
-func (p Pipeline) checkClone(ctx context.Context, last history.Led, catalog slot.State) (refusal, err error) {
+func (p Pipeline) checkClone(ctx context.Context, last history.LeaderServer, catalog slot.State) (refusal, err error) {
 	f := reconcile.HistoryFacts(catalog, p.Slot)
-	if !f.MayBeClone(last, p.ledAt(catalog)) {
+	if !f.MayBeClone(last, p.leaderServerOf(catalog)) {
 		return nil, nil
 	}
 	at, err := p.lastDelivery(ctx, catalog.SystemID)
@@ -78,15 +78,15 @@ func (p Pipeline) lastDelivery(ctx context.Context, system string) (at time.Time
 // noteTakeOver records that an operator has repaired the stream from this run of the server, which so is no clone. It
 // leaves the address to the relays: a command may reach the database in another way.
 func (p Pipeline) noteTakeOver(ctx context.Context) error {
-	if p.Stored.Led.Hosts == "" {
+	if p.Stored.LastLeaderServer.Hosts == "" {
 		return nil
 	}
 	err := p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		catalog, err := slot.Inspect(ctx, conn, p.Slot)
-		if err != nil || !p.Stored.Led.Moved(p.ledAt(catalog)) {
+		if err != nil || !p.Stored.LastLeaderServer.Moved(p.leaderServerOf(catalog)) {
 			return err
 		}
-		return setup.Update(ctx, conn, p.Slot, func(s *setup.Stored) { s.Led.Started = catalog.Started.UTC() })
+		return setup.Update(ctx, conn, p.Slot, func(s *setup.Stored) { s.LastLeaderServer.Started = catalog.Started.UTC() })
 	})
 	if errors.Is(err, state.ErrUnavailable) {
 		return nil

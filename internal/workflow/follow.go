@@ -30,13 +30,13 @@ type follower struct {
 	options  setup.Leader // to record if this relay leads
 
 	mu         sync.Mutex
-	known      setup.Stored   // outlives a state that is erased or revoked
-	joined     []outbox.Table // served by the slot, and not stored yet
-	failover   bool           // the slot's property
-	led        history.Led    // what to record if this relay leads on the inspected server
-	unreadable bool           // at the last inspection
-	lossJudged bool           // the settings may replace a set-up that is lost
-	failed     error          // of the last attempt to store
+	known      setup.Stored         // outlives a state that is erased or revoked
+	joined     []outbox.Table       // served by the slot, and not stored yet
+	failover   bool                 // the slot's property
+	server     history.LeaderServer // what to record if this relay leads on the inspected server
+	unreadable bool                 // at the last inspection
+	lossJudged bool                 // the settings may replace a set-up that is lost
+	failed     error                // of the last attempt to store
 	start      serverStart
 }
 
@@ -63,14 +63,14 @@ func (f *follower) inspected(ctx context.Context, conn *pgx.Conn, catalog slot.S
 	if s := f.status(); !s.Leading() {
 		f.forgetDeparted(catalog)
 	}
-	f.led = f.ledAt(catalog)
+	f.server = f.leaderServerOf(catalog)
 	f.failover = catalog.Slot != nil && catalog.Slot.Failover != nil && *catalog.Slot.Failover
 	unfit := f.judge(catalog)
 	if unfit == nil && f.guesses(ctx, catalog) {
 		unfit = errSetupLost
 	}
 	if unfit == nil {
-		if unfit, err = f.checkClone(ctx, f.start.lastLed(f.known.Led, f.led), catalog); err != nil {
+		if unfit, err = f.checkClone(ctx, f.start.lastLeaderServer(f.known.LastLeaderServer, f.server), catalog); err != nil {
 			return err
 		}
 	}
@@ -175,8 +175,8 @@ func (f *follower) leading(ctx context.Context) (timeline string) {
 		defer cancel()
 	}
 	f.save(ctx)
-	f.start.leads(f.known.Led, f.led)
-	return f.led.Timeline
+	f.start.leads(f.known.LastLeaderServer, f.server)
+	return f.server.Timeline
 }
 
 func (f *follower) save(ctx context.Context) {
@@ -184,7 +184,7 @@ func (f *follower) save(ctx context.Context) {
 	err := f.store(ctx, func(s *setup.Stored) {
 		f.replace(s)
 		s.Setup = s.With(f.joined)
-		s.Led = f.led
+		s.LastLeaderServer = f.server
 		s.Leader = f.options
 		if f.failover {
 			s.Failover = new(true)

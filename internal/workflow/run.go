@@ -66,7 +66,7 @@ func (p Pipeline) Run(ctx context.Context, o RunOptions) error {
 		return func() {} // probes are answered between two relays, too
 	}
 	options := setup.Leader{ConfirmDelay: o.Pump.ConfirmDelay, RepairLostSlot: p.RepairLostSlot, NoSweep: !o.sweeps(), Retention: o.Retention > 0}
-	start := serverStart{patience: cmp.Or(o.Pump.SessionTimeout, replication.DefaultTimeout) / 3, unstored: make(chan history.Led, 1)}
+	start := serverStart{patience: cmp.Or(o.Pump.SessionTimeout, replication.DefaultTimeout) / 3, unstored: make(chan history.LeaderServer, 1)}
 	defer p.retryStarts(ctx, start.unstored)()
 	for f := (&follower{Pipeline: p, known: p.Stored, options: options, start: start}); ; {
 		running, stop := context.WithCancelCause(ctx)
@@ -119,7 +119,7 @@ func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 	config.LastCommit = func(ctx context.Context, conn *pgx.Conn, of slot.Stream) (time.Time, error) {
 		return reconcile.LastCommit(ctx, conn, p.Slot, of)
 	}
-	keeper := &partitionKeeper{Pipeline: p, every: retentionPause(o.Retention), led: make(chan struct{}, 1)}
+	keeper := &partitionKeeper{Pipeline: p, every: retentionPause(o.Retention), leading: make(chan struct{}, 1)}
 	keeper.register(m.Metrics.Registry)
 	config.Leading = func(ctx context.Context) {
 		keeper.leading()

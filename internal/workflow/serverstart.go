@@ -25,18 +25,18 @@ const (
 
 // serverStart is what a follower needs for that. The follower's mutex guards the times.
 type serverStart struct {
-	patience time.Duration    // how long a new leader waits for its writes, in all
-	unstored chan history.Led // for the task; holds the newest
+	patience time.Duration             // how long a new leader waits for its writes, in all
+	unstored chan history.LeaderServer // for the task; holds the newest
 
-	cleared  time.Time // the start of the server whose idle slot has passed the last inspection; else zero
-	led      time.Time // the start of the server on which this process has last led
-	deadline time.Time // of patience; zero unless the last inspection has tried to store the start
+	cleared           time.Time // the start of the server whose idle slot has passed the last inspection; else zero
+	leaderServerStart time.Time // the start of the server on which this process has last led
+	deadline          time.Time // of patience; zero unless the last inspection has tried to store the start
 }
 
-// lastLed corrects the stored record by what this process knows.
-func (s *serverStart) lastLed(stored, now history.Led) history.Led {
-	if s.led.Equal(now.Started) {
-		stored.Started = s.led
+// lastLeaderServer corrects the stored record by what this process knows.
+func (s *serverStart) lastLeaderServer(stored, now history.LeaderServer) history.LeaderServer {
+	if s.leaderServerStart.Equal(now.Started) {
+		stored.Started = s.leaderServerStart
 	}
 	return stored
 }
@@ -45,29 +45,29 @@ func (s *serverStart) lastLed(stored, now history.Led) history.Led {
 func (f *follower) storeStart(ctx context.Context, conn *pgx.Conn, catalog slot.State) {
 	s := &f.start
 	active := catalog.Slot != nil && catalog.Slot.Active
-	justTaken := active && s.cleared.Equal(f.led.Started)
+	justTaken := active && s.cleared.Equal(f.server.Started)
 	s.cleared = time.Time{}
 	s.deadline = time.Time{}
 	if !active {
-		s.cleared = f.led.Started
+		s.cleared = f.server.Started
 	}
-	if !justTaken || f.unreadable || !f.known.Led.Restarted(f.led) {
+	if !justTaken || f.unreadable || !f.known.LastLeaderServer.Restarted(f.server) {
 		return
 	}
 	s.deadline = time.Now().Add(s.patience)
 	ctx, cancel := context.WithDeadline(ctx, s.deadline)
 	defer cancel()
-	if err := setup.StoreStart(ctx, conn, f.Slot.Slot, f.led); err != nil {
+	if err := setup.StoreStart(ctx, conn, f.Slot.Slot, f.server); err != nil {
 		f.Log.Debug("the server's start could not be stored, trying again", "err", err)
 		return
 	}
-	f.known.Led.Started = f.led.Started
+	f.known.LastLeaderServer.Started = f.server.Started
 }
 
 // leads notes that this process leads on a server, and has the task store its start unless that is done. Only the
 // holder of the mutex sends, so the send cannot block.
-func (s *serverStart) leads(stored, now history.Led) {
-	s.led = now.Started
+func (s *serverStart) leads(stored, now history.LeaderServer) {
+	s.leaderServerStart = now.Started
 	s.deadline = time.Time{}
 	if !stored.Restarted(now) {
 		return
@@ -80,21 +80,21 @@ func (s *serverStart) leads(stored, now history.Led) {
 }
 
 // retryStarts runs the task. It outlasts the session, because the events that were delivered in it stay in the stream.
-func (p Pipeline) retryStarts(ctx context.Context, unstored <-chan history.Led) (stop func()) {
+func (p Pipeline) retryStarts(ctx context.Context, unstored <-chan history.LeaderServer) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var task sync.WaitGroup
 	task.Go(func() {
-		var led history.Led
+		var server history.LeaderServer
 		var again <-chan time.Time
 		for pause := firstStartPause; ; {
 			select {
 			case <-ctx.Done():
 				return
-			case led = <-unstored:
+			case server = <-unstored:
 				pause = firstStartPause
 			case <-again:
 			}
-			if err := p.storeStartOf(ctx, led); err != nil && !errors.Is(err, state.ErrUnavailable) {
+			if err := p.storeStartOf(ctx, server); err != nil && !errors.Is(err, state.ErrUnavailable) {
 				p.Log.Debug("the server's start could not be stored, trying again", "err", err, "backoff", pause)
 				again = time.After(pause)
 				pause = min(2*pause, maxStartPause)
@@ -108,12 +108,12 @@ func (p Pipeline) retryStarts(ctx context.Context, unstored <-chan history.Led) 
 }
 
 // storeStartOf does nothing if the server has restarted again, or another one has replaced it.
-func (p Pipeline) storeStartOf(ctx context.Context, led history.Led) error {
+func (p Pipeline) storeStartOf(ctx context.Context, server history.LeaderServer) error {
 	return p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		catalog, err := slot.Inspect(ctx, conn, p.Slot)
-		if err != nil || !catalog.Started.Equal(led.Started) {
+		if err != nil || !catalog.Started.Equal(server.Started) {
 			return err
 		}
-		return setup.StoreStart(ctx, conn, p.Slot.Slot, led)
+		return setup.StoreStart(ctx, conn, p.Slot.Slot, server)
 	})
 }

@@ -175,17 +175,17 @@ func TestSecondPrimary(t *testing.T) {
 
 func TestMayBeSnapshot(t *testing.T) {
 	then, since := time.UnixMicro(at(0)), time.UnixMicro(at(110))
-	production, staging, idle := Led{"production", "1", then}, Led{"staging", "1", since}, Slot{Exists: true, Began: at(-500)}
+	production, staging, idle := LeaderServer{"production", "1", then}, LeaderServer{"staging", "1", since}, Slot{Exists: true, Began: at(-500)}
 	for name, c := range map[string]struct {
 		Slot
-		last, now Led
+		last, now LeaderServer
 		want      bool
 	}{
 		"started under another address": {idle, production, staging, true},
-		"restarted":                     {idle, production, Led{"production", "1", since}, false},
-		"reached by an alias":           {idle, production, Led{"alias", "1", then}, false},
-		"a promoted standby":            {idle, production, Led{"standby", "2", since}, false},
-		"the first start on Aurora":     {idle, Led{}, Led{"production", "", since}, false},
+		"restarted":                     {idle, production, LeaderServer{"production", "1", since}, false},
+		"reached by an alias":           {idle, production, LeaderServer{"alias", "1", then}, false},
+		"a promoted standby":            {idle, production, LeaderServer{"standby", "2", since}, false},
+		"the first start on Aurora":     {idle, LeaderServer{}, LeaderServer{"production", "", since}, false},
 		"the copy has no slot":          {Slot{Began: at(-500)}, production, staging, false},
 		"a relay reads it already":      {Slot{Exists: true, Active: true, Began: at(-500)}, production, staging, false},
 		"it has created its own":        {Slot{Exists: true, Began: at(115)}, production, staging, false},

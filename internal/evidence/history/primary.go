@@ -41,28 +41,30 @@ func (f Facts) filledByAnotherPrimary() (is, watch bool) {
 	return false, between(f.Holes.End, f.Now) <= ClockSkew
 }
 
-// Led is where a relay last led. It is stored in the outbox's database, so a copy of that has the original's.
-type Led struct {
+// LeaderServer is where a relay last led. It is stored in the outbox's database, so a copy of that has the original's.
+type LeaderServer struct {
 	Hosts    string    `json:"hosts"` // of the database URL
 	Timeline string    `json:"timeline"`
 	Started  time.Time `json:"started"` // of the server
 }
 
 // Restarted reports whether the database, or a copy of it, has been started since, and no relay has led there yet.
-func (last Led) Restarted(now Led) bool {
+func (last LeaderServer) Restarted(now LeaderServer) bool {
 	known := last.Hosts != "" && last.Timeline == now.Timeline // a promoted standby was started long before it took over
 	return known && !last.Started.Equal(now.Started)
 }
 
 // Moved is Restarted under another address. The original keeps its address, and so is never in doubt.
-func (last Led) Moved(now Led) bool { return last.Restarted(now) && last.Hosts != now.Hosts }
+func (last LeaderServer) Moved(now LeaderServer) bool {
+	return last.Restarted(now) && last.Hosts != now.Hosts
+}
 
 // MayBeClone reports whether the caller must collect Delivered before a relay reads the slot.
 //
 // A server that was started from a disk snapshot has the slot, so no repair ever judges it. It has moved, and has found
 // an idle slot. If that slot's name has delivered since the start all the same, the original has done so. The two can
 // show the same evidence, each about the other, so only the address tells which is the copy.
-func (f Facts) MayBeClone(last, now Led) bool {
+func (f Facts) MayBeClone(last, now LeaderServer) bool {
 	copiedSlot := f.Slot.Exists && !f.Slot.Active && f.Slot.Began < f.Server.Started
 	return copiedSlot && last.Moved(now)
 }
