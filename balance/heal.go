@@ -312,19 +312,19 @@ func (h *healer) mayLeaveRest(ctx context.Context, c *comparison) error {
 	if !c.Selection.OnShortPath() {
 		return nil
 	}
-	err := h.judgeAll(ctx, c)
+	err := h.checkAll(ctx, c)
 	if errors.Is(err, ErrRefused) {
 		return errWouldRefuse
 	}
 	return err
 }
 
-// judgeAll applies the refusals of both kinds.
-func (h *healer) judgeAll(ctx context.Context, c *comparison) error {
-	if err := h.judgeStanding(ctx); err != nil {
+// checkAll applies the refusals of both kinds.
+func (h *healer) checkAll(ctx context.Context, c *comparison) error {
+	if err := h.checkStanding(ctx); err != nil {
 		return err
 	}
-	_, err := h.judge(ctx, c)
+	_, err := h.checkHistory(ctx, c)
 	return err
 }
 
@@ -363,8 +363,8 @@ func (c *comparison) mayHaveSkipped() bool {
 	return unsendable > 0 && !c.parkedAlready()
 }
 
-// judgeStanding applies the refusals that need no comparison.
-func (h *healer) judgeStanding(ctx context.Context) error {
+// checkStanding applies the refusals that need no comparison.
+func (h *healer) checkStanding(ctx context.Context) error {
 	f := healing.Standing(h.state, h.Slot)
 	f.Repairs = len(h.journal.Healed)
 	if err := refuse(f); err != nil {
@@ -380,7 +380,7 @@ func (h *healer) judgeStanding(ctx context.Context) error {
 
 // replace sends the missing events and creates a new slot, unless a refusal applies.
 func (h *healer) replace(ctx context.Context) (*Plan, error) {
-	if err := h.judgeStanding(ctx); err != nil {
+	if err := h.checkStanding(ctx); err != nil {
 		return nil, err
 	}
 	h.Log.Info("repairing the slot", "slot", h.Slot.Slot, "postgres", h.state.Where)
@@ -411,8 +411,8 @@ func (h *healer) ofAllAttempts(last Plan) *Plan {
 	return &last
 }
 
-// judge applies the refusals that need the comparison.
-func (h *healer) judge(ctx context.Context, c *comparison) (reconcile.History, error) {
+// checkHistory applies the refusals that need the comparison.
+func (h *healer) checkHistory(ctx context.Context, c *comparison) (reconcile.History, error) {
 	f, past, err := c.refusalFacts(ctx, h.conn, h.journal.hasSent(), time.Second)
 	if err != nil {
 		return past, err
@@ -444,7 +444,7 @@ func (h *healer) admit(ctx context.Context, c *comparison) error {
 	if err := cmp.Or(c.NoLedger, c.Unreadable); err != nil {
 		return err
 	}
-	past, err := h.judge(ctx, c)
+	past, err := h.checkHistory(ctx, c)
 	if err != nil {
 		return err
 	}

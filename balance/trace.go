@@ -115,7 +115,7 @@ func (cfg Config) traceStream(ctx context.Context, conn *pgx.Conn, t *Trace, row
 		}
 		switch {
 		case t.Table != nil:
-			if err := cfg.judgeRow(ctx, conn, nc, t, row.id); err != nil {
+			if err := cfg.traceRow(ctx, conn, nc, t, row.id); err != nil {
 				return err
 			}
 		case t.Message != nil:
@@ -131,9 +131,9 @@ func (cfg Config) traceStream(ctx context.Context, conn *pgx.Conn, t *Trace, row
 	})
 }
 
-// judgeRow compares the rows with the event's id, and puts the verdict into the trace. It never takes the slot, since
+// traceRow compares the rows with the event's id, and puts the verdict into the trace. It never takes the slot, since
 // anybody may start a trace on the status page.
-func (cfg Config) judgeRow(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, t *Trace, id string) error {
+func (cfg Config) traceRow(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, t *Trace, id string) error {
 	o := reconcile.Options{Config: cfg.Config, Wait: time.Second, Progress: cfg.Progress}
 	hint := uint64(0)
 	o.Slot.Tables = []outbox.Table{*t.Table}

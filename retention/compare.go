@@ -49,7 +49,7 @@ func (p *pruner) attempt(ctx context.Context, s reconcile.Selection, wait time.D
 	err = reconcile.Run(ctx, p.conn, p.NATS, s, options, func(ctx context.Context, c *reconcile.Comparison) error {
 		j := newJudged()
 		defer func() { j.close() }() // a further look replaces it
-		if err := p.judge(ctx, c, j); err != nil {
+		if err := p.collectVerdicts(ctx, c, j); err != nil {
 			return err
 		}
 		o = outcome{index: c.Index(), lookedFurther: j.open}
@@ -59,7 +59,7 @@ func (p *pruner) attempt(ctx context.Context, s reconcile.Selection, wait time.D
 			if err := c.LookFurther(ctx); err != nil {
 				return err
 			}
-			if err := p.judge(ctx, c, j); err != nil {
+			if err := p.collectVerdicts(ctx, c, j); err != nil {
 				return err
 			}
 		}
@@ -132,12 +132,12 @@ func (j *judged) count(v reconcile.Verdict) {
 	}
 }
 
-// judge fills j with the verdicts of a comparison. A row that may go is added to the digest of its partition, if that
+// collectVerdicts fills j with the verdicts of a comparison. A row that may go is added to the digest of its partition, if that
 // is dropped as a whole, and else to j.rows.
 //
 // An unproved verdict rests on a part of the ledger, and never lets a row go (I10). It sets j.open, so that the caller
 // reads the whole ledger, if the row might go, or if it is unsettled and the memo does not know why.
-func (p *pruner) judge(ctx context.Context, c *reconcile.Comparison, j *judged) error {
+func (p *pruner) collectVerdicts(ctx context.Context, c *reconcile.Comparison, j *judged) error {
 	count := func(v reconcile.Verdict) {
 		switch {
 		case !v.Unproved:

@@ -22,7 +22,7 @@ func (r *Reader) FindCutOff(ctx context.Context, all []Consumer, slot, template 
 		partitioned := c.info.Config.Metadata[outbox.PartitionsKey] != ""
 		var ours, fits bool
 		for _, filter := range c.Subjects() {
-			outdated, usable := r.judgeFilter(ctx, filter, partitioned, slot, template)
+			outdated, usable := r.checkFilter(ctx, filter, partitioned, slot, template)
 			ours = ours || outdated
 			fits = fits || usable
 		}
@@ -30,9 +30,9 @@ func (r *Reader) FindCutOff(ctx context.Context, all []Consumer, slot, template 
 	}
 }
 
-// judgeFilter reports whether a filter was made for an earlier template of the slot, or can match the present one. One
+// checkFilter reports whether a filter was made for an earlier template of the slot, or can match the present one. One
 // for the subjects of another writer is neither.
-func (r *Reader) judgeFilter(ctx context.Context, filter string, partitioned bool, slot, template string) (outdated, usable bool) {
+func (r *Reader) checkFilter(ctx context.Context, filter string, partitioned bool, slot, template string) (outdated, usable bool) {
 	f := strings.Split(filter, ".")
 	t := strings.Split(template, ".")
 	possible := canMatch(f, t) && (!partitioned || slices.ContainsFunc(t, isPartition))

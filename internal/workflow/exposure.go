@@ -18,7 +18,7 @@ func (p Pipeline) warnExposedTables(ctx context.Context) {
 			return err
 		}
 		for _, one := range catalog.Each(p.Slot) {
-			found, err := fit.JudgeExposure(ctx, conn, one.Table)
+			found, err := fit.CheckExposure(ctx, conn, one.Table)
 			if err != nil {
 				return err
 			}

@@ -90,8 +90,8 @@ func (f failedRepair) store(ctx context.Context, conn *pgx.Conn, cfg slot.Config
 	})
 }
 
-// JudgeFailedRepair reports the last failure of the automatic repair, until a repair succeeds or the slot delivers.
-func JudgeFailedRepair(ctx context.Context, conn *pgx.Conn, cfg slot.Config, s slot.State) (l finding.List, err error) {
+// CheckFailedRepair reports the last failure of the automatic repair, until a repair succeeds or the slot delivers.
+func CheckFailedRepair(ctx context.Context, conn *pgx.Conn, cfg slot.Config, s slot.State) (l finding.List, err error) {
 	delivers := s.Slot != nil && s.Slot.Active
 	if delivers || !s.KeepsLedger() {
 		return nil, nil

@@ -81,8 +81,8 @@ func (c *Comparison) logRolledBack(ctx context.Context, log *slog.Logger, events
 // the warning.
 const rollbackShown = 24 * time.Hour
 
-// JudgeRollback warns of the events that were recently found to be rolled back.
-func JudgeRollback(ctx context.Context, conn *pgx.Conn, cfg slot.Config, s slot.State) (l finding.List, err error) {
+// CheckRollback warns of the events that were recently found to be rolled back.
+func CheckRollback(ctx context.Context, conn *pgx.Conn, cfg slot.Config, s slot.State) (l finding.List, err error) {
 	if !s.KeepsLedger() {
 		return nil, nil
 	}

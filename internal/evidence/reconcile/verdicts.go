@@ -103,7 +103,7 @@ func (c *Comparison) each(ctx context.Context, visit func(Verdict, *rowEvidence)
 		if held < rowset.FetchRows {
 			return nil
 		}
-		err := c.judgeWholeRows(ctx, open, visit)
+		err := c.compareWholeRows(ctx, open, visit)
 		open = open[:0]
 		held = 0
 		return err
@@ -111,7 +111,7 @@ func (c *Comparison) each(ctx context.Context, visit func(Verdict, *rowEvidence)
 	if err != nil {
 		return err
 	}
-	return c.judgeWholeRows(ctx, open, visit)
+	return c.compareWholeRows(ctx, open, visit)
 }
 
 // needsWholeRow reports whether a row must be read again although the rules have decided.
@@ -123,9 +123,9 @@ func (e *Evidence) needsWholeRow(v Verdict) bool {
 	return mayBeDeleted || placeable && dependsOnFork
 }
 
-// judgeWholeRows reads rows again, and judges them with their content. A row that has changed since is left to the next
+// compareWholeRows reads rows again, and judges them with their content. A row that has changed since is left to the next
 // comparison: it counts as pending, or not at all in a sweep.
-func (c *Comparison) judgeWholeRows(ctx context.Context, open []rowEvidence, visit func(Verdict, *rowEvidence)) error {
+func (c *Comparison) compareWholeRows(ctx context.Context, open []rowEvidence, visit func(Verdict, *rowEvidence)) error {
 	rows := make([]rowset.Row, len(open))
 	for i := range open {
 		rows[i] = *open[i].row

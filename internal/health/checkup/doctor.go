@@ -61,12 +61,12 @@ func Examine(ctx context.Context, c servers.Config, o DoctorOptions) (*DoctorRep
 		connection.OK("connection", "%s as %s", pg.Where, pg.Role)
 		report.add(onPostgres, append(connection,
 			encryption(pg.TLS, pg.Address, "add sslmode=verify-full and sslrootcert to --database-url"))...)
-		repair, heals := s.judgeHealing(ctx)
+		repair, heals := s.checkHealing(ctx)
 		repair = append(repair, s.checkRepairPath(ctx, !o.Leader.NoSweep)...)
 		pg.RepairsFailover = heals && o.Leader.RepairLostSlot
-		report.add(onPostgres, s.withFailedRepair(report.judgeTables(ctx, s, &pg, nats, o))...)
-		report.add(onPostgres, s.judgePartitions(ctx, o)...)
-		report.add(onPostgres, slices.Concat(s.judgeExposure(ctx), s.judgeState(ctx), s.judgeEvidence(ctx), repair, s.judgeNextEvent(ctx))...)
+		report.add(onPostgres, s.withFailedRepair(report.checkTables(ctx, s, &pg, nats, o))...)
+		report.add(onPostgres, s.checkPartitions(ctx, o)...)
+		report.add(onPostgres, slices.Concat(s.checkExposure(ctx), s.checkState(ctx), s.checkEvidence(ctx), repair, s.checkNextEvent(ctx))...)
 	}
 	report.add(onNATS, nats.Findings()...)
 	if nats.ConnectErr == nil {

@@ -17,16 +17,16 @@ import (
 	"github.com/relay/relay/slot"
 )
 
-// judgeEvidence tells by which rule retention deletes, and what the audit has found.
-func (s *inspection) judgeEvidence(ctx context.Context) (l finding.List) {
+// checkEvidence tells by which rule retention deletes, and what the audit has found.
+func (s *inspection) checkEvidence(ctx context.Context) (l finding.List) {
 	err := s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		tables, _, err := rowset.Readable(ctx, conn, s.Slot, *s.state)
 		if err != nil {
 			return err
 		}
-		l = append(l, judgeRepairOrder(ctx, conn, tables)...)
-		l = append(l, judgeTimeIndex(ctx, conn, tables)...)
-		l = append(l, judgeIDDefault(ctx, conn, tables)...)
+		l = append(l, checkRepairOrder(ctx, conn, tables)...)
+		l = append(l, checkTimeIndex(ctx, conn, tables)...)
+		l = append(l, checkIDDefault(ctx, conn, tables)...)
 		if s.state.Slot == nil {
 			return nil
 		}

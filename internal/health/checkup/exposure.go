@@ -10,11 +10,11 @@ import (
 	"github.com/relay/relay/slot"
 )
 
-// judgeExposure warns of tables whose events anybody can read, forge or remove.
-func (s *inspection) judgeExposure(ctx context.Context) (l finding.List) {
+// checkExposure warns of tables whose events anybody can read, forge or remove.
+func (s *inspection) checkExposure(ctx context.Context) (l finding.List) {
 	for _, one := range s.state.Each(s.Slot) {
 		err := s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-			found, err := fit.JudgeExposure(ctx, conn, one.Table)
+			found, err := fit.CheckExposure(ctx, conn, one.Table)
 			l = append(l, found...)
 			return err
 		})

@@ -16,9 +16,9 @@ import (
 	"github.com/relay/relay/slot"
 )
 
-// judgeHealing only informs: the automatic repair is optional, and other checks warn of each cause. heals means that it
+// checkHealing only informs: the automatic repair is optional, and other checks warn of each cause. heals means that it
 // would recover from any failover, even one that loses commits.
-func (s *inspection) judgeHealing(ctx context.Context) (l finding.List, heals bool) {
+func (s *inspection) checkHealing(ctx context.Context) (l finding.List, heals bool) {
 	const about = "failover_repair"
 	if s.state.Slot == nil || s.stream == nil {
 		return nil, false

@@ -16,9 +16,9 @@ import (
 // matter.
 const orderedIDsFromBlocks = 256_000_000 / 8192
 
-// judgeIDDefault offers ordered ids to a large table that draws random ones. It is no warning, since they only cost
+// checkIDDefault offers ordered ids to a large table that draws random ones. It is no warning, since they only cost
 // WAL.
-func judgeIDDefault(ctx context.Context, conn *pgx.Conn, tables []rowset.Table) (l finding.List) {
+func checkIDDefault(ctx context.Context, conn *pgx.Conn, tables []rowset.Table) (l finding.List) {
 	for _, t := range tables {
 		random, err := drawsRandomIDs(ctx, conn, &t)
 		if random {

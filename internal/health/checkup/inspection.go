@@ -59,7 +59,7 @@ func (s *inspection) inspectSlot(ctx context.Context, conn *pgx.Conn) error {
 	if s.audit, err = reconcile.LoadSummary(ctx, conn, s.Slot.Slot); err != nil {
 		return servers.Explain("cannot read the result of the audit", err)
 	}
-	if s.repair, err = reconcile.JudgeFailedRepair(ctx, conn, s.Slot, state); err != nil {
+	if s.repair, err = reconcile.CheckFailedRepair(ctx, conn, s.Slot, state); err != nil {
 		return servers.Explain("cannot read the result of the last repair", err)
 	}
 	s.seen = servers.WithoutStream(state) // until NATS has answered, too

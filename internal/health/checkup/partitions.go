@@ -12,13 +12,13 @@ import (
 	"github.com/relay/relay/slot"
 )
 
-// judgePartitionsEnd is the check of status: whether inserts have a partition, now and in the next days.
-func (s *inspection) judgePartitionsEnd(ctx context.Context) finding.List {
+// checkPartitionsEnd is the check of status: whether inserts have a partition, now and in the next days.
+func (s *inspection) checkPartitionsEnd(ctx context.Context) finding.List {
 	return s.eachPartitioned(ctx, func(t *partition.Table) finding.List { return t.JudgeEnd(s.state.At) })
 }
 
-// judgePartitions is the check of doctor, which adds who can maintain the partitions.
-func (s *inspection) judgePartitions(ctx context.Context, o DoctorOptions) finding.List {
+// checkPartitions is the check of doctor, which adds who can maintain the partitions.
+func (s *inspection) checkPartitions(ctx context.Context, o DoctorOptions) finding.List {
 	return s.eachPartitioned(ctx, func(t *partition.Table) finding.List {
 		return slices.Concat(t.JudgeOwners(), t.JudgePrivileges(o.Leader.Retention || o.Retention > 0), t.JudgeEnd(s.state.At))
 	})

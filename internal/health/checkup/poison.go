@@ -13,9 +13,9 @@ import (
 // poisonPatience bounds the look at the first pending event: PostgreSQL may have to read much WAL before it.
 const poisonPatience = 3 * time.Second
 
-// judgeNextEvent reports whether the next relay will halt at once. It looks only while no relay holds the slot, and
+// checkNextEvent reports whether the next relay will halt at once. It looks only while no relay holds the slot, and
 // says nothing if it cannot look.
-func (s *inspection) judgeNextEvent(ctx context.Context) (l finding.List) {
+func (s *inspection) checkNextEvent(ctx context.Context) (l finding.List) {
 	if s.stream == nil || !unread(s.state) || s.state.Findings(s.Slot).Err() != nil {
 		return nil
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// judgePredecessor compares relay with the job that it is to replace. Once a relay has led, it is too late for that.
-func (s *inspection) judgePredecessor(ctx context.Context, cfg slot.Config, tail *Tail, o DoctorOptions) (l finding.List) {
+// checkPredecessor compares relay with the job that it is to replace. Once a relay has led, it is too late for that.
+func (s *inspection) checkPredecessor(ctx context.Context, cfg slot.Config, tail *Tail, o DoctorOptions) (l finding.List) {
 	if beforeFirstLeader := s.seen.Fresh(cfg) || o.NeverLed && !s.seen.Streamed; !beforeFirstLeader {
 		return nil
 	}

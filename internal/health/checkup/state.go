@@ -22,8 +22,8 @@ const undumpableSQL = `SELECT coalesce(string_agg(DISTINCT c.relowner::regrole::
 	WHERE datname = current_database() AND nspname = 'relay_state' AND relkind IN ('r', 'S')
 	AND NOT (has_schema_privilege(datdba, n.oid, 'USAGE') AND has_table_privilege(datdba, c.oid, 'SELECT'))`
 
-// judgeState reports whether the role can use relay's state, and whether the slot's set-up is stored there.
-func (s *inspection) judgeState(ctx context.Context) (l finding.List) {
+// checkState reports whether the role can use relay's state, and whether the slot's set-up is stored there.
+func (s *inspection) checkState(ctx context.Context) (l finding.List) {
 	const about, effect = "state", "relay delivers, but stores neither its set-up nor evidence of delivery"
 	var access state.Access
 	var stored setup.Stored
@@ -82,7 +82,7 @@ func (s *inspection) restoreLostStream(ctx context.Context) string {
 		accepted, err = setup.Accepted(ctx, conn, s.Slot.Slot)
 		return err
 	})
-	if err != nil || accepted.Name != s.Stream { // judgeState reports the error
+	if err != nil || accepted.Name != s.Stream { // checkState reports the error
 		return ""
 	}
 	return accepted.Restore()

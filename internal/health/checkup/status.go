@@ -69,7 +69,7 @@ func (q StatusQuery) Look(ctx context.Context) (*StatusReport, *slot.State, erro
 		a.stateErr = a.askStandbysAgain(ctx)
 	}
 	if a.stateErr == nil {
-		a.next, a.waiting, a.ending = a.judgeNextEvent(ctx), a.judgeWaitingRows(ctx), a.judgePartitionsEnd(ctx)
+		a.next, a.waiting, a.ending = a.checkNextEvent(ctx), a.checkWaitingRows(ctx), a.checkPartitionsEnd(ctx)
 	}
 	return q.judge(a), a.state, a.stateErr
 }
@@ -92,7 +92,7 @@ func (q StatusQuery) askDelivery(ctx context.Context, conn *pgx.Conn, a *answers
 	limited, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
 	defer cancel()
 	a.standbys, a.wal = a.state.JudgeStandbySlots(0), lookAtWAL(limited, conn, *a.state)
-	if a.rollback, err = reconcile.JudgeRollback(limited, conn, q.Slot, *a.state); err != nil {
+	if a.rollback, err = reconcile.CheckRollback(limited, conn, q.Slot, *a.state); err != nil {
 		return servers.Explain("cannot read the ledger", err)
 	}
 	if silent := servers.Unanswered(q.Config); silent != nil && a.rollback != nil {

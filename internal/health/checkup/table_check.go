@@ -18,9 +18,9 @@ import (
 
 const aboutCheck = "table_check"
 
-// judgeCheck reports whether the tables refuse poison events; the fix adds or replaces the constraint. A table that
+// checkConstraint reports whether the tables refuse poison events; the fix adds or replaces the constraint. A table that
 // cannot have one is left out.
-func (e Postgres) judgeCheck(ctx context.Context, conn *pgx.Conn, cfg slot.Config, want outbox.DDLOptions) (l finding.List) {
+func (e Postgres) checkConstraint(ctx context.Context, conn *pgx.Conn, cfg slot.Config, want outbox.DDLOptions) (l finding.List) {
 	o := want.Check
 	for cfg, e := range e.each(cfg) {
 		if !checkable(e.Table, o) || e.Table.IsPartition {
@@ -38,7 +38,7 @@ func (e Postgres) judgeCheck(ctx context.Context, conn *pgx.Conn, cfg slot.Confi
 			fix, remark := fit.Recommend(ctx, conn, e.Table, o, e.checkFix(want)...)
 			l.Add(finding.Warn, aboutCheck, finding.TableUnchecked, fix, "%s %s%s", cfg.Table, defect, remark)
 		default:
-			l = append(l, e.judgeLimit(ctx, conn, limit, o)...)
+			l = append(l, e.checkLimit(ctx, conn, limit, o)...)
 		}
 	}
 	return l
@@ -47,9 +47,9 @@ func (e Postgres) judgeCheck(ctx context.Context, conn *pgx.Conn, cfg slot.Confi
 // fileMessageBytes is the largest message that a stream in files stores, whatever max_payload is.
 const fileMessageBytes = 32 << 20
 
-// judgeLimit compares a sound constraint with the limit of NATS. A lower limit can be intended, so it is no warning.
+// checkLimit compares a sound constraint with the limit of NATS. A lower limit can be intended, so it is no warning.
 // The fix keeps the constraint's form.
-func (e Postgres) judgeLimit(ctx context.Context, conn *pgx.Conn, limit fit.Limit, o outbox.CheckOptions) (l finding.List) {
+func (e Postgres) checkLimit(ctx context.Context, conn *pgx.Conn, limit fit.Limit, o outbox.CheckOptions) (l finding.List) {
 	excess := limit.Excess(o.MessageBytes)
 	o.MessageBytes = min(o.MessageBytes, fileMessageBytes)
 	alter := e.checkFix(outbox.DDLOptions{Check: o, CheckFunction: e.CheckCalls})

@@ -11,9 +11,9 @@ import (
 	"github.com/relay/relay/outbox"
 )
 
-// judgeTables returns the findings of pg together with those that depend on the tables' rows. A layout that it proposes
+// checkTables returns the findings of pg together with those that depend on the tables' rows. A layout that it proposes
 // becomes the report's setup line, and decides which columns are judged and measured.
-func (r *DoctorReport) judgeTables(ctx context.Context, s *inspection, pg *Postgres, nats NATS, o DoctorOptions) finding.List {
+func (r *DoctorReport) checkTables(ctx context.Context, s *inspection, pg *Postgres, nats NATS, o DoctorOptions) finding.List {
 	c := s.Config
 	l := pg.Findings(c.Slot)
 	if pg.InRecovery {
@@ -43,7 +43,7 @@ func (r *DoctorReport) judgeTables(ctx context.Context, s *inspection, pg *Postg
 			return nil
 		}
 		check := outbox.CheckOptions{Layout: c.Slot.Layout, MessageBytes: int(nats.MessageBytes())}
-		l = append(l, pg.judgeCheck(ctx, conn, c.Slot, outbox.DDLOptions{Check: check, CheckFunction: o.CheckFunction})...)
+		l = append(l, pg.checkConstraint(ctx, conn, c.Slot, outbox.DDLOptions{Check: check, CheckFunction: o.CheckFunction})...)
 		if i := has(finding.TableMissing); i >= 0 && found.Fresh && len(c.Slot.Tables) == 1 {
 			hint, err := fit.Similar(ctx, conn, c.Slot.Tables[0])
 			l[i].Text += hint
@@ -55,5 +55,5 @@ func (r *DoctorReport) judgeTables(ctx context.Context, s *inspection, pg *Postg
 		l.Unknown("rows", "not checked: %s", err)
 		return l
 	}
-	return append(l, s.judgePredecessor(ctx, c.Slot, nats.Tail, o)...)
+	return append(l, s.checkPredecessor(ctx, c.Slot, nats.Tail, o)...)
 }

@@ -12,9 +12,9 @@ import (
 	"github.com/relay/relay/slot"
 )
 
-// judgeTimeIndex names the tables whose new rows the audit cannot find. A small table is simply read, so it only gets a
+// checkTimeIndex names the tables whose new rows the audit cannot find. A small table is simply read, so it only gets a
 // hint.
-func judgeTimeIndex(ctx context.Context, conn *pgx.Conn, tables []rowset.Table) (l finding.List) {
+func checkTimeIndex(ctx context.Context, conn *pgx.Conn, tables []rowset.Table) (l finding.List) {
 	for _, t := range tables {
 		indexed, err := t.TimeIndexed(ctx, conn)
 		if err == nil && !indexed {

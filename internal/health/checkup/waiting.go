@@ -13,9 +13,9 @@ import (
 	"github.com/relay/relay/slot"
 )
 
-// judgeWaitingRows fails if a table that --table matches has rows, and is not published yet. It asks nothing unless
+// checkWaitingRows fails if a table that --table matches has rows, and is not published yet. It asks nothing unless
 // there is such a table, and reads at most one row of each.
-func (s *inspection) judgeWaitingRows(ctx context.Context) (l finding.List) {
+func (s *inspection) checkWaitingRows(ctx context.Context) (l finding.List) {
 	waiting := s.state.Waiting(s.Slot)
 	if len(waiting) == 0 || s.state.InRecovery {
 		return nil
@@ -73,7 +73,7 @@ func waitingRowsFix(only slot.Config) string {
 		"or, to abandon those rows instead of sending them:\n" + command("relay accept")
 }
 
-// withWaitingRows adds the result of judgeWaitingRows to the catalog's findings. Its failure replaces their warning.
+// withWaitingRows adds the result of checkWaitingRows to the catalog's findings. Its failure replaces their warning.
 func withWaitingRows(catalog, rows finding.List) finding.List {
 	if rows.Worst() == finding.Fail {
 		catalog = slices.DeleteFunc(catalog, func(f finding.Finding) bool { return f.Code == finding.TableWaits })

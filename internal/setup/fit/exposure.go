@@ -10,11 +10,11 @@ import (
 	"github.com/relay/relay/slot"
 )
 
-// AboutExposure is the subject of the findings of [JudgeExposure].
+// AboutExposure is the subject of the findings of [CheckExposure].
 const AboutExposure = "table_access"
 
-// JudgeExposure warns if strangers can read, forge or remove the events of a table, which may be nil.
-func JudgeExposure(ctx context.Context, conn *pgx.Conn, t *slot.Table) (l finding.List, err error) {
+// CheckExposure warns if strangers can read, forge or remove the events of a table, which may be nil.
+func CheckExposure(ctx context.Context, conn *pgx.Conn, t *slot.Table) (l finding.List, err error) {
 	if !t.HoldsRows() {
 		return nil, nil
 	}
