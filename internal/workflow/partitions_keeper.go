@@ -26,9 +26,9 @@ import (
 // a pass of retention. It is safe for concurrent use.
 type partitionKeeper struct {
 	Pipeline
-	every   time.Duration // between two checks
-	status  func() pump.Status
-	leading chan struct{} // the relay has begun to lead; with room for one
+	every  time.Duration // between two checks
+	status func() pump.Status
+	began  chan struct{} // the relay has begun to lead; with room for one
 
 	tables atomic.Pointer[[]outbox.Table] // the partitioned ones, as of the pump's last inspection
 	until  atomic.Int64                   // Unix seconds at which the last partition ends, 0: unknown, or not partitioned
@@ -65,7 +65,7 @@ func (k *partitionKeeper) partitioned() []outbox.Table {
 // leading asks for a check at once, since nobody may have added partitions for weeks. It does not block.
 func (k *partitionKeeper) leading() {
 	select {
-	case k.leading <- struct{}{}:
+	case k.began <- struct{}{}:
 	default:
 	}
 }
@@ -94,7 +94,7 @@ func (k *partitionKeeper) awaitTurn(ctx context.Context, pause time.Duration) bo
 		select {
 		case <-ctx.Done():
 			return false
-		case <-k.leading:
+		case <-k.began:
 			return true
 		case <-time.After(pause):
 			if s := k.status(); s.Leading() {

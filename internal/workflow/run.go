@@ -119,7 +119,7 @@ func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 	config.LastCommit = func(ctx context.Context, conn *pgx.Conn, of slot.Stream) (time.Time, error) {
 		return reconcile.LastCommit(ctx, conn, p.Slot, of)
 	}
-	keeper := &partitionKeeper{Pipeline: p, every: retentionPause(o.Retention), leading: make(chan struct{}, 1)}
+	keeper := &partitionKeeper{Pipeline: p, every: retentionPause(o.Retention), began: make(chan struct{}, 1)}
 	keeper.register(m.Metrics.Registry)
 	config.Leading = func(ctx context.Context) {
 		keeper.leading()
