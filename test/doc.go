@@ -50,7 +50,7 @@
 //	operands   the operands of conditions that no test needs
 //	compat     the commands, flags and outputs of each release
 //	compose    the Dockerfile and docker-compose.yml
-//	bench      the figures of docs/performance.md
+//	bench      the figures of docs/performance.md and test/bench/README.md
 //
 // These support the tests:
 //

@@ -16,27 +16,67 @@ import (
 	"time"
 )
 
-func TestPageTakesEveryPart(t *testing.T) {
-	page, err := os.ReadFile("../../docs/performance.md")
-	path := filepath.Join(t.TempDir(), "page.md")
-	if err := errors.Join(err, os.WriteFile(path, page, 0o600)); err != nil {
-		t.Fatal(err)
+// copyPages copies the resultPages into a temporary repository, and returns its root and their texts.
+func copyPages(t *testing.T) (root string, texts map[string]string) {
+	t.Helper()
+	root, texts = t.TempDir(), map[string]string{}
+	for _, page := range resultPages() {
+		text, err := os.ReadFile(filepath.Join("../..", page))
+		path := filepath.Join(root, page)
+		if err := errors.Join(err, os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, text, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		texts[page] = string(text)
 	}
+	return root, texts
+}
+
+// Whichever page --write names, each table is replaced where it stands.
+func TestPagesTakeEveryPart(t *testing.T) {
 	result := &table{Caption: "Caption.", columns: []column{{"a", 1}, {"b", 0}, {"c", onlyJSON}}}
 	result.add("row", 1.26, unknown(), 3)
 	result.addFor(setup{against: true}, "a release", 1, 2, 3)
-	for _, part := range slices.Repeat(partNames(), 2) {
-		if err := result.writeInto(path, part); err != nil {
-			t.Fatal(err)
-		}
+	small := *result
+	small.variant = "-250"
+	for _, named := range resultPages() {
+		t.Run(named, func(t *testing.T) {
+			root, texts := copyPages(t)
+			t.Chdir(root)
+			for _, part := range slices.Repeat(partNames(), 2) {
+				if err := result.writeInto(named, part); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if err := small.writeInto(named, "sustained"); err != nil {
+				t.Fatal(err)
+			}
+			if result.writeInto(named, "absent") == nil {
+				t.Error("wrote a part without markers")
+			}
+			for page, text := range texts {
+				want := regexp.MustCompile(`(?s)(<!-- bench:\S+ -->\n).*?(<!--)`).
+					ReplaceAllString(text, "${1}Caption.\nMeasured on "+machine()+".\n\n| | a | b |\n|---|---:|---:|\n| row | 1.3 | |\n$2")
+				if got, err := os.ReadFile(page); err != nil || string(got) != want {
+					t.Errorf("%s: %v\n%s", page, err, got)
+				}
+			}
+		})
 	}
-	if result.writeInto(path, "absent") == nil {
-		t.Error("wrote a part without markers")
+}
+
+func TestAnotherPageStandsAlone(t *testing.T) {
+	root, _ := copyPages(t)
+	const begin, end = "<!-- bench:backlog -->\n", "<!-- /bench:backlog -->\n"
+	path := filepath.Join(root, "docs", "mine.md")
+	result := &table{Caption: "Caption."}
+	if err := errors.Join(os.WriteFile(path, []byte(begin+end), 0o600), result.writeInto(path, "backlog")); err != nil {
+		t.Fatal(err)
 	}
-	want := regexp.MustCompile(`(?s)(<!-- bench:\w+ -->\n).*?(<!--)`).
-		ReplaceAllString(string(page), "${1}Caption.\nMeasured on "+machine()+".\n\n| | a | b |\n|---|---:|---:|\n| row | 1.3 | |\n$2")
-	if got, err := os.ReadFile(path); err != nil || string(got) != want {
+	if got, err := os.ReadFile(path); err != nil || string(got) != begin+"Caption.\n"+end {
 		t.Errorf("%v\n%s", err, got)
+	}
+	if result.writeInto(path, "ceiling") == nil {
+		t.Error("wrote a part into a page that --write has not named")
 	}
 }
 

@@ -1,5 +1,6 @@
 // Command bench measures a relay between a real PostgreSQL and a real JetStream, each in a process of its own and with its
-// default durability. docs/performance.md explains the method, and bench writes its tables.
+// default durability. docs/performance.md explains the method. bench writes the tables of that page, and those of the
+// README.md in this folder.
 //
 //	go run ./test/bench --quick
 //	go run ./test/bench --parts backlog,latency --rtt 5ms
@@ -166,7 +167,7 @@ func command(out io.Writer) *cli.App {
 			&cli.StringFlag{Name: "against", Usage: "compare backlog, latency, bulk, scale and verify with this relay `program`; --write leaves that out", Destination: &cfg.against},
 			&cli.StringFlag{Name: "debezium", Usage: "compare with the Debezium Server in this `folder`", Destination: &cfg.debezium},
 			&cli.StringFlag{Name: "profile", Usage: "write a CPU profile of each set-up's relay to `file`.SET-UP", Destination: &cfg.profile},
-			&cli.StringFlag{Name: "write", Usage: "replace the measured parts between their markers in this `page`", Destination: &cfg.page},
+			&cli.StringFlag{Name: "write", Usage: "replace the measured parts between their markers in this `page`; docs/performance.md and test/bench/README.md count as one page", Destination: &cfg.page},
 			&cli.BoolFlag{Name: "json", Usage: "print one JSON object; keys other than the parts are deprecated", Destination: &cfg.json},
 		}, cfg.deprecatedFlags()...),
 		Action: func(c *cli.Context) error {

@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// part measures one table of docs/performance.md.
+// part measures one table of the resultPages.
 type part struct {
 	name    string
 	measure func(context.Context, *servers, config) (*table, error)

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 )
@@ -26,19 +27,49 @@ func details(part string) []string {
 	}[part]
 }
 
-// writeInto replaces the text between a part's markers in a page.
+// resultPages returns the repository's pages that have the tables. Each table is on one of them.
+func resultPages() []string {
+	return []string{"docs/performance.md", "test/bench/README.md"}
+}
+
+// pagesFor returns the pages that --write changes: all resultPages if path is one of them, and otherwise only path.
+func pagesFor(path string) ([]string, error) {
+	absolute, err := filepath.Abs(path)
+	if err != nil {
+		return nil, err
+	}
+	for _, named := range resultPages() {
+		root, found := strings.CutSuffix(filepath.ToSlash(absolute), "/"+named)
+		if !found {
+			continue
+		}
+		var pages []string
+		for _, page := range resultPages() {
+			pages = append(pages, filepath.FromSlash(root+"/"+page))
+		}
+		return pages, nil
+	}
+	return []string{path}, nil
+}
+
+// writeInto replaces the text between a part's markers, in the page of pagesFor that has them.
 func (t *table) writeInto(path, part string) error {
-	page, err := os.ReadFile(path)
+	pages, err := pagesFor(path)
 	if err != nil {
 		return err
 	}
 	begin, end := "<!-- bench:"+part+t.variant+" -->", "<!-- /bench:"+part+t.variant+" -->"
-	before, rest, _ := strings.Cut(string(page), begin)
-	_, after, found := strings.Cut(rest, end)
-	if !found {
-		return fmt.Errorf("%s lacks the markers %s and %s", path, begin, end)
+	for _, page := range pages {
+		text, err := os.ReadFile(page)
+		if err != nil {
+			return err
+		}
+		before, rest, _ := strings.Cut(string(text), begin)
+		if _, after, found := strings.Cut(rest, end); found {
+			return os.WriteFile(page, []byte(before+begin+"\n"+t.forPage(part).String()+end+after), 0o644)
+		}
 	}
-	return os.WriteFile(path, []byte(before+begin+"\n"+t.forPage(part).String()+end+after), 0o644)
+	return fmt.Errorf("the markers %s and %s are not in %s", begin, end, strings.Join(pages, " or "))
 }
 
 // forPage returns the table without its details, and without the rows of --against.

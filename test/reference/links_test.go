@@ -58,6 +58,15 @@ func TestLinksWorkInTheArchive(t *testing.T) {
 	}
 }
 
+// The page is not in the archive, so TestLinksWorkInTheArchive does not read it.
+func TestBenchPageLinksResolve(t *testing.T) {
+	t.Parallel()
+	link := regexp.MustCompile(`\]\(([^):#]+)(#[^)]+)?\)`)
+	for _, m := range link.FindAllStringSubmatch(read(t, benchPage), -1) {
+		checkAddress(t, benchPage, path.Join(path.Dir(benchPage), m[1])+m[2])
+	}
+}
+
 func withoutCode(page string) string {
 	return regexp.MustCompile("(?s)```.*?```").ReplaceAllString(page, "")
 }

@@ -10,6 +10,9 @@ import (
 	"testing"
 )
 
+// benchPage has the measured tables that docs/performance.md leaves out.
+const benchPage = "test/bench/README.md"
+
 var (
 	// tableAndNextLine matches consecutive lines that begin with a pipe, and the line after them.
 	tableAndNextLine = regexp.MustCompile(`(?m)((?:^ *\|.*\n)+)(.*)`)
@@ -86,11 +89,12 @@ func TestManualHasWellFormedTables(t *testing.T) {
 	}
 }
 
-// The figures of the page come from several machines.
+// The figures of the pages come from several machines.
 func TestMeasuredTablesNameTheirProcessor(t *testing.T) {
 	t.Parallel()
 	processor := regexp.MustCompile(`Measured on \d+ cores of `)
-	for _, section := range strings.Split(read(t, "docs/performance.md"), "\n#")[1:] {
+	pages := read(t, "docs/performance.md") + read(t, benchPage)
+	for _, section := range strings.Split(pages, "\n#")[1:] {
 		// What stands before each table, back to the table or heading before it.
 		introductions := tableAndNextLine.Split(section, -1)
 		for _, text := range introductions[:len(introductions)-1] {
