@@ -72,11 +72,10 @@ type Config struct {
 	EvictAfter time.Duration
 
 	// Hold keeps an aggregate's order across failures. An event that fails moves to inbox_held with all that follow it
-	// in its aggregate, and is tried again from there. If it dies, they stay there until it is retried or discarded.
-	// They are acked, so they take no room from other aggregates.
+	// in its aggregate, and is tried again from there. If it becomes a dead letter, they stay there until it is
+	// retried or discarded. They are acked, so they take no room from other aggregates.
 	//
-	// Version 0.3.0 does not know that table: set Hold only when no replica runs it. A replica without Hold still
-	// serves the queues that exist, and begins no new ones.
+	// A replica without Hold still serves the queues that exist, and begins no new ones.
 	Hold bool
 
 	// Attempts is how many attempts may fail before an event is dead, and, without Hold, the next one of its aggregate
@@ -86,8 +85,8 @@ type Config struct {
 	FirstPause time.Duration // after the first failure, doubled after each further one; 0: 100 ms
 	MaxPause   time.Duration // the longest pause; the log has a warning for a handler that takes longer; 0: a minute
 
-	// RefuseGaps gives up an event whose number is not the next one of its aggregate: an event before it is missing, or
-	// it comes late. Without RefuseGaps the event is handled, and the log has a warning. An event that relay repair
+	// RefuseGaps sets aside an event whose number is not the next one of its aggregate: an event before it is missing,
+	// or it comes late. Without RefuseGaps the event is handled, and the log has a warning. An event that relay repair
 	// sent may come late, and is always handled.
 	RefuseGaps bool
 	// OnGap also offers to wait for a missing event. GapFail is the same as RefuseGaps, and GapWait takes precedence

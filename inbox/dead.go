@@ -16,7 +16,7 @@ import (
 // ErrNotDead is the error of [FindDead] and [Retry] for an event that is not in inbox_dead.
 var ErrNotDead = errors.New("no such event is dead")
 
-// DeadEvent is an event that a consumer has given up, or one that was in work when its process ended and was not
+// DeadEvent is an event that a consumer has set aside, or one that was in work when its process ended and was not
 // handled since.
 type DeadEvent struct {
 	Message         // its ID is the event_id of the table, as Retry takes it
@@ -130,7 +130,7 @@ func deadRow(consumer string, d *delivery, id, reason string, attempts int) []an
 	}
 }
 
-// Dead returns up to limit events that a consumer has given up, the oldest first. If consumer is "", it returns up to
+// Dead returns up to limit events that a consumer has set aside, the oldest first. If consumer is "", it returns up to
 // limit events of each consumer, grouped by consumer.
 func Dead(ctx context.Context, db DB, consumer string, limit int) (all []DeadEvent, err error) {
 	err = pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
@@ -147,7 +147,7 @@ func Dead(ctx context.Context, db DB, consumer string, limit int) (all []DeadEve
 	return all, nil
 }
 
-// FindDead returns one event that a consumer has given up. The error wraps ErrNotDead if there is no such event.
+// FindDead returns one event that a consumer has set aside. The error wraps ErrNotDead if there is no such event.
 func FindDead(ctx context.Context, db DB, consumer, eventID string) (e DeadEvent, err error) {
 	err = pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
 		e, err = findDead(ctx, tx, consumer, eventID, "")
@@ -255,7 +255,7 @@ func takeDead(ctx context.Context, tx pgx.Tx, consumer, eventID string) (dead De
 	return dead, open, err
 }
 
-// Discard gives a dead event up for good: it never has an effect, and the events that are held behind it are handled.
+// Discard discards a dead event for good: it never has an effect, and the events that are held behind it are handled.
 // Its id and its last error stay in inbox_discarded. The error wraps ErrNotDead if there is no such event.
 func Discard(ctx context.Context, db DB, consumer, eventID string) error {
 	err := pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {

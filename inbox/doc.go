@@ -41,7 +41,7 @@
 //	before the commit                     nothing: the event is delivered again when its ack deadline has passed
 //	after the commit, before the ack      the row in processed_events: the next delivery is only acked
 //	with events that wait for a retry     nothing: they are delivered again, in the order of the stream
-//	while it gives up an event            either the row in inbox_dead, or the event once more
+//	while it sets an event aside          either the row in inbox_dead, or the event once more
 //
 // When JetStream delivers an event again, it does not hold back the events that follow. So a runner first waits until
 // all events that were delivered and not acked have arrived, or none has come for twice the consumer's ack wait. It
@@ -71,5 +71,5 @@
 // processed_events grows by a row for each event, and inbox_sequences by a row for each aggregate with numbered events.
 // [Prune] deletes the rows whose events cannot be delivered again. Rows of inbox_dead stay until somebody calls [Retry]
 // or [Discard]. On a terminal, relay inbox dead lists them, relay inbox retry has the running service handle them, and
-// relay inbox discard gives them up.
+// relay inbox discard discards them.
 package inbox

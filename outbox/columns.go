@@ -1,7 +1,8 @@
 package outbox
 
-// The columns of an outbox table that the relay reads. It finds them by name. Only [ColumnID], [ColumnTopic] and
-// [ColumnPayload] are required, and a table may have other columns.
+// The columns of an outbox table that the relay reads. It finds them by name. Every table needs [ColumnID] and
+// [ColumnPayload]. It needs [ColumnTopic] only if a template uses the topic, as the default subject does; see
+// [Layout.Required]. A table may have other columns.
 const (
 	ColumnID          = "id"           // the event's id, never used twice; becomes the message id
 	ColumnTopic       = "topic"        // a value of the subject template

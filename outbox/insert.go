@@ -68,17 +68,22 @@ type Writer struct {
 	Layout Layout
 }
 
-// Insert writes events with the zero Writer.
+// Insert writes events into public.outbox in their order, in one round trip, and returns their ids. A *PoisonError
+// names the first event that could never be stored. After an error roll back the transaction.
+//
+// It uses the zero [Writer], which expects a payload column of type jsonb. With another type, the statement fails if it
+// would change a payload.
 func Insert(ctx context.Context, tx pgx.Tx, events ...Draft) ([]string, error) {
 	return (&Writer{}).Insert(ctx, tx, events...)
 }
 
-// InsertSQL writes events with the zero Writer.
+// InsertSQL is [Insert] for database/sql: it calls [Writer.InsertSQL] on the zero Writer.
 func InsertSQL(ctx context.Context, tx *sql.Tx, events ...Draft) ([]string, error) {
 	return (&Writer{}).InsertSQL(ctx, tx, events...)
 }
 
-// InsertTx writes events with the zero Writer.
+// InsertTx is [Insert] for a transaction behind an interface, as in GORM or sqlc: it calls [Writer.InsertTx] on the
+// zero Writer.
 func InsertTx(ctx context.Context, tx any, events ...Draft) ([]string, error) {
 	return (&Writer{}).InsertTx(ctx, tx, events...)
 }
