@@ -147,7 +147,7 @@ func (c *comparison) reason(a reconcile.Verdict) string {
 	case verdict.Earlier:
 		return "its row existed before relay served the table"
 	case verdict.Accepted:
-		return "the operator has given it up"
+		return "the operator has abandoned it"
 	case verdict.Presumed:
 		return "the slot passed it while no leader wrote receipts"
 	case verdict.Unknown:

@@ -41,7 +41,7 @@ type accepted struct {
 func acceptPlanText(style human.OutputStyle, before *balance.Report, events int) string {
 	text := "relay accept will:\n"
 	if events > 0 {
-		plan := "abandon " + human.Plural(events, "event", "events") + " for good: no repair sends an accepted event, and retention may delete its row"
+		plan := "abandon " + human.Plural(events, "event", "events") + " for good: no repair sends an abandoned event, and retention may delete its row"
 		text += "  - " + style.Fit(plan, 4) + "\n"
 	}
 	for _, interval := range before.Acceptable {

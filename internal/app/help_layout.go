@@ -61,22 +61,22 @@ func sectionOf(s *setting) string {
 const exampleID = "0198c5f2-7b1e-7c3a-9d4f-2a6b8e0c1d35"
 
 // examples has lines for a shell, by the command whose help shows them. The completion commands have theirs in their
-// usage.
+// usage. People copy these lines, so they must agree with the production checklist, which a test checks.
 var examples = map[string][]string{ //nolint:gochecknoglobals // constant
 	"relay": {
 		"export DATABASE_URL=postgres://localhost/shop NATS_URL=nats://localhost:4222",
-		"relay setup && relay doctor && relay run",
+		"relay setup --ordered-ids && relay doctor && relay run",
 	},
 	"relay setup": {
-		"relay setup",
-		"# On a NATS cluster, with a stream that keeps a week of events:",
-		"relay setup --replicas 3 --max-age 7d",
+		"relay setup --ordered-ids",
+		"# In production, on three NATS servers that keep a week of events:",
+		"relay setup --replicas 3 --max-age 7d --ordered-ids",
 	},
 	"relay doctor": {"relay doctor"},
 	"relay run": {
 		"relay run",
-		"# Recreate a lost slot, and delete delivered rows after a week:",
-		"relay run --on-slot-lost repair --retention 7d",
+		"# In production: recreate a lost slot, and keep delivered rows for 3 days:",
+		"relay run --on-slot-lost repair --retention 72h --yield-after 10s",
 	},
 	"relay status":  {"relay status --watch", "# As a health check:", "relay status --max-lag-seconds 30"},
 	"relay tail":    {"relay tail --since 10m --body"},
@@ -92,10 +92,14 @@ var examples = map[string][]string{ //nolint:gochecknoglobals // constant
 	"relay inbox discard":   {exampleInbox, "relay inbox discard --consumer shipping \\", "  --event " + exampleID},
 	"relay inbox redeliver": {exampleInbox, "relay inbox redeliver --consumer shipping"},
 
-	"relay outbox ddl":    {"relay outbox ddl --payload-type bytea"},
-	"relay outbox create": {"relay outbox create --partition-by day"},
-	"relay outbox prune":  {"relay outbox prune --older-than 7d --dry-run"},
-	"relay stream create": {"relay stream create --replicas 3 --max-age 7d --max-bytes 50GiB"},
+	"relay outbox ddl": {
+		"relay outbox ddl --message-bytes 1MiB --ordered-ids",
+		"# The tables of a consumer:",
+		"relay outbox ddl --inbox",
+	},
+	"relay outbox create": {"relay outbox create --partition-by day --message-bytes 1MiB --ordered-ids"},
+	"relay outbox prune":  {"relay outbox prune --older-than 72h --dry-run"},
+	"relay stream create": {"relay stream create --replicas 3 --max-age 7d"},
 	"relay stream accept": {"# After an intended change of the stream's limits:", "relay stream accept"},
 	"relay slot create":   {"relay slot create"},
 	"relay slot list":     {"relay slot list"},

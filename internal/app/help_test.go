@@ -97,7 +97,7 @@ func flagsIn(help string) (names []string) {
 func TestHelpBeginsWithWhatEverybodyNeeds(t *testing.T) {
 	t.Parallel()
 	for args, wants := range map[string][]string{
-		"--help":       {"relay setup && relay doctor && relay run", "Set up and run:"},
+		"--help":       {"relay setup --ordered-ids && relay doctor && relay run", "Set up and run:"},
 		"run --help":   {"Example:", "  --database-url", "  --nats-url", "  --confirm-delay"},
 		"setup --help": {"Example:", "  --database-url", "  --nats-url"},
 	} {

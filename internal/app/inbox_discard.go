@@ -16,9 +16,9 @@ import (
 
 func (a *app) discardCommand() *cli.Command {
 	s := newEffectSettings("`URL` of the consumer's database")
-	event := newSetting("event", "", "`id` of an event to give up; repeatable")
+	event := newSetting("event", "", "`id` of an event to discard; repeatable")
 	event.repeat = true
-	return a.command("discard", "give dead letters up for good, which releases the events held behind them", groupOutput,
+	return a.command("discard", "discard dead letters permanently, which releases the events held behind them", groupOutput,
 		[]*setting{s.address, s.consumer, event}, func(*common) work {
 			i := a.readInbox(s.address)
 			ids := a.reader.texts(event)

@@ -14,10 +14,10 @@ import (
 )
 
 func (a *app) pruneCommand() *cli.Command {
-	older := newSetting("older-than", "", "delete rows of this `age` by created_at, for example 7d; required")
+	older := newSetting("older-than", "", "delete rows of this `age` by created_at, for example 72h; required")
 	dry := newSwitch("dry-run", "report what would be deleted")
 	wait := newSetting("wait", "30s", "maximum `time` to wait for pending events")
-	return a.command("prune", "delete old rows whose events were delivered or accepted",
+	return a.command("prune", "delete old rows whose events were delivered or abandoned",
 		groupPostgres|groupTable|groupSlot|groupNATS|groupStream|groupSubject|groupOutput|checksSetup,
 		[]*setting{older, dry, wait}, func(*common) work {
 			cfg := retention.Config{
@@ -90,7 +90,7 @@ func pruneText(c common, cfg retention.Config, r retention.Result) string {
 	}{
 		{r.Missing, "as missing: relay repair sends such events"},
 		{r.Unknown, "as unknown: " + r.Doubt + ". relay verify says what to do"},
-		{r.Earlier, "from before relay served the table: relay accept gives such events up"},
+		{r.Earlier, "from before relay served the table: relay accept abandons such events"},
 		{r.Parked, "as parked: relay repair sends what can be stored by now, and says why the others cannot"},
 		{r.Recent, "as committed less than " + human.Span(cfg.OlderThan) + " ago: created_at has no time zone, so the commit must be old enough too"},
 	} {

@@ -189,7 +189,7 @@ func noteText(c common, r *balance.Report) string {
 	case r.NoteSQL != "":
 		return "  this role cannot record the result, so relay status may still warn\n" + c.next("relay doctor  # prints the GRANT")
 	case r.Counts[balance.Earlier] > 0:
-		return fmt.Sprintf("  %s from before relay's service, and retention keeps them. To send them, or to give them up:\n    %s\n    %s\n",
+		return fmt.Sprintf("  %s from before relay's service, and retention keeps them. To send them, or to abandon them:\n    %s\n    %s\n",
 			human.Plural(int(r.Counts[balance.Earlier]), "row is", "rows are"), c.complete("relay repair --where true"), c.complete("relay accept"))
 	}
 	return ""

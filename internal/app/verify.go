@@ -22,7 +22,7 @@ func (a *app) verifyCommand() *cli.Command {
 	wait := newSetting("wait", "10s", "maximum `time` to wait for pending events")
 	records := newEffectSettings("`URL` of a consumer's database: also reconcile what its consumers have acked with what it has recorded")
 	consumers := newSwitch("effects", "reconcile the consumers, too, with the database that RELAY_INBOX_URL names")
-	return a.command("verify", "reconcile the outbox with the stream; read-only; exit code 3 when events are missing, lost or unknown",
+	return a.command("verify", "reconcile the outbox with the stream; changes no data; exit code 3 when events are missing, lost or unknown",
 		groupPostgres|groupTable|groupSlot|groupNATS|groupStream|groupSubject|groupOutput,
 		append([]*setting{since, wait, consumers}, records.all()...), func(*common) work {
 			check := a.readVerifyEffects(records, consumers)
@@ -219,7 +219,7 @@ func nextText(c common, r *balance.Report) (text string) {
 func openText(c common, r *balance.Report) (text string) {
 	if r.Count(balance.Unknown) > 0 {
 		text += "  to send the unknown and the earlier events, so that consumers get a duplicate of each that was in fact delivered:\n    " +
-			c.complete("relay repair --where true") + "\n  or to give them up:\n    " + c.complete("relay accept") + "\n"
+			c.complete("relay repair --where true") + "\n  or to abandon them:\n    " + c.complete("relay accept") + "\n"
 	}
 	if len(r.MayBeLost) > 0 {
 		text += "  once the slot exists again, and the application has made up for the events that may be lost:\n    " + c.complete("relay accept") + "\n"

@@ -59,7 +59,7 @@ var rules = [...]definition{ //nolint:gochecknoglobals // constant
 	// person has decided so. If the slot has an event for it again, the row waits for that delivery.
 	{
 		name: "abandoned", kind: Accepted, test: abandoned,
-		reason: "the operator has given it up",
+		reason: "the operator has abandoned it",
 	},
 	// JetStream acked the event, and the comparison did not read its message, which is usual for older rows. The
 	// sequence is still within the stream, and no purge or rollback of the broker is recorded for it.
@@ -112,7 +112,7 @@ var rules = [...]definition{ //nolint:gochecknoglobals // constant
 	// may go unless somebody has tried to send it since.
 	{
 		name: "released_baseline", kind: Accepted, test: releasedBaseline,
-		reason: "its row existed before relay served the table, and the operator has given such rows up",
+		reason: "its row existed before relay served the table, and the operator has abandoned such rows",
 	},
 	// When relay began to serve the table, it listed the rows that were already there. The slot never had their events,
 	// so they are not missing. Nothing shows that anybody has delivered them either, so they stay.
@@ -171,7 +171,7 @@ var rules = [...]definition{ //nolint:gochecknoglobals // constant
 	// As for older_than_slot, but the slot's record says that the rows from before the slot need not be sent.
 	{
 		name: "released_by_comment", kind: Accepted, test: when((*subject).releasedByComment),
-		reason: "it predates the slot, and the operator has given such rows up",
+		reason: "it predates the slot, and the operator has abandoned such rows",
 	},
 	// The slot is older than its ledger, so no baseline lists the rows that the table already had. The slot's record
 	// stands in: the row's transaction began before the table joined the publication, and its created_at agrees. The
@@ -185,7 +185,7 @@ var rules = [...]definition{ //nolint:gochecknoglobals // constant
 	// both cases.
 	{
 		name: "settled_by_comment", kind: Presumed, test: when((*subject).settledByComment),
-		reason: "the operator has given up the rows before the slot, and the slot has passed the others",
+		reason: "the operator has abandoned the rows before the slot, and the slot has passed the others",
 	},
 	// The table has no baseline, and the slot's record cannot show that the row is relay's to deliver. The rules below
 	// would call a pre-existing row missing, and a repair would then send what a former publisher has delivered.
