@@ -12,11 +12,14 @@ import (
 )
 
 // place is where a page lists the keys of a struct. Each struct has one, to which its other uses refer.
-type place struct{ section, path string }
+type place struct {
+	file          string // "" for the page under construction
+	section, path string
+}
 
 // from words a reference to the place, for a reader in some section.
 func (p place) from(section string) string {
-	link := "[" + p.section + "](#" + strings.NewReplacer(" ", "-", "/", "").Replace(p.section) + ")"
+	link := "[" + p.section + "](" + p.file + "#" + strings.NewReplacer(" ", "-", "/", "").Replace(p.section) + ")"
 	switch {
 	case p.section == section:
 		return Code(p.path)
@@ -32,7 +35,12 @@ func (p *Page) Reserve(section string, document any) {
 	if t.Kind() == reflect.Slice {
 		t, path = t.Elem(), "[]"
 	}
-	p.places[t] = place{section, path}
+	p.places[t] = place{section: section, path: path}
+}
+
+// Elsewhere refers to another page for the keys of an object, which that page lists in a section, below a path.
+func (p *Page) Elsewhere(object any, file, section, path string) {
+	p.places[reflect.TypeOf(object)] = place{file, section, path}
 }
 
 // Keys adds a section with the JSON keys of a document. The comments of its fields describe a struct, and notes a map.
@@ -83,7 +91,7 @@ func (w walk) below(path string, t reflect.Type) {
 }
 
 func (w walk) object(path string, t reflect.Type) {
-	here := place{w.section, path}
+	here := place{section: w.section, path: path}
 	if listed, ok := w.places[t]; ok && listed != here {
 		w.Row(Code(strings.TrimPrefix(path+".*", ".")), "", "as in "+listed.from(w.section))
 		return

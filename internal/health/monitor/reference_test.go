@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/relay/relay/internal/diagnosis"
 	"github.com/relay/relay/test/reference"
 )
 
@@ -17,6 +18,8 @@ func TestReferenceOfRoutes(t *testing.T) {
 	for _, r := range New(Facts{}, slog.New(slog.DiscardHandler)).routes() {
 		p.Row(reference.Code(strings.TrimSuffix(r.pattern, "{$}")), r.help)
 	}
+	p.Elsewhere(Failure{}, "json.md", "relay status", "last_failure")
+	p.Elsewhere(diagnosis.Summary{}, "json.md", "relay status", "audit")
 	p.Keys("/status", Self{}, nil)
 	p.Keys("/status/history", historyReport{}, nil)
 	p.Check("http.md")
