@@ -13,6 +13,11 @@ import (
 //go:embed runbook.md
 var Runbook string
 
+// Glossary is reference/glossary.md, which defines the terms that the runbook links to.
+//
+//go:embed reference/glossary.md
+var Glossary string
+
 var notInAnchors = regexp.MustCompile(`[^a-z0-9 _-]`)
 
 // Section returns a section of the runbook, with those below it. anchor is its heading as links name it; without such a

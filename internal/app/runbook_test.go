@@ -186,7 +186,7 @@ func TestExplain(t *testing.T) {
 	}
 	for code, want := range map[string]string{
 		"leader_not_ready": "### Stalled", "table_not_published": "## Table or publication", "slot_gap": "slot_gap: Events may be missing",
-		runbookPage + "#exit-2": "### Exit 2",
+		runbookPage + "#exit-2": "### Exit 2", "no_leader": "\nTerms:\n- leader: the relay that holds",
 	} {
 		if got := relay(t, nil, "explain "+code); !strings.Contains(got.stdout, want) {
 			t.Errorf("%s: %+v", code, got)

@@ -10,13 +10,12 @@ import (
 	"github.com/yuin/goldmark/extension"
 	"github.com/yuin/goldmark/parser"
 
-	"github.com/relay/relay/docs"
 	"github.com/relay/relay/internal/text/runbook"
 )
 
 // runbookHTML makes the runbook once, when somebody first reads it.
 var runbookHTML = sync.OnceValues(func() (template.HTML, error) {
-	source := runbook.WithAddresses(docs.Runbook)
+	source := runbook.Page()
 	var b bytes.Buffer
 	err := goldmark.New(goldmark.WithExtensions(extension.Table), goldmark.WithParserOptions(parser.WithAutoHeadingID())).
 		Convert([]byte(source), &b)

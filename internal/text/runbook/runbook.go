@@ -109,7 +109,7 @@ type Entry struct {
 	See  []string // the anchors of the other sections to which Text refers
 }
 
-// Lookup returns the entry of a code, an alert or a section.
+// Lookup returns the entry of a code, an alert or a section, with the definitions of the terms that it links to.
 func Lookup(name string) (e Entry, found bool) {
 	t, found := find(name)
 	if !found {
@@ -127,12 +127,12 @@ func Lookup(name string) (e Entry, found bool) {
 			e.See = append(e.See, link[2])
 		}
 	}
-	e.Text = strings.TrimSpace(WithAddresses(sectionLink.ReplaceAllString(e.Text, "*$1*")))
+	e.Text = strings.TrimSpace(withAddresses(withTerms(sectionLink.ReplaceAllString(e.Text, "*$1*"))))
 	return e, true
 }
 
-// WithAddresses turns the links to other pages, which the binary does not have, into addresses in the repository.
-func WithAddresses(text string) string {
+// withAddresses turns the links to other pages, which the binary does not have, into addresses in the repository.
+func withAddresses(text string) string {
 	return pageLink.ReplaceAllStringFunc(text, func(link string) string {
 		return "](" + repository + path.Join("docs", strings.Trim(link, "]()")) + ")"
 	})
