@@ -7,7 +7,7 @@ import (
 )
 
 // Transactions of any length write a row when they begin. Some pass after its commit must read each row's time.
-func TestWindowsMissNoRow(t *testing.T) {
+func TestPassesMissNoRow(t *testing.T) {
 	type transaction struct {
 		id         uint64
 		began, end int64

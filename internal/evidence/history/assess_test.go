@@ -133,7 +133,7 @@ func TestSecondPrimary(t *testing.T) {
 		"the original of a restore goes on": {failover(orphans, goesOn, restore), yes},
 		"its start shows that, too":         {failover(orphans, goesOn, restore, withoutStatistics), yes},
 		"this server has delivered since":   {failover(orphans, goesOn, func(f *Facts) { f.Orphans.LastKnown = at(112) }), no},
-		"retention explains the strays":     {failover(orphans, goesOn, func(f *Facts) { f.Orphans.Unpruned = false }), no},
+		"retention explains the orphans":    {failover(orphans, goesOn, func(f *Facts) { f.Orphans.Unpruned = false }), no},
 		"its own relay is running":          {failover(orphans, goesOn, withSlot, active), no},
 		"its slot is idle":                  {failover(orphans, goesOn, withSlot), yes},
 		"its slot is stale, and being read": {failover(orphans, goesOn, active), yes},
@@ -145,7 +145,7 @@ func TestSecondPrimary(t *testing.T) {
 		},
 		"the WAL writer's start comes first": {failover(orphans, restore, func(f *Facts) { f.Server.Started = at(102) }), no},
 		"a dump in another cluster":          {failover(orphans, func(f *Facts) { f.Orphans.SameCluster = false }), watchEvents},
-		"the strays are old":                 {failover(orphans, withoutStatistics, later), no},
+		"the orphans are old":                {failover(orphans, withoutStatistics, later), no},
 		"its own slot may send the next":     {failover(orphans, withoutStatistics, withSlot), no},
 
 		"a work queue has stopped":      {failover(holes), no},
@@ -153,7 +153,7 @@ func TestSecondPrimary(t *testing.T) {
 		"perhaps by a repair from here": {failover(holes, goesOn, func(f *Facts) { f.Repairing = true }), watchSequence},
 		"the promotion has no time":     {failover(holes, withoutStatistics), watchSequence},
 		"and the holes are old":         {failover(holes, withoutStatistics, later), no},
-		"only the strays are recent":    {failover(orphans, goesOn, holes), yes},
+		"only the orphans are recent":   {failover(orphans, goesOn, holes), yes},
 
 		"the original of a snapshot goes on": {failover(restore, func(f *Facts) { f.Delivered = at(119) }), yes},
 		"it had stopped before":              {failover(restore, func(f *Facts) { f.Delivered = at(105) }), no},
@@ -196,7 +196,7 @@ func TestMayBeSnapshot(t *testing.T) {
 	}
 }
 
-func TestRival(t *testing.T) {
+func TestIsSecondPrimary(t *testing.T) {
 	this, reading := Server{System: "1", Timeline: "2"}, Slot{Exists: true, Active: true}
 	for name, c := range map[string]struct {
 		own   Slot
