@@ -9,8 +9,10 @@ import (
 // Bitmap is a set of sequences. Consecutive ones take the space of one range, however many they are, and those that
 // alternate with another publisher's take about a bit each. The zero value is empty.
 type Bitmap struct {
-	full    Ranges           // whole pages
-	partial map[uint64]*page // by their first sequence
+	// The sequences are divided into pages of pageSequences. A page is in partial, under its first sequence, while it
+	// has only some of them. Add moves it to full with the last one.
+	full    Ranges
+	partial map[uint64]*page
 }
 
 const pageSequences = 1024
@@ -72,6 +74,8 @@ func (b *Bitmap) AddTo(ranges *Ranges) {
 	}
 }
 
+// addWord adds the sequence first+i for each bit i that is set in word. Once there are mostRanges, it adds only a word
+// that has all its bits set.
 func (s *Ranges) addWord(first, word uint64) {
 	if word == math.MaxUint64 {
 		s.Add(Range{first, first + 63})

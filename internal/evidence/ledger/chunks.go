@@ -29,8 +29,8 @@ type Chunk struct {
 	Acked    bool   // a publisher wrote the chunk: it accounts only for the sequences of its receipts
 	Baseline string // a table all of whose pre-existing rows have entries
 	Created  Span   // has the created_at of each entry's row, unless Undated
-	Undated  bool
-	packed   []byte
+	Undated  bool   // the created_at of some entry's row is not known
+	packed   []byte // the entries in their stored form, EntryBytes each
 }
 
 // Add adds the entry of a row whose created_at is in Unix microseconds, or 0 if it is not known.
@@ -54,6 +54,7 @@ func (c *Chunk) Entries() iter.Seq[Entry] {
 // so a release that does not know it reads past it.
 const spanBytes = 16
 
+// stored returns the value of the column entries: the entries, and then Created if that covers all their rows.
 func (c *Chunk) stored() []byte {
 	if c.Undated || c.Created.Empty() {
 		return c.packed
@@ -62,6 +63,8 @@ func (c *Chunk) stored() []byte {
 	return binary.BigEndian.AppendUint64(b, uint64(c.Created.To))
 }
 
+// load is the reverse of stored. The length tells whether Created is there: it is what remains after the whole entries.
+// A chunk that has entries and no Created is Undated.
 func (c *Chunk) load(stored []byte) {
 	c.packed = stored
 	c.Created = Span{}
@@ -94,6 +97,7 @@ func (l Ledger) Write(ctx context.Context, chunks ...Chunk) error {
 	return state.WriteAll(ctx, l.Conn, l.inserts(chunks)...)
 }
 
+// inserts returns an INSERT for each chunk. The table's sequence gives the chunks their ids.
 func (l Ledger) inserts(chunks []Chunk) (all []state.Statement) {
 	for _, c := range chunks {
 		all = append(all, state.Statement{
@@ -113,8 +117,10 @@ func Since(id int64) IDs { return IDs{id, math.MaxInt64} }
 
 func (ids IDs) has(id int64) bool { return ids.After < id && id <= ids.Through }
 
-// Read passes chunks to visit, newest first, from one snapshot. With a key, chunks that lack it and account for their
-// whole range come without entries. A chunk is valid during the call.
+// Read passes chunks to visit, newest first, from one snapshot. A chunk is valid during the call.
+//
+// A caller that looks for one event passes its key, and the chunks that lack the key then come without entries. The
+// exception is an acked chunk with fewer entries than sequences: only its entries tell which of them it accounts for.
 func (l Ledger) Read(ctx context.Context, ids IDs, key *stream.Key, visit func(*Chunk) error) error {
 	var only []byte
 	if key != nil {

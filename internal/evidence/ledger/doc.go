@@ -2,11 +2,12 @@
 //
 // The ledger is a list of chunks in relay_state.ledger. A chunk holds entries, keyed by event id, and accounts for a
 // range of stream sequences: if a row's event was stored at one of them, the ledger has an entry for the row (I11).
-// Because the range is stored with the entries, losing a chunk also loses the claim, and the result is "unknown".
+// Because the range is stored with the entries, a lost chunk leaves its sequences unaccounted for, and the result is
+// "unknown".
 //
 // Chunks are only appended. The leader groups them into segments, which tell a reader where to look (segment.go), and
-// deletes a segment once no row can need it, except for its claim (expire.go). The header says how to read all this
-// (header.go).
+// deletes a segment once no row can need it. A placeholder then accounts for its sequences (expire.go). The header says
+// how to read all this (header.go).
 //
 // Segments are rows of the same table with negative ids, so they need no DDL, which a role with least privileges could
 // not run.

@@ -55,6 +55,8 @@ type Entry struct {
 }
 
 // ContentOf returns the checksums that tell apart events with one id.
+//
+// The subject's checksum is at least 1, because the zero Content means that the checksums are not known.
 func ContentOf(subject string, payload []byte) verdict.Content {
 	sum := uint16(0)
 	for i := range len(subject) {
@@ -96,6 +98,7 @@ func (e Entry) appendTo(b []byte) []byte {
 	return append(b, byte(e.Kind), bits)
 }
 
+// decode reads the entry at the start of b, in the layout that appendTo writes.
 func decode(b []byte) Entry {
 	return Entry{
 		Key: stream.Key(b), Sequence: binary.BigEndian.Uint64(b[16:]), Committed: int64(binary.BigEndian.Uint64(b[24:])),

@@ -8,22 +8,23 @@ import (
 	"github.com/relay/relay/internal/postgres/state"
 )
 
-// mostPlaceholders bounds the placeholders between two segments. Adjacent placeholders merge, so there is a second one only beyond
-// sequences that were never accounted for, as those of another publisher are while the audit is off.
+// mostPlaceholders bounds the placeholders between two segments. Adjacent placeholders merge, so there is a second one
+// only beyond sequences that were never accounted for, as those of another publisher are while the audit is off.
 const mostPlaceholders = 256
 
 // Expiry is the deletion of one segment.
 //
-// What its chunks have accounted for stays as placeholders: chunks without entries, which take the place of the deleted ones.
-// They merge with the placeholders of its expired neighbours, and belong to no segment, so their number does not grow with
-// the ledger's age.
+// What its chunks have accounted for stays as placeholders: chunks without entries, which take the place of the deleted
+// ones. They merge with the placeholders of its expired neighbours, and belong to no segment, so their number does not
+// grow with the ledger's age.
 type Expiry struct {
 	Segment           // as its chunks are now: one with a lower id can have committed after the seal
 	chunks    []int64 // to delete, newest first
-	accounted Ranges
+	accounted Ranges  // the sequences that those chunks account for, which become the placeholders
 }
 
-// PlanExpiry reads the chunks of a segment, and the placeholders beside it.
+// PlanExpiry reads the chunks of a segment, and the placeholders beside it. It collects their ids, and the sequences of
+// the segment's stream that they account for. It changes nothing.
 func (l Ledger) PlanExpiry(ctx context.Context, x Index, s Segment, h *Header) (Expiry, error) {
 	e := Expiry{Segment: s}
 	history := h.History(s.Stream)
@@ -42,6 +43,7 @@ func (l Ledger) PlanExpiry(ctx context.Context, x Index, s Segment, h *Header) (
 		if c.Stream != s.Stream {
 			return nil
 		}
+		// A publisher's chunk accounts only for the sequences of its receipts, and any other for its whole range.
 		valid := history.Accounts(c)
 		if !c.Acked {
 			e.accounted.Add(valid)
@@ -60,17 +62,20 @@ func (l Ledger) PlanExpiry(ctx context.Context, x Index, s Segment, h *Header) (
 
 // Expire deletes a segment whose entries no row needs. Call it inside [Ledger.Update].
 func (l Ledger) Expire(ctx context.Context, e *Expiry, h *Header) error {
+	// The segment's own row, which has the id -Through, goes with its chunks.
 	var baselines []string
 	err := l.Conn.QueryRow(ctx, `WITH deleted AS (DELETE FROM relay_state.ledger WHERE slot = $1 AND id = ANY ($2) RETURNING baseline)
 		SELECT array_agg(baseline) FILTER (WHERE baseline <> '') FROM deleted`, l.Slot, append(e.chunks, -e.Through)).Scan(&baselines)
 	if err != nil {
 		return err
 	}
+	// An empty chunk goes on saying that a table has a baseline.
 	var kept []state.Statement
 	for _, table := range baselines {
 		kept = append(kept, l.inserts([]Chunk{{Baseline: table}})...)
 	}
-	// A loss voids the chunks up to an id, so the highest sequences get the highest ids.
+	// The placeholders reuse the ids of the deleted chunks, so there can be no more of them. A loss voids the chunks up
+	// to an id, so the highest sequences get the highest ids. e.chunks descends, and the placeholders ascend.
 	placeholders := widest(e.accounted, min(len(e.chunks), mostPlaceholders))
 	for i, r := range placeholders {
 		kept = append(kept, state.Statement{
@@ -79,6 +84,7 @@ func (l Ledger) Expire(ctx context.Context, e *Expiry, h *Header) error {
 			Args: []any{l.Slot, e.chunks[len(placeholders)-1-i], e.Stream, r.First, r.Last},
 		})
 	}
+	// The header's ForgottenThrough is a sequence of the stream that was observed last.
 	if n := len(h.Streams); n > 0 && h.Streams[n-1].Stream == e.Stream {
 		h.ForgottenThrough = max(h.ForgottenThrough, e.Last)
 	}
@@ -99,6 +105,9 @@ func widest(all Ranges, n int) (kept Ranges) {
 
 // HasUnaccounted reports whether a sequence of a stream up to through lies in the range of no chunk. The server reads
 // every chunk for that, but no entry.
+//
+// The query orders the chunks by their first sequence. There is a gap where one begins beyond the end of all earlier
+// ones, or if they all end before through.
 func (l Ledger) HasUnaccounted(ctx context.Context, of StreamID, through uint64) (lacks bool, err error) {
 	err = l.Conn.QueryRow(ctx, `SELECT coalesce(bool_or(first_seq > covered + 1) OR max(last_seq) < $3, true)
 		FROM (SELECT first_seq, last_seq,

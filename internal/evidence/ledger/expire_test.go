@@ -67,7 +67,7 @@ func (a *aging) expire(at int) {
 	a.view.Remove(s)
 }
 
-// covered returns the sequences that the rows of the table placeholder, and the number of rows that have nothing but a placeholder.
+// covered returns the sequences that the ledger's chunks account for, and how many of the chunks are placeholders.
 func (a *aging) covered() (all Ranges, claims int) {
 	a.t.Helper()
 	rows, _ := a.Conn.Query(a.t.Context(), `SELECT first_seq, last_seq, entries = '' FROM relay_state.ledger WHERE version = 1`)

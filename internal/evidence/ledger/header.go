@@ -71,7 +71,8 @@ func (h *Header) HasForgotten(created int64) bool {
 // mostForgotten bounds Forgotten. Neighbouring spans are joined unless a row lies between them.
 const mostForgotten = 64
 
-// Forget notes that the table has no row in a span whose entries expire. The span replaces those that it contains.
+// Forget notes that the table has no row in a span whose entries expire. A row that turns up in the span later is
+// unknown, and not missing, because it may have had a receipt. The span replaces those that it contains.
 func (h *Header) Forget(s Span) {
 	if s.Empty() {
 		return
@@ -87,6 +88,7 @@ func (h *Header) Forget(s Span) {
 // Unrecorded is the UnrecordedThrough of a slot whose leaders have never written receipts.
 const Unrecorded = math.MaxInt64
 
+// mostStreams bounds Streams, which gets another history each time the stream is deleted and created again.
 const mostStreams = 8
 
 func section() state.Section[Header] { return state.Section[Header]{Name: "ledger", Version: 2} }
@@ -111,7 +113,10 @@ func (l Ledger) Update(ctx context.Context, had bool, change func(*Header) error
 	})
 }
 
-// trusted returns what a record can be trusted for. Lost or restored state never lets the slot stand in for evidence.
+// trusted returns what a stored header can be trusted for. had tells whether the slot is known to have had a ledger.
+//
+// A header that was restored, or has been lost, is Stale, and never lets the slot stand in for evidence. If there has
+// never been one, the slot is older than its ledger, and no leader has written receipts yet.
 func trusted(r state.Record[Header], had bool) Header {
 	switch {
 	case r.Restored, !r.Found && had:

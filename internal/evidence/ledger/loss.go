@@ -18,7 +18,8 @@ type Loss struct {
 
 const mostLosses = 256 // of one stream
 
-// Lose notes a loss of the stream that was observed last.
+// Lose notes a loss of the stream that was observed last. A broker that has gone back has lost every sequence from
+// First on, so such a loss has no upper end.
 func (h *Header) Lose(loss Loss) {
 	if loss.Rewound {
 		loss.Last = math.MaxInt64
@@ -79,6 +80,9 @@ func (f Found) Around() Span {
 }
 
 // Last returns the receipt with the highest sequence in a range that no loss voids.
+//
+// It searches the tail, and then the segments from the newest to the oldest, skipping those that cannot have a higher
+// sequence than the best receipt so far.
 func (r Receipts) Last(ctx context.Context, in Range) (last Found, err error) {
 	if in.Empty() {
 		return last, nil
@@ -99,12 +103,15 @@ func (r Receipts) Last(ctx context.Context, in Range) (last Found, err error) {
 // improve replaces last by a later receipt among some chunks. It reads one chunk at a time, since the first is usually
 // right, and none that a loss voids as a whole.
 func (r Receipts) improve(ctx context.Context, ids IDs, in Range, last *Found) error {
+	// The query takes the losses as three parallel arrays.
 	var lostChunks, lostFrom, lostTo []int64
 	for _, l := range r.History.Losses {
 		lostChunks = append(lostChunks, l.Chunk)
 		lostFrom = append(lostFrom, int64(l.First))
 		lostTo = append(lostTo, int64(l.Last))
 	}
+	// Each query returns the next chunk in descending order of (last_seq, id), and these two are the key of the
+	// previous one. The loop ends when no chunk is left that reaches the sequence of the best receipt.
 	beforeSequence := uint64(math.MaxInt64)
 	beforeID := int64(0)
 	for found := true; found; {
@@ -140,6 +147,9 @@ func (r Receipts) improve(ctx context.Context, ids IDs, in Range, last *Found) e
 
 // Suffix returns the receipts at the end of a range for which a condition holds, as a range that is empty if it does
 // not hold for the last one. It assumes that the condition holds for all receipts after the first for which it does.
+//
+// It is a bisection in which in shrinks to the sequences that are still undecided. The first probe is the whole range,
+// so one call of holds is enough if the last receipt fails it. Each later probe is the lower half of in.
 func (r Receipts) Suffix(ctx context.Context, in Range, holds func(Entry) (bool, error)) (suffix Range, err error) {
 	for probe := in; !in.Empty(); probe = (Range{in.First, in.First + (in.Last-in.First)/2}) {
 		receipt, err := r.Last(ctx, probe)
@@ -150,10 +160,10 @@ func (r Receipts) Suffix(ctx context.Context, in Range, holds func(Entry) (bool,
 		switch {
 		case err != nil:
 			return Range{}, err
-		case is:
+		case is: // it holds for all later receipts too, so the suffix can only begin earlier
 			suffix = suffix.With(receipt.Sequence)
 			in.Last = receipt.Sequence - 1
-		default:
+		default: // the suffix begins after the probe
 			in.First = probe.Last + 1
 		}
 	}

@@ -30,7 +30,7 @@ func (r Range) With(sequence uint64) Range {
 // Ranges is a set of sequences, as ascending ranges that do not touch.
 type Ranges []Range
 
-// Add adds a range.
+// Add adds a range, and merges it with those that it overlaps or touches: adding 4-6 to 1-3 and 7-9 leaves 1-9.
 func (s *Ranges) Add(r Range) {
 	if r.Empty() {
 		return
@@ -47,6 +47,8 @@ func (s *Ranges) Add(r Range) {
 func (s Ranges) Has(sequence uint64) bool { return !s.around(sequence).Empty() }
 
 // Lacks returns the smallest range around the sequences of r that the set does not have.
+//
+// It trims only the ends of r. If the set has 1-3 and 6, it lacks 4-9 of 1-9.
 func (s Ranges) Lacks(r Range) Range {
 	if has := s.around(r.First); !has.Empty() {
 		r.First = has.Last + 1
@@ -60,6 +62,7 @@ func (s Ranges) Lacks(r Range) Range {
 	return r
 }
 
+// around returns the range that has a sequence, an empty one if there is none.
 func (s Ranges) around(sequence uint64) Range {
 	i := sort.Search(len(s), func(i int) bool { return s[i].Last >= sequence })
 	if i < len(s) && s[i].First <= sequence {

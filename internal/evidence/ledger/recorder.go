@@ -43,27 +43,32 @@ type Recorder struct {
 	slot     string
 	database func(context.Context) (*pgx.ConnConfig, error)
 	open     Open
-	work     chan struct{}
+	work     chan struct{} // tells the goroutine of Start that there are chunks to write
 
 	// These belong to the goroutine of Start.
-	conn   *pgx.Conn
-	used   time.Time // when the last write began
-	opened StreamID
-	era    history.Era
-	server history.Server // that conn leads to
+	conn   *pgx.Conn      // nil until a write needs it, and again after a failure or idleAfter
+	used   time.Time      // when the last write began
+	opened StreamID       // for which open has last succeeded; 0 before that, and after the state proved unavailable
+	era    history.Era    // what open has last returned
+	server history.Server // that conn leads to; zero until surviving has asked on this connection
 
+	// added counts the receipts that were ever buffered, and released those of them that no longer hold back a
+	// confirmation. Both only grow.
 	added, released atomic.Uint64
-	off, failing    atomic.Bool
-	dropped         atomic.Uint64
-	newSession      atomic.Bool // conn may lead to a former primary
+	// off means that receipts are dropped: see Enable. failing means that the last flush has failed, or that the
+	// present one has taken longer than holdMost.
+	off, failing atomic.Bool
+	dropped      atomic.Uint64 // see Dropped
+	// Notify sets newSession, and the next write then connects anew, because conn may lead to a former primary.
+	newSession atomic.Bool
 
 	mu       sync.Mutex
-	timeline string
-	opening  bool // the next receipt is the first of a session
-	chunks   []buffered
-	buffered int
-	wake     func()
-	backdate int64 // see Backdating
+	timeline string     // see From
+	opening  bool       // the next receipt is the first of a session
+	chunks   []buffered // that no flush has taken yet, or that one has failed to write; oldest first
+	buffered int        // the receipts in chunks, and those that a flush is writing
+	wake     func()     // see Notify
+	backdate int64      // see Backdating
 }
 
 // buffered is a chunk that is yet to be written.
@@ -116,6 +121,8 @@ func (r *Recorder) Backdating() time.Duration {
 	return longest
 }
 
+// take adds a receipt to the newest buffered chunk, or begins another chunk if that one cannot take it. It drops the
+// receipt while the recorder is off or its buffer is full.
 func (r *Recorder) take(ev *outbox.Event, in *stream.State, sequence uint64, duplicate bool) {
 	if r.off.Load() {
 		r.dropped.Add(1)
@@ -251,8 +258,11 @@ func (r *Recorder) unwritten() int {
 	return r.buffered
 }
 
+// awaitWork waits until there are chunks to write, or returns false once the recorder is stopped. Meanwhile it closes a
+// connection that has been idle for idleAfter.
 func (r *Recorder) awaitWork(ctx context.Context, stopped <-chan struct{}) (running bool) {
 	for idle := time.After(idleAfter - time.Since(r.used)); ; {
+		// A select chooses at random among its ready cases, so the stop is checked first and by itself.
 		select {
 		case <-stopped:
 			return false
@@ -276,11 +286,13 @@ func (r *Recorder) flush(ctx context.Context) (err error) {
 	taken := r.added.Load()
 	r.chunks = nil
 	r.mu.Unlock()
+	// A slow write must not stall the slot, so after holdMost the receipts are released although they are not written.
 	slow := time.AfterFunc(holdMost, func() { r.release(taken, true) })
 	for len(chunks) > 0 && !r.off.Load() && err == nil {
 		chunks, err = r.write(ctx, chunks)
 	}
 	slow.Stop()
+	// Trying again would not help, so the recorder turns itself off until somebody calls Enable.
 	if errors.Is(err, state.ErrUnavailable) {
 		r.opened = 0
 		err = nil
@@ -289,6 +301,8 @@ func (r *Recorder) flush(ctx context.Context) (err error) {
 	defer r.release(taken, err != nil)
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	// chunks now has what was not written. Without an error the recorder is off, and drops them. After an error they go
+	// back to the front of the buffer.
 	r.buffered -= n
 	if err == nil {
 		r.dropped.Add(uint64(entriesOf(chunks)))
@@ -307,6 +321,7 @@ func entriesOf(chunks []buffered) (n int) {
 	return n
 }
 
+// release notes that the first taken receipts no longer hold back a confirmation, and wakes the leader.
 func (r *Recorder) release(taken uint64, failing bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -373,6 +388,8 @@ func oneTransaction(chunks []buffered) int {
 	return len(chunks)
 }
 
+// latestIn returns the receipt with the highest sequence up to a limit, among those of the first chunk's stream. It
+// returns the zero Entry if there is none.
 func latestIn(chunks []buffered, limit uint64) (latest Entry) {
 	for i := range chunks {
 		if chunks[i].First > limit || chunks[i].Stream != chunks[0].Stream {
@@ -387,6 +404,8 @@ func latestIn(chunks []buffered, limit uint64) (latest Entry) {
 	return latest
 }
 
+// connect makes sure that there is a connection. It replaces one from before the leader's present session, and one that
+// was not used for idleAfter.
 func (r *Recorder) connect(ctx context.Context) error {
 	if r.newSession.Swap(false) || time.Since(r.used) > idleAfter { // after a stall the idle timeout may have struck
 		r.disconnect(ctx)

@@ -47,7 +47,8 @@ type Segment struct {
 // IDs selects the segment's chunks.
 func (s *Segment) IDs() IDs { return IDs{s.After, s.Through} }
 
-// describe adds a chunk to the description.
+// describe widens the segment's description so that it covers a chunk. The commit times stand in for the created_at of
+// an Undated chunk.
 func (s *Segment) describe(c *Chunk) {
 	s.Stream, s.Created, s.Undated = cmp.Or(s.Stream, c.Stream), s.Created.Union(c.Created), s.Undated || c.Undated
 	if !c.Empty() && c.Len() > 0 {
@@ -62,8 +63,8 @@ func (s *Segment) describe(c *Chunk) {
 
 // Need is what a pass has learned about the rows that need a segment. The zero value has no row.
 type Need struct {
-	created       Span
-	seen, undated bool
+	created       Span // has the created_at of those rows
+	seen, undated bool // there is such a row; one of them has no created_at
 }
 
 // Add adds a row by its created_at, which is 0 if it has none.
@@ -81,7 +82,7 @@ func (s Segment) Revised(n Need, xmin uint64) Segment {
 		s.Created = s.Created.Union(n.created)
 		s.Undated = s.Undated || n.undated
 		s.Unseen = 0
-	case xmin > s.SealedBy:
+	case xmin > s.SealedBy: // all rows with an entry in the segment were visible, and the pass has found none
 		s.Unseen = min(s.Unseen+1, UnseenPasses)
 	}
 	return s
@@ -109,7 +110,8 @@ type Index []Segment
 // Index reads the segments.
 func (l Ledger) Index(ctx context.Context) (Index, error) { return l.segments(ctx, Since(0)) }
 
-// segments reads those whose last chunk is among ids.
+// segments reads the segments whose last chunk is among ids, oldest first. A segment is stored under the negated id of
+// its last chunk, so the bounds and the order of the query are reversed.
 func (l Ledger) segments(ctx context.Context, ids IDs) (Index, error) {
 	rows, _ := l.Conn.Query(ctx, `SELECT entries FROM relay_state.ledger WHERE slot = $1 AND id < $2 AND id >= $3 AND version = 2
 		ORDER BY id DESC`, pgx.QueryExecModeExec, l.Slot, -ids.After, -ids.Through) // rows has its error
@@ -142,7 +144,8 @@ func (x Index) Of(chunk int64) int {
 	return i
 }
 
-// around selects the chunks of a segment, and those on both sides that no segment has any more.
+// around selects the chunks of a segment, and those on both sides that no segment has any more: the placeholders of its
+// expired neighbours. It never includes the tail.
 func (x Index) around(s Segment) IDs {
 	ids := IDs{Through: s.Through}
 	at := x.Of(s.Through)
@@ -161,7 +164,7 @@ func (x Index) Select(wanted func(*Segment) bool) []IDs {
 	for i := range slices.Backward(x) {
 		switch s, last := &x[i], &runs[len(runs)-1]; {
 		case !wanted(s):
-		case last.After == s.Through:
+		case last.After == s.Through: // the segment ends where the last run begins, so that run grows
 			last.After = s.After
 		default:
 			runs = append(runs, s.IDs())
@@ -171,8 +174,10 @@ func (x Index) Select(wanted func(*Segment) bool) []IDs {
 }
 
 // seal turns the tail into segments as far as it fills them, each in a transaction of its own, and returns the new
-// index. The chunks of an earlier release are taken over in the same way, and stay as they are. They can take several
-// calls.
+// index. done means that the rest of the tail fills no segment.
+//
+// An earlier release has written chunks and no segments, so its whole ledger is the tail. That can take several calls,
+// and its chunks stay as they are.
 func (l Ledger) seal(ctx context.Context, x Index) (_ Index, done bool, _ error) {
 	const mostAtOnce = 500
 	for range mostAtOnce {
@@ -199,9 +204,11 @@ func (l Ledger) seal(ctx context.Context, x Index) (_ Index, done bool, _ error)
 	return x, false, nil
 }
 
+// errFull ends the loop over the chunks in nextSegment, which does not return it.
 var errFull = errors.New("the segment is full")
 
-// nextSegment returns the bounds of the segment that follows a chunk, without reading an entry.
+// nextSegment returns the bounds of the segment that follows a chunk, without reading an entry. The segment is full
+// when it reaches one of the sizes, or when the next chunk is of another stream.
 func (l Ledger) nextSegment(ctx context.Context, after int64) (s Segment, full bool, err error) {
 	rows, _ := l.Conn.Query(ctx, `SELECT id, stream, octet_length(entries) / $3`+ofSlot+` AND id > $2 ORDER BY id LIMIT $4`,
 		pgx.QueryExecModeCacheDescribe, l.Slot, after, EntryBytes, segmentChunks) // rows has its error
@@ -228,6 +235,7 @@ func (l Ledger) nextSegment(ctx context.Context, after int64) (s Segment, full b
 	return s, false, state.Classify(err)
 }
 
+// put stores a new segment, unless another process has sealed one that ends with the same chunk.
 func (l Ledger) put(ctx context.Context, s *Segment) error {
 	stored, err := json.Marshal(s)
 	if err != nil {

@@ -60,8 +60,10 @@ func (l Ledger) CheckSequence(ctx context.Context) error {
 	return state.Write(ctx, l.Conn, func(pgx.Tx) error { return l.requireAhead(ctx, s) })
 }
 
-// requireAhead draws an id by an insert that it rolls back, which needs no privilege on the sequence. After a dump's
-// restore or a rewrite of the table the sequence is ahead, and the role needs none.
+// requireAhead returns an error unless the sequence is past the newest chunk. It is for a role that may not advance the
+// sequence, which is no obstacle after a dump's restore or a rewrite of the table: the sequence is then ahead already.
+//
+// It draws an id by an insert that it rolls back, which needs no privilege on the sequence.
 func (l Ledger) requireAhead(ctx context.Context, s idSequence) error {
 	if _, err := l.Conn.Exec(ctx, "SAVEPOINT draw"); err != nil {
 		return err

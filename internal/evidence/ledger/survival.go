@@ -20,6 +20,8 @@ func (r *Recorder) From(timeline string) {
 // failover or a restore would otherwise vouch for an event that was rolled back. A comparison reads the stream in place
 // of the others.
 func (r *Recorder) surviving(ctx context.Context, chunks []buffered) (kept []Chunk, err error) {
+	// The server is inspected once for each connection, and only if a chunk has a timeline to compare with the
+	// server's.
 	if r.server.Timeline == "" && slices.ContainsFunc(chunks, func(c buffered) bool { return c.last.Timeline != "" }) {
 		if r.server, err = r.inspectServer(ctx); err != nil {
 			return nil, err
@@ -35,7 +37,8 @@ func (r *Recorder) surviving(ctx context.Context, chunks []buffered) (kept []Chu
 	return kept, nil
 }
 
-// inspectServer asks on the recorder's own connection, which can lead to another server than the publisher's.
+// inspectServer returns the server's timeline, its start, and the position at which it began to write WAL. It asks on
+// the recorder's own connection, which can lead to another server than the publisher's.
 func (r *Recorder) inspectServer(ctx context.Context) (s history.Server, err error) {
 	var fromCheckpoint bool
 	// The replay position stays where recovery has ended, until the next restart. Without recovery the server has
@@ -50,11 +53,14 @@ func (r *Recorder) inspectServer(ctx context.Context) (s history.Server, err err
 	return s, err
 }
 
-// checked returns the chunk to store. A duplicate ack that names a sequence from before the event's era is that of an
-// event which was rolled back, unless the ledger has that event's receipt: a comparison then tells them apart by
+// checked returns the chunk to store, which is c's own except in one case.
+//
+// A restore rolls an event back, and the application issues its id again. JetStream answers the new event with a
+// duplicate ack that names the old one's sequence, from before the present era. That is no receipt for the new event,
+// so a Reused entry takes its place. If the ledger has the old event's receipt, a comparison tells them apart by
 // content.
 func (c *buffered) checked(era history.Era) Chunk {
-	e := decode(c.packed)
+	e := decode(c.packed) // the receipt of a duplicate ack is alone in its chunk
 	if !e.Duplicate || !era.Precedes(e.Sequence, history.Commit{LSN: c.last.LSN, At: e.Committed}) {
 		return c.Chunk
 	}

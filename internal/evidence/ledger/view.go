@@ -12,8 +12,10 @@ import (
 // reader where to look first, and the leader calls [Ledger.Reread] before it deletes one.
 type View struct {
 	Index  Index
-	Newest int64 // chunk; 0 if there is none
-	sealed bool  // the tail up to Newest fills no segment
+	Newest int64 // the id of the newest chunk at the last Refresh; 0 if there is none
+	// sealed means that the tail up to Newest fills no segment. Refresh then does not read the tail again until it has
+	// changed.
+	sealed bool
 }
 
 // Refresh brings a view up to date, and seals the tail as far as it fills segments.
@@ -41,6 +43,7 @@ func (l Ledger) extend(ctx context.Context, x Index) (Index, error) {
 		return l.Index(ctx)
 	}
 	last := x[len(x)-1]
+	// This reads the last known segment again. The transaction that sealed it tells it from another one with its id.
 	since, err := l.segments(ctx, Since(last.Through-1))
 	if err != nil {
 		return nil, err
