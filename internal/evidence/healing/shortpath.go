@@ -7,19 +7,19 @@ import (
 	"github.com/relay/relay/internal/text/human"
 )
 
-// shortFromBytes is the size up to which an automatic repair reads the whole table before it delivers. That takes about a
-// second, and keeps the order of every event.
+// shortFromBytes is the size up to which an automatic repair reads the whole table before it delivers. That takes about
+// a second, and keeps the order of every event.
 const shortFromBytes = 256_000_000
 
-// Margin widens every lookback of created_at. It covers a transaction that begins a while before its first write, and an
-// application's clock. The sweep finds a row whose created_at is further off.
+// Margin widens every span of created_at in which recent rows are sought. It covers a transaction that begins a while
+// before its first write, and an application's clock. The sweep finds a row whose created_at is further off.
 const Margin = 10 * time.Second
 
 // usualBackdating is the time from created_at to commit that a slow transaction or an application's clock explains.
 const usualBackdating = time.Minute
 
-// Widening explains a lookback that is wider by the given backdating, and returns "" if that is usual. The lookback has no
-// upper bound, because any bound would reorder the events of an application that backdates them all, as with a local
+// Widening explains a lookback that is wider by the given backdating, and returns "" if that is usual. The lookback has
+// no upper bound, because any bound would reorder the events of an application that backdates them all, as with a local
 // time.
 func Widening(backdating time.Duration) string {
 	if backdating <= usualBackdating {

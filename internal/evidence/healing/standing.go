@@ -17,6 +17,7 @@ func Standing(s servers.Observation, cfg slot.Config) Facts {
 		f.Lacks = "relay's state is not available, so nothing records which events were stored"
 		f.LacksFix = fixRepair + "\nrelay doctor  # prints the statements that let the next repair run unattended"
 	}
+	// The remaining facts are those after the loss of the slot, also if it still exists. s is a copy.
 	s.Slot = nil
 	begin, marked := s.Begin(cfg)
 	f.Unrecorded, f.Dropped, f.Gap, f.Withheld = !marked, begin.Dropped, s.Gap(cfg), s.Unpublished(cfg)

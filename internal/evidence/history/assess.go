@@ -54,7 +54,8 @@ type History struct {
 	WatchEvents, WatchSequence bool
 }
 
-// Assess applies the rules.
+// Assess derives the history from the facts. The orphans give the rolled-back events that can be named, and after a
+// fork the holes add those that cannot. Either can also show a second primary.
 func Assess(f Facts) History {
 	h := History{Fork: f.Fork()}
 	if s := f.Orphans; s.Events > 0 {
@@ -68,19 +69,24 @@ func Assess(f Facts) History {
 	holesCount := h.Fork.At != 0 && (f.Holes.RowsInDoubt || !f.Holes.Shared)
 	if holesCount {
 		h.RolledBack += f.rolledBackAtHoles()
-		if !f.Repairing { // its own holes are recent, whatever the server has lost
+		// An interrupted repair leaves holes of its own. They are recent whatever the server has lost, so they say
+		// nothing about the lag.
+		if !f.Repairing {
 			h.Lag = max(h.Lag, f.holesLag())
 		}
 		filled, watch := f.filledByAnotherPrimary()
 		h.SecondPrimary = h.SecondPrimary || filled
 		h.WatchSequence = watch
 	}
+	// Delivered is collected only if this server's slot may be an idle copy. An event that has committed since this
+	// server started was then sent by the original.
 	h.SecondPrimary = h.SecondPrimary || f.Delivered > f.Server.Started
 	return h
 }
 
 func between(from, to int64) time.Duration { return time.Duration(to-from) * time.Microsecond }
 
+// lowest keeps the minimum of the values in low, where 0 means that there has been none yet.
 func lowest[T int64 | uint64](low *T, value T) {
 	if *low == 0 || value < *low {
 		*low = value

@@ -9,6 +9,7 @@ import (
 // Fork returns when this server's own history begins, if that follows the last delivery. It is zero without holes,
 // since only they make a row's side of the fork matter.
 func (f Facts) Fork() verdict.Fork {
+	// A promotion raises the timeline. led is the last one on which the slot is known to have been created or read.
 	server := timelineNumber(f.Server.Timeline)
 	led := timelineNumber(max(f.Slot.Timeline, f.Slot.LedOn))
 	promotedSinceLed := led != 0 && server > led
@@ -16,7 +17,7 @@ func (f Facts) Fork() verdict.Fork {
 	// since.
 	restartedSinceLed := f.Holes.Recording && f.Slot.Recorded && max(f.Holes.LastReceipt.Committed, f.Slot.Began) < f.Server.Started
 	switch {
-	case f.Holes.Last == 0:
+	case f.Holes.Last == 0: // there are no holes
 	case promotedSinceLed && f.Server.Replayed != 0:
 		// The standby has everything up to the last commit that it replayed. After two promotions that is the time of
 		// the second.

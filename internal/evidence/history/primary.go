@@ -12,7 +12,8 @@ func (f Facts) primarySince() int64 {
 	return f.Server.Writable
 }
 
-// sentByAnotherPrimary looks at the orphans.
+// sentByAnotherPrimary reports whether the orphans show a second primary. watch means that they cannot decide it, and
+// that the caller must watch for another event.
 //
 // Somebody restores a backup beside the original, and gives it the same stream. The copy then sees events that it does
 // not know, and that were committed after it became a primary. Had it ever delivered as a primary itself, it would know
@@ -32,8 +33,11 @@ func (f Facts) sentByAnotherPrimary() (is, watch bool) {
 	return false, f.Slot.Gone && between(s.LastCommit, f.Now) < ClockSkew
 }
 
-// filledByAnotherPrimary looks at the holes, which are all that a work queue keeps of the original's events. This
-// server has had no slot since it became a primary, so only a repair of its own can have stored a message after that.
+// filledByAnotherPrimary reports whether the holes show a second primary. They are all that a work queue keeps of the
+// original's events. This server has had no slot since it became a primary, so only a repair of its own can have stored
+// a message after that.
+//
+// If there was such a repair, or that time is not known, the caller must watch the stream, unless the holes are old.
 func (f Facts) filledByAnotherPrimary() (is, watch bool) {
 	if since := f.primarySince(); since != 0 && !f.Repairing {
 		return since < f.Holes.End, false
@@ -69,7 +73,8 @@ func (f Facts) MayBeClone(last, now LeaderServer) bool {
 	return copiedSlot && last.Moved(now)
 }
 
-// IsSecondPrimary reports whether another writable host of the URL is a second primary, and not just another address of this one.
+// IsSecondPrimary reports whether another writable host of the URL is a second primary, and not just another address of
+// this one.
 func (f Facts) IsSecondPrimary(other Facts) bool {
 	sameHistory := other.Server.System == f.Server.System && other.Server.Timeline == f.Server.Timeline
 	onlyItDelivers := other.Slot.Active && !f.Slot.Exists // as the original of a copy does

@@ -25,13 +25,16 @@ type Timelines struct {
 	forks []fork // oldest first
 	// leftBegin is where this server left the timeline on which the slot began, 0 if it has not.
 	leftBegin pglogrepl.LSN
-	resets    []reset
+	// resets are the restores that StepBack has noticed, in the order of the stream.
+	resets []reset
 }
 
 // fork is where one of this server's timelines branched off.
 type fork struct {
-	lsn   pglogrepl.LSN
-	first uint64 // the first message that is known to be of that timeline
+	lsn pglogrepl.LSN
+	// first is the lowest sequence that is known to be of that timeline. AddForks sets it beyond the inspected
+	// messages, and Add lowers it for each one whose transaction this database has.
+	first uint64
 	// last is the slot's last message from before the fork. While its row stays, retention has not passed the fork. Any
 	// earlier row would not show that, since a few stay for good.
 	last Message
@@ -66,9 +69,9 @@ func (t *Timelines) AddForks(file, begin string, next uint64) {
 	}
 }
 
-// StepBack notes a message whose position is before that of its predecessor, which committed so much earlier. It
-// reports whether a restore explains that: the positions then go back, but the commit times do not. Otherwise the
-// message is out of order.
+// StepBack notes a message whose position is before that of its predecessor in the stream. elapsed is the time from the
+// predecessor's commit to its own. It reports whether a restore explains the step: the positions then go back, but the
+// commit times do not. Otherwise the message is out of order.
 func (t *Timelines) StepBack(sequence uint64, lsn pglogrepl.LSN, elapsed time.Duration) (restored bool) {
 	const restart = 100 * time.Millisecond // no server is restored in less; concurrent commits differ by less
 	const mostResets = 1000
@@ -78,7 +81,8 @@ func (t *Timelines) StepBack(sequence uint64, lsn pglogrepl.LSN, elapsed time.Du
 	return elapsed >= restart
 }
 
-// Add notes what a message shows about the forks around it. It follows AddForks.
+// Add notes what a message shows about the forks around it. If this database has its transaction, the timeline of its
+// LSN had begun by its sequence. And it may be the last message before each later fork. Call AddForks first.
 func (t *Timelines) Add(m Message) {
 	if m.LSN == 0 {
 		return

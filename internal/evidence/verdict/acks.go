@@ -4,11 +4,15 @@ import "slices"
 
 // Prepare corrects the evidence under one id where its pieces contradict each other. Call it once before [Judge].
 // shared tells whether several rows have the id. The evidence may be in any order.
+//
+// The contradictions arise where a sequence has several receipts, of which all but the last are Repeated. Prepare first
+// decides whether the last one is of the same event as the first. It then retires each Repeated receipt that has not
+// been reinstated, and turns each one whose message is known to be lost into a note.
 func Prepare(all []Evidence, shared bool) {
-	var standing []*Evidence
+	var standing []*Evidence // the first acks that stand for their sequences again
 	for i := range all {
-		// A repair waits until the stream forgets the id, and a receipt without content was written for a message that
-		// was read.
+		// Only a leader's receipt can be of a duplicate ack. A repair waits until the stream forgets the id, and a
+		// receipt without content was written for a message that was read.
 		e := &all[i]
 		leadersAck := e.Source == Receipt && !e.Repair && e.Content != (Content{})
 		if leadersAck && !e.Repeated {
@@ -43,10 +47,10 @@ func Prepare(all []Evidence, shared bool) {
 func compareWithFirstAck(all []Evidence, receipt *Evidence, shared bool) (standing *Evidence) {
 	first, ambiguous := firstAck(all, receipt, shared)
 	switch {
-	case first == nil && receipt.Unproved:
+	case first == nil && receipt.Unproved: // the first ack's receipt may have expired, so nothing can be compared
 		receipt.Source = Note
 		receipt.Says = Unknown
-	case first == nil:
+	case first == nil: // the receipt is the first ack
 	case ambiguous:
 		receipt.Source = Note
 		receipt.Says = Reused
@@ -69,7 +73,7 @@ func compareWithFirstAck(all []Evidence, receipt *Evidence, shared bool) (standi
 func firstAck(all []Evidence, receipt *Evidence, shared bool) (first *Evidence, ambiguous bool) {
 	for i := range all {
 		switch e := &all[i]; {
-		case !e.Repeated, !e.samePlace(receipt), e.Content == Content{}:
+		case !e.Repeated, !e.samePlace(receipt), e.Content == Content{}: // no earlier ack of this sequence
 		case first == nil, e.Committed < first.Committed:
 			first = e
 			ambiguous = false
@@ -100,6 +104,7 @@ func notedRemoved(all []Evidence, receipt *Evidence) bool {
 	return false
 }
 
+// replaces reports whether e is the receipt that now stands for the sequence of an earlier one.
 func (e *Evidence) replaces(first *Evidence) bool {
 	return e.Source == Receipt && !e.Repeated && e.samePlace(first)
 }

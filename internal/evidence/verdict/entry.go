@@ -25,7 +25,7 @@ func (s Scope) NeedsEntry(kind Kind, by Evidence, has Entries, past *Past) bool 
 	case Removed: // the stream's limits would explain the absence sooner or later
 		return by.Source == Receipt && has.Receipt
 	case Accepted, Presumed, Earlier:
-		return s.Final && by == Evidence{}
+		return s.Final && by == Evidence{} // no note has decided, so the ledger has none yet
 	case Reused:
 		return s.Final && !has.Notes[Reused]
 	case Unknown:

@@ -44,7 +44,7 @@ type Past struct {
 	Fork          Fork
 }
 
-// Source is where a piece of evidence comes from, and what it claims.
+// Source is where a piece of evidence comes from, and so what it can say.
 type Source uint8
 
 // The sources.

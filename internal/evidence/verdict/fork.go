@@ -18,8 +18,10 @@ func (r *Row) BeforeFork(f Fork) bool {
 	return f.Exact && r.Committed != 0 && r.Committed <= f.At
 }
 
-// afterFork holds for a row that no slot has ever seen. An update renews the commit time, so created_at must agree if
-// it can be compared; and an interrupted repair may have sent the row, so it must be younger than every hole.
+// afterFork reports whether the row was inserted after the fork, so that no slot has ever seen it.
+//
+// An update renews the commit time, so created_at must agree if it can be compared. And an interrupted repair may have
+// sent the row, so it must be younger than every hole.
 func (s *subject) afterFork() bool {
 	after := max(s.Fork.At+commitSkew, s.Slot.HolesEnd)
 	createdAfter := !s.Table.Zoneless && after < s.Created && s.Created <= s.Slot.Now

@@ -8,11 +8,13 @@ type subject struct {
 	*Past
 	all []Evidence
 
-	own        [Kinds]int // by what it says: 1 + the index of the piece with the highest sequence, 0 if there is none
-	message    int        // likewise, of the row's own message
-	otherEvent int        // of another event with the id that the stream still has
+	// The method file fills in the rest. Each number names a piece of evidence: it is 1 + the index in all, so that 0
+	// means none. Of several pieces it names the one with the highest sequence.
+	own        [Kinds]int // the row's own evidence apart from messages, by what it says
+	message    int        // the row's own message
+	otherEvent int        // another event with the id that the stream still has
 	ambiguous  bool       // an event with the id is gone, and was not shown to be the row's
-	uncompared bool
+	uncompared bool       // a piece needs a comparison of content, and has no Match yet
 }
 
 // Judge decides about a row. If decided is false, the caller must first set Match in each piece of evidence for which
@@ -33,7 +35,8 @@ func Judge(row *Row, all []Evidence, past *Past) (v Verdict, decided bool) {
 	panic("the last rule applies to every row")
 }
 
-// file sorts one piece of evidence.
+// file notes what the piece of evidence at an index means for this row: that it is the row's own, that it is of another
+// event with the id, or that this cannot be told.
 func (s *subject) file(i int) {
 	e := &s.all[i]
 	match := Same
@@ -44,7 +47,7 @@ func (s *subject) file(i int) {
 	case e.Source == Replaced:
 	case match == Uncompared:
 		s.uncompared = true
-	case !s.mayBeAboutRow(e):
+	case !s.mayBeAboutRow(e): // a note for another row with the id leaves this one unknown
 		s.keep(&s.own[Unknown], i)
 	case match == Same && e.Source == Message:
 		s.keep(&s.message, i)
@@ -52,7 +55,7 @@ func (s *subject) file(i int) {
 		s.keep(&s.own[e.Says], i)
 	case e.Doubted && s.Unconfirmed && s.Created <= e.Committed:
 		// The application may have updated the row just after its event was stored, before the leader wrote the
-		// receipt. The message is no rival then, and the next comparison has the receipt.
+		// receipt. The message is then not another event's, and the next comparison has the receipt.
 	case match == Different && e.Says == Stored:
 		s.keep(&s.otherEvent, i)
 	default:
@@ -60,6 +63,7 @@ func (s *subject) file(i int) {
 	}
 }
 
+// keep makes best name the piece at index i, unless it names one whose sequence is at least as high.
 func (s *subject) keep(best *int, i int) {
 	if *best == 0 || s.all[*best-1].Sequence < s.all[i].Sequence {
 		*best = i + 1

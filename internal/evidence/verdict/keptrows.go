@@ -31,8 +31,8 @@ func (r KeptRows) MayBeLost() bool {
 	lastStayed := r.LastKept || r.LastPruned
 	lastDeleted := r.Named && !lastStayed
 
-	// Nothing was delivered yet, or nothing names it. Then no row is a witness, and only the absence of any deletion
-	// counts.
+	// Nothing was delivered yet, or nothing names it. Then no row can show how far a deletion has come, and only the
+	// absence of any deletion counts.
 	noLastRow := !r.Named && !r.LastPruned
 	deletedWithoutLastRow := noLastRow && (r.Deletions || r.Fewer)
 

@@ -61,6 +61,7 @@ func TestFor(row *Row, all []Evidence, past *Past, index int) Test {
 
 // MatchChecksums compares a row's content with that of the evidence at an index, as far as the receipts know it.
 func MatchChecksums(all []Evidence, index int, row Content, test Test) Match {
+	// A message has no checksums of its own, so they come from a receipt that was written for it.
 	known := all[index].Content
 	for i := range all {
 		if all[i].describes(&all[index]) {
@@ -76,6 +77,8 @@ func MatchChecksums(all []Evidence, index int, row Content, test Test) Match {
 	return Different
 }
 
+// testFor returns the test of the first ownership rule that applies to a message or a receipt. Any other evidence
+// counts by its id.
 func (s *subject) testFor(e *Evidence) Test {
 	if e.Source != Message && e.Source != Receipt {
 		return ByID
@@ -93,6 +96,7 @@ func (s *subject) testFor(e *Evidence) Test {
 		if !rule.applies(c) {
 			continue
 		}
+		// Another publisher has its own subjects, so only the payload is compared, unless the id is contested.
 		if e.Foreign && !c.contested() {
 			return min(rule.test, ByPayload)
 		}
@@ -101,6 +105,8 @@ func (s *subject) testFor(e *Evidence) Test {
 	return ByID
 }
 
+// contested reports whether there is a sign of a second event with the id: one was parked, another row has the id, the
+// event is too late to be a read row's for certain, the ledger notes a reuse, or the slot has another commit with it.
 func (c candidate) contested() bool {
 	if c.Parked || c.Shared || c.Late {
 		return true
@@ -121,14 +127,15 @@ func (c candidate) mayBeRolledBack() bool {
 	return c.Doubted && c.receipt == nil && !c.has(Backlog, Pending)
 }
 
-// unexplainedForeign exempts the rows that a polling job has published before relay served the table.
+// unexplainedForeign holds for another publisher's message without a receipt. It exempts the rows that a polling job
+// has published before relay served the table.
 func (c candidate) unexplainedForeign() bool {
 	preexisting := c.NeverServed || c.has(Note, Earlier)
 	return c.Foreign && c.receipt == nil && !preexisting
 }
 
-// olderThanRow exempts a UUID on an undisturbed history, where a clock that is ahead is far more likely than a repeated
-// id.
+// olderThanRow holds for an event that committed before the row's created_at. It exempts a UUID on an undisturbed
+// history, where a clock that is ahead is far more likely than a repeated id.
 func (c candidate) olderThanRow() bool {
 	return c.Created > c.Committed && (!c.UUID || c.Disturbed)
 }

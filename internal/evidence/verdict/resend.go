@@ -54,11 +54,12 @@ func (d *Doubts) SettledByDuplicate(rule Rule, beforeFork bool) bool {
 // JetStream has acked so many as duplicates.
 func (d *Doubts) MayRepeat(unknown, duplicates uint64) uint64 {
 	repeated := unknown
+	// A row that seems to be from after the fork may be an older one that was stored at a hole, and updated since.
 	if d.UpdatesLookNew {
 		repeated += min(d.AfterFork, d.Holes)
 	}
 	if d.Recent && unknown <= d.AtHole { // each one that was stored before has taken a hole
 		repeated = min(repeated, d.Holes)
 	}
-	return repeated - min(repeated, duplicates)
+	return repeated - min(repeated, duplicates) // JetStream has not stored those again
 }

@@ -233,10 +233,12 @@ var rules = [...]definition{ //nolint:gochecknoglobals // constant
 	},
 }
 
+// when makes a test of a condition that no single piece of evidence shows.
 func when(holds func(*subject) bool) test {
 	return func(s *subject) (int, bool) { return 0, holds(s) }
 }
 
+// says returns a test for whether the row has evidence of its own that says k.
 func says(k Kind) test {
 	return func(s *subject) (int, bool) { return s.own[k], s.own[k] != 0 }
 }
@@ -255,14 +257,16 @@ func presumedBefore(s *subject) (int, bool) {
 	return s.own[Presumed], s.own[Presumed] != 0 && !s.Parked && !s.ambiguous
 }
 
-// removed does not apply if a repair may have stored the event again, and lost its receipt.
+// removed applies if the row's message was removed, unless a repair may have stored the event again and lost its
+// receipt. That takes a hole after the removed message, or any hole if that message was in a former stream.
 func removed(s *subject) (int, bool) {
 	by := s.own[Removed]
 	if by == 0 {
 		return 0, false
 	}
 	last := &s.all[by-1]
-	if doubt := s.own[Unknown]; doubt != 0 && s.all[doubt-1].Chunk > last.Chunk { // such a hole was closed with this note
+	// A later note that the row is unknown means that there was such a hole, and that a comparison has closed it.
+	if doubt := s.own[Unknown]; doubt != 0 && s.all[doubt-1].Chunk > last.Chunk {
 		return 0, false
 	}
 	if last.Current {

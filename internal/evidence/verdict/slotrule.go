@@ -40,7 +40,8 @@ type Age struct {
 	AfterHoles bool // it began after that of a row whose message follows all holes
 }
 
-// byComment reports whether the slot's record must stand in for the table's baseline, and can.
+// byComment reports whether the slot's record, which is kept in the publication's comment, must stand in for the
+// table's baseline, and can.
 func (s *subject) byComment() bool {
 	return !s.Table.Baseline && s.Slot.Inherited && s.Table.Served != 0
 }
