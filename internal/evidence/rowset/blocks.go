@@ -7,7 +7,7 @@ const recentBlocks = 4096
 // block of its own, so an index on created_at keeps returning to a few blocks, and such a return costs no read.
 type blockCounter struct {
 	count  int64
-	recent map[[2]uint32]struct{} // by heap and block
+	recent map[[2]uint32]struct{} // the blocks that count as cached, by heap and block; emptied when it is full
 }
 
 func (c *blockCounter) add(r Row) {

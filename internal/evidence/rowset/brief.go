@@ -20,7 +20,8 @@ import (
 // query that keeps its snapshot.
 var ErrChanged = errors.New("rows have changed since the table was read")
 
-// endSnapshot ends the snapshot of a brief query.
+// endSnapshot ends the snapshot of a brief query. It first takes the answer for [Set.Deletions], which needs that
+// snapshot.
 func (s *Set) endSnapshot(ctx context.Context) (err error) {
 	if s.hadDeletions, err = s.deletions(ctx); err != nil { // a later insert would hide that a table was empty
 		return err
@@ -50,6 +51,8 @@ func (s *Set) revisit(ctx context.Context, queries func() error) error {
 	return fmt.Errorf("%w: %w", ErrChanged, err)
 }
 
+// lockAndQuery begins the transaction of revisit, and runs the queries unless a table was rewritten since its rows were
+// read. The caller ends the transaction.
 func (s *Set) lockAndQuery(ctx context.Context, queries func() error) error {
 	if err := beginSnapshot(ctx, s.conn, s.Tables, Query{}); err != nil {
 		return err

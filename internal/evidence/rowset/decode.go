@@ -10,6 +10,8 @@ import (
 
 // Decode passes the event of each row that a query selects to visit, outside any comparison. The query must have the
 // columns of the table.
+//
+// The rows go through relay's own decoder, as messages of pgoutput: see [EventReader].
 func (t *Table) Decode(ctx context.Context, tx pgx.Tx, query string, visit func(*outbox.Event)) error {
 	needed := append(t.Layout.Required(), t.Layout.Optional()...)
 	r := &EventReader{decoder: outbox.NewDecoder([]outbox.Table{t.Table}, t.Layout), columns: len(needed)}

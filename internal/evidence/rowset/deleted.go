@@ -13,7 +13,9 @@ import (
 )
 
 // HasRow looks for the row of an event, also among those that were not selected. id is empty if only its key is known.
-// Beside a leader the event can be younger than the snapshot, so a second look uses outside, a connection without that.
+//
+// It first looks among the rows of the snapshot. Beside a leader the event can be younger than that, so it then looks
+// among the latest rows. outside is a connection without the snapshot, for that second query.
 func (s *Set) HasRow(ctx context.Context, outside *pgx.Conn, id string, key stream.Key) (found bool, err error) {
 	if s.afterSnapshot {
 		found, err = s.hasRead(key)
@@ -45,7 +47,8 @@ func (s *Set) hasRead(key stream.Key) (bool, error) {
 	return false, sorted.Err()
 }
 
-// hasRow waits for its lock no longer than the snapshot would keep a migration waiting.
+// hasRow asks each table for a row with the id, or with the key if id is empty. It waits for its lock no longer than
+// the snapshot would keep a migration waiting.
 func (s *Set) hasRow(ctx context.Context, conn *pgx.Conn, id string, key stream.Key) (bool, error) {
 	for _, t := range s.Tables {
 		where := t.Column(outbox.ColumnID) + " = " + quote.SQL(id)
@@ -72,6 +75,7 @@ func hasKey(t Table, key stream.Key) string {
 	if t.UUIDColumn() {
 		return id + " = " + digits
 	}
+	// The key is the digits of an id that is a UUID, and the first half of the SHA-256 of any other.
 	text := "format('%s', " + id + ")"
 	return digits + " IN (lower(replace(" + text + ", '-', '')), left(encode(sha256(convert_to(" + text + ", 'UTF8')), 'hex'), 32))"
 }
@@ -85,6 +89,7 @@ func (s *Set) Deletions(ctx context.Context) (found bool, err error) {
 	return s.deletions(ctx)
 }
 
+// deletions reports whether PostgreSQL has counted a deleted row in one of the tables, or one has pages and no row.
 func (s *Set) deletions(ctx context.Context) (found bool, err error) {
 	for _, t := range s.Tables {
 		var heaps []uint32

@@ -22,12 +22,12 @@ import (
 type EventReader struct {
 	set     *Set
 	decoder *outbox.Decoder
-	query   string
-	columns int
+	query   string // fetches the wanted rows of all tables: see NewEventReader
+	columns int    // the number of columns that the decoder gets
 
-	wanted  []Row
-	rows    pgx.Rows
-	message []byte
+	wanted  []Row    // the rows of the last Ask
+	rows    pgx.Rows // the result of the last Ask; nil before the first
+	message []byte   // the buffer that insertMessage reuses
 }
 
 // Order tells the order in which rows were committed. Without track_commit_timestamp the transaction's age stands in
@@ -38,7 +38,8 @@ type Order struct {
 	command   int32 // counts through all subtransactions
 }
 
-// Compare orders two rows.
+// Compare orders two rows. Those with the same commit time are taken to be of one transaction, whose subtransactions
+// have different ages, so only the command counts. Otherwise the earlier commit comes first, and then the greater age.
 func (o Order) Compare(p Order) int {
 	if o.Committed != 0 && o.Committed == p.Committed {
 		return cmp.Compare(o.command, p.command)
@@ -49,6 +50,9 @@ func (o Order) Compare(p Order) int {
 const eventOID = 1 // of the first outbox table, in the messages for the decoder
 
 // NewEventReader returns a reader of the set's rows.
+//
+// Its query returns two values for each needed column (see columnsOf), and then five more: the commit time, the
+// transaction's age, the command, the OID by which the decoder knows the table, and the row's index.
 func (s *Set) NewEventReader() (*EventReader, error) {
 	needed := append(s.slot.Layout.Required(), s.slot.Layout.Optional()...)
 	if created := s.slot.Layout.Column(outbox.ColumnCreatedAt); !slices.Contains(needed, created) {
@@ -76,7 +80,8 @@ func (t *Table) wantedRow() string {
 	return " FROM " + t.From.SQL() + " AS o WHERE o.ctid = wanted.place::tid AND o.tableoid = wanted.partition::oid"
 }
 
-// forEachWanted returns a query for queryRows. Its last column is the row's index.
+// forEachWanted returns a query for queryRows, which runs the selects, one for each table, for each wanted row. Its
+// last column is the row's index.
 func forEachWanted(selects []string) string {
 	// OFFSET keeps PostgreSQL from any other plan than to fetch the rows one by one, in the order of the places.
 	return `SELECT fetched.*, wanted.number - 1 FROM unnest($1::text[], $2::text[]) WITH ORDINALITY AS wanted (place, partition, number)
@@ -85,6 +90,8 @@ func forEachWanted(selects []string) string {
 
 // columnsOf tells the decoder the columns of a table, and returns what to select: the text of each needed column, and
 // its length. A column that the table does not have is not there for the decoder, and NULL in the rows.
+//
+// A value that is longer than the decoder accepts is not fetched: its text is NULL, and only its length is returned.
 func (r *EventReader) columnsOf(from Table, oid uint32, needed []string) (selected string, err error) {
 	columns := make([]slot.Column, len(needed))
 	for i, name := range needed {
@@ -100,10 +107,10 @@ func (r *EventReader) columnsOf(from Table, oid uint32, needed []string) (select
 		value := "o." + pgx.Identifier{column.Name}.Sanitize()
 		length := "octet_length(" + value + "::text)::bigint"
 		switch column.Type {
-		case "":
+		case "": // the table has no such column
 			all[i] = "NULL::text, NULL::bigint"
 			continue
-		case "bytea":
+		case "bytea": // its text is \x and two digits for each byte
 			length = "2 + 2 * octet_length(" + value + ")::bigint"
 		}
 		all[i] = fmt.Sprintf("CASE WHEN %s <= %d THEN format('%%s', %s) END, %[1]s", length, r.decoder.MostBytes(oid, i), value)
@@ -119,6 +126,7 @@ func (r *EventReader) Ask(ctx context.Context, rows []Row) {
 	r.wanted, r.rows = rows, r.set.queryRows(ctx, r.query, rows)
 }
 
+// queryRows runs a query of forEachWanted. It names each row by its ctid and the OID of its heap.
 func (s *Set) queryRows(ctx context.Context, query string, rows []Row) pgx.Rows {
 	places := make([]string, len(rows))
 	heaps := make([]string, len(rows))
@@ -206,6 +214,10 @@ func (s *Set) fetch(ctx context.Context, rows []Row, visit func(int, Order, *out
 
 // The messages of pgoutput: https://www.postgresql.org/docs/current/protocol-logicalrep-message-formats.html
 
+// relationMessage returns the Relation message that describes a table to the decoder. Every column is of type text,
+// unless it is a bytea.
+//
+// The messages of pgoutput: https://www.postgresql.org/docs/current/protocol-logicalrep-message-formats.html
 func relationMessage(table uint32, name outbox.Table, columns []slot.Column) []byte {
 	text := func(b []byte, s string) []byte { return append(append(b, s...), 0) }
 	b := binary.BigEndian.AppendUint32([]byte{'R'}, table)
@@ -222,7 +234,9 @@ func relationMessage(table uint32, name outbox.Table, columns []slot.Column) []b
 	return b
 }
 
-// insertMessage writes the values of a row: for each column its text and the length of the text.
+// insertMessage returns the Insert message for a row, which is valid until the next call. values has two for each
+// column: its text and the length of the text. A length without a text is of a value that was too long to fetch, and
+// neither means NULL.
 func (r *EventReader) insertMessage(table uint32, values [][]byte) []byte {
 	b := binary.BigEndian.AppendUint32(append(r.message[:0], 'I'), table)
 	b = binary.BigEndian.AppendUint16(append(b, 'N'), uint16(r.columns))

@@ -89,8 +89,8 @@ func (s *Set) Interrupted() error {
 
 // watcher ends the snapshot of one connection when that blocks another session.
 type watcher struct {
-	holder  *pgconn.PgConn
-	began   time.Time
+	holder  *pgconn.PgConn               // the connection that has the snapshot
+	began   time.Time                    // when the watch began, just after the snapshot was taken
 	gaveWay atomic.Pointer[GaveWayError] // nil until it has given way
 
 	cancel  context.CancelFunc
@@ -126,7 +126,9 @@ func (w *watcher) stop() {
 
 var errNoRoom = errors.New("the watcher's connection may be needed")
 
-// awaitBlocked returns the session of a statement when that has waited long enough for a process.
+// awaitBlocked polls until a statement has waited for a lock of the process pid as long as patience, and returns that
+// statement's session. While nobody waits and connections are scarce, it returns errNoRoom, so that the watcher frees
+// its own. It keeps that once somebody waits: behind a migration, the application's pools can take every connection.
 func awaitBlocked(ctx context.Context, conn *pgx.Conn, pid uint32) (session string, err error) {
 	for {
 		waited, session, free, err := look(ctx, conn, pid)
@@ -135,7 +137,7 @@ func awaitBlocked(ctx context.Context, conn *pgx.Conn, pid uint32) (session stri
 			return "", err
 		case waited >= patience:
 			return session, nil
-		case waited == 0 && free < spareConnections: // behind a migration, the application's pools can take every connection
+		case waited == 0 && free < spareConnections:
 			return "", errNoRoom
 		}
 		if err := servers.Pause(ctx, nextLook(waited)); err != nil {

@@ -56,9 +56,11 @@ func inBlocks(from, to int64) string {
 	return fmt.Sprintf("ctid >= '(%d,0)' AND ctid < '(%d,0)'", from, to)
 }
 
-// step returns the length of a piece that has about so many blocks in all.
+// step returns the length of a piece that has about so many blocks in all. A piece is the same range in every heap, so
+// with four heaps of equal size, 4096 blocks are a step of 1024.
 func (t *Table) step(blocks int64) int64 { return max(1, blocks*t.longest()/max(t.Blocks(), 1)) }
 
+// longest returns the number of blocks of the largest heap.
 func (t *Table) longest() (blocks int64) {
 	for _, h := range t.Heaps {
 		blocks = max(blocks, h.Blocks)

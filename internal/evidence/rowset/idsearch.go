@@ -20,13 +20,18 @@ type idSearch struct {
 	table    Table
 	outside  string // SQL: the row does not meet the filter
 	occupied string // SQL that every row meets, and by which PostgreSQL skips the empty partitions of the coming days
-	byRange  bool   // reading a batch's whole range of ids has been cheaper than seeking them so far
+	// byRange means that a batch's whole range of ids is read, which is cheaper than seeking each id if few others lie
+	// between them. It begins true for a partitioned table with uuid ids, and ends with the first range that has too
+	// many.
+	byRange bool
 }
 
 // idsForSeek is how many entries of a range cost less than seeking one id in a few partitions, even if each needs a
 // visit to the heap.
 const idsForSeek = 12
 
+// newIDSearch prepares the search among the rows that do not meet filter. For a partitioned table with an index on
+// created_at it reads the newest such time, so that the search can skip the partitions beyond it.
 func newIDSearch(ctx context.Context, conn *pgx.Conn, t Table, filter string) (*idSearch, error) {
 	s := &idSearch{table: t, outside: "(" + filter + ") IS NOT TRUE", occupied: "true"}
 	if t.Catalog.Kind != "p" {
@@ -45,8 +50,8 @@ func newIDSearch(ctx context.Context, conn *pgx.Conn, t Table, filter string) (*
 	return s, err
 }
 
-// condition returns an SQL condition for the rows that share an id with a batch. The batch is sorted by id, and ids
-// spells those.
+// condition returns an SQL condition for the rows outside the filter that share an id with a batch. The batch is sorted
+// by id, and ids has those ids as text. If the whole range can be read, the condition names only the ids found there.
 func (s *idSearch) condition(ctx context.Context, conn *pgx.Conn, batch []Row, ids []string) (string, error) {
 	if s.byRange {
 		shared, complete, err := s.readRange(ctx, conn, batch)

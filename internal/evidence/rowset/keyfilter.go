@@ -15,6 +15,8 @@ type keyFilter struct {
 
 func newKeyFilter() keyFilter { return keyFilter{maphash.MakeSeed(), make([]uint64, 1<<17)} }
 
+// locate returns the word of a key, and the mask of its bits in that word. The upper half of one hash chooses the word,
+// and three groups of six bits from the lower half each choose a bit.
 func (f keyFilter) locate(k stream.Key) (word *uint64, bits uint64) {
 	h := maphash.Bytes(f.seed, k[:])
 	return &f.words[h>>32%uint64(len(f.words))], 1<<(h&63) | 1<<(h>>6&63) | 1<<(h>>12&63)

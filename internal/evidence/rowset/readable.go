@@ -24,6 +24,7 @@ type Skipped struct {
 // Readable returns the tables of a slot, or the reason why this role cannot read them as outbox tables. Tables under
 // row level security, and tables that do not exist, are skipped.
 func Readable(ctx context.Context, conn *pgx.Conn, cfg slot.Config, s slot.State) (tables []Table, skipped []Skipped, err error) {
+	// Of the failures, and of an unfinished slot, only those with the codes below keep the tables from being compared.
 	found := slices.DeleteFunc(s.Bearable(cfg, s.Findings(cfg)), func(f finding.Finding) bool {
 		return f.Level != finding.Fail && f.Code != finding.SlotUnfinished
 	})
@@ -39,6 +40,8 @@ func Readable(ctx context.Context, conn *pgx.Conn, cfg slot.Config, s slot.State
 			continue
 		}
 		t := TableOf(cfg, s)
+		// The transaction that put the table into the publication is the xmin of its row in pg_publication_rel. For a
+		// table without such a row, it is that of the publication itself.
 		err := conn.QueryRow(ctx, `SELECT coalesce((SELECT coalesce(r.xmin, p.xmin) FROM pg_publication p
 			LEFT JOIN pg_publication_rel r ON r.prpubid = p.oid AND r.prrelid = $1::oid WHERE p.pubname = $2), '0')`,
 			pgx.QueryExecModeExec, s.Table.OID, cfg.Publication).Scan(&t.Joined)

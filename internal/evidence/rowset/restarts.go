@@ -15,7 +15,7 @@ const (
 
 // Restarts tells when giving way keeps a piece of work from ending. The zero value has seen no restart.
 type Restarts struct {
-	count   int
+	count   int           // the restarts so far
 	spent   time.Duration // since the first restart, or since the last warning
 	session string        // the last one that is known to have wanted the lock
 }

@@ -17,10 +17,10 @@ import (
 // Row is one version of a row of an outbox table.
 type Row struct {
 	Key     stream.Key
-	Created int64 // Unix microseconds; 0 for NULL or an infinite time
-	Heap    uint32
-	Block   uint32
-	Xmin    uint32
+	Created int64  // Unix microseconds; 0 for NULL or an infinite time
+	Heap    uint32 // tableoid: the table or partition that has the row
+	Block   uint32 // with Line, its ctid
+	Xmin    uint32 // the transaction that wrote this version
 	Source  uint32 // index in Set.Tables
 	Stamp   outbox.Stamp
 	Line    uint16
@@ -64,6 +64,8 @@ func (t *Table) Scan(ctx context.Context, conn *pgx.Conn, where string, visit fu
 	const text, raw = pgx.TextFormatCode, pgx.BinaryFormatCode // id and stamp as pgoutput sends them
 	rows := conn.PgConn().ExecParams(ctx, query, nil, nil, nil, []int16{text, raw, raw, raw, raw, text})
 	for rows.NextRow() {
+		// The values are the id, tableoid, ctid (four bytes of block, two of line), xmin, and created_at twice: as a
+		// binary timestamptz, and as the text of which the stamp is a checksum.
 		v := rows.Values()
 		err := visit(Row{
 			Key: stream.KeyOf(string(v[0])), UUID: len(v[0]) == 36 && v[0][8] == '-',

@@ -15,7 +15,8 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// readSameIDs adds the rows outside the filter that may have a selected row's id. join drops those that do not.
+// readSameIDs adds the rows outside the filter that may have a selected row's id, if the query asks for them. A scan
+// goes by a Bloom filter, and so adds a few that have no such id. The join of package reconcile drops those.
 func (s *Set) readSameIDs(ctx context.Context) error {
 	if !s.query.SameIDs || s.Unique {
 		return nil
@@ -31,7 +32,7 @@ func (s *Set) readSameIDs(ctx context.Context) error {
 	})
 }
 
-// FindsSameIDs reports whether an Indexed query finds the namesakes of its rows without a scan.
+// FindsSameIDs reports whether an Indexed query can find the other rows with the ids of its rows without a scan.
 func FindsSameIDs(ctx context.Context, conn *pgx.Conn, tables []Table) (bool, error) {
 	for _, t := range tables {
 		if indexed, err := t.Indexed(ctx, conn, outbox.ColumnID); !indexed || err != nil {
@@ -41,7 +42,8 @@ func FindsSameIDs(ctx context.Context, conn *pgx.Conn, tables []Table) (bool, er
 	return true, nil
 }
 
-// lookUpSameIDs asks every table for the ids of the selected rows.
+// lookUpSameIDs adds the rows outside the filter that have a selected row's id. It asks every table for those ids, a
+// batch at a time.
 func (s *Set) lookUpSameIDs(ctx context.Context) error {
 	found := extsort.New(byID, s.query.Background) // an addition to the set would end its cursor
 	defer found.Close()
@@ -52,11 +54,13 @@ func (s *Set) lookUpSameIDs(ctx context.Context) error {
 			return fmt.Errorf("read table %s: %w", t.From, err)
 		}
 	}
+	// The rows of one id can span batches, and the other rows with that id must be added only once. So wanted has every
+	// id of a batch, but is true only for those that the previous batch did not have.
 	var previous map[stream.Key]bool
 	err := s.rows.Batches(FetchRows, func(batch []Row) error {
 		wanted := make(map[stream.Key]bool, len(batch))
 		for _, r := range batch {
-			_, asked := previous[r.Key] // the rows of an id can span batches
+			_, asked := previous[r.Key]
 			wanted[r.Key] = !asked
 		}
 		previous = wanted
@@ -87,7 +91,8 @@ func (s *Set) lookUpSameIDs(ctx context.Context) error {
 	return sorted.Err()
 }
 
-// spell returns the ids of rows as text. It can omit that of a row which has changed since it was read.
+// spell returns the ids of rows as text. The key of a uuid column is the id itself. Any other key can be a hash, so
+// those ids are read from the table, which can omit that of a row which has changed since it was read.
 func (s *Set) spell(ctx context.Context, rows []Row) (ids []string, err error) {
 	var hashed []Row
 	for _, r := range rows {

@@ -15,9 +15,9 @@ import (
 // It has no snapshot, so it can miss a row that is updated meanwhile. It belongs to one goroutine, and must be closed.
 type Scan struct {
 	tables []Table
-	rows   *extsort.Sorter[Row]
-	table  int
-	block  int64
+	rows   *extsort.Sorter[Row] // that were read so far
+	table  int                  // the index of the table that the next piece is of
+	block  int64                // at which that piece begins, in each of the table's heaps
 }
 
 // NewScan begins a scan of the blocks that the tables have now.
@@ -58,6 +58,7 @@ func (s *Scan) Next(ctx context.Context, conn *pgx.Conn, blocks int64) (read int
 		if err != nil {
 			return read, fmt.Errorf("read table %s: %w", t.From, err)
 		}
+		// A heap that ends within the piece, or before it, counts only with the blocks that it has.
 		for _, h := range t.Heaps {
 			read += max(0, min(end, h.Blocks)-s.block)
 		}
@@ -75,6 +76,7 @@ func (s *Set) takeScan(ctx context.Context, scan *Scan) error {
 	if !slices.EqualFunc(s.Tables, scan.tables, func(a, b Table) bool { return a.Catalog.OID == b.Catalog.OID }) {
 		return errors.New("the slot's tables have changed during the scan")
 	}
+	// The scan gets the set's empty sorter, so each of the two still closes one.
 	s.rows, scan.rows = scan.rows, s.rows
 	for i := range s.Tables {
 		s.Tables[i].Heaps = scan.tables[i].Heaps

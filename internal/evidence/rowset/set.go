@@ -63,8 +63,8 @@ type Set struct {
 	conn     *pgx.Conn // holds the snapshot, if there is one
 	watcher  *watcher  // of that snapshot
 	rows     *extsort.Sorter[Row]
-	selected keyFilter
-	nextXID  uint32 // newer than every row
+	selected keyFilter // has the ids of the selected rows, and those of Expect; every id if there is no Filter
+	nextXID  uint32    // the xmax of a snapshot after the rows were read, so newer than every row: see Older
 
 	afterSnapshot bool // the snapshot of a brief query has ended
 	hadDeletions  bool // the result of Deletions in that snapshot
@@ -93,6 +93,8 @@ func Read(ctx context.Context, cfg servers.Config, conn *pgx.Conn, tables []Tabl
 	})
 }
 
+// readInSnapshot is Read for a consistent query: it locks the tables, takes the snapshot, and has a watcher guard that
+// until do has returned.
 func (s *Set) readInSnapshot(ctx context.Context, cfg servers.Config, do func(context.Context, *Set) error) error {
 	if err := beginSnapshot(ctx, s.conn, s.Tables, s.query); err != nil {
 		return err
@@ -113,6 +115,7 @@ func (s *Set) readInSnapshot(ctx context.Context, cfg servers.Config, do func(co
 	return err
 }
 
+// readFor reads the ids of the rows, and then calls do. The snapshot of a brief query ends in between.
 func (s *Set) readFor(ctx context.Context, do func(context.Context, *Set) error) error {
 	if err := s.read(ctx); err != nil {
 		return err
@@ -149,6 +152,8 @@ func (s *Set) begin(ctx context.Context) (pid uint32, err error) {
 	return pid, nil
 }
 
+// read collects the selected rows, from the query's scan or from the tables, and then the other rows with their ids. It
+// asks for End and nextXID last, so that both lie after every row.
 func (s *Set) read(ctx context.Context) (err error) {
 	if s.query.Filter != nil {
 		s.selected = newKeyFilter()
@@ -254,6 +259,8 @@ func (s *Set) readTables(ctx context.Context, where func(Table) string, visit fu
 	return nil
 }
 
+// readTable passes the rows of Tables[source] that meet a condition to visit: with one statement if an index serves the
+// query, and otherwise in pieces of pieceBlocks. It fails if the table was rewritten meanwhile.
 func (s *Set) readTable(ctx context.Context, source int, where func(Table) string, visit func(Row)) error {
 	t := &s.Tables[source]
 	if len(t.Heaps) == 0 { // a second scan keeps the first one's files, so that it notices a rewrite in between
@@ -282,7 +289,7 @@ func (s *Set) readTable(ctx context.Context, source int, where func(Table) strin
 // Len returns the number of rows.
 func (s *Set) Len() uint64 { return uint64(s.rows.Len()) }
 
-// Sorted returns the rows by id, and the selected ones of an id before their namesakes.
+// Sorted returns the rows by id. Among those with one id, the selected ones come first.
 func (s *Set) Sorted() *extsort.Cursor[Row] { return s.rows.Sorted() }
 
 // MayHave reports false for most ids that no selected row has.
@@ -295,8 +302,11 @@ func (s *Set) Expect(key stream.Key) { s.selected.add(key) }
 // too. r may be nil.
 func (s *Set) RandomID(r *Row) bool { return r != nil && r.RandomID() && !s.Tables[r.Source].derived }
 
-// Older reports whether a transaction began before another. An id from before the last wraparound can seem younger than
-// it is.
+// Older reports whether the transaction xid began before the transaction than, and false if than is 0. An id from
+// before the last wraparound can seem younger than it is.
+//
+// Ids wrap around, so it compares how far each lies before a reference that is later than both. The ids below 3 are
+// PostgreSQL's special ones, and older than any other.
 func (s *Set) Older(xid, than uint32) bool {
 	const firstNormal = 3
 	reference := s.nextXID + math.MaxInt32/16 // than may have begun after the rows were read

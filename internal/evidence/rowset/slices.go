@@ -87,6 +87,8 @@ func (w Walk) Done() bool { return w.Rest.Empty() }
 // Next returns a slice with at most so many rows of each table, and the walk after it. Rows with the same created_at
 // stay together, as do those without one, so these can make a slice larger. Each table must be TimeIndexed.
 func (w Walk) Next(ctx context.Context, conn *pgx.Conn, tables []Table, rows int) (Slice, Walk, error) {
+	// edge is the created_at at which the slice ends. It begins at the far end of the rest. Each table that has enough
+	// rows pulls it in to the time of the last one that fits, and the nearest such time wins.
 	edge := w.Rest.To
 	order := ""
 	nearest := func(a, b int64) int64 { return min(a, b) }
@@ -111,7 +113,9 @@ func (w Walk) Next(ctx context.Context, conn *pgx.Conn, tables []Table, rows int
 	return slice, Walk{Rest: rest, NewestFirst: w.NewestFirst}, nil
 }
 
-// cut splits the rest at an edge, which belongs to the slice. The first slice has the rows without a time.
+// cut splits the rest at an edge, which belongs to the slice: 1-9 at 4 gives 1-4 and leaves 5-9, or newest first gives
+// 4-9 and leaves 1-3. An edge at the far end, or outside the rest, leaves nothing. The first slice has the rows without
+// a time.
 func (w Walk) cut(edge int64) (slice, rest Slice) {
 	slice = w.Rest
 	switch within := slice.From <= edge && edge <= slice.To; {

@@ -28,6 +28,8 @@ func beginSnapshot(ctx context.Context, conn *pgx.Conn, tables []Table, q Query)
 	if q.Indexed { // a promoted standby may have stale statistics
 		opening = append(opening, "SET LOCAL enable_seqscan = off")
 	}
+	// Each attempt waits for the first table. If a later one is busy, it frees all locks, and the next attempt begins
+	// with that table.
 	tables = slices.Clone(tables)
 	for {
 		script := slices.Concat(opening, lockStatements(tables))
@@ -74,7 +76,7 @@ func (s *Set) Release(ctx context.Context) error {
 		return nil
 	}
 	s.watcher.stop()
-	if s.conn.PgConn().TxStatus() == 'I' || s.Interrupted() != nil {
+	if s.conn.PgConn().TxStatus() == 'I' || s.Interrupted() != nil { // the transaction has ended already
 		return nil
 	}
 	_, err := s.conn.Exec(ctx, "COMMIT")

@@ -17,10 +17,11 @@ type Table struct {
 	Created  string
 	Zoneless bool // the column has no time zone, and is read as UTC
 
-	Heaps   []Heap
-	Joined  uint32 // the transaction that put the table into the publication; 0 if not known
-	Served  int64  // since when relay serves the table, by the slot's record, in Unix microseconds; 0 if not known
-	derived bool   // a row that was read has a UUID that is not random
+	Heaps  []Heap
+	Joined uint32 // the transaction that put the table into the publication; 0 if not known
+	Served int64  // since when relay serves the table, by the slot's record, in Unix microseconds; 0 if not known
+	// derived means that a row which was read has a UUID that is not random. noteID sets it, and nothing clears it.
+	derived bool
 }
 
 // TableOf returns the table of one step of slot.State.Each.

@@ -12,6 +12,9 @@ import (
 
 // dropOldVersions removes the rows that only seem to share an id. Without a snapshot, a row that is updated between two
 // pieces can be read in both versions.
+//
+// It copies the rows into a new sorter. Those whose id occurs more than once are looked up in batches, and only the
+// versions that still exist are copied.
 func (s *Set) dropOldVersions(ctx context.Context) error {
 	if s.query.Consistent || !s.hasRepeatedID() {
 		return nil
