@@ -43,13 +43,17 @@ type Auditor struct {
 	// SendLate sends the rows of a slice that were never stored, and returns how many there still lack their events.
 	SendLate func(context.Context, rowset.Slice, reconcile.Options) (left uint64, err error)
 
-	summary    atomic.Pointer[diagnosis.Summary]
-	working    atomic.Int64 // when the audit last did all that was due, in Unix nanoseconds
+	// These three are what Summary reads. summary is the latest result.
+	summary atomic.Pointer[diagnosis.Summary]
+	// working is when the audit last did all that was due, or else when it began, in Unix nanoseconds. It is 0 while
+	// the relay stands by.
+	working atomic.Int64
+	// sweepsFail means that the sweeps of a large table keep failing. noteSweepFailure sets and clears it.
 	sweepsFail atomic.Bool
 	term
-	failures int             // of turns in a row
-	warned   bool            // that the audit keeps failing
-	said     map[string]bool // warnings that are logged once
+	failures int             // turns in a row that have failed; one while the relay itself waits does not count
+	warned   bool            // the log has said that the audit keeps failing; cleared when turns and sweeps succeed
+	said     map[string]bool // the reasons that warnOnce has logged
 }
 
 // Summary returns the latest result, nil if there is none or this relay does not audit.
@@ -110,7 +114,8 @@ func (a *Auditor) endTerm() {
 	a.sweepsFail.Store(false)
 }
 
-// takeTurn connects and takes a turn, which ends with a session of the relay, or when it stalls.
+// takeTurn connects and takes a turn. The turn is cancelled when the relay's session with that number ends, or when it
+// stalls. term is the context for a sweep that outlasts the turn.
 func (a *Auditor) takeTurn(term context.Context, session uint64) error {
 	return a.duringSession(term, session, func(ctx context.Context) error {
 		return watched(ctx, servers.QuestionTimeout, func(ctx context.Context, alive func()) error {
@@ -195,6 +200,8 @@ func (a *Auditor) publishStored(s *diagnosis.Summary) {
 	a.show(diagnosis.LatestWithStored(s, a.summary.Load()))
 }
 
+// show makes s the latest result, unless it is nil. It logs only if the number of missing or unknown events has
+// changed.
 func (a *Auditor) show(s *diagnosis.Summary) {
 	old := a.summary.Load()
 	if s == nil {

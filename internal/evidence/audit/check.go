@@ -22,17 +22,17 @@ type facts struct {
 	moment             // taken after the other facts
 	history     string // see position.History
 	slotHistory string // the part of it that PostgreSQL shows
-	gap         string
+	gap         string // why the slot may have skipped rows; "" if nothing suggests that
 	tables      []table
-	activity    string // of all tables
+	activity    string // changes when rows of any table change: see [rowset.Table.Activity]
 	unlisted    bool   // the slot serves a table that --table lacks
 	partial     bool   // some of the slot's rows are out of sight: a table is unlisted, or a partition is half detached
 	stream      reconcile.StreamCheck
 	header      ledger.Header
 	view        *ledger.View // empty without a ledger
 	newest      int64        // the ledger's newest chunk
-	hasLedger   bool
-	parked      bool // the slot's record lists a parked event
+	hasLedger   bool         // the role may write relay's state
+	parked      bool         // the slot's record lists a parked event
 	duty        Duty
 	point       *reconcile.Point // as stored; nil if there is none
 	regressed   uint64           // how often the broker has lost messages that this relay had stored
@@ -144,6 +144,7 @@ func (a *Auditor) checkLedger(
 	ctx context.Context, conn *pgx.Conn, nc *nats.Conn, s slot.State, now *facts,
 ) (err error) {
 	l := ledger.Ledger{Conn: conn, Slot: a.Slot.Slot}
+	// Another relay may have led between two sessions, so a new one forgets what the audit knew of the ledger.
 	if number := a.Relay.Status().Sessions; number != a.session.number {
 		a.session = session{number: number}
 	}
@@ -176,6 +177,7 @@ func (a *Auditor) checkStream(ctx context.Context, nc *nats.Conn, now *facts) (e
 	if now.stream.Observed, err = reconcile.Observe(ctx, nc, a.Config); err != nil {
 		return err
 	}
+	// The header of the last check has the history so far, unless that check still had the stored one.
 	if !a.last.hasLedger {
 		now.header = a.last.header
 	}
@@ -185,7 +187,7 @@ func (a *Auditor) checkStream(ctx context.Context, nc *nats.Conn, now *facts) (e
 }
 
 // awaitWriters gives the transactions that were running at a moment a second to end. If they do, the next pass need
-// not read their stretch of time again: see window. It returns the moment with the newest Xmin.
+// not read their stretch of time again: see passStart. It returns the moment with the newest Xmin.
 func awaitWriters(ctx context.Context, conn *pgx.Conn, m moment) (moment, error) {
 	const (
 		poll  = 50 * time.Millisecond

@@ -55,9 +55,11 @@
 //	set by     a clean sweep without a sign since it began (saveHorizon). Each pass over the new rows moves it on (movePoint).
 //	withdrawn  with the horizon, and when the stream, the ledger or the tables no longer match it (withdrawPoint).
 //	           A promotion or a repair leaves it, so a second failover takes the short path too.
-//	a crash    leaves an older one, which widens the window, or one that was about to be withdrawn: a repair checks it again.
+//	a crash    leaves an older one, which widens the lookback, or one that was about to be withdrawn: a repair checks it
+//	           again.
 //
-//	duty       A repair has compared only a window, so the passes send the rows that were never stored (I13, duty.go, pass.go).
+//	duty       A repair has compared only its lookback, so the passes send the rows that were never stored
+//	           (I13, duty.go, pass.go).
 //	set by     that repair, before delivery resumes ([Owe]).
 //	withdrawn  when a sweep that began under it has passed (passSweep), or by a later repair that refuses.
 //	a crash    leaves it to the next leader. Sending compares again under the repair's lock, so no row is sent twice.

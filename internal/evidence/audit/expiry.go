@@ -21,7 +21,8 @@ func (f *facts) probeable() bool {
 	return f.searchable() && !slices.ContainsFunc(f.tables, func(t table) bool { return !t.Timestamped() })
 }
 
-// expiryNeedsSweeps reports whether the ledger has a segment that no index can release.
+// expiryNeedsSweeps reports whether the ledger has a segment for which no cheap query can show that its rows are gone,
+// so that only sweeps can let it expire.
 func (f *facts) expiryNeedsSweeps() bool {
 	undated := slices.ContainsFunc(f.view.Index, func(s ledger.Segment) bool { return s.Undated })
 	return len(f.view.Index) > 1 && (undated || !f.probeable())
@@ -33,8 +34,8 @@ func (f *facts) awaitsSecondSweep() bool {
 	return !f.partial && slices.ContainsFunc(f.mayExpire(), oneSweepShort)
 }
 
-// mayExpire returns the segments that are old enough. The newest stays, since it shows a new leader whether the broker
-// has gone back.
+// mayExpire returns the oldest segments, as far as they are old enough: their rows are visible, and the duplicate
+// window has passed. The newest one with receipts stays, since it shows a new leader whether the broker has gone back.
 func (f *facts) mayExpire() ledger.Index {
 	newest := len(f.view.Index) - 1
 	for newest > 0 && f.view.Index[newest].Empty() {
@@ -54,6 +55,9 @@ func (f *facts) mayExpire() ledger.Index {
 }
 
 // expire deletes the segments that no row can need: the tables have none in their span, or the sweeps have found none.
+//
+// A segment for which the sweeps have found no row is tried at once. The others take a query each, so a turn continues
+// the round through them only until mostProbes have proved to be needed.
 func (a *Auditor) expire(ctx context.Context, conn *pgx.Conn, now *facts) error {
 	old := now.mayExpire()
 	if len(old) == 0 || now.partial {
@@ -138,9 +142,9 @@ func (a *Auditor) expireSegment(
 	return true, nil
 }
 
-// checkAccounted finds the holes that the expiry of release 0.4.0 has opened, by dropping claims. The sweep from a
-// snapshot closes them, like any others. Left to the daily sweep, they would make the events of a slot that is lost
-// meanwhile unknown.
+// checkAccounted looks once for the holes that release 0.4.0 has opened, whose expiry dropped some placeholders. The
+// sweep from a snapshot closes them, like any others. Left to the daily sweep, they would make the events of a slot
+// that is lost meanwhile unknown.
 func (a *Auditor) checkAccounted(ctx context.Context, conn *pgx.Conn, now *facts) (err error) {
 	if a.position.AccountedChecked || a.unexplained {
 		return nil
@@ -161,7 +165,7 @@ func (f *facts) needs(ctx context.Context, conn *pgx.Conn, s *ledger.Segment) (b
 	switch {
 	case s.Unseen >= ledger.UnseenPasses:
 		return false, nil
-	case s.Undated:
+	case s.Undated: // its span is only an estimate, so no query can show that its rows are gone
 		return true, nil
 	case !f.probeable():
 		return !s.Created.Empty(), nil

@@ -14,9 +14,10 @@ import (
 	"github.com/relay/relay/internal/postgres/state"
 )
 
-// follow notes what has changed since the last check.
+// follow notes what has changed since the last check: it counts a sign of trouble, abandons a sweep that is outdated,
+// and brings the position and the point up to date.
 func (a *Auditor) follow(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, now *facts) error {
-	if a.last.At.IsZero() {
+	if a.last.At.IsZero() { // the first check since this relay began to lead
 		if err := a.loadPosition(ctx, conn, now); err != nil {
 			return err
 		}
@@ -98,7 +99,8 @@ func (a *Auditor) savePosition(ctx context.Context, conn *pgx.Conn) error {
 }
 
 // signOfTrouble returns why events may be missing that no pass over the new rows would find, "" if nothing suggests
-// that. last is the previous check of this leader, or else the zero value.
+// that. last is the previous check of this leader, or else the zero value. faulty means that the latest result has
+// missing or unknown events already.
 func signOfTrouble(p *position, last, now *facts, faulty bool) string {
 	switch {
 	case p.History != now.history:

@@ -30,6 +30,7 @@ func (a *Auditor) run(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, p pass
 		Config: a.Config, Wait: catchUp, Passed: a.Relay.Passed, Background: true,
 		Gap: a.Relay.Status().UnrecordedGap, Progress: p.progress,
 	}
+	// ended keeps the comparison for what it has seen. Its rows can no longer be read once Run has returned.
 	var ended *reconcile.Comparison
 	err = reconcile.Run(ctx, conn, nc, p.selected, o, func(ctx context.Context, c *reconcile.Comparison) (err error) {
 		if err := a.stillHeld(ctx, conn, c, p.began); err != nil {

@@ -17,7 +17,8 @@ type backdating struct {
 	Yesterday time.Duration `json:"yesterday_ns"`
 }
 
-// with adds what a leader has seen by a time. Without events nothing changes, so an idle outbox writes nothing.
+// with adds what a leader has seen by a time. On the next day Today becomes Yesterday, and after a longer pause both
+// are forgotten. Without events nothing changes, so an idle outbox writes nothing.
 func (b backdating) with(seen time.Duration, at time.Time) backdating {
 	const secondsOfDay = 24 * 60 * 60
 	switch day := at.Unix() / secondsOfDay; {

@@ -54,6 +54,7 @@ func positionSection() state.Section[position] {
 	return state.Section[position]{Name: "position", Version: 1}
 }
 
+// sweepDue reports whether there has been a sign of trouble since the last finished sweep began.
 func (p *position) sweepDue() bool { return p.Signs != p.Swept }
 
 // accountThrough notes that the ledger accounts for the stream up to a sequence.
@@ -114,6 +115,8 @@ func passStart(moments []moment, now moment) (from moment, next []moment) {
 			closed = i
 		}
 	}
+	// Usually the pass begins at the previous one. If a stretch has just closed, it begins at the oldest moment
+	// instead, and the moments before the closed one are dropped.
 	from = moments[len(moments)-1]
 	if closed > 0 {
 		from = moments[0]

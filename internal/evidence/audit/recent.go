@@ -21,19 +21,23 @@ import (
 
 // recentState is the part of a term that concerns the passes over the new rows.
 type recentState struct {
-	suspects    []ledger.Span // of the rows whose messages were lost since the last pass
-	deleted     []uint64      // the sequences that were last seen deleted
-	foundBefore bool          // the last pass found a fault
-	localTime   bool          // it may have missed all new rows: see mayBeLocalTime
+	// suspects has the created_at of the rows whose messages were lost. findSuspects adds them, and the next pass
+	// compares and clears them.
+	suspects    []ledger.Span
+	deleted     []uint64 // the stream's deleted sequences when newlyDeleted last listed them
+	foundBefore bool     // the last pass found a fault
+	localTime   bool     // it may have missed all new rows: see mayBeLocalTime
 	// orphans means that the last pass has found messages of this slot without row and receipt, as a rollback leaves
 	// them.
 	orphans bool
-	// unexplained means that two passes in a row have found orphans, or that checkAccounted has found a hole. Only a sweep
-	// from a snapshot settles that.
+	// unexplained means that two passes in a row have found orphans, or that checkAccounted has found a hole. It holds
+	// until a sweep from a snapshot has passed.
 	unexplained bool
 }
 
 // recent checks the rows that are new since the last pass, and those whose messages have just been lost.
+//
+// Unless a row is pending, it then moves the position past them. It reports the result, and moves the point on.
 func (t *turn) recent(ctx context.Context) error {
 	now := t.now
 	at, err := awaitWriters(ctx, t.conn, now.moment)
@@ -54,7 +58,7 @@ func (t *turn) recent(ctx context.Context) error {
 	}
 	spans := append(slices.Clone(t.suspects), ledger.Span{From: rows.From, To: rows.To})
 	filter := func(of rowset.Table) string { return now.filter(of, spans, from.Xmin) }
-	// For movePoint.
+	// learn sets these two for movePoint, while the comparison lasts.
 	var accounted uint64
 	var slotPassed bool
 	learn := func(ctx context.Context, c *reconcile.Comparison) (reconcile.Tally, error) {
@@ -96,8 +100,11 @@ func (t *turn) recent(ctx context.Context) error {
 	return t.movePoint(ctx, t.conn, now, accounted, slotPassed)
 }
 
-// catchUp compares many new rows in slices, oldest first, and returns the last slice uncompared. The position follows
-// as far as the rows are settled and their writers have ended, so the work outlasts a failure and a change of leader.
+// catchUp compares many new rows in slices, oldest first, and returns the last slice uncompared. If the stream has had
+// few messages since the last pass, that is all of rows.
+//
+// The position follows as far as the rows are settled, so the work outlasts a failure and a change of leader. It stops
+// at closed, the time up to which all writers have ended.
 func (t *turn) catchUp(
 	ctx context.Context, rows rowset.Slice, closed time.Time,
 ) (last rowset.Slice, tally reconcile.Tally, err error) {
@@ -140,6 +147,7 @@ func (t *turn) reportRecent(ctx context.Context, tally *reconcile.Tally, at, clo
 	}
 	t.foundBefore = found.Faulty()
 	t.position.SinceSweep = t.position.SinceSweep.atLeast(faults{found.Missing, found.Unknown})
+	// A row that was written after closed may not have been visible yet, so a clean pass verifies only up to there.
 	if found.VerifiedAt != nil && t.vouches(t.now) {
 		found.VerifiedAt = new(closed.UTC())
 	} else {
@@ -197,7 +205,8 @@ func (a *Auditor) accountRecent(
 		summary := tally.Summary(now.At)
 		troubled := a.position.sweepDue() || summary.Faulty()
 		if !found.Holes || !troubled {
-			// The claims of successive passes then adjoin, and stay one when the receipts between them expire.
+			// This accounts for all of recent, and not only for open. The ranges of successive passes then adjoin, and
+			// become one placeholder when the receipts between them expire.
 			if err := c.Account(ctx, recent); err != nil {
 				return err
 			}
@@ -219,7 +228,9 @@ const (
 func (a *Auditor) findSuspects(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, now *facts) error {
 	history := now.header.History(ledger.IDOf(now.stream.Observed.Created))
 	var gone []ledger.Loss
-	if now.header.Unrepaired { // the recorder may have found the loss
+	// The recorder may have found a loss before the check did, so the new losses are those that the last check's header
+	// did not have.
+	if now.header.Unrepaired {
 		gone = slices.DeleteFunc(slices.Clone(history.Losses), func(l ledger.Loss) bool {
 			return slices.Contains(a.last.header.History(history.Stream).Losses, l)
 		})
@@ -230,7 +241,8 @@ func (a *Auditor) findSuspects(ctx context.Context, conn *pgx.Conn, nc *nats.Con
 	}
 	gone = append(gone, deleted...)
 
-	history.Losses = nil // the void receipts are the ones to find
+	// Receipts skips those that a loss voids, and they are the ones to find.
+	history.Losses = nil
 	receipts := ledger.Receipts{
 		Ledger: ledger.Ledger{Conn: conn, Slot: a.Slot.Slot}, Index: now.view.Index, History: history,
 	}

@@ -10,7 +10,7 @@ import (
 type round struct {
 	after   int64  // the last chunk that was examined
 	through int64  // the chunk at which it ends: under load, new segments come faster than they are examined
-	state   string // of the tables and the segments when it began
+	state   string // the tables' activity and the newest old segment when it began; a new round needs a change
 }
 
 // begin starts again at the oldest segment once the round has ended. An idle table is not probed again. old must not be

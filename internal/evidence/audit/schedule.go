@@ -10,7 +10,7 @@ const (
 
 // occasion is what decides whether a sweep starts.
 type occasion struct {
-	since    time.Duration // the start of the last sweep
+	since    time.Duration // the time since the last sweep began
 	holes    bool          // the ledger has yet to begin, or lacks receipts
 	barred   bool          // the operator has turned off the sweeps of a table of this size
 	auditOff bool

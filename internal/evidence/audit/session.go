@@ -22,9 +22,9 @@ var errNotHeld = errors.New("this relay's session does not hold the slot that th
 // session is what the audit remembers of the ledger while one session holds the slot. Between two, another relay may
 // have led.
 type session struct {
-	number  uint64
-	view    *ledger.View // nil if it must be read
-	checked reconcile.StreamCheck
+	number  uint64                // the relay's count of sessions when this one was first seen
+	view    *ledger.View          // nil if it must be read
+	checked reconcile.StreamCheck // the last one, which spares a search for losses while nothing changes
 }
 
 // inspectHeld inspects the slot on a connection, and returns errNotHeld unless this relay's session holds it there.

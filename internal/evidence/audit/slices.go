@@ -95,11 +95,13 @@ func (t *turn) sweepSlices(ctx, term context.Context) error {
 		return nil
 	}
 	began := time.Now()
-	if earliest := began.Add(-DefaultEvery); t.sliceDue.Before(earliest) { // time without slices is not made up for
+	// Each slice moves sliceDue on by its reading time. It may lag by at most one pause between turns, so that a long
+	// time without slices is not made up for by a burst.
+	if earliest := began.Add(-DefaultEvery); t.sliceDue.Before(earliest) {
 		t.sliceDue = earliest
 	}
 	for !p.Walk.Done() && !time.Now().Before(t.sliceDue) && time.Since(began) < slicesTime {
-		if p.Rereads > mostRereads {
+		if p.Rereads > mostRereads { // one scan of all rows is cheaper
 			t.position.dropSlices()
 			t.startSweep(term, t.beginSweep(t.now))
 			return nil

@@ -26,11 +26,11 @@ const (
 
 // sweepState is the part of a term that concerns sweeps.
 type sweepState struct {
-	sweep        *sweep    // that runs in the background
-	sliceDue     time.Time // by the sweep's rate
-	sweepRetry   time.Time
+	sweep        *sweep          // that runs in the background, until a turn collects or stops it; else nil
+	sliceDue     time.Time       // when the sweep's rate allows the next slice
+	sweepRetry   time.Time       // after a failed sweep, neither a sweep nor a slice begins before this time
 	failedSweeps int             // in a row
-	lost         int             // parked events without a row
+	lost         int             // parked events without a row, as tidyParked last counted them
 	restarts     rowset.Restarts // since the last sweep that did not give way
 }
 
@@ -46,20 +46,23 @@ type origin struct {
 // passes over the new rows.
 type sweep struct {
 	origin
-	start facts
-	named bool // rolled-back events are logged
+	start facts // the check that it follows
+	named bool  // rolled-back events are logged, even by a comparison without a snapshot
 	// snapshot means that the rows are read at full speed from one snapshot. Only that can begin the ledger or close
 	// its holes.
 	snapshot bool
 	quiet    ledger.Range // the sequences in which every receipt is known to be written
 
-	afterSlices bool
+	afterSlices bool   // it is the last step of a sweep in slices, which have compared the rows
 	found       faults // by the slices
 
+	// These lend it connections: those of the turn for a small table, and new ones in the background.
 	withPostgres func(context.Context, func(context.Context, *pgx.Conn) error) error
 	withNATS     func(context.Context, func(context.Context, *nats.Conn) error) error
 	progress     rowset.Progress // of the turn that waits for it; nil in the background
 
+	// cancel and done are nil unless it runs in the background. The fields after them are its result, which a turn may
+	// read once done is closed.
 	cancel context.CancelFunc
 	done   chan struct{}
 	tally  reconcile.Tally
@@ -97,9 +100,11 @@ func (a *Auditor) needsSnapshot(now *facts) bool {
 func (a *Auditor) beginSweep(now *facts) *sweep {
 	s := &sweep{
 		origin: a.position.beginSweep(now), start: *now,
-		named:    !now.hasLedger && a.position.sweepDue(), // the ledger is what keeps them from being logged twice
+		// Without the ledger nothing keeps rolled-back events from being logged twice, so that takes a sign of trouble.
+		named:    !now.hasLedger && a.position.sweepDue(),
 		snapshot: a.needsSnapshot(now),
 	}
+	// A dropped receipt is a sign of trouble. So without a sign, the sequences since the last pass lack no receipt.
 	if !a.position.sweepDue() {
 		s.quiet = ledger.Range{First: a.position.Sequence + 1, Last: now.stream.Observed.LastSeq}
 	}
@@ -161,6 +166,7 @@ func (a *Auditor) stopSweep() {
 func (a *Auditor) scanAndCompare(ctx context.Context, s *sweep) error {
 	var scan *rowset.Scan
 	defer func() { scan.Close() }()
+	// A small table is read in one piece, without a pause.
 	piece := int64(mostPiece)
 	rate := int64(math.MaxInt64)
 	if !s.start.small() {
@@ -203,6 +209,7 @@ func (a *Auditor) compareAll(ctx context.Context, s *sweep, selected reconcile.S
 			alive()
 			s.progress.Report(step, done, of)
 		}
+		// The comparison of a large table rests between its steps, unless it holds a snapshot.
 		if !selected.Consistent() && !s.start.small() {
 			p.progress = resting(ctx, alive)
 		}
@@ -279,7 +286,8 @@ func (a *Auditor) noteSweepFailure(err error, of *facts) {
 	a.sweepsFail.Store(a.failedSweeps >= persistent && !of.small())
 }
 
-// finishSweep reports the result of a sweep that has ended.
+// finishSweep reports the result of a sweep that has ended. A failed one is repeated later. One that has left nothing
+// pending moves the position on, and a clean one also stores its horizon.
 func (a *Auditor) finishSweep(ctx context.Context, conn *pgx.Conn, now *facts, s *sweep) error {
 	a.session.view = nil // the sweep has revised segments
 	a.noteSweepFailure(s.err, &s.start)
@@ -337,6 +345,7 @@ func (a *Auditor) passSweep(ctx context.Context, conn *pgx.Conn, now *facts, s *
 		a.position.AccountedChecked = true
 	}
 	a.position.accountThrough(min(s.Horizon.Sequence, now.stream.Observed.LastSeq))
+	// A small table's sweep also takes the place of a pass over the new rows.
 	if s.start.small() {
 		_, a.position.Moments = passStart(a.position.Moments, s.start.moment)
 		a.compared = s.start.fingerprint()

@@ -25,14 +25,16 @@ type term struct {
 	last     facts // of the last check
 	position position
 	session  session
-	compared string // the fingerprint of the last pass that left nothing pending
+	// compared is the fingerprint of the check before the last pass that left nothing pending. While later checks have
+	// the same one, no pass is needed.
+	compared string
 
 	due       time.Time // of the next pass
-	postponed time.Time // since when a backlog has kept it waiting
+	postponed time.Time // since when a backlog has kept it waiting; zero if none has
 
 	recentState
 	sweepState
-	round round
+	round round // how far expire has come through the old segments
 }
 
 // turn is the work of one tick, on its connections.
@@ -40,7 +42,7 @@ type turn struct {
 	*Auditor
 	conn  *pgx.Conn
 	nc    *nats.Conn
-	now   *facts
+	now   *facts // of this turn's check
 	alive func() // keeps the turn from being ended as stalled
 }
 
@@ -161,6 +163,8 @@ func (a *Auditor) hasBacklog() bool {
 }
 
 // noteIdle extends the last result, which holds as long as nothing changes. It writes nothing.
+//
+// A change can take statsDelay to show in the tables' activity, so the result is extended only up to that long ago.
 func (a *Auditor) noteIdle(now *facts) {
 	if known := a.summary.Load(); known != nil && !known.Faulty() && a.vouches(now) {
 		idle := new(reconcile.Tally).Summary(now.At.Add(-statsDelay))

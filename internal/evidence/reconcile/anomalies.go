@@ -24,6 +24,7 @@ func (c *Comparison) Anomalies(ctx context.Context, visit func(a Anomaly, sequen
 	}
 	complete := c.Complete()
 	return c.join(ctx, func(g group) error {
+		// first means that the next message is the id's earliest, since the proofs are in the order of their sequences.
 		first := true
 		for i := range g.proofs {
 			p := &g.proofs[i]

@@ -33,8 +33,11 @@ func Baseline(
 		if err != nil {
 			return err
 		}
-		var ranges []ledger.Chunk // they follow the entries, so a baseline that is interrupted does not count
-		first := !used            // the ledger begins with this baseline, which has all tables of the slot
+		// Each of these chunks says that a table's baseline is complete. They are written after the entries, so a
+		// baseline that is interrupted does not count.
+		var ranges []ledger.Chunk
+		// first stays true if the ledger begins with this baseline, and that has all tables of the slot.
+		first := !used
 		for one, s := range s.Each(cfg.Slot) {
 			fresh := slices.Contains(tables, one.Table) && !slices.Contains(known, one.Table.String())
 			if !fresh {

@@ -35,6 +35,9 @@ func (c *Comparison) waitSeconds() uint64 {
 }
 
 // catchUp waits until the slot has confirmed all rows, or finds out which of them are pending.
+//
+// It ends in one of four ways: the slot has confirmed the rows; it is gone (SlotGone); it stays idle, and peek reads
+// its pending events into backlog; or the wait runs out (Late).
 func (c *Comparison) catchUp(ctx context.Context) error {
 	s := c.State
 	c.SlotGone = c.SlotGone || s.Slot == nil || s.Slot.Lost() || s.Stale(c.Slot) || s.Publication == nil

@@ -59,7 +59,8 @@ type Comparison struct {
 
 	nc     *nats.Conn
 	ledger ledger.Ledger // outside the snapshot of the rows
-	needed []ledger.Need // for each segment; see WriteLedger
+	// needed has the rows that need each segment of index. WriteLedger collects them, and ReviseSegments stores them.
+	needed []ledger.Need
 }
 
 // Run collects the evidence, and calls do for the verdicts. nc may be nil: then only the ledger and the slot count.
@@ -105,6 +106,8 @@ func Run(
 		}
 		return do(ctx, c)
 	})
+	// The evidence does not support a selection that relies on the audit, so the comparison begins again with more
+	// rows.
 	if wider, is := errors.AsType[*widerError](err); is {
 		return Run(ctx, conn, nc, wider.Selection, o, do)
 	}
@@ -252,6 +255,7 @@ func (c *Comparison) conclude(ctx context.Context) error {
 	if err := c.collectHistory(ctx); err != nil {
 		return err
 	}
+	// If messages were read, the rules need to know on which side of a fork each lies, and how far retention has come.
 	if c.count > 0 {
 		c.noForks = c.readForks(ctx)
 		if err := c.join(ctx, c.survey); err != nil {

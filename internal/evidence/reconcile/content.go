@@ -21,6 +21,8 @@ type content struct {
 	payload  digest // only if the stream has a message to compare it with
 }
 
+// contentOf returns what the rules may need of a row's event. It computes the digest only if some evidence is of the
+// present stream.
 func contentOf(d *rowEvidence, ev *outbox.Event) content {
 	own := content{checksum: ledger.ContentOf(ev.Subject, ev.Payload), subject: ev.Subject}
 	if slices.ContainsFunc(d.evidence, func(e verdict.Evidence) bool { return e.Current }) {
@@ -30,6 +32,8 @@ func contentOf(d *rowEvidence, ev *outbox.Event) content {
 }
 
 // matchContent compares a row's event with each piece of evidence for which the rules ask that.
+//
+// The checksums of a receipt decide if there are any. Otherwise it reads the message from the stream.
 func (c *Comparison) matchContent(ctx context.Context, d *rowEvidence, own *content) (err error) {
 	for i := range d.evidence {
 		e := &d.evidence[i]

@@ -27,10 +27,10 @@ type Evidence struct {
 
 	// From before the rows were read.
 	State     servers.Observation // without the stream until that is read, and if NATS is not asked
-	begin     slot.Begin
-	recorded  bool // the slot's record has begin
-	before    ledger.Observation
-	hadChunks bool
+	begin     slot.Begin          // where the slot began, by its record
+	recorded  bool                // the slot's record has begin
+	before    ledger.Observation  // the stream; zero if NATS is not asked
+	hadChunks bool                // the ledger was not empty
 
 	// How far the slot has come.
 	SlotGone    bool                   // it will deliver nothing more
@@ -39,13 +39,14 @@ type Evidence struct {
 	passed      uint32                 // it has confirmed all transactions that are older; 0 if not known
 	backlog     *extsort.Sorter[proof] // the events that it has yet to deliver
 
-	Observed    ledger.Observation // the stream, after it was read
-	NeverServed bool               // neither server has a trace of a relay for these tables
-	proofs      *extsort.Sorter[proof]
+	Observed    ledger.Observation     // the stream, after it was read
+	NeverServed bool                   // neither server has a trace of a relay for these tables
+	proofs      *extsort.Sorter[proof] // the backlog, entries and messages of the present look, by id
 	look
 }
 
-// look is what one look at ledger and stream has shown, apart from the proofs.
+// look is what one look at ledger and stream has shown, apart from the proofs. A comparison can take a second, wider
+// look, and Comparison.read then resets all of this.
 type look struct {
 	// firstLook means that only the evidence around the rows' times is read. That is enough to settle a row, and for no
 	// other verdict.
@@ -53,27 +54,29 @@ type look struct {
 	fromLedger
 	fromStream
 	slotRule
-	history history.Facts
-	past    verdict.Past
+	history history.Facts // set by collectHistory
+	past    verdict.Past  // set by conclude; wantedSequences sets a provisional one before the stream is read
 }
 
+// fromLedger is what readLedger has found.
 type fromLedger struct {
 	NoLedger error      // why it cannot be had, nil if it can
 	LastKey  stream.Key // the id of the last event with a receipt, if a lost slot has left holes
 
-	header      ledger.Header
+	header      ledger.Header // as stored, with this comparison's observations of the stream and their losses
 	index       ledger.Index
-	losses      StreamCheck // that the stored header lacks
-	accounted   ledger.Ranges
-	baselines   []string      // tables
+	losses      StreamCheck   // that the stored header lacks, until write has stored them
+	accounted   ledger.Ranges // the sequences that the ledger is known to account for; grows with what is written
+	baselines   []string      // the tables whose pre-existing rows the ledger lists
 	hasBaseline []bool        // for each of Rows.Tables
-	receipt     *ledger.Entry // see lastReceipt
+	receipt     *ledger.Entry // the result of lastReceipt; nil until that has looked it up
 
 	// The slot's record stands in for the ledger's notes on parked events.
-	parked map[stream.Key]string
-	reused map[stream.Key]bool // see [slot.Mark.Reused]
+	parked map[stream.Key]string // their ids, by key
+	reused map[stream.Key]bool   // see [slot.Mark.Reused]
 }
 
+// fromStream is what readStream has found, and what conclude derives from the messages.
 type fromStream struct {
 	Unreadable error          // why it cannot be had, nil if it can
 	Newest     stream.Message // of those that the slot's relay has sent
@@ -83,17 +86,17 @@ type fromStream struct {
 
 	bound   uint64        // the last sequence once the slot had passed the rows
 	scanned ledger.Ranges // the sequences that were read
-	count   uint64
+	count   uint64        // the messages that were read
 	// hole is the highest sequence up to bound whose message is gone and that the ledger does not account for, 0 if
 	// there is none. Without a hole, a row that lacks evidence was never stored.
 	hole uint64
 	// firstHole is the lowest such sequence, and holeCount is no less than their number.
 	firstHole, holeCount uint64
 
-	firstOwn  time.Time // the commit of the first message that a relay of this slot wrote
-	timelines history.Timelines
-	noForks   error // why the timeline history could not be read
-	pruning   history.Pruning
+	firstOwn  time.Time         // the commit of the first message that a relay of this slot wrote
+	timelines history.Timelines // filled by follow, readForks and survey
+	noForks   error             // why the timeline history could not be read
+	pruning   history.Pruning   // filled by survey
 }
 
 // slotRule has the facts by which the slot can stand in for receipts: see [verdict.SlotRule].
@@ -114,7 +117,7 @@ type proof struct {
 	own        bool // a message of this slot's relay
 	ofLineage  bool // a message of this slot from this cluster, or from the one that the database was copied from
 	onPrefix   bool // a message under relay's subject prefix
-	outOfOrder bool
+	outOfOrder bool // a message that follows one with a later position, and no restore explains that
 }
 
 func byKey(a, b proof) int {

@@ -44,6 +44,7 @@ func (c *Comparison) traces() verdict.Traces {
 // continuity. So do some harmless changes, which then only make the rules compare more content.
 func (e *Evidence) disturbed() bool { return e.SlotGone || e.broken != "" }
 
+// rowFacts returns what the rules may ask about a group's row, apart from the evidence under its id.
 func (e *Evidence) rowFacts(g *group) verdict.Row {
 	r := g.row
 	t := &e.Rows.Tables[g.row.Source]
@@ -67,7 +68,8 @@ func (e *Evidence) rowFacts(g *group) verdict.Row {
 	}
 }
 
-// evidenceOf appends the evidence of a group to all, in the order of its proofs.
+// evidenceOf appends the evidence of a group to all, in the order of its proofs. It adds what was not known when each
+// proof was read, such as what has become of a receipt's message.
 func (e *Evidence) evidenceOf(g *group, all []verdict.Evidence) []verdict.Evidence {
 	for i := range g.proofs {
 		p := &g.proofs[i]
@@ -96,6 +98,8 @@ func (e *Evidence) whereabouts(receipt *proof) verdict.Whereabouts {
 	// A stream whose creation time NATS has reset has a new id and its old history. Its earlier receipts are not
 	// current, although it was not deleted.
 	deleted := history.Stream != e.streamID()
+	// The receipt is of a former stream, and later than its last observation, so only the limits of that time are
+	// known.
 	unobserved := !current && sequence > history.LastSeq && history.MayHaveRemoved(receipt.entry(), e.Rows.Now)
 	return verdict.Whereabouts{
 		Lost:        history.Lost(receipt.Chunk, sequence),

@@ -49,6 +49,7 @@ func (c *Comparison) collectHistory(ctx context.Context) error {
 	c.history = HistoryFacts(c.State.State, c.Slot)
 	c.history.Now = c.Rows.Now.UnixMicro()
 	c.history.Slot.Gone = c.SlotGone
+	// The holes count only if the slot is lost, and the stream may have removed messages by itself.
 	if !c.SlotGone || c.hole == 0 || !c.forgetful() {
 		return nil
 	}
@@ -132,7 +133,7 @@ func (c *Comparison) History(ctx context.Context, in Inquiry) (h History, err er
 
 // findOrphans goes through the slot's messages and receipts, and notes in h which messages are orphans.
 func (c *Comparison) findOrphans(ctx context.Context, in Inquiry, h *History) (s history.Orphans, err error) {
-	var last uint64 // the sequence of the stray that committed last
+	var last uint64 // the sequence of the message of another history that committed last
 	ofAnotherHistory := func(p proof) {
 		s.FirstCommit = min(cmp.Or(s.FirstCommit, p.Committed), p.Committed)
 		if p.Committed >= s.LastCommit {
@@ -149,6 +150,7 @@ func (c *Comparison) findOrphans(ctx context.Context, in Inquiry, h *History) (s
 				s.LastKnown = max(s.LastKnown, p.Committed)
 			case c.outcomeOf(&g, &p) != verdict.Committed:
 				s.Events++
+				// The join goes by id, so the sequences come in any order. This keeps the lowest mostNamed.
 				at, _ := slices.BinarySearch(h.sequences, p.Sequence)
 				h.sequences = slices.Insert(h.sequences, at, p.Sequence)[:min(s.Events, mostNamed)]
 				ofAnotherHistory(p)
@@ -166,6 +168,7 @@ func (c *Comparison) findOrphans(ctx context.Context, in Inquiry, h *History) (s
 	if s.Events > 0 {
 		h.First = in.ReissuedIn.With(h.sequences[0]).First
 	}
+	// The message that committed last shows which cluster sent it, and whether its id is a number.
 	newest, err := c.Reader().At(ctx, last)
 	if err != nil && !errors.Is(err, stream.ErrNoMessage) {
 		return s, err

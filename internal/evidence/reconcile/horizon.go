@@ -24,7 +24,8 @@ type Horizon struct {
 	Point *Point `json:"point,omitempty"`
 }
 
-// Unverified is a filter for the rows beyond the horizon. An attached partition brings rows of any age.
+// Unverified is a filter for the rows beyond the horizon: those whose transaction is no older than Xmin, and all rows
+// of a partition that the pass did not read, since an attached partition brings rows of any age.
 func (h *Horizon) Unverified(t rowset.Table) string {
 	// age counts from an id that its first call in a transaction fixes, so no recent row has a negative one.
 	recent := fmt.Sprintf("age(xmin) BETWEEN 0 AND (SELECT age('%d'::xid))", uint32(h.Xmin))

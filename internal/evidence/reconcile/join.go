@@ -35,7 +35,8 @@ func (e *Evidence) join(ctx context.Context, visit func(group) error) error {
 		if r == nil && p == nil {
 			break
 		}
-		// A namesake sorts after the selected rows with its id, and is visited with them. This one has no such row.
+		// A row that was read only for its id sorts after the selected rows with that id, and is visited with them. One
+		// that comes first has no selected row, and is skipped.
 		if r != nil && r.OnlySameID {
 			rows.Pop()
 			continue

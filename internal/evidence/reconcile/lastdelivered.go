@@ -58,6 +58,7 @@ func (c *Comparison) KeepsRows(ctx context.Context) (rows verdict.KeptRows, last
 			return rows, lastCommit, err
 		}
 	} else {
+		// Nothing names the last delivered event, so the stream's end stands in for its sequence.
 		last.sequence = c.Observed.LastSeq
 		rows.Fewer = c.Rows.Len() < c.Observed.LastSeq-c.Observed.Messages
 	}
@@ -76,7 +77,9 @@ func (c *Comparison) KeepsRows(ctx context.Context) (rows verdict.KeptRows, last
 	return rows, last.committed, err
 }
 
-// lastDelivered prefers the ledger to the stream: after a failover, the stream's last event may have been rolled back.
+// lastDelivered returns the last event that was stored, the zero value if nothing names one. It prefers the ledger to
+// the stream: after a failover, the stream's last event may have been rolled back. The message adds the id as text if
+// it is the receipt's event.
 func (c *Comparison) lastDelivered(ctx context.Context) (delivered, error) {
 	receipt, err := c.lastReceipt(ctx)
 	if err != nil {

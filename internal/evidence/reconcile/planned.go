@@ -25,7 +25,7 @@ type Planned struct {
 	Rewritten bool
 
 	rows  *extsort.Sorter[rowset.Row] // nil if there is no plan
-	scope string
+	scope string                      // of the last call of KeepWithin
 }
 
 // Vanished describes planned events whose rows are gone, and that nothing shows to be stored.
@@ -140,7 +140,8 @@ type review struct {
 	vanished  Vanished
 }
 
-// findInComparison merges the planned events with the comparison's rows and evidence.
+// findInComparison merges the planned events with the comparison's rows and evidence, which are both sorted by id. An
+// event that still has a row is kept, one that is shown to be delivered is dropped, and any other goes to unseen.
 func (r *review) findInComparison(ctx context.Context, rows *extsort.Sorter[rowset.Row], keep func(rowset.Row)) error {
 	planned := rows.Sorted()
 	err := r.join(ctx, func(g group) error {
@@ -152,7 +153,7 @@ func (r *review) findInComparison(ctx context.Context, rows *extsort.Sorter[rows
 		}
 		for planned.Peek() != nil && byRowKey(*planned.Peek(), present) <= 0 {
 			switch event := planned.Pop(); {
-			case event.Key != present.Key:
+			case event.Key != present.Key: // the join has passed its id, so there is neither a row nor evidence
 				r.unseen.Add(event)
 			case g.row != nil:
 				r.rewritten = r.rewritten || !g.shared && present.Xmin != event.Xmin

@@ -80,7 +80,8 @@ func (p *Point) chunks(x ledger.Index, rows ledger.Span) (wanted []ledger.IDs, v
 	return x[:anchor].Select(needed), vouched
 }
 
-// SavePoint moves the stored point, or withdraws it if p is nil. It does not bring back one that is withdrawn.
+// SavePoint moves the stored point, or withdraws it if p is nil. It does not bring back one that is withdrawn. It drops
+// a restored horizon, which the update would otherwise make trusted again.
 func SavePoint(ctx context.Context, conn *pgx.Conn, slot string, p *Point) error {
 	return optional(horizonSection().Update(ctx, conn, slot, func(r *state.Record[*Horizon]) error {
 		switch {

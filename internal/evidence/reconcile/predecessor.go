@@ -76,8 +76,9 @@ func (e *Evidence) awaitsFirstLeader() bool {
 	return !advanced && e.firstOwn.IsZero() && e.header.UnrecordedThrough == ledger.Unrecorded
 }
 
-// firstOnOwnSubjects is for a job that deletes what it has published. Without the row, only the subject tells its
-// message from that of another outbox with the same numbers for ids.
+// firstOnOwnSubjects returns the first of the sequences whose message is under relay's subject prefix, 0 if there is
+// none. It is for a job that deletes what it has published. Without the row, only the subject tells its message from
+// that of another outbox with the same numbers for ids.
 func (c *Comparison) firstOnOwnSubjects(ctx context.Context, sequences []uint64) (uint64, error) {
 	for _, sequence := range sequences {
 		m, err := c.Reader().At(ctx, sequence)
@@ -88,7 +89,8 @@ func (c *Comparison) firstOnOwnSubjects(ctx context.Context, sequences []uint64)
 	return 0, nil
 }
 
-// findByContent is for a job that does not send the rows' ids. Two publishers can send the same content, so the row
+// findByContent returns the sequence of a recent foreign message with the subject and payload of a pending row, 0 if
+// there is none. It is for a job that does not send the rows' ids. Two publishers can send the same content, so the row
 // must also be marked as sent.
 func (c *Comparison) findByContent(
 	ctx context.Context, pending *extsort.Sorter[rowset.Row], unsent string,

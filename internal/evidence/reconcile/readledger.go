@@ -16,6 +16,7 @@ import (
 	"github.com/relay/relay/stream"
 )
 
+// proofOf returns an entry of a chunk as evidence. Every entry that is no receipt is a note.
 func proofOf(c *ledger.Chunk, e *ledger.Entry) proof {
 	p := proof{Key: e.Key, duplicate: e.Duplicate, Evidence: verdict.Evidence{
 		Chunk: c.ID, Stream: int64(c.Stream), Sequence: e.Sequence, Committed: e.Committed,
@@ -142,7 +143,8 @@ func (c *Comparison) awaitReceipts(ctx context.Context) error {
 	return nil
 }
 
-// wantedChunks returns the part of the ledger to read, newest first.
+// wantedChunks returns the part of the ledger to read, newest first. A first look reads the tail, the segments that
+// follow the selection's sequence if it has one, and those whose created_at may be that of a row which was read.
 func (e *Evidence) wantedChunks() []ledger.IDs {
 	if !e.firstLook {
 		return []ledger.IDs{ledger.Since(0)}
@@ -199,6 +201,7 @@ func (c *Comparison) readChunks(ctx context.Context) error {
 	}
 	wanted := c.wantedChunks()
 	if c.Selection.OnShortPath() {
+		// The short path reads only the recent chunks, and the audit's point stands in for the older ones.
 		point := c.Selection.horizon.Point
 		vouched := ledger.Range{First: 1}
 		wanted, vouched.Last = point.chunks(c.index, c.Rows.Created)

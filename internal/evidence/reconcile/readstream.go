@@ -25,14 +25,14 @@ func goneOrDenied(err error) bool {
 	return errors.Is(err, stream.ErrNoMessage) || errors.Is(err, stream.ErrNoPermission)
 }
 
-// UnaccountedMessages is what is at the sequences that the ledger does not account for, apart from the messages of other
-// publishers.
+// UnaccountedMessages is what is at the sequences that the ledger does not account for, apart from the messages of
+// other publishers.
 type UnaccountedMessages struct {
 	Orphans bool // a message of this slot
 	Holes   bool // a message is gone, or cannot be read
 }
 
-// ReadUnaccounted reads the unaccounted sequences of a range.
+// ReadUnaccounted reads the unaccounted sequences of a range. It stops at the first message of this slot.
 func (c *Comparison) ReadUnaccounted(ctx context.Context, r ledger.Range) (u UnaccountedMessages, err error) {
 	r = c.Unaccounted(r)
 	if r.Empty() {
@@ -67,6 +67,7 @@ func (c *Comparison) readStream(ctx context.Context) error {
 		return err
 	}
 	c.header.Observe(c.Observed)
+	// The messages up to the head are gone. If relay may not read the stream, all others count as absent, too.
 	c.noteAbsent(1, c.Observed.Head())
 	err := c.scanNeeded(ctx)
 	switch {

@@ -89,12 +89,14 @@ func open(
 		if !leader {
 			return nil
 		}
+		// The first leader of an era sets Through to the stream's last sequence, and a later one can only lower it.
 		if h.Era.Name != era.Name {
 			h.Era = era
 			h.Era.Through = math.MaxInt64
 		}
 		h.Era.Through = min(h.Era.Through, o.Stream.LastSeq) // a broker that has gone back issues its sequences again
 		era = h.Era
+		// From this session's first sequence on, a leader writes receipts.
 		h.UnrecordedThrough = min(h.UnrecordedThrough, o.First-1)
 		return nil
 	})

@@ -46,7 +46,8 @@ func (p present) overwrites(ctx context.Context, all ledger.Receipts, receipt le
 	return false, nil
 }
 
-// latest returns sequence and key of the last known event up to a sequence, the zero Entry if there is none.
+// latest returns sequence and key of the last known event up to a sequence, the zero Entry if there is none. That is
+// the publisher's last unrecorded ack, unless the stream has a later message.
 func (p present) latest(ctx context.Context, limit uint64) (latest ledger.Entry, err error) {
 	if p.opening != nil {
 		latest = p.opening.Latest(limit)

@@ -57,6 +57,8 @@ func (c *Comparison) LogNamed(ctx context.Context, log *slog.Logger, h History) 
 	return c.logRolledBack(ctx, log, h.Named, h.sequences)
 }
 
+// logRolledBack notes the number of rolled-back events for the ledger, and warns with the ids of the messages at some
+// of their sequences, as far as those can still be read.
 func (c *Comparison) logRolledBack(ctx context.Context, log *slog.Logger, events uint64, sequences []uint64) error {
 	var ids []string
 	for _, sequence := range sequences {

@@ -14,13 +14,13 @@ import (
 type Selection struct {
 	rows      rowset.Query
 	extra     []rowset.Table // further relations to read
-	horizon   *Horizon
-	shortPath *PathFacts   // on the short path
-	index     ledger.Index // nil: it is read
-	glance    bool         // the first look is the only one: see Verdict.Unproved
+	horizon   *Horizon       // nil unless the selection leaves out the rows that the audit has verified
+	shortPath *PathFacts     // nil unless an automatic repair takes the short path
+	index     ledger.Index   // the caller's copy of the ledger's segments; nil if the comparison must read them
+	glance    bool           // the first look is the only one: see Verdict.Unproved
 
-	obstacle    string // to the short path
-	wholeLedger bool   // is read at once, although only some rows are selected
+	obstacle    string // why an automatic repair does not take the short path
+	wholeLedger bool   // there is no first look, although only some rows are selected
 	unlocked    bool   // retention can delete a row, and the leader its receipt, while the comparison lasts
 
 	depth depth

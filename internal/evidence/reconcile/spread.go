@@ -16,7 +16,8 @@ const stretch = 4096
 
 func (s spread) add(sequence uint64) { s[sequence/stretch] = s[sequence/stretch].With(sequence) }
 
-// addTo adds a range for each run of stretches that have a sequence.
+// addTo adds a range for each run of stretches that have a sequence. The range of a stretch is extended to the first
+// sequence of the next one, so that the two merge.
 func (s spread) addTo(ranges *ledger.Ranges) {
 	for _, i := range slices.Sorted(maps.Keys(s)) {
 		r := s[i]

@@ -16,9 +16,9 @@ import (
 // StreamCheck is what a look at the stream has added to its history.
 type StreamCheck struct {
 	Observed ledger.Observation
-	Before   ledger.StreamHistory
-	Stale    bool // see ledger.Header.Stale
-	Losses   []ledger.Loss
+	Before   ledger.StreamHistory // the stream's history without this observation
+	Stale    bool                 // see ledger.Header.Stale
+	Losses   []ledger.Loss        // that this look has found
 
 	newest int64        // the ledger's newest chunk
 	last   ledger.Entry // the receipt with the highest sequence; zero if there is none, or if it was not looked up
@@ -63,6 +63,9 @@ type lossSearch struct {
 }
 
 // run observes the stream, and adds that and its losses to a header in memory.
+//
+// It looks for two kinds. If the broker has gone back, the newest receipts name sequences that the stream lacks, or has
+// issued again. After a purge, messages have left the start of the stream that its limits do not explain.
 func (s lossSearch) run(
 	ctx context.Context, nc *nats.Conn, cfg servers.Config, h *ledger.Header,
 ) (w StreamCheck, err error) {

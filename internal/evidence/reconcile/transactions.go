@@ -56,6 +56,7 @@ func (e *Evidence) survey(g group) error {
 		if g.row != nil {
 			m.HasRow = true
 			m.Created = g.row.Created
+			// afterHoles becomes the oldest transaction among the rows whose messages follow the last hole.
 			if p.Sequence > e.hole && (e.afterHoles == 0 || e.Rows.Older(g.row.Xmin, e.afterHoles)) {
 				e.afterHoles = g.row.Xmin
 			}

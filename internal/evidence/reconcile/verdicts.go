@@ -21,7 +21,7 @@ type Verdict struct {
 	// Unproved means that only a part of the evidence was read, and another part can change the verdict. Nothing may be
 	// done or reported on its strength (I10). Only [OldSlice] leaves such a row.
 	Unproved bool
-	by       verdict.Evidence
+	by       verdict.Evidence // that has decided; zero if the verdict rests on no single piece
 }
 
 // Sequence returns where the event, or the other event of a reused id, is or was stored.
@@ -40,7 +40,7 @@ type rowEvidence struct {
 	evidence []verdict.Evidence // one for each proof
 }
 
-// fill reuses the rowEvidence's memory for a group.
+// fill makes d the row and evidence of a group, reusing d's memory.
 func (e *Evidence) fill(d *rowEvidence, g group) {
 	d.group = g
 	d.facts = e.rowFacts(&d.group)
@@ -82,8 +82,8 @@ func (c *Comparison) Each(ctx context.Context, visit func(Verdict)) error {
 	return c.each(ctx, func(v Verdict, _ *rowEvidence) { visit(v) }, func([]proof) {})
 }
 
-// each is Each with the dossiers, and passes the evidence about ids that have no row to withoutRow. A row that must be
-// read again for its verdict is held back, so that one query fetches a batch of them.
+// each is Each, but also gives visit the row's evidence, and passes the evidence about ids that have no row to
+// withoutRow. A row that must be read again for its verdict is held back, so that one query fetches a batch of them.
 func (c *Comparison) each(ctx context.Context, visit func(Verdict, *rowEvidence), withoutRow func([]proof)) error {
 	var d rowEvidence
 	var open []rowEvidence // the rows that are held back
@@ -123,8 +123,8 @@ func (e *Evidence) needsWholeRow(v Verdict) bool {
 	return mayBeDeleted || placeable && dependsOnFork
 }
 
-// compareWholeRows reads rows again, and judges them with their content. A row that has changed since is left to the next
-// comparison: it counts as pending, or not at all in a sweep.
+// compareWholeRows reads rows again, and judges them with their content. A row that has changed since is left to the
+// next comparison: it counts as pending, or not at all in a sweep.
 func (c *Comparison) compareWholeRows(ctx context.Context, open []rowEvidence, visit func(Verdict, *rowEvidence)) error {
 	rows := make([]rowset.Row, len(open))
 	for i := range open {

@@ -44,8 +44,8 @@ func (c *Comparison) WriteLedger(ctx context.Context) (tally Tally, err error) {
 }
 
 // WriteLedgerTail is WriteLedger for a comparison beyond a horizon in which no row is pending. It notes the unknown
-// rows and closes the holes, since no row behind the horizon can have been stored after it. A lookback has no holes, and
-// the rows of all messages.
+// rows and closes the holes, since no row behind the horizon can have been stored after it. On the short path there are
+// no holes, and the comparison has the rows of all messages.
 func (c *Comparison) WriteLedgerTail(ctx context.Context) error {
 	_, err := c.writeLedger(ctx, false)
 	if err != nil {
@@ -71,7 +71,7 @@ func (c *Comparison) writeLedger(ctx context.Context, final bool) (tally Tally, 
 	open := map[string]bool{}    // the parked ids that have a row which is not settled
 	unrepaired := false          // see ledger.Header.Unrepaired
 	scope := verdict.Scope{Final: final, BeyondHorizon: c.Selection.BeyondHorizon()}
-	oldestOwed := c.Rows.Now.UnixMicro()
+	oldestOwed := c.Rows.Now.UnixMicro() // the earliest created_at of a row that relay has yet to deliver
 	c.needed = make([]ledger.Need, len(c.index))
 	err = c.each(ctx, func(v Verdict, d *rowEvidence) {
 		tally.Add(v)
@@ -103,7 +103,7 @@ func (c *Comparison) writeLedger(ctx context.Context, final bool) (tally Tally, 
 	if c.NoLedger != nil {
 		return tally, nil
 	}
-	// Pre-existing rows may be among the pending ones.
+	// Pre-existing rows may be among the pending ones, which get no entry as such, so the baseline cannot be completed.
 	undecided := c.Late && tally.Counts[verdict.Pending] > 0 && c.LacksBaseline()
 	// The entries come before what depends on them, so a crash in between leaves holes.
 	if err := c.write(ctx, additions, unrepaired); err != nil {
@@ -145,13 +145,13 @@ func (e *Evidence) sortOutParked(noTrace map[stream.Key]string, open map[string]
 
 // entriesOf returns what the ledger has on a row. by is the evidence that has decided.
 func (e *Evidence) entriesOf(d *rowEvidence, by verdict.Evidence) (has verdict.Entries) {
-	var stands, valid bool
+	var stands, valid bool // among the receipts for the sequence of by: one is not contradicted; one is not lost
 	for i := range d.proofs {
 		switch p := &d.proofs[i]; {
 		case p.Source == verdict.Note:
 			has.Notes[p.Says] = true
 		case p.Source == verdict.Receipt && p.Stream == by.Stream && p.Sequence == by.Sequence:
-			stands = stands || d.evidence[i].Source == verdict.Receipt // no other receipt contradicts it
+			stands = stands || d.evidence[i].Source == verdict.Receipt
 			valid = valid || !e.header.History(p.stream()).Lost(p.Chunk, p.Sequence)
 		}
 	}
@@ -159,7 +159,8 @@ func (e *Evidence) entriesOf(d *rowEvidence, by verdict.Evidence) (has verdict.E
 	return has
 }
 
-// additionOf returns the entry that reproduces a verdict.
+// additionOf returns the entry that reproduces a verdict. An entry that names no event has the row's created_at in
+// place of a commit time, and that of a row in doubt has only its id.
 func additionOf(v Verdict) addition {
 	a := addition{stream: ledger.StreamID(v.by.Stream), created: v.Created, Entry: ledger.Entry{
 		Key: v.Key, Kind: ledger.KindOf(v.Kind), Sequence: v.by.Sequence,
@@ -178,7 +179,8 @@ func additionOf(v Verdict) addition {
 	return a
 }
 
-// write updates the header, and appends the entries.
+// write updates the header, and appends the entries. unrepaired means that an unsettled row depends on a removed
+// message. Any comparison can set the header's Unrepaired, but only a complete one can clear it.
 func (c *Comparison) write(ctx context.Context, additions *extsort.Sorter[addition], unrepaired bool) error {
 	err := Update(ctx, c.ledger, c.Slot, c.State.State, func(h *ledger.Header) error {
 		if c.nc != nil && (!c.Background || len(c.losses.Losses) > 0) { // the audit has its own, later observations
@@ -225,6 +227,9 @@ func (c *Comparison) appendEntries(ctx context.Context, additions *extsort.Sorte
 }
 
 // closeHoles records that every row has the entry that it needs, which also ends the slot rule.
+//
+// It appends a chunk for each table that lacked a baseline, and one for the sequences that were unaccounted for when
+// the comparison began.
 func (c *Comparison) closeHoles(ctx context.Context, oldestOwed int64) error {
 	var ranges []ledger.Chunk
 	for i, t := range c.Rows.Tables {
@@ -241,6 +246,8 @@ func (c *Comparison) closeHoles(ctx context.Context, oldestOwed int64) error {
 	}
 	return Update(ctx, c.ledger, c.Slot, c.State.State, func(h *ledger.Header) error {
 		h.Forget(unseen)
+		// The slot rule ends here, so the header keeps the reason why it did not apply, for later reports of unknown
+		// rows.
 		if h.UnrecordedThrough != 0 && c.hole != 0 {
 			h.Doubt = c.broken
 		}
