@@ -35,7 +35,9 @@ type Chunk struct {
 
 // Add adds the entry of a row whose created_at is in Unix microseconds, or 0 if it is not known.
 func (c *Chunk) Add(e Entry, created int64) {
-	c.packed, c.Created, c.Undated = e.appendTo(c.packed), c.Created.With(created), c.Undated || created == 0
+	c.packed = e.appendTo(c.packed)
+	c.Created = c.Created.With(created)
+	c.Undated = c.Undated || created == 0
 }
 
 // Len returns the number of entries.

@@ -68,19 +68,19 @@ func (a *aging) expire(at int) {
 }
 
 // covered returns the sequences that the ledger's chunks account for, and how many of the chunks are placeholders.
-func (a *aging) covered() (all Ranges, claims int) {
+func (a *aging) covered() (all Ranges, placeholders int) {
 	a.t.Helper()
 	rows, _ := a.Conn.Query(a.t.Context(), `SELECT first_seq, last_seq, entries = '' FROM relay_state.ledger WHERE version = 1`)
 	var r Range
 	var bare bool
 	_, err := pgx.ForEachRow(rows, []any{&r.First, &r.Last, &bare}, func() error {
 		if all.Add(r); bare {
-			claims++
+			placeholders++
 		}
 		return nil
 	})
 	a.must(err)
-	return all, claims
+	return all, placeholders
 }
 
 // A period of retention has three segments. They expire in any order, and one stays for good, as that of a parked row does.
@@ -95,8 +95,10 @@ func TestExpiryOpensNoHole(t *testing.T) {
 		for len(a.view.Index) > staying+perPeriod {
 			a.expire(staying + random.IntN(len(a.view.Index)-staying-perPeriod))
 		}
-		if covered, claims := a.covered(); !slices.Equal(covered, Ranges{{1, a.last}}) || claims > 1 {
-			t.Fatalf("period %d: the ledger covers %v of %d sequences, with %d claims", period, covered, a.last, claims)
+		covered, placeholders := a.covered()
+		if !slices.Equal(covered, Ranges{{1, a.last}}) || placeholders > 1 {
+			t.Fatalf("period %d: the ledger covers %v of %d sequences, with %d placeholders",
+				period, covered, a.last, placeholders)
 		}
 	}
 }

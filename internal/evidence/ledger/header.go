@@ -130,18 +130,25 @@ func trusted(r state.Record[Header], had bool) Header {
 	return r.Value
 }
 
-// Observe adds an observation to the history of its stream.
+// Observe adds an observation to the history of its stream, and makes that the last of Streams.
 func (h *Header) Observe(o Observation) {
 	known := h.History(IDOf(o.Created))
+	// An unknown id need not be another stream: NATS can reset the creation time of the one that was observed last.
 	if n := len(h.Streams); known.Stream == 0 && n > 0 && h.Streams[n-1].continuedBy(o) {
 		known = h.Streams[n-1]
 	}
 	next := known.observe(o, h.Stale)
 	if n := len(h.Streams); n > 0 && !next.of(h.Streams[n-1].Stream) {
-		h.Streams[n-1].ForgottenThrough, h.ForgottenThrough = h.ForgottenThrough, next.ForgottenThrough
+		// Another stream takes over, and the header's ForgottenThrough is a sequence of the previous one. That stream's
+		// history keeps it, in case the stream returns. The header gets what the other has kept, 0 for a new stream.
+		h.Streams[n-1].ForgottenThrough = h.ForgottenThrough
+		h.ForgottenThrough = next.ForgottenThrough
 	}
 	others := slices.DeleteFunc(h.Streams, func(old StreamHistory) bool { return next.of(old.Stream) })
-	h.Streams = slices.Concat(others[len(others)/mostStreams:], []StreamHistory{next})
+	if len(others) >= mostStreams { // the stream that was observed longest ago makes room
+		others = others[1:]
+	}
+	h.Streams = slices.Concat(others, []StreamHistory{next})
 	h.Stale = false
 }
 

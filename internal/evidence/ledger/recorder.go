@@ -208,8 +208,11 @@ func (r *Recorder) Start(ctx context.Context, log *slog.Logger) (stop func()) {
 			if err := r.flush(ctx); err == nil {
 				pause = writeEvery
 				failures = 0
-			} else if failures++; failures == persistent {
-				log.Warn("receipts cannot be written, trying again", "code", finding.AuditUnavailable, "reason", err)
+			} else {
+				failures++
+				if failures == persistent {
+					log.Warn("receipts cannot be written, trying again", "code", finding.AuditUnavailable, "reason", err)
+				}
 			}
 			select {
 			case <-stopped:

@@ -50,7 +50,9 @@ func (s *Segment) IDs() IDs { return IDs{s.After, s.Through} }
 // describe widens the segment's description so that it covers a chunk. The commit times stand in for the created_at of
 // an Undated chunk.
 func (s *Segment) describe(c *Chunk) {
-	s.Stream, s.Created, s.Undated = cmp.Or(s.Stream, c.Stream), s.Created.Union(c.Created), s.Undated || c.Undated
+	s.Stream = cmp.Or(s.Stream, c.Stream)
+	s.Created = s.Created.Union(c.Created)
+	s.Undated = s.Undated || c.Undated
 	if !c.Empty() && c.Len() > 0 {
 		s.Range = s.With(c.First).With(c.Last)
 	}
@@ -217,7 +219,9 @@ func (l Ledger) nextSegment(ctx context.Context, after int64) (s Segment, full b
 	chunks := 0
 	s.After = after
 	_, err = pgx.ForEachRow(rows, []any{&id, &of, &entries}, func() error {
-		if of != 0 && of != cmp.Or(s.Stream, of) {
+		// A chunk without a stream, such as one of a baseline, fits into any segment.
+		ofAnotherStream := of != 0 && s.Stream != 0 && of != s.Stream
+		if ofAnotherStream {
 			return errFull
 		}
 		s.Through = id

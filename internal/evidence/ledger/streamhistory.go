@@ -93,38 +93,54 @@ func (o Observation) Deleted() uint64 { return o.LastSeq - o.Head() - o.Messages
 // of reports whether the stream has or had an id.
 func (h StreamHistory) of(id StreamID) bool { return h.Stream == id || slices.Contains(h.Former, id) }
 
-// continuedBy reports whether an observation with an unknown id is of this stream.
+// continuedBy reports whether an observation with an unknown id is of this stream: NATS has reset the creation time to
+// a later one, and neither end of the stream has gone back.
 func (h StreamHistory) continuedBy(o Observation) bool {
-	return o.CreatedWasReset() && IDOf(o.Created) > h.Stream && o.LastSeq >= h.LastSeq && o.Head()+1 >= h.FirstSeq
+	resetToLater := o.CreatedWasReset() && IDOf(o.Created) > h.Stream
+	goesOn := o.LastSeq >= h.LastSeq && o.Head()+1 >= h.FirstSeq
+	return resetToLater && goesOn
 }
 
 // observe returns the history after an observation. stale means that observations were lost in between.
+//
+// It first decides which of the messages that have left since the last observation the limits explain, and then makes o
+// the last observation.
 func (h StreamHistory) observe(o Observation, stale bool) StreamHistory {
 	limits := LimitsOf(o.State)
 	head := o.Head()
 	changed := h.Stream != 0 && limits != h.Limits
-	moved := head+1 > max(h.FirstSeq, 1)
-	const overhead = 2048 // of a stored message, with its subject
+	moved := head+1 > max(h.FirstSeq, 1) // messages have left the start of the stream
+	const overhead = 2048                // of a stored message, with its subject
 	largest := uint64(o.MaxPayload) + overhead
 	bySize := limits.DiscardOld && limits.Bytes > 0
 
+	// A stream counts as full if the largest message would not fit. It may have been full in between if the messages
+	// that were added since the last observation could have filled it.
+	added := o.LastSeq - min(h.LastSeq, o.LastSeq)
+	isFull := bySize && o.Messages > 0 && o.Bytes+largest > limits.Bytes
+	mayHaveBeenFull := bySize && h.Bytes+added*largest > limits.Bytes
+	removesAnywhere := limits.Anywhere || h.Limits.Anywhere && !stale
 	switch {
-	case limits.Anywhere || h.Limits.Anywhere && !stale:
+	case removesAnywhere:
 		h.ExpiredThrough = o.LastSeq
 	case !moved:
-	case bySize && o.Messages > 0 && o.Bytes+largest > limits.Bytes, changed && !stale:
+	case isFull, changed && !stale:
 		h.ExpiredThrough = max(h.ExpiredThrough, head)
-	case stale, bySize && h.Bytes+(o.LastSeq-min(h.LastSeq, o.LastSeq))*largest > limits.Bytes: // it may have been full
+	case stale, mayHaveBeenFull:
 		h.DoubtfulThrough = head
 	}
+	// A limit of n messages explains the absence of all but the last n sequences.
 	if limits.DiscardOld && limits.Messages > 0 && o.LastSeq > limits.Messages {
 		h.ExpiredThrough = max(h.ExpiredThrough, min(head, o.LastSeq-limits.Messages))
 	}
 	if limits.Age > 0 && moved {
 		h.ExpiredBefore = max(h.ExpiredBefore, limits.tooOld(o.At))
 	}
-	h.Limited = h.Limited || stale || changed || limits.Remove() || h.Stream == 0 && head > 0 // earlier limits are not known
-	if h.Stream != 0 && h.Stream != IDOf(o.Created) && !slices.Contains(h.Former, h.Stream) {
+	// Messages are gone at the first observation, or observations were lost: the limits of that time are not known.
+	unknownLimits := h.Stream == 0 && head > 0 || stale
+	h.Limited = h.Limited || unknownLimits || changed || limits.Remove()
+	hasNewID := h.Stream != 0 && h.Stream != IDOf(o.Created)
+	if hasNewID && !slices.Contains(h.Former, h.Stream) {
 		h.Former = slices.Concat(h.Former, []StreamID{h.Stream})
 	}
 	h.Stream = IDOf(o.Created)
