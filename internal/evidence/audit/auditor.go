@@ -57,15 +57,22 @@ type Auditor struct {
 }
 
 // Summary returns the latest result, nil if there is none or this relay does not audit.
+//
+// The result is marked as stale if the audit is overdue, or if its sweeps keep failing or restarting. In the latter
+// case the new rows are still compared, which SweepsFail tells.
 func (a *Auditor) Summary() *diagnosis.Summary {
 	if s := a.Relay.Status(); !s.Leading() || a.Every < 0 {
 		return nil
 	}
 	s := a.summary.Load()
+	if s == nil {
+		return nil
+	}
 	working := a.working.Load()
 	late := working != 0 && overdue(time.Unix(0, working), time.Now(), a.Every)
-	if s != nil && (late || a.sweepsFail.Load() || s.Restarts != "") {
-		s = new(*s)
+	sweepsStuck := a.sweepsFail.Load() || s.Restarts != ""
+	if late || sweepsStuck {
+		s = new(*s) // a copy, since other goroutines read the published one
 		s.Stale = true
 		s.SweepsFail = !late
 	}

@@ -140,9 +140,11 @@ func (f *facts) unexplainedHead() bool {
 	o := f.stream.Observed
 	before := f.stream.Before
 	history := f.header.History(before.Stream)
-	if before.Stream == 0 || o.Head() < before.FirstSeq || o.Head() <= history.ExpiredThrough {
+	headMoved := before.Stream != 0 && o.Head() >= before.FirstSeq
+	if !headMoved || o.Head() <= history.ExpiredThrough {
 		return false
 	}
+	// The maximum age explains it if even the oldest remaining message, or the last of an empty stream, is that old.
 	return cmp.Or(o.FirstTime, o.LastTime).UnixMicro() >= history.ExpiredBefore
 }
 

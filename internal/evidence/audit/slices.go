@@ -100,7 +100,8 @@ func (t *turn) sweepSlices(ctx, term context.Context) error {
 	if earliest := began.Add(-DefaultEvery); t.sliceDue.Before(earliest) {
 		t.sliceDue = earliest
 	}
-	for !p.Walk.Done() && !time.Now().Before(t.sliceDue) && time.Since(began) < slicesTime {
+	mayBeginSlice := func() bool { return !time.Now().Before(t.sliceDue) && time.Since(began) < slicesTime }
+	for !p.Walk.Done() && mayBeginSlice() {
 		if p.Rereads > mostRereads { // one scan of all rows is cheaper
 			t.position.dropSlices()
 			t.startSweep(term, t.beginSweep(t.now))

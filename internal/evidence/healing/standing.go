@@ -20,7 +20,10 @@ func Standing(s servers.Observation, cfg slot.Config) Facts {
 	// The remaining facts are those after the loss of the slot, also if it still exists. s is a copy.
 	s.Slot = nil
 	begin, marked := s.Begin(cfg)
-	f.Unrecorded, f.Dropped, f.Gap, f.Withheld = !marked, begin.Dropped, s.Gap(cfg), s.Unpublished(cfg)
+	f.Unrecorded = !marked
+	f.Dropped = begin.Dropped
+	f.Gap = s.Gap(cfg)
+	f.Withheld = s.Unpublished(cfg)
 	for _, one := range s.JudgeOutbox(cfg) {
 		if one.Code == finding.TableNotPublished || one.Code == finding.RowFilter {
 			f.PublishSQL = lines(f.PublishSQL, one.Fix)

@@ -59,8 +59,10 @@ type History struct {
 func Assess(f Facts) History {
 	h := History{Fork: f.Fork()}
 	if s := f.Orphans; s.Events > 0 {
-		// By their ids alone, the messages whose ids were issued again seem to have rows.
-		h.Named, h.Restored, h.Lag = s.Events+s.Reissued, !f.promoted(), between(s.FirstCommit, s.LastCommit)
+		// A message whose id was issued again seems to have a row, so Events does not count it. It is rolled back, too.
+		h.Named = s.Events + s.Reissued
+		h.Restored = !f.promoted()
+		h.Lag = between(s.FirstCommit, s.LastCommit)
 	}
 	h.RolledBack = h.Named
 	h.SecondPrimary, h.WatchEvents = f.sentByAnotherPrimary()

@@ -75,10 +75,14 @@ func (t *Timelines) AddForks(file, begin string, next uint64) {
 func (t *Timelines) StepBack(sequence uint64, lsn pglogrepl.LSN, elapsed time.Duration) (restored bool) {
 	const restart = 100 * time.Millisecond // no server is restored in less; concurrent commits differ by less
 	const mostResets = 1000
-	if elapsed >= restart {
-		t.resets = append(t.resets[len(t.resets)/mostResets:], reset{lsn, sequence})
+	if elapsed < restart {
+		return false
 	}
-	return elapsed >= restart
+	if len(t.resets) == mostResets { // the oldest makes room
+		t.resets = t.resets[1:]
+	}
+	t.resets = append(t.resets, reset{lsn, sequence})
+	return true
 }
 
 // Add notes what a message shows about the forks around it. If this database has its transaction, the timeline of its

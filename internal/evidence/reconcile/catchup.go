@@ -40,6 +40,7 @@ func (c *Comparison) waitSeconds() uint64 {
 // its pending events into backlog; or the wait runs out (Late).
 func (c *Comparison) catchUp(ctx context.Context) error {
 	s := c.State
+	// A slot delivers nothing more if it is missing, invalidated or stale, or if its publication is gone.
 	c.SlotGone = c.SlotGone || s.Slot == nil || s.Slot.Lost() || s.Stale(c.Slot) || s.Publication == nil
 	if c.SlotGone {
 		return nil

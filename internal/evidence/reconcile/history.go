@@ -173,8 +173,8 @@ func (c *Comparison) findOrphans(ctx context.Context, in Inquiry, h *History) (s
 	if err != nil && !errors.Is(err, stream.ErrNoMessage) {
 		return s, err
 	}
-	_, noNumber := strconv.ParseInt(newest.EventID, 10, 64)
-	h.NumericID = noNumber == nil
+	_, errNumber := strconv.ParseInt(newest.EventID, 10, 64)
+	h.NumericID = errNumber == nil
 	s.SameCluster = newest.Origin.System == c.State.SystemID
 	s.Reissued = in.Reissued
 	// Retention leaves messages without rows only from the start of the stream, and at sequences that the ledger

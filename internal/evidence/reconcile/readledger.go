@@ -104,7 +104,8 @@ func (c *Comparison) lastReceipt(ctx context.Context) (ledger.Entry, error) {
 	known := ledger.Range{First: 1, Last: c.bound}
 	// The search for losses began at the last receipt. That is still the last one if no leader can have added another,
 	// and no loss has voided it.
-	if seen := c.losses.last; c.SlotGone && len(c.losses.Losses) == 0 && known.Has(seen.Sequence) {
+	stillLast := c.SlotGone && len(c.losses.Losses) == 0
+	if seen := c.losses.last; stillLast && known.Has(seen.Sequence) {
 		c.receipt = &seen
 		return seen, nil
 	}

@@ -86,11 +86,13 @@ func (e *Evidence) knows(g *group, message *proof) bool {
 func (e *Evidence) transactionOf(g *group, message *proof) verdict.Transaction {
 	place := e.timelines.Place(message.Sequence, message.lsn)
 	beforeStart := message.Committed < e.State.Started.UnixMicro()
+	// A commit from before this server's start that lies beyond the end of its WAL is not of this server's history.
+	beyondWAL := beforeStart && message.lsn > e.Rows.End
 	t := verdict.Transaction{
 		Recorded: g.has(verdict.Receipt) || g.has(verdict.Backlog), Accounted: e.needsNoReceipt(message.Sequence),
 		Expected: e.expectsReceipt(message), Disturbed: e.disturbed(), BeforeStart: beforeStart,
 		BeforeFork: place.BeforeFork, Forked: place.Forked, AmongRows: place.AmongRows,
-		Overwritten: place.Overwritten || beforeStart && message.lsn > e.Rows.End,
+		Overwritten: place.Overwritten || beyondWAL,
 		SinceSlot:   e.begin.Start != 0 && message.lsn >= pglogrepl.LSN(e.begin.Start),
 	}
 	if r := g.row; r != nil {

@@ -183,7 +183,10 @@ func additionOf(v Verdict) addition {
 // message. Any comparison can set the header's Unrepaired, but only a complete one can clear it.
 func (c *Comparison) write(ctx context.Context, additions *extsort.Sorter[addition], unrepaired bool) error {
 	err := Update(ctx, c.ledger, c.Slot, c.State.State, func(h *ledger.Header) error {
-		if c.nc != nil && (!c.Background || len(c.losses.Losses) > 0) { // the audit has its own, later observations
+		// The audit, which compares in the background, stores later observations of its own. So its comparison stores
+		// one only together with a loss.
+		storesObservation := !c.Background || len(c.losses.Losses) > 0
+		if c.nc != nil && storesObservation {
 			c.losses.Observed = c.Observed
 			c.losses.applyTo(h)
 		}

@@ -15,7 +15,7 @@ func (c *blockCounter) add(r Row) {
 	if _, has := c.recent[block]; has {
 		return
 	}
-	if len(c.recent)%recentBlocks == 0 {
+	if c.recent == nil || len(c.recent) == recentBlocks {
 		c.recent = map[[2]uint32]struct{}{}
 	}
 	c.recent[block] = struct{}{}

@@ -123,7 +123,8 @@ const FetchRows = 1000
 
 // Ask starts reading rows, in this order. The connection is busy until Next has reported the end, or Close is called.
 func (r *EventReader) Ask(ctx context.Context, rows []Row) {
-	r.wanted, r.rows = rows, r.set.queryRows(ctx, r.query, rows)
+	r.wanted = rows
+	r.rows = r.set.queryRows(ctx, r.query, rows)
 }
 
 // queryRows runs a query of forEachWanted. It names each row by its ctid and the OID of its heap.
@@ -147,9 +148,12 @@ func (r *EventReader) Next(ev *outbox.Event) (index int, o Order, more bool, err
 	}
 	for r.rows != nil && r.rows.Next() {
 		values := r.rows.RawValues()
-		rest := values[2*r.columns:]
-		index, o = int(n(rest[4])), Order{Committed: n(rest[0]), age: int32(n(rest[1])), command: int32(n(rest[2]))}
-		_, err = r.decoder.Insert(r.insertMessage(uint32(n(rest[3])), values), ev)
+		rest := values[2*r.columns:] // the five values after the columns: see NewEventReader
+		o = Order{Committed: n(rest[0]), age: int32(n(rest[1])), command: int32(n(rest[2]))}
+		table := uint32(n(rest[3]))
+		index = int(n(rest[4]))
+		_, err = r.decoder.Insert(r.insertMessage(table, values), ev)
+		// Without a snapshot, another row can have taken the wanted one's ctid. Its id shows that, and it is skipped.
 		if err != nil || r.set.query.Consistent || stream.KeyOf(ev.ID) == r.wanted[index].Key {
 			return index, o, true, err
 		}
@@ -200,13 +204,17 @@ func (s *Set) fetch(ctx context.Context, rows []Row, visit func(int, Order, *out
 	var ev outbox.Event
 	for read := 0; ; read++ {
 		i, order, more, err := r.Next(&ev)
-		if err == nil && more {
-			err = visit(i, order, &ev)
+		if err != nil {
+			return err
 		}
-		if err == nil && !more && s.query.Consistent && read < len(rows) { // a verdict would omit them
-			err = fmt.Errorf("PostgreSQL has returned only %d of %d rows", read, len(rows))
+		if !more {
+			// A snapshot still has every row that was read in it. If one is not returned, a verdict would omit it.
+			if s.query.Consistent && read < len(rows) {
+				return fmt.Errorf("PostgreSQL has returned only %d of %d rows", read, len(rows))
+			}
+			return nil
 		}
-		if err != nil || !more {
+		if err := visit(i, order, &ev); err != nil {
 			return err
 		}
 	}

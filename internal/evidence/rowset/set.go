@@ -164,7 +164,8 @@ func (s *Set) read(ctx context.Context) (err error) {
 		var blocks blockCounter
 		err = s.readTables(ctx, s.filter, func(r Row) {
 			s.add(r)
-			s.Created, s.Undated = s.Created.With(r.Created), s.Undated || r.Created == 0
+			s.Created = s.Created.With(r.Created)
+			s.Undated = s.Undated || r.Created == 0
 			blocks.add(r)
 		})
 		s.Blocks = blocks.count

@@ -32,16 +32,16 @@ func (s *Set) dropOldVersions(ctx context.Context) error {
 		return err
 	}
 	sorted := all.Sorted()
-	follows := false
+	sameAsPrevious := false
 	for sorted.Peek() != nil {
 		r := sorted.Pop()
-		precedes := sorted.Peek() != nil && sorted.Peek().Key == r.Key
-		if follows || precedes {
+		sameAsNext := sorted.Peek() != nil && sorted.Peek().Key == r.Key
+		if sameAsPrevious || sameAsNext {
 			repeated = append(repeated, r)
 		} else {
 			s.rows.Add(r)
 		}
-		follows = precedes
+		sameAsPrevious = sameAsNext
 		if len(repeated) >= FetchRows {
 			if err := flush(); err != nil {
 				return err
