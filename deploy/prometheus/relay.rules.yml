@@ -269,7 +269,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "There is no evidence that {{ $value }} events were stored ({{ $labels.job }})"
-          description: Retention keeps their rows. relay verify names them, and says how to send them or give them up.
+          description: Retention keeps their rows. relay verify names them, and says how to send them or abandon them.
           runbook_url: https://github.com/relay/relay/blob/main/docs/runbook.md#events-missing
 
       # By the timestamp, since a new process can repair before the first scrape of its counters.
