@@ -28,14 +28,14 @@ func (p Pipeline) checkTables(ctx context.Context) error {
 			return state.JudgeServer().Err()
 		}
 		seen := servers.WithoutStream(state)
-		if state.Slot != nil && !seen.Fresh(p.Slot) && !p.ChangeSetup {
+		established := state.Slot != nil && !seen.Fresh(p.Slot)
+		if established && !p.ChangeSetup {
 			return nil
 		}
 		report := fit.Examine(ctx, conn, p.Slot, seen)
-		wrong := slices.DeleteFunc(append(report.Amend(state.JudgeOutbox(p.Slot)), report.Findings...), func(f finding.Finding) bool {
-			return f.About != "columns"
-		})
-		if err := wrong.Err(); err != nil {
+		all := append(report.Amend(state.JudgeOutbox(p.Slot)), report.Findings...)
+		aboutColumns := slices.DeleteFunc(all, func(f finding.Finding) bool { return f.About != "columns" })
+		if err := aboutColumns.Err(); err != nil {
 			return fmt.Errorf("%w: %w", err, outbox.ErrNotOutbox)
 		}
 		for _, f := range report.Findings.From(finding.Warn) {

@@ -36,7 +36,7 @@ type follower struct {
 	server     history.LeaderServer // what to record if this relay leads on the inspected server
 	unreadable bool                 // at the last inspection
 	lossJudged bool                 // the settings may replace a set-up that is lost
-	failed     error                // of the last attempt to store
+	saveErr    error                // of the last attempt to store
 	start      serverStart
 }
 
@@ -44,21 +44,9 @@ type follower struct {
 func (f *follower) inspected(ctx context.Context, conn *pgx.Conn, catalog slot.State) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	load := setup.Load
-	if catalog.KeepsLedger() {
-		load = setup.LoadGranted
-	}
-	stored, err := load(ctx, conn, f.Slot.Slot)
-	if err != nil && !errors.Is(err, state.ErrUnavailable) {
+	stored, err := f.reload(ctx, conn, catalog)
+	if err != nil {
 		return err
-	}
-	f.unreadable = err != nil
-	if stored.Found() {
-		f.known = stored
-		// Once the leader has stored them, a standby must not bring them back after the operator has removed one.
-		if slices.Equal(stored.With(f.joined).Tables, stored.Tables) {
-			f.joined = nil
-		}
 	}
 	if s := f.status(); !s.Leading() {
 		f.forgetDeparted(catalog)
@@ -66,11 +54,12 @@ func (f *follower) inspected(ctx context.Context, conn *pgx.Conn, catalog slot.S
 	f.server = f.leaderServerOf(catalog)
 	f.failover = catalog.Slot != nil && catalog.Slot.Failover != nil && *catalog.Slot.Failover
 	unfit := f.judge(catalog)
-	if unfit == nil && f.guesses(ctx, catalog) {
+	if unfit == nil && f.wouldUseGuess(ctx, catalog) {
 		unfit = errSetupLost
 	}
 	if unfit == nil {
-		if unfit, err = f.checkClone(ctx, f.start.lastLeaderServer(f.known.LastLeaderServer, f.server), catalog); err != nil {
+		last := f.start.lastLeaderServer(f.known.LastLeaderServer, f.server)
+		if unfit, err = f.checkClone(ctx, last, catalog); err != nil {
 			return err
 		}
 	}
@@ -78,15 +67,53 @@ func (f *follower) inspected(ctx context.Context, conn *pgx.Conn, catalog slot.S
 		f.stop(unfit)
 		return unfit
 	}
-	if s := f.status(); s.Leading() && (f.failed != nil || !stored.Complete) {
-		if access, err := state.CheckAccess(ctx, conn); err == nil && (access.Write || !errors.Is(f.failed, state.ErrUnavailable)) {
-			ctx, cancel := context.WithTimeout(ctx, time.Second) // a row may be waiting for this inspection
-			defer cancel()
-			f.save(ctx)
-		}
+	unsaved := f.saveErr != nil || !stored.Complete
+	if s := f.status(); s.Leading() && unsaved {
+		f.saveAgain(ctx, conn)
 	}
 	f.storeStart(ctx, conn, catalog)
 	return nil
+}
+
+// reload reads the stored set-up, and updates what the follower knows of it. The result is zero if there is none, or
+// if it is unreadable.
+func (f *follower) reload(ctx context.Context, conn *pgx.Conn, catalog slot.State) (setup.Stored, error) {
+	load := setup.Load
+	if catalog.KeepsLedger() { // the inspection has checked the privileges already
+		load = setup.LoadGranted
+	}
+	stored, err := load(ctx, conn, f.Slot.Slot)
+	if err != nil && !errors.Is(err, state.ErrUnavailable) {
+		return stored, err
+	}
+	f.unreadable = err != nil
+	if !stored.Found() {
+		return stored, nil
+	}
+	f.known = stored
+	// Once the leader has stored the joined tables, a standby forgets them. Otherwise it would bring back one that the
+	// operator removes later.
+	joinedAreStored := slices.Equal(stored.With(f.joined).Tables, stored.Tables)
+	if joinedAreStored {
+		f.joined = nil
+	}
+	return stored, nil
+}
+
+// saveAgain is for a leader whose last save has failed, or whose stored set-up has been erased since. If the state was
+// unavailable at the last attempt, it waits until the role has the privileges.
+func (f *follower) saveAgain(ctx context.Context, conn *pgx.Conn) {
+	access, err := state.CheckAccess(ctx, conn)
+	if err != nil {
+		return
+	}
+	stillUnavailable := errors.Is(f.saveErr, state.ErrUnavailable) && !access.Write
+	if stillUnavailable {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Second) // a row may be waiting for this inspection
+	defer cancel()
+	f.save(ctx)
 }
 
 // forgetDeparted forgets the joined tables that have left the publication again. A table can come and go between two
@@ -98,9 +125,9 @@ func (f *follower) forgetDeparted(catalog slot.State) {
 	})
 }
 
-// guesses reports whether the relay would use defaults in place of a lost or unreadable set-up, and nobody has checked
+// wouldUseGuess reports whether the relay would use defaults in place of a lost or unreadable set-up, and nobody has checked
 // them.
-func (f *follower) guesses(ctx context.Context, catalog slot.State) bool {
+func (f *follower) wouldUseGuess(ctx context.Context, catalog slot.State) bool {
 	if f.lossJudged {
 		return false
 	}
@@ -138,11 +165,17 @@ func (f *follower) judge(catalog slot.State) error {
 
 // unlisted returns the tables that have joined the slot. Their rows can arrive before the stored set-up names them.
 func (f *follower) unlisted(catalog slot.State) (tables []outbox.Table) {
-	if f.Given.Tables != nil || !f.known.Found() || catalog.Bearable(f.Slot, catalog.JudgeOutbox(f.Slot)).Err() != nil {
+	tablesAreStoredOnes := f.Given.Tables == nil && f.known.Found()
+	if !tablesAreStoredOnes {
+		return nil
+	}
+	if catalog.Bearable(f.Slot, catalog.JudgeOutbox(f.Slot)).Err() != nil { // the pump reports that fault
 		return nil
 	}
 	for _, other := range catalog.Others {
-		if _, err := catalog.Resolve(f.Slot, other); err != nil && !slices.Contains(f.joined, other.Name) {
+		_, err := catalog.Resolve(f.Slot, other)
+		servedBySlot := err != nil // Resolve fails only for a table that the slot serves and this relay lacks
+		if servedBySlot && !slices.Contains(f.joined, other.Name) {
 			tables = append(tables, other.Name)
 		}
 	}
@@ -169,13 +202,13 @@ func (f *follower) wantsFailover() bool {
 func (f *follower) leading(ctx context.Context) (timeline string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if !f.start.deadline.IsZero() {
+	if f.start.attempted() {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadline(ctx, f.start.deadline)
 		defer cancel()
 	}
 	f.save(ctx)
-	f.start.leads(f.known.LastLeaderServer, f.server)
+	f.ensureStartStored()
 	return f.server.Timeline
 }
 
@@ -196,10 +229,10 @@ func (f *follower) save(ctx context.Context) {
 	case err == nil:
 		f.known = saved
 		f.joined = nil
-	case errors.Is(err, state.ErrUnavailable) && !errors.Is(f.failed, state.ErrUnavailable):
+	case errors.Is(err, state.ErrUnavailable) && !errors.Is(f.saveErr, state.ErrUnavailable):
 		f.warnUnstored(err)
 	default:
 		f.Log.Debug("the set-up could not be stored, trying again", "err", err)
 	}
-	f.failed = err
+	f.saveErr = err
 }

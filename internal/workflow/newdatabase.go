@@ -102,7 +102,11 @@ func (p Pipeline) warnRepeatedIDs(ctx context.Context, newest *stream.Message) {
 		p.Log.Debug("the id's sequence could not be checked", "err", err)
 		return
 	}
-	if begunAgain := issued != nil && (*issued < stored || *issued == stored && forgotten); !begunAgain {
+	if issued == nil { // there are several tables, or no sequence that the role can read
+		return
+	}
+	begunAgain := *issued < stored || *issued == stored && forgotten
+	if !begunAgain {
 		return
 	}
 	fix := "advance the sequence past the stream's ids"

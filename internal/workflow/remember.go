@@ -32,12 +32,14 @@ func (p Pipeline) replace(s *setup.Stored) {
 // leading. whole means that the caller has also set up the stream.
 func (p Pipeline) remember(ctx context.Context, made slot.Created, whole bool) error {
 	if p.ChangeSetup {
-		return p.bearable(p.storeSetup(ctx))
+		return p.warnIfUnavailable(p.storeSetup(ctx))
 	}
 	var ignored setup.Changes
 	err := p.store(ctx, func(s *setup.Stored) {
-		if !made.Existed && cmp.Or(s.Publication, slot.DefaultPublication) != p.Slot.Publication {
-			s.Publication, s.Tables = p.Slot.Publication, p.effective().Tables
+		otherPublication := cmp.Or(s.Publication, slot.DefaultPublication) != p.Slot.Publication
+		if !made.Existed && otherPublication {
+			s.Publication = p.Slot.Publication
+			s.Tables = p.effective().Tables
 		}
 		if !s.Complete {
 			tables := setup.Setup{Tables: s.Tables}
@@ -51,11 +53,11 @@ func (p Pipeline) remember(ctx context.Context, made slot.Created, whole bool) e
 	if ignored != nil {
 		p.Log.Info("the stored set-up stays until a relay leads with these settings", "differences", ignored.String())
 	}
-	return p.bearable(err)
+	return p.warnIfUnavailable(err)
 }
 
-// bearable turns the error of an unavailable state into a warning.
-func (p Pipeline) bearable(err error) error {
+// warnIfUnavailable turns the error of an unavailable state into a warning.
+func (p Pipeline) warnIfUnavailable(err error) error {
 	if errors.Is(err, state.ErrUnavailable) {
 		p.warnUnstored(err)
 		return nil

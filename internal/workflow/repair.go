@@ -40,10 +40,16 @@ func (p Pipeline) Repair(ctx context.Context, r balance.Repair) (report *balance
 	r.Create = p.createOptions()
 	r.Flags = p.effective().Flags() // for advice that erases the stored set-up
 	report, done, err = r.Run(ctx)
-	if stores := p.ChangeSetup || establishes && done; err == nil && stores && !r.DryRun {
-		err = p.remember(ctx, slot.Created{}, false)
+	if err != nil || r.DryRun {
+		return report, done, err
 	}
-	if err == nil && r.TakeOver && !r.DryRun {
+	storesSetup := p.ChangeSetup || establishes && done
+	if storesSetup {
+		if err := p.remember(ctx, slot.Created{}, false); err != nil {
+			return report, done, err
+		}
+	}
+	if r.TakeOver {
 		err = p.noteTakeOver(ctx)
 	}
 	return report, done, err
@@ -72,8 +78,12 @@ func (p Pipeline) repairEstablishesSetup(ctx context.Context, newest *stream.Mes
 	if err != nil || r.unreadable || r.catalog.Slot != nil {
 		return false, false
 	}
-	isNew = p.isNewSlot(r.catalog, newest)
-	return isNew || r.catalog.Publication.MayComment && !r.catalog.HadLedger(p.Slot), isNew
+	if p.isNewSlot(r.catalog, newest) {
+		return true, true
+	}
+	// The slot replaces a lost one. If a set-up had been stored, the publication's owner would have noted its ledger.
+	neverStored := r.catalog.Publication.MayComment && !r.catalog.HadLedger(p.Slot)
+	return neverStored, false
 }
 
 // prepareState creates relay_state if the role may, and reports whether a set-up can be stored there.

@@ -178,7 +178,9 @@ func (p Pipeline) planStreamReset(ctx context.Context, nc *nats.Conn, plan *Rese
 	if err != nil {
 		return err
 	}
-	plan.Stream, plan.Shared, plan.DuplicateWindow = true, s.Shared(p.Subject.String()), s.DuplicateWindow
+	plan.Stream = true
+	plan.Shared = s.Shared(p.Subject.String())
+	plan.DuplicateWindow = s.DuplicateWindow
 	if plan.Shared {
 		plan.subjects, _ = stream.Pattern(p.Subject.String()) // "" only for a template that no relay runs with
 	}

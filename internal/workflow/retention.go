@@ -34,8 +34,8 @@ type retentionWorker struct {
 const (
 	retentionStart = 10 * time.Second // after the start of the relay, and again until it leads
 	// The pause between two passes is a tenth of the age, within these bounds.
-	retentionMostOften = time.Minute
-	retentionLeast     = time.Hour
+	retentionMinPause = time.Minute
+	retentionMaxPause = time.Hour
 
 	retentionWait = 30 * time.Second // for the confirmed LSN
 	// A pass that lasts for retentionLimit is reported, and one that makes no progress for so long is ended. A shorter
@@ -46,9 +46,9 @@ const (
 // retentionPause returns the pause between two passes, and between two checks of the partitions. age may be 0.
 func retentionPause(age time.Duration) time.Duration {
 	if age == 0 {
-		return retentionLeast
+		return retentionMaxPause
 	}
-	return max(retentionMostOften, min(age/10, retentionLeast))
+	return max(retentionMinPause, min(age/10, retentionMaxPause))
 }
 
 // RegisterMetrics adds the metrics that Run has beside the monitor's, without values. It serves to check alert rules

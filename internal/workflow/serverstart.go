@@ -28,10 +28,13 @@ type serverStart struct {
 	patience time.Duration             // how long a new leader waits for its writes, in all
 	unstored chan history.LeaderServer // for the task; holds the newest
 
-	cleared           time.Time // the start of the server whose idle slot has passed the last inspection; else zero
+	idleServerStart   time.Time // the start of the server whose idle slot has passed the last inspection; else zero
 	leaderServerStart time.Time // the start of the server on which this process has last led
 	deadline          time.Time // of patience; zero unless the last inspection has tried to store the start
 }
+
+// attempted reports whether the last inspection has tried to store the start time, and so has used up some patience.
+func (s *serverStart) attempted() bool { return !s.deadline.IsZero() }
 
 // lastLeaderServer corrects the stored record by what this process knows.
 func (s *serverStart) lastLeaderServer(stored, now history.LeaderServer) history.LeaderServer {
@@ -45,13 +48,14 @@ func (s *serverStart) lastLeaderServer(stored, now history.LeaderServer) history
 func (f *follower) storeStart(ctx context.Context, conn *pgx.Conn, catalog slot.State) {
 	s := &f.start
 	active := catalog.Slot != nil && catalog.Slot.Active
-	justTaken := active && s.cleared.Equal(f.server.Started)
-	s.cleared = time.Time{}
+	justTaken := active && s.idleServerStart.Equal(f.server.Started)
+	s.idleServerStart = time.Time{}
 	s.deadline = time.Time{}
 	if !active {
-		s.cleared = f.server.Started
+		s.idleServerStart = f.server.Started
 	}
-	if !justTaken || f.unreadable || !f.known.LastLeaderServer.Restarted(f.server) {
+	outdated := !f.unreadable && f.known.LastLeaderServer.Restarted(f.server)
+	if !justTaken || !outdated {
 		return
 	}
 	s.deadline = time.Now().Add(s.patience)
@@ -64,19 +68,21 @@ func (f *follower) storeStart(ctx context.Context, conn *pgx.Conn, catalog slot.
 	f.known.LastLeaderServer.Started = f.server.Started
 }
 
-// leads notes that this process leads on a server, and has the task store its start unless that is done. Only the
-// holder of the mutex sends, so the send cannot block.
-func (s *serverStart) leads(stored, now history.LeaderServer) {
-	s.leaderServerStart = now.Started
+// ensureStartStored ends a takeover. It notes that this process leads on the inspected server. If the stored set-up
+// still has an earlier start time, both writes have failed, and retryStarts gets the server. The caller holds f.mu.
+func (f *follower) ensureStartStored() {
+	s := &f.start
+	s.leaderServerStart = f.server.Started
 	s.deadline = time.Time{}
-	if !stored.Restarted(now) {
+	if !f.known.LastLeaderServer.Restarted(f.server) {
 		return
 	}
+	// Replace a server that retryStarts has not taken yet. Only the holder of f.mu sends, so the send cannot block.
 	select {
 	case <-s.unstored:
 	default:
 	}
-	s.unstored <- now
+	s.unstored <- f.server
 }
 
 // retryStarts runs the task. It outlasts the session, because the events that were delivered in it stay in the stream.

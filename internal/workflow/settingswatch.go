@@ -67,7 +67,8 @@ func (w *settingsWatch) observe(ctx context.Context, s stream.State) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := setup.SettingsOf(s)
-	if now == w.seen && s.Republish == w.republish && time.Since(w.judged) < remindEvery {
+	unchanged := now == w.seen && s.Republish == w.republish
+	if unchanged && time.Since(w.judged) < remindEvery {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second) // the status page may be waiting

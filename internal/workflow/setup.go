@@ -123,7 +123,7 @@ func (p Pipeline) setUpSlot(ctx context.Context, s Stream, done *Steps) error {
 	}
 	isNew := p.isNewSlot(catalog, s.Newest)
 	if catalog.Slot == nil && seen.Served(p.Slot) {
-		switch safe, err := p.succeedLostSlot(ctx, catalog, s.Newest); {
+		switch safe, err := p.prepareSuccessor(ctx, catalog, s.Newest); {
 		case err != nil:
 			return err
 		case !safe:
@@ -139,7 +139,7 @@ func (p Pipeline) setUpSlot(ctx context.Context, s Stream, done *Steps) error {
 		return err
 	}
 	p.Given.IDHeader = p.Given.IDHeader || isNew
-	made.Existed = catalog.Slot != nil && made.Existed // not if succeedLostSlot has just created it
+	made.Existed = catalog.Slot != nil && made.Existed // not if prepareSuccessor has just created it
 	done.Slot = &made
 	if err := p.remember(ctx, made, true); err != nil {
 		return err
@@ -193,9 +193,9 @@ func (p Pipeline) slotIsGone(seen servers.Observation) bool {
 	return seen.Served(p.Slot) && ours && unusable
 }
 
-// succeedLostSlot reports whether there is evidence that a new slot misses no event. Supervisors run setup at each
+// prepareSuccessor reports whether there is evidence that a new slot misses no event. Supervisors run setup at each
 // start, and a new slot would leave out the events since the old one.
-func (p Pipeline) succeedLostSlot(ctx context.Context, catalog slot.State, newest *stream.Message) (safe bool, err error) {
+func (p Pipeline) prepareSuccessor(ctx context.Context, catalog slot.State, newest *stream.Message) (safe bool, err error) {
 	err = p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
 		if safe, err = p.isNewDatabase(ctx, conn, catalog); err != nil || !safe {
 			return err
@@ -252,7 +252,8 @@ func (p Pipeline) resumeAfterCleanUp(ctx context.Context, catalog slot.State, ne
 		return false, err
 	}
 	_, done, err = p.Repair(ctx, balance.Repair{Agree: func(plan balance.Plan) (bool, error) {
-		return plan.Send == 0 && len(plan.Report.MayBeLost) == 0 && plan.Report.Count(balance.Stored) == plan.Report.Rows, nil
+		nothingMissing := plan.Send == 0 && len(plan.Report.MayBeLost) == 0
+		return nothingMissing && plan.Report.Count(balance.Stored) == plan.Report.Rows, nil
 	}})
 	return done, err
 }
