@@ -190,7 +190,7 @@ func begin(ctx context.Context, cc *pgx.ConnConfig, cfg Config, o CreateOptions)
 
 // setFailover lets PostgreSQL copy an existing slot to its standbys.
 func (c *creation) setFailover(ctx context.Context) error {
-	if s := c.state.Slot; s != nil && s.Failover != nil && *s.Failover {
+	if c.state.Slot.isFailover() {
 		return nil
 	}
 	repl, err := c.replication(ctx)

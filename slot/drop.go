@@ -157,7 +157,8 @@ func countPending(ctx context.Context, conn *pgx.Conn, cfg Config, inCopy bool) 
 // the publication, the slot can deliver none.
 func refuseLoss(ctx context.Context, conn *pgx.Conn, cfg Config, state State) error {
 	s := state.Slot
-	if s.Lost() || s.Unfinished() || s.UnconfirmedBytes == nil || *s.UnconfirmedBytes == 0 {
+	hasUnconfirmedWAL := s.UnconfirmedBytes != nil && *s.UnconfirmedBytes != 0
+	if s.Lost() || s.Unfinished() || !hasUnconfirmedWAL {
 		return nil
 	}
 	pending, err := state.Pending(ctx, conn, cfg)
@@ -165,7 +166,9 @@ func refuseLoss(ctx context.Context, conn *pgx.Conn, cfg Config, state State) er
 	switch code := sqlState(err); {
 	case code == codeObjectInUse:
 		return refuse(state, ErrSlotActive, stopFirst, "is in use")
-	case code == codeUndefinedObject && state.Publication != nil, err == nil && pending == Pending{}:
+	case code == codeUndefinedObject && state.Publication != nil: // the publication is younger than the slot's WAL
+		return nil
+	case err == nil && pending == Pending{}:
 		return nil
 	case err != nil:
 		number = "an unknown number of events"

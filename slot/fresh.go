@@ -21,11 +21,20 @@ func (s State) ownSlot() bool {
 	return s.Slot != nil && s.Slot.Type == "logical" && s.Slot.Plugin == "pgoutput" && s.Slot.Database == s.Database
 }
 
+// nameTaken reports whether something else has the slot's name: a standby, another program or another database.
+func (s State) nameTaken() bool { return s.Slot != nil && !s.ownSlot() }
+
+// slotOfOtherDatabase reports whether the name belongs to a logical slot of another database. All databases of a
+// cluster share one namespace for slots.
+func (s State) slotOfOtherDatabase() bool {
+	return s.Slot != nil && s.Slot.Type == "logical" && s.Slot.Database != s.Database
+}
+
 // Fresh reports whether the tables await their first set-up. A slot that only has the same name does not count, nor do
 // the events of another database's slot.
 func (s State) Fresh(cfg Config) bool {
-	if s.Slot != nil && s.Slot.Type == "logical" && s.Slot.Database != s.Database {
-		s.Streamed = false
+	if s.slotOfOtherDatabase() {
+		s.Streamed = false // the stream's events with this slot's name are that database's
 	}
 	return !s.ownSlot() && !s.Served(cfg)
 }
@@ -33,26 +42,28 @@ func (s State) Fresh(cfg Config) bool {
 // SetupCommand returns the command that sets the tables up, with another name for the slot if something else has it. If
 // that is another database's slot, its relay has the default stream and subjects too.
 func (s State) SetupCommand(cfg Config) string {
-	if s.Slot == nil || s.ownSlot() {
+	if !s.nameTaken() {
 		return cfg.Command("relay setup")
 	}
 	cfg = cfg.renamed(s.Database)
-	if s.Slot.Plugin != "pgoutput" || s.Slot.Database == s.Database {
-		return cfg.Command("relay setup")
+	takenByOtherRelay := s.Slot.Plugin == "pgoutput" && s.Slot.Database != s.Database
+	if takenByOtherRelay {
+		return cfg.Command("relay setup") + cfg.ownStream()
 	}
-	return cfg.Command("relay setup") + cfg.ownStream()
+	return cfg.Command("relay setup")
 }
 
-// make returns the command that makes what is missing of slot and publication, with another name for the slot if
+// creationFix returns the command that makes what is missing of slot and publication, with another name for the slot if
 // something else has it.
-func (s State) make(cfg Config) string {
+func (s State) creationFix(cfg Config) string {
 	if fix := s.NameAdvice(cfg); fix != "" {
 		return fix
 	}
-	if !s.Served(cfg) || s.Fresh(cfg) {
+	firstSetup := !s.Served(cfg) || s.Fresh(cfg)
+	if firstSetup {
 		return s.SetupCommand(cfg)
 	}
-	if s.Slot != nil && !s.ownSlot() {
+	if s.nameTaken() {
 		cfg = cfg.renamed(s.Database)
 	}
 	return cfg.repair()

@@ -62,7 +62,9 @@ func (c *creation) join(ctx, bounded context.Context, created *Created) error {
 	record := c.state.Publication.Mark()
 	begin, recorded := c.state.Begin(c.cfg)
 	for cfg := range c.state.Each(c.cfg) {
-		if _, served := record.Tables[cfg.Table.String()]; recorded && !served || slices.Contains(added, cfg.Table) {
+		_, served := record.Tables[cfg.Table.String()]
+		newToRecord := recorded && !served
+		if newToRecord || slices.Contains(added, cfg.Table) {
 			created.Joined = append(created.Joined, cfg.Table)
 		}
 	}

@@ -98,7 +98,7 @@ func (j *judge) slot() {
 	add := func(level finding.Level, code finding.Code, fix, text string, args ...any) {
 		j.Add(level, AboutSlot, code, fix, "%s %s", name, fmt.Sprintf(text, args...))
 	}
-	otherName := j.make(j.cfg)
+	otherName := j.creationFix(j.cfg)
 	switch {
 	case j.Replacing && (s == nil || s.Lost()):
 		code := finding.SlotMissing
@@ -117,7 +117,7 @@ func (j *judge) slot() {
 		if _, existed := j.Begin(j.cfg); existed && j.Provider == "" {
 			hint = " (a failover can lose it, and Patroni drops it unless ignore_slots or slots lists it)"
 		}
-		fix := j.make(j.cfg)
+		fix := j.creationFix(j.cfg)
 		if j.Publication != nil && j.Fresh(j.cfg) { // it may be all that is left of an earlier set-up
 			fix += "\n" + j.cfg.repair() + "  # instead, if a relay has used this publication before"
 		}
@@ -154,7 +154,7 @@ func (j *judge) slot() {
 		add(finding.Fail, finding.SlotTwoPhase, j.cfg.Command("relay slot drop --force")+" && "+j.cfg.repair(), "sends prepared transactions (two_phase), which relay does not read")
 	}
 	if s.Temporary {
-		add(finding.Fail, finding.SlotTemporary, j.make(j.cfg.renamed(j.Database)), "is temporary: it ends with the session that made it")
+		add(finding.Fail, finding.SlotTemporary, j.creationFix(j.cfg.renamed(j.Database)), "is temporary: it ends with the session that made it")
 	}
 	if s.Unfinished() {
 		add(finding.Warn, finding.SlotUnfinished, "", "is being made: it waits for running transactions")
@@ -200,7 +200,7 @@ func (j *judge) publication() {
 	own := j.ownSlot()
 	switch usable := own && !j.Slot.Unfinished() && !j.Slot.Lost(); {
 	case p == nil && !own:
-		add("publication", finding.Fail, finding.PublicationMissing, j.make(j.cfg), "does not exist")
+		add("publication", finding.Fail, finding.PublicationMissing, j.creationFix(j.cfg), "does not exist")
 		return
 	case p == nil:
 		add("publication", finding.Fail, finding.PublicationMissing, j.cfg.repair(),
@@ -280,7 +280,8 @@ func (j *judge) membership(alter, name string) {
 		add(about, finding.Fail, finding.RowFilter, j.publishWhole(alter), "hides rows of %s: WHERE %s", j.cfg.Table, *t.RowFilter)
 	}
 	for name, level := range columns(j.cfg.Layout) {
-		if c := t.Column(name); c != nil && !c.Generated && t.Sent != nil && !slices.Contains(t.Sent, name) {
+		leftOut := t.Sent != nil && !slices.Contains(t.Sent, name)
+		if c := t.Column(name); c != nil && !c.Generated && leftOut { // judge.table reports the other cases
 			add(about, level, finding.ColumnNotPublished, j.publishWhole(alter), "leaves out the column %s of %s", name, j.cfg.Table)
 		}
 	}

@@ -70,8 +70,13 @@ func (j *judge) mapped() {
 	for _, part := range outbox.Parts() {
 		name := j.cfg.Layout.Column(part)
 		implied := name == part || name == outbox.DebeziumLayout().Column(part)
-		if implied || name == "" || len(j.Tables) == 0 || slices.Contains(j.cfg.Layout.Required(), name) ||
-			slices.ContainsFunc(j.Tables, func(t Table) bool { return t.Column(name) != nil }) {
+		mappedByUser := !implied && name != ""
+		if !mappedByUser || len(j.Tables) == 0 {
+			continue
+		}
+		required := slices.Contains(j.cfg.Layout.Required(), name) // judge.table reports those
+		exists := slices.ContainsFunc(j.Tables, func(t Table) bool { return t.Column(name) != nil })
+		if required || exists {
 			continue
 		}
 		t := &j.Tables[0]

@@ -79,7 +79,9 @@ func (c catalog) migrate(m *Mark) {
 			case e.Age < c.CommentAge:
 				id.Members[name] = 0
 			default: // the comment may have been rewritten or restored after the table came back
-				id.Members[name], id.Unproven = e.OID, id.Unproven || e.Age < c.Age && !m.joinedLater(name)
+				id.Members[name] = e.OID
+				mayHaveReturned := e.Age < c.Age && !m.joinedLater(name)
+				id.Unproven = id.Unproven || mayHaveReturned
 			}
 		}
 		m.Slots[slot] = b

@@ -45,7 +45,9 @@ func (l Losses) With(more ...Interval) Losses {
 	l.Intervals = nil
 	for at, next := range all {
 		last := len(l.Intervals) - 1
-		if last >= 0 && (!next.From.After(l.Intervals[last].To) || len(all)-at >= mostIntervals) {
+		overlaps := last >= 0 && !next.From.After(l.Intervals[last].To)
+		tooMany := last >= 0 && len(all)-at >= mostIntervals // with those that are still to come
+		if overlaps || tooMany {
 			l.Intervals[last].To = latest(l.Intervals[last].To, next.To)
 		} else {
 			l.Intervals = append(l.Intervals, next)

@@ -74,12 +74,15 @@ func (s State) pastBy(cfg Config, m Mark) past {
 	if s.Publication == nil {
 		return p
 	}
-	p.identity, p.servedSince = s.identity(), m.firstServed()
-	p.withholds, p.lateChild = s.withholds(cfg, m), s.unaccounted(cfg)
+	p.identity = s.identity()
+	p.servedSince = m.firstServed()
+	p.withholds = s.withholds(cfg, m)
+	p.lateChild = s.unaccounted(cfg)
 	p.untracked = !s.Publication.AllTables && slices.ContainsFunc(s.Tables, func(t Table) bool {
 		return t.Published && p.identity.Members[t.Name.String()] == 0
 	})
 	c := s.Publication.catalog()
-	p.hiddenCopy, p.mayRecord = c.Delegated && !c.Access.Read, s.Publication.MayRecord()
+	p.hiddenCopy = c.Delegated && !c.Access.Read
+	p.mayRecord = s.Publication.MayRecord()
 	return p
 }

@@ -158,8 +158,11 @@ func rewrite(ctx context.Context, conn *pgx.Conn, cfg Config, section *json.RawM
 	}
 	m := p.Mark()
 	before := m.String()
-	if err := change(p, &m); err != nil || m.String() == before && p.inStep(m) {
+	if err := change(p, &m); err != nil {
 		return err
+	}
+	if m.String() == before && p.inStep(m) { // there is nothing to write
+		return nil
 	}
 	if section != nil { // the clock keeps revisions apart even after both copies were erased
 		m.Revision = max(m.Revision+1, time.Now().UnixMicro())
@@ -178,8 +181,14 @@ func rewrite(ctx context.Context, conn *pgx.Conn, cfg Config, section *json.RawM
 func (p *Publication) inStep(m Mark) bool {
 	stored, _ := p.stateCopy()
 	text := m.String()
-	return (!p.MayComment || p.Comment == text || p.Comment == p.commentWith(m)) &&
-		(!p.catalog().Access.Update || stored.Comment == digest(p.Comment) && stored.Mark.String() == text)
+	commentIsStale := p.MayComment && p.Comment != text && p.Comment != p.commentWith(m)
+	if commentIsStale {
+		return false
+	}
+	if !p.catalog().Access.Update {
+		return true
+	}
+	return stored.Comment == digest(p.Comment) && stored.Mark.String() == text
 }
 
 func commentSQL(cfg Config, comment string) string {

@@ -60,7 +60,7 @@ func Replace(
 	if err := c.state.RoomToReplace(); err != nil {
 		return created, err
 	}
-	c.opts.Failover = o.Failover || old != nil && old.Failover != nil && *old.Failover
+	c.opts.Failover = o.Failover || old.isFailover()
 	c.state.Slot = nil // judge as for a new slot
 	if _, err := c.precheck(); err != nil {
 		return created, err

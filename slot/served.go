@@ -43,13 +43,20 @@ func (s State) serves(cfg Config) Relations {
 		return nil
 	}
 	served, recorded := p.record().serves(cfg.Slot)
-	if !recorded && s.Slot != nil && !p.AllTables && p.ViaRoot && p.moreOperations() == "" &&
-		!slices.ContainsFunc(s.Others, func(o outbox.Source) bool { return !o.Fits }) {
+	if !recorded && s.Slot != nil && s.publicationLooksLikeRelays() {
 		for _, other := range s.Others {
 			served[other.Name.String()] = nil
 		}
 	}
 	return served
+}
+
+// publicationLooksLikeRelays reports whether the publication has the options that Create gives, and no other table
+// than those with the columns of an outbox. The publication must exist.
+func (s State) publicationLooksLikeRelays() bool {
+	p := s.Publication
+	sameOptions := !p.AllTables && p.ViaRoot && p.moreOperations() == ""
+	return sameOptions && !slices.ContainsFunc(s.Others, func(o outbox.Source) bool { return !o.Fits })
 }
 
 // serves returns a copy of a slot's record. Earlier versions write only Tables, which does not name the slot: such a
@@ -97,7 +104,8 @@ func (s State) recordTables(cfg Config, m *Mark) {
 		}
 		served[name] = append(served[name], without(oids, served[name])...)
 	}
-	all[cfg.Slot], m.Serves = served, all
+	all[cfg.Slot] = served
+	m.Serves = all
 	if b, recorded := m.Slots[cfg.Slot]; recorded {
 		m.Slots[cfg.Slot] = s.withMembers(b)
 	}

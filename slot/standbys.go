@@ -41,7 +41,7 @@ func (s State) HeldBackBy(lsn pglogrepl.LSN) string {
 }
 
 func (s State) standbySlots(match func(StandbySlot) bool) string {
-	if s.InRecovery || s.Slot == nil || s.Slot.Failover == nil || !*s.Slot.Failover {
+	if s.InRecovery || !s.Slot.isFailover() {
 		return ""
 	}
 	var names []string

@@ -124,6 +124,9 @@ func (s *Slot) Lost() bool {
 	return s.WALStatus == "lost" || s.InvalidationReason != nil || (s.Conflicting != nil && *s.Conflicting)
 }
 
+// isFailover reports whether PostgreSQL copies the slot to its standbys. s may be nil.
+func (s *Slot) isFailover() bool { return s != nil && s.Failover != nil && *s.Failover }
+
 // Unfinished reports whether the slot is still being made: it waits for running transactions.
 func (s *Slot) Unfinished() bool {
 	return s.Type == "logical" && s.ConfirmedFlushLSN == nil && !s.Lost()

@@ -25,13 +25,15 @@ type identification struct {
 // systemID returns the cluster's system identifier. Where pg_control_system() is revoked, a replication connection
 // reports it. It is empty if the role can use neither.
 func (s State) systemID(ctx context.Context, conn *pgx.Conn) (id string, err error) {
-	if !s.MayReadSystem && (!s.CanReplicate || s.WALLevel != "logical") {
+	mayIdentify := s.CanReplicate && s.WALLevel == "logical"
+	if !s.MayReadSystem && !mayIdentify {
 		return "", nil
 	}
 	const retryAfter = time.Minute // each refused attempt is a line in the server's log
 	cached, _ := identified.Load(s.Where)
 	if last, known := cached.(identification); known && last.started.Equal(s.Started) {
-		if last.id != "" || !s.MayReadSystem && time.Since(last.at) < retryAfter {
+		tooSoonToRetry := !s.MayReadSystem && time.Since(last.at) < retryAfter
+		if last.id != "" || tooSoonToRetry {
 			return last.id, nil
 		}
 	}

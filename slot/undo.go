@@ -32,11 +32,11 @@ func (c *creation) failed(ctx context.Context, what string, err error) error {
 		text += ": " + strings.Join(waiting, ", ")
 	}
 	err = errors.Join(ErrSlotTimeout, context.Cause(ctx))
-	return &finding.Error{Code: finding.SlotUnfinished, Err: err, Text: text, Fix: c.hurry()}
+	return &finding.Error{Code: finding.SlotUnfinished, Err: err, Text: text, Fix: c.timeoutFix()}
 }
 
-// hurry returns what an operator can do about the oldest of these transactions.
-func (c *creation) hurry() string {
+// timeoutFix returns what an operator can do about the oldest of these transactions.
+func (c *creation) timeoutFix() string {
 	if len(c.waiting) == 0 {
 		return "run this again, with more time"
 	}

@@ -190,7 +190,7 @@ func (c *creation) makeSlot(ctx context.Context) (readySlot, error) {
 	}
 	cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
-	_ = repl.CancelRequest(cleanup) // a proxy can also drop it without an error, so sweep does not rely on it
+	_ = repl.CancelRequest(cleanup) // a proxy can also drop it without an error, so removeCancelled does not rely on it
 	select {
 	case <-done:
 	case <-cleanup.Done():
@@ -199,7 +199,7 @@ func (c *creation) makeSlot(ctx context.Context) (readySlot, error) {
 		<-done
 	}
 	release()
-	return readySlot{}, c.sweep(ctx, walsender, stop)
+	return readySlot{}, c.removeCancelled(ctx, walsender, stop)
 }
 
 // command returns the replication command. The slot's name is valid, so it needs no quotes.
@@ -239,9 +239,9 @@ func createSlot(ctx context.Context, repl *pgconn.PgConn, command string) (ready
 	return readySlot{consistent: lsn, snapshot: string(row[2]), system: system.SystemID}, nil
 }
 
-// sweep makes sure, after a cancel, that the slot is gone. It ends a walsender that still waits, whose unfinished slot
+// removeCancelled makes sure, after a cancel, that the slot is gone. It ends a walsender that still waits, whose unfinished slot
 // the server then drops, and drops a slot that became ready at the last moment. It returns stop, and adds what is left.
-func (c *creation) sweep(ctx context.Context, walsender uint32, stop error) error {
+func (c *creation) removeCancelled(ctx context.Context, walsender uint32, stop error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
 	left := leftover(stop, fmt.Sprintf("perhaps slot %q", c.cfg.Slot), "relay slot list")
