@@ -203,7 +203,8 @@ func (hosts candidates) noPrimary() error {
 		default:
 			explained := slot.Explain(h.err)
 			answers[i] = h.String() + ": " + explained.Error()
-			if e.Err == nil || !hosts[0].last && slot.Permanent(h.err) {
+			takesPrecedence := !hosts[0].last && slot.Permanent(h.err)
+			if e.Err == nil || takesPrecedence {
 				e.Err = h.err
 				e.Fix = explained.Fix
 			}

@@ -24,7 +24,7 @@ type hostFacts struct {
 	from, to time.Time // by this process's clock: the time through which it was seen as this primary
 }
 
-func sight(h Host, cfg slot.Config, from, to time.Time) hostFacts {
+func factsOf(h Host, cfg slot.Config, from, to time.Time) hostFacts {
 	state := h.State
 	begin, _ := state.Begin(cfg)
 	s := hostFacts{

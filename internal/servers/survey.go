@@ -147,7 +147,8 @@ func (v *survey) note(at address, answer Host, cfg slot.Config, began time.Time)
 	defer v.mu.Unlock()
 	h := v.host(at)
 	now := time.Now()
-	h.failed, h.due = answer.Err != nil, now.Add(surveyEvery)
+	h.failed = answer.Err != nil
+	h.due = now.Add(surveyEvery)
 	switch {
 	case answer.unreached, NoFreeConnection(answer.Err), replication.ServerStopping(answer.Err):
 		h.due = now.Add(redialAfter)
@@ -155,7 +156,7 @@ func (v *survey) note(at address, answer Host, cfg slot.Config, began time.Time)
 	case answer.State.InRecovery:
 		h.seen = hostFacts{}
 	default:
-		seen := sight(answer, cfg, began, now)
+		seen := factsOf(answer, cfg, began, now)
 		if seen.sameServer(h.seen) && seen.readOnly == h.seen.readOnly {
 			seen.from = h.seen.from
 		}
