@@ -71,7 +71,9 @@ func (s Setup) Apply(c servers.Config) (servers.Config, error) {
 	c.Slot.Publication = cmp.Or(s.Publication, slot.DefaultPublication)
 	c.Slot.Tables = tables
 	c.Slot.Layout = layout
-	c.Stream, c.Subject, c.Failover = cmp.Or(s.Stream, publisher.DefaultStream), layout.Subject, s.Failover != nil && *s.Failover
+	c.Stream = cmp.Or(s.Stream, publisher.DefaultStream)
+	c.Subject = layout.Subject
+	c.Failover = s.Failover != nil && *s.Failover
 	c.Fence = cmp.Or(s.Fence, stream.FenceAuto)
 	errs := []error{badTables, badLayout}
 	if strings.ContainsAny(c.Stream, " \t\r\n.*>/\\") || len(c.Stream) > 255 {

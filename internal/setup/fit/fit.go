@@ -64,23 +64,21 @@ func Examine(ctx context.Context, conn *pgx.Conn, cfg slot.Config, seen servers.
 		}
 	}
 	// Where events have been delivered, odd rows are no reason to change all messages.
-	open := r.Fresh || !seen.Streamed && 2*trials[lead].failed > trials[lead].rows
+	mostRowsFail := 2*trials[lead].failed > trials[lead].rows
+	mayRemap := r.Fresh || !seen.Streamed && mostRowsFail
 	p := &proposal{sample: samples[lead], given: cfg.Layout, layout: cfg.Layout, live: !r.Fresh}
-	if open {
+	if mayRemap {
 		p.all(ctx, subjectName(cfg))
 	}
 	p.age(ctx)
 	if p.changed() {
-		r.adopt(ctx, p, samples, open)
+		r.adopt(ctx, p, samples, mayRemap)
 	}
 	for i, s := range samples {
-		r.rows(s, trials[i], open)
+		r.rows(s, trials[i], mayRemap)
 		r.age(ctx, cfg, s)
 		r.unsent(ctx, cfg, s)
-		if payload := s.Column(r.Layout.Column(outbox.ColumnPayload)); payload != nil &&
-			(payload.Is("oid") && payload.Name != cfg.Layout.Column(outbox.ColumnPayload) || s.largeObjects(ctx, payload.Name)) {
-			r.Findings = append(r.Findings, s.LargeObjects(payload))
-		}
+		r.largeObjects(ctx, cfg, s)
 		if s.Rights.RowSecurity {
 			hidden := rowset.RowSecurity(s.Table, seen.Role)
 			r.Findings.Add(finding.Warn, "row_security", finding.RowSecurity, hidden.Fix,
@@ -89,6 +87,19 @@ func Examine(ctx context.Context, conn *pgx.Conn, cfg slot.Config, seen servers.
 		r.moves(ctx, conn, cfg, s.Table)
 	}
 	return r
+}
+
+// largeObjects reports a payload column that only refers to large objects. Package slot reports a given column of type
+// oid, so this adds a proposed one, and OIDs in a text column.
+func (r *Report) largeObjects(ctx context.Context, cfg slot.Config, s *sample) {
+	payload := s.Column(r.Layout.Column(outbox.ColumnPayload))
+	if payload == nil {
+		return
+	}
+	proposedOID := payload.Is("oid") && payload.Name != cfg.Layout.Column(outbox.ColumnPayload)
+	if proposedOID || s.largeObjects(ctx, payload.Name) {
+		r.Findings = append(r.Findings, s.LargeObjects(payload))
+	}
 }
 
 func existing(cfg slot.Config, state slot.State) (tables []*slot.Table) {
@@ -109,13 +120,15 @@ func existing(cfg slot.Config, state slot.State) (tables []*slot.Table) {
 }
 
 // adopt takes a proposal if it works for all tables. One that leaves the messages alone needs no trial.
-func (r *Report) adopt(ctx context.Context, p *proposal, samples []*sample, messages bool) {
+func (r *Report) adopt(ctx context.Context, p *proposal, samples []*sample, mayRemap bool) {
 	tested := 0
 	for _, s := range samples {
-		if !s.has(p.layout) || s.Column(p.layout.Column(outbox.ColumnCreatedAt)) == nil && s.Column(p.given.Column(outbox.ColumnCreatedAt)) != nil {
+		hadTime := s.Column(p.given.Column(outbox.ColumnCreatedAt)) != nil
+		losesTime := hadTime && s.Column(p.layout.Column(outbox.ColumnCreatedAt)) == nil
+		if !s.has(p.layout) || losesTime {
 			return
 		}
-		if messages {
+		if mayRemap {
 			t := s.try(ctx, p.layout)
 			if !t.passed() && !s.has(p.given) {
 				r.rows(s, t, true)
@@ -126,7 +139,8 @@ func (r *Report) adopt(ctx context.Context, p *proposal, samples []*sample, mess
 		}
 		tested += s.rows
 	}
-	r.Layout, r.Setup = p.layout, r.command(p)
+	r.Layout = p.layout
+	r.Setup = r.command(p)
 	if !r.Fresh {
 		r.Setup += " --change-setup"
 	}
@@ -138,10 +152,10 @@ func (r *Report) adopt(ctx context.Context, p *proposal, samples []*sample, mess
 	}
 }
 
-func (r *Report) rows(s *sample, t trial, open bool) {
+func (r *Report) rows(s *sample, t trial, mayRemap bool) {
 	unstorable := func(fix, text string, args ...any) {
 		level := finding.Warn
-		if open && r.Setup != "" {
+		if mayRemap && r.Setup != "" {
 			level = finding.Fail
 			fix = r.Setup
 		}
@@ -203,8 +217,9 @@ func (r *Report) Amend(found finding.List) finding.List {
 		if f.Code == finding.ColumnUnknown {
 			f.Level = finding.Fail
 		}
+		lacksColumn := f.Code == finding.ColumnMissing || f.Code == finding.ColumnUnknown
 		switch {
-		case !r.Fresh || f.Code != finding.ColumnMissing && f.Code != finding.ColumnUnknown:
+		case !r.Fresh || !lacksColumn:
 		case r.Setup != "":
 			f.Fix = r.Setup
 		default:

@@ -31,7 +31,9 @@ func with(l outbox.Layout, part, column string) outbox.Layout {
 
 // all chooses a column for every part of a message. name is the last token of a subject without a topic.
 func (p *proposal) all(ctx context.Context, name string) {
-	if d := outbox.DebeziumLayout(); !p.has(p.given) && p.has(d) && p.Column(d.Column(outbox.ColumnAggregateID)) != nil {
+	d := outbox.DebeziumLayout()
+	isDebeziumTable := p.has(d) && p.Column(d.Column(outbox.ColumnAggregateID)) != nil
+	if !p.has(p.given) && isDebeziumTable {
 		p.debezium = true
 		if p.layout.Subject.String() == outbox.DefaultTemplate {
 			p.layout.Subject = d.Subject
@@ -48,7 +50,8 @@ func (p *proposal) all(ctx context.Context, name string) {
 	}
 	p.topic(ctx, name)
 	for _, part := range outbox.OptionalColumns() {
-		if p.live && p.layout.Column(part) == part && p.Column(part) == nil {
+		notSentSoFar := p.layout.Column(part) == part && p.Column(part) == nil
+		if p.live && notSentSoFar {
 			continue
 		}
 		columns := p.candidates(part)
@@ -57,7 +60,8 @@ func (p *proposal) all(ctx context.Context, name string) {
 			return (!guessed || p.filled(ctx, identifier(c))) && p.works(ctx, part, c)
 		})
 		// Headers in another format often carry the event's type. A layout that works without them stays as it is.
-		if part == outbox.ColumnHeaders && !chosen && p.changed() && len(columns) > 0 && p.filled(ctx, identifier(columns[0])) {
+		unusableHeaders := part == outbox.ColumnHeaders && !chosen && len(columns) > 0
+		if unusableHeaders && p.changed() && p.filled(ctx, identifier(columns[0])) {
 			p.header(ctx, "Headers", columns[0])
 		}
 	}
@@ -80,7 +84,11 @@ func (p *proposal) candidates(part string, others ...string) []string {
 	var all []string
 	for _, name := range slices.Concat([]string{given}, outbox.Candidates(types, part), others) {
 		c := p.Column(name)
-		if c != nil && !slices.Contains(all, name) && (name == given || !c.Generated && !slices.Contains(p.taken, name)) {
+		if c == nil || slices.Contains(all, name) {
+			continue
+		}
+		free := !c.Generated && !slices.Contains(p.taken, name)
+		if name == given || free {
 			all = append(all, name)
 		}
 	}
@@ -152,8 +160,11 @@ func (p *proposal) payload(ctx context.Context) {
 	topics := outbox.Candidates(p.Types(), outbox.ColumnTopic)
 	var optional []string
 	for _, c := range p.Columns {
-		switch unbounded := c.Is("text") || cmp.Or(c.Base, c.Type) == "character varying"; {
-		case p.rows > 0 || !unbounded || slices.Contains(headers, c.Name) || slices.Index(topics, c.Name) == 0 || noBody.MatchString(c.Name):
+		unbounded := c.Is("text") || cmp.Or(c.Base, c.Type) == "character varying"
+		likeliestTopic := slices.Index(topics, c.Name) == 0
+		hasOtherPurpose := slices.Contains(headers, c.Name) || likeliestTopic || noBody.MatchString(c.Name)
+		switch {
+		case p.rows > 0 || !unbounded || hasOtherPurpose:
 		case c.NotNull:
 			documents = append(documents, c.Name)
 		default:
@@ -171,7 +182,11 @@ func (p *proposal) payload(ctx context.Context) {
 	if current := slices.DeleteFunc(slices.Clone(named), prior); len(current) > 0 {
 		named = current
 	}
-	if !p.choose(part, named, func(c string) bool { return c != part && c == p.given.Column(part) || p.filled(ctx, identifier(c)) }) {
+	mappedOrFilled := func(c string) bool {
+		mappedByUser := c != part && c == p.given.Column(part)
+		return mappedByUser || p.filled(ctx, identifier(c))
+	}
+	if !p.choose(part, named, mappedOrFilled) {
 		p.choose(part, named, func(string) bool { return true })
 	}
 }
@@ -212,7 +227,8 @@ func (p *proposal) age(ctx context.Context) {
 	}
 	part := outbox.ColumnCreatedAt
 	before := p.layout
-	if !p.choose(part, p.candidates(part, stamps...), func(c string) bool { return p.dates(ctx, c) }) && p.Column(before.Column(part)) != nil {
+	found := p.choose(part, p.candidates(part, stamps...), func(c string) bool { return p.dates(ctx, c) })
+	if !found && p.Column(before.Column(part)) != nil {
 		p.layout = before // it does no harm, and later rows may have times
 	}
 }

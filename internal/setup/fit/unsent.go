@@ -22,7 +22,8 @@ func (r *Report) unsent(ctx context.Context, cfg slot.Config, s *sample) {
 	vacant := s.Column(r.Layout.Column(part)) == nil
 	for _, c := range s.Columns {
 		forHeaders := slices.Contains(headers, c.Name)
-		if slices.Contains(sent, c.Name) || c.Generated || forHeaders && cfg.Layout.Column(part) == "" {
+		declined := forHeaders && cfg.Layout.Column(part) == "" // the user has mapped the headers to no column
+		if slices.Contains(sent, c.Name) || c.Generated || declined {
 			continue
 		}
 		var holds string
