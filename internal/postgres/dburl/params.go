@@ -89,7 +89,8 @@ func (s *source) translate() error {
 				impliedMode = p.value
 			}
 		case protective.MatchString(key):
-			if !off && !slices.Contains([]string{"", "disable", "allow", "prefer"}, fold(p.value)) {
+			demandsProtection := !off && !slices.Contains([]string{"", "disable", "allow", "prefer"}, fold(p.value))
+			if demandsProtection {
 				return fmt.Errorf("parameter %s is not supported: remove it, and secure the connection with sslmode and sslrootcert", p.key)
 			}
 		case clientOnly.MatchString(key), s.dialect == jdbc: // JDBC sends no parameter of its URL to the server

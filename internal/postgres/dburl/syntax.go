@@ -98,7 +98,8 @@ func splitURL(scheme, address, query string) (source, error) {
 		}
 		key, badKey := decode(strings.Trim(key, " "))
 		value, badValue := decode(strings.Trim(value, " "))
-		if badKey != nil || badValue != nil || !keyForm.MatchString(key) || !paired && s.dialect != jdbc {
+		lacksValue := !paired && s.dialect != jdbc // only JDBC allows a key alone
+		if badKey != nil || badValue != nil || !keyForm.MatchString(key) || lacksValue {
 			return s, errSyntax
 		}
 		s.params = append(s.params, param{key, value})
@@ -112,17 +113,23 @@ func splitList(text string) (source, error) {
 		return source{}, errors.New("the JDBC connection string names no host: want jdbc:postgresql://host:5432/database")
 	}
 	params, ok := scan(keywordPair, text, func(m []string) string { return escaped.ReplaceAllString(m[2]+m[3], "$1") })
-	foreign := !ok && strings.Contains(text, ";")
+	isNpgsql := !ok && strings.Contains(text, ";")
 	if ok && len(params) > 0 {
 		first := params[0]
-		if urlForm.MatchString(typed.Unquote(first.value)) && canonical[fold(first.key)] == "" && !strings.Contains(first.key, ".") {
+		// A line of an environment file, such as DATABASE_URL=postgres://..., was pasted whole. A key with a dot is a
+		// custom setting of the server.
+		unknownKey := canonical[fold(first.key)] == "" && !strings.Contains(first.key, ".")
+		if unknownKey && urlForm.MatchString(typed.Unquote(first.value)) {
 			return source{}, fmt.Errorf("the URL is preceded by %s=: remove that", first.key)
 		}
 		plainHost := slices.ContainsFunc(params, func(p param) bool { return p.key == "host" && !strings.Contains(p.value, ";") })
-		foreign = strings.Contains(first.value, ";") && (first.key != strings.ToLower(first.key) || !plainHost && npgsqlSign.MatchString(text))
+		// libpq reads Host=a;Port=1 as one pair, whose value has a semicolon. Its own keywords are in lower case.
+		hasCapitals := first.key != strings.ToLower(first.key)
+		hasNpgsqlKeys := !plainHost && npgsqlSign.MatchString(text)
+		isNpgsql = strings.Contains(first.value, ";") && (hasCapitals || hasNpgsqlKeys)
 	}
 	s := source{dialect: libpq, params: params}
-	if foreign {
+	if isNpgsql {
 		s.dialect = npgsql
 		s.params, ok = scan(npgsqlPair, text, func(m []string) string {
 			return strings.ReplaceAll(m[2], `""`, `"`) + strings.ReplaceAll(m[3], "''", "'") + m[4]
@@ -131,7 +138,7 @@ func splitList(text string) (source, error) {
 	switch {
 	case ok:
 		return s, nil
-	case foreign:
+	case isNpgsql:
 		return s, errors.New(`cannot be read as an Npgsql connection string (not shown, it may hold a password): ` +
 			`want Host=...;Database=...;Username=...;Password="..."`)
 	}
