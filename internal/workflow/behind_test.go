@@ -112,7 +112,8 @@ func TestStalledPassEnds(t *testing.T) {
 	log.await(`code=retention_failed reason="a pass has made no progress for`)
 }
 
-// A day's rows come due at once, so their pass takes longer than the time since the last one. A lock holds it up for seconds here.
+// A day's rows come due at once, so their pass takes longer than the time since the last one. A lock holds it up for
+// seconds here.
 func TestPartitionIsNotBehind(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)

@@ -25,8 +25,9 @@ func (p Pipeline) leaderServerOf(catalog slot.State) history.LeaderServer {
 	return history.LeaderServer{Hosts: p.Where(), Timeline: catalog.Timeline, Started: catalog.Started.UTC()}
 }
 
-// checkClone returns a refusal if the database is a copy with the slot, and the original still delivers to the
-// stream.
+// checkClone returns a refusal if the database is a copy that includes the slot, as one from a disk image does, and the
+// original still delivers to the stream. last is the server on which a relay has last led. err means that NATS could
+// not be asked.
 func (p Pipeline) checkClone(ctx context.Context, last history.LeaderServer, catalog slot.State) (refusal, err error) {
 	f := reconcile.HistoryFacts(catalog, p.Slot)
 	if !f.MayBeClone(last, p.leaderServerOf(catalog)) {
@@ -34,6 +35,7 @@ func (p Pipeline) checkClone(ctx context.Context, last history.LeaderServer, cat
 	}
 	at, err := p.lastDelivery(ctx, catalog.SystemID)
 	f.Delivered = at.UnixMicro()
+	// The automatic repair has the rule and the words for a second primary. An empty Rule means that none applies.
 	r := healing.Judge(healing.Facts{Concurrent: history.Assess(f).SecondPrimary})
 	if err != nil || r.Rule == "" {
 		return nil, err
@@ -69,16 +71,17 @@ func (p Pipeline) lastDelivery(ctx context.Context, system string) (at time.Time
 		}
 		return nil
 	})
-	if err == nil || errors.Is(err, stream.ErrStreamMissing) { // the relay reports that
+	if err == nil || errors.Is(err, stream.ErrStreamMissing) { // the pump reports a missing stream
 		return at, nil
 	}
 	return at, fmt.Errorf("the database has another address, and NATS must show that it is no clone: %w", err)
 }
 
-// noteTakeOver records that an operator has repaired the stream from this run of the server, which so is no clone. It
-// leaves the address to the relays: a command may reach the database in another way.
+// noteTakeOver stores the server's start time after an operator has repaired the stream with --take-over, so that
+// checkClone no longer doubts this server. It keeps the stored hosts, because a command may reach the database by
+// another address than the relays.
 func (p Pipeline) noteTakeOver(ctx context.Context) error {
-	if p.Stored.LastLeaderServer.Hosts == "" {
+	if p.Stored.LastLeaderServer.Hosts == "" { // no relay has recorded a server
 		return nil
 	}
 	err := p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {

@@ -10,7 +10,8 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-// newApp returns an installation that relay setup has made with the defaults, but for the names that tests must not share.
+// newApp returns an installation that relay setup has made with the defaults, but for the names that tests must not
+// share.
 func newApp(t *testing.T, flags string) *shop {
 	t.Helper()
 	w := harness.New(t, harness.Config{DDL: []string{"SELECT"}, NoSlot: true})

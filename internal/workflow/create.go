@@ -35,6 +35,7 @@ func (p Pipeline) CreateTable(ctx context.Context, table outbox.Table, opts outb
 	return p.createTable(ctx, table, opts, partition.Scheduled)
 }
 
+// createTable is CreateTable with a choice of the comment for the new partitions: see [partition.Scheduled].
 func (p Pipeline) createTable(ctx context.Context, table outbox.Table, opts outbox.DDLOptions, comment string) (Table, error) {
 	t := Table{Name: table}
 	err := p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
@@ -42,7 +43,7 @@ func (p Pipeline) createTable(ctx context.Context, table outbox.Table, opts outb
 		if errors.Is(err, outbox.ErrNotOutbox) {
 			return &finding.Error{Err: err, Fix: "choose another name with --table, or compare with: relay outbox ddl"}
 		}
-		if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok && pgErr.Code == "3F000" {
+		if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok && pgErr.Code == "3F000" { // invalid_schema_name
 			return &finding.Error{
 				Err: err, Text: fmt.Sprintf("the schema of table %s does not exist on %s", table, p.Where()),
 				Fix: "CREATE SCHEMA " + pgx.Identifier{table.Schema}.Sanitize() + ";",
@@ -98,12 +99,15 @@ func (s Stream) Unfit() error {
 // CreateSlot creates the publication and the slot unless they exist, and lets new tables join. A zero timeout is the
 // default.
 func (p Pipeline) CreateSlot(ctx context.Context, timeout time.Duration) (slot.Created, error) {
-	before, unread := p.readLoss(ctx) // createSlot has better words for a server that does not answer
+	// If both steps fail, the error of createSlot comes first, because it explains better why a server does not answer.
+	before, unread := p.readLoss(ctx)
 	made, err := p.createSlot(ctx, timeout)
 	if err = cmp.Or(err, unread); err != nil {
 		return made, err
 	}
-	if before.loss == lost { // to store these settings would hide the loss from the commands that can check them
+	// This command does not compare its settings with the stream. If it stored them, setup and run would no longer see
+	// the loss, and would not compare them either.
+	if before.loss == lost {
 		p.Log.Warn("the stored set-up is gone or unreadable, and this command does not replace it", "code", finding.SetupLost,
 			"fix", "give relay setup or relay run the flags that the slot was set up with")
 		return made, nil
@@ -118,7 +122,8 @@ func (p Pipeline) isNewSlot(catalog slot.State, newest *stream.Message) bool {
 	if catalog.Slot != nil || p.Stored.Found() {
 		return false
 	}
-	// Messages outlive a deliberate clean-up, so they show a lost slot only beside its publication.
+	// The stream's messages also outlive a deliberate clean-up, which drops slot and publication. So they show a lost
+	// slot only while the publication exists.
 	streamed := newest != nil && newest.Of(p.Slot.Slot)
 	replaces := catalog.Publication != nil && (streamed || servers.WithoutStream(catalog).Served(p.Slot))
 	return !replaces

@@ -105,7 +105,8 @@ func TestSetupRefusesWhereEventsMayBeLost(t *testing.T) {
 	}
 }
 
-// pg_restore --clean loads the rows before it creates the publication again. Before version 18 the slot cannot read those.
+// pg_restore --clean loads the rows before it creates the publication again. Before version 18 the slot cannot read
+// those.
 func TestSetupAfterARestoreInPlace(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)

@@ -23,24 +23,36 @@ var errSetupChanged = errors.New("the stored set-up has changed")
 
 // follower keeps one relay and the stored set-up in agreement. The pump consults it at every inspection of the catalog,
 // also after it has taken the slot and before it reads an event, so no session begins with a stale or guessed set-up.
+//
+// One follower serves all the relays that Run starts in turn. If a relay must not go on, the follower stops it, and the
+// cause tells Run whether to start another.
 type follower struct {
-	Pipeline // as the relay runs
-	stop     context.CancelCauseFunc
-	status   func() pump.Status
-	options  setup.Leader // to record if this relay leads
+	Pipeline                         // with the set-up of the running relay; Run replaces it between two relays
+	stop     context.CancelCauseFunc // stops the running relay
+	status   func() pump.Status      // of the running relay
+	options  setup.Leader            // to record if this relay leads
 
-	mu         sync.Mutex
-	known      setup.Stored         // outlives a state that is erased or revoked
-	joined     []outbox.Table       // served by the slot, and not stored yet
-	failover   bool                 // the slot's property
-	server     history.LeaderServer // what to record if this relay leads on the inspected server
-	unreadable bool                 // at the last inspection
-	lossJudged bool                 // the settings may replace a set-up that is lost
-	saveErr    error                // of the last attempt to store
+	mu sync.Mutex // guards the following fields, because inspections can overlap
+	// known is the set-up that was last read or saved. It stays if the state is erased or its privileges are revoked,
+	// so that the relay does not fall back on defaults.
+	known setup.Stored
+	// joined has the tables that the slot serves, but that the stored set-up does not name yet. It is emptied once they
+	// are stored.
+	joined []outbox.Table
+	// lossJudged means that nobody need ask again whether a set-up was lost. It is set once the stream has shown no
+	// sign of one, the settings have been compared with the stream, or this relay has led.
+	lossJudged bool
+	saveErr    error // of the last save; nil after one that has succeeded
 	start      serverStart
+
+	// Each inspection sets these.
+	failover   bool                 // the slot is a failover slot
+	server     history.LeaderServer // the inspected server, as it is recorded if this relay leads there
+	unreadable bool                 // the stored set-up could not be read, for example for lack of a privilege
 }
 
-// inspected is for pump.Config.Inspected.
+// inspected is for pump.Config.Inspected. It stops the relay if its set-up is outdated, in conflict with the stored one
+// or only a guess, or if the server is a clone. Otherwise it makes up for writes that are still due.
 func (f *follower) inspected(ctx context.Context, conn *pgx.Conn, catalog slot.State) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -100,8 +112,8 @@ func (f *follower) reload(ctx context.Context, conn *pgx.Conn, catalog slot.Stat
 	return stored, nil
 }
 
-// saveAgain is for a leader whose last save has failed, or whose stored set-up has been erased since. If the state was
-// unavailable at the last attempt, it waits until the role has the privileges.
+// saveAgain is for a leader whose last save has failed, or that finds no complete set-up stored. If the state was
+// unavailable at the last attempt, it does nothing until the role has the privileges.
 func (f *follower) saveAgain(ctx context.Context, conn *pgx.Conn) {
 	access, err := state.CheckAccess(ctx, conn)
 	if err != nil {
@@ -125,8 +137,8 @@ func (f *follower) forgetDeparted(catalog slot.State) {
 	})
 }
 
-// wouldUseGuess reports whether the relay would use defaults in place of a lost or unreadable set-up, and nobody has checked
-// them.
+// wouldUseGuess reports whether the relay would use defaults in place of a lost or unreadable set-up, and nobody has
+// checked them.
 func (f *follower) wouldUseGuess(ctx context.Context, catalog slot.State) bool {
 	if f.lossJudged {
 		return false
@@ -134,12 +146,13 @@ func (f *follower) wouldUseGuess(ctx context.Context, catalog slot.State) bool {
 	verdict := judgeLoss(catalog, f.Slot, f.known, f.unreadable)
 	if verdict == askStream {
 		verdict = f.askStream(ctx)
-		f.lossJudged = verdict == notLost // a standby would ask at each inspection
+		f.lossJudged = verdict == notLost // or else a standby would ask NATS at each inspection
 	}
 	return verdict == lost
 }
 
-// judge returns the reason why the relay must not go on as it is.
+// judge returns the reason why the relay must not go on as it is, or nil. errSetupChanged asks Run for a relay with the
+// set-up of next, so judge first adds newly served tables to f.joined.
 func (f *follower) judge(catalog slot.State) error {
 	next, err := f.next()
 	if err != nil {
@@ -163,7 +176,8 @@ func (f *follower) judge(catalog slot.State) error {
 	return nil
 }
 
-// unlisted returns the tables that have joined the slot. Their rows can arrive before the stored set-up names them.
+// unlisted returns the tables that have joined the slot, and that the running relay lacks. Their rows can arrive before
+// the stored set-up names them. A relay that was given its tables does not adopt others.
 func (f *follower) unlisted(catalog slot.State) (tables []outbox.Table) {
 	tablesAreStoredOnes := f.Given.Tables == nil && f.known.Found()
 	if !tablesAreStoredOnes {
@@ -198,10 +212,12 @@ func (f *follower) wantsFailover() bool {
 	return human.ValueOr(f.Given.Over(f.known.Setup).Failover, false)
 }
 
-// leading is for pump.Config.Leading. It returns the timeline on which the slot was taken.
+// leading is for pump.Config.Leading. The relay has just taken the slot, so its settings become the stored set-up,
+// together with the server on which it leads. It returns the timeline on which the slot was taken.
 func (f *follower) leading(ctx context.Context) (timeline string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	// No event is delivered meanwhile, so this write gets only the time that storeStart has left over.
 	if f.start.attempted() {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadline(ctx, f.start.deadline)
@@ -212,6 +228,8 @@ func (f *follower) leading(ctx context.Context) (timeline string) {
 	return f.server.Timeline
 }
 
+// save stores the leader's settings, tables and server. A failure does not stop delivery: it stays in f.saveErr, and a
+// later inspection tries again. The caller holds f.mu.
 func (f *follower) save(ctx context.Context) {
 	var saved setup.Stored
 	err := f.store(ctx, func(s *setup.Stored) {
@@ -224,12 +242,14 @@ func (f *follower) save(ctx context.Context) {
 		}
 		saved = *s
 	})
-	f.lossJudged = true // these settings have led, so a ledger from now on is no sign of others
+	// A ledger without a stored set-up usually shows that the set-up was lost. From now on the ledger may be this
+	// relay's own.
+	f.lossJudged = true
 	switch {
 	case err == nil:
 		f.known = saved
 		f.joined = nil
-	case errors.Is(err, state.ErrUnavailable) && !errors.Is(f.saveErr, state.ErrUnavailable):
+	case errors.Is(err, state.ErrUnavailable) && !errors.Is(f.saveErr, state.ErrUnavailable): // warn only once
 		f.warnUnstored(err)
 	default:
 		f.Log.Debug("the set-up could not be stored, trying again", "err", err)

@@ -22,7 +22,9 @@ import (
 type healer struct {
 	Pipeline
 	options RunOptions
-	planned balance.Planned // by a repair that has failed; only heal uses it
+	// planned has the events that a failed attempt has left unsent, so that the next one can account for them. Only
+	// heal uses it.
+	planned balance.Planned
 
 	repairs                    *prometheus.CounterVec
 	sent, rolledBack, repeated prometheus.Counter
@@ -59,7 +61,8 @@ func (h *healer) register(registry *prometheus.Registry) {
 	registry.MustRegister(h.repairs, h.sent, h.rolledBack, h.repeated, h.last)
 }
 
-// heal is for pump.Config.Heal. failover is the stored property, which can change while the relay runs.
+// heal is for pump.Config.Heal. It makes one attempt at the automatic repair, whose refusal ends the relay. busy means
+// that another process is repairing. failover is the stored property, which can change while the relay runs.
 func (h *healer) heal(ctx context.Context, seen slot.State, failover bool) (busy bool, err error) {
 	began := time.Now()
 	create := h.createOptions()
@@ -91,7 +94,8 @@ func (h *healer) repair() balance.Heal {
 	}
 }
 
-// sendLate is for audit.Auditor.SendLate.
+// sendLate is for audit.Auditor.SendLate. It sends the missing events that the audit finds after an automatic repair
+// which has compared only the recent rows.
 func (h *healer) sendLate(ctx context.Context, rows rowset.Slice, o reconcile.Options) (left uint64, err error) {
 	sent, left, err := h.repair().SendLate(ctx, rows, o)
 	if sent > 0 {
@@ -102,6 +106,7 @@ func (h *healer) sendLate(ctx context.Context, rows rowset.Slice, o reconcile.Op
 	return left, err
 }
 
+// report counts and logs a completed repair, and warns of the events that it could not vouch for.
 func (h *healer) report(done *balance.Plan, took time.Duration) {
 	order := orderApproximate
 	r := done.Report

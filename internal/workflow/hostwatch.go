@@ -16,7 +16,7 @@ import (
 // superseded the relay's host, the next inspection connects there, and a leader then ends its session.
 type hostWatch struct {
 	Pipeline
-	due chan struct{}
+	due chan struct{} // each inspection asks for a survey; with room for one
 }
 
 // inspected follows each of the relay's inspections. A survey thus has one interval to reach the standbys, before the
@@ -31,7 +31,8 @@ func (w hostWatch) inspected(conn *pgx.Conn, catalog slot.State) {
 
 func (w hostWatch) findings() finding.List { return servers.JudgeHosts(w.Config) }
 
-// start runs until stop is called.
+// start surveys the hosts after each inspection, until stop is called. It logs a finding once, for as long as that
+// lasts.
 func (w hostWatch) start(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var owner sync.WaitGroup

@@ -32,13 +32,16 @@ const streamQuestionTimeout = 2 * time.Second
 type loss int
 
 const (
-	notLost loss = iota
+	notLost loss = iota // a set-up is stored, or nothing shows that there was one
 	lost
-	askStream // whoever stored the set-up may not own the publication, so its comment cannot tell
+	// askStream means that PostgreSQL cannot tell. Only the publication's owner leaves a trace in its comment, and
+	// whoever stored the set-up may be another role.
+	askStream
 )
 
-// judgeLoss reads the publication's comment, which outlives the state. Whatever begins a ledger also stores a set-up,
-// if only in part.
+// judgeLoss decides whether a slot without a readable set-up has had one. The evidence is the note of a ledger in the
+// publication's comment, which outlives the schema relay_state: whatever begins a ledger also stores a set-up, if only
+// in part.
 func judgeLoss(catalog slot.State, cfg slot.Config, stored setup.Stored, unreadable bool) loss {
 	slotHere := catalog.Slot != nil && catalog.Slot.Database == catalog.Database
 	switch {
@@ -52,7 +55,8 @@ func judgeLoss(catalog slot.State, cfg slot.Config, stored setup.Stored, unreada
 	return notLost
 }
 
-// askStream looks for the id header, which only a stored set-up adds. The question stays open if NATS does not answer.
+// askStream decides by the stream's newest message whether a set-up was lost: only a stored set-up adds the id header.
+// If NATS does not answer, the result is askStream again.
 func (p Pipeline) askStream(ctx context.Context) loss {
 	ctx, cancel := context.WithTimeout(ctx, streamQuestionTimeout)
 	defer cancel()
@@ -90,7 +94,8 @@ func (p Pipeline) readLoss(ctx context.Context) (r reading, err error) {
 	return r, err
 }
 
-// checkStored is replaceLostSetup for a command that does not know yet whether the set-up is lost.
+// checkStored finds out whether the slot's set-up is lost, and if so, whether the present settings may replace it. It
+// returns the pipeline to go on with.
 func (p Pipeline) checkStored(ctx context.Context) (Pipeline, error) {
 	if p.Stored.Found() {
 		return p, nil
@@ -108,7 +113,8 @@ func (p Pipeline) checkStored(ctx context.Context) (Pipeline, error) {
 	return p.replaceLostSetup(ctx, r.unreadable)
 }
 
-// awaitLostSetup is replaceLostSetup for a relay, which outlasts outages. The end of ctx is no error.
+// awaitLostSetup repeats replaceLostSetup until that agrees or finds a conflict, because a relay must outlast an outage
+// of either server. The end of ctx is no error.
 func (p Pipeline) awaitLostSetup(ctx context.Context, unreadable bool) (Pipeline, error) {
 	for warned := false; ; warned = true {
 		next, err := p.replaceLostSetup(ctx, unreadable)

@@ -18,8 +18,8 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(harness.Run(m)) }
 
-// shop is an installation in which no setting has its default. Its table also fits the defaults, so forgotten flags would
-// go unnoticed.
+// shop is an installation in which no setting has its default. Its table also fits the defaults, so forgotten flags
+// would go unnoticed.
 type shop struct {
 	*harness.World
 	t       *testing.T

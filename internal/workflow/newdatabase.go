@@ -26,6 +26,9 @@ const unwrittenSQL = `WITH RECURSIVE tree (relid) AS (SELECT $1::oid UNION SELEC
 
 // isNewDatabase reports whether no event can have been committed in this database, whatever the stream or a
 // publication's comment say: they tell of an earlier database, or of the one whose schema was dumped.
+//
+// It takes three signs: no other slot uses the publication, relay_state knows nothing of this slot, and no table has
+// ever held a row.
 func (p Pipeline) isNewDatabase(ctx context.Context, conn *pgx.Conn, catalog slot.State) (bool, error) {
 	if others, err := p.otherSlots(ctx, conn, catalog); err != nil || others != nil {
 		return false, err
@@ -86,8 +89,10 @@ func (p Pipeline) warnRepeatedIDs(ctx context.Context, newest *stream.Message) {
 	if err != nil {
 		return
 	}
-	var issued *int64
-	forgotten := false // without a publication, rows up to the same id are new ones as well if no state remembers them
+	var issued *int64 // the last value of the id's sequence
+	// A sequence that stands exactly at the stream's id is the normal state. It has begun again only if the database
+	// has no trace of the set-up that sent this id: no publication, and nothing stored.
+	forgotten := false
 	err = p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		catalog, err := slot.Inspect(ctx, conn, p.Slot)
 		if err != nil || len(catalog.Tables) != 1 { // several tables need UUIDs

@@ -15,8 +15,8 @@ import (
 	"github.com/relay/relay/outbox"
 )
 
-// addPartitions is the step of CreateTable that adds the partitions of the coming days. byDay says that the user
-// expects some, and comment is for those that extend earlier ones.
+// addPartitions is the step of CreateTable that adds the partitions of the coming days. byDay means that the user has
+// asked for a partitioned table. The new partitions get the comment only if the table had some before.
 func (p Pipeline) addPartitions(ctx context.Context, conn *pgx.Conn, table outbox.Table, byDay bool, comment string) (added []string, err error) {
 	t, err := partition.Inspect(ctx, conn, table, "")
 	doing := fmt.Sprintf("cannot make the partitions of table %s on %s", table, p.Where())
@@ -33,7 +33,7 @@ func (p Pipeline) addPartitions(ctx context.Context, conn *pgx.Conn, table outbo
 	case byDay && t.Foreign() != "":
 		p.Log.Warn("relay will add no partition to this table", "code", finding.PartitionsEnd, "table", table.String(),
 			"reason", foreignReason(t), "fix", partition.AddYourself)
-	case len(t.Partitions) == 0:
+	case len(t.Partitions) == 0: // the first partitions do not show that a job repeats the command
 		comment = ""
 	}
 	if added, err = t.Add(ctx, conn, time.Now(), comment); err != nil {

@@ -70,7 +70,8 @@ func (k *partitionKeeper) leading() {
 	}
 }
 
-// start begins the checks. The result ends them.
+// start begins the checks, and stop ends them. After a failure the next check comes no later than the end of the
+// partitions, but not before partitionRetry.
 func (k *partitionKeeper) start(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var owner sync.WaitGroup

@@ -41,7 +41,7 @@ func (p Pipeline) Prune(ctx context.Context, cfg retention.Config) (result reten
 	return result, nil
 }
 
-// longEnough refuses an age below the stream's duplicate window. Within the window JetStream drops an event that is
+// longEnough refuses an age below the stream's duplicate window. Within that time JetStream drops an event that is
 // inserted again with the same id, and only the old row shows an operator why.
 func (p Pipeline) longEnough(ctx context.Context, age time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
@@ -60,9 +60,10 @@ func (p Pipeline) longEnough(ctx context.Context, age time.Duration) error {
 	}
 }
 
+// pruneError adds the fix to the error of a pass that has failed at a table.
 func (p Pipeline) pruneError(table outbox.Table, err error) *finding.Error {
 	const doing = "cannot prune"
-	if denied, ok := errors.AsType[*pgconn.PgError](err); ok && denied.Code == "42501" {
+	if denied, ok := errors.AsType[*pgconn.PgError](err); ok && denied.Code == "42501" { // insufficient_privilege
 		return &finding.Error{
 			Code: finding.RetentionFailed, Err: err, Text: fmt.Sprintf("%s table %s: %s", doing, table, denied.Message),
 			Fix: "GRANT SELECT, DELETE ON " + table.SQL() + " TO " + pgx.Identifier{p.Database.User}.Sanitize() + ";",

@@ -20,28 +20,33 @@ func (p Pipeline) storeSetup(ctx context.Context) error {
 	return p.store(ctx, p.replace)
 }
 
+// replace puts the given settings over the stored ones. If the stored set-up has been erased since this process read
+// it, the copy that it has read is the base.
 func (p Pipeline) replace(s *setup.Stored) {
-	if !s.Found() { // erased meanwhile
+	if !s.Found() {
 		*s = p.Stored
 	}
 	s.Setup = p.Given.Over(s.Setup)
 	s.Complete = true
 }
 
-// remember stores what the creation of a slot has established. It only adds: a relay with other settings may be
-// leading. whole means that the caller has also set up the stream.
+// remember stores what the creation of a slot has established. Unless the caller confirms a change, it leaves a
+// complete set-up as it is and only adds tables and the failover property, because a relay with other settings may be
+// leading. whole means that the caller has also set up the stream, so that a new slot's set-up is complete.
 func (p Pipeline) remember(ctx context.Context, made slot.Created, whole bool) error {
 	if p.ChangeSetup {
 		return p.warnIfUnavailable(p.storeSetup(ctx))
 	}
 	var ignored setup.Changes
 	err := p.store(ctx, func(s *setup.Stored) {
+		// A new slot on another publication does not inherit the tables of the former one.
 		otherPublication := cmp.Or(s.Publication, slot.DefaultPublication) != p.Slot.Publication
 		if !made.Existed && otherPublication {
 			s.Publication = p.Slot.Publication
 			s.Tables = p.effective().Tables
 		}
 		if !s.Complete {
+			// The given settings win, except for the tables: the stored ones stay, and With adds the others.
 			tables := setup.Setup{Tables: s.Tables}
 			s.Setup = tables.Over(p.Given.Over(s.Setup))
 			s.Complete = whole && !made.Existed
@@ -65,6 +70,7 @@ func (p Pipeline) warnIfUnavailable(err error) error {
 	return err
 }
 
+// store changes the stored set-up over a new connection, and logs the differences.
 func (p Pipeline) store(ctx context.Context, change func(*setup.Stored)) error {
 	var changes setup.Changes
 	err := p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
@@ -83,6 +89,7 @@ func (p Pipeline) store(ctx context.Context, change func(*setup.Stored)) error {
 	return nil
 }
 
+// warnUnstored logs why the state is unavailable, and what helps.
 func (p Pipeline) warnUnstored(err error) {
 	if errors.Is(err, state.ErrDenied) {
 		err = state.ErrDenied

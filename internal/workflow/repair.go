@@ -23,12 +23,12 @@ func (p Pipeline) Repair(ctx context.Context, r balance.Repair) (report *balance
 		p.warnRepeatedIDs(ctx, newest)
 	}
 	p.warnOfCopiedLedger(ctx)
-	var establishes bool
+	var establishes bool // the repair must store the set-up of the slot that it creates
 	if !p.Stored.Found() {
 		var isNew bool
 		establishes, isNew = p.repairEstablishesSetup(ctx, newest)
-		// A relay sends the header only if it finds it in the stored set-up, so without one the repair must not begin
-		// to.
+		// The repair sends the id header if the stream's messages have it, or if it begins a new set-up. A relay sends
+		// that header only if the stored set-up says so, so the repair must not begin to unless it can store one.
 		canStoreSetup := func() bool { return r.DryRun || p.prepareState(ctx) }
 		p.Given.IDHeader = hasIDHeader(newest) || isNew && canStoreSetup()
 		if p, err = p.with(p.Stored); err != nil {
@@ -55,7 +55,8 @@ func (p Pipeline) Repair(ctx context.Context, r balance.Repair) (report *balance
 	return report, done, err
 }
 
-// warnOfCopiedLedger names the grant without which the repair sends its events, but writes no receipts.
+// warnOfCopiedLedger warns if logical replication has copied the ledger, and the role may not advance its sequence past
+// the copied rows. The repair then sends its events, but writes no receipts. The warning names the grant.
 func (p Pipeline) warnOfCopiedLedger(ctx context.Context) {
 	var refusal error
 	_ = p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error { // the repair reports any other error
@@ -70,9 +71,12 @@ func (p Pipeline) warnOfCopiedLedger(ctx context.Context) {
 	}
 }
 
-// repairEstablishesSetup reports whether a repair without a stored set-up would create a slot that has lost none, as
-// after slot drop --drop-publication, and whether that slot is new. Unless the repair stores a set-up, the next relay
-// takes the new ledger for the sign of a loss. A real loss stays for that relay to check and report.
+// repairEstablishesSetup is for a repair that has found no stored set-up. establishes means that the repair will create
+// the slot, and that no set-up was lost, as after slot drop --drop-publication. isNew means that this slot continues no
+// earlier one.
+//
+// Such a repair must store its set-up, or else the next relay finds a ledger without one, and takes that for a loss.
+// After a real loss it must not, so that the relay checks and reports it.
 func (p Pipeline) repairEstablishesSetup(ctx context.Context, newest *stream.Message) (establishes, isNew bool) {
 	r, err := p.readLoss(ctx) // the repair has better words for a server that does not answer
 	if err != nil || r.unreadable || r.catalog.Slot != nil {

@@ -64,7 +64,7 @@ func (p Pipeline) newest(ctx context.Context) (newest *stream.Message, err error
 			newest = m
 		}
 		if errors.Is(err, stream.ErrStreamMissing) {
-			return nil // the repair has advice for that
+			return nil // a missing stream has no message, and is reported by whoever needs it
 		}
 		return err
 	})
@@ -72,6 +72,9 @@ func (p Pipeline) newest(ctx context.Context) (newest *stream.Message, err error
 }
 
 // reproduce returns how the message differs from the event of its row; "" if it does not, or if the row is gone.
+//
+// The settings may name the wrong id column, so it also tries rows that have the message's id in another column. One
+// row that gives the same message is enough.
 func (p Pipeline) reproduce(ctx context.Context, conn *pgx.Conn, m *stream.Message) (difference string, err error) {
 	if err := slot.Unlimited(ctx, conn.PgConn()); err != nil {
 		return "", err
@@ -90,7 +93,7 @@ func (p Pipeline) reproduce(ctx context.Context, conn *pgx.Conn, m *stream.Messa
 		}
 		for _, ev := range events {
 			if ev.ID != m.EventID && !bytes.Equal(ev.Payload, m.Payload) {
-				continue // it only refers to the event
+				continue // another event, which only mentions this id in one of its columns
 			}
 			found := differ(&ev, m)
 			if found == "" {
@@ -102,7 +105,8 @@ func (p Pipeline) reproduce(ctx context.Context, conn *pgx.Conn, m *stream.Messa
 	return difference, nil
 }
 
-// differ leaves the payload out: applications erase it in rows that are delivered.
+// differ describes the first difference between a row's event and a stored message, or returns "". It leaves the
+// payload out, because applications erase it in rows that are delivered.
 func differ(ev *outbox.Event, m *stream.Message) string {
 	var names []string
 	for _, h := range ev.Headers {
@@ -122,6 +126,7 @@ func differ(ev *outbox.Event, m *stream.Message) string {
 	return ""
 }
 
+// userHeaders returns the names that are neither NATS's nor relay's, as one sorted text for a comparison.
 func userHeaders(names []string) string {
 	names = slices.DeleteFunc(names, func(name string) bool { return strings.HasPrefix(name, "Nats-") || strings.HasPrefix(name, "Relay-") })
 	for i, name := range names {

@@ -51,7 +51,9 @@ func (p Pipeline) Reset(ctx context.Context, takeOver bool, agree func(ResetPlan
 	return p, nil
 }
 
-// resetStream returns when the stream has forgotten this slot's messages and their ids.
+// resetStream returns when the stream has forgotten this slot's messages and their ids. A stream of relay's own is
+// recreated. A shared one loses only this slot's messages, and remembers their ids for its duplicate window, in which
+// it would drop new events with the same ids. So resetStream waits for that time.
 func (p Pipeline) resetStream(ctx context.Context, plan ResetPlan) error {
 	if !plan.Stream {
 		return nil

@@ -62,7 +62,8 @@ func TestResetSparesTheStreamOfAnotherCluster(t *testing.T) {
 		t.Fatalf("before: %s\nafter:  %s", before, after)
 	}
 
-	// Another slot has a message under relay's subjects, and another service with the same slot name has one under its own.
+	// Another slot has a message under relay's subjects, and another service with the same slot name has one under its
+	// own.
 	production.editStream(func(c *jetstream.StreamConfig) {
 		c.Subjects, c.Duplicates = append(c.Subjects, "other_"+local.Slot), 100*time.Millisecond
 	})

@@ -84,6 +84,7 @@ func (p Pipeline) resetRefusal(ctx context.Context) error {
 	return err
 }
 
+// planSlotReset fills in PostgreSQL's part of the plan, or returns the reason to refuse the reset.
 func (p Pipeline) planSlotReset(ctx context.Context, conn *pgx.Conn, plan *ResetPlan) error {
 	catalog, err := slot.Inspect(ctx, conn, p.Slot)
 	if err != nil {
@@ -162,6 +163,7 @@ func (p Pipeline) judgeAfterReset(catalog slot.State) finding.List {
 		return f.Code == finding.SlotMissing || f.Code == finding.PublicationMissing || f.Code == finding.TableMissing // Setup creates them
 	})
 	for i, f := range found {
+		// This is usually a warning, but a reset would drop a publication that the role cannot create again.
 		if f.Code == finding.RoleCannotPublish {
 			found[i].Level = finding.Fail
 			found[i].Fix = "connect as such a role"
@@ -170,6 +172,8 @@ func (p Pipeline) judgeAfterReset(catalog slot.State) finding.List {
 	return found
 }
 
+// planStreamReset fills in the stream's part of the plan, or returns the reason to refuse the reset. It reads all
+// messages, since a single one that must stay makes the stream a shared one.
 func (p Pipeline) planStreamReset(ctx context.Context, nc *nats.Conn, plan *ResetPlan, takeOver bool) error {
 	s, err := p.inspectStream(ctx, nc)
 	if errors.Is(err, stream.ErrStreamMissing) {
@@ -186,7 +190,7 @@ func (p Pipeline) planStreamReset(ctx context.Context, nc *nats.Conn, plan *Rese
 	}
 	var foreign error
 	err = p.scan(ctx, nc, s, func(m stream.Message) bool {
-		sameSlotName := m.Of(p.Slot.Slot) && !m.From(plan.origin)
+		sameSlotName := m.Of(p.Slot.Slot) && !m.From(plan.origin) // but from another PostgreSQL cluster
 		switch {
 		case sameSlotName && !takeOver:
 			foreign = &otherClusterError{p.Stream, m.Origin, plan.origin.System}
@@ -215,7 +219,8 @@ func (p Pipeline) planStreamReset(ctx context.Context, nc *nats.Conn, plan *Rese
 	return p.checkResetPermissions(ctx, nc, *plan)
 }
 
-// checkResetPermissions passes if the server does not tell the user's permissions.
+// checkResetPermissions refuses if the NATS user may not make the requests that the plan needs. It passes if the server
+// does not tell the user's permissions.
 func (p Pipeline) checkResetPermissions(ctx context.Context, nc *nats.Conn, plan ResetPlan) error {
 	subjects := stream.RecreateSubjects(p.NATS.JSDomain, p.Stream)
 	if plan.Shared {

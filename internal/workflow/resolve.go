@@ -44,6 +44,7 @@ func (p Pipeline) AdviseOnLostStream(ctx context.Context, err error) error {
 	return accepted.Advise(p.Stream, err)
 }
 
+// with returns the pipeline for a stored set-up. The given settings take precedence over it.
 func (p Pipeline) with(stored setup.Stored) (_ Pipeline, err error) {
 	p.Stored = stored
 	p.Config, err = p.effective().Apply(p.Config)
@@ -77,7 +78,8 @@ func (p Pipeline) CheckSetup(ctx context.Context) error {
 		"slot %q has another set-up: this command would use %s", p.Slot.Slot, changes)
 }
 
-// otherStream compares with the one setting that earlier releases recorded.
+// otherStream returns the change from the stream in the slot's record to the one in effect, if any. It stands in for a
+// complete set-up: the stream's name is the one setting that earlier releases recorded.
 func (p Pipeline) otherStream(catalog slot.State) setup.Changes {
 	begin, _ := catalog.Begin(p.Slot)
 	if p.Stored.Complete || begin.Stream.Name == "" {

@@ -24,11 +24,11 @@ type retentionWorker struct {
 	status     func() pump.Status
 	partitions *partitionKeeper
 
-	caughtUp time.Time // when the last successful pass began
-	memo     retention.Memo
+	caughtUp time.Time      // when the last successful pass began; zero before the first
+	memo     retention.Memo // the rows that earlier passes had to keep, so that the next need not read the whole ledger
 
 	deleted     atomic.Uint64 // rows; those of dropped partitions are not counted
-	lastSuccess atomic.Int64  // Unix seconds, 0: never
+	lastSuccess atomic.Int64  // Unix seconds of the last successful pass, or else of the first attempt; 0 before that
 }
 
 const (
@@ -109,7 +109,7 @@ func (w *retentionWorker) start(ctx context.Context) (stop func()) {
 // It ends after limit without progress, as on a server that has stopped answering.
 func (w *retentionWorker) pass(ctx context.Context, slack, limit time.Duration) {
 	began := time.Now()
-	w.lastSuccess.CompareAndSwap(0, began.Unix()) // an alert counts from here
+	w.lastSuccess.CompareAndSwap(0, began.Unix()) // so that an alert also fires if no pass ever succeeds
 	defer w.warnIfSlow(ctx, slack, limit)()
 
 	watched, cancel := context.WithCancel(ctx)
@@ -119,7 +119,8 @@ func (w *retentionWorker) pass(ctx context.Context, slack, limit time.Duration) 
 	progress := func() { watchdog.Reset(limit) }
 
 	result, err := w.attempt(watched, progress)
-	if err != nil && watched.Err() == nil { // routine work fails one attempt, such as a rewrite of the table
+	// Routine work, such as a rewrite of the table, can fail one attempt, which is not worth a warning.
+	if err != nil && watched.Err() == nil {
 		w.Log.Debug("old events could not be deleted, trying again", "reason", human.OneLine(err.Error()))
 		result, err = w.attempt(watched, progress)
 	}
@@ -136,13 +137,15 @@ func (w *retentionWorker) pass(ctx context.Context, slack, limit time.Duration) 
 	}
 }
 
-// warnIfSlow warns if the pass that begins now takes too long. The pass calls stop at its end.
+// warnIfSlow warns if the pass that begins now takes too long: longer than limit, or so long that retention cannot keep
+// up with the writers. The pass calls stop at its end.
 func (w *retentionWorker) warnIfSlow(ctx context.Context, slack, limit time.Duration) (stop func()) {
 	after := limit
 	reason := "a pass has not ended within " + human.Span(limit)
 	fix := "index created_at and the id; if both have an index, partition the outbox by day"
 
-	// The pass has the rows that were written in so long a time. If it works for longer, the next one has more.
+	// This pass deletes the rows that were written in the time since the last one began. If that takes longer than
+	// writing them did, each further pass has more to do.
 	written := time.Since(w.caughtUp)
 	switch {
 	case w.partitions.hasOlder(ctx, time.Now().Add(time.Minute-w.age)):
@@ -184,6 +187,7 @@ func (w *retentionWorker) warnKept(result retention.Result) {
 	}
 }
 
+// attempt prunes once, and counts and logs what it has deleted, also after an error.
 func (w *retentionWorker) attempt(ctx context.Context, progress func()) (retention.Result, error) {
 	result, err := w.Prune(ctx, retention.Config{
 		OlderThan: w.age, Wait: retentionWait, Gap: w.status().UnrecordedGap, Memo: &w.memo, Progress: progress,

@@ -46,15 +46,20 @@ func (o RunOptions) sweeps() bool { return o.AuditEvery >= 0 && o.SweepRate >= 0
 func (p Pipeline) Validate(o RunOptions) error { return p.pumpConfig(o).Validate() }
 
 // Run delivers events until ctx ends, then drains and returns nil. It returns an error only if a retry cannot help.
+//
+// A relay is built for one set-up. If the stored one changes or is lost, the follower stops that relay, and Run starts
+// another.
 func (p Pipeline) Run(ctx context.Context, o RunOptions) error {
-	servers.Survey(ctx, p.Config) // the first connection would do so, but is in too much of a hurry for a distant host
+	// The first connection would survey the hosts, too, but its time limit is too short for a distant one.
+	servers.Survey(ctx, p.Config)
 
-	// This only saves a restart. If PostgreSQL does not answer, the follower stops the relay before it acts on
-	// defaults.
+	// Reading the stored set-up now only saves a restart, so an error does not matter. If PostgreSQL does not answer,
+	// the follower stops the relay before it acts on defaults.
 	quick, cancel := context.WithTimeout(ctx, time.Second)
 	p, _ = p.Resolve(quick)
 	cancel()
 
+	// The caller serves one handler for the whole run, from the first relay on. Each relay puts its own behind that.
 	var handler Switch
 	serve := o.Serve
 	unserve := func() {}
@@ -96,7 +101,8 @@ func (p Pipeline) Run(ctx context.Context, o RunOptions) error {
 	}
 }
 
-// relay assembles and runs a relay for one set-up.
+// relay assembles and runs a relay for one set-up: the pump, its monitor, and the workers beside it. Those ask for the
+// pump's status, and the pump calls their hooks, so they are created first and get the status afterwards.
 func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 	config := p.pumpConfig(o)
 	facts := monitor.Facts{

@@ -14,29 +14,44 @@ import (
 	"github.com/relay/relay/slot"
 )
 
-// A restarted server that has delivered events looks like a disk snapshot, to a relay with other hosts in its URL,
-// until its start is stored; see checkClone. A new leader stores it with the set-up, but that needs a login, for
-// which a slow link leaves no time. So the inspection that follows the taking of the slot stores the start on its own
-// connection, and if that fails too, a task retries while the leader delivers.
+// This file stores the start time of a PostgreSQL server that has restarted, as soon as a relay leads on it.
+//
+// The stored set-up names the server on which a relay last led, by the hosts of its URL and the server's start time. If
+// both differ, and the stream has events from after the start, checkClone takes the server for a copy whose original
+// still delivers. A server that has merely restarted looks the same to a relay with other hosts in its URL, from the
+// first delivered event until the new start time is stored. So a new leader has three ways to store it:
+//
+//  1. storeStart uses the connection of the inspection that follows the taking of the slot.
+//  2. follower.save stores it with the set-up. That needs a login, for which a slow link leaves no time.
+//  3. If both have failed, retryStarts keeps trying while the leader delivers.
+
+// The bounds of the backoff of retryStarts.
 const (
 	firstStartPause = 100 * time.Millisecond
 	maxStartPause   = 5 * time.Second
 )
 
-// serverStart is what a follower needs for that. The follower's mutex guards the times.
+// serverStart is a follower's progress in storing the server's start time. The follower's mutex guards the times.
 type serverStart struct {
-	patience time.Duration             // how long a new leader waits for its writes, in all
-	unstored chan history.LeaderServer // for the task; holds the newest
+	patience time.Duration             // how long a new leader waits for storeStart and save together
+	unstored chan history.LeaderServer // to retryStarts; holds only the newest server
 
-	idleServerStart   time.Time // the start of the server whose idle slot has passed the last inspection; else zero
-	leaderServerStart time.Time // the start of the server on which this process has last led
-	deadline          time.Time // of patience; zero unless the last inspection has tried to store the start
+	// idleServerStart is the server's start time if nobody held the slot at the last inspection that has passed, and
+	// else zero. By it the next inspection sees that the slot has just been taken.
+	idleServerStart time.Time
+	// leaderServerStart is the start time of the server on which this process has last led, whether or not it is
+	// stored.
+	leaderServerStart time.Time
+	// deadline is when patience ends. storeStart sets it when it writes, and the end of the takeover or the next
+	// inspection clears it.
+	deadline time.Time
 }
 
 // attempted reports whether the last inspection has tried to store the start time, and so has used up some patience.
 func (s *serverStart) attempted() bool { return !s.deadline.IsZero() }
 
-// lastLeaderServer corrects the stored record by what this process knows.
+// lastLeaderServer returns the stored server, but with the present start time if this process has led there since that
+// start. So a relay whose write has failed does not take its own server for a clone.
 func (s *serverStart) lastLeaderServer(stored, now history.LeaderServer) history.LeaderServer {
 	if s.leaderServerStart.Equal(now.Started) {
 		stored.Started = s.leaderServerStart
@@ -44,7 +59,8 @@ func (s *serverStart) lastLeaderServer(stored, now history.LeaderServer) history
 	return stored
 }
 
-// storeStart follows each inspection that has passed. It stores the start if the slot was taken since the previous one.
+// storeStart follows each inspection that has passed. It stores the server's start time if the slot was taken since the
+// previous inspection, and the stored time is that of an earlier start. The caller holds f.mu.
 func (f *follower) storeStart(ctx context.Context, conn *pgx.Conn, catalog slot.State) {
 	s := &f.start
 	active := catalog.Slot != nil && catalog.Slot.Active
@@ -85,7 +101,9 @@ func (f *follower) ensureStartStored() {
 	s.unstored <- f.server
 }
 
-// retryStarts runs the task. It outlasts the session, because the events that were delivered in it stay in the stream.
+// retryStarts stores the start time of each server that it receives, in the background and with a backoff. It gives up
+// if the state is unavailable. It outlasts the session, because the events that were delivered in it stay in the
+// stream.
 func (p Pipeline) retryStarts(ctx context.Context, unstored <-chan history.LeaderServer) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var task sync.WaitGroup
@@ -113,7 +131,8 @@ func (p Pipeline) retryStarts(ctx context.Context, unstored <-chan history.Leade
 	}
 }
 
-// storeStartOf does nothing if the server has restarted again, or another one has replaced it.
+// storeStartOf stores a server's start time over a new connection. It does nothing if the server has restarted again,
+// or another one has replaced it.
 func (p Pipeline) storeStartOf(ctx context.Context, server history.LeaderServer) error {
 	return p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		catalog, err := slot.Inspect(ctx, conn, p.Slot)

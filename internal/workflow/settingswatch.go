@@ -29,10 +29,11 @@ type settingsWatch struct {
 	Pipeline
 	status func() pump.Status
 
-	mu        sync.Mutex
+	mu sync.Mutex
+	// observe sets these three each time that it compares the stream's settings with the accepted ones.
 	seen      setup.StreamSettings
-	republish bool
-	judged    time.Time
+	republish bool                 // the stream republishes its messages
+	judged    time.Time            // when that was; the warnings are repeated remindEvery later
 	misfits   map[string]time.Time // when each consumer that does not fit the subject was logged
 
 	changed atomic.Bool               // seen differs from the accepted settings
@@ -63,6 +64,8 @@ func (v watchedViewer) Look(ctx context.Context, newest int) (stream.View, error
 	return view, err
 }
 
+// observe warns of settings that differ from the accepted ones, or that drop events. It does so when they change, and
+// then once in remindEvery.
 func (w *settingsWatch) observe(ctx context.Context, s stream.State) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -96,10 +99,10 @@ func (w *settingsWatch) compare(accepted setup.StreamSettings) {
 	}
 }
 
-// inspected notices relay stream accept. It uses the connection of the relay's inspection, and only while a change is
-// reported.
+// inspected notices that an operator has run relay stream accept, which changes nothing in NATS. It reads the accepted
+// settings on the connection of the relay's inspection, and only while they differ from the stream's.
 func (w *settingsWatch) inspected(ctx context.Context, conn *pgx.Conn) {
-	if !w.changed.Load() || !w.mu.TryLock() { // observe is reading them already
+	if !w.changed.Load() || !w.mu.TryLock() { // while observe holds the lock, it reads them itself
 		return
 	}
 	defer w.mu.Unlock()
@@ -115,6 +118,7 @@ func (w *settingsWatch) settledAt() time.Time { return human.ValueOr(w.settled.L
 func (w *settingsWatch) observeConsumers(all []stream.Consumer) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	// A new map forgets the consumers that fit again, or are gone.
 	logged := map[string]time.Time{}
 	for _, f := range stream.JudgePartitions(all, w.Subject.String(), finding.Warn) {
 		logged[f.Text] = w.misfits[f.Text]

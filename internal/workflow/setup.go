@@ -73,7 +73,8 @@ func (p Pipeline) Setup(ctx context.Context) (done Steps, err error) {
 	return done, err
 }
 
-// newestOwn returns the message by which the leader will judge the slot.
+// newestOwn returns the message by which the leader will judge the slot: the stream's newest, or in a shared stream the
+// newest under relay's subjects.
 func (p Pipeline) newestOwn(ctx context.Context, s Stream) (newest *stream.Message, err error) {
 	if !s.State.Shared(p.Subject.String()) {
 		return s.Newest, nil
@@ -87,7 +88,9 @@ func (p Pipeline) newestOwn(ctx context.Context, s Stream) (newest *stream.Messa
 	return newest, err
 }
 
-// setUpSlot creates the slot, unless it is lost, and stores the set-up.
+// setUpSlot creates the slot and stores the set-up. A lost slot is not simply recreated, because the new one would skip
+// the events in between. It is left to the automatic repair if that is on and would accept it. Otherwise it is
+// recreated only on evidence that no event is missing.
 func (p Pipeline) setUpSlot(ctx context.Context, s Stream, done *Steps) error {
 	var catalog slot.State
 	var before state.Access
@@ -107,14 +110,14 @@ func (p Pipeline) setUpSlot(ctx context.Context, s Stream, done *Steps) error {
 	if catalog.Slot == nil {
 		p.warnRepeatedIDs(ctx, s.Newest)
 	}
-	var refusal healing.Refusal // of Run's repair
+	var refusal healing.Refusal // why the automatic repair would not recreate the slot; zero if it was not asked
 	if p.RepairLostSlot && p.slotIsGone(seen) {
 		refusal = healing.Judge(healing.Standing(seen, p.Slot))
 		if refusal.Rule == "" {
 			p.Log.Info("the slot is lost, and left to the relay's repair", "slot", p.Slot.Slot)
 			return nil
 		}
-		if catalog.Slot != nil {
+		if catalog.Slot != nil { // it is invalidated or stale, and only a repair replaces such a slot
 			return &finding.Error{
 				Code: finding.RepairRefused, Fix: refusal.Fix,
 				Err: fmt.Errorf("slot %q is lost, and a relay would not recreate it: %s", p.Slot.Slot, refusal.Text),
@@ -129,7 +132,8 @@ func (p Pipeline) setUpSlot(ctx context.Context, s Stream, done *Steps) error {
 		case !safe:
 			return p.missingSlotError(ctx, seen.State, refusal)
 		}
-		isNew = !p.Stored.Found() // the traces are those of another database, or of a clean-up
+		// The signs of an earlier slot came from another database, or were left by a clean-up.
+		isNew = !p.Stored.Found()
 	}
 	made, err := p.createSlot(ctx, 0)
 	if err == nil {
@@ -139,12 +143,14 @@ func (p Pipeline) setUpSlot(ctx context.Context, s Stream, done *Steps) error {
 		return err
 	}
 	p.Given.IDHeader = p.Given.IDHeader || isNew
-	made.Existed = catalog.Slot != nil && made.Existed // not if prepareSuccessor has just created it
+	// createSlot also reports a slot as existing that prepareSuccessor has only just created.
+	made.Existed = catalog.Slot != nil && made.Existed
 	done.Slot = &made
 	if err := p.remember(ctx, made, true); err != nil {
 		return err
 	}
 	return p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		// The stream's settings at the creation of the slot are the first accepted ones.
 		after, err := state.CheckAccess(ctx, conn)
 		done.StateCreated = after.Exists && !before.Exists
 		if err != nil || !after.Write || made.Existed {
@@ -193,8 +199,11 @@ func (p Pipeline) slotIsGone(seen servers.Observation) bool {
 	return seen.Served(p.Slot) && ours && unusable
 }
 
-// prepareSuccessor reports whether there is evidence that a new slot misses no event. Supervisors run setup at each
-// start, and a new slot would leave out the events since the old one.
+// prepareSuccessor reports whether there is evidence that a new slot, in place of a missing one, misses no event.
+// Supervisors run setup at each start, and a new slot would leave out the events since the old one.
+//
+// There are two such cases. In a new database it removes the record that a schema dump has brought along. After a
+// deliberate clean-up it creates the slot itself.
 func (p Pipeline) prepareSuccessor(ctx context.Context, catalog slot.State, newest *stream.Message) (safe bool, err error) {
 	err = p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
 		if safe, err = p.isNewDatabase(ctx, conn, catalog); err != nil || !safe {
