@@ -12,12 +12,14 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// classify decides by SQLSTATE, operation and type, never by text. A fix contains no names and no secrets, and is empty
-// where the cause is unknown.
+// classify reports whether a retry is pointless, and what helps. It decides by SQLSTATE, operation and type, never by
+// text. A fix contains no names and no secrets, and is empty where the cause is unknown.
 func classify(err error) (permanent bool, fix string) {
 	connecting := errors.As(err, new(*pgconn.ConnectError))
 	if refusal, ok := errors.AsType[*pgconn.PgError](err); ok {
 		op := operationOf(refusal, connecting)
+		// The codes are invalid_catalog_name, insufficient_privilege, protocol_violation,
+		// object_not_in_prerequisite_state and configuration_limit_exceeded.
 		permanent = op == applyingParameter || IsRefused(err) ||
 			slices.Contains([]string{"3D000", codeInsufficientPrivilege, "08P01", "55000", "53400"}, refusal.Code)
 		// A setting such as output_plugin_libraries refuses with the same code as a missing attribute, but with a hint.
@@ -87,6 +89,7 @@ func operationOf(e *pgconn.PgError, connecting bool) operation {
 	return anyOperation
 }
 
+// adviceFor returns the fix of the first rule that matches an operation and an SQLSTATE, or "".
 func adviceFor(op operation, code string) string {
 	const primary = "the server is a standby or read-only: connect to the primary"
 	for _, rule := range []struct {

@@ -53,6 +53,8 @@ func (s State) unaccounted(cfg Config) bool {
 	})
 }
 
+// unaccounted reports whether a child was published after its creation, and is not recorded yet. Only a repair or a new
+// slot records such a child.
 func (r Relations) unaccounted(c Child) bool { return c.Late && !r.hasOID(c.OID) }
 
 // children judges the inheritance children of a published table.

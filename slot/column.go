@@ -11,6 +11,7 @@ import (
 
 // Is reports whether the column has one of the types, with any modifier, or is of a domain over one.
 func (c *Column) Is(types ...string) bool {
+	// The modifier can be in the middle, as in "timestamp(3) with time zone".
 	before, rest, _ := strings.Cut(cmp.Or(c.Base, c.Type), "(")
 	_, after, _ := strings.Cut(rest, ")")
 	return slices.Contains(types, before+after)
@@ -55,6 +56,7 @@ func (c *Column) Instant() string {
 // Nearest returns the column that a misspelt name most likely means, or "".
 func (t *Table) Nearest(name string) (nearest string) {
 	fold := func(s string) string { return strings.ToLower(strings.NewReplacer("_", "", `"`, "").Replace(s)) }
+	// A match may differ in a third of the letters, or in two, but never in more than half.
 	least := min(len(name)/2, max(2, len(name)/3)) + 1
 	for _, c := range t.Columns {
 		if d := levenshtein.ComputeDistance(fold(name), fold(c.Name)); d < least {

@@ -56,6 +56,7 @@ func InspectCommits(ctx context.Context, conn *pgx.Conn, name string) (Commits, 
 	return all.Commits, nil
 }
 
+// numSync finds the number of standbys in a setting such as ANY 2 (a, b, c). A plain list needs one.
 var numSync = regexp.MustCompile(`(?i)^\s*(?:(?:any|first)\s+)?(\d+)\s*\(`)
 
 // replicated returns the highest LSN that as many listed standbys have flushed as synchronous_standby_names asks for.

@@ -93,6 +93,7 @@ func Create(ctx context.Context, cc *pgx.ConnConfig, cfg Config, o CreateOptions
 	if created.PublicationCreated, err = c.ensurePublication(bounded); err != nil {
 		return Created{}, err
 	}
+	// If a relay has served the tables before, the new slot begins after a gap.
 	served := c.state.Served(cfg)
 	started := c.state.At
 	all, _ := c.state.names(cfg)
@@ -110,18 +111,21 @@ func Create(ctx context.Context, cc *pgx.ConnConfig, cfg Config, o CreateOptions
 		return created, fmt.Errorf("note where the new slot begins: %w", err)
 	}
 	c.state.accounted = true
-	if since := c.state.ServedSince(cfg); !since.IsZero() && since.Before(started) { // the record has outlived a publication
+	// The record's copy in relay_state can outlive a dropped publication. It is read only while there is a publication,
+	// so the first inspection has not seen it.
+	if since := c.state.ServedSince(cfg); !since.IsZero() && since.Before(started) {
 		served = true
 		c.unserved = c.state.unserved(all)
 	}
 	begin := c.state.beginAt(ready.consistent, served)
 	begin.Start = begin.LSN
 	begin.StartPublication = c.publication
-	// Before the count, which can take long: the record may describe an earlier slot.
+	// The begin is recorded before the count, which can take long. Until then the record may describe an earlier slot.
 	if err := c.changeRecord(ctx, &created, func(m *Mark) { c.state.setBegin(cfg, m, begin) }); err != nil {
 		return created, err
 	}
 	c.countEarlier(ctx, ready.snapshot, &created)
+	// A first slot on empty tables has no earlier rows to look after, unless a gap was recorded during the count.
 	begin.Settled = !served && created.EarlierRows != nil && *created.EarlierRows == 0
 	if begin.Settled {
 		err = c.changeRecord(ctx, &created, func(m *Mark) {
@@ -147,17 +151,18 @@ type creation struct {
 	cc        *pgx.ConnConfig
 	cfg       Config
 	opts      CreateOptions
-	temporary bool // the slot ends with its session
-	started   time.Time
-	conn      *pgx.Conn // not for replication
-	state     State     // from the last Inspect
-	waiting   []Transaction
-	unserved  []outbox.Table // before this call
+	temporary bool           // the slot ends with its session
+	started   time.Time      // of the call, for the error of a timeout
+	conn      *pgx.Conn      // not for replication
+	state     State          // from the last Inspect
+	waiting   []Transaction  // the running write transactions at the last report, for the error of a timeout
+	unserved  []outbox.Table // the tables that no relay had served before this call, for OnFirstServed
 
 	publication uint32 // the OID that ensurePublication has waited for
 }
 
-// begin connects and looks. bounded ends after the timeout of the options, and done closes the connection.
+// begin connects, and inspects the server. bounded ends after the timeout of the options, and done closes the
+// connection.
 func begin(ctx context.Context, cc *pgx.ConnConfig, cfg Config, o CreateOptions) (c *creation, bounded context.Context, done func(), err error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, nil, nil, err
@@ -218,7 +223,7 @@ func (c *creation) precheck() (Created, error) {
 		case f.Code == finding.RoleCannotPublish:
 			f.Level = finding.Fail
 			unfit = append(unfit, f)
-		case f.Code == finding.SlotMissing, f.Code == finding.PublicationMissing && s.Slot == nil:
+		case f.Code == finding.SlotMissing, f.Code == finding.PublicationMissing && s.Slot == nil: // to be created
 		case f.Code == finding.TableNotPublished: // it joins
 		case f.Level == finding.Fail, f.Code == finding.SlotUnfinished:
 			f.Level = finding.Fail
@@ -248,6 +253,7 @@ func (c *creation) ensurePublication(ctx context.Context) (made bool, err error)
 		switch {
 		case err == nil:
 			made = true
+		// A concurrent CREATE PUBLICATION ends in duplicate_object, or in a unique_violation on the catalog.
 		case sqlState(err) != codeDuplicateObject && sqlState(err) != "23505":
 			return false, fmt.Errorf("create publication %s: %w", name, err)
 		default: // another call was faster

@@ -87,8 +87,8 @@ func TestCreateFailover(t *testing.T) {
 	}
 }
 
-// It runs alone: until the winner has written the record, only catalog_xmin proves the publication older, and the slots of
-// other tests would keep that low.
+// It runs alone: until the winner has written the record, only catalog_xmin proves the publication older, and the slots
+// of other tests would keep that low.
 func TestCreateConcurrently(t *testing.T) {
 	sandbox.Long(t)
 	b := newBed(t)

@@ -5,7 +5,7 @@
 //	Inspect  -> State           slot, publication, table and server, as they are now
 //	State.Findings              what is wrong with them
 //	Create   -> Created         publication and slot, the number of older rows, and the slot's record (Mark)
-//	State.Resolve, State.Claim  which tables the slot serves, whatever tables the configuration has
+//	State.Resolve               which tables the slot serves, whatever tables the configuration has
 //	List     -> []Slot          all logical slots of the cluster, and the WAL that they hold back
 //	Drop                        the slot, if it is a relay's and nobody holds it
 //	Explain  -> *finding.Error  an error of PostgreSQL in one line, with a fix

@@ -24,8 +24,8 @@ func Drop(ctx context.Context, conn *pgx.Conn, cfg Config, o DropOptions) error 
 		if _, recorded := s.Begin(cfg); !recorded || o.Publication {
 			return nil
 		}
-		// This keeps a relay from recreating the slot. A role that may not write the record can drop the slot all the
-		// same.
+		// Dropped keeps the automatic repair from recreating the slot. A role that may not write the record can drop
+		// the slot all the same.
 		_, err := s.changeRecord(ctx, conn, cfg, func(m *Mark) {
 			b := m.Slots[cfg.Slot]
 			b.Dropped = true
@@ -43,7 +43,8 @@ func discard(ctx context.Context, conn *pgx.Conn, cfg Config) error {
 	return nil
 }
 
-// drop calls decided between the last refusal and the drop of the slot.
+// drop is the body of Drop and discard. It calls decided once nothing speaks against dropping the slot, just before it
+// does so.
 func drop(ctx context.Context, conn *pgx.Conn, cfg Config, o DropOptions, decided func(State) error) error {
 	state, err := Inspect(ctx, conn, cfg)
 	if err != nil {
@@ -94,6 +95,7 @@ func refuse(state State, reason error, fix, text string, args ...any) error {
 
 const stopFirst = "stop the relay that holds the slot, then drop the slot"
 
+// refuseDrop returns an error if the slot is not a relay's in this database, or is in use.
 func refuseDrop(state State) error {
 	s := state.Slot
 	byHand := "SELECT pg_drop_replication_slot('" + s.Name + "');  -- only if its owner agrees"
@@ -122,7 +124,9 @@ type Pending struct {
 // Pending counts the events of an inactive slot, without advancing it. The error is the server's if it cannot decode
 // them.
 func (s State) Pending(ctx context.Context, conn *pgx.Conn, cfg Config) (Pending, error) {
-	p, err := countPending(ctx, conn, cfg, s.MovedUnread(cfg)) // the next relay needs that sign, if the slot stays
+	// Decoding counts as use in the slot's statistics. That would erase the sign by which the next relay finds a
+	// recreated slot, so a slot with that sign is read through a copy.
+	p, err := countPending(ctx, conn, cfg, s.MovedUnread(cfg))
 	if errors.Is(err, errNoCopy) {
 		return countPending(ctx, conn, cfg, false)
 	}

@@ -23,6 +23,7 @@ func (c *creation) countEarlier(ctx context.Context, snapshot string, created *C
 	created.ResendSQL = resend
 }
 
+// countIn counts the rows of all tables in an exported snapshot. If there are any, resend is Created.ResendSQL.
 func (c *creation) countIn(ctx context.Context, snapshot string) (n int64, resend string, err error) {
 	options := pgx.TxOptions{IsoLevel: pgx.RepeatableRead, AccessMode: pgx.ReadOnly}
 	err = pgx.BeginTxFunc(ctx, c.conn, options, func(tx pgx.Tx) error {
@@ -69,8 +70,8 @@ func (c *creation) countRows(ctx context.Context, tables []outbox.Table) (all in
 // countStep is the number of rows that one statement counts.
 const countStep = 100_000
 
-// countTable applies the timeout to each step, so that a lock or a silent server ends the count, and the table's size
-// does not.
+// countTable counts a table's rows by moving a cursor in steps, until a step falls short. The timeout applies to each
+// step, so that a lock or a silent server ends the count, and the table's size does not.
 func (c *creation) countTable(ctx context.Context, table outbox.Table) (rows int64, err error) {
 	step := func(statement string) (int64, error) {
 		ctx, cancel := context.WithTimeout(ctx, c.opts.Timeout)

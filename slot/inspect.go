@@ -158,9 +158,9 @@ func Inspect(ctx context.Context, conn *pgx.Conn, cfg Config) (State, error) {
 	return state, nil
 }
 
-// mayBeTorn reports a fault that a concurrent commit can feign. The views of slots and of published tables are newer
-// than the query's snapshot, so a publication that was just created seems to be missing, and a table that was just
-// dropped seems to be unpublished.
+// mayBeTorn reports whether the state shows a fault that may only be the effect of a concurrent commit, so that a
+// second inspection is due. The views of slots and of published tables are newer than the query's snapshot. So a
+// publication that was just created seems to be missing, and a table that was just dropped seems to be unpublished.
 func (s State) mayBeTorn(cfg Config) bool {
 	if s.Publication == nil {
 		return s.Slot != nil
@@ -173,6 +173,7 @@ func (s State) mayBeTorn(cfg Config) bool {
 	return false
 }
 
+// inspectOnce runs inspectSQL, and then loads the slot's record.
 func inspectOnce(ctx context.Context, conn *pgx.Conn, cfg Config) (s State, err error) {
 	var doc []byte
 	schemas := make([]string, len(cfg.Tables))
@@ -183,6 +184,7 @@ func inspectOnce(ctx context.Context, conn *pgx.Conn, cfg Config) (s State, err 
 	}
 	err = conn.QueryRow(ctx, inspectSQL, pgx.QueryExecModeExec, cfg.Slot, cfg.Publication, schemas, names, cfg.Layout.Required(),
 		temporaryName(cfg.Slot)).Scan(&doc)
+	// The document also has the values of unexported fields, which package json cannot set.
 	all := struct {
 		*State
 		Catalog      *catalog          `json:"catalog"`

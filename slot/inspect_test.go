@@ -285,8 +285,8 @@ func TestForeignSlots(t *testing.T) {
 	b.wantFindings("!slot_wrong_database")
 }
 
-// A DROP commits while the query runs, which a transaction with an older snapshot imitates. A leader that took the table for
-// unpublished would record a false gap.
+// A DROP commits while the query runs, which a transaction with an older snapshot imitates. A leader that took the
+// table for unpublished would record a false gap.
 func TestInspectDuringDropOfTable(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)

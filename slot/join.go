@@ -69,7 +69,8 @@ func (c *creation) join(ctx, bounded context.Context, created *Created) error {
 		}
 	}
 	c.unserved = c.state.unserved(created.Joined)
-	// Such a publication is another program's. With one like relay's own, the slot may only have lost its record.
+	// A slot without a record, whose publication has more than INSERT, was another program's, so relay has served none
+	// of its tables. With a publication like relay's own, the slot may only have lost its record.
 	if !recorded && c.state.Publication.moreOperations() != "" {
 		all, _ := c.state.names(c.cfg)
 		c.unserved = c.state.unserved(all)
@@ -103,6 +104,8 @@ func (c *creation) join(ctx, bounded context.Context, created *Created) error {
 		case !recorded:
 			return // the slot's creator was faster
 		}
+		// The begin moves to the present, since earlier rows of the new tables may not come through the slot. It stays
+		// settled only if they have none. Gap is cleared first if it was settled, so that it does not open again.
 		b.Gap = b.open()
 		b.At = c.state.At
 		b.Settled = b.Settled && empty
@@ -116,6 +119,7 @@ func (c *creation) join(ctx, bounded context.Context, created *Created) error {
 	if err != nil || len(created.Joined) == 0 {
 		return err
 	}
+	// The owner's statement must also make a running leader decide again about the tables.
 	if created.MarkSQL != "" {
 		statement := invalidateSQL(c.cfg, c.state.Publication)
 		if c.state.ignoresInvalidation() {
@@ -138,7 +142,7 @@ func (c *creation) announce(ctx context.Context) error {
 	}
 	record := c.state.Publication.Mark()
 	served, _ := record.serves(c.cfg.Slot)
-	var skipped []outbox.Table
+	var skipped []outbox.Table // published but not yet served, so a leader may be passing over their rows
 	for _, t := range c.state.Tables {
 		_, recorded := served[t.Name.String()]
 		_, joined := record.Tables[t.Name.String()]
@@ -163,7 +167,7 @@ func (c *creation) announce(ctx context.Context) error {
 // gap, because the leader then goes on skipping them until its next check of the catalog.
 func (c *creation) endSkipping(ctx context.Context, tables []outbox.Table) error {
 	switch {
-	case !c.state.Publication.MayComment:
+	case !c.state.Publication.MayComment: // only the gap is left
 	case c.state.ignoresInvalidation():
 		// This can wait for a VACUUM, so it must not hold the record's lock.
 		if _, err := c.conn.Exec(ctx, c.state.invalidateTablesSQL(tables)); sqlState(err) != codeInsufficientPrivilege {
@@ -175,7 +179,8 @@ func (c *creation) endSkipping(ctx context.Context, tables []outbox.Table) error
 	return c.state.Record(ctx, c.conn, c.cfg, "a table joined while the leader was skipping its rows")
 }
 
-// invalidate runs invalidateSQL, and carries the publication's new xmin over to each slot that knew the previous one.
+// invalidate runs invalidateSQL. That gives the publication's row a new xmin, which would count as a change of its
+// options and break continuity. So each slot that has recorded the previous xmin gets the new one.
 func (c *creation) invalidate(ctx context.Context, before *Publication, m *Mark) error {
 	if _, err := c.conn.Exec(ctx, invalidateSQL(c.cfg, before)); err != nil {
 		return err

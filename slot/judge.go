@@ -65,6 +65,7 @@ type judge struct {
 	on  string // " on host:port/database", or empty if the reader knows it
 }
 
+// server judges wal_level, and whether commits would wait for a relay as for a synchronous standby.
 func (j *judge) server() {
 	if j.WALLevel == "logical" || j.WALLevel == "replica" && j.WALLevelFollows {
 		j.OK("wal_level", "%s", j.WALLevel)
@@ -92,6 +93,7 @@ const oldCatalog = 100_000_000
 
 const writersSQL = "SELECT pid, datname, usename, xact_start FROM pg_stat_activity WHERE backend_xid IS NOT NULL;"
 
+// slot judges the slot. A fault that makes it useless is the only finding; lesser ones are all listed.
 func (j *judge) slot() {
 	s := j.Slot
 	name := fmt.Sprintf("slot %q%s", j.cfg.Slot, j.on)
@@ -189,6 +191,8 @@ func (j *judge) begin(add func(finding.Level, finding.Code, string, string, ...a
 	}
 }
 
+// publication judges the publication: its age beside the slot, its operations, its other tables, and then each outbox
+// table in it.
 func (j *judge) publication() {
 	p := j.Publication
 	quoted := pgx.Identifier{j.cfg.Publication}.Sanitize()
@@ -255,6 +259,8 @@ func (j *judge) publication() {
 	})
 }
 
+// membership judges whether the publication sends all rows and the needed columns of j.Table, under that table's name.
+// alter begins an ALTER PUBLICATION, and name is the publication in a message.
 func (j *judge) membership(alter, name string) {
 	const about = "publication_table"
 	t := j.Table
@@ -291,8 +297,8 @@ func (j *judge) membership(alter, name string) {
 	}
 }
 
-// publishWhole returns the statement that removes row filter and column list. The table is published all the time, and
-// so are other tables.
+// publishWhole returns the statement that removes a table's row filter and column list, without a moment in which the
+// table is unpublished. SET TABLE would remove all other tables, so beside those it takes a transaction.
 func (j *judge) publishWhole(alter string) string {
 	table := " TABLE " + j.cfg.Table.SQL()
 	if served, _ := j.names(j.cfg); j.Publication.OtherTables == 0 && len(served) == 1 {

@@ -108,6 +108,7 @@ func (t *Table) LargeObjects(payload *Column) finding.Finding {
 	}
 }
 
+// table judges whether j.Table exists, is logged, and has the layout's columns.
 func (j *judge) table() {
 	t := j.Table
 	name := fmt.Sprintf("table %s%s", j.cfg.Table, j.on)
@@ -117,14 +118,14 @@ func (j *judge) table() {
 	switch {
 	case t == nil:
 		fix := j.SetupCommand(j.cfg)
-		if j.Publication != nil { // it does not get the new table by itself
+		if j.Publication != nil { // an existing publication does not get the new table by itself
 			create := j.cfg.Table
 			create.Schema = cmp.Or(create.Schema, "public") // in any schema would do
 			fix = "relay outbox create --table " + quote.Shell(create.String())
 		}
 		switch other := j.otherTable(); {
 		case len(j.cfg.Tables) == 1 && other != "":
-			fix = ""
+			fix = "" // --table is probably wrong, as the text says
 		case len(j.cfg.Tables) > 1:
 			fix += "  # or leave the table out of --table"
 		}

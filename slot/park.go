@@ -35,11 +35,11 @@ func ParkReused(ctx context.Context, conn *pgx.Conn, cfg Config, ids []string) e
 	return park(ctx, conn, cfg, ids, ids)
 }
 
-// park parks ids, of which some are reused.
+// park adds ids to the parked ones. reused has those among them that other events have.
 func park(ctx context.Context, conn *pgx.Conn, cfg Config, ids, reused []string) error {
-	var statement string
+	var statement string // for the publication's owner, if this role cannot write the record
 	err := updateRecord(ctx, conn, cfg, func(p *Publication, m *Mark) error {
-		m.unpark(nil)
+		m.unpark(nil) // only drops the outdated entries of Reused
 		more := without(ids, m.Parked)
 		moreReused := without(reused, m.Reused)
 		if len(more)+len(moreReused) == 0 {
@@ -66,7 +66,8 @@ func (m Mark) parksTooMuch() bool {
 	return len(m.Parked) > maxParked || len(m.String()) > maxParkedBytes
 }
 
-// unpark also drops the reasons of ids that an earlier release has unparked.
+// unpark removes ids from Parked, and keeps in Reused only what is still parked. That also cleans up after an earlier
+// release, which unparks ids without knowing of Reused.
 func (m *Mark) unpark(ids []string) {
 	m.Parked = without(m.Parked, ids)
 	m.Reused = without(m.Reused, without(m.Reused, m.Parked))

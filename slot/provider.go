@@ -135,7 +135,7 @@ func (p Provider) Set(name, value string) string {
 	if name == "synchronous_standby_names" { // relay knows no provider whose users may set it
 		way = bySupport
 	}
-	if step == "" {
+	if step == "" { // the setting has no step of its own
 		step = fmt.Sprintf(way, name+"="+value)
 	}
 	if restart && known.restart != "" {

@@ -66,6 +66,7 @@ type Begin struct {
 	later later
 }
 
+// open reports whether the slot begins after a gap that nobody has looked after yet.
 func (b Begin) open() bool { return b.Gap && !b.Settled }
 
 // Identity identifies the cluster and the catalog rows that a slot has read through since its begin. A change that is
@@ -114,6 +115,7 @@ func (m *Mark) init() {
 	}
 }
 
+// serveSince records since when a table is served. The earliest time wins.
 func (m *Mark) serveSince(table string, at time.Time) {
 	if since, served := m.Tables[table]; !served || at.Before(since) {
 		m.Tables[table] = at
@@ -139,7 +141,7 @@ func (m Mark) clone() Mark {
 	m.later = maps.Clone(m.later)
 	m.Losses = maps.Clone(m.Losses)
 	for slot, l := range m.Losses {
-		m.Losses[slot] = l.With()
+		m.Losses[slot] = l.With() // With copies the intervals
 	}
 	for slot, b := range m.Slots {
 		m.Slots[slot] = b.clone()

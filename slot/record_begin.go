@@ -16,6 +16,7 @@ func (s State) Begin(cfg Config) (Begin, bool) {
 	return b.clone(), recorded
 }
 
+// beginAt returns the begin of a slot at an LSN, with the present time, timeline, stream and catalog rows.
 func (s State) beginAt(lsn pglogrepl.LSN, gap bool) Begin {
 	return Begin{
 		LSN: JSONLSN(lsn), Timeline: s.Timeline, At: s.At, Stream: s.Stream, Gap: gap, Identity: s.identity(), Seen: s.sighting(JSONLSN(lsn)),
@@ -34,6 +35,8 @@ func (s State) setBegin(cfg Config, m *Mark, b Begin) {
 	for cfg := range s.Each(cfg) {
 		m.serveSince(cfg.Table.String(), b.At)
 	}
+	// Only the creation of a slot sets Start. Any other begin keeps the recorded one, unless that is another cluster's
+	// LSN.
 	if old := m.Slots[cfg.Slot]; old.Identity.System == b.Identity.System && b.Start == 0 {
 		b.Start = old.Start
 		b.StartPublication = old.StartPublication
@@ -69,6 +72,8 @@ func (s State) learn(cfg Config, m *Mark, gap string) {
 	switch {
 	case gap != "":
 		next := s.beginAt(*s.Slot.ConfirmedFlushLSN, true)
+		// If the gap includes a time without a slot, the new begin keeps its start, because the signs of it are about
+		// to go.
 		if outage := s.outageBy(cfg, *m); outage.Gap {
 			next.GapFrom = cmp.Or(outage.From, s.At)
 		}
@@ -84,7 +89,9 @@ func (s State) learn(cfg Config, m *Mark, gap string) {
 			b.Stream = s.Stream
 			b.Identity.System = cmp.Or(b.Identity.System, s.SystemID)
 		}
-		if !past.recreated() { // else its sign must stay until a gap or a repair is recorded
+		// A recreated slot shows by being past the recorded position, so that must stay until a gap or a repair is
+		// recorded.
+		if !past.recreated() {
 			s.renewPosition(&b)
 		}
 		b.Dropped = b.Dropped && (s.Slot == nil || !s.Slot.Active) // a slot in use is wanted

@@ -13,8 +13,8 @@ func (b *bed) failWrites() {
 		`CREATE TRIGGER cancelled BEFORE INSERT ON relay_state.slots EXECUTE FUNCTION cancelled()`)
 }
 
-// A write that another attempt can complete is an error, and not a missing privilege. The old slot must outlive it, because
-// nothing records its successor.
+// A write that another attempt can complete is an error, and not a missing privilege. The old slot must outlive it,
+// because nothing records its successor.
 func TestFailedWriteOfTheMarkIsAnError(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)

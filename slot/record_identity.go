@@ -8,7 +8,8 @@ import (
 	"github.com/relay/relay/outbox"
 )
 
-// catalog has the catalog rows of a publication. Ages are those of xmin.
+// catalog has the catalog rows of a publication. An age is that of a row's xmin, so a row with a smaller age was
+// written later.
 type catalog struct {
 	OID, Xmin       uint32
 	Age, CommentAge uint32
@@ -45,7 +46,7 @@ func (p *Publication) catalog() catalog {
 	return *p.details
 }
 
-// entry returns the row that publishes a table, zero if there is none.
+// entry returns the row that publishes a table: its own, or else that of its schema. It is zero if there is none.
 func (c catalog) entry(table outbox.Table) (found entry) {
 	for _, e := range c.Entries {
 		if e.Table == table {
@@ -58,8 +59,9 @@ func (c catalog) entry(table outbox.Table) (found entry) {
 	return found
 }
 
-// migrate derives from transaction ids the Identity that an earlier release did not record. The comment's xmin is a
-// part of that evidence, so every write stores the result.
+// migrate derives the Identity that an earlier release did not record. That release wrote the record into the comment,
+// so a catalog row that is older than the comment has not changed since, and a younger one is recorded as changed (0).
+// The next write of the comment destroys this evidence, so every write stores the result.
 func (c catalog) migrate(m *Mark) {
 	for slot, b := range m.Slots {
 		id := &b.Identity
@@ -80,6 +82,7 @@ func (c catalog) migrate(m *Mark) {
 				id.Members[name] = 0
 			default: // the comment may have been rewritten or restored after the table came back
 				id.Members[name] = e.OID
+				// A table's row that is younger than the publication's needs the explanation that it joined later.
 				mayHaveReturned := e.Age < c.Age && !m.joinedLater(name)
 				id.Unproven = id.Unproven || mayHaveReturned
 			}
@@ -88,6 +91,7 @@ func (c catalog) migrate(m *Mark) {
 	}
 }
 
+// joinedLater reports whether relay has served another table before this one.
 func (m Mark) joinedLater(table string) bool {
 	for _, since := range m.Tables {
 		if since.Before(m.Tables[table]) {

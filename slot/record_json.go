@@ -20,6 +20,7 @@ func (m Mark) String() string {
 // after this one: so every change of the record keeps them.
 type later map[string]json.RawMessage
 
+// read keeps the keys of a JSON object that are not among the known ones.
 func (l *later) read(text []byte, known ...string) error {
 	err := json.Unmarshal(text, l)
 	for _, key := range known {
@@ -34,7 +35,7 @@ func (l later) and(known []byte, err error) ([]byte, error) {
 		return known, err
 	}
 	text, err := json.Marshal(l)
-	return append(append(text[:len(text)-1], ','), known[1:]...), err
+	return append(append(text[:len(text)-1], ','), known[1:]...), err // {a} and {b} give {a,b}
 }
 
 // UnmarshalJSON reads a record of any version.

@@ -38,7 +38,8 @@ type Losses struct {
 // mostIntervals bounds the record. Beyond it the oldest intervals become one.
 const mostIntervals = 16
 
-// With returns the losses with further intervals.
+// With returns a copy of the losses with further intervals. It leaves out the accepted ones, and merges those that
+// overlap.
 func (l Losses) With(more ...Interval) Losses {
 	all := slices.SortedFunc(slices.Values(slices.Concat(l.Intervals, more)), func(a, b Interval) int { return a.From.Compare(b.From) })
 	all = slices.DeleteFunc(all, func(i Interval) bool { return !i.To.After(l.Accepted) })
@@ -71,7 +72,8 @@ func latest(a, b time.Time) time.Time {
 	return a
 }
 
-// addLosses merges losses into those of a slot.
+// addLosses merges losses into those of a slot. After belongs to the last interval, so it comes from the losses that
+// end later. A slot without any loss gets no entry.
 func (m *Mark) addLosses(slot string, more Losses) {
 	l := m.Losses[slot]
 	if more.end().After(l.end()) {
@@ -88,10 +90,11 @@ func (m *Mark) addLosses(slot string, more Losses) {
 	m.Losses[slot] = l
 }
 
-// lose adds intervals to the losses of a slot.
+// lose adds intervals to the losses of a slot. They follow its recorded begin, unless that begin itself ends a time
+// without a slot: then they lie before it.
 func (m *Mark) lose(slot string, intervals []Interval) {
 	l := Losses{Intervals: intervals}
-	if begin := m.Slots[slot]; !begin.withoutSlot() { // otherwise they precede it
+	if begin := m.Slots[slot]; !begin.withoutSlot() {
 		l.After = begin.LSN
 	}
 	m.addLosses(slot, l)
@@ -147,6 +150,7 @@ func (s State) Outage(cfg Config) Outage {
 	return s.outageBy(cfg, s.Publication.record())
 }
 
+// outageBy is [State.Outage] by a given record.
 func (s State) outageBy(cfg Config, m Mark) Outage {
 	begin := m.Slots[cfg.Slot]
 	losses := m.Losses[cfg.Slot]
@@ -165,6 +169,7 @@ func (s State) outageBy(cfg Config, m Mark) Outage {
 		o.From = s.Newest.CommittedAt
 		o.Before = s.Newest.CommittedAt
 	}
+	// The outage cannot begin before relay served a table, and what earlier losses cover does not count twice.
 	o.From = latest(latest(o.From, m.firstServed()), losses.end())
 	return o
 }

@@ -80,6 +80,7 @@ func (m *Mark) absorb(other Mark) {
 	}
 	m.Serves = unite(m.Serves, other.Serves)
 	m.Released = unite(m.Released, other.Released)
+	// With equal revisions both copies stem from the same write, so whoever has changed the comment since had seen it.
 	knew := m.Revision == other.Revision && m.Revision != 0
 	for slot, theirs := range other.Slots {
 		b, has := m.Slots[slot]
@@ -128,6 +129,8 @@ const recordPrefix = "relay: "
 
 // parseComment splits a comment into the record and the owner's text around it. Earlier releases appended another
 // record if text followed theirs, so there can be several.
+//
+// It cuts out one record after the other, and merges them. Text that only looks like the start of one stays.
 func parseComment(comment string) (m Mark, others string) {
 	m.init()
 	for at := 0; ; {

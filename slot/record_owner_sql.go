@@ -52,6 +52,7 @@ func (p *Publication) ownerSQL(cfg Config, m Mark) string {
 		"encode(sha256(convert_to(coalesce(obj_description(oid, 'pg_publication'), ''), 'UTF8')), 'hex') = '%s'; "+
 		"IF NOT FOUND THEN RAISE 'the state of relay has changed since this statement was generated'; END IF; %s; END ",
 		recordLock, quote.SQL(cfg.Publication), digest(p.Comment), commentSQL(cfg, p.commentWith(m)))
+	// The comment can contain any text, so the dollar quote grows until the body does not contain it.
 	tag := "$relay$"
 	for strings.Contains(body, tag) {
 		tag = "$x" + tag[1:]

@@ -177,7 +177,8 @@ func (p past) proofRules() []rule {
 	}
 }
 
-// moved reports whether the slot began in another cluster. Where the record names none, an event since the begin does.
+// moved reports whether the slot began in another cluster. If the record names no cluster, the origin of the stream's
+// newest event stands in, provided that it was committed after the slot's begin.
 func (p past) moved() bool {
 	was := p.begin.Identity.System
 	is := p.identity.System

@@ -181,10 +181,12 @@ func TestStaleSlot(t *testing.T) {
 	}
 }
 
-// Each scenario changes the facts of a healthy slot. A wrong gap stops the relay, and a missed one leaves events undelivered.
+// Each scenario changes the facts of a healthy slot. A wrong gap stops the relay, and a missed one leaves events
+// undelivered.
 func TestGapScenarios(t *testing.T) {
 	t.Parallel()
-	// The slot is past its record and has decoded nothing, and the stream has no event that could explain or contradict that.
+	// The slot is past its record and has decoded nothing, and the stream has no event that could explain or contradict
+	// that.
 	movedUnread := func(p *past) { recreateSlot(p); p.now.Newest, p.mayRecord = Sent{}, true }
 	// The stream's newest event was committed before the slot's recorded begin.
 	olderEvent := func(p *past) { p.now.Newest.Position.CommitLSN, p.now.Newest.CommittedAt = 5, hour(1) }

@@ -98,6 +98,7 @@ func ReadMark(ctx context.Context, conn *pgx.Conn, cfg Config) (Mark, error) {
 // the result, and writes each copy that the role can write.
 func updateRecord(ctx context.Context, conn *pgx.Conn, cfg Config, change func(*Publication, *Mark) error) error {
 	p, err := readPublication(ctx, conn, cfg)
+	// A role that cannot write the comment needs the state's copy, so it tries to create the schema.
 	if err == nil && !p.MayComment && !p.details.Access.Exists {
 		switch err = state.Ensure(ctx, conn, cfg.Publication); {
 		case err == nil:
@@ -117,6 +118,7 @@ func updateRecord(ctx context.Context, conn *pgx.Conn, cfg Config, change func(*
 			return err
 		}
 	}
+	// The state's copy cannot be written, so the comment alone takes the change.
 	return state.Write(ctx, conn, func(pgx.Tx) error { return rewrite(ctx, conn, cfg, nil, change) })
 }
 

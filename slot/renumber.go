@@ -26,6 +26,7 @@ func (c Config) RenumberSQL(t *Table, ids string) string {
 	case cmp.Or(id.Base, id.Type) == "uuid":
 		into = plain(id.Name) + ", " + list
 		values = "gen_random_uuid(), " + list
+		// A uuid has no order, so the rows are inserted by the age of their transactions, and then by their place.
 		returned = "*, age(xmin) AS relay_age, ctid AS relay_place"
 		order = "relay_age DESC, relay_place"
 	case !id.Default:

@@ -78,6 +78,7 @@ func Replace(
 	if created.PublicationCreated, err = c.ensurePublication(bounded); err != nil {
 		return created, err
 	}
+	// first creates the temporary slot, with the same connection and options.
 	first := *c
 	first.cfg.Slot = temporaryName(cfg.Slot)
 	first.temporary = true
@@ -148,6 +149,8 @@ func (s State) filled(ctx context.Context, conn *pgx.Conn, cfg Config, begin pgl
 	old, _ := s.Begin(cfg)
 	b.Settled = f.Left == 0 || old.Settled // a person may have looked after the rest
 	b.Released = old.Settled && old.Released
+	// No row that was created from b.At on is missing. So that time goes back to the start of relay's service, or to
+	// f.Since if that is known.
 	if since := s.ServedSince(cfg); !since.IsZero() {
 		b.At = since
 	}
@@ -192,7 +195,9 @@ func (s State) repairedFrom(cfg Config, f Filled) pglogrepl.LSN {
 	return pglogrepl.LSN(begin.LSN)
 }
 
-// repair returns the change of the record that makes next the slot's begin.
+// repair returns the change of the record that follows a repair beside an existing slot. It makes next the slot's
+// begin, provided that there is something to correct, that no gap has opened since the comparison, and that the repair
+// has covered all of the slot's tables.
 func (s State) repair(cfg Config, f Filled, next Begin) func(*Mark) {
 	begin, recorded := s.Begin(cfg)
 	_, broken := s.Continuity(cfg)
@@ -204,11 +209,11 @@ func (s State) repair(cfg Config, f Filled, next Begin) func(*Mark) {
 		m.unpark(f.Stored)
 		m.lose(cfg.Slot, f.MayBeLost)
 		switch now := m.Slots[cfg.Slot]; {
-		case !troubled && !differs:
+		case !troubled && !differs: // the recorded begin is right as it is
 		case !now.At.Equal(begin.At), now.open() && !begin.open(): // a gap has opened since the comparison
 		case whole:
 			s.setBegin(cfg, m, next)
-		case recorded:
+		case recorded: // the begin stays for the other tables, but the children of these are accounted for
 			s.recordTables(cfg, m)
 		}
 	}
@@ -260,7 +265,8 @@ func (c *creation) dropOld(ctx context.Context) error {
 	}
 }
 
-// copySlot makes the lasting slot, in place of the old one or of one that a failover manager has created meanwhile.
+// copySlot makes the lasting slot. While the name is taken, by the old slot or by one that a failover manager has
+// created meanwhile, the statement copies nothing. Then copySlot drops that slot, and tries again.
 func (c *creation) copySlot(ctx context.Context, from string) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()

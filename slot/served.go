@@ -59,8 +59,9 @@ func (s State) publicationLooksLikeRelays() bool {
 	return sameOptions && !slices.ContainsFunc(s.Others, func(o outbox.Source) bool { return !o.Fits })
 }
 
-// serves returns a copy of a slot's record. Earlier versions write only Tables, which does not name the slot: such a
-// table belongs to the only slot, or to the one that began with it.
+// serves returns a copy of the tables that the record has for a slot, and whether it knows the slot at all. Earlier
+// releases write only Tables, which does not name the slot: such a table belongs to the only slot, or to the one that
+// began with it.
 func (m Mark) serves(slot string) (served Relations, recorded bool) {
 	served = Relations{}
 	maps.Copy(served, m.Serves[slot])
@@ -74,6 +75,7 @@ func (m Mark) serves(slot string) (served Relations, recorded bool) {
 	return served, recorded || len(served) > 0
 }
 
+// recordsTable reports whether Serves has the table for any slot.
 func (m Mark) recordsTable(table string) bool {
 	for _, served := range m.Serves {
 		if _, has := served[table]; has {
@@ -87,7 +89,9 @@ func (m Mark) recordsTable(table string) bool {
 func (s State) recordTables(cfg Config, m *Mark) {
 	all := map[string]Relations{}
 	maps.Copy(all, m.Serves)
-	for slot := range m.Slots { // before a second slot makes an earlier version's record ambiguous
+	// An earlier release does not record which slot serves a table. That is spelled out now, before a second slot makes
+	// it ambiguous.
+	for slot := range m.Slots {
 		all[slot], _ = m.serves(slot)
 	}
 	served, _ := m.serves(cfg.Slot)
@@ -98,6 +102,8 @@ func (s State) recordTables(cfg Config, m *Mark) {
 		name := cfg.Table.String()
 		oids := []uint32{s.Table.OID}
 		for _, c := range s.Table.Children {
+			// A child that was published late stays out until its first rows are accounted for. Its absence marks the
+			// gap.
 			if !c.hidden() && (!c.Late || s.accounted) {
 				oids = append(oids, c.OID)
 			}
@@ -146,7 +152,8 @@ func Release(ctx context.Context, conn *pgx.Conn, cfg Config, relations []string
 	return err
 }
 
-// source resolves a name or an OID.
+// source resolves a table's name or OID, and adds the other of the two if the state has the table. A dropped table is
+// no error, since the record may still have it.
 func (s State) source(relation string) (outbox.Source, error) {
 	source := outbox.Source{Fits: true}
 	oid, err := strconv.ParseUint(relation, 10, 32)
@@ -165,6 +172,8 @@ func (s State) source(relation string) (outbox.Source, error) {
 	return source, err
 }
 
+// release removes a table from a slot's record, both by name and by OID. If the table still exists, it is noted as
+// released, so that it does not count as waiting.
 func (m *Mark) release(slot string, source outbox.Source) {
 	served := m.Serves[slot]
 	table := source.Name.String()
@@ -205,6 +214,7 @@ func (s State) JudgeServed(cfg Config) (l finding.List) {
 	return l
 }
 
+// lacking returns the published tables that the slot serves, and that cfg does not name.
 func (s State) lacking(cfg Config) []outbox.Source {
 	served := s.serves(cfg)
 	for _, t := range s.Tables { // a table that this one replaced, or a detached child, matters only if a row of it arrives
@@ -223,6 +233,8 @@ func (s State) Resolve(cfg Config, source outbox.Source) (outbox.Table, error) {
 	return parent, nil
 }
 
+// unlisted returns the error for served tables that cfg lacks. Its fix repeats command with those tables, or releases
+// them. A table that the record does not have under its present name is released by its OID.
 func (s State) unlisted(cfg Config, command string, sources ...outbox.Source) error {
 	names := make([]outbox.Table, len(sources))
 	release := "relay slot release"

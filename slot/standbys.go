@@ -40,6 +40,8 @@ func (s State) HeldBackBy(lsn pglogrepl.LSN) string {
 	return s.standbySlots(func(b StandbySlot) bool { return b.Flushed < lsn })
 }
 
+// standbySlots returns the names of the matching entries, separated by commas. The setting holds back only a failover
+// slot on a primary, so for any other slot there are none.
 func (s State) standbySlots(match func(StandbySlot) bool) string {
 	if s.InRecovery || !s.Slot.isFailover() {
 		return ""

@@ -65,8 +65,12 @@ type State struct {
 
 	foreignSlots map[string]string // the database of each logical slot that is not of this one, by the slot's name
 
-	joining   bool // the tables that wait to be served count as served
-	accounted bool // earlier rows of all children are stored, or count as rows from before the slot
+	// joining is set on the first inspection of Create and Replace, which are about to publish the tables that wait.
+	// These then count as served.
+	joining bool
+	// accounted is set for the write that records a new slot or a repair. Earlier rows of all inheritance children are
+	// then stored, or count as rows from before the slot, so a child that was published late may be recorded.
+	accounted bool
 }
 
 // confirmed returns the slot's confirmed LSN. It is zero unless there is a slot that is ready.
@@ -184,9 +188,9 @@ type Publication struct {
 	Comment    string `json:"comment"`     // see [Mark]
 	MayComment bool   `json:"may_comment"` // this role has the rights of the publication's owner
 
-	details *catalog
-	stored  string // the state's copy of the record, as JSON
-	merged  *mergedRecord
+	details *catalog      // nil unless the publication was read from a server
+	stored  string        // the state's copy of the record, as JSON
+	merged  *mergedRecord // set by load; valid while Comment is unchanged
 }
 
 // Table is a relation with the name of an outbox table, and the publication's effect on it.

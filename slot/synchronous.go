@@ -30,10 +30,11 @@ func (s Synchronous) members() (names []string) {
 	if s.Names == "" {
 		return nil
 	}
+	// A word is a quoted name, a parenthesis or comma, or a bare name.
 	for _, word := range regexp.MustCompile(`"(?:[^"]|"")*"|[(),]|[^\s(),"]+`).FindAllString(s.Names, -1) {
 		switch {
 		case word == "(":
-			names = nil
+			names = nil // the words so far were FIRST, ANY or the number
 		case word == ",", word == ")":
 		case word[0] == '"':
 			names = append(names, strings.ReplaceAll(word[1:len(word)-1], `""`, `"`))

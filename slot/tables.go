@@ -33,8 +33,11 @@ func (s State) Of(cfg Config, name outbox.Table) (Config, State) {
 }
 
 // names returns the tables that the relay serves, and those that wait until relay slot create adds them to the
-// publication. A name without a schema stands for the tables that are published, and the others with the columns of an
-// outbox wait.
+// publication.
+//
+// A name without a schema is a pattern for the tables of that name in all schemas. The published ones are served, and
+// the others wait if they have the columns of an outbox. If none is published yet, or Create is about to publish them,
+// they all count as served.
 func (s State) names(cfg Config) (served, waiting []outbox.Table) {
 	for _, given := range cfg.Tables {
 		if given.Schema != "" {
@@ -95,6 +98,7 @@ func (s State) Unpublished(cfg Config) bool {
 	return s.withholds(cfg, s.Publication.record())
 }
 
+// withholds is [State.Unpublished] by a given record.
 func (s State) withholds(cfg Config, m Mark) bool {
 	for cfg, s := range s.Each(cfg) {
 		_, served := m.Tables[cfg.Table.String()]
@@ -128,6 +132,7 @@ func (s State) Bearable(cfg Config, found finding.List) finding.List {
 			gone = append(gone, &found[i])
 		}
 	}
+	// If no table is left, the relay has nothing to go on with, and the failures stay.
 	if len(gone) < len(served) {
 		for _, f := range gone {
 			f.Level = finding.Warn

@@ -101,6 +101,7 @@ func (c *creation) poll(ctx context.Context, done func() (bool, error)) error {
 // reporter returns a function that passes the running transactions to OnWait: for the first time after two polls, then
 // once in reportEvery.
 func (c *creation) reporter(except uint32) func(context.Context) error {
+	// The last report is backdated, so that the first one is due after two polls.
 	last := time.Now().Add(2*pollEvery - reportEvery)
 	return func(ctx context.Context) error {
 		if time.Since(last) < reportEvery {
@@ -188,9 +189,11 @@ func (c *creation) makeSlot(ctx context.Context) (readySlot, error) {
 			}
 		}
 	}
+	// The command is still running: cancel it, wait for its goroutine, and remove what it has left.
 	cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
-	_ = repl.CancelRequest(cleanup) // a proxy can also drop it without an error, so removeCancelled does not rely on it
+	// A proxy can also drop the request without an error, so removeCancelled does not rely on it.
+	_ = repl.CancelRequest(cleanup)
 	select {
 	case <-done:
 	case <-cleanup.Done():
@@ -218,6 +221,7 @@ func (c *creation) command() string {
 	return "CREATE_REPLICATION_SLOT " + c.cfg.Slot + kind + options
 }
 
+// createSlot runs CREATE_REPLICATION_SLOT, whose row has the name, the consistent point and the snapshot.
 func createSlot(ctx context.Context, repl *pgconn.PgConn, command string) (readySlot, error) {
 	// This question comes first: the next command after that of the slot would end its snapshot.
 	system, err := pglogrepl.IdentifySystem(ctx, repl)
@@ -239,8 +243,9 @@ func createSlot(ctx context.Context, repl *pgconn.PgConn, command string) (ready
 	return readySlot{consistent: lsn, snapshot: string(row[2]), system: system.SystemID}, nil
 }
 
-// removeCancelled makes sure, after a cancel, that the slot is gone. It ends a walsender that still waits, whose unfinished slot
-// the server then drops, and drops a slot that became ready at the last moment. It returns stop, and adds what is left.
+// removeCancelled makes sure, after a cancel, that the slot is gone. It ends a walsender that still waits, whose
+// unfinished slot the server then drops, and drops a slot that became ready at the last moment. It returns stop, and
+// adds what is left.
 func (c *creation) removeCancelled(ctx context.Context, walsender uint32, stop error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
