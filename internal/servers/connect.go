@@ -46,7 +46,8 @@ func (s Config) DatabaseFor(ctx context.Context) (*pgx.ConnConfig, error) {
 	ctx, cancel := context.WithTimeout(ctx, QuestionTimeout)
 	defer cancel()
 	conn, err := s.connectPrimary(ctx, config)
-	if last, known := lastPrimary.Load(where(config)); known && NoFreeConnection(err) { // it still takes replication connections
+	// A primary without a free connection still takes replication connections, which have a limit of their own.
+	if last, known := lastPrimary.Load(where(config)); known && NoFreeConnection(err) {
 		config = narrow(config, last.(address))
 		return config, s.beforeConnect(ctx, config)
 	}

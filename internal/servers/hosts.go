@@ -24,7 +24,7 @@ type Host struct {
 	Writable bool       // neither in recovery nor read-only by default
 	State    slot.State // State.Slot is nil if the host has no slot of that name
 
-	unreached bool
+	unreached bool // the login has failed without any response from a server
 }
 
 // unreached reports whether a login has failed without a response from a server.
@@ -51,14 +51,15 @@ func (s Config) hostsExcept(ctx context.Context, known address) ([]Host, error) 
 	return s.inspectHosts(ctx, ctx, all, list), nil
 }
 
-// inspectHosts gives up a host that has not accepted the connection when login ends.
+// inspectHosts inspects the listed hosts at once. login limits the connecting, and ctx the whole, so that a silent host
+// is given up sooner than one that has answered.
 func (s Config) inspectHosts(ctx, login context.Context, all *pgx.ConnConfig, list []address) []Host {
 	hosts := make([]Host, len(list))
 	var asking sync.WaitGroup
 	for i, at := range list {
 		asking.Go(func() {
 			config := narrow(all, at)
-			config.ValidateConnect = nil
+			config.ValidateConnect = nil // target_session_attrs must not refuse a standby
 			h := &hosts[i]
 			h.Address = at.String()
 			conn, err := s.dial(login, config)

@@ -32,6 +32,7 @@ func PasswordCommand(command string) func(context.Context, *pgx.ConnConfig) erro
 	return (&passwords{command: command, now: time.Now, cache: map[login]*password{}}).set
 }
 
+// passwords caches the output of a password command for each login.
 type passwords struct {
 	command string
 	now     func() time.Time
@@ -45,14 +46,16 @@ type login struct {
 	user, database string
 }
 
+// password is the cached password of one login. The mutex of passwords guards it.
 type password struct {
 	value   string
-	issued  time.Time // zero once the server has refused value
-	ran     time.Time // the end of the last run
-	err     error     // of that run
-	running chan struct{}
+	issued  time.Time     // when the command gave value; zero before that, and once the server has refused it
+	ran     time.Time     // the end of the last run
+	err     error         // of that run
+	running chan struct{} // closed at the end of the present run; nil if there is none
 }
 
+// set is the hook. It also watches the connection's errors, so that a refused password leaves the cache.
 func (p *passwords) set(ctx context.Context, config *pgx.ConnConfig) error {
 	l := login{address{config.Host, config.Port}, config.User, config.Database}
 	value, err := p.get(ctx, l)
@@ -81,6 +84,8 @@ func (p *passwords) refused(l login, value string) {
 	}
 }
 
+// get returns the password of a login. From renewAfter on, it runs the command in the background and still returns the
+// cached one. It waits for the command only if the password has expired, was refused, or has never been fetched.
 func (p *passwords) get(ctx context.Context, l login) (string, error) {
 	p.mu.Lock()
 	c := p.cache[l]
@@ -112,6 +117,7 @@ func (p *passwords) get(ctx context.Context, l login) (string, error) {
 	return c.value, c.err
 }
 
+// renew runs the command, and wakes those who wait for it. After a failure the old password stays.
 func (p *passwords) renew(ctx context.Context, l login, c *password) {
 	value, err := runPasswordCommand(ctx, p.command, l)
 	p.mu.Lock()
@@ -131,6 +137,7 @@ func runPasswordCommand(ctx context.Context, command string, l login) (string, e
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	args := strings.Fields(command) // plain words need no shell, and the image has none
+	// Only shell syntax, or a variable's assignment before the command, needs a shell.
 	if strings.ContainsAny(command, "|&;<>()$`\\\"'*?[#~\n") || strings.Contains(args[0], "=") {
 		args = []string{"sh", "-c", command}
 	}

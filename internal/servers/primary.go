@@ -76,6 +76,7 @@ func (s Config) connectPrimary(ctx context.Context, all *pgx.ConnConfig) (*pgx.C
 		}
 	}
 	chosen := hosts.search(ctx, func(ctx context.Context, at address) (*pgx.Conn, error) { return known.dial(ctx, s, all, at) })
+	// The search has passed over the preferred host. If that is still the primary and merely full, its error stands.
 	full := chosen > 0 && s.onlyFull(ctx, all, hosts[0])
 	if full {
 		chosen = -1
@@ -114,6 +115,9 @@ func (s Config) onlyFull(ctx context.Context, all *pgx.ConnConfig, h candidate) 
 }
 
 // search dials until a host can be chosen, and returns its index, or -1. No dial outlasts it.
+//
+// The first host gets a head start, and the others are dialled once it has given an unusable answer or that time is
+// over. While patience lasts, a silent host keeps those after it from being chosen.
 func (hosts candidates) search(ctx context.Context, dial func(context.Context, address) (*pgx.Conn, error)) int {
 	patience := patienceWithin(ctx)
 	var dialling sync.WaitGroup
@@ -171,7 +175,8 @@ func (hosts candidates) first(roles ...role) int {
 	return -1
 }
 
-// choose returns the index of the host to use, or -1 if there is none so far.
+// choose returns the index of the host to use, or -1 if there is none so far. The first writable host wins, but while
+// patient is set, not before all earlier hosts have answered.
 func (hosts candidates) choose(patient bool) int {
 	if i := hosts.first(silent, writable); patient && i >= 0 && hosts[i].role == silent {
 		return -1
@@ -179,7 +184,8 @@ func (hosts candidates) choose(patient bool) int {
 	if i := hosts.first(writable); i >= 0 {
 		return i
 	}
-	// A role may be read-only everywhere. But an outage of the primary must not lead back to a retired one.
+	// relay's role may be read-only by default on every host, so a read-only host can be the primary. But it can also
+	// be a retired one, so it is not chosen in place of a known primary that is away.
 	if i := hosts.first(readOnly); i == 0 || i > 0 && !hosts[0].last {
 		return i
 	}

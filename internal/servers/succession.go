@@ -24,6 +24,7 @@ type hostFacts struct {
 	from, to time.Time // by this process's clock: the time through which it was seen as this primary
 }
 
+// factsOf returns the facts in a host's answer to a question that lasted from one time to another.
 func factsOf(h Host, cfg slot.Config, from, to time.Time) hostFacts {
 	state := h.State
 	begin, _ := state.Begin(cfg)

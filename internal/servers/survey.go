@@ -25,7 +25,7 @@ var surveys sync.Map
 
 // survey remembers what the hosts of a database URL have answered. It is safe for concurrent use.
 type survey struct {
-	asking chan struct{} // full while the hosts are asked
+	asking chan struct{} // a lock for which a context can stop waiting: full while the hosts are asked
 
 	mu      sync.Mutex
 	hosts   []*surveyed // as in the URL
@@ -36,13 +36,14 @@ type survey struct {
 type surveyed struct {
 	address
 	seen   hostFacts // zero unless it was a primary at its last answer
-	failed bool      // it has not answered since
+	failed bool      // the last question has failed; seen is from before that
 	due    time.Time // when it may be asked again
 }
 
 func (h *surveyed) writable() bool { return !h.failed && !h.seen.to.IsZero() && !h.seen.readOnly }
 
-// survey returns nil if there is nothing to compare: only one host, or no slot, as in a consumer's database.
+// survey returns the process's survey of these hosts and this slot, which it creates at the first call. It returns nil
+// if there is nothing to compare: only one host, or no slot, as in a consumer's database.
 func (s Config) survey(all *pgx.ConnConfig) *survey {
 	list := addresses(all)
 	if len(list) == 1 || s.Slot.Validate() != nil {
@@ -141,7 +142,8 @@ func (v *survey) dueAt(now time.Time) (due []address) {
 	return due
 }
 
-// note takes the answer to a question that began at a time.
+// note records a host's answer to a question that began at a time, and when to ask again. A failure keeps what was seen
+// before.
 func (v *survey) note(at address, answer Host, cfg slot.Config, began time.Time) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -158,13 +160,14 @@ func (v *survey) note(at address, answer Host, cfg slot.Config, began time.Time)
 	default:
 		seen := factsOf(answer, cfg, began, now)
 		if seen.sameServer(h.seen) && seen.readOnly == h.seen.readOnly {
-			seen.from = h.seen.from
+			seen.from = h.seen.from // it has been this primary since the earlier answer
 		}
 		h.seen = seen
 	}
 }
 
-// host returns a throwaway entry for an address that BeforeConnect has changed. The caller holds mu.
+// host returns the entry of an address, or a throwaway one if BeforeConnect has changed the address. The caller holds
+// mu.
 func (v *survey) host(at address) *surveyed {
 	if i := slices.IndexFunc(v.hosts, func(h *surveyed) bool { return h.address == at }); i >= 0 {
 		return v.hosts[i]
@@ -205,8 +208,9 @@ func (v *survey) outOfTouch() bool {
 	return time.Since(v.contact) >= surveyEvery
 }
 
-// successor returns a host that supersedes this one, or that may do so if this one was no primary at its last answer.
-// A successor keeps its rank while it is silent, because it may be restarting, or be cut off from relay alone.
+// successor returns a host that supersedes the given one. If that was no primary at its last answer, nothing is known
+// to compare, and any other primary is returned as a possible successor. A successor keeps its rank while it is silent,
+// because it may be restarting, or be cut off from relay alone.
 func (v *survey) successor(of address) (at address, found bool) {
 	if v == nil {
 		return at, false
