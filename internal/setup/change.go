@@ -37,6 +37,7 @@ func Diff(from, to Setup) (all Changes) {
 	return all
 }
 
+// effect returns each setting that Diff compares, by name, with its default filled in and its lists sorted.
 func (s Setup) effect() map[string]string {
 	c, _ := s.Apply(servers.Config{}) // set-ups are validated where they are read
 	set := func(texts []string) string { return strings.Join(slices.Sorted(slices.Values(texts)), ", ") }
@@ -63,7 +64,8 @@ func (cs Changes) String() string {
 	return strings.Join(texts, "; ")
 }
 
-// Changes returns what the given settings change of those that are known.
+// Changes returns what the given settings change of the stored ones. In a set-up that is not complete, an unspecified
+// setting is unknown, so giving it is no change.
 func (s Stored) Changes(given Setup) Changes {
 	known := s.Setup
 	if !s.Complete {
@@ -72,7 +74,8 @@ func (s Stored) Changes(given Setup) Changes {
 	return Diff(known, given.Over(known))
 }
 
-// Contradictions is Changes for a command that may work on some of the tables.
+// Contradictions is Changes for a command that may work on some of the tables: given tables are no change if the stored
+// ones include them all.
 func (s Stored) Contradictions(given Setup) Changes {
 	if tables, err := given.tables(); err == nil && Diff(s.Setup, s.With(tables)) == nil {
 		given.Tables = nil

@@ -40,7 +40,7 @@ type Setup struct {
 	IDHeader bool `json:"id_header,omitzero"`
 }
 
-// With returns s with those of the tables that it does not include yet.
+// With returns s with those of the tables that it does not include yet. A pattern replaces the tables that it includes.
 func (s Setup) With(more []outbox.Table) Setup {
 	tables, err := s.tables()
 	if err != nil {

@@ -58,7 +58,8 @@ func LoadGranted(ctx context.Context, conn *pgx.Conn, slot string) (Stored, erro
 	return r.Value, err
 }
 
-// Update changes a slot's set-up. It creates the schema if the role may.
+// Update changes a slot's set-up, and starts from an empty one if the stored one is damaged. It creates the schema if
+// the role may.
 func Update(ctx context.Context, conn *pgx.Conn, of slot.Config, change func(*Stored)) error {
 	if err := state.Ensure(ctx, conn, of.Publication); err != nil {
 		return err
@@ -76,7 +77,7 @@ func Update(ctx context.Context, conn *pgx.Conn, of slot.Config, change func(*St
 // StoreStart records that a relay leads on a server that has restarted, in two round trips. It changes nothing else,
 // and never creates a set-up.
 func StoreStart(ctx context.Context, conn *pgx.Conn, slot string, now history.LeaderServer) error {
-	unchanged := errors.New("no earlier start is stored")
+	unchanged := errors.New("no earlier start is stored") // keeps Update from writing a row that was not there
 	err := section().Update(ctx, conn, slot, func(r *state.Record[Stored]) error {
 		if !r.Value.LastLeaderServer.Restarted(now) {
 			return unchanged

@@ -14,9 +14,11 @@ import (
 	"github.com/relay/relay/slot"
 )
 
-// Recommend returns what to print for alter, the statements that add the constraint as NOT VALID, and a remark for the
-// finding. A constraint that present rows violate would fail the application's next INSERT or UPDATE, so all rows are
-// tested: now, or else by the printed statement. So are the constant defaults.
+// Recommend returns the fix that adds the table's constraint, and a remark for the finding. alter has the statements
+// that add it as NOT VALID.
+//
+// A constraint that present rows violate would fail the application's next INSERT or UPDATE. So the constant defaults
+// and all rows are tested first. If the rows cannot be tested now, the printed statement does that.
 func Recommend(
 	ctx context.Context, conn *pgx.Conn, t *slot.Table, o outbox.CheckOptions, alter ...string,
 ) (fix, remark string) {

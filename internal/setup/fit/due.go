@@ -63,5 +63,6 @@ func hasRow(ctx context.Context, conn *pgx.Conn, t *slot.Table, condition string
 		query := fmt.Sprintf("SELECT EXISTS (SELECT FROM %s WHERE %s)", t.Name.SQL(), condition)
 		return tx.QueryRow(ctx, query, pgx.QueryExecModeExec).Scan(&found)
 	})
+	// If that search has failed, usually by its timeout, a sample decides.
 	return found || err != nil && newSample(ctx, conn, t, samplePages).filled(ctx, "nullif("+condition+", false)")
 }

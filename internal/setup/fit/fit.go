@@ -55,7 +55,7 @@ func Examine(ctx context.Context, conn *pgx.Conn, cfg slot.Config, seen servers.
 	}
 	samples := make([]*sample, len(tables))
 	trials := make([]trial, len(tables))
-	lead := 0 // the table that a proposal is derived from
+	lead := 0 // the table that a proposal is derived from: of those with rows, the one with the most failures
 	for i, t := range tables {
 		samples[i] = newSample(ctx, conn, t, max(fewestPages, samplePages/len(tables)))
 		trials[i] = samples[i].try(ctx, cfg.Layout)
@@ -63,7 +63,8 @@ func Examine(ctx context.Context, conn *pgx.Conn, cfg slot.Config, seen servers.
 			lead = i
 		}
 	}
-	// Where events have been delivered, odd rows are no reason to change all messages.
+	// Another mapping changes all messages. It is proposed for a first set-up, or if most rows fail and the stream has
+	// no event of this slot. Where events have been delivered, odd rows are no reason for it.
 	mostRowsFail := 2*trials[lead].failed > trials[lead].rows
 	mayRemap := r.Fresh || !seen.Streamed && mostRowsFail
 	p := &proposal{sample: samples[lead], given: cfg.Layout, layout: cfg.Layout, live: !r.Fresh}
@@ -102,6 +103,8 @@ func (r *Report) largeObjects(ctx context.Context, cfg slot.Config, s *sample) {
 	}
 }
 
+// existing returns the served tables that exist. If there is none, it returns all tables that match by name, because a
+// pattern does not serve those that lack the layout's columns.
 func existing(cfg slot.Config, state slot.State) (tables []*slot.Table) {
 	for _, one := range state.Each(cfg) {
 		if one.Table.HoldsRows() {
@@ -111,7 +114,7 @@ func existing(cfg slot.Config, state slot.State) (tables []*slot.Table) {
 	if len(tables) > 0 {
 		return tables
 	}
-	for i := range state.Tables { // a pattern passes over tables that need a layout
+	for i := range state.Tables {
 		if state.Tables[i].HoldsRows() {
 			tables = append(tables, &state.Tables[i])
 		}
@@ -119,7 +122,8 @@ func existing(cfg slot.Config, state slot.State) (tables []*slot.Table) {
 	return tables
 }
 
-// adopt takes a proposal if it works for all tables. One that leaves the messages alone needs no trial.
+// adopt makes a proposal the report's layout, if it works for all tables. Without mayRemap the proposal changes only
+// the column of the time and no message, so the rows need no trial.
 func (r *Report) adopt(ctx context.Context, p *proposal, samples []*sample, mayRemap bool) {
 	tested := 0
 	for _, s := range samples {
@@ -130,6 +134,8 @@ func (r *Report) adopt(ctx context.Context, p *proposal, samples []*sample, mayR
 		}
 		if mayRemap {
 			t := s.try(ctx, p.layout)
+			// The given layout could not be tried on this table, so only this trial can tell what is wrong with its
+			// rows.
 			if !t.passed() && !s.has(p.given) {
 				r.rows(s, t, true)
 			}
@@ -152,6 +158,8 @@ func (r *Report) adopt(ctx context.Context, p *proposal, samples []*sample, mayR
 	}
 }
 
+// rows reports the result of a trial. Rows that cannot be stored are a failure if the report proposes a mapping that
+// stores them, and otherwise a warning.
 func (r *Report) rows(s *sample, t trial, mayRemap bool) {
 	unstorable := func(fix, text string, args ...any) {
 		level := finding.Warn
@@ -186,14 +194,14 @@ func (r *Report) age(ctx context.Context, cfg slot.Config, s *sample) {
 			"column %s of %s has no time zone: retention, --since and the audit's search for new rows read it as UTC", proposed, s.Name)
 	}
 	switch c := s.Column(given); {
-	case s.dates(ctx, given):
+	case s.dates(ctx, given): // the given column will do
 	case proposed != given && proposed != "":
 		r.AgeFix = r.Setup
 		if !r.Fresh {
 			r.Findings.Add(finding.Warn, part, finding.TimeMissing, r.AgeFix, "retention cannot tell the age of rows of %s: column %s would do",
 				s.Name, proposed)
 		}
-	case c == nil && given == part:
+	case c == nil && given == part: // no column is mapped, and none has the default name
 		// The default is the same for all present rows, so PostgreSQL does not rewrite them.
 		add := fmt.Sprintf("ALTER TABLE %s ADD COLUMN %s timestamptz NOT NULL DEFAULT now();", s.Name.SQL(), part)
 		r.AgeFix = sqlfix.Locking(add)

@@ -47,7 +47,9 @@ func Probe(ctx context.Context, conn *pgx.Conn, t *slot.Table, o outbox.CheckOpt
 		if !safe {
 			return ErrForeignCode
 		}
-		// The function raises an error for each row, which a block catches before it reaches the server's log.
+		// The query tells whether relay's rules reject probe $1 while the table's constraint accepts it. A constraint's
+		// function rejects by raising an error, which a DO block catches before it reaches the server's log. Such a
+		// block returns nothing, so it leaves the index in a setting, and counts down so that the lowest one stays.
 		query := fmt.Sprintf("SELECT CASE WHEN NOT (%s) THEN (%s) IS NOT FALSE END FROM (SELECT * FROM %s OFFSET $1 LIMIT 1) AS probe",
 			outbox.CheckSQL(t.Types(), o), condition, probeRows(t, o.Layout, all))
 		block := fmt.Sprintf(`DECLARE accepted boolean; BEGIN

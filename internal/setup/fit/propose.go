@@ -14,10 +14,13 @@ import (
 )
 
 // proposal derives a layout that works for a sample from the given one, part by part. It keeps what works.
+//
+// A part that nobody has mapped has the column of its own name, so layout.Column(part) == part means the default, and
+// "" means that the part is left out.
 type proposal struct {
 	*sample
 	given, layout outbox.Layout
-	debezium      bool
+	debezium      bool // the proposal starts from Debezium's layout
 	// live: consumers may depend on the messages, so the id stays and no optional part is added.
 	live  bool
 	taken []string // columns that have a part
@@ -56,6 +59,7 @@ func (p *proposal) all(ctx context.Context, name string) {
 		}
 		columns := p.candidates(part)
 		chosen := p.choose(part, columns, func(c string) bool {
+			// A column that only its name suggests for headers must have values that the trial can test.
 			guessed := part == outbox.ColumnHeaders && c != p.given.Column(part) && !p.Column(c).Is("json", "jsonb")
 			return (!guessed || p.filled(ctx, identifier(c))) && p.works(ctx, part, c)
 		})
@@ -95,7 +99,8 @@ func (p *proposal) candidates(part string, others ...string) []string {
 	return all
 }
 
-// choose gives a part the first column that works, or none.
+// choose gives a part the first column that works, and reports whether there is one. Otherwise it leaves an optional
+// part out. That takes no mapping if the part has its default name, and the table has no such column.
 func (p *proposal) choose(part string, columns []string, works func(string) bool) bool {
 	i := slices.IndexFunc(columns, works)
 	switch {
@@ -117,6 +122,7 @@ func (p *proposal) works(ctx context.Context, part, column string) bool {
 	if part != outbox.ColumnTopic {
 		l.Subject, _ = outbox.ParseTemplate("constant")
 	}
+	// A layout needs a payload, and the column under trial is known to exist.
 	return p.try(ctx, with(with(l, outbox.ColumnPayload, column), part, column)).passed()
 }
 
@@ -124,6 +130,7 @@ func (p *proposal) works(ctx context.Context, part, column string) bool {
 // fallback.
 func (p *proposal) id(ctx context.Context) {
 	columns := p.candidates(outbox.ColumnID)
+	// The lowest rank is the best. Each criterion is one bit, so it outweighs all that follow it.
 	rank := func(name string) (n int) {
 		c := p.Column(name)
 		for _, good := range []bool{c.NotNull || p.rows > 0, c.HoldsUUIDs(), slices.Contains(p.unique, name)} {
@@ -148,7 +155,8 @@ var priorState = regexp.MustCompile(`(?i)^(old|prev|before)|(_old|previous|befor
 // noBody matches the name of a text column for a key, or in which a polling job notes how it fared.
 var noBody = regexp.MustCompile(`(?i)(id|key)$|err(or|$|_)|exception|fail|reason|trace|status`)
 
-// payload falls back on any column of documents that is not for headers, and in an empty table on a text of any length.
+// payload prefers the given column, and those with usual names. It falls back on any column of documents that is not
+// for headers, and in an empty table on a text of any length.
 func (p *proposal) payload(ctx context.Context) {
 	var documents []string
 	headers := outbox.Candidates(p.Types(), outbox.ColumnHeaders)
@@ -157,6 +165,7 @@ func (p *proposal) payload(ctx context.Context) {
 			documents = append(documents, c.Name)
 		}
 	}
+	// An empty table has no values that could show documents, so each unbounded text counts, the NOT NULL ones first.
 	topics := outbox.Candidates(p.Types(), outbox.ColumnTopic)
 	var optional []string
 	for _, c := range p.Columns {
@@ -191,7 +200,8 @@ func (p *proposal) payload(ctx context.Context) {
 	}
 }
 
-// topic falls back on a subject without one. A type that cannot be in a subject becomes a header.
+// topic chooses the column for {topic} in the subject. If none works, name takes its place. The likeliest column
+// becomes the header Type if it is not chosen.
 func (p *proposal) topic(ctx context.Context, name string) {
 	if !slices.Contains(p.layout.Subject.Columns(), outbox.ColumnTopic) {
 		return
@@ -216,7 +226,8 @@ func (p *proposal) header(ctx context.Context, name, column string) {
 	}
 }
 
-// age falls back on a timestamp that every row must have, such as the time of its last update.
+// age chooses the column for created_at. It falls back on a timestamp that every row must have, such as the time of its
+// last update.
 func (p *proposal) age(ctx context.Context) {
 	var stamps []string
 	for _, c := range p.Columns {

@@ -28,9 +28,9 @@ type sample struct {
 	*slot.Table
 	conn   *pgx.Conn
 	unique []string // the columns with a unique index of their own
-	query  string
-	rows   int
-	err    error
+	query  string   // selects the sampled rows
+	rows   int      // their number; 0 after an error
+	err    error    // of the first question that has failed; no other is asked after it
 
 	defaults defaults
 }
@@ -59,10 +59,11 @@ const shapeSQL = `WITH RECURSIVE tree (relid) AS (SELECT $1::oid UNION SELECT in
 			WHERE i.indrelid = $1::oid AND i.indisunique AND i.indisvalid AND i.indnkeyatts = 1 AND i.indpred IS NULL
 			ORDER BY NOT i.indisprimary, a.attnum)`
 
+// newSample samples about so many pages of a table, or takes all of a smaller one. An error stays in the sample.
 func newSample(ctx context.Context, conn *pgx.Conn, t *slot.Table, pages int) *sample {
 	all := "SELECT * FROM " + t.Name.SQL()
 	s := &sample{Table: t, conn: conn, query: all}
-	var size int
+	var size int // in pages, with partitions and children
 	s.ask(ctx, func(tx pgx.Tx) error {
 		err := tx.QueryRow(ctx, shapeSQL, pgx.QueryExecModeExec, t.OID).Scan(&size, &s.unique)
 		if err == nil {
@@ -139,8 +140,8 @@ func (s *sample) has(l outbox.Layout) bool {
 // trial is what the decoder makes of a sample, and of the defaults.
 type trial struct {
 	rows, failed int
-	first        *outbox.PoisonError
-	bad          *badDefault
+	first        *outbox.PoisonError // of the first row that has failed
+	bad          *badDefault         // the first default that cannot be stored
 }
 
 func (t trial) passed() bool { return t.failed == 0 && t.bad == nil }

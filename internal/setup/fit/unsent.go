@@ -19,7 +19,7 @@ func (r *Report) unsent(ctx context.Context, cfg slot.Config, s *sample) {
 	const part = outbox.ColumnHeaders
 	sent := append(r.Layout.Required(), r.Layout.Optional()...)
 	headers := outbox.Candidates(s.Types(), part)
-	vacant := s.Column(r.Layout.Column(part)) == nil
+	vacant := s.Column(r.Layout.Column(part)) == nil // no column supplies the headers yet
 	for _, c := range s.Columns {
 		forHeaders := slices.Contains(headers, c.Name)
 		declined := forHeaders && cfg.Layout.Column(part) == "" // the user has mapped the headers to no column
