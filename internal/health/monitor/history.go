@@ -54,8 +54,8 @@ func (h *history) observe(d time.Duration) {
 	h.latency.max = max(h.latency.max, d)
 }
 
-// add takes a sample.
-func (h *history) add(s pump.Status, now time.Time) {
+// sampleOf returns the figures of one status. It leaves the rate and the latencies to add.
+func sampleOf(s pump.Status, now time.Time) sample {
 	next := sample{At: now, State: s.State, Paused: s.WaitingFor != "", stored: s.Counts.Published + s.Counts.Skipped}
 	if s.Leading() {
 		next.Events = &s.Events
@@ -71,19 +71,26 @@ func (h *history) add(s pump.Status, now time.Time) {
 			next.look.FlushLSN = new(slot.JSONLSN(int64(*confirmed) + *behind))
 		}
 	}
+	return next
+}
+
+// add takes a sample, with the rate and the latencies since the previous one. A full history drops its oldest sample.
+func (h *history) add(s pump.Status, now time.Time) {
+	next := sampleOf(s, now)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if n := len(h.samples); n > 0 {
 		before := h.samples[n-1]
-		if gone := now.Sub(before.At).Seconds(); gone > 0 && next.stored >= before.stored {
-			next.Rate = new(float64(next.stored-before.stored) / gone)
+		if elapsed := now.Sub(before.At).Seconds(); elapsed > 0 && next.stored >= before.stored {
+			next.Rate = new(float64(next.stored-before.stored) / elapsed)
 		}
 		if n == maxSamples {
 			h.samples = append(h.samples[:0], h.samples[1:]...)
 		}
 	}
 	if l := h.latency; l.n > 0 {
-		next.LatencyMean, next.LatencyMax = new((l.sum / time.Duration(l.n)).Seconds()), new(l.max.Seconds())
+		next.LatencyMean = new((l.sum / time.Duration(l.n)).Seconds())
+		next.LatencyMax = new(l.max.Seconds())
 		h.latency = latencies{}
 	}
 	h.samples = append(h.samples, next)

@@ -3,6 +3,7 @@ package monitor
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"strings"
 	"time"
 
@@ -137,14 +138,14 @@ func (v verdict) with(trouble finding.List, leading bool) verdict {
 		doing = "Delivering"
 	}
 	for _, f := range trouble {
-		switch objection := objectionOf(f, trouble, leading); {
-		case objection == "":
-		case v.Level == finding.OK:
-			v.Level = f.Level
-			v.Text = doing + ", but " + objection + "."
-		default:
-			v.Level = max(v.Level, f.Level)
+		objection := objectionOf(f, trouble, leading)
+		if objection == "" {
+			continue
 		}
+		if v.Level == finding.OK {
+			v.Text = doing + ", but " + objection + "."
+		}
+		v.Level = max(v.Level, f.Level)
 	}
 	return v
 }
@@ -205,22 +206,10 @@ func JudgeSlot(s *slot.Slot, on slot.Provider, rates WALRates) danger {
 		return danger{Finding: finding.Finding{About: "room", Level: finding.Unknown, Text: "The slot was not checked yet."}}
 	}
 	d := danger{Finding: finding.Finding{About: "room"}}
-	if s.SafeWALBytes != nil && s.RetainedBytes != nil {
-		safe := float64(max(*s.SafeWALBytes, 0))
-		part := 1.0
-		if whole := float64(*s.RetainedBytes) + safe; whole > 0 {
-			part = float64(*s.RetainedBytes) / whole
-		}
-		d.UsedPart = &part
-		if rates.Written != nil && *rates.Written > 0 {
-			d.LostIn = new(safe / *rates.Written)
-		}
-	}
-	left := time.Duration(1<<63 - 1)
-	if s.SafeWALBytes != nil && rates.Shrinks != nil && *rates.Shrinks > 0 && human.ValueOr(d.UsedPart, 0) >= trendPart {
-		left = human.LongTime(float64(*s.SafeWALBytes) / *rates.Shrinks)
-	}
-	switch used := human.ValueOr(d.UsedPart, 0); {
+	d.measure(s, rates)
+	used := human.ValueOr(d.UsedPart, 0)
+	left := timeLeft(s, rates, used)
+	switch {
 	case s.Lost():
 		d.Level = finding.Fail
 		d.Text = "The slot is invalidated: PostgreSQL has removed WAL that it needs."
@@ -244,9 +233,35 @@ func JudgeSlot(s *slot.Slot, on slot.Provider, rates WALRates) danger {
 		d.Code = finding.SlotDanger
 	}
 	if d.Level != finding.OK && !s.Lost() {
-		d.Fix = rescue(s, on)
+		d.Fix = slotDangerFix(s, on)
 	}
 	return d
+}
+
+// measure sets UsedPart and LostIn. Both stay nil for a slot without a limit, and LostIn also unless WAL is written.
+func (d *danger) measure(s *slot.Slot, rates WALRates) {
+	if s.SafeWALBytes == nil || s.RetainedBytes == nil {
+		return
+	}
+	safe := float64(max(*s.SafeWALBytes, 0)) // negative once the slot exceeds its limit
+	part := 1.0
+	if whole := float64(*s.RetainedBytes) + safe; whole > 0 {
+		part = float64(*s.RetainedBytes) / whole
+	}
+	d.UsedPart = &part
+	if rates.Written != nil && *rates.Written > 0 {
+		d.LostIn = new(safe / *rates.Written)
+	}
+}
+
+// timeLeft returns how long safe_wal_size lasts if it keeps shrinking as it does, and the longest duration if there is
+// no such trend. Unlike LostIn, it allows for what the relay confirms. used is the slot's UsedPart.
+func timeLeft(s *slot.Slot, rates WALRates, used float64) time.Duration {
+	shrinking := s.SafeWALBytes != nil && rates.Shrinks != nil && *rates.Shrinks > 0
+	if shrinking && used >= trendPart {
+		return human.LongTime(float64(*s.SafeWALBytes) / *rates.Shrinks)
+	}
+	return math.MaxInt64
 }
 
 // ForTransaction returns how much of the held WAL is kept only for the oldest running transaction, nil if that is not
@@ -258,9 +273,10 @@ func ForTransaction(s *slot.Slot) *int64 {
 	return new(max(*s.RetainedBytes-*s.UnconfirmedBytes, 0))
 }
 
-// rescue returns what gives a slot room: ending the transaction that holds the WAL, or mending what stops the relay.
-func rescue(s *slot.Slot, on slot.Provider) string {
-	if s.RetainedBytes != nil && s.UnconfirmedBytes != nil && *s.RetainedBytes > 2**s.UnconfirmedBytes {
+// slotDangerFix returns what gives a slot room: ending the transaction that holds the WAL, or mending what stops the relay.
+func slotDangerFix(s *slot.Slot, on slot.Provider) string {
+	mostlyConfirmed := s.RetainedBytes != nil && s.UnconfirmedBytes != nil && *s.RetainedBytes > 2*(*s.UnconfirmedBytes)
+	if mostlyConfirmed {
 		return "an old transaction holds most of it: end it\n" +
 			"SELECT pid, state, xact_start, query FROM pg_stat_activity WHERE backend_xid IS NOT NULL ORDER BY xact_start LIMIT 3;"
 	}

@@ -60,20 +60,14 @@ func (m *metrics) of(status func() pump.Status) { m.status = status }
 // ofConsumers adds the figures of the stream's consumers, without labels: /readyz and relay status name the consumer.
 func (m *metrics) ofConsumers(consumers func() (all []stream.Consumer, known bool)) {
 	most := func(name, help string, of func(stream.Consumer) float64) {
-		m.Registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() (most float64) {
+		value := func() float64 {
 			all, known := consumers()
 			if !known {
 				return math.NaN()
 			}
-			for _, c := range all {
-				most = max(most, of(c))
-				known = known && !c.Unavailable
-			}
-			if most == 0 && !known {
-				return math.NaN()
-			}
-			return most
-		}))
+			return largest(all, of)
+		}
+		m.Registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, value))
 	}
 	most("relay_consumer_behind_messages", "Unacknowledged messages of the consumer with the largest backlog; NaN while unknown.",
 		func(c stream.Consumer) float64 { return float64(c.Behind) })
@@ -83,6 +77,21 @@ func (m *metrics) ofConsumers(consumers func() (all []stream.Consumer, known boo
 	most("relay_consumer_expired_messages",
 		"Most messages that left the stream before a consumer had them, until that consumer moves on; NaN while unknown.",
 		func(c stream.Consumer) float64 { return float64(c.Expired) })
+}
+
+// largest returns the highest figure among the consumers. An unavailable consumer has only zeros, which mean nothing,
+// so beside one a result of 0 becomes NaN.
+func largest(all []stream.Consumer, figure func(stream.Consumer) float64) float64 {
+	most := 0.0
+	unavailable := false
+	for _, c := range all {
+		most = max(most, figure(c))
+		unavailable = unavailable || c.Unavailable
+	}
+	if most == 0 && unavailable {
+		return math.NaN()
+	}
+	return most
 }
 
 // ofRedundancy adds the figures about the servers that relay does not use at the moment.

@@ -24,7 +24,10 @@ type overview struct {
 func (m *Monitor) overview(now time.Time) overview {
 	s := overview{status: m.relay.Status(), rates: RatesOf(m.history.looks())}
 	s.danger = JudgeSlot(s.status.Slot, s.status.Provider, s.rates)
-	s.Catalog, s.Audit, s.Subject, s.Fence = slices.Concat(s.status.Findings, m.Hosts()), m.audited(), m.facts.Subject, m.facts.Fence
+	s.Catalog = slices.Concat(s.status.Findings, m.Hosts())
+	s.Audit = m.audited()
+	s.Subject = m.facts.Subject
+	s.Fence = m.facts.Fence
 	s.Stream, s.streamAt, s.viewErr = m.stream.last()
 	if m.StreamSettled != nil {
 		s.settled = m.StreamSettled()
@@ -45,20 +48,21 @@ func (s overview) markResolved(all []Failure) {
 // resolves reports whether an observation from after a failure contradicts it.
 func (s overview) resolves(code finding.Code, at time.Time) bool {
 	relay := s.status
-	inspected := relay.SlotAt.After(at) && !slices.ContainsFunc(s.Catalog, func(f finding.Finding) bool { return f.Code == code })
+	stillFound := slices.ContainsFunc(s.Catalog, func(f finding.Finding) bool { return f.Code == code })
+	goneAtInspection := relay.SlotAt.After(at) && !stillFound
 	audited := s.Audit != nil && s.Audit.ComparedAt.After(at)
 	switch diagnosis.ResolutionOf(code) {
 	case diagnosis.Never:
 	case diagnosis.ByRecovery:
 		return relay.WaitingFor == "" && relay.RecoveredAt.After(at)
 	case diagnosis.ByInspection:
-		return inspected
+		return goneAtInspection
 	case diagnosis.ByClosedGap:
-		return inspected && relay.UnrecordedGap == ""
+		return goneAtInspection && relay.UnrecordedGap == ""
 	case diagnosis.BySafeSlot:
-		return inspected && s.danger.Level == finding.OK
+		return goneAtInspection && s.danger.Level == finding.OK
 	case diagnosis.ByProgress:
-		return inspected && relay.Leading() && relay.UnreadSince.IsZero()
+		return goneAtInspection && relay.Leading() && relay.UnreadSince.IsZero()
 	case diagnosis.ByNoneMissing:
 		return audited && s.Audit.Missing == 0
 	case diagnosis.ByNoneUnknown:

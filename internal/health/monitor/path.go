@@ -32,14 +32,14 @@ const (
 )
 
 // path returns the stations. judged is the verdict on the relay alone.
-func (v pageView) path(judged verdict, snap overview) []station {
+func (v pageView) path(judged verdict, seen overview) []station {
 	s := v.Status
-	stuck := snap.Stalled()
+	stuck := seen.Stalled()
 	p := []station{
 		atTable:     {Kind: "table", Name: v.Table, Figure: human.Unknown, Unit: "oldest pending"},
 		atSlot:      {Kind: "slot", Name: v.Slot, Figure: human.Unknown, Unit: "WAL retained", Level: v.Danger.Level},
 		atRelay:     {Kind: "relay", Name: string(s.State), Figure: v.Figures[0].Now, Unit: v.Figures[0].Suffix, Level: judged.Level},
-		atStream:    {Kind: "stream", Name: v.Stream, Figure: human.Unknown, Unit: "messages", Level: streamLevel(snap)},
+		atStream:    {Kind: "stream", Name: v.Stream, Figure: human.Unknown, Unit: "messages", Level: streamLevel(seen)},
 		atConsumers: {Kind: "consumers", Name: "unknown", Figure: human.Unknown, Level: stuck.Worst(), Cut: len(stuck) > 0},
 	}
 	if lag, known := shownLag(s, v.Now); known {
@@ -52,23 +52,12 @@ func (v pageView) path(judged verdict, snap overview) []station {
 	if s.Slot != nil {
 		p[atSlot].Figure = human.SizeOr(s.Slot.RetainedBytes)
 	}
-	switch {
-	case s.Leading() && s.Events > 0 && judged.Level >= finding.Warn:
-		p[atRelay].Figure = human.Count(uint64(s.Events))
-		p[atRelay].Unit = "pending"
-	case waitsForNATS(s):
-		p[atRelay].Name = "paused"
-		p[atRelay].Figure = ""
-		p[atRelay].Unit = "waits for NATS"
-	case !s.Leading():
-		p[atRelay].Figure = ""
-		p[atRelay].Unit = "not the leader"
-	}
+	p[atRelay].relay(s, judged.Level)
 	if v.Live != nil {
 		p[atStream].Figure = human.Count(v.Live.Messages)
 		p[atConsumers].consumers(v.Live)
 	}
-	if cut := cutAt(s, judged.Level); cut != 0 {
+	if cut := cutAt(s, judged.Level); cut != notCut {
 		p[cut].Cut = true
 		if cut == atStream && s.WaitingFor != "" { // the fault is on the side of NATS
 			p[atStream].Level = max(p[atStream].Level, judged.Level)
@@ -82,22 +71,41 @@ func (v pageView) path(judged verdict, snap overview) []station {
 }
 
 // streamLevel colours the stream by what limits delivery, not by advice about its settings.
-func streamLevel(snap overview) finding.Level {
-	if snap.Stream == nil {
+func streamLevel(seen overview) finding.Level {
+	if seen.Stream == nil {
 		return finding.OK
 	}
-	return max(snap.Stream.JudgeLimits().Worst(), snap.StreamFaults().From(finding.Fail).Worst())
+	return max(seen.Stream.JudgeLimits().Worst(), seen.StreamFaults().From(finding.Fail).Worst())
 }
 
-// cutAt returns the station that no event reaches, 0 if this relay knows of none.
+// notCut is the result of cutAt if events get through, as far as this relay knows.
+const notCut = -1
+
+// cutAt returns the first station that no event reaches, or notCut. level is that of the verdict on the relay.
 func cutAt(s pump.Status, level finding.Level) int {
 	switch {
 	case level < finding.Fail && s.WaitingFor == "":
-		return 0
+		return notCut
 	case s.Leading() || s.NoBroker:
 		return atStream
 	}
 	return atRelay
+}
+
+// relay replaces the rate at the relay's station if there is something more urgent to show, or if it does not lead.
+func (s *station) relay(status pump.Status, level finding.Level) {
+	switch {
+	case status.Leading() && status.Events > 0 && level >= finding.Warn:
+		s.Figure = human.Count(uint64(status.Events))
+		s.Unit = "pending"
+	case waitsForNATS(status):
+		s.Name = "paused"
+		s.Figure = ""
+		s.Unit = "waits for NATS"
+	case !status.Leading():
+		s.Figure = ""
+		s.Unit = "not the leader"
+	}
 }
 
 // consumers tells how far behind the last of the consumers is.
@@ -132,7 +140,8 @@ func leaderPage(s *slot.Slot, listen string) string {
 	if err != nil || s == nil || s.Holder == nil || net.ParseIP(s.Holder.Address) == nil {
 		return ""
 	}
-	if ip := net.ParseIP(host); host == "localhost" || ip != nil && ip.IsLoopback() || net.ParseIP(s.Holder.Address).IsLoopback() {
+	listensLocally := host == "localhost" || net.ParseIP(host).IsLoopback()
+	if listensLocally || net.ParseIP(s.Holder.Address).IsLoopback() {
 		return ""
 	}
 	return (&url.URL{Scheme: "http", Host: net.JoinHostPort(s.Holder.Address, port), Path: "/"}).String()
@@ -142,7 +151,11 @@ func leaderPage(s *slot.Slot, listen string) string {
 // PostgreSQL is unreachable nobody knows.
 func (v pageView) LostAt() *time.Time {
 	s := v.Status
-	if s.WaitingFor == "" || cutAt(s, finding.Fail) != atStream || v.Danger.LostIn == nil || s.Slot.Lost() || *v.Danger.LostIn > warningLeft.Seconds() {
+	pausedAtStream := s.WaitingFor != "" && cutAt(s, finding.Fail) == atStream
+	if !pausedAtStream || v.Danger.LostIn == nil {
+		return nil
+	}
+	if s.Slot.Lost() || *v.Danger.LostIn > warningLeft.Seconds() {
 		return nil
 	}
 	return new(s.SlotAt.Add(human.LongTime(*v.Danger.LostIn)))

@@ -37,7 +37,7 @@ type port struct {
 
 // OpenPort opens the port, before relay connects to a server. An address that the operator chose must be free. The
 // default address can belong to another relay on this host: then Serve waits for it.
-func OpenPort(ctx context.Context, address string, asked bool, log *slog.Logger) (*port, error) {
+func OpenPort(ctx context.Context, address string, chosen bool, log *slog.Logger) (*port, error) {
 	p := &port{address: address, log: log}
 	if address == "" {
 		return p, nil
@@ -45,7 +45,7 @@ func OpenPort(ctx context.Context, address string, asked bool, log *slog.Logger)
 	err := p.listen(ctx)
 	switch {
 	case err == nil:
-	case asked:
+	case chosen:
 		return nil, &finding.Error{
 			Code: finding.PortTaken, Err: fmt.Errorf("cannot listen on %s: %w", address, err),
 			Fix: "choose another address with --listen, or none: --listen ''",

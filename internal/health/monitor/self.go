@@ -49,16 +49,16 @@ type Holder struct {
 
 // self returns the answer at /status.
 func (m *Monitor) self(now time.Time) Self {
-	snap := m.overview(now)
+	seen := m.overview(now)
 	looks := m.history.looks()
 	failures := m.failures.list()
-	snap.markResolved(failures)
-	s := snap.status
+	seen.markResolved(failures)
+	s := seen.status
 	r := Self{
 		State: string(s.State), Since: s.Since, Ready: true, Events: s.Events, Bytes: s.Bytes,
 		Published: s.Counts.Published, Skipped: s.Counts.Skipped,
-		Slot: m.facts.Slot, Rates: snap.rates, Look: firstLook(looks), Version: m.facts.Version, At: new(now.UTC()),
-		Full: s.Events >= m.facts.Window || s.Bytes >= m.facts.WindowBytes, LastError: lastError(failures), Audit: snap.Audit,
+		Slot: m.facts.Slot, Rates: seen.rates, Look: firstLook(looks), Version: m.facts.Version, At: new(now.UTC()),
+		Full: s.Events >= m.facts.Window || s.Bytes >= m.facts.WindowBytes, LastError: lastError(failures), Audit: seen.Audit,
 		WaitsForNATS: waitsForNATS(s),
 	}
 	if text := unready(s, now); text != "" {

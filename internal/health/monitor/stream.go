@@ -24,8 +24,8 @@ type streamWatch struct {
 
 	mu        sync.Mutex
 	looking   bool
-	wish      chan int      // the number of messages that the next look reads
-	told      chan struct{} // closed and replaced at each answer
+	request   chan int      // the number of messages that the next look reads
+	answered  chan struct{} // closed and replaced at each answer
 	dialledAt time.Time
 	askedAt   time.Time
 	answer    *stream.View
@@ -46,7 +46,7 @@ const (
 // newStreamWatch returns a watch and the function that ends it. Without open it never looks.
 func newStreamWatch(ctx context.Context, open func(context.Context) (Viewer, error)) (w *streamWatch, stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
-	w = &streamWatch{ctx: ctx, open: open, wish: make(chan int, 1), told: make(chan struct{})}
+	w = &streamWatch{ctx: ctx, open: open, request: make(chan int, 1), answered: make(chan struct{})}
 	w.recoveredAt = func() time.Time { return time.Time{} }
 	return w, func() {
 		w.mu.Lock()
@@ -61,11 +61,11 @@ func (w *streamWatch) wanted(newest int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	select {
-	case before := <-w.wish:
+	case before := <-w.request:
 		newest = max(newest, before)
 	default:
 	}
-	w.wish <- newest // it has room: only this function fills it
+	w.request <- newest // it has room: only this function fills it
 	if w.looking || w.open == nil || w.ctx.Err() != nil {
 		return
 	}
@@ -87,7 +87,7 @@ func (w *streamWatch) outdated() bool { return w.err != nil && w.dialledAt.Befor
 // look looks until nobody asks for more, or until a look fails.
 func (w *streamWatch) look() {
 	var viewer Viewer
-	err := w.within(func(ctx context.Context) (err error) {
+	err := w.withTimeout(func(ctx context.Context) (err error) {
 		viewer, err = w.open(ctx)
 		return err
 	})
@@ -98,7 +98,7 @@ func (w *streamWatch) look() {
 	defer viewer.Close()
 	for newest, more := w.next(); more; newest, more = w.next() {
 		var view stream.View
-		err := w.within(func(ctx context.Context) (err error) {
+		err := w.withTimeout(func(ctx context.Context) (err error) {
 			view, err = viewer.Look(ctx, newest)
 			return err
 		})
@@ -113,7 +113,7 @@ func (w *streamWatch) look() {
 	}
 }
 
-func (w *streamWatch) within(do func(ctx context.Context) error) error {
+func (w *streamWatch) withTimeout(do func(ctx context.Context) error) error {
 	ctx, cancel := context.WithTimeout(w.ctx, streamPatience)
 	defer cancel()
 	return do(ctx)
@@ -122,7 +122,7 @@ func (w *streamWatch) within(do func(ctx context.Context) error) error {
 // next waits until somebody asks. It reports false when nobody does, or when the watch ends.
 func (w *streamWatch) next() (newest int, more bool) {
 	select {
-	case newest = <-w.wish:
+	case newest = <-w.request:
 		return newest, true
 	case <-w.ctx.Done():
 		return 0, false
@@ -131,7 +131,7 @@ func (w *streamWatch) next() (newest int, more bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	select {
-	case newest = <-w.wish: // somebody has asked just now
+	case newest = <-w.request: // somebody has asked just now
 		return newest, true
 	default:
 		w.looking = false
@@ -146,8 +146,8 @@ func (w *streamWatch) tell(view *stream.View, err error) {
 	w.askedAt = time.Now()
 	w.answer = view
 	w.err = err
-	close(w.told)
-	w.told = make(chan struct{})
+	close(w.answered)
+	w.answered = make(chan struct{})
 	if err != nil {
 		w.answer = nil
 		w.looking = false
@@ -158,12 +158,12 @@ func (w *streamWatch) tell(view *stream.View, err error) {
 // page.
 func (w *streamWatch) awaitFresh(ctx context.Context) {
 	w.mu.Lock()
-	told := w.told
+	answered := w.answered
 	coming := w.looking && time.Since(w.askedAt) > streamFresh
 	w.mu.Unlock()
 	if coming {
 		select {
-		case <-told:
+		case <-answered:
 		case <-ctx.Done():
 		case <-time.After(time.Second):
 		}

@@ -37,18 +37,22 @@ type alarm struct{ level, minutes int }
 
 // due takes the present level; 0: there is nothing to warn of.
 func (a *alarm) due(level, every int) bool {
-	before := *a
-	*a = alarm{level, before.minutes + 1}
 	if level == 0 {
 		*a = alarm{}
+		return false
 	}
-	return level > before.level || level > 0 && before.minutes%every == 0
+	worse := level > a.level
+	reminder := a.minutes%every == 0
+	a.level = level
+	a.minutes++
+	return worse || reminder
 }
 
 // warn logs that the slot is in danger. A calm standby leaves it to the leader.
 func (s *summary) warn(status pump.Status, d danger) {
-	if d.Level < finding.Warn || !status.Leading() && status.WaitingFor == "" {
-		d.Level = 0
+	healthyStandby := !status.Leading() && status.WaitingFor == ""
+	if d.Level < finding.Warn || healthyStandby {
+		d.Level = finding.OK
 	}
 	if s.slot.due(int(d.Level), 10) {
 		s.log.Warn("the slot is in danger", "code", d.Code, "reason", d.Text, "fix", d.Fix)

@@ -57,26 +57,26 @@ type figure struct {
 const aboutView = "stream_view"
 
 func (p *page) view(now time.Time) pageView {
-	snap := p.overview(now)
-	s := snap.status
+	seen := p.overview(now)
+	s := seen.status
 	v := pageView{
-		Facts: p.facts, Now: now, Status: s, Audit: snap.Audit, Rates: snap.rates, Danger: snap.danger, Failures: p.failures.list(),
-		Live: snap.Stream, LiveAt: snap.streamAt,
+		Facts: p.facts, Now: now, Status: s, Audit: seen.Audit, Rates: seen.rates, Danger: seen.danger, Failures: p.failures.list(),
+		Live: seen.Stream, LiveAt: seen.streamAt,
 		Style: template.CSS(p.style), Script: template.JS(p.script), samples: p.history.all(),
 	}
-	snap.markResolved(v.Failures)
+	seen.markResolved(v.Failures)
 	v.Figures = figuresOf(s, v.samples, now)
-	v.addFaults(snap)
+	v.addFaults(seen)
 	if s.WaitingFor != "" && !diagnosis.Stops(v.Trouble) { // a cause has the more exact fix
 		v.Fix = fixSince(v.Failures, s.WaitingSince)
 	}
 	own := judgeSelf(s, now).unlessHung(p.relay.Turned(), now)
-	v.Path = v.path(own, snap)
+	v.Path = v.path(own, seen)
 
 	objections := append(slices.Clone(v.Trouble), v.Danger.Finding)
-	if snap.viewErr != nil {
-		v.LiveError = human.OneLine(snap.viewErr.Error())
-		v.LiveFix = finding.Fix(snap.viewErr)
+	if seen.viewErr != nil {
+		v.LiveError = human.OneLine(seen.viewErr.Error())
+		v.LiveFix = finding.Fix(seen.viewErr)
 		if s.WaitingFor != "" { // the headline has the cause and its fix
 			v.LiveFix = ""
 		}
@@ -90,18 +90,18 @@ func (p *page) view(now time.Time) pageView {
 }
 
 // addFaults puts each fault of the servers where the page shows it.
-func (v *pageView) addFaults(snap overview) {
-	settings := snap.StreamFaults()
+func (v *pageView) addFaults(seen overview) {
+	settings := seen.StreamFaults()
 	limits := finding.List{}
-	if snap.Stream != nil {
-		limits = snap.Stream.JudgeLimits()
+	if seen.Stream != nil {
+		limits = seen.Stream.JudgeLimits()
 	}
-	for _, f := range diagnosis.Diagnose(snap.Faults()) {
+	for _, f := range diagnosis.Diagnose(seen.Faults()) {
 		switch mild := f.Level < finding.Fail; {
 		case f.Code == finding.SlotUnreserved, f.Code == finding.EventsParked: // the page has its own words for these
 		case f.Code == finding.SecondPrimary, f.Code == finding.StreamReplicaBehind: // incidents, unlike the advice below
 			v.Trouble = append(v.Trouble, f)
-		case mild && slices.Contains(snap.Catalog, f):
+		case mild && slices.Contains(seen.Catalog, f):
 			v.SlotAdvice = append(v.SlotAdvice, f)
 		case mild && slices.Contains(settings, f) && !slices.Contains(limits, f):
 			v.LiveAdvice = append(v.LiveAdvice, f)

@@ -52,15 +52,15 @@ func RatesOf(looks []WALLook) WALRates {
 
 // Rates returns the rates from one look to a later one. Less than a second is too short for a rate.
 func (l *WALLook) Rates(last WALLook) (r WALRates) {
-	gone := last.At.Sub(l.At).Seconds()
-	if gone < 1 {
+	elapsed := last.At.Sub(l.At).Seconds()
+	if elapsed < 1 {
 		return r
 	}
 	if l.FlushLSN != nil && last.FlushLSN != nil {
-		r.Written = new(max(0, float64(int64(*last.FlushLSN)-int64(*l.FlushLSN))/gone))
+		r.Written = new(max(0, float64(int64(*last.FlushLSN)-int64(*l.FlushLSN))/elapsed))
 	}
 	if l.Safe != nil && last.Safe != nil {
-		r.Shrinks = new(float64(*l.Safe-*last.Safe) / gone)
+		r.Shrinks = new(float64(*l.Safe-*last.Safe) / elapsed)
 	}
 	return r
 }
