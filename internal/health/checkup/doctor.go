@@ -48,13 +48,13 @@ type DoctorOptions struct {
 func Examine(ctx context.Context, c servers.Config, o DoctorOptions) (*DoctorReport, error) {
 	s := inspectServers(ctx, c)
 	defer s.close(ctx)
-	pg, asked := s.examinePostgres(ctx)
+	pg, postgresErr := s.examinePostgres(ctx)
 	nats := s.examineNATS(ctx, outbox.Origin{Slot: c.Slot.Slot, System: cmp.Or(pg.SystemID, pg.ReplicationSystemID)})
 	nats.ConfirmDelay = o.Leader.ConfirmDelay
 
 	report := &DoctorReport{Verdict: VerdictOK, fixes: human.Fixes{Complete: c.Typed}}
-	if asked != nil {
-		report.add(onPostgres, finding.Of("connection", asked))
+	if postgresErr != nil {
+		report.add(onPostgres, finding.Of("connection", postgresErr))
 	} else {
 		nats.Restore = s.restoreLostStream(ctx)
 		var connection finding.List
@@ -70,10 +70,10 @@ func Examine(ctx context.Context, c servers.Config, o DoctorOptions) (*DoctorRep
 	}
 	report.add(onNATS, nats.Findings()...)
 	if nats.ConnectErr == nil {
-		report.add(onNATS, judgePayload(nats, pg, asked)...)
+		report.add(onNATS, judgePayload(nats, pg, postgresErr)...)
 	}
 	report.add(onNATS, nats.JudgeRetention(o.Retention)...)
-	return report, asked
+	return report, postgresErr
 }
 
 func (r *DoctorReport) add(server string, findings ...finding.Finding) {
@@ -88,10 +88,10 @@ func (r *DoctorReport) add(server string, findings ...finding.Finding) {
 }
 
 // judgePayload compares the payloads in PostgreSQL with the limits of NATS.
-func judgePayload(nats NATS, pg Postgres, asked error) (l finding.List) {
+func judgePayload(nats NATS, pg Postgres, postgresErr error) (l finding.List) {
 	why := ""
 	switch sample, err := pg.payloads(); {
-	case asked != nil:
+	case postgresErr != nil:
 		why = "PostgreSQL could not be asked"
 	case err != nil:
 		why = slot.Explain(err).Error()

@@ -21,9 +21,9 @@ func PrintDoctor(w io.Writer, p human.OutputStyle, c servers.Config, r *DoctorRe
 	if p.Width > 0 {
 		first, last = byUrgency(r.Checks)
 	}
-	text := checksText(p, c, first)
+	text := textOfChecks(p, c, first)
 	if len(last) > 0 {
-		text += p.Paint(human.Yellow, "Needs attention:") + "\n\n" + checksText(p, c, last)
+		text += p.Paint(human.Yellow, "Needs attention:") + "\n\n" + textOfChecks(p, c, last)
 	}
 	_, err := io.WriteString(w, p.Flow(text+doctorSummary(r)+"\n"))
 	return err
@@ -46,8 +46,8 @@ func byUrgency(checks []DoctorCheck) (passed, others []DoctorCheck) {
 	return passed, append(others, failed...)
 }
 
-// checksText writes checks under the headings of their servers, and an empty line after them.
-func checksText(p human.OutputStyle, c servers.Config, checks []DoctorCheck) string {
+// textOfChecks writes checks under the headings of their servers, and an empty line after them.
+func textOfChecks(p human.OutputStyle, c servers.Config, checks []DoctorCheck) string {
 	if len(checks) == 0 {
 		return ""
 	}

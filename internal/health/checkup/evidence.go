@@ -35,7 +35,8 @@ func (s *inspection) checkEvidence(ctx context.Context) (l finding.List) {
 			return err
 		}
 		_, broken := s.seen.Continuity(s.Slot)
-		switch broken = cmp.Or(broken, header.Distrust()); {
+		broken = cmp.Or(broken, header.Distrust())
+		switch {
 		case header.UnrecordedThrough == 0:
 			l.OK("retention_rule", "evidence: a row is deleted only with a message or a receipt")
 		case broken == "":

@@ -78,7 +78,8 @@ func (s *inspection) inspectStream(ctx context.Context) {
 	state, newest, err := stream.InspectNewest(ctx, s.nc, s.NATS.JSDomain, s.Stream)
 	s.streamErr = err
 	if err == nil {
-		s.stream, s.newest = &state, state.NewestUnder(ctx, s.nc, s.NATS.JSDomain, s.Subject.String(), newest)
+		s.stream = &state
+		s.newest = state.NewestUnder(ctx, s.nc, s.NATS.JSDomain, s.Subject.String(), newest)
 	}
 	s.maxPayload = s.nc.MaxPayload() // after a round trip: the limit of an account follows the handshake
 }

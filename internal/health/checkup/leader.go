@@ -45,8 +45,9 @@ func (r Relay) ask(ctx context.Context, held *slot.Slot) (*monitor.Self, error) 
 	defer func() { _ = response.Body.Close() }()
 	var status monitor.Self
 	const most = 1 << 20
-	if err := json.NewDecoder(io.LimitReader(response.Body, most)).Decode(&status); err != nil || status.State == "" ||
-		response.StatusCode != http.StatusOK {
+	err = json.NewDecoder(io.LimitReader(response.Body, most)).Decode(&status)
+	isRelay := err == nil && status.State != "" && response.StatusCode == http.StatusOK
+	if !isRelay {
 		return nil, fmt.Errorf("%s does not answer as a relay does: %s", r.name(), response.Status)
 	}
 	if !r.holds(&status, held) {
@@ -59,11 +60,12 @@ func (r Relay) ask(ctx context.Context, held *slot.Slot) (*monitor.Self, error) 
 func (r Relay) holds(status *monitor.Self, held *slot.Slot) bool {
 	state := pump.State(status.State)
 	leading := (&pump.Status{State: state}).Leading() || status.DecodingSince != nil // also while its session starts
-	if !leading || status.Slot != held.Name || status.Holder == nil || held.ActivePID == nil ||
-		status.Holder.PID != *held.ActivePID {
+	samePID := status.Holder != nil && held.ActivePID != nil && status.Holder.PID == *held.ActivePID
+	if !leading || status.Slot != held.Name || !samePID {
 		return false
 	}
-	if held.Holder == nil || held.Holder.Since == nil || status.Holder.Since == nil { // hidden from one of the two roles
+	startHidden := held.Holder == nil || held.Holder.Since == nil || status.Holder.Since == nil
+	if startHidden {
 		return r.Given
 	}
 	return held.Holder.Since.Equal(*status.Holder.Since)

@@ -64,7 +64,8 @@ func (s *inspection) examineNATS(ctx context.Context, origin outbox.Origin) NATS
 	}
 	ctx, cancel := s.forNATS(ctx)
 	defer cancel()
-	n.ServerVersion, n.Address = s.nc.ConnectedServerVersion(), s.nc.ConnectedAddr()
+	n.ServerVersion = s.nc.ConnectedServerVersion()
+	n.Address = s.nc.ConnectedAddr()
 	if state, err := s.nc.TLSConnectionState(); err == nil {
 		n.TLS = &state
 	}
@@ -82,15 +83,16 @@ func (s *inspection) examineNATS(ctx context.Context, origin outbox.Origin) NATS
 		if own, err := stream.Pattern(n.Template); err == nil && n.Stream.Fence(n.Fence, n.Template) == stream.FenceSubject {
 			subjects = own
 		}
-		n.Tail, n.TailErr = writers(ctx, &stream.Reader{Conn: s.nc, Domain: n.Domain, Stream: *n.Stream, Subjects: subjects}, origin)
+		n.Tail, n.TailErr = readTail(ctx, &stream.Reader{Conn: s.nc, Domain: n.Domain, Stream: *n.Stream, Subjects: subjects}, origin)
 	}
 	return n
 }
 
-// writers reads the last messages one by one, because a consumer would be a change.
-func writers(ctx context.Context, r *stream.Reader, origin outbox.Origin) (*Tail, error) {
+// readTail reads the last messages one by one, because a consumer would be a change.
+func readTail(ctx context.Context, r *stream.Reader, origin outbox.Origin) (*Tail, error) {
 	t := &Tail{}
-	for seq := r.Stream.LastSeq - min(r.Stream.LastSeq, tailMessages) + 1; seq <= r.Stream.LastSeq; {
+	first := r.Stream.LastSeq - min(r.Stream.LastSeq, tailMessages) + 1
+	for seq := first; seq <= r.Stream.LastSeq; {
 		m, err := r.Next(ctx, seq)
 		if errors.Is(err, stream.ErrNoMessage) {
 			break

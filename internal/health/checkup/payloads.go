@@ -39,11 +39,16 @@ func (e Postgres) measurePayloads(ctx context.Context, conn *pgx.Conn, cfg slot.
 	for cfg, one := range e.each(cfg) {
 		t := one.Table
 		payload := cfg.Layout.Column(outbox.ColumnPayload)
-		if t.HoldsRows() && t.Column(payload) != nil && t.Rights.Schema && t.Rights.Select && !t.Rights.RowSecurity {
+		if t.HoldsRows() && t.Column(payload) != nil && seesAllRows(t) {
 			one.Payload, one.PayloadErr = samplePayloads(ctx, conn, cfg, t.Column(payload).Type)
 			e.Facts[cfg.Table] = one.TableFacts
 		}
 	}
+}
+
+// seesAllRows reports whether the role may read the table, and no row-level security hides rows from it.
+func seesAllRows(t *slot.Table) bool {
+	return t.Rights.Schema && t.Rights.Select && !t.Rights.RowSecurity
 }
 
 // beginBrief begins a transaction that only reads, and gives up early in a large or locked table.

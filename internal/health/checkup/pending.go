@@ -53,7 +53,8 @@ func (s *inspection) estimateRows(ctx context.Context, conn *pgx.Conn) (all rowE
 			return one
 		}
 		events := all.events + one.events
-		all = rowEstimate{known: true, events: min(events, EstimateMost), atLeast: all.atLeast || one.atLeast || events > EstimateMost}
+		atLeast := all.atLeast || one.atLeast || events > EstimateMost
+		all = rowEstimate{known: true, events: min(events, EstimateMost), atLeast: atLeast}
 	}
 	return all
 }

@@ -25,7 +25,8 @@ func (s *inspection) checkNextEvent(ctx context.Context) (l finding.List) {
 	if err != nil {
 		return nil
 	}
-	rules := s.stream.Rules(s.Subject, s.maxPayload, len(s.Slot.Slot)+1+len(s.state.SystemID))
+	originBytes := len(s.Slot.Slot) + len("@") + len(s.state.SystemID)
+	rules := s.stream.Rules(s.Subject, s.maxPayload, originBytes)
 	if halts, err := pump.Ahead(ctx, database, s.Slot, *s.state.FlushLSN, rules); err == nil && halts != nil {
 		l = append(l, finding.Of("next_event", halts))
 	}

@@ -13,11 +13,13 @@ import (
 
 // failover judges whether the slot survives a failover.
 func (j *postgresJudge) failover() {
-	if j.Patroni || j.Standbys > 0 && j.Provider == "" {
+	mayRunPatroni := j.Patroni || j.Standbys > 0 && j.Provider == ""
+	if mayRunPatroni {
 		j.Unknown("slot_manager", "not checked: Patroni drops the slot unless its configuration has it in ignore_slots or slots")
 	}
 	s := j.Slot
-	if s != nil && (s.Type != "logical" || s.Plugin != "pgoutput" || s.Database != j.Database) {
+	onlySameName := s != nil && (s.Type != "logical" || s.Plugin != "pgoutput" || s.Database != j.Database)
+	if onlySameName {
 		return
 	}
 	for _, h := range j.OtherHosts {
@@ -59,7 +61,9 @@ func (j *postgresJudge) stale(other slot.State) bool {
 	if s == nil || s.Active || s.ConfirmedFlushLSN == nil || human.ValueOr(s.Synced, false) {
 		return false
 	}
-	return j.Slot == nil || !other.InRecovery || j.failoverSlot() || s.Lost() || other.Stale(j.cfg)
+	// Patroni or an extension can keep such a slot on a standby as a copy. But a failover slot has synchronized copies.
+	canBeCopy := j.Slot != nil && other.InRecovery && !j.failoverSlot()
+	return !canBeCopy || s.Lost() || other.Stale(j.cfg)
 }
 
 // slotCopy judges the slot on a standby.

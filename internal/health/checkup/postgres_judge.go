@@ -55,11 +55,10 @@ func (j *postgresJudge) each(one func(*postgresJudge)) {
 
 // onlyBad removes what is fine about a subject if something is not.
 func (j *postgresJudge) onlyBad(about string) {
-	of := func(fine bool) func(finding.Finding) bool {
-		return func(f finding.Finding) bool { return f.About == about && (f.Level == finding.OK) == fine }
-	}
-	if slices.ContainsFunc(j.List, of(false)) {
-		j.List = slices.DeleteFunc(j.List, of(true))
+	fine := func(f finding.Finding) bool { return f.About == about && f.Level == finding.OK }
+	bad := func(f finding.Finding) bool { return f.About == about && f.Level != finding.OK }
+	if slices.ContainsFunc(j.List, bad) {
+		j.List = slices.DeleteFunc(j.List, fine)
 	}
 }
 
@@ -131,6 +130,7 @@ func (j *postgresJudge) leastPrivilege() string {
 
 // replication judges the replication connection.
 func (j *postgresJudge) replication() {
+	const tooManyConnections, protocolViolation = "53300", "08P01" // SQLSTATEs
 	direct := "give --database-url the server's own host and port, not the pooler's"
 	pooler := "a pooler between relay and server"
 	if j.direct != "" {
@@ -144,11 +144,11 @@ func (j *postgresJudge) replication() {
 	switch err := j.Replication; {
 	case !j.ReplicationTried:
 		j.Unknown("replication_connection", "not tried: %s may not replicate", j.Role)
-	case code == "53300":
+	case code == tooManyConnections:
 		j.Add(finding.Fail, "replication_connection", finding.SendersExhausted,
 			j.Provider.Set("max_wal_senders", strconv.Itoa(j.MaxWALSenders+5)),
 			"no walsender is free (%d of max_wal_senders = %d are at work): %s", j.Senders, j.MaxWALSenders, slot.Explain(err))
-	case code == "08P01", err != nil && j.direct != "":
+	case code == protocolViolation, err != nil && j.direct != "":
 		j.Add(finding.Fail, "replication_connection", finding.Pooled, direct,
 			"%s does not support replication: %s", pooler, slot.Explain(err))
 	case err != nil:

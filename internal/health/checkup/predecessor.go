@@ -14,7 +14,8 @@ import (
 
 // checkPredecessor compares relay with the job that it is to replace. Once a relay has led, it is too late for that.
 func (s *inspection) checkPredecessor(ctx context.Context, cfg slot.Config, tail *Tail, o DoctorOptions) (l finding.List) {
-	if beforeFirstLeader := s.seen.Fresh(cfg) || o.NeverLed && !s.seen.Streamed; !beforeFirstLeader {
+	beforeFirstLeader := s.seen.Fresh(cfg) || o.NeverLed && !s.seen.Streamed
+	if !beforeFirstLeader {
 		return nil
 	}
 	var last []stream.Message

@@ -29,16 +29,23 @@ func (s *inspection) checkState(ctx context.Context) (l finding.List) {
 	var stored setup.Stored
 	var undumpableOwners string
 	err := s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
-		if access, err = state.CheckAccess(ctx, conn); err == nil && access.Read {
-			stored, err = setup.Load(ctx, conn, s.Slot.Slot)
+		if access, err = state.CheckAccess(ctx, conn); err != nil {
+			return err
 		}
-		if err == nil {
-			err = conn.QueryRow(ctx, undumpableSQL, pgx.QueryExecModeExec).Scan(&undumpableOwners)
+		if access.Read {
+			if stored, err = setup.Load(ctx, conn, s.Slot.Slot); err != nil {
+				return err
+			}
 		}
-		if err == nil && access.Write && !s.state.InRecovery {
-			err = ledger.Ledger{Conn: conn, Slot: s.Slot.Slot}.CheckSequence(ctx)
+		if err = conn.QueryRow(ctx, undumpableSQL, pgx.QueryExecModeExec).Scan(&undumpableOwners); err != nil {
+			return err
 		}
-		if err == nil && !access.Exists {
+		if access.Write && !s.state.InRecovery {
+			if err = (ledger.Ledger{Conn: conn, Slot: s.Slot.Slot}).CheckSequence(ctx); err != nil {
+				return err
+			}
+		}
+		if !access.Exists {
 			_, err = state.Probe(ctx, conn, s.Slot.Publication)
 		}
 		return err

@@ -34,6 +34,9 @@ type StatusQuery struct {
 	rates  func(slot.State) monitor.WALRates // from earlier looks; nil if status looks only once
 }
 
+// watching reports whether the query belongs to status --watch, which looks again and again.
+func (q StatusQuery) watching() bool { return q.rates != nil }
+
 // answers has the inspection, and the answers to the questions that only status has. A missing answer is nil.
 type answers struct {
 	*inspection
@@ -69,7 +72,9 @@ func (q StatusQuery) Look(ctx context.Context) (*StatusReport, *slot.State, erro
 		a.stateErr = a.askStandbysAgain(ctx)
 	}
 	if a.stateErr == nil {
-		a.next, a.waiting, a.ending = a.checkNextEvent(ctx), a.checkWaitingRows(ctx), a.checkPartitionsEnd(ctx)
+		a.next = a.checkNextEvent(ctx)
+		a.waiting = a.checkWaitingRows(ctx)
+		a.ending = a.checkPartitionsEnd(ctx)
 	}
 	return q.judge(a), a.state, a.stateErr
 }
@@ -91,7 +96,8 @@ func (a *answers) askConsumers(ctx context.Context) {
 func (q StatusQuery) askDelivery(ctx context.Context, conn *pgx.Conn, a *answers) (err error) {
 	limited, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
 	defer cancel()
-	a.standbys, a.wal = a.state.JudgeStandbySlots(0), lookAtWAL(limited, conn, *a.state)
+	a.standbys = a.state.JudgeStandbySlots(0)
+	a.wal = lookAtWAL(limited, conn, *a.state)
 	if a.rollback, err = reconcile.CheckRollback(limited, conn, q.Slot, *a.state); err != nil {
 		return servers.Explain("cannot read the ledger", err)
 	}
@@ -115,7 +121,7 @@ func (q StatusQuery) askDelivery(ctx context.Context, conn *pgx.Conn, a *answers
 	case q.Limits.Lag != nil && *q.Limits.Lag >= q.Leader.ConfirmDelay: // the slot cannot show a shorter lag than its delay
 		a.overdue, err = waitForLag(ctx, conn, a.state, *q.Limits.Lag)
 	case q.Leader.ConfirmDelay > 0 && a.rows.events == 0: // the slot stands still on purpose, and no row is known to wait
-	case q.rates == nil: // --watch shows by itself that nothing moves
+	case !q.watching(): // --watch shows by itself that nothing moves
 		a.still = a.askProgress(limited, conn)
 	}
 	return err

@@ -180,19 +180,7 @@ func (q StatusQuery) addState(r *StatusReport, a *answers) {
 		r.Lag.Bytes = s.UnconfirmedBytes
 		return
 	}
-	rates := monitor.WALRates{Written: a.wal.written}
-	// The two times are from the clocks of two machines.
-	if a.leader != nil && a.leader.Look != nil && a.state.At.Sub(a.leader.Look.At) >= leastCheckpoint*time.Second {
-		if its := a.leader.Look.Rates(monitor.LookAt(a.state)); its.Written != nil {
-			rates = its
-		}
-	}
-	if q.rates != nil {
-		if own := q.rates(*a.state); own.Written != nil {
-			rates = own
-		}
-	}
-	r.addWAL(a.state, rates)
+	r.addWAL(a.state, q.walRates(a))
 	switch {
 	case a.leader != nil:
 		r.addLeader(q.Relay, a.leader)
@@ -204,6 +192,23 @@ func (q StatusQuery) addState(r *StatusReport, a *answers) {
 	r.addPending(a.state, a.wal, a.leader, a.rows)
 	r.addLag(s, a.leader, q.Limits, a.overdue)
 	r.addProgress(s, a.still)
+}
+
+// walRates returns the rates from the best source that has them: the earlier looks of --watch, else the leader's oldest
+// recent look, else the WAL since the last checkpoint.
+func (q StatusQuery) walRates(a *answers) monitor.WALRates {
+	if q.watching() {
+		if own := q.rates(*a.state); own.Written != nil {
+			return own
+		}
+	}
+	// The two times are from the clocks of two machines, so a short span between them would give a wrong rate.
+	if a.leader != nil && a.leader.Look != nil && a.state.At.Sub(a.leader.Look.At) >= leastCheckpoint*time.Second {
+		if its := a.leader.Look.Rates(monitor.LookAt(a.state)); its.Written != nil {
+			return its
+		}
+	}
+	return monitor.WALRates{Written: a.wal.written}
 }
 
 // addPending reports how many events are pending, from the best source: the confirmed LSN, the leader, or an estimate.
@@ -224,8 +229,10 @@ func (r *StatusReport) addPending(state *slot.State, look serverWAL, leader *mon
 	case *s.UnconfirmedBytes == 0:
 		known(0, true, false, pendingConfirmed, new(0.0))
 	case leader != nil:
-		all := look.sent != nil && state.FlushLSN != nil && *look.sent >= *state.FlushLSN && !leader.Full && leader.LagSeconds != nil
-		known(int64(leader.Events), all, !all, PendingLeader, leader.LagSeconds)
+		// The leader counts only the events in its memory. More can wait in the WAL, or behind a full window.
+		allSent := look.sent != nil && state.FlushLSN != nil && *look.sent >= *state.FlushLSN
+		exact := allSent && !leader.Full && leader.LagSeconds != nil
+		known(int64(leader.Events), exact, !exact, PendingLeader, leader.LagSeconds)
 	case rows != nil && rows.known:
 		known(rows.events, false, rows.atLeast, PendingRows, nil)
 		r.Reasons.Add(finding.Unknown, "pending", finding.PendingEstimated, "",
@@ -265,7 +272,8 @@ func (r *StatusReport) addWAL(s *slot.State, rates monitor.WALRates) {
 	r.Slot.WALBytesPerSecond = rates.Written
 	d := monitor.JudgeSlot(s.Slot, s.Provider, rates)
 	r.Slot.LostInSeconds = d.LostIn
-	if d.Level > finding.Unknown && !s.Slot.Lost() && s.Slot.WALStatus != "unreserved" { // these two are reported already
+	reportedAlready := s.Slot.Lost() || s.Slot.WALStatus == "unreserved" // among the slot's own findings
+	if d.Level > finding.Unknown && !reportedAlready {
 		r.Reasons = append(r.Reasons, d.Finding)
 	}
 }

@@ -16,7 +16,7 @@ import (
 
 // A status fits a terminal of 80 columns but for the lines to type, which are never broken; a pipe gets whole lines and
 // no colours.
-func TestStatusOnPaper(t *testing.T) {
+func TestStatusOutputStyles(t *testing.T) {
 	t.Parallel()
 	number := func(n int64) *int64 { return &n }
 	seconds, rate, reason := 46_800.0, 5e3, "publish to outbox.order.created: maximum messages exceeded (10077)"

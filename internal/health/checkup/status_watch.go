@@ -48,7 +48,7 @@ func (q StatusQuery) Watch(ctx context.Context, out io.Writer, env map[string]st
 	if !is || q.JSON || !term.IsTerminal(int(file.Fd())) {
 		return w.run(ctx, w.writeLine)
 	}
-	sheet := human.StyleOf(out, env)
+	style := human.StyleOf(out, env)
 	screen := &human.Screen{Out: out, Size: func() (int, int, error) { return term.GetSize(int(file.Fd())) }}
 	if err := screen.Open(); err != nil {
 		return err
@@ -57,11 +57,11 @@ func (q StatusQuery) Watch(ctx context.Context, out io.Writer, env map[string]st
 	return w.run(ctx, func(r *StatusReport, s *slot.State) error {
 		var b bytes.Buffer
 		var height int
-		sheet.Width, height = screen.Dimensions()
-		if err := w.draw(&b, r, s, sheet); err != nil {
+		style.Width, height = screen.Dimensions()
+		if err := w.draw(&b, r, s, style); err != nil {
 			return err
 		}
-		return screen.Show(b.String(), sheet.Width, height)
+		return screen.Show(b.String(), style.Width, height)
 	})
 }
 
@@ -117,9 +117,10 @@ func (w *statusWatch) storedRates() []*float64 {
 		before := w.looks[i-1]
 		now := w.looks[i]
 		var rate *float64
-		if gone := now.At.Sub(before.At).Seconds(); before.stream != nil && now.stream != nil && *now.stream >= *before.stream &&
-			gone > 0 {
-			rate = new(float64(*now.stream-*before.stream) / gone)
+		elapsed := now.At.Sub(before.At).Seconds()
+		bothKnown := before.stream != nil && now.stream != nil
+		if bothKnown && *now.stream >= *before.stream && elapsed > 0 {
+			rate = new(float64(*now.stream-*before.stream) / elapsed)
 		}
 		all = append(all, rate)
 	}
@@ -169,7 +170,8 @@ func drawSeries(b *bytes.Buffer, name string, values []*float64, write func(floa
 	for _, v := range values {
 		last = human.Unknown
 		if v != nil {
-			last, most = write(*v), max(most, *v)
+			last = write(*v)
+			most = max(most, *v)
 		}
 	}
 	fmt.Fprintf(b, "  %-12s %-10s %s  most %s\n", name, last, sparkline(values, most), write(most))

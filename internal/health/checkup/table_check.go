@@ -23,7 +23,7 @@ const aboutCheck = "table_check"
 func (e Postgres) checkConstraint(ctx context.Context, conn *pgx.Conn, cfg slot.Config, want outbox.DDLOptions) (l finding.List) {
 	o := want.Check
 	for cfg, e := range e.each(cfg) {
-		if !checkable(e.Table, o) || e.Table.IsPartition {
+		if !canHaveConstraint(e.Table, o) || e.Table.IsPartition {
 			continue
 		}
 		defect, err := e.checkDefect(ctx, conn, want)
@@ -35,7 +35,7 @@ func (e Postgres) checkConstraint(ctx context.Context, conn *pgx.Conn, cfg slot.
 		case err != nil:
 			l.Unknown(aboutCheck, "%s of %s was not tested: %s", outbox.CheckName, cfg.Table, slot.Explain(err))
 		case defect != "":
-			fix, remark := fit.Recommend(ctx, conn, e.Table, o, e.checkFix(want)...)
+			fix, remark := fit.Recommend(ctx, conn, e.Table, o, e.constraintSQL(want)...)
 			l.Add(finding.Warn, aboutCheck, finding.TableUnchecked, fix, "%s %s%s", cfg.Table, defect, remark)
 		default:
 			l = append(l, e.checkLimit(ctx, conn, limit, o)...)
@@ -52,7 +52,7 @@ const fileMessageBytes = 32 << 20
 func (e Postgres) checkLimit(ctx context.Context, conn *pgx.Conn, limit fit.Limit, o outbox.CheckOptions) (l finding.List) {
 	excess := limit.Excess(o.MessageBytes)
 	o.MessageBytes = min(o.MessageBytes, fileMessageBytes)
-	alter := e.checkFix(outbox.DDLOptions{Check: o, CheckFunction: e.CheckCalls})
+	alter := e.constraintSQL(outbox.DDLOptions{Check: o, CheckFunction: e.CheckCalls})
 	switch {
 	case excess != "":
 		fix, remark := fit.Recommend(ctx, conn, e.Table, o, alter...)
@@ -91,9 +91,9 @@ func (e Postgres) checkDefect(ctx context.Context, conn *pgx.Conn, want outbox.D
 	return "", err
 }
 
-// checkFix returns the statements that give the table a new constraint, for [sqlfix.Locking]. They scan no rows, and
+// constraintSQL returns the statements that give the table a new constraint, for [sqlfix.Locking]. They scan no rows, and
 // one statement drops and adds, so the table is never without a constraint.
-func (e Postgres) checkFix(want outbox.DDLOptions) (statements []string) {
+func (e Postgres) constraintSQL(want outbox.DDLOptions) (statements []string) {
 	t := e.Table
 	alter := "ALTER TABLE " + e.Table.Name.SQL()
 	add := strings.TrimPrefix(outbox.AddCheck(t.Name, t.Types(), want.Check), alter)
@@ -109,7 +109,7 @@ func (e Postgres) checkFix(want outbox.DDLOptions) (statements []string) {
 	return append(statements, alter+add)
 }
 
-// checkable reports whether the table has all columns that the check constraint needs.
-func checkable(t *slot.Table, o outbox.CheckOptions) bool {
+// canHaveConstraint reports whether the table has all columns that the check constraint needs.
+func canHaveConstraint(t *slot.Table, o outbox.CheckOptions) bool {
 	return t.HoldsRows() && !slices.ContainsFunc(o.Layout.Required(), func(name string) bool { return t.Column(name) == nil })
 }

@@ -22,29 +22,28 @@ func (r *DoctorReport) checkTables(ctx context.Context, s *inspection, pg *Postg
 	err := s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		found := fit.Examine(ctx, conn, c.Slot, s.seen)
 		l = append(found.Amend(l), found.Findings...)
-		has := func(code finding.Code) int {
+		indexOf := func(code finding.Code) int {
 			return slices.IndexFunc(l, func(f finding.Finding) bool { return f.Code == code })
 		}
-		if o.Retention > 0 && found.AgeFix != "" && has(finding.TimeMissing) < 0 {
+		if o.Retention > 0 && found.AgeFix != "" && indexOf(finding.TimeMissing) < 0 {
 			l.Add(finding.Warn, outbox.ColumnCreatedAt, finding.TimeMissing, found.AgeFix, "retention needs a column that tells the age of rows")
 		}
 		if slices.ContainsFunc(l, func(f finding.Finding) bool { return f.Fix == fit.MapByHand }) {
 			r.fixes.Setup = fit.MapByHand // setup would refuse the table
 		}
 		if found.Fresh && found.Setup != "" { // a constraint has to wait until the layout is settled
-			replaced := pg.judgeColumns(c.Slot)
 			r.fixes.Setup = found.Setup
+			outdated := pg.judgeColumns(c.Slot)
 			c.Slot.Layout = found.Layout
 			if err := pg.askTables(ctx, conn, c.Slot); err != nil {
 				return err
 			}
-			l = slices.DeleteFunc(l, func(f finding.Finding) bool { return f.Level != finding.Fail && slices.Contains(replaced, f) })
-			l = append(l, slices.DeleteFunc(pg.judgeColumns(c.Slot), func(f finding.Finding) bool { return slices.Contains(l, f) })...)
+			l = replaceFindings(l, outdated, pg.judgeColumns(c.Slot))
 			return nil
 		}
 		check := outbox.CheckOptions{Layout: c.Slot.Layout, MessageBytes: int(nats.MessageBytes())}
 		l = append(l, pg.checkConstraint(ctx, conn, c.Slot, outbox.DDLOptions{Check: check, CheckFunction: o.CheckFunction})...)
-		if i := has(finding.TableMissing); i >= 0 && found.Fresh && len(c.Slot.Tables) == 1 {
+		if i := indexOf(finding.TableMissing); i >= 0 && found.Fresh && len(c.Slot.Tables) == 1 {
 			hint, err := fit.Similar(ctx, conn, c.Slot.Tables[0])
 			l[i].Text += hint
 			return err
@@ -56,4 +55,12 @@ func (r *DoctorReport) checkTables(ctx context.Context, s *inspection, pg *Postg
 		return l
 	}
 	return append(l, s.checkPredecessor(ctx, c.Slot, nats.Tail, o)...)
+}
+
+// replaceFindings exchanges the findings about the given layout's columns for those about the proposed layout's. The
+// failures among the outdated ones stay, and no finding is listed twice.
+func replaceFindings(l, outdated, proposed finding.List) finding.List {
+	l = slices.DeleteFunc(l, func(f finding.Finding) bool { return f.Level != finding.Fail && slices.Contains(outdated, f) })
+	proposed = slices.DeleteFunc(proposed, func(f finding.Finding) bool { return slices.Contains(l, f) })
+	return append(l, proposed...)
 }

@@ -52,7 +52,7 @@ func (s *inspection) checkWaitingRows(ctx context.Context) (l finding.List) {
 // rowsQuery returns the query whether a table has a row, and the words for a yes. A new tenant's table often lacks the
 // role's privileges, but its size needs none.
 func rowsQuery(t slot.Table) (query, yes string) {
-	if r := t.Rights; r.Schema && r.Select && !r.RowSecurity {
+	if seesAllRows(&t) {
 		return "SELECT EXISTS (SELECT FROM " + t.Name.SQL() + ")", t.Name.String() + " has rows"
 	}
 	return fmt.Sprintf(`WITH RECURSIVE tree (relid) AS (SELECT %d::oid UNION SELECT inhrelid FROM pg_inherits JOIN tree ON inhparent = relid)
