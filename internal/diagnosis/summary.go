@@ -47,19 +47,22 @@ func Latest(a, b *Summary) *Summary {
 	if a == nil || b == nil {
 		return cmp.Or(a, b)
 	}
+	newer, older := a, b
 	if cmp.Or(b.Swept().Compare(a.Swept()), b.ComparedAt.Compare(a.ComparedAt)) >= 0 {
-		a, b = b, a
+		newer, older = b, a
 	}
-	latest := *a
-	if a.Partial && a.Swept().Equal(b.Swept()) {
-		latest.Missing = max(a.Missing, b.Missing)
-		latest.Unknown = max(a.Unknown, b.Unknown)
+	latest := *newer
+	sameSweep := newer.Swept().Equal(older.Swept()) // no sweep has ended in between
+	if sameSweep && newer.Partial {
+		latest.Missing = max(newer.Missing, older.Missing)
+		latest.Unknown = max(newer.Unknown, older.Unknown)
 	}
-	if a.Swept().Equal(b.Swept()) { // no sweep has ended in between
-		latest.Restarts = cmp.Or(a.Restarts, b.Restarts)
+	if sameSweep {
+		latest.Restarts = cmp.Or(newer.Restarts, older.Restarts)
 	}
+	// While events are missing or unknown, the time up to which all was well does not advance.
 	if latest.VerifiedAt == nil || latest.Faulty() {
-		latest.VerifiedAt = cmp.Or(b.VerifiedAt, a.VerifiedAt)
+		latest.VerifiedAt = cmp.Or(older.VerifiedAt, newer.VerifiedAt)
 	}
 	return &latest
 }
@@ -79,20 +82,22 @@ func LatestWithStored(stored, other *Summary) *Summary {
 
 // Findings returns what is wrong. s may be nil.
 func (s *Summary) Findings() (l finding.List) {
-	if s != nil && s.Missing > 0 {
+	if s == nil {
+		return nil
+	}
+	if s.Missing > 0 {
 		l.Add(finding.Fail, "audit", finding.EventsMissing, "relay repair",
 			"%s in the outbox and not in the stream", human.Plural(int(s.Missing), "event is", "events are"))
 	}
-	if s != nil && s.Unknown > 0 {
+	if s.Unknown > 0 {
 		l.Add(finding.Warn, "audit", finding.EventsUnknown, "relay verify",
 			"there is no evidence that %s stored; retention keeps such rows", human.Plural(int(s.Unknown), "event was", "events were"))
 	}
-	if s != nil && s.Stale && !s.SweepsFail {
+	if s.Stale && !s.SweepsFail {
 		l.Add(finding.Warn, "audit", finding.AuditStale, "relay verify",
 			"the audit has had no result since %s, so it would not report a missing event", s.ComparedAt.Format(time.RFC3339))
 	}
 	switch {
-	case s == nil:
 	case s.Restarts != "":
 		l.Add(finding.Warn, "audit", finding.AuditStale, RestartsFix,
 			"the audit's sweep keeps restarting, so it would not report a missing event among the older rows: %s",

@@ -51,19 +51,19 @@ func folded(text string, width int) []string {
 	for line := range strings.Lines(text) {
 		b := &strings.Builder{}
 		used := 0
-		setting := false
+		inColourCode := false
 		for _, r := range strings.TrimSuffix(line, "\n") {
-			setting = setting || r == '\x1b'
-			if !setting && used == width {
+			inColourCode = inColourCode || r == '\x1b'
+			if !inColourCode && used == width {
 				all = append(all, b.String())
 				used = 0
 				b.Reset()
 			}
 			b.WriteRune(r)
-			if !setting {
+			if !inColourCode {
 				used++
 			}
-			setting = setting && r != 'm'
+			inColourCode = inColourCode && r != 'm'
 		}
 		all = append(all, b.String())
 	}

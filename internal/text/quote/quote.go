@@ -11,7 +11,8 @@ import (
 
 // Shell returns s as one word of a POSIX shell. The word has only printable characters.
 func Shell(s string) string {
-	if s != "" && !strings.ContainsFunc(s, func(r rune) bool { return !alphanumeric(r) && !strings.ContainsRune("_-./=:,@%+", r) }) {
+	needsQuotes := func(r rune) bool { return !alphanumeric(r) && !strings.ContainsRune("_-./=:,@%+", r) }
+	if s != "" && !strings.ContainsFunc(s, needsQuotes) {
 		return s
 	}
 	if utf8.ValidString(s) && !strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsPrint(r) }) {
@@ -45,7 +46,7 @@ func SQL(s string) string {
 	pairs := []string{`\`, `\\`}
 	for r := rune(1); r < 0xa0; r++ {
 		if control(r) {
-			pairs = append(pairs, string(r), `\u00`+string("0123456789ABCDEF"[r>>4])+string("0123456789ABCDEF"[r&15]))
+			pairs = append(pairs, string(r), fmt.Sprintf(`\u%04X`, r))
 		}
 	}
 	return "E" + strings.NewReplacer(pairs...).Replace(quoted)
