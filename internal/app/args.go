@@ -96,7 +96,9 @@ func (a *app) argument(c *cli.Context) (string, error) {
 	args := c.Args()
 	wanted := c.Command.ArgsUsage
 	if wanted == "" || !args.Present() {
-		if len(a.shared.help.given) == 0 && (args.Present() || wanted != "") {
+		unwanted := wanted == "" && args.Present()
+		missing := wanted != "" && !args.Present()
+		if len(a.shared.help.given) == 0 && (unwanted || missing) {
 			a.reader.complain(wrongArgument(c, args.First()))
 		}
 		return "", nil

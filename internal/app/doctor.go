@@ -21,18 +21,19 @@ func (a *app) doctorCommand() *cli.Command {
 		[]*setting{retention, function}, func(*common) work {
 			options := checkup.DoctorOptions{Retention: a.reader.duration(retention, time.Nanosecond), CheckFunction: a.reader.flag(function)}
 			return func(ctx context.Context, c common) error {
-				options.Leader, options.NeverLed = c.stored.Leader, c.stored.Found() && c.stored.LastLeaderServer.Hosts == ""
-				report, asked := checkup.Examine(ctx, c.Config, options)
+				options.Leader = c.stored.Leader
+				options.NeverLed = c.stored.Found() && c.stored.LastLeaderServer.Hosts == ""
+				report, postgresErr := checkup.Examine(ctx, c.Config, options)
 				return a.answer(c.json, report, func(w io.Writer, p human.OutputStyle) error {
 					return checkup.PrintDoctor(w, p, c.Config, report)
-				}, report.Verdict, asked)
+				}, report.Verdict, postgresErr)
 			}
 		})
 }
 
-// answer prints a report and turns its verdict into an exit code. asked is the reason why PostgreSQL could not be
+// answer prints a report and turns its verdict into an exit code. postgresErr is the reason why PostgreSQL could not be
 // asked. The text for people contains it already, so it is printed only beside JSON.
-func (a *app) answer(json bool, report any, text func(io.Writer, human.OutputStyle) error, verdict string, asked error) error {
+func (a *app) answer(json bool, report any, text func(io.Writer, human.OutputStyle) error, verdict string, postgresErr error) error {
 	var err error
 	if json {
 		err = human.PrintJSON(a.stdout, report)
@@ -42,9 +43,9 @@ func (a *app) answer(json bool, report any, text func(io.Writer, human.OutputSty
 	switch {
 	case err != nil:
 		return err
-	case asked != nil && json:
-		return asked
-	case asked != nil:
+	case postgresErr != nil && json:
+		return postgresErr
+	case postgresErr != nil:
 		return &exitError{code: exitFailed}
 	case verdict != checkup.VerdictOK:
 		return &exitError{code: exitVerdict}

@@ -196,7 +196,8 @@ func (c common) complete(command string) string {
 func (s *sharedSettings) read(r *reader, groups group) common {
 	var c common
 	if groups&groupPostgres != 0 {
-		c.Database, c.DatabaseURL = s.readDatabase(r), r.text(s.databaseURL)
+		c.Database = s.readDatabase(r)
+		c.DatabaseURL = r.text(s.databaseURL)
 		_, c.DatabaseGiven = r.raw(s.databaseURL)
 		if command := strings.TrimSpace(r.text(s.passwordCommand)); command != "" {
 			c.BeforeConnect = servers.PasswordCommand(command)

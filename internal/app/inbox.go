@@ -174,14 +174,18 @@ func (a *app) inboxDead(ctx context.Context, i consumerInbox, most int, onTermin
 	var summaries []deadSummary
 	var held []int64
 	err := i.with(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
-		dead, err = listDead(ctx, conn, i.consumer, most+1) // one more shows that the list is cut
-		if err == nil && len(dead) == 0 && i.consumer != "" && !i.json {
-			others, err = listDead(ctx, conn, "", 1) // the name may be misspelt
+		if dead, err = listDead(ctx, conn, i.consumer, most+1); err != nil { // one more shows that the list is cut
+			return err
 		}
-		if err == nil {
-			held, err = countHeld(ctx, conn, dead)
+		if mayBeMisspelt := i.consumer != "" && len(dead) == 0; mayBeMisspelt && !i.json {
+			if others, err = listDead(ctx, conn, "", 1); err != nil {
+				return err
+			}
 		}
-		if err == nil && onTerminal && !i.json {
+		if held, err = countHeld(ctx, conn, dead); err != nil {
+			return err
+		}
+		if onTerminal && !i.json {
 			summaries, err = summarizeDead(ctx, conn, i.consumer)
 		}
 		return err
@@ -195,12 +199,14 @@ func (a *app) inboxDead(ctx context.Context, i consumerInbox, most int, onTermin
 		text.WriteString(s.text())
 	}
 	for n, e := range dead {
-		if n >= most && dead[n-most].Consumer == e.Consumer {
+		overLimit := n >= most && dead[n-most].Consumer == e.Consumer // the list is sorted by consumer
+		if overLimit {
 			fmt.Fprintf(text, "there are more than %d: raise --limit to see them\n", most)
 			continue
 		}
 		report = append(report, deadReportOf(e))
-		if i.consumer == "" && (n == 0 || dead[n-1].Consumer != e.Consumer) {
+		firstOfConsumer := n == 0 || dead[n-1].Consumer != e.Consumer
+		if i.consumer == "" && firstOfConsumer {
 			fmt.Fprintf(text, "consumer %s:\n", human.Printable(e.Consumer))
 		}
 		state := ""

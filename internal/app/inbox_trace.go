@@ -25,18 +25,25 @@ func (t *traced) findEffects(ctx context.Context, i consumerInbox) error {
 	}
 	return i.with(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		db, err := effects.Open(ctx, conn, i.Stream)
+		if err != nil && !lacksPrivilege(err) {
+			return err
+		}
+		mayReadRecords := err == nil
 		for n := range t.Consumers {
 			c := &t.Consumers[n]
 			if !c.delivered() {
 				continue
 			}
-			id := t.ID
+			var id string // of the event in the consumer's record; "" if none was read
 			i.consumer = c.Name
-			if err == nil {
+			if mayReadRecords {
 				i.consumer, id, err = c.readRecord(ctx, db, t.stored)
-			}
-			if err != nil && !mayOnlyReadDead(err) {
-				return err
+				switch {
+				case lacksPrivilege(err):
+					mayReadRecords = false
+				case err != nil:
+					return err
+				}
 			}
 			if err := c.readDead(ctx, conn, i, cmp.Or(id, t.ID)); err != nil {
 				return err
@@ -46,9 +53,8 @@ func (t *traced) findEffects(ctx context.Context, i consumerInbox) error {
 	})
 }
 
-// mayOnlyReadDead reports whether the role lacks the right to a table. One that may read inbox_dead still learns of
-// dead letters.
-func mayOnlyReadDead(err error) bool {
+// lacksPrivilege reports whether PostgreSQL has refused a query with insufficient_privilege.
+func lacksPrivilege(err error) bool {
 	refused, ok := errors.AsType[*pgconn.PgError](err)
 	return ok && refused.Code == "42501"
 }
@@ -82,7 +88,8 @@ func (c *tracedConsumer) readRecord(ctx context.Context, db *effects.Database, m
 }
 
 func (c *tracedConsumer) readDead(ctx context.Context, conn *pgx.Conn, i consumerInbox, id string) error {
-	if c.Progress != stream.Done && c.Effect != effects.Dead || c.Effect == effects.Handled {
+	ackedUnhandled := c.Progress == stream.Done && c.Effect != effects.Handled
+	if c.Effect != effects.Dead && !ackedUnhandled {
 		return nil
 	}
 	dead, err := inbox.FindDead(ctx, conn, i.consumer, id)

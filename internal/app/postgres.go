@@ -10,7 +10,9 @@ import (
 func (s *sharedSettings) readDatabase(r *reader) *pgx.ConnConfig {
 	config, err := servers.ParseDatabase(r.text(s.databaseURL))
 	if err != nil {
-		if r.sources[s.databaseURL.name] == "--database-url" && len(s.databaseURL.given) == 0 {
+		// A setting that no variable has given has its flag as the source, even if that is absent, too.
+		noURL := r.sources[s.databaseURL.name] == "--database-url" && len(s.databaseURL.given) == 0
+		if noURL {
 			r.complain(complaint{text: "the PG* variables do not describe a connection: " + err.Error()})
 			return nil
 		}

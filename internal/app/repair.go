@@ -81,16 +81,16 @@ func (r *repair) run(ctx context.Context) error {
 	if r.watched() { // otherwise the repair logs its progress
 		r.Progress = progress
 	}
-	told := ""
-	since := time.Time{}
+	pauseReason := ""
+	pausedAt := time.Time{}
 	r.Paused = func(reason string) {
-		if reason != told {
-			told = reason
-			since = time.Now()
+		if reason != pauseReason {
+			pauseReason = reason
+			pausedAt = time.Now()
 			progress("", 0, 0)
 			r.c.log.Info("sending pauses, trying again", "reason", reason)
 		}
-		text := "sending pauses for " + human.Span(time.Since(since))
+		text := "sending pauses for " + human.Span(time.Since(pausedAt))
 		if r.plan.Window > 0 {
 			text += " of at most " + human.Span(r.plan.Window)
 		}
@@ -141,8 +141,11 @@ func (r *repair) agree(ctx context.Context, p balance.Plan) (bool, error) {
 			return false, err
 		}
 	}
-	if r.DryRun || r.yes {
-		return r.yes && !r.DryRun, nil
+	switch {
+	case r.DryRun:
+		return false, nil
+	case r.yes:
+		return true, nil
 	}
 	return r.confirm(ctx)
 }

@@ -13,7 +13,11 @@ import (
 func (s *sharedSettings) given() (flags []servers.Flag) {
 	for _, set := range s.all {
 		values := set.given
-		if len(values) == 0 || set.group&(groupOutput|groupLog) != 0 || set.secret && holdsPassword(values[len(values)-1]) {
+		aboutOutput := set.group&(groupOutput|groupLog) != 0
+		if len(values) == 0 || aboutOutput {
+			continue
+		}
+		if set.secret && holdsPassword(values[len(values)-1]) {
 			continue
 		}
 		if !set.repeat {
@@ -43,9 +47,11 @@ func holdsPassword(text string) bool {
 	if err != nil || u.Host == "" || secretQuery.MatchString(u.RawQuery+"#"+u.Fragment) {
 		return true
 	}
-	harmless := 0
-	if _, has := u.User.Password(); u.User != nil && !has && (u.Scheme == "postgres" || u.Scheme == "postgresql") {
-		harmless = 1
+	_, hasPassword := u.User.Password()
+	isPostgres := u.Scheme == "postgres" || u.Scheme == "postgresql"
+	harmlessAts := 0
+	if isPostgres && u.User != nil && !hasPassword { // postgres://user@host
+		harmlessAts = 1
 	}
-	return strings.Count(text, "@") > harmless
+	return strings.Count(text, "@") > harmlessAts
 }

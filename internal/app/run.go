@@ -83,10 +83,12 @@ func (a *app) runCommand() *cli.Command {
 			if cfg.pump.YieldAfter == 0 {
 				cfg.pump.YieldAfter = -1 // never; 0 is the pump's default
 			}
-			cfg.retention, cfg.auditEvery = r.duration(retain, 0), cmp.Or(r.duration(audit, 0), -1)
+			cfg.retention = r.duration(retain, 0)
+			cfg.auditEvery = cmp.Or(r.duration(audit, 0), -1)
 			cfg.sweepRate = cmp.Or(r.bytes(sweep, 0), -1)
 			cfg.listen, cfg.listenGiven = readListen(r, listen)
-			cfg.payloads, cfg.repair = r.flag(payloads), r.oneOf(onSlotLost) == "repair"
+			cfg.payloads = r.flag(payloads)
+			cfg.repair = r.oneOf(onSlotLost) == "repair"
 			return func(ctx context.Context, c common) error {
 				cfg.common = c
 				if a.ownsProcess {

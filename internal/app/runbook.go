@@ -26,29 +26,35 @@ type runbookHandler struct {
 
 // Handle adds the section.
 func (h runbookHandler) Handle(ctx context.Context, r slog.Record) error {
-	if r.Level >= slog.LevelWarn {
-		if code := codeOf(r); code != "" {
-			complete := slog.NewRecord(r.Time, r.Level, r.Message, r.PC)
-			due := true
-			r.Attrs(func(a slog.Attr) bool {
-				if a.Key == "fix" {
-					fix := a.Value.String()
-					due = r.Level >= slog.LevelError || h.said.due(fix, r.Time)
-					if !due {
-						return true
-					}
-					a.Value = slog.StringValue(h.complete(fix))
-				}
-				complete.AddAttrs(a)
-				return true
-			})
-			r = complete
-			if due {
-				r.AddAttrs(slog.String("runbook", runbookPage+"#"+code.Section()))
-			}
-		}
+	if r.Level < slog.LevelWarn {
+		return h.Handler.Handle(ctx, r)
+	}
+	if code := codeOf(r); code != "" {
+		r = h.withAdvice(r, code)
 	}
 	return h.Handler.Handle(ctx, r)
+}
+
+// withAdvice returns a copy of the record with its fix completed and the runbook's section added. A warning whose fix
+// the log has had lately gets neither the fix nor the section.
+func (h runbookHandler) withAdvice(r slog.Record, code finding.Code) slog.Record {
+	advised := slog.NewRecord(r.Time, r.Level, r.Message, r.PC)
+	due := true
+	for a := range r.Attrs {
+		if a.Key == "fix" {
+			fix := a.Value.String()
+			due = r.Level >= slog.LevelError || h.said.due(fix, r.Time)
+			if !due {
+				continue
+			}
+			a.Value = slog.StringValue(h.complete(fix))
+		}
+		advised.AddAttrs(a)
+	}
+	if due {
+		advised.AddAttrs(slog.String("runbook", runbookPage+"#"+code.Section()))
+	}
+	return advised
 }
 
 // advice knows which fixes the log has had lately, so that a relay which tries again and again does not repeat them

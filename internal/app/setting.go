@@ -184,7 +184,7 @@ func (r *reader) duration(s *setting, least time.Duration) time.Duration {
 		r.wrong(s, text, err.Error())
 	case d < least && least == 0:
 		r.wrong(s, text, "must not be negative")
-	case d < least && least == 1:
+	case d < least && least == time.Nanosecond:
 		r.wrong(s, text, "want more than 0")
 	case d < least:
 		r.wrong(s, text, "want at least "+least.String())

@@ -54,10 +54,10 @@ func (a *app) statusCommand() *cli.Command {
 					defer stop()
 					return q.Watch(ctx, a.stdout, a.reader.env, every)
 				}
-				report, state, asked := q.Look(ctx)
+				report, state, postgresErr := q.Look(ctx)
 				return a.answer(c.json, report, func(w io.Writer, p human.OutputStyle) error {
 					return checkup.PrintStatus(w, p, q.Config, report, state)
-				}, report.Verdict, asked)
+				}, report.Verdict, postgresErr)
 			}
 		})
 }

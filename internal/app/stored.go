@@ -89,7 +89,9 @@ func (a *app) resolve(ctx context.Context, groups group, c common) (common, erro
 	natsOnly := groups&groupPostgres == 0
 	if natsOnly {
 		db := a.shared.read(quiet, groupPostgres)
-		if !db.DatabaseGiven || db.Database == nil || c.given.Stream != "" && c.given.Subject != "" {
+		hasDatabase := db.DatabaseGiven && db.Database != nil
+		allGiven := c.given.Stream != "" && c.given.Subject != ""
+		if !hasDatabase || allGiven {
 			return c, nil
 		}
 		p.Database = db.Database

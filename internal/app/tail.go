@@ -93,14 +93,14 @@ var errTailEnough = errors.New("as many messages as were asked for")
 // the start is an error.
 func (t *tail) run(ctx context.Context) error {
 	for first := true; ; first = false {
-		began := t.cfg.From
+		from := t.cfg.From
 		err := stream.Follow(ctx, t.c.NATS, t.cfg, t.show)
 		switch {
 		case err == nil, errors.Is(err, errTailEnough), ctx.Err() != nil:
 			return nil
 		case first && t.shown == 0, t.cfg.Once, t.writeErr != nil:
 			return t.c.StreamError(err)
-		case t.cfg.From == began && errors.Is(err, stream.ErrStreamMissing):
+		case t.cfg.From == from && errors.Is(err, stream.ErrStreamMissing):
 			return t.c.StreamError(err)
 		}
 		t.c.log.Info("the stream cannot be read, trying again", "reason", human.OneLine(err.Error()))

@@ -31,13 +31,13 @@ func (a *app) traceCommand() *cli.Command {
 		[]*setting{since, relay, address}, func(*common) work {
 			cfg := balance.Config{Since: a.readTime(since)}
 			leader := a.readRelay(relay)
-			dead := a.readInbox(address)
+			records := a.readInbox(address)
 			return func(ctx context.Context, c common) error {
 				ctx, stop := a.untilSignal(ctx)
 				defer stop()
 				cfg.Config = c.Config
-				dead.common = c
-				return a.trace(ctx, c, cfg, leader, dead)
+				records.common = c
+				return a.trace(ctx, c, cfg, leader, records)
 			}
 		})
 	c.ArgsUsage = "ID"
@@ -74,15 +74,15 @@ type tracedConsumer struct {
 	consumer stream.Consumer
 }
 
-func (a *app) trace(ctx context.Context, c common, cfg balance.Config, leader checkup.Relay, dead consumerInbox) error {
+func (a *app) trace(ctx context.Context, c common, cfg balance.Config, leader checkup.Relay, records consumerInbox) error {
 	cfg.Progress = a.progress()
-	t, asked := findEvent(ctx, cfg, c.argument)
+	t, searchErr := findEvent(ctx, cfg, c.argument)
 	cfg.Progress("", 0, 0)
-	if asked != nil && t.Table == nil && t.Message == nil {
-		return asked
+	if searchErr != nil && t.Table == nil && t.Message == nil {
+		return searchErr
 	}
-	if dead.config != nil {
-		asked = errors.Join(asked, t.findEffects(ctx, dead))
+	if records.config != nil {
+		searchErr = errors.Join(searchErr, t.findEffects(ctx, records))
 	}
 	if t.State == balance.Pending.String() {
 		// With a limit for the lag status does not watch for seconds whether something moves.
@@ -97,8 +97,8 @@ func (a *app) trace(ctx context.Context, c common, cfg balance.Config, leader ch
 		err = a.print(t.text(human.StyleOf(a.stdout, a.reader.env), c))
 	}
 	switch {
-	case err != nil || asked != nil:
-		return cmp.Or(err, asked)
+	case err != nil || searchErr != nil:
+		return cmp.Or(err, searchErr)
 	case t.State == balance.Pending.String():
 		return &exitError{code: exitFailed}
 	case t.State != balance.Stored.String():

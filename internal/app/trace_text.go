@@ -28,7 +28,7 @@ func (t *traced) lines(c common) (l finding.List) {
 		name = "not known"
 	}
 	for _, known := range balanceLines {
-		if known.kind.String() == t.State && (known.kind != balance.Unknown || t.Table != nil && t.Reason != nil) {
+		if known.kind.String() == t.State && (known.kind != balance.Unknown || t.rowWithoutEvidence()) {
 			name = known.name
 		}
 	}
@@ -75,12 +75,22 @@ func (t *traced) lines(c common) (l finding.List) {
 				text += "; a retry is asked for"
 			}
 		}
-		l.Add(finding.OK, map[bool]string{true: "consumers"}[i == 0], "", fix, "%s", text)
+		label := ""
+		if i == 0 {
+			label = "consumers"
+		}
+		l.Add(finding.OK, label, "", fix, "%s", text)
 	}
 	for _, f := range t.Findings {
 		l.Add(f.Level, "because", f.Code, f.Fix, "%s", f.Text)
 	}
 	return l
+}
+
+// rowWithoutEvidence reports whether the event has a row, and its verdict is unknown. A trace has the same state if it
+// has found the event nowhere, or could not look.
+func (t *traced) rowWithoutEvidence() bool {
+	return t.State == balance.Unknown.String() && t.Table != nil && t.Reason != nil
 }
 
 // next returns what to type next, "" for nothing.
@@ -90,7 +100,7 @@ func (t *traced) next() string {
 		return "relay status  # says why events are pending"
 	case t.State == balance.Missing.String():
 		return "relay repair  # sends what is missing"
-	case t.State == balance.Unknown.String() && t.Table != nil && t.Reason != nil:
+	case t.rowWithoutEvidence():
 		return "relay verify  # lists all such events"
 	}
 	return ""

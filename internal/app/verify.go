@@ -79,7 +79,8 @@ func (a *app) verify(ctx context.Context, c common, cfg balance.Config, check *e
 		}
 		faulty = consumers.Faulty()
 		text += check.text(style, consumers)
-		answer["consumers"], answer["balanced"] = consumers.Consumers, report.Balanced() && !faulty
+		answer["consumers"] = consumers.Consumers
+		answer["balanced"] = report.Balanced() && !faulty
 		answer["consumers_gone"] = consumers.Gone
 		warnings := check.warnings(ctx)
 		answer["inbox_warnings"] = warnings
