@@ -43,7 +43,7 @@ func timeOrNil(t time.Time) *time.Time {
 	return new(t.UTC())
 }
 
-// consumersText names the consumer that is behind most.
+// consumersText counts the consumers, and names the one with the largest backlog.
 func consumersText(all []consumerReport) string {
 	text := human.Plural(len(all), "consumer", "consumers")
 	most := consumerReport{}

@@ -1,8 +1,11 @@
 // Package checkup makes the reports of relay status and relay doctor. Both work in three steps:
 //
-//	collect   one snapshot of both servers, then the command's own questions     snapshot.go, status.go, doctor.go
-//	judge     turn facts into findings; pure                                     ...judge.go; slot, stream and diagnosis
-//	report    write them for a terminal or as JSON                               ...text.go, status_report.go
+//	collect   inspect both servers, then ask the command's own questions   inspection.go, status.go, doctor.go
+//	judge     turn facts into findings                                     ...judge.go; slot, stream and diagnosis
+//	report    write them for a terminal or as JSON                         ...text.go, status_report.go
+//
+// A function named judge... is pure, and so are the methods of postgresJudge and natsJudge. A function named check...
+// takes the first two steps for one topic: it asks a server, and returns findings, or the text for one.
 //
 // No step changes anything on a server.
 //

@@ -26,7 +26,7 @@ type DoctorReport struct {
 	Verdict string        `json:"verdict"` // ok, or broken if a check failed
 	Checks  []DoctorCheck `json:"checks"`
 
-	fixes human.Fixes
+	fixes human.Fixes // adds the flags to each fix, and makes all relay setup among them the same line
 }
 
 // DoctorCheck is a finding about one of the servers.
@@ -76,6 +76,7 @@ func Examine(ctx context.Context, c servers.Config, o DoctorOptions) (*DoctorRep
 	return report, postgresErr
 }
 
+// add appends findings at the level that they have for doctor. A failure makes the verdict broken.
 func (r *DoctorReport) add(server string, findings ...finding.Finding) {
 	for _, f := range findings {
 		f = diagnosis.Prerequisites.Weigh(f)
@@ -87,7 +88,7 @@ func (r *DoctorReport) add(server string, findings ...finding.Finding) {
 	}
 }
 
-// judgePayload compares the payloads in PostgreSQL with the limits of NATS.
+// judgePayload compares the payloads in PostgreSQL with the limits of NATS, or says why it cannot.
 func judgePayload(nats NATS, pg Postgres, postgresErr error) (l finding.List) {
 	why := ""
 	switch sample, err := pg.payloads(); {

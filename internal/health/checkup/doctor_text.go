@@ -51,7 +51,7 @@ func textOfChecks(p human.OutputStyle, c servers.Config, checks []DoctorCheck) s
 	if len(checks) == 0 {
 		return ""
 	}
-	names := 0
+	names := 0 // the width of the column with the checks' names
 	for _, check := range checks {
 		names = max(names, len(check.About))
 	}
@@ -71,7 +71,7 @@ func textOfChecks(p human.OutputStyle, c servers.Config, checks []DoctorCheck) s
 		b.WriteString("  " + mark(p, check.Level) + name)
 		b.WriteString(strings.Join(human.Wrap(check.Text, width-used), "\n"+strings.Repeat(" ", used)) + "\n")
 		if i+1 < len(checks) && checks[i+1].Fix == check.Fix {
-			continue // once is enough
+			continue // the next check prints the same fix
 		}
 		for _, line := range human.Lines(check.Fix) {
 			b.WriteString("        " + line + "\n")
@@ -101,6 +101,7 @@ func mark(p human.OutputStyle, level finding.Level) string {
 	}
 }
 
+// doctorSummary returns the last line: how many checks have each level, and whether a relay can run.
 func doctorSummary(r *DoctorReport) string {
 	n := map[finding.Level]int{}
 	for _, check := range r.Checks {

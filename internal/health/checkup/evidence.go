@@ -17,7 +17,8 @@ import (
 	"github.com/relay/relay/slot"
 )
 
-// checkEvidence tells by which rule retention deletes, and what the audit has found.
+// checkEvidence reports how well the tables suit a comparison, by which rule retention deletes, and what the audit has
+// found.
 func (s *inspection) checkEvidence(ctx context.Context) (l finding.List) {
 	err := s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		tables, _, err := rowset.Readable(ctx, conn, s.Slot, *s.state)
@@ -34,10 +35,12 @@ func (s *inspection) checkEvidence(ctx context.Context) (l finding.List) {
 		if err != nil && !errors.Is(err, state.ErrUnavailable) {
 			return err
 		}
+		// For events that were stored before a leader wrote receipts, retention can go by the slot's position. broken
+		// is the reason why it may not, from the slot's record or from the ledger.
 		_, broken := s.seen.Continuity(s.Slot)
 		broken = cmp.Or(broken, header.Distrust())
 		switch {
-		case header.UnrecordedThrough == 0:
+		case header.UnrecordedThrough == 0: // there are no such events
 			l.OK("retention_rule", "evidence: a row is deleted only with a message or a receipt")
 		case broken == "":
 			l.OK("retention_rule", "slot: until a leader writes receipts, the slot's position counts for messages that are gone")

@@ -16,8 +16,9 @@ import (
 	"github.com/relay/relay/slot"
 )
 
-// checkHealing only informs: the automatic repair is optional, and other checks warn of each cause. heals means that it
-// would recover from any failover, even one that loses commits.
+// checkHealing predicts whether the automatic repair would run after a failover. It only informs: that repair is
+// optional, and other checks warn of each cause. heals means that it would run after any failover, even one that loses
+// commits.
 func (s *inspection) checkHealing(ctx context.Context) (l finding.List, heals bool) {
 	const about = "failover_repair"
 	if s.state.Slot == nil || s.stream == nil {
@@ -29,7 +30,7 @@ func (s *inspection) checkHealing(ctx context.Context) (l finding.List, heals bo
 		facts.Removed = s.audit.Missing
 	}
 	var err error
-	if healing.Judge(facts).Rule == "" {
+	if healing.Judge(facts).Rule == "" { // the kind of ids matters only if no rule refuses the repair anyway
 		err = s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
 			ids, err = kindOfIDs(ctx, conn, s.Slot, *s.state)
 			return err
@@ -74,6 +75,8 @@ func (s *inspection) checkRepairPath(ctx context.Context, sweeps bool) (l findin
 	return l
 }
 
+// predictionText answers whether the automatic repair would run. The arguments are its refusals after a failover that
+// loses no commit, and after one that does; a refusal without a rule is none.
 func predictionText(lossless, lossy healing.Refusal) string {
 	switch {
 	case lossless.Rule != "":
@@ -84,6 +87,8 @@ func predictionText(lossless, lossy healing.Refusal) string {
 	return "yes"
 }
 
+// kindOfIDs finds out whether the application could issue an event's id again after a rollback. One table with numeric
+// ids decides; otherwise a sample shows whether the ids are random. The kind means nothing beside an error.
 func kindOfIDs(ctx context.Context, conn *pgx.Conn, cfg slot.Config, s slot.State) (healing.IDs, error) {
 	tables, _, err := rowset.Readable(ctx, conn, cfg, s)
 	if err != nil || slices.ContainsFunc(tables, rowset.Table.NumericID) {
@@ -95,8 +100,9 @@ func kindOfIDs(ctx context.Context, conn *pgx.Conn, cfg slot.Config, s slot.Stat
 	return healing.Random, nil
 }
 
-// withFailedRepair puts the reason why the automatic repair fails before the findings about the slot. During the next
-// attempt those lose their advice to wait for it.
+// withFailedRepair puts the reason why the automatic repair has failed before the other findings. While the next
+// attempt runs, the findings about the slot would advise waiting for it, although it may fail in the same way, so they
+// lose their fix.
 func (s *inspection) withFailedRepair(found finding.List) finding.List {
 	if s.repair == nil {
 		return found

@@ -22,7 +22,7 @@ func checkIDDefault(ctx context.Context, conn *pgx.Conn, tables []rowset.Table) 
 	for _, t := range tables {
 		random, err := drawsRandomIDs(ctx, conn, &t)
 		if random {
-			err = t.FindHeaps(ctx, conn)
+			err = t.FindHeaps(ctx, conn) // for the size that Blocks returns
 		}
 		switch {
 		case err != nil:
@@ -35,6 +35,7 @@ func checkIDDefault(ctx context.Context, conn *pgx.Conn, tables []rowset.Table) 
 	return l
 }
 
+// drawsRandomIDs reports whether the default of the table's id column is gen_random_uuid().
 func drawsRandomIDs(ctx context.Context, conn *pgx.Conn, t *rowset.Table) (random bool, err error) {
 	if !t.UUIDColumn() {
 		return false, nil

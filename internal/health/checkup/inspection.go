@@ -21,24 +21,24 @@ import (
 type inspection struct {
 	servers.Config
 
-	seen     servers.Observation
-	state    *slot.State        // that of seen; nil after stateErr
-	audit    *diagnosis.Summary // as stored; nil if there is none
-	repair   finding.List       // why the automatic repair fails
-	stateErr error
-	conn     *pgx.Conn
+	seen     servers.Observation // the catalog, completed with the stream's facts if NATS has answered
+	state    *slot.State         // points into seen; nil if the inspection of PostgreSQL has failed
+	audit    *diagnosis.Summary  // as stored; nil if there is none
+	repair   finding.List        // why the automatic repair fails
+	stateErr error               // why PostgreSQL could not be asked; status also puts a later question's error here
+	conn     *pgx.Conn           // opened by the first question, and again by the next one if it has broken
 
 	nc         *nats.Conn // nil after dialErr
 	dialErr    error
 	maxPayload int64           // of the server
 	stream     *stream.State   // nil after dialErr or streamErr
-	newest     *stream.Message // nil if there is none, or it cannot be read
+	newest     *stream.Message // on relay's subjects; nil if there is none, or it cannot be read
 	streamErr  error
-	natsTook   time.Duration
+	natsTook   time.Duration // how long the inspection of the stream took; see forNATS
 }
 
-// inspectServers asks both servers at the same time, so that a silent one does not delay the other's answer. Failures are
-// part of the result.
+// inspectServers asks both servers at the same time, so that a silent one does not delay the other's answer. Failures
+// are part of the result.
 func inspectServers(ctx context.Context, c servers.Config) *inspection {
 	s := &inspection{Config: c}
 	var both sync.WaitGroup
@@ -51,6 +51,7 @@ func inspectServers(ctx context.Context, c servers.Config) *inspection {
 	return s
 }
 
+// inspectSlot fills in the fields about PostgreSQL. It sets state only if all its questions were answered.
 func (s *inspection) inspectSlot(ctx context.Context, conn *pgx.Conn) error {
 	state, err := slot.Inspect(ctx, conn, s.Slot)
 	if err != nil {
@@ -67,6 +68,8 @@ func (s *inspection) inspectSlot(ctx context.Context, conn *pgx.Conn) error {
 	return nil
 }
 
+// inspectStream connects to NATS, and fills in the fields about it. It runs beside inspectSlot, which writes
+// other fields.
 func (s *inspection) inspectStream(ctx context.Context) {
 	defer func(began time.Time) { s.natsTook = time.Since(began) }(time.Now())
 	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)

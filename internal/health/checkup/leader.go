@@ -57,6 +57,9 @@ func (r Relay) ask(ctx context.Context, held *slot.Slot) (*monitor.Self, error) 
 	return &status, nil
 }
 
+// holds reports whether the relay that has answered is the slot's holder: it leads, and it has seen the same walsender
+// as status has. A pid alone can recur on another server, so the session's start must match, too. PostgreSQL can hide
+// that from either role; then only an address that the operator has given is trusted.
 func (r Relay) holds(status *monitor.Self, held *slot.Slot) bool {
 	state := pump.State(status.State)
 	leading := (&pump.Status{State: state}).Leading() || status.DecodingSince != nil // also while its session starts

@@ -79,6 +79,7 @@ func (s *inspection) examineNATS(ctx context.Context, origin outbox.Origin) NATS
 	}
 	n.Account, n.AccountErr = stream.AskAccount(ctx, s.nc, n.Domain)
 	if n.Stream != nil && origin.System != "" {
+		// Under a subject fence the stream is shared, and only another writer on relay's own subjects matters.
 		subjects := ">"
 		if own, err := stream.Pattern(n.Template); err == nil && n.Stream.Fence(n.Fence, n.Template) == stream.FenceSubject {
 			subjects = own
@@ -88,7 +89,8 @@ func (s *inspection) examineNATS(ctx context.Context, origin outbox.Origin) NATS
 	return n
 }
 
-// readTail reads the last messages one by one, because a consumer would be a change.
+// readTail counts the foreign ones among the stream's last messages. It reads them one by one, because doctor changes
+// nothing, and so creates no consumer.
 func readTail(ctx context.Context, r *stream.Reader, origin outbox.Origin) (*Tail, error) {
 	t := &Tail{}
 	first := r.Stream.LastSeq - min(r.Stream.LastSeq, tailMessages) + 1

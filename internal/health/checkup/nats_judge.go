@@ -41,12 +41,14 @@ func (e NATS) Findings() finding.List {
 	return j.List
 }
 
-// natsJudge collects the findings of one examination.
+// natsJudge collects the findings of one examination. Each method judges one topic from the embedded answers, and
+// appends to the embedded list.
 type natsJudge struct {
 	NATS
 	finding.List
 }
 
+// server judges the connection, the server's version, and whether the account has JetStream.
 func (j *natsJudge) server() {
 	j.OK("connection", "%s", j.Servers)
 	j.List = append(j.List, encryption(j.TLS, j.Address,
@@ -66,6 +68,7 @@ func (j *natsJudge) server() {
 	}
 }
 
+// account judges how much the account has used of the storage that the stream needs.
 func (j *natsJudge) account(a *stream.Account) {
 	var s stream.State // relay setup would create one replica in files
 	if j.Stream != nil {
@@ -120,6 +123,8 @@ func (j *natsJudge) noStream() {
 // defaultSyncInterval is how long a server can keep acked messages unsynced. It does not tell clients its own setting.
 const defaultSyncInterval = 2 * time.Minute
 
+// replicas judges whether acked messages survive the crash of a server. A single replica is enough only if relay
+// confirms so late that the server has synced by then.
 func (j *natsJudge) replicas() {
 	if gone := j.Stream.JudgeReplicas(); gone != nil {
 		j.List = append(j.List, gone...)
@@ -134,7 +139,7 @@ func (j *natsJudge) replicas() {
 		return
 	}
 	fix := "nats stream edit " + quote.Shell(j.Stream.Name) + " --replicas 3"
-	if j.Stream.Leader == "" {
+	if j.Stream.Leader == "" { // the server is not part of a cluster
 		fix = "run three servers as a cluster, or let relay run with --confirm-delay 130s"
 	}
 	j.Add(finding.Warn, "replicas", finding.StreamReplicas, fix,
@@ -142,7 +147,8 @@ func (j *natsJudge) replicas() {
 			"sync_interval: always. Events lost in a crash of the machine are sent again only with relay run --confirm-delay")
 }
 
-// limits judges the limits at which the stream refuses or deletes messages.
+// limits judges the limits at which the stream refuses or deletes messages. The stream's own checks return only faults,
+// so a topic without one gets a line that says it is fine.
 func (j *natsJudge) limits() {
 	s := j.Stream
 	j.List = append(j.List, s.JudgeLimits()...)

@@ -28,7 +28,7 @@ func (s *inspection) checkPartitions(ctx context.Context, o DoctorOptions) findi
 // asks nothing about other tables.
 func (s *inspection) eachPartitioned(ctx context.Context, judge func(*partition.Table) finding.List) (l finding.List) {
 	for cfg, one := range s.state.Each(s.Slot) {
-		if one.Table == nil || one.Table.Kind != "p" {
+		if one.Table == nil || one.Table.Kind != "p" { // relkind p is a partitioned table
 			continue
 		}
 		err := s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {

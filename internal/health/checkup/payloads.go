@@ -34,7 +34,7 @@ func (e Postgres) payloads() (all *PayloadSample, err error) {
 	return all, err
 }
 
-// measurePayloads samples each table whose rows the role can see.
+// measurePayloads samples each table whose rows the role can see, and stores the result in the map e.Facts.
 func (e Postgres) measurePayloads(ctx context.Context, conn *pgx.Conn, cfg slot.Config) {
 	for cfg, one := range e.each(cfg) {
 		t := one.Table
@@ -77,7 +77,7 @@ func samplePayloads(ctx context.Context, conn *pgx.Conn, cfg slot.Config, payloa
 			return err
 		}
 		s.Whole = pages <= samplePages
-		percent := 100 * min(1, samplePages/float64(max(pages, 1)))
+		percent := 100 * min(1, samplePages/float64(max(pages, 1))) // of the pages, so that about samplePages are read
 		return tx.QueryRow(ctx, fmt.Sprintf(`
 			WITH sampled AS MATERIALIZED (SELECT %[1]s AS payload, pg_column_size(%[1]s) AS stored FROM %[2]s TABLESAMPLE SYSTEM (%[3]f)),
 			largest AS (SELECT payload FROM sampled ORDER BY stored DESC NULLS LAST LIMIT 3)

@@ -59,6 +59,8 @@ func (s *inspection) estimateRows(ctx context.Context, conn *pgx.Conn) (all rowE
 	return all
 }
 
+// estimateTable counts the rows of one table that were created after the commit of last, the newest message on relay's
+// subjects. If that would be wrong or slow, it returns the reason instead.
 func estimateTable(ctx context.Context, conn *pgx.Conn, state slot.State, cfg slot.Config, last *stream.Message) rowEstimate {
 	name := cfg.Layout.Column(outbox.ColumnCreatedAt)
 	switch created := state.Table.Column(name); {
@@ -74,6 +76,8 @@ func estimateTable(ctx context.Context, conn *pgx.Conn, state slot.State, cfg sl
 	case last.Repaired || last.CommittedAt.IsZero(): // later events may have been stored before it
 		return rowEstimate{reason: "the newest message of the stream was sent by a repair"}
 	}
+	// The query returns NULL unless an index begins with created_at. It counts one row beyond the limit, which shows
+	// that there are more.
 	text, err := askOne(ctx, conn, fmt.Sprintf(`
 		SET LOCAL statement_timeout = '1s'; SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL jit = off;
 		SELECT CASE WHEN EXISTS (

@@ -13,8 +13,8 @@ import (
 // poisonPatience bounds the look at the first pending event: PostgreSQL may have to read much WAL before it.
 const poisonPatience = 3 * time.Second
 
-// checkNextEvent reports whether the next relay will halt at once. It looks only while no relay holds the slot, and
-// says nothing if it cannot look.
+// checkNextEvent reports whether the next relay will halt at once, because the first pending transaction has a poison
+// event. It looks only while no relay holds a usable slot, and says nothing if it cannot look.
 func (s *inspection) checkNextEvent(ctx context.Context) (l finding.List) {
 	if s.stream == nil || !unread(s.state) || s.state.Findings(s.Slot).Err() != nil {
 		return nil

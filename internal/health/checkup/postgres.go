@@ -61,7 +61,7 @@ type TableFacts struct {
 	PayloadErr error          `json:"-"`
 }
 
-// each gives the answers for one table after the other.
+// each gives the answers for one table after the other: a copy of e whose State and TableFacts are about that table.
 func (e Postgres) each(cfg slot.Config) iter.Seq2[slot.Config, Postgres] {
 	return func(yield func(slot.Config, Postgres) bool) {
 		for cfg, state := range e.State.Each(cfg) {
@@ -122,6 +122,8 @@ func (s *inspection) examinePostgres(ctx context.Context) (e Postgres, err error
 	return e, err
 }
 
+// examine fills in the answers about the connection and the tables, and tries a replication connection if the role may
+// open one.
 func (e *Postgres) examine(ctx context.Context, conn *pgx.Conn, cfg slot.Config) error {
 	e.Address = conn.PgConn().Conn().RemoteAddr().String()
 	if encrypted, ok := conn.PgConn().Conn().(*tls.Conn); ok {
@@ -140,7 +142,8 @@ func (e *Postgres) examine(ctx context.Context, conn *pgx.Conn, cfg slot.Config)
 	return nil
 }
 
-// askTables gathers the facts that depend on the layout.
+// askTables gathers the facts that depend on the layout. The embedded TableFacts receives the answer about one table,
+// which is then filed in Facts.
 func (e *Postgres) askTables(ctx context.Context, conn *pgx.Conn, cfg slot.Config) error {
 	for cfg := range e.Each(cfg) {
 		e.TableFacts = TableFacts{}
@@ -153,6 +156,8 @@ func (e *Postgres) askTables(ctx context.Context, conn *pgx.Conn, cfg slot.Confi
 	return nil
 }
 
+// ask runs examineSQL for the table of cfg. The result is one JSON object, whose keys are the tags of Postgres and
+// TableFacts.
 func (e *Postgres) ask(ctx context.Context, conn *pgx.Conn, cfg slot.Config) error {
 	var doc []byte
 	err := conn.QueryRow(ctx, examineSQL, pgx.QueryExecModeExec, cfg.Table.Schema, cfg.Table.Name,

@@ -11,7 +11,8 @@ import (
 	"github.com/relay/relay/slot"
 )
 
-// failover judges whether the slot survives a failover.
+// failover judges whether the slot survives a failover: by its copies on the other hosts of the database URL, or, if
+// none of them has told anything about a copy, by the primary alone.
 func (j *postgresJudge) failover() {
 	mayRunPatroni := j.Patroni || j.Standbys > 0 && j.Provider == ""
 	if mayRunPatroni {
@@ -55,7 +56,8 @@ func (j *postgresJudge) host(h servers.Host) {
 	}
 }
 
-// stale reports whether another host has kept the slot from its own time as the primary.
+// stale reports whether another host has kept the slot from its own time as the primary. A slot that is in use there,
+// or that PostgreSQL synchronizes, is no such leftover.
 func (j *postgresJudge) stale(other slot.State) bool {
 	s := other.Slot
 	if s == nil || s.Active || s.ConfirmedFlushLSN == nil || human.ValueOr(s.Synced, false) {
@@ -84,7 +86,7 @@ func (j *postgresJudge) slotCopy(standby string, s *slot.Slot) {
 	}
 }
 
-// unseenStandbys judges by the primary alone.
+// unseenStandbys judges the slot's copies when no standby was asked, by what the primary shows.
 func (j *postgresJudge) unseenStandbys() {
 	switch {
 	case j.failoverSlot():
@@ -106,6 +108,7 @@ func (j *postgresJudge) uncopied(evidence string) {
 	j.noCopy(evidence)
 }
 
+// noCopy warns that a failover can lose the slot, with the fix that suits the slot and the server's version.
 func (j *postgresJudge) noCopy(evidence string) {
 	fix := "under Patroni, add it to slots; or let relay run with --on-slot-lost repair"
 	switch {
@@ -117,6 +120,7 @@ func (j *postgresJudge) noCopy(evidence string) {
 	j.Add(finding.Warn, "slot_failover", finding.SlotFailover, fix, "a failover can lose the slot: %s", evidence)
 }
 
+// standbySlots judges synchronized_standby_slots, which makes delivery wait until the listed standbys have the WAL.
 func (j *postgresJudge) standbySlots() {
 	var names []string
 	for _, s := range j.StandbySlots {

@@ -44,7 +44,7 @@ func (e Postgres) Findings(cfg slot.Config) finding.List {
 	return j.List
 }
 
-// each judges one table after the other.
+// each runs a method of the judge once for each table, on a judge that sees only that table, and collects the findings.
 func (j *postgresJudge) each(one func(*postgresJudge)) {
 	for cfg, answers := range j.Postgres.each(j.cfg) {
 		its := postgresJudge{Postgres: answers, cfg: cfg, direct: j.direct}
@@ -62,7 +62,8 @@ func (j *postgresJudge) onlyBad(about string) {
 	}
 }
 
-// postgresJudge collects the findings of one examination.
+// postgresJudge collects the findings of one examination. Each method judges one topic from the embedded answers, and
+// appends to the embedded list.
 type postgresJudge struct {
 	Postgres
 	finding.List
@@ -70,6 +71,7 @@ type postgresJudge struct {
 	direct string // the address to use instead, if the connection goes to the provider's pooler
 }
 
+// version warns of a version that relay is not tested with, and of the minor releases with a known bug in decoding.
 func (j *postgresJudge) version() {
 	version := fmt.Sprintf("PostgreSQL %d.%d", j.ServerVersion/10000, j.ServerVersion%10000)
 	switch {
@@ -86,6 +88,7 @@ func (j *postgresJudge) version() {
 	}
 }
 
+// server judges the database's encoding, and whether a replication slot is free for relay.
 func (j *postgresJudge) server() {
 	if j.Encoding == "SQL_ASCII" {
 		j.Add(finding.Warn, "encoding", finding.Encoding, "",
@@ -128,7 +131,8 @@ func (j *postgresJudge) leastPrivilege() string {
 	return strings.Join(lines, "\n")
 }
 
-// replication judges the replication connection.
+// replication explains why doctor's own replication connection has failed, or warns if it has not reached the server
+// directly. A pooler that does not know such connections answers with a protocol violation.
 func (j *postgresJudge) replication() {
 	const tooManyConnections, protocolViolation = "53300", "08P01" // SQLSTATEs
 	direct := "give --database-url the server's own host and port, not the pooler's"

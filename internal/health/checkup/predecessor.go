@@ -12,8 +12,10 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// checkPredecessor compares relay with the job that it is to replace. Once a relay has led, it is too late for that.
+// checkPredecessor compares relay with the job that has published the outbox so far: it gives the job's last messages,
+// the newest first, to a comparison with their rows. Once a relay has led, it is too late for that.
 func (s *inspection) checkPredecessor(ctx context.Context, cfg slot.Config, tail *Tail, o DoctorOptions) (l finding.List) {
+	// Either nothing is set up yet, or neither the stored set-up nor the stream's newest message shows a leader.
 	beforeFirstLeader := s.seen.Fresh(cfg) || o.NeverLed && !s.seen.Streamed
 	if !beforeFirstLeader {
 		return nil

@@ -40,7 +40,7 @@ func (a *answers) askProgress(ctx context.Context, conn *pgx.Conn) time.Duration
 		}
 	}
 	if later, err := stream.Inspect(ctx, a.nc, a.NATS.JSDomain, a.Stream); err != nil || later.LastSeq != a.stream.LastSeq {
-		return 0 // a long transaction is confirmed at its end only
+		return 0 // the stream can grow while the slot stands still: a transaction is confirmed only at its end
 	}
 	return time.Since(began)
 }

@@ -22,7 +22,8 @@ const undumpableSQL = `SELECT coalesce(string_agg(DISTINCT c.relowner::regrole::
 	WHERE datname = current_database() AND nspname = 'relay_state' AND relkind IN ('r', 'S')
 	AND NOT (has_schema_privilege(datdba, n.oid, 'USAGE') AND has_table_privilege(datdba, c.oid, 'SELECT'))`
 
-// checkState reports whether the role can use relay's state, and whether the slot's set-up is stored there.
+// checkState reports whether the role can use the schema relay_state, whether the slot's set-up is stored there, and
+// whether the database's owner can dump it.
 func (s *inspection) checkState(ctx context.Context) (l finding.List) {
 	const about, effect = "state", "relay delivers, but stores neither its set-up nor evidence of delivery"
 	var access state.Access
@@ -45,7 +46,7 @@ func (s *inspection) checkState(ctx context.Context) (l finding.List) {
 				return err
 			}
 		}
-		if !access.Exists {
+		if !access.Exists { // the error tells if a publication keeps relay from creating the schema
 			_, err = state.Probe(ctx, conn, s.Slot.Publication)
 		}
 		return err

@@ -43,18 +43,18 @@ type answers struct {
 	view      *stream.View         // the stream with its consumers
 	accepted  setup.StreamSettings // zero if there are none
 	wal       serverWAL
-	leader    *monitor.Self
-	leaderErr error
+	leader    *monitor.Self // the answer of the relay that holds the slot
+	leaderErr error         // why there is none, although the slot is held
 	standby   *monitor.Self // of a relay that runs while there is no leader
-	rows      *rowEstimate
-	sweep     *sweepReport
-	next      finding.List // about the next event
-	standbys  finding.List // that hold events back
-	rollback  finding.List // of stored events
-	waiting   finding.List // about the rows of unpublished tables
-	hosts     finding.List // that are writable at once
-	ending    finding.List // about partitions
-	overdue   bool
+	rows      *rowEstimate  // of the pending events; only if WAL is unconfirmed and no leader has answered
+	sweep     *sweepReport  // of the audit, while it sweeps in slices
+	next      finding.List  // a poison event at which the next relay would halt
+	standbys  finding.List  // standbys for which PostgreSQL holds events back
+	rollback  finding.List  // stored events that a failover or a restore has rolled back
+	waiting   finding.List  // unpublished tables that have rows
+	hosts     finding.List  // hosts of the database URL that are writable at once
+	ending    finding.List  // partitioned tables that run out of partitions
+	overdue   bool          // WAL from before the inspection was still unconfirmed after Limits.Lag
 	still     time.Duration // for so long nothing has moved; 0 if something has, or if it was not checked
 }
 
@@ -115,9 +115,10 @@ func (q StatusQuery) askDelivery(ctx context.Context, conn *pgx.Conn, a *answers
 	if a.leader != nil || !unconfirmed(a.state.Slot) {
 		return nil
 	}
+	// WAL is unconfirmed, and no leader has told its figures. So status counts rows, and watches the slot itself.
 	a.rows = new(a.estimateRows(limited, conn))
 	switch {
-	case !a.state.Slot.Active || a.state.InRecovery:
+	case !a.state.Slot.Active || a.state.InRecovery: // no relay reads the slot here
 	case q.Limits.Lag != nil && *q.Limits.Lag >= q.Leader.ConfirmDelay: // the slot cannot show a shorter lag than its delay
 		a.overdue, err = waitForLag(ctx, conn, a.state, *q.Limits.Lag)
 	case q.Leader.ConfirmDelay > 0 && a.rows.events == 0: // the slot stands still on purpose, and no row is known to wait
@@ -127,6 +128,8 @@ func (q StatusQuery) askDelivery(ctx context.Context, conn *pgx.Conn, a *answers
 	return err
 }
 
+// askRelay asks the relay at q.Relay for its status, and files the answer as the leader's, or, if the slot is free, as
+// a standby's. A failure is of interest only while somebody holds the slot.
 func (q StatusQuery) askRelay(ctx context.Context, a *answers) {
 	s := a.state.Slot
 	if q.Relay.URL == nil || s == nil || a.state.InRecovery {
@@ -142,8 +145,9 @@ func (q StatusQuery) askRelay(ctx context.Context, a *answers) {
 	}
 }
 
-// askStandbysAgain blames the standbys that have not flushed the inspection's WAL in the time for which delivery has
-// stalled.
+// askStandbysAgain finds out whether synchronized_standby_slots is the cause of a stall that status has watched. Any
+// standby lags for a moment, so the first inspection blames only disconnected ones. One that still lacks the WAL of
+// that inspection now has held delivery back.
 func (a *answers) askStandbysAgain(ctx context.Context) error {
 	if stalled := a.overdue || a.still > 0; !stalled || a.state.StandbySlots == nil {
 		return nil

@@ -15,7 +15,8 @@ import (
 	"github.com/relay/relay/slot"
 )
 
-// judge makes the report. It is pure.
+// judge makes the report from the answers: the figures, then the faults of both servers in the order of their causes,
+// and the verdict of the worst. It is pure.
 func (q StatusQuery) judge(a *answers) *StatusReport {
 	r := &StatusReport{}
 	both := diagnosis.Facts{
@@ -58,6 +59,7 @@ func verdictOf(worst finding.Level) string {
 	}
 }
 
+// addSlot reports the slot and its holder, and fails if it has none although it is usable.
 func (r *StatusReport) addSlot(state *slot.State) {
 	s := state.Slot
 	if s == nil {
@@ -82,7 +84,8 @@ func vacant(s *slot.Slot) bool {
 	return usable && !s.Active && s.ActivePID == nil
 }
 
-// addLag reports the lag. Only the leader knows the lag in seconds, unless nothing is pending.
+// addLag reports the lag, and whether it exceeds the limits. Only the leader knows the lag in seconds, unless nothing
+// is pending. overdue means that status has itself waited limits.Lag in vain for the slot to catch up.
 func (r *StatusReport) addLag(s *slot.Slot, leader *monitor.Self, limits Limits, overdue bool) {
 	r.Lag.Bytes = s.UnconfirmedBytes
 	switch {
@@ -134,8 +137,8 @@ func (r *StatusReport) addLeader(address Relay, s *monitor.Self) {
 	}
 }
 
-// addStandby reports why a running relay does not take the free slot.
-// dialErr is why status cannot connect to NATS itself, which it reports already.
+// addStandby reports why a running relay does not take the free slot. dialErr is why status cannot connect to NATS
+// itself. That is reported already, so the same error in the relay's reason is not repeated.
 func (r *StatusReport) addStandby(address Relay, s *monitor.Self, dialErr error) {
 	if s == nil || s.Slot != r.Slot.Name || s.Ready {
 		return
@@ -170,13 +173,14 @@ func (r *StatusReport) addLeaderUnknown(address Relay, err error) {
 		human.OneLine(err.Error()))
 }
 
+// addState reports what follows from the slot's state: its holder, its WAL, the pending events and the lag.
 func (q StatusQuery) addState(r *StatusReport, a *answers) {
 	r.addSlot(a.state)
 	s := a.state.Slot
 	if s == nil || s.Type != "logical" {
 		return
 	}
-	if a.state.InRecovery { // the primary knows
+	if a.state.InRecovery { // only the primary knows the leader and the pending events
 		r.Lag.Bytes = s.UnconfirmedBytes
 		return
 	}
@@ -214,6 +218,7 @@ func (q StatusQuery) walRates(a *answers) monitor.WALRates {
 // addPending reports how many events are pending, from the best source: the confirmed LSN, the leader, or an estimate.
 func (r *StatusReport) addPending(state *slot.State, look serverWAL, leader *monitor.Self, rows *rowEstimate) {
 	s := state.Slot
+	// atLeast means that there may be more events, and oldest is the age of the first in seconds.
 	known := func(events int64, exact, atLeast bool, source string, oldest *float64) {
 		r.Pending = pendingReport{Events: &events, Exact: &exact, AtLeast: &atLeast, Source: &source, OldestAgeSeconds: oldest}
 	}
@@ -248,7 +253,8 @@ func (r *StatusReport) addPending(state *slot.State, look serverWAL, leader *mon
 	}
 }
 
-// addProgress reports a leader that makes no progress.
+// addProgress reports a leader that makes no progress. still is how long status has seen nothing move; 0 if something
+// has, or if it has not watched.
 func (r *StatusReport) addProgress(s *slot.Slot, still time.Duration) {
 	if still == 0 {
 		return

@@ -34,6 +34,7 @@ func PrintStatus(w io.Writer, p human.OutputStyle, c servers.Config, r *StatusRe
 		width = min(width, p.Width)
 	}
 	const apart = 3
+	// The text about the leader moves to a row of its own if the first line has no room for it.
 	rest := ""
 	if !p.Holds(headline + strings.Repeat(" ", apart) + verdict) { // the verdict stays whole, in the first line
 		headline = c.Slot.Slot
@@ -80,7 +81,8 @@ func PrintStatus(w io.Writer, p human.OutputStyle, c servers.Config, r *StatusRe
 	return err
 }
 
-// statusRow writes one or two cells after a name.
+// statusRow writes one or two cells after a name. On a terminal, a first cell that overflows its column pushes the
+// second one to the next line.
 func statusRow(b *strings.Builder, p human.OutputStyle, name, left, right string) {
 	long := utf8.RuneCountInString(left) > statusColumn && p.Width > 0
 	switch {
@@ -96,13 +98,13 @@ func statusRow(b *strings.Builder, p human.OutputStyle, name, left, right string
 // printReasons writes what is wrong, and what fixes it.
 func printReasons(b *strings.Builder, p human.OutputStyle, r *StatusReport) {
 	reasons := slices.DeleteFunc(slices.Clone(r.Reasons), func(f finding.Finding) bool {
-		// Few people miss the other unknown values.
+		// Why a figure is unknown is left to the JSON, except for the pending events beside a verdict that is not ok.
 		return f.Level <= finding.Unknown && (r.Verdict == VerdictOK || f.Code != finding.PendingUnknown)
 	})
 	for i, f := range reasons {
 		fmt.Fprintf(b, "  %s%*s%s\n", mark(p, f.Level), statusIndent-6, "", p.Fit(f.Text, statusIndent))
 		if i+1 < len(reasons) && reasons[i+1].Fix == f.Fix {
-			continue // once is enough
+			continue // the next reason prints the same fix
 		}
 		for _, line := range human.Lines(f.Fix) {
 			fmt.Fprintf(b, "%*s  %s\n", statusIndent, "", line)
@@ -110,6 +112,7 @@ func printReasons(b *strings.Builder, p human.OutputStyle, r *StatusReport) {
 	}
 }
 
+// leaderText says who holds the slot and since when, or why that is nobody.
 func leaderText(r *StatusReport, state *slot.State) string {
 	switch {
 	case state == nil:
@@ -145,6 +148,7 @@ func leaderText(r *StatusReport, state *slot.State) string {
 	return text + ")"
 }
 
+// pendingText writes the number of pending events. A tilde marks an estimate.
 func pendingText(r *StatusReport) string {
 	p := r.Pending
 	switch {

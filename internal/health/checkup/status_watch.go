@@ -86,6 +86,8 @@ func (w *statusWatch) run(ctx context.Context, show func(*StatusReport, *slot.St
 	}
 }
 
+// remember adds a look for the rates and the charts, and drops the oldest beyond maxLooks. s is nil if PostgreSQL could
+// not be asked.
 func (w *statusWatch) remember(r *StatusReport, s *slot.State) {
 	look := watchLook{WALLook: monitor.WALLook{At: time.Now()}, lag: r.Lag.Seconds, bytes: r.Lag.Bytes}
 	if s != nil {
@@ -127,7 +129,8 @@ func (w *statusWatch) storedRates() []*float64 {
 	return all
 }
 
-// lags are the lags in seconds, if they were known at any look, else in bytes.
+// lags returns the lag at each look, and the function that formats such a value. The unit is seconds if any look knew
+// them, and otherwise bytes of WAL.
 func (w *statusWatch) lags() (values []*float64, write func(float64) string) {
 	inSeconds := false
 	for _, l := range w.looks {
@@ -163,7 +166,7 @@ func (w *statusWatch) draw(b *bytes.Buffer, r *StatusReport, s *slot.State, p hu
 
 // drawSeries writes the newest values as bars, and the last and the largest one as numbers.
 func drawSeries(b *bytes.Buffer, name string, values []*float64, write func(float64) string, width int) {
-	const besides = 40
+	const besides = 40 // columns of the line that are not bars
 	values = values[max(0, len(values)-max(10, width-besides)):]
 	last := human.Unknown
 	most := 0.0

@@ -18,8 +18,8 @@ import (
 
 const aboutCheck = "table_check"
 
-// checkConstraint reports whether the tables refuse poison events; the fix adds or replaces the constraint. A table that
-// cannot have one is left out.
+// checkConstraint reports whether the tables refuse poison events; the fix adds or replaces the constraint. A table
+// that cannot have one is left out.
 func (e Postgres) checkConstraint(ctx context.Context, conn *pgx.Conn, cfg slot.Config, want outbox.DDLOptions) (l finding.List) {
 	o := want.Check
 	for cfg, e := range e.each(cfg) {
@@ -47,8 +47,9 @@ func (e Postgres) checkConstraint(ctx context.Context, conn *pgx.Conn, cfg slot.
 // fileMessageBytes is the largest message that a stream in files stores, whatever max_payload is.
 const fileMessageBytes = 32 << 20
 
-// checkLimit compares a sound constraint with the limit of NATS. A lower limit can be intended, so it is no warning.
-// The fix keeps the constraint's form.
+// checkLimit compares the largest payload that a sound constraint admits with the largest message that NATS takes. A
+// constraint that admits more gets a warning. A lower limit can be intended, so it gets only a hint. The new constraint
+// of either fix calls a function if the present one does.
 func (e Postgres) checkLimit(ctx context.Context, conn *pgx.Conn, limit fit.Limit, o outbox.CheckOptions) (l finding.List) {
 	excess := limit.Excess(o.MessageBytes)
 	o.MessageBytes = min(o.MessageBytes, fileMessageBytes)
@@ -91,15 +92,16 @@ func (e Postgres) checkDefect(ctx context.Context, conn *pgx.Conn, want outbox.D
 	return "", err
 }
 
-// constraintSQL returns the statements that give the table a new constraint, for [sqlfix.Locking]. They scan no rows, and
-// one statement drops and adds, so the table is never without a constraint.
+// constraintSQL returns the statements that give the table a new constraint, for [sqlfix.Locking]. They scan no rows,
+// and one statement drops and adds, so the table is never without a constraint.
 func (e Postgres) constraintSQL(want outbox.DDLOptions) (statements []string) {
 	t := e.Table
 	alter := "ALTER TABLE " + e.Table.Name.SQL()
+	// Only the ADD clause is kept, so that a DROP can stand before it in the same ALTER TABLE.
 	add := strings.TrimPrefix(outbox.AddCheck(t.Name, t.Types(), want.Check), alter)
 	if want.CheckFunction {
 		f := outbox.NewCheckFunction(t.Name, t.Types(), want.Check)
-		create := strings.NewReplacer("\n    ", " ", "\n  ", " ", "\n", " ").Replace(f.Create)
+		create := strings.NewReplacer("\n    ", " ", "\n  ", " ", "\n", " ").Replace(f.Create) // on one line
 		statements = append(statements, create, f.Grant)
 		add = " ADD CONSTRAINT " + outbox.CheckName + " CHECK (" + f.Call + ") NOT VALID;"
 	}

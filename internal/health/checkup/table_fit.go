@@ -11,8 +11,10 @@ import (
 	"github.com/relay/relay/outbox"
 )
 
-// checkTables returns the findings of pg together with those that depend on the tables' rows. A layout that it proposes
-// becomes the report's setup line, and decides which columns are judged and measured.
+// checkTables returns the findings of pg together with those that depend on the tables' rows.
+//
+// Before the first set-up, the rows can suggest a better layout than the given one. The command for that layout then
+// replaces every relay setup among the report's fixes, and pg is asked and judged again for its columns.
 func (r *DoctorReport) checkTables(ctx context.Context, s *inspection, pg *Postgres, nats NATS, o DoctorOptions) finding.List {
 	c := s.Config
 	l := pg.Findings(c.Slot)

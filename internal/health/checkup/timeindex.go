@@ -12,13 +12,13 @@ import (
 	"github.com/relay/relay/slot"
 )
 
-// checkTimeIndex names the tables whose new rows the audit cannot find. A small table is simply read, so it only gets a
-// hint.
+// checkTimeIndex names the tables that lack an index on created_at, by which the audit finds new rows. A small table is
+// simply read, so it only gets a hint.
 func checkTimeIndex(ctx context.Context, conn *pgx.Conn, tables []rowset.Table) (l finding.List) {
 	for _, t := range tables {
 		indexed, err := t.TimeIndexed(ctx, conn)
 		if err == nil && !indexed {
-			err = t.FindHeaps(ctx, conn)
+			err = t.FindHeaps(ctx, conn) // for the size that Blocks returns
 		}
 		level := finding.Warn
 		code := finding.AuditNoIndex

@@ -20,7 +20,7 @@ func (s *inspection) checkWaitingRows(ctx context.Context) (l finding.List) {
 	if len(waiting) == 0 || s.state.InRecovery {
 		return nil
 	}
-	only := s.Slot
+	only := s.Slot // the configuration with only the tables that have rows, for the fix
 	only.Tables = nil
 	var texts []string
 	err := s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {

@@ -20,7 +20,8 @@ type serverWAL struct {
 // leastCheckpoint is the least age of a checkpoint, in seconds, for a useful rate since then.
 const leastCheckpoint = 5
 
-// lookAtWAL asks in one round trip. Some hosting providers forbid the second question: then the rate is not known.
+// lookAtWAL asks in one round trip how far the walsender has sent, and how much WAL was written since the last
+// checkpoint began. Some hosting providers forbid the second question: then the rate is not known.
 func lookAtWAL(ctx context.Context, conn *pgx.Conn, s slot.State) serverWAL {
 	var look serverWAL
 	if s.InRecovery || s.Slot == nil {

@@ -16,6 +16,7 @@ func (m *Monitor) audited() *diagnosis.Summary {
 	return m.Audit()
 }
 
+// ofAudit adds the gauges of the audit, which call audited at each scrape.
 func (m *metrics) ofAudit(audited func() *diagnosis.Summary) {
 	gauge := func(name, help string, of func(*diagnosis.Summary) float64) {
 		m.Registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help + " NaN unless this relay audits."},

@@ -8,6 +8,7 @@ type dangerReport struct {
 	OldLevel string `json:"level"` // superseded by status
 }
 
+// reportDanger adds the level as the first release named it: rest for unknown, and bad for fail.
 func reportDanger(d danger) dangerReport {
 	switch d.Level {
 	case finding.Unknown:

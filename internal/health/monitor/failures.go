@@ -39,12 +39,14 @@ type failures struct {
 	all []Failure
 }
 
+// add remembers a log record. It moves the record's kind to the front, where it keeps its count and its first time.
+// Beyond maxFailures, the kind that has been quiet longest is dropped.
 func (f *failures) add(r slog.Record) {
 	next := Failure{Level: "warn", Message: r.Message, First: r.Time, Last: r.Time, Times: 1}
 	if r.Level >= slog.LevelError {
 		next.Level = "error"
 	}
-	event := ""
+	event := "" // stands in for a missing reason
 	r.Attrs(func(a slog.Attr) bool {
 		text := a.Value.Resolve().String()
 		if text == "" {
@@ -100,6 +102,7 @@ func (f *failures) watch(log *slog.Logger) *slog.Logger {
 	return slog.New(&failureHandler{Handler: log.Handler(), failures: f})
 }
 
+// failureHandler wraps a log's handler, and adds each warning and error to failures.
 type failureHandler struct {
 	slog.Handler
 	failures *failures

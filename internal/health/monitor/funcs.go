@@ -16,6 +16,7 @@ import (
 	"github.com/relay/relay/stream"
 )
 
+// pageFuncs returns the functions that page/page.html calls.
 func pageFuncs(f Facts) template.FuncMap {
 	return template.FuncMap{
 		"size": func(n *int64) string {

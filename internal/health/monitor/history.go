@@ -28,15 +28,15 @@ type sample struct {
 	Retained    *int64     `json:"retained_bytes"`       // WAL that the slot retains
 	Safe        *int64     `json:"safe_bytes"`           // safe_wal_size; null without a limit
 
-	stored uint64
-	look   WALLook
+	stored uint64  // events stored or found in the stream so far; the next sample derives its rate from it
+	look   WALLook // for the rates of WAL
 }
 
 // history has the samples for the charts of the page. It is safe for concurrent use.
 type history struct {
 	mu      sync.Mutex
-	samples []sample // oldest first
-	latency latencies
+	samples []sample  // oldest first
+	latency latencies // since the newest sample; add resets it
 }
 
 // latencies sums up the observations since the last sample.
@@ -67,6 +67,7 @@ func sampleOf(s pump.Status, now time.Time) sample {
 		next.Retained = s.Slot.RetainedBytes
 		next.Safe = s.Slot.SafeWALBytes
 		next.look = WALLook{At: s.SlotAt.UTC(), Safe: s.Slot.SafeWALBytes}
+		// The status lacks the end of the WAL, but that is the confirmed LSN plus the unconfirmed bytes.
 		if confirmed, behind := s.Slot.ConfirmedFlushLSN, s.Slot.UnconfirmedBytes; confirmed != nil && behind != nil {
 			next.look.FlushLSN = new(slot.JSONLSN(int64(*confirmed) + *behind))
 		}

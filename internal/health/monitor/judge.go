@@ -30,11 +30,12 @@ type verdict struct {
 // behindAfter is the lag at which the page calls a delivering relay behind.
 const behindAfter = 10 * time.Second
 
-// judgeSelf judges the state of a relay, for the page and for the readiness probe alike. What makes a relay unready
-// comes first, so that a series of short pauses cannot hide a stall.
+// judgeSelf judges the state of a relay, for the page and for the readiness probe alike. The first case that applies
+// decides. The cases that make a relay unready come first, so that a series of short pauses cannot hide a stall.
 func judgeSelf(s pump.Status, now time.Time) verdict {
 	since := func(t time.Time) time.Duration { return now.Sub(t).Round(time.Second) }
 	lag, known := s.Lag(now)
+	// A stall counts from the last stored event, but not from before the oldest pending event or the present state.
 	lastStored := latest(s.LastStored, s.Oldest, s.Since)
 	switch {
 	case s.State == pump.StateStopped || s.State == pump.StateDraining:
@@ -85,6 +86,7 @@ func (v verdict) notReady(why string) verdict {
 	return v
 }
 
+// stopping is the verdict on a relay that has stopped, or that drains its pending events.
 func stopping(s pump.Status, now time.Time) verdict {
 	switch {
 	case s.State == pump.StateStopped:
@@ -98,6 +100,7 @@ func stopping(s pump.Status, now time.Time) verdict {
 	return verdict{Level: finding.Warn, Text: "Stopping", Since: &s.Since, Detail: "It stores the pending events and reads no more."}
 }
 
+// paused is the verdict on a relay that waits for a fault to end: a warning at first, a failure after unreadyAfter.
 func paused(s pump.Status, now time.Time) verdict {
 	v := verdict{
 		Level: finding.Warn, Text: "Paused", Since: &s.WaitingSince, Reason: s.WaitingFor,
@@ -120,7 +123,8 @@ func resuming(s pump.Status) verdict {
 	}
 }
 
-// unlessHung replaces the verdict of a relay whose loop is blocked, since its status is out of date.
+// unlessHung replaces the verdict of a relay whose loop is blocked, since its status is out of date. turned is when
+// that loop last began an iteration.
 func (v verdict) unlessHung(turned, now time.Time) verdict {
 	if hung(turned, now) == "" {
 		return v
@@ -131,7 +135,9 @@ func (v verdict) unlessHung(turned, now time.Time) verdict {
 	}
 }
 
-// with qualifies the verdict by the diagnosis of the servers, so that no good headline stands above a fault.
+// with qualifies the verdict by the diagnosis of the servers, so that no good headline stands above a fault. The first
+// finding that is grave enough rewrites a good headline, as in "Delivering, but events are missing." After that,
+// findings can only raise the level.
 func (v verdict) with(trouble finding.List, leading bool) verdict {
 	doing := "Standing by"
 	if leading {
@@ -158,6 +164,7 @@ func objectionOf(f finding.Finding, all finding.List, leading bool) string {
 	return diagnosis.Headline(f, all, leading)
 }
 
+// pending returns the sentence about the pending events, for the detail of a verdict.
 func pending(s pump.Status, now time.Time) string {
 	if s.Events == 0 && !s.UnreadSince.IsZero() {
 		return "Events may be waiting in WAL that PostgreSQL has not sent for " + human.Span(now.Sub(s.UnreadSince)) + "."
@@ -200,7 +207,9 @@ const (
 	warningLeft = 6 * time.Hour
 )
 
-// JudgeSlot judges how near a slot is to being lost. The provider runs the slot's server.
+// JudgeSlot judges how near a slot is to being invalidated: by the share of max_slot_wal_keep_size that it has used,
+// and by the time in which it would use the rest. on is the provider that runs the server, which decides how the fix
+// changes a setting.
 func JudgeSlot(s *slot.Slot, on slot.Provider, rates WALRates) danger {
 	if s == nil {
 		return danger{Finding: finding.Finding{About: "room", Level: finding.Unknown, Text: "The slot was not checked yet."}}
@@ -273,7 +282,8 @@ func ForTransaction(s *slot.Slot) *int64 {
 	return new(max(*s.RetainedBytes-*s.UnconfirmedBytes, 0))
 }
 
-// slotDangerFix returns what gives a slot room: ending the transaction that holds the WAL, or mending what stops the relay.
+// slotDangerFix returns what gives a slot room. If more than half of the retained WAL is confirmed already, an old
+// transaction holds restart_lsn back, and must end. Otherwise the relay is behind.
 func slotDangerFix(s *slot.Slot, on slot.Provider) string {
 	mostlyConfirmed := s.RetainedBytes != nil && s.UnconfirmedBytes != nil && *s.RetainedBytes > 2*(*s.UnconfirmedBytes)
 	if mostlyConfirmed {

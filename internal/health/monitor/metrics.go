@@ -21,8 +21,8 @@ import (
 type metrics struct {
 	Registry *prometheus.Registry
 	latency  prometheus.Histogram
-	status   func() pump.Status
-	descs    []metric
+	status   func() pump.Status // zero until of is called
+	descs    []metric           // set by Describe, which the registry calls at registration
 }
 
 // metric is one figure, or one for each value of a label.
@@ -32,6 +32,7 @@ type metric struct {
 	values func(pump.Status, time.Time) map[string]float64 // by label value; "" where there is no label
 }
 
+// newMetrics returns a registry with the figures of a status, the histogram, and the metrics of Go and the process.
 func newMetrics(version string) *metrics {
 	m := &metrics{
 		Registry: prometheus.NewRegistry(), status: func() pump.Status { return pump.Status{} },
@@ -109,7 +110,7 @@ func (m *metrics) ofRedundancy(hosts func() finding.List, view func() *stream.Vi
 	}))
 }
 
-// Describe and Collect make metrics a prometheus.Collector.
+// Describe names the figures, for prometheus.Collector.
 func (m *metrics) Describe(ch chan<- *prometheus.Desc) {
 	if m.descs == nil {
 		m.descs = figures()

@@ -41,7 +41,7 @@ type Monitor struct {
 	facts Facts
 	Log   *slog.Logger // remembers warnings and errors
 	plain *slog.Logger // the same log, for what the page shows anyway
-	relay watched
+	relay watched      // nil before Watch
 	now   func() time.Time
 
 	// Find looks for an event, over connections of its own: first the verdict about the id, then what was found at each
@@ -57,7 +57,7 @@ type Monitor struct {
 	Metrics  *metrics
 	history  *history
 	failures *failures
-	stream   *streamWatch
+	stream   *streamWatch // nil before Watch
 }
 
 // New returns a monitor. It shows nothing before Watch.
@@ -77,7 +77,8 @@ func (m *Monitor) Observe(d time.Duration) {
 	m.history.observe(d)
 }
 
-// Watch observes a relay until stop is called. open connects to the stream.
+// Watch observes a relay until stop is called: it takes the samples for the charts, and logs the summary and the
+// warnings each minute. open connects to the stream.
 func (m *Monitor) Watch(ctx context.Context, relay watched, open func(context.Context) (Viewer, error)) (stop func()) {
 	m.relay = relay
 	m.Metrics.of(relay.Status)
@@ -139,7 +140,9 @@ type route struct {
 	help    string // for the reference
 }
 
+// routes lists the HTTP routes, for the handler and for the reference.
 func (m *Monitor) routes() []route {
+	// A probe answers 503 with the text of fault, or, if that is empty, 200 with the text of well.
 	probe := func(fault, well func() string) http.HandlerFunc {
 		return func(rw http.ResponseWriter, _ *http.Request) {
 			rw.Header().Set("Content-Type", "text/plain; charset=utf-8")
@@ -175,5 +178,5 @@ func (m *Monitor) routes() []route {
 // watched is a running relay.
 type watched interface {
 	Status() pump.Status
-	Turned() time.Time
+	Turned() time.Time // when its main loop last began an iteration
 }

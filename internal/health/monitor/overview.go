@@ -21,6 +21,7 @@ type overview struct {
 	viewErr  error     // of the monitor's own connection to NATS; whether relay can publish is in status
 }
 
+// overview gathers what is known now. It leaves out an answer of NATS that is older than streamFresh.
 func (m *Monitor) overview(now time.Time) overview {
 	s := overview{status: m.relay.Status(), rates: RatesOf(m.history.looks())}
 	s.danger = JudgeSlot(s.status.Slot, s.status.Provider, s.rates)
@@ -45,7 +46,8 @@ func (s overview) markResolved(all []Failure) {
 	}
 }
 
-// resolves reports whether an observation from after a failure contradicts it.
+// resolves reports whether an observation contradicts a failure that was last logged at the given time. The code
+// decides which kind of observation that takes, and only one from after the failure counts.
 func (s overview) resolves(code finding.Code, at time.Time) bool {
 	relay := s.status
 	stillFound := slices.ContainsFunc(s.Catalog, func(f finding.Finding) bool { return f.Code == code })

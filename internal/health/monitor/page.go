@@ -25,10 +25,10 @@ type page struct {
 
 	template      *template.Template
 	style, script string
-	policy        string
-	html, json    answer
+	policy        string // the Content-Security-Policy, with the hashes of style and script
+	html, json    answer // the cached bodies of / and /status/history
 
-	tracing    sync.Mutex // while somebody looks for an event
+	tracing    sync.Mutex // held while somebody looks for an event; guards traceAgain
 	traceAgain time.Time  // when the next search may begin
 }
 
@@ -86,15 +86,17 @@ func (p *page) serveJSON(rw http.ResponseWriter, _ *http.Request) {
 	})
 }
 
-// answer is made at most every two seconds, so that many readers cost the leader no more than one.
+// answer caches the body of a response for answerFor, so that many readers cost the leader no more than one.
 type answer struct {
 	mu   sync.Mutex
-	made time.Time
+	made time.Time // when text was made; zero before the first request
 	text []byte
 }
 
 const answerFor = 2 * time.Second
 
+// serve sends the cached body, after it has had write make a new one if that is too old. It releases the lock before it
+// sends, so that a slow client delays no other.
 func (a *answer) serve(rw http.ResponseWriter, write func(*bytes.Buffer) error) {
 	a.mu.Lock()
 	if a.made.IsZero() || time.Since(a.made) >= answerFor {

@@ -13,9 +13,10 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// station is one place on the path of the events, with the figure that counts there.
+// station is one box in the page's diagram of the events' path (table, slot, relay, stream, consumers), with the figure
+// that counts there.
 type station struct {
-	Kind, Name string // slot, outbox_relay
+	Kind, Name string // for example "slot" and "outbox_relay"
 	Figure     string
 	Unit       string
 	Level      finding.Level // worse than OK: something here needs a look
@@ -31,7 +32,8 @@ const (
 	atConsumers
 )
 
-// path returns the stations. judged is the verdict on the relay alone.
+// path returns the stations of the diagram. Each begins with an unknown figure, which is replaced as far as something
+// is known. judged is the verdict on the relay alone, without the diagnosis of the servers.
 func (v pageView) path(judged verdict, seen overview) []station {
 	s := v.Status
 	stuck := seen.Stalled()
@@ -59,7 +61,8 @@ func (v pageView) path(judged verdict, seen overview) []station {
 	}
 	if cut := cutAt(s, judged.Level); cut != notCut {
 		p[cut].Cut = true
-		if cut == atStream && s.WaitingFor != "" { // the fault is on the side of NATS
+		if cut == atStream && s.WaitingFor != "" {
+			// The relay waits for NATS, so the stream takes the verdict's level, and the relay shows only a warning.
 			p[atStream].Level = max(p[atStream].Level, judged.Level)
 			p[atRelay].Level = finding.Warn
 			if s.State == pump.StateResuming {
@@ -81,7 +84,9 @@ func streamLevel(seen overview) finding.Level {
 // notCut is the result of cutAt if events get through, as far as this relay knows.
 const notCut = -1
 
-// cutAt returns the first station that no event reaches, or notCut. level is that of the verdict on the relay.
+// cutAt returns the first station that no event reaches, or notCut. level is that of the verdict on the relay. A relay
+// that holds the slot, or leaves it free for want of NATS, cannot get events into the stream. Any other relay in
+// trouble gets none from the slot.
 func cutAt(s pump.Status, level finding.Level) int {
 	switch {
 	case level < finding.Fail && s.WaitingFor == "":
@@ -108,7 +113,7 @@ func (s *station) relay(status pump.Status, level finding.Level) {
 	}
 }
 
-// consumers tells how far behind the last of the consumers is.
+// consumers fills in the last station: the number of consumers, and the largest backlog among them.
 func (s *station) consumers(live *stream.View) {
 	s.Name = fmt.Sprint(len(live.Consumers))
 	switch {
@@ -133,8 +138,9 @@ func (s *station) consumers(live *stream.View) {
 	}
 }
 
-// leaderPage returns the address of the leader's page, "" if nobody knows it. Relays of one slot have the same
-// settings: one that listens for other machines tells the port of the leader.
+// leaderPage guesses the address of the leader's page, for a link on a standby's. The host is the client address of the
+// slot's holder. The port is this relay's own, since the relays of a slot are taken to have the same settings. The
+// result is "" if the holder is not known, or if either address is a loopback address.
 func leaderPage(s *slot.Slot, listen string) string {
 	host, port, err := net.SplitHostPort(listen)
 	if err != nil || s == nil || s.Holder == nil || net.ParseIP(s.Holder.Address) == nil {

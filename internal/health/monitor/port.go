@@ -35,7 +35,7 @@ type port struct {
 	listener net.Listener // nil: nowhere, or not yet
 }
 
-// OpenPort opens the port, before relay connects to a server. An address that the operator chose must be free. The
+// OpenPort opens the port, before relay connects to a server. An address that the operator has chosen must be free. The
 // default address can belong to another relay on this host: then Serve waits for it.
 func OpenPort(ctx context.Context, address string, chosen bool, log *slog.Logger) (*port, error) {
 	p := &port{address: address, log: log}
@@ -105,14 +105,15 @@ func (l portLog) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// connLimiter limits the connections. It always accepts a new one, so that a client with many connections cannot keep a probe
-// out.
+// connLimiter limits the connections. It always accepts a new one, so that a client with many connections cannot keep a
+// probe out.
 type connLimiter struct {
 	mu  sync.Mutex
 	all []net.Conn // the connection that has been idle longest first
 }
 
-// changed is for http.Server.ConnState.
+// changed is for http.Server.ConnState. Each change of state moves a connection to the end of the list, so the first
+// has been idle longest, and is closed if there are too many.
 func (c *connLimiter) changed(conn net.Conn, state http.ConnState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

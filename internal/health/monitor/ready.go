@@ -58,8 +58,8 @@ func (m *Monitor) consumers() (all []stream.Consumer, known bool) {
 	return view.Consumers, true
 }
 
-// recentView returns the stream as NATS last reported it, and asks for the next answer. It is nil before the first
-// answer, and when nobody has asked for long.
+// recentView returns the stream as NATS last reported it, and asks for the next answer without waiting for it. It is
+// nil before the first answer, after an error, and when the answer is older than consumersFor.
 func (m *Monitor) recentView() *stream.View {
 	if m.stream == nil { // nothing is watched yet
 		return nil
@@ -81,7 +81,8 @@ func latest(times ...time.Time) (last time.Time) {
 	return last
 }
 
-// hung returns why the process should be restarted, "" if it should not. An unreachable server is no reason.
+// hung returns why the process should be restarted, "" if it should not. An unreachable server is no reason. turned is
+// when the relay's main loop last began an iteration.
 func hung(turned, now time.Time) string {
 	if silent := now.Sub(turned); silent >= hungAfter {
 		return fmt.Sprintf("the relay's loop has not turned for %s", silent.Round(time.Second))

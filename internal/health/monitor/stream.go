@@ -22,15 +22,16 @@ type streamWatch struct {
 	// recoveredAt returns when the relay last got over a fault.
 	recoveredAt func() time.Time
 
+	// One goroutine at most runs look. wanted starts it, and it ends after an error or after streamIdle.
 	mu        sync.Mutex
-	looking   bool
-	request   chan int      // the number of messages that the next look reads
-	answered  chan struct{} // closed and replaced at each answer
-	dialledAt time.Time
-	askedAt   time.Time
-	answer    *stream.View
-	err       error
-	owner     sync.WaitGroup
+	looking   bool           // that goroutine runs
+	request   chan int       // holds at most one waiting request: the number of messages that the next look reads
+	answered  chan struct{}  // closed and replaced at each answer or error
+	dialledAt time.Time      // when the goroutine was last started, and so began to connect
+	askedAt   time.Time      // when the last answer or error came; zero if there is none
+	answer    *stream.View   // of the last look; nil if that has failed
+	err       error          // of the last look or attempt to connect
+	owner     sync.WaitGroup // waits for the goroutine
 }
 
 const (
@@ -56,11 +57,13 @@ func newStreamWatch(ctx context.Context, open func(context.Context) (Viewer, err
 	}
 }
 
-// wanted asks for a look that reads up to so many of the newest messages.
+// wanted asks for a look that reads up to so many of the newest messages, and does not wait for it. It starts the
+// goroutine unless that runs. After an error it does so only once streamAgain has passed, or the relay has got over a
+// fault.
 func (w *streamWatch) wanted(newest int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	select {
+	select { // a request that still waits is merged with this one
 	case before := <-w.request:
 		newest = max(newest, before)
 	default:
@@ -80,11 +83,12 @@ func (w *streamWatch) wanted(newest int) {
 	}
 }
 
-// outdated reports whether the error is that of a connection from before the relay's recovery, and so says nothing
-// about the present. The caller holds mu.
+// outdated reports whether the error is that of a connection from before the relay last got over a fault, and so says
+// nothing about the present. The caller holds mu.
 func (w *streamWatch) outdated() bool { return w.err != nil && w.dialledAt.Before(w.recoveredAt()) }
 
-// look looks until nobody asks for more, or until a look fails.
+// look is the watch's goroutine. It connects, and then answers one request after the other, streamEvery apart, until
+// nobody asks for more or a look fails.
 func (w *streamWatch) look() {
 	var viewer Viewer
 	err := w.withTimeout(func(ctx context.Context) (err error) {
@@ -119,7 +123,9 @@ func (w *streamWatch) withTimeout(do func(ctx context.Context) error) error {
 	return do(ctx)
 }
 
-// next waits until somebody asks. It reports false when nobody does, or when the watch ends.
+// next waits for a request. It reports false when none comes for streamIdle, or when the watch ends. Before it gives
+// up, it checks once more under mu: wanted starts no goroutine while looking is set, so a request from that moment
+// would be left unanswered.
 func (w *streamWatch) next() (newest int, more bool) {
 	select {
 	case newest = <-w.request:
@@ -139,7 +145,7 @@ func (w *streamWatch) next() (newest int, more bool) {
 	}
 }
 
-// tell takes an answer. After an error the watch no longer looks.
+// tell stores the result of a look, and wakes those who wait for it. After an error the goroutine must end.
 func (w *streamWatch) tell(view *stream.View, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

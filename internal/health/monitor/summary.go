@@ -16,8 +16,8 @@ const summaryEvery = time.Minute
 // summary logs the regular line of a leader, and warns of the slot and of the consumers.
 type summary struct {
 	log    *slog.Logger
-	before pump.Status // at the last line, or when this relay last did not lead
-	at     time.Time
+	before pump.Status // at the previous call of tell; a line has the changes since then
+	at     time.Time   // of that call
 
 	slot, consumers alarm
 }
@@ -31,11 +31,14 @@ func (s *summary) tell(status pump.Status, now time.Time) {
 	s.at = now
 }
 
-// alarm decides when the log has a warning that is judged once a minute: at once, when it gets worse, and then at
-// times.
-type alarm struct{ level, minutes int }
+// alarm thins out a warning that is judged once a minute.
+type alarm struct {
+	level   int // at the previous call of due
+	minutes int // calls of due since the level was last 0
+}
 
-// due takes the present level; 0: there is nothing to warn of.
+// due takes the present level, and reports whether to log the warning: when it begins, when its level rises, and every
+// so many minutes while it lasts. Level 0 means that there is nothing to warn of.
 func (a *alarm) due(level, every int) bool {
 	if level == 0 {
 		*a = alarm{}
@@ -48,7 +51,7 @@ func (a *alarm) due(level, every int) bool {
 	return worse || reminder
 }
 
-// warn logs that the slot is in danger. A calm standby leaves it to the leader.
+// warn logs that the slot is in danger, and repeats that every ten minutes. A healthy standby leaves it to the leader.
 func (s *summary) warn(status pump.Status, d danger) {
 	healthyStandby := !status.Leading() && status.WaitingFor == ""
 	if d.Level < finding.Warn || healthyStandby {
@@ -59,8 +62,8 @@ func (s *summary) warn(status pump.Status, d danger) {
 	}
 }
 
-// warnOfConsumers logs which consumers stand still. Perhaps nobody needs one of them any more: so it does so once an
-// hour.
+// warnOfConsumers logs which consumers stand still, whenever there are more of them. Otherwise it repeats that only
+// once an hour, since nobody may need such a consumer any more.
 func (s *summary) warnOfConsumers(stuck finding.List) {
 	if !s.consumers.due(len(stuck), 60) {
 		return

@@ -7,15 +7,16 @@ import (
 	"time"
 )
 
-// Limits for the search of an event. The port has no login, and a search in vain costs the leader as much CPU as 100
-// 000 events.
+// Limits for the search of an event. The port has no login, and a search in vain costs the leader as much CPU as
+// 100 000 events.
 const (
 	traceFor   = 5 * time.Second
-	traceRest  = 3   // times as long as a search took the next one waits
+	traceRest  = 3   // the pause after a search is so many times as long as that search
 	traceBytes = 300 // of an id
 )
 
-// serveTrace tells where one event is, as a part of the page. Only one search runs at a time.
+// serveTrace tells where one event is, as a part of the page. Only one search runs at a time, and it first waits out
+// the pause after the previous one, so that searches cannot keep the leader busy.
 func (p *page) serveTrace(rw http.ResponseWriter, r *http.Request) {
 	id := r.URL.Query().Get("id")
 	if id == "" || len(id) > traceBytes {

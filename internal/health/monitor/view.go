@@ -29,9 +29,9 @@ type pageView struct {
 	Path     []station
 	Leader   string // the address of the leader's page; "" if this relay leads, or does not know it
 
-	Live       *stream.View
+	Live       *stream.View // the stream as NATS has just reported it; nil without a recent answer
 	LiveAt     time.Time
-	LiveError  string
+	LiveError  string // why the page's own connection to NATS fails
 	LiveFix    string
 	Trouble    finding.List // beside the verdict
 	LiveAdvice finding.List // about the stream's settings
@@ -56,6 +56,8 @@ type figure struct {
 // aboutView is the About of the finding that the page's own connection to NATS fails.
 const aboutView = "stream_view"
 
+// view gathers the content of the page. Its headline is the verdict on the relay itself, qualified by the faults of the
+// servers, the danger to the slot, and a failure of the page's own connection to NATS.
 func (p *page) view(now time.Time) pageView {
 	seen := p.overview(now)
 	s := seen.status
@@ -80,7 +82,7 @@ func (p *page) view(now time.Time) pageView {
 		if s.WaitingFor != "" { // the headline has the cause and its fix
 			v.LiveFix = ""
 		}
-		objections.Add(finding.Warn, aboutView, "", "", "")
+		objections.Add(finding.Warn, aboutView, "", "", "") // objectionOf has the words
 	}
 	v.Verdict = own.with(diagnosis.Diagnose(objections), s.Leading())
 	if s.State == pump.StateStandby && s.WaitingFor == "" {
@@ -89,7 +91,8 @@ func (p *page) view(now time.Time) pageView {
 	return v
 }
 
-// addFaults puts each fault of the servers where the page shows it.
+// addFaults puts each fault of the servers where the page shows it. A warning about the catalog or about the stream's
+// settings is advice. Failures, a stream near its limits and everything else are Trouble, beside the verdict.
 func (v *pageView) addFaults(seen overview) {
 	settings := seen.StreamFaults()
 	limits := finding.List{}
@@ -106,7 +109,8 @@ func (v *pageView) addFaults(seen overview) {
 		case mild && slices.Contains(settings, f) && !slices.Contains(limits, f):
 			v.LiveAdvice = append(v.LiveAdvice, f)
 		default:
-			if last := len(v.Trouble) - 1; last >= 0 && v.Trouble[last].Fix == f.Fix { // once, below both
+			// Two findings in a row with the same fix show it once, below the second.
+			if last := len(v.Trouble) - 1; last >= 0 && v.Trouble[last].Fix == f.Fix {
 				v.Trouble[last].Fix = ""
 			}
 			v.Trouble = append(v.Trouble, f)
@@ -139,7 +143,8 @@ func shownLag(s pump.Status, now time.Time) (time.Duration, bool) {
 	return s.Lag(now)
 }
 
-// figuresOf returns the figures that have a chart.
+// figuresOf returns the figures that have a chart. Rate and latency are the newest values that the samples of the last
+// minute have. path relies on the rate coming first.
 func figuresOf(s pump.Status, samples []sample, now time.Time) []figure {
 	rate := human.Unknown
 	latency := human.Unknown

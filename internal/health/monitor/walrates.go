@@ -32,7 +32,8 @@ type WALRates struct {
 // to follow an outage.
 const walSpan = 5 * time.Minute
 
-// firstLook returns the first look within walSpan before the last one, nil if there is none.
+// firstLook returns the oldest look that knows the end of the WAL, and is at most walSpan older than the last one; nil
+// if there is none. looks has the oldest first.
 func firstLook(looks []WALLook) *WALLook {
 	for i := range looks {
 		if first := &looks[i]; first.FlushLSN != nil && looks[len(looks)-1].At.Sub(first.At) <= walSpan {
