@@ -7,7 +7,8 @@ import (
 	"github.com/relay/relay/finding"
 )
 
-// stage is the place of a finding in the chain that stops delivery.
+// stage is the place of a finding in the chain that stops delivery. The order of the values counts: from cause to
+// halted, an earlier stage can explain a later one.
 type stage int
 
 const (
@@ -18,6 +19,7 @@ const (
 	apart                // neither stops delivery, nor follows from that
 )
 
+// stageOf returns the stage that meanings lists for the finding's code, or else the one that follows from its level.
 func stageOf(f finding.Finding) stage {
 	switch listed := meanings[f.Code].stage; {
 	case listed != byLevel:
@@ -28,7 +30,9 @@ func stageOf(f finding.Finding) stage {
 	return apart
 }
 
-// explains reports whether fixing a is the way to end b.
+// explains reports whether fixing a is the way to end b. That takes an earlier stage, with two exceptions. A fault
+// beside which a relay would keep the slot does not explain why there is no leader. And a fault without a fix does not
+// replace the advice of a waiting relay.
 func explains(a, b finding.Finding) bool {
 	switch from, to := stageOf(a), stageOf(b); {
 	case to == apart || from >= to:

@@ -1,10 +1,10 @@
-// Package diagnosis turns a snapshot of PostgreSQL and NATS into the findings that an operator reads. It does no I/O.
+// Package diagnosis turns the facts about PostgreSQL and NATS into the findings that an operator reads. It does no I/O.
 //
-// relay status and relay doctor take their snapshot from the servers (internal/health/checkup). A running relay has one
+// relay status and relay doctor ask the servers for those facts (internal/health/checkup). A running relay has them
 // already, from its own inspections (internal/health/monitor). Both are judged here, so they agree on what is wrong,
 // how bad it is, and what to fix first:
 //
-//	snapshot.go   which checks apply to a snapshot
+//	facts.go      which checks apply to the facts
 //	summary.go    what the comparisons of table and stream have found
 //	meanings.go   the table of the codes whose level, stage, headline or resolution is not the default
 //	levels.go     the level of a finding for each audience

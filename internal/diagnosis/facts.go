@@ -63,6 +63,7 @@ func (s Facts) Expired() finding.List {
 	return stream.JudgeExpired(s.Stream.Consumers, level)
 }
 
+// otherPartitions returns the findings about consumers that do not fit the partitions of relay's subjects.
 func (s Facts) otherPartitions() finding.List {
 	if s.Stream == nil {
 		return nil

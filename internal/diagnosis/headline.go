@@ -10,7 +10,7 @@ import (
 type headline uint8
 
 const (
-	checkFails headline = iota // only of a failure
+	checkFails headline = iota // the default: "a check fails" for a failure, and nothing for a milder finding
 	slotInDanger
 	eventsMissing
 	eventsUnverified

@@ -15,7 +15,7 @@ const (
 	Prerequisites                 // can a relay run? relay doctor
 )
 
-// Weigh returns a finding at its level for the audience.
+// Weigh returns a finding at its level for the audience. It keeps its own level unless meanings lists another.
 func (a Audience) Weigh(f finding.Finding) finding.Finding {
 	switch m := meanings[f.Code]; a {
 	case Health:

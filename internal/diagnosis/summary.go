@@ -41,8 +41,9 @@ func (s *Summary) Swept() time.Time {
 	return s.ComparedAt
 }
 
-// Latest combines two summaries, either of which may be nil. A comparison of all rows replaces the counts of those that
-// began before it, and one of some rows can only raise them.
+// Latest combines two summaries, either of which may be nil. The newer one is that with the later sweep (a comparison
+// of all rows), and then that with the later comparison. A sweep replaces the counts of the comparisons that began
+// before it, and a comparison of some rows can only raise them.
 func Latest(a, b *Summary) *Summary {
 	if a == nil || b == nil {
 		return cmp.Or(a, b)

@@ -26,6 +26,7 @@ func Arguments(flags ...Flag) (text string) {
 func Complete(fix string, flags []Flag) string {
 	lines := strings.Split(fix, "\n")
 	for i, line := range lines {
+		// The last command of a line comes first, so that an insertion does not shift the offsets of the others.
 		for _, call := range slices.Backward(Invocations(line)) {
 			lacking := slices.DeleteFunc(slices.Clone(flags), func(f Flag) bool { return slices.Contains(call.Flags, "--"+f.Name) })
 			lines[i] = lines[i][:call.End] + Arguments(lacking...) + lines[i][call.End:]
@@ -42,7 +43,8 @@ type Fixes struct {
 	Setup string
 }
 
-// Of returns the fix to print.
+// Of returns the fix to print, with its flags. A fix that begins with relay setup is replaced by f.Setup, which the
+// first such fix sets if it is empty.
 func (f *Fixes) Of(fix string) string {
 	first, _, _ := strings.Cut(fix, "\n")
 	if calls := Invocations(first); calls != nil && calls[0].Command == "setup" {

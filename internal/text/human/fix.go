@@ -52,12 +52,14 @@ func Invocations(line string) (all []Invocation) {
 	return nil
 }
 
+// invocation parses the words of one call of relay, which ends at the offset end. It reports false for a sentence that
+// merely begins with "relay": its second word is no command, or a later word stands where no operand or value can.
 func invocation(words []string, end int) (call Invocation, ok bool) {
 	if len(words) < 2 || words[0] != "relay" {
 		return call, false
 	}
 	call = Invocation{Command: words[1], End: end}
-	takesWord := false
+	takesWord := false // the next word may be an operand, or the value of a flag
 	switch call.Command {
 	case "completion", "explain", "help", "inbox", "outbox", "slot", "stream", "trace":
 		takesWord = true

@@ -23,7 +23,7 @@ func (p OutputStyle) Flow(text string) string {
 		return text
 	}
 	lines := strings.Split(text, "\n")
-	inStatement := false
+	inStatement := false // an earlier line has begun an SQL statement, and no semicolon or empty line has ended it
 	for i, line := range lines {
 		lead := label.FindString(line)
 		rest := line[len(lead):]
@@ -40,7 +40,7 @@ func (p OutputStyle) Flow(text string) string {
 	return strings.Join(lines, "\n")
 }
 
-// Holds reports whether no line of a text is too wide for the paper.
+// Holds reports whether no line of a text is too wide for the terminal.
 func (p OutputStyle) Holds(text string) bool {
 	return p.Width == 0 || !slices.ContainsFunc(strings.Split(text, "\n"), func(line string) bool { return width(line) > p.Width })
 }
@@ -55,6 +55,8 @@ func hangOf(line string) int {
 	return len(lead) + 2
 }
 
+// moveComment keeps a command or a statement whole, and wraps its trailing comment onto the lines below. Each of them
+// begins with the comment's sign, # or --, so that all can be pasted. lead is the indent and label before the command.
 func (p OutputStyle) moveComment(lead, typed string) string {
 	command := typed
 	comment := ""
@@ -83,7 +85,7 @@ func (p OutputStyle) Hang(line string, indent int) string {
 		return line
 	}
 	var b strings.Builder
-	used := 0
+	used := 0 // columns of the present line
 	limit := max(p.Width, indent+leastWidth)
 	for _, next := range word.FindAllString(line, -1) {
 		if used > indent && used+width(next) > limit {

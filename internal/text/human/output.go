@@ -73,13 +73,14 @@ func Plural(n int, one, many string) string {
 	return Count(uint64(max(n, 0))) + " " + many
 }
 
-// OutputStyle describes where a text for people goes. The zero value is a file or a pipe: lines stay whole, without colours.
+// OutputStyle describes where a text for people goes. The zero value is a file or a pipe: lines stay whole, without
+// colours.
 type OutputStyle struct {
 	Width    int // of a terminal; 0: none
 	Coloured bool
 }
 
-// StyleOf describes a writer.
+// StyleOf returns the style for a writer. A terminal whose width is unknown or under 40 columns counts as one of 80.
 func StyleOf(w io.Writer, env map[string]string) OutputStyle {
 	file, is := w.(*os.File)
 	if !is || !term.IsTerminal(int(file.Fd())) {
@@ -116,7 +117,7 @@ const (
 	Yellow = 33
 )
 
-// Paint colours a text if the paper has colours.
+// Paint colours a text if the output has colours.
 func (p OutputStyle) Paint(colour int, text string) string {
 	if !p.Coloured {
 		return text

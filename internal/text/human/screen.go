@@ -29,7 +29,8 @@ func (s *Screen) Dimensions() (width, height int) {
 	return width, height
 }
 
-// Show writes as much of the text as fits.
+// Show writes as much of the text as fits, over the previous one. It moves the cursor home (ESC [H), and erases the
+// rest of each line (ESC [K) and of the screen (ESC [J).
 func (s *Screen) Show(text string, width, height int) error {
 	b := &strings.Builder{}
 	b.WriteString("\x1b[H")
@@ -51,7 +52,7 @@ func folded(text string, width int) []string {
 	for line := range strings.Lines(text) {
 		b := &strings.Builder{}
 		used := 0
-		inColourCode := false
+		inColourCode := false // from an ESC to the next m
 		for _, r := range strings.TrimSuffix(line, "\n") {
 			inColourCode = inColourCode || r == '\x1b'
 			if !inColourCode && used == width {

@@ -9,7 +9,8 @@ import (
 	"unicode/utf8"
 )
 
-// Shell returns s as one word of a POSIX shell. The word has only printable characters.
+// Shell returns s as one word of a POSIX shell. The word has only printable characters: it is s itself if that is safe,
+// else s in single quotes, or, if s has unprintable characters, a call of printf with octal escapes.
 func Shell(s string) string {
 	needsQuotes := func(r rune) bool { return !alphanumeric(r) && !strings.ContainsRune("_-./=:,@%+", r) }
 	if s != "" && !strings.ContainsFunc(s, needsQuotes) {
@@ -36,7 +37,7 @@ func alphanumeric(r rune) bool {
 }
 
 // SQL returns s as a string of SQL, whatever standard_conforming_strings is. It has no control characters, which a
-// terminal would obey.
+// terminal would obey. So a text with those or with a backslash becomes an escape string, E'...'.
 func SQL(s string) string {
 	control := func(r rune) bool { return r < ' ' || r >= 0x7f && r < 0xa0 }
 	quoted := "'" + strings.ReplaceAll(s, "'", "''") + "'"

@@ -24,7 +24,7 @@ const (
 func Locking(statements ...string) string {
 	body := "BEGIN SET LOCAL lock_timeout = '2s'; " + strings.Join(statements, " ") + " END"
 	tag := "$$"
-	for strings.Contains(body, tag) { // in a name
+	for strings.Contains(body, tag) { // a name can contain the tag: try $x$, $xx$ and so on
 		tag = "$x" + tag[1:]
 	}
 	return "DO " + tag + body + tag + ";"

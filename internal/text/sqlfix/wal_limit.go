@@ -6,8 +6,8 @@ import "strconv"
 // limit, or twice the retained WAL if the slot already exceeds the limit. A fixed value would lower a higher limit, and
 // so invalidate the slot that it should save.
 //
-// retained and safe are the bytes that the slot retains and may still retain, nil where PostgreSQL does not report them.
-// Their sum differs from the limit by up to a WAL segment, so the result is rounded to whole gigabytes.
+// retained and safe are the bytes that the slot retains and may still retain, nil where PostgreSQL does not report
+// them. Their sum differs from the limit by up to a WAL segment, so the result is rounded to whole gigabytes.
 func HigherWALLimit(retained, safe *int64) string {
 	if retained == nil {
 		return "TWICE_THE_PRESENT_SIZE"

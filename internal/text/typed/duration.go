@@ -32,9 +32,11 @@ func Duration(s string) (time.Duration, error) {
 		return 0, errCapitalM
 	}
 	s = strings.ToLower(s)
+	// An ISO duration becomes plain terms: p1dt2h is 1d2h. An m before the t means months, which unitOf refuses.
 	if m := iso8601.FindStringSubmatch(s); m != nil {
 		s = strings.ReplaceAll(m[1], "m", "mo") + m[2]
 	}
+	// Each round takes one number with its unit off the front. The first always runs, so an empty text is an error.
 	var sum time.Duration
 	for more := true; more; more = s != "" {
 		m := term.FindStringSubmatch(s)
@@ -63,6 +65,7 @@ func Duration(s string) (time.Duration, error) {
 
 // unitOf returns a unit as a multiple of one that package time knows.
 func unitOf(name string) (unit string, times time.Duration, err error) {
+	// A plural loses its s, but ms and the like keep theirs. Both signs for micro take two bytes.
 	if len(name) > 2 && name != "µs" && name != "μs" {
 		name = strings.TrimSuffix(name, "s")
 	}
@@ -89,6 +92,7 @@ func unitOf(name string) (unit string, times time.Duration, err error) {
 
 // Time reads a point in time in the forms of RFC 3339 and of psql. Without a zone it is UTC.
 func Time(s string) (t time.Time, ok bool) {
+	// One form is left to parse: a blank between date and time, and none before the zone. A date alone has no zone.
 	s = strings.TrimSuffix(strings.ToUpper(s), " UTC")
 	s = strings.ReplaceAll(strings.Replace(s, "T", " ", 1), " +", "+")
 	s = strings.ReplaceAll(s, " -", "-")

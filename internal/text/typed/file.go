@@ -49,7 +49,7 @@ func ReadFile(path string) ([]byte, error) {
 	switch {
 	case len(raw) > MaxFileBytes:
 		err = errTooLarge
-	case bytes.Count(text, []byte{0}) > len(text)/3:
+	case bytes.Count(text, []byte{0}) > len(text)/3: // in UTF-16, every second byte of ASCII text is zero
 		err = errors.New("the file is binary, or UTF-16 without a byte order mark: save it as UTF-8")
 	}
 	if err != nil {
