@@ -14,7 +14,7 @@ func (a *app) acceptCommand() *cli.Command {
 	yes := newSwitch("yes", "skip the confirmation prompt")
 	only := newSetting("only", "", "SQL `condition`: abandon matching undelivered events, missing ones included; "+
 		"by default the unknown and pre-existing (earlier) ones, and the intervals in which events may be lost")
-	// Each call needs its own.
+	// Neither has a variable, which would apply to every later call, too.
 	yes.env = nil
 	only.env = nil
 	only.syntax = textSyntax
@@ -50,12 +50,13 @@ func acceptPlanText(style human.OutputStyle, before *balance.Report, events int)
 	return text
 }
 
+// accept shows the comparison and the plan, asks unless yes is set, abandons the events, and prints the new balance.
 func (a *app) accept(ctx context.Context, c common, request balance.Accept, yes bool) error {
 	style := human.StyleOf(a.stdout, a.reader.env)
 	progress := a.progress()
 	request.Progress = progress
 	request.Agree = func(before *balance.Report, events int) (bool, error) {
-		progress("", 0, 0)
+		progress("", 0, 0) // removes the progress line
 		if !c.json {
 			if err := a.print(balanceText(style, c, before, false) + acceptPlanText(style, before, events)); err != nil {
 				return false, err

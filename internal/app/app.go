@@ -40,10 +40,11 @@ type app struct {
 	ownsProcess    bool // the invocation may change settings of the whole process
 	shared         *sharedSettings
 	reader         *reader
-	args           []string
-	own            []*setting // of all commands, for the names of their variables
+	args           []string   // the command line as the library gets it: run rewrites relay help and relay --version
+	own            []*setting // of all commands; command collects them for the names of their variables
 }
 
+// run builds the tree of commands, and runs the one that args name. It leaves the printing of an error to its caller.
 func (a *app) run(ctx context.Context, args []string) error {
 	a.args = slices.Clone(args)
 	switch {
@@ -75,8 +76,10 @@ func (a *app) commands() []*cli.Command {
 type work func(ctx context.Context, c common) error
 
 // command returns a command that does something. It shows and reads the shared settings of the groups, and its own.
-// read reads its own settings before anything connects to a server, so it sees only the given set-up, to which it may
-// add.
+//
+// It works in two phases, so that all mistakes in the settings are reported before anything connects to a server. First
+// read parses the command's own settings, and returns the work. It sees only the given set-up, to which it may add. If
+// nothing was wrong, the stored set-up is then filled in, and the work runs.
 func (a *app) command(name, usageText string, groups group, own []*setting, read func(given *common) work) *cli.Command {
 	a.own = append(a.own, own...)
 	groups |= groupLog

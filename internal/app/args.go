@@ -68,7 +68,7 @@ func (g given) IsBoolFlag() bool { return g.bool }
 
 // wrongFlag explains an error of the library, which stops at the first flag that it cannot read.
 func wrongFlag(c *cli.Context, err error, _ bool) error {
-	name, unknown := strings.CutPrefix(err.Error(), "flag provided but not defined: -") // it has no type
+	name, unknown := strings.CutPrefix(err.Error(), "flag provided but not defined: -") // the error has no type
 	if !unknown {
 		return usage([]complaint{{text: err.Error()}})
 	}
@@ -76,7 +76,8 @@ func wrongFlag(c *cli.Context, err error, _ bool) error {
 	var names []string
 	for _, f := range c.Command.Flags {
 		main := f.Names()[0]
-		if byDefault, is := strings.CutPrefix(main, "no-"); is && strings.HasPrefix(byDefault, name) { // tail -f
+		// Somebody who types tail -f asks for what --no-follow turns off, so the answer is that it is the default.
+		if byDefault, is := strings.CutPrefix(main, "no-"); is && strings.HasPrefix(byDefault, name) {
 			wrong.text += fmt.Sprintf(": to %s is the default, unless --%s is given", byDefault, main)
 			return usage([]complaint{wrong})
 		}
@@ -90,8 +91,9 @@ func wrongFlag(c *cli.Context, err error, _ bool) error {
 	return usage([]complaint{wrong})
 }
 
-// argument returns the argument of a command that takes one, which its ArgsUsage names. The library reads no flags
-// behind an argument, so argument does.
+// argument returns the argument of a command that takes one, which its ArgsUsage names, and complains of a missing or a
+// surplus one. The library stops reading flags at the first argument, so those behind it, as in relay trace ID --json,
+// are parsed here.
 func (a *app) argument(c *cli.Context) (string, error) {
 	args := c.Args()
 	wanted := c.Command.ArgsUsage
@@ -132,7 +134,7 @@ func wrongArgument(c *cli.Context, argument string) complaint {
 	return wrong
 }
 
-// noCommand ends a line that does not name a command to run.
+// noCommand handles a command line that names no command to run. It prints the help, or suggests the nearest name.
 func (a *app) noCommand(c *cli.Context) error {
 	path := c.Command.HelpName
 	switch name := c.Args().First(); {
@@ -147,7 +149,7 @@ func (a *app) noCommand(c *cli.Context) error {
 		for _, sub := range c.Command.Subcommands {
 			names = append(names, sub.Name)
 		}
-		_, below, _ := strings.Cut(path+" "+name, " ")
+		_, below, _ := strings.Cut(path+" "+name, " ") // the words after "relay"
 		wrong := complaint{text: fmt.Sprintf("there is no command %q", below), try: path + " --help"}
 		if near := nearest(name, names); near != "" {
 			wrong.try = path + " " + near
@@ -159,10 +161,10 @@ func (a *app) noCommand(c *cli.Context) error {
 // nearest returns the candidate that is most likely meant by a misspelt word, or "".
 func nearest(word string, candidates []string) string {
 	best := ""
-	distance := max(2, len(word)/3) + 1
+	distance := max(2, len(word)/3) + 1 // the best so far; a candidate must be nearer
 	for _, c := range candidates {
 		d := levenshtein.ComputeDistance(strings.ToLower(word), strings.ToLower(c))
-		if strings.HasPrefix(c, word) { // -y
+		if strings.HasPrefix(c, word) { // an abbreviation, such as -y for --yes
 			d = 0
 		}
 		if d < distance {

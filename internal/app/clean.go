@@ -70,6 +70,8 @@ func (s *setting) fromVariable(text string) (values []string) {
 	return values
 }
 
+// unquote removes the quotes around the value of a variable, unless the setting's syntax gives them a meaning. A single
+// table such as "Outbox" keeps them, because they are those of SQL.
 func (s *setting) unquote(text string) string {
 	switch s.syntax {
 	case literalSyntax:
@@ -85,6 +87,8 @@ func (s *setting) unquote(text string) string {
 	return typed.Unquote(text)
 }
 
+// items splits the variable of a repeatable setting at commas and line ends. A comma stays inside a table's quoted
+// name, and inside a header's text: A=x,y,B=z has the items A=x,y and B=z.
 func (s *setting) items(list string) (items []string) {
 	switch s.syntax {
 	case tableSyntax:
@@ -93,7 +97,7 @@ func (s *setting) items(list string) (items []string) {
 		start := 0
 		for _, at := range nextHeader.FindAllStringSubmatchIndex(list, -1) {
 			items = append(items, list[start:at[0]])
-			start = at[2]
+			start = at[2] // where the next header's name begins
 		}
 		return append(items, list[start:])
 	default:
@@ -107,7 +111,7 @@ func (s *setting) doubt(value string) string {
 	quoted := typed.Unquote(value) != typed.Trim(value)
 	switch {
 	case s.secret, s.env == nil, s.syntax == literalSyntax:
-	case strings.Contains(value, " #") && s.given == nil:
+	case strings.Contains(value, " #") && s.given == nil: // it is from a variable, perhaps out of an env file
 		return "the # and what follows are part of the value: put a comment on a line of its own"
 	case strings.Contains(value, "${"):
 		return "the $ is literal: relay expands no variables, and a column is written {name}"

@@ -187,8 +187,8 @@ func TestSignals(t *testing.T) {
 	}
 }
 
-// Slots of all databases have one namespace, so the second database of a server finds relay's name taken. The line that is
-// printed then makes a slot with another name: relay setup, or relay repair where a relay has served the table.
+// Slots of all databases have one namespace, so the second database of a server finds relay's name taken. The line that
+// is printed then makes a slot with another name: relay setup, or relay repair where a relay has served the table.
 func TestSlotOfAnotherDatabase(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)

@@ -70,7 +70,7 @@ func (a *app) completionCommand() *cli.Command {
 func (a *app) complete(c *cli.Context) {
 	before := a.args[len(a.args)-2] // the last one is the library's --generate-bash-completion
 	for _, f := range c.Command.Flags {
-		if s := f.(flagOf); before == "--"+s.name && !s.bool {
+		if s := f.(flagOf); before == "--"+s.name && !s.bool { // the flag's value comes next
 			for _, choice := range s.choices {
 				_, _ = fmt.Fprintln(a.stdout, choice)
 			}

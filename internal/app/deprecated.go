@@ -15,6 +15,7 @@ func (h deprecatedKeys) Handle(ctx context.Context, r slog.Record) error {
 	if r.Level < slog.LevelWarn {
 		return h.Handler.Handle(ctx, r)
 	}
+	// The first release called the reason err in errors and in the warnings with these two codes, and else problem.
 	reason := "problem"
 	if code := codeOf(r); r.Level >= slog.LevelError || code == finding.PortTaken || code == finding.ConfirmationLost {
 		reason = "err"

@@ -83,7 +83,8 @@ func TestDoctorAndStatusShareTheirConnections(t *testing.T) {
 	database.OnPg(func(m sandbox.PgMessage) sandbox.Action { return count(&lastToDatabase, m.Connection) })
 	broker.OnNATS(func(m sandbox.NATSMessage) sandbox.Action { return count(&lastToBroker, m.Connection) })
 	relay(t, w.env, "status")
-	// One connection to PostgreSQL reads the stored set-up, and one may look at the next event. doctor also tries replication.
+	// One connection to PostgreSQL reads the stored set-up, and one may look at the next event. doctor also tries
+	// replication.
 	for command, most := range map[string]int64{"status": 3, "doctor": 4} {
 		toDatabase, toBroker := lastToDatabase.Load(), lastToBroker.Load()
 		got := relay(t, w.env, command)

@@ -74,7 +74,7 @@ func report(w io.Writer, p human.OutputStyle, err error, complete func(string) s
 			printFix(w, p, f.Fix, 2)
 		}
 	}
-	if code >= exitPoison {
+	if code >= exitPoison { // the codes with which relay run halts
 		topic := cmp.Or(string(findings[0].Code), fmt.Sprint("exit-", code))
 		_, _ = fmt.Fprintln(w, "  "+seeRunbook(topic))
 	}

@@ -56,6 +56,7 @@ type sharedSettings struct {
 	all []*setting // in the order of the help
 }
 
+// newSharedSettings declares the shared settings. The order of the calls of add and nats is that of the help.
 func newSharedSettings() *sharedSettings {
 	var all []*setting
 	add := func(g group, name, def, help string) *setting {
@@ -166,11 +167,11 @@ type common struct {
 	json    bool
 	log     *slog.Logger
 	logJSON bool // programs read the log
-	setup   bool // the command is a step of relay setup
+	setup   bool // the command is a step of relay setup, so it prints no next command
 
-	given       setup.Setup
-	stored      setup.Stored
-	changeSetup bool
+	given       setup.Setup  // the part of the set-up that flags and variables specify
+	stored      setup.Stored // as resolve has read it from PostgreSQL; zero before, and if it was not read
+	changeSetup bool         // --change-setup: the given set-up may replace the stored one
 
 	argument string // "" for a command that takes none
 }

@@ -24,7 +24,7 @@ import (
 // consumerInbox is the inbox of one consumer, in the consumer's own database.
 type consumerInbox struct {
 	common
-	config   *servers.Config // nil: no address was given
+	config   *servers.Config // of the consumer's database; nil: no address was given
 	consumer string
 	address  string // the flag that leads here, for a line to paste; "" if a variable did
 }
@@ -36,6 +36,8 @@ func newInboxURL(help string) *setting {
 	return s
 }
 
+// readInbox parses --inbox-url. If that was a flag, it is kept for the commands that are printed, with a placeholder
+// for a URL that may hold a password.
 func (a *app) readInbox(address *setting) consumerInbox {
 	i := consumerInbox{}
 	text := a.reader.text(address)
@@ -105,7 +107,7 @@ func (a *app) inboxCommand() *cli.Command {
 				i := read(address, consumer)
 				ids := a.reader.texts(event)
 				every := a.reader.flag(all)
-				if every == (len(ids) > 0) {
+				if every == (len(ids) > 0) { // both, or neither
 					a.reader.complain(complaint{text: "want either --event, once or several times, or --all"})
 				}
 				return func(ctx context.Context, c common) error { return a.inboxRetry(ctx, i.under(c), ids) }
@@ -128,7 +130,8 @@ func (i consumerInbox) with(ctx context.Context, do func(ctx context.Context, co
 	return i.withoutTimeout(ctx, do)
 }
 
-// withoutTimeout is with for work that grows with the table. Connecting has a timeout of its own.
+// withoutTimeout runs do with a connection to the consumer's database, for work that grows with the table. Connecting
+// has a timeout of its own.
 func (i consumerInbox) withoutTimeout(ctx context.Context, do func(ctx context.Context, conn *pgx.Conn) error) error {
 	where := i.config.Where()
 	conn, err := i.config.Connect(ctx)
@@ -139,7 +142,7 @@ func (i consumerInbox) withoutTimeout(ctx context.Context, do func(ctx context.C
 	defer stop()
 	defer conn.Close(context.WithoutCancel(ctx)) //nolint:errcheck // the work is done
 	err = do(ctx, conn)
-	if refused, ok := errors.AsType[*pgconn.PgError](err); ok && refused.Code == "42P01" {
+	if refused, ok := errors.AsType[*pgconn.PgError](err); ok && refused.Code == "42P01" { // undefined_table
 		return &finding.Error{
 			Err: err, Text: where + " has no table inbox_dead in its search_path",
 			Fix: "give the database of the service that consumes, with --inbox-url",
@@ -168,11 +171,12 @@ func deadReportOf(e inbox.DeadEvent) deadReport {
 	}
 }
 
-// inboxDead begins with a summary only on a terminal, because a script may read the list by its lines.
+// inboxDead lists up to most dead letters of one consumer, or of each. It begins with a summary only on a terminal,
+// because a script may read the list by its lines.
 func (a *app) inboxDead(ctx context.Context, i consumerInbox, most int, onTerminal bool) error {
-	var dead, others []inbox.DeadEvent
+	var dead, others []inbox.DeadEvent // others has one of each consumer, if the named one has none
 	var summaries []deadSummary
-	var held []int64
+	var held []int64 // for each of dead; nil if inbox_held was not read
 	err := i.with(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
 		if dead, err = listDead(ctx, conn, i.consumer, most+1); err != nil { // one more shows that the list is cut
 			return err
@@ -270,7 +274,8 @@ func firstLine(text string) string {
 	return human.Printable(line)
 }
 
-// inboxRetry asks for a retry of some events, or without ids of all.
+// inboxRetry asks for a retry of some events, or without ids of all. There may be millions, so it writes the JSON
+// document {"retry_asked": [...]} by hand, one id at a time, in the layout of human.PrintJSON.
 func (a *app) inboxRetry(ctx context.Context, i consumerInbox, ids []string) error {
 	out := bufio.NewWriter(a.stdout) // Flush returns the first error of a write
 	asked := 0
@@ -278,7 +283,7 @@ func (a *app) inboxRetry(ctx context.Context, i consumerInbox, ids []string) err
 		_, _ = out.WriteString("{\n  \"retry_asked\": [")
 	}
 	var quoted bytes.Buffer
-	each := func(id string) error { // streams the document: there may be millions
+	each := func(id string) error {
 		asked++
 		if !i.json {
 			return nil
@@ -306,6 +311,7 @@ func (a *app) inboxRetry(ctx context.Context, i consumerInbox, ids []string) err
 	return out.Flush()
 }
 
+// askRetry marks the dead letters with these ids for a retry, or all if there are no ids, and calls each for every one.
 func (i consumerInbox) askRetry(ctx context.Context, ids []string, each func(id string) error) error {
 	if len(ids) == 0 {
 		return i.withoutTimeout(ctx, func(ctx context.Context, conn *pgx.Conn) error {

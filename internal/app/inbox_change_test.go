@@ -109,7 +109,8 @@ func TestVerifyFollowsTheName(t *testing.T) {
 	b.expectOnce(3)
 }
 
-// Version 0.4.0 has recorded no filter. verify says so and prints only a dry run, until the manual's statement supplies it.
+// Version 0.4.0 has recorded no filter. verify says so and prints only a dry run, until the manual's statement supplies
+// it.
 func TestVerifyWithoutTheEarlierFilter(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)

@@ -10,7 +10,8 @@ import (
 	"github.com/relay/relay/internal/sandbox"
 )
 
-// Partitions cut off a consumer whose filter has no token for them. It has no backlog, and status and the leader still name it.
+// Partitions cut off a consumer whose filter has no token for them. It has no backlog, and status and the leader still
+// name it.
 func TestCutOffConsumerIsNamed(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)

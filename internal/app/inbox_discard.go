@@ -41,6 +41,7 @@ func (a *app) inboxDiscard(ctx context.Context, i consumerInbox, ids []string) e
 			return nil
 		})
 		if refused, ok := errors.AsType[*pgconn.PgError](err); ok && refused.Code == "42P01" {
+			// A table is undefined. The error is not wrapped, because with would then blame a missing inbox_dead.
 			fix = "relay outbox ddl --inbox  # prints what to run in the consumer's database"
 			return fmt.Errorf("the inbox's tables are missing or of an earlier version: %s", refused.Message)
 		}

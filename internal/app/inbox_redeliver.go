@@ -65,6 +65,9 @@ func (a *app) interactive() bool {
 	return a.ownsProcess && isFile && term.IsTerminal(int(out.Fd())) && term.IsTerminal(int(os.Stdin.Fd()))
 }
 
+// redeliver hands a consumer's lost events back to it as retries, and discards the rolled-back ones. For a script, one
+// comparison does that at once. For a person on a terminal, a first comparison only counts, and a second one acts after
+// the plan was confirmed. A dry run ends with the plan.
 func (a *app) redeliver(ctx context.Context, e *effectCheck, dryRun bool) error {
 	asks := !dryRun && !e.json && a.interactive()
 	e.options.Redeliver = !dryRun && !asks

@@ -85,7 +85,8 @@ func TestInboxRetry(t *testing.T) {
 	}
 }
 
-// Without a name each consumer is listed. No stored text controls the terminal, and the printed command works when pasted.
+// Without a name each consumer is listed. No stored text controls the terminal, and the printed command works when
+// pasted.
 func TestInboxOfAllConsumers(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)

@@ -18,7 +18,10 @@ import (
 // noRecord is the effect of an event that a consumer has acked, and of which its database knows nothing.
 const noRecord effects.State = "no_record"
 
-// findEffects asks the consumers' database what has become of the event.
+// findEffects asks the consumers' database what has become of the event, for each consumer that has had it.
+//
+// A role may have the right to read only inbox_dead. Once it is refused the records, they are not tried again, and only
+// the dead letters are looked up.
 func (t *traced) findEffects(ctx context.Context, i consumerInbox) error {
 	if !slices.ContainsFunc(t.Consumers, tracedConsumer.delivered) {
 		return nil
@@ -63,7 +66,8 @@ func (c tracedConsumer) delivered() bool {
 	return c.Progress == stream.Done || c.Progress == stream.InWork
 }
 
-// readRecord returns the consumer's name in the database, and the event's id there if it has a record.
+// readRecord sets Effect and EffectAt from the consumer's record of the message. It returns the consumer's name in the
+// database, also beside an error, and the event's id there if it has a record.
 func (c *tracedConsumer) readRecord(ctx context.Context, db *effects.Database, m *stream.Message) (name, id string, err error) {
 	if name, err = db.NameOf(ctx, c.Name); err != nil || name == "" {
 		return c.Name, "", err
@@ -87,6 +91,8 @@ func (c *tracedConsumer) readRecord(ctx context.Context, db *effects.Database, m
 	return cmp.Or(r.Name, name), r.ID, nil
 }
 
+// readDead sets Dead and Retry if the consumer has a dead letter of the event. It looks for one if the record says so,
+// or if the consumer has acked the event and no record shows it as handled.
 func (c *tracedConsumer) readDead(ctx context.Context, conn *pgx.Conn, i consumerInbox, id string) error {
 	ackedUnhandled := c.Progress == stream.Done && c.Effect != effects.Handled
 	if c.Effect != effects.Dead && !ackedUnhandled {

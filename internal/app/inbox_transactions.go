@@ -8,9 +8,9 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// transactions carries what verify has found in the outbox over to its comparison of the consumers. The first names
-// messages in no order, and the second reads them in the stream's, so an external sort lies between. It belongs to one
-// goroutine, and must be closed.
+// transactions remembers for each stream sequence whether its event was committed or rolled back. verify learns that
+// from the outbox, in no order, and needs it in the stream's order when it compares the consumers, so an external sort
+// lies between. It belongs to one goroutine, and must be closed.
 type transactions struct {
 	sorter *extsort.Sorter[transactionAt]
 	cursor *extsort.Cursor[transactionAt] // nil before the first question
@@ -34,7 +34,8 @@ func (t *transactions) add(sequence uint64, rolledBack bool) {
 	t.sorter.Add(found)
 }
 
-// of must get the messages in their order. Its answers hold only if err then returns nil.
+// of returns what add has noted for a message. It must get the messages in the stream's order, because it discards the
+// entries up to each. Its answers hold only if err then returns nil.
 func (t *transactions) of(m *stream.Message) effects.Transaction {
 	if t.cursor == nil {
 		t.cursor = t.sorter.Sorted()

@@ -43,9 +43,11 @@ type effectCheck struct {
 	options effects.Options
 	extra   string // the flags for the options, for a line to paste
 
-	redelivers bool // the command has no --subject
+	redelivers bool // the command is inbox redeliver, which has no --subject
 }
 
+// readEffects parses the settings into the options of a comparison, and keeps their flags for the commands that are
+// printed.
 func (a *app) readEffects(s effectSettings) *effectCheck {
 	e := &effectCheck{consumerInbox: a.readInbox(s.address)}
 	e.options = effects.Options{Only: a.reader.text(s.consumer), Names: map[string]string{}}
@@ -78,6 +80,8 @@ func (a *app) readVerifyEffects(s effectSettings, asked *setting) *effectCheck {
 	return a.readEffects(s)
 }
 
+// reconcile compares what the consumers have acked with what their database has recorded, and adds a fix to the errors
+// that have one.
 func (e *effectCheck) reconcile(ctx context.Context, progress func(doing string, done, of uint64)) (report *effects.Report, err error) {
 	defer progress("", 0, 0)
 	if !e.redelivers {
@@ -170,6 +174,7 @@ func (e *effectCheck) goneText(p human.OutputStyle, name string) string {
 		e.Stream, human.Printable(name), p.Paint(human.Yellow, "NOT JUDGED"), quote.SQL(e.Stream), quote.SQL(name))
 }
 
+// nextFor returns what to type next, for each kind of fault in a consumer's balance.
 func (e *effectCheck) nextFor(b *effects.Balance) (text string) {
 	i := e.consumerInbox
 	i.consumer = b.Name

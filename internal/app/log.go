@@ -56,13 +56,16 @@ type peopleHandler struct {
 	*peopleLog
 }
 
+// peopleLog is what a peopleHandler shares with those that WithAttrs and WithGroup derive from it.
 type peopleLog struct {
 	out   io.Writer
 	style human.OutputStyle
-	mu    sync.Mutex
-	rest  bytes.Buffer
+	mu    sync.Mutex   // guards rest and out
+	rest  bytes.Buffer // the other attributes of the present record, as key=value
 }
 
+// newPeopleHandler leaves the formatting of attributes to a TextHandler. That one omits time, level and message, which
+// Handle writes itself, and the technical attributes unless the level is debug.
 func newPeopleHandler(w io.Writer, style human.OutputStyle, level slog.Level) peopleHandler {
 	log := &peopleLog{out: w, style: style}
 	hidden := []string{slog.TimeKey, slog.LevelKey, slog.MessageKey}
@@ -79,7 +82,8 @@ func newPeopleHandler(w io.Writer, style human.OutputStyle, level slog.Level) pe
 	}), log}
 }
 
-// Handle writes a record.
+// Handle writes a record: the reason joins the message, the other attributes follow it, and the fix and the reference
+// to the runbook go on the lines below.
 func (h peopleHandler) Handle(ctx context.Context, r slog.Record) error {
 	text := human.Printable(r.Message)
 	below := ""

@@ -6,6 +6,8 @@ import (
 	"github.com/relay/relay/stream"
 )
 
+// readNATS returns the settings of the connection to NATS. It reports each mistake under the flag or variable that the
+// value came from.
 func (s *sharedSettings) readNATS(r *reader) stream.ConnConfig {
 	cfg := stream.ConnConfig{
 		Creds: r.text(s.natsCreds), Nkey: r.text(s.natsNkey), User: r.text(s.natsUser),
@@ -15,7 +17,7 @@ func (s *sharedSettings) readNATS(r *reader) stream.ConnConfig {
 		TLSFirst: r.flag(s.natsTLSFirst), InboxPrefix: r.text(s.natsInboxPrefix), JSDomain: r.text(s.jsDomain),
 		JSAPIPrefix: r.text(s.jsAPIPrefix),
 	}
-	if urls, given := r.raw(s.natsURL); given {
+	if urls, given := r.raw(s.natsURL); given { // the default must not override the URL of a context
 		cfg.URL = urls[len(urls)-1]
 	}
 	resolved, err := cfg.Resolve()

@@ -65,7 +65,8 @@ func newOrderedIDs() *setting {
 		"and the id shows its time")
 }
 
-// eachTable makes one table after the other. Nobody can make a table for all schemas.
+// eachTable calls create for each configured table, with that table in c.Slot.Table. It refuses a pattern such as
+// *.outbox, which has no schema to create the table in.
 func (c common) eachTable(create func(common) error) error {
 	for _, c.Slot.Table = range c.Slot.Tables {
 		if c.Slot.Table.Schema == "" {
@@ -128,6 +129,7 @@ func partitionsMade(names []string) string {
 		human.Plural(len(names), "partition", "partitions"), names[0], names[len(names)-1])
 }
 
+// outboxDDL prints the SQL for one table, and for a partitioned one also the partitions of today and the next days.
 func (a *app) outboxDDL(c common, opts outbox.DDLOptions) error {
 	ddl, err := outbox.DDL(c.Slot.Table, opts)
 	if err != nil {

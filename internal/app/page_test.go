@@ -70,8 +70,8 @@ func TestPageShowsTheStream(t *testing.T) {
 	waitPage(t, url, "{&#34;secret&#34;: 1}", "Relay-Aggregate-Id: order-77")
 }
 
-// Status names a consumer that stands still. A deploy of the relay does not fail because of it, unless the operator sets a
-// limit.
+// Status names a consumer that stands still. A deploy of the relay does not fail because of it, unless the operator
+// sets a limit.
 func TestConsumerStandsStill(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)

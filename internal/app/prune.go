@@ -45,6 +45,8 @@ type pruned struct {
 	DryRun     bool     `json:"dry_run"`
 }
 
+// prune deletes old rows. If it fails after it has deleted some, it prints what it has done before it returns the
+// error.
 func (a *app) prune(ctx context.Context, c common, cfg retention.Config) error {
 	result, failed := c.pipeline().Prune(ctx, cfg)
 	if failed != nil && result.Rows == 0 && len(result.Partitions) == 0 {

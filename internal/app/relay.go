@@ -76,6 +76,8 @@ func runError(err error) error {
 		return nil
 	}
 	code := exitFailed
+	// Of the failed checks, those of the server and the role exit like any error, those of the slot with exitSlot, and
+	// all others with exitTable.
 	unfit, is := errors.AsType[*finding.UnfitError](err)
 	switch {
 	case errors.Is(err, workflow.ErrSetupConflict):
@@ -84,7 +86,7 @@ func runError(err error) error {
 		code = exitPoison
 	case errors.As(err, new(*outbox.TableError)):
 		code = exitTable
-	case !is, unfit.Findings.Has("wal_level"), unfit.Findings.Has("role"): // the server's fault
+	case !is, unfit.Findings.Has("wal_level"), unfit.Findings.Has("role"):
 	case unfit.Findings.Has(slot.AboutSlot):
 		code = exitSlot
 	default:

@@ -56,7 +56,7 @@ type repair struct {
 	*app
 	c    common
 	yes  bool
-	plan balance.Plan
+	plan balance.Plan // the last one that agree was given; zero if there was nothing to do
 	balance.Repair
 }
 
@@ -76,11 +76,13 @@ type repaired struct {
 	Balance     map[string]any `json:"balance"`             // after the repair, as verify --json has it
 }
 
+// run carries out the repair with a progress line and a question, prints the result, and returns the exit code.
 func (r *repair) run(ctx context.Context) error {
 	progress := r.progress()
 	if r.watched() { // otherwise the repair logs its progress
 		r.Progress = progress
 	}
+	// A pause is logged once for each new reason. The progress line tells how long ago that reason came up.
 	pauseReason := ""
 	pausedAt := time.Time{}
 	r.Paused = func(reason string) {
@@ -111,7 +113,7 @@ func (r *repair) run(ctx context.Context) error {
 			human.OrNil(r.plan.RenumberSQL), report.Repeated,
 			report.Vanished, append([]string{}, report.VanishedIDs...), report.OrderLost, balanceOf(report),
 		})
-	case !r.DryRun || r.plan.Report == nil: // a plan was shown with its comparison
+	case !r.DryRun || r.plan.Report == nil: // a dry run with a plan has printed its comparison in agree
 		text := balanceText(human.StyleOf(r.stdout, r.reader.env), r.c, report, false) + r.doneText(report, done)
 		err = r.print(text + noteText(r.c, report))
 	}
@@ -131,7 +133,9 @@ func (r *repair) sent(report *balance.Report) int {
 
 // agree shows the plan and asks.
 func (r *repair) agree(ctx context.Context, p balance.Plan) (bool, error) {
-	if r.yes && !r.DryRun { // nobody can run it first, and afterwards it would renumber delivered events
+	// RenumberSQL must run before the repair, since afterwards it would renumber delivered events. With --yes nobody
+	// has the time for that, so it is not shown.
+	if r.yes && !r.DryRun {
 		p.RenumberSQL = ""
 	}
 	r.plan = p
@@ -187,6 +191,7 @@ func vanishedText(r *balance.Report) string {
 	return strings.Join(lines, "\n") + "\n"
 }
 
+// noteText tells what remains after a repair: a result that the role could not record, or pre-existing rows.
 func noteText(c common, r *balance.Report) string {
 	switch {
 	case r.NoteSQL != "":
@@ -198,6 +203,7 @@ func noteText(c common, r *balance.Report) string {
 	return ""
 }
 
+// planText lists what a repair will do, and what can happen to the order of the events.
 func planText(style human.OutputStyle, c common, p balance.Plan) string {
 	var b strings.Builder
 	line := func(format string, args ...any) {
@@ -284,7 +290,7 @@ func repairError(c common, err error) error {
 		return &finding.Error{Err: err, Text: text, Fix: "relay repair  # compares again, and sends what is missing"}
 	}
 	explained := servers.Explain("cannot repair stream "+c.Stream, err)
-	// The explanation of a server's error keeps only that error's own text. Any other explanation has the count already.
+	// The explanation of a server's error keeps only that error's own text. Any other has the count already.
 	hasCount := strings.Contains(explained.Error(), "missing events were sent")
 	if hasSent && part.Sent > 0 && !hasCount {
 		explained.Text = fmt.Sprintf("%s; %s of %s missing events were sent",

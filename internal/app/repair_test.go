@@ -88,7 +88,8 @@ func TestRepairRefuses(t *testing.T) {
 	}
 }
 
-// A role that owns nothing repairs a lost slot. It may not note that nothing is missing, until it is granted relay's state.
+// A role that owns nothing repairs a lost slot. It may not note that nothing is missing, until it is granted relay's
+// state.
 func TestRepairWithoutOwnership(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)

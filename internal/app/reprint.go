@@ -9,7 +9,8 @@ import (
 	"github.com/relay/relay/internal/servers"
 )
 
-// given returns the settings of a relay that are on the command line, apart from secrets.
+// given returns the shared settings that are on the command line, so that a printed command can repeat them. It leaves
+// out passwords, and the flags of output and log.
 func (s *sharedSettings) given() (flags []servers.Flag) {
 	for _, set := range s.all {
 		values := set.given

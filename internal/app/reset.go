@@ -16,7 +16,7 @@ func (a *app) reset(ctx context.Context, c common, p workflow.Pipeline, yes, tak
 	return p.Reset(ctx, takeOver, func(plan workflow.ResetPlan) (bool, error) {
 		out := a.stdout
 		if c.json {
-			out = a.stderr
+			out = a.stderr // stdout is for the documents
 		}
 		if _, err := io.WriteString(out, human.StyleOf(out, a.reader.env).Flow(resetText(c, plan))); err != nil || yes {
 			return yes, err

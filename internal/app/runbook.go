@@ -24,7 +24,7 @@ type runbookHandler struct {
 	said     *advice // nil: every fix is written
 }
 
-// Handle adds the section.
+// Handle passes a record on, with advice if it is a warning or an error that has a code.
 func (h runbookHandler) Handle(ctx context.Context, r slog.Record) error {
 	if r.Level < slog.LevelWarn {
 		return h.Handler.Handle(ctx, r)
@@ -61,11 +61,11 @@ func (h runbookHandler) withAdvice(r slog.Record, code finding.Code) slog.Record
 // each time. It is safe for concurrent use.
 type advice struct {
 	mu   sync.Mutex
-	said map[string]said
+	said map[string]said // by the text of the fix; due removes those that have not come up for a minute
 }
 
 type said struct {
-	times int
+	times int // how often the fix has come up, whether it was written or not
 	last  time.Time
 }
 

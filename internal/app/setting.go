@@ -46,15 +46,16 @@ func newSwitch(name, help string) *setting {
 // reader turns settings into values. It continues after a mistake, so that all mistakes can be reported.
 type reader struct {
 	env        map[string]string
-	sources    map[string]string // setting -> the flag or variable that it came from
-	complaints []complaint
-	doubts     []complaint // about valid values; only logged
+	sources    map[string]string // setting -> the flag or variable that it came from; set when raw reads it
+	complaints []complaint       // the mistakes so far; any of them ends the invocation with exit code 2
+	doubts     []complaint       // about valid values; only logged
 }
 
 // quiet returns a reader of the same settings whose complaints nobody hears.
 func (r *reader) quiet() *reader { return &reader{env: r.env, sources: map[string]string{}} }
 
-// lookUp returns a setting's clean values, nil for the default, and the flag or variable that they come from.
+// lookUp returns a setting's clean values, nil for the default, and the flag or variable that they come from. A flag
+// takes precedence, and then the first variable that is set.
 func (r *reader) lookUp(s *setting) (values []string, source string) {
 	for _, text := range s.given {
 		if !s.repeat {
@@ -64,7 +65,7 @@ func (r *reader) lookUp(s *setting) (values []string, source string) {
 	}
 	for _, name := range s.env {
 		if text, ok := r.env[name]; ok && values == nil {
-			// An empty variable of another program means none.
+			// An empty RELAY_ variable is a value. An empty one of another program, such as NATS_URL, counts as unset.
 			if found := s.fromVariable(text); found[0] != "" || strings.HasPrefix(name, envPrefix) {
 				return found, name
 			}
@@ -73,7 +74,8 @@ func (r *reader) lookUp(s *setting) (values []string, source string) {
 	return values, "--" + s.name
 }
 
-// raw returns a setting's text and whether anything but the default gave it.
+// raw returns a setting's values, and whether a flag or a variable gave any. An empty value counts as not given, and is
+// a mistake unless the setting is optional. raw also notes the source, and warns of doubtful values.
 func (r *reader) raw(s *setting) (values []string, given bool) {
 	values, r.sources[s.name] = r.lookUp(s)
 	if slices.Contains(values, "") {
@@ -172,7 +174,8 @@ func oneOfMany(choices []string) string {
 	return strings.Join(choices[:last], ", ") + " or " + choices[last]
 }
 
-// duration reads a time like 10s or 7d of at least least.
+// duration reads a time like 10s or 7d, 0 if there is none. least is the smallest valid one; a nanosecond stands for
+// any positive time.
 func (r *reader) duration(s *setting, least time.Duration) time.Duration {
 	text := r.text(s)
 	if text == "" {
@@ -215,7 +218,8 @@ var (
 	eitherComma   = regexp.MustCompile(`^[1-9]\d{0,2},\d{3} *[^\d\s.,Bb]`) // 1,500GB
 )
 
-// bytes reads a size: a number of bytes, or one with a unit like 64MiB.
+// bytes reads a size: a number of bytes, or one with a unit like 64MiB. It warns of a size that is valid but may be
+// meant otherwise, such as 64 or 1,500GB.
 func (r *reader) bytes(s *setting, least int64) int64 {
 	text := r.text(s)
 	if text == "" {

@@ -19,7 +19,7 @@ func (a *app) setupCommand() *cli.Command {
 	reset := newSwitch("reset", "start over, in development: destroy the slot, the publication, the slot's state and its messages first")
 	yes := newSwitch("yes", "skip the confirmation prompt of --reset")
 	takeOver := newSwitch("take-over", "let --reset also delete the messages that a slot of this name has sent from another PostgreSQL cluster")
-	// Each reset needs its own.
+	// None of these has a variable, which would apply to every later call, too.
 	reset.env = nil
 	yes.env = nil
 	takeOver.env = nil
@@ -67,6 +67,7 @@ func (a *app) setupCommand() *cli.Command {
 		})
 }
 
+// printSteps prints each step of relay setup as the step's own command would, without a next command.
 func (a *app) printSteps(c common, done workflow.Steps) (err error) {
 	c.setup = true
 	for _, table := range done.Tables {

@@ -67,6 +67,7 @@ type createdSlot struct {
 	ResendSQL          *string  `json:"resend_sql"`   // superseded by relay repair
 }
 
+// printSlot prints the result of slot create, which is also a step of relay setup.
 func (a *app) printSlot(c common, made slot.Created) (err error) {
 	if c.json {
 		joined := make([]string, len(made.Joined))

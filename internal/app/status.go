@@ -65,7 +65,7 @@ func (a *app) statusCommand() *cli.Command {
 // readSeconds reads a number of seconds, 30 or 0.5, or a time like 30s.
 func (a *app) readSeconds(s *setting, text string) *time.Duration {
 	d, err := typed.Duration(text)
-	if err != nil && strings.Trim(text, "+-0123456789.,") == "" {
+	if err != nil && strings.Trim(text, "+-0123456789.,") == "" { // a number without a unit
 		d, err = typed.Duration(text + "s")
 	}
 	if err != nil || d < 0 {
@@ -74,6 +74,7 @@ func (a *app) readSeconds(s *setting, text string) *time.Duration {
 	return &d
 }
 
+// readRelay reads the address of the leader's listener; the scheme is optional. An empty value means not to ask it.
 func (a *app) readRelay(s *setting) checkup.Relay {
 	text, given := a.reader.textOrNone(s)
 	if text == "" {

@@ -10,7 +10,8 @@ import (
 	"github.com/relay/relay/internal/sandbox"
 )
 
-// Under a confirm delay the slot stands still on purpose. Without the leader's own figures, only rows that wait show a stall.
+// Under a confirm delay the slot stands still on purpose. Without the leader's own figures, only rows that wait show a
+// stall.
 func TestStatusUnderAConfirmDelay(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)

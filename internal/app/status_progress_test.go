@@ -73,8 +73,9 @@ func TestStatusOfAStuckLeader(t *testing.T) {
 	})
 }
 
-// countTrips puts proxies before the servers. The result fails the test if PostgreSQL was asked more than most times, or
-// NATS more than ten times. It counts the client's messages that await a response, so the order of arrival does not matter.
+// countTrips puts proxies before the servers. The result fails the test if PostgreSQL was asked more than most times,
+// or NATS more than ten times. It counts the client's messages that await a response, so the order of arrival does not
+// matter.
 func (w *world) countTrips(most int) (check func()) {
 	w.t.Helper()
 	database, err := url.Parse(w.conn.Config().ConnString())

@@ -33,6 +33,9 @@ func (a *app) readFailover(c *common, s *setting) {
 
 // readSetup returns the part of the set-up that flags or variables specify. It reports the invalid values of the
 // settings that the groups use, and leaves every setting with such a value out.
+//
+// It reads twice: the first pass finds the invalid values, and the second one skips them. A setting that the command
+// does not use goes through a quiet reader, so a mistake in it does not fail the command.
 func (s *sharedSettings) readSetup(r *reader, groups group) setup.Setup {
 	quiet := r.quiet()
 	readerOf := func(set *setting) *reader {
@@ -46,7 +49,8 @@ func (s *sharedSettings) readSetup(r *reader, groups group) setup.Setup {
 		switch set := s.named(name); {
 		case invalid[name], set == s.table && !uses(groups, set):
 			return nil
-		case set.repeat && set.optional && slices.Equal(set.given, []string{""}): // an empty variable is too often an accident
+		case set.repeat && set.optional && slices.Equal(set.given, []string{""}):
+			// A flag such as --header '' gives an empty list. An empty variable does not: it is too often an accident.
 			return []string{}
 		default:
 			return readerOf(set).texts(set)
@@ -76,7 +80,11 @@ func (s *sharedSettings) named(name string) *setting {
 	return s.all[slices.IndexFunc(s.all, func(set *setting) bool { return set.name == name })]
 }
 
-// resolve completes a command's settings with the stored set-up.
+// resolve completes a command's settings with the stored set-up. It skips a command that needs none, or reads it by
+// itself.
+//
+// A command that only talks to NATS, such as tail, still takes stream and subject from there if a database is given. It
+// goes on with a warning if that database cannot be read.
 func (a *app) resolve(ctx context.Context, groups group, c common) (common, error) {
 	hasSetup := groups&(groupTable|groupStream) != 0
 	connects := groups&(groupPostgres|groupNATS) != 0

@@ -87,6 +87,8 @@ func (a *app) checkPrefix(subject outbox.Template) {
 	}
 }
 
+// printStream prints the result of stream create, which is also a step of relay setup. For an existing stream that
+// differs from the request, stream create prints no text: its error names the differences.
 func (a *app) printStream(c common, made workflow.Stream) (err error) {
 	created := made.Created
 	s := made.State

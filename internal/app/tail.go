@@ -36,6 +36,7 @@ func (a *app) tailCommand() *cli.Command {
 		func(*common) work {
 			t := tail{out: a.stdout, limit: a.reader.number(limit, 1, 1<<40)}
 			t.cfg = stream.FollowConfig{Last: tailLast, Once: a.reader.flag(noFollow), Bodies: a.reader.flag(body)}
+			// --limit N shows the newest N messages. Only a tail that follows begins with at most tailLast of them.
 			if t.limit > 0 && (t.cfg.Once || t.limit < tailLast) {
 				t.cfg.Last = uint64(t.limit)
 			}
@@ -57,7 +58,7 @@ func (a *app) tailCommand() *cli.Command {
 		})
 }
 
-// readSince reads where to begin.
+// readSince reads where to begin: a bare number is a sequence, and one with a unit an age.
 func (a *app) readSince(s *setting, cfg *stream.FollowConfig) {
 	text := a.reader.text(s)
 	if text == "" {
@@ -79,11 +80,11 @@ func (a *app) readSince(s *setting, cfg *stream.FollowConfig) {
 type tail struct {
 	c     common
 	out   io.Writer
-	cfg   stream.FollowConfig
-	limit int // 0: none
+	cfg   stream.FollowConfig // show moves its start behind each message, so that a new connection continues there
+	limit int                 // 0: none
 
-	narrow   bool // the terminal has no room for all columns
-	shown    int
+	narrow   bool  // the terminal has no room for all columns
+	shown    int   // messages so far, over all connections
 	writeErr error // nobody reads the output any more
 }
 
@@ -100,7 +101,7 @@ func (t *tail) run(ctx context.Context) error {
 			return nil
 		case first && t.shown == 0, t.cfg.Once, t.writeErr != nil:
 			return t.c.StreamError(err)
-		case t.cfg.From == from && errors.Is(err, stream.ErrStreamMissing):
+		case t.cfg.From == from && errors.Is(err, stream.ErrStreamMissing): // and this attempt has shown nothing
 			return t.c.StreamError(err)
 		}
 		t.c.log.Info("the stream cannot be read, trying again", "reason", human.OneLine(err.Error()))
@@ -112,6 +113,7 @@ func (t *tail) run(ctx context.Context) error {
 	}
 }
 
+// show prints a message, and moves the start behind it. It returns errTailEnough at the limit.
 func (t *tail) show(m stream.Message) error {
 	t.cfg.From = m.Sequence + 1
 	t.cfg.Since = time.Time{}

@@ -57,7 +57,7 @@ type traced struct {
 	MendSQL   *string          `json:"mend_sql"` // template of the statement that corrects a poison event
 	Rule      *string          `json:"rule"`     // the name of the rule that has decided the state of a row
 
-	ruleReason string
+	ruleReason string          // why Rule applies, for the text
 	read       bool            // the tables were read
 	stored     *stream.Message // nil unless the stream has the event
 }
@@ -74,6 +74,8 @@ type tracedConsumer struct {
 	consumer stream.Consumer
 }
 
+// trace locates the event, asks the consumers' database if one is given, and asks status why a pending event waits. It
+// prints what it has found even if a part of the search has failed, unless that is neither row nor message.
 func (a *app) trace(ctx context.Context, c common, cfg balance.Config, leader checkup.Relay, records consumerInbox) error {
 	cfg.Progress = a.progress()
 	t, searchErr := findEvent(ctx, cfg, c.argument)
@@ -85,7 +87,7 @@ func (a *app) trace(ctx context.Context, c common, cfg balance.Config, leader ch
 		searchErr = errors.Join(searchErr, t.findEffects(ctx, records))
 	}
 	if t.State == balance.Pending.String() {
-		// With a limit for the lag status does not watch for seconds whether something moves.
+		// A lag limit of 0 keeps status from watching for seconds whether the slot moves.
 		status := checkup.StatusQuery{Config: c.Config, Relay: leader, Limits: checkup.Limits{Lag: new(time.Duration)}}
 		report, _, _ := status.Look(ctx) // the error is among the reasons
 		t.Findings = report.Reasons.From(finding.Fail)

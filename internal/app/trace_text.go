@@ -14,7 +14,9 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// lines tell the way of the event to people: the verdict, table, stream, consumers, and what keeps the event.
+// lines returns the answer for people, for the terminal and for the page: the verdict, then table, stream and
+// consumers, then why the event is pending. Each line is a finding whose About is its label; that of the first is the
+// event's id.
 func (t *traced) lines(c common) (l finding.List) {
 	level := finding.Fail
 	name := "not found"
@@ -27,6 +29,7 @@ func (t *traced) lines(c common) (l finding.List) {
 		level = finding.Unknown
 		name = "not known"
 	}
+	// The state has the name that verify gives it. But unknown is a verdict only for an event that has a row.
 	for _, known := range balanceLines {
 		if known.kind.String() == t.State && (known.kind != balance.Unknown || t.rowWithoutEvidence()) {
 			name = known.name

@@ -51,6 +51,8 @@ func (a *app) readTime(s *setting) time.Time {
 	return time.Time{}
 }
 
+// verify compares the outbox with the stream, and then, unless check is nil, the consumers with their database. The
+// first comparison tells the second which events were rolled back.
 func (a *app) verify(ctx context.Context, c common, cfg balance.Config, check *effectCheck) error {
 	cfg.Progress = a.progress()
 	found := newTransactions()
@@ -177,6 +179,7 @@ func balanceText(p human.OutputStyle, c common, r *balance.Report, all bool) str
 	}
 	row(r.Rows, "in the table", "")
 	for _, line := range balanceLines {
+		// The kinds after Unknown, accepted and presumed, are listed only if an event has them, even with all.
 		if (!all || line.kind > balance.Unknown) && r.Count(line.kind) == 0 {
 			continue
 		}
