@@ -33,7 +33,9 @@ func (a *app) doctorCommand() *cli.Command {
 
 // answer prints a report and turns its verdict into an exit code. postgresErr is the reason why PostgreSQL could not be
 // asked. The text for people contains it already, so it is printed only beside JSON.
-func (a *app) answer(json bool, report any, text func(io.Writer, human.OutputStyle) error, verdict string, postgresErr error) error {
+func (a *app) answer(
+	json bool, report any, text func(io.Writer, human.OutputStyle) error, verdict string, postgresErr error,
+) error {
 	var err error
 	if json {
 		err = human.PrintJSON(a.stdout, report)

@@ -84,7 +84,8 @@ func (s *inspection) examineNATS(ctx context.Context, origin outbox.Origin) NATS
 		if own, err := stream.Pattern(n.Template); err == nil && n.Stream.Fence(n.Fence, n.Template) == stream.FenceSubject {
 			subjects = own
 		}
-		n.Tail, n.TailErr = readTail(ctx, &stream.Reader{Conn: s.nc, Domain: n.Domain, Stream: *n.Stream, Subjects: subjects}, origin)
+		reader := &stream.Reader{Conn: s.nc, Domain: n.Domain, Stream: *n.Stream, Subjects: subjects}
+		n.Tail, n.TailErr = readTail(ctx, reader, origin)
 	}
 	return n
 }

@@ -62,7 +62,8 @@ func (r *DoctorReport) checkTables(ctx context.Context, s *inspection, pg *Postg
 // replaceFindings exchanges the findings about the given layout's columns for those about the proposed layout's. The
 // failures among the outdated ones stay, and no finding is listed twice.
 func replaceFindings(l, outdated, proposed finding.List) finding.List {
-	l = slices.DeleteFunc(l, func(f finding.Finding) bool { return f.Level != finding.Fail && slices.Contains(outdated, f) })
+	gone := func(f finding.Finding) bool { return f.Level != finding.Fail && slices.Contains(outdated, f) }
+	l = slices.DeleteFunc(l, gone)
 	proposed = slices.DeleteFunc(proposed, func(f finding.Finding) bool { return slices.Contains(l, f) })
 	return append(l, proposed...)
 }
