@@ -30,9 +30,11 @@ func Parse(text string) (*pgx.ConnConfig, error) {
 	if err := s.checkFiles(); err != nil {
 		return nil, err
 	}
+	// pgx does not know these parameters, so they are taken out and applied to its result.
 	addresses := s.take("hostaddr")
 	least := s.take("ssl_min_protocol_version")
 	most := s.take("ssl_max_protocol_version")
+	// Without any host name, hostaddr is the host.
 	if addresses != "" && !s.hasHost() && s.setting("host", "PGHOST") == "" {
 		s.params = append(s.params, param{"host", addresses})
 		addresses = ""
@@ -57,7 +59,8 @@ func Parse(text string) (*pgx.ConnConfig, error) {
 	return config, nil
 }
 
-// diagnose names the parameter that pgx rejects. Its own error can quote parts of a password.
+// diagnose names the parameter that pgx rejects, because pgx's own error can quote parts of a password. It leaves out
+// one parameter after the other, until the rest can be parsed.
 func (s source) diagnose(err error) error {
 	if file, ok := errors.AsType[*fs.PathError](err); ok {
 		return fmt.Errorf("cannot use a file: %w", file)

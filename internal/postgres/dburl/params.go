@@ -61,8 +61,8 @@ func fold(name string) string { return strings.ToLower(separators.Replace(name))
 // translate leaves the parameters that libpq knows, under their names there, and those that may be server settings.
 func (s *source) translate() error {
 	given := s.params
-	impliedMode := ""
-	verify := false
+	impliedMode := "" // the sslmode that ssl or requiressl stands for, unless one is given
+	verify := false   // Prisma's sslaccept asks for a valid certificate
 	s.params = nil
 	for i, p := range given {
 		on, notBool := typed.Bool(p.value)
@@ -94,6 +94,7 @@ func (s *source) translate() error {
 				return fmt.Errorf("parameter %s is not supported: remove it, and secure the connection with sslmode and sslrootcert", p.key)
 			}
 		case clientOnly.MatchString(key), s.dialect == jdbc: // JDBC sends no parameter of its URL to the server
+		// An unknown keyword after a password may be the rest of that password, so the error must not show it.
 		case s.dialect == npgsql && i > 0 && strings.HasSuffix(canonical[fold(given[i-1].key)], "password"):
 			return fmt.Errorf("the Npgsql keyword after %s is unknown: remove it, or quote a password that contains a semicolon", given[i-1].key)
 		case s.dialect == npgsql:

@@ -33,6 +33,7 @@ func PassfileAdvice(config *pgx.ConnConfig) string {
 	return ""
 }
 
+// lookUp returns the password for a configuration's host, and what to tell a person whose login is refused.
 func lookUp(config *pgx.ConnConfig) (password, advice string) {
 	s, _ := split(config.ConnString()) // Parse wrote it
 	if s.hasPassword() {

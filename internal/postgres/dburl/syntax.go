@@ -50,6 +50,7 @@ var (
 	npgsqlSign  = regexp.MustCompile(`(?i)^\s*(host|server)\s*=|;\s*(host|server|port|database|user ?(name|id)?|password)\s*=`)
 )
 
+// split takes a connection string apart, as a URL or as a list of keywords.
 func split(text string) (s source, err error) {
 	plain := typed.Unquote(text)
 	if strings.HasSuffix(plain, `\`) { // the blank that it escapes is part of a password
@@ -58,6 +59,7 @@ func split(text string) (s source, err error) {
 	if urlThenMore.MatchString(plain) {
 		return s, errors.New("the URL is followed by a comment or another line: remove that")
 	}
+	// The groups are scheme, user, hosts, path and query.
 	if m := urlForm.FindStringSubmatch(plain); m != nil {
 		if hostInPath.MatchString(m[4]) {
 			return s, errSyntax
@@ -92,7 +94,8 @@ func splitURL(scheme, address, query string) (source, error) {
 	}
 	for _, pair := range pairs {
 		key, value, paired := strings.Cut(pair, "=")
-		// The rest of a password with /, ? and =, whose beginning would be logged as port and database.
+		// This may be the rest of a password that contains /, ? and =. Its beginning would be logged as port and
+		// database.
 		if hostInPath.MatchString(value) && canonical[fold(key)] == "" {
 			return s, errSyntax
 		}

@@ -44,7 +44,7 @@ func (t *Table) Add(ctx context.Context, conn *pgx.Conn, now time.Time, comment 
 		}
 		name := t.Name.Partition(from).String()
 		switch err := t.create(ctx, conn, from, comment); sqlState(err) {
-		case "42P07", "42P17": // somebody has just created it, or another partition for the day
+		case "42P07", "42P17": // somebody has just created it, or another partition that overlaps the day
 		default:
 			if err != nil {
 				return added, fmt.Errorf("add partition %s: %w", name, err)
@@ -55,6 +55,7 @@ func (t *Table) Add(ctx context.Context, conn *pgx.Conn, now time.Time, comment 
 	return added, nil
 }
 
+// create adds the partition of one day, in one transaction.
 func (t *Table) create(ctx context.Context, conn *pgx.Conn, from time.Time, comment string) error {
 	statements, err := outbox.PartitionDDL(t.Name, from)
 	if err != nil {
@@ -70,8 +71,8 @@ func (t *Table) create(ctx context.Context, conn *pgx.Conn, from time.Time, comm
 				return err
 			}
 		}
-		// A partition of another owner fails the dumps and migrations of the table's, but a missing one fails the
-		// application.
+		// The partition should belong to the table's owner, whose dumps and migrations fail otherwise. But a missing
+		// partition fails the application, so the savepoint keeps it if PostgreSQL refuses the change of owner.
 		err := pgx.BeginFunc(ctx, tx, func(savepoint pgx.Tx) error {
 			_, err := savepoint.Exec(ctx, "ALTER TABLE "+name+" OWNER TO "+t.owner)
 			return err

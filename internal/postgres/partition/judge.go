@@ -27,7 +27,7 @@ func (t *Table) JudgeEnd(now time.Time) (l finding.List) {
 	case t.own() && end.Sub(now) < Notice:
 		l.Add(finding.Warn, about, finding.PartitionsEnd, t.extension(), "the partitions of table %s end in %s, at %s: inserts fail from then on",
 			t.Name, human.Span(end.Sub(now)), end.UTC().Format(time.RFC3339))
-	case end.After(now.AddDate(99, 0, 0)):
+	case end.After(now.AddDate(99, 0, 0)): // Inspect gives a missing bound as a century from now
 		l.OK(about, "table %s has a partition for any later time", t.Name)
 	default:
 		l.OK(about, "table %s has partitions until %s", t.Name, end.UTC().Format(time.RFC3339))

@@ -53,6 +53,7 @@ func (t *Table) GrantsOnOneLine() string {
 	return sqlfix.Noted(line, notes...)
 }
 
+// grants returns the statements that give the role the privileges of the owner of the table and of all its partitions.
 func (t *Table) grants() []statement {
 	if t.canAdd() && t.canDrop() {
 		return nil

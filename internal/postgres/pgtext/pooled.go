@@ -37,7 +37,9 @@ type localSettings struct {
 
 	mu   sync.Mutex // keepAlive holds it while it uses the connection between two transactions
 	idle bool       // the next request begins a transaction
-	// The responses to so many statements are shown, and then those to so many are hidden.
+	// show and hide count the statements of the present request. The driver gets the responses to the first show
+	// statements (its BEGIN, if any), and not those to the next hide statements, which are the settings. withSettings
+	// sets both, and each CommandComplete counts one down.
 	show, hide int
 }
 
@@ -56,9 +58,10 @@ func interpose(conn *pgconn.PgConn) {
 	conn.CustomData()[localKey] = l
 }
 
-// change applies to later transactions, and to one that is open.
+// change adds settings for later transactions, and applies them at once to one that is open. A setting without a value
+// is removed.
 func (l *localSettings) change(ctx context.Context, conn *pgconn.PgConn, changes []setting) error {
-	var now string
+	var now string // the statements to run at once
 	for _, s := range changes {
 		// The server converts a query before it runs the SET LOCAL in it. But poolers keep the encoding for each
 		// client, so it differs only where a proxy has dropped the startup parameter.
@@ -95,11 +98,12 @@ func (l *localSettings) Write(request []byte) (int, error) {
 	}
 	l.idle = false
 	n, err := l.pooler.Write(out)
-	return min(n, len(request)), err
+	return min(n, len(request)), err // the driver must not count the added bytes
 }
 
 // withSettings returns the first request of a transaction with the settings, and notes which responses to hide.
 func (l *localSettings) withSettings(request []byte) ([]byte, error) {
+	// Q is a simple Query, and P and B (Parse and Bind) begin a request of the extended protocol.
 	switch kind, body, rest := cutMessage(request); kind {
 	case 'Q': // the statements of one Query are one transaction, which a BEGIN among them continues
 		l.hide = len(l.settings)
@@ -132,7 +136,7 @@ func afterBegin(request []byte) int {
 	}
 	for len(rest) > 0 {
 		kind, _, rest = cutMessage(rest)
-		if kind == 'E' {
+		if kind == 'E' { // Execute ends the statement
 			return len(request) - len(rest)
 		}
 	}

@@ -15,7 +15,8 @@ import (
 	"github.com/relay/relay/internal/sandbox"
 )
 
-// onePooledSession returns the URL of a new database behind a transaction pooler whose clients all share one server session.
+// onePooledSession returns the URL of a new database behind a transaction pooler whose clients all share one server
+// session.
 func onePooledSession(t *testing.T, settings ...string) (pooled, direct string) {
 	t.Helper()
 	direct = sandbox.Database(t)

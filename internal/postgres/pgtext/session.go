@@ -21,6 +21,8 @@ const scriptKey = "relay.script"
 func SetOnConnect(config *pgconn.Config, statements string) {
 	earlier := config.AfterConnect
 	config.AfterConnect = func(ctx context.Context, conn *pgconn.PgConn) error {
+		// Each call wraps the hook of the one before, so the last call's hook is entered first. It creates the script,
+		// which tells the inner hooks that they only have to add to it.
 		script, laterCallSends := conn.CustomData()[scriptKey].(*strings.Builder)
 		if !laterCallSends {
 			script = &strings.Builder{}
@@ -62,6 +64,7 @@ func Apply(ctx context.Context, conn *pgconn.PgConn, script string) error {
 // setIfOwnSession changes the session unless a pooler may share it. A pooler makes up the process id that it reports at
 // login, since it does not know yet which server process will answer. No pooler shares a walsender.
 func setIfOwnSession(ctx context.Context, conn *pgconn.PgConn, changes []setting) (own bool, err error) {
+	// The last statement applies the settings only if its WHERE holds, so its row count tells whether it did.
 	sql := fmt.Sprintf("SET LOCAL search_path = pg_catalog; SELECT pg_backend_pid(); %s WHERE pg_backend_pid() = %d "+
 		"OR pg_backend_pid() IN (SELECT pid FROM pg_stat_get_wal_senders())", selectSetConfig(changes, false), conn.PID())
 	results, err := conn.Exec(ctx, sql).ReadAll()

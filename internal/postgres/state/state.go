@@ -89,7 +89,7 @@ func (s Section[T]) Update(ctx context.Context, conn *pgx.Conn, slot string, cha
 	if err != nil {
 		return err
 	}
-	var write []Statement
+	var write []Statement // stays empty for an unchanged document
 	if !r.Found || r.Restored || !bytes.Equal(before, after) {
 		version := s.Version
 		if document, is := any(r.Value).(versioned); is {
