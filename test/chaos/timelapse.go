@@ -19,7 +19,7 @@ const (
 func timelapse() map[string]string {
 	return map[string]string{
 		"internal/workflow.retentionStart":          "250 * time.Millisecond",
-		"internal/workflow.retentionMostOften":      "250 * time.Millisecond",
+		"internal/workflow.retentionMinPause":       "250 * time.Millisecond",
 		"internal/evidence/ledger.segmentEntries":   "32", // several segments in each period
 		"internal/evidence/ledger.mostPlaceholders": "2",  // a list that grows with age reaches its cap in a few periods
 		"internal/evidence/rowset.SmallBlocks":      "0",  // the table is audited like a large one
