@@ -128,15 +128,15 @@ func (b *batches) shape(o outgoing, large bool) (last, standing bool) {
 // notePlacement is for a message that was just sent and does not end its batch: no ack will prove its sequence. The first
 // message in flight is always read back, and any other if the [readBackScope] covers it.
 func (b *batches) notePlacement(o outgoing) {
-	c := placement{b.base + b.sent, o.event.ID, identityOf(o.event)}
+	pl := placement{b.base + b.sent, o.event.ID, identityOf(o.event)}
 	firstInFlight := b.placed.Load()+1 == b.sent
 	if firstInFlight || b.scope.covers(o.event.Size(), o.pendingBytes, o.now) {
-		b.placements = append(b.placements, c)
+		b.placements = append(b.placements, pl)
 	}
 	if b.standing {
-		b.progress.follow(unseen{c, b.bytes}, o.now)
+		b.progress.follow(unseen{pl, b.bytes}, o.now)
 	}
-	b.disputed = c.seq
+	b.disputed = pl.seq
 }
 
 // flush ends a batch whose next message was announced and has not come. A standing batch stays open.

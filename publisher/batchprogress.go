@@ -46,24 +46,24 @@ const (
 )
 
 // measured takes a sample of the round trip.
-func (w *batchProgress) measured(roundTrip time.Duration) {
-	w.samples++
-	if w.samples == 1 || roundTrip < w.roundTrip {
-		w.roundTrip = roundTrip
+func (p *batchProgress) measured(roundTrip time.Duration) {
+	p.samples++
+	if p.samples == 1 || roundTrip < p.roundTrip {
+		p.roundTrip = roundTrip
 	}
 }
 
 // follow adds a message. The first read after a pause waits its interval, in which the server stores the message.
-func (w *batchProgress) follow(u unseen, now time.Time) {
-	if len(w.unseen) == 0 {
-		w.askedAt = now
+func (p *batchProgress) follow(u unseen, now time.Time) {
+	if len(p.unseen) == 0 {
+		p.askedAt = now
 	}
-	w.unseen = append(w.unseen, u)
+	p.unseen = append(p.unseen, u)
 }
 
 // next returns when the next read is due.
-func (w *batchProgress) next() (at time.Time, due bool) {
-	return w.askedAt.Add(max(w.roundTrip/progressReads, farRoundTrip)), len(w.unseen) > 0 && w.asking < progressReads
+func (p *batchProgress) next() (at time.Time, due bool) {
+	return p.askedAt.Add(max(p.roundTrip/progressReads, farRoundTrip)), len(p.unseen) > 0 && p.asking < progressReads
 }
 
 // staysOpen reports whether a batch stays open behind the event. That is worth it only far from the server, and works
@@ -76,25 +76,25 @@ func (b *batches) staysOpen(ev *outbox.Event) bool {
 // watch takes the progress reads that have arrived, reports whether one has placed messages, and begins the next read. A
 // progress read of anything else is ignored: the batch is then refused, or asked about.
 func (b *batches) watch(now time.Time) (placed bool) {
-	w := &b.progress
-	for len(w.reads) > 0 {
-		s := <-w.reads
-		w.asking--
-		b.placements = slices.DeleteFunc(b.placements, func(c placement) bool { return slices.Contains(s.found, c) })
-		if i := slices.IndexFunc(w.unseen, func(u unseen) bool { return u.placement == s.placement }); i >= 0 {
-			w.unseen = slices.Delete(w.unseen, 0, i+1)
+	p := &b.progress
+	for len(p.reads) > 0 {
+		read := <-p.reads
+		p.asking--
+		b.placements = slices.DeleteFunc(b.placements, func(pl placement) bool { return slices.Contains(read.found, pl) })
+		if i := slices.IndexFunc(p.unseen, func(u unseen) bool { return u.placement == read.placement }); i >= 0 {
+			p.unseen = slices.Delete(p.unseen, 0, i+1)
 			placed = true
-			w.measured(s.took)
-			b.placed.Store(s.seq - b.base)
+			p.measured(read.took)
+			b.placed.Store(read.seq - b.base)
 			b.reports.Add(1)
 		}
 	}
-	if at, due := w.next(); due && !now.Before(at) {
-		w.askedAt = now
-		w.asking++
-		placements := w.unread(b.placements)
+	if at, due := p.next(); due && !now.Before(at) {
+		p.askedAt = now
+		p.asking++
+		placements := p.unread(b.placements)
 		b.spawn(func(ctx context.Context) {
-			w.reads <- readProgress(ctx, b.reader, placements, now)
+			p.reads <- readProgress(ctx, b.reader, placements, now)
 			b.wake()
 		})
 	}
@@ -102,11 +102,11 @@ func (b *batches) watch(now time.Time) (placed bool) {
 }
 
 // unread returns the placements to read along with the next progress read.
-func (w *batchProgress) unread(placements []placement) (next []placement) {
-	for _, c := range placements {
-		if c.seq > w.readAhead && len(next) < readBackRequests {
-			next = append(next, c)
-			w.readAhead = c.seq
+func (p *batchProgress) unread(placements []placement) (next []placement) {
+	for _, pl := range placements {
+		if pl.seq > p.readAhead && len(next) < readBackRequests {
+			next = append(next, pl)
+			p.readAhead = pl.seq
 		}
 	}
 	return next
@@ -115,19 +115,19 @@ func (w *batchProgress) unread(placements []placement) (next []placement) {
 // readProgress reads the last message, and the placements in the same round trip: a read-back afterwards would hold the window for a
 // second one. A placement that is not found yet is left to the read-back.
 func readProgress(ctx context.Context, r *stream.Reader, placements []placement, began time.Time) progressRead {
-	s := progressRead{found: make([]placement, len(placements))}
+	read := progressRead{found: make([]placement, len(placements))}
 	var readers sync.WaitGroup
-	for i, c := range placements {
+	for i, pl := range placements {
 		readers.Go(func() {
-			if m, err := r.At(ctx, c.seq); err == nil {
-				s.found[i] = placementOf(&m)
+			if m, err := r.At(ctx, pl.seq); err == nil {
+				read.found[i] = placementOf(&m)
 			}
 		})
 	}
 	if m, err := r.Last(ctx); err == nil {
-		s.placement = placementOf(&m)
-		s.took = time.Since(began)
+		read.placement = placementOf(&m)
+		read.took = time.Since(began)
 	}
 	readers.Wait()
-	return s
+	return read
 }

@@ -14,10 +14,10 @@ import (
 // slot was held.
 func (p *Publisher) Resume(confirmed pglogrepl.LSN) *Resume {
 	p.endEpoch()
-	if t := p.nextCollision(); t != nil {
+	if collision := p.nextCollision(); collision != nil {
 		return &Resume{
 			cfg: p.cfg, origin: p.origin, ended: p.ended, link: p.link, stream: p.stream, closing: &p.closing,
-			sameIDAt: t, read: p.judged, replay: p.doubts.replay(),
+			collision: collision, read: p.judged, replay: p.doubts.replay(),
 		}
 	}
 	r := &Resume{
@@ -68,8 +68,8 @@ func (p *Publisher) adopt(l *link) {
 func (p *Publisher) Apply(r *Resume, res *Resumed) error {
 	p.adopt(res.link)
 	p.learn(res.stream, r.read)
-	if r.sameIDAt != nil {
-		p.decide(r.sameIDAt)
+	if r.collision != nil {
+		p.decide(r.collision)
 	} else {
 		p.takeTail(r, res)
 		p.judgeSuspect()

@@ -44,46 +44,46 @@ func (p *Publisher) nextCollision() *idCollision {
 
 // compare reads the message and compares it with the event. If the message is the event, it sets neither gone nor
 // reason.
-func (t *idCollision) compare(ctx context.Context, r *tailReader) error {
-	m, err := r.At(ctx, t.seq)
-	replaced := err == nil && !t.known && m.EventID != t.event.ID // since the tail was read
+func (c *idCollision) compare(ctx context.Context, r *tailReader) error {
+	m, err := r.At(ctx, c.seq)
+	replaced := err == nil && !c.known && m.EventID != c.event.ID // since the tail was read
 	if errors.Is(err, stream.ErrNoMessage) || replaced {
-		t.gone = true
+		c.gone = true
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	if r.own(&m) && identityIn(&m) == identityOf(&t.event) {
+	if r.own(&m) && identityIn(&m) == identityOf(&c.event) {
 		return nil
 	}
-	if bytes.Equal(m.Payload, t.event.Payload) && (m.Subject == t.event.Subject || r.Stream.SubjectTransform) {
+	if bytes.Equal(m.Payload, c.event.Payload) && (m.Subject == c.event.Subject || r.Stream.SubjectTransform) {
 		return nil // the row was inserted again
 	}
 	from := "a message that no relay wrote"
 	if m.FromRelay() {
 		from = fmt.Sprintf("the event at %q", outbox.FormatPosition(m.Origin, m.Position))
 	}
-	t.reason = fmt.Sprintf("its id is used twice: the stream has it at sequence %d, in %s, with other content; "+
-		"insert the event again with an id of its own, then leave this one out", t.seq, from)
+	c.reason = fmt.Sprintf("its id is used twice: the stream has it at sequence %d, in %s, with other content; "+
+		"insert the event again with an id of its own, then leave this one out", c.seq, from)
 	return nil
 }
 
 // decide applies the result of compare to the event.
-func (p *Publisher) decide(t *idCollision) {
-	s := p.window.at(t.ordinal)
+func (p *Publisher) decide(c *idCollision) {
+	s := p.window.at(c.ordinal)
 	s.sameIDAt = 0
 	switch {
-	case t.reason != "":
-		s.event.RefuseID(t.reason)
-	case t.gone && !t.known: // the event is sent, and JetStream's duplicate window decides
-	case t.gone && p.before != 0 && !s.doubtful:
+	case c.reason != "":
+		s.event.RefuseID(c.reason)
+	case c.gone && !c.known: // the event is sent, and JetStream's duplicate window decides
+	case c.gone && p.before != 0 && !s.doubtful:
 		// A repair is there to restore the removed message, so it waits until the stream has forgotten the id.
 		p.remembered = true
 	default: // the message is the event, or it is gone and JetStream's duplicate ack has to do
 		s.done = true
-		s.uncompared = t.gone
-		s.sequence = t.seq
+		s.uncompared = c.gone
+		s.sequence = c.seq
 		p.counts.Duplicates++
 		p.known++
 	}

@@ -49,19 +49,19 @@ const (
 // covers reports whether a message of this size is read back, and charges it to the budget unless the stream is
 // contended. pending is the bytes in the window. If they exceed what is left of the budget, relay has a backlog, and
 // spends nothing on it.
-func (a *readBackScope) covers(size, pending int, now time.Time) bool {
-	if a.contended > 0 {
-		a.contended--
+func (s *readBackScope) covers(size, pending int, now time.Time) bool {
+	if s.contended > 0 {
+		s.contended--
 		return true
 	}
-	if now.After(a.renewal) {
-		a.budget = readBackBudget
-		a.renewal = now.Add(time.Second)
+	if now.After(s.renewal) {
+		s.budget = readBackBudget
+		s.renewal = now.Add(time.Second)
 	}
-	if pending > a.budget {
+	if pending > s.budget {
 		return false
 	}
-	a.budget -= size
+	s.budget -= size
 	return true
 }
 
@@ -146,14 +146,14 @@ func (e *epoch) readBack(ctx context.Context, placements []placement, patience t
 		})
 	}
 	readers.Wait()
-	for i, c := range placements {
+	for i, pl := range placements {
 		switch found[i] {
 		case placement{}: // its read has failed, or was not begun
-			result.unread = append(result.unread, c)
-		case c:
+			result.unread = append(result.unread, pl)
+		case pl:
 			result.read++
 		default:
-			result.refuted = append(result.refuted, refutation{c, found[i].id == c.id})
+			result.refuted = append(result.refuted, refutation{pl, found[i].id == pl.id})
 		}
 	}
 	result.failure = result.explain(context.Cause(ctx))
@@ -164,10 +164,10 @@ func (e *epoch) readBack(ctx context.Context, placements []placement, patience t
 func (r *readBack) explain(err error) *EpochError {
 	switch {
 	case len(r.refuted) > 0:
-		c := r.refuted[0]
+		pl := r.refuted[0]
 		return &EpochError{
 			Code: finding.Sequence,
-			Text: fmt.Sprintf("the server skipped event %q as a duplicate, and another message has its sequence %d", c.id, c.seq),
+			Text: fmt.Sprintf("the server skipped event %q as a duplicate, and another message has its sequence %d", pl.id, pl.seq),
 		}
 	case len(r.unread) == 0:
 		return nil
@@ -178,15 +178,15 @@ func (r *readBack) explain(err error) *EpochError {
 }
 
 // find returns the placement of the message at the placement's sequence, and the placement itself if the stream has removed that.
-func (c placement) find(ctx context.Context, r *stream.Reader, patience time.Duration) (placement, error) {
+func (pl placement) find(ctx context.Context, r *stream.Reader, patience time.Duration) (placement, error) {
 	if patience > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, patience)
 		defer cancel()
 	}
-	switch m, err := r.At(ctx, c.seq); {
+	switch m, err := r.At(ctx, pl.seq); {
 	case errors.Is(err, stream.ErrNoMessage):
-		return c, nil
+		return pl, nil
 	case err != nil:
 		return placement{}, err
 	default:

@@ -48,7 +48,7 @@ type Resume struct {
 	disputed  uint64        // see tailReader
 	ended     *epoch
 	link      *link
-	sameIDAt  *idCollision          // the only question, if it is set: then the tail is not read
+	collision *idCollision          // the only question, if it is set: then the tail is not read
 	stream    stream.State          // when the last epoch began
 	heard     time.Time             // when the last answer arrived
 	from      uint64                // the sequence to read from, unless session is set
@@ -94,8 +94,8 @@ func (r *Resume) Run(ctx context.Context) (*Resumed, error) {
 	}
 	resumed := &Resumed{link: l, stream: r.stream}
 	var err error
-	if r.sameIDAt != nil {
-		err = r.sameIDAt.compare(ctx, r.reader(l, r.stream))
+	if r.collision != nil {
+		err = r.collision.compare(ctx, r.reader(l, r.stream))
 	} else {
 		resumed, err = r.inspect(ctx, l)
 	}
