@@ -223,7 +223,7 @@ func (e *epoch) alone() bool {
 
 // still reports whether the stream is known without reading it: each message was acked, apart from at most one whose id
 // the stream knew.
-func (e *epoch) still() bool {
+func (e *epoch) streamKnown() bool {
 	failure := e.failed.Load()
 	if failure == nil {
 		return e.acked.Load() == e.sent

@@ -27,7 +27,7 @@ type idCollision struct {
 // nextCollision returns the question about the oldest pending event, if there is one and it is the only question: the stream is
 // as the last epoch left it.
 func (p *Publisher) nextCollision() *idCollision {
-	if p.fresh || p.ended == nil || !p.ended.still() || p.link.dead.Load() {
+	if p.fresh || p.ended == nil || !p.ended.streamKnown() || p.link.dead.Load() {
 		return nil
 	}
 	for i := p.window.stored + 1; i <= p.window.read; i++ {
