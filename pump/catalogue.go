@@ -286,8 +286,8 @@ func (l *leader) checked(work context.Context, state slot.State, now time.Time) 
 		return fmt.Errorf("this session does not hold the slot on %s: the primary has changed, or has ended the session",
 			state.Where)
 	}
-	if l.blind {
-		l.blind = false
+	if l.loginRefused {
+		l.loginRefused = false
 		l.log.Info("the catalogue can be read again")
 	}
 	// The slot may have come to serve a table that --table lacks. The leader only warns, and delivers up to the first
@@ -315,8 +315,8 @@ func (l *leader) checkFailed(err error) error {
 	if l.unresolved {
 		return fmt.Errorf("read the catalogue for a row of another table: %w", err)
 	}
-	if slot.Permanent(err) && !l.blind {
-		l.blind = true
+	if slot.Permanent(err) && !l.loginRefused {
+		l.loginRefused = true
 		explained := slot.Explain(err)
 		l.log.Warn("the catalogue cannot be read: this session continues, but the next one could not begin",
 			"code", finding.LoginRefused, "reason", explained, "fix", explained.Fix)

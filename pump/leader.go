@@ -32,14 +32,14 @@ type leader struct {
 	reading   atomic.Bool // the loop waits for the session, not for awake
 	gather    gather
 
-	visit    time.Time // the latest end of a session that cannot publish; zero: this session can
-	resume   resume
-	check    *task[slot.State] // reads the catalogue; nil if no check runs
-	checkAt  time.Time         // when the next check is due
-	blind    bool              // PostgreSQL refuses the login for a check
-	still    standstill        // the last one
-	parking  parking
-	verifier verifier
+	visit        time.Time // the latest end of a session that cannot publish; zero: this session can
+	resume       resume
+	check        *task[slot.State] // reads the catalogue; nil if no check runs
+	checkAt      time.Time         // when the next check is due
+	loginRefused bool              // PostgreSQL refuses the login for a check
+	still        standstill        // the last one
+	parking      parking
+	verifier     verifier
 
 	readTo pglogrepl.LSN // the server has sent everything up to here
 	behind finding.Code  // why the walsender is behind, as logged
