@@ -296,7 +296,7 @@ func (l *leader) checked(work context.Context, state slot.State, now time.Time) 
 		l.warn(f)
 		l.decoder.Resolve(l.resolve)
 	}
-	l.unresolved = false
+	l.rowAwaitsCheck = false
 	unfit := l.fit(state)
 	if unfit == nil && l.Status().UnrecordedGap != "" && state.Publication.MayRecord() {
 		l.noteGap(work, state)
@@ -312,7 +312,7 @@ func (l *leader) checkFailed(err error) error {
 	if replication.ServerStopping(err) {
 		return fmt.Errorf("read the catalogue: %w", errors.Join(replication.ErrServerStopping, err))
 	}
-	if l.unresolved {
+	if l.rowAwaitsCheck {
 		return fmt.Errorf("read the catalogue for a row of another table: %w", err)
 	}
 	if slot.Permanent(err) && !l.loginRefused {

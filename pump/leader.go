@@ -44,9 +44,9 @@ type leader struct {
 	readTo pglogrepl.LSN // the server has sent everything up to here
 	behind finding.Code  // why the walsender is behind, as logged
 
-	checkedAt  time.Time // when the last check began
-	checkErr   error     // of the last check
-	unresolved bool      // the next row waits for a check
+	checkedAt      time.Time // when the last check began
+	checkErr       error     // of the last check
+	rowAwaitsCheck bool      // the next row waits for a check
 
 	halt       error     // the fault that the relay ends with; nil: somebody asked it to stop
 	drain      time.Time // the end of the drain timeout; zero: the relay does not drain

@@ -38,7 +38,7 @@ func (l *leader) wait(now time.Time) error {
 // mustPause reports whether the session must stay unread for now.
 func (l *leader) mustPause() bool {
 	switch {
-	case l.unresolved: // the next row cannot be decoded before a check of the catalog
+	case l.rowAwaitsCheck: // the next row cannot be decoded before a check of the catalog
 		return true
 	case l.verifier.task != nil: // nothing may pass a streamed commit while its subtransactions are checked (I1)
 		return true

@@ -23,7 +23,7 @@ const resolvePace = 50 * time.Millisecond
 
 // awaitCatalogue stops reading until the next check of the catalogue has ended, and brings that check forward.
 func (l *leader) awaitCatalogue() {
-	l.unresolved = true
+	l.rowAwaitsCheck = true
 	l.caughtUp = false
 	l.checkAt = l.checkedAt.Add(resolvePace)
 }
