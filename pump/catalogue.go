@@ -130,7 +130,7 @@ func (p *Pump) warnIfShared(own outbox.Origin) {
 // fit makes an inspection the current one, puts its findings into the status and the log, and returns an error if the
 // server, the slot, the publication or the tables cannot be used. The error is a *FinalError, unless Config.Heal may
 // remove its cause, or it is about the server, where the method server decides.
-func (p *Pump) fit(state slot.State) error {
+func (p *Pump) applyInspection(state slot.State) error {
 	p.catalogue = state
 	p.fallback.observe(state)
 	p.knowTables()
@@ -198,8 +198,8 @@ func (p *Pump) knowTables() {
 }
 
 // fitToLead is fit for a relay that does not lead yet, which must also have all tables that the slot serves.
-func (p *Pump) fitToLead(state slot.State) error {
-	if err := p.fit(state); err != nil {
+func (p *Pump) applyInspectionToLead(state slot.State) error {
+	if err := p.applyInspection(state); err != nil {
 		return err
 	}
 	if err := state.JudgeServed(p.cfg.Slot).Err(); err != nil {
@@ -237,7 +237,7 @@ func (p *Pump) unreadable(ctx context.Context, err error) error {
 	}
 	p.log.Error("the slot cannot be read", "code", finding.SlotUnreadable, "reason", err)
 	if state, again := p.inspect(context.WithoutCancel(ctx)); again == nil {
-		if unfit := p.fit(state); final(unfit) {
+		if unfit := p.applyInspection(state); final(unfit) {
 			return unfit
 		}
 	}
@@ -297,7 +297,7 @@ func (l *leader) checked(work context.Context, state slot.State, now time.Time) 
 		l.decoder.Resolve(l.resolve)
 	}
 	l.rowAwaitsCheck = false
-	unfit := l.fit(state)
+	unfit := l.applyInspection(state)
 	if unfit == nil && l.Status().UnrecordedGap != "" && state.Publication.MayRecord() {
 		l.noteGap(work, state)
 	}

@@ -18,7 +18,7 @@ func TestUnfitFix(t *testing.T) {
 		t.Fatal(err)
 	}
 	relay := New(Config{Slot: slot.Config{Slot: "s", Publication: "p", Tables: []outbox.Table{table}}}, nil, slog.New(slog.DiscardHandler))
-	err = relay.fit(slot.State{WALLevel: "logical"}) // of an empty database
+	err = relay.applyInspection(slot.State{WALLevel: "logical"}) // of an empty database
 	fix := finding.Fix(err)
 	for line := range strings.Lines(fix) {
 		if strings.TrimSpace(line) != "relay setup --slot s --publication p" {

@@ -27,7 +27,7 @@ func (p *Pump) heal(ctx context.Context, state slot.State) (slot.State, error) {
 		return state, nil
 	}
 	roleErr := p.server(state.JudgeRole())
-	unfit := p.fitToLead(state) // also after roleErr, because it puts the inspection into the status
+	unfit := p.applyInspectionToLead(state) // also after roleErr, because it puts the inspection into the status
 	if err := cmp.Or(roleErr, unfit); final(err) {
 		return state, err
 	}

@@ -214,7 +214,7 @@ func (p *Pump) inspectToLead(ctx context.Context) (slot.State, error) {
 		// Only the stream can tell whether there was a slot before. The probe leaves its facts for fitToLead.
 		_ = p.publishable(ctx, !state.InRecovery)
 	}
-	if err := p.fitToLead(state); err != nil {
+	if err := p.applyInspectionToLead(state); err != nil {
 		return state, err
 	}
 	return state, p.server(state.JudgeRole())
@@ -253,7 +253,7 @@ func (p *Pump) acquire(ctx context.Context) (*lease, error) {
 		if again != nil {
 			return nil, again
 		}
-		if unfit := p.fit(state); final(unfit) {
+		if unfit := p.applyInspection(state); final(unfit) {
 			err = unfit
 		}
 		return nil, err
@@ -279,7 +279,7 @@ func (p *Pump) inspectOwn(ctx context.Context, session *replication.Session) (sl
 	if err != nil {
 		return state, err
 	}
-	if err := p.fitToLead(state); err != nil {
+	if err := p.applyInspectionToLead(state); err != nil {
 		return state, err
 	}
 	s := state.Slot
