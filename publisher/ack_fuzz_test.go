@@ -31,7 +31,7 @@ func FuzzAnswer(f *testing.F) {
 				}
 				continue
 			}
-			var twin struct {
+			var ack struct {
 				Stream    string
 				Domain    string
 				Seq       uint64
@@ -39,9 +39,9 @@ func FuzzAnswer(f *testing.F) {
 				Error     any
 			}
 			plain := zeros.ReplaceAll(data, []byte(":$1")) // JSON has no 07, and nobody sends it
-			err := json.Unmarshal(plain, &twin)
-			if err != nil || twin.Stream != "S" || twin.Domain != domain || twin.Seq != seq || twin.Duplicate || twin.Error != nil {
-				t.Errorf("%q counts as stored at %d: %+v, %v", data, seq, twin, err)
+			err := json.Unmarshal(plain, &ack)
+			if err != nil || ack.Stream != "S" || ack.Domain != domain || ack.Seq != seq || ack.Duplicate || ack.Error != nil {
+				t.Errorf("%q counts as stored at %d: %+v, %v", data, seq, ack, err)
 			}
 		}
 	})

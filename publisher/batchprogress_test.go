@@ -55,7 +55,7 @@ func TestFarEventsDoNotWaitForAnAck(t *testing.T) {
 }
 
 // A second round trip for the read-back would halve the throughput of a full window.
-func TestOneSightingAcksAFarEvent(t *testing.T) {
+func TestOneProgressReadAcksAFarEvent(t *testing.T) {
 	t.Parallel()
 	d, _, now := farDriver(t)
 	b := d.p.epoch.protocol.(*batches)

@@ -33,7 +33,7 @@ func (p *Publisher) Resume(confirmed pglogrepl.LSN) *Resume {
 	if p.suspect != 0 {
 		r.disputed = p.ended.disputed
 	}
-	if p.tail.next != 0 { // the rest of the tail has not been compared with any event
+	if p.tail.hasRest() { // the rest of the tail has not been compared with any event
 		r.from = p.tail.next
 	}
 	// Backwards, so that of two events with the same id the older one counts.
@@ -109,7 +109,7 @@ func (p *Publisher) takeTail(r *Resume, res *Resumed) {
 		if !there {
 			at, there = p.tail.take(s.event.ID)
 		}
-		s.unchecked = !there && !compared && p.tail.next != 0
+		s.unchecked = !there && !compared && p.tail.hasRest()
 		switch {
 		case there:
 			p.found(s, at)
@@ -134,7 +134,7 @@ func (p *Publisher) beginEpoch(s stream.State) error {
 		failure := &EpochError{Code: finding.Connection, Text: err.Error(), cause: err}
 		return &finding.Error{Code: finding.Connection, Err: failure}
 	}
-	if p.before != 0 {
+	if p.repairing() {
 		epoch.message.msg.Header[outbox.HeaderRepaired] = []string{"true"}
 	}
 	p.epoch = epoch

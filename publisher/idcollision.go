@@ -77,7 +77,7 @@ func (p *Publisher) decide(c *idCollision) {
 	case c.reason != "":
 		s.event.RefuseID(c.reason)
 	case c.gone && !c.known: // the event is sent, and JetStream's duplicate window decides
-	case c.gone && p.before != 0 && !s.doubtful:
+	case c.gone && p.repairing() && !s.doubtful:
 		// A repair is there to restore the removed message, so it waits until the stream has forgotten the id.
 		p.remembered = true
 	default: // the message is the event, or it is gone and JetStream's duplicate ack has to do

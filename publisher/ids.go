@@ -44,6 +44,9 @@ func identityOf(ev *outbox.Event) identity { return identity{ev.Position, ev.Com
 
 func identityIn(m *stream.Message) identity { return identity{m.Position, m.CommittedAt.UnixMicro()} }
 
+// hasRest reports whether a rest of the tail is unread, because there was no room for its ids.
+func (t *tail) hasRest() bool { return t.next != 0 }
+
 // passed forgets the ids that PostgreSQL will not send again in this session: it sends events in the order of their
 // positions.
 func (t *tail) passed(p outbox.Position) {

@@ -254,7 +254,7 @@ func (p *Publisher) Counts() Counts { return p.counts }
 func (p *Publisher) Admit() {
 	s := p.window.admit()
 	ev := &s.event
-	if p.before == 0 { // a repair's positions say nothing about those of its events
+	if !p.repairing() { // a repair's positions say nothing about those of its events
 		p.tail.passed(ev.Position)
 	}
 	at, there := p.tail.take(ev.ID)
@@ -264,7 +264,7 @@ func (p *Publisher) Admit() {
 		if stored && p.epoch == nil { // during an epoch Publish takes the event out of the window
 			p.passFound()
 		}
-	case p.tail.next != 0: // the unread rest of the tail may have the id
+	case p.tail.hasRest(): // the unread rest of the tail may have the id
 		s.unchecked = true
 	default:
 		p.absent = p.absent || !p.leaves(s) // an event that was left out is in no stream

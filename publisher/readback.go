@@ -75,16 +75,14 @@ type deferral struct {
 // which one runs at a time.
 func (b *batches) prove() {
 	if d := b.deferred.Swap(nil); d != nil {
-		b.doubts.unread = append(b.doubts.unread, d.unread...)
-		b.doubts.cause = d.failure
-		b.ack(d.placed)
-		b.readingBack.Store(false)
+		b.takeDeferral(d)
 	}
 	placed := b.placed.Load()
 	if b.readingBack.Load() || placed == b.acked.Load() {
 		return
 	}
-	n := sort.Search(len(b.placements), func(i int) bool { return b.placements[i].seq > b.base+placed })
+	lastPlaced := b.base + placed // as a sequence of the stream
+	n := sort.Search(len(b.placements), func(i int) bool { return b.placements[i].seq > lastPlaced })
 	if n == 0 {
 		b.ack(placed)
 		return
@@ -98,6 +96,15 @@ func (b *batches) prove() {
 	}
 	b.readingBack.Store(true)
 	b.spawn(func(ctx context.Context) { b.readBackAndAck(ctx, placements, placed) })
+}
+
+// takeDeferral ends a read-back to which JetStream's API has not answered. Its messages count as acked, so that
+// publishing goes on, and the placements that it could not read become [doubts].
+func (b *batches) takeDeferral(d *deferral) {
+	b.doubts.unread = append(b.doubts.unread, d.unread...)
+	b.doubts.cause = d.failure
+	b.ack(d.placed)
+	b.readingBack.Store(false)
 }
 
 // readBackAndAck reads placements back beside the loop, and acks the messages up to placed if all hold. If JetStream's API does not

@@ -134,7 +134,7 @@ func (d *driver) runAround(proxy *sandbox.Proxy, ev *outbox.Event, last int, bet
 	return <-ran
 }
 
-func TestTakenSequenceWidensTheAudit(t *testing.T) {
+func TestTakenSequenceWidensTheReadBack(t *testing.T) {
 	t.Parallel()
 	d := newDriver(t, func(s *jetstream.StreamConfig) { s.AllowBatchPublish = true })
 	d.warm()

@@ -37,6 +37,9 @@ type Supply struct {
 	turn time.Time // when the present turn began
 }
 
+// repairing reports whether the events come from the [Supply] of a repair, and not from a slot.
+func (p *Publisher) repairing() bool { return p.before != 0 }
+
 // recreated reports whether the stream is another one than the one that was compared.
 func (s *Supply) recreated(now stream.State) bool {
 	return !s.Created.IsZero() && !s.Created.Equal(now.Created) && !now.CreatedWasReset()

@@ -22,6 +22,9 @@ type tailReader struct {
 	short bool // the stream begins behind messages that the confirmed LSN may not cover; start sets it
 }
 
+// repairing reports whether the tail is read for a repair, and not for a relay.
+func (r *tailReader) repairing() bool { return r.before != 0 }
+
 // own reports whether a relay of this slot wrote the message.
 func (r *tailReader) own(m *stream.Message) bool { return m.FromRelay() && m.Origin == r.origin }
 
@@ -36,7 +39,7 @@ func (r *tailReader) matters(m *stream.Message) bool {
 	if !m.From(r.origin) {
 		return false
 	}
-	if r.before != 0 && !m.Origin.Repair() { // a relay's message from a later commit is no event of this repair
+	if r.repairing() && !m.Origin.Repair() { // a relay's message from a later commit is no event of this repair
 		return m.Position.CommitLSN <= r.before
 	}
 	return !r.covered(m.Position)
@@ -116,11 +119,11 @@ func (r *tailReader) read(
 			if m.Position.Compare(t.last) > 0 {
 				t.last = m.Position
 			}
-		case t.next == 0:
+		case !t.hasRest():
 			t.next = m.Sequence
 		}
 		// Once there is no room for ids, the scan goes on only for the pending events that it has not found.
-		return t.next == 0 || len(found) < len(pending)
+		return !t.hasRest() || len(found) < len(pending)
 	})
 	return t, found, err
 }
