@@ -83,9 +83,12 @@ func JudgePartitions(all []Consumer, subject string, level finding.Level) (l fin
 	for _, c := range all {
 		config := c.info.Config
 		about := "consumer " + c.Name
-		n := config.Metadata[outbox.PartitionsKey]
+		n := config.Metadata[outbox.PartitionsKey] // the partitions that it was made for; empty: it is not partitioned
+		// The consumers of one service have the same name, apart from the partition's number at its end.
 		service := n + " " + strings.TrimRight(c.Name, "0123456789")
-		differs := n != strconv.Itoa(len(filters)) && (c.cutOff || len(filters) > 0 && strings.HasPrefix(config.FilterSubject, prefix))
+		// A stream can have other writers, whose consumers may have any number of partitions.
+		ofThisRelay := c.cutOff || len(filters) > 0 && strings.HasPrefix(config.FilterSubject, prefix)
+		differs := n != strconv.Itoa(len(filters)) && ofThisRelay
 		switch {
 		case n != "" && reported[service]:
 		case n != "" && differs:

@@ -8,7 +8,7 @@ import (
 	"github.com/relay/relay/finding"
 )
 
-func TestFullWindowIsReportedEarly(t *testing.T) {
+func TestMaxAckPendingIsReportedEarly(t *testing.T) {
 	t.Parallel()
 	for pending, reported := range map[int]bool{999: false, 1000: true} {
 		i := consumerInfo{Name: "shipping", AckPending: pending, Pending: 5, Waiting: 1, At: time.Unix(100, 0)}

@@ -211,12 +211,13 @@ func JudgeConsumers(stream string, all []Consumer, after time.Duration, level fi
 			l.Add(level, "consumer "+c.Name, finding.ConsumerStuck, "start the NATS servers that hold it\nnats consumer info "+name,
 				"consumer %s is unavailable: its servers do not answer, and its backlog is unknown", c.Name)
 		}
+		stuck := c.Behind > 0 && c.Still() >= after
+		if !stuck && !c.blocked() {
+			continue
+		}
 		grade := level
-		if c.Behind == 0 || c.Still() < after {
+		if !stuck { // it has reached its MaxAckPending, which gets an early warning
 			grade = finding.Warn
-			if !c.blocked() {
-				continue
-			}
 		}
 		why := "its processes ask for messages and ack none"
 		fix := "see the log of its service"

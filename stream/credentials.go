@@ -72,13 +72,14 @@ func (c ConnConfig) tlsOption() nats.Option {
 func (c ConnConfig) loginFix() string {
 	fix := signInFix
 	given := cmp.Or(c.given, &c)
+	givenLogin := given.User != "" || given.Token != "" || urlSignsIn(given.URL) // it replaces the context's login
 	if file := cmp.Or(c.Creds, c.Nkey, given.PasswordFile, given.TokenFile); file != "" {
 		fix = "check the credentials in " + file
-	} else if given.Context != "" && given.User == "" && given.Token == "" && !urlSignsIn(given.URL) {
+	} else if given.Context != "" && !givenLogin {
 		fix = "check the credentials in the context " + given.Context
 	}
-	if stray := typed.Stray(cmp.Or(c.Password, c.Token)); stray != "" {
-		fix += ": the secret " + stray + ", and is sent as it is"
+	if flaw := typed.Stray(cmp.Or(c.Password, c.Token)); flaw != "" {
+		fix += ": the secret " + flaw + ", and is sent as it is"
 	}
 	return fix
 }

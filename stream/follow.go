@@ -41,12 +41,14 @@ func Follow(ctx context.Context, conn ConnConfig, cfg FollowConfig, visit func(M
 	if err != nil {
 		return err
 	}
-	var refused error
+	// First visit the messages that are there, and then poll for new ones.
+	var visitErr error
 	err = r.Scan(ctx, next, state.LastSeq, func(m Message) bool {
-		next, refused = m.Sequence+1, visit(m)
-		return refused == nil
+		next = m.Sequence + 1
+		visitErr = visit(m)
+		return visitErr == nil
 	})
-	for refused == nil && err == nil && !cfg.Once {
+	for visitErr == nil && err == nil && !cfg.Once {
 		var m Message
 		switch m, err = r.Next(ctx, next); {
 		case errors.Is(err, ErrNoMessage):
@@ -57,10 +59,11 @@ func Follow(ctx context.Context, conn ConnConfig, cfg FollowConfig, visit func(M
 				err = nil
 			}
 		case err == nil:
-			next, refused = m.Sequence+1, visit(m)
+			next = m.Sequence + 1
+			visitErr = visit(m)
 		}
 	}
-	return cmp.Or(refused, context.Cause(ctx), err)
+	return cmp.Or(visitErr, context.Cause(ctx), err)
 }
 
 // start returns the first sequence to visit.

@@ -36,5 +36,7 @@ func fromFollower(answer []byte) bool {
 	}
 	err := json.Unmarshal(answer, &info) // the caller reports a malformed answer
 	c := info.Cluster
-	return err == nil && len(c.Replicas) > 0 && (c.Leader == "" || slices.Contains(c.Replicas, peer{c.Leader}))
+	replicated := err == nil && len(c.Replicas) > 0
+	leaderIsAnother := slices.Contains(c.Replicas, peer{c.Leader}) // the list has the servers besides the answering one
+	return replicated && (c.Leader == "" || leaderIsAnother)
 }

@@ -40,8 +40,8 @@ func (p *peers) watch(nc *nats.Conn, seed string) {
 	if seed == "" {
 		seed = hostOf(nc.ConnectedUrl())
 	}
-	_, plain := nc.TLSConnectionState()
-	found := peer{seed: seed, cluster: nc.ConnectedClusterName(), encrypted: plain == nil}
+	_, noTLS := nc.TLSConnectionState()
+	found := peer{seed: seed, cluster: nc.ConnectedClusterName(), encrypted: noTLS == nil}
 	if !nc.IsConnected() { // the three facts may be empty
 		return
 	}
@@ -81,10 +81,17 @@ func hostOf(server string) string {
 func (p peer) url(configured string) string {
 	for server := range strings.SplitSeq(configured, ",") {
 		u, err := parseServer(server)
-		if err != nil || p.seed != u.Host && !strings.HasPrefix(p.seed, u.Host+":") {
+		if err != nil {
 			continue
 		}
-		if host, _, _ := net.SplitHostPort(p.address); net.ParseIP(host) == nil || net.ParseIP(u.Hostname()) != nil {
+		isSeed := p.seed == u.Host || strings.HasPrefix(p.seed, u.Host+":") // a configured URL may omit the port
+		if !isSeed {
+			continue
+		}
+		host, _, _ := net.SplitHostPort(p.address)
+		// Dial connects to the peer's address in any case, so the host in the URL only selects the name for TLS.
+		keepsSeedName := net.ParseIP(host) != nil && net.ParseIP(u.Hostname()) == nil
+		if !keepsSeedName {
 			u.Host = p.address
 		}
 		if p.encrypted && u.Scheme == "nats" {

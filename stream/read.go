@@ -180,13 +180,16 @@ var errScanStalled = errors.New("the consumer has stalled")
 // Scan calls visit for the messages from one sequence to another, in order, until visit returns false. Without Bodies
 // they may have no payload.
 func (r *Reader) Scan(ctx context.Context, from, to uint64, visit func(Message) (more bool)) error {
+	// take moves from behind each visited message, so that the scan can continue there after a failure.
 	enough := false
 	take := func(m Message) bool {
-		from, enough = m.Sequence+1, !visit(m)
+		from = m.Sequence + 1
+		enough = !visit(m)
 		return !enough
 	}
-	// Other streams may allow no second consumer.
-	if r.Bodies || r.Stream.Retention != "limits" || to < from || to-from < shortScan {
+	short := to < from || to-from < shortScan
+	allowsConsumer := r.Stream.Retention == "limits" // other streams may allow no second consumer
+	if r.Bodies || !allowsConsumer || short {
 		return r.singly(ctx, from, to, take)
 	}
 	for piece := uint64(firstPiece); ; piece *= 4 {
@@ -249,10 +252,10 @@ func (r *Reader) consume(ctx context.Context, from, to uint64, take func(Message
 		cancel(fmt.Errorf("%w: it delivered nothing for %s", errScanStalled, scanPatience))
 	})
 	defer patience.Stop()
-	create, created := refusable(ctx, r.Conn)
-	consumer, err := r.createConsumer(create, from)
-	cause := context.Cause(create)
-	created()
+	creating, stop := refusable(ctx, r.Conn)
+	consumer, err := r.createConsumer(creating, from)
+	cause := context.Cause(creating) // a refused subject or the stall, where err only says that the context has ended
+	stop()
 	if err != nil {
 		return r.failed(cmp.Or(cause, err))
 	}

@@ -67,7 +67,9 @@ func (v *Viewer) Look(ctx context.Context, newest int) (View, error) {
 func (v *Viewer) readNewest(ctx context.Context, most int) error {
 	s := v.view.State
 	before := v.view.Newest
-	from := s.LastSeq + 1 - min(s.LastSeq, min(uint64(most), max(1, newestBytes/max(1, s.Bytes/s.Messages))))
+	averageBytes := max(1, s.Bytes/s.Messages)
+	affordable := max(1, newestBytes/averageBytes)
+	from := s.LastSeq + 1 - min(s.LastSeq, uint64(most), affordable)
 	if len(before) > 0 {
 		from = max(from, before[0].Sequence+1)
 	}
