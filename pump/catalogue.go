@@ -223,10 +223,13 @@ func (p *Pump) server(found finding.List) error {
 	stays := func(f finding.Finding) bool {
 		return f.Code != finding.InRecovery && f.Code != finding.SynchronousStandby
 	}
-	if err == nil || p.established || !slices.ContainsFunc(found.From(finding.Fail), stays) {
+	if err == nil || p.established {
 		return err
 	}
-	return &FinalError{err}
+	if slices.ContainsFunc(found.From(finding.Fail), stays) {
+		return &FinalError{err}
+	}
+	return err
 }
 
 // unreadable explains the server's error that there was no such publication at the LSN which it reads. If there is none

@@ -19,7 +19,8 @@ const statisticsLag = 600 * time.Millisecond
 // it a moment ago, and it must not count as recreated then.
 func (p *Pump) inspectAfterLag(ctx context.Context) (slot.State, error) {
 	state, err := p.look(ctx)
-	doubtful := err == nil && state.ServerVersion < 150000 && state.MovedUnread(p.cfg.Slot) && !state.Slot.Active
+	statisticsMayLag := err == nil && state.ServerVersion < 150000
+	doubtful := statisticsMayLag && state.MovedUnread(p.cfg.Slot) && !state.Slot.Active
 	if !doubtful {
 		return state, err
 	}

@@ -20,10 +20,13 @@ var errVisited = errors.New("the slot was held for a moment only")
 // not: then nothing is confirmed without a broker.
 func (p *Pump) visitDue(now time.Time) bool { return p.cfg.ConfirmDelay == 0 && !now.Before(p.visitAt) }
 
+// visiting reports whether this session is a visit, and so cannot publish.
+func (l *leader) visiting() bool { return !l.visit.IsZero() }
+
 // endVisit ends a visit at the first event, at the end of the WAL that was there when the visit began, or after
 // visitMost.
 func (l *leader) endVisit(now time.Time) error {
-	if l.visit.IsZero() {
+	if !l.visiting() {
 		return nil
 	}
 	events, _ := l.publisher.Pending()
