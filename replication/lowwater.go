@@ -33,8 +33,6 @@ const (
 //     confirmation could go out.
 //   - While transactions come, the mark is the first byte: the rest has arrived when the relay is awake.
 func (s *Session) setLowWater(deadline time.Time) time.Time {
-	// One keepalive follows each transaction of the outbox. A second one shows that no further one has followed.
-	const others = 2
 	bytes := 1
 	end := deadline
 	switch {
@@ -42,7 +40,7 @@ func (s *Session) setLowWater(deadline time.Time) time.Time {
 	case s.backlog:
 		bytes = backlogBytes
 		end = s.lastRead.Add(backlogPace)
-	case s.keepalives >= others && !s.tx.open && !s.streaming.holds() && !s.Buffered():
+	case s.onlyKeepalivesCome():
 		bytes = transactionBytes
 		end = s.lastRead.Add(settledPace)
 	}
@@ -51,6 +49,14 @@ func (s *Session) setLowWater(deadline time.Time) time.Time {
 		return end
 	}
 	return deadline
+}
+
+// onlyKeepalivesCome reports whether the server has lately sent nothing but keepalives, and no transaction is partly
+// read. The next event then comes with a whole transaction, which reaches a mark of transactionBytes.
+func (s *Session) onlyKeepalivesCome() bool {
+	// One keepalive follows each transaction of the outbox. A second one shows that no further one has followed.
+	const others = 2
+	return s.keepalives >= others && !s.tx.open && !s.streaming.holds() && !s.Buffered()
 }
 
 func (l *lowWater) init(conn net.Conn) {

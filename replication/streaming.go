@@ -72,38 +72,60 @@ func (s *Session) streamData(data []byte, ev *outbox.Event) (Message, error) {
 	st := s.streaming
 	kind := data[0]
 	inBlock := st.block != nil
-	control := kind == msgStreamStart || kind == msgStreamAbort || kind == msgStreamCommit
-	// Blocks and ordinary transactions follow each other, and never nest.
-	nested := (inBlock && (control || kind == msgBegin || kind == msgCommit)) || (s.tx.open && control)
 	switch {
+	case s.wouldNest(kind):
+		return Message{}, fmt.Errorf("message %q inside another transaction: %w", kind, errProtocol)
 	case inBlock && kind == msgStreamStop:
 		st.block = nil
 	case inBlock && (kind == msgRelation || kind == msgInsert):
 		st.hold(data)
-	case kind == msgRelation && len(data) > 1+4:
+	case kind == msgRelation && len(data) > 1+4: // it has a type and an OID
 		// Outside a block the message applies at once. Keep a copy, because the replay of a streamed transaction can
 		// bring an older description of the relation, after which this one must be restored.
 		st.arrivals++
 		c := change{data: bytes.Clone(data), arrival: st.arrivals}
 		st.described[c.relation()] = c
 		return s.walData(data, ev)
-	case nested:
-		return Message{}, fmt.Errorf("message %q inside another transaction: %w", kind, errProtocol)
+	case kind == msgStreamStart, kind == msgStreamAbort, kind == msgStreamCommit:
+		if err := st.control(data); err != nil {
+			return Message{}, err
+		}
+	default:
+		return s.walData(data, ev)
+	}
+	// A block may have begun, grown or ended, which decides how the next message is read.
+	s.frames.streamed = st.block != nil
+	s.frames.room = MaxHeldBytes - st.held
+	s.backlog = st.block != nil && st.block.bytes > backlogBytes // nobody waits for uncommitted rows
+	return Message{Kind: Other}, nil
+}
+
+// wouldNest reports whether a message of this kind breaks the rule that blocks and ordinary transactions follow each
+// other, and never nest.
+func (s *Session) wouldNest(kind byte) bool {
+	inBlock := s.streaming.block != nil
+	switch kind {
+	case msgStreamStart, msgStreamAbort, msgStreamCommit:
+		return inBlock || s.tx.open
+	case msgBegin, msgCommit: // walData checks these against the ordinary transaction
+		return inBlock
+	}
+	return false
+}
+
+// control takes a Stream Start, Stream Abort or Stream Commit message. It returns an error if the message is too short.
+func (st *streaming) control(data []byte) error {
+	switch kind := data[0]; {
 	case kind == msgStreamStart && len(data) >= streamStartLength:
 		st.start(binary.BigEndian.Uint32(data[1:]), data[1+xidLength] == 1)
 	case kind == msgStreamAbort && len(data) >= streamAbortLength:
 		st.abort(binary.BigEndian.Uint32(data[1:]), binary.BigEndian.Uint32(data[1+xidLength:]))
 	case kind == msgStreamCommit && len(data) >= streamCommitLength:
 		st.committed(data)
-	case control: // too short
-		return Message{}, fmt.Errorf("stream message %q: %w", kind, errProtocol)
 	default:
-		return s.walData(data, ev)
+		return fmt.Errorf("stream message %q: %w", kind, errProtocol)
 	}
-	s.frames.streamed = st.block != nil
-	s.frames.room = MaxHeldBytes - st.held
-	s.backlog = st.block != nil && st.block.bytes > backlogBytes // nobody waits for uncommitted rows
-	return Message{Kind: Other}, nil
+	return nil
 }
 
 // start begins a block of a transaction. first means that the server has streamed nothing of it before.
