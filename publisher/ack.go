@@ -31,11 +31,11 @@ type EpochError struct {
 	EventID string       // of the same event
 
 	otherWriter otherWriter // who took the event's place, if that is the fault
-	known       bool        // the stream knows the id already
-	original    uint64      // the sequence of the message that has the id
+	known       bool        // JetStream has acked the message as a duplicate: the stream knows the id already
+	original    uint64      // with known: the sequence of the message that has the id
 	staged      bool        // a cluster has the id, but no message with it
-	routine     bool        // it needs no pause, unless it repeats
-	final       bool        // no further answer will come
+	routine     bool        // the next epoch may begin without a pause, but only once until an ack arrives
+	final       bool        // no further answer will come, so epoch.settle need not wait
 	otherDomain bool        // an ack from another JetStream domain
 	cause       error
 }
@@ -141,7 +141,8 @@ func newAckParser(stream, domain string) *ackParser {
 	return &ackParser{stream: stream, domain: domain, prefix: []byte(prefix)}
 }
 
-// parse returns the sequence in an ack. Any other answer ends the epoch, unless it is stray.
+// parse returns the sequence in an ack. Any other answer ends the epoch, unless it is from another JetStream domain.
+// The usual ack, such as {"stream":"OUTBOX","seq":42}, is read by hand, which costs no allocation.
 func (p *ackParser) parse(m *nats.Msg) (uint64, *EpochError) {
 	if rest, ok := bytes.CutPrefix(m.Data, p.prefix); ok {
 		const digits = 19 // any number of 19 digits fits into a uint64; a longer one is left to the decoder below

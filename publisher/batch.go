@@ -14,55 +14,66 @@ import (
 // so only one is in flight.
 //
 // Near the server a batch ends with the pending events, and its ack has the sequence of the last one. Far from it,
-// waiting for that ack would empty the pipe: the batch stays open, and a witness takes the place of the ack. Either
-// proves the sequence of one message; for those before it see placement.
+// waiting for that ack would leave the connection idle. So the batch stays open, and a read of the stream's last
+// message takes the place of the ack: see [batchProgress]. Either proves the sequence of one message only; for those
+// before it see [placement].
+//
+// A message therefore takes three steps. Each has a counter of the epoch's messages, and sent >= placed >= acked:
+//
+//	sent    the message is handed to the connection
+//	placed  an ack or a progress read has shown this message, or a later one, at its predicted sequence
+//	acked   the placements up to it are read back too, or left to [doubts], so its event may leave the window
 type batches struct {
 	*epoch
-	scope      *readBackScope
-	doubts     *doubts
-	deferAfter time.Duration // without an answer to a read-back; 0: the epoch ends instead
-	maxBytes   int
+	scope      *readBackScope // the publisher's, so it outlives the epoch
+	doubts     *doubts        // the publisher's, too
+	deferAfter time.Duration  // the wait for a read-back before it is deferred; 0: the epoch ends instead
+	maxBytes   int            // of a batch that does not stay open
 	replies    batchReplies
 	progress   batchProgress
 
-	size       uint64 // messages in the open batch; 0: none is open
-	bytes      int
-	standing   bool        // the open batch waits for further events
-	probed     uint64      // events up to this ordinal were read before the last message was sent
+	size       uint64      // messages in the open batch; 0: none is open
+	bytes      int         // of the open batch
+	standing   bool        // the open batch waits for further events, and progress reads replace its ack
+	probed     uint64      // the newest event's ordinal when the last message was sent: see shape
 	large      bool        // the last message cannot be read back: see [stream.State.Small]
-	subject    string      // of the last message
-	endedAt    time.Time   // when the last message of the batch in flight was sent; zero once its round trip is taken
+	subject    string      // of the last message; ask sends the end of the batch there
+	endedAt    time.Time   // when the batch in flight had its last message; zero once its round trip is taken
 	askedAt    time.Time   // when tend last asked for an ack
-	placements []placement // that are still to be read back, by sequence
+	placements []placement // that are still to be read back, in the order of their sequences
 
-	due         atomic.Uint64 // the value of placed after the ack of the batch in flight
-	placed      atomic.Uint64 // like acked, but moves before the read-back
-	readingBack atomic.Bool
-	deferred    atomic.Pointer[deferral]   // by the read-back, for the loop
-	refused     atomic.Pointer[EpochError] // fails the epoch once the placed messages are read back
-	done        uint64                     // the last batch that had its answer; only receive uses it
+	due         atomic.Uint64              // the value of placed after the ack of the batch in flight
+	placed      atomic.Uint64              // moved by receive at an ack, and by watch at a progress read
+	readingBack atomic.Bool                // a read-back runs, or prove has not yet taken its deferral
+	deferred    atomic.Pointer[deferral]   // left by a read-back that got no answer, until prove takes it
+	refused     atomic.Pointer[EpochError] // the first; it fails the epoch once all placed messages are acked
+	done        uint64                     // the number of the last batch with a final answer; only for receive
 }
 
 const (
 	maxBatch = 4096 // messages: half the default window, so that relay reads the next ones meanwhile
 	// lapse is the pause after which an open batch is left to expire; servers keep it for 10 s by default. To end it
 	// would take an empty message, which plain subscribers see.
-	lapse         = 5 * time.Second
+	lapse = 5 * time.Second
+	// batchPatience is the silence, beyond two round trips, after which relay asks for the ack of a batch.
 	batchPatience = 250 * time.Millisecond
 )
 
+// room reports whether a message may be sent now: into the open batch, or as the first of the next batch.
 func (b *batches) room() bool {
 	if b.refused.Load() != nil {
 		return false
 	}
 	if unseen := b.progress.unseen; b.standing && len(unseen) > 0 {
-		// The witness's requests queue behind the messages that it has not seen yet, so their bytes are bounded.
+		// Progress reads queue behind the messages that no read has shown yet, so the bytes of those are bounded.
 		unseenBytes := b.bytes - unseen[0].offset
 		return unseenBytes < 2*b.maxBytes
 	}
 	return b.size > 0 || b.placed.Load() == b.sent // a batch is open, or none is in flight
 }
 
+// send publishes an event as the next message of the open batch, or begins a batch with it. The reply subject tells the
+// server the message's batch, its number there, and whether it is the last one.
 func (b *batches) send(o outgoing) error {
 	ev := o.event
 	size := ev.Size() + len(ev.AggregateID) + len(ev.Sequence) // Size leaves out those two headers
@@ -106,13 +117,14 @@ func (b *batches) send(o outgoing) error {
 }
 
 // shape decides what becomes of the batch with the next message. last means that the message ends the batch. standing
-// means that the batch stays open even if no event follows at once, and that the witness proves its progress.
+// means that the batch stays open even if no event follows at once, and that progress reads replace its ack.
 func (b *batches) shape(o outgoing, large bool) (last, standing bool) {
 	// An event that is newer than the last batch goes alone: another writer may have used its id since, and only a
 	// batch of one reports a duplicate before later events are stored.
 	probe := b.size == 0 && o.ordinal > b.probed
-	// A message that cannot be read back ends its batch, since the last one needs no read-back. So does the message
-	// after a large one: a witness would find the large one at the end of the stream.
+	// A message that cannot be read back ends its batch, since the last one needs no read-back. That is a large
+	// message, or any message while there are doubts, because then JetStream's API does not answer. The message after a
+	// large one ends its batch too: a progress read could find the large one at the end of the stream.
 	unreadable := large || b.large || b.doubts.any()
 	if probe || unreadable {
 		return true, false
@@ -125,8 +137,8 @@ func (b *batches) shape(o outgoing, large bool) (last, standing bool) {
 	return !o.more || full, false
 }
 
-// notePlacement is for a message that was just sent and does not end its batch: no ack will prove its sequence. The first
-// message in flight is always read back, and any other if the [readBackScope] covers it.
+// notePlacement is for a message that was just sent and does not end its batch: no ack will prove its sequence. The
+// first message in flight is always read back, and any other if the [readBackScope] covers it.
 func (b *batches) notePlacement(o outgoing) {
 	pl := placement{b.base + b.sent, o.event.ID, identityOf(o.event)}
 	firstInFlight := b.placed.Load()+1 == b.sent
@@ -163,6 +175,8 @@ func (b *batches) ask() error {
 	return nil
 }
 
+// receive takes an answer about a batch. The expected ack places the batch's messages, and prove acks them later. A
+// refusal is only noted: tend fails the epoch with it, once the messages that were placed before it are acked.
 func (b *batches) receive(m *nats.Msg) {
 	if underway(m.Data) {
 		b.reports.Add(1)
@@ -197,6 +211,8 @@ func (b *batches) measure(now time.Time) {
 	}
 }
 
+// tend does what is due at each turn of the loop: it takes the progress reads, acks the placed messages, fails the
+// epoch after a refusal, and asks for an ack that is overdue. The server was last heard at the time heard.
 func (b *batches) tend(now, heard time.Time) error {
 	b.measure(now)
 	if b.watch(now) {
@@ -222,6 +238,7 @@ func (b *batches) askAt(heard time.Time) time.Time {
 	return later(heard, b.askedAt).Add(batchPatience + 2*b.progress.roundTrip)
 }
 
+// tendAt returns when the next progress read or the question for the ack is due; zero if all messages are placed.
 func (b *batches) tendAt(heard time.Time) time.Time {
 	if b.placed.Load() == b.sent {
 		return time.Time{}

@@ -10,30 +10,32 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// batchProgress follows an open batch by reading the stream's last message, several times per round trip. The server's own
-// reports are no evidence: they name no stream, domain or sequence, and they count skipped duplicates.
+// batchProgress follows an open batch by progress reads: it reads the stream's last message, several times per round
+// trip. The server's own reports are no evidence: they name no stream, domain or sequence, and they count skipped
+// duplicates.
 type batchProgress struct {
 	roundTrip time.Duration // the shortest of this epoch
-	samples   int
+	samples   int           // round trips that were measured
 
-	unseen    []unseen
-	askedAt   time.Time
-	asking    int
-	readAhead uint64 // placements up to this sequence were read along with a progress read
-	reads     chan progressRead
+	unseen    []unseen          // in the order of sending; a progress read removes those up to its message
+	askedAt   time.Time         // when the last read began, or unseen got its first message
+	asking    int               // reads that have begun, and whose results watch has not taken
+	readAhead uint64            // placements up to this sequence were read along with a progress read
+	reads     chan progressRead // their results, for the loop
 }
 
-// unseen is a message of the open batch after the last progress read.
+// unseen is a message of the open batch that no progress read has shown to be stored yet.
 type unseen struct {
 	placement
 	offset int // bytes of the batch before it
 }
 
-// progressRead is the stream's last message; the zero placement if it could not be read.
+// progressRead is the result of a progress read. Its placement is the stream's last message, or zero if that could not
+// be read.
 type progressRead struct {
 	placement
 	took  time.Duration
-	found []placement // the messages at the sequences of open placements
+	found []placement // what the stream has at the sequences of the placements that were read along
 }
 
 const (
@@ -67,19 +69,21 @@ func (p *batchProgress) next() (at time.Time, due bool) {
 }
 
 // staysOpen reports whether a batch stays open behind the event. That is worth it only far from the server, and works
-// only if the stream keeps its messages: a work queue can remove one before the witness has read it.
+// only if the stream keeps its messages: a work queue can remove one before a progress read has found it.
 func (b *batches) staysOpen(ev *outbox.Event) bool {
 	far := b.progress.samples >= farSamples && b.progress.roundTrip >= farRoundTrip
 	return far && b.reader.Stream.Retention == "limits" && ev.Size() <= mostProgressBytes
 }
 
-// watch takes the progress reads that have arrived, reports whether one has placed messages, and begins the next read. A
-// progress read of anything else is ignored: the batch is then refused, or asked about.
+// watch takes the results of progress reads, and begins the next read if it is due. It reports whether a result has
+// placed messages, which it does if the stream's last message is an unseen message of the batch, at its predicted
+// sequence. Any other last message is ignored: the server then refuses the batch, or tend asks for its ack.
 func (b *batches) watch(now time.Time) (placed bool) {
 	p := &b.progress
 	for len(p.reads) > 0 {
 		read := <-p.reads
 		p.asking--
+		// A placement that was read along, and holds, needs no read-back any more.
 		b.placements = slices.DeleteFunc(b.placements, func(pl placement) bool { return slices.Contains(read.found, pl) })
 		if i := slices.IndexFunc(p.unseen, func(u unseen) bool { return u.placement == read.placement }); i >= 0 {
 			p.unseen = slices.Delete(p.unseen, 0, i+1)
@@ -101,7 +105,7 @@ func (b *batches) watch(now time.Time) (placed bool) {
 	return placed
 }
 
-// unread returns the placements to read along with the next progress read.
+// unread returns the placements to read along with the next progress read, and notes them so that each is tried once.
 func (p *batchProgress) unread(placements []placement) (next []placement) {
 	for _, pl := range placements {
 		if pl.seq > p.readAhead && len(next) < readBackRequests {
@@ -112,8 +116,8 @@ func (p *batchProgress) unread(placements []placement) (next []placement) {
 	return next
 }
 
-// readProgress reads the last message, and the placements in the same round trip: a read-back afterwards would hold the window for a
-// second one. A placement that is not found yet is left to the read-back.
+// readProgress reads the last message, and the placements in the same round trip: a read-back afterwards would keep
+// their events in the window for a second one. A placement that is not found yet is left to the read-back.
 func readProgress(ctx context.Context, r *stream.Reader, placements []placement, began time.Time) progressRead {
 	read := progressRead{found: make([]placement, len(placements))}
 	var readers sync.WaitGroup

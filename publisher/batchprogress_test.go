@@ -49,7 +49,8 @@ func TestFarEventsDoNotWaitForAnAck(t *testing.T) {
 	d.until(func() bool { return len(d.ids()) == len(before)+len(ids) })
 	now = now.Add(batchPatience / 2)
 	d.p.epoch.protocol.(*batches).progress.askedAt = time.Time{}
-	d.until(func() bool { return d.p.Collect(now) == nil && d.p.Flight() == 0 }) // by a progress read: nothing ends the batch
+	// A progress read acks the events: nothing ends the batch.
+	d.until(func() bool { return d.p.Collect(now) == nil && d.p.Flight() == 0 })
 	d.expect(append(before, ids...))
 	d.expectCounts(Counts{Published: uint64(len(before) + len(ids))})
 }

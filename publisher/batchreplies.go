@@ -50,6 +50,8 @@ func (r *batchReplies) message(number uint64, last bool) string {
 // end returns the reply subject that ends the batch behind its last message.
 func (r *batchReplies) end() string { return r.operation(r.last+1, opEnd) }
 
+// operation returns <inbox>.<name><batch>.<flow>.fail.<number>.<op>.$FI, of which begin has written the part before the
+// number.
 func (r *batchReplies) operation(number uint64, op byte) string {
 	r.reply = strconv.AppendUint(r.reply[:r.prefix], number, 10)
 	r.reply = append(r.reply, '.', '0'+op)

@@ -14,6 +14,7 @@ import (
 // slot was held.
 func (p *Publisher) Resume(confirmed pglogrepl.LSN) *Resume {
 	p.endEpoch()
+	// If only an id collision has ended the epoch, Run reads one message, and neither L nor the tail.
 	if collision := p.nextCollision(); collision != nil {
 		return &Resume{
 			cfg: p.cfg, origin: p.origin, ended: p.ended, link: p.link, stream: p.stream, closing: &p.closing,
@@ -30,7 +31,7 @@ func (p *Publisher) Resume(confirmed pglogrepl.LSN) *Resume {
 	if p.awaitsCurrentLimit() {
 		r.link = nil // Run then dials
 	}
-	if p.suspect != 0 {
+	if p.suspect != 0 { // the last epoch of this session has failed with events in flight
 		r.disputed = p.ended.disputed
 	}
 	if p.tail.hasRest() { // the rest of the tail has not been compared with any event
@@ -96,6 +97,7 @@ func (p *Publisher) takeTail(r *Resume, res *Resumed) {
 	p.tail.merge(res.tail)
 	p.doubts.recall(&p.tail)
 	w := p.window
+	// Decide anew for each pending event, oldest first, so that found can tell whether an earlier event is absent.
 	p.absent = false
 	for i := w.stored + 1; i <= w.read; i++ {
 		s := w.at(i)
@@ -113,6 +115,7 @@ func (p *Publisher) takeTail(r *Resume, res *Resumed) {
 		switch {
 		case there:
 			p.found(s, at)
+		// The stream lacks the event. That says nothing about the order if the event may have been left out.
 		case !s.open():
 			p.absent = p.absent || !p.leaves(s)
 		}
@@ -123,7 +126,7 @@ func (p *Publisher) takeTail(r *Resume, res *Resumed) {
 func (p *Publisher) beginEpoch(s stream.State) error {
 	p.tellFence(s)
 	base := s.LastSeq
-	if p.lost >= mostLost {
+	if p.lost >= mostLost { // a repair keeps losing the race for the next sequence to a relay
 		base = anyPlace
 	}
 	reader := &stream.Reader{Conn: p.link.nc, Domain: p.cfg.Conn.JSDomain, Stream: s, Subjects: ">", Small: true}

@@ -33,8 +33,8 @@
 //
 // # Duplicates inside a batch
 //
-// The ack of a fast-ingest batch can hide a skipped duplicate, so some of its messages are read back (audit.go). Unless
-// a batch is open, an event that is newer than the last batch goes alone, because a batch of one does report a
+// The ack of a fast-ingest batch can hide a skipped duplicate, so some of its messages are read back (readback.go).
+// Unless a batch is open, an event that is newer than the last batch goes alone, because a batch of one does report a
 // duplicate. An event that is too large to read across a leaf node ends its batch for the same reason.
 //
 // If a deferred read-back finds another message (doubts.go), PostgreSQL sends the event again. The same process then

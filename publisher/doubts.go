@@ -16,24 +16,28 @@ import (
 // another stream. That event has left the window, so the session must end: PostgreSQL then sends it again.
 var ErrReplay = errors.New("an event that was read back late is not in the stream")
 
-// doubts are the events whose placements could not be read back, because JetStream's API does not answer. Publishing needs
-// only the stream's leader, so it goes on, with one message in flight, whose ack proves it. Hence no new placement arises,
-// and there are never more doubts than a window has events. An event in doubt leaves the window, but has no receipt and
-// is not confirmed.
+// doubts are the events whose placements could not be read back, because JetStream's API does not answer. Publishing
+// needs only the stream's leader, so it goes on, with one message in flight, whose ack proves it. Hence no new
+// placement arises, and there are never more doubts than a window has events. An event in doubt leaves the window, but
+// has no receipt and is not confirmed.
+//
+// A placement enters unread when its read-back is deferred. popInDoubt moves it to events when its event leaves the
+// window. tendDoubts reads it late, and resolve removes it if it holds.
 type doubts struct {
-	unread  []placement // of this epoch, whose events are still in the window
-	cause   error       // why they are unread
-	events  []doubt
-	created time.Time     // of the stream that has acked the first of them
-	void    bool          // that stream no longer has their sequences
-	reading chan readBack // the result of this epoch's read; nil if none runs
-	refuted []refutation  // until the next session has compared them
+	unread  []placement   // whose events are still in the window; the end of the epoch drops them
+	cause   error         // why they are unread
+	events  []doubt       // that have left the window, oldest first; the end of the session drops them
+	created time.Time     // when the stream was created that has acked the first of events
+	void    bool          // a late read has found that stream recreated, or too short for their sequences
+	reading chan readBack // gets the result of this epoch's late read; nil if none runs
+	refuted []refutation  // by the last late read; kept until recall gives them to the next session
 }
 
+// doubt is an event that has left the window although its placement is unread.
 type doubt struct {
 	placement
 	ordinal uint64
-	of      outbox.Event
+	of      outbox.Event // a copy, for Config.Stored once the placement holds
 }
 
 // refutation is a placement whose sequence has another message.
@@ -53,8 +57,8 @@ func (p *Publisher) Proved() uint64 {
 	return p.window.stored
 }
 
-// popInDoubt takes the oldest event out of the window if its placement at this sequence is unread, and reports whether it
-// has.
+// popInDoubt is pop for an event in doubt. The oldest event was acked at this sequence. If its placement is unread,
+// popInDoubt moves the event from the window to the doubts, without a receipt, and returns true.
 func (p *Publisher) popInDoubt(sequence uint64) bool {
 	d := &p.doubts
 	if len(d.unread) == 0 || d.unread[0].seq != sequence {
@@ -73,7 +77,8 @@ func (p *Publisher) popInDoubt(sequence uint64) bool {
 	return true
 }
 
-// tendDoubts takes the result of a read, and begins the next.
+// tendDoubts takes the result of a late read. If events are still in doubt, and no read runs, it begins one for all of
+// them beside the loop.
 func (p *Publisher) tendDoubts(e *epoch) {
 	d := &p.doubts
 	if len(d.reading) > 0 {
@@ -158,9 +163,10 @@ func (d *doubts) replay() error {
 	return nil
 }
 
-// recall tells a new session's tail about the messages that have taken an event's id, so that the two are compared. The
-// duplicate window would do that too, but may have passed. The places have no commit time, and so are never taken for
-// the event itself.
+// recall tells a new session's tail about the refuted placements whose sequence has another message with the event's
+// id. PostgreSQL sends such an event again, and it is then compared with that message. JetStream's duplicate ack would
+// lead to the same comparison, but the duplicate window may have passed. The places have no commit time, and so are
+// never taken for the event itself.
 func (d *doubts) recall(t *tail) {
 	for _, r := range d.refuted {
 		if _, has := t.ids[stream.KeyOf(r.id)]; r.sameID && !has {

@@ -21,16 +21,17 @@ type epoch struct {
 	link     *link
 	sub      *nats.Subscription
 	protocol protocol
-	// base places the messages: one that is acked and not counted is at base + its number in the epoch. It begins as L
-	// or anyPlace. receive may set it before an ack that the loop has to wait for.
+	// base turns a message's number in the epoch, from 1, into its sequence: a message that is acked and not counted
+	// is at base + its number. It begins as L or anyPlace. receive may change it, but only before an ack that the loop
+	// has to wait for.
 	base     uint64
 	message  message
-	sent     uint64 // messages
-	asked    uint64 // answers that the server owes for them
+	sent     uint64 // messages that were handed to the connection
+	asked    uint64 // answers that the server owes for them, in total: a batch has only one
 	counted  uint64 // acked messages that the loop has taken out of the window
-	disputed uint64 // up to this sequence the server may have skipped a duplicate silently
-	warned   bool   // the stray ack has been logged
-	heard    uint64 // answers that the loop knew of when it last looked
+	disputed uint64 // up to this sequence, a fast-ingest batch may have skipped a duplicate silently
+	warned   bool   // the ack in otherDomain has been logged
+	heard    uint64 // answered + reports at the last call of progressed
 
 	reply  string // the subject of answers, or its prefix
 	name   string // a prefix for the ids of batches, which no other epoch has
@@ -44,8 +45,8 @@ type epoch struct {
 	acked       atomic.Uint64              // messages that are known to be stored, in order
 	otherDomain atomic.Pointer[EpochError] // the first ack from another JetStream domain
 	answered    atomic.Uint64              // acks and refusals, out of asked
-	reports     atomic.Uint64              // other signs of progress
-	failed      atomic.Pointer[EpochError]
+	reports     atomic.Uint64              // other signs of progress, which also delay the ack timeout
+	failed      atomic.Pointer[EpochError] // the first failure; no ack counts after it
 
 	settled bool // no answer can arrive any more; only settle uses it
 }
@@ -133,7 +134,8 @@ func (e *epoch) fromOtherDomain(failure *EpochError) bool {
 	return otherDomain
 }
 
-// misplaced returns a failure unless message n was acked at its predicted sequence.
+// misplaced returns a failure unless message n was acked at its predicted sequence. In an epoch that began at anyPlace,
+// the first ack sets the base instead.
 func (e *epoch) misplaced(n, seq uint64) *EpochError {
 	if e.base == anyPlace {
 		e.base = seq - n
@@ -221,8 +223,8 @@ func (e *epoch) alone() bool {
 	return e.answered.Load() >= e.asked && e.sent-e.acked.Load() == 1
 }
 
-// still reports whether the stream is known without reading it: each message was acked, apart from at most one whose id
-// the stream knew.
+// streamKnown reports whether relay knows, without reading the stream, what the epoch has stored: each message was
+// acked, apart from at most one, which JetStream has answered as a duplicate.
 func (e *epoch) streamKnown() bool {
 	failure := e.failed.Load()
 	if failure == nil {

@@ -11,21 +11,23 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// idCollision compares an event with a message that has its id. The id alone proves nothing. A table with numbers for ids can
-// use one twice, after a TRUNCATE or a failover that lost transactions. Another outbox can have the same numbers. And
-// whoever may publish can use an id before its event comes.
+// idCollision compares an event with a message that has its id. The id alone proves nothing. A table with numbers for
+// ids can use one twice, after a TRUNCATE or a failover that lost transactions. Another outbox can have the same
+// numbers. And whoever may publish can use an id before its event comes.
 type idCollision struct {
-	ordinal uint64
+	ordinal uint64 // of the event
 	event   outbox.Event
 	seq     uint64 // of the message
-	known   bool   // JetStream knows the id, so the stream has had the event even if the message is gone
+	known   bool   // JetStream has acked the event as a duplicate, so the id counts even if the message is gone
 
-	gone   bool
+	// The result of compare.
+	gone   bool   // the stream no longer has the message
 	reason string // why the message is not the event; "" if it is
 }
 
-// nextCollision returns the question about the oldest pending event, if there is one and it is the only question: the stream is
-// as the last epoch left it.
+// nextCollision returns the collision of the oldest event that is still to be sent, nil if it has none. It also returns
+// nil if the next Resume must read the tail anyway, because this is a new session, the connection is lost, or it is not
+// known what the last epoch has stored.
 func (p *Publisher) nextCollision() *idCollision {
 	if p.fresh || p.ended == nil || !p.ended.streamKnown() || p.link.dead.Load() {
 		return nil
@@ -54,6 +56,7 @@ func (c *idCollision) compare(ctx context.Context, r *tailReader) error {
 	if err != nil {
 		return err
 	}
+	// It is the very event if this slot's relay wrote it, with the same position and commit time.
 	if r.own(&m) && identityIn(&m) == identityOf(&c.event) {
 		return nil
 	}

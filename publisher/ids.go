@@ -11,11 +11,11 @@ import (
 // absent from the stream only when it has been compared with all of them. An id is dropped only when PostgreSQL has
 // passed its position. While a rest of the tail is unread, the next Resume continues there and nowhere else.
 type tail struct {
-	ids         map[stream.Key]place
-	last        outbox.Position // the highest of ids
-	next        uint64          // where the rest begins, 0 if there is none
-	foreign     uint64          // messages that no relay of this slot wrote
-	otherWriter otherWriter     // who wrote the last message that is not this relay's
+	ids         map[stream.Key]place // by the keys of the event ids
+	last        outbox.Position      // the highest position in ids
+	next        uint64               // the sequence at which the unread rest begins, 0 if there is none
+	foreign     uint64               // messages that no relay of this slot wrote
+	otherWriter otherWriter          // who wrote the last message that is not this relay's
 }
 
 // otherWriter is another writer of the stream, who takes places where this relay's events should go.

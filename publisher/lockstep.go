@@ -24,10 +24,10 @@ import (
 type lockstep struct {
 	*epoch
 	filter     string // of the subject fence; empty: none
-	expected   uint64 // the last sequence of the filter's subjects before the epoch
-	maxSize    uint64
+	expected   uint64 // for the subject fence: the last sequence of the filter's subjects
+	maxSize    uint64 // messages in an atomic batch; 1: no batches
 	maxBytes   int
-	aloneUntil time.Time // see atomicPause
+	aloneUntil time.Time // until then each message goes alone: see atomicPause
 
 	id      string        // of the open batch
 	size    uint64        // messages in the open batch; 0: none is open
@@ -69,7 +69,8 @@ func (l *lockstep) room() bool { return l.size > 0 || l.counted == l.sent }
 
 // roleOf decides the role of the next message.
 func (l *lockstep) roleOf(o outgoing) batchRole {
-	// Batches double from one message on, which also singles out the cause of a refusal.
+	// A batch has at most one message more than the epoch has stored so far. So batches double from one message on, and
+	// an event that the server refuses is in the end sent alone, where the refusal can only mean that event.
 	full := l.size+1 >= min(l.counted+1, l.maxSize) || l.bytes+o.event.Size() >= l.maxBytes
 	first := l.size == 0
 	last := !o.more || full || o.now.Before(l.aloneUntil)
@@ -84,6 +85,7 @@ func (l *lockstep) roleOf(o outgoing) batchRole {
 	return continuesBatch
 }
 
+// send publishes an event with the headers of its role. Only a lone message and the commit of a batch get an ack.
 func (l *lockstep) send(o outgoing) error {
 	m := l.message.of(o.event)
 	role := l.roleOf(o)
@@ -148,6 +150,8 @@ func (l *lockstep) flush() error {
 	return nil
 }
 
+// receive takes an ack or a refusal of what is in flight. The answer to a batch's first message is neither: it is kept
+// only as the cause of a refusal at the commit.
 func (l *lockstep) receive(m *nats.Msg) {
 	seq, failure := l.parser.parse(m)
 	if strings.HasSuffix(m.Subject, openingSuffix) {
@@ -166,7 +170,8 @@ func (l *lockstep) receive(m *nats.Msg) {
 	}
 	due := l.due.Load()
 	if failure != nil {
-		// The last own message has expired, or a cluster has not yet released the fence of the previous batch.
+		// A refusal by the subject fence need not mean another writer: relay's last message may have expired, or a
+		// cluster may not yet have released the fence of the previous batch. So the next epoch may begin at once.
 		failure.routine = failure.routine || failure.taken()
 	} else {
 		failure = l.place(m.Data, seq, due)

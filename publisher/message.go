@@ -72,13 +72,14 @@ func (m *message) of(ev *outbox.Event) *nats.Msg {
 	return &m.msg
 }
 
-// add adds a header to the present event.
+// add adds a header to the present event only: the next call of the method of removes it.
 func (m *message) add(name, value string) {
 	if earlier, repeated := m.msg.Header[name]; repeated {
 		m.msg.Header[name] = append(earlier, value)
 		return
 	}
 	m.values = append(m.values, value)
+	// The header's slice is one element of values. Clip makes a repeated header copy it, and not overwrite the next.
 	m.msg.Header[name] = slices.Clip(m.values[len(m.values)-1:])
 	m.extra = append(m.extra, name)
 }

@@ -13,8 +13,9 @@ import (
 // subjects may have changed, so the stream is asked again before the event is called poison.
 var errOutdated = errors.New("the stream was asked before the event was read")
 
-// learn takes the stream's rules at the beginning of an epoch. The stream was asked after the event with the ordinal
-// read had been read.
+// learn takes the stream's rules at the beginning of an epoch, and has all pending events checked again. The events up
+// to the ordinal read had been read before the stream was asked, so only for those are the rules recent enough to call
+// them poison.
 func (p *Publisher) learn(s stream.State, read uint64) {
 	overhead := len(p.originText)
 	if p.cfg.fence(s) != stream.FenceStream {
@@ -29,6 +30,7 @@ func (p *Publisher) learn(s stream.State, read uint64) {
 // epoch then needs a new connection: a server that reloads its configuration does not tell its clients the new
 // max_payload.
 func (p *Publisher) awaitsCurrentLimit() bool {
+	// Look only at the events that have not passed a check, and were read after relay had asked for the rules.
 	for i := max(p.window.stored, p.checked, p.judged) + 1; i <= p.window.read; i++ {
 		poison, is := errors.AsType[*outbox.PoisonError](p.Judge(&p.window.at(i).event))
 		if is && poison.MessageBytes > 0 {

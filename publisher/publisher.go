@@ -104,17 +104,18 @@ type Publisher struct {
 	// What relay knows about pending events that may be in the stream already.
 	tail        tail
 	fresh       bool        // the session has had no epoch yet: the whole tail must be read
-	absent      bool        // a pending event was compared with the whole tail, and is not in the stream
-	thinned     bool        // the stream's own rules may have removed messages of the tail, so absence tells nothing about order
+	absent      bool        // a pending event is not in the stream, so finding a later one there breaks the order
+	thinned     bool        // the stream's own rules may have removed messages of the tail: absent proves nothing
 	otherWriter otherWriter // who wrote into the stream before the epoch began
-	known       uint64      // events that count as stored because the stream knew their ids, since tellKnown last warned
+	known       uint64      // events that count as stored because the stream knew their ids, since tellKnown
 
 	// Only for a repair: see Store.
-	before     pglogrepl.LSN // see Supply: the events were missing in the whole stream; 0: this is no repair
-	lost       int           // epochs in a row that ended at once, because the relay was faster
-	remembered bool          // the stream knows the id of an event, and has removed the message
+	before     pglogrepl.LSN // Supply.Before, which Store sets; 0 in a relay: see repairing
+	lost       int           // epochs in a row that ended at once, because the relay was faster: see mostLost
+	remembered bool          // decide has met a known id whose message is gone; resumeSupply pauses, and clears it
 
-	// What tells a poison event.
+	// What tells a poison event. learn renews all three when an epoch begins. An event after judged that breaks the
+	// rules is not poison yet: the limits may have changed, so relay asks the stream again.
 	rules   stream.Rules
 	checked uint64 // events up to this ordinal obey the rules
 	judged  uint64 // events up to this ordinal were read before relay asked for the rules
@@ -125,19 +126,19 @@ type Publisher struct {
 	staged      staged
 	atomicPause atomicPause
 	fence       stream.Fence // of the last epoch
-	maxAtomic   uint64       // messages in an atomic batch
+	maxAtomic   uint64       // most messages in an atomic batch; abort lowers it if the server refuses such a batch
 	retried     bool         // a routine refusal was retried without a pause, and nothing was acked since
 
 	link     *link
-	epoch    *epoch
+	epoch    *epoch       // nil between two epochs
 	ended    *epoch       // the last epoch, until the next one begins
-	suspect  uint64       // ordinal of the last epoch's oldest event in flight; 0: none, or a new session has begun
+	suspect  uint64       // ordinal of the failed epoch's oldest event in flight, until the next epoch; 0: none
 	stream   stream.State // when the epoch began
-	last     uint64       // relay knows the stream up to this sequence
+	last     uint64       // relay knows the stream up to this sequence: L, and then that of the last ack
 	own      uint64       // the last sequence of relay's subjects, for a subject fence
-	acked    uint64       // the highest sequence acked in this process
+	acked    uint64       // the highest L or ack since the last Regressed: a shorter stream has lost messages
 	anchor   anchor       // the message at the sequence last
-	progress time.Time    // when the epoch's first message was sent, or its last answer arrived
+	progress time.Time    // the start of the ack timeout: the last answer, or a message after none was in flight
 	closing  sync.WaitGroup
 }
 
@@ -250,11 +251,11 @@ func (p *Publisher) Publishing() bool { return p.epoch != nil }
 // Counts returns the counts so far.
 func (p *Publisher) Counts() Counts { return p.counts }
 
-// Admit makes the event of Next part of the window.
+// Admit makes the event of Next part of the window, and looks its id up in the tail: the stream may have it already.
 func (p *Publisher) Admit() {
 	s := p.window.admit()
 	ev := &s.event
-	if !p.repairing() { // a repair's positions say nothing about those of its events
+	if !p.repairing() { // a repair makes its positions up, so they say nothing about the ids in the tail
 		p.tail.passed(ev.Position)
 	}
 	at, there := p.tail.take(ev.ID)
@@ -274,7 +275,7 @@ func (p *Publisher) Admit() {
 // found notes that the tail has an event's id, and reports whether the message is that very event.
 //
 // A message with another position or commit time may be another event, so its id goes back into the tail, and the two
-// are compared later: see [twin]. A poison event is not compared. It cannot be stored, and the message can be
+// are compared later: see [idCollision]. A poison event is not compared. It cannot be stored, and the message can be
 // the corrected event that was inserted later in its place.
 func (p *Publisher) found(s *entry, at place) bool {
 	if at.event != identityOf(&s.event) {

@@ -13,11 +13,15 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// placement says that an event is stored at a sequence, which the ack of its batch does not prove.
+// placement says that an event is stored at a sequence, which the ack of its batch does not prove. It holds if a
+// read-back, a request for the message at that sequence, finds the event.
 //
 // Inside a batch the server silently skips a duplicate id, before it checks the expected sequence. Normally the next
 // message is then refused. But if another writer's message has taken just that sequence, the rest of the batch fits,
 // and the ack is the predicted one. Only reading the sequence back shows the difference.
+//
+// For example, relay sends A, B and C for the sequences 11 to 13. Another writer stores a message with B's id at 12.
+// The server skips B, stores C, and acks 13.
 type placement struct {
 	seq   uint64
 	id    string
@@ -26,16 +30,16 @@ type placement struct {
 
 func placementOf(m *stream.Message) placement { return placement{m.Sequence, m.EventID, identityIn(m)} }
 
-// readBackScope decides which messages of a batch are read back: reading all of a backlog would cost more than publishing
-// it.
+// readBackScope decides which messages of a batch are read back: reading all of a backlog would cost more than
+// publishing it.
 //
 // Whatever is stored while nothing is in flight takes the sequence of the next message, so that one is always read. To
 // take another one, a writer must interleave with the batch. Those are read while there are signs of such a writer, and
 // otherwise as far as a budget allows.
 type readBackScope struct {
-	contended int       // so many messages are read whatever the budget
-	renewal   time.Time // of the budget
-	budget    int
+	contended int       // so many further messages are read whatever the budget; Publisher.abort sets it
+	renewal   time.Time // when the budget is next refilled
+	budget    int       // bytes that may still be read back until then
 }
 
 const (
@@ -65,25 +69,29 @@ func (s *readBackScope) covers(size, pending int, now time.Time) bool {
 	return true
 }
 
-// deferral is a read-back that has left placements unread.
+// deferral is the result of a read-back to which JetStream's API has not answered, on its way to the loop.
 type deferral struct {
 	readBack
-	placed uint64
+	placed uint64 // the read-back was to ack the epoch's messages up to this number
 }
 
-// prove acks the placed messages once their placements hold, or have become [doubts]. The loop sends on during a read-back, of
-// which one runs at a time.
+// prove acks the messages that are placed: the ack of their batch, or a progress read, has shown the last of them at
+// its predicted sequence. The server may still have skipped an earlier one, so their placements are read back first,
+// beside the loop, which sends on meanwhile. One read-back runs at a time.
+//
+// While JetStream's API does not answer, the messages are acked without it. Their placements then become [doubts],
+// which keep the events from being confirmed until they are read.
 func (b *batches) prove() {
 	if d := b.deferred.Swap(nil); d != nil {
 		b.takeDeferral(d)
 	}
 	placed := b.placed.Load()
-	if b.readingBack.Load() || placed == b.acked.Load() {
+	if b.readingBack.Load() || placed == b.acked.Load() { // a read-back runs, or no message waits for one
 		return
 	}
 	lastPlaced := b.base + placed // as a sequence of the stream
 	n := sort.Search(len(b.placements), func(i int) bool { return b.placements[i].seq > lastPlaced })
-	if n == 0 {
+	if n == 0 { // none of the placed messages is to be read back
 		b.ack(placed)
 		return
 	}
@@ -107,8 +115,9 @@ func (b *batches) takeDeferral(d *deferral) {
 	b.readingBack.Store(false)
 }
 
-// readBackAndAck reads placements back beside the loop, and acks the messages up to placed if all hold. If JetStream's API does not
-// answer and read-backs may be deferred, it leaves the result to prove, since only the loop may touch the doubts.
+// readBackAndAck reads placements back beside the loop, and acks the messages up to placed if all hold. If JetStream's
+// API does not answer and read-backs may be deferred, it leaves the result to prove, since only the loop may touch the
+// doubts.
 func (b *batches) readBackAndAck(ctx context.Context, placements []placement, placed uint64) {
 	defer b.wake()
 	result := b.readBack(ctx, placements, b.deferAfter)
@@ -127,20 +136,21 @@ func (b *batches) readBackAndAck(ctx context.Context, placements []placement, pl
 // readBack is the result of reading placements back. A message that the stream has removed counts as stored, as it does
 // after a duplicate ack.
 type readBack struct {
-	read    int // placements
-	unread  []placement
-	refuted []refutation
-	void    bool        // the stream no longer has the history of the placements
-	failure *EpochError // nil if all placements hold
+	read    int          // placements that hold
+	unread  []placement  // whose messages could not be read
+	refuted []refutation // whose sequences have other messages
+	void    bool         // the stream no longer has the history of the placements
+	failure *EpochError  // nil if all placements hold
 }
 
-// readBack reads the placements' messages, and stops at the first that cannot be read. patience limits each request, unless
-// it is 0.
+// readBack reads the placements' messages, and stops at the first that cannot be read. patience limits each request,
+// unless it is 0.
 func (e *epoch) readBack(ctx context.Context, placements []placement, patience time.Duration) (result readBack) {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	found := make([]placement, len(placements))
 	var readers sync.WaitGroup
+	// The readers share the placements in turn: with 128 readers, the first takes those at 0, 128, 256 and so on.
 	for first := range min(len(placements), readBackRequests) {
 		readers.Go(func() {
 			for i := first; i < len(placements) && ctx.Err() == nil; i += readBackRequests {
@@ -184,7 +194,8 @@ func (r *readBack) explain(err error) *EpochError {
 	return &EpochError{Code: finding.Timeout, Text: "an acked batch could not be read back: " + err.Error(), cause: err}
 }
 
-// find returns the placement of the message at the placement's sequence, and the placement itself if the stream has removed that.
+// find returns what the stream has at the placement's sequence. A message that the stream has removed counts as stored,
+// so for such a message find returns the placement itself.
 func (pl placement) find(ctx context.Context, r *stream.Reader, patience time.Duration) (placement, error) {
 	if patience > 0 {
 		var cancel context.CancelFunc

@@ -44,21 +44,21 @@ type Resume struct {
 	origin    outbox.Origin
 	session   bool // the first Resume of a session: it reads the whole tail
 	confirmed pglogrepl.LSN
-	before    pglogrepl.LSN // see tailReader
-	disputed  uint64        // see tailReader
-	ended     *epoch
-	link      *link
-	collision *idCollision          // the only question, if it is set: then the tail is not read
+	before    pglogrepl.LSN         // for a repair, Supply.Before; 0 in a relay
+	disputed  uint64                // up to this sequence the failed epoch may have had a duplicate skipped; 0: none
+	ended     *epoch                // the last epoch, whose answers Run waits for; nil if there was none
+	link      *link                 // nil: Run dials
+	collision *idCollision          // if it is set, Run compares only that, and reads neither L nor the tail
 	stream    stream.State          // when the last epoch began
 	heard     time.Time             // when the last answer arrived
 	from      uint64                // the sequence to read from, unless session is set
 	acked     uint64                // the highest sequence acked in this process
 	anchor    anchor                // the last message that relay knows
 	pending   map[stream.Key]uint64 // the ordinals of the pending events that are not done
-	room      int                   // for ids of the tail
+	room      int                   // how many more ids of the tail fit into memory
 	read      uint64                // the number of events that were read before the stream is asked
 	replay    error                 // ends the session, unless the stream has regressed
-	closing   *sync.WaitGroup
+	closing   *sync.WaitGroup       // the publisher's, for the connections that are being closed
 
 	stepDown func(context.Context, *link) error // nil unless the stream needs another leader first
 }
@@ -70,8 +70,8 @@ type Resumed struct {
 	tail    tail
 	anchor  anchor           // the message at L
 	found   map[uint64]place // the messages with the ids of pending events, by the events' ordinals
-	own     uint64           // see Publisher
-	thinned bool             // see Publisher
+	own     uint64           // the last sequence of relay's subjects; only with a subject fence
+	thinned bool             // the stream's own rules may have removed messages of the tail
 	short   bool
 }
 

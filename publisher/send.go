@@ -34,7 +34,7 @@ func (p *Publisher) send(e *epoch, now time.Time) error {
 	for w.sent < w.read && e.failed.Load() == nil {
 		s := w.at(w.sent + 1)
 		switch {
-		case s.open():
+		case s.open(): // a Resume must first find out whether the stream has the event
 			p.endIfDrained(e)
 			return nil
 		case s.done:
@@ -144,6 +144,7 @@ func (p *Publisher) Collect(now time.Time) error {
 	}
 	failure := e.failed.Load() // read before the acks, so that the failure is about the oldest event without an ack
 	acked := e.acked.Load()
+	// A run of duplicates gets one line in the log. It is over when an event is acked, or none is pending.
 	if acked > e.counted || p.window.stored == p.window.read {
 		p.tellKnown()
 	}
@@ -171,8 +172,9 @@ func (p *Publisher) countAcked(e *epoch, acked uint64, now time.Time) {
 	p.counts.Published += acked - e.counted
 	for ; e.counted < acked; e.counted++ {
 		p.pass()
+		// The oldest event is now that of the next acked message.
 		sequence := e.base + e.counted + 1
-		if e.counted+1 == acked {
+		if e.counted+1 == acked { // the last of them is the newest message that relay knows
 			p.anchor = anchor{seq: sequence, key: stream.KeyOf(p.window.at(p.window.stored + 1).event.ID)}
 		}
 		if !p.popInDoubt(sequence) {
@@ -187,13 +189,14 @@ func (p *Publisher) countAcked(e *epoch, acked uint64, now time.Time) {
 	p.retried = false
 }
 
-// abort ends an epoch that has failed, and returns the error of Collect.
+// abort ends an epoch that has failed, and notes what the next one should do differently. It returns the error of
+// Collect, which is nil if the next epoch may begin without a pause.
 func (p *Publisher) abort(e *epoch, failure *EpochError, now time.Time) error {
 	if failure.taken() || failure.known { // both are signs of another writer
 		p.scope.contended = contendedFor
 	}
 	report := *failure
-	// The rival was seen before the epoch began. If a message was stored since, the rival may have gone.
+	// The other writer was seen before the epoch began. If a message was stored since, that writer may have gone.
 	if e.counted == 0 {
 		report.otherWriter = p.otherWriter
 	}

@@ -12,7 +12,7 @@ import (
 // goes alone, and only a publisher that races with messages in flight can break their order.
 type singles struct {
 	*epoch
-	probe uint64 // the message whose ack all later ones wait for
+	probe uint64 // the number of the last message that went alone after a pause: later ones wait for its ack
 }
 
 // probeAfter is the pause after which a message goes alone. It is shorter than any repair, so the first message after a

@@ -21,10 +21,10 @@ const (
 // [stream.State.KeepsRefusedIDs]. The event cannot be sent without its id, which consumers need, so only another leader
 // ends the stall early.
 type staged struct {
-	id          string
-	refusals    int  // in a row
-	due         bool // the last epoch ended with refusal number stagedTries, or a later one
-	steppedDown time.Time
+	id          string    // of the oldest event in flight when the last epoch failed
+	refusals    int       // in a row
+	due         bool      // the last epoch ended with refusal number stagedTries, or a later one
+	steppedDown time.Time // when relay last asked for a step-down
 }
 
 // noteStaged counts the failure of an epoch. If a staged id explains it, noteStaged returns the error to report.

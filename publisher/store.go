@@ -162,6 +162,7 @@ func (p *Publisher) awaitAcks(awake <-chan struct{}) {
 // again later.
 func (p *Publisher) storeMore(ctx context.Context, s *Supply, more *bool) (pause, err error) {
 	pause = p.Collect(time.Now())
+	// A relay has stored an event at the sequence that this repair expected to get.
 	if failure, is := errors.AsType[*EpochError](pause); is && failure.taken() {
 		p.lost++
 		if p.ended.counted > 1 { // the epoch did not end at once, so the series of lost races is over
@@ -169,6 +170,7 @@ func (p *Publisher) storeMore(ctx context.Context, s *Supply, more *bool) (pause
 		}
 		return errTaken, nil
 	}
+	// Beside a relay, a repair has an origin of its own, and takes turns with that relay.
 	turnOver := s.Origin.Repair() && time.Since(s.turn) >= turnTime
 	if turnOver && p.Flight() == 0 {
 		p.endEpoch()

@@ -16,8 +16,8 @@ type tailReader struct {
 	origin    outbox.Origin
 	confirmed pglogrepl.LSN
 	before    pglogrepl.LSN // the events of a repair committed before this LSN; 0: this is no repair
-	disputed  uint64        // up to this sequence, a message of another writer may have made the server skip a pending event
-	room      int           // for ids
+	disputed  uint64        // up to this sequence, another writer's message may have displaced a pending event
+	room      int           // the most ids that read keeps
 
 	short bool // the stream begins behind messages that the confirmed LSN may not cover; start sets it
 }
@@ -31,10 +31,11 @@ func (r *tailReader) own(m *stream.Message) bool { return m.FromRelay() && m.Ori
 // covered reports whether the position is below the confirmed LSN, so that PostgreSQL does not send its event again.
 func (r *tailReader) covered(p outbox.Position) bool { return p.CommitLSN < r.confirmed }
 
-// matters reports whether the message can be an event that is still to be sent. PostgreSQL can forget confirmations
-// when it crashes. Then a relay sends again what a repair has stored meanwhile, or the other way round. The position of
-// a repaired event is at or behind its commit, so the confirmed LSN tells for both whether PostgreSQL can send the
-// event again.
+// matters reports whether the message can be an event that is still to be sent.
+//
+// The messages of a repair count too, because PostgreSQL can forget confirmations when it crashes. Then a relay sends
+// again what a repair has stored meanwhile, or the other way round. The position of a repaired event is at or after its
+// commit, so the confirmed LSN tells for both kinds of message whether PostgreSQL can send the event again.
 func (r *tailReader) matters(m *stream.Message) bool {
 	if !m.From(r.origin) {
 		return false
@@ -59,6 +60,8 @@ func (r *tailReader) start(ctx context.Context) (uint64, error) {
 		case m.Sequence <= r.Stream.LastSeq && r.own(&m) && r.covered(m.Position):
 			return m.Sequence + 1, nil
 		}
+		// No message is covered, so the tail is the whole stream. If the stream has lost its beginning, that may have
+		// had uncovered messages, too.
 		if from <= first {
 			r.short = first > 1
 			return first, nil
