@@ -56,14 +56,14 @@ func (a *Account) Quota(s State) (q Quota, ok bool) {
 	t.Limits.MaxMemory = a.Limits.MaxMemory
 	t.Limits.MaxStorage = a.Limits.MaxStorage
 	switch d := a.details; {
-	case d == nil:
+	case d == nil: // the account is not from AskAccount, so only its exported fields are known
 	case len(d.Tiers) == 0:
 		t = d.tier
 	default:
 		copies = int64(max(s.Replicas, 1)) // a tier's usage counts every replica, its limit one
 		q.Tier = fmt.Sprint("R", copies)
 		t = d.Tiers[q.Tier]
-		if t.Limits == (tier{}).Limits {
+		if t.Limits == (tier{}).Limits { // there is no such tier
 			return q, false
 		}
 	}

@@ -71,11 +71,11 @@ func (e *APIError) Error() string { return fmt.Sprintf("%s (%d)", e.Description,
 // Is makes errors.Is find the sentinel error of this package that the refusal means.
 func (e *APIError) Is(target error) bool {
 	switch e.ErrCode {
-	case 10059:
+	case 10059: // stream not found
 		return target == ErrStreamMissing
-	case 10039, 10076:
+	case 10039, 10076: // JetStream is not enabled for the account, or on the server
 		return target == ErrNoJetStream
-	case 10008, 10009, 10118, 10194:
+	case 10008, 10009, 10118, 10194: // JetStream is unavailable or has no leader, or the stream is offline
 		return target == ErrStreamUnavailable
 	}
 	return false

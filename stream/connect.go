@@ -58,7 +58,7 @@ type ConnConfig struct {
 	socksProxy string
 	userJWT    string
 
-	given *ConnConfig // what Resolve was given, if files have a part in the result
+	given *ConnConfig // the settings before Resolve read a context or a secret's file; nil if it read none
 	peers *peers      // shared by all copies of a resolved configuration
 }
 
@@ -89,6 +89,8 @@ func (c ConnConfig) Resolve() (ConnConfig, error) {
 	if c.peers == nil {
 		c.peers = &peers{}
 	}
+	// This is the result of an earlier Resolve. Start again from the original settings, so that the files are read
+	// again, but keep the two fields that a caller may have set since.
 	if c.given != nil {
 		given := *c.given
 		given.WriteTimeout = c.WriteTimeout
@@ -150,6 +152,8 @@ func RedactURL(s string) string {
 	return strings.Join(parts, ",")
 }
 
+// merge fills the empty fields from a context of the nats CLI. A way to sign in that is given replaces the context's as
+// a whole, and so do a client certificate and a JetStream domain or prefix.
 func (c *ConnConfig) merge(s natscontext.Settings) {
 	signsIn := c.Creds != "" || c.Nkey != "" || c.User != "" || c.Token != ""
 	if signsIn && urlSignsIn(s.URL) {
@@ -192,6 +196,7 @@ func (c *ConnConfig) merge(s natscontext.Settings) {
 	c.socksProxy = s.SocksProxy
 }
 
+// checkSignIn returns an error if there are several ways to sign in, or a password that is given twice or has no user.
 func (c ConnConfig) checkSignIn() error {
 	var given []string
 	for _, f := range []struct{ key, value string }{

@@ -10,23 +10,24 @@ import (
 	"github.com/relay/relay/outbox"
 )
 
-// fullAfter is how long a consumer whose window is full may ack nothing before that is reported.
+// fullAfter is how long a consumer that has reached its MaxAckPending may ack nothing before that is reported.
 const fullAfter = 10 * time.Second
 
 // blocked reports whether the consumer's processes ask for messages, and JetStream delivers none because too many wait
-// for an ack. With a window of one message that is the normal state.
+// for an ack. With a MaxAckPending of 1 that is the normal state.
 func (c *Consumer) blocked() bool {
 	maxAckPending := c.info.Config.MaxAckPending
 	full := maxAckPending > 1 && c.info.AckPending >= maxAckPending && c.info.Pending > 0
 	return full && c.Asked && c.Still() >= fullAfter
 }
 
-// expiredBefore counts the messages between a consumer's position and the stream's first one. s must be older than the
-// consumer's answer. A stream with another retention also deletes what is not meant for the consumer.
+// expiredBefore counts the messages between a consumer's position and the stream's first one, which the consumer will
+// never get. s must be older than the consumer's answer. The count is 0 unless the retention is limits, because any
+// other stream also deletes messages that are not meant for the consumer.
 func (c *Consumer) expiredBefore(s State) uint64 {
 	position := c.info.Delivered.Sequence
-	// A new consumer begins at the oldest message, where others expire in the same instant. Package inbox has the same
-	// rule.
+	// A consumer that is less than a minute old may have begun at the stream's oldest message, while the messages
+	// before that one were expiring. It has missed nothing. Package inbox has the same rule.
 	beginsAtEdge := !s.FirstTime.IsZero() && s.FirstTime.Before(c.info.Created) && c.At.Sub(c.info.Created) < time.Minute
 	if s.Retention != "limits" || s.FirstSeq <= position+1 || beginsAtEdge || c.skipsOtherSubjects() {
 		return 0
@@ -34,8 +35,9 @@ func (c *Consumer) expiredBefore(s State) uint64 {
 	return s.FirstSeq - position - 1
 }
 
-// skipsOtherSubjects reports whether a consumer with a filter gets each of its messages at once. Its position is the
-// last of them, which on a quiet subject can have expired long ago.
+// skipsOtherSubjects reports whether a consumer has a filter, and gets each of its messages at once. Its position is
+// the last of them, which on a quiet subject can have expired long ago. The messages that have expired since then had
+// other subjects.
 func (c *Consumer) skipsOtherSubjects() bool {
 	maxAckPending := c.info.Config.MaxAckPending
 	hasRoom := maxAckPending <= 0 || c.info.AckPending < maxAckPending
@@ -74,8 +76,8 @@ func JudgeExpired(all []Consumer, level finding.Level) (l finding.List) {
 }
 
 // JudgePartitions finds consumers that were made for another number of partitions than the subject has, and those that
-// [Reader.FindCutOff] has marked. Some events reach neither kind, and neither looks behind. One partition stands for
-// all.
+// [Reader.FindCutOff] has marked. Both kinds miss events, although JetStream shows no backlog for them. Of the
+// consumers for the partitions of one service, only the first is reported.
 func JudgePartitions(all []Consumer, subject string, level finding.Level) (l finding.List) {
 	filters, _ := outbox.PartitionFilters(subject) // an error means that it has no partitions
 	prefix, _, _ := strings.Cut(subject, "{")

@@ -25,11 +25,11 @@ type Consumer struct {
 	Paused      bool
 	At          time.Time // of this answer
 	Unavailable bool      // its servers do not answer, so only Name is known
-	Expired     uint64    // messages that have left the stream since its position, whatever their subjects; 0 while it keeps up
+	Expired     uint64    // messages of any subject that have left the stream since its position; 0 while it keeps up
 
 	info            consumerInfo
 	oldestAggregate string // of the oldest message that it has not acked
-	cutOff          bool   // see FindCutOff
+	cutOff          bool   // its filter gets no new events of the slot; FindCutOff sets it
 }
 
 // Subjects returns the consumer's filter, sorted. Without a filter it has none.
@@ -98,12 +98,14 @@ func (p consumerPage) unavailable() (all []Consumer) {
 }
 
 // Consumers returns the durable consumers of the stream, first the unavailable ones, then the one that stands still for
-// longest. Others end by themselves.
+// longest. Ephemeral consumers are left out, since they end by themselves.
 func (r *Reader) Consumers(ctx context.Context) (all []Consumer, err error) {
 	all, err = r.listConsumers(ctx)
 	if err != nil || !slices.ContainsFunc(all, Consumer.mayBeBetweenRequests) {
 		return all, err
 	}
+	// A consumer with a filter seems to have missed expired messages if no pull request of it is waiting. Its process
+	// may only be between two requests. So look again, and count expired messages only if both looks show them.
 	select {
 	case <-ctx.Done():
 		return all, nil
@@ -118,6 +120,8 @@ func (r *Reader) Consumers(ctx context.Context) (all []Consumer, err error) {
 	return again, err
 }
 
+// listConsumers is one look of Consumers. It reads all pages of the list, and for each consumer that is behind, its
+// oldest message without an ack.
 func (r *Reader) listConsumers(ctx context.Context) (all []Consumer, err error) {
 	var unavailable []Consumer
 	for offset := 0; ; {
@@ -164,7 +168,8 @@ func (i consumerInfo) consumer() Consumer {
 	return c
 }
 
-// oldest returns the oldest message that a consumer has not acked.
+// oldest returns the oldest message that a consumer has not acked: the first after its ack floor that matches any of
+// its filters. It returns the zero Message if there is none.
 func (r *Reader) oldest(ctx context.Context, i consumerInfo) (oldest Message, err error) {
 	filters := append(i.Config.FilterSubjects, i.Config.FilterSubject) //nolint:gocritic // the answer is not used again
 	filters = slices.DeleteFunc(filters, func(s string) bool { return s == "" })

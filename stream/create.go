@@ -30,8 +30,10 @@ type Options struct {
 	SubjectTemplate string        // relay's subject template, for example outbox.{topic}
 	Replicas        int           // 0: one for a new stream; an existing stream may have any number
 	MaxAge          time.Duration // 0: no limit for a new stream; an existing stream may have any
-	DuplicateWindow time.Duration // 0: DefaultDuplicateWindow, or less if MaxAge or the server limit it; an existing stream may have any
-	MaxBytes        int64         // 0: no limit for a new stream; an existing stream may have any
+	// DuplicateWindow 0 means DefaultDuplicateWindow, or less if MaxAge or the server limit it. An existing stream may
+	// then have any.
+	DuplicateWindow time.Duration
+	MaxBytes        int64 // 0: no limit for a new stream; an existing stream may have any
 }
 
 // Subjects returns what a stream has to listen to for the template. The error wraps ErrSubjectPrefix.

@@ -11,8 +11,8 @@ import (
 )
 
 // FindCutOff marks the consumers whose filters were made for another subject template than the one with which a slot's
-// relay publishes, for [JudgePartitions]. JetStream moves such a consumer past every new event, and it never looks
-// behind.
+// relay publishes, for [JudgePartitions]. JetStream moves such a consumer past every new event, so it never shows a
+// backlog.
 //
 // A stream can have other writers, so the messages decide whose consumer it is. One whose messages cannot be read is
 // not marked.
@@ -20,6 +20,7 @@ func (r *Reader) FindCutOff(ctx context.Context, all []Consumer, slot, template 
 	for i := range all {
 		c := &all[i]
 		partitioned := c.info.Config.Metadata[outbox.PartitionsKey] != ""
+		// A consumer is cut off if some filter is outdated, and no other one still gets events.
 		var ours, fits bool
 		for _, filter := range c.Subjects() {
 			outdated, usable := r.checkFilter(ctx, filter, partitioned, slot, template)
@@ -30,8 +31,9 @@ func (r *Reader) FindCutOff(ctx context.Context, all []Consumer, slot, template 
 	}
 }
 
-// checkFilter reports whether a filter was made for an earlier template of the slot, or can match the present one. One
-// for the subjects of another writer is neither.
+// checkFilter reports whether a filter was made for an earlier template of the slot (outdated), or can match the
+// present one (usable). A filter that fits only the subjects of another writer is neither. If the stream cannot be
+// read, the filter counts as usable. partitioned means that the filter's consumer was made for one partition.
 func (r *Reader) checkFilter(ctx context.Context, filter string, partitioned bool, slot, template string) (outdated, usable bool) {
 	f := strings.Split(filter, ".")
 	t := strings.Split(template, ".")
@@ -40,18 +42,20 @@ func (r *Reader) checkFilter(ctx context.Context, filter string, partitioned boo
 	if possible && len(moved) == 0 {
 		return false, true
 	}
+	// The two patterns alone do not decide, so the filter's last message has to.
 	last, err := r.lastOn(ctx, filter)
 	switch {
 	case err != nil:
 		return false, true
-	case last.Sequence > 0 && !last.Of(slot):
+	case last.Sequence > 0 && !last.Of(slot): // the filter has another writer's messages
 		return false, possible
-	case !possible:
+	case !possible: // it is outdated if it has had this slot's messages, or begins as the template does
 		prefix, _, _ := strings.Cut(template, "{")
 		return last.Sequence > 0 || strings.HasPrefix(filter, prefix), false
 	}
+	// The filter could match. It is outdated if the slot's newer messages are where a changed template would put them.
 	for _, m := range moved {
-		if m.partitionAt > 0 && !hasNumberAt(last.Subject, m.partitionAt) {
+		if m.partitionAt > 0 && !hasNumberAt(last.Subject, m.partitionAt) { // that token was no partition
 			continue
 		}
 		if newer, err := r.lastOn(ctx, m.filter); err == nil && newer.Of(slot) && newer.Sequence > last.Sequence {
@@ -117,7 +121,12 @@ type movedFilter struct {
 }
 
 // movedFilters covers the changes that canMatch cannot see: outbox.order.> can match outbox.{tenant}.{topic}, for a
-// tenant "order". Only newer messages on the moved filter show that it no longer does.
+// tenant "order". Only newer messages on the moved filter show that it no longer does. There are three such changes:
+//
+//	the template has                filter          moved filter
+//	a new column before the topic   outbox.order.>  outbox.*.order.>
+//	no partition before the topic   outbox.*.order  outbox.order
+//	a new token after the topic     outbox.order    outbox.order.>
 func movedFilters(filter, template []string) (all []movedFilter) {
 	add := func(partitionAt int, parts ...[]string) {
 		all = append(all, movedFilter{strings.Join(slices.Concat(parts...), "."), partitionAt})

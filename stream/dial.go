@@ -231,6 +231,7 @@ func (d *dialer) Dial(network, addr string) (net.Conn, error) {
 	return conn, err
 }
 
+// release keeps the end of ctx from closing the connections that were made so far.
 func (d *dialer) release() {
 	d.mu.Lock()
 	defer d.mu.Unlock()

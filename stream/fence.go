@@ -18,7 +18,8 @@ const (
 	FenceStream  Fence = "stream"  // the stream's last sequence; every foreign message interrupts relay
 	FenceSubject Fence = "subject" // the last sequence of relay's subjects; one batch is in flight
 	FenceNone    Fence = "none"    // only the duplicate window stops a replaced leader; one batch is in flight
-	FencePlain   Fence = "plain"   // FenceNone without batches, so that messages can be forwarded as they are; one message is in flight
+	// FencePlain is FenceNone without batches, so that messages can be forwarded as they are. One message is in flight.
+	FencePlain Fence = "plain"
 )
 
 // JetStream API levels. NATS 2.10 silently ignores the filter of a subject fence.
@@ -49,7 +50,8 @@ func (s State) Fence(want Fence, subjectTemplate string) Fence {
 	return FenceStream
 }
 
-// Shared reports whether the stream takes other messages beside the template's.
+// Shared reports whether the stream takes other messages beside the template's: it has sources, or it listens both to
+// the template's subjects and to others.
 func (s State) Shared(subjectTemplate string) bool {
 	own, err := Pattern(subjectTemplate)
 	other := func(subject string) bool { return !Covered([]string{own}, subject) }

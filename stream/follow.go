@@ -78,6 +78,7 @@ func (cfg FollowConfig) start(ctx context.Context, r *Reader) (uint64, error) {
 	case !cfg.Since.IsZero():
 		return r.Since(ctx, cfg.Since)
 	}
+	// Begin cfg.Last sequences before the end, which for 0 is the next new message.
 	return max(first, s.LastSeq+1-min(cfg.Last, s.LastSeq)), nil
 }
 
@@ -98,14 +99,15 @@ func (r *Reader) Committed(ctx context.Context, at time.Time, slot string) (uint
 	})
 }
 
-// seek returns the first sequence whose message has this time or a later one.
+// seek returns the first sequence whose message has this time or a later one, by a binary search. of returns a
+// message's time. Messages may have been removed, so the message that Next finds can lie after the middle.
 func (r *Reader) seek(ctx context.Context, at time.Time, of func(*Message) time.Time) (uint64, error) {
 	low, high := max(r.Stream.FirstSeq, 1), r.Stream.LastSeq+1
 	for low < high {
 		middle := low + (high-low)/2
 		m, err := r.Next(ctx, middle)
 		switch {
-		case errors.Is(err, ErrNoMessage), err == nil && m.Sequence >= high:
+		case errors.Is(err, ErrNoMessage), err == nil && m.Sequence >= high: // the upper half has no message
 			high = middle
 		case err != nil:
 			return 0, err

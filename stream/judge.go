@@ -31,7 +31,8 @@ func (s State) Findings(subjectTemplate string) (l finding.List) {
 	fail(s.NoAck, "acks", finding.StreamNoAck, edit("--ack"), "sends no acks (no_ack): no event would count as stored")
 	fail(s.PersistMode == "async", "acks", finding.StreamPersistAsync, newStream,
 		"sends acks before it has written (persist_mode async)")
-	if pattern, err := Pattern(subjectTemplate); err == nil && !Covered(s.Subjects, pattern) && !s.Mirror { // a mirror can have none
+	// A mirror can have no subjects, and has failed above.
+	if pattern, err := Pattern(subjectTemplate); err == nil && !Covered(s.Subjects, pattern) && !s.Mirror {
 		have := "listens to nothing"
 		if len(s.Subjects) > 0 {
 			have = "listens to " + strings.Join(s.Subjects, ", ")

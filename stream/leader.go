@@ -22,8 +22,7 @@ func StepDown(ctx context.Context, nc *nats.Conn, domain, name string) error {
 }
 
 // fromFollower reports whether a stream's info is not from its leader. Followers answer during an election, and one
-// does while the stream is new. Their state can lack acked messages. A server never lists itself as a replica beside a
-// leader.
+// does while the stream is new. Their state can lack acked messages.
 func fromFollower(answer []byte) bool {
 	type peer struct {
 		Name string `json:"name"`

@@ -17,8 +17,8 @@ import (
 // than it is, and the request cannot ask for less. So single messages are read through a consumer, which delivers them
 // as they were published.
 type Leaf struct {
-	mostBytes   int64       // of a message whose answer fits
-	noConsumers atomic.Bool // the stream or the user's permissions allow none
+	mostBytes   int64       // the size of the largest message whose answer fits into max_payload
+	noConsumers atomic.Bool // the stream's retention allows no consumer, or JetStream has refused one
 }
 
 // answerOverhead bounds what an answer has besides the encoded message: the subject, and JSON around both.
@@ -45,13 +45,14 @@ func (s State) Small(bytes int) bool { return s.Leaf == nil || int64(bytes) <= s
 // errNoConsumers means that only a request can read the message.
 var errNoConsumers = errors.New("no consumer can be created")
 
-// readAcrossLeaf answers a query through a consumer. A consumer on a follower may not have the newest messages yet, so
-// where that matters it tries until the cluster places one on the stream's leader.
+// readAcrossLeaf answers a query through a temporary consumer. A consumer on a follower may not have the newest
+// messages yet. If that could change the answer, readAcrossLeaf creates further consumers, until the cluster places one
+// on the stream's leader.
 func (r *Reader) readAcrossLeaf(ctx context.Context, q query) (Message, error) {
 	patience := askEvery
 	for began := time.Now(); time.Since(began) < apiTimeout; {
 		now := r.Stream
-		if now.Replicas > 1 {
+		if now.Replicas > 1 { // find out which server leads, and where the stream ends there
 			var err error
 			if now, err = Inspect(ctx, r.Conn, r.Domain, now.Name); err != nil {
 				return Message{}, err
@@ -84,7 +85,9 @@ func (q query) answeredBy(sequence uint64) bool {
 	return sequence != 0 && (!exact || sequence == q.Seq)
 }
 
-// finalOnFollower reports whether the leader, whose stream ends at last, would have delivered the same.
+// finalOnFollower reports whether the leader, whose stream ends at last, would have delivered the same as a consumer on
+// a follower, whose first message has this sequence; 0 means none. A follower can only lack the newest messages. So its
+// last message must be the leader's, any other message is right, and "none" is right only beyond the leader's end.
 func (q query) finalOnFollower(sequence, last uint64) bool {
 	if q.Last != "" {
 		return sequence >= last
@@ -147,6 +150,7 @@ func (r *Reader) pull(ctx context.Context, consumer string, patience time.Durati
 	return answer, err
 }
 
+// createPeeker creates a temporary consumer that begins at the message which the query asks for.
 func (r *Reader) createPeeker(ctx context.Context, q query) (info jetstream.ConsumerInfo, err error) {
 	config := jetstream.ConsumerConfig{
 		Name: scanPrefix + rand.Text()[:11], AckPolicy: jetstream.AckNonePolicy, MemoryStorage: true, Replicas: 1,

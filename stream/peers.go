@@ -52,6 +52,8 @@ func (p *peers) watch(nc *nats.Conn, seed string) {
 	learn(nc)
 }
 
+// add puts the servers that a connection has discovered before the known ones, of which it keeps those that fit into
+// keptPeers. like has what all the new peers share, which is everything but the address.
 func (p *peers) add(like peer, urls []string) {
 	var known []peer
 	for _, u := range urls {

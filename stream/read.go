@@ -192,6 +192,8 @@ func (r *Reader) Scan(ctx context.Context, from, to uint64, visit func(Message) 
 	if r.Bodies || !allowsConsumer || short {
 		return r.singly(ctx, from, to, take)
 	}
+	// Read through a consumer. After a stall, read a piece of the range with single requests, and try a new consumer.
+	// The piece grows with each stall in a row.
 	for piece := uint64(firstPiece); ; piece *= 4 {
 		began := from
 		err := r.consume(ctx, from, to, take)
@@ -201,8 +203,8 @@ func (r *Reader) Scan(ctx context.Context, from, to uint64, visit func(Message) 
 		if from-began > piece { // this consumer has worked for a while, so its stall is no continuation of the last one
 			piece = firstPiece
 		}
-		// Some users may not create a consumer. A stall, as after the death of a node, passes: single requests are far
-		// too slow for the whole rest of a large stream.
+		// A stall, as after the death of a node, passes, and single requests are far too slow for the whole rest of a
+		// large stream. Any other failure leaves no choice: some users may not create a consumer.
 		end := to
 		if errors.Is(err, errScanStalled) && to-from > piece {
 			end = from + piece

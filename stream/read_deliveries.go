@@ -20,8 +20,8 @@ type deliveries struct {
 	arrived   chan *nats.Msg
 	closed    chan nats.Status
 	batch     uint64 // the most messages that are requested and not yet read
-	requested uint64
-	read      uint64
+	requested uint64 // messages, by all pull requests so far
+	read      uint64 // messages so far, and so the consumer's sequence of the last one
 }
 
 func (r *Reader) subscribe(consumer *jetstream.ConsumerInfo) (*deliveries, error) {

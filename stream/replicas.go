@@ -42,7 +42,7 @@ func (c clusterInfo) behind(now time.Time) (all []Replica) {
 		silent := r.Active
 		if !c.LeaderSince.IsZero() { // followers do not hear each other, so only the time as the leader counts
 			leading := now.Sub(c.LeaderSince)
-			silent = min(cmp.Or(silent, leading), leading)
+			silent = min(cmp.Or(silent, leading), leading) // a replica that was never heard is silent for all that time
 		}
 		unheard := r.Active == 0 || silent >= behindSilence
 		if r.Offline || unheard || r.Lag >= behindEntries {

@@ -23,7 +23,7 @@ func ask(ctx context.Context, nc *nats.Conn, subject string, body []byte, again 
 		return nil, err
 	}
 	defer answers.Unsubscribe() //nolint:errcheck // fails only on a connection that is gone
-	followers := false          // have answered
+	followers := false          // followers have answered, so silence means that the stream has no leader
 	for tries := 0; ; tries++ {
 		if tries == 0 || again {
 			if err := nc.PublishRequest(subject, inbox, body); err != nil {
@@ -32,6 +32,7 @@ func ask(ctx context.Context, nc *nats.Conn, subject string, body []byte, again 
 		}
 		try, cancel := context.WithTimeout(ctx, askEvery)
 		answer, err := answers.NextMsgWithContext(try)
+		// Wait on for the leader's answer: a follower's info can lack acked messages.
 		for err == nil && strings.Contains(subject, ".STREAM.INFO.") && fromFollower(answer.Data) {
 			followers = true
 			answer, err = answers.NextMsgWithContext(try)

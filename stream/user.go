@@ -48,6 +48,7 @@ var errUserHidden = errors.New("this user may not ask the server about itself ($
 func AskUser(ctx context.Context, nc *nats.Conn) (*User, error) {
 	ctx, cancel := context.WithTimeout(ctx, userPatience)
 	defer cancel()
+	// The server refuses a subscription and a request in the same way, so wait for its refusal after each of them.
 	inbox := nc.NewInbox()
 	sub, err := nc.SubscribeSync(inbox)
 	if err != nil {

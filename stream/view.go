@@ -19,9 +19,9 @@ type View struct {
 // Viewer looks at a stream again and again, over one connection.
 type Viewer struct {
 	reader Reader
-	view   View
+	view   View // of the last look
 
-	slot, template string // see Expect
+	slot, template string // what Expect has set; empty: no look searches for cut-off consumers
 }
 
 // NewViewer returns a viewer. It owns the connection.
@@ -64,6 +64,8 @@ func (v *Viewer) Look(ctx context.Context, newest int) (View, error) {
 	return v.view, err
 }
 
+// readNewest brings view.Newest up to date. It reads only messages after the newest one of the last look, and no more
+// of them than fit into newestBytes at the stream's average size.
 func (v *Viewer) readNewest(ctx context.Context, most int) error {
 	s := v.view.State
 	before := v.view.Newest
