@@ -83,8 +83,9 @@ func (p *Pump) poll(ctx context.Context, question func(context.Context, *pgx.Con
 	return p.polls.ask(ctx, p, question)
 }
 
-// stillTaken reports whether the same walsender holds the slot as at the last inspect. This question costs PostgreSQL a
-// fifth of an inspect.
+// stillTaken reports whether the same walsender holds the slot as at the last inspection. This question costs
+// PostgreSQL a fifth of an inspection. It reports false without asking if no holder is known, or the next inspection is
+// due.
 func (p *Pump) stillTaken(ctx context.Context) bool {
 	if p.taken == nil || p.taken.pid == 0 || !time.Now().Before(p.lookAt) {
 		return false
@@ -127,14 +128,16 @@ func (p *Pump) warnIfShared(own outbox.Origin) {
 		"stored_at", m.StoredAt, "fix", stream.OwnStream)
 }
 
-// fit makes an inspection the current one, puts its findings into the status and the log, and returns an error if the
-// server, the slot, the publication or the tables cannot be used. The error is a *FinalError, unless Config.Heal may
-// remove its cause, or it is about the server, where the method server decides.
+// applyInspection makes an inspection the current one, and puts its findings into the status and the log. It returns an
+// error if the server, the slot, the publication or the tables cannot be used. The error is a *FinalError, unless
+// Config.Heal may remove its cause, or it is about the server, where the method server decides.
 func (p *Pump) applyInspection(state slot.State) error {
 	p.catalogue = state
 	p.fallback.observe(state)
 	p.knowTables()
-	seen := servers.WithoutStream(state) // noteGap judges the stream, when its facts are fresh
+	// The last probe of the stream may be old, so noteGap judges the stream, when its facts are fresh. But if the slot
+	// or the publication is missing, only the stream can tell whether there was a slot before.
+	seen := servers.WithoutStream(state)
 	if state.Slot == nil || state.Publication == nil {
 		seen = p.observe(state)
 	}
@@ -197,7 +200,8 @@ func (p *Pump) knowTables() {
 	}
 }
 
-// fitToLead is fit for a relay that does not lead yet, which must also have all tables that the slot serves.
+// applyInspectionToLead is applyInspection for a relay that does not lead yet, which must also have all tables that the
+// slot serves.
 func (p *Pump) applyInspectionToLead(state slot.State) error {
 	if err := p.applyInspection(state); err != nil {
 		return err
@@ -216,8 +220,9 @@ func (p *Pump) warn(f finding.Finding) {
 	}
 }
 
-// server returns an error if the server cannot be used. It is final for a relay that has just started, unless it can
-// pass while the server runs: a standby is promoted, a setting is loaded again.
+// server turns the findings about the server into an error, if one of them fails. For a relay that has neither led nor
+// stood by, the error is final, unless each failure can pass while the server runs: a standby is promoted, or
+// synchronous_standby_names is loaded again.
 func (p *Pump) server(found finding.List) error {
 	err := found.Err()
 	stays := func(f finding.Finding) bool {
@@ -283,7 +288,8 @@ func (l *leader) startCheck(work context.Context, now time.Time) {
 	})
 }
 
-// checked takes the state that a check has read. An error ends the session.
+// checked takes the state that a check of the catalogue has read. It returns an error, which ends the session, if the
+// session no longer holds the slot, or the slot, the publication or the tables have become unusable.
 func (l *leader) checked(work context.Context, state slot.State, now time.Time) error {
 	if holderIn(state) != l.holder {
 		return fmt.Errorf("this session does not hold the slot on %s: the primary has changed, or has ended the session",
@@ -299,8 +305,9 @@ func (l *leader) checked(work context.Context, state slot.State, now time.Time) 
 		l.warn(f)
 		l.decoder.Resolve(l.resolve)
 	}
-	l.rowAwaitsCheck = false
+	l.rowAwaitsCheck = false // the loop reads on, and resolve decides about that row with the new inspection
 	unfit := l.applyInspection(state)
+	// A gap that this process could not record is written as soon as its role may do that.
 	if unfit == nil && l.Status().UnrecordedGap != "" && state.Publication.MayRecord() {
 		l.noteGap(work, state)
 	}

@@ -20,8 +20,8 @@
 //	Resuming, Publishing --> Standby   the relay became a synchronous standby: it waits for a correction of the setting
 //	Resuming, Publishing --> Standby   it has drained to change the protocol (streaming.go), and takes the slot again
 //	Resuming, Publishing --> Draining  somebody asked the relay to stop
-//	Resuming, Publishing --> Draining  a poison event that the relay does not leave out, or a row that cannot be decoded:
-//	                                   it stores the events before
+//	Resuming, Publishing --> Draining  a poison event that the relay does not leave out, or a row that cannot be
+//	                                   decoded: it stores the events before
 //
 //	Draining   --> Stopped     no event is pending, or the drain timeout has passed
 //	any state  --> Stopped     the slot is lost or missing, the table or the publication is unfit

@@ -73,7 +73,7 @@ func (l *leader) drained(now time.Time) bool {
 		return false
 	}
 	events, _ := l.publisher.Pending()
-	if events == 0 || l.blocked {
+	if events == 0 || l.blocked { // all that can be stored is stored
 		return true
 	}
 	if l.halt == nil && l.resume.unreachable { // do not wait: another relay may have a better network

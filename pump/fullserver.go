@@ -88,7 +88,8 @@ func (p *Pump) heldBy(ctx context.Context, w walsender) (at positions, err error
 // errStillHeld marks a failed inspection in spite of which the session is known to hold the slot.
 var errStillHeld = errors.New("the session still holds the slot")
 
-// inspectBeside is inspect for a relay with a session. Its error can be errStillHeld.
+// inspectBeside is inspect for a relay with a session. If the server has no ordinary connection free, it asks over a
+// replication connection whether w still holds the slot. If so, the error wraps errStillHeld.
 func (p *Pump) inspectBeside(ctx context.Context, w walsender) (slot.State, error) {
 	state, err := p.inspect(ctx)
 	if servers.NoFreeConnection(err) {
@@ -99,8 +100,8 @@ func (p *Pump) inspectBeside(ctx context.Context, w walsender) (slot.State, erro
 	return state, err
 }
 
-// tryOrRetake is try, except that a leader which has left the slot only to change its protocol needs no ordinary
-// connection.
+// tryOrRetake is try, with one exception. If the last session has ended only to change the protocol (p.left), and the
+// server has no ordinary connection free, it takes the slot again without an inspection.
 func (p *Pump) tryOrRetake(ctx context.Context) (*lease, error) {
 	held, err := p.try(ctx)
 	if p.left == nil || !servers.NoFreeConnection(err) {
@@ -129,6 +130,8 @@ func (p *Pump) retake(ctx context.Context, last *lease) (*lease, error) {
 		}
 		return at, nil
 	}
+	// Check before the session, while the slot must be free, and again once the session holds it and nobody can move
+	// it.
 	nobody := walsender{slot: p.cfg.Slot.Slot, serverStarted: p.catalogue.Started}
 	if _, err := untouched(nobody); err != nil {
 		return nil, err

@@ -15,8 +15,9 @@ import (
 // statisticsLag outlasts the 500 ms for which PostgreSQL 14 serves its last statistics file.
 const statisticsLag = 600 * time.Millisecond
 
-// inspectAfterLag looks twice at a free slot of PostgreSQL 14 that seems to have moved unread. A session may have read
-// it a moment ago, and it must not count as recreated then.
+// inspectAfterLag inspects for a standby. A slot that has moved although its statistics show no decoding can count as
+// recreated. But the statistics of PostgreSQL 14 lag, and a session may have read the slot a moment ago. So if such a
+// slot is free, inspectAfterLag waits, and looks again.
 func (p *Pump) inspectAfterLag(ctx context.Context) (slot.State, error) {
 	state, err := p.look(ctx)
 	statisticsMayLag := err == nil && state.ServerVersion < 150000
@@ -43,7 +44,7 @@ func (p *Pump) noteGap(ctx context.Context, state slot.State) {
 		seen.Newest.CommittedAt = p.lastCommit(ctx, seen.Stream)
 	}
 	err := p.record(ctx, seen, why)
-	if why == "" {
+	if why == "" { // there is no gap, so a failure to write the record loses no evidence of one
 		return
 	}
 	fix := p.cfg.Slot.Command("relay repair")
@@ -84,7 +85,8 @@ func (p *Pump) lastCommit(ctx context.Context, of slot.Stream) (at time.Time) {
 	return at
 }
 
-// record brings the slot's record up to date. It is safe for concurrent use.
+// record brings the slot's record up to date, if it has changed or there is a gap. gap is the reason for a new one,
+// empty if there is none. record is safe for concurrent use.
 func (p *Pump) record(ctx context.Context, seen servers.Observation, gap string) (err error) {
 	if seen.Publication == nil {
 		return nil

@@ -17,7 +17,7 @@ const (
 	gatherTime   = time.Millisecond
 	gatherAnswer = 10 * time.Millisecond // while nothing can be sent: the ack comes earlier and wakes the loop
 	gatherEvents = 4                     // so many events in an interval are a rush
-	gatherBytes  = 128 << 10             // with so many bytes in an interval each read is full, and waiting gains nothing
+	gatherBytes  = 128 << 10             // so many bytes in an interval fill each read: waiting gains nothing
 )
 
 // next returns the time of the next read; a time in the past means at once. blocked means that no event can be sent
@@ -32,7 +32,8 @@ func (g *gather) next(blocked bool) time.Time {
 	return time.Time{}
 }
 
-// begin notes the begin of a read.
+// begin notes the begin of a read. If the present interval is over, a new one begins, which is a rush if the old one
+// had many events and few bytes.
 func (g *gather) begin(now time.Time) {
 	if now.Sub(g.began) >= gatherTime {
 		*g = gather{began: now, rush: g.events >= gatherEvents && g.bytes < gatherBytes}

@@ -121,6 +121,7 @@ func (l *leader) refused(work context.Context, err error, now time.Time) error {
 }
 
 // haltAt ends the relay at a poison event, once it has stored the events before and read the rest of the transaction.
+// unparked is why the event could not be parked, nil if it was not to be.
 func (l *leader) haltAt(poison *outbox.PoisonError, unparked error, now time.Time) {
 	commit := poison.Position.CommitLSN
 	halt := &HaltError{

@@ -34,6 +34,7 @@ func (p *Pump) heal(ctx context.Context, state slot.State) (slot.State, error) {
 	// A slot that somebody has recreated counts as lost, although it could be read: a session on it would record a gap,
 	// which no automatic repair closes.
 	lost := found.Err() != nil || servers.WithoutStream(state).Recreated(cfg)
+	// A repair needs the broker. Without one, a slot that is not lost is left as it is.
 	if err := p.publishable(ctx, true); err != nil {
 		if lost {
 			return state, &brokerError{err} // a new slot would only retain WAL
@@ -52,8 +53,8 @@ func (p *Pump) heal(ctx context.Context, state slot.State) (slot.State, error) {
 	return p.inspect(ctx)
 }
 
-// awaitHeal calls Config.Heal. A repair can take long, so meanwhile the status shows what the relay waits for, and that
-// it does not hang.
+// awaitHeal calls Config.Heal. The automatic repair can take long, so meanwhile the status shows what the relay waits
+// for, and that it does not hang.
 func (p *Pump) awaitHeal(ctx context.Context, state slot.State) (busy bool, err error) {
 	healing := startTask(ctx, func() {}, func(ctx context.Context) (bool, error) { return p.cfg.Heal(ctx, state) })
 	for !healing.ended() {

@@ -19,45 +19,45 @@ import (
 type leader struct {
 	*Pump
 	session   *replication.Session
-	holder    holder
+	holder    holder // this session's walsender; a check that shows another one ends the session
 	watermark *checkpoint.Watermark
 	delay     *checkpoint.Delay
 	gate      receiptGate
-	gated     bool // receipts hold back a confirmation
+	gated     bool // at the last confirm, receipts held back the confirmation
 	commits   commitGate
 	origin    outbox.Origin
 	start     pglogrepl.LSN // the slot's confirmed LSN when the session began
 	end       pglogrepl.LSN // the end of the WAL at that time
-	awake     chan struct{}
-	reading   atomic.Bool // the loop waits for the session, not for awake
+	awake     chan struct{} // has a value after a call of wake, until the loop takes it
+	reading   atomic.Bool   // the loop waits for the session, not for awake
 	gather    gather
 
 	visit        time.Time // the latest end of a session that cannot publish; zero: this session can
 	resume       resume
 	check        *task[slot.State] // reads the catalogue; nil if no check runs
 	checkAt      time.Time         // when the next check is due
-	loginRefused bool              // PostgreSQL refuses the login for a check
-	still        standstill        // the last one
+	loginRefused bool              // a check has failed permanently, and the log says so; until one succeeds
+	still        standstill        // the last time in which this process did not run
 	parking      parking
 	verifier     verifier
 
 	readTo pglogrepl.LSN // the server has sent everything up to here
-	behind finding.Code  // why the walsender is behind, as logged
+	behind finding.Code  // why the walsender is behind, as logged; empty once it has caught up
 
 	checkedAt      time.Time // when the last check began
-	checkErr       error     // of the last check
-	rowAwaitsCheck bool      // the next row waits for a check
+	checkErr       error     // of the last check that has ended
+	rowAwaitsCheck bool      // a row's table is unknown, so nothing is read until a check succeeds: see resolve
 
 	halt       error     // the fault that the relay ends with; nil: somebody asked it to stop
 	drain      time.Time // the end of the drain timeout; zero: the relay does not drain
 	reconnects bool      // it drains only to change the protocol, and goes on leading
-	blocked    bool      // the next event to be sent is poison, and all events before it are stored
+	blocked    bool      // the relay halts, its next event is poison, and all events before that are stored
 
 	reportAt  time.Time // when the next status update for PostgreSQL is due
 	paused    bool      // the loop does not read the socket, because the window is full or the relay drains
 	publishAt time.Time // when the public status was last updated
 	storedAt  time.Time // when an event was last stored in this session
-	caughtUp  bool      // the server has said that it had nothing more to send
+	caughtUp  bool      // a keepalive has said that the server had nothing more to send; see awaitCatalogue
 	short     bool      // the stream may have removed events of an earlier session, and the log does not say so yet
 }
 
@@ -228,6 +228,7 @@ func (l *leader) stateOr(state State) State {
 // whose events are all stored. Three things can then hold that LSN back, in this order: receipts that are not written
 // yet, the confirm delay, and commits that wait for a synchronous standby.
 func (l *leader) confirm(now time.Time) error {
+	// Proved is below Stored while events wait for a late read-back. Merge bounds the watermark's memory in that time.
 	l.watermark.Stored(l.publisher.Proved())
 	l.watermark.Merge(l.publisher.Stored())
 	low := l.gate.pass(l.watermark.Low())

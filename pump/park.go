@@ -13,23 +13,25 @@ import (
 	"github.com/relay/relay/slot"
 )
 
-// parking leaves out events that can never be stored. Their rows stay in the outbox table. So a task notes their ids,
-// and only then the publisher passes over them: after a crash the events come again, or the note has an id too many.
+// parking leaves out events that can never be stored. Their rows must stay in the outbox table. So a task first writes
+// their ids to the slot's record, and only then does the publisher pass over them. A crash in between does no harm: the
+// events come again, and at worst the record has an id too many.
 type parking struct {
 	task   *task[leftOut] // notes ids; nil if none runs
 	commit pglogrepl.LSN  // of the last transaction that the log has events of
 	named  int            // the events of that transaction that the log names
 }
 
-// leftOut are events of one kind. told means that the operator has named their transactions.
+// leftOut are poison events that are left out for the same reason. told means that the operator has named their
+// transactions with --skip-event; otherwise they are parked.
 type leftOut struct {
 	events []*outbox.PoisonError
 	told   bool
 	lost   map[string]bool // the ids that are known to have no row
 }
 
-// park begins to leave out the next event, and with it all others that are pending. It reports false if the relay has
-// to halt at the event.
+// park begins to leave out the next event, and with it the other pending poison events of its kind. It reports false if
+// the relay has to halt at the event. Until the task has ended, each Publish stops at that event and comes here again.
 func (l *leader) park(work context.Context, next *outbox.PoisonError) bool {
 	if l.parking.task != nil {
 		return true
@@ -49,7 +51,8 @@ func (l *leader) park(work context.Context, next *outbox.PoisonError) bool {
 	return true
 }
 
-// keep notes that the rows of events stay. It tries again until the server answers.
+// keep notes that the rows of events stay. It tries again until the server takes the note, or refuses it with a
+// *slot.ParkError. Only the first failure is logged.
 func (p *Pump) keep(ctx context.Context, events []*outbox.PoisonError) error {
 	if p.cfg.Keep == nil {
 		return nil

@@ -34,7 +34,7 @@ type Pump struct {
 	refusedAt   time.Time // the first refused login since the last accepted one; zero: PostgreSQL accepts the login
 
 	// Standing by.
-	taken   *takenError // who held the slot at the last inspection
+	taken   *takenError // who held the slot at the last inspection; nil: nobody, or it is not known
 	lookAt  time.Time   // when the next inspection is due
 	polls   pollConn    // open from an inspection to the last poll before the next
 	said    string      // the reason for standing by that was last logged
@@ -49,13 +49,13 @@ type Pump struct {
 	// What inspections have shown.
 	catalogue slot.State      // from the last inspection
 	gap       string          // why events may be in the table only, if the slot's record does not say so yet
-	outdated  slot.JSONLSN    // the begin of an earlier slot in the record, while Status.UnrecordedGap is set
+	outdated  slot.JSONLSN    // the slot's begin in the record when writing the gap failed: see noteInspection
 	warned    map[string]bool // the findings that are logged already, each as its code and its fix
 	unread    unread
 
 	// Changes of the protocol.
 	fallback *fallback // nil: sessions stream, if the configuration asks for that
-	left     *lease    // the last one, if it has ended to change the protocol
+	left     *lease    // the last lease, if it ended to change the protocol, until tryOrRetake drops it
 
 	// What other goroutines read.
 	status atomic.Pointer[Status]
@@ -101,7 +101,7 @@ func (p *Pump) Run(ctx context.Context) error {
 		protocol := p.protocol()
 		err = p.lead(ctx, held)
 		p.sessionFailed(err)
-		if p.protocol() != protocol {
+		if p.protocol() != protocol { // the session has begun or ended a fallback
 			p.left = held
 		}
 		if errors.Is(err, errVisited) || errors.Is(err, errReconnect) {

@@ -66,6 +66,7 @@ func (l *leader) deadline(now time.Time) time.Time {
 	if l.check == nil && l.checkAt.Before(at) { // the end of a running check wakes the loop
 		at = l.checkAt
 	}
+	// The end of the confirm delay is no deadline while nothing may be confirmed.
 	delayed := l.delay.Next()
 	if !l.confirmable() {
 		delayed = time.Time{}

@@ -12,13 +12,13 @@ import (
 
 // resume prepares the next epoch.
 type resume struct {
-	plan    *publisher.Resume
+	plan    *publisher.Resume         // of the last attempt; Apply needs it along with the result
 	task    *task[*publisher.Resumed] // runs plan; nil if no attempt runs
 	at      time.Time                 // when the next attempt begins
 	retry   *retry
-	attempt int // attempts since an event was stored
+	attempt int // failed epochs and attempts since an event was stored; 0: publishing is not paused
 
-	unreachable bool // the last attempt failed
+	unreachable bool // the last attempt failed to begin an epoch
 }
 
 // resuming begins the next epoch if none runs.

@@ -29,7 +29,7 @@ type lease struct {
 	holder    holder
 	confirmed pglogrepl.LSN // the slot's confirmed LSN, read while the session held the slot
 	end       pglogrepl.LSN // the end of the WAL at that time
-	visit     bool          // this relay cannot publish
+	visit     bool          // this relay cannot publish, and holds the slot only to confirm WAL without events
 }
 
 // holder identifies the walsender that holds the slot. A pid alone can recur on another server.
@@ -137,6 +137,7 @@ func (p *Pump) retryLater(reason error) time.Duration {
 	if !slot.Permanent(reason) { // a failover can end at any moment: only the log backs off further
 		wait = min(wait, standbyLook)
 	}
+	// Attempts can follow each other faster than the backoff, but warnings do not.
 	if now := time.Now(); !now.Before(p.warnAt) {
 		p.warnAt = now.Add(backoff)
 		attrs := append(finding.Attrs(explained), "backoff", wait.Round(time.Millisecond))
@@ -160,6 +161,7 @@ func (p *Pump) news(why string) bool {
 // catalogue, so that PostgreSQL's log stays clean. The error is a *takenError, a *brokerError, a *FinalError or
 // PostgreSQL's.
 func (p *Pump) try(ctx context.Context) (*lease, error) {
+	// Between two inspections it is enough to know that the holder is the same, and that this relay could publish.
 	if p.stillTaken(ctx) && p.publishable(ctx, false) == nil {
 		return nil, p.taken
 	}
@@ -173,6 +175,7 @@ func (p *Pump) try(ctx context.Context) (*lease, error) {
 	if taken {
 		p.visitAt = time.Now().Add(p.cfg.VisitEvery)
 	}
+	// If the slot is free, probe the broker afresh. A relay that cannot publish goes on only if a visit is due.
 	broker := p.publishable(ctx, !taken)
 	switch {
 	case broker != nil && !p.visitDue(time.Now()):

@@ -36,7 +36,7 @@ type Status struct {
 	Confirmed    pglogrepl.LSN
 	Counts       publisher.Counts
 
-	Oldest     time.Time     // the commit time of the oldest pending event, by PostgreSQL's clock; zero if there is none
+	Oldest     time.Time     // the commit time of the oldest pending event, by PostgreSQL's clock; zero without one
 	CaughtUp   bool          // in this session the server has said that it had nothing more to send
 	LastStored time.Time     // when an event was last stored in this process; zero if none was
 	Sessions   uint64        // sessions that this process has led
@@ -147,7 +147,7 @@ func (p *Pump) setState(state State, waitingFor string) {
 		next.WaitingSince = now
 	}
 	next.WaitingFor = waitingFor
-	if !next.Leading() {
+	if !next.Leading() { // these figures describe a session
 		next.Events = 0
 		next.Bytes = 0
 		next.Oldest = time.Time{}

@@ -19,8 +19,8 @@ const (
 // fallback is the time for which a relay that is configured for streaming reads with protocol 1.
 type fallback struct {
 	until time.Time // the earliest return
-	// past is the end of the WAL when the fallback began, or when PostgreSQL last spilled a transaction; 0: not seen
-	// yet.
+	// past is the LSN that the slot's restart_lsn must reach before the return. It is the end of the WAL when the
+	// fallback began, or when PostgreSQL last spilled a transaction; 0: no inspection has shown it yet.
 	past    pglogrepl.LSN
 	spilled int64 // the slot's spill_bytes at that time
 }

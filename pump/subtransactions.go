@@ -22,7 +22,8 @@ type verifier struct {
 // verifyAgain is the pause after a check that has failed.
 const verifyAgain = 500 * time.Millisecond
 
-// verify answers replication.ErrUnverified, by a task beside the loop.
+// verify answers replication.ErrUnverified. It gives the session the result of a task that has ended, and starts a task
+// beside the loop if a streamed commit waits for the check of its subtransactions.
 func (l *leader) verify(work context.Context, now time.Time) {
 	v := &l.verifier
 	if v.task != nil {

@@ -19,13 +19,13 @@ import (
 type commitGate struct {
 	open pglogrepl.LSN // no commit up to here waits for a standby
 
-	held    pglogrepl.LSN // opens when none of writers runs any more
-	writers []uint32
+	held    pglogrepl.LSN // the next LSN to open, which it does when none of writers runs any more
+	writers []uint32      // the transactions that were running at the first poll after held was read
 
-	poll   *task[slot.Commits]
+	poll   *task[slot.Commits] // nil if none runs
 	conn   pollConn
 	pollAt time.Time     // the earliest start of the next poll
-	asking pglogrepl.LSN // was read before the running poll began
+	asking pglogrepl.LSN // the watermark when the running poll began
 	asked  pglogrepl.LSN // the same for the last poll that has ended
 }
 
@@ -37,6 +37,8 @@ const commitPace = 500 * time.Millisecond
 // ids: a commit that waits still has its id.
 func (g *commitGate) observe(lsn pglogrepl.LSN, c slot.Commits) {
 	g.open = max(g.open, c.Replicated)
+	// If a commit up to held still waits, it is among the writers. Once these have ended, or the standbys have passed
+	// held, that LSN opens, and the gate holds lsn with the present writers.
 	stillRuns := func(xid uint32) bool { return slices.Contains(c.Writers, xid) }
 	heldWaits := g.held > g.open && slices.ContainsFunc(g.writers, stillRuns)
 	if !heldWaits {

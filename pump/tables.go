@@ -6,9 +6,11 @@ import (
 	"github.com/relay/relay/outbox"
 )
 
-// resolve decides about a row of a table that is not in --table. Skipping it is irreversible, so that takes a catalogue
-// snapshot which sees the row's transaction: the table may have joined the slot, or become a child, just before.
-// Tables of a wider publication that lack the columns of an outbox do not make the relay wait.
+// resolve decides about a row of a table that is not in --table. Skipping the row is irreversible, and its table may
+// have joined the slot, or become a child of an outbox, just before. So the decision needs an inspection whose snapshot
+// sees the row's transaction. Without one, resolve returns outbox.ErrUnresolved, and the row waits for the next check.
+//
+// A publication with other tables would cause many such waits. There, only a table with the columns of an outbox waits.
 func (l *leader) resolve(source outbox.Source) (outbox.Table, error) {
 	state := l.catalogue
 	candidate := source.Fits || state.Publication.OtherTables == 0

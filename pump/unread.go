@@ -13,8 +13,8 @@ import (
 // unread dates the flushed WAL that has not been read. An empty window does not mean that no event waits: a walsender
 // keeps the session alive while it waits for a standby, or decodes the WAL of other tables.
 type unread struct {
-	ends    []walEnd // ascending
-	sampled time.Time
+	ends    []walEnd  // the samples that no session has read up to yet, ascending
+	sampled time.Time // when the last sample was taken
 }
 
 // walEnd is the end of the flushed WAL at a check of the catalog.
@@ -83,6 +83,7 @@ func (l *leader) watchWalsender(state slot.State, now time.Time) {
 		return
 	}
 	l.unread.sample(*state.FlushLSN, now)
+	// Each cause is logged once. A standby that holds the walsender back is a known cause, and replaces an unknown one.
 	switch due := l.overdue(); {
 	case due.at.IsZero():
 		if l.behind != "" {
