@@ -30,7 +30,7 @@ type frames struct {
 	rest     int    // bytes of the message after these
 	columns  int    // of the row
 	column   int    // the next one
-	consumed int    // bytes of all large messages
+	consumed int    // bytes of all large messages so far, for progress
 }
 
 // errNoRoom means that a streamed row is larger than frames.room. The next call skips it, and returns only its
@@ -97,7 +97,8 @@ func (f *frames) nextLarge() (kind byte, body []byte, err error) {
 	return wireCopyData, body, nil
 }
 
-// begin reads the fixed part of a large message. It skips the rest of a message that is no inserted row.
+// begin reads the fixed part of a large message, and decides what is kept of the rest. It skips the rest of a message
+// that is no inserted row.
 func (f *frames) begin(size int) error {
 	head, err := f.Peek(frameHeader + rowHeader)
 	if err != nil {

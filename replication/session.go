@@ -60,18 +60,18 @@ type Session struct {
 	system  string
 	pid     uint32
 
-	woken      atomic.Bool
-	deadline   time.Time // the connection's read deadline; zero if Wake may have moved it
-	lastRead   time.Time // when something was last received, or reading began again
-	partial    int       // progress of the incomplete message when a read last ended early
+	woken      atomic.Bool // Wake was called, and Next has not yet returned for it
+	deadline   time.Time   // the connection's read deadline; zero if Wake may have moved it
+	lastRead   time.Time   // when something was last received, or reading began again
+	partial    int         // a mark of the bytes that had arrived at the last checkSilence, which looks for more
 	status     status
 	stopping   stopDetector
 	tx         transaction
 	streaming  *streaming // nil for protocol 1
-	held       []byte     // an unresolved Insert message, valid until frames reads on
+	held       []byte     // the Insert message for which Next returned ErrUnresolved; valid until frames reads on
 	lowWater   lowWater
-	keepalives int  // since the last transaction or request for an answer
-	backlog    bool // the server sends rows that were committed a while ago
+	keepalives int  // in a row, since the last Begin, request for an answer or timeout: see setLowWater
+	backlog    bool // the last rows were late or uncommitted, so the next ones may wait: see setLowWater
 	broken     bool // the connection failed, or the server ended the stream
 }
 
@@ -81,7 +81,7 @@ type transaction struct {
 	xid        uint32
 	commitLSN  pglogrepl.LSN
 	commitTime time.Time
-	events     uint32
+	events     uint32 // so far, and so the index of the next one
 }
 
 // readBuffer is much larger than one write of a walsender, so that a system call reads many messages.

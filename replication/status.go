@@ -39,6 +39,7 @@ func (s *Session) Report(now time.Time, settled bool) (time.Time, error) {
 	return s.reportDue(settled), err
 }
 
+// reportDue returns when the next status update is due. Zero means at once, for a server that has asked.
 func (s *Session) reportDue(settled bool) time.Time {
 	switch st := &s.status; {
 	case st.requested:
@@ -96,7 +97,7 @@ func (s *Session) send(data []byte, deadline time.Time) error {
 type stopDetector struct {
 	confirmed pglogrepl.LSN
 	since     time.Time // of the first request that is counted
-	count     int
+	count     int       // requests since then, while the confirmed LSN has not moved
 }
 
 // The server counts as stopping after stopRequests requests within stopPeriod, during which the confirmed LSN has

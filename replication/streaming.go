@@ -25,13 +25,13 @@ const (
 
 // streaming is the state of protocol 2.
 type streaming struct {
-	open  map[uint32]*streamed // by top-level xid
-	block *streamed            // between Stream Start and Stream Stop
-	held  int                  // bytes of open
+	open  map[uint32]*streamed // the transactions that have neither committed nor aborted, by top-level xid
+	block *streamed            // the one whose block is being read, from Stream Start to Stream Stop; else nil
+	held  int                  // bytes of all open transactions, at most MaxHeldBytes
 
-	commit     *streamed // from Stream Commit until its replay has ended; nothing is read meanwhile (I1)
-	unverified []uint32  // the subtransactions of commit, until they are known not to be rolled back
-	failed     *StreamingError
+	commit     *streamed       // from Stream Commit until its replay has ended; nothing is read meanwhile (I1)
+	unverified []uint32        // the subtransactions of commit, until they are known not to be rolled back
+	failed     *StreamingError // once it is set, Next returns nothing else
 
 	arrivals  uint64            // numbers the changes in the order in which the server has sent them
 	described map[uint32]change // by OID: the Relation message that the server takes as known
@@ -44,12 +44,12 @@ func newStreaming() *streaming {
 // streamed is a transaction that the server has begun to send before its commit.
 type streamed struct {
 	tx        transaction
-	end       pglogrepl.LSN
-	changes   []change
-	bytes     int
-	subxacts  map[uint32]bool // the xids that have a change
+	end       pglogrepl.LSN   // of its commit record, known at Stream Commit
+	changes   []change        // in the order of their arrival; the replay removes them
+	bytes     int             // its part of streaming.held
+	subxacts  map[uint32]bool // the xids of the subtransactions that have a change
 	relations map[uint32]bool // the OIDs that have a Relation message
-	outdated  []uint32        // relations that another transaction has described since
+	outdated  []uint32        // relations whose newer description must be restored after the replay
 	tainted   bool            // a subtransaction was aborted: see abort
 }
 
@@ -67,7 +67,8 @@ const overhead = 128
 func (c change) size() int        { return cap(c.data) + overhead }
 func (c change) relation() uint32 { return binary.BigEndian.Uint32(c.data[1:]) }
 
-// streamData reads one pgoutput message of protocol 2.
+// streamData reads one pgoutput message of protocol 2. A large transaction comes in blocks, from Stream Start to Stream
+// Stop, whose rows are held until its Stream Commit. Between the blocks, ordinary transactions come as in protocol 1.
 func (s *Session) streamData(data []byte, ev *outbox.Event) (Message, error) {
 	st := s.streaming
 	kind := data[0]
@@ -244,7 +245,8 @@ func (st *streaming) interrupts() bool { return st != nil && (st.commit != nil |
 // the low-water mark for a transaction, so that mark must not be set.
 func (st *streaming) holds() bool { return st != nil && st.held > overhead*len(st.open) }
 
-// replay returns the next message of the committed transaction, as protocol 1 would have sent it.
+// replay returns the next message of the committed transaction, as protocol 1 would have sent it: Begin at the first
+// call, then one change at each call, and then Commit.
 func (s *Session) replay(ev *outbox.Event) (Message, error) {
 	st := s.streaming
 	t := st.commit
@@ -275,6 +277,7 @@ func (s *Session) replay(ev *outbox.Event) (Message, error) {
 	}
 	st.commit = nil
 	s.tx.open = false
+	// Nothing was read during the replay, so that time is no silence of the server.
 	s.Resumed()
 	return Message{Kind: Commit, EndLSN: t.end}, nil
 }
