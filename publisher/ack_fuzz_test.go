@@ -40,7 +40,8 @@ func FuzzAnswer(f *testing.F) {
 			}
 			plain := zeros.ReplaceAll(data, []byte(":$1")) // JSON has no 07, and nobody sends it
 			err := json.Unmarshal(plain, &ack)
-			if err != nil || ack.Stream != "S" || ack.Domain != domain || ack.Seq != seq || ack.Duplicate || ack.Error != nil {
+			same := ack.Stream == "S" && ack.Domain == domain && ack.Seq == seq
+			if err != nil || !same || ack.Duplicate || ack.Error != nil {
 				t.Errorf("%q counts as stored at %d: %+v, %v", data, seq, ack, err)
 			}
 		}

@@ -84,7 +84,8 @@ func (b *batches) watch(now time.Time) (placed bool) {
 		read := <-p.reads
 		p.asking--
 		// A placement that was read along, and holds, needs no read-back any more.
-		b.placements = slices.DeleteFunc(b.placements, func(pl placement) bool { return slices.Contains(read.found, pl) })
+		holds := func(pl placement) bool { return slices.Contains(read.found, pl) }
+		b.placements = slices.DeleteFunc(b.placements, holds)
 		if i := slices.IndexFunc(p.unseen, func(u unseen) bool { return u.placement == read.placement }); i >= 0 {
 			p.unseen = slices.Delete(p.unseen, 0, i+1)
 			placed = true
