@@ -11,11 +11,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
-	"github.com/relay/relay/internal/evidence/audit"
-	"github.com/relay/relay/internal/evidence/healing"
 	"github.com/relay/relay/internal/evidence/reconcile"
 	"github.com/relay/relay/internal/evidence/rowset"
-	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
@@ -126,44 +123,6 @@ func (h *healer) attempt(ctx context.Context) (done *Plan, err error) {
 	return done, reconcile.RepairFailed(ctx, h.conn, h.Slot, err)
 }
 
-// gone reports whether the slot is missing, invalidated or stale, so that it must be replaced in any case.
-func (h Heal) gone(s servers.Observation) bool {
-	return s.Slot == nil || s.Slot.Lost() || s.Stale(h.Slot)
-}
-
-// fresh reports whether the slot stands where relay created it.
-func (h Heal) fresh(s servers.Observation) bool {
-	begin, _ := s.Begin(h.Slot)
-	return s.Slot.ConfirmedFlushLSN != nil && slot.JSONLSN(*s.Slot.ConfirmedFlushLSN) == begin.Start
-}
-
-// suspect reports whether a slot that exists may be a new one. It is normal for a failover slot to move unread, on its
-// standby.
-func (h Heal) suspect(s servers.Observation) bool {
-	failover := s.Slot.Failover != nil && *s.Slot.Failover
-	movedUnexpectedly := s.MovedUnread(h.Slot) && !failover
-	return s.Recreated(h.Slot) || movedUnexpectedly
-}
-
-// due reports whether the slot must be examined: it is gone or suspect, or the journal shows that an earlier
-// examination or replacement has not ended.
-func (h Heal) due(ctx context.Context, s servers.Observation) (due bool, err error) {
-	if h.gone(s) || h.suspect(s) {
-		return true, nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, h.Timeout)
-	defer cancel()
-	err = h.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		r, err := journalSection().Load(ctx, conn, h.Slot.Slot)
-		due = r.Value.Open
-		if errors.Is(err, state.ErrUnavailable) {
-			return nil
-		}
-		return err
-	})
-	return due, err
-}
-
 // run replaces the slot if that is needed, and then settles the journal and the duty. Success and a refusal both close
 // the journal. Any other error leaves it as it is, so that the next attempt continues.
 func (h *healer) run(ctx context.Context) (done *Plan, err error) {
@@ -214,51 +173,10 @@ func (h *healer) replaceIfNeeded(ctx context.Context) (*Plan, error) {
 	return h.replace(ctx)
 }
 
-// mustReplace reports whether it is clear without a comparison that the slot cannot stay.
-func (h *healer) mustReplace() bool {
-	if h.gone(h.state) {
-		return true
-	}
-	// An interrupted repair may have left its slot without the failover property.
-	unfinished := h.journal.Open && h.fresh(h.state)
-	newest := h.state.Newest
-	sentByAnotherSlot := h.state.Replaced(h.Slot, newest.Origin, newest.Position, newest.CommittedAt)
-	return unfinished || sentByAnotherSlot
-}
-
 // note changes the journal, and stores it.
 func (h *healer) note(ctx context.Context, change func(*journal)) error {
 	change(&h.journal)
 	return h.journal.save(ctx, h.conn, h.Slot.Slot)
-}
-
-// endDuty keeps a leader from sending, under the duty of an earlier repair, what this one refuses to send. Its sweep
-// then only reports.
-func (h *healer) endDuty(ctx context.Context) error {
-	if !h.state.KeepsLedger() {
-		return nil
-	}
-	duty, err := audit.LoadDuty(ctx, h.conn, h.Slot.Slot)
-	if errors.Is(err, state.ErrUnavailable) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	return duty.End(ctx, h.conn, h.Slot.Slot)
-}
-
-// selection chooses between the short path and the long one.
-func (h *healer) selection(ctx context.Context) (reconcile.Selection, error) {
-	way, err := reconcile.InspectPath(ctx, h.conn, h.Slot, h.state.State, h.Sweeps)
-	if err != nil {
-		return reconcile.Selection{}, err
-	}
-	h.way = &way
-	if way.Obstacle() == "" && way.Widening() != "" { // logged before the comparison, which can then take minutes
-		h.Log.Info("the repair must compare a wide window", "from", way.From().UTC(), "reason", way.Widening())
-	}
-	return way.Selection(), nil
 }
 
 func (h *healer) options() reconcile.Options {
@@ -266,117 +184,6 @@ func (h *healer) options() reconcile.Options {
 }
 
 func (h Heal) paused(reason string) { h.Log.Info("sending pauses, trying again", "reason", reason) }
-
-// skipsEvents reports whether the slot stands past rows whose events were never stored.
-func (h *healer) skipsEvents(ctx context.Context) (skips bool, err error) {
-	selected, err := h.selection(ctx)
-	if err != nil {
-		return false, err
-	}
-	o := h.options()
-	o.Peek = true
-	o.NoLeader = true
-	examine := func(ctx context.Context, c *comparison) error {
-		// An event that was stored and then removed counts as missing, too, but the slot has not skipped it.
-		neverStored := c.report.Counts[Missing] > c.report.Removed
-		recreated := h.state.Recreated(h.Slot)
-		skips = neverStored || recreated && c.mayHaveSkipped()
-		if skips {
-			return nil
-		}
-		if err := h.mayLeaveRest(ctx, c); err != nil {
-			return err
-		}
-		if err := h.leaveRest(ctx, c); err != nil {
-			return err
-		}
-		if !recreated {
-			return nil
-		}
-		return h.keep(ctx, c)
-	}
-	err = h.sender.compare(ctx, h.conn, selected, o, examine)
-	if errors.Is(err, errWouldRefuse) {
-		err = h.sender.compare(ctx, h.conn, h.way.LongPath(errWouldRefuse.Error()), o, examine)
-	}
-	return skips, err
-}
-
-// errWouldRefuse ends the examination of a window whose older rows must not be left to the sweep. The examination is
-// then repeated on the long path.
-var errWouldRefuse = errors.New("relay would refuse to send a skipped event")
-
-// mayLeaveRest applies the refusals to a slot that stays, since the sweep would send what it has skipped outside the
-// window.
-func (h *healer) mayLeaveRest(ctx context.Context, c *comparison) error {
-	if !c.Selection.OnShortPath() {
-		return nil
-	}
-	err := h.checkAll(ctx, c)
-	if errors.Is(err, ErrRefused) {
-		return errWouldRefuse
-	}
-	return err
-}
-
-// checkAll applies the refusals of both kinds.
-func (h *healer) checkAll(ctx context.Context, c *comparison) error {
-	if err := h.checkStanding(ctx); err != nil {
-		return err
-	}
-	_, err := h.checkHistory(ctx, c)
-	return err
-}
-
-// leaveRest stores the duty to sweep if the comparison has seen only a window, since created_at proves nothing (I13).
-func (h *healer) leaveRest(ctx context.Context, c *comparison) error {
-	if !c.Selection.OnShortPath() {
-		h.Log.Info("compared all rows that no sweep has verified",
-			"compared", "unverified", "reason", c.Selection.Obstacle())
-		return nil
-	}
-	h.Log.Info("compared the recent rows; a sweep follows beside delivery",
-		"compared", "window", "from", h.way.From().UTC())
-	return audit.Owe(ctx, h.conn, h.Slot.Slot, h.state.At)
-}
-
-// keep clears a recreated slot for delivery. It stays because only it has the events whose rows were deleted since it
-// began.
-func (h *healer) keep(ctx context.Context, c *comparison) error {
-	begin, _ := h.state.Begin(h.Slot)
-	if begin.Gap && !begin.Settled { // the relay will extend that gap by this outage
-		return nil
-	}
-	if err := c.reportLosses(ctx, h.Retention); err != nil {
-		return err
-	}
-	return c.State.RecordExamined(ctx, h.conn, h.Slot, c.report.MayBeLost)
-}
-
-// mayHaveSkipped reports whether a row that is not missing is unsettled all the same, and neither the ledger nor the
-// slot's record lists it.
-func (c *comparison) mayHaveSkipped() bool {
-	if c.report.Count(Unknown) > c.doubts.Noted { // the ledger lists only the noted ones
-		return true
-	}
-	unsendable := c.report.Counts[IDReused] + c.report.Counts[Unstorable]
-	return unsendable > 0 && !c.parkedAlready()
-}
-
-// checkStanding applies the refusals that need no comparison.
-func (h *healer) checkStanding(ctx context.Context) error {
-	f := healing.Standing(h.state, h.Slot)
-	f.Repairs = len(h.journal.Healed)
-	if err := refuse(f); err != nil {
-		return err
-	}
-	secondPrimary, err := h.findSecondPrimary(ctx)
-	if err != nil {
-		return err
-	}
-	f.SecondPrimary = secondPrimary
-	return refuse(f)
-}
 
 // replace sends the missing events and creates a new slot, unless a refusal applies.
 func (h *healer) replace(ctx context.Context) (*Plan, error) {
@@ -409,33 +216,6 @@ func (h *healer) ofAllAttempts(last Plan) *Plan {
 	last.Exact = last.Exact && !all.inexact
 	last.Sequenced = last.Sequenced && !all.unsequenced
 	return &last
-}
-
-// checkHistory applies the refusals that need the comparison.
-func (h *healer) checkHistory(ctx context.Context, c *comparison) (reconcile.History, error) {
-	f, past, err := c.refusalFacts(ctx, h.conn, h.journal.hasSent(), time.Second)
-	if err != nil {
-		return past, err
-	}
-	f.Removed = c.report.Removed
-	// A refusal does not stop a slot that still exists, so the statement must spare the rows that it will deliver.
-	if !h.gone(h.state) {
-		f.RenumberSQL = c.report.RenumberSQL
-	}
-	if !c.parkedAlready() {
-		f.Reused = c.report.Counts[IDReused]
-		if !h.Park {
-			f.Poison = c.report.Counts[Unstorable]
-		}
-	}
-	// An interrupted repair has passed these rules before it began to send. It may then have stored events without
-	// writing their receipts. The holes that this leaves in the ledger look like rolled-back events, but are none, so
-	// the rule on reissued ids is not applied again.
-	if h.journal.Sending {
-		f.Reissue = false
-	}
-	h.journal.recallDoubts(c)
-	return past, refuse(f)
 }
 
 // admit is the policy of the automatic repair. It needs both the ledger and a readable stream. Unless a refusal

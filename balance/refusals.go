@@ -102,3 +102,54 @@ func (c *comparison) parkedAlready() bool {
 	parked := c.State.Publication.Mark().Parked
 	return !slices.ContainsFunc(c.unsent, func(id string) bool { return !slices.Contains(parked, id) })
 }
+
+// checkAll applies the refusals of both kinds.
+func (h *healer) checkAll(ctx context.Context, c *comparison) error {
+	if err := h.checkStanding(ctx); err != nil {
+		return err
+	}
+	_, err := h.checkHistory(ctx, c)
+	return err
+}
+
+// checkStanding applies the refusals that need no comparison.
+func (h *healer) checkStanding(ctx context.Context) error {
+	f := healing.Standing(h.state, h.Slot)
+	f.Repairs = len(h.journal.Healed)
+	if err := refuse(f); err != nil {
+		return err
+	}
+	secondPrimary, err := h.findSecondPrimary(ctx)
+	if err != nil {
+		return err
+	}
+	f.SecondPrimary = secondPrimary
+	return refuse(f)
+}
+
+// checkHistory applies the refusals that need the comparison.
+func (h *healer) checkHistory(ctx context.Context, c *comparison) (reconcile.History, error) {
+	f, past, err := c.refusalFacts(ctx, h.conn, h.journal.hasSent(), time.Second)
+	if err != nil {
+		return past, err
+	}
+	f.Removed = c.report.Removed
+	// A refusal does not stop a slot that still exists, so the statement must spare the rows that it will deliver.
+	if !h.gone(h.state) {
+		f.RenumberSQL = c.report.RenumberSQL
+	}
+	if !c.parkedAlready() {
+		f.Reused = c.report.Counts[IDReused]
+		if !h.Park {
+			f.Poison = c.report.Counts[Unstorable]
+		}
+	}
+	// An interrupted repair has passed these rules before it began to send. It may then have stored events without
+	// writing their receipts. The holes that this leaves in the ledger look like rolled-back events, but are none, so
+	// the rule on reissued ids is not applied again.
+	if h.journal.Sending {
+		f.Reissue = false
+	}
+	h.journal.recallDoubts(c)
+	return past, refuse(f)
+}

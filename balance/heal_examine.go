@@ -1,0 +1,64 @@
+package balance
+
+import (
+	"context"
+	"errors"
+)
+
+// skipsEvents reports whether the slot stands past rows whose events were never stored.
+func (h *healer) skipsEvents(ctx context.Context) (skips bool, err error) {
+	selected, err := h.selection(ctx)
+	if err != nil {
+		return false, err
+	}
+	o := h.options()
+	o.Peek = true
+	o.NoLeader = true
+	examine := func(ctx context.Context, c *comparison) error {
+		// An event that was stored and then removed counts as missing, too, but the slot has not skipped it.
+		neverStored := c.report.Counts[Missing] > c.report.Removed
+		recreated := h.state.Recreated(h.Slot)
+		skips = neverStored || recreated && c.mayHaveSkipped()
+		if skips {
+			return nil
+		}
+		if err := h.mayLeaveRest(ctx, c); err != nil {
+			return err
+		}
+		if err := h.leaveRest(ctx, c); err != nil {
+			return err
+		}
+		if !recreated {
+			return nil
+		}
+		return h.keep(ctx, c)
+	}
+	err = h.sender.compare(ctx, h.conn, selected, o, examine)
+	if errors.Is(err, errWouldRefuse) {
+		err = h.sender.compare(ctx, h.conn, h.way.LongPath(errWouldRefuse.Error()), o, examine)
+	}
+	return skips, err
+}
+
+// keep clears a recreated slot for delivery. It stays because only it has the events whose rows were deleted since it
+// began.
+func (h *healer) keep(ctx context.Context, c *comparison) error {
+	begin, _ := h.state.Begin(h.Slot)
+	if begin.Gap && !begin.Settled { // the relay will extend that gap by this outage
+		return nil
+	}
+	if err := c.reportLosses(ctx, h.Retention); err != nil {
+		return err
+	}
+	return c.State.RecordExamined(ctx, h.conn, h.Slot, c.report.MayBeLost)
+}
+
+// mayHaveSkipped reports whether a row that is not missing is unsettled all the same, and neither the ledger nor the
+// slot's record lists it.
+func (c *comparison) mayHaveSkipped() bool {
+	if c.report.Count(Unknown) > c.doubts.Noted { // the ledger lists only the noted ones
+		return true
+	}
+	unsendable := c.report.Counts[IDReused] + c.report.Counts[Unstorable]
+	return unsendable > 0 && !c.parkedAlready()
+}
