@@ -52,7 +52,7 @@ type healer struct {
 	// Of the present attempt.
 	state   servers.Observation
 	journal journal
-	way     *reconcile.PathFacts // nil until a comparison needs it
+	path    *reconcile.PathFacts // nil until a comparison needs it
 }
 
 // Run replaces a slot that is missing, invalidated or stale, or that somebody has recreated past undelivered events.
@@ -107,7 +107,8 @@ func (h *healer) attempt(ctx context.Context) (done *Plan, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if taken := h.state.Slot != nil && h.state.Slot.Active; taken || h.state.InRecovery {
+	taken := h.state.Slot != nil && h.state.Slot.Active
+	if taken || h.state.InRecovery {
 		return nil, nil
 	}
 	done, err = h.run(ctx)

@@ -15,29 +15,39 @@ func (h *healer) skipsEvents(ctx context.Context) (skips bool, err error) {
 	o.Peek = true
 	o.NoLeader = true
 	examine := func(ctx context.Context, c *comparison) error {
-		// An event that was stored and then removed counts as missing, too, but the slot has not skipped it.
-		neverStored := c.report.Counts[Missing] > c.report.Removed
-		recreated := h.state.Recreated(h.Slot)
-		skips = neverStored || recreated && c.mayHaveSkipped()
+		skips = h.showsSkippedEvents(c)
 		if skips {
 			return nil
 		}
-		if err := h.mayLeaveRest(ctx, c); err != nil {
-			return err
-		}
-		if err := h.leaveRest(ctx, c); err != nil {
-			return err
-		}
-		if !recreated {
-			return nil
-		}
-		return h.keep(ctx, c)
+		return h.letSlotStay(ctx, c)
 	}
 	err = h.sender.compare(ctx, h.conn, selected, o, examine)
 	if errors.Is(err, errWouldRefuse) {
-		err = h.sender.compare(ctx, h.conn, h.way.LongPath(errWouldRefuse.Error()), o, examine)
+		err = h.sender.compare(ctx, h.conn, h.path.LongPath(errWouldRefuse.Error()), o, examine)
 	}
 	return skips, err
+}
+
+// showsSkippedEvents reports whether a comparison has found an event that was never stored. If the slot is known to be
+// recreated, an event that it may have skipped is enough.
+func (h *healer) showsSkippedEvents(c *comparison) bool {
+	// An event that was stored and then removed counts as missing, too, but the slot has not skipped it.
+	neverStored := c.report.Counts[Missing] > c.report.Removed
+	return neverStored || h.state.Recreated(h.Slot) && c.mayHaveSkipped()
+}
+
+// letSlotStay stores what must precede delivery from a slot that has skipped none of the compared rows.
+func (h *healer) letSlotStay(ctx context.Context, c *comparison) error {
+	if err := h.mayLeaveRest(ctx, c); err != nil {
+		return err
+	}
+	if err := h.leaveRest(ctx, c); err != nil {
+		return err
+	}
+	if !h.state.Recreated(h.Slot) {
+		return nil
+	}
+	return h.keep(ctx, c)
 }
 
 // keep clears a recreated slot for delivery. It stays because only it has the events whose rows were deleted since it

@@ -11,15 +11,15 @@ import (
 
 // selection chooses between the short path and the long one.
 func (h *healer) selection(ctx context.Context) (reconcile.Selection, error) {
-	way, err := reconcile.InspectPath(ctx, h.conn, h.Slot, h.state.State, h.Sweeps)
+	path, err := reconcile.InspectPath(ctx, h.conn, h.Slot, h.state.State, h.Sweeps)
 	if err != nil {
 		return reconcile.Selection{}, err
 	}
-	h.way = &way
-	if way.Obstacle() == "" && way.Widening() != "" { // logged before the comparison, which can then take minutes
-		h.Log.Info("the repair must compare a wide window", "from", way.From().UTC(), "reason", way.Widening())
+	h.path = &path
+	if path.Obstacle() == "" && path.Widening() != "" { // logged before the comparison, which can then take minutes
+		h.Log.Info("the repair must compare a wide window", "from", path.From().UTC(), "reason", path.Widening())
 	}
-	return way.Selection(), nil
+	return path.Selection(), nil
 }
 
 // errWouldRefuse ends the examination of a window whose older rows must not be left to the sweep. The examination is
@@ -47,7 +47,7 @@ func (h *healer) leaveRest(ctx context.Context, c *comparison) error {
 		return nil
 	}
 	h.Log.Info("compared the recent rows; a sweep follows beside delivery",
-		"compared", "window", "from", h.way.From().UTC())
+		"compared", "window", "from", h.path.From().UTC())
 	return audit.Owe(ctx, h.conn, h.Slot.Slot, h.state.At)
 }
 

@@ -73,7 +73,10 @@ func (c *comparison) keepsDelivered(ctx context.Context, by time.Time) (kept boo
 // acceptLosses gives up the intervals that may be lost, through a time. It first records a new gap, whose interval
 // would otherwise go on growing.
 func (c *comparison) acceptLosses(ctx context.Context, conn *pgx.Conn, through time.Time) error {
-	if gap := c.State.NewGap(c.Slot); gap != "" && !c.State.Slot.Unfinished() && c.State.Outage(c.Slot).Gap {
+	gap := c.State.NewGap(c.Slot)
+	// Somebody has finished creating a slot without a repair, and the slot's record does not have that gap yet.
+	unrecordedOutage := gap != "" && !c.State.Slot.Unfinished() && c.State.Outage(c.Slot).Gap
+	if unrecordedOutage {
 		if err := c.State.Record(ctx, conn, c.Slot, gap); err != nil {
 			return err
 		}

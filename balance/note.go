@@ -20,7 +20,8 @@ import (
 func (c *comparison) filled(earlier, open uint64) slot.Filled {
 	f := slot.Filled{Left: earlier, Unsent: c.unsent, MayBeLost: c.report.MayBeLost}
 	f.Incomplete = open > 0 || !c.Selection.AllRows() || rowset.Hidden(c.Skipped) != nil
-	if earlier == 0 && c.oldest != 0 && c.oldest < c.Rows.Now.UnixMicro() {
+	oldestIsPast := c.oldest != 0 && c.oldest < c.Rows.Now.UnixMicro() // created_at can be absent, or in the future
+	if earlier == 0 && oldestIsPast {
 		f.Since = time.UnixMicro(c.oldest)
 	}
 	return f
@@ -67,7 +68,8 @@ func (c *comparison) storeResult(ctx context.Context, conn *pgx.Conn) error {
 	if err := c.parkReused(ctx, conn); err != nil {
 		return err
 	}
-	if !f.Incomplete && !r.Undecided && !c.SlotGone {
+	nothingMissing := !f.Incomplete && !r.Undecided
+	if nothingMissing && !c.SlotGone {
 		if err := c.recordRepair(ctx, conn, f); err != nil {
 			return err
 		}

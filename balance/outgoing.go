@@ -251,20 +251,17 @@ func (ch *chooser) rankByNumbers() error {
 // plan describes the sending of the chosen events.
 func (c *comparison) plan(s *outgoing) Plan {
 	o := c.Observed
-	earlier := int(s.counts[verdict.Earlier])
-	// Rows from before the slot go by created_at, and pages only suggest an order.
-	byCommitTimes := s.untimed == 0 && !c.planRewritten && !s.guessed && earlier == 0
 	p := Plan{
 		Report:    c.report,
 		Send:      s.events.Len(),
 		Late:      s.late,
 		Slot:      c.SlotGone,
-		Exact:     byCommitTimes || s.events.Len() == 1,
+		Exact:     c.keepsCommitOrder(s),
 		Single:    !c.SlotGone && !o.AllowBatched && o.Fence(c.Fence, c.Subject.String()) == stream.FenceStream,
 		Removed:   int(s.counts[verdict.Removed]),
 		Unknown:   int(s.counts[verdict.Unknown]),
 		Evicts:    c.evicts(s),
-		Earlier:   earlier,
+		Earlier:   int(s.counts[verdict.Earlier]),
 		Sequenced: s.unnumbered == 0,
 		Estimated: s.estimated,
 		Undated:   s.undated,
@@ -273,6 +270,21 @@ func (c *comparison) plan(s *outgoing) Plan {
 		p.Window = o.DuplicateWindow
 	}
 	return p
+}
+
+// keepsCommitOrder reports whether the chosen events are certain to be sent in the order of their commits.
+func (c *comparison) keepsCommitOrder(s *outgoing) bool {
+	switch {
+	case s.events.Len() == 1: // a single event cannot be out of order
+		return true
+	case s.untimed > 0: // a row has no commit time, or only that of the transaction which rewrote it
+		return false
+	case c.planRewritten: // a row was updated or rewritten after an earlier attempt had planned its event
+		return false
+	case s.guessed: // only their pages order two rows of one statement
+		return false
+	}
+	return s.counts[verdict.Earlier] == 0 // the rows from before the slot are sent by created_at
 }
 
 // evicts reports whether the stream may discard older messages to make room for the chosen events.

@@ -93,7 +93,10 @@ func (r *Report) Balanced() bool { return !r.Faulty() && !r.Undecided }
 // Faulty reports whether the operator has to act.
 func (r *Report) Faulty() bool {
 	unsettled := r.Counts[Missing] + r.Counts[Unstorable] + r.Counts[IDReused] + r.Count(Unknown)
-	return unsettled > 0 || r.Vanished > 0 || len(r.Uncompared) > 0 || len(r.MayBeLost) > 0
+	lacksEvents := unsettled > 0 || r.Vanished > 0
+	// The counts say nothing about a table that was not compared, or about a time whose rows were not kept.
+	incomplete := len(r.Uncompared) > 0 || len(r.MayBeLost) > 0
+	return lacksEvents || incomplete
 }
 
 // Count returns the number of events of any kind.
