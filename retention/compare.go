@@ -23,22 +23,22 @@ type outcome struct {
 	lookedFurther bool // it has read the whole ledger
 }
 
-// errImpatient ends a comparison that has found pending rows without waiting for them.
-var errImpatient = errors.New("old rows are pending")
+// errMustWait ends a comparison that has found pending rows without waiting for them.
+var errMustWait = errors.New("old rows are pending")
 
 // prune compares some old rows, and deletes those that may go.
 func (p *pruner) prune(ctx context.Context, s reconcile.Selection) (outcome, error) {
 	// The first attempt does not wait for the slot. Old rows are rarely pending, and under --confirm-delay the slot
 	// stays behind although their events are stored. Only if a row turns out to be pending does a second attempt wait.
 	o, err := p.attempt(ctx, s, 0)
-	if errors.Is(err, errImpatient) {
+	if errors.Is(err, errMustWait) {
 		return p.attempt(ctx, s, p.Wait)
 	}
 	return o, err
 }
 
 // attempt makes one comparison, which waits so long for the slot to confirm the rows, and deletes those that may go. If
-// a longer wait could settle pending rows, it deletes nothing and returns errImpatient.
+// a longer wait could settle pending rows, it deletes nothing and returns errMustWait.
 func (p *pruner) attempt(ctx context.Context, s reconcile.Selection, wait time.Duration) (o outcome, err error) {
 	options := reconcile.Options{
 		Config: p.names(),
@@ -48,30 +48,41 @@ func (p *pruner) attempt(ctx context.Context, s reconcile.Selection, wait time.D
 	defer p.release(ctx)
 	err = reconcile.Run(ctx, p.conn, p.NATS, s, options, func(ctx context.Context, c *reconcile.Comparison) error {
 		j := newJudged()
-		defer func() { j.close() }() // a further look replaces it
-		if err := p.collectVerdicts(ctx, c, j); err != nil {
+		defer j.close()
+		var err error
+		if o, err = p.decide(ctx, c, j); err != nil {
 			return err
 		}
-		o = outcome{index: c.Index(), lookedFurther: j.open}
-		if j.open {
-			j.close()
-			j = newJudged()
-			if err := c.LookFurther(ctx); err != nil {
-				return err
-			}
-			if err := p.collectVerdicts(ctx, c, j); err != nil {
-				return err
-			}
-		}
-		// If an earlier comparison of this pass has left pending rows, the slot has had its time.
-		waitedInVain := p.pending > 0
-		mayWaitLonger := wait < p.Wait && !waitedInVain
-		if j.pending > 0 && mayWaitLonger {
-			return errImpatient
+		if j.pending > 0 && p.mayWaitLonger(wait) {
+			return errMustWait
 		}
 		return p.apply(ctx, c, j)
 	})
 	return o, err
+}
+
+// decide fills j with the verdicts of a comparison, which has so far read only the part of the ledger around its rows'
+// created_at. If that part is not enough for some row, decide reads the whole ledger and fills j anew.
+func (p *pruner) decide(ctx context.Context, c *reconcile.Comparison, j *judged) (outcome, error) {
+	if err := p.collectVerdicts(ctx, c, j); err != nil {
+		return outcome{}, err
+	}
+	o := outcome{index: c.Index(), lookedFurther: j.needsWholeLedger}
+	if !j.needsWholeLedger {
+		return o, nil
+	}
+	j.reset()
+	if err := c.LookFurther(ctx); err != nil {
+		return o, err
+	}
+	return o, p.collectVerdicts(ctx, c, j)
+}
+
+// mayWaitLonger reports whether an attempt that has waited so long for the slot is to be repeated with Config.Wait. If
+// an earlier comparison of this pass has left pending rows despite that wait, the later ones do not wait again.
+func (p *pruner) mayWaitLonger(waited time.Duration) bool {
+	waitedInVain := p.pending > 0
+	return waited < p.Wait && !waitedInVain
 }
 
 // errNoAddress means that a comparison has tried to connect by the database URL, which a pass does not have.
@@ -97,10 +108,10 @@ type judged struct {
 	kept    *extsort.Sorter[reconcile.Verdict] // unsettled rows, with those that keep an old row because they have its id
 	newest  uint64                             // the highest stream sequence among the rows that may go
 
-	recent   int64 // see Result.Recent
-	pending  int64 // old rows whose events the slot has still to deliver
-	presumed bool  // an old row is settled only by the slot: see RuleSlot
-	open     bool  // only the rest of the evidence can tell whether some row may go, or why not
+	recent           int64 // see Result.Recent
+	pending          int64 // old rows whose events the slot has still to deliver
+	presumed         bool  // an old row is settled only by the slot: see RuleSlot
+	needsWholeLedger bool  // only the rest of the evidence can tell whether some row may go, or why not
 }
 
 func newJudged() *judged {
@@ -114,6 +125,12 @@ func newJudged() *judged {
 func (j *judged) close() {
 	j.rows.Close()
 	j.kept.Close()
+}
+
+// reset forgets all verdicts.
+func (j *judged) reset() {
+	j.close()
+	*j = *newJudged()
 }
 
 // count notes the verdict on any row that was compared. That includes namesakes: rows that were not selected, and are
@@ -135,7 +152,7 @@ func (j *judged) count(v reconcile.Verdict) {
 // collectVerdicts fills j with the verdicts of a comparison. A row that may go is added to the digest of its partition, if that
 // is dropped as a whole, and else to j.rows.
 //
-// An unproved verdict rests on a part of the ledger, and never lets a row go (I10). It sets j.open, so that the caller
+// An unproved verdict rests on a part of the ledger, and never lets a row go (I10). It sets j.needsWholeLedger, so that the caller
 // reads the whole ledger, if the row might go, or if it is unsettled and the memo does not know why.
 func (p *pruner) collectVerdicts(ctx context.Context, c *reconcile.Comparison, j *judged) error {
 	count := func(v reconcile.Verdict) {
@@ -145,11 +162,11 @@ func (p *pruner) collectVerdicts(ctx context.Context, c *reconcile.Comparison, j
 		case v.Kind.Settled(): // it needs proof only if the row may go, which is decided below
 		case c.NoLedger != nil:
 			// Without a ledger a repair leaves no receipt, so the memo would go on keeping a row that was repaired.
-			j.open = true
+			j.needsWholeLedger = true
 		default:
 			kind, known := p.Memo.recall(v)
 			v.Kind = kind
-			j.open = j.open || !known
+			j.needsWholeLedger = j.needsWholeLedger || !known
 		}
 		j.count(v)
 	}
@@ -161,7 +178,7 @@ func (p *pruner) collectVerdicts(ctx context.Context, c *reconcile.Comparison, j
 		case onlyLooksOld:
 			j.recent++
 		case v.Unproved:
-			j.open = true
+			j.needsWholeLedger = true
 		case part != nil:
 			j.settled[part] = j.settled[part].plus(digestOf(v.Row))
 		default:
