@@ -158,10 +158,11 @@ func (r *runner) conclude(ctx context.Context, a *attempt, err error) error {
 	if !a.unclear(err) {
 		return err
 	}
-	// Most failures show no sign of a commit, and must not delay a stop during an outage.
-	patience := (<-chan struct{})(r.ending)
+	// Most failures show no sign of a commit, and must not delay a stop during an outage: for them, the questions end
+	// with the session. If the handler has ended its transaction, they go on for as long as handlers may work.
+	stopAsking := (<-chan struct{})(r.ending)
 	if a.ended {
-		patience = ctx.Done()
+		stopAsking = ctx.Done()
 	}
 	pauses := newPauses(serverFirstPause, databaseMaxPause)
 	for {
@@ -177,7 +178,7 @@ func (r *runner) conclude(ctx context.Context, a *attempt, err error) error {
 		} else {
 			r.failureLog(a.event, unanswered).Warn("the database does not tell whether a handler has committed, asking again", "reason", unanswered)
 		}
-		if wait(patience, pauses.NextBackOff()) {
+		if wait(stopAsking, pauses.NextBackOff()) {
 			continue
 		}
 		if a.ended {

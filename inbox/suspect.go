@@ -141,10 +141,10 @@ func (r *runner) writeNotes(ctx context.Context, batch []*delivery) error {
 // crash that this process did not know of.
 func (r *runner) countEnds(events []*delivery, found map[string]int) (news bool) {
 	for _, d := range events {
-		if d.asked || !d.suspect() { // a later note is of this process, which has not ended
+		if d.noteRead || !d.suspect() { // a later note is of this process, which has not ended
 			continue
 		}
-		d.asked = true
+		d.noteRead = true
 		if found[d.ID] <= d.ends {
 			continue
 		}

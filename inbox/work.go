@@ -136,10 +136,10 @@ func (r *runner) failed(ctx context.Context, d *delivery, err error, began time.
 		r.lanes.retry(d, r.nextPause(d))
 
 	case refusedByInbox(err):
-		return r.giveUp(ctx, d, err)
+		return r.setAside(ctx, d, err)
 	case r.failsForGood(d, err):
 		d.attempts++
-		return r.giveUp(ctx, d, err)
+		return r.setAside(ctx, d, err)
 	default:
 		d.attempts++
 		r.retryLater(ctx, d, err)
@@ -183,8 +183,8 @@ func (r *runner) logRetry(d *delivery, reason error, pause time.Duration) {
 	log.Warn("an event failed, trying again", "reason", reason, "attempt", d.attempts, "pause", pause)
 }
 
-// giveUp moves an event to inbox_dead, and reports whether that worked. If not, the event is tried again.
-func (r *runner) giveUp(ctx context.Context, d *delivery, reason error) bool {
+// setAside moves an event to inbox_dead, and reports whether that worked. If not, the event is tried again.
+func (r *runner) setAside(ctx context.Context, d *delivery, reason error) bool {
 	if err := r.bury(ctx, d, reason); err != nil {
 		pause := r.nextPause(d)
 		r.Observe(d.Message, Failed)
