@@ -52,10 +52,11 @@ func (c *filterCursor) reach(m *stream.Message, hasRecord bool) reach {
 	// After its last position, the filter may have been the next one already.
 	now := c.recorded[c.begun-1]
 	certain := m.Sequence <= now.Last.Sequence
+	afterAllRecords := c.begun == len(c.recorded) && !certain
 	switch {
 	case matches(now.Subjects, m) && (certain || matches(next, m)):
 		return meant
-	case c.begun == len(c.recorded) && !certain && matches(c.present, m): // no replica has recorded the change
+	case afterAllRecords && matches(c.present, m): // no replica has recorded the change to the present filter
 		return perhaps
 	}
 	return c.leftOut(m)

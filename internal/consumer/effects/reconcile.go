@@ -168,18 +168,9 @@ func consumersOf(ctx context.Context, reader *stream.Reader, db *Database, o Opt
 		case c.Unavailable:
 			return nil, fmt.Errorf("consumer %q is unavailable: its servers do not answer", c.Name)
 		default:
-			history, err := db.History(ctx, &c, name)
-			if err != nil {
+			if err := report.addConsumer(ctx, db, c, name, reader.Stream.FirstSeq); err != nil {
 				return nil, err
 			}
-			start, err := db.start(ctx, name)
-			if err != nil {
-				return nil, err
-			}
-			if start != nil {
-				c.AssumeStart(start.At)
-			}
-			report.balance(name).add(c, history, reader.Stream.FirstSeq)
 		}
 	}
 	report.Gone, err = db.gone(ctx, all, o.Only)
@@ -201,6 +192,24 @@ func consumersOf(ctx context.Context, reader *stream.Reader, db *Database, o Opt
 		}
 	}
 	return report, nil
+}
+
+// addConsumer adds a JetStream consumer to the balance of the name under which it keeps its records, with the history
+// and the start that the database has for it. first is the stream's first sequence.
+func (r *Report) addConsumer(ctx context.Context, db *Database, c stream.Consumer, name string, first uint64) error {
+	history, err := db.History(ctx, &c, name)
+	if err != nil {
+		return err
+	}
+	start, err := db.start(ctx, name)
+	if err != nil {
+		return err
+	}
+	if start != nil {
+		c.AssumeStart(start.At)
+	}
+	r.balance(name).add(c, history, first)
+	return nil
 }
 
 func (r *Report) has(name string) bool {

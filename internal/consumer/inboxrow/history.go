@@ -70,16 +70,18 @@ func (h *History) AddName(name string) {
 // AddPosition notes that the consumer had a filter. Replicas report in any order, so a position can be older than the
 // last change.
 func (h *History) AddPosition(subjects []string, seen Position) {
-	i := len(h.Filters) - 1
+	i := len(h.Filters) - 1 // becomes the last filter that was first seen no later than the position; -1: none
 	for i >= 0 && h.Filters[i].First.At.After(seen.At) {
 		i--
 	}
+	sameFilter := i >= 0 && slices.Equal(h.Filters[i].Subjects, subjects)
+	newest := i == len(h.Filters)-1 && (i < 0 || seen.At.After(h.Filters[i].Last.At)) // of all recorded positions
 	switch {
-	case i >= 0 && slices.Equal(h.Filters[i].Subjects, subjects):
+	case sameFilter:
 		if seen.Sequence > h.Filters[i].Last.Sequence {
 			h.Filters[i].Last = seen
 		}
-	case i == len(h.Filters)-1 && (i < 0 || seen.At.After(h.Filters[i].Last.At)):
+	case newest: // the filter has changed; an older position with other subjects is ignored
 		h.Filters = append(h.Filters, Filter{Subjects: subjects, First: seen, Last: seen})
 		h.Filters = h.Filters[max(0, len(h.Filters)-mostFilters):]
 	}
