@@ -120,8 +120,7 @@ func Create(ctx context.Context, conn *pgx.Conn, t Table, o DDLOptions) (existed
 	if existed, err = existing(ctx, conn, t, o.Check.Layout); existed || err != nil {
 		return existed, err
 	}
-	other := func(column string) bool { return !slices.Contains(Parts(), column) }
-	if l := o.Check.Layout; len(l.columns.all()) > 0 || slices.ContainsFunc(l.Required(), other) {
+	if !o.Check.Layout.fitsOwnTable() {
 		return false, fmt.Errorf("%s does not exist, and relay creates no tables with other columns than its own: %w", t, ErrNotOutbox)
 	}
 	if _, err = conn.Exec(ctx, ddl); err == nil {

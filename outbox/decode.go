@@ -77,6 +77,15 @@ type relation struct {
 	skipped    bool    // its last decision
 }
 
+// needs reports whether the relation has a column with this index, and its events need it.
+func (rel *relation) needs(column int) bool {
+	if column >= len(rel.fields) {
+		return false
+	}
+	isCreatedAt := column+1 == rel.stamp
+	return rel.fields[column] != 0 || isCreatedAt
+}
+
 // cell is a value that all rows of a table have.
 type cell struct {
 	field int // index of names
@@ -252,7 +261,7 @@ func (d *Decoder) Insert(data []byte, ev *Event) (bool, error) {
 // needs.
 func (d *Decoder) MostBytes(oid uint32, column int) int {
 	rel := d.relations[oid]
-	if rel == nil || !d.mayDeliver(rel) || column >= len(rel.fields) || rel.fields[column] == 0 && column+1 != rel.stamp {
+	if rel == nil || !d.mayDeliver(rel) || !rel.needs(column) {
 		return 0
 	}
 	switch int(rel.fields[column]) - 1 {

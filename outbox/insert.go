@@ -214,15 +214,27 @@ func (w *Writer) insert(ctx context.Context, drafts []Draft, exec func([]stateme
 		return ids, nil
 	}
 	var statements []statement
-	for from, to := 0, 0; from < len(rows); from = to {
-		for to = from; to < len(rows) && to < from+statementEvents && slices.Equal(rows[to].columns, rows[from].columns); to++ {
-		}
+	for from := 0; from < len(rows); {
+		to := from + statementRows(rows[from:])
 		statements = append(statements, e.statement(rows[from:to], ids[from:to], e.needsGuard(drafts[from:to])))
+		from = to
 	}
 	if err := exec(statements); err != nil {
 		return nil, e.explain(drafts, err)
 	}
 	return ids, nil
+}
+
+// statementRows returns how many of the first rows go into one statement: they must fill the same columns, and there
+// may be at most statementEvents.
+func statementRows(rows []written) int {
+	most := min(len(rows), statementEvents)
+	for n := 1; n < most; n++ {
+		if !slices.Equal(rows[n].columns, rows[0].columns) {
+			return n
+		}
+	}
+	return most
 }
 
 // explain returns the error of a statement. PostgreSQL does not tell which event has a payload that is not JSON, nor

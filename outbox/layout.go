@@ -44,7 +44,12 @@ func DebeziumLayout() Layout {
 // WithColumn returns the layout with a column for a part, given as part=column.
 func (l Layout) WithColumn(text string) (Layout, error) {
 	part, column, given := strings.Cut(text, "=")
-	if !given || !slices.Contains(Parts(), part) || column == "" && slices.Contains(RequiredColumns(), part) && part != ColumnTopic {
+	if !given || !slices.Contains(Parts(), part) {
+		return l, ErrLayout
+	}
+	// An empty column says that the table lacks the part. It can lack the topic, which only templates use.
+	indispensable := slices.Contains(RequiredColumns(), part) && part != ColumnTopic
+	if column == "" && indispensable {
 		return l, ErrLayout
 	}
 	l.columns = l.columns.with(renamed{part, column})
@@ -127,6 +132,12 @@ func (l Layout) Required() []string {
 	}
 	slices.Sort(all)
 	return slices.Compact(all)
+}
+
+// fitsOwnTable reports whether the layout works on a table of [DDL]: it renames no column, and requires no further one.
+func (l Layout) fitsOwnTable() bool {
+	further := func(column string) bool { return !slices.Contains(Parts(), column) }
+	return len(l.columns.all()) == 0 && !slices.ContainsFunc(l.Required(), further)
 }
 
 // Optional returns the columns that go into the message if the table has them.

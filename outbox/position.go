@@ -69,7 +69,9 @@ func ParsePosition(s string) (Origin, Position, error) {
 	hi, err1 := strconv.ParseUint(high, 16, 32)
 	lo, err2 := strconv.ParseUint(low, 16, 32)
 	i, err3 := strconv.ParseUint(index, 10, 32)
-	if !ok1 || !ok2 || !ok3 || !ok4 || slot == "" || system == "" || errors.Join(err1, err2, err3) != nil {
+	hasSeparators := ok1 && ok2 && ok3 && ok4
+	hasOrigin := slot != "" && system != ""
+	if !hasSeparators || !hasOrigin || errors.Join(err1, err2, err3) != nil {
 		return Origin{}, Position{}, fmt.Errorf("position %q: %w", s, ErrPosition)
 	}
 	return Origin{Slot: slot, System: system}, Position{CommitLSN: pglogrepl.LSN(hi<<32 | lo), Index: uint32(i)}, nil
