@@ -71,8 +71,9 @@ func (a Accept) accept(ctx context.Context, conn *pgx.Conn, c *comparison) (even
 	wanted := func(row reconcile.Verdict) bool { return a.Only != "" || !owed(row) }
 	add := func(row reconcile.Verdict, _ rowset.Order, _ *outbox.Event) { rows.Add(row.Row) }
 	err = c.fetch(ctx, wanted, a.Only, add)
+	// A condition selects only rows, and no interval. Without a slot, the last interval still grows.
 	c.report.Acceptable = c.report.MayBeLost
-	if a.Only != "" || c.SlotGone { // without a slot the last interval still grows
+	if a.Only != "" || c.SlotGone {
 		c.report.Acceptable = nil
 	}
 	intervals := c.report.Acceptable

@@ -5,7 +5,7 @@ type consent struct {
 	agreed     *Plan  // nil until the operator has agreed
 	sentBefore uint64 // events that the repair had sent when it showed that plan
 	refusal    error  // of the last question
-	toOrder    bool   // a plan to which the operator has agreed has announced the order of the commits
+	toOrder    bool   // some agreed plan has promised the order of the commits; see checkOrder
 }
 
 // ask calls agree, unless the operator's last answer covers the plan. sent counts the events of all attempts so far.

@@ -27,7 +27,7 @@
 //	      compare             a NATS connection, and a new snapshot
 //	        storeResult       releases that snapshot early, because it must inspect the slot on conn
 //
-// The automatic repair (heal.go), and the part that it leaves to the leader (late.go):
+// The automatic repair (heal*.go), and the part that it leaves to the leader (late.go):
 //
 //	Heal.Run
 //	  leased                  the advisory lock on its own connection, with a heartbeat; conn beside it
@@ -80,10 +80,12 @@
 //
 // The audit narrows which rows are compared:
 //
-//   - Each clean sweep stores a horizon: the xmin at its start, its tables, and the stream's last sequence. The horizon only
-//     selects rows, so an updated row is compared again. If the ledger no longer supports the horizon, all rows are.
-//   - A clean sweep also establishes a point, which each pass moves on and a fault withdraws. The short path compares only the
-//     rows from there on, and first stores a duty under which the next sweep sends the others (late.go).
+//   - Each clean sweep stores a horizon: the xmin at its start, its tables, and the stream's last sequence. The
+//     horizon only selects rows, so an updated row is compared again. If the ledger no longer supports the horizon, all
+//     rows are.
+//   - A clean sweep also establishes a point, which each pass moves on and a fault withdraws. The short path compares
+//     only the rows from there on, and first stores a duty under which the next sweep sends the others
+//     (heal_shortpath.go, late.go).
 //
 // The order of the steps makes a crash harmless:
 //

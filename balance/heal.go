@@ -45,14 +45,16 @@ func (p *Planned) Close() { p.events.Close() }
 // healer is one call of Heal.Run.
 type healer struct {
 	Heal
-	conn       *pgx.Conn
-	sender     Repair // counts the events of all attempts
-	rolledBack uint64 // events: only the first attempt may be able to name them
+	conn   *pgx.Conn
+	sender Repair // counts the events of all attempts
+	// rolledBack is the most rolled-back events that an attempt has named. Once an attempt has written them to the
+	// ledger, a later one may no longer find them.
+	rolledBack uint64
 
 	// Of the present attempt.
 	state   servers.Observation
 	journal journal
-	path    *reconcile.PathFacts // nil until a comparison needs it
+	path    *reconcile.PathFacts // decides between the short path and the long one; set by selection
 }
 
 // Run replaces a slot that is missing, invalidated or stale, or that somebody has recreated past undelivered events.
@@ -64,6 +66,7 @@ func (h Heal) Run(ctx context.Context, seen slot.State) (done *Plan, err error) 
 		defer h.Planned.Close()
 	}
 	// A failed repair's plan is void once another process has replaced the slot, or a failover may have undone rows.
+	// The first changes the slot's recorded begin and the second the timeline, so the plan lasts while both stay.
 	begin, _ := seen.Begin(h.Slot)
 	h.Planned.events.KeepWithin(fmt.Sprint(seen.Timeline, " ", begin.Start, " ", begin.LSN), h.Log)
 	done, err = h.runIfDue(ctx, seen)
@@ -73,12 +76,14 @@ func (h Heal) Run(ctx context.Context, seen slot.State) (done *Plan, err error) 
 	return done, err
 }
 
+// runIfDue takes the repair's lock if the slot must be examined, and makes attempts until one is not interrupted by a
+// migration.
 func (h Heal) runIfDue(ctx context.Context, seen slot.State) (done *Plan, err error) {
 	last := servers.Observation{State: seen}
 	if due, err := h.due(ctx, last); !due || err != nil {
 		return nil, err
 	}
-	var served []outbox.Table // a pattern must not make further tables join
+	var served []outbox.Table // the inspected tables; a pattern such as *.outbox could match further ones by now
 	for one := range seen.Each(h.Slot) {
 		served = append(served, one.Table)
 	}

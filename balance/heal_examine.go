@@ -50,11 +50,11 @@ func (h *healer) letSlotStay(ctx context.Context, c *comparison) error {
 	return h.keep(ctx, c)
 }
 
-// keep clears a recreated slot for delivery. It stays because only it has the events whose rows were deleted since it
-// began.
+// keep records that a recreated slot has skipped no row, so that it leaves no gap. The slot is not replaced, because
+// only it has the events whose rows were deleted since it began.
 func (h *healer) keep(ctx context.Context, c *comparison) error {
 	begin, _ := h.state.Begin(h.Slot)
-	if begin.Gap && !begin.Settled { // the relay will extend that gap by this outage
+	if begin.Gap && !begin.Settled { // the record has an open gap already, which the relay will extend by this outage
 		return nil
 	}
 	if err := c.reportLosses(ctx, h.Retention); err != nil {

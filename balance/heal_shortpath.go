@@ -22,12 +22,12 @@ func (h *healer) selection(ctx context.Context) (reconcile.Selection, error) {
 	return path.Selection(), nil
 }
 
-// errWouldRefuse ends the examination of a window whose older rows must not be left to the sweep. The examination is
-// then repeated on the long path.
+// errWouldRefuse ends an examination on the short path if the rows before its lookback must not be left to the sweep.
+// The examination is then repeated on the long path.
 var errWouldRefuse = errors.New("relay would refuse to send a skipped event")
 
-// mayLeaveRest applies the refusals to a slot that stays, since the sweep would send what it has skipped outside the
-// window.
+// mayLeaveRest returns errWouldRefuse if the rows before the lookback must not be left to the sweep. A slot that stays
+// may have skipped some of them, and the sweep would send those, so the refusals must be applied now.
 func (h *healer) mayLeaveRest(ctx context.Context, c *comparison) error {
 	if !c.Selection.OnShortPath() {
 		return nil
@@ -39,7 +39,8 @@ func (h *healer) mayLeaveRest(ctx context.Context, c *comparison) error {
 	return err
 }
 
-// leaveRest stores the duty to sweep if the comparison has seen only a window, since created_at proves nothing (I13).
+// leaveRest stores the duty to sweep if the comparison has seen only the rows of its lookback. It has selected those by
+// created_at, which does not prove that the older ones were delivered (I13).
 func (h *healer) leaveRest(ctx context.Context, c *comparison) error {
 	if !c.Selection.OnShortPath() {
 		h.Log.Info("compared all rows that no sweep has verified",

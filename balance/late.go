@@ -13,9 +13,9 @@ import (
 	"github.com/relay/relay/internal/evidence/verdict"
 )
 
-// SendLate is the leader's part of a repair that has compared only a window. It sends the rows of a slice that were
-// never stored and are not parked, and returns how many it has sent and how many others there lack their events. It
-// compares under the repair's lock, so no other repair can have sent them in between (I12). After a migration it
+// SendLate is the leader's part of a repair that has compared only its lookback. It sends the rows of a slice that
+// were never stored and are not parked, and returns how many it has sent and how many others there lack their events.
+// It compares under the repair's lock, so no other repair can have sent them in between (I12). After a migration it
 // compares again itself, because the audit's next pass would not miss the rows that the migration has destroyed.
 func (h Heal) SendLate(ctx context.Context, rows rowset.Slice, o reconcile.Options) (sent, left uint64, err error) {
 	r := Repair{Config: h.Config, Log: h.Log, Paused: h.paused, unattended: true, planned: &reconcile.Planned{}}
@@ -26,14 +26,14 @@ func (h Heal) SendLate(ctx context.Context, rows rowset.Slice, o reconcile.Optio
 			if c.SlotGone {
 				return errors.New("the slot is gone")
 			}
-			// After a rewrite every row can count as pending. The audit would take the rows that are neither sent nor left
-			// for delivered, so its pass must fail, and is repeated.
+			// After a rewrite every row can count as pending. Such rows are neither sent nor left, so the audit
+			// would take them for delivered. Therefore its pass must fail, and is repeated.
 			if c.report.Undecided {
 				return errLeaderBehind
 			}
 			duty, err := audit.LoadDuty(ctx, conn, h.Slot.Slot)
 			missing = r.sending.sent + uint64(c.absent.Len())
-			if err != nil || duty == 0 {
+			if err != nil || duty == 0 { // without a duty the rows are only counted (I12)
 				return err
 			}
 			return r.sendNeverStored(ctx, conn, c)

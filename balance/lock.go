@@ -27,8 +27,9 @@ func (cfg Config) exclusively(ctx context.Context, do func(context.Context, *pgx
 	})
 }
 
-// leased is exclusively for a process that nobody watches. PostgreSQL releases the lock of a relay that falls silent,
-// and do's context ends when the server does.
+// leased is like the method exclusively, but for a process that nobody watches. The lock's connection sends heartbeats.
+// If they stop for Heal.Timeout, PostgreSQL ends the session and so releases the lock. If the server does not answer
+// them for as long, the watchdog ends do's context.
 func (h Heal) leased(ctx context.Context, do func(context.Context, *pgx.Conn) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

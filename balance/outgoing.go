@@ -42,6 +42,7 @@ const (
 	mostWriters = 1 << 14
 )
 
+// add notes the commit time of a delivered row's event under the row's xmin.
 func (w writers) add(v reconcile.Verdict) {
 	if v.Kind != verdict.Stored && v.Kind != verdict.Expired {
 		return

@@ -10,9 +10,11 @@ import (
 	"github.com/relay/relay/internal/evidence/rowset"
 )
 
-// expect notes the chosen events as planned, apart from the first ones, which are done. The events of an earlier plan
-// that are not chosen again still have their rows. The comparison has a verdict on each that it has selected, and the
-// sweep takes the others.
+// expect replaces the plan by the chosen events, so that the next comparison can report those whose rows have vanished.
+// done is the number of events at their beginning that are dealt with, and are left out.
+//
+// An event of the earlier plan that is not chosen again can be forgotten, because the review has just found its row.
+// Either the comparison has selected that row and has a verdict on it, or the sweep will compare it.
 func (r *Repair) expect(chosen *outgoing, done uint64) error {
 	return r.planned.Set(func(add func(rowset.Row)) error {
 		events := chosen.events.Sorted()
@@ -38,7 +40,8 @@ func (r *Repair) compare(
 		if err != nil {
 			return err
 		}
-		// If the caller stops the repair after its snapshot has given way, the error tells only of the stop.
+		// The plan is reviewed now, unless this snapshot gives way, too. The error cannot always show that: if the
+		// caller stops the repair afterwards, it tells only of the stop. So the snapshot itself is asked.
 		defer func() { r.unreviewed = c.Rows.Interrupted() != nil }()
 		if vanished.Events > 0 {
 			r.Log.Error("events have vanished", "code", finding.EventsVanished, "events", vanished.Events,
@@ -48,7 +51,7 @@ func (r *Repair) compare(
 		c.planRewritten = r.planned.Rewritten
 		return do(ctx, c)
 	})
-	r.unreviewed = r.unreviewed || rowset.GaveWay(err)
+	r.unreviewed = r.unreviewed || rowset.GaveWay(err) // it may have given way before the review
 	return err
 }
 

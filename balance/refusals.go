@@ -50,8 +50,8 @@ func asRefusal(err error) error {
 	return err
 }
 
-// findSecondPrimary returns another host of the URL that is a primary, too, or "" if there is none. A deposed primary gets
-// three times the timeout to be demoted.
+// findSecondPrimary returns another host of the URL that is a primary, too, or "" if there is none. A deposed
+// primary gets three times the timeout to be demoted.
 func (h *healer) findSecondPrimary(ctx context.Context) (address string, err error) {
 	own := reconcile.HistoryFacts(h.state.State, h.Slot)
 	began := time.Now()
@@ -72,7 +72,7 @@ func (h *healer) findSecondPrimary(ctx context.Context) (address string, err err
 		if err := servers.Pause(ctx, hostTimeout); err != nil {
 			return "", err
 		}
-		patience = h.Timeout // a rival that has answered once must not be missed because it is slow
+		patience = h.Timeout // a primary that has answered once must not be missed because it is slow
 	}
 }
 
@@ -103,7 +103,7 @@ func (c *comparison) parkedAlready() bool {
 	return !slices.ContainsFunc(c.unsent, func(id string) bool { return !slices.Contains(parked, id) })
 }
 
-// checkAll applies the refusals of both kinds.
+// checkAll applies the refusals that need no comparison, and then those that need one.
 func (h *healer) checkAll(ctx context.Context, c *comparison) error {
 	if err := h.checkStanding(ctx); err != nil {
 		return err
@@ -134,7 +134,8 @@ func (h *healer) checkHistory(ctx context.Context, c *comparison) (reconcile.His
 		return past, err
 	}
 	f.Removed = c.report.Removed
-	// A refusal does not stop a slot that still exists, so the statement must spare the rows that it will deliver.
+	// A slot that still exists goes on delivering after a refusal. So the statement that renumbers rows must not cover
+	// a range of ids, which can include rows that the slot will deliver, but only the rows whose ids were found reused.
 	if !h.gone(h.state) {
 		f.RenumberSQL = c.report.RenumberSQL
 	}

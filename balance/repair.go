@@ -36,11 +36,13 @@ type Repair struct {
 	// TakeOver confirms that this database succeeds another one that has delivered to the stream beside it.
 	TakeOver bool
 
-	unattended bool
+	unattended bool // it sends for a [Heal], without an operator
+
+	// These pass from one attempt to the next.
 	consent    consent
 	sending    sending
-	planned    *reconcile.Planned
-	unreviewed bool // it has given way, and no comparison has looked for the planned events since
+	planned    *reconcile.Planned // the events that are chosen and not sent yet; set by expect
+	unreviewed bool               // it has given way, and no comparison has looked for the planned events since
 }
 
 // Plan is what a repair is about to do.
@@ -124,10 +126,10 @@ type manual struct {
 	selected reconcile.Selection
 	options  reconcile.Options
 
-	report   *Report // of the last comparison
-	agreed   bool    // to a plan that is not a dry run
-	slotGone bool
-	made     replaced
+	report   *Report  // of the last comparison
+	agreed   bool     // to a plan that is not a dry run
+	slotGone bool     // when the last attempt compared
+	made     replaced // by the slot's replacement; zero if there was none
 }
 
 // run is the repair under its lock. The report is never nil.
@@ -239,6 +241,7 @@ func (r *Repair) planAndSend(ctx context.Context, conn *pgx.Conn, c *comparison)
 			return false, err
 		}
 	}
+	// If an attempt finds fewer events than are left of the agreed plan, the others may only look pending.
 	planHasShrunk := plan.Send < r.consent.rest(r.sending.sent)
 	if c.report.Undecided && planHasShrunk {
 		return false, errLeaderBehind

@@ -22,7 +22,8 @@ const unparkTimeout = 5 * time.Second
 // receiptsTimeout outlasts a restart of PostgreSQL or of a pooler, or a burst that takes all connections.
 const receiptsTimeout = 30 * time.Second
 
-// send stores the selected events, and writes their receipts. They committed before an LSN.
+// send stores the chosen events, and writes their receipts. All of them committed before the LSN before, which goes
+// with origin into the positions of their messages.
 //
 // If the comparison gives way meanwhile, only the supply ends. The events that were read are still stored, however long
 // NATS takes, because an event without its receipt would be sent again once a consumer has removed its message.
@@ -48,7 +49,8 @@ func (r *Repair) send(
 	stored := func(ev *outbox.Event, in *stream.State, sequence uint64) {
 		done++
 		sent := *ev
-		// The message's age counts from here. By the time of its ack, it would seem too young to have expired.
+		// The receipt gets the time at which the sending began, because the message's age counts from about then. With
+		// the time of its ack, the message would seem too young to have expired.
 		sent.CommitTime = began
 		recorder.Stored(&sent, in, sequence)
 		// Without a receipt, only the list of parked ids can tell the next repair not to send the event again.

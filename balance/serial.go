@@ -89,7 +89,7 @@ func idsOf(events uint64) int64 { return 1000 + 10*int64(min(events, math.MaxInt
 func (r rolledBackIDs) reach() int64 { return idsOf(r.unseen) }
 
 // near reports whether the sequence can have come from the last receipt's id to this one without being advanced. The
-// ledger has only a hash of that id.
+// ledger has only a hash of that id, so near hashes each id in the possible distance. Without a receipt it is true.
 func (r rolledBackIDs) near(id int64) bool {
 	for n := id - idsOf(r.unseen+r.between); n <= id+r.reach(); n++ {
 		if stream.KeyOf(strconv.FormatInt(n, 10)) == r.before {
@@ -140,7 +140,8 @@ func reissuable(s serial, lost rolledBackIDs, rows unsentIDs) (r idRange, possib
 	return r, r.first <= r.last
 }
 
-// reissue judges the ids of the rolled-back events.
+// reissue finds out whether the id column's sequence can give the id of a rolled-back event to a new one. If so, it
+// returns the statements that advance the sequence, and that renumber the rows which have such an id by then.
 func (c *comparison) reissue(ctx context.Context, conn *pgx.Conn, h reconcile.History) (reissue, error) {
 	numeric := h.NumericID || slices.ContainsFunc(c.Rows.Tables, rowset.Table.NumericID)
 	if h.RolledBack == 0 || !numeric || !c.SlotGone {
