@@ -17,13 +17,13 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// outcome is what one comparison tells the next.
+// outcome is what the comparison of one slice tells that of the next.
 type outcome struct {
-	index         reconcile.LedgerIndex
-	lookedFurther bool // it has read the whole ledger
+	index         reconcile.LedgerIndex // the ledger's segments, so that they need not be listed again
+	lookedFurther bool                  // it has read the whole ledger
 }
 
-// errMustWait ends a comparison that has found pending rows without waiting for them.
+// errMustWait ends a comparison that has found pending rows, and has not waited for the slot to confirm them.
 var errMustWait = errors.New("old rows are pending")
 
 // prune compares some old rows, and deletes those that may go.
@@ -37,8 +37,8 @@ func (p *pruner) prune(ctx context.Context, s reconcile.Selection) (outcome, err
 	return o, err
 }
 
-// attempt makes one comparison, which waits so long for the slot to confirm the rows, and deletes those that may go. If
-// a longer wait could settle pending rows, it deletes nothing and returns errMustWait.
+// attempt makes one comparison, and deletes the rows that may go. wait is how long the comparison waits for the slot to
+// confirm the rows. If a longer wait could settle pending rows, attempt deletes nothing and returns errMustWait.
 func (p *pruner) attempt(ctx context.Context, s reconcile.Selection, wait time.Duration) (o outcome, err error) {
 	options := reconcile.Options{
 		Config: p.names(),
@@ -104,14 +104,14 @@ func (p *pruner) names() servers.Config {
 // judged is what one look at the evidence has decided.
 type judged struct {
 	rows    *extsort.Sorter[rowset.Row]        // that may be deleted one by one
-	settled map[*partition]digest              // the others that may go
+	settled map[*partition]digest              // of the rows that may go with their whole partition
 	kept    *extsort.Sorter[reconcile.Verdict] // unsettled rows, with those that keep an old row because they have its id
 	newest  uint64                             // the highest stream sequence among the rows that may go
 
 	recent           int64 // see Result.Recent
 	pending          int64 // old rows whose events the slot has still to deliver
 	presumed         bool  // an old row is settled only by the slot: see RuleSlot
-	needsWholeLedger bool  // only the rest of the evidence can tell whether some row may go, or why not
+	needsWholeLedger bool  // only that can tell whether some row may go, or why not
 }
 
 func newJudged() *judged {
@@ -133,8 +133,8 @@ func (j *judged) reset() {
 	*j = *newJudged()
 }
 
-// count notes the verdict on any row that was compared. That includes namesakes: rows that were not selected, and are
-// compared only because a selected row has their id.
+// count notes the verdict on any row that was compared. That includes the rows with OnlySameID, which were not
+// selected, and are compared only because a selected row has their id.
 func (j *judged) count(v reconcile.Verdict) {
 	switch {
 	case v.Kind.Settled():
@@ -149,11 +149,11 @@ func (j *judged) count(v reconcile.Verdict) {
 	}
 }
 
-// collectVerdicts fills j with the verdicts of a comparison. A row that may go is added to the digest of its partition, if that
-// is dropped as a whole, and else to j.rows.
+// collectVerdicts fills j with the verdicts of a comparison. A row that may go is added to the digest of its partition,
+// if that is dropped as a whole, and else to j.rows.
 //
-// An unproved verdict rests on a part of the ledger, and never lets a row go (I10). It sets j.needsWholeLedger, so that the caller
-// reads the whole ledger, if the row might go, or if it is unsettled and the memo does not know why.
+// An unproved verdict rests on a part of the ledger, and never lets a row go (I10). It sets j.needsWholeLedger if
+// the row might go, or if it is unsettled and the memo does not know why.
 func (p *pruner) collectVerdicts(ctx context.Context, c *reconcile.Comparison, j *judged) error {
 	count := func(v reconcile.Verdict) {
 		switch {

@@ -81,15 +81,16 @@ type pruner struct {
 	tables     []rowset.Table
 	hidden     map[outbox.Table]bool // by row level security
 	partitions map[uint32]*partition // that are dropped as a whole, by OID
-	leftovers  []rowset.Table
+	leftovers  []rowset.Table        // the partitions that an earlier pass began to detach, each as a table of its own
 
+	// Each comparison of the pass adds to these.
 	result  Result
-	kept    reconcile.Tally
-	shared  *extsort.Sorter[reconcile.Verdict] // see noteKept
-	pending int64
-	failed  map[uint32]bool // the heaps in which a deletion has failed
-	skipped error           // about the hidden tables
-	err     error           // of the last table that failed
+	kept    reconcile.Tally                    // the rows that stay
+	shared  *extsort.Sorter[reconcile.Verdict] // the rows that stay and share their id, until countShared
+	pending int64                              // the old rows whose events the slot has still to deliver
+	failed  map[uint32]bool                    // the heaps in which a deletion has failed
+	skipped error                              // about the hidden tables
+	err     error                              // of the last table that failed
 }
 
 // lockTimeout bounds the wait of a statement for a lock. Others wait behind the statement.

@@ -32,7 +32,8 @@ func eachDeletable(ctx context.Context, c *reconcile.Comparison, count, visit fu
 		weakest := *sorted.Peek()
 		for sorted.Peek() != nil && sorted.Peek().Key == weakest.Key {
 			v := sorted.Pop()
-			if weakest.Kind.Settled() && !v.OnlySameID { // a namesake was not selected, and only has a say
+			// A row with OnlySameID was not selected. Its verdict can keep the others, but it is not deleted itself.
+			if weakest.Kind.Settled() && !v.OnlySameID {
 				v.Unproved = weakest.Unproved
 				visit(v)
 			}

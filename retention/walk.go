@@ -79,7 +79,7 @@ func (p *pruner) walkSlices(ctx context.Context, tables []rowset.Table, cutoff i
 	}
 	size := rowset.SliceRows
 	var index reconcile.LedgerIndex
-	var listed time.Time
+	var listed time.Time // when a comparison last had to list the ledger's segments itself
 	walk := rowset.Walk{Rest: rowset.Slice{From: rowset.Earliest, To: cutoff - 1}}
 	for !walk.Done() {
 		slice, rest, err := p.next(ctx, walk, tables, size)
