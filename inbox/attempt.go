@@ -44,7 +44,8 @@ type attempt struct {
 	event     *delivery
 	claimedAt time.Time // the claim's processed_at
 
-	called  bool
+	// These describe the call of the handler.
+	called  bool  // false if the transaction has failed before, or the event is a duplicate
 	failure error // of the handler
 	ended   bool  // the handler has left no open transaction
 	broken  bool  // its connection is closed, so the server may still be working on a commit
@@ -97,7 +98,8 @@ func (a *attempt) unclear(err error) bool {
 	if !a.called || err == nil || a.inDoubt {
 		return false
 	}
-	// Otherwise err is that of the inbox's commit. A refusal can follow a handler's COMMIT AND CHAIN.
+	// If the handler has neither failed nor ended its transaction, err is that of the inbox's own commit. If the server
+	// has refused that commit, the handler may still have committed the claim before, with COMMIT AND CHAIN.
 	return a.failure != nil || a.ended || refusal(err)
 }
 
@@ -120,7 +122,8 @@ func (a *attempt) settle(ctx context.Context, tx pgx.Tx, err error) error {
 	return err
 }
 
-// awaitEnd waits until the attempt's transaction has ended on the server, by using the claim as a lock.
+// awaitEnd waits until the attempt's transaction has ended on the server. It inserts the same claim, which blocks while
+// that transaction is open. If the insert adds a row, the attempt has not committed, and the row is deleted again.
 func (a *attempt) awaitEnd(ctx context.Context, tx pgx.Tx) error {
 	tag, err := tx.Exec(ctx, claim, a.consumer, a.event.ID)
 	if err != nil || tag.RowsAffected() == 0 {
@@ -130,7 +133,8 @@ func (a *attempt) awaitEnd(ctx context.Context, tx pgx.Tx) error {
 	return err
 }
 
-// deadLetter returns the reason of a settled attempt's dead letter, if it needs one.
+// deadLetter returns the reason of a settled attempt's dead letter, which it needs if its claim was committed and it
+// has failed all the same.
 func (a *attempt) deadLetter(err error) (reason *committedError, needed bool) {
 	return &committedError{cmp.Or(a.failure, err)}, a.committed && !a.endedWithoutError()
 }
@@ -189,7 +193,8 @@ func (r *runner) conclude(ctx context.Context, a *attempt, err error) error {
 	}
 }
 
-// settle has no deadline while ctx lasts, because a busy pool is no outage.
+// settle runs the attempt's settle in a new transaction. That has no deadline while ctx lasts, because a busy pool is
+// no outage.
 func (r *runner) settle(ctx context.Context, a *attempt, err error) error {
 	question, release := outlasting(ctx, questionTimeout)
 	defer release()

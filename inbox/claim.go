@@ -55,6 +55,8 @@ func (s *service) queueClaim(statements *pgx.Batch, batch []*delivery) *claims {
 	return c
 }
 
+// timed reports whether the claim returns its processed_at. Only a single event needs that, to recognise its own claim
+// after a handler has ended the transaction.
 func (c *claims) timed() bool { return len(c.batch) == 1 }
 
 // scan reads the two kinds of rows that claimSQL returns.
@@ -66,7 +68,7 @@ func (c *claims) scan(rows pgx.Rows) error {
 		columns = append(columns, &c.at)
 	}
 	_, err := pgx.ForEachRow(rows, columns, func() error {
-		isEvent := previous < 0
+		isEvent := previous < 0 // a claimed event has -1 in place of an aggregate's last number
 		if isEvent {
 			c.won[name] = true
 		} else {

@@ -45,7 +45,7 @@ const (
 		ON CONFLICT (consumer, event_id) DO UPDATE SET reason = excluded.reason, discarded_at = now()`
 )
 
-// bury gives an event up: it moves to inbox_dead, and is not delivered again.
+// bury sets an event aside: it moves to inbox_dead, and is not delivered again.
 //
 // The dead letter normally has the event's id. If that id belongs to an event of another source, it is qualified with
 // this event's source. If the event has no id, or the database cannot store it, stream and sequence replace the id.
@@ -220,7 +220,9 @@ func retryIn(ctx context.Context, tx pgx.Tx, a *attempt, handle func(pgx.Tx) err
 		return err
 	}
 	a.event.Message = dead.Message
-	a.event.attempts = max(0, dead.Attempts-1) // a new dead letter counts this attempt, and so has its request
+	// If the handler commits and then fails, the new dead letter adds this attempt to the count. But a retry that was
+	// requested has been counted already, when its request was taken; see retryTake.
+	a.event.attempts = max(0, dead.Attempts-1)
 	if err := tx.QueryRow(ctx, claimRenew, a.consumer, dead.ID).Scan(&a.claimedAt); err != nil {
 		return err
 	}
@@ -234,7 +236,7 @@ func retryIn(ctx context.Context, tx pgx.Tx, a *attempt, handle func(pgx.Tx) err
 // effect.
 //
 // The row is either a dead letter or a note (see suspect.go). A dead letter is always open, although it has had a claim
-// since it was given up. A note has no claim of its own, so an earlier claim means that the event has had its effect.
+// since it was set aside. A note has no claim of its own, so an earlier claim means that the event has had its effect.
 func takeDead(ctx context.Context, tx pgx.Tx, consumer, eventID string) (dead DeadEvent, open bool, err error) {
 	first, err := tx.Exec(ctx, claim, consumer, eventID) // before the row is locked, as in every other transaction
 	if err != nil {

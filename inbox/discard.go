@@ -28,7 +28,7 @@ func (s *service) precedesStart(d *delivery) bool {
 func (r *runner) discardHistory(
 	ctx context.Context, tx pgx.Tx, fresh []*delivery, last map[string]int64,
 ) ([]*delivery, error) {
-	wanted := fresh[:0]
+	wanted := fresh[:0] // filters in place
 	var ids []string
 	for _, d := range fresh {
 		d.discarded = r.precedesStart(d)

@@ -47,7 +47,9 @@ func (r *runner) effects(ctx context.Context, batch []*delivery) error {
 	}
 	originals := keepOriginals(batch...)
 	defer originals.release()
-	single := &attempt{consumer: r.Name, event: batch[0]} // without a guard; see attempt.go
+	// A single event has no guard, so the attempt notes what its handler does to the transaction; see attempt.go. For a
+	// larger batch the attempt is never called, and conclude returns the error as it is.
+	single := &attempt{consumer: r.Name, event: batch[0]}
 	err := r.transact(ctx, opening, func(tx pgx.Tx) error {
 		fresh, err := c.fresh(ctx, tx)
 		if err != nil {
@@ -91,7 +93,8 @@ func (r *runner) handleSingle(ctx context.Context, tx pgx.Tx, a *attempt, last m
 	return a.call(ctx, tx, func(tx pgx.Tx) error { return r.call(ctx, tx, a.event) })
 }
 
-// handleGuarded does the same for the events of a larger batch, and then allows the commit.
+// handleGuarded checks the numbers of a larger batch's events and calls the application for them, while the guard makes
+// every commit fail (see commitguard.go). Then it allows the commit.
 func (r *runner) handleGuarded(ctx context.Context, tx pgx.Tx, events []*delivery, last map[string]int64) error {
 	perCall := 1
 	if r.HandleBatch != nil {

@@ -48,7 +48,7 @@ func identityOf(info *jetstream.ConsumerInfo) int32 {
 
 func (s *service) tableScope() int32 { return scopeOf("tables", s.Name, "") }
 
-// watch ends the transactions of replicas that have lost the pin, and reports what fills the window.
+// watch ends the transactions of replicas that have lost the pin, and reports what uses up MaxAckPending.
 func (r *runner) watch(ctx context.Context) {
 	var before census
 	var reported time.Time
@@ -89,8 +89,8 @@ func stalledByRollout(before, now census, maxAckPending int) bool {
 	return full && 2*now.withoutHandler > maxAckPending && now.removed == before.removed
 }
 
-// fillsMaxAckPending reports whether JetStream delivers no more, mostly because of one lane that has not moved between two
-// looks.
+// fillsMaxAckPending reports whether JetStream delivers no more, mostly because of one lane that has not moved
+// between two looks.
 func fillsMaxAckPending(before, now census, maxAckPending int) bool {
 	full := maxAckPending > 1 && now.messages >= maxAckPending
 	return full && 2*now.longest > maxAckPending && now.front == before.front

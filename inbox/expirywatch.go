@@ -7,25 +7,25 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// An expiryWatch compares the consumer with its stream so often, and saves what it has seen so often. Both are at most a
-// quarter of the stream's max age, so that no message comes and expires unseen.
+// The intervals at which an expiryWatch compares the consumer with its stream, and saves what it has seen. It shortens
+// both to a quarter of the stream's max age if that is less, so that no message comes and expires unseen.
 const (
 	lookEvery = 10 * time.Second
 	saveEvery = time.Minute
 )
 
-// expiryWatch follows a consumer during one session: it reports messages that have expired before their delivery, and keeps
-// the consumer's history. It belongs to one goroutine.
+// expiryWatch follows a consumer during one session: it reports messages that have expired before their delivery,
+// and keeps the consumer's history. It belongs to one goroutine.
 //
 // The position of a consumer with a filter is the last message that passed the filter. On a quiet subject the stream's
 // first message moves past that position, although nothing was missed. So the expiryWatch remembers when nothing was
 // pending.
 type expiryWatch struct {
 	*runner
-	seen    observation
+	seen    observation   // since the session's start, or the last change of the consumer's filter
 	maxAge  time.Duration // of the stream; 0: none, or not known
-	unsaved bool
-	savedAt time.Time
+	unsaved bool          // seen has changed since it was last added to the history in inbox_consumers
+	savedAt time.Time     // when that was; zero makes the next look save
 
 	// undecided is the messages that have left the stream, and that another replica may have passed in time. It stays
 	// until the history has been read; nil: none.
@@ -54,6 +54,7 @@ func (r *runner) newExpiryWatch(ctx context.Context, from source) (*expiryWatch,
 	return w, position{number: delivered.Consumer, sequence: next - 1, known: !filterJustChanged}
 }
 
+// identify tells the runner the consumer's present identity (see evict.go), and whether it has a filter.
 func (w *expiryWatch) identify(info *jetstream.ConsumerInfo) {
 	w.identity.Store(identityOf(info))
 	if filtered(info.Config) {
@@ -192,8 +193,8 @@ func (w *expiryWatch) nextNeeded(info *jetstream.ConsumerInfo) uint64 {
 	return max(info.Delivered.Stream, w.seen.caughtUp) + 1
 }
 
-// keptUp reports whether a consumer with a filter has been served without a break, so that only other subjects have
-// passed it.
+// keptUp reports whether a consumer with a filter has been served without a break since the last look. Then the
+// messages that have expired ahead of its position had other subjects.
 func (w *expiryWatch) keptUp(now *jetstream.ConsumerInfo) bool {
 	before := w.seen.last
 	switch {
@@ -202,6 +203,7 @@ func (w *expiryWatch) keptUp(now *jetstream.ConsumerInfo) bool {
 	case before == nil: // if another replica asks for messages, it has looked before its first request
 		return now.NumWaiting > 0
 	}
+	// A longer time between two looks means that one was missed. A backlog at both may have lost messages.
 	connected := now.TimeStamp.Sub(before.TimeStamp) < 2*w.within(lookEvery)
 	backlog := before.NumPending > 0 && now.NumPending > 0
 	return connected && deliverable(before) && !backlog

@@ -55,6 +55,7 @@ func askPrimary(ctx context.Context, db DB) (server time.Time, err error) {
 
 // followPrimary interrupts the transactions on a former primary, until ctx ends.
 func (s *service) followPrimary(ctx context.Context, known time.Time) {
+	// replaced stays true once another server has answered. silent means that the last question has timed out.
 	var replaced, silent bool
 	_, resettable := s.DB.(*pgxpool.Pool)
 	for wait(ctx.Done(), askPrimaryEvery) {

@@ -27,8 +27,8 @@ const (
 
 var errOverflow = errors.New("the lanes hold more messages than JetStream's window explains")
 
-// checkBound returns errOverflow if the lanes hold too much for window, which is the consumer's MaxAckPending. It also
-// returns the window for the next call, which can be larger.
+// checkBound returns errOverflow if the lanes hold far more messages than the consumer's MaxAckPending allows. It
+// also returns the MaxAckPending for the next call, which can be larger.
 func (r *runner) checkBound(ctx context.Context, maxAckPending int) (int, error) {
 	// A message stays for a moment after its ack, while the next one is already here.
 	overflows := func() bool { return r.lanes.len() > 2*maxAckPending+r.Concurrency*r.Batch }
@@ -104,7 +104,7 @@ func sequencesOf(messages []*delivery) (sequences []uint64) {
 }
 
 // recordForgotten takes messages that JetStream counts as acked, and records those that no replica has handled, held or
-// given up.
+// set aside.
 func (r *runner) recordForgotten(ctx context.Context, passed []*delivery) (lost []uint64, err error) {
 	question, cancel := context.WithTimeout(context.WithoutCancel(ctx), questionTimeout)
 	defer cancel()

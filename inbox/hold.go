@@ -38,8 +38,8 @@ const (
 )
 
 // queueHeldCheck adds the question which aggregates of a batch are held. It must be a statement after the claim: the
-// claim may have waited for the transaction that gave up an earlier event, and only a new snapshot shows that. The
-// result is filled in when the statements run.
+// claim may have waited for the transaction that set an earlier event aside, and only a new snapshot shows that.
+// The result is filled in when the statements run.
 func (s *service) queueHeldCheck(statements *pgx.Batch, batch []*delivery) heldError {
 	ordered := slices.DeleteFunc(slices.Clone(batch), func(d *delivery) bool { return d.AggregateID == "" })
 	if !s.extended || len(ordered) == 0 {

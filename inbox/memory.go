@@ -25,6 +25,7 @@ func (r *runner) warnOfMemory() {
 		return
 	}
 	const warnEvery = time.Hour
+	// Several partitions can get here at once. Only the one that swaps the time logs the warning.
 	last := r.payloads.warnedAt.Load()
 	if time.Since(time.Unix(last, 0)) < warnEvery || !r.payloads.warnedAt.CompareAndSwap(last, time.Now().Unix()) {
 		return

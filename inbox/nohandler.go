@@ -80,8 +80,8 @@ func (u *unhandled) observe(info *jetstream.ConsumerInfo) {
 // hopeless reports whether an event without a handler should wait no longer. from is the JetStream consumer that
 // delivered it, and nil for an event of inbox_held.
 //
-// After an aborted rollout such events would fill the window, and block the subjects that this replica does handle. So
-// the first one that fails its last attempt decides for all.
+// After an aborted rollout such events would use up MaxAckPending, and block the subjects that this replica does
+// handle. So the first one that fails its last attempt decides for all.
 func (u *unhandled) hopeless(m *Message, from *jetstream.ConsumerInfo, lastAttempt bool) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()

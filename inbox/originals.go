@@ -10,8 +10,8 @@ import (
 // originals keeps the payloads and headers of events while a handler has them. A handler may decode in place, and the
 // next attempt and the dead letter need what was committed.
 //
-// Giving the handler a copy would be simpler, but its garbage costs a consumer of batches a tenth of its CPU time. These
-// buffers are reused, so only an attempt that fails allocates.
+// Giving the handler a copy would be simpler, but its garbage costs a consumer of batches a tenth of its CPU time.
+// These buffers are reused, so only an attempt that fails allocates.
 type originals struct {
 	payloads []byte       // of all events, one after the other
 	headers  []headerLine // likewise

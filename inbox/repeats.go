@@ -14,13 +14,13 @@ const (
 	summaryEvery = time.Minute
 )
 
-// lineKind is what the lines have in common that stand for each other.
+// lineKind identifies the lines that one summary can stand for.
 type lineKind struct {
 	message string
 	cause   string // keeps apart the lines that have one message and call for different actions
 }
 
-// lineRun is the lines of one kind, until a minute has had none to sum up.
+// lineRun counts the lines of one kind. It begins with the first line, and ends after a minute without an omitted one.
 type lineRun struct {
 	logged  int             // at their own level
 	omitted int             // since the last summary
@@ -60,6 +60,8 @@ func (r *repeats) omits(kind lineKind, asSummary func(times int)) bool {
 	return true
 }
 
+// endMinute logs the summary of a kind's omitted lines. If there are none, it forgets the kind, so that its next lines
+// are logged at their own level again.
 func (r *repeats) endMinute(kind lineKind) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -35,8 +35,8 @@ type runner struct {
 
 // pinPeriod is the time in which JetStream serves this process.
 type pinPeriod struct {
-	pin   string
-	since time.Time
+	pin   string    // the Nats-Pin-Id of its deliveries; "" until one has that header
+	since time.Time // when its first delivery arrived
 }
 
 // errReplaced ends a session: JetStream serves another process, or did for a moment.
@@ -219,8 +219,9 @@ func endsDeliveries(err error) bool {
 		errors.Is(err, jetstream.ErrConsumerDeleted) || gone(err)
 }
 
-// acceptPin reports whether a delivery belongs to this session's pin period. The first delivery begins the pin period, and so
-// does the first one with a pin. Any other pin after that means that JetStream has unpinned this process in between.
+// acceptPin reports whether a delivery belongs to this session's pin period. The first delivery begins that period,
+// and so does the first one with a pin. Any other pin after that means that JetStream has unpinned this process in
+// between.
 func (r *runner) acceptPin(d *delivery) bool {
 	own := r.pinPeriod.Load()
 	pin := d.pin()

@@ -33,7 +33,8 @@ func (s Service) checkCreation(ctx context.Context, stream jetstream.Stream, wan
 	return nil
 }
 
-// refuseIfMissing returns the refusal, which may be nil, unless the consumer exists.
+// refuseIfMissing takes the result of a check that applies only to a consumer which is yet to be created. It returns
+// that refusal if the consumer does not exist, and nil if it does.
 func refuseIfMissing(ctx context.Context, stream jetstream.Stream, durable string, refusal error) error {
 	if refusal == nil {
 		return nil

@@ -88,7 +88,7 @@ func (s Service) checkSubjects(stream jetstream.StreamConfig, log *slog.Logger) 
 	impossible := slices.DeleteFunc(s.subjects(), func(subject string) bool { return canHave(stream, subject) })
 	switch {
 	case len(impossible) == 0:
-	case len(impossible) == len(s.Handlers):
+	case len(impossible) == len(s.Handlers): // all keys of Handlers; with Subjects instead, there is only the warning
 		return configError(fmt.Sprintf("stream %q has the subjects %q, and none of the keys of Handlers matches them: %q",
 			stream.Name, stream.Subjects, impossible))
 	default:

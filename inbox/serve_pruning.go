@@ -65,7 +65,8 @@ func keepPruning(ctx context.Context, cfg PruneConfig, log *slog.Logger) {
 	}
 }
 
-// pruneIfSafe checks the age also when no prune is due, so that a replica warns at its start.
+// pruneIfSafe calls prune unless OlderThan is too low for the stream's present max age. Prune checks that, too, but is
+// not always due, and a replica should warn at its start.
 func pruneIfSafe(
 	ctx context.Context, cfg PruneConfig, prune func(context.Context, PruneConfig) (int64, error),
 ) (deleted int64, err error) {

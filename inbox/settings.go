@@ -62,7 +62,7 @@ func (s *service) beginRestoring(db DB, err error) bool {
 	code := sqlState(err)
 	outOfReach := code == undefinedTable || code == insufficientPrivilege
 	noSession := errors.As(err, new(*lostError)) // a refused login can have the second code, too
-	_, restored := db.(restoringDB)
+	_, restored := db.(restoringDB)              // then the statements have failed with the right settings
 	if !outOfReach || noSession || restored {
 		return false
 	}

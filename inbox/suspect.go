@@ -14,7 +14,7 @@ import (
 // If a handler ends its process (os.Exit, a fatal error, too much memory), nobody is left to count the attempt, and the
 // event ends the next process too. So events with several deliveries are noted in inbox_dead before they are handled. A
 // note is deleted with the effect, or when the handler returns an error. The next process finds the notes of all events
-// that were in work when the last one ended, and handles each of them alone. So no event is given up because of
+// that were in work when the last one ended, and handles each of them alone. So no event is set aside because of
 // another.
 //
 // Handovers raise the number of deliveries as well, so only a note that is found again is evidence of a crash. Until

@@ -58,7 +58,7 @@ func (r *runner) transact(ctx context.Context, statements *pgx.Batch, do func(pg
 	opening := r.opening(f)
 	opening.QueuedQueries = append(opening.QueuedQueries, statements.QueuedQueries...)
 	db := r.restored(r.DB)
-	opened := false
+	opened := false // the opening statements have succeeded, so a later error may be the handler's
 	tx, err := begin(beginning, db, opening)
 	if err == nil {
 		r.flights.update(func() { f.socket = socketOf(tx) })
