@@ -100,9 +100,11 @@ func (db *Database) Records(ctx context.Context, names []string, messages []stre
 	return records, nil
 }
 
-// addRecords looks up the messages that have no record yet.
+// addRecords looks up the messages that have no record yet; records has a place for each message. A message can be
+// recorded under three ids: its id with its source, its plain id, or its stream sequence. Each takes one query for the
+// messages that are still without a record, so the first id that has a record counts.
 func (db *Database) addRecords(ctx context.Context, name string, messages []stream.Message, records []Record) error {
-	for _, idOf := range []func(*stream.Message) string{qualifiedID, plainID, db.unnamedID} { // the first that has a record counts
+	for _, idOf := range []func(*stream.Message) string{qualifiedID, plainID, db.unnamedID} {
 		var ids []string
 		for i := range messages {
 			if records[i].State == "" {
@@ -125,6 +127,7 @@ func (db *Database) addRecords(ctx context.Context, name string, messages []stre
 	return nil
 }
 
+// plainID returns the message's id, "" if PostgreSQL cannot store it as text.
 func plainID(m *stream.Message) string {
 	if inboxrow.Text(m.EventID) != m.EventID {
 		return ""
@@ -132,6 +135,8 @@ func plainID(m *stream.Message) string {
 	return m.EventID
 }
 
+// qualifiedID returns the id under which a message is recorded if another source has used its id first, "" if that
+// cannot happen to it.
 func qualifiedID(m *stream.Message) string {
 	if !m.FromRelay() || !inboxrow.MayCollide(m.EventID) {
 		return ""
@@ -143,6 +148,7 @@ func (db *Database) unnamedID(m *stream.Message) string {
 	return inboxrow.Unnamed(db.stream, m.Sequence)
 }
 
+// lookUp returns the records that a consumer has for some ids, by id.
 func (db *Database) lookUp(ctx context.Context, name string, ids []string) (map[string]Record, error) {
 	found := make(map[string]Record, len(ids))
 	if len(ids) == 0 {
@@ -184,8 +190,9 @@ func (db *Database) possibleHorizon(ctx context.Context, names []string) (h Hori
 	return h, err
 }
 
-// expired counts the messages that the consumer has recorded as expired before it had them, together with so many
-// before the stream's first one. Both can be the same messages, and so can those of several partitions.
+// expired counts the messages that left the stream before the consumer had them: the ranges in inbox_expired, and the
+// latest messages before the stream's first sequence, of which latest is the number. It counts the union, because the
+// two can overlap, and so can the ranges of several partitions.
 func (db *Database) expired(ctx context.Context, names []string, latest, first uint64) (n uint64, err error) {
 	if !db.extended {
 		return latest, nil

@@ -17,7 +17,7 @@ type State string
 const (
 	Handled   State = "handled"   // its effect is committed
 	Dead      State = "dead"      // in inbox_dead
-	Discarded State = "discarded" // dead, and given up for good
+	Discarded State = "discarded" // in inbox_discarded, so it never has an effect
 	Waiting   State = "waiting"   // not acked yet, held, or to be retried
 	Filtered  State = "filtered"  // left out by an earlier filter, so never delivered
 	Pruned    State = "pruned"    // acked, and old enough for its record to be pruned

@@ -15,14 +15,14 @@ const (
 	outside  reach = iota // no, and the present filter would not either
 	filtered              // no, although the present filter would
 	perhaps               // the filter of that time is not known, and the nearest known one would
-	meant
+	meant                 // yes
 )
 
 // filterCursor follows a consumer's filters through the messages of a stream, which it must get in their order.
 type filterCursor struct {
-	present  []string
-	recorded []inboxrow.Filter
-	begun    int // of the recorded filters
+	present  []string          // the filter that JetStream reports now
+	recorded []inboxrow.Filter // those of the consumer's history, the oldest first
+	begun    int               // how many of the recorded ones had begun at the last message; reach raises it
 }
 
 func matches(subjects []string, m *stream.Message) bool {
@@ -34,7 +34,8 @@ func (c *filterCursor) concerns(m *stream.Message) bool {
 	return matches(c.present, m) || slices.ContainsFunc(c.recorded, func(f inboxrow.Filter) bool { return matches(f.Subjects, m) })
 }
 
-// reach takes the next message that concerns the consumer.
+// reach takes the next message that concerns the consumer, moves on to the filter of that message's time, and returns
+// whether that filter let it through. hasRecord means that the consumer's database has a record of the message.
 func (c *filterCursor) reach(m *stream.Message, hasRecord bool) reach {
 	for c.begun < len(c.recorded) && c.nextHasBegun(m, hasRecord) {
 		c.begun++
@@ -43,7 +44,7 @@ func (c *filterCursor) reach(m *stream.Message, hasRecord bool) reach {
 	if c.begun < len(c.recorded) {
 		next = c.recorded[c.begun].Subjects
 	}
-	if c.begun == 0 {
+	if c.begun == 0 { // no recorded filter had begun yet
 		if matches(next, m) {
 			return perhaps
 		}

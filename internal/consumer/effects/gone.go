@@ -40,8 +40,8 @@ func (db *Database) gone(ctx context.Context, all []stream.Consumer, only string
 	return pgx.CollectRows(rows, pgx.RowTo[string])
 }
 
-// missingPartitions returns the names of the JetStream consumers that the stream lacks, by the number of partitions
-// that the balance's remaining ones were created with.
+// missingPartitions returns the names of the balance's partitions that have no JetStream consumer. Each remaining one
+// tells how many there were: if shipping-0 was created as one of three, shipping-1 and shipping-2 must exist, too.
 func (b *Balance) missingPartitions(all []stream.Consumer) []string {
 	known := map[string]bool{}
 	for _, c := range all {

@@ -73,12 +73,12 @@ type Balance struct {
 	WithoutRow   uint64   `json:"without_row"`    // of the lost, those for which verify has found no row
 	Discarded    uint64   `json:"discarded"`      // of the rolled back, by inbox redeliver
 
-	names        []string // Name, and those that it had before
-	readers      []*durable
-	pending      []stream.Message
-	transactions []Transaction // one for each pending message
-	rolledBack   rangeFinder
-	possible     *Horizon // asked once: it takes a scan of the records
+	names        []string         // Name, and those that it had before
+	readers      []*durable       // its JetStream consumers
+	pending      []stream.Message // up to a chunk that take has kept, and that settle has yet to look up
+	transactions []Transaction    // one for each pending message
+	rolledBack   rangeFinder      // collects RolledBackAt
+	possible     *Horizon         // the result of possibleHorizon, which scans the records; nil until it is needed
 }
 
 // durable is one of the JetStream consumers of a balance.
@@ -101,7 +101,7 @@ func Reconcile(ctx context.Context, cfg servers.Config, conn *pgx.Conn, o Option
 	if err != nil {
 		return nil, err
 	}
-	var failed error // which WithNATS would take for one of the stream
+	var failed error // not returned to WithNATS, which would take an error of the database for one of the stream
 	err = cfg.WithNATS(ctx, func(ctx context.Context, nc *nats.Conn) error {
 		state, err := stream.Inspect(ctx, nc, cfg.NATS.JSDomain, cfg.Stream)
 		if err == nil {
@@ -112,6 +112,8 @@ func Reconcile(ctx context.Context, cfg servers.Config, conn *pgx.Conn, o Option
 	return report, cmp.Or(err, failed)
 }
 
+// reconcile scans the stream, and hands each message to every balance. A balance looks its messages up in the database
+// whenever it has a chunk of them, and the rest after the scan.
 func reconcile(ctx context.Context, reader *stream.Reader, db *Database, slot string, o Options) (*Report, error) {
 	report, err := consumersOf(ctx, reader, db, o)
 	if err != nil {
@@ -164,7 +166,7 @@ func consumersOf(ctx context.Context, reader *stream.Reader, db *Database, o Opt
 			return nil, fmt.Errorf("look for the records of consumer %q: %w", c.Name, err)
 		case name == "":
 			report.Others = append(report.Others, c.Name)
-		case o.Only != "" && name != o.Only:
+		case o.Only != "" && name != o.Only: // it is not asked for
 		case c.Unavailable:
 			return nil, fmt.Errorf("consumer %q is unavailable: its servers do not answer", c.Name)
 		default:
@@ -216,6 +218,7 @@ func (r *Report) has(name string) bool {
 	return slices.ContainsFunc(r.Consumers, func(b *Balance) bool { return b.Name == name })
 }
 
+// balance returns the balance of a name, and adds an empty one if the report has none.
 func (r *Report) balance(name string) *Balance {
 	if i := slices.IndexFunc(r.Consumers, func(b *Balance) bool { return b.Name == name }); i >= 0 {
 		return r.Consumers[i]
@@ -237,10 +240,13 @@ func (b *Balance) add(c stream.Consumer, h inboxrow.History, first uint64) {
 			b.names = append(b.names, name)
 		}
 	}
+	// With a filter, c.Expired also counts the messages of other subjects. None up to h.CaughtUp was missed, so only
+	// those between that sequence and the stream's first one can count.
 	sinceCaughtUp := first - min(first, h.CaughtUp+1)
 	b.Expired = max(b.Expired, min(c.Expired, sinceCaughtUp))
 }
 
+// findMisfits notes why the filters or partitions of the balance's JetStream consumers do not fit a subject template.
 func (b *Balance) findMisfits(ctx context.Context, reader *stream.Reader, slot, subject string) {
 	if subject == "" {
 		return
@@ -255,7 +261,8 @@ func (b *Balance) findMisfits(ctx context.Context, reader *stream.Reader, slot, 
 	}
 }
 
-// take keeps a message for settle if it concerns the consumer, and counts it if only the consumer's start is too late.
+// take keeps a message for settle if it concerns the consumer. A message that matches a filter but precedes the
+// consumer's start is only counted.
 func (b *Balance) take(m *stream.Message, t Transaction) {
 	switch {
 	case slices.ContainsFunc(b.readers, func(d *durable) bool { return d.concerns(m) }):
@@ -289,7 +296,8 @@ func (b *Balance) progress(m *stream.Message, hasRecord bool) (best reach, acked
 	return best, acked
 }
 
-// settle counts the pending messages.
+// settle looks the pending messages up in the database, and counts each by its state. With Options.Redeliver it also
+// discards the rolled-back events and redelivers the lost ones. No message is pending afterwards.
 func (b *Balance) settle(ctx context.Context, reader *stream.Reader, db *Database, o Options) error {
 	records, err := db.Records(ctx, b.names, b.pending)
 	if err != nil {
@@ -307,8 +315,8 @@ func (b *Balance) settle(ctx context.Context, reader *stream.Reader, db *Databas
 		}
 		reach, acked := b.progress(m, state != "")
 		switch {
-		case state != "":
-		case reach == outside:
+		case state != "": // the record decides
+		case reach == outside: // it was never meant for this consumer
 			continue
 		case reach == filtered:
 			state = Filtered
@@ -339,6 +347,7 @@ func (b *Balance) settle(ctx context.Context, reader *stream.Reader, db *Databas
 	return b.redeliver(ctx, reader, db, lost)
 }
 
+// count adds a message to the number of its state, and to the details on lost, unknown and rolled-back events.
 func (b *Balance) count(db *Database, m *stream.Message, state State, r reach, t Transaction) {
 	b.Counts[state]++
 	if (state == Lost || state == Unknown) && len(b.Examples[state]) < examples {
@@ -363,6 +372,8 @@ func (b *Balance) count(db *Database, m *stream.Message, state State, r reach, t
 	}
 }
 
+// horizon returns how far the consumer's records may have been pruned: as the options say, or else as inbox.Prune has
+// recorded, or else as far as the oldest record allows.
 func (b *Balance) horizon(ctx context.Context, db *Database, o Options) (*Horizon, error) {
 	if o.Horizon != nil {
 		return o.Horizon, nil

@@ -14,8 +14,8 @@ import (
 // The mark is in the reason because every version replaces the reason when it turns a note into a dead letter.
 const NoteMark = "[in work] "
 
-// IsNote is the SQL condition for a note, in a row of inbox_dead named d. Earlier versions wrote no mark, but they gave
-// an event up only at the third end of a process.
+// IsNote is the SQL condition for a note, in a row of inbox_dead named d. Earlier versions wrote no mark, but they set
+// an event aside only at the third end of a process.
 const IsNote = `(starts_with(d.reason, '` + NoteMark + `')
 	OR d.reason ~ '^an event that cannot be handled: the process has ended while it was handled, [12] times$')`
 
