@@ -160,11 +160,13 @@ func (c *conditions) own(column string) bool {
 	return slices.Contains(ownNames(), column) && c.types[column] == ""
 }
 
+// subject adds the rules for the columns of the subject's template, and for the subject that they make.
 func (c *conditions) subject(t Template) {
 	if len(t.Columns()) == 0 {
 		return
 	}
 	parts := t.parts.all()
+	// In a template like "outbox.{topic}" only the one column can be at fault, so compact rules test it directly.
 	if prefix, last, ok := splitAtLast(parts); ok && c.compact && !c.own(c.layout.named(last)) {
 		column := c.layout.named(last)
 		c.require(column)
@@ -178,6 +180,7 @@ func (c *conditions) subject(t Template) {
 			continue
 		}
 		c.require(column)
+		// Only the topic, and a column that occurs only at the template's end, may have dots; see tokenFault.
 		inner := slices.ContainsFunc(parts[:len(parts)-1], func(p templatePart) bool { return p.column == name })
 		if name == ColumnTopic || !inner {
 			c.add(column+" is empty", "%s <> ''", c.text(column))
@@ -231,6 +234,7 @@ const (
 	badValue = `@.value like_regex "` + altered + `" && !(@.value[*].type() != "string")`
 )
 
+// headers adds the rules for the column of headers, if the table has it. Only in jsonb are names and values checked.
 func (c *conditions) headers(column string) {
 	if c.typeOf(column) == "" {
 		return

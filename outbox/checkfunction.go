@@ -38,7 +38,7 @@ func NewCheckFunction(t Table, types map[string]string, o CheckOptions) CheckFun
 	if t.Schema != "" {
 		name = pgx.Identifier{t.Schema}.Sanitize() + "." + name
 	}
-	tag := "$relay$"
+	tag := "$relay$" // quotes the body, so it must not occur there
 	for strings.Contains(source, tag) {
 		tag = strings.TrimSuffix(tag, "$") + "_$"
 	}
@@ -69,7 +69,7 @@ func (c *conditions) parameter(column string) (typ, argument string) {
 // them, and a row without headers does not pay for their rules. No line ends with a semicolon: some migration tools
 // would split the statement there.
 func (c *conditions) source(t Table) string {
-	cases := map[bool]string{}
+	cases := map[bool]string{} // the WHEN clauses, by whether they are about the headers
 	for _, r := range c.rules {
 		cases[r.headers] += "\n    WHEN NOT (" + r.holds + ")\n    THEN " + literal(r.fault)
 	}

@@ -19,6 +19,8 @@ func parseTimestamp(text []byte) int64 {
 	}
 	var fields [7]int // from the year to the microsecond
 	field := 0
+	// A separator begins the next field, and a digit is added to the present one. Where the text is shorter than the
+	// layout, the layout's own bytes stand in, which pads the fraction with zeros.
 	for i := range len(layout) {
 		c := layout[i]
 		if i < len(text) {

@@ -119,6 +119,7 @@ func (d *Decoder) need(column string) int {
 	return len(d.names) - 1
 }
 
+// needAll returns a copy of a template's parts, each with the index of its column in names.
 func (d *Decoder) needAll(parts []templatePart) []templatePart {
 	parts = slices.Clone(parts)
 	for i, p := range parts {
@@ -276,6 +277,7 @@ func (d *Decoder) MostBytes(oid uint32, column int) int {
 	return MaxHeaderBytes
 }
 
+// fill makes ev the event of the row in d.cells. fault is why the event can never be stored, if that is known already.
 func (d *Decoder) fill(rel *relation, ev *Event, fault string, createdAt []byte) error {
 	*ev = Event{
 		Table:       rel.table,

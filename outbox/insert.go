@@ -197,6 +197,8 @@ func (s *statement) read(rows interface {
 // 400 MB. The payload guard adds a second text for each number.
 const statementEvents = 100
 
+// insert checks all drafts, turns them into statements, and passes those to exec. It returns the events' ids. An id
+// that the table gives is empty until exec has read it, because each statement shares its part of the slice.
 func (w *Writer) insert(ctx context.Context, drafts []Draft, exec func([]statement) error) ([]string, error) {
 	e, err := w.encoder()
 	if err != nil {
@@ -276,6 +278,8 @@ func (w *Writer) statement(rows []written, ids []string, guarded bool) statement
 		}
 		text = append(text, pgx.Identifier{column}.Sanitize()...)
 	}
+	// With the guard, each payload's parameter is given the column's type, and the first row's also checks the probe;
+	// see payloadguard.go.
 	guardedColumn := -1
 	null := ""
 	if guarded {
@@ -307,7 +311,7 @@ func (w *Writer) statement(rows []written, ids []string, guarded bool) statement
 		}
 	}
 	text = append(text, ')')
-	if ids[0] != "" {
+	if ids[0] != "" { // the rows fill the same columns, so all of them have an id, or none has
 		return statement{sql: string(text), args: args}
 	}
 	return statement{sql: string(text) + " RETURNING " + pgx.Identifier{w.Layout.Column(ColumnID)}.Sanitize() + "::text", args: args, ids: ids}

@@ -90,6 +90,8 @@ func FormatTransaction(o Origin, p Position, at time.Time) string {
 
 // ParseTransaction returns the origin in a text of FormatTransaction. The error wraps ErrTransaction.
 func ParseTransaction(s string) (Origin, error) {
+	// With an index in place of the commit time, the text is a position. It must also be exactly what FormatTransaction
+	// would write.
 	end := max(0, strings.LastIndexByte(s, ' '))
 	origin, position, err := ParsePosition(s[:end] + " 0")
 	at, timeErr := time.Parse(time.RFC3339Nano, strings.TrimPrefix(s[end:], " "))

@@ -93,7 +93,7 @@ func (e *encoder) addFields(r *written, d *Draft) error {
 		case field == fieldPayload:
 			cells[at] = d.Payload
 			r.add(column, e.payloadArgument(d.Payload))
-		case text == "":
+		case text == "": // the row does not name the column
 		case column == "":
 			return fmt.Errorf("the layout has no column for its %s", eventColumns()[field])
 		case cells[at] == nil:
@@ -158,6 +158,8 @@ func (unsetColumnError) Unwrap() error { return ErrTemplate }
 // check applies the relay's rules to the event in the decoder's cells.
 func (e *encoder) check(d *Draft) error {
 	dec := e.decoder
+	// A template can use a column that neither Draft.Columns nor a part of the event fills. {schema} and {table} then
+	// stand for the table's own names. Any other is an error in the subject, and counts as NULL in a header.
 	for at, column := range dec.names {
 		_, given := d.Columns[column]
 		switch {

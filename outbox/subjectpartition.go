@@ -48,7 +48,7 @@ func readPartitions(parts []templatePart) (fault string) {
 // stay as they are. The error wraps ErrTemplate.
 func PartitionFilters(template string) ([]string, error) {
 	tokens := strings.Split(template, ".")
-	at := -1
+	at := -1 // the index of the partition's token, once it is found
 	partitions := 0
 	for i := 0; i < len(tokens); i++ {
 		parts, ok := parseParts(tokens[i])
@@ -56,15 +56,15 @@ func PartitionFilters(template string) ([]string, error) {
 		switch {
 		case !ok || len(parts) == 0:
 			fault = "it has an empty token or an unmatched brace"
-		case fault != "", !strings.Contains(tokens[i], "{"):
-		case at >= 0:
+		case fault != "", !strings.Contains(tokens[i], "{"): // the fault is returned below, and a constant token stays
+		case at >= 0: // the first column after the partition ends the filter, and the loop
 			tokens = append(tokens[:i], ">")
 		case len(parts) == 1 && parts[0].partitions > 0:
 			at = i
 			partitions = parts[0].partitions
 		case strings.Contains(tokens[i], "{"+ColumnTopic+"}"):
 			fault = "a topic can have several tokens, so the partition must come before it"
-		default:
+		default: // a column before the partition
 			tokens[i] = "*"
 		}
 		if fault != "" {
