@@ -29,7 +29,7 @@ func (m *market) dead() []DeadEvent {
 }
 
 // An event that fails each time is dead after its last attempt, whatever the failure. It has a reason, and no effect.
-func TestRunGivesUp(t *testing.T) {
+func TestRunSetsAside(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	for name, c := range map[string]struct {
@@ -115,7 +115,7 @@ func TestRunGivesUp(t *testing.T) {
 }
 
 // An event is not dead if another delivery has processed it meanwhile: a retry would give it a second effect.
-func TestRunGivesUpWhatIsDone(t *testing.T) {
+func TestRunSetsAsideWhatIsDone(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	m := openMarket(t)

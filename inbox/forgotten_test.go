@@ -119,7 +119,7 @@ func TestStopRecordsExpiredMessages(t *testing.T) {
 	m.until(`SELECT array_agg(n ORDER BY n) = '{1,2,5}' FROM inbox_expired, generate_series(first_sequence, last_sequence) n`)
 }
 
-func TestRaisedWindowIsNoOverflow(t *testing.T) {
+func TestRaisedMaxAckPendingIsNoOverflow(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	m := openMarket(t, func(c *jetstream.ConsumerConfig) { c.MaxAckPending = 2 })
@@ -127,7 +127,7 @@ func TestRaisedWindowIsNoOverflow(t *testing.T) {
 	r := m.start(Config{Concurrency: 1, Attempts: 1000, MaxPause: DefaultFirstPause, Handle: failing(broken)})
 	m.publishMany(30, 1)
 	m.untilDelivered(r, 2)
-	m.setFilter("") // and the usual window
+	m.setFilter("") // and the usual MaxAckPending
 	m.untilDelivered(r, 30)
 	broken.Store(false)
 	m.expect(30, 1)

@@ -100,7 +100,7 @@ func (r *rollout) awaitLook(subjects int) {
 		AND jsonb_array_length(history #> '{filters,-1,subjects}') = %d)`, r.name+r.durable, subjects))
 }
 
-// The log must not advise the filter's edit, which would skip the events that are still behind the window.
+// The log must not advise the filter's edit, which would skip the events that MaxAckPending still holds back.
 func TestAbortedRolloutAdvisesARestart(t *testing.T) {
 	t.Parallel()
 	const events = 3 * rolloutWindow

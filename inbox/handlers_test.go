@@ -155,7 +155,8 @@ func TestHandlersAfterARollback(t *testing.T) {
 	}
 }
 
-// The newer replica has added its subject and is gone. Its events fill the window, but only until one has used up its attempts.
+// The newer replica has added its subject and is gone. Its events use up MaxAckPending, but only until one has used up
+// its attempts.
 func TestHandlersAfterAnAbortedRollout(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)

@@ -17,7 +17,7 @@ import (
 
 func smallWindow(c *jetstream.ConsumerConfig) { c.MaxAckPending = 10 }
 
-func TestRunNamesTheAggregateThatFillsTheWindow(t *testing.T) {
+func TestRunNamesTheAggregateThatFillsMaxAckPending(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	m := openMarket(t, smallWindow)
@@ -27,8 +27,9 @@ func TestRunNamesTheAggregateThatFillsTheWindow(t *testing.T) {
 	r.log.wait(t, "aggregate_id=a0")
 }
 
-// More events than the window wait behind a failing one, and the other aggregates go on. They follow when it has succeeded.
-func TestHoldFreesTheWindow(t *testing.T) {
+// More events than MaxAckPending wait behind a failing one, and the other aggregates go on. They follow when it has
+// succeeded.
+func TestHoldFreesMaxAckPending(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	for _, batch := range []int{1, 10} {

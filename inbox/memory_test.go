@@ -12,8 +12,8 @@ import (
 	"github.com/relay/relay/internal/sandbox"
 )
 
-// An operator follows the log's advice, and lowers the window while far more events are unacked.
-func TestLoweredWindowStallsNothing(t *testing.T) {
+// An operator follows the log's advice, and lowers MaxAckPending while far more events are unacked.
+func TestLoweredMaxAckPendingStallsNothing(t *testing.T) {
 	t.Parallel()
 	const events, aggregates = 100, 4
 	m := openMarket(t)

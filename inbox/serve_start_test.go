@@ -132,7 +132,8 @@ func TestStartTimeWithSeveralSubjects(t *testing.T) {
 	}
 }
 
-// On 2.10 Serve first refuses the default window, and must leave no consumer that the corrected service would find.
+// On 2.10 Serve first refuses the default MaxAckPending, and must leave no consumer that the corrected service would
+// find.
 func TestStartOnOlderServers(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)

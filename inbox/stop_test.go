@@ -190,7 +190,7 @@ func TestRunRefusesLimitOfStream(t *testing.T) {
 	m.expect(1, 1)
 }
 
-// Without its tables, or the right to use them, a runner would give up one event after the other.
+// Without its tables, or the right to use them, a runner would set one event after the other aside.
 func TestRunWithoutTables(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
