@@ -61,8 +61,8 @@ func (p *pruner) attempt(ctx context.Context, s reconcile.Selection, wait time.D
 	return o, err
 }
 
-// decide fills j with the verdicts of a comparison, which has so far read only the part of the ledger around its rows'
-// created_at. If that part is not enough for some row, decide reads the whole ledger and fills j anew.
+// decide fills j with the verdicts of a comparison, which for a slice has read only the part of the ledger around its
+// rows' created_at. If that part is not enough for some row, decide reads the whole ledger and fills j anew.
 func (p *pruner) decide(ctx context.Context, c *reconcile.Comparison, j *judged) (outcome, error) {
 	if err := p.collectVerdicts(ctx, c, j); err != nil {
 		return outcome{}, err
