@@ -13,18 +13,18 @@ import (
 	"github.com/relay/relay/outbox"
 )
 
-// Accept gives up events for good: no repair sends them, and retention may delete their rows.
+// Accept abandons events for good: no repair sends them, and retention may delete their rows.
 type Accept struct {
 	Config
 	// Only is a condition in SQL that selects among all undelivered events that are not pending. Empty: the unknown and
 	// the earlier ones, and the intervals of [Report.MayBeLost] unless the slot is still gone.
 	Only string
-	// Agree decides whether so many events are given up. It is not asked if there is neither an event nor an interval.
+	// Agree decides whether so many events are abandoned. It is not asked if there is neither an event nor an interval.
 	// It is asked again after [Config.GaveWay].
 	Agree func(before *Report, events int) (bool, error)
 }
 
-// Run returns the last comparison, and the number of events that it has given up.
+// Run returns the last comparison, and the number of events that it has abandoned.
 func (a Accept) Run(ctx context.Context) (report *Report, accepted int, err error) {
 	var refusal error // of the last question; it stands, also if the comparison has given way during the question
 	agree := a.Agree
@@ -60,14 +60,14 @@ func (a Accept) Run(ctx context.Context) (report *Report, accepted int, err erro
 	return report, accepted, err
 }
 
-// accept selects the events and the intervals, asks the operator, and records that they are given up.
+// accept selects the events and the intervals, asks the operator, and records that they are abandoned.
 func (a Accept) accept(ctx context.Context, conn *pgx.Conn, c *comparison) (events int, changed bool, err error) {
 	if err := c.Rows.CheckCondition(ctx, a.Only); err != nil {
 		return 0, false, err
 	}
 	rows := extsort.New(rowset.ByLocation, false)
 	defer rows.Close()
-	// An event that relay owes for certain is given up only if a condition selects it.
+	// An event that relay owes for certain is abandoned only if a condition selects it.
 	wanted := func(row reconcile.Verdict) bool { return a.Only != "" || !owed(row) }
 	add := func(row reconcile.Verdict, _ rowset.Order, _ *outbox.Event) { rows.Add(row.Row) }
 	err = c.fetch(ctx, wanted, a.Only, add)

@@ -70,7 +70,7 @@ func (c *comparison) keepsDelivered(ctx context.Context, by time.Time) (kept boo
 	return kept, err
 }
 
-// acceptLosses gives up the intervals that may be lost, through a time. It first records a new gap, whose interval
+// acceptLosses clears the intervals that may be lost, through a time. It first records a new gap, whose interval
 // would otherwise go on growing.
 func (c *comparison) acceptLosses(ctx context.Context, conn *pgx.Conn, through time.Time) error {
 	gap := c.State.NewGap(c.Slot)

@@ -22,7 +22,7 @@ const (
 
 	// These have no place in Report.Counts and Report.Examples: see [Report.Count].
 	Unknown  = kinds     // there is no evidence either way; of a trace also: neither table nor stream has the event
-	Accepted = kinds + 1 // the operator has given the event up
+	Accepted = kinds + 1 // the operator has abandoned the event
 	Presumed = kinds + 2 // the slot passed the event before a leader wrote receipts
 )
 
@@ -59,7 +59,7 @@ type Report struct {
 	// NoteSQL is set after a repair that may not record with the slot that nothing is missing.
 	NoteSQL string
 	// SettledSQL is set after a repair that leaves rows from before relay's service, which retention keeps. With this
-	// statement the publication's owner gives them up. It fails if the publication's comment has changed since.
+	// statement the publication's owner abandons them. It fails if the publication's comment has changed since.
 	//
 	// Deprecated: Use [Accept].
 	SettledSQL string
@@ -69,7 +69,7 @@ type Report struct {
 	Undecided  bool     // the slot did not catch up in time, so some of the pending events may be missing
 	Uncompared []string // for each table with rows that was not compared, the command or statement that changes that
 	// MayBeLost has the times without a slot in which the table did not keep its rows. No comparison can find their
-	// events, so they stay here until [Accept] gives them up.
+	// events, so they stay here until [Accept] clears them.
 	MayBeLost []slot.Interval
 	// Acceptable has those of them that Accept.Agree is asked about.
 	Acceptable []slot.Interval

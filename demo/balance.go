@@ -51,7 +51,7 @@ func (b *balance) wrong() string {
 		{b.shipments != difference{}, fmt.Sprintf("the shipments differ from the orders (%d missing, %d twice, %d without an order)",
 			b.shipments.lost, b.shipments.doubled, b.shipments.phantoms)},
 		{b.sold != b.shipped, "sold for " + money(b.sold) + ", shipped for " + money(b.shipped)},
-		{b.dead > 0, things(b.dead, "event") + " given up by the consumer"},
+		{b.dead > 0, things(b.dead, "event") + " set aside by the consumer"},
 		{b.verified.lost > b.TakenBack, things(b.verified.lost, "event") + " lost by the consumer, says relay verify"},
 	} {
 		if w.wrong {

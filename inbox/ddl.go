@@ -43,7 +43,7 @@ CREATE TABLE IF NOT EXISTS inbox_sequences (
   PRIMARY KEY (consumer, aggregate_id)
 );
 
--- The events that a consumer has given up.
+-- The events that a consumer has set aside.
 CREATE TABLE IF NOT EXISTS inbox_dead (
   consumer        text        NOT NULL,
   event_id        text        NOT NULL,             -- stream and sequence for a message without an id
@@ -76,7 +76,7 @@ CREATE TABLE IF NOT EXISTS inbox_held (
   UNIQUE (consumer, event_id, stream, stream_sequence)
 );
 
--- The dead letters that somebody has given up for good.
+-- The dead letters that an operator has discarded.
 CREATE TABLE IF NOT EXISTS inbox_discarded (
   consumer     text        NOT NULL,
   event_id     text        NOT NULL,

@@ -12,7 +12,7 @@ import (
 type Gap uint8
 
 // The policies. An event whose number was passed already is a warning under GapAccept, and dead under the others. None
-// of them gives up an event that relay repair sent.
+// of them sets aside an event that relay repair sent.
 const (
 	GapAccept Gap = iota // handle the event, and log a warning
 	GapWait              // wait up to Config.GapPatience for the missing events; then the event is dead

@@ -102,7 +102,7 @@ func (p *Pipeline) reading(ctx context.Context) (workflow.Pipeline, error) {
 	return p.flow.Resolve(ctx)
 }
 
-// writing returns the workflows for a call that deletes or gives up rows.
+// writing returns the workflows for a call that deletes or abandons rows.
 func (p *Pipeline) writing(ctx context.Context) (workflow.Pipeline, error) {
 	flow, err := p.flow.Resolve(ctx)
 	if err != nil {

@@ -2,7 +2,7 @@
 // Applications need not import it: [github.com/relay/relay/pipeline] prunes, and returns a [Result].
 //
 // A pass compares the rows that are old by created_at with relay's ledger and the stream, as relay verify does. It
-// deletes those whose events are stored, have expired after being stored, or were given up by the operator. All others
+// deletes those whose events are stored, have expired after being stored, or were abandoned by the operator. All others
 // stay, and are counted. Where no leader has written receipts, the slot stands in for them as long as system, timeline,
 // publication and stream are unchanged: see [Result.Rule].
 //

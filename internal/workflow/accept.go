@@ -10,7 +10,7 @@ import (
 	"github.com/relay/relay/internal/servers"
 )
 
-// Accept gives up events. It fills in the servers.
+// Accept abandons events. It fills in the servers.
 func (p Pipeline) Accept(ctx context.Context, a balance.Accept) (*balance.Report, int, error) {
 	a.Config = p.comparing(a.Config, "accept")
 	report, n, err := a.Run(ctx)

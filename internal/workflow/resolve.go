@@ -58,7 +58,7 @@ func (p Pipeline) Remembered() bool {
 	return p.Stored.Found() && setup.Diff(p.Stored.Setup, p.effective()) == nil
 }
 
-// CheckSetup refuses settings that contradict the stored ones. It precedes whatever sends events or gives up rows.
+// CheckSetup refuses settings that contradict the stored ones. It precedes whatever sends events or abandons rows.
 func (p Pipeline) CheckSetup(ctx context.Context) error {
 	changes := p.Stored.Contradictions(p.Given)
 	if changes == nil && !p.Stored.Complete {

@@ -19,7 +19,7 @@ const (
 	Receipt  Kind = 1 // the stream acked the event, or a comparison read it there
 	Removed  Kind = 2 // it was stored, and then purged, deleted or lost
 	Earlier  Kind = 3 // its row existed before relay served the table
-	Accepted Kind = 4 // the operator has given it up
+	Accepted Kind = 4 // the operator has abandoned it
 	Unknown  Kind = 5 // it may have been at a sequence that no chunk accounted for
 	Presumed Kind = 6 // the slot passed it before there was a ledger
 	Reused   Kind = 7 // another event was stored under its id

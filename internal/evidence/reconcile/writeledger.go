@@ -281,7 +281,7 @@ func (c *Comparison) unseen(ctx context.Context, oldestOwed int64) (ledger.Span,
 	return ledger.Span{From: 1, To: oldestOwed - 1}, nil
 }
 
-// Accept records that the operator gives up the events of rows.
+// Accept records that the operator abandons the events of rows.
 func (c *Comparison) Accept(ctx context.Context, rows *extsort.Sorter[rowset.Row]) error {
 	if err := Update(ctx, c.ledger, c.Slot, c.State.State, func(*ledger.Header) error { return nil }); err != nil {
 		return err

@@ -8,7 +8,7 @@ const (
 	Unknown  Kind = iota // there is no evidence either way
 	Stored               // the stream has it
 	Expired              // it was stored, and the stream removed it by its own rules
-	Accepted             // the operator has given it up
+	Accepted             // the operator has abandoned it
 	Presumed             // the slot passed it before a leader wrote receipts
 	Pending              // the slot has yet to deliver it
 	Missing              // it was never stored

@@ -181,7 +181,7 @@ var rules = [...]definition{ //nolint:gochecknoglobals // constant
 		reason: "its transaction and its created_at predate the slot",
 	},
 	// The row's transaction is younger than the slot, and its created_at is older. Either it is an old row that was
-	// updated, which the operator has given up, or a backdated new one, for which the slot rule vouches. It may go in
+	// updated, which the operator has abandoned, or a backdated new one, for which the slot rule vouches. It may go in
 	// both cases.
 	{
 		name: "settled_by_comment", kind: Presumed, test: when((*subject).settledByComment),

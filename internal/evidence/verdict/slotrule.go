@@ -9,7 +9,7 @@ type SlotRule struct {
 	Inherited bool
 	// SameMembers means that the publication has had the tables ever since.
 	SameMembers bool
-	// Released means that the operator has given up the rows from before the slot.
+	// Released means that the operator has abandoned the rows from before the slot.
 	Released bool
 	// Declared means that the operator has said so in so many words. Released also holds if relay has found no such
 	// row.
