@@ -4,9 +4,15 @@ import (
 	"bytes"
 	"context"
 	"flag"
+	"fmt"
+	"image"
+	"image/draw"
+	"image/png"
 	"io"
 	"net/http"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"testing"
 	"time"
@@ -17,6 +23,14 @@ import (
 )
 
 var pictures = flag.Duration("pictures", 0, "retake the README's picture with Chromium, after this `time` under load")
+
+// The sizes are in CSS pixels. The README shows the picture at pictureWidth, so its text is as large as the page's.
+const (
+	pictureWidth  = 840
+	pictureHeight = 846
+	headerHeight  = 46
+	pictureScale  = 2 // device pixels for each CSS pixel, for dense screens
+)
 
 // TestPictures photographs the status page of a relay that serves the demo's shop.
 func TestPictures(t *testing.T) {
@@ -72,9 +86,34 @@ func TestPictures(t *testing.T) {
 		return bytes.Contains(text, []byte("order.placed")), err
 	}))
 	// At a normal priority, the browser's own start would show in the latencies.
+	shot := filepath.Join(t.TempDir(), "page.png")
 	out, err := exec.CommandContext(ctx, "nice", "-n", "19", "chromium", "--headless", "--no-sandbox", "--disable-gpu",
 		"--disable-dev-shm-usage", "--disable-background-networking", "--hide-scrollbars", "--user-data-dir="+t.TempDir(),
-		"--window-size=1160,827", "--blink-settings=preferredColorScheme=0", "--screenshot=../docs/pictures/page.png", page).CombinedOutput()
+		fmt.Sprintf("--window-size=%d,%d", pictureWidth, pictureHeight), fmt.Sprintf("--force-device-scale-factor=%d", pictureScale),
+		"--blink-settings=preferredColorScheme=0", "--screenshot="+shot, page).CombinedOutput()
 	t.Logf("%s", out)
 	check(err)
+	check(saveWithoutHeader(shot, "../docs/pictures/page.png"))
+}
+
+// saveWithoutHeader crops the page's header, whose version would be that of a test binary.
+func saveWithoutHeader(shot, path string) error {
+	data, err := os.ReadFile(shot)
+	if err != nil {
+		return err
+	}
+	whole, err := png.Decode(bytes.NewReader(data))
+	if err != nil {
+		return err
+	}
+	kept := whole.Bounds()
+	kept.Min.Y += headerHeight * pictureScale
+	cropped := image.NewRGBA(kept)
+	draw.Draw(cropped, kept, whole, kept.Min, draw.Src)
+
+	var encoded bytes.Buffer
+	if err := png.Encode(&encoded, cropped); err != nil {
+		return err
+	}
+	return os.WriteFile(path, encoded.Bytes(), 0o600)
 }
