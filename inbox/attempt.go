@@ -45,7 +45,7 @@ type attempt struct {
 	claimedAt time.Time // the claim's processed_at
 
 	// These describe the call of the handler.
-	called  bool  // false if the transaction has failed before, or the event is a duplicate
+	called  bool  // false if the attempt has ended before that, as after an error or for a duplicate
 	failure error // of the handler
 	ended   bool  // the handler has left no open transaction
 	broken  bool  // its connection is closed, so the server may still be working on a commit

@@ -18,7 +18,7 @@ import (
 	"github.com/relay/relay/outbox"
 )
 
-// dead returns the events that the market's consumer has given up.
+// dead returns the events that the market's consumer has set aside.
 func (m *market) dead() []DeadEvent {
 	m.t.Helper()
 	dead, err := Dead(m.t.Context(), m.pool, m.name, 100)

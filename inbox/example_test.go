@@ -72,7 +72,8 @@ func ExampleRun() {
 	fmt.Println(err)
 }
 
-// Retry the events that a consumer has set aside, with a corrected handler. This one also accepts an order's id as a string.
+// Retry the events that a consumer has set aside, with a corrected handler. This one also accepts an order's id as a
+// string.
 func ExampleRetry() {
 	ctx := context.Background()
 	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))

@@ -28,7 +28,7 @@ type batches struct {
 	scope      *readBackScope // the publisher's, so it outlives the epoch
 	doubts     *doubts        // the publisher's, too
 	deferAfter time.Duration  // the wait for a read-back before it is deferred; 0: the epoch ends instead
-	maxBytes   int            // of a batch that does not stay open
+	maxBytes   int            // of a batch; one that stays open may have twice as many unseen: see room
 	replies    batchReplies
 	progress   batchProgress
 

@@ -60,9 +60,9 @@ func (r *tailReader) start(ctx context.Context) (uint64, error) {
 		case m.Sequence <= r.Stream.LastSeq && r.own(&m) && r.covered(m.Position):
 			return m.Sequence + 1, nil
 		}
-		// No message is covered, so the tail is the whole stream. If the stream has lost its beginning, that may have
-		// had uncovered messages, too.
 		if from <= first {
+			// No step has met a covered message, so the tail is the whole stream. If the stream has lost its beginning,
+			// that may have had uncovered messages, too.
 			r.short = first > 1
 			return first, nil
 		}

@@ -214,7 +214,7 @@ func (p *Pump) inspectToLead(ctx context.Context) (slot.State, error) {
 		}
 	}
 	if state.Slot == nil || state.Publication == nil {
-		// Only the stream can tell whether there was a slot before. The probe leaves its facts for fitToLead.
+		// Only the stream can tell whether there was a slot before. The probe leaves its facts for applyInspection.
 		_ = p.publishable(ctx, !state.InRecovery)
 	}
 	if err := p.applyInspectionToLead(state); err != nil {

@@ -89,8 +89,8 @@ func (c ConnConfig) Resolve() (ConnConfig, error) {
 	if c.peers == nil {
 		c.peers = &peers{}
 	}
-	// This is the result of an earlier Resolve. Start again from the original settings, so that the files are read
-	// again, but keep the two fields that a caller may have set since.
+	// If c is the result of an earlier Resolve, start from the original settings, so that the files are read again.
+	// Keep the two fields that a caller may have set since.
 	if c.given != nil {
 		given := *c.given
 		given.WriteTimeout = c.WriteTimeout

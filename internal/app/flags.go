@@ -32,7 +32,7 @@ const (
 // and connects, reads it for the settings that are not given, and fails if it cannot.
 const (
 	followsSetup   = groupLog << (iota + 1) // the command reads it by itself, whenever it changes
-	checksSetup                             // it also refuses settings that contradict it, since it abandons events or settings
+	checksSetup                             // it also refuses settings that contradict it, since its work is permanent
 	reportsOutages                          // it continues without it, in order to report that PostgreSQL cannot be asked
 )
 

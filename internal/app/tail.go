@@ -36,7 +36,7 @@ func (a *app) tailCommand() *cli.Command {
 		func(*common) work {
 			t := tail{out: a.stdout, limit: a.reader.number(limit, 1, 1<<40)}
 			t.cfg = stream.FollowConfig{Last: tailLast, Once: a.reader.flag(noFollow), Bodies: a.reader.flag(body)}
-			// --limit N shows the newest N messages. Only a tail that follows begins with at most tailLast of them.
+			// Without --since, --limit N begins with the newest N messages, or at most tailLast if it follows.
 			if t.limit > 0 && (t.cfg.Once || t.limit < tailLast) {
 				t.cfg.Last = uint64(t.limit)
 			}

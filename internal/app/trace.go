@@ -75,7 +75,7 @@ type tracedConsumer struct {
 }
 
 // trace locates the event, asks the consumers' database if one is given, and asks status why a pending event waits. It
-// prints what it has found even if a part of the search has failed, unless that is neither row nor message.
+// prints what it has found even if a part of the search has failed, provided that it has a row or a message.
 func (a *app) trace(
 	ctx context.Context, c common, cfg balance.Config, leader checkup.Relay, records consumerInbox,
 ) error {

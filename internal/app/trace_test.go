@@ -14,7 +14,7 @@ import (
 
 const tracedID = "0192f3a1-7c0e-7b1c-9d4e-000000000001"
 
-// A consumer can be done with an event because it has given it up. trace tells that, with the line that asks for a
+// A consumer can be done with an event because it has set it aside. trace tells that, with the line that asks for a
 // retry.
 func TestTraceTellsOfDeadEvents(t *testing.T) {
 	t.Parallel()

@@ -179,7 +179,7 @@ func balanceText(p human.OutputStyle, c common, r *balance.Report, all bool) str
 	}
 	row(r.Rows, "in the table", "")
 	for _, line := range balanceLines {
-		// The kinds after Unknown, accepted and presumed, are listed only if an event has them, even with all.
+		// Even with all, Accepted and Presumed (the kinds after Unknown) are listed only if an event has them.
 		if (!all || line.kind > balance.Unknown) && r.Count(line.kind) == 0 {
 			continue
 		}
