@@ -30,9 +30,9 @@ func (p Pipeline) replace(s *setup.Stored) {
 	s.Complete = true
 }
 
-// remember stores what the creation of a slot has established. Unless the caller confirms a change, it leaves a
-// complete set-up as it is and only adds tables and the failover property, because a relay with other settings may be
-// leading. whole means that the caller has also set up the stream, so that a new slot's set-up is complete.
+// remember stores what the creation of a slot has established. Unless the caller confirms a change, it changes only the
+// tables, the failover property and a new slot's publication in a complete set-up, because a relay with other settings
+// may be leading. whole means that the caller has also set up the stream, so that a new slot's set-up is complete.
 func (p Pipeline) remember(ctx context.Context, made slot.Created, whole bool) error {
 	if p.ChangeSetup {
 		return p.warnIfUnavailable(p.storeSetup(ctx))

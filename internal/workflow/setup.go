@@ -150,12 +150,12 @@ func (p Pipeline) setUpSlot(ctx context.Context, s Stream, done *Steps) error {
 		return err
 	}
 	return p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		// The stream's settings at the creation of the slot are the first accepted ones.
 		after, err := state.CheckAccess(ctx, conn)
 		done.StateCreated = after.Exists && !before.Exists
 		if err != nil || !after.Write || made.Existed {
 			return err
 		}
+		// The stream's settings at the creation of the slot are the first accepted ones.
 		_, err = setup.Accept(ctx, conn, p.Slot.Slot, setup.SettingsOf(s.State))
 		return err
 	})

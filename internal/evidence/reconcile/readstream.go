@@ -32,7 +32,7 @@ type UnaccountedMessages struct {
 	Holes   bool // a message is gone, or cannot be read
 }
 
-// ReadUnaccounted reads the unaccounted sequences of a range. It stops at the first message of this slot.
+// ReadUnaccounted reads the unaccounted sequences of a range. It stops at the first orphan.
 func (c *Comparison) ReadUnaccounted(ctx context.Context, r ledger.Range) (u UnaccountedMessages, err error) {
 	r = c.Unaccounted(r)
 	if r.Empty() {

@@ -45,7 +45,7 @@ func InspectPath(
 		r.Bytes += t.Blocks() * rowset.BlockBytes
 		r.Inherited = r.Inherited || len(t.Catalog.Children) > 0
 	}
-	for i := 0; i < len(tables) && r.Obstacle() == ""; i++ { // up to the first obstacle
+	for i := 0; i < len(tables) && r.Obstacle() == ""; i++ {
 		if err := r.inspectTable(ctx, conn, &tables[i]); err != nil {
 			return r, err
 		}

@@ -224,8 +224,6 @@ func (s *Set) fetch(ctx context.Context, rows []Row, visit func(int, Order, *out
 
 // relationMessage returns the Relation message that describes a table to the decoder. Every column is of type text,
 // unless it is a bytea.
-//
-// The messages of pgoutput: https://www.postgresql.org/docs/current/protocol-logicalrep-message-formats.html
 func relationMessage(table uint32, name outbox.Table, columns []slot.Column) []byte {
 	text := func(b []byte, s string) []byte { return append(append(b, s...), 0) }
 	b := binary.BigEndian.AppendUint32([]byte{'R'}, table)

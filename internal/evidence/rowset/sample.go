@@ -29,7 +29,6 @@ func SampleIsRandom(ctx context.Context, conn *pgx.Conn, slot string, tables []T
 		}
 		return nil
 	})
-	// The tables are sampled only if the newest chunks have no entry.
 	for i := 0; i < len(tables) && seen == 0 && err == nil; i++ {
 		var id string
 		query := fmt.Sprintf("SELECT format('%%s', %s) FROM %s LIMIT %d", tables[i].Column(outbox.ColumnID), tables[i].From.SQL(), sample)

@@ -6,13 +6,14 @@ import "slices"
 // shared tells whether several rows have the id. The evidence may be in any order.
 //
 // The contradictions arise where a sequence has several receipts, of which all but the last are Repeated. Prepare first
-// decides whether the last one is of the same event as the first. It then retires each Repeated receipt that has not
-// been reinstated, and turns each one whose message is known to be lost into a note.
+// decides whether the last one is of the same event as the first. A receipt that is still Repeated then becomes
+// Replaced if a later one under this id stands for its sequence. If none does, its message is lost, and it becomes a
+// note, as does a receipt whose message is noted as removed.
 func Prepare(all []Evidence, shared bool) {
 	var standing []*Evidence // the first acks that stand for their sequences again
 	for i := range all {
-		// Only a leader's receipt can be of a duplicate ack. A repair waits until the stream forgets the id, and a
-		// receipt without content was written for a message that was read.
+		// Only a leader's receipt is compared with a first ack. A repair waits until the stream forgets the id, unless
+		// a duplicate ack settles the row. And a receipt without content was written for a message that was read.
 		e := &all[i]
 		leadersAck := e.Source == Receipt && !e.Repair && e.Content != (Content{})
 		if leadersAck && !e.Repeated {
