@@ -1,8 +1,9 @@
 version: 2
 updates:
-  # One pull request for all modules: examples/integrations builds against the main one, so their versions move together.
+  # One pull request for all modules: examples/integrations and test/compose build against the main one, so their versions
+  # move together.
   - package-ecosystem: gomod
-    directories: [/, /deploy, /examples/integrations]
+    directories: [/, /deploy, /examples/integrations, /test/compose]
     schedule: {interval: weekly}
     commit-message: {prefix: deps}
     groups:

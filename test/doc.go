@@ -49,7 +49,7 @@
 //	mutant     deliberate bugs that the tests must find
 //	operands   the operands of conditions that no test needs
 //	compat     the commands, flags and outputs of each release
-//	compose    the Dockerfile and docker-compose.yml
+//	compose    the Dockerfile and docker-compose.yml; a module of its own: go -C test/compose test
 //	bench      the figures of docs/performance.md and test/bench/README.md
 //
 // These support the tests:
