@@ -9,13 +9,13 @@ import (
 	"time"
 
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/test/harness"
 )
 
 // fixedSeeds is how many schedules are the same in each run.
 const fixedSeeds = 400
 
-// budget returns how long the fixed schedules and the fresh ones may take. Under the race detector a schedule takes ten times as
-// long, so the time decides.
+// budget returns how long the fixed schedules and the fresh ones may take.
 func budget() (fixed, fresh time.Duration) {
 	if sandbox.Thorough() {
 		return 12 * time.Second, 8 * time.Second
@@ -23,13 +23,15 @@ func budget() (fixed, fresh time.Duration) {
 	return 2 * time.Second, time.Second
 }
 
-// TestSeeds runs the same schedules each time, as many as the time allows, then some that nobody has run before.
+// TestSeeds runs the same schedules each time, then some that nobody has run before. A long run has all fixed schedules, however
+// slow the machine is. A quick run has as many as its budget allows, and so has the race detector, which makes each ten times as slow.
 func TestSeeds(t *testing.T) {
 	defer oneCore()()
 	fixedTime, freshTime := budget()
+	runsAll := sandbox.Thorough() && !harness.Race
 	began := time.Now()
 	n := uint64(0)
-	for n < fixedSeeds && time.Since(began) < fixedTime {
+	for n < fixedSeeds && (runsAll || time.Since(began) < fixedTime) {
 		n++
 		try(t, draw(n))
 	}
