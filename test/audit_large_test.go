@@ -56,7 +56,10 @@ func TestAuditReadsOnlyNewRows(t *testing.T) {
 	s.must(s.Stream().DeleteMsg(t.Context(), largeRows+2))
 	s.relay.WaitLog("code=events_missing events=1")
 	s.stop()
-	s.writeUnpublished(2) // for the next leader to find
+	// The next leader finds the new row from the stored position. It reads the rows before that position only for a
+	// margin of some seconds, but a further deletion makes it look up all deleted messages, however old they are.
+	s.writeUnpublished(1)
+	s.must(s.Stream().DeleteMsg(t.Context(), largeRows+1))
 	s.run(auditOften, noSweep)
 	s.relay.WaitLog("code=events_missing events=3")
 	if read := rowsRead() - before; read == 0 || read >= largeRows {
