@@ -15,7 +15,7 @@ import (
 // dropClaims lets the receipts of five pruned events expire, and then deletes their claim, as release 0.4.0 did in the end.
 func (s *scene) dropClaims() {
 	s.t.Helper()
-	s.deliver(5, auditOften)
+	s.deliverBeforeAudit(5)
 	s.sealSegment()
 	s.Exec(`DELETE FROM outbox`)
 	s.deliver(1)

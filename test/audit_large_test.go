@@ -130,6 +130,17 @@ func (s *scene) sealSegment() {
 	s.await(`NOT EXISTS (SELECT FROM relay_state.ledger WHERE acked AND id > (SELECT coalesce(-min(id), 0) FROM relay_state.ledger))`)
 }
 
+// deliverBeforeAudit starts the audit only when the ledger has the receipts of n new events. A leader confirms after 2 s
+// without them, and its first write includes a login. An audit in between would add entries of its own for those rows.
+func (s *scene) deliverBeforeAudit(n int) {
+	s.t.Helper()
+	s.stop()
+	s.deliver(n, noAudit)
+	s.awaitReceipts()
+	s.stop()
+	s.run(auditOften)
+}
+
 func (s *scene) awaitEntries(n int) {
 	s.t.Helper()
 	s.await(`(SELECT coalesce(sum(length(entries) / $1), 0) = $2 FROM relay_state.ledger WHERE id > 0)`, ledger.EntryBytes, n)
@@ -148,7 +159,7 @@ func TestLedgerExpiresWithTheRows(t *testing.T) {
 			s.Exec(`ALTER TABLE outbox ALTER created_at DROP NOT NULL`)
 			s.createdAt = c.createdAt
 			for _, n := range []int{2, 4, 8} {
-				s.deliver(n, auditOften)
+				s.deliverBeforeAudit(n)
 				s.sealSegment()
 			}
 			s.stop()
@@ -199,7 +210,7 @@ func TestHalfDetachedPartitionKeepsItsReceipts(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	s := twoPartitions(t)
-	s.deliver(3, auditOften)
+	s.deliverBeforeAudit(3)
 	s.sealSegment()
 	halfDetach(t, s.World, "half")
 	s.createdAt = "now()"
@@ -246,7 +257,7 @@ func TestReattachedPartitionLetsTheLedgerExpire(t *testing.T) {
 	sandbox.Long(t)
 	s := twoPartitions(t)
 	s.Exec(`COMMENT ON TABLE half IS '` + rowset.Detaching + `: public.outbox half'`)
-	s.deliver(3, auditOften)
+	s.deliverBeforeAudit(3)
 	s.sealSegment()
 	s.Exec(`DELETE FROM outbox`)
 	s.createdAt = "now()"

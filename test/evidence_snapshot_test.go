@@ -152,7 +152,7 @@ func TestVerifyBesideRetention(t *testing.T) {
 	sandbox.Long(t)
 	const old = 150 // more than verify reads as examples
 	s := twoPartitions(t)
-	s.deliver(old, auditOften)
+	s.deliverBeforeAudit(old)
 	s.sealSegment()
 	s.createdAt = "now()"
 	s.deliver(2)
