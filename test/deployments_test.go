@@ -83,8 +83,11 @@ func (d *deployments) addSubject(program string) (stopCancelling func()) {
 	d.next("1. Deploy the version that has the new key")
 	old := d.replicas
 	first := d.start("second subject", program, placedKey, cancelledKey)
+	// If the old replica stalls for 3 s, its pin expires and can go to the new one. A frozen replica cannot keep it.
+	d.must(first.Freeze(d.t.Context()))
 	stopCancelling = d.startCancelling()
 	d.awaitLog("no handler", old...)
+	d.must(first.Thaw())
 	d.stop(old[0])
 	d.replicas = []*shippingReplica{first, d.start("second subject", program, placedKey, cancelledKey)}
 	d.stop(old[1])
@@ -122,7 +125,7 @@ func (d *deployments) abortRollout(program string) (stopCancelling func()) {
 func (d *deployments) removeSubject(program string) {
 	d.t.Helper()
 	const cancelNothing = `INSERT INTO outbox (topic, aggregate_id, payload)
-		VALUES ('order.cancelled', gen_random_uuid(), '{}')`
+		VALUES ('order.cancelled', gen_random_uuid(), '{}') RETURNING id::text`
 	d.open(subjectsPage, "Remove a subject")
 	edit := d.next("   nats consumer edit")
 	d.editConsumer(edit)
@@ -135,7 +138,8 @@ func (d *deployments) removeSubject(program string) {
 
 	d.next("3. Repeat step 1")
 	d.editConsumer(edit)
-	d.column(d.app, cancelNothing) // it is skipped; a dead letter would have a refund after the next retry
+	// This one is skipped; a dead letter would have a refund after the next retry.
+	d.awaitPassed(cancelledKey, d.column(d.app, cancelNothing)[0])
 
 	id := d.column(d.inbox, "SELECT event_id FROM inbox_dead")[0]
 	if listed := d.succeeds(d.next("   relay inbox dead")); !strings.Contains(listed, id) {
@@ -146,6 +150,24 @@ func (d *deployments) removeSubject(program string) {
 
 	// The next rollout comes before the replicas read the filter again, so they restart, as step 2 advises.
 	d.rollOut("without the subject", program, placedKey)
+}
+
+// awaitPassed waits until an event is the last message of its subject, and the consumer has acked a later message. Until
+// then, a replica that adds the subject to the filter would get the event.
+func (d *deployments) awaitPassed(subject, id string) {
+	d.t.Helper()
+	stream := d.stream()
+	sandbox.WaitFor(d.t, harness.Limit, "the consumer passes event "+id, func() (bool, error) {
+		last, err := stream.GetLastMsgForSubject(d.t.Context(), subject)
+		if err != nil || last.Header.Get(jetstream.MsgIDHeader) != id {
+			return false, err
+		}
+		consumer, err := stream.Consumer(d.t.Context(), "shipping")
+		if err != nil {
+			return false, err
+		}
+		return consumer.CachedInfo().AckFloor.Stream > last.Sequence, nil
+	})
 }
 
 // editConsumer sends the request of a line "nats consumer edit STREAM CONSUMER --filter SUBJECT".
