@@ -13,6 +13,9 @@ import (
 
 // appointSQL creates the role %[1]s unless it exists, and gives it what the superuser has made in this database. Where
 // another role owns a table, the administrator becomes its member, as if it had created that role.
+//
+// Each step commits by itself. ALTER TABLE keeps its exclusive lock until the commit, and a running relay locks
+// relay_state.slots and then relay_state.ledger in one transaction, so holding one while waiting for the other can deadlock.
 const appointSQL = `DO $$DECLARE step text; BEGIN
 IF to_regrole('%[1]s') IS NULL THEN
 	CREATE ROLE %[1]s CREATEROLE CREATEDB REPLICATION;
@@ -30,6 +33,7 @@ FOR step IN
 		WHERE pg_get_userbyid(relowner) NOT IN (session_user, '%[1]s')
 LOOP
 	EXECUTE step;
+	COMMIT;
 END LOOP;
 END$$`
 
