@@ -21,25 +21,6 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-const (
-	noSweep   = "--audit-sweep-rate=0"
-	largeRows = rowset.SmallBlocks + 100
-)
-
-// largeScene has delivered old events whose rows take a block each, which makes the table too large to be simply read.
-func largeScene(t *testing.T, ddl ...string) *scene {
-	t.Helper()
-	s := newScene(t, harness.Config{DDL: append([]string{
-		`CREATE TABLE outbox (id uuid, topic text, payload jsonb, created_at timestamptz, filler text DEFAULT repeat('x', 800))
-			WITH (fillfactor = 10, autovacuum_enabled = false)`,
-	}, ddl...)})
-	s.createdAt = "now() - interval '2 h'"
-	s.deliver(largeRows, noAudit)
-	s.stop()
-	s.createdAt = "now()"
-	return s
-}
-
 // PostgreSQL's counters are the record of what was read.
 func TestAuditReadsOnlyNewRows(t *testing.T) {
 	t.Parallel()
@@ -121,31 +102,6 @@ func TestRowUpdatedDuringAScanStaysStored(t *testing.T) {
 	}
 }
 
-// sealSegment fills the ledger's tail with empty chunks, and waits until the leader has sealed it.
-func (s *scene) sealSegment() {
-	s.t.Helper()
-	s.awaitReceipts()
-	s.Exec(`INSERT INTO relay_state.ledger (slot, version, acked, stream, first_seq, last_seq, baseline, entries)
-		SELECT $1, 1, false, 0, 0, 0, '', '' FROM generate_series(1, 512)`, s.Slot)
-	s.await(`NOT EXISTS (SELECT FROM relay_state.ledger WHERE acked AND id > (SELECT coalesce(-min(id), 0) FROM relay_state.ledger))`)
-}
-
-// deliverBeforeAudit starts the audit only when the ledger has the receipts of n new events. A leader confirms after 2 s
-// without them, and its first write includes a login. An audit in between would add entries of its own for those rows.
-func (s *scene) deliverBeforeAudit(n int) {
-	s.t.Helper()
-	s.stop()
-	s.deliver(n, noAudit)
-	s.awaitReceipts()
-	s.stop()
-	s.run(auditOften)
-}
-
-func (s *scene) awaitEntries(n int) {
-	s.t.Helper()
-	s.await(`(SELECT coalesce(sum(length(entries) / $1), 0) = $2 FROM relay_state.ledger WHERE id > 0)`, ledger.EntryBytes, n)
-}
-
 func TestLedgerExpiresWithTheRows(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ createdAt, audit string }{
@@ -173,16 +129,6 @@ func TestLedgerExpiresWithTheRows(t *testing.T) {
 	}
 }
 
-// auditNewRow delivers an event of a table, and waits for a new pass. An idle audit stores nothing.
-func (s *scene) auditNewRow(table string) {
-	s.t.Helper()
-	before := s.text(`now()`)
-	s.writeTo(table, "a", 1)
-	s.run(auditOften)
-	s.await(`EXISTS (SELECT FROM relay_state.slots WHERE section = 'audit' AND (value ->> 'compared_at')::timestamptz > $1::text::timestamptz)`,
-		before)
-}
-
 // outlastSegments gives the leader enough passes and newer segments to let every older segment expire.
 func (s *scene) outlastSegments(table string) {
 	s.t.Helper()
@@ -191,18 +137,6 @@ func (s *scene) outlastSegments(table string) {
 		s.sealSegment()
 	}
 	s.auditNewRow(table)
-}
-
-// twoPartitions has a stream that keeps no message. The next events go to the old partition, which is named half.
-func twoPartitions(t *testing.T) *scene {
-	t.Helper()
-	s := newScene(t, harness.Config{Stream: asInterest, DDL: []string{
-		`CREATE TABLE outbox (id uuid, topic text, payload jsonb, created_at timestamptz) PARTITION BY RANGE (created_at)`,
-		`CREATE TABLE half PARTITION OF outbox FOR VALUES FROM (MINVALUE) TO (now() - interval '30 d')`,
-		`CREATE TABLE young PARTITION OF outbox FOR VALUES FROM (now() - interval '1 d') TO (MAXVALUE)`,
-	}})
-	s.createdAt = "now() - interval '45 d'"
-	return s
 }
 
 // No query on the table sees the rows of a partition that retention has half detached, and may attach again.

@@ -1,8 +1,6 @@
 package test
 
 import (
-	"net/http"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -11,24 +9,7 @@ import (
 
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
-	"github.com/relay/relay/test/rig"
 )
-
-const (
-	auditOften = "--audit-every=300ms"
-	noAudit    = "--audit-every=0"
-)
-
-// awaitPage waits until a route of the relay shows a text.
-func (s *scene) awaitPage(route, text string) {
-	s.t.Helper()
-	address := regexp.MustCompile(`http://127\.0\.0\.1:\d+`).FindString(s.relay.Log())
-	sandbox.WaitFor(s.t, harness.Limit, route+" shows "+text, func() (bool, error) {
-		_, body, err := rig.Call(s.t.Context(), sandbox.Stretch(harness.Limit), http.MethodGet, address+route, "")
-		s.must(err)
-		return strings.Contains(body, text), nil
-	})
-}
 
 func TestAuditFindsMissingEvents(t *testing.T) {
 	t.Parallel()
@@ -140,11 +121,6 @@ func TestRolledBackEventsAreNamed(t *testing.T) {
 	says(t, "the log", s.relay.Log(), eventIDs(3, 5)...)
 	s.expect(0, reply{"stored": 3, "without_row": 3, "rolled_back": 3}, "verify")
 }
-
-const (
-	serialOutbox   = `CREATE TABLE outbox (id serial, topic text, payload text, created_at timestamptz DEFAULT now())`
-	restartNumbers = `TRUNCATE outbox RESTART IDENTITY; INSERT INTO outbox (topic, payload) VALUES ('a', 'second')`
-)
 
 // A row that reuses the number of a delivered and pruned event is not covered by that event's receipt.
 func TestReusedIDIsNoEvidence(t *testing.T) {

@@ -4,15 +4,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
-
-// ident quotes a name for SQL.
-func ident(name ...string) string { return pgx.Identifier(name).Sanitize() }
 
 // PostgreSQL cannot decode an event that is younger than the slot and older than the publication. Relay stops and names
 // the cause.

@@ -15,43 +15,6 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-// pace commits events one by one, at most one in 5 ms, until halt is called, which returns how many there are.
-func pace(t *testing.T, w *harness.World, first int) (halt func() int) {
-	t.Helper()
-	conn := connect(t, w)
-	quit, done := make(chan struct{}), make(chan int, 1)
-	go func() {
-		tick := time.NewTicker(5 * time.Millisecond)
-		defer tick.Stop()
-		last := first - 1
-		for {
-			select {
-			case <-quit:
-				done <- last
-				return
-			case <-tick.C:
-			}
-			if _, err := conn.Exec(t.Context(), insertSQL, eventID(last+1)); err != nil {
-				t.Error(err)
-				done <- last
-				return
-			}
-			last++
-		}
-	}()
-	stopped := false
-	halt = func() int {
-		if stopped {
-			return 0
-		}
-		stopped = true
-		close(quit)
-		return <-done
-	}
-	t.Cleanup(func() { halt() })
-	return halt
-}
-
 // Relay is stopped repeatedly while events are written. Each stop takes at most 5 s, and no event is lost or doubled.
 func TestStopsUnderLoadLoseNothing(t *testing.T) {
 	t.Parallel()
@@ -182,24 +145,6 @@ func TestRestartContinuesAtTheSlotsLSN(t *testing.T) {
 	w.WaitConfirmed()
 	stopped(t, relay)
 	starts(t, w, 2)
-}
-
-// starts fails the test unless PostgreSQL has logged n starts of the slot, all at 0/0.
-func starts(t *testing.T, w *harness.World, n int) {
-	t.Helper()
-	var found int
-	for _, line := range serverLog(t, "received replication command: START_REPLICATION") {
-		if !strings.Contains(line, w.Slot) {
-			continue
-		}
-		found++
-		if !strings.Contains(line, " LOGICAL 0/0") {
-			t.Errorf("replication starts at a position of the relay's own: %s", line)
-		}
-	}
-	if found != n {
-		t.Errorf("%d starts of replication in the server's log, want %d", found, n)
-	}
 }
 
 // The slot survives SIGTERM, SIGINT and SIGKILL, and the next relay delivers what was committed in between.

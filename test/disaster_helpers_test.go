@@ -1,9 +1,12 @@
 package test
 
 import (
+	"bytes"
 	"encoding/json"
 	"strings"
 	"testing"
+
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
@@ -205,4 +208,62 @@ func variants(all ...string) []string {
 func lastLine(text string) string {
 	text = strings.TrimSpace(text)
 	return text[strings.LastIndexByte(text, '\n')+1:]
+}
+
+// statement returns a channel that is closed when a client sends a statement while the catalogue meets a condition on the slot (s)
+// and the repair's temporary slot (r). That statement is held.
+func (d *disaster) statement(condition string) <-chan struct{} {
+	d.t.Helper()
+	conn := connect(d.t, d.World)
+	hook, held := sandbox.HoldFirst(func(m sandbox.PgMessage) bool {
+		if !m.ToServer || m.Type == 0 || m.Type == 'd' || m.Type == 'p' {
+			return false
+		}
+		var met bool
+		err := conn.QueryRow(d.t.Context(), `SELECT `+condition+` FROM (SELECT
+
+			EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1),
+			EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $2 AND confirmed_flush_lsn IS NOT NULL)) AS x (s, r)`,
+			d.Slot, d.Slot+"_repair").Scan(&met)
+		return err == nil && met
+	})
+	d.PGProxy.OnPg(hook)
+	return held
+}
+
+// publish returns a channel that is closed at the n-th event that a repair sends. That event is held.
+func (d *disaster) publish(n int) <-chan struct{} {
+	hook, held := sandbox.HoldFirst(func(m sandbox.NATSMessage) bool {
+		if sandbox.IsPublish(m) && bytes.Contains(m.Body, []byte("Relay-Repaired")) {
+			n--
+		}
+		return n == 0
+	})
+	d.NATSProxy.OnNATS(hook)
+	return held
+}
+
+// batched is a stream as relay stream create makes it, with a duplicate window that hides nothing.
+func batched(c *jetstream.StreamConfig) {
+	window100ms(c)
+	c.AllowBatchPublish = true
+}
+
+// dropSlot drops the slot under the relay.
+func (d *disaster) dropSlot() {
+	d.t.Helper()
+	sandbox.WaitFor(d.t, harness.Limit, "the slot is dropped", func() (bool, error) {
+		_, err := d.Conn.Exec(d.t.Context(), `SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = $1`, d.Slot)
+		if err == nil {
+			_, err = d.Conn.Exec(d.t.Context(), `SELECT pg_drop_replication_slot($1)`, d.Slot)
+		}
+		return err == nil, err
+	})
+}
+
+func (d *disaster) purge() {
+	d.t.Helper()
+	if err := d.Stream().Purge(d.t.Context()); err != nil {
+		d.t.Fatal(err)
+	}
 }

@@ -1,7 +1,6 @@
 package test
 
 import (
-	"bytes"
 	"errors"
 	"strings"
 	"testing"
@@ -31,39 +30,6 @@ func (d *disaster) killed(name string, moment <-chan struct{}) {
 		return ended, err
 	})
 	d.t.Logf("killed %s, the stream has %d messages", name, d.Count())
-}
-
-// statement returns a channel that is closed when a client sends a statement while the catalogue meets a condition on the slot (s)
-// and the repair's temporary slot (r). That statement is held.
-func (d *disaster) statement(condition string) <-chan struct{} {
-	d.t.Helper()
-	conn := connect(d.t, d.World)
-	hook, held := sandbox.HoldFirst(func(m sandbox.PgMessage) bool {
-		if !m.ToServer || m.Type == 0 || m.Type == 'd' || m.Type == 'p' {
-			return false
-		}
-		var met bool
-		err := conn.QueryRow(d.t.Context(), `SELECT `+condition+` FROM (SELECT
-
-			EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1),
-			EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $2 AND confirmed_flush_lsn IS NOT NULL)) AS x (s, r)`,
-			d.Slot, d.Slot+"_repair").Scan(&met)
-		return err == nil && met
-	})
-	d.PGProxy.OnPg(hook)
-	return held
-}
-
-// publish returns a channel that is closed at the n-th event that a repair sends. That event is held.
-func (d *disaster) publish(n int) <-chan struct{} {
-	hook, held := sandbox.HoldFirst(func(m sandbox.NATSMessage) bool {
-		if sandbox.IsPublish(m) && bytes.Contains(m.Body, []byte("Relay-Repaired")) {
-			n--
-		}
-		return n == 0
-	})
-	d.NATSProxy.OnNATS(hook)
-	return held
 }
 
 // A repair that has to make a lost slot anew is killed at each of its steps. The next one begins anew.

@@ -1,13 +1,10 @@
 package test
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net/url"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -53,59 +50,6 @@ func TestDisasterFailover(t *testing.T) {
 			})
 		}
 	}
-}
-
-// restorable is a PostgreSQL that can be set back to an earlier state of its data folder.
-type restorable struct {
-	*sandbox.Postgres
-	t    *testing.T
-	kept string
-}
-
-func startRestorable(t *testing.T) *restorable {
-	t.Helper()
-	pg := ownPostgres(t, map[string]string{"track_commit_timestamp": "on"})
-	return &restorable{Postgres: pg, t: t, kept: filepath.Join(filepath.Dir(dataFolder(pg)), "kept")}
-}
-
-// keep copies the data folder, between two runs of the server.
-func (r *restorable) keep(w *harness.World) {
-	r.t.Helper()
-	r.awaitLedger(w)
-	stopPostgres(r.t, r.Postgres, sandbox.Fast, 10*time.Second)
-	copyFolder(r.t, dataFolder(r.Postgres), r.kept)
-	startPostgres(r.t, r.Postgres, w)
-}
-
-// awaitLedger waits for the first receipt. In a copy from before it, nothing shows that the table keeps its rows.
-func (r *restorable) awaitLedger(w *harness.World) {
-	r.t.Helper()
-	sandbox.WaitFor(r.t, harness.Limit, "the ledger has a receipt", func() (has bool, err error) {
-		err = w.Conn.QueryRow(r.t.Context(), `SELECT EXISTS (SELECT FROM relay_state.ledger WHERE acked)`).Scan(&has)
-		return has, err
-	})
-}
-
-// restore has the server begin again with the copy.
-func (r *restorable) restore(w *harness.World) {
-	r.t.Helper()
-	stopPostgres(r.t, r.Postgres, sandbox.Immediate, 5*time.Second)
-	if err := os.RemoveAll(dataFolder(r.Postgres)); err != nil {
-		r.t.Fatal(err)
-	}
-	if err := os.Rename(r.kept, dataFolder(r.Postgres)); err != nil {
-		r.t.Fatal(err)
-	}
-	startPostgres(r.t, r.Postgres, w)
-}
-
-// change calls what stops and starts the server.
-func (r *restorable) change(w *harness.World, do func(context.Context) error) {
-	r.t.Helper()
-	if err := do(r.t.Context()); err != nil {
-		r.t.Fatal(err)
-	}
-	w.Conn = connect(r.t, w)
 }
 
 // The database is set back, and has numbers for ids: new events get the ids of lost ones, and the relay halts. Once nobody uses an

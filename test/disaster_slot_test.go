@@ -4,29 +4,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/nats-io/nats.go/jetstream"
-
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
-
-// batched is a stream as relay stream create makes it, with a duplicate window that hides nothing.
-func batched(c *jetstream.StreamConfig) {
-	window100ms(c)
-	c.AllowBatchPublish = true
-}
-
-// dropSlot drops the slot under the relay.
-func (d *disaster) dropSlot() {
-	d.t.Helper()
-	sandbox.WaitFor(d.t, harness.Limit, "the slot is dropped", func() (bool, error) {
-		_, err := d.Conn.Exec(d.t.Context(), `SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = $1`, d.Slot)
-		if err == nil {
-			_, err = d.Conn.Exec(d.t.Context(), `SELECT pg_drop_replication_slot($1)`, d.Slot)
-		}
-		return err == nil, err
-	})
-}
 
 // waitGap waits until relay status says that events may be missing, and names the repair.
 func (d *disaster) waitGap() {
@@ -35,13 +15,6 @@ func (d *disaster) waitGap() {
 		code, out, _ := d.Do("status")
 		return code == 3 && strings.Contains(out, "may be missing") && strings.Contains(out, "relay repair"), nil
 	})
-}
-
-func (d *disaster) purge() {
-	d.t.Helper()
-	if err := d.Stream().Purge(d.t.Context()); err != nil {
-		d.t.Fatal(err)
-	}
 }
 
 // Disasters on one server that keeps the times of commits, each in a database of its own.

@@ -257,3 +257,45 @@ func (s *scene) recovers(first int) {
 func whereEvent(operator string, i int) string {
 	return fmt.Sprintf("id %s '%s'", operator, eventID(i))
 }
+
+// eachForgetfulStream runs a test for each way in which a stream removes messages by itself, after five deliveries.
+func eachForgetfulStream(t *testing.T, test func(*scene)) {
+	t.Helper()
+	for name, c := range map[string]struct {
+		stream func(*jetstream.StreamConfig)
+		left   int
+	}{
+		"max_age":              {limitAge, 0},
+		"max_msgs":             {limitMessages(3), 3},
+		"max_msgs_per_subject": {limitBySubject, 1},
+		"work queue":           {asWorkQueue, 0},
+		"interest":             {asInterest, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newScene(t, harness.Config{Stream: c.stream})
+			s.consume(0) // an interest stream stores only what a consumer waits for
+			s.deliver(5)
+			s.awaitReceipts()
+			s.consume(c.left)
+			test(s)
+		})
+	}
+}
+
+// expireAll gives the stream a max_age that removes every message, which then explains any absence.
+func (s *scene) expireAll() {
+	s.t.Helper()
+	cfg := s.Stream().CachedInfo().Config
+	limitAge(&cfg)
+	_, err := s.JS.UpdateStream(s.t.Context(), cfg)
+	s.must(err)
+	s.awaitCount(0)
+}
+
+// reconnect makes PostgreSQL report what the test's own session has read, which an idle session can put off for seconds.
+func (s *scene) reconnect() {
+	s.t.Helper()
+	s.must(s.Conn.Close(s.t.Context()))
+	s.Conn = connect(s.t, s.World)
+}

@@ -12,31 +12,6 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-// eachForgetfulStream runs a test for each way in which a stream removes messages by itself, after five deliveries.
-func eachForgetfulStream(t *testing.T, test func(*scene)) {
-	t.Helper()
-	for name, c := range map[string]struct {
-		stream func(*jetstream.StreamConfig)
-		left   int
-	}{
-		"max_age":              {limitAge, 0},
-		"max_msgs":             {limitMessages(3), 3},
-		"max_msgs_per_subject": {limitBySubject, 1},
-		"work queue":           {asWorkQueue, 0},
-		"interest":             {asInterest, 0},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			s := newScene(t, harness.Config{Stream: c.stream})
-			s.consume(0) // an interest stream stores only what a consumer waits for
-			s.deliver(5)
-			s.awaitReceipts()
-			s.consume(c.left)
-			test(s)
-		})
-	}
-}
-
 func TestPruneDeletesRowsThatOutliveTheirMessages(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
@@ -109,19 +84,6 @@ func TestPruneWithoutStateSeesARecreatedSlotInASharedStream(t *testing.T) {
 			s.pruneKeeps(6, 6, as)
 		})
 	}
-}
-
-// partitionedScene has an old partition and a DEFAULT partition. The next events go to the old one.
-func partitionedScene(t *testing.T) *scene {
-	t.Helper()
-	s := newScene(t, harness.Config{DDL: []string{
-		`CREATE TABLE outbox (id uuid, topic text NOT NULL, payload jsonb NOT NULL, created_at timestamptz, PRIMARY KEY (id, created_at))
-			PARTITION BY RANGE (created_at)`,
-		`CREATE TABLE old_month PARTITION OF outbox FOR VALUES FROM (now() - interval '60 d') TO (now() - interval '30 d')`,
-		`CREATE TABLE rest PARTITION OF outbox DEFAULT`,
-	}})
-	s.createdAt = "now() - interval '45 d'"
-	return s
 }
 
 func TestPruneWorksBesideADefaultPartition(t *testing.T) {

@@ -10,12 +10,6 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-const serialTable = `CREATE TABLE outbox (id bigserial PRIMARY KEY, topic text, payload jsonb, created_at timestamptz)`
-
-func (s *scene) writeSerial(topic string) {
-	s.Exec(`INSERT INTO outbox (topic, payload, created_at) VALUES ($1, '1', `+s.createdAt+`)`, topic)
-}
-
 // restartSequence loses an event that has the id and the payload of the table's first row.
 func (s *scene) restartSequence() {
 	s.stop()

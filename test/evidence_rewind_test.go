@@ -10,16 +10,6 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-// expireAll gives the stream a max_age that removes every message, which then explains any absence.
-func (s *scene) expireAll() {
-	s.t.Helper()
-	cfg := s.Stream().CachedInfo().Config
-	limitAge(&cfg)
-	_, err := s.JS.UpdateStream(s.t.Context(), cfg)
-	s.must(err)
-	s.awaitCount(0)
-}
-
 // rewoundScene has delivered seven events, of which the broker has lost the last four. No relay runs.
 func rewoundScene(t *testing.T) *scene {
 	t.Helper()

@@ -104,10 +104,3 @@ func TestIDReusedDuringAComparisonIsNoEvidence(t *testing.T) {
 		t.Errorf("got verdicts %v, want one reused id", tally.Counts)
 	}
 }
-
-const keylessTable = `CREATE TABLE outbox (id uuid, topic text, payload jsonb, created_at timestamptz)`
-
-func keylessScene(t *testing.T) *scene {
-	t.Helper()
-	return newScene(t, harness.Config{DDL: []string{keylessTable}})
-}

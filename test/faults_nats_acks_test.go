@@ -11,14 +11,6 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-// acknowledges reports whether the message is a stream's answer to a relay's event.
-func acknowledges(m sandbox.NATSMessage) bool {
-	return m.Op == "MSG" && !m.ToServer && strings.HasPrefix(string(m.Body), `{"stream":`)
-}
-
-// fenced reports whether the fence caused a pause, as when the server is still storing what a cut connection has brought.
-func fenced(p pause) bool { return strings.Contains(p.reason, "(10071)") }
-
 // NATS stores an event, and the connection breaks before the ack arrives. Relay finds the event in the stream and does
 // not store it twice.
 func TestCutBetweenPublishAndAck(t *testing.T) {

@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/internal/sandbox"
@@ -111,27 +110,6 @@ func TestIDUsedTwiceStopsTheRelay(t *testing.T) {
 		}
 	}
 	w.ExpectIDs(eventIDs(1, 3))
-}
-
-// answers stands in for JetStream on a subject: it answers each message of a relay.
-func answers(t *testing.T, w *harness.World, subject, text string) (halt func()) {
-	t.Helper()
-	sub, err := w.NC.Subscribe(subject, func(m *nats.Msg) {
-		if err := m.Respond([]byte(text)); err != nil {
-			t.Error(err)
-		}
-	})
-	if err == nil {
-		err = w.NC.Flush() // the server knows the subscription before a relay publishes
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	return func() {
-		if err := sub.Unsubscribe(); err != nil {
-			t.Error(err)
-		}
-	}
 }
 
 // Only an ack of relay's own stream confirms an event. After any other answer relay tries again.

@@ -5,36 +5,11 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
 
 	"github.com/relay/relay/internal/sandbox"
-	"github.com/relay/relay/test/harness"
 )
-
-// signIn is a NATS server of a test's own whose users can be changed while it runs.
-type signIn struct {
-	server  *sandbox.NATS
-	options *server.Options
-}
-
-// startSignIn starts one that knows the users, and a world on it.
-func startSignIn(t *testing.T, users ...*server.User) (*signIn, *harness.World) {
-	t.Helper()
-	s := &signIn{}
-	var err error
-	s.server, err = sandbox.StartNATS(t.Context(), sandbox.NATSConfig{Configure: func(o *server.Options) {
-		s.options = o.Clone()
-		o.Users = append([]*server.User{{Username: "owner", Password: "owner"}}, users...)
-	}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = s.server.Close() })
-	w := harness.New(t, harness.Config{NATSURL: "nats://owner:owner@" + s.server.Addr(), NATSAddr: s.server.Addr(), Stream: window100ms})
-	return s, w
-}
 
 // users changes the users, apart from the test's own. Those that are gone, or have another password, are disconnected.
 func (s *signIn) users(t *testing.T, users ...*server.User) {
@@ -43,13 +18,6 @@ func (s *signIn) users(t *testing.T, users ...*server.User) {
 	o.Users = append([]*server.User{{Username: "owner", Password: "owner"}}, users...)
 	if err := s.server.Server().ReloadOptions(o); err != nil {
 		t.Fatal(err)
-	}
-}
-
-// flagsOf make a relay of the world sign in.
-func flagsOf(w *harness.World, password string) []string {
-	return []string{
-		sessionTimeout(2 * time.Second), "--ack-timeout=1s", "--nats-url=nats://" + w.NATSProxy.Addr(), "--nats-user=relay", "--nats-password=" + password,
 	}
 }
 

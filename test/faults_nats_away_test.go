@@ -5,26 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go/jetstream"
-
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
-
-// ownNATS starts a NATS server in this process for one test, and a world on it.
-func ownNATS(t *testing.T, cfg sandbox.NATSConfig, stream func(*jetstream.StreamConfig)) (*sandbox.NATS, *harness.World) {
-	t.Helper()
-	server, err := sandbox.StartNATS(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := server.Close(); err != nil {
-			t.Error(err)
-		}
-	})
-	return server, harness.New(t, harness.Config{NATSURL: server.URL(), NATSAddr: server.Addr(), Stream: stream})
-}
 
 // natsProcess starts a NATS server in a process of its own for one test, and a world on it.
 func natsProcess(t *testing.T, cfg sandbox.NATSConfig) (*sandbox.NATSProcess, *harness.World) {

@@ -2,66 +2,15 @@ package test
 
 import (
 	"context"
-	"errors"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
-
-// startCluster starts three NATS servers that keep streams together.
-func startCluster(t *testing.T) *sandbox.NATSCluster {
-	t.Helper()
-	cluster, err := sandbox.StartNATSCluster(t.Context(), sandbox.NATSConfig{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = cluster.Close() })
-	awaitCluster(t, cluster.URL())
-	return cluster
-}
-
-// nodeOf returns a cluster's node by its name.
-func nodeOf(t *testing.T, c *sandbox.NATSCluster, name string) *sandbox.NATSProcess {
-	t.Helper()
-	for _, n := range c.Nodes() {
-		if n.Name() == name {
-			return n
-		}
-	}
-	t.Fatalf("no node %q", name)
-	return nil
-}
-
-// awaitCluster waits until a cluster can make a stream on all its servers.
-func awaitCluster(t *testing.T, urls string) {
-	t.Helper()
-	nc, err := nats.Connect(urls)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer nc.Close()
-	js, err := jetstream.New(nc)
-	if err != nil {
-		t.Fatal(err)
-	}
-	probe := jetstream.StreamConfig{Name: sandbox.Name(t), Replicas: 3}
-	sandbox.WaitFor(t, harness.Limit, "the cluster makes a stream", func() (bool, error) {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		_, err := js.CreateOrUpdateStream(ctx, probe)
-		return err == nil, err
-	})
-	sandbox.WaitFor(t, harness.Limit, "the cluster deletes the stream", func() (bool, error) {
-		err := js.DeleteStream(t.Context(), probe.Name)
-		return err == nil || errors.Is(err, jetstream.ErrStreamNotFound), err
-	})
-}
 
 // streamLeader returns the name of the server that leads the world's stream, "" if none does.
 func streamLeader(t *testing.T, w *harness.World) string {

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/internal/sandbox"
@@ -196,3 +197,43 @@ func expectMessages(t *testing.T, want []string, messages []harness.Message) {
 
 // databaseName returns the name of the world's database, as PostgreSQL's log has it.
 func databaseName(w *harness.World) string { return w.Conn.Config().Database }
+
+// acknowledges reports whether the message is a stream's answer to a relay's event.
+func acknowledges(m sandbox.NATSMessage) bool {
+	return m.Op == "MSG" && !m.ToServer && strings.HasPrefix(string(m.Body), `{"stream":`)
+}
+
+// fenced reports whether the fence caused a pause, as when the server is still storing what a cut connection has brought.
+func fenced(p pause) bool { return strings.Contains(p.reason, "(10071)") }
+
+// answers stands in for JetStream on a subject: it answers each message of a relay.
+func answers(t *testing.T, w *harness.World, subject, text string) (halt func()) {
+	t.Helper()
+	sub, err := w.NC.Subscribe(subject, func(m *nats.Msg) {
+		if err := m.Respond([]byte(text)); err != nil {
+			t.Error(err)
+		}
+	})
+	if err == nil {
+		err = w.NC.Flush() // the server knows the subscription before a relay publishes
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return func() {
+		if err := sub.Unsubscribe(); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// refuse closes the port of a proxy, and cuts its connections, or opens the port again.
+func refuse(t *testing.T, p *sandbox.Proxy, on bool) {
+	t.Helper()
+	if err := p.Refuse(t.Context(), on); err != nil {
+		t.Fatal(err)
+	}
+	if on {
+		p.Cut()
+	}
+}

@@ -2,8 +2,6 @@ package test
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
@@ -13,62 +11,6 @@ import (
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
-
-// forgetful is a broker in a process of its own that can be set back to an earlier state of its store.
-type forgetful struct {
-	t      *testing.T
-	server *sandbox.NATSProcess
-	store  string
-	kept   string
-	w      *harness.World
-}
-
-func startForgetful(t *testing.T) *forgetful {
-	t.Helper()
-	f := &forgetful{t: t, store: t.TempDir(), kept: filepath.Join(t.TempDir(), "kept")}
-	var err error
-	if f.server, err = sandbox.StartNATSProcess(t.Context(), sandbox.NATSConfig{StoreDir: f.store}); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = f.server.Close() })
-	f.w = harness.New(t, harness.Config{NATSURL: f.server.URL(), NATSAddr: f.server.Addr(), Stream: window100ms})
-	return f
-}
-
-// keep copies the store, between two runs of the server.
-func (f *forgetful) keep() {
-	f.t.Helper()
-	if err := f.server.Stop(f.t.Context()); err != nil {
-		f.t.Fatal(err)
-	}
-	if err := os.CopyFS(f.kept, os.DirFS(f.store)); err != nil {
-		f.t.Fatal(err)
-	}
-	f.start()
-}
-
-// forget kills the server and has it begin again with the copy.
-func (f *forgetful) forget() {
-	f.t.Helper()
-	if err := f.server.Kill(); err != nil {
-		f.t.Fatal(err)
-	}
-	if err := os.RemoveAll(f.store); err != nil {
-		f.t.Fatal(err)
-	}
-	if err := os.CopyFS(f.store, os.DirFS(f.kept)); err != nil {
-		f.t.Fatal(err)
-	}
-	f.start()
-}
-
-func (f *forgetful) start() {
-	f.t.Helper()
-	if err := f.server.Start(f.t.Context()); err != nil {
-		f.t.Fatal(err)
-	}
-	f.w.Stream() // waits until the broker answers the test, too
-}
 
 // waitAcked waits until a relay that listens knows that n events are stored. The stream has an event before the relay has its
 // ack. Where the relay is free to confirm, WaitConfirmed proves the same.

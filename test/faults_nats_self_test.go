@@ -4,14 +4,12 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
-	"github.com/relay/relay/test/rig"
 )
 
 // self is what a relay says of itself.
@@ -22,26 +20,6 @@ type self struct {
 	WaitingSince time.Time `json:"waiting_since"`
 	Events       int       `json:"events"`
 	Bytes        int       `json:"bytes"`
-}
-
-var listens = regexp.MustCompile(`msg="health and metrics" url=(\S+)`)
-
-// asks returns what asks a relay that listens, and has said where.
-func asks(t *testing.T, said func() string) func(path string) (code int, text string) {
-	t.Helper()
-	var url []string
-	sandbox.WaitFor(t, harness.Limit, "it listens", func() (bool, error) {
-		url = listens.FindStringSubmatch(said())
-		return url != nil, nil
-	})
-	return func(path string) (int, string) {
-		t.Helper()
-		code, text, err := rig.Call(t.Context(), sandbox.Stretch(harness.Limit), http.MethodGet, url[1]+path, "")
-		if err != nil {
-			t.Fatal(err)
-		}
-		return code, text
-	}
 }
 
 // While relay cannot publish, /status names the reason and since when relay waits. Once all events are stored, /status

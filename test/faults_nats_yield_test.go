@@ -14,17 +14,6 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-// refuse closes the port of a proxy, and cuts its connections, or opens the port again.
-func refuse(t *testing.T, p *sandbox.Proxy, on bool) {
-	t.Helper()
-	if err := p.Refuse(t.Context(), on); err != nil {
-		t.Fatal(err)
-	}
-	if on {
-		p.Cut()
-	}
-}
-
 // NATS accepts each connection and closes it at once. The pauses between attempts still grow, and each attempt logs one
 // line.
 func TestPausesGrowWhenNATSClosesEachConnection(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
@@ -162,4 +163,60 @@ func connectTo(t *testing.T, url string) *pgx.Conn {
 	}
 	t.Cleanup(func() { _ = conn.Close(context.Background()) })
 	return conn
+}
+
+func setPostgres(t *testing.T, pg *sandbox.Postgres, name, value string) {
+	t.Helper()
+	if err := pg.Set(t.Context(), name, value); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// loseSlot writes WAL until the server has invalidated the slot, which needs a small max_slot_wal_keep_size.
+func loseSlot(t *testing.T, w *harness.World) {
+	t.Helper()
+	w.Exec(`CREATE TABLE IF NOT EXISTS noise (text text)`)
+	sandbox.WaitFor(t, harness.Limit, "the slot is lost", func() (bool, error) {
+		w.Exec(`INSERT INTO noise VALUES ('x')`) // an empty segment is not switched
+		w.Exec(`SELECT pg_switch_wal()`)
+		w.Exec(`CHECKPOINT`)
+		var status *string
+		err := w.Conn.QueryRow(t.Context(), `SELECT wal_status FROM pg_replication_slots WHERE slot_name = $1`, w.Slot).Scan(&status)
+		return status != nil && *status == "lost", err
+	})
+}
+
+// longestWait returns the longest time from an event's commit to its place in the stream, of the messages from a sequence on.
+func longestWait(t *testing.T, w *harness.World, from int) time.Duration {
+	t.Helper()
+	stream := w.Stream()
+	last := stream.CachedInfo().State.LastSeq
+	var longest time.Duration
+	for seq := uint64(from); seq <= last; seq++ {
+		var m *jetstream.RawStreamMsg
+		m, err := stream.GetMsg(t.Context(), seq)
+		if err != nil {
+			t.Fatal(err)
+		}
+		at, err := time.Parse(time.RFC3339Nano, m.Header.Get("Relay-Committed-At"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		longest = max(longest, m.Time.Sub(at))
+	}
+	return longest
+}
+
+const (
+	relayRoleSQL    = `CREATE ROLE relay LOGIN REPLICATION PASSWORD 'of-the-role' IN ROLE pg_read_all_data, pg_write_all_data`
+	asRelayRole     = "&user=relay&password=of-the-role"
+	freeConnections = 15 // that are not reserved for superusers
+)
+
+// useUpConnections leaves only reserved connections, even if relay closes one of its own.
+func useUpConnections(t *testing.T, w *harness.World) {
+	t.Helper()
+	for range freeConnections {
+		connect(t, w)
+	}
 }

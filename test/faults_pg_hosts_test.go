@@ -58,10 +58,3 @@ func TestTwoHosts(t *testing.T) {
 		return strings.Contains(out, p.primary.Addr()+" has a stale slot"), nil
 	})
 }
-
-func setPostgres(t *testing.T, pg *sandbox.Postgres, name, value string) {
-	t.Helper()
-	if err := pg.Set(t.Context(), name, value); err != nil {
-		t.Fatal(err)
-	}
-}

@@ -32,15 +32,6 @@ func (p pair) hosts(s *scene, list ...string) string {
 	return "--database-url=" + strings.Replace(s.Database, p.primary.Addr(), strings.Join(list, ","), 1)
 }
 
-func awaitMetric(t *testing.T, relay *harness.Relay, line string) {
-	t.Helper()
-	ask := asks(t, relay.Log)
-	sandbox.WaitFor(t, harness.Limit, "the metrics have "+line, func() (bool, error) {
-		_, metrics := ask("/metrics")
-		return strings.Contains(metrics, "\n"+line+"\n"), nil
-	})
-}
-
 // After a failover the old primary boots, writable and with its slot, and the URL names it first.
 func TestFormerPrimaryIsAvoided(t *testing.T) {
 	t.Parallel()

@@ -9,20 +9,6 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-// loseSlot writes WAL until the server has invalidated the slot, which needs a small max_slot_wal_keep_size.
-func loseSlot(t *testing.T, w *harness.World) {
-	t.Helper()
-	w.Exec(`CREATE TABLE IF NOT EXISTS noise (text text)`)
-	sandbox.WaitFor(t, harness.Limit, "the slot is lost", func() (bool, error) {
-		w.Exec(`INSERT INTO noise VALUES ('x')`) // an empty segment is not switched
-		w.Exec(`SELECT pg_switch_wal()`)
-		w.Exec(`CHECKPOINT`)
-		var status *string
-		err := w.Conn.QueryRow(t.Context(), `SELECT wal_status FROM pg_replication_slots WHERE slot_name = $1`, w.Slot).Scan(&status)
-		return status != nil && *status == "lost", err
-	})
-}
-
 // PostgreSQL has invalidated the slot. Relay refuses to start, does not create a new slot by itself, and prints the way
 // out.
 func TestLostSlotStopsRelayAtStart(t *testing.T) {
@@ -53,12 +39,6 @@ func TestLostSlotStopsRelayAtStart(t *testing.T) {
 	leads(t, relay)
 	w.ExpectIDs(eventIDs(1, 11))
 	stopped(t, relay)
-}
-
-// answer returns what a command prints, whatever its exit code.
-func answer(w *harness.World, command ...string) string {
-	_, stdout, stderr := w.Do(command...)
-	return stdout + stderr
 }
 
 // PostgreSQL invalidates the slot while relay runs. Relay exits with code 5 and names the cause.

@@ -7,8 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go/jetstream"
-
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
@@ -70,27 +68,6 @@ func TestTakeover(t *testing.T) {
 	if pids := watch.Holders(); len(pids) != 4 {
 		t.Errorf("the slot was held by %v, want four walsenders, one after the other", pids)
 	}
-}
-
-// longestWait returns the longest time from an event's commit to its place in the stream, of the messages from a sequence on.
-func longestWait(t *testing.T, w *harness.World, from int) time.Duration {
-	t.Helper()
-	stream := w.Stream()
-	last := stream.CachedInfo().State.LastSeq
-	var longest time.Duration
-	for seq := uint64(from); seq <= last; seq++ {
-		var m *jetstream.RawStreamMsg
-		m, err := stream.GetMsg(t.Context(), seq)
-		if err != nil {
-			t.Fatal(err)
-		}
-		at, err := time.Parse(time.RFC3339Nano, m.Header.Get("Relay-Committed-At"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		longest = max(longest, m.Time.Sub(at))
-	}
-	return longest
 }
 
 // A standby is calm and healthy: one line when it begins to wait, next to no processor time, no errors in PostgreSQL's log. It can

@@ -1,44 +1,14 @@
 package test
 
 import (
-	"context"
 	"regexp"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go/jetstream"
-
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
-
-// changeFor calls what stops and starts the server of several scenes.
-func changeFor(t *testing.T, do func(context.Context) error, scenes ...*scene) {
-	t.Helper()
-	if err := do(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	for _, s := range scenes {
-		s.Conn = connect(t, s.World)
-	}
-}
-
-// asLongWorkQueue knows every id of a test.
-func asLongWorkQueue(c *jetstream.StreamConfig) {
-	c.Retention, c.Duplicates = jetstream.WorkQueuePolicy, time.Hour
-}
-
-// remaining returns the ids of a work queue's messages after a sequence.
-func (s *scene) remaining(after uint64) (ids []string) {
-	s.t.Helper()
-	for sequence := after + 1; sequence <= s.lastSequence(); sequence++ {
-		m, err := s.Stream().GetMsg(s.t.Context(), sequence)
-		s.must(err)
-		ids = append(ids, m.Header.Get(jetstream.MsgIDHeader))
-	}
-	return ids
-}
 
 // Each scene has stored seven events, of which the new primary has the first five, and the receipts of three.
 func TestHealWhenMessagesAreGone(t *testing.T) {

@@ -2,57 +2,12 @@ package test
 
 import (
 	"net/url"
-	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
-
-// exits5 checks that a relay ends for a reason, and has sent nothing. It returns the output.
-func (s *scene) exits5(reason string, flags ...string) string {
-	s.t.Helper()
-	before, relay := s.lastSequence(), s.Start(flags...)
-	if code := relay.Exit(); code != 5 || s.lastSequence() != before {
-		s.t.Fatalf("exit %d after %d events, want 5 and none", code, s.lastSequence()-before)
-	}
-	says(s.t, "relay run", relay.Log(), reason)
-	return relay.Log()
-}
-
-// paste pastes the statements of a refusal and its first command, and consents. It returns the command's output.
-func (s *scene) paste(output string, flags ...string) string {
-	s.t.Helper()
-	for _, line := range regexp.MustCompile(`(?m)^\s*(in psql|try): (.*)$`).FindAllStringSubmatch(output, -1) {
-		if line[1] == "in psql" {
-			typeInto(s.t, s.World, line[2])
-			continue
-		}
-		words := strings.Split(strings.TrimSpace(execute(s.t, ".", "sh", "-c", `printf '%s\n' `+line[2])), "\n")
-		if words[1] == "run" { // the caller's next step
-			return ""
-		}
-		_, out, errs := s.Do(slices.Concat(words[1:], []string{"--yes"}, flags)...)
-		return out + errs
-	}
-	s.t.Fatalf("the refusal has no command:\n%s", output)
-	return ""
-}
-
-// followFix pastes a fix that recreates the slot.
-func (s *scene) followFix(output string, flags ...string) {
-	s.t.Helper()
-	says(s.t, "the fix", s.paste(output, flags...), "is made")
-}
-
-// resumes checks that a relay delivers again, and that the stream has the events in order.
-func (s *scene) resumes(ids []string) {
-	s.t.Helper()
-	s.deliver(1, healing)
-	s.ExpectIDs(append(ids, eventID(s.written)))
-}
 
 func TestHealRefuses(t *testing.T) {
 	t.Parallel()

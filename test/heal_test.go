@@ -8,30 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go/jetstream"
-
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
-
-const healing = "--on-slot-lost=repair"
-
-// heals starts a relay, and checks that the stream then has every event once and in order, a new one included.
-func (s *scene) heals(logged ...string) {
-	s.t.Helper()
-	s.relay = s.Start(healing)
-	s.relay.WaitLog("code=slot_repaired")
-	s.deliver(1)
-	s.ExpectIDs(eventIDs(1, s.written))
-	says(s.t, "the log", s.relay.Log(), logged...)
-}
-
-// predicts checks the beginning of doctor's answer to whether a failover would heal.
-func (s *scene) predicts(answer string) {
-	s.t.Helper()
-	_, out, _ := s.Do("doctor", "--json")
-	says(s.t, "doctor", out, "heal a failover? "+answer)
-}
 
 // deliverAudited delivers events, and waits until the audit's horizon has passed them.
 func (s *scene) deliverAudited(n int) {
@@ -185,20 +164,6 @@ func TestHealInvalidatedSlot(t *testing.T) {
 	s.heals("sent=3")
 }
 
-// healUntil starts a relay, and returns at a moment of its repair.
-func (s *scene) healUntil(moment <-chan struct{}, flags ...string) *harness.Relay {
-	s.t.Helper()
-	relay := s.Start(append(flags, healing)...)
-	select {
-	case <-moment:
-	case <-relay.Done():
-		s.t.Fatal("the relay has ended")
-	case <-time.After(sandbox.Stretch(harness.Limit)):
-		s.t.Fatal("the repair has not come that far")
-	}
-	return relay
-}
-
 // A promoted standby lacks the slot, the last stored events, and the receipts of some others.
 func TestHealAfterFailover(t *testing.T) {
 	t.Parallel()
@@ -232,23 +197,6 @@ func TestHealAfterFailover(t *testing.T) {
 	pg.change(s.World, pg.Promote)
 	s.heals("sent=1 rolled_back=0")
 	s.expect(0, reply{"stored": 10, "rolled_back": 2}, "verify")
-}
-
-// numberedScene has ids from a sequence.
-func numberedScene(t *testing.T, pg *sandbox.Postgres, limits func(*jetstream.StreamConfig)) *scene {
-	t.Helper()
-	return newScene(t, harness.Config{Postgres: pg, Stream: limits, DDL: []string{
-		`CREATE TABLE outbox (id bigserial PRIMARY KEY, topic text NOT NULL, payload text NOT NULL, created_at timestamptz DEFAULT now())`,
-	}})
-}
-
-// writeNumbered inserts rows of different sizes in one statement, and returns their ids. The small ones fill earlier pages.
-func (s *scene) writeNumbered(n int) (ids []string) {
-	s.t.Helper()
-	s.must(s.Conn.QueryRow(s.t.Context(), `WITH new AS (INSERT INTO outbox (topic, payload)
-		SELECT 'a', gen_random_uuid() || repeat('x', i * 7919 % 1800) FROM generate_series(1, $1::int) i RETURNING id)
-		SELECT array_agg(id::text ORDER BY id) FROM new`, n).Scan(&ids))
-	return ids
 }
 
 func TestHealWithSerialIDs(t *testing.T) {

@@ -31,18 +31,6 @@ func tenants(t *testing.T, schemas []string, tables ...string) *harness.World {
 	return w
 }
 
-// tenant makes the outbox of a schema.
-func tenant(w *harness.World, schema string) {
-	w.Exec(`CREATE TABLE ` + schema + `.outbox (id uuid PRIMARY KEY, topic text NOT NULL, payload jsonb NOT NULL,
-		created_at timestamptz NOT NULL DEFAULT clock_timestamp())`)
-	w.Exec(`CREATE INDEX ON ` + schema + `.outbox (created_at)`)
-}
-
-// write writes the event n into the outbox of a schema.
-func write(w *harness.World, schema string, n int) {
-	w.Exec(`INSERT INTO `+schema+`.outbox (id, topic, payload) VALUES ($1, 'x', '{}')`, eventID(n))
-}
-
 // One relay serves two tables: in the order of the commits, over a crash, and with one balance.
 func TestTwoTables(t *testing.T) {
 	t.Parallel()

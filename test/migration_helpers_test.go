@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/internal/sandbox"
+	"github.com/relay/relay/publisher"
 	"github.com/relay/relay/test/harness"
 )
 
@@ -201,5 +202,57 @@ func (s *scene) hasReceived(w *worker, want []string) {
 	})
 	if got := w.received(); !slices.Equal(got, want) { // want may have duplicates, which Difference reports
 		s.t.Fatal(harness.Difference(want, got))
+	}
+}
+
+// unpublished commits what write inserts in a transaction that has the table out of the publication.
+func (s *scene) unpublished(write func()) {
+	s.Exec(`BEGIN`)
+	s.alterPublication("DROP")
+	write()
+	s.alterPublication("ADD")
+	s.Exec(`COMMIT`)
+	s.WaitConfirmed()
+}
+
+// beyondWindow is more events than a repair has read when it is held after heldAfter, so that an interruption leaves some unread.
+const (
+	heldAfter    = 500
+	beyondWindow = publisher.DefaultWindow + 4000
+)
+
+// deliverOnly lets a relay store so many events, and kills it.
+func (s *scene) deliverOnly(events int) {
+	s.t.Helper()
+	want := s.lastSequence() + uint64(events)
+	s.NATSProxy.OnNATS(func(m sandbox.NATSMessage) sandbox.Action {
+		if !sandbox.IsPublish(m) {
+			return sandbox.Forward
+		}
+		events--
+		if events < 0 {
+			return sandbox.Drop
+		}
+		return sandbox.Forward
+	})
+	relay := s.Start(noAudit)
+	sandbox.WaitFor(s.t, harness.Limit, "the events are stored", func() (bool, error) { return s.lastSequence() == want, nil })
+	relay.Crash()
+	s.NATSProxy.Cut()
+	s.NATSProxy.OnNATS(nil)
+}
+
+func (s *scene) endsWith(process *harness.Relay, wantCode int, texts ...string) {
+	s.t.Helper()
+	if code := process.Exit(); code != wantCode {
+		s.t.Fatalf("exit code %d, want %d", code, wantCode)
+	}
+	says(s.t, "the command", process.Log(), texts...)
+}
+
+func (s *scene) hasRecordedNoFailure() {
+	s.t.Helper()
+	if failures := s.text(`SELECT count(*) FROM relay_state.slots WHERE section = 'failed_repair'`); failures != "0" {
+		s.t.Error("the repair has recorded a failure")
 	}
 }

@@ -24,16 +24,6 @@ func topicScene(t *testing.T, cfg harness.Config) *scene {
 	return s
 }
 
-// unpublished commits what write inserts in a transaction that has the table out of the publication.
-func (s *scene) unpublished(write func()) {
-	s.Exec(`BEGIN`)
-	s.alterPublication("DROP")
-	write()
-	s.alterPublication("ADD")
-	s.Exec(`COMMIT`)
-	s.WaitConfirmed()
-}
-
 // namedEvents counts the events from first to last whose ids a text has.
 func namedEvents(text string, first, last int) int {
 	return len(slices.DeleteFunc(eventIDs(first, last), func(id string) bool { return !strings.Contains(text, id) }))

@@ -8,14 +8,7 @@ import (
 	"time"
 
 	"github.com/relay/relay/internal/sandbox"
-	"github.com/relay/relay/publisher"
 	"github.com/relay/relay/test/harness"
-)
-
-// beyondWindow is more events than a repair has read when it is held after heldAfter, so that an interruption leaves some unread.
-const (
-	heldAfter    = 500
-	beyondWindow = publisher.DefaultWindow + 4000
 )
 
 // A work queue removes each message at once, and its duplicate window has passed when the repair starts again. So only the
@@ -131,27 +124,6 @@ func TestInterruptedRepairAfterAFailover(t *testing.T) {
 			s.hasReceived(worker, append(want, eventIDs(6, s.written)...))
 		})
 	}
-}
-
-// deliverOnly lets a relay store so many events, and kills it.
-func (s *scene) deliverOnly(events int) {
-	s.t.Helper()
-	want := s.lastSequence() + uint64(events)
-	s.NATSProxy.OnNATS(func(m sandbox.NATSMessage) sandbox.Action {
-		if !sandbox.IsPublish(m) {
-			return sandbox.Forward
-		}
-		events--
-		if events < 0 {
-			return sandbox.Drop
-		}
-		return sandbox.Forward
-	})
-	relay := s.Start(noAudit)
-	sandbox.WaitFor(s.t, harness.Limit, "the events are stored", func() (bool, error) { return s.lastSequence() == want, nil })
-	relay.Crash()
-	s.NATSProxy.Cut()
-	s.NATSProxy.OnNATS(nil)
 }
 
 // The second attempt cannot tell the unsent events from pending ones until the leader has confirmed further WAL.
@@ -324,12 +296,4 @@ func (s *scene) migrateInMidSend(command ...string) (repair *harness.Relay) {
 	s.migrateAndWrite()
 	s.PGProxy.Release()
 	return repair
-}
-
-func (s *scene) endsWith(process *harness.Relay, wantCode int, texts ...string) {
-	s.t.Helper()
-	if code := process.Exit(); code != wantCode {
-		s.t.Fatalf("exit code %d, want %d", code, wantCode)
-	}
-	says(s.t, "the command", process.Log(), texts...)
 }

@@ -75,12 +75,6 @@ func acceptBesideMigration(s *scene) {
 	s.ExpectIDs(append(eventIDs(1, 3), eventID(6)))
 }
 
-// eraseLedger makes the next leader sweep from a snapshot.
-func (s *scene) eraseLedger() {
-	s.stop()
-	s.Exec(`DELETE FROM relay_state.ledger; DELETE FROM relay_state.slots WHERE section = 'ledger'`)
-}
-
 const sweptFromSnapshot = "full=true snapshot=true"
 
 func auditBesideMigration(s *scene) {
@@ -116,13 +110,6 @@ func healBesideMigration(s *scene) {
 	s.hasRecordedNoFailure()
 	s.deliver(1)
 	s.ExpectIDs(eventIDs(1, 7))
-}
-
-func (s *scene) hasRecordedNoFailure() {
-	s.t.Helper()
-	if failures := s.text(`SELECT count(*) FROM relay_state.slots WHERE section = 'failed_repair'`); failures != "0" {
-		s.t.Error("the repair has recorded a failure")
-	}
 }
 
 // NATS goes away after the first event, and stays away until the repair has noticed.

@@ -1,7 +1,6 @@
 package test
 
 import (
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,54 +9,11 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/test/harness"
 )
-
-const partitionedOutbox = `CREATE TABLE outbox (id uuid, topic text NOT NULL, payload jsonb NOT NULL,
-	created_at timestamptz NOT NULL DEFAULT now(), PRIMARY KEY (id, created_at)) PARTITION BY RANGE (created_at);` + indexOnTime
-
-// daysDDL creates relay's partitions of the outbox, from first to last days after today.
-func daysDDL(t testing.TB, today time.Time, first, last int) (ddl string) {
-	t.Helper()
-	for day := first; day <= last; day++ {
-		statements, err := outbox.PartitionDDL(outbox.Table{Schema: "public", Name: "outbox"}, today.UTC().AddDate(0, 0, day))
-		if err != nil {
-			t.Fatal(err)
-		}
-		ddl += strings.Join(statements, ";") + ";"
-	}
-	return ddl
-}
-
-// aboutPartitions returns what status or doctor says about partitions.
-func (s *scene) aboutPartitions(command ...string) finding.List {
-	s.t.Helper()
-	_, stdout, stderr := s.Do(append(command, "--json")...)
-	var report struct{ Checks, Reasons finding.List }
-	if err := json.Unmarshal([]byte(stdout), &report); err != nil {
-		s.t.Fatalf("%v: %s%s", err, stdout, stderr)
-	}
-	return slices.DeleteFunc(append(report.Checks, report.Reasons...), func(f finding.Finding) bool {
-		return f.About != "partitions" || f.Code == finding.RowsMove // that is about duplicates
-	})
-}
-
-// expectComplaints checks the levels and codes of what is not ok about partitions, and returns those findings.
-func (s *scene) expectComplaints(want string, command ...string) finding.List {
-	s.t.Helper()
-	found, got := s.aboutPartitions(command...).From(finding.Unknown), ""
-	for _, f := range found {
-		got += fmt.Sprintf("%s %s, ", f.Level, f.Code)
-	}
-	if got = strings.TrimSuffix(got, ", "); got != want {
-		s.t.Fatalf("relay %s: got %q, want %q: %v", command[0], got, want, found)
-	}
-	return found
-}
 
 // pasteSQL runs the statements of a fix, one line at a time.
 func (s *scene) pasteSQL(fix string) {

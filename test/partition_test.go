@@ -139,17 +139,6 @@ func TestPartitionsByDay(t *testing.T) {
 	stopped(t, relay)
 }
 
-// dayPartitions returns the names of the outbox's daily partitions, the oldest first.
-func dayPartitions(t *testing.T, w *harness.World) []string {
-	t.Helper()
-	rows, _ := w.Conn.Query(t.Context(), `SELECT relname::text FROM pg_class WHERE relname LIKE 'outbox_p2%' AND relkind = 'r' ORDER BY 1`)
-	names, err := pgx.CollectRows(rows, pgx.RowTo[string])
-	if err != nil || len(names) == 0 {
-		t.Fatalf("partitions %v, %v", names, err)
-	}
-	return names
-}
-
 // What an earlier pass has left half done is finished: a partition that is half detached, and one that is detached and not
 // dropped. One that somebody wrote into at the last moment is delivered first.
 func TestPartitionsLeftOver(t *testing.T) {
@@ -221,30 +210,5 @@ func TestPartitionInUse(t *testing.T) {
 	}
 	if out := <-answer; !strings.Contains(out, "partition public.old dropped") {
 		t.Error(out)
-	}
-}
-
-// halfDetach leaves a partition as a DETACH CONCURRENTLY of a pass leaves it that is interrupted while it waits for others.
-func halfDetach(t *testing.T, w *harness.World, name string) {
-	t.Helper()
-	reader, err := connect(t, w).Begin(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := reader.Exec(t.Context(), `SELECT count(*) FROM outbox`); err != nil {
-		t.Fatal(err)
-	}
-	w.Exec(`COMMENT ON TABLE ` + name + ` IS 'relay: detached from the outbox, to be dropped'`)
-	w.Exec(`SET lock_timeout = '100ms'`)
-	if _, err := w.Conn.Exec(t.Context(), `ALTER TABLE outbox DETACH PARTITION `+name+` CONCURRENTLY`); err == nil {
-		t.Fatal("it did not wait for the reader")
-	}
-	w.Exec(`RESET lock_timeout`)
-	var pending bool
-	if err := w.Conn.QueryRow(t.Context(), `SELECT inhdetachpending FROM pg_inherits WHERE inhrelid = $1::regclass`, name).Scan(&pending); err != nil || !pending {
-		t.Fatalf("half detached: %t, %v", pending, err)
-	}
-	if err := reader.Rollback(t.Context()); err != nil {
-		t.Fatal(err)
 	}
 }

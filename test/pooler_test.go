@@ -8,10 +8,8 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/relay/relay/internal/sandbox"
-	"github.com/relay/relay/slot"
 )
 
 // poolSize is enough for a repair: its lock, its ledger, its snapshot and its receipts.
@@ -51,17 +49,6 @@ func TestEveryCommandBehindPgBouncer(t *testing.T) {
 			tr.take()
 		})
 	}
-}
-
-// usePgBouncer lets the tour reach a URL through a PgBouncer with some settings.
-func (tr *tour) usePgBouncer(direct string, settings ...string) {
-	tr.t.Helper()
-	tr.database = sandbox.Pooled(tr.t, direct, settings...)
-	config, err := pgconn.ParseConfig(tr.database)
-	tr.must(err)
-	_, err = slot.IdentifySystem(tr.t.Context(), config) // PgBouncer forwards replication from version 1.23 on
-	tr.pgBouncer = true
-	tr.noReplication = err != nil
 }
 
 // pooledSessions returns the state of every session of the pool, by occupying all of them at once.

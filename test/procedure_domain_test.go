@@ -12,13 +12,6 @@ import (
 	"github.com/relay/relay/internal/sandbox"
 )
 
-// remoteJetStream is a JetStream that relay and the consumer reach as a domain.
-type remoteJetStream struct {
-	domain string
-	// start takes the configuration of the checklist's users, and returns the address at which they connect.
-	start func(t *testing.T, users string) (addr string)
-}
-
 // The checklist works through a leaf node, and from another account, with the changes that docs/nats.md names.
 func TestProcedureRemoteJetStream(t *testing.T) {
 	t.Parallel()

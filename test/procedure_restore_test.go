@@ -1,10 +1,7 @@
 package test
 
 import (
-	"encoding/json"
 	"regexp"
-	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -112,33 +109,6 @@ func (p *production) sequencesOf(subject string) (sequences []uint64) {
 	return sequences
 }
 
-// restoresBackup follows the steps of the page that every restore needs.
-func (p *production) restoresBackup(restore func(), rolledBack bool) {
-	p.t.Helper()
-	p.beginRestore(restore)
-	p.finishRestore(aftermath{rolledBack: rolledBack})
-}
-
-// beginRestore is steps 1 to 3, of which restore is the second.
-func (p *production) beginRestore(restore func()) {
-	p.t.Helper()
-	p.open("maintenance.md", "Restore a backup")
-	p.stopRelays()
-	p.stopWriters()
-	p.outlastDuplicateWindow()
-	restore()
-	p.listsRolledBack()
-}
-
-// finishRestore is steps 7 and 8.
-func (p *production) finishRestore(want aftermath) {
-	p.t.Helper()
-	p.repairs(p.quoted("relay repair"))
-	p.startRelays()
-	p.startWriters()
-	p.judge(want)
-}
-
 // settlesConsumer runs the page's verify for the consumer's database, and pastes the command that it prints.
 func (p *production) settlesConsumer() {
 	p.t.Helper()
@@ -148,25 +118,6 @@ func (p *production) settlesConsumer() {
 		p.t.Fatal("verify prints no command")
 	}
 	p.succeeds(strings.Replace(command, " URL", ` "$CONSUMER_DATABASE_URL"`, 1)) // verify prints no password
-}
-
-// listsRolledBack checks that the page's commands print exactly the events whose orders the database has lost.
-func (p *production) listsRolledBack() {
-	p.t.Helper()
-	var report struct {
-		RolledBack uint64 `json:"rolled_back"`
-	}
-	_, output := p.run(p.quoted("relay verify") + " --log-level=error") // a missing slot is a fault
-	p.must(json.NewDecoder(strings.NewReader(output)).Decode(&report))
-	first := p.stream().CachedInfo().State.LastSeq - report.RolledBack + 1
-	listed := p.succeeds(strings.Replace(p.quoted("relay tail"), "SEQUENCE", strconv.FormatUint(first, 10), 1))
-
-	kept := p.column(p.app, "SELECT id::text FROM orders")
-	for _, order := range p.storedOrders() {
-		if lost := !slices.Contains(kept, order.ID); lost != strings.Contains(listed, order.ID) {
-			p.t.Fatalf("order %s is lost: %t, which the %d listed events contradict", order.ID, lost, report.RolledBack)
-		}
-	}
 }
 
 // pg_upgrade gives the publication new OIDs and resets the slot's statistics, which must not be reported as a changed

@@ -11,18 +11,6 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-// recipe returns the statement of a page of the manual that begins with these words.
-func (s *scene) recipe(page, beginning string) string {
-	s.t.Helper()
-	text, err := os.ReadFile("../docs/" + page)
-	s.must(err)
-	statement := regexp.MustCompile(regexp.QuoteMeta(beginning) + `[^;]*;`).Find(text)
-	if statement == nil {
-		s.t.Fatalf("%s has no statement that begins with %q", page, beginning)
-	}
-	return string(statement)
-}
-
 func TestRecipeSendsExpiredEventsAgain(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)

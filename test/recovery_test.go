@@ -14,32 +14,6 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-const (
-	fullRows  = 32_000 // of a block each: just over the size at which a repair takes the short path
-	fastSweep = "--audit-sweep-rate=10GB"
-	slowSweep = "--audit-sweep-rate=100kB" // a leader gets through one slice
-	longAgo   = "now() - interval '1 h'"
-
-	position = `(SELECT value FROM relay_state.slots WHERE section = 'position')`
-	hasPoint = `EXISTS (SELECT FROM relay_state.slots WHERE section = 'horizon' AND (value -> 'point' ->> 'sequence')::int >= $1)`
-	hasDuty  = `EXISTS (SELECT FROM relay_state.slots WHERE section = 'duty' AND value ->> 'since' <> '0')`
-
-	hasBackdating = `EXISTS (SELECT FROM relay_state.slots WHERE section = 'horizon' AND (value -> 'point' ->> 'backdating_ns')::bigint > 3e12)`
-)
-
-// fullScene has a server of its own, since a new slot waits for the transactions of all databases, and a swept table of old rows.
-func fullScene(t *testing.T) (*scene, *sandbox.Postgres) {
-	t.Helper()
-	pg := ownPostgres(t, nil)
-	s := newScene(t, harness.Config{Postgres: pg, DDL: []string{
-		`CREATE TABLE outbox (id uuid PRIMARY KEY, topic text, payload jsonb, created_at timestamptz, filler text DEFAULT repeat('x', 800))
-			WITH (fillfactor = 10, autovacuum_enabled = false)`,
-		`CREATE INDEX ON outbox (created_at)`,
-	}})
-	s.addHistory(fullRows)
-	return s, pg
-}
-
 // bloatedScene is a cheap fullScene for a test that counts no reads. Its table has that size and few rows: the rest of the file
 // is zeroed blocks, which PostgreSQL treats as empty pages. All events have the given created_at.
 func bloatedScene(t *testing.T, createdAt string) (*scene, *sandbox.Postgres) {
@@ -57,21 +31,6 @@ func bloatedScene(t *testing.T, createdAt string) (*scene, *sandbox.Postgres) {
 	return s, pg
 }
 
-// addHistory delivers rows as if that had been days ago, and waits for a clean sweep.
-func (s *scene) addHistory(rows int) {
-	s.t.Helper()
-	s.createdAt = "now() - interval '3 d' + i * interval '1 s'"
-	s.deliver(rows, noAudit)
-	s.createdAt = "now()"
-	s.awaitReceipts()
-	s.stop()
-	s.Exec(`DELETE FROM relay_state.slots WHERE section IN ('audit', 'position', 'horizon')`) // they show the rows as backdated
-	s.Exec(`ANALYZE outbox`)
-	s.deliver(1, auditOften, fastSweep)
-	s.await(hasPoint, s.written)
-	s.stop()
-}
-
 // blocksRead returns PostgreSQL's count for the outbox and the ledger, with their indexes, once no relay runs.
 func (s *scene) blocksRead() int {
 	s.t.Helper()
@@ -81,37 +40,6 @@ func (s *scene) blocksRead() int {
 		FROM pg_statio_user_tables WHERE relname IN ('outbox', 'ledger')`))
 	s.must(err)
 	return n
-}
-
-// reconnect makes PostgreSQL report what the test's own session has read, which an idle session can put off for seconds.
-func (s *scene) reconnect() {
-	s.t.Helper()
-	s.must(s.Conn.Close(s.t.Context()))
-	s.Conn = connect(s.t, s.World)
-}
-
-// resumesShort starts a relay whose audit does not get to its first turn, and waits until it has caught up.
-func (s *scene) resumesShort() {
-	s.t.Helper()
-	s.relay = s.Start(healing, "--audit-sweep-rate=1kB")
-	s.relay.WaitLog("compared=window")
-	s.relay.WaitLog("msg=leading")
-	s.WaitConfirmed()
-}
-
-// expectOnce checks by the stream alone that it has every event once, and which ones come last.
-func (s *scene) expectOnce(last ...int) {
-	s.t.Helper()
-	if got := s.lastSequence(); got != uint64(s.written) {
-		s.t.Fatalf("the stream has stored %d messages for %d events", got, s.written)
-	}
-	for i, event := range last {
-		m, err := s.Stream().GetMsg(s.t.Context(), uint64(s.written-len(last)+1+i))
-		s.must(err)
-		if got := m.Header.Get("Nats-Msg-Id"); got != eventID(event) {
-			s.t.Errorf("sequence %d has %s, want event %d", m.Sequence, got, event)
-		}
-	}
 }
 
 // I13: delivery resumes after the recent rows, and the sweep sends the one that the window has missed.

@@ -2,7 +2,6 @@ package test
 
 import (
 	"encoding/json"
-	"strconv"
 	"testing"
 	"time"
 
@@ -14,46 +13,6 @@ import (
 	"github.com/relay/relay/slot"
 	"github.com/relay/relay/test/harness"
 )
-
-const (
-	twoDaysAgo = "now() - interval '48 h'"
-	pruneAge   = "--older-than=24h"
-
-	// paddedColumns give seven rows to a block, as events of 1 KB do.
-	paddedColumns = `topic text, payload jsonb, created_at timestamptz, filler text DEFAULT repeat('x', 1000)`
-	indexOnTime   = `CREATE INDEX ON outbox (created_at)`
-)
-
-// awaitStatistics waits until PostgreSQL's counters have all that the database's other sessions did. A session reports at its
-// end, and PostgreSQL 14 answers from a snapshot that can be half a second old.
-func (s *scene) awaitStatistics() {
-	s.t.Helper()
-	s.await(`NOT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid())`)
-	s.await(`coalesce(pg_stat_get_snapshot_timestamp() > $1::text::timestamptz, true)`, s.text(`clock_timestamp()`))
-}
-
-// blocksDuring returns how often PostgreSQL has accessed the blocks of the tables whose names match, during do. No relay may run.
-func (s *scene) blocksDuring(do func(), names ...string) []int {
-	s.t.Helper()
-	count := func(name string) int {
-		s.awaitStatistics()
-		n, err := strconv.Atoi(s.text(`SELECT sum(heap_blks_read + heap_blks_hit + coalesce(idx_blks_read + idx_blks_hit, 0)
-			+ coalesce(toast_blks_read + toast_blks_hit, 0)) FROM pg_statio_user_tables WHERE relname LIKE $1`, name))
-		s.must(err)
-		return n
-	}
-	s.must(s.Conn.Close(s.t.Context())) // which reports its own accesses
-	s.Conn = connect(s.t, s.World)
-	blocks := make([]int, len(names))
-	for i, name := range names {
-		blocks[i] = -count(name)
-	}
-	do()
-	for i, name := range names {
-		blocks[i] += count(name)
-	}
-	return blocks
-}
 
 // addSegments seals the ledger's tail, and adds segments for rows that were created some hours ago and are gone.
 func (s *scene) addSegments(n int, age time.Duration) {
@@ -85,11 +44,6 @@ func (s *scene) addSegments(n int, age time.Duration) {
 		s.must(l.Write(ctx, chunk))
 		seal()
 	}
-}
-
-// skipWAL lets the slot confirm what was written since the relay stopped.
-func (s *scene) skipWAL() {
-	s.Exec(`SELECT pg_replication_slot_advance($1, pg_current_wal_flush_lsn())`, s.Slot)
 }
 
 // Ten times the table and the ledger cost no more, although an old row has no evidence and must stay.

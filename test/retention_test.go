@@ -1,55 +1,15 @@
 package test
 
 import (
-	"context"
-	"errors"
-	"net/url"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
 )
-
-// insertOld commits the events from first to last at once, as if they had been written so many hours ago.
-func insertOld(w *harness.World, first, last, hours int) {
-	w.Exec(`INSERT INTO outbox (id, topic, payload, created_at) SELECT `+idSQL+`, 'order.created', '{}', now() - $3 * interval '1 hour'
-		FROM generate_series($1::int, $2::int) i`, first, last, hours)
-}
-
-// kept returns the ids that are still in the outbox.
-func kept(w *harness.World) []string {
-	rows, err := w.Conn.Query(context.Background(), `SELECT id::text FROM outbox ORDER BY id`)
-	if err != nil {
-		return []string{err.Error()}
-	}
-	ids, err := pgx.CollectRows(rows, pgx.RowTo[string])
-	if err != nil {
-		return []string{err.Error()}
-	}
-	return ids
-}
-
-func expectKept(t *testing.T, w *harness.World, want ...string) {
-	t.Helper()
-	if got := kept(w); !slices.Equal(got, want) {
-		t.Errorf("the outbox has %d rows, want %d: %v, want %v", len(got), len(want), got, want)
-	}
-}
-
-// aged waits until prune may delete all rows: until they are older than the duplicate window, the least age that it takes.
-func aged(t *testing.T, w *harness.World) {
-	t.Helper()
-	sandbox.WaitFor(t, harness.Limit, "the rows are old enough", func() (old bool, err error) {
-		err = w.Conn.QueryRow(t.Context(), `SELECT max(created_at) < clock_timestamp() - interval '110 ms' FROM outbox`).Scan(&old)
-		return old, err
-	})
-}
 
 // Only what is old and delivered goes; what is not delivered stays however old it is.
 func TestPrune(t *testing.T) {
@@ -199,31 +159,6 @@ func TestPruneKeepsWhatALostSlotLeft(t *testing.T) {
 		t.Error(out)
 	}
 	expectKept(t, w, eventIDs(1, 3)...)
-}
-
-// leastRole makes a role that may replicate, and read and delete events. as is the flag with which a command connects as this role.
-func leastRole(t *testing.T, w *harness.World) (role, as string) {
-	t.Helper()
-	role = sandbox.Name(t)
-	w.Exec(`CREATE ROLE ` + role + ` LOGIN REPLICATION PASSWORD 'least'`)
-	t.Cleanup(func() { // the server is shared
-		ctx := context.WithoutCancel(t.Context())
-		conn, err := pgx.Connect(ctx, w.Database) // after a restart of the server, w.Conn is closed first
-		if err == nil {
-			_, err = conn.Exec(ctx, `DROP OWNED BY `+role+`; DROP ROLE `+role)
-			err = errors.Join(err, conn.Close(ctx))
-		}
-		if err != nil {
-			t.Error(err)
-		}
-	})
-	w.Exec(`GRANT SELECT, DELETE ON outbox TO ` + role)
-	login, err := url.Parse(w.Database)
-	if err != nil {
-		t.Fatal(err)
-	}
-	login.User = url.UserPassword(role, "least")
-	return role, "--database-url=" + login.String()
 }
 
 // The role of a relay owns neither table nor publication, and may SELECT and DELETE. The owner's trigger finds the owner's tables.

@@ -6,32 +6,7 @@ import (
 	"time"
 
 	"github.com/relay/relay/internal/sandbox"
-	"github.com/relay/relay/test/harness"
 )
-
-const withBilling = "--table=billing.outbox"
-
-// besideBilling returns a world whose slot serves orders.outbox, beside a table billing.outbox. publication is the FOR clause
-// of a publication that the user created, or empty.
-func besideBilling(t *testing.T, publication string) *harness.World {
-	t.Helper()
-	return besideBillingOn(t, nil, publication)
-}
-
-// besideBillingOn is besideBilling on a given server.
-func besideBillingOn(t *testing.T, pg *sandbox.Postgres, publication string) *harness.World {
-	t.Helper()
-	w := harness.New(t, harness.Config{
-		Postgres: pg, DDL: []string{`CREATE SCHEMA orders`, `CREATE SCHEMA billing`}, Table: "orders.outbox", NoSlot: true, Stream: window100ms,
-	})
-	tenant(w, "orders")
-	tenant(w, "billing")
-	if publication != "" {
-		w.Exec(`CREATE PUBLICATION ` + ident(w.Publication) + ` ` + publication)
-	}
-	w.MustDo("slot", "create")
-	return w
-}
 
 func TestShortTableListIsRefused(t *testing.T) {
 	t.Parallel()

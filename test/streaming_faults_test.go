@@ -81,20 +81,6 @@ func TestStreaming_WholeRollbackCostsNoSession(t *testing.T) {
 	}
 }
 
-const (
-	relayRoleSQL    = `CREATE ROLE relay LOGIN REPLICATION PASSWORD 'of-the-role' IN ROLE pg_read_all_data, pg_write_all_data`
-	asRelayRole     = "&user=relay&password=of-the-role"
-	freeConnections = 15 // that are not reserved for superusers
-)
-
-// useUpConnections leaves only reserved connections, even if relay closes one of its own.
-func useUpConnections(t *testing.T, w *harness.World) {
-	t.Helper()
-	for range freeConnections {
-		connect(t, w)
-	}
-}
-
 // A leader needs no ordinary connection to check a subtransaction, or to change its protocol.
 func TestStreaming_NoFreeConnection(t *testing.T) {
 	t.Parallel()

@@ -12,12 +12,6 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-const (
-	sweptRows     = 8000 // of 1 KB: too many to be simply read
-	sweepWriters  = 8
-	slowSliceRows = 1000 // in a slice of slowSweep
-)
-
 // A sweep waits for the blocks that it is charged, so that count decides its rate. The rows' ctids are the record of what it
 // has read.
 func TestSweepIsChargedWhatItReads(t *testing.T) {

@@ -105,3 +105,7 @@ func (r *rows) rest() {
 		t.Error("no error tells that an event was skipped")
 	}
 }
+
+func textOutbox() []string {
+	return []string{`CREATE TABLE outbox (id uuid, topic text, payload text)`}
+}

@@ -16,10 +16,6 @@ import (
 // sized inserts an event whose payload has that many bytes.
 const sized = `INSERT INTO outbox (id, topic, payload) VALUES ($1, 'order.created', repeat('x', $2))`
 
-func textOutbox() []string {
-	return []string{`CREATE TABLE outbox (id uuid, topic text, payload text)`}
-}
-
 // A payload over the limit of the server or of the stream stops relay. The smaller limit counts.
 func TestTooLargePayloadStopsRelay(t *testing.T) {
 	t.Parallel()
