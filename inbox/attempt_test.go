@@ -20,17 +20,17 @@ import (
 type wrappedPool struct{ *pgxpool.Pool }
 
 // onBothPools runs a test with a pool of pgx, and in a long run also with another DB.
-func onBothPools(t *testing.T, test func(t *testing.T, m *market, db DB)) {
+func onBothPools(t *testing.T, test func(t *testing.T, m *consumerWorld, db DB)) {
 	t.Helper()
 	t.Run("pool", func(t *testing.T) {
 		t.Parallel()
-		m := openMarket(t)
+		m := openConsumerWorld(t)
 		test(t, m, m.pool)
 	})
 	t.Run("wrapped pool", func(t *testing.T) {
 		t.Parallel()
 		sandbox.Long(t)
-		m := openMarket(t)
+		m := openConsumerWorld(t)
 		test(t, m, wrappedPool{m.pool})
 	})
 }
@@ -67,7 +67,7 @@ func endingHandler(result error) func(context.Context, pgx.Tx, Message) error {
 }
 
 // expectEnding checks what an event of endingHandler has left after at most two attempts.
-func (m *market) expectEnding(id string, result error) {
+func (m *consumerWorld) expectEnding(id string, result error) {
 	m.t.Helper()
 	committed := strings.HasPrefix(id, "commit")
 	effects := slices.DeleteFunc(m.effects(""), func(other string) bool { return other != id })
@@ -100,7 +100,7 @@ func TestHandlerEndsTheTransactionOfOneEvent(t *testing.T) {
 	for name, result := range map[string]error{"and returns nil": nil, "and fails": io.ErrUnexpectedEOF} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			onBothPools(t, func(t *testing.T, m *market, db DB) {
+			onBothPools(t, func(t *testing.T, m *consumerWorld, db DB) {
 				for id := range endings() {
 					m.publish(id, "", 0)
 				}
@@ -127,7 +127,7 @@ func TestHandlerEndsTheTransactionOfOneEvent(t *testing.T) {
 func TestCommitAndFailureHoldTheAggregate(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	m.publish("commit", "a", 0)
 	m.publish("commit by method", "a", 0)
 	result := errors.New("no mail was sent")
@@ -142,9 +142,9 @@ func TestHandlerEndsTheTransactionOfARetry(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	for name, result := range map[string]error{"and returns nil": nil, "and fails": errors.New("no mail was sent")} {
-		openDead := func(t *testing.T) *market {
+		openDead := func(t *testing.T) *consumerWorld {
 			t.Helper()
-			m := openMarket(t)
+			m := openConsumerWorld(t)
 			for id := range endings() {
 				m.publish(id, "", 0)
 			}
@@ -184,7 +184,7 @@ func TestHandlerEndsTheTransactionOfARetry(t *testing.T) {
 func TestHandlersCommitInDoubt(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	onBothPools(t, func(t *testing.T, m *market, db DB) {
+	onBothPools(t, func(t *testing.T, m *consumerWorld, db DB) {
 		m.publish("e0", "a0", 0)
 		var calls atomic.Int64
 		m.serve(Service{Config: Config{DB: db}, Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {
@@ -224,7 +224,7 @@ func TestFailuresAfterAHelpersCommit(t *testing.T) {
 		"it breaks in another transaction":         `BEGIN; ` + terminate,
 		"another transaction fails, and is hidden": `BEGIN; SELECT 1 / 0`,
 	}
-	onBothPools(t, func(t *testing.T, m *market, db DB) {
+	onBothPools(t, func(t *testing.T, m *consumerWorld, db DB) {
 		for id := range afterwards {
 			m.publish(id, "", 0)
 		}
@@ -252,7 +252,7 @@ func TestFailuresAfterAHelpersCommit(t *testing.T) {
 func TestHelpersCommitOutlastsItsConnection(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	// The commit ignores pgx's cancel request, and goes on until another transaction waits for it.
 	m.exec(`CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
 			WHILE NOT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND transactionid = pg_current_xact_id()::xid) LOOP
@@ -296,7 +296,7 @@ func TestEachAttemptGetsTheCommittedMessage(t *testing.T) {
 	garbleBatch := func(ctx context.Context, tx pgx.Tx, batch []Message) error { return garble(ctx, tx, batch[0]) }
 	for _, cfg := range []Config{{Attempts: 3, Handle: garble}, {Attempts: 3, HandleBatch: garbleBatch}} {
 		intact.Store(0)
-		m := openMarket(t)
+		m := openConsumerWorld(t)
 		m.publish("e0", "a0", 0)
 		m.start(cfg)
 		m.settled()
@@ -311,7 +311,7 @@ func TestEachAttemptGetsTheCommittedMessage(t *testing.T) {
 // The first event's handler succeeds and changes its message, and the second one fails the batch.
 func TestSplitBatchGetsTheCommittedMessages(t *testing.T) {
 	t.Parallel()
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	m.publishMany(3, 1)
 	m.redeliver(3, 1) // so that all are there before the first batch
 	firstTry := set()

@@ -28,7 +28,7 @@ func effects(ctx context.Context, tx pgx.Tx, batch []Message) error {
 // A batch is halved until its bad event is alone. The others have their effects once and in order, and duplicates none.
 func TestHandleBatch(t *testing.T) {
 	t.Parallel()
-	m := openMarket(t, noRedelivery)
+	m := openConsumerWorld(t, noRedelivery)
 	const events, aggregates = 200, 4
 	var calls atomic.Int64
 	all := make(chan struct{})
@@ -56,7 +56,7 @@ func TestHandleBatch(t *testing.T) {
 func TestBatchNamesADeadlock(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	all := make(chan struct{})
 	r := m.start(Config{Concurrency: 1, HandleBatch: func(ctx context.Context, tx pgx.Tx, batch []Message) error {
 		if <-all; len(batch) > 1 {
@@ -86,7 +86,7 @@ func (c counted) Write(p []byte) (int, error) {
 func TestRoundTrips(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t, noRedelivery)
+	m := openConsumerWorld(t, noRedelivery)
 	var writes atomic.Int64
 	m.configure = func(c *pgxpool.Config) {
 		c.MaxConns = 1
@@ -114,7 +114,7 @@ func TestRoundTrips(t *testing.T) {
 // The handler's transaction does all that one of pgx does, and nothing after its end.
 func TestHandlersTransaction(t *testing.T) {
 	t.Parallel()
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	m.publishMany(2, 1)
 	kept := make(chan pgx.Tx, 2)
 	r := m.start(Config{Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {
@@ -152,7 +152,7 @@ func (db tenant) Begin(ctx context.Context) (pgx.Tx, error) {
 func TestRunUsesTheBeginOfItsDB(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	m.publishMany(3, 1)
 	consumer, err := m.stream.Consumer(t.Context(), m.name)
 	m.must(err)

@@ -14,7 +14,7 @@ import (
 )
 
 // fill stores events of 50 aggregates, without numbers.
-func (m *market) fill(events int) {
+func (m *consumerWorld) fill(events int) {
 	m.t.Helper()
 	for i := range events {
 		if _, err := m.js.PublishMsgAsync(m.message(fmt.Sprint("e", i), fmt.Sprint("a", i%50), 0), jetstream.WithStallWait(limit)); err != nil {
@@ -25,7 +25,7 @@ func (m *market) fill(events int) {
 }
 
 // consumeByHand is a loop as a service would write it without Run.
-func consumeByHand(b *testing.B, m *market, events int) {
+func consumeByHand(b *testing.B, m *consumerWorld, events int) {
 	b.Helper()
 	consumer, err := m.js.Consumer(b.Context(), m.name, m.name)
 	if err != nil {
@@ -62,8 +62,8 @@ func consumeByHand(b *testing.B, m *market, events int) {
 }
 
 // consumeByRun does the same with a runner.
-func consumeByRun(cfg Config) func(*testing.B, *market, int) {
-	return func(_ *testing.B, m *market, events int) {
+func consumeByRun(cfg Config) func(*testing.B, *consumerWorld, int) {
+	return func(_ *testing.B, m *consumerWorld, events int) {
 		var handled atomic.Int64
 		done := make(chan struct{})
 		cfg.Handle = func(ctx context.Context, tx pgx.Tx, msg Message) error {
@@ -83,7 +83,7 @@ func BenchmarkConsume(b *testing.B) {
 	const events = 2000
 	ways := []struct {
 		name    string
-		consume func(*testing.B, *market, int)
+		consume func(*testing.B, *consumerWorld, int)
 	}{
 		{"by-hand", consumeByHand},
 		{"run", consumeByRun(Config{Concurrency: 1})},
@@ -93,7 +93,7 @@ func BenchmarkConsume(b *testing.B) {
 	speeds := map[string][]float64{}
 	for range b.N {
 		for _, way := range ways {
-			m := openMarket(b, func(c *jetstream.ConsumerConfig) {
+			m := openConsumerWorld(b, func(c *jetstream.ConsumerConfig) {
 				if c.MaxAckPending = events; way.name == "by-hand" {
 					c.PriorityPolicy, c.PriorityGroups, c.PinnedTTL = jetstream.PriorityPolicyNone, nil, 0
 				}
@@ -140,7 +140,7 @@ func BenchmarkOnceInMany(b *testing.B) {
 		{name: "empty", id: ordered}, {name: "ordered", rows: rows, id: ordered}, {name: "random", rows: rows, id: random},
 	}
 	for i, way := range ways {
-		ways[i].pool = openMarket(b).pool
+		ways[i].pool = openConsumerWorld(b).pool
 		for _, statement := range []string{
 			`ALTER TABLE processed_events DROP CONSTRAINT processed_events_pkey`,
 			fmt.Sprintf(`INSERT INTO processed_events (consumer, event_id) SELECT 'c', %s FROM generate_series(1, %d) i`, way.id, way.rows),

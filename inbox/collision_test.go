@@ -15,7 +15,7 @@ import (
 func TestSameIDOfTwoSources(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	const uuid = "0192f3a1-7c0e-7b1c-9d4e-000000000001"
 	publish := func(id, slot, payload string, second int64) {
 		msg, before := m.message(id, "a", 0), m.count()

@@ -38,7 +38,7 @@ func TestHandlerThatEndsItsTransaction(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			m := openMarket(t)
+			m := openConsumerWorld(t)
 			m.publishMany(20, 2)
 			m.redeliver(20, 1) // so that all are there before the first batch
 			r := m.start(Config{Batch: c.batch, Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {
@@ -60,7 +60,7 @@ func TestHandlerThatEndsItsTransaction(t *testing.T) {
 func TestAbortIgnoresAReleasedConnection(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	errHandler := errors.New("the handler fails")
 	failAfter := func(db DB, steps func(pgx.Tx)) (lost bool) {
 		opening := &pgx.Batch{}

@@ -18,8 +18,8 @@ import (
 	"github.com/relay/relay/outbox"
 )
 
-// dead returns the events that the market's consumer has set aside.
-func (m *market) dead() []DeadEvent {
+// dead returns the events that the consumer has set aside.
+func (m *consumerWorld) dead() []DeadEvent {
 	m.t.Helper()
 	dead, err := Dead(m.t.Context(), m.pool, m.name, 100)
 	if err != nil {
@@ -81,7 +81,7 @@ func TestRunSetsAside(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			m := openMarket(t, noRedelivery)
+			m := openConsumerWorld(t, noRedelivery)
 			if _, err := m.pool.Exec(t.Context(), `CREATE TABLE sold (n int UNIQUE DEFERRABLE INITIALLY DEFERRED)`); err != nil {
 				t.Fatal(err)
 			}
@@ -118,7 +118,7 @@ func TestRunSetsAside(t *testing.T) {
 func TestRunSetsAsideWhatIsDone(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	m.publish("e0", "a0", 1)
 	m.start(Config{Attempts: 1, Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {
 		if err := tx.Rollback(ctx); err != nil { // as a connection that is lost does, so that the other one can go on
@@ -150,7 +150,7 @@ func TestRunUnfitMessages(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			m := openMarket(t)
+			m := openConsumerWorld(t)
 			if _, err := m.js.PublishMsg(t.Context(), &nats.Msg{Subject: m.name + ".x", Header: header}); err != nil {
 				t.Fatal(err)
 			}
@@ -180,7 +180,7 @@ func TestRunUnfitMessages(t *testing.T) {
 // and retried.
 func TestRunDead(t *testing.T) {
 	t.Parallel()
-	m := openMarket(t, noRedelivery)
+	m := openConsumerWorld(t, noRedelivery)
 	m.publishMany(6, 2)
 	outOfStock := errors.New("out of stock")
 	var attempts atomic.Int64
@@ -233,7 +233,7 @@ func TestRunDead(t *testing.T) {
 func TestRunForeignMessages(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	m.publish("", "", 0)
 	m.publish("e1", "", 0)
 	m.start(Config{})
@@ -263,7 +263,7 @@ func TestReplayRemovesDeadLetters(t *testing.T) {
 	for name, cfg := range map[string]Config{"one at a time": {}, "batches": {Batch: 10}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			m, broken := openMarket(t), set()
+			m, broken := openConsumerWorld(t), set()
 			cfg.Attempts, cfg.Handle = 1, failing(broken, "e4", "e5")
 			m.publishMany(6, 2)
 			first := m.start(cfg)
@@ -288,7 +288,7 @@ func TestReplayRemovesDeadLetters(t *testing.T) {
 func TestReplayBehindADeadLetter(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m, broken := openMarket(t), set()
+	m, broken := openConsumerWorld(t), set()
 	cfg := Config{Hold: true, Attempts: 1, Handle: failing(broken, "e1")}
 	m.publishMany(2, 1)
 	first := m.start(cfg)
@@ -306,7 +306,7 @@ func TestReplayBehindADeadLetter(t *testing.T) {
 }
 
 // forgetForReplay deletes effects, ids and the JetStream consumer's position, and overlooks the dead letters.
-func (m *market) forgetForReplay() {
+func (m *consumerWorld) forgetForReplay() {
 	m.t.Helper()
 	m.exec(`DELETE FROM effects; DELETE FROM processed_events; DELETE FROM inbox_sequences`)
 	m.must(m.stream.DeleteConsumer(m.t.Context(), m.name))

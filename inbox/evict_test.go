@@ -43,7 +43,7 @@ func waitCalls(t *testing.T, calls *atomic.Int64, n int64) {
 func TestRunEvictsAFrozenReplica(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t, quick, quickAcks)
+	m := openConsumerWorld(t, quick, quickAcks)
 	m.oldTables()
 	m.configure = func(c *pgxpool.Config) { c.MaxConns = 2 }
 	handle, calls, release := hanging(t)
@@ -68,7 +68,7 @@ func TestRunEvictsAFrozenReplica(t *testing.T) {
 func TestRunKeepsALiveHandler(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	handle, calls, release := hanging(t)
 	m.start(Config{Handle: handle, EvictAfter: time.Millisecond})
 	m.publishMany(1, 1)
@@ -86,7 +86,7 @@ func TestRunKeepsALiveHandler(t *testing.T) {
 func TestRunTimeout(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t, noRedelivery)
+	m := openConsumerWorld(t, noRedelivery)
 	deaf, calls, release := hanging(t)
 	m.start(Config{Timeout: 200 * time.Millisecond, Attempts: 1, Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {
 		if msg.ID == "e1" {
@@ -109,7 +109,7 @@ func TestRunTimeout(t *testing.T) {
 // With Stream, a stopping replica hands over without waiting for its pin, an ack deadline, or its slow handler.
 func TestRunHandsOver(t *testing.T) {
 	t.Parallel()
-	m := openMarket(t, noRedelivery)
+	m := openConsumerWorld(t, noRedelivery)
 	handle, calls, release := hanging(t)
 	first := m.start(Config{Stream: m.stream, Concurrency: 1, StopTimeout: time.Hour, Handle: handle})
 	m.publishMany(4, 2)
@@ -131,7 +131,7 @@ func TestRunHandsOver(t *testing.T) {
 func TestRunEvictsNoOtherSource(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t, quickAcks)
+	m := openConsumerWorld(t, quickAcks)
 	m.exec(`CREATE SCHEMA tenant; SET LOCAL search_path = tenant;` + DDL())
 	info, err := m.stream.Consumer(t.Context(), m.name)
 	m.must(err)

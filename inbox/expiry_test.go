@@ -17,7 +17,7 @@ func TestRunReportsExpiredMessages(t *testing.T) {
 	for name, filter := range map[string]string{"all subjects": "", "a filter": "*.x"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			m := openMarket(t, func(c *jetstream.ConsumerConfig) { c.FilterSubject = filter })
+			m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.FilterSubject = filter })
 			first := m.start(Config{Stream: m.stream})
 			m.publishMany(2, 1)
 			m.expect(2, 1)

@@ -12,15 +12,15 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// openReplicatedMarket returns a market without a consumer. Its stream has three replicas, and keeps only its last message.
-func openReplicatedMarket(t *testing.T) *market {
+// openReplicatedConsumerWorld returns a consumerWorld without a consumer. Its stream has three replicas, and keeps only its last message.
+func openReplicatedConsumerWorld(t *testing.T) *consumerWorld {
 	t.Helper()
 	cluster, err := sandbox.StartNATSCluster(t.Context(), sandbox.NATSConfig{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = cluster.Close() })
-	m := connectMarket(t, cluster.Nodes()[0].Addr())
+	m := connectConsumerWorld(t, cluster.Nodes()[0].Addr())
 	sandbox.WaitFor(t, limit, "the cluster makes the stream", func() (bool, error) {
 		ctx, cancel := context.WithTimeout(t.Context(), sandbox.Stretch(time.Second)) // without a leader, nobody answers
 		defer cancel()
@@ -31,7 +31,7 @@ func openReplicatedMarket(t *testing.T) *market {
 }
 
 // awaitConsumer waits until the consumer's leader answers as wanted, and returns the name of that server.
-func (m *market) awaitConsumer(what string, wanted func(*jetstream.ConsumerInfo) bool) (leader string) {
+func (m *consumerWorld) awaitConsumer(what string, wanted func(*jetstream.ConsumerInfo) bool) (leader string) {
 	m.t.Helper()
 	sandbox.WaitFor(m.t, limit, what, func() (bool, error) {
 		ctx, cancel := context.WithTimeout(m.t.Context(), sandbox.Stretch(time.Second))
@@ -48,7 +48,7 @@ func (m *market) awaitConsumer(what string, wanted func(*jetstream.ConsumerInfo)
 }
 
 // moveConsumer gives the consumer another leader, which knows of the deliveries but not of the messages that the filter has skipped.
-func (m *market) moveConsumer() {
+func (m *consumerWorld) moveConsumer() {
 	m.t.Helper()
 	former := m.awaitConsumer("the consumer has a leader", func(*jetstream.ConsumerInfo) bool { return true })
 	m.awaitConsumer("another server leads the consumer", func(info *jetstream.ConsumerInfo) bool {
@@ -60,7 +60,7 @@ func (m *market) moveConsumer() {
 }
 
 // expiredForStatus returns the number of messages that relay status reports as expired.
-func (m *market) expiredForStatus() uint64 {
+func (m *consumerWorld) expiredForStatus() uint64 {
 	m.t.Helper()
 	state, err := stream.Inspect(m.t.Context(), m.nc, "", m.name)
 	m.must(err)
@@ -73,7 +73,7 @@ func (m *market) expiredForStatus() uint64 {
 func TestQuietSubjectOnThreeReplicas(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openReplicatedMarket(t)
+	m := openReplicatedConsumerWorld(t)
 	served := func(info *jetstream.ConsumerInfo) bool { return info.NumWaiting > 0 && info.NumAckPending == 0 }
 	m.publishOther()
 	m.publishOther() // so the consumer begins behind an expired message

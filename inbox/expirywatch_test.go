@@ -13,7 +13,7 @@ import (
 	"github.com/relay/relay/internal/sandbox"
 )
 
-func (m *market) changeStream(change func(*jetstream.StreamConfig)) {
+func (m *consumerWorld) changeStream(change func(*jetstream.StreamConfig)) {
 	m.t.Helper()
 	cfg := m.stream.CachedInfo().Config
 	change(&cfg)
@@ -21,7 +21,7 @@ func (m *market) changeStream(change func(*jetstream.StreamConfig)) {
 	m.must(err)
 }
 
-func (m *market) setFilter(filter string) {
+func (m *consumerWorld) setFilter(filter string) {
 	m.t.Helper()
 	cfg := ConsumerConfig(m.name)
 	cfg.FilterSubject = filter
@@ -30,13 +30,13 @@ func (m *market) setFilter(filter string) {
 }
 
 // publishOther stores a message on another subject than that of the events.
-func (m *market) publishOther() {
+func (m *consumerWorld) publishOther() {
 	m.t.Helper()
 	_, err := m.js.Publish(m.t.Context(), m.name+".other", nil)
 	m.must(err)
 }
 
-func (m *market) expectNoExpiry(replicas ...*running) {
+func (m *consumerWorld) expectNoExpiry(replicas ...*running) {
 	m.t.Helper()
 	for i, r := range replicas {
 		m.must(r.stop())
@@ -47,11 +47,11 @@ func (m *market) expectNoExpiry(replicas ...*running) {
 	m.untilRows(ExpiredTable, 0)
 }
 
-// openQuietMarket returns a replica that has handled sequence 1. Sequences 2 and 3 have another subject, and the stream
+// openQuietConsumerWorld returns a replica that has handled sequence 1. Sequences 2 and 3 have another subject, and the stream
 // keeps only the last of them.
-func openQuietMarket(t *testing.T) (*market, *running) {
+func openQuietConsumerWorld(t *testing.T) (*consumerWorld, *running) {
 	t.Helper()
-	m := openMarket(t, func(c *jetstream.ConsumerConfig) { c.FilterSubject = "*.x" })
+	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.FilterSubject = "*.x" })
 	m.changeStream(func(c *jetstream.StreamConfig) { c.MaxMsgs = 1 })
 	replica := m.start(Config{Stream: m.stream})
 	m.publishMany(1, 1)
@@ -66,7 +66,7 @@ func openQuietMarket(t *testing.T) (*market, *running) {
 func TestQuietSubject(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m, first := openQuietMarket(t)
+	m, first := openQuietConsumerWorld(t)
 	m.expectNoExpiry(first)
 
 	second := m.start(Config{Stream: m.stream})
@@ -93,7 +93,7 @@ func (c stoppedAfterInfo) Info(ctx context.Context) (*jetstream.ConsumerInfo, er
 
 // idleRunner returns a runner before its session. It knows no history, like a replica that started long ago, and now
 // takes a partition over.
-func (m *market) idleRunner() (*runner, source) {
+func (m *consumerWorld) idleRunner() (*runner, source) {
 	m.t.Helper()
 	consumer, err := m.stream.Consumer(m.t.Context(), m.name)
 	m.must(err)
@@ -114,7 +114,7 @@ func (m *market) idleRunner() (*runner, source) {
 func TestStopDuringTheFirstLook(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m, first := openQuietMarket(t)
+	m, first := openQuietConsumerWorld(t)
 	m.must(first.stop())
 	// A replica that stops has only a second to save that it was caught up, which a busy machine can exceed.
 	earlier, from := m.idleRunner()
@@ -157,7 +157,7 @@ func (c *countsPulls) Messages(...jetstream.PullMessagesOpt) (jetstream.Messages
 func TestStopBeforeTheFirstLook(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	r, from := openMarket(t).idleRunner()
+	r, from := openConsumerWorld(t).idleRunner()
 	consumer := &countsPulls{Consumer: r.Consumer}
 	r.Consumer = consumer
 	stopped, stop := context.WithCancel(t.Context())
@@ -171,7 +171,7 @@ func TestStopBeforeTheFirstLook(t *testing.T) {
 func TestStopDuringAJump(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	r, _ := m.idleRunner()
 	m.setFilter("*.x")
 	stopped, stop := context.WithCancel(t.Context())
@@ -185,7 +185,7 @@ func TestStopDuringAJump(t *testing.T) {
 func TestQuietSubjectWithOldTables(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t, func(c *jetstream.ConsumerConfig) { c.FilterSubject = "*.x" })
+	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.FilterSubject = "*.x" })
 	m.changeStream(func(c *jetstream.StreamConfig) { c.MaxMsgs = 1 })
 	m.oldTables()
 	r := m.start(Config{Stream: m.stream})
@@ -211,7 +211,7 @@ func TestFirstStartAtTheEdge(t *testing.T) {
 	for name, withStream := range map[string]bool{"with Stream": true, "without": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			m := openMarket(t)
+			m := openConsumerWorld(t)
 			m.publishMany(4, 4)
 			m.must(m.stream.DeleteConsumer(t.Context(), m.name))
 			_, err := m.stream.CreateConsumer(t.Context(), ConsumerConfig(m.name))
@@ -232,7 +232,7 @@ func TestFirstStartAtTheEdge(t *testing.T) {
 func TestChangedFilterIsNoExpiry(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	first := m.start(Config{Stream: m.stream})
 	m.publish("e0", "", 0)
 	m.untilRows("effects", 1)

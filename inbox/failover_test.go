@@ -33,7 +33,7 @@ func TestFollowsASilentDatabase(t *testing.T) {
 	for _, kind := range []string{"a pool of pgx", "another DB"} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
-			m := openMarket(t)
+			m := openConsumerWorld(t)
 			next, err := sandbox.StartPostgres(t.Context(), sandbox.PostgresConfig{})
 			m.must(err)
 			t.Cleanup(func() { _ = next.Close() })
@@ -83,7 +83,7 @@ func TestFollowsASilentDatabase(t *testing.T) {
 func TestSlowHandlerIsNotInterrupted(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	log := &logBuffer{}
 	s := &service{Config: Config{DB: m.pool, Log: log.logger()}, spare: m.pool}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -108,7 +108,7 @@ func TestFollowsAReadOnlyDatabase(t *testing.T) {
 	for _, when := range []string{"at the start", "later"} {
 		t.Run(when, func(t *testing.T) {
 			t.Parallel()
-			m := openMarket(t)
+			m := openConsumerWorld(t)
 			admin, err := pgx.Connect(t.Context(), m.url)
 			m.must(err)
 			defer admin.Close(t.Context())
@@ -136,7 +136,7 @@ func TestFollowsAReadOnlyDatabase(t *testing.T) {
 // A handler that writes where it may not has failed, although the error is that of a read-only session.
 func TestHandlersReadOnlyErrorCounts(t *testing.T) {
 	t.Parallel()
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	m.start(Config{Attempts: 2, Handle: func(ctx context.Context, tx pgx.Tx, _ Message) error {
 		_, err := tx.Exec(ctx, `SET TRANSACTION READ ONLY; DELETE FROM effects`)
 		return err

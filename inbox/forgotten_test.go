@@ -14,7 +14,7 @@ import (
 )
 
 // untilDelivered waits until JetStream has delivered a sequence, or the runner has logged that it takes no more.
-func (m *market) untilDelivered(r *running, sequence int) {
+func (m *consumerWorld) untilDelivered(r *running, sequence int) {
 	m.t.Helper()
 	sandbox.WaitFor(m.t, limit, fmt.Sprint("the delivery of message ", sequence), func() (bool, error) {
 		consumer, err := m.stream.Consumer(m.t.Context(), m.name)
@@ -22,7 +22,7 @@ func (m *market) untilDelivered(r *running, sequence int) {
 	})
 }
 
-func (m *market) untilAckFloor(sequence uint64) {
+func (m *consumerWorld) untilAckFloor(sequence uint64) {
 	m.t.Helper()
 	sandbox.WaitFor(m.t, limit, "JetStream forgets the messages", func() (bool, error) {
 		consumer, err := m.stream.Consumer(m.t.Context(), m.name)
@@ -31,9 +31,9 @@ func (m *market) untilAckFloor(sequence uint64) {
 }
 
 // withoutDatabase returns a runner that has handled message 1 and then lost its database, on a stream that keeps four messages.
-func withoutDatabase(t *testing.T, filter string) (*market, *running) {
+func withoutDatabase(t *testing.T, filter string) (*consumerWorld, *running) {
 	t.Helper()
-	m := openMarket(t, quick, func(c *jetstream.ConsumerConfig) { c.MaxAckPending, c.FilterSubject = 4, filter })
+	m := openConsumerWorld(t, quick, func(c *jetstream.ConsumerConfig) { c.MaxAckPending, c.FilterSubject = 4, filter })
 	m.changeStream(func(c *jetstream.StreamConfig) { c.MaxMsgs = 4 })
 	r := m.start(Config{Stream: m.stream, Concurrency: 1})
 	m.publishNumbered(0, 1)
@@ -73,7 +73,7 @@ func TestExpiryAfterDelivery(t *testing.T) {
 func TestExpiredMessagesInMemory(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	behind := func(t *testing.T) (*market, *running) {
+	behind := func(t *testing.T) (*consumerWorld, *running) {
 		t.Helper()
 		t.Parallel()
 		m, r := withoutDatabase(t, "")
@@ -101,7 +101,7 @@ func TestExpiredMessagesInMemory(t *testing.T) {
 // A stop records what has expired, unless another replica has acked it.
 func TestStopRecordsExpiredMessages(t *testing.T) {
 	t.Parallel()
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	inWork := make(chan struct{}, 1)
 	r := m.start(Config{StopTimeout: 1, Handle: func(ctx context.Context, _ pgx.Tx, _ Message) error {
 		inWork <- struct{}{}
@@ -122,7 +122,7 @@ func TestStopRecordsExpiredMessages(t *testing.T) {
 func TestRaisedMaxAckPendingIsNoOverflow(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t, func(c *jetstream.ConsumerConfig) { c.MaxAckPending = 2 })
+	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.MaxAckPending = 2 })
 	broken := set()
 	r := m.start(Config{Concurrency: 1, Attempts: 1000, MaxPause: DefaultFirstPause, Handle: failing(broken)})
 	m.publishMany(30, 1)

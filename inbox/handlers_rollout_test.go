@@ -14,7 +14,7 @@ import (
 // rollout is a service with a handler for the subject a, whose next version adds b. No event uses up its attempts
 // unless the test lowers them.
 type rollout struct {
-	*market
+	*consumerWorld
 	shape
 	old *running
 }
@@ -48,7 +48,7 @@ func beforeRollout(t *testing.T, s shape) *rollout {
 		s.config.Attempts = 1_000_000
 	}
 	s.config.MaxPause = 200 * time.Millisecond
-	r := &rollout{market: openUndeployed(t), shape: s}
+	r := &rollout{consumerWorld: openUndeployed(t), shape: s}
 	r.old = r.deployWith("a")
 	return r
 }

@@ -17,16 +17,16 @@ import (
 
 const readyText = "the consumer is ready"
 
-// openUndeployed returns a market whose service has not created its JetStream consumer yet.
-func openUndeployed(t *testing.T) *market {
+// openUndeployed returns a consumerWorld whose service has not created its JetStream consumer yet.
+func openUndeployed(t *testing.T) *consumerWorld {
 	t.Helper()
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	m.must(m.stream.DeleteConsumer(t.Context(), m.name))
 	return m
 }
 
 // publishOn stores an event whose id is its subject, after the stream's token, and its place in the stream, as in "a/1".
-func (m *market) publishOn(subject, aggregate string) {
+func (m *consumerWorld) publishOn(subject, aggregate string) {
 	m.t.Helper()
 	msg := m.message(fmt.Sprint(subject, "/", m.count()+1), aggregate, 0)
 	msg.Subject = m.name + "." + subject
@@ -35,7 +35,7 @@ func (m *market) publishOn(subject, aggregate string) {
 }
 
 // handlers returns a handler for each key, after the stream's token. Its effect is the event's id and the key, as in "a/1=a".
-func (m *market) handlers(keys ...string) Handlers {
+func (m *consumerWorld) handlers(keys ...string) Handlers {
 	all := Handlers{}
 	for _, key := range keys {
 		all[m.name+"."+key] = func(ctx context.Context, tx pgx.Tx, msg Message) error {
@@ -47,7 +47,7 @@ func (m *market) handlers(keys ...string) Handlers {
 }
 
 // deploy returns a replica that is ready.
-func (m *market) deploy(s Service) *running {
+func (m *consumerWorld) deploy(s Service) *running {
 	m.t.Helper()
 	r := m.serve(s)
 	r.log.wait(m.t, readyText)
@@ -55,7 +55,7 @@ func (m *market) deploy(s Service) *running {
 }
 
 // expectEffects waits for so many effects, and compares them in their order.
-func (m *market) expectEffects(want ...string) {
+func (m *consumerWorld) expectEffects(want ...string) {
 	m.t.Helper()
 	m.until(fmt.Sprint(`SELECT count(*) >= `, len(want), ` FROM effects`))
 	if got := m.effects(""); !slices.Equal(got, want) {
@@ -64,7 +64,7 @@ func (m *market) expectEffects(want ...string) {
 }
 
 // refused returns the error with which Serve ends by itself.
-func (m *market) refused(s Service) error {
+func (m *consumerWorld) refused(s Service) error {
 	m.t.Helper()
 	ctx, cancel := context.WithTimeout(m.t.Context(), limit)
 	defer cancel()
@@ -161,7 +161,7 @@ func TestHandlersAfterAnAbortedRollout(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	const window, attempts, foreign = 4, 3, 40
-	m := openMarket(t, func(c *jetstream.ConsumerConfig) { c.FilterSubject, c.MaxAckPending = c.Durable+".a", window })
+	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.FilterSubject, c.MaxAckPending = c.Durable+".a", window })
 	m.must(m.deploy(Service{Handlers: m.handlers("a", "removed")}).stop())
 	old := m.deploy(Service{Handlers: m.handlers("a"), Config: Config{Attempts: attempts}})
 	m.publishOn("removed", "") // its dead letter says nothing about the next rollout
@@ -191,7 +191,7 @@ func TestSubjectsWarnOfOtherEvents(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			sandbox.Long(t)
-			m := openMarket(t) // its consumer has no filter
+			m := openConsumerWorld(t) // its consumer has no filter
 			r := m.deploy(Service{Subjects: []string{m.name + ".a.*"}, Config: cfg})
 			for _, subject := range []string{"a.x", "b", "c"} {
 				m.publishOn(subject, "order")

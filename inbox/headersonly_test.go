@@ -13,7 +13,7 @@ import (
 
 func withoutPayloads(c *jetstream.ConsumerConfig) { c.HeadersOnly = true }
 
-func (m *market) editConsumer(change func(*jetstream.ConsumerConfig)) {
+func (m *consumerWorld) editConsumer(change func(*jetstream.ConsumerConfig)) {
 	m.t.Helper()
 	cfg := m.consumerConfig(m.name)
 	change(&cfg)
@@ -24,7 +24,7 @@ func (m *market) editConsumer(change func(*jetstream.ConsumerConfig)) {
 // An operator turns headers_only on while the service runs. It stops, does not start, and has lost nothing afterwards.
 func TestHeadersOnlyByAnEdit(t *testing.T) {
 	t.Parallel()
-	m := openMarket(t, quick)
+	m := openConsumerWorld(t, quick)
 	log := &logBuffer{}
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()

@@ -20,7 +20,7 @@ func smallWindow(c *jetstream.ConsumerConfig) { c.MaxAckPending = 10 }
 func TestRunNamesTheAggregateThatFillsMaxAckPending(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t, smallWindow)
+	m := openConsumerWorld(t, smallWindow)
 	m.publishMany(12, 1)
 	r := m.start(Config{FirstPause: time.Hour, Handle: failing(set())})
 	r.log.wait(t, "one aggregate fills the consumer's window")
@@ -35,7 +35,7 @@ func TestHoldFreesMaxAckPending(t *testing.T) {
 	for _, batch := range []int{1, 10} {
 		t.Run(fmt.Sprint("batch ", batch), func(t *testing.T) {
 			t.Parallel()
-			m := openMarket(t, smallWindow)
+			m := openConsumerWorld(t, smallWindow)
 			m.publishMany(50, 1)
 			m.publish("other", "b", 0)
 			broken := set()
@@ -57,7 +57,7 @@ func TestHoldFreesMaxAckPending(t *testing.T) {
 func TestHoldRolloutAndDrain(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	m.oldTables()
 	const events, aggregates = 60, 3
 	publish := func(from, to int) {
@@ -100,7 +100,7 @@ func TestHoldRolloutAndDrain(t *testing.T) {
 func TestDiscard(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	long := noise(4000)
 	m.publish("e0", long, 0)
 	m.publish("e1", long, 0)
@@ -132,7 +132,7 @@ func TestDiscard(t *testing.T) {
 func TestRunRefusesSettingsThatExcludeEachOther(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	consumer, err := m.stream.Consumer(t.Context(), m.name)
 	m.must(err)
 	for says, cfg := range map[string]Config{

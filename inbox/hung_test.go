@@ -15,7 +15,7 @@ import (
 func TestHungHandlerHidesNoError(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t, quick)
+	m := openConsumerWorld(t, quick)
 	var hangs atomic.Bool
 	released, ended, log := make(chan struct{}), make(chan error, 1), &logBuffer{}
 	release := sync.OnceFunc(func() { close(released) })

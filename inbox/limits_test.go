@@ -16,7 +16,7 @@ import (
 func TestRunWithinRequestLimits(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t, noRedelivery, func(c *jetstream.ConsumerConfig) { c.MaxRequestBatch, c.MaxRequestExpires = 3, 5*time.Second })
+	m := openConsumerWorld(t, noRedelivery, func(c *jetstream.ConsumerConfig) { c.MaxRequestBatch, c.MaxRequestExpires = 3, 5*time.Second })
 	m.publishMany(20, 2)
 	m.start(Config{})
 	m.expect(20, 2)
@@ -26,7 +26,7 @@ func TestRunWithinRequestLimits(t *testing.T) {
 func TestRunUnpinnedWithOneInFlight(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t, shared, func(c *jetstream.ConsumerConfig) { c.MaxAckPending = 1 })
+	m := openConsumerWorld(t, shared, func(c *jetstream.ConsumerConfig) { c.MaxAckPending = 1 })
 	m.start(Config{})
 	m.start(Config{})
 	m.publishMany(20, 1)
@@ -47,7 +47,7 @@ func TestRunOnOlderServers(t *testing.T) {
 				t.Fatal(err)
 			}
 			t.Cleanup(func() { server.Close() })
-			m := openMarketOn(t, server.Addr(), noRedelivery)
+			m := openConsumerWorldOn(t, server.Addr(), noRedelivery)
 			if strings.HasPrefix(m.nc.ConnectedServerVersion(), "2.10.") {
 				consumer, err := m.stream.Consumer(t.Context(), m.name)
 				if err == nil {

@@ -16,7 +16,7 @@ import (
 func TestLoweredMaxAckPendingStallsNothing(t *testing.T) {
 	t.Parallel()
 	const events, aggregates = 100, 4
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	m.publishMany(events, aggregates)
 	m.redeliver(events, 1)
 	m.editConsumer(func(c *jetstream.ConsumerConfig) { c.MaxAckPending = 5 })
@@ -66,7 +66,7 @@ func TestHeldEventsHaveABudgetInBytes(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	const events, aggregates, mostLoaded = 200, 50, 64 + 200/50 // of 1 MiB each: the budget, and one more queue
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	m.exec(`INSERT INTO inbox_held (consumer, aggregate_id, event_id, stream, stream_sequence, subject, headers, payload)
 		SELECT $1, 'a' || n % $3, 'e' || n, $1, n, 'x', jsonb_build_object('Relay-Aggregate-Id', ARRAY['a' || n % $3]), repeat('x', 1 << 20)::bytea
 		FROM generate_series(0, $2 - 1) n ORDER BY n`, m.name, events, aggregates)

@@ -19,7 +19,7 @@ import (
 func TestRollingDeployLeavesNothingToRetry(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t, func(c *jetstream.ConsumerConfig) {
+	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) {
 		c.MaxAckPending, c.PriorityPolicy, c.PriorityGroups, c.PinnedTTL = 1, jetstream.PriorityPolicyNone, nil, 0
 	})
 	m.oldTables()
@@ -48,7 +48,7 @@ func TestRollingDeployLeavesNothingToRetry(t *testing.T) {
 func TestRetryOfANote(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	for _, c := range []struct {
 		id, reason       string
 		claimed, handles bool
@@ -78,7 +78,7 @@ func TestRetryOfANote(t *testing.T) {
 func TestRetryBesideAHungHandler(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	m.exec(`INSERT INTO inbox_dead VALUES ($1, 'dead', 'S', 1, 's', '{}', '', 'r', 1)`, m.name)
 	var hangs atomic.Bool
 	m.start(Config{StopTimeout: 1, Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {
@@ -100,7 +100,7 @@ func TestRetryBesideAHungHandler(t *testing.T) {
 func TestSettledNoteLeavesNoGap(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	m.exec(`INSERT INTO inbox_sequences (consumer, aggregate_id, sequence) VALUES ($1, 'retried', 1), ($1, 'discarded', 1)`, m.name)
 	m.exec(`INSERT INTO inbox_dead SELECT $1, a, 'S', 1, 's', jsonb_build_object('Relay-Aggregate-Id', ARRAY[a], 'Relay-Sequence', ARRAY['2']),
 		'', $2, 1 FROM unnest('{retried,discarded}'::text[]) a`, m.name, inboxrow.NoteMark)

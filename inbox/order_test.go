@@ -24,7 +24,7 @@ func TestRunOrder(t *testing.T) {
 	for _, batch := range []int{1, 20} {
 		t.Run(fmt.Sprint("batch ", batch), func(t *testing.T) {
 			t.Parallel()
-			m := openMarket(t)
+			m := openConsumerWorld(t)
 			const events, aggregates = 300, 7
 			m.publishMany(events, aggregates)
 			if _, err := m.pool.Exec(t.Context(), `CREATE TABLE sold (n int UNIQUE DEFERRABLE INITIALLY DEFERRED)`); err != nil {
@@ -75,7 +75,7 @@ func TestRunOrder(t *testing.T) {
 // Events that a dead runner had got are delivered again after the events that follow them. Those wait.
 func TestRunOrderAfterDeath(t *testing.T) {
 	t.Parallel()
-	m := openMarket(t, func(c *jetstream.ConsumerConfig) { c.AckWait = 5 * time.Second }, quick)
+	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.AckWait = 5 * time.Second }, quick)
 	const events, aggregates = 1500, 2
 	for i := range events { // enough that many more come while the runner asks for what is missing
 		if _, err := m.js.PublishMsgAsync(m.message(fmt.Sprint("e", i), fmt.Sprint("a", i%aggregates), 1+i/aggregates), jetstream.WithStallWait(limit)); err != nil {
@@ -101,7 +101,7 @@ func TestRunOrderAfterDeath(t *testing.T) {
 func TestRunOrderAfterCut(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t, func(c *jetstream.ConsumerConfig) { c.AckWait = 3 * time.Second })
+	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.AckWait = 3 * time.Second })
 	var lost atomic.Int64
 	m.natsProxy.OnNATS(func(msg sandbox.NATSMessage) sandbox.Action {
 		if !msg.ToServer && msg.Op == "HMSG" && strings.HasPrefix(msg.Subject, m.name+".") {

@@ -24,7 +24,7 @@ func TestObserve(t *testing.T) {
 	for _, batch := range []int{1, 10} {
 		t.Run(fmt.Sprint("batch of ", batch), func(t *testing.T) {
 			t.Parallel()
-			m := openMarket(t, noRedelivery)
+			m := openConsumerWorld(t, noRedelivery)
 			if _, err := m.pool.Exec(t.Context(), claim, m.name, "seen"); err != nil {
 				t.Fatal(err)
 			}

@@ -14,7 +14,7 @@ import (
 	"github.com/relay/relay/outbox"
 )
 
-func (m *market) publishPartitioned(i, aggregates, partitions int) {
+func (m *consumerWorld) publishPartitioned(i, aggregates, partitions int) {
 	m.t.Helper()
 	aggregate := fmt.Sprint("a", i%aggregates)
 	msg := m.message(fmt.Sprint("e", i), aggregate, 1+i/aggregates)
@@ -27,7 +27,7 @@ func (m *market) publishPartitioned(i, aggregates, partitions int) {
 func TestPartitions(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	m.subject = m.name + ".{partition:4}.{topic}"
 	const aggregates = 16
 	events := 0
@@ -75,7 +75,7 @@ func TestPartitions(t *testing.T) {
 func TestReplicasWithDifferentPartitions(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	var replicas []*running
 	for _, partitions := range []int{1, 3} {
 		m.subject = fmt.Sprintf("%s.{partition:%d}.{topic}", m.name, partitions)

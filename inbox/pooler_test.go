@@ -16,7 +16,7 @@ import (
 )
 
 // behindPgBouncer starts PgBouncer in transaction mode, without prepared statements, and returns the database's URL there.
-func (m *market) behindPgBouncer() string {
+func (m *consumerWorld) behindPgBouncer() string {
 	t := m.t
 	t.Helper()
 	program, err := exec.LookPath("pgbouncer")
@@ -58,7 +58,7 @@ func TestRunBehindPgBouncer(t *testing.T) {
 	for _, mode := range []string{"cache_describe", "exec", "simple_protocol"} {
 		t.Run(mode, func(t *testing.T) {
 			t.Parallel()
-			m := openMarket(t)
+			m := openConsumerWorld(t)
 			m.url, m.direct = m.behindPgBouncer()+"&default_query_exec_mode="+mode, true
 			m.publishMany(40, 4)
 			first := m.start(Config{Stream: m.stream, Hold: true, Batch: 5, Attempts: 2, Timeout: limit, Handle: failing(set(), "e4")})
@@ -76,7 +76,7 @@ func TestRunBehindPgBouncer(t *testing.T) {
 func TestRunRefusesPreparedStatementsBehindPgBouncer(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	pool, err := pgxpool.New(t.Context(), m.behindPgBouncer())
 	m.must(err)
 	defer pool.Close()

@@ -12,7 +12,7 @@ import (
 	"github.com/relay/relay/internal/sandbox"
 )
 
-func (m *market) prune(cfg PruneConfig) (int64, error) {
+func (m *consumerWorld) prune(cfg PruneConfig) (int64, error) {
 	m.t.Helper()
 	var err error
 	if cfg.Consumer, err = m.stream.Consumer(m.t.Context(), m.name); err != nil {
@@ -26,7 +26,7 @@ func (m *market) prune(cfg PruneConfig) (int64, error) {
 }
 
 // age makes all processed events look older.
-func (m *market) age(by time.Duration) {
+func (m *consumerWorld) age(by time.Duration) {
 	m.t.Helper()
 	for _, table := range []string{"processed_events", "inbox_sequences"} {
 		_, err := m.pool.Exec(m.t.Context(), `UPDATE `+table+` SET processed_at = processed_at - $1 * interval '1 second'`, by.Seconds())
@@ -40,7 +40,7 @@ func (m *market) age(by time.Duration) {
 func TestPruneRefuses(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	m.publishMany(3, 1)
 	first := m.start(Config{})
 	m.expect(3, 1)
@@ -86,7 +86,7 @@ func TestPruneRefuses(t *testing.T) {
 func TestPruneOtherStream(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m, other := openMarket(t), openMarket(t)
+	m, other := openConsumerWorld(t), openConsumerWorld(t)
 	if _, err := m.prune(PruneConfig{Stream: other.stream, OlderThan: 2 * time.Hour}); !errors.Is(err, ErrOtherStream) {
 		t.Error(err)
 	}
@@ -96,7 +96,7 @@ func TestPruneOtherStream(t *testing.T) {
 func TestPruneCountsOnlyWhatItHasCommitted(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	_, err := m.pool.Exec(t.Context(), claim, m.name, "e1")
 	m.must(err)
 	m.age(3 * time.Hour)
@@ -118,7 +118,7 @@ func TestPruneCountsOnlyWhatItHasCommitted(t *testing.T) {
 // The row of an event without an ack stays, however old it is: the event will be delivered again.
 func TestPruneKeepsWhatIsNotAcked(t *testing.T) {
 	t.Parallel()
-	m := openMarket(t, func(c *jetstream.ConsumerConfig) { c.AckWait = time.Second }, quick)
+	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.AckWait = time.Second }, quick)
 	m.publishMany(2, 1)
 	r := m.start(Config{})
 	m.expect(2, 1)
@@ -165,7 +165,7 @@ func TestPruneKeepsWhatIsNotAcked(t *testing.T) {
 func TestPruneWhileConsuming(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	const old = 50_000
 	_, err := m.pool.Exec(t.Context(), `INSERT INTO processed_events (consumer, event_id, processed_at)
 		SELECT consumer, 'old' || i, now() - interval '1 day' FROM generate_series(1, $2) i, (VALUES ($1), ('other')) c (consumer)`, m.name, old)

@@ -16,7 +16,7 @@ import (
 func TestEndOfASessionDoesNotResume(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t, noRedelivery)
+	m := openConsumerWorld(t, noRedelivery)
 	m.publishMany(1, 1)
 	consumer, err := m.stream.Consumer(t.Context(), m.name)
 	m.must(err)

@@ -18,7 +18,7 @@ import (
 // until somebody asks again.
 func TestAskRetry(t *testing.T) {
 	t.Parallel()
-	m := openMarket(t, noRedelivery)
+	m := openConsumerWorld(t, noRedelivery)
 	m.publishMany(3, 1)
 	var mended atomic.Bool
 	var attempts atomic.Int64
@@ -66,7 +66,7 @@ func TestAskRetry(t *testing.T) {
 func TestRetryRequestsSurviveARestart(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	_, err := m.pool.Exec(t.Context(), `INSERT INTO inbox_dead SELECT c, 'e' || n, 'S', n, 's', '{"Relay-Aggregate-Id": ["a"]}', '', 'r', 7
 		FROM generate_series(11, 8, -1) n, unnest(ARRAY[$1, 'other']) c`, m.name)
 	if err != nil {
@@ -106,7 +106,7 @@ func TestRetryRequestsSurviveARestart(t *testing.T) {
 }
 
 // askRetries adds dead letters whose retry is asked for. The first letter of an id is its aggregate.
-func (m *market) askRetries(ids ...string) {
+func (m *consumerWorld) askRetries(ids ...string) {
 	m.t.Helper()
 	m.exec(`INSERT INTO inbox_dead SELECT $1, id, 'S', n, 's', jsonb_build_object('Relay-Aggregate-Id', ARRAY[left(id, 1)]), '', 'r', -1
 		FROM unnest($2::text[]) WITH ORDINALITY e (id, n)`, m.name, ids)
@@ -129,7 +129,7 @@ func hangingAt(release <-chan struct{}, hung *atomic.Int64, ids ...string) func(
 func TestHungRetryDelaysOnlyItsAggregate(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	m.askRetries("a1", "a2", "b1", "b2")
 	release := make(chan struct{})
 	m.start(Config{Handle: hangingAt(release, &atomic.Int64{}, "a1")})
@@ -145,7 +145,7 @@ func TestHungRetryDelaysOnlyItsAggregate(t *testing.T) {
 func TestRetriesShareTheConcurrency(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	m.askRetries("a1", "b1")
 	release, hung := make(chan struct{}), &atomic.Int64{}
 	r := m.start(Config{Concurrency: 2, Handle: hangingAt(release, hung, "a1", "b1", "c1", "d1")})

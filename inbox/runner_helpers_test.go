@@ -22,8 +22,8 @@ import (
 
 const limit = 60 * time.Second
 
-// market is a stream, a consumer, and a database for the consumer's effects.
-type market struct {
+// consumerWorld is a stream, a consumer, and a database for the consumer's effects.
+type consumerWorld struct {
 	t      testing.TB
 	name   string // of stream and consumer
 	nc     *nats.Conn
@@ -38,14 +38,14 @@ type market struct {
 	configure          func(*pgxpool.Config)
 }
 
-func openMarket(t testing.TB, change ...func(*jetstream.ConsumerConfig)) *market {
+func openConsumerWorld(t testing.TB, change ...func(*jetstream.ConsumerConfig)) *consumerWorld {
 	t.Helper()
-	return openMarketOn(t, sandbox.JetStream(t).Addr(), change...)
+	return openConsumerWorldOn(t, sandbox.JetStream(t).Addr(), change...)
 }
 
-func openMarketOn(t testing.TB, natsAddr string, change ...func(*jetstream.ConsumerConfig)) *market {
+func openConsumerWorldOn(t testing.TB, natsAddr string, change ...func(*jetstream.ConsumerConfig)) *consumerWorld {
 	t.Helper()
-	m := connectMarket(t, natsAddr)
+	m := connectConsumerWorld(t, natsAddr)
 	var err error
 	m.stream, err = m.js.CreateStream(t.Context(), jetstream.StreamConfig{
 		Name: m.name, Subjects: []string{m.name + ".>"}, Duplicates: 100 * time.Millisecond, MaxAge: time.Hour,
@@ -60,10 +60,10 @@ func openMarketOn(t testing.TB, natsAddr string, change ...func(*jetstream.Consu
 	return m
 }
 
-// connectMarket returns a market without stream and consumer.
-func connectMarket(t testing.TB, natsAddr string) *market {
+// connectConsumerWorld returns a consumerWorld without stream and consumer.
+func connectConsumerWorld(t testing.TB, natsAddr string) *consumerWorld {
 	t.Helper()
-	m := &market{t: t, name: sandbox.Name(t), url: sandbox.Database(t)}
+	m := &consumerWorld{t: t, name: sandbox.Name(t), url: sandbox.Database(t)}
 	ok := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -91,14 +91,14 @@ func connectMarket(t testing.TB, natsAddr string) *market {
 }
 
 // publish stores an event with an aggregate ("": none) and a number (0: none).
-func (m *market) publish(id, aggregate string, sequence int) {
+func (m *consumerWorld) publish(id, aggregate string, sequence int) {
 	m.t.Helper()
 	if _, err := m.js.PublishMsg(m.t.Context(), m.message(id, aggregate, sequence)); err != nil {
 		m.t.Fatal(err)
 	}
 }
 
-func (m *market) message(id, aggregate string, sequence int) *nats.Msg {
+func (m *consumerWorld) message(id, aggregate string, sequence int) *nats.Msg {
 	header := nats.Header{}
 	if id != "" {
 		header.Set(outbox.HeaderMsgID, id)
@@ -113,14 +113,14 @@ func (m *market) message(id, aggregate string, sequence int) *nats.Msg {
 }
 
 // publishMany stores events of so many aggregates, numbered from 1.
-func (m *market) publishMany(events, aggregates int) {
+func (m *consumerWorld) publishMany(events, aggregates int) {
 	m.t.Helper()
 	for i := range events {
 		m.publishNumbered(i, aggregates)
 	}
 }
 
-func (m *market) publishNumbered(i, aggregates int) {
+func (m *consumerWorld) publishNumbered(i, aggregates int) {
 	m.t.Helper()
 	m.publish(fmt.Sprint("e", i), fmt.Sprint("a", i%aggregates), 1+i/aggregates)
 }
@@ -129,7 +129,7 @@ func (m *market) publishNumbered(i, aggregates int) {
 func quick(c *jetstream.ConsumerConfig) { c.PinnedTTL = shortestPin }
 
 // publishAgain stores an event once more, after the duplicate window.
-func (m *market) publishAgain(id, aggregate string, sequence int) {
+func (m *consumerWorld) publishAgain(id, aggregate string, sequence int) {
 	m.t.Helper()
 	before := m.count()
 	sandbox.WaitFor(m.t, limit, "the duplicate window passes", func() (bool, error) {
@@ -138,7 +138,7 @@ func (m *market) publishAgain(id, aggregate string, sequence int) {
 	})
 }
 
-func (m *market) count() uint64 {
+func (m *consumerWorld) count() uint64 {
 	m.t.Helper()
 	info, err := m.stream.Info(m.t.Context())
 	if err != nil {
@@ -159,8 +159,8 @@ type running struct {
 	log  *logBuffer
 }
 
-// start runs a runner that connects through the proxies. The market fills in what cfg leaves out.
-func (m *market) start(cfg Config) *running {
+// start runs a runner that connects through the proxies. The consumerWorld fills in what cfg leaves out.
+func (m *consumerWorld) start(cfg Config) *running {
 	m.t.Helper()
 	natsURL, pgURL := "nats://"+m.natsProxy.Addr(), strings.Replace(m.url, sandbox.PG(m.t).Addr(), m.pgProxy.Addr(), 1)
 	if m.direct {
@@ -226,7 +226,7 @@ func (m *market) start(cfg Config) *running {
 }
 
 // effects returns the ids of the events that took effect, in that order, of one aggregate or of all.
-func (m *market) effects(aggregate string) []string {
+func (m *consumerWorld) effects(aggregate string) []string {
 	m.t.Helper()
 	rows, err := m.pool.Query(m.t.Context(), `SELECT event_id FROM effects WHERE $1 IN ('', aggregate_id) ORDER BY n`, aggregate)
 	if err != nil {
@@ -240,7 +240,7 @@ func (m *market) effects(aggregate string) []string {
 }
 
 // settled waits until JetStream has an ack for every event.
-func (m *market) settled() {
+func (m *consumerWorld) settled() {
 	m.t.Helper()
 	consumer, err := m.stream.Consumer(m.t.Context(), m.name)
 	if err != nil {
@@ -257,7 +257,7 @@ func (m *market) settled() {
 }
 
 // expect fails the test unless each of so many events took effect once, in the order of its aggregate.
-func (m *market) expect(events, aggregates int) {
+func (m *consumerWorld) expect(events, aggregates int) {
 	m.t.Helper()
 	m.settled()
 	if n := len(m.effects("")); n != events {
@@ -274,21 +274,21 @@ func (m *market) expect(events, aggregates int) {
 	}
 }
 
-func (m *market) must(err error) {
+func (m *consumerWorld) must(err error) {
 	m.t.Helper()
 	if err != nil {
 		m.t.Fatal(err)
 	}
 }
 
-func (m *market) exec(statement string, args ...any) {
+func (m *consumerWorld) exec(statement string, args ...any) {
 	m.t.Helper()
 	_, err := m.pool.Exec(m.t.Context(), statement, args...)
 	m.must(err)
 }
 
 // until waits until a condition in SQL holds.
-func (m *market) until(condition string) {
+func (m *consumerWorld) until(condition string) {
 	m.t.Helper()
 	sandbox.WaitFor(m.t, limit, condition, func() (holds bool, err error) {
 		err = m.pool.QueryRow(m.t.Context(), `SELECT (`+condition+`) IS TRUE`).Scan(&holds)
@@ -297,13 +297,13 @@ func (m *market) until(condition string) {
 }
 
 // untilRows waits until a table has so many rows.
-func (m *market) untilRows(table string, rows int) {
+func (m *consumerWorld) untilRows(table string, rows int) {
 	m.t.Helper()
 	m.until(fmt.Sprintf(`SELECT count(*) = %d FROM %s`, rows, table))
 }
 
 // oldTables replaces the inbox's tables by those of release 0.3.0.
-func (m *market) oldTables() {
+func (m *consumerWorld) oldTables() {
 	m.t.Helper()
 	m.exec(dropTables + tablesOf(m.t, "0.3.0"))
 }

@@ -18,7 +18,7 @@ import (
 // If an ack is lost, the event is delivered again, without a second effect.
 func TestRunAckLost(t *testing.T) {
 	t.Parallel()
-	m := openMarket(t, func(c *jetstream.ConsumerConfig) { c.AckWait = time.Second })
+	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.AckWait = time.Second })
 	m.publishMany(20, 4)
 	var lost atomic.Int64
 	m.natsProxy.OnNATS(func(msg sandbox.NATSMessage) sandbox.Action {
@@ -38,7 +38,7 @@ func TestRunAckLost(t *testing.T) {
 func TestRunSameEventAtOnce(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	m.publish("e0", "", 0)
 	began, release := make(chan string, 2), make(chan struct{})
 	m.start(Config{Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {
@@ -70,7 +70,7 @@ func TestRunDatabaseAway(t *testing.T) {
 	for _, batch := range []int{1, 10} {
 		t.Run(fmt.Sprint("batch ", batch), func(t *testing.T) {
 			t.Parallel()
-			m := openMarket(t, func(c *jetstream.ConsumerConfig) { c.AckWait = time.Second })
+			m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.AckWait = time.Second })
 			const events, aggregates = 12, 4
 			var working atomic.Int64
 			away := make(chan struct{})
@@ -112,7 +112,7 @@ func TestRunDatabaseAway(t *testing.T) {
 func TestRunBrokerAway(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t, func(c *jetstream.ConsumerConfig) { c.AckWait = time.Second })
+	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.AckWait = time.Second })
 	m.start(Config{})
 	m.publish("e0", "a0", 1)
 	m.expect(1, 1)
@@ -131,7 +131,7 @@ func TestRunBrokerAway(t *testing.T) {
 func TestRunLongWork(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t, func(c *jetstream.ConsumerConfig) { c.AckWait = 500 * time.Millisecond })
+	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.AckWait = 500 * time.Millisecond })
 	m.publishMany(2, 1)
 	var handled atomic.Int64
 	began := time.Now()
@@ -159,7 +159,7 @@ func TestRunDeliveredTwice(t *testing.T) {
 	if sandbox.Thorough() {
 		events = 10_000
 	}
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	const aggregates = 50
 	for range 2 {
 		for i := range events {

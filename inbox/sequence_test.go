@@ -38,7 +38,7 @@ func TestRunGap(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			m := openMarket(t, noRedelivery)
+			m := openConsumerWorld(t, noRedelivery)
 			for _, s := range c.stored {
 				id, number, _ := strings.Cut(s, ":")
 				msg := m.message(id, "a0", int(number[0]-'0'))
@@ -76,7 +76,7 @@ func TestRunGap(t *testing.T) {
 func TestRunGapLate(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	r := m.start(Config{OnGap: GapWait, FirstPause: time.Minute, MaxPause: time.Minute, GapPatience: time.Hour})
 	m.publish("a", "a0", 1)
 	m.publish("c", "a0", 3)

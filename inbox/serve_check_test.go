@@ -53,7 +53,7 @@ func unpin(c *jetstream.ConsumerConfig) {
 	c.PinnedTTL = 0
 }
 
-func (m *market) expectRunRefuses(change func(*jetstream.ConsumerConfig)) {
+func (m *consumerWorld) expectRunRefuses(change func(*jetstream.ConsumerConfig)) {
 	m.t.Helper()
 	cfg := ConsumerConfig(m.name)
 	change(&cfg)
@@ -80,7 +80,7 @@ func TestServeRefusesWhatTheStreamWouldAdd(t *testing.T) {
 func TestServeAcceptsBadSettingsBesideAGoodConsumer(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	openMarket(t).deploy(Service{ConfigureConsumer: func(c *jetstream.ConsumerConfig) { c.MaxDeliver = 5 }})
+	openConsumerWorld(t).deploy(Service{ConfigureConsumer: func(c *jetstream.ConsumerConfig) { c.MaxDeliver = 5 }})
 }
 
 func TestServeWarnsOfLikelyMistakes(t *testing.T) {

@@ -16,8 +16,8 @@ import (
 	"github.com/relay/relay/internal/sandbox"
 )
 
-// moveTo puts the market's tables on a server of its own, which it returns.
-func (m *market) moveTo(cfg sandbox.PostgresConfig) *sandbox.Postgres {
+// moveTo puts the consumerWorld's tables on a server of its own, which it returns.
+func (m *consumerWorld) moveTo(cfg sandbox.PostgresConfig) *sandbox.Postgres {
 	m.t.Helper()
 	pg, err := sandbox.StartPostgres(m.t.Context(), cfg)
 	m.must(err)
@@ -30,8 +30,8 @@ func (m *market) moveTo(cfg sandbox.PostgresConfig) *sandbox.Postgres {
 	return pg
 }
 
-// newRole returns a role with the password "old" that may use the market's tables.
-func (m *market) newRole(pg *sandbox.Postgres) string {
+// newRole returns a role with the password "old" that may use the consumerWorld's tables.
+func (m *consumerWorld) newRole(pg *sandbox.Postgres) string {
 	m.t.Helper()
 	role := sandbox.Name(m.t)
 	m.exec(`CREATE ROLE ` + role + ` LOGIN; GRANT ALL ON ALL TABLES IN SCHEMA public TO ` + role)
@@ -39,7 +39,7 @@ func (m *market) newRole(pg *sandbox.Postgres) string {
 	return role
 }
 
-func (m *market) endSessions(role string) {
+func (m *consumerWorld) endSessions(role string) {
 	m.t.Helper()
 	m.exec(`SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE usename = $1`, role)
 }
@@ -50,7 +50,7 @@ func TestServeFollowsARotation(t *testing.T) {
 	for _, mode := range []string{"verify-full", "verify-ca"} {
 		t.Run(mode, func(t *testing.T) {
 			t.Parallel()
-			m := openMarket(t)
+			m := openConsumerWorld(t)
 			pg := m.moveTo(sandbox.PostgresConfig{TLS: true})
 			role, passfile := m.newRole(pg), filepath.Join(t.TempDir(), "pgpass")
 			m.must(os.WriteFile(passfile, []byte("*:*:*:*:old"), 0o600))

@@ -11,7 +11,7 @@ import (
 // privileges alone.
 func TestServeWarnsOfExposedTables(t *testing.T) {
 	t.Parallel()
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	m.exec(`GRANT INSERT ON ALL TABLES IN SCHEMA public TO PUBLIC`)
 	exposed := m.deploy(Service{})
 	m.publishMany(1, 1)

@@ -17,14 +17,14 @@ import (
 	"github.com/relay/relay/internal/sandbox"
 )
 
-// viaTwoHosts returns a URL whose first host is the market's proxy, and whose second is the same server without it.
-func (m *market) viaTwoHosts() string {
+// viaTwoHosts returns a URL whose first host is the consumerWorld's proxy, and whose second is the same server without it.
+func (m *consumerWorld) viaTwoHosts() string {
 	direct := sandbox.PG(m.t).Addr()
 	return strings.Replace(m.url, direct, m.pgProxy.Addr()+","+direct, 1)
 }
 
 // expectStop fails the test if the consumer does not return.
-func (m *market) expectStop(r *running) {
+func (m *consumerWorld) expectStop(r *running) {
 	m.t.Helper()
 	stopped := make(chan error, 1)
 	go func() { stopped <- r.stop() }()
@@ -41,7 +41,7 @@ func (m *market) expectStop(r *running) {
 func TestServeLeavesASilentHost(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	defer m.pgProxy.Cut()
 	var logins, inWork atomic.Int32 // at the silent host; handlers
 	together := make(chan struct{})
@@ -88,7 +88,7 @@ func TestServeLeavesASilentHost(t *testing.T) {
 func TestServeKeepsATransactionThatWaitsForALock(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	lock, err := m.pool.Begin(t.Context())
 	m.must(err)
 	defer lock.Rollback(t.Context()) //nolint:errcheck // in case the test fails earlier
@@ -115,7 +115,7 @@ func TestServeKeepsATransactionThatWaitsForALock(t *testing.T) {
 func TestServeCancelsAStatementAtTheTimeout(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	m.serve(Service{Config: Config{Attempts: 1, Timeout: time.Second}, Handle: func(ctx context.Context, tx pgx.Tx, _ Message) error {
 		_, err := tx.Exec(ctx, `SELECT pg_sleep(3600)`)
 		return err
@@ -129,7 +129,7 @@ func TestServeCancelsAStatementAtTheTimeout(t *testing.T) {
 func TestServeStopsBesideASilentDatabase(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	var frozen atomic.Bool
 	r := m.serve(Service{Config: Config{StopTimeout: time.Millisecond}, Handle: func(ctx context.Context, _ pgx.Tx, _ Message) error {
 		m.pgProxy.Freeze()
@@ -146,7 +146,7 @@ func TestServeStopsBesideASilentDatabase(t *testing.T) {
 func TestServeFollowsAFailoverWhileItStops(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	first := m.service(Service{}).DatabaseURL
 	m.moveTo(sandbox.PostgresConfig{})
 	var frozen, promoted atomic.Bool

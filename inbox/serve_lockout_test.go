@@ -39,8 +39,8 @@ func TestRefusedLoginsEndServe(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	pg := sandbox.PG(t)
-	withRole := func() (m *market, role string) {
-		m = openMarket(t, quick)
+	withRole := func() (m *consumerWorld, role string) {
+		m = openConsumerWorld(t, quick)
 		return m, m.newRole(pg)
 	}
 

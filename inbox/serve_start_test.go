@@ -27,7 +27,7 @@ func effectOfBatch(ctx context.Context, tx pgx.Tx, batch []Message) error {
 	return nil
 }
 
-func (m *market) deleteConsumers() {
+func (m *consumerWorld) deleteConsumers() {
 	m.t.Helper()
 	var names []string
 	for name := range m.stream.ConsumerNames(m.t.Context()).Name() {
@@ -39,7 +39,7 @@ func (m *market) deleteConsumers() {
 }
 
 // expectEffectsOf waits until no consumer has work left, and compares the effects in any order.
-func (m *market) expectEffectsOf(want ...string) {
+func (m *consumerWorld) expectEffectsOf(want ...string) {
 	m.t.Helper()
 	m.until(fmt.Sprintf(`SELECT EXISTS (SELECT FROM effects WHERE event_id = '%s')`, want[len(want)-1]))
 	sandbox.WaitFor(m.t, limit, "all consumers are idle", func() (bool, error) {
@@ -57,7 +57,7 @@ func (m *market) expectEffectsOf(want ...string) {
 }
 
 // recreateTwice deploys a service without history, and has its consumers deleted twice before it catches up.
-func (m *market) recreateTwice(s Service) {
+func (m *consumerWorld) recreateTwice(s Service) {
 	m.t.Helper()
 	m.deleteConsumers()
 	m.publishOn("0.a", "")
@@ -99,7 +99,7 @@ func TestRecreatedConsumerBeginsAtTheStart(t *testing.T) {
 				onlyNew(c)
 				quick(c)
 			}
-			openMarket(t).recreateTwice(s)
+			openConsumerWorld(t).recreateTwice(s)
 		})
 	}
 }
@@ -145,7 +145,7 @@ func TestStartOnOlderServers(t *testing.T) {
 				t.Fatal(err)
 			}
 			t.Cleanup(func() { server.Close() })
-			m := openMarketOn(t, server.Addr())
+			m := openConsumerWorldOn(t, server.Addr())
 			m.deleteConsumers()
 			s := Service{Subjects: []string{"*.*.a", "*.*.b"}, ConfigureConsumer: onlyNew}
 			if strings.HasPrefix(m.nc.ConnectedServerVersion(), "2.10.") {
@@ -228,7 +228,7 @@ func TestStartNeedsCurrentTables(t *testing.T) {
 }
 
 // publishCommitted stores a numbered event of one aggregate, as relay or a repair would.
-func (m *market) publishCommitted(number int, at time.Time, repaired bool) {
+func (m *consumerWorld) publishCommitted(number int, at time.Time, repaired bool) {
 	m.t.Helper()
 	msg := m.message(fmt.Sprint("e", number), "a", number)
 	msg.Header.Set(outbox.HeaderCommittedAt, at.Format(time.RFC3339Nano))

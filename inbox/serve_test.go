@@ -23,7 +23,7 @@ const dropTables = `DROP TABLE processed_events, inbox_sequences, inbox_dead, in
 	inbox_horizons, inbox_replicas;`
 
 // service fills in what s leaves out. It connects through the proxies.
-func (m *market) service(s Service) Service {
+func (m *consumerWorld) service(s Service) Service {
 	s.Name, s.Stream = m.name, cmp.Or(s.Stream, m.name)
 	if s.Config.DB == nil {
 		s.DatabaseURL = cmp.Or(s.DatabaseURL, strings.Replace(m.url, sandbox.PG(m.t).Addr(), m.pgProxy.Addr(), 1))
@@ -35,7 +35,7 @@ func (m *market) service(s Service) Service {
 	return s
 }
 
-func (m *market) serve(s Service) *running {
+func (m *consumerWorld) serve(s Service) *running {
 	r := &running{log: &logBuffer{}}
 	s.Config.Log = r.log.logger()
 	ctx, cancel := context.WithCancel(m.t.Context())
@@ -56,7 +56,7 @@ func (m *market) serve(s Service) *running {
 	return r
 }
 
-func (m *market) consumerConfig(name string) jetstream.ConsumerConfig {
+func (m *consumerWorld) consumerConfig(name string) jetstream.ConsumerConfig {
 	m.t.Helper()
 	consumer, err := m.stream.Consumer(m.t.Context(), name)
 	m.must(err)
@@ -64,14 +64,14 @@ func (m *market) consumerConfig(name string) jetstream.ConsumerConfig {
 }
 
 // asRole returns the database's URL for a new role with these privileges.
-func (m *market) asRole(privileges string) string {
+func (m *consumerWorld) asRole(privileges string) string {
 	m.t.Helper()
 	role := sandbox.Name(m.t)
 	m.exec(`CREATE ROLE ` + role + ` LOGIN PASSWORD 'secret'; REVOKE CREATE ON SCHEMA public FROM PUBLIC; GRANT ` + privileges + ` TO ` + role)
 	return m.asUser(role, "secret")
 }
 
-func (m *market) asUser(name, password string) string {
+func (m *consumerWorld) asUser(name, password string) string {
 	u, err := url.Parse(m.url)
 	m.must(err)
 	u.User = url.UserPassword(name, password)
@@ -80,7 +80,7 @@ func (m *market) asUser(name, password string) string {
 
 func TestServeWaitsAndCreatesWhatIsMissing(t *testing.T) {
 	t.Parallel()
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	m.exec(dropTables)
 	m.must(m.stream.DeleteConsumer(t.Context(), m.name))
 	m.publishMany(10, 2)
@@ -100,7 +100,7 @@ func TestServeWaitsAndCreatesWhatIsMissing(t *testing.T) {
 
 func TestServeStopsWhileItWaits(t *testing.T) {
 	t.Parallel()
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	m.must(m.natsProxy.Refuse(t.Context(), true))
 	r := m.serve(Service{})
 	r.log.wait(t, "server=NATS")
@@ -110,7 +110,7 @@ func TestServeStopsWhileItWaits(t *testing.T) {
 func TestServeLeavesASilentBroker(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	other, err := sandbox.StartProxy(t.Context(), sandbox.JetStream(t).Addr())
 	m.must(err)
 	t.Cleanup(func() { _ = other.Close() })
@@ -126,7 +126,7 @@ func TestServeLeavesASilentBroker(t *testing.T) {
 func TestServeOnlyAddsSubjects(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t, func(c *jetstream.ConsumerConfig) { c.FilterSubject, c.MaxAckPending = c.Durable+".old", 77 })
+	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.FilterSubject, c.MaxAckPending = c.Durable+".old", 77 })
 	both := []string{m.name + ".old", m.name + ".x"}
 	newer := m.serve(Service{Subjects: both})
 	newer.log.wait(t, "max_ack_pending is 77, not 1000")
@@ -144,7 +144,7 @@ func TestServeOnlyAddsSubjects(t *testing.T) {
 
 func TestServePartitions(t *testing.T) {
 	t.Parallel()
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	m.serve(Service{
 		Subjects:          []string{m.name + ".{partition:2}.a", m.name + ".{partition:2}.b"},
 		ConfigureConsumer: func(c *jetstream.ConsumerConfig) { c.MaxAckPending = 50 },
@@ -166,7 +166,7 @@ func TestServeBesideOlderTables(t *testing.T) {
 	sandbox.Long(t)
 	t.Run("a role that may not add the others", func(t *testing.T) {
 		t.Parallel()
-		m := openMarket(t)
+		m := openConsumerWorld(t)
 		m.oldTables()
 		r := m.serve(Service{DatabaseURL: m.asRole("ALL ON ALL TABLES IN SCHEMA public")})
 		m.publishMany(2, 1)
@@ -175,7 +175,7 @@ func TestServeBesideOlderTables(t *testing.T) {
 	})
 	t.Run("in a later schema of the search_path", func(t *testing.T) {
 		t.Parallel()
-		m := openMarket(t)
+		m := openConsumerWorld(t)
 		m.oldTables()
 		m.exec(`CREATE SCHEMA AUTHORIZATION CURRENT_USER`)
 		m.exec(claim, m.name, "done")
@@ -188,7 +188,7 @@ func TestServeBesideOlderTables(t *testing.T) {
 
 func TestServeNamesWhatIsWrong(t *testing.T) {
 	t.Parallel()
-	m, bare := openMarket(t), openMarket(t)
+	m, bare := openConsumerWorld(t), openConsumerWorld(t)
 	bare.exec(dropTables)
 	guarded := sandbox.NATSServer(t, &server.Options{Users: []*server.User{{
 		Username: "mute", Password: "secret", Permissions: &server.Permissions{Publish: &server.SubjectPermission{Deny: []string{">"}}},
@@ -234,7 +234,7 @@ func TestServePrunesABusyConsumer(t *testing.T) {
 	broker := sandbox.NATSServer(t, &server.Options{JetStream: true, StoreDir: t.TempDir(), NoAuthUser: "admin", Users: []*server.User{
 		{Username: "admin", Password: "secret"}, {Username: "consumer", Password: "secret", Permissions: allowed},
 	}})
-	m := openMarketOn(t, broker.Addr().String())
+	m := openConsumerWorldOn(t, broker.Addr().String())
 	const oldID = `INSERT INTO processed_events (consumer, event_id, processed_at) VALUES ($1, 'old', now() - interval '1 day')`
 	m.exec(oldID, m.name)
 	m.publishMany(1, 1)

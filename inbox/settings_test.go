@@ -31,7 +31,7 @@ func TestHandlersSetWithoutLocal(t *testing.T) {
 	for _, statement := range []string{`SET search_path = tenant`, `SET ROLE pg_monitor`} {
 		t.Run(statement, func(t *testing.T) {
 			t.Parallel()
-			onBothPools(t, func(t *testing.T, m *market, db DB) {
+			onBothPools(t, func(t *testing.T, m *consumerWorld, db DB) {
 				observer := m.withOwnPool()
 				m.publishMany(30, 3)
 				r := m.serve(Service{Handle: settingHandler(statement), Config: Config{DB: db, Attempts: 1}})
@@ -49,7 +49,7 @@ func TestHandlersSetWithoutLocal(t *testing.T) {
 func TestSetWithoutLocalBehindPgBouncer(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	m.publishMany(30, 3)
 	m.serve(Service{
 		DatabaseURL: m.behindPgBouncer() + "&default_query_exec_mode=cache_describe",
@@ -63,7 +63,7 @@ func TestSetWithoutLocalBehindPgBouncer(t *testing.T) {
 func TestSetWithoutLocalAndDeadLetters(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	onBothPools(t, func(t *testing.T, m *market, db DB) {
+	onBothPools(t, func(t *testing.T, m *consumerWorld, db DB) {
 		observer := m.withOwnPool()
 		m.publishMany(4, 1)
 		broken := set()
@@ -86,8 +86,8 @@ func TestSetWithoutLocalAndDeadLetters(t *testing.T) {
 	})
 }
 
-// withOwnPool returns the market with connections that no handler uses.
-func (m *market) withOwnPool() *market {
+// withOwnPool returns the consumerWorld with connections that no handler uses.
+func (m *consumerWorld) withOwnPool() *consumerWorld {
 	m.t.Helper()
 	observer := *m
 	var err error

@@ -22,7 +22,7 @@ func shared(c *jetstream.ConsumerConfig) {
 // Processes that share a consumer keep the order of numbered events.
 func TestRunShared(t *testing.T) {
 	t.Parallel()
-	m := openMarket(t, shared)
+	m := openConsumerWorld(t, shared)
 	var handled [2]atomic.Int64
 	for i := range handled {
 		m.start(Config{Shared: true, OnGap: GapWait, Batch: 1 + 4*i, MaxPause: 20 * time.Millisecond, Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {
@@ -46,7 +46,7 @@ func TestRunShared(t *testing.T) {
 func TestRunGapAtTheBegin(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t, shared)
+	m := openConsumerWorld(t, shared)
 	m.publishMany(3, 1)
 	consumer, err := m.stream.Consumer(t.Context(), m.name)
 	if err != nil {
@@ -79,7 +79,7 @@ func TestRunGapAtTheBegin(t *testing.T) {
 func TestRunSharedAndPinned(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	consumer, err := m.js.Consumer(t.Context(), m.name, m.name)
 	if err != nil {
 		t.Fatal(err)
@@ -94,7 +94,7 @@ func TestRunSharedAndPinned(t *testing.T) {
 func TestRunSharedLongWork(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t, func(c *jetstream.ConsumerConfig) { c.AckWait = 500 * time.Millisecond }, shared)
+	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.AckWait = 500 * time.Millisecond }, shared)
 	m.publishMany(2, 1)
 	var handled atomic.Int64
 	began := time.Now()

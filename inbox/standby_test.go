@@ -19,16 +19,16 @@ import (
 func TestRunStandby(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	for name, end := range map[string]func(*market, *running) error{
-		"stops": func(_ *market, r *running) error { return r.stop() },
-		"is cut off": func(m *market, _ *running) error {
+	for name, end := range map[string]func(*consumerWorld, *running) error{
+		"stops": func(_ *consumerWorld, r *running) error { return r.stop() },
+		"is cut off": func(m *consumerWorld, _ *running) error {
 			defer m.natsProxy.Cut()
 			return m.natsProxy.Refuse(m.t.Context(), true)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			m := openMarket(t)
+			m := openConsumerWorld(t)
 			const events, aggregates = 400, 8
 			m.publishMany(events/2, aggregates)
 			handle := func(who *atomic.Int64) func(context.Context, pgx.Tx, Message) error {
@@ -65,7 +65,7 @@ func TestRunStandby(t *testing.T) {
 func TestRunReplacedKeepsOrder(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t, quick, func(c *jetstream.ConsumerConfig) { c.AckWait = 6 * time.Second })
+	m := openConsumerWorld(t, quick, func(c *jetstream.ConsumerConfig) { c.AckWait = 6 * time.Second })
 	var tries atomic.Int64
 	first := m.start(Config{FirstPause: time.Hour, MaxPause: time.Hour, Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {
 		if tries.Add(1) == 1 {
@@ -100,7 +100,7 @@ func TestRunReplacedKeepsOrder(t *testing.T) {
 func TestRunReplacedWhileAHandlerHangs(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t, func(c *jetstream.ConsumerConfig) { c.AckWait = time.Second })
+	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.AckWait = time.Second })
 	hangs, release := make(chan struct{}, 1), make(chan struct{})
 	r := m.start(Config{Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {
 		if msg.ID == "e0" {

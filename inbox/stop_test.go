@@ -18,7 +18,7 @@ import (
 // A stopping runner finishes the events in work, and gives the others back at once.
 func TestRunStop(t *testing.T) {
 	t.Parallel()
-	m := openMarket(t, func(c *jetstream.ConsumerConfig) { c.AckWait = time.Hour }, quick)
+	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.AckWait = time.Hour }, quick)
 	m.publishMany(20, 1)
 	began, release := make(chan struct{}, 20), make(chan struct{})
 	first := m.start(Config{Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {
@@ -53,7 +53,7 @@ func TestRunStop(t *testing.T) {
 func TestRunStopGivesBackAll(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t, func(c *jetstream.ConsumerConfig) { c.AckWait = time.Hour }, quick)
+	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.AckWait = time.Hour }, quick)
 	m.publishMany(40, 4)
 	var sent atomic.Int64
 	held, ending := make(chan struct{}), make(chan struct{}, 1)
@@ -88,7 +88,7 @@ func TestRunStopGivesBackAll(t *testing.T) {
 func TestRunStopTimeout(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t, quick)
+	m := openConsumerWorld(t, quick)
 	m.publish("e0", "a0", 1)
 	began := make(chan struct{})
 	r := m.start(Config{StopTimeout: 50 * time.Millisecond, MaxPause: 10 * time.Millisecond, Handle: func(ctx context.Context, _ pgx.Tx, _ Message) error {
@@ -109,7 +109,7 @@ func TestRunStopTimeout(t *testing.T) {
 func TestRunStopWhileItStarts(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t, quick)
+	m := openConsumerWorld(t, quick)
 	questions := 0 // start asks first, and then Run
 	hook, asked := sandbox.HoldFirst(func(msg sandbox.NATSMessage) bool {
 		if msg.ToServer && strings.Contains(msg.Subject, ".CONSUMER.INFO.") {
@@ -143,7 +143,7 @@ func TestRunRefuses(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			m := openMarket(t, change)
+			m := openConsumerWorld(t, change)
 			consumer, err := m.js.Consumer(t.Context(), m.name, m.name)
 			if err != nil {
 				t.Fatal(err)
@@ -164,7 +164,7 @@ func TestRunRefuses(t *testing.T) {
 func TestRunRefusesLimitOfStream(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	m.publish("e0", "a0", 1)
 	cfg := m.stream.CachedInfo().Config
 	expiry := func(d time.Duration) {
@@ -194,7 +194,7 @@ func TestRunRefusesLimitOfStream(t *testing.T) {
 func TestRunWithoutTables(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	m.publish("e0", "a0", 1)
 	consumer, err := m.js.Consumer(t.Context(), m.name, m.name)
 	if err != nil {
@@ -228,7 +228,7 @@ func TestRunWithoutTables(t *testing.T) {
 func TestRunConsumerDeleted(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t, noRedelivery)
+	m := openConsumerWorld(t, noRedelivery)
 	consumer, err := m.js.Consumer(t.Context(), m.name, m.name)
 	if err != nil {
 		t.Fatal(err)
@@ -255,7 +255,7 @@ func TestRunConsumerDeleted(t *testing.T) {
 // deletedBeforePull is a consumer that is deleted while no pull request waits.
 type deletedBeforePull struct {
 	jetstream.Consumer
-	m *market
+	m *consumerWorld
 }
 
 func (c deletedBeforePull) Messages(options ...jetstream.PullMessagesOpt) (jetstream.MessagesContext, error) {
@@ -268,7 +268,7 @@ func (c deletedBeforePull) Messages(options ...jetstream.PullMessagesOpt) (jetst
 func TestRunConsumerDeletedBetweenPulls(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t, quick)
+	m := openConsumerWorld(t, quick)
 	consumer, err := m.js.Consumer(t.Context(), m.name, m.name)
 	if err != nil {
 		t.Fatal(err)

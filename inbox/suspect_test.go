@@ -79,7 +79,7 @@ func TestRunEventThatKills(t *testing.T) {
 }
 
 func killedBy(t *testing.T, killer string, aggregates int, batches string) {
-	m := openMarket(t, quick, func(c *jetstream.ConsumerConfig) { c.AckWait = time.Second })
+	m := openConsumerWorld(t, quick, func(c *jetstream.ConsumerConfig) { c.AckWait = time.Second })
 	const events = 12
 	m.publishMany(events, aggregates)
 	consumer, err := m.stream.Consumer(t.Context(), m.name)
@@ -123,7 +123,7 @@ func killedBy(t *testing.T, killer string, aggregates int, batches string) {
 }
 
 // redeliver raises the number of deliveries of all events, as handovers do.
-func (m *market) redeliver(events, times int) {
+func (m *consumerWorld) redeliver(events, times int) {
 	m.t.Helper()
 	consumer, err := m.stream.Consumer(m.t.Context(), m.name)
 	m.must(err)
@@ -150,7 +150,7 @@ func TestHandoverIsNoCrash(t *testing.T) {
 	for name, result := range map[string]error{"finishes": nil, "is cancelled": context.Canceled} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			m := openMarket(t, noRedelivery)
+			m := openConsumerWorld(t, noRedelivery)
 			m.publishMany(events, aggregates)
 			m.redeliver(events, suspicious-1)
 			var calls atomic.Int64

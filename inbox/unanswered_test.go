@@ -19,7 +19,7 @@ func TestFirstLookWaitsForTheHistory(t *testing.T) {
 	for name, want := range map[string]string{"nothing was missed": "", "a message was missed": "4-4"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			m, first := openQuietMarket(t)
+			m, first := openQuietConsumerWorld(t)
 			m.must(first.stop())
 			r, from := m.idleRunner()
 			_, err := r.saveHistory(t.Context(), observation{first: from.info, last: from.info, caughtUp: 3})
@@ -67,7 +67,7 @@ func (c timesOut) Info(ctx context.Context) (*jetstream.ConsumerInfo, error) {
 func TestJumpWaitsForAnAnswer(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openMarket(t)
+	m := openConsumerWorld(t)
 	consumer, err := m.stream.Consumer(t.Context(), m.name)
 	m.must(err)
 	silent := &atomic.Int64{}
