@@ -14,7 +14,7 @@ import (
 func TestAdviceFollowsTheOperation(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b, role := newBed(t), sandbox.Name(t)
+	b, role := newSlotDatabase(t), sandbox.Name(t)
 	b.exec(`CREATE ROLE `+role+` LOGIN PASSWORD 'pw'`, `ALTER TABLE outbox ENABLE ROW LEVEL SECURITY`, `GRANT SELECT ON outbox TO `+role,
 		`CREATE TABLE days (n int) PARTITION BY LIST (n)`, `CREATE TABLE day PARTITION OF days FOR VALUES IN (1)`,
 		`CREATE TABLE rest PARTITION OF days DEFAULT`, `ALTER TABLE days OWNER TO `+role)

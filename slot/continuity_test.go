@@ -57,7 +57,7 @@ func TestGapAndContinuity(t *testing.T) {
 }
 
 // forgetIdentity rewrites the comment as an earlier release has it.
-func (b *bed) forgetIdentity() {
+func (b *slotDatabase) forgetIdentity() {
 	m := b.inspect().Publication.Mark()
 	begin := m.Slots[b.cfg.Slot]
 	begin.Identity = Identity{}
@@ -68,7 +68,7 @@ func TestRevertedChangeOfThePublicationIsNoticed(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	for _, earlierRelease := range []bool{false, true} {
-		b := newBed(t)
+		b := newSlotDatabase(t)
 		alter := `ALTER PUBLICATION ` + b.cfg.Publication
 		readd := func() { b.exec(alter+` DROP TABLE outbox`, alter+` ADD TABLE outbox`) }
 		for _, c := range []struct {
@@ -112,7 +112,7 @@ func TestRevertedChangeOfThePublicationIsNoticed(t *testing.T) {
 func TestReaddedSchemaIsAGap(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	if b.inspect().ServerVersion < 150000 {
 		t.Skip("schemas can be published since version 15")
 	}

@@ -27,7 +27,7 @@ func wantUnfit(t *testing.T, err error, codes ...finding.Code) {
 
 func TestCreateTwice(t *testing.T) {
 	t.Parallel()
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	first := b.create()
 	if first.Existed || !first.PublicationCreated || first.StartLSN == 0 || first.EarlierRows == nil || *first.EarlierRows != 0 ||
 		first.EarlierUnknown != nil || first.MarkSQL != "" {
@@ -44,7 +44,7 @@ func TestCreateTwice(t *testing.T) {
 func TestCreateOnPublicationWithoutSlot(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	b.exec(`CREATE PUBLICATION ` + b.cfg.Publication + ` FOR TABLE outbox WITH (publish = 'insert')`)
 	if created := b.create(); created.Existed || created.PublicationCreated {
 		t.Errorf("created = %+v", created)
@@ -54,7 +54,7 @@ func TestCreateOnPublicationWithoutSlot(t *testing.T) {
 
 func TestCreateRefusesWhatDoesNotFit(t *testing.T) {
 	t.Parallel()
-	b := bedAt(t, sandbox.Database(t))
+	b := slotDatabaseAt(t, sandbox.Database(t))
 	_, err := Create(b.ctx(), b.cc, b.cfg, CreateOptions{})
 	wantUnfit(t, err, finding.TableMissing)
 	b.wantNothingLeft()
@@ -69,7 +69,7 @@ func TestCreateRefusesWhatDoesNotFit(t *testing.T) {
 
 func TestCreateFailover(t *testing.T) {
 	t.Parallel()
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	b.create()
 	version := b.inspect().ServerVersion
 	_, err := Create(b.ctx(), b.cc, b.cfg, CreateOptions{Failover: true})
@@ -91,7 +91,7 @@ func TestCreateFailover(t *testing.T) {
 // of other tests would keep that low.
 func TestCreateConcurrently(t *testing.T) {
 	sandbox.Long(t)
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	type answer struct {
 		created Created
 		err     error
@@ -121,7 +121,7 @@ func TestCreateConcurrently(t *testing.T) {
 
 // openTransaction leaves a write transaction open; the returned function ends it. A slot on the same server waits for
 // it, so tests that use it do not run beside others.
-func (b *bed) openTransaction() (end func()) {
+func (b *slotDatabase) openTransaction() (end func()) {
 	b.Helper()
 	cc := b.cc.Copy()
 	cc.RuntimeParams["application_name"] = "the slow job"
@@ -145,7 +145,7 @@ func TestCreateTimesOutOnAnOpenTransaction(t *testing.T) { // not parallel: see 
 	sandbox.Long(t)
 	for name, before := range map[string]string{"new publication": "", "old publication": "yes"} {
 		t.Run(name, func(t *testing.T) {
-			b := newBed(t)
+			b := newSlotDatabase(t)
 			if before != "" {
 				b.exec(`CREATE PUBLICATION ` + b.cfg.Publication + ` FOR TABLE outbox WITH (publish = 'insert')`)
 			}
@@ -179,7 +179,7 @@ func TestCreateTimesOutOnAnOpenTransaction(t *testing.T) { // not parallel: see 
 }
 
 func TestCreateCancelled(t *testing.T) { // not parallel: see openTransaction
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	end := b.openTransaction()
 	ctx, cancel := context.WithCancel(b.ctx())
 	_, err := Create(ctx, b.cc, b.cfg, CreateOptions{OnWait: func([]Transaction) { cancel() }})
@@ -191,7 +191,7 @@ func TestCreateCancelled(t *testing.T) { // not parallel: see openTransaction
 }
 
 func TestCreateWaitsAndGoesOn(t *testing.T) { // not parallel: see openTransaction
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	end := b.openTransaction()
 	told := false
 	created, err := Create(b.ctx(), b.cc, b.cfg, CreateOptions{OnWait: func([]Transaction) {
@@ -215,7 +215,7 @@ func TestCreateWaitsAndGoesOn(t *testing.T) { // not parallel: see openTransacti
 func TestCreateWaitsForPreparedTransactions(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := bedAt(t, sandbox.DatabaseOn(t, server(t, map[string]string{"max_prepared_transactions": "2"})))
+	b := slotDatabaseAt(t, sandbox.DatabaseOn(t, server(t, map[string]string{"max_prepared_transactions": "2"})))
 	b.table()
 	b.exec(`BEGIN`, `INSERT INTO outbox (id, topic, payload) VALUES (gen_random_uuid(), 'x', '{}')`,
 		`PREPARE TRANSACTION E'stuck''; DROP TABLE outbox; --\\'`)

@@ -12,7 +12,7 @@ import (
 )
 
 // hold starts streaming from the slot, as a relay does, until the test ends or the returned function is called.
-func (b *bed) hold() (release func()) {
+func (b *slotDatabase) hold() (release func()) {
 	b.Helper()
 	cc := b.cc.Copy()
 	cc.RuntimeParams["replication"] = "database"
@@ -33,7 +33,7 @@ func (b *bed) hold() (release func()) {
 func TestDropRefusesAHeldSlot(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	b.create()
 	release := b.hold()
 	s := b.inspect().Slot
@@ -57,7 +57,7 @@ func TestDropRefusesAHeldSlot(t *testing.T) {
 func TestDropRefusals(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	want := func(reason error) {
 		t.Helper()
 		err := Drop(b.ctx(), b.conn, b.cfg, DropOptions{})
@@ -76,7 +76,7 @@ func TestDropRefusals(t *testing.T) {
 		want(ErrSlotForeign)
 		b.exec(`SELECT pg_drop_replication_slot('` + b.cfg.Slot + `')`)
 	}
-	other := newBed(t)
+	other := newSlotDatabase(t)
 	other.create()
 	b.cfg.Slot = other.cfg.Slot
 	want(ErrSlotForeign)
@@ -86,7 +86,7 @@ func TestDropRefusals(t *testing.T) {
 func TestDropLeavesThePublicationUnlessAsked(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	b.create()
 	if err := Drop(b.ctx(), b.conn, b.cfg, DropOptions{}); err != nil {
 		t.Fatal(err)
@@ -101,7 +101,7 @@ func TestDropLeavesThePublicationUnlessAsked(t *testing.T) {
 // Drop refuses a slot with undelivered events, and says how many they are. Only Force drops such a slot.
 func TestDropRefusesUndeliveredEvents(t *testing.T) {
 	t.Parallel()
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	b.create()
 	b.exec(`CREATE TABLE noise AS SELECT 1 AS x`)
 	b.insert(51)
@@ -124,7 +124,7 @@ func TestDropRefusesUndeliveredEvents(t *testing.T) {
 
 func TestList(t *testing.T) {
 	t.Parallel()
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	b.create()
 	b.insert(10)
 	slots, err := List(b.ctx(), b.conn)

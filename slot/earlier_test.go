@@ -16,7 +16,7 @@ func TestCreateCountsALargeTableInSteps(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	const rows = countStep + 1
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	b.exec(`CREATE TABLE later (LIKE outbox INCLUDING DEFAULTS)`)
 	b.exec(`INSERT INTO later (id, topic, payload) SELECT gen_random_uuid(), 'a', '1' FROM generate_series(1, 100001)`)
 	later := outbox.Table{Schema: "public", Name: "later"}

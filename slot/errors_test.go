@@ -75,7 +75,7 @@ func TestClassifyOthers(t *testing.T) {
 func TestClassifyRefusalsOfAServer(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	for _, c := range []struct {
 		change    func(*pgx.ConnConfig)
 		permanent bool
@@ -99,7 +99,7 @@ func TestClassifyRefusalsOfAServer(t *testing.T) {
 // A pooler that does not know the parameter refuses the replication connection, although it accepted the ordinary one.
 func TestPoolerThatRefusesReplication(t *testing.T) {
 	t.Parallel()
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	listener, err := net.Listen("tcp", "127.0.0.1:0") //nolint:noctx // closed by the test
 	if err != nil {
 		t.Fatal(err)
@@ -136,7 +136,7 @@ func TestPoolerThatRefusesReplication(t *testing.T) {
 
 func TestLeastPrivileges(t *testing.T) {
 	t.Parallel()
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	role := sandbox.Name(t)
 	b.exec(`CREATE ROLE ` + role + ` LOGIN PASSWORD 'pw'`)
 	b.insert(1)

@@ -14,7 +14,7 @@ import (
 
 // It runs alone: a slot that another test makes at the same moment would keep catalog_xmin low.
 func TestInspectEmptyAndWhole(t *testing.T) {
-	b := bedAt(t, sandbox.Database(t))
+	b := slotDatabaseAt(t, sandbox.Database(t))
 	s := b.inspect()
 	if s.Slot != nil || s.Publication != nil || s.Tables != nil {
 		t.Errorf("something in an empty database: %+v", s)
@@ -52,7 +52,7 @@ func TestInspectEmptyAndWhole(t *testing.T) {
 func TestRecreatedTableIsNotPublished(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	b.create()
 	b.exec(`DROP TABLE outbox`)
 	b.wantFindings("!table_missing")
@@ -69,7 +69,7 @@ func TestRecreatedTableIsNotPublished(t *testing.T) {
 
 func TestPublicationYoungerThanSlotIsReported(t *testing.T) {
 	t.Parallel()
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	b.exec(`SELECT pg_create_logical_replication_slot('` + b.cfg.Slot + `', 'pgoutput')`)
 	b.insert(1)
 	b.wantFindings("!publication_missing")
@@ -83,7 +83,7 @@ func TestPublicationYoungerThanSlotIsReported(t *testing.T) {
 func TestMarkProvesThePublicationOlder(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	b.exec(`SELECT pg_create_logical_replication_slot('idle_' || pg_backend_pid(), 'pgoutput', true)`)
 	b.create()
 	if !b.inspect().Publication.OlderThanSlot {
@@ -103,7 +103,7 @@ func TestMarkProvesThePublicationOlder(t *testing.T) {
 func TestChangedOptionsDoNotMakeThePublicationYounger(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	b.create()
 	b.exec(`ALTER PUBLICATION ` + b.cfg.Publication + ` SET (publish = 'insert, update')`)
 	b.wantFindings("publication_more_operations")
@@ -114,7 +114,7 @@ func TestChangedOptionsDoNotMakeThePublicationYounger(t *testing.T) {
 func TestPublishedDeletesAreRefusedWithoutPrimaryKey(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	b.exec(`ALTER TABLE outbox DROP CONSTRAINT outbox_pkey`, `CREATE PUBLICATION `+b.cfg.Publication+` FOR TABLE outbox`)
 	created := b.create()
 	if created.PublicationCreated || created.Existed {
@@ -133,7 +133,7 @@ func TestPublishedDeletesAreRefusedWithoutPrimaryKey(t *testing.T) {
 func TestOwnPublicationAllowsUpdateAndDelete(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	b.exec(`ALTER TABLE outbox DROP CONSTRAINT outbox_pkey`)
 	b.create()
 	b.insert(1)
@@ -147,7 +147,7 @@ const partitioned = `CREATE TABLE outbox (id uuid, topic text, payload jsonb, cr
 func TestPartitionsMustBePublishedViaTheirRoot(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := bedAt(t, sandbox.Database(t))
+	b := slotDatabaseAt(t, sandbox.Database(t))
 	b.exec(partitioned, `CREATE PUBLICATION `+b.cfg.Publication+` FOR TABLE outbox WITH (publish = 'insert')`)
 	b.wantFindings("!slot_missing", "!partition_without_root") // also without any partition
 	b.exec(`CREATE TABLE outbox_1 PARTITION OF outbox DEFAULT`)
@@ -179,7 +179,7 @@ func TestPartitionsMustBePublishedViaTheirRoot(t *testing.T) {
 
 func TestNamesThatNeedQuotes(t *testing.T) {
 	t.Parallel()
-	b := bedAt(t, sandbox.Database(t))
+	b := slotDatabaseAt(t, sandbox.Database(t))
 	b.cfg.Publication = `Relay-Pub's "x"`
 	b.cfg.Tables[0] = outbox.Table{Schema: "My-App", Name: "Outbox"}
 	b.exec(`CREATE SCHEMA "My-App"`, `CREATE SCHEMA other`, `CREATE TABLE other.outbox (id uuid, topic text, payload text)`)
@@ -207,7 +207,7 @@ func TestNamesThatNeedQuotes(t *testing.T) {
 func TestPublicationOfOtherTablesIsReported(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	b.exec(`CREATE SCHEMA other`, `CREATE TABLE other.outbox (LIKE outbox)`,
 		`CREATE PUBLICATION `+b.cfg.Publication+` FOR TABLE outbox, other.outbox WITH (publish = 'insert')`)
 	b.create()
@@ -223,7 +223,7 @@ func TestPublicationOfOtherTablesIsReported(t *testing.T) {
 func TestColumnsAndFilters(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	b.create()
 	if b.inspect().ServerVersion >= 150000 {
 		b.exec(`ALTER PUBLICATION ` + b.cfg.Publication + ` SET TABLE outbox WHERE (topic <> 'x')`)
@@ -243,7 +243,7 @@ func TestColumnsAndFilters(t *testing.T) {
 
 func TestUnfitTables(t *testing.T) {
 	t.Parallel()
-	b := bedAt(t, sandbox.Database(t))
+	b := slotDatabaseAt(t, sandbox.Database(t))
 	b.exec(`CREATE UNLOGGED TABLE outbox (id uuid, topic text, payload text)`)
 	b.wantFindings("!slot_missing", "!publication_missing", "!table_unfit")
 	_, err := Create(b.ctx(), b.cc, b.cfg, CreateOptions{})
@@ -256,7 +256,7 @@ func TestUnfitTables(t *testing.T) {
 func TestForeignSlots(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	b.exec(`CREATE PUBLICATION ` + b.cfg.Publication + ` FOR TABLE outbox WITH (publish = 'insert')`)
 	for _, c := range []struct {
 		sql  string
@@ -279,7 +279,7 @@ func TestForeignSlots(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	other := newBed(t)
+	other := newSlotDatabase(t)
 	other.create()
 	b.cfg.Slot = other.cfg.Slot
 	b.wantFindings("!slot_wrong_database")
@@ -290,7 +290,7 @@ func TestForeignSlots(t *testing.T) {
 func TestInspectDuringDropOfTable(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	b.create()
 	cc := b.cc.Copy()
 	cc.Tracer = &commitAfterInspection{}

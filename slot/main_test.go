@@ -23,35 +23,35 @@ func TestMain(m *testing.M) {
 
 const testLimit = 30 * time.Second
 
-// bed is a new database with a connection, and the names of a relay.
-type bed struct {
+// slotDatabase is a new database with a connection, and the names of a relay.
+type slotDatabase struct {
 	testing.TB
 	cc   *pgx.ConnConfig
 	conn *pgx.Conn
 	cfg  Config
 }
 
-// newBed returns a bed with an outbox table.
-func newBed(t testing.TB) *bed {
+// newSlotDatabase returns a slotDatabase with an outbox table.
+func newSlotDatabase(t testing.TB) *slotDatabase {
 	t.Helper()
-	b := bedAt(t, sandbox.Database(t))
+	b := slotDatabaseAt(t, sandbox.Database(t))
 	b.table()
 	return b
 }
 
-func bedAt(t testing.TB, url string) *bed {
+func slotDatabaseAt(t testing.TB, url string) *slotDatabase {
 	t.Helper()
 	cc, err := pgx.ParseConfig(url)
 	if err != nil {
 		t.Fatal(err)
 	}
 	name := sandbox.Name(t)
-	return &bed{TB: t, cc: cc, conn: connect(t, cc), cfg: Config{
+	return &slotDatabase{TB: t, cc: cc, conn: connect(t, cc), cfg: Config{
 		Slot: name, Publication: name, Tables: []outbox.Table{{Schema: "public", Name: "outbox"}},
 	}}
 }
 
-func (b *bed) table() {
+func (b *slotDatabase) table() {
 	b.Helper()
 	if _, err := outbox.Create(b.ctx(), b.conn, b.cfg.Tables[0], outbox.DDLOptions{}); err != nil {
 		b.Fatal(err)
@@ -70,13 +70,13 @@ func connect(t testing.TB, cc *pgx.ConnConfig) *pgx.Conn {
 	return conn
 }
 
-func (b *bed) ctx() context.Context {
+func (b *slotDatabase) ctx() context.Context {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(b.Context()), testLimit) // works in a cleanup, too
 	b.Cleanup(cancel)
 	return ctx
 }
 
-func (b *bed) exec(statements ...string) {
+func (b *slotDatabase) exec(statements ...string) {
 	b.Helper()
 	for _, sql := range statements {
 		if _, err := b.conn.Exec(b.ctx(), sql); err != nil {
@@ -85,7 +85,7 @@ func (b *bed) exec(statements ...string) {
 	}
 }
 
-func (b *bed) insert(n int) (ids []string) {
+func (b *slotDatabase) insert(n int) (ids []string) {
 	b.Helper()
 	rows, err := b.conn.Query(b.ctx(), `INSERT INTO `+b.cfg.Tables[0].SQL()+` (id, topic, payload)
 		SELECT gen_random_uuid(), 't.x', '{}' FROM generate_series(1, $1::int) RETURNING id::text`, n)
@@ -98,7 +98,7 @@ func (b *bed) insert(n int) (ids []string) {
 	return ids
 }
 
-func (b *bed) create() Created {
+func (b *slotDatabase) create() Created {
 	b.Helper()
 	created, err := Create(b.ctx(), b.cc, b.cfg, CreateOptions{})
 	if err != nil {
@@ -107,7 +107,7 @@ func (b *bed) create() Created {
 	return created
 }
 
-func (b *bed) inspect() State {
+func (b *slotDatabase) inspect() State {
 	b.Helper()
 	state, err := Inspect(b.ctx(), b.conn, b.cfg)
 	if err != nil {
@@ -130,7 +130,7 @@ func codes(l finding.List) (codes []string) {
 }
 
 // findings returns the codes of the present findings.
-func (b *bed) findings() []string {
+func (b *slotDatabase) findings() []string {
 	b.Helper()
 	found := b.inspect().Findings(b.cfg)
 	for _, f := range found.From(finding.Warn) {
@@ -139,7 +139,7 @@ func (b *bed) findings() []string {
 	return codes(found)
 }
 
-func (b *bed) wantFindings(want ...string) {
+func (b *slotDatabase) wantFindings(want ...string) {
 	b.Helper()
 	slices.Sort(want)
 	got := b.findings()
@@ -161,7 +161,7 @@ func wantFix(t testing.TB, err error, permanent bool, says string) {
 }
 
 // through returns the ids that the slot would deliver, in their order.
-func (b *bed) through() (ids []string) {
+func (b *slotDatabase) through() (ids []string) {
 	b.Helper()
 	rows, err := b.conn.Query(b.ctx(), `SELECT data FROM pg_logical_slot_peek_binary_changes($1::name, NULL, NULL,
 		'proto_version', '1', 'publication_names', quote_ident($2))`, b.cfg.Slot, b.cfg.Publication)
@@ -184,7 +184,7 @@ func (b *bed) through() (ids []string) {
 	return ids
 }
 
-func (b *bed) count(sql string, args ...any) (n int) {
+func (b *slotDatabase) count(sql string, args ...any) (n int) {
 	b.Helper()
 	if err := b.conn.QueryRow(b.ctx(), sql, args...).Scan(&n); err != nil {
 		b.Fatal(err)
@@ -193,14 +193,14 @@ func (b *bed) count(sql string, args ...any) (n int) {
 }
 
 // awaitNoWalsender waits for the walsenders of closed connections to exit.
-func (b *bed) awaitNoWalsender() {
+func (b *slotDatabase) awaitNoWalsender() {
 	b.Helper()
 	sandbox.WaitFor(b, testLimit, "the end of the walsender", func() (bool, error) {
 		return b.count(`SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'walsender' AND datname = current_database()`) == 0, nil
 	})
 }
 
-func (b *bed) wantNothingLeft() {
+func (b *slotDatabase) wantNothingLeft() {
 	b.Helper()
 	if n := b.count(`SELECT count(*) FROM pg_replication_slots WHERE slot_name = $1`, b.cfg.Slot); n != 0 {
 		b.Errorf("a slot is left")

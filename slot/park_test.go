@@ -20,7 +20,7 @@ var hostileIDs = []string{
 	"two\nlines", "\x1b[31mred\t", "*/", "Straße <&>", "a%sb%L",
 }
 
-func (b *bed) wantParked(want ...string) {
+func (b *slotDatabase) wantParked(want ...string) {
 	b.Helper()
 	got, err := Parked(b.ctx(), b.conn, b.cfg)
 	if err != nil || !slices.Equal(got, want) {
@@ -31,7 +31,7 @@ func (b *bed) wantParked(want ...string) {
 // The notes on parked events and on slots do not lose each other.
 func TestParkAndOtherNotes(t *testing.T) {
 	t.Parallel()
-	b := bedAt(t, sandbox.Database(t))
+	b := slotDatabaseAt(t, sandbox.Database(t))
 	b.cfg.Publication = `Pub's "x" \`
 	b.table()
 	b.create()
@@ -78,7 +78,7 @@ func TestParkAndOtherNotes(t *testing.T) {
 func TestParkWithoutMark(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	b.create()
 	b.exec(`COMMENT ON PUBLICATION ` + b.cfg.Publication + ` IS 'ours'`)
 	for _, id := range []string{"a", "b"} {
@@ -95,7 +95,7 @@ func TestParkWithoutMark(t *testing.T) {
 func TestReasonOfAReusedIDLastsAsLongAsItIsParked(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := stateBed(t)
+	b := slotDatabaseWithRecord(t)
 	wantReused := func(err error, want ...string) {
 		t.Helper()
 		m, readErr := ReadMark(b.ctx(), b.conn, b.cfg)
@@ -119,7 +119,7 @@ func TestReasonOfAReusedIDLastsAsLongAsItIsParked(t *testing.T) {
 func TestParkByAnotherRole(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := stateBed(t)
+	b := slotDatabaseWithRecord(t)
 	other := b.stranger()
 	refused, is := errors.AsType[*ParkError](Park(b.ctx(), other.conn, b.cfg, hostileIDs))
 	if !is {
@@ -134,7 +134,7 @@ func TestParkByAnotherRole(t *testing.T) {
 func TestParkIsBounded(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	b.create()
 	ids := make([]string, maxParked+1)
 	for i := range ids {
@@ -157,7 +157,7 @@ func TestParkIsBounded(t *testing.T) {
 func TestMendSQL(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := bedAt(t, sandbox.Database(t))
+	b := slotDatabaseAt(t, sandbox.Database(t))
 	b.cfg.Tables[0] = outbox.Table{Schema: "public", Name: `Out"box' \`}
 	b.exec(`CREATE TABLE ` + b.cfg.Tables[0].SQL() + ` (id text, topic text, payload text, "order" int GENERATED ALWAYS AS IDENTITY,
 		twice text GENERATED ALWAYS AS (id || id) STORED)`)

@@ -12,7 +12,7 @@ import (
 )
 
 // again connects anew, so that a setting of the database or the server applies.
-func (b *bed) again() *bed {
+func (b *slotDatabase) again() *slotDatabase {
 	b.Helper()
 	next := *b
 	next.conn = connect(b, b.cc)
@@ -20,7 +20,7 @@ func (b *bed) again() *bed {
 }
 
 // set gives the database a setting, as a provider gives it to the whole server.
-func (b *bed) set(name, value string) *bed {
+func (b *slotDatabase) set(name, value string) *slotDatabase {
 	b.Helper()
 	b.exec(`ALTER DATABASE ` + pgx.Identifier{b.cc.Database}.Sanitize() + ` SET ` + name + ` = '` + value + `'`)
 	return b.again()
@@ -30,7 +30,7 @@ func (b *bed) set(name, value string) *bed {
 func TestProviderByRole(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	for role, want := range map[string]Provider{
 		"":                  "",
 		"azure_pg_admin":    "Azure Database for PostgreSQL",
@@ -54,7 +54,7 @@ func TestProviderByRole(t *testing.T) {
 func TestRDSGrant(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := newBed(t).set("rds.extensions", "pg_trgm, postgis")
+	b := newSlotDatabase(t).set("rds.extensions", "pg_trgm, postgis")
 	role := `the "ROLE" of ` + sandbox.Name(t)
 	quoted := pgx.Identifier{role}.Sanitize()
 	b.exec(`BEGIN`, `CREATE ROLE rds_replication`, `CREATE ROLE `+quoted, `SET LOCAL ROLE `+quoted)
@@ -74,7 +74,7 @@ func TestRDSGrant(t *testing.T) {
 func TestAuroraBeforeLogicalReplication(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := bedAt(t, sandbox.DatabaseOn(t, server(t, map[string]string{
+	b := slotDatabaseAt(t, sandbox.DatabaseOn(t, server(t, map[string]string{
 		"wal_level": "replica", "archive_mode": "on", "archive_command": "/controller/manager wal-archive %p || true",
 	})))
 	b.table()

@@ -16,7 +16,7 @@ import (
 func TestMarkKeepsWhatTheCommentSays(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := bedAt(t, sandbox.Database(t))
+	b := slotDatabaseAt(t, sandbox.Database(t))
 	b.cfg.Publication = `Pub's "x" \`
 	b.cfg.Tables[0] = outbox.Table{Schema: "public", Name: `Out"box' \`}
 	b.table()
@@ -46,7 +46,7 @@ func TestMarkKeepsWhatTheCommentSays(t *testing.T) {
 func TestMarkKeepsWhatALaterVersionNoted(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	b.insert(1) // a row from before the slot
 	b.create()
 	later := []string{`{"later":[1],`, `{"newer":{"a":"b"},`}
@@ -77,7 +77,7 @@ func TestMarkKeepsWhatALaterVersionNoted(t *testing.T) {
 func TestSecondSlotOfATableHasAGap(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	b.create()
 	if err := Drop(b.ctx(), b.conn, b.cfg, DropOptions{}); err != nil {
 		t.Fatal(err)
@@ -93,7 +93,7 @@ func TestSecondSlotOfATableHasAGap(t *testing.T) {
 func TestCreateMarksWhatOthersMade(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	b.exec(`CREATE PUBLICATION `+b.cfg.Publication+` FOR TABLE outbox WITH (publish = 'insert')`,
 		`SELECT pg_create_logical_replication_slot('`+b.cfg.Slot+`', 'pgoutput')`)
 	unmarked := func() bool { return slices.Contains(b.findings(), "slot_unmarked") } // a neighbour's transaction can raise others
@@ -116,7 +116,7 @@ func TestCreateMarksWhatOthersMade(t *testing.T) {
 func TestOlderAfterBillionsOfTransactions(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	const billion = 1_000_000_000
 	for name, c := range map[string]struct {
 		ago   int64 // this many transactions before now
@@ -140,7 +140,7 @@ func TestOlderAfterBillionsOfTransactions(t *testing.T) {
 // has not crashed.
 func TestReplacedSlot(t *testing.T) {
 	t.Parallel()
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	first := b.create()
 	sent := func() (State, outbox.Origin, outbox.Position, time.Time) {
 		state := b.inspect()

@@ -8,7 +8,7 @@ import (
 )
 
 // failWrites makes each write of the record fail as a cancelled statement does.
-func (b *bed) failWrites() {
+func (b *slotDatabase) failWrites() {
 	b.exec(`CREATE FUNCTION cancelled() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE query_canceled; END'`,
 		`CREATE TRIGGER cancelled BEFORE INSERT ON relay_state.slots EXECUTE FUNCTION cancelled()`)
 }
@@ -18,7 +18,7 @@ func (b *bed) failWrites() {
 func TestFailedWriteOfTheMarkIsAnError(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := stateBed(t)
+	b := slotDatabaseWithRecord(t)
 	b.must(b.inspect().Record(b.ctx(), b.conn, b.cfg, "why"))
 	pending := b.insert(1)
 	b.failWrites()

@@ -32,7 +32,7 @@ func TestLossesStayBoundedAndCoverEveryInterval(t *testing.T) {
 func TestLossesSurviveAStaleCopyOfTheMark(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := stateBed(t)
+	b := slotDatabaseWithRecord(t)
 	first, second := seconds(10, 20), seconds(30, 40)
 	want := func(intervals ...Interval) {
 		t.Helper()

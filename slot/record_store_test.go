@@ -12,48 +12,48 @@ import (
 	"github.com/relay/relay/internal/sandbox"
 )
 
-// stateBed returns a bed with a slot and both copies of the record.
-func stateBed(t *testing.T) *bed {
+// slotDatabaseWithRecord returns a slotDatabase with a slot and both copies of the record.
+func slotDatabaseWithRecord(t *testing.T) *slotDatabase {
 	t.Helper()
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	b.exec(state.DDL)
 	b.create()
 	return b
 }
 
-func (b *bed) must(err error) {
+func (b *slotDatabase) must(err error) {
 	b.Helper()
 	if err != nil {
 		b.Fatal(err)
 	}
 }
 
-// stranger returns the bed as a role without privileges sees it.
-func (b *bed) stranger() *bed {
+// stranger returns the slotDatabase as a role without privileges sees it.
+func (b *slotDatabase) stranger() *slotDatabase {
 	b.Helper()
 	role := sandbox.Name(b.TB)
 	b.exec(`CREATE ROLE ` + role)
 	b.Cleanup(func() { b.exec(`DROP OWNED BY `+role, `DROP ROLE `+role) })
 	cc := b.cc.Copy()
 	cc.RuntimeParams["role"] = role
-	return &bed{TB: b.TB, cc: cc, conn: connect(b.TB, cc), cfg: b.cfg}
+	return &slotDatabase{TB: b.TB, cc: cc, conn: connect(b.TB, cc), cfg: b.cfg}
 }
 
-func (b *bed) grantee() *bed {
+func (b *slotDatabase) grantee() *slotDatabase {
 	b.Helper()
 	other := b.stranger()
 	b.exec(other.inspect().GrantAdvice(b.cfg))
 	return other
 }
 
-func (b *bed) repaired(s State, stored ...string) {
+func (b *slotDatabase) repaired(s State, stored ...string) {
 	b.Helper()
 	if statement, err := s.RecordRepair(b.ctx(), b.conn, b.cfg, Filled{Stored: stored}); err != nil || statement != "" {
 		b.Fatalf("the repair was not recorded: %v", err)
 	}
 }
 
-func (b *bed) wantGap(want string) {
+func (b *slotDatabase) wantGap(want string) {
 	b.Helper()
 	if got := b.inspect().Gap(b.cfg); got != want {
 		b.Errorf("gap %q, want %q", got, want)
@@ -62,7 +62,7 @@ func (b *bed) wantGap(want string) {
 
 func TestMarkSurvivesTheLossOfEitherCopy(t *testing.T) {
 	t.Parallel()
-	b := stateBed(t)
+	b := slotDatabaseWithRecord(t)
 	stale := b.inspect().Publication.Comment
 	b.exec(`CREATE TABLE backup AS TABLE relay_state.slots`)
 	for _, damage := range []string{
@@ -93,7 +93,7 @@ func TestMarkSurvivesTheLossOfEitherCopy(t *testing.T) {
 func TestGranteeAndEarlierReleaseKeepEachOthersChanges(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := stateBed(t)
+	b := slotDatabaseWithRecord(t)
 	other := b.grantee()
 	b.must(Park(b.ctx(), other.conn, b.cfg, []string{"new"}))
 	earlier := strings.Replace(strings.TrimSuffix(b.inspect().Publication.Comment, "}"), `"settled"`, `"gap"`, 1)
@@ -107,7 +107,7 @@ func TestGranteeAndEarlierReleaseKeepEachOthersChanges(t *testing.T) {
 func TestUnreadableStateBreaksContinuityOnceItIsGranted(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := stateBed(t)
+	b := slotDatabaseWithRecord(t)
 	blind := b.stranger()
 	_, before := blind.inspect().Continuity(b.cfg)
 	b.grantee()
@@ -118,7 +118,7 @@ func TestUnreadableStateBreaksContinuityOnceItIsGranted(t *testing.T) {
 
 func TestConcurrentWritersLoseNothing(t *testing.T) {
 	t.Parallel()
-	b := stateBed(t)
+	b := slotDatabaseWithRecord(t)
 	var writers sync.WaitGroup
 	for w, conn := range []*pgx.Conn{b.conn, connect(t, b.cc), b.grantee().conn} {
 		writers.Go(func() {
@@ -138,7 +138,7 @@ func TestConcurrentWritersLoseNothing(t *testing.T) {
 func TestTextBehindTheMarkMovesInFrontOfIt(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	b.create()
 	b.must(Park(b.ctx(), b.conn, b.cfg, []string{"a"}))
 	mark := b.inspect().Publication.Comment
@@ -155,8 +155,8 @@ func TestTextBehindTheMarkMovesInFrontOfIt(t *testing.T) {
 func TestLateStatementOrRepairKeepsAGap(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := stateBed(t)
-	for _, writer := range []*bed{b, b.grantee()} {
+	b := slotDatabaseWithRecord(t)
+	for _, writer := range []*slotDatabase{b, b.grantee()} {
 		b.must(b.inspect().Record(b.ctx(), b.conn, b.cfg, "first"))
 		early := b.inspect()
 		b.must(writer.inspect().Record(b.ctx(), writer.conn, b.cfg, "second"))

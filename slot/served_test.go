@@ -42,7 +42,7 @@ func TestServedTables(t *testing.T) {
 func TestSnapshotSeesOnlyFinishedTransactions(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	writer := connect(t, b.cc)
 	tx, err := writer.Begin(b.ctx())
 	if err != nil {
@@ -71,7 +71,7 @@ func TestOwnerRecordsJoiningTable(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	for _, published := range []bool{false, true} {
-		b := newBed(t)
+		b := newSlotDatabase(t)
 		b.create()
 		cc := b.cc.Copy()
 		cc.RuntimeParams["role"] = "pg_read_all_data"

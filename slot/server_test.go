@@ -35,7 +35,7 @@ func server(t *testing.T, settings map[string]string) *sandbox.Postgres {
 
 func TestFixOfAnUnreservedSlotRaisesAHighLimit(t *testing.T) {
 	t.Parallel()
-	b := bedAt(t, sandbox.DatabaseOn(t, sandbox.PG(t)))
+	b := slotDatabaseAt(t, sandbox.DatabaseOn(t, sandbox.PG(t)))
 	b.table()
 	b.create()
 	s := b.inspect()
@@ -50,7 +50,7 @@ func TestFixOfAnUnreservedSlotRaisesAHighLimit(t *testing.T) {
 func TestLostSlotIsReportedAndCanBeDropped(t *testing.T) {
 	t.Parallel()
 	pg := server(t, map[string]string{"max_slot_wal_keep_size": "1MB"})
-	b := bedAt(t, sandbox.DatabaseOn(t, pg))
+	b := slotDatabaseAt(t, sandbox.DatabaseOn(t, pg))
 	b.table()
 	b.create()
 	b.insert(10)
@@ -91,7 +91,7 @@ func TestLostSlotIsReportedAndCanBeDropped(t *testing.T) {
 func TestCreateNeedsLogicalWALLevel(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := bedAt(t, sandbox.DatabaseOn(t, server(t, map[string]string{"wal_level": "replica"})))
+	b := slotDatabaseAt(t, sandbox.DatabaseOn(t, server(t, map[string]string{"wal_level": "replica"})))
 	b.table()
 	_, err := Create(b.ctx(), b.cc, b.cfg, CreateOptions{})
 	wantUnfit(t, err, finding.WALLevel)
@@ -104,7 +104,7 @@ func TestCreateNeedsLogicalWALLevel(t *testing.T) {
 func TestCreateWithoutFreeSlotOrWalsender(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := bedAt(t, sandbox.DatabaseOn(t, server(t, map[string]string{"max_replication_slots": "1", "max_wal_senders": "1"})))
+	b := slotDatabaseAt(t, sandbox.DatabaseOn(t, server(t, map[string]string{"max_replication_slots": "1", "max_wal_senders": "1"})))
 	b.table()
 	b.create()
 	b.awaitNoWalsender()
@@ -126,7 +126,7 @@ func TestInspectStandbyAndPromotedServer(t *testing.T) {
 	sandbox.Long(t)
 	pg := server(t, nil)
 	url := sandbox.DatabaseOn(t, pg)
-	b := bedAt(t, url)
+	b := slotDatabaseAt(t, url)
 	b.table()
 	b.create()
 	ctx := b.ctx()
@@ -134,12 +134,12 @@ func TestInspectStandbyAndPromotedServer(t *testing.T) {
 	if err := b.conn.QueryRow(ctx, `SHOW data_directory`).Scan(&data); err != nil {
 		t.Fatal(err)
 	}
-	restart := func() *bed {
+	restart := func() *slotDatabase {
 		t.Helper()
 		if err := errors.Join(pg.Stop(b.ctx(), sandbox.Fast), pg.Start(b.ctx())); err != nil {
 			t.Fatal(err)
 		}
-		again := bedAt(t, url)
+		again := slotDatabaseAt(t, url)
 		again.cfg = b.cfg
 		return again
 	}
@@ -176,7 +176,7 @@ func TestInspectStandbyAndPromotedServer(t *testing.T) {
 func TestLagIsNeverNegative(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := newBed(t)
+	b := newSlotDatabase(t)
 	b.create()
 	writer := connect(t, b.cc)
 	for i := range 30 {
