@@ -16,14 +16,14 @@ import (
 	"github.com/relay/relay/internal/sandbox"
 )
 
-// TestDoctorNATS breaks one thing in NATS at a time. The things in PostgreSQL are one healthy patient's.
+// TestDoctorNATS breaks one thing in NATS at a time. The things in PostgreSQL are one healthy doctorWorld's.
 func TestDoctorNATS(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	role := newRole(t, sandbox.PG(t), "REPLICATION")
-	healthy := newPatient(t, sandbox.Database(t), role).settle()
-	withLarge := func(p *patient) { // with a slot of its own: doctor reads the next event from it
-		large := newPatient(t, healthy.database, role).settle()
+	healthy := newDoctorWorld(t, sandbox.Database(t), role).settle()
+	withLarge := func(p *doctorWorld) { // with a slot of its own: doctor reads the next event from it
+		large := newDoctorWorld(t, healthy.database, role).settle()
 		large.sql(`ALTER TABLE outbox DROP CONSTRAINT relay_can_store`, `INSERT INTO outbox (id, topic, payload) SELECT gen_random_uuid(), 't', to_jsonb(repeat('x', n))
 			FROM unnest(ARRAY[10, 1100000, 20]) n`)
 		p.name = large.name
@@ -34,17 +34,19 @@ func TestDoctorNATS(t *testing.T) {
 		ailment
 		stream func(s *jetstream.StreamConfig) // what is not as relay stream create makes it
 	}{
-		{ailment{"nothing", func(*patient) {}, ""}, nil},
-		{ailment{"unreachable", func(p *patient) { p.env = []string{nowhere[1]} }, "!nats_unreachable"}, nil},
-		{ailment{"off", func(p *patient) { p.env = []string{"NATS_URL=" + off.URL()} }, "!jetstream_off"}, nil},
-		{ailment{"missing", func(p *patient) { p.stream = "NOTHING" }, "!stream_missing"}, nil},
-		{ailment{"login", func(p *patient) { p.env = []string{"NATS_URL=" + strict.URL(), "NATS_USER=relay", "NATS_PASSWORD=no"} }, "!nats_unreachable"}, nil},
-		{ailment{"publishing", func(p *patient) { p.signIn(strict, "mute") }, "!nats_permission"}, nil},
-		{ailment{"asking", func(p *patient) { p.signIn(strict, "blind") }, "!nats_permission"}, nil},
-		{ailment{"answers", func(p *patient) { p.signIn(strict, "deaf") }, "!nats_permission"}, nil},
-		{ailment{"publishing in part", func(p *patient) { p.signIn(strict, "part") }, "nats_permission"}, nil},
-		{ailment{"own rights", func(p *patient) { p.signIn(strict, "shy") }, ""}, nil}, // not known is not wrong
-		{ailment{"storage", func(p *patient) { p.signIn(strict, "poor"); p.fill() }, "!account_storage"}, nil},
+		{ailment{"nothing", func(*doctorWorld) {}, ""}, nil},
+		{ailment{"unreachable", func(p *doctorWorld) { p.env = []string{nowhere[1]} }, "!nats_unreachable"}, nil},
+		{ailment{"off", func(p *doctorWorld) { p.env = []string{"NATS_URL=" + off.URL()} }, "!jetstream_off"}, nil},
+		{ailment{"missing", func(p *doctorWorld) { p.stream = "NOTHING" }, "!stream_missing"}, nil},
+		{ailment{"login", func(p *doctorWorld) {
+			p.env = []string{"NATS_URL=" + strict.URL(), "NATS_USER=relay", "NATS_PASSWORD=no"}
+		}, "!nats_unreachable"}, nil},
+		{ailment{"publishing", func(p *doctorWorld) { p.signIn(strict, "mute") }, "!nats_permission"}, nil},
+		{ailment{"asking", func(p *doctorWorld) { p.signIn(strict, "blind") }, "!nats_permission"}, nil},
+		{ailment{"answers", func(p *doctorWorld) { p.signIn(strict, "deaf") }, "!nats_permission"}, nil},
+		{ailment{"publishing in part", func(p *doctorWorld) { p.signIn(strict, "part") }, "nats_permission"}, nil},
+		{ailment{"own rights", func(p *doctorWorld) { p.signIn(strict, "shy") }, ""}, nil}, // not known is not wrong
+		{ailment{"storage", func(p *doctorWorld) { p.signIn(strict, "poor"); p.fill() }, "!account_storage"}, nil},
 
 		{ailment{want: "!stream_no_ack"}, func(s *jetstream.StreamConfig) { s.NoAck = true }},
 		{ailment{want: "!stream_persist_async"}, func(s *jetstream.StreamConfig) { s.PersistMode = jetstream.AsyncPersistMode }},
@@ -68,7 +70,7 @@ func TestDoctorNATS(t *testing.T) {
 		{ailment{want: "stream_not_batched"}, func(s *jetstream.StreamConfig) { s.AllowBatchPublish = false }},
 		{ailment{want: "stream_subject_limit"}, func(s *jetstream.StreamConfig) { s.MaxMsgsPerSubject = 5 }},
 		{ailment{want: "stream_max_age"}, func(s *jetstream.StreamConfig) { s.MaxAge = 10 * time.Minute }},
-		{ailment{"sealed", func(p *patient) {
+		{ailment{"sealed", func(p *doctorWorld) {
 			s, err := p.js.Stream(p.Context(), p.stream)
 			if err != nil {
 				p.Fatal(err)
@@ -79,14 +81,14 @@ func TestDoctorNATS(t *testing.T) {
 				p.Fatal(err)
 			}
 		}, "!stream_sealed"}, nil},
-		{ailment{"full", func(p *patient) { p.publish(3, p.own()) }, "!stream_full"}, func(s *jetstream.StreamConfig) { s.MaxMsgs = 3 }},
-		{ailment{"nearly full", func(p *patient) { p.publish(19, p.own()) }, "stream_full"}, func(s *jetstream.StreamConfig) { s.MaxMsgs = 20 }},
-		{ailment{"foreign", func(p *patient) { p.publish(30, p.own()); p.publish(1, "") }, "stream_foreign_messages"}, nil},
-		{ailment{"another slot", func(p *patient) { p.publish(2, "other@1 0/1 0") }, "stream_foreign_messages"}, nil},
-		{ailment{"own messages", func(p *patient) { p.publish(25, p.own()) }, ""}, nil},
+		{ailment{"full", func(p *doctorWorld) { p.publish(3, p.own()) }, "!stream_full"}, func(s *jetstream.StreamConfig) { s.MaxMsgs = 3 }},
+		{ailment{"nearly full", func(p *doctorWorld) { p.publish(19, p.own()) }, "stream_full"}, func(s *jetstream.StreamConfig) { s.MaxMsgs = 20 }},
+		{ailment{"foreign", func(p *doctorWorld) { p.publish(30, p.own()); p.publish(1, "") }, "stream_foreign_messages"}, nil},
+		{ailment{"another slot", func(p *doctorWorld) { p.publish(2, "other@1 0/1 0") }, "stream_foreign_messages"}, nil},
+		{ailment{"own messages", func(p *doctorWorld) { p.publish(25, p.own()) }, ""}, nil},
 		{ailment{"large payload", withLarge, "!payload_too_large !poison_waits table_unchecked"}, nil},
 		{ailment{"large for the stream", withLarge, "!payload_too_large !poison_waits table_unchecked"}, func(s *jetstream.StreamConfig) { s.MaxMsgSize = 4096 }},
-		{ailment{"retention", func(p *patient) { p.flags = append(p.flags, "--retention", "1m") }, "!retention_too_short"}, nil},
+		{ailment{"retention", func(p *doctorWorld) { p.flags = append(p.flags, "--retention", "1m") }, "!retention_too_short"}, nil},
 	} {
 		name := c.name
 		if name == "" {
@@ -103,10 +105,10 @@ func TestDoctorNATS(t *testing.T) {
 	}
 }
 
-// newStream is the healthy patient with another stream.
-func newStream(t *testing.T, healthy *patient, change func(*jetstream.StreamConfig)) *patient {
+// newStream is the healthy doctorWorld with another stream.
+func newStream(t *testing.T, healthy *doctorWorld, change func(*jetstream.StreamConfig)) *doctorWorld {
 	t.Helper()
-	p := &patient{
+	p := &doctorWorld{
 		T: t, db: superuser(t, healthy.database), database: healthy.database, js: healthy.js, name: healthy.name, role: healthy.role,
 		env: healthy.env, stream: strings.ToUpper(sandbox.Name(t)),
 	}
@@ -116,7 +118,7 @@ func newStream(t *testing.T, healthy *patient, change func(*jetstream.StreamConf
 }
 
 // makeStream makes the stream as relay stream create does, but for what change does.
-func (p *patient) makeStream(change func(*jetstream.StreamConfig)) {
+func (p *doctorWorld) makeStream(change func(*jetstream.StreamConfig)) {
 	p.Helper()
 	config := jetstream.StreamConfig{
 		Name: p.stream, Subjects: []string{p.stream + ".>"}, Discard: jetstream.DiscardNew, Duplicates: 2 * time.Minute,
@@ -179,7 +181,7 @@ accounts {
 }
 
 // signIn makes the relay a user of that server, where the stream is made again.
-func (p *patient) signIn(n *sandbox.NATS, user string) {
+func (p *doctorWorld) signIn(n *sandbox.NATS, user string) {
 	p.Helper()
 	owner := "boss"
 	if user == "poor" {
@@ -191,7 +193,7 @@ func (p *patient) signIn(n *sandbox.NATS, user string) {
 }
 
 // own is the Relay-Position of a message of this relay.
-func (p *patient) own() string {
+func (p *doctorWorld) own() string {
 	p.Helper()
 	var system string
 	if err := p.db.QueryRow(p.Context(), `SELECT system_identifier::text FROM pg_control_system()`).Scan(&system); err != nil {
@@ -201,7 +203,7 @@ func (p *patient) own() string {
 }
 
 // publish stores messages that say they come from there; "" says nothing.
-func (p *patient) publish(n int, position string) {
+func (p *doctorWorld) publish(n int, position string) {
 	p.Helper()
 	for range n {
 		m := nats.NewMsg(p.stream + ".x")
@@ -216,7 +218,7 @@ func (p *patient) publish(n int, position string) {
 }
 
 // fill publishes until there is no room.
-func (p *patient) fill() {
+func (p *doctorWorld) fill() {
 	p.Helper()
 	m := nats.NewMsg(p.stream + ".x")
 	m.Header["Relay-Position"] = []string{p.own()}

@@ -28,26 +28,26 @@ func TestDoctorPostgres(t *testing.T) {
 	database, elsewhere := sandbox.Database(t), sandbox.Database(t)
 	ascii := asciiDatabase(t, pg)
 	for _, c := range []ailment{
-		{"nothing", func(*patient) {}, ""},
-		{"unreachable", func(p *patient) { p.env = append(p.env, "RELAY_DATABASE_URL="+nowhere[0][len("DATABASE_URL="):]) }, "!postgres_unreachable"},
-		{"password", func(p *patient) { p.role = url.UserPassword(role.Username(), "wrong") }, "!postgres_unreachable"},
-		{"pooler", func(p *patient) { p.database = refuseReplication(p.T, p.database, "08P01") }, "!connection_pooled"},
-		{"no replication", func(p *patient) { p.database = refuseReplication(p.T, p.database, "28000") }, "!replication_refused"},
+		{"nothing", func(*doctorWorld) {}, ""},
+		{"unreachable", func(p *doctorWorld) { p.env = append(p.env, "RELAY_DATABASE_URL="+nowhere[0][len("DATABASE_URL="):]) }, "!postgres_unreachable"},
+		{"password", func(p *doctorWorld) { p.role = url.UserPassword(role.Username(), "wrong") }, "!postgres_unreachable"},
+		{"pooler", func(p *doctorWorld) { p.database = refuseReplication(p.T, p.database, "08P01") }, "!connection_pooled"},
+		{"no replication", func(p *doctorWorld) { p.database = refuseReplication(p.T, p.database, "28000") }, "!replication_refused"},
 
-		{"role", func(p *patient) { p.become(idle) }, "!role_without_replication state_unavailable"},
-		{"superuser", func(p *patient) { p.become(chief) }, "role_superuser"},
-		{"select", func(p *patient) { p.sql(`REVOKE SELECT ON outbox FROM ` + role.Username()) }, "table_not_readable"},
-		{"usage", func(p *patient) { p.sql(`REVOKE USAGE ON SCHEMA ` + p.name + ` FROM ` + role.Username()) }, "table_not_readable"},
-		{"owner", func(p *patient) { p.relay("slot drop --drop-publication") }, "!publication_missing !slot_missing role_cannot_publish"},
+		{"role", func(p *doctorWorld) { p.become(idle) }, "!role_without_replication state_unavailable"},
+		{"superuser", func(p *doctorWorld) { p.become(chief) }, "role_superuser"},
+		{"select", func(p *doctorWorld) { p.sql(`REVOKE SELECT ON outbox FROM ` + role.Username()) }, "table_not_readable"},
+		{"usage", func(p *doctorWorld) { p.sql(`REVOKE USAGE ON SCHEMA ` + p.name + ` FROM ` + role.Username()) }, "table_not_readable"},
+		{"owner", func(p *doctorWorld) { p.relay("slot drop --drop-publication") }, "!publication_missing !slot_missing role_cannot_publish"},
 
-		{"public", func(p *patient) {
+		{"public", func(p *doctorWorld) {
 			p.sql(`GRANT USAGE ON SCHEMA `+p.name+` TO PUBLIC`, `GRANT INSERT (topic) ON outbox TO PUBLIC`)
 		}, "table_exposed"},
 
-		{"slot", func(p *patient) { p.relay("slot drop") }, "!slot_missing"},
-		{"plugin", func(p *patient) { p.otherSlot(`'test_decoding'`) }, "!slot_wrong_plugin"},
-		{"two phase", func(p *patient) { p.otherSlot(`'pgoutput', false, true`) }, twoPhase},
-		{"database", func(p *patient) {
+		{"slot", func(p *doctorWorld) { p.relay("slot drop") }, "!slot_missing"},
+		{"plugin", func(p *doctorWorld) { p.otherSlot(`'test_decoding'`) }, "!slot_wrong_plugin"},
+		{"two phase", func(p *doctorWorld) { p.otherSlot(`'pgoutput', false, true`) }, twoPhase},
+		{"database", func(p *doctorWorld) {
 			p.relay("slot drop")
 			there := superuser(p.T, elsewhere)
 			if _, err := there.Exec(p.Context(), `SELECT pg_create_logical_replication_slot($1, 'pgoutput')`, p.name); err != nil {
@@ -55,51 +55,51 @@ func TestDoctorPostgres(t *testing.T) {
 			}
 		}, "!slot_wrong_database"},
 
-		{"publication", func(p *patient) { p.sql(`DROP PUBLICATION ` + p.name) }, "!publication_missing role_cannot_publish"},
-		{"younger publication", func(p *patient) {
+		{"publication", func(p *doctorWorld) { p.sql(`DROP PUBLICATION ` + p.name) }, "!publication_missing role_cannot_publish"},
+		{"younger publication", func(p *doctorWorld) {
 			// One transaction: another subtest's write in between would make decoding fail.
 			p.sql(`BEGIN`, `DROP PUBLICATION `+p.name, `CREATE PUBLICATION `+p.name+` FOR TABLE outbox WITH (publish = 'insert')`, `COMMIT`)
 		}, "publication_maybe_younger slot_gap"},
-		{"no insert", func(p *patient) { p.alter(`SET (publish = '')`) }, "!publication_without_insert"},
-		{"operations", func(p *patient) { p.alter(`SET (publish = 'insert, delete')`) }, "publication_more_operations"},
-		{"width", func(p *patient) { p.sql(`CREATE TABLE orders (id int)`); p.alter(`ADD TABLE orders`) }, "publication_wider"},
-		{"new table", func(p *patient) {
+		{"no insert", func(p *doctorWorld) { p.alter(`SET (publish = '')`) }, "!publication_without_insert"},
+		{"operations", func(p *doctorWorld) { p.alter(`SET (publish = 'insert, delete')`) }, "publication_more_operations"},
+		{"width", func(p *doctorWorld) { p.sql(`CREATE TABLE orders (id int)`); p.alter(`ADD TABLE orders`) }, "publication_wider"},
+		{"new table", func(p *doctorWorld) {
 			p.sql(`DROP TABLE outbox`)
 			p.relay("outbox create --message-bytes=1MiB")
 			p.sql(`GRANT SELECT ON outbox TO ` + role.Username())
 		}, "!table_not_published"},
-		{"partitions", func(p *patient) { p.partition(); p.alter(`SET (publish_via_partition_root = false)`) }, "!partition_without_root rows_move table_unchecked"},
-		{"partition", func(p *patient) {
+		{"partitions", func(p *doctorWorld) { p.partition(); p.alter(`SET (publish_via_partition_root = false)`) }, "!partition_without_root rows_move table_unchecked"},
+		{"partition", func(p *doctorWorld) {
 			p.partition()
 			p.sql(`GRANT SELECT ON outbox_1 TO ` + role.Username())
 			p.env = append(p.env, "RELAY_TABLE="+p.name+".outbox_1")
 		}, "!partition_under_parent"},
 
-		{"table", func(p *patient) { p.sql(`DROP TABLE outbox`) }, "!table_missing"},
-		{"view", func(p *patient) {
+		{"table", func(p *doctorWorld) { p.sql(`DROP TABLE outbox`) }, "!table_missing"},
+		{"view", func(p *doctorWorld) {
 			p.sql(`ALTER TABLE outbox RENAME TO rows`, `CREATE VIEW outbox AS TABLE rows`, `GRANT SELECT ON outbox TO `+role.Username())
 		}, "!table_unfit publication_wider"},
-		{"column", func(p *patient) { p.sql(`ALTER TABLE outbox DROP payload`) }, "!column_missing"},
-		{"subject column", func(p *patient) { p.flags = []string{"--subject", p.subject("{tenant}")} }, "!column_missing"},
-		{"generated column", func(p *patient) {
+		{"column", func(p *doctorWorld) { p.sql(`ALTER TABLE outbox DROP payload`) }, "!column_missing"},
+		{"subject column", func(p *doctorWorld) { p.flags = []string{"--subject", p.subject("{tenant}")} }, "!column_missing"},
+		{"generated column", func(p *doctorWorld) {
 			p.sql(`ALTER TABLE outbox DROP topic, ADD topic text NOT NULL GENERATED ALWAYS AS (headers ->> 'x') STORED`)
 		}, "!column_generated table_unchecked"},
-		{"nullable column", func(p *patient) { p.sql(`ALTER TABLE outbox ALTER topic DROP NOT NULL`) }, "column_nullable"},
-		{"headers", func(p *patient) { p.sql(`ALTER TABLE outbox DROP headers, ADD headers text[]`) }, "!column_type table_unchecked"},
-		{"payload", func(p *patient) { p.sql(`ALTER TABLE outbox ALTER payload TYPE int USING 0`) }, "column_type"},
-		{"id", func(p *patient) { p.sql(`ALTER TABLE outbox ALTER id DROP DEFAULT, ALTER id TYPE bigint USING 0`) }, "id_not_uuid"},
-		{"key", func(p *patient) { p.sql(`ALTER TABLE outbox DROP CONSTRAINT outbox_pkey`) }, "id_not_unique"},
+		{"nullable column", func(p *doctorWorld) { p.sql(`ALTER TABLE outbox ALTER topic DROP NOT NULL`) }, "column_nullable"},
+		{"headers", func(p *doctorWorld) { p.sql(`ALTER TABLE outbox DROP headers, ADD headers text[]`) }, "!column_type table_unchecked"},
+		{"payload", func(p *doctorWorld) { p.sql(`ALTER TABLE outbox ALTER payload TYPE int USING 0`) }, "column_type"},
+		{"id", func(p *doctorWorld) { p.sql(`ALTER TABLE outbox ALTER id DROP DEFAULT, ALTER id TYPE bigint USING 0`) }, "id_not_uuid"},
+		{"key", func(p *doctorWorld) { p.sql(`ALTER TABLE outbox DROP CONSTRAINT outbox_pkey`) }, "id_not_unique"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			p := newPatient(t, database, role).settle()
+			p := newDoctorWorld(t, database, role).settle()
 			c.sick(p)
 			p.diagnose(c, wellKnown)
 		})
 	}
 	t.Run("check", func(t *testing.T) { // the line that is printed works as it is
 		t.Parallel()
-		p := newPatient(t, database, role).settle()
+		p := newDoctorWorld(t, database, role).settle()
 		p.sql(`ALTER TABLE outbox DROP CONSTRAINT ` + outbox.CheckName)
 		_, report, _ := p.doctor()
 		for _, check := range report.Checks {
@@ -115,18 +115,18 @@ func TestDoctorPostgres(t *testing.T) {
 	})
 	t.Run("encoding", func(t *testing.T) {
 		t.Parallel()
-		newPatient(t, ascii, role).settle().diagnose(ailment{want: "database_encoding"}, wellKnown)
+		newDoctorWorld(t, ascii, role).settle().diagnose(ailment{want: "database_encoding"}, wellKnown)
 	})
 	for _, c := range []ailment{ // column lists and row filters came with 15
-		{"row filter", func(p *patient) { p.alter(`SET TABLE outbox WHERE (topic <> 'x')`) }, "!row_filter slot_gap"},
-		{"column list", func(p *patient) { p.alter(`SET TABLE outbox (id, topic, aggregate_id, sequence, headers)`) }, "!column_not_published slot_gap"},
+		{"row filter", func(p *doctorWorld) { p.alter(`SET TABLE outbox WHERE (topic <> 'x')`) }, "!row_filter slot_gap"},
+		{"column list", func(p *doctorWorld) { p.alter(`SET TABLE outbox (id, topic, aggregate_id, sequence, headers)`) }, "!column_not_published slot_gap"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			if pg.Major() < 15 {
 				t.Skip("needs PostgreSQL 15")
 			}
-			p := newPatient(t, database, role).settle()
+			p := newDoctorWorld(t, database, role).settle()
 			c.sick(p)
 			p.diagnose(c, wellKnown)
 		})
@@ -134,26 +134,26 @@ func TestDoctorPostgres(t *testing.T) {
 }
 
 // become gives the relay another role, with the same rights on the table.
-func (p *patient) become(role *url.Userinfo) {
+func (p *doctorWorld) become(role *url.Userinfo) {
 	p.Helper()
 	p.sql(`GRANT USAGE ON SCHEMA `+p.name+` TO `+role.Username(), `GRANT SELECT ON outbox TO `+role.Username())
 	p.role = role
 }
 
 // otherSlot puts another slot in the place of the relay's.
-func (p *patient) otherSlot(arguments string) {
+func (p *doctorWorld) otherSlot(arguments string) {
 	p.Helper()
 	p.relay("slot drop")
 	p.sql(`SELECT pg_create_logical_replication_slot('` + p.name + `', ` + arguments + `)`)
 }
 
-func (p *patient) alter(change string) {
+func (p *doctorWorld) alter(change string) {
 	p.Helper()
 	p.sql(`ALTER PUBLICATION ` + p.name + ` ` + change)
 }
 
 // partition makes all anew, with a table that has a partition.
-func (p *patient) partition() {
+func (p *doctorWorld) partition() {
 	p.Helper()
 	p.relay("slot drop --drop-publication")
 	p.sql(`DROP TABLE outbox`, `CREATE TABLE outbox (id uuid, topic text NOT NULL, payload jsonb, created_at timestamptz NOT NULL DEFAULT now(),
@@ -243,7 +243,7 @@ func passOn(t *testing.T, client net.Conn, target, code string) {
 func TestDoctorText(t *testing.T) {
 	t.Parallel()
 	role := newRole(t, sandbox.PG(t), "REPLICATION")
-	p := newPatient(t, sandbox.Database(t), role)
+	p := newDoctorWorld(t, sandbox.Database(t), role)
 	p.relay("slot create")
 	got := relay(t, p.environ(p.as(p.role)), "doctor")
 	for _, want := range []string{

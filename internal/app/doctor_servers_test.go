@@ -46,7 +46,7 @@ func TestDoctorSmallServer(t *testing.T) {
 		"max_replication_slots": "2", "max_wal_senders": "1", "max_slot_wal_keep_size": "1GB", "max_wal_size": "32MB", "min_wal_size": "32MB",
 	})
 	role := newRole(t, pg, "REPLICATION")
-	p := newPatient(t, sandbox.DatabaseOn(t, pg), role).settle()
+	p := newDoctorWorld(t, sandbox.DatabaseOn(t, pg), role).settle()
 	known := []string{"stream_replicas"}
 	idle := func() { // a walsender ends a moment after its client
 		t.Helper()
@@ -105,7 +105,7 @@ func TestDoctorOnlyReads(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	role := newRole(t, sandbox.PG(t), "REPLICATION")
-	p := newPatient(t, sandbox.Database(t), role).settle()
+	p := newDoctorWorld(t, sandbox.Database(t), role).settle()
 	p.signIn(startNATS(t, sandbox.NATSConfig{Configure: func(o *server.Options) { o.Accounts, o.Users = users(t) }}), "reader")
 	p.flags = []string{"--subject", p.stream + ".{topic}"}
 	p.publish(20, p.own())
@@ -126,7 +126,7 @@ func TestDoctorOfALeader(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	role := newRole(t, sandbox.PG(t), "REPLICATION")
-	p := newPatient(t, sandbox.Database(t), role).settle()
+	p := newDoctorWorld(t, sandbox.Database(t), role).settle()
 	ctx, cancel := context.WithCancelCause(t.Context())
 	ended := make(chan int, 1)
 	go func() {
@@ -161,7 +161,7 @@ func TestDoctorOtherServer(t *testing.T) {
 	sandbox.Long(t)
 	pg := startPostgres(t, map[string]string{"wal_level": "replica", "max_slot_wal_keep_size": "1GB"})
 	role := newRole(t, pg, "REPLICATION")
-	p := newPatient(t, sandbox.DatabaseOn(t, pg), role)
+	p := newDoctorWorld(t, sandbox.DatabaseOn(t, pg), role)
 	p.relay("stream create")
 	p.sql(`CREATE PUBLICATION ` + p.name + ` FOR TABLE outbox WITH (publish = 'insert')`)
 	known := []string{"stream_replicas"}

@@ -21,10 +21,10 @@ import (
 	"github.com/relay/relay/slot"
 )
 
-// patient is a relay's surroundings that doctor finds healthy, for a case to break one thing of.
-type patient struct {
+// doctorWorld is a relay's surroundings that doctor finds healthy, for a case to break one thing of.
+type doctorWorld struct {
 	*testing.T
-	db       *pgx.Conn // of a superuser, with the patient's schema in front
+	db       *pgx.Conn // of a superuser, with the doctorWorld's schema in front
 	database string    // its URL
 	js       jetstream.JetStream
 	name     string // of the schema, the slot and the publication
@@ -37,7 +37,7 @@ type patient struct {
 // ailment breaks one thing. What doctor must find is its codes, "!" before those that fail.
 type ailment struct {
 	name string
-	sick func(p *patient)
+	sick func(p *doctorWorld)
 	want string
 }
 
@@ -80,11 +80,11 @@ func jetStream(t *testing.T, address string, options ...nats.Option) jetstream.J
 	return js
 }
 
-// newPatient makes the table, the publication, the slot and the stream in a schema of the test's own.
-func newPatient(t *testing.T, database string, role *url.Userinfo) *patient {
+// newDoctorWorld makes the table, the publication, the slot and the stream in a schema of the test's own.
+func newDoctorWorld(t *testing.T, database string, role *url.Userinfo) *doctorWorld {
 	t.Helper()
 	server := sandbox.JetStream(t)
-	p := &patient{
+	p := &doctorWorld{
 		T: t, db: superuser(t, database), database: database, js: jetStream(t, server.URL()), name: sandbox.Name(t), role: role,
 		env: []string{"NATS_URL=" + server.URL()},
 	}
@@ -123,8 +123,8 @@ func execWhenReleased(t *testing.T, conn *pgx.Conn, sql string) {
 	}
 }
 
-// settle makes the rest of a healthy patient.
-func (p *patient) settle() *patient {
+// settle makes the rest of a healthy doctorWorld.
+func (p *doctorWorld) settle() *doctorWorld {
 	p.Helper()
 	p.relay("slot create")
 	p.sql("SELECT pg_advisory_xact_lock(1); " + state.GrantSQL(p.role.Username())) // concurrent GRANTs on one object fail
@@ -132,7 +132,7 @@ func (p *patient) settle() *patient {
 	return p
 }
 
-func (p *patient) sql(statements ...string) {
+func (p *doctorWorld) sql(statements ...string) {
 	p.Helper()
 	for _, sql := range statements {
 		if _, err := p.db.Exec(p.Context(), sql); err != nil {
@@ -142,24 +142,24 @@ func (p *patient) sql(statements ...string) {
 }
 
 // relay runs one of the relay's commands as the superuser.
-func (p *patient) relay(args string) {
+func (p *doctorWorld) relay(args string) {
 	p.Helper()
 	if got := relay(p.T, p.environ(p.database), args); got.code != exitOK {
 		p.Fatalf("relay %s: %+v", args, got)
 	}
 }
 
-func (p *patient) environ(database string) []string {
+func (p *doctorWorld) environ(database string) []string {
 	return slices.Concat([]string{
 		"RELAY_DATABASE_URL=" + database, "RELAY_SLOT=" + p.name, "RELAY_PUBLICATION=" + p.name, "RELAY_TABLE=" + p.name + ".outbox",
 		"RELAY_STREAM=" + p.stream, "RELAY_SUBJECT=" + p.subject("{topic}"),
 	}, p.env)
 }
 
-func (p *patient) subject(topic string) string { return p.name + "." + topic }
+func (p *doctorWorld) subject(topic string) string { return p.name + "." + topic }
 
 // as is the URL of the database for a role.
-func (p *patient) as(role *url.Userinfo) string {
+func (p *doctorWorld) as(role *url.Userinfo) string {
 	u, err := url.Parse(p.database)
 	if err != nil {
 		p.Fatal(err)
@@ -169,7 +169,7 @@ func (p *patient) as(role *url.Userinfo) string {
 }
 
 // doctor runs it and returns the codes that it found beyond known, sorted.
-func (p *patient) doctor(known ...string) (found []string, report checkup.DoctorReport, code int) {
+func (p *doctorWorld) doctor(known ...string) (found []string, report checkup.DoctorReport, code int) {
 	p.Helper()
 	got := relay(p.T, p.environ(p.as(p.role)), "doctor --json", p.flags...)
 	if err := json.Unmarshal([]byte(got.stdout), &report); err != nil {
@@ -198,7 +198,7 @@ func (p *patient) doctor(known ...string) (found []string, report checkup.Doctor
 }
 
 // diagnose checks that doctor names the broken thing and nothing else, and that the runbook knows it.
-func (p *patient) diagnose(a ailment, known []string) {
+func (p *doctorWorld) diagnose(a ailment, known []string) {
 	p.Helper()
 	want := strings.Fields(a.want)
 	slices.Sort(want)

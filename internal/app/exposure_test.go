@@ -25,7 +25,7 @@ func securityStatement(t *testing.T, text string) string {
 }
 
 // denies reports whether PostgreSQL refuses a statement to a role for lack of a privilege.
-func (p *patient) denies(role, statement string) bool {
+func (p *doctorWorld) denies(role, statement string) bool {
 	p.Helper()
 	_, err := p.db.Exec(p.Context(), `SET LOCAL ROLE `+role+`; `+statement)
 	if refusal, is := errors.AsType[*pgconn.PgError](err); is && refusal.Code == "42501" {
@@ -41,7 +41,7 @@ func TestDoctorSeesWhoCanReachTheOutbox(t *testing.T) {
 	sandbox.Long(t)
 	pg := startPostgres(t, nil) // on the shared server, every other test's doctor would see these roles
 	role := newRole(t, pg, "REPLICATION")
-	p := newPatient(t, administeredDatabase(t, pg, "shop"), role).settle()
+	p := newDoctorWorld(t, administeredDatabase(t, pg, "shop"), role).settle()
 	p.sql(`CREATE ROLE anon; CREATE ROLE authenticated; GRANT anon TO CURRENT_USER`,
 		`GRANT USAGE ON SCHEMA `+p.name+` TO anon, authenticated`,
 		`ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO anon, authenticated`)

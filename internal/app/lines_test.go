@@ -26,7 +26,7 @@ func TestPrintedLinesMend(t *testing.T) {
 	pg := sandbox.PG(t)
 	first, role := newRole(t, pg, "REPLICATION"), odd+sandbox.Name(t)
 	afterwards(t, pg.URL("postgres"), `DROP ROLE IF EXISTS `+quoted(role))
-	p := newPatient(t, administeredDatabase(t, pg, odd+sandbox.Name(t)), first)
+	p := newDoctorWorld(t, administeredDatabase(t, pg, odd+sandbox.Name(t)), first)
 	p.sql(`CREATE ROLE ` + quoted(role) + ` LOGIN PASSWORD 'secret-of-the-role'`)
 	table := outbox.Table{Schema: odd, Name: odd + "2"}
 	p.sql(`ALTER SCHEMA `+p.name+` RENAME TO `+quoted(odd), `SET search_path = `+quoted(odd),
@@ -59,7 +59,7 @@ func TestPrintedLinesMend(t *testing.T) {
 
 // mend types what doctor prints for a code, and sees it gone. Only a statement that asks for it goes to the
 // connection of a superuser.
-func (p *patient) mend(code string, asSuperuser *pgx.Conn) {
+func (p *doctorWorld) mend(code string, asSuperuser *pgx.Conn) {
 	p.Helper()
 	is := func(c checkup.DoctorCheck) bool { return string(c.Code) == code }
 	_, report, _ := p.doctor()
@@ -83,7 +83,7 @@ func (p *patient) mend(code string, asSuperuser *pgx.Conn) {
 }
 
 // typeIn gives a line to a shell, and runs the relay commands that the shell makes of it.
-func (p *patient) typeIn(line string) {
+func (p *doctorWorld) typeIn(line string) {
 	p.Helper()
 	out, err := exec.CommandContext(p.Context(), "sh", "-c", `relay() { printf '%s\0' "$@"; printf '\n\0'; }; `+line).Output() //nolint:gosec // that is the test
 	if err != nil {

@@ -13,7 +13,7 @@ func TestRowSecurityWithoutASuperuser(t *testing.T) {
 	sandbox.Long(t)
 	pg := startPostgres(t, nil) // for the manual's names of roles
 	role := newRole(t, pg, "REPLICATION")
-	p := newPatient(t, administeredDatabase(t, pg, "shop"), role).settle()
+	p := newDoctorWorld(t, administeredDatabase(t, pg, "shop"), role).settle()
 	offersMembership := func() bool {
 		t.Helper()
 		fix := p.fixAbout("row_security")

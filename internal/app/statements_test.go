@@ -38,7 +38,7 @@ func administeredDatabase(t *testing.T, pg *sandbox.Postgres, name string) strin
 }
 
 // fixAbout returns the first fix that doctor prints about a subject, or "".
-func (p *patient) fixAbout(about string) string {
+func (p *doctorWorld) fixAbout(about string) string {
 	p.Helper()
 	_, report, _ := p.doctor()
 	at := slices.IndexFunc(report.Checks, func(c checkup.DoctorCheck) bool { return c.About == about && c.Fix != "" })
@@ -49,7 +49,7 @@ func (p *patient) fixAbout(about string) string {
 }
 
 // pasteLines sends the statements of a fix one by one, up to the first that fails, and returns those that remain.
-func (p *patient) pasteLines(lines []string) (remaining []string, err error) {
+func (p *doctorWorld) pasteLines(lines []string) (remaining []string, err error) {
 	ctx, cancel := context.WithTimeout(p.Context(), sandbox.Stretch(20*time.Second))
 	defer cancel()
 	for i, line := range lines {
@@ -65,7 +65,7 @@ func (p *patient) pasteLines(lines []string) (remaining []string, err error) {
 
 // holdInsertLock takes the lock of an insert on the outbox and its children, and keeps it until release is called. A
 // statement waits for that lock exactly if inserts would wait for the statement.
-func (p *patient) holdInsertLock() (release func()) {
+func (p *doctorWorld) holdInsertLock() (release func()) {
 	p.Helper()
 	holder := superuser(p.T, p.database)
 	_, err := holder.Exec(p.Context(), `BEGIN; LOCK TABLE `+p.name+`.outbox IN ROW EXCLUSIVE MODE`)
@@ -76,10 +76,12 @@ func (p *patient) holdInsertLock() (release func()) {
 	}
 }
 
-func (p *patient) dropConstraint() { p.sql(`ALTER TABLE outbox DROP CONSTRAINT ` + outbox.CheckName) }
+func (p *doctorWorld) dropConstraint() {
+	p.sql(`ALTER TABLE outbox DROP CONSTRAINT ` + outbox.CheckName)
+}
 
 // partitionByDay replaces the table with one that has relay's own partitions.
-func (p *patient) partitionByDay() {
+func (p *doctorWorld) partitionByDay() {
 	p.Helper()
 	p.relay("slot drop --drop-publication")
 	p.sql(`DROP TABLE outbox`)
@@ -89,7 +91,7 @@ func (p *patient) partitionByDay() {
 }
 
 // partitionIn returns the partition for a day in the future.
-func (p *patient) partitionIn(days int) outbox.Table {
+func (p *doctorWorld) partitionIn(days int) outbox.Table {
 	return outbox.Table{Schema: p.name, Name: "outbox"}.Partition(time.Now().AddDate(0, 0, days))
 }
 
@@ -107,46 +109,46 @@ func TestPrintedStatementsSpareInserts(t *testing.T) {
 		name, about string
 		locks       bool
 		says        string
-		sick        func(p *patient)
+		sick        func(p *doctorWorld)
 	}{
-		{"nullable", "columns", givesUp, scans, func(p *patient) {
+		{"nullable", "columns", givesUp, scans, func(p *doctorWorld) {
 			p.sql(`ALTER TABLE outbox ALTER topic DROP NOT NULL`)
 		}},
-		{"headers", "columns", givesUp, rewrites, func(p *patient) {
+		{"headers", "columns", givesUp, rewrites, func(p *doctorWorld) {
 			p.sql(`ALTER TABLE outbox DROP headers, ADD headers text[]`)
 		}},
-		{"large objects", "columns", givesUp, rewrites, func(p *patient) {
+		{"large objects", "columns", givesUp, rewrites, func(p *doctorWorld) {
 			p.sql(`ALTER TABLE outbox DROP payload, ADD payload oid`)
 		}},
-		{"unlogged", "table", givesUp, rewrites, func(p *patient) {
+		{"unlogged", "table", givesUp, rewrites, func(p *doctorWorld) {
 			p.alter(`DROP TABLE outbox`)
 			p.sql(`ALTER TABLE outbox SET UNLOGGED`)
 		}},
-		{"constraint", "table_check", givesUp, "", (*patient).dropConstraint},
-		{"constraint with a function", "table_check", givesUp, "", func(p *patient) {
+		{"constraint", "table_check", givesUp, "", (*doctorWorld).dropConstraint},
+		{"constraint with a function", "table_check", givesUp, "", func(p *doctorWorld) {
 			p.flags = []string{"--check-function"}
 		}},
-		{"constraint for unread rows", "table_check", givesUp, scans, func(p *patient) {
+		{"constraint for unread rows", "table_check", givesUp, scans, func(p *doctorWorld) {
 			p.dropConstraint()
 			p.sql(`REVOKE SELECT ON outbox FROM ` + role.Username())
 		}},
-		{"higher limit", "table_check", givesUp, "", func(p *patient) {
+		{"higher limit", "table_check", givesUp, "", func(p *doctorWorld) {
 			p.sql(`DROP TABLE outbox`)
 			p.relay("outbox create --message-bytes 64KiB")
 		}},
-		{"age", "created_at", givesUp, "", func(p *patient) {
+		{"age", "created_at", givesUp, "", func(p *doctorWorld) {
 			p.sql(`ALTER TABLE outbox DROP created_at`)
 			p.flags = []string{"--retention=72h"}
 		}},
-		{"index on partitions", "audit_index", givesUp, scans, func(p *patient) {
+		{"index on partitions", "audit_index", givesUp, scans, func(p *doctorWorld) {
 			p.partitionByDay()
 			p.sql(`DROP INDEX outbox_created_at_idx`)
 		}},
-		{"owner of partitions", "partitions", givesUp, "", func(p *patient) {
+		{"owner of partitions", "partitions", givesUp, "", func(p *doctorWorld) {
 			p.partitionByDay()
 			p.flags = []string{"--retention=72h"}
 		}},
-		{"partition of another owner", "partitions", givesUp, "and of the owners of the partitions", func(p *patient) {
+		{"partition of another owner", "partitions", givesUp, "and of the owners of the partitions", func(p *doctorWorld) {
 			p.partitionByDay()
 			other := p.name // a role may have the name of a schema
 			p.sql(`CREATE ROLE `+other, `GRANT `+other+` TO CURRENT_USER`, `GRANT CREATE ON SCHEMA `+p.name+` TO `+other,
@@ -155,26 +157,26 @@ func TestPrintedStatementsSpareInserts(t *testing.T) {
 			sandbox.Require(p.T, err)
 			p.role = administrator.User // so that doctor finds nothing else about the partitions
 		}},
-		{"child", "children", givesUp, "", func(p *patient) { p.sql(`CREATE TABLE child () INHERITS (outbox)`) }},
-		{"unlogged child", "children", givesUp, rewrites, func(p *patient) {
+		{"child", "children", givesUp, "", func(p *doctorWorld) { p.sql(`CREATE TABLE child () INHERITS (outbox)`) }},
+		{"unlogged child", "children", givesUp, rewrites, func(p *doctorWorld) {
 			p.sql(`CREATE UNLOGGED TABLE child () INHERITS (outbox)`)
 		}},
 
-		{"no publication", "publication_rights", passes, "with CREATE on the database", func(p *patient) {
+		{"no publication", "publication_rights", passes, "with CREATE on the database", func(p *doctorWorld) {
 			p.relay("slot drop --drop-publication")
 		}},
-		{"no insert", "publication_operations", passes, "", func(p *patient) { p.alter(`SET (publish = '')`) }},
-		{"unpublished", "publication_table", passes, "", func(p *patient) { p.alter(`DROP TABLE outbox`) }},
-		{"unreadable", "table_rights", passes, "", func(p *patient) {
+		{"no insert", "publication_operations", passes, "", func(p *doctorWorld) { p.alter(`SET (publish = '')`) }},
+		{"unpublished", "publication_table", passes, "", func(p *doctorWorld) { p.alter(`DROP TABLE outbox`) }},
+		{"unreadable", "table_rights", passes, "", func(p *doctorWorld) {
 			p.sql(`REVOKE SELECT ON outbox FROM ` + role.Username())
 		}},
-		{"exposed", "table_access", passes, "", func(p *patient) {
+		{"exposed", "table_access", passes, "", func(p *doctorWorld) {
 			p.sql(`GRANT USAGE ON SCHEMA `+p.name+` TO PUBLIC`, `GRANT DELETE ON outbox TO PUBLIC`)
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			p := newPatient(t, database, role).settle()
+			p := newDoctorWorld(t, database, role).settle()
 			c.sick(p)
 			fix := p.fixAbout(c.about)
 			if fix == "" || !strings.Contains(fix, c.says) {
@@ -203,8 +205,8 @@ func TestPrintedStatementsSpareInserts(t *testing.T) {
 	}
 }
 
-// tableFiles lists the files of the patient's tables. A rewrite changes them.
-func (p *patient) tableFiles() (files string) {
+// tableFiles lists the files of the doctorWorld's tables. A rewrite changes them.
+func (p *doctorWorld) tableFiles() (files string) {
 	p.Helper()
 	const list = `SELECT array_agg(relfilenode ORDER BY oid)::text FROM pg_class
 		WHERE relnamespace = $1::text::regnamespace AND relkind = 'r'`
@@ -218,7 +220,7 @@ func TestCommandsPassAWriter(t *testing.T) {
 	sandbox.Long(t)
 	pg := sandbox.PG(t)
 	role := newRole(t, pg, "REPLICATION")
-	p := newPatient(t, administeredDatabase(t, pg, sandbox.Name(t)), role).settle()
+	p := newDoctorWorld(t, administeredDatabase(t, pg, sandbox.Name(t)), role).settle()
 	p.partitionByDay()
 	p.sql(`DROP TABLE ` + p.partitionIn(7).SQL())
 	p.holdInsertLock()
