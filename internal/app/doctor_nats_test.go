@@ -31,46 +31,46 @@ func TestDoctorNATS(t *testing.T) {
 	off := startNATS(t, sandbox.NATSConfig{NoJetStream: true})
 	strict := startNATS(t, sandbox.NATSConfig{Configure: func(o *server.Options) { o.Accounts, o.Users = users(t) }})
 	for _, c := range []struct {
-		ailment
+		doctorCase
 		stream func(s *jetstream.StreamConfig) // what is not as relay stream create makes it
 	}{
-		{ailment{"nothing", func(*doctorWorld) {}, ""}, nil},
-		{ailment{"unreachable", func(p *doctorWorld) { p.env = []string{nowhere[1]} }, "!nats_unreachable"}, nil},
-		{ailment{"off", func(p *doctorWorld) { p.env = []string{"NATS_URL=" + off.URL()} }, "!jetstream_off"}, nil},
-		{ailment{"missing", func(p *doctorWorld) { p.stream = "NOTHING" }, "!stream_missing"}, nil},
-		{ailment{"login", func(p *doctorWorld) {
+		{doctorCase{"nothing", func(*doctorWorld) {}, ""}, nil},
+		{doctorCase{"unreachable", func(p *doctorWorld) { p.env = []string{nowhere[1]} }, "!nats_unreachable"}, nil},
+		{doctorCase{"off", func(p *doctorWorld) { p.env = []string{"NATS_URL=" + off.URL()} }, "!jetstream_off"}, nil},
+		{doctorCase{"missing", func(p *doctorWorld) { p.stream = "NOTHING" }, "!stream_missing"}, nil},
+		{doctorCase{"login", func(p *doctorWorld) {
 			p.env = []string{"NATS_URL=" + strict.URL(), "NATS_USER=relay", "NATS_PASSWORD=no"}
 		}, "!nats_unreachable"}, nil},
-		{ailment{"publishing", func(p *doctorWorld) { p.signIn(strict, "mute") }, "!nats_permission"}, nil},
-		{ailment{"asking", func(p *doctorWorld) { p.signIn(strict, "blind") }, "!nats_permission"}, nil},
-		{ailment{"answers", func(p *doctorWorld) { p.signIn(strict, "deaf") }, "!nats_permission"}, nil},
-		{ailment{"publishing in part", func(p *doctorWorld) { p.signIn(strict, "part") }, "nats_permission"}, nil},
-		{ailment{"own rights", func(p *doctorWorld) { p.signIn(strict, "shy") }, ""}, nil}, // not known is not wrong
-		{ailment{"storage", func(p *doctorWorld) { p.signIn(strict, "poor"); p.fill() }, "!account_storage"}, nil},
+		{doctorCase{"publishing", func(p *doctorWorld) { p.signIn(strict, "mute") }, "!nats_permission"}, nil},
+		{doctorCase{"asking", func(p *doctorWorld) { p.signIn(strict, "blind") }, "!nats_permission"}, nil},
+		{doctorCase{"answers", func(p *doctorWorld) { p.signIn(strict, "deaf") }, "!nats_permission"}, nil},
+		{doctorCase{"publishing in part", func(p *doctorWorld) { p.signIn(strict, "part") }, "nats_permission"}, nil},
+		{doctorCase{"own rights", func(p *doctorWorld) { p.signIn(strict, "shy") }, ""}, nil}, // not known is not wrong
+		{doctorCase{"storage", func(p *doctorWorld) { p.signIn(strict, "poor"); p.fill() }, "!account_storage"}, nil},
 
-		{ailment{want: "!stream_no_ack"}, func(s *jetstream.StreamConfig) { s.NoAck = true }},
-		{ailment{want: "!stream_persist_async"}, func(s *jetstream.StreamConfig) { s.PersistMode = jetstream.AsyncPersistMode }},
-		{ailment{want: "!stream_counter"}, func(s *jetstream.StreamConfig) { s.AllowMsgCounter, s.Discard = true, jetstream.DiscardOld }},
-		{ailment{want: "!stream_mirror"}, func(s *jetstream.StreamConfig) {
+		{doctorCase{want: "!stream_no_ack"}, func(s *jetstream.StreamConfig) { s.NoAck = true }},
+		{doctorCase{want: "!stream_persist_async"}, func(s *jetstream.StreamConfig) { s.PersistMode = jetstream.AsyncPersistMode }},
+		{doctorCase{want: "!stream_counter"}, func(s *jetstream.StreamConfig) { s.AllowMsgCounter, s.Discard = true, jetstream.DiscardOld }},
+		{doctorCase{want: "!stream_mirror"}, func(s *jetstream.StreamConfig) {
 			s.Mirror, s.Subjects, s.AllowBatchPublish = &jetstream.StreamSource{Name: healthy.stream}, nil, false
 		}},
-		{ailment{want: "!stream_subjects"}, func(s *jetstream.StreamConfig) { s.Subjects = []string{"other." + s.Name} }},
-		{ailment{want: "stream_subjects_partial"}, func(s *jetstream.StreamConfig) { s.Subjects[0] = strings.Replace(s.Subjects[0], ">", "order", 1) }},
-		{ailment{want: "stream_fence stream_sources"}, func(s *jetstream.StreamConfig) {
+		{doctorCase{want: "!stream_subjects"}, func(s *jetstream.StreamConfig) { s.Subjects = []string{"other." + s.Name} }},
+		{doctorCase{want: "stream_subjects_partial"}, func(s *jetstream.StreamConfig) { s.Subjects[0] = strings.Replace(s.Subjects[0], ">", "order", 1) }},
+		{doctorCase{want: "stream_fence stream_sources"}, func(s *jetstream.StreamConfig) {
 			s.Sources = []*jetstream.StreamSource{{Name: healthy.stream}}
 		}},
-		{ailment{want: "stream_subject_transform"}, func(s *jetstream.StreamConfig) {
+		{doctorCase{want: "stream_subject_transform"}, func(s *jetstream.StreamConfig) {
 			s.SubjectTransform = &jetstream.SubjectTransformConfig{Source: s.Subjects[0], Destination: "to." + s.Subjects[0]}
 		}},
-		{ailment{want: "stream_msg_ttl"}, func(s *jetstream.StreamConfig) { s.AllowMsgTTL = true }},
-		{ailment{want: "stream_retention"}, func(s *jetstream.StreamConfig) { s.Retention = jetstream.WorkQueuePolicy }},
-		{ailment{want: "stream_memory"}, func(s *jetstream.StreamConfig) { s.Storage = jetstream.MemoryStorage }},
-		{ailment{want: "stream_discard_old"}, func(s *jetstream.StreamConfig) { s.Discard, s.MaxMsgs = jetstream.DiscardOld, 1000 }},
-		{ailment{want: "stream_duplicate_window"}, func(s *jetstream.StreamConfig) { s.Duplicates = time.Second }},
-		{ailment{want: "stream_not_batched"}, func(s *jetstream.StreamConfig) { s.AllowBatchPublish = false }},
-		{ailment{want: "stream_subject_limit"}, func(s *jetstream.StreamConfig) { s.MaxMsgsPerSubject = 5 }},
-		{ailment{want: "stream_max_age"}, func(s *jetstream.StreamConfig) { s.MaxAge = 10 * time.Minute }},
-		{ailment{"sealed", func(p *doctorWorld) {
+		{doctorCase{want: "stream_msg_ttl"}, func(s *jetstream.StreamConfig) { s.AllowMsgTTL = true }},
+		{doctorCase{want: "stream_retention"}, func(s *jetstream.StreamConfig) { s.Retention = jetstream.WorkQueuePolicy }},
+		{doctorCase{want: "stream_memory"}, func(s *jetstream.StreamConfig) { s.Storage = jetstream.MemoryStorage }},
+		{doctorCase{want: "stream_discard_old"}, func(s *jetstream.StreamConfig) { s.Discard, s.MaxMsgs = jetstream.DiscardOld, 1000 }},
+		{doctorCase{want: "stream_duplicate_window"}, func(s *jetstream.StreamConfig) { s.Duplicates = time.Second }},
+		{doctorCase{want: "stream_not_batched"}, func(s *jetstream.StreamConfig) { s.AllowBatchPublish = false }},
+		{doctorCase{want: "stream_subject_limit"}, func(s *jetstream.StreamConfig) { s.MaxMsgsPerSubject = 5 }},
+		{doctorCase{want: "stream_max_age"}, func(s *jetstream.StreamConfig) { s.MaxAge = 10 * time.Minute }},
+		{doctorCase{"sealed", func(p *doctorWorld) {
 			s, err := p.js.Stream(p.Context(), p.stream)
 			if err != nil {
 				p.Fatal(err)
@@ -81,14 +81,14 @@ func TestDoctorNATS(t *testing.T) {
 				p.Fatal(err)
 			}
 		}, "!stream_sealed"}, nil},
-		{ailment{"full", func(p *doctorWorld) { p.publish(3, p.own()) }, "!stream_full"}, func(s *jetstream.StreamConfig) { s.MaxMsgs = 3 }},
-		{ailment{"nearly full", func(p *doctorWorld) { p.publish(19, p.own()) }, "stream_full"}, func(s *jetstream.StreamConfig) { s.MaxMsgs = 20 }},
-		{ailment{"foreign", func(p *doctorWorld) { p.publish(30, p.own()); p.publish(1, "") }, "stream_foreign_messages"}, nil},
-		{ailment{"another slot", func(p *doctorWorld) { p.publish(2, "other@1 0/1 0") }, "stream_foreign_messages"}, nil},
-		{ailment{"own messages", func(p *doctorWorld) { p.publish(25, p.own()) }, ""}, nil},
-		{ailment{"large payload", withLarge, "!payload_too_large !poison_waits table_unchecked"}, nil},
-		{ailment{"large for the stream", withLarge, "!payload_too_large !poison_waits table_unchecked"}, func(s *jetstream.StreamConfig) { s.MaxMsgSize = 4096 }},
-		{ailment{"retention", func(p *doctorWorld) { p.flags = append(p.flags, "--retention", "1m") }, "!retention_too_short"}, nil},
+		{doctorCase{"full", func(p *doctorWorld) { p.publish(3, p.own()) }, "!stream_full"}, func(s *jetstream.StreamConfig) { s.MaxMsgs = 3 }},
+		{doctorCase{"nearly full", func(p *doctorWorld) { p.publish(19, p.own()) }, "stream_full"}, func(s *jetstream.StreamConfig) { s.MaxMsgs = 20 }},
+		{doctorCase{"foreign", func(p *doctorWorld) { p.publish(30, p.own()); p.publish(1, "") }, "stream_foreign_messages"}, nil},
+		{doctorCase{"another slot", func(p *doctorWorld) { p.publish(2, "other@1 0/1 0") }, "stream_foreign_messages"}, nil},
+		{doctorCase{"own messages", func(p *doctorWorld) { p.publish(25, p.own()) }, ""}, nil},
+		{doctorCase{"large payload", withLarge, "!payload_too_large !poison_waits table_unchecked"}, nil},
+		{doctorCase{"large for the stream", withLarge, "!payload_too_large !poison_waits table_unchecked"}, func(s *jetstream.StreamConfig) { s.MaxMsgSize = 4096 }},
+		{doctorCase{"retention", func(p *doctorWorld) { p.flags = append(p.flags, "--retention", "1m") }, "!retention_too_short"}, nil},
 	} {
 		name := c.name
 		if name == "" {
@@ -97,10 +97,10 @@ func TestDoctorNATS(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			p := newStream(t, healthy, c.stream)
-			if c.sick != nil {
-				c.sick(p)
+			if c.cause != nil {
+				c.cause(p)
 			}
-			p.diagnose(c.ailment, wellKnown)
+			p.diagnose(c.doctorCase, wellKnown)
 		})
 	}
 }

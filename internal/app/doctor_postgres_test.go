@@ -27,7 +27,7 @@ func TestDoctorPostgres(t *testing.T) {
 	role, idle, chief := newRole(t, pg, "REPLICATION"), newRole(t, pg, ""), newRole(t, pg, "SUPERUSER")
 	database, elsewhere := sandbox.Database(t), sandbox.Database(t)
 	ascii := asciiDatabase(t, pg)
-	for _, c := range []ailment{
+	for _, c := range []doctorCase{
 		{"nothing", func(*doctorWorld) {}, ""},
 		{"unreachable", func(p *doctorWorld) { p.env = append(p.env, "RELAY_DATABASE_URL="+nowhere[0][len("DATABASE_URL="):]) }, "!postgres_unreachable"},
 		{"password", func(p *doctorWorld) { p.role = url.UserPassword(role.Username(), "wrong") }, "!postgres_unreachable"},
@@ -93,7 +93,7 @@ func TestDoctorPostgres(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			p := newDoctorWorld(t, database, role).settle()
-			c.sick(p)
+			c.cause(p)
 			p.diagnose(c, wellKnown)
 		})
 	}
@@ -107,7 +107,7 @@ func TestDoctorPostgres(t *testing.T) {
 				p.sql(check.Fix)
 			}
 		}
-		p.diagnose(ailment{}, wellKnown)
+		p.diagnose(doctorCase{}, wellKnown)
 		if _, err := p.db.Exec(t.Context(),
 			`INSERT INTO outbox (id, topic, payload) VALUES (gen_random_uuid(), 'a b', '{}')`); err == nil {
 			t.Error("the table still takes what can never be stored")
@@ -115,9 +115,9 @@ func TestDoctorPostgres(t *testing.T) {
 	})
 	t.Run("encoding", func(t *testing.T) {
 		t.Parallel()
-		newDoctorWorld(t, ascii, role).settle().diagnose(ailment{want: "database_encoding"}, wellKnown)
+		newDoctorWorld(t, ascii, role).settle().diagnose(doctorCase{want: "database_encoding"}, wellKnown)
 	})
-	for _, c := range []ailment{ // column lists and row filters came with 15
+	for _, c := range []doctorCase{ // column lists and row filters came with 15
 		{"row filter", func(p *doctorWorld) { p.alter(`SET TABLE outbox WHERE (topic <> 'x')`) }, "!row_filter slot_gap"},
 		{"column list", func(p *doctorWorld) { p.alter(`SET TABLE outbox (id, topic, aggregate_id, sequence, headers)`) }, "!column_not_published slot_gap"},
 	} {
@@ -127,7 +127,7 @@ func TestDoctorPostgres(t *testing.T) {
 				t.Skip("needs PostgreSQL 15")
 			}
 			p := newDoctorWorld(t, database, role).settle()
-			c.sick(p)
+			c.cause(p)
 			p.diagnose(c, wellKnown)
 		})
 	}

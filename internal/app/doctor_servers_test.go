@@ -58,7 +58,7 @@ func TestDoctorSmallServer(t *testing.T) {
 	is := func(want string) {
 		t.Helper()
 		idle()
-		p.diagnose(ailment{want: want}, known)
+		p.diagnose(doctorCase{want: want}, known)
 		idle()
 	}
 	is("")
@@ -72,7 +72,7 @@ func TestDoctorSmallServer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.diagnose(ailment{want: "!wal_senders_exhausted"}, known)
+	p.diagnose(doctorCase{want: "!wal_senders_exhausted"}, known)
 	if err := holder.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -165,7 +165,7 @@ func TestDoctorOtherServer(t *testing.T) {
 	p.relay("stream create")
 	p.sql(`CREATE PUBLICATION ` + p.name + ` FOR TABLE outbox WITH (publish = 'insert')`)
 	known := []string{"stream_replicas"}
-	p.diagnose(ailment{want: "!wal_level !slot_missing"}, known)
+	p.diagnose(doctorCase{want: "!wal_level !slot_missing"}, known)
 	const rds = "Amazon RDS: set rds.logical_replication=1 in a custom DB parameter group, then reboot the instance"
 	p.sql(`ALTER DATABASE ` + pgx.Identifier{p.db.Config().Database}.Sanitize() + ` SET rds.extensions = 'pg_trgm'`)
 	if _, report, _ := p.doctor(known...); !slices.ContainsFunc(report.Checks, func(c checkup.DoctorCheck) bool { return c.Fix == rds }) {
@@ -186,7 +186,7 @@ func TestDoctorOtherServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	restart()
-	p.diagnose(ailment{want: "!in_recovery"}, known)
+	p.diagnose(doctorCase{want: "!in_recovery"}, known)
 	if err := os.Remove(data + "/standby.signal"); err != nil {
 		t.Fatal(err)
 	}

@@ -34,11 +34,11 @@ type doctorWorld struct {
 	flags    []string      // and of the command line
 }
 
-// ailment breaks one thing. What doctor must find is its codes, "!" before those that fail.
-type ailment struct {
-	name string
-	sick func(p *doctorWorld)
-	want string
+// doctorCase breaks one thing. What doctor must find is its codes, "!" before those that fail.
+type doctorCase struct {
+	name  string
+	cause func(p *doctorWorld)
+	want  string
 }
 
 // What doctor warns of on the servers of these tests: no limit on WAL, one replica.
@@ -198,7 +198,7 @@ func (p *doctorWorld) doctor(known ...string) (found []string, report checkup.Do
 }
 
 // diagnose checks that doctor names the broken thing and nothing else, and that the runbook knows it.
-func (p *doctorWorld) diagnose(a ailment, known []string) {
+func (p *doctorWorld) diagnose(a doctorCase, known []string) {
 	p.Helper()
 	want := strings.Fields(a.want)
 	slices.Sort(want)
