@@ -15,8 +15,8 @@ import (
 	"github.com/relay/relay/internal/sandbox"
 )
 
-// repairBed is a database with an outbox that relay serves, and a role with few rights.
-type repairBed struct {
+// repairWorld is a database with an outbox that relay serves, and a role with few rights.
+type repairWorld struct {
 	*testing.T
 	name  string // of slot, publication and stream
 	db    *pgx.Conn
@@ -25,10 +25,10 @@ type repairBed struct {
 	role  string
 }
 
-func newRepairBed(t *testing.T) *repairBed {
+func newRepairWorld(t *testing.T) *repairWorld {
 	t.Helper()
 	role := newRole(t, sandbox.PG(t), "REPLICATION") // dropped after the database with its grants
-	b, database := &repairBed{T: t, name: sandbox.Name(t), role: role.Username()}, sandbox.Database(t)
+	b, database := &repairWorld{T: t, name: sandbox.Name(t), role: role.Username()}, sandbox.Database(t)
 	b.db = superuser(t, database)
 	u, err := url.Parse(database)
 	if err != nil {
@@ -48,7 +48,7 @@ func newRepairBed(t *testing.T) *repairBed {
 	return b
 }
 
-func (b *repairBed) sql(statements ...string) {
+func (b *repairWorld) sql(statements ...string) {
 	b.Helper()
 	for _, sql := range statements {
 		if _, err := b.db.Exec(b.Context(), sql); err != nil {
@@ -61,7 +61,7 @@ func (b *repairBed) sql(statements ...string) {
 func TestRepairRefuses(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := newRepairBed(t)
+	b := newRepairWorld(t)
 	refused := func(environ []string, command string, wants ...string) (fix string) {
 		t.Helper()
 		got := relay(t, environ, command)
@@ -93,7 +93,7 @@ func TestRepairRefuses(t *testing.T) {
 func TestRepairWithoutOwnership(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	b := newRepairBed(t)
+	b := newRepairWorld(t)
 	b.sql(`GRANT SELECT ON outbox TO `+b.role, `INSERT INTO outbox (id, topic, payload) VALUES (gen_random_uuid(), 'x', '{}')`,
 		`SELECT pg_drop_replication_slot('`+b.name+`')`)
 	got := relay(t, b.few, "repair --yes")
