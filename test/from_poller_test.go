@@ -40,7 +40,7 @@ func TestFromPoller(t *testing.T) {
 }
 
 func migrateAndRollBack(job pollingJob, earlySetup bool) {
-	n, t := job.newcomer, job.t
+	n, t := job.existingOutbox, job.t
 	stopApplication, stopJob := n.startApplication(), job.start()
 	defer stopApplication()
 	defer stopJob()
@@ -132,7 +132,7 @@ func (j pollingJob) checkStream(switched int, mayRepeat func(event int, byJobBef
 }
 
 // numbers returns the events whose rows meet a condition.
-func (n *newcomer) numbers(condition string) []int {
+func (n *existingOutbox) numbers(condition string) []int {
 	n.t.Helper()
 	rows, _ := n.Conn.Query(n.t.Context(), "SELECT (payload->'n')::int FROM outbox WHERE "+condition)
 	all, err := pgx.CollectRows(rows, pgx.RowTo[int])
@@ -142,14 +142,14 @@ func (n *newcomer) numbers(condition string) []int {
 	return all
 }
 
-func (n *newcomer) awaitMore(condition string, more int) {
+func (n *existingOutbox) awaitMore(condition string, more int) {
 	n.t.Helper()
 	want := len(n.numbers(condition)) + more
 	sandbox.WaitFor(n.t, harness.Limit, "more rows with "+condition, func() (bool, error) { return len(n.numbers(condition)) >= want, nil })
 }
 
 // startRelay runs a relay. stop returns once the slot is free.
-func (n *newcomer) startRelay() (stop func()) {
+func (n *existingOutbox) startRelay() (stop func()) {
 	ctx, cancel := context.WithCancel(n.t.Context())
 	var log bytes.Buffer
 	done := make(chan int)
@@ -200,7 +200,7 @@ func printedSteps(text string) (steps []string) {
 var psqlLine = regexp.MustCompile(`^psql \S+ -c "(.*)"$`)
 
 // follow runs commands and statements, agrees to repairs, and returns the last command's output.
-func (n *newcomer) follow(steps ...string) (output string) {
+func (n *existingOutbox) follow(steps ...string) (output string) {
 	n.t.Helper()
 	for _, step := range steps {
 		switch sql := psqlLine.ReplaceAllString(step, "$1"); {
@@ -221,24 +221,24 @@ func TestFromPoller_EarlySlot(t *testing.T) {
 	const numbered = `(id bigserial PRIMARY KEY, topic text NOT NULL, payload jsonb NOT NULL, status text NOT NULL DEFAULT 'pending')`
 	for _, c := range []struct {
 		name    string
-		happens func(*newcomer) // after the set-up and event 1
+		happens func(*existingOutbox) // after the set-up and event 1
 		refused bool
 	}{
-		{"the job has nothing left", func(n *newcomer) {
+		{"the job has nothing left", func(n *existingOutbox) {
 			n.publish("events.order", "1", `{"n":1}`)
 			n.Exec(`UPDATE outbox SET status = 'sent'`)
 		}, true},
-		{"the job deletes its rows", func(n *newcomer) {
+		{"the job deletes its rows", func(n *existingOutbox) {
 			n.publish("events.order", "1", `{"n":1}`)
 			n.Exec(`DELETE FROM outbox`)
 		}, true},
-		{"others publish", func(n *newcomer) {
+		{"others publish", func(n *existingOutbox) {
 			n.publish("events.order", "other", `{"n":1}`)
 			n.write(2)
 			n.publish("events.order", "", `{"n":3}`)
 			n.Exec(`UPDATE outbox SET status = 'sent' WHERE id = 2`)
 		}, false},
-		{"a relay has led", func(n *newcomer) {
+		{"a relay has led", func(n *existingOutbox) {
 			n.deliver()
 			n.write(2)
 			n.publish("events.order", "2", `{"n": 2}`)
@@ -351,7 +351,7 @@ func TestNewSlot_IDHeader(t *testing.T) {
 func TestLostStream_AdviceRestoresSettings(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	n := newNewcomer(t, otherTable{ddl: classicTable})
+	n := newExistingOutbox(t, otherTable{ddl: classicTable})
 	n.expect(0, "relay setup --max-age 7d --max-bytes 10000001 --duplicate-window 10m")
 	if err := n.JS.DeleteStream(t.Context(), n.StreamName); err != nil {
 		t.Fatal(err)

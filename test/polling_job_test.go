@@ -20,9 +20,9 @@ const classicTable = `(id uuid PRIMARY KEY, topic text NOT NULL, payload jsonb N
 const jobFlags = " --stream EVENTS --subject 'events.{topic}'"
 
 // newJobUser returns a user who has a table and the job's stream, and nothing of relay's.
-func newJobUser(t *testing.T, ddl string) *newcomer {
+func newJobUser(t *testing.T, ddl string) *existingOutbox {
 	t.Helper()
-	n := newNewcomer(t, otherTable{ddl: ddl, values: `$id, 'order', $body`, subject: "events.order"})
+	n := newExistingOutbox(t, otherTable{ddl: ddl, values: `$id, 'order', $body`, subject: "events.order"})
 	n.StreamName = "EVENTS"
 	config := jetstream.StreamConfig{Name: n.StreamName, Subjects: []string{"events.>"}, Discard: jetstream.DiscardNew}
 	if _, err := n.JS.CreateStream(t.Context(), config); err != nil {
@@ -32,7 +32,7 @@ func newJobUser(t *testing.T, ddl string) *newcomer {
 }
 
 // publish stores a message of another publisher than relay. The id may be empty.
-func (n *newcomer) publish(subject, id, body string) {
+func (n *existingOutbox) publish(subject, id, body string) {
 	n.t.Helper()
 	if _, err := n.JS.Publish(n.t.Context(), subject, []byte(body), jetstream.WithMsgID(id)); err != nil {
 		n.t.Error(err)
@@ -58,7 +58,7 @@ func randomFate() fate {
 
 // pollingJob publishes the classic table. Its methods are safe for concurrent use.
 type pollingJob struct {
-	*newcomer
+	*existingOutbox
 	sendsIDs bool
 }
 
@@ -109,7 +109,7 @@ func (j pollingJob) work(conn *pgx.Conn, batch int, next func() fate) {
 }
 
 // startApplication commits the events 1, 2, 3 and so on, one after the other.
-func (n *newcomer) startApplication() (stop func()) {
+func (n *existingOutbox) startApplication() (stop func()) {
 	conn, i := connectTo(n.t, n.Database), 0
 	return repeat(20*time.Millisecond, func() {
 		i++

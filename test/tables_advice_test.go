@@ -16,7 +16,7 @@ var setupLine = regexp.MustCompile(`relay setup.*`)
 func TestOtherTables_UnsentHeaders(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	n := newNewcomer(t, otherTable{
+	n := newExistingOutbox(t, otherTable{
 		ddl:    `(messageid text PRIMARY KEY, topic text NOT NULL, headerbag text, body text)`,
 		values: `$id, 'a', '{"tenant": "x"}', $body`, subject: "outbox.a", headers: map[string]string{"tenant": "x"},
 	})
@@ -35,7 +35,7 @@ func TestOtherTables_UnsentHeaders(t *testing.T) {
 func TestOtherTables_NoLineWithoutPayload(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	n := newNewcomer(t, otherTable{ddl: `(id uuid PRIMARY KEY, topic text NOT NULL, amount int)`})
+	n := newExistingOutbox(t, otherTable{ddl: `(id uuid PRIMARY KEY, topic text NOT NULL, amount int)`})
 	if text := n.expect(3, "relay doctor"); regexp.MustCompile(`(?m)^\s*relay setup`).MatchString(text) {
 		t.Errorf("setup would refuse the table:\n%s", text)
 	}
@@ -45,7 +45,7 @@ func TestOtherTables_NoLineWithoutPayload(t *testing.T) {
 func TestOtherTables_DefaultTopic(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	n := newNewcomer(t, otherTable{
+	n := newExistingOutbox(t, otherTable{
 		ddl:    `(id varchar(36) PRIMARY KEY, invocation text, topic varchar(250) NOT NULL DEFAULT '*')`,
 		values: `$id, $body`, subject: "outbox.outbox", headers: map[string]string{"Type": "*"},
 	})
@@ -59,7 +59,7 @@ func TestOtherTables_DefaultTopic(t *testing.T) {
 func TestOtherTables_SlotNameTaken(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	n := newNewcomer(t, otherTable{ddl: `(messageid text PRIMARY KEY, topic text NOT NULL, body text)`})
+	n := newExistingOutbox(t, otherTable{ddl: `(messageid text PRIMARY KEY, topic text NOT NULL, body text)`})
 	other, err := pgx.Connect(t.Context(), sandbox.Database(t))
 	if err != nil {
 		t.Fatal(err)
@@ -81,11 +81,11 @@ func TestOtherTables_SlotNameTaken(t *testing.T) {
 func TestOtherTables_SlotNameAndStreamTaken(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	n := newNewcomer(t, otherTable{ddl: `(id uuid PRIMARY KEY, topic text NOT NULL, payload text)`, values: `$id, 'a', $body`})
+	n := newExistingOutbox(t, otherTable{ddl: `(id uuid PRIMARY KEY, topic text NOT NULL, payload text)`, values: `$id, 'a', $body`})
 	n.expect(0, "relay setup")
 	n.write(1)
 	n.deliver()
-	other := newNewcomer(t, otherTable{ddl: `(messageid text PRIMARY KEY, topic text NOT NULL, body text)`})
+	other := newExistingOutbox(t, otherTable{ddl: `(messageid text PRIMARY KEY, topic text NOT NULL, body text)`})
 	other.env = append(other.env[:1], n.env[1:]...)
 	fixes := other.fixes(3, "relay doctor")
 	for _, code := range []finding.Code{finding.ColumnMissing, finding.PublicationMissing, finding.SlotWrongDatabase} {
@@ -96,7 +96,7 @@ func TestOtherTables_SlotNameAndStreamTaken(t *testing.T) {
 func TestOtherTables_RepairWithoutTimes(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	n := newNewcomer(t, otherTable{ddl: `(id uuid PRIMARY KEY, topic text NOT NULL, payload text)`, values: `$id, 'a', $body`})
+	n := newExistingOutbox(t, otherTable{ddl: `(id uuid PRIMARY KEY, topic text NOT NULL, payload text)`, values: `$id, 'a', $body`})
 	n.expect(0, "relay setup")
 	n.write(1)
 	n.deliver()
@@ -110,7 +110,7 @@ func TestOtherTables_RepairWithoutTimes(t *testing.T) {
 func TestOtherTables_PruneExplainsRecentCommits(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	n := newNewcomer(t, otherTable{
+	n := newExistingOutbox(t, otherTable{
 		ddl: `(id uuid PRIMARY KEY, topic text NOT NULL, payload text, created_at timestamp)`, values: `$id, 'a', $body, '2020-01-01'`,
 	})
 	n.expect(0, "relay setup")

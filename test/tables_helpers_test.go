@@ -21,8 +21,8 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-// newcomer has an existing table, a role that owns it, and an empty NATS server.
-type newcomer struct {
+// existingOutbox has an existing table, a role that owns it, and an empty NATS server.
+type existingOutbox struct {
 	*harness.World
 	otherTable
 	t    *testing.T
@@ -30,7 +30,7 @@ type newcomer struct {
 	env  []string
 }
 
-func newNewcomer(t *testing.T, o otherTable) *newcomer {
+func newExistingOutbox(t *testing.T, o otherTable) *existingOutbox {
 	server, err := sandbox.StartNATS(t.Context(), sandbox.NATSConfig{})
 	if err != nil {
 		t.Fatal(err)
@@ -38,7 +38,7 @@ func newNewcomer(t *testing.T, o otherTable) *newcomer {
 	t.Cleanup(func() { _ = server.Close() })
 	w := harness.New(t, harness.Config{DDL: []string{}, NoSlot: true, NATSURL: server.URL(), NATSAddr: server.Addr()})
 	w.StreamName, o.table = "OUTBOX", cmp.Or(o.table, "outbox")
-	n := &newcomer{World: w, otherTable: o, t: t, role: sandbox.Name(t)}
+	n := &existingOutbox{World: w, otherTable: o, t: t, role: sandbox.Name(t)}
 	address, err := url.Parse(w.Database)
 	if err != nil {
 		t.Fatal(err)
@@ -51,21 +51,21 @@ func newNewcomer(t *testing.T, o otherTable) *newcomer {
 	return n
 }
 
-func (n *newcomer) id(i int) string {
+func (n *existingOutbox) id(i int) string {
 	if n.number {
 		return fmt.Sprint(i)
 	}
 	return eventID(i)
 }
 
-func (n *newcomer) write(i int) {
+func (n *existingOutbox) write(i int) {
 	n.t.Helper()
 	values := strings.NewReplacer("$id", "'"+n.id(i)+"'", "$body", fmt.Sprintf(`'{"n": %d}'`, i)).Replace(n.values)
 	n.Exec("INSERT INTO " + n.table + " VALUES (" + values + ")")
 }
 
 // paste runs a line as a shell splits it.
-func (n *newcomer) paste(line string, more ...string) (code int, stdout, stderr string) {
+func (n *existingOutbox) paste(line string, more ...string) (code int, stdout, stderr string) {
 	n.t.Helper()
 	words, err := exec.CommandContext(n.t.Context(), "sh", "-c", `printf '%s\n' `+line).Output()
 	if err != nil {
@@ -76,7 +76,7 @@ func (n *newcomer) paste(line string, more ...string) (code int, stdout, stderr 
 	return code, out.String(), errs.String()
 }
 
-func (n *newcomer) expect(want int, line string, more ...string) string {
+func (n *existingOutbox) expect(want int, line string, more ...string) string {
 	n.t.Helper()
 	code, stdout, stderr := n.paste(line, more...)
 	if code != want {
@@ -86,7 +86,7 @@ func (n *newcomer) expect(want int, line string, more ...string) string {
 }
 
 // fixes returns doctor's advice by code.
-func (n *newcomer) fixes(want int, doctor string) map[finding.Code]string {
+func (n *existingOutbox) fixes(want int, doctor string) map[finding.Code]string {
 	n.t.Helper()
 	var report struct{ Checks finding.List }
 	if err := json.NewDecoder(strings.NewReader(n.expect(want, doctor, "--json"))).Decode(&report); err != nil {
@@ -100,7 +100,7 @@ func (n *newcomer) fixes(want int, doctor string) map[finding.Code]string {
 }
 
 // deliver runs a relay until it has confirmed all that is committed.
-func (n *newcomer) deliver() {
+func (n *existingOutbox) deliver() {
 	n.t.Helper()
 	ctx, stop := context.WithCancel(n.t.Context())
 	var log bytes.Buffer
@@ -118,7 +118,7 @@ func (n *newcomer) deliver() {
 	n.WaitConfirmed()
 }
 
-func (n *newcomer) rows() (count int) {
+func (n *existingOutbox) rows() (count int) {
 	n.t.Helper()
 	if err := n.Conn.QueryRow(n.t.Context(), "SELECT count(*) FROM "+n.table).Scan(&count); err != nil {
 		n.t.Fatal(err)
@@ -126,7 +126,7 @@ func (n *newcomer) rows() (count int) {
 	return count
 }
 
-func (n *newcomer) setUp() {
+func (n *existingOutbox) setUp() {
 	fixes := n.fixes(3, "relay doctor --table "+quote.Shell(n.table))
 	if other := fixes[finding.RowsMove]; strings.HasPrefix(other, "relay ") {
 		fixes = n.fixes(3, other)
@@ -156,7 +156,7 @@ func (n *newcomer) setUp() {
 	}
 }
 
-func (n *newcomer) prune() {
+func (n *existingOutbox) prune() {
 	want := max(0, n.rows()-3) + n.pinned // the row from before the slot stays, if the program has left it
 	if n.kept {
 		want = n.rows()
@@ -167,7 +167,7 @@ func (n *newcomer) prune() {
 	})
 }
 
-func (n *newcomer) expectEvents(numbers ...int) {
+func (n *existingOutbox) expectEvents(numbers ...int) {
 	n.t.Helper()
 	all := n.Messages()
 	same := slices.EqualFunc(all, numbers, func(m harness.Message, i int) bool {

@@ -14,7 +14,7 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-func (n *newcomer) keepsYoungRows() {
+func (n *existingOutbox) keepsYoungRows() {
 	before := n.rows()
 	if code, _, advice := n.paste("relay outbox prune --older-than 30m"); code != 0 {
 		n.Exec(regexp.MustCompile(`DO \$.*`).FindString(advice))
@@ -31,7 +31,7 @@ func TestOtherTables(t *testing.T) {
 		t.Run(o.name, func(t *testing.T) {
 			t.Parallel()
 			sandbox.LongExcept(t, "EntityFramework")
-			n := newNewcomer(t, o)
+			n := newExistingOutbox(t, o)
 			n.write(0) // never sent, unless a move makes it an event
 			n.setUp()
 			n.write(1)
@@ -57,7 +57,7 @@ func TestOtherTables_FirstRowDisprovesLayout(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	all := otherTables()
-	n := newNewcomer(t, all[slices.IndexFunc(all, func(o otherTable) bool { return o.name == "EntityFramework" })])
+	n := newExistingOutbox(t, all[slices.IndexFunc(all, func(o otherTable) bool { return o.name == "EntityFramework" })])
 	says(t, "doctor", n.expect(3, "relay doctor --table OutboxMessages"), `'public."OutboxMessages"'?`)
 	line := regexp.MustCompile(`relay setup.*`).FindString(n.expect(1, "relay setup --table "+quote.Shell(n.table)))
 	says(t, "the line", line, "not tested")

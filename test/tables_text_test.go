@@ -12,7 +12,7 @@ import (
 func TestColumnTextIgnoresSessionSettings(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	n := newNewcomer(t, otherTable{
+	n := newExistingOutbox(t, otherTable{
 		zone: "Asia/Tokyo",
 		ddl: `(id uuid PRIMARY KEY, payload text, at timestamptz, times timestamptz[], day date, span interval, ratio float8,
 				created_at timestamptz DEFAULT now());
@@ -52,7 +52,7 @@ func TestColumnTextIgnoresSessionSettings(t *testing.T) {
 func TestDoctorJudgesProposedColumns(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	n := newNewcomer(t, otherTable{ddl: `(id serial PRIMARY KEY, message_id uuid NOT NULL, kind text, body text)`})
+	n := newExistingOutbox(t, otherTable{ddl: `(id serial PRIMARY KEY, message_id uuid NOT NULL, kind text, body text)`})
 	fixes := n.fixes(3, "relay doctor")
 	says(t, "the line", fixes[finding.SlotMissing], "id=message_id", "topic=kind")
 	says(t, "the index", fixes[finding.IDNotUnique], "message_id")
