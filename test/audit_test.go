@@ -106,7 +106,7 @@ func TestDeliveryDoesNotDependOnTheLedger(t *testing.T) {
 func TestRolledBackEventsAreNamed(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	pg := startRestorable(t)
+	pg := startRestorablePostgres(t)
 	s := newScene(t, harness.Config{Postgres: pg.Postgres})
 	s.deliver(2)
 	s.stop()

@@ -14,7 +14,7 @@ import (
 func TestRowUnderARolledBackIDIsNotStored(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	pg := startRestorable(t)
+	pg := startRestorablePostgres(t)
 	s := newScene(t, harness.Config{Postgres: pg.Postgres})
 	s.deliver(2)
 	s.stop()
@@ -34,7 +34,7 @@ func TestRowUnderARolledBackIDIsNotStored(t *testing.T) {
 }
 
 // rollBackSecondSerial delivers two events with serial ids, and restores a copy that has only the first.
-func (s *scene) rollBackSecondSerial(pg *restorable) {
+func (s *scene) rollBackSecondSerial(pg *restorablePostgres) {
 	s.t.Helper()
 	s.writeSerial("kept")
 	s.run()
@@ -51,7 +51,7 @@ func (s *scene) rollBackSecondSerial(pg *restorable) {
 func TestPromotionDoesNotHideARestore(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	pg := startRestorable(t)
+	pg := startRestorablePostgres(t)
 	s := newScene(t, harness.Config{Postgres: pg.Postgres, DDL: []string{serialTable}})
 	s.rollBackSecondSerial(pg)
 	s.Exec(`SELECT pg_drop_replication_slot($1), setval('outbox_id_seq', 1), pg_switch_wal()`, s.Slot)
@@ -65,7 +65,7 @@ func TestPromotionDoesNotHideARestore(t *testing.T) {
 func TestBackdatedRowUnderARolledBackIDWithoutALedger(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	pg := startRestorable(t)
+	pg := startRestorablePostgres(t)
 	s := newScene(t, harness.Config{Postgres: pg.Postgres, DDL: []string{serialTable}})
 	_, as := leastRole(t, s.World)
 	s.rollBackSecondSerial(pg)
@@ -80,7 +80,7 @@ func TestBackdatedRowUnderARolledBackIDWithoutALedger(t *testing.T) {
 func TestZonelessRowUnderARolledBackIDWithoutALedger(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	pg := startRestorable(t)
+	pg := startRestorablePostgres(t)
 	s := newScene(t, harness.Config{Postgres: pg.Postgres, DDL: []string{serialTable, `ALTER TABLE outbox ALTER created_at TYPE timestamp`}})
 	_, as := leastRole(t, s.World)
 	s.createdAt = "now() AT TIME ZONE 'America/New_York'"
@@ -95,7 +95,7 @@ func TestDerivedUUIDDoesNotVouchForItsTimeline(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	const insert = `INSERT INTO outbox (id, topic, payload, created_at) VALUES ('00000000-0000-5000-8000-000000000001', 'a', $1, $2::text::timestamptz)`
-	pg := startRestorable(t)
+	pg := startRestorablePostgres(t)
 	s := newScene(t, harness.Config{Postgres: pg.Postgres})
 	_, as := leastRole(t, s.World)
 	s.deliver(1)
@@ -153,7 +153,7 @@ func TestDerivedUUIDInheritsNoReceipt(t *testing.T) {
 func TestDuplicateAckFromBeforeARestoreIsNoEvidence(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	pg := startRestorable(t)
+	pg := startRestorablePostgres(t)
 	s := sceneOf(t, harness.New(t, harness.Config{Postgres: pg.Postgres, DDL: []string{serialTable}, Stream: func(c *jetstream.StreamConfig) {
 		c.Retention, c.Duplicates = jetstream.InterestPolicy, time.Hour // without a consumer it keeps no message
 	}}))
@@ -220,7 +220,7 @@ func TestReusedIDStaysWithoutALedger(t *testing.T) {
 func TestParkedReusedIDIsNotSentOnceTheOtherMessageIsGone(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	pg := startRestorable(t)
+	pg := startRestorablePostgres(t)
 	s := sceneOf(t, harness.New(t, harness.Config{Postgres: pg.Postgres, DDL: []string{serialTable}, Stream: func(c *jetstream.StreamConfig) {
 		c.Duplicates = time.Hour
 	}}))
@@ -247,7 +247,7 @@ func TestParkedReusedIDIsNotSentOnceTheOtherMessageIsGone(t *testing.T) {
 func TestSecondPromotionRollsBackOnlyWhatFollowsIt(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	pg := startRestorable(t)
+	pg := startRestorablePostgres(t)
 	s := newScene(t, harness.Config{Postgres: pg.Postgres})
 	s.deliver(1, noAudit)
 	s.stop()
@@ -275,7 +275,7 @@ func TestSecondPromotionRollsBackOnlyWhatFollowsIt(t *testing.T) {
 func TestRolledBackEventIsNoDeletedRowWithoutALedger(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	pg := startRestorable(t)
+	pg := startRestorablePostgres(t)
 	s := newScene(t, harness.Config{Postgres: pg.Postgres})
 	_, as := leastRole(t, s.World)
 	s.deliver(2)
@@ -299,7 +299,7 @@ func TestRepairedRowThatIsUpdatedKeepsItsIDWithoutALedger(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	const insert = `INSERT INTO outbox (id, topic, payload) VALUES ($1, 'a', '1')`
-	pg := startRestorable(t)
+	pg := startRestorablePostgres(t)
 	s := newScene(t, harness.Config{Postgres: pg.Postgres})
 	role, as := leastRole(t, s.World)
 	s.Exec(`ALTER PUBLICATION ` + s.Publication + ` OWNER TO ` + role) // so that it can record where the new slot starts
@@ -318,7 +318,7 @@ func TestRepairedRowThatIsUpdatedKeepsItsIDWithoutALedger(t *testing.T) {
 func TestPrunedEventsAfterAPromotionAreNotRolledBack(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	pg := startRestorable(t)
+	pg := startRestorablePostgres(t)
 	s := newScene(t, harness.Config{Postgres: pg.Postgres})
 	_, as := leastRole(t, s.World)
 	s.deliver(3, as)

@@ -168,7 +168,7 @@ func TestHealInvalidatedSlot(t *testing.T) {
 func TestHealAfterFailover(t *testing.T) {
 	t.Parallel()
 	majors := sandbox.Majors(t)
-	pg := &restorable{Postgres: postgresOf(t, majors[len(majors)-1], nil), t: t}
+	pg := &restorablePostgres{Postgres: postgresOf(t, majors[len(majors)-1], nil), t: t}
 	s := newScene(t, harness.Config{Postgres: pg.Postgres})
 	failover := pg.Major() >= 17
 	s.MustDo("slot", "create", fmt.Sprint("--failover=", failover))
@@ -202,7 +202,7 @@ func TestHealAfterFailover(t *testing.T) {
 func TestHealWithSerialIDs(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	pg := &restorable{Postgres: ownPostgres(t, map[string]string{"track_commit_timestamp": "on"}), t: t}
+	pg := &restorablePostgres{Postgres: ownPostgres(t, map[string]string{"track_commit_timestamp": "on"}), t: t}
 	s := numberedScene(t, pg.Postgres, nil)
 	s.Exec(`SELECT pg_drop_replication_slot($1)`, s.Slot)
 	ids := s.writeNumbered(100)

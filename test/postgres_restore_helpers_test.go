@@ -13,21 +13,21 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-// restorable is a PostgreSQL that can be set back to an earlier state of its data folder.
-type restorable struct {
+// restorablePostgres is a PostgreSQL that can be set back to an earlier state of its data folder.
+type restorablePostgres struct {
 	*sandbox.Postgres
 	t    *testing.T
 	kept string
 }
 
-func startRestorable(t *testing.T) *restorable {
+func startRestorablePostgres(t *testing.T) *restorablePostgres {
 	t.Helper()
 	pg := ownPostgres(t, map[string]string{"track_commit_timestamp": "on"})
-	return &restorable{Postgres: pg, t: t, kept: filepath.Join(filepath.Dir(dataFolder(pg)), "kept")}
+	return &restorablePostgres{Postgres: pg, t: t, kept: filepath.Join(filepath.Dir(dataFolder(pg)), "kept")}
 }
 
 // keep copies the data folder, between two runs of the server.
-func (r *restorable) keep(w *harness.World) {
+func (r *restorablePostgres) keep(w *harness.World) {
 	r.t.Helper()
 	r.awaitLedger(w)
 	stopPostgres(r.t, r.Postgres, sandbox.Fast, 10*time.Second)
@@ -36,7 +36,7 @@ func (r *restorable) keep(w *harness.World) {
 }
 
 // awaitLedger waits for the first receipt. In a copy from before it, nothing shows that the table keeps its rows.
-func (r *restorable) awaitLedger(w *harness.World) {
+func (r *restorablePostgres) awaitLedger(w *harness.World) {
 	r.t.Helper()
 	sandbox.WaitFor(r.t, harness.Limit, "the ledger has a receipt", func() (has bool, err error) {
 		err = w.Conn.QueryRow(r.t.Context(), `SELECT EXISTS (SELECT FROM relay_state.ledger WHERE acked)`).Scan(&has)
@@ -45,7 +45,7 @@ func (r *restorable) awaitLedger(w *harness.World) {
 }
 
 // restore has the server begin again with the copy.
-func (r *restorable) restore(w *harness.World) {
+func (r *restorablePostgres) restore(w *harness.World) {
 	r.t.Helper()
 	stopPostgres(r.t, r.Postgres, sandbox.Immediate, 5*time.Second)
 	if err := os.RemoveAll(dataFolder(r.Postgres)); err != nil {
@@ -58,7 +58,7 @@ func (r *restorable) restore(w *harness.World) {
 }
 
 // change calls what stops and starts the server.
-func (r *restorable) change(w *harness.World, do func(context.Context) error) {
+func (r *restorablePostgres) change(w *harness.World, do func(context.Context) error) {
 	r.t.Helper()
 	if err := do(r.t.Context()); err != nil {
 		r.t.Fatal(err)
