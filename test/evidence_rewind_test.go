@@ -13,7 +13,7 @@ import (
 // rewoundScene has delivered seven events, of which the broker has lost the last four. No relay runs.
 func rewoundScene(t *testing.T) *scene {
 	t.Helper()
-	f := startForgetful(t)
+	f := startRestorableNATS(t)
 	s := sceneOf(t, f.w)
 	s.deliver(3, noAudit)
 	s.stop()

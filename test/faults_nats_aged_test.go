@@ -69,7 +69,7 @@ func TestForgottenByDesign(t *testing.T) {
 func TestBrokerForgetsWhatHadExpired(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	f := startForgetful(t)
+	f := startRestorableNATS(t)
 	w := f.w
 	reconfigure(t, w, func(c *jetstream.StreamConfig) { c.MaxAge = time.Second })
 	relay := w.Start(sessionTimeout(3*time.Second), "--ack-timeout=1s", noAudit) // it reports receipts beyond the stream's end

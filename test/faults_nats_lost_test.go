@@ -49,7 +49,7 @@ func expectLoss(t *testing.T, r *harness.Relay, first, last int) {
 func TestBrokerLosesWhatIsConfirmed(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	f := startForgetful(t)
+	f := startRestorableNATS(t)
 	w := f.w
 	relay := w.Start(sessionTimeout(3*time.Second), "--ack-timeout=1s")
 	insert(w, 1, 10)
@@ -71,7 +71,7 @@ func TestBrokerLosesWhatIsConfirmed(t *testing.T) {
 // The same, before PostgreSQL was told: it sends the events again, and they are stored again.
 func TestBrokerLosesWhatIsNotConfirmed(t *testing.T) {
 	t.Parallel()
-	f := startForgetful(t)
+	f := startRestorableNATS(t)
 	w := f.w
 	relay := w.Start("--listen=127.0.0.1:0", "--session-timeout=20s", "--ack-timeout=1s")
 	insert(w, 1, 10)
@@ -102,7 +102,7 @@ func TestBrokerLosesWhatIsNotConfirmed(t *testing.T) {
 func TestBrokerLosesLessThanTheConfirmDelay(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	f := startForgetful(t)
+	f := startRestorableNATS(t)
 	w := f.w
 	watch := w.Watch()
 	defer watch.Stop()

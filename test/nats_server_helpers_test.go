@@ -110,8 +110,8 @@ func awaitCluster(t *testing.T, urls string) {
 	})
 }
 
-// forgetful is a broker in a process of its own that can be set back to an earlier state of its store.
-type forgetful struct {
+// restorableNATS is a broker in a process of its own that can be set back to an earlier state of its store.
+type restorableNATS struct {
 	t      *testing.T
 	server *sandbox.NATSProcess
 	store  string
@@ -119,9 +119,9 @@ type forgetful struct {
 	w      *harness.World
 }
 
-func startForgetful(t *testing.T) *forgetful {
+func startRestorableNATS(t *testing.T) *restorableNATS {
 	t.Helper()
-	f := &forgetful{t: t, store: t.TempDir(), kept: filepath.Join(t.TempDir(), "kept")}
+	f := &restorableNATS{t: t, store: t.TempDir(), kept: filepath.Join(t.TempDir(), "kept")}
 	var err error
 	if f.server, err = sandbox.StartNATSProcess(t.Context(), sandbox.NATSConfig{StoreDir: f.store}); err != nil {
 		t.Fatal(err)
@@ -132,7 +132,7 @@ func startForgetful(t *testing.T) *forgetful {
 }
 
 // keep copies the store, between two runs of the server.
-func (f *forgetful) keep() {
+func (f *restorableNATS) keep() {
 	f.t.Helper()
 	if err := f.server.Stop(f.t.Context()); err != nil {
 		f.t.Fatal(err)
@@ -144,7 +144,7 @@ func (f *forgetful) keep() {
 }
 
 // forget kills the server and has it begin again with the copy.
-func (f *forgetful) forget() {
+func (f *restorableNATS) forget() {
 	f.t.Helper()
 	if err := f.server.Kill(); err != nil {
 		f.t.Fatal(err)
@@ -158,7 +158,7 @@ func (f *forgetful) forget() {
 	f.start()
 }
 
-func (f *forgetful) start() {
+func (f *restorableNATS) start() {
 	f.t.Helper()
 	if err := f.server.Start(f.t.Context()); err != nil {
 		f.t.Fatal(err)
