@@ -25,7 +25,7 @@ func TestPruneDeletesRowsThatOutliveTheirMessages(t *testing.T) {
 func TestPruneWorksForAUserThatCannotReadTheStream(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	_, w := startSignIn(t, &server.User{Username: "pruner", Password: "pw", Permissions: &server.Permissions{
+	_, w := startNATSWithUsers(t, &server.User{Username: "pruner", Password: "pw", Permissions: &server.Permissions{
 		Publish: &server.SubjectPermission{Allow: []string{"$JS.API.STREAM.INFO.*"}},
 	}})
 	s := sceneOf(t, w)

@@ -12,7 +12,7 @@ import (
 )
 
 // users changes the users, apart from the test's own. Those that are gone, or have another password, are disconnected.
-func (s *signIn) users(t *testing.T, users ...*server.User) {
+func (s *natsWithUsers) users(t *testing.T, users ...*server.User) {
 	t.Helper()
 	o := s.options.Clone()
 	o.Users = append([]*server.User{{Username: "owner", Password: "owner"}}, users...)
@@ -34,7 +34,7 @@ func TestRelayWaitsWhileNATSRefusesThePassword(t *testing.T) {
 			if atStart {
 				known = wrong
 			}
-			s, w := startSignIn(t, &server.User{Username: "relay", Password: known})
+			s, w := startNATSWithUsers(t, &server.User{Username: "relay", Password: known})
 			watch := w.Watch()
 			defer watch.Stop()
 			relay := w.Start(flagsOf(w, right)...)
@@ -83,7 +83,7 @@ func TestNATSPasswordFileChanges(t *testing.T) {
 		}
 	}
 	write(first)
-	s, w := startSignIn(t, &server.User{Username: "relay", Password: first})
+	s, w := startNATSWithUsers(t, &server.User{Username: "relay", Password: first})
 	relay := w.Start("--ack-timeout=1s", "--nats-url=nats://"+w.NATSProxy.Addr(), "--nats-user=relay", "--nats-password-file="+file)
 	leads(t, relay)
 	insert(w, 1, 5)
@@ -119,7 +119,7 @@ func TestRelayWaitsForMissingNATSPermission(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s, w := startSignIn(t, &server.User{Username: "relay", Password: "pw", Permissions: c.denied})
+			s, w := startNATSWithUsers(t, &server.User{Username: "relay", Password: "pw", Permissions: c.denied})
 			watch := w.Watch()
 			defer watch.Stop()
 			if _, err := w.JS.Publish(t.Context(), w.Subject("x"), nil); err != nil { // so that there is something to read back

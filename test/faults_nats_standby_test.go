@@ -41,7 +41,7 @@ func TestStandbyThatCouldNotPublish(t *testing.T) {
 			reader := &server.User{Username: "reader", Password: "pw", Permissions: &server.Permissions{
 				Publish: &server.SubjectPermission{Allow: []string{"$JS.API.>", "$SYS.REQ.USER.INFO"}},
 			}}
-			_, w := startSignIn(t, &server.User{Username: "relay", Password: "pw"}, reader)
+			_, w := startNATSWithUsers(t, &server.User{Username: "relay", Password: "pw"}, reader)
 			leader := w.Start(flagsOf(w, "pw")...)
 			leads(t, leader)
 			bad := w.Start(append(append(flagsOf(w, "pw"), "--listen=127.0.0.1:0"), c.flags...)...)

@@ -16,16 +16,16 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-// signIn is a NATS server of a test's own whose users can be changed while it runs.
-type signIn struct {
+// natsWithUsers is a NATS server of a test's own whose users can be changed while it runs.
+type natsWithUsers struct {
 	server  *sandbox.NATS
 	options *server.Options
 }
 
-// startSignIn starts one that knows the users, and a world on it.
-func startSignIn(t *testing.T, users ...*server.User) (*signIn, *harness.World) {
+// startNATSWithUsers starts one that knows the users, and a world on it.
+func startNATSWithUsers(t *testing.T, users ...*server.User) (*natsWithUsers, *harness.World) {
 	t.Helper()
-	s := &signIn{}
+	s := &natsWithUsers{}
 	var err error
 	s.server, err = sandbox.StartNATS(t.Context(), sandbox.NATSConfig{Configure: func(o *server.Options) {
 		s.options = o.Clone()
