@@ -23,7 +23,7 @@ func TestDisasterFailover(t *testing.T) {
 				continue
 			}
 			t.Run(fmt.Sprint(major, flags), func(t *testing.T) {
-				p := startPair(t, major)
+				p := startStandbyPair(t, major)
 				w := p.world(t)
 				w.MustDo(append([]string{"slot", "create"}, flags...)...)
 				d := startDisaster(t, w)

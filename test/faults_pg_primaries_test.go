@@ -10,16 +10,16 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-func pairScene(t *testing.T) (*scene, pair) {
+func pairScene(t *testing.T) (*scene, standbyPair) {
 	t.Helper()
-	p := startPair(t, sandbox.PG(t).Major())
+	p := startStandbyPair(t, sandbox.PG(t).Major())
 	s := sceneOf(t, p.world(t))
 	s.MustDo("slot", "create")
 	return s, p
 }
 
 // replayed returns a connection to the standby, once that has all that is committed.
-func (p pair) replayed(s *scene) *pgx.Conn {
+func (p standbyPair) replayed(s *scene) *pgx.Conn {
 	s.t.Helper()
 	primary, end := s.Conn, s.text(`pg_current_wal_flush_lsn()`)
 	defer func() { s.Conn = primary }()
@@ -28,7 +28,7 @@ func (p pair) replayed(s *scene) *pgx.Conn {
 	return s.Conn
 }
 
-func (p pair) hosts(s *scene, list ...string) string {
+func (p standbyPair) hosts(s *scene, list ...string) string {
 	return "--database-url=" + strings.Replace(s.Database, p.primary.Addr(), strings.Join(list, ","), 1)
 }
 

@@ -14,7 +14,7 @@ import (
 func TestSynchronousStandbyNames(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	p := startPair(t, sandbox.PG(t).Major())
+	p := startStandbyPair(t, sandbox.PG(t).Major())
 	w := p.world(t)
 	w.MustDo("slot", "create")
 	w.Exec(`CREATE TABLE orders (id int)`)
@@ -112,7 +112,7 @@ func TestRelayReleasesNoCommit(t *testing.T) {
 }
 
 // setStandbyNames changes the setting once the standby that it means is there: a server without one commits nothing.
-func setStandbyNames(t *testing.T, p pair, value string) {
+func setStandbyNames(t *testing.T, p standbyPair, value string) {
 	t.Helper()
 	conn := connectTo(t, p.primary.URL("postgres"))
 	sandbox.WaitFor(t, harness.Limit, "the standby streams", func() (streams bool, err error) {

@@ -13,7 +13,7 @@ import (
 func TestSecondPrimaryIsRefused(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	p := startPair(t, sandbox.PG(t).Major())
+	p := startStandbyPair(t, sandbox.PG(t).Major())
 	queue := newScene(t, harness.Config{Postgres: p.primary, Stream: asWorkQueue})
 	idle := sceneOf(t, p.world(t))
 	idle.MustDo("slot", "create")
@@ -53,7 +53,7 @@ func TestSecondPrimaryIsRefused(t *testing.T) {
 func TestCloneWithTheSameSerialIDsIsRefused(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	p := startPair(t, sandbox.PG(t).Major())
+	p := startStandbyPair(t, sandbox.PG(t).Major())
 	s := numberedScene(t, p.primary, nil)
 	deliver := func() {
 		s.writeNumbered(2)

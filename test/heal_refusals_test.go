@@ -124,7 +124,7 @@ func TestHealRefuses(t *testing.T) {
 func TestCloneIsKeptFromTheStream(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	p := startPair(t, sandbox.PG(t).Major())
+	p := startStandbyPair(t, sandbox.PG(t).Major())
 	s := sceneOf(t, p.world(t))
 	s.MustDo("slot", "create")
 	s.deliver(2)

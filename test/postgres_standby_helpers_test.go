@@ -16,29 +16,29 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-// pair is a primary with a hot standby that keeps a copy of the failover slots.
-type pair struct {
+// standbyPair is a primary with a hot standby that keeps a copy of the failover slots.
+type standbyPair struct {
 	primary, standby *sandbox.Postgres
 }
 
 // standbySlot is the physical slot that the standby reads from, and the application_name by which the primary knows it.
 const standbySlot = "standby_1"
 
-// startFailoverPair makes a pair of the newest version, which has failover slots from 17 on.
-func startFailoverPair(t *testing.T) pair {
+// startFailoverPair makes a standbyPair of the newest version, which has failover slots from 17 on.
+func startFailoverPair(t *testing.T) standbyPair {
 	t.Helper()
 	majors := sandbox.Majors(t)
 	major := majors[len(majors)-1]
 	if major < 17 {
 		t.Skipf("PostgreSQL %d is the newest here: it has no failover slots", major)
 	}
-	return startPair(t, major)
+	return startStandbyPair(t, major)
 }
 
-// startPair makes a pair. The standby is a copy of the stopped primary: no other tool is needed.
-func startPair(t *testing.T, major int) pair {
+// startStandbyPair makes a standbyPair. The standby is a copy of the stopped primary: no other tool is needed.
+func startStandbyPair(t *testing.T, major int) standbyPair {
 	t.Helper()
-	p := pair{primary: postgresOf(t, major, nil), standby: postgresOf(t, major, nil)}
+	p := standbyPair{primary: postgresOf(t, major, nil), standby: postgresOf(t, major, nil)}
 	conn := connectTo(t, p.primary.URL("postgres"))
 	if _, err := conn.Exec(t.Context(), `SELECT pg_create_physical_replication_slot($1)`, standbySlot); err != nil {
 		t.Fatal(err)
@@ -92,7 +92,7 @@ func appendTo(t *testing.T, path, text string) {
 }
 
 // world is one on the primary, without a slot.
-func (p pair) world(t *testing.T) *harness.World {
+func (p standbyPair) world(t *testing.T) *harness.World {
 	t.Helper()
 	w := harness.New(t, harness.Config{Postgres: p.primary, Stream: window100ms, NoSlot: true})
 	t.Cleanup(func() { // for what tidies up after the world
@@ -104,13 +104,13 @@ func (p pair) world(t *testing.T) *harness.World {
 }
 
 // on returns the URL of a primary's database on the standby.
-func (p pair) on(database string) string {
+func (p standbyPair) on(database string) string {
 	return strings.Replace(database, p.primary.Addr(), p.standby.Addr(), 1)
 }
 
 // connect opens a connection to a database of the primary on the standby, as soon as that has it. It has the primary's
 // passwords.
-func (p pair) connect(t *testing.T, database string) *pgx.Conn {
+func (p standbyPair) connect(t *testing.T, database string) *pgx.Conn {
 	t.Helper()
 	url := p.on(database)
 	sandbox.WaitFor(t, harness.Limit, "the standby has the database", func() (bool, error) {
@@ -124,7 +124,7 @@ func (p pair) connect(t *testing.T, database string) *pgx.Conn {
 }
 
 // waitSynced waits until the standby has a copy of the slot that survives a promotion.
-func (p pair) waitSynced(t *testing.T, w *harness.World, standby *pgx.Conn) {
+func (p standbyPair) waitSynced(t *testing.T, w *harness.World, standby *pgx.Conn) {
 	t.Helper()
 	sandbox.WaitFor(t, harness.Limit, "the standby has the slot", func() (bool, error) {
 		w.Exec(`SELECT pg_log_standby_snapshot()`) // its position moves only with such a record
@@ -140,7 +140,7 @@ func (p pair) waitSynced(t *testing.T, w *harness.World, standby *pgx.Conn) {
 }
 
 // promote makes the standby the primary, and leads the relay's connections there.
-func (p pair) promote(t *testing.T, w *harness.World, standby *pgx.Conn) {
+func (p standbyPair) promote(t *testing.T, w *harness.World, standby *pgx.Conn) {
 	t.Helper()
 	var done bool
 	if err := standby.QueryRow(t.Context(), `SELECT pg_promote()`).Scan(&done); err != nil || !done {

@@ -27,7 +27,7 @@ func TestWaitForReplica(t *testing.T) {
 	if sandbox.Thorough() {
 		events, delays = 1_000, []time.Duration{0, 5 * time.Millisecond, 100 * time.Millisecond, 2 * time.Second}
 	}
-	p := startPair(t, sandbox.PG(t).Major())
+	p := startStandbyPair(t, sandbox.PG(t).Major())
 	w := p.world(t)
 	w.MustDo("slot", "create")
 	w.Exec(`CREATE TABLE orders (id int PRIMARY KEY)`)
@@ -119,7 +119,7 @@ func readOrders(t *testing.T, w *harness.World, standby *pgx.Conn, events int, w
 
 // waitForReplicaAtRest looks at two borders. While a replica does not replay, the wait ends with its context. And an event that
 // a repair sent has the end of the WAL as its position: a server at rest never gets past that.
-func waitForReplicaAtRest(t *testing.T, p pair, w *harness.World, relay *harness.Relay, standby *pgx.Conn) {
+func waitForReplicaAtRest(t *testing.T, p standbyPair, w *harness.World, relay *harness.Relay, standby *pgx.Conn) {
 	t.Helper()
 	if _, err := standby.Exec(t.Context(), `SELECT pg_wal_replay_pause()`); err != nil {
 		t.Fatal(err)
