@@ -23,22 +23,22 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(sandbox.Run(m)) }
 
-// doomed is a test that is meant to fail.
-type doomed struct {
+// failingTest is a test that is meant to fail.
+type failingTest struct {
 	testing.TB
 	failure string
 }
 
-func (d *doomed) Failed() bool { return d.failure != "" }
+func (d *failingTest) Failed() bool { return d.failure != "" }
 
-func (d *doomed) Fatalf(format string, args ...any) {
+func (d *failingTest) Fatalf(format string, args ...any) {
 	d.failure = fmt.Sprintf(format, args...)
 	runtime.Goexit()
 }
 
 func fails(t *testing.T, want string, test func(testing.TB)) {
 	t.Helper()
-	d := &doomed{TB: t}
+	d := &failingTest{TB: t}
 	var wg sync.WaitGroup
 	wg.Go(func() { test(d) })
 	wg.Wait()
