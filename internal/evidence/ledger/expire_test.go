@@ -14,8 +14,8 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// aging is a ledger on a server, with a publisher that stores one sequence after the other.
-type aging struct {
+// agingLedger is a ledger on a server, with a publisher that stores one sequence after the other.
+type agingLedger struct {
 	Ledger
 	t      *testing.T
 	view   View
@@ -23,20 +23,20 @@ type aging struct {
 	last   uint64
 }
 
-func newAging(t *testing.T) *aging {
+func newAgingLedger(t *testing.T) *agingLedger {
 	t.Helper()
 	conn, err := pgx.Connect(t.Context(), sandbox.Database(t))
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = conn.Close(context.Background()) })
-	a := &aging{Ledger: Ledger{Conn: conn, Slot: "s"}, t: t}
+	a := &agingLedger{Ledger: Ledger{Conn: conn, Slot: "s"}, t: t}
 	a.must(state.Ensure(t.Context(), conn, "p"))
 	a.header.Observe(Observation{State: stream.State{Created: time.UnixMicro(1)}})
 	return a
 }
 
-func (a *aging) must(err error) {
+func (a *agingLedger) must(err error) {
 	a.t.Helper()
 	if err != nil {
 		a.t.Fatal(err)
@@ -44,7 +44,7 @@ func (a *aging) must(err error) {
 }
 
 // deliver writes a segment's worth of receipts in two chunks, and seals them.
-func (a *aging) deliver() {
+func (a *agingLedger) deliver() {
 	a.t.Helper()
 	for range 2 {
 		c := Chunk{Stream: 1, Acked: true}
@@ -58,7 +58,7 @@ func (a *aging) deliver() {
 	a.must(a.Refresh(a.t.Context(), &a.view))
 }
 
-func (a *aging) expire(at int) {
+func (a *agingLedger) expire(at int) {
 	a.t.Helper()
 	s := a.view.Index[at]
 	plan, err := a.PlanExpiry(a.t.Context(), a.view.Index, s, &a.header)
@@ -68,7 +68,7 @@ func (a *aging) expire(at int) {
 }
 
 // covered returns the sequences that the ledger's chunks account for, and how many of the chunks are placeholders.
-func (a *aging) covered() (all Ranges, placeholders int) {
+func (a *agingLedger) covered() (all Ranges, placeholders int) {
 	a.t.Helper()
 	rows, _ := a.Conn.Query(a.t.Context(), `SELECT first_seq, last_seq, entries = '' FROM relay_state.ledger WHERE version = 1`)
 	var r Range
@@ -87,7 +87,7 @@ func (a *aging) covered() (all Ranges, placeholders int) {
 func TestExpiryOpensNoHole(t *testing.T) {
 	t.Parallel()
 	const perPeriod, staying = 3, 1
-	a, random := newAging(t), rand.New(rand.NewPCG(1, 0))
+	a, random := newAgingLedger(t), rand.New(rand.NewPCG(1, 0))
 	for period := range sandbox.Scale(20, 400) {
 		for range perPeriod {
 			a.deliver()
@@ -106,7 +106,7 @@ func TestExpiryOpensNoHole(t *testing.T) {
 // The sequences between two receipts may be those of rows whose receipts were dropped.
 func TestExpiryClosesNoHole(t *testing.T) {
 	t.Parallel()
-	a := newAging(t)
+	a := newAgingLedger(t)
 	a.deliver()
 	a.last += 5
 	a.deliver()
@@ -127,7 +127,7 @@ func TestExpiryClosesNoHole(t *testing.T) {
 
 func TestViewFollowsOtherProcesses(t *testing.T) {
 	t.Parallel()
-	a := newAging(t)
+	a := newAgingLedger(t)
 	var view View
 	expect := func(what string) {
 		t.Helper()
