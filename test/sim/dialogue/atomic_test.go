@@ -3,7 +3,7 @@ package dialogue
 import "github.com/nats-io/nats.go"
 
 // own returns a message under s.own, with a subject fence unless fence is empty.
-func (x *talk) own(id, fence string) *nats.Msg {
+func (x *scriptClient) own(id, fence string) *nats.Msg {
 	if fence == "" {
 		return x.message("s.own.a", msgID, id)
 	}
@@ -11,7 +11,7 @@ func (x *talk) own(id, fence string) *nats.Msg {
 }
 
 // atomic sends messages with these ids as an atomic batch, and notes the answer to its commit. "gap" is lost on the way.
-func (x *talk) atomic(batch, fence string, ids ...string) {
+func (x *scriptClient) atomic(batch, fence string, ids ...string) {
 	x.t.Helper()
 	for i, id := range ids {
 		m := x.own(id, fence)
@@ -30,7 +30,7 @@ func (x *talk) atomic(batch, fence string, ids ...string) {
 	}
 }
 
-func unfencedAtomicBatches(x *talk) {
+func unfencedAtomicBatches(x *scriptClient) {
 	x.atomic("b1", "", "a", "b", "c")
 	x.atomic("b2", "", "d", "b", "e")
 	x.atomic("b3", "", "d", "d")
@@ -40,7 +40,7 @@ func unfencedAtomicBatches(x *talk) {
 }
 
 // The first message of a batch gets an empty answer.
-func openingOfABatch(x *talk) {
+func openingOfABatch(x *scriptClient) {
 	m := x.own("a", "")
 	m.Header.Set("Nats-Batch-Id", "b1")
 	m.Header.Set("Nats-Batch-Sequence", "1")
@@ -48,7 +48,7 @@ func openingOfABatch(x *talk) {
 }
 
 // A foreign message follows each stored one: a cluster releases a fence only just after its ack.
-func subjectFences(x *talk) {
+func subjectFences(x *scriptClient) {
 	x.send("s.other")
 	x.answer(x.own("a", "0"))
 	x.send("s.other")
@@ -68,7 +68,7 @@ var atomicScripts = []script{
 	{"atomic batches", limits{}, unfencedAtomicBatches},
 	{"opening of an atomic batch", limits{}, openingOfABatch},
 	{"subject fences", limits{}, subjectFences},
-	{"atomic batch that would fill the stream", limits{messages: 2}, func(x *talk) {
+	{"atomic batch that would fill the stream", limits{messages: 2}, func(x *scriptClient) {
 		x.atomic("b1", "0", "a", "b", "c")
 		x.atomic("b2", "0", "a", "b")
 	}},

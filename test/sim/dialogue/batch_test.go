@@ -10,7 +10,7 @@ import (
 
 // batch sends messages as one fast-ingest batch, each given as its id and the sequence that it expects, or "end", or "gap"
 // for one that is lost on the way. Without an "end" the last one ends the batch. The answers are noted up to that to the end.
-func (x *talk) batch(id string, messages ...string) {
+func (x *scriptClient) batch(id string, messages ...string) {
 	x.t.Helper()
 	inbox := x.nc.NewInbox()
 	sub, err := x.nc.SubscribeSync(inbox + ".>")
@@ -50,19 +50,19 @@ func (x *talk) batch(id string, messages ...string) {
 
 // batchScripts are those of one server.
 var batchScripts = []script{
-	{"batch", limits{}, func(x *talk) {
+	{"batch", limits{}, func(x *scriptClient) {
 		x.batch("b1", "a 0", "b 1", "c 2", "end")
 		x.batch("b2", "d 3", "end")
 		x.info()
 	}},
-	{"batch that its last message ends", limits{}, func(x *talk) {
+	{"batch that its last message ends", limits{}, func(x *scriptClient) {
 		x.batch("b1", "a 0", "b 1", "c 2")
 		x.batch("b2", "d 3", "a 4")
 		x.batch("b3", "e 4", "f 9")
 		x.batch("b4", "f 5", "g 9", "h 7")
 		x.info()
 	}},
-	{"batch of one", limits{}, func(x *talk) {
+	{"batch of one", limits{}, func(x *scriptClient) {
 		x.batch("b1", "a 0")
 		x.batch("b2", "b 7")
 		x.batch("b3", "a 1")
@@ -70,51 +70,51 @@ var batchScripts = []script{
 		x.batch("b5", "b 1")
 		x.info()
 	}},
-	{"batch that is asked about when it is over", limits{}, func(x *talk) {
+	{"batch that is asked about when it is over", limits{}, func(x *scriptClient) {
 		x.batch("b1", "a 0", "b 1", "end")
 		x.batch("b1", "gap", "gap", "end")
 		x.batch("b2", "c 2")
 		x.batch("b2", "gap", "end")
 	}},
-	{"batch in which one does not fit", limits{}, func(x *talk) {
+	{"batch in which one does not fit", limits{}, func(x *scriptClient) {
 		x.batch("b1", "a 0", "b 7", "c 2", "end")
 		x.info()
 	}},
-	{"batch that begins at a wrong place", limits{}, func(x *talk) {
+	{"batch that begins at a wrong place", limits{}, func(x *scriptClient) {
 		x.batch("b1", "a 7", "b 1", "end")
 		x.info()
 	}},
-	{"batch behind a foreign message", limits{}, func(x *talk) {
+	{"batch behind a foreign message", limits{}, func(x *scriptClient) {
 		x.send("s.b")
 		x.batch("b1", "a 0", "b 1", "c 2", "end")
 		x.batch("b2", "a 1", "b 2", "end")
 	}},
-	{"batch that begins with a duplicate", limits{}, func(x *talk) {
+	{"batch that begins with a duplicate", limits{}, func(x *scriptClient) {
 		x.send("s.a", msgID, "a", expected, "0")
 		x.batch("b1", "a 1", "b 1", "end")
 		x.info()
 	}},
-	{"batch whose duplicate has the place of a foreign message", limits{}, func(x *talk) {
+	{"batch whose duplicate has the place of a foreign message", limits{}, func(x *scriptClient) {
 		x.send("s.a", msgID, "a")
 		x.batch("b1", "a 0", "b 1", "c 2")
 		x.send("s.b")
 		x.batch("b2", "a 3", "d 4")
 		x.info()
 	}},
-	{"batch with a duplicate in the middle", limits{}, func(x *talk) {
+	{"batch with a duplicate in the middle", limits{}, func(x *scriptClient) {
 		x.send("s.a", msgID, "b", expected, "0")
 		x.batch("b1", "a 1", "b 2", "c 3", "end")
 		x.info()
 	}},
-	{"batch with a duplicate at its end", limits{}, func(x *talk) {
+	{"batch with a duplicate at its end", limits{}, func(x *scriptClient) {
 		x.send("s.a", msgID, "b", expected, "0")
 		x.batch("b1", "a 1", "b 2", "end")
 	}},
-	{"batch of which one message is lost", limits{}, func(x *talk) {
+	{"batch of which one message is lost", limits{}, func(x *scriptClient) {
 		x.batch("b1", "a 0", "gap", "c 2", "end")
 		x.info()
 	}},
-	{"batch that fills the stream", limits{messages: 2}, func(x *talk) {
+	{"batch that fills the stream", limits{messages: 2}, func(x *scriptClient) {
 		x.batch("b1", "a 0", "b 1", "c 2", "end")
 		x.batch("b2", "c 2", "end")
 		x.info()

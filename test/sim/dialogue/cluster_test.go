@@ -115,53 +115,53 @@ func (c *realCluster) dial(t *testing.T) *nats.Conn {
 // clusterScripts are what only a replicated stream shows.
 var clusterScripts = []struct {
 	name string
-	play func(x *talk)
+	play func(x *scriptClient)
 }{
-	{"stored in order", func(x *talk) { x.burst(number) }},
-	{"one that does not fit, and all behind it", func(x *talk) {
+	{"stored in order", func(x *scriptClient) { x.burst(number) }},
+	{"one that does not fit, and all behind it", func(x *scriptClient) {
 		x.burst(func(i int) string { return number(i + i/5) })
 	}},
-	{"duplicate with the old fence", func(x *talk) {
+	{"duplicate with the old fence", func(x *scriptClient) {
 		x.send("s.a", msgID, "a", expected, "0")
 		x.send("s.a", msgID, "a", expected, "0")
 		x.send("s.a", msgID, "b", expected, "1")
 	}},
-	{"duplicate with a fence that never fits", func(x *talk) {
+	{"duplicate with a fence that never fits", func(x *scriptClient) {
 		x.send("s.a", msgID, "a", expected, "0")
 		x.send("s.a", msgID, "a", expected, "9")
 	}},
-	{"refused at another sequence", func(x *talk) {
+	{"refused at another sequence", func(x *scriptClient) {
 		x.send("s.a", msgID, "a", expected, "7")
 		x.send("s.a", msgID, "a", expected, "0")
 	}},
-	{"expected stream", func(x *talk) { x.send("s.a", "Nats-Expected-Stream", "T", expected, "9") }},
-	{"batch", func(x *talk) { x.batch("b1", "a 0", "b 1", "c 2", "end") }},
-	{"batch that its last message ends", func(x *talk) {
+	{"expected stream", func(x *scriptClient) { x.send("s.a", "Nats-Expected-Stream", "T", expected, "9") }},
+	{"batch", func(x *scriptClient) { x.batch("b1", "a 0", "b 1", "c 2", "end") }},
+	{"batch that its last message ends", func(x *scriptClient) {
 		x.batch("b1", "a 0", "b 1", "c 2")
 		x.batch("b2", "d 3", "e 9")
 	}},
-	{"batch of one", func(x *talk) {
+	{"batch of one", func(x *scriptClient) {
 		x.batch("b1", "a 0")
 		x.batch("b2", "a 7")
 		x.batch("b3", "b 7")
 		x.batch("b4", "b 1")
 	}},
-	{"batch with one that does not fit", func(x *talk) {
+	{"batch with one that does not fit", func(x *scriptClient) {
 		x.batch("b1", "a 0", "b 7", "c 2", "end")
 		x.info()
 	}},
-	{"batch with a duplicate at its end", func(x *talk) {
+	{"batch with a duplicate at its end", func(x *scriptClient) {
 		x.send("s.a", msgID, "b", expected, "0")
 		x.batch("b1", "a 1", "b 2", "end")
 	}},
-	{"batch with a duplicate of a proposed message", func(x *talk) { x.batch("b1", "a 0", "a 1", "b 1") }},
-	{"batch whose duplicate has the place of a foreign message", func(x *talk) {
+	{"batch with a duplicate of a proposed message", func(x *scriptClient) { x.batch("b1", "a 0", "a 1", "b 1") }},
+	{"batch whose duplicate has the place of a foreign message", func(x *scriptClient) {
 		x.send("s.a", msgID, "a")
 		x.batch("b1", "a 0", "b 1", "c 2")
 	}},
 	{"atomic batches", unfencedAtomicBatches},
 	{"subject fences", subjectFences},
-	{"what is stored is there", func(x *talk) {
+	{"what is stored is there", func(x *scriptClient) {
 		x.send("s.a", msgID, "a", expected, "0")
 		x.send("s.b", msgID, "b", expected, "1")
 		x.info()
@@ -171,7 +171,7 @@ var clusterScripts = []struct {
 }
 
 // burst sends ten messages at once and notes the answers by what they were sent with: an error can overtake.
-func (x *talk) burst(fence func(i int) string) {
+func (x *scriptClient) burst(fence func(i int) string) {
 	x.t.Helper()
 	var subs []*nats.Subscription
 	for i := range 10 {
@@ -204,7 +204,7 @@ func TestCluster(t *testing.T) {
 			l := limits{window: 2 * time.Minute, replicated: true}
 			play := func(b broker) transcript {
 				var x transcript
-				s.play(&talk{transcript: &x, t: t, b: b, nc: b.dial(t)})
+				s.play(&scriptClient{transcript: &x, t: t, b: b, nc: b.dial(t)})
 				return x
 			}
 			real.reset(t, l.window)

@@ -130,8 +130,8 @@ func connect(t *testing.T, url string, options ...nats.Option) *nats.Conn {
 	return nc
 }
 
-// talk is a client in a script.
-type talk struct {
+// scriptClient is a client in a script.
+type scriptClient struct {
 	*transcript
 	t  *testing.T
 	b  broker
@@ -139,9 +139,11 @@ type talk struct {
 }
 
 // send publishes one message and notes the answer. header holds pairs.
-func (x *talk) send(subject string, header ...string) { x.answer(x.message(subject, header...)) }
+func (x *scriptClient) send(subject string, header ...string) {
+	x.answer(x.message(subject, header...))
+}
 
-func (x *talk) message(subject string, header ...string) *nats.Msg {
+func (x *scriptClient) message(subject string, header ...string) *nats.Msg {
 	m := nats.NewMsg(subject)
 	m.Data = []byte("body")
 	for i := 0; i+1 < len(header); i += 2 {
@@ -150,7 +152,7 @@ func (x *talk) message(subject string, header ...string) *nats.Msg {
 	return m
 }
 
-func (x *talk) answer(m *nats.Msg) {
+func (x *scriptClient) answer(m *nats.Msg) {
 	x.t.Helper()
 	answer, err := x.nc.RequestMsg(m, 5*time.Second)
 	switch {
@@ -182,7 +184,7 @@ const (
 )
 
 // ask makes a request of the API and notes what a script names of the answer.
-func (x *talk) ask(subject, body string, fields ...string) {
+func (x *scriptClient) ask(subject, body string, fields ...string) {
 	x.t.Helper()
 	answer, err := x.nc.Request("$JS.API."+subject, []byte(body), 5*time.Second)
 	if err != nil {
@@ -222,7 +224,7 @@ func sortedHeader(encoded any) string {
 }
 
 // pull reads with a consumer of headers and notes what comes.
-func (x *talk) pull(from uint64, n int, subjects ...string) {
+func (x *scriptClient) pull(from uint64, n int, subjects ...string) {
 	x.t.Helper()
 	ctx, cancel := context.WithTimeout(x.t.Context(), 5*time.Second)
 	defer cancel()
@@ -260,13 +262,13 @@ func (x *talk) pull(from uint64, n int, subjects ...string) {
 	}
 }
 
-func (x *talk) info() {
+func (x *scriptClient) info() {
 	x.t.Helper()
 	x.ask("STREAM.INFO.S", "", "config.name", "config.subjects", "config.retention", "config.storage", "config.discard", "config.num_replicas",
 		"config.max_msg_size", "config.sealed", "state.messages", "state.first_seq", "state.last_seq")
 }
 
-func (x *talk) get(body string) {
+func (x *scriptClient) get(body string) {
 	x.t.Helper()
 	x.ask("STREAM.MSG.GET.S", body, "message.seq", "message.subject", "message.hdrs", "message.data")
 }
@@ -281,7 +283,7 @@ func TestNATS(t *testing.T) {
 			}
 			play := func(b broker) transcript {
 				var x transcript
-				s.play(&talk{transcript: &x, t: t, b: b, nc: b.dial(t)})
+				s.play(&scriptClient{transcript: &x, t: t, b: b, nc: b.dial(t)})
 				return x
 			}
 			same(t, play(newModelBroker(s.limits)), play(newRealBroker(t, s.limits)))
