@@ -31,7 +31,9 @@ func TestRetentionWarnsThatItFallsBehind(t *testing.T) {
 		CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql AS
 			$$ BEGIN WHILE NOT EXISTS (SELECT FROM public.released) LOOP PERFORM pg_sleep(0.02); END LOOP; RETURN NULL; END $$;
 		CREATE TRIGGER hold BEFORE DELETE ON outbox EXECUTE FUNCTION hold()`)
-	w.Start()
+	// The first pass must not wait for the relay's start: the time since it began is the second pass's limit.
+	w.Start().WaitLog("msg=leading")
+	w.WaitConfirmed()
 	pass(t.Context(), time.Hour)
 	lacks(t, log.String(), "WARN")
 
