@@ -259,6 +259,8 @@ func TestHoldLeadsBackFromABadRelease(t *testing.T) {
 	m.expectEffects("a/1", "a/2", "a/3")
 }
 
+// A service keeps ids for 2 h, and then the stream's max age is raised to 3 h, or removed. The least safe age is the max age
+// and a minute. A deployed service warns, consumes, and keeps an id of 150 minutes; a first deployment is refused.
 func TestServeWithATooLowPruneOlderThan(t *testing.T) {
 	t.Parallel()
 	for want, maxAge := range map[string]time.Duration{"PruneOlderThan must be at least 3h1m0s": 3 * time.Hour, "without a max age": 0} {
@@ -280,7 +282,7 @@ func TestServeWithATooLowPruneOlderThan(t *testing.T) {
 			next.log.wait(t, want)
 			m.publishMany(1, 1)
 			m.expect(1, 1)
-			m.untilRows("processed_events", 2)
+			m.untilRows("processed_events", 2) // the old id, and the new event's
 			m.must(next.stop())
 
 			m.must(m.stream.DeleteConsumer(t.Context(), m.name))

@@ -78,6 +78,8 @@ func TestRunEventThatKills(t *testing.T) {
 	})
 }
 
+// killedBy spreads twelve events over so many aggregates, and starts consumers until all are acked. killer is the event at
+// which consumeAndDie kills its process: e3 in Handle, and e7 in HandleBatch, which it uses unless batches is empty.
 func killedBy(t *testing.T, killer string, aggregates int, batches string) {
 	m := openConsumerWorld(t, quick, func(c *jetstream.ConsumerConfig) { c.AckWait = time.Second })
 	const events = 12

@@ -134,16 +134,18 @@ func (d *driver) runAround(proxy *sandbox.Proxy, ev *outbox.Event, last int, bet
 	return <-ran
 }
 
+// Once another publisher has taken an expected sequence, the next contendedFor messages are read back whatever the budget is.
 func TestTakenSequenceWidensTheReadBack(t *testing.T) {
 	t.Parallel()
 	d := newDriver(t, func(s *jetstream.StreamConfig) { s.AllowBatchPublish = true })
 	d.warm()
+	// Would a message of one byte be read back, behind a backlog of twice the budget?
 	covered := func() bool { return d.p.scope.covers(1, 2*readBackBudget, time.Now()) }
 	if covered() {
 		t.Error("the only writer reads a backlog back")
 	}
-	d.foreign("")
-	d.read(event("next", 0x10000))
+	d.foreign("")                  // a message without an id takes the sequence that the publisher expects
+	d.read(event("next", 0x10000)) // committed after the events of warm
 	d.mustRun()
 	for i := range contendedFor + 1 {
 		if got := covered(); got != (i < contendedFor) {

@@ -85,6 +85,13 @@ func transcript(s *Session) string {
 	}
 }
 
+// Each case has the server's messages, and the transcript of what the session makes of them:
+//
+//	begin1       the Begin of transaction 1; those that are not streamed all have the id 777
+//	a@30.1       the event with id a, commit LSN 30, and index 1 in its transaction
+//	end31        a Commit with end LSN 31, which is always the commit LSN plus 1 here
+//	verify[2 3]  ErrUnverified: the caller must check these subtransactions
+//	fallback     a StreamingError, after which the caller goes on without streaming
 func TestStreaming(t *testing.T) {
 	t.Parallel()
 	relation, stop := outboxRelation(), streamStop()

@@ -220,6 +220,7 @@ func TestPublicationOfOtherTablesIsReported(t *testing.T) {
 	b.wantFindings("slot_unmarked", "publication_wider", "publication_maybe_younger")
 }
 
+// A "!" marks a failure, and the other codes are warnings. A required column that is unusable fails; an optional one warns.
 func TestColumnsAndFilters(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)

@@ -139,6 +139,7 @@ func (b *slotDatabase) findings() []string {
 	return codes(found)
 }
 
+// wantFindings expects exactly these codes, in any order. "!" marks a failure; a code without it is a warning.
 func (b *slotDatabase) wantFindings(want ...string) {
 	b.Helper()
 	slices.Sort(want)

@@ -125,8 +125,8 @@ func TestConfirmDelayDoesNotHideConfirmedEvents(t *testing.T) {
 func TestUnknownNamesItsCause(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	s := newScene(t, harness.Config{Stream: limitMessages(1)})
-	role, as := leastRole(t, s.World)
+	s := newScene(t, harness.Config{Stream: limitMessages(1)}) // so two of the three messages are gone
+	role, as := leastRole(t, s.World)                          // it may not write the ledger, so its relay leaves no receipts
 	s.deliver(3, as)
 	s.stop()
 	s.Exec(`ALTER PUBLICATION ` + s.Publication + ` OWNER TO ` + role)

@@ -21,7 +21,7 @@ type repairWorld struct {
 	name  string // of slot, publication and stream
 	db    *pgx.Conn
 	owner []string // the environment of the owner
-	few   []string // the environment of the role
+	few   []string // the environment of the role, which may only log in and replicate
 	role  string
 }
 
@@ -62,6 +62,7 @@ func TestRepairRefuses(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	b := newRepairWorld(t)
+	// refused expects a command to fail with these texts, and returns the SQL that it advises. b.sql then pastes that.
 	refused := func(environ []string, command string, wants ...string) (fix string) {
 		t.Helper()
 		got := relay(t, environ, command)

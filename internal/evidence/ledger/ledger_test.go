@@ -78,7 +78,9 @@ func TestHistoryExplainsRemovals(t *testing.T) {
 	}
 }
 
-// A stream that was created at second 1 held 5 to 10. Now it claims to be from second 100.
+// A stream that was created at second 1 held sequences 5 to 10. Now it claims to be from second 100. Either NATS has only
+// reset its creation time, as some versions do at a restart, or it is another stream. It is the same one if a message is from
+// before second 100 (early, not late), and its sequences have not gone back.
 func TestHistoryAcrossANewCreationTime(t *testing.T) {
 	early, late := time.Unix(50, 0), time.Unix(150, 0)
 	for name, c := range map[string]struct {
