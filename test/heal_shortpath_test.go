@@ -63,7 +63,7 @@ func TestShortPathSendsABackdatedRowLate(t *testing.T) {
 	}
 }
 
-func TestRecoveryReadsNoMoreOfALargerTable(t *testing.T) {
+func TestShortPathReadsNoMoreOfALargerTable(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	s, _ := fullScene(t)
