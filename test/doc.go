@@ -28,6 +28,15 @@
 // Other servers and proxies are in versions, nats_versions, nats_accounts, postgres14, aurora, pooler, loadbalancer and providers.
 // Each remaining file tests the one feature that it is named for.
 //
+// A helper that several files use is in a file named for its subject, most of which end in _helpers_test.go. Those of a
+// family begin like its tests, as heal_helpers does. These serve all families:
+//
+//	core_helpers      numbered events, connections, and waits for a relay
+//	command_helpers   a command's output; http_helpers asks a running relay, and paste runs the SQL that it prints
+//	ledger_helpers    seals, counts and erases the ledger; large_table_helpers makes tables too large to be read whole
+//	postgres_         a standby, and a server that can be set back; role_helpers has a role with few privileges
+//	nats_server_      a NATS server or cluster of the test's own; proxy_helpers has proxies in front of PostgreSQL
+//
 // # Fixtures
 //
 //	followChecklist  docs/production.md, with writers, a consumer and a judge: for a procedure of the manual
