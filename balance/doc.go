@@ -93,4 +93,10 @@
 //     interruption, the next repair finds the same holes.
 //   - The slot's record gets the new slot's consistent point before the old slot is dropped, so a crash in between leaves a
 //     slot that is known to be stale.
+//
+// # Tests
+//
+// Most of its tests are in other packages:
+//
+//	go test ./test ./internal/app -run 'Verify|Repair|Heal|ShortPath|Accept|Trace|Disaster'
 package balance

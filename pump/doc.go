@@ -69,4 +69,10 @@
 //	Publishing  the slot, and in the stream a prefix of the events after the confirmed LSN. The next leader reads
 //	            their ids in the tail and sends the rest.
 //	Draining    the same as Publishing; after the last confirmation nothing.
+//
+// # Tests
+//
+// Most of its tests are in other packages:
+//
+//	go test ./test ./test/sim -run 'I[4578]_|Confirm|Stop|Waits|Takeover|Poison|Park|Streaming|Seeds|Corpus'
 package pump

@@ -14,4 +14,10 @@
 // detached concurrently and dropped once all its rows may go.
 //
 // A pass that dies leaves old rows, or a partition that is half or wholly detached. The next pass compares them again.
+//
+// # Tests
+//
+// Most of its tests are in other packages:
+//
+//	go test ./test ./internal/workflow -run 'Prune|Retention|Partition|SlowPass|StalledPass'
 package retention

@@ -67,5 +67,5 @@
 //	rig        relay as a process, and migrations that meet its locks
 //	truth      the judge of delivery, which shares no code with relay
 //	setups     the set-ups that oracle and failover draw
-//	reference  the generated pages of docs/reference
+//	reference  the generated pages of docs/reference; checks of the manual, and of the packages' test commands
 package test

@@ -11,4 +11,10 @@
 //	causes.go     the order of causes and consequences, and which of them keep a fix
 //	headline.go   what the top of the status page says of a finding
 //	resolution.go what shows a logged failure to be over
+//
+// # Tests
+//
+// Beside its own tests, these run it on real servers:
+//
+//	go test ./internal/app ./test -run 'Diagnosis|Status|NotReady|AuditFinds'
 package diagnosis

@@ -5,4 +5,10 @@
 // connection, and a relay repeats that beside its loop (survey.go).
 //
 // Package slot cannot ask NATS, so relay asks about gaps only through an [Observation] of both servers.
+//
+// # Tests
+//
+// Beside its own tests, these run it on real servers:
+//
+//	go test ./test -run 'TwoHosts|FormerPrimary|PromotionAlone|Password|AgreeOnAGap|ShareAConnection'
 package servers

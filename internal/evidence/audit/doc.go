@@ -66,4 +66,10 @@
 //
 // The latest result is stored too, for status. The rest is in memory, and is dropped when the relay stands by (term in
 // turn.go).
+//
+// # Tests
+//
+// Most of its tests are in other packages:
+//
+//	go test ./test -run 'Audit|Sweep|Ledger.*Expire|HalfDetached|DroppedClaims|VerifiedTime|ShortPath'
 package audit

@@ -11,4 +11,10 @@
 //
 // Segments are rows of the same table with negative ids, so they need no DDL, which a role with least privileges could
 // not run.
+//
+// # Tests
+//
+// Beside its own tests, these run it on real servers:
+//
+//	go test ./test -run 'Ledger|Receipt|DroppedClaims|ErasedState|PurgeStays|LostHistory'
 package ledger

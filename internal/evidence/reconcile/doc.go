@@ -19,4 +19,10 @@
 //
 // The package only collects facts; the rules are in packages verdict and history. Rows and evidence are sorted
 // externally and merged by event id, so memory does not grow with the table or the stream.
+//
+// # Tests
+//
+// Most of its tests are in other packages:
+//
+//	go test ./test ./balance -run 'Verify|Repair|Prune|Audit|ShortPath|Evidence|Receipt|Ledger|RolledBack'
 package reconcile

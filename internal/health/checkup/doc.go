@@ -11,4 +11,10 @@
 //
 // status trusts a leader's figures only if slot, pid and session start match PostgreSQL's. Without them it counts up to
 // 10 000 pending rows by an index on created_at, and watches slot and stream for progress for up to 3 s.
+//
+// # Tests
+//
+// Most of its tests are in other packages:
+//
+//	go test ./internal/app ./test -run 'Doctor|Status'
 package checkup

@@ -7,4 +7,10 @@
 //
 // Each partition is added in one transaction, so a crash leaves nothing behind, and several processes may add them at
 // once.
+//
+// # Tests
+//
+// Its tests are in other packages:
+//
+//	go test ./test ./internal/workflow -run 'Partition'
 package partition
