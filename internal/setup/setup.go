@@ -1,4 +1,10 @@
 // Package setup describes how a slot's rows become messages, and where they go, and stores that with the slot.
+//
+// # Tests
+//
+// Most of its tests are in other packages:
+//
+//	go test ./internal/workflow -run 'Setup'
 package setup
 
 import (

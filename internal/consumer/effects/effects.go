@@ -2,6 +2,12 @@
 //
 // A consumer acks after its commit. So the consumers' positions are read first, and the database afterwards: an acked
 // message without a record is then no race, but pruned or lost.
+//
+// # Tests
+//
+// Most of its tests are in other packages:
+//
+//	go test ./internal/app -run 'Verify|Effects|Replay|RolledBack|Expired'
 package effects
 
 import (

@@ -1,5 +1,11 @@
 // Package inboxrow has the conventions of the inbox's rows that their writer, package inbox, shares with relay's
 // commands.
+//
+// # Tests
+//
+// Its tests are in other packages:
+//
+//	go test ./internal/app -run 'Inbox|VerifyFollows|TheStart|RecordedStart'
 package inboxrow
 
 import (

@@ -3,6 +3,12 @@
 //
 // The policy is to stop only where going on would do harm. So rows without evidence and rows that did not stay are no
 // reason: they are reported, and waiting for a person would only add to them.
+//
+// # Tests
+//
+// Beside its own tests, these run it on real servers:
+//
+//	go test ./test -run 'Heal|ShortPath|Backdating|Clone|SecondPrimary'
 package healing
 
 import (

@@ -2,6 +2,12 @@
 // not grow with the table, and then, for the few that a caller asks about, whole rows as events.
 //
 // It knows nothing of the ledger's entries or of the stream. Package reconcile compares a [Set] with those.
+//
+// # Tests
+//
+// Most of its tests are in other packages:
+//
+//	go test ./test ./balance -run 'Migration|Snapshot|GivesWay|Restarting|Sweep|Scan|PruneReads|RowSecurity'
 package rowset
 
 import (

@@ -2,6 +2,12 @@
 //
 // Each slot has a few independent sections, one JSON document each. Delivery never depends on them: callers treat
 // [ErrUnavailable] as "nothing is known".
+//
+// # Tests
+//
+// Its tests are in other packages:
+//
+//	go test ./test ./internal/workflow -run 'ErasedState|WithoutState|AllState|TheState|StoredSetup|Ledger'
 package state
 
 import (

@@ -2,6 +2,12 @@
 //
 // Names and types only nominate columns. A sample of the rows and the constant defaults decide, through the decoder and
 // the rules of a running relay. Nothing here writes, and the payloads of a sample stay in PostgreSQL.
+//
+// # Tests
+//
+// Beside its own tests, these run it on real servers:
+//
+//	go test ./test -run 'OtherTables|ProposedColumns'
 package fit
 
 import (

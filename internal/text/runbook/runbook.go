@@ -2,6 +2,12 @@
 //
 // The tables of its section "Codes" are the only map from codes to sections: a code belongs to the first section that
 // its row links to.
+//
+// # Tests
+//
+// Its tests are in other packages:
+//
+//	go test ./internal/app -run 'Runbook|Explain'
 package runbook
 
 import (
