@@ -67,6 +67,10 @@ func setIfOwnSession(ctx context.Context, conn *pgconn.PgConn, changes []setting
 	// The last statement applies the settings only if its WHERE holds, so its row count tells whether it did.
 	sql := fmt.Sprintf("SET LOCAL search_path = pg_catalog; SELECT pg_backend_pid(); %s WHERE pg_backend_pid() = %d "+
 		"OR pg_backend_pid() IN (SELECT pid FROM pg_stat_get_wal_senders())", selectSetConfig(changes, false), conn.PID())
+	if outsideTransaction := conn.TxStatus() == 'I'; outsideTransaction {
+		// The role's default still applies to this query, and a hot standby refuses a serializable one.
+		sql = "SET LOCAL transaction_isolation = 'read committed'; " + sql
+	}
 	results, err := conn.Exec(ctx, sql).ReadAll()
 	if err != nil {
 		return false, err

@@ -58,3 +58,25 @@ func TestStatementsOfSeveralCallsShareARoundTrip(t *testing.T) {
 		}
 	}
 }
+
+// A database's settings reach its standbys, and a hot standby refuses every query of a serializable transaction.
+func TestBaselineAppliesOnAStandbyWithASerializableDefault(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	ctx := t.Context()
+	primary, err := sandbox.StartPostgres(ctx, sandbox.PostgresConfig{})
+	sandbox.Require(t, err)
+	t.Cleanup(func() { must(t, primary.Close()) })
+	const serializable = "ALTER DATABASE postgres SET default_transaction_isolation = serializable"
+	_, err = connect(t, primary.URL("postgres"), "").Exec(ctx, serializable)
+	must(t, err)
+	standby, err := primary.StartStandby(ctx)
+	must(t, err)
+	t.Cleanup(func() { must(t, standby.Close()) })
+
+	var inRecovery bool
+	must(t, connect(t, standby.URL("postgres"), Baseline).QueryRow(ctx, "SELECT pg_is_in_recovery()").Scan(&inRecovery))
+	if !inRecovery {
+		t.Error("the server is no standby")
+	}
+}
