@@ -30,24 +30,24 @@ func stageOf(f finding.Finding) stage {
 	return apart
 }
 
-// explains reports whether fixing a is the way to end b. That takes an earlier stage, with two exceptions. A fault
-// beside which a relay would keep the slot does not explain why there is no leader. And a fault without a fix does not
-// replace the advice of a waiting relay.
+// explains reports whether b is a consequence of a, so that the fix of a is the one to show. The stages of a stopped
+// delivery are, in this order: a cause, a waiting relay, and a halt that is seen from outside. An earlier stage
+// explains a later one, with the two exceptions below. A finding of the stage apart is not in that chain.
 func explains(a, b finding.Finding) bool {
 	switch from, to := stageOf(a), stageOf(b); {
 	case to == apart || from >= to:
 		return false
 	case b.Code == finding.NoLeader:
-		return !meanings[a.Code].keepsSlot
+		return !meanings[a.Code].keepsSlot // a fault during which a relay keeps the slot does not explain a free slot
 	case to == waiting:
-		return a.Fix != "" // otherwise the relay's own advice is all there is
+		return a.Fix != "" // a cause without a fix must not displace the waiting relay's advice
 	}
 	return true
 }
 
-// Diagnose returns the findings about health as an operator should read them: first what stops delivery, then its
-// consequences, then the others from the worst to the mildest. A consequence loses its fix, which would distract from
-// the cause.
+// Diagnose returns the findings at their levels for status and the status page, sorted as an operator should read them:
+// first what stops delivery, then its consequences, then the others from the worst to the mildest. A consequence loses
+// its fix, which would distract from the cause.
 func Diagnose(found finding.List) finding.List {
 	l := make(finding.List, len(found))
 	for i, f := range found {

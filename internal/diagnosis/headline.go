@@ -19,8 +19,8 @@ const (
 	replicaSilent
 )
 
-// Headline returns the clause that a finding adds to "Delivering, but", or "" if it is too mild for that. all has the
-// finding and those beside it, and leading tells whether the page is the leader's.
+// Headline returns the clause that f adds to the status page's headline after "Delivering, but", or "" if the headline
+// does not mention f. all has f and the other findings on the page, and leading tells whether the page is the leader's.
 func Headline(f finding.Finding, all finding.List, leading bool) string {
 	switch meanings[f.Code].headline {
 	case slotInDanger:
@@ -38,13 +38,13 @@ func Headline(f finding.Finding, all finding.List, leading bool) string {
 		return "some events are unverified"
 	case consumersStalled:
 		switch stalled := count(all, f.Code); {
-		case !leading: // the leader's page says so
+		case !leading: // only the leader's headline names stalled consumers
 			return ""
 		case stalled > 1:
 			return fmt.Sprintf("%d consumers are stalled", stalled)
 		}
 		return f.About + " is stalled"
-	case checkFails:
+	case checkFails: // every code without a headline of its own
 		if f.Level == finding.Fail {
 			return "a check fails"
 		}

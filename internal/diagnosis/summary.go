@@ -41,9 +41,11 @@ func (s *Summary) Swept() time.Time {
 	return s.ComparedAt
 }
 
-// Latest combines two summaries, either of which may be nil. The newer one is that with the later sweep (a comparison
-// of all rows), and then that with the later comparison. A sweep replaces the counts of the comparisons that began
-// before it, and a comparison of some rows can only raise them.
+// Latest combines two summaries of the audit, either of which may be nil, into a copy of the newer one. That is the one
+// with the later sweep (a comparison of all rows), or, after the same sweep, with the later comparison.
+//
+// A later sweep replaces the older counts. After the same sweep, a comparison of only some rows (Partial) can raise the
+// counts but not lower them, and a reason for restarts in either summary is kept.
 func Latest(a, b *Summary) *Summary {
 	if a == nil || b == nil {
 		return cmp.Or(a, b)
@@ -68,8 +70,9 @@ func Latest(a, b *Summary) *Summary {
 	return &latest
 }
 
-// LatestWithStored is Latest for the stored summary and another one. Restarts is set and cleared in the stored one, so
-// the other can only have an older copy of it.
+// LatestWithStored combines the summary that relay_state has with another one, as [Latest] does, except for Restarts
+// (why the sweep keeps restarting). That field is set and cleared in the stored summary, and the other may have an
+// outdated copy. So the stored value counts, even if it is empty, unless the other summary has a later sweep.
 func LatestWithStored(stored, other *Summary) *Summary {
 	if stored == nil || other == nil {
 		return cmp.Or(stored, other)
@@ -81,7 +84,8 @@ func LatestWithStored(stored, other *Summary) *Summary {
 	return latest
 }
 
-// Findings returns what is wrong. s may be nil.
+// Findings returns the faults that the summary shows: missing events, events without evidence, and an audit that is
+// overdue or whose sweep does not end. SweepsFail means that only failing sweeps make it Stale. s may be nil.
 func (s *Summary) Findings() (l finding.List) {
 	if s == nil {
 		return nil

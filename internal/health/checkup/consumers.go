@@ -21,7 +21,8 @@ type consumerReport struct {
 	Expired      uint64     `json:"expired"`       // messages that left the stream before it had them; with a filter, at most so many
 }
 
-// addConsumers reports who reads the stream.
+// addConsumers lists the stream's consumers in the report. If they could not be listed, v.Unknown is the error: then it
+// adds that as a reason, and Consumers stays nil.
 func (r *StatusReport) addConsumers(v *stream.View) {
 	if v.Unknown != nil {
 		r.Reasons.Add(finding.Unknown, "consumers", "", finding.Fix(v.Unknown), "%s", human.OneLine(v.Unknown.Error()))

@@ -43,8 +43,8 @@ type DoctorOptions struct {
 	NeverLed      bool          // a set-up is stored, and no relay has led with it
 }
 
-// Examine checks PostgreSQL and NATS. It returns an error if PostgreSQL could not be asked; the report is valid in any
-// case.
+// Examine runs relay doctor: it gathers the answers of both servers, and then adds the checks of PostgreSQL and those
+// of NATS to the report. It returns an error if PostgreSQL could not be asked; the report is valid in any case.
 func Examine(ctx context.Context, c servers.Config, o DoctorOptions) (*DoctorReport, error) {
 	s := inspectServers(ctx, c)
 	defer s.close(ctx)
@@ -61,6 +61,7 @@ func Examine(ctx context.Context, c servers.Config, o DoctorOptions) (*DoctorRep
 		connection.OK("connection", "%s as %s", pg.Where, pg.Role)
 		report.add(onPostgres, append(connection,
 			encryption(pg.TLS, pg.Address, "add sslmode=verify-full and sslrootcert to --database-url"))...)
+		// The automatic repair is checked early and reported late: checkTables needs RepairsFailover to judge the slot.
 		repair, heals := s.checkHealing(ctx)
 		repair = append(repair, s.checkRepairPath(ctx, !o.Leader.NoSweep)...)
 		pg.RepairsFailover = heals && o.Leader.RepairLostSlot
@@ -76,7 +77,8 @@ func Examine(ctx context.Context, c servers.Config, o DoctorOptions) (*DoctorRep
 	return report, postgresErr
 }
 
-// add appends findings at the level that they have for doctor. A failure makes the verdict broken.
+// add appends findings about a server to the report, at the level that they have for doctor, and with the flags of this
+// invocation in their fixes. A failure makes the verdict broken.
 func (r *DoctorReport) add(server string, findings ...finding.Finding) {
 	for _, f := range findings {
 		f = diagnosis.Prerequisites.Weigh(f)

@@ -29,8 +29,8 @@ func PrintDoctor(w io.Writer, p human.OutputStyle, c servers.Config, r *DoctorRe
 	return err
 }
 
-// byUrgency separates the checks that passed from the others, which end with the failures. The order is otherwise kept,
-// since one fix can depend on an earlier one.
+// byUrgency splits the checks into those that passed and the others, among which the failures come last. The order is
+// otherwise kept, since one fix can depend on an earlier one.
 func byUrgency(checks []DoctorCheck) (passed, others []DoctorCheck) {
 	var failed []DoctorCheck
 	for _, check := range checks {

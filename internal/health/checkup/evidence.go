@@ -40,7 +40,7 @@ func (s *inspection) checkEvidence(ctx context.Context) (l finding.List) {
 		_, broken := s.seen.Continuity(s.Slot)
 		broken = cmp.Or(broken, header.Distrust())
 		switch {
-		case header.UnrecordedThrough == 0: // there are no such events
+		case header.UnrecordedThrough == 0: // no event was stored before the receipts began
 			l.OK("retention_rule", "evidence: a row is deleted only with a message or a receipt")
 		case broken == "":
 			l.OK("retention_rule", "slot: until a leader writes receipts, the slot's position counts for messages that are gone")

@@ -24,9 +24,11 @@ func (s *inspection) checkHealing(ctx context.Context) (l finding.List, heals bo
 	if s.state.Slot == nil || s.stream == nil {
 		return nil, false
 	}
-	facts := healing.Standing(s.seen, s.Slot)
+	facts := healing.Standing(s.seen, s.Slot) // as they would be once the slot is gone
 	ids := healing.Random
-	if s.audit != nil { // other missing events have opened a gap
+	if s.audit != nil {
+		// Count the missing events as lost by the stream. Any that were never stored have opened a gap, which the
+		// facts show already.
 		facts.Removed = s.audit.Missing
 	}
 	var err error
@@ -37,19 +39,21 @@ func (s *inspection) checkHealing(ctx context.Context) (l finding.List, heals bo
 		})
 	}
 	switch {
-	case errors.As(err, new(*finding.UnfitError)): // other checks report that
+	case errors.As(err, new(*finding.UnfitError)): // other checks report why a table cannot be compared
 	case err != nil:
 		l.Unknown(about, "not checked: %s", slot.Explain(err))
 	default:
 		lossless, lossy := healing.Predict(facts, ids)
 		l.OK(about, "would --on-slot-lost repair heal a failover? %s", predictionText(lossless, lossy))
+		// Both are refusals, and a refusal without a rule is none.
 		heals = lossless.Rule == "" && lossy.Rule == ""
 	}
 	return l, heals
 }
 
-// checkRepairPath says what an automatic repair would read before delivery resumes. Only the repair itself reads the
-// stream's tail, and can find an obstacle there.
+// checkRepairPath predicts what an automatic repair would read before delivery resumes: the whole table, or only the
+// recent rows. sweeps tells whether the leader's audit sweeps. The prediction leaves out the stream's tail, in which
+// the repair itself can still find a reason to read the whole table.
 func (s *inspection) checkRepairPath(ctx context.Context, sweeps bool) (l finding.List) {
 	const about = "failover_pause"
 	if s.state.Slot == nil || len(s.state.Tables) == 0 {
@@ -61,7 +65,7 @@ func (s *inspection) checkRepairPath(ctx context.Context, sweeps bool) (l findin
 		return err
 	})
 	switch {
-	case err != nil: // failover_repair names the cause
+	case err != nil: // left to checkHealing, which reports what cannot be checked
 	case r.Obstacle() != "":
 		l.OK(about, "an automatic repair would read the whole table (%s) before it delivers: %s", human.Size(r.Bytes), r.Obstacle())
 	default:
@@ -100,9 +104,9 @@ func kindOfIDs(ctx context.Context, conn *pgx.Conn, cfg slot.Config, s slot.Stat
 	return healing.Random, nil
 }
 
-// withFailedRepair puts the reason why the automatic repair has failed before the other findings. While the next
-// attempt runs, the findings about the slot would advise waiting for it, although it may fail in the same way, so they
-// lose their fix.
+// withFailedRepair returns found, preceded by the reason why the automatic repair has failed, if it has. While the next
+// attempt runs (Replacing), the findings about the slot lose their fix: it advises waiting for that attempt, which may
+// fail in the same way.
 func (s *inspection) withFailedRepair(found finding.List) finding.List {
 	if s.repair == nil {
 		return found

@@ -16,8 +16,8 @@ import (
 // matter.
 const orderedIDsFromBlocks = 256_000_000 / 8192
 
-// checkIDDefault offers ordered ids to a large table that draws random ones. It is no warning, since they only cost
-// WAL.
+// checkIDDefault suggests time-ordered UUIDs for each large table whose id defaults to gen_random_uuid(). That is a
+// hint and no warning, since random ids only cost WAL.
 func checkIDDefault(ctx context.Context, conn *pgx.Conn, tables []rowset.Table) (l finding.List) {
 	for _, t := range tables {
 		random, err := drawsRandomIDs(ctx, conn, &t)

@@ -46,12 +46,13 @@ func inspectServers(ctx context.Context, c servers.Config) *inspection {
 	s.stateErr = s.ask(ctx, s.inspectSlot)
 	both.Wait()
 	if s.state != nil && s.stream != nil {
-		s.seen = servers.WithStream(*s.state, c.Slot, *s.stream, s.newest)
+		s.seen = servers.WithStream(*s.state, c.Slot, *s.stream, s.newest) // s.state points into s.seen, and follows
 	}
 	return s
 }
 
-// inspectSlot fills in the fields about PostgreSQL. It sets state only if all its questions were answered.
+// inspectSlot reads the catalog, the audit's stored summary and why the automatic repair has failed, and sets seen,
+// state, audit and repair. state stays nil unless all three were read.
 func (s *inspection) inspectSlot(ctx context.Context, conn *pgx.Conn) error {
 	state, err := slot.Inspect(ctx, conn, s.Slot)
 	if err != nil {
@@ -68,8 +69,8 @@ func (s *inspection) inspectSlot(ctx context.Context, conn *pgx.Conn) error {
 	return nil
 }
 
-// inspectStream connects to NATS, and fills in the fields about it. It runs beside inspectSlot, which writes
-// other fields.
+// inspectStream connects to NATS, and reads the stream's state, the newest message on relay's subjects and the server's
+// max_payload. Failures go to dialErr and streamErr. It runs beside inspectSlot, which writes other fields.
 func (s *inspection) inspectStream(ctx context.Context) {
 	defer func(began time.Time) { s.natsTook = time.Since(began) }(time.Now())
 	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
@@ -84,7 +85,7 @@ func (s *inspection) inspectStream(ctx context.Context) {
 		s.stream = &state
 		s.newest = state.NewestUnder(ctx, s.nc, s.NATS.JSDomain, s.Subject.String(), newest)
 	}
-	s.maxPayload = s.nc.MaxPayload() // after a round trip: the limit of an account follows the handshake
+	s.maxPayload = s.nc.MaxPayload() // read last: an account's own limit arrives only after the handshake
 }
 
 // forNATS limits further questions to what the inspection has left of the time for NATS, so that a silent server is
@@ -100,7 +101,8 @@ func (s *inspection) ask(ctx context.Context, question func(context.Context, *pg
 	return s.askUntimed(ctx, question)
 }
 
-// askUntimed is ask for a question that sets its own limits.
+// askUntimed runs a question on the connection to PostgreSQL, and first connects if there is none or it has broken.
+// Unlike ask, it sets no time limit: the question must set its own.
 func (s *inspection) askUntimed(ctx context.Context, question func(context.Context, *pgx.Conn) error) error {
 	if !s.connected() {
 		s.hangUp(ctx)

@@ -57,9 +57,10 @@ func (r Relay) ask(ctx context.Context, held *slot.Slot) (*monitor.Self, error) 
 	return &status, nil
 }
 
-// holds reports whether the relay that has answered is the slot's holder: it leads, and it has seen the same walsender
-// as status has. A pid alone can recur on another server, so the session's start must match, too. PostgreSQL can hide
-// that from either role; then only an address that the operator has given is trusted.
+// holds reports whether the relay that has answered with status is the holder of the slot: it leads, and its walsender
+// is the one that PostgreSQL shows in held. A pid alone can recur on another server, so the session's start must match,
+// too. PostgreSQL can hide the start from the relay's role or from this command's; then the relay is trusted only if
+// the operator has given its address.
 func (r Relay) holds(status *monitor.Self, held *slot.Slot) bool {
 	state := pump.State(status.State)
 	leading := (&pump.Status{State: state}).Leading() || status.DecodingSince != nil // also while its session starts

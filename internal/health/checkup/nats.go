@@ -51,8 +51,9 @@ type Tail struct {
 // tailMessages is the largest number of messages to read back, with one request each.
 const tailMessages = 20
 
-// examineNATS checks every precondition in NATS and changes nothing: it publishes no event and makes no consumer.
-// Failures are part of the result. It does not read the tail if the origin has no system identifier.
+// examineNATS gathers the answers of NATS for doctor: the connection, the user's permissions, the account, and who
+// wrote the stream's last messages. It publishes no event and makes no consumer. Failures are part of the result.
+// origin identifies this slot's messages; without its system identifier, the last messages are not read.
 func (s *inspection) examineNATS(ctx context.Context, origin outbox.Origin) NATS {
 	n := NATS{
 		Servers: s.NATS.Servers(), StreamName: s.Stream, Template: s.Subject.String(), Fence: s.Fence,
@@ -90,8 +91,9 @@ func (s *inspection) examineNATS(ctx context.Context, origin outbox.Origin) NATS
 	return n
 }
 
-// readTail counts the foreign ones among the stream's last messages. It reads them one by one, because doctor changes
-// nothing, and so creates no consumer.
+// readTail reads the messages on r's subjects among the stream's last tailMessages sequences. It counts them, and
+// collects the foreign ones, which are those of another origin. Last and LastWrote describe the newest foreign message.
+// It reads one by one, because doctor changes nothing, and so creates no consumer.
 func readTail(ctx context.Context, r *stream.Reader, origin outbox.Origin) (*Tail, error) {
 	t := &Tail{}
 	first := r.Stream.LastSeq - min(r.Stream.LastSeq, tailMessages) + 1

@@ -16,7 +16,7 @@ import (
 // headerRoom is more bytes than the headers of an event take.
 const headerRoom = 512
 
-// Findings judges the answers, in the order in which a person would mend things. It is pure.
+// Findings judges the answers of NATS for doctor, in the order in which a person would mend things. It is pure.
 func (e NATS) Findings() finding.List {
 	j := natsJudge{NATS: e}
 	if e.ConnectErr != nil {
@@ -58,7 +58,7 @@ func (j *natsJudge) server() {
 	case errors.Is(j.AccountErr, stream.ErrNoJetStream):
 		j.Add(finding.Fail, "jetstream", finding.JetStreamOff, finding.Fix(j.AccountErr),
 			"%s has no JetStream for this account and domain", j.Servers)
-	case a == nil && j.Stream != nil:
+	case a == nil && j.Stream != nil: // the stream has answered, so JetStream is on
 		j.OK("jetstream", "on; the account's limits are not known: %v", j.AccountErr)
 	case a == nil:
 		j.Unknown("jetstream", "not checked: %v", j.AccountErr)
@@ -70,7 +70,7 @@ func (j *natsJudge) server() {
 
 // account judges how much the account has used of the storage that the stream needs.
 func (j *natsJudge) account(a *stream.Account) {
-	var s stream.State // relay setup would create one replica in files
+	var s stream.State // without a stream, this stands for what relay setup would create: one replica in files
 	if j.Stream != nil {
 		s = *j.Stream
 	}
@@ -169,20 +169,21 @@ func (j *natsJudge) limits() {
 	}
 }
 
-// writers reports other writers in the stream.
+// writers judges who wrote the stream's last messages, and warns if some are not of this slot: under a fence, other
+// publishers delay relay.
 func (j *natsJudge) writers() {
 	switch t := j.Tail; {
 	case !j.Fence.Guards():
 		j.OK("writers", "without a fence other publishers do not delay relay")
 	case j.TailErr != nil:
 		j.Unknown("writers", "not checked: %v", j.TailErr)
-	case t == nil:
+	case t == nil: // without that identifier the messages were not read
 		j.Unknown("writers", "not checked: PostgreSQL's system identifier is not known")
 	case t.Foreign > 0:
 		from := "has no origin"
 		fix := "find who else publishes to " + strings.Join(j.Stream.Subjects, ", ") + ", or use a stream of this relay's own; " +
 			"if an application must publish to relay's subjects: --fence none"
-		if t.LastWrote != "" {
+		if t.LastWrote != "" { // the origin of the newest foreign message, whose sequence is t.Last
 			from = "was written by the relay of slot " + t.LastWrote
 			fix = stream.OwnStream
 		}
@@ -198,8 +199,9 @@ func (j *natsJudge) writers() {
 	}
 }
 
-// JudgePayload compares the largest known payload with the limits of server and stream. of names the rows that it comes
-// from. There must have been a connection.
+// JudgePayload compares the largest known payload, plus room for headers, with the lower of the server's and the
+// stream's limit on a message. of names the measured rows for the text, as in "a sample of 20 rows". There must have
+// been a connection, since the server's limit comes from it.
 func (e NATS) JudgePayload(largest int64, of string) (l finding.List) {
 	limit := e.MaxPayload
 	whose := "the server's max_payload"

@@ -11,7 +11,8 @@ import (
 
 const testedVersion = "2.10"
 
-// version names what the server is too old for.
+// version judges the version of nats-server. It warns of one that relay is not tested with, and otherwise names the
+// features that need a later one. It also warns if the stream keeps the ids of refused messages.
 func (j *natsJudge) version() {
 	const about = "nats_version"
 	if older(j.ServerVersion, testedVersion) {
@@ -28,7 +29,7 @@ func (j *natsJudge) version() {
 		}
 	}
 	j.OK(about, "%s", strings.Join(parts, "; "))
-	// The stream's servers count here, and behind a leaf node they are not the connected one.
+	// This goes by the stream, not by ServerVersion: behind a leaf node, other servers than the connected one hold it.
 	if s := j.Stream; s != nil && s.KeepsRefusedIDs() {
 		j.Add(finding.Warn, about, finding.NATSVersion, "upgrade the cluster to nats-server 2.12 or later",
 			"before 2.12 a replicated stream keeps the id of a message that it refused: "+

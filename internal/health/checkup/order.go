@@ -12,7 +12,8 @@ import (
 	"github.com/relay/relay/slot"
 )
 
-// checkRepairOrder tells beforehand how far a repair will keep the order of the events that it sends.
+// checkRepairOrder tells beforehand how far a repair will keep the order of the events that it sends: exactly with
+// track_commit_timestamp, else for each aggregate if the tables have a column sequence, else approximately.
 func checkRepairOrder(ctx context.Context, conn *pgx.Conn, tables []rowset.Table) (l finding.List) {
 	const about, exact = "repair_order", "track_commit_timestamp = on makes it exact (on every node, with a restart)"
 	unnumbered := func(t rowset.Table) bool { return t.Catalog.Column(t.Layout.Column(outbox.ColumnSequence)) == nil }

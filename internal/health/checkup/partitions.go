@@ -44,7 +44,7 @@ func (s *inspection) eachPartitioned(ctx context.Context, judge func(*partition.
 		})
 		if err != nil && !errors.Is(err, partition.ErrNotByTime) {
 			l.Unknown("partitions", "not checked: %s", slot.Explain(err))
-			return l // a silent server is waited for once
+			return l // skip the other tables, so that a silent server costs only one timeout
 		}
 	}
 	return l

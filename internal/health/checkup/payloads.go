@@ -17,7 +17,8 @@ type PayloadSample struct {
 	LargestBytes int64 // of their payloads, as in the message
 }
 
-// payloads returns the samples of all tables as one, and an error if one of them could not be taken.
+// payloads merges the payload samples of all tables into one, which is nil if no table has a sample. err is set if the
+// sampling of any table has failed.
 func (e Postgres) payloads() (all *PayloadSample, err error) {
 	for _, t := range e.Facts {
 		switch {
@@ -34,7 +35,8 @@ func (e Postgres) payloads() (all *PayloadSample, err error) {
 	return all, err
 }
 
-// measurePayloads samples each table whose rows the role can see, and stores the result in the map e.Facts.
+// measurePayloads samples the payloads of each table whose rows the role can see, and stores the sample or its error in
+// the table's entry of e.Facts. That is a map, so the caller sees the result despite the value receiver.
 func (e Postgres) measurePayloads(ctx context.Context, conn *pgx.Conn, cfg slot.Config) {
 	for cfg, one := range e.each(cfg) {
 		t := one.Table
@@ -57,8 +59,10 @@ const beginBrief = "BEGIN READ ONLY; SET LOCAL statement_timeout = '3s'; SET LOC
 // samplePages is the number of pages to read from a large table.
 const samplePages = 200
 
-// samplePayloads measures the payloads of a small table, or of some pages of a large one. It finds the largest by their
-// stored sizes, which PostgreSQL knows without reading values that are stored out of line, and reads only those whole.
+// samplePayloads counts the rows and finds the largest payload of a small table, or of about samplePages pages of a
+// large one. The first query counts the pages, over all partitions. The second picks the three largest payloads by
+// their stored sizes, which PostgreSQL knows without reading values that are stored out of line, and reads only those
+// three for their real length.
 func samplePayloads(ctx context.Context, conn *pgx.Conn, cfg slot.Config, payloadType string) (*PayloadSample, error) {
 	table := cfg.Table
 	payload := cfg.Column(outbox.ColumnPayload)

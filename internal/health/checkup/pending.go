@@ -35,8 +35,9 @@ type rowEstimate struct {
 // EstimateMost is the largest number of rows to count.
 const EstimateMost = 10_000
 
-// estimateRows counts the rows of all tables that were created after the commit of the newest stored event. It does not
-// count without an index on created_at, because it would read the whole table.
+// estimateRows estimates the pending events: it counts, up to EstimateMost, the rows of all tables that were created
+// after the commit of the newest stored event. If one table cannot be counted, as without an index on created_at, the
+// result is unknown and has that table's reason. On a standby it is unknown without a reason.
 func (s *inspection) estimateRows(ctx context.Context, conn *pgx.Conn) (all rowEstimate) {
 	switch {
 	case s.state.InRecovery:
@@ -71,6 +72,7 @@ func estimateTable(ctx context.Context, conn *pgx.Conn, state slot.State, cfg sl
 		return rowEstimate{reason: fmt.Sprintf("%s has no timestamptz column created_at", cfg.Table)}
 	case last == nil:
 		return rowEstimate{reason: "the stream has no message to count from"}
+	// If the server's system identifier is not known, only the slot's name is compared.
 	case !last.From(outbox.Origin{Slot: cfg.Slot, System: cmp.Or(state.SystemID, last.Origin.System)}):
 		return rowEstimate{reason: "the newest message of the stream is not of this slot"}
 	case last.Repaired || last.CommittedAt.IsZero(): // later events may have been stored before it

@@ -105,7 +105,7 @@ SELECT jsonb_build_object(
 		WHERE a.attname = $4::name AND i.indisunique AND i.indisvalid AND i.indpred IS NULL
 		AND (i.indnkeyatts = 1 OR t.relkind = 'p' OR t.relispartition) AND a.attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1])))`
 
-// examinePostgres checks every precondition in PostgreSQL and changes nothing. For a moment it opens a replication
+// examinePostgres gathers PostgreSQL's answers for doctor, and changes nothing. For a moment it opens a replication
 // connection; it touches no slot. It reads a bounded sample of the payloads of each table.
 func (s *inspection) examinePostgres(ctx context.Context) (e Postgres, err error) {
 	if s.stateErr != nil {
@@ -142,8 +142,9 @@ func (e *Postgres) examine(ctx context.Context, conn *pgx.Conn, cfg slot.Config)
 	return nil
 }
 
-// askTables gathers the facts that depend on the layout. The embedded TableFacts receives the answer about one table,
-// which is then filed in Facts.
+// askTables fills e.Facts with the facts of each table under the layout of cfg, including a sample of its payloads. The
+// query of e.ask also sets the answers about the server. It decodes a table's facts into the embedded TableFacts, which
+// is therefore cleared before each table, and copied after it.
 func (e *Postgres) askTables(ctx context.Context, conn *pgx.Conn, cfg slot.Config) error {
 	for cfg := range e.Each(cfg) {
 		e.TableFacts = TableFacts{}
@@ -156,8 +157,9 @@ func (e *Postgres) askTables(ctx context.Context, conn *pgx.Conn, cfg slot.Confi
 	return nil
 }
 
-// ask runs examineSQL for the table of cfg. The result is one JSON object, whose keys are the tags of Postgres and
-// TableFacts.
+// ask runs examineSQL for the table of cfg, and decodes the resulting JSON object into e. That sets the answers about
+// the server, and the embedded TableFacts. The query compares the pid that the connection was told with the backend's
+// own, to detect a pooler.
 func (e *Postgres) ask(ctx context.Context, conn *pgx.Conn, cfg slot.Config) error {
 	var doc []byte
 	err := conn.QueryRow(ctx, examineSQL, pgx.QueryExecModeExec, cfg.Table.Schema, cfg.Table.Name,

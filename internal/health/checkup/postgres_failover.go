@@ -29,7 +29,7 @@ func (j *postgresJudge) failover() {
 	if s == nil || s.Lost() {
 		return
 	}
-	if !j.Has("slot_failover") {
+	if !j.Has("slot_failover") { // no other host has given a finding about a copy
 		j.unseenStandbys()
 	}
 	if j.failoverSlot() {
@@ -39,7 +39,8 @@ func (j *postgresJudge) failover() {
 
 func (j *postgresJudge) failoverSlot() bool { return human.ValueOr(j.Slot.Failover, false) }
 
-// host judges another host of the database URL.
+// host judges another host of the database URL. It warns if the host is writable too, or has kept the slot from its own
+// time as the primary. On a standby it otherwise judges the copy of the slot.
 func (j *postgresJudge) host(h servers.Host) {
 	switch {
 	case h.Err != nil:
@@ -68,7 +69,7 @@ func (j *postgresJudge) stale(other slot.State) bool {
 	return !canBeCopy || s.Lost() || other.Stale(j.cfg)
 }
 
-// slotCopy judges the slot on a standby.
+// slotCopy judges whether a standby has a copy of the slot that survives a promotion. s is the slot there, or nil.
 func (j *postgresJudge) slotCopy(standby string, s *slot.Slot) {
 	switch {
 	case s == nil:
@@ -86,7 +87,8 @@ func (j *postgresJudge) slotCopy(standby string, s *slot.Slot) {
 	}
 }
 
-// unseenStandbys judges the slot's copies when no standby was asked, by what the primary shows.
+// unseenStandbys judges whether the slot survives a failover when no standby was asked for its copy. It goes by what
+// the primary shows: whether the slot is a failover slot, and whether there are standbys.
 func (j *postgresJudge) unseenStandbys() {
 	switch {
 	case j.failoverSlot():
@@ -126,7 +128,7 @@ func (j *postgresJudge) standbySlots() {
 	for _, s := range j.StandbySlots {
 		names = append(names, s.Name)
 	}
-	switch blocking := j.JudgeStandbySlots(0); {
+	switch blocking := j.JudgeStandbySlots(0); { // with LSN 0, only disconnected standbys count
 	case names == nil:
 		j.Add(finding.Warn, "standby_slots", finding.StandbySlotsUnset, j.Provider.Set("synchronized_standby_slots", "THE_STANDBYS_SLOT"),
 			"synchronized_standby_slots is empty: after a failover the stream can hold events whose transaction is gone. "+

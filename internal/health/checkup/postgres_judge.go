@@ -21,7 +21,8 @@ const (
 	maxVersion = 199999
 )
 
-// Findings judges the answers, in the order in which a person would mend things. It is pure.
+// Findings judges PostgreSQL's answers for doctor, in the order in which a person would mend things. Of a standby it
+// judges only the version and the server. It is pure.
 func (e Postgres) Findings(cfg slot.Config) finding.List {
 	hostPort, _, _ := strings.Cut(e.Where, "/")
 	e.Where = "" // the report names the server once, above
@@ -39,7 +40,8 @@ func (e Postgres) Findings(cfg slot.Config) finding.List {
 	j.List = append(j.List, e.JudgeOutbox(cfg)...)
 	j.List = append(j.List, e.JudgeServed(cfg)...)
 	j.each((*postgresJudge).columns)
-	j.onlyBad("columns") // the slot's own judge looks at fewer columns, and may have found them fine
+	// JudgeOutbox looks at fewer columns, and may have found them fine. A fault found since removes that finding.
+	j.onlyBad("columns")
 	j.failover()
 	return j.List
 }
@@ -105,6 +107,8 @@ func (j *postgresJudge) server() {
 	}
 }
 
+// role judges whether the connection's role may replicate and has the other privileges that relay needs. A superuser
+// gets a warning.
 func (j *postgresJudge) role() {
 	switch {
 	case !j.CanReplicate:
@@ -131,8 +135,10 @@ func (j *postgresJudge) leastPrivilege() string {
 	return strings.Join(lines, "\n")
 }
 
-// replication explains why doctor's own replication connection has failed, or warns if it has not reached the server
-// directly. A pooler that does not know such connections answers with a protocol violation.
+// replication judges doctor's attempt at a replication connection, whose error is j.Replication. It explains a failure,
+// and otherwise checks that the connection has reached the same cluster, and no pooler is in between. A pooler that
+// does not know such connections answers with a protocol violation. j.direct is set if the address is that of a
+// provider's pooler, and is the address to use instead.
 func (j *postgresJudge) replication() {
 	const tooManyConnections, protocolViolation = "53300", "08P01" // SQLSTATEs
 	direct := "give --database-url the server's own host and port, not the pooler's"
@@ -195,7 +201,7 @@ func (j *postgresJudge) settings() {
 		j.OK("wal_keep", "max_slot_wal_keep_size is %d MB", *j.MaxSlotWALKeepBytes>>20)
 	}
 	switch idle := j.IdleSlotTimeoutSeconds; {
-	case idle == nil:
+	case idle == nil: // the setting exists since PostgreSQL 18
 	case *idle > 0:
 		j.Add(finding.Warn, "idle_slot_timeout", finding.IdleSlotTimeout,
 			j.Provider.Set("idle_replication_slot_timeout", "0"),

@@ -24,7 +24,8 @@ func (j *postgresJudge) plugins() {
 		"output_plugin_libraries is %q: the server refuses pgoutput, through which relay reads the slot", *j.OutputPlugins)
 }
 
-// allowPlugins returns the step that sets the list. ALTER SYSTEM would take one string for one name, commas included.
+// allowPlugins returns the fix that sets output_plugin_libraries to names. For ALTER SYSTEM each name is a literal of
+// its own, because it would take a single string for one name, commas included.
 func (j *postgresJudge) allowPlugins(names []string) string {
 	if j.Provider != "" {
 		return j.Provider.Set("output_plugin_libraries", strings.Join(names, ","))

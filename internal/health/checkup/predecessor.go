@@ -12,15 +12,16 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// checkPredecessor compares relay with the job that has published the outbox so far: it gives the job's last messages,
-// the newest first, to a comparison with their rows. Once a relay has led, it is too late for that.
+// checkPredecessor checks whether relay would publish as the job did that has published the outbox so far. It collects
+// that job's last messages from the stream, newest first, and fit.ComparePredecessor compares them with their rows. It
+// does nothing once a relay has led.
 func (s *inspection) checkPredecessor(ctx context.Context, cfg slot.Config, tail *Tail, o DoctorOptions) (l finding.List) {
 	// Either nothing is set up yet, or neither the stored set-up nor the stream's newest message shows a leader.
 	beforeFirstLeader := s.seen.Fresh(cfg) || o.NeverLed && !s.seen.Streamed
 	if !beforeFirstLeader {
 		return nil
 	}
-	var last []stream.Message
+	var last []stream.Message // oldest first
 	if tail != nil {
 		last = slices.Clone(tail.others)
 	}
@@ -36,7 +37,7 @@ func (s *inspection) checkPredecessor(ctx context.Context, cfg slot.Config, tail
 	}
 	err := s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		l = fit.ComparePredecessor(ctx, conn, cfg, *s.state, messages)
-		return ctx.Err()
+		return ctx.Err() // the comparison returns no error, so a timeout shows only here
 	})
 	if err != nil {
 		l.Unknown("body", "due times and bodies were not checked: %s", err)

@@ -18,7 +18,8 @@ const (
 	secondPause = 2500 * time.Millisecond
 )
 
-// askProgress returns for how long neither slot nor stream has moved while WAL is unconfirmed; 0 if one of them has. A
+// askProgress watches a slot with unconfirmed WAL for three seconds. If neither its confirmed LSN nor the stream's last
+// sequence has moved, it returns how long it has watched. It returns 0 if one has moved, or if it cannot tell. A
 // healthy relay confirms within a second, also WAL without events.
 func (a *answers) askProgress(ctx context.Context, conn *pgx.Conn) time.Duration {
 	s := a.state.Slot
@@ -45,8 +46,9 @@ func (a *answers) askProgress(ctx context.Context, conn *pgx.Conn) time.Duration
 	return time.Since(began)
 }
 
-// waitForLag reports whether WAL from before the start is still unconfirmed after limit: then relay is at least that
-// far behind. This needs no timestamps of rows, which can be wrong.
+// waitForLag polls the slot until it has confirmed the WAL that was flushed in the state start. It reports true if that
+// has not happened after limit: then relay is at least that far behind. This needs no timestamps of rows, which can be
+// wrong.
 func waitForLag(ctx context.Context, conn *pgx.Conn, start *slot.State, limit time.Duration) (overdue bool, err error) {
 	const every = 200 * time.Millisecond
 	sql := fmt.Sprintf(`SELECT confirmed_flush_lsn >= '%s' FROM pg_replication_slots WHERE slot_name = '%s'`,

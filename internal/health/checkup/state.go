@@ -41,7 +41,7 @@ func (s *inspection) checkState(ctx context.Context) (l finding.List) {
 		if err = conn.QueryRow(ctx, undumpableSQL, pgx.QueryExecModeExec).Scan(&undumpableOwners); err != nil {
 			return err
 		}
-		if access.Write && !s.state.InRecovery {
+		if access.Write && !s.state.InRecovery { // would a leader refuse to write the ledger, because it is a copy?
 			if err = (ledger.Ledger{Conn: conn, Slot: s.Slot.Slot}).CheckSequence(ctx); err != nil {
 				return err
 			}

@@ -58,10 +58,11 @@ type answers struct {
 	still     time.Duration // for so long nothing has moved; 0 if something has, or if it was not checked
 }
 
-// Look asks the servers and the leader once. It returns an error if PostgreSQL could not be asked; the report is valid
-// in any case.
+// Look runs relay status once: it asks both servers and the leader, and returns the report and PostgreSQL's state,
+// which is nil if it could not be inspected. It returns an error if a question to PostgreSQL has failed; the report is
+// valid in any case.
 func (q StatusQuery) Look(ctx context.Context) (*StatusReport, *slot.State, error) {
-	servers.Survey(ctx, q.Config)
+	servers.Survey(ctx, q.Config) // asks the hosts of the database URL, so that the connections avoid a former primary
 	a := &answers{inspection: inspectServers(ctx, q.Config), hosts: servers.JudgeHosts(q.Config)}
 	defer a.close(ctx)
 	a.askConsumers(ctx)
@@ -79,6 +80,9 @@ func (q StatusQuery) Look(ctx context.Context) (*StatusReport, *slot.State, erro
 	return q.judge(a), a.state, a.stateErr
 }
 
+// askConsumers sets a.view to the stream with its consumers, and marks those whose filters were made for another
+// subject template than relay's. If the consumers cannot be listed, the view's Unknown has the error. Without a stream,
+// a.view stays nil.
 func (a *answers) askConsumers(ctx context.Context) {
 	if a.stream == nil {
 		return
@@ -91,12 +95,14 @@ func (a *answers) askConsumers(ctx context.Context) {
 	reader.FindCutOff(ctx, a.view.Consumers, a.Slot.Slot, a.Subject.String())
 }
 
-// askDelivery finds out what is pending, and whether it moves. The leader is asked after the inspection, so that its
-// answer covers the inspection's end of WAL.
+// askDelivery fills in the answers about delivery. It first reads from PostgreSQL the WAL's figures, rolled-back
+// events, the stream's accepted settings and the audit's sweep. Then it asks the leader, whose answer thus covers the
+// end of WAL that the inspection has seen. If WAL is unconfirmed and no leader has answered, it estimates the pending
+// rows, and watches whether the slot moves.
 func (q StatusQuery) askDelivery(ctx context.Context, conn *pgx.Conn, a *answers) (err error) {
 	limited, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
 	defer cancel()
-	a.standbys = a.state.JudgeStandbySlots(0)
+	a.standbys = a.state.JudgeStandbySlots(0) // with LSN 0, only disconnected standbys count
 	a.wal = lookAtWAL(limited, conn, *a.state)
 	if a.rollback, err = reconcile.CheckRollback(limited, conn, q.Slot, *a.state); err != nil {
 		return servers.Explain("cannot read the ledger", err)
@@ -115,7 +121,6 @@ func (q StatusQuery) askDelivery(ctx context.Context, conn *pgx.Conn, a *answers
 	if a.leader != nil || !unconfirmed(a.state.Slot) {
 		return nil
 	}
-	// WAL is unconfirmed, and no leader has told its figures. So status counts rows, and watches the slot itself.
 	a.rows = new(a.estimateRows(limited, conn))
 	switch {
 	case !a.state.Slot.Active || a.state.InRecovery: // no relay reads the slot here
@@ -128,8 +133,8 @@ func (q StatusQuery) askDelivery(ctx context.Context, conn *pgx.Conn, a *answers
 	return err
 }
 
-// askRelay asks the relay at q.Relay for its status, and files the answer as the leader's, or, if the slot is free, as
-// a standby's. A failure is of interest only while somebody holds the slot.
+// askRelay asks the relay at q.Relay for its status. It sets a.leader if that relay holds the slot, a.leaderErr if the
+// slot is held and that relay is unreachable or not the holder, and a.standby if the slot is free.
 func (q StatusQuery) askRelay(ctx context.Context, a *answers) {
 	s := a.state.Slot
 	if q.Relay.URL == nil || s == nil || a.state.InRecovery {
@@ -140,14 +145,14 @@ func (q StatusQuery) askRelay(ctx context.Context, a *answers) {
 		a.leader = asked
 	case s.Active:
 		a.leaderErr = err
-	default:
+	default: // the slot is free, so an error is expected: a standby's status comes with errNotLeader, else it is nil
 		a.standby = asked
 	}
 }
 
-// askStandbysAgain finds out whether synchronized_standby_slots is the cause of a stall that status has watched. Any
-// standby lags for a moment, so the first inspection blames only disconnected ones. One that still lacks the WAL of
-// that inspection now has held delivery back.
+// askStandbysAgain finds out whether synchronized_standby_slots is the cause of a stall that status has seen, and
+// replaces a.standbys. Any standby lags for a moment, so the first inspection blames only disconnected standbys. This
+// second one also blames a standby that still lacks the WAL that was flushed at the first.
 func (a *answers) askStandbysAgain(ctx context.Context) error {
 	if stalled := a.overdue || a.still > 0; !stalled || a.state.StandbySlots == nil {
 		return nil

@@ -59,7 +59,8 @@ func verdictOf(worst finding.Level) string {
 	}
 }
 
-// addSlot reports the slot and its holder, and fails if it has none although it is usable.
+// addSlot reports the slot and its holder. It adds a failure if the server is a primary with a usable slot that nobody
+// holds.
 func (r *StatusReport) addSlot(state *slot.State) {
 	s := state.Slot
 	if s == nil {
@@ -117,7 +118,8 @@ func (r *StatusReport) addLag(s *slot.Slot, leader *monitor.Self, limits Limits,
 	}
 }
 
-// addLeader adds what the leader reports.
+// addLeader copies what the leader has told of itself into the report, and adds a failure if it is not ready. r.Leader
+// is nil if PostgreSQL has shown no holder of the slot.
 func (r *StatusReport) addLeader(address Relay, s *monitor.Self) {
 	name := address.name()
 	if r.Leader == nil {
@@ -137,8 +139,9 @@ func (r *StatusReport) addLeader(address Relay, s *monitor.Self) {
 	}
 }
 
-// addStandby reports why a running relay does not take the free slot. dialErr is why status cannot connect to NATS
-// itself. That is reported already, so the same error in the relay's reason is not repeated.
+// addStandby warns if the slot is free and a relay for it runs but is not ready, with that relay's reason. s is nil if
+// no relay has answered. dialErr is why status cannot connect to NATS itself. That is reported already, so the same
+// error in the relay's reason is not repeated.
 func (r *StatusReport) addStandby(address Relay, s *monitor.Self, dialErr error) {
 	if s == nil || s.Slot != r.Slot.Name || s.Ready {
 		return
@@ -159,8 +162,8 @@ func fixOf(s *monitor.Self) string {
 	return human.ValueOr(s.LastFailure.Fix, "")
 }
 
-// addLeaderUnknown reports why the leader's own figures are missing. That is no finding if only the local port was
-// tried.
+// addLeaderUnknown warns that the leader could not be asked, with err as the reason. It says nothing unless the
+// operator has given the address: the default is only a guess at the local port.
 func (r *StatusReport) addLeaderUnknown(address Relay, err error) {
 	if !address.Given {
 		return
@@ -198,8 +201,8 @@ func (q StatusQuery) addState(r *StatusReport, a *answers) {
 	r.addProgress(s, a.still)
 }
 
-// walRates returns the rates from the best source that has them: the earlier looks of --watch, else the leader's oldest
-// recent look, else the WAL since the last checkpoint.
+// walRates returns how fast WAL is written, from the best source that knows it: the earlier samples of --watch, else
+// the change since the leader's oldest recent sample, else the WAL since the last checkpoint.
 func (q StatusQuery) walRates(a *answers) monitor.WALRates {
 	if q.watching() {
 		if own := q.rates(*a.state); own.Written != nil {
@@ -270,7 +273,8 @@ func (r *StatusReport) addProgress(s *slot.Slot, still time.Duration) {
 		human.SizeOr(s.UnconfirmedBytes), human.Span(still))
 }
 
-// addWAL reports how much WAL is written, and when the slot is lost if nothing is confirmed from now on.
+// addWAL reports how fast WAL is written, and when the slot is lost if nothing is confirmed from now on. It adds a
+// warning or a failure if the slot is in danger.
 func (r *StatusReport) addWAL(s *slot.State, rates monitor.WALRates) {
 	if r.Slot == nil || s.InRecovery {
 		return

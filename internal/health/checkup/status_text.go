@@ -95,7 +95,8 @@ func statusRow(b *strings.Builder, p human.OutputStyle, name, left, right string
 	}
 }
 
-// printReasons writes what is wrong, and what fixes it.
+// printReasons writes the report's warnings and failures, each with its fix below. Why a figure is unknown is left to
+// the JSON, except for the number of pending events beside a verdict that is not ok.
 func printReasons(b *strings.Builder, p human.OutputStyle, r *StatusReport) {
 	reasons := slices.DeleteFunc(slices.Clone(r.Reasons), func(f finding.Finding) bool {
 		// Why a figure is unknown is left to the JSON, except for the pending events beside a verdict that is not ok.
@@ -148,11 +149,12 @@ func leaderText(r *StatusReport, state *slot.State) string {
 	return text + ")"
 }
 
-// pendingText writes the number of pending events. A tilde marks an estimate.
+// pendingText returns the number of pending events, and the age of the oldest if that is known. A tilde marks an
+// estimate. AtLeast, Exact and Source are set whenever Events is.
 func pendingText(r *StatusReport) string {
 	p := r.Pending
 	switch {
-	case p.Events == nil && r.Leader != nil && r.Leader.URL == nil:
+	case p.Events == nil && r.Leader != nil && r.Leader.URL == nil: // there is a leader, and it has not answered
 		return "not known, ask with --relay"
 	case p.Events == nil:
 		return "not known"
@@ -184,6 +186,8 @@ func roomText(r *StatusReport) string {
 		human.Span(human.LongTime(*r.Slot.LostInSeconds)), human.Size(int64(*r.Slot.WALBytesPerSecond)))
 }
 
+// failureText describes a relay's logged failure: how long ago it was, whether it is over, its message and reason, and
+// how often it has recurred.
 func failureText(f *monitor.Failure) string {
 	text := human.Span(time.Since(f.Last)) + " ago"
 	if f.Resolved {

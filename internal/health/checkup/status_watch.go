@@ -40,10 +40,11 @@ type statusWatch struct {
 // maxLooks is enough for a wide terminal.
 const maxLooks = 300
 
-// Watch looks repeatedly until ctx ends, and draws a live view if out is a terminal.
+// Watch runs status --watch: it repeats the status at an interval until ctx ends. It draws a live view on a terminal,
+// and otherwise, or for JSON, writes one line each time.
 func (q StatusQuery) Watch(ctx context.Context, out io.Writer, env map[string]string, every time.Duration) error {
 	w := &statusWatch{q: q, out: out, every: every}
-	w.q.rates = w.rates
+	w.q.rates = w.rates // each status takes its rates of WAL from the earlier ones
 	file, is := out.(*os.File)
 	if !is || q.JSON || !term.IsTerminal(int(file.Fd())) {
 		return w.run(ctx, w.writeLine)
@@ -111,8 +112,8 @@ func (w *statusWatch) rates(s slot.State) monitor.WALRates {
 	return monitor.RatesOf(append(looks, monitor.LookAt(&s)))
 }
 
-// storedRates are the events stored a second between two looks, oldest first; nil where a look or its stream is
-// missing.
+// storedRates returns the messages stored a second between each two consecutive looks, oldest first. It takes them from
+// the stream's last sequence, so a rate is nil if either look lacks that sequence, or if it has gone back.
 func (w *statusWatch) storedRates() []*float64 {
 	var all []*float64
 	for i := 1; i < len(w.looks); i++ {

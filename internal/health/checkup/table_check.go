@@ -18,8 +18,9 @@ import (
 
 const aboutCheck = "table_check"
 
-// checkConstraint reports whether the tables refuse poison events; the fix adds or replaces the constraint. A table
-// that cannot have one is left out.
+// checkConstraint reports whether each table has a check constraint that refuses poison events, and if it is sound,
+// whether its limit on payloads suits NATS. The fix adds or replaces the constraint. Partitions, and tables that cannot
+// have the constraint, are left out.
 func (e Postgres) checkConstraint(ctx context.Context, conn *pgx.Conn, cfg slot.Config, want outbox.DDLOptions) (l finding.List) {
 	o := want.Check
 	for cfg, e := range e.each(cfg) {
@@ -47,12 +48,13 @@ func (e Postgres) checkConstraint(ctx context.Context, conn *pgx.Conn, cfg slot.
 // fileMessageBytes is the largest message that a stream in files stores, whatever max_payload is.
 const fileMessageBytes = 32 << 20
 
-// checkLimit compares the largest payload that a sound constraint admits with the largest message that NATS takes. A
-// constraint that admits more gets a warning. A lower limit can be intended, so it gets only a hint. The new constraint
-// of either fix calls a function if the present one does.
+// checkLimit compares limit, the largest payload that the table's constraint admits, with o.MessageBytes, the largest
+// message that NATS takes; either is 0 if it is not known. A constraint that admits more gets a warning. A lower limit
+// can be intended, so it gets only a hint. Both come with the SQL for a new constraint, which calls a function if the
+// present one does.
 func (e Postgres) checkLimit(ctx context.Context, conn *pgx.Conn, limit fit.Limit, o outbox.CheckOptions) (l finding.List) {
 	excess := limit.Excess(o.MessageBytes)
-	o.MessageBytes = min(o.MessageBytes, fileMessageBytes)
+	o.MessageBytes = min(o.MessageBytes, fileMessageBytes) // a stream in files stores no larger message
 	alter := e.constraintSQL(outbox.DDLOptions{Check: o, CheckFunction: e.CheckCalls})
 	switch {
 	case excess != "":
@@ -68,11 +70,13 @@ func (e Postgres) checkLimit(ctx context.Context, conn *pgx.Conn, limit fit.Limi
 	return l
 }
 
-// checkDefect returns why the table needs a new constraint, as the rest of a sentence about it, or "".
+// checkDefect returns why the table needs a new check constraint, or "" if the present one is sound. The text continues
+// a sentence that begins with the table's name. Beside the catalog's facts, it tests the constraint on made-up poison
+// rows.
 func (e Postgres) checkDefect(ctx context.Context, conn *pgx.Conn, want outbox.DDLOptions) (string, error) {
 	const has = "has a " + outbox.CheckName
 	switch {
-	case !e.Check:
+	case !e.Check: // there is no constraint
 		return "takes rows that can never be stored, and one of them halts the relay for all", nil
 	case e.CheckOutdated:
 		return "has the " + outbox.CheckName + " of an earlier release, which refuses JSON null and numbers in headers and may accept " +

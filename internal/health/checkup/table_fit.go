@@ -11,10 +11,12 @@ import (
 	"github.com/relay/relay/outbox"
 )
 
-// checkTables returns the findings of pg together with those that depend on the tables' rows.
+// checkTables returns the findings of pg together with those that need the tables' rows: whether the layout fits them,
+// whether retention can tell their age, the check constraint, and the comparison with an earlier publisher's messages.
 //
 // Before the first set-up, the rows can suggest a better layout than the given one. The command for that layout then
-// replaces every relay setup among the report's fixes, and pg is asked and judged again for its columns.
+// replaces every relay setup among the report's fixes (r.fixes.Setup), and pg is asked and judged again for the columns
+// of that layout.
 func (r *DoctorReport) checkTables(ctx context.Context, s *inspection, pg *Postgres, nats NATS, o DoctorOptions) finding.List {
 	c := s.Config
 	l := pg.Findings(c.Slot)
@@ -45,6 +47,7 @@ func (r *DoctorReport) checkTables(ctx context.Context, s *inspection, pg *Postg
 		}
 		check := outbox.CheckOptions{Layout: c.Slot.Layout, MessageBytes: int(nats.MessageBytes())}
 		l = append(l, pg.checkConstraint(ctx, conn, c.Slot, outbox.DDLOptions{Check: check, CheckFunction: o.CheckFunction})...)
+		// Before the first set-up, a single missing table may only be misnamed, so name similar ones.
 		if i := indexOf(finding.TableMissing); i >= 0 && found.Fresh && len(c.Slot.Tables) == 1 {
 			hint, err := fit.Similar(ctx, conn, c.Slot.Tables[0])
 			l[i].Text += hint

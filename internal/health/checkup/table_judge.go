@@ -43,9 +43,11 @@ func (j *postgresJudge) nullable() {
 	}
 }
 
+// types judges the types of the payload and headers columns. An unusual type of the payload is a warning, and headers
+// that are neither JSON nor text are a failure.
 func (j *postgresJudge) types() {
 	if column := j.column(outbox.ColumnPayload); column != nil &&
-		!typeIn(column, "jsonb", "json", "text", "bytea", "character varying", "oid") { // slot refuses the last
+		!typeIn(column, "jsonb", "json", "text", "bytea", "character varying", "oid") { // slot reports oid
 		j.Add(finding.Warn, "columns", finding.ColumnType, "", "%s is %s: consumers get the text that PostgreSQL makes of it",
 			column.Name, column.Type)
 	}
@@ -63,7 +65,8 @@ func typeIn(column *slot.Column, types ...string) bool {
 	return slices.Contains(types, name)
 }
 
-// id judges whether an id can be used twice.
+// id judges whether an event's id can be used twice: it warns of a column that holds no UUIDs, and of one without a
+// unique index.
 func (j *postgresJudge) id() {
 	column := j.column(outbox.ColumnID)
 	if column == nil {
@@ -76,7 +79,7 @@ func (j *postgresJudge) id() {
 	}
 	if !j.IDKey {
 		fix := "CREATE UNIQUE INDEX CONCURRENTLY ON " + j.cfg.Table.SQL() + " (" + j.cfg.Column(outbox.ColumnID) + ");"
-		if j.Table.Kind == "p" { // PostgreSQL wants the partition key in it, and refuses CONCURRENTLY
+		if j.Table.Kind == "p" { // partitioned: the index must include the partition key, and CONCURRENTLY is refused
 			fix = "make a unique index on the partition key and " + column.Name
 		}
 		j.Add(finding.Warn, "id", finding.IDNotUnique, fix,

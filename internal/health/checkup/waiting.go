@@ -13,8 +13,8 @@ import (
 	"github.com/relay/relay/slot"
 )
 
-// checkWaitingRows fails if a table that --table matches has rows, and is not published yet. It asks nothing unless
-// there is such a table, and reads at most one row of each.
+// checkWaitingRows returns a failure if a table that --table matches has rows, and is not published yet. It asks
+// nothing unless there is an unpublished table, and reads at most one row of each.
 func (s *inspection) checkWaitingRows(ctx context.Context) (l finding.List) {
 	waiting := s.state.Waiting(s.Slot)
 	if len(waiting) == 0 || s.state.InRecovery {
@@ -60,8 +60,9 @@ func rowsQuery(t slot.Table) (query, yes string) {
 		t.Name.String() + ", whose rows this role cannot see, has been written to"
 }
 
-// waitingRowsFix names the tables in each command: without them, repair and accept would also cover the pre-existing
-// rows of all other tables, and slot create the released tables.
+// waitingRowsFix returns the commands that publish the tables of only, and then send or abandon their existing rows.
+// Each command names these tables. Otherwise repair and accept would also cover the pre-existing rows of all other
+// tables, and slot create would add the tables that the operator has released from the slot.
 func waitingRowsFix(only slot.Config) string {
 	var tables []human.Flag
 	for _, t := range only.Tables {

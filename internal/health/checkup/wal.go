@@ -20,14 +20,15 @@ type serverWAL struct {
 // leastCheckpoint is the least age of a checkpoint, in seconds, for a useful rate since then.
 const leastCheckpoint = 5
 
-// lookAtWAL asks in one round trip how far the walsender has sent, and how much WAL was written since the last
-// checkpoint began. Some hosting providers forbid the second question: then the rate is not known.
+// lookAtWAL returns the LSN up to which the slot's walsender has sent, and the bytes of WAL written a second since the
+// last checkpoint began. Each is nil if it is not known: some hosting providers forbid the second query, and a
+// checkpoint less than leastCheckpoint seconds old gives no useful rate.
 func lookAtWAL(ctx context.Context, conn *pgx.Conn, s slot.State) serverWAL {
 	var look serverWAL
 	if s.InRecovery || s.Slot == nil {
 		return look
 	}
-	pid := int32(0)
+	pid := int32(0) // matches no walsender
 	if s.Slot.ActivePID != nil {
 		pid = *s.Slot.ActivePID
 	}

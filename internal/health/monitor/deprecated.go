@@ -8,7 +8,8 @@ type dangerReport struct {
 	OldLevel string `json:"level"` // superseded by status
 }
 
-// reportDanger adds the level as the first release named it: rest for unknown, and bad for fail.
+// reportDanger returns the slot's danger for /status/history, together with its level under the name that the first
+// release gave it: "rest" for unknown, and "bad" for fail.
 func reportDanger(d danger) dangerReport {
 	switch d.Level {
 	case finding.Unknown:

@@ -39,8 +39,9 @@ type failures struct {
 	all []Failure
 }
 
-// add remembers a log record. It moves the record's kind to the front, where it keeps its count and its first time.
-// Beyond maxFailures, the kind that has been quiet longest is dropped.
+// add remembers a logged warning or error in the list of recent failures, which has the newest first. Records with the
+// same code and fix are of one kind and share an entry, which counts them and keeps the time of the first. Beyond
+// maxFailures, the kind that has been quiet longest is dropped.
 func (f *failures) add(r slog.Record) {
 	next := Failure{Level: "warn", Message: r.Message, First: r.Time, Last: r.Time, Times: 1}
 	if r.Level >= slog.LevelError {

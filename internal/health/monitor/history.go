@@ -54,7 +54,8 @@ func (h *history) observe(d time.Duration) {
 	h.latency.max = max(h.latency.max, d)
 }
 
-// sampleOf returns the figures of one status. It leaves the rate and the latencies to add.
+// sampleOf returns the sample of a status, for the charts. The rate and the latencies stay nil: history.add fills them
+// in.
 func sampleOf(s pump.Status, now time.Time) sample {
 	next := sample{At: now, State: s.State, Paused: s.WaitingFor != "", stored: s.Counts.Published + s.Counts.Skipped}
 	if s.Leading() {
@@ -75,7 +76,8 @@ func sampleOf(s pump.Status, now time.Time) sample {
 	return next
 }
 
-// add takes a sample, with the rate and the latencies since the previous one. A full history drops its oldest sample.
+// add appends a sample of the status, with the rate and the latencies since the previous sample. A full history drops
+// its oldest sample.
 func (h *history) add(s pump.Status, now time.Time) {
 	next := sampleOf(s, now)
 	h.mu.Lock()

@@ -30,8 +30,12 @@ type verdict struct {
 // behindAfter is the lag at which the page calls a delivering relay behind.
 const behindAfter = 10 * time.Second
 
-// judgeSelf judges the state of a relay, for the page and for the readiness probe alike. The first case that applies
-// decides. The cases that make a relay unready come first, so that a series of short pauses cannot hide a stall.
+// judgeSelf returns the verdict on a relay's own state: the headline of the page, and why the readiness probe fails, if
+// it does. The first case that applies decides. The cases that make a relay unready come first, so that a series of
+// short pauses cannot hide a stall.
+//
+// WaitingFor is the fault that keeps the relay from working, Untried means that it has not yet found out whether it
+// could lead, and UnreadSince is set while there is flushed WAL that PostgreSQL has not sent.
 func judgeSelf(s pump.Status, now time.Time) verdict {
 	since := func(t time.Time) time.Duration { return now.Sub(t).Round(time.Second) }
 	lag, known := s.Lag(now)
@@ -44,8 +48,8 @@ func judgeSelf(s pump.Status, now time.Time) verdict {
 		v := verdict{Level: finding.Warn, Text: "Starting", Since: &s.Since, Detail: "It checks PostgreSQL and NATS."}
 		return v.notReady("starting: PostgreSQL and NATS were not checked yet")
 	case s.WaitingFor != "" && (s.Untried || now.Sub(s.WaitingSince) >= unreadyAfter):
-		// A standby that was never able to lead gets no grace time: an orchestrator would end a good relay in its
-		// favour.
+		// A fault is tolerated for unreadyAfter, but not in a relay that was never able to lead: if that were ready,
+		// an orchestrator would end a good relay in its favour.
 		return paused(s, now).notReady(fmt.Sprintf("waiting for %s: %s", since(s.WaitingSince), s.WaitingFor))
 	case s.State == pump.StateResuming && now.Sub(s.Since) >= unreadyAfter:
 		return resuming(s).notReady(fmt.Sprintf("has been reading the stream back for %s", since(s.Since)))
@@ -135,9 +139,9 @@ func (v verdict) unlessHung(turned, now time.Time) verdict {
 	}
 }
 
-// with qualifies the verdict by the diagnosis of the servers, so that no good headline stands above a fault. The first
-// finding that is grave enough rewrites a good headline, as in "Delivering, but events are missing." After that,
-// findings can only raise the level.
+// with returns the verdict qualified by the servers' faults, so that no good headline stands above a fault. Only
+// findings for which objectionOf has a clause count. The first of them rewrites a good headline, as in "Delivering, but
+// events are missing", and each can raise the level.
 func (v verdict) with(trouble finding.List, leading bool) verdict {
 	doing := "Standing by"
 	if leading {
@@ -179,7 +183,7 @@ func pending(s pump.Status, now time.Time) string {
 	return text + "."
 }
 
-// standsBy names the holder of the slot.
+// standsBy returns the detail of a standby's verdict, which names the holder of the slot.
 func standsBy(s *slot.Slot) string {
 	if s == nil {
 		return "The slot was not checked yet."
@@ -217,7 +221,7 @@ func JudgeSlot(s *slot.Slot, on slot.Provider, rates WALRates) danger {
 	d := danger{Finding: finding.Finding{About: "room"}}
 	d.measure(s, rates)
 	used := human.ValueOr(d.UsedPart, 0)
-	left := timeLeft(s, rates, used)
+	left := timeLeft(s, rates, used) // the longest duration if safe_wal_size shows no trend
 	switch {
 	case s.Lost():
 		d.Level = finding.Fail
@@ -247,7 +251,9 @@ func JudgeSlot(s *slot.Slot, on slot.Provider, rates WALRates) danger {
 	return d
 }
 
-// measure sets UsedPart and LostIn. Both stay nil for a slot without a limit, and LostIn also unless WAL is written.
+// measure sets UsedPart, the share of its WAL limit that the slot retains, and LostIn, the seconds until it reaches the
+// limit if nothing is confirmed. Both stay nil for a slot without a limit. LostIn also stays nil unless WAL is known to
+// be written.
 func (d *danger) measure(s *slot.Slot, rates WALRates) {
 	if s.SafeWALBytes == nil || s.RetainedBytes == nil {
 		return

@@ -95,7 +95,9 @@ func largest(all []stream.Consumer, figure func(stream.Consumer) float64) float6
 	return most
 }
 
-// ofRedundancy adds the figures about the servers that relay does not use at the moment.
+// ofRedundancy registers two gauges: for a second writable PostgreSQL host, and for replicas of the stream that are
+// behind. hosts returns findings only if several hosts are writable, and view returns nil while the stream is not
+// known.
 func (m *metrics) ofRedundancy(hosts func() finding.List, view func() *stream.View) {
 	m.Registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "relay_second_primary", Help: "1 while two hosts of the database URL are writable, as of a check each minute.",
@@ -120,7 +122,8 @@ func (m *metrics) Describe(ch chan<- *prometheus.Desc) {
 	}
 }
 
-// Collect sends the present figures.
+// Collect implements prometheus.Collector: it sends each metric's values for the relay's present status. A metric has
+// at most one label, and its values are keyed by that label's value, or by "" if it has none.
 func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 	status := m.status()
 	now := time.Now()
@@ -135,7 +138,8 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// figures lists what is collected. Unknown is NaN, so that a gauge exists from the start.
+// figures lists the metrics that are computed from the relay's status at each scrape. An unknown value is NaN, so that
+// each gauge exists from the start.
 func figures() []metric {
 	one := func(kind prometheus.ValueType, name, help string, f func(pump.Status, time.Time) float64) metric {
 		return metric{prometheus.NewDesc(name, help, nil, nil), kind, func(s pump.Status, now time.Time) map[string]float64 {

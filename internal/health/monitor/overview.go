@@ -21,7 +21,8 @@ type overview struct {
 	viewErr  error     // of the monitor's own connection to NATS; whether relay can publish is in status
 }
 
-// overview gathers what is known now. It leaves out an answer of NATS that is older than streamFresh.
+// overview gathers what the relay knows of itself and of both servers, without asking either. It leaves out the view of
+// the stream if that is older than streamFresh.
 func (m *Monitor) overview(now time.Time) overview {
 	s := overview{status: m.relay.Status(), rates: RatesOf(m.history.looks())}
 	s.danger = JudgeSlot(s.status.Slot, s.status.Provider, s.rates)
@@ -46,8 +47,9 @@ func (s overview) markResolved(all []Failure) {
 	}
 }
 
-// resolves reports whether an observation contradicts a failure that was last logged at the given time. The code
-// decides which kind of observation that takes, and only one from after the failure counts.
+// resolves reports whether a logged failure is over, given its code and the time at which it was last logged. The code
+// decides which observation shows that, such as a recovery, an inspection of the catalog (at SlotAt) or a result of the
+// audit. Only an observation from after the failure counts.
 func (s overview) resolves(code finding.Code, at time.Time) bool {
 	relay := s.status
 	stillFound := slices.ContainsFunc(s.Catalog, func(f finding.Finding) bool { return f.Code == code })

@@ -75,6 +75,7 @@ type historyReport struct {
 	Samples  []sample     `json:"samples"`       // oldest first
 }
 
+// serveJSON answers /status/history with the page's verdict, failures and samples. The body is cached briefly.
 func (p *page) serveJSON(rw http.ResponseWriter, _ *http.Request) {
 	rw.Header().Set("Content-Type", "application/json")
 	p.json.serve(rw, func(b *bytes.Buffer) error {
@@ -95,8 +96,8 @@ type answer struct {
 
 const answerFor = 2 * time.Second
 
-// serve sends the cached body, after it has had write make a new one if that is too old. It releases the lock before it
-// sends, so that a slow client delays no other.
+// serve sends the cached body of a response. If there is none, or it is older than answerFor, write first makes a new
+// one. The lock is released before sending, so that a slow client delays no other.
 func (a *answer) serve(rw http.ResponseWriter, write func(*bytes.Buffer) error) {
 	a.mu.Lock()
 	if a.made.IsZero() || time.Since(a.made) >= answerFor {

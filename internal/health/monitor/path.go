@@ -32,8 +32,9 @@ const (
 	atConsumers
 )
 
-// path returns the stations of the diagram. Each begins with an unknown figure, which is replaced as far as something
-// is known. judged is the verdict on the relay alone, without the diagnosis of the servers.
+// path returns the five boxes of the page's diagram of the events' path, each with its figure and level, and sets Cut
+// on a box that events do not reach. A figure stays unknown unless the status or NATS has it. judged is the verdict on
+// the relay alone, without the diagnosis of the servers.
 func (v pageView) path(judged verdict, seen overview) []station {
 	s := v.Status
 	stuck := seen.Stalled()
@@ -97,7 +98,9 @@ func cutAt(s pump.Status, level finding.Level) int {
 	return atRelay
 }
 
-// relay replaces the rate at the relay's station if there is something more urgent to show, or if it does not lead.
+// relay adjusts the relay's box in the diagram, which shows the rate by default. A leader with a warning or worse shows
+// its pending events instead, if it has any, and a relay that does not lead shows why it has no rate. level is that of
+// the verdict on the relay.
 func (s *station) relay(status pump.Status, level finding.Level) {
 	switch {
 	case status.Leading() && status.Events > 0 && level >= finding.Warn:
@@ -153,8 +156,9 @@ func leaderPage(s *slot.Slot, listen string) string {
 	return (&url.URL{Scheme: "http", Host: net.JoinHostPort(s.Holder.Address, port), Path: "/"}).String()
 }
 
-// LostAt returns when the slot is lost if this relay stays paused, nil if that is far away or not known. While
-// PostgreSQL is unreachable nobody knows.
+// LostAt returns when PostgreSQL will invalidate the slot if this relay stays paused at the stream. It returns nil if
+// the relay is not paused there, if the slot is lost already, or if that time is unknown or more than warningLeft away.
+// A relay that cannot reach PostgreSQL has no figures for a prediction.
 func (v pageView) LostAt() *time.Time {
 	s := v.Status
 	pausedAtStream := s.WaitingFor != "" && cutAt(s, finding.Fail) == atStream

@@ -35,8 +35,9 @@ type port struct {
 	listener net.Listener // nil: nowhere, or not yet
 }
 
-// OpenPort opens the port, before relay connects to a server. An address that the operator has chosen must be free. The
-// default address can belong to another relay on this host: then Serve waits for it.
+// OpenPort listens on the address of probes, metrics and page, before relay connects to a server; "" means nowhere. An
+// address that the operator has chosen must be free. The default address can belong to another relay on this host: then
+// the port is returned without a listener, and Serve waits for it.
 func OpenPort(ctx context.Context, address string, chosen bool, log *slog.Logger) (*port, error) {
 	p := &port{address: address, log: log}
 	if address == "" {
@@ -63,7 +64,8 @@ func (p *port) listen(ctx context.Context) (err error) {
 	return err
 }
 
-// Serve answers until stop is called. It waits while the port is taken.
+// Serve answers HTTP requests in the background until stop is called. If OpenPort has found the port taken, it first
+// retries until the port is free. Without an address it does nothing.
 func (p *port) Serve(ctx context.Context, h http.Handler) (stop func()) {
 	if p.address == "" {
 		return func() {}
@@ -80,7 +82,7 @@ func (p *port) Serve(ctx context.Context, h http.Handler) (stop func()) {
 			case <-ctx.Done():
 				return
 			case <-time.After(portRetry):
-				_ = p.listen(ctx) // it is still taken
+				_ = p.listen(ctx) // after an error the listener stays nil, and the loop tries again
 			}
 		}
 		server.Handler = guarded(h, p.listener.Addr())
@@ -112,8 +114,9 @@ type connLimiter struct {
 	all []net.Conn // the connection that has been idle longest first
 }
 
-// changed is for http.Server.ConnState. Each change of state moves a connection to the end of the list, so the first
-// has been idle longest, and is closed if there are too many.
+// changed is the hook for http.Server.ConnState that limits the open connections to portConnections. Each change of
+// state moves a connection to the end of the list, so the first has been idle longest, and is closed if there are too
+// many.
 func (c *connLimiter) changed(conn net.Conn, state http.ConnState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -64,7 +64,7 @@ func (m *Monitor) recentView() *stream.View {
 	if m.stream == nil { // nothing is watched yet
 		return nil
 	}
-	m.stream.wanted(0)
+	m.stream.wanted(0) // 0: without reading messages
 	view, at, err := m.stream.last()
 	if err != nil || m.now().Sub(at) > consumersFor {
 		return nil

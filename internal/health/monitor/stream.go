@@ -44,22 +44,23 @@ const (
 	streamPatience = 20 * time.Second // for an answer, dialling included
 )
 
-// newStreamWatch returns a watch and the function that ends it. Without open it never looks.
+// newStreamWatch returns a watch, which inspects the stream in the background on request, and the function that ends it
+// and waits for its goroutine. open connects to NATS; if it is nil, no request is ever answered.
 func newStreamWatch(ctx context.Context, open func(context.Context) (Viewer, error)) (w *streamWatch, stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	w = &streamWatch{ctx: ctx, open: open, request: make(chan int, 1), answered: make(chan struct{})}
-	w.recoveredAt = func() time.Time { return time.Time{} }
+	w.recoveredAt = func() time.Time { return time.Time{} } // Monitor.Watch replaces it
 	return w, func() {
 		w.mu.Lock()
-		cancel() // no look begins from here on
+		cancel() // under mu, so that wanted starts no goroutine from here on
 		w.mu.Unlock()
 		w.owner.Wait()
 	}
 }
 
-// wanted asks for a look that reads up to so many of the newest messages, and does not wait for it. It starts the
-// goroutine unless that runs. After an error it does so only once streamAgain has passed, or the relay has got over a
-// fault.
+// wanted requests an inspection of the stream that also reads up to newest of its last messages, and does not wait for
+// the answer. It starts the goroutine that answers requests, unless that runs. After an error it starts the goroutine
+// again only once streamAgain has passed, or once the relay has recovered from a fault.
 func (w *streamWatch) wanted(newest int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -72,7 +73,7 @@ func (w *streamWatch) wanted(newest int) {
 	if w.looking || w.open == nil || w.ctx.Err() != nil {
 		return
 	}
-	if w.outdated() {
+	if w.outdated() { // the error is that of a connection from before the relay's recovery
 		w.err = nil
 		w.askedAt = time.Time{}
 	}
@@ -87,8 +88,9 @@ func (w *streamWatch) wanted(newest int) {
 // nothing about the present. The caller holds mu.
 func (w *streamWatch) outdated() bool { return w.err != nil && w.dialledAt.Before(w.recoveredAt()) }
 
-// look is the watch's goroutine. It connects, and then answers one request after the other, streamEvery apart, until
-// nobody asks for more or a look fails.
+// look is the watch's goroutine. It connects to NATS, and then inspects the stream once for each request, with a pause
+// of streamEvery in between. tell stores each result. look ends at the first error, when requests stop coming, or with
+// the watch.
 func (w *streamWatch) look() {
 	var viewer Viewer
 	err := w.withTimeout(func(ctx context.Context) (err error) {
@@ -123,9 +125,11 @@ func (w *streamWatch) withTimeout(do func(ctx context.Context) error) error {
 	return do(ctx)
 }
 
-// next waits for a request. It reports false when none comes for streamIdle, or when the watch ends. Before it gives
-// up, it checks once more under mu: wanted starts no goroutine while looking is set, so a request from that moment
-// would be left unanswered.
+// next waits for a request, and returns how many of the newest messages it asks for. more is false if the goroutine
+// must end: the watch has ended, or no request has come for streamIdle.
+//
+// In the second case next clears looking, after a last check under mu. wanted starts no goroutine while looking is set,
+// so a request that came just after the timeout would otherwise be left unanswered.
 func (w *streamWatch) next() (newest int, more bool) {
 	select {
 	case newest = <-w.request:
@@ -145,7 +149,8 @@ func (w *streamWatch) next() (newest int, more bool) {
 	}
 }
 
-// tell stores the result of a look, and wakes those who wait for it. After an error the goroutine must end.
+// tell stores the result of an inspection of the stream with its time, and wakes those who wait for it. An error also
+// discards the view and marks the goroutine as ended, so the caller must then return.
 func (w *streamWatch) tell(view *stream.View, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -160,8 +165,8 @@ func (w *streamWatch) tell(view *stream.View, err error) {
 	}
 }
 
-// awaitFresh waits briefly for a running request if there is no answer to show, so that a first visit gets a whole
-// page.
+// awaitFresh waits up to a second for the next answer about the stream, so that a first visit gets a whole page. It
+// waits only if the watch's goroutine runs, and there is no answer yet or the last is too old to be shown.
 func (w *streamWatch) awaitFresh(ctx context.Context) {
 	w.mu.Lock()
 	answered := w.answered

@@ -37,8 +37,8 @@ type alarm struct {
 	minutes int // calls of due since the level was last 0
 }
 
-// due takes the present level, and reports whether to log the warning: when it begins, when its level rises, and every
-// so many minutes while it lasts. Level 0 means that there is nothing to warn of.
+// due is called once a minute with the present level of a warning, 0 if there is nothing to warn of. It reports whether
+// to log the warning: when it begins, when its level rises, and at an interval of every minutes while it lasts.
 func (a *alarm) due(level, every int) bool {
 	if level == 0 {
 		*a = alarm{}
@@ -73,7 +73,8 @@ func (s *summary) warnOfConsumers(stuck finding.List) {
 	}
 }
 
-// attributes returns the changes since the last line and the present state, without unknown values.
+// attributes returns the keys and values of the summary line in the log: the events since the previous line, and the
+// present state. Unknown values are left out.
 func (s *summary) attributes(status pump.Status, now time.Time) []any {
 	stored := status.Counts.Published - s.before.Counts.Published
 	attrs := []any{

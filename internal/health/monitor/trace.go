@@ -15,8 +15,8 @@ const (
 	traceBytes = 300 // of an id
 )
 
-// serveTrace tells where one event is, as a part of the page. Only one search runs at a time, and it first waits out
-// the pause after the previous one, so that searches cannot keep the leader busy.
+// serveTrace answers /trace?id=ID with an HTML fragment that tells where that event is. Only one search runs at a time,
+// and the next must wait traceRest times as long as it took, so that searches cannot keep the leader busy.
 func (p *page) serveTrace(rw http.ResponseWriter, r *http.Request) {
 	id := r.URL.Query().Get("id")
 	if id == "" || len(id) > traceBytes {

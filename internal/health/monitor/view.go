@@ -69,7 +69,8 @@ func (p *page) view(now time.Time) pageView {
 	seen.markResolved(v.Failures)
 	v.Figures = figuresOf(s, v.samples, now)
 	v.addFaults(seen)
-	if s.WaitingFor != "" && !diagnosis.Stops(v.Trouble) { // a cause has the more exact fix
+	if s.WaitingFor != "" && !diagnosis.Stops(v.Trouble) {
+		// The relay is paused, and no finding names the cause, whose fix would be more exact. So show the logged fix.
 		v.Fix = fixSince(v.Failures, s.WaitingSince)
 	}
 	own := judgeSelf(s, now).unlessHung(p.relay.Turned(), now)
@@ -82,7 +83,7 @@ func (p *page) view(now time.Time) pageView {
 		if s.WaitingFor != "" { // the headline has the cause and its fix
 			v.LiveFix = ""
 		}
-		objections.Add(finding.Warn, aboutView, "", "", "") // objectionOf has the words
+		objections.Add(finding.Warn, aboutView, "", "", "") // only a marker: objectionOf supplies the headline's text
 	}
 	v.Verdict = own.with(diagnosis.Diagnose(objections), s.Leading())
 	if s.State == pump.StateStandby && s.WaitingFor == "" {
@@ -91,17 +92,18 @@ func (p *page) view(now time.Time) pageView {
 	return v
 }
 
-// addFaults puts each fault of the servers where the page shows it. A warning about the catalog or about the stream's
-// settings is advice. Failures, a stream near its limits and everything else are Trouble, beside the verdict.
+// addFaults sorts the faults of the servers into the page's three lists. Warnings about the catalog go to SlotAdvice,
+// and warnings about the stream's settings to LiveAdvice. Everything else goes to Trouble, which is shown beside the
+// verdict: failures, for example, and a stream near its limits.
 func (v *pageView) addFaults(seen overview) {
-	settings := seen.StreamFaults()
+	settings := seen.StreamFaults() // includes the findings about the limits
 	limits := finding.List{}
 	if seen.Stream != nil {
 		limits = seen.Stream.JudgeLimits()
 	}
 	for _, f := range diagnosis.Diagnose(seen.Faults()) {
 		switch mild := f.Level < finding.Fail; {
-		case f.Code == finding.SlotUnreserved, f.Code == finding.EventsParked: // the page has its own words for these
+		case f.Code == finding.SlotUnreserved, f.Code == finding.EventsParked: // shown elsewhere on the page
 		case f.Code == finding.SecondPrimary, f.Code == finding.StreamReplicaBehind: // incidents, unlike the advice below
 			v.Trouble = append(v.Trouble, f)
 		case mild && slices.Contains(seen.Catalog, f):
@@ -143,8 +145,9 @@ func shownLag(s pump.Status, now time.Time) (time.Duration, bool) {
 	return s.Lag(now)
 }
 
-// figuresOf returns the figures that have a chart. Rate and latency are the newest values that the samples of the last
-// minute have. path relies on the rate coming first.
+// figuresOf returns the page's four figures that have a chart: rate, lag, latency and pending events. Rate and latency
+// are the newest values in the samples of the last minute; samples has the oldest first. The method path relies on the
+// rate coming first.
 func figuresOf(s pump.Status, samples []sample, now time.Time) []figure {
 	rate := human.Unknown
 	latency := human.Unknown
@@ -168,7 +171,7 @@ func figuresOf(s pump.Status, samples []sample, now time.Time) []figure {
 	events := human.Unknown // a standby reads none
 	if s.Leading() {
 		events = human.Count(uint64(s.Events))
-	} else if yieldedStillPending(s) {
+	} else if yieldedStillPending(s) { // it has given up the slot for want of NATS, and its events still wait
 		events = human.Count(uint64(s.Yielded.Events))
 		unit = "or more"
 	}

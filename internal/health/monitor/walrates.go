@@ -51,7 +51,8 @@ func RatesOf(looks []WALLook) WALRates {
 	return WALRates{}
 }
 
-// Rates returns the rates from one look to a later one. Less than a second is too short for a rate.
+// Rates returns, in bytes a second, how fast WAL was written and how fast safe_wal_size has shrunk between l and the
+// later sample last. A rate is nil if a sample lacks its figure, or if the two are less than a second apart.
 func (l *WALLook) Rates(last WALLook) (r WALRates) {
 	elapsed := last.At.Sub(l.At).Seconds()
 	if elapsed < 1 {
