@@ -75,11 +75,13 @@ func (a *app) commands() []*cli.Command {
 // work is what a command does once all settings are right. c has the stored set-up in place of the defaults.
 type work func(ctx context.Context, c common) error
 
-// command returns a command that does something. It shows and reads the shared settings of the groups, and its own.
+// command returns a command that does something, as opposed to a family of commands. It shows and reads the shared
+// settings of the groups, and its own.
 //
-// It works in two phases, so that all mistakes in the settings are reported before anything connects to a server. First
-// read parses the command's own settings, and returns the work. It sees only the given set-up, to which it may add. If
-// nothing was wrong, the stored set-up is then filled in, and the work runs.
+// The command works in two phases, so that all mistakes in the settings are reported before anything connects to a
+// server. First the function read parses the command's own settings, and returns the work. Its argument has only the
+// set-up that flags and variables give, and read may add to it. If nothing was wrong, the stored set-up is then filled
+// in, and the work runs.
 func (a *app) command(name, usageText string, groups group, own []*setting, read func(given *common) work) *cli.Command {
 	a.own = append(a.own, own...)
 	groups |= groupLog

@@ -66,7 +66,8 @@ func (g given) String() string { return "" }
 // IsBoolFlag reports whether the flag can stand without a value.
 func (g given) IsBoolFlag() bool { return g.bool }
 
-// wrongFlag explains an error of the library, which stops at the first flag that it cannot read.
+// wrongFlag turns the library's error about the first flag that it cannot read into a usage error. For an unknown flag
+// it suggests the nearest name. Its signature is that of cli.OnUsageErrorFunc.
 func wrongFlag(c *cli.Context, err error, _ bool) error {
 	name, unknown := strings.CutPrefix(err.Error(), "flag provided but not defined: -") // the error has no type
 	if !unknown {

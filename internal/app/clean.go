@@ -27,7 +27,9 @@ var (
 	nextHeader = regexp.MustCompile(`[,\n][,\s]*("?[^\s,;/=]+ *=|$)`)
 )
 
-// fromFlag returns the value that a flag stands for. A shell has removed its quotes, so any that are left are meant.
+// fromFlag returns the value that the text of a flag stands for, cleaned as the setting's syntax allows. By default it
+// trims the text, and turns another spelling or an alias of a choice into that choice. It never removes quotes: a shell
+// has done that, so any that are left are meant.
 func (s *setting) fromFlag(text string) string {
 	switch s.syntax {
 	case literalSyntax:
@@ -52,7 +54,8 @@ func (s *setting) fromFlag(text string) string {
 	return text
 }
 
-// fromVariable returns the values that a variable stands for, at least one.
+// fromVariable returns the values that the text of an environment variable stands for: unquoted, split if the setting
+// is repeatable, and cleaned like a flag. A text without any value gives one empty string.
 func (s *setting) fromVariable(text string) (values []string) {
 	text = s.unquote(text)
 	if !s.repeat {
@@ -105,8 +108,8 @@ func (s *setting) items(list string) (items []string) {
 	}
 }
 
-// doubt returns why a valid value is probably not what was meant, or "". Releases have accepted these values, so they
-// keep their meaning.
+// doubt returns why a valid value is probably not what was meant, or "". That is only a warning, because releases have
+// accepted such values. Secrets, settings without a variable and literal ones are not checked.
 func (s *setting) doubt(value string) string {
 	quoted := typed.Unquote(value) != typed.Trim(value)
 	switch {
@@ -116,7 +119,7 @@ func (s *setting) doubt(value string) string {
 	case strings.Contains(value, "${"):
 		return "the $ is literal: relay expands no variables, and a column is written {name}"
 	case quoted && s.syntax == tableSyntax:
-		if strings.Contains(value, ".") {
+		if strings.Contains(value, ".") { // otherwise these are the ordinary quotes of SQL
 			return "in quotes this is one table of schema public, with a dot in its name: remove them for schema.table"
 		}
 	case quoted:

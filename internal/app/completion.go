@@ -66,7 +66,8 @@ func (a *app) completionCommand() *cli.Command {
 		shell("fish", "relay completion fish | source", fishScript))
 }
 
-// complete prints what can follow the words of the line. It prints nothing where the shell should offer files.
+// complete prints the words that a shell can offer next: the choices of a flag that awaits its value, or else the
+// subcommands and flags. It prints nothing where the shell should offer files.
 func (a *app) complete(c *cli.Context) {
 	before := a.args[len(a.args)-2] // the last one is the library's --generate-bash-completion
 	for _, f := range c.Command.Flags {

@@ -21,7 +21,8 @@ var errDeclined = errors.New("nothing was changed")
 // other repair can run.
 const answerTime = 2 * time.Minute
 
-// confirm asks on the terminal whether to carry out the plan that was shown.
+// confirm asks on the terminal whether to carry out the plan that was shown. It returns false only with an error, which
+// is errDeclined for any answer but yes, or for none.
 func (a *app) confirm(ctx context.Context) (bool, error) {
 	if !a.ownsProcess || !term.IsTerminal(int(os.Stdin.Fd())) {
 		return false, &finding.Error{Err: errors.New("there is nobody to ask, so nothing was changed"), Fix: "add --yes"}

@@ -10,7 +10,8 @@ import (
 // deprecatedKeys repeats reason and fix in the JSON log under the keys that the first release had for them.
 type deprecatedKeys struct{ slog.Handler }
 
-// Handle adds err or problem beside reason, and advice beside fix.
+// Handle passes a record on. In a warning or an error it repeats two attributes under the keys of the first release:
+// reason as err or problem, and fix as advice.
 func (h deprecatedKeys) Handle(ctx context.Context, r slog.Record) error {
 	if r.Level < slog.LevelWarn {
 		return h.Handler.Handle(ctx, r)

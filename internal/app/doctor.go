@@ -31,8 +31,9 @@ func (a *app) doctorCommand() *cli.Command {
 		})
 }
 
-// answer prints a report and turns its verdict into an exit code. postgresErr is the reason why PostgreSQL could not be
-// asked. The text for people contains it already, so it is printed only beside JSON.
+// answer prints the report of status or doctor, as JSON or through text, and returns an error with the exit code for
+// its verdict. postgresErr is the reason why PostgreSQL could not be asked, or nil. The text for people contains that
+// reason already, so only after JSON is it returned to be printed.
 func (a *app) answer(
 	json bool, report any, text func(io.Writer, human.OutputStyle) error, verdict string, postgresErr error,
 ) error {

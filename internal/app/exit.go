@@ -50,7 +50,8 @@ func usage(complaints []complaint) error {
 	return &exitError{code: exitUsage, err: errors.Join(errs...)}
 }
 
-// report prints an error for the operator and returns its exit code. complete adds the flags to the commands in a fix.
+// report prints an error for the operator, each of its findings with its fix, and returns its exit code. complete adds
+// the invocation's flags to the relay commands in a fix.
 func report(w io.Writer, p human.OutputStyle, err error, complete func(string) string) int {
 	if err == nil {
 		return exitOK
@@ -60,7 +61,7 @@ func report(w io.Writer, p human.OutputStyle, err error, complete func(string) s
 		code = e.code
 		err = e.err
 	}
-	if err == nil {
+	if err == nil { // an exitError without a cause: the answer or the log has told it already
 		return code
 	}
 	findings := findingsOf(err)

@@ -219,7 +219,8 @@ func (s *sharedSettings) read(r *reader, groups group) common {
 	return c
 }
 
-// checkNames checks each of the two names alone, so that the error names the right flag.
+// checkNames complains of an invalid name of the slot or the publication. It validates each name in a configuration
+// that is otherwise valid, so that the complaint names the right flag.
 func (s *sharedSettings) checkNames(r *reader, c slot.Config) {
 	invalid := func(name, publication string) bool {
 		return slot.Config{Slot: name, Publication: publication, Tables: []outbox.Table{{Name: "t"}}}.Validate() != nil

@@ -67,7 +67,8 @@ func leaves(commands []*cli.Command) iter.Seq2[string, *cli.Command] {
 	}
 }
 
-// printCommands lists what can be run below a command: by task, and then whatever belongs to no task.
+// printCommands lists the commands that can be run below c, each with a summary. The help of relay itself groups them
+// by task, and ends with those that belong to no task. That of a family, such as relay slot, has one list.
 func printCommands(w io.Writer, c *cli.Command) {
 	var rest []string
 	summaries := map[string]string{}
@@ -96,7 +97,9 @@ func printCommands(w io.Writer, c *cli.Command) {
 	list("Other commands", rest)
 }
 
-// usage returns the flag with a placeholder for its value, and its help as plain text.
+// usage returns the flag with a placeholder for its value, and its help without backquotes. The placeholder is the word
+// that the help has in backquotes: "`name` of the stream" gives --stream NAME. A word that is itself a permitted value
+// keeps its case, as in --partition-by day.
 func (s *setting) usage() (synopsis, help string) {
 	value := ""
 	help = s.help
@@ -114,7 +117,8 @@ func (s *setting) usage() (synopsis, help string) {
 	return "--" + s.name + value, help
 }
 
-// String returns the help of a flag: its name and where else it may stand, and below what it is for.
+// String returns the help of a flag: a line with its name, its default and its variables, and below that what it is
+// for.
 func (f flagOf) String() string {
 	s := f.setting
 	synopsis, help := s.usage()

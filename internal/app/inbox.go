@@ -36,8 +36,9 @@ func newInboxURL(help string) *setting {
 	return s
 }
 
-// readInbox parses --inbox-url. If that was a flag, it is kept for the commands that are printed, with a placeholder
-// for a URL that may hold a password.
+// readInbox parses --inbox-url, and returns the inbox in that database; its config is nil without a valid URL. If the
+// URL came from the flag, the inbox keeps it for the commands that are printed, with a placeholder if it may hold a
+// password.
 func (a *app) readInbox(address *setting) consumerInbox {
 	i := consumerInbox{}
 	text := a.reader.text(address)
@@ -171,8 +172,9 @@ func deadReportOf(e inbox.DeadEvent) deadReport {
 	}
 }
 
-// inboxDead lists up to most dead letters of one consumer, or of each. It begins with a summary only on a terminal,
-// because a script may read the list by its lines.
+// inboxDead prints the dead letters of i.consumer, or of every consumer if that is "": no more than most for each, and
+// then the command for a retry. It begins with a summary only on a terminal, because a script may read the list by its
+// lines.
 func (a *app) inboxDead(ctx context.Context, i consumerInbox, most int, onTerminal bool) error {
 	var dead, others []inbox.DeadEvent // others has one of each consumer, if the named one has none
 	var summaries []deadSummary
@@ -250,8 +252,8 @@ func (a *app) inboxDead(ctx context.Context, i consumerInbox, most int, onTermin
 	return a.print(text.String())
 }
 
-// countHeld returns how many events wait in inbox_held behind each dead letter. It returns nil if the table is missing,
-// or the role may not read it.
+// countHeld returns, for each dead letter, how many events of its aggregate wait behind it in inbox_held. It returns
+// nil if there are no dead letters, if the table is missing, or if the role may not read it.
 func countHeld(ctx context.Context, conn *pgx.Conn, dead []inbox.DeadEvent) (held []int64, err error) {
 	var readable bool
 	err = conn.QueryRow(ctx, `SELECT has_table_privilege(to_regclass('inbox_held'), 'SELECT') IS TRUE`).Scan(&readable)
@@ -263,6 +265,7 @@ func countHeld(ctx context.Context, conn *pgx.Conn, dead []inbox.DeadEvent) (hel
 		consumers = append(consumers, e.Consumer)
 		aggregates = append(aggregates, e.AggregateID)
 	}
+	// inbox_held has only the first 200 characters of an aggregate's id.
 	err = conn.QueryRow(ctx, `SELECT array_agg((SELECT count(*) FROM inbox_held WHERE consumer = d.name AND aggregate_id = left(d.aggregate, 200)) ORDER BY n)
 		FROM unnest($1::text[], $2::text[]) WITH ORDINALITY d (name, aggregate, n)`, consumers, aggregates).Scan(&held)
 	return held, err

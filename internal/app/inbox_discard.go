@@ -28,7 +28,7 @@ func (a *app) discardCommand() *cli.Command {
 		})
 }
 
-// inboxDiscard discards all of the events, or none.
+// inboxDiscard discards the consumer's dead letters with these ids, all in one transaction, and prints the result.
 func (a *app) inboxDiscard(ctx context.Context, i consumerInbox, ids []string) error {
 	var fix string
 	err := i.with(ctx, func(ctx context.Context, conn *pgx.Conn) error {

@@ -21,7 +21,9 @@ type deadSummary struct {
 	Counts   []int    // of Errors
 }
 
-// summarizeDead returns a summary for one consumer or, if that is "", for each that has dead letters.
+// summarizeDead counts a consumer's dead letters: all of them, and those with each of its most frequent errors, up to
+// mostErrors. An error is the first line of the reason. If consumer is "", there is a summary for each consumer that
+// has dead letters.
 func summarizeDead(ctx context.Context, conn *pgx.Conn, consumer string) ([]deadSummary, error) {
 	rows, err := conn.Query(ctx, `SELECT consumer, sum(n)::bigint,
 			array_agg(error ORDER BY place) FILTER (WHERE place <= $2), array_agg(n ORDER BY place) FILTER (WHERE place <= $2)
@@ -34,6 +36,7 @@ func summarizeDead(ctx context.Context, conn *pgx.Conn, consumer string) ([]dead
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[deadSummary])
 }
 
+// text returns the summary for people: the total, a line for each frequent error, and one for the rest.
 func (s deadSummary) text() string {
 	text := &strings.Builder{}
 	others := s.Total

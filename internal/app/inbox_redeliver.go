@@ -28,7 +28,7 @@ func (a *app) redeliverCommand() *cli.Command {
 			dryRun := a.reader.flag(dry)
 			a.require(s.address, s.consumer)
 			e.options.Transaction = a.readRanges(rolledBack).Transaction
-			e.extra += rolledBackFlags(a.reader.texts(rolledBack))
+			e.extra += rolledBackFlags(a.reader.texts(rolledBack)) // printed commands repeat these flags
 			return func(ctx context.Context, c common) error {
 				ctx, stop := a.untilSignal(ctx)
 				defer stop()
@@ -75,7 +75,7 @@ func (a *app) redeliver(ctx context.Context, e *effectCheck, dryRun bool) error 
 	if err != nil {
 		return err
 	}
-	b := report.Consumers[0]
+	b := report.Consumers[0] // --consumer is required, and selects one
 	switch {
 	case e.json:
 		return human.PrintJSON(a.stdout, b)
@@ -93,11 +93,11 @@ func (a *app) redeliver(ctx context.Context, e *effectCheck, dryRun bool) error 
 	if err := a.print(plan); err != nil {
 		return err
 	}
-	if _, err := a.confirm(ctx); err != nil {
+	if _, err := a.confirm(ctx); err != nil { // a no is an error, too
 		return err
 	}
 	e.options.Redeliver = true
-	e.options.Through = b.LastToChange // nothing that was not shown
+	e.options.Through = b.LastToChange // the highest sequence in the plan: later events were not shown
 	if report, err = e.reconcile(ctx, a.progress()); err != nil {
 		return err
 	}
@@ -129,6 +129,8 @@ func (e *effectCheck) redeliveredText(b *effects.Balance) string {
 		human.Plural(int(b.Redelivered), "lost event", "lost events"), e.flags()) + unknownText(b)
 }
 
+// discardedText tells what a redelivery has done with the rolled-back events, "" if there were none. They stay
+// undiscarded only if the table inbox_discarded is missing.
 func discardedText(b *effects.Balance) string {
 	switch n := b.Counts[effects.RolledBack]; {
 	case b.Discarded > 0:
@@ -151,7 +153,8 @@ func unknownText(b *effects.Balance) string {
 	return ""
 }
 
-// lostBySubject lists the lost events, so that a person can tell a loss from a subject that was added later.
+// lostBySubject lists the number of a consumer's lost events on each subject, so that a person can tell a loss from a
+// subject that was added later. The balance names only a limited number of subjects; the rest share a line.
 func lostBySubject(p human.OutputStyle, b *effects.Balance) string {
 	var out strings.Builder
 	rest := b.Counts[effects.Lost]

@@ -18,7 +18,8 @@ import (
 // noRecord is the effect of an event that a consumer has acked, and of which its database knows nothing.
 const noRecord effects.State = "no_record"
 
-// findEffects asks the consumers' database what has become of the event, for each consumer that has had it.
+// findEffects asks the consumers' database what has become of the event, for each consumer to which JetStream has
+// delivered it. It fills in that consumer's record and dead letter in t.Consumers.
 //
 // A role may have the right to read only inbox_dead. Once it is refused the records, they are not tried again, and only
 // the dead letters are looked up.
@@ -66,8 +67,9 @@ func (c tracedConsumer) delivered() bool {
 	return c.Progress == stream.Done || c.Progress == stream.InWork
 }
 
-// readRecord sets Effect and EffectAt from the consumer's record of the message. It returns the consumer's name in the
-// database, also beside an error, and the event's id there if it has a record.
+// readRecord looks up the consumer's record of a message in db, and sets c.Effect and c.EffectAt from it. name is the
+// consumer's name in the database, or its JetStream name if the database does not know it; it is valid even with an
+// error. id is the event's id in the record, "" without a record.
 func (c *tracedConsumer) readRecord(ctx context.Context, db *effects.Database, m *stream.Message) (name, id string, err error) {
 	if name, err = db.NameOf(ctx, c.Name); err != nil || name == "" {
 		return c.Name, "", err
@@ -112,10 +114,11 @@ func (c *tracedConsumer) readDead(ctx context.Context, conn *pgx.Conn, i consume
 	return nil
 }
 
-// progressText says "handled" only on the consumer's own record. An ack proves less.
+// progressText tells how far a consumer has got with the event: by the record in its database where that tells more,
+// and otherwise by JetStream. So "handled" needs a record, because an ack proves less.
 func (c tracedConsumer) progressText() string {
 	switch {
-	case c.EffectAt != nil:
+	case c.EffectAt != nil: // handled or discarded
 		return string(c.Effect) + " at " + c.EffectAt.Format(time.RFC3339)
 	case c.Effect == effects.Waiting:
 		return "held behind an earlier event of its aggregate, or until its next attempt"

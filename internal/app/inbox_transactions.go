@@ -34,8 +34,9 @@ func (t *transactions) add(sequence uint64, rolledBack bool) {
 	t.sorter.Add(found)
 }
 
-// of returns what add has noted for a message. It must get the messages in the stream's order, because it discards the
-// entries up to each. Its answers hold only if err then returns nil.
+// of returns whether a message's transaction was committed or rolled back, as add was told for its sequence, or
+// NotFound. Call it after the last add, and in the stream's order: it consumes the sorted entries up to the message's.
+// A failure of the sort also gives NotFound, so the caller must check t.err() afterwards.
 func (t *transactions) of(m *stream.Message) effects.Transaction {
 	if t.cursor == nil {
 		t.cursor = t.sorter.Sorted()

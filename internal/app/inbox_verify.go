@@ -46,13 +46,13 @@ type effectCheck struct {
 	redelivers bool // the command is inbox redeliver, which has no --subject
 }
 
-// readEffects parses the settings into the options of a comparison, and keeps their flags for the commands that are
-// printed.
+// readEffects parses the settings into a comparison of consumers with their database. It keeps --durable and
+// --pruned-before in extra, so that printed commands can repeat them.
 func (a *app) readEffects(s effectSettings) *effectCheck {
 	e := &effectCheck{consumerInbox: a.readInbox(s.address)}
 	e.options = effects.Options{Only: a.reader.text(s.consumer), Names: map[string]string{}}
 	for _, durable := range a.reader.texts(s.durable) {
-		e.options.Names[durable] = e.options.Only
+		e.options.Names[durable] = e.options.Only // this JetStream consumer belongs to --consumer
 		if e.options.Only == "" {
 			a.reader.wrong(s.durable, durable, "needs --consumer")
 		}
@@ -61,7 +61,7 @@ func (a *app) readEffects(s effectSettings) *effectCheck {
 		e.extra += " --durable " + quote.Shell(durable)
 	}
 	if text := a.reader.text(s.pruned); text != "" {
-		e.options.Horizon = &effects.Horizon{Certain: true}
+		e.options.Horizon = &effects.Horizon{Certain: true} // a zero Before means never pruned
 		e.extra += " --pruned-before " + quote.Shell(text)
 		if text != "never" {
 			e.options.Horizon.Before = a.readTime(s.pruned)
@@ -84,6 +84,7 @@ func (a *app) readVerifyEffects(s effectSettings, asked *setting) *effectCheck {
 // that have one.
 func (e *effectCheck) reconcile(ctx context.Context, progress func(doing string, done, of uint64)) (report *effects.Report, err error) {
 	defer progress("", 0, 0)
+	// The consumers' filters are checked against relay's subject, except by inbox redeliver, which has no --subject.
 	if !e.redelivers {
 		e.options.Subject = e.Subject.String()
 	}
@@ -212,10 +213,10 @@ func (e *effectCheck) nextRedeliver(b *effects.Balance) string {
 	lost := b.Counts[effects.Lost] > 0
 	rolledBack := b.Counts[effects.RolledBack] > 0
 	switch {
-	case rolledBack && len(b.RolledBackAt) == 0:
+	case rolledBack && len(b.RolledBackAt) == 0: // the list is left empty if it would be too long
 		return fmt.Sprintf("  the rolled-back events lie in more than %d ranges, too many for a command: see %s\n",
 			effects.MostRanges, rolledBackHelp)
-	case b.FilterUnknown > 0:
+	case b.FilterUnknown > 0: // an earlier filter may have left some of the lost events out on purpose
 		return e.next(line + " --dry-run  # shows what would be handled, and changes nothing")
 	case lost && rolledBack:
 		return e.next(line + "  # has the running service handle what is lost, and discards what is rolled back")

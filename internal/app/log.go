@@ -20,11 +20,12 @@ const (
 	logJSON   = "json"
 )
 
-// newLogger returns a logger. complete adds the flags to the commands in each fix.
+// newLogger returns a logger in the given format. It adds the runbook's section to each warning and error that has a
+// code. complete adds the invocation's flags to the relay commands in a fix.
 func newLogger(w io.Writer, style human.OutputStyle, level, format string, complete func(string) string) *slog.Logger {
 	var l slog.Level
 	if err := l.UnmarshalText([]byte(level)); err != nil {
-		l = slog.LevelInfo // command reports the mistake
+		l = slog.LevelInfo // the reader has a complaint about this level, which app.command reports
 	}
 	opts := &slog.HandlerOptions{Level: l}
 	h := runbookHandler{complete: complete, said: &advice{}}
@@ -32,7 +33,7 @@ func newLogger(w io.Writer, style human.OutputStyle, level, format string, compl
 	case logJSON:
 		opts.ReplaceAttr = readable
 		h.Handler = deprecatedKeys{slog.NewJSONHandler(w, opts)}
-		h.said = nil // a program may look at any line alone
+		h.said = nil // no repeated fix is left out, because a program may look at any line alone
 	case logPeople:
 		h.Handler = newPeopleHandler(w, style, l)
 	default:
@@ -64,8 +65,9 @@ type peopleLog struct {
 	rest  bytes.Buffer // the other attributes of the present record, as key=value
 }
 
-// newPeopleHandler leaves the formatting of attributes to a TextHandler. That one omits time, level and message, which
-// Handle writes itself, and the technical attributes unless the level is debug.
+// newPeopleHandler returns the handler of the log format for people. It leaves the formatting of attributes to a
+// TextHandler, which writes into log.rest. That TextHandler omits time, level and message, which Handle writes itself,
+// and the technical attributes unless the level is debug.
 func newPeopleHandler(w io.Writer, style human.OutputStyle, level slog.Level) peopleHandler {
 	log := &peopleLog{out: w, style: style}
 	hidden := []string{slog.TimeKey, slog.LevelKey, slog.MessageKey}

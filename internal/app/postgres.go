@@ -6,7 +6,8 @@ import (
 	"github.com/relay/relay/internal/servers"
 )
 
-// readDatabase parses the database URL.
+// readDatabase parses the database URL, for which the PG* variables supply the defaults. After a complaint it returns
+// nil.
 func (s *sharedSettings) readDatabase(r *reader) *pgx.ConnConfig {
 	config, err := servers.ParseDatabase(r.text(s.databaseURL))
 	if err != nil {

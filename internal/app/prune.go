@@ -23,6 +23,7 @@ func (a *app) pruneCommand() *cli.Command {
 			cfg := retention.Config{
 				OlderThan: a.reader.duration(older, time.Nanosecond), DryRun: a.reader.flag(dry), Wait: a.reader.duration(wait, 0),
 			}
+			// An invalid --older-than can be 0, too, and has its own complaint.
 			if cfg.OlderThan == 0 && len(a.reader.complaints) == 0 {
 				a.reader.complain(complaint{key: "--older-than", text: "is required: the age from which rows are deleted, for example 72h"})
 			}

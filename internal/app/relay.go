@@ -21,6 +21,7 @@ func (cfg runConfig) run(ctx context.Context) error {
 	opts := workflow.RunOptions{
 		Pump: cfg.pump, Retention: cfg.retention, AuditEvery: cfg.auditEvery, SweepRate: cfg.sweepRate,
 		Version: readVersion().Version, Listen: cfg.listen, Payloads: cfg.payloads,
+		// The status page calls Find to look for an event.
 		Find: func(ctx context.Context, in servers.Config, id string) finding.List {
 			return common{Config: in}.find(ctx, id)
 		},
@@ -54,7 +55,8 @@ func (cfg runConfig) lastWord(err error) error {
 	return &exitError{code: e.code}
 }
 
-// tune adjusts the Go runtime. Settings in the environment take precedence.
+// tune limits the Go runtime to one processor, and sets its memory limit to 11/8 of --window-bytes, but at least 88
+// MiB. GOMAXPROCS and GOMEMLIMIT in the environment take precedence.
 func (cfg runConfig) tune(env map[string]string) {
 	// One goroutine does most of the work, helped by a few of the client library. On one processor they take turns and
 	// handle messages in batches. On several processors they wake each other for every message: with PostgreSQL and
@@ -70,7 +72,7 @@ func (cfg runConfig) tune(env map[string]string) {
 	}
 }
 
-// runError returns the error with its exit code.
+// runError gives the error that ends relay run its exit code, by the cause.
 func runError(err error) error {
 	if err == nil {
 		return nil

@@ -76,7 +76,8 @@ type repaired struct {
 	Balance     map[string]any `json:"balance"`             // after the repair, as verify --json has it
 }
 
-// run carries out the repair with a progress line and a question, prints the result, and returns the exit code.
+// run carries out the repair, and prints the result. Its callbacks keep the progress line up to date, report pauses,
+// and ask for confirmation. After a repair that leaves a fault, the error has the exit code of the verdict.
 func (r *repair) run(ctx context.Context) error {
 	progress := r.progress()
 	if r.watched() { // otherwise the repair logs its progress
@@ -89,7 +90,7 @@ func (r *repair) run(ctx context.Context) error {
 		if reason != pauseReason {
 			pauseReason = reason
 			pausedAt = time.Now()
-			progress("", 0, 0)
+			progress("", 0, 0) // removes the progress line
 			r.c.log.Info("sending pauses, trying again", "reason", reason)
 		}
 		text := "sending pauses for " + human.Span(time.Since(pausedAt))
@@ -131,7 +132,8 @@ func (r *repair) sent(report *balance.Report) int {
 	return int(min(report.Sent, 1<<62))
 }
 
-// agree shows the plan and asks.
+// agree keeps the plan in r.plan, prints it unless the output is JSON, and reports whether to carry it out: never in a
+// dry run, always with --yes, and otherwise if the operator confirms it.
 func (r *repair) agree(ctx context.Context, p balance.Plan) (bool, error) {
 	// RenumberSQL must run before the repair, since afterwards it would renumber delivered events. With --yes nobody
 	// has the time for that, so it is not shown.
@@ -154,7 +156,8 @@ func (r *repair) agree(ctx context.Context, p balance.Plan) (bool, error) {
 	return r.confirm(ctx)
 }
 
-// doneText tells what a repair has changed, and what to type next.
+// doneText tells what a repair has changed, and what to type next. report is the comparison after the repair, and done
+// is false if the repair has changed nothing.
 func (r *repair) doneText(report *balance.Report, done bool) string {
 	if !done {
 		return "  there is nothing to send\n" + nextText(r.c, report)
@@ -174,11 +177,13 @@ func (r *repair) doneText(report *balance.Report, done bool) string {
 	return text + nextText(r.c, report)
 }
 
-// vanishedText names the events that no later command can find.
+// vanishedText names the events that the repair had planned, and whose rows left the table before it could send them.
+// No later command can find them.
 func vanishedText(r *balance.Report) string {
 	if r.Vanished == 0 {
 		return ""
 	}
+	// The min only keeps the conversion to int from overflowing.
 	events := human.Plural(int(min(r.Vanished, 1<<62)), "planned event has", "planned events have")
 	lines := []string{"  " + events + " vanished: the rows left the table before the repair could send them"}
 	for _, id := range r.VanishedIDs {
@@ -194,7 +199,7 @@ func vanishedText(r *balance.Report) string {
 // noteText tells what remains after a repair: a result that the role could not record, or pre-existing rows.
 func noteText(c common, r *balance.Report) string {
 	switch {
-	case r.NoteSQL != "":
+	case r.NoteSQL != "": // set if the role could not record that nothing is missing
 		return "  this role cannot record the result, so relay status may still warn\n" + c.next("relay doctor  # prints the GRANT")
 	case r.Counts[balance.Earlier] > 0:
 		return fmt.Sprintf("  %s from before relay's service, and retention keeps them. To send them, or to abandon them:\n    %s\n    %s\n",
@@ -267,7 +272,8 @@ func planText(style human.OutputStyle, c common, p balance.Plan) string {
 	return b.String()
 }
 
-// repairError explains why a repair was not made.
+// repairError returns the error of a failed or interrupted repair as the operator sees it: with a fix where there is
+// one, and with the number of events that were sent before the repair stopped.
 func repairError(c common, err error) error {
 	for known, fix := range map[error]string{
 		balance.ErrBusy:    "wait for the other repair",
@@ -290,7 +296,8 @@ func repairError(c common, err error) error {
 		return &finding.Error{Err: err, Text: text, Fix: "relay repair  # compares again, and sends what is missing"}
 	}
 	explained := servers.Explain("cannot repair stream "+c.Stream, err)
-	// The explanation of a server's error keeps only that error's own text. Any other has the count already.
+	// A StoppedError's text begins with the count of the events sent. But Explain can reduce an error to its cause,
+	// such as a server's message, and then the count is added here.
 	hasCount := strings.Contains(explained.Error(), "missing events were sent")
 	if hasSent && part.Sent > 0 && !hasCount {
 		explained.Text = fmt.Sprintf("%s; %s of %s missing events were sent",

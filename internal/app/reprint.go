@@ -26,6 +26,7 @@ func (s *sharedSettings) given() (flags []servers.Flag) {
 		}
 		for _, value := range values {
 			flag := servers.Flag{Name: set.name, Value: value}
+			// A switch takes a value only in the form --name=value.
 			if set.bool {
 				flag = servers.Flag{Name: set.name + "=" + value}
 			}

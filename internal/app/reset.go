@@ -11,7 +11,8 @@ import (
 	"github.com/relay/relay/slot"
 )
 
-// reset shows what setup --reset destroys, asks, and returns the pipeline to set up.
+// reset carries out setup --reset: it prints what will be destroyed, asks for confirmation unless yes is set, and
+// destroys it. It returns the pipeline to set up again, which has the settings that were stored.
 func (a *app) reset(ctx context.Context, c common, p workflow.Pipeline, yes, takeOver bool) (workflow.Pipeline, error) {
 	return p.Reset(ctx, takeOver, func(plan workflow.ResetPlan) (bool, error) {
 		out := a.stdout
@@ -25,6 +26,7 @@ func (a *app) reset(ctx context.Context, c common, p workflow.Pipeline, yes, tak
 	})
 }
 
+// resetText lists what setup --reset will do, for the person who must confirm it.
 func resetText(c common, plan workflow.ResetPlan) string {
 	var b strings.Builder
 	step := func(format string, args ...any) { fmt.Fprintf(&b, "  - "+format+"\n", args...) }
@@ -52,6 +54,7 @@ func resetText(c common, plan workflow.ResetPlan) string {
 	return b.String()
 }
 
+// pendingText returns the clause about a slot's pending events in the plan of a reset. p is nil if they cannot be read.
 func pendingText(p *slot.Pending) string {
 	switch {
 	case p == nil:

@@ -84,6 +84,7 @@ func (a *app) runCommand() *cli.Command {
 				cfg.pump.YieldAfter = -1 // never; 0 is the pump's default
 			}
 			cfg.retention = r.duration(retain, 0)
+			// A flag's 0 means never. That becomes -1, because 0 in the options would select the default.
 			cfg.auditEvery = cmp.Or(r.duration(audit, 0), -1)
 			cfg.sweepRate = cmp.Or(r.bytes(sweep, 0), -1)
 			cfg.listen, cfg.listenGiven = readListen(r, listen)
@@ -114,8 +115,9 @@ func readListen(r *reader, s *setting) (address string, given bool) {
 	return address, given
 }
 
-// readSkip reads transactions, and positions as the first release printed them. It refuses those of another slot: this
-// relay would never meet them.
+// readSkip reads --skip-event, and returns the set of transactions whose poison events are skipped. A value may also be
+// an event's position, which the first release printed instead. It refuses a value of another slot: this relay would
+// never meet it.
 func readSkip(r *reader, s *setting, slot string) map[string]bool {
 	skip := map[string]bool{}
 	for _, text := range r.texts(s) {

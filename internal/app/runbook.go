@@ -69,8 +69,8 @@ type said struct {
 	last  time.Time
 }
 
-// due reports whether the log is to have a fix: the first time, then each tenth time. After a minute without it the fix
-// is new again.
+// due counts an occurrence of a fix, and reports whether the log should print it: the first time, and then each tenth
+// time. The count starts again once the fix has not come up for a minute. With a nil advice every fix is due.
 func (a *advice) due(fix string, now time.Time) bool {
 	const often, lately = 10, time.Minute
 	if a == nil {

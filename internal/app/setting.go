@@ -54,8 +54,8 @@ type reader struct {
 // quiet returns a reader of the same settings whose complaints nobody hears.
 func (r *reader) quiet() *reader { return &reader{env: r.env, sources: map[string]string{}} }
 
-// lookUp returns a setting's clean values, nil for the default, and the flag or variable that they come from. A flag
-// takes precedence, and then the first variable that is set.
+// lookUp returns a setting's cleaned values, and the flag or variable that they come from. The flag takes precedence,
+// and then the first variable that is set. If neither is given, values is nil, and source is the flag.
 func (r *reader) lookUp(s *setting) (values []string, source string) {
 	for _, text := range s.given {
 		if !s.repeat {
@@ -74,8 +74,9 @@ func (r *reader) lookUp(s *setting) (values []string, source string) {
 	return values, "--" + s.name
 }
 
-// raw returns a setting's values, and whether a flag or a variable gave any. An empty value counts as not given, and is
-// a mistake unless the setting is optional. raw also notes the source, and warns of doubtful values.
+// raw returns a setting's values, and whether a flag or a variable gave any; it does not apply the default. An empty
+// value counts as not given, and is a mistake unless the setting is optional. raw also warns of doubtful values, and
+// records the flag or variable in r.sources, so that a complaint can name it.
 func (r *reader) raw(s *setting) (values []string, given bool) {
 	values, r.sources[s.name] = r.lookUp(s)
 	if slices.Contains(values, "") {
@@ -98,13 +99,14 @@ func (r *reader) none(s *setting) bool {
 	return slices.Contains(values, "")
 }
 
-// textOrNone reads an optional setting in which an empty value means none, which differs from the default.
+// textOrNone returns the value of an optional setting, or its default if it is not given. Unlike text, it counts an
+// empty value as given, and returns it: --listen '' means no listener, not the default one.
 func (r *reader) textOrNone(s *setting) (text string, given bool) {
 	values, given := r.raw(s)
 	switch {
 	case given:
 		return values[len(values)-1], true
-	case r.none(s):
+	case r.none(s): // given as empty, which raw reports as not given
 		return "", true
 	}
 	return s.def, false
@@ -144,6 +146,7 @@ func (r *reader) texts(s *setting) []string {
 	return values
 }
 
+// flag reads a switch, which is off if it is not given.
 func (r *reader) flag(s *setting) bool {
 	text := r.text(s)
 	if text == "" {
@@ -195,6 +198,7 @@ func (r *reader) duration(s *setting, least time.Duration) time.Duration {
 	return d
 }
 
+// number reads a whole number from least to most. It returns 0 if the setting has neither a value nor a default.
 func (r *reader) number(s *setting, least, most int) int {
 	text := r.text(s)
 	if text == "" {

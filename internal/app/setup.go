@@ -52,6 +52,7 @@ func (a *app) setupCommand() *cli.Command {
 					}
 				}
 				done, err := p.Setup(ctx)
+				// The steps that are done are printed even if a later one has failed.
 				if err = cmp.Or(err, a.printSteps(c, done)); err != nil || c.json {
 					return err
 				}
@@ -59,6 +60,7 @@ func (a *app) setupCommand() *cli.Command {
 				if repair {
 					next += " --on-slot-lost repair"
 				}
+				// A slot that is older than the stream does not deliver again what it has confirmed.
 				if done.Stream.Created && (done.Slot == nil || done.Slot.Existed) {
 					next = "relay repair  # sends what the new stream lacks"
 				}

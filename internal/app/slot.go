@@ -109,7 +109,8 @@ func slotCreated(b *strings.Builder, c common, made slot.Created) {
 	tellEarlier(b, made)
 }
 
-// tellEarlier tells which rows the slot does not deliver.
+// tellEarlier writes how many rows were committed before the slot began to serve their table, which it therefore does
+// not deliver. It writes nothing if there are none.
 func tellEarlier(b *strings.Builder, made slot.Created) {
 	switch {
 	case made.EarlierUnknown != nil:

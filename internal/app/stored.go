@@ -46,6 +46,7 @@ func (s *sharedSettings) readSetup(r *reader, groups group) setup.Setup {
 	}
 	invalid := map[string]bool{}
 	values := func(name string) []string {
+		// For setup.Read, nil means that a setting is not specified.
 		switch set := s.named(name); {
 		case invalid[name], set == s.table && !uses(groups, set):
 			return nil
@@ -80,11 +81,11 @@ func (s *sharedSettings) named(name string) *setting {
 	return s.all[slices.IndexFunc(s.all, func(set *setting) bool { return set.name == name })]
 }
 
-// resolve completes a command's settings with the stored set-up. It skips a command that needs none, or reads it by
-// itself.
+// resolve completes a command's settings with the stored set-up, which it reads from PostgreSQL. It skips a command
+// that needs no set-up, or that reads it by itself (followsSetup).
 //
-// A command that only talks to NATS, such as tail, still takes stream and subject from there if a database is given. It
-// goes on with a warning if that database cannot be read.
+// A command that only talks to NATS, such as tail, still takes stream and subject from the stored set-up if a database
+// is given. It goes on with a warning if that database cannot be read.
 func (a *app) resolve(ctx context.Context, groups group, c common) (common, error) {
 	hasSetup := groups&(groupTable|groupStream) != 0
 	connects := groups&(groupPostgres|groupNATS) != 0
@@ -92,6 +93,8 @@ func (a *app) resolve(ctx context.Context, groups group, c common) (common, erro
 		return c, nil
 	}
 	p := c.pipeline()
+	// The set-up is stored by slot, so the slot's name is needed even by a command that does not check --slot. The
+	// quiet reader discards complaints.
 	quiet := a.reader.quiet()
 	p.Slot.Slot = quiet.text(a.shared.slot)
 	natsOnly := groups&groupPostgres == 0
@@ -114,14 +117,14 @@ func (a *app) resolve(ctx context.Context, groups group, c common) (common, erro
 		c.log.Warn("the stored set-up cannot be read: using the given settings and the defaults",
 			"code", finding.PostgresUnreachable, "reason", human.OneLine(err.Error()))
 		return c, nil
-	case groups&reportsOutages != 0:
+	case groups&reportsOutages != 0: // the command itself reports that PostgreSQL cannot be asked
 		return c, nil
 	default:
 		return c, err
 	}
 	c.Config = p.Config
 	c.stored = p.Stored
-	if groups&checksSetup != 0 {
+	if groups&checksSetup != 0 { // its work is permanent, so it refuses settings that contradict the stored ones
 		err = p.CheckSetup(ctx)
 	}
 	return c, err

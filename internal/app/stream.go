@@ -33,7 +33,7 @@ func (s streamSettings) all() []*setting {
 	return []*setting{s.replicas, s.maxAge, s.maxBytes, s.duplicateWindow}
 }
 
-// read returns the options without name and subject, which the stored set-up may still replace.
+// read returns the options of a new stream. It leaves out name and subject, which the stored set-up may still replace.
 func (s streamSettings) read(r *reader) stream.Options {
 	opts := stream.Options{
 		Replicas: r.number(s.replicas, 1, 5), MaxAge: r.duration(s.maxAge, time.Second),
@@ -53,8 +53,9 @@ func (a *app) streamCommand() *cli.Command {
 				opts := settings.read(a.reader)
 				a.checkPrefix(given.Subject)
 				return func(ctx context.Context, c common) error {
+					// The stored set-up may have supplied another subject since the first check.
 					a.checkPrefix(c.Subject)
-					if a.reader.complaints != nil { // the stored subject may be another one
+					if a.reader.complaints != nil {
 						return usage(a.reader.complaints)
 					}
 					opts.Name, opts.SubjectTemplate = c.Stream, c.Subject.String()

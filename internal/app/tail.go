@@ -36,7 +36,8 @@ func (a *app) tailCommand() *cli.Command {
 		func(*common) work {
 			t := tail{out: a.stdout, limit: a.reader.number(limit, 1, 1<<40)}
 			t.cfg = stream.FollowConfig{Last: tailLast, Once: a.reader.flag(noFollow), Bodies: a.reader.flag(body)}
-			// Without --since, --limit N begins with the newest N messages, or at most tailLast if it follows.
+			// With --limit N, tail begins with the newest N messages, but with at most tailLast unless --no-follow is
+			// given. --since overrides both.
 			if t.limit > 0 && (t.cfg.Once || t.limit < tailLast) {
 				t.cfg.Last = uint64(t.limit)
 			}
@@ -58,7 +59,8 @@ func (a *app) tailCommand() *cli.Command {
 		})
 }
 
-// readSince reads where to begin: a bare number is a sequence, and one with a unit an age.
+// readSince sets in cfg where tail begins, if --since is given: at a stream sequence for a bare number, and at an age
+// for a number with a unit. Either replaces cfg.Last, the start with the newest messages.
 func (a *app) readSince(s *setting, cfg *stream.FollowConfig) {
 	text := a.reader.text(s)
 	if text == "" {
@@ -113,7 +115,8 @@ func (t *tail) run(ctx context.Context) error {
 	}
 }
 
-// show prints a message, and moves the start behind it. It returns errTailEnough at the limit.
+// show prints a message, as JSON or as a line for people. It sets t.cfg to start at the next message, so that a new
+// connection continues there. It returns errTailEnough once t.limit messages are shown; a limit of 0 is none.
 func (t *tail) show(m stream.Message) error {
 	t.cfg.From = m.Sequence + 1
 	t.cfg.Since = time.Time{}
@@ -159,6 +162,8 @@ func (r tailRow) line(narrow bool) string {
 		r.day, r.at, r.sequence, r.age, r.size, r.position, r.event, r.subject)
 }
 
+// tailRowOf returns the columns of tail's line for a message, with "-" for an age, a position or an id that it lacks. A
+// message that no relay of the given slot wrote is marked as foreign.
 func tailRowOf(m stream.Message, slot string) tailRow {
 	stored := m.StoredAt.Local()
 	r := tailRow{
@@ -200,6 +205,7 @@ type tailEvent struct {
 	BodyBase64 []byte  `json:"body_base64,omitempty"` // instead, if the payload is no text
 }
 
+// tailEventOf returns a message as tail --json and trace --json print it, without the body.
 func tailEventOf(m stream.Message, slot string) tailEvent {
 	e := tailEvent{
 		Sequence: m.Sequence, StoredAt: m.StoredAt.UTC(), Subject: m.Subject,

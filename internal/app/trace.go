@@ -111,8 +111,9 @@ func (a *app) trace(
 	return nil
 }
 
-// findEvent looks for an event, for the command and for the page. Beside an error the answer is valid as far as it
-// goes.
+// findEvent looks for an event in the tables and the stream, and returns the answer of relay trace, which the status
+// page shows, too. The answer is never nil: with an error it has what was found nevertheless, such as the row while
+// NATS is down.
 func findEvent(ctx context.Context, cfg balance.Config, id string) (*traced, error) {
 	found, err := balance.Find(ctx, cfg, id)
 	t := &traced{

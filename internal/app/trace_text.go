@@ -109,7 +109,8 @@ func (t *traced) next() string {
 	return ""
 }
 
-// text writes the answer for a terminal.
+// text formats the lines of the answer for a terminal: the first, which has the verdict, as a heading, and the others
+// each behind its label. It ends with what to type next.
 func (t *traced) text(p human.OutputStyle, c common) string {
 	var b strings.Builder
 	const indent = 13
@@ -140,8 +141,9 @@ var progressTexts = map[stream.Progress]string{ //nolint:gochecknoglobals // con
 	stream.Unavailable: "unavailable, its servers do not answer",
 }
 
-// text qualifies "acked" where JetStream may have given the message up, and the consumer has no record that would
-// settle it.
+// text returns the consumer's progress for people. It is progressText, but for an event that JetStream shows as acked
+// by a consumer with a limit on deliveries: JetStream shows a message that it has given up in the same way. Unless the
+// consumer's database has a record of the event, the text then names both possibilities.
 func (c tracedConsumer) text() string {
 	limit := c.consumer.MaxDeliver()
 	if limit == 0 || c.Progress != stream.Done {
@@ -149,7 +151,7 @@ func (c tracedConsumer) text() string {
 	}
 	text := "acked, or given up after " + human.Plural(limit, "delivery", "deliveries")
 	switch c.Effect {
-	case "":
+	case "": // no records were read
 		return text
 	case noRecord:
 		return text + "; the consumer's database has no record of it"
@@ -161,8 +163,9 @@ func (c tracedConsumer) text() string {
 // pageMessages is the largest number of messages that relay reads because somebody asks its page for an event.
 const pageMessages = 100_000
 
-// find looks for an event for the page. Anybody may ask there, so it reads less than relay trace, and shows nothing of
-// a row or a message but what the page shows anyway.
+// find traces an event for the status page, and returns the lines of the answer, the errors of the search, and the
+// command to type next. Anybody may ask there, so it reads at most pageMessages messages, and shows nothing of a row or
+// a message but what the page shows anyway.
 func (c common) find(ctx context.Context, id string) finding.List {
 	t, err := findEvent(ctx, balance.Config{Config: c.Config, Most: pageMessages}, id)
 	l := t.lines(c)

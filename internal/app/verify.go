@@ -35,7 +35,8 @@ func (a *app) verifyCommand() *cli.Command {
 		})
 }
 
-// readTime reads an age or a time.
+// readTime reads a point in time, given as such or as an age before now. It returns the zero time if the setting is
+// absent or invalid.
 func (a *app) readTime(s *setting) time.Time {
 	text := a.reader.text(s)
 	if text == "" {
@@ -52,7 +53,8 @@ func (a *app) readTime(s *setting) time.Time {
 }
 
 // verify compares the outbox with the stream, and then, unless check is nil, the consumers with their database. The
-// first comparison tells the second which events were rolled back.
+// first comparison tells the second which events were rolled back. It prints both results, and returns an error with
+// the exit code of the verdict.
 func (a *app) verify(ctx context.Context, c common, cfg balance.Config, check *effectCheck) error {
 	cfg.Progress = a.progress()
 	found := newTransactions()
@@ -125,7 +127,9 @@ func (a *app) watched() bool {
 	return is && human.StyleOf(file, a.reader.env).Width > 0
 }
 
-// progress returns a function that keeps one line on a terminal up to date. An empty text removes the line.
+// progress returns a function that keeps one line on stderr up to date, and does nothing unless that is a terminal. The
+// line has doing, and then done: as a percentage of the total of, or as a count if that total is 0. A call with ("", 0,
+// 0) removes the line.
 func (a *app) progress() func(doing string, done, of uint64) {
 	if !a.watched() {
 		return func(string, uint64, uint64) {}
@@ -159,8 +163,9 @@ func balanceOf(r *balance.Report) map[string]any {
 	return answer
 }
 
-// balanceText writes the balance for people: a line for each kind, and one example where something is wrong. Without
-// all it leaves out the kinds that no event has.
+// balanceText returns the result of a comparison for people: the verdict, a line for each kind of event with its count
+// and an example if there is one, and then what the comparison cannot tell. Unless all is set, it leaves out the kinds
+// that no event has.
 func balanceText(p human.OutputStyle, c common, r *balance.Report, all bool) string {
 	var b strings.Builder
 	verdict := "BALANCED"
@@ -219,7 +224,8 @@ func nextText(c common, r *balance.Report) (text string) {
 	return text + openText(c, r)
 }
 
-// openText tells what to do about the events that no repair sends by itself.
+// openText tells what to do about the faults that a plain repair leaves: unknown events, intervals that may be lost,
+// tables that were not compared, reused ids and unstorable events.
 func openText(c common, r *balance.Report) (text string) {
 	if r.Count(balance.Unknown) > 0 {
 		text += "  to send the unknown and the earlier events, so that consumers get a duplicate of each that was in fact delivered:\n    " +
@@ -228,6 +234,7 @@ func openText(c common, r *balance.Report) (text string) {
 	if len(r.MayBeLost) > 0 {
 		text += "  once the slot exists again, and the application has made up for the events that may be lost:\n    " + c.complete("relay accept") + "\n"
 	}
+	// Uncompared has a fix for each table that was not compared, and several tables can have the same one.
 	for _, fix := range slices.Compact(slices.Clone(r.Uncompared)) {
 		text += c.next(fix)
 	}

@@ -43,8 +43,9 @@ type Fixes struct {
 	Setup string
 }
 
-// Of returns the fix to print, with its flags. A fix that begins with relay setup is replaced by f.Setup, which the
-// first such fix sets if it is empty.
+// Of returns a fix as it is printed, with its flags added. One run of relay setup creates all that is missing, so every
+// fix that begins with that command is replaced by the same one, f.Setup. If f.Setup is empty, the first such fix sets
+// it.
 func (f *Fixes) Of(fix string) string {
 	first, _, _ := strings.Cut(fix, "\n")
 	if calls := Invocations(first); calls != nil && calls[0].Command == "setup" {

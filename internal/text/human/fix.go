@@ -62,7 +62,7 @@ func invocation(words []string, end int) (call Invocation, ok bool) {
 	takesWord := false // the next word may be an operand, or the value of a flag
 	switch call.Command {
 	case "completion", "explain", "help", "inbox", "outbox", "slot", "stream", "trace":
-		takesWord = true
+		takesWord = true // a subcommand or an argument follows
 	case "--help", "accept", "doctor", "repair", "run", "setup", "status", "tail", "verify", "version":
 	default:
 		return call, false

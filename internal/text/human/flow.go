@@ -79,7 +79,8 @@ func (p OutputStyle) moveComment(lead, typed string) string {
 // leastWidth is the room that a text gets however far it is indented.
 const leastWidth = 20
 
-// Hang breaks one line at blanks, and indents the lines that follow. It keeps the line's own spacing and colours.
+// Hang breaks one line at blanks to fit the terminal, and indents the lines that follow. It keeps the line's own
+// spacing and colours. A Width of 0 means that there is no terminal, and the line stays whole.
 func (p OutputStyle) Hang(line string, indent int) string {
 	if p.Width == 0 {
 		return line
@@ -87,7 +88,7 @@ func (p OutputStyle) Hang(line string, indent int) string {
 	var b strings.Builder
 	used := 0 // columns of the present line
 	limit := max(p.Width, indent+leastWidth)
-	for _, next := range word.FindAllString(line, -1) {
+	for _, next := range word.FindAllString(line, -1) { // each word with the blanks before it
 		if used > indent && used+width(next) > limit {
 			next = strings.Repeat(" ", indent) + strings.TrimLeft(next, " ")
 			used = 0

@@ -76,8 +76,9 @@ func anchors(text string) (all []string) {
 	return all
 }
 
-// find ignores case and punctuation, so "Slot danger", slot-danger and the alert RelaySlotDanger all find slot_danger.
-// So does a link to that section, as the log and the alerts have it.
+// find returns the topic with a name: a code, an alert or a section. It ignores case, punctuation and the alerts'
+// prefix Relay, so "Slot danger", slot-danger and RelaySlotDanger all find slot_danger. So does a link to that section,
+// as the log and the alerts have it, because only the part after a # counts.
 func find(name string) (topic, bool) {
 	name = name[strings.LastIndex(name, "#")+1:]
 	key := func(name string) string { return notInKeys.ReplaceAllString(strings.ToLower(name), "") }
@@ -115,7 +116,9 @@ type Entry struct {
 	See  []string // the anchors of the other sections to which Text refers
 }
 
-// Lookup returns the entry of a code, an alert or a section, with the definitions of the terms that it links to.
+// Lookup returns the entry of a code, an alert or a section, with its links rewritten for a terminal. A link to a
+// section becomes its text between asterisks, and the section is listed in See unless the entry contains it. A link to
+// the glossary becomes a definition below the text, and one to another page an address in the repository.
 func Lookup(name string) (e Entry, found bool) {
 	t, found := find(name)
 	if !found {

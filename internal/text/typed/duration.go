@@ -92,7 +92,8 @@ func unitOf(name string) (unit string, times time.Duration, err error) {
 
 // Time reads a point in time in the forms of RFC 3339 and of psql. Without a zone it is UTC.
 func Time(s string) (t time.Time, ok bool) {
-	// One form is left to parse: a blank between date and time, and none before the zone. A date alone has no zone.
+	// The text is first brought into the form 2006-01-02 15:04:05+07, with a blank before the time and none before the
+	// zone. Then each layout is tried. A zone is valid only after a time.
 	s = strings.TrimSuffix(strings.ToUpper(s), " UTC")
 	s = strings.ReplaceAll(strings.Replace(s, "T", " ", 1), " +", "+")
 	s = strings.ReplaceAll(s, " -", "-")
