@@ -94,23 +94,12 @@ func (a *app) command(name, usageText string, groups group, own []*setting, read
 			printHelp(a.stdout, c.Command)
 			return nil
 		}
-		level := a.reader.oneOf(a.shared.logLevel)
-		format := a.reader.oneOf(a.shared.logFormat)
-		style := human.StyleOf(a.stderr, a.reader.env)
-		if format == "" && style.Width > 0 {
-			format = logPeople
-		}
-		given := servers.Config{Flags: a.shared.given()}
-		log := newLogger(a.stderr, style, level, format, given.Typed)
-		warnUnknown(log, a.reader.env, a.envNames())
-		common := a.shared.read(a.reader, groups)
-		common.log = log
-		common.logJSON = format == logJSON
-		common.Flags = given.Flags
+		common := a.readShared(groups)
 		common.argument = argument
 		do := read(&common)
 		for _, doubt := range a.reader.doubts {
-			log.Warn("a setting may not mean what was intended", "code", finding.SettingAmbiguous, "reason", doubt.Error())
+			common.log.Warn("a setting may not mean what was intended",
+				"code", finding.SettingAmbiguous, "reason", doubt.Error())
 		}
 		if err := usage(a.reader.complaints); err != nil {
 			return err
@@ -123,6 +112,26 @@ func (a *app) command(name, usageText string, groups group, own []*setting, read
 		}
 		return nil
 	})
+}
+
+// readShared makes the logger, warns of unknown variables, and parses the shared settings of the groups. The mistakes
+// are collected in a.reader.
+func (a *app) readShared(groups group) common {
+	level := a.reader.oneOf(a.shared.logLevel)
+	format := a.reader.oneOf(a.shared.logFormat)
+	style := human.StyleOf(a.stderr, a.reader.env)
+	onTerminal := style.Width > 0
+	if format == "" && onTerminal {
+		format = logPeople
+	}
+	flags := a.shared.given() // printed commands repeat them
+	log := newLogger(a.stderr, style, level, format, servers.Config{Flags: flags}.Typed)
+	warnUnknown(log, a.reader.env, a.envNames())
+	c := a.shared.read(a.reader, groups)
+	c.log = log
+	c.logJSON = format == logJSON
+	c.Flags = flags
+	return c
 }
 
 // family returns a command that only has other commands below it.

@@ -17,15 +17,15 @@ func (h deprecatedKeys) Handle(ctx context.Context, r slog.Record) error {
 		return h.Handler.Handle(ctx, r)
 	}
 	// The first release called the reason err in errors and in the warnings with these two codes, and else problem.
-	reason := "problem"
+	oldKey := "problem"
 	if code := codeOf(r); r.Level >= slog.LevelError || code == finding.PortTaken || code == finding.ConfirmationLost {
-		reason = "err"
+		oldKey = "err"
 	}
 	both := r.Clone()
 	for a := range r.Attrs {
 		switch a.Key {
 		case "reason":
-			both.AddAttrs(slog.Attr{Key: reason, Value: a.Value})
+			both.AddAttrs(slog.Attr{Key: oldKey, Value: a.Value})
 		case "fix":
 			both.AddAttrs(slog.Attr{Key: "advice", Value: a.Value})
 		}

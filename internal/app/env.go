@@ -31,12 +31,14 @@ const orchestrated = `^RELAY(_[A-Z0-9_]+)?_(SERVICE_HOST|SERVICE_PORT(_[A-Z0-9_]
 // warnUnknown logs the RELAY_* variables that no command reads: otherwise a misspelt variable would leave its setting
 // at the default in silence. known are the names that any command reads.
 func warnUnknown(log *slog.Logger, env map[string]string, known []string) {
-	foreign := regexp.MustCompile(orchestrated)
+	kubernetes := regexp.MustCompile(orchestrated)
 	for _, name := range slices.Sorted(maps.Keys(env)) {
-		switch {
-		case !strings.HasPrefix(name, envPrefix), slices.Contains(known, name),
-			name == "RELAY_PORT", foreign.MatchString(name),
-			strings.HasPrefix(name, "RELAY_SANDBOX_"), strings.HasPrefix(name, "RELAY_TEST_"):
+		if !strings.HasPrefix(name, envPrefix) || slices.Contains(known, name) {
+			continue
+		}
+		setByKubernetes := name == "RELAY_PORT" || kubernetes.MatchString(name) // for a service called relay
+		forTests := strings.HasPrefix(name, "RELAY_SANDBOX_") || strings.HasPrefix(name, "RELAY_TEST_")
+		if setByKubernetes || forTests {
 			continue
 		}
 		attrs := []any{"code", finding.SettingUnknown, "name", name}

@@ -205,7 +205,8 @@ func (a *app) inboxDead(ctx context.Context, i consumerInbox, most int, onTermin
 		text.WriteString(s.text())
 	}
 	for n, e := range dead {
-		overLimit := n >= most && dead[n-most].Consumer == e.Consumer // the list is sorted by consumer
+		// The list is sorted by consumer, so this finds the one extra dead letter that was read for a consumer.
+		overLimit := n >= most && dead[n-most].Consumer == e.Consumer
 		if overLimit {
 			fmt.Fprintf(text, "there are more than %d: raise --limit to see them\n", most)
 			continue
@@ -215,33 +216,18 @@ func (a *app) inboxDead(ctx context.Context, i consumerInbox, most int, onTermin
 		if i.consumer == "" && firstOfConsumer {
 			fmt.Fprintf(text, "consumer %s:\n", human.Printable(e.Consumer))
 		}
-		state := ""
-		if e.Asked {
-			state = ", a retry is asked for"
-		}
+		var heldBehind int64
 		if held != nil {
+			heldBehind = held[n]
 			report[len(report)-1].Held = &held[n]
-			if held[n] > 0 {
-				state += ", " + human.Plural(int(held[n]), "event is", "events are") + " held behind it"
-			}
 		}
-		fmt.Fprintf(text, "%s  %s  %s, %s ago%s\n    %s\n", human.Printable(e.ID), human.Printable(e.Subject),
-			human.Plural(e.Attempts, "attempt", "attempts"), human.Span(time.Since(e.FailedAt)), state, firstLine(e.Reason))
+		text.WriteString(deadLetterText(e, heldBehind))
 	}
 	switch {
 	case i.json:
 		return human.PrintJSON(a.stdout, report)
-	case len(dead) == 0 && i.consumer == "":
-		text.WriteString("no consumer has dead events\n")
 	case len(dead) == 0:
-		fmt.Fprintf(text, "consumer %s has no dead events\n", human.Printable(i.consumer))
-		var names []string
-		for _, e := range others {
-			names = append(names, human.Printable(e.Consumer))
-		}
-		if names != nil {
-			fmt.Fprintf(text, "  consumers that have some: %s\n", strings.Join(names, ", "))
-		}
+		text.WriteString(noDeadText(i.consumer, others))
 	case len(summaries) > 0 && summaries[0].Total > 1:
 		i.consumer = summaries[0].Consumer
 		fmt.Fprintf(text, "  next: %s\n", i.retryWith("--all"))
@@ -250,6 +236,36 @@ func (a *app) inboxDead(ctx context.Context, i consumerInbox, most int, onTermin
 		fmt.Fprintf(text, "  next: %s\n", i.retry(dead[0].ID))
 	}
 	return a.print(text.String())
+}
+
+// deadLetterText returns the two lines of a dead letter in the list. held is the number of events that wait behind it.
+func deadLetterText(e inbox.DeadEvent, held int64) string {
+	state := ""
+	if e.Asked {
+		state = ", a retry is asked for"
+	}
+	if held > 0 {
+		state += ", " + human.Plural(int(held), "event is", "events are") + " held behind it"
+	}
+	return fmt.Sprintf("%s  %s  %s, %s ago%s\n    %s\n", human.Printable(e.ID), human.Printable(e.Subject),
+		human.Plural(e.Attempts, "attempt", "attempts"), human.Span(time.Since(e.FailedAt)), state, firstLine(e.Reason))
+}
+
+// noDeadText says that a consumer has no dead letters, or that none has if consumer is "". In case the name is
+// misspelt, it lists the consumers in others, which has one dead letter of each.
+func noDeadText(consumer string, others []inbox.DeadEvent) string {
+	if consumer == "" {
+		return "no consumer has dead events\n"
+	}
+	text := fmt.Sprintf("consumer %s has no dead events\n", human.Printable(consumer))
+	var names []string
+	for _, e := range others {
+		names = append(names, human.Printable(e.Consumer))
+	}
+	if names != nil {
+		text += fmt.Sprintf("  consumers that have some: %s\n", strings.Join(names, ", "))
+	}
+	return text
 }
 
 // countHeld returns, for each dead letter, how many events of its aggregate wait behind it in inbox_held. It returns

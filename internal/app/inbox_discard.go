@@ -30,7 +30,8 @@ func (a *app) discardCommand() *cli.Command {
 
 // inboxDiscard discards the consumer's dead letters with these ids, all in one transaction, and prints the result.
 func (a *app) inboxDiscard(ctx context.Context, i consumerInbox, ids []string) error {
-	var fix string
+	const undefinedTable = "42P01"
+	var fix string // set below for an error that has one
 	err := i.with(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		err := pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
 			for _, id := range ids {
@@ -40,8 +41,8 @@ func (a *app) inboxDiscard(ctx context.Context, i consumerInbox, ids []string) e
 			}
 			return nil
 		})
-		if refused, ok := errors.AsType[*pgconn.PgError](err); ok && refused.Code == "42P01" {
-			// A table is undefined. The error is not wrapped, because with would then blame a missing inbox_dead.
+		if refused, ok := errors.AsType[*pgconn.PgError](err); ok && refused.Code == undefinedTable {
+			// The error is not wrapped, because i.with would then blame a missing inbox_dead.
 			fix = "relay outbox ddl --inbox  # prints what to run in the consumer's database"
 			return fmt.Errorf("the inbox's tables are missing or of an earlier version: %s", refused.Message)
 		}

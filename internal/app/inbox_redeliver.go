@@ -76,10 +76,11 @@ func (a *app) redeliver(ctx context.Context, e *effectCheck, dryRun bool) error 
 		return err
 	}
 	b := report.Consumers[0] // --consumer is required, and selects one
+	nothingToDo := b.Counts[effects.Lost]+b.Counts[effects.RolledBack] == 0
 	switch {
 	case e.json:
 		return human.PrintJSON(a.stdout, b)
-	case e.options.Redeliver || b.Counts[effects.Lost]+b.Counts[effects.RolledBack] == 0:
+	case e.options.Redeliver || nothingToDo:
 		return a.print(discardedText(b) + e.redeliveredText(b))
 	}
 	plan := fmt.Sprintf("consumer %s would handle %s\n%s", human.Printable(b.Name),

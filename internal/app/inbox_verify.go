@@ -118,7 +118,7 @@ func (e *effectCheck) text(p human.OutputStyle, r *effects.Report) string {
 		if n == 0 {
 			text = ""
 		}
-		out.WriteString(strings.TrimRight(fmt.Sprintf("%14s  %-14s %s", human.Count(n), name, p.Fit(text, 31)), " ") + "\n")
+		out.WriteString(balanceRow(p, n, name, text))
 	}
 	for _, b := range r.Consumers {
 		verdict := p.Paint(human.Green, "BALANCED")

@@ -78,9 +78,7 @@ func runError(err error) error {
 		return nil
 	}
 	code := exitFailed
-	// Of the failed checks, those of the server and the role exit like any error, those of the slot with exitSlot, and
-	// all others with exitTable.
-	unfit, is := errors.AsType[*finding.UnfitError](err)
+	unfit, checksFailed := errors.AsType[*finding.UnfitError](err)
 	switch {
 	case errors.Is(err, workflow.ErrSetupConflict):
 		code = exitUsage
@@ -88,10 +86,11 @@ func runError(err error) error {
 		code = exitPoison
 	case errors.As(err, new(*outbox.TableError)):
 		code = exitTable
-	case !is, unfit.Findings.Has("wal_level"), unfit.Findings.Has("role"):
+	case !checksFailed: // any other error keeps exitFailed
+	case unfit.Findings.Has("wal_level"), unfit.Findings.Has("role"): // and so does an unfit server or role
 	case unfit.Findings.Has(slot.AboutSlot):
 		code = exitSlot
-	default:
+	default: // any other failed check
 		code = exitTable
 	}
 	return &exitError{code: code, err: err}

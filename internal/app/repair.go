@@ -110,15 +110,19 @@ func (r *repair) run(ctx context.Context) error {
 		return repairError(r.c, err)
 	case r.c.json:
 		err = human.PrintJSON(r.stdout, repaired{
-			r.DryRun, r.sent(report), r.plan.Late, r.plan.Undated, r.plan.Slot, human.OrNil(r.plan.AdvanceSQL),
-			human.OrNil(r.plan.RenumberSQL), report.Repeated,
-			report.Vanished, append([]string{}, report.VanishedIDs...), report.OrderLost, balanceOf(report),
+			DryRun: r.DryRun, Sent: r.sent(report), Late: r.plan.Late, Undated: r.plan.Undated,
+			SlotCreated: r.plan.Slot,
+			AdvanceSQL:  human.OrNil(r.plan.AdvanceSQL), RenumberSQL: human.OrNil(r.plan.RenumberSQL),
+			Repeated: report.Repeated, Vanished: report.Vanished,
+			VanishedIDs: append([]string{}, report.VanishedIDs...),
+			OrderLost:   report.OrderLost, Balance: balanceOf(report),
 		})
-	case !r.DryRun || r.plan.Report == nil: // a dry run with a plan has printed its comparison in agree
+	case r.DryRun && r.plan.Report != nil: // agree has printed the comparison and the plan, and nothing has changed
+	default:
 		text := balanceText(human.StyleOf(r.stdout, r.reader.env), r.c, report, false) + r.doneText(report, done)
 		err = r.print(text + noteText(r.c, report))
 	}
-	if err != nil || r.DryRun || !report.Faulty() { // events can be pending: the relay stores them
+	if err != nil || r.DryRun || !report.Faulty() { // pending events are no fault: the relay stores them
 		return err
 	}
 	return verdictOf(report)
@@ -275,11 +279,11 @@ func planText(style human.OutputStyle, c common, p balance.Plan) string {
 // repairError returns the error of a failed or interrupted repair as the operator sees it: with a fix where there is
 // one, and with the number of events that were sent before the repair stopped.
 func repairError(c common, err error) error {
-	for known, fix := range map[error]string{
+	for cause, fix := range map[error]string{
 		balance.ErrBusy:    "wait for the other repair",
 		balance.ErrPending: "relay status",
 	} {
-		if errors.Is(err, known) {
+		if errors.Is(err, cause) {
 			return &finding.Error{Err: err, Fix: fix}
 		}
 	}

@@ -122,9 +122,9 @@ func readSkip(r *reader, s *setting, slot string) map[string]bool {
 	skip := map[string]bool{}
 	for _, text := range r.texts(s) {
 		origin, err := outbox.ParseTransaction(text)
-		if of, position, malformed := outbox.ParsePosition(text); malformed == nil {
-			origin = of
-			text = outbox.FormatPosition(of, position)
+		if positionOrigin, position, positionErr := outbox.ParsePosition(text); positionErr == nil {
+			origin = positionOrigin
+			text = outbox.FormatPosition(origin, position) // in its canonical spelling
 			err = nil
 		}
 		switch {

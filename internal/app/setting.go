@@ -100,7 +100,7 @@ func (r *reader) none(s *setting) bool {
 }
 
 // textOrNone returns the value of an optional setting, or its default if it is not given. Unlike text, it counts an
-// empty value as given, and returns it: --listen '' means no listener, not the default one.
+// empty value as given, and returns it: --listen ” means no listener, not the default one.
 func (r *reader) textOrNone(s *setting) (text string, given bool) {
 	values, given := r.raw(s)
 	switch {
@@ -230,6 +230,7 @@ func (r *reader) bytes(s *setting, least int64) int64 {
 		return 0
 	}
 	n, err := typed.Size(text)
+	ambiguous := least > 0 && unitForgotten.MatchString(text) || eitherComma.MatchString(text)
 	switch {
 	case n > maxSize:
 		r.wrong(s, text, "exceeds the limit of "+human.Size(maxSize))
@@ -239,7 +240,7 @@ func (r *reader) bytes(s *setting, least int64) int64 {
 		return 0
 	case int64(n) < least:
 		r.wrong(s, text, "want at least "+human.Size(least))
-	case least > 0 && unitForgotten.MatchString(text), eitherComma.MatchString(text):
+	case ambiguous:
 		r.warn(s, text, "read as "+human.Size(int64(n))+": write it with a unit and without a comma, for example 1.5GiB")
 	}
 	return int64(n)

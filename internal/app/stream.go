@@ -95,12 +95,15 @@ func (a *app) printStream(c common, made workflow.Stream) (err error) {
 	s := made.State
 	newest := made.Newest
 	diff := made.Differences
-	writer := ""
+	writer := "" // the origin of the stream's newest message, if a relay wrote it
 	if newest != nil && newest.FromRelay() {
 		writer = newest.Origin.String()
 	}
 	if c.json {
-		err = human.PrintJSON(a.stdout, createdStream{s.Name, s.Subjects, created, writer, append([]string{}, diff...), append(finding.List{}, made.Warnings...)})
+		err = human.PrintJSON(a.stdout, createdStream{
+			Stream: s.Name, Subjects: s.Subjects, Created: created, Writer: writer,
+			Diff: append([]string{}, diff...), Warnings: append(finding.List{}, made.Warnings...),
+		})
 	} else if len(diff) == 0 || c.setup {
 		what := "exists and fits"
 		if created {

@@ -92,18 +92,21 @@ type tail struct {
 
 var errTailEnough = errors.New("as many messages as were asked for")
 
-// run follows the stream until ctx ends, which is no error. It connects again after a lost connection, but a failure at
-// the start is an error.
+// run prints the stream's messages until the limit or the end of ctx, which are no errors. After a failure it connects
+// again and continues. It gives up if the first attempt has shown nothing, with --no-follow, if the output cannot be
+// written, or if an attempt finds no stream.
 func (t *tail) run(ctx context.Context) error {
 	for first := true; ; first = false {
 		from := t.cfg.From
 		err := stream.Follow(ctx, t.c.NATS, t.cfg, t.show)
+		failedAtStart := first && t.shown == 0
+		shownNothing := t.cfg.From == from // in this attempt; show moves From
 		switch {
 		case err == nil, errors.Is(err, errTailEnough), ctx.Err() != nil:
 			return nil
-		case first && t.shown == 0, t.cfg.Once, t.writeErr != nil:
+		case failedAtStart, t.cfg.Once, t.writeErr != nil:
 			return t.c.StreamError(err)
-		case t.cfg.From == from && errors.Is(err, stream.ErrStreamMissing): // and this attempt has shown nothing
+		case shownNothing && errors.Is(err, stream.ErrStreamMissing):
 			return t.c.StreamError(err)
 		}
 		t.c.log.Info("the stream cannot be read, trying again", "reason", human.OneLine(err.Error()))
@@ -181,8 +184,8 @@ func tailRowOf(m stream.Message, slot string) tailRow {
 		r.subject += "  (foreign: no relay wrote it)"
 	case !m.Of(slot):
 		r.subject += "  (foreign: of slot " + m.Origin.String() + ")"
-		fallthrough
-	default:
+	}
+	if m.FromRelay() {
 		r.position = m.Position.String()
 	}
 	return r
@@ -217,7 +220,8 @@ func tailEventOf(m stream.Message, slot string) tailEvent {
 	}
 	if !m.CommittedAt.IsZero() {
 		at := m.CommittedAt.UTC()
-		e.CommittedAt, e.AgeSeconds = &at, new(max(0, m.StoredAt.Sub(at)).Seconds())
+		e.CommittedAt = &at
+		e.AgeSeconds = new(max(0, m.StoredAt.Sub(at)).Seconds()) // the two servers' clocks can differ
 	}
 	return e
 }

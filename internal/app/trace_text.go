@@ -14,36 +14,13 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// lines returns the answer for people, for the terminal and for the page: the verdict, then table, stream and
-// consumers, then why the event is pending. Each line is a finding whose About is its label; that of the first is the
-// event's id.
+// lines returns the answer of a trace for people, for the terminal and for the page: the verdict, then table, stream
+// and consumers, then why the event is pending. The lines are findings only in form: About is a line's label, or in the
+// first line the event's id, and OK marks a plain statement, even "no row".
 func (t *traced) lines(c common) (l finding.List) {
-	level := finding.Fail
-	name := "not found"
-	switch {
-	case t.State == balance.Stored.String():
-		level = finding.OK
-	case t.State == balance.Pending.String():
-		level = finding.Warn
-	case t.State == balance.Unknown.String() && (!t.read || t.Reason == nil):
-		level = finding.Unknown
-		name = "not known"
-	}
-	// The state has the name that verify gives it. But unknown is a verdict only for an event that has a row.
-	for _, known := range balanceLines {
-		if known.kind.String() == t.State && (known.kind != balance.Unknown || t.rowWithoutEvidence()) {
-			name = known.name
-		}
-	}
+	level, name := t.headline()
 	l.Add(level, t.ID, "", "", "%s", name)
-	written := ""
-	switch {
-	case t.CreatedAt == nil:
-	case time.Until(*t.CreatedAt) > time.Minute: // more than clock skew
-		written = ", dated " + t.CreatedAt.Format(time.RFC3339) + ", in the future (a time without a zone is read as UTC)"
-	default:
-		written = ", written " + human.Span(time.Since(*t.CreatedAt)) + " ago, at " + t.CreatedAt.Format(time.RFC3339)
-	}
+	written := t.writtenText()
 	switch {
 	case t.Table != nil:
 		l.OK("table", "in %s%s", *t.Table, written)
@@ -74,7 +51,7 @@ func (t *traced) lines(c common) (l finding.List) {
 			text = fmt.Sprintf("%s: dead since %s, after %s: %s", one.Name, d.FailedAt.Format(time.RFC3339),
 				human.Plural(d.Attempts, "attempt", "attempts"), firstLine(d.Reason))
 			fix = one.Retry
-			if fix == "" {
+			if fix == "" { // Retry is left empty if one is asked for already
 				text += "; a retry is asked for"
 			}
 		}
@@ -88,6 +65,42 @@ func (t *traced) lines(c common) (l finding.List) {
 		l.Add(f.Level, "because", f.Code, f.Fix, "%s", f.Text)
 	}
 	return l
+}
+
+// headline returns the level and the name of the event's state, which is the name that verify gives it. But the state
+// unknown has three names: "unknown" for a row without evidence, "not found" if neither table nor stream has the event,
+// and "not known" if the search was incomplete.
+func (t *traced) headline() (level finding.Level, name string) {
+	level = finding.Fail
+	name = "not found"
+	incomplete := !t.read || t.Reason == nil // the tables were not read, or the search of the stream did not end
+	switch {
+	case t.State == balance.Stored.String():
+		level = finding.OK
+	case t.State == balance.Pending.String():
+		level = finding.Warn
+	case t.State == balance.Unknown.String() && incomplete:
+		level = finding.Unknown
+		name = "not known"
+	}
+	for _, line := range balanceLines {
+		if line.kind.String() == t.State && (line.kind != balance.Unknown || t.rowWithoutEvidence()) {
+			name = line.name
+		}
+	}
+	return level, name
+}
+
+// writtenText returns the clause that tells when the event was written, "" if that is not known.
+func (t *traced) writtenText() string {
+	if t.CreatedAt == nil {
+		return ""
+	}
+	at := t.CreatedAt.Format(time.RFC3339)
+	if time.Until(*t.CreatedAt) > time.Minute { // more than clock skew
+		return ", dated " + at + ", in the future (a time without a zone is read as UTC)"
+	}
+	return ", written " + human.Span(time.Since(*t.CreatedAt)) + " ago, at " + at
 }
 
 // rowWithoutEvidence reports whether the event has a row, and its verdict is unknown. A trace has the same state if it
@@ -171,14 +184,15 @@ func (c common) find(ctx context.Context, id string) finding.List {
 	l := t.lines(c)
 	next := t.next()
 	command := "relay trace " + quote.Shell(id)
+	notFound := t.State == balance.Unknown.String() && t.Reason != nil && t.Table == nil
 	switch {
 	case t.MendSQL != nil:
 		next = command + "  # prints the statement that corrects it"
-	case t.State == balance.Unknown.String() && t.Reason != nil && t.CreatedAt == nil && t.Table == nil:
+	case notFound && t.CreatedAt == nil: // without a time to search from, only the newest messages were read
 		next = command + " --since 24h  # looks at more messages"
 	}
 	for _, one := range unjoin(err) {
-		if errors.Is(one, balance.ErrMost) || ctx.Err() != nil {
+		if errors.Is(one, balance.ErrMost) || ctx.Err() != nil { // too many messages, or the request has ended
 			next = command + "  # looks further than this page"
 			continue
 		}

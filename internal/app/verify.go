@@ -57,11 +57,11 @@ func (a *app) readTime(s *setting) time.Time {
 // the exit code of the verdict.
 func (a *app) verify(ctx context.Context, c common, cfg balance.Config, check *effectCheck) error {
 	cfg.Progress = a.progress()
-	found := newTransactions()
-	defer found.close()
+	outcomes := newTransactions() // for each message: committed or rolled back
+	defer outcomes.close()
 	if check != nil {
-		cfg.OnTransaction = found.add
-		check.options.Transaction = found.of
+		cfg.OnTransaction = outcomes.add
+		check.options.Transaction = outcomes.of
 	}
 	report, err := c.pipeline().Verify(ctx, cfg)
 	cfg.Progress("", 0, 0)
@@ -71,20 +71,20 @@ func (a *app) verify(ctx context.Context, c common, cfg balance.Config, check *e
 	style := human.StyleOf(a.stdout, a.reader.env)
 	answer := balanceOf(report)
 	text := verifyText(style, c, report)
-	faulty := false
+	consumersFaulty := false
 	if check != nil {
 		check.common = c
 		consumers, err := check.reconcile(ctx, cfg.Progress)
 		if err != nil {
 			return err
 		}
-		if err := found.err(); err != nil {
+		if err := outcomes.err(); err != nil {
 			return err
 		}
-		faulty = consumers.Faulty()
+		consumersFaulty = consumers.Faulty()
 		text += check.text(style, consumers)
 		answer["consumers"] = consumers.Consumers
-		answer["balanced"] = report.Balanced() && !faulty
+		answer["balanced"] = report.Balanced() && !consumersFaulty
 		answer["consumers_gone"] = consumers.Gone
 		warnings := check.warnings(ctx)
 		answer["inbox_warnings"] = warnings
@@ -98,7 +98,7 @@ func (a *app) verify(ctx context.Context, c common, cfg balance.Config, check *e
 	if err != nil {
 		return err
 	}
-	if faulty {
+	if consumersFaulty {
 		return &exitError{code: exitVerdict}
 	}
 	return verdictOf(report)
@@ -180,12 +180,12 @@ func balanceText(p human.OutputStyle, c common, r *balance.Report, all bool) str
 	}
 	fmt.Fprintf(&b, "table %s and stream %s   %s\n", c.Slot.TableNames(), c.Stream, p.Paint(colour, verdict))
 	row := func(n uint64, name, text string) {
-		b.WriteString(strings.TrimRight(fmt.Sprintf("%14s  %-14s %s", human.Count(n), name, p.Fit(text, 31)), " ") + "\n")
+		b.WriteString(balanceRow(p, n, name, text))
 	}
 	row(r.Rows, "in the table", "")
 	for _, line := range balanceLines {
-		// Even with all, Accepted and Presumed (the kinds after Unknown) are listed only if an event has them.
-		if (!all || line.kind > balance.Unknown) && r.Count(line.kind) == 0 {
+		listsZero := all && line.kind <= balance.Unknown // never for Accepted and Presumed, the kinds after Unknown
+		if r.Count(line.kind) == 0 && !listsZero {
 			continue
 		}
 		text := line.text
@@ -206,9 +206,15 @@ func balanceText(p human.OutputStyle, c common, r *balance.Report, all bool) str
 		fmt.Fprintf(&b, "  %s\n", p.Fit(text, 2))
 	}
 	for _, text := range r.Untold {
-		fmt.Fprintf(&b, "  not known: %s\n", p.Fit(text, 13))
+		fmt.Fprintf(&b, "  not known: %s\n", p.Fit(text, len("  not known: ")))
 	}
 	return b.String()
+}
+
+// balanceRow returns one line of a balance: a count, its name, and an explanation that wraps within its column.
+func balanceRow(p human.OutputStyle, n uint64, name, text string) string {
+	const textColumn = 14 + 2 + 14 + 1
+	return strings.TrimRight(fmt.Sprintf("%14s  %-14s %s", human.Count(n), name, p.Fit(text, textColumn)), " ") + "\n"
 }
 
 // nextText tells what to type after a comparison.

@@ -73,7 +73,8 @@ func (p OutputStyle) moveComment(lead, typed string) string {
 	}
 	sign, comment, _ := strings.Cut(comment, " ")
 	margin := "\n" + strings.Repeat(" ", len(lead)) + sign + " "
-	return lead + command + margin + strings.Join(Wrap(comment, max(p.Width-len(margin)+1, leastWidth)), margin)
+	room := p.Width - (len(margin) - len("\n"))
+	return lead + command + margin + strings.Join(Wrap(comment, max(room, leastWidth)), margin)
 }
 
 // leastWidth is the room that a text gets however far it is indented.
@@ -89,7 +90,8 @@ func (p OutputStyle) Hang(line string, indent int) string {
 	used := 0 // columns of the present line
 	limit := max(p.Width, indent+leastWidth)
 	for _, next := range word.FindAllString(line, -1) { // each word with the blanks before it
-		if used > indent && used+width(next) > limit {
+		hasText := used > indent // otherwise a break would gain no room
+		if hasText && used+width(next) > limit {
 			next = strings.Repeat(" ", indent) + strings.TrimLeft(next, " ")
 			used = 0
 			b.WriteByte('\n')

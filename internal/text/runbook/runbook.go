@@ -132,8 +132,9 @@ func Lookup(name string) (e Entry, found bool) {
 	}
 	printed := anchors(e.Text)
 	for _, link := range sectionLink.FindAllStringSubmatch(e.Text, -1) {
-		if !slices.Contains(printed, link[2]) && !slices.Contains(e.See, link[2]) {
-			e.See = append(e.See, link[2])
+		anchor := link[2]
+		if !slices.Contains(printed, anchor) && !slices.Contains(e.See, anchor) {
+			e.See = append(e.See, anchor)
 		}
 	}
 	e.Text = strings.TrimSpace(withAddresses(withTerms(sectionLink.ReplaceAllString(e.Text, "*$1*"))))

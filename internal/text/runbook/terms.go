@@ -18,7 +18,8 @@ var (
 func definitions(text string) string {
 	var linked []string
 	for _, link := range termLink.FindAllStringSubmatch(text, -1) {
-		linked = append(linked, link[2])
+		anchor := link[2]
+		linked = append(linked, anchor)
 	}
 	var list strings.Builder
 	for _, row := range termRow.FindAllStringSubmatch(docs.Glossary, -1) {

@@ -34,7 +34,8 @@ func Duration(s string) (time.Duration, error) {
 	s = strings.ToLower(s)
 	// An ISO duration becomes plain terms: p1dt2h is 1d2h. An m before the t means months, which unitOf refuses.
 	if m := iso8601.FindStringSubmatch(s); m != nil {
-		s = strings.ReplaceAll(m[1], "m", "mo") + m[2]
+		beforeT, afterT := m[1], m[2]
+		s = strings.ReplaceAll(beforeT, "m", "mo") + afterT
 	}
 	// Each round takes one number with its unit off the front. The first always runs, so an empty text is an error.
 	var sum time.Duration
@@ -43,19 +44,20 @@ func Duration(s string) (time.Duration, error) {
 		if m == nil {
 			return 0, ErrDuration
 		}
-		unit, times, err := unitOf(m[2])
+		matched, number, unitName := m[0], m[1], m[2]
+		unit, times, err := unitOf(unitName)
 		if err != nil {
 			return 0, err
 		}
-		if thousands.MatchString(m[1]) {
+		if thousands.MatchString(number) { // 1,500 can mean 1500 or 1.5
 			return 0, errComma
 		}
-		d, err := time.ParseDuration(strings.Replace(m[1], ",", ".", 1) + unit)
-		if err != nil || d > (math.MaxInt64-sum)/times {
+		d, err := time.ParseDuration(strings.Replace(number, ",", ".", 1) + unit)
+		if err != nil || d > (math.MaxInt64-sum)/times { // the term or the sum overflows
 			return 0, errTooLong
 		}
 		sum += d * times
-		s = s[len(m[0]):]
+		s = s[len(matched):]
 	}
 	if negative {
 		return -sum, nil

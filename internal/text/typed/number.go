@@ -26,7 +26,8 @@ func Int(s string) (int, error) { return strconv.Atoi(ungroup(s)) }
 // Size reads a number of bytes, such as 64MiB. A comma that cannot separate thousands is a decimal comma.
 func Size(s string) (uint64, error) {
 	s = byteWord.ReplaceAllString(ungroup(s), "B")
-	if strings.Contains(s, ".") && strings.Index(s, ".") < strings.LastIndex(s, ",") {
+	commaAfterPoint := strings.Contains(s, ".") && strings.Index(s, ".") < strings.LastIndex(s, ",")
+	if commaAfterPoint {
 		return 0, strconv.ErrSyntax // the library would read 1.000,5 as 1.0005
 	}
 	if decimalComma.MatchString(s) {
