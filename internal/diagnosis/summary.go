@@ -51,7 +51,9 @@ func Latest(a, b *Summary) *Summary {
 		return cmp.Or(a, b)
 	}
 	newer, older := a, b
-	if cmp.Or(b.Swept().Compare(a.Swept()), b.ComparedAt.Compare(a.ComparedAt)) >= 0 {
+	bySweep := b.Swept().Compare(a.Swept())
+	byComparison := b.ComparedAt.Compare(a.ComparedAt)
+	if cmp.Or(bySweep, byComparison) >= 0 { // b is later, or wins the tie
 		newer, older = b, a
 	}
 	latest := *newer

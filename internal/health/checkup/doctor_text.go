@@ -67,9 +67,9 @@ func textOfChecks(p human.OutputStyle, c servers.Config, checks []DoctorCheck) s
 			b.WriteString(doctorHeading(c, server))
 		}
 		name := fmt.Sprintf("  %-*s  ", names, check.About)
-		used := len("  FAIL") + len(name)
+		indent := len("  FAIL") + len(name)
 		b.WriteString("  " + mark(p, check.Level) + name)
-		b.WriteString(strings.Join(human.Wrap(check.Text, width-used), "\n"+strings.Repeat(" ", used)) + "\n")
+		b.WriteString(strings.Join(human.Wrap(check.Text, width-indent), "\n"+strings.Repeat(" ", indent)) + "\n")
 		if i+1 < len(checks) && checks[i+1].Fix == check.Fix {
 			continue // the next check prints the same fix
 		}

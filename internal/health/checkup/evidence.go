@@ -35,17 +35,17 @@ func (s *inspection) checkEvidence(ctx context.Context) (l finding.List) {
 		if err != nil && !errors.Is(err, state.ErrUnavailable) {
 			return err
 		}
-		// For events that were stored before a leader wrote receipts, retention can go by the slot's position. broken
+		// For events that were stored before a leader wrote receipts, retention can go by the slot's position. distrust
 		// is the reason why it may not, from the slot's record or from the ledger.
-		_, broken := s.seen.Continuity(s.Slot)
-		broken = cmp.Or(broken, header.Distrust())
+		_, distrust := s.seen.Continuity(s.Slot)
+		distrust = cmp.Or(distrust, header.Distrust())
 		switch {
 		case header.UnrecordedThrough == 0: // no event was stored before the receipts began
 			l.OK("retention_rule", "evidence: a row is deleted only with a message or a receipt")
-		case broken == "":
+		case distrust == "":
 			l.OK("retention_rule", "slot: until a leader writes receipts, the slot's position counts for messages that are gone")
 		default:
-			l.OK("retention_rule", "evidence: the slot's position does not count, because %s", broken)
+			l.OK("retention_rule", "evidence: the slot's position does not count, because %s", distrust)
 		}
 		l = append(l, s.audit.Findings()...)
 		return nil

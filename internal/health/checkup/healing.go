@@ -59,19 +59,20 @@ func (s *inspection) checkRepairPath(ctx context.Context, sweeps bool) (l findin
 	if s.state.Slot == nil || len(s.state.Tables) == 0 {
 		return nil
 	}
-	var r reconcile.PathFacts
+	var path reconcile.PathFacts
 	err := s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
-		r, err = reconcile.InspectPath(ctx, conn, s.Slot, *s.state, sweeps)
+		path, err = reconcile.InspectPath(ctx, conn, s.Slot, *s.state, sweeps)
 		return err
 	})
 	switch {
 	case err != nil: // left to checkHealing, which reports what cannot be checked
-	case r.Obstacle() != "":
-		l.OK(about, "an automatic repair would read the whole table (%s) before it delivers: %s", human.Size(r.Bytes), r.Obstacle())
+	case path.Obstacle() != "":
+		l.OK(about, "an automatic repair would read the whole table (%s) before it delivers: %s",
+			human.Size(path.Bytes), path.Obstacle())
 	default:
-		text := "an automatic repair would read the rows created since " + r.From().UTC().Format(time.RFC3339) +
+		text := "an automatic repair would read the rows created since " + path.From().UTC().Format(time.RFC3339) +
 			", and sweep the others beside delivery"
-		if cause := r.Widening(); cause != "" {
+		if cause := path.Widening(); cause != "" {
 			text += "; that window is wide because " + cause
 		}
 		l.OK(about, "%s", text)

@@ -96,7 +96,10 @@ func (s *inspection) examineNATS(ctx context.Context, origin outbox.Origin) NATS
 // It reads one by one, because doctor changes nothing, and so creates no consumer.
 func readTail(ctx context.Context, r *stream.Reader, origin outbox.Origin) (*Tail, error) {
 	t := &Tail{}
-	first := r.Stream.LastSeq - min(r.Stream.LastSeq, tailMessages) + 1
+	first := uint64(1)
+	if r.Stream.LastSeq > tailMessages {
+		first = r.Stream.LastSeq - tailMessages + 1
+	}
 	for seq := first; seq <= r.Stream.LastSeq; {
 		m, err := r.Next(ctx, seq)
 		if errors.Is(err, stream.ErrNoMessage) {
@@ -111,9 +114,9 @@ func readTail(ctx context.Context, r *stream.Reader, origin outbox.Origin) (*Tai
 			continue
 		}
 		t.Foreign++
+		t.others = append(t.others, m)
 		t.Last = m.Sequence
 		t.LastWrote = ""
-		t.others = append(t.others, m)
 		if m.FromRelay() {
 			t.LastWrote = m.Origin.String()
 		}

@@ -15,7 +15,7 @@ import (
 // checkRepairOrder tells beforehand how far a repair will keep the order of the events that it sends: exactly with
 // track_commit_timestamp, else for each aggregate if the tables have a column sequence, else approximately.
 func checkRepairOrder(ctx context.Context, conn *pgx.Conn, tables []rowset.Table) (l finding.List) {
-	const about, exact = "repair_order", "track_commit_timestamp = on makes it exact (on every node, with a restart)"
+	const about, advice = "repair_order", "track_commit_timestamp = on makes it exact (on every node, with a restart)"
 	unnumbered := func(t rowset.Table) bool { return t.Catalog.Column(t.Layout.Column(outbox.ColumnSequence)) == nil }
 	var timed bool
 	switch err := conn.QueryRow(ctx, `SELECT current_setting('track_commit_timestamp')::bool`, pgx.QueryExecModeExec).Scan(&timed); {
@@ -24,9 +24,9 @@ func checkRepairOrder(ctx context.Context, conn *pgx.Conn, tables []rowset.Table
 	case timed:
 		l.OK(about, "exact: track_commit_timestamp is on; the standbys need it, too")
 	case slices.ContainsFunc(tables, unnumbered):
-		l.OK(about, "approximate; %s, and a column sequence does within each aggregate", exact)
+		l.OK(about, "approximate; %s, and a column sequence does within each aggregate", advice)
 	default:
-		l.OK(about, "per aggregate where the column sequence is filled, else approximate; %s", exact)
+		l.OK(about, "per aggregate where the column sequence is filled, else approximate; %s", advice)
 	}
 	return l
 }

@@ -16,7 +16,10 @@ const poisonPatience = 3 * time.Second
 // checkNextEvent reports whether the next relay will halt at once, because the first pending transaction has a poison
 // event. It looks only while no relay holds a usable slot, and says nothing if it cannot look.
 func (s *inspection) checkNextEvent(ctx context.Context) (l finding.List) {
-	if s.stream == nil || !unread(s.state) || s.state.Findings(s.Slot).Err() != nil {
+	if s.stream == nil || !unread(s.state) {
+		return nil
+	}
+	if s.state.Findings(s.Slot).Err() != nil { // the catalog has a failure, which is reported elsewhere
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, poisonPatience)
@@ -25,7 +28,7 @@ func (s *inspection) checkNextEvent(ctx context.Context) (l finding.List) {
 	if err != nil {
 		return nil
 	}
-	originBytes := len(s.Slot.Slot) + len("@") + len(s.state.SystemID)
+	originBytes := len(s.Slot.Slot) + len("@") + len(s.state.SystemID) // the origin's header adds to a message's size
 	rules := s.stream.Rules(s.Subject, s.maxPayload, originBytes)
 	if halts, err := pump.Ahead(ctx, database, s.Slot, *s.state.FlushLSN, rules); err == nil && halts != nil {
 		l = append(l, finding.Of("next_event", halts))

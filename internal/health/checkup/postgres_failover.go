@@ -14,13 +14,14 @@ import (
 // failover judges whether the slot survives a failover: by its copies on the other hosts of the database URL, or, if
 // none of them has told anything about a copy, by the primary alone.
 func (j *postgresJudge) failover() {
-	mayRunPatroni := j.Patroni || j.Standbys > 0 && j.Provider == ""
+	selfHostedStandbys := j.Standbys > 0 && j.Provider == ""
+	mayRunPatroni := j.Patroni || selfHostedStandbys
 	if mayRunPatroni {
 		j.Unknown("slot_manager", "not checked: Patroni drops the slot unless its configuration has it in ignore_slots or slots")
 	}
 	s := j.Slot
-	onlySameName := s != nil && (s.Type != "logical" || s.Plugin != "pgoutput" || s.Database != j.Database)
-	if onlySameName {
+	unusable := s != nil && (s.Type != "logical" || s.Plugin != "pgoutput" || s.Database != j.Database)
+	if unusable { // the slot has the right name, but relay cannot use it
 		return
 	}
 	for _, h := range j.OtherHosts {

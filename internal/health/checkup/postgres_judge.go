@@ -21,8 +21,8 @@ const (
 	maxVersion = 199999
 )
 
-// Findings judges PostgreSQL's answers for doctor, in the order in which a person would mend things. Of a standby it
-// judges only the version and the server. It is pure.
+// Findings judges PostgreSQL's answers for doctor, in the order in which a person would mend things. On a standby it
+// stops after the version and JudgeServer. It is pure.
 func (e Postgres) Findings(cfg slot.Config) finding.List {
 	hostPort, _, _ := strings.Cut(e.Where, "/")
 	e.Where = "" // the report names the server once, above
@@ -141,25 +141,25 @@ func (j *postgresJudge) leastPrivilege() string {
 // provider's pooler, and is the address to use instead.
 func (j *postgresJudge) replication() {
 	const tooManyConnections, protocolViolation = "53300", "08P01" // SQLSTATEs
-	direct := "give --database-url the server's own host and port, not the pooler's"
+	poolerFix := "give --database-url the server's own host and port, not the pooler's"
 	pooler := "a pooler between relay and server"
 	if j.direct != "" {
-		direct = "give --database-url " + j.direct
+		poolerFix = "give --database-url " + j.direct
 		pooler = "the pooler of " + string(j.Provider) + " at this address"
 	}
-	code := ""
-	if refusal, is := errors.AsType[*pgconn.PgError](j.Replication); is {
-		code = refusal.Code
+	sqlState := ""
+	if pgErr, is := errors.AsType[*pgconn.PgError](j.Replication); is {
+		sqlState = pgErr.Code
 	}
 	switch err := j.Replication; {
 	case !j.ReplicationTried:
 		j.Unknown("replication_connection", "not tried: %s may not replicate", j.Role)
-	case code == tooManyConnections:
+	case sqlState == tooManyConnections:
 		j.Add(finding.Fail, "replication_connection", finding.SendersExhausted,
 			j.Provider.Set("max_wal_senders", strconv.Itoa(j.MaxWALSenders+5)),
 			"no walsender is free (%d of max_wal_senders = %d are at work): %s", j.Senders, j.MaxWALSenders, slot.Explain(err))
-	case code == protocolViolation, err != nil && j.direct != "":
-		j.Add(finding.Fail, "replication_connection", finding.Pooled, direct,
+	case sqlState == protocolViolation, err != nil && j.direct != "":
+		j.Add(finding.Fail, "replication_connection", finding.Pooled, poolerFix,
 			"%s does not support replication: %s", pooler, slot.Explain(err))
 	case err != nil:
 		advice := slot.Explain(err).Fix
@@ -173,7 +173,7 @@ func (j *postgresJudge) replication() {
 			"give --database-url the servers' own addresses, not a load balancer's",
 			"it reached another cluster (%s) than the normal connection (%s)", j.ReplicationSystemID, j.SystemID)
 	case j.Pooled:
-		j.Add(finding.Warn, "replication_connection", finding.Pooled, direct,
+		j.Add(finding.Warn, "replication_connection", finding.Pooled, poolerFix,
 			"it works, but something between relay and server answers for the server")
 	default:
 		j.OK("replication_connection", "direct; %d of %d walsenders at work", j.Senders, j.MaxWALSenders)

@@ -51,9 +51,9 @@ func (s *inspection) checkState(ctx context.Context) (l finding.List) {
 		}
 		return err
 	})
-	published, withheld := errors.AsType[*state.PublishedError](err)
+	published, wouldBePublished := errors.AsType[*state.PublishedError](err)
 	switch {
-	case withheld:
+	case wouldBePublished:
 		l.Add(finding.Warn, about, finding.StateUnavailable, published.Fix(s.Slot.TableNames())+"; then, here:\n"+access.Fix(),
 			"relay does not create schema relay_state, because %s: without it %s", published, effect)
 	case errors.Is(err, state.ErrUnavailable):

@@ -122,9 +122,11 @@ func (q StatusQuery) askDelivery(ctx context.Context, conn *pgx.Conn, a *answers
 		return nil
 	}
 	a.rows = new(a.estimateRows(limited, conn))
+	// With --confirm-delay the slot always lags by that delay, so it cannot show whether a shorter limit is kept.
+	limitTestable := q.Limits.Lag != nil && *q.Limits.Lag >= q.Leader.ConfirmDelay
 	switch {
 	case !a.state.Slot.Active || a.state.InRecovery: // no relay reads the slot here
-	case q.Limits.Lag != nil && *q.Limits.Lag >= q.Leader.ConfirmDelay: // the slot cannot show a shorter lag than its delay
+	case limitTestable:
 		a.overdue, err = waitForLag(ctx, conn, a.state, *q.Limits.Lag)
 	case q.Leader.ConfirmDelay > 0 && a.rows.events == 0: // the slot stands still on purpose, and no row is known to wait
 	case !q.watching(): // --watch shows by itself that nothing moves
@@ -154,7 +156,8 @@ func (q StatusQuery) askRelay(ctx context.Context, a *answers) {
 // replaces a.standbys. Any standby lags for a moment, so the first inspection blames only disconnected standbys. This
 // second one also blames a standby that still lacks the WAL that was flushed at the first.
 func (a *answers) askStandbysAgain(ctx context.Context) error {
-	if stalled := a.overdue || a.still > 0; !stalled || a.state.StandbySlots == nil {
+	stalled := a.overdue || a.still > 0 // the slot has exceeded the limit on the lag, or has not moved at all
+	if !stalled || a.state.StandbySlots == nil {
 		return nil
 	}
 	return a.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {

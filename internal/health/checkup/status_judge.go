@@ -19,8 +19,9 @@ import (
 // and the verdict of the worst. It is pure.
 func (q StatusQuery) judge(a *answers) *StatusReport {
 	r := &StatusReport{}
-	both := diagnosis.Facts{
-		PostgresErr: a.stateErr, Stream: a.view, StreamErr: cmp.Or(a.dialErr, a.accepted.Advise(q.Stream, q.StreamError(a.streamErr))),
+	streamErr := a.accepted.Advise(q.Stream, q.StreamError(a.streamErr))
+	facts := diagnosis.Facts{
+		PostgresErr: a.stateErr, Stream: a.view, StreamErr: cmp.Or(a.dialErr, streamErr),
 		Subject: q.Subject.String(), Fence: q.Fence, StallLimit: q.Limits.Consumer,
 	}
 	if a.stateErr == nil {
@@ -30,8 +31,9 @@ func (q StatusQuery) judge(a *answers) *StatusReport {
 			r.Audit = diagnosis.Latest(a.audit, a.leader.Audit)
 		}
 		catalog := a.withFailedRepair(withWaitingRows(a.state.Findings(q.Slot), a.waiting))
-		both.Catalog = slices.Concat(catalog, a.state.JudgeServed(q.Slot), a.next, a.standbys, a.rollback, a.hosts, a.ending)
-		both.Audit = r.Audit
+		facts.Catalog = slices.Concat(catalog, a.state.JudgeServed(q.Slot),
+			a.next, a.standbys, a.rollback, a.hosts, a.ending)
+		facts.Audit = r.Audit
 		q.addState(r, a)
 	}
 	if a.view != nil {
@@ -39,7 +41,7 @@ func (q StatusQuery) judge(a *answers) *StatusReport {
 		r.Reasons = append(r.Reasons, setup.SettingsOf(a.view.State).Findings(a.accepted)...)
 		r.addConsumers(a.view)
 	}
-	r.Reasons = diagnosis.Diagnose(append(both.Faults(), r.Reasons...))
+	r.Reasons = diagnosis.Diagnose(append(facts.Faults(), r.Reasons...))
 	fixes := human.Fixes{Complete: q.Typed}
 	for i := range r.Reasons {
 		r.Reasons[i].Fix = fixes.Of(r.Reasons[i].Fix)
@@ -210,7 +212,8 @@ func (q StatusQuery) walRates(a *answers) monitor.WALRates {
 		}
 	}
 	// The two times are from the clocks of two machines, so a short span between them would give a wrong rate.
-	if a.leader != nil && a.leader.Look != nil && a.state.At.Sub(a.leader.Look.At) >= leastCheckpoint*time.Second {
+	const shortestSpan = leastCheckpoint * time.Second
+	if a.leader != nil && a.leader.Look != nil && a.state.At.Sub(a.leader.Look.At) >= shortestSpan {
 		if its := a.leader.Look.Rates(monitor.LookAt(a.state)); its.Written != nil {
 			return its
 		}
@@ -219,12 +222,8 @@ func (q StatusQuery) walRates(a *answers) monitor.WALRates {
 }
 
 // addPending reports how many events are pending, from the best source: the confirmed LSN, the leader, or an estimate.
-func (r *StatusReport) addPending(state *slot.State, look serverWAL, leader *monitor.Self, rows *rowEstimate) {
+func (r *StatusReport) addPending(state *slot.State, wal serverWAL, leader *monitor.Self, rows *rowEstimate) {
 	s := state.Slot
-	// atLeast means that there may be more events, and oldest is the age of the first in seconds.
-	known := func(events int64, exact, atLeast bool, source string, oldest *float64) {
-		r.Pending = pendingReport{Events: &events, Exact: &exact, AtLeast: &atLeast, Source: &source, OldestAgeSeconds: oldest}
-	}
 	ask := "" // without a leader there is nobody to ask
 	if s.Active {
 		ask = " (--relay)"
@@ -235,14 +234,23 @@ func (r *StatusReport) addPending(state *slot.State, look serverWAL, leader *mon
 	case s.UnconfirmedBytes == nil:
 		r.Reasons.Add(finding.Unknown, "pending", finding.PendingUnknown, "", "the slot has no confirmed LSN")
 	case *s.UnconfirmedBytes == 0:
-		known(0, true, false, pendingConfirmed, new(0.0))
+		r.Pending = pendingReport{
+			Events: new(int64(0)), Exact: new(true), AtLeast: new(false), Source: new(pendingConfirmed),
+			OldestAgeSeconds: new(0.0),
+		}
 	case leader != nil:
 		// The leader counts only the events in its memory. More can wait in the WAL, or behind a full window.
-		allSent := look.sent != nil && state.FlushLSN != nil && *look.sent >= *state.FlushLSN
+		allSent := wal.sent != nil && state.FlushLSN != nil && *wal.sent >= *state.FlushLSN
+		// A leader that does not know its lag has not yet heard that PostgreSQL has nothing more to send.
 		exact := allSent && !leader.Full && leader.LagSeconds != nil
-		known(int64(leader.Events), exact, !exact, PendingLeader, leader.LagSeconds)
+		r.Pending = pendingReport{
+			Events: new(int64(leader.Events)), Exact: new(exact), AtLeast: new(!exact), Source: new(PendingLeader),
+			OldestAgeSeconds: leader.LagSeconds,
+		}
 	case rows != nil && rows.known:
-		known(rows.events, false, rows.atLeast, PendingRows, nil)
+		r.Pending = pendingReport{
+			Events: new(rows.events), Exact: new(false), AtLeast: new(rows.atLeast), Source: new(PendingRows),
+		}
 		r.Reasons.Add(finding.Unknown, "pending", finding.PendingEstimated, "",
 			"WAL is unconfirmed: the number of pending events is estimated from created_at; only a leader knows it%s", ask)
 	default:
@@ -280,10 +288,10 @@ func (r *StatusReport) addWAL(s *slot.State, rates monitor.WALRates) {
 		return
 	}
 	r.Slot.WALBytesPerSecond = rates.Written
-	d := monitor.JudgeSlot(s.Slot, s.Provider, rates)
-	r.Slot.LostInSeconds = d.LostIn
+	danger := monitor.JudgeSlot(s.Slot, s.Provider, rates)
+	r.Slot.LostInSeconds = danger.LostIn
 	reportedAlready := s.Slot.Lost() || s.Slot.WALStatus == "unreserved" // among the slot's own findings
-	if d.Level > finding.Unknown && !reportedAlready {
-		r.Reasons = append(r.Reasons, d.Finding)
+	if danger.Level >= finding.Warn && !reportedAlready {
+		r.Reasons = append(r.Reasons, danger.Finding)
 	}
 }

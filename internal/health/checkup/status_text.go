@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"io"
 	"reflect"
-	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -33,18 +32,18 @@ func PrintStatus(w io.Writer, p human.OutputStyle, c servers.Config, r *StatusRe
 	if p.Width > 0 {
 		width = min(width, p.Width)
 	}
-	const apart = 3
+	const minGap = 3
 	// The text about the leader moves to a row of its own if the first line has no room for it.
-	rest := ""
-	if !p.Holds(headline + strings.Repeat(" ", apart) + verdict) { // the verdict stays whole, in the first line
+	leaderRow := ""
+	if !p.Holds(headline + strings.Repeat(" ", minGap) + verdict) { // the verdict stays whole, in the first line
 		headline = c.Slot.Slot
-		rest = leaderText(r, state)
+		leaderRow = leaderText(r, state)
 	}
-	gap := max(apart, width-utf8.RuneCountInString(headline)-len(verdict))
+	gap := max(minGap, width-utf8.RuneCountInString(headline)-len(verdict))
 	colour := map[string]int{VerdictOK: human.Green, VerdictBehind: human.Yellow, VerdictBroken: human.Red}[r.Verdict]
 	fmt.Fprintf(b, "%s%s%s\n", headline, strings.Repeat(" ", gap), p.Paint(colour, verdict))
-	if rest != "" {
-		statusRow(b, p, "leader", rest, "")
+	if leaderRow != "" {
+		statusRow(b, p, "leader", leaderRow, "")
 	}
 	if r.Slot != nil {
 		statusRow(b, p, "pending", pendingText(r), "lag "+lagText(r))
@@ -98,12 +97,17 @@ func statusRow(b *strings.Builder, p human.OutputStyle, name, left, right string
 // printReasons writes the report's warnings and failures, each with its fix below. Why a figure is unknown is left to
 // the JSON, except for the number of pending events beside a verdict that is not ok.
 func printReasons(b *strings.Builder, p human.OutputStyle, r *StatusReport) {
-	reasons := slices.DeleteFunc(slices.Clone(r.Reasons), func(f finding.Finding) bool {
-		// Why a figure is unknown is left to the JSON, except for the pending events beside a verdict that is not ok.
-		return f.Level <= finding.Unknown && (r.Verdict == VerdictOK || f.Code != finding.PendingUnknown)
-	})
+	var reasons finding.List
+	for _, f := range r.Reasons {
+		fault := f.Level >= finding.Warn // warn, behind or fail
+		explainsPending := f.Code == finding.PendingUnknown && r.Verdict != VerdictOK
+		if fault || explainsPending {
+			reasons = append(reasons, f)
+		}
+	}
+	const padding = statusIndent - len("  FAIL") // from the level's mark to the text
 	for i, f := range reasons {
-		fmt.Fprintf(b, "  %s%*s%s\n", mark(p, f.Level), statusIndent-6, "", p.Fit(f.Text, statusIndent))
+		fmt.Fprintf(b, "  %s%*s%s\n", mark(p, f.Level), padding, "", p.Fit(f.Text, statusIndent))
 		if i+1 < len(reasons) && reasons[i+1].Fix == f.Fix {
 			continue // the next reason prints the same fix
 		}

@@ -168,7 +168,10 @@ func (w *statusWatch) draw(b *bytes.Buffer, r *StatusReport, s *slot.State, p hu
 // drawSeries writes the newest values as bars, and the last and the largest one as numbers.
 func drawSeries(b *bytes.Buffer, name string, values []*float64, write func(float64) string, width int) {
 	const besides = 40 // columns of the line that are not bars
-	values = values[max(0, len(values)-max(10, width-besides)):]
+	bars := max(10, width-besides)
+	if len(values) > bars {
+		values = values[len(values)-bars:]
+	}
 	last := human.Unknown
 	most := 0.0
 	for _, v := range values {
@@ -181,7 +184,7 @@ func drawSeries(b *bytes.Buffer, name string, values []*float64, write func(floa
 	fmt.Fprintf(b, "  %-12s %-10s %s  most %s\n", name, last, sparkline(values, most), write(most))
 }
 
-// sparkline draws values as bars of eight heights; a dot is nothing, a blank is unknown.
+// sparkline draws values as bars of eight heights, scaled to most. A dot stands for zero, and a blank for nil.
 func sparkline(values []*float64, most float64) string {
 	bars := []rune("▁▂▃▄▅▆▇█")
 	b := &strings.Builder{}
@@ -192,7 +195,8 @@ func sparkline(values []*float64, most float64) string {
 		case *v <= 0 || most <= 0:
 			b.WriteRune('·')
 		default:
-			b.WriteRune(bars[min(int(*v/most*float64(len(bars))), len(bars)-1)])
+			height := int(*v / most * float64(len(bars)))
+			b.WriteRune(bars[min(height, len(bars)-1)]) // the largest value would be one past the highest bar
 		}
 	}
 	return b.String()

@@ -23,7 +23,7 @@ const aboutCheck = "table_check"
 // have the constraint, are left out.
 func (e Postgres) checkConstraint(ctx context.Context, conn *pgx.Conn, cfg slot.Config, want outbox.DDLOptions) (l finding.List) {
 	o := want.Check
-	for cfg, e := range e.each(cfg) {
+	for cfg, e := range e.each(cfg) { // both now describe one table
 		if !canHaveConstraint(e.Table, o) || e.Table.IsPartition {
 			continue
 		}
@@ -56,11 +56,12 @@ func (e Postgres) checkLimit(ctx context.Context, conn *pgx.Conn, limit fit.Limi
 	excess := limit.Excess(o.MessageBytes)
 	o.MessageBytes = min(o.MessageBytes, fileMessageBytes) // a stream in files stores no larger message
 	alter := e.constraintSQL(outbox.DDLOptions{Check: o, CheckFunction: e.CheckCalls})
+	admitsLess := limit > 0 && int(limit)+headerRoom < o.MessageBytes
 	switch {
 	case excess != "":
 		fix, remark := fit.Recommend(ctx, conn, e.Table, o, alter...)
 		l.Add(finding.Warn, aboutCheck, finding.TableUnchecked, fix, "%s %s%s", e.Table.Name, excess, remark)
-	case limit > 0 && int(limit)+headerRoom < o.MessageBytes:
+	case admitsLess:
 		l.Add(finding.OK, aboutCheck, "", sqlfix.Locking(alter...),
 			"%s refuses payloads over %s, although a message may have %s; to admit them in %s:",
 			outbox.CheckName, human.Size(int64(limit)), human.Size(int64(o.MessageBytes)), e.Table.Name)

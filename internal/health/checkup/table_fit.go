@@ -24,21 +24,22 @@ func (r *DoctorReport) checkTables(ctx context.Context, s *inspection, pg *Postg
 		return l
 	}
 	err := s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		found := fit.Examine(ctx, conn, c.Slot, s.seen)
-		l = append(found.Amend(l), found.Findings...)
+		examined := fit.Examine(ctx, conn, c.Slot, s.seen)
+		l = append(examined.Amend(l), examined.Findings...)
 		indexOf := func(code finding.Code) int {
 			return slices.IndexFunc(l, func(f finding.Finding) bool { return f.Code == code })
 		}
-		if o.Retention > 0 && found.AgeFix != "" && indexOf(finding.TimeMissing) < 0 {
-			l.Add(finding.Warn, outbox.ColumnCreatedAt, finding.TimeMissing, found.AgeFix, "retention needs a column that tells the age of rows")
+		if o.Retention > 0 && examined.AgeFix != "" && indexOf(finding.TimeMissing) < 0 {
+			l.Add(finding.Warn, outbox.ColumnCreatedAt, finding.TimeMissing, examined.AgeFix,
+				"retention needs a column that tells the age of rows")
 		}
 		if slices.ContainsFunc(l, func(f finding.Finding) bool { return f.Fix == fit.MapByHand }) {
 			r.fixes.Setup = fit.MapByHand // setup would refuse the table
 		}
-		if found.Fresh && found.Setup != "" { // a constraint has to wait until the layout is settled
-			r.fixes.Setup = found.Setup
+		if examined.Fresh && examined.Setup != "" { // a constraint has to wait until the layout is settled
+			r.fixes.Setup = examined.Setup
 			outdated := pg.judgeColumns(c.Slot)
-			c.Slot.Layout = found.Layout
+			c.Slot.Layout = examined.Layout
 			if err := pg.askTables(ctx, conn, c.Slot); err != nil {
 				return err
 			}
@@ -48,7 +49,7 @@ func (r *DoctorReport) checkTables(ctx context.Context, s *inspection, pg *Postg
 		check := outbox.CheckOptions{Layout: c.Slot.Layout, MessageBytes: int(nats.MessageBytes())}
 		l = append(l, pg.checkConstraint(ctx, conn, c.Slot, outbox.DDLOptions{Check: check, CheckFunction: o.CheckFunction})...)
 		// Before the first set-up, a single missing table may only be misnamed, so name similar ones.
-		if i := indexOf(finding.TableMissing); i >= 0 && found.Fresh && len(c.Slot.Tables) == 1 {
+		if i := indexOf(finding.TableMissing); i >= 0 && examined.Fresh && len(c.Slot.Tables) == 1 {
 			hint, err := fit.Similar(ctx, conn, c.Slot.Tables[0])
 			l[i].Text += hint
 			return err

@@ -46,8 +46,9 @@ func (j *postgresJudge) nullable() {
 // types judges the types of the payload and headers columns. An unusual type of the payload is a warning, and headers
 // that are neither JSON nor text are a failure.
 func (j *postgresJudge) types() {
-	if column := j.column(outbox.ColumnPayload); column != nil &&
-		!typeIn(column, "jsonb", "json", "text", "bytea", "character varying", "oid") { // slot reports oid
+	// The type oid is listed only because package slot reports it already.
+	noWarning := []string{"jsonb", "json", "text", "bytea", "character varying", "oid"}
+	if column := j.column(outbox.ColumnPayload); column != nil && !typeIn(column, noWarning...) {
 		j.Add(finding.Warn, "columns", finding.ColumnType, "", "%s is %s: consumers get the text that PostgreSQL makes of it",
 			column.Name, column.Type)
 	}

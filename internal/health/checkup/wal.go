@@ -37,13 +37,15 @@ func lookAtWAL(ctx context.Context, conn *pgx.Conn, s slot.State) serverWAL {
 		FROM pg_control_checkpoint()`, pid)
 	results, _ := conn.PgConn().Exec(ctx, sql).ReadAll() // partial answers are used
 	if len(results) > 0 && len(results[0].Rows) > 0 {
-		if lsn, err := pglogrepl.ParseLSN(string(results[0].Rows[0][0])); err == nil {
+		walsender := results[0].Rows[0]
+		if lsn, err := pglogrepl.ParseLSN(string(walsender[0])); err == nil {
 			look.sent = &lsn
 		}
 	}
 	if len(results) > 1 && len(results[1].Rows) > 0 {
-		bytes, err1 := strconv.ParseFloat(string(results[1].Rows[0][0]), 64)
-		age, err2 := strconv.ParseFloat(string(results[1].Rows[0][1]), 64)
+		sinceCheckpoint := results[1].Rows[0]
+		bytes, err1 := strconv.ParseFloat(string(sinceCheckpoint[0]), 64)
+		age, err2 := strconv.ParseFloat(string(sinceCheckpoint[1]), 64)
 		if err1 == nil && err2 == nil && age >= leastCheckpoint {
 			look.written = new(max(0, bytes/age))
 		}

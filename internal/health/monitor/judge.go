@@ -38,9 +38,9 @@ const behindAfter = 10 * time.Second
 // could lead, and UnreadSince is set while there is flushed WAL that PostgreSQL has not sent.
 func judgeSelf(s pump.Status, now time.Time) verdict {
 	since := func(t time.Time) time.Duration { return now.Sub(t).Round(time.Second) }
-	lag, known := s.Lag(now)
+	lag, lagKnown := s.Lag(now)
 	// A stall counts from the last stored event, but not from before the oldest pending event or the present state.
-	lastStored := latest(s.LastStored, s.Oldest, s.Since)
+	quietSince := latest(s.LastStored, s.Oldest, s.Since)
 	switch {
 	case s.State == pump.StateStopped || s.State == pump.StateDraining:
 		return stopping(s, now).notReady("the relay is stopping")
@@ -58,11 +58,12 @@ func judgeSelf(s pump.Status, now time.Time) verdict {
 			Level: finding.Fail, Text: "Held back", Since: &s.UnreadSince, Reason: heldBack(s, now),
 			Detail: "Restore the standby, or remove its slot from the setting.",
 		}.notReady(heldBack(s, now))
-	case s.Events > 0 && now.Sub(lastStored) >= stalledAfter:
+	case s.Events > 0 && now.Sub(quietSince) >= stalledAfter:
 		return verdict{
-			Level: finding.Fail, Text: "Stalled", Since: &lastStored, Reason: cmp.Or(s.WaitingFor, "events are pending and nothing is stored"),
+			Level: finding.Fail, Text: "Stalled", Since: &quietSince,
+			Reason: cmp.Or(s.WaitingFor, "events are pending and nothing is stored"),
 			Detail: pending(s, now),
-		}.notReady(fmt.Sprintf("%d events are pending, and nothing was stored for %s", s.Events, since(lastStored)))
+		}.notReady(fmt.Sprintf("%d events are pending, and nothing was stored for %s", s.Events, since(quietSince)))
 
 	case s.WaitingFor != "":
 		return paused(s, now)
@@ -75,11 +76,11 @@ func judgeSelf(s pump.Status, now time.Time) verdict {
 		return verdict{Text: "Standing by", Detail: standsBy(s.Slot)}
 	case s.State == pump.StateResuming:
 		return resuming(s)
-	case known && lag >= behindAfter:
+	case lagKnown && lag >= behindAfter:
 		return verdict{Level: finding.Warn, Text: "Delivering, but behind.", Detail: pending(s, now)}
 	case s.Events > 0, !s.UnreadSince.IsZero():
 		return verdict{Text: "Delivering.", Detail: pending(s, now)}
-	case !known:
+	case !lagKnown:
 		return verdict{Text: "Delivering.", Detail: "PostgreSQL has not reported yet that it has nothing more to send."}
 	}
 	return verdict{Text: "Delivering. Nothing is pending."}
@@ -260,8 +261,8 @@ func (d *danger) measure(s *slot.Slot, rates WALRates) {
 	}
 	safe := float64(max(*s.SafeWALBytes, 0)) // negative once the slot exceeds its limit
 	part := 1.0
-	if whole := float64(*s.RetainedBytes) + safe; whole > 0 {
-		part = float64(*s.RetainedBytes) / whole
+	if limit := float64(*s.RetainedBytes) + safe; limit > 0 {
+		part = float64(*s.RetainedBytes) / limit
 	}
 	d.UsedPart = &part
 	if rates.Written != nil && *rates.Written > 0 {

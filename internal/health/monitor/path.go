@@ -38,10 +38,11 @@ const (
 func (v pageView) path(judged verdict, seen overview) []station {
 	s := v.Status
 	stuck := seen.Stalled()
+	rate := v.Figures[0]
 	p := []station{
 		atTable:     {Kind: "table", Name: v.Table, Figure: human.Unknown, Unit: "oldest pending"},
 		atSlot:      {Kind: "slot", Name: v.Slot, Figure: human.Unknown, Unit: "WAL retained", Level: v.Danger.Level},
-		atRelay:     {Kind: "relay", Name: string(s.State), Figure: v.Figures[0].Now, Unit: v.Figures[0].Suffix, Level: judged.Level},
+		atRelay:     {Kind: "relay", Name: string(s.State), Figure: rate.Now, Unit: rate.Suffix, Level: judged.Level},
 		atStream:    {Kind: "stream", Name: v.Stream, Figure: human.Unknown, Unit: "messages", Level: streamLevel(seen)},
 		atConsumers: {Kind: "consumers", Name: "unknown", Figure: human.Unknown, Level: stuck.Worst(), Cut: len(stuck) > 0},
 	}
@@ -158,9 +159,10 @@ func leaderPage(s *slot.Slot, listen string) string {
 
 // LostAt returns when PostgreSQL will invalidate the slot if this relay stays paused at the stream. It returns nil if
 // the relay is not paused there, if the slot is lost already, or if that time is unknown or more than warningLeft away.
-// A relay that cannot reach PostgreSQL has no figures for a prediction.
+// A relay that cannot reach PostgreSQL has no current figures for a prediction.
 func (v pageView) LostAt() *time.Time {
 	s := v.Status
+	// The break is at the stream if the relay leads, or leaves the slot free for want of NATS.
 	pausedAtStream := s.WaitingFor != "" && cutAt(s, finding.Fail) == atStream
 	if !pausedAtStream || v.Danger.LostIn == nil {
 		return nil

@@ -77,7 +77,8 @@ func (w *streamWatch) wanted(newest int) {
 		w.err = nil
 		w.askedAt = time.Time{}
 	}
-	if w.err == nil || time.Since(w.askedAt) >= streamAgain {
+	backingOff := w.err != nil && time.Since(w.askedAt) < streamAgain // askedAt is the time of the error
+	if !backingOff {
 		w.looking = true
 		w.dialledAt = time.Now()
 		w.owner.Go(w.look)
@@ -170,9 +171,9 @@ func (w *streamWatch) tell(view *stream.View, err error) {
 func (w *streamWatch) awaitFresh(ctx context.Context) {
 	w.mu.Lock()
 	answered := w.answered
-	coming := w.looking && time.Since(w.askedAt) > streamFresh
+	worthWaiting := w.looking && time.Since(w.askedAt) > streamFresh
 	w.mu.Unlock()
-	if coming {
+	if worthWaiting {
 		select {
 		case <-answered:
 		case <-ctx.Done():

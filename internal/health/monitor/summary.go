@@ -38,14 +38,14 @@ type alarm struct {
 }
 
 // due is called once a minute with the present level of a warning, 0 if there is nothing to warn of. It reports whether
-// to log the warning: when it begins, when its level rises, and at an interval of every minutes while it lasts.
-func (a *alarm) due(level, every int) bool {
+// to log the warning: when it begins, when its level rises, and every remindMinutes while it lasts.
+func (a *alarm) due(level, remindMinutes int) bool {
 	if level == 0 {
 		*a = alarm{}
 		return false
 	}
 	worse := level > a.level
-	reminder := a.minutes%every == 0
+	reminder := a.minutes%remindMinutes == 0
 	a.level = level
 	a.minutes++
 	return worse || reminder

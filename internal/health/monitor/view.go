@@ -161,28 +161,37 @@ func figuresOf(s pump.Status, samples []sample, now time.Time) []figure {
 		}
 	}
 	lagText := human.Unknown
-	unit := "events"
 	if lag, known := shownLag(s, now); known {
 		lagText = human.ShortSpan(lag.Seconds())
 	}
+	eventsSuffix := "events"
 	if s.Events == 1 {
-		unit = "event"
+		eventsSuffix = "event"
 	}
 	events := human.Unknown // a standby reads none
 	if s.Leading() {
 		events = human.Count(uint64(s.Events))
 	} else if yieldedStillPending(s) { // it has given up the slot for want of NATS, and its events still wait
 		events = human.Count(uint64(s.Yielded.Events))
-		unit = "or more"
+		eventsSuffix = "or more"
 	}
 	return []figure{
-		{"Rate", "events_per_second", "count", rate, "events/s", "Events stored in the stream, each second."},
-		{"Lag", "lag_seconds", "seconds", lagText, "", "Age of the oldest pending event; 0 when none is pending."},
 		{
-			"Latency", "latency_mean_seconds latency_max_seconds", "seconds", latency, "",
-			"From commit to stored: mean, and the slowest as a thin line.",
+			Title: "Rate", Series: "events_per_second", Unit: "count", Now: rate, Suffix: "events/s",
+			Help: "Events stored in the stream, each second.",
 		},
-		{"Pending", "events", "count", events, unit, "Events that relay has read and not yet stored. PostgreSQL may have more."},
+		{
+			Title: "Lag", Series: "lag_seconds", Unit: "seconds", Now: lagText,
+			Help: "Age of the oldest pending event; 0 when none is pending.",
+		},
+		{
+			Title: "Latency", Series: "latency_mean_seconds latency_max_seconds", Unit: "seconds", Now: latency,
+			Help: "From commit to stored: mean, and the slowest as a thin line.",
+		},
+		{
+			Title: "Pending", Series: "events", Unit: "count", Now: events, Suffix: eventsSuffix,
+			Help: "Events that relay has read and not yet stored. PostgreSQL may have more.",
+		},
 	}
 }
 

@@ -59,7 +59,8 @@ func (l *WALLook) Rates(last WALLook) (r WALRates) {
 		return r
 	}
 	if l.FlushLSN != nil && last.FlushLSN != nil {
-		r.Written = new(max(0, float64(int64(*last.FlushLSN)-int64(*l.FlushLSN))/elapsed))
+		written := int64(*last.FlushLSN) - int64(*l.FlushLSN) // signed, in case the end of the WAL has gone back
+		r.Written = new(max(0, float64(written)/elapsed))
 	}
 	if l.Safe != nil && last.Safe != nil {
 		r.Shrinks = new(float64(*l.Safe-*last.Safe) / elapsed)
