@@ -16,7 +16,7 @@
 //	checklist_     the fixture of the production checklist: its reader, roles, shop and judge
 //	procedure_     the manual's procedures, on the set-up of the production checklist
 //	disaster_      dropped slots and publications, failovers and killed repairs, under load
-//	heal           the automatic repair, and when it refuses; heal_shortpath has its window of recent rows
+//	heal           the automatic repair, and when it refuses; heal_shortpath has its lookback, the window of recent rows
 //	migration      the application's inserts while a migration waits for relay's lock
 //	audit          the leader's periodic comparison of table and stream
 //	retention      the deletion of delivered rows; partition has the partitions
