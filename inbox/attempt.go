@@ -54,7 +54,8 @@ type attempt struct {
 	committed bool // the database has the attempt's claim; set by settle
 }
 
-// call calls the handler. It returns nil if the transaction is to be committed.
+// call calls the handler, and records in the attempt its error and the state in which it has left the transaction. It
+// returns nil if the caller is to commit: the handler has succeeded, and has not committed or rolled back itself.
 func (a *attempt) call(ctx context.Context, tx pgx.Tx, handle func(pgx.Tx) error) error {
 	a.called = true
 	a.failure = handle(a.watch(tx))
@@ -103,10 +104,11 @@ func (a *attempt) unclear(err error) bool {
 	return a.failure != nil || a.ended || refusal(err)
 }
 
-// settle finds out what has become of an unclear attempt, and writes its dead letter if it needs one. tx is a later
-// transaction, and err is the error of the attempt's own.
+// settle asks the database whether the attempt has committed its claim, as its handler may have done, and sets
+// a.committed. If the claim is committed although the attempt has failed, settle writes a dead letter, because another
+// attempt would take the event for a duplicate. tx is a later transaction, and err is the error of the attempt's own.
 func (a *attempt) settle(ctx context.Context, tx pgx.Tx, err error) error {
-	if a.broken {
+	if a.broken { // the server may still be working on a commit
 		if err := a.awaitEnd(ctx, tx); err != nil {
 			return err
 		}
@@ -141,23 +143,27 @@ func (a *attempt) deadLetter(err error) (reason *committedError, needed bool) {
 
 func (a *attempt) endedWithoutError() bool { return a.ended && a.failure == nil }
 
-// result returns the result of a settled attempt, and notes a dead letter in its event.
+// result returns the outcome of an attempt after settle has found out whether its claim was committed. err is the error
+// of the attempt's own transaction. If settle has written a dead letter, result marks the event as buried, and returns
+// the dead letter's reason.
 func (a *attempt) result(err error) error {
 	dead, isDead := a.deadLetter(err)
 	switch {
 	case isDead:
 		a.event.buried = true
 		return dead
-	case a.committed:
+	case a.committed: // by the handler, which has then returned nil
 		return nil
-	case a.endedWithoutError():
+	case a.endedWithoutError(): // the handler has ended the transaction without committing the claim
 		return errRolledBack
 	}
 	return err
 }
 
-// conclude returns the result of an attempt whose transaction has returned err. If the attempt is unclear, it asks
-// until the database answers, and at least once even during a stop: no other process could find out.
+// conclude returns the result of an attempt whose transaction has returned err. That is err itself, unless the attempt
+// is unclear: its handler may have committed the event's claim. Then conclude asks until the database answers, and at
+// least once even during a stop, because no other process could find out. If it has to give up, it returns a
+// *lostError.
 func (r *runner) conclude(ctx context.Context, a *attempt, err error) error {
 	if !a.unclear(err) {
 		return err

@@ -22,7 +22,8 @@ type claims struct {
 	at            time.Time        // the processed_at of the claim, if the batch has one event; see attempt.go
 }
 
-// queueClaim adds the claim to the statements. Its result is valid when they have run.
+// queueClaim adds the statement that claims a batch: it inserts the events' ids into processed_events, and raises the
+// last numbers of their aggregates. The returned claims are filled in when the statements run.
 func (s *service) queueClaim(statements *pgx.Batch, batch []*delivery) *claims {
 	c := &claims{consumer: s.Name, batch: batch, won: make(map[string]bool, len(batch))}
 	var events []*delivery // a batch can have an event twice
@@ -59,7 +60,7 @@ func (s *service) queueClaim(statements *pgx.Batch, batch []*delivery) *claims {
 // after a handler has ended the transaction.
 func (c *claims) timed() bool { return len(c.batch) == 1 }
 
-// scan reads the two kinds of rows that claimSQL returns.
+// scan reads the rows of claimSQL: the claimed events into c.won, and their aggregates' previous numbers into c.last.
 func (c *claims) scan(rows pgx.Rows) error {
 	var name string // the id of an event or of an aggregate
 	var previous int64
@@ -79,10 +80,14 @@ func (c *claims) scan(rows pgx.Rows) error {
 	return err
 }
 
-// claimSQL returns a row (id, -1) for each event that it claims, and (aggregate, last number) for each of their
-// aggregates. It takes both in sorted order, so that two claims never deadlock. IS TRUE makes PostgreSQL hash the
-// claimed ids; as a join it would loop over them, since it expects ten elements in an array. If timed, each row also
-// has its processed_at.
+// claimSQL returns the statement that claims events: it inserts them into processed_events and, if numbered, raises
+// their aggregates' numbers in inbox_sequences. events is the SQL of a table with a row for each event, and stored
+// lists the columns to copy from it.
+//
+// The statement returns a row (id, -1) for each event that it claims, and (aggregate, previous number) for each of
+// their aggregates. If timed, each row also has its processed_at. It locks events and aggregates in sorted order, so
+// that two claims never deadlock. IS TRUE makes PostgreSQL hash the claimed ids; as a join it would loop over them,
+// since it expects ten elements in an array.
 //
 // A dead letter keeps its claim. So if the claim is won again, somebody has deleted it for a replay, and the dead
 // letter goes: its retry would be a second effect.
@@ -107,8 +112,9 @@ func claimSQL(events, stored string, numbered, timed bool) string {
 	TABLE claimed UNION ALL TABLE advanced`
 }
 
-// fresh returns the events that were not processed before. The error is a *collisionError if one of the others is no
-// duplicate.
+// fresh returns the events that this claim has won, because they were not processed before. It uses c.won up, so it can
+// be called only once. The error is a *collisionError if one of the other events is no duplicate, but has the id of a
+// different event.
 func (c *claims) fresh(ctx context.Context, tx pgx.Tx) ([]*delivery, error) {
 	fresh := make([]*delivery, 0, len(c.batch))
 	var known []*delivery
@@ -135,7 +141,8 @@ func rowsOf(consumer string, events int) *rowSource {
 	return &rowSource{single: events == 1, args: []any{consumer}}
 }
 
-// addColumn adds a column to the table e, with the value of each event.
+// addColumn adds a column to the table that a statement gets as its arguments, with the value of each event: as a
+// scalar for a single event, and otherwise as an array.
 func addColumn[T any](to *rowSource, name, sqlType string, events []*delivery, value func(*delivery) T) {
 	if to.single {
 		to.args = append(to.args, value(events[0]))

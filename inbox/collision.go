@@ -46,6 +46,8 @@ func (d *delivery) origin() outbox.Origin {
 	return origin
 }
 
+// ownFingerprint returns what tells the event from another one with the same id: its source, its content and the time
+// of its commit. That time stays 0, for unknown, if a repair has sent the event.
 func (d *delivery) ownFingerprint() fingerprint {
 	f := fingerprint{
 		Source:  hashOf([]byte(inboxrow.Source(d.origin()))),
@@ -77,7 +79,9 @@ func hashOf(parts ...[]byte) uint64 {
 
 const fingerprintSelect = `SELECT event_id, fingerprint FROM processed_events WHERE consumer = $1 AND event_id = ANY ($2::text[])`
 
-// checkCollisions compares events whose ids are processed with the events that had these ids.
+// checkCollisions checks that events whose ids are in processed_events really are duplicates, by comparing their
+// fingerprints with the stored ones. It returns a *collisionError for the first event whose id another source has used
+// for a different event.
 func checkCollisions(ctx context.Context, tx pgx.Tx, consumer string, known []*delivery) error {
 	if len(known) == 0 {
 		return nil

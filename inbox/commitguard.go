@@ -18,11 +18,14 @@ const (
 
 var errHandlerEnded = errors.New("the handler has committed or rolled back its transaction")
 
-// closeGuard allows the commit. A pipelinedTx needs no round trip for that.
+// closeGuard allows the commit of a batch, by closing the cursor that has made every commit fail while the handlers
+// ran.
 func closeGuard(ctx context.Context, tx pgx.Tx) error {
 	if sessionOf(ctx, tx).status != sessionInTransaction { // a statement has failed, which the commit reports
 		return nil
 	}
+	// A pipelinedTx saves a round trip by sending CLOSE with its COMMIT. It cannot once pgx has adopted the transaction
+	// (native), because pgx then sends the COMMIT.
 	if own, ok := tx.(*pipelinedTx); ok && own.native == nil {
 		own.beforeCommit = guardClose + "; "
 		return nil

@@ -37,7 +37,9 @@ const (
 	probeHistory = `SELECT EXISTS (SELECT FROM pg_attribute WHERE attrelid = to_regclass('inbox_consumers') AND attname = 'history')`
 )
 
-// openSpare makes a pool of one connection beside DB, and warns of settings of DB that can stop the consumer.
+// openSpare sets s.spare to a pool of one connection with the settings of DB, which is free even if the workers have
+// taken all of DB's. If DB is no pgx pool, it is its own spare. openSpare also warns of settings of DB that can stall
+// the consumer.
 func (s *service) openSpare(ctx context.Context) (closeSpare func(), err error) {
 	pool, ok := s.DB.(*pgxpool.Pool)
 	if !ok {
@@ -110,7 +112,9 @@ func (s *service) checkDatabase(ctx context.Context) error {
 	}
 }
 
-// inspect finds out what the database offers. It prepares no statement before it knows that they work.
+// inspect is one attempt of checkDatabase. It records in s which tables the database has and whether a pooler is in
+// front of it, and refuses a database that lacks what the configuration needs. If the database has all tables
+// (extended), it then registers the JetStream consumers there. It prepares no statement before it knows that they work.
 func (s *service) inspect(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, questionTimeout)
 	defer cancel()
@@ -138,7 +142,8 @@ func (s *service) inspect(ctx context.Context) error {
 	return s.register(ctx)
 }
 
-// runProbes sets extended, keepsHistory, firstServer and settings, and returns the id of the transaction's backend.
+// runProbes fails if this role cannot write to the first three tables. Otherwise it records in s what else the database
+// has, which server it is, and the session's settings. It returns the process id of the transaction's backend.
 func (s *service) runProbes(ctx context.Context, tx pgx.Tx) (backend uint32, err error) {
 	if _, err := tx.Exec(ctx, probe); err != nil {
 		return 0, err
@@ -153,7 +158,9 @@ func (s *service) runProbes(ctx context.Context, tx pgx.Tx) (backend uint32, err
 const poolerText = "the connection pooler does not keep prepared statements: " +
 	"add default_query_exec_mode=cache_describe to the database URL, or set max_prepared_statements in PgBouncer 1.21 or later"
 
-// checkPooler prepares a statement of the same name on two connections. That fails only if they share a session.
+// checkPooler returns ErrPooler if the pool relies on prepared statements, and a pooler does not keep them for each
+// client. To find out, it prepares a statement of the same name on two connections, which fails only if they share a
+// session.
 func (s *service) checkPooler(ctx context.Context) error {
 	pool, ok := s.DB.(*pgxpool.Pool)
 	if !ok || !s.pooled || pool.Config().ConnConfig.DefaultQueryExecMode != pgx.QueryExecModeCacheStatement {
@@ -199,6 +206,7 @@ func (r *runner) awaitDatabase(ctx context.Context, lost *lostError, since time.
 		if err == nil {
 			otherServer := !server.Equal(lost.server)
 			outageSeen := r.lastOutage.After(since) // by this worker or another one
+			// Before the transaction had begun, the event cannot have broken the connection.
 			return !lost.begun || otherServer || outageSeen
 		}
 		if errors.Is(err, errReadOnly) { // so are the other sessions, probably, and each would cost a pause

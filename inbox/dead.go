@@ -93,9 +93,10 @@ func reasonText(reason error) string {
 	return text
 }
 
-// moveToDead writes an event into inbox_dead and marks it as processed, so that another delivery does nothing. It also
-// notes the event's number, so that the next event of the aggregate is no gap. An event that another delivery has
-// processed meanwhile is not dead.
+// moveToDead writes an event into inbox_dead under id, and claims that id, so that another delivery does nothing. Under
+// the event's own id the claim also records its number, so that the aggregate's next event is no gap. The same
+// transaction removes the event from inbox_held, if it comes from there. If the id has a claim already, the event
+// counts as a duplicate, and is not dead.
 func (r *runner) moveToDead(ctx context.Context, d *delivery, id, reason string) error {
 	claimed := d
 	if id != d.ID {
@@ -159,6 +160,7 @@ func FindDead(ctx context.Context, db DB, consumer, eventID string) (e DeadEvent
 	return e, nil
 }
 
+// findDead reads an event's row of inbox_dead, or returns ErrNotDead. lock is a locking clause of SQL, or empty.
 func findDead(ctx context.Context, tx pgx.Tx, consumer, eventID, lock string) (e DeadEvent, err error) {
 	rows, err := tx.Query(ctx, deadSelect+`WHERE consumer = $1 AND event_id = $2 `+lock, consumer, eventID)
 	if err != nil {
@@ -212,8 +214,8 @@ func settleRetry(ctx context.Context, db DB, a *attempt, err error) error {
 	return a.result(err)
 }
 
-// retryIn is Retry inside a transaction. The attempt's event has only an id, and gets the rest from inbox_dead before
-// handle is called.
+// retryIn takes an event out of inbox_dead and calls handle for it, both in tx. a.event has only an id, and gets the
+// rest from its row. If the event has had its effect already, only the row is deleted.
 func retryIn(ctx context.Context, tx pgx.Tx, a *attempt, handle func(pgx.Tx) error) error {
 	dead, open, err := takeDead(ctx, tx, a.consumer, a.event.ID)
 	if err != nil || !open {
@@ -223,6 +225,7 @@ func retryIn(ctx context.Context, tx pgx.Tx, a *attempt, handle func(pgx.Tx) err
 	// If the handler commits and then fails, the new dead letter adds this attempt to the count. But a retry that was
 	// requested has been counted already, when its request was taken; see retryTake.
 	a.event.attempts = max(0, dead.Attempts-1)
+	// The claim gets this transaction's time, by which settle can tell whether the handler has committed it.
 	if err := tx.QueryRow(ctx, claimRenew, a.consumer, dead.ID).Scan(&a.claimedAt); err != nil {
 		return err
 	}

@@ -23,8 +23,9 @@ func (s *service) precedesStart(d *delivery) bool {
 	return d.Header.Get(outbox.HeaderRepaired) != "" && d.CommittedAt.Before(s.served.historyEnd)
 }
 
-// discardHistory takes events whose claims were won, records those that precede the start in inbox_discarded, and
-// returns the others. last has the aggregates' last numbers.
+// discardHistory returns the events of fresh that are to be handled, and overwrites that slice. fresh has the events
+// that tx has claimed. Those that were committed before the service's start, and sent by a repair, are not wanted: it
+// marks them as discarded, and records them in inbox_discarded. last has the aggregates' last numbers.
 func (r *runner) discardHistory(
 	ctx context.Context, tx pgx.Tx, fresh []*delivery, last map[string]int64,
 ) ([]*delivery, error) {

@@ -13,8 +13,9 @@ import (
 
 var errNoID = errors.New("the message has no Nats-Msg-Id: nothing tells its second delivery from its first")
 
-// process gives the events of a batch their effects, unless they had them before. After an error none has had its
-// effect, unless it is buried.
+// process handles a batch, and commits all its effects in one transaction; events that were processed before are
+// skipped. After an error no event has had its effect, unless it is marked as buried: its handler has committed, and
+// then failed.
 func (r *runner) process(ctx context.Context, batch []*delivery) error {
 	for _, d := range batch {
 		d.handled = false
@@ -26,15 +27,20 @@ func (r *runner) process(ctx context.Context, batch []*delivery) error {
 	if slices.ContainsFunc(batch, (*delivery).suspect) {
 		return r.processSuspects(ctx, batch)
 	}
+	// The batch waits for an event that must be handled alone, and for the retry of a dead event of its aggregates.
 	leave := r.gate.enter(&pass{events: batch})
 	defer leave()
 	return r.effects(ctx, batch)
 }
 
-// effects is the transaction of a batch. All that precedes the handler takes one round trip.
+// effects runs the transaction of a batch. Its opening statements, which take one round trip, claim the events, ask
+// which aggregates are held, and delete the events' rows in inbox_held and their crash notes in inbox_dead. Then the
+// handler gets the events that were not processed before. If one of those must wait behind a held or dead event,
+// effects rolls back instead, and returns a heldError with the held aggregates.
 func (r *runner) effects(ctx context.Context, batch []*delivery) error {
 	defer r.warnIfSlow(batch[0]).Stop()
 	opening := &pgx.Batch{}
+	// These two results are filled in when the opening statements run, which is before the function below is called.
 	c := r.queueClaim(opening, batch)
 	held := r.queueHeldCheck(opening, batch)
 	r.queueRelease(opening, batch)
@@ -72,7 +78,7 @@ func (r *runner) effects(ctx context.Context, batch []*delivery) error {
 		return r.handleSingle(ctx, tx, single, c.last)
 	})
 	if err != nil {
-		originals.restore(batch...)
+		originals.restore(batch...) // the handler may have changed payloads or headers
 	}
 	return r.conclude(ctx, single, err)
 }
@@ -93,8 +99,9 @@ func (r *runner) handleSingle(ctx context.Context, tx pgx.Tx, a *attempt, last m
 	return a.call(ctx, tx, func(tx pgx.Tx) error { return r.call(ctx, tx, a.event) })
 }
 
-// handleGuarded checks the numbers of a larger batch's events and calls the application for them, while the guard makes
-// every commit fail (see commitguard.go). Then it allows the commit.
+// handleGuarded calls the application for the events of a batch of several, after checking their numbers against last,
+// the aggregates' last numbers. Meanwhile a guard makes every commit fail, since a handler's commit would mark the
+// whole batch as processed. At the end it closes the guard, which allows the commit.
 func (r *runner) handleGuarded(ctx context.Context, tx pgx.Tx, events []*delivery, last map[string]int64) error {
 	perCall := 1
 	if r.HandleBatch != nil {

@@ -48,7 +48,9 @@ func identityOf(info *jetstream.ConsumerInfo) int32 {
 
 func (s *service) tableScope() int32 { return scopeOf("tables", s.Name, "") }
 
-// watch ends the transactions of replicas that have lost the pin, and reports what uses up MaxAckPending.
+// watch looks at the lanes periodically until ctx ends, for two purposes. It warns, at most once a minute, if events
+// that are stuck use up MaxAckPending. And if a worker seems blocked after this replica has had the pin for EvictAfter,
+// it ends the transactions of the replicas that have lost the pin.
 func (r *runner) watch(ctx context.Context) {
 	var before census
 	var reported time.Time
@@ -67,7 +69,8 @@ func (r *runner) watch(ctx context.Context) {
 	}
 }
 
-// reportMaxAckPending logs why JetStream delivers no more, and reports whether it has.
+// reportMaxAckPending logs a warning if two successive looks at the lanes show that stuck events use up MaxAckPending,
+// so that JetStream delivers no more. It returns whether it has logged one.
 func (r *runner) reportMaxAckPending(before, now census) bool {
 	switch maxAckPending := r.info.Config.MaxAckPending; {
 	case stalledByRollout(before, now, maxAckPending):
@@ -109,7 +112,8 @@ func (r *runner) evictSilent(ctx context.Context) {
 	}
 }
 
-// evict runs evictOthers or evictUnseen, and logs the result.
+// evict ends open transactions of other replicas, whose locks would block this one, and logs the result. statement is
+// evictOthers or evictUnseen, each of which terminates their backends and returns how many.
 func (r *runner) evict(ctx context.Context, statement string, args ...any) {
 	question, cancel := context.WithTimeout(ctx, questionTimeout)
 	defer cancel()

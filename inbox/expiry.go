@@ -28,8 +28,9 @@ type position struct {
 	known    bool   // this process has seen every delivery since that of sequence
 }
 
-// advance takes the next delivery, and returns the sequences that JetStream has skipped before it. After a delivery
-// that this process has not seen, it reports no jump: that delivery may have had the sequences in between.
+// advance moves the position to the next delivery. ok reports that JetStream has skipped stream sequences before it,
+// and skipped has them. After a delivery that this process has not seen, ok is false: that delivery may have had the
+// sequences in between.
 func (p *position) advance(d *delivery) (skipped span, ok bool) {
 	p.known = p.known && d.number == p.number+1
 	p.number = d.number
@@ -60,8 +61,12 @@ func deliverable(info *jetstream.ConsumerInfo) bool {
 	return !info.Paused && info.NumAckPending < info.Config.MaxAckPending
 }
 
-// jumpIsExpiry reports whether the messages that JetStream has skipped before a delivery have expired. It asks until
-// JetStream answers, and at least once even during a stop. Meanwhile its caller sends no pull request.
+// jumpIsExpiry reports whether the messages that JetStream has skipped before a delivery have expired. A jump proves
+// nothing for a consumer with a filter, and is no loss for a new one that has just begun at the stream's oldest
+// message.
+//
+// It asks until JetStream answers, and at least once even during a stop; known is false if it has to give up. Meanwhile
+// its caller sends no pull request.
 func (r *runner) jumpIsExpiry(ctx context.Context, d *delivery) (expired, known bool) {
 	if r.filtered.Load() {
 		return false, true

@@ -32,8 +32,9 @@ type expiryWatch struct {
 	undecided *span
 }
 
-// newExpiryWatch takes the first look, and returns the consumer's position. While the look leaves messages undecided it
-// looks again, until ctx ends: the first pull request would move the consumer past them.
+// newExpiryWatch returns a session's watch after a first look for expired messages, and the consumer's position, from
+// which read detects jumps. The position is zero, for unknown, if the look has failed. While the look cannot decide
+// whether messages were lost, it is repeated until ctx ends: the first pull request would move the consumer past them.
 func (r *runner) newExpiryWatch(ctx context.Context, from source) (*expiryWatch, position) {
 	w := &expiryWatch{runner: r, seen: observation{caughtUp: from.history.CaughtUp}}
 	w.identify(from.info)
@@ -62,7 +63,8 @@ func (w *expiryWatch) identify(info *jetstream.ConsumerInfo) {
 	}
 }
 
-// run looks until ctx ends, and once more then, for the replica that comes next.
+// run looks for expired messages periodically, records those that are reported, and saves the consumer's history. When
+// ctx ends it looks and saves once more, for the replica that comes next.
 func (w *expiryWatch) run(ctx context.Context) {
 	for {
 		select {
@@ -116,9 +118,13 @@ func (w *expiryWatch) lookWithin(ctx context.Context, timeout time.Duration) (fi
 	return w.look(ctx)
 }
 
-// look reports what has expired, and returns the stream's first sequence, 0 if that is not known.
+// look compares the consumer's position with the beginning of the stream, and reports the messages that have expired
+// before their delivery. It also passes the consumer's state on to the runner, and remembers it for the history. It
+// returns the stream's first sequence, 0 if that is not known.
 func (w *expiryWatch) look(ctx context.Context) (first uint64, err error) {
 	var stream jetstream.StreamState
+	// After the first look only a consumer with a filter needs the stream's state: any other sees a loss as a jump in
+	// its deliveries.
 	if w.seen.last == nil || w.filtered.Load() {
 		stream = w.streamState(ctx) // before the position, which may only be later than it
 	}
@@ -129,7 +135,7 @@ func (w *expiryWatch) look(ctx context.Context) (first uint64, err error) {
 	w.identify(info)
 	w.unhandled.observe(info)
 	w.findExpired(stream, info)
-	if w.undecided != nil {
+	if w.undecided != nil { // messages are gone, and the history must tell whether they were needed
 		w.decide(ctx, info)
 	}
 	if w.undecided == nil { // otherwise a later position in the history would hide a loss
@@ -138,8 +144,9 @@ func (w *expiryWatch) look(ctx context.Context) (first uint64, err error) {
 	return stream.FirstSeq, nil
 }
 
-// remember adds a look to the observation. A change of the consumer's filter begins a new observation, which is due to
-// be saved at once.
+// remember stores the consumer's present state in w.seen, and sets w.unsaved if the history in inbox_consumers needs an
+// update. w.seen covers only one filter, so the first look and a change of the filter begin it anew, and make a save
+// due at once.
 func (w *expiryWatch) remember(ctx context.Context, stream jetstream.StreamState, info *jetstream.ConsumerInfo) {
 	if w.seen.last == nil || !sameFilter(w.seen.last, info) {
 		w.save(ctx) // how far the former filter is known to have held
@@ -150,14 +157,16 @@ func (w *expiryWatch) remember(ctx context.Context, stream jetstream.StreamState
 		w.unsaved = true
 	}
 	w.seen.last = info
+	// With nothing pending, a consumer with a filter has had all that it needs, up to the stream's end.
 	if w.filtered.Load() && info.NumPending == 0 && stream.LastSeq > w.seen.caughtUp {
 		w.seen.caughtUp = stream.LastSeq
 		w.unsaved = true
 	}
 }
 
-// findExpired adds the messages between the consumer's position and the stream's first one to the undecided ones,
-// unless the consumer cannot have missed any.
+// findExpired looks for messages that have left the stream ahead of the consumer's position. It adds them to
+// w.undecided, for decide to judge. It ignores them if the consumer has kept up, so that they had other subjects, or if
+// it is new and has just begun at the stream's oldest message.
 func (w *expiryWatch) findExpired(stream jetstream.StreamState, info *jetstream.ConsumerInfo) {
 	next := w.nextNeeded(info)
 	if stream.FirstSeq <= next || w.keptUp(info) || beginsAtEdge(info.Created, stream.FirstTime, info.TimeStamp) {
@@ -169,8 +178,9 @@ func (w *expiryWatch) findExpired(stream jetstream.StreamState, info *jetstream.
 	w.undecided.last = stream.FirstSeq - 1
 }
 
-// decide reports the undecided messages as expired, except those that another replica has passed in time. If the
-// history cannot be read, they stay undecided.
+// decide judges w.undecided, the messages that have left the stream ahead of the consumer's position, and clears it.
+// Those up to the history's CaughtUp are no loss, because a replica has seen that none of them was pending. It reports
+// the others as expired. If the history cannot be read, all stay undecided.
 func (w *expiryWatch) decide(ctx context.Context, info *jetstream.ConsumerInfo) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), questionTimeout) // a stop must not hide a loss
 	defer cancel()
@@ -209,7 +219,9 @@ func (w *expiryWatch) keptUp(now *jetstream.ConsumerInfo) bool {
 	return connected && deliverable(before) && !backlog
 }
 
-// streamState returns the zero value without Config.Stream, and for a stream that deletes what nobody is interested in.
+// streamState asks for the stream's state, and sets w.maxAge. It returns the zero value, in which nothing seems
+// expired, without Config.Stream, after an error, and for a work queue or interest stream, which removes messages as a
+// matter of course.
 func (w *expiryWatch) streamState(ctx context.Context) jetstream.StreamState {
 	if w.Stream == nil {
 		return jetstream.StreamState{}
@@ -222,8 +234,9 @@ func (w *expiryWatch) streamState(ctx context.Context) jetstream.StreamState {
 	return info.State
 }
 
-// save records the expired messages first, because the history would hide them from the next replica. What fails is
-// tried again after the next look, and the workers tell of a database that is unreachable.
+// save writes the queued spans of expired messages to inbox_expired, and then adds w.seen to the consumer's history if
+// it has changed. The spans come first, because the newer history would hide them from the next replica. What fails is
+// tried again after the next look, and not logged: the workers tell of a database that is unreachable.
 func (w *expiryWatch) save(ctx context.Context) {
 	for w.extended && len(w.expired) > 0 {
 		s := <-w.expired

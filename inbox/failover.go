@@ -28,7 +28,8 @@ var (
 	errNewPrimary = errors.New("another server is the primary")
 )
 
-// scanServer reads serverColumns, and ignores those after them.
+// scanServer reads serverColumns, and returns the time of the server's start, which identifies it. The error is
+// errReadOnly if the session cannot write. ignored has a nil for each further column of the row.
 func scanServer(row pgx.Row, ignored ...any) (server time.Time, err error) {
 	var readOnly bool
 	if err := row.Scan(append([]any{&server, &readOnly}, ignored...)...); err != nil {
@@ -40,7 +41,8 @@ func scanServer(row pgx.Row, ignored ...any) (server time.Time, err error) {
 	return server, nil
 }
 
-// askPrimary returns the server that db leads to, if that accepts writes.
+// askPrimary identifies the server that db leads to, by the time of its start. It returns an error if that server does
+// not accept writes.
 func askPrimary(ctx context.Context, db DB) (server time.Time, err error) {
 	ctx, cancel := context.WithTimeout(ctx, questionTimeout)
 	defer cancel()
@@ -53,7 +55,9 @@ func askPrimary(ctx context.Context, db DB) (server time.Time, err error) {
 	return server, err
 }
 
-// followPrimary interrupts the transactions on a former primary, until ctx ends.
+// followPrimary asks periodically which server is the primary, until ctx ends. When another one answers, it resets the
+// pool and interrupts the transactions on the former one, which could otherwise wait for many minutes. A server is
+// identified by the time of its start, and known is that of the present primary.
 func (s *service) followPrimary(ctx context.Context, known time.Time) {
 	// replaced stays true once another server has answered. silent means that the last question has timed out.
 	var replaced, silent bool
@@ -122,8 +126,9 @@ func (all *flights) update(change func()) {
 	change()
 }
 
-// interrupt makes the next or present statement of the chosen transactions fail. It closes the socket, because a
-// handler may use a context of its own.
+// interrupt makes the next or present statement of the chosen transactions fail, and returns their number. It closes
+// the socket, because a handler may use a context of its own. A transaction without a socket is still in Begin, which
+// is cancelled instead.
 func (all *flights) interrupt(chosen func(*flight) bool) (n int) {
 	all.mu.Lock()
 	defer all.mu.Unlock()

@@ -27,16 +27,17 @@ const (
 
 var errOverflow = errors.New("the lanes hold more messages than JetStream's window explains")
 
-// checkBound returns errOverflow if the lanes hold far more messages than the consumer's MaxAckPending allows. It
-// also returns the MaxAckPending for the next call, which can be larger.
+// checkBound returns errOverflow, which ends the session, if the lanes hold far more messages than the consumer's
+// MaxAckPending. That happens when messages expire after their delivery: JetStream counts them as acked and delivers
+// more, while they still wait here. It also returns the MaxAckPending for the next call, which can be larger.
 func (r *runner) checkBound(ctx context.Context, maxAckPending int) (int, error) {
 	// A message stays for a moment after its ack, while the next one is already here.
 	overflows := func() bool { return r.lanes.len() > 2*maxAckPending+r.Concurrency*r.Batch }
 	if !overflows() {
 		return maxAckPending, nil
 	}
-	// Somebody may have raised MaxAckPending, or lowered it below the number of unacked events. Those are all needed
-	// here before any is handled.
+	// Somebody may have raised MaxAckPending, or lowered it below the number of unacked events. A runner needs all
+	// unacked events in its lanes before it handles any, so their number is no overflow either.
 	if info, err := r.Consumer.Info(ctx); err == nil {
 		maxAckPending = max(maxAckPending, info.Config.MaxAckPending, info.NumAckPending)
 	}
@@ -48,8 +49,8 @@ func (r *runner) checkBound(ctx context.Context, maxAckPending int) (int, error)
 	return maxAckPending, errOverflow
 }
 
-// reportForgotten logs and records which of the messages that were given back will not come again. known is the last
-// state of the consumer, or nil.
+// reportForgotten logs and records the lost messages among those that a session has given back to JetStream: a message
+// that has expired since its delivery will not come again. known is the last state of the consumer, or nil.
 //
 // It returns only when that is done, or ctx has ended. While the database is unreachable a loss cannot be recorded, so
 // the next session must wait: then the consumer's position falls behind the stream, which others can see.
@@ -103,8 +104,8 @@ func sequencesOf(messages []*delivery) (sequences []uint64) {
 	return sequences
 }
 
-// recordForgotten takes messages that JetStream counts as acked, and records those that no replica has handled, held or
-// set aside.
+// recordForgotten finds the lost messages among those that JetStream counts as acked (passed): the ones that no replica
+// has handled, held or set aside. It records them in inbox_expired, and returns their stream sequences.
 func (r *runner) recordForgotten(ctx context.Context, passed []*delivery) (lost []uint64, err error) {
 	question, cancel := context.WithTimeout(context.WithoutCancel(ctx), questionTimeout)
 	defer cancel()
@@ -133,7 +134,8 @@ func (r *runner) recordForgotten(ctx context.Context, passed []*delivery) (lost 
 	return lost, r.recordExpired(ctx, spansOf(lost, mostSpans)...)
 }
 
-// spansOf covers sequences with at most so many spans. If it has to bridge gaps, it takes the narrowest.
+// spansOf covers the sequences with no more than most spans. If that takes spans which include other sequences, it
+// bridges the narrowest gaps.
 func spansOf(sequences []uint64, most int) (spans []span) {
 	sorted := slices.Sorted(slices.Values(sequences))
 	gaps := make([]uint64, len(sorted)) // before each

@@ -37,8 +37,9 @@ func (e *GapError) Error() string {
 // errEarly postpones an event under GapWait. It does not count as a failed attempt.
 var errEarly = errors.New("the event waits for its predecessor")
 
-// checkNumber compares an event's number with the last one of its aggregate, and notes it in last. The first event that
-// this consumer gets of an aggregate may have any number.
+// checkNumber compares an event's number with the last one of its aggregate, and raises that number in last. It returns
+// nil if the event is to be handled, errEarly if it is to wait for a missing one, and a *GapError if OnGap refuses it.
+// The first event that this consumer gets of an aggregate, whose last number is then 0, may have any number.
 func (r *runner) checkNumber(d *delivery, last map[string]int64) error {
 	if !d.numbered() {
 		return nil
@@ -61,8 +62,9 @@ func (r *runner) checkNumber(d *delivery, last map[string]int64) error {
 	return nil
 }
 
-// waits reports whether an event is to wait for the missing ones. On a shared consumer even the first event of an
-// aggregate waits: its predecessors may be with another process.
+// waits reports whether an event is to wait for missing earlier ones, which under GapWait it does for GapPatience. The
+// first call that lets it wait sets d.waitingSince. On a shared consumer even the first event of an aggregate waits:
+// its predecessors may be with another process.
 func (r *runner) waits(d *delivery, gap *GapError) bool {
 	mayHaveAnyNumber := gap.LastSequence == 0 && !r.Shared // this consumer has no earlier number of the aggregate
 	if r.OnGap != GapWait || !gap.Missing() || mayHaveAnyNumber {

@@ -38,7 +38,8 @@ func (p *pass) excludes(other *pass) bool {
 	return p.retried != "" && slices.ContainsFunc(other.events, ofRetried)
 }
 
-// enter waits for the earlier work that conflicts with p.
+// enter registers the work p, and waits until the earlier work that conflicts with it has left, or has been running for
+// longer than the gate's patience. The caller must call leave when its work is done.
 func (g *gate) enter(p *pass) (leave func()) {
 	p.entered = make(chan struct{})
 	p.left = make(chan struct{})
@@ -52,7 +53,7 @@ func (g *gate) enter(p *pass) (leave func()) {
 	g.passes = append(g.passes, p)
 	g.mu.Unlock()
 	for _, other := range ahead {
-		<-other.entered
+		<-other.entered // it may be waiting itself, and its since is set only then
 		wait(other.left, g.patience-time.Since(other.since))
 	}
 	p.since = time.Now()

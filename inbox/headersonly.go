@@ -13,9 +13,11 @@ import (
 func (s *service) checkHeadersOnly(info *jetstream.ConsumerInfo) (asked bool, err error) {
 	has := info.Config.HeadersOnly
 	switch {
+	// The program has called Run itself.
 	case s.served == nil && has:
 		s.Log.Warn("the JetStream consumer has headers_only, so the handler gets no payloads", "durable", info.Name)
 		return true, nil
+	// It has called Serve, and has set HeadersOnly in ConfigureConsumer.
 	case s.served != nil && s.served.headersOnly:
 		return true, nil
 	case has:

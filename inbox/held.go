@@ -37,8 +37,9 @@ const (
 		TABLE loaded ORDER BY place`
 )
 
-// serveHeld handles the queues of inbox_held until ctx ends. An aggregate's queue is due unless its first event waits
-// for its next attempt, or the aggregate has a dead letter.
+// serveHeld handles the events of inbox_held until ctx ends: it keeps loading the queues that are due into lanes, for
+// workers of its own. An aggregate's queue is due unless its first event waits for its next attempt, or the aggregate
+// has a dead letter.
 func (s *service) serveHeld(ctx context.Context) {
 	r := &runner{service: s, Log: s.Log, scope: s.tableScope(), lanes: newLanes()}
 	r.startWorkers(ctx)
@@ -53,7 +54,8 @@ func (s *service) serveHeld(ctx context.Context) {
 			r.repeatedLog().Warn("inbox_held could not be read, trying again", "reason", err, "pause", serverMaxPause)
 			wait(ctx.Done(), serverMaxPause)
 		}
-		if loaded == 0 { // many queues that are not due must not keep the database busy
+		// Many queues that are not due must not keep the database busy, so a vain search gets a fifth of the time.
+		if loaded == 0 {
 			wait(ctx.Done(), 4*time.Since(began))
 		}
 		r.awaitHeldWork(ctx)
@@ -68,7 +70,9 @@ func (r *runner) awaitHeldWork(ctx context.Context) {
 	}
 }
 
-// loadDue goes once through all aggregates of inbox_held, and puts the queues that are due into the lanes.
+// loadDue goes once through all aggregates of inbox_held, page by page, and puts the queues that are due into the
+// lanes. While the lanes are full, by count or by bytes, it waits for the workers. It returns the number of events
+// loaded.
 func (r *runner) loadDue(ctx context.Context) (loaded int, err error) {
 	after := ""
 	for ctx.Err() == nil {
@@ -99,8 +103,9 @@ type heldPage struct {
 	full   bool        // more aggregates may follow
 }
 
-// loadHeldPage looks at the aggregates whose ids follow after. It loads the queues that are due, except those that
-// have a lane here already. It ends with the queue whose payloads use up the room, which is in bytes.
+// loadHeldPage loads the first events of the due queues in inbox_held, for one page of aggregates: those whose ids sort
+// behind after. It skips an aggregate that has a lane in here, the census of this runner's lanes. The page ends early
+// with the queue whose payloads use up room, which is in bytes.
 func (r *runner) loadHeldPage(ctx context.Context, after string, here census, room int64) (page heldPage, err error) {
 	collect := func(rows pgx.Rows) (err error) {
 		page.events, err = pgx.AppendRows(page.events, rows, scanHeld)
@@ -110,7 +115,7 @@ func (r *runner) loadHeldPage(ctx context.Context, after string, here census, ro
 	loads := &pgx.Batch{} // filled while the result of opening is read
 	opening.Queue(heldFronts, r.Name, after, heldAggregates, heldPerQueue).Query(func(rows pgx.Rows) error {
 		var aggregate string
-		var dueBytes *int64
+		var dueBytes *int64 // of the payloads to load; nil: the queue is not due
 		tag, err := pgx.ForEachRow(rows, []any{&aggregate, &dueBytes}, func() error {
 			if room <= 0 { // the next page begins with this aggregate
 				return nil
@@ -134,8 +139,8 @@ func (r *runner) loadHeldPage(ctx context.Context, after string, here census, ro
 	return page, err
 }
 
-// scanHeld reads a row of heldLoad. The column loads serves as the number of deliveries, so that a held event which
-// ends its process becomes a suspect, too.
+// scanHeld makes a delivery of a row of heldLoad. The column loads serves as the number of deliveries, so that a held
+// event which keeps ending its process is suspected of that like any other; see suspect.go.
 func scanHeld(row pgx.CollectableRow) (*delivery, error) {
 	d := &delivery{}
 	id := ""

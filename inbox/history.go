@@ -50,7 +50,9 @@ func (o observation) addTo(h *inboxrow.History) {
 	h.CaughtUp = max(h.CaughtUp, o.caughtUp)
 }
 
-// register records which JetStream consumers the service reads.
+// register records in inbox_consumers which JetStream consumers the service reads, and their present filters, and
+// stores each one's history in s.sources. For a service that has processed nothing yet, it also records in
+// inbox_horizons that nothing was pruned.
 func (s *service) register(ctx context.Context) error {
 	var seen []observation
 	statements := &pgx.Batch{}
@@ -61,7 +63,8 @@ func (s *service) register(ctx context.Context) error {
 		unused = unused && from.info.AckFloor.Consumer == 0
 	}
 	statements.Queue(horizonBegin, s.Name, unused)
-	histories, err := s.saveHistory(ctx, seen...) // first, while the rows have the former name
+	// The histories are saved first: they keep the service's former name, which consumerInsert overwrites.
+	histories, err := s.saveHistory(ctx, seen...)
 	if err != nil {
 		return err
 	}
@@ -71,14 +74,15 @@ func (s *service) register(ctx context.Context) error {
 	return transact(ctx, s.restored(s.DB), statements, nil)
 }
 
-// saveHistory adds observations to the histories of their consumers, and returns these. Without the column it does
-// nothing.
+// saveHistory adds observations to the histories of their consumers in inbox_consumers, and returns the new histories
+// in the same order. One transaction locks and reads the rows, and then updates them. Without the column history it
+// does nothing.
 func (s *service) saveHistory(ctx context.Context, seen ...observation) (histories []inboxrow.History, err error) {
 	if !s.keepsHistory {
 		return nil, nil
 	}
 	opening := &pgx.Batch{}
-	updates := &pgx.Batch{}
+	updates := &pgx.Batch{} // filled while the results of opening are read
 	// A replica that freezes while it has locked these rows must not keep others from starting.
 	opening.Queue(idleLimitSet, strconv.FormatInt(questionTimeout.Milliseconds(), 10))
 	for _, o := range seen {
@@ -114,6 +118,8 @@ func (s *service) loadHistory(ctx context.Context, info *jetstream.ConsumerInfo)
 	return h, err
 }
 
+// scanHistory reads a consumer's history from a row of historySelect. If the consumer has had deliveries, their records
+// may be under the name in the column consumer, so that name is added to the history.
 func scanHistory(row pgx.Row, info *jetstream.ConsumerInfo) (inboxrow.History, error) {
 	var name string
 	var column []byte

@@ -37,9 +37,12 @@ const (
 	heldDelete = `DELETE FROM inbox_held WHERE consumer = $1 AND aggregate_id = $2 AND place = $3`
 )
 
-// queueHeldCheck adds the question which aggregates of a batch are held. It must be a statement after the claim: the
-// claim may have waited for the transaction that set an earlier event aside, and only a new snapshot shows that.
-// The result is filled in when the statements run.
+// queueHeldCheck adds the query for the held aggregates of a batch: those whose events must wait behind a queue in
+// inbox_held or, with Hold, behind a dead letter. It returns an empty set, which is filled when the statements run, or
+// nil if no aggregate can be held.
+//
+// The query must be a statement after the claim: the claim may have waited for the transaction that set an earlier
+// event aside, and only a new snapshot shows that.
 func (s *service) queueHeldCheck(statements *pgx.Batch, batch []*delivery) heldError {
 	ordered := slices.DeleteFunc(slices.Clone(batch), func(d *delivery) bool { return d.AggregateID == "" })
 	if !s.extended || len(ordered) == 0 {
@@ -91,8 +94,9 @@ func storableID(id string) bool {
 	return id != "" && len(id) <= longest && inboxrow.Text(id) == id
 }
 
-// hold moves the front of a lane to inbox_held, with the events behind it, and acks them. The first is due after the
-// pause, which is 0 if it has not failed itself. Whatever does not get there goes back to the lane.
+// hold moves the front of a lane to inbox_held, with the events behind it, and acks them. pause is the time until the
+// front's next attempt, and 0 if the front has not failed itself, but waits behind another event. Events that do not
+// get into the table stay in the lane, and are tried again.
 func (r *runner) hold(ctx context.Context, front *delivery, pause time.Duration) {
 	events, rest := splitAtUnstorable(r.lanes.takeRest(front))
 	statements := &pgx.Batch{}
@@ -110,7 +114,7 @@ func (r *runner) hold(ctx context.Context, front *delivery, pause time.Duration)
 		return
 	}
 	for _, d := range events {
-		observedAsFailed := d == front && pause != 0
+		observedAsFailed := d == front && pause != 0 // by retryLater
 		if !d.fromHeld() && !observedAsFailed {
 			r.Observe(d.Message, Held)
 		}

@@ -48,7 +48,7 @@ func (l *lanes) put(messages ...*delivery) {
 	}
 }
 
-// insert adds a message to its lane. The caller holds the mutex.
+// insert adds a message to its lane, and offers the lane to the workers if it was empty. The caller holds the mutex.
 func (l *lanes) insert(d *delivery) {
 	at := l.lanes[d.lane]
 	if at == nil {
@@ -133,7 +133,8 @@ func (l *lanes) front(d *delivery, n int) []*delivery {
 	return slices.Clone(queue[:min(n, len(queue))])
 }
 
-// done removes messages that were handed out.
+// done removes messages that a worker has finished. When the worker has no more of a lane, the rest of that lane is
+// offered to the workers, or the lane is deleted if it is empty.
 func (l *lanes) done(batch ...*delivery) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -154,9 +155,9 @@ func (l *lanes) done(batch ...*delivery) {
 	}
 }
 
-// retry takes back a message, which is now the front of its lane, and those of the lane that were handed out behind it.
-// The lane is offered again after a pause. But if d waits for a message that is in the lane by now, that message moves
-// to the front, and the lane is offered at once.
+// retry takes back d, which is at the front of its lane, and the messages of that lane that were handed out behind it.
+// The lane is offered to the workers again after the pause. But if d waits for an event with a lower number (GapWait),
+// and that is in the lane by now, it moves to the front, and the lane is offered at once.
 func (l *lanes) retry(d *delivery, pause time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -194,8 +195,9 @@ func (l *lanes) resume(n int) int {
 	return l.pauses
 }
 
-// idle counts the messages that are not handed out, of the deliveries up to this number. It leaves out those
-// up to the ack floor, which another process has acked since.
+// idle counts the messages that wait in the lanes and are not handed out to a worker. It counts only those whose
+// delivery number is at most number. It leaves out those up to the stream sequence ackFloor, which another process has
+// acked since.
 func (l *lanes) idle(number, ackFloor uint64) (n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -240,6 +242,8 @@ type census struct {
 
 func (c census) has(lane string) bool { return slices.Contains(c.lanes, lane) }
 
+// census describes the lanes at this moment: their names, how many messages wait and why, the longest lane, and the
+// longest time for which a worker has had messages.
 func (l *lanes) census() (c census) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -261,12 +265,13 @@ func (l *lanes) census() (c census) {
 	return c
 }
 
-// stop ends take and all pauses after a failure. It removes and returns the messages that are not handed out.
+// stop ends the handing out of messages for good: take returns nil from now on, and no lane is offered again after a
+// failure. It removes and returns the messages that no worker has.
 func (l *lanes) stop() (idle []*delivery) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, at := range l.lanes {
-		for _, d := range at.queue {
+		for _, d := range at.queue { // also those that a worker has, because count does nothing after the stop
 			l.count(-d.bytes)
 		}
 		if at.timer != nil {

@@ -18,7 +18,8 @@ type deliveredPayloads struct {
 	warnedAt atomic.Int64 // in Unix seconds
 }
 
-// warnOfMemory warns once an hour. It runs for each delivery, because a backlog can exhaust the memory within a second.
+// warnOfMemory warns, at most once an hour, if the payloads in the lanes exceed payloadBudget. It runs for each
+// delivery, because a backlog can exhaust the memory within a second.
 func (r *runner) warnOfMemory() {
 	bytes := r.payloads.bytes.Load()
 	if bytes <= payloadBudget {

@@ -64,6 +64,8 @@ type delivery struct {
 	awaitsHandler atomic.Bool // it waits for a newer replica; a census reads that while a worker has the event
 }
 
+// receive makes a delivery of a JetStream message, and assigns it the lane of its aggregate. Each earlier delivery of
+// the message counts as a failed attempt.
 func receive(msg jetstream.Msg) (*delivery, error) {
 	meta, err := msg.Metadata()
 	if err != nil {

@@ -63,7 +63,9 @@ type unhandled struct {
 	views map[string]filterView // by JetStream consumer
 }
 
-// observe takes a look at a JetStream consumer.
+// observe records the present filter and position of a JetStream consumer, by which hopeless tells whether a subject is
+// new. The subjects of the first look count as abandoned: no newer replica has added them, so none is expected to bring
+// their handlers.
 func (u *unhandled) observe(info *jetstream.ConsumerInfo) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -77,11 +79,12 @@ func (u *unhandled) observe(info *jetstream.ConsumerInfo) {
 	u.views[info.Name] = view.after(everything(subjectsOf(info)), info.Delivered.Stream)
 }
 
-// hopeless reports whether an event without a handler should wait no longer. from is the JetStream consumer that
-// delivered it, and nil for an event of inbox_held.
+// hopeless reports whether an event without a handler should wait no longer for a newer replica. It waits only while
+// its subject is new in the filter, and it has attempts left. from is the JetStream consumer that delivered it, and nil
+// for an event of inbox_held, which may have come from any.
 //
 // After an aborted rollout such events would use up MaxAckPending, and block the subjects that this replica does
-// handle. So the first one that fails its last attempt decides for all.
+// handle. So the first one that fails its last attempt decides for all: no subject counts as new any more.
 func (u *unhandled) hopeless(m *Message, from *jetstream.ConsumerInfo, lastAttempt bool) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()

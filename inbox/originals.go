@@ -25,7 +25,8 @@ type originalEnd struct{ payloads, headers int }
 
 var originalsPool = sync.Pool{New: func() any { return &originals{} }} //nolint:gochecknoglobals // it only reuses memory
 
-// keepOriginals copies the events' payloads and headers. The caller must call release.
+// keepOriginals copies the events' payloads and headers, so that restore can undo a handler's changes to them. The
+// caller must call release.
 func keepOriginals(events ...*delivery) *originals {
 	o := originalsPool.Get().(*originals) //nolint:forcetypeassert // the pool has nothing else
 	for _, d := range events {
@@ -40,9 +41,10 @@ func keepOriginals(events ...*delivery) *originals {
 	return o
 }
 
-// restore gives the same events new copies of what they had.
+// restore undoes a handler's changes: it gives the events new copies of the payloads and headers that keepOriginals has
+// saved. They must be the same events, in the same order.
 func (o *originals) restore(events ...*delivery) {
-	var from originalEnd
+	var from originalEnd // in the shared buffers, an event begins where the one before it ends
 	for i, d := range events {
 		to := o.ends[i]
 		if len(d.Data) > 0 {

@@ -39,6 +39,8 @@ func CreatePartitions(
 	return all, nil
 }
 
+// partitionConfigs returns a copy of base for each partition of a subject template, with that partition's filter, and
+// its number at the end of the name. The metadata of each has the number of partitions.
 func partitionConfigs(base jetstream.ConsumerConfig, subject string) ([]jetstream.ConsumerConfig, error) {
 	filters, err := outbox.PartitionFilters(subject)
 	if err != nil {

@@ -30,8 +30,8 @@ func (tx *pipelinedTx) session() sessionState {
 	return sessionState{status: sessionIdle} // if COMMIT was never sent, the release has ended the transaction
 }
 
-// adopt returns the same transaction as one of pgx. The transaction is open already, so pgx gets an empty statement in
-// place of BEGIN.
+// adopt wraps the open transaction in one of pgx, which has savepoints and large objects, and keeps that in tx.native.
+// The transaction has begun already, so pgx gets an empty statement in place of BEGIN.
 func (tx *pipelinedTx) adopt(ctx context.Context) (_ pgx.Tx, err error) {
 	if tx.native != nil {
 		return tx.native, nil

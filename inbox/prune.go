@@ -74,9 +74,10 @@ func Prune(ctx context.Context, cfg PruneConfig) (deleted int64, err error) {
 	return deleted, err
 }
 
-// prepare records the horizon, by which relay verify tells a pruned row from a lost one. It also deletes the notes of
-// processed events from inbox_dead (see suspect.go): without their rows of processed_events, those events would seem
-// to have had no effect. Either table may be missing.
+// prepare does what must precede the deletion of rows. It records the cut-off in inbox_horizons, by which relay verify
+// tells a pruned row from a lost one. It also deletes the crash notes of processed events from inbox_dead (see
+// suspect.go): without their rows of processed_events, those events would seem to have had no effect. It skips a step
+// if its table is missing, or if this role may not change inbox_dead.
 func (cfg PruneConfig) prepare(ctx context.Context, before time.Time) error {
 	return pgx.BeginFunc(ctx, cfg.DB, func(tx pgx.Tx) error {
 		var horizons, notes bool
@@ -123,7 +124,9 @@ func (cfg PruneConfig) delete(ctx context.Context, table string, before time.Tim
 	return deleted, nil
 }
 
-// before returns the time before which an event must have been processed.
+// before returns the cut-off of a prune: rows that were processed before it may be deleted. That is OlderThan ago, or
+// with NoReplay earlier, if an older message still has no ack. It returns ErrTooYoung if an event of that age could be
+// delivered again.
 func (cfg PruneConfig) before(ctx context.Context) (before time.Time, err error) {
 	stream, err := cfg.Stream.Info(ctx)
 	if err != nil {

@@ -39,7 +39,8 @@ func (r *repeats) of(log *slog.Logger, cause string) *slog.Logger {
 	return slog.New(repeatHandler{Handler: log.Handler(), repeats: r, cause: cause})
 }
 
-// omits counts a line, and reports whether a summary will stand for it.
+// omits counts a line, and reports whether to omit it, as it does after the first few of a kind. For an omitted line it
+// keeps asSummary: the latest one is called at the end of the minute, with the number of omitted lines.
 func (r *repeats) omits(kind lineKind, asSummary func(times int)) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -99,6 +100,8 @@ type repeatHandler struct {
 	cause   string
 }
 
+// Handle passes a line on, at the level DEBUG if it repeats too often. Such a line may be logged once more later, at
+// its own level, as the summary of the repetitions.
 func (h repeatHandler) Handle(ctx context.Context, line slog.Record) error {
 	summary := line.Clone()
 	asSummary := func(times int) {

@@ -60,11 +60,14 @@ const (
 	lastReplayPause  = 100 * time.Millisecond
 )
 
+// waitFor polls a replica until it has replayed the event's transaction. ask runs the query replayed for an LSN, and
+// scans the replica's system identifier, and whether it is past that LSN.
 func waitFor(ctx context.Context, m Message, ask func(lsn string, to ...any) error) error {
 	origin, position, err := outbox.ParsePosition(m.Position)
 	if err != nil {
 		return fmt.Errorf("event %q has no position to wait for: %w", m.ID, err)
 	}
+	// The position of a repaired event is an end of the WAL, which a replica passes only when more is written.
 	if m.Header.Get(outbox.HeaderRepaired) != "" {
 		position.CommitLSN = beforeEnd(position.CommitLSN)
 	}

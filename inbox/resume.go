@@ -17,8 +17,9 @@ func (r *runner) missedDelivery() {
 	}
 }
 
-// resumeWhenComplete ends the pause of the lanes when they hold every event that JetStream wants an ack for, in the
-// order of the stream.
+// resumeWhenComplete runs until ctx ends. The lanes pause whenever a delivery has not reached this runner, so that no
+// later event overtakes it. This ends each such pause once the lanes hold every event that JetStream wants an ack for,
+// or awaitUnacked has given up.
 func (r *runner) resumeWhenComplete(ctx context.Context, ackWait time.Duration) {
 	for {
 		select {
@@ -44,7 +45,7 @@ func (r *runner) resumeWhenComplete(ctx context.Context, ackWait time.Duration) 
 // could not have received the events in that time.
 func (r *runner) awaitUnacked(ctx context.Context, limit time.Duration) {
 	pauses := newPauses(serverFirstPause, time.Second)
-	fewest := math.MaxInt
+	fewest := math.MaxInt // missing events so far; each new low restarts the wait
 	waited := time.Duration(0)
 	for first := true; ; first = false {
 		info, err := r.Consumer.Info(ctx)

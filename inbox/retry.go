@@ -93,7 +93,9 @@ type request struct {
 	Deadly          bool   // it has ended a process
 }
 
-// serveRetries serves retry requests until ctx ends.
+// serveRetries handles the dead events for which somebody has asked for a retry, until ctx ends. It looks for requests
+// periodically, unless another replica serves them (follows), or too many slow retries are still running. At the end it
+// waits for those.
 func (s *service) serveRetries(ctx context.Context) {
 	mostSlow := max(1, s.Concurrency/2) // the other transactions are for new events
 	r := &retrier{
@@ -123,7 +125,9 @@ func (s *service) serveRetries(ctx context.Context) {
 	}
 }
 
-// retryPage serves the first requests, and reports whether to look for more at once.
+// retryPage reads the first retry requests from inbox_dead and serves them in turn. It reports whether to look for more
+// at once. If a retry is slow, it leaves that running, adds its lane to r.slow, and returns: the next page omits that
+// lane. It also deletes the crash notes of events that have been processed since.
 func (r *retrier) retryPage(ctx context.Context) bool {
 	var requests []request
 	opening := &pgx.Batch{}
@@ -157,8 +161,9 @@ func (r *retrier) retryPage(ctx context.Context) bool {
 	return len(requests) > 0
 }
 
-// retryOne serves one request, and reports whether to go on. It takes the request in a transaction of its own, so that
-// an event which ends the process does not end the next one too.
+// retryOne handles a dead event once more, as requested, and reports whether to go on with the next request. It first
+// removes the request in a transaction of its own, so that an event which ends the process does not end the next one
+// too. If the retry is interrupted through no fault of the event, it puts the request back.
 func (r *runner) retryOne(ctx context.Context, asked request) bool {
 	id := asked.ID
 	if !r.takeSlot() {

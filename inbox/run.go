@@ -73,6 +73,8 @@ type source struct {
 // examples/integrations, or write its own loop around [OnceSQL].
 func Run(ctx context.Context, cfg Config) error { return runService(ctx, cfg, nil) }
 
+// runService is Run: it checks the configuration, the JetStream consumers and the database, and then consumes until ctx
+// ends. served is what Serve adds to cfg, and nil if the program has called Run itself.
 func runService(ctx context.Context, cfg Config, served *served) error {
 	if err := cfg.validate(); err != nil {
 		return err
@@ -103,6 +105,8 @@ func runService(ctx context.Context, cfg Config, served *served) error {
 	return s.serve(ctx)
 }
 
+// openSources fills s.sources with Consumer, or with Partitions, and the present state of each. It refuses a consumer
+// that is not safe to use.
 func (s *service) openSources(ctx context.Context) error {
 	consumers := s.Partitions
 	if s.Consumer != nil {
@@ -127,7 +131,9 @@ func (s *service) openSources(ctx context.Context) error {
 	return nil
 }
 
-// serve runs the runners until ctx ends or one of them fails.
+// serve consumes until outer ends or a consumer fails, and then waits for the handlers. Beside that it watches for a
+// failover, serves retry requests, and does this replica's share of the partitions and of inbox_held. It returns the
+// consumer's error, or nil if outer has ended.
 func (s *service) serve(outer context.Context) error {
 	ctx, fail := context.WithCancelCause(outer)
 	defer fail(nil)

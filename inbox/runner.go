@@ -42,7 +42,9 @@ type pinPeriod struct {
 // errReplaced ends a session: JetStream serves another process, or did for a moment.
 var errReplaced = errors.New("another process is served")
 
-// consume runs one session after the other, until ctx ends or trying again would not help.
+// consume runs one session after the other on a JetStream consumer, each with a new runner. A session that has lost the
+// pin, or whose lanes have overflowed, is followed by the next. Any other error is returned, and the end of ctx gives
+// nil.
 func (s *service) consume(ctx context.Context, from source) error {
 	log := s.Log
 	if len(s.Partitions) > 0 {
@@ -72,10 +74,11 @@ func (s *service) consume(ctx context.Context, from source) error {
 	}
 }
 
-// session consumes until the runner is replaced, its lanes overflow, or ctx ends. Then it gives back the events that
-// are not in work, reports those that JetStream has forgotten, and retries nothing.
+// session consumes until the runner is replaced, its lanes overflow, or outer ends, and returns the cause. Then it
+// gives the events that are not in work back to JetStream, frees the pin, and reports the events that will not come
+// again because they have expired meanwhile. It retries nothing after its end.
 //
-// Handlers that have begun may finish, until ctx has ended StopTimeout ago. The next session does not wait for a
+// Handlers that have begun may finish, until outer has ended StopTimeout ago. The next session does not wait for a
 // handler that hangs: whoever gets the same event meanwhile waits in the database.
 func (r *runner) session(outer context.Context, from source) error {
 	// The expiryWatch comes first, because the first pull request moves the consumer past what has expired.
@@ -145,7 +148,7 @@ func (r *runner) handOver(ctx context.Context, finished <-chan struct{}) {
 
 // holdsPin asks JetStream whether it still serves this session.
 func (r *runner) holdsPin(ctx context.Context) (bool, error) {
-	if r.pinPeriod.Load() == nil {
+	if r.pinPeriod.Load() == nil { // the pin comes with the first delivery
 		return false, nil
 	}
 	info, err := r.Consumer.Info(ctx)
@@ -160,7 +163,10 @@ func (r *runner) isPinnedIn(info *jetstream.ConsumerInfo) bool {
 	return own != nil && len(info.PriorityGroups) > 0 && info.PriorityGroups[0].PinnedClientID == own.pin
 }
 
-// read puts the deliveries into the lanes, until ctx ends. With headersOnly it accepts those without a payload.
+// read puts the deliveries into the lanes, until ctx ends or the session cannot go on: the pin is lost, the consumer or
+// the connection is gone, or the lanes overflow. On the way it pauses the lanes after a delivery that it has missed,
+// and checks whether messages that JetStream has skipped have expired. at is the consumer's position before the
+// session. A message that was stripped of its payload is an error, unless headersOnly is set.
 func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext, at position, headersOnly bool) error {
 	pauses := newPauses(serverFirstPause, serverMaxPause)
 	untilEnd := jetstream.NextContext(ctx)

@@ -81,7 +81,9 @@ func Serve(ctx context.Context, s Service) error {
 	return fmt.Errorf("serve consumer %q: %w", s.Name, context.Cause(serving))
 }
 
-// serve returns nil only when ctx has ended, which fail brings about.
+// serve does the work of Serve: it checks the configuration, opens the database and ensures its tables, connects to
+// NATS, ensures the JetStream consumers, and runs the service. Each step waits for a server that is down. It returns
+// nil only when ctx has ended. fail ends ctx with an error, which the pool does if its logins are refused for good.
 func (s Service) serve(ctx context.Context, fail func(error)) error {
 	cfg, err := s.runConfig()
 	if err != nil {

@@ -21,6 +21,8 @@ const (
 	reconnectWait = 500 * time.Millisecond
 )
 
+// connect opens a NATS connection that notices a silent server within seconds, and reconnects for ever. NATSOptions can
+// override that. The connection's asynchronous errors go to errorLog.
 func (s Service) connect(log, errorLog *slog.Logger) (*nats.Conn, error) {
 	options := []nats.Option{
 		nats.Name(s.Name), nats.MaxReconnects(-1), nats.ReconnectWait(reconnectWait),

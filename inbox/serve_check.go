@@ -16,8 +16,8 @@ import (
 // apiLevel is the metadata that NATS adds to streams and consumers from 2.11 on.
 const apiLevel = "_nats.level"
 
-// checkCreation refuses to create consumers for a service that could not run on them. The consumers that exist keep
-// their own settings, which Run checks.
+// checkCreation refuses to create JetStream consumers if PruneOlderThan is too low for the stream, or if Run would
+// refuse them. Neither check applies to a consumer that exists: it keeps its own settings, which Run checks.
 func (s Service) checkCreation(ctx context.Context, stream jetstream.Stream, wanted []jetstream.ConsumerConfig) error {
 	config := stream.CachedInfo().Config
 	// If the consumer exists, the service has run before, and somebody has probably raised the stream's max age. That
@@ -33,8 +33,8 @@ func (s Service) checkCreation(ctx context.Context, stream jetstream.Stream, wan
 	return nil
 }
 
-// refuseIfMissing takes the result of a check that applies only to a consumer which is yet to be created. It returns
-// that refusal if the consumer does not exist, and nil if it does.
+// refuseIfMissing returns refusal, the error of a check or nil, only if the JetStream consumer durable does not exist.
+// It is for checks that are to prevent the creation of a consumer, and not to stop one that exists.
 func refuseIfMissing(ctx context.Context, stream jetstream.Stream, durable string, refusal error) error {
 	if refusal == nil {
 		return nil
@@ -51,8 +51,9 @@ func refuseIfMissing(ctx context.Context, stream jetstream.Stream, durable strin
 	return nil
 }
 
-// asCreated predicts the consumer that JetStream would make of a configuration, as far as checkConsumer looks at it. A
-// consumer that is refused after its creation stays, and the corrected program would be refused for it, too.
+// asCreated predicts the consumer that JetStream would make of a configuration, with the defaults of server and stream,
+// as far as checkConsumer looks at it. Serve can thus refuse a bad configuration before it creates anything. If only
+// Run refused it, the consumer would stay, and the corrected program would be refused for it, too.
 func asCreated(c jetstream.ConsumerConfig, stream jetstream.StreamConfig) *jetstream.ConsumerInfo {
 	const defaultMaxAckPending, defaultPinnedTTL = 1000, 2 * time.Minute // the server's
 	limits := stream.ConsumerLimits
@@ -60,7 +61,7 @@ func asCreated(c jetstream.ConsumerConfig, stream jetstream.StreamConfig) *jetst
 	c.InactiveThreshold = cmp.Or(max(c.InactiveThreshold, 0), limits.InactiveThreshold)
 	c.PinnedTTL = cmp.Or(max(c.PinnedTTL, 0), defaultPinnedTTL)
 	c.Metadata = map[string]string{apiLevel: stream.Metadata[apiLevel]}
-	if stream.Metadata[apiLevel] == "" {
+	if stream.Metadata[apiLevel] == "" { // a server before 2.11, which silently drops the priority settings
 		c.PriorityPolicy = jetstream.PriorityPolicyNone
 	}
 	return &jetstream.ConsumerInfo{Stream: stream.Name, Name: c.Durable, Config: c}

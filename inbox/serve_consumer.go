@@ -82,8 +82,9 @@ func ensureConsumers(
 	return consumers, nil
 }
 
-// checkSubjects looks for subjects that the stream cannot have. JetStream accepts such a filter, and moves the consumer
-// past the events that were meant, so correcting it later would not bring them back.
+// checkSubjects warns of the service's subjects that the stream cannot have, and returns an error if that is true of
+// every key of Handlers. JetStream accepts such a filter, and moves the consumer past the events that the service
+// should get, so correcting it later would not bring them back.
 func (s Service) checkSubjects(stream jetstream.StreamConfig, log *slog.Logger) error {
 	impossible := slices.DeleteFunc(s.subjects(), func(subject string) bool { return canHave(stream, subject) })
 	switch {
@@ -140,6 +141,8 @@ func ensureConsumer(
 	return consumer, nil
 }
 
+// findOrCreateConsumer returns the JetStream consumer as it is, or creates it if it is missing. A new one may lack its
+// filter, which completeFilter then adds; see deferFilter.
 func findOrCreateConsumer(
 	ctx context.Context, stream jetstream.Stream, want jetstream.ConsumerConfig, log *slog.Logger,
 ) (jetstream.Consumer, error) {
@@ -158,8 +161,8 @@ func findOrCreateConsumer(
 	return consumer, nil
 }
 
-// differences compares the settings that decide which events Run gets, and when. The server fills in those that are
-// zero.
+// differences describes how a consumer's settings differ from the wanted ones, as far as they decide which events Run
+// gets, and when. A number or duration that is zero in want is left to the server, and is not compared.
 func differences(have, want jetstream.ConsumerConfig) (found []string) {
 	compare := func(name string, have, want any, wanted bool) {
 		if h, w := fmt.Sprint(have), fmt.Sprint(want); wanted && h != w {
@@ -189,6 +192,8 @@ func everything(filter []string) []string {
 	return filter
 }
 
+// withFilter returns c with subjects as its filter, in the field that JetStream has for one subject or for several. No
+// subjects, or only ">", give no filter.
 func withFilter(c jetstream.ConsumerConfig, subjects []string) jetstream.ConsumerConfig {
 	c.FilterSubject = ""
 	c.FilterSubjects = nil

@@ -27,8 +27,9 @@ func newCredentials(parsed *pgx.ConnConfig, log *slog.Logger) credentials {
 	return c
 }
 
-// reread updates the settings of one connection, except those that ConfigurePool has changed. If a file cannot be read,
-// its content at the start applies: a program may have deleted it since.
+// reread gives a new connection the present password and CA, by parsing the database URL again, which reads the files
+// that it names. A password or CA that differs from that of the start was set by ConfigurePool, and stays. If a file
+// cannot be read, its content at the start applies: a program may have deleted it since.
 func (c credentials) reread(conn *pgx.ConnConfig) {
 	fresh, err := pgx.ParseConfig(c.parsed.ConnString())
 	if err != nil {

@@ -31,8 +31,10 @@ const (
 	tablesPrepare = `SELECT set_config('lock_timeout', '1s', true), set_config('search_path', $1, true)`
 )
 
-// openPool returns a pool that has not connected yet. What the URL sets takes precedence, unless the pool would be too
-// small. The pool calls fail if PostgreSQL has locked it out.
+// openPool returns the pool for DatabaseURL, without waiting for a connection. It has room for all workers, short
+// timeouts, and connects only to a host that accepts writes. The URL can enlarge the pool, and set other timeouts or
+// another kind of host; but connect_timeout=0 and target_session_attrs=any count as not set. ConfigurePool can override
+// each of these. The pool calls fail if PostgreSQL has refused every login for a minute.
 func (s Service) openPool(ctx context.Context, fail func(error)) (*pgxpool.Pool, error) {
 	config, err := pgxpool.ParseConfig(s.DatabaseURL)
 	if err != nil {
@@ -71,8 +73,9 @@ func (s Service) openPool(ctx context.Context, fail func(error)) (*pgxpool.Pool,
 	return pool, nil
 }
 
-// prepareLogins adds what Serve does for each new connection, which the spare pool inherits. The caller's BeforeConnect
-// sees the current credentials, and may replace any setting.
+// prepareLogins makes the pool prepare each new connection: it rereads password and CA, has a refused login reported to
+// refused, and tries the hosts last that have recently been silent. The spare pool inherits that. The caller's
+// BeforeConnect sees the current credentials, and may replace any setting.
 func prepareLogins(config *pgxpool.Config, files credentials, refused func(error)) {
 	var silent silentHosts
 	callers := config.BeforeConnect

@@ -14,7 +14,9 @@ import (
 // has the subjects, so that any replica can take the second step, also after the creator has died.
 const filterPendingKey = "relay.filter_pending"
 
-// deferFilter returns the configuration with which a consumer can be created safely.
+// deferFilter returns the configuration with which to create a consumer. With several subjects and a start time after
+// the stream's first message, JetStream can begin too late and skip messages. So in that case the subjects move from
+// the filter into the metadata, and completeFilter sets the filter after the creation.
 func deferFilter(c jetstream.ConsumerConfig, stream jetstream.StreamState) jetstream.ConsumerConfig {
 	startsInside := c.OptStartTime != nil && stream.Msgs > 0 && stream.FirstTime.Before(*c.OptStartTime)
 	if !startsInside || len(filterOf(c)) < 2 {
@@ -26,8 +28,9 @@ func deferFilter(c jetstream.ConsumerConfig, stream jetstream.StreamState) jetst
 	return withFilter(c, nil)
 }
 
-// completeFilter gives a consumer the filter that deferFilter has left out, with the wanted subjects. A filter that
-// somebody has set meanwhile stays.
+// completeFilter sets the filter of a consumer that was created without it, and has its subjects in the metadata
+// instead; see deferFilter. The filter also gets the subjects of want. Any other consumer is returned as it is, and so
+// is one on which somebody has set a filter meanwhile.
 func completeFilter(
 	ctx context.Context, stream jetstream.Stream, consumer jetstream.Consumer, want jetstream.ConsumerConfig,
 ) (jetstream.Consumer, error) {

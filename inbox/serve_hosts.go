@@ -44,9 +44,9 @@ func (s *silentHosts) recent(now time.Time) silences {
 	return maps.Clone(s.noted)
 }
 
-// watch notes the addresses that leave a login or a cancel request of this connection unanswered for the connect
-// timeout, and ends the wait. pgx gives a cancel request 15 s, during which the broken connection keeps its place in
-// the pool.
+// watch wraps the DialFunc of a connection. If an address leaves a login or a cancel request unanswered for the connect
+// timeout, the wrapper records it as silent, and closes the socket to end the wait. pgx would give a cancel request 15
+// s, during which the broken connection keeps its place in the pool.
 func (s *silentHosts) watch(conn *pgx.ConnConfig) {
 	dial := conn.DialFunc
 	limit := conn.ConnectTimeout

@@ -25,8 +25,9 @@ type lockout struct {
 	acquired    int64 // the pool's count at first
 }
 
-// refused notes a refused login, and reports whether Serve is locked out. acquired counts the connections that the pool
-// has handed out: a replica that still works with its older sessions goes on.
+// refused records a refused login, and reports whether Serve is locked out: logins have been refused for refusedFor
+// without a break. acquired is how many connections the pool has handed out so far. If it has grown, the replica still
+// works with its older sessions, and the series begins anew, as it does after a long gap.
 func (l *lockout) refused(now time.Time, acquired int64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -18,7 +18,8 @@ const (
 	pruneAgainAfter = 10 * time.Minute // one that failed
 )
 
-// checkPruneAge is the check of [Prune], in the terms of [Service].
+// checkPruneAge returns ErrTooYoung if the stream can still have the events that PruneOlderThan would prune; 0 prunes
+// nothing. It is the check of [Prune], with messages in the terms of [Service].
 func checkPruneAge(olderThan time.Duration, stream jetstream.StreamConfig) error {
 	switch least := stream.MaxAge + pruneMargin; {
 	case olderThan == 0:
@@ -92,6 +93,7 @@ func pruneIfDue(ctx context.Context, cfg PruneConfig) (deleted int64, err error)
 		if err := tx.QueryRow(ctx, pruneTables).Scan(&horizons, &notes); err != nil || !horizons {
 			return err
 		}
+		// A prune begins by raising the horizon to OlderThan before that moment, so the horizon tells when it began.
 		return tx.QueryRow(ctx, prunedSince, cfg.Name, time.Now().Add(-cfg.OlderThan-pruneEvery/2)).Scan(&recent)
 	})
 	if err != nil || recent {

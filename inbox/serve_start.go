@@ -29,7 +29,9 @@ type recordedStart struct {
 	prunedBefore *time.Time // the pruning horizon; nil: none
 }
 
-// decideStart returns the service's start if it wants new messages only, and records the present moment if it has none.
+// decideStart returns the moment from which a service with DeliverNewPolicy gets messages. That is when it first ran
+// with this policy, so the first call records the present moment. The result is zero for any other policy, and if the
+// tables cannot store a start.
 func (s Service) decideStart(
 	ctx context.Context, db DB, stream *jetstream.StreamInfo, policy jetstream.DeliverPolicy, log *slog.Logger,
 ) (start recordedStart, err error) {
@@ -50,7 +52,9 @@ func (s Service) decideStart(
 	return start, nil
 }
 
-// recordStart returns the zero value if the tables are those of an earlier version.
+// recordStart stores the broker's present time in inbox_consumers as the service's start, unless it has one. It returns
+// the stored start, with the pruning horizon. It returns the zero value if the tables are those of an earlier version,
+// or this role may not use them all.
 func (s Service) recordStart(ctx context.Context, db DB, stream *jetstream.StreamInfo) (start recordedStart, err error) {
 	ctx, cancel := context.WithTimeout(ctx, questionTimeout)
 	defer cancel()
@@ -75,7 +79,8 @@ func (s Service) recordStart(ctx context.Context, db DB, stream *jetstream.Strea
 	return start, err
 }
 
-// applyTo returns the configuration with which a missing consumer is created.
+// applyTo returns the configuration with which a missing consumer is created: it begins at the recorded start, or just
+// after the pruning horizon if that is later. Without a recorded start, c is unchanged.
 func (s recordedStart) applyTo(c jetstream.ConsumerConfig) jetstream.ConsumerConfig {
 	if s.At.IsZero() {
 		return c

@@ -33,6 +33,8 @@ type restoringDB struct {
 	settings sessionSettings
 }
 
+// Begin begins a transaction, and sets search_path and role for it to the saved values, in case a handler's SET has
+// changed them in this session.
 func (r restoringDB) Begin(ctx context.Context) (pgx.Tx, error) {
 	opening := &pgx.Batch{}
 	opening.Queue(settingsRestore, r.settings.searchPath, r.settings.role)
@@ -55,8 +57,9 @@ func (s *service) restored(db DB) DB {
 	return db
 }
 
-// beginRestoring takes the error of the inbox's own statements on db. It reports whether a handler's SET can be the
-// cause; later transactions then restore the settings.
+// beginRestoring reports whether err, from the inbox's own statements on db, can be due to a handler's SET of
+// search_path or role that has outlived its transaction. If so, it sets s.restores, so that every later transaction
+// begins by restoring both.
 func (s *service) beginRestoring(db DB, err error) bool {
 	const undefinedTable, insufficientPrivilege = "42P01", "42501"
 	code := sqlState(err)

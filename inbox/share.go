@@ -38,7 +38,9 @@ type task struct {
 	stop  context.CancelFunc // nil while this replica does not do it
 }
 
-// share runs this replica's part of the partitions, and inbox_held if it is the first, until ctx ends.
+// share divides the work among the live replicas, and does this one's part until ctx ends. After each heartbeat it
+// takes its rank among them, and starts or stops tasks to match: the partitions are dealt out in turn, and rank 0 also
+// serves inbox_held. Any other rank sets s.follows, which leaves the retry requests to rank 0, too.
 func (s *service) share(ctx context.Context, consume func(context.Context, source)) {
 	// Without Hold and Partitions there is nothing to share, until inbox_held has a queue that another replica began.
 	for !s.Hold && len(s.Partitions) == 0 && !s.anyHeld(ctx) {
@@ -95,14 +97,15 @@ func (s *service) anyHeld(ctx context.Context) (found bool) {
 	return transact(ctx, s.restored(s.DB), statements, nil) == nil && found
 }
 
-// beat announces this replica, and returns the live ones. A replica that cannot reach NATS keeps quiet, so that the
-// others take its partitions.
+// beat writes this replica's heartbeat to inbox_replicas, and returns the live replicas in the order of their ids, or
+// nil after a failure. A replica that cannot reach NATS writes none, so that the others take its partitions.
 func (s *service) beat(ctx context.Context) (live []member) {
 	ctx, cancel := context.WithTimeout(ctx, questionTimeout)
 	defer cancel()
 	if len(s.Partitions) > 0 && !s.reachesBroker(ctx) {
 		return nil
 	}
+	// Only replicas that read the same JetStream consumers share work. The first consumer stands for all.
 	reads := s.sources[0].info.Stream + " " + s.sources[0].info.Name
 	statements := &pgx.Batch{}
 	statements.Queue(replicaBeat, s.Name, s.replica, reads, len(s.Partitions))

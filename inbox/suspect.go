@@ -55,8 +55,10 @@ func suspectIDs(batch []*delivery) (ids []string) {
 	return ids
 }
 
-// processSuspects is process for a batch with events that may have ended a process. If one of several events is known
-// to have been in work at a crash, it returns errCrashed, so that the worker splits the batch.
+// processSuspects handles a batch with suspects: events that were delivered so often that their handler may have ended
+// a process. An event's ends counts the crashes that it is known to have been in work at. Without any, the batch is
+// handled as usual, but with notes that would reveal a crash. With some, an event must be handled alone, so a larger
+// batch gets errCrashed, and the worker splits it. With too many, the event fails for good.
 func (r *runner) processSuspects(ctx context.Context, batch []*delivery) error {
 	crashed := slices.ContainsFunc(batch, func(d *delivery) bool { return d.ends > 0 })
 	switch d := batch[0]; {
@@ -78,8 +80,9 @@ func (r *runner) processSuspects(ctx context.Context, batch []*delivery) error {
 	return err
 }
 
-// notedEffects is effects with notes, which remain if the process ends meanwhile. The transaction of the effects
-// deletes them; if it fails, they are deleted here.
+// notedEffects first commits notes of the batch's suspects to inbox_dead, and then runs the batch's transaction. The
+// notes remain only if the process ends meanwhile, which tells the next one of the crash: that transaction deletes
+// them, and if it fails, they are deleted here.
 func (r *runner) notedEffects(ctx context.Context, batch []*delivery) error {
 	if err := r.writeNotes(ctx, batch); err != nil {
 		return err
@@ -93,9 +96,12 @@ func (r *runner) notedEffects(ctx context.Context, batch []*delivery) error {
 	return err
 }
 
-// writeNotes notes the first unprocessed event of each aggregate, or returns errCrashed if it finds the note of an
-// earlier process. It claims the events meanwhile: that waits for a live process that still has them, and a note never
-// replaces a dead letter.
+// writeNotes writes a note into inbox_dead for the first unprocessed event of each aggregate, if that is a suspect. The
+// note counts one more end of a process, in case this one ends while it handles the event. If the note of an earlier
+// process reveals a crash, writeNotes writes nothing, and returns errCrashed.
+//
+// It claims the events for the length of its transaction: that waits for a live process that still has them, and a note
+// never replaces a dead letter.
 func (r *runner) writeNotes(ctx context.Context, batch []*delivery) error {
 	var ids []string
 	for _, d := range batch {
@@ -137,8 +143,9 @@ func (r *runner) writeNotes(ctx context.Context, batch []*delivery) error {
 	})
 }
 
-// countEnds copies the counts of the notes that were found into their events, and reports whether that has revealed a
-// crash that this process did not know of.
+// countEnds sets the ends of suspect events from their notes in inbox_dead, and reports whether that has revealed a
+// crash that this process did not know of. found has the notes' counts by event id: how many processes have ended while
+// they handled the event. Each event's note is read only once.
 func (r *runner) countEnds(events []*delivery, found map[string]int) (news bool) {
 	for _, d := range events {
 		if d.noteRead || !d.suspect() { // a later note is of this process, which has not ended

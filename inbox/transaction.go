@@ -35,7 +35,9 @@ const readOnlyTransaction = "25006" // SQLSTATE
 
 const idleLimitSet = `SELECT set_config('idle_in_transaction_session_timeout', $1, true)`
 
-// opening returns the statements with which each transaction of a runner begins.
+// opening returns the statements with which each transaction of a runner begins. They mark it with advisory locks, by
+// which the next replica can find and end it, and store in f which server it runs on. With a Timeout they also limit
+// how long it may be idle.
 func (r *runner) opening(f *flight) *pgx.Batch {
 	b := &pgx.Batch{}
 	b.Queue(markTransaction, r.scope, r.identity.Load(), r.replica).QueryRow(func(row pgx.Row) error {
@@ -51,8 +53,10 @@ func (r *runner) opening(f *flight) *pgx.Batch {
 	return b
 }
 
-// transact is like the function transact, but ctx needs no deadline. Instead the transaction is marked, so that the
-// next replica can end it (evict.go), and it is interrupted when its server is replaced (failover.go).
+// transact runs statements and then do, if it is not nil, in a transaction, and commits. It returns a *lostError if the
+// connection broke or was of no use. Unlike with the function transact, ctx needs no deadline: the transaction is
+// marked, so that the next replica can end it (evict.go), and it is listed in r.flights, so that it is interrupted when
+// its server is replaced (failover.go).
 func (r *runner) transact(ctx context.Context, statements *pgx.Batch, do func(pgx.Tx) error) error {
 	beginning, f := r.flights.start(ctx)
 	opening := r.opening(f)
@@ -74,6 +78,7 @@ func (r *runner) transact(ctx context.Context, statements *pgx.Batch, do func(pg
 	if err != nil && f.interrupted {
 		return &lostError{error: errNewPrimary}
 	}
+	// An earlier handler's SET may have hidden the inbox's tables from this session, which is not this event's fault.
 	if !opened && r.beginRestoring(db, err) {
 		return &lostError{error: err}
 	}
@@ -101,7 +106,9 @@ func transact(ctx context.Context, db DB, opening *pgx.Batch, do func(pgx.Tx) er
 	return complete(ctx, tx, opening, do)
 }
 
-// complete is the part of transact that follows begin.
+// complete runs the opening statements and then do, if it is not nil, in a transaction that begin has returned. It
+// commits, or rolls back after an error. The error is a *lostError if the connection is closed; if that happened during
+// the commit, the commit may have succeeded.
 func complete(ctx context.Context, tx pgx.Tx, opening *pgx.Batch, do func(pgx.Tx) error) error {
 	if opening.Len() > 0 {
 		if err := tx.SendBatch(ctx, opening).Close(); err != nil {

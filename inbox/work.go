@@ -62,8 +62,9 @@ func (r *runner) takeSlot() bool {
 
 func (r *runner) freeSlot() { <-r.slots }
 
-// work handles a batch in one transaction, or else in parts. left has the lanes that this worker no longer has, because
-// an event was put back or held with all behind it.
+// work handles a batch in one transaction, and acks it. If that fails, it splits the batch and works on the parts,
+// until the failing event is alone. left collects the lanes that this worker has given up, because an event was put
+// back or held with all behind it; the remaining parts skip their events.
 func (r *runner) work(ctx context.Context, batch []*delivery, left map[string]bool) {
 	batch = slices.DeleteFunc(slices.Clone(batch), func(d *delivery) bool { return left[d.lane] })
 	if len(batch) == 0 {
@@ -84,7 +85,7 @@ func (r *runner) work(ctx context.Context, batch []*delivery, left map[string]bo
 			}
 		}
 		r.work(ctx, batch, left)
-	case batch[0].buried:
+	case batch[0].buried: // its handler has committed and then failed, so it is in inbox_dead already
 		batch[0].attempts++
 		r.Observe(batch[0].Message, DeadLettered)
 		batch[0].terminate(err)
@@ -119,8 +120,8 @@ func (r *runner) partSize(events int, reason error) int {
 	return (events + 1) / 2
 }
 
-// failed decides what follows an attempt that has failed. It reports whether the event is dead, so that its lane goes
-// on.
+// failed decides what follows the failed attempt of a single event: another attempt after a pause, or a dead letter. It
+// reports whether the event is dead, so that its lane goes on. began is when the attempt began.
 func (r *runner) failed(ctx context.Context, d *delivery, err error, began time.Time) (dead bool) {
 	lost, isLost := errors.AsType[*lostError](err)
 	switch {

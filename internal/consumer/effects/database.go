@@ -20,7 +20,9 @@ type Database struct {
 	history  bool // inbox_consumers has that column
 }
 
-// Open finds out which tables the database has. stream is the name of the stream whose messages are looked up.
+// Open finds out which of the inbox's later tables and columns the database has. Its query also names processed_events
+// and inbox_dead, only in order to fail if they cannot be read. stream is the name of the stream whose messages are
+// looked up.
 func Open(ctx context.Context, conn *pgx.Conn, stream string) (*Database, error) {
 	db := &Database{conn: conn, stream: stream}
 	err := conn.QueryRow(ctx, `SELECT to_regclass('inbox_horizons') IS NOT NULL,
@@ -32,7 +34,8 @@ func Open(ctx context.Context, conn *pgx.Conn, stream string) (*Database, error)
 	return db, nil
 }
 
-// NameOf returns the name under which a JetStream consumer keeps its records here, "" if nothing shows that it does.
+// NameOf returns the name under which a JetStream consumer keeps its records in this database. That is the name
+// registered in inbox_consumers, or else the durable name itself if some table has a row under it, or else "".
 func (db *Database) NameOf(ctx context.Context, durable string) (name string, err error) {
 	if !db.extended {
 		err = db.conn.QueryRow(ctx, `SELECT coalesce(`+nameInFirstTables+`, '')`, durable).Scan(&name)
@@ -170,7 +173,9 @@ func (db *Database) lookUp(ctx context.Context, name string, ids []string) (map[
 	return found, err
 }
 
-// recordedHorizon returns what inbox.Prune has recorded. It is not certain if there is no such record.
+// recordedHorizon returns how far inbox.Prune has pruned the records of these names, according to inbox_horizons, plus
+// a margin for the clocks. Without a row there, the result is not Certain. A row without a time means that nothing was
+// pruned, and leaves Before zero.
 func (db *Database) recordedHorizon(ctx context.Context, names []string) (h Horizon, err error) {
 	if !db.extended {
 		return h, nil

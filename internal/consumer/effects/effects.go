@@ -55,9 +55,13 @@ type Horizon struct {
 // clockMargin is the difference between the clocks of NATS and PostgreSQL that inbox.Prune allows for.
 const clockMargin = time.Minute
 
-// judge decides the state of a message that is meant for a consumer.
+// judge decides the state of a message that a consumer should get. Its record decides, if it has one. An acked message
+// without a record is lost, unless pruning up to the horizon h, or a rollback of the producer's transaction t, can
+// explain that.
 func judge(record Record, acked bool, m *stream.Message, h Horizon, t Transaction) State {
-	// A message is stored before its record is written, except the second copy that a repair sends.
+	// A message is stored before its record is written, so only one from before the horizon can have a pruned record.
+	// The exception is a repair's second copy, whose record may be that of the much older first one. A zero horizon
+	// means that nothing was pruned.
 	prunable := !h.Before.IsZero() && m.StoredAt.Before(h.Before)
 	copied := !h.Before.IsZero() && m.Repaired
 	switch {

@@ -34,13 +34,14 @@ func (c *filterCursor) concerns(m *stream.Message) bool {
 	return matches(c.present, m) || slices.ContainsFunc(c.recorded, func(f inboxrow.Filter) bool { return matches(f.Subjects, m) })
 }
 
-// reach takes the next message that concerns the consumer, moves on to the filter of that message's time, and returns
-// whether that filter let it through. hasRecord means that the consumer's database has a record of the message.
+// reach returns whether the consumer's filter let a message through, judged by the filter that it had when JetStream
+// came to that message. It advances c.begun, the number of recorded filters that had begun by then, so it must get the
+// messages in stream order. hasRecord means that the consumer's database has a record of the message.
 func (c *filterCursor) reach(m *stream.Message, hasRecord bool) reach {
 	for c.begun < len(c.recorded) && c.nextHasBegun(m, hasRecord) {
 		c.begun++
 	}
-	next := c.present
+	next := c.present // the filter after those that have begun
 	if c.begun < len(c.recorded) {
 		next = c.recorded[c.begun].Subjects
 	}
@@ -50,7 +51,8 @@ func (c *filterCursor) reach(m *stream.Message, hasRecord bool) reach {
 		}
 		return c.leftOut(m)
 	}
-	// After its last position, the filter may have been the next one already.
+	// A filter is certain only up to the last position at which it was seen. After that it may have been the next one
+	// already, so both must match.
 	now := c.recorded[c.begun-1]
 	certain := m.Sequence <= now.Last.Sequence
 	afterAllRecords := c.begun == len(c.recorded) && !certain

@@ -147,7 +147,9 @@ func reconcile(ctx context.Context, reader *stream.Reader, db *Database, slot st
 	return report, err
 }
 
-// consumersOf groups the stream's consumers by the names under which they keep their records.
+// consumersOf returns a report with a balance for each name under which the stream's JetStream consumers keep records,
+// before any message is judged. It also finds the consumers without records (Others), the services without a consumer
+// (Gone), and each balance's missing partitions and expired messages. Without any balance it returns an error.
 func consumersOf(ctx context.Context, reader *stream.Reader, db *Database, o Options) (*Report, error) {
 	all, err := reader.Consumers(ctx)
 	if err != nil {
@@ -231,7 +233,9 @@ func (r *Report) balance(name string) *Balance {
 	return b
 }
 
-// add takes one more JetStream consumer. first is the stream's first sequence.
+// add adds a JetStream consumer to the balance, with the filters and earlier names of its history h. It raises
+// b.Expired to the number of messages that may have left the stream before this consumer had them. first is the
+// stream's first sequence.
 func (b *Balance) add(c stream.Consumer, h inboxrow.History, first uint64) {
 	b.Durables = append(b.Durables, c.Name)
 	b.readers = append(b.readers, &durable{c, filterCursor{present: c.Subjects(), recorded: h.Filters}})
@@ -278,8 +282,9 @@ func (d *durable) concerns(m *stream.Message) bool {
 	return d.filters.concerns(m) && d.ProgressOnAnySubject(m) != stream.BeganLater && !d.MayHaveSkipped(m)
 }
 
-// progress returns whether one of the consumer's JetStream consumers gets a message, and whether one has acked it. It
-// must get the messages in their order.
+// progress returns the best reach of a message among the balance's JetStream consumers, that is, how surely a filter
+// let it through, and whether a consumer that may have got it has acked it. It must get the messages in stream order,
+// because it advances through each consumer's history of filters.
 func (b *Balance) progress(m *stream.Message, hasRecord bool) (best reach, acked bool) {
 	for _, d := range b.readers {
 		if !d.concerns(m) {

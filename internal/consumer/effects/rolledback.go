@@ -90,7 +90,8 @@ type rangeFinder struct {
 	tooMany bool
 }
 
-// include makes sure that a range has a message.
+// include adds a rolled-back message to the ranges: it extends the open range of the message's origin, or else opens a
+// new one. A range stays open until exclude gets a message of that origin. Beyond MostRanges it only sets tooMany.
 func (f *rangeFinder) include(m *stream.Message) {
 	if i, isOpen := f.open[m.Origin]; isOpen {
 		f.ranges[i].Last = m.Sequence
