@@ -56,7 +56,8 @@ func (e *EpochError) Error() string {
 
 func (e *EpochError) Unwrap() error { return e.cause }
 
-// fix returns what an operator can do, empty if the fault passes by itself.
+// fix returns what an operator can do about the epoch's end, empty if the fault passes by itself. In the first three
+// cases another message has taken the sequence where the event should go.
 func (e *EpochError) fix() string {
 	switch {
 	case e.taken() && e.otherWriter == writerRepair:
@@ -158,7 +159,8 @@ func (p *ackParser) parse(m *nats.Msg) (uint64, *EpochError) {
 	return p.decode(m)
 }
 
-// decode is parse for an answer that is not the usual ack of a single message, byte for byte.
+// decode reads a JetStream answer as JSON, for parse. It returns the sequence if the answer is this stream's ack of a
+// stored message, and otherwise an *EpochError that classifies the answer. A duplicate ack is such an error, too.
 func (p *ackParser) decode(m *nats.Msg) (uint64, *EpochError) {
 	if len(m.Data) == 0 && m.Header.Get("Status") == "503" {
 		return 0, &EpochError{

@@ -59,27 +59,31 @@ const (
 	batchPatience = 250 * time.Millisecond
 )
 
-// room reports whether a message may be sent now: into the open batch, or as the first of the next batch.
+// room reports whether a message may be sent now: into the open batch, or as the first of the next batch. After a
+// refusal none may. A standing batch, whose progress is learned by reading the stream's last message, has room while it
+// is not too far ahead of those reads.
 func (b *batches) room() bool {
 	if b.refused.Load() != nil {
 		return false
 	}
 	if unseen := b.progress.unseen; b.standing && len(unseen) > 0 {
-		// Progress reads queue behind the messages that no read has shown yet, so the bytes of those are bounded.
+		// A read queues behind the messages that no read has shown yet, so their bytes are bounded.
 		unseenBytes := b.bytes - unseen[0].offset
 		return unseenBytes < 2*b.maxBytes
 	}
 	return b.size > 0 || b.placed.Load() == b.sent // a batch is open, or none is in flight
 }
 
-// send publishes an event as the next message of the open batch, or begins a batch with it. The reply subject tells the
-// server the message's batch, its number there, and whether it is the last one.
+// send publishes an event as the next message of the open fast-ingest batch, or begins a batch with it; b.size is 0
+// while none is open. The reply subject tells the server the message's batch, its number there, and whether it is the
+// last one. Only the last one gets an ack.
 func (b *batches) send(o outgoing) error {
 	ev := o.event
 	size := ev.Size() + len(ev.AggregateID) + len(ev.Sequence) // Size leaves out those two headers
 	large := !b.reader.Stream.Small(size)
+	// A large message must not be read back: the answer would close the connection of a leaf node.
 	if large && b.progress.asking > 0 {
-		// A request for the stream's last message is under way, and could meet this one, which no request may read.
+		// A request for the stream's last message is under way, and could meet this one.
 		return errNotYet
 	}
 	if o.idle >= lapse { // the open batch, if there is one, is left to expire
@@ -94,11 +98,12 @@ func (b *batches) send(o outgoing) error {
 	m := b.fenced(ev)
 	m.Reply = b.replies.message(b.size+1, last)
 	if last {
-		b.due.Store(b.sent + 1)
+		b.due.Store(b.sent + 1) // before publish, since the ack arrives on another goroutine
 	}
 	if err := b.publish(m, ev, last); err != nil {
 		return err
 	}
+	// Keep what ask needs to end the batch, and what shape, room and flush need to know about this message.
 	b.replies.last = b.size + 1
 	b.subject = ev.Subject
 	b.probed = o.read
@@ -116,15 +121,18 @@ func (b *batches) send(o outgoing) error {
 	return nil
 }
 
-// shape decides what becomes of the batch with the next message. last means that the message ends the batch. standing
-// means that the batch stays open even if no event follows at once, and that progress reads replace its ack.
+// shape decides what the next message does to its batch. last means that the message ends the batch. standing means
+// that the batch stays open even if no event follows at once, and that reads of the stream's last message (progress
+// reads) replace its ack. With neither, the next event follows at once. large means that the message is too large to be
+// read back across a leaf node.
 func (b *batches) shape(o outgoing, large bool) (last, standing bool) {
-	// An event that is newer than the last batch goes alone: another writer may have used its id since, and only a
-	// batch of one reports a duplicate before later events are stored.
+	// b.probed is the newest event that relay had read when it last sent a message. A newer event that would begin a
+	// batch goes alone: another writer may have used its id since, and only a batch of one reports a duplicate before
+	// later events are stored.
 	probe := b.size == 0 && o.ordinal > b.probed
-	// A message that cannot be read back ends its batch, since the last one needs no read-back. That is a large
-	// message, or any message while there are doubts, because then JetStream's API does not answer. The message after a
-	// large one ends its batch too: a progress read could find the large one at the end of the stream.
+	// A message that cannot be read back ends its batch, since the ack proves the last one. That is a large message, or
+	// any message while earlier read-backs wait for JetStream's API (doubts). The message after a large one (b.large)
+	// ends its batch too: a progress read could find the large one at the end of the stream.
 	unreadable := large || b.large || b.doubts.any()
 	if probe || unreadable {
 		return true, false
@@ -132,23 +140,25 @@ func (b *batches) shape(o outgoing, large bool) (last, standing bool) {
 	if b.staysOpen(o.event) {
 		return false, true
 	}
-	// Batches double from one message on: a wrong base costs one refusal, and a full stream refuses few messages.
+	// A batch has at most one message more than the epoch has placed in the stream, so batches double from one message
+	// on: a wrong L costs one refusal, and a full stream refuses few messages. b.size does not count this message yet.
 	full := b.size >= min(b.placed.Load(), maxBatch-1) || b.bytes+o.event.Size() >= b.maxBytes
 	return !o.more || full, false
 }
 
-// notePlacement is for a message that was just sent and does not end its batch: no ack will prove its sequence. The
-// first message in flight is always read back, and any other if the [readBackScope] covers it.
+// notePlacement records the predicted sequence (placement) of the message that was just sent. The message does not end
+// its batch, so no ack will prove that sequence: the server may skip it silently as a duplicate. The placement is
+// queued for a read-back if the message is the first in flight, or if the [readBackScope] covers it.
 func (b *batches) notePlacement(o outgoing) {
 	pl := placement{b.base + b.sent, o.event.ID, identityOf(o.event)}
 	firstInFlight := b.placed.Load()+1 == b.sent
 	if firstInFlight || b.scope.covers(o.event.Size(), o.pendingBytes, o.now) {
 		b.placements = append(b.placements, pl)
 	}
-	if b.standing {
+	if b.standing { // reads of the stream's last message look for this one
 		b.progress.follow(unseen{pl, b.bytes}, o.now)
 	}
-	b.disputed = pl.seq
+	b.disputed = pl.seq // after a failure, Resume looks for skipped duplicates up to here
 }
 
 // flush ends a batch whose next message was announced and has not come. A standing batch stays open.
@@ -159,8 +169,9 @@ func (b *batches) flush() error {
 	return b.ask()
 }
 
-// ask ends the batch in flight, or asks once more for its ack. If that was sent already, the server no longer knows the
-// batch and answers with an error.
+// ask makes the server answer for the batch in flight, by sending an empty message that ends the batch and is not
+// stored. If the batch is still open, ask closes it, and its ack becomes due. If it was ended before and the server has
+// answered already, the server no longer knows the batch and answers with an error.
 func (b *batches) ask() error {
 	if b.size > 0 {
 		b.size = 0
@@ -175,27 +186,29 @@ func (b *batches) ask() error {
 	return nil
 }
 
-// receive takes an answer about a batch. The expected ack places the batch's messages, and prove acks them later. A
-// refusal is only noted: tend fails the epoch with it, once the messages that were placed before it are acked.
+// receive handles the server's answer about a batch. An ack at the predicted sequence moves b.placed to the batch's
+// end; prove counts those messages as stored later, after their read-back. A refusal is only kept in b.refused: tend
+// fails the epoch with it, once the messages that were placed before it count as stored.
 func (b *batches) receive(m *nats.Msg) {
-	if underway(m.Data) {
+	if underway(m.Data) { // a flow report only delays the ack timeout
 		b.reports.Add(1)
 		return
 	}
 	seq, failure := b.parser.parse(m)
 	batch := batchOf(m.Subject)
-	if b.fromOtherDomain(failure) || batch <= b.done { // a batch that was asked about has several answers
+	// b.done is the last batch with a final answer. A batch that ask has asked about gets further answers.
+	if b.fromOtherDomain(failure) || batch <= b.done {
 		return
 	}
 	due := b.due.Load()
 	if failure == nil {
 		failure = b.misplaced(due, seq)
 	}
-	if !premature(m.Data) {
+	if !premature(m.Data) { // this is the batch's final answer, not the notice that it ends early
 		b.done = batch
 		b.answered.Add(1)
 	}
-	// Only the first refusal is kept, and no ack counts after it.
+	// Only the first refusal is kept, and no ack counts after it. For an ack this swaps nil for nil, as a test.
 	noEarlierRefusal := b.refused.CompareAndSwap(nil, failure)
 	if noEarlierRefusal && failure == nil {
 		b.placed.Store(due)
@@ -211,8 +224,10 @@ func (b *batches) measure(now time.Time) {
 	}
 }
 
-// tend does what is due at each turn of the loop: it takes the progress reads, acks the placed messages, fails the
-// epoch after a refusal, and asks for an ack that is overdue. The server was last heard at the time heard.
+// tend does what is due at each turn of the loop. It measures the round trip, follows an open batch (watch), and counts
+// the placed messages as stored (prove); a message is placed once it or a later one was seen at its predicted sequence.
+// Then it fails the epoch if a refusal waits and all placed messages are counted, or asks for an ack that is overdue.
+// The server was last heard at the time heard.
 func (b *batches) tend(now, heard time.Time) error {
 	b.measure(now)
 	if b.watch(now) {
@@ -238,7 +253,9 @@ func (b *batches) askAt(heard time.Time) time.Time {
 	return later(heard, b.askedAt).Add(batchPatience + 2*b.progress.roundTrip)
 }
 
-// tendAt returns when the next progress read or the question for the ack is due; zero if all messages are placed.
+// tendAt returns when tend has work even if no answer arrives: the next read of the stream's last message, or asking
+// for an overdue ack, whichever is first. It is zero if no sent message waits for either. The server was last heard at
+// the time heard.
 func (b *batches) tendAt(heard time.Time) time.Time {
 	if b.placed.Load() == b.sent {
 		return time.Time{}

@@ -75,15 +75,18 @@ func (b *batches) staysOpen(ev *outbox.Event) bool {
 	return far && b.reader.Stream.Retention == "limits" && ev.Size() <= mostProgressBytes
 }
 
-// watch takes the results of progress reads, and begins the next read if it is due. It reports whether a result has
-// placed messages, which it does if the stream's last message is an unseen message of the batch, at its predicted
-// sequence. Any other last message is ignored: the server then refuses the batch, or tend asks for its ack.
+// watch follows a batch that stays open, and so gets no ack, by progress reads: requests for the stream's last message.
+// It applies the reads that have finished, and begins the next one if it is due.
+//
+// If a read shows a message of the batch at its predicted sequence, watch moves b.placed up to that message, drops the
+// messages up to it from the unseen ones, and reports true. Any other last message is ignored: the server then refuses
+// the batch, or tend asks for its ack.
 func (b *batches) watch(now time.Time) (placed bool) {
 	p := &b.progress
 	for len(p.reads) > 0 {
 		read := <-p.reads
 		p.asking--
-		// A placement that was read along, and holds, needs no read-back any more.
+		// The read has also fetched some messages that wait for a read-back. Those that are in place need none.
 		holds := func(pl placement) bool { return slices.Contains(read.found, pl) }
 		b.placements = slices.DeleteFunc(b.placements, holds)
 		if i := slices.IndexFunc(p.unseen, func(u unseen) bool { return u.placement == read.placement }); i >= 0 {
@@ -117,8 +120,10 @@ func (p *batchProgress) unread(placements []placement) (next []placement) {
 	return next
 }
 
-// readProgress reads the last message, and the placements in the same round trip: a read-back afterwards would keep
-// their events in the window for a second one. A placement that is not found yet is left to the read-back.
+// readProgress reads the stream's last message, which shows how far an open batch is stored. In the same round trip it
+// reads the messages at the placements' sequences: a read-back afterwards would keep their events in the window for a
+// second round trip. A read that fails, or finds no message yet, leaves its part of the result zero, and such a
+// placement is read back later.
 func readProgress(ctx context.Context, r *stream.Reader, placements []placement, began time.Time) progressRead {
 	read := progressRead{found: make([]placement, len(placements))}
 	var readers sync.WaitGroup

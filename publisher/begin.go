@@ -10,11 +10,13 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// Resume ends the epoch and prepares the start of the next one. confirmed is the slot's confirmed LSN, read after the
-// slot was held.
+// Resume ends the epoch, and returns the plan for beginning the next one: a copy of what [Resume.Run] needs, so that
+// Run can ask NATS beside the loop. [Publisher.Apply] then begins the epoch. confirmed is the slot's confirmed LSN,
+// read after the slot was held.
 func (p *Publisher) Resume(confirmed pglogrepl.LSN) *Resume {
 	p.endEpoch()
-	// If only an id collision has ended the epoch, Run reads one message, and neither L nor the tail.
+	// If the epoch has ended only because the stream has a message with the next event's id, Run compares that message
+	// with the event, and reads neither L nor the tail.
 	if collision := p.nextCollision(); collision != nil {
 		return &Resume{
 			cfg: p.cfg, origin: p.origin, ended: p.ended, link: p.link, stream: p.stream, closing: &p.closing,
@@ -29,15 +31,15 @@ func (p *Publisher) Resume(confirmed pglogrepl.LSN) *Resume {
 		replay: p.doubts.replay(),
 	}
 	if p.awaitsCurrentLimit() {
-		r.link = nil // Run then dials
+		r.link = nil // Run then dials, and so learns the server's present max_payload
 	}
 	if p.suspect != 0 { // the last epoch of this session has failed with events in flight
-		r.disputed = p.ended.disputed
+		r.disputed = p.ended.disputed // up to there its batches may have skipped a duplicate silently
 	}
 	if p.tail.hasRest() { // the rest of the tail has not been compared with any event
 		r.from = p.tail.next
 	}
-	// Backwards, so that of two events with the same id the older one counts.
+	// List the events that Run looks for in the tail. Go backwards, so that of two with one id the older one counts.
 	for i := p.window.read; i > p.window.stored; i-- {
 		if s := p.window.at(i); !s.done {
 			r.pending[stream.KeyOf(s.event.ID)] = i
@@ -64,12 +66,13 @@ func (p *Publisher) adopt(l *link) {
 	}
 }
 
-// Apply begins an epoch with the result of Run. The window may have grown since the Resume was made. An *EpochError
-// means that the epoch could not begin.
+// Apply begins an epoch with the result of Run. It adopts Run's connection and the stream's rules, marks the pending
+// events that Run has found to be stored or poison, and takes the oldest events out of the window as far as they are
+// stored. The window may have grown since the Resume was made. An *EpochError means that the epoch could not begin.
 func (p *Publisher) Apply(r *Resume, res *Resumed) error {
 	p.adopt(res.link)
 	p.learn(res.stream, r.read)
-	if r.collision != nil {
+	if r.collision != nil { // Run has only compared one event with the message that has its id
 		p.decide(r.collision)
 	} else {
 		p.takeTail(r, res)
@@ -83,7 +86,10 @@ func (p *Publisher) Apply(r *Resume, res *Resumed) error {
 	return nil
 }
 
-// takeTail takes what Run has read of the tail, and marks the pending events that are in it.
+// takeTail copies into the publisher what Run has learned from the stream's tail, and looks up each pending event
+// there. If the tail has the event's id, found handles it. If an unread rest of the tail may have the id, the event
+// becomes unchecked, and is not sent yet. Otherwise the event is absent, and p.absent is set, so that a later event in
+// the stream is reported as out of order.
 func (p *Publisher) takeTail(r *Resume, res *Resumed) {
 	p.anchor = res.anchor
 	p.own = res.own
@@ -95,7 +101,7 @@ func (p *Publisher) takeTail(r *Resume, res *Resumed) {
 			"code", finding.StreamForeign, "messages", res.tail.foreign)
 	}
 	p.tail.merge(res.tail)
-	p.doubts.recall(&p.tail)
+	p.doubts.recall(&p.tail) // adds the ids that a late read-back has found in other messages
 	w := p.window
 	// Decide anew for each pending event, oldest first, so that found can tell whether an earlier event is absent.
 	p.absent = false
@@ -115,19 +121,20 @@ func (p *Publisher) takeTail(r *Resume, res *Resumed) {
 		switch {
 		case there:
 			p.found(s, at)
-		// The stream lacks the event. That says nothing about the order if the event may have been left out.
-		case !s.open():
+		case !s.open(): // the stream certainly lacks the event
+			// That says nothing about the order if the event may have been left out as poison.
 			p.absent = p.absent || !p.leaves(s)
 		}
 	}
 }
 
-// beginEpoch begins an epoch at the end of the stream, in which all pending events count as unsent.
+// beginEpoch begins an epoch at the end of the stream s, and resets what the publisher has kept of the last epoch. All
+// pending events count as unsent again. If the epoch cannot subscribe to its answers, the connection is given up.
 func (p *Publisher) beginEpoch(s stream.State) error {
 	p.tellFence(s)
 	base := s.LastSeq
 	if p.lost >= mostLost { // a repair keeps losing the race for the next sequence to a relay
-		base = anyPlace
+		base = anyPlace // the first message goes without a fence, and its ack tells the base
 	}
 	reader := &stream.Reader{Conn: p.link.nc, Domain: p.cfg.Conn.JSDomain, Stream: s, Subjects: ">", Small: true}
 	choose := func(e *epoch) protocol { return p.protocolFor(e, s) }
@@ -138,7 +145,7 @@ func (p *Publisher) beginEpoch(s stream.State) error {
 		return &finding.Error{Code: finding.Connection, Err: failure}
 	}
 	if p.repairing() {
-		epoch.message.msg.Header[outbox.HeaderRepaired] = []string{"true"}
+		epoch.message.msg.Header[outbox.HeaderRepaired] = []string{"true"} // the epoch reuses this one message
 	}
 	p.epoch = epoch
 	p.ended = nil
@@ -152,8 +159,9 @@ func (p *Publisher) beginEpoch(s stream.State) error {
 	return nil
 }
 
-// judgeSuspect calls the oldest event of the last epoch poison, if JetStream's refusal means that, and certainly means
-// this event.
+// judgeSuspect marks an event as poison if the last epoch ended because JetStream refused that event for good, as too
+// large. A refusal names no event, so it is blamed on p.suspect, the oldest event in flight (0: none), and only if no
+// other message was without an ack.
 func (p *Publisher) judgeSuspect() {
 	if p.suspect == 0 || !p.ended.alone() {
 		return

@@ -57,14 +57,15 @@ func (p *Publisher) Proved() uint64 {
 	return p.window.stored
 }
 
-// popInDoubt is pop for an event in doubt. The oldest event was acked at this sequence. If its placement is unread,
-// popInDoubt moves the event from the window to the doubts, without a receipt, and returns true.
+// popInDoubt handles the window's oldest event, which was acked at this sequence, if JetStream's API has not answered
+// the read-back that was to prove that. It moves the event from the window to the events in doubt, which get no receipt
+// and are not confirmed until they are read back, and returns true. For any other event it does nothing.
 func (p *Publisher) popInDoubt(sequence uint64) bool {
 	d := &p.doubts
-	if len(d.unread) == 0 || d.unread[0].seq != sequence {
+	if len(d.unread) == 0 || d.unread[0].seq != sequence { // d.unread is in the order of the sequences
 		return false
 	}
-	if len(d.events) == 0 {
+	if len(d.events) == 0 { // the first event in doubt: the late read must find this same stream
 		d.created = p.stream.Created
 		d.void = false
 		p.log.Warn("stored events cannot be read back: sending one at a time, and confirming none until they are read",
@@ -77,11 +78,12 @@ func (p *Publisher) popInDoubt(sequence uint64) bool {
 	return true
 }
 
-// tendDoubts takes the result of a late read. If events are still in doubt, and no read runs, it begins one for all of
-// them beside the loop.
+// tendDoubts repeats the read-back of the events in doubt: those that were acked while JetStream's API did not answer.
+// It applies the result of such a late read, if one has finished. If events are still in doubt and no read runs, it
+// begins one for all of them beside the loop, unless the epoch has failed.
 func (p *Publisher) tendDoubts(e *epoch) {
 	d := &p.doubts
-	if len(d.reading) > 0 {
+	if len(d.reading) > 0 { // the channel holds a result; it is nil while no read runs
 		result := <-d.reading
 		d.reading = nil
 		p.resolve(e, result)
@@ -102,8 +104,9 @@ func (p *Publisher) tendDoubts(e *epoch) {
 	})
 }
 
-// resolve takes the result of a late read. If all placements hold, their events are reported as stored and may be
-// confirmed. Otherwise the epoch fails, and replay tells the next Resume whether the session must end.
+// resolve applies the result of a late read-back of the events in doubt. If it has found all its events at their
+// sequences, they are reported as stored and cease to be in doubt, so they may be confirmed. Otherwise the epoch fails,
+// and d.refuted and d.void keep the cause, from which replay tells the next Resume whether the session must end.
 func (p *Publisher) resolve(e *epoch, result readBack) {
 	d := &p.doubts
 	d.refuted = result.refuted
@@ -112,6 +115,7 @@ func (p *Publisher) resolve(e *epoch, result readBack) {
 		e.fail(result.failure)
 		return
 	}
+	// The read was of the oldest events. Others may have come into doubt since it began.
 	for i := range d.events[:result.read] {
 		if ev := &d.events[i]; p.cfg.Stored != nil {
 			p.cfg.Stored(&ev.of, &p.stream, ev.seq)
@@ -126,13 +130,15 @@ func (p *Publisher) resolve(e *epoch, result readBack) {
 
 const readLateEvery = time.Second
 
-// readLate reads the placements back as soon as the API answers. It gives up only when the epoch ends.
+// readLate repeats a deferred read-back until JetStream's API has answered for all placements, which are in the order
+// of their sequences. created is the creation time of the stream that acked them: if that stream was recreated or has
+// become too short, the result is void. When the epoch ends, readLate gives up with an empty result.
 func (e *epoch) readLate(ctx context.Context, placements []placement, created time.Time) readBack {
 	r := e.reader
 	for {
 		s, err := stream.Inspect(ctx, r.Conn, r.Domain, r.Stream.Name)
 		if err == nil {
-			// A missing message counts as removed, which it is only in a stream that still has this history.
+			// readBack counts a missing message as stored and since removed. That holds only in the same, whole stream.
 			sameHistory := s.Created.Equal(created) && s.LastSeq >= placements[len(placements)-1].seq
 			if !sameHistory {
 				failure := &EpochError{Code: finding.Sequence, Text: "the stream has lost messages, or is another one"}
@@ -150,7 +156,8 @@ func (e *epoch) readLate(ctx context.Context, placements []placement, created ti
 	}
 }
 
-// replay returns an ErrReplay if an event in doubt must be sent again.
+// replay returns an ErrReplay if the late read-back has shown that an event in doubt may not be in the stream. Such an
+// event has left the window, so only a new session, in which PostgreSQL sends it again, can store it.
 func (d *doubts) replay() error {
 	switch {
 	case len(d.events) == 0:

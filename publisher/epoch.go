@@ -58,7 +58,9 @@ const never = ^uint64(0)
 // tells L.
 const anyPlace = ^uint64(0)
 
-// newEpoch begins an epoch in the stream of r, with the protocol that choose returns.
+// newEpoch begins an epoch in the stream of r, with the protocol that choose returns. It subscribes to a new inbox for
+// the answers, and registers the epoch with the link, so that a fault of the connection fails it. base is the sequence
+// after which its messages go, or anyPlace, and wake wakes the loop.
 func newEpoch(
 	l *link, base uint64, origin string, r *stream.Reader, wake func(), choose func(*epoch) protocol,
 ) (*epoch, error) {
@@ -134,8 +136,8 @@ func (e *epoch) fromOtherDomain(failure *EpochError) bool {
 	return otherDomain
 }
 
-// misplaced returns a failure unless message n was acked at its predicted sequence. In an epoch that began at anyPlace,
-// the first ack sets the base instead.
+// misplaced returns a failure unless seq, from the ack of the epoch's n-th message, is the predicted sequence base+n.
+// An epoch whose base is anyPlace has no prediction yet, so its first ack sets the base.
 func (e *epoch) misplaced(n, seq uint64) *EpochError {
 	if e.base == anyPlace {
 		e.base = seq - n
@@ -159,7 +161,8 @@ func (e *epoch) answer(n uint64, failure *EpochError) {
 	}
 }
 
-// ack counts the messages up to n as stored, unless the epoch has failed.
+// ack counts the epoch's first n messages as stored, unless the epoch has failed. It wakes the loop, once, when n
+// reaches the number that the loop waits for (wakeAt).
 func (e *epoch) ack(n uint64) {
 	if e.failed.Load() != nil {
 		return
@@ -201,7 +204,7 @@ func (e *epoch) settle(ctx context.Context) {
 	tick := time.NewTicker(poll)
 	defer tick.Stop()
 	failure := e.failed.Load()
-	over := failure != nil && failure.final
+	over := failure != nil && failure.final // final: no further answer will come
 	for !over && e.answered.Load() < e.asked && !e.link.dead.Load() {
 		select {
 		case <-ctx.Done():

@@ -25,9 +25,12 @@ type idCollision struct {
 	reason string // why the message is not the event; "" if it is
 }
 
-// nextCollision returns the collision of the oldest event that is still to be sent, nil if it has none. It also returns
-// nil if the next Resume must read the tail anyway, because this is a new session, the connection is lost, or it is not
-// known what the last epoch has stored.
+// nextCollision returns an id collision if the stream has a message with the id of the oldest event that is still to be
+// sent, so that the two must be compared; otherwise nil. With a collision the next epoch begins without asking for L,
+// so nextCollision sets p.stream.LastSeq to the last sequence that relay knows.
+//
+// It also returns nil if the next Resume must read the tail anyway, because this is a new session, the connection is
+// lost, or it is not known what the last epoch has stored.
 func (p *Publisher) nextCollision() *idCollision {
 	if p.fresh || p.ended == nil || !p.ended.streamKnown() || p.link.dead.Load() {
 		return nil
@@ -35,7 +38,8 @@ func (p *Publisher) nextCollision() *idCollision {
 	for i := p.window.stored + 1; i <= p.window.read; i++ {
 		switch s := p.window.at(i); {
 		case s.sameIDAt != 0:
-			p.stream.LastSeq = p.last // the next epoch begins there, without asking for L
+			p.stream.LastSeq = p.last
+			// If the event is the suspect, the last epoch has failed on it, with a duplicate ack.
 			return &idCollision{ordinal: i, event: s.event, seq: s.sameIDAt, known: i == p.suspect}
 		case !s.done:
 			return nil
@@ -44,11 +48,12 @@ func (p *Publisher) nextCollision() *idCollision {
 	return nil
 }
 
-// compare reads the message and compares it with the event. If the message is the event, it sets neither gone nor
-// reason.
+// compare reads the message that has the event's id, and finds out whether it is that event. It sets c.gone if the
+// stream no longer has the message, c.reason if the message is another event, and neither if it is the same one.
 func (c *idCollision) compare(ctx context.Context, r *tailReader) error {
 	m, err := r.At(ctx, c.seq)
-	replaced := err == nil && !c.known && m.EventID != c.event.ID // since the tail was read
+	// Unless a duplicate ack has named the sequence (known), it is from the tail, and may have another message by now.
+	replaced := err == nil && !c.known && m.EventID != c.event.ID
 	if errors.Is(err, stream.ErrNoMessage) || replaced {
 		c.gone = true
 		return nil
@@ -72,23 +77,26 @@ func (c *idCollision) compare(ctx context.Context, r *tailReader) error {
 	return nil
 }
 
-// decide applies the result of compare to the event.
+// decide settles an event whose id the stream has, by the result of compare: the event becomes poison, is sent, makes a
+// repair pause, or counts as stored. c.gone means that the message with the id was removed, and c.known that JetStream
+// has acked the event as a duplicate.
 func (p *Publisher) decide(c *idCollision) {
 	s := p.window.at(c.ordinal)
 	s.sameIDAt = 0
 	switch {
-	case c.reason != "":
+	case c.reason != "": // the message is another event
 		s.event.RefuseID(c.reason)
 	case c.gone && !c.known: // the event is sent, and JetStream's duplicate window decides
 	case c.gone && p.repairing() && !s.doubtful:
-		// A repair is there to restore the removed message, so it waits until the stream has forgotten the id.
+		// A repair is there to restore the removed message, unless a consumer may have had it (doubtful). So it
+		// pauses until the stream has forgotten the id.
 		p.remembered = true
 	default: // the message is the event, or it is gone and JetStream's duplicate ack has to do
 		s.done = true
 		s.uncompared = c.gone
 		s.sequence = c.seq
 		p.counts.Duplicates++
-		p.known++
+		p.known++ // for the warning of tellKnown
 	}
 }
 

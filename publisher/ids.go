@@ -77,7 +77,8 @@ func (t *tail) put(id string, at place) {
 	}
 }
 
-// merge adds what was read later.
+// merge adds the ids of a piece of the tail that was read later. That read also tells where the unread rest now begins
+// (next), and t.last stays the highest position of all ids.
 func (t *tail) merge(later tail) {
 	t.next = later.next
 	if t.ids == nil {

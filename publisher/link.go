@@ -22,6 +22,7 @@ type link struct {
 // requestAnswers bounds the queued answers to one request. The library's default allocates half a megabyte for each.
 const requestAnswers = 64
 
+// dialLink connects to NATS for publishing. Every asynchronous error of the connection goes to the link's fault.
 func dialLink(ctx context.Context, cfg stream.ConnConfig) (*link, error) {
 	l := &link{}
 	// outbox.Event.Check has checked subjects and headers by stricter rules.
@@ -36,8 +37,8 @@ func dialLink(ctx context.Context, cfg stream.ConnConfig) (*link, error) {
 	return l, nil
 }
 
-// fault takes an error of the connection. Unless the server only refused a subject, messages may be lost on the way,
-// and the connection is not used again.
+// fault fails the link's epoch, if there is one, with an error of the connection; nil means that it was closed. Unless
+// the server only refused a subject, messages may be lost on the way, so the link is marked as dead and not used again.
 func (l *link) fault(err error) {
 	code := finding.Connection
 	if errors.Is(err, nats.ErrPermissionViolation) {

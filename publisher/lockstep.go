@@ -67,7 +67,8 @@ const (
 // room reports whether a batch is open, or else nothing is in flight.
 func (l *lockstep) room() bool { return l.size > 0 || l.counted == l.sent }
 
-// roleOf decides the role of the next message.
+// roleOf decides whether the next message goes alone, or opens, continues or commits an atomic batch. A batch ends when
+// no event follows at once, when it is full, or while batches are paused after a refusal (aloneUntil).
 func (l *lockstep) roleOf(o outgoing) batchRole {
 	// A batch has at most one message more than the epoch has stored so far. So batches double from one message on, and
 	// an event that the server refuses is in the end sent alone, where the refusal can only mean that event.
@@ -94,7 +95,7 @@ func (l *lockstep) send(o outgoing) error {
 		l.fence()
 		m.Reply = l.reply
 	case opensBatch:
-		l.id = l.name + strconv.FormatUint(l.asked, 10)
+		l.id = l.name + strconv.FormatUint(l.asked, 10) // asked grows with each batch, so the id is unique
 		l.fence()
 		l.joinBatch()
 		m.Reply = l.reply + openingSuffix // only this answer tells why the server does not open a batch
@@ -108,7 +109,7 @@ func (l *lockstep) send(o outgoing) error {
 	}
 	awaitsAck := role == goesAlone || role == commitsBatch
 	if awaitsAck {
-		l.due.Store(l.sent + 1)
+		l.due.Store(l.sent + 1) // before publish, since the ack arrives on another goroutine
 	}
 	if err := l.publish(m, o.event, awaitsAck); err != nil {
 		return err
@@ -132,10 +133,10 @@ func (l *lockstep) joinBatch() {
 // fence adds the subject fence, if there is one, to a lone message or to the first one of a batch. All earlier messages
 // of the epoch are acked by then, so the last of them is the last message of relay's subjects.
 func (l *lockstep) fence() {
-	if l.filter == "" || l.base == anyPlace {
+	if l.filter == "" || l.base == anyPlace { // no subject fence, or a repair's first message, which goes unfenced
 		return
 	}
-	if l.sent > 0 {
+	if l.sent > 0 { // for the first message, expected is what Resume has read from the stream
 		l.expected = l.base + l.sent
 	}
 	l.message.add(headerSubjectSequence, strconv.FormatUint(l.expected, 10))
@@ -150,7 +151,8 @@ func (l *lockstep) flush() error {
 	return nil
 }
 
-// receive takes an ack or a refusal of what is in flight. The answer to a batch's first message is neither: it is kept
+// receive handles the server's answer to the lone message or the atomic batch in flight: an ack counts its messages as
+// stored, and a refusal fails the epoch. The answer to a batch's first message does neither: it is kept in l.opening,
 // only as the cause of a refusal at the commit.
 func (l *lockstep) receive(m *nats.Msg) {
 	seq, failure := l.parser.parse(m)
@@ -179,9 +181,9 @@ func (l *lockstep) receive(m *nats.Msg) {
 	l.answer(due, failure)
 }
 
-// place takes an ack which says that message number due of the epoch is stored at seq. Other publishers may have
-// written since the last ack, so base moves forward. place returns a failure if the ack cannot be for what is in
-// flight.
+// place checks an ack which says that the epoch's message number due, the last one in flight, is stored at seq. It
+// returns a failure if the ack counts another number of messages than are in flight, or if seq is too low. Otherwise it
+// sets base so that base+due is seq: other publishers may have written since the last ack.
 func (l *lockstep) place(ack []byte, seq, due uint64) *EpochError {
 	size := due - l.acked.Load()
 	otherCount := size > 1 && !bytes.Contains(ack, fmt.Appendf(nil, `"count":%d`, size))
@@ -199,7 +201,9 @@ func (l *lockstep) place(ack []byte, seq, due uint64) *EpochError {
 	return nil
 }
 
-// tend ends the epoch if a silent stream has a new leader, which knows nothing of the batch and will never answer.
+// tend asks, beside the loop, who leads a replicated stream whose ack is overdue. If the leader has changed and the ack
+// is still missing, it fails the epoch: the new leader knows nothing of the batch and will never answer. The server was
+// last heard at the time heard.
 func (l *lockstep) tend(now, heard time.Time) error {
 	if at := l.tendAt(heard); at.IsZero() || now.Before(at) {
 		return nil

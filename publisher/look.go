@@ -19,7 +19,8 @@ func (p *Publisher) Look(ctx context.Context) (created time.Time, newest *stream
 	return s.Created, newest, err
 }
 
-// Probe is [Publisher.Look] with the whole state of the stream.
+// Probe finds out on a new connection, without publishing, whether an epoch could begin now. If so, it keeps the
+// connection for the next epoch. It is [Publisher.Look], but returns the whole state of the stream.
 func (p *Publisher) Probe(ctx context.Context) (s stream.State, newest *stream.Message, err error) {
 	l, err := dialLink(ctx, p.cfg.Conn)
 	if err != nil {
@@ -33,7 +34,9 @@ func (p *Publisher) Probe(ctx context.Context) (s stream.State, newest *stream.M
 	return s, newest, nil
 }
 
-// usable does the work of Probe on a connection.
+// usable returns an error if relay could not publish on the connection: the user lacks a permission, or the stream
+// cannot be inspected or is unfit. It also returns the stream's state, and its newest message under relay's subjects as
+// far as [stream.State.NewestUnder] finds one.
 func (c Config) usable(ctx context.Context, nc *nats.Conn) (s stream.State, newest *stream.Message, err error) {
 	if err := c.permitted(ctx, nc); err != nil {
 		return s, nil, err

@@ -37,7 +37,8 @@ func (m *message) expect(last uint64) {
 	m.set(nats.ExpectedLastSeqHdr, &m.expected, text(m.number))
 }
 
-// of fills the message for an event. The message is valid until the next call.
+// of fills the epoch's one reused message with an event's subject, headers and payload, and returns it. It first
+// removes the headers that add gave to the previous event. The message is valid until the next call.
 func (m *message) of(ev *outbox.Event) *nats.Msg {
 	for _, name := range m.extra {
 		delete(m.msg.Header, name)
@@ -48,7 +49,7 @@ func (m *message) of(ev *outbox.Event) *nats.Msg {
 	m.set(outbox.HeaderMsgID, &m.id, ev.ID)
 	m.places = outbox.AppendPosition(m.places[:0], m.origin, ev.Position)
 	m.set(outbox.HeaderPosition, &m.position, text(m.places))
-	if !ev.CommitTime.Equal(m.committed) {
+	if !ev.CommitTime.Equal(m.committed) { // otherwise the header of the previous event still holds
 		m.committed = ev.CommitTime
 		m.set(outbox.HeaderCommittedAt, &m.committedAt, ev.CommitTime.Format(time.RFC3339Nano))
 	}
@@ -72,7 +73,8 @@ func (m *message) of(ev *outbox.Event) *nats.Msg {
 	return &m.msg
 }
 
-// add adds a header to the present event only: the next call of the method of removes it.
+// add adds a header for the present event only: it lists the name in m.extra, and [message.of] removes those headers.
+// The value goes into the reused slice m.values, so that it costs no allocation.
 func (m *message) add(name, value string) {
 	if earlier, repeated := m.msg.Header[name]; repeated {
 		m.msg.Header[name] = append(earlier, value)

@@ -26,9 +26,9 @@ func (p *Publisher) learn(s stream.State, read uint64) {
 	p.judged = read
 }
 
-// awaitsCurrentLimit reports whether an event that the next epoch may call poison is too large by the last rules. That
-// epoch then needs a new connection: a server that reloads its configuration does not tell its clients the new
-// max_payload.
+// awaitsCurrentLimit reports whether a pending event is too large by the limits that relay last learned, which may be
+// out of date. Before the next epoch calls that event poison, it needs a new connection: a server that reloads its
+// configuration does not tell its clients the new max_payload.
 func (p *Publisher) awaitsCurrentLimit() bool {
 	// Look only at the events that have not passed a check, and were read after relay had asked for the rules.
 	for i := max(p.window.stored, p.checked, p.judged) + 1; i <= p.window.read; i++ {
@@ -40,8 +40,9 @@ func (p *Publisher) awaitsCurrentLimit() bool {
 	return false
 }
 
-// check returns an *outbox.PoisonError if the event with this ordinal can never be stored, or errOutdated. It checks
-// each event once.
+// check returns nil if the event with this ordinal obeys the stream's rules, and an *outbox.PoisonError if it can never
+// be stored. If the event breaks the rules but was read after relay asked for them (after p.judged), they may have
+// changed, and check returns errOutdated. Events come in order, and those up to p.checked have passed already.
 func (p *Publisher) check(ordinal uint64) error {
 	if ordinal <= p.checked {
 		return nil
@@ -93,12 +94,14 @@ func (p *Publisher) leaves(s *entry) bool {
 	return p.told(&s.event) || p.cfg.Park && p.Judge(&s.event) != nil
 }
 
-// Unstorable returns the pending events that can never be stored and that relay leaves out, once somebody has noted
-// that their rows stay: see LeaveOut. All are of one kind. told means that the operator has named their transactions.
+// Unstorable returns the pending poison events that relay is configured to leave out. The caller records that their
+// rows must stay, and then calls [Publisher.LeaveOut]. Either the operator has named all of them in Config.Skip (told),
+// or all are left out because of Config.Park: the oldest decides, and the other kind waits for a later call.
 func (p *Publisher) Unstorable() (events []*outbox.PoisonError, told bool) {
+	// For events after p.judged the rules may be out of date.
 	for i := p.window.stored + 1; i <= min(p.window.read, p.judged); i++ {
 		s := p.window.at(i)
-		if s.done || s.noted || s.open() {
+		if s.done || s.noted || s.open() { // stored or left out, given to LeaveOut already, or possibly in the stream
 			continue
 		}
 		poison, is := errors.AsType[*outbox.PoisonError](p.Judge(&s.event))
@@ -116,7 +119,8 @@ func (p *Publisher) Unstorable() (events []*outbox.PoisonError, told bool) {
 	return events, told
 }
 
-// LeaveOut lets Publish pass over events of Unstorable, unless they can be stored after all.
+// LeaveOut marks events of [Publisher.Unstorable] as noted: the caller has recorded that their rows stay. Publish then
+// passes over them, unless they can be stored after all.
 func (p *Publisher) LeaveOut(events []*outbox.PoisonError) {
 	// The window and the events are both in the order of their positions, so one pass through each matches them.
 	for i := p.window.stored + 1; i <= p.window.read; i++ {
@@ -130,7 +134,9 @@ func (p *Publisher) LeaveOut(events []*outbox.PoisonError) {
 	}
 }
 
-// leftOut passes over a poison event if somebody has noted that its row stays.
+// leftOut leaves out an event that could not be sent, and reports whether it did. It does so only if why is a poison
+// error and LeaveOut has marked the event (noted). The event counts as dropped if the operator has named it, else as
+// parked.
 func (p *Publisher) leftOut(s *entry, why error) bool {
 	if _, is := errors.AsType[*outbox.PoisonError](why); !is || !s.noted {
 		return false

@@ -43,7 +43,8 @@ type outgoing struct {
 // batchPart is the part of the window's bytes that a batch may have: a slow network must not look like a dead one.
 const batchPart = 16
 
-// protocolFor chooses the protocol of an epoch.
+// protocolFor chooses and sets up the protocol of an epoch: lockstep under any fence but the stream fence, else batches
+// if the stream allows fast-ingest batches, else singles.
 func (p *Publisher) protocolFor(e *epoch, s stream.State) protocol {
 	batchBytes := max(1, p.cfg.WindowBytes/batchPart)
 	switch fence := p.cfg.fence(s); {

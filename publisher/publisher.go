@@ -251,12 +251,14 @@ func (p *Publisher) Publishing() bool { return p.epoch != nil }
 // Counts returns the counts so far.
 func (p *Publisher) Counts() Counts { return p.counts }
 
-// Admit makes the event of Next part of the window, and looks its id up in the tail: the stream may have it already.
+// Admit makes the event of Next part of the window, and looks its id up in the tail: the stream may have it already. If
+// an unread rest of the tail may have the id, the event becomes unchecked, and is not sent yet. If the stream lacks the
+// event, Admit sets p.absent, so that a later event in the stream is reported as out of order.
 func (p *Publisher) Admit() {
 	s := p.window.admit()
 	ev := &s.event
 	if !p.repairing() { // a repair makes its positions up, so they say nothing about the ids in the tail
-		p.tail.passed(ev.Position)
+		p.tail.passed(ev.Position) // frees the ids once PostgreSQL is beyond them all
 	}
 	at, there := p.tail.take(ev.ID)
 	switch {
@@ -268,15 +270,16 @@ func (p *Publisher) Admit() {
 	case p.tail.hasRest(): // the unread rest of the tail may have the id
 		s.unchecked = true
 	default:
-		p.absent = p.absent || !p.leaves(s) // an event that was left out is in no stream
+		p.absent = p.absent || !p.leaves(s) // an event that may have been left out as poison proves nothing
 	}
 }
 
-// found notes that the tail has an event's id, and reports whether the message is that very event.
+// found handles a pending event whose id a message of the tail has. If the message has the event's position and commit
+// time, it is that very event: found marks the event as stored, and returns true.
 //
-// A message with another position or commit time may be another event, so its id goes back into the tail, and the two
-// are compared later: see [idCollision]. A poison event is not compared. It cannot be stored, and the message can be
-// the corrected event that was inserted later in its place.
+// Any other message may be another event, so its id goes back into the tail, and s.sameIDAt has the two compared later:
+// see [idCollision]. A poison event is not compared. It cannot be stored, and the message can be the corrected event
+// that was inserted later in its place.
 func (p *Publisher) found(s *entry, at place) bool {
 	if at.event != identityOf(&s.event) {
 		p.tail.put(s.event.ID, at)
@@ -289,7 +292,7 @@ func (p *Publisher) found(s *entry, at place) bool {
 	s.sameIDAt = 0
 	s.sequence = at.seq
 	p.counts.Skipped++
-	if p.absent && !p.thinned {
+	if p.absent && !p.thinned { // an earlier event is missing, and the stream's own rules cannot have removed it
 		p.counts.Reorders++
 		p.log.Error("order broken: an event is in the stream and an earlier one is not", "code", finding.OrderBroken,
 			"event_id", s.event.ID, "position", outbox.FormatPosition(p.origin, s.event.Position))

@@ -50,9 +50,9 @@ const (
 	readBackRequests = 128       // concurrent requests
 )
 
-// covers reports whether a message of this size is read back, and charges it to the budget unless the stream is
-// contended. pending is the bytes in the window. If they exceed what is left of the budget, relay has a backlog, and
-// spends nothing on it.
+// covers decides whether a message of a batch, of this size, is to be read back. After signs of another writer the next
+// s.contended messages all are. Otherwise each is charged to a budget of bytes, which is refilled every second. pending
+// is the bytes in the window. If they exceed what is left of the budget, relay has a backlog, and spends nothing on it.
 func (s *readBackScope) covers(size, pending int, now time.Time) bool {
 	if s.contended > 0 {
 		s.contended--
@@ -75,14 +75,15 @@ type deferral struct {
 	placed uint64 // the read-back was to ack the epoch's messages up to this number
 }
 
-// prove acks the messages that are placed: the ack of their batch, or a progress read, has shown the last of them at
-// its predicted sequence. The server may still have skipped an earlier one, so their placements are read back first,
-// beside the loop, which sends on meanwhile. One read-back runs at a time.
+// prove counts the placed messages as stored (b.ack). Messages are placed once the ack of their batch, or a read of the
+// stream's last message, has shown the last of them at its predicted sequence. The server may still have skipped an
+// earlier one as a duplicate. So those in b.placements are read back first, beside the loop, which sends on meanwhile.
+// One read-back runs at a time.
 //
-// While JetStream's API does not answer, the messages are acked without it. Their placements then become [doubts],
+// While JetStream's API does not answer, the messages count without a read-back. Their placements then become [doubts],
 // which keep the events from being confirmed until they are read.
 func (b *batches) prove() {
-	if d := b.deferred.Swap(nil); d != nil {
+	if d := b.deferred.Swap(nil); d != nil { // the last read-back got no answer
 		b.takeDeferral(d)
 	}
 	placed := b.placed.Load()
@@ -115,8 +116,9 @@ func (b *batches) takeDeferral(d *deferral) {
 	b.readingBack.Store(false)
 }
 
-// readBackAndAck reads placements back beside the loop, and acks the messages up to placed if all hold. If JetStream's
-// API does not answer and read-backs may be deferred, it leaves the result to prove, since only the loop may touch the
+// readBackAndAck reads placements back, beside the loop. If each event is at its sequence, it counts the epoch's
+// messages up to number placed as stored, and otherwise fails the epoch. The exception is an API that does not answer,
+// if read-backs may be deferred: then it leaves the result in b.deferred for prove, since only the loop may touch the
 // doubts.
 func (b *batches) readBackAndAck(ctx context.Context, placements []placement, placed uint64) {
 	defer b.wake()
@@ -143,8 +145,9 @@ type readBack struct {
 	failure *EpochError  // nil if all placements hold
 }
 
-// readBack reads the placements' messages, and stops at the first that cannot be read. patience limits each request,
-// unless it is 0.
+// readBack checks that the stream has each placement's event at its sequence, with concurrent requests. It sorts the
+// placements into read (the event is there), refuted (another message is) and unread. The first failed request stops
+// the others. patience limits each request, unless it is 0.
 func (e *epoch) readBack(ctx context.Context, placements []placement, patience time.Duration) (result readBack) {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
@@ -177,7 +180,9 @@ func (e *epoch) readBack(ctx context.Context, placements []placement, patience t
 	return result
 }
 
-// explain returns why not all placements hold. err is that of the first read that has failed.
+// explain returns the failure of a read-back, or nil if every event was found at its sequence. A sequence that has
+// another message (refuted) goes before one that could not be read (unread). err is that of the first read that has
+// failed, and is set whenever a placement is unread.
 func (r *readBack) explain(err error) *EpochError {
 	switch {
 	case len(r.refuted) > 0:

@@ -79,6 +79,10 @@ type Resumed struct {
 // know whether an event that PostgreSQL sends again was stored. Only the first Resume of a session looks.
 func (r *Resumed) Short() bool { return r.short }
 
+// Run finds out where publishing can resume. It waits for the last epoch's outstanding answers, and connects if there
+// is no live connection. Then it asks for L and reads the tail, or for an id collision only compares one message with
+// its event.
+//
 // Run blocks for as long as the servers do, until ctx ends. Its errors are a *RegressedError, an ErrReplay, those of
 // stream.Dial and stream.Inspect, a *finding.UnfitError of the stream, and others of NATS.
 func (r *Resume) Run(ctx context.Context) (*Resumed, error) {
@@ -99,7 +103,7 @@ func (r *Resume) Run(ctx context.Context) (*Resumed, error) {
 	} else {
 		resumed, err = r.inspect(ctx, l)
 	}
-	err = cmp.Or(err, r.replay)
+	err = cmp.Or(err, r.replay) // an ErrReplay is known beforehand, but an error about the stream goes first
 	if err != nil {
 		if l != r.link { // it was dialled above, and no Apply will adopt it
 			r.closing.Go(l.nc.Close)
@@ -116,9 +120,11 @@ func (r *Resume) reader(l *link, s stream.State) *tailReader {
 	}
 }
 
-// inspect asks the stream's leader for L, checks that the stream has lost nothing that relay knows, and reads the tail.
+// inspect asks the stream's leader for L, checks that the stream is fit and has lost nothing that relay knows, and
+// reads the tail. The first Resume of a session (r.session) searches for the tail's start; a later one begins at
+// r.from. inspect also reads the message at L, the anchor, by which the next Resume can notice a loss.
 func (r *Resume) inspect(ctx context.Context, l *link) (*Resumed, error) {
-	if r.stepDown != nil {
+	if r.stepDown != nil { // the stream's leader keeps the id of a refused event, so ask for another leader
 		if err := r.stepDown(ctx, l); err != nil {
 			return nil, err
 		}
@@ -139,7 +145,7 @@ func (r *Resume) inspect(ctx context.Context, l *link) (*Resumed, error) {
 			return nil, err
 		}
 	}
-	var own uint64
+	var own uint64 // the last sequence of relay's subjects, for a subject fence
 	if r.cfg.fence(s) == stream.FenceSubject {
 		if own, err = reader.extend(ctx); err != nil {
 			return nil, err
@@ -177,7 +183,8 @@ func (r *Resume) inspect(ctx context.Context, l *link) (*Resumed, error) {
 	return res, nil
 }
 
-// checkAnchor returns a *RegressedError if the stream has another message in place of the last one that relay knows.
+// checkAnchor returns a *RegressedError if the stream has another message in place of the anchor, the last one that
+// relay knows: the stream has then lost its end and grown again. If no message is at that sequence, it proves nothing.
 func (r *Resume) checkAnchor(ctx context.Context, reader *tailReader) error {
 	now, err := anchorAt(ctx, reader, r.anchor.seq)
 	if err != nil {
@@ -204,8 +211,9 @@ type anchor struct {
 	key stream.Key
 }
 
-// anchorAt reads the anchor at a sequence. It is zero if no message is there. A message without an id is known by the
-// time at which it was stored.
+// anchorAt reads the message at a sequence, and returns it as an anchor: its sequence and a key of its id, by which
+// relay can tell later whether the stream still has that message. Without an id, the time at which it was stored takes
+// the id's place. The anchor is zero if no message is there.
 func anchorAt(ctx context.Context, r *tailReader, seq uint64) (anchor, error) {
 	if seq == 0 {
 		return anchor{}, nil

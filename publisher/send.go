@@ -19,16 +19,18 @@ func (p *Publisher) Publish(now time.Time) error {
 	if e == nil {
 		return nil
 	}
-	defer p.pass()
+	defer p.pass() // takes the oldest events out of the window if they were found in the stream or left out
 	before := e.sent
 	err := errors.Join(p.send(e, now), e.protocol.flush())
 	if e.sent > before {
 		runtime.Gosched() // lets the client library's flusher run: on one processor it could wait long for the loop
 	}
-	return e.broken(err)
+	return e.broken(err) // an error of the connection fails the epoch instead, and Collect reports it
 }
 
-// send hands the unsent events of the window to the protocol, in their order, until one has to wait.
+// send hands the unsent events of the window to the protocol, in their order, until one has to wait. If an event needs
+// a new look at the stream, send ends the epoch once nothing is in flight. It returns the error of a poison event that
+// may not be left out, or of the connection.
 func (p *Publisher) send(e *epoch, now time.Time) error {
 	w := p.window
 	for w.sent < w.read && e.failed.Load() == nil {
@@ -37,7 +39,7 @@ func (p *Publisher) send(e *epoch, now time.Time) error {
 		case s.open(): // a Resume must first find out whether the stream has the event
 			p.endIfDrained(e)
 			return nil
-		case s.done:
+		case s.done: // it is stored already, or left out
 			w.sent++
 			continue
 		case !e.protocol.room():
@@ -49,9 +51,10 @@ func (p *Publisher) send(e *epoch, now time.Time) error {
 			w.sent++
 		case errors.Is(err, errNotYet):
 			return nil
-		case errors.Is(err, errOutdated):
+		case errors.Is(err, errOutdated): // it breaks rules that may have changed, so a Resume must ask for them
 			p.endIfDrained(e)
 			return nil
+		// A poison event that is left out becomes done, and the next iteration passes over it.
 		case !p.leftOut(s, err):
 			return err
 		}
@@ -67,7 +70,8 @@ func (p *Publisher) endIfDrained(e *epoch) {
 	}
 }
 
-// sendEvent sends the event with this ordinal if it obeys the rules. Its errors are those of check and protocol.send.
+// sendEvent checks the event with this ordinal against the stream's rules, and hands it to the protocol. If the client
+// library refuses the event, reject marks it as poison. The errors are those of check and protocol.send.
 func (p *Publisher) sendEvent(e *epoch, ordinal uint64, now time.Time) error {
 	if err := p.check(ordinal); err != nil {
 		return err
@@ -77,7 +81,7 @@ func (p *Publisher) sendEvent(e *epoch, ordinal uint64, now time.Time) error {
 		event: &w.at(ordinal).event, ordinal: ordinal, read: w.read,
 		more: p.sendable(ordinal + 1), pendingBytes: w.bytes, now: now,
 	}
-	if e.drained() {
+	if e.drained() { // nothing is in flight, so the ack timeout starts with this message
 		o.idle = now.Sub(p.progress)
 		p.progress = now
 	}
@@ -106,7 +110,9 @@ func (p *Publisher) pass() {
 	}
 }
 
-// pop takes the oldest event out of the window. It is stored at the sequence, unless that is 0.
+// pop takes the oldest event out of the window, and reports it to Config.Stored with its sequence in the stream. If
+// only a duplicate ack vouches for it (uncompared), Config.Duplicate gets it instead. Sequence 0 means that the event
+// was left out, and it is not reported.
 func (p *Publisher) pop(sequence uint64) {
 	s := p.window.at(p.window.stored + 1)
 	tell := p.cfg.Stored
@@ -128,19 +134,21 @@ func (p *Publisher) passFound() {
 	p.pass()
 }
 
-// Collect takes the answers that have arrived. If a fault has ended the epoch, Collect returns an *EpochError in a
-// *finding.Error, once. A duplicate or a routine refusal is no fault: a Resume finds out more.
+// Collect applies the answers that have arrived: it lets the protocol do what is due, takes the acked events out of the
+// window, and fails the epoch if the ack timeout has passed. If a fault has ended the epoch, Collect returns an
+// *EpochError in a *finding.Error, once. A duplicate or a routine refusal is no fault: a Resume finds out more.
 func (p *Publisher) Collect(now time.Time) error {
 	e := p.epoch
 	if e == nil {
 		return nil
 	}
-	// With nothing in flight, the count of answers has only caught up with an ack that was collected before.
+	// An answer restarts the ack timeout, unless nothing is in flight: then it is only the late count of an ack that
+	// was collected before.
 	if e.progressed() && !e.drained() {
 		p.progress = now
 	}
 	if e.failed.Load() == nil {
-		_ = e.broken(e.protocol.tend(now, p.progress)) // it has no other errors
+		_ = e.broken(e.protocol.tend(now, p.progress)) // tend's only errors are the connection's, which fail the epoch
 	}
 	failure := e.failed.Load() // read before the acks, so that the failure is about the oldest event without an ack
 	acked := e.acked.Load()
@@ -160,14 +168,15 @@ func (p *Publisher) Collect(now time.Time) error {
 		p.log.Warn("a stream in another JetStream domain acks events: its acks do not count",
 			"code", otherDomain.Code, "reason", otherDomain.Text, "fix", otherDomain.fix())
 	}
-	if failure == nil {
+	if failure == nil { // a failure since it was read, such as the timeout above, wakes the loop for the next call
 		return nil
 	}
 	return p.abort(e, failure, now)
 }
 
-// countAcked takes the events of the epoch's messages up to acked out of the window, along with the events between and
-// directly after them that needed no message.
+// countAcked takes the events of the epoch's first acked messages out of the window, as far as it has not done so
+// before (e.counted). The events between and directly after them that needed no message go too (pass). Then it records
+// the last acked sequence as the end of the stream that relay knows, and restarts the ack timeout.
 func (p *Publisher) countAcked(e *epoch, acked uint64, now time.Time) {
 	p.counts.Published += acked - e.counted
 	for ; e.counted < acked; e.counted++ {
@@ -186,7 +195,7 @@ func (p *Publisher) countAcked(e *epoch, acked uint64, now time.Time) {
 	p.own = p.last
 	p.acked = max(p.acked, p.last)
 	p.progress = now
-	p.retried = false
+	p.retried = false // a routine refusal may again be retried without a pause
 }
 
 // abort ends an epoch that has failed, and notes what the next one should do differently. It returns the error of
@@ -247,7 +256,8 @@ func (p *Publisher) oldestSent() uint64 {
 }
 
 // WakeWhen arranges the next wake-up of the loop: when everything in flight is acked, or a quarter if that lets the
-// loop read or send more. It reports false if there is something to collect already.
+// loop read or send more. It reports whether the loop may sleep, which it may not if there is something to collect
+// already.
 func (p *Publisher) WakeWhen() bool {
 	e := p.epoch
 	if e == nil {
@@ -263,7 +273,7 @@ func (p *Publisher) WakeWhen() bool {
 		at = e.counted + max(1, flight/4)
 	}
 	e.wakeAt.Store(at)
-	return e.acked.Load() < at && e.failed.Load() == nil // an ack from before the Store has woken nobody
+	return e.acked.Load() < at && e.failed.Load() == nil // an ack from before wakeAt was set has woken nobody
 }
 
 // AckDeadline returns when Collect has something to do even if no answer arrives; zero if nothing is in flight.

@@ -31,6 +31,9 @@ func (s *singles) send(o outgoing) error {
 	return err
 }
 
+// receive handles the server's answer to the oldest message without an ack, since answers come in the order of the
+// messages. An ack at the predicted sequence counts that message as stored. Any other answer fails the epoch, unless it
+// is from another JetStream domain.
 func (s *singles) receive(m *nats.Msg) {
 	seq, failure := s.parser.parse(m)
 	if s.fromOtherDomain(failure) {

@@ -27,9 +27,12 @@ type staged struct {
 	steppedDown time.Time // when relay last asked for a step-down
 }
 
-// noteStaged counts the failure of an epoch. If a staged id explains it, noteStaged returns the error to report.
+// noteStaged handles an epoch that has failed on a staged id: before NATS 2.12 a cluster's leader keeps the id of a
+// message that it has refused, and then refuses each retry. noteStaged counts such refusals of one event in a row,
+// makes a step-down of that leader due after stagedTries, and returns the error to report, with e.Text rewritten. For
+// any other failure it returns nil.
 func (p *Publisher) noteStaged(e *EpochError) error {
-	if e.EventID != p.staged.id || !e.staged {
+	if e.EventID != p.staged.id || !e.staged { // the series of refusals is broken
 		p.staged.id = e.EventID
 		p.staged.refusals = 0
 	}
@@ -48,8 +51,10 @@ func (p *Publisher) noteStaged(e *EpochError) error {
 	return &finding.Error{Code: e.Code, Err: e, Fix: fix}
 }
 
-// stepDown returns the request for an election if one is due, else nil. Should the message be in the log after all,
-// only a fence keeps a new leader from storing the retry as well.
+// stepDown returns a function that asks the stream's leader to step down, for Resume.Run to call. That is due when the
+// leader keeps refusing an event whose id it has without a message. stepDown returns nil if it is not due, if the last
+// one was too recent, or without a fence: should the message be in the Raft log after all, only a fence keeps a new
+// leader from storing the retry as well.
 func (p *Publisher) stepDown() func(context.Context, *link) error {
 	due := p.staged.due
 	p.staged.due = false

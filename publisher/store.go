@@ -45,8 +45,9 @@ func (s *Supply) recreated(now stream.State) bool {
 	return !s.Created.IsZero() && !s.Created.Equal(now.Created) && !now.CreatedWasReset()
 }
 
-// yieldTurn leaves the stream to the relay until that has made progress, and returns what is then left of turnRest. The
-// next turn begins after that time.
+// yieldTurn ends a repair's turn: it waits until the running relay has made progress (s.Yield). The pause between two
+// turns lasts at least turnRest, so yieldTurn returns how much longer the caller must wait, and sets s.turn, the start
+// of the next turn, to the end of that wait.
 func (s *Supply) yieldTurn(ctx context.Context) (rest time.Duration, err error) {
 	rested := time.Now().Add(turnRest)
 	if s.Yield != nil {
@@ -82,9 +83,10 @@ var errRemembered = errors.New("the stream still knows the ids of messages that 
 // soon as the relay's event is proposed, but tells about that event only when a quorum has it.
 var errTaken = errors.New("another event has taken the place")
 
-// Store stores events that no slot sends, in their order, until none is pending. It tries again for as long as ctx
-// lives, unless the first connection fails. After an error nobody knows which events are stored: the caller has to
-// compare table and stream again. Store then sends no further event, but first waits for the acks of those in flight.
+// Store stores the events of a repair, which no slot sends, in their order, until none is pending. It tries again for
+// as long as ctx lives, unless the first connection fails. After an error nobody knows which events are stored: the
+// caller has to compare table and stream again. Store then sends no further event, but first waits for the acks of
+// those in flight.
 func (p *Publisher) Store(ctx context.Context, s Supply) error {
 	awake := make(chan struct{}, 1)
 	p.Begin(s.Origin, func() {
@@ -93,6 +95,7 @@ func (p *Publisher) Store(ctx context.Context, s Supply) error {
 		default:
 		}
 	})
+	// The tail need not be searched for, as in a relay's session: the stream has none of the events up to s.Behind.
 	p.fresh = false
 	p.last = s.Behind
 	p.before = s.Before
@@ -120,10 +123,10 @@ func (p *Publisher) Store(ctx context.Context, s Supply) error {
 		switch {
 		case events == 0 && !more:
 			return nil
-		case errors.Is(pause, errTaken):
+		case errors.Is(pause, errTaken): // the running relay has won the race for a sequence: try again at once
 			wake = nil
 			wait = time.Millisecond
-		case errors.Is(pause, errTurn):
+		case errors.Is(pause, errTurn): // the repair's turn is over, and the running relay's begins
 			wake = nil
 			if wait, err = s.yieldTurn(ctx); err != nil {
 				return err
@@ -144,11 +147,12 @@ func (p *Publisher) Store(ctx context.Context, s Supply) error {
 	}
 }
 
-// awaitAcks returns when nothing is in flight, at the latest after the ack timeout. An event that is stored without its
-// ack gets no receipt. Once a consumer has removed its message, nothing would tell which of the unsent rows it was.
+// awaitAcks collects acks until nothing is in flight, at the latest until the ack timeout. Store does that before it
+// returns, because an event that is stored without its ack gets no receipt. Once a consumer had removed its message,
+// nothing would show that its row was sent.
 func (p *Publisher) awaitAcks(awake <-chan struct{}) {
 	for p.Flight() > 0 {
-		if p.WakeWhen() {
+		if p.WakeWhen() { // there is nothing to collect yet
 			select {
 			case <-awake:
 			case <-time.After(time.Until(p.AckDeadline())):
@@ -158,13 +162,15 @@ func (p *Publisher) awaitAcks(awake <-chan struct{}) {
 	}
 }
 
-// storeMore takes answers, begins an epoch if none runs, fills the window and publishes. pause is the reason to try
-// again later.
+// storeMore is one round of Store: it collects the answers, begins an epoch if none runs, fills the window and
+// publishes. When the repair's turn beside a running relay is over, it publishes no more, and ends the epoch once
+// nothing is in flight. pause is the reason to try again later, and err ends the repair. *more is cleared when the
+// supply has no more events.
 func (p *Publisher) storeMore(ctx context.Context, s *Supply, more *bool) (pause, err error) {
 	pause = p.Collect(time.Now())
 	// A relay has stored an event at the sequence that this repair expected to get.
 	if failure, is := errors.AsType[*EpochError](pause); is && failure.taken() {
-		p.lost++
+		p.lost++                 // after mostLost races in a row, the next epoch's first message goes without a fence
 		if p.ended.counted > 1 { // the epoch did not end at once, so the series of lost races is over
 			p.lost = 0
 		}
@@ -193,7 +199,7 @@ func (p *Publisher) storeMore(ctx context.Context, s *Supply, more *bool) (pause
 
 // resumeSupply begins an epoch of a repair. pause is the reason to try again later, and err ends the repair.
 func (p *Publisher) resumeSupply(ctx context.Context, s *Supply) (pause, err error) {
-	plan := p.Resume(0)
+	plan := p.Resume(0) // a repair has no confirmed LSN
 	resumed, err := plan.Run(ctx)
 	if err != nil {
 		return p.pauseOrEnd(err)
@@ -205,9 +211,11 @@ func (p *Publisher) resumeSupply(ctx context.Context, s *Supply) (pause, err err
 	if err := p.Apply(plan, resumed); err != nil {
 		return p.pauseOrEnd(err)
 	}
+	// Apply has met an event whose message was removed, while the stream still has its id in the duplicate window. The
+	// repair must wait until the stream has forgotten the id.
 	if p.remembered {
 		p.remembered = false
-		p.endEpoch() // after the pause the stream has other events
+		p.endEpoch() // this epoch's L would be out of date after the pause
 		return errRemembered, nil
 	}
 	return nil, nil
@@ -223,7 +231,8 @@ func (p *Publisher) pauseOrEnd(cause error) (pause, err error) {
 	return cause, nil
 }
 
-// fill reads events of the supply until the window is full. It clears more when the supply has none left.
+// fill reads events of a repair's supply into the window until that is full. It clears *more when the supply has none
+// left. The events have no positions of their own, so each gets the LSN s.Before and a running number.
 func (p *Publisher) fill(ctx context.Context, s *Supply, more *bool) (err error) {
 	for *more && !p.Full() {
 		if *more, err = s.Next(ctx, p.Next()); err != nil {

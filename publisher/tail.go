@@ -46,15 +46,16 @@ func (r *tailReader) matters(m *stream.Message) bool {
 	return !r.covered(m.Position)
 }
 
-// start returns a sequence at or before the first message of this slot that the confirmed LSN does not cover. It steps
-// back from the last message, doubling the step, until it meets a message of this slot that is covered.
+// start returns the sequence at which the tail begins: one at or before the first message of this slot that the
+// confirmed LSN does not cover. It steps back from the last message, doubling the step, until it meets a message of
+// this slot that is covered. If it meets none in a stream that has lost its beginning, it sets r.short.
 func (r *tailReader) start(ctx context.Context) (uint64, error) {
 	first := max(r.Stream.FirstSeq, 1)
 	m, err := r.Last(ctx)
 	end := min(m.Sequence, r.Stream.LastSeq)
 	for from, step := end, uint64(1); ; step *= 2 {
 		switch {
-		case errors.Is(err, stream.ErrNoMessage):
+		case errors.Is(err, stream.ErrNoMessage): // nothing from there on: step further back
 		case err != nil:
 			return 0, err
 		case m.Sequence <= r.Stream.LastSeq && r.own(&m) && r.covered(m.Position):
@@ -91,9 +92,10 @@ func (r *tailReader) thinned(from uint64) bool {
 	return beginningGone || holes && makesHoles
 }
 
-// read reads the tail from a sequence to L. It compares the pending events, given with their ordinals, with the whole
-// tail, and returns the messages that have their ids. It keeps the other ids as far as there is room; the rest of the
-// tail is read later.
+// read scans the tail from a sequence to L. pending has the ordinals of the pending events by their ids, and found
+// returns, by ordinal, the messages of the whole tail that have those ids. t has the ids of the other messages whose
+// events may still come, as far as there is room; t.next is where the rest begins, which is read later. t also counts
+// the messages of other writers.
 func (r *tailReader) read(
 	ctx context.Context, from uint64, pending map[stream.Key]uint64,
 ) (t tail, found map[uint64]place, err error) {
@@ -113,7 +115,7 @@ func (r *tailReader) read(
 		// Whoever wrote it, a message with a pending event's id may have made the server skip that event in a batch.
 		displaced := isPending && m.Sequence <= r.disputed
 		switch {
-		case !r.matters(&m) && !displaced:
+		case !r.matters(&m) && !displaced: // it is no event that may still have to be sent
 			return true
 		case isPending:
 			found[ordinal] = at
@@ -122,7 +124,7 @@ func (r *tailReader) read(
 			if m.Position.Compare(t.last) > 0 {
 				t.last = m.Position
 			}
-		case !t.hasRest():
+		case !t.hasRest(): // the first id for which there is no room
 			t.next = m.Sequence
 		}
 		// Once there is no room for ids, the scan goes on only for the pending events that it has not found.

@@ -48,6 +48,8 @@ func (w *window) full() bool { return w.read-w.stored >= w.max || w.bytes >= w.m
 // next returns the entry to be filled next; admit makes it part of the window.
 func (w *window) next() *entry { return w.at(w.read + 1) }
 
+// admit makes the entry that next returned part of the window, and returns it. Its event, and doubtful, were filled in
+// before.
 func (w *window) admit() *entry {
 	w.read++
 	s := w.at(w.read)

@@ -48,8 +48,9 @@ type Quota struct {
 	MaxBytesRequired bool   // a stream must have max_bytes
 }
 
-// Quota returns the quota for streams with the replicas and the storage of s. ok is false if the account has no tier
-// for them.
+// Quota returns the account's storage limit and usage for streams with the replicas and the storage type of s. An
+// account has either limits for all streams, or a tier of limits for each number of replicas. ok is false if it has
+// tiers, but none for s.
 func (a *Account) Quota(s State) (q Quota, ok bool) {
 	t := tier{Memory: a.Memory, Storage: a.Storage}
 	copies := int64(1)
@@ -80,7 +81,7 @@ func (a *Account) Quota(s State) (q Quota, ok bool) {
 // accountPatience bounds the wait for the answer: JetStream answers at once or never.
 const accountPatience = 3 * time.Second
 
-// AskAccount asks JetStream about the account.
+// AskAccount asks JetStream for the account's limits and usage.
 func AskAccount(ctx context.Context, nc *nats.Conn, domain string) (*Account, error) {
 	ctx, cancel := context.WithTimeout(ctx, accountPatience)
 	defer cancel()
@@ -88,6 +89,7 @@ func AskAccount(ctx context.Context, nc *nats.Conn, domain string) (*Account, er
 	var answer json.RawMessage
 	err := apiRequest(ctx, nc, domain, "INFO", nil, &answer)
 	if err == nil {
+		// The same answer is decoded twice, because json does not fill the unexported details.
 		err = errors.Join(json.Unmarshal(answer, &account), json.Unmarshal(answer, &account.details))
 	}
 	if err != nil {

@@ -21,9 +21,10 @@ func (c *Consumer) blocked() bool {
 	return full && c.Asked && c.Still() >= fullAfter
 }
 
-// expiredBefore counts the messages between a consumer's position and the stream's first one, which the consumer will
-// never get. s must be older than the consumer's answer. The count is 0 unless the retention is limits, because any
-// other stream also deletes messages that are not meant for the consumer.
+// expiredBefore counts the messages that the stream has removed before it delivered them to the consumer: those between
+// the consumer's last delivery and the stream's first message. s must have been read before the consumer's info, or
+// messages that were delivered and removed in between would count. The count is 0 unless the retention is limits,
+// because any other stream also deletes messages that are not meant for the consumer.
 func (c *Consumer) expiredBefore(s State) uint64 {
 	position := c.info.Delivered.Sequence
 	// A consumer that is less than a minute old may have begun at the stream's oldest message, while the messages
@@ -66,7 +67,7 @@ func JudgeExpired(all []Consumer, level finding.Level) (l finding.List) {
 			continue
 		}
 		count := human.Plural(int(min(c.Expired, 1<<62)), "message has", "messages have")
-		if len(c.Subjects()) > 0 {
+		if len(c.Subjects()) > 0 { // Expired counts the messages of all subjects, also those outside the filter
 			count = "up to " + count
 		}
 		l.Add(level, "consumer "+c.Name, finding.ConsumerExpired, "start its service, and see the runbook for sending the events again",

@@ -120,8 +120,9 @@ func (r *Reader) Consumers(ctx context.Context) (all []Consumer, err error) {
 	return again, err
 }
 
-// listConsumers is one look of Consumers. It reads all pages of the list, and for each consumer that is behind, its
-// oldest message without an ack.
+// listConsumers asks once for the stream's durable consumers, and returns first the unavailable ones, then the others
+// by how long they have stood still, longest first. It reads all pages of the list, and for each consumer that is
+// behind, its oldest message without an ack.
 func (r *Reader) listConsumers(ctx context.Context) (all []Consumer, err error) {
 	var unavailable []Consumer
 	for offset := 0; ; {
@@ -134,7 +135,7 @@ func (r *Reader) listConsumers(ctx context.Context) (all []Consumer, err error) 
 		}
 		unavailable = append(unavailable, page.unavailable()...)
 		for _, info := range page.Consumers {
-			if info.Config.Durable == "" || info.Name == "" {
+			if info.Config.Durable == "" || info.Name == "" { // ephemeral, or unavailable and listed above
 				continue
 			}
 			c := info.consumer()
@@ -157,6 +158,7 @@ func (r *Reader) listConsumers(ctx context.Context) (all []Consumer, err error) 
 	}
 }
 
+// consumer converts the server's info. Behind counts both the undelivered messages and those that wait for an ack.
 func (i consumerInfo) consumer() Consumer {
 	c := Consumer{
 		Name: i.Name, Behind: i.Pending + uint64(max(i.AckPending, 0)), Redelivered: i.Redelivered, LastAck: i.AckFloor.Last,
@@ -207,8 +209,9 @@ func (c Consumer) Still() time.Duration {
 // StuckAfter is the time after which a consumer that stands still counts as stuck. A handler may work for some minutes.
 const StuckAfter = 5 * time.Minute
 
-// JudgeConsumers finds the consumers of a stream that are unavailable or have stood still for as long, each at the
-// given level.
+// JudgeConsumers returns a finding, at the given level, for each consumer of a stream that is unavailable, or stuck: it
+// has acked nothing for the duration after, although messages wait. A consumer that is not stuck yet, but blocked by
+// its MaxAckPending, gets a warning.
 func JudgeConsumers(stream string, all []Consumer, after time.Duration, level finding.Level) (l finding.List) {
 	for _, c := range all {
 		name := quote.Shell(stream) + " " + quote.Shell(c.Name)

@@ -103,6 +103,8 @@ func (c streamConfig) refused(err error) error {
 	return e
 }
 
+// diff lists how an existing stream differs from the one that Create would make, one line for each setting. Replicas,
+// limits and the duplicate window are compared only if the options set them.
 func (o Options) diff(s State) []string {
 	var diff []string
 	differs := func(differs bool, key string, have, want any) {

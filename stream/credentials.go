@@ -13,7 +13,8 @@ import (
 	"github.com/relay/relay/internal/text/typed"
 )
 
-// keyOption authenticates with the seed or credentials file. The library's own readers fail at a BOM or a trailing
+// keyOption returns the option that signs in with the nkey seed file or the credentials file: with a user JWT if there
+// is one, else with the bare nkey. It reads the file itself, because the library's readers fail at a BOM or a trailing
 // blank.
 func (c ConnConfig) keyOption() (nats.Option, error) {
 	path := cmp.Or(c.Nkey, c.Creds)
@@ -25,8 +26,8 @@ func (c ConnConfig) keyOption() (nats.Option, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the seed in %s: %w", path, err)
 	}
-	jwt := c.userJWT
-	if c.Nkey == "" {
+	jwt := c.userJWT  // a context of the nats CLI can have a JWT beside its seed file
+	if c.Nkey == "" { // a credentials file has its own JWT
 		// Without a JWT block the parser returns the whole text, and the seed would be sent to the server.
 		if jwt, err = nkeys.ParseDecoratedJWT(text); err != nil || jwt == string(text) {
 			return nil, fmt.Errorf("%s has no user JWT: a bare seed belongs in --nats-nkey", path)
@@ -68,9 +69,11 @@ func (c ConnConfig) tlsOption() nats.Option {
 	return nats.ClientTLSConfig(client, roots)
 }
 
-// loginFix names the source of the credentials that were refused.
+// loginFix returns the advice for a refused login: check the file, the context of the nats CLI or the flags from which
+// the credentials came. It adds a hint if the secret seems to have stray characters.
 func (c ConnConfig) loginFix() string {
 	fix := signInFix
+	// given has the settings before Resolve replaced the files and the context by their contents.
 	given := cmp.Or(c.given, &c)
 	givenLogin := given.User != "" || given.Token != "" || urlSignsIn(given.URL) // it replaces the context's login
 	if file := cmp.Or(c.Creds, c.Nkey, given.PasswordFile, given.TokenFile); file != "" {

@@ -31,19 +31,21 @@ func (r *Reader) FindCutOff(ctx context.Context, all []Consumer, slot, template 
 	}
 }
 
-// checkFilter reports whether a filter was made for an earlier template of the slot (outdated), or can match the
-// present one (usable). A filter that fits only the subjects of another writer is neither. If the stream cannot be
-// read, the filter counts as usable. partitioned means that the filter's consumer was made for one partition.
+// checkFilter judges a consumer's filter against the slot's present subject template. usable means that the filter can
+// match its subjects, and outdated that it was made for an earlier template of the slot. A filter that fits only the
+// subjects of another writer is neither. If the stream cannot be read, the filter counts as usable. partitioned means
+// that the filter's consumer was made for one partition, and so needs a template with partitions.
 func (r *Reader) checkFilter(ctx context.Context, filter string, partitioned bool, slot, template string) (outdated, usable bool) {
 	f := strings.Split(filter, ".")
 	t := strings.Split(template, ".")
 	possible := canMatch(f, t) && (!partitioned || slices.ContainsFunc(t, isPartition))
+	// A filter can match by accident. moved has the filters under which its events would be after a change of template.
 	moved := movedFilters(f, t)
 	if possible && len(moved) == 0 {
 		return false, true
 	}
 	// The two patterns alone do not decide, so the filter's last message has to.
-	last, err := r.lastOn(ctx, filter)
+	last, err := r.lastOn(ctx, filter) // its Sequence is 0 if there is none
 	switch {
 	case err != nil:
 		return false, true
@@ -91,8 +93,9 @@ func hasNumberAt(subject string, i int) bool {
 	return err == nil
 }
 
-// canMatch reports whether a filter may match a subject of a template. The topic, and a column at the end, can have any
-// number of tokens.
+// canMatch reports whether a filter may match a subject of a template; both are split into tokens. A partition is one
+// number. The topic, and a column at the end, can have any number of tokens, so the rest of the filter may match. Any
+// other column is one token with any value.
 func canMatch(filter, template []string) bool {
 	for i, token := range template {
 		column := strings.Contains(token, "{")
@@ -120,8 +123,10 @@ type movedFilter struct {
 	partitionAt int // the token that was the partition; 0: a column was gained
 }
 
-// movedFilters covers the changes that canMatch cannot see: outbox.order.> can match outbox.{tenant}.{topic}, for a
-// tenant "order". Only newer messages on the moved filter show that it no longer does. There are three such changes:
+// movedFilters returns the filters under which a filter's events would now be, if the filter was made before a change
+// of the template; filter and template are split into tokens. canMatch cannot see such a change: outbox.order.> can
+// match outbox.{tenant}.{topic}, for a tenant "order". Only newer messages on the moved filter show that it no longer
+// does. There are three such changes:
 //
 //	the template has                filter          moved filter
 //	a new column before the topic   outbox.order.>  outbox.*.order.>
@@ -134,15 +139,15 @@ func movedFilters(filter, template []string) (all []movedFilter) {
 	for i, token := range template[:min(len(template), len(filter))] {
 		if !hasTopic(token) {
 			if strings.Contains(token, "{") && !isPartition(token) && !isWildcard(filter[i]) {
-				add(0, filter[:i], []string{"*"}, filter[i:])
+				add(0, filter[:i], []string{"*"}, filter[i:]) // a new column before the topic
 			}
 			continue
 		}
 		if filter[i] == "*" && i+1 < len(filter) && !isWildcard(filter[i+1]) {
-			add(i, filter[:i], filter[i+1:])
+			add(i, filter[:i], filter[i+1:]) // no partition before the topic: the filter's token i was the partition
 		}
 		if i+1 < len(template) && !isWildcard(filter[len(filter)-1]) {
-			add(0, filter, []string{">"})
+			add(0, filter, []string{">"}) // a new token after the topic
 		}
 		break
 	}

@@ -82,7 +82,7 @@ func (c ConnConfig) connect(ctx context.Context, urls, address string, extra []n
 	}
 	opts = append(opts, nats.SetCustomDialer(dialer), nats.SkipHostLookup())
 	nc, err := nats.Connect(urls, append(opts, extra...)...)
-	dialer.release()
+	dialer.release() // from here on, the end of ctx no longer closes the connection
 	if cause := context.Cause(ctx); cause != nil {
 		if nc != nil {
 			nc.Close()
@@ -95,6 +95,7 @@ func (c ConnConfig) connect(ctx context.Context, urls, address string, extra []n
 	return nc, nil
 }
 
+// options returns the options of nats.go for a connection that never reconnects, with the configured login and TLS.
 func (c ConnConfig) options() ([]nats.Option, error) {
 	opts := []nats.Option{
 		nats.Name(c.Name), nats.NoReconnect(), nats.RetryOnFailedConnect(false), nats.Timeout(dialTimeout),
@@ -137,8 +138,8 @@ func (c ConnConfig) unreachable(err error, fix string) error {
 	return &finding.Error{Code: finding.NATSUnreachable, Err: err, Text: text, Fix: fix}
 }
 
-// explain finds the cause and the fix. nats.go replaces the error of a refused connection by "no servers available";
-// dialErr is the original error.
+// explain turns the error of a failed connect into a *finding.Error with a fix for its cause. nats.go replaces the
+// error of a refused connection by "no servers available"; dialErr is the original error.
 func (c ConnConfig) explain(err, dialErr error) error {
 	fix := "check --nats-url"
 	if system, ok := errors.AsType[*os.SyscallError](dialErr); ok {
@@ -194,6 +195,8 @@ type dialer struct {
 	stops []func() bool // each keeps ctx from closing one connection
 }
 
+// newDialer returns a dialer that connects directly, or through socksProxy, a URL from a context of the nats CLI,
+// unless that is empty.
 func newDialer(ctx context.Context, socksProxy string) (*dialer, error) {
 	direct := &net.Dialer{Timeout: dialTimeout}
 	d := &dialer{ctx: ctx, dial: direct.DialContext}
@@ -219,7 +222,8 @@ func newDialer(ctx context.Context, socksProxy string) (*dialer, error) {
 	return d, nil
 }
 
-// Dial implements nats.CustomDialer.
+// Dial implements nats.CustomDialer. It connects to d.address, if that is set, and else to addr. It keeps the error for
+// lastErr, because nats.go hides it. The end of d.ctx closes the connection, until release is called.
 func (d *dialer) Dial(network, addr string) (net.Conn, error) {
 	conn, err := d.dial(d.ctx, network, cmp.Or(d.address, addr))
 	d.mu.Lock()

@@ -79,7 +79,8 @@ func (s State) JudgeRepublish(want Fence, subjectTemplate string) finding.List {
 	return slices.DeleteFunc(s.JudgeFence(want, subjectTemplate), func(f finding.Finding) bool { return f.Code != finding.StreamRepublish })
 }
 
-// JudgeFence judges whether a fence suits the stream. It is pure.
+// JudgeFence returns one finding about the fence that results from want, which may be auto: what it guarantees, or why
+// it does not suit the stream. It is pure.
 func (s State) JudgeFence(want Fence, subjectTemplate string) (l finding.List) {
 	const about, unfenced = "fence", "run relay with --fence none"
 	fence := s.Fence(want, subjectTemplate)

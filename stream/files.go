@@ -27,6 +27,7 @@ func readSecret(key, path string, secret *string) error {
 	return nil
 }
 
+// checkFile returns a *ConfigError for the setting key if its file cannot be opened. An empty path is not checked.
 func checkFile(key, path string) error {
 	if path == "" {
 		return nil

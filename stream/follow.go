@@ -66,19 +66,19 @@ func Follow(ctx context.Context, conn ConnConfig, cfg FollowConfig, visit func(M
 	return cmp.Or(visitErr, context.Cause(ctx), err)
 }
 
-// start returns the first sequence to visit.
+// start returns the first sequence to visit, by cfg.From, cfg.Since or cfg.Last.
 func (cfg FollowConfig) start(ctx context.Context, r *Reader) (uint64, error) {
 	s := r.Stream
 	first := max(s.FirstSeq, 1)
 	switch {
-	case cfg.From > s.LastSeq+1 && !cfg.Once: // somebody has made the stream again
+	case cfg.From > s.LastSeq+1 && !cfg.Once: // From lies beyond the end, so the stream has been recreated
 		return first, nil
 	case cfg.From > 0:
 		return cfg.From, nil
 	case !cfg.Since.IsZero():
 		return r.Since(ctx, cfg.Since)
 	}
-	// Begin cfg.Last sequences before the end, which for 0 is the next new message.
+	// Begin cfg.Last sequences before the end, but not before the first message. For 0 that is the next new message.
 	return max(first, s.LastSeq+1-min(cfg.Last, s.LastSeq)), nil
 }
 

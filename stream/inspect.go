@@ -97,8 +97,9 @@ func InspectNewest(ctx context.Context, nc *nats.Conn, domain, name string) (Sta
 	return s, &last, nil
 }
 
-// NewestUnder returns the newest message under the subjects of a template, given the newest of the whole stream. In a
-// shared stream that one is usually another publisher's. It is the result if no other can be read.
+// NewestUnder returns the newest message under the subjects of a template. newest is the newest message of the whole
+// stream, or nil; in a shared stream it is usually another publisher's. NewestUnder falls back to newest if it cannot
+// find or read a message under the template's subjects.
 func (s State) NewestUnder(ctx context.Context, nc *nats.Conn, domain, subjectTemplate string, newest *Message) *Message {
 	own, err := Pattern(subjectTemplate)
 	findable := err == nil && !s.SubjectTransform // else no filter matches relay's stored messages
@@ -163,6 +164,7 @@ type streamConfig struct {
 	Metadata          map[string]string `json:"metadata,omitempty"`
 }
 
+// stream converts the server's STREAM.INFO answer into a State.
 func (i streamInfo) stream() State {
 	c := i.Config
 	s := State{

@@ -89,14 +89,14 @@ func (s State) Findings(subjectTemplate string) (l finding.List) {
 	return l
 }
 
-// addSubject returns the fix that makes the stream listen to pattern as well. The flag replaces the whole list, and the
-// server refuses a list whose subjects overlap.
+// addSubject returns the fix that makes the stream listen to pattern as well. The flag --subjects replaces the whole
+// list, so the command repeats the stream's other subjects. The server refuses a list whose subjects overlap.
 func (s State) addSubject(pattern string) string {
 	var subjects []string
 	for _, have := range s.Subjects {
 		switch {
-		case Covered([]string{pattern}, have):
-		case touched([]string{have}, pattern):
+		case Covered([]string{pattern}, have): // pattern includes this subject, and replaces it
+		case touched([]string{have}, pattern): // they overlap in part, so no list can have both
 			return fmt.Sprintf("choose another --subject, or change the stream's %s so that %s can be added", have, pattern)
 		default:
 			subjects = append(subjects, have)

@@ -24,18 +24,20 @@ type Leaf struct {
 // answerOverhead bounds what an answer has besides the encoded message: the subject, and JSON around both.
 const answerOverhead = 8 << 10
 
-// leafTo returns nil unless the stream is across a leaf node connection, and may hold a message whose answer would not
-// fit.
+// leafTo returns a Leaf if single messages must be read with care, and otherwise nil. That is so if the stream is
+// across a leaf node connection, and may hold a message so large that the answer to STREAM.MSG.GET would exceed
+// max_payload, which closes that connection.
 func leafTo(nc *nats.Conn, info *streamInfo) *Leaf {
 	hasJetStream, _ := nc.ConnectedServerJetStream()
 	inThisCluster := info.Cluster != nil && info.Cluster.Name != "" && info.Cluster.Name == nc.ConnectedClusterName()
 	local := hasJetStream && info.Domain == nc.ConnectedDomain()
-	l := &Leaf{mostBytes: (nc.MaxPayload() - answerOverhead) / 4 * 3}
+	l := &Leaf{mostBytes: (nc.MaxPayload() - answerOverhead) / 4 * 3} // the answer has the message in base64
 	bounded := info.Config.MaxMsgSize > 0 && info.Config.MaxMsgSize <= l.mostBytes
 	if inThisCluster || local || bounded {
 		return nil
 	}
-	l.noConsumers.Store(info.Config.Retention != "limits") // elsewhere a consumer takes part in the removal of messages
+	// Under any other retention than limits, a consumer for reading would take part in the removal of messages.
+	l.noConsumers.Store(info.Config.Retention != "limits")
 	return l
 }
 
@@ -70,7 +72,7 @@ func (r *Reader) readAcrossLeaf(ctx context.Context, q query) (Message, error) {
 		if !onLeader && !q.finalOnFollower(m.Sequence, now.LastSeq) {
 			continue
 		}
-		if !q.answeredBy(m.Sequence) {
+		if !q.answeredBy(m.Sequence) { // the consumer had no message, or only a later one than the exact sequence
 			return Message{}, ErrNoMessage
 		}
 		return m, nil
@@ -109,7 +111,7 @@ func (r *Reader) peek(ctx context.Context, q query, patience time.Duration) (m M
 	if err != nil {
 		return m, "", r.consumerFailed(ctx, err)
 	}
-	if raw.Reply == "" && raw.Header.Get("Status") == "404" {
+	if raw.Reply == "" && raw.Header.Get("Status") == "404" { // the server's status message for no messages
 		return m, host, nil
 	}
 	about, err := raw.Metadata()
@@ -180,8 +182,10 @@ func isRefusal(err error) bool {
 	return errors.Is(err, ErrNoPermission) || errors.Is(err, ErrNoJetStream) || errors.Is(err, nats.ErrNoResponders)
 }
 
-// consumerFailed returns errNoConsumers if JetStream works and refuses the consumer. Any other failure may pass, and is
-// not worth a request that could close the connection.
+// consumerFailed returns the error for a read across a leaf node whose temporary consumer has failed. If JetStream
+// works, as Inspect shows, and refuses the consumer, it sets Leaf.noConsumers and returns errNoConsumers: this read and
+// later ones then use STREAM.MSG.GET. Any other failure may pass, and is not worth that request, whose answer could
+// close the leaf node's connection.
 func (r *Reader) consumerFailed(ctx context.Context, cause error) error {
 	if !isRefusal(cause) {
 		return r.failed(cause)

@@ -62,6 +62,7 @@ func checkContext(s natscontext.Settings) error {
 	return nil
 }
 
+// expandHome replaces a leading ~ by the user's home directory, if that is known.
 func expandHome(path string) string {
 	rest, ok := strings.CutPrefix(path, "~")
 	if !ok {

@@ -35,14 +35,16 @@ func (p *peers) all() []peer {
 	return p.known
 }
 
-// watch records what a connection learns, now and later. seed is empty if it leads to a configured server.
+// watch remembers the servers that the cluster announces to a connection, now and later, so that Dial can try them.
+// seed is the configured server through which the connection's server was discovered; it is empty if the connection is
+// to a configured server itself.
 func (p *peers) watch(nc *nats.Conn, seed string) {
 	if seed == "" {
 		seed = hostOf(nc.ConnectedUrl())
 	}
 	_, noTLS := nc.TLSConnectionState()
 	found := peer{seed: seed, cluster: nc.ConnectedClusterName(), encrypted: noTLS == nil}
-	if !nc.IsConnected() { // the three facts may be empty
+	if !nc.IsConnected() { // a closed connection may have given empty values above
 		return
 	}
 	learn := func(nc *nats.Conn) { p.add(found, nc.DiscoveredServers()) }
@@ -78,8 +80,9 @@ func hostOf(server string) string {
 	return u.Host
 }
 
-// url returns the seed's URL, with its credentials, adapted to the peer; "" if the seed is no longer configured. A peer
-// that is announced by its IP address must have a certificate for the seed's name, as in nats.go.
+// url returns the URL for connecting to the peer. It is the URL of the peer's seed, the configured server through which
+// it was discovered, with the seed's credentials and adapted to the peer; "" if the seed is no longer in the list
+// configured. A peer that is announced by its IP address must have a certificate for the seed's name, as in nats.go.
 func (p peer) url(configured string) string {
 	for server := range strings.SplitSeq(configured, ",") {
 		u, err := parseServer(server)

@@ -14,7 +14,9 @@ func apiPrefix(domain string) string {
 	return "$JS." + domain + ".API."
 }
 
-// resolveAPI checks the domain or the prefix, and leaves either in JSDomain. It is idempotent.
+// resolveAPI validates JSDomain or JSAPIPrefix, of which only one may be given. It copies a prefix to JSDomain, with a
+// final dot that tells it from a domain's name, so that all other code needs only JSDomain. A JSDomain that is this
+// copy already is no conflict, so a second call changes nothing.
 func (c *ConnConfig) resolveAPI() error {
 	if c.JSAPIPrefix == "" {
 		return checkToken("js-domain", c.JSDomain)

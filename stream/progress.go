@@ -51,7 +51,8 @@ func (c *Consumer) Progress(m *Message) Progress {
 	return c.ProgressOnAnySubject(m)
 }
 
-// ProgressOnAnySubject is Progress regardless of the filter, which can have been another one.
+// ProgressOnAnySubject returns how far the consumer is with a message, by its start and its sequences alone. Unlike
+// Progress it ignores the consumer's filter, which may have changed since the message was stored.
 func (c *Consumer) ProgressOnAnySubject(m *Message) Progress {
 	i := &c.info
 	config := &c.info.Config

@@ -44,6 +44,7 @@ func (m *Message) Of(slot string) bool {
 // same name.
 func (m *Message) From(o outbox.Origin) bool { return m.Of(o.Slot) && m.Origin.System == o.System }
 
+// read sets the message's fields from relay's headers. A header that is missing or malformed leaves its fields zero.
 func (m *Message) read(h nats.Header) {
 	m.EventID = header(h, outbox.HeaderMsgID)
 	m.AggregateID = header(h, outbox.HeaderAggregateID)
@@ -132,6 +133,7 @@ func (r *Reader) get(ctx context.Context, q query) (Message, error) {
 	return r.request(ctx, q)
 }
 
+// request reads one message with STREAM.MSG.GET, and returns ErrNoMessage if none fits the query.
 func (r *Reader) request(ctx context.Context, q query) (Message, error) {
 	var answer struct {
 		Message struct {
@@ -180,7 +182,7 @@ var errScanStalled = errors.New("the consumer has stalled")
 // Scan calls visit for the messages from one sequence to another, in order, until visit returns false. Without Bodies
 // they may have no payload.
 func (r *Reader) Scan(ctx context.Context, from, to uint64, visit func(Message) (more bool)) error {
-	// take moves from behind each visited message, so that the scan can continue there after a failure.
+	// take visits a message and advances the parameter from, so that the scan can continue there after a failure.
 	enough := false
 	take := func(m Message) bool {
 		from = m.Sequence + 1
@@ -219,7 +221,8 @@ func (r *Reader) Scan(ctx context.Context, from, to uint64, visit func(Message) 
 	}
 }
 
-// singly reads each message with a request.
+// singly calls take for the messages from one sequence to another, until take returns false. It reads each message with
+// a request of its own.
 func (r *Reader) singly(ctx context.Context, from, to uint64, take func(Message) bool) error {
 	for from <= to {
 		m, err := r.Next(ctx, from)
@@ -237,7 +240,8 @@ func (r *Reader) singly(ctx context.Context, from, to uint64, take func(Message)
 	return nil
 }
 
-// consume reads the headers through a temporary consumer.
+// consume calls take for the messages from one sequence to another, until take returns false. It reads only their
+// headers, through a temporary consumer. If that delivers nothing for scanPatience, the error is an errScanStalled.
 func (r *Reader) consume(ctx context.Context, from, to uint64, take func(Message) bool) error {
 	// Ask the leader for the last message: a consumer on a lagging replica would report its end too early.
 	last, err := r.Last(ctx)
@@ -285,6 +289,8 @@ func (r *Reader) consume(ctx context.Context, from, to uint64, take func(Message
 	}
 }
 
+// createConsumer creates the temporary consumer of a scan. It delivers the headers of the reader's subjects from a
+// sequence on, and needs no acks.
 func (r *Reader) createConsumer(ctx context.Context, from uint64) (*jetstream.ConsumerInfo, error) {
 	js, err := jetstream.NewWithAPIPrefix(r.Conn, apiPrefix(r.Domain))
 	if err != nil {

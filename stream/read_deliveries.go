@@ -24,6 +24,7 @@ type deliveries struct {
 	read      uint64 // messages so far, and so the consumer's sequence of the last one
 }
 
+// subscribe opens an inbox for the messages of a scan's consumer. None is requested before the first call of next.
 func (r *Reader) subscribe(consumer *jetstream.ConsumerInfo) (*deliveries, error) {
 	batch := scanBatch
 	if most := consumer.Config.MaxRequestBatch; most > 0 { // the server's max_request_batch

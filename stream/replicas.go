@@ -36,10 +36,11 @@ type clusterInfo struct {
 	} `json:"replicas"`
 }
 
-// behind returns the replicas that do not keep up. now is the server's time.
+// behind returns the replicas that do not keep up with the stream's leader: they are offline, lag by many entries, or
+// have been silent for long. now is the server's time.
 func (c clusterInfo) behind(now time.Time) (all []Replica) {
 	for _, r := range c.Replicas {
-		silent := r.Active
+		silent := r.Active           // the time since the leader last heard the replica; 0: never
 		if !c.LeaderSince.IsZero() { // followers do not hear each other, so only the time as the leader counts
 			leading := now.Sub(c.LeaderSince)
 			silent = min(cmp.Or(silent, leading), leading) // a replica that was never heard is silent for all that time

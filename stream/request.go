@@ -10,9 +10,10 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// ask sends a request, and waits for the answer on a subscription of its own. A cluster between two leaders drops a
-// request silently, and the next leader never sees it. So with again, ask repeats the request, and takes the first
-// answer to any of them.
+// ask sends a request, and waits for the answer on a subscription of its own, for at most apiTimeout. A cluster between
+// two leaders drops a request silently, and the next leader never sees it. So with again, ask repeats the request after
+// each askEvery, and takes the first answer to any of them. The server does not answer a subject that it refuses to
+// this user, so after each silence ask looks for that refusal in the connection's last error.
 func ask(ctx context.Context, nc *nats.Conn, subject string, body []byte, again bool) (*nats.Msg, error) {
 	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
 	defer cancel()
@@ -44,14 +45,15 @@ func ask(ctx context.Context, nc *nats.Conn, subject string, body []byte, again 
 		if followers && errors.Is(err, context.DeadlineExceeded) {
 			err = fmt.Errorf("%w: %w", ErrStreamUnavailable, err)
 		}
-		if !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
+		if !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil { // go on only if just this try has timed out
 			return answer, err
 		}
 	}
 }
 
-// askShared is ask with repetitions, for a request that has only one answer. All such requests of a connection share
-// one subscription, so any number of them fit into an account's limit.
+// askShared sends a request, repeats it after each askEvery, and returns the first answer or error. Unlike ask it
+// cannot wait for a second answer. But all its requests on a connection share one subscription, so any number of them
+// fit into an account's limit.
 func askShared(ctx context.Context, nc *nats.Conn, subject string, body []byte) (*nats.Msg, error) {
 	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
 	defer cancel()
@@ -92,7 +94,8 @@ func refusedSince(nc *nats.Conn, before error) error {
 	return nil
 }
 
-// refusable returns a context that ends when the server refuses a subject to this user.
+// refusable returns a context that ends when the server refuses a subject to this user, with an ErrNoPermission as its
+// cause. The server does not answer such a request, so a goroutine polls the connection's last error.
 func refusable(ctx context.Context, nc *nats.Conn) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	before := nc.LastError()

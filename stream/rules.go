@@ -19,7 +19,8 @@ type Rules struct {
 	addSubjects              string // the fix that makes the stream take every subject of the template
 }
 
-// Rules returns the stream's rules for the events of a template. maxPayload is the server's limit for a message, and
+// Rules returns the limits on size and subject by which [Rules.Judge] tells whether the stream can store an event of a
+// template, and the fix for a subject that it does not take. maxPayload is the server's limit for a message, and
 // originBytes the length of the origin in each message.
 func (s State) Rules(template outbox.Template, maxPayload int64, originBytes int) Rules {
 	r := Rules{stream: s.Name, limits: outbox.Limits{MessageBytes: int(maxPayload), OriginBytes: originBytes}, subjects: s.Subjects}
@@ -32,7 +33,7 @@ func (s State) Rules(template outbox.Template, maxPayload int64, originBytes int
 	case err != nil:
 		r.addSubjects = "add the event's subject to the subjects of stream " + s.Name
 	case Covered(s.Subjects, pattern):
-		r.subjects = nil
+		r.subjects = nil // the stream takes every subject of the template, so Judge need not check them
 	default:
 		r.addSubjects = s.addSubject(pattern)
 	}

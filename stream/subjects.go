@@ -32,6 +32,7 @@ func Covered(filters []string, pattern string) bool {
 	return false
 }
 
+// covers reports whether filter matches every subject that pattern matches. Both are split into tokens.
 func covers(filter, pattern []string) bool {
 	for i, token := range filter {
 		switch {
@@ -56,6 +57,8 @@ func touched(filters []string, pattern string) bool {
 	return false
 }
 
+// overlaps reports whether filter matches at least one subject that pattern matches. Both are split into tokens. The
+// only wildcard of pattern is ">", as in the results of [Pattern].
 func overlaps(filter, pattern []string) bool {
 	for i := 0; i < len(filter) && i < len(pattern); i++ {
 		if filter[i] == ">" || pattern[i] == ">" {

@@ -41,7 +41,8 @@ func (v *Viewer) Close() { v.reader.Conn.Close() }
 // newestBytes bounds what one look reads: a message comes with its payload.
 const newestBytes = 1 << 20
 
-// Look returns the present state, with up to so many of the newest messages. It reads no message twice.
+// Look returns the stream's present state and consumers, and its newest messages, at most as many as newest says. It
+// keeps the messages of the last look, and so reads none twice.
 func (v *Viewer) Look(ctx context.Context, newest int) (View, error) {
 	state, err := Inspect(ctx, v.reader.Conn, v.reader.Domain, v.reader.Stream.Name)
 	if err != nil {
@@ -52,7 +53,8 @@ func (v *Viewer) Look(ctx context.Context, newest int) (View, error) {
 	}
 	v.view.State = state
 	v.reader.Stream = state
-	if !errors.Is(v.view.Unknown, ErrNoPermission) { // the server would log each refusal
+	// Unknown is why the last look could not list the consumers. Do not repeat a refused request: the server logs each.
+	if !errors.Is(v.view.Unknown, ErrNoPermission) {
 		v.view.Consumers, v.view.Unknown = v.reader.Consumers(ctx)
 	}
 	if v.template != "" {
@@ -64,8 +66,9 @@ func (v *Viewer) Look(ctx context.Context, newest int) (View, error) {
 	return v.view, err
 }
 
-// readNewest brings view.Newest up to date. It reads only messages after the newest one of the last look, and no more
-// of them than fit into newestBytes at the stream's average size.
+// readNewest brings view.Newest up to date: up to most messages, the newest first. It reads only messages after the
+// newest one of the last look, and no more of them than fit into newestBytes at the stream's average size. The stream
+// must not be empty.
 func (v *Viewer) readNewest(ctx context.Context, most int) error {
 	s := v.view.State
 	before := v.view.Newest
