@@ -35,11 +35,11 @@ func (s *service) queueClaim(statements *pgx.Batch, batch []*delivery) *claims {
 	}
 	from := rowsOf(s.Name, len(events))
 	addColumn(from, "event_id", "text", events, func(d *delivery) string { return d.ID })
-	stored := "event_id"
+	storedColumns := "event_id"
 	c.fingerprinted = s.extended && slices.ContainsFunc(batch, (*delivery).mayCollide)
 	if c.fingerprinted {
 		addColumn(from, "fingerprint", "bytea", events, (*delivery).fingerprint)
-		stored += ", fingerprint"
+		storedColumns += ", fingerprint"
 	}
 	numbered := slices.ContainsFunc(events, (*delivery).numbered)
 	if numbered {
@@ -52,7 +52,7 @@ func (s *service) queueClaim(statements *pgx.Batch, batch []*delivery) *claims {
 		})
 		addColumn(from, "sequence", "bigint", events, func(d *delivery) int64 { return d.Sequence })
 	}
-	statements.Queue(claimSQL(from.sql(), stored, numbered, c.timed()), from.args...).Query(c.scan)
+	statements.Queue(claimSQL(from.sql(), storedColumns, numbered, c.timed()), from.args...).Query(c.scan)
 	return c
 }
 
@@ -117,16 +117,16 @@ func claimSQL(events, stored string, numbered, timed bool) string {
 // different event.
 func (c *claims) fresh(ctx context.Context, tx pgx.Tx) ([]*delivery, error) {
 	fresh := make([]*delivery, 0, len(c.batch))
-	var known []*delivery
+	var processed []*delivery
 	for _, d := range c.batch {
 		if c.won[d.ID] {
 			c.won[d.ID] = false // if the batch has the event twice, the second one is a duplicate
 			fresh = append(fresh, d)
 		} else if c.fingerprinted && d.mayCollide() {
-			known = append(known, d)
+			processed = append(processed, d)
 		}
 	}
-	return fresh, checkCollisions(ctx, tx, c.consumer, known)
+	return fresh, checkCollisions(ctx, tx, c.consumer, processed)
 }
 
 // rowSource passes a row for each event to a statement, as the table e. $1 is the consumer. A single event goes as

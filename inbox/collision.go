@@ -82,12 +82,12 @@ const fingerprintSelect = `SELECT event_id, fingerprint FROM processed_events WH
 // checkCollisions checks that events whose ids are in processed_events really are duplicates, by comparing their
 // fingerprints with the stored ones. It returns a *collisionError for the first event whose id another source has used
 // for a different event.
-func checkCollisions(ctx context.Context, tx pgx.Tx, consumer string, known []*delivery) error {
-	if len(known) == 0 {
+func checkCollisions(ctx context.Context, tx pgx.Tx, consumer string, processed []*delivery) error {
+	if len(processed) == 0 {
 		return nil
 	}
 	var ids []string
-	for _, d := range known {
+	for _, d := range processed {
 		ids = append(ids, d.ID)
 	}
 	rows, err := tx.Query(ctx, fingerprintSelect, consumer, ids)
@@ -96,16 +96,16 @@ func checkCollisions(ctx context.Context, tx pgx.Tx, consumer string, known []*d
 	}
 	var id string
 	var stored []byte
-	first := map[string]fingerprint{}
+	storedByID := map[string]fingerprint{}
 	_, err = pgx.ForEachRow(rows, []any{&id, &stored}, func() error {
 		var f fingerprint
 		if _, err := binary.Decode(stored, binary.BigEndian, &f); err == nil { // Once and earlier versions store none
-			first[id] = f
+			storedByID[id] = f
 		}
 		return nil
 	})
-	for _, d := range known {
-		if f, ok := first[d.ID]; ok && f.collides(d.ownFingerprint()) {
+	for _, d := range processed {
+		if f, ok := storedByID[d.ID]; ok && f.collides(d.ownFingerprint()) {
 			return &collisionError{id: d.ID, qualified: inboxrow.Qualified(d.ID, d.origin())}
 		}
 	}

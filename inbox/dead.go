@@ -98,16 +98,16 @@ func reasonText(reason error) string {
 // transaction removes the event from inbox_held, if it comes from there. If the id has a claim already, the event
 // counts as a duplicate, and is not dead.
 func (r *runner) moveToDead(ctx context.Context, d *delivery, id, reason string) error {
-	claimed := d
+	toClaim := d
 	if id != d.ID {
-		claimed = &delivery{Message: Message{ID: id}}
+		toClaim = &delivery{Message: Message{ID: id}}
 	}
 	outcome := Duplicate
 	opening := &pgx.Batch{}
-	c := r.queueClaim(opening, []*delivery{claimed})
+	claimed := r.queueClaim(opening, []*delivery{toClaim})
 	r.queueRelease(opening, []*delivery{d})
 	err := r.transact(ctx, opening, func(tx pgx.Tx) error {
-		fresh, err := c.fresh(ctx, tx)
+		fresh, err := claimed.fresh(ctx, tx)
 		if err != nil || len(fresh) == 0 {
 			return err
 		}

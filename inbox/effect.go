@@ -41,7 +41,7 @@ func (r *runner) effects(ctx context.Context, batch []*delivery) error {
 	defer r.warnIfSlow(batch[0]).Stop()
 	opening := &pgx.Batch{}
 	// These two results are filled in when the opening statements run, which is before the function below is called.
-	c := r.queueClaim(opening, batch)
+	claimed := r.queueClaim(opening, batch)
 	held := r.queueHeldCheck(opening, batch)
 	r.queueRelease(opening, batch)
 	if ids := suspectIDs(batch); len(ids) > 0 {
@@ -57,11 +57,11 @@ func (r *runner) effects(ctx context.Context, batch []*delivery) error {
 	// larger batch the attempt is never called, and conclude returns the error as it is.
 	single := &attempt{consumer: r.Name, event: batch[0]}
 	err := r.transact(ctx, opening, func(tx pgx.Tx) error {
-		fresh, err := c.fresh(ctx, tx)
+		fresh, err := claimed.fresh(ctx, tx)
 		if err != nil {
 			return err
 		}
-		fresh, err = r.discardHistory(ctx, tx, fresh, c.last)
+		fresh, err = r.discardHistory(ctx, tx, fresh, claimed.last)
 		if err != nil {
 			return err
 		}
@@ -69,13 +69,13 @@ func (r *runner) effects(ctx context.Context, batch []*delivery) error {
 			return held
 		}
 		if guarded {
-			return r.handleGuarded(ctx, tx, fresh, c.last)
+			return r.handleGuarded(ctx, tx, fresh, claimed.last)
 		}
 		if len(fresh) == 0 {
 			return nil
 		}
-		single.claimedAt = c.at
-		return r.handleSingle(ctx, tx, single, c.last)
+		single.claimedAt = claimed.at
+		return r.handleSingle(ctx, tx, single, claimed.last)
 	})
 	if err != nil {
 		originals.restore(batch...) // the handler may have changed payloads or headers

@@ -37,7 +37,7 @@ func (p *position) advance(d *delivery) (skipped span, ok bool) {
 	if d.deliveries > 1 { // a redelivery does not move the consumer ahead in the stream
 		return span{}, false
 	}
-	skipped = span{p.sequence + 1, d.StreamSequence - 1}
+	skipped = span{first: p.sequence + 1, last: d.StreamSequence - 1}
 	ok = p.known && d.StreamSequence > p.sequence+1
 	p.sequence = d.StreamSequence
 	p.known = true

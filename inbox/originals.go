@@ -36,7 +36,7 @@ func keepOriginals(events ...*delivery) *originals {
 				o.headers = append(o.headers, headerLine{name, value})
 			}
 		}
-		o.ends = append(o.ends, originalEnd{len(o.payloads), len(o.headers)})
+		o.ends = append(o.ends, originalEnd{payloads: len(o.payloads), headers: len(o.headers)})
 	}
 	return o
 }

@@ -80,16 +80,16 @@ func Prune(ctx context.Context, cfg PruneConfig) (deleted int64, err error) {
 // if its table is missing, or if this role may not change inbox_dead.
 func (cfg PruneConfig) prepare(ctx context.Context, before time.Time) error {
 	return pgx.BeginFunc(ctx, cfg.DB, func(tx pgx.Tx) error {
-		var horizons, notes bool
-		if err := tx.QueryRow(ctx, pruneTables).Scan(&horizons, &notes); err != nil {
+		var hasHorizons, mayDeleteNotes bool
+		if err := tx.QueryRow(ctx, pruneTables).Scan(&hasHorizons, &mayDeleteNotes); err != nil {
 			return err
 		}
-		if horizons {
+		if hasHorizons {
 			if _, err := tx.Exec(ctx, horizonRaise, cfg.Name, before); err != nil {
 				return err
 			}
 		}
-		if !notes {
+		if !mayDeleteNotes {
 			return nil
 		}
 		_, err := tx.Exec(ctx, staleNotesDelete, cfg.Name)

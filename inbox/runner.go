@@ -170,7 +170,7 @@ func (r *runner) isPinnedIn(info *jetstream.ConsumerInfo) bool {
 func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext, at position, headersOnly bool) error {
 	pauses := newPauses(serverFirstPause, serverMaxPause)
 	untilEnd := jetstream.NextContext(ctx)
-	var last uint64 // the number of the last delivery; 0 makes all deliveries before this session count as missed
+	var lastNumber uint64 // the number of the last delivery; 0 makes all deliveries before this session count as missed
 	maxAckPending := r.info.Config.MaxAckPending
 	for {
 		msg, err := messages.Next(untilEnd)
@@ -204,10 +204,10 @@ func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext, a
 		// receive counts each earlier delivery as a failed attempt, but a delivery may also have gone to a process that
 		// ended without trying. So the event keeps at least two attempts here, if Attempts allows two.
 		d.attempts = max(0, min(d.attempts, r.Attempts-2))
-		if d.number > last+1 && r.pinned {
+		if d.number > lastNumber+1 && r.pinned {
 			r.missedDelivery()
 		}
-		last = d.number
+		lastNumber = d.number
 		if skipped, ok := at.advance(d); ok {
 			r.checkJump(ctx, d, skipped)
 		}

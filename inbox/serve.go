@@ -143,7 +143,7 @@ func (s Service) serve(ctx context.Context, fail func(error)) error {
 		if err != nil {
 			return withRefusal(nc, err)
 		}
-		known := &served{headersOnly: wanted[0].HeadersOnly, historyEnd: start.historyEnd(stream.CachedInfo())}
+		fromServe := &served{headersOnly: wanted[0].HeadersOnly, historyEnd: start.historyEnd(stream.CachedInfo())}
 		cfg := s.withHandler(cfg, log)
 		cfg.Stream = stream
 		if partitioned {
@@ -154,7 +154,7 @@ func (s Service) serve(ctx context.Context, fail func(error)) error {
 		prune := PruneConfig{
 			DB: ownDB, Name: s.Name, Stream: stream, Consumer: consumers[0], OlderThan: s.PruneOlderThan,
 		}
-		return withRefusal(nc, runAndPrune(ctx, cfg, known, prune, log))
+		return withRefusal(nc, runAndPrune(ctx, cfg, fromServe, prune, log))
 	})
 }
 

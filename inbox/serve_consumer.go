@@ -164,8 +164,8 @@ func findOrCreateConsumer(
 // differences describes how a consumer's settings differ from the wanted ones, as far as they decide which events Run
 // gets, and when. A number or duration that is zero in want is left to the server, and is not compared.
 func differences(have, want jetstream.ConsumerConfig) (found []string) {
-	compare := func(name string, have, want any, wanted bool) {
-		if h, w := fmt.Sprint(have), fmt.Sprint(want); wanted && h != w {
+	compare := func(name string, have, want any, matters bool) {
+		if h, w := fmt.Sprint(have), fmt.Sprint(want); matters && h != w {
 			found = append(found, fmt.Sprintf("%s is %s, not %s", name, h, w))
 		}
 	}

@@ -121,16 +121,16 @@ func ensureTables(ctx context.Context, db DB, log *slog.Logger) error {
 	const patience = time.Minute // for a list of silent hosts
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	var some, all bool
+	var hasFirstTable, upToDate bool
 	err := pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
 		var schema string
 		row := tx.QueryRow(ctx, tablesState, pgx.QueryExecModeSimpleProtocol)
-		if err := row.Scan(&some, &all, &schema); err != nil || all {
+		if err := row.Scan(&hasFirstTable, &upToDate, &schema); err != nil || upToDate {
 			return err
 		}
 		// DDL must run in the schema of the tables that exist. In an earlier schema of the search_path it would create
 		// an empty processed_events, which would hide the real one.
-		if some {
+		if hasFirstTable {
 			if _, err := tx.Exec(ctx, tablesPrepare, pgx.QueryExecModeSimpleProtocol, schema); err != nil {
 				return err
 			}
@@ -140,10 +140,10 @@ func ensureTables(ctx context.Context, db DB, log *slog.Logger) error {
 	})
 	const notAllowed, noSchema = "42501", "3F000"
 	switch code := sqlState(err); {
-	case err == nil && !all:
+	case err == nil && !upToDate:
 		log.Info("created the inbox's tables")
 	case errors.As(err, new(*pgconn.ConnectError)): // its SQLSTATE is about the login, not about the tables
-	case code != "" && some:
+	case code != "" && hasFirstTable:
 		log.Warn("some of the inbox's tables are missing and could not be created: relay outbox ddl --inbox prints them", "reason", err)
 		return nil
 	case code == notAllowed, code == noSchema:

@@ -50,7 +50,8 @@ func keepPruning(ctx context.Context, cfg PruneConfig, log *slog.Logger) {
 	for pause := time.Duration(0); wait(ctx.Done(), pause); {
 		attempt := pruneIfDue
 		// A prune that has failed may have raised the horizon, so that pruneIfDue would skip the next one.
-		if pause == pruneAgainAfter {
+		lastFailed := pause == pruneAgainAfter
+		if lastFailed {
 			attempt = Prune
 		}
 		pause = pruneEvery
@@ -89,8 +90,8 @@ const prunedSince = `SELECT EXISTS (SELECT FROM inbox_horizons WHERE consumer = 
 func pruneIfDue(ctx context.Context, cfg PruneConfig) (deleted int64, err error) {
 	var recent bool
 	err = pgx.BeginFunc(ctx, cfg.DB, func(tx pgx.Tx) error {
-		var horizons, notes bool
-		if err := tx.QueryRow(ctx, pruneTables).Scan(&horizons, &notes); err != nil || !horizons {
+		var hasHorizons, mayDeleteNotes bool
+		if err := tx.QueryRow(ctx, pruneTables).Scan(&hasHorizons, &mayDeleteNotes); err != nil || !hasHorizons {
 			return err
 		}
 		// A prune begins by raising the horizon to OlderThan before that moment, so the horizon tells when it began.

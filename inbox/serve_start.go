@@ -61,9 +61,9 @@ func (s Service) recordStart(ctx context.Context, db DB, stream *jetstream.Strea
 	now := inboxrow.Start{At: stream.TimeStamp}
 	key := inboxrow.StartKey(s.Name)
 	err = pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
-		var current bool
-		err := tx.QueryRow(ctx, `SELECT (`+probeExtension+`) AND (`+probeHistory+`)`, unprepared).Scan(&current)
-		if err != nil || !current {
+		var tablesUpToDate bool
+		err := tx.QueryRow(ctx, `SELECT (`+probeExtension+`) AND (`+probeHistory+`)`, unprepared).Scan(&tablesUpToDate)
+		if err != nil || !tablesUpToDate {
 			return err
 		}
 		if _, err := tx.Exec(ctx, startInsert, unprepared, stream.Config.Name, key, s.Name, now.String()); err != nil {

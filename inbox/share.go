@@ -66,7 +66,7 @@ func (s *service) share(ctx context.Context, consume func(context.Context, sourc
 				"partitions", len(s.Partitions), "other", live[i].Partitions)
 		}
 		live = slices.DeleteFunc(live, differs)
-		rank := slices.Index(live, member{s.replica, len(s.Partitions)})
+		rank := slices.Index(live, member{Replica: s.replica, Partitions: len(s.Partitions)})
 		if rank < 0 { // a server does not answer, and nothing is known
 			continue
 		}

@@ -107,38 +107,38 @@ func (r *runner) writeNotes(ctx context.Context, batch []*delivery) error {
 	for _, d := range batch {
 		ids = append(ids, d.ID)
 	}
-	var open []string         // the ids that were not processed before
-	found := map[string]int{} // the ends that inbox_dead has counted, by id
+	var claimedIDs []string      // the ids that were not processed before
+	endsByID := map[string]int{} // the ends that inbox_dead has counted, by id
 	opening := &pgx.Batch{}
 	opening.Queue(claimsInsert, r.Name, ids).Query(func(rows pgx.Rows) (err error) {
-		open, err = pgx.CollectRows(rows, pgx.RowTo[string])
+		claimedIDs, err = pgx.CollectRows(rows, pgx.RowTo[string])
 		return err
 	})
 	opening.Queue(notesSelect, r.Name, ids).Query(func(rows pgx.Rows) error {
 		var id string
 		var ends int
 		_, err := pgx.ForEachRow(rows, []any{&id, &ends}, func() error {
-			found[id] = ends
+			endsByID[id] = ends
 			return nil
 		})
 		return err
 	})
 	return r.transact(ctx, opening, func(tx pgx.Tx) error {
-		processed := func(d *delivery) bool { return !slices.Contains(open, d.ID) }
+		processed := func(d *delivery) bool { return !slices.Contains(claimedIDs, d.ID) }
 		unprocessed := slices.DeleteFunc(slices.Clone(batch), processed)
-		if r.countEnds(unprocessed, found) {
+		if r.countEnds(unprocessed, endsByID) {
 			return errCrashed
 		}
 		notes := &pgx.Batch{}
-		seen := map[string]bool{}
+		laneSeen := map[string]bool{}
 		for _, d := range unprocessed {
-			if !seen[d.lane] && d.suspect() {
+			if !laneSeen[d.lane] && d.suspect() {
 				ends := d.ends + 1 // if another process finds the note, this one has ended too
 				notes.Queue(deadInsert, deadRow(r.Name, d, d.ID, inboxrow.NoteMark+processEnded(ends).Error(), ends)...)
 			}
-			seen[d.lane] = true
+			laneSeen[d.lane] = true
 		}
-		notes.Queue(claimsDelete, r.Name, open) // the claims were only locks: the events have had no effect yet
+		notes.Queue(claimsDelete, r.Name, claimedIDs) // the claims were only locks: the events have had no effect yet
 		return tx.SendBatch(ctx, notes).Close()
 	})
 }

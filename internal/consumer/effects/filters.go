@@ -53,11 +53,11 @@ func (c *filterCursor) reach(m *stream.Message, hasRecord bool) reach {
 	}
 	// A filter is certain only up to the last position at which it was seen. After that it may have been the next one
 	// already, so both must match.
-	now := c.recorded[c.begun-1]
-	certain := m.Sequence <= now.Last.Sequence
+	latest := c.recorded[c.begun-1]
+	certain := m.Sequence <= latest.Last.Sequence
 	afterAllRecords := c.begun == len(c.recorded) && !certain
 	switch {
-	case matches(now.Subjects, m) && (certain || matches(next, m)):
+	case matches(latest.Subjects, m) && (certain || matches(next, m)):
 		return meant
 	case afterAllRecords && matches(c.present, m): // no replica has recorded the change to the present filter
 		return perhaps

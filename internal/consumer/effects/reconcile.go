@@ -246,7 +246,10 @@ func (b *Balance) add(c stream.Consumer, h inboxrow.History, first uint64) {
 	}
 	// With a filter, c.Expired also counts the messages of other subjects. None up to h.CaughtUp was missed, so only
 	// those between that sequence and the stream's first one can count.
-	sinceCaughtUp := first - min(first, h.CaughtUp+1)
+	var sinceCaughtUp uint64
+	if firstNeeded := h.CaughtUp + 1; first > firstNeeded {
+		sinceCaughtUp = first - firstNeeded
+	}
 	b.Expired = max(b.Expired, min(c.Expired, sinceCaughtUp))
 }
 
@@ -296,7 +299,8 @@ func (b *Balance) progress(m *stream.Message, hasRecord bool) (best reach, acked
 			r = meant
 		}
 		best = max(best, r)
-		acked = acked || passed && r > filtered
+		mayHaveGot := r == perhaps || r == meant
+		acked = acked || passed && mayHaveGot
 	}
 	return best, acked
 }
@@ -372,7 +376,9 @@ func (b *Balance) count(db *Database, m *stream.Message, state State, r reach, t
 	if r == perhaps {
 		b.FilterUnknown++
 	}
-	if b.LostBySubject[m.Subject] > 0 || len(b.LostBySubject) < subjects {
+	listed := b.LostBySubject[m.Subject] > 0
+	roomForMore := len(b.LostBySubject) < subjects
+	if listed || roomForMore {
 		b.LostBySubject[m.Subject]++
 	}
 }
