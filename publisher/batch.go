@@ -150,13 +150,13 @@ func (b *batches) shape(o outgoing, large bool) (last, standing bool) {
 // its batch, so no ack will prove that sequence: the server may skip it silently as a duplicate. The placement is
 // queued for a read-back if the message is the first in flight, or if the [readBackScope] covers it.
 func (b *batches) notePlacement(o outgoing) {
-	pl := placement{b.base + b.sent, o.event.ID, identityOf(o.event)}
+	pl := placement{seq: b.base + b.sent, id: o.event.ID, event: identityOf(o.event)}
 	firstInFlight := b.placed.Load()+1 == b.sent
 	if firstInFlight || b.scope.covers(o.event.Size(), o.pendingBytes, o.now) {
 		b.placements = append(b.placements, pl)
 	}
 	if b.standing { // reads of the stream's last message look for this one
-		b.progress.follow(unseen{pl, b.bytes}, o.now)
+		b.progress.follow(unseen{placement: pl, offset: b.bytes}, o.now)
 	}
 	b.disputed = pl.seq // after a failure, Resume looks for skipped duplicates up to here
 }

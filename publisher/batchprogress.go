@@ -82,27 +82,28 @@ func (b *batches) staysOpen(ev *outbox.Event) bool {
 // messages up to it from the unseen ones, and reports true. Any other last message is ignored: the server then refuses
 // the batch, or tend asks for its ack.
 func (b *batches) watch(now time.Time) (placed bool) {
-	p := &b.progress
-	for len(p.reads) > 0 {
-		read := <-p.reads
-		p.asking--
+	progress := &b.progress
+	for len(progress.reads) > 0 {
+		read := <-progress.reads
+		progress.asking--
 		// The read has also fetched some messages that wait for a read-back. Those that are in place need none.
 		holds := func(pl placement) bool { return slices.Contains(read.found, pl) }
 		b.placements = slices.DeleteFunc(b.placements, holds)
-		if i := slices.IndexFunc(p.unseen, func(u unseen) bool { return u.placement == read.placement }); i >= 0 {
-			p.unseen = slices.Delete(p.unseen, 0, i+1)
+		isLast := func(u unseen) bool { return u.placement == read.placement }
+		if i := slices.IndexFunc(progress.unseen, isLast); i >= 0 {
+			progress.unseen = slices.Delete(progress.unseen, 0, i+1)
 			placed = true
-			p.measured(read.took)
+			progress.measured(read.took)
 			b.placed.Store(read.seq - b.base)
 			b.reports.Add(1)
 		}
 	}
-	if at, due := p.next(); due && !now.Before(at) {
-		p.askedAt = now
-		p.asking++
-		placements := p.unread(b.placements)
+	if at, due := progress.next(); due && !now.Before(at) {
+		progress.askedAt = now
+		progress.asking++
+		placements := progress.unread(b.placements)
 		b.spawn(func(ctx context.Context) {
-			p.reads <- readProgress(ctx, b.reader, placements, now)
+			progress.reads <- readProgress(ctx, b.reader, placements, now)
 			b.wake()
 		})
 	}

@@ -72,7 +72,7 @@ func (p *Publisher) popInDoubt(sequence uint64) bool {
 			"code", finding.ReadBackDeferred, "reason", d.cause, "fix", "restore JetStream's API: nats server report jetstream")
 	}
 	ordinal := p.window.stored + 1
-	d.events = append(d.events, doubt{d.unread[0], ordinal, p.window.at(ordinal).event})
+	d.events = append(d.events, doubt{placement: d.unread[0], ordinal: ordinal, of: p.window.at(ordinal).event})
 	d.unread = d.unread[1:]
 	p.window.pop()
 	return true

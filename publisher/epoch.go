@@ -66,8 +66,9 @@ func newEpoch(
 ) (*epoch, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	inbox := l.nc.NewInbox() // of this epoch alone: answers to an earlier epoch cannot arrive here
+	uniqueToken := inbox[strings.LastIndexByte(inbox, '.')+1:]
 	e := &epoch{
-		link: l, base: base, reply: inbox + ".a", name: inbox[strings.LastIndexByte(inbox, '.')+1:] + "-",
+		link: l, base: base, reply: inbox + ".a", name: uniqueToken + "-",
 		reader: r, parser: newAckParser(r.Stream.Name, r.Stream.Domain), wake: wake,
 		spawn: func(request func(context.Context)) { go request(ctx) }, cancel: cancel,
 	}

@@ -185,11 +185,11 @@ func (l *lockstep) receive(m *nats.Msg) {
 // returns a failure if the ack counts another number of messages than are in flight, or if seq is too low. Otherwise it
 // sets base so that base+due is seq: other publishers may have written since the last ack.
 func (l *lockstep) place(ack []byte, seq, due uint64) *EpochError {
-	size := due - l.acked.Load()
-	otherCount := size > 1 && !bytes.Contains(ack, fmt.Appendf(nil, `"count":%d`, size))
-	if size == 0 || otherCount {
+	inFlight := due - l.acked.Load()
+	otherCount := inFlight > 1 && !bytes.Contains(ack, fmt.Appendf(nil, `"count":%d`, inFlight))
+	if inFlight == 0 || otherCount {
 		return &EpochError{
-			Code: finding.Answer, Text: fmt.Sprintf("the ack is not for the %d messages in flight", size),
+			Code: finding.Answer, Text: fmt.Sprintf("the ack is not for the %d messages in flight", inFlight),
 		}
 	}
 	if l.base != anyPlace && seq < l.base+due {

@@ -127,7 +127,7 @@ func (b *batches) readBackAndAck(ctx context.Context, placements []placement, pl
 	case result.failure == nil:
 		b.ack(placed)
 	case b.deferAfter > 0 && result.failure.Code == finding.Timeout && !b.link.nc.IsClosed():
-		b.deferred.Store(&deferral{result, placed})
+		b.deferred.Store(&deferral{readBack: result, placed: placed})
 		return // readingBack stays set until prove has taken the deferral
 	default:
 		b.fail(result.failure)
@@ -173,7 +173,7 @@ func (e *epoch) readBack(ctx context.Context, placements []placement, patience t
 		case pl:
 			result.read++
 		default:
-			result.refuted = append(result.refuted, refutation{pl, found[i].id == pl.id})
+			result.refuted = append(result.refuted, refutation{placement: pl, sameID: found[i].id == pl.id})
 		}
 	}
 	result.failure = result.explain(context.Cause(ctx))

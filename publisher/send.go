@@ -198,13 +198,41 @@ func (p *Publisher) countAcked(e *epoch, acked uint64, now time.Time) {
 	p.retried = false // a routine refusal may again be retried without a pause
 }
 
-// abort ends an epoch that has failed, and notes what the next one should do differently. It returns the error of
-// Collect, which is nil if the next epoch may begin without a pause.
+// abort ends an epoch that has failed, and prepares the next one for the cause. It sets p.suspect to the oldest event
+// in flight, which a refusal is most likely about. It returns the error of Collect, which makes the caller pause, or
+// nil if the next epoch may begin at once.
 func (p *Publisher) abort(e *epoch, failure *EpochError, now time.Time) error {
-	if failure.taken() || failure.known { // both are signs of another writer
+	duplicate := failure.known
+	if failure.taken() || duplicate { // a taken sequence or id is a sign of another writer, so read more messages back
 		p.scope.contended = contendedFor
 	}
 	report := *failure
+	p.suspect = p.oldestSent()
+	p.describeFailure(e, &report)
+	p.endEpoch()
+	if err := p.noteStaged(&report); err != nil { // the stream's leader keeps the id of a refused message
+		return err
+	}
+	if failure.Refusal == codeAtomicTooLarge || failure.Refusal == codeAtomicHeader {
+		p.maxAtomic = max(1, (e.sent-e.counted)/2) // half of the refused batch
+	}
+	switch {
+	case failure.atomicRefused(): // the server takes no atomic batch now, but lone messages
+		p.pauseAtomic(failure, now)
+		return nil
+	case failure.routine && !p.retried: // a refusal of normal operation gets one retry, until the next ack
+		p.retried = true
+		return nil
+	case duplicate:
+		p.noteDuplicate(failure.original)
+		return nil
+	}
+	return &finding.Error{Code: report.Code, Err: &report, Fix: report.fix()}
+}
+
+// describeFailure completes the report of an epoch's failure for the operator. It adds the other writer of the stream,
+// if one was seen, and the subject and id of p.suspect, the oldest event in flight (0: none).
+func (p *Publisher) describeFailure(e *epoch, report *EpochError) {
 	// The other writer was seen before the epoch began. If a message was stored since, that writer may have gone.
 	if e.counted == 0 {
 		report.otherWriter = p.otherWriter
@@ -212,37 +240,21 @@ func (p *Publisher) abort(e *epoch, failure *EpochError, now time.Time) error {
 	if report.taken() && report.otherWriter == writerRepair {
 		report.Text = "relay repair sends events, and this relay waits for its turn"
 	}
-	p.suspect = p.oldestSent()
 	if p.suspect != 0 {
 		ev := &p.window.at(p.suspect).event
 		report.Subject = ev.Subject
 		report.EventID = ev.ID
 	}
-	p.endEpoch()
-	if err := p.noteStaged(&report); err != nil {
-		return err
-	}
-	if failure.Refusal == codeAtomicTooLarge || failure.Refusal == codeAtomicHeader {
-		p.maxAtomic = max(1, (e.sent-e.counted)/2) // half of the refused batch
-	}
-	if failure.atomicRefused() {
-		p.pauseAtomic(failure, now)
-		return nil
-	}
-	if failure.routine && !p.retried {
-		p.retried = true
-		return nil
-	}
-	if !failure.known {
-		return &finding.Error{Code: report.Code, Err: &report, Fix: report.fix()}
-	}
-	// The stream knows an id. If it is certain whose, that event is compared with the message that has the id. A
-	// message after p.last needs no note here: the next Resume finds it in the tail.
+}
+
+// noteDuplicate has the next Resume compare p.suspect with the message at the sequence original, which a duplicate ack
+// has named. That ack names no event, so the suspect must have been alone in flight. A message after p.last needs no
+// note: the next Resume finds it in the tail.
+func (p *Publisher) noteDuplicate(original uint64) {
 	attributed := p.suspect != 0 && p.ended.alone()
-	if attributed && failure.original <= p.last {
-		p.window.at(p.suspect).sameIDAt = failure.original
+	if attributed && original <= p.last {
+		p.window.at(p.suspect).sameIDAt = original
 	}
-	return nil
 }
 
 // oldestSent returns the ordinal of the oldest event in flight, 0 if there is none.

@@ -110,7 +110,7 @@ func (r *tailReader) read(
 			t.otherWriter = writerRepair
 		}
 		k := stream.KeyOf(m.EventID)
-		at := place{m.Sequence, identityIn(&m)}
+		at := place{seq: m.Sequence, event: identityIn(&m)}
 		ordinal, isPending := pending[k]
 		// Whoever wrote it, a message with a pending event's id may have made the server skip that event in a batch.
 		displaced := isPending && m.Sequence <= r.disputed

@@ -30,7 +30,8 @@ func (c *Consumer) expiredBefore(s State) uint64 {
 	// A consumer that is less than a minute old may have begun at the stream's oldest message, while the messages
 	// before that one were expiring. It has missed nothing. Package inbox has the same rule.
 	beginsAtEdge := !s.FirstTime.IsZero() && s.FirstTime.Before(c.info.Created) && c.At.Sub(c.info.Created) < time.Minute
-	if s.Retention != "limits" || s.FirstSeq <= position+1 || beginsAtEdge || c.skipsOtherSubjects() {
+	keepsUp := s.FirstSeq <= position+1 // the stream has not removed the message after its position
+	if s.Retention != "limits" || keepsUp || beginsAtEdge || c.skipsOtherSubjects() {
 		return 0
 	}
 	return s.FirstSeq - position - 1
@@ -80,24 +81,25 @@ func JudgeExpired(all []Consumer, level finding.Level) (l finding.List) {
 // [Reader.FindCutOff] has marked. Both kinds miss events, although JetStream shows no backlog for them. Of the
 // consumers for the partitions of one service, only the first is reported.
 func JudgePartitions(all []Consumer, subject string, level finding.Level) (l finding.List) {
-	filters, _ := outbox.PartitionFilters(subject) // an error means that it has no partitions
+	filters, _ := outbox.PartitionFilters(subject) // one for each partition; an error means that there are none
 	prefix, _, _ := strings.Cut(subject, "{")
 	reported := map[string]bool{}
 	for _, c := range all {
 		config := c.info.Config
 		about := "consumer " + c.Name
-		n := config.Metadata[outbox.PartitionsKey] // the partitions that it was made for; empty: it is not partitioned
+		madeFor := config.Metadata[outbox.PartitionsKey] // a number of partitions
+		partitioned := madeFor != ""
 		// The consumers of one service have the same name, apart from the partition's number at its end.
-		service := n + " " + strings.TrimRight(c.Name, "0123456789")
+		service := madeFor + " " + strings.TrimRight(c.Name, "0123456789")
 		// A stream can have other writers, whose consumers may have any number of partitions.
 		ofThisRelay := c.cutOff || len(filters) > 0 && strings.HasPrefix(config.FilterSubject, prefix)
-		differs := n != strconv.Itoa(len(filters)) && ofThisRelay
+		differs := madeFor != strconv.Itoa(len(filters)) && ofThisRelay
 		switch {
-		case n != "" && reported[service]:
-		case n != "" && differs:
+		case partitioned && reported[service]:
+		case partitioned && differs:
 			reported[service] = true
 			l.Add(level, about, finding.ConsumerPartitions, "give its service relay's --subject, and delete the consumers that are left over",
-				"consumer %s is for %s partitions, but the subject %s has %d", c.Name, human.Printable(n), subject, len(filters))
+				"consumer %s is for %s partitions, but the subject %s has %d", c.Name, human.Printable(madeFor), subject, len(filters))
 		case c.cutOff:
 			reported[service] = true
 			l.Add(level, about, finding.ConsumerPartitions, "change its filter to fit relay's --subject, and see the runbook for the events that it has missed",

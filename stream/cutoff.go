@@ -21,13 +21,13 @@ func (r *Reader) FindCutOff(ctx context.Context, all []Consumer, slot, template 
 		c := &all[i]
 		partitioned := c.info.Config.Metadata[outbox.PartitionsKey] != ""
 		// A consumer is cut off if some filter is outdated, and no other one still gets events.
-		var ours, fits bool
+		var anyOutdated, anyUsable bool
 		for _, filter := range c.Subjects() {
 			outdated, usable := r.checkFilter(ctx, filter, partitioned, slot, template)
-			ours = ours || outdated
-			fits = fits || usable
+			anyOutdated = anyOutdated || outdated
+			anyUsable = anyUsable || usable
 		}
-		c.cutOff = ours && !fits
+		c.cutOff = anyOutdated && !anyUsable
 	}
 }
 
@@ -36,11 +36,12 @@ func (r *Reader) FindCutOff(ctx context.Context, all []Consumer, slot, template 
 // subjects of another writer is neither. If the stream cannot be read, the filter counts as usable. partitioned means
 // that the filter's consumer was made for one partition, and so needs a template with partitions.
 func (r *Reader) checkFilter(ctx context.Context, filter string, partitioned bool, slot, template string) (outdated, usable bool) {
-	f := strings.Split(filter, ".")
-	t := strings.Split(template, ".")
-	possible := canMatch(f, t) && (!partitioned || slices.ContainsFunc(t, isPartition))
+	filterTokens := strings.Split(filter, ".")
+	templateTokens := strings.Split(template, ".")
+	partitionsFit := !partitioned || slices.ContainsFunc(templateTokens, isPartition)
+	possible := canMatch(filterTokens, templateTokens) && partitionsFit
 	// A filter can match by accident. moved has the filters under which its events would be after a change of template.
-	moved := movedFilters(f, t)
+	moved := movedFilters(filterTokens, templateTokens)
 	if possible && len(moved) == 0 {
 		return false, true
 	}
@@ -138,7 +139,8 @@ func movedFilters(filter, template []string) (all []movedFilter) {
 	}
 	for i, token := range template[:min(len(template), len(filter))] {
 		if !hasTopic(token) {
-			if strings.Contains(token, "{") && !isPartition(token) && !isWildcard(filter[i]) {
+			plainColumn := strings.Contains(token, "{") && !isPartition(token)
+			if plainColumn && !isWildcard(filter[i]) {
 				add(0, filter[:i], []string{"*"}, filter[i:]) // a new column before the topic
 			}
 			continue

@@ -84,16 +84,17 @@ func (s State) JudgeRepublish(want Fence, subjectTemplate string) finding.List {
 func (s State) JudgeFence(want Fence, subjectTemplate string) (l finding.List) {
 	const about, unfenced = "fence", "run relay with --fence none"
 	fence := s.Fence(want, subjectTemplate)
-	obstacle := s.noSubjectFence(subjectTemplate)
-	allowAtomic := "nats stream edit " + quote.Shell(s.Name) + " --allow-batch"
+	obstacle := s.noSubjectFence(subjectTemplate) // to a subject fence; empty if there is none
+	atomicFix := "nats stream edit " + quote.Shell(s.Name) + " --allow-batch"
 	if s.APILevel < atomicAPILevel {
-		allowAtomic = "upgrade to NATS 2.12, or run relay with --fence subject"
+		atomicFix = "upgrade to NATS 2.12, or run relay with --fence subject"
 	}
 	flight := "one message in flight"
 	if s.AllowAtomic && !s.Republish && fence != FencePlain {
 		flight = "one atomic batch in flight"
 	}
 	const starves = "stream %s takes other messages too, and a busy publisher would starve relay: %s"
+	// The cases with shared are reached only if auto has fallen back to the stream fence, and say why it has.
 	switch shared := want != FenceStream && s.Shared(subjectTemplate); {
 	case !fence.Guards():
 		l.OK(about, "%s, %s: no loss and commit order, but a leader that was frozen for longer than the duplicate window can store duplicates",
@@ -108,7 +109,7 @@ func (s State) JudgeFence(want Fence, subjectTemplate string) (l finding.List) {
 	case shared && obstacle != "":
 		l.Add(finding.Warn, about, finding.StreamFence, "give relay a stream of its own, or "+unfenced, starves, s.Name, obstacle)
 	case shared:
-		l.Add(finding.Warn, about, finding.StreamFence, allowAtomic, starves, s.Name, "it allows no atomic batches (allow_atomic)")
+		l.Add(finding.Warn, about, finding.StreamFence, atomicFix, starves, s.Name, "it allows no atomic batches (allow_atomic)")
 	default:
 		l.OK(about, "stream: relay must be the only regular publisher")
 	}

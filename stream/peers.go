@@ -42,12 +42,12 @@ func (p *peers) watch(nc *nats.Conn, seed string) {
 	if seed == "" {
 		seed = hostOf(nc.ConnectedUrl())
 	}
-	_, noTLS := nc.TLSConnectionState()
-	found := peer{seed: seed, cluster: nc.ConnectedClusterName(), encrypted: noTLS == nil}
+	_, tlsErr := nc.TLSConnectionState()
+	like := peer{seed: seed, cluster: nc.ConnectedClusterName(), encrypted: tlsErr == nil}
 	if !nc.IsConnected() { // a closed connection may have given empty values above
 		return
 	}
-	learn := func(nc *nats.Conn) { p.add(found, nc.DiscoveredServers()) }
+	learn := func(nc *nats.Conn) { p.add(like, nc.DiscoveredServers()) }
 	if nc.DiscoveredServersHandler() == nil {
 		nc.SetDiscoveredServersHandler(learn)
 	}

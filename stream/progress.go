@@ -54,18 +54,18 @@ func (c *Consumer) Progress(m *Message) Progress {
 // ProgressOnAnySubject returns how far the consumer is with a message, by its start and its sequences alone. Unlike
 // Progress it ignores the consumer's filter, which may have changed since the message was stored.
 func (c *Consumer) ProgressOnAnySubject(m *Message) Progress {
-	i := &c.info
+	info := &c.info
 	config := &c.info.Config
-	later := config.StartSequence > m.Sequence || config.StartTime.After(m.StoredAt) ||
-		config.DeliverPolicy == "new" && i.Created.After(m.StoredAt)
+	beganLater := config.StartSequence > m.Sequence || config.StartTime.After(m.StoredAt) ||
+		config.DeliverPolicy == "new" && info.Created.After(m.StoredAt)
 	switch {
 	case c.Unavailable:
 		return Unavailable
-	case later:
+	case beganLater:
 		return BeganLater
-	case m.Sequence > i.Delivered.Sequence:
+	case m.Sequence > info.Delivered.Sequence:
 		return NotDelivered
-	case m.Sequence > i.AckFloor.Sequence && i.AckPending > 0:
+	case m.Sequence > info.AckFloor.Sequence && info.AckPending > 0:
 		return InWork
 	}
 	return Done

@@ -211,8 +211,8 @@ func (r *Reader) Scan(ctx context.Context, from, to uint64, visit func(Message) 
 		if errors.Is(err, errScanStalled) && to-from > piece {
 			end = from + piece
 		}
-		if singly := r.singly(ctx, from, end, take); singly != nil {
-			return errors.Join(singly, err)
+		if singlyErr := r.singly(ctx, from, end, take); singlyErr != nil {
+			return errors.Join(singlyErr, err)
 		}
 		from = end + 1
 		if enough || end == to {

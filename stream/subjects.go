@@ -8,8 +8,8 @@ import (
 // Pattern returns the narrowest filter that matches every subject of the template. A template without columns is its
 // own filter. Pattern also takes the constant prefix of a template, which ends in a dot.
 func Pattern(template string) (string, error) {
-	prefix, _, open := strings.Cut(template, "{")
-	if !open && !strings.HasSuffix(prefix, ".") {
+	prefix, _, hasColumn := strings.Cut(template, "{")
+	if !hasColumn && !strings.HasSuffix(prefix, ".") {
 		if prefix == "" {
 			return "", ErrSubjectPrefix
 		}

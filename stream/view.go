@@ -74,7 +74,8 @@ func (v *Viewer) readNewest(ctx context.Context, most int) error {
 	before := v.view.Newest
 	averageBytes := max(1, s.Bytes/s.Messages)
 	affordable := max(1, newestBytes/averageBytes)
-	from := s.LastSeq + 1 - min(s.LastSeq, uint64(most), affordable)
+	count := min(s.LastSeq, uint64(most), affordable)
+	from := s.LastSeq + 1 - count
 	if len(before) > 0 {
 		from = max(from, before[0].Sequence+1)
 	}
