@@ -14,8 +14,9 @@ import (
 var errNoID = errors.New("the message has no Nats-Msg-Id: nothing tells its second delivery from its first")
 
 // process handles a batch, and commits all its effects in one transaction; events that were processed before are
-// skipped. After an error no event has had its effect, unless it is marked as buried: its handler has committed, and
-// then failed.
+// skipped. After an error no event has had its effect, with two exceptions. The handler of an event that is marked as
+// buried has committed, and then failed. And after a *lostError the commit may have succeeded, which the next attempt
+// finds out.
 func (r *runner) process(ctx context.Context, batch []*delivery) error {
 	for _, d := range batch {
 		d.handled = false

@@ -75,8 +75,8 @@ func (s *service) consume(ctx context.Context, from source) error {
 }
 
 // session consumes until the runner is replaced, its lanes overflow, or outer ends, and returns the cause. Then it
-// gives the events that are not in work back to JetStream, frees the pin, and reports the events that will not come
-// again because they have expired meanwhile. It retries nothing after its end.
+// gives the events that are not in work back to JetStream, frees the pin if it can, and reports the events that will
+// not come again because they have expired meanwhile. It retries nothing after its end.
 //
 // Handlers that have begun may finish, until outer has ended StopTimeout ago. The next session does not wait for a
 // handler that hangs: whoever gets the same event meanwhile waits in the database.
