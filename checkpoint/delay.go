@@ -26,7 +26,8 @@ type sample struct {
 // NewDelay returns a delay by d, or none for 0.
 func NewDelay(d time.Duration) *Delay { return &Delay{by: d} }
 
-// Put notes that low could be confirmed now if there were no delay.
+// Put starts the delay of an LSN that could be confirmed now if there were none; Low returns it once the delay has
+// passed. To bound the memory, LSNs that follow each other closely share a sample.
 func (d *Delay) Put(low pglogrepl.LSN, now time.Time) {
 	if d.by <= 0 {
 		d.out = max(d.out, low)
@@ -34,9 +35,10 @@ func (d *Delay) Put(low pglogrepl.LSN, now time.Time) {
 	}
 	n := len(d.samples)
 	switch {
-	case n > 0 && low <= d.samples[n-1].lsn, n == 0 && low <= d.out:
+	case n > 0 && low <= d.samples[n-1].lsn, n == 0 && low <= d.out: // low has not risen
 	case n > 1 && now.Sub(d.samples[n-2].at) < sampling:
-		d.samples[n-1] = sample{at: now, lsn: low} // the sample's first part waits longer, by less than sampling
+		// Replace the last sample. Its LSN then waits longer than the delay, by less than sampling.
+		d.samples[n-1] = sample{at: now, lsn: low}
 	default:
 		d.samples = append(d.samples, sample{at: now, lsn: low})
 	}

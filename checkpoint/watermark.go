@@ -72,7 +72,9 @@ func (w *Watermark) Keepalive(walEnd pglogrepl.LSN) {
 	}
 }
 
-// Stored notes that events 1..n are stored. n never goes down and never passes what was read.
+// Stored notes that events 1..n are stored, and raises Low to the end of the last transaction that has no event after
+// n. w.marks[w.first:] are the transactions that still wait, in order. n never goes down and never passes what was
+// read.
 func (w *Watermark) Stored(n uint64) {
 	if n < w.stored || n > w.read {
 		panic(fmt.Sprintf("I1: stored %d of %d read, after %d", n, w.read, w.stored))
@@ -96,13 +98,13 @@ func (w *Watermark) Merge(n uint64) {
 	}
 }
 
-// mark lets Low rise to end once all that was read is stored. A transaction without events only moves the mark before
-// it.
+// mark lets Low rise to end, the end of a transaction or a keepalive's LSN, once all events read so far are stored: now
+// if none is pending, and otherwise by a mark, which Stored applies. w.marks[w.first:] are the marks in use.
 func (w *Watermark) mark(end pglogrepl.LSN) {
 	switch last := len(w.marks) - 1; {
 	case w.Settled():
 		w.low = max(w.low, end)
-	case last >= w.first && w.marks[last].ordinal == w.read:
+	case last >= w.first && w.marks[last].ordinal == w.read: // no event since the last mark, so that one moves
 		w.marks[last].end = max(w.marks[last].end, end)
 	default:
 		if w.first > len(w.marks)/2 { // reuse the room of stored transactions before asking for more

@@ -82,7 +82,9 @@ type conditions struct {
 	columns []string // that the rules read
 }
 
-// collect adds all rules. maxPayload is an SQL expression.
+// collect adds all rules of the table's constraint to c.rules: for the columns and templates that become header values,
+// the subject, the column of headers, and the payload's size. maxPayload is an SQL expression. Only a column that can
+// hold any text (c.free) needs rules about its characters; a number or a UUID cannot break them.
 func (c *conditions) collect(maxPayload string) {
 	l := c.layout
 	id := l.Column(ColumnID)
@@ -95,12 +97,13 @@ func (c *conditions) collect(maxPayload string) {
 			c.value(column, c.text(column))
 		}
 	}
-	for _, h := range l.headers.all() {
+	for _, h := range l.headers.all() { // HeaderID repeats the id, which has its rules already
 		if h.name != HeaderID && slices.ContainsFunc(h.parts, func(p templatePart) bool { return c.free(l.named(p.column)) }) {
 			c.value("the header "+h.name, c.render(h.parts))
 		}
 	}
 	c.subject(l.Subject.orDefault())
+	// Mark the rules that c.headers adds: a CheckFunction skips them for a row without headers.
 	first := len(c.rules)
 	c.headers(l.Column(ColumnHeaders))
 	for i := first; i < len(c.rules); i++ {
@@ -160,13 +163,15 @@ func (c *conditions) own(column string) bool {
 	return slices.Contains(ownNames(), column) && c.types[column] == ""
 }
 
-// subject adds the rules for the columns of the subject's template, and for the subject that they make.
+// subject adds the constraint's rules for the columns of the subject's template, and for the subject that they make.
+// {schema} and {table} need none where they stand for the table's own names (c.own).
 func (c *conditions) subject(t Template) {
 	if len(t.Columns()) == 0 {
 		return
 	}
 	parts := t.parts.all()
-	// In a template like "outbox.{topic}" only the one column can be at fault, so compact rules test it directly.
+	// Compact rules are as short as possible, and have no fault text. In a template like "outbox.{topic}" only the one
+	// column can be at fault, so they test it directly.
 	if prefix, last, ok := splitAtLast(parts); ok && c.compact && !c.own(c.layout.named(last)) {
 		column := c.layout.named(last)
 		c.require(column)
@@ -211,7 +216,8 @@ func (c *conditions) value(what, expression string) {
 	c.add(what+alteredFault, "%s !~ %s", expression, literal(altered))
 }
 
-// render returns a template as an expression in parentheses.
+// render returns the SQL expression, in parentheses, that concatenates the constant texts and the columns of a
+// template.
 func (c *conditions) render(template []templatePart) string {
 	var parts []string
 	for _, p := range template {
@@ -219,7 +225,7 @@ func (c *conditions) render(template []templatePart) string {
 		case p.column == "":
 			parts = append(parts, literal(p.text))
 		case c.own(column):
-			parts = append(parts, "'x'") // the shortest name
+			parts = append(parts, "'x'") // {schema} or {table}: the shortest name stands in, so no valid row is rejected
 		default:
 			parts = append(parts, c.text(column))
 		}
@@ -234,7 +240,9 @@ const (
 	badValue = `@.value like_regex "` + altered + `" && !(@.value[*].type() != "string")`
 )
 
-// headers adds the rules for the column of headers, if the table has it. Only in jsonb are names and values checked.
+// headers adds the constraint's rules for the column of headers, if the table has it. Any type gets a limit on its
+// size, and json a test of the kind of value. Only in jsonb are names and values checked, too: in one rule without a
+// fault text if c.compact is set, and otherwise in three.
 func (c *conditions) headers(column string) {
 	if c.typeOf(column) == "" {
 		return
@@ -242,7 +250,9 @@ func (c *conditions) headers(column string) {
 	headers := c.name(column)
 	noObject := column + " is not a JSON object"
 	switch typ := c.typeOf(column); {
-	case typ == "jsonb" && c.compact: // NULL for JSON null, which has no keys
+	case typ == "jsonb" && c.compact:
+		// This passes an object without a bad name or value, and an empty array. For JSON null, which has no keys, the
+		// result is NULL, which passes a constraint, too.
 		c.add("", "%s @@ %s", headers, literal(`$.type() like_regex "object|null" && !exists($.keyvalue() ? (`+badName+` || `+badValue+`))`+
 			` || $.size() == 0`))
 	case typ == "jsonb":

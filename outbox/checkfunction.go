@@ -19,8 +19,9 @@ type CheckFunction struct {
 	Source string // the function's body
 }
 
-// NewCheckFunction returns the function for a table; types is as for [CheckSQL]. Its name ends with a hash of its
-// definition, so creating it never changes the rules of another table.
+// NewCheckFunction returns the SQL of a PL/pgSQL function that checks a row of the table for its constraint; types is
+// as for [CheckSQL]. The function takes the columns that its rules read, and the payload's size limit. Its name ends
+// with a hash of its definition, so creating it never changes the rules of another table.
 func NewCheckFunction(t Table, types map[string]string, o CheckOptions) CheckFunction {
 	const limit = "relay_max_payload"
 	c := &conditions{types: types, layout: o.Layout}
@@ -65,9 +66,12 @@ func (c *conditions) parameter(column string) (typ, argument string) {
 	return "text", c.text(column)
 }
 
-// source returns the function's body. PL/pgSQL initializes each expression once in a transaction, so there are few of
-// them, and a row without headers does not pay for their rules. No line ends with a semicolon: some migration tools
-// would split the statement there.
+// source returns the body of the check function. It sets relay_fault to the fault of a rule that the row breaks, and
+// raises a check_violation with that text; without a fault it returns true.
+//
+// The rules make only two CASE expressions, because PL/pgSQL initializes each expression once in a transaction. The
+// second has the rules for the headers, so that a row without headers does not pay for them. No line ends with a
+// semicolon: some migration tools would split the statement there.
 func (c *conditions) source(t Table) string {
 	cases := map[bool]string{} // the WHEN clauses, by whether they are about the headers
 	for _, r := range c.rules {

@@ -58,7 +58,7 @@ func DDL(t Table, o DDLOptions) (string, error) {
 	}
 	id := "PRIMARY KEY"
 	by := ""
-	var constraints []string
+	var constraints []string // of the table; they follow the columns
 	if o.PartitionByDay {
 		id = "NOT NULL"
 		by = " PARTITION BY RANGE (" + ColumnCreatedAt + ")"
@@ -88,9 +88,10 @@ func DDL(t Table, o DDLOptions) (string, error) {
 		{ColumnCreatedAt, "NOT NULL DEFAULT clock_timestamp()", "when the application wrote the event"},
 	} {
 		definition := strings.TrimSpace(fmt.Sprintf("%-11s %s", types[c.name], c.constraint))
-		if c.name != ColumnCreatedAt || constraints != nil {
+		if c.name != ColumnCreatedAt || constraints != nil { // more follows: created_at is the last column
 			definition += ","
 		}
+		// The default of ordered ids has a line of its own, which comes after the column's comment.
 		definition, continued, long := strings.Cut(definition, "\n")
 		ddl += fmt.Sprintf("  %-12s %-51s -- %s\n", c.name, definition, c.comment)
 		if long {

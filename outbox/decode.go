@@ -94,7 +94,9 @@ type cell struct {
 
 type subject struct{ text, fault string }
 
-// NewDecoder returns a decoder for the rows of some tables.
+// NewDecoder returns a decoder for the rows of some tables. It lists the columns that the layout needs, for the parts
+// of an event and for the templates of subject and headers, so that a row's values are later found by their index in
+// that list.
 func NewDecoder(tables []Table, layout Layout) *Decoder {
 	layout.Subject = layout.Subject.orDefault()
 	d := &Decoder{tables: tables, layout: layout, topical: slices.Contains(layout.Subject.Columns(), ColumnTopic)}
@@ -119,7 +121,8 @@ func (d *Decoder) need(column string) int {
 	return len(d.names) - 1
 }
 
-// needAll returns a copy of a template's parts, each with the index of its column in names.
+// needAll adds the columns of a template to d.names, the columns that the decoder reads from each row. It returns a
+// copy of the template's parts, in which field is the column's index in d.names, or -1 for a part without a column.
 func (d *Decoder) needAll(parts []templatePart) []templatePart {
 	parts = slices.Clone(parts)
 	for i, p := range parts {
@@ -141,10 +144,13 @@ func (d *Decoder) Reset() {
 	d.subjects = make(map[string]subject)
 }
 
-// Relation reads a Relation message. A missing column is not an error before there is a row.
+// Relation reads a Relation message, which describes a table, and remembers by its OID where the columns that events
+// need are in its rows. It returns an error only for a malformed message. If a required column is missing, or an outbox
+// table was renamed, Insert returns that error at the next row. About a table that is not among the decoder's, the
+// resolver decides at its next row.
 func (d *Decoder) Relation(data []byte) error {
 	r := reader{b: data}
-	r.bytes(1)
+	r.bytes(1) // the message's type
 	oid := r.uint32()
 	table := Table{Schema: r.string(), Name: r.string()}
 	r.bytes(1) // replica identity
@@ -157,6 +163,7 @@ func (d *Decoder) Relation(data []byte) error {
 		d.relations[oid] = &relation{fault: &TableError{Table: old, Reason: fmt.Sprintf("it was renamed to %s", table)}}
 		return nil
 	}
+	// rel.fields and rel.stamp hold an index plus 1, so that 0 means none.
 	rel := &relation{fields: make([]uint16, columns)}
 	missing := d.layout.Required()
 	for i := range columns {
@@ -207,7 +214,7 @@ func (d *Decoder) assign(rel *relation, table Table) {
 // here: Event.Check finds it.
 func (d *Decoder) Insert(data []byte, ev *Event) (bool, error) {
 	r := reader{b: data}
-	r.bytes(1)
+	r.bytes(1) // the message's type
 	rel := d.relations[r.uint32()]
 	if r.bad {
 		return false, fmt.Errorf("insert: %w", ErrMessage)
@@ -224,7 +231,7 @@ func (d *Decoder) Insert(data []byte, ev *Event) (bool, error) {
 		return false, rel.fault
 	}
 	clear(d.cells)
-	for _, own := range rel.own {
+	for _, own := range rel.own { // the values of {schema} and {table}
 		d.cells[own.field] = own.value
 	}
 	fault := rel.poison
@@ -233,9 +240,10 @@ func (d *Decoder) Insert(data []byte, ev *Event) (bool, error) {
 	if int(r.uint16()) != len(rel.fields) {
 		return false, fmt.Errorf("insert into %s: %w", rel.table, ErrMessage)
 	}
+	// field is 1 + the column's index in d.cells, or 0 if no event needs it. rel.stamp is 1 + the index of created_at.
 	for i, field := range rel.fields {
 		switch r.byte() {
-		case 't':
+		case 't': // text
 			cell := r.bytes(int(r.uint32()))
 			if field > 0 {
 				d.cells[field-1] = cell
@@ -243,11 +251,11 @@ func (d *Decoder) Insert(data []byte, ev *Event) (bool, error) {
 			if i+1 == rel.stamp {
 				createdAt = cell
 			}
-		case LeftOut:
+		case LeftOut: // a value too long for any event, of which the session has kept only the length
 			if n := r.uint32(); field > 0 {
 				fault = fmt.Sprintf("its column %q has %d bytes of text, more than any message can have", d.names[field-1], n)
 			}
-		case 'n':
+		case 'n': // NULL
 		default: // an insert has no unchanged values, and the session asks for no binary ones
 			r.bad = true
 		}
@@ -258,14 +266,14 @@ func (d *Decoder) Insert(data []byte, ev *Event) (bool, error) {
 	return true, d.fill(rel, ev, fault, createdAt)
 }
 
-// MostBytes returns the longest text that a column can have if the event can be stored, 0 for a column that no event
-// needs.
+// MostBytes returns the longest text that a column can have if the event can be stored, so that the reader of a large
+// row can discard a longer one. It returns 0 for a column that no event needs. column is an index in the relation oid.
 func (d *Decoder) MostBytes(oid uint32, column int) int {
 	rel := d.relations[oid]
 	if rel == nil || !d.mayDeliver(rel) || !rel.needs(column) {
 		return 0
 	}
-	switch int(rel.fields[column]) - 1 {
+	switch int(rel.fields[column]) - 1 { // the column's index in d.names, as d.event has it for each part
 	case d.event[fieldPayload]:
 		if rel.bytea {
 			return len(`\x`) + 2*maxPayloadBytes
@@ -274,10 +282,12 @@ func (d *Decoder) MostBytes(oid uint32, column int) int {
 	case d.event[fieldHeaders]:
 		return maxHeadersText
 	}
-	return MaxHeaderBytes
+	return MaxHeaderBytes // any other column goes at most into a header or the subject
 }
 
-// fill makes ev the event of the row in d.cells. fault is why the event can never be stored, if that is known already.
+// fill makes ev the event of the current row, whose values are in d.cells: it sets ids, subject, headers and payload,
+// as copies that outlast the message. fault is why the event can never be stored, if that is known already. The error
+// is for a malformed bytea payload.
 func (d *Decoder) fill(rel *relation, ev *Event, fault string, createdAt []byte) error {
 	*ev = Event{
 		Table:       rel.table,

@@ -121,8 +121,9 @@ func (e *Event) poisonIn(part, reason string) *PoisonError {
 	return poison
 }
 
-// judge applies all rules but those for sizes, which depend on the broker, and reads the headers from their column. The
-// event keeps the first fault.
+// judge checks id, aggregate id, sequence and headers, and sets e.Headers from headers, the text of their column. The
+// event keeps the first fault for Check to report, which may be subjectFault, the caller's result for the subject.
+// Sizes are left to Check, because they depend on the broker.
 func (e *Event) judge(subjectFault string, headers []byte) {
 	idFault := valueFault("its id", e.ID)
 	if e.ID == "" {
@@ -201,6 +202,8 @@ func blank(c byte) bool { return c == ' ' || c == '\t' || c == '\v' || c == '\f'
 // headerDelimiters are the printable bytes that the client library refuses in a header name: it wants an HTTP token.
 const headerDelimiters = `"(),/:;<=>?@[\]{}`
 
+// headerNameFault returns why a row cannot have a header of this name, or "". A name must be an HTTP token, and must
+// not begin with Nats- or Relay-, in any case.
 func headerNameFault(name string) string {
 	if name == "" {
 		return "it has a header without a name"

@@ -51,7 +51,7 @@ func parseHeaders(data []byte) (headers []Header, fault string) {
 // else one, with the string or the JSON text.
 func appendHeader(headers []Header, name string, value []byte) []Header {
 	switch value[0] {
-	case 'n':
+	case 'n': // null
 		return headers
 	case '"':
 		if bytes.IndexByte(value, '\\') < 0 {
@@ -81,11 +81,12 @@ func compact(value []byte) string {
 	return b.String()
 }
 
-// header adds a header of the layout, unless one of its columns is NULL.
+// header renders a header template of the layout with the current row (d.cells), and adds the header to ev, unless one
+// of its columns is NULL. A value that cannot be sent becomes the event's fault.
 func (d *Decoder) header(ev *Event, h headerTemplate) {
 	d.scratch = d.scratch[:0]
 	for _, p := range h.parts {
-		if p.field < 0 {
+		if p.field < 0 { // constant text
 			d.scratch = append(d.scratch, p.text...)
 			continue
 		}
@@ -99,7 +100,7 @@ func (d *Decoder) header(ev *Event, h headerTemplate) {
 		ev.blame("", `the header "`+h.name+`"`+fault)
 	}
 	if ev.Headers == nil {
-		ev.Headers = d.lines.take(len(d.headers))
+		ev.Headers = d.lines.take(len(d.headers)) // empty, with room for all of the layout's headers
 	}
 	ev.Headers = append(ev.Headers, Header{Name: h.name, Value: value})
 	ev.headerBytes += len(h.name) + len(value) + len(": \r\n")

@@ -93,14 +93,14 @@ func InsertTx(ctx context.Context, tx any, events ...Draft) ([]string, error) {
 // back the transaction.
 func (w *Writer) Insert(ctx context.Context, tx pgx.Tx, events ...Draft) ([]string, error) {
 	return w.insert(ctx, events, func(all []statement) error {
-		if len(all) == 1 && all[0].ids == nil {
+		if len(all) == 1 && all[0].ids == nil { // one statement, which returns no ids, needs no batch
 			_, err := tx.Exec(ctx, all[0].sql, all[0].args...)
 			return err
 		}
 		batch := &pgx.Batch{}
 		for _, s := range all {
 			query := batch.Queue(s.sql, s.args...)
-			if s.ids != nil {
+			if s.ids != nil { // the table gives the ids
 				query.Query(func(rows pgx.Rows) error { return s.read(rows) })
 			}
 		}
@@ -137,6 +137,8 @@ type sqlTx interface {
 	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
 }
 
+// insertSQL is Insert for database/sql, which has no batches: it runs the statements one by one. It reads the ids that
+// a statement returns if the table gives them (s.ids is not nil).
 func (w *Writer) insertSQL(ctx context.Context, tx sqlTx, events []Draft) ([]string, error) {
 	return w.insert(ctx, events, func(all []statement) error {
 		for _, s := range all {
@@ -197,8 +199,8 @@ func (s *statement) read(rows interface {
 // 400 MB. The payload guard adds a second text for each number.
 const statementEvents = 100
 
-// insert checks all drafts, turns them into statements, and passes those to exec. It returns the events' ids. An id
-// that the table gives is empty until exec has read it, because each statement shares its part of the slice.
+// insert checks all drafts, turns them into INSERT statements, has exec run those, and returns the events' ids. Where
+// the table gives the ids, a statement holds its part of the returned slice, and exec fills that in.
 func (w *Writer) insert(ctx context.Context, drafts []Draft, exec func([]statement) error) ([]string, error) {
 	e, err := w.encoder()
 	if err != nil {
@@ -239,8 +241,9 @@ func statementRows(rows []written) int {
 	return most
 }
 
-// explain returns the error of a statement. PostgreSQL does not tell which event has a payload that is not JSON, nor
-// that PayloadType may be the cause, so explain does.
+// explain adds the likely cause to the error of an INSERT. PostgreSQL does not tell which event has a payload that is
+// not JSON, nor that PayloadType may be wrong. The guard is the part of a statement that makes it fail if the column
+// would store other bytes than the payload's.
 func (w *Writer) explain(drafts []Draft, err error) error {
 	if isGuardRefusal(err) {
 		return fmt.Errorf("insert into %s: Writer.PayloadType is %q, but column %q has another type and would store other bytes: %w",
@@ -267,8 +270,11 @@ func (w *Writer) tableSQL() string {
 	return w.Table.statementName()
 }
 
-// statement makes one INSERT of rows that have the same columns. A guarded statement has the probe of the payload guard
-// as its first argument.
+// statement makes one INSERT ... VALUES of rows that have the same columns. If their ids are empty, the table gives
+// them, and the statement returns them, to be read into ids.
+//
+// A guarded statement fails if a wrong PayloadType would change a payload. Its first argument is a known payload, the
+// probe, which the driver sends like the others, and whose size the statement checks; see payloadguard.go.
 func (w *Writer) statement(rows []written, ids []string, guarded bool) statement {
 	args := make([]any, 0, len(rows)*len(rows[0].columns)+1)
 	text := fmt.Appendf(make([]byte, 0, 128+8*cap(args)), "INSERT INTO %s (", w.tableSQL())
@@ -278,9 +284,9 @@ func (w *Writer) statement(rows []written, ids []string, guarded bool) statement
 		}
 		text = append(text, pgx.Identifier{column}.Sanitize()...)
 	}
-	// With the guard, each payload's parameter is given the column's type, and the first row's also checks the probe;
-	// see payloadguard.go.
-	guardedColumn := -1
+	// With the guard, typedSQL gives each payload's parameter the column's type, by a NULL of that type, and the first
+	// row's payload also checks the probe.
+	guardedColumn := -1 // the payload's index among the columns; -1 without the guard
 	null := ""
 	if guarded {
 		guardedColumn = slices.Index(rows[0].columns, w.Layout.Column(ColumnPayload))

@@ -122,7 +122,8 @@ func (l Layout) templated() []string {
 	return all
 }
 
-// Required returns the columns without which no row can become a message.
+// Required returns the columns without which no row can become a message: id, payload, and those that the templates of
+// subject and headers use. {schema} and {table} need no column.
 func (l Layout) Required() []string {
 	all := []string{l.Column(ColumnID), l.Column(ColumnPayload)}
 	for _, name := range l.templated() {
@@ -140,7 +141,9 @@ func (l Layout) fitsOwnTable() bool {
 	return len(l.columns.all()) == 0 && !slices.ContainsFunc(l.Required(), further)
 }
 
-// Optional returns the columns that go into the message if the table has them.
+// Optional returns the columns that go into the message if the table has them: those of an event's parts that are not
+// [Layout.Required], and schema and table if a template uses them. Without such a column, {schema} and {table} stand
+// for the table's own names.
 func (l Layout) Optional() []string {
 	var all []string
 	for _, part := range eventColumns() {

@@ -60,7 +60,7 @@ func AppendPosition(b []byte, origin string, p Position) []byte {
 // FormatPosition returns a position with its origin, in the form of the header Relay-Position.
 func FormatPosition(o Origin, p Position) string { return string(AppendPosition(nil, o.String(), p)) }
 
-// ParsePosition reads a text of FormatPosition.
+// ParsePosition reads a text of FormatPosition: "slot@system LSN index", with the commit LSN as PostgreSQL writes it.
 func ParsePosition(s string) (Origin, Position, error) {
 	origin, rest, ok1 := strings.Cut(s, " ")
 	lsn, index, ok2 := strings.Cut(rest, " ")
@@ -101,6 +101,7 @@ func ParseTransaction(s string) (Origin, error) {
 	return origin, nil
 }
 
+// appendHex appends v in upper-case hexadecimal without leading zeros, as PostgreSQL writes each half of an LSN.
 func appendHex(b []byte, v uint32) []byte {
 	const digits = "0123456789ABCDEF"
 	shift := 28

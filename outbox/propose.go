@@ -43,7 +43,7 @@ func suits(part, typ string) bool {
 	switch part {
 	case ColumnID:
 		return text || number || is("uuid", "bytea")
-	case ColumnTopic: // an enum can have any name
+	case ColumnTopic: // an enum's type can have any name, so this lists the types that do not suit
 		return !is("uuid", "json", "jsonb", "bytea", "oid", "boolean", "date", "xml") && !strings.HasPrefix(typ, "time") && !strings.HasSuffix(typ, "[]")
 	case ColumnPayload:
 		return text || is("jsonb", "json", "bytea", "xml", "oid")
@@ -84,16 +84,18 @@ func Propose(types map[string]string) (flags [][2]string) {
 	if types["aggregatetype"] != "" && types["aggregateid"] != "" && types[ColumnPayload] != "" && types[ColumnID] != "" {
 		return [][2]string{{"--layout", "debezium"}}
 	}
-	certain := map[string]string{ColumnHeaders: "json", ColumnCreatedAt: "timestamp"} // other types need a sample
+	// For these parts, the column's type must begin so: whether another type works, only a sample of rows could tell.
+	// Any other part has the empty prefix, which every type has.
+	certain := map[string]string{ColumnHeaders: "json", ColumnCreatedAt: "timestamp"}
 	for _, part := range Parts() {
 		all := slices.DeleteFunc(Candidates(types, part), func(c string) bool { return !strings.HasPrefix(types[c], certain[part]) })
 		if i := slices.IndexFunc(all, func(c string) bool { return types[c] == "uuid" }); part == ColumnID && i > 0 {
-			all = all[i:] // a number may come twice
+			all = all[i:] // prefer a UUID as the id, because a number may come twice
 		}
 		switch {
 		case len(all) == 0 && slices.Contains(RequiredColumns(), part):
 			return nil
-		case len(all) > 0 && all[0] != part:
+		case len(all) > 0 && all[0] != part: // a column that is named like its part needs no flag
 			flags = append(flags, [2]string{"--column", part + "=" + all[0]})
 		}
 	}

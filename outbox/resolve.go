@@ -22,6 +22,9 @@ func (d *Decoder) Resolve(resolver func(Source) (Table, error)) {
 	}
 }
 
+// resolve asks the resolver which outbox table the rows of rel belong to, for a relation that is not among the
+// decoder's tables, and keeps the decision in rel. The zero Table, or no resolver, means that they are skipped. After
+// an error rel stays unresolved, so the resolver is asked again.
 func (d *Decoder) resolve(rel *relation) (err error) {
 	var table Table
 	if d.resolver != nil {

@@ -33,6 +33,8 @@ type encoder struct {
 	decoder *Decoder
 }
 
+// encoder returns an encoder for one call: a copy of the writer with its defaults filled in, and a decoder, with which
+// it checks each draft as the relay will check the row.
 func (w *Writer) encoder() (*encoder, error) {
 	e := &encoder{Writer: *w}
 	e.Table = cmp.Or(e.Table, Table{Schema: "public", Name: "outbox"})
@@ -46,11 +48,13 @@ func (w *Writer) encoder() (*encoder, error) {
 		return nil, fmt.Errorf("payload type %q: %w", e.PayloadType, ErrPayloadType)
 	}
 	e.decoder = NewDecoder(nil, e.Layout)
-	e.decoder.text.b.Grow(128 * len(e.decoder.headers)) // a whole arena would be wasted on a few events
+	// Give the decoder a small buffer for header values. By itself it allocates arenaBytes, too much for a few events.
+	e.decoder.text.b.Grow(128 * len(e.decoder.headers))
 	return e, nil
 }
 
-// row completes a draft, checks it, and returns it as a row.
+// row turns a draft into the columns and values of an INSERT. It first completes d with an id and the injected headers.
+// The values also go into the decoder's cells, where check applies the relay's rules to them.
 func (e *encoder) row(ctx context.Context, d *Draft) (written, error) {
 	if d.ID == "" && !e.DefaultID {
 		id, err := uuid.NewV7()
@@ -77,7 +81,8 @@ func (e *encoder) row(ctx context.Context, d *Draft) (written, error) {
 	return r, e.check(d)
 }
 
-// addFields puts the parts of the event into the row, and into the decoder's cells.
+// addFields adds the draft's payload to the row r, and its id, topic, aggregate id, sequence and headers unless they
+// are empty. It also puts each into the decoder's cell for its column, as the text that the relay will read, for check.
 func (e *encoder) addFields(r *written, d *Draft) error {
 	texts := [fieldHeaders + 1]string{fieldID: d.ID, fieldTopic: d.Topic, fieldAggregateID: d.AggregateID}
 	if d.Sequence != 0 {
@@ -88,12 +93,12 @@ func (e *encoder) addFields(r *written, d *Draft) error {
 		texts[fieldHeaders] = string(headers)
 	}
 	cells := e.decoder.cells
-	for field, at := range e.decoder.event {
+	for field, at := range e.decoder.event { // at is the index of the field's column, in names and in cells
 		switch column, text := e.decoder.names[at], texts[field]; {
 		case field == fieldPayload:
 			cells[at] = d.Payload
 			r.add(column, e.payloadArgument(d.Payload))
-		case text == "": // the row does not name the column
+		case text == "": // the INSERT omits the column
 		case column == "":
 			return fmt.Errorf("the layout has no column for its %s", eventColumns()[field])
 		case cells[at] == nil:
@@ -104,12 +109,13 @@ func (e *encoder) addFields(r *written, d *Draft) error {
 		}
 	}
 	if id := &cells[e.decoder.event[fieldID]]; *id == nil {
-		*id = []byte(uuid.Max.String()) // in place of the table's default
+		*id = []byte(uuid.Max.String()) // the table will give the id; the check needs one in its place
 	}
 	return nil
 }
 
-// addColumns does the same for Draft.Columns.
+// addColumns adds Draft.Columns to the row r, except for a column that a field of the draft has set already. If the
+// relay reads a column, its text also goes into the decoder's cell, for check.
 func (e *encoder) addColumns(r *written, d *Draft) error {
 	if len(d.Columns) == 0 {
 		return nil
@@ -140,10 +146,10 @@ func argumentText(argument any) ([]byte, error) {
 	if err != nil { // a map or a struct, which pgx sends as JSON
 		return json.Marshal(argument)
 	}
-	if raw, is := value.([]byte); is || value == nil {
+	if raw, is := value.([]byte); is || value == nil { // raw is nil for NULL
 		return raw, nil
 	}
-	return fmt.Append([]byte{}, value), nil
+	return fmt.Append([]byte{}, value), nil // not nil, even for an empty string
 }
 
 // unsetColumnError is the name of a column that the subject needs and a draft does not set.
@@ -155,7 +161,9 @@ func (e unsetColumnError) Error() string {
 
 func (unsetColumnError) Unwrap() error { return ErrTemplate }
 
-// check applies the relay's rules to the event in the decoder's cells.
+// check returns a *PoisonError if the relay could never store the draft, whose values addFields and addColumns have put
+// into the decoder's cells. It builds the event as the relay will, and checks its size, with room for what jsonb adds
+// to the payload.
 func (e *encoder) check(d *Draft) error {
 	dec := e.decoder
 	// A template can use a column that neither Draft.Columns nor a part of the event fills. {schema} and {table} then
@@ -163,7 +171,7 @@ func (e *encoder) check(d *Draft) error {
 	for at, column := range dec.names {
 		_, given := d.Columns[column]
 		switch {
-		case given, slices.Contains(dec.event[:], at):
+		case given, slices.Contains(dec.event[:], at): // the cell is filled, or NULL
 		case slices.Contains(ownNames(), column):
 			dec.cells[at] = []byte(cmp.Or(e.Table.own(column), "public")) // only the server knows the search_path
 		case slices.ContainsFunc(dec.parts, func(p templatePart) bool { return p.field == at }):
@@ -185,6 +193,7 @@ func (e *encoder) check(d *Draft) error {
 	if e.PayloadType == "jsonb" {
 		most -= jsonbGrowth(d.Payload)
 	}
+	// The limit is at least 1, because 0 would mean that there is none.
 	return ev.Check(Limits{MessageBytes: max(most, 1), OriginBytes: maxOriginBytes})
 }
 
@@ -193,14 +202,14 @@ func (e *encoder) check(d *Draft) error {
 func jsonbGrowth(text []byte) (n int) {
 	for i := 0; i < len(text); i++ {
 		switch c := text[i]; {
-		case c == '"':
+		case c == '"': // skip the string
 			i += stringBytes(text[i:]) - 1
 		case c == ':', c == ',':
 			n++
-		case (c == 'e' || c == 'E') && i > 0 && text[i-1] >= '0' && text[i-1] <= '9':
+		case (c == 'e' || c == 'E') && i > 0 && text[i-1] >= '0' && text[i-1] <= '9': // a number's exponent
 			exponent := 0
 			for _, d := range bytes.TrimLeft(text[i+1:], "+-") {
-				if d < '0' || d > '9' || exponent > 1<<20 { // PostgreSQL accepts less
+				if d < '0' || d > '9' || exponent > 1<<20 { // no overflow: PostgreSQL refuses so large an exponent
 					break
 				}
 				exponent = 10*exponent + int(d-'0')

@@ -112,7 +112,7 @@ func (t Template) Prefix() string {
 // tokenFault returns why a column's value cannot be part of a subject, or "". last means that the column ends the
 // template.
 func tokenFault[T string | []byte](column string, last bool, value T) string {
-	if column == ColumnTopic {
+	if column == ColumnTopic { // a topic may have dots, and Decoder.subject reports an empty one
 		return ""
 	}
 	if len(value) == 0 {
@@ -157,8 +157,8 @@ func subjectFault(s string) string {
 	return ""
 }
 
-// subject renders the template, and returns why the result cannot be published, or "". It checks each distinct subject
-// once.
+// subject sets ev.Subject from the subject's template and the current row (d.cells). It returns why that subject cannot
+// be published, or "". d.subjects caches each distinct subject with its fault, which saves the check and an allocation.
 func (d *Decoder) subject(ev *Event) string {
 	d.scratch = d.scratch[:0]
 	fault := ""
@@ -167,7 +167,7 @@ func (d *Decoder) subject(ev *Event) string {
 			d.scratch = strconv.AppendInt(d.scratch, int64(PartitionOf(cmp.Or(ev.AggregateID, ev.ID), p.partitions)), 10)
 			continue
 		}
-		if p.field < 0 {
+		if p.field < 0 { // constant text
 			d.scratch = append(d.scratch, p.text...)
 			continue
 		}

@@ -27,7 +27,8 @@ func PartitionOf(key string, partitions int) int {
 	return int(hash % uint32(partitions))
 }
 
-// readPartitions turns the columns named partition:N into partitions, and returns what is wrong with them, or "".
+// readPartitions replaces, in place, each part that parseParts took for a column named partition:N by a part that
+// stands for one of N partitions. It returns what is wrong with an N, or "".
 func readPartitions(parts []templatePart) (fault string) {
 	for i, p := range parts {
 		digits, is := strings.CutPrefix(p.column, partitionPrefix)
@@ -38,13 +39,15 @@ func readPartitions(parts []templatePart) (fault string) {
 		if err != nil || n < 1 || n > MaxPartitions {
 			return fmt.Sprintf("{%s} needs a number of partitions from 1 to %d", p.column, MaxPartitions)
 		}
-		parts[i] = templatePart{text: "0", partitions: n} // to whoever checks a subject it is as good as any other number
+		// Code that checks the template's subjects sees the constant text, for which any number will do.
+		parts[i] = templatePart{text: "0", partitions: n}
 	}
 	return ""
 }
 
 // PartitionFilters returns a subject filter for each partition of a template, in which {partition:N} is a token of its
-// own. Each column before it must be one token. The filters match anything from the first column after it. Wildcards
+// own. For "a.{tenant}.{partition:2}.{topic}" they are "a.*.0.>" and "a.*.1.>": a column before the partition must be
+// one token, and becomes *; the first column after it becomes >, and ends the filter. Constant tokens and wildcards
 // stay as they are. The error wraps ErrTemplate.
 func PartitionFilters(template string) ([]string, error) {
 	tokens := strings.Split(template, ".")

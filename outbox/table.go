@@ -57,7 +57,8 @@ func (t Table) Includes(one Table) bool {
 
 const maxNameBytes = 63 // PostgreSQL's NAMEDATALEN - 1
 
-// parseIdentifiers returns the parts of a name, nil if it is malformed.
+// parseIdentifiers splits an SQL name at its dots, and returns nil if it is malformed. A part in double quotes is taken
+// literally, with "" for one quote. Any other part is folded to lower case, and may have no ASCII but plainRunes.
 func parseIdentifiers(s string) (parts []string) {
 	for {
 		var part string
@@ -68,7 +69,7 @@ func parseIdentifiers(s string) (parts []string) {
 					return nil
 				}
 				part += before
-				if rest, ok = strings.CutPrefix(after, `"`); !ok {
+				if rest, ok = strings.CutPrefix(after, `"`); !ok { // the quote is not doubled, so it ends the part
 					s = after
 					break
 				}

@@ -11,6 +11,8 @@ type textArena struct{ b strings.Builder }
 
 const arenaBytes = 64 << 10
 
+// string returns a copy of p as a string. Many such strings share one buffer, which saves an allocation for each. A
+// full buffer is replaced and never reused, so earlier strings stay valid.
 func (a *textArena) string(p []byte) string {
 	if len(p) == 0 {
 		return ""
@@ -28,6 +30,8 @@ func (a *textArena) string(p []byte) string {
 // be freed with its event.
 type byteArena struct{ free []byte }
 
+// take returns an empty slice with capacity n, cut from a buffer that many payloads share. A large one gets an
+// allocation of its own, so that it can be freed with its event.
 func (a *byteArena) take(n int) []byte {
 	if n > arenaBytes/8 {
 		return make([]byte, 0, n)
@@ -59,6 +63,7 @@ type reader struct {
 	bad bool
 }
 
+// bytes consumes the next n bytes, and returns them without a copy. If there are fewer, it sets r.bad and returns nil.
 func (r *reader) bytes(n int) []byte {
 	if n < 0 || n > len(r.b) {
 		r.bad = true
@@ -91,6 +96,7 @@ func (r *reader) uint32() uint32 {
 	return 0
 }
 
+// string consumes a string that ends with a zero byte. If there is no such byte, it sets r.bad and returns "".
 func (r *reader) string() string {
 	end := bytes.IndexByte(r.b, 0)
 	if end < 0 {

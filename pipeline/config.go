@@ -75,6 +75,9 @@ type Config struct {
 	Log *slog.Logger // default slog.Default()
 }
 
+// setup returns the parts of the stored set-up that c gives. A zero field means the stored value, so Failover stays nil
+// unless it is set, and empty Tables become nil. Columns and Headers stay empty but not nil if they are: that means
+// none.
 func (c Config) setup() setup.Setup {
 	s := setup.Setup{
 		Publication: c.Publication, Tables: append([]string(nil), c.Tables...), Layout: c.Layout,
@@ -86,6 +89,8 @@ func (c Config) setup() setup.Setup {
 	return s
 }
 
+// servers returns the configuration of PostgreSQL and NATS, with the given set-up applied. It does not connect. The
+// error joins the faults of all three.
 func (c Config) servers() (servers.Config, error) {
 	database, badURL := servers.ParseDatabase(c.DatabaseURL)
 	if badURL != nil {

@@ -14,9 +14,9 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// Ahead returns the error with which the next relay will halt, nil if it does not halt at the first pending transaction
-// with events. A relay that has halted has confirmed everything before that transaction. Nobody may hold the slot, and
-// end is the end of the WAL.
+// Ahead predicts whether the next relay will halt. It reads the slot's first pending transaction with events, or up to
+// end, the end of the WAL, and confirms nothing. It returns the error with which that relay will halt there, or nil.
+// One transaction is enough: a relay that has halted has confirmed everything before it. Nobody may hold the slot.
 func Ahead(
 	ctx context.Context, database *pgx.ConnConfig, cfg slot.Config, end pglogrepl.LSN, rules stream.Rules,
 ) (halts *finding.Error, err error) {
@@ -33,7 +33,7 @@ func Ahead(
 			}
 		}
 		transactionRead := m.Kind == replication.Commit && events > 0
-		walRead := max(m.EndLSN, m.WALEnd) >= end
+		walRead := max(m.EndLSN, m.WALEnd) >= end // only a Commit has EndLSN, and only a Keepalive WALEnd
 		return !transactionRead && !walRead
 	}
 	// Read a copy, because the slot's statistics must still show the next relay whether the slot was recreated.

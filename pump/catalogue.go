@@ -53,6 +53,8 @@ func (p *Pump) observe(state slot.State) servers.Observation {
 // asker runs a question on a connection.
 type asker func(ctx context.Context, question func(context.Context, *pgx.Conn) error) error
 
+// inspectBy reads the state of slot, publication and tables on the connection that ask provides, and passes it to
+// Config.Inspected on that connection. Config.Inspect, which the simulation sets, replaces both steps.
 func (p *Pump) inspectBy(ctx context.Context, ask asker) (state slot.State, err error) {
 	if p.cfg.Inspect != nil {
 		return p.cfg.Inspect(ctx)
@@ -128,19 +130,22 @@ func (p *Pump) warnIfShared(own outbox.Origin) {
 		"stored_at", m.StoredAt, "fix", stream.OwnStream)
 }
 
-// applyInspection makes an inspection the current one, and puts its findings into the status and the log. It returns an
-// error if the server, the slot, the publication or the tables cannot be used. The error is a *FinalError, unless
-// Config.Heal may remove its cause, or it is about the server, where the method server decides.
+// applyInspection makes an inspection the current one (p.catalogue), judges it, and puts its findings into the status
+// and the log. If the publication has withheld rows, it sets p.gap, for noteGap to record.
+//
+// It returns an error if the server, the slot, the publication or the tables cannot be used. Pump.server decides
+// whether an error about the server is a *FinalError. Any other is one, unless Config.Heal may remove its cause.
 func (p *Pump) applyInspection(state slot.State) error {
 	p.catalogue = state
 	p.fallback.observe(state)
 	p.knowTables()
-	// The last probe of the stream may be old, so noteGap judges the stream, when its facts are fresh. But if the slot
-	// or the publication is missing, only the stream can tell whether there was a slot before.
+	// The stream is left out here, because its last probe may be old; noteGap judges it. But if the slot or the
+	// publication is missing, only the stream can tell whether there was a slot before.
 	seen := servers.WithoutStream(state)
 	if state.Slot == nil || state.Publication == nil {
 		seen = p.observe(state)
 	}
+	// A table that is gone or unpublished is only a warning while the relay has others.
 	found := state.Bearable(p.cfg.Slot, seen.JudgeOutbox(p.cfg.Slot))
 	p.noteInspection(state, found)
 	if err := p.server(state.JudgeServer()); err != nil {
@@ -171,10 +176,11 @@ func (p *Pump) applyInspection(state slot.State) error {
 	return &FinalError{err}
 }
 
-// noteInspection puts an inspection and its findings into the status.
+// noteInspection puts an inspection and its findings into the status. It also forgets a gap that this process could not
+// record, once the slot's record has been renewed.
 func (p *Pump) noteInspection(state slot.State, found finding.List) {
-	// When this process failed to record a gap, the record had the slot's begin at p.outdated. Another begin shows that
-	// the record has been renewed since, so this process need not keep the gap any longer.
+	// The record has the LSN at which the slot begins, and recording a gap moves that LSN. p.outdated is the LSN that
+	// the record had when this process failed to write its gap, so another one shows a renewal.
 	begin, recorded := state.Begin(p.cfg.Slot)
 	renewed := p.Status().UnrecordedGap != "" && recorded && begin.LSN != p.outdated
 	if renewed {
@@ -237,8 +243,9 @@ func (p *Pump) server(found finding.List) error {
 	return err
 }
 
-// unreadable explains the server's error that there was no such publication at the LSN which it reads. If there is none
-// now either, somebody dropped it; else it is younger than that LSN. unreadable returns any other error unchanged.
+// unreadable turns replication.ErrPublicationUnknown into a *FinalError that names the cause, and returns any other
+// error unchanged. If the publication is missing now, too, somebody has dropped it, and a new inspection says so.
+// Otherwise it is younger than the WAL that the slot has yet to read (slot.TooOld).
 func (p *Pump) unreadable(ctx context.Context, err error) error {
 	if !errors.Is(err, replication.ErrPublicationUnknown) {
 		return err
@@ -288,7 +295,8 @@ func (l *leader) startCheck(work context.Context, now time.Time) {
 	})
 }
 
-// checked takes the state that a check of the catalogue has read. It returns an error, which ends the session, if the
+// checked applies the state that a check of the catalogue has read: it makes it the current inspection, lets the loop
+// read on if a row has waited for it, and updates the status. It returns an error, which ends the session, if the
 // session no longer holds the slot, or the slot, the publication or the tables have become unusable.
 func (l *leader) checked(work context.Context, state slot.State, now time.Time) error {
 	if holderIn(state) != l.holder {
@@ -316,8 +324,9 @@ func (l *leader) checked(work context.Context, state slot.State, now time.Time) 
 	return unfit
 }
 
-// checkFailed takes the error of a check. The session goes on with the last inspection, unless PostgreSQL is stopping,
-// or the next row cannot be decoded without a new inspection.
+// checkFailed decides whether a failed check of the catalogue ends the session. It returns an error if PostgreSQL is
+// stopping, or the next row cannot be decoded without a new inspection. Otherwise it logs the failure, and the session
+// goes on with the last inspection.
 func (l *leader) checkFailed(err error) error {
 	if replication.ServerStopping(err) {
 		return fmt.Errorf("read the catalogue: %w", errors.Join(replication.ErrServerStopping, err))

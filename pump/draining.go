@@ -35,8 +35,9 @@ func (l *leader) beginDrain(now time.Time) {
 	l.setState(StateDraining, l.Status().WaitingFor)
 }
 
-// draining reports whether draining has ended. If it has, draining has confirmed everything that is stored, without the
-// confirm delay. The next relay reads the rest from the slot.
+// draining finishes the session of a draining relay once it has nothing left to wait for, and then reports true. It
+// sends a last confirmation, without waiting for the confirm delay; the next session reads the rest from the slot. The
+// error says why the relay has drained: errReconnect to change the protocol, a *FinalError for a halt, nil for a stop.
 func (l *leader) draining(now time.Time) (bool, error) {
 	if !l.drains() || !l.drained(now) {
 		return false, nil
@@ -66,14 +67,14 @@ func (l *leader) draining(now time.Time) (bool, error) {
 // drained reports whether a draining relay has nothing left to wait for. It logs why, if it then leaves events behind
 // that it could otherwise have stored.
 func (l *leader) drained(now time.Time) bool {
-	inTime := now.Before(l.drain)
+	inTime := now.Before(l.drain) // the drain timeout has not passed
 	// Even without pending events, the last confirmation can wait for receipts or for a poll of the standbys.
 	confirmationWaits := l.gated || l.awaitsPoll(l.watermark.Low())
 	if inTime && (confirmationWaits || l.surveying() != nil) {
 		return false
 	}
 	events, _ := l.publisher.Pending()
-	if events == 0 || l.blocked { // all that can be stored is stored
+	if events == 0 || l.blocked { // blocked: the next event is poison, and all before it are stored
 		return true
 	}
 	if l.halt == nil && l.resume.unreachable { // do not wait: another relay may have a better network

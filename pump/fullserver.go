@@ -19,7 +19,8 @@ import (
 // so the leader then asks what it cannot do without over one of those. They take only simple queries, which rules out
 // an inspection.
 
-// askAsWalsender is ask over a replication connection.
+// askAsWalsender runs a question on a new replication connection, and closes that again. Such connections do not count
+// against max_connections, so it works when the application has used those up. They take only simple queries.
 func (p *Pump) askAsWalsender(ctx context.Context, question func(context.Context, *pgx.Conn) error) error {
 	database, err := p.database()
 	if err != nil {
@@ -51,7 +52,9 @@ func (p *Pump) walsender(session *replication.Session) walsender {
 // positions are the slot's confirmed LSN and the end of the WAL.
 type positions struct{ confirmed, end pglogrepl.LSN }
 
-// holds returns an error unless w is the slot's holder on this server.
+// holds returns the slot's confirmed LSN and the end of the WAL. It returns an error unless w holds the slot, and the
+// server is the same run of the same server as w's. With a pid of 0, the slot must be free. The values stand in the
+// query's text, because a replication connection takes no parameters.
 func (w walsender) holds(ctx context.Context, conn *pgx.Conn) (at positions, err error) {
 	sql := fmt.Sprintf(`SELECT confirmed_flush_lsn, pg_current_wal_flush_lsn() FROM pg_replication_slots
 		WHERE slot_name = '%s' AND coalesce(active_pid, 0) = %d AND pg_postmaster_start_time() = '%s'`,
@@ -117,8 +120,9 @@ func (p *Pump) tryOrRetake(ctx context.Context) (*lease, error) {
 	return held, nil
 }
 
-// retake opens a session without an inspection. That is as safe as the last session was, as long as the server has not
-// restarted, and nobody else has moved the slot.
+// retake takes the slot again after the lease last, when the server has no ordinary connection free for an inspection.
+// The last inspection stands in for a new one. That is as safe as the last session was, as long as the server has not
+// restarted, and nobody else has moved the slot; retake checks both over replication connections.
 func (p *Pump) retake(ctx context.Context, last *lease) (*lease, error) {
 	untouched := func(w walsender) (positions, error) {
 		at, err := p.heldBy(ctx, w)

@@ -31,9 +31,10 @@ func (p *Pump) inspectAfterLag(ctx context.Context) (slot.State, error) {
 	return p.look(ctx)
 }
 
-// noteGap records that events may be in the table only, before publishing destroys the evidence. It also records the
-// stream, so that the next relay recognises another one. A gap that cannot be written stays in p.gap for the next
-// attempt.
+// noteGap updates the slot's record with the present stream, so that the next relay recognises another one, and with a
+// gap, if there is one: a reason why events may be in the table only. The gap is one that this process knows already
+// (p.gap), or one that state and the last probe of the stream show; publishing would destroy that evidence. noteGap
+// logs a gap. If it cannot write it, the gap stays in p.gap and the status, for the next attempt.
 func (p *Pump) noteGap(ctx context.Context, state slot.State) {
 	if state.Publication == nil || state.Slot == nil || state.Slot.ConfirmedFlushLSN == nil {
 		return
@@ -53,7 +54,7 @@ func (p *Pump) noteGap(ctx context.Context, state slot.State) {
 	if err != nil {
 		begin, _ := state.Begin(p.cfg.Slot)
 		p.gap = why
-		p.outdated = begin.LSN
+		p.outdated = begin.LSN                // lets noteInspection see that the record has been renewed since
 		statement = seen.RenewSQL(p.cfg.Slot) //nolint:staticcheck // for Status.GapSQL
 	}
 	if !state.Publication.MayRecord() {
@@ -67,8 +68,9 @@ func (p *Pump) noteGap(ctx context.Context, state slot.State) {
 		"slot_begins_at", state.Slot.ConfirmedFlushLSN, "recorded", err == nil, "fix", fix)
 }
 
-// lastCommit returns the commit time of the last event that has a receipt. It returns zero if that is not known, or
-// cannot be read in time. The interval that may be lost then begins earlier.
+// lastCommit returns the commit time of the last event that has a receipt for the stream. It returns zero if that is
+// not known, or cannot be read in time. That is safe: the interval in which events may be lost then only begins
+// earlier.
 func (p *Pump) lastCommit(ctx context.Context, of slot.Stream) (at time.Time) {
 	if p.cfg.LastCommit == nil {
 		return at

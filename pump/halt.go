@@ -60,8 +60,8 @@ func (e *HaltError) explained() error {
 	return &finding.Error{Code: finding.Halted, Err: e, Fix: e.fix()}
 }
 
-// fix returns what the causes call for, and then the line for an operator who accepts that relay does not deliver these
-// events.
+// fix returns the advice for a halt, one step a line: first how to remove the causes, as far as relay knows a way, and
+// then the --skip-event command, for an operator who accepts that relay does not deliver these events.
 func (e *HaltError) fix() string {
 	var steps []string
 	curable := true // each event has a fix that lets the stream store it as it is
@@ -104,7 +104,9 @@ func (e *HaltError) add(event *outbox.PoisonError) {
 	}
 }
 
-// refused takes the error of Publish. The relay leaves a poison event out, or halts at it.
+// refused handles an error of Publish. At a poison event it begins to park the event, or else to halt at it, and
+// returns nil. It returns any other error. While the relay halts, each Publish fails at that event again, and refused
+// sets l.blocked once the events before it are acked, which lets the drain end.
 func (l *leader) refused(work context.Context, err error, now time.Time) error {
 	poison, is := errors.AsType[*outbox.PoisonError](err)
 	if !is {
@@ -120,8 +122,9 @@ func (l *leader) refused(work context.Context, err error, now time.Time) error {
 	return nil
 }
 
-// haltAt ends the relay at a poison event, once it has stored the events before and read the rest of the transaction.
-// unparked is why the event could not be parked, nil if it was not to be.
+// haltAt begins to halt at a poison event: it builds the HaltError, with the later poison events of that transaction
+// that are in the window, and starts to drain. The relay ends once it has stored the events before, and has read the
+// rest of the transaction. unparked is why parking the event failed, nil if the relay was not to park it.
 func (l *leader) haltAt(poison *outbox.PoisonError, unparked error, now time.Time) {
 	commit := poison.Position.CommitLSN
 	halt := &HaltError{

@@ -18,7 +18,10 @@ func healable(found finding.List) bool {
 	})
 }
 
-// heal calls Config.Heal if nothing but the slot could keep this relay from leading, and returns the state after that.
+// heal runs the automatic repair (Config.Heal), which may replace a lost slot, and returns a new inspection. It does so
+// for any slot that nobody holds, also a sound one, provided that nothing but the slot keeps this relay from leading,
+// and that it could publish. Otherwise it returns state as it is, with an error if a fault is final, or if a lost slot
+// has to wait for the broker.
 func (p *Pump) heal(ctx context.Context, state slot.State) (slot.State, error) {
 	cfg := p.cfg.Slot
 	found := state.Bearable(cfg, state.JudgeOutbox(cfg))
@@ -42,7 +45,7 @@ func (p *Pump) heal(ctx context.Context, state slot.State) (slot.State, error) {
 		return state, nil
 	}
 	p.established = true
-	state = p.observe(state).State
+	state = p.observe(state).State // with the facts of the probe that publishable has just made
 	busy, err := p.awaitHeal(ctx, state)
 	if err != nil {
 		return state, err

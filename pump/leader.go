@@ -65,8 +65,8 @@ type leader struct {
 // synchronous standby of the relay.
 const checkEvery = 5 * time.Second
 
-// lead relays until the session ends. It returns nil if ctx has ended, and either no event is pending or the drain
-// timeout has passed.
+// lead relays on a lease until its session ends: it sets up a leader, runs its loop, and then ends the tasks and closes
+// the session. It returns nil if ctx has ended, and either no event is pending or the drain timeout has passed.
 func (p *Pump) lead(ctx context.Context, held *lease) error {
 	now := time.Now()
 	l := p.newLeader(held, now)
@@ -77,7 +77,8 @@ func (p *Pump) lead(ctx context.Context, held *lease) error {
 	p.decoder.Resolve(l.resolve)
 	p.publisher.Begin(l.origin, l.wake)
 	if held.visit {
-		// A visit cannot publish. It does not try the broker before its end, and its status stays that of a standby.
+		// This relay cannot publish, and holds the slot only to confirm WAL without events, until l.visit at the
+		// latest. It does not try the broker before then, and its status stays that of a standby.
 		l.visit = now.Add(visitMost)
 		l.resume.at = l.visit
 	} else {
@@ -99,9 +100,12 @@ func (p *Pump) lead(ctx context.Context, held *lease) error {
 	}()
 	p.noteAlive(now)
 	l.watchWalsender(p.catalogue, now)
+	// blame and unreadable only add a cause to the error: a standstill of this process, or the publication.
 	return p.unreadable(ctx, l.blame(l.loop(ctx, work)))
 }
 
+// newLeader returns the leader for a lease. The watermark and both gates start at the slot's confirmed LSN, and the
+// first attempt to begin an epoch is due at once.
 func (p *Pump) newLeader(held *lease, now time.Time) *leader {
 	confirmed := held.confirmed
 	return &leader{
@@ -140,7 +144,7 @@ func (l *leader) endTasks() {
 	if t := l.resume.task; t != nil {
 		t.stop()
 		if t.err == nil {
-			l.publisher.Discard(t.value)
+			l.publisher.Discard(t.value) // keeps the connection of the unused result for the next session
 		}
 	}
 	if l.check != nil {
@@ -228,7 +232,8 @@ func (l *leader) stateOr(state State) State {
 // whose events are all stored. Three things can then hold that LSN back, in this order: receipts that are not written
 // yet, the confirm delay, and commits that wait for a synchronous standby.
 func (l *leader) confirm(now time.Time) error {
-	// Proved is below Stored while events wait for a late read-back. Merge bounds the watermark's memory in that time.
+	// Only proved events may be confirmed. Proved is below Stored while acked events have yet to be read back from the
+	// stream, and Merge bounds the watermark's memory in that time.
 	l.watermark.Stored(l.publisher.Proved())
 	l.watermark.Merge(l.publisher.Stored())
 	low := l.gate.pass(l.watermark.Low())
@@ -264,7 +269,7 @@ func (l *leader) publishStatus() {
 	last := l.status.Load()
 	confirmed := l.session.Confirmed()
 	counts := l.publisher.Counts()
-	due := l.overdue()
+	due := l.overdue() // the oldest end of the WAL that this session should have read by now; zero if there is none
 	heldBackBy := ""
 	if due.lsn > 0 {
 		heldBackBy = l.catalogue.HeldBackBy(due.lsn)

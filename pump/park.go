@@ -30,8 +30,10 @@ type leftOut struct {
 	lost   map[string]bool // the ids that are known to have no row
 }
 
-// park begins to leave out the next event, and with it the other pending poison events of its kind. It reports false if
-// the relay has to halt at the event. Until the task has ended, each Publish stops at that event and comes here again.
+// park begins to leave out the poison event next, and with it the other pending ones that are left out for the same
+// reason: --skip-event, or --on-poison park. It starts a task that writes their ids to the slot's record; parked then
+// lets the publisher pass over them. Until then, each Publish stops at next and comes here again. park reports false if
+// next may not be left out, so that the relay has to halt at it.
 func (l *leader) park(work context.Context, next *outbox.PoisonError) bool {
 	if l.parking.task != nil {
 		return true
@@ -51,8 +53,9 @@ func (l *leader) park(work context.Context, next *outbox.PoisonError) bool {
 	return true
 }
 
-// keep notes that the rows of events stay. It tries again until the server takes the note, or refuses it with a
-// *slot.ParkError. Only the first failure is logged.
+// keep writes the ids of events that are left out to the slot's record, so that their rows stay in the table. It tries
+// again every second until that succeeds, the server refuses it with a *slot.ParkError, or ctx ends. Only the first
+// failure is logged.
 func (p *Pump) keep(ctx context.Context, events []*outbox.PoisonError) error {
 	if p.cfg.Keep == nil {
 		return nil
@@ -72,7 +75,8 @@ func (p *Pump) keep(ctx context.Context, events []*outbox.PoisonError) error {
 	}
 }
 
-// noteIDs notes the reused ids first, so that no crash leaves one parked without its reason.
+// noteIDs makes one attempt to record the events' ids as parked (Config.Keep). Before that it records which of the ids
+// another event in the stream has (Config.KeepReused), so that no crash leaves such an id parked without that reason.
 func (p *Pump) noteIDs(ctx context.Context, events []*outbox.PoisonError) error {
 	var ids, reused []string
 	for _, event := range events {
@@ -89,8 +93,9 @@ func (p *Pump) noteIDs(ctx context.Context, events []*outbox.PoisonError) error 
 	return p.cfg.Keep(ctx, ids)
 }
 
-// rowless returns the ids of the events whose rows are gone, as far as the role can tell. xid is the last transaction
-// that was read: a commit is decoded before it becomes visible, and until then an absent row proves nothing.
+// rowless returns the ids of the events whose rows are no longer in their tables. It omits those that it cannot look
+// up. xid is the last transaction that was read: a commit is decoded before it becomes visible, and until then an
+// absent row proves nothing.
 func (p *Pump) rowless(
 	ctx context.Context, catalogue slot.State, xid uint32, events []*outbox.PoisonError,
 ) map[string]bool {
@@ -120,8 +125,9 @@ func (p *Pump) rowless(
 	return lost
 }
 
-// parked passes over the events whose ids are noted. If the server does not take the note, the relay halts, unless the
-// operator has said that these events need not be delivered.
+// parked finishes what park began, once the task that records the poison events' ids has ended: it lets the publisher
+// pass over the events, and logs them. If the ids could not be recorded, the relay halts instead, unless the operator
+// has named these events with --skip-event (told).
 func (l *leader) parked(now time.Time) {
 	if l.parking.task == nil || !l.parking.task.ended() {
 		return
@@ -143,7 +149,9 @@ func (l *leader) parked(now time.Time) {
 	}
 }
 
-// tellParked logs the first events of each transaction, and the number of the others.
+// tellParked logs the events that are left out, whether parked or named by --skip-event (told). It names the first
+// namedEvents of each transaction, and counts the others. l.parking carries the count of a transaction from call to
+// call.
 func (l *leader) tellParked(all leftOut) {
 	code := finding.EventsParked
 	if all.told {

@@ -8,10 +8,11 @@ import (
 	"github.com/relay/relay/outbox"
 )
 
-// collect takes the answers of the broker and notices the end of an epoch.
+// collect lets the publisher process the broker's responses. It calls stored if more events are stored than before, and
+// pauses publishing if a response or a timeout has ended the epoch.
 func (l *leader) collect(now time.Time) {
 	before := l.publisher.Stored()
-	var oldest outbox.Event // a copy: Collect frees its place
+	var oldest outbox.Event // the oldest pending event; a copy, because Collect frees its place in the window
 	if ev := l.publisher.Oldest(); ev != nil {
 		oldest = *ev
 	}
@@ -24,7 +25,8 @@ func (l *leader) collect(now time.Time) {
 	}
 }
 
-// stored notes that events were stored, with the oldest of them.
+// stored is called when further events were stored, with the oldest of them. It reports that event's latency, logs the
+// first event of this process, and ends a pause in publishing.
 func (l *leader) stored(oldest *outbox.Event, now time.Time) {
 	late := max(0, now.Sub(oldest.CommitTime))
 	if l.storedAt.IsZero() && l.Status().LastStored.IsZero() {
@@ -35,7 +37,9 @@ func (l *leader) stored(oldest *outbox.Event, now time.Time) {
 	if l.cfg.Observe != nil {
 		l.cfg.Observe(late)
 	}
-	if l.short && oldest.Position.CommitLSN < l.end { // the event was committed before this session began
+	// l.short means that the stream has removed messages which the slot's confirmed LSN may not cover. An event that
+	// was committed before this session began (l.end) may then be stored for the second time. The log says so once.
+	if l.short && oldest.Position.CommitLSN < l.end {
 		l.short = false
 		l.log.Warn("the stream does not reach back to the slot's confirmed LSN: events that it had and has removed may be stored again",
 			"code", finding.StoredAgain, "confirmed_lsn", l.start,

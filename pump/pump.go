@@ -84,7 +84,8 @@ func New(cfg Config, database func() (*pgx.ConnConfig, error), log *slog.Logger)
 // yieldFor is the time for which a relay that could not reach a broker leaves the slot to others.
 const yieldFor = 5 * time.Second
 
-// Run relays until ctx ends; then it drains and returns nil. Any error that it returns is a *FinalError.
+// Run relays until ctx ends; then it drains and returns nil. It stands by until it holds the slot, leads until that
+// session ends, and begins again. Any error that it returns is a *FinalError.
 func (p *Pump) Run(ctx context.Context) error {
 	defer p.publisher.Close()
 	for {
@@ -100,10 +101,13 @@ func (p *Pump) Run(ctx context.Context) error {
 		began := time.Now()
 		protocol := p.protocol()
 		err = p.lead(ctx, held)
+		// This may switch the next session to protocol 1. It ignores nil.
 		p.sessionFailed(err)
-		if p.protocol() != protocol { // the session has begun or ended a fallback
-			p.left = held
+		if p.protocol() != protocol { // the session has begun or ended a fallback to protocol 1
+			p.left = held // lets tryOrRetake take the slot again on a server without a free connection
 		}
+		// These sessions end on purpose, so no backoff follows: one has held the slot only to confirm WAL without
+		// events, the other changes the protocol.
 		if errors.Is(err, errVisited) || errors.Is(err, errReconnect) {
 			p.setState(StateStandby, p.Status().WaitingFor)
 			continue
@@ -135,8 +139,8 @@ func (p *Pump) backOff(held *lease, began time.Time, err error) time.Duration {
 	return wait
 }
 
-// stopped returns the result of Run. It makes a last attempt to record a gap that only this process knows. If ctx has
-// ended, the relay was asked to stop, and only a final error is still returned.
+// stopped sets StateStopped, and returns the result of Run: err, or nil if the relay was asked to stop and err is no
+// *FinalError. First it makes a last attempt to record a gap that only this process knows (p.gap).
 func (p *Pump) stopped(ctx context.Context, err error) error {
 	if p.gap != "" {
 		p.noteGap(context.WithoutCancel(ctx), p.catalogue)
@@ -160,7 +164,8 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// closeSession ends a session, and returns the error of a server that had ended it before.
+// closeSession closes a session, even if ctx has ended. It logs and returns the error of a session that does not end
+// gracefully. That can be the error with which the server had ended it already, so it goes to sessionFailed, too.
 func (p *Pump) closeSession(ctx context.Context, session *replication.Session) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(p.cfg.SessionTimeout/3, 5*time.Second))
 	defer cancel()

@@ -9,10 +9,11 @@ import (
 	"github.com/relay/relay/replication"
 )
 
-// wait reads from PostgreSQL until the loop has something else to do. While no event may be read, it only waits.
+// wait ends a turn of the loop: it reads from PostgreSQL until a message arrives, the loop is woken, or its next
+// deadline has come. While no event may be read, it only waits.
 func (l *leader) wait(now time.Time) error {
-	if !l.publisher.WakeWhen() {
-		return nil // the broker has responded already
+	if !l.publisher.WakeWhen() { // asks for a wake-up by the broker's responses
+		return nil // there are some to collect already
 	}
 	until := l.deadline(now)
 	if l.mustPause() {
@@ -20,7 +21,7 @@ func (l *leader) wait(now time.Time) error {
 		l.idle(until)
 		return nil
 	}
-	// Let more rows arrive before the next read, if that saves wake-ups: see gather.
+	// Let more rows arrive before the next read, if that saves wake-ups: in a rush, or while none can be sent.
 	if at := l.gather.next(l.publisher.Blocked()); now.Before(at) && !l.session.Buffered() {
 		if l.idle(at) {
 			return nil
@@ -30,7 +31,7 @@ func (l *leader) wait(now time.Time) error {
 	l.gather.begin(now)
 	if l.paused {
 		l.paused = false
-		l.session.Resumed()
+		l.session.Resumed() // the pause was no silence of the server
 	}
 	return l.read(until)
 }
@@ -88,7 +89,9 @@ func (l *leader) deadline(now time.Time) time.Time {
 // mostReads bounds the messages that are read before the loop checks everything else.
 const mostReads = 256
 
-// read waits for a message until the deadline, then takes all messages that have arrived.
+// read waits for a message from PostgreSQL until the deadline, and then reads on while more have arrived and the window
+// has room. It tells the watermark of each message. An event is decoded straight into the window's next place
+// (publisher.Next), and joins the window with Admit.
 func (l *leader) read(deadline time.Time) error {
 	l.reading.Store(true) // before takeWake, so that no call of wake is lost between the two
 	defer l.reading.Store(false)
@@ -107,7 +110,7 @@ func (l *leader) read(deadline time.Time) error {
 		case replication.Begin:
 			l.watermark.Begin()
 		case replication.Event:
-			if halt := l.surveying(); halt != nil {
+			if halt := l.surveying(); halt != nil { // the relay halts, and only looks for further poison events
 				halt.judge(l.publisher.Judge(l.publisher.Next()))
 				continue
 			}
@@ -136,10 +139,11 @@ func (l *leader) read(deadline time.Time) error {
 	return nil
 }
 
-// readFailed takes an error of the session. At an undecodable row the relay ends, once the events before it are stored.
-// At an unresolved row it waits for the catalogue, and at an unverified commit for the verifier. At a streamed
-// transaction that the session cannot deliver, it drains and reconnects without streaming. Any other error ends the
-// session.
+// readFailed handles an error of Session.Next. It returns the error, which ends the session, except in these cases:
+//   - A row's table is not known yet: the loop waits for a check of the catalogue.
+//   - A streamed commit has subtransactions: verify checks them in the loop's next turn.
+//   - A streamed transaction cannot be delivered: the relay drains, and reconnects without streaming.
+//   - A row of an outbox table cannot be decoded: the relay stores the events before it, and ends.
 func (l *leader) readFailed(err error) error {
 	if errors.Is(err, outbox.ErrUnresolved) {
 		l.awaitCatalogue()

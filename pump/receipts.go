@@ -20,9 +20,10 @@ type receiptGate struct {
 	awaited  uint64        // held opens when so many receipts are released
 }
 
-// pass returns how much of low may be confirmed. Under steady load some receipts are always outstanding, so the gate
-// does not wait for all of them. It holds one LSN until the receipts that were taken by then are released, opens it,
-// and holds the present one.
+// pass returns how much of the watermark low may be confirmed without passing an event whose receipt is outstanding:
+// taken at the ack, and not yet released by its writer. Under steady load some always are, so the gate does not wait
+// for all of them. It remembers one LSN (held) with the number of receipts taken by then (awaited). When so many are
+// released, that LSN may be confirmed (open), and low takes its place.
 func (g *receiptGate) pass(low pglogrepl.LSN) pglogrepl.LSN {
 	if g.receipts == nil {
 		return low

@@ -21,7 +21,9 @@ type resume struct {
 	unreachable bool // the last attempt failed to begin an epoch
 }
 
-// resuming begins the next epoch if none runs.
+// resuming works towards the next epoch while none runs. It applies the result of an attempt to begin one, and starts
+// the next attempt beside the loop when that is due. An error ends the session: PostgreSQL must send the unconfirmed
+// events again, or the broker has been unreachable for so long that this relay yields the slot.
 func (l *leader) resuming(work context.Context, now time.Time) error {
 	if l.publisher.Publishing() {
 		return nil
@@ -41,10 +43,11 @@ func (l *leader) resuming(work context.Context, now time.Time) error {
 // l.resume.at.
 func (l *leader) awaitsAttempt() bool { return !l.publisher.Publishing() && l.resume.task == nil }
 
-// progressed ends a pause: an event was stored or found stored, or no event is pending. A connection alone does not end
-// it.
+// progressed ends a pause in publishing, if there is one: it logs that, resets the backoff, and clears the fault in the
+// status. It is called when an event was stored or found stored, or an epoch begins with no event pending. A connection
+// alone is no progress.
 func (l *leader) progressed() {
-	if l.resume.attempt == 0 {
+	if l.resume.attempt == 0 { // nothing has failed
 		return
 	}
 	l.log.Info("publishing resumed", "attempts", l.resume.attempt,
@@ -58,12 +61,13 @@ func (l *leader) progressed() {
 // to the relay for at least half a second, and a longer pause could miss that turn.
 const repairPause = 300 * time.Millisecond
 
-// interrupted begins a pause, and sets the time of the next attempt.
+// interrupted pauses publishing after err has ended an epoch, or an attempt to begin one. It schedules the next
+// attempt, and puts err into the status and the log.
 func (l *leader) interrupted(err error, now time.Time) {
 	epoch, ended := errors.AsType[*publisher.EpochError](err)
 	say := l.log.Warn
 	wait := l.resume.retry.next()
-	if ended && epoch.Repair() {
+	if ended && epoch.Repair() { // a repair's message took the sequence: that is routine, and soon over
 		say = l.log.Debug
 		wait = repairPause
 	}
@@ -82,8 +86,10 @@ func (l *leader) interrupted(err error, now time.Time) {
 	say("publishing is paused, trying again", attrs...)
 }
 
-// resumed takes the result of an attempt, if one has ended. It returns an error only if PostgreSQL must send the
-// unconfirmed events again, which takes a new session. After any other failure it schedules the next attempt.
+// resumed applies the result of an attempt to begin an epoch, if its task has ended. After a success it begins the
+// epoch with what the attempt has read from the stream. After a failure it schedules the next attempt. It returns an
+// error only if PostgreSQL must send the unconfirmed events again, which takes a new session: the stream has lost acked
+// messages, or lacks an event that has left the window.
 func (l *leader) resumed(now time.Time) error {
 	t := l.resume.task
 	if t == nil || !t.ended() {
@@ -105,6 +111,7 @@ func (l *leader) resumed(now time.Time) error {
 		return nil
 	}
 	l.resume.unreachable = false
+	// Short means that the stream has removed messages which the confirmed LSN may not cover; stored warns of that.
 	l.short = l.short || t.value.Short()
 	l.setState(l.stateOr(StatePublishing), l.Status().WaitingFor)
 	if events, _ := l.publisher.Pending(); events == 0 || l.publisher.Stored() > before {
@@ -121,7 +128,8 @@ func (l *leader) beginEpoch(attempt *task[*publisher.Resumed]) error {
 	return l.publisher.Apply(l.resume.plan, attempt.value)
 }
 
-// regressed logs that acked messages are gone. It is an error only if the broker has lost them by itself.
+// regressed logs that acked messages are gone from the stream, and sets l.gap, for noteGap to record, unless they had
+// expired. The log's level is Error only if the broker has lost them by itself.
 func (l *leader) regressed(err *publisher.RegressedError) {
 	attrs := []any{
 		"reason", err, "confirmed_lsn", max(l.start, l.session.Confirmed()),
@@ -154,12 +162,13 @@ func (l *leader) yield(now time.Time) error {
 	return nil
 }
 
-// yieldAt returns when yield is due, zero if it is not.
+// yieldAt returns when the leader gives up the slot for want of a broker: Config.YieldAfter after publishing paused. It
+// returns zero unless events are pending and the last attempt to begin an epoch has failed.
 func (l *leader) yieldAt() time.Time {
 	s := l.status.Load()
 	events, _ := l.publisher.Pending()
 	stuck := l.resume.unreachable && events > 0 && !s.WaitingSince.IsZero()
-	mayYield := l.cfg.YieldAfter >= 0 && !l.drains() // the drain timeout ends the session anyway
+	mayYield := l.cfg.YieldAfter >= 0 && !l.drains() // negative: never; a drain has its own timeout
 	if !stuck || !mayYield {
 		return time.Time{}
 	}

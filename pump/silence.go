@@ -15,8 +15,9 @@ const busyMost = 10 * time.Minute
 
 func (p *Pump) patience() time.Duration { return max(p.cfg.SessionTimeout, busyMost) }
 
-// start starts a session. Beyond the session timeout it waits only while the catalog shows that the walsender holds the
-// slot.
+// start runs Session.Start, which can take minutes, and watches the walsender meanwhile. After the session timeout it
+// inspects the catalog at intervals, and waits on only while that shows that the walsender holds the slot, for at most
+// p.patience in all.
 func (p *Pump) start(ctx context.Context, session *replication.Session) error {
 	ctx, cancel := context.WithTimeout(ctx, p.patience())
 	defer cancel()
@@ -25,7 +26,7 @@ func (p *Pump) start(ctx context.Context, session *replication.Session) error {
 	starting := startTask(ctx, func() {}, func(ctx context.Context) (struct{}, error) {
 		return struct{}{}, session.Start(ctx)
 	})
-	defer p.heardAgain()
+	defer p.heardAgain() // removes from the status what p.busy reports below
 	for {
 		select {
 		case <-starting.done:
@@ -45,7 +46,7 @@ func (p *Pump) start(ctx context.Context, session *replication.Session) error {
 		default:
 			starting.stop()
 			if starting.err == nil {
-				return nil // just in time
+				return nil // Start succeeded before it was cancelled
 			}
 			return fmt.Errorf("start replication: %w", replication.ErrSilent)
 		}

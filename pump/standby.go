@@ -53,7 +53,9 @@ func (p *Pump) Holds(state slot.State) bool {
 	return held != nil && *held == holderIn(state)
 }
 
-// standby waits until this relay holds the slot. It does not take the slot while it could not publish.
+// standby tries to take the slot, again and again, until this relay holds it, an error is final, or ctx ends. A relay
+// that could not publish leaves the slot alone, except for a visit: a short lease that only confirms WAL without
+// events.
 func (p *Pump) standby(ctx context.Context) (*lease, error) {
 	p.visitAt = time.Now().Add(p.cfg.VisitEvery)
 	p.refusedAt = time.Time{}
@@ -61,6 +63,8 @@ func (p *Pump) standby(ctx context.Context) (*lease, error) {
 	for ctx.Err() == nil {
 		p.noteAlive(time.Now())
 		held, err := p.tryOrRetake(ctx)
+		// The connection stays open only if the next attempt is a poll of the slot's holder. An inspection, which is
+		// due at p.lookAt, logs in afresh.
 		if pollFollows := p.taken != nil && time.Until(p.lookAt) > standbyLook; !pollFollows {
 			p.polls.close(ctx) // it would block a smart shutdown
 		}
@@ -68,7 +72,7 @@ func (p *Pump) standby(ctx context.Context) (*lease, error) {
 		case err == nil:
 			p.established = true
 			if !held.visit {
-				p.said = ""
+				p.said = "" // so that the next reason for standing by is logged, even if it is the same
 			}
 			return held, nil
 		case final(err):
@@ -157,9 +161,11 @@ func (p *Pump) news(why string) bool {
 	return why != before
 }
 
-// try takes the slot if it is free and this relay could publish. While somebody else holds the slot, try only reads the
-// catalogue, so that PostgreSQL's log stays clean. The error is a *takenError, a *brokerError, a *FinalError or
-// PostgreSQL's.
+// try makes one attempt to take the slot: it inspects the catalogue, probes the broker, records a gap if there is one,
+// and opens a session if the slot is free. While somebody else holds the slot, try only reads the catalogue, so that
+// PostgreSQL's log stays clean. A relay that could not publish takes the slot only for a visit, which confirms WAL
+// without events, once it has seen the slot free for Config.VisitEvery. The error is a *takenError, a *brokerError, a
+// *FinalError or PostgreSQL's.
 func (p *Pump) try(ctx context.Context) (*lease, error) {
 	// Between two inspections it is enough to know that the holder is the same, and that this relay could publish.
 	if p.stillTaken(ctx) && p.publishable(ctx, false) == nil {
@@ -175,7 +181,7 @@ func (p *Pump) try(ctx context.Context) (*lease, error) {
 	if taken {
 		p.visitAt = time.Now().Add(p.cfg.VisitEvery)
 	}
-	// If the slot is free, probe the broker afresh. A relay that cannot publish goes on only if a visit is due.
+	// If the slot is free, probe the broker afresh.
 	broker := p.publishable(ctx, !taken)
 	switch {
 	case broker != nil && !p.visitDue(time.Now()):
@@ -214,7 +220,8 @@ func (p *Pump) inspectToLead(ctx context.Context) (slot.State, error) {
 		}
 	}
 	if state.Slot == nil || state.Publication == nil {
-		// Only the stream can tell whether there was a slot before. The probe leaves its facts for applyInspection.
+		// Only the stream can tell whether there was a slot before. publishable is called for its probe of the stream,
+		// whose facts it leaves in p.stream and p.newest for applyInspection.
 		_ = p.publishable(ctx, !state.InRecovery)
 	}
 	if err := p.applyInspectionToLead(state); err != nil {
@@ -243,15 +250,16 @@ func (p *Pump) publishable(ctx context.Context, afresh bool) error {
 	return p.broker
 }
 
-// acquire opens a session that holds the slot.
+// acquire opens a session that holds the slot, and returns it as a lease, with the slot's confirmed LSN from a new
+// inspection. It returns a *takenError if another relay was faster.
 func (p *Pump) acquire(ctx context.Context) (*lease, error) {
 	session, err := p.open(ctx)
 	if slot.IsActive(err) {
 		return nil, &takenError{holder: "another relay, just now"}
 	}
 	if err != nil {
-		// The slot may have been lost since the last inspect, and its state says more than the server's refusal. If the
-		// state cannot be read, the refusal proves nothing.
+		// The slot may have been lost since the last inspection, and a new one then explains more than err does. If the
+		// inspection fails as well, err proves nothing about the slot.
 		state, again := p.inspect(ctx)
 		if again != nil {
 			return nil, again
@@ -264,7 +272,7 @@ func (p *Pump) acquire(ctx context.Context) (*lease, error) {
 	// Nobody else can move the slot now: its confirmed LSN is the start of this session.
 	state, err := p.inspectOwn(ctx, session)
 	if err != nil {
-		// If the server has ended the session already, its reason explains the missing slot.
+		// The server may have ended the session already, which frees the slot. closeSession then returns its reason.
 		return nil, p.unreadable(ctx, errors.Join(err, p.closeSession(ctx, session)))
 	}
 	_ = p.record(ctx, servers.WithoutStream(state), "") // the leader's checks of the catalog try again

@@ -125,7 +125,9 @@ func (p *Pump) note(change func(*Status)) {
 // Status returns the last status. It is safe for concurrent use.
 func (p *Pump) Status() Status { return *p.status.Load() }
 
-// setState is the one place where the state changes.
+// setState puts the state, and the fault that the relay waits for ("" for none), into the status, with the times at
+// which each began. It logs a change of state, and clears a session's figures if the relay does not lead. It is the one
+// place where the state changes.
 func (p *Pump) setState(state State, waitingFor string) {
 	old := p.status.Load()
 	next := *old
@@ -134,7 +136,7 @@ func (p *Pump) setState(state State, waitingFor string) {
 		next.State = state
 		next.Since = now
 		log := p.log.Info
-		if waitingFor != "" { // an attempt within a pause; the log has the begin and the end of the pause
+		if waitingFor != "" { // each retry during a fault can change the state; the fault has its own log lines
 			log = p.log.Debug
 		}
 		log("state", "from", old.State, "to", state, "after", now.Sub(old.Since).Round(time.Millisecond))

@@ -48,7 +48,9 @@ func (p *Pump) sessionFailed(err error) {
 	}
 }
 
-// streamAgain ends the fallback at a moment when a new session has nothing to read again.
+// streamAgain returns to streaming (protocol 2) after a fallback to protocol 1, by a drain and a new session. It waits
+// until the fallback is over, and for a moment when the new session has nothing to read again. It does nothing while
+// the relay drains already, or the last check of the catalog has failed.
 func (l *leader) streamAgain(now time.Time) {
 	if l.fallback == nil || l.drains() || l.checkErr != nil {
 		return
@@ -60,8 +62,10 @@ func (l *leader) streamAgain(now time.Time) {
 	}
 }
 
-// observe takes an inspection of the catalog. Under protocol 1 PostgreSQL spills each large transaction to disk. So if
-// the slot's spill_bytes have changed, such a transaction may still be open, and past moves to the end of the WAL.
+// observe updates f.past from an inspection. That is the LSN which the slot's restart_lsn must reach before the relay
+// returns to streaming, so that no large transaction is decoded again. The first inspection sets it to the end of the
+// WAL. So does each one that shows other spill_bytes: under protocol 1 PostgreSQL spills each large transaction to
+// disk, so one may still be open. f is nil if the relay has not fallen back.
 func (f *fallback) observe(state slot.State) {
 	if f == nil || state.Slot == nil || state.FlushLSN == nil {
 		return

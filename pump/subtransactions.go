@@ -22,8 +22,9 @@ type verifier struct {
 // verifyAgain is the pause after a check that has failed.
 const verifyAgain = 500 * time.Millisecond
 
-// verify answers replication.ErrUnverified. It gives the session the result of a task that has ended, and starts a task
-// beside the loop if a streamed commit waits for the check of its subtransactions.
+// verify checks that no subtransaction of a streamed transaction was rolled back, which PostgreSQL does not always
+// announce. The session holds such a commit back until then (replication.ErrUnverified). verify gives the session the
+// result of a check that has ended, and starts one beside the loop if a commit waits for it.
 func (l *leader) verify(work context.Context, now time.Time) {
 	v := &l.verifier
 	if v.task != nil {

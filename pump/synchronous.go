@@ -32,21 +32,23 @@ type commitGate struct {
 // commitPace is the least time between two polls. There are none while the gate holds nothing back.
 const commitPace = 500 * time.Millisecond
 
-// observe takes the result of a poll that began after lsn was read. The standbys' positions can be hidden from relay's
-// role, and commits with synchronous_commit = local go on without any standby. So the gate also opens by transaction
-// ids: a commit that waits still has its id.
+// observe advances g.open, the LSN up to which no commit waits for a synchronous standby, by the result of a poll. lsn
+// is the watermark from before that poll began.
+//
+// The gate opens up to the position that the standbys have flushed. But that can be hidden from relay's role, and
+// commits with synchronous_commit = local go on without any standby. So it also opens by transaction ids, since a
+// commit that waits still has its id: g.held opens once g.writers, the transactions that ran at its poll, have all
+// ended.
 func (g *commitGate) observe(lsn pglogrepl.LSN, c slot.Commits) {
 	g.open = max(g.open, c.Replicated)
-	// If a commit up to held still waits, it is among the writers. Once these have ended, or the standbys have passed
-	// held, that LSN opens, and the gate holds lsn with the present writers.
 	stillRuns := func(xid uint32) bool { return slices.Contains(c.Writers, xid) }
 	heldWaits := g.held > g.open && slices.ContainsFunc(g.writers, stillRuns)
-	if !heldWaits {
+	if !heldWaits { // held opens, and lsn with the present writers takes its place
 		g.open = max(g.open, g.held)
 		g.held = lsn
 		g.writers = c.Writers
 	}
-	if len(g.writers) == 0 {
+	if len(g.writers) == 0 { // no transaction was running, so no commit up to lsn can wait
 		g.open = max(g.open, g.held)
 	}
 }
@@ -72,7 +74,9 @@ func (l *leader) nextPoll() time.Time {
 	return l.commits.pollAt
 }
 
-// pollCommits moves the gate, by a task beside the loop.
+// pollCommits finds out how far commits no longer wait for a synchronous standby, since relay confirms no further. It
+// applies the result of a poll that has ended, and starts the next one beside the loop when that is due. The result of
+// a poll is about the watermark at its start, which g.asking keeps.
 func (l *leader) pollCommits(work context.Context, now time.Time) {
 	g := &l.commits
 	if g.poll != nil && g.poll.ended() {
@@ -95,8 +99,9 @@ func (l *leader) pollCommits(work context.Context, now time.Time) {
 	})
 }
 
-// commitsPolled takes the result of a poll that has ended. The result counts only if it comes from the server on which
-// this session holds the slot.
+// commitsPolled passes the result of an ended poll of the synchronous standbys to the commit gate, with the watermark
+// at the poll's start. If the poll has failed, or does not come from the server on which this session holds the slot,
+// it only puts off the next one.
 func (l *leader) commitsPolled(now time.Time) {
 	g := &l.commits
 	poll := g.poll

@@ -11,6 +11,7 @@ type task[T any] struct {
 	err    error
 }
 
+// startTask runs work on a new goroutine, and calls wake once the task has its result.
 func startTask[T any](ctx context.Context, wake func(), work func(context.Context) (T, error)) *task[T] {
 	ctx, cancel := context.WithCancel(ctx)
 	t := &task[T]{done: make(chan struct{}), cancel: cancel}

@@ -29,15 +29,17 @@ const (
 	longRecord = 1 << 20 // the allowance for a record of which only the beginning is flushed
 )
 
-// sample notes the present end of the WAL.
+// sample adds the present end of the flushed WAL, with the time, to u.ends. That ascending list tells since when the
+// WAL that no session has read yet has been there.
 func (u *unread) sample(end pglogrepl.LSN, now time.Time) {
 	u.sampled = now
 	u.ends = slices.DeleteFunc(u.ends, func(e walEnd) bool { return e.lsn > end }) // lost in a failover
 	// The WAL writer flushes whole pages, so the flushed WAL can end inside a record, which nobody can read yet.
+	// An end at a page boundary is therefore moved back by longRecord, though not below 0.
 	if end%walPage == 0 {
 		end -= min(end, longRecord)
 	}
-	if len(u.ends) == maxEnds { // halve the resolution
+	if len(u.ends) == maxEnds { // keep every second sample
 		for i := range maxEnds / 2 {
 			u.ends[i] = u.ends[2*i]
 		}
@@ -75,9 +77,12 @@ func (l *leader) overdue() walEnd {
 // slowAfter is how far a walsender may fall behind for no known reason before the log says so.
 const slowAfter = time.Minute
 
-// watchWalsender samples the end of the WAL, and logs why the walsender stays behind it.
+// watchWalsender samples the end of the WAL from an inspection, and logs when the walsender falls behind or catches up.
+// It is behind if it has not yet sent the WAL up to an earlier sample. l.behind is the code of the cause that was
+// logged last, and empty once the walsender has caught up.
 func (l *leader) watchWalsender(state slot.State, now time.Time) {
-	// Unresolved rows bring checks forward. A sample so soon after the last would make WAL overdue that is on its way.
+	// A row of an unknown table brings the next check forward. A sample so soon after the last would make WAL count as
+	// overdue that is merely on its way.
 	tooSoon := now.Sub(l.unread.sampled) < checkEvery/2
 	if state.FlushLSN == nil || tooSoon {
 		return

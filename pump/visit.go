@@ -23,8 +23,9 @@ func (p *Pump) visitDue(now time.Time) bool { return p.cfg.ConfirmDelay == 0 && 
 // visiting reports whether this session is a visit, and so cannot publish.
 func (l *leader) visiting() bool { return !l.visit.IsZero() }
 
-// endVisit ends a visit at the first event, at the end of the WAL that was there when the visit began, or after
-// visitMost.
+// endVisit ends a visit: a session in which a relay that cannot publish only confirms WAL without events. The visit is
+// over at the first event, at the end of the WAL that was there when it began (l.end), or at its deadline (l.visit).
+// endVisit then sends the confirmation, and returns errVisited. It returns nil while the session is to go on.
 func (l *leader) endVisit(now time.Time) error {
 	if !l.visiting() {
 		return nil

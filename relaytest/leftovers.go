@@ -39,13 +39,16 @@ const reaper = `DO $$ BEGIN
 	DROP PUBLICATION IF EXISTS %[1]s;
 END $$`
 
-// reserveSlot marks the slot's name as in use until the test ends, and has PostgreSQL drop the slot then. It also removes
-// the slots and publications of tests that were killed together with their server.
+// reserveSlot has PostgreSQL drop the test's slot and publication when the test ends, even if it is killed. It opens
+// two sessions. owner is named after the slot, and marks it as in use. watcher runs the reaper statement, which waits
+// until owner has ended, and then drops both. reserveSlot also removes the slots and publications of tests that were
+// killed together with their server.
 func (r *Relay) reserveSlot(ctx context.Context, t testing.TB) {
 	t.Helper()
 	watcher := r.session(ctx, t, r.slot+"_reaper")
 	watching, stop := context.WithCancel(context.WithoutCancel(ctx))
 	var reaping sync.WaitGroup
+	// Clean-ups run in reverse order: owner closes, this one waits for the reaper, up to timeout, and watcher closes.
 	t.Cleanup(func() {
 		defer stop()
 		defer time.AfterFunc(timeout, stop).Stop()
@@ -54,7 +57,8 @@ func (r *Relay) reserveSlot(ctx context.Context, t testing.TB) {
 	owner := r.session(ctx, t, r.slot)
 	must(t, "remove what a killed test has left", dropAbandoned(ctx, owner))
 	sent := watcher.PgConn().Exec(watching, fmt.Sprintf(reaper, r.slot))
-	reaping.Go(func() { _ = sent.Close() }) // a test that ends in order has dropped them itself
+	// Close waits for the reaper's end. Its error does not matter: a test that is not killed drops both itself.
+	reaping.Go(func() { _ = sent.Close() })
 }
 
 // session opens a connection that lasts until the test ends.
@@ -71,8 +75,10 @@ func (r *Relay) session(ctx context.Context, t testing.TB, name string) *pgx.Con
 	return conn
 }
 
+// dropAbandoned drops the slots and publications that earlier tests have left: those with a name as Start makes it, for
+// which no session has that application_name. A running test keeps such a session.
 func dropAbandoned(ctx context.Context, conn *pgx.Conn) error {
-	// The names are read before the sessions, and a test connects before it creates anything.
+	// A test that is just starting is safe: it connects before it creates anything, and the names are read first.
 	rows, _ := conn.Query(ctx, `SELECT slot_name::text FROM pg_replication_slots WHERE slot_name ~ $1 AND NOT active
 		UNION SELECT pubname::text FROM pg_publication WHERE pubname ~ $1 AND pg_has_role(pubowner, 'USAGE')`, "^"+namePrefix+"[a-z2-7]{26}$")
 	names, err := pgx.CollectRows(rows, pgx.RowTo[string])
@@ -100,7 +106,9 @@ func dropAbandoned(ctx context.Context, conn *pgx.Conn) error {
 	return nil
 }
 
-// freeStream deletes the stream if a killed test has left it. Any other stream of that name is an error.
+// freeStream deletes the stream if a killed test has left it. Any other stream of that name is an error. A test's
+// stream names a subject in its metadata, to which the test subscribes while it runs, so "no responders" shows that it
+// is gone.
 func (r *Relay) freeStream(ctx context.Context) error {
 	s, err := r.js.Stream(ctx, r.stream)
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
@@ -121,7 +129,9 @@ func (r *Relay) freeStream(ctx context.Context) error {
 	return r.js.DeleteStream(ctx, r.stream)
 }
 
-// reserveStream marks the stream as in use for as long as the test's connection lasts.
+// reserveStream marks the stream as in use for as long as the test's connection lasts: it subscribes to a new subject,
+// and writes that into the stream's metadata. freeStream, in a later test, sends a request there to see whether this
+// one runs.
 func (r *Relay) reserveStream(ctx context.Context, cfg stream.ConnConfig) error {
 	cfg, err := cfg.Resolve()
 	if err != nil {

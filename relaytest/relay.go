@@ -75,6 +75,7 @@ func Start(t testing.TB, cfg pipeline.Config) *Relay {
 	must(t, "set up the pipeline", p.Setup(ctx))
 	must(t, "mark the stream", r.reserveStream(ctx, cfg.NATS))
 
+	// running ends when Run has returned. Its cause is the error of Run, or context.Canceled for nil.
 	running, ended := context.WithCancelCause(context.WithoutCancel(ctx))
 	r.running = running
 	go func() { ended(p.Run(t.Context())) }()
@@ -87,11 +88,13 @@ func Start(t testing.TB, cfg pipeline.Config) *Relay {
 	return r
 }
 
+// connect returns JetStream on a connection to NATS that lasts until the test ends.
 func connect(ctx context.Context, t testing.TB, cfg stream.ConnConfig) (js jetstream.JetStream) {
 	t.Helper()
 	cfg, err := cfg.Resolve()
 	must(t, "configure NATS", err)
-	nc, err := stream.Dial(ctx, cfg, nats.PingInterval(nats.DefaultPingInterval)) // it never reconnects, so it must outlast a breakpoint
+	// The connection never reconnects. With relay's frequent pings, it might not outlast a pause at a breakpoint.
+	nc, err := stream.Dial(ctx, cfg, nats.PingInterval(nats.DefaultPingInterval))
 	must(t, "connect to NATS", err)
 	t.Cleanup(nc.Close)
 	js, err = servers.Config{NATS: cfg}.JetStream(nc)
@@ -128,6 +131,7 @@ func (r *Relay) Published(t testing.TB) []inbox.Message {
 	}
 }
 
+// message returns a message of the stream as the inbox would pass it to a handler.
 func (r *Relay) message(raw *jetstream.RawStreamMsg) inbox.Message {
 	h := raw.Header
 	m := inbox.Message{
@@ -139,7 +143,8 @@ func (r *Relay) message(raw *jetstream.RawStreamMsg) inbox.Message {
 	return m
 }
 
-// remove also copes with a set-up that failed halfway.
+// remove deletes the test's stream, its slot, once no walsender holds it, and its publication, which has the slot's
+// name. Any of them may be missing, after a set-up that failed halfway.
 func (r *Relay) remove(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

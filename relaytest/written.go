@@ -55,11 +55,13 @@ const writtenSQL = `SELECT coalesce(json_agg(json_build_object('Columns', to_jso
 		LATERAL (SELECT (o.xmin::text::bigint - own.xid) & 4294967295) later (n)
 	WHERE CASE WHEN later.n < 2147483648 THEN pg_xact_status((own.xid + later.n)::text::xid8) = 'in progress' END`
 
+// written is Written with an error. One query returns the transaction's own rows as a JSON array, each with its payload
+// as bytes, and each row becomes a draft.
 func written(ctx context.Context, tx any, w outbox.Writer) ([]outbox.Draft, error) {
 	table := cmp.Or(w.Table, outbox.Table{Schema: "public", Name: "outbox"})
 	name := pgx.Identifier{table.Schema, table.Name}
 	if table.Schema == "" {
-		name = name[1:]
+		name = name[1:] // the search_path decides
 	}
 	payload := pgx.Identifier{"o", w.Layout.Column(outbox.ColumnPayload)}.Sanitize()
 	if w.PayloadType != "bytea" {
@@ -82,12 +84,13 @@ func written(ctx context.Context, tx any, w outbox.Writer) ([]outbox.Draft, erro
 	return events, nil
 }
 
+// queryText runs a query with one value as its result, in a transaction of pgx or of database/sql.
 func queryText(ctx context.Context, tx any, query string) (text []byte, err error) {
 	switch tx := tx.(type) {
 	case pgx.Tx:
 		err = tx.QueryRow(ctx, query).Scan(&text)
 	case interface {
-		driver.Tx
+		driver.Tx // never called: a pool lacks these methods
 		QueryRowContext(context.Context, string, ...any) *sql.Row
 	}:
 		err = tx.QueryRowContext(ctx, query).Scan(&text)
@@ -102,6 +105,8 @@ type row struct {
 	Payload []byte
 }
 
+// draft turns a row back into the Draft that would write it. The columns of an event's parts, as the layout names them,
+// become its fields, and all others go into Draft.Columns.
 func (r row) draft(l outbox.Layout) (d outbox.Draft, err error) {
 	part := func(name string) string { return r.Columns[l.Column(name)] }
 	d = outbox.Draft{
@@ -111,7 +116,7 @@ func (r row) draft(l outbox.Layout) (d outbox.Draft, err error) {
 	if d.Sequence, err = strconv.ParseInt(cmp.Or(part(outbox.ColumnSequence), "0"), 10, 64); err != nil {
 		return d, fmt.Errorf("sequence: %w", err)
 	}
-	if headers := part(outbox.ColumnHeaders); headers != "" && headers != "[]" {
+	if headers := part(outbox.ColumnHeaders); headers != "" && headers != "[]" { // [] is PHP's empty map
 		if err := json.Unmarshal([]byte(headers), (*texts)(&d.Headers)); err != nil {
 			return d, fmt.Errorf("headers: %w", err)
 		}
@@ -128,6 +133,8 @@ func (r row) draft(l outbox.Layout) (d outbox.Draft, err error) {
 // texts is a JSON object without its nulls. Values other than strings keep their JSON text.
 type texts map[string]string
 
+// UnmarshalJSON reads a JSON object into a map of texts. It unquotes a string, leaves out a null, and keeps the JSON
+// text of any other value.
 func (t *texts) UnmarshalJSON(object []byte) error {
 	var values map[string]json.RawMessage
 	err := json.Unmarshal(object, &values)

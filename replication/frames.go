@@ -49,15 +49,16 @@ const (
 	columnText = 't'
 )
 
-// next returns the type and the body of the next message. The body is valid until the next call. After a timeout the
-// next call continues with the same message.
+// next returns the type and the body of the next message. The body is valid until the next call. A message that fits
+// the read buffer is returned from there; a larger one is read in parts, into f.row. After a timeout the next call
+// continues with the same message.
 func (f *frames) next() (kind byte, body []byte, err error) {
-	if f.row == nil {
+	if f.row == nil { // no large message is partly read
 		head, err := f.Peek(frameHeader)
 		if err != nil {
 			return 0, nil, err
 		}
-		size := 1 + int(binary.BigEndian.Uint32(head[1:]))
+		size := 1 + int(binary.BigEndian.Uint32(head[1:])) // the length does not count the type byte
 		if size < frameHeader {
 			return 0, nil, errProtocol
 		}
@@ -97,8 +98,9 @@ func (f *frames) nextLarge() (kind byte, body []byte, err error) {
 	return wireCopyData, body, nil
 }
 
-// begin reads the fixed part of a large message, and decides what is kept of the rest. It skips the rest of a message
-// that is no inserted row.
+// begin starts on a message of size bytes, which is larger than the read buffer. It copies the fixed part into f.row,
+// and plans what fill does with the f.rest bytes after it: discard them, keep them (f.want), or leave them to
+// nextColumn. It returns errNoRoom for a row of a streamed transaction that is larger than f.room.
 func (f *frames) begin(size int) error {
 	head, err := f.Peek(frameHeader + rowHeader)
 	if err != nil {
@@ -114,7 +116,7 @@ func (f *frames) begin(size int) error {
 	f.column = 0
 	f.columns = 0
 	switch {
-	case body[walDataHeader] != msgInsert:
+	case body[walDataHeader] != msgInsert: // no event needs the rest
 		f.discard(f.rest)
 	case !f.streamed: // nextColumn decides about each column
 		f.columns = int(binary.BigEndian.Uint16(body[rowHeader-2:]))
@@ -135,7 +137,9 @@ func (f *frames) discard(n int) {
 	f.rest -= n
 }
 
-// fill reads the bytes that are to be discarded, and then those that are to be kept.
+// fill reads the next bytes of a large message, as begin or nextColumn has planned: it discards f.skip bytes, and then
+// appends f.want bytes to f.row, which has the capacity for them. It counts both down, so after a timeout the next call
+// continues.
 func (f *frames) fill() error {
 	n, err := f.Discard(f.skip)
 	f.skip -= n
@@ -150,7 +154,8 @@ func (f *frames) fill() error {
 	return err
 }
 
-// nextColumn decides which part of the next column is kept.
+// nextColumn reads the header of a large row's next column, and appends a header to f.row. It plans whether fill then
+// discards the value, or appends it too (f.want). A value is kept only if an event needs it, and it is short enough.
 func (f *frames) nextColumn() error {
 	head, err := f.Peek(1)
 	if err != nil {
@@ -181,7 +186,8 @@ func (f *frames) nextColumn() error {
 		f.row = append(append(f.row, outbox.LeftOut), head[1:]...)
 		f.discard(length)
 	default:
-		const others = 1 << 20 // more than all columns but the payload, so that the row is not copied again
+		// Reserve room for the other columns too, so that the row is not copied again.
+		const others = 1 << 20 // more than all columns but the payload
 		f.row = append(slices.Grow(f.row, min(f.rest, length+others)+columnHeader), head...)
 		f.want = length
 		f.rest -= length

@@ -27,7 +27,8 @@ const (
 	backlogPace  = 5 * time.Millisecond
 )
 
-// setLowWater chooses the mark for the next read, and returns when the read must end even if fewer bytes have arrived.
+// setLowWater sets the socket's low-water mark for the next read: how many bytes must arrive before the kernel wakes
+// the process. It returns the time at which the read must end even with fewer bytes, at the latest deadline.
 //   - In a backlog the mark is many rows.
 //   - While only keepalives come, the mark is one transaction. The keepalives are read together with it, or when a
 //     confirmation could go out.
@@ -36,7 +37,7 @@ func (s *Session) setLowWater(deadline time.Time) time.Time {
 	bytes := 1
 	end := deadline
 	switch {
-	case s.lowWater.raw == nil:
+	case s.lowWater.raw == nil: // this connection has no such mark
 	case s.backlog:
 		bytes = backlogBytes
 		end = s.lastRead.Add(backlogPace)

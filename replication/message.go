@@ -44,7 +44,9 @@ const (
 	msgStreamCommit = 'c'
 )
 
-// copyData reads one message of the replication stream: a message of pgoutput behind its header, or a keepalive.
+// copyData reads one message of the replication stream: a message of pgoutput behind its header, or a keepalive. It
+// sets s.backlog if the server sends a transaction long after its commit, so that the next reads wait for more rows at
+// once.
 func (s *Session) copyData(data []byte, ev *outbox.Event) (Message, error) {
 	s.lastRead = time.Now()
 	switch {
@@ -65,7 +67,9 @@ func (s *Session) copyData(data []byte, ev *outbox.Event) (Message, error) {
 	return Message{}, errProtocol
 }
 
-// keepalive notes a request for an answer. The next status update is the answer.
+// keepalive returns the Message for a keepalive, and counts it for setLowWater. If the server requests an answer, the
+// next status update becomes due at once. It returns ErrServerStopping if such requests show that the server waits to
+// shut down.
 func (s *Session) keepalive(walEnd pglogrepl.LSN, request bool) (Message, error) {
 	s.keepalives++
 	if request {
@@ -79,8 +83,8 @@ func (s *Session) keepalive(walEnd pglogrepl.LSN, request bool) (Message, error)
 	return Message{Kind: Keepalive, WALEnd: walEnd}, nil
 }
 
-// walData reads one pgoutput message. Its header's LSNs are useless here: a Relation has 0, and the rows of one COPY
-// share theirs.
+// walData decodes one pgoutput message of protocol 1, and keeps track of the open transaction in s.tx. data is without
+// the XLogData header, whose LSNs are useless here: a Relation has 0, and the rows of one COPY share theirs.
 func (s *Session) walData(data []byte, ev *outbox.Event) (Message, error) {
 	switch data[0] {
 	case msgBegin:
@@ -88,6 +92,7 @@ func (s *Session) walData(data []byte, ev *outbox.Event) (Message, error) {
 			return Message{}, fmt.Errorf("begin: %w", errProtocol)
 		}
 		s.keepalives = 0
+		// After the type come the commit LSN (8 bytes), the commit time (8) and the xid.
 		s.tx = transaction{open: true, commitLSN: lsn(data[1:]), commitTime: pgTime(binary.BigEndian.Uint64(data[9:]))}
 		s.tx.xid = binary.BigEndian.Uint32(data[17:])
 		return Message{Kind: Begin}, nil
@@ -96,6 +101,7 @@ func (s *Session) walData(data []byte, ev *outbox.Event) (Message, error) {
 			return Message{}, fmt.Errorf("commit: %w", errProtocol)
 		}
 		s.tx.open = false
+		// The end LSN follows the type, the flags (1 byte) and the commit LSN (8).
 		return Message{Kind: Commit, EndLSN: lsn(data[10:])}, nil
 	case msgRelation:
 		return Message{Kind: Other}, s.decoder.Relation(data)

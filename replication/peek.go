@@ -44,7 +44,8 @@ func Peek(
 	return ctx.Err()
 }
 
-// copySlot returns the name of a copy that ends with the session, or that of the slot if the server refuses.
+// copySlot makes a temporary copy of the slot, which ends with the session, and returns its name. If the server
+// refuses, as it does at max_replication_slots, copySlot returns the name of the slot itself, and no error.
 func (s *Session) copySlot(ctx context.Context, slot string) (string, error) {
 	name := fmt.Sprintf("relay_peek_%d", s.PID())
 	err := s.conn.Exec(ctx, fmt.Sprintf("SELECT pg_copy_logical_replication_slot('%s', '%s', true)", slot, name)).Close()

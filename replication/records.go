@@ -22,6 +22,8 @@ type records struct {
 // recordHeader is the length of type, version and length, in every version of TLS.
 const recordHeader = 5
 
+// Read hands crypto/tls the bytes of at most one TLS record. What has arrived beyond it stays in r.buffer, where
+// Session.Buffered can see it; crypto/tls does not tell what it has read ahead. Until TLS begins there is no buffer.
 func (r *records) Read(b []byte) (int, error) {
 	if r.buffer == nil {
 		return r.Conn.Read(b)
@@ -46,7 +48,9 @@ func (r *records) buffered() int {
 	return r.buffer.Buffered()
 }
 
-// readRecords puts records below the session's TLS. It does not change a connection without TLS.
+// readRecords changes cfg so that a TLS connection reads through s.records, a buffer between the socket and crypto/tls,
+// which lets the session see whether more bytes have arrived. The two hooks run when the driver connects: the first
+// wraps the socket, and the second gives the wrapper its buffer, or removes the wrapper if the connection has no TLS.
 func (s *Session) readRecords(cfg *pgconn.Config) {
 	dial := cfg.DialFunc
 	cfg.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {

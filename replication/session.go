@@ -100,13 +100,15 @@ func Open(ctx context.Context, base *pgconn.Config, cfg Config, decoder *outbox.
 	return s, nil
 }
 
-// Connect is the first half of Open, for a caller that watches the walsender during [Session.Start].
+// Connect opens a replication connection and identifies the server, but does not take the slot: [Session.Start] does.
+// [Open] does both; the two steps are for a caller that watches the walsender during the second.
 func Connect(ctx context.Context, base *pgconn.Config, cfg Config, decoder *outbox.Decoder) (*Session, error) {
 	s := &Session{cfg: cfg, decoder: decoder, timeout: cmp.Or(cfg.Timeout, DefaultTimeout)}
 	s.silence = cmp.Or(cfg.Patience, s.timeout)
 	pg := base.Copy()
 	pg.RuntimeParams["replication"] = "database"
 	pg.RuntimeParams["client_encoding"] = "UTF8"
+	// The text formats and the timeout are set again after the login, because some proxies drop startup parameters.
 	pgtext.Startup(pg.RuntimeParams)
 	pg.RuntimeParams["wal_sender_timeout"] = strconv.FormatInt(s.timeout.Milliseconds(), 10)
 	pgtext.SetOnConnect(pg, pgtext.Baseline+pgtext.LongTransactions)
@@ -148,8 +150,8 @@ func (s *Session) identify(ctx context.Context) error {
 	return err
 }
 
-// Start is the second half of Open. It can take minutes, because a walsender first deletes the slot's spill files.
-// After an error the session is closed.
+// Start takes the slot and starts to stream, on a session from [Connect]. It can take minutes, because a walsender
+// first deletes the slot's spill files. After an error the session is closed.
 func (s *Session) Start(ctx context.Context) error {
 	if err := s.start(ctx, s.cfg); err != nil {
 		_ = s.conn.Close(context.WithoutCancel(ctx)) // the first error is the cause
@@ -161,6 +163,7 @@ func (s *Session) Start(ctx context.Context) error {
 	return nil
 }
 
+// start sends START_REPLICATION for the slot, or with cfg.Copy for a temporary copy of it.
 func (s *Session) start(ctx context.Context, cfg Config) (err error) {
 	if cfg.Copy {
 		if cfg.Slot, err = s.copySlot(ctx, cfg.Slot); err != nil {
@@ -235,27 +238,30 @@ type Message struct {
 	WALEnd pglogrepl.LSN // Keepalive: the server has sent everything for us up to there
 }
 
-// Next reads one message, until the deadline, and decodes an event into ev. A *outbox.TableError means that a row of
-// the outbox table cannot be decoded; the session still works. After outbox.ErrUnresolved the next call decodes the
-// same row again. The session also survives ErrUnverified and a *StreamingError. Every other error ends it.
+// Next returns the next message, and decodes an event into ev. The kind is None if the deadline has passed, or Wake was
+// called. A committed transaction that was streamed is replayed from memory before anything more is read.
+//
+// The session survives four errors: a *outbox.TableError, for a row of the outbox table that cannot be decoded;
+// outbox.ErrUnresolved, after which the next call decodes the same row again; ErrUnverified; and a *StreamingError.
+// Every other error ends it.
 func (s *Session) Next(deadline time.Time, ev *outbox.Event) (Message, error) {
-	if row := s.held; row != nil {
+	if row := s.held; row != nil { // the last call returned outbox.ErrUnresolved for it
 		s.held = nil
 		return s.decoded(s.insert(row, ev))
 	}
-	if s.streaming.interrupts() {
+	if s.streaming.interrupts() { // a streamed transaction has committed, or streaming has failed
 		return s.replay(ev)
 	}
 	s.setDeadline(s.setLowWater(deadline))
-	if s.woken.Load() {
+	if s.woken.Load() { // after setDeadline, which may have overwritten the deadline that Wake has set
 		s.woken.Store(false)
 		s.deadline = time.Time{}
 		return Message{}, s.checkSilence()
 	}
 	kind, body, err := s.frames.next()
-	if errors.Is(err, errNoRoom) {
+	if errors.Is(err, errNoRoom) { // a streamed row exceeds MaxHeldBytes
 		s.streaming.overflow()
-		return s.replay(ev)
+		return s.replay(ev) // returns the *StreamingError
 	}
 	if err != nil {
 		if timedOut(err) {
@@ -329,11 +335,11 @@ func (s *Session) dispatch(kind byte, body []byte, ev *outbox.Event) (Message, e
 // Close ends the stream gracefully, so that the server has read the last confirmation, and closes the connection. ctx
 // bounds both.
 func (s *Session) Close(ctx context.Context) error {
-	s.lowWater.set(1)
+	s.lowWater.set(1) // any byte of the last responses must end a read
 	if s.broken {
 		return s.conn.Close(ctx)
 	}
-	// Clear the old deadlines before the context can set a new one.
+	// The end of ctx interrupts finish by a deadline in the past. Clear the old deadlines before that can happen.
 	if err := s.net.SetDeadline(time.Time{}); err != nil {
 		return errors.Join(fmt.Errorf("end the stream: %w", err), s.conn.Close(ctx))
 	}
@@ -349,7 +355,8 @@ func (s *Session) finish(ctx context.Context) error {
 	if err := s.front.Flush(); err != nil {
 		return fmt.Errorf("end the stream: %w", err)
 	}
-	// The server has sent messages before it saw the end. Large rows are skipped unparsed, whichever format they have.
+	// The server has sent messages before it saw the end. With these settings, frames treats each large row as a
+	// streamed one that has no room: it returns errNoRoom, and skips the row unparsed, whichever format it has.
 	s.frames.streamed = true
 	s.frames.room = 0
 	for {

@@ -39,7 +39,8 @@ func (s *Session) Report(now time.Time, settled bool) (time.Time, error) {
 	return s.reportDue(settled), err
 }
 
-// reportDue returns when the next status update is due. Zero means at once, for a server that has asked.
+// reportDue returns when the next status update is due. Zero means at once, for a server that has asked. settled means
+// that no event is pending. A new confirmed LSN goes out soon; without one, an update only keeps the session alive.
 func (s *Session) reportDue(settled bool) time.Time {
 	switch st := &s.status; {
 	case st.requested:
@@ -107,7 +108,9 @@ const (
 	stopPeriod   = 5 * time.Second
 )
 
-// requested counts a request for an answer and reports whether the server is stopping.
+// requested counts a keepalive that requests an answer, and reports whether the server is shutting down. A stopping
+// walsender asks again after each answer until all its WAL is confirmed. So the sign is stopRequests requests within
+// stopPeriod, while the confirmed LSN stays at one position below walEnd.
 func (d *stopDetector) requested(walEnd, confirmed pglogrepl.LSN, now time.Time) bool {
 	serverWaits := walEnd > confirmed
 	progressed := confirmed != d.confirmed

@@ -114,7 +114,8 @@ func (s *Session) wouldNest(kind byte) bool {
 	return false
 }
 
-// control takes a Stream Start, Stream Abort or Stream Commit message. It returns an error if the message is too short.
+// control applies a Stream Start, Stream Abort or Stream Commit message. It returns an error if the message is too
+// short.
 func (st *streaming) control(data []byte) error {
 	switch kind := data[0]; {
 	case kind == msgStreamStart && len(data) >= streamStartLength:
@@ -129,7 +130,9 @@ func (st *streaming) control(data []byte) error {
 	return nil
 }
 
-// start begins a block of a transaction. first means that the server has streamed nothing of it before.
+// start handles a Stream Start: it makes the transaction xid the one whose block is being read, and adds it to st.open
+// at its first block. first means that the server has streamed nothing of it before. Streaming fails if that
+// contradicts st.open, or if the transaction is tainted: it has rolled back a subtransaction.
 func (st *streaming) start(xid uint32, first bool) {
 	t, known := st.open[xid]
 	switch {
@@ -146,10 +149,11 @@ func (st *streaming) start(xid uint32, first bool) {
 	}
 }
 
-// hold keeps a Relation or Insert message of the current block.
+// hold keeps a Relation or Insert message of the current block in memory, for the replay at the commit of its
+// transaction. It also notes the subtransaction that the message belongs to, which must be verified then.
 func (st *streaming) hold(data []byte) {
 	t := st.block
-	if len(data) < 1+xidLength+4 {
+	if len(data) < 1+xidLength+4 { // type, xid, OID of the relation
 		st.fail(t.tx.xid, "PostgreSQL sent a truncated message")
 		return
 	}
@@ -212,10 +216,12 @@ func (st *streaming) forget(t *streamed) {
 	delete(st.open, t.tx.xid)
 }
 
-// committed takes a Stream Commit message, which has the fields of a Commit after its xid.
+// committed handles a Stream Commit: it moves the transaction from st.open to st.commit, for Next to replay once the
+// subtransactions in st.unverified are verified. Streaming fails if the transaction is unknown, or tainted by the
+// rollback of a subtransaction.
 func (st *streaming) committed(data []byte) {
 	xid := binary.BigEndian.Uint32(data[1:])
-	fields := data[1+xidLength+1:]
+	fields := data[1+xidLength+1:] // after type, xid and flags: commit LSN, end LSN and commit time, 8 bytes each
 	t := st.open[xid]
 	if t == nil {
 		st.fail(xid, "PostgreSQL committed it without streaming it")
@@ -245,8 +251,9 @@ func (st *streaming) interrupts() bool { return st != nil && (st.commit != nil |
 // the low-water mark for a transaction, so that mark must not be set.
 func (st *streaming) holds() bool { return st != nil && st.held > overhead*len(st.open) }
 
-// replay returns the next message of the committed transaction, as protocol 1 would have sent it: Begin at the first
-// call, then one change at each call, and then Commit.
+// replay returns the next message of the streamed transaction that has committed, as protocol 1 would have sent it:
+// Begin at the first call, then one held change at each call, and then Commit. It returns an error instead if streaming
+// has failed, or while the subtransactions are not verified.
 func (s *Session) replay(ev *outbox.Event) (Message, error) {
 	st := s.streaming
 	t := st.commit
@@ -269,7 +276,8 @@ func (s *Session) replay(ev *outbox.Event) (Message, error) {
 		}
 		return s.decoded(s.walData(c.data, ev))
 	}
-	// All changes are replayed. Where they have given the decoder an outdated description, restore the newest one.
+	// All changes are replayed. A Relation message among them may be older than one that the server has sent since, and
+	// relies on for later rows. Give the decoder the newest one again.
 	for _, oid := range t.outdated {
 		if err := s.decoder.Relation(st.described[oid].data); err != nil {
 			return s.decoded(Message{}, err)
