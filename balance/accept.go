@@ -24,7 +24,9 @@ type Accept struct {
 	Agree func(before *Report, events int) (bool, error)
 }
 
-// Run returns the last comparison, and the number of events that it has abandoned.
+// Run abandons events under the repair's lock. It compares tables and stream, asks Agree, and records the selected
+// events and intervals as abandoned. If it has changed anything, it compares again and stores the result. It returns
+// the report of the last comparison, and the number of events that it has abandoned.
 func (a Accept) Run(ctx context.Context) (report *Report, accepted int, err error) {
 	var refusal error // of the last question; it stands, also if the comparison has given way during the question
 	agree := a.Agree
@@ -49,7 +51,7 @@ func (a Accept) Run(ctx context.Context) (report *Report, accepted int, err erro
 
 		// A second comparison finds and records what is left.
 		after := a.options()
-		after.NoLeader = true
+		after.NoLeader = true // read an idle slot at once, without waiting again for a standby to take it
 		return a.persist(ctx, conn, nil, func() error {
 			return compare(ctx, conn, all, after, func(ctx context.Context, c *comparison) error {
 				report = c.report
@@ -71,7 +73,8 @@ func (a Accept) accept(ctx context.Context, conn *pgx.Conn, c *comparison) (even
 	wanted := func(row reconcile.Verdict) bool { return a.Only != "" || !owed(row) }
 	add := func(row reconcile.Verdict, _ rowset.Order, _ *outbox.Event) { rows.Add(row.Row) }
 	err = c.fetch(ctx, wanted, a.Only, add)
-	// A condition selects only rows, and no interval. Without a slot, the last interval still grows.
+	// The intervals whose events may be lost are accepted, too, with two exceptions: a condition selects only rows, and
+	// while there is no slot the last interval still grows.
 	c.report.Acceptable = c.report.MayBeLost
 	if a.Only != "" || c.SlotGone {
 		c.report.Acceptable = nil

@@ -99,7 +99,8 @@ type comparison struct {
 	planRewritten bool
 }
 
-// compare writes the report, and calls do while the rows can still be read. It is one attempt: see [Config.persist].
+// compare makes one comparison of tables and stream, fills its report, and calls do while the rows can still be read.
+// It does not start again after giving way to a migration: [Config.persist] does that.
 func compare(
 	ctx context.Context, conn *pgx.Conn, s reconcile.Selection, o reconcile.Options,
 	do func(context.Context, *comparison) error,
@@ -155,7 +156,8 @@ func repairOrigin(c *reconcile.Comparison) outbox.Origin {
 // rowVisitor gets a row that was read whole, with its verdict.
 type rowVisitor func(reconcile.Verdict, rowset.Order, *outbox.Event)
 
-// fetch reads those of the absent rows that are wanted and meet an SQL condition.
+// fetch reads whole rows whose events are neither settled nor pending, and calls visit for each. It reads only those
+// whose verdicts are wanted, and that meet the SQL condition where, unless that is empty.
 func (c *comparison) fetch(
 	ctx context.Context, wanted func(reconcile.Verdict) bool, where string, visit rowVisitor,
 ) error {

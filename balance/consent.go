@@ -8,7 +8,8 @@ type consent struct {
 	toOrder    bool   // some agreed plan has promised the order of the commits; see checkOrder
 }
 
-// ask calls agree, unless the operator's last answer covers the plan. sent counts the events of all attempts so far.
+// ask reports whether the operator agrees to the plan. It calls agree, unless the plan that was agreed last covers this
+// one, and remembers the answer or the error for later attempts. sent counts the events of all attempts so far.
 func (c *consent) ask(plan Plan, sent uint64, agree func(Plan) (bool, error)) (bool, error) {
 	if c.agreed != nil && !outgrows(plan, *c.agreed, c.rest(sent)) {
 		return true, nil
@@ -20,6 +21,7 @@ func (c *consent) ask(plan Plan, sent uint64, agree func(Plan) (bool, error)) (b
 	}
 	c.agreed = &plan
 	c.sentBefore = sent
+	// Once a plan has promised the order of the commits, a later attempt that cannot keep it must warn.
 	c.toOrder = c.toOrder || plan.Exact && plan.Send > 0
 	return true, nil
 }
@@ -32,14 +34,16 @@ func (c *consent) rest(sent uint64) int {
 	return c.agreed.Send - int(sent-c.sentBefore) //nolint:gosec // a count
 }
 
-// outgrows reports whether a plan asks for more than an earlier one. rest counts the unsent events of the earlier plan.
+// outgrows reports whether a plan goes beyond the earlier one that the operator has agreed to, so that the operator
+// must be asked again. rest counts the unsent events of the earlier plan.
 func outgrows(plan, earlier Plan, rest int) bool {
 	switch {
 	case plan.Slot != earlier.Slot, plan.Removed > earlier.Removed, plan.Earlier > earlier.Earlier:
 		return true
-	case plan.Slot:
-		// Without a slot every insert adds to the plan, and an uninterrupted repair sends those rows, too. Beside rows
-		// in doubt, the new ones can be in doubt as well.
+	case plan.Slot: // the slot is gone
+		// Without a slot every insert adds to the plan, and an uninterrupted repair sends those rows, too. So more
+		// events need no new consent. Nor do more unknown ones, if the agreed plan had any: the new rows can be in
+		// doubt as well.
 		return plan.Unknown > 0 && earlier.Unknown == 0
 	}
 	return plan.Send > rest || plan.Unknown > earlier.Unknown

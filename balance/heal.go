@@ -106,7 +106,9 @@ func (h Heal) runIfDue(ctx context.Context, seen slot.State) (done *Plan, err er
 	return done, err
 }
 
-// attempt inspects the slot, and repairs it unless a relay has taken it. It records a failure for status.
+// attempt inspects the slot, and repairs it unless a relay has taken it or the server is a standby. A refusal is only a
+// warning if the slot can still deliver. A failure is recorded for status, unless it is a refusal, a migration's
+// interruption or the end of ctx.
 func (h *healer) attempt(ctx context.Context) (done *Plan, err error) {
 	h.state, err = h.state.Reinspect(ctx, h.conn, h.Slot)
 	if err != nil {
@@ -129,8 +131,9 @@ func (h *healer) attempt(ctx context.Context) (done *Plan, err error) {
 	return done, reconcile.RepairFailed(ctx, h.conn, h.Slot, err)
 }
 
-// run replaces the slot if that is needed, and then settles the journal and the duty. Success and a refusal both close
-// the journal. Any other error leaves it as it is, so that the next attempt continues.
+// run replaces the slot if that is needed, and returns the plan that it has carried out, nil if the slot stays. Success
+// and a refusal both close the journal, and a refusal also ends the sweep's duty to send. Any other error leaves the
+// journal as it is, so that the next attempt continues.
 func (h *healer) run(ctx context.Context) (done *Plan, err error) {
 	h.journal, err = loadJournal(ctx, h.conn, h.Slot.Slot, h.state.State)
 	if err != nil {
@@ -148,7 +151,7 @@ func (h *healer) run(ctx context.Context) (done *Plan, err error) {
 			return nil, err
 		}
 	}
-	if !h.journal.Open {
+	if !h.journal.Open { // a replacement opens it, so there was none
 		return nil, err
 	}
 	errClose := h.note(ctx, func(j *journal) {
@@ -224,8 +227,10 @@ func (h *healer) ofAllAttempts(last Plan) *Plan {
 	return &last
 }
 
-// admit is the policy of the automatic repair. It needs both the ledger and a readable stream. Unless a refusal
-// applies, it stores what must precede the first event: the duty, if there is one, and the journal.
+// admit decides whether the automatic repair may send, after its comparison and before its first event. It needs both
+// the ledger and a readable stream. Unless a refusal applies, it stores the sweep's duty, if there is one, and notes in
+// the journal that sending begins. It then logs the rolled-back events, and adds the intervals that may be lost to the
+// report.
 func (h *healer) admit(ctx context.Context, c *comparison) error {
 	if err := cmp.Or(c.NoLedger, c.Unreadable); err != nil {
 		return err

@@ -54,7 +54,8 @@ func (h *healer) mustReplace() bool {
 	if h.gone(h.state) {
 		return true
 	}
-	// An interrupted repair may have left its slot without the failover property.
+	// An open journal and a slot that stands where relay created it show a repair that was interrupted at its end. That
+	// may have left the slot without the failover property, so it is replaced again.
 	unfinished := h.journal.Open && h.fresh(h.state)
 	newest := h.state.Newest
 	sentByAnotherSlot := h.state.Replaced(h.Slot, newest.Origin, newest.Position, newest.CommittedAt)

@@ -5,7 +5,9 @@ import (
 	"errors"
 )
 
-// skipsEvents reports whether the slot stands past rows whose events were never stored.
+// skipsEvents compares tables and stream, and reports whether the slot stands past rows whose events were never stored.
+// If it does not, skipsEvents also stores what must precede delivery from that slot. If a refusal forbids leaving the
+// older rows to the sweep, it compares again on the long path.
 func (h *healer) skipsEvents(ctx context.Context) (skips bool, err error) {
 	selected, err := h.selection(ctx)
 	if err != nil {
@@ -36,7 +38,8 @@ func (h *healer) showsSkippedEvents(c *comparison) bool {
 	return neverStored || h.state.Recreated(h.Slot) && c.mayHaveSkipped()
 }
 
-// letSlotStay stores what must precede delivery from a slot that has skipped none of the compared rows.
+// letSlotStay stores what must precede delivery from a slot that has skipped none of the compared rows: the duty to
+// sweep the rows that were not compared, and for a recreated slot the note that it was examined.
 func (h *healer) letSlotStay(ctx context.Context, c *comparison) error {
 	if err := h.mayLeaveRest(ctx, c); err != nil {
 		return err

@@ -9,7 +9,8 @@ import (
 	"github.com/relay/relay/internal/postgres/state"
 )
 
-// selection chooses between the short path and the long one.
+// selection returns the rows to compare: only the recent ones on the short path, and on the long path all that no sweep
+// has verified. It keeps the facts behind that choice in h.path.
 func (h *healer) selection(ctx context.Context) (reconcile.Selection, error) {
 	path, err := reconcile.InspectPath(ctx, h.conn, h.Slot, h.state.State, h.Sweeps)
 	if err != nil {
@@ -26,8 +27,9 @@ func (h *healer) selection(ctx context.Context) (reconcile.Selection, error) {
 // The examination is then repeated on the long path.
 var errWouldRefuse = errors.New("relay would refuse to send a skipped event")
 
-// mayLeaveRest returns errWouldRefuse if the rows before the lookback must not be left to the sweep. A slot that stays
-// may have skipped some of them, and the sweep would send those, so the refusals must be applied now.
+// mayLeaveRest returns errWouldRefuse if the comparison took the short path, and the older rows must not be left to the
+// sweep. A slot that stays may have skipped some of them, and the sweep would send those without applying the refusals,
+// so they are applied now.
 func (h *healer) mayLeaveRest(ctx context.Context, c *comparison) error {
 	if !c.Selection.OnShortPath() {
 		return nil
@@ -39,8 +41,9 @@ func (h *healer) mayLeaveRest(ctx context.Context, c *comparison) error {
 	return err
 }
 
-// leaveRest stores the duty to sweep if the comparison has seen only the rows of its lookback. It has selected those by
-// created_at, which does not prove that the older ones were delivered (I13).
+// leaveRest leaves the older rows to the audit's sweep, by storing the duty to send them, if the comparison took the
+// short path and so has seen only the recent rows. It has selected those by created_at, which does not prove that the
+// older ones were delivered (I13). On the long path leaveRest only logs.
 func (h *healer) leaveRest(ctx context.Context, c *comparison) error {
 	if !c.Selection.OnShortPath() {
 		h.Log.Info("compared all rows that no sweep has verified",
@@ -52,8 +55,8 @@ func (h *healer) leaveRest(ctx context.Context, c *comparison) error {
 	return audit.Owe(ctx, h.conn, h.Slot.Slot, h.state.At)
 }
 
-// endDuty keeps a leader from sending, under the duty of an earlier repair, what this one refuses to send. Its sweep
-// then only reports.
+// endDuty ends the sweep's duty to send missing events, if an earlier repair has left one. Otherwise a leader would
+// send what this repair refuses to send. The sweep then only reports.
 func (h *healer) endDuty(ctx context.Context) error {
 	if !h.state.KeepsLedger() {
 		return nil

@@ -34,7 +34,9 @@ type journal struct {
 
 func journalSection() state.Section[journal] { return state.Section[journal]{Name: "heal", Version: 1} }
 
-// loadJournal reads the journal, without what it says of another server. It is empty for a role that cannot.
+// loadJournal reads the journal of the slot's repairs. It is empty for a role without all privileges on relay_state. If
+// it was written before a restart or a failover, only Open is kept. Healed keeps only the repairs within
+// healing.LoopPeriod.
 func loadJournal(ctx context.Context, conn *pgx.Conn, name string, s slot.State) (journal, error) {
 	if !s.KeepsLedger() {
 		return journal{}, nil
@@ -74,8 +76,9 @@ func (j *journal) recallDoubts(c *comparison) {
 // onlyRecentHoles reports whether the ledger has no holes other than those that the loss of the slot has opened.
 func (c *comparison) onlyRecentHoles() bool { return c.doubts.Recent || c.doubts.Holes == 0 }
 
-// noteManual is the policy of a repair to which the operator has agreed. It refuses nothing, and notes in the journal
-// what the next repair must know if this one is interrupted.
+// noteManual notes in the journal what the next repair must know if this manual one is interrupted: that it may have
+// stored events, and whether all holes of the ledger come from the loss of this slot. It is the policy of a repair to
+// which the operator has agreed, and so refuses nothing.
 func noteManual(ctx context.Context, conn *pgx.Conn, c *comparison) error {
 	if !c.State.KeepsLedger() {
 		return nil

@@ -13,8 +13,10 @@ import (
 	"github.com/relay/relay/internal/evidence/verdict"
 )
 
-// SendLate is the leader's part of a repair that has compared only its lookback. It sends the rows of a slice that
-// were never stored and are not parked, and returns how many it has sent and how many others there lack their events.
+// SendLate is the leader's part of a repair that has compared only the recent rows. It compares a slice of the older
+// rows, and sends those that were never stored and are not parked. It returns how many it has sent, and how many others
+// there still lack their events.
+//
 // It compares under the repair's lock, so no other repair can have sent them in between (I12). After a migration it
 // compares again itself, because the audit's next pass would not miss the rows that the migration has destroyed.
 func (h Heal) SendLate(ctx context.Context, rows rowset.Slice, o reconcile.Options) (sent, left uint64, err error) {

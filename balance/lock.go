@@ -14,7 +14,8 @@ import (
 	"github.com/relay/relay/internal/text/quote"
 )
 
-// exclusively runs do unless another repair of the slot is under way.
+// exclusively runs do under the slot's repair lock, or returns ErrBusy if another repair has it. do gets the lock's
+// connection, or one of its own behind a pooler, where the lock occupies a transaction.
 func (cfg Config) exclusively(ctx context.Context, do func(context.Context, *pgx.Conn) error) error {
 	patient := servers.KeptAlive(servers.Setting(cfg.Config, pgtext.Unlimited))
 	return patient.WithPostgres(ctx, func(ctx context.Context, lock *pgx.Conn) error {
@@ -27,9 +28,9 @@ func (cfg Config) exclusively(ctx context.Context, do func(context.Context, *pgx
 	})
 }
 
-// leased is like the method exclusively, but for a process that nobody watches. The lock's connection sends heartbeats.
-// If they stop for Heal.Timeout, PostgreSQL ends the session and so releases the lock. If the server does not answer
-// them for as long, the watchdog ends do's context.
+// leased runs do under the slot's repair lock, for a process that nobody watches. The lock's connection sends
+// heartbeats. If they stop for Heal.Timeout, PostgreSQL ends the session and so releases the lock. If the server does
+// not answer them for as long, the watchdog ends do's context.
 func (h Heal) leased(ctx context.Context, do func(context.Context, *pgx.Conn) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

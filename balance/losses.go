@@ -16,8 +16,9 @@ import (
 // commitSkew allows for a transaction that reads the clock before another one, and writes its commit record after it.
 const commitSkew = 100 * time.Millisecond
 
-// reportLosses reports the times of which a comparison proves nothing: the recorded ones, and the present outage unless
-// the rows have stayed. retention is the age at which relay deletes delivered rows, or 0.
+// reportLosses sets the report's MayBeLost: the times without a slot whose rows may have been deleted, so that no
+// comparison can find their events. These are the recorded intervals, and the latest outage unless the tables have
+// evidently kept its rows. retention is the age at which relay deletes delivered rows, or 0.
 func (c *comparison) reportLosses(ctx context.Context, retention time.Duration) error {
 	losses := c.State.Losses(c.Slot)
 	outage := c.State.Outage(c.Slot)
@@ -25,8 +26,8 @@ func (c *comparison) reportLosses(ctx context.Context, retention time.Duration) 
 	if c.SlotGone {
 		outage.To = c.State.At
 	}
-	// The last delivered row may be in a table that is not compared. Then a repair leaves a gap, which the next one
-	// looks at.
+	// The evidence needs the last delivered row, which may be in a table that is not compared. Then a repair leaves a
+	// gap, which the next one looks at.
 	partial := rowset.Hidden(c.Skipped) != nil || len(c.State.JudgeServed(c.Slot)) > 0
 	noOutage := !c.SlotGone && !outage.Gap
 	if c.NeverServed || partial || noOutage {
@@ -52,7 +53,8 @@ func (c *comparison) reportLosses(ctx context.Context, retention time.Duration) 
 	case !outage.Continued && deliveredUntil.After(outage.From): // the outage began later than the record shows
 		outage.From = deliveredUntil
 	}
-	// What an interrupted repair has sent says nothing about the rows that it could not send.
+	// If an interrupted repair has recorded the outage's first part as a loss, the rest is one too: what that repair
+	// has sent says nothing about the rows that it could not send.
 	doubtful := rows.MayBeLost() || outage.Continued && c.SlotGone
 	hasInterval := !outage.From.IsZero() && outage.From.Before(outage.To)
 	if doubtful && hasInterval {
@@ -70,8 +72,9 @@ func (c *comparison) keepsDelivered(ctx context.Context, by time.Time) (kept boo
 	return kept, err
 }
 
-// acceptLosses clears the intervals that may be lost, through a time. It first records a new gap, whose interval
-// would otherwise go on growing.
+// acceptLosses records that the operator accepts the intervals that may be lost, through a time. If the slot was
+// recreated and its record lacks that gap, it records the gap first, because the outage's interval would otherwise go
+// on growing.
 func (c *comparison) acceptLosses(ctx context.Context, conn *pgx.Conn, through time.Time) error {
 	gap := c.State.NewGap(c.Slot)
 	// Somebody has finished creating a slot without a repair, and the slot's record does not have that gap yet.

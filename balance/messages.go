@@ -13,8 +13,8 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// reportMessages counts the unusual messages, and reads the newest of each kind as examples. conn is outside the
-// snapshot.
+// reportMessages adds the stream's anomalies to the report: messages that are duplicates, out of order, without a row,
+// or rolled back. It counts them, and reads the newest of each kind as examples. conn is outside the snapshot.
 func (c *comparison) reportMessages(ctx context.Context, conn *pgx.Conn) error {
 	const anomalies = reconcile.RolledBack + 1
 	kinds := [anomalies]Kind{Doubled, OutOfOrder, WithoutRow, WithoutRow}
@@ -73,8 +73,8 @@ func (c *comparison) messagesAt(ctx context.Context, sequences []uint64) (all []
 	return all, nil
 }
 
-// stillWithoutRow looks for rows in a new snapshot: a transaction that was committing can be in the stream, and not in
-// the first one.
+// stillWithoutRow returns those of the messages that have no row in a new snapshot either, and takes the others off the
+// report's count. A transaction that was committing can be in the stream, and not in the comparison's snapshot.
 func (c *comparison) stillWithoutRow(
 	ctx context.Context, conn *pgx.Conn, messages []stream.Message,
 ) ([]stream.Message, error) {

@@ -40,7 +40,8 @@ func (c *comparison) parkReused(ctx context.Context, conn *pgx.Conn) error {
 	return err
 }
 
-// storeResult stores what the comparison has found. If nothing is missing, it closes the slot's gap. No row can be read
+// storeResult stores what a comparison of all rows has found. It writes the ledger, updates the parked ids, closes the
+// slot's gap if nothing is missing, and saves the summary for status. It ends the snapshot, so no row can be read
 // afterwards.
 func (c *comparison) storeResult(ctx context.Context, conn *pgx.Conn) error {
 	if c.State.Publication == nil || !c.Selection.AllRows() {
@@ -61,7 +62,8 @@ func (c *comparison) storeResult(ctx context.Context, conn *pgx.Conn) error {
 	}
 	f := c.filled(r.Counts[Earlier], r.Counts[Missing]+r.Count(Unknown))
 	f.Stored = slices.Concat(tally.Resolved, tally.Lost)
-	// This makes room for Unsent. RecordRepair reports a missing privilege.
+	// Unparking comes first, to make room in the list for f.Unsent. A missing privilege is left for RecordRepair to
+	// report.
 	if err := slot.Unpark(ctx, conn, c.Slot, f.Stored); err != nil && !errors.Is(err, state.ErrUnavailable) {
 		return err
 	}
@@ -82,8 +84,9 @@ func (c *comparison) storeResult(ctx context.Context, conn *pgx.Conn) error {
 	return reconcile.SaveSummary(ctx, conn, c.Slot.Slot, &summary)
 }
 
-// recordRepair records with the slot that nothing is missing, and adds the statements for the publication's owner to
-// the report.
+// recordRepair records with the slot that nothing is missing. If the role may not, the report's NoteSQL gets the
+// statement for the publication's owner. Otherwise, if rows from before relay's service are left unsent, its SettledSQL
+// gets the statement which declares that they need not be sent.
 func (c *comparison) recordRepair(ctx context.Context, conn *pgx.Conn, f slot.Filled) (err error) {
 	r := c.report
 	r.NoteSQL, err = c.State.RecordRepair(ctx, conn, c.Slot, f)

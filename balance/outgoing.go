@@ -42,7 +42,8 @@ const (
 	mostWriters = 1 << 14
 )
 
-// add notes the commit time of a delivered row's event under the row's xmin.
+// add notes the commit time of a delivered row's event under the row's xmin. If the rows of one xmin have events with
+// different commit times, that transaction has updated or rewritten them, and add marks it as rewritten.
 func (w writers) add(v reconcile.Verdict) {
 	if v.Kind != verdict.Stored && v.Kind != verdict.Expired {
 		return
@@ -101,8 +102,9 @@ func byRank(a, b event) int {
 	return cmp.Or(t.compare(u), cmp.Compare(t.heap, u.heap), cmp.Compare(t.block, u.block), cmp.Compare(t.line, u.line))
 }
 
-// guessed reports whether only their pages order two of the events. A page fills in the order of the inserts, but a
-// small row can go to an earlier page than its predecessor.
+// guessed reports whether the order of some events is a guess: two of them have the same rank, and lie on different
+// pages. Within a page the rows follow the order of the inserts, but a small row can go to an earlier page than its
+// predecessor.
 func guessed(events *extsort.Sorter[event]) (bool, error) {
 	sorted := events.Sorted()
 	for sorted.Peek() != nil {
@@ -116,8 +118,9 @@ func guessed(events *extsort.Sorter[event]) (bool, error) {
 	return false, sorted.Err()
 }
 
-// choose selects the missing events, those that a lost slot has left in doubt, and the earlier and unknown ones that
-// meet where. All must meet only. The caller closes the events.
+// choose returns the events that a repair sends, in the order of sending: the missing ones, those that a lost slot has
+// left in doubt, and the earlier and unknown ones that meet the SQL condition where. Each must also meet the SQL
+// condition only. An empty where adds none, and an empty only excludes none. The caller closes the events.
 func (c *comparison) choose(ctx context.Context, conn *pgx.Conn, where, only string) (*outgoing, error) {
 	if err := cmp.Or(c.Rows.CheckCondition(ctx, where), c.Rows.CheckCondition(ctx, only)); err != nil {
 		return nil, err
@@ -161,7 +164,8 @@ func byAggregateAndNumber(a, b event) int {
 	return cmp.Or(cmp.Compare(a.aggregate, b.aggregate), cmp.Compare(a.number, b.number), byRank(a, b))
 }
 
-// collect reads the rows to send, and orders their events.
+// collect reads the rows to send into ch.chosen, and orders their events. It reads first those that are sent in any
+// case, and then those that the SQL condition where asks for. All must meet the SQL condition only.
 func (ch *chooser) collect(ctx context.Context, where, only string) (err error) {
 	c := ch.from
 	sentUnasked := func(a reconcile.Verdict) bool { return kindOf(a.Kind) == Missing || c.doubts.Resends(a.Rule) }
@@ -185,7 +189,9 @@ func (ch *chooser) collect(ctx context.Context, where, only string) (err error) 
 	return err
 }
 
-// add takes a row's event, unless that can never be stored.
+// add chooses a row's event for sending, unless it can never be stored. It counts the event, and gives it its rank in
+// the order of sending. An event with a number in its aggregate waits in ch.ranked and ch.numbered, until rankByNumbers
+// adds it to the chosen ones.
 func (ch *chooser) add(a reconcile.Verdict, order rowset.Order, ev *outbox.Event) {
 	if ch.from.rules.Judge(ev) != nil {
 		return
@@ -217,7 +223,8 @@ func (ch *chooser) add(a reconcile.Verdict, order rowset.Order, ev *outbox.Event
 	ch.numbered.Add(e)
 }
 
-// count adds an event to the figures of the plan.
+// count adds an event to the figures of the plan: its kind and size, whether it is late, and whether it lacks a commit
+// time of its own. An event is late if it is older than the stream's newest one, behind which it will be stored.
 func (ch *chooser) count(a reconcile.Verdict, order rowset.Order, ev *outbox.Event) {
 	s := ch.chosen
 	s.counts[a.Kind]++
@@ -235,9 +242,12 @@ func (ch *chooser) count(a reconcile.Verdict, order rowset.Order, ev *outbox.Eve
 	}
 }
 
-// rankByNumbers adds the events with a number to the chosen ones. An UPDATE hides when a row was committed, so inside
-// an aggregate the numbers decide. The aggregate keeps the ranks that its events have: the event with the lowest number
-// gets the first of them, and so on.
+// rankByNumbers adds the events that have a number in their aggregate to the chosen ones. An UPDATE hides when a row
+// was committed, so inside an aggregate the numbers decide the order. The aggregate keeps the ranks that its events
+// have: the event with the lowest number gets the first of them, and so on.
+//
+// ch.ranked and ch.numbered have the same events, both sorted by aggregate first. So each pair below is of one
+// aggregate.
 func (ch *chooser) rankByNumbers() error {
 	ranks := ch.ranked.Sorted()
 	events := ch.numbered.Sorted()

@@ -10,8 +10,8 @@ import (
 	"github.com/relay/relay/internal/evidence/rowset"
 )
 
-// expect replaces the plan by the chosen events, so that the next comparison can report those whose rows have vanished.
-// done is the number of events at their beginning that are dealt with, and are left out.
+// expect remembers the chosen events in r.planned, in place of the earlier ones, so that the next comparison can report
+// those whose rows have vanished. It leaves out the first done events, which are dealt with.
 //
 // An event of the earlier plan that is not chosen again can be forgotten, because the review has just found its row.
 // Either the comparison has selected that row and has a verdict on it, or the sweep will compare it.
@@ -28,8 +28,9 @@ func (r *Repair) expect(chosen *outgoing, done uint64) error {
 	})
 }
 
-// compare is the comparison of a repair, which first accounts for what the repair has planned and not sent. It logs the
-// vanished events at once, because the repair may yet fail.
+// compare makes a comparison for a repair. Before it calls do, it reviews the events that the repair has planned and
+// not sent, and logs those whose rows have vanished: at once, because the repair may yet fail. It sets r.unreviewed if
+// the comparison gives way to a migration, which may remove further rows.
 func (r *Repair) compare(
 	ctx context.Context, conn *pgx.Conn, s reconcile.Selection, o reconcile.Options,
 	do func(context.Context, *comparison) error,

@@ -26,8 +26,9 @@ func (r *Repair) checkPredecessor(ctx context.Context, c *comparison) error {
 	}
 }
 
-// startOver returns the steps that undo the set-up, and repeat the repair. The ledger has to go too: it would make the
-// rows since the first slot missing, and those are sent whatever the condition says, in the order of their last update.
+// startOver returns the fix for a slot that was created while another publisher ran: the steps that undo the set-up,
+// and repeat the repair. The ledger has to go too. With it, the rows since the first slot would count as missing, and a
+// repair sends those whatever --where says, in the order of their last update.
 func (r *Repair) startOver(c *comparison) string {
 	steps := []string{
 		"stop that publisher; then, if the table has every unsent event, undo the set-up and repeat the repair:",

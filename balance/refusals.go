@@ -76,8 +76,9 @@ func (h *healer) findSecondPrimary(ctx context.Context) (address string, err err
 	}
 }
 
-// refusalFacts returns the facts about the events that the stream has had, and this database has not.
-// [reconcile.Inquiry] explains repairing and watch.
+// refusalFacts returns the facts about the events that the stream has had, and this database has not: whether they were
+// rolled back or come from a second primary, and whether their ids can be issued again. repairing means that an earlier
+// repair from this server may have stored events. watch is how long the stream may be watched for a second primary.
 func (c *comparison) refusalFacts(
 	ctx context.Context, conn *pgx.Conn, repairing bool, watch time.Duration,
 ) (healing.Facts, reconcile.History, error) {
@@ -127,7 +128,8 @@ func (h *healer) checkStanding(ctx context.Context) error {
 	return refuse(f)
 }
 
-// checkHistory applies the refusals that need the comparison.
+// checkHistory applies the refusals that need the comparison, and returns the database's history. It also lets the
+// comparison send the rows in doubt that an interrupted repair was sending.
 func (h *healer) checkHistory(ctx context.Context, c *comparison) (reconcile.History, error) {
 	f, past, err := c.refusalFacts(ctx, h.conn, h.journal.hasSent(), time.Second)
 	if err != nil {

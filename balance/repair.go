@@ -132,7 +132,8 @@ type manual struct {
 	made     replaced // by the slot's replacement; zero if there was none
 }
 
-// run is the repair under its lock. The report is never nil.
+// run is the repair under its lock. It creates relay_state if the role may, repairs, and compares again. The report is
+// never nil. agreed means that a plan was agreed to outside a dry run, or that events were sent.
 func (r *Repair) run(ctx context.Context, conn *pgx.Conn) (report *Report, agreed bool, err error) {
 	if !r.DryRun {
 		if err := state.Ensure(ctx, conn, r.Slot.Publication); err != nil && !errors.Is(err, state.ErrUnavailable) {
@@ -166,17 +167,20 @@ func (m *manual) attempt(ctx context.Context) error {
 		m.agreed = agreed && !m.DryRun // a dry run shows its plan, and carries nothing out
 		m.report = c.report
 		m.slotGone = c.SlotGone
+		// The later comparisons need these facts, and may no longer find them once the repair has changed something.
 		m.options.Prior = reconcile.Prior{
 			NeverServed: c.NeverServed,
 			RolledBack:  max(c.RolledBack, m.options.Prior.RolledBack),
 		}
 		return err
 	})
-	if m.consent.refusal != nil { // it stands, also if the comparison has given way during the question
+	// An error of Agree ends the repair, even if the comparison has given way to a migration during the question.
+	if m.consent.refusal != nil {
 		return m.consent.refusal
 	}
 	if errors.Is(err, errLeaderBehind) {
-		// An uninterrupted repair would have sent those events, whatever the leader does.
+		// Events of the agreed plan look pending until the leader has caught up. An uninterrupted repair would have
+		// sent them, whatever the leader does, so this one waits and tries again.
 		m.Log.Info("waiting for the relay without a limit", "reason", err)
 		m.options.Wait = reconcile.Forever
 		return m.attempt(ctx)
@@ -214,7 +218,9 @@ func (m *manual) finalReport() *Report {
 	return report
 }
 
-// planAndSend asks about the plan. Beside a living slot it also carries it out.
+// planAndSend chooses the events to send, applies the refusals, and asks the operator about the plan. Beside a living
+// slot it then sends the events. If the slot is gone, it leaves the sending to the slot's replacement. With nothing to
+// do, it only stores the comparison's result.
 func (r *Repair) planAndSend(ctx context.Context, conn *pgx.Conn, c *comparison) (agreed bool, err error) {
 	j, err := loadJournal(ctx, conn, r.Slot.Slot, c.State.State)
 	if unlessUnavailable(err) != nil {
@@ -241,7 +247,8 @@ func (r *Repair) planAndSend(ctx context.Context, conn *pgx.Conn, c *comparison)
 			return false, err
 		}
 	}
-	// If an attempt finds fewer events than are left of the agreed plan, the others may only look pending.
+	// An attempt after a migration can find fewer events than are left of the agreed plan. If the slot has not caught
+	// up, the others may only look pending, so the caller must wait for it.
 	planHasShrunk := plan.Send < r.consent.rest(r.sending.sent)
 	if c.report.Undecided && planHasShrunk {
 		return false, errLeaderBehind
@@ -271,7 +278,8 @@ func (r *Repair) planAndSend(ctx context.Context, conn *pgx.Conn, c *comparison)
 	return true, r.send(ctx, conn, c, chosen, repairOrigin(c.Comparison), c.Rows.End)
 }
 
-// endWithoutSending ends a repair that has nothing to send.
+// endWithoutSending ends a repair that has nothing to send, and stores the comparison's result unless it is a dry run.
+// It fails if missing events may have been overlooked: the slot has not caught up, or row security hides a table.
 func (r *Repair) endWithoutSending(ctx context.Context, conn *pgx.Conn, c *comparison) error {
 	if !r.DryRun {
 		if err := c.storeResult(ctx, conn); err != nil {
@@ -284,8 +292,10 @@ func (r *Repair) endWithoutSending(ctx context.Context, conn *pgx.Conn, c *compa
 	return rowset.Hidden(c.Skipped)
 }
 
-// checkHistory keeps a clone from sending its events into the original's stream, and adds the advice on ids to the
-// plan.
+// checkHistory refuses the repair if another primary has delivered to the stream, unless TakeOver is set. That keeps a
+// clone from sending its events into the original's stream. If the ids of rolled-back events can be issued again, it
+// adds the statements against that to the plan. hasSent means that an earlier repair from this server may have stored
+// events.
 func (r *Repair) checkHistory(ctx context.Context, conn *pgx.Conn, c *comparison, hasSent bool, plan *Plan) error {
 	watch := 3 * time.Second // for which the stream may be watched for the events of a second primary
 	if r.TakeOver {

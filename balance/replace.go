@@ -46,7 +46,8 @@ func (r *Repair) replaceSlot(
 	return done, err
 }
 
-// fill records the comparison, and sends the events from before the new slot.
+// fill sends the missing events from before a new slot, and writes the comparison to the ledger. It returns the plan
+// that it has carried out, and what to record with the new slot.
 func (r *Repair) fill(
 	ctx context.Context, conn *pgx.Conn, c *comparison, b slot.Before,
 ) (Plan, slot.Filled, error) {
@@ -61,16 +62,16 @@ func (r *Repair) fill(
 	if err := c.recordLosses(ctx, conn); err != nil {
 		return Plan{}, slot.Filled{}, err
 	}
-	// As a rule the comparison is recorded before the sending. But the record closes the holes, and lists the unknown
-	// rows as such for good. So if rows in doubt are to be sent, the record follows the sending: the next repair must
-	// find them if this one is interrupted.
+	// As a rule the comparison is written to the ledger before the sending. But that closes the ledger's holes, and
+	// lists the unknown rows as such for good. So if rows that the lost slot's holes leave in doubt are to be sent, the
+	// write follows the sending: the next repair must find them if this one is interrupted.
 	inDoubt := c.doubts.Recent && c.doubts.AtHole > 0
 	if !inDoubt {
 		if err := c.preserveEvidence(ctx, conn); err != nil {
 			return Plan{}, slot.Filled{}, err
 		}
 	}
-	// The new slot covers these positions, so no relay looks for the messages.
+	// The messages get positions just before the new slot's begin, so no relay searches the stream for them.
 	err = r.send(ctx, conn, c, chosen, outbox.Origin{Slot: r.Slot.Slot, System: b.System}, b.Begin-1)
 	if err == nil && inDoubt {
 		err = c.preserveEvidence(ctx, conn)
@@ -97,14 +98,15 @@ func (c *comparison) filledBy(chosen *outgoing, unattended bool) slot.Filled {
 	r := c.report
 	sentEarlier := chosen.counts[verdict.Earlier]
 	sentOthers := uint64(chosen.events.Len()) - sentEarlier
+	// open counts the missing and unknown events that stay unsent. With any of them, the new slot begins after a gap.
 	open := r.Counts[Missing] + r.Count(Unknown) - sentOthers
 	// The ledger keeps the rows that it lists as unknown, so they open no gap, which would stop the next automatic
 	// repair.
 	if unattended {
 		open -= c.doubts.Noted
 	}
-	// Rows from before relay's service may lie behind the horizon, where this comparison has not looked. With Left
-	// above 0, the slot's record keeps what it says of them.
+	// A comparison beyond the horizon leaves out the rows that a sweep has verified, and so may not have seen unsent
+	// rows from before relay's service. Left is therefore at least 1, which keeps what the slot's record says of them.
 	if c.Selection.BeyondHorizon() {
 		return slot.Filled{
 			Left: max(1, r.Counts[Earlier]), Unsent: c.unsent, MayBeLost: r.MayBeLost, Incomplete: open > 0,

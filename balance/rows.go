@@ -31,7 +31,8 @@ func owed(a reconcile.Verdict) bool {
 	return a.Kind == verdict.Missing || a.Kind == verdict.Removed || a.Kind == verdict.Reused
 }
 
-// reportRows counts the verdicts, and reads the examples.
+// reportRows puts the verdicts on all rows into the report: their counts, examples, and what could not be compared. On
+// the way it collects in c what a repair needs, above all c.absent, the rows that are neither settled nor pending.
 func (c *comparison) reportRows(ctx context.Context) error {
 	r := c.report
 	var examples []reconcile.Verdict
@@ -84,8 +85,9 @@ func (c *comparison) reportRows(ctx context.Context) error {
 	return err
 }
 
-// reportExamples reads the examples of each kind. If a kind has more events than are named, a row that has changed
-// since the snapshot is left out: beside retention, some of many expired rows are always gone.
+// reportExamples reads the rows of the examples, and adds them to the report. A row that has changed since the snapshot
+// is an error only if the report names all events of its kind. Where the examples are just a sample, that error is
+// ignored: beside retention, some of many expired rows are always gone.
 func (c *comparison) reportExamples(ctx context.Context, examples []reconcile.Verdict) error {
 	var complete, sample []reconcile.Verdict
 	for _, v := range examples {
@@ -104,7 +106,9 @@ func (c *comparison) reportExamples(ctx context.Context, examples []reconcile.Ve
 	return c.fetchAll(ctx, complete, "", add)
 }
 
-// reportOwed counts a row whose event relay owes: as missing, as one with a reused id, or as unstorable.
+// reportOwed counts a row whose event relay owes: as missing, as one with a reused id, or as unstorable. No repair
+// sends the last two kinds, so it lists their ids in c.unsent, to be parked. The first unstorable row gives the report
+// its MendSQL.
 func (c *comparison) reportOwed(a reconcile.Verdict, _ rowset.Order, ev *outbox.Event) {
 	r := c.report
 	kind := kindOf(a.Kind)

@@ -14,7 +14,9 @@ const (
 	overlap = 100 * time.Millisecond // the times of two commits can differ so much from their order
 )
 
-// seek looks for the message where the time of its row or id suggests. Not finding it there proves nothing.
+// seek looks for the event's message, and sets t.Message if it finds it. Without a row it reads from Config.Since on,
+// if that is set. Otherwise it reads around the time committed, which is the row's and zero if it is not known. Failing
+// that, it tries the time in the id, and then the newest messages. Not finding the message proves nothing.
 func (cfg Config) seek(ctx context.Context, r *stream.Reader, t *Trace, committed time.Time) error {
 	switch {
 	case t.Table == nil && !cfg.Since.IsZero():
@@ -43,8 +45,9 @@ func (cfg Config) scanAround(ctx context.Context, r *stream.Reader, t *Trace, at
 	return cfg.scan(ctx, r, t, from, at.Add(soon))
 }
 
-// scan reads from a sequence until it has the event's message, has read Config.Most messages, or has passed the commit
-// time until. If until is zero, no time ends it.
+// scan reads the stream from a sequence on, and sets t.Message if it finds the event's message. It also ends when it
+// has read Config.Most messages, unless that is 0, or has passed the commit time until, unless that is zero. For an
+// event without a row, reaching Config.Most is ErrMost.
 func (cfg Config) scan(ctx context.Context, r *stream.Reader, t *Trace, from uint64, until time.Time) error {
 	const progressEvery = 20_000
 	key := stream.KeyOf(t.ID)

@@ -87,12 +87,12 @@ func (r *Repair) send(
 	return nil
 }
 
-// awaitReceipts waits for the recorder, which may need a free connection. Once a consumer has removed a message, only
-// its receipt shows that it was sent.
+// awaitReceipts waits until the recorder has written the receipts, for which it may need a free connection. Once a
+// consumer has removed a message, only its receipt shows that it was sent.
 //
 // While the snapshot lasts the wait is limited, because the snapshot may have the connection that the recorder needs.
-// The recorder warns of what it gives up. After giving way there is no limit: the next attempt would send those events
-// again.
+// Reaching the limit is no error: the recorder warns of the receipts that it gives up. If the snapshot has given way to
+// a migration, there is no limit, because the next attempt would send the events without a receipt again.
 func (c *comparison) awaitReceipts(ctx context.Context, recorder *ledger.Recorder) error {
 	limited, cancel := context.WithTimeout(ctx, receiptsTimeout)
 	defer cancel()
@@ -105,7 +105,8 @@ func (c *comparison) awaitReceipts(ctx context.Context, recorder *ledger.Recorde
 	return ctx.Err()
 }
 
-// unpark takes ids off the parked list, also after a signal: it stands in for their receipts.
+// unpark takes the ids of sent events off the parked list, even if ctx has ended, as after a signal. Without a ledger,
+// only that keeps the next repair from sending them again.
 func (r *Repair) unpark(ctx context.Context, conn *pgx.Conn, ids []string) error {
 	if len(ids) == 0 {
 		return nil

@@ -55,7 +55,8 @@ type unsentIDs struct {
 	afterFork  int64 // the lowest of a row that was committed after the fork; 0 if there is none
 }
 
-// add notes an owed row. accounted tells whether the ledger accounts for the stream sequence of its verdict.
+// add notes the id of a row whose event relay owes, to find out later whether the sequence has issued ids twice. If the
+// stream has another event with that id, accounted tells whether the ledger accounts for that message's sequence.
 func (u *unsentIDs) add(a reconcile.Verdict, id string, accounted bool) {
 	if a.Kind == verdict.Reused && a.Sequence() != 0 && !accounted {
 		u.reissued++
@@ -64,7 +65,7 @@ func (u *unsentIDs) add(a reconcile.Verdict, id string, accounted bool) {
 	if a.Kind == verdict.Reused && !a.Shared && len(u.reused) < mostUnsent {
 		u.reused = append(u.reused, id)
 	}
-	n, _ := strconv.ParseInt(id, 10, 64) // no sequence issues any other id
+	n, _ := strconv.ParseInt(id, 10, 64) // 0 if the id is no number, and so not from a sequence
 	u.highest = max(u.highest, n)
 	if a.Rule.AfterFork() {
 		u.afterFork = least(u.afterFork, n)
@@ -110,14 +111,20 @@ type reissue struct {
 // idRange has the ids from first to last. first is 0 if it is not known.
 type idRange struct{ first, last int64 }
 
-// reissuable returns the ids that the sequence has issued since the fork, or will issue, and that a rolled-back event
-// may have had. last is 0 if that is not known.
+// reissuable returns the range of ids that the sequence has issued since the fork, or will issue, and that a
+// rolled-back event may have had. An end of the range is 0 if it is not known. possible is false if there is no such
+// id.
+//
+// lost describes the ids of the rolled-back events, of which lost.unseen are no longer in the stream. rows describes
+// the ids of the unsent rows.
 func reissuable(s serial, lost rolledBackIDs, rows unsentIDs) (r idRange, possible bool) {
 	issued := max(s.last, rows.highest)
 	if s.cached { // the ids are not issued in order, so no id tells which others have been issued
 		issued = 0
 		rows = unsentIDs{}
 	}
+	// The range begins at the lowest of these: the next id, the ids of rows from after the fork, and the rolled-back
+	// ids that a row has got already.
 	if issued != 0 {
 		r.first = least(issued+1, rows.afterFork)
 	}
@@ -136,7 +143,8 @@ func reissuable(s serial, lost rolledBackIDs, rows unsentIDs) (r idRange, possib
 	default: // the sequence has been advanced past the unseen events
 		r.last = lost.highest
 	}
-	// PostgreSQL logs a sequence ahead of its use, so a promotion skips up to 32 ids.
+	// The range can be empty even if nobody has advanced the sequence. PostgreSQL logs a sequence ahead of its use, so
+	// a promotion skips up to 32 ids.
 	return r, r.first <= r.last
 }
 
@@ -144,6 +152,8 @@ func reissuable(s serial, lost rolledBackIDs, rows unsentIDs) (r idRange, possib
 // returns the statements that advance the sequence, and that renumber the rows which have such an id by then.
 func (c *comparison) reissue(ctx context.Context, conn *pgx.Conn, h reconcile.History) (reissue, error) {
 	numeric := h.NumericID || slices.ContainsFunc(c.Rows.Tables, rowset.Table.NumericID)
+	// The sequence is examined only if events with numeric ids were rolled back, and the slot is gone. Otherwise it
+	// counts as possible if the newest rolled-back message has a numeric id.
 	if h.RolledBack == 0 || !numeric || !c.SlotGone {
 		return reissue{possible: h.NumericID}, nil
 	}
@@ -161,7 +171,7 @@ func (c *comparison) reissue(ctx context.Context, conn *pgx.Conn, h reconcile.Hi
 	}
 	next := "nextval(" + quote.SQL(s.name) + ")"
 	past := fmt.Sprintf("greatest(%s, %d)", next, ids.last)
-	if ids.last == 0 {
+	if ids.last == 0 { // the highest rolled-back id is not known, so skip as many ids as those events may have taken
 		past = fmt.Sprint(next, " + ", lost.reach())
 	}
 	r := reissue{possible: true, advanceSQL: "SELECT setval(" + quote.SQL(s.name) + ", " + past + ");"}
@@ -171,11 +181,12 @@ func (c *comparison) reissue(ctx context.Context, conn *pgx.Conn, h reconcile.Hi
 	return r, nil
 }
 
-// readRolledBack reads the ids of the rolled-back events from the stream. It needs a comparison without a slot, in
-// which those events are the slot's last messages.
+// readRolledBack reads the lowest and the highest id of the rolled-back events from the stream, and counts as unseen
+// the events whose messages it does not find. It needs a comparison without a slot, in which those events are the
+// slot's last messages.
 func (c *comparison) readRolledBack(ctx context.Context, h reconcile.History) (rolledBackIDs, error) {
 	lost := rolledBackIDs{unseen: h.RolledBack, between: c.doubts.AtHole, before: c.LastKey}
-	if h.Named == 0 {
+	if h.Named == 0 { // the stream has none of their messages any more
 		return lost, nil
 	}
 	err := c.Reader().Scan(ctx, h.First, c.Observed.LastSeq, func(m stream.Message) bool {

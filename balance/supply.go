@@ -39,7 +39,8 @@ func newSupply(c *comparison, chosen *outgoing) *supply {
 	return &supply{from: c, sorted: chosen.events.Sorted(), total: uint64(chosen.events.Len())}
 }
 
-// next is for publisher.Supply.Next. A snapshot that has given way ends the supply without an error.
+// next puts the next event to send into ev, and returns false at the end. If the snapshot has given way to a migration,
+// the supply ends without an error, so that the events in flight are still stored. s.interrupted then has the reason.
 func (s *supply) next(ctx context.Context, ev *outbox.Event) (more bool, err error) {
 	if len(s.batch) == 0 {
 		s.batch, err = s.readBatch(ctx)

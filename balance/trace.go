@@ -41,9 +41,9 @@ type Trace struct {
 var ErrMost = reconcile.ErrMost
 
 // Find looks for one event in the tables and in the stream, and changes nothing. A row gets the verdict of [Compare].
-// Without a row it seeks the message by time, since JetStream has no index of ids: from Since, or else by that of a
-// UUIDv7 and among the newest messages. Beside an error the trace is valid as far as it goes: without NATS it has the
-// row, and without the right to read the tables it has the message.
+// JetStream has no index of ids, so without a row Find seeks the message by time: from Config.Since on, or else around
+// the time in a UUIDv7, and among the newest messages. Beside an error the trace is valid as far as it goes: without
+// NATS it has the row, and without the right to read the tables it has the message.
 func Find(ctx context.Context, cfg Config, id string) (t *Trace, err error) {
 	t = &Trace{ID: id, Kind: Unknown}
 	err = cfg.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
@@ -54,6 +54,7 @@ func Find(ctx context.Context, cfg Config, id string) (t *Trace, err error) {
 		}
 		return cfg.traceStream(ctx, conn, t, row)
 	})
+	// The tables could not be read, so the stream has not been searched yet.
 	if !t.Read && ctx.Err() == nil {
 		err = errors.Join(err, cfg.traceStream(ctx, nil, t, tracedRow{}))
 	}
@@ -100,7 +101,8 @@ func (cfg Config) findRow(ctx context.Context, conn *pgx.Conn, t *Trace) (row tr
 	return row, rowset.Hidden(skipped)
 }
 
-// traceStream looks for the event's message, and completes the trace. conn is needed only if the event has a row.
+// traceStream completes the trace after the search for the row. It looks for the event's message, gives the verdict,
+// and adds the stream's consumers if there is a message. conn is needed only if the event has a row.
 func (cfg Config) traceStream(ctx context.Context, conn *pgx.Conn, t *Trace, row tracedRow) error {
 	if id, err := uuid.Parse(t.ID); err == nil && id.Version() == 7 && t.CreatedAt.IsZero() {
 		t.CreatedAt = time.Unix(id.Time().UnixTime())
@@ -143,7 +145,7 @@ func (cfg Config) traceRow(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, t
 	}
 	selected := reconcile.Event(id, hint, cfg.Most)
 	return reconcile.Run(ctx, conn, nc, selected, o, func(ctx context.Context, base *reconcile.Comparison) error {
-		var worst *reconcile.Verdict // of the rows with the id
+		var worst *reconcile.Verdict // several rows can have the id: an unsettled verdict goes before a settled one
 		err := base.Each(ctx, func(v reconcile.Verdict) {
 			if worst == nil || !v.Kind.Settled() {
 				worst = &v
@@ -161,7 +163,8 @@ func (cfg Config) traceRow(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, t
 	})
 }
 
-// describe puts a verdict into the trace, with the message that it rests on, if the stream still has that.
+// describe puts the verdict on a row into the trace: its rule, its kind, and either the event's message or the reason
+// why the stream lacks it.
 func (c *comparison) describe(ctx context.Context, t *Trace, a reconcile.Verdict) error {
 	t.Rule = a.Rule.Name()
 	t.RuleReason = a.Rule.Reason()
@@ -178,7 +181,7 @@ func (c *comparison) describe(ctx context.Context, t *Trace, a reconcile.Verdict
 		if !errors.Is(err, stream.ErrNoMessage) {
 			return err
 		}
-		a.Kind = verdict.Expired // consumed
+		a.Kind = verdict.Expired // the message is gone by now, as when a consumer has removed it
 	}
 	t.Kind = kindOf(a.Kind)
 	t.Reason = c.reason(a)
@@ -195,7 +198,8 @@ func (c *comparison) describe(ctx context.Context, t *Trace, a reconcile.Verdict
 	return err
 }
 
-// whyUnknown says what can be told about an id that nobody knows.
+// whyUnknown returns the reason for the trace of an id for which neither a row nor a message was found. It names the
+// limits of the search.
 func (cfg Config) whyUnknown(t *Trace) string {
 	if t.CreatedAt.IsZero() && cfg.Since.IsZero() {
 		return fmt.Sprintf("nothing tells when the event was written, so only the newest %d messages were looked at; "+

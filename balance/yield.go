@@ -19,9 +19,9 @@ const (
 	logProgressEvery = 10 * time.Second
 )
 
-// yield waits until the leader has confirmed further WAL or has nothing pending. Before the leader can store an event,
-// it must read back all that the repair has sent in its turn. On a slow machine that outlasts any fixed pause, and the
-// next turn would then take its place again.
+// yield gives the leader its turn between two turns of a repair. It waits until the leader has confirmed further WAL or
+// has nothing pending, for mostYield at most. A fixed pause would not do: before the leader can store an event, it must
+// read back all that the repair has just sent, which on a slow machine can outlast any pause.
 func yield(ctx context.Context, conn *pgx.Conn, slot string) error {
 	var first pglogrepl.LSN // the confirmed LSN when the wait began
 	for began := time.Now(); time.Since(began) < mostYield; {

@@ -14,9 +14,9 @@ import (
 // AheadDays is the number of days after today for which KeepAhead makes partitions.
 const AheadDays = daily.AheadDays
 
-// KeepAhead makes the missing partitions of today and the days after it, and returns their names. They get the table's
-// owner, unless PostgreSQL refuses that. It changes nothing if the table is not partitioned by created_at, which it
-// reports, or if somebody else makes the partitions, for example by month.
+// KeepAhead creates the missing partitions of today and the days after it, and returns their names. They get the
+// table's owner, unless PostgreSQL refuses that. It changes nothing if the table is not partitioned by created_at, and
+// partitioned is then false. Nor does it if somebody else creates the partitions, for example by month.
 func KeepAhead(
 	ctx context.Context, conn *pgx.Conn, table outbox.Table, today time.Time,
 ) (made []string, partitioned bool, err error) {

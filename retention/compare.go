@@ -133,8 +133,9 @@ func (j *judged) reset() {
 	*j = *newJudged()
 }
 
-// count notes the verdict on any row that was compared. That includes the rows with OnlySameID, which were not
-// selected, and are compared only because a selected row has their id.
+// count notes in j what a verdict means for the pass: that only the slot vouches for the row, that the row is pending,
+// or that it stays. It also gets the rows with OnlySameID, which were not selected, and are compared only because a
+// selected row has their id.
 func (j *judged) count(v reconcile.Verdict) {
 	switch {
 	case v.Kind.Settled():
@@ -157,13 +158,13 @@ func (j *judged) count(v reconcile.Verdict) {
 func (p *pruner) collectVerdicts(ctx context.Context, c *reconcile.Comparison, j *judged) error {
 	count := func(v reconcile.Verdict) {
 		switch {
-		case !v.Unproved:
+		case !v.Unproved: // no unread evidence can change the verdict
 			p.Memo.learn(c, v)
 		case v.Kind.Settled(): // it needs proof only if the row may go, which is decided below
 		case c.NoLedger != nil:
 			// Without a ledger a repair leaves no receipt, so the memo would go on keeping a row that was repaired.
 			j.needsWholeLedger = true
-		default:
+		default: // unsettled so far: the memo may know what the whole ledger said in an earlier pass
 			kind, known := p.Memo.recall(v)
 			v.Kind = kind
 			j.needsWholeLedger = j.needsWholeLedger || !known
@@ -187,7 +188,9 @@ func (p *pruner) collectVerdicts(ctx context.Context, c *reconcile.Comparison, j
 	})
 }
 
-// apply adds a comparison to the pass, and deletes its rows.
+// apply acts on the verdicts j of a comparison. It adds their counts to the pass, notes in the ledger up to which
+// stream sequence rows are pruned, and deletes the rows that go one by one. The rows that go with their partition are
+// only added to its digest.
 func (p *pruner) apply(ctx context.Context, c *reconcile.Comparison, j *judged) error {
 	if err := p.noteKept(j); err != nil {
 		return err

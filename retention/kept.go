@@ -10,8 +10,9 @@ import (
 
 func byLocation(a, b reconcile.Verdict) int { return rowset.ByLocation(a.Row, b.Row) }
 
-// noteKept counts the rows that stay. Several slices can meet a row that shares its id, so countShared counts those at
-// the end.
+// noteKept adds the rows that a comparison keeps to the tally p.kept. A row whose id another row has can turn up in
+// several slices, so it goes to p.shared instead, and countShared counts it once at the end. An unknown row also gives
+// the result its Doubt.
 func (p *pruner) noteKept(j *judged) error {
 	kept := j.kept.Sorted()
 	for kept.Peek() != nil {

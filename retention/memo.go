@@ -46,7 +46,9 @@ func (m *Memo) recall(v reconcile.Verdict) (kind verdict.Kind, known bool) {
 	return kind, listed && kind != verdict.Pending
 }
 
-// learn notes a proved verdict, if recall has reserved a place for its row. A settled row gives its place up.
+// learn remembers a verdict that no unread evidence can change, so that later passes need not read the whole ledger for
+// its row. It does so only for an unsettled row for which recall has reserved a place, and forgets a settled row. For
+// any unknown row that is not parked, it also keeps the reason in m.doubt.
 func (m *Memo) learn(c *reconcile.Comparison, v reconcile.Verdict) {
 	if v.Kind == verdict.Unknown && !v.Parked {
 		m.doubt = c.Doubt(v.Rule)

@@ -71,8 +71,9 @@ const partitionsSQL = `
 		AND (i.inhparent = $1::oid AND NOT i.inhdetachpending AND until IS NOT NULL
 			OR c.oid IN (SELECT oid FROM marked) AND (i.inhparent IS NULL OR i.inhparent = $1::oid AND i.inhdetachpending))`
 
-// findPartitions adds the partitions of a table that can be dropped as a whole, now or later. It also lists each
-// leftover as a relation of its own, because a query of the outbox no longer returns its rows.
+// findPartitions adds to p.partitions those partitions of a table that can be dropped as a whole, now or later. That
+// needs a table which is partitioned by created_at. A partition that an earlier pass has half or wholly detached also
+// goes into p.leftovers, as a relation of its own, because a query of the outbox no longer returns its rows.
 func (p *pruner) findPartitions(ctx context.Context, t rowset.Table) error {
 	if t.Catalog.Kind != "p" || t.Layout.Column(outbox.ColumnCreatedAt) != outbox.ColumnCreatedAt {
 		return nil
@@ -109,8 +110,8 @@ func microsecondsOr(bound pgtype.Timestamptz, open int64) int64 {
 // errNeeded means that a partition has a row that must stay.
 var errNeeded = errors.New("the partition is still needed")
 
-// dropPartitions drops those old partitions whose rows have all been compared. It begins with the one that is half
-// detached, since PostgreSQL allows only one at a time.
+// dropPartitions tries to drop each old partition, once in a pass, if compared reports that all its rows have been
+// compared. It begins with the one that is half detached, since PostgreSQL allows only one at a time.
 func (p *pruner) dropPartitions(ctx context.Context, compared func(*partition) bool) {
 	byBound := func(a, b *partition) int { return cmp.Compare(a.bound, b.bound) }
 	all := slices.SortedFunc(maps.Values(p.partitions), byBound)
@@ -141,7 +142,8 @@ func (p *pruner) dropOrKeep(ctx context.Context, q *partition) {
 	}
 }
 
-// unchanged returns errNeeded unless the partition holds exactly the rows that may go.
+// unchanged returns errNeeded unless the partition holds exactly the rows that the comparisons have let go. It goes by
+// the number of rows and the sum of their xmins, which an insert or an update changes.
 func (p *pruner) unchanged(ctx context.Context, q *partition) error {
 	var now digest
 	var hidden bool
@@ -157,11 +159,11 @@ func (p *pruner) unchanged(ctx context.Context, q *partition) error {
 	return nil
 }
 
-// drop detaches and drops a partition, or returns errNeeded. It checks the rows before it changes anything, which is
-// all that a dry run does, and once more under a lock.
+// drop detaches and drops a partition, or returns errNeeded if one of its rows must stay. It checks the rows before it
+// changes anything, which is all that a dry run does, and once more under a lock.
 //
-// Beside a default partition the DROP itself detaches, and so locks the whole outbox: it waits only briefly, since
-// writers queue behind it.
+// PostgreSQL cannot detach concurrently beside a default partition. There the DROP itself detaches, and so locks the
+// whole outbox. It then waits only briefly for its locks, since writers queue behind it.
 func (p *pruner) drop(ctx context.Context, q *partition) error {
 	if err := p.unchanged(ctx, q); err != nil {
 		return err
@@ -203,7 +205,7 @@ func (p *pruner) membership(ctx context.Context, q *partition) (member, pending 
 // outbox. It first writes the comment by which a later pass finds the partition, should this one die. If the partition
 // stays attached, detach removes the comment again.
 func (p *pruner) detach(ctx context.Context, q *partition) error {
-	if q.bound == "" {
+	if q.bound == "" { // an earlier pass has detached it
 		return nil
 	}
 	if _, err := p.conn.Exec(ctx, "COMMENT ON TABLE "+q.table.SQL()+" IS "+quote.SQL(q.comment())); err != nil {
@@ -261,7 +263,8 @@ func (p *pruner) restore(ctx context.Context, q *partition) error {
 	return err
 }
 
-// retryLocked tries again while somebody else holds a lock, for Config.Wait. The pause lets the queue behind it drain.
+// retryLocked calls do, and repeats it while it times out on a lock that somebody else holds, for Config.Wait at most.
+// The pause between two calls lets the statements run that have queued behind do.
 func (p *pruner) retryLocked(ctx context.Context, do func() error) error {
 	for began := time.Now(); ; {
 		err := do()

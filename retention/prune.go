@@ -119,6 +119,8 @@ func Prune(ctx context.Context, conn *pgx.Conn, cfg Config) (Result, error) {
 	}
 	cfg.Memo = cmp.Or(cfg.Memo, &Memo{})
 	cfg.Memo.expire(time.Now())
+	// err starts as the failure of the tables that are dropped or unpublished, if any. The pass goes on with the
+	// others, and reports it at the end.
 	p := &pruner{
 		Config: cfg, conn: conn, before: state.At.Add(-cfg.OlderThan), err: found.Err(),
 		shared: extsort.New(byLocation, false),
@@ -154,7 +156,8 @@ func (p *pruner) fail(table outbox.Table, err error) {
 	}
 }
 
-// include adds a table to the pass.
+// include adds a table and its partitions to the pass, and notes whether row security may hide some of its rows. It
+// fails if the table has no created_at, or the role may not read it.
 func (p *pruner) include(ctx context.Context, one slot.Config, state slot.State) error {
 	t := rowset.TableOf(one, state)
 	if t.Created == "" {

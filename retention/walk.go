@@ -30,7 +30,9 @@ func (p *pruner) walk(ctx context.Context) error {
 	return nil
 }
 
-// plan sorts the tables by how they are read. Those with one cutoff share a walk, and so its reads of the ledger.
+// plan sorts the tables by how they are read. byCutoff has those that can be read in slices, by the created_at at which
+// the slices end. Tables with the same cutoff share a walk, and so its reads of the ledger. unindexed has the others,
+// which lack an index or have row security, and are read in one comparison.
 func (p *pruner) plan(ctx context.Context) (byCutoff map[int64][]rowset.Table, unindexed []rowset.Table, err error) {
 	all := slices.Concat(p.tables, p.leftovers)
 	// Slices need an index on the id. Without one, each would scan the tables for the rows that share its ids.
@@ -72,7 +74,8 @@ const indexAge = 10 * time.Second
 // sliceGrowth enlarges the slices after one that needed the whole ledger, so that a pass reads that only a few times.
 const sliceGrowth = 4
 
-// walkSlices goes through the rows before a cutoff, oldest first.
+// walkSlices prunes the rows that were created before cutoff, in Unix microseconds, slice by slice and oldest first.
+// Each comparison passes its list of the ledger's segments on to the next, until that list is older than indexAge.
 func (p *pruner) walkSlices(ctx context.Context, tables []rowset.Table, cutoff int64) error {
 	if cutoff == rowset.Earliest {
 		return nil
@@ -103,7 +106,7 @@ func (p *pruner) walkSlices(ctx context.Context, tables []rowset.Table, cutoff i
 		if len(p.leftovers) == 0 {
 			p.dropPartitions(ctx, func(q *partition) bool {
 				inWalk := slices.ContainsFunc(tables, func(t rowset.Table) bool { return t.Table == q.parent })
-				return inWalk && q.until-1 <= slice.To
+				return inWalk && q.until-1 <= slice.To // the partition excludes until, and the slice includes To
 			})
 		}
 		walk = rest
@@ -112,7 +115,8 @@ func (p *pruner) walkSlices(ctx context.Context, tables []rowset.Table, cutoff i
 	return nil
 }
 
-// next prepares the session for a slice, and cuts it.
+// next prepares the session for reading rows, and returns the walk's next slice of about size rows, and the rest of the
+// walk.
 func (p *pruner) next(
 	ctx context.Context, walk rowset.Walk, tables []rowset.Table, size int,
 ) (rowset.Slice, rowset.Walk, error) {

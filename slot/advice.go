@@ -63,8 +63,8 @@ const (
 	readingWALPosition
 )
 
-// operationOf uses the error's source location, which unlike its message is never translated. If a later version of
-// PostgreSQL moves the code, only the advice is lost.
+// operationOf returns what the server was doing when it raised an error. It goes by the error's source location, which
+// unlike its message is never translated. If a later version of PostgreSQL moves the code, only the advice is lost.
 func operationOf(e *pgconn.PgError, connecting bool) operation {
 	switch {
 	case connecting && (e.File == "guc.c" || e.Routine == "process_postgres_switches"):

@@ -57,7 +57,8 @@ func (s State) unaccounted(cfg Config) bool {
 // slot records such a child.
 func (r Relations) unaccounted(c Child) bool { return c.Late && !r.hasOID(c.OID) }
 
-// children judges the inheritance children of a published table.
+// children reports the inheritance children of a published table whose rows the slot does not send, or did not send at
+// first. alter begins an ALTER PUBLICATION, and publication is the publication in a message.
 func (j *judge) children(alter, publication string) {
 	if len(j.Table.Children) == 0 {
 		return
@@ -88,12 +89,12 @@ func (j *judge) children(alter, publication string) {
 	}
 }
 
-// publishChild returns the statement that publishes all rows of a child. Its lock waits for running writers, so that
-// each row is either published or visible to the repair that follows.
+// publishChild returns the statements that publish all rows of an inheritance child. alter begins an ALTER PUBLICATION.
+// Their lock waits for running writers, so that each row is either published or visible to the repair that follows.
 func (j *judge) publishChild(alter string, c Child) string {
 	table := " TABLE ONLY " + c.Name.SQL()
 	var publish []string
-	if c.Filtered {
+	if c.Filtered { // the child is added again, without its row filter
 		publish = append(publish, alter+" DROP"+table+";")
 	}
 	if !j.Publication.AllTables {

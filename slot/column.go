@@ -36,8 +36,9 @@ const rfc3339SQL = `(CASE WHEN %[1]s::text COLLATE "C" ~ ('^[12][0-9]{3}-(0[1-9]
 	'([01][0-9]|2[0-3])(:[0-5][0-9]){2}([.][0-9]{1,9})?(Z|[+-](0[0-9]|1[0-4])(:?[0-5][0-9])?)$')
 	THEN overlay(%[1]s::text PLACING '01' FROM 9)::timestamptz + (substr(%[1]s, 9, 2)::int - 1) * interval '24 hours' END)`
 
-// Instant returns an SQL expression of type timestamptz that does not depend on the session's time zone, and is NULL
-// for a value that is not a time. It returns "" for nil, and for a type that cannot hold a time.
+// Instant returns an SQL expression for the column's value as a timestamptz. It does not depend on the session's time
+// zone, and is NULL for a value that is not a time. Instant returns "" for a nil column, and for a type that cannot
+// hold a time.
 func (c *Column) Instant() string {
 	switch {
 	case c == nil:

@@ -59,11 +59,12 @@ func InspectCommits(ctx context.Context, conn *pgx.Conn, name string) (Commits, 
 // numSync finds the number of standbys in a setting such as ANY 2 (a, b, c). A plain list needs one.
 var numSync = regexp.MustCompile(`(?i)^\s*(?:(?:any|first)\s+)?(\d+)\s*\(`)
 
-// replicated returns the highest LSN that as many listed standbys have flushed as synchronous_standby_names asks for.
+// replicated returns the highest LSN that enough synchronous standbys have flushed, or 0 if too few are connected.
+// names is the setting synchronous_standby_names, which lists the standbys and says how many a commit needs.
 func replicated(names string, senders []sender) pglogrepl.LSN {
 	need := 1
 	if m := numSync.FindStringSubmatch(names); m != nil {
-		need, _ = strconv.Atoi(m[1]) // out of range: the largest int
+		need, _ = strconv.Atoi(m[1]) // m[1] has only digits; if it is out of range, Atoi gives the largest int
 	}
 	var flushed []pglogrepl.LSN
 	for _, s := range senders {

@@ -65,7 +65,8 @@ type Created struct {
 
 // Create creates the publication, if it is missing, and then the slot. It refuses everything that exists and does not
 // fit (*finding.UnfitError), and also a slot without its publication, since that slot has lost events. A fitting pair
-// that exists already is no error. cc must come from pgx.ParseConfig and lead directly to PostgreSQL, not to a pooler.
+// that exists already is no error, and gets the tables that it lacks. Create records where a new slot begins, and
+// counts the earlier rows. cc must come from pgx.ParseConfig and lead directly to PostgreSQL, not to a pooler.
 //
 // A slot is ready only when all write transactions that run at its creation have ended. If that takes longer than the
 // timeout, or ctx ends, Create cancels the server's work and removes what it has created. If it cannot, the error names
@@ -110,7 +111,7 @@ func Create(ctx context.Context, cc *pgx.ConnConfig, cfg Config, o CreateOptions
 	if c.state, err = Inspect(bounded, c.conn, cfg); err != nil { // another call of Create finds the slot and records its begin
 		return created, fmt.Errorf("note where the new slot begins: %w", err)
 	}
-	c.state.accounted = true
+	c.state.accounted = true // the rows of children that were published late count as rows from before the slot
 	// The record's copy in relay_state can outlive a dropped publication. It is read only while there is a publication,
 	// so the first inspection has not seen it.
 	if since := c.state.ServedSince(cfg); !since.IsZero() && since.Before(started) {
@@ -189,7 +190,7 @@ func begin(ctx context.Context, cc *pgx.ConnConfig, cfg Config, o CreateOptions)
 		done()
 		return nil, nil, nil, err
 	}
-	c.state.joining = true
+	c.state.joining = true // the tables that are about to be published count as served
 	return c, bounded, done, nil
 }
 
@@ -210,8 +211,9 @@ func (c *creation) setFailover(ctx context.Context) error {
 	return err
 }
 
-// precheck returns Existed if slot and publication are ready, and a zero value if the slot must be created. Everything
-// else is an error.
+// precheck judges whether Create can go on from the inspected state. It returns Existed if slot and publication are
+// ready, and a zero value if the slot must be created. Every failure that Create does not mend itself is an error, and
+// so are two warnings: that the role cannot create the publication, and that the slot is still being created.
 func (c *creation) precheck() (Created, error) {
 	s := c.state
 	if c.opts.Failover && s.ServerVersion < failoverVersion {
@@ -224,7 +226,7 @@ func (c *creation) precheck() (Created, error) {
 			f.Level = finding.Fail
 			unfit = append(unfit, f)
 		case f.Code == finding.SlotMissing, f.Code == finding.PublicationMissing && s.Slot == nil: // to be created
-		case f.Code == finding.TableNotPublished: // it joins
+		case f.Code == finding.TableNotPublished: // Create adds the table
 		case f.Level == finding.Fail, f.Code == finding.SlotUnfinished:
 			f.Level = finding.Fail
 			unfit = append(unfit, f)
@@ -239,9 +241,9 @@ func (c *creation) precheck() (Created, error) {
 	return Created{Existed: true, StartLSN: *s.Slot.ConfirmedFlushLSN}, nil
 }
 
-// ensurePublication creates the publication if it is missing, and waits until all transactions that are older than the
-// publication have ended. The new slot would wait for them anyway. Because of the wait here, the slot's catalog_xmin
-// proves that the publication is older.
+// ensurePublication creates the publication, or adds the missing tables to an existing one. It then waits until all
+// transactions that are older than the publication have ended, and sets c.publication to its OID. The new slot would
+// wait for them anyway. Because of the wait here, the slot's catalog_xmin proves that the publication is older.
 func (c *creation) ensurePublication(ctx context.Context) (made bool, err error) {
 	name := pgx.Identifier{c.cfg.Publication}.Sanitize()
 	if c.state.Publication != nil {
@@ -278,7 +280,9 @@ func (c *creation) ensurePublication(ctx context.Context) (made bool, err error)
 	return made, nil
 }
 
-// overtaken judges a slot that somebody else created at the same moment.
+// overtaken returns the result of Create when somebody else has created the slot at the same moment. That slot counts
+// as an existing one, unless it may be older than the publication that this call has made: then it may not be able to
+// deliver its first events.
 func (c *creation) overtaken(ctx context.Context, madePublication bool) (created Created, err error) {
 	if c.state, err = Inspect(ctx, c.conn, c.cfg); err != nil {
 		return Created{}, err

@@ -43,8 +43,8 @@ func discard(ctx context.Context, conn *pgx.Conn, cfg Config) error {
 	return nil
 }
 
-// drop is the body of Drop and discard. It calls decided once nothing speaks against dropping the slot, just before it
-// does so.
+// drop drops the slot unless a refusal applies, and then, if o asks for it, the publication with the record. It calls
+// decided once nothing speaks against dropping the slot, just before it does so.
 func drop(ctx context.Context, conn *pgx.Conn, cfg Config, o DropOptions, decided func(State) error) error {
 	state, err := Inspect(ctx, conn, cfg)
 	if err != nil {
@@ -135,8 +135,12 @@ func (s State) Pending(ctx context.Context, conn *pgx.Conn, cfg Config) (Pending
 
 var errNoCopy = errors.New("the server refuses to copy the slot")
 
-// countPending reads the slot, or a temporary copy. The copy ends with the transaction, since behind a pooler the
-// session may then be another client's. An error drops it, too.
+// countPending counts the inserts that the slot has yet to deliver, without advancing it. It stops at about maxCounted
+// messages, and then sets AtLeast. With inCopy it reads a temporary copy of the slot, and returns errNoCopy if it
+// cannot make one.
+//
+// It drops the copy before the transaction ends, since behind a pooler the session may then be another client's. After
+// an error PostgreSQL drops the copy itself.
 func countPending(ctx context.Context, conn *pgx.Conn, cfg Config, inCopy bool) (p Pending, err error) {
 	err = pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{BeginQuery: "BEGIN READ ONLY; SET LOCAL statement_timeout = '5s'"}, func(tx pgx.Tx) error {
 		name := cfg.Slot
@@ -157,8 +161,8 @@ func countPending(ctx context.Context, conn *pgx.Conn, cfg Config, inCopy bool) 
 	return p, err
 }
 
-// refuseLoss refuses to drop a slot that still has events to deliver. If PostgreSQL cannot read the slot's WAL through
-// the publication, the slot can deliver none.
+// refuseLoss returns an error if the slot still has events to deliver, or if they cannot be counted. If PostgreSQL
+// cannot read the slot's WAL through the publication, the slot can deliver none.
 func refuseLoss(ctx context.Context, conn *pgx.Conn, cfg Config, state State) error {
 	s := state.Slot
 	hasUnconfirmedWAL := s.UnconfirmedBytes != nil && *s.UnconfirmedBytes != 0

@@ -23,15 +23,18 @@ func (c *creation) countEarlier(ctx context.Context, snapshot string, created *C
 	created.ResendSQL = resend
 }
 
-// countIn counts the rows of all tables in an exported snapshot. If there are any, resend is Created.ResendSQL.
+// countIn counts the rows of all served tables in an exported snapshot, after it has let OnFirstServed read them there.
+// If there are rows, resend is the statement that inserts them again for the slot to deliver.
 func (c *creation) countIn(ctx context.Context, snapshot string) (n int64, resend string, err error) {
 	options := pgx.TxOptions{IsoLevel: pgx.RepeatableRead, AccessMode: pgx.ReadOnly}
 	err = pgx.BeginTxFunc(ctx, c.conn, options, func(tx pgx.Tx) error {
-		// With row security the count would leave out rows in silence; without it, it fails.
+		// A row security policy would silently leave rows out of the count. With row_security off, the count fails
+		// instead.
 		if _, err := tx.Exec(ctx, "SET LOCAL row_security = off; SET TRANSACTION SNAPSHOT "+quote.SQL(snapshot)); err != nil {
 			return err
 		}
 		served, _ := c.state.names(c.cfg)
+		// countRows uses c.conn, and so runs in tx.
 		if n, err = c.countRows(ctx, served); err == nil && n > 0 {
 			resend, err = c.resendSQL(ctx, tx)
 		}
@@ -46,8 +49,8 @@ func (s State) unserved(tables []outbox.Table) []outbox.Table {
 	return slices.DeleteFunc(slices.Clone(tables), func(t outbox.Table) bool { return !served[t.String()].IsZero() })
 }
 
-// countRows shows the rows of new tables to OnFirstServed, and counts the rows of some tables. Call it in a
-// transaction.
+// countRows returns the number of rows in the tables. Before it counts, it passes the tables that no relay has served
+// to OnFirstServed. Call it in a transaction on c.conn.
 //
 // The count comes last, because its locks last until the transaction ends. OnFirstServed first inspects the tables on
 // another connection, which would wait behind a migration that waits for those locks.

@@ -40,7 +40,8 @@ func (s State) Fresh(cfg Config) bool {
 }
 
 // SetupCommand returns the command that sets the tables up, with another name for the slot if something else has it. If
-// that is another database's slot, its relay has the default stream and subjects too.
+// that is the slot of another database's relay, that relay presumably uses the default stream and subjects too, so the
+// command also names a stream and subjects of its own.
 func (s State) SetupCommand(cfg Config) string {
 	if !s.nameTaken() {
 		return cfg.Command("relay setup")
@@ -53,8 +54,8 @@ func (s State) SetupCommand(cfg Config) string {
 	return cfg.Command("relay setup")
 }
 
-// creationFix returns the command that makes what is missing of slot and publication, with another name for the slot if
-// something else has it.
+// creationFix returns the fix for a missing slot or publication: the right name if --slot looks wrong, relay setup for
+// a first set-up, and otherwise a repair. The command has another name for the slot if something else has it.
 func (s State) creationFix(cfg Config) string {
 	if fix := s.NameAdvice(cfg); fix != "" {
 		return fix

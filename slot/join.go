@@ -37,7 +37,9 @@ func (c *creation) publish(ctx context.Context) (added []outbox.Table, err error
 			}
 			if sqlState(err) == codeInsufficientPrivilege {
 				failed.Fix = statement + ";  -- as the owner of both\n" + c.cfg.Command("relay slot create")
-				if !c.state.Publication.MayRecord() { // a leader must find the record before the table's first row
+				// A leader must find the table in the record before its first row. This role could not record it, so
+				// the owner must do both steps.
+				if !c.state.Publication.MayRecord() {
 					failed.Fix = c.cfg.Command("relay slot create") + "  # as the owner of both"
 				}
 			}
@@ -48,9 +50,12 @@ func (c *creation) publish(ctx context.Context) (added []outbox.Table, err error
 	return added, nil
 }
 
-// join lets an existing slot deliver the tables that it does not deliver yet, and records since when. Rows that are
-// there already may never come through the slot: until somebody has looked after them, retention keeps all rows that
-// were created before. bounded limits all but the count of those rows.
+// join lets an existing slot deliver the tables that it does not deliver yet. It announces and publishes them, counts
+// their rows, and records since when they are served. It also records the begin of a slot that has none. The results go
+// into created. bounded limits the steps before the count.
+//
+// The rows that the tables already have may never come through the slot. Until somebody has looked after them,
+// retention keeps all rows that were created before the tables joined.
 func (c *creation) join(ctx, bounded context.Context, created *Created) error {
 	if err := c.announce(bounded); err != nil {
 		return err
@@ -81,6 +86,7 @@ func (c *creation) join(ctx, bounded context.Context, created *Created) error {
 	case len(created.Joined) == 0:
 		return nil
 	}
+	// A transaction that is still running may have inserted rows before they were published. The count must see them.
 	if len(added) > 0 {
 		if err := c.outlast(bounded); err != nil {
 			return c.failed(bounded, "wait for older transactions", err)
@@ -104,8 +110,9 @@ func (c *creation) join(ctx, bounded context.Context, created *Created) error {
 		case !recorded:
 			return // the slot's creator was faster
 		}
-		// The begin moves to the present, since earlier rows of the new tables may not come through the slot. It stays
-		// settled only if they have none. Gap is cleared first if it was settled, so that it does not open again.
+		// The begin's time moves to the present, since earlier rows of the new tables may not come through the slot. It
+		// stays settled only if they have none. A gap that was settled is cleared first, or it would open again when
+		// Settled becomes false.
 		b.Gap = b.open()
 		b.At = c.state.At
 		b.Settled = b.Settled && empty
@@ -134,8 +141,9 @@ func (c *creation) join(ctx, bounded context.Context, created *Created) error {
 	return nil
 }
 
-// announce records the tables before they are published, so that a running leader finds the record at their first row.
-// If one is published already, the leader may have decided to skip its rows, and must decide again.
+// announce adds the tables to the slot's record before they are published, so that a running leader finds them there at
+// their first row. The leader may already have decided to skip the rows of a table that is published by now, so
+// announce then makes it decide again. A role that cannot write the record does nothing.
 func (c *creation) announce(ctx context.Context) error {
 	if !c.state.Publication.MayRecord() {
 		return nil
@@ -163,11 +171,12 @@ func (c *creation) announce(ctx context.Context) error {
 	return nil
 }
 
-// endSkipping makes the leader decide again about the tables' rows. A role without the privileges for that records a
-// gap, because the leader then goes on skipping them until its next check of the catalog.
+// endSkipping makes the leader decide again whether to skip the rows of the tables, by having pgoutput resend their
+// Relation messages. A role without the privileges for that records a gap instead, because the leader then goes on
+// skipping the rows until its next check of the catalog.
 func (c *creation) endSkipping(ctx context.Context, tables []outbox.Table) error {
 	switch {
-	case !c.state.Publication.MayComment: // only the gap is left
+	case !c.state.Publication.MayComment: // the role does not own the publication, so it records the gap below
 	case c.state.ignoresInvalidation():
 		// This can wait for a VACUUM, so it must not hold the record's lock.
 		if _, err := c.conn.Exec(ctx, c.state.invalidateTablesSQL(tables)); sqlState(err) != codeInsufficientPrivilege {
@@ -179,8 +188,9 @@ func (c *creation) endSkipping(ctx context.Context, tables []outbox.Table) error
 	return c.state.Record(ctx, c.conn, c.cfg, "a table joined while the leader was skipping its rows")
 }
 
-// invalidate runs invalidateSQL. That gives the publication's row a new xmin, which would count as a change of its
-// options and break continuity. So each slot that has recorded the previous xmin gets the new one.
+// invalidate makes pgoutput resend its Relation messages, by an ALTER PUBLICATION that changes no option. That gives
+// the publication's row a new xmin, which would count as a change of its options and break continuity. So each slot in
+// m that has recorded the previous xmin gets the new one.
 func (c *creation) invalidate(ctx context.Context, before *Publication, m *Mark) error {
 	if _, err := c.conn.Exec(ctx, invalidateSQL(c.cfg, before)); err != nil {
 		return err
@@ -209,8 +219,9 @@ func invalidateSQL(cfg Config, p *Publication) string {
 // single tables.
 func (s State) ignoresInvalidation() bool { return s.Publication.AllTables && s.ServerVersion < 150000 }
 
-// invalidateTablesSQL does for some tables what invalidateSQL does for all. It resets a storage parameter that no table
-// has, in each relation that holds their rows.
+// invalidateTablesSQL returns a statement that makes pgoutput resend the Relation messages of some tables. It runs an
+// ALTER TABLE without effect on each of them, and on their partitions and children: it resets a storage parameter that
+// no table has.
 func (s State) invalidateTablesSQL(tables []outbox.Table) string {
 	var oids []uint32
 	for _, t := range s.Tables {

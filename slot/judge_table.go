@@ -38,7 +38,8 @@ func (j *judge) each(one func(*judge)) {
 	}
 }
 
-// together judges what several tables need to share a stream, and names those that are not served yet.
+// together judges the tables as a set. It fails if there are several and some have ids that are not UUIDs, which could
+// collide in the stream. It warns of tables that match a pattern, but are not published yet.
 func (j *judge) together() {
 	var numbered []outbox.Table
 	served, _ := j.names(j.cfg)
@@ -65,7 +66,8 @@ func (j *judge) together() {
 	}
 }
 
-// mapped names optional columns that the layout maps and no table has. Events are delivered without them.
+// mapped warns of each optional column that the user has named with --column, and that no table has. Events are
+// delivered without it.
 func (j *judge) mapped() {
 	for _, part := range outbox.Parts() {
 		name := j.cfg.Layout.Column(part)

@@ -13,8 +13,9 @@ import (
 	"github.com/relay/relay/internal/text/quote"
 )
 
-// JudgeNames returns an error if the slot or the publication is missing and the other one was used with another name. A
-// slot that is made for such a pair would serve no relay.
+// JudgeNames returns an error if --slot or --publication is probably wrong: one of the two does not exist, and the
+// records in the publications show that the other is used with a different partner. A slot that is created for such a
+// pair would serve no relay.
 func (s State) JudgeNames(ctx context.Context, conn *pgx.Conn, cfg Config) error {
 	rows, _ := conn.Query(ctx, `SELECT pubname::text, coalesce(obj_description(oid, 'pg_publication'), '') FROM pg_publication`,
 		pgx.QueryExecModeExec) // rows has its error

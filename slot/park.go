@@ -35,7 +35,9 @@ func ParkReused(ctx context.Context, conn *pgx.Conn, cfg Config, ids []string) e
 	return park(ctx, conn, cfg, ids, ids)
 }
 
-// park adds ids to the parked ones. reused has those among them that other events have.
+// park adds ids to the parked ones in the slot's record. reused has those among them that are parked because another
+// event has the same id. The error is a *ParkError if the list would be too long, or the server refuses the write for
+// good.
 func park(ctx context.Context, conn *pgx.Conn, cfg Config, ids, reused []string) error {
 	var statement string // for the publication's owner, if this role cannot write the record
 	err := updateRecord(ctx, conn, cfg, func(p *Publication, m *Mark) error {
@@ -96,7 +98,8 @@ func Parked(ctx context.Context, conn *pgx.Conn, cfg Config) ([]string, error) {
 	return m.Parked, err
 }
 
-// Absent returns the ids that s.Table has no row for; none while the transaction xid is not yet visible.
+// Absent returns those of the ids that s.Table has no row for. xid is the transaction that has inserted their rows.
+// While it is not yet visible, the rows would only seem to be absent, so Absent returns none.
 func (s State) Absent(ctx context.Context, conn *pgx.Conn, cfg Config, xid uint32, ids []string) (absent []string, err error) {
 	id := s.Table.Column(cfg.Layout.Column(outbox.ColumnID))
 	if id == nil {
@@ -133,7 +136,8 @@ func (j *judge) parked() {
 	}
 }
 
-// JudgePark judges whether this role may park events. A relay that runs already halts at the next poison event instead.
+// JudgePark fails if this role cannot record parked events. If the relay runs already, that is only a warning: it halts
+// at the next poison event instead.
 func (s State) JudgePark(cfg Config, runs bool) (l finding.List) {
 	level := finding.Fail
 	if runs {
@@ -152,7 +156,9 @@ func (c Config) MendSQL(t *Table, id string) string {
 	return c.CorrectSQL(t, &outbox.PoisonError{ID: id})
 }
 
-// CorrectSQL is MendSQL for a poison event. The statement names the column at fault, where that is known.
+// CorrectSQL returns the statement that deletes the row of a poison event and inserts it again, so that the slot
+// delivers it anew. A comment in it tells a person which column to correct, where that is known. The result is empty if
+// t is nil.
 func (c Config) CorrectSQL(t *Table, poison *outbox.PoisonError) string {
 	id := poison.ID
 	if t == nil {
@@ -160,7 +166,7 @@ func (c Config) CorrectSQL(t *Table, poison *outbox.PoisonError) string {
 	}
 	list, overriding := t.written()
 	column := c.Column(outbox.ColumnID)
-	if id == "" { // or NULL
+	if id == "" { // the id is empty or NULL, and format makes an empty text of both
 		column = "format('%s', " + column + ")"
 	}
 	return fmt.Sprintf("WITH old AS (DELETE FROM %[1]s WHERE %[5]s = %[2]s RETURNING *) INSERT INTO %[1]s (%[3]s)%[4]s "+
@@ -168,7 +174,7 @@ func (c Config) CorrectSQL(t *Table, poison *outbox.PoisonError) string {
 		plain(c.Table.Schema)+"."+plain(c.Table.Name), quote.SQL(id), list, overriding, column, c.culprit(poison))
 }
 
-// culprit names the columns from which a poison event has its fault, for use in a comment.
+// culprit names the columns that make an event poison, in words for a comment inside an SQL statement.
 func (c Config) culprit(poison *outbox.PoisonError) string {
 	var columns []string
 	switch poison.Part {
@@ -184,13 +190,14 @@ func (c Config) culprit(poison *outbox.PoisonError) string {
 	if text == "" || strings.ContainsAny(text, "*\r\n") { // such a name could end the comment or the line
 		return "the wrong column"
 	}
-	if poison.Fix != "" {
+	if poison.Fix != "" { // a change of the stream would let it store the event as it is
 		text += ", unless the stream takes it by now"
 	}
 	return text
 }
 
-// written lists the columns that an INSERT writes, and returns what the INSERT needs after them.
+// written returns the list of the columns that an INSERT can write, which leaves out the generated ones. overriding is
+// the clause that must follow the list if one of them is GENERATED ALWAYS AS IDENTITY, and otherwise empty.
 func (t *Table) written() (list, overriding string) {
 	var columns []string
 	for _, c := range t.Columns {

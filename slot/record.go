@@ -132,6 +132,7 @@ func (m Mark) firstServed() (first time.Time) {
 	return first
 }
 
+// clone returns a deep copy.
 func (m Mark) clone() Mark {
 	m.Ledgers = slices.Clone(m.Ledgers)
 	m.Parked = slices.Clone(m.Parked)
@@ -151,6 +152,7 @@ func (m Mark) clone() Mark {
 	return m
 }
 
+// cloneRelations returns a deep copy.
 func cloneRelations(bySlot map[string]Relations) map[string]Relations {
 	bySlot = maps.Clone(bySlot)
 	for slot, tables := range bySlot {

@@ -65,15 +65,17 @@ func (s State) Recorded(cfg Config, gap string) (m Mark, write bool) {
 	return m, !s.Publication.inStep(m)
 }
 
-// learn is the change that [State.Record] makes. A gap becomes a new begin at the slot's present position.
+// learn makes in m the change that [State.Record] stores. It adds the tables of cfg. If gap gives a reason, the slot
+// gets a new begin at its present position, with an open gap. Otherwise learn updates the recorded begin, if there is
+// one: its stream, the slot's last known position, and Dropped.
 func (s State) learn(cfg Config, m *Mark, gap string) {
 	s.recordTables(cfg, m)
 	b, recorded := m.Slots[cfg.Slot]
 	switch {
 	case gap != "":
 		next := s.beginAt(*s.Slot.ConfirmedFlushLSN, true)
-		// If the gap includes a time without a slot, the new begin keeps its start, because the signs of it are about
-		// to go.
+		// If the gap includes a time without a slot, the new begin records when that time started, because nothing will
+		// show it afterwards.
 		if outage := s.outageBy(cfg, *m); outage.Gap {
 			next.GapFrom = cmp.Or(outage.From, s.At)
 		}
@@ -94,13 +96,14 @@ func (s State) learn(cfg Config, m *Mark, gap string) {
 		if !past.recreated() {
 			s.renewPosition(&b)
 		}
-		b.Dropped = b.Dropped && (s.Slot == nil || !s.Slot.Active) // a slot in use is wanted
+		b.Dropped = b.Dropped && (s.Slot == nil || !s.Slot.Active) // a slot in use no longer counts as dropped
 		m.Slots[cfg.Slot] = b
 	}
 }
 
-// RecordExamined records that a comparison has found no row which a recreated slot has skipped, so that it leaves no
-// gap. The events of the intervals may be lost all the same.
+// RecordExamined records that a comparison has found no row which a recreated slot has skipped. It records the slot's
+// present position, so that the slot no longer looks recreated, and leaves no gap. mayBeLost has the times without a
+// slot whose rows may have been deleted, and is added to the slot's losses.
 func (s State) RecordExamined(ctx context.Context, conn *pgx.Conn, cfg Config, mayBeLost []Interval) error {
 	_, err := s.changeRecord(ctx, conn, cfg, func(m *Mark) {
 		m.addLosses(cfg.Slot, Losses{Intervals: mayBeLost})

@@ -59,9 +59,11 @@ func (c catalog) entry(table outbox.Table) (found entry) {
 	return found
 }
 
-// migrate derives the Identity that an earlier release did not record. That release wrote the record into the comment,
-// so a catalog row that is older than the comment has not changed since, and a younger one is recorded as changed (0).
-// The next write of the comment destroys this evidence, so every write stores the result.
+// migrate fills in the Identity of each slot in m for which an earlier release recorded none. That release wrote the
+// record into the comment, so a catalog row that is older than the comment has not changed since, and a younger one is
+// recorded as changed (0). The next write of the comment destroys this evidence, so every write stores the result.
+//
+// An age is that of a row's xmin: the row with the smaller age was written later.
 func (c catalog) migrate(m *Mark) {
 	for slot, b := range m.Slots {
 		id := &b.Identity
@@ -82,7 +84,8 @@ func (c catalog) migrate(m *Mark) {
 				id.Members[name] = 0
 			default: // the comment may have been rewritten or restored after the table came back
 				id.Members[name] = e.OID
-				// A table's row that is younger than the publication's needs the explanation that it joined later.
+				// A table that was added after the publication's last change either joined later, as the record would
+				// show, or has left and returned.
 				mayHaveReturned := e.Age < c.Age && !m.joinedLater(name)
 				id.Unproven = id.Unproven || mayHaveReturned
 			}
@@ -101,7 +104,9 @@ func (m Mark) joinedLater(table string) bool {
 	return false
 }
 
-// identity returns the present Identity.
+// identity returns the present cluster, and the catalog rows through which the slot now reads: the publication's, and
+// the one that publishes each table. Outbox tables go by name and inheritance children by OID, and those without such a
+// row are left out. It is zero without a publication.
 func (s State) identity() Identity {
 	if s.Publication == nil {
 		return Identity{}

@@ -39,7 +39,7 @@ type Losses struct {
 const mostIntervals = 16
 
 // With returns a copy of the losses with further intervals. It leaves out the accepted ones, and merges those that
-// overlap.
+// overlap. If there are more than mostIntervals, the oldest become one.
 func (l Losses) With(more ...Interval) Losses {
 	all := slices.SortedFunc(slices.Values(slices.Concat(l.Intervals, more)), func(a, b Interval) int { return a.From.Compare(b.From) })
 	all = slices.DeleteFunc(all, func(i Interval) bool { return !i.To.After(l.Accepted) })
@@ -47,7 +47,7 @@ func (l Losses) With(more ...Interval) Losses {
 	for at, next := range all {
 		last := len(l.Intervals) - 1
 		overlaps := last >= 0 && !next.From.After(l.Intervals[last].To)
-		tooMany := last >= 0 && len(all)-at >= mostIntervals // with those that are still to come
+		tooMany := last >= 0 && len(all)-at >= mostIntervals // next and its successors alone would fill the list
 		if overlaps || tooMany {
 			l.Intervals[last].To = latest(l.Intervals[last].To, next.To)
 		} else {
@@ -72,8 +72,9 @@ func latest(a, b time.Time) time.Time {
 	return a
 }
 
-// addLosses merges losses into those of a slot. After belongs to the last interval, so it comes from the losses that
-// end later. A slot without any loss gets no entry.
+// addLosses merges more into the recorded losses of a slot. The field After names the begin that the last interval
+// follows, so it is taken from whichever of the two ends later. A slot without any loss, open or accepted, gets no
+// entry.
 func (m *Mark) addLosses(slot string, more Losses) {
 	l := m.Losses[slot]
 	if more.end().After(l.end()) {
@@ -150,10 +151,14 @@ func (s State) Outage(cfg Config) Outage {
 	return s.outageBy(cfg, s.Publication.record())
 }
 
-// outageBy is [State.Outage] by a given record.
+// outageBy returns the time without a slot that no repair has looked at, according to the record m. If a new slot has
+// ended that time, Gap is set, and Before is the commit time up to which delivered events are older than the outage.
+// Otherwise the result is the outage that there is if the slot is gone, which lasts until now.
 func (s State) outageBy(cfg Config, m Mark) Outage {
 	begin := m.Slots[cfg.Slot]
 	losses := m.Losses[cfg.Slot]
+	// If the last recorded loss follows the slot's present begin, an interrupted repair has recorded a part of this
+	// very outage.
 	o := Outage{Interval: Interval{To: s.At}, Continued: len(losses.Intervals) > 0 && losses.After == begin.LSN}
 	switch rule := s.pastBy(cfg, m).assess().newGap.rule; {
 	case begin.withoutSlot(): // the record has both ends

@@ -42,17 +42,17 @@ func (p *Publication) record() Mark {
 	return p.merged.record
 }
 
-// merge returns the record that the two copies amount to.
+// merge returns the slot's record, merged from its two copies: the publication's comment, and the one in relay_state.
 //
 // They drift apart in ordinary use: an earlier release writes only the comment, a role that does not own the
-// publication writes only the state's copy, and either may be restored from a backup. The copy with the higher revision
-// leads, and takes in the other.
+// publication writes only to relay_state, and either may be restored from a backup. The copy with the higher revision
+// is the base, or the comment if they are equal, and what only the other copy has is added to it.
 func (p *Publication) merge() Mark {
 	stored, valid := p.stateCopy()
 	m, _ := parseComment(p.Comment)
 	p.catalog().migrate(&m)
 	switch {
-	case !valid: // the state's copy is missing, unreadable or damaged
+	case !valid: // the copy in relay_state is missing, unreadable or damaged
 	case m.Revision >= stored.Mark.Revision:
 		m.absorb(stored.Mark)
 	case stored.Comment == digest(p.Comment):
@@ -66,8 +66,8 @@ func (p *Publication) merge() Mark {
 	return m
 }
 
-// absorb adds what another copy has. Either may be stale, so it drops no table, parked id or gap. One too many costs a
-// repair that finds nothing, while one too few could let retention delete an undelivered row.
+// absorb merges another copy of the record into m. Either may be stale, so it drops no table, parked id or gap. One too
+// many costs a repair that finds nothing, while one too few could let retention delete an undelivered row.
 func (m *Mark) absorb(other Mark) {
 	m.Parked = append(m.Parked, without(other.Parked, m.Parked)...)
 	m.Reused = append(m.Reused, without(other.Reused, m.Reused)...)
@@ -80,7 +80,8 @@ func (m *Mark) absorb(other Mark) {
 	}
 	m.Serves = unite(m.Serves, other.Serves)
 	m.Released = unite(m.Released, other.Released)
-	// With equal revisions both copies stem from the same write, so whoever has changed the comment since had seen it.
+	// Only a write to relay_state raises the revision. With equal revisions, m is the comment, both copies stem from
+	// the same write, and whoever has changed the comment since had seen all that other has.
 	knew := m.Revision == other.Revision && m.Revision != 0
 	for slot, theirs := range other.Slots {
 		b, has := m.Slots[slot]
@@ -100,7 +101,7 @@ func (m *Mark) absorb(other Mark) {
 		case theirs.At.After(b.At):
 			// A table has joined in the other copy. Its rows from before that time may never have come through the
 			// slot.
-			b.Gap = b.open()
+			b.Gap = b.open() // a settled gap must not open again if Settled becomes false
 			b.Settled = b.Settled && theirs.Settled
 			b.At = theirs.At
 		}

@@ -45,8 +45,12 @@ func (s State) statementFor(cfg Config, change func(*Mark)) string {
 	return p.ownerSQL(cfg, m)
 }
 
-// ownerSQL returns a compare-and-swap of the comment. If only the state's copy has changed, its higher revision
-// prevails.
+// ownerSQL returns a statement with which the publication's owner writes the record m into the publication's comment,
+// for a role that cannot write the record itself. The statement fails if the comment has changed since p was read, so
+// it overwrites nothing newer.
+//
+// It does not check the record's other copy, in relay_state. If that copy is written meanwhile, it gets a higher
+// revision than m, and so takes precedence when the two are merged.
 func (p *Publication) ownerSQL(cfg Config, m Mark) string {
 	body := fmt.Sprintf(" BEGIN PERFORM pg_advisory_xact_lock(%d); PERFORM FROM pg_publication WHERE pubname = %s AND "+
 		"encode(sha256(convert_to(coalesce(obj_description(oid, 'pg_publication'), ''), 'UTF8')), 'hex') = '%s'; "+

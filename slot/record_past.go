@@ -67,7 +67,8 @@ func (s State) createdInOrder(cfg Config) bool {
 
 func (s State) past(cfg Config) past { return s.pastBy(cfg, s.Publication.record()) }
 
-// pastBy collects the facts for the rules.
+// pastBy collects the facts from which [past.assess] finds gaps: what the record m says about the slot, and what s
+// shows now. m may be a record that is being changed, and need not be the one that s has read.
 func (s State) pastBy(cfg Config, m Mark) past {
 	p := past{slot: cfg.Slot, now: s, identity: Identity{System: s.SystemID}}
 	p.begin, p.recorded = m.Slots[cfg.Slot]
@@ -78,10 +79,12 @@ func (s State) pastBy(cfg Config, m Mark) past {
 	p.servedSince = m.firstServed()
 	p.withholds = s.withholds(cfg, m)
 	p.lateChild = s.unaccounted(cfg)
+	// A published table without a catalog row of its own or of its schema could leave and return unnoticed.
 	p.untracked = !s.Publication.AllTables && slices.ContainsFunc(s.Tables, func(t Table) bool {
 		return t.Published && p.identity.Members[t.Name.String()] == 0
 	})
 	c := s.Publication.catalog()
+	// Another role may write the record's copy in relay_state alone, and this role cannot read that copy.
 	p.hiddenCopy = c.Delegated && !c.Access.Read
 	p.mayRecord = s.Publication.MayRecord()
 	return p

@@ -83,7 +83,10 @@ func firstCause(rules []rule) cause {
 	return cause{}
 }
 
-// assess applies the rules. In each list, the first rule that applies decides.
+// assess applies the rules to the slot's record and the present. It returns three causes, each of which falls back on
+// the one before: newGap, which a relay has yet to record; gap, why events may be only in the table; and broken, why
+// the slot's position is no proof of delivery. The first rule that applies gives the cause, and a zero cause means that
+// none does.
 func (p past) assess() (a assessment) {
 	stream := firstCause(p.streamRules())
 	a.sameStream = stream == cause{}
@@ -188,7 +191,8 @@ func (p past) moved() bool {
 	return was != "" && is != "" && was != is
 }
 
-// rejoined reports whether a table is published by another catalog row than the recorded one.
+// rejoined reports whether a table has left the publication and returned since the slot's begin, or the publication
+// itself was recreated. Either way, the catalog row has another OID than the recorded one.
 func (p past) rejoined() bool {
 	was := p.begin.Identity
 	is := p.identity
@@ -216,11 +220,9 @@ func (p past) stale() bool {
 // recreated needs indirect signs, since PostgreSQL does not tell a slot's age.
 func (p past) recreated() bool { return p.sentByAnother() || p.pastKnownPosition() }
 
-// pastKnownPosition finds a recreated slot by PostgreSQL's statistics alone.
-//
-// A new slot begins at the end of the WAL and has decoded no transaction. The recorded slot cannot get there in that
-// way: a relay records a sighting before it reads, and on its way the slot must decode at least that write. After a
-// promotion there is no sighting yet, but a slot that the standby has inherited cannot be past the end of its recovery.
+// pastKnownPosition reports whether the slot was recreated, judging by PostgreSQL's statistics alone. A new slot begins
+// at the end of the WAL without having decoded a transaction. So the sign is a slot that has decoded none, and yet
+// stands past a position which the recorded slot could only have passed by decoding.
 func (p past) pastKnownPosition() bool {
 	now := p.now
 	b := p.begin
@@ -241,7 +243,7 @@ func (p past) pastKnownPosition() bool {
 	return promotedSinceLed && now.RecoveredLSN != nil && confirmed > JSONLSN(*now.RecoveredLSN)
 }
 
-// sentByAnother finds a recreated slot by the stream's newest event.
+// sentByAnother reports whether the slot was recreated, judging by the stream's newest event.
 //
 // That event names a slot of this name and cluster as its sender. If the present slot cannot have sent it, a
 // predecessor has. An event that a repair has sent beside the slot, or that is of another cluster or timeline, proves
@@ -259,14 +261,15 @@ func (p past) sentByAnother() bool {
 	case p.beforePromotion(event): // neither LSNs nor statistics carry over
 		return false
 	case commit < p.begin.LSN:
-		// An event from before relay's service means that the publication, and the record with it, was recreated too. A
-		// gap or a repair has already accounted for that. For a repaired event, CommittedAt may be the row's
-		// created_at, which can be any time.
+		// The event precedes the slot's recorded begin. If it also precedes the time since which the record says that
+		// relay serves the tables, then the publication was recreated too, and the record with it. A begin with Gap or
+		// Settled has already accounted for that. If a repair has stored the event, the time of the repair counts,
+		// because CommittedAt may then be the row's created_at, which can be any time.
 		beforeService := p.servedSince.IsZero() || cmp.Or(now.RepairedAt, event.CommittedAt).Before(p.servedSince)
 		return beforeService && !p.begin.Gap && !p.begin.Settled
 	}
-	// The slot is past the event, although it has sent nothing since before the event's commit. A crash resets that
-	// time.
+	// The slot is past the event, although by its statistics it has sent nothing since before the event's commit. A
+	// crash resets the statistics and advances UnusedSince, so an event from before a crash proves nothing.
 	unused := now.Slot.UnusedSince != nil && event.CommittedAt.After(*now.Slot.UnusedSince)
 	return unused && commit < confirmed
 }

@@ -46,8 +46,9 @@ func (s State) GrantAdvice(cfg Config) string {
 	return cfg.Command("relay doctor") + "  # prints the statements that create and grant schema relay_state"
 }
 
-// readPublication reads the catalog's part of what [Publication.Mark] needs. The statements in first precede that in
-// the same round trip.
+// readPublication reads the publication's comment, its catalog rows and the role's privileges, but not the record's
+// copy in relay_state. The statements in first run before that query, in the same round trip. The error is
+// pgx.ErrNoRows if there is no such publication.
 func readPublication(ctx context.Context, conn *pgx.Conn, cfg Config, first ...state.Statement) (*Publication, error) {
 	rows, err := state.Send(ctx, conn, append(first, state.Statement{
 		SQL: `SELECT coalesce(obj_description(p.oid, 'pg_publication'), ''), pg_has_role(p.pubowner, 'USAGE'),
@@ -65,7 +66,9 @@ func readPublication(ctx context.Context, conn *pgx.Conn, cfg Config, first ...s
 	return p, json.Unmarshal(row[3], p.details)
 }
 
-// load adds the state's copy of the record, if the role can read it, and merges the two.
+// load reads the record's copy in relay_state into p.stored, if the role can read it, and sets p.merged to its merge
+// with the comment. If relay_state turns out to be unavailable, load notes in p that the role can neither read nor
+// update it.
 func (p *Publication) load(ctx context.Context, conn *pgx.Conn, cfg Config) error {
 	if a := &p.details.Access; a.Read {
 		switch r, err := recordSection.Load(ctx, conn, cfg.recordKey()); {
@@ -94,11 +97,12 @@ func ReadMark(ctx context.Context, conn *pgx.Conn, cfg Config) (Mark, error) {
 	return p.Mark(), nil
 }
 
-// updateRecord is the only write path. In one transaction and under recordLock it merges both copies, lets change edit
-// the result, and writes each copy that the role can write.
+// updateRecord changes the slot's record, and is the only write path. In one transaction and under recordLock it merges
+// the two copies, in the publication's comment and in relay_state, lets change edit the result, and writes each copy
+// that the role can write.
 func updateRecord(ctx context.Context, conn *pgx.Conn, cfg Config, change func(*Publication, *Mark) error) error {
 	p, err := readPublication(ctx, conn, cfg)
-	// A role that cannot write the comment needs the state's copy, so it tries to create the schema.
+	// A role that cannot write the comment needs the copy in relay_state, so it tries to create the schema.
 	if err == nil && !p.MayComment && !p.details.Access.Exists {
 		switch err = state.Ensure(ctx, conn, cfg.Publication); {
 		case err == nil:
@@ -118,12 +122,13 @@ func updateRecord(ctx context.Context, conn *pgx.Conn, cfg Config, change func(*
 			return err
 		}
 	}
-	// The state's copy cannot be written, so the comment alone takes the change.
+	// The copy in relay_state cannot be written, so only the comment is changed.
 	return state.Write(ctx, conn, func(pgx.Tx) error { return rewrite(ctx, conn, cfg, nil, change) })
 }
 
-// changeRecord applies a change. If the server refuses the write for good, it returns the change as a statement for the
-// publication's owner. Every other failure is an error.
+// changeRecord applies a change to the slot's record. If the server refuses the write for good, as for a missing
+// privilege, that is no error: changeRecord then returns the change as a statement for the publication's owner. Every
+// other failure is an error.
 func (s State) changeRecord(ctx context.Context, conn *pgx.Conn, cfg Config, change func(*Mark)) (ownerSQL string, err error) {
 	err = updateRecord(ctx, conn, cfg, func(_ *Publication, m *Mark) error {
 		change(m)
@@ -146,8 +151,12 @@ func refusedForGood(err error) bool {
 	return code != "" && !slices.Contains(passing, code[:2])
 }
 
-// rewrite is the body of updateRecord's transaction. section receives the state's copy; if it is nil, the comment must
-// take the change.
+// rewrite locks and reads the slot's record, applies change, and writes the result unless the copies have it already.
+// It runs in updateRecord's transaction.
+//
+// section has the record's copy in relay_state, and receives the new one for the caller to store. If section is nil,
+// that copy cannot be written. Then rewrite writes the comment even if the role may not, so that the server's refusal
+// is the error.
 func rewrite(ctx context.Context, conn *pgx.Conn, cfg Config, section *json.RawMessage, change func(*Publication, *Mark) error) error {
 	p, err := readPublication(ctx, conn, cfg, state.Statement{SQL: fmt.Sprintf("SELECT pg_advisory_xact_lock(%d)", recordLock)})
 	if err != nil {
@@ -179,7 +188,9 @@ func rewrite(ctx context.Context, conn *pgx.Conn, cfg Config, section *json.RawM
 	return err
 }
 
-// inStep reports whether each copy that the role can write has m.
+// inStep reports whether the record m needs no write: each copy that the role can write, the comment or the one in
+// relay_state, has it already. The copy in relay_state must also have the digest of the present comment, which shows
+// that it has merged that comment.
 func (p *Publication) inStep(m Mark) bool {
 	stored, _ := p.stateCopy()
 	text := m.String()

@@ -41,13 +41,13 @@ type Filled struct {
 	Stream Stream
 }
 
-// Replace makes a slot, also in place of one that can no longer deliver. Before the slot exists, fill stores the events
-// that the slot will not deliver. So they come before all later events, and no relay leads meanwhile.
+// Replace creates a slot, also in place of one that can no longer deliver. It creates a temporary slot, calls fill to
+// store the events that this slot will not deliver, records the begin, and copies the temporary slot to the lasting
+// one. So the events of fill come before all later ones, and no relay leads meanwhile.
 //
-// If fill fails or the process dies, only the stream has changed, and the next call begins anew. fill runs beside a
-// temporary slot, which keeps the WAL from its begin on, and ends with this session. The lasting slot is its copy. An
-// old slot is dropped only then, as the last record of what was confirmed; without its publication it is dropped at
-// once.
+// If fill fails or the process dies, only the stream has changed, and the next call begins anew. The temporary slot
+// keeps the WAL from its begin on, and ends with this session. An old slot is the last record of what was confirmed, so
+// it is dropped only just before the copy; without its publication it is dropped at once.
 func Replace(
 	ctx context.Context, cc *pgx.ConnConfig, cfg Config, o CreateOptions, fill func(context.Context, Before) (Filled, error),
 ) (created Created, err error) {
@@ -114,9 +114,10 @@ func Replace(
 	return created, nil
 }
 
-// recordFilled records the begin of the slot that Replace is about to create.
+// recordFilled records the outcome f of Replace's repair, before the lasting slot exists: the slot's begin at start,
+// the events that are parked, and the intervals that may be lost.
 func (c *creation) recordFilled(ctx context.Context, created *Created, start pglogrepl.LSN, f Filled) error {
-	c.state.accounted = true
+	c.state.accounted = true // the repair has compared the rows of children that were published late
 	c.state.Stream = f.Stream
 	b, err := c.state.filled(ctx, c.conn, c.cfg, start, f)
 	if err != nil {
@@ -130,8 +131,9 @@ func (c *creation) recordFilled(ctx context.Context, created *Created, start pgl
 	})
 }
 
-// filled parks the events that can never be stored, and returns the begin of a slot before which all others are stored,
-// apart from rows that are older than relay's service for the table.
+// filled returns the Begin to record after a repair with the outcome f, for a slot that delivers from the LSN begin on.
+// It first parks the events that can never be stored. The Begin is settled if no row from before relay's service is
+// left unsent, and has a gap if events may still be missing. A refusal to park is no error.
 func (s State) filled(ctx context.Context, conn *pgx.Conn, cfg Config, begin pglogrepl.LSN, f Filled) (Begin, error) {
 	b := s.beginAt(begin, f.Incomplete)
 	var err error
@@ -195,15 +197,16 @@ func (s State) repairedFrom(cfg Config, f Filled) pglogrepl.LSN {
 	return pglogrepl.LSN(begin.LSN)
 }
 
-// repair returns the change of the record that follows a repair beside an existing slot. It makes next the slot's
-// begin, provided that there is something to correct, that no gap has opened since the comparison, and that the repair
-// has covered all of the slot's tables.
+// repair returns the change of the record that follows a repair beside an existing slot. The change unparks f.Stored,
+// and adds the intervals that may be lost. It also makes next the slot's begin, provided that there is something to
+// correct, that no gap has opened since the comparison, and that the repair has covered all of the slot's tables.
 func (s State) repair(cfg Config, f Filled, next Begin) func(*Mark) {
 	begin, recorded := s.Begin(cfg)
 	_, broken := s.Continuity(cfg)
 	troubled := broken != "" || f.Replaced || begin.Gap
 	differs := !next.Stream.Is(begin.Stream) || next.Settled != begin.Settled || next.At.After(begin.At)
 	whole := len(s.lacking(cfg)) == 0 // the slot's begin stands for all of its tables
+	// The repair has compared the rows of inheritance children that were published late, so the change may record them.
 	s.accounted = true
 	return func(m *Mark) {
 		m.unpark(f.Stored)
@@ -236,7 +239,7 @@ func AbortReplace(ctx context.Context, conn *pgx.Conn, cfg Config) error {
 // RoomToReplace returns an error unless [Replace] has room for the temporary slot and its copy.
 func (s State) RoomToReplace() error {
 	need := 2
-	if s.Slot != nil {
+	if s.Slot != nil { // the copy takes the place of the old slot
 		need = 1
 	}
 	if free := s.MaxSlots - s.Slots; free < need {
@@ -288,8 +291,9 @@ func (c *creation) copySlot(ctx context.Context, from string) error {
 	return nil
 }
 
-// explainLostCopy names the WAL cap if the temporary slot is gone. PostgreSQL ends the session of a slot that it
-// invalidates, and a temporary slot goes with its session.
+// explainLostCopy returns cause, the error of copying the temporary slot, or a clearer error that names
+// max_slot_wal_keep_size if that limit is set and the temporary slot is lost or gone. PostgreSQL ends the session of a
+// slot that it invalidates, and a temporary slot goes with its session.
 func (c *creation) explainLostCopy(ctx context.Context, temporary string, cause error) error {
 	if cause == nil || c.state.MaxSlotWALKeepBytes == nil {
 		return cause

@@ -11,8 +11,9 @@ import (
 // resendBatch is the number of rows that one execution of Created.ResendSQL moves.
 const resendBatch = 10_000
 
-// resendSQL returns Created.ResendSQL. tx has the slot's snapshot. A reinserted row has a new xmin, so no later batch
-// finds it again.
+// resendSQL returns a statement that deletes a batch of the rows from before the slot and inserts them again, oldest
+// first, so that the slot delivers them. It is empty for several tables. tx has the slot's snapshot, whose transaction
+// ids tell the earlier rows by their xmin. A reinserted row has a new xmin, so no later batch finds it again.
 func (c *creation) resendSQL(ctx context.Context, tx pgx.Tx) (statement string, err error) {
 	var xmax, running string
 	err = tx.QueryRow(ctx, `SELECT pg_snapshot_xmax(s)::xid::text, ARRAY(SELECT x::xid FROM pg_snapshot_xip(s) AS x)::text
@@ -22,7 +23,7 @@ func (c *creation) resendSQL(ctx context.Context, tx pgx.Tx) (statement string, 
 	}
 	earlier := Older("xmin", "'"+xmax+"'::xid") + " AND xmin <> ALL ('" + running + "'::xid[])"
 	for cfg, state := range c.state.Each(c.cfg) {
-		if statement != "" || state.Table == nil {
+		if statement != "" || state.Table == nil { // a second table, or a missing one
 			return "", nil // one statement cannot keep the order across tables
 		}
 		var columns []string

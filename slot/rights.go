@@ -51,6 +51,7 @@ func (s State) JudgeRights(cfg Config) (l finding.List) {
 	return l
 }
 
+// judgeRights warns if the role may not read s.Table, or cannot create the missing publication for it.
 func (s State) judgeRights(cfg Config) (l finding.List) {
 	if s.Table == nil {
 		return nil

@@ -35,8 +35,9 @@ func (r Relations) has(source outbox.Source) bool {
 
 // serves returns the tables that the slot serves, whatever tables cfg has. Every decision about that goes through here.
 //
-// Without a record, a publication as Create makes it counts as a whole: only INSERT, and only tables with the columns
-// of an outbox. Any other is the user's.
+// They are those of the slot's record. A slot that exists without a record serves the publication's tables that cfg
+// does not name, provided that the publication looks as Create makes it: only INSERT, and only tables with the columns
+// of an outbox. Any other publication is the user's own, and says nothing about what the slot serves.
 func (s State) serves(cfg Config) Relations {
 	p := s.Publication
 	if p == nil {
@@ -69,7 +70,7 @@ func (m Mark) serves(slot string) (served Relations, recorded bool) {
 	for name, since := range m.Tables {
 		belongsHere := len(m.Slots) == 1 || since.Equal(begin.At)
 		if recorded && belongsHere && !m.recordsTable(name) {
-			served[name] = nil
+			served[name] = nil // served, but no OID is known
 		}
 	}
 	return served, recorded || len(served) > 0
@@ -85,7 +86,9 @@ func (m Mark) recordsTable(table string) bool {
 	return false
 }
 
-// recordTables adds the tables of cfg to the slot's record. It removes none.
+// recordTables adds the tables of cfg to those that the slot serves in m, each with its OID and those of its
+// inheritance children. It leaves out a table that is neither published nor about to be, and removes none. A recorded
+// begin also gets the catalog rows that publish the new tables.
 func (s State) recordTables(cfg Config, m *Mark) {
 	all := map[string]Relations{}
 	maps.Copy(all, m.Serves)
@@ -102,8 +105,8 @@ func (s State) recordTables(cfg Config, m *Mark) {
 		name := cfg.Table.String()
 		oids := []uint32{s.Table.OID}
 		for _, c := range s.Table.Children {
-			// A child that was published late stays out until its first rows are accounted for. Its absence marks the
-			// gap.
+			// A child that was published only after its creation may have earlier rows that the slot never sends. It
+			// stays out until a repair or a new slot has accounted for them, because its absence marks the gap.
 			if !c.hidden() && (!c.Late || s.accounted) {
 				oids = append(oids, c.OID)
 			}
@@ -136,7 +139,8 @@ func Release(ctx context.Context, conn *pgx.Conn, cfg Config, relations []string
 	}
 	err = updateRecord(ctx, conn, cfg, func(_ *Publication, m *Mark) error {
 		s.recordTables(cfg, m)
-		for name := range s.serves(cfg) { // also those that are served only for want of a record
+		// A slot without a record can serve all of its publication's tables. The record must list them from now on.
+		for name := range s.serves(cfg) {
 			if _, has := m.Serves[cfg.Slot][name]; !has {
 				m.Serves[cfg.Slot][name] = nil
 			}
@@ -152,10 +156,10 @@ func Release(ctx context.Context, conn *pgx.Conn, cfg Config, relations []string
 	return err
 }
 
-// source resolves a table's name or OID, and adds the other of the two if the state has the table. A dropped table is
-// no error, since the record may still have it.
+// source returns the table that relation names, by name or by OID. The result has both if the state has the table. A
+// dropped table is no error, since the record may still have it. The error is that of a malformed name.
 func (s State) source(relation string) (outbox.Source, error) {
-	source := outbox.Source{Fits: true}
+	source := outbox.Source{Fits: true} // without Fits, Relations.has would not match the OID
 	oid, err := strconv.ParseUint(relation, 10, 32)
 	if err == nil {
 		source.OID = uint32(oid)

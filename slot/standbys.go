@@ -21,7 +21,8 @@ const standbySlotsDocument = `(SELECT jsonb_agg(jsonb_build_object('name', name,
 		FROM unnest(string_to_array(translate(lower(current_setting('synchronized_standby_slots', true)), ' "', ''), ',')) name
 		LEFT JOIN pg_get_replication_slots() r ON r.slot_name = name::name AND r.slot_type = 'physical')`
 
-// JudgeStandbySlots fails if PostgreSQL withholds WAL for a standby that is disconnected, or that has not flushed due.
+// JudgeStandbySlots fails if PostgreSQL withholds WAL from the slot because of a standby in synchronized_standby_slots:
+// one that is disconnected, or has not flushed the LSN due. With a due of 0, only the disconnected ones count.
 func (s State) JudgeStandbySlots(due pglogrepl.LSN) (l finding.List) {
 	names := s.standbySlots(func(b StandbySlot) bool { return !b.Ready || b.Flushed < due })
 	if names != "" {
@@ -40,8 +41,8 @@ func (s State) HeldBackBy(lsn pglogrepl.LSN) string {
 	return s.standbySlots(func(b StandbySlot) bool { return b.Flushed < lsn })
 }
 
-// standbySlots returns the names of the matching entries, separated by commas. The setting holds back only a failover
-// slot on a primary, so for any other slot there are none.
+// standbySlots returns the matching entries of synchronized_standby_slots, separated by commas. That setting holds back
+// only a failover slot on a primary, so for any other slot there are none.
 func (s State) standbySlots(match func(StandbySlot) bool) string {
 	if s.InRecovery || !s.Slot.isFailover() {
 		return ""

@@ -23,7 +23,10 @@ type identification struct {
 }
 
 // systemID returns the cluster's system identifier. Where pg_control_system() is revoked, a replication connection
-// reports it. It is empty if the role can use neither.
+// reports it. It is empty if the role can use neither, or if that connection fails.
+//
+// The answer is cached for each address until the server restarts. A failed replication connection is tried again after
+// a minute.
 func (s State) systemID(ctx context.Context, conn *pgx.Conn) (id string, err error) {
 	mayIdentify := s.CanReplicate && s.WALLevel == "logical"
 	if !s.MayReadSystem && !mayIdentify {

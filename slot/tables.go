@@ -9,8 +9,8 @@ import (
 	"github.com/relay/relay/outbox"
 )
 
-// Each goes through the tables that the relay serves. It gives configuration and state with one table at a time, which
-// is nil in the state if it does not exist.
+// Each yields cfg and s once for each table that the relay serves, with Config.Table and State.Table set to that table.
+// State.Table is nil if the table does not exist.
 func (s State) Each(cfg Config) iter.Seq2[Config, State] {
 	return func(yield func(Config, State) bool) {
 		served, _ := s.names(cfg)
@@ -60,7 +60,7 @@ func (s State) names(cfg Config) (served, waiting []outbox.Table) {
 			others = nil
 		}
 		if len(published) == 0 {
-			published = []outbox.Table{given} // the judge says that there is none
+			published = []outbox.Table{given} // nothing matches, so the pattern is reported as a missing table
 		}
 		served = append(served, published...)
 		waiting = append(waiting, others...)
@@ -77,8 +77,9 @@ func (s State) names(cfg Config) (served, waiting []outbox.Table) {
 	return served, unique(waiting, served...)
 }
 
-// renamed returns the tables that the relay has served and that may have another name now. A renamed table stays in its
-// publication, so there is none if all published tables are known.
+// renamed returns the recorded tables that match the pattern given and no longer exist under their names, if they may
+// have been renamed. A renamed table stays in its publication, where it counts among OtherTables. So without other
+// tables there is none, and in a publication of all tables that count proves nothing.
 func (s State) renamed(given outbox.Table) (names []outbox.Table) {
 	if s.Publication == nil || s.Publication.OtherTables == 0 || s.Publication.AllTables {
 		return nil
@@ -119,12 +120,12 @@ func (t *Table) fits(l outbox.Layout) bool {
 	return !slices.ContainsFunc(l.Required(), func(name string) bool { return t.Column(name) == nil })
 }
 
-// Bearable returns the findings for a relay that goes on with its other tables. It makes a warning of the failure that
-// a table is gone, or is not in the publication: then the slot sends none of its rows, and the relay can pass over
-// none.
+// Bearable returns the findings for a relay that can go on with its other tables: the failure that a table was dropped,
+// or is not in the publication, becomes a warning. The slot sends no row of such a table, so the relay cannot confirm
+// past one. A renamed table is still sent, so it stays a failure.
 func (s State) Bearable(cfg Config, found finding.List) finding.List {
 	served, _ := s.names(cfg)
-	dropped := s.Publication != nil && s.Publication.OtherTables == 0 // and not renamed
+	dropped := s.Publication != nil && s.Publication.OtherTables == 0 // a renamed table would count as another
 	found = slices.Clone(found)
 	var gone []*finding.Finding
 	for i := range found {

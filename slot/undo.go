@@ -13,7 +13,8 @@ import (
 	"github.com/relay/relay/internal/text/quote"
 )
 
-// failed wraps an error. If ctx has ended, it names the transactions that the slot waited for.
+// failed returns the error of a step: err, with what before it. If ctx has ended, it ignores both, and returns
+// ErrSlotTimeout with the transactions that the slot has waited for.
 func (c *creation) failed(ctx context.Context, what string, err error) error {
 	if ctx.Err() == nil {
 		return fmt.Errorf("%s: %w", what, err)
@@ -35,13 +36,13 @@ func (c *creation) failed(ctx context.Context, what string, err error) error {
 	return &finding.Error{Code: finding.SlotUnfinished, Err: err, Text: text, Fix: c.timeoutFix()}
 }
 
-// timeoutFix returns what an operator can do about the oldest of these transactions.
+// timeoutFix returns what an operator can do about the oldest of the transactions that the slot has waited for.
 func (c *creation) timeoutFix() string {
 	if len(c.waiting) == 0 {
 		return "run this again, with more time"
 	}
 	oldest := c.waiting[0]
-	if oldest.PID == 0 {
+	if oldest.PID == 0 { // a prepared transaction has no session
 		return fmt.Sprintf("finish the prepared transaction in its database, as the role that prepared it, "+
 			"then run this again:\nCOMMIT PREPARED %[1]s;\nor\nROLLBACK PREPARED %[1]s;", quote.SQL(oldest.Prepared))
 	}
@@ -54,8 +55,8 @@ func leftover(cause error, left, fix string) error {
 	return &finding.Error{Err: cause, Text: cause.Error() + "; left behind: " + left, Fix: fix}
 }
 
-// undo drops the publication if this call created it, unless the slot exists and so needs it. It returns cause, and
-// adds what is left.
+// undo cleans up after a creation that has failed with cause. If this call has made the publication, undo drops it,
+// unless the slot exists and so needs it. It returns cause, extended by whatever is left on the server.
 func (c *creation) undo(ctx context.Context, made bool, cause error) error {
 	if !made {
 		return cause

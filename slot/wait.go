@@ -98,8 +98,9 @@ func (c *creation) poll(ctx context.Context, done func() (bool, error)) error {
 	}
 }
 
-// reporter returns a function that passes the running transactions to OnWait: for the first time after two polls, then
-// once in reportEvery.
+// reporter returns a function to call at each poll. That function lists the running write transactions, apart from that
+// of the backend except, keeps them in c.waiting, and passes them to OnWait. It does so for the first time after two
+// polls, and then once in reportEvery.
 func (c *creation) reporter(except uint32) func(context.Context) error {
 	// The last report is backdated, so that the first one is due after two polls.
 	last := time.Now().Add(2*pollEvery - reportEvery)
@@ -110,7 +111,7 @@ func (c *creation) reporter(except uint32) func(context.Context) error {
 		last = time.Now()
 		waiting, err := transactions(ctx, c.conn, except)
 		if err != nil {
-			return err // at the end of ctx the error names the transactions that were found last
+			return err // c.waiting keeps the last list, for the error of a timeout
 		}
 		c.waiting = waiting
 		if c.opts.OnWait != nil && len(c.waiting) > 0 {
@@ -223,7 +224,7 @@ func (c *creation) command() string {
 
 // createSlot runs CREATE_REPLICATION_SLOT, whose row has the name, the consistent point and the snapshot.
 func createSlot(ctx context.Context, repl *pgconn.PgConn, command string) (readySlot, error) {
-	// This question comes first: the next command after that of the slot would end its snapshot.
+	// IDENTIFY_SYSTEM comes first, because any command after CREATE_REPLICATION_SLOT would end the exported snapshot.
 	system, err := pglogrepl.IdentifySystem(ctx, repl)
 	if err != nil {
 		return readySlot{}, err
@@ -243,9 +244,9 @@ func createSlot(ctx context.Context, repl *pgconn.PgConn, command string) (ready
 	return readySlot{consistent: lsn, snapshot: string(row[2]), system: system.SystemID}, nil
 }
 
-// removeCancelled makes sure, after a cancel, that the slot is gone. It ends a walsender that still waits, whose
-// unfinished slot the server then drops, and drops a slot that became ready at the last moment. It returns stop, and
-// adds what is left.
+// removeCancelled makes sure that the slot is gone after its creation was cancelled. It ends a walsender that still
+// waits, whose unfinished slot the server then drops, and drops a slot that became ready at the last moment. It returns
+// stop, the reason for the cancellation. If it cannot make sure, the error adds that the slot may be left.
 func (c *creation) removeCancelled(ctx context.Context, walsender uint32, stop error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
