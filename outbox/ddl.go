@@ -56,18 +56,18 @@ func DDL(t Table, o DDLOptions) (string, error) {
 	if !slices.Contains(PayloadTypes(), payload) {
 		return "", fmt.Errorf("payload type %q: %w", payload, ErrPayloadType)
 	}
-	id := "PRIMARY KEY"
-	by := ""
+	idConstraint := "PRIMARY KEY"
+	partitionBy := ""
 	var constraints []string // of the table; they follow the columns
 	if o.PartitionByDay {
-		id = "NOT NULL"
-		by = " PARTITION BY RANGE (" + ColumnCreatedAt + ")"
+		idConstraint = "NOT NULL"
+		partitionBy = " PARTITION BY RANGE (" + ColumnCreatedAt + ")"
 		constraints = append(constraints, "  PRIMARY KEY ("+ColumnID+", "+ColumnCreatedAt+")")
 	}
 	if o.OrderedIDs {
-		id += "\n    DEFAULT " + OrderedIDDefault
+		idConstraint += "\n    DEFAULT " + OrderedIDDefault
 	} else {
-		id += " DEFAULT gen_random_uuid()"
+		idConstraint += " DEFAULT gen_random_uuid()"
 	}
 	types := map[string]string{
 		ColumnID: "uuid", ColumnTopic: "text", ColumnPayload: payload, ColumnAggregateID: "text", ColumnSequence: "bigint", ColumnHeaders: "jsonb",
@@ -79,7 +79,7 @@ func DDL(t Table, o DDLOptions) (string, error) {
 	}
 	ddl := "CREATE TABLE " + t.statementName() + " (\n"
 	for _, c := range []struct{ name, constraint, comment string }{
-		{ColumnID, id, "the event's id, never used twice"},
+		{ColumnID, idConstraint, "the event's id, never used twice"},
 		{ColumnTopic, "NOT NULL", "what happened, 'order.created', and part of the subject"},
 		{ColumnPayload, "NOT NULL", "the message's body, sent as it is stored"},
 		{ColumnAggregateID, "", "scope of ordering, for example the order's id"},
@@ -92,16 +92,17 @@ func DDL(t Table, o DDLOptions) (string, error) {
 			definition += ","
 		}
 		// The default of ordered ids has a line of its own, which comes after the column's comment.
-		definition, continued, long := strings.Cut(definition, "\n")
+		definition, secondLine, hasSecondLine := strings.Cut(definition, "\n")
 		ddl += fmt.Sprintf("  %-12s %-51s -- %s\n", c.name, definition, c.comment)
-		if long {
-			ddl += continued + "\n"
+		if hasSecondLine {
+			ddl += secondLine + "\n"
 		}
 	}
 	if constraints != nil {
 		ddl += strings.Join(constraints, ",\n") + "\n"
 	}
-	ddl += fmt.Sprintf(")%s;\nCREATE INDEX ON %s (%s);   -- to count and delete by age\n", by, t.statementName(), ColumnCreatedAt)
+	ddl += fmt.Sprintf(")%s;\nCREATE INDEX ON %s (%s);   -- to count and delete by age\n",
+		partitionBy, t.statementName(), ColumnCreatedAt)
 	if !o.CheckFunction {
 		return ddl, nil
 	}
@@ -128,12 +129,18 @@ func Create(ctx context.Context, conn *pgx.Conn, t Table, o DDLOptions) (existed
 		return false, nil
 	}
 	if refused, ok := errors.AsType[*pgconn.PgError](err); ok {
+		const (
+			duplicateTable    = "42P07"
+			uniqueViolation   = "23505"
+			duplicateObject   = "42710"
+			invalidSchemaName = "3F000"
+		)
 		switch refused.Code {
-		case "42P07", "23505", "42710": // somebody else has just created the table
+		case duplicateTable, uniqueViolation, duplicateObject: // somebody else has just created the table
 			if existed, lookErr := existing(ctx, conn, t, o.Check.Layout); existed || lookErr != nil {
 				return existed, lookErr
 			}
-		case "3F000":
+		case invalidSchemaName:
 			err = fmt.Errorf("the schema does not exist, CREATE SCHEMA %s first: %w", pgx.Identifier{t.Schema}.Sanitize(), err)
 		}
 	}
@@ -155,7 +162,8 @@ func existing(ctx context.Context, conn *pgx.Conn, t Table, l Layout) (bool, err
 	if err != nil {
 		return false, fmt.Errorf("look for table %s: %w", t, err)
 	}
-	if kind != "r" && kind != "p" {
+	const ordinaryTable, partitionedTable = "r", "p"
+	if kind != ordinaryTable && kind != partitionedTable {
 		return false, fmt.Errorf("%s exists and is not a table: %w", t, ErrNotOutbox)
 	}
 	missing := slices.DeleteFunc(l.Required(), func(name string) bool { return slices.Contains(columns, name) })

@@ -173,8 +173,11 @@ func (d *Decoder) Relation(data []byte) error {
 		r.bytes(4) // type modifier
 		if field := slices.Index(d.names, column); field >= 0 {
 			rel.fields[i] = uint16(field + 1)
-			rel.bytea = rel.bytea || field == d.event[fieldPayload] && typ == byteaOID
-			if field == d.event[fieldPayload] && typ == oidOID {
+			isPayload := field == d.event[fieldPayload]
+			if isPayload && typ == byteaOID {
+				rel.bytea = true
+			}
+			if isPayload && typ == oidOID {
 				rel.poison = "its payload is a large object, of which PostgreSQL publishes only the OID"
 			}
 		}

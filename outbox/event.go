@@ -169,7 +169,7 @@ func (e *Event) wireHeaderBytes(originBytes int) int {
 	const (
 		frame    = len("NATS/1.0\r\n") + len("\r\n")
 		line     = len(": ") + len("\r\n")
-		expected = line + len("Nats-Expected-Last-Sequence") + 20
+		expected = line + len("Nats-Expected-Last-Sequence") + 20 // the digits of a uint64
 		position = line + len(HeaderPosition) + len(" FFFFFFFF/FFFFFFFF 4294967295")
 		moment   = line + len(HeaderCommittedAt) + len("2006-01-02T15:04:05.999999999Z")
 	)
@@ -213,7 +213,8 @@ func headerNameFault(name string) string {
 			return fmt.Sprintf("the header name %q has a byte that is not allowed: %q", name, name[i:i+1])
 		}
 	}
-	if prefix := strings.ToLower(name[:min(len("relay-"), len(name))]); strings.HasPrefix(prefix, "nats-") || prefix == "relay-" {
+	prefix := strings.ToLower(name[:min(len("relay-"), len(name))]) // as long as the longer reserved prefix
+	if strings.HasPrefix(prefix, "nats-") || prefix == "relay-" {
 		return fmt.Sprintf("the header %q is reserved: names that start with Nats- or Relay- steer the stream", name)
 	}
 	return ""

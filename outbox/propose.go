@@ -67,6 +67,7 @@ func Candidates(types map[string]string, part string) (columns []string) {
 				matched, _ := path.Match(pattern, name) // the patterns are well-formed
 				return matched
 			}
+			// A pattern in except rules a name out, unless the name is listed literally.
 			likely := name == pattern || matches(pattern) && !slices.ContainsFunc(strings.Fields(except), matches)
 			if likely && suits(part, types[column]) && !slices.Contains(columns, column) {
 				columns = append(columns, column)
@@ -86,17 +87,19 @@ func Propose(types map[string]string) (flags [][2]string) {
 	}
 	// For these parts, the column's type must begin so: whether another type works, only a sample of rows could tell.
 	// Any other part has the empty prefix, which every type has.
-	certain := map[string]string{ColumnHeaders: "json", ColumnCreatedAt: "timestamp"}
+	typePrefix := map[string]string{ColumnHeaders: "json", ColumnCreatedAt: "timestamp"}
 	for _, part := range Parts() {
-		all := slices.DeleteFunc(Candidates(types, part), func(c string) bool { return !strings.HasPrefix(types[c], certain[part]) })
-		if i := slices.IndexFunc(all, func(c string) bool { return types[c] == "uuid" }); part == ColumnID && i > 0 {
-			all = all[i:] // prefer a UUID as the id, because a number may come twice
+		otherType := func(column string) bool { return !strings.HasPrefix(types[column], typePrefix[part]) }
+		columns := slices.DeleteFunc(Candidates(types, part), otherType)
+		firstUUID := slices.IndexFunc(columns, func(column string) bool { return types[column] == "uuid" })
+		if part == ColumnID && firstUUID > 0 {
+			columns = columns[firstUUID:] // prefer a UUID as the id, because a number may come twice
 		}
 		switch {
-		case len(all) == 0 && slices.Contains(RequiredColumns(), part):
+		case len(columns) == 0 && slices.Contains(RequiredColumns(), part):
 			return nil
-		case len(all) > 0 && all[0] != part: // a column that is named like its part needs no flag
-			flags = append(flags, [2]string{"--column", part + "=" + all[0]})
+		case len(columns) > 0 && columns[0] != part: // a column that is named like its part needs no flag
+			flags = append(flags, [2]string{"--column", part + "=" + columns[0]})
 		}
 	}
 	return flags

@@ -71,7 +71,7 @@ func (e *encoder) row(ctx context.Context, d *Draft) (written, error) {
 	}
 	clear(e.decoder.cells)
 	most := len(e.decoder.event) + len(d.Columns)
-	r := written{make([]string, 0, most), make([]any, 0, most)}
+	r := written{columns: make([]string, 0, most), values: make([]any, 0, most)}
 	if err := e.addFields(&r, d); err != nil {
 		return r, err
 	}
@@ -227,9 +227,10 @@ func stringBytes(text []byte) int {
 		if end < 0 {
 			return len(text)
 		}
-		i += end + 1
+		i += end + 1 // just after the quote
 		before := text[1 : i-1]
-		if (len(before)-len(bytes.TrimRight(before, `\`)))%2 == 0 { // an odd number escapes the quote
+		backslashes := len(before) - len(bytes.TrimRight(before, `\`))
+		if backslashes%2 == 0 { // an odd number of them escapes the quote
 			return i
 		}
 	}

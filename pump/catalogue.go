@@ -154,8 +154,9 @@ func (p *Pump) applyInspection(state slot.State) error {
 	if state.Unpublished(p.cfg.Slot) {
 		p.gap = "the publication withheld rows of the table for some time"
 	}
-	if !slices.ContainsFunc(found, func(f finding.Finding) bool { return f.Code == finding.SlotGap }) {
-		// No gap is open. Forget that warn has logged one, so that it logs the next.
+	gapOpen := slices.ContainsFunc(found, func(f finding.Finding) bool { return f.Code == finding.SlotGap })
+	if !gapOpen {
+		// Forget that warn has logged a gap, so that it logs the next. Its key is the finding's code and fix.
 		delete(p.warned, string(finding.SlotGap)+p.cfg.Slot.Command("relay repair"))
 	}
 	if p.cfg.Publisher.Park {
@@ -251,7 +252,7 @@ func (p *Pump) unreadable(ctx context.Context, err error) error {
 		return err
 	}
 	p.log.Error("the slot cannot be read", "code", finding.SlotUnreadable, "reason", err)
-	if state, again := p.inspect(context.WithoutCancel(ctx)); again == nil {
+	if state, inspectErr := p.inspect(context.WithoutCancel(ctx)); inspectErr == nil {
 		if unfit := p.applyInspection(state); final(unfit) {
 			return unfit
 		}

@@ -106,8 +106,8 @@ func (c Config) Validate() error {
 
 func (c Config) withDefaults() Config {
 	for _, d := range []struct {
-		value *time.Duration
-		zero  time.Duration
+		value  *time.Duration
+		ifZero time.Duration
 	}{
 		{&c.SessionTimeout, replication.DefaultTimeout},
 		{&c.DrainTimeout, 10 * time.Second},
@@ -116,7 +116,7 @@ func (c Config) withDefaults() Config {
 		{&c.StreamAgainAfter, time.Hour},
 	} {
 		if *d.value == 0 {
-			*d.value = d.zero
+			*d.value = d.ifZero
 		}
 	}
 	// A write to a frozen broker must not block the loop for so long that PostgreSQL gives the session up.

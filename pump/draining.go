@@ -70,6 +70,7 @@ func (l *leader) drained(now time.Time) bool {
 	inTime := now.Before(l.drain) // the drain timeout has not passed
 	// Even without pending events, the last confirmation can wait for receipts or for a poll of the standbys.
 	confirmationWaits := l.gated || l.awaitsPoll(l.watermark.Low())
+	// A halting relay also reads to the end of the transaction (surveying), to name all its poison events.
 	if inTime && (confirmationWaits || l.surveying() != nil) {
 		return false
 	}
@@ -77,7 +78,8 @@ func (l *leader) drained(now time.Time) bool {
 	if events == 0 || l.blocked { // blocked: the next event is poison, and all before it are stored
 		return true
 	}
-	if l.halt == nil && l.resume.unreachable { // do not wait: another relay may have a better network
+	// Without a broker, a relay that does not halt stops at once: another relay may have a better network.
+	if l.halt == nil && l.resume.unreachable {
 		l.log.Warn("no broker: the next relay sends the pending events",
 			"code", finding.EventsLeft, "events_left", events)
 		return true

@@ -111,9 +111,9 @@ func (p *Pump) tryOrRetake(ctx context.Context) (*lease, error) {
 		p.left = nil
 		return held, err
 	}
-	held, failed := p.retake(ctx, p.left)
-	if failed != nil {
-		p.log.Debug("the slot could not be taken without an ordinary connection", "err", failed)
+	held, retakeErr := p.retake(ctx, p.left)
+	if retakeErr != nil {
+		p.log.Debug("the slot could not be taken without an ordinary connection", "err", retakeErr)
 		return nil, err // p.left stays for the next attempt
 	}
 	p.left = nil

@@ -40,12 +40,12 @@ func (p *Pump) noteGap(ctx context.Context, state slot.State) {
 		return
 	}
 	seen := p.observe(state)
-	why := cmp.Or(p.gap, seen.NewGap(p.cfg.Slot))
-	if why != "" && seen.Outage(p.cfg.Slot).Unread { // no message tells when the outage began
+	gap := cmp.Or(p.gap, seen.NewGap(p.cfg.Slot))
+	if gap != "" && seen.Outage(p.cfg.Slot).Unread { // no message tells when the outage began
 		seen.Newest.CommittedAt = p.lastCommit(ctx, seen.Stream)
 	}
-	err := p.record(ctx, seen, why)
-	if why == "" { // there is no gap, so a failure to write the record loses no evidence of one
+	err := p.record(ctx, seen, gap)
+	if gap == "" { // there is no gap, so a failure to write the record loses no evidence of one
 		return
 	}
 	fix := p.cfg.Slot.Command("relay repair")
@@ -53,7 +53,7 @@ func (p *Pump) noteGap(ctx context.Context, state slot.State) {
 	p.gap = ""
 	if err != nil {
 		begin, _ := state.Begin(p.cfg.Slot)
-		p.gap = why
+		p.gap = gap
 		p.outdated = begin.LSN                // lets noteInspection see that the record has been renewed since
 		statement = seen.RenewSQL(p.cfg.Slot) //nolint:staticcheck // for Status.GapSQL
 	}
@@ -64,7 +64,7 @@ func (p *Pump) noteGap(ctx context.Context, state slot.State) {
 		s.UnrecordedGap = p.gap
 		s.GapSQL = statement
 	})
-	p.log.Error("events may be in the table only", "code", finding.SlotGap, "reason", why, "slot", p.cfg.Slot.Slot,
+	p.log.Error("events may be in the table only", "code", finding.SlotGap, "reason", gap, "slot", p.cfg.Slot.Slot,
 		"slot_begins_at", state.Slot.ConfirmedFlushLSN, "recorded", err == nil, "fix", fix)
 }
 

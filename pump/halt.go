@@ -64,12 +64,12 @@ func (e *HaltError) explained() error {
 // then the --skip-event command, for an operator who accepts that relay does not deliver these events.
 func (e *HaltError) fix() string {
 	var steps []string
-	curable := true // each event has a fix that lets the stream store it as it is
-	mapped := false // some event has none, and a part of it breaks a rule: another layout might avoid that
+	curable := true        // each event has a fix that lets the stream store it as it is
+	layoutMayHelp := false // some event has none, and a part of it breaks a rule: another layout might avoid that
 	for _, event := range e.Events {
 		curable = curable && event.Fix != ""
 		if event.Fix == "" && event.Part != "" {
-			mapped = true
+			layoutMayHelp = true
 		}
 		if event.Fix != "" && !slices.Contains(steps, event.Fix) {
 			steps = append(steps, event.Fix)
@@ -79,7 +79,7 @@ func (e *HaltError) fix() string {
 	switch {
 	case curable:
 		steps = append(steps, "relay run  # unless a supervisor starts it", "or "+skip)
-	case mapped:
+	case layoutMayHelp:
 		steps = append(steps, "if such rows are normal for the application, the table needs another --column or --subject:",
 			"relay doctor  # proposes them, unless events were delivered with the present ones", "otherwise "+skip)
 	default:

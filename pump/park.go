@@ -60,12 +60,12 @@ func (p *Pump) keep(ctx context.Context, events []*outbox.PoisonError) error {
 	if p.cfg.Keep == nil {
 		return nil
 	}
-	for said := false; ; said = true {
+	for logged := false; ; logged = true {
 		err := p.noteIDs(ctx, events)
 		if _, refused := errors.AsType[*slot.ParkError](err); err == nil || refused {
 			return err
 		}
-		if !said && ctx.Err() == nil {
+		if !logged && ctx.Err() == nil {
 			p.log.Warn("events are to be left out, and PostgreSQL does not take the note: trying again",
 				"code", finding.PostgresUnreachable, "reason", slot.Explain(err))
 		}

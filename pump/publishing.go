@@ -28,14 +28,14 @@ func (l *leader) collect(now time.Time) {
 // stored is called when further events were stored, with the oldest of them. It reports that event's latency, logs the
 // first event of this process, and ends a pause in publishing.
 func (l *leader) stored(oldest *outbox.Event, now time.Time) {
-	late := max(0, now.Sub(oldest.CommitTime))
+	latency := max(0, now.Sub(oldest.CommitTime))
 	if l.storedAt.IsZero() && l.Status().LastStored.IsZero() {
 		l.log.Info("the first event is stored", "event_id", oldest.ID, "subject", oldest.Subject,
-			"after", late.Round(time.Microsecond))
+			"after", latency.Round(time.Microsecond))
 	}
 	l.storedAt = now
 	if l.cfg.Observe != nil {
-		l.cfg.Observe(late)
+		l.cfg.Observe(latency)
 	}
 	// l.short means that the stream has removed messages which the slot's confirmed LSN may not cover. An event that
 	// was committed before this session began (l.end) may then be stored for the second time. The log says so once.

@@ -64,10 +64,10 @@ const repairPause = 300 * time.Millisecond
 // interrupted pauses publishing after err has ended an epoch, or an attempt to begin one. It schedules the next
 // attempt, and puts err into the status and the log.
 func (l *leader) interrupted(err error, now time.Time) {
-	epoch, ended := errors.AsType[*publisher.EpochError](err)
+	epochErr, epochEnded := errors.AsType[*publisher.EpochError](err)
 	say := l.log.Warn
 	wait := l.resume.retry.next()
-	if ended && epoch.Repair() { // a repair's message took the sequence: that is routine, and soon over
+	if epochEnded && epochErr.Repair() { // a repair's message took the sequence: that is routine, and soon over
 		say = l.log.Debug
 		wait = repairPause
 	}
@@ -77,10 +77,10 @@ func (l *leader) interrupted(err error, now time.Time) {
 	events, _ := l.publisher.Pending()
 	attrs := append(finding.Attrs(err), "attempt", l.resume.attempt, "backoff", wait.Round(time.Millisecond),
 		"events_waiting", events, "waiting_since", l.Status().WaitingSince.Format(time.RFC3339))
-	if ended {
-		l.note(func(s *Status) { s.Failures = s.Failures.with(epoch.Code) })
-		if epoch.EventID != "" {
-			attrs = append(attrs, "event_id", epoch.EventID)
+	if epochEnded {
+		l.note(func(s *Status) { s.Failures = s.Failures.with(epochErr.Code) })
+		if epochErr.EventID != "" {
+			attrs = append(attrs, "event_id", epochErr.EventID)
 		}
 	}
 	say("publishing is paused, trying again", attrs...)
@@ -91,28 +91,28 @@ func (l *leader) interrupted(err error, now time.Time) {
 // error only if PostgreSQL must send the unconfirmed events again, which takes a new session: the stream has lost acked
 // messages, or lacks an event that has left the window.
 func (l *leader) resumed(now time.Time) error {
-	t := l.resume.task
-	if t == nil || !t.ended() {
+	attempt := l.resume.task
+	if attempt == nil || !attempt.ended() {
 		return nil
 	}
 	l.resume.task = nil
-	if shorter, is := errors.AsType[*publisher.RegressedError](t.err); is {
-		l.publisher.Regressed(shorter)
-		l.regressed(shorter)
-		return t.err
+	if regression, is := errors.AsType[*publisher.RegressedError](attempt.err); is {
+		l.publisher.Regressed(regression)
+		l.regressed(regression)
+		return attempt.err
 	}
-	if errors.Is(t.err, publisher.ErrReplay) {
-		return t.err
+	if errors.Is(attempt.err, publisher.ErrReplay) {
+		return attempt.err
 	}
 	before := l.publisher.Stored()
-	if err := l.beginEpoch(t); err != nil {
+	if err := l.beginEpoch(attempt); err != nil {
 		l.resume.unreachable = true
 		l.interrupted(err, now)
 		return nil
 	}
 	l.resume.unreachable = false
 	// Short means that the stream has removed messages which the confirmed LSN may not cover; stored warns of that.
-	l.short = l.short || t.value.Short()
+	l.short = l.short || attempt.value.Short()
 	l.setState(l.stateOr(StatePublishing), l.Status().WaitingFor)
 	if events, _ := l.publisher.Pending(); events == 0 || l.publisher.Stored() > before {
 		l.progressed()

@@ -95,7 +95,7 @@ func (p *Pump) standby(ctx context.Context) (*lease, error) {
 // attempt, or a final error.
 func (p *Pump) standsBy(reason error) (time.Duration, error) {
 	lockedOut := p.lockedOut(reason, time.Now())
-	broker, noBroker := errors.AsType[*brokerError](reason)
+	brokerErr, noBroker := errors.AsType[*brokerError](reason)
 	p.note(func(s *Status) { s.NoBroker = noBroker })
 	if taken, is := errors.AsType[*takenError](reason); is {
 		p.established = true
@@ -107,11 +107,11 @@ func (p *Pump) standsBy(reason error) (time.Duration, error) {
 	}
 	if noBroker {
 		p.established = true
-		p.setState(StateStandby, broker.Error())
+		p.setState(StateStandby, brokerErr.Error())
 		// Compare the fix, because the text of the error may contain a port that changes each time.
-		if p.news("NATS: " + finding.Fix(broker)) {
+		if p.news("NATS: " + finding.Fix(brokerErr)) {
 			p.log.Warn("this relay could not publish: it leaves the slot to others",
-				"code", finding.StandbyNotReady, "reason", broker, "fix", finding.Fix(broker))
+				"code", finding.StandbyNotReady, "reason", brokerErr, "fix", finding.Fix(brokerErr))
 		}
 		return standbyLook, nil
 	}
@@ -182,10 +182,10 @@ func (p *Pump) try(ctx context.Context) (*lease, error) {
 		p.visitAt = time.Now().Add(p.cfg.VisitEvery)
 	}
 	// If the slot is free, probe the broker afresh.
-	broker := p.publishable(ctx, !taken)
+	brokerErr := p.publishable(ctx, !taken)
 	switch {
-	case broker != nil && !p.visitDue(time.Now()):
-		return nil, &brokerError{broker}
+	case brokerErr != nil && !p.visitDue(time.Now()):
+		return nil, &brokerError{brokerErr}
 	case taken:
 		p.taken = &takenError{holder: state.Slot.HeldBy()}
 		if state.Slot.ActivePID != nil {
@@ -195,14 +195,14 @@ func (p *Pump) try(ctx context.Context) (*lease, error) {
 	}
 	p.noteGap(ctx, state)
 	held, err := p.acquire(ctx)
-	if _, late := errors.AsType[*takenError](err); late && broker != nil {
+	if _, overtaken := errors.AsType[*takenError](err); overtaken && brokerErr != nil {
 		// Another relay was faster than this visit. This relay's reason for standing by is still the broker.
-		return nil, &brokerError{broker}
+		return nil, &brokerError{brokerErr}
 	}
 	if err != nil {
 		return nil, err
 	}
-	held.visit = broker != nil
+	held.visit = brokerErr != nil
 	return held, nil
 }
 
@@ -260,9 +260,9 @@ func (p *Pump) acquire(ctx context.Context) (*lease, error) {
 	if err != nil {
 		// The slot may have been lost since the last inspection, and a new one then explains more than err does. If the
 		// inspection fails as well, err proves nothing about the slot.
-		state, again := p.inspect(ctx)
-		if again != nil {
-			return nil, again
+		state, inspectErr := p.inspect(ctx)
+		if inspectErr != nil {
+			return nil, inspectErr
 		}
 		if unfit := p.applyInspection(state); final(unfit) {
 			err = unfit

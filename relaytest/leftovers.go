@@ -96,7 +96,8 @@ func dropAbandoned(ctx context.Context, conn *pgx.Conn) error {
 		_, err := conn.Exec(ctx, `SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = '`+name+`';
 			DROP PUBLICATION IF EXISTS `+name)
 		// Another test is removing the same slot, or has just done so.
-		if e, is := errors.AsType[*pgconn.PgError](err); is && (e.Code == "55006" || e.Code == "42704") {
+		const objectInUse, undefinedObject = "55006", "42704"
+		if e, is := errors.AsType[*pgconn.PgError](err); is && (e.Code == objectInUse || e.Code == undefinedObject) {
 			continue
 		}
 		if err != nil {

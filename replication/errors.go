@@ -49,7 +49,7 @@ func errorResponse(body []byte) error {
 	switch {
 	case err.Code == "42704": // undefined_object
 		return errors.Join(ErrPublicationUnknown, err)
-	case strings.HasPrefix(err.Code, "XX"):
+	case strings.HasPrefix(err.Code, "XX"): // the class of internal errors
 		return fmt.Errorf("%w: %w", ErrInternal, err)
 	case ServerStopping(err):
 		return errors.Join(ErrServerStopping, err)

@@ -62,7 +62,9 @@ func (s *Session) copyData(data []byte, ev *outbox.Event) (Message, error) {
 		}
 		return m, err
 	case len(data) >= keepaliveLength && data[0] == pglogrepl.PrimaryKeepaliveMessageByteID:
-		return s.keepalive(lsn(data[1:]), data[17] != 0)
+		walEnd := lsn(data[1:])
+		wantsAnswer := data[keepaliveLength-1] != 0
+		return s.keepalive(walEnd, wantsAnswer)
 	}
 	return Message{}, errProtocol
 }

@@ -306,8 +306,9 @@ func (s *Session) Heard() time.Time { return s.lastRead }
 // checkSilence is called after a read that has ended without a message. It ends the session if the server has sent
 // nothing for too long. A part of a message counts as well, because a large row can take long to arrive.
 func (s *Session) checkSilence() error {
-	if n := s.frames.progress() + s.records.buffered(); n != s.partial {
-		s.partial = n
+	// The sum is only a mark, which changes when bytes arrive. s.partial is its value at the last call.
+	if arrived := s.frames.progress() + s.records.buffered(); arrived != s.partial {
+		s.partial = arrived
 		if s.Buffered() || s.frames.row != nil { // a part of a long message has arrived
 			s.lastRead = time.Now()
 		}

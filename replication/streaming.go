@@ -119,9 +119,13 @@ func (s *Session) wouldNest(kind byte) bool {
 func (st *streaming) control(data []byte) error {
 	switch kind := data[0]; {
 	case kind == msgStreamStart && len(data) >= streamStartLength:
-		st.start(binary.BigEndian.Uint32(data[1:]), data[1+xidLength] == 1)
+		xid := binary.BigEndian.Uint32(data[1:])
+		first := data[1+xidLength] == 1
+		st.start(xid, first)
 	case kind == msgStreamAbort && len(data) >= streamAbortLength:
-		st.abort(binary.BigEndian.Uint32(data[1:]), binary.BigEndian.Uint32(data[1+xidLength:]))
+		xid := binary.BigEndian.Uint32(data[1:])
+		subxact := binary.BigEndian.Uint32(data[1+xidLength:])
+		st.abort(xid, subxact)
 	case kind == msgStreamCommit && len(data) >= streamCommitLength:
 		st.committed(data)
 	default:
