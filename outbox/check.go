@@ -225,7 +225,7 @@ func (c *conditions) render(template []templatePart) string {
 		case p.column == "":
 			parts = append(parts, literal(p.text))
 		case c.own(column):
-			parts = append(parts, "'x'") // {schema} or {table}: the shortest name stands in, so no valid row is rejected
+			parts = append(parts, "'x'") // {schema} or {table}: the shortest possible name stands in
 		default:
 			parts = append(parts, c.text(column))
 		}

@@ -70,7 +70,7 @@ func (l *leader) drained(now time.Time) bool {
 	inTime := now.Before(l.drain) // the drain timeout has not passed
 	// Even without pending events, the last confirmation can wait for receipts or for a poll of the standbys.
 	confirmationWaits := l.gated || l.awaitsPoll(l.watermark.Low())
-	// A halting relay also reads to the end of the transaction (surveying), to name all its poison events.
+	// At a poison event, the relay also reads the rest of the transaction (surveying), to name all such events.
 	if inTime && (confirmationWaits || l.surveying() != nil) {
 		return false
 	}

@@ -53,8 +53,8 @@ func (p *Pump) walsender(session *replication.Session) walsender {
 type positions struct{ confirmed, end pglogrepl.LSN }
 
 // holds returns the slot's confirmed LSN and the end of the WAL. It returns an error unless w holds the slot, and the
-// server is the same run of the same server as w's. With a pid of 0, the slot must be free. The values stand in the
-// query's text, because a replication connection takes no parameters.
+// server's start time is still w.serverStarted. With a pid of 0, the slot must be free. The values stand in the query's
+// text, because a replication connection takes no parameters.
 func (w walsender) holds(ctx context.Context, conn *pgx.Conn) (at positions, err error) {
 	sql := fmt.Sprintf(`SELECT confirmed_flush_lsn, pg_current_wal_flush_lsn() FROM pg_replication_slots
 		WHERE slot_name = '%s' AND coalesce(active_pid, 0) = %d AND pg_postmaster_start_time() = '%s'`,

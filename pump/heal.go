@@ -20,8 +20,8 @@ func healable(found finding.List) bool {
 
 // heal runs the automatic repair (Config.Heal), which may replace a lost slot, and returns a new inspection. It does so
 // for any slot that nobody holds, also a sound one, provided that nothing but the slot keeps this relay from leading,
-// and that it could publish. Otherwise it returns state as it is, with an error if a fault is final, or if a lost slot
-// has to wait for the broker.
+// and that it could publish. Otherwise it returns state as it is. The error is a *brokerError if a lost slot has to
+// wait for the broker, and a *takenError while another process repairs it.
 func (p *Pump) heal(ctx context.Context, state slot.State) (slot.State, error) {
 	cfg := p.cfg.Slot
 	found := state.Bearable(cfg, state.JudgeOutbox(cfg))

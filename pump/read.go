@@ -21,7 +21,7 @@ func (l *leader) wait(now time.Time) error {
 		l.idle(until)
 		return nil
 	}
-	// Let more rows arrive before the next read, if that saves wake-ups: in a rush, or while none can be sent.
+	// Let more rows arrive before the next read, if that saves wake-ups: while many arrive, or none can be sent.
 	if at := l.gather.next(l.publisher.Blocked()); now.Before(at) && !l.session.Buffered() {
 		if l.idle(at) {
 			return nil

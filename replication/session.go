@@ -238,8 +238,9 @@ type Message struct {
 	WALEnd pglogrepl.LSN // Keepalive: the server has sent everything for us up to there
 }
 
-// Next returns the next message, and decodes an event into ev. The kind is None if the deadline has passed, or Wake was
-// called. A committed transaction that was streamed is replayed from memory before anything more is read.
+// Next returns the next message, and decodes an event into ev. It waits until the deadline at most, or until Wake is
+// called, and the kind is None if no message has come. A committed transaction that was streamed is replayed from
+// memory before anything more is read.
 //
 // The session survives four errors: a *outbox.TableError, for a row of the outbox table that cannot be decoded;
 // outbox.ErrUnresolved, after which the next call decodes the same row again; ErrUnverified; and a *StreamingError.
