@@ -28,11 +28,13 @@ type Accept struct {
 // events and intervals as abandoned. If it has changed anything, it compares again and stores the result. It returns
 // the report of the last comparison, and the number of events that it has abandoned.
 func (a Accept) Run(ctx context.Context) (report *Report, accepted int, err error) {
-	var refusal error // of the last question; it stands, also if the comparison has given way during the question
+	// An error of Agree ends the run, even if the comparison has given way to a migration during the question. The
+	// comparison would then report only the migration, and be repeated. So the error is kept here.
+	var errAgree error
 	agree := a.Agree
 	a.Agree = func(before *Report, events int) (agreed bool, err error) {
-		agreed, refusal = agree(before, events)
-		return agreed, refusal
+		agreed, errAgree = agree(before, events)
+		return agreed, errAgree
 	}
 	all := reconcile.Everything(a.Since)
 	err = a.exclusively(ctx, func(ctx context.Context, conn *pgx.Conn) error {
@@ -43,7 +45,7 @@ func (a Accept) Run(ctx context.Context) (report *Report, accepted int, err erro
 				accepted, changed, err = a.accept(ctx, conn, c)
 				return err
 			})
-			return cmp.Or(refusal, err)
+			return cmp.Or(errAgree, err)
 		})
 		if err != nil || !changed {
 			return err

@@ -50,7 +50,10 @@ func (h Heal) SendLate(ctx context.Context, rows rowset.Slice, o reconcile.Optio
 		return reconcile.ClearRestarts(ctx, conn, h.Slot.Slot) // the rest of the sweep can take a day
 	})
 	sent = r.sending.sent
-	return sent, missing - min(missing, sent), err
+	if missing > sent {
+		left = missing - sent
+	}
+	return sent, left, err
 }
 
 // sendNeverStored narrows the comparison's absent rows to those that were never stored and are not parked, and sends

@@ -17,10 +17,17 @@ import (
 // or rolled back. It counts them, and reads the newest of each kind as examples. conn is outside the snapshot.
 func (c *comparison) reportMessages(ctx context.Context, conn *pgx.Conn) error {
 	const anomalies = reconcile.RolledBack + 1
-	kinds := [anomalies]Kind{Doubled, OutOfOrder, WithoutRow, WithoutRow}
+	kinds := [anomalies]Kind{
+		reconcile.Duplicate:  Doubled,
+		reconcile.OutOfOrder: OutOfOrder,
+		reconcile.WithoutRow: WithoutRow,
+		reconcile.RolledBack: WithoutRow,
+	}
 	reasons := [anomalies]string{
-		"again at sequence %d", "at sequence %d, behind a later event", "its row was deleted; sequence %d",
-		"a failover or a restore rolled back its transaction; sequence %d",
+		reconcile.Duplicate:  "again at sequence %d",
+		reconcile.OutOfOrder: "at sequence %d, behind a later event",
+		reconcile.WithoutRow: "its row was deleted; sequence %d",
+		reconcile.RolledBack: "a failover or a restore rolled back its transaction; sequence %d",
 	}
 	var newest [anomalies][]uint64 // the highest sequences of each anomaly, ascending
 	err := c.Anomalies(ctx, func(a reconcile.Anomaly, sequence uint64) {

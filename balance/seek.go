@@ -33,7 +33,11 @@ func (cfg Config) seek(ctx context.Context, r *stream.Reader, t *Trace, committe
 		}
 	}
 	// Nothing tells the time, or the id's transaction has committed long after it.
-	return cfg.scan(ctx, r, t, r.Stream.LastSeq-min(r.Stream.LastSeq, newest), time.Time{})
+	var from uint64
+	if r.Stream.LastSeq > newest {
+		from = r.Stream.LastSeq - newest
+	}
+	return cfg.scan(ctx, r, t, from, time.Time{})
 }
 
 // scanAround reads the messages that were committed from a while before a time until soon after it.

@@ -170,11 +170,11 @@ func (c *comparison) reissue(ctx context.Context, conn *pgx.Conn, h reconcile.Hi
 		return reissue{}, nil
 	}
 	next := "nextval(" + quote.SQL(s.name) + ")"
-	past := fmt.Sprintf("greatest(%s, %d)", next, ids.last)
+	newValue := fmt.Sprintf("greatest(%s, %d)", next, ids.last)
 	if ids.last == 0 { // the highest rolled-back id is not known, so skip as many ids as those events may have taken
-		past = fmt.Sprint(next, " + ", lost.reach())
+		newValue = fmt.Sprint(next, " + ", lost.reach())
 	}
-	r := reissue{possible: true, advanceSQL: "SELECT setval(" + quote.SQL(s.name) + ", " + past + ");"}
+	r := reissue{possible: true, advanceSQL: "SELECT setval(" + quote.SQL(s.name) + ", " + newValue + ");"}
 	if t := c.Rows.Tables[0]; ids.first != 0 {
 		r.renumberSQL = t.RenumberSQL(t.Catalog, fmt.Sprintf("BETWEEN %d AND %d", ids.first, ids.last))
 	}

@@ -165,12 +165,12 @@ func (cfg Config) traceRow(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, t
 
 // describe puts the verdict on a row into the trace: its rule, its kind, and either the event's message or the reason
 // why the stream lacks it.
-func (c *comparison) describe(ctx context.Context, t *Trace, a reconcile.Verdict) error {
-	t.Rule = a.Rule.Name()
-	t.RuleReason = a.Rule.Reason()
+func (c *comparison) describe(ctx context.Context, t *Trace, v reconcile.Verdict) error {
+	t.Rule = v.Rule.Name()
+	t.RuleReason = v.Rule.Reason()
 	t.Message = nil
-	if a.Kind == verdict.Stored {
-		m, err := c.Reader().At(ctx, a.Sequence())
+	if v.Kind == verdict.Stored {
+		m, err := c.Reader().At(ctx, v.Sequence())
 		if err == nil {
 			m.Payload = nil
 			m.Header = nil
@@ -181,15 +181,15 @@ func (c *comparison) describe(ctx context.Context, t *Trace, a reconcile.Verdict
 		if !errors.Is(err, stream.ErrNoMessage) {
 			return err
 		}
-		a.Kind = verdict.Expired // the message is gone by now, as when a consumer has removed it
+		v.Kind = verdict.Expired // the message is gone by now, as when a consumer has removed it
 	}
-	t.Kind = kindOf(a.Kind)
-	t.Reason = c.reason(a)
-	if !owed(a) && t.Kind != Pending {
+	t.Kind = kindOf(v.Kind)
+	t.Reason = c.reason(v)
+	if !owed(v) && t.Kind != Pending {
 		return nil
 	}
 	// Only the row's content shows whether an event that is owed or pending can be stored at all.
-	err := c.fetchAll(ctx, []reconcile.Verdict{a}, "", c.reportOwed)
+	err := c.fetchAll(ctx, []reconcile.Verdict{v}, "", c.reportOwed)
 	if found := c.report.Examples[Unstorable]; len(found) > 0 {
 		t.Kind = Unstorable
 		t.Reason = found[0].Reason

@@ -115,9 +115,9 @@ var errNeeded = errors.New("the partition is still needed")
 func (p *pruner) dropPartitions(ctx context.Context, compared func(*partition) bool) {
 	byBound := func(a, b *partition) int { return cmp.Compare(a.bound, b.bound) }
 	all := slices.SortedFunc(maps.Values(p.partitions), byBound)
-	for _, pending := range []bool{true, false} {
+	for _, halfDetached := range []bool{true, false} {
 		for _, q := range all {
-			due := q.pending == pending && !q.young && !q.done
+			due := q.pending == halfDetached && !q.young && !q.done
 			if due && compared(q) {
 				p.dropOrKeep(ctx, q)
 			}

@@ -252,19 +252,20 @@ func (c *creation) ensurePublication(ctx context.Context) (made bool, err error)
 		}
 	} else {
 		_, err := c.conn.Exec(ctx, c.state.publicationSQL(c.cfg))
+		const uniqueViolation = "23505" // on the catalog, if the other CREATE PUBLICATION had not committed yet
+		anotherCallWasFaster := sqlState(err) == codeDuplicateObject || sqlState(err) == uniqueViolation
 		switch {
 		case err == nil:
 			made = true
-		// A concurrent CREATE PUBLICATION ends in duplicate_object, or in a unique_violation on the catalog.
-		case sqlState(err) != codeDuplicateObject && sqlState(err) != "23505":
-			return false, fmt.Errorf("create publication %s: %w", name, err)
-		default: // another call was faster
+		case anotherCallWasFaster:
 			if c.state, err = Inspect(ctx, c.conn, c.cfg); err != nil {
 				return false, err
 			}
 			if _, err := c.precheck(); err != nil {
 				return false, err
 			}
+		default:
+			return false, fmt.Errorf("create publication %s: %w", name, err)
 		}
 	}
 	err = c.poll(ctx, func() (bool, error) {

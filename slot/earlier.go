@@ -83,11 +83,14 @@ func (c *creation) countTable(ctx context.Context, table outbox.Table) (rows int
 		return tag.RowsAffected(), err
 	}
 	_, err = step("DECLARE earlier NO SCROLL CURSOR FOR SELECT FROM " + table.SQL())
-	for moved := int64(countStep); err == nil && moved == countStep; rows += moved {
+	for more := true; err == nil && more; {
 		if rows > 0 && c.opts.OnCount != nil {
 			c.opts.OnCount(table, rows)
 		}
+		var moved int64
 		moved, err = step(fmt.Sprintf("MOVE %d IN earlier", countStep))
+		rows += moved
+		more = moved == countStep
 	}
 	if err == nil {
 		_, err = step("CLOSE earlier")

@@ -97,11 +97,11 @@ func (c *creation) join(ctx, bounded context.Context, created *Created) error {
 	}
 	var rows int64
 	options := pgx.TxOptions{BeginQuery: "BEGIN; SET LOCAL row_security = off"} // a policy must not hide rows from the count
-	uncounted := pgx.BeginTxFunc(ctx, c.conn, options, func(pgx.Tx) (err error) {
+	errCount := pgx.BeginTxFunc(ctx, c.conn, options, func(pgx.Tx) (err error) {
 		rows, err = c.countRows(ctx, created.Joined)
 		return err
 	})
-	empty := uncounted == nil && rows == 0
+	empty := errCount == nil && rows == 0
 	err = c.changeRecord(ctx, created, func(m *Mark) {
 		b, has := m.Slots[c.cfg.Slot]
 		switch {
@@ -134,8 +134,8 @@ func (c *creation) join(ctx, bounded context.Context, created *Created) error {
 		}
 		created.MarkSQL += "\n" + statement
 	}
-	created.EarlierUnknown = uncounted
-	if uncounted == nil {
+	created.EarlierUnknown = errCount
+	if errCount == nil {
 		created.EarlierRows = &rows
 	}
 	return nil
@@ -152,9 +152,13 @@ func (c *creation) announce(ctx context.Context) error {
 	served, _ := record.serves(c.cfg.Slot)
 	var skipped []outbox.Table // published but not yet served, so a leader may be passing over their rows
 	for _, t := range c.state.Tables {
-		_, recorded := served[t.Name.String()]
-		_, joined := record.Tables[t.Name.String()]
-		if t.Published && (!recorded || !joined && c.state.Publication.MayComment) {
+		_, announced := served[t.Name.String()]     // the first step of a join records this
+		_, joined := record.Tables[t.Name.String()] // and the last step this
+		// An earlier call may have ended after it had announced the table, and before it had told the leader. The
+		// publication's owner can tell the leader again without harm. Any other role would have to record a gap,
+		// although it may only have waited for the owner to publish the announced table.
+		tellAgain := !joined && c.state.Publication.MayComment
+		if t.Published && (!announced || tellAgain) {
 			skipped = append(skipped, t.Name)
 		}
 	}

@@ -285,10 +285,11 @@ func (j *judge) membership(alter, name string) {
 	case t.RowFilter != nil:
 		add(about, finding.Fail, finding.RowFilter, j.publishWhole(alter), "hides rows of %s: WHERE %s", j.cfg.Table, *t.RowFilter)
 	}
-	for name, level := range columns(j.cfg.Layout) {
-		leftOut := t.Sent != nil && !slices.Contains(t.Sent, name)
-		if c := t.Column(name); c != nil && !c.Generated && leftOut { // judge.table reports the other cases
-			add(about, level, finding.ColumnNotPublished, j.publishWhole(alter), "leaves out the column %s of %s", name, j.cfg.Table)
+	for column, level := range columns(j.cfg.Layout) {
+		// Sent is nil in PostgreSQL 14, which has no column lists.
+		leftOut := t.Sent != nil && !slices.Contains(t.Sent, column)
+		if c := t.Column(column); c != nil && !c.Generated && leftOut { // judge.table reports the other cases
+			add(about, level, finding.ColumnNotPublished, j.publishWhole(alter), "leaves out the column %s of %s", column, j.cfg.Table)
 		}
 	}
 	j.children(alter, name)

@@ -26,12 +26,12 @@ func (s State) JudgeNames(ctx context.Context, conn *pgx.Conn, cfg Config) error
 		if publication == cfg.Publication && s.Publication != nil {
 			m = s.Publication.Mark()
 		}
-		_, own := m.Slots[cfg.Slot]
+		_, recordsSlot := m.Slots[cfg.Slot]
 		switch {
-		case s.Publication == nil && own && s.Slot != nil: // another publication records this slot
+		case s.Publication == nil && recordsSlot && s.Slot != nil: // another publication records this slot
 			found.Add(finding.Fail, "publication", finding.PublicationMissing, "give the right name: --publication "+quote.Shell(publication),
 				"publication %q does not exist, and slot %q is used with publication %q", cfg.Publication, cfg.Slot, publication)
-		case s.Slot == nil && publication == cfg.Publication && !own: // this publication may record other slots
+		case s.Slot == nil && publication == cfg.Publication && !recordsSlot: // this publication may record other slots
 			usable, foreign := s.recordedSlots(m)
 			for _, name := range usable {
 				found.Add(finding.Fail, AboutSlot, finding.SlotMissing, "give the right name: --slot "+quote.Shell(name),

@@ -145,7 +145,9 @@ func parseComment(comment string) (m Mark, others string) {
 		if decoder.Decode(&found) != nil {
 			continue
 		}
-		if end := at + int(decoder.InputOffset()); strings.Contains(comment[at:end], `"slots"`) {
+		end := at + int(decoder.InputOffset())
+		isRecord := strings.Contains(comment[at:end], `"slots"`) // any JSON object decodes, but a record has this key
+		if isRecord {
 			found.init()
 			found.absorb(m)
 			m = found

@@ -225,8 +225,9 @@ func (p past) recreated() bool { return p.sentByAnother() || p.pastKnownPosition
 // stands past a position which the recorded slot could only have passed by decoding.
 func (p past) pastKnownPosition() bool {
 	now := p.now
-	b := p.begin
+	begin := p.begin
 	confirmed, ready := now.confirmed()
+	// UnusedSince is set if the statistics count no decoded transaction, and is the time of their last reset.
 	idle := ready && now.Slot.UnusedSince != nil && !now.Slot.Active
 	// Without a timeline, as on Aurora, a failover that has emptied the statistics would look the same. In PostgreSQL
 	// 14 they lag, so that a slot looks unused for a moment after a relay has read it.
@@ -234,12 +235,18 @@ func (p past) pastKnownPosition() bool {
 	switch {
 	case !idle || !reliable || !p.recorded:
 		return false
-	case !p.mayRecord: // a relay with this role leaves no sighting
+	case !p.mayRecord: // a relay with this role cannot record where the slot stands
 		return false
-	case b.Seen.Timeline == now.Timeline: // a crash since the sighting would have emptied the statistics, too
-		return confirmed > max(b.Seen.LSN, b.LSN) && now.Slot.UnusedSince.Before(b.Seen.At)
+	case begin.Seen.Timeline == now.Timeline:
+		// Before a relay reads the slot, it records the slot's position as Seen. That write is a transaction, which the
+		// slot must decode on its way. A crash since then would have emptied the statistics, and so hidden that.
+		pastSeen := confirmed > max(begin.Seen.LSN, begin.LSN)
+		statisticsCoverSeen := now.Slot.UnusedSince.Before(begin.Seen.At)
+		return pastSeen && statisticsCoverSeen
 	}
-	promotedSinceLed := b.Timeline != now.Timeline && b.Promotion.Timeline != now.Timeline
+	// No position is recorded on this timeline. If the server was promoted and no relay has led since, a slot that it
+	// has inherited as a standby cannot be past the end of its recovery.
+	promotedSinceLed := begin.Timeline != now.Timeline && begin.Promotion.Timeline != now.Timeline
 	return promotedSinceLed && now.RecoveredLSN != nil && confirmed > JSONLSN(*now.RecoveredLSN)
 }
 

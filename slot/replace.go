@@ -211,9 +211,11 @@ func (s State) repair(cfg Config, f Filled, next Begin) func(*Mark) {
 	return func(m *Mark) {
 		m.unpark(f.Stored)
 		m.lose(cfg.Slot, f.MayBeLost)
-		switch now := m.Slots[cfg.Slot]; {
+		now := m.Slots[cfg.Slot]
+		gapSinceComparison := !now.At.Equal(begin.At) || now.open() && !begin.open()
+		switch {
 		case !troubled && !differs: // the recorded begin is right as it is
-		case !now.At.Equal(begin.At), now.open() && !begin.open(): // a gap has opened since the comparison
+		case gapSinceComparison: // the repair has not seen that gap, so it must not close it
 		case whole:
 			s.setBegin(cfg, m, next)
 		case recorded: // the begin stays for the other tables, but the children of these are accounted for

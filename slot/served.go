@@ -99,7 +99,8 @@ func (s State) recordTables(cfg Config, m *Mark) {
 	}
 	served, _ := m.serves(cfg.Slot)
 	for cfg, s := range s.Each(cfg) {
-		if !s.Table.HoldsRows() || !s.Table.Published && !s.joining {
+		delivers := s.Table.HoldsRows() && (s.Table.Published || s.joining)
+		if !delivers {
 			continue
 		}
 		name := cfg.Table.String()

@@ -48,7 +48,7 @@ func (s State) systemID(ctx context.Context, conn *pgx.Conn) (id string, err err
 	if ctx.Err() != nil {
 		return "", context.Cause(ctx)
 	}
-	identified.Store(s.Where, identification{s.Started, id, time.Now()})
+	identified.Store(s.Where, identification{started: s.Started, id: id, at: time.Now()})
 	return id, nil
 }
 

@@ -65,9 +65,9 @@ func (s State) names(cfg Config) (served, waiting []outbox.Table) {
 		served = append(served, published...)
 		waiting = append(waiting, others...)
 	}
-	unique := func(names []outbox.Table, others ...outbox.Table) (all []outbox.Table) {
+	unique := func(names []outbox.Table, except ...outbox.Table) (all []outbox.Table) {
 		for _, name := range names {
-			if !slices.Contains(all, name) && !slices.Contains(others, name) {
+			if !slices.Contains(all, name) && !slices.Contains(except, name) {
 				all = append(all, name)
 			}
 		}

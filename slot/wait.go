@@ -70,7 +70,8 @@ func transactions(ctx context.Context, conn *pgx.Conn, except uint32) ([]Transac
 		return nil, fmt.Errorf("list running transactions: %w", err)
 	}
 	list, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (t Transaction, err error) {
-		return t, row.Scan(&t.PID, &t.Prepared, &t.User, &t.Database, &t.Application, &t.State, &t.Since, &t.QueryStart)
+		err = row.Scan(&t.PID, &t.Prepared, &t.User, &t.Database, &t.Application, &t.State, &t.Since, &t.QueryStart)
+		return t, err
 	})
 	if err != nil {
 		return nil, fmt.Errorf("list running transactions: %w", err)
