@@ -151,7 +151,7 @@ func (h *healer) run(ctx context.Context) (done *Plan, err error) {
 			return nil, err
 		}
 	}
-	if !h.journal.Open { // a replacement opens it, so there was none
+	if !h.journal.Open {
 		return nil, err
 	}
 	errClose := h.note(ctx, func(j *journal) {

@@ -167,7 +167,8 @@ func (m *manual) attempt(ctx context.Context) error {
 		m.agreed = agreed && !m.DryRun // a dry run shows its plan, and carries nothing out
 		m.report = c.report
 		m.slotGone = c.SlotGone
-		// The later comparisons need these facts, and may no longer find them once the repair has changed something.
+		// The later comparisons are told whether no relay had served the tables, and how many rolled-back events have
+		// been logged already.
 		m.options.Prior = reconcile.Prior{
 			NeverServed: c.NeverServed,
 			RolledBack:  max(c.RolledBack, m.options.Prior.RolledBack),

@@ -14,9 +14,9 @@ const (
 	overlap = 100 * time.Millisecond // the times of two commits can differ so much from their order
 )
 
-// seek looks for the event's message, and sets t.Message if it finds it. Without a row it reads from Config.Since on,
-// if that is set. Otherwise it reads around the time committed, which is the row's and zero if it is not known. Failing
-// that, it tries the time in the id, and then the newest messages. Not finding the message proves nothing.
+// seek looks for the event's message, and sets t.Message if it finds it. With a row, it reads around committed, the
+// row's time, unless that is zero. Without a row, it reads from Config.Since on, if that is set. In the other cases it
+// tries the time in the id, and then the newest messages. Not finding the message proves nothing.
 func (cfg Config) seek(ctx context.Context, r *stream.Reader, t *Trace, committed time.Time) error {
 	switch {
 	case t.Table == nil && !cfg.Since.IsZero():

@@ -188,9 +188,9 @@ func (p *pruner) collectVerdicts(ctx context.Context, c *reconcile.Comparison, j
 	})
 }
 
-// apply acts on the verdicts j of a comparison. It adds their counts to the pass, notes in the ledger up to which
-// stream sequence rows are pruned, and deletes the rows that go one by one. The rows that go with their partition are
-// only added to its digest.
+// apply acts on the verdicts j of a comparison. It adds their counts to the pass, records the highest stream sequence
+// among the rows that may go, and deletes the rows that go one by one. The rows that go with their partition are only
+// added to its digest.
 func (p *pruner) apply(ctx context.Context, c *reconcile.Comparison, j *judged) error {
 	if err := p.noteKept(j); err != nil {
 		return err

@@ -115,8 +115,8 @@ func (p *pruner) walkSlices(ctx context.Context, tables []rowset.Table, cutoff i
 	return nil
 }
 
-// next prepares the session for reading rows, and returns the walk's next slice of about size rows, and the rest of the
-// walk.
+// next prepares the session for reading rows. It returns the walk's next slice, with about size rows of each table at
+// most, and the rest of the walk.
 func (p *pruner) next(
 	ctx context.Context, walk rowset.Walk, tables []rowset.Table, size int,
 ) (rowset.Slice, rowset.Walk, error) {

@@ -98,8 +98,9 @@ func Parked(ctx context.Context, conn *pgx.Conn, cfg Config) ([]string, error) {
 	return m.Parked, err
 }
 
-// Absent returns those of the ids that s.Table has no row for. xid is the transaction that has inserted their rows.
-// While it is not yet visible, the rows would only seem to be absent, so Absent returns none.
+// Absent returns those of the ids that s.Table has no row for. xid is the last transaction that the caller has read
+// from the slot. A commit is decoded before it becomes visible, so while xid is not visible an absent row proves
+// nothing, and Absent returns none.
 func (s State) Absent(ctx context.Context, conn *pgx.Conn, cfg Config, xid uint32, ids []string) (absent []string, err error) {
 	id := s.Table.Column(cfg.Layout.Column(outbox.ColumnID))
 	if id == nil {
