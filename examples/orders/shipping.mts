@@ -14,7 +14,7 @@
 // If the program dies before the commit, nothing has changed, and the event is delivered again. If it dies after the commit,
 // the next delivery finds the id and is only acked.
 //
-// The program creates the tables of tables.sql. Once it has started, it reconnects to both servers for ever, and
+// The program creates the tables of tables.sql. It waits for both servers and reconnects to them for ever, and
 // recreates its JetStream consumer if that is deleted.
 //
 // A failing event is retried each second and blocks those after it, until the cause is fixed or, if you set ATTEMPTS, until
@@ -203,7 +203,7 @@ async function withDatabase(work: (db: pg.Client) => Promise<unknown>): Promise<
   }
 }
 
-await withDatabase(async (db) => db.query(await readFile(new URL("tables.sql", import.meta.url), "utf8")));
+const tables = await readFile(new URL("tables.sql", import.meta.url), "utf8");
 // By default the client needs six minutes to notice a silent server, and stops reconnecting after ten attempts.
 // Without waitOnFirstConnect it also forgets each server that is down at the start, and cannot fall back on it later.
 // A user and a password in the URL do not count here: they are options of their own, user and pass.
@@ -220,7 +220,10 @@ const stop = new AbortController();
 for (const name of ["SIGINT", "SIGTERM"]) process.once(name, () => stop.abort());
 while (!stop.signal.aborted && !nc.isClosed()) {
   try {
-    await withDatabase((db) => consume(db, nc, stop.signal));
+    await withDatabase(async (db) => {
+      await db.query(tables); // creates only what is missing
+      await consume(db, nc, stop.signal);
+    });
   } catch (err) {
     console.log(`cannot consume, reconnecting: ${err}`);
     await sleep(1000);

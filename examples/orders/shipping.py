@@ -11,7 +11,7 @@ id into processed_events, and the message is acked after the commit. Only one me
 If the program dies before the commit, nothing has changed, and the event is delivered again. If it dies after the commit,
 the next delivery finds the id and is only acked.
 
-The program creates the tables of tables.sql. Once it has started, it reconnects to both servers for ever, and
+The program creates the tables of tables.sql. It waits for both servers and reconnects to them for ever, and
 recreates its JetStream consumer if that is deleted.
 
 A failing event is retried each second and blocks those after it, until the cause is fixed or, if you set ATTEMPTS, until
@@ -182,8 +182,6 @@ async def connect_database() -> psycopg.AsyncConnection:
 
 
 async def main() -> None:
-    async with await connect_database() as db:
-        await db.execute(TABLES)
     servers = os.environ.get("NATS_URL", "nats://127.0.0.1:4222").split(",")
     # By default the client needs six minutes to notice a silent server, and stops reconnecting after 60 attempts.
     nc = await nats.connect(
@@ -201,6 +199,7 @@ async def main() -> None:
     while not stop.is_set():
         try:
             async with await connect_database() as db:
+                await db.execute(TABLES)  # creates only what is missing
                 await consume(db, js, events, stop)
         except (psycopg.Error, nats.errors.Error) as err:
             if nc.is_closed:  # for good, for example after a new password

@@ -157,18 +157,12 @@ func (s *site) startConsumers() {
 	}
 }
 
-// startExample returns when a program has shipped the orders so far. The examples exit if a server is too slow for their first
-// connection, so until then the test restarts them, as a supervisor would. Afterwards nothing does.
+// startExample returns when a program has shipped the orders so far. Nothing restarts the program.
 func (s *site) startExample(name string, program language, databaseURL string) {
 	s.consumers = append(s.consumers, name)
-	var p *sandbox.Process
-	sandbox.WaitFor(s.t, recoveryLimit, name+" starts", func() (bool, error) {
-		if p == nil || !p.Running() {
-			s.note("starting " + name)
-			p = program.start(s.t, "DATABASE_URL="+databaseURL, "NATS_URL="+s.cluster.URL())
-		}
-		return s.areShipped(s.orders)
-	})
+	s.note("starting " + name)
+	program.start(s.t, "DATABASE_URL="+databaseURL, "NATS_URL="+s.cluster.URL())
+	sandbox.WaitFor(s.t, recoveryLimit, name+" starts", func() (bool, error) { return s.areShipped(s.orders) })
 }
 
 // note logs a step with the time of day, as the logs of relay and the inbox have it.
