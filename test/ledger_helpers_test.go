@@ -2,6 +2,7 @@ package test
 
 import (
 	"github.com/relay/relay/internal/evidence/ledger"
+	"github.com/relay/relay/stream"
 )
 
 // sealSegment fills the ledger's tail with empty chunks, and waits until the leader has sealed it.
@@ -24,9 +25,13 @@ func (s *scene) deliverBeforeAudit(n int) {
 	s.run(auditOften)
 }
 
+// awaitEntries waits until the ledger has entries for n events. An event can have two, if its receipt was written so
+// late that the audit or a second attempt has recorded it, too.
 func (s *scene) awaitEntries(n int) {
 	s.t.Helper()
-	s.await(`(SELECT coalesce(sum(length(entries) / $1), 0) = $2 FROM relay_state.ledger WHERE id > 0)`, ledger.EntryBytes, n)
+	s.await(`(SELECT count(DISTINCT substring(entries FROM start FOR $3)) = $2
+		FROM relay_state.ledger, generate_series(1, length(entries), $1) AS start WHERE id > 0)`,
+		ledger.EntryBytes, n, len(stream.Key{})) // an entry begins with the key of its event
 }
 
 // eraseLedger makes the next leader sweep from a snapshot.
