@@ -158,7 +158,9 @@ func (a *Auditor) connected(ctx context.Context, do func(context.Context, *pgx.C
 // the table.
 const persistent = 3
 
-// noteFailure logs a missing privilege at once, and another failure if it persists while events are being delivered.
+// noteFailure counts and logs the result of a turn, which has succeeded if err is nil. It warns at once of a cause that
+// only the operator can remove, such as a missing privilege, and of any other failure if it persists. A turn does not
+// count as failed while the relay itself is waiting.
 func (a *Auditor) noteFailure(err error) {
 	if err == nil {
 		a.failures = 0

@@ -68,15 +68,17 @@ func (f *facts) horizon() reconcile.Horizon {
 	}
 }
 
-// check gathers the facts. It also publishes the stored result, records the stream's limits and losses, and turns the
-// recorder on or off by the role's privileges.
+// check gathers the facts of a turn about slot, tables, ledger and stream, without reading a row of the outbox. It also
+// publishes the stored result, records the stream's limits and losses, and turns the recorder on or off by the role's
+// privileges.
 func (a *Auditor) check(ctx context.Context, conn *pgx.Conn, nc *nats.Conn) (now facts, err error) {
 	now.view = &ledger.View{}
 	access, err := state.CheckAccess(ctx, conn) // a refused statement would go to the server's log each time
 	if err != nil {
 		return now, err
 	}
-	// The result of a repair, or of the last leader, comes first: if the rest keeps failing, it is what becomes stale.
+	// The stored result, of a repair or of the last leader, is published first. If the steps below keep failing, there
+	// is then a result to show as stale.
 	now.hasLedger = access.Write
 	if now.hasLedger {
 		stored, err := reconcile.LoadSummary(ctx, conn, a.Slot.Slot)
@@ -106,7 +108,8 @@ func (a *Auditor) check(ctx context.Context, conn *pgx.Conn, nc *nats.Conn) (now
 	now.gap = servers.WithoutStream(s).Gap(a.Slot)
 	now.regressed = a.Relay.Status().Regressed
 	now.dropped = a.Recorder.Dropped()
-	// A snapshot's xmax is one more than the newest transaction that has ended. age counts from the next one to begin.
+	// Next is the id of the next transaction to begin. A snapshot's xmax is only one more than the newest that has
+	// ended, and its age is the distance from there to the next id.
 	err = conn.QueryRow(ctx, `SELECT statement_timestamp(), pg_snapshot_xmin(s), pg_snapshot_xmax(s)::text::bigint + age(pg_snapshot_xmax(s)::xid)
 		FROM pg_current_snapshot() s`).Scan(&now.At, &now.Xmin, &now.Next)
 	return now, err
@@ -134,12 +137,13 @@ func (a *Auditor) checkTables(ctx context.Context, conn *pgx.Conn, s slot.State,
 	if err != nil {
 		return err
 	}
-	now.unlisted = len(s.JudgeServed(a.Slot)) > 0
+	now.unlisted = len(s.JudgeServed(a.Slot)) > 0 // the slot serves a table that --table lacks
 	now.partial = now.unlisted || detaching
 	return nil
 }
 
-// checkLedger gathers the facts about the ledger and the stream, and loads the duty and the point.
+// checkLedger gathers the facts about the ledger and the stream in now, and loads the duty and the point. On the way it
+// seals new chunks into segments, records what the stream has lost, and turns the recorder on.
 func (a *Auditor) checkLedger(
 	ctx context.Context, conn *pgx.Conn, nc *nats.Conn, s slot.State, now *facts,
 ) (err error) {
@@ -172,12 +176,13 @@ func (a *Auditor) checkLedger(
 	return err
 }
 
-// checkStream keeps the stream's history in memory, for a role without the ledger.
+// checkStream takes the place of checkLedger for a role without the ledger. It observes the stream, and adds that to a
+// history which lives only in memory, in now.header.
 func (a *Auditor) checkStream(ctx context.Context, nc *nats.Conn, now *facts) (err error) {
 	if now.stream.Observed, err = reconcile.Observe(ctx, nc, a.Config); err != nil {
 		return err
 	}
-	// The header of the last check has the history so far, unless that check still had the stored one.
+	// Each check continues the header of the last one. If that still had the ledger, the history begins anew.
 	if !a.last.hasLedger {
 		now.header = a.last.header
 	}

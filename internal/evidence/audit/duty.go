@@ -23,9 +23,11 @@ func dutySection() state.Section[dutyDocument] {
 	return state.Section[dutyDocument]{Name: "duty", Version: 1}
 }
 
-// Owe stores a new duty. It must precede the delivery of any newer event (I13).
+// Owe stores a new duty, under which the leaders sweep and send the rows that were never stored. at is the time of the
+// repair, which identifies the duty. Owe must precede the delivery of any newer event (I13).
 func Owe(ctx context.Context, conn *pgx.Conn, slot string, at time.Time) error {
-	// Release 0.5.0 knows no duty, but sweeps after a sign of trouble, and then reports what is unsent.
+	// The position first gets a sign of trouble, and loses the progress of an earlier sweep. Release 0.5.0 knows no
+	// duty, but sweeps after such a sign, and then reports what is unsent.
 	err := positionSection().Update(ctx, conn, slot, func(r *state.Record[position]) error {
 		if r.Restored || len(r.Value.Moments) == 0 {
 			r.Value = position{Moments: []moment{{At: at}}}

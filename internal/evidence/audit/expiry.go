@@ -34,16 +34,18 @@ func (f *facts) awaitsSecondSweep() bool {
 	return !f.partial && slices.ContainsFunc(f.mayExpire(), oneSweepShort)
 }
 
-// mayExpire returns the oldest segments, as far as they are old enough: their rows are visible, and the duplicate
-// window has passed. The newest one with receipts stays, since it shows a new leader whether the broker has gone back.
+// mayExpire returns the segments, from the oldest on, that are old enough to expire: their rows are visible, and the
+// duplicate window has passed. The newest segment with receipts and all later ones stay, since that one shows a new
+// leader whether the broker has gone back.
 func (f *facts) mayExpire() ledger.Index {
 	newest := len(f.view.Index) - 1
-	for newest > 0 && f.view.Index[newest].Empty() {
+	for newest > 0 && f.view.Index[newest].Empty() { // Empty: it has no sequences, and so no receipts
 		newest--
 	}
 	older := f.view.Index[:max(newest, 0)]
 	for i, s := range older {
-		// A transaction id that this cluster has not issued yet is of another cluster.
+		// The rows are visible once all transactions up to the one that sealed the segment have ended. An id that this
+		// cluster has not issued yet is of another cluster.
 		visible := s.SealedBy < f.Xmin || s.SealedBy >= f.Next
 		// Within the duplicate window, a duplicate ack can refer to one of the segment's receipts.
 		inDuplicateWindow := f.At.Sub(s.SealedAt) < f.stream.Observed.DuplicateWindow
@@ -54,10 +56,11 @@ func (f *facts) mayExpire() ledger.Index {
 	return older
 }
 
-// expire deletes the segments that no row can need: the tables have none in their span, or the sweeps have found none.
+// expire deletes the segments of the ledger that no row can need: the tables have none in their span, or the sweeps
+// have found none. It considers only those that are old enough, and none while some rows are out of sight.
 //
-// A segment for which the sweeps have found no row is tried at once. The others take a query each, so a turn continues
-// the round through them only until mostProbes have proved to be needed.
+// A segment for which the sweeps have found no row is tried at once. The others take a query each, so they are spread
+// over the turns: a.round remembers where to go on, and a turn stops once mostProbes have proved to be needed.
 func (a *Auditor) expire(ctx context.Context, conn *pgx.Conn, now *facts) error {
 	old := now.mayExpire()
 	if len(old) == 0 || now.partial {
@@ -96,8 +99,11 @@ func (a *Auditor) expire(ctx context.Context, conn *pgx.Conn, now *facts) error 
 	return nil
 }
 
-// expireSegment deletes a segment unless a row may still need it. The view may be out of date, so it first reads the
-// segment again.
+// expireSegment deletes a segment unless a row may still need it, and notes the span of its rows as forgotten.
+//
+// The leader's view may be out of date, so before deleting it reads the segment and its chunks again. If the stored
+// segment differs, it starts over with that. If the chunks hold more than the segment says, it only corrects the
+// segment.
 func (a *Auditor) expireSegment(
 	ctx context.Context, conn *pgx.Conn, now *facts, s ledger.Segment,
 ) (gone bool, err error) {
@@ -142,9 +148,9 @@ func (a *Auditor) expireSegment(
 	return true, nil
 }
 
-// checkAccounted looks once for the holes that release 0.4.0 has opened, whose expiry dropped some placeholders. The
-// sweep from a snapshot closes them, like any others. Left to the daily sweep, they would make the events of a slot
-// that is lost meanwhile unknown.
+// checkAccounted searches the expired part of the ledger for holes, until it has once found none. Release 0.4.0 has
+// opened such holes, since its expiry dropped some placeholders. A find sets a.unexplained, so that a sweep from a
+// snapshot closes them. Left to the daily sweep, they would make the events of a slot that is lost meanwhile unknown.
 func (a *Auditor) checkAccounted(ctx context.Context, conn *pgx.Conn, now *facts) (err error) {
 	if a.position.AccountedChecked || a.unexplained {
 		return nil
@@ -163,19 +169,20 @@ func (a *Auditor) checkAccounted(ctx context.Context, conn *pgx.Conn, now *facts
 // needs reports whether a row may still need an entry of the segment (I11).
 func (f *facts) needs(ctx context.Context, conn *pgx.Conn, s *ledger.Segment) (bool, error) {
 	switch {
-	case s.Unseen >= ledger.UnseenPasses:
+	case s.Unseen >= ledger.UnseenPasses: // enough sweeps have found no row for it
 		return false, nil
 	case s.Undated: // its span is only an estimate, so no query can show that its rows are gone
 		return true, nil
-	case !f.probeable():
+	case !f.probeable(): // no cheap query can tell, so any segment that has had a row counts as needed
 		return !s.Created.Empty(), nil
 	}
 	return f.hasRowIn(ctx, conn, s.Created)
 }
 
-// emptyAround returns a span of created_at in which no table has a row. It begins with the segment's span, and widens
-// that by the header's forgotten spans, newest first, until one would bring in a row. The result is empty if the
-// segment's own span has a row, or if the tables cannot be probed.
+// emptyAround returns a span of created_at in which no table has a row, for the header to note as forgotten when a
+// segment expires. It begins with the segment's span. To keep the header's list short, it widens that by the spans in
+// the list, newest first, until one would bring in a row. The result is empty if the segment's own span has a row, or
+// if the tables cannot be probed.
 func (f *facts) emptyAround(ctx context.Context, conn *pgx.Conn, s ledger.Segment) (empty ledger.Span, err error) {
 	if !f.probeable() {
 		return empty, nil

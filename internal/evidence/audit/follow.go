@@ -14,8 +14,9 @@ import (
 	"github.com/relay/relay/internal/postgres/state"
 )
 
-// follow notes what has changed since the last check: it counts a sign of trouble, abandons a sweep that is outdated,
-// and brings the position and the point up to date.
+// follow compares a check with the last one, and acts on what has changed. It counts a sign of trouble, which makes a
+// sweep due, abandons a sweep that is outdated, and brings the position up to date. With a ledger it also checks the
+// point, stores the position, and notes the rows of lost messages for the next pass. now then becomes a.last.
 func (a *Auditor) follow(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, now *facts) error {
 	if a.last.At.IsZero() { // the first check since this relay began to lead
 		if err := a.loadPosition(ctx, conn, now); err != nil {
@@ -59,8 +60,9 @@ func (a *Auditor) noteSign(sign string) {
 	a.Log.Debug("a sweep is due", "reason", sign)
 }
 
-// loadPosition continues from the stored position. Without one, the passes begin at the last known comparison, but no
-// more than firstSpan ago.
+// loadPosition sets a.position to the stored one. If there is none to trust, it begins a position at the last known
+// comparison, but no more than firstSpan ago. Without the ledger, or without such a comparison, it then also counts a
+// sign of trouble, which makes a sweep due.
 func (a *Auditor) loadPosition(ctx context.Context, conn *pgx.Conn, now *facts) error {
 	if now.hasLedger {
 		r, err := positionSection().Load(ctx, conn, a.Slot.Slot)
@@ -140,6 +142,7 @@ func (f *facts) unexplainedHead() bool {
 	o := f.stream.Observed
 	before := f.stream.Before
 	history := f.header.History(before.Stream)
+	// Head is the last sequence that was removed, so it has moved if it has reached the former first one.
 	headMoved := before.Stream != 0 && o.Head() >= before.FirstSeq
 	if !headMoved || o.Head() <= history.ExpiredThrough {
 		return false

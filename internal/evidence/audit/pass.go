@@ -24,7 +24,9 @@ type pass struct {
 	learn func(context.Context, *reconcile.Comparison) (reconcile.Tally, error)
 }
 
-// run compares. Under a duty it sends the rows that were never stored (I12), and counts only those that are left.
+// run runs the comparison of a pass, and returns the counts that p.learn gives. If events are missing and there is a
+// duty, it sends the rows that were never stored (I12), and counts only those that are left. If any stay missing, it
+// records a gap for the slot. Without the ledger it neither sends nor records.
 func (a *Auditor) run(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, p pass) (tally reconcile.Tally, err error) {
 	o := reconcile.Options{
 		Config: a.Config, Wait: catchUp, Passed: a.Relay.Passed, Background: true,

@@ -17,8 +17,9 @@ type backdating struct {
 	Yesterday time.Duration `json:"yesterday_ns"`
 }
 
-// with adds what a leader has seen by a time. On the next day Today becomes Yesterday, and after a longer pause both
-// are forgotten. Without events nothing changes, so an idle outbox writes nothing.
+// with returns b with one more observation: seen is the longest time from a created_at to its commit that a leader has
+// met by the time at. b keeps the maximum of each of two days. On the next day Today becomes Yesterday, and after a
+// longer pause both are forgotten. Without events seen is 0 and nothing changes, so an idle outbox writes nothing.
 func (b backdating) with(seen time.Duration, at time.Time) backdating {
 	const secondsOfDay = 24 * 60 * 60
 	switch day := at.Unix() / secondsOfDay; {
@@ -43,8 +44,9 @@ func (a *Auditor) pointAt(p reconcile.Point, now *facts) *reconcile.Point {
 	return &p
 }
 
-// keepOrWithdrawPoint withdraws a point that the stream or the tables have left behind (I14), and otherwise ties the
-// position to it.
+// keepOrWithdrawPoint withdraws the point, from which the short path of an automatic repair compares, if it no longer
+// describes the stream, the ledger or the tables (I14). Otherwise it keeps the position from being ahead of the point's
+// sequence.
 func (a *Auditor) keepOrWithdrawPoint(ctx context.Context, conn *pgx.Conn, now *facts) error {
 	p := now.point
 	if p == nil {
@@ -58,8 +60,9 @@ func (a *Auditor) keepOrWithdrawPoint(ctx context.Context, conn *pgx.Conn, now *
 	return nil
 }
 
-// movePoint moves the point on after a pass over the new rows. through is the sequence up to which the ledger has no
-// hole after the point. The point's time moves only if the slot has passed all that the pass has read.
+// movePoint advances and stores the point of the automatic repair, after a pass over the new rows. through is the
+// sequence up to which the ledger has no hole after the point. If that falls short of the position, the point is
+// withdrawn instead. The point's time moves only if the slot has passed all that the pass has read.
 func (a *Auditor) movePoint(ctx context.Context, conn *pgx.Conn, now *facts, through uint64, slotPassed bool) error {
 	if now.point == nil {
 		return nil

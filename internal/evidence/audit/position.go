@@ -88,7 +88,9 @@ func (p *position) outdatedBy(now *facts) bool {
 // isNewDuty reports whether there is a duty for which no sign has been counted yet.
 func (p *position) isNewDuty(d Duty) bool { return d != 0 && d != p.Duty }
 
-// adopt moves the position into the history that a check has found.
+// adopt takes the history, the gap and the duty of a check into the position, so that each counts as a sign of trouble
+// only once. History names cluster, timeline, slot and stream. If it has changed, the position keeps only the time of
+// its oldest moment, and goes back to the sequence at which the stream was last seen, 0 for a new stream.
 func (p *position) adopt(now *facts) {
 	if p.History != now.history { // the transaction ids and sequences are of another history
 		p.Moments = []moment{{At: p.Moments[0].At, Xmin: now.Xmin}}
@@ -97,12 +99,14 @@ func (p *position) adopt(now *facts) {
 	p.History = now.history
 	p.Gap = now.gap
 	p.Duty = now.duty
-	p.recheckAfter(now.stream.Observed.LastSeq)
+	p.recheckAfter(now.stream.Observed.LastSeq) // the broker may have gone back
 }
 
 const mostMoments = 8
 
-// passStart returns the moment from which a pass must read, and the moments after it.
+// passStart returns the moment from which a pass over the new rows must read, and the moments that the position keeps
+// after that pass. moments are those of the earlier passes, oldest first and never empty. Every row that was written
+// before the first of them is checked.
 //
 // A row becomes visible when its transaction commits, which can be long after its created_at. So a stretch of time
 // stays open until the writers that were running at its end have ended. Then it is read once more. Meanwhile a pass

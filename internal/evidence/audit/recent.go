@@ -35,9 +35,11 @@ type recentState struct {
 	unexplained bool
 }
 
-// recent checks the rows that are new since the last pass, and those whose messages have just been lost.
+// recent is the pass over the new rows. It compares the rows that were created since the last pass, and those whose
+// messages have just been lost (t.suspects).
 //
-// Unless a row is pending, it then moves the position past them. It reports the result, and moves the point on.
+// Unless a row is pending, it then accounts for the sequences of other publishers, and moves the position past the
+// rows. In either case it reports the result, and moves the point of the automatic repair on.
 func (t *turn) recent(ctx context.Context) error {
 	now := t.now
 	at, err := awaitWriters(ctx, t.conn, now.moment)
@@ -62,7 +64,7 @@ func (t *turn) recent(ctx context.Context) error {
 	var accounted uint64
 	var slotPassed bool
 	learn := func(ctx context.Context, c *reconcile.Comparison) (reconcile.Tally, error) {
-		last, err := record(ctx, c, 0)
+		last, err := record(ctx, c, 0) // 0: the pass has not seen every row
 		if err != nil {
 			return last, err
 		}
@@ -100,11 +102,12 @@ func (t *turn) recent(ctx context.Context) error {
 	return t.movePoint(ctx, t.conn, now, accounted, slotPassed)
 }
 
-// catchUp compares many new rows in slices, oldest first, and returns the last slice uncompared. If the stream has had
-// few messages since the last pass, that is all of rows.
+// catchUp splits a pass over very many new rows into slices. It compares all but the last, oldest first, and returns
+// their tally, and the last slice for the caller to compare. If the stream has had few messages since the last pass, or
+// the tables cannot be sliced, it returns rows as they are.
 //
-// The position follows as far as the rows are settled, so the work outlasts a failure and a change of leader. It stops
-// at closed, the time up to which all writers have ended.
+// The position's oldest moment follows as far as the rows are settled, so the work outlasts a failure and a change of
+// leader. It never passes closed, the time up to which all writers have ended.
 func (t *turn) catchUp(
 	ctx context.Context, rows rowset.Slice, closed time.Time,
 ) (last rowset.Slice, tally reconcile.Tally, err error) {
@@ -135,7 +138,9 @@ func (t *turn) catchUp(
 	}
 }
 
-// reportRecent reports a pass that began at a time, and has seen all rows that were written before closed.
+// reportRecent reports the tally of a pass over the new rows, which began at the time at, and has seen all rows that
+// were written before closed. A first fault, or a parked row that is now settled, also counts as a sign of trouble,
+// which makes a sweep due.
 func (t *turn) reportRecent(ctx context.Context, tally *reconcile.Tally, at, closed time.Time) error {
 	found := tally.Summary(at)
 	known := t.summary.Load()
@@ -165,9 +170,9 @@ func (a *Auditor) vouches(now *facts) bool {
 	return now.searchable() && !a.localTime && !awaitsSweep
 }
 
-// filter selects a table's rows in some spans of created_at. In a small table the transaction ids select, so it also
-// finds rows that are backdated. Of a large table without an index, or one that the check has not seen, it selects
-// nothing.
+// filter returns the SQL condition by which a pass finds the new rows of a table. In a large table with an index it
+// selects some spans of created_at. In a small table it selects the transactions from xmin on, and so also finds rows
+// that are backdated. In a large table without an index, or a table that the check has not seen, it selects nothing.
 func (f *facts) filter(of rowset.Table, spans []ledger.Span, xmin uint64) string {
 	i := slices.IndexFunc(f.tables, func(t table) bool { return t.Catalog.OID == of.Catalog.OID })
 	var conditions []string
@@ -186,8 +191,12 @@ func (f *facts) filter(of rowset.Table, spans []ledger.Span, xmin uint64) string
 	return "false"
 }
 
-// accountRecent accounts for the sequences that other publishers have taken since the last pass. Once their messages
-// are gone they would be holes, and make missing rows unknown.
+// accountRecent records in the ledger that the sequences since the last pass which have no receipt were taken by other
+// publishers, and moves the position past them. Otherwise they would be holes once their messages are gone, and make
+// missing rows unknown.
+//
+// It reads those sequences first. If one has a message of this slot, an orphan, it records nothing and leaves the
+// position. Orphans in two passes in a row set a.unexplained, which calls for a sweep from a snapshot.
 func (a *Auditor) accountRecent(
 	ctx context.Context, c *reconcile.Comparison, now *facts, tally *reconcile.Tally,
 ) error {
@@ -223,8 +232,8 @@ const (
 	mostSuspects = 32
 )
 
-// findSuspects notes where the rows of lost messages are, so that the next pass reports them without waiting for the
-// sweep.
+// findSuspects looks up the receipts of the messages that the stream has newly lost, and adds the spans of their rows'
+// created_at to a.suspects. The next pass compares those rows too, and so reports them without waiting for the sweep.
 func (a *Auditor) findSuspects(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, now *facts) error {
 	history := now.header.History(ledger.IDOf(now.stream.Observed.Created))
 	var gone []ledger.Loss
@@ -241,11 +250,12 @@ func (a *Auditor) findSuspects(ctx context.Context, conn *pgx.Conn, nc *nats.Con
 	}
 	gone = append(gone, deleted...)
 
-	// Receipts skips those that a loss voids, and they are the ones to find.
+	// Receipts.Last skips the receipts that a loss voids, but here those are the ones to find.
 	history.Losses = nil
 	receipts := ledger.Receipts{
 		Ledger: ledger.Ledger{Conn: conn, Slot: a.Slot.Slot}, Index: now.view.Index, History: history,
 	}
+	// This takes only the newest losses, and the last receipt of each. The sweep finds the other rows.
 	for _, loss := range gone[max(0, len(gone)-mostSuspects):] {
 		receipts.Through = loss.Chunk
 		found, err := receipts.Last(ctx, loss.Range)
@@ -259,7 +269,8 @@ func (a *Auditor) findSuspects(ctx context.Context, conn *pgx.Conn, nc *nats.Con
 	return nil
 }
 
-// newlyDeleted returns the messages that were deleted from the middle of the stream since the audit last listed them.
+// newlyDeleted returns the messages that were deleted from the middle of the stream since its last listing, which it
+// keeps in a.deleted. It lists them only if their number has grown, and leaves more than mostDeleted to the sweep.
 func (a *Auditor) newlyDeleted(ctx context.Context, nc *nats.Conn, now *facts) ([]ledger.Loss, error) {
 	o := now.stream.Observed
 	if !now.deletedMessages() || o.Deleted() > mostDeleted {

@@ -21,17 +21,19 @@ type occasion struct {
 	faulty   bool // events are missing or unknown
 }
 
+// due reports whether a sweep must begin. The first case that applies decides, and without any a sweep is due once in
+// routinePause.
 func (o occasion) due() bool {
 	switch {
 	case o.holes: // until they are closed, a missing event counts as unknown
 		return true
-	case o.barred:
+	case o.barred: // the operator has turned off the sweeps of large tables
 		return false
-	case o.auditOff: // only the ledger needs it
+	case o.auditOff: // a sweep then serves only to let segments expire for which no index can tell
 		return o.unprobed && o.since > routinePause
-	case o.sign, o.cheap && o.changed:
+	case o.sign, o.cheap && o.changed: // a sign of trouble, or a change in a table whose only passes are sweeps
 		return true
-	case o.faulty:
+	case o.faulty: // the application may have deleted the faulty rows since
 		return o.since > faultyPause
 	}
 	return o.since > routinePause

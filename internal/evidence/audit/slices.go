@@ -88,7 +88,9 @@ func (a *Auditor) dropUnfitSlices(now *facts) {
 	}
 }
 
-// sweepSlices compares the slices that the sweep's rate allows by now. What follows the last one can outlast the turn.
+// sweepSlices continues a sweep in slices, as far as its rate allows by now. After the last slice it starts the sweep's
+// final step in the background, with the context term. If too many slices have had to read the whole ledger, it starts
+// a sweep of all rows there instead.
 func (t *turn) sweepSlices(ctx, term context.Context) error {
 	p := t.position.Sweep
 	if p == nil || t.sweep != nil || time.Now().Before(t.sweepRetry) {
@@ -119,7 +121,9 @@ func (t *turn) sweepSlices(ctx, term context.Context) error {
 	return nil
 }
 
-// sweepSlice compares the next slice. One with a pending row is repeated at the next turn.
+// sweepSlice compares the next slice of a sweep, adds the result to p, and reports a fault at once. It also postpones
+// the following slice by the time that the blocks of this one take at the sweep's rate. If a row is pending, p stays as
+// it is, so a later turn repeats the slice.
 func (t *turn) sweepSlice(ctx context.Context, p *Progress) (pending bool, err error) {
 	if err := rowset.PreferIndexes(ctx, t.conn); err != nil {
 		return false, err

@@ -70,7 +70,8 @@ type sweep struct {
 	err    error
 }
 
-// sweepDue reports whether all rows must be compared now.
+// sweepDue reports whether a sweep must begin now. None does while another is under way, in the background or in
+// slices, or during the pause after a failed one. Otherwise occasion.due decides.
 func (a *Auditor) sweepDue(now *facts) bool {
 	if a.sweep != nil || a.position.Sweep != nil || time.Now().Before(a.sweepRetry) {
 		return false
@@ -96,11 +97,13 @@ func (a *Auditor) needsSnapshot(now *facts) bool {
 	return mayBegin || a.unexplained
 }
 
-// beginSweep begins a sweep of all rows at once in the position, and returns it for the caller to run.
+// beginSweep returns a sweep that compares all rows at once, for the caller to run. It resets the position's count of
+// the faults since the last sweep, which this one will count again.
 func (a *Auditor) beginSweep(now *facts) *sweep {
 	s := &sweep{
 		origin: a.position.beginSweep(now), start: *now,
-		// Without the ledger nothing keeps rolled-back events from being logged twice, so that takes a sign of trouble.
+		// named logs rolled-back events even without a snapshot. Without the ledger nothing keeps them from being
+		// logged twice, so they are logged only after a sign of trouble.
 		named:    !now.hasLedger && a.position.sweepDue(),
 		snapshot: a.needsSnapshot(now),
 	}
@@ -121,7 +124,8 @@ func (t *turn) sweepSmall(ctx context.Context) *sweep {
 	return s
 }
 
-// startSweep sweeps a large table in the background.
+// startSweep runs the sweep of a large table in a goroutine, on connections of its own. It keeps it in a.sweep until a
+// later turn collects or stops it.
 func (a *Auditor) startSweep(ctx context.Context, s *sweep) {
 	s.withPostgres = servers.KeptAlive(a.Config).WithPostgres
 	s.withNATS = a.WithNATS
@@ -135,8 +139,11 @@ func (a *Auditor) startSweep(ctx context.Context, s *sweep) {
 	}()
 }
 
-// runSweep runs a sweep, and leaves the result in s. Unless the sweep needs a snapshot from the start, it begins
-// without one. That comparison sets s.snapshot if it was not enough (see conclude), and one from a snapshot follows.
+// runSweep runs a sweep in up to two comparisons, and leaves the result in s.
+//
+// The first has no snapshot. It scans the rows, or only searches the ledger for holes if slices have compared the rows
+// already. The second reads all rows from one snapshot, and runs only if s.snapshot is set: from the start, which skips
+// the first, or by the first (see examineHoles).
 func (a *Auditor) runSweep(ctx context.Context, s *sweep) {
 	if !s.snapshot {
 		if s.afterSlices {
@@ -161,8 +168,8 @@ func (a *Auditor) stopSweep() {
 	}
 }
 
-// scanAndCompare reads the rows at the sweep's rate. It holds no connection while it pauses, which can be for hours in
-// all.
+// scanAndCompare reads all rows piece by piece at the sweep's rate, and then compares them. It holds no connection
+// while it pauses, which can be for hours in all.
 func (a *Auditor) scanAndCompare(ctx context.Context, s *sweep) error {
 	var scan *rowset.Scan
 	defer func() { scan.Close() }()
@@ -201,7 +208,9 @@ func readingTime(blocks, rate int64) time.Duration {
 	return time.Duration(float64(blocks*rowset.BlockBytes) / float64(rate) * float64(time.Second))
 }
 
-// compareAll reads the whole ledger for a selection. It sets s.snapshot if that selection was not enough.
+// compareAll runs one comparison of a sweep, which reads the whole ledger, and leaves its tally and its point in s. It
+// sets s.snapshot if a comparison from a snapshot must follow. It is cancelled if it makes no progress for
+// stalledAfter.
 func (a *Auditor) compareAll(ctx context.Context, s *sweep, selected reconcile.Selection) error {
 	return watched(ctx, stalledAfter, func(ctx context.Context, alive func()) error {
 		p := pass{began: &s.start, selected: selected, duty: s.Duty}
@@ -240,7 +249,8 @@ func (a *Auditor) conclude(ctx context.Context, conn *pgx.Conn, c *reconcile.Com
 		return err
 	}
 	xmin := s.start.Xmin
-	if s.start.partial || detaching || !c.Complete() { // some rows were not seen
+	// If some rows were not seen, an xmin of 0 keeps the sweep from counting any segment as unneeded.
+	if s.start.partial || detaching || !c.Complete() {
 		xmin = 0
 	}
 	s.tally, err = record(ctx, c, xmin)
@@ -272,7 +282,9 @@ func (s *sweep) examineHoles(ctx context.Context, c *reconcile.Comparison) error
 	return c.Account(ctx, open) // the messages of other publishers
 }
 
-// noteSweepFailure counts the failures in a row, of whole sweeps or of slices. err may be nil.
+// noteSweepFailure counts the failures in a row, of whole sweeps or of slices, and sets sweepsFail while they persist.
+// A nil err resets the count. Neither losing the slot nor giving way to a migration is a failure. of is the check that
+// the sweep follows.
 func (a *Auditor) noteSweepFailure(err error, of *facts) {
 	if errors.Is(err, errNotHeld) || rowset.GaveWay(err) {
 		return
@@ -282,12 +294,13 @@ func (a *Auditor) noteSweepFailure(err error, of *facts) {
 	} else {
 		a.failedSweeps++
 	}
-	// A small table's sweep is its only pass, and is overdue like one.
+	// A small table's sweep is its only pass, so its failures show as an overdue audit instead.
 	a.sweepsFail.Store(a.failedSweeps >= persistent && !of.small())
 }
 
-// finishSweep reports the result of a sweep that has ended. A failed one is repeated later. One that has left nothing
-// pending moves the position on, and a clean one also stores its horizon.
+// finishSweep acts on a sweep that has ended. One that has given way to a migration begins again at the next turn, and
+// one that has failed after a pause. Of any other it reports the counts. If no row is pending, it also moves the
+// position on, and if none is missing or unknown either, it stores the sweep's horizon.
 func (a *Auditor) finishSweep(ctx context.Context, conn *pgx.Conn, now *facts, s *sweep) error {
 	a.session.view = nil // the sweep has revised segments
 	a.noteSweepFailure(s.err, &s.start)
@@ -297,6 +310,7 @@ func (a *Auditor) finishSweep(ctx context.Context, conn *pgx.Conn, now *facts, s
 	}
 	a.restarts = rowset.Restarts{}
 	if s.err != nil {
+		// The pause is ten times as long as the sweep has taken.
 		a.sweepRetry = time.Now().Add(min(10*now.At.Sub(s.start.At), longestRetry))
 		return s.err
 	}
@@ -307,7 +321,8 @@ func (a *Auditor) finishSweep(ctx context.Context, conn *pgx.Conn, now *facts, s
 	}
 	a.position.dropSlices()
 	summary := s.tally.Summary(s.At)
-	// A pass over the new rows may have read some that the sweep has not.
+	// The counts are at least those of the sweep's slices, and those of the passes over the new rows since it began,
+	// which may have read rows that the sweep has not.
 	if found := s.found.atLeast(a.position.SinceSweep); found.any() {
 		summary.Missing = max(summary.Missing, found.Missing)
 		summary.Unknown = max(summary.Unknown, found.Unknown)
@@ -328,10 +343,12 @@ func (a *Auditor) finishSweep(ctx context.Context, conn *pgx.Conn, now *facts, s
 	return err
 }
 
-// passSweep moves the position past a sweep that has left nothing pending, and ends the duty under which it began
-// (I13).
+// passSweep notes in the position that a sweep has left nothing pending: the signs of trouble from before its start are
+// dealt with, and the ledger accounts for the stream up to its horizon. It also ends the duty under which the sweep
+// began (I13).
 func (a *Auditor) passSweep(ctx context.Context, conn *pgx.Conn, now *facts, s *sweep) error {
-	if !s.start.unlisted { // else the late events of a table are still unsent
+	// If --table lacks one of the slot's tables, the late events of that table are still unsent, so the duty stays.
+	if !s.start.unlisted {
 		if err := s.Duty.End(ctx, conn, a.Slot.Slot); err != nil {
 			return err
 		}
@@ -340,7 +357,7 @@ func (a *Auditor) passSweep(ctx context.Context, conn *pgx.Conn, now *facts, s *
 		}
 	}
 	a.position.Swept = s.Signs
-	if s.snapshot {
+	if s.snapshot { // it has closed the holes of the ledger
 		a.unexplained = false
 		a.position.AccountedChecked = true
 	}

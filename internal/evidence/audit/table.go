@@ -15,6 +15,8 @@ type table struct {
 	indexed bool // an index finds rows by created_at
 }
 
+// inspectTable returns a table with its heaps, and with whether an index finds its rows by created_at. activity is a
+// text that changes when its rows do.
 func inspectTable(ctx context.Context, conn *pgx.Conn, of rowset.Table) (t table, activity string, err error) {
 	t.Table = of
 	if err := t.FindHeaps(ctx, conn); err != nil {

@@ -48,7 +48,9 @@ type turn struct {
 
 func (t *turn) progress(string, uint64, uint64) { t.alive() }
 
-// take checks, and does what is due. term is the context of a sweep, which can outlast the turn.
+// take runs the steps of one turn. It gathers the facts, follows what has changed, and runs the comparisons that are
+// due. With a ledger it then continues a sweep in slices, stores the position, and expires segments. term is the
+// context of a sweep, which can outlast the turn.
 func (t *turn) take(ctx, term context.Context) error {
 	now, err := t.check(ctx, t.conn, t.nc)
 	if err != nil {
@@ -56,7 +58,9 @@ func (t *turn) take(ctx, term context.Context) error {
 	}
 	t.now = &now
 	t.alive()
-	t.restarts.Spend(t.tick()) // no check ends while a migration has its lock, so that time does not count
+	// The pause before this turn counts as time that a restarting sweep has taken. No check ends while a migration has
+	// its lock, so the wait for a migration is left out.
+	t.restarts.Spend(t.tick())
 	if err := t.follow(ctx, t.conn, t.nc, t.now); err != nil {
 		return err
 	}
@@ -75,11 +79,14 @@ func (t *turn) take(ctx, term context.Context) error {
 	return cmp.Or(err, errSlices, errSave, errExpiry)
 }
 
-// compare runs the passes that are due.
+// compare collects a background sweep that has ended. Once the time for the next pass has come, it passes over the new
+// rows, begins a sweep if one is due, and schedules the pass after that. A backlog of delivery postpones this by up to
+// yieldMost. term is the context of a sweep, which can outlast the turn.
 func (t *turn) compare(ctx, term context.Context) error {
 	if err := t.collectSweep(ctx); err != nil {
 		return err
 	}
+	// A verdict can have changed if the facts differ from those of the last complete pass, or if messages were lost.
 	changed := t.now.fingerprint() != t.compared || len(t.suspects) > 0
 	if time.Now().Before(t.due) {
 		return nil
@@ -100,7 +107,7 @@ func (t *turn) compare(ctx, term context.Context) error {
 	if err := cmp.Or(errSweep, errPass); err != nil {
 		return err
 	}
-	t.working.Store(time.Now().UnixNano())
+	t.working.Store(time.Now().UnixNano()) // so that Summary does not call the audit overdue
 	return nil
 }
 

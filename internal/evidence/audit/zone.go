@@ -12,13 +12,14 @@ import (
 // leastOffset is less than the distance of any other time zone from UTC.
 const leastOffset = 10 * time.Minute
 
-// mayBeLocalTime reports whether a pass over the new rows may be searching the wrong hours. It takes a created_at
-// without a time zone for UTC, and only a receipt shows that this is right, since it has the commit time, too.
+// mayBeLocalTime reports whether a large table has a created_at without a time zone that may be a local time. A pass
+// over the new rows takes it for UTC, and would then search the wrong hours. The last receipt rules that out if its
+// commit time is close to the created_at of its chunk's rows.
 func (f *facts) mayBeLocalTime(ctx context.Context, l ledger.Ledger) (bool, error) {
 	if !slices.ContainsFunc(f.tables, func(t table) bool { return t.Zoneless && !t.small() }) {
 		return false, nil
 	}
-	// A receipt does not tell its table.
+	// A receipt does not tell its table, so it proves nothing if it can be of another kind of table.
 	if !f.hasLedger || slices.ContainsFunc(f.tables, func(t table) bool { return !t.Zoneless }) {
 		return true, nil
 	}

@@ -18,13 +18,15 @@ type run[T any] struct {
 	next, end int // the unread part, as record numbers in the file
 }
 
-// Sorted returns a cursor at the smallest record. It may be called repeatedly.
+// Sorted returns a cursor at the smallest record, which merges the buffer with the runs in the file. It may be called
+// repeatedly.
 func (s *Sorter[T]) Sorted() *Cursor[T] {
 	c := &Cursor[T]{sorter: s, err: s.err}
 	slices.SortFunc(s.buffer, s.compare)
 	if len(s.buffer) > 0 {
 		c.heap = append(c.heap, &run[T]{records: s.buffer})
 	}
+	// share is the number of records that are read from each run at a time.
 	share := max(1, min(readBytes, mergeBytes/max(s.runs, 1))/sizeOf[T]())
 	for i := 0; i < s.runs && c.err == nil; i++ {
 		r := &run[T]{buffer: make([]T, share), next: i * s.limit, end: (i + 1) * s.limit}
@@ -45,13 +47,13 @@ func (c *Cursor[T]) Peek() *T {
 
 // Pop returns the current record, which must exist, and advances.
 func (c *Cursor[T]) Pop() T {
-	r := c.heap[0]
+	r := c.heap[0] // the run with the smallest record
 	record := r.records[0]
 	switch r.records = r.records[1:]; {
 	case len(r.records) > 0:
-	case r.next < r.end:
+	case r.next < r.end: // the file has more of this run
 		c.refill(r)
-	default:
+	default: // the run has ended, and leaves the heap
 		last := len(c.heap) - 1
 		c.heap[0], c.heap = c.heap[last], c.heap[:last]
 	}
@@ -80,6 +82,8 @@ func (c *Cursor[T]) refill(r *run[T]) {
 
 func (c *Cursor[T]) compare(a, b *run[T]) int { return c.sorter.compare(a.records[0], b.records[0]) }
 
+// siftDown restores the order of the min-heap after its root has changed, so that the root is again the run with the
+// smallest first record.
 func (c *Cursor[T]) siftDown() {
 	h := c.heap
 	for i, child := 0, 1; child < len(h); i, child = child, 2*child+1 {

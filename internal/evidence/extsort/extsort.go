@@ -37,19 +37,23 @@ func New[T any](compare func(a, b T) int, strict bool) *Sorter[T] {
 	return &Sorter[T]{compare: compare, limit: runBytes / sizeOf[T](), strict: strict}
 }
 
-// Add adds a record and invalidates all cursors. The next cursor reports a failure.
+// Add adds a record and invalidates all cursors. A buffer that becomes full is written to the temporary file. The next
+// cursor reports a failure.
 func (s *Sorter[T]) Add(record T) {
 	if s.err != nil {
 		return
 	}
 	s.buffer = append(s.buffer, record)
 	if len(s.buffer) == s.limit {
+		// If no file could be created, a sorter that is not strict goes on in memory. Its buffer then grows past the
+		// limit, so it does not try again.
 		if err := s.spill(); err != nil && (s.strict || s.file != nil) {
 			s.err = fmt.Errorf("%w: %w", ErrNoSpace, err)
 		}
 	}
 }
 
+// spill sorts the buffer, appends it to the temporary file as one run, and empties it. The first call creates the file.
 func (s *Sorter[T]) spill() (err error) {
 	if s.file == nil {
 		if s.file, err = os.CreateTemp("", "relay-sort-"); err != nil {

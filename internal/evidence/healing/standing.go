@@ -7,7 +7,8 @@ import (
 	"github.com/relay/relay/slot"
 )
 
-// Standing returns the facts that both servers show, as they are once the slot is gone.
+// Standing returns the facts for [Judge] that an observation of both servers shows at any time: what the role lacks for
+// a repair, and what the slot's record and the publication say. They are as they will be once the slot is gone.
 func Standing(s servers.Observation, cfg slot.Config) Facts {
 	var f Facts
 	if l := lacks(s.State, cfg); l != nil {

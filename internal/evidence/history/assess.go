@@ -54,8 +54,10 @@ type History struct {
 	WatchEvents, WatchSequence bool
 }
 
-// Assess derives the history from the facts. The orphans give the rolled-back events that can be named, and after a
-// fork the holes add those that cannot. Either can also show a second primary.
+// Assess derives from the facts where this server's history has forked, how many stored events were rolled back, and
+// whether there is a second primary. The orphans, which are the slot's messages that the database does not know, give
+// the rolled-back events that can be named. After a fork, the holes add those whose messages are gone. Either can also
+// show a second primary.
 func Assess(f Facts) History {
 	h := History{Fork: f.Fork()}
 	if s := f.Orphans; s.Events > 0 {

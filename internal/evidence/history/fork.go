@@ -6,8 +6,9 @@ import (
 	"github.com/relay/relay/internal/evidence/verdict"
 )
 
-// Fork returns when this server's own history begins, if that follows the last delivery. It is zero without holes,
-// since only they make a row's side of the fork matter.
+// Fork returns when this server's own history begins: at its promotion, or else at its start, which may have been a
+// restore. It is zero unless that follows the last delivery. It is also zero without holes, since only they make a
+// row's side of the fork matter.
 func (f Facts) Fork() verdict.Fork {
 	// A promotion raises the timeline. led is the last one on which the slot is known to have been created or read.
 	server := timelineNumber(f.Server.Timeline)

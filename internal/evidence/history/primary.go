@@ -20,9 +20,9 @@ func (f Facts) primarySince() int64 {
 // an event from that time. Where the times cannot be compared, the original still shows itself by going on.
 func (f Facts) sentByAnotherPrimary() (is, watch bool) {
 	s := f.Orphans
-	since := f.primarySince()
+	since := f.primarySince() // 0 if not known
 	switch {
-	case s.LastCommit == 0:
+	case s.LastCommit == 0: // there are no orphans
 		return false, false
 	case f.Slot.Active && !f.Slot.Gone: // its own relay may have stored them since the rows were read
 		return false, false
@@ -30,6 +30,8 @@ func (f Facts) sentByAnotherPrimary() (is, watch bool) {
 		deliveredAsPrimary := max(s.LastKnown, f.Slot.ServedSince) >= since
 		return since < s.LastCommit && s.Unpruned && !deliveredAsPrimary, false
 	}
+	// The times cannot be compared. If the slot is lost and the last orphan is recent, its sender may still be going
+	// on.
 	return false, f.Slot.Gone && between(s.LastCommit, f.Now) < ClockSkew
 }
 

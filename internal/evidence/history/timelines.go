@@ -52,8 +52,9 @@ func Promoted(timeline string) (number int32, is bool) {
 	return int32(n), n > 1
 }
 
-// AddForks reads the server's timeline history file. begin is the timeline on which the slot began. The messages from
-// sequence next on were stored after this server was inspected, and so are of its present timeline.
+// AddForks notes a fork for each line of the server's timeline history file. It also notes where the server has left
+// begin, the timeline on which the slot began. The messages from sequence next on were stored after this server was
+// inspected, and so are of its present timeline.
 func (t *Timelines) AddForks(file, begin string, next uint64) {
 	for line := range strings.Lines(file) {
 		fields := strings.Fields(line) // parent timeline, switch point, reason
@@ -62,6 +63,7 @@ func (t *Timelines) AddForks(file, begin string, next uint64) {
 		}
 		if lsn, err := pglogrepl.ParseLSN(fields[1]); err == nil {
 			t.forks = append(t.forks, fork{lsn: lsn, first: next})
+			// The file has timelines in decimal, and begin is hexadecimal.
 			if fields[0] == strconv.FormatInt(timelineNumber(begin), 10) {
 				t.leftBegin = lsn
 			}
@@ -85,8 +87,9 @@ func (t *Timelines) StepBack(sequence uint64, lsn pglogrepl.LSN, elapsed time.Du
 	return true
 }
 
-// Add notes what a message shows about the forks around it. If this database has its transaction, the timeline of its
-// LSN had begun by its sequence. And it may be the last message before each later fork. Call AddForks first.
+// Add updates the forks by one of the slot's messages. If this database has the message's transaction, the timeline of
+// its LSN had begun by its sequence, which can lower the field first of that fork. For each fork after its LSN, the
+// message becomes last if it has the highest sequence so far. Call AddForks first.
 func (t *Timelines) Add(m Message) {
 	if m.LSN == 0 {
 		return
@@ -104,17 +107,20 @@ func (t *Timelines) Add(m Message) {
 // Place is where a message's commit lies. [verdict.Transaction] explains the fields.
 type Place struct{ BeforeFork, Forked, AmongRows, Overwritten bool }
 
-// Place places a message, once all are added. One that lies beyond a fork, and was stored before any message that is
-// known to be of the new timeline, was committed by the former primary.
+// Place returns where the commit of a message lies among this server's forks and restores. Call it once all messages
+// are added. An lsn of 0 means that the commit has no place in this cluster's WAL.
 func (t *Timelines) Place(sequence uint64, lsn pglogrepl.LSN) (p Place) {
 	if lsn == 0 {
 		return p
 	}
 	if forks := t.forksFrom(lsn); forks != nil {
+		// The commit lies beyond a fork. It is the former primary's if its message was stored before any that is known
+		// to be of the new timeline, or of a later one.
 		p.Forked = !slices.ContainsFunc(forks, func(f fork) bool { return f.first <= sequence })
-		p.AmongRows = forks[0].last.HasRow
+		p.AmongRows = forks[0].last.HasRow // retention has not passed the fork
 	}
 	p.BeforeFork = lsn < t.leftBegin
+	// After this message, a restore has cut the WAL back to its commit or further.
 	p.Overwritten = slices.ContainsFunc(t.resets, func(r reset) bool { return r.lsn != 0 && lsn >= r.lsn && sequence < r.sequence })
 	return p
 }

@@ -58,7 +58,8 @@ func (b *Bitmap) Has(sequence uint64) bool {
 // mostRanges bounds what AddTo builds. A sequence that it omits only counts as unaccounted for.
 const mostRanges = 1 << 19
 
-// AddTo adds the sequences to ranges. It goes in ascending order, in which an addition moves no other range.
+// AddTo adds the bitmap's sequences to ranges. It interleaves the full and the partial pages in ascending order,
+// because an addition at the end moves no other range.
 func (b *Bitmap) AddTo(ranges *Ranges) {
 	full := b.full
 	for _, first := range slices.Sorted(maps.Keys(b.partial)) {

@@ -133,7 +133,9 @@ func (l Ledger) Read(ctx context.Context, ids IDs, key *stream.Key, visit func(*
 		AND id > $2 AND id <= $3 ORDER BY id DESC`, ids.After, ids.Through, only, EntryBytes)
 }
 
-// read runs a query that begins with the expression for the entries. $1 is the slot.
+// read selects chunks, and passes each to visit in one Chunk that it reuses. It supplies the beginning of the SELECT
+// list. query continues that with the expression for the entries, and then has FROM and the other clauses. $1 is the
+// slot, and args begin at $2.
 func (l Ledger) read(ctx context.Context, visit func(*Chunk) error, query string, args ...any) error {
 	// A plan for these very bounds uses the primary key however the ledger has grown since the statement was first
 	// seen.

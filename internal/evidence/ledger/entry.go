@@ -81,6 +81,7 @@ const (
 	duplicateBit
 )
 
+// appendTo appends the entry to b in its stored form of EntryBytes, which decode reads.
 func (e Entry) appendTo(b []byte) []byte {
 	b = append(b, e.Key[:]...)
 	b = binary.BigEndian.AppendUint64(b, e.Sequence)

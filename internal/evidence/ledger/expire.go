@@ -23,8 +23,9 @@ type Expiry struct {
 	accounted Ranges  // the sequences that those chunks account for, which become the placeholders
 }
 
-// PlanExpiry reads the chunks of a segment, and the placeholders beside it. It collects their ids, and the sequences of
-// the segment's stream that they account for. It changes nothing.
+// PlanExpiry prepares the deletion of a segment, and changes nothing. It reads the segment's chunks, and the
+// placeholders that expired neighbours have left beside them. It collects the ids of both, and the sequences of the
+// segment's stream that they account for. The result's Segment is s, widened to cover what its chunks hold now.
 func (l Ledger) PlanExpiry(ctx context.Context, x Index, s Segment, h *Header) (Expiry, error) {
 	e := Expiry{Segment: s}
 	history := h.History(s.Stream)
@@ -60,7 +61,9 @@ func (l Ledger) PlanExpiry(ctx context.Context, x Index, s Segment, h *Header) (
 	return e, err
 }
 
-// Expire deletes a segment whose entries no row needs. Call it inside [Ledger.Update].
+// Expire deletes a segment whose entries no row needs, and the chunks that [Ledger.PlanExpiry] has listed in e. In
+// their place it inserts placeholders: chunks without entries, which go on accounting for the same sequences (I11). It
+// also raises h.ForgottenThrough. Call it inside [Ledger.Update].
 func (l Ledger) Expire(ctx context.Context, e *Expiry, h *Header) error {
 	// The segment's own row, which has the id -Through, goes with its chunks.
 	var baselines []string

@@ -100,10 +100,11 @@ func (l Ledger) Header(ctx context.Context, had bool) (Header, error) {
 	return trusted(r, had && !errors.Is(err, state.ErrDenied)), err
 }
 
-// Update changes the header. change runs inside the transaction, and may write chunks.
+// Update lets change modify the header, and stores the result. change gets only what the stored header can be trusted
+// for. It runs inside the transaction, and may write chunks. had tells whether the slot is known to have had a ledger.
 func (l Ledger) Update(ctx context.Context, had bool, change func(*Header) error) error {
 	return section().Update(ctx, l.Conn, l.Slot, func(r *state.Record[Header]) error {
-		if r.Restored {
+		if r.Restored { // a logical copy can have left the sequence of the chunks' ids behind
 			if err := l.advanceIDs(ctx); err != nil {
 				return err
 			}
@@ -113,24 +114,26 @@ func (l Ledger) Update(ctx context.Context, had bool, change func(*Header) error
 	})
 }
 
-// trusted returns what a stored header can be trusted for. had tells whether the slot is known to have had a ledger.
-//
-// A header that was restored, or has been lost, is Stale, and never lets the slot stand in for evidence. If there has
-// never been one, the slot is older than its ledger, and no leader has written receipts yet.
+// trusted returns the header to work with, which is the stored one unless that is missing or comes from a logical
+// restore. had tells whether the slot is known to have had a ledger.
 func trusted(r state.Record[Header], had bool) Header {
 	switch {
+	// The header was restored, or has been lost. Inherited and UnrecordedThrough are left zero, so the slot never
+	// stands in for a baseline or for receipts.
 	case r.Restored, !r.Found && had:
 		return Header{
 			Since: r.Value.Since, Streams: r.Value.Streams, Stale: true, Unrepaired: r.Value.Unrepaired,
 			Forgotten: r.Value.Forgotten, ForgottenThrough: r.Value.ForgottenThrough,
 		}
+	// There has never been a header: the slot is older than its ledger, and no leader has written receipts yet.
 	case !r.Found:
 		return Header{Inherited: true, UnrecordedThrough: Unrecorded}
 	}
 	return r.Value
 }
 
-// Observe adds an observation to the history of its stream, and makes that the last of Streams.
+// Observe adds an observation to the history of its stream, or begins one. It moves that history to the end of Streams,
+// which is the place of the stream that was observed last, and clears Stale.
 func (h *Header) Observe(o Observation) {
 	known := h.History(IDOf(o.Created))
 	// An unknown id need not be another stream: NATS can reset the creation time of the one that was observed last.

@@ -79,7 +79,7 @@ func (f Found) Around() Span {
 	return f.Created
 }
 
-// Last returns the receipt with the highest sequence in a range that no loss voids.
+// Last returns the receipt with the highest sequence in a range that no loss voids. Its Sequence is 0 if there is none.
 //
 // It searches the tail, and then the segments from the newest to the oldest, skipping those that cannot have a higher
 // sequence than the best receipt so far.
@@ -88,7 +88,7 @@ func (r Receipts) Last(ctx context.Context, in Range) (last Found, err error) {
 		return last, nil
 	}
 	tail := r.Index.Tail()
-	tail.Through = cmp.Or(r.Through, tail.Through)
+	tail.Through = cmp.Or(r.Through, tail.Through) // r.Through, unless 0, is the newest chunk to look at
 	err = r.improve(ctx, tail, in, &last)
 	for i := len(r.Index) - 1; i >= 0 && err == nil; i-- {
 		s := &r.Index[i]
@@ -100,8 +100,9 @@ func (r Receipts) Last(ctx context.Context, in Range) (last Found, err error) {
 	return last, err
 }
 
-// improve replaces last by a later receipt among some chunks. It reads one chunk at a time, since the first is usually
-// right, and none that a loss voids as a whole.
+// improve searches the chunks ids for the receipt with the highest sequence in the range in, and puts it into last
+// unless that has a better one. Receipts that a loss voids, and those of duplicate acks, do not count. It reads one
+// chunk at a time, since the first is usually right, and none that a loss voids as a whole.
 func (r Receipts) improve(ctx context.Context, ids IDs, in Range, last *Found) error {
 	// The query takes the losses as three parallel arrays.
 	var lostChunks, lostFrom, lostTo []int64
@@ -121,8 +122,8 @@ func (r Receipts) improve(ctx context.Context, ids IDs, in Range, last *Found) e
 			beforeID = c.ID
 			for e := range c.Entries() {
 				stands := e.Kind == Receipt && !e.Duplicate && !r.History.Lost(c.ID, e.Sequence)
-				// An event that is inserted again gets the first one's sequence, whose message is older than the second
-				// receipt.
+				// An event that is inserted again gets a second receipt for the same sequence. The earlier receipt is
+				// better, because it tells the age of the message.
 				firstAck := e.Sequence == last.Sequence && e.Key == last.Key && e.Committed < last.Committed
 				better := e.Sequence > last.Sequence || firstAck
 				if stands && in.Has(e.Sequence) && better {

@@ -121,8 +121,9 @@ func (r *Recorder) Backdating() time.Duration {
 	return longest
 }
 
-// take adds a receipt to the newest buffered chunk, or begins another chunk if that one cannot take it. It drops the
-// receipt while the recorder is off or its buffer is full.
+// take buffers the receipt of an event that was stored at a sequence of the stream in. It adds it to the newest chunk,
+// or begins another chunk if it does not fit there or is the first of a session. It drops the receipt while the
+// recorder is off or its buffer is full.
 func (r *Recorder) take(ev *outbox.Event, in *stream.State, sequence uint64, duplicate bool) {
 	if r.off.Load() {
 		r.dropped.Add(1)
@@ -135,7 +136,7 @@ func (r *Recorder) take(ev *outbox.Event, in *stream.State, sequence uint64, dup
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if created := ev.CreatedAt(); created != 0 {
+	if created := ev.CreatedAt(); created != 0 { // for Backdating
 		r.backdate = max(r.backdate, e.Committed-created)
 	}
 	if r.buffered >= mostBuffered {
@@ -151,7 +152,8 @@ func (r *Recorder) take(ev *outbox.Event, in *stream.State, sequence uint64, dup
 	}
 	c := &r.chunks[last]
 	c.Add(e, ev.CreatedAt())
-	c.Last = sequence
+	c.Last = sequence // the end of the chunk's range
+	// By the commit of its newest receipt, surviving tells whether a failover or a restore has rolled a chunk back.
 	c.last = history.Commit{Timeline: r.timeline, LSN: ev.Position.CommitLSN}
 	if !r.Repair { // a repair's time is of another clock
 		c.last.At = e.Committed
@@ -229,8 +231,9 @@ func (r *Recorder) Start(ctx context.Context, log *slog.Logger) (stop func()) {
 	}
 }
 
-// flushRest gives the last receipts of a repair some more time, as for a connection to become free. After a leader's
-// stop PostgreSQL can send the events again, but nothing makes up for these.
+// flushRest keeps trying to write the last receipts of a repair, for example until a connection becomes free, and warns
+// if that still fails after writeTimeout. Only a repair needs this: after a leader's stop, PostgreSQL can send the
+// events again.
 func (r *Recorder) flushRest(ctx context.Context, log *slog.Logger) {
 	for began := time.Now(); r.unwritten() > 0; {
 		<-time.After(writeEvery)
@@ -281,7 +284,9 @@ func (r *Recorder) awaitWork(ctx context.Context, stopped <-chan struct{}) (runn
 	}
 }
 
-// flush writes the buffer. After an ambiguous failure chunks can be written twice, which changes no verdict.
+// flush writes the buffered chunks, and then releases their receipts, so that these no longer hold back the
+// confirmation of their LSN. It also releases them if the write fails or is slow, and then marks the recorder as
+// failing. After an ambiguous failure chunks can be written twice, which changes no verdict.
 func (r *Recorder) flush(ctx context.Context) (err error) {
 	r.mu.Lock()
 	chunks := r.chunks
@@ -333,7 +338,8 @@ func (r *Recorder) release(taken uint64, failing bool) {
 	r.wake()
 }
 
-// write stores the first chunks in one small transaction, and returns the others.
+// write connects, prepares the ledger, and stores as many of the first chunks as fit into one small transaction. It
+// drops those among them whose events were rolled back. It returns the chunks that are left, after an error all.
 func (r *Recorder) write(ctx context.Context, chunks []buffered) (rest []buffered, err error) {
 	if err := r.connect(ctx); err != nil {
 		return chunks, err
@@ -359,7 +365,9 @@ func (r *Recorder) write(ctx context.Context, chunks []buffered) (rest []buffere
 	return chunks[n:], nil
 }
 
-// prepare opens the ledger if the first chunk begins a session or a stream.
+// prepare calls r.open, which readies the ledger for receipts, if the first chunk begins a session or is of another
+// stream than the last call was for. It keeps the resulting era, and notes a success, so that a repeated write does not
+// open the ledger again.
 func (r *Recorder) prepare(ctx context.Context, chunks []buffered) (err error) {
 	first := &chunks[0]
 	if !first.opens && r.opened == first.Stream {
@@ -375,7 +383,8 @@ func (r *Recorder) prepare(ctx context.Context, chunks []buffered) (err error) {
 	return err
 }
 
-// oneTransaction returns how many of the chunks are written together: those of one session and stream, up to a size.
+// oneTransaction returns how many of the first chunks are written together: those of one session and stream, up to a
+// size. That is at least one, since no chunk has more than ChunkEntries.
 func oneTransaction(chunks []buffered) int {
 	entries := 0
 	for i := range chunks {

@@ -53,6 +53,8 @@ func (s *Segment) describe(c *Chunk) {
 	s.Stream = cmp.Or(s.Stream, c.Stream)
 	s.Created = s.Created.Union(c.Created)
 	s.Undated = s.Undated || c.Undated
+	// Empty is about the chunk's range of sequences, and Len about its entries. A chunk can have either without the
+	// other.
 	if !c.Empty() && c.Len() > 0 {
 		s.Range = s.With(c.First).With(c.Last)
 	}
@@ -76,8 +78,10 @@ func (n *Need) Add(created int64) {
 	n.undated = n.undated || created == 0
 }
 
-// Revised returns the segment after a pass. If that has read every row, xmin is the oldest transaction that was running
-// when it began, and otherwise 0.
+// Revised returns the segment with what a pass has learned about the rows that need its entries. If there are such
+// rows, its span grows to cover them. If the pass shows that there are none, Unseen counts it, and after UnseenPasses
+// the segment may expire. xmin is the oldest transaction that was running when the pass began, or 0 if the pass has not
+// read every row.
 func (s Segment) Revised(n Need, xmin uint64) Segment {
 	switch {
 	case n.seen: // the created_at of a row can be updated
@@ -120,7 +124,8 @@ func (l Ledger) segments(ctx context.Context, ids IDs) (Index, error) {
 	var index Index
 	var stored []byte
 	_, err := pgx.ForEachRow(rows, []any{&stored}, func() error {
-		if s := (Segment{}); json.Unmarshal(stored, &s) == nil { // without its segment a chunk is only found later
+		// An unreadable segment is skipped. Whoever reads the whole ledger still finds its chunks.
+		if s := (Segment{}); json.Unmarshal(stored, &s) == nil {
 			s.SealedAt = s.SealedAt.UTC() // so that segments can be compared
 			index = append(index, s)
 		}
@@ -146,8 +151,8 @@ func (x Index) Of(chunk int64) int {
 	return i
 }
 
-// around selects the chunks of a segment, and those on both sides that no segment has any more: the placeholders of its
-// expired neighbours. It never includes the tail.
+// around selects the chunks between the previous segment and the next one: those of s, and the placeholders that its
+// expired neighbours have left on both sides. It never includes the tail.
 func (x Index) around(s Segment) IDs {
 	ids := IDs{Through: s.Through}
 	at := x.Of(s.Through)
@@ -175,8 +180,8 @@ func (x Index) Select(wanted func(*Segment) bool) []IDs {
 	return runs
 }
 
-// seal turns the tail into segments as far as it fills them, each in a transaction of its own, and returns the new
-// index. done means that the rest of the tail fills no segment.
+// seal groups the tail, which is the chunks that no segment has yet, into segments as far as it fills any. It stores
+// each in a transaction of its own, and returns x with them. done means that the rest of the tail fills no segment.
 //
 // An earlier release has written chunks and no segments, so its whole ledger is the tail. That can take several calls,
 // and its chunks stay as they are.
@@ -250,7 +255,8 @@ func (l Ledger) put(ctx context.Context, s *Segment) error {
 	return err
 }
 
-// Revise stores what has changed about a segment, unless it has expired meanwhile.
+// Revise stores a changed segment, unless it has expired meanwhile. A segment is a row of the ledger that holds it as
+// JSON, under the negated id of its last chunk.
 func (l Ledger) Revise(ctx context.Context, s *Segment) error {
 	stored, err := json.Marshal(s)
 	if err != nil {

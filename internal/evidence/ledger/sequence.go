@@ -28,8 +28,8 @@ func (l Ledger) idSequence(ctx context.Context) (s idSequence, err error) {
 	return s, err
 }
 
-// advanceIDs moves the sequence past the chunks, inside a transaction. It fails if that is necessary and the role may
-// not.
+// advanceIDs moves the sequence that gives the chunks their ids past the newest chunk, as a logical copy of the ledger
+// needs. It fails if the sequence is behind, and the role may not advance it. Call it inside a transaction.
 func (l Ledger) advanceIDs(ctx context.Context) error {
 	s, err := l.idSequence(ctx)
 	if err != nil {
@@ -43,8 +43,8 @@ func (l Ledger) advanceIDs(ctx context.Context) error {
 	return err
 }
 
-// CheckSequence returns the [*finding.Error] with which [Ledger.Update] would refuse a copied ledger. It changes no
-// row.
+// CheckSequence returns the [*finding.Error] with which [Ledger.Update] would refuse a logical copy of the ledger: the
+// sequence that gives the chunks their ids is behind them, and the role may not advance it. It changes no row.
 func (l Ledger) CheckSequence(ctx context.Context) error {
 	r, err := section().Load(ctx, l.Conn, l.Slot)
 	if errors.Is(err, state.ErrUnavailable) { // an unreadable header says nothing about the sequence

@@ -101,13 +101,14 @@ func (h StreamHistory) continuedBy(o Observation) bool {
 	return resetToLater && goesOn
 }
 
-// observe returns the history after an observation. stale means that observations were lost in between.
+// observe returns the history with the observation o added. stale means that observations were lost in between.
 //
-// It first decides which of the messages that have left since the last observation the limits explain, and then makes o
-// the last observation.
+// It first classifies the messages that have left since the last observation. They count as expired if the limits
+// explain their absence, or have changed meanwhile. They are doubtful if the limits only may explain it. It then makes
+// o the last observation.
 func (h StreamHistory) observe(o Observation, stale bool) StreamHistory {
 	limits := LimitsOf(o.State)
-	head := o.Head()
+	head := o.Head() // every message up to this sequence is gone
 	changed := h.Stream != 0 && limits != h.Limits
 	moved := head+1 > max(h.FirstSeq, 1) // messages have left the start of the stream
 	const overhead = 2048                // of a stored message, with its subject
@@ -116,14 +117,14 @@ func (h StreamHistory) observe(o Observation, stale bool) StreamHistory {
 
 	// A stream counts as full if the largest message would not fit. It may have been full in between if the messages
 	// that were added since the last observation could have filled it.
-	added := o.LastSeq - min(h.LastSeq, o.LastSeq)
+	added := o.LastSeq - min(h.LastSeq, o.LastSeq) // 0 if the broker has gone back
 	isFull := bySize && o.Messages > 0 && o.Bytes+largest > limits.Bytes
 	mayHaveBeenFull := bySize && h.Bytes+added*largest > limits.Bytes
 	removesAnywhere := limits.Anywhere || h.Limits.Anywhere && !stale
 	switch {
-	case removesAnywhere:
+	case removesAnywhere: // such limits explain every absence
 		h.ExpiredThrough = o.LastSeq
-	case !moved:
+	case !moved: // there is nothing to explain
 	case isFull, changed && !stale:
 		h.ExpiredThrough = max(h.ExpiredThrough, head)
 	case stale, mayHaveBeenFull:

@@ -37,12 +37,13 @@ func (r *Recorder) surviving(ctx context.Context, chunks []buffered) (kept []Chu
 	return kept, nil
 }
 
-// inspectServer returns the server's timeline, its start, and the position at which it began to write WAL. It asks on
-// the recorder's own connection, which can lead to another server than the publisher's.
+// inspectServer returns the facts that tell whether the server has a transaction: its timeline, the time of its start,
+// the end of its recovery (Recovered), and a position that all its commits from before the start precede (Resumed). It
+// asks on the recorder's own connection, which can lead to another server than the publisher's.
 func (r *Recorder) inspectServer(ctx context.Context) (s history.Server, err error) {
 	var fromCheckpoint bool
-	// The replay position stays where recovery has ended, until the next restart. Without recovery the server has
-	// started from a checkpoint.
+	// Resumed is the end of the recovery, where the replay position stays until the next restart. Without a recovery it
+	// is the latest checkpoint, or the flush position if the role may not ask for that.
 	err = r.conn.QueryRow(ctx, `SELECT left(pg_walfile_name(pg_current_wal_flush_lsn()), 8), coalesce(pg_last_wal_replay_lsn(), '0/0')::text,
 		(extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint, coalesce(pg_last_wal_replay_lsn(), pg_current_wal_flush_lsn())::text,
 		pg_last_wal_replay_lsn() IS NULL AND has_function_privilege('pg_control_checkpoint()', 'EXECUTE')`, pgx.QueryExecModeExec).

@@ -18,7 +18,8 @@ type View struct {
 	sealed bool
 }
 
-// Refresh brings a view up to date, and seals the tail as far as it fills segments.
+// Refresh brings a view up to date: it reads the new segments, and the id of the newest chunk. It then seals the tail,
+// which is the chunks that no segment has yet, into segments as far as it fills any.
 func (l Ledger) Refresh(ctx context.Context, v *View) error {
 	index, err := l.extend(ctx, v.Index)
 	if err != nil {
@@ -29,6 +30,7 @@ func (l Ledger) Refresh(ctx context.Context, v *View) error {
 		return err
 	}
 	unchanged := newest == v.Newest && index.Tail() == v.Index.Tail()
+	// v.sealed means that the tail was found to fill no segment. That holds until the tail changes.
 	*v = View{Index: index, Newest: newest, sealed: v.sealed && unchanged}
 	if !v.sealed {
 		v.Index, v.sealed, err = l.seal(ctx, index)
@@ -36,14 +38,14 @@ func (l Ledger) Refresh(ctx context.Context, v *View) error {
 	return err
 }
 
-// extend adds the segments that follow an index. If its last one is gone, the ledger was erased or restored, and all
-// are read.
+// extend returns the index x with the segments that were sealed since it was read. If the last segment of x is no
+// longer stored, the ledger was erased or restored, and it reads the whole index anew.
 func (l Ledger) extend(ctx context.Context, x Index) (Index, error) {
 	if len(x) == 0 {
 		return l.Index(ctx)
 	}
 	last := x[len(x)-1]
-	// This reads the last known segment again. The transaction that sealed it tells it from another one with its id.
+	// Through-1 includes the last known segment. The transaction that sealed it tells it from another one with its id.
 	since, err := l.segments(ctx, Since(last.Through-1))
 	if err != nil {
 		return nil, err

@@ -28,7 +28,7 @@ func (c *Comparison) Anomalies(ctx context.Context, visit func(a Anomaly, sequen
 		first := true
 		for i := range g.proofs {
 			p := &g.proofs[i]
-			if p.Source != verdict.Message || g.further {
+			if p.Source != verdict.Message || g.further { // a further row with the id has the same proofs
 				continue
 			}
 			report := func(a Anomaly) { visit(a, p.Sequence) }

@@ -14,9 +14,9 @@ import (
 	"github.com/relay/relay/slot"
 )
 
-// Baseline records the rows that tables have when relay begins to serve them. rows sees exactly those rows. A table
-// that has a baseline keeps it: what a second slot does not deliver is a gap. progress gets a table's rows so far after
-// each chunk.
+// Baseline lists in the ledger the rows that tables have when relay begins to serve them, so that they do not count as
+// missing. rows is a connection that sees exactly those rows. A table that has a baseline keeps it: what a second slot
+// does not deliver is a gap. After each chunk, progress gets the number of a table's rows so far.
 func Baseline(
 	ctx context.Context, cfg servers.Config, rows *pgx.Conn, tables []outbox.Table, progress func(outbox.Table, int64),
 ) error {
@@ -50,6 +50,8 @@ func Baseline(
 			ranges = append(ranges, ledger.Chunk{Baseline: one.Table.String()})
 		}
 		return Update(ctx, l, cfg.Slot, s, func(h *ledger.Header) error {
+			// No stream was ever observed either, so the ledger is as old as the slot, and has all that the slot
+			// delivers.
 			if first && len(h.Streams) == 0 {
 				h.Since = s.ServedSince(cfg.Slot)
 				h.Inherited = false

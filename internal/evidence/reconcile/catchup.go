@@ -104,13 +104,14 @@ func undecodable(err error) bool {
 	return errors.Is(err, replication.ErrPublicationUnknown) || errors.As(err, new(*outbox.TableError))
 }
 
-// pollSlot notes how far the slot has come, and reports whether a process holds it.
+// pollSlot reports whether a process holds the slot. It sets c.Unconfirmed to the bytes of WAL that the slot has yet to
+// confirm before the end of the rows, c.passed to the slot's catalog_xmin, and c.SlotGone if there is no slot.
 func (c *Comparison) pollSlot(ctx context.Context) (active bool, err error) {
 	var confirmed pglogrepl.LSN
 	err = c.ledger.Conn.QueryRow(ctx, `SELECT coalesce(confirmed_flush_lsn, '0/0')::text, active, coalesce(catalog_xmin, '0')
 		FROM pg_replication_slots WHERE slot_name = $1`, c.Slot.Slot).Scan(&confirmed, &active, &c.passed)
 	c.Unconfirmed = 0
-	if c.Passed != nil {
+	if c.Passed != nil { // a leader knows how far it has come before it confirms that
 		confirmed = max(confirmed, c.Passed())
 	}
 	switch {
@@ -124,7 +125,8 @@ func (c *Comparison) pollSlot(ctx context.Context) (active bool, err error) {
 	return active, nil
 }
 
-// peek reads the pending events from the slot, and confirms nothing.
+// peek reads the events that the slot has yet to deliver into c.backlog, as far as the WAL had come when the rows were
+// read. It confirms nothing.
 func (c *Comparison) peek(ctx context.Context) error {
 	database, err := c.DatabaseFor(ctx)
 	if err != nil {
@@ -145,7 +147,7 @@ func (c *Comparison) peek(ctx context.Context) error {
 			read++
 			c.Progress.Count("reading the pending events from the slot", read, 0)
 		}
-		return !slot.Reached(max(m.EndLSN, m.WALEnd), c.Rows.End)
+		return !slot.Reached(max(m.EndLSN, m.WALEnd), c.Rows.End) // whether to read on
 	}
 	return replication.Peek(ctx, &database.Config, cfg, decoder, visit)
 }

@@ -63,8 +63,12 @@ type Comparison struct {
 	needed []ledger.Need
 }
 
-// Run collects the evidence, and calls do for the verdicts. nc may be nil: then only the ledger and the slot count.
-// conn keeps the settings for reading rows, among them row_security = off.
+// Run compares a selection of rows with the evidence of their delivery. It inspects both servers, reads the rows, waits
+// for the slot to pass them, and reads ledger and stream. It then calls do, which can ask for the verdicts until it
+// returns.
+//
+// nc may be nil: then only the ledger and the slot count. conn keeps the settings for reading rows, among them
+// row_security = off.
 func Run(
 	ctx context.Context, conn *pgx.Conn, nc *nats.Conn, s Selection, o Options,
 	do func(context.Context, *Comparison) error,
@@ -114,13 +118,14 @@ func Run(
 	return err
 }
 
-// inspect notes the state of both servers before the rows are read, and returns the tables to read.
+// inspect notes what both servers show before the rows are read: the catalog in c.State, where the slot began in
+// c.begin, whether the ledger has chunks in c.hadChunks, and the stream in c.before. It returns the tables to read.
 func (c *Comparison) inspect(ctx context.Context, conn *pgx.Conn) (tables []rowset.Table, err error) {
 	if err := rowset.Prepare(ctx, conn); err != nil {
 		return nil, err
 	}
 	var catalog slot.State
-	if c.Replacing != nil {
+	if c.Replacing != nil { // the caller has inspected the slot that it replaces
 		catalog = *c.Replacing.State
 		c.SlotGone = true
 	} else if catalog, err = slot.Inspect(ctx, conn, c.Slot); err != nil {
@@ -141,7 +146,9 @@ func (c *Comparison) inspect(ctx context.Context, conn *pgx.Conn) (tables []rows
 	return tables, err
 }
 
-// findTables returns the tables to read, and notes in Skipped those that are left out.
+// findTables returns the tables to read: those of the slot, and the selection's extra relations, such as detached
+// partitions. It notes in Skipped the tables that are left out. It fails if row level security hides rows, unless
+// SkipHidden is set.
 func (c *Comparison) findTables(ctx context.Context, conn *pgx.Conn) (tables []rowset.Table, err error) {
 	if tables, c.Skipped, err = rowset.Readable(ctx, conn, c.Slot, c.State.State); err != nil {
 		return nil, err
@@ -191,8 +198,9 @@ func (c *Comparison) Complete() bool {
 	return c.Selection.AllRows() && len(c.State.JudgeServed(c.Slot)) == 0
 }
 
-// gather reads the evidence. For a few rows it first looks where their times suggest, which costs what the selection
-// does. Time only guides that search: unless it settles every row, the whole ledger is read.
+// gather reads the evidence. For a selection of few rows it takes a first look, at only the evidence around their
+// created_at, so that the cost follows the selection and not the size of the ledger. Time only guides that search:
+// unless it settles every row, the whole ledger is read.
 func (c *Comparison) gather(ctx context.Context) error {
 	s := &c.Selection
 	if s.exhaustive() || s.ReadsStream() || s.wholeLedger {
@@ -210,9 +218,11 @@ func (c *Comparison) gather(ctx context.Context) error {
 	return c.read(ctx, false)
 }
 
-// read takes one look at ledger and stream, and discards what an earlier look has found.
+// read takes one look at the evidence: it collects the backlog, the ledger's entries and the stream's messages, and
+// derives the facts that hold for all rows. It discards what an earlier look has found. firstLook limits it to the
+// evidence around the rows' times.
 func (c *Comparison) read(ctx context.Context, firstLook bool) error {
-	c.proofs.Close()
+	c.proofs.Close() // empties the sorter, which stays usable
 	c.look = look{firstLook: firstLook}
 	backlog := c.backlog.Sorted()
 	for backlog.Peek() != nil {
@@ -246,7 +256,8 @@ func (e *Evidence) checkSelection() error {
 	return nil
 }
 
-// conclude derives the facts that hold for all rows.
+// conclude derives from what was read the facts that hold for all rows, and leaves them in c.past: whether a relay has
+// ever served the tables, whether the slot can stand in for receipts, and where the history has forked.
 func (c *Comparison) conclude(ctx context.Context) error {
 	c.NeverServed = c.NeverServed || c.traces().NeverServed()
 	if err := c.inspectSlotRule(ctx); err != nil {
@@ -257,7 +268,7 @@ func (c *Comparison) conclude(ctx context.Context) error {
 	}
 	// If messages were read, the rules need to know on which side of a fork each lies, and how far retention has come.
 	if c.count > 0 {
-		c.noForks = c.readForks(ctx)
+		c.noForks = c.readForks(ctx) // the verdicts go on without the forks, and LogRollbacks reports the error
 		if err := c.join(ctx, c.survey); err != nil {
 			return err
 		}

@@ -31,7 +31,8 @@ func contentOf(d *rowEvidence, ev *outbox.Event) content {
 	return own
 }
 
-// matchContent compares a row's event with each piece of evidence for which the rules ask that.
+// matchContent sets Match in each piece of a row's evidence for which the id is not enough, by comparing it with own,
+// the content of the row's event.
 //
 // The checksums of a receipt decide if there are any. Otherwise it reads the message from the stream.
 func (c *Comparison) matchContent(ctx context.Context, d *rowEvidence, own *content) (err error) {
@@ -54,8 +55,9 @@ func (c *Comparison) matchContent(ctx context.Context, d *rowEvidence, own *cont
 	return nil
 }
 
-// matchMessage compares a row's event with the message at a sequence. The subjects are not compared if the stream
-// transforms them.
+// matchMessage reads the message at a sequence, and compares it with own, the content of a row's event. The subjects
+// count unless the test is ByPayload, or the stream transforms them. The result is Incomparable if the message is gone
+// or may not be read, and means nothing beside an error.
 func (c *Comparison) matchMessage(
 	ctx context.Context, sequence uint64, own *content, test verdict.Test,
 ) (verdict.Match, error) {
@@ -76,7 +78,8 @@ func (c *Comparison) matchMessage(
 
 type digest [sha256.Size]byte
 
-// digestOf ignores white space and the order of keys in JSON, which jsonb changes and another publisher does not.
+// digestOf returns a hash of a subject and a payload. It ignores white space and the order of keys in JSON, which jsonb
+// changes and another publisher does not.
 func digestOf(subject string, payload []byte) digest {
 	if json.Valid(payload) {
 		var value any

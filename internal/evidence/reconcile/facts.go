@@ -11,6 +11,7 @@ import (
 // pastOf returns the facts that hold for all rows.
 func (e *Evidence) pastOf() verdict.Past {
 	h := &e.header
+	// The baseline is false if the slot's first message is older than it: the slot was not new when it was taken.
 	return verdict.Past{
 		Hole:          e.hole,
 		Forgetful:     e.forgetful(),
@@ -29,12 +30,13 @@ func (e *Evidence) forgetful() bool {
 	return e.Unreadable != nil || e.header.History(e.streamID()).Limited
 }
 
+// traces returns what stream, ledger, slot and publication show of a relay that has ever served the tables.
 func (c *Comparison) traces() verdict.Traces {
 	return verdict.Traces{
 		WholeStream: c.Selection.wholeStream() && c.Unreadable == nil,
 		Messages:    c.count > 0,
 		OwnMessage:  !c.firstOwn.IsZero(),
-		Ledger:      c.hadChunks || !c.header.Inherited,
+		Ledger:      c.hadChunks || !c.header.Inherited, // a header that was never stored reads as Inherited
 		Slot:        c.State.Slot != nil || c.State.Served(c.Slot),
 		Publication: c.State.Publication != nil,
 	}
@@ -49,6 +51,8 @@ func (e *Evidence) rowFacts(g *group) verdict.Row {
 	r := g.row
 	t := &e.Rows.Tables[g.row.Source]
 	_, parked := e.parked[r.Key]
+	// Late means that the wait for the slot has run out, which is then known to have confirmed only the transactions
+	// older than passed. afterHoles is the oldest transaction with a row whose message follows all holes.
 	return verdict.Row{
 		Created: r.Created, Stamp: uint32(r.Stamp), UUID: r.UUID, Shared: g.shared, Parked: parked,
 		ParkedAsReused: parked && e.reused[r.Key],
@@ -75,10 +79,12 @@ func (e *Evidence) evidenceOf(g *group, all []verdict.Evidence) []verdict.Eviden
 		p := &g.proofs[i]
 		piece := p.Evidence
 		piece.Current = p.stream() == e.streamID()
+		// An event that committed after the rows were read can be that of a newer row with the id.
 		piece.Late = e.Selection.rows.SameIDs && piece.Committed > e.Rows.Now.UnixMicro()
 		switch piece.Source {
 		case verdict.Receipt:
 			piece.Says = e.whereabouts(p).Fate()
+			// A duplicate ack must be compared with the first ack, whose receipt may have expired.
 			piece.Unproved = p.duplicate && piece.Current && piece.Sequence <= e.header.ForgottenThrough
 		case verdict.Message:
 			piece.Doubted = !piece.Foreign && e.transactionOf(g, p).Doubtful()
@@ -101,6 +107,8 @@ func (e *Evidence) whereabouts(receipt *proof) verdict.Whereabouts {
 	// The receipt is of a former stream, and later than its last observation, so only the limits of that time are
 	// known.
 	unobserved := !current && sequence > history.LastSeq && history.MayHaveRemoved(receipt.entry(), e.Rows.Now)
+	// ExpiredThrough reaches FirstSeq only in a stream that removes messages from anywhere. If such a stream was
+	// deleted, nothing tells whether the message had left before, which makes it Undecidable.
 	return verdict.Whereabouts{
 		Lost:        history.Lost(receipt.Chunk, sequence),
 		Unseen:      errors.Is(e.Unreadable, errNoConnection),

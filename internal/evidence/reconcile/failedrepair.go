@@ -75,7 +75,8 @@ func RepairStarved(ctx context.Context, conn *pgx.Conn, cfg slot.Config, reason 
 	}
 }
 
-// store ignores errors, because the log has the failure, too.
+// store saves the failure in relay_state, with the time, the host and the slot's position, so that status can show it.
+// It ignores errors, because the log has the failure, too.
 func (f failedRepair) store(ctx context.Context, conn *pgx.Conn, cfg slot.Config) {
 	now, err := slot.Inspect(ctx, conn, cfg) // the attempt may have changed the slot or its record
 	if err != nil {

@@ -16,12 +16,13 @@ type LedgerIndex = ledger.Index
 // LookFurther reads the whole ledger and the messages that it does not account for, so that no verdict is Unproved.
 func (c *Comparison) LookFurther(ctx context.Context) error { return c.read(ctx, false) }
 
-// nearSameIDs returns a test for whether a span may have the created_at of a row that was read only because it shares a
-// selected row's id. It keeps the minutes in which such rows were created. One span around all rows would have the
-// whole ledger between an old row and a new one with its id.
+// nearSameIDs returns a test for the span of a segment: whether it may have the created_at of a row that was read only
+// because it shares a selected row's id. The test goes by the minutes in which such rows were created. One span around
+// all rows would have the whole ledger between an old row and a new one with its id.
 func (e *Evidence) nearSameIDs() func(ledger.Span) bool {
 	const minute = int64(time.Minute / time.Microsecond)
 	var minutes []int64 // ascending
+	// Only a glance needs this, because no second look follows it. With unique ids there is no such row.
 	if e.Selection.glance && !e.Rows.Unique {
 		// The join that follows reports an error of the cursor.
 		for rows := e.Rows.Sorted(); rows.Peek() != nil; {

@@ -44,7 +44,8 @@ func HistoryFacts(s slot.State, cfg slot.Config) history.Facts {
 	return f
 }
 
-// collectHistory collects the facts on which the verdicts depend.
+// collectHistory sets c.history, the facts from which package history finds the fork. If a lost slot has left holes, it
+// adds those and the last receipt, whose id it also keeps in c.LastKey.
 func (c *Comparison) collectHistory(ctx context.Context) error {
 	c.history = HistoryFacts(c.State.State, c.Slot)
 	c.history.Now = c.Rows.Now.UnixMicro()
@@ -100,7 +101,10 @@ type History struct {
 	sequences []uint64 // of the named events, ascending; only the lowest mostNamed
 }
 
-// History assesses the database's past. Only a comparison that is complete, or begins at a horizon, can name events.
+// History assesses the database's past: which stored events were rolled back, and whether there is a second primary. It
+// adds three things to the collected facts: the repair's inquiry, the slot's messages that the database does not know,
+// and since when the server takes writes. Where the facts cannot decide about a second primary, it watches the stream.
+// Only a comparison that is complete, or begins at a horizon, can name events.
 func (c *Comparison) History(ctx context.Context, in Inquiry) (h History, err error) {
 	f := c.history
 	f.Repairing = in.Repairing
@@ -131,7 +135,9 @@ func (c *Comparison) History(ctx context.Context, in Inquiry) (h History, err er
 	return h, err
 }
 
-// findOrphans goes through the slot's messages and receipts, and notes in h which messages are orphans.
+// findOrphans counts the orphans: the slot's messages whose transactions this database does not show as committed. It
+// returns their number and commit times, with the last commit among the slot's other events. In h it sets sequences,
+// First and NumericID.
 func (c *Comparison) findOrphans(ctx context.Context, in Inquiry, h *History) (s history.Orphans, err error) {
 	var last uint64 // the sequence of the message of another history that committed last
 	ofAnotherHistory := func(p proof) {
@@ -154,7 +160,9 @@ func (c *Comparison) findOrphans(ctx context.Context, in Inquiry, h *History) (s
 				at, _ := slices.BinarySearch(h.sequences, p.Sequence)
 				h.sequences = slices.Insert(h.sequences, at, p.Sequence)[:min(s.Events, mostNamed)]
 				ofAnotherHistory(p)
-			case in.ReissuedIn.Has(p.Sequence) && c.hadChunks: // without any receipt, they may be this server's own
+			// The message's id may belong to another row now. But if the ledger was empty, the lack of a receipt shows
+			// nothing, and the message may be this server's own.
+			case in.ReissuedIn.Has(p.Sequence) && c.hadChunks:
 				ofAnotherHistory(p)
 			default:
 				s.LastKnown = max(s.LastKnown, p.Committed)
@@ -184,8 +192,8 @@ func (c *Comparison) findOrphans(ctx context.Context, in Inquiry, h *History) (s
 	return s, nil
 }
 
-// eventArrives reports whether an event of the slot arrives that was committed after this server was seen without the
-// slot.
+// eventArrives watches the stream for up to watch. It reports whether an event of the slot arrives that was committed
+// after this server was seen without the slot, and so must be from a second primary.
 func (c *Comparison) eventArrives(ctx context.Context, watch time.Duration) (bool, error) {
 	for began := time.Now(); ; {
 		m, err := c.lastOfLineage(ctx)

@@ -44,7 +44,7 @@ func (e *Evidence) join(ctx context.Context, visit func(group) error) error {
 		key := lowerKey(r, p)
 		g = group{proofs: g.proofs[:0]}
 		for ; p != nil && p.Key == key; p = proofs.Peek() {
-			if len(g.proofs) == mostProofs {
+			if len(g.proofs) == mostProofs { // the proof with the lowest sequence makes room
 				g.proofs = g.proofs[1:]
 			}
 			g.proofs = append(g.proofs, proofs.Pop())
@@ -58,6 +58,7 @@ func (e *Evidence) join(ctx context.Context, visit func(group) error) error {
 			}
 			continue
 		}
+		// Each row with this id is visited with the same proofs.
 		for first := true; r != nil && r.Key == key; first = false {
 			row = rows.Pop()
 			r = rows.Peek()

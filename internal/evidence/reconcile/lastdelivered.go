@@ -45,8 +45,10 @@ type delivered struct {
 	committed time.Time
 }
 
-// KeepsRows collects the evidence about whether the tables keep their rows, apart from that about a gap. It also
-// returns the commit time of the last delivered event, zero if that is not known.
+// KeepsRows collects the evidence about whether rows stay in the tables: whether the row of the last delivered event is
+// still there, whether relay's own retention has deleted it, and whether PostgreSQL shows deletions. It leaves Resumed
+// and OlderKept, which concern a gap, to the caller. It also returns the commit time of the last delivered event, zero
+// if that is not known.
 func (c *Comparison) KeepsRows(ctx context.Context) (rows verdict.KeptRows, lastCommit time.Time, err error) {
 	last, err := c.lastDelivered(ctx)
 	if err != nil {
@@ -60,7 +62,7 @@ func (c *Comparison) KeepsRows(ctx context.Context) (rows verdict.KeptRows, last
 	} else {
 		// Nothing names the last delivered event, so the stream's end stands in for its sequence.
 		last.sequence = c.Observed.LastSeq
-		rows.Fewer = c.Rows.Len() < c.Observed.LastSeq-c.Observed.Messages
+		rows.Fewer = c.Rows.Len() < c.Observed.LastSeq-c.Observed.Messages // than the messages that the stream has removed
 	}
 	if rows.LastKept && c.SlotGone && !c.State.Outage(c.Slot).Gap { // no further evidence changes the verdict
 		return rows, last.committed, nil

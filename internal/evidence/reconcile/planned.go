@@ -51,14 +51,14 @@ func (p *Planned) Close() {
 	*p = Planned{}
 }
 
-// Abandon is Close for a plan that no comparison will review. It names the events that are left, since nothing else
-// would tell if their rows have vanished.
+// Abandon closes a plan that no comparison will review, and warns with the ids of the events that are left. Nothing
+// else would tell if their rows have vanished.
 func (p *Planned) Abandon(log *slog.Logger, reason string) {
 	defer p.Close()
 	if p.rows == nil || p.rows.Len() == 0 {
 		return
 	}
-	var left Vanished
+	var left Vanished // only collects the ids for the log
 	for planned := p.rows.Sorted(); planned.Peek() != nil && left.Events < mostVanishedIDs; {
 		left.add(planned.Pop())
 	}
@@ -82,10 +82,12 @@ func (p *Planned) replace(rows *extsort.Sorter[rowset.Row]) {
 	p.rows = rows
 }
 
-// Set replaces the events by those whose rows fill adds. After an error the former ones stay.
+// Set replaces the planned events. It calls fill, which passes the row of each new one to add. After an error the
+// former events stay.
 func (p *Planned) Set(fill func(add func(rowset.Row)) error) error {
 	rows := extsort.New(byRowKey, false)
 	errFill := fill(rows.Add)
+	// A sorter reports a failed Add only through a cursor.
 	if err := cmp.Or(errFill, rows.Sorted().Err()); err != nil {
 		rows.Close()
 		return err
@@ -94,7 +96,8 @@ func (p *Planned) Set(fill func(add func(rowset.Row)) error) error {
 	return nil
 }
 
-// announce makes a comparison keep the evidence about the events, whose rows may be gone. p may be nil.
+// announce tells the rows of a comparison to expect the ids of the planned events. The comparison then keeps the
+// evidence about them, which it would drop if their rows are gone. p may be nil.
 func (p *Planned) announce(to *rowset.Set) error {
 	if p == nil || p.rows == nil {
 		return nil

@@ -57,8 +57,8 @@ func (p *Point) Lacks(heaps []rowset.Heap) bool {
 	})
 }
 
-// chunks returns the part of the ledger that rows of some times need, and the sequence up to which the point vouches
-// for the rest.
+// chunks returns the part of the ledger that the short path must read for the rows in a span of created_at. vouched is
+// the sequence up to which the point stands in for the rest, so that the stream counts as accounted for.
 //
 // The point does not vouch for everything up to its own Sequence, but only up to the end of the segments that the index
 // still lists and the rows do not need. The chunks that are read must account for all later sequences, so a ledger that
@@ -80,8 +80,9 @@ func (p *Point) chunks(x ledger.Index, rows ledger.Span) (wanted []ledger.IDs, v
 	return x[:anchor].Select(needed), vouched
 }
 
-// SavePoint moves the stored point, or withdraws it if p is nil. It does not bring back one that is withdrawn. It drops
-// a restored horizon, which the update would otherwise make trusted again.
+// SavePoint replaces the point in the stored horizon by p, or withdraws it if p is nil. A horizon without a point stays
+// so: only [SaveHorizon] establishes one. A horizon from a logical restore is dropped, since the update would make it
+// trusted again.
 func SavePoint(ctx context.Context, conn *pgx.Conn, slot string, p *Point) error {
 	return optional(horizonSection().Update(ctx, conn, slot, func(r *state.Record[*Horizon]) error {
 		switch {

@@ -35,8 +35,10 @@ func (c *Comparison) PublishedByPredecessor(ctx context.Context, unsent string) 
 	return sequence, err
 }
 
-// findPredecessor tries three searches in turn: for a foreign message that the rules take for a pending row's event,
-// for one with the id of a pending event whose row is gone, and for one with the content of a pending row.
+// findPredecessor returns the sequence of another publisher's message for an event that the slot has yet to deliver, 0
+// if it finds none. It tries three searches in turn: for a message that the rules take for a pending row's event, for
+// one with the id of a pending event whose row is gone, and for one with the content of a pending row. The third needs
+// unsent, the operator's SQL condition for the rows that the predecessor has left.
 func (c *Comparison) findPredecessor(ctx context.Context, unsent string) (sequence uint64, err error) {
 	pending := extsort.New(rowset.ByLocation, c.Background)
 	defer pending.Close()
@@ -112,8 +114,8 @@ func (c *Comparison) findByContent(
 	return sequence, err
 }
 
-// recentContents returns the sequences of the newest messages that others have stored on relay's subjects since the
-// slot began.
+// recentContents reads the newest messages on relay's subjects. It returns the sequences of those that others have
+// stored since the slot began, by the digest of their subject and payload.
 func (c *Comparison) recentContents(ctx context.Context) (map[digest]uint64, error) {
 	reader := c.Reader()
 	reader.Bodies = true
@@ -125,6 +127,7 @@ func (c *Comparison) recentContents(ctx context.Context) (map[digest]uint64, err
 		return nil, err
 	}
 	recent := map[digest]uint64{}
+	// This is the first of the last recentMessages sequences, and at least 1.
 	first := last.Sequence - min(last.Sequence, recentMessages) + 1
 	err = reader.Scan(ctx, first, last.Sequence, func(m stream.Message) bool {
 		if !m.FromRelay() && m.StoredAt.After(c.begin.At) {

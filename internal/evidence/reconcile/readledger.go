@@ -28,7 +28,9 @@ func proofOf(c *ledger.Chunk, e *ledger.Entry) proof {
 	return p
 }
 
-// readLedger reads what relay has recorded. A leader records before it confirms, so this follows catchUp.
+// readLedger reads what relay has recorded: the parked ids and the ledger. In between it observes the stream, whose
+// last sequence becomes c.bound. If the ledger is not available, it sets c.NoLedger and succeeds. A leader records
+// before it confirms, so this must follow catchUp.
 func (c *Comparison) readLedger(ctx context.Context) error {
 	if err := c.readParked(ctx); err != nil {
 		return err
@@ -38,6 +40,7 @@ func (c *Comparison) readLedger(ctx context.Context) error {
 	}
 	c.bound = c.Observed.LastSeq
 	err := c.readState(ctx)
+	// hasBaseline needs an element for each table also if there is no ledger, so this precedes the check of err.
 	for _, t := range c.Rows.Tables {
 		c.hasBaseline = append(c.hasBaseline, slices.Contains(c.baselines, t.Table.String()))
 	}
@@ -144,8 +147,9 @@ func (c *Comparison) awaitReceipts(ctx context.Context) error {
 	return nil
 }
 
-// wantedChunks returns the part of the ledger to read, newest first. A first look reads the tail, the segments that
-// follow the selection's sequence if it has one, and those whose created_at may be that of a row which was read.
+// wantedChunks returns the part of the ledger to read, newest first. That is all of it, except on a first look. A first
+// look reads the tail, the segments that follow the selection's sequence if it has one, and those whose created_at may
+// be that of a row which was read.
 func (e *Evidence) wantedChunks() []ledger.IDs {
 	if !e.firstLook {
 		return []ledger.IDs{ledger.Since(0)}
@@ -181,7 +185,7 @@ func (c *Comparison) readChunks(ctx context.Context) error {
 		for e := range chunk.Entries() {
 			p := proofOf(chunk, &e)
 			if e.Kind == ledger.Receipt && valid.Has(e.Sequence) {
-				p.Repeated = acked.Has(e.Sequence)
+				p.Repeated = acked.Has(e.Sequence) // a newer chunk has a receipt for the same sequence
 				if chunk.Acked {
 					acked.Add(e.Sequence)
 				}

@@ -32,7 +32,9 @@ type UnaccountedMessages struct {
 	Holes   bool // a message is gone, or cannot be read
 }
 
-// ReadUnaccounted reads the unaccounted sequences of a range. It stops at the first orphan.
+// ReadUnaccounted reads the sequences of a range that the ledger does not account for. It reports whether one has a
+// message of this slot (Orphans), and whether one has no message that can be read (Holes). It stops at the first
+// orphan.
 func (c *Comparison) ReadUnaccounted(ctx context.Context, r ledger.Range) (u UnaccountedMessages, err error) {
 	r = c.Unaccounted(r)
 	if r.Empty() {
@@ -56,7 +58,8 @@ func (c *Comparison) ReadUnaccounted(ctx context.Context, r ledger.Range) (u Una
 	return u, err
 }
 
-// readStream adds the wanted messages to the proofs, and finds the holes.
+// readStream adds the wanted messages to the proofs, and finds the holes. Without a connection to NATS, or without the
+// permission to read the stream, it sets c.Unreadable and succeeds.
 func (c *Comparison) readStream(ctx context.Context) error {
 	if c.nc == nil {
 		c.Unreadable = errNoConnection
@@ -104,8 +107,10 @@ func (c *Comparison) scanNeeded(ctx context.Context) error {
 	return nil
 }
 
-// wantedSequences returns the sequences to read. Unless that is the whole stream, it first judges the rows by the
-// ledger and the backlog alone, to learn which messages can still matter.
+// wantedSequences returns the sequences whose messages the comparison must read. Unless that is the whole stream, it
+// first judges the rows by the ledger and the backlog alone. It always wants the selection's hint, and the receipts of
+// the rows that this does not settle. Where they can matter, it adds the receipts of the other rows, the sequences that
+// the ledger does not account for, and the messages since the selection's time.
 func (c *Comparison) wantedSequences(ctx context.Context) (needed ledger.Ranges, err error) {
 	all := ledger.Range{First: 1, Last: c.Observed.LastSeq}
 	if c.Selection.wholeStream() {
@@ -140,7 +145,7 @@ func (c *Comparison) wantedSequences(ctx context.Context) (needed ledger.Ranges,
 		unproved = unproved || !proved && !found
 		return nil
 	})
-	needed.Add(ledger.Range{First: c.Selection.hint, Last: c.Selection.hint})
+	needed.Add(ledger.Range{First: c.Selection.hint, Last: c.Selection.hint}) // empty without a hint
 	disputed.addTo(&needed)
 	// If no message was deleted from the middle of the stream, its count shows that the receipts' messages are there.
 	// If the limits remove messages from anywhere, they explain every absence.
@@ -151,6 +156,7 @@ func (c *Comparison) wantedSequences(ctx context.Context) (needed ledger.Ranges,
 	switch {
 	case unproved && !c.firstLook:
 		needed.Add(c.accounted.Lacks(all))
+	// A first look searches only after the sequence that the rows have probably followed.
 	case unproved && c.Selection.after != nil:
 		needed.Add(c.accounted.Lacks(ledger.Range{First: *c.Selection.after + 1, Last: all.Last}))
 	}
@@ -161,7 +167,8 @@ func (c *Comparison) wantedSequences(ctx context.Context) (needed ledger.Ranges,
 	return needed, err
 }
 
-// scan reads the messages of a range, and notes the sequences that have none.
+// scan adds the messages of a range to the proofs, notes the sequences that have none, and adds the range to c.scanned.
+// It returns ErrMost if the selection's limit on the number of messages keeps it from finishing.
 func (c *Comparison) scan(ctx context.Context, r ledger.Range) error {
 	next := r.First
 	enough := false
@@ -200,7 +207,9 @@ func (e *Evidence) noteAbsent(first, last uint64) {
 	}
 }
 
-// take adds a message to the proofs, if it has an event id. Messages must come in the order of the stream.
+// take adds a message to the proofs, if it has an event id. For a message that this slot's relay has sent, it also
+// notes whether that is out of order, and updates Newest, newestOwn and firstOwn. So messages must come in the order of
+// the stream.
 func (c *Comparison) take(m stream.Message) {
 	if m.EventID == "" {
 		return

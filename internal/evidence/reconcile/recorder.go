@@ -46,11 +46,13 @@ func lacksPrivileges(ctx context.Context, conn *pgx.Conn, cfg slot.Config, s slo
 	return rowset.Unprivileged(rowset.Hidden(skipped))
 }
 
-// NewRecorder returns the recorder of a repair that follows from the comparison.
+// NewRecorder returns the recorder for the receipts of a repair that follows from the comparison. It records nothing if
+// the comparison had no ledger, or if row level security hid rows from it.
 func (c *Comparison) NewRecorder() *ledger.Recorder {
 	cfg := c.Config
 	s := c.State.State
 	available := c.NoLedger == nil && rowset.Hidden(c.Skipped) == nil
+	// The recorder calls this before it writes its first receipts.
 	prepare := func(ctx context.Context, conn *pgx.Conn, o ledger.Opening) (history.Era, error) {
 		if !available {
 			return history.Era{}, state.ErrUnavailable
@@ -63,7 +65,9 @@ func (c *Comparison) NewRecorder() *ledger.Recorder {
 	return r
 }
 
-// open prepares the ledger for a session's receipts.
+// open prepares the ledger's header for a session's receipts, which o describes. It gives the stream a history if it
+// has none. For a leader it also notes from which sequence on receipts are written, and stores and returns the present
+// era: the time since the server's last start or promotion, or the creation of the slot.
 //
 // The broker may have gone back to before the last session's receipts, and new receipts would hide that from every
 // later check. So a leader first looks for such a loss. A repair has done so in its comparison.
@@ -83,7 +87,9 @@ func open(
 		switch {
 		case len(seen.Losses) > 0:
 			seen.applyTo(h)
-		case h.History(id).Stream == 0 && !h.Stale: // else a newer observation exists or is needed
+		// o.Stream is from before the receipts, so it serves only as a stream's first observation. Any history has a
+		// newer one, and a stale header needs a newer one.
+		case h.History(id).Stream == 0 && !h.Stale:
 			h.Observe(ledger.Observation{State: o.Stream, At: time.Now()})
 		}
 		if !leader {
@@ -103,7 +109,8 @@ func open(
 	return era, err
 }
 
-// lossesBefore looks for what the stream has lost before a session's first receipts. It stores nothing.
+// lossesBefore searches for earlier receipts whose messages the stream has lost, before the first receipts of a session
+// are written, which o describes. It returns the losses with its observation of the stream, and stores nothing.
 func lossesBefore(
 	ctx context.Context, l ledger.Ledger, cfg servers.Config, s slot.State, o ledger.Opening,
 ) (seen StreamCheck, err error) {
@@ -126,13 +133,17 @@ func lossesBefore(
 	return seen, err
 }
 
-// Update changes the ledger, and notes its existence outside of it, so that its loss is not taken for an upgrade.
+// Update lets change modify the ledger's header, as [ledger.Ledger.Update] does. If the role may, it then notes in the
+// slot's record that there is a ledger. A ledger that is lost later is then not taken for one that has yet to begin
+// after an upgrade.
 func Update(
 	ctx context.Context, l ledger.Ledger, cfg slot.Config, s slot.State, change func(*ledger.Header) error,
 ) error {
 	had := s.HadLedger(cfg)
 	_, recorded := s.Begin(cfg)
 	err := l.Update(ctx, had, func(h *ledger.Header) error {
+		// While the slot is older than its ledger (Inherited), the header remembers if the slot has been without a
+		// record. The slot then cannot stand in for receipts.
 		h.Unmarked = h.Inherited && (h.Unmarked || !recorded)
 		return change(h)
 	})

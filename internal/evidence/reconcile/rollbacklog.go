@@ -26,9 +26,12 @@ func refused(err error) bool {
 // mostNamed bounds the ids in a line of the log.
 const mostNamed = 100
 
-// LogRollbacks names the events that were rolled back, among the messages that were read. After an error the comparison
-// must not be recorded, or no later one would name them.
+// LogRollbacks warns of the events among the messages read whose transactions were rolled back, unless an earlier
+// comparison has done so. After an error the comparison must not be recorded: the ledger would then account for their
+// sequences, and no later comparison would name them.
 func (c *Comparison) LogRollbacks(ctx context.Context, log *slog.Logger) error {
+	// noForks is the error of reading the timeline history. A refusal by the server may last, so it only gets a
+	// warning.
 	if refused(c.noForks) {
 		log.Warn("cannot read the timeline history, so rolled-back events may go unreported",
 			"code", finding.AuditUnavailable, "reason", c.noForks, "fix", "relay verify --json")
@@ -89,6 +92,7 @@ func CheckRollback(ctx context.Context, conn *pgx.Conn, cfg slot.Config, s slot.
 		return nil, nil
 	}
 	h, err := ledger.Ledger{Conn: conn, Slot: cfg.Slot}.Header(ctx, false)
+	// Found is zero, and so long ago, if there has been no rollback.
 	if r := h.RolledBack; s.At.Sub(r.Found) < rollbackShown {
 		l.Add(finding.Warn, "audit", finding.EventsRolledBack, "relay verify --json",
 			"a failover or a restore has rolled back %s, as found at %s",

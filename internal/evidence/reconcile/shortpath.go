@@ -25,7 +25,9 @@ type PathFacts struct {
 	horizon *Horizon // may be nil
 }
 
-// InspectPath reads the audit's horizon and the catalog. sweeps tells whether the relay audits and sweeps.
+// InspectPath collects the facts that decide whether an automatic repair can take the short path: from the audit's
+// horizon, the tables' sizes and indexes, and a sample of the ids. Once there is an obstacle, it skips the remaining
+// queries. sweeps tells whether the relay audits and sweeps.
 func InspectPath(
 	ctx context.Context, conn *pgx.Conn, cfg slot.Config, s slot.State, sweeps bool,
 ) (r PathFacts, err error) {
@@ -102,7 +104,8 @@ func (r PathFacts) Selection() Selection {
 // LongPath selects the rows beyond the horizon, for a reason.
 func (r PathFacts) LongPath(obstacle string) Selection { return unverified(r.horizon, obstacle) }
 
-// checkShortPath returns the long path as an error if what was read so far rules out the short one.
+// checkShortPath checks the conditions of the short path again, against what has been read so far. If one fails, it
+// returns a widerError, on which [Run] begins again with the long path.
 func (e *Evidence) checkShortPath() error {
 	r := *e.Selection.shortPath
 	r.noteTables(e.Rows.Tables)
@@ -116,8 +119,9 @@ func (e *Evidence) checkShortPath() error {
 	return nil
 }
 
-// completeLookback adds the row of each message that has no receipt. A standby can have an event's row and lack its
-// receipt, and if that row lay outside the lookback, its event would look rolled back now and missing later (I11).
+// completeLookback adds the row of each message without a receipt to the rows of the short path, and then checks again
+// that this path is allowed. A standby can have an event's row and lack its receipt. If that row lay outside the
+// lookback, its event would look rolled back now and missing later (I11).
 func (c *Comparison) completeLookback(ctx context.Context) error {
 	ids := extsort.New(func(a, b stream.Key) int { return bytes.Compare(a[:], b[:]) }, c.Background)
 	defer ids.Close()

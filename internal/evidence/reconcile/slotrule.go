@@ -29,14 +29,17 @@ func (e *Evidence) Doubt(rule verdict.Rule) string {
 	return "messages have left the stream whose receipts were never written, or were lost in a failover, a restore or with relay_state"
 }
 
-// inspectSlotRule finds out by when the absent messages were stored, and whether the slot has been continuous.
+// inspectSlotRule collects the facts by which the slot can stand in for receipts. It sets c.holesEnd, the time by which
+// every absent message was stored; c.sameMembers, whether the publication has kept its tables since the slot began; and
+// c.broken, the reason why the slot may have skipped events, or "".
 func (c *Comparison) inspectSlotRule(ctx context.Context) error {
-	c.holesEnd = c.Rows.Now.UnixMicro()
+	c.holesEnd = c.Rows.Now.UnixMicro() // stays unless the stream tells a closer time
 	if c.nc != nil {
 		newest, err := c.inspectHolesEnd(ctx)
 		if err != nil {
 			return err
 		}
+		// So far State has only what PostgreSQL shows. Continuity also needs the stream, and the slot's newest message.
 		c.State = servers.WithStream(c.State.State, c.Slot, c.Observed.State, newest)
 	}
 	c.sameMembers, c.broken = c.State.Continuity(c.Slot)
@@ -44,12 +47,14 @@ func (c *Comparison) inspectSlotRule(ctx context.Context) error {
 	return nil
 }
 
-// inspectHolesEnd sets holesEnd from the stream, and returns the newest message of the slot that it knows, or nil.
+// inspectHolesEnd sets c.holesEnd to a time by which every absent message was stored. It also returns the slot's newest
+// message, which can show that the slot was recreated, or nil if it knows none.
 //
-// The time of the stream's last message is always a bound. That of the first message after the holes is closer, but
-// costs requests, so it is read only for the slot rule and for a lost slot. The stream's last message is then read
-// as well. Unless this database's slot has delivered that message, newest is the last such message of the scan.
+// The time of the stream's last message is always such a bound. That of the first message after the holes is closer,
+// but costs requests, so it is read only for the slot rule and for a lost slot. The stream's last message is then read
+// as well, since it can be newer than those of the scan.
 func (c *Comparison) inspectHolesEnd(ctx context.Context) (newest *stream.Message, err error) {
+	// Of the scanned messages, one from this database is preferred to one of another cluster's slot with the same name.
 	switch {
 	case c.newestOwn.Sequence != 0:
 		newest = &c.newestOwn
@@ -83,6 +88,8 @@ func (c *Comparison) inspectHolesEnd(ctx context.Context) (newest *stream.Messag
 	return newest, nil
 }
 
+// slotFacts returns the facts for the slot rule, by which the slot's position stands in for receipts that no leader
+// wrote.
 func (e *Evidence) slotFacts() verdict.SlotRule {
 	facts := verdict.SlotRule{
 		Inherited:    e.header.Inherited && e.recorded,
@@ -94,7 +101,7 @@ func (e *Evidence) slotFacts() verdict.SlotRule {
 		Now:          e.Rows.Now.UnixMicro(),
 		ExpiredUntil: ledger.LimitsOf(e.Observed.State).ExplainUntil(e.Rows.Now),
 	}
-	if e.Unreadable != nil {
+	if e.Unreadable != nil { // every message then counts as absent, whatever the limits are
 		facts.ExpiredUntil = math.MaxInt64
 	}
 	return facts

@@ -47,6 +47,7 @@ func CheckStream(
 	}
 	err = Update(ctx, l, cfg.Slot, s, func(stored *ledger.Header) error {
 		w.applyTo(stored)
+		// This leader writes receipts, so the time without them ends at the stream's last sequence at the latest.
 		stored.UnrecordedThrough = min(stored.UnrecordedThrough, w.Observed.LastSeq)
 		h = *stored
 		return nil
@@ -62,7 +63,8 @@ type lossSearch struct {
 	previous StreamCheck     // an earlier search whose result is stored; may be zero
 }
 
-// run observes the stream, and adds that and its losses to a header in memory.
+// run observes the stream, and searches for the receipts whose messages it has lost. It returns the observation and the
+// losses, and adds both to h, in memory only.
 //
 // It looks for two kinds. If the broker has gone back, the newest receipts name sequences that the stream lacks, or has
 // issued again. After a purge, messages have left the start of the stream that its limits do not explain.
@@ -81,11 +83,12 @@ func (s lossSearch) run(
 	w.Stale = h.Stale
 	h.Observe(w.Observed)
 	receipts := ledger.Receipts{Ledger: s.ledger, Index: s.index, History: h.History(id), Through: w.newest}
-	if w.newest == 0 {
+	if w.newest == 0 { // the ledger is empty
 		return w, nil
 	}
 	reader := &stream.Reader{Conn: nc, Domain: cfg.NATS.JSDomain, Stream: w.Observed.State, Subjects: ">"}
 	var rewound ledger.Range
+	// The broker has not gone back if ledger and stream end where they did at the previous search.
 	if !w.endsLike(&s.previous) {
 		all := ledger.Range{First: 1, Last: math.MaxInt64}
 		rewound, err = receipts.Suffix(ctx, all, func(e ledger.Entry) (bool, error) {
@@ -119,8 +122,9 @@ func (w *StreamCheck) endsLike(earlier *StreamCheck) bool {
 	return sameStream && sameLedger
 }
 
-// findPurged returns the receipts at the end of a range that has left the stream, as far as its limits do not explain
-// that.
+// findPurged returns the range of the receipts whose messages were purged. left is what has gone from the start of the
+// stream since the last observation. The stream's limits explain the oldest messages, if any, so the purged ones are
+// the end of left.
 func findPurged(
 	ctx context.Context, receipts ledger.Receipts, reader *stream.Reader, left ledger.Range,
 ) (ledger.Range, error) {

@@ -22,7 +22,9 @@ type Tally struct {
 	Resolved, Lost []string
 }
 
-// Add counts a verdict.
+// Add counts a verdict under its kind, or only as Parked if the row is parked and not settled. It also keeps the rule
+// of an unknown row in Doubt, widens Unsent by a missing row, and counts a settled row that is still parked as
+// Unparked.
 func (t *Tally) Add(v Verdict) {
 	if v.Parked && !v.Kind.Settled() {
 		t.Parked++
@@ -33,7 +35,7 @@ func (t *Tally) Add(v Verdict) {
 	}
 	if v.Kind == verdict.Missing {
 		if t.Counts[verdict.Missing] == 0 {
-			t.Unsent = rowset.NoRows()
+			t.Unsent = rowset.NoRows() // the zero Slice is not empty
 		}
 		t.Unsent = t.Unsent.With(v.Row)
 	}
@@ -43,7 +45,8 @@ func (t *Tally) Add(v Verdict) {
 	}
 }
 
-// Plus returns the counts of two comparisons of different rows.
+// Plus returns the counts of two comparisons of different rows. The sum has only the counts and a Doubt: Unsent,
+// Resolved and Lost are left zero.
 func (t *Tally) Plus(other Tally) Tally {
 	sum := Tally{
 		Parked:   t.Parked + other.Parked,

@@ -26,7 +26,9 @@ func (e *Evidence) follow(m stream.Message) (outOfOrder bool) {
 	return false
 }
 
-// readForks reads the timeline history. That needs REPLICATION; without it rollbacks show only where positions go back.
+// readForks reads the server's timeline history on a replication connection, and adds its forks to c.timelines. It does
+// nothing if the server was never promoted, or if the role lacks REPLICATION. Rollbacks then show only where positions
+// go back.
 func (c *Comparison) readForks(ctx context.Context) error {
 	timeline, promoted := history.Promoted(c.State.Timeline)
 	if !promoted || !c.State.CanReplicate {
@@ -41,12 +43,14 @@ func (c *Comparison) readForks(ctx context.Context) error {
 	}
 	defer conn.Close(ctx) //nolint:errcheck // the answer is in
 	file, err := pglogrepl.TimelineHistory(ctx, conn, timeline)
+	// After an error the file is empty, and adds no fork.
 	c.timelines.AddForks(string(file.Content), c.begin.Timeline, c.before.LastSeq+1)
 	return err
 }
 
-// survey visits each group before the final verdicts. It collects what the relay's messages of one id show about those
-// of others: where timelines fork, how far retention has deleted rows, and afterHoles.
+// survey is called for each group before the final verdicts, which also depend on the messages of other ids. It passes
+// the messages of this slot's relay to e.timelines, which learns where the forks lie in the stream, and to e.pruning,
+// which learns how far retention has deleted rows. It also sets e.afterHoles.
 func (e *Evidence) survey(g group) error {
 	for _, p := range g.proofs {
 		if !p.own {

@@ -63,7 +63,9 @@ func (c *Comparison) Account(ctx context.Context, r ledger.Range) error {
 	return c.ledger.Write(ctx, ledger.Chunk{Stream: c.streamID(), Range: r})
 }
 
-// writeLedger does the work of WriteLedger. final means that the comparison has seen every row in one snapshot.
+// writeLedger judges every row, and collects on the way the tally, the entries that the ledger lacks, what has become
+// of the parked ids, and in c.needed the segments that rows need. It then writes the entries. final means that the
+// comparison has seen every row in one snapshot, and so may also close the holes.
 func (c *Comparison) writeLedger(ctx context.Context, final bool) (tally Tally, err error) {
 	additions := extsort.New(byPlace, c.Background)
 	defer additions.Close()
@@ -88,6 +90,7 @@ func (c *Comparison) writeLedger(ctx context.Context, final bool) (tally Tally, 
 			oldestOwed = min(oldestOwed, v.Created)
 		}
 	}, func(proofs []proof) {
+		// These are about an id without a row. A parked event that was stored or abandoned is not lost.
 		for _, p := range proofs {
 			if p.Source == verdict.Receipt || p.Says == verdict.Stored || p.Says == verdict.Accepted {
 				delete(lost, p.Key)
@@ -129,8 +132,10 @@ func (d *rowEvidence) saysRemoved() bool {
 	return slices.ContainsFunc(d.evidence, func(e verdict.Evidence) bool { return e.Says == verdict.Removed })
 }
 
-// sortOutParked returns [Tally.Lost] and [Tally.Resolved]. It considers only the ids that were parked before the rows
-// were read, since the rows of later ones may not be among them.
+// sortOutParked returns the parked ids that are lost, and those that are resolved. An id is lost if it is in noTrace,
+// which has those with neither a row nor a delivery. Any other is resolved unless it is open: it has a row that is not
+// settled. Only the ids that were parked before the rows were read count, since the rows of later ones may not be among
+// them.
 func (e *Evidence) sortOutParked(noTrace map[stream.Key]string, open map[string]bool) (lost, resolved []string) {
 	gone := slices.Sorted(maps.Values(noTrace))
 	for _, id := range e.State.Publication.Mark().Parked {
@@ -143,7 +148,8 @@ func (e *Evidence) sortOutParked(noTrace map[stream.Key]string, open map[string]
 	return lost, resolved
 }
 
-// entriesOf returns what the ledger has on a row. by is the evidence that has decided.
+// entriesOf returns which notes the ledger has on a row, and whether it has a usable receipt for the sequence of by,
+// the evidence that has decided.
 func (e *Evidence) entriesOf(d *rowEvidence, by verdict.Evidence) (has verdict.Entries) {
 	var stands, valid bool // among the receipts for the sequence of by: one is not contradicted; one is not lost
 	for i := range d.proofs {
@@ -151,6 +157,7 @@ func (e *Evidence) entriesOf(d *rowEvidence, by verdict.Evidence) (has verdict.E
 		case p.Source == verdict.Note:
 			has.Notes[p.Says] = true
 		case p.Source == verdict.Receipt && p.Stream == by.Stream && p.Sequence == by.Sequence:
+			// d.evidence[i] is the proof after verdict.Prepare, which gives a contradicted receipt another Source.
 			stands = stands || d.evidence[i].Source == verdict.Receipt
 			valid = valid || !e.header.History(p.stream()).Lost(p.Chunk, p.Sequence)
 		}
@@ -159,8 +166,8 @@ func (e *Evidence) entriesOf(d *rowEvidence, by verdict.Evidence) (has verdict.E
 	return has
 }
 
-// additionOf returns the entry that reproduces a verdict. An entry that names no event has the row's created_at in
-// place of a commit time, and that of a row in doubt has only its id.
+// additionOf returns the ledger entry that records a verdict, so that a later comparison reaches it again. An entry
+// that names no event has the row's created_at in place of a commit time, and that of a row in doubt has only its id.
 func additionOf(v Verdict) addition {
 	a := addition{stream: ledger.StreamID(v.by.Stream), created: v.Created, Entry: ledger.Entry{
 		Key: v.Key, Kind: ledger.KindOf(v.Kind), Sequence: v.by.Sequence,
@@ -179,8 +186,9 @@ func additionOf(v Verdict) addition {
 	return a
 }
 
-// write updates the header, and appends the entries. unrepaired means that an unsettled row depends on a removed
-// message. Any comparison can set the header's Unrepaired, but only a complete one can clear it.
+// write stores in the header what the comparison has found: the stream's state and losses, and a rollback. It then
+// appends the entries. unrepaired means that an unsettled row depends on a removed message. Any comparison can set the
+// header's Unrepaired, but only a complete one can clear it.
 func (c *Comparison) write(ctx context.Context, additions *extsort.Sorter[addition], unrepaired bool) error {
 	err := Update(ctx, c.ledger, c.Slot, c.State.State, func(h *ledger.Header) error {
 		// The audit, which compares in the background, stores later observations of its own. So its comparison stores
@@ -229,7 +237,8 @@ func (c *Comparison) appendEntries(ctx context.Context, additions *extsort.Sorte
 	return sorted.Err()
 }
 
-// closeHoles records that every row has the entry that it needs, which also ends the slot rule.
+// closeHoles records that every row has the entry that it needs, so that the present holes leave no later row in doubt.
+// That also ends the slot rule. oldestOwed is the earliest created_at of a row that relay has yet to deliver.
 //
 // It appends a chunk for each table that lacked a baseline, and one for the sequences that were unaccounted for when
 // the comparison began.
@@ -243,6 +252,7 @@ func (c *Comparison) closeHoles(ctx context.Context, oldestOwed int64) error {
 	if open := c.Unaccounted(ledger.Range{First: 1, Last: c.before.LastSeq}); !open.Empty() {
 		ranges = append(ranges, ledger.Chunk{Stream: c.streamID(), Range: open})
 	}
+	// The rows of a half detached partition have got no entries, so their times are noted as forgotten.
 	unseen, err := c.unseen(ctx, oldestOwed)
 	if err != nil {
 		return err
@@ -281,8 +291,10 @@ func (c *Comparison) unseen(ctx context.Context, oldestOwed int64) (ledger.Span,
 	return ledger.Span{From: 1, To: oldestOwed - 1}, nil
 }
 
-// Accept records that the operator abandons the events of rows.
+// Accept records that the operator abandons the events of rows, by an Accepted entry for each. Such an entry names no
+// event, so it has the row's created_at in place of a commit time.
 func (c *Comparison) Accept(ctx context.Context, rows *extsort.Sorter[rowset.Row]) error {
+	// An empty update stores the header if there is none, and readies a restored ledger for new chunks.
 	if err := Update(ctx, c.ledger, c.Slot, c.State.State, func(*ledger.Header) error { return nil }); err != nil {
 		return err
 	}
@@ -304,8 +316,9 @@ func (c *Comparison) noteNeed(d *rowEvidence) {
 	}
 }
 
-// ReviseSegments stores which segments the rows have needed. Call it after WriteLedger. If the comparison has seen
-// every row, xmin is the oldest transaction that was running when it began to read them, and otherwise 0.
+// ReviseSegments updates each segment of the ledger by the rows that WriteLedger has found to need it, and stores those
+// that have changed. That tells the leader when a segment may expire. Call it after WriteLedger. If the comparison has
+// seen every row, xmin is the oldest transaction that was running when it began to read them, and otherwise 0.
 func (c *Comparison) ReviseSegments(ctx context.Context, xmin uint64) error {
 	for i, s := range c.index {
 		if revised := s.Revised(c.needed[i], xmin); revised != s {

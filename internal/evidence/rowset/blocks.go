@@ -10,6 +10,8 @@ type blockCounter struct {
 	recent map[[2]uint32]struct{} // the blocks that count as cached, by heap and block; emptied when it is full
 }
 
+// add counts the block of a row, unless that is among the recent blocks, which are taken to be cached still. When those
+// reach recentBlocks, it forgets them all.
 func (c *blockCounter) add(r Row) {
 	block := [2]uint32{r.Heap, r.Block}
 	if _, has := c.recent[block]; has {

@@ -20,8 +20,8 @@ import (
 // query that keeps its snapshot.
 var ErrChanged = errors.New("rows have changed since the table was read")
 
-// endSnapshot ends the snapshot of a brief query. It first takes the answer for [Set.Deletions], which needs that
-// snapshot.
+// endSnapshot ends the snapshot of a brief query. [Set.Deletions] needs that snapshot, so its result is first computed
+// and kept. endSnapshot returns a [GaveWayError] if the watcher has ended the snapshot already.
 func (s *Set) endSnapshot(ctx context.Context) (err error) {
 	if s.hadDeletions, err = s.deletions(ctx); err != nil { // a later insert would hide that a table was empty
 		return err
@@ -43,7 +43,7 @@ func (s *Set) revisit(ctx context.Context, queries func() error) error {
 	_, errEnd := s.conn.Exec(ctx, "ROLLBACK") // also after an error, since the caller may go on
 	err := cmp.Or(errQueries, errEnd)
 	switch {
-	case err == nil, ctx.Err() != nil:
+	case err == nil, ctx.Err() != nil: // the result is nil unless ctx has ended
 		return ctx.Err()
 	case s.conn.IsClosed(), errors.Is(err, context.DeadlineExceeded):
 		return err

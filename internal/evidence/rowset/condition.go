@@ -25,8 +25,8 @@ func (s *Set) CheckCondition(ctx context.Context, condition string) error {
 	return nil
 }
 
-// FetchWhere is Fetch for those of the rows that meet a checked SQL condition; "" for all. A brief query allows no
-// condition.
+// FetchWhere is Fetch for those of the rows that meet an SQL condition, or for all if that is "". [Set.CheckCondition]
+// must have accepted the condition. A brief query allows none.
 func (s *Set) FetchWhere(ctx context.Context, rows []Row, condition string, visit func(int, Order, *outbox.Event) error) error {
 	if condition == "" || len(rows) == 0 {
 		return s.Fetch(ctx, rows, visit)
@@ -38,8 +38,9 @@ func (s *Set) FetchWhere(ctx context.Context, rows []Row, condition string, visi
 	return s.fetchSome(ctx, rows, indexes, visit)
 }
 
-// matching returns the indexes of the rows that meet a condition. It is a query of its own, since events are read in
-// UTC and a time in the condition must mean what it means in psql.
+// matching returns the indexes of the rows that meet a user's condition. A time in the condition must mean what it
+// means in psql, whereas events are read in UTC. So this is a query of its own, for which relay's session settings are
+// reset.
 func (s *Set) matching(ctx context.Context, rows []Row, condition string) ([]int, error) {
 	selects := make([]string, len(s.Tables))
 	for i, t := range s.Tables {

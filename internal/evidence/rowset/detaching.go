@@ -25,9 +25,11 @@ func (s *Set) HasDetaching(ctx context.Context) (bool, error) {
 	return HasDetaching(ctx, s.conn, s.Tables)
 }
 
-// hasDetaching ignores the comment of a partition that somebody has attached again or renamed, as retention does.
+// hasDetaching reports whether a partition of the table is half detached, or is detached and has the comment by which
+// retention marks it for dropping. Like retention, it ignores that comment on a partition that somebody has attached
+// again or renamed.
 func (t *Table) hasDetaching(ctx context.Context, conn *pgx.Conn) (has bool, err error) {
-	if t.Catalog.Kind != "p" {
+	if t.Catalog.Kind != "p" { // not partitioned
 		return false, nil
 	}
 	err = conn.QueryRow(ctx, treeSQL+`SELECT EXISTS (SELECT FROM pg_inherits JOIN tree ON inhparent = relid WHERE inhdetachpending)

@@ -182,7 +182,7 @@ func (s *Set) Fetch(ctx context.Context, rows []Row, visit func(int, Order, *out
 	return s.fetch(ctx, rows, visit)
 }
 
-// fetchSome fetches the rows with some indexes.
+// fetchSome is fetch for the rows at some indexes. visit still gets each row's index in rows.
 func (s *Set) fetchSome(ctx context.Context, rows []Row, indexes []int, visit func(int, Order, *outbox.Event) error) error {
 	if len(indexes) == 0 {
 		return nil
@@ -194,6 +194,8 @@ func (s *Set) fetchSome(ctx context.Context, rows []Row, indexes []int, visit fu
 	return s.fetch(ctx, chosen, func(i int, o Order, ev *outbox.Event) error { return visit(indexes[i], o, ev) })
 }
 
+// fetch reads whole rows with one query, and passes the event of each to visit, with its index in rows and its place in
+// the order of commits. Without a snapshot it omits the rows that have changed. The event is valid during the call.
 func (s *Set) fetch(ctx context.Context, rows []Row, visit func(int, Order, *outbox.Event) error) error {
 	r, err := s.NewEventReader()
 	if err != nil {
@@ -222,27 +224,27 @@ func (s *Set) fetch(ctx context.Context, rows []Row, visit func(int, Order, *out
 
 // The messages of pgoutput: https://www.postgresql.org/docs/current/protocol-logicalrep-message-formats.html
 
-// relationMessage returns the Relation message that describes a table to the decoder. Every column is of type text,
-// unless it is a bytea.
+// relationMessage returns the Relation message of pgoutput that describes a table to the decoder. Every column is of
+// type text, unless it is a bytea.
 func relationMessage(table uint32, name outbox.Table, columns []slot.Column) []byte {
 	text := func(b []byte, s string) []byte { return append(append(b, s...), 0) }
 	b := binary.BigEndian.AppendUint32([]byte{'R'}, table)
 	b = text(text(b, name.Schema), name.Name)
-	b = binary.BigEndian.AppendUint16(append(b, 'd'), uint16(len(columns)))
+	b = binary.BigEndian.AppendUint16(append(b, 'd'), uint16(len(columns))) // 'd': the default replica identity
 	for _, c := range columns {
 		oid := uint32(pgtype.TextOID)
 		if c.Type == "bytea" {
 			oid = pgtype.ByteaOID
 		}
-		b = binary.BigEndian.AppendUint32(text(append(b, 0), c.Name), oid)
-		b = append(b, 0xff, 0xff, 0xff, 0xff) // no type modifier
+		b = binary.BigEndian.AppendUint32(text(append(b, 0), c.Name), oid) // no flags, the name, and the type
+		b = append(b, 0xff, 0xff, 0xff, 0xff)                              // no type modifier
 	}
 	return b
 }
 
-// insertMessage returns the Insert message for a row, which is valid until the next call. values has two for each
-// column: its text and the length of the text. A length without a text is of a value that was too long to fetch, and
-// neither means NULL.
+// insertMessage returns the Insert message of pgoutput for a row, which is valid until the next call. values has two
+// for each column: its text, and the length of that text. Both are nil for NULL. Only the text is nil for a value that
+// was too long to fetch.
 func (r *EventReader) insertMessage(table uint32, values [][]byte) []byte {
 	b := binary.BigEndian.AppendUint32(append(r.message[:0], 'I'), table)
 	b = binary.BigEndian.AppendUint16(append(b, 'N'), uint16(r.columns))

@@ -62,7 +62,8 @@ func (*GaveWayError) Error() string {
 // GaveWay reports whether an error is a [GaveWayError].
 func GaveWay(err error) bool { return errors.As(err, new(*GaveWayError)) }
 
-// Await returns when the other session no longer keeps the tables from being read.
+// Await waits until the session to which the comparison has given way no longer keeps the tables from being read. It
+// runs an empty query on each, which waits for the table's lock. Only the loss of the connection is an error.
 func (e *GaveWayError) Await(ctx context.Context, conn *pgx.Conn) error {
 	for _, t := range e.tables {
 		_, err := conn.Exec(ctx, "SET LOCAL lock_timeout = 0; SELECT FROM "+t.From.SQL()+" LIMIT 0")
@@ -97,10 +98,11 @@ type watcher struct {
 	running sync.WaitGroup
 }
 
-// watch starts a watcher. pid is the server process of holder.
+// watch starts a goroutine that ends the snapshot of the connection holder, once another statement has waited too long
+// for its locks. pid is the server process of holder.
 func watch(ctx context.Context, cfg servers.Config, holder *pgconn.PgConn, pid uint32) *watcher {
 	w := &watcher{holder: holder, began: time.Now()}
-	// After a signal, a repair keeps its snapshot while it waits for its last acks.
+	// The watcher outlasts ctx, because after a signal a repair keeps its snapshot while it waits for its last acks.
 	ctx, w.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	w.running.Go(func() {
 		for servers.Pause(ctx, lookEvery) == nil {

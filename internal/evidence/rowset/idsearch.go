@@ -30,11 +30,12 @@ type idSearch struct {
 // visit to the heap.
 const idsForSeek = 12
 
-// newIDSearch prepares the search among the rows that do not meet filter. For a partitioned table with an index on
-// created_at it reads the newest such time, so that the search can skip the partitions beyond it.
+// newIDSearch prepares the search for ids among the rows that do not meet filter. For a partitioned table with an index
+// on created_at it reads the newest such time, and makes occupied a condition that every row meets, and by which
+// PostgreSQL skips the empty partitions beyond that time.
 func newIDSearch(ctx context.Context, conn *pgx.Conn, t Table, filter string) (*idSearch, error) {
 	s := &idSearch{table: t, outside: "(" + filter + ") IS NOT TRUE", occupied: "true"}
-	if t.Catalog.Kind != "p" {
+	if t.Catalog.Kind != "p" { // not partitioned
 		return s, nil
 	}
 	s.byRange = t.UUIDColumn()
@@ -66,8 +67,9 @@ func (s *idSearch) condition(ctx context.Context, conn *pgx.Conn, batch []Row, i
 	return s.table.hasID(ids) + " AND " + s.outside + " AND " + s.occupied, nil
 }
 
-// readRange returns the ids of a batch that occur outside the filter, unless too many others lie between them. Few do
-// if ids are ordered by time, or if the table is small.
+// readRange reads the ids outside the filter that lie between the first and the last id of a sorted batch, and returns
+// those that the batch has, too. complete is false if it has stopped at its limit, because too many other ids lie in
+// between. Few do if ids are ordered by time, or if the table is small.
 func (s *idSearch) readRange(ctx context.Context, conn *pgx.Conn, batch []Row) (shared []string, complete bool, err error) {
 	id := s.table.Column(outbox.ColumnID)
 	limit := idsForSeek * len(batch)

@@ -22,9 +22,10 @@ type Skipped struct {
 }
 
 // Readable returns the tables of a slot, or the reason why this role cannot read them as outbox tables. Tables under
-// row level security, and tables that do not exist, are skipped.
+// row level security, and tables that do not exist, are returned in skipped instead.
 func Readable(ctx context.Context, conn *pgx.Conn, cfg slot.Config, s slot.State) (tables []Table, skipped []Skipped, err error) {
-	// Of the failures, and of an unfinished slot, only those with the codes below keep the tables from being compared.
+	// The codes below keep the tables from being compared. Failed ignores the level, so this first reduces the slot's
+	// findings to its failures, and the finding that it is unfinished.
 	found := slices.DeleteFunc(s.Bearable(cfg, s.Findings(cfg)), func(f finding.Finding) bool {
 		return f.Level != finding.Fail && f.Code != finding.SlotUnfinished
 	})
@@ -114,7 +115,7 @@ func Unpublished(ctx context.Context, conn *pgx.Conn, cfg slot.Config, catalog s
 		}
 		s := Skipped{Text: fmt.Sprintf("table %s is not in the publication, and was not compared", t.Name), Fix: "relay slot create"}
 		if err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM "+t.Name.SQL()+")").Scan(&s.Rows); err != nil {
-			s.Rows = true
+			s.Rows = true // it may have some
 		}
 		skipped = append(skipped, s)
 	}

@@ -27,8 +27,8 @@ func (r *Restarts) Spend(d time.Duration) {
 	}
 }
 
-// Add counts a restart. If the work is starved, it returns the reason for a warning, at most once a minute. Otherwise
-// it returns "".
+// Add counts a restart. Once the work has restarted starvedAfter times and has spent starvedFor, it returns the reason
+// for a warning, and counts that time anew. Otherwise it returns "".
 func (r *Restarts) Add(e *GaveWayError) (reason string) {
 	r.count++
 	r.session = cmp.Or(e.Session, r.session)

@@ -135,7 +135,7 @@ func (t *Table) hasID(ids []string) string {
 		switch {
 		case onlyUUIDs && !isUUID:
 			continue
-		case text && isUUID: // it has the same key in either case
+		case text && isUUID: // in upper and in lower case it has the same key
 			literals = append(literals, quote.SQL(strings.ToLower(id)), quote.SQL(strings.ToUpper(id)))
 		}
 		literals = append(literals, quote.SQL(id))

@@ -41,7 +41,8 @@ func (s *Scan) Close() {
 // Done reports whether all rows are read.
 func (s *Scan) Done() bool { return s.table == len(s.tables) }
 
-// Next reads about so many blocks, and returns their number.
+// Next adds the rows of about so many further blocks to the scan, going from one table to the next. It returns the
+// number of blocks that it has read.
 func (s *Scan) Next(ctx context.Context, conn *pgx.Conn, blocks int64) (read int64, err error) {
 	if err := Prepare(ctx, conn); err != nil {
 		return 0, err

@@ -217,8 +217,8 @@ func (s *Set) readByID(ctx context.Context, ids []stream.Key, visit func(Row)) e
 }
 
 // FindUnselected passes the rows outside the filter that have the id of a wanted row to visit, and perhaps some others.
-// If the query is Indexed, the ids must be UUIDs with an index. Any other query has read the whole table, and so does
-// this.
+// If the query is Indexed, it looks the ids up, which must be UUIDs with an index. Otherwise it reads the whole tables
+// again, and chooses by a Bloom filter.
 func (s *Set) FindUnselected(ctx context.Context, wanted *extsort.Sorter[Row], visit func(Row)) error {
 	if s.query.Filter == nil || wanted.Len() == 0 {
 		return nil

@@ -47,7 +47,7 @@ func (s Slice) With(r Row) Slice {
 	return Slice{From: min(s.From, r.Created), To: max(s.To, r.Created), Null: s.Null}
 }
 
-// Filter returns an SQL condition on a table that is Timestamped.
+// Filter returns the SQL condition that selects the slice's rows in a table, which must be Timestamped.
 func (s Slice) Filter(t Table) string {
 	column := t.Column(outbox.ColumnCreatedAt)
 	condition := "false"

@@ -34,7 +34,7 @@ func beginSnapshot(ctx context.Context, conn *pgx.Conn, tables []Table, q Query)
 	for {
 		script := slices.Concat(opening, lockStatements(tables))
 		done, err := execCounting(ctx, conn, script)
-		busy := done - len(opening) // the table whose statement has failed
+		busy := done - len(opening) // the index of the table whose LOCK has failed, if any has
 		if busy < 1 || !lockNotAvailable(err) {
 			return err
 		}
@@ -45,7 +45,8 @@ func beginSnapshot(ctx context.Context, conn *pgx.Conn, tables []Table, q Query)
 	}
 }
 
-// lockStatements wait for the first table, and fail if another one is busy.
+// lockStatements returns a LOCK statement for each table. Only the first one waits. The others fail at once if their
+// table is busy, so that no lock is held during a wait.
 func lockStatements(tables []Table) []string {
 	statements := make([]string, len(tables))
 	for i, t := range tables {

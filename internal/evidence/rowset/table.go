@@ -24,7 +24,8 @@ type Table struct {
 	derived bool
 }
 
-// TableOf returns the table of one step of slot.State.Each.
+// TableOf returns the Table for a configuration and a state that are narrowed to one table, as [slot.State.Each] yields
+// them. It asks no server, and so leaves Heaps and Joined unset.
 func TableOf(cfg slot.Config, s slot.State) Table {
 	t := Table{Config: cfg, Catalog: s.Table, From: cfg.Table}
 	if s.Table != nil {

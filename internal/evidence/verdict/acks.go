@@ -22,7 +22,8 @@ func Prepare(all []Evidence, shared bool) {
 			}
 		}
 	}
-	// If this happened inside the loop above, that loop would take a first ack for the last one of its sequence.
+	// These first acks stand for their sequences again, or become a note if they are unproved themselves. If this
+	// happened inside the loop above, that loop would take a first ack for the last one of its sequence.
 	for _, first := range standing {
 		first.Repeated = false
 		if first.Unproved {
@@ -42,9 +43,10 @@ func Prepare(all []Evidence, shared bool) {
 	}
 }
 
-// compareWithFirstAck handles a sequence that was acked twice for one id. The second ack was a duplicate ack: it names
-// the message of the first event, and is evidence of the second only if the two are the same. If they differ, the first
-// ack's receipt must stand for the sequence again, and is returned.
+// compareWithFirstAck corrects a receipt whose sequence was acked before for the same id. The second ack was a
+// duplicate ack: it names the message of the first event, and is evidence of the second only if the two are the same.
+// Otherwise the receipt becomes a note. If the events are known to differ, the first ack's receipt must stand for the
+// sequence again, and is returned. In all other cases the result is nil.
 func compareWithFirstAck(all []Evidence, receipt *Evidence, shared bool) (standing *Evidence) {
 	first, ambiguous := firstAck(all, receipt, shared)
 	switch {
@@ -56,7 +58,7 @@ func compareWithFirstAck(all []Evidence, receipt *Evidence, shared bool) (standi
 		receipt.Source = Note
 		receipt.Says = Reused
 	case sameEvent(first, receipt, shared):
-		// The message's age counts from the first ack.
+		// The message's age counts from the first ack. So where it seems removed too early, that ack tells its fate.
 		receipt.Committed = first.Committed
 		if receipt.Says == Removed {
 			receipt.Says = first.Says
@@ -69,8 +71,10 @@ func compareWithFirstAck(all []Evidence, receipt *Evidence, shared bool) (standi
 	return nil
 }
 
-// firstAck returns the oldest earlier receipt for the same sequence, nil if there is none. It is ambiguous if one
-// transaction had several events with the id, and was replayed.
+// firstAck returns the oldest of the earlier receipts for the sequence of receipt, nil if there is none. Those are
+// marked as Repeated, and count only if they have checksums. ambiguous means that different events have that oldest
+// commit time, as when one transaction had several events with the id, and was replayed. shared means that several rows
+// have the id.
 func firstAck(all []Evidence, receipt *Evidence, shared bool) (first *Evidence, ambiguous bool) {
 	for i := range all {
 		switch e := &all[i]; {
@@ -92,8 +96,8 @@ func sameEvent(a, b *Evidence, shared bool) bool {
 	return a.Content == b.Content || replayed
 }
 
-// notedRemoved reports whether an earlier comparison has found the receipt's message removed. Without that note the
-// stream's limits would explain its absence sooner or later.
+// notedRemoved reports whether an earlier comparison has found the receipt's message removed, and has left a note.
+// Without that note the message would be taken for expired, once the stream's limits could explain its absence.
 func notedRemoved(all []Evidence, receipt *Evidence) bool {
 	for i := range all {
 		e := &all[i]

@@ -12,7 +12,9 @@ type Whereabouts struct {
 	Doubtful    bool // they may: the stream was not observed when the message went
 }
 
-// Fate tells what became of a receipt's message, supposing that it was not read.
+// Fate tells what became of a receipt's message, supposing that it was not read. It is Removed if the stream is known
+// to have lost its sequence, and Stored if nothing shows that it is gone. Otherwise it is Expired if the stream's
+// limits explain its absence, Unknown if they only may, and Removed if they do not.
 func (w Whereabouts) Fate() Kind {
 	switch {
 	case w.Lost, w.BeyondEnd:

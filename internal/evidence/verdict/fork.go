@@ -23,12 +23,13 @@ func (r *Row) BeforeFork(f Fork) bool {
 // An update renews the commit time, so created_at must agree if it can be compared. And an interrupted repair may have
 // sent the row, so it must be younger than every hole.
 func (s *subject) afterFork() bool {
+	// The row must be younger than this time. HolesEnd is when the last absent message was stored at the latest.
 	after := max(s.Fork.At+commitSkew, s.Slot.HolesEnd)
 	createdAfter := !s.Table.Zoneless && after < s.Created && s.Created <= s.Slot.Now
 	switch {
-	case s.Fork.At == 0:
+	case s.Fork.At == 0: // there is no fork
 		return false
-	case s.Committed == 0:
+	case s.Committed == 0: // the commit time is not known
 		return createdAfter
 	}
 	// Without a created_at in a known time zone the commit time decides alone, and an updated row counts as new.

@@ -17,8 +17,11 @@ type subject struct {
 	uncompared bool       // a piece needs a comparison of content, and has no Match yet
 }
 
-// Judge decides about a row. If decided is false, the caller must first set Match in each piece of evidence for which
-// [TestFor] returns another test than ByID. The verdict is then the one that stands if the row is gone by that time.
+// Judge returns the verdict of the first rule that applies to a row. all is the evidence under the row's id.
+//
+// If decided is false, some evidence must first be compared with the row's content. The caller sets Match in each piece
+// for which [TestFor] returns another test than ByID, and calls Judge again. Until then the verdict is Pending, which
+// stands if the row has changed or is gone by that time.
 func Judge(row *Row, all []Evidence, past *Past) (v Verdict, decided bool) {
 	s := subject{Row: row, Past: past, all: all}
 	for i := range all {
@@ -29,14 +32,16 @@ func Judge(row *Row, all []Evidence, past *Past) (v Verdict, decided bool) {
 	}
 	for i := range rules {
 		if by, applies := rules[i].test(&s); applies {
+			// A test returns 1 + the index of its evidence, or 0 for none, which makes By -1.
 			return Verdict{Kind: rules[i].kind, Rule: Rule(i), By: by - 1}, true
 		}
 	}
 	panic("the last rule applies to every row")
 }
 
-// file notes what the piece of evidence at an index means for this row: that it is the row's own, that it is of another
-// event with the id, or that this cannot be told.
+// file classifies the piece of evidence at an index, and notes the result in s. The piece is the row's own (s.message,
+// s.own), is of another event with the id (s.otherEvent), has yet to be compared with the row (s.uncompared), or may be
+// of either (s.ambiguous).
 func (s *subject) file(i int) {
 	e := &s.all[i]
 	match := Same
@@ -44,7 +49,7 @@ func (s *subject) file(i int) {
 		match = e.Match
 	}
 	switch {
-	case e.Source == Replaced:
+	case e.Source == Replaced: // a later receipt stands for it
 	case match == Uncompared:
 		s.uncompared = true
 	case !s.mayBeAboutRow(e): // a note for another row with the id leaves this one unknown

@@ -77,12 +77,13 @@ func MatchChecksums(all []Evidence, index int, row Content, test Test) Match {
 	return Different
 }
 
-// testFor returns the test of the first ownership rule that applies to a message or a receipt. Any other evidence
-// counts by its id.
+// testFor returns how a piece of evidence must be compared with the row in order to count as its own. For a message or
+// a receipt, the first ownership rule that applies decides. Any other evidence counts by its id.
 func (s *subject) testFor(e *Evidence) Test {
 	if e.Source != Message && e.Source != Receipt {
 		return ByID
 	}
+	// The rules ask about the receipt that was written for this event, so that is looked up first.
 	c := candidate{subject: s, Evidence: e}
 	for i := range s.all {
 		r := &s.all[i]
@@ -98,7 +99,7 @@ func (s *subject) testFor(e *Evidence) Test {
 		}
 		// Another publisher has its own subjects, so only the payload is compared, unless the id is contested.
 		if e.Foreign && !c.contested() {
-			return min(rule.test, ByPayload)
+			return min(rule.test, ByPayload) // the tests ascend in strictness
 		}
 		return rule.test
 	}
@@ -146,7 +147,9 @@ const (
 	westernmostZone    = 12 * 3600 * 1_000_000
 )
 
-// backdatedRow holds where neither a receipt nor created_at can tell the row from a later one with its id.
+// backdatedRow holds if the row's created_at is long before the event's commit, the event has no receipt, and a restore
+// or a promotion may have let the id be issued again. The application then sets created_at itself, so only the content
+// tells the event's row from a later one with its id.
 func (c candidate) backdatedRow() bool {
 	timed := c.Created != 0 && !c.Repair && !c.Foreign // such messages do not tell when the row was committed
 	created := c.Created
@@ -158,14 +161,16 @@ func (c candidate) backdatedRow() bool {
 	return backdated && mayBeReissued && c.receipt == nil
 }
 
-// mayBeAboutRow is false for a note that was written for another row with this id. The notes of the operator, the slot
-// rule and the baseline name no event, so only created_at tells their row from a later one.
+// mayBeAboutRow reports whether a piece of evidence can be about this row, and is not a note for another row with its
+// id. The notes of the operator, the slot rule and the baseline name no event. They have their row's created_at in
+// Committed, and only that tells their row from a later one.
 func (s *subject) mayBeAboutRow(piece *Evidence) bool {
 	switch piece.Says {
 	case Accepted, Presumed:
 		return piece.Committed == s.Created
 	case Earlier:
-		// The column or its type may have changed since the baseline.
+		// The column or its type may have changed since the baseline. So it is enough that the row is older than the
+		// baseline, or that any such note has its created_at or none. A false baseline counts for no row.
 		listed := func(e Evidence) bool { return e.is(Note, Earlier) && (e.Committed == s.Created || e.Committed == 0) }
 		return !s.FalseBaseline && (s.BeforeBaseline || slices.ContainsFunc(s.all, listed))
 	default:

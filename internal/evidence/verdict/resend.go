@@ -20,7 +20,8 @@ type Doubts struct {
 	Noted      uint64 // other unknown rows, which the ledger lists already
 }
 
-// Add counts the verdict on a row.
+// Add counts a row if its rule is one of the three that leave a repair in doubt, and notes whether its id can repeat.
+// randomID means that the id is a random UUID, and beforeFork that the row was certainly committed before the fork.
 func (d *Doubts) Add(rule Rule, randomID, beforeFork bool) {
 	if !randomID {
 		d.RepeatableIDs = true
@@ -50,8 +51,8 @@ func (d *Doubts) SettledByDuplicate(rule Rule, beforeFork bool) bool {
 	return inDoubt && !mayBeReissued
 }
 
-// MayRepeat returns how many events a repair may have stored a second time, if it has sent so many unknown rows and
-// JetStream has acked so many as duplicates.
+// MayRepeat returns at most how many events a repair has stored a second time. unknown is the number of unknown rows
+// that it has sent, and duplicates that of JetStream's duplicate acks.
 func (d *Doubts) MayRepeat(unknown, duplicates uint64) uint64 {
 	repeated := unknown
 	// A row that seems to be from after the fork may be an older one that was stored at a hole, and updated since.
@@ -61,5 +62,6 @@ func (d *Doubts) MayRepeat(unknown, duplicates uint64) uint64 {
 	if d.Recent && unknown <= d.AtHole { // each one that was stored before has taken a hole
 		repeated = min(repeated, d.Holes)
 	}
-	return repeated - min(repeated, duplicates) // JetStream has not stored those again
+	// JetStream has not stored the duplicates again, so they are subtracted, down to 0 at the least.
+	return repeated - min(repeated, duplicates)
 }

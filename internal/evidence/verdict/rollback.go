@@ -35,13 +35,17 @@ const (
 	RolledBack                 // a failover or a restore has undone it
 )
 
-// Outcome classifies the transaction. A rollback takes the row, the receipt and the ledger's account with it.
+// Outcome tells whether this database has the transaction of a message, or a failover or a restore has rolled it back.
+// A rollback takes the row, the receipt and the ledger's account of the sequence with it, so each of them is a sign of
+// a commit.
 func (t Transaction) Outcome() Outcome {
 	receiptIsGone := t.Expected && !t.Accounted
 	ofAnotherHistory := t.Forked || t.BeforeStart
 	switch {
 	case t.Recorded, t.HasRow, t.survived():
 		return Committed
+	// Three things show a rollback: this server's WAL does not have the commit; it lies beyond a fork, and retention
+	// cannot have deleted its row; or it can be of another history, and the receipt that it should have is gone.
 	case t.Overwritten, t.Forked && t.AmongRows, receiptIsGone && ofAnotherHistory:
 		return RolledBack
 	case t.Accounted:
@@ -51,6 +55,7 @@ func (t Transaction) Outcome() Outcome {
 }
 
 // Doubtful reports whether a row with the event's id may be a later one, which has taken the id of a rolled-back event.
+// The ownership rules ask that about a message without a receipt, so Expected means here that its receipt is missing.
 func (t Transaction) Doubtful() bool {
 	// Where no receipt is expected, a row's time shows that it is the later one. Without a time, any restart may have
 	// been a restore.

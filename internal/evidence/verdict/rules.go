@@ -257,8 +257,9 @@ func presumedBefore(s *subject) (int, bool) {
 	return s.own[Presumed], s.own[Presumed] != 0 && !s.Parked && !s.ambiguous
 }
 
-// removed applies if the row's message was removed, unless a repair may have stored the event again and lost its
-// receipt. That takes a hole after the removed message, or any hole if that message was in a former stream.
+// removed is the test of the rule removed_receipt. It applies if the row's message was removed, unless a repair may
+// have stored the event again and lost its receipt. That takes a hole after the removed message, or any hole if that
+// message was in a former stream. Its number, like those in s.own, is 1 + an index in s.all, or 0 for no evidence.
 func removed(s *subject) (int, bool) {
 	by := s.own[Removed]
 	if by == 0 {
