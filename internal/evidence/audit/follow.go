@@ -148,7 +148,8 @@ func (f *facts) unexplainedHead() bool {
 		return false
 	}
 	// The maximum age explains it if even the oldest remaining message, or the last of an empty stream, is that old.
-	return cmp.Or(o.FirstTime, o.LastTime).UnixMicro() >= history.ExpiredBefore
+	explainedByAge := cmp.Or(o.FirstTime, o.LastTime).UnixMicro() < history.ExpiredBefore
+	return !explainedByAge
 }
 
 // attached reports whether a table or a partition is new and not empty.

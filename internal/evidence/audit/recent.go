@@ -53,8 +53,9 @@ func (t *turn) recent(ctx context.Context) error {
 		return err
 	}
 	from, moments := passStart(t.position.Moments, at)
+	closed := moments[0].At // this pass sees every row that was written before
 	rows := rowset.Slice{From: from.At.Add(-healing.Margin).UnixMicro(), To: at.At.Add(healing.Margin).UnixMicro()}
-	rows, tally, err := t.catchUp(ctx, rows, moments[0].At)
+	rows, tally, err := t.catchUp(ctx, rows, closed)
 	if err != nil {
 		return err
 	}
@@ -96,7 +97,7 @@ func (t *turn) recent(ctx context.Context) error {
 		t.position.Moments = moments
 		t.compared = now.fingerprint()
 	}
-	if err := t.reportRecent(ctx, &tally, at.At, moments[0].At); err != nil {
+	if err := t.reportRecent(ctx, &tally, at.At, closed); err != nil {
 		return err
 	}
 	return t.movePoint(ctx, t.conn, now, accounted, slotPassed)
@@ -143,7 +144,7 @@ func (t *turn) catchUp(
 // which makes a sweep due.
 func (t *turn) reportRecent(ctx context.Context, tally *reconcile.Tally, at, closed time.Time) error {
 	found := tally.Summary(at)
-	known := t.summary.Load()
+	previous := t.summary.Load()
 	// Older rows may have the same fault, and only a sweep can shorten the parked list.
 	firstFault := found.Faulty() && !t.foundBefore
 	unparked := tally.Unparked > 0 && !t.position.sweepDue()
@@ -159,8 +160,8 @@ func (t *turn) reportRecent(ctx context.Context, tally *reconcile.Tally, at, clo
 		found.VerifiedAt = nil
 	}
 	found.Partial = true
-	found.SweptAt = known.Swept()
-	return t.report(ctx, t.conn, t.now, diagnosis.Latest(known, &found))
+	found.SweptAt = previous.Swept()
+	return t.report(ctx, t.conn, t.now, diagnosis.Latest(previous, &found))
 }
 
 // vouches reports whether a clean pass over the new rows extends the time up to which all rows are verified. After a
@@ -213,7 +214,8 @@ func (a *Auditor) accountRecent(
 		// After a sign of trouble, a message that is gone may have been this slot's. The sweep then closes that hole.
 		summary := tally.Summary(now.At)
 		troubled := a.position.sweepDue() || summary.Faulty()
-		if !found.Holes || !troubled {
+		mayBeOwn := found.Holes && troubled
+		if !mayBeOwn {
 			// This accounts for all of recent, and not only for open. The ranges of successive passes then adjoin, and
 			// become one placeholder when the receipts between them expire.
 			if err := c.Account(ctx, recent); err != nil {

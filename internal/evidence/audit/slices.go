@@ -152,12 +152,12 @@ func (t *turn) sweepSlice(ctx context.Context, p *Progress) (pending bool, err e
 		return false, nil
 	}
 	// A fault is reported at once, with the counts of all slices so far.
-	known := t.summary.Load()
+	previous := t.summary.Load()
 	found.Missing = p.Found.Missing
 	found.Unknown = p.Found.Unknown
 	found.Partial = true
-	found.SweptAt = known.Swept()
-	return false, t.report(ctx, t.conn, t.now, diagnosis.Latest(known, &found))
+	found.SweptAt = previous.Swept()
+	return false, t.report(ctx, t.conn, t.now, diagnosis.Latest(previous, &found))
 }
 
 // endOfSlices returns the last step of a sweep in slices. It compares no row, and reads the whole ledger for its holes.

@@ -76,9 +76,9 @@ func (a *Auditor) sweepDue(now *facts) bool {
 	if a.sweep != nil || a.position.Sweep != nil || time.Now().Before(a.sweepRetry) {
 		return false
 	}
-	known := a.summary.Load()
+	latest := a.summary.Load()
 	return occasion{
-		since:    now.At.Sub(known.Swept()),
+		since:    now.At.Sub(latest.Swept()),
 		holes:    a.needsSnapshot(now),
 		barred:   a.SweepRate < 0 && !now.small(),
 		auditOff: a.Every < 0,
@@ -86,7 +86,7 @@ func (a *Auditor) sweepDue(now *facts) bool {
 		cheap:    now.readWhole(),
 		changed:  now.fingerprint() != a.compared || now.awaitsSecondSweep(),
 		sign:     a.position.sweepDue(),
-		faulty:   known.Faulty(),
+		faulty:   latest.Faulty(),
 	}.due()
 }
 

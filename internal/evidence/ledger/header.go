@@ -135,12 +135,12 @@ func trusted(r state.Record[Header], had bool) Header {
 // Observe adds an observation to the history of its stream, or begins one. It moves that history to the end of Streams,
 // which is the place of the stream that was observed last, and clears Stale.
 func (h *Header) Observe(o Observation) {
-	known := h.History(IDOf(o.Created))
+	before := h.History(IDOf(o.Created))
 	// An unknown id need not be another stream: NATS can reset the creation time of the one that was observed last.
-	if n := len(h.Streams); known.Stream == 0 && n > 0 && h.Streams[n-1].continuedBy(o) {
-		known = h.Streams[n-1]
+	if n := len(h.Streams); before.Stream == 0 && n > 0 && h.Streams[n-1].continuedBy(o) {
+		before = h.Streams[n-1]
 	}
-	next := known.observe(o, h.Stale)
+	next := before.observe(o, h.Stale)
 	if n := len(h.Streams); n > 0 && !next.of(h.Streams[n-1].Stream) {
 		// Another stream takes over, and the header's ForgottenThrough is a sequence of the previous one. That stream's
 		// history keeps it, in case the stream returns. The header gets what the other has kept, 0 for a new stream.

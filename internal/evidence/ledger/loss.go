@@ -28,7 +28,11 @@ func (h *Header) Lose(loss Loss) {
 	losses := slices.Concat(history.Losses, []Loss{loss})
 	if len(losses) > mostLosses { // the two oldest become one, which keeps too many rows rather than too few
 		a, b := losses[0], losses[1]
-		losses[1] = Loss{Range{min(a.First, b.First), max(a.Last, b.Last)}, max(a.Chunk, b.Chunk), a.Rewound || b.Rewound}
+		losses[1] = Loss{
+			Range:   Range{First: min(a.First, b.First), Last: max(a.Last, b.Last)},
+			Chunk:   max(a.Chunk, b.Chunk),
+			Rewound: a.Rewound || b.Rewound,
+		}
 		losses = losses[1:]
 	}
 	history.Losses = losses

@@ -290,7 +290,7 @@ func (r *Recorder) awaitWork(ctx context.Context, stopped <-chan struct{}) (runn
 func (r *Recorder) flush(ctx context.Context) (err error) {
 	r.mu.Lock()
 	chunks := r.chunks
-	n := r.buffered
+	receipts := r.buffered
 	taken := r.added.Load()
 	r.chunks = nil
 	r.mu.Unlock()
@@ -311,7 +311,7 @@ func (r *Recorder) flush(ctx context.Context) (err error) {
 	defer r.mu.Unlock()
 	// chunks now has what was not written. Without an error the recorder is off, and drops them. After an error they go
 	// back to the front of the buffer.
-	r.buffered -= n
+	r.buffered -= receipts
 	if err == nil {
 		r.dropped.Add(uint64(entriesOf(chunks)))
 	} else {

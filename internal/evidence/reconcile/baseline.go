@@ -29,17 +29,17 @@ func Baseline(
 			return err
 		}
 		l := ledger.Ledger{Conn: conn, Slot: cfg.Slot.Slot}
-		known, used, err := l.Baselines(ctx)
+		withBaseline, used, err := l.Baselines(ctx)
 		if err != nil {
 			return err
 		}
 		// Each of these chunks says that a table's baseline is complete. They are written after the entries, so a
 		// baseline that is interrupted does not count.
-		var ranges []ledger.Chunk
+		var completions []ledger.Chunk
 		// first stays true if the ledger begins with this baseline, and that has all tables of the slot.
 		first := !used
 		for one, s := range s.Each(cfg.Slot) {
-			fresh := slices.Contains(tables, one.Table) && !slices.Contains(known, one.Table.String())
+			fresh := slices.Contains(tables, one.Table) && !slices.Contains(withBaseline, one.Table.String())
 			if !fresh {
 				first = false
 				continue
@@ -47,7 +47,7 @@ func Baseline(
 			if err := writeEntries(ctx, l, rows, rowset.TableOf(one, s), progress); err != nil {
 				return err
 			}
-			ranges = append(ranges, ledger.Chunk{Baseline: one.Table.String()})
+			completions = append(completions, ledger.Chunk{Baseline: one.Table.String()})
 		}
 		return Update(ctx, l, cfg.Slot, s, func(h *ledger.Header) error {
 			// No stream was ever observed either, so the ledger is as old as the slot, and has all that the slot
@@ -56,7 +56,7 @@ func Baseline(
 				h.Since = s.ServedSince(cfg.Slot)
 				h.Inherited = false
 			}
-			return l.Append(ctx, ranges...)
+			return l.Append(ctx, completions...)
 		})
 	})
 	return optional(err)

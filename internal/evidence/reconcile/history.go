@@ -51,7 +51,8 @@ func (c *Comparison) collectHistory(ctx context.Context) error {
 	c.history.Now = c.Rows.Now.UnixMicro()
 	c.history.Slot.Gone = c.SlotGone
 	// The holes count only if the slot is lost, and the stream may have removed messages by itself.
-	if !c.SlotGone || c.hole == 0 || !c.forgetful() {
+	holesMatter := c.SlotGone && c.hole != 0 && c.forgetful()
+	if !holesMatter {
 		return nil
 	}
 	last, err := c.lastReceipt(ctx)
@@ -138,12 +139,12 @@ func (c *Comparison) History(ctx context.Context, in Inquiry) (h History, err er
 // findOrphans counts the orphans: the slot's messages whose transactions this database does not show as committed. It
 // returns their number and commit times, with the last commit among the slot's other events. In h it sets sequences,
 // First and NumericID.
-func (c *Comparison) findOrphans(ctx context.Context, in Inquiry, h *History) (s history.Orphans, err error) {
+func (c *Comparison) findOrphans(ctx context.Context, in Inquiry, h *History) (orphans history.Orphans, err error) {
 	var last uint64 // the sequence of the message of another history that committed last
 	ofAnotherHistory := func(p proof) {
-		s.FirstCommit = min(cmp.Or(s.FirstCommit, p.Committed), p.Committed)
-		if p.Committed >= s.LastCommit {
-			s.LastCommit = p.Committed
+		orphans.FirstCommit = min(cmp.Or(orphans.FirstCommit, p.Committed), p.Committed)
+		if p.Committed >= orphans.LastCommit {
+			orphans.LastCommit = p.Committed
 			last = p.Sequence
 		}
 	}
@@ -153,43 +154,43 @@ func (c *Comparison) findOrphans(ctx context.Context, in Inquiry, h *History) (s
 			case g.further: // an earlier row with this id had the same proofs
 			case p.Source != verdict.Receipt && !p.ofLineage: // neither a receipt nor a message of the slot
 			case c.needsNoReceipt(p.Sequence):
-				s.LastKnown = max(s.LastKnown, p.Committed)
+				orphans.LastKnown = max(orphans.LastKnown, p.Committed)
 			case c.outcomeOf(&g, &p) != verdict.Committed:
-				s.Events++
+				orphans.Events++
 				// The join goes by id, so the sequences come in any order. This keeps the lowest mostNamed.
 				at, _ := slices.BinarySearch(h.sequences, p.Sequence)
-				h.sequences = slices.Insert(h.sequences, at, p.Sequence)[:min(s.Events, mostNamed)]
+				h.sequences = slices.Insert(h.sequences, at, p.Sequence)[:min(orphans.Events, mostNamed)]
 				ofAnotherHistory(p)
 			// The message's id may belong to another row now. But if the ledger was empty, the lack of a receipt shows
 			// nothing, and the message may be this server's own.
 			case in.ReissuedIn.Has(p.Sequence) && c.hadChunks:
 				ofAnotherHistory(p)
 			default:
-				s.LastKnown = max(s.LastKnown, p.Committed)
+				orphans.LastKnown = max(orphans.LastKnown, p.Committed)
 			}
 		}
 		return nil
 	})
 	if err != nil || last == 0 {
-		return s, err
+		return orphans, err
 	}
-	if s.Events > 0 {
+	if orphans.Events > 0 {
 		h.First = in.ReissuedIn.With(h.sequences[0]).First
 	}
 	// The message that committed last shows which cluster sent it, and whether its id is a number.
 	newest, err := c.Reader().At(ctx, last)
 	if err != nil && !errors.Is(err, stream.ErrNoMessage) {
-		return s, err
+		return orphans, err
 	}
 	_, errNumber := strconv.ParseInt(newest.EventID, 10, 64)
 	h.NumericID = errNumber == nil
-	s.SameCluster = newest.Origin.System == c.State.SystemID
-	s.Reissued = in.Reissued
+	orphans.SameCluster = newest.Origin.System == c.State.SystemID
+	orphans.Reissued = in.Reissued
 	// Retention leaves messages without rows only from the start of the stream, and at sequences that the ledger
 	// accounts for.
 	recording := c.header.UnrecordedThrough == 0 && len(c.baselines) > 0
-	s.Unpruned = c.pruning.AmongRows(last) || recording && !c.needsNoReceipt(last)
-	return s, nil
+	orphans.Unpruned = c.pruning.AmongRows(last) || recording && !c.needsNoReceipt(last)
+	return orphans, nil
 }
 
 // eventArrives watches the stream for up to watch. It reports whether an event of the slot arrives that was committed

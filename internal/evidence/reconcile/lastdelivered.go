@@ -91,7 +91,7 @@ func (c *Comparison) lastDelivered(ctx context.Context) (delivered, error) {
 	key := stream.KeyOf(m.EventID)
 	switch {
 	case m.Sequence != 0 && (receipt.Sequence == 0 || receipt.Key == key):
-		return delivered{m.Sequence, key, m.EventID, m.CommittedAt}, err
+		return delivered{sequence: m.Sequence, key: key, id: m.EventID, committed: m.CommittedAt}, err
 	case receipt.Repair:
 		// Such a receipt has the time of the repair in place of a commit time, and the repair can have left out events
 		// from before that time.

@@ -31,7 +31,8 @@ func NewRecorder(cfg servers.Config) *ledger.Recorder {
 		if err := state.Ensure(ctx, conn, cfg.Slot.Publication); err != nil {
 			return history.Era{}, err
 		}
-		return open(ctx, ledger.Ledger{Conn: conn, Slot: cfg.Slot.Slot}, cfg, s, o, true)
+		const leader = true
+		return open(ctx, ledger.Ledger{Conn: conn, Slot: cfg.Slot.Slot}, cfg, s, o, leader)
 	}
 	return ledger.NewRecorder(cfg.Slot.Slot, cfg.DatabaseFor, prepare)
 }
@@ -57,7 +58,8 @@ func (c *Comparison) NewRecorder() *ledger.Recorder {
 		if !available {
 			return history.Era{}, state.ErrUnavailable
 		}
-		return open(ctx, ledger.Ledger{Conn: conn, Slot: cfg.Slot.Slot}, cfg, s, o, false)
+		const leader = false
+		return open(ctx, ledger.Ledger{Conn: conn, Slot: cfg.Slot.Slot}, cfg, s, o, leader)
 	}
 	r := ledger.NewRecorder(cfg.Slot.Slot, cfg.DatabaseFor, prepare)
 	r.Repair = true

@@ -41,7 +41,9 @@ func (c *Comparison) LogRollbacks(ctx context.Context, log *slog.Logger) error {
 	var sequences []uint64
 	var events uint64
 	err := c.Anomalies(ctx, func(a Anomaly, sequence uint64) {
-		if a != RolledBack || c.needsNoReceipt(sequence) { // else an earlier comparison has named it
+		// If the sequence needs no receipt, an earlier comparison has named its event.
+		newlyRolledBack := a == RolledBack && !c.needsNoReceipt(sequence)
+		if !newlyRolledBack {
 			return
 		}
 		events++

@@ -37,22 +37,22 @@ func (w *StreamCheck) applyTo(h *ledger.Header) {
 func CheckStream(
 	ctx context.Context, l ledger.Ledger, x ledger.Index, nc *nats.Conn, cfg servers.Config, s slot.State,
 	previous StreamCheck,
-) (w StreamCheck, h ledger.Header, err error) {
+) (check StreamCheck, h ledger.Header, err error) {
 	if h, err = l.Header(ctx, s.HadLedger(cfg.Slot)); err != nil {
-		return w, h, err
+		return check, h, err
 	}
 	search := lossSearch{ledger: l, index: x, previous: previous}
-	if w, err = search.run(ctx, nc, cfg, &h); err != nil {
-		return w, h, err
+	if check, err = search.run(ctx, nc, cfg, &h); err != nil {
+		return check, h, err
 	}
 	err = Update(ctx, l, cfg.Slot, s, func(stored *ledger.Header) error {
-		w.applyTo(stored)
+		check.applyTo(stored)
 		// This leader writes receipts, so the time without them ends at the stream's last sequence at the latest.
-		stored.UnrecordedThrough = min(stored.UnrecordedThrough, w.Observed.LastSeq)
+		stored.UnrecordedThrough = min(stored.UnrecordedThrough, check.Observed.LastSeq)
 		h = *stored
 		return nil
 	})
-	return w, h, err
+	return check, h, err
 }
 
 // lossSearch finds the receipts whose messages were purged, or lost with a part of the broker's store.
@@ -70,46 +70,47 @@ type lossSearch struct {
 // issued again. After a purge, messages have left the start of the stream that its limits do not explain.
 func (s lossSearch) run(
 	ctx context.Context, nc *nats.Conn, cfg servers.Config, h *ledger.Header,
-) (w StreamCheck, err error) {
+) (check StreamCheck, err error) {
 	// Each receipt that is examined must be older than the observation.
-	if w.newest, err = s.ledger.Newest(ctx); err != nil {
-		return w, err
+	if check.newest, err = s.ledger.Newest(ctx); err != nil {
+		return check, err
 	}
-	if w.Observed, err = Observe(ctx, nc, cfg); err != nil {
-		return w, err
+	if check.Observed, err = Observe(ctx, nc, cfg); err != nil {
+		return check, err
 	}
-	id := ledger.IDOf(w.Observed.Created)
-	w.Before = h.History(id)
-	w.Stale = h.Stale
-	h.Observe(w.Observed)
-	receipts := ledger.Receipts{Ledger: s.ledger, Index: s.index, History: h.History(id), Through: w.newest}
-	if w.newest == 0 { // the ledger is empty
-		return w, nil
+	id := ledger.IDOf(check.Observed.Created)
+	check.Before = h.History(id)
+	check.Stale = h.Stale
+	h.Observe(check.Observed)
+	receipts := ledger.Receipts{Ledger: s.ledger, Index: s.index, History: h.History(id), Through: check.newest}
+	if check.newest == 0 { // the ledger is empty
+		return check, nil
 	}
-	reader := &stream.Reader{Conn: nc, Domain: cfg.NATS.JSDomain, Stream: w.Observed.State, Subjects: ">"}
+	reader := &stream.Reader{Conn: nc, Domain: cfg.NATS.JSDomain, Stream: check.Observed.State, Subjects: ">"}
 	var rewound ledger.Range
 	// The broker has not gone back if ledger and stream end where they did at the previous search.
-	if !w.endsLike(&s.previous) {
+	if !check.endsLike(&s.previous) {
 		all := ledger.Range{First: 1, Last: math.MaxInt64}
 		rewound, err = receipts.Suffix(ctx, all, func(e ledger.Entry) (bool, error) {
-			w.last = cmp.Or(w.last, e) // Suffix asks about the last receipt first
-			return present{reader, s.opening}.overwrites(ctx, receipts, e)
+			check.last = cmp.Or(check.last, e) // Suffix asks about the last receipt first
+			return present{reader: reader, opening: s.opening}.overwrites(ctx, receipts, e)
 		})
 		if err != nil {
-			return w, err
+			return check, err
 		}
 	}
-	left := ledger.Range{First: max(w.Before.FirstSeq, 1), Last: w.Observed.Head()} // since the last observation
+	// left is what has gone from the start of the stream since the last observation.
+	left := ledger.Range{First: max(check.Before.FirstSeq, 1), Last: check.Observed.Head()}
 	// If the search for a purge fails, the rewind is still returned beside the error.
 	purged, err := findPurged(ctx, receipts, reader, left)
-	losses := []ledger.Loss{{Range: rewound, Chunk: w.newest, Rewound: true}, {Range: purged, Chunk: w.newest}}
+	losses := []ledger.Loss{{Range: rewound, Chunk: check.newest, Rewound: true}, {Range: purged, Chunk: check.newest}}
 	for _, loss := range losses {
 		if !loss.Empty() {
-			w.Losses = append(w.Losses, loss)
+			check.Losses = append(check.Losses, loss)
 			h.Lose(loss)
 		}
 	}
-	return w, err
+	return check, err
 }
 
 // endsLike reports whether ledger and stream end where they did at an earlier search. A broker that has gone back has

@@ -243,14 +243,14 @@ func (c *Comparison) appendEntries(ctx context.Context, additions *extsort.Sorte
 // It appends a chunk for each table that lacked a baseline, and one for the sequences that were unaccounted for when
 // the comparison began.
 func (c *Comparison) closeHoles(ctx context.Context, oldestOwed int64) error {
-	var ranges []ledger.Chunk
+	var chunks []ledger.Chunk
 	for i, t := range c.Rows.Tables {
 		if !c.hasBaseline[i] {
-			ranges = append(ranges, ledger.Chunk{Baseline: t.Table.String()})
+			chunks = append(chunks, ledger.Chunk{Baseline: t.Table.String()})
 		}
 	}
 	if open := c.Unaccounted(ledger.Range{First: 1, Last: c.before.LastSeq}); !open.Empty() {
-		ranges = append(ranges, ledger.Chunk{Stream: c.streamID(), Range: open})
+		chunks = append(chunks, ledger.Chunk{Stream: c.streamID(), Range: open})
 	}
 	// The rows of a half detached partition have got no entries, so their times are noted as forgotten.
 	unseen, err := c.unseen(ctx, oldestOwed)
@@ -268,7 +268,7 @@ func (c *Comparison) closeHoles(ctx context.Context, oldestOwed int64) error {
 		if h.UnrecordedThrough <= c.before.LastSeq {
 			h.UnrecordedThrough = 0
 		}
-		return c.ledger.Append(ctx, ranges...)
+		return c.ledger.Append(ctx, chunks...)
 	})
 }
 

@@ -111,10 +111,10 @@ func (s *Set) readInSnapshot(ctx context.Context, cfg servers.Config, do func(co
 	}
 	s.watcher = watch(ctx, cfg, s.conn.PgConn(), pid)
 	err = s.readFor(ctx, do)
-	released := s.Release(ctx)
+	errRelease := s.Release(ctx)
 	switch {
 	case err == nil:
-		return released
+		return errRelease
 	case ctx.Err() == nil && s.Interrupted() != nil: // err is only how the work has noticed
 		return s.Interrupted()
 	}
