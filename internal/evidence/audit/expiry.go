@@ -148,9 +148,9 @@ func (a *Auditor) expireSegment(
 	return true, nil
 }
 
-// checkAccounted searches the expired part of the ledger for holes, until it has once found none. Release 0.4.0 has
-// opened such holes, since its expiry dropped some placeholders. A find sets a.unexplained, so that a sweep from a
-// snapshot closes them. Left to the daily sweep, they would make the events of a slot that is lost meanwhile unknown.
+// checkAccounted searches the expired part of the ledger for holes, once. Release 0.4.0 has opened such holes, since
+// its expiry dropped some placeholders. Finding one sets a.unexplained, so that a sweep from a snapshot closes them.
+// Left to the daily sweep, they would make the events of a slot that is lost meanwhile unknown.
 func (a *Auditor) checkAccounted(ctx context.Context, conn *pgx.Conn, now *facts) (err error) {
 	if a.position.AccountedChecked || a.unexplained {
 		return nil

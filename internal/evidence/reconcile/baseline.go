@@ -50,8 +50,7 @@ func Baseline(
 			completions = append(completions, ledger.Chunk{Baseline: one.Table.String()})
 		}
 		return Update(ctx, l, cfg.Slot, s, func(h *ledger.Header) error {
-			// No stream was ever observed either, so the ledger is as old as the slot, and has all that the slot
-			// delivers.
+			// If no stream was ever observed either, the slot is not older than its ledger.
 			if first && len(h.Streams) == 0 {
 				h.Since = s.ServedSince(cfg.Slot)
 				h.Inherited = false

@@ -107,8 +107,8 @@ func (e *Evidence) whereabouts(receipt *proof) verdict.Whereabouts {
 	// The receipt is of a former stream, and later than its last observation, so only the limits of that time are
 	// known.
 	unobserved := !current && sequence > history.LastSeq && history.MayHaveRemoved(receipt.entry(), e.Rows.Now)
-	// ExpiredThrough reaches FirstSeq only in a stream that removes messages from anywhere. If such a stream was
-	// deleted, nothing tells whether the message had left before, which makes it Undecidable.
+	// In a stream that removes messages from anywhere, ExpiredThrough also covers sequences from FirstSeq on. If such a
+	// stream was deleted, nothing tells whether their messages had left before, which makes them Undecidable.
 	return verdict.Whereabouts{
 		Lost:        history.Lost(receipt.Chunk, sequence),
 		Unseen:      errors.Is(e.Unreadable, errNoConnection),

@@ -22,7 +22,7 @@ func (c *Comparison) LookFurther(ctx context.Context) error { return c.read(ctx,
 func (e *Evidence) nearSameIDs() func(ledger.Span) bool {
 	const minute = int64(time.Minute / time.Microsecond)
 	var minutes []int64 // ascending
-	// Only a glance needs this, because no second look follows it. With unique ids there is no such row.
+	// Only a glance needs this, because no second look follows it by itself. With unique ids there is no such row.
 	if e.Selection.glance && !e.Rows.Unique {
 		// The join that follows reports an error of the cursor.
 		for rows := e.Rows.Sorted(); rows.Peek() != nil; {

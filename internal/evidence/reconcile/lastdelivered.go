@@ -62,7 +62,8 @@ func (c *Comparison) KeepsRows(ctx context.Context) (rows verdict.KeptRows, last
 	} else {
 		// Nothing names the last delivered event, so the stream's end stands in for its sequence.
 		last.sequence = c.Observed.LastSeq
-		rows.Fewer = c.Rows.Len() < c.Observed.LastSeq-c.Observed.Messages // than the messages that the stream has removed
+		// Fewer: the tables have fewer rows than the stream has removed messages.
+		rows.Fewer = c.Rows.Len() < c.Observed.LastSeq-c.Observed.Messages
 	}
 	if rows.LastKept && c.SlotGone && !c.State.Outage(c.Slot).Gap { // no further evidence changes the verdict
 		return rows, last.committed, nil
