@@ -130,8 +130,8 @@ func (e *effectCheck) redeliveredText(b *effects.Balance) string {
 		human.Plural(int(b.Redelivered), "lost event", "lost events"), e.flags()) + unknownText(b)
 }
 
-// discardedText tells what a redelivery has done with the rolled-back events, "" if there were none. They stay
-// undiscarded only if the table inbox_discarded is missing.
+// discardedText tells what a redelivery has done with the rolled-back events, "" if there were none. If there were some
+// and none was discarded, it concludes that the table inbox_discarded is missing.
 func discardedText(b *effects.Balance) string {
 	switch n := b.Counts[effects.RolledBack]; {
 	case b.Discarded > 0:

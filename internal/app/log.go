@@ -20,8 +20,9 @@ const (
 	logJSON   = "json"
 )
 
-// newLogger returns a logger in the given format. It adds the runbook's section to each warning and error that has a
-// code. complete adds the invocation's flags to the relay commands in a fix.
+// newLogger returns a logger in the given format. It adds the runbook's section to warnings and errors that have a
+// code. Except in JSON, a warning whose fix was logged lately has neither that fix nor the section. complete adds the
+// invocation's flags to the relay commands in a fix.
 func newLogger(w io.Writer, style human.OutputStyle, level, format string, complete func(string) string) *slog.Logger {
 	var l slog.Level
 	if err := l.UnmarshalText([]byte(level)); err != nil {

@@ -55,8 +55,8 @@ func (cfg runConfig) lastWord(err error) error {
 	return &exitError{code: e.code}
 }
 
-// tune limits the Go runtime to one processor, and sets its memory limit to 11/8 of --window-bytes, but at least 88
-// MiB. GOMAXPROCS and GOMEMLIMIT in the environment take precedence.
+// tune limits the Go runtime to one processor, and sets its memory limit to 11/8 of --window-bytes, but at least
+// 88 MiB. GOMAXPROCS and GOMEMLIMIT in the environment take precedence.
 func (cfg runConfig) tune(env map[string]string) {
 	// One goroutine does most of the work, helped by a few of the client library. On one processor they take turns and
 	// handle messages in batches. On several processors they wake each other for every message: with PostgreSQL and

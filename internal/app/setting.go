@@ -100,7 +100,7 @@ func (r *reader) none(s *setting) bool {
 }
 
 // textOrNone returns the value of an optional setting, or its default if it is not given. Unlike text, it counts an
-// empty value as given, and returns it: --listen ” means no listener, not the default one.
+// empty value as given, and returns it: --listen "" means no listener, not the default one.
 func (r *reader) textOrNone(s *setting) (text string, given bool) {
 	values, given := r.raw(s)
 	switch {

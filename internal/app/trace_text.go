@@ -192,7 +192,7 @@ func (c common) find(ctx context.Context, id string) finding.List {
 		next = command + " --since 24h  # looks at more messages"
 	}
 	for _, one := range unjoin(err) {
-		if errors.Is(one, balance.ErrMost) || ctx.Err() != nil { // too many messages, or the request has ended
+		if errors.Is(one, balance.ErrMost) || ctx.Err() != nil { // too many messages, or the search's time is up
 			next = command + "  # looks further than this page"
 			continue
 		}

@@ -128,8 +128,8 @@ func (a *app) watched() bool {
 }
 
 // progress returns a function that keeps one line on stderr up to date, and does nothing unless that is a terminal. The
-// line has doing, and then done: as a percentage of the total of, or as a count if that total is 0. A call with ("", 0,
-// 0) removes the line.
+// line shows the text doing, and then how much is done: as a percentage, or as a count if the total (of) is 0.
+// A call with ("", 0, 0) removes the line.
 func (a *app) progress() func(doing string, done, of uint64) {
 	if !a.watched() {
 		return func(string, uint64, uint64) {}

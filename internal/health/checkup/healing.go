@@ -45,7 +45,7 @@ func (s *inspection) checkHealing(ctx context.Context) (l finding.List, heals bo
 	default:
 		lossless, lossy := healing.Predict(facts, ids)
 		l.OK(about, "would --on-slot-lost repair heal a failover? %s", predictionText(lossless, lossy))
-		// Both are refusals, and a refusal without a rule is none.
+		// Rule names the rule that would refuse the repair, and is empty if none would.
 		heals = lossless.Rule == "" && lossy.Rule == ""
 	}
 	return l, heals

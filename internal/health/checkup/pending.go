@@ -36,8 +36,9 @@ type rowEstimate struct {
 const EstimateMost = 10_000
 
 // estimateRows estimates the pending events: it counts, up to EstimateMost, the rows of all tables that were created
-// after the commit of the newest stored event. If one table cannot be counted, as without an index on created_at, the
-// result is unknown and has that table's reason. On a standby it is unknown without a reason.
+// after the commit of the newest stored event. It does not count without an index on created_at, because it would read
+// the whole table. If one table cannot be counted, the result is unknown and has that table's reason. On a standby it
+// is unknown without a reason.
 func (s *inspection) estimateRows(ctx context.Context, conn *pgx.Conn) (all rowEstimate) {
 	switch {
 	case s.state.InRecovery:

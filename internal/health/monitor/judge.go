@@ -35,7 +35,7 @@ const behindAfter = 10 * time.Second
 // short pauses cannot hide a stall.
 //
 // WaitingFor is the fault that keeps the relay from working, Untried means that it has not yet found out whether it
-// could lead, and UnreadSince is set while there is flushed WAL that PostgreSQL has not sent.
+// could lead, and UnreadSince is set once flushed WAL has stayed unread from one check to the next.
 func judgeSelf(s pump.Status, now time.Time) verdict {
 	since := func(t time.Time) time.Duration { return now.Sub(t).Round(time.Second) }
 	lag, lagKnown := s.Lag(now)

@@ -5,7 +5,7 @@
 //
 // # Tests
 //
-// Its tests are in other packages:
+// Most of its tests are in other packages:
 //
 //	go test ./internal/app -run 'Runbook|Explain'
 package runbook
