@@ -55,7 +55,7 @@ type attempt struct {
 }
 
 // call calls the handler, and records in the attempt its error and the state in which it has left the transaction. It
-// returns nil if the caller is to commit: the handler has succeeded, and has not committed or rolled back itself.
+// returns nil if the caller is to commit: the handler has succeeded, and has left a transaction open.
 func (a *attempt) call(ctx context.Context, tx pgx.Tx, handle func(pgx.Tx) error) error {
 	a.called = true
 	a.failure = handle(a.watch(tx))

@@ -25,7 +25,7 @@ func (s *service) precedesStart(d *delivery) bool {
 
 // discardHistory returns the events of fresh that are to be handled, and overwrites that slice. fresh has the events
 // that tx has claimed. Those that were committed before the service's start, and sent by a repair, are not wanted: it
-// marks them as discarded, and records them in inbox_discarded. last has the aggregates' last numbers.
+// marks them as discarded, and records them in inbox_discarded. It also raises their aggregates' last numbers in last.
 func (r *runner) discardHistory(
 	ctx context.Context, tx pgx.Tx, fresh []*delivery, last map[string]int64,
 ) ([]*delivery, error) {

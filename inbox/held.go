@@ -54,7 +54,8 @@ func (s *service) serveHeld(ctx context.Context) {
 			r.repeatedLog().Warn("inbox_held could not be read, trying again", "reason", err, "pause", serverMaxPause)
 			wait(ctx.Done(), serverMaxPause)
 		}
-		// Many queues that are not due must not keep the database busy: searches get at most a fifth of the time.
+		// Many queues that are not due must not keep the database busy: searches that load nothing get at most a fifth
+		// of the time.
 		if loaded == 0 {
 			wait(ctx.Done(), 4*time.Since(began))
 		}

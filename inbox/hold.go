@@ -38,8 +38,9 @@ const (
 )
 
 // queueHeldCheck adds the query for the held aggregates of a batch: those whose events must wait behind a queue in
-// inbox_held or, with Hold, behind a dead letter. It returns an empty set, which is filled when the statements run, or
-// nil if no aggregate can be held.
+// inbox_held or, with Hold, behind a dead letter. Events that come from inbox_held wait only behind a dead letter, with
+// or without Hold. It returns an empty set, which is filled when the statements run, or nil if no aggregate can be
+// held.
 //
 // The query must be a statement after the claim: the claim may have waited for the transaction that set an earlier
 // event aside, and only a new snapshot shows that.

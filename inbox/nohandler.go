@@ -64,8 +64,8 @@ type unhandled struct {
 }
 
 // observe records the present filter and position of a JetStream consumer, by which hopeless tells whether a subject is
-// new. The subjects of the first look count as abandoned: no newer replica has added them, so none is expected to bring
-// their handlers.
+// new. The subjects of the first look count as abandoned: they were in the filter at this replica's start, so their
+// events wait for no newer one.
 func (u *unhandled) observe(info *jetstream.ConsumerInfo) {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -17,9 +17,9 @@ func (r *runner) missedDelivery() {
 	}
 }
 
-// resumeWhenComplete runs until ctx ends. The lanes pause whenever a delivery has not reached this runner, so that no
-// later event overtakes it. This ends each such pause once the lanes hold every event that JetStream wants an ack for,
-// or awaitUnacked has given up.
+// resumeWhenComplete runs until ctx ends. On a pinned consumer the lanes pause whenever a delivery has not reached this
+// runner, so that no later event overtakes it. This ends each such pause once the lanes hold every event that JetStream
+// wants an ack for, or awaitUnacked has given up.
 func (r *runner) resumeWhenComplete(ctx context.Context, ackWait time.Duration) {
 	for {
 		select {

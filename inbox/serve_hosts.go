@@ -45,8 +45,8 @@ func (s *silentHosts) recent(now time.Time) silences {
 }
 
 // watch wraps the DialFunc of a connection. If an address leaves a login or a cancel request unanswered for the connect
-// timeout, the wrapper records it as silent, and closes the socket to end the wait. pgx would give a cancel request 15
-// s, during which the broken connection keeps its place in the pool.
+// timeout, the wrapper records it as silent, and closes the socket to end the wait. pgx would wait 15 s for a cancel
+// request, during which the broken connection keeps its place in the pool.
 func (s *silentHosts) watch(conn *pgx.ConnConfig) {
 	dial := conn.DialFunc
 	limit := conn.ConnectTimeout

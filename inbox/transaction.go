@@ -53,10 +53,11 @@ func (r *runner) opening(f *flight) *pgx.Batch {
 	return b
 }
 
-// transact runs statements and then do, if it is not nil, in a transaction, and commits. It returns a *lostError if the
-// connection broke or was of no use. Unlike with the function transact, ctx needs no deadline: the transaction is
-// marked, so that the next replica can end it (evict.go), and it is listed in r.flights, so that it is interrupted when
-// its server is replaced (failover.go).
+// transact runs statements and then do, if it is not nil, in a transaction, and commits. It returns a *lostError if
+// there was no connection, if it broke, or if its session was read-only or had lost the inbox's tables to a handler's
+// SET. Unlike with the function transact, ctx needs no deadline: the transaction is marked, so that the next replica
+// can end it (evict.go), and it is listed in r.flights, so that it is interrupted when its server is replaced
+// (failover.go).
 func (r *runner) transact(ctx context.Context, statements *pgx.Batch, do func(pgx.Tx) error) error {
 	beginning, f := r.flights.start(ctx)
 	opening := r.opening(f)

@@ -57,8 +57,8 @@ func (c *Column) Instant() string {
 // Nearest returns the column that a misspelt name most likely means, or "".
 func (t *Table) Nearest(name string) (nearest string) {
 	fold := func(s string) string { return strings.ToLower(strings.NewReplacer("_", "", `"`, "").Replace(s)) }
-	// A match may differ in a third of the letters, or in two, but never in more than half. A column must
-	// be nearer than toBeat, hence the + 1.
+	// A match may differ in a third of the letters, or in two, but never in more than half. A column must be nearer
+	// than toBeat, hence the + 1.
 	toBeat := min(len(name)/2, max(2, len(name)/3)) + 1
 	for _, c := range t.Columns {
 		if d := levenshtein.ComputeDistance(fold(name), fold(c.Name)); d < toBeat {

@@ -23,8 +23,8 @@ func (c *creation) countEarlier(ctx context.Context, snapshot string, created *C
 	created.ResendSQL = resend
 }
 
-// countIn counts the rows of all served tables in an exported snapshot, after it has let OnFirstServed read them there.
-// If there are rows, resend is the statement that inserts them again for the slot to deliver.
+// countIn counts the rows of all served tables in an exported snapshot, after it has let OnFirstServed read the new
+// tables there. If there are rows, resend is the statement that inserts them again for the slot to deliver.
 func (c *creation) countIn(ctx context.Context, snapshot string) (n int64, resend string, err error) {
 	options := pgx.TxOptions{IsoLevel: pgx.RepeatableRead, AccessMode: pgx.ReadOnly}
 	err = pgx.BeginTxFunc(ctx, c.conn, options, func(tx pgx.Tx) error {

@@ -146,7 +146,7 @@ func parseComment(comment string) (m Mark, others string) {
 			continue
 		}
 		end := at + int(decoder.InputOffset())
-		isRecord := strings.Contains(comment[at:end], `"slots"`) // any JSON object decodes, but a record has this key
+		isRecord := strings.Contains(comment[at:end], `"slots"`) // other JSON can decode too; a record has this key
 		if isRecord {
 			found.init()
 			found.absorb(m)

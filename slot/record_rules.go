@@ -83,9 +83,9 @@ func firstCause(rules []rule) cause {
 	return cause{}
 }
 
-// assess applies the rules to the slot's record and the present. It returns three causes, each of which falls back on
-// the one before: newGap, which a relay has yet to record; gap, why events may be only in the table; and broken, why
-// the slot's position is no proof of delivery. The first rule that applies gives the cause, and a zero cause means that
+// assess applies the rules to the slot's record and the present. It returns three causes, each of which includes the
+// one before: newGap, which a relay has yet to record; gap, why events may be only in the table; and broken, why the
+// slot's position is no proof of delivery. The first rule that applies gives the cause, and a zero cause means that
 // none does.
 func (p past) assess() (a assessment) {
 	stream := firstCause(p.streamRules())

@@ -132,8 +132,9 @@ func (c *creation) recordFilled(ctx context.Context, created *Created, start pgl
 }
 
 // filled returns the Begin to record after a repair with the outcome f, for a slot that delivers from the LSN begin on.
-// It first parks the events that can never be stored. The Begin is settled if no row from before relay's service is
-// left unsent, and has a gap if events may still be missing. A refusal to park is no error.
+// It first parks the events that can never be stored. If events may still be missing, the Begin has a gap and is not
+// settled. A refusal to park is no error, but also leaves it unsettled. Otherwise it is settled if no row from before
+// relay's service is left unsent, or if the former begin was settled.
 func (s State) filled(ctx context.Context, conn *pgx.Conn, cfg Config, begin pglogrepl.LSN, f Filled) (Begin, error) {
 	b := s.beginAt(begin, f.Incomplete)
 	var err error
