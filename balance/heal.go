@@ -106,9 +106,9 @@ func (h Heal) runIfDue(ctx context.Context, seen slot.State) (done *Plan, err er
 	return done, err
 }
 
-// attempt inspects the slot, and repairs it unless a relay has taken it or the server is a standby. A refusal is only a
-// warning if the slot can still deliver. A failure is recorded for status, unless it is a refusal, a migration's
-// interruption or the end of ctx.
+// attempt inspects the slot, and repairs it unless a relay has taken it or the server is a standby. If the slot can
+// still deliver, a refusal is logged and not returned. A failure is recorded for status, unless it is a refusal, a
+// migration's interruption or the end of ctx.
 func (h *healer) attempt(ctx context.Context) (done *Plan, err error) {
 	h.state, err = h.state.Reinspect(ctx, h.conn, h.Slot)
 	if err != nil {

@@ -38,8 +38,8 @@ func (h *healer) showsSkippedEvents(c *comparison) bool {
 	return neverStored || h.state.Recreated(h.Slot) && c.mayHaveSkipped()
 }
 
-// letSlotStay stores what must precede delivery from a slot that has skipped none of the compared rows: the duty to
-// sweep the rows that were not compared, and for a recreated slot the note that it was examined.
+// letSlotStay stores what must precede delivery from a slot that has skipped none of the compared rows: after the
+// short path the duty to sweep the older rows, and for a recreated slot the note that it was examined.
 func (h *healer) letSlotStay(ctx context.Context, c *comparison) error {
 	if err := h.mayLeaveRest(ctx, c); err != nil {
 		return err

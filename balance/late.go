@@ -13,9 +13,9 @@ import (
 	"github.com/relay/relay/internal/evidence/verdict"
 )
 
-// SendLate is the leader's part of a repair that has compared only the recent rows. It compares a slice of the older
-// rows, and sends those that were never stored and are not parked. It returns how many it has sent, and how many others
-// there still lack their events.
+// SendLate is the leader's part of a repair that has compared only the recent rows. It compares a slice in which
+// the audit has found missing events, and sends the rows that were never stored and are not parked. It returns how many
+// it has sent, and how many others there still lack their events.
 //
 // It compares under the repair's lock, so no other repair can have sent them in between (I12). After a migration it
 // compares again itself, because the audit's next pass would not miss the rows that the migration has destroyed.

@@ -53,7 +53,7 @@ func (t *turn) recent(ctx context.Context) error {
 		return err
 	}
 	from, moments := passStart(t.position.Moments, at)
-	closed := moments[0].At // this pass sees every row that was written before
+	closed := moments[0].At // every row that was written before this time is visible to this pass
 	rows := rowset.Slice{From: from.At.Add(-healing.Margin).UnixMicro(), To: at.At.Add(healing.Margin).UnixMicro()}
 	rows, tally, err := t.catchUp(ctx, rows, closed)
 	if err != nil {

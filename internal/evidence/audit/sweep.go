@@ -310,7 +310,7 @@ func (a *Auditor) finishSweep(ctx context.Context, conn *pgx.Conn, now *facts, s
 	}
 	a.restarts = rowset.Restarts{}
 	if s.err != nil {
-		// The pause is ten times as long as the sweep has taken.
+		// The pause is ten times as long as the sweep has taken, but at most longestRetry.
 		a.sweepRetry = time.Now().Add(min(10*now.At.Sub(s.start.At), longestRetry))
 		return s.err
 	}

@@ -104,8 +104,8 @@ func (h StreamHistory) continuedBy(o Observation) bool {
 // observe returns the history with the observation o added. stale means that observations were lost in between.
 //
 // It first classifies the messages that have left since the last observation. They count as expired if the limits
-// explain their absence, or have changed meanwhile. They are doubtful if the limits only may explain it. It then makes
-// o the last observation.
+// explain their absence, or if the limits have changed and no observation was lost. They are doubtful if the limits
+// only may explain it. It then makes o the last observation.
 func (h StreamHistory) observe(o Observation, stale bool) StreamHistory {
 	limits := LimitsOf(o.State)
 	head := o.Head() // every message up to this sequence is gone

@@ -30,7 +30,6 @@ func (l Ledger) Refresh(ctx context.Context, v *View) error {
 		return err
 	}
 	unchanged := newest == v.Newest && index.Tail() == v.Index.Tail()
-	// v.sealed means that the tail was found to fill no segment. That holds until the tail changes.
 	*v = View{Index: index, Newest: newest, sealed: v.sealed && unchanged}
 	if !v.sealed {
 		v.Index, v.sealed, err = l.seal(ctx, index)

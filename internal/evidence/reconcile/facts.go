@@ -51,8 +51,8 @@ func (e *Evidence) rowFacts(g *group) verdict.Row {
 	r := g.row
 	t := &e.Rows.Tables[g.row.Source]
 	_, parked := e.parked[r.Key]
-	// Late means that the wait for the slot has run out, which is then known to have confirmed only the transactions
-	// older than passed. afterHoles is the oldest transaction with a row whose message follows all holes.
+	// Late means that the wait for the slot has run out, and the slot is then known to have confirmed only the
+	// transactions older than passed. afterHoles is the oldest transaction with a row whose message follows all holes.
 	return verdict.Row{
 		Created: r.Created, Stamp: uint32(r.Stamp), UUID: r.UUID, Shared: g.shared, Parked: parked,
 		ParkedAsReused: parked && e.reused[r.Key],

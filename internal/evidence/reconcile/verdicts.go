@@ -146,7 +146,8 @@ func (c *Comparison) compareWholeRows(ctx context.Context, open []rowEvidence, v
 				return err
 			}
 		}
-		// unlocked marks the selection of a sweep, beside which retention can delete a row and the leader its receipt.
+		// unlocked marks a sweep without a snapshot, during which retention can delete a row, and the leader its
+		// receipt.
 		if fetched || !c.Selection.unlocked {
 			v, _ := c.judge(&open[i])
 			visit(v, &open[i])

@@ -13,8 +13,8 @@ type Whereabouts struct {
 }
 
 // Fate tells what became of a receipt's message, supposing that it was not read. It is Removed if the stream is known
-// to have lost its sequence, and Stored if nothing shows that it is gone. Otherwise it is Expired if the stream's
-// limits explain its absence, Unknown if they only may, and Removed if they do not.
+// to have lost its sequence, and Stored if nothing shows that it is gone. Otherwise, unless it is Undecidable and so
+// Unknown, it is Expired if the stream's limits explain its absence, Unknown if they only may, and Removed if not.
 func (w Whereabouts) Fate() Kind {
 	switch {
 	case w.Lost, w.BeyondEnd:

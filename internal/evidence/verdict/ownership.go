@@ -148,8 +148,8 @@ const (
 )
 
 // backdatedRow holds if the row's created_at is long before the event's commit, the event has no receipt, and a restore
-// or a promotion may have let the id be issued again. The application then sets created_at itself, so only the content
-// tells the event's row from a later one with its id.
+// or a promotion may have let the id be issued again. Neither a receipt nor created_at can then tell the event's row
+// from a later one with its id.
 func (c candidate) backdatedRow() bool {
 	timed := c.Created != 0 && !c.Repair && !c.Foreign // such messages do not tell when the row was committed
 	created := c.Created
