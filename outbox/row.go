@@ -163,7 +163,7 @@ func (unsetColumnError) Unwrap() error { return ErrTemplate }
 
 // check returns a *PoisonError if the relay could never store the draft, whose values addFields and addColumns have put
 // into the decoder's cells. It builds the event as the relay will, and checks its size, with room for what jsonb adds
-// to the payload.
+// to the payload. If the subject needs a column that the draft does not set, the error is an unsetColumnError.
 func (e *encoder) check(d *Draft) error {
 	dec := e.decoder
 	// A template can use a column that neither Draft.Columns nor a part of the event fills. {schema} and {table} then
@@ -209,7 +209,7 @@ func jsonbGrowth(text []byte) (n int) {
 		case (c == 'e' || c == 'E') && i > 0 && text[i-1] >= '0' && text[i-1] <= '9': // a number's exponent
 			exponent := 0
 			for _, d := range bytes.TrimLeft(text[i+1:], "+-") {
-				if d < '0' || d > '9' || exponent > 1<<20 { // no overflow: PostgreSQL refuses so large an exponent
+				if d < '0' || d > '9' || exponent > 1<<20 { // against an overflow; PostgreSQL accepts less
 					break
 				}
 				exponent = 10*exponent + int(d-'0')

@@ -58,7 +58,8 @@ func (t Table) Includes(one Table) bool {
 const maxNameBytes = 63 // PostgreSQL's NAMEDATALEN - 1
 
 // parseIdentifiers splits an SQL name at its dots, and returns nil if it is malformed. A part in double quotes is taken
-// literally, with "" for one quote. Any other part is folded to lower case, and may have no ASCII but plainRunes.
+// literally, with "" for one quote. Any other part is folded to lower case, and its ASCII characters must be among
+// plainRunes.
 func parseIdentifiers(s string) (parts []string) {
 	for {
 		var part string

@@ -76,8 +76,8 @@ type Config struct {
 }
 
 // setup returns the parts of the stored set-up that c gives. A zero field means the stored value, so Failover stays nil
-// unless it is set, and empty Tables become nil. Columns and Headers stay empty but not nil if they are: that means
-// none.
+// unless it is set, and empty Tables become nil. For Columns and Headers, an empty slice that is not nil means none, so
+// it stays as it is.
 func (c Config) setup() setup.Setup {
 	s := setup.Setup{
 		Publication: c.Publication, Tables: append([]string(nil), c.Tables...), Layout: c.Layout,

@@ -208,7 +208,7 @@ func (b *batches) receive(m *nats.Msg) {
 		b.done = batch
 		b.answered.Add(1)
 	}
-	// Only the first refusal is kept, and no ack counts after it. For an ack this swaps nil for nil, as a test.
+	// Only the first refusal is kept, and no ack counts after it. For an ack, failure is nil: the swap only tests.
 	noEarlierRefusal := b.refused.CompareAndSwap(nil, failure)
 	if noEarlierRefusal && failure == nil {
 		b.placed.Store(due)

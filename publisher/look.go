@@ -36,7 +36,7 @@ func (p *Publisher) Probe(ctx context.Context) (s stream.State, newest *stream.M
 
 // usable returns an error if relay could not publish on the connection: the user lacks a permission, or the stream
 // cannot be inspected or is unfit. It also returns the stream's state, and its newest message under relay's subjects as
-// far as [stream.State.NewestUnder] finds one.
+// far as [stream.State.NewestUnder] finds one. Under the stream fence, any relay's message at the end goes first.
 func (c Config) usable(ctx context.Context, nc *nats.Conn) (s stream.State, newest *stream.Message, err error) {
 	if err := c.permitted(ctx, nc); err != nil {
 		return s, nil, err

@@ -111,8 +111,8 @@ func (p *Publisher) pass() {
 }
 
 // pop takes the oldest event out of the window, and reports it to Config.Stored with its sequence in the stream. If
-// only a duplicate ack vouches for it (uncompared), Config.Duplicate gets it instead. Sequence 0 means that the event
-// was left out, and it is not reported.
+// only a duplicate ack vouches for it (uncompared), Config.Duplicate gets it instead, if that is set. Sequence 0 means
+// that the event was left out, and it is not reported.
 func (p *Publisher) pop(sequence uint64) {
 	s := p.window.at(p.window.stored + 1)
 	tell := p.cfg.Stored

@@ -95,7 +95,7 @@ func (p *Publisher) Store(ctx context.Context, s Supply) error {
 		default:
 		}
 	})
-	// The tail need not be searched for, as in a relay's session: the stream has none of the events up to s.Behind.
+	// Unlike a relay's session, a repair need not search for the tail's start: it is after the sequence s.Behind.
 	p.fresh = false
 	p.last = s.Behind
 	p.before = s.Before

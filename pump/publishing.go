@@ -9,7 +9,7 @@ import (
 )
 
 // collect lets the publisher process the broker's responses. It calls stored if more events are stored than before, and
-// pauses publishing if a response or a timeout has ended the epoch.
+// pauses publishing if a fault has ended the epoch. No pause follows a duplicate or a routine refusal.
 func (l *leader) collect(now time.Time) {
 	before := l.publisher.Stored()
 	var oldest outbox.Event // the oldest pending event; a copy, because Collect frees its place in the window

@@ -90,7 +90,7 @@ func queryText(ctx context.Context, tx any, query string) (text []byte, err erro
 	case pgx.Tx:
 		err = tx.QueryRow(ctx, query).Scan(&text)
 	case interface {
-		driver.Tx // never called: a pool lacks these methods
+		driver.Tx // never called; it keeps out a pool, which lacks these methods
 		QueryRowContext(context.Context, string, ...any) *sql.Row
 	}:
 		err = tx.QueryRowContext(ctx, query).Scan(&text)

@@ -57,8 +57,8 @@ func touched(filters []string, pattern string) bool {
 	return false
 }
 
-// overlaps reports whether filter matches at least one subject that pattern matches. Both are split into tokens. The
-// only wildcard of pattern is ">", as in the results of [Pattern].
+// overlaps reports whether filter matches at least one subject that pattern matches. Both are split into tokens. In
+// pattern, only ">" counts as a wildcard; [Pattern] makes no other.
 func overlaps(filter, pattern []string) bool {
 	for i := 0; i < len(filter) && i < len(pattern); i++ {
 		if filter[i] == ">" || pattern[i] == ">" {
