@@ -46,7 +46,8 @@ func (s Config) DatabaseFor(ctx context.Context) (*pgx.ConnConfig, error) {
 	ctx, cancel := context.WithTimeout(ctx, QuestionTimeout)
 	defer cancel()
 	conn, err := s.connectPrimary(ctx, config)
-	// A primary without a free connection still takes replication connections, which have a limit of their own.
+	// A primary without a free connection still takes replication connections, which have a limit of their own. So the
+	// caller gets the host that was last found writable.
 	if last, known := lastPrimary.Load(where(config)); known && NoFreeConnection(err) {
 		config = narrow(config, last.(address))
 		return config, s.beforeConnect(ctx, config)
@@ -108,6 +109,7 @@ func (s Config) reparse() (*pgx.ConnConfig, error) {
 	return config, nil
 }
 
+// beforeConnect runs the caller's hook, if there is one, within the connect timeout. The hook may change config.
 func (s Config) beforeConnect(ctx context.Context, config *pgx.ConnConfig) error {
 	if s.BeforeConnect == nil {
 		return nil
@@ -120,7 +122,8 @@ func (s Config) beforeConnect(ctx context.Context, config *pgx.ConnConfig) error
 	return nil
 }
 
-// dial connects to a single host.
+// dial runs the BeforeConnect hook, and connects to a single host. To a refused login it adds what is known about the
+// password's source.
 func (s Config) dial(ctx context.Context, config *pgx.ConnConfig) (*pgx.Conn, error) {
 	if err := s.beforeConnect(ctx, config); err != nil {
 		return nil, err

@@ -106,9 +106,10 @@ func addresses(c *pgx.ConnConfig) (list []address) {
 	return list
 }
 
-// narrow returns the settings for one of the hosts.
+// narrow returns a copy of the settings for all hosts that connects only to one of them.
 func narrow(all *pgx.ConnConfig, to address) *pgx.ConnConfig {
 	c := all.Copy()
+	// The driver may make several attempts at one host: with sslmode=prefer, one with TLS and one without.
 	own := slices.DeleteFunc(attempts(c), func(f *pgconn.FallbackConfig) bool { return to != address{f.Host, f.Port} })
 	c.Host = to.host
 	c.Port = to.port

@@ -18,8 +18,9 @@ import (
 // [WithoutStream].
 type Observation struct{ slot.State }
 
-// WithStream completes a state with the facts that only the stream has. The stream is zero if it is not known, and
-// newest is nil if no message could be read.
+// WithStream returns the slot's state together with the facts that only the stream has: its identity, its oldest
+// message, and its newest one if this slot has sent that. of is zero if the stream is not known, and newest is nil if
+// no message could be read.
 func WithStream(s slot.State, cfg slot.Config, of stream.State, newest *stream.Message) Observation {
 	s.Stream, s.OldestStored = slot.Stream{Name: of.Name, Created: of.Created}, of.Oldest()
 	s.Newest = slot.Sent{}

@@ -55,7 +55,8 @@ type password struct {
 	running chan struct{} // closed at the end of the present run; nil if there is none
 }
 
-// set is the hook. It also watches the connection's errors, so that a refused password leaves the cache.
+// set is the hook for Config.BeforeConnect: it puts the command's output, which may be cached, into config.Password. It
+// also watches the connection's errors, so that a refused password expires at once.
 func (p *passwords) set(ctx context.Context, config *pgx.ConnConfig) error {
 	l := login{address{config.Host, config.Port}, config.User, config.Database}
 	value, err := p.get(ctx, l)
@@ -94,7 +95,7 @@ func (p *passwords) get(ctx context.Context, l login) (string, error) {
 		c = &password{}
 		p.cache[l] = c
 	}
-	age := now.Sub(c.issued)
+	age := now.Sub(c.issued) // beyond all limits if issued is zero: never fetched, or refused
 	if c.running == nil && age >= renewAfter && now.Sub(c.ran) >= rerunAfter {
 		c.running = make(chan struct{})
 		go p.renew(context.WithoutCancel(ctx), l, c) // others share the run, so it outlasts a caller that gives up
@@ -117,7 +118,8 @@ func (p *passwords) get(ctx context.Context, l login) (string, error) {
 	return c.value, c.err
 }
 
-// renew runs the command, and wakes those who wait for it. After a failure the old password stays.
+// renew runs the command, caches its result, and wakes the callers of get that wait for it. After a failure the old
+// password stays.
 func (p *passwords) renew(ctx context.Context, l login, c *password) {
 	value, err := runPasswordCommand(ctx, p.command, l)
 	p.mu.Lock()
@@ -132,7 +134,8 @@ func (p *passwords) renew(ctx context.Context, l login, c *password) {
 	c.running = nil
 }
 
-// runPasswordCommand never quotes the command's standard output.
+// runPasswordCommand runs the command with the login in PGHOST, PGPORT, PGUSER and PGDATABASE, and returns the one line
+// that it prints. An error never quotes the standard output, which may be a password.
 func runPasswordCommand(ctx context.Context, command string, l login) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
@@ -143,7 +146,7 @@ func runPasswordCommand(ctx context.Context, command string, l login) (string, e
 	}
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	cmd.Env = append(os.Environ(), "PGHOST="+l.host, "PGPORT="+strconv.Itoa(int(l.port)), "PGUSER="+l.user, "PGDATABASE="+l.database)
-	var stdout, stderr head
+	var stdout, stderr head // each keeps at most maxOutput bytes
 	cmd.Stdout = &stdout
 	cmd.Stderr = &stderr
 	cmd.WaitDelay = 5 * time.Second

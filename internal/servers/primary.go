@@ -61,6 +61,9 @@ type candidates []candidate
 
 // connectPrimary connects to the primary among several hosts. The driver would try one after the other, so that a
 // silent host uses up the caller's time, and would settle for a standby.
+//
+// The host that was last found writable is preferred, and then the order of the URL counts. A former primary is
+// refused; to know those, all hosts are inspected first unless one has answered lately.
 func (s Config) connectPrimary(ctx context.Context, all *pgx.ConnConfig) (*pgx.Conn, error) {
 	known := s.survey(all)
 	if known != nil && known.outOfTouch() {
@@ -98,8 +101,9 @@ func (s Config) connectPrimary(ctx context.Context, all *pgx.ConnConfig) (*pgx.C
 	return hosts[chosen].conn, nil
 }
 
-// onlyFull reports whether the last primary still is one, and merely has no free connection. That is no reason to turn
-// to another writable host. A replication connection has a limit of its own.
+// onlyFull reports whether h is the last primary, still is writable, and has failed merely for lack of a free
+// connection. That is no reason to turn to another writable host. It asks over a replication connection, which has a
+// limit of its own.
 func (s Config) onlyFull(ctx context.Context, all *pgx.ConnConfig, h candidate) bool {
 	if _, superseded := s.survey(all).successor(h.address); superseded || !h.last || !NoFreeConnection(h.err) {
 		return false
@@ -114,10 +118,11 @@ func (s Config) onlyFull(ctx context.Context, all *pgx.ConnConfig, h candidate) 
 	return roleOf(conn) == writable
 }
 
-// search dials until a host can be chosen, and returns its index, or -1. No dial outlasts it.
+// search dials until a host can be chosen, and returns its index, or -1. It leaves each result in the host's conn, err
+// and role, and the caller closes the connections. No dial outlasts it.
 //
 // The first host gets a head start, and the others are dialled once it has given an unusable answer or that time is
-// over. While patience lasts, a silent host keeps those after it from being chosen.
+// over. While patience lasts, a host that has not answered yet (silent) keeps those after it from being chosen.
 func (hosts candidates) search(ctx context.Context, dial func(context.Context, address) (*pgx.Conn, error)) int {
 	patience := patienceWithin(ctx)
 	var dialling sync.WaitGroup
@@ -175,8 +180,11 @@ func (hosts candidates) first(roles ...role) int {
 	return -1
 }
 
-// choose returns the index of the host to use, or -1 if there is none so far. The first writable host wins, but while
-// patient is set, not before all earlier hosts have answered.
+// choose returns the index of the host to use, or -1 if there is none so far. The hosts are in the order of preference,
+// so the last primary, if one is known, comes first.
+//
+// The first writable host wins, but while patient is set, not before all earlier hosts have answered. Without a
+// writable host it falls back on a read-only one, and if all are standbys, on the first.
 func (hosts candidates) choose(patient bool) int {
 	if i := hosts.first(silent, writable); patient && i >= 0 && hosts[i].role == silent {
 		return -1
@@ -195,8 +203,9 @@ func (hosts candidates) choose(patient bool) int {
 	return -1
 }
 
-// noPrimary names the answer of each host. It wraps one error only, since callers act on its SQLSTATE: that of the last
-// primary, or else one that needs a person.
+// noPrimary returns the error of a search without a result, which names the answer of each host. It wraps one host's
+// error only, since callers act on its SQLSTATE: the first, which is the last primary's if that has failed. If no last
+// primary is known, an error that no retry cures takes precedence.
 func (hosts candidates) noPrimary() error {
 	e := &finding.Error{Code: finding.PostgresUnreachable}
 	answers := make([]string, len(hosts))

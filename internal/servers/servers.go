@@ -44,7 +44,8 @@ type Config struct {
 	keepAlive bool // see KeptAlive
 }
 
-// ParseDatabase parses a database URL. Its errors contain no password.
+// ParseDatabase parses a database URL, and adds the settings that all of relay's connections need. Its errors contain
+// no password.
 func ParseDatabase(text string) (*pgx.ConnConfig, error) {
 	config, err := dburl.Parse(text)
 	if err != nil {
@@ -110,7 +111,8 @@ func (s Config) InspectStream(ctx context.Context) (state stream.State, err erro
 	return state, err
 }
 
-// MaxPayload returns the largest message that the NATS server takes, and the stream if that exists.
+// MaxPayload returns the size of the largest message that NATS accepts: the server's limit, or the stream's if the
+// stream exists and has a lower one.
 func (s Config) MaxPayload(ctx context.Context) (bytes int, err error) {
 	err = s.WithNATS(ctx, func(ctx context.Context, nc *nats.Conn) error {
 		ctx, cancel := context.WithTimeout(ctx, QuestionTimeout)

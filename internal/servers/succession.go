@@ -24,7 +24,8 @@ type hostFacts struct {
 	from, to time.Time // by this process's clock: the time through which it was seen as this primary
 }
 
-// factsOf returns the facts in a host's answer to a question that lasted from one time to another.
+// factsOf returns the facts in a host's answer that tell which of two primaries is the later one. from and to are when
+// the question began and ended.
 func factsOf(h Host, cfg slot.Config, from, to time.Time) hostFacts {
 	state := h.State
 	begin, _ := state.Begin(cfg)
@@ -32,7 +33,9 @@ func factsOf(h Host, cfg slot.Config, from, to time.Time) hostFacts {
 		system: state.SystemID, started: state.Started, timeline: state.Timeline, active: state.Slot != nil && state.Slot.Active,
 		readOnly: !h.Writable, from: from, to: to,
 	}
-	if cmp.Or(begin.Identity.System, state.SystemID) == state.SystemID { // else a dump has brought another cluster's timelines
+	// ledOn is the last timeline on which a relay has led or created the slot, by the slot's record. A record that a
+	// dump has brought from another cluster says nothing about this cluster's timelines.
+	if cmp.Or(begin.Identity.System, state.SystemID) == state.SystemID {
 		s.ledOn = cmp.Or(begin.Promotion.Timeline, begin.Timeline)
 	}
 	return s
@@ -69,7 +72,8 @@ func formerPrimary(successor address) error {
 	}
 }
 
-// judgeWritableHosts warns of each pair of hosts that are writable at once.
+// judgeWritableHosts warns of each pair of hosts that are writable at once. If delivery has moved from one to the
+// other, the warning names the former primary last.
 func judgeWritableHosts(hosts []*surveyed) (l finding.List) {
 	for i, first := range hosts {
 		for _, b := range hosts[i+1:] {

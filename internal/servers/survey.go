@@ -101,7 +101,8 @@ func Unanswered(s Config) (hosts []string) {
 	return hosts
 }
 
-// ask inspects the hosts that are due, all at once.
+// ask inspects the hosts that are due, all at once, and records their answers. If the process knows no last primary
+// yet, it takes one from them. One call runs at a time, and a nil survey does nothing.
 func (v *survey) ask(ctx context.Context, s Config, all *pgx.ConnConfig) {
 	if v == nil {
 		return
@@ -123,14 +124,16 @@ func (v *survey) ask(ctx context.Context, s Config, all *pgx.ConnConfig) {
 	for i, h := range answers {
 		v.note(due[i], h, s.Slot, began)
 	}
-	if at, found := v.preferred(); found { // so the search does not wait for a silent host again
+	if at, found := v.preferred(); found { // so connectPrimary does not wait for a silent host again
 		lastPrimary.LoadOrStore(where(all), at)
 	}
+	// This comes last: until the contact is noted, other connections call ask, too, and so wait for all answers.
 	if slices.ContainsFunc(answers, func(h Host) bool { return !h.unreached }) {
-		v.heard() // last, so that other connections wait for all answers
+		v.heard()
 	}
 }
 
+// dueAt returns the hosts whose time to be asked again has come.
 func (v *survey) dueAt(now time.Time) (due []address) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -142,8 +145,8 @@ func (v *survey) dueAt(now time.Time) (due []address) {
 	return due
 }
 
-// note records a host's answer to a question that began at a time, and when to ask again. A failure keeps what was seen
-// before.
+// note records a host's answer, and when to ask that host again. began is when the question began. A primary's facts
+// are kept in h.seen, a standby's answer clears them, and a failure leaves them as they were.
 func (v *survey) note(at address, answer Host, cfg slot.Config, began time.Time) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -175,8 +178,9 @@ func (v *survey) host(at address) *surveyed {
 	return &surveyed{}
 }
 
-// preferred returns where a new process begins: on the leader's host, or else on the first writable one. Were it to
-// lead on a standby that was promoted by mistake, all relays would follow it.
+// preferred returns the host that a new process takes for the primary: a writable one on which a relay holds the slot,
+// or else the first writable one. If the process led on a standby that was promoted by mistake, all relays would follow
+// it.
 func (v *survey) preferred() (at address, found bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -208,16 +212,16 @@ func (v *survey) outOfTouch() bool {
 	return time.Since(v.contact) >= surveyEvery
 }
 
-// successor returns a host that supersedes the given one. If that was no primary at its last answer, nothing is known
-// to compare, and any other primary is returned as a possible successor. A successor keeps its rank while it is silent,
-// because it may be restarting, or be cut off from relay alone.
+// successor returns a host that supersedes the given one: a relay has led there on a later timeline. If the given host
+// was no primary at its last answer, nothing is known to compare, and any other primary is returned as a possible
+// successor. A successor still counts while it is silent, because it may be restarting, or be cut off from relay alone.
 func (v *survey) successor(of address) (at address, found bool) {
 	if v == nil {
 		return at, false
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	own := v.host(of).seen
+	own := v.host(of).seen // zero unless the host was a primary at its last answer
 	for _, h := range v.hosts {
 		otherPrimary := h.address != of && !h.seen.to.IsZero()
 		if otherPrimary && (own.to.IsZero() || h.seen.supersedes(own)) {
@@ -227,8 +231,9 @@ func (v *survey) successor(of address) (at address, found bool) {
 	return at, false
 }
 
-// dial is Config.dial that refuses a former primary. It does so only after a fresh inspection, because the host may
-// have been rewound and promoted since the last one.
+// dial connects to one host, and refuses it if it is a former primary, which another host has superseded. It refuses
+// only after a fresh inspection, because the host may have been rewound and promoted since the last one. A nil survey
+// refuses no host.
 func (v *survey) dial(ctx context.Context, s Config, all *pgx.ConnConfig, at address) (*pgx.Conn, error) {
 	conn, err := s.dial(ctx, narrow(all, at))
 	if v == nil || unreached(err) {

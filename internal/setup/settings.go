@@ -47,8 +47,8 @@ func Has(name string) bool {
 	return slices.ContainsFunc(new(Setup).fields(), func(f field) bool { return f.name == name })
 }
 
-// Read returns the set-up with the values that a source has for each setting, nil for an unspecified one. Apply checks
-// them.
+// Read builds a set-up from a source such as the command line. values returns what the source has for a setting, nil if
+// that is unspecified. Of several values for a setting that is no list, the last wins. Apply checks them.
 func Read(values func(name string) []string) (s Setup) {
 	for _, f := range s.fields() {
 		switch given := values(f.name); {
@@ -78,6 +78,7 @@ func (s Setup) Flags() (flags []servers.Flag) {
 
 // Over returns s with its unspecified fields taken from base.
 func (s Setup) Over(base Setup) Setup {
+	// fields returns pointers into its set-up, always in the same order. So the loop changes s, which is a copy.
 	fallback := base.fields()
 	for i, f := range s.fields() {
 		switch {

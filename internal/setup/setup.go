@@ -46,7 +46,8 @@ type Setup struct {
 	IDHeader bool `json:"id_header,omitzero"`
 }
 
-// With returns s with those of the tables that it does not include yet. A pattern replaces the tables that it includes.
+// With returns s with more tables, but for those that it includes already, by name or by a pattern. A new pattern
+// replaces the tables that it includes.
 func (s Setup) With(more []outbox.Table) Setup {
 	tables, err := s.tables()
 	if err != nil {
@@ -91,6 +92,8 @@ func (s Setup) Apply(c servers.Config) (servers.Config, error) {
 	return c, errors.Join(errs...)
 }
 
+// tables parses s.Tables, without duplicates; an empty list means the default table. The error joins those of all
+// invalid names.
 func (s Setup) tables() (tables []outbox.Table, err error) {
 	if len(s.Tables) == 0 {
 		s.Tables = []string{outbox.DefaultTable}
@@ -107,6 +110,8 @@ func (s Setup) tables() (tables []outbox.Table, err error) {
 	return tables, errors.Join(errs...)
 }
 
+// layout parses the settings that make a message of a row: it begins with the named layout, and applies subject,
+// columns and headers to it. The error joins those of all invalid values.
 func (s Setup) layout() (l outbox.Layout, err error) {
 	var errs []error
 	switch s.Layout {

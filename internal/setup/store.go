@@ -36,9 +36,10 @@ func (s Stored) Found() bool { return s.Tables != nil }
 
 func section() state.Section[Stored] { return state.Section[Stored]{Name: "setup", Version: 1} }
 
-// Load reads a slot's set-up. The error can be state.ErrUnavailable.
+// Load reads a slot's set-up, which is zero if none is stored. The error can be state.ErrUnavailable.
 func Load(ctx context.Context, conn *pgx.Conn, slot string) (Stored, error) {
-	// Relays call this every few seconds, and each refused query would be a line in the server's log.
+	// The privileges are checked first: relays call this every few seconds, and each refused query would be a line in
+	// the server's log.
 	access, err := state.CheckAccess(ctx, conn)
 	switch {
 	case err != nil || !access.Exists:
@@ -74,8 +75,8 @@ func Update(ctx context.Context, conn *pgx.Conn, of slot.Config, change func(*St
 	})
 }
 
-// StoreStart records that a relay leads on a server that has restarted, in two round trips. It changes nothing else,
-// and never creates a set-up.
+// StoreStart updates the start time of the last leader's server in the stored set-up, if now is that server after a
+// restart. It takes two round trips, changes nothing else, and never creates a set-up.
 func StoreStart(ctx context.Context, conn *pgx.Conn, slot string, now history.LeaderServer) error {
 	unchanged := errors.New("no earlier start is stored") // keeps Update from writing a row that was not there
 	err := section().Update(ctx, conn, slot, func(r *state.Record[Stored]) error {

@@ -39,7 +39,8 @@ func SettingsOf(s stream.State) StreamSettings {
 	}
 }
 
-// Since returns the changes since the accepted settings. Those of another stream, or none, say nothing about this one.
+// Since returns how the stream's present settings s differ from the accepted ones. It returns nil if those are zero, or
+// of a stream with another name.
 func (s StreamSettings) Since(accepted StreamSettings) (all Changes) {
 	if accepted.Name != s.Name {
 		return nil

@@ -10,7 +10,8 @@ import (
 	"github.com/relay/relay/internal/servers"
 )
 
-// Accept abandons events. It fills in the servers.
+// Accept abandons events for good, and returns the last comparison and the number of abandoned events. It puts the
+// pipeline's servers into a.Config, and explains an error.
 func (p Pipeline) Accept(ctx context.Context, a balance.Accept) (*balance.Report, int, error) {
 	a.Config = p.comparing(a.Config, "accept")
 	report, n, err := a.Run(ctx)

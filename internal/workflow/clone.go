@@ -28,6 +28,9 @@ func (p Pipeline) leaderServerOf(catalog slot.State) history.LeaderServer {
 // checkClone returns a refusal if the database is a copy that includes the slot, as one from a disk image does, and the
 // original still delivers to the stream. last is the server on which a relay has last led. err means that NATS could
 // not be asked.
+//
+// NATS is asked only if the slot is idle, and the server's hosts and start time both differ from last. An event that
+// the slot has sent since this server's start must then be the original's.
 func (p Pipeline) checkClone(ctx context.Context, last history.LeaderServer, catalog slot.State) (refusal, err error) {
 	f := reconcile.HistoryFacts(catalog, p.Slot)
 	if !f.MayBeClone(last, p.leaderServerOf(catalog)) {
@@ -46,8 +49,9 @@ func (p Pipeline) checkClone(ctx context.Context, last history.LeaderServer, cat
 	return l.Err(), nil
 }
 
-// lastDelivery returns when the newest event was committed that a slot of this name and cluster has sent, zero if
-// nothing shows that.
+// lastDelivery returns the commit time of the stream's newest event, if a slot of this name has sent it from the
+// cluster with this system identifier, and else zero. If an unshared stream no longer has its newest message, it
+// returns when that message was stored. Its error is worded for checkClone.
 func (p Pipeline) lastDelivery(ctx context.Context, system string) (at time.Time, err error) {
 	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
 	defer cancel()
@@ -78,8 +82,9 @@ func (p Pipeline) lastDelivery(ctx context.Context, system string) (at time.Time
 }
 
 // noteTakeOver stores the server's start time after an operator has repaired the stream with --take-over, so that
-// checkClone no longer doubts this server. It keeps the stored hosts, because a command may reach the database by
-// another address than the relays.
+// checkClone no longer takes this server for a copy. That is needed only if the server has moved: its hosts and its
+// start time both differ from those of the last leader's server. The stored hosts stay, because a command may reach the
+// database by another address than the relays.
 func (p Pipeline) noteTakeOver(ctx context.Context) error {
 	if p.Stored.LastLeaderServer.Hosts == "" { // no relay has recorded a server
 		return nil

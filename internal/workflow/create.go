@@ -35,7 +35,8 @@ func (p Pipeline) CreateTable(ctx context.Context, table outbox.Table, opts outb
 	return p.createTable(ctx, table, opts, partition.Scheduled)
 }
 
-// createTable is CreateTable with a choice of the comment for the new partitions: see [partition.Scheduled].
+// createTable creates an outbox table and its next partitions, unless they exist, and adds a fix to an error. comment
+// is for the new partitions: [partition.Scheduled], which shows that a job adds them, or empty.
 func (p Pipeline) createTable(ctx context.Context, table outbox.Table, opts outbox.DDLOptions, comment string) (Table, error) {
 	t := Table{Name: table}
 	err := p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
@@ -67,7 +68,8 @@ type Stream struct {
 	Warnings    finding.List    // what a relay can run with; that includes a full stream, for which it waits
 }
 
-// EnsureStream creates the stream unless it exists. It never changes one: see [Stream.Unfit].
+// EnsureStream creates the stream unless it exists, and returns it with the warnings about its settings. It never
+// changes an existing stream: [Stream.Unfit] tells whether that differs from opts.
 func (p Pipeline) EnsureStream(ctx context.Context, opts stream.Options) (s Stream, err error) {
 	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
 	defer cancel()
@@ -96,10 +98,11 @@ func (s Stream) Unfit() error {
 	}
 }
 
-// CreateSlot creates the publication and the slot unless they exist, and lets new tables join. A zero timeout is the
-// default.
+// CreateSlot creates the publication and the slot unless they exist, and adds new tables to both. Then it stores the
+// set-up, unless an earlier one was lost. A zero timeout is the default.
 func (p Pipeline) CreateSlot(ctx context.Context, timeout time.Duration) (slot.Created, error) {
-	// If both steps fail, the error of createSlot comes first, because it explains better why a server does not answer.
+	// Whether a set-up was lost is read first, from the catalog as it is before the creation. If both steps fail, the
+	// error of createSlot comes first, because it explains better why a server does not answer.
 	before, unread := p.readLoss(ctx)
 	made, err := p.createSlot(ctx, timeout)
 	if err = cmp.Or(err, unread); err != nil {
@@ -116,8 +119,9 @@ func (p Pipeline) CreateSlot(ctx context.Context, timeout time.Duration) (slot.C
 	return made, p.remember(ctx, made, false)
 }
 
-// isNewSlot reports whether a slot that is created now begins a set-up, and so gets the id header. The replacement of a
-// lost slot continues the old one. newest is the stream's newest message; nil if there is none, or NATS was not asked.
+// isNewSlot reports whether a slot that is created now begins a set-up, whose messages get the id header. The
+// replacement of a lost slot continues the old set-up instead. newest is the stream's newest message; nil if there is
+// none, or NATS was not asked.
 func (p Pipeline) isNewSlot(catalog slot.State, newest *stream.Message) bool {
 	if catalog.Slot != nil || p.Stored.Found() {
 		return false
@@ -129,6 +133,7 @@ func (p Pipeline) isNewSlot(catalog slot.State, newest *stream.Message) bool {
 	return !replaces
 }
 
+// createSlot runs [slot.Create] on the primary, and explains its error. A zero timeout is the default.
 func (p Pipeline) createSlot(ctx context.Context, timeout time.Duration) (slot.Created, error) {
 	database, err := p.DatabaseFor(ctx)
 	if err != nil {
@@ -168,7 +173,8 @@ func (p Pipeline) tellWaiting() func([]slot.Transaction) {
 	}
 }
 
-// DropSlot drops the slot. Its state stays for a repair, unless the publication goes, too.
+// DropSlot drops the slot. Its documents in relay_state stay for a repair, unless the publication is dropped, too. Then
+// they are deleted, except for the ledger's, if the state is available.
 func (p Pipeline) DropSlot(ctx context.Context, opts slot.DropOptions) error {
 	return p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		if err := slot.Drop(ctx, conn, p.Slot, opts); err != nil || !opts.Publication {

@@ -18,8 +18,9 @@ const (
 	progressEvery = 5 * time.Second
 )
 
-// listEarlier lists the rows that tables have before relay serves them. It takes as long as they are large, so only a
-// stall ends it.
+// listEarlier records in the ledger the rows that tables have before relay serves them (the baseline), which it reads
+// on the connection rows. That takes long for a large table, so there is no deadline: it fails only if its progress
+// stalls.
 func (p Pipeline) listEarlier(ctx context.Context, rows *pgx.Conn, tables []outbox.Table) error {
 	const patience = slot.DefaultCreateTimeout
 	watched, cancel := context.WithCancel(ctx)

@@ -16,8 +16,9 @@ import (
 	"github.com/relay/relay/slot"
 )
 
-// checkTables refuses a standby, and a first set-up with the wrong columns, before anything is created. It logs what
-// else doctor would say about the rows. Supervisors repeat setup at each start, so it leaves an established one alone.
+// checkTables is the step of Setup that checks the tables before anything is created. It refuses a server in recovery,
+// and tables whose columns do not fit the layout, and logs doctor's other warnings about the rows. Supervisors repeat
+// setup at each start, so it skips the tables of an established slot, unless the set-up is to change.
 func (p Pipeline) checkTables(ctx context.Context) error {
 	return p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		state, err := slot.Inspect(ctx, conn, p.Slot)
@@ -39,7 +40,7 @@ func (p Pipeline) checkTables(ctx context.Context) error {
 			return fmt.Errorf("%w: %w", err, outbox.ErrNotOutbox)
 		}
 		for _, f := range report.Findings.From(finding.Warn) {
-			if report.Proposes(f) { // that line is for a table without a slot
+			if report.Proposes(f) { // the proposed command is for a table that has no slot yet
 				f.Fix = "relay doctor"
 			}
 			p.Log.Warn("check the table before relay runs", "code", f.Code, "reason", f.Text, "fix", f.Fix)
@@ -48,7 +49,8 @@ func (p Pipeline) checkTables(ctx context.Context) error {
 	})
 }
 
-// adviseAge adds the flag or the statement that helps to retention.ErrNoCreatedAt. Other errors pass.
+// adviseAge adds a fix to retention.ErrNoCreatedAt: the flag or the statement that lets retention tell the age of rows.
+// It returns any other error as it is.
 func (p Pipeline) adviseAge(ctx context.Context, conn *pgx.Conn, failed error) error {
 	if !errors.Is(failed, retention.ErrNoCreatedAt) {
 		return failed

@@ -51,8 +51,10 @@ type follower struct {
 	unreadable bool                 // the stored set-up could not be read, for example for lack of a privilege
 }
 
-// inspected is for pump.Config.Inspected. It stops the relay if its set-up is outdated, in conflict with the stored one
-// or only a guess, or if the server is a clone. Otherwise it makes up for writes that are still due.
+// inspected is for pump.Config.Inspected, and so follows each inspection of the catalog. It rereads the stored set-up,
+// and stops the relay if its own set-up is outdated, in conflict with the stored one or only a guess, or if the server
+// is a clone. Otherwise a leader saves a set-up that is not completely stored yet, and a new leader stores the start
+// time of a restarted server.
 func (f *follower) inspected(ctx context.Context, conn *pgx.Conn, catalog slot.State) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -87,8 +89,8 @@ func (f *follower) inspected(ctx context.Context, conn *pgx.Conn, catalog slot.S
 	return nil
 }
 
-// reload reads the stored set-up, and updates what the follower knows of it. The result is zero if there is none, or
-// if it is unreadable.
+// reload reads the stored set-up, and returns it; zero if there is none, or if it is unreadable, which f.unreadable
+// then tells. A set-up that is found replaces f.known, and empties f.joined if it names all of those tables.
 func (f *follower) reload(ctx context.Context, conn *pgx.Conn, catalog slot.State) (setup.Stored, error) {
 	load := setup.Load
 	if catalog.KeepsLedger() { // the inspection has checked the privileges already
@@ -103,8 +105,8 @@ func (f *follower) reload(ctx context.Context, conn *pgx.Conn, catalog slot.Stat
 		return stored, nil
 	}
 	f.known = stored
-	// Once the leader has stored the joined tables, a standby forgets them. Otherwise it would bring back one that the
-	// operator removes later.
+	// f.joined has the tables that the slot has begun to serve, until the stored set-up names them. A standby that kept
+	// them longer would bring back one that the operator removes later. With adds only missing tables.
 	joinedAreStored := slices.Equal(stored.With(f.joined).Tables, stored.Tables)
 	if joinedAreStored {
 		f.joined = nil
@@ -112,8 +114,8 @@ func (f *follower) reload(ctx context.Context, conn *pgx.Conn, catalog slot.Stat
 	return stored, nil
 }
 
-// saveAgain is for a leader whose last save has failed, or that finds no complete set-up stored. If the state was
-// unavailable at the last attempt, it does nothing until the role has the privileges.
+// saveAgain repeats save for a leader whose last save has failed, or that finds no complete set-up stored. If the state
+// was unavailable at the last attempt, it does nothing until the role has the privileges.
 func (f *follower) saveAgain(ctx context.Context, conn *pgx.Conn) {
 	access, err := state.CheckAccess(ctx, conn)
 	if err != nil {
@@ -137,8 +139,9 @@ func (f *follower) forgetDeparted(catalog slot.State) {
 	})
 }
 
-// wouldUseGuess reports whether the relay would use defaults in place of a lost or unreadable set-up, and nobody has
-// checked them.
+// wouldUseGuess reports whether the relay would use defaults in place of a lost or unreadable set-up, before those were
+// compared with the stream. If the catalog cannot tell whether there was a set-up, it asks the stream. It reports false
+// while NATS does not answer, and for good once f.lossJudged is set.
 func (f *follower) wouldUseGuess(ctx context.Context, catalog slot.State) bool {
 	if f.lossJudged {
 		return false
@@ -151,8 +154,10 @@ func (f *follower) wouldUseGuess(ctx context.Context, catalog slot.State) bool {
 	return verdict == lost
 }
 
-// judge returns the reason why the relay must not go on as it is, or nil. errSetupChanged asks Run for a relay with the
-// set-up of next, so judge first adds newly served tables to f.joined.
+// judge returns the reason why the relay must not go on as it is, or nil. That is errSetupChanged, on which Run
+// restarts the relay, if the stored set-up has changed, or if the slot serves further tables; judge adds these to
+// f.joined, from which the next relay gets them. It is a conflict if the given settings name another stream or id
+// column, without --change-setup.
 func (f *follower) judge(catalog slot.State) error {
 	next, err := f.next()
 	if err != nil {
@@ -163,7 +168,7 @@ func (f *follower) judge(catalog slot.State) error {
 	}
 	unsafe := f.known.Changes(f.Given).Unsafe()
 	if len(unsafe) == 0 {
-		unsafe = next.otherStream(catalog)
+		unsafe = next.otherStream(catalog) // without a complete set-up, the slot's record names the stream
 	}
 	if len(unsafe) > 0 && !f.ChangeSetup {
 		return conflict("check the settings and the database URL; if the change is intended:\nrelay run --change-setup",
@@ -176,8 +181,9 @@ func (f *follower) judge(catalog slot.State) error {
 	return nil
 }
 
-// unlisted returns the tables that have joined the slot, and that the running relay lacks. Their rows can arrive before
-// the stored set-up names them. A relay that was given its tables does not adopt others.
+// unlisted returns the tables that the slot serves, and that neither the running relay nor f.joined has yet. Their rows
+// can arrive before the stored set-up names them. A relay that was given its tables does not adopt others, and gets
+// nil.
 func (f *follower) unlisted(catalog slot.State) (tables []outbox.Table) {
 	tablesAreStoredOnes := f.Given.Tables == nil && f.known.Found()
 	if !tablesAreStoredOnes {
@@ -217,7 +223,8 @@ func (f *follower) wantsFailover() bool {
 func (f *follower) leading(ctx context.Context) (timeline string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	// No event is delivered meanwhile, so this write gets only the time that storeStart has left over.
+	// No event is delivered meanwhile. So if storeStart has just tried to store the server's start time, save must end
+	// by the same deadline.
 	if f.start.attempted() {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadline(ctx, f.start.deadline)
@@ -228,8 +235,8 @@ func (f *follower) leading(ctx context.Context) (timeline string) {
 	return f.server.Timeline
 }
 
-// save stores the leader's settings, tables and server. A failure does not stop delivery: it stays in f.saveErr, and a
-// later inspection tries again. The caller holds f.mu.
+// save stores the leader's settings, tables, options and server as the slot's set-up, which then becomes f.known. A
+// failure does not stop delivery: it stays in f.saveErr, and a later inspection tries again. The caller holds f.mu.
 func (f *follower) save(ctx context.Context) {
 	var saved setup.Stored
 	err := f.store(ctx, func(s *setup.Stored) {
@@ -242,8 +249,8 @@ func (f *follower) save(ctx context.Context) {
 		}
 		saved = *s
 	})
-	// A ledger without a stored set-up usually shows that the set-up was lost. From now on the ledger may be this
-	// relay's own.
+	// Stop looking for a lost set-up, even if the save has failed. The sign of a loss is a ledger without a stored
+	// set-up, and from now on that ledger may be this relay's own.
 	f.lossJudged = true
 	switch {
 	case err == nil:

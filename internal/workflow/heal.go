@@ -38,13 +38,14 @@ const (
 	orderApproximate = "approximate"
 )
 
+// register creates the metrics of the automatic repair, and adds them to the registry.
 func (h *healer) register(registry *prometheus.Registry) {
 	h.repairs = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "relay_slot_repairs_total",
 		Help: "Slots recreated by --on-slot-lost repair, by the order of the events sent.",
 	}, []string{"order"})
 	for _, order := range []string{orderExact, orderAggregate, orderApproximate} {
-		h.repairs.WithLabelValues(order)
+		h.repairs.WithLabelValues(order) // so that the series exists, with 0
 	}
 	h.sent = prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "relay_slot_repair_sent_events_total", Help: "Events that automatic repairs sent from the table.",
@@ -61,13 +62,14 @@ func (h *healer) register(registry *prometheus.Registry) {
 	registry.MustRegister(h.repairs, h.sent, h.rolledBack, h.repeated, h.last)
 }
 
-// heal is for pump.Config.Heal. It makes one attempt at the automatic repair, whose refusal ends the relay. busy means
-// that another process is repairing. failover is the stored property, which can change while the relay runs.
+// heal is for pump.Config.Heal. It makes one attempt at the automatic repair of a lost slot. If the repair refuses, the
+// error is final, and ends the relay. busy means that another process is repairing. failover asks for a failover slot;
+// it is an argument because the stored setting can change while the relay runs.
 func (h *healer) heal(ctx context.Context, seen slot.State, failover bool) (busy bool, err error) {
 	began := time.Now()
 	create := h.createOptions()
 	create.Failover = failover
-	create.Timeout = math.MaxInt64 // a new attempt would wait for the same transactions
+	create.Timeout = math.MaxInt64 // no limit: a new attempt would wait for the same transactions
 	repair := h.repair()
 	repair.Create = create
 	repair.Planned = &h.planned
@@ -125,6 +127,7 @@ func (h *healer) report(done *balance.Plan, took time.Duration) {
 		"reason", fmt.Sprintf("events sent from the table: %d; rolled back by a failover: %d; order: %s", r.Sent, r.RolledBack, order),
 		"sent", r.Sent, "rolled_back", r.RolledBack, "order", order, "rows_compared", r.Rows, "possible_duplicates", r.Repeated,
 		"took", took.Round(time.Millisecond))
+	// done.Unknown counts the events of unknown delivery that the repair has sent.
 	if unsent := r.Count(balance.Unknown) - uint64(done.Unknown); unsent > 0 { //nolint:gosec // a count
 		h.Log.Warn("the delivery of older events is unknown, and the repair has not sent them", "code", finding.EventsUnknown,
 			"events", unsent, "fix", h.Slot.Command("relay verify"))

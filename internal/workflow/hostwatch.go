@@ -31,8 +31,8 @@ func (w hostWatch) inspected(conn *pgx.Conn, catalog slot.State) {
 
 func (w hostWatch) findings() finding.List { return servers.JudgeHosts(w.Config) }
 
-// start surveys the hosts after each inspection, until stop is called. It logs a finding once, for as long as that
-// lasts.
+// start begins a goroutine that surveys the hosts of the database URL whenever an inspection signals w.due, until stop
+// is called. It warns of two writable hosts once, and again only if that finding has gone and come back.
 func (w hostWatch) start(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var owner sync.WaitGroup

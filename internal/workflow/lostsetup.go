@@ -39,9 +39,12 @@ const (
 	askStream
 )
 
-// judgeLoss decides whether a slot without a readable set-up has had one. The evidence is the note of a ledger in the
-// publication's comment, which outlives the schema relay_state: whatever begins a ledger also stores a set-up, if only
-// in part.
+// judgeLoss decides whether the slot has had a set-up that cannot be read now. The evidence is the note of a ledger in
+// the publication's comment, which outlives the schema relay_state: whatever begins a ledger also stores a set-up, if
+// only in part.
+//
+// Only the publication's owner can write that note. So if there is none, and this role is not the owner or cannot read
+// the state, the result is askStream: the catalog cannot tell.
 func judgeLoss(catalog slot.State, cfg slot.Config, stored setup.Stored, unreadable bool) loss {
 	slotHere := catalog.Slot != nil && catalog.Slot.Database == catalog.Database
 	switch {
@@ -78,6 +81,8 @@ type reading struct {
 	unreadable bool // the set-up may be there, but the role may not read it, or it is damaged
 }
 
+// readLoss inspects the catalog and reads the stored set-up, to judge whether a set-up was lost. It does not ask NATS,
+// so r.loss can be askStream. An unreadable set-up is no error: it sets r.unreadable.
 func (p Pipeline) readLoss(ctx context.Context) (r reading, err error) {
 	err = p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		if r.catalog, err = slot.Inspect(ctx, conn, p.Slot); err != nil {
@@ -94,8 +99,9 @@ func (p Pipeline) readLoss(ctx context.Context) (r reading, err error) {
 	return r, err
 }
 
-// checkStored finds out whether the slot's set-up is lost, and if so, whether the present settings may replace it. It
-// returns the pipeline to go on with.
+// checkStored finds out whether the slot's set-up is lost, and if so, refuses present settings that contradict the
+// slot's record or the stream. It returns the pipeline to go on with. If only NATS could tell, and does not answer, the
+// set-up does not count as lost.
 func (p Pipeline) checkStored(ctx context.Context) (Pipeline, error) {
 	if p.Stored.Found() {
 		return p, nil
@@ -133,8 +139,9 @@ func (p Pipeline) awaitLostSetup(ctx context.Context, unreadable bool) (Pipeline
 	}
 }
 
-// replaceLostSetup decides whether the settings in effect may take the place of a lost set-up: unless the stream's
-// newest message contradicts them, it warns and agrees. The id header has no flag, so that message decides it.
+// replaceLostSetup returns the pipeline that goes on with the present settings in place of a lost or unreadable set-up,
+// and warns of that. It refuses if the stream's newest message contradicts these settings, unless --change-setup is
+// given. The id header has no flag, so it is sent if that message has it.
 func (p Pipeline) replaceLostSetup(ctx context.Context, unreadable bool) (Pipeline, error) {
 	newest, err := p.newest(ctx)
 	if err != nil {
@@ -163,8 +170,8 @@ func (p Pipeline) replaceLostSetup(ctx context.Context, unreadable bool) (Pipeli
 	return p.with(p.Stored)
 }
 
-// contradiction returns how the message differs from what these settings would send, or "" if nothing shows a
-// difference.
+// contradiction returns how a stored message differs from what these settings would send, or "" if nothing shows a
+// difference. It compares the fence, and then the event that the message's row gives.
 func (p Pipeline) contradiction(ctx context.Context, m *stream.Message) (difference string, err error) {
 	fenced := m.Header.Get(nats.ExpectedLastSeqHdr) != "" || m.Header.Get(nats.ExpectedLastSubjSeqHdr) != ""
 	exempt := m.Repaired || m.Header.Get("Nats-Batch-Id") != "" // only the first message of an atomic batch has a fence
@@ -183,6 +190,8 @@ func (p Pipeline) contradiction(ctx context.Context, m *stream.Message) (differe
 	return difference, err
 }
 
+// lostSetupError refuses the present settings as the replacement of a lost or unreadable set-up. evidence ends the
+// sentence, and says what contradicts them.
 func (p Pipeline) lostSetupError(unreadable bool, evidence string) error {
 	what := "is gone"
 	fix := "give the flags that the slot was set up with; if the present ones are right, add --change-setup"

@@ -64,7 +64,8 @@ func (p Pipeline) otherSlots(ctx context.Context, conn *pgx.Conn, catalog slot.S
 	return names, err
 }
 
-// forgetDumpedMark removes the record that a schema dump has brought along in the publication's comment.
+// forgetDumpedMark clears the publication's comment in a new database, if it says that relay has served the tables. A
+// schema dump has brought that record along from another database.
 func (p Pipeline) forgetDumpedMark(ctx context.Context, conn *pgx.Conn, catalog slot.State) error {
 	if catalog.ServedSince(p.Slot).IsZero() {
 		return nil
@@ -80,7 +81,8 @@ func (p Pipeline) forgetDumpedMark(ctx context.Context, conn *pgx.Conn, catalog 
 	return err
 }
 
-// warnRepeatedIDs logs that a serial id has begun again, while the stream has this slot's messages with higher ids.
+// warnRepeatedIDs warns if the sequence of a serial id has begun again: it is behind the id of newest, the stream's
+// newest message, so new events would repeat ids that the stream has.
 func (p Pipeline) warnRepeatedIDs(ctx context.Context, newest *stream.Message) {
 	if newest == nil || !newest.Of(p.Slot.Slot) {
 		return

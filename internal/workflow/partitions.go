@@ -15,8 +15,10 @@ import (
 	"github.com/relay/relay/outbox"
 )
 
-// addPartitions is the step of CreateTable that adds the partitions of the coming days. byDay means that the user has
-// asked for a partitioned table. The new partitions get the comment only if the table had some before.
+// addPartitions is the step of CreateTable that adds the partitions of the coming days, and returns their names. A
+// table that is not partitioned by created_at is an error if byDay, the user's request for partitions, is set, and is
+// else left alone. comment marks the new partitions as a repeated job's, so they get it only if the table had some
+// before.
 func (p Pipeline) addPartitions(ctx context.Context, conn *pgx.Conn, table outbox.Table, byDay bool, comment string) (added []string, err error) {
 	t, err := partition.Inspect(ctx, conn, table, "")
 	doing := fmt.Sprintf("cannot make the partitions of table %s on %s", table, p.Where())
@@ -30,7 +32,7 @@ func (p Pipeline) addPartitions(ctx context.Context, conn *pgx.Conn, table outbo
 		return nil, nil
 	case err != nil:
 		return nil, servers.Explain(doing, err)
-	case byDay && t.Foreign() != "":
+	case byDay && t.Foreign() != "": // another tool adds the partitions, and Add does nothing
 		p.Log.Warn("relay will add no partition to this table", "code", finding.PartitionsEnd, "table", table.String(),
 			"reason", foreignReason(t), "fix", partition.AddYourself)
 	case len(t.Partitions) == 0: // the first partitions do not show that a job repeats the command

@@ -70,8 +70,8 @@ func (k *partitionKeeper) leading() {
 	}
 }
 
-// start begins the checks, and stop ends them. After a failure the next check comes no later than the end of the
-// partitions, but not before partitionRetry.
+// start begins a goroutine that adds missing partitions while the relay leads, once in k.every, until stop is called.
+// After a failure it tries again by the time at which inserts may fail, but waits at least partitionRetry.
 func (k *partitionKeeper) start(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var owner sync.WaitGroup
@@ -105,8 +105,8 @@ func (k *partitionKeeper) awaitTurn(ctx context.Context, pause time.Duration) bo
 	}
 }
 
-// keepAhead adds the missing partitions of all tables. After a failure it returns the time from which inserts may
-// fail, and otherwise zero.
+// keepAhead adds the missing partitions of all tables, logs what is wrong with them, and sets the gauge k.until to
+// their earliest end. After a failure it returns the time from which inserts may fail, and otherwise zero.
 func (k *partitionKeeper) keepAhead(ctx context.Context) (retry time.Time) {
 	tables := k.partitioned()
 	if len(tables) == 0 {
@@ -186,9 +186,11 @@ func (k *partitionKeeper) keepTable(ctx context.Context, conn *pgx.Conn, table o
 	return t, cmp.Or(failed, err)
 }
 
-// warnAhead logs that partitions could not be made, or that the last one ends soon. t and failed are the results of
-// keepTable.
+// warnAhead logs that a table's partitions have ended, end soon, or could not be made, and is silent otherwise. t is
+// the table after the attempt to add them, nil if it is unknown or not partitioned by created_at. failed is the error
+// of that attempt.
 func (k *partitionKeeper) warnAhead(table outbox.Table, t *partition.Table, failed error, now time.Time) {
+	// Unless the attempt has failed, or another tool adds the partitions, only this reason is left.
 	reason := "the next partition's name, or a part of its day, is taken"
 	fix := partition.AddYourself
 	until := time.Time{}
@@ -198,7 +200,7 @@ func (k *partitionKeeper) warnAhead(table outbox.Table, t *partition.Table, fail
 		fix = explained.Fix
 	}
 	soon := false
-	leftToJob := false
+	leftToJob := false // the role may not add partitions, but a job that repeats relay outbox create does
 	if t != nil {
 		until = t.End(now)
 		soon = until.Sub(now) < partition.Notice

@@ -19,12 +19,13 @@ import (
 	"github.com/relay/relay/retention"
 )
 
-// Prune deletes old rows that are delivered. It fills in slot and stream. The result is valid even with an error.
+// Prune deletes old rows that are delivered. It puts the pipeline's slot and stream into cfg, and adds a fix to an
+// error. The result is valid even with an error.
 func (p Pipeline) Prune(ctx context.Context, cfg retention.Config) (result retention.Result, err error) {
 	if err := p.longEnough(ctx, cfg.OlderThan); err != nil {
 		return result, err
 	}
-	var failed *partition.Table // if the pass has failed at a partitioned table
+	var failed *partition.Table // the partitioned table on which a privilege was missing, or nil
 	err = p.WithNATS(ctx, func(ctx context.Context, nc *nats.Conn) error {
 		cfg.Slot, cfg.NATS, cfg.Stream, cfg.JSDomain = p.Slot, nc, p.Stream, p.NATS.JSDomain
 		return p.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {

@@ -30,9 +30,12 @@ func (p Pipeline) replace(s *setup.Stored) {
 	s.Complete = true
 }
 
-// remember stores what the creation of a slot has established. Unless the caller confirms a change, it changes only the
-// tables, the failover property and a new slot's publication in a complete set-up, because a relay with other settings
-// may be leading. whole means that the caller has also set up the stream, so that a new slot's set-up is complete.
+// remember stores the set-up after a slot was created, or was found to exist. With --change-setup the given settings
+// replace the stored ones. Otherwise they do so only in an incomplete set-up. In a complete one, a relay with other
+// settings may be leading, so only the tables, the failover property and a new slot's publication change.
+//
+// whole means that the caller has also set up the stream, so that a new slot's set-up is complete: what it leaves
+// unspecified has its default.
 func (p Pipeline) remember(ctx context.Context, made slot.Created, whole bool) error {
 	if p.ChangeSetup {
 		return p.warnIfUnavailable(p.storeSetup(ctx))
@@ -92,7 +95,7 @@ func (p Pipeline) store(ctx context.Context, change func(*setup.Stored)) error {
 // warnUnstored logs why the state is unavailable, and what helps.
 func (p Pipeline) warnUnstored(err error) {
 	if errors.Is(err, state.ErrDenied) {
-		err = state.ErrDenied
+		err = state.ErrDenied // the log gets only this cause
 	}
 	fix := "relay doctor"
 	if published, is := errors.AsType[*state.PublishedError](err); is {

@@ -13,7 +13,11 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// Repair sends the missing events, and recreates the slot if it is gone. It fills in the servers, r.Log and r.Create.
+// Repair sends the missing events, and recreates the slot if it is gone. It puts the pipeline's servers, log and
+// options into r. done means that the repair has changed something.
+//
+// Beforehand it checks that the settings are those of the slot. Afterwards it stores them, if --change-setup is given,
+// or if it has created a slot that has never had a stored set-up.
 func (p Pipeline) Repair(ctx context.Context, r balance.Repair) (report *balance.Report, done bool, err error) {
 	if err := p.checkRepair(ctx); err != nil {
 		return nil, false, err
@@ -71,12 +75,10 @@ func (p Pipeline) warnOfCopiedLedger(ctx context.Context) {
 	}
 }
 
-// repairEstablishesSetup is for a repair that has found no stored set-up. establishes means that the repair will create
-// the slot, and that no set-up was lost, as after slot drop --drop-publication. isNew means that this slot continues no
-// earlier one.
-//
-// Such a repair must store its set-up, or else the next relay finds a ledger without one, and takes that for a loss.
-// After a real loss it must not, so that the relay checks and reports it.
+// repairEstablishesSetup reports whether a repair that has found no stored set-up must store its own. It must if it
+// will create the slot, and no set-up was lost, as after slot drop --drop-publication: otherwise the next relay finds a
+// ledger without a set-up, and takes that for a loss. After a real loss it must not, so that the relay checks and
+// reports the loss. isNew means that the slot continues no earlier one.
 func (p Pipeline) repairEstablishesSetup(ctx context.Context, newest *stream.Message) (establishes, isNew bool) {
 	r, err := p.readLoss(ctx) // the repair has better words for a server that does not answer
 	if err != nil || r.unreadable || r.catalog.Slot != nil {
@@ -85,7 +87,8 @@ func (p Pipeline) repairEstablishesSetup(ctx context.Context, newest *stream.Mes
 	if p.isNewSlot(r.catalog, newest) {
 		return true, true
 	}
-	// The slot replaces a lost one. If a set-up had been stored, the publication's owner would have noted its ledger.
+	// The slot replaces a lost one, so the publication exists. If a set-up had been stored, the publication's owner
+	// would have noted its ledger in the comment.
 	neverStored := r.catalog.Publication.MayComment && !r.catalog.HadLedger(p.Slot)
 	return neverStored, false
 }

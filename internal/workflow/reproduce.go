@@ -23,8 +23,9 @@ import (
 	"github.com/relay/relay/stream"
 )
 
-// checkRepair is CheckSetup for a repair, whose messages cannot be taken back. Where no set-up is stored, the settings
-// must reproduce the stream's newest message from its row.
+// checkRepair refuses a repair with other settings than the slot's, unless --change-setup is given, because its
+// messages cannot be taken back. The settings must not contradict the stored set-up. Where no complete set-up is
+// stored, they must also reproduce the stream's newest message from its row.
 func (p Pipeline) checkRepair(ctx context.Context) error {
 	if p.ChangeSetup {
 		return nil
@@ -54,7 +55,8 @@ func (p Pipeline) checkRepair(ctx context.Context) error {
 		"these settings do not reproduce message %d of stream %s (event %q): %s", newest.Sequence, p.Stream, newest.EventID, difference)
 }
 
-// newest returns the stream's newest message if it is this slot's and unaltered.
+// newest returns the stream's newest message, if this slot has sent it and the stream does not transform subjects, and
+// else nil.
 func (p Pipeline) newest(ctx context.Context) (newest *stream.Message, err error) {
 	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
 	defer cancel()
@@ -71,7 +73,8 @@ func (p Pipeline) newest(ctx context.Context) (newest *stream.Message, err error
 	return newest, err
 }
 
-// reproduce returns how the message differs from the event of its row; "" if it does not, or if the row is gone.
+// reproduce makes the event of a stored message's row with the present settings, and returns how the message differs
+// from it; "" if it does not. If the row is gone, only the prefix of the subject is compared.
 //
 // The settings may name the wrong id column, so it also tries rows that have the message's id in another column. One
 // row that gives the same message is enough.
@@ -138,8 +141,8 @@ func userHeaders(names []string) string {
 	return strings.Join(slices.Compact(names), ", ")
 }
 
-// candidates decodes a few rows that have the id in the id column or in an unmapped one, which may be the real
-// id column. The former come first.
+// candidates returns the events of a few rows that have the id in the id column, or in an unmapped column, which may be
+// the real id column. The rows that have it in the id column come first.
 func (p Pipeline) candidates(ctx context.Context, conn *pgx.Conn, table slot.Table, id string) (events []outbox.Event, err error) {
 	layout := p.Slot.Layout
 	if slices.ContainsFunc(layout.Required(), func(name string) bool { return table.Column(name) == nil }) {

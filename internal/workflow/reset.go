@@ -51,9 +51,9 @@ func (p Pipeline) Reset(ctx context.Context, takeOver bool, agree func(ResetPlan
 	return p, nil
 }
 
-// resetStream returns when the stream has forgotten this slot's messages and their ids. A stream of relay's own is
-// recreated. A shared one loses only this slot's messages, and remembers their ids for its duplicate window, in which
-// it would drop new events with the same ids. So resetStream waits for that time.
+// resetStream deletes this slot's messages, and returns once the stream has forgotten their ids, too. A stream of
+// relay's own is recreated. A shared one loses only this slot's messages, and remembers their ids for its duplicate
+// window, in which it would drop new events with the same ids. So resetStream waits for the rest of that window.
 func (p Pipeline) resetStream(ctx context.Context, plan ResetPlan) error {
 	if !plan.Stream {
 		return nil
@@ -91,6 +91,8 @@ func (p Pipeline) resetStream(ctx context.Context, plan ResetPlan) error {
 	return servers.Pause(ctx, wait)
 }
 
+// deleteOwnMessages scans a shared stream, and deletes the messages that the plan counts as this slot's, one by one. It
+// stops at the first failure.
 func (p Pipeline) deleteOwnMessages(ctx context.Context, nc *nats.Conn, s jetstream.Stream, plan ResetPlan) error {
 	now, err := p.inspectStream(ctx, nc)
 	if err != nil {

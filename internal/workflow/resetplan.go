@@ -60,8 +60,8 @@ func (e *otherClusterError) Error() string {
 		e.stream, e.origin.Slot, e.origin.System, e.systemID)
 }
 
-// planReset changes nothing. It refuses what would harm another slot, or make the reset or the following set-up fail
-// halfway.
+// planReset returns what a reset would destroy in PostgreSQL and in NATS, and changes nothing. It refuses what would
+// harm another slot, or make the reset or the following set-up fail halfway.
 func (p Pipeline) planReset(ctx context.Context, takeOver bool) (plan ResetPlan, err error) {
 	if err := p.CheckSetup(ctx); err != nil && !p.ChangeSetup {
 		return plan, err
@@ -152,7 +152,8 @@ func (p Pipeline) checkMissingTables(ctx context.Context, conn *pgx.Conn, catalo
 	return nil
 }
 
-// judgeAfterReset returns what would keep Setup from creating publication and slot again, once both are gone.
+// judgeAfterReset judges the catalog as if slot and publication were gone, and so returns what would keep Setup from
+// creating them again.
 func (p Pipeline) judgeAfterReset(catalog slot.State) finding.List {
 	if server := catalog.JudgeServer(); server.Err() != nil {
 		return server
@@ -173,7 +174,8 @@ func (p Pipeline) judgeAfterReset(catalog slot.State) finding.List {
 }
 
 // planStreamReset fills in the stream's part of the plan, or returns the reason to refuse the reset. It reads all
-// messages, since a single one that must stay makes the stream a shared one.
+// messages, since a single one that must stay makes the stream a shared one. With takeOver, the messages that a slot of
+// this name has sent from another PostgreSQL cluster are deleted, too; without it, they are a reason to refuse.
 func (p Pipeline) planStreamReset(ctx context.Context, nc *nats.Conn, plan *ResetPlan, takeOver bool) error {
 	s, err := p.inspectStream(ctx, nc)
 	if errors.Is(err, stream.ErrStreamMissing) {

@@ -31,7 +31,8 @@ func (p Pipeline) Resolve(ctx context.Context) (Pipeline, error) {
 	return p.with(stored)
 }
 
-// AdviseOnLostStream puts the accepted settings into the fix of an error that says that the stream is missing.
+// AdviseOnLostStream gives the error of a missing stream a fix that recreates the stream with its accepted settings,
+// which are stored with the slot. It returns any other error as it is.
 func (p Pipeline) AdviseOnLostStream(ctx context.Context, err error) error {
 	if !p.Stored.Found() || !errors.Is(err, stream.ErrStreamMissing) {
 		return err
@@ -61,6 +62,7 @@ func (p Pipeline) Remembered() bool {
 // CheckSetup refuses settings that contradict the stored ones. It precedes whatever sends events or abandons rows.
 func (p Pipeline) CheckSetup(ctx context.Context) error {
 	changes := p.Stored.Contradictions(p.Given)
+	// An incomplete set-up may not name the stream, but the slot's record does.
 	if changes == nil && !p.Stored.Complete {
 		err := p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 			catalog, err := slot.Inspect(ctx, conn, p.Slot)

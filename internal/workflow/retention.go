@@ -81,7 +81,8 @@ func (w *retentionWorker) register(registry *prometheus.Registry) {
 	)
 }
 
-// start begins the passes. The result ends them.
+// start begins a goroutine that runs passes of retention while the relay leads, until stop is called. It does nothing
+// if w.age is 0, which turns retention off.
 func (w *retentionWorker) start(ctx context.Context) (stop func()) {
 	if w.age == 0 {
 		return func() {}
@@ -103,10 +104,11 @@ func (w *retentionWorker) start(ctx context.Context) (stop func()) {
 	}
 }
 
-// pass deletes what is old and delivered. slack is the time that it may spend waiting without counting as slow.
+// pass deletes what is old and delivered, in at most two attempts. It records a success in w.caughtUp and
+// w.lastSuccess, and logs a failure. slack is the time that it may spend waiting without counting as slow.
 //
-// It goes on for as long as it makes progress: a partition is dropped only after one pass has compared all its rows.
-// It ends after limit without progress, as on a server that has stopped answering.
+// It goes on for as long as it makes progress: a partition is dropped only after one pass has compared all its rows. It
+// ends after limit without progress, as on a server that has stopped answering.
 func (w *retentionWorker) pass(ctx context.Context, slack, limit time.Duration) {
 	began := time.Now()
 	w.lastSuccess.CompareAndSwap(0, began.Unix()) // so that an alert also fires if no pass ever succeeds
@@ -126,7 +128,7 @@ func (w *retentionWorker) pass(ctx context.Context, slack, limit time.Duration) 
 	}
 	w.warnKept(result)
 	switch {
-	case ctx.Err() != nil:
+	case ctx.Err() != nil: // the relay is stopping
 	case err == nil:
 		w.caughtUp = began
 		w.lastSuccess.Store(time.Now().Unix())
@@ -137,15 +139,15 @@ func (w *retentionWorker) pass(ctx context.Context, slack, limit time.Duration) 
 	}
 }
 
-// warnIfSlow warns if the pass that begins now takes too long: longer than limit, or so long that retention cannot keep
-// up with the writers. The pass calls stop at its end.
+// warnIfSlow sets a timer that warns if the pass that begins now takes too long: longer than limit, or so long that
+// retention cannot keep up with the writers, even if slack is allowed for waiting. The pass calls stop at its end.
 func (w *retentionWorker) warnIfSlow(ctx context.Context, slack, limit time.Duration) (stop func()) {
 	after := limit
 	reason := "a pass has not ended within " + human.Span(limit)
 	fix := "index created_at and the id; if both have an index, partition the outbox by day"
 
-	// This pass deletes the rows that were written in the time since the last one began. If that takes longer than
-	// writing them did, each further pass has more to do.
+	// This pass deletes the rows that were written in as much time as has passed since the last successful pass began,
+	// at w.caughtUp. If that takes longer than writing them did, each further pass has more to do.
 	written := time.Since(w.caughtUp)
 	switch {
 	case w.partitions.hasOlder(ctx, time.Now().Add(time.Minute-w.age)):

@@ -47,8 +47,8 @@ func (p Pipeline) Validate(o RunOptions) error { return p.pumpConfig(o).Validate
 
 // Run delivers events until ctx ends, then drains and returns nil. It returns an error only if a retry cannot help.
 //
-// A relay is built for one set-up. If the stored one changes or is lost, the follower stops that relay, and Run starts
-// another.
+// A relay is built for one set-up, and a follower compares that with the stored one at each inspection. If the stored
+// set-up changes or is lost, the follower stops the relay with that cause, and Run starts another.
 func (p Pipeline) Run(ctx context.Context, o RunOptions) error {
 	// The first connection would survey the hosts, too, but its time limit is too short for a distant one.
 	servers.Survey(ctx, p.Config)
@@ -158,6 +158,7 @@ func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 	m.Hosts = hosts.findings
 	worker := &retentionWorker{Pipeline: p, age: o.Retention, status: relay.Status, partitions: keeper}
 	worker.register(m.Metrics.Registry)
+	// Each of these calls starts its work now, and returns the function that stops it.
 	defer m.Watch(draining, relay, watch.open)()
 	defer o.Serve(m.Handler())()
 	p.Log.Info("relay starts", "version", facts.Version, "slot", facts.Slot, "table", facts.Table,
@@ -170,6 +171,8 @@ func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 	return relay.Run(ctx)
 }
 
+// pumpConfig returns the caller's options for the pump, with the pipeline's names, connections and hooks for parked
+// events, and with defaults for the window.
 func (p Pipeline) pumpConfig(o RunOptions) pump.Config {
 	c := o.Pump
 	c.Slot = p.Slot

@@ -59,12 +59,16 @@ func (s *serverStart) lastLeaderServer(stored, now history.LeaderServer) history
 	return stored
 }
 
-// storeStart follows each inspection that has passed. It stores the server's start time if the slot was taken since the
-// previous inspection, and the stored time is that of an earlier start. The caller holds f.mu.
+// storeStart stores the start time of a restarted server as soon as a relay has taken the slot there. Until that is
+// stored, a relay with other hosts in its URL could take the server for a clone. The caller holds f.mu.
+//
+// It follows each inspection that has passed, and sees a takeover by comparing two of them: the slot was idle at the
+// previous one, and is held now, under the same start of the server.
 func (f *follower) storeStart(ctx context.Context, conn *pgx.Conn, catalog slot.State) {
 	s := &f.start
 	active := catalog.Slot != nil && catalog.Slot.Active
 	justTaken := active && s.idleServerStart.Equal(f.server.Started)
+	// For the next inspection, idleServerStart is the server's start time if the slot is idle now, and else zero.
 	s.idleServerStart = time.Time{}
 	s.deadline = time.Time{}
 	if !active {
@@ -74,7 +78,7 @@ func (f *follower) storeStart(ctx context.Context, conn *pgx.Conn, catalog slot.
 	if !justTaken || !outdated {
 		return
 	}
-	s.deadline = time.Now().Add(s.patience)
+	s.deadline = time.Now().Add(s.patience) // it also bounds the save of the set-up that follows
 	ctx, cancel := context.WithDeadline(ctx, s.deadline)
 	defer cancel()
 	if err := setup.StoreStart(ctx, conn, f.Slot.Slot, f.server); err != nil {
@@ -84,8 +88,9 @@ func (f *follower) storeStart(ctx context.Context, conn *pgx.Conn, catalog slot.
 	f.known.LastLeaderServer.Started = f.server.Started
 }
 
-// ensureStartStored ends a takeover. It notes that this process leads on the inspected server. If the stored set-up
-// still has an earlier start time, both writes have failed, and retryStarts gets the server. The caller holds f.mu.
+// ensureStartStored ends a takeover. It remembers that this process leads on the inspected server, under its present
+// start time. If storeStart and save have both failed to store that time, it hands the server to retryStarts, which
+// keeps trying in the background. The caller holds f.mu.
 func (f *follower) ensureStartStored() {
 	s := &f.start
 	s.leaderServerStart = f.server.Started
@@ -101,9 +106,10 @@ func (f *follower) ensureStartStored() {
 	s.unstored <- f.server
 }
 
-// retryStarts stores the start time of each server that it receives, in the background and with a backoff. It gives up
-// if the state is unavailable. It outlasts the session, because the events that were delivered in it stay in the
-// stream.
+// retryStarts begins a goroutine that stores the start time of each server that it receives, until stop is called. It
+// repeats a failed write with a backoff, unless the state is unavailable or a newer server arrives. It outlasts the
+// session, because the events that were delivered in it stay in the stream, where they could make the server look like
+// a clone.
 func (p Pipeline) retryStarts(ctx context.Context, unstored <-chan history.LeaderServer) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var task sync.WaitGroup

@@ -64,8 +64,8 @@ func (v watchedViewer) Look(ctx context.Context, newest int) (stream.View, error
 	return view, err
 }
 
-// observe warns of settings that differ from the accepted ones, or that drop events. It does so when they change, and
-// then once in remindEvery.
+// observe warns of the stream's settings if they differ from the accepted ones, which are stored with the slot, or if a
+// republish drops events. It does so when they change, and then once in remindEvery.
 func (w *settingsWatch) observe(ctx context.Context, s stream.State) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -84,7 +84,7 @@ func (w *settingsWatch) observe(ctx context.Context, s stream.State) {
 	w.seen = now
 	w.republish = s.Republish
 	w.judged = time.Now()
-	w.compare(accepted)
+	w.compare(accepted) // sets w.changed and w.settled
 	for _, f := range append(now.Findings(accepted), s.JudgeRepublish(w.Fence, w.Subject.String())...) {
 		w.Log.Warn("check the stream's settings", "code", f.Code, "reason", f.Text, "fix", f.Fix)
 	}
@@ -114,11 +114,12 @@ func (w *settingsWatch) inspected(ctx context.Context, conn *pgx.Conn) {
 // settledAt is for monitor.Monitor.StreamSettled.
 func (w *settingsWatch) settledAt() time.Time { return human.ValueOr(w.settled.Load(), time.Time{}) }
 
-// observeConsumers names the consumers that the subject has cut off. They have no backlog, so nothing else shows them.
+// observeConsumers warns of each consumer that does not fit the subject, once in remindEvery. Such a consumer misses
+// events but has no backlog, so nothing else shows it.
 func (w *settingsWatch) observeConsumers(all []stream.Consumer) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	// A new map forgets the consumers that fit again, or are gone.
+	// When each finding was last logged; zero if never. A new map forgets the consumers that fit again, or are gone.
 	logged := map[string]time.Time{}
 	for _, f := range stream.JudgePartitions(all, w.Subject.String(), finding.Warn) {
 		logged[f.Text] = w.misfits[f.Text]
@@ -130,8 +131,9 @@ func (w *settingsWatch) observeConsumers(all []stream.Consumer) {
 	w.misfits = logged
 }
 
-// acceptedOr returns the accepted settings of the stream. If there are none, it accepts the present ones, provided that
-// the role may.
+// acceptedOr returns the accepted settings of the stream, which are stored with the slot; zero if none can be read. If
+// none are stored for a stream of this name, it stores now as the accepted ones, provided that the role may, but still
+// returns what it has read.
 func (p Pipeline) acceptedOr(ctx context.Context, now setup.StreamSettings) (accepted setup.StreamSettings, err error) {
 	err = p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		access, err := state.CheckAccess(ctx, conn) // a refused query would be a line in the server's log

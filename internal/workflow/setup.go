@@ -88,9 +88,12 @@ func (p Pipeline) newestOwn(ctx context.Context, s Stream) (newest *stream.Messa
 	return newest, err
 }
 
-// setUpSlot creates the slot and stores the set-up. A lost slot is not simply recreated, because the new one would skip
-// the events in between. It is left to the automatic repair if that is on and would accept it. Otherwise it is
-// recreated only on evidence that no event is missing.
+// setUpSlot creates the slot, stores the set-up, and for a new slot stores the stream's settings as the accepted ones.
+// It sets done.Slot and done.StateCreated.
+//
+// A lost slot is not simply recreated, because the new one would skip the events in between. It is left to the
+// automatic repair if that is on and would accept it. Otherwise it is recreated only on evidence that no event is
+// missing.
 func (p Pipeline) setUpSlot(ctx context.Context, s Stream, done *Steps) error {
 	var catalog slot.State
 	var before state.Access
@@ -164,8 +167,9 @@ func (p Pipeline) setUpSlot(ctx context.Context, s Stream, done *Steps) error {
 // peekTimeout bounds the look at a slot's pending WAL.
 const peekTimeout = 10 * time.Second
 
-// checkReadable refuses a slot that is older than its publication, as after pg_restore --clean. PostgreSQL tells that
-// only while it decodes, so a slot that cannot be looked at passes.
+// checkReadable refuses a slot that is older than its publication, as after pg_restore --clean, because PostgreSQL
+// cannot decode its WAL. Only decoding proves that. So if the catalog suggests it and the slot is idle, checkReadable
+// decodes the first pending transaction. A slot that cannot be read in this way passes.
 func (p Pipeline) checkReadable(ctx context.Context, catalog slot.State, of stream.State) error {
 	idle := catalog.Slot != nil && !catalog.Slot.Active && catalog.FlushLSN != nil
 	younger := func(f finding.Finding) bool { return f.Code == finding.PublicationMaybeYounger }
@@ -199,11 +203,12 @@ func (p Pipeline) slotIsGone(seen servers.Observation) bool {
 	return seen.Served(p.Slot) && ours && unusable
 }
 
-// prepareSuccessor reports whether there is evidence that a new slot, in place of a missing one, misses no event.
-// Supervisors run setup at each start, and a new slot would leave out the events since the old one.
+// prepareSuccessor reports whether a new slot can safely replace a missing one, because evidence shows that it misses
+// no event. Supervisors run setup at each start, and a new slot would leave out the events since the old one.
 //
-// There are two such cases. In a new database it removes the record that a schema dump has brought along. After a
-// deliberate clean-up it creates the slot itself.
+// There are two safe cases. In a new database, prepareSuccessor removes the slot's record that a schema dump has
+// brought along. After a deliberate clean-up, which has dropped the publication too, it creates the slot itself if the
+// stream has all rows.
 func (p Pipeline) prepareSuccessor(ctx context.Context, catalog slot.State, newest *stream.Message) (safe bool, err error) {
 	err = p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
 		if safe, err = p.isNewDatabase(ctx, conn, catalog); err != nil || !safe {
@@ -218,7 +223,8 @@ func (p Pipeline) prepareSuccessor(ctx context.Context, catalog slot.State, newe
 	return safe, err
 }
 
-// missingSlotError explains why Setup does not recreate the slot. refusal is zero unless Run was to repair it.
+// missingSlotError explains why Setup does not recreate the slot. refusal is why the automatic repair would not do so
+// either; zero if that was not asked.
 func (p Pipeline) missingSlotError(ctx context.Context, catalog slot.State, refusal healing.Refusal) error {
 	if fix := catalog.NameAdvice(p.Slot); fix != "" {
 		return &finding.Error{Code: finding.SlotMissing, Fix: fix, Err: fmt.Errorf("slot %q does not exist, and the tables are set up with another", p.Slot.Slot)}
@@ -239,8 +245,9 @@ func (p Pipeline) missingSlotError(ctx context.Context, catalog slot.State, refu
 	return &finding.Error{Code: finding.SlotMissing, Fix: fix, Err: errors.New(text)}
 }
 
-// resumeAfterCleanUp recreates a slot that was dropped with its publication, by a repair that has nothing to send. The
-// table must still have the row of the newest message, or else it is no record of what was committed meanwhile.
+// resumeAfterCleanUp recreates a slot that was dropped with its publication, and reports whether it has done so. It
+// runs a repair, and agrees to that only if all rows are in the stream. A table must still have the row of the newest
+// message: one that loses its rows cannot show what was committed meanwhile.
 func (p Pipeline) resumeAfterCleanUp(ctx context.Context, catalog slot.State, newest *stream.Message) (done bool, err error) {
 	kept := false
 	err = p.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {

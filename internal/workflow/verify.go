@@ -9,7 +9,8 @@ import (
 	"github.com/relay/relay/internal/servers"
 )
 
-// Verify compares the outbox with the stream and changes nothing. It fills in the servers.
+// Verify compares the outbox with the stream and changes nothing. It puts the pipeline's servers into cfg, and logs
+// each restart of the comparison.
 func (p Pipeline) Verify(ctx context.Context, cfg balance.Config) (*balance.Report, error) {
 	cfg = p.comparing(cfg, "verify")
 	cfg.KeepsSnapshot = func(reason string) {
@@ -23,7 +24,8 @@ func (p Pipeline) Verify(ctx context.Context, cfg balance.Config) (*balance.Repo
 	return report, nil
 }
 
-// comparing completes the configuration of a comparison. work names it in the log.
+// comparing returns cfg with the pipeline's servers, and with hooks that log when the comparison gives way, as to a
+// migration, and starts again. work names the command in the log.
 func (p Pipeline) comparing(cfg balance.Config, work string) balance.Config {
 	cfg.Config = p.Config
 	cfg.GaveWay = func(reason string) {

@@ -86,6 +86,7 @@ func (s source) diagnose(err error) error {
 			return fmt.Errorf("parameter %s: %s", p.key, want)
 		}
 	}
+	// No single parameter is at fault. The environment is, if even a plain string fails, or if the string is empty.
 	if _, err := pgx.ParseConfig("host=localhost"); err != nil || s.String() == "" {
 		return errors.New("check PGPORT, PGSSLMODE, PGSERVICE and the files they name")
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/relay/relay/internal/text/typed"
 )
 
-// checkFiles applies the size limit to the files that pgx is about to read whole.
+// checkFiles refuses a service file, certificate, key or passfile that is too large, before pgx reads it whole.
 func (s source) checkFiles() error {
 	check := func(key, path string) error {
 		if err := typed.CheckSize(path); err != nil {

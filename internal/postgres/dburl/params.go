@@ -58,7 +58,10 @@ var separators = strings.NewReplacer(" ", "", "_", "", "-", "")
 
 func fold(name string) string { return strings.ToLower(separators.Replace(name)) }
 
-// translate leaves the parameters that libpq knows, under their names there, and those that may be server settings.
+// translate rewrites s.params from their dialect for libpq. A parameter that libpq knows gets its name there, and the
+// TLS options of other drivers become an sslmode. One that only tunes another client is dropped, and one that asks for
+// a protection that pgx lacks is an error. Any other stays as a server setting, except that JDBC drops it and Npgsql
+// refuses it.
 func (s *source) translate() error {
 	given := s.params
 	impliedMode := "" // the sslmode that ssl or requiressl stands for, unless one is given
@@ -115,7 +118,7 @@ func (s *source) translate() error {
 	return nil
 }
 
-// add appends a parameter, with libpq's spelling of a choice.
+// add appends a parameter. If its value is one of a fixed set, such as an sslmode, it gets libpq's spelling.
 func (s *source) add(key, value string) {
 	switch key {
 	case "sslmode":

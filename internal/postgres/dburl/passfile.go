@@ -33,7 +33,8 @@ func PassfileAdvice(config *pgx.ConnConfig) string {
 	return ""
 }
 
-// lookUp returns the password for a configuration's host, and what to tell a person whose login is refused.
+// lookUp returns the password for a configuration's host: the explicit one, or else that of the passfile. advice is
+// what to tell a person whose login is refused, and may be empty.
 func lookUp(config *pgx.ConnConfig) (password, advice string) {
 	s, _ := split(config.ConnString()) // Parse wrote it
 	if s.hasPassword() {
@@ -61,6 +62,7 @@ func lookUp(config *pgx.ConnConfig) (password, advice string) {
 	if strings.HasPrefix(host, "/") {
 		host = "localhost"
 	}
+	// The two searches differ only if no database is named: the server then takes the user's name for it.
 	password = cmp.Or(file.FindPassword(host, port, config.Database, config.User), file.FindPassword(host, port, database, config.User))
 	if password == "" {
 		return "", fmt.Sprintf(`no line of the passfile %s matches %s:%s:%s:%s; a colon in a password is written \:`,

@@ -78,6 +78,8 @@ func tooMany(params int) error {
 	return fmt.Errorf("has %d parameters, over the limit of %d", params, maxParams)
 }
 
+// splitURL returns the source of a URL, whose query it decodes into parameters. address is all between :// and the
+// query. The scheme may be another driver's, and becomes postgres.
 func splitURL(scheme, address, query string) (source, error) {
 	if !schemes.MatchString(scheme) {
 		name, _, _ := strings.Cut(strings.TrimPrefix(scheme, "jdbc:"), ":")
@@ -94,8 +96,8 @@ func splitURL(scheme, address, query string) (source, error) {
 	}
 	for _, pair := range pairs {
 		key, value, paired := strings.Cut(pair, "=")
-		// This may be the rest of a password that contains /, ? and =. Its beginning would be logged as port and
-		// database.
+		// An unknown parameter whose value has an @ and a host may be the rest of a password that contains /, ? and =.
+		// The password's beginning would be logged as port and database.
 		if hostInPath.MatchString(value) && canonical[fold(key)] == "" {
 			return s, errSyntax
 		}
@@ -110,7 +112,9 @@ func splitURL(scheme, address, query string) (source, error) {
 	return s, nil
 }
 
-// splitList tells libpq's keywords from Npgsql's, although libpq allows a semicolon in any value.
+// splitList parses a list of keywords and values: libpq's, separated by blanks, or Npgsql's, separated by semicolons.
+// It tries libpq's syntax first. That allows a semicolon in any value, so a text that it can read may still be
+// Npgsql's.
 func splitList(text string) (source, error) {
 	if strings.HasPrefix(strings.ToLower(text), "jdbc:") {
 		return source{}, errors.New("the JDBC connection string names no host: want jdbc:postgresql://host:5432/database")
@@ -148,7 +152,8 @@ func splitList(text string) (source, error) {
 	return s, errSyntax
 }
 
-// scan reads a text that consists of pairs and nothing else.
+// scan splits a text into parameters, and reports whether it consists of pairs and nothing else. pair matches one pair
+// at the start of a text, with the key as its first group, and value decodes the value from the match.
 func scan(pair *regexp.Regexp, text string, value func(match []string) string) (params []param, ok bool) {
 	for text != "" {
 		m := pair.FindStringSubmatch(text)
@@ -161,7 +166,7 @@ func scan(pair *regexp.Regexp, text string, value func(match []string) string) (
 	return params, true
 }
 
-// String returns the source in libpq's syntax.
+// String returns the source in libpq's syntax: as a URL if it was one (s.base), and else as a list of keywords.
 func (s source) String() string {
 	var pairs []string
 	if s.base == "" {

@@ -91,6 +91,8 @@ func OfOID(ctx context.Context, db Querier, table uint32) (Exposure, error) {
 	return read(ctx, db, `WITH wanted (relid) AS (SELECT $1::oid)`, table)
 }
 
+// read finds out what strangers can do with some tables. wantedSQL defines these tables for reachSQL, and wanted is its
+// argument. Each row of the query is one way in which a stranger has a privilege: by a membership, or else by a grant.
 func read(ctx context.Context, db Querier, wantedSQL string, wanted any) (Exposure, error) {
 	rows, err := db.Query(ctx, wantedSQL+reachSQL, pgx.QueryExecModeExec, wanted)
 	if err != nil {

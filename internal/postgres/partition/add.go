@@ -28,8 +28,9 @@ const lockTimeout = 2 * time.Second
 // middle, the server would otherwise keep those locks until TCP gives up, and inserts could wait for hours.
 const EndIfAbandoned = "SET LOCAL idle_in_transaction_session_timeout = '3s'"
 
-// Add creates the missing partitions of today and the days after it, unless the table's are [Table.Foreign], and
-// returns their names, also with an error. They get the comment unless it is empty. t does not change.
+// Add creates the missing partitions of today and of the AheadDays after it, and returns their names, also with an
+// error. They get the comment unless it is empty. It does nothing if another tool adds the table's partitions
+// ([Table.Foreign]). t does not change.
 func (t *Table) Add(ctx context.Context, conn *pgx.Conn, now time.Time, comment string) (added []string, err error) {
 	if !t.own() {
 		return nil, nil
@@ -77,7 +78,7 @@ func (t *Table) create(ctx context.Context, conn *pgx.Conn, from time.Time, comm
 			_, err := savepoint.Exec(ctx, "ALTER TABLE "+name+" OWNER TO "+t.owner)
 			return err
 		})
-		if sqlState(err) != "" {
+		if sqlState(err) != "" { // PostgreSQL has refused
 			return nil
 		}
 		return err

@@ -18,8 +18,8 @@ const AddYourself = "add the partitions of the coming days yourself, or check th
 
 const about = "partitions"
 
-// JudgeEnd fails if an insert would fail now, and warns if relay's own partitions end soon. Another tool may well add
-// its own at the last moment.
+// JudgeEnd reports how long the table has partitions. It fails if an insert would fail now, and warns if the partitions
+// end soon and are relay's own: another tool may well add its partitions at the last moment.
 func (t *Table) JudgeEnd(now time.Time) (l finding.List) {
 	switch end := t.End(now); {
 	case t.RefusesInserts(now):
@@ -43,7 +43,8 @@ func (t *Table) RefusesInserts(now time.Time) bool {
 	return t.End(now).Equal(now)
 }
 
-// extension returns the fix for partitions that end.
+// extension returns the fix for partitions that end: relay outbox create, after the grants that the role lacks for it.
+// If another tool adds the partitions, the fix refers to that.
 func (t *Table) extension() string {
 	if !t.own() {
 		return AddYourself
@@ -59,8 +60,8 @@ func (t *Table) extension() string {
 	return strings.Join(append(grants, create+"  # adds the partitions at once"), "\n")
 }
 
-// JudgePrivileges warns if the role, a leader's, cannot maintain relay's own partitions. retention says whether it is
-// to drop them.
+// JudgePrivileges warns if the inspected role, which is a leader's, cannot add partitions and no job does, or cannot
+// drop them although retention is on. It judges only a table whose partitions are relay's own.
 func (t *Table) JudgePrivileges(retention bool) (l finding.List) {
 	if !t.own() {
 		return nil
@@ -82,8 +83,9 @@ func (t *Table) JudgePrivileges(retention bool) (l finding.List) {
 	return l
 }
 
-// JudgeOwners names the partitions that do not belong to the table's owner. That is only a hint where it does no harm,
-// or where another tool chooses the owner.
+// JudgeOwners names the partitions that do not belong to the table's owner. It warns if the partitions are relay's own,
+// and the table's owner lacks the privileges of a partition's owner. Otherwise the finding is only a hint: no harm is
+// done, or another tool chooses the owner.
 func (t *Table) JudgeOwners() (l finding.List) {
 	others := t.withOtherOwner()
 	if len(others) == 0 {

@@ -53,7 +53,9 @@ func (t *Table) GrantsOnOneLine() string {
 	return sqlfix.Noted(line, notes...)
 }
 
-// grants returns the statements that give the role the privileges of the owner of the table and of all its partitions.
+// grants returns the statements that let the role add and drop partitions, or nil if it can. For that it needs the
+// privileges of the owner of the table and of all partitions. So the partitions go to the table's owner, and the role
+// becomes a member of that owner unless it has its privileges already.
 func (t *Table) grants() []statement {
 	if t.canAdd() && t.canDrop() {
 		return nil

@@ -50,7 +50,8 @@ func send(socket io.Writer, m pgproto3.FrontendMessage) error {
 	return err
 }
 
-// repeatedly calls ping until that fails. The connection's owner gets the same failure at its next request.
+// repeatedly calls ping in the background, once in keepAliveEvery, until stop is called or a ping fails. It drops that
+// error, because the connection's owner gets the same failure at its next request.
 func repeatedly(ping func() error) (stop func()) {
 	stopped := make(chan struct{})
 	var running sync.WaitGroup
@@ -72,9 +73,9 @@ func repeatedly(ping func() error) (stop func()) {
 	}
 }
 
-// keepAlive is the ping behind a pooler. Outside a transaction, a Flush would make the pooler assign a server
-// connection, and keep it until a response that never comes. So an empty query is sent there, whose response the driver
-// never sees.
+// keepAlive sends one ping through a pooler: a Flush, unless the connection is idle between two transactions. There a
+// Flush would make the pooler assign a server connection, and keep it until a response that never comes. So it sends an
+// empty query instead, and reads the response itself, which the driver never sees.
 func (l *localSettings) keepAlive() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -58,13 +58,14 @@ func interpose(conn *pgconn.PgConn) {
 	conn.CustomData()[localKey] = l
 }
 
-// change adds settings for later transactions, and applies them at once to one that is open. A setting without a value
-// is removed.
+// change updates the settings with which each later transaction begins behind a pooler, and applies the changes at once
+// to a transaction that is open. A setting without a value is removed.
 func (l *localSettings) change(ctx context.Context, conn *pgconn.PgConn, changes []setting) error {
 	var now string // the statements to run at once
 	for _, s := range changes {
-		// The server converts a query before it runs the SET LOCAL in it. But poolers keep the encoding for each
-		// client, so it differs only where a proxy has dropped the startup parameter.
+		// This one is set for the session, because the server converts a query before it runs the SET LOCAL in it.
+		// Poolers keep the encoding for each client, so it differs only where a proxy has dropped the startup
+		// parameter.
 		if s.name == "client_encoding" {
 			if conn.ParameterStatus(s.name) != s.value {
 				now += "SET client_encoding = " + s.sql("DEFAULT") + ";"
@@ -85,7 +86,8 @@ func (l *localSettings) change(ctx context.Context, conn *pgconn.PgConn, changes
 	return conn.Exec(ctx, now).Close()
 }
 
-// Write sends a request. The driver writes whole messages.
+// Write sends a request of the driver to the pooler, and adds the settings if the request begins a transaction. The
+// driver writes whole messages.
 func (l *localSettings) Write(request []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -101,7 +103,9 @@ func (l *localSettings) Write(request []byte) (int, error) {
 	return min(n, len(request)), err // the driver must not count the added bytes
 }
 
-// withSettings returns the first request of a transaction with the settings, and notes which responses to hide.
+// withSettings returns the first request of a transaction with statements that apply the settings. They go first, but
+// after a BEGIN of the extended protocol. For the responses it sets l.show to the number of the driver's statements
+// before the added ones, and l.hide to the number of the added ones.
 func (l *localSettings) withSettings(request []byte) ([]byte, error) {
 	// Q is a simple Query, and P and B (Parse and Bind) begin a request of the extended protocol.
 	switch kind, body, rest := cutMessage(request); kind {
@@ -109,9 +113,9 @@ func (l *localSettings) withSettings(request []byte) ([]byte, error) {
 		l.hide = len(l.settings)
 		out, err := (&pgproto3.Query{String: setLocal(l.settings) + string(body[:len(body)-1])}).Encode(nil)
 		return append(out, rest...), err
-	case 'P', 'B': // so are all messages up to Sync, but there SET LOCAL would log a warning
+	case 'P', 'B': // all messages up to Sync are one transaction, but SET LOCAL would log a warning there
 		at := afterBegin(request)
-		l.show = min(at, 1)
+		l.show = min(at, 1) // 1 if there is a BEGIN
 		l.hide = 1
 		out := slices.Clone(request[:at])
 		for _, m := range []pgproto3.FrontendMessage{
@@ -127,11 +131,12 @@ func (l *localSettings) withSettings(request []byte) ([]byte, error) {
 	return request, nil
 }
 
-// afterBegin returns the length of a request's first statement if that is BEGIN, and else 0. The isolation level cannot
-// be chosen after a SELECT.
+// afterBegin returns the offset at which the settings go into a request of the extended protocol: behind its first
+// statement if that is BEGIN, and else 0. They are applied by a SELECT, after which BEGIN could not choose the
+// isolation level.
 func afterBegin(request []byte) int {
 	kind, body, rest := cutMessage(request)
-	if kind != 'P' || !bytes.HasPrefix(body, []byte("\x00BEGIN")) { // an unnamed statement
+	if kind != 'P' || !bytes.HasPrefix(body, []byte("\x00BEGIN")) { // Parse, of a statement with an empty name
 		return 0
 	}
 	for len(rest) > 0 {
@@ -149,7 +154,7 @@ func cutMessage(messages []byte) (kind byte, body, rest []byte) {
 	return messages[0], messages[5:end], messages[end:]
 }
 
-// Read returns the responses to the driver's own statements.
+// Read gives the driver the server's responses, without those to the statements that Write has added for the settings.
 func (l *localSettings) Read(p []byte) (int, error) {
 	for l.unread.Len() == 0 {
 		response, err := l.responses.Receive()
@@ -163,7 +168,7 @@ func (l *localSettings) Read(p []byte) (int, error) {
 	return l.unread.Read(p)
 }
 
-// pass hands a response to the driver, unless it is hidden.
+// pass appends a response to l.unread, from which the driver reads, unless it answers a statement that Write has added.
 func (l *localSettings) pass(response pgproto3.BackendMessage) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -178,8 +183,11 @@ func (l *localSettings) pass(response pgproto3.BackendMessage) error {
 	return nil
 }
 
-// hides reports whether a response belongs to the settings. An error is shown, since the server then skips the whole
-// request.
+// hides reports whether a response answers a statement that Write has added for the settings, so that the driver must
+// not see it. An error is shown, since the server then skips the whole request.
+//
+// It also follows the request's progress: first come l.show statements of the driver, then l.hide added ones, and each
+// CommandComplete counts one down. ReadyForQuery ends the request, and sets l.idle.
 func (l *localSettings) hides(response pgproto3.BackendMessage) bool {
 	ours := l.show == 0 && l.hide > 0
 	switch response := response.(type) {

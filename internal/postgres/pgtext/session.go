@@ -56,13 +56,14 @@ func Apply(ctx context.Context, conn *pgconn.PgConn, script string) error {
 		if own, err := setIfOwnSession(ctx, conn, changes); own || err != nil {
 			return err
 		}
-		interpose(conn)
+		interpose(conn) // a pooler is found, and Pooled is true from now on
 	}
 	return interposed(conn).change(ctx, conn, changes)
 }
 
-// setIfOwnSession changes the session unless a pooler may share it. A pooler makes up the process id that it reports at
-// login, since it does not know yet which server process will answer. No pooler shares a walsender.
+// setIfOwnSession applies the changes to the session if no pooler may share it, and reports whether it has done so. The
+// session is the connection's own if the server's process id is the one from the login: a pooler makes that one up,
+// since it does not know yet which server process will answer. No pooler shares a walsender either.
 func setIfOwnSession(ctx context.Context, conn *pgconn.PgConn, changes []setting) (own bool, err error) {
 	// The last statement applies the settings only if its WHERE holds, so its row count tells whether it did.
 	sql := fmt.Sprintf("SET LOCAL search_path = pg_catalog; SELECT pg_backend_pid(); %s WHERE pg_backend_pid() = %d "+
@@ -77,7 +78,7 @@ func setIfOwnSession(ctx context.Context, conn *pgconn.PgConn, changes []setting
 	}
 	own = results[len(results)-1].CommandTag.String() != "SELECT 0"
 	if pid, err := pidIn(results); own && err == nil {
-		conn.CustomData()[pidKey] = pid
+		conn.CustomData()[pidKey] = pid // saves BackendPID its round trip
 	}
 	return own, nil
 }

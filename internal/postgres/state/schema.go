@@ -66,8 +66,8 @@ func (e *PublishedError) Fix(outbox string) string {
 
 const existsSQL = `(SELECT count(*) = 2 FROM pg_tables WHERE schemaname = 'relay_state' AND tablename IN ('slots', 'ledger'))`
 
-// Probe reports whether the schema exists. If it does not, the error is a [*PublishedError] where Ensure would not
-// create it. publication is relay's own, which may cover all tables.
+// Probe reports whether the schema exists. If it does not, and a publication FOR ALL TABLES would replicate its tables
+// to subscribers that lack them, the error is a [*PublishedError]. publication is relay's own, which does not count.
 func Probe(ctx context.Context, conn *pgx.Conn, publication string) (exists bool, err error) {
 	var others []string
 	err = conn.QueryRow(ctx, `SELECT `+existsSQL+`,
@@ -79,7 +79,8 @@ func Probe(ctx context.Context, conn *pgx.Conn, publication string) (exists bool
 	return exists, Classify(err)
 }
 
-// Ensure creates the schema unless it exists, or [Probe] fails.
+// Ensure creates the schema unless it exists. It fails, as [Probe] does, where another publication than relay's own
+// would replicate the new tables.
 func Ensure(ctx context.Context, conn *pgx.Conn, publication string) error {
 	if exists, err := Probe(ctx, conn, publication); err != nil || exists {
 		return err

@@ -56,7 +56,8 @@ func (s Section[T]) Load(ctx context.Context, conn *pgx.Conn, slot string) (Reco
 	return s.decode(Send(ctx, conn, s.query(slot)))
 }
 
-// decode takes the answer to query.
+// decode returns the document in the result of Section.query, or a zero record if there is no row. err is the query's
+// error. A damaged document, or one of a later release, is ErrUnavailable.
 func (s Section[T]) decode(rows [][][]byte, err error) (r Record[T], _ error) {
 	if err != nil || len(rows) == 0 {
 		return r, Classify(err)
@@ -96,9 +97,10 @@ func (s Section[T]) Update(ctx context.Context, conn *pgx.Conn, slot string, cha
 		return err
 	}
 	var write []Statement // stays empty for an unchanged document
+	// A restored row is written even if it is unchanged, so that it no longer counts as restored.
 	if !r.Found || r.Restored || !bytes.Equal(before, after) {
 		version := s.Version
-		if document, is := any(r.Value).(versioned); is {
+		if document, is := any(r.Value).(versioned); is { // the version that it needs depends on its content
 			version = document.ReaderVersion()
 		}
 		write = append(write, Statement{

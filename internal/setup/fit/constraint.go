@@ -22,9 +22,10 @@ import (
 func Recommend(
 	ctx context.Context, conn *pgx.Conn, t *slot.Table, o outbox.CheckOptions, alter ...string,
 ) (fix, remark string) {
+	// violators ends a query for the rows that the constraint would reject, on one line.
 	violators := " FROM " + t.Name.SQL() + " WHERE NOT (" + strings.ReplaceAll(outbox.CheckSQL(t.Types(), o), "\n    ", " ") + ")"
-	var violator *string
-	var rows bool
+	var violator *string // the id of one such row
+	var rows bool        // the table has any
 	var bad *badDefault
 	err := brief(ctx, conn, func(tx pgx.Tx) error {
 		d, err := readDefaults(ctx, tx, t)

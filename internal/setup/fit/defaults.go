@@ -23,6 +23,8 @@ var literal = regexp.MustCompile(`^'([^']|'')*'`)
 // one. Other defaults are never evaluated: they may have effects.
 type defaults map[string]string
 
+// readDefaults returns the defaults of a table's columns that are quoted constants, as SQL literals by the column's
+// name. Other defaults are left out, because evaluating them may have effects.
 func readDefaults(ctx context.Context, tx pgx.Tx, t *slot.Table) (defaults, error) {
 	d := defaults{}
 	var name, expression string
@@ -39,8 +41,9 @@ func readDefaults(ctx context.Context, tx pgx.Tx, t *slot.Table) (defaults, erro
 // badDefault is a column whose default makes a poison event.
 type badDefault struct{ column, reason string }
 
-// try decodes one row for each default that the layout reads, and returns the first that cannot be stored, or nil. An
-// id has to be unique, so no application relies on its constant default.
+// try returns the first constant default that makes an event unstorable, or nil. It decodes one made-up row for each
+// column with such a default that the layout reads. The id is skipped: it has to be unique, so no application relies on
+// its constant default.
 func (d defaults) try(ctx context.Context, tx pgx.Tx, t *slot.Table, l outbox.Layout) (bad *badDefault, err error) {
 	for _, name := range slices.Concat(l.Required(), l.Optional()) {
 		if d[name] == "" || name == l.Column(outbox.ColumnID) {

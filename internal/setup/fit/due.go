@@ -32,7 +32,8 @@ func mayHoldDueTimes(c *slot.Column) bool {
 	return timed && c.Instant() != "" && !notDueName.MatchString(c.Name)
 }
 
-// notDue warns of rows that a job would hold back.
+// notDue warns of each column that seems to hold due times, and has one in the future. A polling job would hold such a
+// row back, but relay publishes it at once.
 func notDue(ctx context.Context, conn *pgx.Conn, t *slot.Table) (l finding.List) {
 	for i := range t.Columns {
 		c := &t.Columns[i]

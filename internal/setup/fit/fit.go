@@ -47,7 +47,9 @@ func (r *Report) Proposes(f finding.Finding) bool {
 // precedence.
 func (r *Report) command(p *proposal) string { return human.Complete(r.setup(p.layout), p.flags()) }
 
-// Examine judges the tables that exist. What cannot be read is a finding of level Unknown.
+// Examine judges whether the layout works for the tables that exist, and proposes a better one if it finds one. It
+// tries the given layout on a sample of each table, derives a proposal from one sample, adopts that if it suits all
+// tables, and then adds each table's findings. What cannot be read is a finding of level Unknown.
 func Examine(ctx context.Context, conn *pgx.Conn, cfg slot.Config, seen servers.Observation) Report {
 	r := Report{Layout: cfg.Layout, Fresh: seen.Fresh(cfg)}
 	r.setup = func(l outbox.Layout) string {
@@ -96,8 +98,8 @@ func Examine(ctx context.Context, conn *pgx.Conn, cfg slot.Config, seen servers.
 	return r
 }
 
-// largeObjects reports a payload column that only refers to large objects. Package slot reports a given column of type
-// oid, so this adds a proposed one, and OIDs in a text column.
+// largeObjects adds a finding if the payload column holds only the OIDs of large objects, not the bodies. It checks a
+// proposed column of type oid, and the values of a text column. Package slot reports a given column of type oid.
 func (r *Report) largeObjects(ctx context.Context, cfg slot.Config, s *sample) {
 	payload := s.Column(r.Layout.Column(outbox.ColumnPayload))
 	if payload == nil {
@@ -128,8 +130,9 @@ func existing(cfg slot.Config, state slot.State) (tables []*slot.Table) {
 	return tables
 }
 
-// adopt makes a proposal the report's layout, if it works for all tables. Without mayRemap the proposal changes only
-// the column of the time and no message, so the rows need no trial.
+// adopt sets r.Layout to the proposed layout, and r.Setup to the command for it, if it works for all tables: each has
+// its columns, none loses its created_at, and the sampled rows can be stored. Without mayRemap the proposal changes
+// only the column of created_at and no message, so the rows need no trial.
 func (r *Report) adopt(ctx context.Context, p *proposal, samples []*sample, mayRemap bool) {
 	tested := 0
 	for _, s := range samples {
@@ -164,8 +167,8 @@ func (r *Report) adopt(ctx context.Context, p *proposal, samples []*sample, mayR
 	}
 }
 
-// rows reports the result of a trial. Rows that cannot be stored are a failure if the report proposes a mapping that
-// stores them, and otherwise a warning.
+// rows adds the finding for the trial of a layout on a table's sample. Rows that cannot be stored are a failure if the
+// report proposes a mapping that stores them (mayRemap, and r.Setup is set), and otherwise a warning.
 func (r *Report) rows(s *sample, t trial, mayRemap bool) {
 	unstorable := func(fix, text string, args ...any) {
 		level := finding.Warn
@@ -190,7 +193,9 @@ func (r *Report) rows(s *sample, t trial, mayRemap bool) {
 	}
 }
 
-// age judges the column that retention goes by. A table that simply has none gets no finding: it may need no retention.
+// age judges the column for created_at, by which retention tells the age of rows. If the given column will not do, it
+// sets r.AgeFix to the proposed layout, a new column or a mapping by hand. A table that simply has no such column gets
+// no finding: it may need no retention.
 func (r *Report) age(ctx context.Context, cfg slot.Config, s *sample) {
 	const part = outbox.ColumnCreatedAt
 	given := cfg.Layout.Column(part)
@@ -223,7 +228,9 @@ func (r *Report) age(ctx context.Context, cfg slot.Config, s *sample) {
 // MapByHand is the fix for tables that lack columns of the layout, if no other layout was found.
 const MapByHand = "map a unique id and the body with --column id=NAME --column payload=NAME, and use only existing columns in --subject and --header"
 
-// Amend completes the findings about columns that slot.State has made from the catalog alone.
+// Amend returns a copy of the findings that slot.State has made from the catalog alone, in which an unknown column is a
+// failure. Before a first set-up, the fix for a missing or unknown column becomes the proposed command, or else the
+// advice to map the columns by hand.
 func (r *Report) Amend(found finding.List) finding.List {
 	found = slices.Clone(found)
 	for i := range found {

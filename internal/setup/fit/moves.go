@@ -26,14 +26,16 @@ const partitioningSQL = `
 			WHERE k.partrelid = $1::oid AND pg_get_expr(c.relpartbound, c.oid) =
 				format('FOR VALUES IN (%s)', coalesce(split_part(pg_get_expr(d.adbin, d.adrelid), '::', 1), 'NULL')))`
 
-// moves warns of partitioning that makes rows move. The WAL has a move as a delete and an insert, exactly like an event
-// that is inserted again on purpose.
+// moves warns of partitioning that makes rows move between partitions: a key that an UPDATE may change, or a default
+// partition. The WAL has a move as a delete and an insert, exactly like an event that is inserted again on purpose.
 func (r *Report) moves(ctx context.Context, conn *pgx.Conn, cfg slot.Config, t *slot.Table) {
 	if t.Kind != "p" {
 		return
 	}
+	// keys are the columns of the range and list keys. entry has the schema and the name of the list partition in which
+	// new rows land, or is nil.
 	var keys, entry []string
-	var fallback string
+	var fallback string // a default partition, or ""
 	err := brief(ctx, conn, func(tx pgx.Tx) error {
 		return tx.QueryRow(ctx, partitioningSQL, pgx.QueryExecModeExec, t.OID).Scan(&keys, &fallback, &entry)
 	})

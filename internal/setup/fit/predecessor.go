@@ -38,7 +38,9 @@ func ComparePredecessor(ctx context.Context, conn *pgx.Conn, cfg slot.Config, st
 	return l
 }
 
-// otherBody compares the newest message that has the id of a row with relay's message for that row.
+// otherBody warns if another publisher, such as the job that relay replaces, sends another body for a row than relay
+// would. messages are that publisher's, the newest first. Only the first whose row is found, and still has its payload,
+// is compared.
 func otherBody(ctx context.Context, conn *pgx.Conn, t *slot.Table, layout outbox.Layout, messages []Published) (l finding.List) {
 	if slices.ContainsFunc(layout.Required(), func(name string) bool { return t.Column(name) == nil }) {
 		return nil

@@ -71,8 +71,8 @@ func Probe(ctx context.Context, conn *pgx.Conn, t *slot.Table, o outbox.CheckOpt
 	return accepted, err
 }
 
-// probes returns values that break one rule each, or none in some columns: the rules themselves decide which are
-// poison.
+// probes returns the test values for the table's constraint, each with a text or header column that the layout reads. A
+// value breaks one of relay's rules, or none in some columns: Probe lets the rules decide which are poison.
 func probes(t *slot.Table, l outbox.Layout) (all []probe) {
 	texts := []string{"", "a b", " a", "a\t", "a\v", "a\f", "a\rb", "a\nb", "a..b", "a.", "*", "a.>"}
 	headers := []string{
@@ -95,7 +95,9 @@ func probes(t *slot.Table, l outbox.Layout) (all []probe) {
 	return all
 }
 
-// probeRows returns the probes as a table with t's columns. A type that the rules read as text is text here.
+// probeRows returns a VALUES list with t's columns, and a row for each probe: the probe's value in its column, and
+// harmless values in the others. A column has the type text, as which the rules read it, unless it is json, jsonb or
+// bytea.
 func probeRows(t *slot.Table, l outbox.Layout, all []probe) string {
 	var names, rows []string
 	for _, c := range t.Columns {

@@ -32,7 +32,11 @@ func with(l outbox.Layout, part, column string) outbox.Layout {
 	return l
 }
 
-// all chooses a column for every part of a message. name is the last token of a subject without a topic.
+// all chooses a column for every part of a message, and puts it into p.layout. It starts from Debezium's layout if the
+// table has those columns, and lacks the given ones. If consumers may depend on the messages (p.live), id and payload
+// stay, and no optional part is added. name replaces {topic} in the subject if no column works as the topic.
+//
+// A part that nobody has mapped has the column of its own name: Column(part) == part.
 func (p *proposal) all(ctx context.Context, name string) {
 	d := outbox.DebeziumLayout()
 	isDebeziumTable := p.has(d) && p.Column(d.Column(outbox.ColumnAggregateID)) != nil
@@ -71,8 +75,9 @@ func (p *proposal) all(ctx context.Context, name string) {
 	}
 }
 
-// candidates returns the free columns for a part: the one that was given or meant, those with usual names, and then
-// others.
+// candidates returns the columns to try for a part, the best first: the layout's own column, those with usual names,
+// and then others. All but the layout's own must be free: not generated, and not taken by another part. If the user has
+// mapped a column that does not exist, the most similar name stands for it. A part that is left out has no candidates.
 func (p *proposal) candidates(part string, others ...string) []string {
 	given := p.layout.Column(part)
 	if given == "" {
@@ -99,8 +104,8 @@ func (p *proposal) candidates(part string, others ...string) []string {
 	return all
 }
 
-// choose gives a part the first column that works, and reports whether there is one. Otherwise it leaves an optional
-// part out. That takes no mapping if the part has its default name, and the table has no such column.
+// choose maps a part to the first column that works, marks that as taken, and reports whether there is one. Otherwise
+// it leaves an optional part out, by mapping it to no column.
 func (p *proposal) choose(part string, columns []string, works func(string) bool) bool {
 	i := slices.IndexFunc(columns, works)
 	switch {
@@ -113,7 +118,8 @@ func (p *proposal) choose(part string, columns []string, works func(string) bool
 	return i >= 0
 }
 
-// works reports whether a column, as this part, makes no row unstorable. The other parts are left out of the trial.
+// works reports whether all sampled rows and the defaults can be stored with a column as this part. It tries a minimal
+// layout: the id, this part, and a constant subject unless the part is the topic.
 func (p *proposal) works(ctx context.Context, part, column string) bool {
 	l := with(outbox.Layout{}, outbox.ColumnID, p.layout.Column(outbox.ColumnID))
 	for _, other := range outbox.OptionalColumns() {
@@ -126,8 +132,9 @@ func (p *proposal) works(ctx context.Context, part, column string) bool {
 	return p.try(ctx, with(with(l, outbox.ColumnPayload, column), part, column)).passed()
 }
 
-// id prefers UUIDs to numbers, which can restart, and then a column that PostgreSQL keeps unique. Any key is the
-// fallback.
+// id chooses the column for the id: the first candidate whose sampled values are distinct and can be stored. Unless the
+// user has mapped the id, or the layout fits the table already, it prefers UUIDs to numbers, which can restart, and
+// then a column that PostgreSQL keeps unique. Any unique column is the fallback.
 func (p *proposal) id(ctx context.Context) {
 	columns := p.candidates(outbox.ColumnID)
 	// The lowest rank is the best. Each criterion is one bit, so it outweighs all that follow it.
@@ -155,8 +162,11 @@ var priorState = regexp.MustCompile(`(?i)^(old|prev|before)|(_old|previous|befor
 // noBody matches the name of a text column for a key, or in which a polling job notes how it fared.
 var noBody = regexp.MustCompile(`(?i)(id|key)$|err(or|$|_)|exception|fail|reason|trace|status`)
 
-// payload prefers the given column, and those with usual names. It falls back on any column of documents that is not
-// for headers, and in an empty table on a text of any length.
+// payload chooses the column for the payload. It prefers the given column, and those with usual names. It falls back on
+// any column of documents that is not for headers, and in an empty table on a text of any length.
+//
+// Of these it takes the first that the user has mapped or that has values, or else the first. A column that is named
+// for a record's earlier state, such as old_data, counts only if it is given, or there is no other.
 func (p *proposal) payload(ctx context.Context) {
 	var documents []string
 	headers := outbox.Candidates(p.Types(), outbox.ColumnHeaders)
@@ -200,8 +210,8 @@ func (p *proposal) payload(ctx context.Context) {
 	}
 }
 
-// topic chooses the column for {topic} in the subject. If none works, name takes its place. The likeliest column
-// becomes the header Type if it is not chosen.
+// topic chooses the column for {topic} in the subject. If none works, the text name replaces {topic}. If the likeliest
+// column is not the chosen one, it is sent as the header Type, provided that its values allow that.
 func (p *proposal) topic(ctx context.Context, name string) {
 	if !slices.Contains(p.layout.Subject.Columns(), outbox.ColumnTopic) {
 		return
@@ -226,8 +236,8 @@ func (p *proposal) header(ctx context.Context, name, column string) {
 	}
 }
 
-// age chooses the column for created_at. It falls back on a timestamp that every row must have, such as the time of its
-// last update.
+// age chooses the column for created_at: the first candidate whose values are times. It falls back on a NOT NULL
+// timestamp, such as the time of the last update. If none works, an existing column of the layout stays mapped.
 func (p *proposal) age(ctx context.Context) {
 	var stamps []string
 	for _, c := range p.Columns {
@@ -261,7 +271,9 @@ func (p *proposal) changed() bool {
 		slices.ContainsFunc(outbox.Parts(), func(part string) bool { return p.layout.Column(part) != p.given.Column(part) })
 }
 
-// flags returns the layout as flags. The lists are complete, since a repeatable flag replaces its whole list.
+// flags returns the flags that select the proposed layout: its base, the columns that differ from the base or that the
+// user has mapped, a changed subject, and all headers. The lists include what was given, since a repeatable flag
+// replaces its whole list.
 func (p *proposal) flags() (flags []human.Flag) {
 	add := func(name, value string) { flags = append(flags, human.Flag{Name: name, Value: value}) }
 	base := outbox.Layout{}

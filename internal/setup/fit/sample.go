@@ -59,7 +59,9 @@ const shapeSQL = `WITH RECURSIVE tree (relid) AS (SELECT $1::oid UNION SELECT in
 			WHERE i.indrelid = $1::oid AND i.indisunique AND i.indisvalid AND i.indnkeyatts = 1 AND i.indpred IS NULL
 			ORDER BY NOT i.indisprimary, a.attnum)`
 
-// newSample samples about so many pages of a table, or takes all of a smaller one. An error stays in the sample.
+// newSample defines a sample of about so many pages of a table, or of all of a smaller one, and counts its rows. It
+// also reads the table's unique columns and constant defaults. After an error, which stays in s.err, the sample counts
+// as empty.
 func newSample(ctx context.Context, conn *pgx.Conn, t *slot.Table, pages int) *sample {
 	all := "SELECT * FROM " + t.Name.SQL()
 	s := &sample{Table: t, conn: conn, query: all}
@@ -75,7 +77,7 @@ func newSample(ctx context.Context, conn *pgx.Conn, t *slot.Table, pages int) *s
 		s.query += fmt.Sprintf(" TABLESAMPLE SYSTEM (%g) REPEATABLE (0)", 100*float64(pages)/float64(size))
 	}
 	s.rows = s.number(ctx, "count(*)")
-	if s.rows == 0 && size > pages {
+	if s.rows == 0 && size > pages { // the sampled pages are empty, as in a bloated table
 		s.query = fmt.Sprintf("%s LIMIT %d", all, firstRows)
 		s.rows = s.number(ctx, "count(*)")
 	}
@@ -146,7 +148,9 @@ type trial struct {
 
 func (t trial) passed() bool { return t.failed == 0 && t.bad == nil }
 
-// try decodes the rows and the defaults with a layout.
+// try decodes the sampled rows and the constant defaults with a layout, and returns what cannot be stored. The result
+// is zero if there is nothing to decode, or if the table lacks a column that the layout requires. An error stays in
+// s.err.
 func (s *sample) try(ctx context.Context, l outbox.Layout) (result trial) {
 	if s.rows == 0 && len(s.defaults) == 0 || !s.has(l) {
 		return result

@@ -10,8 +10,8 @@ import (
 	"github.com/relay/relay/slot"
 )
 
-// unsent names the documents and headers that the layout leaves out. Such a layout passes every trial, and verify finds
-// nothing missing, so nothing else would tell before retention deletes the rows.
+// unsent warns of each column with documents or headers that the layout does not send. Such a layout passes every
+// trial, and verify finds nothing missing, so nothing else would tell before retention deletes the rows.
 func (r *Report) unsent(ctx context.Context, cfg slot.Config, s *sample) {
 	if !s.has(r.Layout) {
 		return
