@@ -110,11 +110,13 @@ func addresses(c *pgx.ConnConfig) (list []address) {
 func narrow(all *pgx.ConnConfig, to address) *pgx.ConnConfig {
 	c := all.Copy()
 	// The driver may make several attempts at one host: with sslmode=prefer, one with TLS and one without.
-	own := slices.DeleteFunc(attempts(c), func(f *pgconn.FallbackConfig) bool { return to != address{f.Host, f.Port} })
+	ownAttempts := slices.DeleteFunc(attempts(c), func(f *pgconn.FallbackConfig) bool {
+		return to != address{f.Host, f.Port}
+	})
 	c.Host = to.host
 	c.Port = to.port
-	c.TLSConfig = own[0].TLSConfig
-	c.Fallbacks = own[1:]
+	c.TLSConfig = ownAttempts[0].TLSConfig
+	c.Fallbacks = ownAttempts[1:]
 	c.Password = dburl.Password(c) // the driver has looked up the first host only
 	return c
 }

@@ -89,19 +89,19 @@ func (p *passwords) refused(l login, value string) {
 // cached one. It waits for the command only if the password has expired, was refused, or has never been fetched.
 func (p *passwords) get(ctx context.Context, l login) (string, error) {
 	p.mu.Lock()
-	c := p.cache[l]
+	cached := p.cache[l]
 	now := p.now()
-	if c == nil {
-		c = &password{}
-		p.cache[l] = c
+	if cached == nil {
+		cached = &password{}
+		p.cache[l] = cached
 	}
-	age := now.Sub(c.issued) // beyond all limits if issued is zero: never fetched, or refused
-	if c.running == nil && age >= renewAfter && now.Sub(c.ran) >= rerunAfter {
-		c.running = make(chan struct{})
-		go p.renew(context.WithoutCancel(ctx), l, c) // others share the run, so it outlasts a caller that gives up
+	age := now.Sub(cached.issued) // beyond all limits if issued is zero: never fetched, or refused
+	if cached.running == nil && age >= renewAfter && now.Sub(cached.ran) >= rerunAfter {
+		cached.running = make(chan struct{})
+		go p.renew(context.WithoutCancel(ctx), l, cached) // others share the run, so it outlasts a caller that gives up
 	}
-	value := c.value
-	running := c.running
+	value := cached.value
+	running := cached.running
 	p.mu.Unlock()
 	if age < expireAfter {
 		return value, nil
@@ -115,23 +115,23 @@ func (p *passwords) get(ctx context.Context, l login) (string, error) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return c.value, c.err
+	return cached.value, cached.err
 }
 
 // renew runs the command, caches its result, and wakes the callers of get that wait for it. After a failure the old
 // password stays.
-func (p *passwords) renew(ctx context.Context, l login, c *password) {
+func (p *passwords) renew(ctx context.Context, l login, cached *password) {
 	value, err := runPasswordCommand(ctx, p.command, l)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	c.ran = p.now()
-	c.err = err
+	cached.ran = p.now()
+	cached.err = err
 	if err == nil {
-		c.value = value
-		c.issued = c.ran
+		cached.value = value
+		cached.issued = cached.ran
 	}
-	close(c.running)
-	c.running = nil
+	close(cached.running)
+	cached.running = nil
 }
 
 // runPasswordCommand runs the command with the login in PGHOST, PGPORT, PGUSER and PGDATABASE, and returns the one line

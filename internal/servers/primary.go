@@ -65,9 +65,9 @@ type candidates []candidate
 // The host that was last found writable is preferred, and then the order of the URL counts. A former primary is
 // refused; to know those, all hosts are inspected first unless one has answered lately.
 func (s Config) connectPrimary(ctx context.Context, all *pgx.ConnConfig) (*pgx.Conn, error) {
-	known := s.survey(all)
-	if known != nil && known.outOfTouch() {
-		known.ask(ctx, s, all)
+	hostSurvey := s.survey(all)
+	if hostSurvey != nil && hostSurvey.outOfTouch() {
+		hostSurvey.ask(ctx, s, all)
 	}
 	last, _ := lastPrimary.Load(where(all))
 	var hosts candidates
@@ -78,7 +78,9 @@ func (s Config) connectPrimary(ctx context.Context, all *pgx.ConnConfig) (*pgx.C
 			hosts = append(hosts, candidate{address: at})
 		}
 	}
-	chosen := hosts.search(ctx, func(ctx context.Context, at address) (*pgx.Conn, error) { return known.dial(ctx, s, all, at) })
+	chosen := hosts.search(ctx, func(ctx context.Context, at address) (*pgx.Conn, error) {
+		return hostSurvey.dial(ctx, s, all, at)
+	})
 	// The search has passed over the preferred host. If that is still the primary and merely full, its error stands.
 	full := chosen > 0 && s.onlyFull(ctx, all, hosts[0])
 	if full {
@@ -105,7 +107,9 @@ func (s Config) connectPrimary(ctx context.Context, all *pgx.ConnConfig) (*pgx.C
 // connection. That is no reason to turn to another writable host. It asks over a replication connection, which has a
 // limit of its own.
 func (s Config) onlyFull(ctx context.Context, all *pgx.ConnConfig, h candidate) bool {
-	if _, superseded := s.survey(all).successor(h.address); superseded || !h.last || !NoFreeConnection(h.err) {
+	_, superseded := s.survey(all).successor(h.address)
+	fullLastPrimary := h.last && NoFreeConnection(h.err)
+	if superseded || !fullLastPrimary {
 		return false
 	}
 	config := narrow(all, h.address)
@@ -194,11 +198,14 @@ func (hosts candidates) choose(patient bool) int {
 	}
 	// relay's role may be read-only by default on every host, so a read-only host can be the primary. But it can also
 	// be a retired one, so it is not chosen in place of a known primary that is away.
-	if i := hosts.first(readOnly); i == 0 || i > 0 && !hosts[0].last {
+	i := hosts.first(readOnly)
+	displacesLastPrimary := i > 0 && hosts[0].last
+	if i >= 0 && !displacesLastPrimary {
 		return i
 	}
-	if hosts.first(silent, failed, readOnly) < 0 {
-		return 0 // only standbys, which the caller reports as it does a single one
+	onlyStandbys := hosts.first(silent, failed, readOnly) < 0
+	if onlyStandbys {
+		return 0 // the caller reports that as it does a single standby
 	}
 	return -1
 }

@@ -32,20 +32,20 @@ func (p Pipeline) leaderServerOf(catalog slot.State) history.LeaderServer {
 // NATS is asked only if the slot is idle, and the server's hosts and start time both differ from last. An event that
 // the slot has sent since this server's start must then be the original's.
 func (p Pipeline) checkClone(ctx context.Context, last history.LeaderServer, catalog slot.State) (refusal, err error) {
-	f := reconcile.HistoryFacts(catalog, p.Slot)
-	if !f.MayBeClone(last, p.leaderServerOf(catalog)) {
+	facts := reconcile.HistoryFacts(catalog, p.Slot)
+	if !facts.MayBeClone(last, p.leaderServerOf(catalog)) {
 		return nil, nil
 	}
-	at, err := p.lastDelivery(ctx, catalog.SystemID)
-	f.Delivered = at.UnixMicro()
+	delivered, err := p.lastDelivery(ctx, catalog.SystemID)
+	facts.Delivered = delivered.UnixMicro()
 	// The automatic repair has the rule and the words for a second primary. An empty Rule means that none applies.
-	r := healing.Judge(healing.Facts{Concurrent: history.Assess(f).SecondPrimary})
-	if err != nil || r.Rule == "" {
+	judged := healing.Judge(healing.Facts{Concurrent: history.Assess(facts).SecondPrimary})
+	if err != nil || judged.Rule == "" {
 		return nil, err
 	}
 	var l finding.List
-	l.Add(finding.Fail, slot.AboutSlot, finding.RepairRefused, r.Fix, "slot %q on %s was last read on %s, and relay does not read it here: %s",
-		p.Slot.Slot, catalog.Where, last.Hosts, r.Text)
+	l.Add(finding.Fail, slot.AboutSlot, finding.RepairRefused, judged.Fix, "slot %q on %s was last read on %s, and relay does not read it here: %s",
+		p.Slot.Slot, catalog.Where, last.Hosts, judged.Text)
 	return l.Err(), nil
 }
 

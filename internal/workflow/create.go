@@ -103,9 +103,9 @@ func (s Stream) Unfit() error {
 func (p Pipeline) CreateSlot(ctx context.Context, timeout time.Duration) (slot.Created, error) {
 	// Whether a set-up was lost is read first, from the catalog as it is before the creation. If both steps fail, the
 	// error of createSlot comes first, because it explains better why a server does not answer.
-	before, unread := p.readLoss(ctx)
+	before, readErr := p.readLoss(ctx)
 	made, err := p.createSlot(ctx, timeout)
-	if err = cmp.Or(err, unread); err != nil {
+	if err = cmp.Or(err, readErr); err != nil {
 		return made, err
 	}
 	// This command does not compare its settings with the stream. If it stored them, setup and run would no longer see

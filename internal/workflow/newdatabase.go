@@ -87,7 +87,7 @@ func (p Pipeline) warnRepeatedIDs(ctx context.Context, newest *stream.Message) {
 	if newest == nil || !newest.Of(p.Slot.Slot) {
 		return
 	}
-	stored, err := strconv.ParseInt(newest.EventID, 10, 64)
+	newestID, err := strconv.ParseInt(newest.EventID, 10, 64)
 	if err != nil {
 		return
 	}
@@ -112,7 +112,7 @@ func (p Pipeline) warnRepeatedIDs(ctx context.Context, newest *stream.Message) {
 	if issued == nil { // there are several tables, or no sequence that the role can read
 		return
 	}
-	begunAgain := *issued < stored || *issued == stored && forgotten
+	begunAgain := *issued < newestID || *issued == newestID && forgotten
 	if !begunAgain {
 		return
 	}
@@ -121,5 +121,5 @@ func (p Pipeline) warnRepeatedIDs(ctx context.Context, newest *stream.Message) {
 		fix = "relay setup --reset  # in development; otherwise " + fix
 	}
 	p.Log.Warn("serial ids may have begun again: new events would be taken for the stream's old ones", "code", finding.IDNotUUID,
-		"reason", fmt.Sprintf("the sequence is at %d, and stream %s already has an event with id %d", *issued, p.Stream, stored), "fix", fix)
+		"reason", fmt.Sprintf("the sequence is at %d, and stream %s already has an event with id %d", *issued, p.Stream, newestID), "fix", fix)
 }

@@ -70,11 +70,11 @@ func (p Pipeline) pruneError(table outbox.Table, err error) *finding.Error {
 			Fix: "GRANT SELECT, DELETE ON " + table.SQL() + " TO " + pgx.Identifier{p.Database.User}.Sanitize() + ";",
 		}
 	}
-	for known, fix := range map[error]string{
+	for cause, fix := range map[error]string{
 		retention.ErrNotConfirmed: "relay status",
 		retention.ErrNoCreatedAt:  cmp.Or(finding.Fix(err), "relay doctor"),
 	} {
-		if errors.Is(err, known) {
+		if errors.Is(err, cause) {
 			return &finding.Error{Code: finding.RetentionFailed, Err: fmt.Errorf("%s: %w", doing, err), Fix: fix}
 		}
 	}

@@ -62,16 +62,16 @@ func (p Pipeline) Repair(ctx context.Context, r balance.Repair) (report *balance
 // warnOfCopiedLedger warns if logical replication has copied the ledger, and the role may not advance its sequence past
 // the copied rows. The repair then sends its events, but writes no receipts. The warning names the grant.
 func (p Pipeline) warnOfCopiedLedger(ctx context.Context) {
-	var refusal error
+	var sequenceErr error
 	_ = p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error { // the repair reports any other error
 		access, err := state.CheckAccess(ctx, conn)
 		if err == nil && access.Write {
-			refusal = ledger.Ledger{Conn: conn, Slot: p.Slot.Slot}.CheckSequence(ctx)
+			sequenceErr = ledger.Ledger{Conn: conn, Slot: p.Slot.Slot}.CheckSequence(ctx)
 		}
 		return err
 	})
-	if finding.Fix(refusal) != "" {
-		p.Log.Warn("the repair writes no receipts", finding.Attrs(refusal)...)
+	if finding.Fix(sequenceErr) != "" {
+		p.Log.Warn("the repair writes no receipts", finding.Attrs(sequenceErr)...)
 	}
 }
 

@@ -42,7 +42,8 @@ func (p Pipeline) checkRepair(ctx context.Context) error {
 		difference, err = p.reproduce(ctx, conn, newest)
 		return err
 	})
-	if denied, is := errors.AsType[*pgconn.PgError](err); is && denied.Code == "42501" {
+	const insufficientPrivilege = "42501"
+	if denied, is := errors.AsType[*pgconn.PgError](err); is && denied.Code == insufficientPrivilege {
 		return nil // then the repair cannot read rows either, and names the privilege
 	}
 	if err != nil {

@@ -94,18 +94,18 @@ func (p Pipeline) resetStream(ctx context.Context, plan ResetPlan) error {
 // deleteOwnMessages scans a shared stream, and deletes the messages that the plan counts as this slot's, one by one. It
 // stops at the first failure.
 func (p Pipeline) deleteOwnMessages(ctx context.Context, nc *nats.Conn, s jetstream.Stream, plan ResetPlan) error {
-	now, err := p.inspectStream(ctx, nc)
+	current, err := p.inspectStream(ctx, nc)
 	if err != nil {
 		return err
 	}
-	var failed error
-	err = p.scan(ctx, nc, now, func(m stream.Message) bool {
+	var deleteErr error
+	err = p.scan(ctx, nc, current, func(m stream.Message) bool {
 		if plan.deletes(m) {
-			failed = s.DeleteMsg(ctx, m.Sequence)
+			deleteErr = s.DeleteMsg(ctx, m.Sequence)
 		}
-		return failed == nil
+		return deleteErr == nil
 	})
-	return errors.Join(err, failed)
+	return errors.Join(err, deleteErr)
 }
 
 // eraseState deletes the slot's documents and its ledger.

@@ -104,6 +104,7 @@ func (p Pipeline) planSlotReset(ctx context.Context, conn *pgx.Conn, plan *Reset
 	plan.Slot = catalog.Slot != nil
 	plan.Publication = catalog.Publication != nil
 	plan.origin = outbox.Origin{Slot: p.Slot.Slot, System: catalog.SystemID}
+	const failoverVersion = 170000 // the first with failover slots
 	switch {
 	case plan.Slot && catalog.Slot.Database != catalog.Database:
 		return refuseReset("choose another name with --slot", "slot %q does not belong to this database", p.Slot.Slot)
@@ -119,7 +120,7 @@ func (p Pipeline) planSlotReset(ctx context.Context, conn *pgx.Conn, plan *Reset
 		return refuseReset("relay doctor", "the system identifier cannot be read, so nothing shows which messages are this cluster's")
 	case !plan.Slot && catalog.Slots >= catalog.MaxSlots:
 		return refuseReset("relay slot list", "all %d replication slots are taken", catalog.MaxSlots)
-	case p.Failover && catalog.ServerVersion < 170000:
+	case p.Failover && catalog.ServerVersion < failoverVersion:
 		return refuseReset("add --failover=false --change-setup, or upgrade the server", "%w", slot.ErrFailoverVersion)
 	}
 	if err := p.checkMissingTables(ctx, conn, catalog); err != nil {
@@ -192,13 +193,13 @@ func (p Pipeline) planStreamReset(ctx context.Context, nc *nats.Conn, plan *Rese
 	}
 	var foreign error
 	err = p.scan(ctx, nc, s, func(m stream.Message) bool {
-		sameSlotName := m.Of(p.Slot.Slot) && !m.From(plan.origin) // but from another PostgreSQL cluster
+		otherCluster := m.Of(p.Slot.Slot) && !m.From(plan.origin) // whose slot has the same name
 		switch {
-		case sameSlotName && !takeOver:
+		case otherCluster && !takeOver:
 			foreign = &otherClusterError{p.Stream, m.Origin, plan.origin.System}
 		case !plan.deletes(m):
 			plan.Shared = true
-		case sameSlotName:
+		case otherCluster:
 			plan.TakenOver++
 			plan.Messages++
 		default:

@@ -148,14 +148,14 @@ func (w *retentionWorker) warnIfSlow(ctx context.Context, slack, limit time.Dura
 
 	// This pass deletes the rows that were written in as much time as has passed since the last successful pass began,
 	// at w.caughtUp. If that takes longer than writing them did, each further pass has more to do.
-	written := time.Since(w.caughtUp)
+	writingTime := time.Since(w.caughtUp)
 	switch {
 	case w.partitions.hasOlder(ctx, time.Now().Add(time.Minute-w.age)):
 		// A partition is old enough to be dropped, or about to be. Its rows come due all at once.
 		fix = "a pass must compare a partition whole: index created_at and the id, and see the sizing in docs/production.md"
-	case !w.caughtUp.IsZero() && written+slack < limit:
-		after = written + slack
-		reason = "the rows that were written in " + human.Span(written) + " take longer than that to delete"
+	case !w.caughtUp.IsZero() && writingTime+slack < limit:
+		after = writingTime + slack
+		reason = "the rows that were written in " + human.Span(writingTime) + " take longer than that to delete"
 	}
 	warning := time.AfterFunc(after, func() { w.warnBehind(reason, fix) })
 	return func() { warning.Stop() }

@@ -96,10 +96,10 @@ func (p Pipeline) newestOwn(ctx context.Context, s Stream) (newest *stream.Messa
 // missing.
 func (p Pipeline) setUpSlot(ctx context.Context, s Stream, done *Steps) error {
 	var catalog slot.State
-	var before state.Access
+	var accessBefore state.Access
 	err := p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
 		if catalog, err = slot.Inspect(ctx, conn, p.Slot); err == nil {
-			before, err = state.CheckAccess(ctx, conn)
+			accessBefore, err = state.CheckAccess(ctx, conn)
 		}
 		return err
 	})
@@ -153,9 +153,9 @@ func (p Pipeline) setUpSlot(ctx context.Context, s Stream, done *Steps) error {
 		return err
 	}
 	return p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		after, err := state.CheckAccess(ctx, conn)
-		done.StateCreated = after.Exists && !before.Exists
-		if err != nil || !after.Write || made.Existed {
+		accessAfter, err := state.CheckAccess(ctx, conn)
+		done.StateCreated = accessAfter.Exists && !accessBefore.Exists
+		if err != nil || !accessAfter.Write || made.Existed {
 			return err
 		}
 		// The stream's settings at the creation of the slot are the first accepted ones.
@@ -230,15 +230,15 @@ func (p Pipeline) missingSlotError(ctx context.Context, catalog slot.State, refu
 		return &finding.Error{Code: finding.SlotMissing, Fix: fix, Err: fmt.Errorf("slot %q does not exist, and the tables are set up with another", p.Slot.Slot)}
 	}
 	text := fmt.Sprintf("slot %q is gone: a new one would not deliver the events since then", p.Slot.Slot)
-	noReset := p.resetRefusal(ctx)
-	if noReset == nil {
+	resetErr := p.resetRefusal(ctx)
+	if resetErr == nil {
 		text += " (in development, relay setup --reset starts over)"
 	}
 	if refusal.Rule != "" {
 		text += "; a relay would not recreate it either: " + refusal.Text
 	}
 	fix := cmp.Or(refusal.Fix, "relay repair")
-	if other, is := errors.AsType[*otherClusterError](noReset); is {
+	if other, is := errors.AsType[*otherClusterError](resetErr); is {
 		text += "; " + other.Error()
 		fix = checkEnvironment + "; if they are right:\n" + fix
 	}
@@ -249,7 +249,7 @@ func (p Pipeline) missingSlotError(ctx context.Context, catalog slot.State, refu
 // runs a repair, and agrees to that only if all rows are in the stream. A table must still have the row of the newest
 // message: one that loses its rows cannot show what was committed meanwhile.
 func (p Pipeline) resumeAfterCleanUp(ctx context.Context, catalog slot.State, newest *stream.Message) (done bool, err error) {
-	kept := false
+	hasNewestRow := false
 	err = p.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		// A new database with the same seed ids has such a row too, but no state.
 		if access, err := state.CheckAccess(ctx, conn); err != nil || !access.Exists {
@@ -260,11 +260,11 @@ func (p Pipeline) resumeAfterCleanUp(ctx context.Context, catalog slot.State, ne
 			if err != nil {
 				return err
 			}
-			kept = kept || len(events) > 0 && events[0].ID == newest.EventID
+			hasNewestRow = hasNewestRow || len(events) > 0 && events[0].ID == newest.EventID
 		}
 		return nil
 	})
-	if err != nil || !kept {
+	if err != nil || !hasNewestRow {
 		return false, err
 	}
 	_, done, err = p.Repair(ctx, balance.Repair{Agree: func(plan balance.Plan) (bool, error) {

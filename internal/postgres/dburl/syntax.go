@@ -59,12 +59,12 @@ func split(text string) (s source, err error) {
 	if urlThenMore.MatchString(plain) {
 		return s, errors.New("the URL is followed by a comment or another line: remove that")
 	}
-	// The groups are scheme, user, hosts, path and query.
 	if m := urlForm.FindStringSubmatch(plain); m != nil {
-		if hostInPath.MatchString(m[4]) {
+		group := func(name string) string { return m[urlForm.SubexpIndex(name)] }
+		if hostInPath.MatchString(group("path")) { // the password has a slash, and its rest would be logged
 			return s, errSyntax
 		}
-		s, err = splitURL(strings.ToLower(m[1]), m[2]+m[3]+m[4], m[5])
+		s, err = splitURL(strings.ToLower(group("scheme")), group("user")+group("hosts")+group("path"), group("query"))
 	} else {
 		s, err = splitList(strings.TrimPrefix(plain, "pgsql:")) // PHP's PDO
 	}
@@ -119,7 +119,11 @@ func splitList(text string) (source, error) {
 	if strings.HasPrefix(strings.ToLower(text), "jdbc:") {
 		return source{}, errors.New("the JDBC connection string names no host: want jdbc:postgresql://host:5432/database")
 	}
-	params, ok := scan(keywordPair, text, func(m []string) string { return escaped.ReplaceAllString(m[2]+m[3], "$1") })
+	params, ok := scan(keywordPair, text, func(m []string) string {
+		quoted := m[2]
+		bare := m[3]
+		return escaped.ReplaceAllString(quoted+bare, "$1") // at most one is set
+	})
 	isNpgsql := !ok && strings.Contains(text, ";")
 	if ok && len(params) > 0 {
 		first := params[0]
@@ -139,7 +143,10 @@ func splitList(text string) (source, error) {
 	if isNpgsql {
 		s.dialect = npgsql
 		s.params, ok = scan(npgsqlPair, text, func(m []string) string {
-			return strings.ReplaceAll(m[2], `""`, `"`) + strings.ReplaceAll(m[3], "''", "'") + m[4]
+			doubleQuoted := strings.ReplaceAll(m[2], `""`, `"`)
+			singleQuoted := strings.ReplaceAll(m[3], "''", "'")
+			bare := m[4]
+			return doubleQuoted + singleQuoted + bare // at most one is set
 		})
 	}
 	switch {

@@ -44,8 +44,10 @@ func (t *Table) Add(ctx context.Context, conn *pgx.Conn, now time.Time, comment 
 			continue
 		}
 		name := t.Name.Partition(from).String()
+		const duplicateTable, invalidObjectDefinition = "42P07", "42P17"
 		switch err := t.create(ctx, conn, from, comment); sqlState(err) {
-		case "42P07", "42P17": // somebody has just created it, or another partition that overlaps the day
+		case duplicateTable, invalidObjectDefinition:
+			// Somebody has just created it, or another partition that overlaps the day.
 		default:
 			if err != nil {
 				return added, fmt.Errorf("add partition %s: %w", name, err)

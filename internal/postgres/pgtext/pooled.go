@@ -61,14 +61,14 @@ func interpose(conn *pgconn.PgConn) {
 // change updates the settings with which each later transaction begins behind a pooler, and applies the changes at once
 // to a transaction that is open. A setting without a value is removed.
 func (l *localSettings) change(ctx context.Context, conn *pgconn.PgConn, changes []setting) error {
-	var now string // the statements to run at once
+	var atOnce string // statements
 	for _, s := range changes {
 		// This one is set for the session, because the server converts a query before it runs the SET LOCAL in it.
 		// Poolers keep the encoding for each client, so it differs only where a proxy has dropped the startup
 		// parameter.
 		if s.name == "client_encoding" {
 			if conn.ParameterStatus(s.name) != s.value {
-				now += "SET client_encoding = " + s.sql("DEFAULT") + ";"
+				atOnce += "SET client_encoding = " + s.sql("DEFAULT") + ";"
 			}
 			continue
 		}
@@ -77,13 +77,13 @@ func (l *localSettings) change(ctx context.Context, conn *pgconn.PgConn, changes
 			l.settings = append(l.settings, s)
 		}
 		if !l.idle {
-			now += setLocal([]setting{s})
+			atOnce += setLocal([]setting{s})
 		}
 	}
-	if now == "" {
+	if atOnce == "" {
 		return nil
 	}
-	return conn.Exec(ctx, now).Close()
+	return conn.Exec(ctx, atOnce).Close()
 }
 
 // Write sends a request of the driver to the pooler, and adds the settings if the request begins a transaction. The
@@ -189,16 +189,16 @@ func (l *localSettings) pass(response pgproto3.BackendMessage) error {
 // It also follows the request's progress: first come l.show statements of the driver, then l.hide added ones, and each
 // CommandComplete counts one down. ReadyForQuery ends the request, and sets l.idle.
 func (l *localSettings) hides(response pgproto3.BackendMessage) bool {
-	ours := l.show == 0 && l.hide > 0
+	added := l.show == 0 && l.hide > 0
 	switch response := response.(type) {
 	case *pgproto3.ParseComplete, *pgproto3.BindComplete, *pgproto3.DataRow:
-		return ours
+		return added
 	case *pgproto3.CommandComplete:
-		if ours {
+		if added {
 			l.hide--
 		}
 		l.show = max(0, l.show-1)
-		return ours
+		return added
 	case *pgproto3.ReadyForQuery:
 		l.idle = response.TxStatus == 'I'
 		l.show = 0

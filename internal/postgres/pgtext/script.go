@@ -1,6 +1,7 @@
 package pgtext
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"strconv"
@@ -25,7 +26,12 @@ func parseScript(script string, version int) (list []setting, err error) {
 		if match == nil {
 			return nil, fmt.Errorf("%q is neither SET nor RESET of a plain value", text)
 		}
-		if s := (setting{match[1] + match[3], match[2]}); s.name != "transaction_timeout" || version >= 17 {
+		setName := match[1]
+		value := match[2] // empty for RESET
+		resetName := match[3]
+		s := setting{name: cmp.Or(setName, resetName), value: value}
+		serverLacks := s.name == "transaction_timeout" && version < 17
+		if !serverLacks {
 			list = append(list, s)
 		}
 	}

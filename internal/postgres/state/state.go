@@ -62,12 +62,14 @@ func (s Section[T]) decode(rows [][][]byte, err error) (r Record[T], _ error) {
 	if err != nil || len(rows) == 0 {
 		return r, Classify(err)
 	}
-	version, _ := strconv.Atoi(string(rows[0][0])) // the column is an integer
-	r.Restored = string(rows[0][2]) == "t"
+	const versionColumn, valueColumn, restoredColumn = 0, 1, 2
+	row := rows[0]
+	version, _ := strconv.Atoi(string(row[versionColumn])) // the column is an integer
+	r.Restored = string(row[restoredColumn]) == "t"
 	if version > s.Version {
 		return r, fmt.Errorf("%w: section %q has version %d, of a later release", ErrUnavailable, s.Name, version)
 	}
-	if err := json.Unmarshal(rows[0][1], &r.Value); err != nil {
+	if err := json.Unmarshal(row[valueColumn], &r.Value); err != nil {
 		return Record[T]{}, fmt.Errorf("%w: section %q is damaged: %w", ErrUnavailable, s.Name, err)
 	}
 	r.Found = true

@@ -25,7 +25,7 @@ func Recommend(
 	// violators ends a query for the rows that the constraint would reject, on one line.
 	violators := " FROM " + t.Name.SQL() + " WHERE NOT (" + strings.ReplaceAll(outbox.CheckSQL(t.Types(), o), "\n    ", " ") + ")"
 	var violator *string // the id of one such row
-	var rows bool        // the table has any
+	var hasRows bool
 	var bad *badDefault
 	err := brief(ctx, conn, func(tx pgx.Tx) error {
 		d, err := readDefaults(ctx, tx, t)
@@ -43,7 +43,7 @@ func Recommend(
 				return err
 			}
 			return tx.QueryRow(ctx, "SELECT (SELECT left(concat("+identifier(o.Layout.Column(outbox.ColumnID))+"), 80)"+violators+" LIMIT 1), "+
-				"EXISTS (SELECT FROM "+t.Name.SQL()+")", pgx.QueryExecModeExec).Scan(&violator, &rows)
+				"EXISTS (SELECT FROM "+t.Name.SQL()+")", pgx.QueryExecModeExec).Scan(&violator, &hasRows)
 		})
 	}
 	switch {
@@ -54,7 +54,7 @@ func Recommend(
 		return sqlfix.Noted(fix, "scans the table first, while inserts go on"), "; the statement tests all rows first"
 	case violator != nil:
 		return "correct or delete such rows, then run relay doctor again", fmt.Sprintf("; the row with id %q would violate the constraint", *violator)
-	case !rows:
+	case !hasRows:
 		return sqlfix.Locking(alter...), "; the table is empty, so the constraint is untested on the application's rows"
 	}
 	return sqlfix.Locking(alter...), ""

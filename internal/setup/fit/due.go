@@ -64,6 +64,9 @@ func hasRow(ctx context.Context, conn *pgx.Conn, t *slot.Table, condition string
 		query := fmt.Sprintf("SELECT EXISTS (SELECT FROM %s WHERE %s)", t.Name.SQL(), condition)
 		return tx.QueryRow(ctx, query, pgx.QueryExecModeExec).Scan(&found)
 	})
-	// If that search has failed, usually by its timeout, a sample decides.
-	return found || err != nil && newSample(ctx, conn, t, samplePages).filled(ctx, "nullif("+condition+", false)")
+	if found || err == nil {
+		return found
+	}
+	// The search has failed, usually by its timeout, so a sample decides. filled looks for a value that is not NULL.
+	return newSample(ctx, conn, t, samplePages).filled(ctx, "nullif("+condition+", false)")
 }

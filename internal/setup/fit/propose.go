@@ -38,16 +38,16 @@ func with(l outbox.Layout, part, column string) outbox.Layout {
 //
 // A part that nobody has mapped has the column of its own name: Column(part) == part.
 func (p *proposal) all(ctx context.Context, name string) {
-	d := outbox.DebeziumLayout()
-	isDebeziumTable := p.has(d) && p.Column(d.Column(outbox.ColumnAggregateID)) != nil
+	debezium := outbox.DebeziumLayout()
+	isDebeziumTable := p.has(debezium) && p.Column(debezium.Column(outbox.ColumnAggregateID)) != nil
 	if !p.has(p.given) && isDebeziumTable {
 		p.debezium = true
 		if p.layout.Subject.String() == outbox.DefaultTemplate {
-			p.layout.Subject = d.Subject
+			p.layout.Subject = debezium.Subject
 		}
 		for _, part := range outbox.Parts() {
 			if p.layout.Column(part) == part {
-				p.layout = with(p.layout, part, d.Column(part))
+				p.layout = with(p.layout, part, debezium.Column(part))
 			}
 		}
 	}
@@ -83,7 +83,8 @@ func (p *proposal) candidates(part string, others ...string) []string {
 	if given == "" {
 		return nil
 	}
-	if given != part && p.Column(given) == nil {
+	mapped := given != part // an unmapped part has the column of its own name
+	if mapped && p.Column(given) == nil {
 		given = p.Nearest(given)
 	}
 	types := map[string]string{}
@@ -108,11 +109,13 @@ func (p *proposal) candidates(part string, others ...string) []string {
 // it leaves an optional part out, by mapping it to no column.
 func (p *proposal) choose(part string, columns []string, works func(string) bool) bool {
 	i := slices.IndexFunc(columns, works)
+	// An unmapped part has the column of its own name, so it is left out already if the table has no such column.
+	leftOutByDefault := p.layout.Column(part) == part && p.Column(part) == nil
 	switch {
 	case i >= 0:
 		p.layout = with(p.layout, part, columns[i])
 		p.taken = append(p.taken, columns[i])
-	case p.layout.Column(part) != part || p.Column(part) != nil:
+	case !leftOutByDefault:
 		p.layout = with(p.layout, part, "")
 	}
 	return i >= 0
@@ -148,7 +151,8 @@ func (p *proposal) id(ctx context.Context) {
 		}
 		return n
 	}
-	if !p.has(p.layout) && p.layout.Column(outbox.ColumnID) == outbox.ColumnID {
+	unmapped := p.layout.Column(outbox.ColumnID) == outbox.ColumnID
+	if !p.has(p.layout) && unmapped {
 		slices.SortStableFunc(columns, func(a, b string) int { return rank(a) - rank(b) })
 	}
 	columns = append(columns, p.unique...)
@@ -282,7 +286,8 @@ func (p *proposal) flags() (flags []human.Flag) {
 		add("layout", "debezium")
 	}
 	for _, part := range outbox.Parts() {
-		if column := p.layout.Column(part); column != base.Column(part) || p.given.Column(part) != part {
+		mappedByUser := p.given.Column(part) != part
+		if column := p.layout.Column(part); column != base.Column(part) || mappedByUser {
 			add("column", part+"="+column)
 		}
 	}

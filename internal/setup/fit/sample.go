@@ -152,7 +152,8 @@ func (t trial) passed() bool { return t.failed == 0 && t.bad == nil }
 // is zero if there is nothing to decode, or if the table lacks a column that the layout requires. An error stays in
 // s.err.
 func (s *sample) try(ctx context.Context, l outbox.Layout) (result trial) {
-	if s.rows == 0 && len(s.defaults) == 0 || !s.has(l) {
+	nothingToDecode := s.rows == 0 && len(s.defaults) == 0
+	if nothingToDecode || !s.has(l) {
 		return result
 	}
 	s.ask(ctx, func(tx pgx.Tx) (err error) {
