@@ -49,9 +49,9 @@ func (p Pipeline) checkClone(ctx context.Context, last history.LeaderServer, cat
 	return l.Err(), nil
 }
 
-// lastDelivery returns the commit time of the stream's newest event, if a slot of this name has sent it from the
-// cluster with this system identifier, and else zero. If an unshared stream no longer has its newest message, it
-// returns when that message was stored. Its error is worded for checkClone.
+// lastDelivery returns the commit time of the stream's newest event, if a relay of this slot's name and system
+// identifier has delivered it, and else zero. In a shared stream it looks under relay's subjects. If an unshared stream
+// no longer has its newest message, it returns when that message was stored. Its error is worded for checkClone.
 func (p Pipeline) lastDelivery(ctx context.Context, system string) (at time.Time, err error) {
 	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
 	defer cancel()

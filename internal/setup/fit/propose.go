@@ -76,8 +76,9 @@ func (p *proposal) all(ctx context.Context, name string) {
 }
 
 // candidates returns the columns to try for a part, the best first: the layout's own column, those with usual names,
-// and then others. All but the layout's own must be free: not generated, and not taken by another part. If the user has
-// mapped a column that does not exist, the most similar name stands for it. A part that is left out has no candidates.
+// and then others. All but the layout's own must be free: not generated, and not taken by another part. If the part is
+// mapped to a column that does not exist, the most similar name stands for it. A part that is left out has no
+// candidates.
 func (p *proposal) candidates(part string, others ...string) []string {
 	given := p.layout.Column(part)
 	if given == "" {
