@@ -13,7 +13,8 @@ const (
 	ColumnCreatedAt   = "created_at"   // when the application inserted the event, not the commit time
 )
 
-// RequiredColumns returns the names of the columns without which a table is no outbox.
+// RequiredColumns returns the names of the columns that the default layout requires. With a subject template that does
+// not use the topic, a table needs no such column: see [Layout.Required].
 func RequiredColumns() []string { return []string{ColumnID, ColumnTopic, ColumnPayload} }
 
 // OptionalColumns returns the names of the columns that go into the message if the table has them.

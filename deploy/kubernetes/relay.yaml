@@ -90,7 +90,7 @@ spec:
             timeoutSeconds: 3
           resources:
             requests: {cpu: 100m, memory: 160Mi, ephemeral-storage: 1Gi}
-            # The relay sets its own GOMEMLIMIT to RELAY_WINDOW_BYTES + 64 MiB, 128 MiB here. Do not set GOMEMLIMIT, and leave
+            # The relay sets its own GOMEMLIMIT from RELAY_WINDOW_BYTES, to 88 MiB here. Do not set GOMEMLIMIT, and leave
             # room above it for one event larger than the window. There is no CPU limit: the relay works on one
             # processor, and a throttled relay would look like a slow broker.
             limits: {memory: 256Mi}
