@@ -30,8 +30,8 @@ func (s *scene) deliverBeforeAudit(n int) {
 func (s *scene) awaitEntries(n int) {
 	s.t.Helper()
 	s.await(`(SELECT count(DISTINCT substring(entries FROM start FOR $3)) = $2
-		FROM relay_state.ledger, generate_series(1, length(entries), $1) AS start WHERE id > 0)`,
-		ledger.EntryBytes, n, len(stream.Key{})) // an entry begins with the key of its event
+		FROM relay_state.ledger, generate_series(1, length(entries) - $1 + 1, $1) AS start WHERE id > 0)`,
+		ledger.EntryBytes, n, len(stream.Key{})) // an entry begins with its key, and a shorter trailer ends the chunk
 }
 
 // eraseLedger makes the next leader sweep from a snapshot.
