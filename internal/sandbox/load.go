@@ -12,7 +12,7 @@ import (
 const maxStretch = 12
 
 // Stretch extends a time limit by the present load of the machine: d is the limit on an idle machine. Where more
-// processes want to run than there are processors, each of them waits for its turn. The result is at most 12 times d.
+// processes want to run than there are processors, each of them waits for its turn. maxStretch limits the factor.
 func Stretch(d time.Duration) time.Duration {
 	loadavg, err := os.ReadFile("/proc/loadavg")
 	if err != nil {

@@ -18,17 +18,17 @@ const (
 // timelapse has the constants that fit relay's schedule and sizes to that period. Its logic is unchanged.
 func timelapse() map[string]string {
 	return map[string]string{
-		"internal/workflow.retentionStart":          "250 * time.Millisecond",
-		"internal/workflow.retentionMinPause":       "250 * time.Millisecond",
-		"internal/evidence/ledger.segmentEntries":   "32", // several segments in each period
-		"internal/evidence/ledger.mostPlaceholders": "2",  // a list that grows with age reaches its cap in a few periods
-		"internal/evidence/rowset.SmallBlocks":      "0",  // the table is audited like a large one
-		"internal/evidence/audit.routinePause":      "4 * time.Second",
-		"internal/evidence/audit.mostPiece":         "2", // a sweep has several pieces
-		"internal/evidence/audit.yieldMost":         "time.Second",
-		"internal/evidence/audit.staleAfter":        "15 * time.Second", // longer than a pass takes on a busy machine
-		"stream.DefaultDuplicateWindow":             "100 * time.Millisecond",
-		"stream.shortMaxAge":                        "time.Second",
+		"internal/workflow.retentionStart":                       "250 * time.Millisecond",
+		"internal/workflow.retentionMinPause|retentionMostOften": "250 * time.Millisecond",
+		"internal/evidence/ledger.segmentEntries":                "32", // several segments in each period
+		"internal/evidence/ledger.mostPlaceholders|mostClaims":   "2",  // a list that grows with age reaches its cap in a few periods
+		"internal/evidence/rowset.SmallBlocks":                   "0",  // the table is audited like a large one
+		"internal/evidence/audit.routinePause":                   "4 * time.Second",
+		"internal/evidence/audit.mostPiece":                      "2", // a sweep has several pieces
+		"internal/evidence/audit.yieldMost":                      "time.Second",
+		"internal/evidence/audit.staleAfter":                     "15 * time.Second", // longer than a pass takes on a busy machine
+		"stream.DefaultDuplicateWindow":                          "100 * time.Millisecond",
+		"stream.shortMaxAge":                                     "time.Second",
 	}
 }
 
