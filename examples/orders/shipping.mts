@@ -218,10 +218,13 @@ const nc = await connect({
 });
 const stop = new AbortController();
 for (const name of ["SIGINT", "SIGTERM"]) process.once(name, () => stop.abort());
+let hasTables = false;
 while (!stop.signal.aborted && !nc.isClosed()) {
   try {
     await withDatabase(async (db) => {
-      await db.query(tables); // creates only what is missing
+      // Only once: a table that is dropped later must not come back empty.
+      if (!hasTables) await db.query(tables);
+      hasTables = true;
       await consume(db, nc, stop.signal);
     });
   } catch (err) {

@@ -196,10 +196,13 @@ async def main() -> None:
     stop = asyncio.Event()
     for name in (signal.SIGINT, signal.SIGTERM):
         asyncio.get_running_loop().add_signal_handler(name, stop.set)
+    has_tables = False
     while not stop.is_set():
         try:
             async with await connect_database() as db:
-                await db.execute(TABLES)  # creates only what is missing
+                if not has_tables:  # only once: a table that is dropped later must not come back empty
+                    await db.execute(TABLES)
+                    has_tables = True
                 await consume(db, js, events, stop)
         except (psycopg.Error, nats.errors.Error) as err:
             if nc.is_closed:  # for good, for example after a new password
