@@ -53,8 +53,8 @@ type follower struct {
 
 // inspected is for pump.Config.Inspected, and so follows each inspection of the catalog. It rereads the stored set-up,
 // and stops the relay if its own set-up is outdated, in conflict with the stored one or only a guess, or if the server
-// is a clone. Otherwise a leader saves a set-up that is not completely stored yet, and a new leader stores the start
-// time of a restarted server.
+// is a clone. Otherwise a leader saves a set-up that is not completely stored yet. And any relay that sees that the
+// slot has just been taken stores the start time of a restarted server.
 func (f *follower) inspected(ctx context.Context, conn *pgx.Conn, catalog slot.State) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -140,8 +140,8 @@ func (f *follower) forgetDeparted(catalog slot.State) {
 }
 
 // wouldUseGuess reports whether the relay would use defaults in place of a lost or unreadable set-up, before those were
-// compared with the stream. If the catalog cannot tell whether there was a set-up, it asks the stream. It reports false
-// while NATS does not answer, and for good once f.lossJudged is set.
+// compared with the stream. If the catalog cannot tell whether there was a set-up, it asks the stream, and reports
+// false if NATS does not answer. Once f.lossJudged is set, it always reports false.
 func (f *follower) wouldUseGuess(ctx context.Context, catalog slot.State) bool {
 	if f.lossJudged {
 		return false

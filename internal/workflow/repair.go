@@ -16,8 +16,8 @@ import (
 // Repair sends the missing events, and recreates the slot if it is gone. It puts the pipeline's servers, log and
 // options into r. done means that the repair has changed something.
 //
-// Beforehand it checks that the settings are those of the slot. Afterwards it stores them, if --change-setup is given,
-// or if it has created a slot that has never had a stored set-up.
+// Beforehand it checks that the settings are those of the slot. Afterwards, except in a dry run, it stores them if
+// --change-setup is given, or if it has created a slot for which no set-up was stored and none was lost.
 func (p Pipeline) Repair(ctx context.Context, r balance.Repair) (report *balance.Report, done bool, err error) {
 	if err := p.checkRepair(ctx); err != nil {
 		return nil, false, err

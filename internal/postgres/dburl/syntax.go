@@ -61,7 +61,7 @@ func split(text string) (s source, err error) {
 	}
 	if m := urlForm.FindStringSubmatch(plain); m != nil {
 		group := func(name string) string { return m[urlForm.SubexpIndex(name)] }
-		if hostInPath.MatchString(group("path")) { // the password has a slash, and its rest would be logged
+		if hostInPath.MatchString(group("path")) { // the password may have a slash, and its rest would be logged
 			return s, errSyntax
 		}
 		s, err = splitURL(strings.ToLower(group("scheme")), group("user")+group("hosts")+group("path"), group("query"))

@@ -55,7 +55,8 @@ func (t *Table) GrantsOnOneLine() string {
 
 // grants returns the statements that let the role add and drop partitions, or nil if it can. For that it needs the
 // privileges of the owner of the table and of all partitions. So the partitions go to the table's owner, and the role
-// becomes a member of that owner unless it has its privileges already.
+// becomes a member of that owner unless it has its privileges already. If that would make the role an administrator,
+// the table and its partitions get a new owner first.
 func (t *Table) grants() []statement {
 	if t.canAdd() && t.canDrop() {
 		return nil

@@ -33,8 +33,9 @@ func with(l outbox.Layout, part, column string) outbox.Layout {
 }
 
 // all chooses a column for every part of a message, and puts it into p.layout. It starts from Debezium's layout if the
-// table has those columns, and lacks the given ones. If consumers may depend on the messages (p.live), id and payload
-// stay, and no optional part is added. name replaces {topic} in the subject if no column works as the topic.
+// table has those columns, and lacks the given ones. If consumers may depend on the messages (p.live), it keeps the id
+// and the payload of the layout that it starts from, and adds no optional part to that. name replaces {topic} in the
+// subject if no column works as the topic.
 //
 // A part that nobody has mapped has the column of its own name: Column(part) == part.
 func (p *proposal) all(ctx context.Context, name string) {
