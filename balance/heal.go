@@ -65,12 +65,12 @@ func (h Heal) Run(ctx context.Context, seen slot.State) (done *Plan, err error) 
 		h.Planned = &Planned{}
 		defer h.Planned.Close()
 	}
-	// A failed repair's plan is void once another process has replaced the slot, or a failover may have undone rows.
-	// The first changes the slot's recorded begin and the second the timeline, so the plan lasts while both stay.
+	// h.Planned has the events that a failed Run has left unsent. That plan is void once another process has replaced
+	// the slot, which changes its recorded begin, or once a failover may have undone rows, which changes the timeline.
 	begin, _ := seen.Begin(h.Slot)
 	h.Planned.events.KeepWithin(fmt.Sprint(seen.Timeline, " ", begin.Start, " ", begin.LSN), h.Log)
 	done, err = h.runIfDue(ctx, seen)
-	if err == nil { // a repair that has sent everything leaves nothing to warn of
+	if err == nil { // this warns only if an earlier Run has left events that are still unsent
 		h.Planned.events.Abandon(h.Log, "the slot no longer needs the repair that had planned them")
 	}
 	return done, err

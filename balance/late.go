@@ -18,7 +18,8 @@ import (
 // it has sent, and how many others there still lack their events.
 //
 // It compares under the repair's lock, so no other repair can have sent them in between (I12). After a migration it
-// compares again itself, because the audit's next pass would not miss the rows that the migration has destroyed.
+// compares again itself, because the audit's next pass would not notice that the migration has destroyed rows.
+// Without an [audit.Duty] it only counts.
 func (h Heal) SendLate(ctx context.Context, rows rowset.Slice, o reconcile.Options) (sent, left uint64, err error) {
 	r := Repair{Config: h.Config, Log: h.Log, Paused: h.paused, unattended: true, planned: &reconcile.Planned{}}
 	defer r.closePlan()
@@ -47,7 +48,8 @@ func (h Heal) SendLate(ctx context.Context, rows rowset.Slice, o reconcile.Optio
 		if err != nil {
 			return err
 		}
-		return reconcile.ClearRestarts(ctx, conn, h.Slot.Slot) // the rest of the sweep can take a day
+		// A warning that Starved has stored would otherwise stay until the sweep ends, which can take a day.
+		return reconcile.ClearRestarts(ctx, conn, h.Slot.Slot)
 	})
 	sent = r.sending.sent
 	if missing > sent {

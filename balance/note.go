@@ -41,8 +41,8 @@ func (c *comparison) parkReused(ctx context.Context, conn *pgx.Conn) error {
 }
 
 // storeResult stores what a comparison of all rows has found. It writes the ledger, updates the parked ids, closes the
-// slot's gap if nothing is missing, and saves the summary for status. It ends the snapshot, so no row can be read
-// afterwards.
+// slot's gap if nothing is missing, and saves the summary for status. Once it has written the ledger it ends the
+// snapshot, so no row can be read afterwards.
 func (c *comparison) storeResult(ctx context.Context, conn *pgx.Conn) error {
 	if c.State.Publication == nil || !c.Selection.AllRows() {
 		return nil
@@ -51,7 +51,7 @@ func (c *comparison) storeResult(ctx context.Context, conn *pgx.Conn) error {
 	if err != nil {
 		return err
 	}
-	if err := c.Rows.Release(ctx); err != nil { // the inspection below locks the tables on conn
+	if err := c.Rows.Release(ctx); err != nil { // recordRepair may inspect, and so lock, the tables on conn
 		return err
 	}
 	r := c.report
@@ -61,7 +61,7 @@ func (c *comparison) storeResult(ctx context.Context, conn *pgx.Conn) error {
 			len(tally.Lost), tally.Lost[0]))
 	}
 	f := c.filled(r.Counts[Earlier], r.Counts[Missing]+r.Count(Unknown))
-	f.Stored = slices.Concat(tally.Resolved, tally.Lost)
+	f.Stored = slices.Concat(tally.Resolved, tally.Lost) // none of these ids need stay parked
 	// Unparking comes first, to make room in the list for f.Unsent. A missing privilege is left for RecordRepair to
 	// report.
 	if err := slot.Unpark(ctx, conn, c.Slot, f.Stored); err != nil && !errors.Is(err, state.ErrUnavailable) {

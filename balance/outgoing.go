@@ -208,7 +208,8 @@ func (ch *chooser) add(a reconcile.Verdict, order rowset.Order, ev *outbox.Event
 		unknown:  a.Kind == verdict.Unknown,
 		doubtful: ch.from.doubts.SettledByDuplicate(a.Rule, a.BeforeFork),
 	}
-	e.row.UUID = a.UUID && uuid.Validate(ev.ID) == nil // only then can the key name an event that has vanished
+	// If the row vanishes unsent, its id can be reported only if the key is that UUID. Any other key is a hash.
+	e.row.UUID = a.UUID && uuid.Validate(ev.ID) == nil
 	if ch.serialIDs {
 		e.rank.serial, _ = strconv.ParseInt(ev.ID, 10, 64) // the column is an integer
 	}

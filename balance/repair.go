@@ -143,7 +143,8 @@ func (r *Repair) run(ctx context.Context, conn *pgx.Conn) (report *Report, agree
 	m := &manual{
 		Repair: r, conn: conn, selected: reconcile.Everything(r.Since), options: r.options(), report: &Report{},
 	}
-	m.options.SkipHidden = true // the slot can be recreated all the same
+	// A table under row-level security is left out instead of failing the repair, so the slot can still be recreated.
+	m.options.SkipHidden = true
 	err = m.repairAndVerify(ctx)
 	return m.finalReport(), m.agreed || r.sending.sent > 0, err
 }

@@ -97,6 +97,8 @@ func reasonText(reason error) string {
 // the event's own id the claim also records its number, so that the aggregate's next event is no gap. The same
 // transaction removes the event from inbox_held, if it comes from there. If the id has a claim already, the event
 // counts as a duplicate, and is not dead.
+//
+// id is the event's own, or a substitute where that cannot be used: see bury.
 func (r *runner) moveToDead(ctx context.Context, d *delivery, id, reason string) error {
 	toClaim := d
 	if id != d.ID {

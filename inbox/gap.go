@@ -40,6 +40,7 @@ var errEarly = errors.New("the event waits for its predecessor")
 // checkNumber compares an event's number with the last one of its aggregate, and raises that number in last. It returns
 // nil if the event is to be handled, errEarly if it is to wait for a missing one, and a *GapError if OnGap refuses it.
 // The first event that this consumer gets of an aggregate, whose last number is then 0, may have any number.
+// Only on a shared consumer under GapWait does it first wait for its predecessors.
 func (r *runner) checkNumber(d *delivery, last map[string]int64) error {
 	if !d.numbered() {
 		return nil

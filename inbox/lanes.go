@@ -195,9 +195,9 @@ func (l *lanes) resume(n int) int {
 	return l.pauses
 }
 
-// idle counts the messages that wait in the lanes and are not handed out to a worker. It counts only those whose
-// delivery number is at most number. It leaves out those up to the stream sequence ackFloor, which another process has
-// acked since.
+// idle counts the messages that wait in the lanes and are not handed out to a worker. The bounds make the count
+// comparable with the NumAckPending of one ConsumerInfo: number is its Delivered.Consumer, and ackFloor its
+// AckFloor.Stream. Later deliveries do not count, and neither do messages that another process has acked since.
 func (l *lanes) idle(number, ackFloor uint64) (n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -263,7 +263,7 @@ func (p *Publisher) Admit() {
 	at, there := p.tail.take(ev.ID)
 	switch {
 	case there:
-		stored := p.found(s, at)
+		stored := p.found(s, at)      // false if that message may be another event with the id
 		if stored && p.epoch == nil { // during an epoch Publish takes the event out of the window
 			p.passFound()
 		}

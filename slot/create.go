@@ -38,7 +38,7 @@ type CreateOptions struct {
 
 // Created is the result of Create.
 type Created struct {
-	Existed            bool // a fitting slot and publication existed; Create changed nothing but what Joined says
+	Existed            bool // a fitting slot and publication existed; see Joined, and CreateOptions.Failover
 	PublicationCreated bool
 	Joined             []outbox.Table // tables that the existing slot delivers from now on
 	// StartLSN is the slot's confirmed LSN. For a new slot that is the consistent point: the slot delivers later
@@ -95,7 +95,7 @@ func Create(ctx context.Context, cc *pgx.ConnConfig, cfg Config, o CreateOptions
 		return Created{}, err
 	}
 	// If a relay has served the tables before, the new slot begins after a gap.
-	served := c.state.Served(cfg)
+	afterGap := c.state.Served(cfg)
 	started := c.state.At
 	all, _ := c.state.names(cfg)
 	c.unserved = c.state.unserved(all)
@@ -108,17 +108,18 @@ func Create(ctx context.Context, cc *pgx.ConnConfig, cfg Config, o CreateOptions
 	}
 	defer ready.release()
 	created.StartLSN = ready.consistent
-	if c.state, err = Inspect(bounded, c.conn, cfg); err != nil { // another call of Create finds the slot and records its begin
+	if c.state, err = Inspect(bounded, c.conn, cfg); err != nil {
+		// The slot stays. A later call of Create finds it, and records its begin.
 		return created, fmt.Errorf("note where the new slot begins: %w", err)
 	}
 	c.state.accounted = true // the rows of children that were published late count as rows from before the slot
 	// The record's copy in relay_state can outlive a dropped publication. It is read only while there is a publication,
 	// so the first inspection has not seen it.
 	if since := c.state.ServedSince(cfg); !since.IsZero() && since.Before(started) {
-		served = true
+		afterGap = true
 		c.unserved = c.state.unserved(all)
 	}
-	begin := c.state.beginAt(ready.consistent, served)
+	begin := c.state.beginAt(ready.consistent, afterGap)
 	begin.Start = begin.LSN
 	begin.StartPublication = c.publication
 	// The begin is recorded before the count, which can take long. Until then the record may describe an earlier slot.
@@ -127,7 +128,7 @@ func Create(ctx context.Context, cc *pgx.ConnConfig, cfg Config, o CreateOptions
 	}
 	c.countEarlier(ctx, ready.snapshot, &created)
 	// A first slot on empty tables has no earlier rows to look after, unless a gap was recorded during the count.
-	begin.Settled = !served && created.EarlierRows != nil && *created.EarlierRows == 0
+	begin.Settled = !afterGap && created.EarlierRows != nil && *created.EarlierRows == 0
 	if begin.Settled {
 		err = c.changeRecord(ctx, &created, func(m *Mark) {
 			if !m.Slots[cfg.Slot].open() {

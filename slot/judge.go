@@ -100,7 +100,7 @@ func (j *judge) slot() {
 	add := func(level finding.Level, code finding.Code, fix, text string, args ...any) {
 		j.Add(level, AboutSlot, code, fix, "%s %s", name, fmt.Sprintf(text, args...))
 	}
-	otherName := j.creationFix(j.cfg)
+	createFix := j.creationFix(j.cfg) // it proposes another name if something else has this one
 	switch {
 	case j.Replacing && (s == nil || s.Lost()):
 		code := finding.SlotMissing
@@ -119,20 +119,20 @@ func (j *judge) slot() {
 		if _, existed := j.Begin(j.cfg); existed && j.Provider == "" {
 			hint = " (a failover can lose it, and Patroni drops it unless ignore_slots or slots lists it)"
 		}
-		fix := j.creationFix(j.cfg)
+		fix := createFix
 		if j.Publication != nil && j.Fresh(j.cfg) { // it may be all that is left of an earlier set-up
 			fix += "\n" + j.cfg.repair() + "  # instead, if a relay has used this publication before"
 		}
 		add(finding.Fail, finding.SlotMissing, fix, "does not exist%s", hint)
 		return
 	case s.Type != "logical":
-		add(finding.Fail, finding.SlotPhysical, otherName, "is a physical slot: it belongs to a standby or a backup")
+		add(finding.Fail, finding.SlotPhysical, createFix, "is a physical slot: it belongs to a standby or a backup")
 		return
 	case s.Plugin != "pgoutput":
-		add(finding.Fail, finding.SlotWrongPlugin, otherName, "is of plugin %s, not pgoutput: it belongs to another program", s.Plugin)
+		add(finding.Fail, finding.SlotWrongPlugin, createFix, "is of plugin %s, not pgoutput: it belongs to another program", s.Plugin)
 		return
 	case s.Database != j.Database:
-		add(finding.Fail, finding.SlotWrongDatabase, otherName, "belongs to database %q", s.Database)
+		add(finding.Fail, finding.SlotWrongDatabase, createFix, "belongs to database %q", s.Database)
 		return
 	case s.Lost():
 		reason := ""

@@ -87,8 +87,8 @@ func (m Mark) recordsTable(table string) bool {
 }
 
 // recordTables adds the tables of cfg to those that the slot serves in m, each with its OID and those of its
-// inheritance children. It leaves out a table that is neither published nor about to be, and removes none. A recorded
-// begin also gets the catalog rows that publish the new tables.
+// inheritance children. It leaves out a table that is neither published nor about to be, and removes none. If m has
+// the slot's begin, the catalog rows that publish the new tables are added to that begin's identity.
 func (s State) recordTables(cfg Config, m *Mark) {
 	all := map[string]Relations{}
 	maps.Copy(all, m.Serves)
@@ -98,17 +98,17 @@ func (s State) recordTables(cfg Config, m *Mark) {
 		all[slot], _ = m.serves(slot)
 	}
 	served, _ := m.serves(cfg.Slot)
-	for cfg, s := range s.Each(cfg) {
-		delivers := s.Table.HoldsRows() && (s.Table.Published || s.joining)
+	for tableCfg, one := range s.Each(cfg) {
+		delivers := one.Table.HoldsRows() && (one.Table.Published || one.joining)
 		if !delivers {
 			continue
 		}
-		name := cfg.Table.String()
-		oids := []uint32{s.Table.OID}
-		for _, c := range s.Table.Children {
+		name := tableCfg.Table.String()
+		oids := []uint32{one.Table.OID}
+		for _, c := range one.Table.Children {
 			// A child that was published only after its creation may have earlier rows that the slot never sends. It
 			// stays out until a repair or a new slot has accounted for them, because its absence marks the gap.
-			if !c.hidden() && (!c.Late || s.accounted) {
+			if !c.hidden() && (!c.Late || one.accounted) {
 				oids = append(oids, c.OID)
 			}
 		}

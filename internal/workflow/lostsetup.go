@@ -100,14 +100,14 @@ func (p Pipeline) readLoss(ctx context.Context) (r reading, err error) {
 }
 
 // checkStored finds out whether the slot's set-up is lost, and if so, refuses present settings that contradict the
-// slot's record or the stream. It returns the pipeline to go on with. If only NATS could tell, and does not answer, the
-// set-up does not count as lost.
+// slot's record or the stream, unless ChangeSetup is set. It returns the pipeline to go on with. If only NATS could
+// tell, and does not answer, the set-up does not count as lost.
 func (p Pipeline) checkStored(ctx context.Context) (Pipeline, error) {
 	if p.Stored.Found() {
 		return p, nil
 	}
 	r, err := p.readLoss(ctx)
-	if r.loss == askStream {
+	if r.loss == askStream { // PostgreSQL alone cannot tell
 		r.loss = p.askStream(ctx)
 	}
 	if err != nil || r.loss != lost {

@@ -288,6 +288,8 @@ func (d *durable) concerns(m *stream.Message) bool {
 // progress returns the best reach of a message among the balance's JetStream consumers, that is, how surely a filter
 // let it through, and whether a consumer that may have got it has acked it. It must get the messages in stream order,
 // because it advances through each consumer's history of filters.
+//
+// The reaches rise from filtered through perhaps to meant. hasRecord means that the database has a record of m.
 func (b *Balance) progress(m *stream.Message, hasRecord bool) (best reach, acked bool) {
 	for _, d := range b.readers {
 		if !d.concerns(m) {

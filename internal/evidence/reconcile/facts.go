@@ -11,13 +11,15 @@ import (
 // pastOf returns the facts that hold for all rows.
 func (e *Evidence) pastOf() verdict.Past {
 	h := &e.header
-	// The baseline is false if the slot's first message is older than it: the slot was not new when it was taken.
+	// The baseline lists the rows from before the slot. It cannot be trusted if the slot's first message is older than
+	// that list, because the slot was then not new when the list was made.
+	falseBaseline := !e.firstOwn.IsZero() && e.firstOwn.Before(h.Since)
 	return verdict.Past{
 		Hole:          e.hole,
 		Forgetful:     e.forgetful(),
 		Unrecorded:    verdict.PredatesReceipts(e.hole, h.UnrecordedThrough, h.Inherited),
 		Disturbed:     e.disturbed(),
-		FalseBaseline: !e.firstOwn.IsZero() && e.firstOwn.Before(h.Since),
+		FalseBaseline: falseBaseline,
 		NeverServed:   e.NeverServed,
 		SlotGone:      e.SlotGone,
 		Slot:          e.slotFacts(),

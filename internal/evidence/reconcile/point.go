@@ -75,8 +75,8 @@ func (p *Point) chunks(x ledger.Index, rows ledger.Span) (wanted []ledger.IDs, v
 			vouched = max(vouched, s.Last)
 		}
 	}
-	// Select always includes the tail, which is every chunk after the index's last segment. Cutting the index before
-	// the anchor lengthens the tail, so the anchor and all newer chunks are read, whether they are needed or not.
+	// Select returns the needed segments, and every chunk after the last segment that it is given. So all chunks from
+	// the anchor on are read, or the whole ledger if there is no anchor. The anchor itself is only spare evidence.
 	return x[:anchor].Select(needed), vouched
 }
 

@@ -29,8 +29,10 @@ func proofOf(c *ledger.Chunk, e *ledger.Entry) proof {
 }
 
 // readLedger reads what relay has recorded: the parked ids and the ledger. In between it observes the stream, whose
-// last sequence becomes c.bound. If the ledger is not available, it sets c.NoLedger and succeeds. A leader records
-// before it confirms, so this must follow catchUp.
+// last sequence becomes c.bound. If the ledger is not available, it sets c.NoLedger and succeeds.
+//
+// Call it after catchUp. A leader writes receipts and parked ids before it confirms, so those of all confirmed rows can
+// be read by then.
 func (c *Comparison) readLedger(ctx context.Context) error {
 	if err := c.readParked(ctx); err != nil {
 		return err

@@ -111,8 +111,8 @@ func open(
 	return era, err
 }
 
-// lossesBefore searches for earlier receipts whose messages the stream has lost, before the first receipts of a session
-// are written, which o describes. It returns the losses with its observation of the stream, and stores nothing.
+// lossesBefore searches for earlier receipts whose messages the stream has lost. o describes the first receipts of a
+// session, which are not written yet. It returns the losses with its observation of the stream, and stores nothing.
 func lossesBefore(
 	ctx context.Context, l ledger.Ledger, cfg servers.Config, s slot.State, o ledger.Opening,
 ) (seen StreamCheck, err error) {
@@ -120,12 +120,13 @@ func lossesBefore(
 	if err != nil {
 		return seen, err
 	}
-	known := h.History(ledger.IDOf(o.Stream.Created))
 	index, err := l.Index(ctx)
 	if err != nil {
 		return seen, err
 	}
-	if known.Stream == 0 && !h.Stale { // the stream has no receipts yet
+	// A stream without a history has no receipts yet, unless the header was lost or restored.
+	known := h.History(ledger.IDOf(o.Stream.Created))
+	if known.Stream == 0 && !h.Stale {
 		return seen, nil
 	}
 	err = cfg.WithNATS(ctx, func(ctx context.Context, nc *nats.Conn) (err error) {

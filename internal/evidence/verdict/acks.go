@@ -43,7 +43,7 @@ func Prepare(all []Evidence, shared bool) {
 	}
 }
 
-// compareWithFirstAck corrects a receipt whose sequence was acked before for the same id. The second ack was a
+// compareWithFirstAck corrects a receipt if its sequence was acked before for the same id. The second ack was then a
 // duplicate ack: it names the message of the first event, and is evidence of the second only if the two are the same.
 // Otherwise the receipt becomes a note. If the events are known to differ, the first ack's receipt must stand for the
 // sequence again, and is returned. In all other cases the result is nil.
@@ -54,7 +54,7 @@ func compareWithFirstAck(all []Evidence, receipt *Evidence, shared bool) (standi
 		receipt.Source = Note
 		receipt.Says = Unknown
 	case first == nil: // the receipt is the first ack
-	case ambiguous:
+	case ambiguous: // several events could be the first, so none of their receipts stands again
 		receipt.Source = Note
 		receipt.Says = Reused
 	case sameEvent(first, receipt, shared):
@@ -63,7 +63,7 @@ func compareWithFirstAck(all []Evidence, receipt *Evidence, shared bool) (standi
 		if receipt.Says == Removed {
 			receipt.Says = first.Says
 		}
-	default:
+	default: // the events differ
 		receipt.Source = Note
 		receipt.Says = Reused
 		return first

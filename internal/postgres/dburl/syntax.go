@@ -53,7 +53,8 @@ var (
 // split takes a connection string apart, as a URL or as a list of keywords.
 func split(text string) (s source, err error) {
 	plain := typed.Unquote(text)
-	if strings.HasSuffix(plain, `\`) { // the blank that it escapes is part of a password
+	// Unquote also trims. A final backslash may have escaped a trimmed blank, which is part of a password.
+	if strings.HasSuffix(plain, `\`) {
 		plain = text
 	}
 	if urlThenMore.MatchString(plain) {

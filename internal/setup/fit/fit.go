@@ -194,8 +194,8 @@ func (r *Report) rows(s *sample, t trial, mayRemap bool) {
 }
 
 // age judges the column for created_at, by which retention tells the age of rows. If the given column will not do, it
-// sets r.AgeFix to the proposed layout, a new column or a mapping by hand. A table that simply has no such column gets
-// no finding: it may need no retention.
+// sets r.AgeFix to the command for the proposed layout (r.Setup), a new column or a mapping by hand. It also warns of a
+// column without a time zone. A table that simply has no such column gets no finding: it may need no retention.
 func (r *Report) age(ctx context.Context, cfg slot.Config, s *sample) {
 	const part = outbox.ColumnCreatedAt
 	given := cfg.Layout.Column(part)
@@ -208,7 +208,7 @@ func (r *Report) age(ctx context.Context, cfg slot.Config, s *sample) {
 	case s.dates(ctx, given): // the given column will do
 	case proposed != given && proposed != "":
 		r.AgeFix = r.Setup
-		if !r.Fresh {
+		if !r.Fresh { // before the first set-up, that command is proposed anyway
 			r.Findings.Add(finding.Warn, part, finding.TimeMissing, r.AgeFix, "retention cannot tell the age of rows of %s: column %s would do",
 				s.Name, proposed)
 		}
