@@ -61,7 +61,7 @@ func measureConsumer(ctx context.Context, s *servers, cfg config) (_ *table, err
 		name string
 		rate func(context.Context) (float64, error)
 	}
-	all := []contender{{"PostgreSQL alone: both rows in bulk", m.databaseAlone}, {"NATS alone: deliver and ack", m.brokerAlone}}
+	all := []contender{{"PostgreSQL alone: bulk inserts of ids and effects", m.databaseAlone}, {"NATS alone: deliver and ack", m.brokerAlone}}
 	for _, c := range []consumption{
 		{name: "`Handle`"},
 		{name: "`Handle`, 5 ms to PostgreSQL", rtt: 5 * time.Millisecond},
@@ -86,7 +86,7 @@ func measureConsumer(ctx context.Context, s *servers, cfg config) (_ *table, err
 	single, batched, err := m.latencies(ctx)
 	t := &table{
 		Caption: fmt.Sprintf("`inbox.Run` at its defaults, on a backlog of %d aggregates and %d bytes an event; the handler inserts one row for each; "+
-			"%s.\nSharing the processors, the servers allow %.0f events/s. Replicas run in one process.\n"+
+			"%s.\nOn shared processors, the ceiling is %.0f events/s. All replicas share one process.\n"+
 			"At a low rate the median time from publication to effect is %.2f ms with `Handle`, and %.2f ms with `HandleBatch`.",
 			consumerAggregates, cfg.payload, cfg.turnsText(), ceiling, single, batched),
 		columns: []column{{"events/s", 0}, {"of the ceiling", 2}},
