@@ -31,8 +31,8 @@ type EpochError struct {
 	EventID string       // of the same event
 
 	otherWriter otherWriter // who took the event's place, if that is the fault
-	known       bool        // JetStream has acked the message as a duplicate: the stream knows the id already
-	original    uint64      // with known: the sequence of the message that has the id
+	duplicate   bool        // JetStream has acked the message as a duplicate: the stream knows the id already
+	original    uint64      // with duplicate: the sequence of the message that has the id
 	staged      bool        // a cluster has the id, but no message with it
 	routine     bool        // the next epoch may begin without a pause, but only once until an ack arrives
 	final       bool        // no further answer will come, so epoch.settle need not wait
@@ -182,15 +182,7 @@ func (p *ackParser) decode(m *nats.Msg) (uint64, *EpochError) {
 	case err != nil || answer.Error == nil && answer.Stream == "":
 		return 0, &EpochError{Code: finding.Answer, Text: "something answered that is not JetStream", cause: err}
 	case answer.Error != nil:
-		code := answer.Error.ErrCode
-		ends := finding.Refused
-		if code == codeWrongSequence || code == codeFenceBusy {
-			ends = finding.Sequence
-		}
-		return 0, &EpochError{
-			Code: ends, Refusal: code, Text: answer.Error.Description, cause: answer.Error,
-			routine: code == codeAtomicTooLarge || code == codeAtomicDuplicate, staged: code == codeIDInProcess,
-		}
+		return 0, refusalOf(answer.Error)
 	case answer.Domain != p.domain: // domains separate names and the API, not subjects
 		return 0, &EpochError{
 			Code: finding.OtherStream, otherDomain: true,
@@ -206,11 +198,25 @@ func (p *ackParser) decode(m *nats.Msg) (uint64, *EpochError) {
 		return 0, &EpochError{Code: finding.Refused, Text: "duplicate message id is in process", staged: true}
 	case answer.Duplicate:
 		return 0, &EpochError{
-			known: true, original: answer.Seq,
+			duplicate: true, original: answer.Seq,
 			Text: fmt.Sprintf("the stream has an event with this id already, at sequence %d", answer.Seq),
 		}
 	}
 	return answer.Seq, nil
+}
+
+// refusalOf classifies the error with which JetStream has refused a message.
+func refusalOf(refusal *stream.APIError) *EpochError {
+	failure := &EpochError{Code: finding.Refused, Refusal: refusal.ErrCode, Text: refusal.Description, cause: refusal}
+	switch refusal.ErrCode {
+	case codeWrongSequence, codeFenceBusy:
+		failure.Code = finding.Sequence
+	case codeAtomicTooLarge, codeAtomicDuplicate:
+		failure.routine = true
+	case codeIDInProcess:
+		failure.staged = true
+	}
+	return failure
 }
 
 // publishError turns an error of the client library into an *outbox.PoisonError or an *EpochError.

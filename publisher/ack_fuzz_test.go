@@ -26,7 +26,7 @@ func FuzzAnswer(f *testing.F) {
 		for _, domain := range []string{"", "d"} {
 			seq, failure := newAckParser("S", domain).parse(&nats.Msg{Data: data, Header: nats.Header{"Status": {status}}})
 			if failure != nil {
-				if failure.Code == "" && !failure.known || seq != 0 {
+				if failure.Code == "" && !failure.duplicate || seq != 0 {
 					t.Errorf("sequence %d, %#v", seq, failure)
 				}
 				continue

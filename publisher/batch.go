@@ -7,6 +7,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/outbox"
 )
 
 // batches is the protocol for a stream fence with fast-ingest batches. The server stops a batch at the first message
@@ -47,7 +48,7 @@ type batches struct {
 	readingBack atomic.Bool                // a read-back runs, or prove has not yet taken its deferral
 	deferred    atomic.Pointer[deferral]   // left by a read-back that got no answer, until prove takes it
 	refused     atomic.Pointer[EpochError] // the first; it fails the epoch once all placed messages are acked
-	done        uint64                     // the number of the last batch with a final answer; only for receive
+	finished    uint64                     // the number of the last batch with a final answer; only for receive
 }
 
 const (
@@ -74,45 +75,30 @@ func (b *batches) room() bool {
 	return b.size > 0 || b.placed.Load() == b.sent // a batch is open, or none is in flight
 }
 
-// send publishes an event as the next message of the open fast-ingest batch, or begins a batch with it; b.size is 0
-// while none is open. The reply subject tells the server the message's batch, its number there, and whether it is the
-// last one. Only the last one gets an ack.
+// send publishes an event as the next message of the open fast-ingest batch, or begins a batch with it. The reply
+// subject tells the server the message's batch, its number there, and whether it ends the batch. Only such a message
+// gets an ack.
 func (b *batches) send(o outgoing) error {
 	ev := o.event
-	size := ev.Size() + len(ev.AggregateID) + len(ev.Sequence) // Size leaves out those two headers
-	large := !b.reader.Stream.Small(size)
-	// A large message must not be read back: the answer would close the connection of a leaf node.
-	if large && b.progress.asking > 0 {
-		// A request for the stream's last message is under way, and could meet this one.
+	large := b.tooLargeToRead(ev)
+	if large && b.progress.asking > 0 { // a request for the stream's last message is under way, and could meet this one
 		return errNotYet
 	}
-	if o.idle >= lapse { // the open batch, if there is one, is left to expire
-		b.size = 0
+	if b.size == 0 || o.idle >= lapse { // after such a pause an open batch is left to expire
+		b.beginBatch()
 	}
-	if b.size == 0 {
-		b.replies.begin(b.reply, b.name)
-		b.bytes = 0
-		b.endedAt = time.Time{}
-	}
-	last, standing := b.shape(o, large)
+	ends, standing := b.shape(o, large)
 	m := b.fenced(ev)
-	m.Reply = b.replies.message(b.size+1, last)
-	if last {
+	m.Reply = b.replies.message(b.size+1, ends)
+	if ends {
 		b.due.Store(b.sent + 1) // before publish, since the ack arrives on another goroutine
 	}
-	if err := b.publish(m, ev, last); err != nil {
+	if err := b.publish(m, ev, ends); err != nil {
 		return err
 	}
-	// Keep what ask needs to end the batch, and what shape, room and flush need to know about this message.
-	b.replies.last = b.size + 1
-	b.subject = ev.Subject
-	b.probed = o.read
-	b.standing = standing
-	b.large = large
-	if last {
-		b.size = 0
-		b.endedAt = o.now
-		b.progress.unseen = nil
+	b.noteSent(&o, standing, large)
+	if ends {
+		b.endBatch(o.now)
 		return nil
 	}
 	b.notePlacement(o)
@@ -121,11 +107,43 @@ func (b *batches) send(o outgoing) error {
 	return nil
 }
 
-// shape decides what the next message does to its batch. last means that the message ends the batch. standing means
+// tooLargeToRead reports whether the event's message must not be read back: the answer would close the connection of a
+// leaf node.
+func (b *batches) tooLargeToRead(ev *outbox.Event) bool {
+	size := ev.Size() + len(ev.AggregateID) + len(ev.Sequence) // Size leaves out those two headers
+	return !b.reader.Stream.Small(size)
+}
+
+// beginBatch makes the next message the first one of a new batch.
+func (b *batches) beginBatch() {
+	b.size = 0
+	b.replies.begin(b.reply, b.name)
+	b.bytes = 0
+	b.endedAt = time.Time{}
+}
+
+// noteSent keeps what ask needs to end the batch, and what shape, room and flush need to know about the message that
+// was just sent. b.size does not count that message yet.
+func (b *batches) noteSent(o *outgoing, standing, large bool) {
+	b.replies.lastNumber = b.size + 1
+	b.subject = o.event.Subject
+	b.probed = o.read
+	b.standing = standing
+	b.large = large
+}
+
+// endBatch notes that the batch has had its last message, so that its ack replaces the progress reads.
+func (b *batches) endBatch(now time.Time) {
+	b.size = 0
+	b.endedAt = now
+	b.progress.unseen = nil
+}
+
+// shape decides what the next message does to its batch. ends means that the message ends the batch. standing means
 // that the batch stays open even if no event follows at once, and that reads of the stream's last message (progress
 // reads) replace its ack. With neither, the next event follows at once. large means that the message is too large to be
 // read back across a leaf node.
-func (b *batches) shape(o outgoing, large bool) (last, standing bool) {
+func (b *batches) shape(o outgoing, large bool) (ends, standing bool) {
 	// b.probed is the newest event that relay had read when it last sent a message. A newer event that would begin a
 	// batch goes alone: another writer may have used its id since, and only a batch of one reports a duplicate before
 	// later events are stored.
@@ -196,8 +214,8 @@ func (b *batches) receive(m *nats.Msg) {
 	}
 	seq, failure := b.parser.parse(m)
 	batch := batchOf(m.Subject)
-	// b.done is the last batch with a final answer. A batch that ask has asked about gets further answers.
-	if b.fromOtherDomain(failure) || batch <= b.done {
+	repeated := batch <= b.finished // a batch that ask has asked about gets further answers after its final one
+	if b.fromOtherDomain(failure) || repeated {
 		return
 	}
 	due := b.due.Load()
@@ -205,12 +223,12 @@ func (b *batches) receive(m *nats.Msg) {
 		failure = b.misplaced(due, seq)
 	}
 	if !premature(m.Data) { // this is the batch's final answer, not the notice that it ends early
-		b.done = batch
+		b.finished = batch
 		b.answered.Add(1)
 	}
-	// Only the first refusal is kept, and no ack counts after it. For an ack, failure is nil: the swap only tests.
-	noEarlierRefusal := b.refused.CompareAndSwap(nil, failure)
-	if noEarlierRefusal && failure == nil {
+	if failure != nil {
+		b.refused.CompareAndSwap(nil, failure) // only the first refusal is kept
+	} else if b.refused.Load() == nil { // no ack counts after a refusal
 		b.placed.Store(due)
 	}
 	b.wake()

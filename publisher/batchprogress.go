@@ -76,38 +76,54 @@ func (b *batches) staysOpen(ev *outbox.Event) bool {
 }
 
 // watch follows a batch that stays open, and so gets no ack, by progress reads: requests for the stream's last message.
-// It applies the reads that have finished, and begins the next one if it is due.
-//
-// If a read shows a message of the batch at its predicted sequence, watch moves b.placed up to that message, drops the
-// messages up to it from the unseen ones, and reports true. Any other last message is ignored: the server then refuses
-// the batch, or tend asks for its ack.
-func (b *batches) watch(now time.Time) (placed bool) {
-	progress := &b.progress
-	for len(progress.reads) > 0 {
-		read := <-progress.reads
-		progress.asking--
-		// The read has also fetched some messages that wait for a read-back. Those that are in place need none.
-		holds := func(pl placement) bool { return slices.Contains(read.found, pl) }
-		b.placements = slices.DeleteFunc(b.placements, holds)
-		isLast := func(u unseen) bool { return u.placement == read.placement }
-		if i := slices.IndexFunc(progress.unseen, isLast); i >= 0 {
-			progress.unseen = slices.Delete(progress.unseen, 0, i+1)
-			placed = true
-			progress.measured(read.took)
-			b.placed.Store(read.seq - b.base)
-			b.reports.Add(1)
+// It applies the reads that have finished, and begins the next one if it is due. It reports whether a read has shown
+// that further messages are stored.
+func (b *batches) watch(now time.Time) (advanced bool) {
+	for len(b.progress.reads) > 0 {
+		read := <-b.progress.reads
+		b.progress.asking--
+		b.dropReadBacks(read.found)
+		if b.placeUpTo(read) {
+			advanced = true
 		}
 	}
-	if at, due := progress.next(); due && !now.Before(at) {
-		progress.askedAt = now
-		progress.asking++
-		placements := progress.unread(b.placements)
-		b.spawn(func(ctx context.Context) {
-			progress.reads <- readProgress(ctx, b.reader, placements, now)
-			b.wake()
-		})
+	if at, due := b.progress.next(); due && !now.Before(at) {
+		b.beginProgressRead(now)
 	}
-	return placed
+	return advanced
+}
+
+// dropReadBacks takes the placements that a progress read has found in place out of those that wait for a read-back.
+func (b *batches) dropReadBacks(found []placement) {
+	b.placements = slices.DeleteFunc(b.placements, func(pl placement) bool { return slices.Contains(found, pl) })
+}
+
+// placeUpTo moves b.placed up to the stream's last message, as a progress read has found it, if that is a message of
+// the open batch at its predicted sequence. It reports whether it is. Any other last message is ignored: the server
+// then refuses the batch, or tend asks for its ack.
+func (b *batches) placeUpTo(read progressRead) bool {
+	progress := &b.progress
+	i := slices.IndexFunc(progress.unseen, func(u unseen) bool { return u.placement == read.placement })
+	if i < 0 {
+		return false
+	}
+	progress.unseen = slices.Delete(progress.unseen, 0, i+1)
+	progress.measured(read.took)
+	b.placed.Store(read.seq - b.base)
+	b.reports.Add(1)
+	return true
+}
+
+// beginProgressRead begins a progress read beside the loop. watch applies its result.
+func (b *batches) beginProgressRead(now time.Time) {
+	progress := &b.progress
+	progress.askedAt = now
+	progress.asking++
+	placements := progress.unread(b.placements)
+	b.spawn(func(ctx context.Context) {
+		progress.reads <- readProgress(ctx, b.reader, placements, now)
+		b.wake()
+	})
 }
 
 // unread returns the placements to read along with the next progress read, and notes them so that each is tried once.

@@ -10,10 +10,10 @@ import (
 // batchReplies writes the reply subjects that make messages a fast-ingest batch:
 // https://github.com/nats-io/nats-architecture-and-design/blob/main/adr/ADR-50.md
 type batchReplies struct {
-	begun  uint64 // counts the batches
-	last   uint64 // the number of the last message that was sent in the present batch
-	reply  []byte // its first prefix bytes are the same for the whole batch
-	prefix int
+	begun      uint64 // counts the batches
+	lastNumber uint64 // the number of the last message that was sent in the present batch
+	reply      []byte // its first prefix bytes are the same for the whole batch
+	prefix     int
 }
 
 // batchFlow is the number of messages between two reports of the server; it accepts no larger one.
@@ -48,7 +48,7 @@ func (r *batchReplies) message(number uint64, last bool) string {
 }
 
 // end returns the reply subject that ends the batch behind its last message.
-func (r *batchReplies) end() string { return r.operation(r.last+1, opEnd) }
+func (r *batchReplies) end() string { return r.operation(r.lastNumber+1, opEnd) }
 
 // operation returns <inbox>.<name><batch>.<flow>.fail.<number>.<op>.$FI, of which begin has written the part before the
 // number.

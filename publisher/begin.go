@@ -25,9 +25,9 @@ func (p *Publisher) Resume(confirmed pglogrepl.LSN) *Resume {
 	}
 	r := &Resume{
 		cfg: p.cfg, origin: p.origin, ended: p.ended, link: p.link, stream: p.stream, closing: &p.closing,
-		session: p.fresh, confirmed: confirmed, before: p.before, from: p.last + 1,
+		session: p.fresh, confirmed: confirmed, repairLSN: p.repairLSN, from: p.last + 1,
 		acked: p.acked, anchor: p.anchor, heard: p.progress, stepDown: p.stepDown(),
-		pending: map[stream.Key]uint64{}, room: p.cfg.Tail - len(p.tail.ids), read: p.window.read,
+		pending: p.pendingByID(), room: p.cfg.Tail - len(p.tail.ids), read: p.window.read,
 		replay: p.doubts.replay(),
 	}
 	if p.awaitsCurrentLimit() {
@@ -39,13 +39,19 @@ func (p *Publisher) Resume(confirmed pglogrepl.LSN) *Resume {
 	if p.tail.hasRest() { // the rest of the tail has not been compared with any event
 		r.from = p.tail.next
 	}
-	// List the events that Run looks for in the tail. Go backwards, so that of two with one id the older one counts.
+	return r
+}
+
+// pendingByID returns the ordinals of the events that Run looks for in the tail, by their ids. Of two events with one
+// id it has the older one.
+func (p *Publisher) pendingByID() map[stream.Key]uint64 {
+	ordinals := map[stream.Key]uint64{}
 	for i := p.window.read; i > p.window.stored; i-- {
 		if s := p.window.at(i); !s.done {
-			r.pending[stream.KeyOf(s.event.ID)] = i
+			ordinals[stream.KeyOf(s.event.ID)] = i
 		}
 	}
-	return r
+	return ordinals
 }
 
 // Regressed takes note of a *RegressedError: acks beyond the stream's end no longer count.
@@ -86,10 +92,7 @@ func (p *Publisher) Apply(r *Resume, res *Resumed) error {
 	return nil
 }
 
-// takeTail copies into the publisher what Run has learned from the stream's tail, and looks up each pending event
-// there. If the tail has the event's id, found handles it. If an unread rest of the tail may have the id, the event
-// becomes unchecked, and is not sent yet. Otherwise the event is absent, and p.absent is set, so that a later event in
-// the stream is reported as out of order.
+// takeTail copies into the publisher what Run has learned from the stream's tail, and looks the pending events up.
 func (p *Publisher) takeTail(r *Resume, res *Resumed) {
 	p.anchor = res.anchor
 	p.own = res.own
@@ -102,8 +105,14 @@ func (p *Publisher) takeTail(r *Resume, res *Resumed) {
 	}
 	p.tail.merge(res.tail)
 	p.doubts.recall(&p.tail) // adds the ids that a late read-back has found in other messages
+	p.lookUpPending(r, res)
+}
+
+// lookUpPending decides anew for each pending event whether the stream has it. If the tail has the event's id, found
+// handles it. If an unread rest of the tail may have the id, the event becomes unchecked, and is not sent yet.
+// Otherwise the event is absent, and p.absent is set, so that a later event in the stream is reported as out of order.
+func (p *Publisher) lookUpPending(r *Resume, res *Resumed) {
 	w := p.window
-	// Decide anew for each pending event, oldest first, so that found can tell whether an earlier event is absent.
 	p.absent = false
 	for i := w.stored + 1; i <= w.read; i++ {
 		s := w.at(i)
@@ -128,12 +137,12 @@ func (p *Publisher) takeTail(r *Resume, res *Resumed) {
 	}
 }
 
-// beginEpoch begins an epoch at the end of the stream s, and resets what the publisher has kept of the last epoch. All
-// pending events count as unsent again. If the epoch cannot subscribe to its answers, the connection is given up.
+// beginEpoch begins an epoch at the end of the stream s. If the epoch cannot subscribe to its answers, the connection
+// is given up.
 func (p *Publisher) beginEpoch(s stream.State) error {
 	p.tellFence(s)
 	base := s.LastSeq
-	if p.lost >= mostLost { // a repair keeps losing the race for the next sequence to a relay
+	if p.lostRaces >= mostLost { // a repair keeps losing the race for the next sequence to a relay
 		base = anyPlace // the first message goes without a fence, and its ack tells the base
 	}
 	reader := &stream.Reader{Conn: p.link.nc, Domain: p.cfg.Conn.JSDomain, Stream: s, Subjects: ">", Small: true}
@@ -147,7 +156,14 @@ func (p *Publisher) beginEpoch(s stream.State) error {
 	if p.repairing() {
 		epoch.message.msg.Header[outbox.HeaderRepaired] = []string{"true"} // the epoch reuses this one message
 	}
-	p.epoch = epoch
+	p.enterEpoch(epoch, s)
+	return nil
+}
+
+// enterEpoch makes e, which begins at the end of the stream s, the running epoch, and forgets how the last one ended.
+// All pending events count as unsent again.
+func (p *Publisher) enterEpoch(e *epoch, s stream.State) {
+	p.epoch = e
 	p.ended = nil
 	p.suspect = 0
 	p.fresh = false
@@ -156,7 +172,6 @@ func (p *Publisher) beginEpoch(s stream.State) error {
 	p.acked = max(p.acked, s.LastSeq)
 	p.counts.Epochs++
 	p.window.sent = p.window.stored
-	return nil
 }
 
 // judgeSuspect marks an event as poison if the last epoch ended because JetStream refused that event for good, as too

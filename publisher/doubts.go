@@ -91,6 +91,11 @@ func (p *Publisher) tendDoubts(e *epoch) {
 	if len(d.events) == 0 || d.reading != nil || e.failed.Load() != nil {
 		return
 	}
+	d.beginLateRead(e)
+}
+
+// beginLateRead reads all events in doubt back, beside the loop. The result arrives in d.reading.
+func (d *doubts) beginLateRead(e *epoch) {
 	placements := make([]placement, len(d.events))
 	for i := range d.events {
 		placements[i] = d.events[i].placement

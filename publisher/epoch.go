@@ -234,7 +234,7 @@ func (e *epoch) streamKnown() bool {
 	if failure == nil {
 		return e.acked.Load() == e.sent
 	}
-	return failure.known && e.alone()
+	return failure.duplicate && e.alone()
 }
 
 // end detaches the epoch from its connection. Answers still arrive until the epoch has settled.

@@ -18,7 +18,7 @@ type idCollision struct {
 	ordinal uint64 // of the event
 	event   outbox.Event
 	seq     uint64 // of the message
-	known   bool   // JetStream has acked the event as a duplicate, so the id counts even if the message is gone
+	acked   bool   // JetStream has acked the event as a duplicate, so the id counts even if the message is gone
 
 	// The result of compare.
 	gone   bool   // the stream no longer has the message
@@ -40,7 +40,7 @@ func (p *Publisher) nextCollision() *idCollision {
 		case s.sameIDAt != 0:
 			p.stream.LastSeq = p.last
 			// If the event is the suspect, the last epoch has failed on it, with a duplicate ack.
-			return &idCollision{ordinal: i, event: s.event, seq: s.sameIDAt, known: i == p.suspect}
+			return &idCollision{ordinal: i, event: s.event, seq: s.sameIDAt, acked: i == p.suspect}
 		case !s.done:
 			return nil
 		}
@@ -52,8 +52,8 @@ func (p *Publisher) nextCollision() *idCollision {
 // stream no longer has the message, c.reason if the message is another event, and neither if it is the same one.
 func (c *idCollision) compare(ctx context.Context, r *tailReader) error {
 	m, err := r.At(ctx, c.seq)
-	// Unless a duplicate ack has named the sequence (known), it is from the tail, and may have another message by now.
-	replaced := err == nil && !c.known && m.EventID != c.event.ID
+	// Unless a duplicate ack has named the sequence, it is from the tail, and may have another message by now.
+	replaced := err == nil && !c.acked && m.EventID != c.event.ID
 	if errors.Is(err, stream.ErrNoMessage) || replaced {
 		c.gone = true
 		return nil
@@ -68,17 +68,22 @@ func (c *idCollision) compare(ctx context.Context, r *tailReader) error {
 	if bytes.Equal(m.Payload, c.event.Payload) && (m.Subject == c.event.Subject || r.Stream.SubjectTransform) {
 		return nil // the row was inserted again
 	}
+	c.reason = c.usedTwice(&m)
+	return nil
+}
+
+// usedTwice returns the reason for refusing the event, whose id the message m has with other content.
+func (c *idCollision) usedTwice(m *stream.Message) string {
 	from := "a message that no relay wrote"
 	if m.FromRelay() {
 		from = fmt.Sprintf("the event at %q", outbox.FormatPosition(m.Origin, m.Position))
 	}
-	c.reason = fmt.Sprintf("its id is used twice: the stream has it at sequence %d, in %s, with other content; "+
+	return fmt.Sprintf("its id is used twice: the stream has it at sequence %d, in %s, with other content; "+
 		"insert the event again with an id of its own, then leave this one out", c.seq, from)
-	return nil
 }
 
 // decide settles an event whose id the stream has, by the result of compare: the event becomes poison, is sent, makes a
-// repair pause, or counts as stored. c.gone means that the message with the id was removed, and c.known that JetStream
+// repair pause, or counts as stored. c.gone means that the message with the id was removed, and c.acked that JetStream
 // has acked the event as a duplicate.
 func (p *Publisher) decide(c *idCollision) {
 	s := p.window.at(c.ordinal)
@@ -86,24 +91,31 @@ func (p *Publisher) decide(c *idCollision) {
 	switch {
 	case c.reason != "": // the message is another event
 		s.event.RefuseID(c.reason)
-	case c.gone && !c.known: // the event is sent, and JetStream's duplicate window decides
+	case !c.gone: // the message is the event
+		p.countDuplicate(s, c)
+	case !c.acked: // nothing shows that the event is stored, so it is sent, and JetStream's duplicate window decides
 	case c.gone && p.repairing() && !s.doubtful:
 		// A repair is there to restore the removed message, unless a consumer may have had it (doubtful). So it
 		// pauses until the stream has forgotten the id.
 		p.remembered = true
-	default: // the message is the event, or it is gone and JetStream's duplicate ack has to do
-		s.done = true
-		s.uncompared = c.gone
-		s.sequence = c.seq
-		p.counts.Duplicates++
-		p.known++ // for the warning of tellKnown
+	default: // JetStream's duplicate ack has to do
+		p.countDuplicate(s, c)
 	}
 }
 
-// tellKnown logs one line for all events that count as stored because the stream knew their ids.
-func (p *Publisher) tellKnown() {
-	if p.known > 0 {
-		p.log.Warn("the stream has had these events before: they count as stored", "code", finding.EventsKnown, "events", p.known)
-		p.known = 0
+// countDuplicate marks the event of an id collision as stored, at the sequence of the message that has its id.
+func (p *Publisher) countDuplicate(s *entry, c *idCollision) {
+	s.done = true
+	s.uncompared = c.gone
+	s.sequence = c.seq
+	p.counts.Duplicates++
+	p.unlogged++
+}
+
+// logDuplicates logs one line for all events that count as stored because the stream knew their ids.
+func (p *Publisher) logDuplicates() {
+	if p.unlogged > 0 {
+		p.log.Warn("the stream has had these events before: they count as stored", "code", finding.EventsKnown, "events", p.unlogged)
+		p.unlogged = 0
 	}
 }

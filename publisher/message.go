@@ -20,10 +20,10 @@ type message struct {
 	// The values of the headers in msg, one each, so that an event costs no allocation for them.
 	id, relayID, expected, position, committedAt, aggregateID, sequence [1]string
 
-	committed      time.Time // the time in committedAt
-	number, places []byte    // the bytes of expected and position
-	extra          []string  // names of the headers that only this event has
-	values         []string  // their first values, so that those cost no allocation either
+	committed             time.Time // the time in committedAt
+	number, positionBytes []byte    // the bytes of expected and position
+	extra                 []string  // names of the headers that only this event has
+	values                []string  // their first values, so that those cost no allocation either
 }
 
 func (m *message) init(reply, origin string) {
@@ -37,28 +37,45 @@ func (m *message) expect(last uint64) {
 	m.set(nats.ExpectedLastSeqHdr, &m.expected, text(m.number))
 }
 
-// of fills the epoch's one reused message with an event's subject, headers and payload, and returns it. It first
-// removes the headers that add gave to the previous event. The message is valid until the next call.
+// of fills the epoch's one reused message with an event's subject, headers and payload, and returns it. The message is
+// valid until the next call.
 func (m *message) of(ev *outbox.Event) *nats.Msg {
+	m.removeAdded()
+	m.setRelayHeaders(ev)
+	m.addEventHeaders(ev)
+	m.msg.Subject = ev.Subject
+	m.msg.Data = ev.Payload
+	return &m.msg
+}
+
+// removeAdded removes the headers that add gave to the previous event.
+func (m *message) removeAdded() {
 	for _, name := range m.extra {
 		delete(m.msg.Header, name)
 	}
 	m.extra = m.extra[:0]
 	m.values = m.values[:0]
+}
 
+// setRelayHeaders sets the headers that relay makes from an event's fields. Each has a field of m for its value.
+func (m *message) setRelayHeaders(ev *outbox.Event) {
 	m.set(outbox.HeaderMsgID, &m.id, ev.ID)
-	m.places = outbox.AppendPosition(m.places[:0], m.origin, ev.Position)
-	m.set(outbox.HeaderPosition, &m.position, text(m.places))
+	m.positionBytes = outbox.AppendPosition(m.positionBytes[:0], m.origin, ev.Position)
+	m.set(outbox.HeaderPosition, &m.position, text(m.positionBytes))
 	if !ev.CommitTime.Equal(m.committed) { // otherwise the header of the previous event still holds
 		m.committed = ev.CommitTime
 		m.set(outbox.HeaderCommittedAt, &m.committedAt, ev.CommitTime.Format(time.RFC3339Nano))
 	}
 	m.set(outbox.HeaderAggregateID, &m.aggregateID, ev.AggregateID)
 	m.set(outbox.HeaderSequence, &m.sequence, ev.Sequence)
+}
+
+// addEventHeaders gives the message the headers that the event lists.
+func (m *message) addEventHeaders(ev *outbox.Event) {
 	relayID := ""
 	for _, h := range ev.Headers {
 		switch {
-		case h.Name == outbox.HeaderID: // every event of a set-up has it, or none
+		case h.Name == outbox.HeaderID: // all events of a set-up have it or none has, so it is set, not added
 			relayID = h.Value
 		case h.Name == "Status" && len(ev.Payload) == 0:
 			// nats.go would take the message for a status message of the server, and never pass it to a consumer.
@@ -68,12 +85,9 @@ func (m *message) of(ev *outbox.Event) *nats.Msg {
 		}
 	}
 	m.set(outbox.HeaderID, &m.relayID, relayID)
-	m.msg.Subject = ev.Subject
-	m.msg.Data = ev.Payload
-	return &m.msg
 }
 
-// add adds a header for the present event only: it lists the name in m.extra, and [message.of] removes those headers.
+// add adds a header for the present event only: it lists the name in m.extra, for removeAdded.
 // The value goes into the reused slice m.values, so that it costs no allocation.
 func (m *message) add(name, value string) {
 	if earlier, repeated := m.msg.Header[name]; repeated {

@@ -107,11 +107,11 @@ type Publisher struct {
 	absent      bool        // a pending event is not in the stream, so finding a later one there breaks the order
 	thinned     bool        // the stream's own rules may have removed messages of the tail: absent proves nothing
 	otherWriter otherWriter // who wrote into the stream before the epoch began
-	known       uint64      // events that count as stored because the stream knew their ids, since tellKnown
+	unlogged    uint64      // events that count as stored because the stream knew their ids, since logDuplicates
 
 	// Only for a repair: see Store.
-	before     pglogrepl.LSN // Supply.Before, which Store sets; 0 in a relay: see repairing
-	lost       int           // epochs in a row that ended at once, because the relay was faster: see mostLost
+	repairLSN  pglogrepl.LSN // Supply.Before, which Store sets; 0 in a relay: see repairing
+	lostRaces  int           // epochs in a row that ended at once, because the relay was faster: see mostLost
 	remembered bool          // decide has met a known id whose message is gone; resumeSupply pauses, and clears it
 
 	// What tells a poison event. learn renews all three when an epoch begins. An event after judged that breaks the

@@ -90,21 +90,28 @@ func (b *batches) prove() {
 	if b.readingBack.Load() || placed == b.acked.Load() { // a read-back runs, or no message waits for one
 		return
 	}
-	lastPlaced := b.base + placed // as a sequence of the stream
-	n := sort.Search(len(b.placements), func(i int) bool { return b.placements[i].seq > lastPlaced })
-	if n == 0 { // none of the placed messages is to be read back
+	placements := b.takePlacements(b.base + placed)
+	switch {
+	case len(placements) == 0: // none of the placed messages is to be read back
 		b.ack(placed)
-		return
-	}
-	placements := slices.Clone(b.placements[:n])
-	b.placements = slices.Delete(b.placements, 0, n)
-	if b.doubts.any() { // earlier placements still wait for the API, and these join them
+	case b.doubts.any(): // earlier placements still wait for the API, and these join them
 		b.doubts.unread = append(b.doubts.unread, placements...)
 		b.ack(placed)
-		return
+	default:
+		b.readingBack.Store(true)
+		b.spawn(func(ctx context.Context) { b.readBackAndAck(ctx, placements, placed) })
 	}
-	b.readingBack.Store(true)
-	b.spawn(func(ctx context.Context) { b.readBackAndAck(ctx, placements, placed) })
+}
+
+// takePlacements removes the placements up to a sequence from those that wait for a read-back, and returns them.
+func (b *batches) takePlacements(lastSeq uint64) []placement {
+	n := sort.Search(len(b.placements), func(i int) bool { return b.placements[i].seq > lastSeq })
+	if n == 0 {
+		return nil
+	}
+	taken := slices.Clone(b.placements[:n])
+	b.placements = slices.Delete(b.placements, 0, n)
+	return taken
 }
 
 // takeDeferral ends a read-back to which JetStream's API has not answered. Its messages count as acked, so that
@@ -145,10 +152,27 @@ type readBack struct {
 	failure *EpochError  // nil if all placements hold
 }
 
-// readBack checks that the stream has each placement's event at its sequence, with concurrent requests. It sorts the
-// placements into read (the event is there), refuted (another message is) and unread. The first failed request stops
-// the others. patience limits each request, unless it is 0.
+// readBack checks that the stream has each placement's event at its sequence. It sorts the placements into read (the
+// event is there), refuted (another message is) and unread. patience limits each request, unless it is 0.
 func (e *epoch) readBack(ctx context.Context, placements []placement, patience time.Duration) (result readBack) {
+	found, err := e.findAll(ctx, placements, patience)
+	for i, pl := range placements {
+		switch found[i] {
+		case placement{}: // its read has failed, or was not begun
+			result.unread = append(result.unread, pl)
+		case pl:
+			result.read++
+		default:
+			result.refuted = append(result.refuted, refutation{placement: pl, sameID: found[i].id == pl.id})
+		}
+	}
+	result.failure = result.explain(err)
+	return result
+}
+
+// findAll returns what the stream has at each placement's sequence, by concurrent requests. The first failed request
+// stops the others: findAll returns its error, and the zero placement for each sequence that was not read.
+func (e *epoch) findAll(ctx context.Context, placements []placement, patience time.Duration) ([]placement, error) {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	found := make([]placement, len(placements))
@@ -166,18 +190,7 @@ func (e *epoch) readBack(ctx context.Context, placements []placement, patience t
 		})
 	}
 	readers.Wait()
-	for i, pl := range placements {
-		switch found[i] {
-		case placement{}: // its read has failed, or was not begun
-			result.unread = append(result.unread, pl)
-		case pl:
-			result.read++
-		default:
-			result.refuted = append(result.refuted, refutation{placement: pl, sameID: found[i].id == pl.id})
-		}
-	}
-	result.failure = result.explain(context.Cause(ctx))
-	return result
+	return found, context.Cause(ctx)
 }
 
 // explain returns the failure of a read-back, or nil if every event was found at its sequence. A sequence that has

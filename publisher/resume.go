@@ -44,7 +44,7 @@ type Resume struct {
 	origin    outbox.Origin
 	session   bool // the first Resume of a session: it reads the whole tail
 	confirmed pglogrepl.LSN
-	before    pglogrepl.LSN         // for a repair, Supply.Before; 0 in a relay
+	repairLSN pglogrepl.LSN         // for a repair, Supply.Before; 0 in a relay
 	disputed  uint64                // up to this sequence the failed epoch may have had a duplicate skipped; 0: none
 	ended     *epoch                // the last epoch, whose answers Run waits for; nil if there was none
 	link      *link                 // nil: Run dials
@@ -89,15 +89,11 @@ func (r *Resume) Run(ctx context.Context) (*Resumed, error) {
 	if r.ended != nil {
 		r.ended.settle(ctx)
 	}
-	l := r.link
-	if l == nil || l.dead.Load() {
-		var err error
-		if l, err = dialLink(ctx, r.cfg.Conn); err != nil {
-			return nil, err
-		}
+	l, err := r.liveLink(ctx)
+	if err != nil {
+		return nil, err
 	}
 	resumed := &Resumed{link: l, stream: r.stream}
-	var err error
 	if r.collision != nil {
 		err = r.collision.compare(ctx, r.reader(l, r.stream))
 	} else {
@@ -105,7 +101,7 @@ func (r *Resume) Run(ctx context.Context) (*Resumed, error) {
 	}
 	err = cmp.Or(err, r.replay) // an ErrReplay is known beforehand, but an error about the stream goes first
 	if err != nil {
-		if l != r.link { // it was dialled above, and no Apply will adopt it
+		if l != r.link { // liveLink has dialled it, and no Apply will adopt it
 			r.closing.Go(l.nc.Close)
 		}
 		return nil, err
@@ -113,10 +109,18 @@ func (r *Resume) Run(ctx context.Context) (*Resumed, error) {
 	return resumed, nil
 }
 
+// liveLink returns the publisher's connection if it is alive, and otherwise dials a new one.
+func (r *Resume) liveLink(ctx context.Context) (*link, error) {
+	if r.link != nil && !r.link.dead.Load() {
+		return r.link, nil
+	}
+	return dialLink(ctx, r.cfg.Conn)
+}
+
 func (r *Resume) reader(l *link, s stream.State) *tailReader {
 	return &tailReader{
 		Reader: stream.Reader{Conn: l.nc, Domain: r.cfg.Conn.JSDomain, Stream: s, Subjects: r.cfg.subjects(s)},
-		origin: r.origin, confirmed: r.confirmed, before: r.before, disputed: r.disputed, room: r.room,
+		origin: r.origin, confirmed: r.confirmed, repairLSN: r.repairLSN, disputed: r.disputed, room: r.room,
 	}
 }
 
@@ -124,19 +128,8 @@ func (r *Resume) reader(l *link, s stream.State) *tailReader {
 // reads the tail. The first Resume of a session (r.session) searches for the tail's start; a later one begins at
 // r.from. inspect also reads the message at L, the anchor, by which the next Resume can notice a loss.
 func (r *Resume) inspect(ctx context.Context, l *link) (*Resumed, error) {
-	if r.stepDown != nil { // the stream's leader keeps the id of a refused event, so ask for another leader
-		if err := r.stepDown(ctx, l); err != nil {
-			return nil, err
-		}
-	}
-	s, err := stream.Inspect(ctx, l.nc, r.cfg.Conn.JSDomain, r.cfg.Stream)
+	s, err := r.askLeader(ctx, l)
 	if err != nil {
-		return nil, err
-	}
-	if s.LastSeq < r.acked {
-		return nil, r.regressed(s, &RegressedError{Last: s.LastSeq, Acked: r.acked})
-	}
-	if err := r.cfg.fit(s); err != nil {
 		return nil, err
 	}
 	reader := r.reader(l, s)
@@ -168,19 +161,47 @@ func (r *Resume) inspect(ctx context.Context, l *link) (*Resumed, error) {
 	if res.anchor, err = anchorAt(ctx, reader, s.LastSeq); err != nil {
 		return res, err
 	}
-	// Somebody may have recreated the stream between these requests, so that the answers are about two streams. A
-	// stream fence would notice that. With any other fence relay asks again, and starts over if it has happened.
-	if r.cfg.fence(s) == stream.FenceStream {
-		return res, nil
-	}
-	now, err := stream.Inspect(ctx, l.nc, r.cfg.Conn.JSDomain, r.cfg.Stream)
+	recreated, err := r.recreatedSince(ctx, l, s)
 	if err != nil {
 		return res, err
 	}
-	if !now.Created.Equal(s.Created) {
+	if recreated { // the answers may be about two streams, so start over
 		return r.inspect(ctx, l)
 	}
 	return res, nil
+}
+
+// askLeader returns the state of the stream, or an error if the stream is unfit, or ends before an acked sequence.
+func (r *Resume) askLeader(ctx context.Context, l *link) (stream.State, error) {
+	if r.stepDown != nil { // the stream's leader keeps the id of a refused event, so ask for another leader
+		if err := r.stepDown(ctx, l); err != nil {
+			return stream.State{}, err
+		}
+	}
+	s, err := stream.Inspect(ctx, l.nc, r.cfg.Conn.JSDomain, r.cfg.Stream)
+	if err != nil {
+		return stream.State{}, err
+	}
+	if s.LastSeq < r.acked {
+		return stream.State{}, r.regressed(s, &RegressedError{Last: s.LastSeq, Acked: r.acked})
+	}
+	if err := r.cfg.fit(s); err != nil {
+		return stream.State{}, err
+	}
+	return s, nil
+}
+
+// recreatedSince reports whether somebody has recreated the stream since it had the state s. Under the stream fence it
+// does not ask, and reports false: that fence would notice it.
+func (r *Resume) recreatedSince(ctx context.Context, l *link, s stream.State) (bool, error) {
+	if r.cfg.fence(s) == stream.FenceStream {
+		return false, nil
+	}
+	now, err := stream.Inspect(ctx, l.nc, r.cfg.Conn.JSDomain, r.cfg.Stream)
+	if err != nil {
+		return false, err
+	}
+	return !now.Created.Equal(s.Created), nil
 }
 
 // checkAnchor returns a *RegressedError if the stream has another message in place of the anchor, the last one that

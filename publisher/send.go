@@ -20,9 +20,9 @@ func (p *Publisher) Publish(now time.Time) error {
 		return nil
 	}
 	defer p.pass() // takes the oldest events out of the window if they were found in the stream or left out
-	before := e.sent
+	sentBefore := e.sent
 	err := errors.Join(p.send(e, now), e.protocol.flush())
-	if e.sent > before {
+	if e.sent > sentBefore {
 		runtime.Gosched() // lets the client library's flusher run: on one processor it could wait long for the loop
 	}
 	return e.broken(err) // an error of the connection fails the epoch instead, and Collect reports it
@@ -142,19 +142,12 @@ func (p *Publisher) Collect(now time.Time) error {
 	if e == nil {
 		return nil
 	}
-	// An answer restarts the ack timeout, unless nothing is in flight: then it is only the late count of an ack that
-	// was collected before.
-	if e.progressed() && !e.drained() {
-		p.progress = now
-	}
-	if e.failed.Load() == nil {
-		_ = e.broken(e.protocol.tend(now, p.progress)) // tend's only errors are the connection's, which fail the epoch
-	}
+	p.tendEpoch(e, now)
 	failure := e.failed.Load() // read before the acks, so that the failure is about the oldest event without an ack
 	acked := e.acked.Load()
 	// A run of duplicates gets one line in the log. It is over when an event is acked, or none is pending.
 	if acked > e.counted || p.window.stored == p.window.read {
-		p.tellKnown()
+		p.logDuplicates()
 	}
 	if acked > e.counted {
 		p.countAcked(e, acked, now)
@@ -163,20 +156,35 @@ func (p *Publisher) Collect(now time.Time) error {
 	if e.sent > e.counted && now.Sub(p.progress) >= p.cfg.AckTimeout {
 		e.fail(&EpochError{Code: finding.Timeout, Text: fmt.Sprintf("no answer within %s", p.cfg.AckTimeout)})
 	}
-	if otherDomain := e.otherDomain.Load(); otherDomain != nil && !e.warned {
-		e.warned = true
-		p.log.Warn("a stream in another JetStream domain acks events: its acks do not count",
-			"code", otherDomain.Code, "reason", otherDomain.Text, "fix", otherDomain.fix())
-	}
+	p.warnOfOtherDomain(e)
 	if failure == nil { // a failure since it was read, such as the timeout above, wakes the loop for the next call
 		return nil
 	}
 	return p.abort(e, failure, now)
 }
 
-// countAcked takes the events of the epoch's first acked messages out of the window, as far as it has not done so
-// before (e.counted). The events between and directly after them that needed no message go too (pass). Then it records
-// the last acked sequence as the end of the stream that relay knows, and restarts the ack timeout.
+// tendEpoch restarts the ack timeout after an answer about messages in flight, and lets the protocol do what is due.
+func (p *Publisher) tendEpoch(e *epoch, now time.Time) {
+	// With nothing in flight, an answer is only the late count of an ack that was collected before.
+	if e.progressed() && !e.drained() {
+		p.progress = now
+	}
+	if e.failed.Load() == nil {
+		_ = e.broken(e.protocol.tend(now, p.progress)) // tend's only errors are the connection's, which fail the epoch
+	}
+}
+
+// warnOfOtherDomain logs, once in an epoch, that a stream in another JetStream domain has acked an event.
+func (p *Publisher) warnOfOtherDomain(e *epoch) {
+	if otherDomain := e.otherDomain.Load(); otherDomain != nil && !e.warned {
+		e.warned = true
+		p.log.Warn("a stream in another JetStream domain acks events: its acks do not count",
+			"code", otherDomain.Code, "reason", otherDomain.Text, "fix", otherDomain.fix())
+	}
+}
+
+// countAcked takes the events of the newly acked messages out of the window: those after the epoch's message number
+// e.counted, up to number acked. The events between and directly after them that needed no message go too (pass).
 func (p *Publisher) countAcked(e *epoch, acked uint64, now time.Time) {
 	p.counts.Published += acked - e.counted
 	for ; e.counted < acked; e.counted++ {
@@ -191,7 +199,12 @@ func (p *Publisher) countAcked(e *epoch, acked uint64, now time.Time) {
 		}
 	}
 	p.pass()
-	p.last = e.base + acked
+	p.noteAck(e.base+acked, now)
+}
+
+// noteAck records an acked sequence as the end of the stream that relay knows, and restarts the ack timeout.
+func (p *Publisher) noteAck(sequence uint64, now time.Time) {
+	p.last = sequence
 	p.own = p.last
 	p.acked = max(p.acked, p.last)
 	p.progress = now
@@ -202,8 +215,7 @@ func (p *Publisher) countAcked(e *epoch, acked uint64, now time.Time) {
 // in flight, which a refusal is most likely about. It returns the error of Collect, which makes the caller pause, or
 // nil if the next epoch may begin at once.
 func (p *Publisher) abort(e *epoch, failure *EpochError, now time.Time) error {
-	duplicate := failure.known
-	if failure.taken() || duplicate { // a taken sequence or id is a sign of another writer, so read more messages back
+	if failure.taken() || failure.duplicate { // both are signs of another writer, so read more messages back
 		p.scope.contended = contendedFor
 	}
 	report := *failure
@@ -223,7 +235,7 @@ func (p *Publisher) abort(e *epoch, failure *EpochError, now time.Time) error {
 	case failure.routine && !p.retried: // a refusal of normal operation gets one retry, until the next ack
 		p.retried = true
 		return nil
-	case duplicate:
+	case failure.duplicate:
 		p.noteDuplicate(failure.original)
 		return nil
 	}

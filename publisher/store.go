@@ -34,11 +34,12 @@ type Supply struct {
 	// rests.
 	Yield func(context.Context) error
 
-	turn time.Time // when the present turn began
+	turnBegan time.Time // when the present turn began
+	exhausted bool      // Next has returned false
 }
 
 // repairing reports whether the events come from the [Supply] of a repair, and not from a slot.
-func (p *Publisher) repairing() bool { return p.before != 0 }
+func (p *Publisher) repairing() bool { return p.repairLSN != 0 }
 
 // recreated reports whether the stream is another one than the one that was compared.
 func (s *Supply) recreated(now stream.State) bool {
@@ -46,8 +47,8 @@ func (s *Supply) recreated(now stream.State) bool {
 }
 
 // yieldTurn ends a repair's turn: it waits until the running relay has made progress (s.Yield). The pause between two
-// turns lasts at least turnRest, so yieldTurn returns how much longer the caller must wait, and sets s.turn, the start
-// of the next turn, to the end of that wait.
+// turns lasts at least turnRest, so yieldTurn returns how much longer the caller must wait. The next turn begins at the
+// end of that wait.
 func (s *Supply) yieldTurn(ctx context.Context) (rest time.Duration, err error) {
 	rested := time.Now().Add(turnRest)
 	if s.Yield != nil {
@@ -56,7 +57,7 @@ func (s *Supply) yieldTurn(ctx context.Context) (rest time.Duration, err error) 
 		}
 	}
 	rest = max(0, time.Until(rested))
-	s.turn = time.Now().Add(rest)
+	s.turnBegan = time.Now().Add(rest)
 	return rest, nil
 }
 
@@ -83,11 +84,43 @@ var errRemembered = errors.New("the stream still knows the ids of messages that 
 // soon as the relay's event is proposed, but tells about that event only when a quorum has it.
 var errTaken = errors.New("another event has taken the place")
 
-// Store stores the events of a repair, which no slot sends, in their order, until none is pending. It tries again for
-// as long as ctx lives, unless the first connection fails. After an error nobody knows which events are stored: the
-// caller has to compare table and stream again. Store then sends no further event, but first waits for the acks of
-// those in flight.
+// Store stores the events of a repair, which no slot sends, in their order, until none is pending. After a fault of
+// NATS it tries again for as long as ctx lives. It gives up if its first look at the stream fails, if the stream was
+// recreated or has lost messages, or if s.Next or s.Yield fails.
+//
+// After an error nobody knows which events are stored: the caller has to compare table and stream again. Store then
+// sends no further event, but first waits for the acks of those in flight.
 func (p *Publisher) Store(ctx context.Context, s Supply) error {
+	awake := p.beginRepair(&s)
+	defer p.Idle()
+	defer p.awaitAcks(awake)
+	retry := repairBackOff()
+	for {
+		storedSoFar := p.Stored()
+		pause, err := p.storeMore(ctx, &s)
+		if err != nil {
+			return err
+		}
+		if p.Stored() > storedSoFar {
+			retry.Reset()
+		}
+		if pending, _ := p.Pending(); pending == 0 && s.exhausted {
+			return nil
+		}
+		if pause != nil {
+			err = s.pauseFor(ctx, pause, retry)
+		} else {
+			err = p.awaitAnswer(ctx, awake)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// beginRepair begins the session of a repair, and its first turn. The channel that it returns gets a value when there
+// is something to collect.
+func (p *Publisher) beginRepair(s *Supply) <-chan struct{} {
 	awake := make(chan struct{}, 1)
 	p.Begin(s.Origin, func() {
 		select {
@@ -98,53 +131,59 @@ func (p *Publisher) Store(ctx context.Context, s Supply) error {
 	// Unlike a relay's session, a repair need not search for the tail's start: it is after the sequence s.Behind.
 	p.fresh = false
 	p.last = s.Behind
-	p.before = s.Before
-	p.lost = 0
-	s.turn = time.Now()
-	defer p.Idle()
-	defer p.awaitAcks(awake)
+	p.repairLSN = s.Before
+	p.lostRaces = 0
+	s.turnBegan = time.Now()
+	return awake
+}
+
+// repairBackOff returns the lengths of a repair's pauses after faults.
+func repairBackOff() *backoff.ExponentialBackOff {
 	retry := backoff.NewExponentialBackOff()
 	retry.InitialInterval = 100 * time.Millisecond
 	retry.MaxInterval = 5 * time.Second
 	retry.RandomizationFactor = 0 // only one repair runs at a time
-	for more := true; ; {
-		before := p.Stored()
-		pause, err := p.storeMore(ctx, &s, &more)
-		if err != nil {
+	return retry
+}
+
+// pauseFor pauses a repair for as long as the reason requires. No answer of the server ends the pause.
+func (s *Supply) pauseFor(ctx context.Context, reason error, retry backoff.BackOff) (err error) {
+	var length time.Duration
+	switch {
+	case errors.Is(reason, errTaken): // the running relay has won the race for a sequence: try again at once
+		length = time.Millisecond
+	case errors.Is(reason, errTurn): // the repair's turn is over, and the running relay's begins
+		if length, err = s.yieldTurn(ctx); err != nil {
 			return err
 		}
-		if p.Stored() > before {
-			retry.Reset()
-		}
-		events, _ := p.Pending()
-		// Store waits for an answer, at most until the ack deadline. A pause has its own length, and no answer ends it.
-		wake := awake
-		wait := time.Until(p.AckDeadline())
-		switch {
-		case events == 0 && !more:
-			return nil
-		case errors.Is(pause, errTaken): // the running relay has won the race for a sequence: try again at once
-			wake = nil
-			wait = time.Millisecond
-		case errors.Is(pause, errTurn): // the repair's turn is over, and the running relay's begins
-			wake = nil
-			if wait, err = s.yieldTurn(ctx); err != nil {
-				return err
-			}
-		case pause != nil:
-			s.Paused(pause.Error())
-			wake = nil
-			wait = retry.NextBackOff()
-		case !p.Publishing() || !p.WakeWhen(): // an epoch is to begin, or there is something to collect
-			continue
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-wake:
-		case <-time.After(wait):
-		}
+	default:
+		s.Paused(reason.Error())
+		length = retry.NextBackOff()
 	}
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(length):
+		return nil
+	}
+}
+
+// awaitAnswer waits until a repair has something to collect, at most until the ack deadline.
+func (p *Publisher) awaitAnswer(ctx context.Context, awake <-chan struct{}) error {
+	if !p.Publishing() { // no answer is expected: an epoch has to begin first
+		return nil
+	}
+	longest := time.Until(p.AckDeadline())
+	if maySleep := p.WakeWhen(); !maySleep {
+		return nil
+	}
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-awake:
+	case <-time.After(longest):
+	}
+	return nil
 }
 
 // awaitAcks collects acks until nothing is in flight, at the latest until the ack timeout. Store does that before it
@@ -152,7 +191,7 @@ func (p *Publisher) Store(ctx context.Context, s Supply) error {
 // nothing would show that its row was sent.
 func (p *Publisher) awaitAcks(awake <-chan struct{}) {
 	for p.Flight() > 0 {
-		if p.WakeWhen() { // there is nothing to collect yet
+		if maySleep := p.WakeWhen(); maySleep {
 			select {
 			case <-awake:
 			case <-time.After(time.Until(p.AckDeadline())):
@@ -164,20 +203,14 @@ func (p *Publisher) awaitAcks(awake <-chan struct{}) {
 
 // storeMore is one round of Store: it collects the answers, begins an epoch if none runs, fills the window and
 // publishes. When the repair's turn beside a running relay is over, it publishes no more, and ends the epoch once
-// nothing is in flight. pause is the reason to try again later, and err ends the repair. *more is cleared when the
-// supply has no more events.
-func (p *Publisher) storeMore(ctx context.Context, s *Supply, more *bool) (pause, err error) {
+// nothing is in flight. pause is the reason to try again later, and err ends the repair.
+func (p *Publisher) storeMore(ctx context.Context, s *Supply) (pause, err error) {
 	pause = p.Collect(time.Now())
-	// A relay has stored an event at the sequence that this repair expected to get.
 	if failure, is := errors.AsType[*EpochError](pause); is && failure.taken() {
-		p.lost++                 // after mostLost races in a row, the next epoch's first message goes without a fence
-		if p.ended.counted > 1 { // the epoch did not end at once, so the series of lost races is over
-			p.lost = 0
-		}
+		p.countLostRace()
 		return errTaken, nil
 	}
-	// Beside a relay, a repair has an origin of its own, and takes turns with that relay.
-	turnOver := s.Origin.Repair() && time.Since(s.turn) >= turnTime
+	turnOver := s.turnOver()
 	if turnOver && p.Flight() == 0 {
 		p.endEpoch()
 		return errTurn, nil
@@ -188,13 +221,28 @@ func (p *Publisher) storeMore(ctx context.Context, s *Supply, more *bool) (pause
 		}
 	}
 	// The window is filled before a pause, too: Store ends when it is empty and the supply has no more.
-	if err := p.fill(ctx, s, more); err != nil {
+	if err := p.fill(ctx, s); err != nil {
 		return nil, err
 	}
 	if pause != nil || turnOver {
 		return pause, nil
 	}
 	return nil, p.publishSupply(s)
+}
+
+// turnOver reports whether the repair must leave the stream to a running relay. Only beside a relay does a repair have
+// an origin of its own, and take turns.
+func (s *Supply) turnOver() bool { return s.Origin.Repair() && time.Since(s.turnBegan) >= turnTime }
+
+// countLostRace notes that a repair's epoch has ended because a relay took the sequence that it expected to get. After
+// mostLost such races in a row, the next epoch's first message goes without a fence.
+func (p *Publisher) countLostRace() {
+	// One stored message does not end the series: it may be the one that went without a fence.
+	if p.ended.counted > 1 {
+		p.lostRaces = 0
+		return
+	}
+	p.lostRaces++
 }
 
 // resumeSupply begins an epoch of a repair. pause is the reason to try again later, and err ends the repair.
@@ -231,19 +279,22 @@ func (p *Publisher) pauseOrEnd(cause error) (pause, err error) {
 	return cause, nil
 }
 
-// fill reads events of a repair's supply into the window until that is full. It clears *more when the supply has none
-// left. The events have no positions of their own, so each gets the LSN s.Before and a running number.
-func (p *Publisher) fill(ctx context.Context, s *Supply, more *bool) (err error) {
-	for *more && !p.Full() {
-		if *more, err = s.Next(ctx, p.Next()); err != nil {
+// fill reads events of a repair's supply into the window, until the window is full or the supply is exhausted. The
+// events have no positions of their own, so each gets the LSN s.Before and a running number.
+func (p *Publisher) fill(ctx context.Context, s *Supply) error {
+	for !s.exhausted && !p.Full() {
+		more, err := s.Next(ctx, p.Next())
+		if err != nil {
 			return err
 		}
-		if *more {
-			index := uint32(p.Read()) //nolint:gosec // fewer rows than that
-			p.Next().Position = outbox.Position{CommitLSN: s.Before, Index: index}
-			p.window.next().doubtful = s.Doubtful != nil && s.Doubtful()
-			p.Admit()
+		if !more {
+			s.exhausted = true
+			break
 		}
+		index := uint32(p.Read()) //nolint:gosec // fewer rows than that
+		p.Next().Position = outbox.Position{CommitLSN: s.Before, Index: index}
+		p.window.next().doubtful = s.Doubtful != nil && s.Doubtful()
+		p.Admit()
 	}
 	return nil
 }

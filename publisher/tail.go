@@ -15,7 +15,7 @@ type tailReader struct {
 	stream.Reader
 	origin    outbox.Origin
 	confirmed pglogrepl.LSN
-	before    pglogrepl.LSN // the events of a repair committed before this LSN; 0: this is no repair
+	repairLSN pglogrepl.LSN // the events of a repair committed before this LSN; 0: this is no repair
 	disputed  uint64        // up to this sequence, another writer's message may have displaced a pending event
 	room      int           // the most ids that read keeps
 
@@ -23,7 +23,7 @@ type tailReader struct {
 }
 
 // repairing reports whether the tail is read for a repair, and not for a relay.
-func (r *tailReader) repairing() bool { return r.before != 0 }
+func (r *tailReader) repairing() bool { return r.repairLSN != 0 }
 
 // own reports whether a relay of this slot wrote the message.
 func (r *tailReader) own(m *stream.Message) bool { return m.FromRelay() && m.Origin == r.origin }
@@ -41,7 +41,7 @@ func (r *tailReader) matters(m *stream.Message) bool {
 		return false
 	}
 	if r.repairing() && !m.Origin.Repair() { // a relay's message from a later commit is no event of this repair
-		return m.Position.CommitLSN <= r.before
+		return m.Position.CommitLSN <= r.repairLSN
 	}
 	return !r.covered(m.Position)
 }
@@ -102,13 +102,7 @@ func (r *tailReader) read(
 	t.ids = map[stream.Key]place{}
 	found = map[uint64]place{}
 	err = r.Scan(ctx, from, r.Stream.LastSeq, func(m stream.Message) bool {
-		switch {
-		case !m.Of(r.origin.Slot):
-			t.foreign++
-			t.otherWriter = writerStranger
-		case m.Origin.Repair():
-			t.otherWriter = writerRepair
-		}
+		t.noteWriter(&m, r.origin.Slot)
 		k := stream.KeyOf(m.EventID)
 		at := place{seq: m.Sequence, event: identityIn(&m)}
 		ordinal, isPending := pending[k]
@@ -120,10 +114,7 @@ func (r *tailReader) read(
 		case isPending:
 			found[ordinal] = at
 		case len(t.ids) < r.room:
-			t.ids[k] = at
-			if m.Position.Compare(t.last) > 0 {
-				t.last = m.Position
-			}
+			t.keepID(k, at, m.Position)
 		case !t.hasRest(): // the first id for which there is no room
 			t.next = m.Sequence
 		}
@@ -131,4 +122,23 @@ func (r *tailReader) read(
 		return !t.hasRest() || len(found) < len(pending)
 	})
 	return t, found, err
+}
+
+// noteWriter notes who wrote a message of the tail, unless that was the slot's relay.
+func (t *tail) noteWriter(m *stream.Message, slot string) {
+	switch {
+	case !m.Of(slot):
+		t.foreign++
+		t.otherWriter = writerStranger
+	case m.Origin.Repair():
+		t.otherWriter = writerRepair
+	}
+}
+
+// keepID keeps the id of a message whose event may still come. t.last stays the highest position of all ids.
+func (t *tail) keepID(id stream.Key, at place, position outbox.Position) {
+	t.ids[id] = at
+	if position.Compare(t.last) > 0 {
+		t.last = position
+	}
 }
