@@ -89,31 +89,14 @@ func (c ConnConfig) Resolve() (ConnConfig, error) {
 	if c.peers == nil {
 		c.peers = &peers{}
 	}
-	// If c is the result of an earlier Resolve, start from the original settings, so that the files are read again.
-	// Keep the two fields that a caller may have set since.
-	if c.given != nil {
-		given := *c.given
-		given.WriteTimeout = c.WriteTimeout
-		given.Dial = c.Dial
-		c = given
-	}
+	c = c.unresolved()
 	errs := []error{c.checkSignIn()}
 	if c.Context != "" || c.PasswordFile != "" || c.TokenFile != "" {
 		given := c
 		c.given = &given
 	}
-	errs = append(errs, readSecret("nats-password-file", c.PasswordFile, &c.Password), readSecret("nats-token-file", c.TokenFile, &c.Token))
-	c.PasswordFile = ""
-	c.TokenFile = ""
-	if c.Context != "" {
-		settings, err := readContext(c.Context)
-		if err != nil {
-			errs = append(errs, &ConfigError{Key: "nats-context", Value: c.Context, Reason: err.Error()})
-		} else {
-			c.merge(settings)
-		}
-		c.Context = ""
-	}
+	errs = append(errs, c.readSecrets()...)
+	errs = append(errs, c.applyContext())
 	if c.URL == "" {
 		c.URL = DefaultURL
 	}
@@ -125,6 +108,42 @@ func (c ConnConfig) Resolve() (ConnConfig, error) {
 		checkFile("nats-tls-cert", c.TLSCert), checkFile("nats-tls-key", c.TLSKey),
 		c.resolveAPI(), checkInboxes(c.InboxPrefix))
 	return c, errors.Join(errs...)
+}
+
+// unresolved returns the settings as they were before an earlier Resolve read files for them, so that those are read
+// again. It keeps the two fields that a caller may have set since.
+func (c ConnConfig) unresolved() ConnConfig {
+	if c.given == nil {
+		return c
+	}
+	given := *c.given
+	given.WriteTimeout = c.WriteTimeout
+	given.Dial = c.Dial
+	return given
+}
+
+// readSecrets replaces the files of the password and the token by their contents. It returns an error or nil for each.
+func (c *ConnConfig) readSecrets() []error {
+	passwordErr := readSecret("nats-password-file", c.PasswordFile, &c.Password)
+	tokenErr := readSecret("nats-token-file", c.TokenFile, &c.Token)
+	c.PasswordFile = ""
+	c.TokenFile = ""
+	return []error{passwordErr, tokenErr}
+}
+
+// applyContext replaces the name of a context of the nats CLI, if there is one, by its settings: see merge.
+func (c *ConnConfig) applyContext() error {
+	name := c.Context
+	if name == "" {
+		return nil
+	}
+	c.Context = ""
+	settings, err := readContext(name)
+	if err != nil {
+		return &ConfigError{Key: "nats-context", Value: name, Reason: err.Error()}
+	}
+	c.merge(settings)
+	return nil
 }
 
 // Servers returns URL without secrets, for messages and logs.
@@ -162,8 +181,30 @@ func (c *ConnConfig) merge(s natscontext.Settings) {
 	if c.URL == "" {
 		c.URL = s.URL
 	}
-	switch { // in the order of the nats CLI
-	case signsIn, urlSignsIn(c.URL):
+	if !signsIn && !urlSignsIn(c.URL) {
+		c.takeSignIn(s)
+	}
+	if c.JSDomain == "" && c.JSAPIPrefix == "" {
+		c.JSDomain = s.JSDomain
+		c.JSAPIPrefix = s.JSAPIPrefix
+	}
+	if c.TLSCert == "" && c.TLSKey == "" {
+		c.TLSCert = expandHome(s.Cert)
+		c.TLSKey = expandHome(s.Key)
+	}
+	if c.TLSCA == "" {
+		c.TLSCA = expandHome(s.CA)
+	}
+	if c.InboxPrefix == "" {
+		c.InboxPrefix = s.InboxPrefix
+	}
+	c.TLSFirst = c.TLSFirst || s.TLSFirst
+	c.socksProxy = s.SocksProxy
+}
+
+// takeSignIn takes the first way to sign in that a context has, in the order of the nats CLI.
+func (c *ConnConfig) takeSignIn(s natscontext.Settings) {
+	switch {
 	case s.User != "":
 		c.User, c.Password = s.User, s.Password
 	case s.Creds != "":
@@ -174,26 +215,6 @@ func (c *ConnConfig) merge(s natscontext.Settings) {
 	default:
 		c.Token = s.Token
 	}
-	if c.JSDomain == "" && c.JSAPIPrefix == "" {
-		c.JSDomain = s.JSDomain
-		c.JSAPIPrefix = s.JSAPIPrefix
-	}
-	if c.TLSCert == "" && c.TLSKey == "" {
-		c.TLSCert = expandHome(s.Cert)
-		c.TLSKey = expandHome(s.Key)
-	}
-	for _, f := range []struct {
-		to   *string
-		from string
-	}{
-		{&c.TLSCA, expandHome(s.CA)}, {&c.InboxPrefix, s.InboxPrefix},
-	} {
-		if *f.to == "" {
-			*f.to = f.from
-		}
-	}
-	c.TLSFirst = c.TLSFirst || s.TLSFirst
-	c.socksProxy = s.SocksProxy
 }
 
 // checkSignIn returns an error if there are several ways to sign in, or a password that is given twice or has no user.

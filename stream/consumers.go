@@ -121,8 +121,7 @@ func (r *Reader) Consumers(ctx context.Context) (all []Consumer, err error) {
 }
 
 // listConsumers asks once for the stream's durable consumers, and returns first the unavailable ones, then the others
-// by how long they have stood still, longest first. It reads all pages of the list, and for each consumer that is
-// behind, its oldest message without an ack.
+// by how long they have stood still, longest first. It reads all pages of the list.
 func (r *Reader) listConsumers(ctx context.Context) (all []Consumer, err error) {
 	var unavailable []Consumer
 	for offset := 0; ; {
@@ -138,15 +137,9 @@ func (r *Reader) listConsumers(ctx context.Context) (all []Consumer, err error) 
 			if info.Config.Durable == "" || info.Name == "" { // ephemeral, or unavailable and listed above
 				continue
 			}
-			c := info.consumer()
-			c.Expired = c.expiredBefore(r.Stream)
-			if c.Behind > 0 {
-				oldest, err := r.oldest(ctx, info)
-				if err != nil {
-					return nil, err
-				}
-				c.Since = oldest.StoredAt
-				c.oldestAggregate = oldest.AggregateID
+			c, err := r.examine(ctx, info)
+			if err != nil {
+				return nil, err
 			}
 			all = append(all, c)
 		}
@@ -156,6 +149,23 @@ func (r *Reader) listConsumers(ctx context.Context) (all []Consumer, err error) 
 			return append(unavailable, all...), nil
 		}
 	}
+}
+
+// examine converts the server's info about a consumer, and adds what the stream tells: the messages that have expired
+// before their delivery, and if the consumer is behind, its oldest message without an ack.
+func (r *Reader) examine(ctx context.Context, info consumerInfo) (Consumer, error) {
+	c := info.consumer()
+	c.Expired = c.expiredBefore(r.Stream)
+	if c.Behind == 0 {
+		return c, nil
+	}
+	oldest, err := r.oldest(ctx, info)
+	if err != nil {
+		return Consumer{}, err
+	}
+	c.Since = oldest.StoredAt
+	c.oldestAggregate = oldest.AggregateID
+	return c, nil
 }
 
 // consumer converts the server's info. Behind counts both the undelivered messages and those that wait for an ack.
@@ -227,24 +237,26 @@ func JudgeConsumers(stream string, all []Consumer, after time.Duration, level fi
 		if !stuck { // it has reached its MaxAckPending, which gets an early warning
 			grade = finding.Warn
 		}
-		why := "its processes ask for messages and ack none"
-		fix := "see the log of its service"
-		switch {
-		case c.Paused:
-			why = "it is paused"
-			fix = "if that should end: nats consumer resume " + name
-		case c.blocked():
-			why = fmt.Sprintf("its window of %d messages is full, and the oldest is of aggregate %.100q", c.info.AckPending, c.oldestAggregate)
-			fix = "see the log of its service; Hold in inbox.Config lets the other aggregates pass one that fails"
-		case !c.Asked:
-			why = "no process asks for them"
-			fix = "see that its service runs; delete the consumer only if nobody needs it any more"
-		}
+		why, fix := c.explainStandstill(name)
 		l.Add(grade, "consumer "+c.Name, finding.ConsumerStuck, fix+"\nnats consumer info "+name,
 			"consumer %s has acked nothing for %s, and %s: %s",
 			c.Name, human.Span(c.Still()), waits(c.Behind), why)
 	}
 	return l
+}
+
+// explainStandstill says why a consumer acks nothing, and what to do. name is its stream and name, for a command.
+func (c Consumer) explainStandstill(name string) (why, fix string) {
+	switch {
+	case c.Paused:
+		return "it is paused", "if that should end: nats consumer resume " + name
+	case c.blocked():
+		why = fmt.Sprintf("its window of %d messages is full, and the oldest is of aggregate %.100q", c.info.AckPending, c.oldestAggregate)
+		return why, "see the log of its service; Hold in inbox.Config lets the other aggregates pass one that fails"
+	case !c.Asked:
+		return "no process asks for them", "see that its service runs; delete the consumer only if nobody needs it any more"
+	}
+	return "its processes ask for messages and ack none", "see the log of its service"
 }
 
 func waits(n uint64) string {

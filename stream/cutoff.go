@@ -20,52 +20,76 @@ func (r *Reader) FindCutOff(ctx context.Context, all []Consumer, slot, template 
 	for i := range all {
 		c := &all[i]
 		partitioned := c.info.Config.Metadata[outbox.PartitionsKey] != ""
-		// A consumer is cut off if some filter is outdated, and no other one still gets events.
-		var anyOutdated, anyUsable bool
+		var fits []filterFit
 		for _, filter := range c.Subjects() {
-			outdated, usable := r.checkFilter(ctx, filter, partitioned, slot, template)
-			anyOutdated = anyOutdated || outdated
-			anyUsable = anyUsable || usable
+			fits = append(fits, r.checkFilter(ctx, filter, partitioned, slot, template))
 		}
-		c.cutOff = anyOutdated && !anyUsable
+		c.cutOff = slices.Contains(fits, filterOutdated) && !slices.Contains(fits, filterUsable)
 	}
 }
 
-// checkFilter judges a consumer's filter against the slot's present subject template. usable means that the filter can
-// match its subjects, and outdated that it was made for an earlier template of the slot. A filter that fits only the
-// subjects of another writer is neither. If the stream cannot be read, the filter counts as usable. partitioned means
-// that the filter's consumer was made for one partition, and so needs a template with partitions.
-func (r *Reader) checkFilter(ctx context.Context, filter string, partitioned bool, slot, template string) (outdated, usable bool) {
+// filterFit is how a consumer's filter relates to a slot's present subject template.
+type filterFit int
+
+const (
+	filterUsable   filterFit = iota // it can match the template's subjects, or the stream cannot be read
+	filterOutdated                  // it was made for an earlier template of the slot
+	filterForeign                   // it fits only the subjects of another writer
+)
+
+// checkFilter judges a consumer's filter against the slot's present subject template. partitioned means that the
+// filter's consumer was made for one partition, and so needs a template with partitions.
+func (r *Reader) checkFilter(ctx context.Context, filter string, partitioned bool, slot, template string) filterFit {
 	filterTokens := strings.Split(filter, ".")
 	templateTokens := strings.Split(template, ".")
 	partitionsFit := !partitioned || slices.ContainsFunc(templateTokens, isPartition)
-	possible := canMatch(filterTokens, templateTokens) && partitionsFit
+	mayMatch := canMatch(filterTokens, templateTokens) && partitionsFit
 	// A filter can match by accident. moved has the filters under which its events would be after a change of template.
 	moved := movedFilters(filterTokens, templateTokens)
-	if possible && len(moved) == 0 {
-		return false, true
+	if mayMatch && len(moved) == 0 {
+		return filterUsable
 	}
 	// The two patterns alone do not decide, so the filter's last message has to.
-	last, err := r.lastOn(ctx, filter) // its Sequence is 0 if there is none
-	switch {
-	case err != nil:
-		return false, true
-	case last.Sequence > 0 && !last.Of(slot): // the filter has another writer's messages
-		return false, possible
-	case !possible: // it is outdated if it has had this slot's messages, or begins as the template does
-		prefix, _, _ := strings.Cut(template, "{")
-		return last.Sequence > 0 || strings.HasPrefix(filter, prefix), false
+	last, err := r.lastOn(ctx, filter)
+	if err != nil {
+		return filterUsable // without evidence no consumer is reported
 	}
-	// The filter could match. It is outdated if the slot's newer messages are where a changed template would put them.
+	if !mayMatch {
+		return fitOfMismatch(filter, &last, slot, template)
+	}
+	ofOtherWriter := last.Sequence > 0 && !last.Of(slot)
+	if !ofOtherWriter && r.eventsMoved(ctx, moved, &last, slot) {
+		return filterOutdated
+	}
+	return filterUsable
+}
+
+// fitOfMismatch decides whose filter it is that cannot match the slot's template. It is the slot's, and so outdated, if
+// its last message is. A filter without a message (last is zero) is the slot's if it begins as the template does.
+func fitOfMismatch(filter string, last *Message, slot, template string) filterFit {
+	prefix, _, _ := strings.Cut(template, "{")
+	ofSlot := strings.HasPrefix(filter, prefix)
+	if last.Sequence > 0 {
+		ofSlot = last.Of(slot)
+	}
+	if ofSlot {
+		return filterOutdated
+	}
+	return filterForeign
+}
+
+// eventsMoved reports whether the slot has written to one of a filter's moved filters since last, the filter's own last
+// message. A moved filter that cannot be read shows nothing.
+func (r *Reader) eventsMoved(ctx context.Context, moved []movedFilter, last *Message, slot string) bool {
 	for _, m := range moved {
 		if m.partitionAt > 0 && !hasNumberAt(last.Subject, m.partitionAt) { // that token was no partition
 			continue
 		}
 		if newer, err := r.lastOn(ctx, m.filter); err == nil && newer.Of(slot) && newer.Sequence > last.Sequence {
-			return true, false
+			return true
 		}
 	}
-	return false, true
+	return false
 }
 
 // lastOn returns the last message that matches a filter, or the zero value.

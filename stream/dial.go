@@ -43,21 +43,32 @@ func Dial(ctx context.Context, cfg ConnConfig, extra ...nats.Option) (*nats.Conn
 		return nc, nil
 	}
 	for _, p := range cfg.peers.all() {
-		server := p.url(cfg.URL)
-		if server == "" || ctx.Err() != nil {
-			continue
-		}
-		if nc, err := cfg.connect(ctx, server, p.address, extra); err == nil {
-			if nc.ConnectedClusterName() == p.cluster { // an address can be reassigned
-				cfg.peers.watch(nc, p.seed)
-				return nc, nil
-			}
-			nc.SetDisconnectErrHandler(nil) // the caller's handlers are about the connection that it gets
-			nc.SetClosedHandler(nil)
-			nc.Close()
+		if nc := cfg.connectPeer(ctx, p, extra); nc != nil {
+			cfg.peers.watch(nc, p.seed)
+			return nc, nil
 		}
 	}
 	return nil, err
+}
+
+// connectPeer connects to a server that the cluster has announced, or returns nil. It has no error, because Dial
+// reports that of the configured servers.
+func (c ConnConfig) connectPeer(ctx context.Context, p peer, extra []nats.Option) *nats.Conn {
+	server := p.url(c.URL)
+	if server == "" || ctx.Err() != nil {
+		return nil
+	}
+	nc, err := c.connect(ctx, server, p.address, extra)
+	if err != nil {
+		return nil
+	}
+	if nc.ConnectedClusterName() != p.cluster { // an address can be reassigned
+		nc.SetDisconnectErrHandler(nil) // the caller's handlers are about the connection that it gets
+		nc.SetClosedHandler(nil)
+		nc.Close()
+		return nil
+	}
+	return nc
 }
 
 // DialAPI is [Dial] for a connection that only makes requests. Its synchronous subscriptions queue few messages: the
@@ -145,27 +156,17 @@ func (c ConnConfig) explain(err, dialErr error) error {
 	if system, ok := errors.AsType[*os.SyscallError](dialErr); ok {
 		dialErr = system.Err // without the address, which unreachable adds
 	}
-	var (
-		authority x509.UnknownAuthorityError
-		hostname  x509.HostnameError
-		invalid   x509.CertificateInvalidError
-		record    tls.RecordHeaderError
-		alert     tls.AlertError
-		dns       *net.DNSError
-	)
 	switch {
 	case errors.Is(err, nats.ErrNoServers) && dialErr != nil:
 		err = dialErr
 		fix = "start the server, or check --nats-url"
-	case errors.Is(err, nats.ErrAuthorization), errors.Is(err, nats.ErrAuthExpired), errors.Is(err, nats.ErrAuthRevoked),
-		errors.Is(err, nats.ErrAccountAuthExpired), errors.Is(err, nats.ErrNkeysNotSupported):
+	case isLoginError(err):
 		fix = c.loginFix()
 	case errors.Is(err, nats.ErrSecureConnWanted):
 		fix = "the server has no TLS: use a nats:// URL and no --nats-tls-* flags"
-	case errors.As(err, &authority), errors.As(err, &hostname), errors.As(err, &invalid), errors.As(err, &record),
-		errors.As(err, &alert), errors.Is(err, nats.ErrTLS), errors.Is(err, nats.ErrSecureConnRequired):
+	case isTLSError(err):
 		fix = tlsFix
-	case errors.As(err, &dns):
+	case errors.As(err, new(*net.DNSError)):
 		fix = "check the host in --nats-url"
 	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, nats.ErrTimeout):
 		err = &silentError{err}
@@ -173,6 +174,20 @@ func (c ConnConfig) explain(err, dialErr error) error {
 			"a server with handshake_first needs --nats-tls-first"
 	}
 	return c.unreachable(err, fix)
+}
+
+// isLoginError reports whether the server has refused the credentials, or their kind.
+func isLoginError(err error) bool {
+	return errors.Is(err, nats.ErrAuthorization) || errors.Is(err, nats.ErrAuthExpired) ||
+		errors.Is(err, nats.ErrAuthRevoked) || errors.Is(err, nats.ErrAccountAuthExpired) ||
+		errors.Is(err, nats.ErrNkeysNotSupported)
+}
+
+// isTLSError reports whether a certificate or the TLS handshake has failed, or the server requires TLS.
+func isTLSError(err error) bool {
+	return errors.As(err, new(x509.UnknownAuthorityError)) || errors.As(err, new(x509.HostnameError)) ||
+		errors.As(err, new(x509.CertificateInvalidError)) || errors.As(err, new(tls.RecordHeaderError)) ||
+		errors.As(err, new(tls.AlertError)) || errors.Is(err, nats.ErrTLS) || errors.Is(err, nats.ErrSecureConnRequired)
 }
 
 // silentError is the error of a server that accepts a connection and sends nothing. The text of the cause contains a

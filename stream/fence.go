@@ -44,7 +44,7 @@ func (s State) Fence(want Fence, subjectTemplate string) Fence {
 	switch {
 	case want != "" && want != FenceAuto:
 		return want
-	case s.AllowAtomic && s.Shared(subjectTemplate) && s.noSubjectFence(subjectTemplate) == "":
+	case s.AllowAtomic && s.Shared(subjectTemplate) && s.subjectFenceObstacle(subjectTemplate) == "":
 		return FenceSubject
 	}
 	return FenceStream
@@ -58,8 +58,8 @@ func (s State) Shared(subjectTemplate string) bool {
 	return s.Sources || err == nil && touched(s.Subjects, own) && slices.ContainsFunc(s.Subjects, other)
 }
 
-// noSubjectFence returns why a subject fence would not hold, or "".
-func (s State) noSubjectFence(subjectTemplate string) string {
+// subjectFenceObstacle returns why a subject fence would not hold, or "".
+func (s State) subjectFenceObstacle(subjectTemplate string) string {
 	_, err := Pattern(subjectTemplate)
 	switch {
 	case s.APILevel < subjectFenceAPILevel:
@@ -79,39 +79,56 @@ func (s State) JudgeRepublish(want Fence, subjectTemplate string) finding.List {
 	return slices.DeleteFunc(s.JudgeFence(want, subjectTemplate), func(f finding.Finding) bool { return f.Code != finding.StreamRepublish })
 }
 
+// Texts of the findings about the fence.
+const (
+	aboutFence  = "fence"
+	unfencedFix = "run relay with --fence none"
+)
+
 // JudgeFence returns one finding about the fence that results from want, which may be auto: what it guarantees, or why
 // it does not suit the stream. It is pure.
 func (s State) JudgeFence(want Fence, subjectTemplate string) (l finding.List) {
-	const about, unfenced = "fence", "run relay with --fence none"
 	fence := s.Fence(want, subjectTemplate)
-	obstacle := s.noSubjectFence(subjectTemplate) // to a subject fence; empty if there is none
-	atomicFix := "nats stream edit " + quote.Shell(s.Name) + " --allow-batch"
-	if s.APILevel < atomicAPILevel {
-		atomicFix = "upgrade to NATS 2.12, or run relay with --fence subject"
-	}
-	flight := "one message in flight"
-	if s.AllowAtomic && !s.Republish && fence != FencePlain {
-		flight = "one atomic batch in flight"
-	}
-	const starves = "stream %s takes other messages too, and a busy publisher would starve relay: %s"
-	// The cases with shared are reached only if auto has fallen back to the stream fence, and say why it has.
-	switch shared := want != FenceStream && s.Shared(subjectTemplate); {
+	obstacle := s.subjectFenceObstacle(subjectTemplate)
+	fellBack := want != FenceStream && fence == FenceStream && s.Shared(subjectTemplate) // auto found no better fence
+	switch {
 	case !fence.Guards():
-		l.OK(about, "%s, %s: no loss and commit order, but a leader that was frozen for longer than the duplicate window can store duplicates",
-			fence, flight)
+		l.OK(aboutFence, "%s, %s: no loss and commit order, but a leader that was frozen for longer than the duplicate window can store duplicates",
+			fence, s.inFlight(fence))
 	case fence == FenceSubject && obstacle != "":
-		l.Add(finding.Fail, about, finding.StreamFence, unfenced, "stream %s cannot have a subject fence: %s", s.Name, obstacle)
+		l.Add(finding.Fail, aboutFence, finding.StreamFence, unfencedFix, "stream %s cannot have a subject fence: %s", s.Name, obstacle)
 	case s.Republish:
-		l.Add(finding.Warn, about, finding.StreamRepublish, "give the other stream this one as a source, or "+unfenced,
+		l.Add(finding.Warn, aboutFence, finding.StreamRepublish, "give the other stream this one as a source, or "+unfencedFix,
 			"stream %s republishes events with their fence: a stream on those subjects would drop them silently", s.Name)
 	case fence == FenceSubject:
-		l.OK(about, "subject, %s: publishers on other subjects do not delay relay", flight)
-	case shared && obstacle != "":
-		l.Add(finding.Warn, about, finding.StreamFence, "give relay a stream of its own, or "+unfenced, starves, s.Name, obstacle)
-	case shared:
-		l.Add(finding.Warn, about, finding.StreamFence, atomicFix, starves, s.Name, "it allows no atomic batches (allow_atomic)")
+		l.OK(aboutFence, "subject, %s: publishers on other subjects do not delay relay", s.inFlight(fence))
+	case fellBack:
+		why, fix := s.explainFallback(obstacle)
+		l.Add(finding.Warn, aboutFence, finding.StreamFence, fix,
+			"stream %s takes other messages too, and a busy publisher would starve relay: %s", s.Name, why)
 	default:
-		l.OK(about, "stream: relay must be the only regular publisher")
+		l.OK(aboutFence, "stream: relay must be the only regular publisher")
 	}
 	return l
+}
+
+// inFlight says what relay sends before it waits for an ack, under any fence but the stream fence.
+func (s State) inFlight(fence Fence) string {
+	if s.AllowAtomic && !s.Republish && fence != FencePlain {
+		return "one atomic batch in flight"
+	}
+	return "one message in flight"
+}
+
+// explainFallback says why auto has chosen the stream fence in a shared stream: there is an obstacle to a subject
+// fence, or else the stream lacks atomic batches.
+func (s State) explainFallback(obstacle string) (why, fix string) {
+	if obstacle != "" {
+		return obstacle, "give relay a stream of its own, or " + unfencedFix
+	}
+	why = "it allows no atomic batches (allow_atomic)"
+	if s.APILevel < atomicAPILevel {
+		return why, "upgrade to NATS 2.12, or run relay with --fence subject"
+	}
+	return why, "nats stream edit " + quote.Shell(s.Name) + " --allow-batch"
 }

@@ -48,22 +48,32 @@ func Follow(ctx context.Context, conn ConnConfig, cfg FollowConfig, visit func(M
 		visitErr = visit(m)
 		return visitErr == nil
 	})
-	for visitErr == nil && err == nil && !cfg.Once {
-		var m Message
-		switch m, err = r.Next(ctx, next); {
-		case errors.Is(err, ErrNoMessage):
+	if visitErr != nil || err != nil || cfg.Once {
+		return cmp.Or(visitErr, context.Cause(ctx), err)
+	}
+	return r.pollFrom(ctx, next, visit)
+}
+
+// pollFrom visits the messages from a sequence on as they arrive, until visit or a read fails, or ctx ends.
+func (r *Reader) pollFrom(ctx context.Context, next uint64, visit func(Message) error) error {
+	for {
+		m, err := r.Next(ctx, next)
+		if errors.Is(err, ErrNoMessage) {
 			select {
 			case <-ctx.Done():
-				err = context.Cause(ctx)
+				return context.Cause(ctx)
 			case <-time.After(lookEvery):
-				err = nil
+				continue
 			}
-		case err == nil:
-			next = m.Sequence + 1
-			visitErr = visit(m)
 		}
+		if err != nil {
+			return cmp.Or(context.Cause(ctx), err)
+		}
+		if err := visit(m); err != nil {
+			return err
+		}
+		next = m.Sequence + 1
 	}
-	return cmp.Or(visitErr, context.Cause(ctx), err)
 }
 
 // start returns the first sequence to visit, by cfg.From, cfg.Since or cfg.Last.

@@ -13,65 +13,102 @@ import (
 // Findings judges the stream for a relay with this subject template (or its constant prefix). It is pure. Relay can
 // publish if nothing fails.
 func (s State) Findings(subjectTemplate string) (l finding.List) {
-	judge := func(level finding.Level) func(wrong bool, about string, code finding.Code, fix, text string) {
-		return func(wrong bool, about string, code finding.Code, fix, text string) {
-			if wrong {
-				l.Add(level, about, code, fix, "stream %s %s", s.Name, text)
-			}
-		}
-	}
-	fail := judge(finding.Fail)
-	warn := judge(finding.Warn)
-	edit := func(flags string) string { return "nats stream edit " + quote.Shell(s.Name) + " " + flags }
-	const newStream = "use a stream made by: relay stream create"
+	r := streamReport{stream: s.Name}
+	s.judgeStoring(&r)
+	s.judgeSubjects(&r, subjectTemplate)
+	s.judgeRisks(&r)
+	s.addPassed(&r.findings, subjectTemplate)
+	return r.findings
+}
 
-	fail(s.Sealed, "takes_messages", finding.StreamSealed, newStream, "is sealed: it takes no messages")
-	fail(s.Mirror, "takes_messages", finding.StreamMirror, newStream, "is a mirror: it takes messages from its origin only")
-	fail(s.AllowMsgCounter, "takes_messages", finding.StreamCounter, newStream, "is a counter: it refuses events")
-	fail(s.NoAck, "acks", finding.StreamNoAck, edit("--ack"), "sends no acks (no_ack): no event would count as stored")
-	fail(s.PersistMode == "async", "acks", finding.StreamPersistAsync, newStream,
+// newStreamFix is the fix for a setting that calls for another stream.
+const newStreamFix = "use a stream made by: relay stream create"
+
+// streamReport collects the findings about a stream. Each text continues "stream NAME".
+type streamReport struct {
+	stream   string
+	findings finding.List
+}
+
+// fail adds a failure if wrong is true.
+func (r *streamReport) fail(wrong bool, about string, code finding.Code, fix, text string) {
+	if wrong {
+		r.findings.Add(finding.Fail, about, code, fix, "stream %s %s", r.stream, text)
+	}
+}
+
+// warn adds a warning if wrong is true.
+func (r *streamReport) warn(wrong bool, about string, code finding.Code, fix, text string) {
+	if wrong {
+		r.findings.Add(finding.Warn, about, code, fix, "stream %s %s", r.stream, text)
+	}
+}
+
+// edit returns the command that changes the stream with these flags.
+func (r *streamReport) edit(flags string) string {
+	return "nats stream edit " + quote.Shell(r.stream) + " " + flags
+}
+
+// judgeStoring fails a stream that takes no events, or whose acks do not show that it has stored them.
+func (s State) judgeStoring(r *streamReport) {
+	r.fail(s.Sealed, "takes_messages", finding.StreamSealed, newStreamFix, "is sealed: it takes no messages")
+	r.fail(s.Mirror, "takes_messages", finding.StreamMirror, newStreamFix, "is a mirror: it takes messages from its origin only")
+	r.fail(s.AllowMsgCounter, "takes_messages", finding.StreamCounter, newStreamFix, "is a counter: it refuses events")
+	r.fail(s.NoAck, "acks", finding.StreamNoAck, r.edit("--ack"), "sends no acks (no_ack): no event would count as stored")
+	r.fail(s.PersistMode == "async", "acks", finding.StreamPersistAsync, newStreamFix,
 		"sends acks before it has written (persist_mode async)")
-	// A mirror can have no subjects, and has failed above.
-	if pattern, err := Pattern(subjectTemplate); err == nil && !Covered(s.Subjects, pattern) && !s.Mirror {
-		have := "listens to nothing"
-		if len(s.Subjects) > 0 {
-			have = "listens to " + strings.Join(s.Subjects, ", ")
-		}
-		fix := s.addSubject(pattern)
-		some := touched(s.Subjects, pattern)
-		warn(some, "subjects", finding.StreamSubjectsPartial, fix,
-			have+", the relay's subjects are "+pattern+": it would refuse some events")
-		fail(!some, "subjects", finding.StreamSubjects, fix, have+", the relay's subjects are "+pattern)
-	}
+}
 
-	warn(s.Sources, "own_copy", finding.StreamSources, newStream,
+// judgeSubjects fails a stream that listens to none of the template's subjects, and warns if it listens to only some.
+func (s State) judgeSubjects(r *streamReport, subjectTemplate string) {
+	pattern, err := Pattern(subjectTemplate)
+	if err != nil || Covered(s.Subjects, pattern) || s.Mirror { // a mirror can have no subjects, and fails anyway
+		return
+	}
+	have := "listens to nothing"
+	if len(s.Subjects) > 0 {
+		have = "listens to " + strings.Join(s.Subjects, ", ")
+	}
+	fix := s.addSubject(pattern)
+	some := touched(s.Subjects, pattern)
+	r.warn(some, "subjects", finding.StreamSubjectsPartial, fix,
+		have+", the relay's subjects are "+pattern+": it would refuse some events")
+	r.fail(!some, "subjects", finding.StreamSubjects, fix, have+", the relay's subjects are "+pattern)
+}
+
+// judgeRisks warns of the settings with which relay can publish, but at a risk to the events, their order or its speed.
+func (s State) judgeRisks(r *streamReport) {
+	r.warn(s.Sources, "own_copy", finding.StreamSources, newStreamFix,
 		"has sources: messages that the relay did not write cost it time, and order if it takes no batches")
-	warn(s.SubjectTransform, "own_copy", finding.StreamTransform, newStream,
+	r.warn(s.SubjectTransform, "own_copy", finding.StreamTransform, newStreamFix,
 		"changes subjects: consumers see other subjects than the relay sent")
-	warn(s.AllowMsgTTL, "own_copy", finding.StreamMsgTTL, "",
+	r.warn(s.AllowMsgTTL, "own_copy", finding.StreamMsgTTL, "",
 		"lets single messages expire: events can be gone before the relay reads the tail")
-	warn(s.Retention == "workqueue" || s.Retention == "interest", "retention", finding.StreamRetention, newStream,
+	r.warn(s.Retention == "workqueue" || s.Retention == "interest", "retention", finding.StreamRetention, newStreamFix,
 		fmt.Sprintf("removes messages when they are consumed (%s): after a crash only its duplicate window (%s) "+
 			"keeps events from being stored twice", s.Retention, human.Span(s.DuplicateWindow)))
-	warn(s.Storage == "memory", "storage", finding.StreamMemory, newStream,
+	r.warn(s.Storage == "memory", "storage", finding.StreamMemory, newStreamFix,
 		"is kept in memory: a restart of the server loses stored events")
-	warn(s.Discard == "old" && s.Limited(), "discard", finding.StreamDiscardOld, edit("--discard new"),
+	r.warn(s.Discard == "old" && s.Limited(), "discard", finding.StreamDiscardOld, r.edit("--discard new"),
 		"drops its oldest messages when it is full, whether consumed or not")
-	warn(s.DuplicateWindow < DefaultDuplicateWindow, "duplicate_window", finding.StreamDuplicateWindow, edit("--dupe-window 2m"),
+	r.warn(s.DuplicateWindow < DefaultDuplicateWindow, "duplicate_window", finding.StreamDuplicateWindow, r.edit("--dupe-window 2m"),
 		"remembers message ids for "+human.Span(s.DuplicateWindow)+" only")
-	warn(s.APILevel >= BatchAPILevel && !s.AllowBatched && !s.Mirror, "batches", finding.StreamNotBatched, edit("--allow-fast"),
+	r.warn(s.APILevel >= BatchAPILevel && !s.AllowBatched && !s.Mirror, "batches", finding.StreamNotBatched, r.edit("--allow-fast"),
 		"takes no batches (allow_batched is off): a foreign writer could cost order, not only time")
 	if s.Leaf != nil && s.Leaf.noConsumers.Load() {
-		warn(true, "leaf_node", finding.StreamAcrossLeaf, edit(fmt.Sprint("--max-msg-size ", s.Leaf.mostBytes)), fmt.Sprintf(
+		r.warn(true, "leaf_node", finding.StreamAcrossLeaf, r.edit(fmt.Sprint("--max-msg-size ", s.Leaf.mostBytes)), fmt.Sprintf(
 			"is across a leaf node, and relay cannot create a consumer on it: reading a message above %d bytes would close "+
 				"the leaf node's connection", s.Leaf.mostBytes))
 	}
+}
 
+// addPassed adds an OK for each check about which l has no finding.
+func (s State) addPassed(l *finding.List, subjectTemplate string) {
 	batches := "need nats-server 2.14"
 	if s.AllowBatched {
 		batches = "allowed"
 	}
-	for _, good := range [...][2]string{
+	for _, check := range []struct{ about, text string }{
 		{"takes_messages", "neither sealed, a mirror nor a counter"},
 		{"acks", "an ack for each message, after the server has written it"},
 		{"subjects", strings.Join(s.Subjects, ", ") + " takes " + subjectTemplate},
@@ -82,11 +119,10 @@ func (s State) Findings(subjectTemplate string) (l finding.List) {
 		{"duplicate_window", human.Span(s.DuplicateWindow) + "; after a longer outage relay compares ids with the end of the stream"},
 		{"batches", batches},
 	} {
-		if !l.Has(good[0]) {
-			l.OK(good[0], "%s", good[1])
+		if !l.Has(check.about) {
+			l.OK(check.about, "%s", check.text)
 		}
 	}
-	return l
 }
 
 // addSubject returns the fix that makes the stream listen to pattern as well. The flag --subjects replaces the whole

@@ -182,42 +182,54 @@ var errScanStalled = errors.New("the consumer has stalled")
 // Scan calls visit for the messages from one sequence to another, in order, until visit returns false. Without Bodies
 // they may have no payload.
 func (r *Reader) Scan(ctx context.Context, from, to uint64, visit func(Message) (more bool)) error {
-	// take visits a message and advances the parameter from, so that the scan can continue there after a failure.
-	enough := false
-	take := func(m Message) bool {
-		from = m.Sequence + 1
-		enough = !visit(m)
-		return !enough
-	}
+	cursor := &scanCursor{next: from, visit: visit}
 	short := to < from || to-from < shortScan
 	allowsConsumer := r.Stream.Retention == "limits" // other streams may allow no second consumer
 	if r.Bodies || !allowsConsumer || short {
-		return r.singly(ctx, from, to, take)
+		return r.singly(ctx, from, to, cursor.take)
 	}
-	// Read through a consumer. After a stall, read a piece of the range with single requests, and try a new consumer.
-	// The piece grows with each stall in a row.
+	return r.scanByConsumers(ctx, cursor, to)
+}
+
+// scanCursor is how far a scan has come, so that it can continue there after a failure.
+type scanCursor struct {
+	visit   func(Message) (more bool)
+	next    uint64 // the first sequence that is still to be read
+	stopped bool   // visit has returned false
+}
+
+// take visits a message, and moves the cursor behind it.
+func (c *scanCursor) take(m Message) (more bool) {
+	c.next = m.Sequence + 1
+	c.stopped = !c.visit(m)
+	return !c.stopped
+}
+
+// scanByConsumers scans from the cursor to a sequence through a temporary consumer. If that stalls, as after the death
+// of a node, it reads a piece of the range with single requests, and tries a new consumer: single requests are far too
+// slow for the whole rest of a large stream. The piece grows with each stall in a row. Any other failure leaves no
+// choice but single requests, since some users may not create a consumer.
+func (r *Reader) scanByConsumers(ctx context.Context, c *scanCursor, to uint64) error {
 	for piece := uint64(firstPiece); ; piece *= 4 {
-		began := from
-		err := r.consume(ctx, from, to, take)
-		if err == nil || enough || ctx.Err() != nil {
+		began := c.next
+		err := r.consume(ctx, c.next, to, c.take)
+		if err == nil || c.stopped || ctx.Err() != nil {
 			return err
 		}
-		if from-began > piece { // this consumer has worked for a while, so its stall is no continuation of the last one
+		if c.next-began > piece { // this consumer has worked for a while, so its stall begins a new series
 			piece = firstPiece
 		}
-		// A stall, as after the death of a node, passes, and single requests are far too slow for the whole rest of a
-		// large stream. Any other failure leaves no choice: some users may not create a consumer.
 		end := to
-		if errors.Is(err, errScanStalled) && to-from > piece {
-			end = from + piece
+		if errors.Is(err, errScanStalled) && to-c.next > piece {
+			end = c.next + piece
 		}
-		if singlyErr := r.singly(ctx, from, end, take); singlyErr != nil {
+		if singlyErr := r.singly(ctx, c.next, end, c.take); singlyErr != nil {
 			return errors.Join(singlyErr, err)
 		}
-		from = end + 1
-		if enough || end == to {
+		if c.stopped || end == to {
 			return nil
 		}
+		c.next = end + 1
 	}
 }
 
@@ -258,12 +270,9 @@ func (r *Reader) consume(ctx context.Context, from, to uint64, take func(Message
 		cancel(fmt.Errorf("%w: it delivered nothing for %s", errScanStalled, scanPatience))
 	})
 	defer patience.Stop()
-	creating, stop := refusable(ctx, r.Conn)
-	consumer, err := r.createConsumer(creating, from)
-	cause := context.Cause(creating) // a refused subject or the stall, where err only says that the context has ended
-	stop()
+	consumer, err := r.createUnlessRefused(ctx, from)
 	if err != nil {
-		return r.failed(cmp.Or(cause, err))
+		return r.failed(err)
 	}
 	defer r.deleteConsumer(ctx, consumer.Name)
 	messages, err := r.subscribe(consumer)
@@ -280,13 +289,30 @@ func (r *Reader) consume(ctx context.Context, from, to uint64, take func(Message
 		if about.Sequence.Stream < from { // a consumer on a lagging replica can begin earlier than it was asked to
 			continue
 		}
-		m := Message{Sequence: about.Sequence.Stream, Subject: raw.Subject, StoredAt: about.Timestamp}
-		m.PayloadBytes, _ = strconv.Atoi(header(raw.Header, nats.MsgSize)) // the server adds this header
-		m.read(raw.Header)
+		m := headersOnly(raw, about)
 		if m.Sequence > to || !take(m) || m.Sequence == to {
 			return nil
 		}
 	}
+}
+
+// headersOnly converts a delivery of a scan's consumer, which has the size of the payload in place of the payload.
+func headersOnly(raw *nats.Msg, about *nats.MsgMetadata) Message {
+	m := Message{Sequence: about.Sequence.Stream, Subject: raw.Subject, StoredAt: about.Timestamp}
+	m.PayloadBytes, _ = strconv.Atoi(header(raw.Header, nats.MsgSize)) // the server adds this header
+	m.read(raw.Header)
+	return m
+}
+
+// createUnlessRefused is createConsumer, but gives up as soon as the server refuses a subject to this user.
+func (r *Reader) createUnlessRefused(ctx context.Context, from uint64) (*jetstream.ConsumerInfo, error) {
+	ctx, stop := refusable(ctx, r.Conn)
+	defer stop()
+	consumer, err := r.createConsumer(ctx, from)
+	if err != nil { // after a refusal or a stall, err only says that the context has ended
+		return nil, cmp.Or(context.Cause(ctx), err)
+	}
+	return consumer, nil
 }
 
 // createConsumer creates the temporary consumer of a scan. It delivers the headers of the reader's subjects from a

@@ -24,31 +24,45 @@ func ask(ctx context.Context, nc *nats.Conn, subject string, body []byte, again 
 		return nil, err
 	}
 	defer answers.Unsubscribe() //nolint:errcheck // fails only on a connection that is gone
-	followers := false          // followers have answered, so silence means that the stream has no leader
+	onlyFollowers := false      // they have answered and the leader has not, so silence means that there is no leader
 	for tries := 0; ; tries++ {
 		if tries == 0 || again {
 			if err := nc.PublishRequest(subject, inbox, body); err != nil {
 				return nil, err
 			}
 		}
-		try, cancel := context.WithTimeout(ctx, askEvery)
-		answer, err := answers.NextMsgWithContext(try)
-		// Wait on for the leader's answer: a follower's info can lack acked messages.
-		for err == nil && strings.Contains(subject, ".STREAM.INFO.") && fromFollower(answer.Data) {
-			followers = true
-			answer, err = answers.NextMsgWithContext(try)
+		answer, skippedFollower, err := nextAnswer(ctx, answers, subject)
+		onlyFollowers = onlyFollowers || skippedFollower
+		if err == nil {
+			return answer, nil
 		}
-		cancel()
-		if refusal := refusedSince(nc, before); err != nil && refusal != nil {
+		if refusal := refusedSince(nc, before); refusal != nil {
 			return nil, refusal
 		}
-		if followers && errors.Is(err, context.DeadlineExceeded) {
-			err = fmt.Errorf("%w: %w", ErrStreamUnavailable, err)
+		silence := errors.Is(err, context.DeadlineExceeded)
+		if silence && ctx.Err() == nil { // only this try has timed out
+			continue
 		}
-		if !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil { // go on only if just this try has timed out
-			return answer, err
+		if silence && onlyFollowers {
+			return answer, fmt.Errorf("%w: %w", ErrStreamUnavailable, err)
 		}
+		return answer, err
 	}
+}
+
+// nextAnswer waits for an answer to a request on this subject, for at most askEvery. It skips a stream's info that is
+// from a follower, which can lack acked messages.
+func nextAnswer(
+	ctx context.Context, answers *nats.Subscription, subject string,
+) (answer *nats.Msg, skippedFollower bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, askEvery)
+	defer cancel()
+	answer, err = answers.NextMsgWithContext(ctx)
+	for err == nil && strings.Contains(subject, ".STREAM.INFO.") && fromFollower(answer.Data) {
+		skippedFollower = true
+		answer, err = answers.NextMsgWithContext(ctx)
+	}
+	return answer, skippedFollower, err
 }
 
 // askShared sends a request, repeats it after each askEvery, and returns the first answer or error. Unlike ask it

@@ -5,8 +5,9 @@ import (
 	"strings"
 )
 
-// Pattern returns the narrowest filter that matches every subject of the template. A template without columns is its
-// own filter. Pattern also takes the constant prefix of a template, which ends in a dot.
+// Pattern returns a filter that matches every subject of the template: the constant tokens at its beginning, and ">".
+// For outbox.{topic}.v1 that is outbox.>. A template without columns is its own filter. Pattern also takes the
+// constant prefix of a template, which ends in a dot.
 func Pattern(template string) (string, error) {
 	prefix, _, hasColumn := strings.Cut(template, "{")
 	if !hasColumn && !strings.HasSuffix(prefix, ".") {

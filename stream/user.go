@@ -66,6 +66,11 @@ func AskUser(ctx context.Context, nc *nats.Conn) (*User, error) {
 	} else if err != nil {
 		return nil, err
 	}
+	return awaitUser(ctx, nc, sub)
+}
+
+// awaitUser returns the user in the answer of the server to which nc is connected. It skips those of other servers.
+func awaitUser(ctx context.Context, nc *nats.Conn, sub *nats.Subscription) (*User, error) {
 	for {
 		answer, err := sub.NextMsgWithContext(ctx)
 		if err != nil {
