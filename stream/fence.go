@@ -90,7 +90,6 @@ const (
 func (s State) JudgeFence(want Fence, subjectTemplate string) (l finding.List) {
 	fence := s.Fence(want, subjectTemplate)
 	obstacle := s.subjectFenceObstacle(subjectTemplate)
-	fellBack := want != FenceStream && fence == FenceStream && s.Shared(subjectTemplate) // auto found no better fence
 	switch {
 	case !fence.Guards():
 		l.OK(aboutFence, "%s, %s: no loss and commit order, but a leader that was frozen for longer than the duplicate window can store duplicates",
@@ -102,7 +101,7 @@ func (s State) JudgeFence(want Fence, subjectTemplate string) (l finding.List) {
 			"stream %s republishes events with their fence: a stream on those subjects would drop them silently", s.Name)
 	case fence == FenceSubject:
 		l.OK(aboutFence, "subject, %s: publishers on other subjects do not delay relay", s.inFlight(fence))
-	case fellBack:
+	case want != FenceStream && s.Shared(subjectTemplate): // auto has fallen back to the stream fence
 		why, fix := s.explainFallback(obstacle)
 		l.Add(finding.Warn, aboutFence, finding.StreamFence, fix,
 			"stream %s takes other messages too, and a busy publisher would starve relay: %s", s.Name, why)
