@@ -114,7 +114,7 @@ func (p *Publisher) takeTail(r *Resume, res *Resumed) {
 func (p *Publisher) lookUpPending(r *Resume, res *Resumed) {
 	w := p.window
 	p.absent = false
-	for i := w.stored + 1; i <= w.read; i++ {
+	for i := w.stored + 1; i <= w.read; i++ { // oldest first, so that found can tell whether an earlier event is absent
 		s := w.at(i)
 		if s.done {
 			continue

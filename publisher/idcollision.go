@@ -91,14 +91,12 @@ func (p *Publisher) decide(c *idCollision) {
 	switch {
 	case c.reason != "": // the message is another event
 		s.event.RefuseID(c.reason)
-	case !c.gone: // the message is the event
-		p.countDuplicate(s, c)
-	case !c.acked: // nothing shows that the event is stored, so it is sent, and JetStream's duplicate window decides
+	case c.gone && !c.acked: // nothing shows that the event is stored: it is sent, and the duplicate window decides
 	case c.gone && p.repairing() && !s.doubtful:
 		// A repair is there to restore the removed message, unless a consumer may have had it (doubtful). So it
 		// pauses until the stream has forgotten the id.
 		p.remembered = true
-	default: // JetStream's duplicate ack has to do
+	default: // the message is the event, or it is gone and JetStream's duplicate ack has to do
 		p.countDuplicate(s, c)
 	}
 }
