@@ -104,10 +104,10 @@ func (a *attempt) unclear(err error) bool {
 	return a.failure != nil || a.ended || refusal(err)
 }
 
-// settle asks the database whether the attempt has committed its claim, as its handler may have done, and sets
-// a.committed. If the claim is committed although the attempt has failed, settle writes a dead letter, because another
-// attempt would take the event for a duplicate. tx is a later transaction, and err is the error of the attempt's own.
-func (a *attempt) settle(ctx context.Context, tx pgx.Tx, err error) error {
+// settle asks the database, in a later transaction tx, whether the attempt has committed its claim, as its handler may
+// have done, and sets a.committed. If the claim is committed although the attempt has failed, settle writes a dead
+// letter, because another attempt would take the event for a duplicate.
+func (a *attempt) settle(ctx context.Context, tx pgx.Tx, attemptErr error) error {
 	if a.broken { // the server may still be working on a commit
 		if err := a.awaitEnd(ctx, tx); err != nil {
 			return err
@@ -116,11 +116,12 @@ func (a *attempt) settle(ctx context.Context, tx pgx.Tx, err error) error {
 	if err := tx.QueryRow(ctx, claimIsOwn, a.consumer, a.event.ID, a.claimedAt).Scan(&a.committed); err != nil {
 		return err
 	}
-	dead, isDead := a.deadLetter(err)
+	reason, isDead := a.deadLetter(attemptErr)
 	if !isDead {
 		return nil
 	}
-	_, err = tx.Exec(ctx, deadInsert, deadRow(a.consumer, a.event, a.event.ID, reasonText(dead), a.event.attempts+1)...)
+	row := deadRow(a.consumer, a.event, a.event.ID, reasonText(reason), a.event.attempts+1)
+	_, err := tx.Exec(ctx, deadInsert, row...)
 	return err
 }
 
@@ -160,13 +161,13 @@ func (a *attempt) result(err error) error {
 	return err
 }
 
-// conclude returns the result of an attempt whose transaction has returned err. That is err itself, unless the attempt
-// is unclear: its handler may have committed the event's claim. Then conclude asks until the database answers, and at
-// least once even during a stop, because no other process could find out. If it has to give up, it returns a
-// *lostError.
-func (r *runner) conclude(ctx context.Context, a *attempt, err error) error {
-	if !a.unclear(err) {
-		return err
+// conclude returns the result of an attempt whose transaction has returned attemptErr. That is attemptErr itself,
+// unless the attempt is unclear: its handler may have committed the event's claim. Then conclude asks until the
+// database answers, and at least once even during a stop, because no other process could find out. If it has to give
+// up, it returns a *lostError.
+func (r *runner) conclude(ctx context.Context, a *attempt, attemptErr error) error {
+	if !a.unclear(attemptErr) {
+		return attemptErr
 	}
 	// Most failures show no sign of a commit, and must not delay a stop during an outage: for them, the questions end
 	// with the session. If the handler has ended its transaction, they go on for as long as handlers may work.
@@ -177,25 +178,29 @@ func (r *runner) conclude(ctx context.Context, a *attempt, err error) error {
 	pauses := newPauses(serverFirstPause, databaseMaxPause)
 	for {
 		began := time.Now()
-		unanswered := r.settle(ctx, a, err)
-		if unanswered == nil {
-			return a.result(err)
+		questionErr := r.settle(ctx, a, attemptErr)
+		if questionErr == nil {
+			return a.result(attemptErr)
 		}
-		lost, isLost := errors.AsType[*lostError](unanswered)
+		lost, isLost := errors.AsType[*lostError](questionErr)
 		if isLost && r.awaitDatabase(ctx, lost, began) {
 			// The outage may be why the handler has failed, so the attempt does not count.
-			err = &lostError{error: cmp.Or(a.failure, err)}
+			attemptErr = &lostError{error: cmp.Or(a.failure, attemptErr)}
 		} else {
-			r.failureLog(a.event, unanswered).Warn("the database does not tell whether a handler has committed, asking again", "reason", unanswered)
+			r.failureLog(a.event, questionErr).Warn("the database does not tell whether a handler has committed, asking again", "reason", questionErr)
 		}
-		if wait(stopAsking, pauses.NextBackOff()) {
-			continue
+		if !wait(stopAsking, pauses.NextBackOff()) {
+			r.logUnsettled(a, questionErr)
+			return &lostError{error: attemptErr}
 		}
-		if a.ended {
-			r.eventLog(a.event).Error("a handler has ended its transaction, and the database does not tell how: "+
-				"if it has committed, the event counts as handled", "handler_error", a.failure, "reason", unanswered)
-		}
-		return &lostError{error: err}
+	}
+}
+
+// logUnsettled logs that the outcome of an attempt stays unknown, if its handler has ended the transaction.
+func (r *runner) logUnsettled(a *attempt, reason error) {
+	if a.ended {
+		r.eventLog(a.event).Error("a handler has ended its transaction, and the database does not tell how: "+
+			"if it has committed, the event counts as handled", "handler_error", a.failure, "reason", reason)
 	}
 }
 

@@ -44,16 +44,22 @@ func (s *service) queueClaim(statements *pgx.Batch, batch []*delivery) *claims {
 	numbered := slices.ContainsFunc(events, (*delivery).numbered)
 	if numbered {
 		c.last = map[string]int64{}
-		addColumn(from, "aggregate_id", "text", events, func(d *delivery) string {
-			if !d.numbered() {
-				return ""
-			}
-			return d.AggregateID
-		})
-		addColumn(from, "sequence", "bigint", events, func(d *delivery) int64 { return d.Sequence })
+		addNumberColumns(from, events)
 	}
 	statements.Queue(claimSQL(from.sql(), storedColumns, numbered, c.timed()), from.args...).Query(c.scan)
 	return c
+}
+
+// addNumberColumns adds each event's aggregate and number. An event without a number gets an empty aggregate, which
+// claimSQL skips.
+func addNumberColumns(to *rowSource, events []*delivery) {
+	addColumn(to, "aggregate_id", "text", events, func(d *delivery) string {
+		if !d.numbered() {
+			return ""
+		}
+		return d.AggregateID
+	})
+	addColumn(to, "sequence", "bigint", events, func(d *delivery) int64 { return d.Sequence })
 }
 
 // timed reports whether the claim returns its processed_at. Only a single event needs that, to recognise its own claim

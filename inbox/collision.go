@@ -94,20 +94,26 @@ func checkCollisions(ctx context.Context, tx pgx.Tx, consumer string, processed 
 	if err != nil {
 		return err
 	}
-	var id string
-	var stored []byte
-	storedByID := map[string]fingerprint{}
-	_, err = pgx.ForEachRow(rows, []any{&id, &stored}, func() error {
-		var f fingerprint
-		if _, err := binary.Decode(stored, binary.BigEndian, &f); err == nil { // Once and earlier versions store none
-			storedByID[id] = f
-		}
-		return nil
-	})
+	storedByID, err := scanFingerprints(rows) // a collision among the rows that were read counts before an error
 	for _, d := range processed {
 		if f, ok := storedByID[d.ID]; ok && f.collides(d.ownFingerprint()) {
 			return &collisionError{id: d.ID, qualified: inboxrow.Qualified(d.ID, d.origin())}
 		}
 	}
 	return err
+}
+
+// scanFingerprints reads the rows of fingerprintSelect, and returns the fingerprints by event id.
+func scanFingerprints(rows pgx.Rows) (map[string]fingerprint, error) {
+	var id string
+	var stored []byte
+	byID := map[string]fingerprint{}
+	_, err := pgx.ForEachRow(rows, []any{&id, &stored}, func() error {
+		var f fingerprint
+		if _, err := binary.Decode(stored, binary.BigEndian, &f); err == nil { // Once and earlier versions store none
+			byID[id] = f
+		}
+		return nil
+	})
+	return byID, err
 }

@@ -243,23 +243,25 @@ func retryIn(ctx context.Context, tx pgx.Tx, a *attempt, handle func(pgx.Tx) err
 // The row is either a dead letter or a note (see suspect.go). A dead letter is always open, although it has had a claim
 // since it was set aside. A note has no claim of its own, so an earlier claim means that the event has had its effect.
 func takeDead(ctx context.Context, tx pgx.Tx, consumer, eventID string) (dead DeadEvent, open bool, err error) {
-	first, err := tx.Exec(ctx, claim, consumer, eventID) // before the row is locked, as in every other transaction
+	inserted, err := tx.Exec(ctx, claim, consumer, eventID) // before the row is locked, as in every other transaction
 	if err != nil {
 		return dead, false, err
 	}
 	if dead, err = findDead(ctx, tx, consumer, eventID, "FOR UPDATE"); err != nil {
 		return dead, false, err
 	}
-	var note bool
-	err = tx.QueryRow(ctx, deadDelete+` RETURNING `+inboxrow.IsNote, consumer, eventID).Scan(&note)
-	if err != nil || !note {
+	var isNote bool
+	err = tx.QueryRow(ctx, deadDelete+` RETURNING `+inboxrow.IsNote, consumer, eventID).Scan(&isNote)
+	if err != nil || !isNote {
 		return dead, true, err
 	}
-	open = first.RowsAffected() > 0
-	if open && dead.numbered() { // so that the aggregate's next event is no gap
+	if claimedBefore := inserted.RowsAffected() == 0; claimedBefore {
+		return dead, false, nil
+	}
+	if dead.numbered() { // so that the aggregate's next event is no gap
 		_, err = tx.Exec(ctx, numberRaise, consumer, dead.AggregateID, dead.Sequence)
 	}
-	return dead, open, err
+	return dead, true, err
 }
 
 // Discard discards a dead event for good: it never has an effect, and the events that are held behind it are handled.

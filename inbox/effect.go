@@ -34,54 +34,67 @@ func (r *runner) process(ctx context.Context, batch []*delivery) error {
 	return r.effects(ctx, batch)
 }
 
-// effects runs the transaction of a batch. Its opening statements, which take one round trip, claim the events, ask
-// which aggregates are held, and delete the events' rows in inbox_held and their crash notes in inbox_dead. Then the
-// handler gets the events that were not processed before. If one of those must wait behind a held or dead event,
-// effects rolls back instead, and returns a heldError with the held aggregates.
+// effects runs the transaction of a batch: it claims the events, and the handler gets those that were not processed
+// before. If one of those must wait behind a held or dead event, effects rolls back instead, and returns a heldError
+// with the held aggregates.
 func (r *runner) effects(ctx context.Context, batch []*delivery) error {
 	defer r.warnIfSlow(batch[0]).Stop()
 	opening := &pgx.Batch{}
-	// These two results are filled in when the opening statements run, which is before the function below is called.
-	claimed := r.queueClaim(opening, batch)
-	held := r.queueHeldCheck(opening, batch)
-	r.queueRelease(opening, batch)
-	if ids := suspectIDs(batch); len(ids) > 0 {
-		opening.Queue(notesDelete, r.Name, ids)
-	}
-	guarded := len(batch) > 1 // against a handler that commits; see commitguard.go
-	if guarded {
-		opening.Queue(guardDeclare)
-	}
+	claimed, held := r.queueOpening(opening, batch) // transact fills both in before it calls handleClaimed
 	originals := keepOriginals(batch...)
 	defer originals.release()
-	// A single event has no guard, so the attempt notes what its handler does to the transaction; see attempt.go. For a
-	// larger batch the attempt is never called, and conclude returns the error as it is.
+	// For a single event, the attempt notes whether its handler commits; see attempt.go. A larger batch leaves the
+	// attempt unused, and conclude returns the error as it is.
 	single := &attempt{consumer: r.Name, event: batch[0]}
-	err := r.transact(ctx, opening, func(tx pgx.Tx) error {
-		fresh, err := claimed.fresh(ctx, tx)
-		if err != nil {
-			return err
-		}
-		fresh, err = r.discardHistory(ctx, tx, fresh, claimed.last)
-		if err != nil {
-			return err
-		}
-		if slices.ContainsFunc(fresh, func(d *delivery) bool { return held[d.AggregateID] }) {
-			return held
-		}
-		if guarded {
-			return r.handleGuarded(ctx, tx, fresh, claimed.last)
-		}
-		if len(fresh) == 0 {
-			return nil
-		}
-		single.claimedAt = claimed.at
-		return r.handleSingle(ctx, tx, single, claimed.last)
-	})
+	err := r.transact(ctx, opening, func(tx pgx.Tx) error { return r.handleClaimed(ctx, tx, claimed, held, single) })
 	if err != nil {
 		originals.restore(batch...) // the handler may have changed payloads or headers
 	}
 	return r.conclude(ctx, single, err)
+}
+
+// needsGuard reports whether a handler must be kept from committing the batch's transaction; see commitguard.go.
+func needsGuard(batch []*delivery) bool { return len(batch) > 1 }
+
+// queueOpening adds the statements with which the transaction of a batch begins. They claim the events, ask which
+// aggregates are held, and delete the events' rows in inbox_held and their crash notes in inbox_dead. Both results are
+// filled in when the statements run.
+func (r *runner) queueOpening(opening *pgx.Batch, batch []*delivery) (claimed *claims, held heldError) {
+	claimed = r.queueClaim(opening, batch)
+	held = r.queueHeldCheck(opening, batch)
+	r.queueRelease(opening, batch)
+	if ids := suspectIDs(batch); len(ids) > 0 {
+		opening.Queue(notesDelete, r.Name, ids)
+	}
+	if needsGuard(batch) {
+		opening.Queue(guardDeclare)
+	}
+	return claimed, held
+}
+
+// handleClaimed calls the application for the events that tx has claimed, except for those from before the service's
+// start. If one of them is of a held aggregate, it handles none, and returns held as the error. single is the attempt
+// for a batch of one event.
+func (r *runner) handleClaimed(ctx context.Context, tx pgx.Tx, claimed *claims, held heldError, single *attempt) error {
+	fresh, err := claimed.fresh(ctx, tx)
+	if err != nil {
+		return err
+	}
+	wanted, err := r.discardHistory(ctx, tx, fresh, claimed.last)
+	if err != nil {
+		return err
+	}
+	if slices.ContainsFunc(wanted, func(d *delivery) bool { return held[d.AggregateID] }) {
+		return held
+	}
+	if needsGuard(claimed.batch) {
+		return r.handleGuarded(ctx, tx, wanted, claimed.last)
+	}
+	if len(wanted) == 0 {
+		return nil
+	}
+	single.claimedAt = claimed.at
+	return r.handleSingle(ctx, tx, single, claimed.last)
 }
 
 // warnIfSlow logs a warning after MaxPause, unless the caller has stopped the timer by then. Nothing else would show

@@ -28,20 +28,22 @@ type position struct {
 	known    bool   // this process has seen every delivery since that of sequence
 }
 
-// advance moves the position to the next delivery. ok reports that JetStream has skipped stream sequences before it,
-// and skipped has them. After a delivery that this process has not seen, ok is false: that delivery may have had the
-// sequences in between.
-func (p *position) advance(d *delivery) (skipped span, ok bool) {
-	p.known = p.known && d.number == p.number+1
+// advance moves the position to the next delivery. jumped reports that JetStream has skipped stream sequences before
+// it, and skipped has them. After a delivery that this process has not seen, jumped is false: that delivery may have
+// had the sequences in between.
+func (p *position) advance(d *delivery) (skipped span, jumped bool) {
+	if missedDelivery := d.number != p.number+1; missedDelivery {
+		p.known = false
+	}
 	p.number = d.number
 	if d.deliveries > 1 { // a redelivery does not move the consumer ahead in the stream
 		return span{}, false
 	}
 	skipped = span{first: p.sequence + 1, last: d.StreamSequence - 1}
-	ok = p.known && d.StreamSequence > p.sequence+1
+	jumped = p.known && d.StreamSequence > p.sequence+1
 	p.sequence = d.StreamSequence
 	p.known = true
-	return skipped, ok
+	return skipped, jumped
 }
 
 // filtered reports whether a consumer skips messages on purpose.

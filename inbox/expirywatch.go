@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/internal/consumer/inboxrow"
 )
 
 // The intervals at which an expiryWatch compares the consumer with its stream, and saves what it has seen. It shortens
@@ -38,21 +40,26 @@ type expiryWatch struct {
 func (r *runner) newExpiryWatch(ctx context.Context, from source) (*expiryWatch, position) {
 	w := &expiryWatch{runner: r, seen: observation{caughtUp: from.history.CaughtUp}}
 	w.identify(from.info)
-	first, err := w.lookWithin(ctx, questionTimeout)
+	streamFirst, err := w.lookWithin(ctx, questionTimeout)
 	pauses := newPauses(serverFirstPause, serverMaxPause)
 	for w.undecided != nil && !endsDeliveries(err) && wait(ctx.Done(), pauses.NextBackOff()) {
-		first, err = w.lookWithin(ctx, questionTimeout)
+		streamFirst, err = w.lookWithin(ctx, questionTimeout)
 	}
 	if err != nil || w.undecided != nil {
 		return w, position{} // the replica stops, or the pull requests tell of a broker that is unreachable
 	}
-	delivered := w.seen.last.Delivered
+	return w, startPosition(w.seen.last.Delivered, from.history, streamFirst)
+}
+
+// startPosition returns the position from which a session detects jumps, after a look for expired messages has found
+// this last delivery and this first sequence of the stream.
+func startPosition(delivered jetstream.SequenceInfo, history inboxrow.History, streamFirst uint64) position {
 	// The first delivery after a change of the filter jumps over what the former filter has skipped.
-	filters := from.history.Filters
+	filters := history.Filters
 	filterJustChanged := len(filters) > 1 && filters[len(filters)-1].First.Sequence == delivered.Stream
 	// The look has dealt with the messages before the stream's first one, so they must not count as a jump later.
-	next := max(delivered.Stream+1, first)
-	return w, position{number: delivered.Consumer, sequence: next - 1, known: !filterJustChanged}
+	next := max(delivered.Stream+1, streamFirst)
+	return position{number: delivered.Consumer, sequence: next - 1, known: !filterJustChanged}
 }
 
 // identify tells the runner the consumer's present identity (see evict.go), and whether it has a filter.
@@ -145,14 +152,11 @@ func (w *expiryWatch) look(ctx context.Context) (first uint64, err error) {
 }
 
 // remember stores the consumer's present state in w.seen, and sets w.unsaved if the history in inbox_consumers needs an
-// update. w.seen covers only one filter, so the first look and a change of the filter begin it anew, and make a save
-// due at once.
+// update. w.seen covers only one filter, so the first look and a change of the filter begin it anew.
 func (w *expiryWatch) remember(ctx context.Context, stream jetstream.StreamState, info *jetstream.ConsumerInfo) {
-	if w.seen.last == nil || !sameFilter(w.seen.last, info) {
-		w.save(ctx) // how far the former filter is known to have held
-		w.seen.first = info
-		w.unsaved = true
-		w.savedAt = time.Time{}
+	firstLook := w.seen.last == nil
+	if firstLook || !sameFilter(w.seen.last, info) {
+		w.beginObservation(ctx, info)
 	} else if info.Delivered.Stream != w.seen.last.Delivered.Stream {
 		w.unsaved = true
 	}
@@ -162,6 +166,15 @@ func (w *expiryWatch) remember(ctx context.Context, stream jetstream.StreamState
 		w.seen.caughtUp = stream.LastSeq
 		w.unsaved = true
 	}
+}
+
+// beginObservation saves how far the former filter is known to have held, and begins w.seen anew with info. The next
+// save is due at once.
+func (w *expiryWatch) beginObservation(ctx context.Context, info *jetstream.ConsumerInfo) {
+	w.save(ctx)
+	w.seen.first = info
+	w.unsaved = true
+	w.savedAt = time.Time{}
 }
 
 // findExpired looks for messages that have left the stream ahead of the consumer's position. It adds them to

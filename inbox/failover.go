@@ -55,34 +55,40 @@ func askPrimary(ctx context.Context, db DB) (server time.Time, err error) {
 	return server, err
 }
 
-// followPrimary asks periodically which server is the primary, until ctx ends. When another one answers, it resets the
-// pool and interrupts the transactions on the former one, which could otherwise wait for many minutes. A server is
-// identified by the time of its start, and known is that of the present primary.
-func (s *service) followPrimary(ctx context.Context, known time.Time) {
-	// replaced stays true once another server has answered. silent means that the last question has timed out.
-	var replaced, silent bool
+// followPrimary asks periodically which server is the primary, until ctx ends. When another one answers, it abandons
+// the former one. A server is identified by the time of its start, and primary is that of the present one.
+func (s *service) followPrimary(ctx context.Context, primary time.Time) {
+	var everReplaced, timedOut bool
 	_, resettable := s.DB.(*pgxpool.Pool)
 	for wait(ctx.Done(), askPrimaryEvery) {
 		server, err := askPrimary(ctx, s.spare)
-		wasSilent := silent
-		silent = errors.Is(err, context.DeadlineExceeded)
-		switch {
-		case silent && !wasSilent:
+		timedOutBefore := timedOut
+		timedOut = errors.Is(err, context.DeadlineExceeded)
+		if timedOut && !timedOutBefore {
 			s.Log.Warn("the database does not answer: open transactions wait until it does, or until another server replaces it")
-		case err != nil: // the workers tell of a database that is unreachable
-		case !server.Equal(known):
-			known = server
-			replaced = true
-			s.resetPool()
-			n := s.flights.interrupt(func(f *flight) bool { return !f.server.Equal(server) })
-			s.Log.Warn("the database has restarted, or another server has replaced it: a failover or a restore can lose effects, "+
-				"which relay verify --inbox-url finds while the stream has their messages", "started", server, "interrupted_transactions", n)
-		case replaced && !resettable:
+		}
+		if err != nil { // the workers tell of a database that is unreachable
+			continue
+		}
+		if !server.Equal(primary) {
+			primary = server
+			everReplaced = true
+			s.abandonOtherServers(primary)
+		} else if everReplaced && !resettable {
 			// A DB that cannot be reset still hands out connections to the former server, on which Begin hangs.
 			stuckInBegin := func(f *flight) bool { return f.socket == nil && time.Since(f.began) > questionTimeout }
 			s.flights.interrupt(stuckInBegin)
 		}
 	}
+}
+
+// abandonOtherServers resets the pool, and interrupts the transactions that are not known to run on the new primary,
+// which could otherwise wait for many minutes.
+func (s *service) abandonOtherServers(primary time.Time) {
+	s.resetPool()
+	n := s.flights.interrupt(func(f *flight) bool { return !f.server.Equal(primary) })
+	s.Log.Warn("the database has restarted, or another server has replaced it: a failover or a restore can lose effects, "+
+		"which relay verify --inbox-url finds while the stream has their messages", "started", primary, "interrupted_transactions", n)
 }
 
 // resetPool closes the idle connections, and the others when they return.

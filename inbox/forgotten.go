@@ -50,31 +50,29 @@ func (r *runner) checkBound(ctx context.Context, maxAckPending int) (int, error)
 }
 
 // reportForgotten logs and records the lost messages among those that a session has given back to JetStream: a message
-// that has expired since its delivery will not come again. known is the last state of the consumer, or nil.
+// that has expired since its delivery will not come again. lastState is that of the consumer, or nil.
 //
 // It returns only when that is done, or ctx has ended. While the database is unreachable a loss cannot be recorded, so
 // the next session must wait: then the consumer's position falls behind the stream, which others can see.
-func (r *runner) reportForgotten(ctx context.Context, givenBack []*delivery, known *jetstream.ConsumerInfo) {
+func (r *runner) reportForgotten(ctx context.Context, givenBack []*delivery, lastState *jetstream.ConsumerInfo) {
 	if len(givenBack) == 0 {
 		return
 	}
 	pauses := newPauses(serverFirstPause, serverMaxPause)
 	for {
-		known = cmp.Or(r.lastLook(ctx), known, r.info) // more of them expire while this waits
-		// JetStream counts the messages up to the ack floor as acked, and does not deliver them again.
-		aboveFloor := func(d *delivery) bool { return d.StreamSequence > known.AckFloor.Stream }
-		passed := slices.DeleteFunc(slices.Clone(givenBack), aboveFloor)
+		lastState = cmp.Or(r.lastLook(ctx), lastState, r.info) // more of them expire while this waits
+		passed := upToAckFloor(givenBack, lastState)
 		if len(passed) == 0 {
 			return
 		}
 		lost, err := r.recordForgotten(ctx, passed)
-		switch {
-		case err == nil && len(lost) == 0:
+		if err == nil {
+			if len(lost) > 0 {
+				r.logForgotten(lost)
+			}
 			return
-		case err == nil:
-			r.logForgotten(lost)
-			return
-		case ctx.Err() != nil:
+		}
+		if ctx.Err() != nil { // no time is left to find out, so all count as lost
 			r.logForgotten(sequencesOf(passed), "not_in_inbox_expired", err)
 			return
 		}
@@ -82,6 +80,12 @@ func (r *runner) reportForgotten(ctx context.Context, givenBack []*delivery, kno
 		r.Log.Warn("expired messages could not be recorded, and no events are consumed until they are", "reason", err, "pause", pause)
 		wait(ctx.Done(), pause)
 	}
+}
+
+// upToAckFloor returns the events that JetStream counts as acked, and does not deliver again.
+func upToAckFloor(events []*delivery, info *jetstream.ConsumerInfo) []*delivery {
+	aboveFloor := func(d *delivery) bool { return d.StreamSequence > info.AckFloor.Stream }
+	return slices.DeleteFunc(slices.Clone(events), aboveFloor)
 }
 
 // lastLook returns the consumer's state, or nil. It hardly delays a stop.
@@ -142,11 +146,7 @@ func spansOf(sequences []uint64, most int) (spans []span) {
 	for i := 1; i < len(sorted); i++ {
 		gaps[i] = sorted[i] - sorted[i-1]
 	}
-	// bridged is the widest gap inside a span. Each wider gap begins another span, so at most most-1 may be wider.
-	bridged := uint64(1)
-	if len(gaps) > most {
-		bridged = max(bridged, slices.Sorted(slices.Values(gaps))[len(gaps)-most])
-	}
+	bridged := widestToBridge(gaps, most)
 	for i, sequence := range sorted {
 		if i == 0 || gaps[i] > bridged {
 			spans = append(spans, span{first: sequence})
@@ -154,4 +154,14 @@ func spansOf(sequences []uint64, most int) (spans []span) {
 		spans[len(spans)-1].last = sequence
 	}
 	return spans
+}
+
+// widestToBridge returns the widest gap that must lie inside a span, if there are to be no more than most spans. Each
+// wider gap begins another span, so at most most-1 may be wider. Neighbours have a gap of 1, and always share a span.
+func widestToBridge(gaps []uint64, most int) uint64 {
+	if len(gaps) <= most {
+		return 1
+	}
+	ascending := slices.Sorted(slices.Values(gaps))
+	return max(1, ascending[len(gaps)-most])
 }

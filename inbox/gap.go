@@ -39,24 +39,26 @@ var errEarly = errors.New("the event waits for its predecessor")
 
 // checkNumber compares an event's number with the last one of its aggregate, and raises that number in last. It returns
 // nil if the event is to be handled, errEarly if it is to wait for a missing one, and a *GapError if OnGap refuses it.
-// The first event that this consumer gets of an aggregate, whose last number is then 0, may have any number.
+// The first event that this consumer gets of an aggregate may have any number.
 // Only on a shared consumer under GapWait does it first wait for its predecessors.
 func (r *runner) checkNumber(d *delivery, last map[string]int64) error {
 	if !d.numbered() {
 		return nil
 	}
-	before := last[d.AggregateID]
-	last[d.AggregateID] = max(before, d.Sequence)
-	if d.Sequence == before+1 {
+	previous := last[d.AggregateID]
+	last[d.AggregateID] = max(previous, d.Sequence)
+	if d.Sequence == previous+1 {
 		return nil
 	}
-	gap := &GapError{AggregateID: d.AggregateID, Sequence: d.Sequence, LastSequence: before}
-	switch {
-	case r.waits(d, gap):
+	gap := &GapError{AggregateID: d.AggregateID, Sequence: d.Sequence, LastSequence: previous}
+	if r.waits(d, gap) {
 		return errEarly
-	case before == 0, d.Header.Get(outbox.HeaderRepaired) != "": // a repair may send an event late
+	}
+	firstOfAggregate := previous == 0
+	if firstOfAggregate || d.Header.Get(outbox.HeaderRepaired) != "" { // a repair may send an event late
 		return nil
-	case r.OnGap != GapAccept:
+	}
+	if r.OnGap != GapAccept {
 		return gap
 	}
 	r.eventLog(d).Warn("the numbers of an aggregate's events are not one after the other", "reason", gap)

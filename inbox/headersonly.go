@@ -11,19 +11,19 @@ import (
 // consumer that would drop them unasked. The caller of Run has handed the consumer over as it is, which counts as
 // asking.
 func (s *service) checkHeadersOnly(info *jetstream.ConsumerInfo) (asked bool, err error) {
-	has := info.Config.HeadersOnly
-	switch {
-	// The program has called Run itself.
-	case s.served == nil && has:
-		s.Log.Warn("the JetStream consumer has headers_only, so the handler gets no payloads", "durable", info.Name)
+	dropsPayloads := info.Config.HeadersOnly
+	underServe := s.served != nil
+	if underServe && s.served.headersOnly { // set in ConfigureConsumer
 		return true, nil
-	// It has called Serve, and has set HeadersOnly in ConfigureConsumer.
-	case s.served != nil && s.served.headersOnly:
-		return true, nil
-	case has:
+	}
+	if !dropsPayloads {
+		return false, nil
+	}
+	if underServe {
 		return false, headersOnlyError(info.Stream, info.Name)
 	}
-	return false, nil
+	s.Log.Warn("the JetStream consumer has headers_only, so the handler gets no payloads", "durable", info.Name)
+	return true, nil
 }
 
 // lacksPayload reports whether JetStream has replaced the payload by its size. Anybody can turn that on while the

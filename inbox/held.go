@@ -108,36 +108,54 @@ type heldPage struct {
 // behind after. It skips an aggregate that has a lane in here, the census of this runner's lanes. The page ends early
 // with the queue whose payloads use up room, which is in bytes.
 func (r *runner) loadHeldPage(ctx context.Context, after string, here census, room int64) (page heldPage, err error) {
-	collect := func(rows pgx.Rows) (err error) {
-		page.events, err = pgx.AppendRows(page.events, rows, scanHeld)
-		return err
-	}
+	var due []string // the aggregates to load
 	opening := &pgx.Batch{}
-	loads := &pgx.Batch{} // filled while the result of opening is read
-	opening.Queue(heldFronts, r.Name, after, heldAggregates, heldPerQueue).Query(func(rows pgx.Rows) error {
-		var aggregate string
-		var dueBytes *int64 // of the payloads to load; nil: the queue is not due
-		tag, err := pgx.ForEachRow(rows, []any{&aggregate, &dueBytes}, func() error {
-			if room <= 0 { // the next page begins with this aggregate
-				return nil
-			}
-			page.last = aggregate
-			if dueBytes != nil && !here.has(aggregate) {
-				room -= *dueBytes
-				loads.Queue(heldLoad, r.Name, aggregate, heldPerQueue).Query(collect)
-			}
-			return nil
-		})
-		page.full = tag.RowsAffected() == heldAggregates || room <= 0
+	opening.Queue(heldFronts, r.Name, after, heldAggregates, heldPerQueue).Query(func(rows pgx.Rows) (err error) {
+		page, due, err = chooseQueues(rows, here, room)
 		return err
 	})
-	err = r.transact(ctx, opening, func(tx pgx.Tx) error {
-		if loads.Len() == 0 {
-			return nil
-		}
-		return tx.SendBatch(ctx, loads).Close()
+	err = r.transact(ctx, opening, func(tx pgx.Tx) (err error) {
+		page.events, err = r.loadQueues(ctx, tx, due)
+		return err
 	})
 	return page, err
+}
+
+// chooseQueues reads the rows of heldFronts. It returns the page, still without events, and the aggregates whose queues
+// are due and have no lane here, up to the one whose payloads use up room, which is in bytes.
+func chooseQueues(rows pgx.Rows, here census, room int64) (page heldPage, due []string, err error) {
+	var aggregate string
+	var dueBytes *int64 // of the payloads to load; nil: the queue is not due
+	tag, err := pgx.ForEachRow(rows, []any{&aggregate, &dueBytes}, func() error {
+		if room <= 0 { // this aggregate is left to the next page
+			return nil
+		}
+		page.last = aggregate
+		if dueBytes != nil && !here.has(aggregate) {
+			room -= *dueBytes
+			due = append(due, aggregate)
+		}
+		return nil
+	})
+	page.full = tag.RowsAffected() == heldAggregates || room <= 0
+	return page, due, err
+}
+
+// loadQueues loads the first events of these aggregates' queues in inbox_held, in one round trip.
+func (r *runner) loadQueues(ctx context.Context, tx pgx.Tx, aggregates []string) (events []*delivery, err error) {
+	if len(aggregates) == 0 {
+		return nil, nil
+	}
+	collect := func(rows pgx.Rows) (err error) {
+		events, err = pgx.AppendRows(events, rows, scanHeld)
+		return err
+	}
+	loads := &pgx.Batch{}
+	for _, aggregate := range aggregates {
+		loads.Queue(heldLoad, r.Name, aggregate, heldPerQueue).Query(collect)
+	}
+	err = tx.SendBatch(ctx, loads).Close()
+	return events, err
 }
 
 // scanHeld makes a delivery of a row of heldLoad. The column loads serves as the number of deliveries, so that a held

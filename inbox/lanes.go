@@ -70,14 +70,20 @@ func (l *lanes) insert(d *delivery) {
 		}
 		return
 	}
-	place := len(at.queue) // in the order of the stream, even if later messages came first
-	for place > at.taken && at.queue[place-1].rank() > d.rank() {
-		place--
-	}
-	at.queue = slices.Insert(at.queue, place, d)
+	at.queue = slices.Insert(at.queue, at.placeFor(d), d)
 	if len(at.queue) == 1 {
 		l.offer(at)
 	}
+}
+
+// placeFor returns the index at which a message belongs in the lane: in the order of the stream, even if later messages
+// came first, but behind those that a worker has.
+func (at *lane) placeFor(d *delivery) int {
+	place := len(at.queue)
+	for place > at.taken && at.queue[place-1].rank() > d.rank() {
+		place--
+	}
+	return place
 }
 
 // count adds to the size of the payloads. The caller holds the mutex.
@@ -195,15 +201,18 @@ func (l *lanes) resume(n int) int {
 	return l.pauses
 }
 
+// countPauses returns how many pauses have not been ended.
+func (l *lanes) countPauses() int { return l.resume(0) }
+
 // idle counts the messages that wait in the lanes and are not handed out to a worker. The bounds make the count
-// comparable with the NumAckPending of one ConsumerInfo: number is its Delivered.Consumer, and ackFloor its
+// comparable with the NumAckPending of one ConsumerInfo: lastDelivery is its Delivered.Consumer, and ackFloor its
 // AckFloor.Stream. Later deliveries do not count, and neither do messages that another process has acked since.
-func (l *lanes) idle(number, ackFloor uint64) (n int) {
+func (l *lanes) idle(lastDelivery, ackFloor uint64) (n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, at := range l.lanes {
 		for _, d := range at.queue[at.taken:] {
-			if d.number <= number && d.StreamSequence > ackFloor {
+			if d.number <= lastDelivery && d.StreamSequence > ackFloor {
 				n++
 			}
 		}

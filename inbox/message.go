@@ -56,7 +56,7 @@ type delivery struct {
 	handled    bool          // the last attempt called the handler; otherwise the event is a duplicate
 	discarded  bool          // instead, the last attempt found that it precedes the service's start
 	buried     bool          // its handler has committed and then failed, so it is in inbox_dead; see attempt.go
-	noteRead   bool          // its note in inbox_dead was looked for; see countEnds
+	noteRead   bool          // its note in inbox_dead was looked for; see adoptEnds
 	ends       int           // how many processes ended while they handled the event
 
 	waitingSince time.Time // for an event with a lower number; zero: it has never waited

@@ -97,10 +97,11 @@ func (u *unhandled) hopeless(m *Message, from *jetstream.ConsumerInfo, lastAttem
 	if !isNew(m, views) {
 		return true
 	}
-	if lastAttempt {
-		for name, view := range u.views {
-			u.views[name] = view.allAbandoned()
-		}
+	if !lastAttempt {
+		return false
 	}
-	return lastAttempt
+	for name, view := range u.views {
+		u.views[name] = view.allAbandoned()
+	}
+	return true
 }

@@ -59,7 +59,7 @@ const (
 // publisher that stores an event twice gives it a second message, whose age counts: add to OlderThan how long after the
 // first one it can come.
 func Prune(ctx context.Context, cfg PruneConfig) (deleted int64, err error) {
-	before, err := cfg.before(ctx)
+	before, err := cfg.cutOff(ctx)
 	if err != nil {
 		return 0, fmt.Errorf("prune the inbox of consumer %q: %w", cfg.Name, err)
 	}
@@ -124,45 +124,54 @@ func (cfg PruneConfig) delete(ctx context.Context, table string, before time.Tim
 	return deleted, nil
 }
 
-// before returns the cut-off of a prune: rows that were processed before it may be deleted. That is OlderThan ago, or
-// with NoReplay earlier, if an older message still has no ack. It returns ErrTooYoung if an event of that age could be
+// cutOff returns the time before which a row must have been processed to be deleted. That is OlderThan ago, or with
+// NoReplay earlier, if an older message still has no ack. It returns ErrTooYoung if an event of that age could be
 // delivered again.
-func (cfg PruneConfig) before(ctx context.Context) (before time.Time, err error) {
+func (cfg PruneConfig) cutOff(ctx context.Context) (time.Time, error) {
 	stream, err := cfg.Stream.Info(ctx)
 	if err != nil {
-		return before, fmt.Errorf("ask for the stream: %w", err)
+		return time.Time{}, fmt.Errorf("ask for the stream: %w", err)
 	}
 	consumer, err := cfg.Consumer.Info(ctx)
 	if err != nil {
-		return before, fmt.Errorf("ask for the consumer: %w", err)
+		return time.Time{}, fmt.Errorf("ask for the consumer: %w", err)
 	}
 	if consumer.Stream != stream.Config.Name {
-		return before, fmt.Errorf("the consumer is of stream %q, not of %q: %w", consumer.Stream, stream.Config.Name, ErrOtherStream)
+		return time.Time{}, fmt.Errorf("the consumer is of stream %q, not of %q: %w", consumer.Stream, stream.Config.Name, ErrOtherStream)
 	}
-	again := stream.Config.MaxAge // for how long a processed event can be delivered again
-	cause := "the stream keeps its messages for"
-	if cfg.NoReplay {
-		again = consumer.Config.AckWait
-		cause = "the consumer gets an event again after"
-	} else if again == 0 {
-		return before, fmt.Errorf("stream %q keeps its messages without a max age, and a consumer that is created anew gets them all: "+
-			"give the stream a max age, or set NoReplay: %w", stream.Config.Name, ErrTooYoung)
+	if err := cfg.checkOlderThan(stream.Config, consumer.Config); err != nil {
+		return time.Time{}, err
 	}
-	if least := again + pruneMargin; cfg.OlderThan < least {
-		return before, fmt.Errorf("%s %s, so OlderThan must be at least %s, not %s: %w", cause, again, least, cfg.OlderThan, ErrTooYoung)
-	}
-	before = time.Now().Add(-cfg.OlderThan)
+	byAge := time.Now().Add(-cfg.OlderThan)
 	if !cfg.NoReplay { // every message in the stream is younger than that
-		return before, nil
+		return byAge, nil
 	}
-	unacked, err := cfg.oldestUnacked(ctx, consumer)
+	byAcks, err := cfg.oldestUnacked(ctx, consumer)
 	if err != nil {
-		return before, err
+		return time.Time{}, err
 	}
-	if unacked.Before(before) {
-		return unacked, nil
+	if byAcks.Before(byAge) {
+		return byAcks, nil
 	}
-	return before, nil
+	return byAge, nil
+}
+
+// checkOlderThan returns ErrTooYoung if an event that was processed OlderThan ago could be delivered again.
+func (cfg PruneConfig) checkOlderThan(stream jetstream.StreamConfig, consumer jetstream.ConsumerConfig) error {
+	outlast := func(cause string, period time.Duration) error {
+		if least := period + pruneMargin; cfg.OlderThan < least {
+			return fmt.Errorf("%s %s, so OlderThan must be at least %s, not %s: %w", cause, period, least, cfg.OlderThan, ErrTooYoung)
+		}
+		return nil
+	}
+	if cfg.NoReplay {
+		return outlast("the consumer gets an event again after", consumer.AckWait)
+	}
+	if stream.MaxAge == 0 {
+		return fmt.Errorf("stream %q keeps its messages without a max age, and a consumer that is created anew gets them all: "+
+			"give the stream a max age, or set NoReplay: %w", stream.Name, ErrTooYoung)
+	}
+	return outlast("the stream keeps its messages for", stream.MaxAge)
 }
 
 // oldestUnacked returns when the oldest message without an ack was stored, less the margin; the present time if there

@@ -4,6 +4,8 @@ import (
 	"context"
 	"math"
 	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
 )
 
 // missedDelivery notes that an event was delivered and did not arrive: it went to a process that has died or was
@@ -29,7 +31,7 @@ func (r *runner) resumeWhenComplete(ctx context.Context, ackWait time.Duration) 
 		}
 		// Each missed delivery adds a pause. A wait ends only the pauses that were there at its start, so a delivery
 		// that is missed meanwhile gets another wait.
-		pauses := r.lanes.resume(0) // ends none, and counts them
+		pauses := r.lanes.countPauses()
 		for pauses > 0 {
 			r.awaitUnacked(ctx, 2*ackWait)
 			if ctx.Err() != nil {
@@ -45,20 +47,18 @@ func (r *runner) resumeWhenComplete(ctx context.Context, ackWait time.Duration) 
 // could not have received the events in that time.
 func (r *runner) awaitUnacked(ctx context.Context, limit time.Duration) {
 	pauses := newPauses(serverFirstPause, time.Second)
-	fewest := math.MaxInt // missing events so far; each new low restarts the wait
+	fewestMissing := math.MaxInt // each new low restarts the wait
 	waited := time.Duration(0)
-	for first := true; ; first = false {
+	for firstRound := true; ; firstRound = false {
 		info, err := r.Consumer.Info(ctx)
 		pause := pauses.NextBackOff()
-		// The lanes are counted after the answer: an event that is acked in between is missing in the count and not in
-		// the answer, so the runner waits longer. Neither has the events that are delivered after the answer.
 		if err == nil {
-			missing := info.NumAckPending - r.lanes.idle(info.Delivered.Consumer, info.AckFloor.Stream)
+			missing := r.countMissing(info)
 			switch {
 			case missing <= 0:
 				return
-			case missing < fewest || !r.isPinnedIn(info): // without the pin they go to another process
-				fewest = min(fewest, missing)
+			case missing < fewestMissing || !r.isPinnedIn(info): // without the pin they go to another process
+				fewestMissing = min(fewestMissing, missing)
 				waited = 0
 			case waited > limit:
 				r.Log.Warn("events that another process got are still not done: the events that follow are handled now", "waited", limit)
@@ -66,11 +66,19 @@ func (r *runner) awaitUnacked(ctx context.Context, limit time.Duration) {
 			}
 			waited += pause
 		}
-		if first {
+		if firstRound {
 			r.Log.Info("waiting for events that were delivered earlier and are not done", "at_most", limit)
 		}
 		if !wait(ctx.Done(), pause) {
 			return
 		}
 	}
+}
+
+// countMissing returns how many of the events that have no ack according to info do not wait in the lanes.
+//
+// The lanes are counted after JetStream's answer, so an event that is acked in between seems to be missing, and the
+// runner waits longer. Events that are delivered after the answer count on neither side.
+func (r *runner) countMissing(info *jetstream.ConsumerInfo) int {
+	return info.NumAckPending - r.lanes.idle(info.Delivered.Consumer, info.AckFloor.Stream)
 }

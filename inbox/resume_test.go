@@ -35,7 +35,7 @@ func TestEndOfASessionDoesNotResume(t *testing.T) {
 	}()
 	log.wait(t, "delivered earlier and are not done")
 	end()
-	if <-ended; r.lanes.resume(0) == 0 {
+	if <-ended; r.lanes.countPauses() == 0 {
 		t.Error("the lanes were resumed")
 	}
 }

@@ -126,18 +126,10 @@ func (s *service) serveRetries(ctx context.Context) {
 }
 
 // retryPage reads the first retry requests from inbox_dead and serves them in turn. It reports whether to look for more
-// at once. If a retry is slow, it leaves that running, adds its lane to r.slow, and returns: the next page omits that
-// lane. It also deletes the crash notes of events that have been processed since.
+// at once. If a retry is slow, it leaves that running and returns: the next page omits that lane.
 func (r *retrier) retryPage(ctx context.Context) bool {
-	var requests []request
-	opening := &pgx.Batch{}
-	opening.Queue(staleNotesDelete, r.Name)
-	slowLanes := slices.AppendSeq([]string{}, maps.Keys(r.slow)) // nil would be NULL, and match no request
-	opening.Queue(retryAsked, r.Name, slowLanes).Query(func(rows pgx.Rows) (err error) {
-		requests, err = pgx.CollectRows(rows, pgx.RowToStructByPos[request])
-		return err
-	})
-	if r.transact(ctx, opening, nil) != nil {
+	requests, err := r.readRequests(ctx)
+	if err != nil {
 		return false // the workers tell of a database that is unreachable
 	}
 	for _, asked := range requests {
@@ -149,21 +141,40 @@ func (r *retrier) retryPage(ctx context.Context) bool {
 				return false
 			}
 		case <-time.After(retryPatience):
-			r.Log.Debug("a retry is slow, going on with other aggregates", "event_id", asked.ID)
-			r.slow[asked.Lane] = true
-			go func() {
-				<-served
-				r.finished <- asked.Lane
-			}()
+			r.leaveRunning(asked, served)
 			return true
 		}
 	}
 	return len(requests) > 0
 }
 
+// readRequests returns the first retry requests, without those of the lanes in r.slow. It also deletes the crash notes
+// of events that have been processed since.
+func (r *retrier) readRequests(ctx context.Context) (requests []request, err error) {
+	statements := &pgx.Batch{}
+	statements.Queue(staleNotesDelete, r.Name)
+	slowLanes := slices.AppendSeq([]string{}, maps.Keys(r.slow)) // nil would be NULL, and match no request
+	statements.Queue(retryAsked, r.Name, slowLanes).Query(func(rows pgx.Rows) (err error) {
+		requests, err = pgx.CollectRows(rows, pgx.RowToStructByPos[request])
+		return err
+	})
+	err = r.transact(ctx, statements, nil)
+	return requests, err
+}
+
+// leaveRunning adds the lane of a slow retry to r.slow, and sends it to r.finished when served has the retry's result.
+func (r *retrier) leaveRunning(asked request, served <-chan bool) {
+	r.Log.Debug("a retry is slow, going on with other aggregates", "event_id", asked.ID)
+	r.slow[asked.Lane] = true
+	go func() {
+		<-served
+		r.finished <- asked.Lane
+	}()
+}
+
 // retryOne handles a dead event once more, as requested, and reports whether to go on with the next request. It first
 // removes the request in a transaction of its own, so that an event which ends the process does not end the next one
-// too. If the retry is interrupted through no fault of the event, it puts the request back.
+// too.
 func (r *runner) retryOne(ctx context.Context, asked request) bool {
 	id := asked.ID
 	if !r.takeSlot() {
@@ -187,19 +198,28 @@ func (r *runner) retryOne(ctx context.Context, asked request) bool {
 		defer r.warnIfSlow(&delivery{Message: Message{ID: id}}).Stop()
 		err = r.handleDead(ctx, d)
 	}
-	switch {
-	case err == nil && d.handled:
+	return r.finishRetry(ctx, id, d, err, began)
+}
+
+// finishRetry reports the outcome of the retry of the dead event id, which has returned err. If the retry was
+// interrupted through no fault of the event, it puts the request back, and the next requests are not to be served now.
+func (r *runner) finishRetry(ctx context.Context, id string, d *delivery, err error, began time.Time) (goOn bool) {
+	if err == nil && d.handled {
 		r.Observe(d.Message, Handled)
 		r.Log.Info("a dead event was handled after all", "event_id", id)
-	case err == nil, errors.Is(err, ErrNotDead) && !d.handled: // somebody else has handled it
-	case !d.buried && r.retryWasInterrupted(ctx, d, err, began):
+		return true
+	}
+	doneByOthers := !d.handled && (err == nil || errors.Is(err, ErrNotDead))
+	if doneByOthers {
+		return true
+	}
+	if !d.buried && r.retryWasInterrupted(ctx, d, err, began) {
 		r.restoreRequest(ctx, id)
 		return false
-	default:
-		r.Observe(d.Message, Failed)
-		r.repeatedLog().Error("a dead event failed once more", "event_id", id, "reason", err)
-		_, _ = r.updateDead(ctx, retryFailed, id, reasonText(err)) // it stays dead in any case
 	}
+	r.Observe(d.Message, Failed)
+	r.repeatedLog().Error("a dead event failed once more", "event_id", id, "reason", err)
+	_, _ = r.updateDead(ctx, retryFailed, id, reasonText(err)) // it stays dead in any case
 	return true
 }
 

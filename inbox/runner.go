@@ -90,7 +90,7 @@ func (r *runner) session(outer context.Context, from source) error {
 	if err != nil {
 		return fmt.Errorf("consume: %w", err)
 	}
-	finished := r.startWorkers(outer)
+	workersDone := r.startWorkers(outer)
 	ctx, end := context.WithCancelCause(outer)
 	var helpers sync.WaitGroup
 	helpers.Go(func() { end(r.extendAcks(ctx, r.info.Config.AckWait/3)) })
@@ -102,12 +102,12 @@ func (r *runner) session(outer context.Context, from source) error {
 	// The events that no worker has go back now.
 	idle := append(r.stopWorkers(), drain(messages)...)
 	giveBack(idle)
-	r.handOver(ctx, finished)
+	r.handOver(ctx, workersDone)
 	helpers.Wait()
 
 	// Those that the workers leave undone go back when the last handler has returned, which may be after this session.
 	r.handlers.Go(func() {
-		<-finished
+		<-workersDone
 		unfinished := r.lanes.all()
 		giveBack(unfinished)
 		r.reportForgotten(outer, unfinished, expiry.seen.last)
@@ -166,7 +166,7 @@ func (r *runner) isPinnedIn(info *jetstream.ConsumerInfo) bool {
 // read puts the deliveries into the lanes, until ctx ends or the session cannot go on: the pin is lost, the consumer or
 // the connection is gone, or the lanes overflow. On the way it pauses the lanes after a delivery that it has missed,
 // and checks whether messages that JetStream has skipped have expired. at is the consumer's position before the
-// session. A message that was stripped of its payload is an error, unless headersOnly is set.
+// session, and headersOnly allows messages without their payloads.
 func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext, at position, headersOnly bool) error {
 	pauses := newPauses(serverFirstPause, serverMaxPause)
 	untilEnd := jetstream.NextContext(ctx)
@@ -189,22 +189,12 @@ func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext, a
 			continue
 		}
 		pauses.Reset()
-		d, err := receive(msg)
+		d, err := r.accept(msg, headersOnly)
 		if err != nil {
-			return fmt.Errorf("consume: %w", err)
+			return err
 		}
-		if !r.acceptPin(d) {
-			_ = msg.Nak()
-			return errReplaced
-		}
-		if d.lacksPayload() && !headersOnly {
-			_ = msg.Nak()
-			return headersOnlyError(d.Stream, r.info.Name)
-		}
-		// receive counts each earlier delivery as a failed attempt, but a delivery may also have gone to a process that
-		// ended without trying. So the event keeps at least two attempts here, if Attempts allows two.
-		d.attempts = max(0, min(d.attempts, r.Attempts-2))
-		if d.number > lastNumber+1 && r.pinned {
+		missedSome := d.number > lastNumber+1
+		if missedSome && r.pinned {
 			r.missedDelivery()
 		}
 		lastNumber = d.number
@@ -217,6 +207,27 @@ func (r *runner) read(ctx context.Context, messages jetstream.MessagesContext, a
 			return err
 		}
 	}
+}
+
+// accept makes a delivery of a message. It gives the message back and returns an error if the runner has lost the pin,
+// or if the message was stripped of its payload and headersOnly is not set.
+func (r *runner) accept(msg jetstream.Msg, headersOnly bool) (*delivery, error) {
+	d, err := receive(msg)
+	if err != nil {
+		return nil, fmt.Errorf("consume: %w", err)
+	}
+	if !r.acceptPin(d) {
+		_ = msg.Nak()
+		return nil, errReplaced
+	}
+	if d.lacksPayload() && !headersOnly {
+		_ = msg.Nak()
+		return nil, headersOnlyError(d.Stream, r.info.Name)
+	}
+	// receive counts each earlier delivery as a failed attempt, but a delivery may also have gone to a process that
+	// ended without trying. So the event keeps at least two attempts here, if Attempts allows two.
+	d.attempts = max(0, min(d.attempts, r.Attempts-2))
+	return d, nil
 }
 
 // endsDeliveries reports whether waiting for the next message is of no use after this error.
@@ -287,11 +298,8 @@ func newPauses(first, most time.Duration) *backoff.ExponentialBackOff {
 	return b
 }
 
-// extendAcks extends the ack deadlines of all events that are here, so that JetStream does not deliver them again.
-//
-// If JetStream serves another process by now, that process waits for these events before it handles those that follow,
-// and an extension would keep it waiting. So extendAcks checks the pin first. If the pin is lost, it returns
-// errReplaced, which ends the session and gives the events back.
+// extendAcks keeps extending the ack deadlines of all events that are here, so that JetStream does not deliver them
+// again. It returns nil when ctx ends, or errReplaced if the pin is lost, which ends the session.
 func (r *runner) extendAcks(ctx context.Context, every time.Duration) error {
 	tick := time.NewTicker(max(every/2, time.Millisecond)) // an AckWait without a unit would give 0
 	defer tick.Stop()
@@ -301,27 +309,37 @@ func (r *runner) extendAcks(ctx context.Context, every time.Duration) error {
 			return nil
 		case <-tick.C:
 		}
-		now := time.Now()
-		// Most events are done before they need an extension.
-		old := slices.DeleteFunc(r.lanes.all(), func(d *delivery) bool { return now.Sub(d.extended) < every })
-		if len(old) == 0 {
-			continue
-		}
-		if r.pinned {
-			holds, err := r.holdsPin(ctx)
-			if err != nil {
-				// An extension would not arrive either: the events are delivered again, and have no second effect.
-				continue
-			}
-			if !holds {
-				return errReplaced
-			}
-		}
-		for _, d := range old {
-			d.extended = now
-			_ = d.msg.InProgress()
+		if err := r.extendOlder(ctx, every); err != nil {
+			return err
 		}
 	}
+}
+
+// extendOlder extends the ack deadlines of the events that were delivered or last extended at least age ago.
+//
+// If JetStream serves another process by now, that process waits for these events before it handles those that follow,
+// and an extension would keep it waiting. So extendOlder checks the pin first, and returns errReplaced if it is lost.
+func (r *runner) extendOlder(ctx context.Context, age time.Duration) error {
+	now := time.Now()
+	old := slices.DeleteFunc(r.lanes.all(), func(d *delivery) bool { return now.Sub(d.extended) < age })
+	if len(old) == 0 { // most events are done before they need an extension
+		return nil
+	}
+	if r.pinned {
+		holds, err := r.holdsPin(ctx)
+		if err != nil {
+			// An extension would not arrive either: the events are delivered again, and have no second effect.
+			return nil
+		}
+		if !holds {
+			return errReplaced
+		}
+	}
+	for _, d := range old {
+		d.extended = now
+		_ = d.msg.InProgress()
+	}
+	return nil
 }
 
 // wait reports false if ending was closed before d had passed.

@@ -104,18 +104,10 @@ func (s Service) serve(ctx context.Context, fail func(error)) error {
 		defer pool.Close()
 		cfg.DB = pool
 	}
-	ownDB := restoringDB{db: cfg.DB} // for Serve's own work, on connections that handlers have used
-	err = untilUp(ctx, log, "PostgreSQL", databaseDown, func() (err error) {
-		if err := ensureTables(ctx, cfg.DB, log); err != nil {
-			return err
-		}
-		ownDB.settings, err = readSettings(ctx, cfg.DB)
-		return err
-	})
+	ownDB, err := prepareDatabase(ctx, cfg.DB, log)
 	if err != nil {
 		return err
 	}
-	warnIfExposed(ctx, cfg.DB, log)
 	var natsErrors repeats // a missing permission causes one for each ack
 	defer natsErrors.flush()
 	var nc *nats.Conn
@@ -128,34 +120,60 @@ func (s Service) serve(ctx context.Context, fail func(error)) error {
 	}
 	defer nc.Close()
 	return untilUp(ctx, log, "JetStream", brokerDown, func() error {
-		stream, err := s.openStream(ctx, nc, log)
-		if err != nil {
-			return withRefusal(nc, err)
-		}
-		if err := s.checkCreation(ctx, stream, wanted); err != nil {
-			return withRefusal(nc, err)
-		}
-		start, err := s.decideStart(ctx, cfg.DB, stream.CachedInfo(), wanted[0].DeliverPolicy, log)
-		if err != nil {
+		return s.runOnStream(ctx, nc, cfg, ownDB, wanted, partitioned, log)
+	})
+}
+
+// prepareDatabase ensures the inbox's tables, waiting for a server that is down, and warns if other roles can reach
+// them. It returns db for Serve's own work, with the present search_path and role, which a handler may change later.
+func prepareDatabase(ctx context.Context, db DB, log *slog.Logger) (restoringDB, error) {
+	ownDB := restoringDB{db: db}
+	err := untilUp(ctx, log, "PostgreSQL", databaseDown, func() (err error) {
+		if err := ensureTables(ctx, db, log); err != nil {
 			return err
 		}
-		consumers, err := ensureConsumers(ctx, stream, wanted, start, log)
-		if err != nil {
-			return withRefusal(nc, err)
-		}
-		fromServe := &served{headersOnly: wanted[0].HeadersOnly, historyEnd: start.historyEnd(stream.CachedInfo())}
-		cfg := s.withHandler(cfg, log)
-		cfg.Stream = stream
-		if partitioned {
-			cfg.Partitions = consumers
-		} else {
-			cfg.Consumer = consumers[0]
-		}
-		prune := PruneConfig{
-			DB: ownDB, Name: s.Name, Stream: stream, Consumer: consumers[0], OlderThan: s.PruneOlderThan,
-		}
-		return withRefusal(nc, runAndPrune(ctx, cfg, fromServe, prune, log))
+		ownDB.settings, err = readSettings(ctx, db)
+		return err
 	})
+	if err != nil {
+		return restoringDB{}, err
+	}
+	warnIfExposed(ctx, db, log)
+	return ownDB, nil
+}
+
+// runOnStream opens the stream, ensures the wanted JetStream consumers, and runs the service on them. Pruning uses
+// ownDB.
+func (s Service) runOnStream(
+	ctx context.Context, nc *nats.Conn, cfg Config, ownDB DB, wanted []jetstream.ConsumerConfig, partitioned bool,
+	log *slog.Logger,
+) error {
+	stream, err := s.openStream(ctx, nc, log)
+	if err != nil {
+		return withRefusal(nc, err)
+	}
+	if err := s.checkCreation(ctx, stream, wanted); err != nil {
+		return withRefusal(nc, err)
+	}
+	start, err := s.decideStart(ctx, cfg.DB, stream.CachedInfo(), wanted[0].DeliverPolicy, log)
+	if err != nil {
+		return err
+	}
+	consumers, err := ensureConsumers(ctx, stream, wanted, start, log)
+	if err != nil {
+		return withRefusal(nc, err)
+	}
+
+	fromServe := &served{headersOnly: wanted[0].HeadersOnly, historyEnd: start.historyEnd(stream.CachedInfo())}
+	cfg = s.withHandler(cfg, log)
+	cfg.Stream = stream
+	if partitioned {
+		cfg.Partitions = consumers
+	} else {
+		cfg.Consumer = consumers[0]
+	}
+	prune := PruneConfig{DB: ownDB, Name: s.Name, Stream: stream, Consumer: consumers[0], OlderThan: s.PruneOlderThan}
+	return withRefusal(nc, runAndPrune(ctx, cfg, fromServe, prune, log))
 }
 
 // runConfig returns the configuration of Run, without the connections and Handlers.

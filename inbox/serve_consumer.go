@@ -21,33 +21,42 @@ func (s Service) consumerConfigs() (wanted []jetstream.ConsumerConfig, partition
 	if s.ConfigureConsumer != nil {
 		s.ConfigureConsumer(&base)
 	}
-	switch {
-	case len(filterOf(base)) > 0:
+	if len(filterOf(base)) > 0 {
 		return nil, false, configError("ConfigureConsumer sets a filter: use Handlers or Subjects")
-	case slices.Contains(subjects, ""):
+	}
+	if slices.Contains(subjects, "") {
 		return nil, false, configError("one of Subjects is empty")
-	case !slices.ContainsFunc(subjects, func(subject string) bool { return strings.Contains(subject, "{") }):
+	}
+	hasPlaceholder := func(subject string) bool { return strings.Contains(subject, "{") }
+	if !slices.ContainsFunc(subjects, hasPlaceholder) {
 		return []jetstream.ConsumerConfig{withFilter(base, union(nil, subjects))}, false, nil
 	}
 	if s.Config.Shared {
 		return nil, true, errSharedOrder
 	}
-	// The consumer of a partition gets that partition's filter of every subject.
+	wanted, err = mergedPartitionConfigs(base, subjects)
+	return wanted, true, err
+}
+
+// mergedPartitionConfigs returns a copy of base for each partition, with that partition's filter of every subject.
+func mergedPartitionConfigs(base jetstream.ConsumerConfig, subjects []string) ([]jetstream.ConsumerConfig, error) {
+	var merged []jetstream.ConsumerConfig
 	for _, subject := range subjects {
 		parts, err := partitionConfigs(base, subject)
-		switch {
-		case err != nil:
-			return nil, true, err
-		case wanted == nil:
-			wanted = parts
-		case len(parts) != len(wanted):
-			return nil, true, configError("the subjects have different numbers of partitions")
+		if err != nil {
+			return nil, err
+		}
+		if merged == nil { // the first subject
+			merged = parts
+		}
+		if len(parts) != len(merged) {
+			return nil, configError("the subjects have different numbers of partitions")
 		}
 		for i, part := range parts {
-			wanted[i] = withFilter(wanted[i], union(filterOf(wanted[i]), filterOf(part)))
+			merged[i] = withFilter(merged[i], union(filterOf(merged[i]), filterOf(part)))
 		}
 	}
-	return wanted, true, nil
+	return merged, nil
 }
 
 // openStream returns the service's stream, if that can have its subjects.

@@ -31,10 +31,8 @@ const (
 	tablesPrepare = `SELECT set_config('lock_timeout', '1s', true), set_config('search_path', $1, true)`
 )
 
-// openPool returns the pool for DatabaseURL, without waiting for a connection. It has room for all workers, short
-// timeouts, and connects only to a host that accepts writes. The URL can enlarge the pool, and set other timeouts or
-// another kind of host; but connect_timeout=0 and target_session_attrs=any count as not set. ConfigurePool can override
-// each of these. The pool calls fail if PostgreSQL has refused every login for a minute.
+// openPool returns the pool for DatabaseURL, without waiting for a connection. ConfigurePool can override its defaults.
+// The pool calls fail if PostgreSQL has refused every login for a minute.
 func (s Service) openPool(ctx context.Context, fail func(error)) (*pgxpool.Pool, error) {
 	config, err := pgxpool.ParseConfig(s.DatabaseURL)
 	if err != nil {
@@ -42,17 +40,8 @@ func (s Service) openPool(ctx context.Context, fail func(error)) (*pgxpool.Pool,
 	}
 	s.Config.Name = s.Name
 	cfg := s.Config.withDefaults()
-	config.MaxConns = max(config.MaxConns, int32(cfg.Concurrency)+extraConnections)
-	config.PingTimeout = cmp.Or(config.PingTimeout, pingTimeout)
-	conn := config.ConnConfig
-	if conn.ConnectTimeout == 0 { // connect_timeout sets both
-		conn.ConnectTimeout = connectTimeout
-		conn.DialFunc = (&net.Dialer{Timeout: connectTimeout}).DialContext
-	}
-	if conn.ValidateConnect == nil {
-		conn.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsReadWrite
-	}
-	files := newCredentials(conn, cfg.Log)
+	setPoolDefaults(config, cfg.Concurrency)
+	files := newCredentials(config.ConnConfig, cfg.Log)
 	if s.ConfigurePool != nil {
 		s.ConfigurePool(config)
 	}
@@ -71,6 +60,22 @@ func (s Service) openPool(ctx context.Context, fail func(error)) (*pgxpool.Pool,
 	}
 	opened.Store(pool)
 	return pool, nil
+}
+
+// setPoolDefaults gives a pool room for all workers and short timeouts, and has it connect only to a host that accepts
+// writes. The URL can enlarge the pool, and set other timeouts or another kind of host; but connect_timeout=0 and
+// target_session_attrs=any count as not set.
+func setPoolDefaults(config *pgxpool.Config, workers int) {
+	config.MaxConns = max(config.MaxConns, int32(workers)+extraConnections)
+	config.PingTimeout = cmp.Or(config.PingTimeout, pingTimeout)
+	conn := config.ConnConfig
+	if conn.ConnectTimeout == 0 { // connect_timeout sets both
+		conn.ConnectTimeout = connectTimeout
+		conn.DialFunc = (&net.Dialer{Timeout: connectTimeout}).DialContext
+	}
+	if conn.ValidateConnect == nil {
+		conn.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsReadWrite
+	}
 }
 
 // prepareLogins makes the pool prepare each new connection: it rereads password and CA, has a refused login reported to
@@ -121,16 +126,40 @@ func ensureTables(ctx context.Context, db DB, log *slog.Logger) error {
 	const patience = time.Minute // for a list of silent hosts
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	var hasFirstTable, upToDate bool
-	err := pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
+	hadFirstTable, wereUpToDate, err := createMissingTables(ctx, db)
+	if err == nil {
+		if !wereUpToDate {
+			log.Info("created the inbox's tables")
+		}
+		return nil
+	}
+	if errors.As(err, new(*pgconn.ConnectError)) { // its SQLSTATE is about the login, not about the tables
+		return err
+	}
+	const notAllowed, noSchema = "42501", "3F000"
+	code := sqlState(err)
+	if refusedByServer := code != ""; refusedByServer && hadFirstTable {
+		log.Warn("some of the inbox's tables are missing and could not be created: relay outbox ddl --inbox prints them", "reason", err)
+		return nil
+	}
+	if code == notAllowed || code == noSchema {
+		return fmt.Errorf("%w: %w", ErrTables, err)
+	}
+	return err
+}
+
+// createMissingTables runs DDL unless the tables are up to date. It returns what it has found before, also if DDL
+// fails. The first table is processed_events.
+func createMissingTables(ctx context.Context, db DB) (hadFirstTable, wereUpToDate bool, err error) {
+	err = pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
 		var schema string
 		row := tx.QueryRow(ctx, tablesState, pgx.QueryExecModeSimpleProtocol)
-		if err := row.Scan(&hasFirstTable, &upToDate, &schema); err != nil || upToDate {
+		if err := row.Scan(&hadFirstTable, &wereUpToDate, &schema); err != nil || wereUpToDate {
 			return err
 		}
 		// DDL must run in the schema of the tables that exist. In an earlier schema of the search_path it would create
 		// an empty processed_events, which would hide the real one.
-		if hasFirstTable {
+		if hadFirstTable {
 			if _, err := tx.Exec(ctx, tablesPrepare, pgx.QueryExecModeSimpleProtocol, schema); err != nil {
 				return err
 			}
@@ -138,16 +167,5 @@ func ensureTables(ctx context.Context, db DB, log *slog.Logger) error {
 		_, err := tx.Exec(ctx, DDL())
 		return err
 	})
-	const notAllowed, noSchema = "42501", "3F000"
-	switch code := sqlState(err); {
-	case err == nil && !upToDate:
-		log.Info("created the inbox's tables")
-	case errors.As(err, new(*pgconn.ConnectError)): // its SQLSTATE is about the login, not about the tables
-	case code != "" && hasFirstTable:
-		log.Warn("some of the inbox's tables are missing and could not be created: relay outbox ddl --inbox prints them", "reason", err)
-		return nil
-	case code == notAllowed, code == noSchema:
-		return fmt.Errorf("%w: %w", ErrTables, err)
-	}
-	return err
+	return hadFirstTable, wereUpToDate, err
 }

@@ -59,9 +59,9 @@ func (s *silentHosts) watch(conn *pgx.ConnConfig) {
 		ctx, cancel := context.WithTimeout(ctx, limit)
 		deadline, _ := ctx.Deadline()
 		socket, err := dial(ctx, network, address)
-		ended := func() {
+		noteIfSilent := func() {
 			cancel()
-			if time.Now().Before(deadline) {
+			if endedInTime := time.Now().Before(deadline); endedInTime {
 				return
 			}
 			s.note(address, deadline)
@@ -70,10 +70,10 @@ func (s *silentHosts) watch(conn *pgx.ConnConfig) {
 			}
 		}
 		if err != nil {
-			ended()
+			noteIfSilent()
 			return nil, err
 		}
-		context.AfterFunc(ctx, ended)
+		context.AfterFunc(ctx, noteIfSilent)
 		return socket, nil
 	}
 }
@@ -86,25 +86,8 @@ func (s silences) postpone(ctx context.Context, conn *pgx.ConnConfig) {
 	}
 	hosts := attempts(conn)
 	lookup := conn.LookupFunc
-	resolved := map[string][]string{}
-	silent := map[*pgconn.FallbackConfig]time.Time{}
-	for _, host := range hosts {
-		network, path := pgconn.NetworkAddress(host.Host, host.Port)
-		if network == "unix" {
-			silent[host] = s[path]
-			continue
-		}
-		if _, asked := resolved[host.Host]; !asked {
-			resolved[host.Host], _ = lookup(ctx, host.Host) // pgx asks again, and reports the error
-		}
-		if ips := resolved[host.Host]; len(ips) > 0 {
-			bySilence := func(a, b string) int { return s.of(a, host.Port).Compare(s.of(b, host.Port)) }
-			ips = slices.SortedStableFunc(slices.Values(ips), bySilence)
-			resolved[host.Host] = ips
-			silent[host] = s.of(ips[0], host.Port) // a host ranks by its best address
-		}
-	}
-	slices.SortStableFunc(hosts, func(a, b *pgconn.FallbackConfig) int { return silent[a].Compare(silent[b]) })
+	resolved, silentAt := s.resolve(ctx, hosts, lookup)
+	slices.SortStableFunc(hosts, func(a, b *pgconn.FallbackConfig) int { return silentAt[a].Compare(silentAt[b]) })
 	conn.Host = hosts[0].Host
 	conn.Port = hosts[0].Port
 	conn.TLSConfig = hosts[0].TLSConfig
@@ -115,6 +98,32 @@ func (s silences) postpone(ctx context.Context, conn *pgx.ConnConfig) {
 		}
 		return lookup(ctx, host)
 	}
+}
+
+// resolve returns the addresses of each host name, with the silent ones last, and when the best address of each host
+// was last silent. That time is zero if it was not, or if the name cannot be resolved.
+func (s silences) resolve(
+	ctx context.Context, hosts []*pgconn.FallbackConfig, lookup pgconn.LookupFunc,
+) (resolved map[string][]string, silentAt map[*pgconn.FallbackConfig]time.Time) {
+	resolved = map[string][]string{}
+	silentAt = map[*pgconn.FallbackConfig]time.Time{}
+	for _, host := range hosts {
+		network, path := pgconn.NetworkAddress(host.Host, host.Port)
+		if network == "unix" {
+			silentAt[host] = s[path]
+			continue
+		}
+		if _, asked := resolved[host.Host]; !asked {
+			resolved[host.Host], _ = lookup(ctx, host.Host) // pgx asks again, and reports the error
+		}
+		if ips := resolved[host.Host]; len(ips) > 0 {
+			bySilence := func(a, b string) int { return s.of(a, host.Port).Compare(s.of(b, host.Port)) }
+			ips = slices.SortedStableFunc(slices.Values(ips), bySilence)
+			resolved[host.Host] = ips
+			silentAt[host] = s.of(ips[0], host.Port)
+		}
+	}
+	return resolved, silentAt
 }
 
 // of takes a result of a LookupFunc, which may have a port of its own. It returns the zero time for an address that was

@@ -47,21 +47,19 @@ func runAndPrune(ctx context.Context, cfg Config, served *served, prune PruneCon
 
 // keepPruning prunes at once and then periodically, until ctx ends.
 func keepPruning(ctx context.Context, cfg PruneConfig, log *slog.Logger) {
-	for pause := time.Duration(0); wait(ctx.Done(), pause); {
-		attempt := pruneIfDue
-		// A prune that has failed may have raised the horizon, so that pruneIfDue would skip the next one.
-		lastFailed := pause == pruneAgainAfter
-		if lastFailed {
-			attempt = Prune
+	var pause time.Duration
+	prune := pruneIfDue
+	for wait(ctx.Done(), pause) {
+		deleted, err := pruneIfSafe(ctx, cfg, prune)
+		if err != nil && !errors.Is(err, context.Canceled) {
+			pause = pruneAgainAfter
+			prune = Prune // the failed prune may have raised the horizon, so that pruneIfDue would skip the next one
+			log.Warn("processed_events was not pruned, trying again", "reason", err, "pause", pause)
+			continue
 		}
 		pause = pruneEvery
-		deleted, err := pruneIfSafe(ctx, cfg, attempt)
-		switch {
-		case errors.Is(err, context.Canceled):
-		case err != nil:
-			pause = pruneAgainAfter
-			log.Warn("processed_events was not pruned, trying again", "reason", err, "pause", pause)
-		case deleted > 0:
+		prune = pruneIfDue
+		if err == nil && deleted > 0 {
 			log.Info("pruned processed_events", "events", deleted)
 		}
 	}

@@ -42,11 +42,8 @@ type task struct {
 // takes its rank among them, and starts or stops tasks to match: the partitions are dealt out in turn, and rank 0 also
 // serves inbox_held. Any other rank sets s.follows, which leaves the retry requests to rank 0, too.
 func (s *service) share(ctx context.Context, consume func(context.Context, source)) {
-	// Without Hold and Partitions there is nothing to share, until inbox_held has a queue that another replica began.
-	for !s.Hold && len(s.Partitions) == 0 && !s.anyHeld(ctx) {
-		if !wait(ctx.Done(), retryEvery) {
-			return
-		}
+	if !s.awaitWorkToShare(ctx) {
+		return
 	}
 	tasks := []*task{{run: s.serveHeld}}
 	for i := range s.Partitions {
@@ -55,26 +52,43 @@ func (s *service) share(ctx context.Context, consume func(context.Context, sourc
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer s.leave(ctx)
-	var warned time.Time
+	var warnedAt time.Time
 	for more := true; more; more = wait(ctx.Done(), beatEvery) {
-		live := s.beat(ctx)
-		// A replica with other partitions would leave some of its share undone, so it counts for nothing.
-		differs := func(m member) bool { return m.Partitions != len(s.Partitions) }
-		if i := slices.IndexFunc(live, differs); i >= 0 && time.Since(warned) > time.Minute {
-			warned = time.Now()
-			s.Log.Warn("a replica has another number of partitions: give all the number of relay's --subject",
-				"partitions", len(s.Partitions), "other", live[i].Partitions)
-		}
-		live = slices.DeleteFunc(live, differs)
+		var live []member
+		live, warnedAt = s.withSamePartitions(s.beat(ctx), warnedAt)
 		rank := slices.Index(live, member{Replica: s.replica, Partitions: len(s.Partitions)})
 		if rank < 0 { // a server does not answer, and nothing is known
 			continue
 		}
 		s.follows.Store(rank > 0)
 		for _, t := range tasks {
-			t.set(ctx, t.owner%len(live) == rank, &running)
+			mine := t.owner%len(live) == rank
+			t.set(ctx, mine, &running)
 		}
 	}
+}
+
+// awaitWorkToShare waits until the replicas have work to divide, and returns false if ctx ends first. Without Hold and
+// Partitions they have none, until inbox_held has a queue that another replica began.
+func (s *service) awaitWorkToShare(ctx context.Context) bool {
+	for !s.Hold && len(s.Partitions) == 0 && !s.anyHeld(ctx) {
+		if !wait(ctx.Done(), retryEvery) {
+			return false
+		}
+	}
+	return true
+}
+
+// withSamePartitions removes the replicas that have another number of partitions than this one, since they would leave
+// some of their share undone. It warns of them at most once a minute, and also returns the time of the latest warning.
+func (s *service) withSamePartitions(live []member, warnedAt time.Time) ([]member, time.Time) {
+	differs := func(m member) bool { return m.Partitions != len(s.Partitions) }
+	if i := slices.IndexFunc(live, differs); i >= 0 && time.Since(warnedAt) > time.Minute {
+		warnedAt = time.Now()
+		s.Log.Warn("a replica has another number of partitions: give all the number of relay's --subject",
+			"partitions", len(s.Partitions), "other", live[i].Partitions)
+	}
+	return slices.DeleteFunc(live, differs), warnedAt
 }
 
 // set starts or stops the task.

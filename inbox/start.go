@@ -77,20 +77,34 @@ func (cfg Config) checkConsumer(info *jetstream.ConsumerInfo) error {
 		fault = fmt.Sprintf("max_expires is below %s, so JetStream would refuse every pull request", shortestPull)
 	case cfg.Stream != nil && cfg.Stream.CachedInfo().Config.Name != info.Stream:
 		fault = fmt.Sprintf("it is of stream %q, and Config.Stream is another one", info.Stream)
-	case cfg.Shared && pinned(c):
-		fault = "it is pinned to one process (priority_policy), and Shared is set"
-	case !pinned(c) && (cfg.Shared || c.MaxAckPending == 1): // Shared needs no pin, and nor does one event at a time
-		return nil
-	case !pinned(c) && c.Metadata[apiLevel] == "":
-		// NATS 2.10 reports no API level, and silently drops the priority settings.
-		return fmt.Errorf("consumer %q: %w", info.Name, oldServerError{})
-	case !pinned(c) || c.PinnedTTL < shortestPin:
-		fault = fmt.Sprintf("it is not pinned to one process at a time (priority_policy, and priority_timeout of at least %s): "+
-			"several would break the order", shortestPin)
 	default:
-		return nil
+		return cfg.checkPinning(info)
 	}
 	return fmt.Errorf("consumer %q: %s: %w", info.Name, fault, ErrConsumer)
+}
+
+// checkPinning refuses a pinned consumer if Shared is set. Without Shared, it refuses a consumer that would let several
+// processes break the order.
+func (cfg Config) checkPinning(info *jetstream.ConsumerInfo) error {
+	c := info.Config
+	if cfg.Shared {
+		if pinned(c) {
+			return fmt.Errorf("consumer %q: it is pinned to one process (priority_policy), and Shared is set: %w", info.Name, ErrConsumer)
+		}
+		return nil
+	}
+	if pinned(c) && c.PinnedTTL >= shortestPin {
+		return nil
+	}
+	if !pinned(c) && c.MaxAckPending == 1 { // one event at a time needs no pin
+		return nil
+	}
+	if !pinned(c) && c.Metadata[apiLevel] == "" {
+		// NATS 2.10 reports no API level, and silently drops the priority settings.
+		return fmt.Errorf("consumer %q: %w", info.Name, oldServerError{})
+	}
+	return fmt.Errorf("consumer %q: it is not pinned to one process at a time (priority_policy, and priority_timeout of at least %s): "+
+		"several would break the order: %w", info.Name, shortestPin, ErrConsumer)
 }
 
 // ErrPermanent marks an event that cannot be handled. If the error of a handler wraps it, the event is dead at once.

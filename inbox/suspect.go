@@ -61,12 +61,14 @@ func suspectIDs(batch []*delivery) (ids []string) {
 // batch gets errCrashed, and the worker splits it. With too many, the event fails for good.
 func (r *runner) processSuspects(ctx context.Context, batch []*delivery) error {
 	crashed := slices.ContainsFunc(batch, func(d *delivery) bool { return d.ends > 0 })
-	switch d := batch[0]; {
-	case crashed && len(batch) > 1:
+	if crashed && len(batch) > 1 {
 		return errCrashed
-	case d.ends >= deadly:
-		return processEnded(d.ends)
-	case crashed:
+	}
+	if crashed {
+		d := batch[0]
+		if d.ends >= deadly {
+			return processEnded(d.ends)
+		}
 		r.eventLog(d).Warn("an event is handled alone: it was in work when a process ended", "ends", d.ends)
 	}
 	leave := r.gate.enter(&pass{events: batch, alone: crashed})
@@ -96,9 +98,8 @@ func (r *runner) notedEffects(ctx context.Context, batch []*delivery) error {
 	return err
 }
 
-// writeNotes writes a note into inbox_dead for the first unprocessed event of each aggregate, if that is a suspect. The
-// note counts one more end of a process, in case this one ends while it handles the event. If the note of an earlier
-// process reveals a crash, writeNotes writes nothing, and returns errCrashed.
+// writeNotes writes a note into inbox_dead for the first unprocessed event of each aggregate, if that is a suspect. If
+// the note of an earlier process reveals a crash, writeNotes writes nothing, and returns errCrashed.
 //
 // It claims the events for the length of its transaction: that waits for a live process that still has them, and a note
 // never replaces a dead letter.
@@ -107,56 +108,69 @@ func (r *runner) writeNotes(ctx context.Context, batch []*delivery) error {
 	for _, d := range batch {
 		ids = append(ids, d.ID)
 	}
-	var claimedIDs []string      // the ids that were not processed before
-	endsByID := map[string]int{} // the ends that inbox_dead has counted, by id
 	opening := &pgx.Batch{}
+	var claimedIDs []string // the ids that were not processed before
 	opening.Queue(claimsInsert, r.Name, ids).Query(func(rows pgx.Rows) (err error) {
 		claimedIDs, err = pgx.CollectRows(rows, pgx.RowTo[string])
 		return err
 	})
-	opening.Queue(notesSelect, r.Name, ids).Query(func(rows pgx.Rows) error {
+	notedEnds := r.queueNotesRead(opening, ids)
+	return r.transact(ctx, opening, func(tx pgx.Tx) error {
+		processed := func(d *delivery) bool { return !slices.Contains(claimedIDs, d.ID) }
+		unprocessed := slices.DeleteFunc(slices.Clone(batch), processed)
+		if newCrash := r.adoptEnds(unprocessed, notedEnds); newCrash {
+			return errCrashed
+		}
+		writes := &pgx.Batch{}
+		r.queueNotes(writes, unprocessed)
+		writes.Queue(claimsDelete, r.Name, claimedIDs) // the claims were only locks: the events have had no effect yet
+		return tx.SendBatch(ctx, writes).Close()
+	})
+}
+
+// queueNotesRead adds the query for the notes of some events. When it runs, it fills the returned map with the number
+// of ended processes that each note counts, by event id.
+func (r *runner) queueNotesRead(statements *pgx.Batch, ids []string) map[string]int {
+	notedEnds := map[string]int{}
+	statements.Queue(notesSelect, r.Name, ids).Query(func(rows pgx.Rows) error {
 		var id string
 		var ends int
 		_, err := pgx.ForEachRow(rows, []any{&id, &ends}, func() error {
-			endsByID[id] = ends
+			notedEnds[id] = ends
 			return nil
 		})
 		return err
 	})
-	return r.transact(ctx, opening, func(tx pgx.Tx) error {
-		processed := func(d *delivery) bool { return !slices.Contains(claimedIDs, d.ID) }
-		unprocessed := slices.DeleteFunc(slices.Clone(batch), processed)
-		if r.countEnds(unprocessed, endsByID) {
-			return errCrashed
-		}
-		notes := &pgx.Batch{}
-		laneSeen := map[string]bool{}
-		for _, d := range unprocessed {
-			if !laneSeen[d.lane] && d.suspect() {
-				ends := d.ends + 1 // if another process finds the note, this one has ended too
-				notes.Queue(deadInsert, deadRow(r.Name, d, d.ID, inboxrow.NoteMark+processEnded(ends).Error(), ends)...)
-			}
-			laneSeen[d.lane] = true
-		}
-		notes.Queue(claimsDelete, r.Name, claimedIDs) // the claims were only locks: the events have had no effect yet
-		return tx.SendBatch(ctx, notes).Close()
-	})
+	return notedEnds
 }
 
-// countEnds sets the ends of suspect events from their notes in inbox_dead, and reports whether that has revealed a
-// crash that this process did not know of. found has the notes' counts by event id: how many processes have ended while
+// queueNotes adds the statements that write a note for the first event of each lane, if that is a suspect.
+func (r *runner) queueNotes(statements *pgx.Batch, events []*delivery) {
+	laneSeen := map[string]bool{}
+	for _, d := range events {
+		if !laneSeen[d.lane] && d.suspect() {
+			ends := d.ends + 1 // if another process finds the note, this one has ended too
+			reason := inboxrow.NoteMark + processEnded(ends).Error()
+			statements.Queue(deadInsert, deadRow(r.Name, d, d.ID, reason, ends)...)
+		}
+		laneSeen[d.lane] = true
+	}
+}
+
+// adoptEnds raises the ends of suspect events to those of their notes in inbox_dead, and reports whether that has
+// revealed a crash that this process did not know of. notedEnds has, by event id, how many processes have ended while
 // they handled the event. Each event's note is read only once.
-func (r *runner) countEnds(events []*delivery, found map[string]int) (news bool) {
+func (r *runner) adoptEnds(events []*delivery, notedEnds map[string]int) (newCrash bool) {
 	for _, d := range events {
 		if d.noteRead || !d.suspect() { // a later note is of this process, which has not ended
 			continue
 		}
 		d.noteRead = true
-		if found[d.ID] <= d.ends {
+		if notedEnds[d.ID] <= d.ends {
 			continue
 		}
-		news = true
-		d.ends = found[d.ID]
+		newCrash = true
+		d.ends = notedEnds[d.ID]
 		// The note also stands for the later events of its aggregate that can have been in the same batch.
 		for _, next := range r.lanes.front(d, r.Batch) {
 			if next.suspect() {
@@ -164,7 +178,7 @@ func (r *runner) countEnds(events []*delivery, found map[string]int) (news bool)
 			}
 		}
 	}
-	return news
+	return newCrash
 }
 
 func processEnded(times int) error {

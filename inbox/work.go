@@ -63,10 +63,10 @@ func (r *runner) takeSlot() bool {
 func (r *runner) freeSlot() { <-r.slots }
 
 // work handles a batch in one transaction, and acks it. If that fails, it splits the batch and works on the parts,
-// until the failing event is alone. left collects the lanes that this worker has given up, because an event was put
+// until the failing event is alone. givenUp collects the lanes that this worker no longer has, because an event was put
 // back or held with all behind it; the remaining parts skip their events.
-func (r *runner) work(ctx context.Context, batch []*delivery, left map[string]bool) {
-	batch = slices.DeleteFunc(slices.Clone(batch), func(d *delivery) bool { return left[d.lane] })
+func (r *runner) work(ctx context.Context, batch []*delivery, givenUp map[string]bool) {
+	batch = slices.DeleteFunc(slices.Clone(batch), func(d *delivery) bool { return givenUp[d.lane] })
 	if len(batch) == 0 {
 		return
 	}
@@ -79,25 +79,31 @@ func (r *runner) work(ctx context.Context, batch []*delivery, left map[string]bo
 		r.lanes.done(batch...)
 	case isHeld: // the held aggregates move to inbox_held, and the rest of the batch is tried again
 		for _, d := range batch {
-			if held[d.AggregateID] && !left[d.lane] {
-				left[d.lane] = true
+			if held[d.AggregateID] && !givenUp[d.lane] {
+				givenUp[d.lane] = true
 				r.hold(ctx, d, 0)
 			}
 		}
-		r.work(ctx, batch, left)
-	case batch[0].buried: // its handler has committed and then failed, so it is in inbox_dead already
-		batch[0].attempts++
-		r.Observe(batch[0].Message, DeadLettered)
-		batch[0].terminate(err)
-		r.finishDead(batch[0], err)
+		r.work(ctx, batch, givenUp)
+	case batch[0].buried:
+		r.finishBuried(batch[0], err)
 	case len(batch) == 1:
 		dead := r.failed(ctx, batch[0], err, began)
-		left[batch[0].lane] = !dead
+		givenUp[batch[0].lane] = !dead
 	default:
 		for part := range slices.Chunk(batch, r.partSize(len(batch), err)) {
-			r.work(ctx, part, left)
+			r.work(ctx, part, givenUp)
 		}
 	}
+}
+
+// finishBuried ends the work on an event whose handler has committed and then failed, so that it is in inbox_dead
+// already.
+func (r *runner) finishBuried(d *delivery, reason error) {
+	d.attempts++
+	r.Observe(d.Message, DeadLettered)
+	d.terminate(reason)
+	r.finishDead(d, reason)
 }
 
 // partSize reports a batch that has failed, and returns the size of its parts. Halving saves calls of HandleBatch, but
