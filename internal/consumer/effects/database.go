@@ -110,11 +110,13 @@ func (db *Database) addRecords(ctx context.Context, name string, messages []stre
 	for _, idOf := range []func(*stream.Message) string{qualifiedID, plainID, db.unnamedID} {
 		var ids []string
 		for i := range messages {
-			if records[i].State == "" {
-				records[i].ID = idOf(&messages[i])
-				if records[i].ID != "" {
-					ids = append(ids, records[i].ID)
-				}
+			if records[i].exists() {
+				continue
+			}
+			id := idOf(&messages[i])
+			records[i].ID = id // the key for the result below
+			if id != "" {
+				ids = append(ids, id)
 			}
 		}
 		found, err := db.lookUp(ctx, name, ids)
@@ -122,7 +124,7 @@ func (db *Database) addRecords(ctx context.Context, name string, messages []stre
 			return err
 		}
 		for i, r := range records {
-			if r.State == "" {
+			if !r.exists() {
 				records[i] = found[r.ID]
 			}
 		}

@@ -46,6 +46,9 @@ type Record struct {
 	Name  string    // of the consumer that has it
 }
 
+// exists reports whether the database knows the event.
+func (r Record) exists() bool { return r.State != "" }
+
 // Horizon tells how far a consumer's records may have been pruned.
 type Horizon struct {
 	Before  time.Time // zero: never
@@ -60,12 +63,12 @@ const clockMargin = time.Minute
 // explain that.
 func judge(record Record, acked bool, m *stream.Message, h Horizon, t Transaction) State {
 	// A message is stored before its record is written, so only one from before the horizon can have a pruned record.
-	// The exception is a repair's second copy, whose record may be that of the much older first one. A zero horizon
-	// means that nothing was pruned.
-	prunable := !h.Before.IsZero() && m.StoredAt.Before(h.Before)
-	copied := !h.Before.IsZero() && m.Repaired
+	// The exception is a repair's second copy, whose record may be that of the much older first one.
+	everPruned := !h.Before.IsZero()
+	prunable := everPruned && m.StoredAt.Before(h.Before)
+	firstCopyPrunable := everPruned && m.Repaired
 	switch {
-	case record.State != "":
+	case record.exists():
 		return record.State
 	case !acked:
 		return Waiting
@@ -73,7 +76,7 @@ func judge(record Record, acked bool, m *stream.Message, h Horizon, t Transactio
 		return Pruned
 	case t == Undone:
 		return RolledBack
-	case prunable, copied:
+	case prunable, firstCopyPrunable:
 		return Unknown
 	}
 	return Lost

@@ -41,11 +41,8 @@ func (c *filterCursor) reach(m *stream.Message, hasRecord bool) reach {
 	for c.begun < len(c.recorded) && c.nextHasBegun(m, hasRecord) {
 		c.begun++
 	}
-	next := c.present // the filter after those that have begun
-	if c.begun < len(c.recorded) {
-		next = c.recorded[c.begun].Subjects
-	}
-	if c.begun == 0 { // no recorded filter had begun yet
+	next := c.nextSubjects()
+	if beforeAllRecords := c.begun == 0; beforeAllRecords {
 		if matches(next, m) {
 			return perhaps
 		}
@@ -63,6 +60,14 @@ func (c *filterCursor) reach(m *stream.Message, hasRecord bool) reach {
 		return perhaps
 	}
 	return c.leftOut(m)
+}
+
+// nextSubjects returns the filter that follows those that have begun: the next recorded one, or else the present one.
+func (c *filterCursor) nextSubjects() []string {
+	if c.begun < len(c.recorded) {
+		return c.recorded[c.begun].Subjects
+	}
+	return c.present
 }
 
 func (c *filterCursor) leftOut(m *stream.Message) reach {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"sync"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go"
@@ -73,12 +74,12 @@ type Balance struct {
 	WithoutRow   uint64   `json:"without_row"`    // of the lost, those for which verify has found no row
 	Discarded    uint64   `json:"discarded"`      // of the rolled back, by inbox redeliver
 
-	names        []string         // Name, and those that it had before
-	readers      []*durable       // its JetStream consumers
-	pending      []stream.Message // up to a chunk that take has kept, and that settle has yet to look up
-	transactions []Transaction    // one for each pending message
-	rolledBack   rangeFinder      // collects RolledBackAt
-	possible     *Horizon         // the result of possibleHorizon, which scans the records; nil until it is needed
+	names            []string         // Name, and those that it had before
+	readers          []*durable       // its JetStream consumers
+	pending          []stream.Message // up to a chunk that take has kept, and that settle has yet to look up
+	transactions     []Transaction    // one for each pending message
+	rolledBackRanges rangeFinder      // collects RolledBackAt
+	possible         *Horizon         // the result of possibleHorizon, which scans the records; nil until it is needed
 }
 
 // durable is one of the JetStream consumers of a balance.
@@ -101,19 +102,21 @@ func Reconcile(ctx context.Context, cfg servers.Config, conn *pgx.Conn, o Option
 	if err != nil {
 		return nil, err
 	}
-	var failed error // not returned to WithNATS, which would take an error of the database for one of the stream
-	err = cfg.WithNATS(ctx, func(ctx context.Context, nc *nats.Conn) error {
+	var reconcileErr error // not returned to WithNATS, which would take an error of the database for one of the stream
+	natsErr := cfg.WithNATS(ctx, func(ctx context.Context, nc *nats.Conn) error {
 		state, err := stream.Inspect(ctx, nc, cfg.NATS.JSDomain, cfg.Stream)
-		if err == nil {
-			report, failed = reconcile(ctx, &stream.Reader{Conn: nc, Domain: cfg.NATS.JSDomain, Stream: state, Subjects: ">"}, db, cfg.Slot.Slot, o)
+		if err != nil {
+			return err
 		}
-		return err
+		reader := &stream.Reader{Conn: nc, Domain: cfg.NATS.JSDomain, Stream: state, Subjects: ">"}
+		report, reconcileErr = reconcile(ctx, reader, db, cfg.Slot.Slot, o)
+		return nil
 	})
-	return report, cmp.Or(err, failed)
+	return report, cmp.Or(natsErr, reconcileErr)
 }
 
-// reconcile scans the stream, and hands each message to every balance. A balance looks its messages up in the database
-// whenever it has a chunk of them, and the rest after the scan.
+// reconcile finds the consumers, scans the stream for their messages, and settles those that are still pending after
+// the scan. If scanning or settling fails, it returns the report so far with the error.
 func reconcile(ctx context.Context, reader *stream.Reader, db *Database, slot string, o Options) (*Report, error) {
 	report, err := consumersOf(ctx, reader, db, o)
 	if err != nil {
@@ -122,29 +125,36 @@ func reconcile(ctx context.Context, reader *stream.Reader, db *Database, slot st
 	for _, b := range report.Consumers {
 		b.findMisfits(ctx, reader, slot, o.Subject)
 	}
-	first, last := reader.Stream.FirstSeq, reader.Stream.LastSeq
-	var failed error
-	if reader.Stream.Messages > 0 {
-		err = reader.Scan(ctx, first, last, func(m stream.Message) bool {
-			transaction := o.Transaction(&m)
-			for _, b := range report.Consumers {
-				b.take(&m, transaction)
-				if len(b.pending) == chunk && failed == nil {
-					failed = b.settle(ctx, reader, db, o)
-					o.Progress(m.Sequence-first, last-first)
-				}
-			}
-			return failed == nil
-		})
-	}
-	err = cmp.Or(failed, err)
+	err = report.scan(ctx, reader, db, o)
 	for _, b := range report.Consumers {
 		if err == nil {
 			err = b.settle(ctx, reader, db, o)
 		}
-		b.RolledBackAt = b.rolledBack.texts()
+		b.RolledBackAt = b.rolledBackRanges.texts()
 	}
 	return report, err
+}
+
+// scan hands each message of the stream to every balance, and settles a balance whenever a chunk of its messages is
+// pending.
+func (r *Report) scan(ctx context.Context, reader *stream.Reader, db *Database, o Options) error {
+	if reader.Stream.Messages == 0 {
+		return nil
+	}
+	first, last := reader.Stream.FirstSeq, reader.Stream.LastSeq
+	var settleErr error
+	scanErr := reader.Scan(ctx, first, last, func(m stream.Message) (goOn bool) {
+		transaction := o.Transaction(&m)
+		for _, b := range r.Consumers {
+			b.take(&m, transaction)
+			if len(b.pending) == chunk && settleErr == nil {
+				settleErr = b.settle(ctx, reader, db, o)
+				o.Progress(m.Sequence-first, last-first)
+			}
+		}
+		return settleErr == nil
+	})
+	return cmp.Or(settleErr, scanErr)
 }
 
 // consumersOf returns a report with a balance for each name under which the stream's JetStream consumers keep records,
@@ -158,23 +168,8 @@ func consumersOf(ctx context.Context, reader *stream.Reader, db *Database, o Opt
 	slices.SortFunc(all, func(a, b stream.Consumer) int { return cmp.Compare(a.Name, b.Name) })
 	report := &Report{}
 	for _, c := range all {
-		name, err := db.NameOf(ctx, c.Name)
-		if c.Name == o.Only { // its records may all be lost
-			name = cmp.Or(name, c.Name)
-		}
-		name = cmp.Or(o.Names[c.Name], name)
-		switch {
-		case err != nil:
-			return nil, fmt.Errorf("look for the records of consumer %q: %w", c.Name, err)
-		case name == "":
-			report.Others = append(report.Others, c.Name)
-		case o.Only != "" && name != o.Only: // it is not asked for
-		case c.Unavailable:
-			return nil, fmt.Errorf("consumer %q is unavailable: its servers do not answer", c.Name)
-		default:
-			if err := report.addConsumer(ctx, db, c, name, reader.Stream.FirstSeq); err != nil {
-				return nil, err
-			}
+		if err := report.place(ctx, db, c, o, reader.Stream.FirstSeq); err != nil {
+			return nil, err
 		}
 	}
 	report.Gone, err = db.gone(ctx, all, o.Only)
@@ -196,6 +191,30 @@ func consumersOf(ctx context.Context, reader *stream.Reader, db *Database, o Opt
 		}
 	}
 	return report, nil
+}
+
+// place adds a JetStream consumer to a balance, or to Others if no name is known for its records. It skips one that the
+// options do not ask for. first is the stream's first sequence.
+func (r *Report) place(ctx context.Context, db *Database, c stream.Consumer, o Options, first uint64) error {
+	recordedName, err := db.NameOf(ctx, c.Name)
+	if err != nil {
+		return fmt.Errorf("look for the records of consumer %q: %w", c.Name, err)
+	}
+	name := cmp.Or(o.Names[c.Name], recordedName)
+	if name == "" && c.Name == o.Only { // its records may all be lost
+		name = c.Name
+	}
+	if name == "" {
+		r.Others = append(r.Others, c.Name)
+		return nil
+	}
+	if askedFor := o.Only == "" || name == o.Only; !askedFor {
+		return nil
+	}
+	if c.Unavailable {
+		return fmt.Errorf("consumer %q is unavailable: its servers do not answer", c.Name)
+	}
+	return r.addConsumer(ctx, db, c, name, first)
 }
 
 // addConsumer adds a JetStream consumer to the balance of the name under which it keeps its records, with the history
@@ -262,6 +281,7 @@ func (b *Balance) findMisfits(ctx context.Context, reader *stream.Reader, slot, 
 	for _, d := range b.readers {
 		all = append(all, d.Consumer)
 	}
+	// FindCutOff marks the elements of all that are cut off, and JudgePartitions reports those marks.
 	reader.FindCutOff(ctx, all, slot, subject)
 	for _, f := range stream.JudgePartitions(all, subject, 0) { // only the texts matter, not the level
 		b.Misfits = append(b.Misfits, f.Text)
@@ -308,54 +328,64 @@ func (b *Balance) progress(m *stream.Message, hasRecord bool) (best reach, acked
 }
 
 // settle looks the pending messages up in the database, and counts each by its state. With Options.Redeliver it also
-// discards the rolled-back events and redelivers the lost ones. No message is pending afterwards.
+// discards the rolled-back events and redelivers the lost ones. If it succeeds, no message is pending afterwards.
 func (b *Balance) settle(ctx context.Context, reader *stream.Reader, db *Database, o Options) error {
 	records, err := db.Records(ctx, b.names, b.pending)
 	if err != nil {
 		return err
 	}
-	var horizon *Horizon // read after the records, since Prune raises it before it deletes
-	var lost []uint64
-	var undone []*stream.Message
-	for i := range b.pending {
-		m := &b.pending[i]
-		state := records[i].State
-		transaction := b.transactions[i]
-		if transaction != Undone {
-			b.rolledBack.exclude(m)
-		}
-		reach, acked := b.progress(m, state != "")
-		switch {
-		case state != "": // the record decides
-		case reach == outside: // it was never meant for this consumer
-			continue
-		case reach == filtered:
-			state = Filtered
-		default:
-			if horizon == nil {
-				if horizon, err = b.horizon(ctx, db, o); err != nil {
-					return fmt.Errorf("find how far consumer %q has pruned: %w", b.Name, err)
-				}
-			}
-			state = judge(records[i], acked, m, *horizon, transaction)
-		}
-		b.count(db, m, state, reach, transaction)
-		switch {
-		case !o.mayChange(m):
-		case state == Lost:
-			lost = append(lost, m.Sequence)
-		case state == RolledBack:
-			undone = append(undone, m)
-		}
+	toRedeliver, toDiscard, err := b.countPending(ctx, db, records, o)
+	if err != nil {
+		return err
 	}
-	discarded, err := db.discardRolledBack(ctx, b.Name, undone)
+	discarded, err := db.discardRolledBack(ctx, b.Name, toDiscard)
 	if err != nil {
 		return fmt.Errorf("discard the rolled-back events of consumer %q: %w", b.Name, err)
 	}
 	b.Discarded += discarded
 	b.pending = b.pending[:0]
 	b.transactions = b.transactions[:0]
-	return b.redeliver(ctx, reader, db, lost)
+	return b.redeliver(ctx, reader, db, toRedeliver)
+}
+
+// countPending finds the state of each pending message, given its record, and counts it. It returns the sequences of
+// the lost messages, and the rolled-back messages, as far as the options allow changing them.
+func (b *Balance) countPending(
+	ctx context.Context, db *Database, records []Record, o Options,
+) (toRedeliver []uint64, toDiscard []*stream.Message, err error) {
+	// The horizon is read after the records, since Prune raises it before it deletes.
+	horizon := sync.OnceValues(func() (*Horizon, error) { return b.horizon(ctx, db, o) })
+	for i, record := range records {
+		m := &b.pending[i]
+		transaction := b.transactions[i]
+		if transaction != Undone {
+			b.rolledBackRanges.exclude(m) // a range for --rolled-back must not cover it
+		}
+		reach, acked := b.progress(m, record.exists())
+		var state State
+		switch {
+		case record.exists():
+			state = record.State
+		case reach == outside: // it was never meant for this consumer
+			continue
+		case reach == filtered:
+			state = Filtered
+		default:
+			h, err := horizon()
+			if err != nil {
+				return nil, nil, fmt.Errorf("find how far consumer %q has pruned: %w", b.Name, err)
+			}
+			state = judge(record, acked, m, *h, transaction)
+		}
+		b.count(db, m, state, reach, transaction)
+		if state == Lost && o.mayChange(m) {
+			toRedeliver = append(toRedeliver, m.Sequence)
+		}
+		if state == RolledBack && o.mayChange(m) {
+			toDiscard = append(toDiscard, m)
+		}
+	}
+	return toRedeliver, toDiscard, nil
 }
 
 // count adds a message to the number of its state, and to the details on lost, unknown and rolled-back events.
@@ -366,11 +396,15 @@ func (b *Balance) count(db *Database, m *stream.Message, state State, r reach, t
 	}
 	if state == RolledBack {
 		b.LastToChange = m.Sequence
-		b.rolledBack.include(m)
+		b.rolledBackRanges.include(m)
 	}
-	if state != Lost {
-		return
+	if state == Lost {
+		b.countLost(m, r, t)
 	}
+}
+
+// countLost adds a lost message to the details on lost events.
+func (b *Balance) countLost(m *stream.Message, r reach, t Transaction) {
 	b.LastToChange = m.Sequence
 	if t == NotFound {
 		b.WithoutRow++
@@ -411,17 +445,11 @@ func (b *Balance) redeliver(ctx context.Context, reader *stream.Reader, db *Data
 	var copied uint64
 	err := pgx.BeginFunc(ctx, db.conn, func(tx pgx.Tx) error {
 		for _, sequence := range sequences {
-			m, err := reader.At(ctx, sequence)
+			rows, err := b.copyToDead(ctx, reader, db, tx, sequence)
 			if err != nil {
 				return fmt.Errorf("message %d: %w", sequence, err)
 			}
-			number, _ := strconv.ParseInt(m.Header.Get(outbox.HeaderSequence), 10, 64) // malformed: none
-			tag, err := tx.Exec(ctx, requeueInsert, b.Name, cmp.Or(plainID(&m), db.unnamedID(&m)), db.stream, m.Sequence, inboxrow.Text(m.Subject),
-				inboxrow.Headers(m.Header), append([]byte{}, m.Payload...), inboxrow.Text(m.AggregateID), number)
-			if err != nil {
-				return fmt.Errorf("message %d: %w", sequence, err)
-			}
-			copied += uint64(tag.RowsAffected())
+			copied += rows
 		}
 		return nil
 	})
@@ -430,4 +458,23 @@ func (b *Balance) redeliver(ctx context.Context, reader *stream.Reader, db *Data
 	}
 	b.Redelivered += copied
 	return nil
+}
+
+// copyToDead copies one message of the stream into inbox_dead, in tx, and returns the number of rows written.
+func (b *Balance) copyToDead(
+	ctx context.Context, reader *stream.Reader, db *Database, tx pgx.Tx, sequence uint64,
+) (uint64, error) {
+	m, err := reader.At(ctx, sequence)
+	if err != nil {
+		return 0, err
+	}
+	number, _ := strconv.ParseInt(m.Header.Get(outbox.HeaderSequence), 10, 64) // malformed: none
+	id := cmp.Or(plainID(&m), db.unnamedID(&m))
+	payload := append([]byte{}, m.Payload...) // nil would be NULL
+	tag, err := tx.Exec(ctx, requeueInsert, b.Name, id, db.stream, m.Sequence, inboxrow.Text(m.Subject),
+		inboxrow.Headers(m.Header), payload, inboxrow.Text(m.AggregateID), number)
+	if err != nil {
+		return 0, err
+	}
+	return uint64(tag.RowsAffected()), nil
 }
