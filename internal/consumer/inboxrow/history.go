@@ -70,19 +70,33 @@ func (h *History) AddName(name string) {
 // AddPosition notes that the consumer had a filter. Replicas report in any order, so a position can be older than the
 // last change.
 func (h *History) AddPosition(subjects []string, seen Position) {
-	i := len(h.Filters) - 1 // becomes the last filter that was first seen no later than the position; -1: none
-	for i >= 0 && h.Filters[i].First.At.After(seen.At) {
-		i--
-	}
-	sameFilter := i >= 0 && slices.Equal(h.Filters[i].Subjects, subjects)
-	newest := i == len(h.Filters)-1 && (i < 0 || seen.At.After(h.Filters[i].Last.At)) // of all recorded positions
-	switch {
-	case sameFilter:
-		if seen.Sequence > h.Filters[i].Last.Sequence {
-			h.Filters[i].Last = seen
+	if then := h.filterAt(seen.At); then != nil && slices.Equal(then.Subjects, subjects) {
+		if seen.Sequence > then.Last.Sequence {
+			then.Last = seen
 		}
-	case newest: // the filter has changed; an older position with other subjects is ignored
+		return
+	}
+	if h.endsBefore(seen.At) { // the filter has changed; an older position with other subjects is ignored
 		h.Filters = append(h.Filters, Filter{Subjects: subjects, First: seen, Last: seen})
 		h.Filters = h.Filters[max(0, len(h.Filters)-mostFilters):]
 	}
+}
+
+// filterAt returns the last filter that was first seen no later than at, or nil.
+func (h *History) filterAt(at time.Time) *Filter {
+	for i := len(h.Filters) - 1; i >= 0; i-- {
+		if !h.Filters[i].First.At.After(at) {
+			return &h.Filters[i]
+		}
+	}
+	return nil
+}
+
+// endsBefore reports whether a position that is seen at this time is newer than those of the latest filter.
+func (h *History) endsBefore(at time.Time) bool {
+	if len(h.Filters) == 0 {
+		return true
+	}
+	latest := h.Filters[len(h.Filters)-1]
+	return !latest.First.At.After(at) && at.After(latest.Last.At)
 }
