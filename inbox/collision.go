@@ -103,7 +103,8 @@ func checkCollisions(ctx context.Context, tx pgx.Tx, consumer string, processed 
 	return err
 }
 
-// scanFingerprints reads the rows of fingerprintSelect, and returns the fingerprints by event id.
+// scanFingerprints reads the rows of fingerprintSelect, and returns the fingerprints by event id. After an error it
+// also returns those that it has read so far.
 func scanFingerprints(rows pgx.Rows) (map[string]fingerprint, error) {
 	var id string
 	var stored []byte

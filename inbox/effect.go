@@ -56,9 +56,9 @@ func (r *runner) effects(ctx context.Context, batch []*delivery) error {
 // needsGuard reports whether a handler must be kept from committing the batch's transaction; see commitguard.go.
 func needsGuard(batch []*delivery) bool { return len(batch) > 1 }
 
-// queueOpening adds the statements with which the transaction of a batch begins. They claim the events, ask which
-// aggregates are held, and delete the events' rows in inbox_held and their crash notes in inbox_dead. Both results are
-// filled in when the statements run.
+// queueOpening adds the statements with which the transaction of a batch begins, in one round trip. They claim the
+// events, ask which aggregates are held, and delete the events' rows in inbox_held and their crash notes in inbox_dead.
+// Both results are filled in when the statements run.
 func (r *runner) queueOpening(opening *pgx.Batch, batch []*delivery) (claimed *claims, held heldError) {
 	claimed = r.queueClaim(opening, batch)
 	held = r.queueHeldCheck(opening, batch)

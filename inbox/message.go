@@ -50,7 +50,7 @@ type delivery struct {
 	number     uint64        // of the delivery, among all of the consumer
 	deliveries uint64        // of this message
 	stored     time.Time     // by the broker's clock
-	extended   time.Time     // when its ack deadline was extended last; only extendAcks uses it
+	extended   time.Time     // when its ack deadline was extended last; only extendOlder uses it
 	attempts   int           // that failed
 	pauses     int           // between its attempts so far
 	handled    bool          // the last attempt called the handler; otherwise the event is a duplicate

@@ -54,8 +54,9 @@ func (s *service) share(ctx context.Context, consume func(context.Context, sourc
 	defer s.leave(ctx)
 	var warnedAt time.Time
 	for more := true; more; more = wait(ctx.Done(), beatEvery) {
-		var live []member
-		live, warnedAt = s.withSamePartitions(s.beat(ctx), warnedAt)
+		live := s.beat(ctx)
+		warnedAt = s.warnOfOtherPartitions(live, warnedAt)
+		live = slices.DeleteFunc(live, s.hasOtherPartitions)
 		rank := slices.Index(live, member{Replica: s.replica, Partitions: len(s.Partitions)})
 		if rank < 0 { // a server does not answer, and nothing is known
 			continue
@@ -79,16 +80,19 @@ func (s *service) awaitWorkToShare(ctx context.Context) bool {
 	return true
 }
 
-// withSamePartitions removes the replicas that have another number of partitions than this one, since they would leave
-// some of their share undone. It warns of them at most once a minute, and also returns the time of the latest warning.
-func (s *service) withSamePartitions(live []member, warnedAt time.Time) ([]member, time.Time) {
-	differs := func(m member) bool { return m.Partitions != len(s.Partitions) }
-	if i := slices.IndexFunc(live, differs); i >= 0 && time.Since(warnedAt) > time.Minute {
+// hasOtherPartitions reports whether a replica has another number of partitions than this one. It would leave some of
+// its share undone, so it gets none.
+func (s *service) hasOtherPartitions(m member) bool { return m.Partitions != len(s.Partitions) }
+
+// warnOfOtherPartitions warns of a replica with another number of partitions, at most once a minute. It returns the
+// time of the latest warning.
+func (s *service) warnOfOtherPartitions(live []member, warnedAt time.Time) time.Time {
+	if i := slices.IndexFunc(live, s.hasOtherPartitions); i >= 0 && time.Since(warnedAt) > time.Minute {
 		warnedAt = time.Now()
 		s.Log.Warn("a replica has another number of partitions: give all the number of relay's --subject",
 			"partitions", len(s.Partitions), "other", live[i].Partitions)
 	}
-	return slices.DeleteFunc(live, differs), warnedAt
+	return warnedAt
 }
 
 // set starts or stops the task.

@@ -353,7 +353,7 @@ func (b *Balance) settle(ctx context.Context, reader *stream.Reader, db *Databas
 func (b *Balance) countPending(
 	ctx context.Context, db *Database, records []Record, o Options,
 ) (toRedeliver []uint64, toDiscard []*stream.Message, err error) {
-	// The horizon is read after the records, since Prune raises it before it deletes.
+	// The horizon is read only if a message needs it, and after the records, since Prune raises it before it deletes.
 	horizon := sync.OnceValues(func() (*Horizon, error) { return b.horizon(ctx, db, o) })
 	for i, record := range records {
 		m := &b.pending[i]
