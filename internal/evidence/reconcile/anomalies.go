@@ -19,7 +19,7 @@ const (
 
 // Anomalies passes the unusual messages among those that were read to visit, in no particular order.
 func (c *Comparison) Anomalies(ctx context.Context, visit func(a Anomaly, sequence uint64)) error {
-	if c.count == 0 {
+	if c.messagesRead == 0 {
 		return nil
 	}
 	complete := c.Complete()
@@ -28,7 +28,7 @@ func (c *Comparison) Anomalies(ctx context.Context, visit func(a Anomaly, sequen
 		first := true
 		for i := range g.proofs {
 			p := &g.proofs[i]
-			if p.Source != verdict.Message || g.further { // a further row with the id has the same proofs
+			if p.Source != verdict.Message || g.revisited { // an earlier row with the id had the same proofs
 				continue
 			}
 			report := func(a Anomaly) { visit(a, p.Sequence) }

@@ -28,37 +28,43 @@ func Baseline(
 		if err != nil {
 			return err
 		}
-		l := ledger.Ledger{Conn: conn, Slot: cfg.Slot.Slot}
-		withBaseline, used, err := l.Baselines(ctx)
-		if err != nil {
-			return err
-		}
-		// Each of these chunks says that a table's baseline is complete. They are written after the entries, so a
-		// baseline that is interrupted does not count.
-		var completions []ledger.Chunk
-		// first stays true if the ledger begins with this baseline, and that has all tables of the slot.
-		first := !used
-		for one, s := range s.Each(cfg.Slot) {
-			fresh := slices.Contains(tables, one.Table) && !slices.Contains(withBaseline, one.Table.String())
-			if !fresh {
-				first = false
-				continue
-			}
-			if err := writeEntries(ctx, l, rows, rowset.TableOf(one, s), progress); err != nil {
-				return err
-			}
-			completions = append(completions, ledger.Chunk{Baseline: one.Table.String()})
-		}
-		return Update(ctx, l, cfg.Slot, s, func(h *ledger.Header) error {
-			// If no stream was ever observed either, the slot is not older than its ledger.
-			if first && len(h.Streams) == 0 {
-				h.Since = s.ServedSince(cfg.Slot)
-				h.Inherited = false
-			}
-			return l.Append(ctx, completions...)
-		})
+		return writeBaselines(ctx, ledger.Ledger{Conn: conn, Slot: cfg.Slot.Slot}, cfg.Slot, s, rows, tables, progress)
 	})
 	return optional(err)
+}
+
+// writeBaselines lists the rows of those tables that have no baseline yet, and then marks these as complete.
+func writeBaselines(
+	ctx context.Context, l ledger.Ledger, cfg slot.Config, s slot.State,
+	rows *pgx.Conn, tables []outbox.Table, progress func(outbox.Table, int64),
+) error {
+	withBaseline, ledgerUsed, err := l.Baselines(ctx)
+	if err != nil {
+		return err
+	}
+	// Each of these chunks says that a table's baseline is complete. They are written after the entries, so a baseline
+	// that is interrupted does not count.
+	var completions []ledger.Chunk
+	listsAllTables := true
+	for one, ofTable := range s.Each(cfg) {
+		fresh := slices.Contains(tables, one.Table) && !slices.Contains(withBaseline, one.Table.String())
+		if !fresh {
+			listsAllTables = false
+			continue
+		}
+		if err := writeEntries(ctx, l, rows, rowset.TableOf(one, ofTable), progress); err != nil {
+			return err
+		}
+		completions = append(completions, ledger.Chunk{Baseline: one.Table.String()})
+	}
+	return Update(ctx, l, cfg, s, func(h *ledger.Header) error {
+		ledgerBeginsWithSlot := !ledgerUsed && listsAllTables && len(h.Streams) == 0
+		if ledgerBeginsWithSlot {
+			h.Since = s.ServedSince(cfg)
+			h.Inherited = false
+		}
+		return l.Append(ctx, completions...)
+	})
 }
 
 // writeEntries lists every row of a table in the ledger as pre-existing.

@@ -45,12 +45,7 @@ func (c *Comparison) catchUp(ctx context.Context) error {
 	if c.SlotGone {
 		return nil
 	}
-	// patience is how long the slot must stay idle before the comparison reads it. If the publication is not older than
-	// the slot, perhaps no relay can read the slot, and each exits at once.
-	patience := takeover
-	if c.NoLeader || !s.Publication.OlderThanSlot {
-		patience = 0
-	}
+	patience := c.idlePatience()
 	if c.Peek {
 		c.promptFlush(ctx)
 	}
@@ -89,6 +84,15 @@ func (c *Comparison) catchUp(ctx context.Context) error {
 			return err
 		}
 	}
+}
+
+// idlePatience returns how long the slot must stay idle before the comparison reads it, so that a standby can take it
+// first. If the publication is not older than the slot, perhaps no relay can read the slot, and each exits at once.
+func (c *Comparison) idlePatience() time.Duration {
+	if c.NoLeader || !c.State.Publication.OlderThanSlot {
+		return 0
+	}
+	return takeover
 }
 
 // promptFlush makes PostgreSQL flush its WAL up to the end of the rows. A slot sends only flushed WAL, and a server

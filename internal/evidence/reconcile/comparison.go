@@ -119,7 +119,8 @@ func Run(
 }
 
 // inspect notes what both servers show before the rows are read: the catalog in c.State, where the slot began in
-// c.begin, whether the ledger has chunks in c.hadChunks, and the stream in c.before. It returns the tables to read.
+// c.begin, whether the ledger has chunks in c.hadChunks, and the stream in c.streamBefore. It returns the tables to
+// read.
 func (c *Comparison) inspect(ctx context.Context, conn *pgx.Conn) (tables []rowset.Table, err error) {
 	if err := rowset.Prepare(ctx, conn); err != nil {
 		return nil, err
@@ -142,7 +143,7 @@ func (c *Comparison) inspect(ctx context.Context, conn *pgx.Conn) (tables []rows
 	}
 	err = c.observe(ctx)
 	c.hadChunks = newest != 0
-	c.before = c.Observed
+	c.streamBefore = c.Observed
 	return tables, err
 }
 
@@ -182,7 +183,7 @@ func (c *Comparison) observe(ctx context.Context) (err error) {
 	if c.Observed, err = Observe(ctx, c.nc, c.Config); err != nil {
 		return err
 	}
-	if !c.before.At.IsZero() && !c.before.Created.Equal(c.Observed.Created) {
+	if !c.streamBefore.At.IsZero() && !c.streamBefore.Created.Equal(c.Observed.Created) {
 		return fmt.Errorf("stream %s was recreated during the comparison: try again", c.Stream)
 	}
 	return nil
@@ -267,8 +268,8 @@ func (c *Comparison) conclude(ctx context.Context) error {
 		return err
 	}
 	// If messages were read, the rules need to know on which side of a fork each lies, and how far retention has come.
-	if c.count > 0 {
-		c.noForks = c.readForks(ctx) // the verdicts go on without the forks, and LogRollbacks reports the error
+	if c.messagesRead > 0 {
+		c.errForks = c.readForks(ctx) // the verdicts go on without the forks, and LogRollbacks reports the error
 		if err := c.join(ctx, c.survey); err != nil {
 			return err
 		}

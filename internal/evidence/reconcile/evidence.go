@@ -26,11 +26,11 @@ type Evidence struct {
 	progress  rowset.Progress
 
 	// From before the rows were read.
-	State     servers.Observation // without the stream until that is read, and if NATS is not asked
-	begin     slot.Begin          // where the slot began, by its record
-	recorded  bool                // the slot's record has begin
-	before    ledger.Observation  // the stream; zero if NATS is not asked
-	hadChunks bool                // the ledger was not empty
+	State        servers.Observation // without the stream until that is read, and if NATS is not asked
+	begin        slot.Begin          // where the slot began, by its record
+	recorded     bool                // the slot's record has begin
+	streamBefore ledger.Observation  // zero if NATS is not asked
+	hadChunks    bool                // the ledger was not empty
 
 	// How far the slot has come.
 	SlotGone    bool                   // it will deliver nothing more
@@ -84,27 +84,27 @@ type fromStream struct {
 	// newestOwn leaves out the messages of another cluster whose slot has the same name, which Newest includes.
 	newestOwn stream.Message
 
-	bound   uint64        // the last sequence once the slot had passed the rows
-	scanned ledger.Ranges // the sequences that were read
-	count   uint64        // the messages that were read
-	// hole is the highest sequence up to bound whose message is gone and that the ledger does not account for, 0 if
+	bound        uint64        // the last sequence once the slot had passed the rows
+	scanned      ledger.Ranges // the sequences that were read
+	messagesRead uint64
+	// lastHole is the highest sequence up to bound whose message is gone and that the ledger does not account for, 0 if
 	// there is none. Without a hole, a row that lacks evidence was never stored.
-	hole uint64
+	lastHole uint64
 	// firstHole is the lowest such sequence, and holeCount is no less than their number.
 	firstHole, holeCount uint64
 
 	firstOwn  time.Time         // the commit of the first message that a relay of this slot wrote
 	timelines history.Timelines // filled by follow, readForks and survey
-	noForks   error             // why the timeline history could not be read
+	errForks  error             // why the timeline history could not be read
 	pruning   history.Pruning   // filled by survey
 }
 
 // slotRule has the facts by which the slot can stand in for receipts: see [verdict.SlotRule].
 type slotRule struct {
-	sameMembers bool   // the publication has had the tables ever since begin was noted
-	broken      string // why the slot cannot stand in for receipts, "" if it can
-	holesEnd    int64  // every absent message was stored before, in Unix microseconds
-	afterHoles  uint32 // the oldest transaction with a row whose message follows the holes; 0 if there is none
+	sameMembers  bool   // the publication has had the tables ever since begin was noted
+	slotDistrust string // why the slot cannot stand in for receipts, "" if it can
+	holesEnd     int64  // every absent message was stored before, in Unix microseconds
+	afterHoles   uint32 // the oldest transaction with a row whose message follows the holes; 0 if there is none
 }
 
 // proof is a piece of evidence about an event id, with where it was found.
@@ -143,6 +143,12 @@ func (e *Evidence) add(p proof) {
 }
 
 func (e *Evidence) streamID() ledger.StreamID { return ledger.IDOf(e.Observed.Created) }
+
+// HasLedger reports whether the ledger could be read. If not, NoLedger says why.
+func (e *Evidence) HasLedger() bool { return e.NoLedger == nil }
+
+// fullyRecorded reports whether there is a ledger, and it notes no sequences from before receipts were written.
+func (e *Evidence) fullyRecorded() bool { return e.HasLedger() && e.header.UnrecordedThrough == 0 }
 
 // Index returns the segments of the ledger, which the next slice of a walk need not read again.
 func (e *Evidence) Index() ledger.Index { return e.index }

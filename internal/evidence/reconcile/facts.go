@@ -15,9 +15,9 @@ func (e *Evidence) pastOf() verdict.Past {
 	// that list, because the slot was then not new when the list was made.
 	falseBaseline := !e.firstOwn.IsZero() && e.firstOwn.Before(h.Since)
 	return verdict.Past{
-		Hole:          e.hole,
+		Hole:          e.lastHole,
 		Forgetful:     e.forgetful(),
-		Unrecorded:    verdict.PredatesReceipts(e.hole, h.UnrecordedThrough, h.Inherited),
+		Unrecorded:    verdict.PredatesReceipts(e.lastHole, h.UnrecordedThrough, h.Inherited),
 		Disturbed:     e.disturbed(),
 		FalseBaseline: falseBaseline,
 		NeverServed:   e.NeverServed,
@@ -36,7 +36,7 @@ func (e *Evidence) forgetful() bool {
 func (c *Comparison) traces() verdict.Traces {
 	return verdict.Traces{
 		WholeStream: c.Selection.wholeStream() && c.Unreadable == nil,
-		Messages:    c.count > 0,
+		Messages:    c.messagesRead > 0,
 		OwnMessage:  !c.firstOwn.IsZero(),
 		Ledger:      c.hadChunks || !c.header.Inherited, // a header that was never stored reads as Inherited
 		Slot:        c.State.Slot != nil || c.State.Served(c.Slot),
@@ -46,7 +46,7 @@ func (c *Comparison) traces() verdict.Traces {
 
 // disturbed reports whether a restore or a promotion cannot be ruled out. Either takes the slot away, or breaks its
 // continuity. So do some harmless changes, which then only make the rules compare more content.
-func (e *Evidence) disturbed() bool { return e.SlotGone || e.broken != "" }
+func (e *Evidence) disturbed() bool { return e.SlotGone || e.slotDistrust != "" }
 
 // rowFacts returns what the rules may ask about a group's row, apart from the evidence under its id.
 func (e *Evidence) rowFacts(g *group) verdict.Row {

@@ -51,16 +51,16 @@ func (c *Comparison) collectHistory(ctx context.Context) error {
 	c.history.Now = c.Rows.Now.UnixMicro()
 	c.history.Slot.Gone = c.SlotGone
 	// The holes count only if the slot is lost, and the stream may have removed messages by itself.
-	holesMatter := c.SlotGone && c.hole != 0 && c.forgetful()
+	holesMatter := c.SlotGone && c.lastHole != 0 && c.forgetful()
 	if !holesMatter {
 		return nil
 	}
 	last, err := c.lastReceipt(ctx)
 	c.LastKey = last.Key
 	c.history.Holes = history.Holes{
-		First: c.firstHole, Last: c.hole, Count: c.holeCount, End: c.holesEnd,
+		First: c.firstHole, Last: c.lastHole, Count: c.holeCount, End: c.holesEnd,
 		LastReceipt:  history.Receipt{Sequence: last.Sequence, Committed: last.Committed},
-		Recording:    c.NoLedger == nil && c.header.UnrecordedThrough == 0 && !c.losses.Stale,
+		Recording:    c.fullyRecorded() && !c.losses.Stale,
 		AfterHorizon: c.Selection.BeyondHorizon(), Shared: c.Observed.Shared(c.Subject.String()),
 	}
 	return err
@@ -111,7 +111,7 @@ func (c *Comparison) History(ctx context.Context, in Inquiry) (h History, err er
 	f.Repairing = in.Repairing
 	f.Holes.RowsInDoubt = in.Doubts.AtHole+in.Doubts.AfterFork > 0
 	f.Holes.BeforeFork = in.Doubts.BeforeFork
-	if c.count > 0 && (c.Complete() || c.Selection.BeyondHorizon()) {
+	if c.messagesRead > 0 && (c.Complete() || c.Selection.BeyondHorizon()) {
 		if f.Orphans, err = c.findOrphans(ctx, in, &h); err != nil {
 			return h, err
 		}
@@ -140,57 +140,71 @@ func (c *Comparison) History(ctx context.Context, in Inquiry) (h History, err er
 // returns their number and commit times, with the last commit among the slot's other events. In h it sets sequences,
 // First and NumericID.
 func (c *Comparison) findOrphans(ctx context.Context, in Inquiry, h *History) (orphans history.Orphans, err error) {
-	var last uint64 // the sequence of the message of another history that committed last
+	var lastSequence uint64 // of the message of another history that committed last
+	ofThisHistory := func(p proof) { orphans.LastKnown = max(orphans.LastKnown, p.Committed) }
 	ofAnotherHistory := func(p proof) {
 		orphans.FirstCommit = min(cmp.Or(orphans.FirstCommit, p.Committed), p.Committed)
 		if p.Committed >= orphans.LastCommit {
 			orphans.LastCommit = p.Committed
-			last = p.Sequence
+			lastSequence = p.Sequence
 		}
 	}
 	err = c.join(ctx, func(g group) error {
 		for _, p := range g.proofs {
 			switch {
-			case g.further: // an earlier row with this id had the same proofs
+			case g.revisited: // an earlier row with this id had the same proofs
 			case p.Source != verdict.Receipt && !p.ofLineage: // neither a receipt nor a message of the slot
 			case c.needsNoReceipt(p.Sequence):
-				orphans.LastKnown = max(orphans.LastKnown, p.Committed)
+				ofThisHistory(p)
 			case c.outcomeOf(&g, &p) != verdict.Committed:
 				orphans.Events++
-				// The join goes by id, so the sequences come in any order. This keeps the lowest mostNamed.
-				at, _ := slices.BinarySearch(h.sequences, p.Sequence)
-				h.sequences = slices.Insert(h.sequences, at, p.Sequence)[:min(orphans.Events, mostNamed)]
+				h.keepLowest(p.Sequence)
 				ofAnotherHistory(p)
 			// The message's id may belong to another row now. But if the ledger was empty, the lack of a receipt shows
 			// nothing, and the message may be this server's own.
 			case in.ReissuedIn.Has(p.Sequence) && c.hadChunks:
 				ofAnotherHistory(p)
 			default:
-				orphans.LastKnown = max(orphans.LastKnown, p.Committed)
+				ofThisHistory(p)
 			}
 		}
 		return nil
 	})
-	if err != nil || last == 0 {
+	if err != nil || lastSequence == 0 {
 		return orphans, err
 	}
 	if orphans.Events > 0 {
 		h.First = in.ReissuedIn.With(h.sequences[0]).First
 	}
-	// The message that committed last shows which cluster sent it, and whether its id is a number.
-	newest, err := c.Reader().At(ctx, last)
-	if err != nil && !errors.Is(err, stream.ErrNoMessage) {
-		return orphans, err
-	}
-	_, errNumber := strconv.ParseInt(newest.EventID, 10, 64)
-	h.NumericID = errNumber == nil
-	orphans.SameCluster = newest.Origin.System == c.State.SystemID
 	orphans.Reissued = in.Reissued
+	err = c.describeLastOrphan(ctx, lastSequence, &orphans, h)
+	return orphans, err
+}
+
+// keepLowest adds an orphan's sequence to h.sequences, which keeps the lowest mostNamed in ascending order.
+func (h *History) keepLowest(sequence uint64) {
+	at, _ := slices.BinarySearch(h.sequences, sequence)
+	h.sequences = slices.Insert(h.sequences, at, sequence)
+	h.sequences = h.sequences[:min(len(h.sequences), mostNamed)]
+}
+
+// describeLastOrphan reads the message of another history that committed last. It notes in h whether its id is a
+// number, and in orphans whether this cluster sent it, and whether retention cannot explain its lack of a row.
+func (c *Comparison) describeLastOrphan(
+	ctx context.Context, sequence uint64, orphans *history.Orphans, h *History,
+) error {
+	m, err := c.Reader().At(ctx, sequence)
+	if err != nil && !errors.Is(err, stream.ErrNoMessage) {
+		return err
+	}
+	_, errNumber := strconv.ParseInt(m.EventID, 10, 64)
+	h.NumericID = errNumber == nil
+	orphans.SameCluster = m.Origin.System == c.State.SystemID
 	// Retention leaves messages without rows only from the start of the stream, and at sequences that the ledger
 	// accounts for.
 	recording := c.header.UnrecordedThrough == 0 && len(c.baselines) > 0
-	orphans.Unpruned = c.pruning.AmongRows(last) || recording && !c.needsNoReceipt(last)
-	return orphans, nil
+	orphans.Unpruned = c.pruning.AmongRows(sequence) || recording && !c.needsNoReceipt(sequence)
+	return nil
 }
 
 // eventArrives watches the stream for up to watch. It reports whether an event of the slot arrives that was committed

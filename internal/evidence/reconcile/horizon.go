@@ -27,14 +27,15 @@ type Horizon struct {
 // Unverified is a filter for the rows beyond the horizon: those whose transaction is no older than Xmin, and all rows
 // of a partition that the pass did not read, since an attached partition brings rows of any age.
 func (h *Horizon) Unverified(t rowset.Table) string {
-	// age counts from an id that its first call in a transaction fixes, so no recent row has a negative one.
-	recent := fmt.Sprintf("age(xmin) BETWEEN 0 AND (SELECT age('%d'::xid))", uint32(h.Xmin))
+	// A newer transaction has a smaller age. age counts from an id that its first call in a transaction fixes, so no
+	// recent row has a negative one.
+	condition := fmt.Sprintf("age(xmin) BETWEEN 0 AND (SELECT age('%d'::xid))", uint32(h.Xmin))
 	for _, heap := range t.Heaps {
 		if !slices.Contains(h.Relations, heap.OID) {
-			recent += fmt.Sprintf(" OR tableoid = %d", heap.OID)
+			condition += fmt.Sprintf(" OR tableoid = %d", heap.OID)
 		}
 	}
-	return recent
+	return condition
 }
 
 func horizonSection() state.Section[*Horizon] {

@@ -6,6 +6,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/relay/relay/internal/evidence/extsort"
 	"github.com/relay/relay/internal/evidence/rowset"
 	"github.com/relay/relay/internal/evidence/verdict"
 	"github.com/relay/relay/stream"
@@ -13,10 +14,10 @@ import (
 
 // group is a row and the evidence about its id.
 type group struct {
-	row     *rowset.Row // nil for evidence without a row
-	proofs  []proof
-	shared  bool // other rows have the id
-	further bool // one of them was visited before, with the same proofs
+	row       *rowset.Row // nil for evidence without a row
+	proofs    []proof
+	shared    bool // other rows have the id
+	revisited bool // one of them was visited before, with the same proofs
 }
 
 // mostProofs bounds the evidence about one id. The newest is kept.
@@ -42,13 +43,7 @@ func (e *Evidence) join(ctx context.Context, visit func(group) error) error {
 			continue
 		}
 		key := lowerKey(r, p)
-		g = group{proofs: g.proofs[:0]}
-		for ; p != nil && p.Key == key; p = proofs.Peek() {
-			if len(g.proofs) == mostProofs { // the proof with the lowest sequence makes room
-				g.proofs = g.proofs[1:]
-			}
-			g.proofs = append(g.proofs, proofs.Pop())
-		}
+		g = group{proofs: popProofs(proofs, key, g.proofs[:0])}
 		if err := cmp.Or(rows.Err(), proofs.Err()); err != nil {
 			return err
 		}
@@ -63,7 +58,7 @@ func (e *Evidence) join(ctx context.Context, visit func(group) error) error {
 			row = rows.Pop()
 			r = rows.Peek()
 			g.row = &row
-			g.further = !first
+			g.revisited = !first
 			g.shared = !first || r != nil && r.Key == key
 			done++
 			e.progress.Count("comparing", done, e.Rows.Len())
@@ -73,6 +68,17 @@ func (e *Evidence) join(ctx context.Context, visit func(group) error) error {
 		}
 	}
 	return cmp.Or(rows.Err(), proofs.Err(), ctx.Err())
+}
+
+// popProofs moves the proofs with a key from the front of a cursor to buffer, and keeps the last mostProofs of them.
+func popProofs(from *extsort.Cursor[proof], key stream.Key, buffer []proof) []proof {
+	for p := from.Peek(); p != nil && p.Key == key; p = from.Peek() {
+		if len(buffer) == mostProofs { // the proof with the lowest sequence makes room
+			buffer = buffer[1:]
+		}
+		buffer = append(buffer, from.Pop())
+	}
+	return buffer
 }
 
 // lowerKey returns the key that comes first. Either the row or the proof may be nil.

@@ -26,7 +26,7 @@ func prunedSection() state.Section[pruned] { return state.Section[pruned]{Name: 
 // NotePruned records that retention is about to delete the row of the message at a sequence, the highest of its pass.
 // Otherwise an outbox that retention has emptied would look like one whose rows are deleted at once.
 func (c *Comparison) NotePruned(ctx context.Context, sequence uint64) error {
-	if sequence == 0 || c.NoLedger != nil {
+	if sequence == 0 || !c.HasLedger() {
 		return nil
 	}
 	return optional(prunedSection().Update(ctx, c.ledger.Conn, c.Slot.Slot, func(r *state.Record[pruned]) error {
@@ -68,16 +68,24 @@ func (c *Comparison) KeepsRows(ctx context.Context) (rows verdict.KeptRows, last
 	if rows.LastKept && c.SlotGone && !c.State.Outage(c.Slot).Gap { // no further evidence changes the verdict
 		return rows, last.committed, nil
 	}
-	if c.NoLedger == nil {
-		r, err := prunedSection().Load(ctx, c.ledger.Conn, c.Slot.Slot)
-		if optional(err) != nil {
+	if c.HasLedger() {
+		if rows.Prunes, rows.LastPruned, err = c.hasPruned(ctx, last.sequence); err != nil {
 			return rows, lastCommit, err
 		}
-		rows.Prunes = r.Found
-		rows.LastPruned = r.Found && r.Value.Stream == c.streamID() && r.Value.Sequence >= last.sequence
 	}
 	rows.Deletions, err = c.Rows.Deletions(ctx)
 	return rows, last.committed, err
+}
+
+// hasPruned reports whether retention has noted any deletion, and whether its deletions have reached a sequence of the
+// present stream.
+func (c *Comparison) hasPruned(ctx context.Context, sequence uint64) (ever, reached bool, err error) {
+	r, err := prunedSection().Load(ctx, c.ledger.Conn, c.Slot.Slot)
+	if optional(err) != nil {
+		return false, false, err
+	}
+	reached = r.Found && r.Value.Stream == c.streamID() && r.Value.Sequence >= sequence
+	return r.Found, reached, nil
 }
 
 // lastDelivered returns the last event that was stored, the zero value if nothing names one. It prefers the ledger to

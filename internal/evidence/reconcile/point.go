@@ -68,16 +68,17 @@ func (p *Point) chunks(x ledger.Index, rows ledger.Span) (wanted []ledger.IDs, v
 		followsPoint := s.Stream == p.Stream && s.Last > p.Sequence
 		return followsPoint || s.Undated || s.Created.Overlaps(rows, 0)
 	}
-	anchor := 0 // the newest segment that the point vouches for
+	newestVouched := 0 // an index into x; 0 also if the point vouches for no segment
 	for i := range x {
 		if s := &x[i]; s.Stream == p.Stream && !s.Empty() && !needed(s) {
-			anchor = i
+			newestVouched = i
 			vouched = max(vouched, s.Last)
 		}
 	}
-	// Select returns the needed segments, and every chunk after the last segment that it is given. So all chunks from
-	// the anchor on are read, or the whole ledger if there is no anchor. The anchor itself is only spare evidence.
-	return x[:anchor].Select(needed), vouched
+	// Select returns the needed ones of the older segments, and every chunk after them. That includes the chunks of
+	// newestVouched, which need not be read, and do no harm.
+	older := x[:newestVouched]
+	return older.Select(needed), vouched
 }
 
 // SavePoint replaces the point in the stored horizon by p, or withdraws it if p is nil. A horizon without a point stays

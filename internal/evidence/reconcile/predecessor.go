@@ -25,7 +25,7 @@ const recentMessages = 100
 // It returns 0 if it sees none, or if a relay has led. unsent is the operator's SQL condition for the rows that the
 // predecessor has left; it may be empty.
 func (c *Comparison) PublishedByPredecessor(ctx context.Context, unsent string) (sequence uint64, err error) {
-	if !c.awaitsFirstLeader() || c.backlog.Len() == 0 || c.count == 0 {
+	if !c.awaitsFirstLeader() || c.backlog.Len() == 0 || c.messagesRead == 0 {
 		return 0, nil
 	}
 	sequence, err = c.findPredecessor(ctx, unsent)

@@ -114,7 +114,7 @@ func (c *Comparison) lastReceipt(ctx context.Context) (ledger.Entry, error) {
 		c.receipt = &seen
 		return seen, nil
 	}
-	if c.NoLedger != nil {
+	if !c.HasLedger() {
 		return ledger.Entry{}, nil
 	}
 	receipts := ledger.Receipts{Ledger: c.ledger, Index: c.index, History: c.header.History(c.streamID())}
@@ -175,50 +175,64 @@ func (c *Comparison) readChunks(ctx context.Context) error {
 	if c.Selection.id != "" {
 		only = new(stream.KeyOf(c.Selection.id))
 	}
-	var entries uint64
-	var acked ledger.Bitmap // the sequences of the receipts in the acked chunks so far, which come newest first
-	defer acked.AddTo(&c.accounted)
-	history := c.header.History(c.streamID())
-	visit := func(chunk *ledger.Chunk) error {
-		var valid ledger.Range // the chunk's sequences in the present stream that the broker has not issued again
-		if chunk.Stream == c.streamID() {
-			valid = history.Accounts(chunk)
-		}
-		for e := range chunk.Entries() {
-			p := proofOf(chunk, &e)
-			if e.Kind == ledger.Receipt && valid.Has(e.Sequence) {
-				p.Repeated = acked.Has(e.Sequence) // a newer chunk has a receipt for the same sequence
-				if chunk.Acked {
-					acked.Add(e.Sequence)
-				}
-			}
-			c.add(p)
-			entries++
-			c.Progress.Count("reading the ledger", entries, 0)
-		}
-		// An acked chunk accounts only for the sequences of its receipts, which acked has collected. Read omits its
-		// entries only if they fill its whole range.
-		if !chunk.Acked || chunk.Len() == 0 {
-			c.accounted.Add(valid)
-		}
-		if chunk.Baseline != "" {
-			c.baselines = append(c.baselines, chunk.Baseline)
-		}
-		return c.Rows.Interrupted()
-	}
+	r := chunkReader{c: c, history: c.header.History(c.streamID())}
+	defer r.acked.AddTo(&c.accounted)
 	wanted := c.wantedChunks()
 	if c.Selection.OnShortPath() {
-		// The short path reads only the recent chunks, and the audit's point stands in for the older ones.
-		point := c.Selection.horizon.Point
-		vouched := ledger.Range{First: 1}
-		wanted, vouched.Last = point.chunks(c.index, c.Rows.Created)
-		c.accounted.Add(vouched)
-		c.baselines = slices.Clone(point.Baselines)
+		wanted = c.relyOnPoint()
 	}
 	for _, ids := range wanted {
-		if err := c.ledger.Read(ctx, ids, only, visit); err != nil {
+		if err := c.ledger.Read(ctx, ids, only, r.take); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// relyOnPoint returns the recent chunks, which are all that the short path reads. The audit's point stands in for the
+// older ones, so it takes their sequences and baselines from there.
+func (c *Comparison) relyOnPoint() []ledger.IDs {
+	point := c.Selection.horizon.Point
+	wanted, vouchedThrough := point.chunks(c.index, c.Rows.Created)
+	c.accounted.Add(ledger.Range{First: 1, Last: vouchedThrough})
+	c.baselines = slices.Clone(point.Baselines)
+	return wanted
+}
+
+// chunkReader takes the ledger's chunks into a comparison, newest first.
+type chunkReader struct {
+	c       *Comparison
+	history ledger.StreamHistory // of the present stream
+	acked   ledger.Bitmap        // the sequences of the receipts in the acked chunks so far
+	entries uint64               // read so far
+}
+
+// take adds the entries of a chunk to the proofs, and notes its sequences and its baseline.
+func (r *chunkReader) take(chunk *ledger.Chunk) error {
+	c := r.c
+	var valid ledger.Range // the chunk's sequences in the present stream that the broker has not issued again
+	if chunk.Stream == c.streamID() {
+		valid = r.history.Accounts(chunk)
+	}
+	for e := range chunk.Entries() {
+		p := proofOf(chunk, &e)
+		if e.Kind == ledger.Receipt && valid.Has(e.Sequence) {
+			p.Repeated = r.acked.Has(e.Sequence) // a newer chunk has a receipt for the same sequence
+			if chunk.Acked {
+				r.acked.Add(e.Sequence)
+			}
+		}
+		c.add(p)
+		r.entries++
+		c.Progress.Count("reading the ledger", r.entries, 0)
+	}
+	// An acked chunk accounts only for the sequences of its receipts, which r.acked has collected. Read omits its
+	// entries only if they fill its whole range.
+	if !chunk.Acked || chunk.Len() == 0 {
+		c.accounted.Add(valid)
+	}
+	if chunk.Baseline != "" {
+		c.baselines = append(c.baselines, chunk.Baseline)
+	}
+	return c.Rows.Interrupted()
 }

@@ -63,7 +63,7 @@ func (c *Comparison) ReadUnaccounted(ctx context.Context, r ledger.Range) (u Una
 func (c *Comparison) readStream(ctx context.Context) error {
 	if c.nc == nil {
 		c.Unreadable = errNoConnection
-		c.hole = 1 // any message may be gone without a receipt
+		c.lastHole = 1 // any message may be gone without a receipt
 		return nil
 	}
 	if err := c.observe(ctx); err != nil {
@@ -74,7 +74,7 @@ func (c *Comparison) readStream(ctx context.Context) error {
 	c.noteAbsent(1, c.Observed.Head())
 	err := c.scanNeeded(ctx)
 	switch {
-	case errors.Is(err, stream.ErrNoPermission) && c.count == 0:
+	case errors.Is(err, stream.ErrNoPermission) && c.messagesRead == 0:
 		c.Unreadable = err
 		c.noteAbsent(1, c.bound)
 	case err != nil:
@@ -116,48 +116,17 @@ func (c *Comparison) wantedSequences(ctx context.Context) (needed ledger.Ranges,
 	if c.Selection.wholeStream() {
 		return ledger.Ranges{all}, nil
 	}
-	withReceipt := spread{} // the sequences that the ledger names for the selected rows
-	disputed := spread{}    // those of the rows that it does not settle
-	var d rowEvidence
-	c.past = c.pastOf()
-	// unproved means that an event must be sought among the sequences that the ledger does not account for. An
-	// exhaustive comparison always reads those, since WriteLedger may then account for every sequence.
-	unproved := c.Selection.exhaustive()
-	err = c.join(ctx, func(g group) error {
-		if g.row == nil {
-			return nil
-		}
-		c.fill(&d, g)
-		v, decided := c.judge(&d)
-		proved := decided && v.Kind.Settled() && v.Kind != verdict.Presumed
-		for _, p := range g.proofs {
-			if p.stream() != c.streamID() || p.Sequence == 0 {
-				continue
-			}
-			withReceipt.add(p.Sequence)
-			if !proved {
-				disputed.add(p.Sequence)
-			}
-		}
-		// A search for one event stops at its message, and at a row that the slot has not reached.
-		pending := decided && v.Kind == verdict.Pending
-		found := c.Selection.id != "" && (c.Selection.hint != 0 || pending)
-		unproved = unproved || !proved && !found
-		return nil
-	})
+	draft, err := c.verdictsWithoutStream(ctx)
 	needed.Add(ledger.Range{First: c.Selection.hint, Last: c.Selection.hint}) // empty without a hint
-	disputed.addTo(&needed)
-	// If no message was deleted from the middle of the stream, its count shows that the receipts' messages are there.
-	// If the limits remove messages from anywhere, they explain every absence.
-	checksReceipts := c.Selection.depth >= receipted || c.Observed.Deleted() > 0
-	if checksReceipts && !ledger.LimitsOf(c.Observed.State).Anywhere {
-		withReceipt.addTo(&needed)
+	draft.disputed.addTo(&needed)
+	if c.checksAllReceipts() {
+		draft.withReceipt.addTo(&needed)
 	}
 	switch {
-	case unproved && !c.firstLook:
+	case draft.needsSearch && !c.firstLook:
 		needed.Add(c.accounted.Lacks(all))
 	// A first look searches only after the sequence that the rows have probably followed.
-	case unproved && c.Selection.after != nil:
+	case draft.needsSearch && c.Selection.after != nil:
 		needed.Add(c.accounted.Lacks(ledger.Range{First: *c.Selection.after + 1, Last: all.Last}))
 	}
 	if err == nil && c.Selection.ReadsStream() {
@@ -167,20 +136,68 @@ func (c *Comparison) wantedSequences(ctx context.Context) (needed ledger.Ranges,
 	return needed, err
 }
 
+// checksAllReceipts reports whether the messages of settled rows must be read, too. If none was deleted from the middle
+// of the stream, its count shows that they are there, unless the selection asks for more. If the limits remove messages
+// from anywhere, they explain every absence.
+func (e *Evidence) checksAllReceipts() bool {
+	wanted := e.Selection.depth >= receipted || e.Observed.Deleted() > 0
+	return wanted && !ledger.LimitsOf(e.Observed.State).Anywhere
+}
+
+// draftVerdicts is what the ledger and the backlog alone leave to be read in the stream.
+type draftVerdicts struct {
+	withReceipt spread // the sequences that the ledger names for the selected rows
+	disputed    spread // those of the rows that it does not settle
+	needsSearch bool   // an event must be sought among the sequences that the ledger does not account for
+}
+
+// verdictsWithoutStream judges the rows before any message is read, for which it sets a provisional e.past.
+func (e *Evidence) verdictsWithoutStream(ctx context.Context) (draftVerdicts, error) {
+	// An exhaustive comparison always searches, since WriteLedger may then account for every sequence.
+	draft := draftVerdicts{withReceipt: spread{}, disputed: spread{}, needsSearch: e.Selection.exhaustive()}
+	e.past = e.pastOf()
+	var d rowEvidence
+	err := e.join(ctx, func(g group) error {
+		if g.row == nil {
+			return nil
+		}
+		e.fill(&d, g)
+		v, decided := e.judge(&d)
+		proved := decided && v.Kind.Settled() && v.Kind != verdict.Presumed
+		for _, p := range g.proofs {
+			if p.stream() != e.streamID() || p.Sequence == 0 {
+				continue
+			}
+			draft.withReceipt.add(p.Sequence)
+			if !proved {
+				draft.disputed.add(p.Sequence)
+			}
+		}
+		// A search for one event stops at its message, and at a row that the slot has not reached.
+		pending := decided && v.Kind == verdict.Pending
+		located := e.Selection.id != "" && (e.Selection.hint != 0 || pending)
+		if !proved && !located {
+			draft.needsSearch = true
+		}
+		return nil
+	})
+	return draft, err
+}
+
 // scan adds the messages of a range to the proofs, notes the sequences that have none, and adds the range to c.scanned.
 // It returns ErrMost if the selection's limit on the number of messages keeps it from finishing.
 func (c *Comparison) scan(ctx context.Context, r ledger.Range) error {
 	next := r.First
 	enough := false
 	err := c.Reader().Scan(ctx, r.First, r.Last, func(m stream.Message) bool {
-		enough = c.Selection.most > 0 && c.count == c.Selection.most
+		enough = c.Selection.most > 0 && c.messagesRead == c.Selection.most
 		if enough {
 			return false
 		}
 		c.noteAbsent(next, m.Sequence-1)
 		next = m.Sequence + 1
 		c.take(m)
-		c.count++
+		c.messagesRead++
 		c.Progress.Count("reading the stream", m.Sequence-r.First, r.Last+1-r.First)
 		return c.Rows.Interrupted() == nil
 	})
@@ -201,7 +218,7 @@ func (c *Comparison) scan(ctx context.Context, r ledger.Range) error {
 // does not account for are holes.
 func (e *Evidence) noteAbsent(first, last uint64) {
 	if r := e.accounted.Lacks(ledger.Range{First: first, Last: min(last, e.bound)}); !r.Empty() {
-		e.hole = max(e.hole, r.Last)
+		e.lastHole = max(e.lastHole, r.Last)
 		e.holeCount += r.Last + 1 - r.First
 		e.firstHole = min(cmp.Or(e.firstHole, r.First), r.First)
 	}

@@ -52,7 +52,7 @@ func lacksPrivileges(ctx context.Context, conn *pgx.Conn, cfg slot.Config, s slo
 func (c *Comparison) NewRecorder() *ledger.Recorder {
 	cfg := c.Config
 	s := c.State.State
-	available := c.NoLedger == nil && rowset.Hidden(c.Skipped) == nil
+	available := c.HasLedger() && rowset.Hidden(c.Skipped) == nil
 	// The recorder calls this before it writes its first receipts.
 	prepare := func(ctx context.Context, conn *pgx.Conn, o ledger.Opening) (history.Era, error) {
 		if !available {

@@ -30,18 +30,17 @@ const mostNamed = 100
 // comparison has done so. After an error the comparison must not be recorded: the ledger would then account for their
 // sequences, and no later comparison would name them.
 func (c *Comparison) LogRollbacks(ctx context.Context, log *slog.Logger) error {
-	// noForks is the error of reading the timeline history. A refusal by the server may last, so it only gets a
-	// warning.
-	if refused(c.noForks) {
+	if refused(c.errForks) { // a refusal by the server may last, so it only gets a warning
 		log.Warn("cannot read the timeline history, so rolled-back events may go unreported",
-			"code", finding.AuditUnavailable, "reason", c.noForks, "fix", "relay verify --json")
-	} else if c.noForks != nil {
-		return fmt.Errorf("read the timeline history: %w", c.noForks)
+			"code", finding.AuditUnavailable, "reason", c.errForks, "fix", "relay verify --json")
+	} else if c.errForks != nil {
+		return fmt.Errorf("read the timeline history: %w", c.errForks)
 	}
 	var sequences []uint64
 	var events uint64
 	err := c.Anomalies(ctx, func(a Anomaly, sequence uint64) {
-		// If the sequence needs no receipt, an earlier comparison has named its event.
+		// The ledger accounts for a rolled-back event's sequence once the comparison that has logged it is recorded.
+		// From then on the sequence needs no receipt.
 		newlyRolledBack := a == RolledBack && !c.needsNoReceipt(sequence)
 		if !newlyRolledBack {
 			return

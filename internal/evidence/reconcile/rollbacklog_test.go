@@ -18,7 +18,7 @@ func TestUnreadTimelineHistoryFailsOrWarns(t *testing.T) {
 	} {
 		var c Comparison
 		var log strings.Builder
-		c.noForks = cause
+		c.errForks = cause
 		err := c.LogRollbacks(t.Context(), slog.New(slog.NewTextHandler(&log, nil)))
 		if errors.Is(err, cause) != fails || strings.Contains(log.String(), "timeline history") == fails {
 			t.Errorf("%v: error %v, log %q", cause, err, log.String())

@@ -35,11 +35,11 @@ func InspectPath(
 		return r, err
 	}
 	var tables []rowset.Table
-	for cfg, s := range s.Each(cfg) {
-		if s.Table == nil {
+	for one, ofTable := range s.Each(cfg) {
+		if ofTable.Table == nil {
 			continue
 		}
-		t := rowset.TableOf(cfg, s)
+		t := rowset.TableOf(one, ofTable)
 		if err := t.FindHeaps(ctx, conn); err != nil {
 			return r, err
 		}
@@ -109,10 +109,9 @@ func (r PathFacts) LongPath(obstacle string) Selection { return unverified(r.hor
 func (e *Evidence) checkShortPath() error {
 	r := *e.Selection.shortPath
 	r.noteTables(e.Rows.Tables)
-	recording := e.NoLedger == nil && e.header.UnrecordedThrough == 0
-	r.Restored = !recording || e.losses.Stale || e.LacksBaseline()
+	r.Restored = !e.fullyRecorded() || e.losses.Stale || e.LacksBaseline()
 	r.StreamLoss = !r.horizon.Point.Describes(e.Observed, &e.header)
-	r.Holes = e.hole != 0 || e.Unreadable != nil
+	r.Holes = e.lastHole != 0 || e.Unreadable != nil
 	if obstacle := r.Obstacle(); obstacle != "" {
 		return &widerError{r.LongPath(obstacle)}
 	}

@@ -17,12 +17,12 @@ func (e *Evidence) Doubt(rule verdict.Rule) string {
 	switch {
 	case !rule.LacksReceipts():
 		return rule.Reason()
-	case e.NoLedger != nil && e.broken != "":
-		return "there is no ledger" + noSlotRule + e.broken
-	case e.NoLedger != nil:
+	case !e.HasLedger() && e.slotDistrust != "":
+		return "there is no ledger" + noSlotRule + e.slotDistrust
+	case !e.HasLedger():
 		return "the stream has no such message, and there is no ledger"
-	case e.header.UnrecordedThrough != 0 && e.broken != "":
-		return "the row predates the ledger, as after an upgrade" + noSlotRule + e.broken
+	case e.header.UnrecordedThrough != 0 && e.slotDistrust != "":
+		return "the row predates the ledger, as after an upgrade" + noSlotRule + e.slotDistrust
 	case e.header.Doubt != "":
 		return "the row may predate the ledger, as after an upgrade" + noSlotRule + e.header.Doubt
 	}
@@ -31,7 +31,7 @@ func (e *Evidence) Doubt(rule verdict.Rule) string {
 
 // inspectSlotRule collects the facts by which the slot can stand in for receipts. It sets c.holesEnd, the time by which
 // every absent message was stored; c.sameMembers, whether the publication has kept its tables since the slot began; and
-// c.broken, the reason why the slot may have skipped events, or "".
+// c.slotDistrust, the reason why the slot may have skipped events, or "".
 func (c *Comparison) inspectSlotRule(ctx context.Context) error {
 	c.holesEnd = c.Rows.Now.UnixMicro() // stays unless the stream tells a closer time
 	if c.nc != nil {
@@ -42,8 +42,8 @@ func (c *Comparison) inspectSlotRule(ctx context.Context) error {
 		// So far State has only what PostgreSQL shows. Continuity also needs the stream, and the slot's newest message.
 		c.State = servers.WithStream(c.State.State, c.Slot, c.Observed.State, newest)
 	}
-	c.sameMembers, c.broken = c.State.Continuity(c.Slot)
-	c.broken = cmp.Or(c.Gap, c.broken, c.header.Distrust())
+	c.sameMembers, c.slotDistrust = c.State.Continuity(c.Slot)
+	c.slotDistrust = cmp.Or(c.Gap, c.slotDistrust, c.header.Distrust())
 	return nil
 }
 
@@ -54,19 +54,13 @@ func (c *Comparison) inspectSlotRule(ctx context.Context) error {
 // but costs requests, so it is read only for the slot rule and for a lost slot. The stream's last message is then read
 // as well, since it can be newer than those of the scan.
 func (c *Comparison) inspectHolesEnd(ctx context.Context) (newest *stream.Message, err error) {
-	// Of the scanned messages, one from this database is preferred to one of another cluster's slot with the same name.
-	switch {
-	case c.newestOwn.Sequence != 0:
-		newest = &c.newestOwn
-	case c.Newest.Sequence != 0:
-		newest = &c.Newest
-	}
+	newest = c.newestScanned()
 	c.holesEnd = c.Observed.LastTime.UnixMicro()
 	timeMatters := c.header.UnrecordedThrough != 0 || c.SlotGone
-	if !timeMatters || c.Unreadable != nil || c.hole == 0 {
+	if !timeMatters || c.Unreadable != nil || c.lastHole == 0 {
 		return newest, nil
 	}
-	next, err := c.Reader().Next(ctx, c.hole)
+	next, err := c.Reader().Next(ctx, c.lastHole)
 	if goneOrDenied(err) {
 		return newest, nil
 	}
@@ -74,6 +68,24 @@ func (c *Comparison) inspectHolesEnd(ctx context.Context) (newest *stream.Messag
 		return nil, err
 	}
 	c.holesEnd = next.StoredAt.UnixMicro()
+	return c.preferLastMessage(ctx, newest)
+}
+
+// newestScanned returns the slot's newest message among those that were read, nil if there is none. It prefers one from
+// this database to one of another cluster's slot with the same name.
+func (e *Evidence) newestScanned() *stream.Message {
+	switch {
+	case e.newestOwn.Sequence != 0:
+		return &e.newestOwn
+	case e.Newest.Sequence != 0:
+		return &e.Newest
+	}
+	return nil
+}
+
+// preferLastMessage reads the stream's last message, and returns it if it can take the place of scanned as the slot's
+// newest. Otherwise it returns scanned.
+func (c *Comparison) preferLastMessage(ctx context.Context, scanned *stream.Message) (*stream.Message, error) {
 	last, err := c.Reader().Last(ctx)
 	if err != nil && !goneOrDenied(err) {
 		return nil, err
@@ -85,7 +97,7 @@ func (c *Comparison) inspectHolesEnd(ctx context.Context) (newest *stream.Messag
 	if delivered || hidesNothing {
 		return &last, nil
 	}
-	return newest, nil
+	return scanned, nil
 }
 
 // slotFacts returns the facts for the slot rule, by which the slot's position stands in for receipts that no leader
@@ -96,7 +108,7 @@ func (e *Evidence) slotFacts() verdict.SlotRule {
 		SameMembers:  e.sameMembers,
 		Released:     e.begin.Settled,
 		Declared:     e.begin.Settled && e.begin.Released,
-		Continuous:   e.broken == "",
+		Continuous:   e.slotDistrust == "",
 		HolesEnd:     e.holesEnd,
 		Now:          e.Rows.Now.UnixMicro(),
 		ExpiredUntil: ledger.LimitsOf(e.Observed.State).ExplainUntil(e.Rows.Now),

@@ -90,11 +90,7 @@ func (s lossSearch) run(
 	var rewound ledger.Range
 	// The broker has not gone back if ledger and stream end where they did at the previous search.
 	if !check.endsLike(&s.previous) {
-		all := ledger.Range{First: 1, Last: math.MaxInt64}
-		rewound, err = receipts.Suffix(ctx, all, func(e ledger.Entry) (bool, error) {
-			check.last = cmp.Or(check.last, e) // Suffix asks about the last receipt first
-			return present{reader: reader, opening: s.opening}.overwrites(ctx, receipts, e)
-		})
+		rewound, check.last, err = findRewound(ctx, receipts, present{reader: reader, opening: s.opening})
 		if err != nil {
 			return check, err
 		}
@@ -103,14 +99,30 @@ func (s lossSearch) run(
 	left := ledger.Range{First: max(check.Before.FirstSeq, 1), Last: check.Observed.Head()}
 	// If the search for a purge fails, the rewind is still returned beside the error.
 	purged, err := findPurged(ctx, receipts, reader, left)
-	losses := []ledger.Loss{{Range: rewound, Chunk: check.newest, Rewound: true}, {Range: purged, Chunk: check.newest}}
-	for _, loss := range losses {
-		if !loss.Empty() {
-			check.Losses = append(check.Losses, loss)
-			h.Lose(loss)
-		}
-	}
+	check.addLoss(h, ledger.Loss{Range: rewound, Chunk: check.newest, Rewound: true})
+	check.addLoss(h, ledger.Loss{Range: purged, Chunk: check.newest})
 	return check, err
+}
+
+// addLoss adds a loss to the check and to a header, unless it is empty.
+func (w *StreamCheck) addLoss(h *ledger.Header, loss ledger.Loss) {
+	if !loss.Empty() {
+		w.Losses = append(w.Losses, loss)
+		h.Lose(loss)
+	}
+}
+
+// findRewound returns the range of the newest receipts that the broker has lost by going back. It also returns the last
+// receipt, the zero Entry if there is none.
+func findRewound(
+	ctx context.Context, receipts ledger.Receipts, now present,
+) (rewound ledger.Range, last ledger.Entry, err error) {
+	all := ledger.Range{First: 1, Last: math.MaxInt64}
+	rewound, err = receipts.Suffix(ctx, all, func(e ledger.Entry) (bool, error) {
+		last = cmp.Or(last, e) // Suffix asks about the last receipt first
+		return now.overwrites(ctx, receipts, e)
+	})
+	return rewound, last, err
 }
 
 // endsLike reports whether ledger and stream end where they did at an earlier search. A broker that has gone back has

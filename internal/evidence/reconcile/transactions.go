@@ -44,7 +44,7 @@ func (c *Comparison) readForks(ctx context.Context) error {
 	defer conn.Close(ctx) //nolint:errcheck // the answer is in
 	file, err := pglogrepl.TimelineHistory(ctx, conn, timeline)
 	// After an error the file is empty, and adds no fork.
-	c.timelines.AddForks(string(file.Content), c.begin.Timeline, c.before.LastSeq+1)
+	c.timelines.AddForks(string(file.Content), c.begin.Timeline, c.streamBefore.LastSeq+1)
 	return err
 }
 
@@ -61,7 +61,7 @@ func (e *Evidence) survey(g group) error {
 			m.HasRow = true
 			m.Created = g.row.Created
 			// afterHoles becomes the oldest transaction among the rows whose messages follow the last hole.
-			if p.Sequence > e.hole && (e.afterHoles == 0 || e.Rows.Older(g.row.Xmin, e.afterHoles)) {
+			if p.Sequence > e.lastHole && (e.afterHoles == 0 || e.Rows.Older(g.row.Xmin, e.afterHoles)) {
 				e.afterHoles = g.row.Xmin
 			}
 		}
@@ -110,7 +110,7 @@ func (e *Evidence) transactionOf(g *group, message *proof) verdict.Transaction {
 
 // expectsReceipt reports whether a leader was writing receipts when a message was stored.
 func (e *Evidence) expectsReceipt(message *proof) bool {
-	return e.NoLedger == nil && message.Sequence > e.header.UnrecordedThrough
+	return e.HasLedger() && message.Sequence > e.header.UnrecordedThrough
 }
 
 // needsNoReceipt reports whether the absence of a receipt for a message says nothing: an earlier comparison has seen

@@ -56,66 +56,92 @@ func (c *Comparison) WriteLedgerTail(ctx context.Context) error {
 
 // Account records that no row's event is stored in a range without an entry.
 func (c *Comparison) Account(ctx context.Context, r ledger.Range) error {
-	if r.Empty() || c.NoLedger != nil {
+	if r.Empty() || !c.HasLedger() {
 		return nil
 	}
 	c.accounted.Add(r)
 	return c.ledger.Write(ctx, ledger.Chunk{Stream: c.streamID(), Range: r})
 }
 
-// writeLedger judges every row, and collects on the way the tally, the entries that the ledger lacks, what has become
-// of the parked ids, and in c.needed the segments that rows need. It then writes the entries. final means that the
-// comparison has seen every row in one snapshot, and so may also close the holes.
-func (c *Comparison) writeLedger(ctx context.Context, final bool) (tally Tally, err error) {
-	additions := extsort.New(byPlace, c.Background)
-	defer additions.Close()
-	lost := maps.Clone(c.parked) // the parked ids for which neither a row nor a delivery has turned up
-	open := map[string]bool{}    // the parked ids that have a row which is not settled
-	unrepaired := false          // see ledger.Header.Unrepaired
-	scope := verdict.Scope{Final: final, BeyondHorizon: c.Selection.BeyondHorizon()}
-	oldestOwed := c.Rows.Now.UnixMicro() // the earliest created_at of a row that relay has yet to deliver
+// writeLedger judges every row, and writes the entries that the ledger lacks. It returns the tally, with what has
+// become of the parked ids. final means that the comparison has seen every row in one snapshot, and so may also close
+// the holes.
+func (c *Comparison) writeLedger(ctx context.Context, final bool) (Tally, error) {
+	found := c.newCollector(final)
+	defer found.additions.Close()
 	c.needed = make([]ledger.Need, len(c.index))
-	err = c.each(ctx, func(v Verdict, d *rowEvidence) {
-		tally.Add(v)
-		if id, parked := c.parked[v.Key]; parked {
-			delete(lost, v.Key)
-			open[id] = open[id] || !v.Kind.Settled()
-		}
-		if scope.NeedsEntry(v.Kind, v.by, c.entriesOf(d, v.by), &c.past) {
-			additions.Add(additionOf(v))
-		}
-		unrepaired = unrepaired || !v.Kind.Settled() && d.saysRemoved()
-		c.noteNeed(d)
-		if v.owed() && v.Created != 0 {
-			oldestOwed = min(oldestOwed, v.Created)
-		}
-	}, func(proofs []proof) {
-		// These are about an id without a row. A parked event that was stored or abandoned is not lost.
-		for _, p := range proofs {
-			if p.Source == verdict.Receipt || p.Says == verdict.Stored || p.Says == verdict.Accepted {
-				delete(lost, p.Key)
-			}
-		}
-	})
-	if err != nil {
-		return tally, err
+	if err := c.each(ctx, found.addRow, found.addWithoutRow); err != nil {
+		return found.tally, err
 	}
+	tally := found.tally
 	if c.Complete() && c.State.Publication != nil {
-		tally.Lost, tally.Resolved = c.sortOutParked(lost, open)
+		tally.Lost, tally.Resolved = c.sortOutParked(found.parkedLost, found.parkedOpen)
 	}
-	if c.NoLedger != nil {
+	if !c.HasLedger() {
 		return tally, nil
 	}
 	// Pre-existing rows may be among the pending ones, which get no entry as such, so the baseline cannot be completed.
 	undecided := c.Late && tally.Counts[verdict.Pending] > 0 && c.LacksBaseline()
 	// The entries come before what depends on them, so a crash in between leaves holes.
-	if err := c.write(ctx, additions, unrepaired); err != nil {
+	if err := c.write(ctx, found.additions, found.unrepaired); err != nil {
 		return tally, recordingError(err)
 	}
 	if !final || undecided {
 		return tally, nil
 	}
-	return tally, recordingError(c.closeHoles(ctx, oldestOwed))
+	return tally, recordingError(c.closeHoles(ctx, found.oldestOwed))
+}
+
+// collector gathers what writeLedger needs from the verdicts.
+type collector struct {
+	c     *Comparison
+	scope verdict.Scope
+
+	tally      Tally
+	additions  *extsort.Sorter[addition] // the entries that the ledger lacks
+	parkedLost map[stream.Key]string     // the parked ids for which neither a row nor a delivery has turned up
+	parkedOpen map[string]bool           // for each parked id with a row, whether such a row is not settled
+	unrepaired bool                      // see ledger.Header.Unrepaired
+	oldestOwed int64                     // the earliest created_at of a row that relay has yet to deliver
+}
+
+// newCollector returns an empty collector. The caller closes its additions.
+func (c *Comparison) newCollector(final bool) *collector {
+	return &collector{
+		c:          c,
+		scope:      verdict.Scope{Final: final, BeyondHorizon: c.Selection.BeyondHorizon()},
+		additions:  extsort.New(byPlace, c.Background),
+		parkedLost: maps.Clone(c.parked),
+		parkedOpen: map[string]bool{},
+		oldestOwed: c.Rows.Now.UnixMicro(),
+	}
+}
+
+// addRow takes a row's verdict, and notes in the comparison which segments the row needs.
+func (found *collector) addRow(v Verdict, d *rowEvidence) {
+	c := found.c
+	found.tally.Add(v)
+	if id, parked := c.parked[v.Key]; parked {
+		delete(found.parkedLost, v.Key)
+		found.parkedOpen[id] = found.parkedOpen[id] || !v.Kind.Settled()
+	}
+	if found.scope.NeedsEntry(v.Kind, v.by, c.entriesOf(d, v.by), &c.past) {
+		found.additions.Add(additionOf(v))
+	}
+	found.unrepaired = found.unrepaired || !v.Kind.Settled() && d.saysRemoved()
+	c.noteNeed(d)
+	if v.owed() && v.Created != 0 {
+		found.oldestOwed = min(found.oldestOwed, v.Created)
+	}
+}
+
+// addWithoutRow takes the evidence about an id without a row. A parked event that was stored or abandoned is not lost.
+func (found *collector) addWithoutRow(proofs []proof) {
+	for _, p := range proofs {
+		if p.Source == verdict.Receipt || p.Says == verdict.Stored || p.Says == verdict.Accepted {
+			delete(found.parkedLost, p.Key)
+		}
+	}
 }
 
 // recordingError adds context to an error of writing the ledger. It returns nil if there is no error, or if the state
@@ -249,7 +275,7 @@ func (c *Comparison) closeHoles(ctx context.Context, oldestOwed int64) error {
 			chunks = append(chunks, ledger.Chunk{Baseline: t.Table.String()})
 		}
 	}
-	if open := c.Unaccounted(ledger.Range{First: 1, Last: c.before.LastSeq}); !open.Empty() {
+	if open := c.Unaccounted(ledger.Range{First: 1, Last: c.streamBefore.LastSeq}); !open.Empty() {
 		chunks = append(chunks, ledger.Chunk{Stream: c.streamID(), Range: open})
 	}
 	// The rows of a half detached partition have got no entries, so their times are noted as forgotten.
@@ -261,11 +287,11 @@ func (c *Comparison) closeHoles(ctx context.Context, oldestOwed int64) error {
 		h.Forget(unseen)
 		// The slot rule ends here, so the header keeps the reason why it did not apply, for later reports of unknown
 		// rows.
-		if h.UnrecordedThrough != 0 && c.hole != 0 {
-			h.Doubt = c.broken
+		if h.UnrecordedThrough != 0 && c.lastHole != 0 {
+			h.Doubt = c.slotDistrust
 		}
 		h.Inherited = false
-		if h.UnrecordedThrough <= c.before.LastSeq {
+		if h.UnrecordedThrough <= c.streamBefore.LastSeq {
 			h.UnrecordedThrough = 0
 		}
 		return c.ledger.Append(ctx, chunks...)
