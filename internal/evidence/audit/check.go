@@ -77,9 +77,9 @@ func (a *Auditor) check(ctx context.Context, conn *pgx.Conn, nc *nats.Conn) (now
 	if err != nil {
 		return now, err
 	}
+	now.hasLedger = access.Write
 	// The stored result, of a repair or of the last leader, is published first. If the steps below keep failing, there
 	// is then a result to show as stale.
-	now.hasLedger = access.Write
 	if now.hasLedger {
 		stored, err := reconcile.LoadSummary(ctx, conn, a.Slot.Slot)
 		if err != nil {
@@ -103,16 +103,28 @@ func (a *Auditor) check(ctx context.Context, conn *pgx.Conn, nc *nats.Conn) (now
 	if err != nil {
 		return now, err
 	}
+	a.noteIndicators(s, &now)
+	now.moment, err = currentMoment(ctx, conn)
+	return now, err
+}
+
+// noteIndicators adds to now the facts whose change is a sign of trouble, and that need no query. now must have the
+// stream already.
+func (a *Auditor) noteIndicators(s slot.State, now *facts) {
 	now.slotHistory = a.slotHistory(s)
 	now.history = fmt.Sprint(now.slotHistory, " ", ledger.IDOf(now.stream.Observed.Created))
 	now.gap = servers.WithoutStream(s).Gap(a.Slot)
 	now.regressed = a.Relay.Status().Regressed
 	now.dropped = a.Recorder.Dropped()
+}
+
+// currentMoment returns PostgreSQL's time, with the transactions that are running.
+func currentMoment(ctx context.Context, conn *pgx.Conn) (m moment, err error) {
 	// Next is the id of the next transaction to begin. A snapshot's xmax is only one more than the newest that has
 	// ended, and its age is the distance from there to the next id.
 	err = conn.QueryRow(ctx, `SELECT statement_timestamp(), pg_snapshot_xmin(s), pg_snapshot_xmax(s)::text::bigint + age(pg_snapshot_xmax(s)::xid)
-		FROM pg_current_snapshot() s`).Scan(&now.At, &now.Xmin, &now.Next)
-	return now, err
+		FROM pg_current_snapshot() s`).Scan(&m.At, &m.Xmin, &m.Next)
+	return m, err
 }
 
 // checkTables gathers the facts about the tables. It fails unless the role can read all of their rows.

@@ -61,7 +61,7 @@
 //	duty       A repair has compared only its lookback, so the passes send the rows that were never stored
 //	           (I13, duty.go, pass.go).
 //	set by     that repair, before delivery resumes ([Owe]).
-//	withdrawn  when a sweep that began under it has passed (passSweep), or by a later repair that refuses.
+//	withdrawn  when a sweep that began under it has passed (acceptSweep), or by a later repair that refuses.
 //	a crash    leaves it to the next leader. Sending compares again under the repair's lock, so no row is sent twice.
 //
 // The latest result is stored too, for status. The rest is in memory, and is dropped when the relay stands by (term in

@@ -70,14 +70,13 @@ func (a *Auditor) expire(ctx context.Context, conn *pgx.Conn, now *facts) error 
 		return err
 	}
 	a.round.begin(old, now.activity)
-	probes := 0
+	stillNeeded := 0
 	expired := 0
-	// A segment that expires leaves the index, and the next one takes its place.
 	for i := range old {
-		s := now.view.Index[i-expired]
-		unseen := s.Unseen >= ledger.UnseenPasses
-		inRound := a.round.awaits(s) && probes < mostProbes
-		if !unseen && !inRound {
+		s := now.view.Index[i-expired] // a segment that expires leaves the index, and the next one takes its place
+		sweptEmpty := s.Unseen >= ledger.UnseenPasses
+		inRound := a.round.awaits(s) && stillNeeded < mostProbes
+		if !sweptEmpty && !inRound {
 			continue
 		}
 		gone, err := a.expireSegment(ctx, conn, now, s)
@@ -85,13 +84,13 @@ func (a *Auditor) expire(ctx context.Context, conn *pgx.Conn, now *facts) error 
 			return err
 		}
 		if inRound {
-			a.round.pass(s)
+			a.round.markExamined(s)
 		}
-		if !gone {
-			probes++
-			continue
+		if gone {
+			expired++
+		} else {
+			stillNeeded++
 		}
-		expired++
 		if expired == mostExpired {
 			break
 		}
@@ -99,7 +98,7 @@ func (a *Auditor) expire(ctx context.Context, conn *pgx.Conn, now *facts) error 
 	return nil
 }
 
-// expireSegment deletes a segment unless a row may still need it, and notes the span of its rows as forgotten.
+// expireSegment deletes a segment unless a row may still need it.
 //
 // The leader's view may be out of date, so before deleting it reads the segment and its chunks again. If the stored
 // segment differs, it starts over with that. If the chunks hold more than the segment says, it only corrects the
@@ -128,41 +127,48 @@ func (a *Auditor) expireSegment(
 		now.view.Replace(plan.Segment)
 		return false, l.Revise(ctx, &plan.Segment)
 	}
-	forgotten, err := now.emptyAround(ctx, conn, s)
+	return now.carryOutExpiry(ctx, l, &plan)
+}
+
+// carryOutExpiry deletes the segment of a plan from the ledger and the view, and notes the span of its rows as
+// forgotten. It does nothing while a partition is being detached.
+func (f *facts) carryOutExpiry(ctx context.Context, l ledger.Ledger, plan *ledger.Expiry) (gone bool, err error) {
+	forgotten, err := f.emptyAround(ctx, l.Conn, plan.Segment)
 	if err != nil {
 		return false, err
 	}
 	// Retention may have begun to detach a partition since the check. The probes have then not seen its rows.
-	if detaching, err := now.detaching(ctx, conn); detaching || err != nil {
+	if detaching, err := f.detaching(ctx, l.Conn); detaching || err != nil {
 		return false, err
 	}
-	err = l.Update(ctx, true, func(h *ledger.Header) error {
+	const hadLedger = true
+	err = l.Update(ctx, hadLedger, func(h *ledger.Header) error {
 		h.Forget(forgotten)
-		now.header.Forgotten = h.Forgotten
-		return l.Expire(ctx, &plan, h)
+		f.header.Forgotten = h.Forgotten
+		return l.Expire(ctx, plan, h)
 	})
 	if err != nil {
 		return false, err
 	}
-	now.view.Remove(s)
+	f.view.Remove(plan.Segment)
 	return true, nil
 }
 
 // checkAccounted searches the expired part of the ledger for holes, once. Release 0.4.0 has opened such holes, since
-// its expiry dropped some placeholders. Finding one sets a.unexplained, so that a sweep from a snapshot closes them.
+// its expiry dropped some placeholders. Finding one sets a.snapshotDue, so that a sweep from a snapshot closes them.
 // Left to the daily sweep, they would make the events of a slot that is lost meanwhile unknown.
 func (a *Auditor) checkAccounted(ctx context.Context, conn *pgx.Conn, now *facts) (err error) {
-	if a.position.AccountedChecked || a.unexplained {
+	if a.position.AccountedChecked || a.snapshotDue {
 		return nil
 	}
 	if through := now.header.ForgottenThrough; through > 0 {
 		l := ledger.Ledger{Conn: conn, Slot: a.Slot.Slot}
-		a.unexplained, err = l.HasUnaccounted(ctx, ledger.IDOf(now.stream.Observed.Created), through)
+		a.snapshotDue, err = l.HasUnaccounted(ctx, ledger.IDOf(now.stream.Observed.Created), through)
 		if err != nil {
 			return err
 		}
 	}
-	a.position.AccountedChecked = !a.unexplained
+	a.position.AccountedChecked = !a.snapshotDue
 	return nil
 }
 

@@ -15,8 +15,7 @@ import (
 )
 
 // follow compares a check with the last one, and acts on what has changed. It counts a sign of trouble, which makes a
-// sweep due, abandons a sweep that is outdated, and brings the position up to date. With a ledger it also checks the
-// point, stores the position, and notes the rows of lost messages for the next pass. now then becomes a.last.
+// sweep due, abandons a sweep that is outdated, and brings the position up to date. now then becomes a.last.
 func (a *Auditor) follow(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, now *facts) error {
 	if a.last.At.IsZero() { // the first check since this relay began to lead
 		if err := a.loadPosition(ctx, conn, now); err != nil {
@@ -35,23 +34,29 @@ func (a *Auditor) follow(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, now
 	p.adopt(now)
 	p.Backdating = p.Backdating.with(a.Recorder.Backdating(), now.At)
 	if now.hasLedger {
-		if err := a.keepOrWithdrawPoint(ctx, conn, now); err != nil {
-			return err
-		}
-		if err := a.checkAccounted(ctx, conn, now); err != nil {
-			return err
-		}
-		// The position is stored before any pass. After a crash, the next leader might not see the same sign again.
-		if err := a.savePosition(ctx, conn); err != nil {
-			return err
-		}
-		if err := a.findSuspects(ctx, conn, nc, now); err != nil {
+		if err := a.followLedger(ctx, conn, nc, now); err != nil {
 			return err
 		}
 	}
 	a.dropUnfitSlices(now)
 	a.last = *now
 	return nil
+}
+
+// followLedger is the part of follow that needs the ledger. It checks the point and the expired part of the ledger,
+// stores the position, and notes the rows of lost messages for the next pass.
+func (a *Auditor) followLedger(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, now *facts) error {
+	if err := a.keepOrWithdrawPoint(ctx, conn, now); err != nil {
+		return err
+	}
+	if err := a.checkAccounted(ctx, conn, now); err != nil {
+		return err
+	}
+	// The position is stored before any pass. After a crash, the next leader might not see the same sign again.
+	if err := a.savePosition(ctx, conn); err != nil {
+		return err
+	}
+	return a.findSuspects(ctx, conn, nc, now)
 }
 
 // noteSign counts a sign of trouble, which makes a sweep due.

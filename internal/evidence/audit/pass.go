@@ -24,6 +24,9 @@ type pass struct {
 	learn func(context.Context, *reconcile.Comparison) (reconcile.Tally, error)
 }
 
+// notAllRows is the xmin for record after a comparison that has not seen every row. No segment then counts as unneeded.
+const notAllRows = 0
+
 // run runs the comparison of a pass, and returns the counts that p.learn gives. If events are missing and there is a
 // duty, it sends the rows that were never stored (I12), and counts only those that are left. If any stay missing, it
 // records a gap for the slot. Without the ledger it neither sends nor records.
@@ -42,8 +45,7 @@ func (a *Auditor) run(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, p pass
 		tally, err = p.learn(ctx, c)
 		return err
 	})
-	missing := &tally.Counts[verdict.Missing]
-	if err != nil || *missing == 0 || ended.NoLedger != nil {
+	if err != nil || tally.Counts[verdict.Missing] == 0 || !ended.HasLedger() {
 		return tally, err
 	}
 	// The sending must wait until the comparison has ended. A migration could queue behind the comparison's lock on the
@@ -53,8 +55,8 @@ func (a *Auditor) run(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, p pass
 		if err != nil {
 			return tally, fmt.Errorf("send the events that the last repair has left to the sweep: %w", err)
 		}
-		*missing = min(*missing, left)
-		if *missing == 0 {
+		tally.Counts[verdict.Missing] = min(tally.Counts[verdict.Missing], left)
+		if tally.Counts[verdict.Missing] == 0 {
 			return tally, nil
 		}
 	}
@@ -63,10 +65,10 @@ func (a *Auditor) run(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, p pass
 
 // record writes what a pass has learned. xmin is that of [reconcile.Comparison.ReviseSegments].
 func record(ctx context.Context, c *reconcile.Comparison, xmin uint64) (tally reconcile.Tally, err error) {
-	if c.NoLedger != nil && c.Unreadable != nil {
+	if !c.HasLedger() && c.Unreadable != nil {
 		return tally, finding.List{finding.Of("audit", c.Unreadable)}.Err()
 	}
-	if tally, err = c.WriteLedger(ctx); err != nil || c.NoLedger != nil {
+	if tally, err = c.WriteLedger(ctx); err != nil || !c.HasLedger() {
 		return tally, err
 	}
 	return tally, c.ReviseSegments(ctx, xmin)
@@ -108,7 +110,7 @@ func (t *turn) compareSlice(ctx context.Context, slice rowset.Slice) (s sliced, 
 			s.rows = c.Rows.Len()
 			s.blocks = c.Rows.Blocks
 			s.wholeLedger = c.ReadWholeLedger()
-			return record(ctx, c, 0)
+			return record(ctx, c, notAllRows)
 		},
 	})
 	t.alive()

@@ -54,8 +54,11 @@ func positionSection() state.Section[position] {
 	return state.Section[position]{Name: "position", Version: 1}
 }
 
-// sweepDue reports whether there has been a sign of trouble since the last finished sweep began.
-func (p *position) sweepDue() bool { return p.Signs != p.Swept }
+// hasUnsweptSign reports whether there has been a sign of trouble since the last finished sweep began.
+func (p *position) hasUnsweptSign() bool { return p.Signs != p.Swept }
+
+// settleSignsBefore notes that a sweep has dealt with the signs of trouble from before its start.
+func (p *position) settleSignsBefore(sweep *origin) { p.Swept = sweep.Signs }
 
 // accountThrough notes that the ledger accounts for the stream up to a sequence.
 func (p *position) accountThrough(sequence uint64) { p.Sequence = max(p.Sequence, sequence) }

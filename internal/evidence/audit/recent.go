@@ -23,139 +23,165 @@ import (
 type recentState struct {
 	// suspects has the created_at of the rows whose messages were lost. findSuspects adds them, and the next pass
 	// compares and clears them.
-	suspects    []ledger.Span
-	deleted     []uint64 // the stream's deleted sequences when newlyDeleted last listed them
-	foundBefore bool     // the last pass found a fault
-	localTime   bool     // it may have missed all new rows: see mayBeLocalTime
-	// orphans means that the last pass has found messages of this slot without row and receipt, as a rollback leaves
-	// them.
-	orphans bool
-	// unexplained means that two passes in a row have found orphans, or that checkAccounted has found a hole. It holds
+	suspects       []ledger.Span
+	deleted        []uint64 // the stream's deleted sequences when newlyDeleted last listed them
+	lastPassFaulty bool     // the last pass found a fault
+	localTime      bool     // it may have missed all new rows: see mayBeLocalTime
+	// lastPassOrphans means that the last pass has found messages of this slot without row and receipt, as a rollback
+	// leaves them.
+	lastPassOrphans bool
+	// snapshotDue means that two passes in a row have found orphans, or that checkAccounted has found a hole. It holds
 	// until a sweep from a snapshot has passed.
-	unexplained bool
+	snapshotDue bool
 }
 
 // recent is the pass over the new rows. It compares the rows that were created since the last pass, and those whose
 // messages have just been lost (t.suspects).
 //
-// Unless a row is pending, it then accounts for the sequences of other publishers, and moves the position past the
-// rows. In either case it reports the result, and moves the point of the automatic repair on.
+// Unless a row is pending, it then moves the position past the rows. It reports the result, and moves or withdraws the
+// point of the automatic repair, if there is one.
 func (t *turn) recent(ctx context.Context) error {
-	now := t.now
-	at, err := awaitWriters(ctx, t.conn, now.moment)
+	end, err := t.prepareRecent(ctx)
 	if err != nil {
 		return err
 	}
-	if t.localTime, err = now.mayBeLocalTime(ctx, ledger.Ledger{Conn: t.conn, Slot: t.Slot.Slot}); err != nil {
-		return err
-	}
-	if err := rowset.PreferIndexes(ctx, t.conn); err != nil {
-		return err
-	}
-	from, moments := passStart(t.position.Moments, at)
-	closed := moments[0].At // every row that was written before this time is visible to this pass
-	rows := rowset.Slice{From: from.At.Add(-healing.Margin).UnixMicro(), To: at.At.Add(healing.Margin).UnixMicro()}
-	rows, tally, err := t.catchUp(ctx, rows, closed)
+	start, nextMoments := passStart(t.position.Moments, end)
+	visibleBefore := nextMoments[0].At // every row that was written before this time is visible to this pass
+	rows := rowset.Slice{From: start.At.Add(-healing.Margin).UnixMicro(), To: end.At.Add(healing.Margin).UnixMicro()}
+	lastSlice, earlierSlices, err := t.catchUp(ctx, rows, visibleBefore)
 	if err != nil {
 		return err
 	}
+	result, err := t.compareRecent(ctx, t.selectRecent(lastSlice, start.Xmin), earlierSlices)
+	if err != nil {
+		return err
+	}
+	t.suspects = nil
+	if result.tally.Counts[verdict.Pending] == 0 {
+		t.position.Moments = nextMoments
+		t.settledFingerprint = t.now.fingerprint()
+	}
+	if err := t.reportRecent(ctx, &result.tally, end.At, visibleBefore); err != nil {
+		return err
+	}
+	return t.movePoint(ctx, t.conn, t.now, result.accountedThrough, result.slotPassed)
+}
+
+// prepareRecent returns the moment up to which a pass over the new rows reads. It also sets t.localTime, and makes the
+// connection prefer indexes.
+func (t *turn) prepareRecent(ctx context.Context) (end moment, err error) {
+	if end, err = awaitWriters(ctx, t.conn, t.now.moment); err != nil {
+		return end, err
+	}
+	if t.localTime, err = t.now.mayBeLocalTime(ctx, ledger.Ledger{Conn: t.conn, Slot: t.Slot.Slot}); err != nil {
+		return end, err
+	}
+	return end, rowset.PreferIndexes(ctx, t.conn)
+}
+
+// selectRecent selects the rows of a slice and the suspects, or in a small table the transactions from xmin on.
+func (t *turn) selectRecent(rows rowset.Slice, xmin uint64) reconcile.Selection {
 	spans := append(slices.Clone(t.suspects), ledger.Span{From: rows.From, To: rows.To})
-	filter := func(of rowset.Table) string { return now.filter(of, spans, from.Xmin) }
-	// learn sets these two for movePoint, while the comparison lasts.
-	var accounted uint64
-	var slotPassed bool
-	learn := func(ctx context.Context, c *reconcile.Comparison) (reconcile.Tally, error) {
-		last, err := record(ctx, c, 0) // 0: the pass has not seen every row
+	filter := func(of rowset.Table) string { return t.now.filter(of, spans, xmin) }
+	return reconcile.Recent(filter, t.position.Sequence, t.now.view.Index)
+}
+
+// recentResult is what a pass over the new rows has found.
+type recentResult struct {
+	tally reconcile.Tally // of all its slices
+
+	// These are for movePoint, and zero if there is no point.
+	accountedThrough uint64 // the ledger has no hole from the point up to this sequence
+	slotPassed       bool   // the slot has passed all that the pass has read
+}
+
+// compareRecent runs and records the last comparison of a pass over the new rows. earlier is the tally of the slices
+// before it. If no row of the whole pass is pending, it also accounts for the sequences of other publishers.
+func (t *turn) compareRecent(
+	ctx context.Context, selected reconcile.Selection, earlier reconcile.Tally,
+) (result recentResult, err error) {
+	p := pass{began: t.now, selected: selected, duty: t.now.duty, progress: t.progress}
+	p.learn = func(ctx context.Context, c *reconcile.Comparison) (reconcile.Tally, error) {
+		tally, err := record(ctx, c, notAllRows)
 		if err != nil {
-			return last, err
+			return tally, err
 		}
-		all := tally.Plus(last)
-		if all.Counts[verdict.Pending] == 0 {
-			if err := t.accountRecent(ctx, c, now, &all); err != nil {
-				return last, err
+		if whole := earlier.Plus(tally); whole.Counts[verdict.Pending] == 0 {
+			if err := t.accountRecent(ctx, c, t.now, &whole); err != nil {
+				return tally, err
 			}
 		}
-		if now.point != nil {
-			accounted = c.AccountedAfter(now.point.Sequence)
-			slotPassed = c.Unconfirmed == 0
+		if point := t.now.point; point != nil {
+			result.accountedThrough = c.AccountedAfter(point.Sequence)
+			result.slotPassed = c.Unconfirmed == 0
 		}
-		return last, nil
+		return tally, nil
 	}
-	last, err := t.run(ctx, t.conn, t.nc, pass{
-		began:    now,
-		selected: reconcile.Recent(filter, t.position.Sequence, now.view.Index),
-		duty:     now.duty,
-		progress: t.progress,
-		learn:    learn,
-	})
-	if err != nil {
-		return err
-	}
-	tally = tally.Plus(last)
-	t.suspects = nil
-	if tally.Counts[verdict.Pending] == 0 {
-		t.position.Moments = moments
-		t.compared = now.fingerprint()
-	}
-	if err := t.reportRecent(ctx, &tally, at.At, closed); err != nil {
-		return err
-	}
-	return t.movePoint(ctx, t.conn, now, accounted, slotPassed)
+	tally, err := t.run(ctx, t.conn, t.nc, p)
+	result.tally = earlier.Plus(tally)
+	return result, err
 }
 
 // catchUp splits a pass over very many new rows into slices. It compares all but the last, oldest first, and returns
 // their tally, and the last slice for the caller to compare. If the stream has had few messages since the last pass, or
 // the tables cannot be sliced, it returns rows as they are.
 //
-// The position's oldest moment follows as far as the rows are settled, so the work outlasts a failure and a change of
-// leader. It never passes closed, the time up to which all writers have ended.
+// The position follows as far as the rows are settled, so the work outlasts a failure and a change of leader. It never
+// passes visibleBefore, the time up to which all writers have ended.
 func (t *turn) catchUp(
-	ctx context.Context, rows rowset.Slice, closed time.Time,
-) (last rowset.Slice, tally reconcile.Tally, err error) {
-	few := t.now.stream.Observed.LastSeq-t.position.Sequence <= rowset.SliceRows
-	if few || !t.now.sliceable() {
+	ctx context.Context, rows rowset.Slice, visibleBefore time.Time,
+) (slice rowset.Slice, tally reconcile.Tally, err error) {
+	newMessages := t.now.stream.Observed.LastSeq - t.position.Sequence
+	if newMessages <= rowset.SliceRows || !t.now.sliceable() {
 		return rows, tally, nil
 	}
 	walk := rowset.Walk{Rest: rows}
 	for {
-		last, walk, err = walk.Next(ctx, t.conn, t.now.plainTables(), rowset.SliceRows)
+		slice, walk, err = walk.Next(ctx, t.conn, t.now.plainTables(), rowset.SliceRows)
 		if err != nil || walk.Done() {
-			return last, tally, err
+			return slice, tally, err
 		}
-		s, err := t.compareSlice(ctx, last)
+		result, err := t.compareSlice(ctx, slice)
 		if err != nil {
-			return last, tally, err
+			return slice, tally, err
 		}
-		tally = tally.Plus(s.Tally)
-		oldest := &t.position.Moments[0]
-		reached := time.UnixMicro(min(last.To, closed.UnixMicro()))
-		settled := tally.Summary(reached).VerifiedAt != nil
-		if settled && reached.After(oldest.At) {
-			oldest.At = reached
-			if err := t.savePosition(ctx, t.conn); err != nil {
-				return last, tally, err
+		tally = tally.Plus(result.Tally)
+		reached := time.UnixMicro(min(slice.To, visibleBefore.UnixMicro()))
+		if allSettled := tally.Summary(reached).VerifiedAt != nil; allSettled {
+			if err := t.saveCheckedBefore(ctx, reached); err != nil {
+				return slice, tally, err
 			}
 		}
 	}
 }
 
+// saveCheckedBefore stores in the position that every row written before a time is checked, unless it says so already.
+func (t *turn) saveCheckedBefore(ctx context.Context, at time.Time) error {
+	oldest := &t.position.Moments[0]
+	if !at.After(oldest.At) {
+		return nil
+	}
+	oldest.At = at
+	return t.savePosition(ctx, t.conn)
+}
+
 // reportRecent reports the tally of a pass over the new rows, which began at the time at, and has seen all rows that
-// were written before closed. A first fault, or a parked row that is now settled, also counts as a sign of trouble,
-// which makes a sweep due.
-func (t *turn) reportRecent(ctx context.Context, tally *reconcile.Tally, at, closed time.Time) error {
+// were written before visibleBefore. A first fault, or a parked row that is now settled, also counts as a sign of
+// trouble, which makes a sweep due.
+func (t *turn) reportRecent(ctx context.Context, tally *reconcile.Tally, at, visibleBefore time.Time) error {
 	found := tally.Summary(at)
 	previous := t.summary.Load()
 	// Older rows may have the same fault, and only a sweep can shorten the parked list.
-	firstFault := found.Faulty() && !t.foundBefore
-	unparked := tally.Unparked > 0 && !t.position.sweepDue()
+	firstFault := found.Faulty() && !t.lastPassFaulty
+	unparked := tally.Unparked > 0 && !t.position.hasUnsweptSign()
 	if firstFault || unparked {
 		t.noteSign("a new row is missing, unknown or no longer parked")
 	}
-	t.foundBefore = found.Faulty()
+	t.lastPassFaulty = found.Faulty()
 	t.position.SinceSweep = t.position.SinceSweep.atLeast(faults{found.Missing, found.Unknown})
-	// A row that was written after closed may not have been visible yet, so a clean pass verifies only up to there.
+	// A row that was written later may not have been visible yet, so a clean pass verifies only up to there.
 	if found.VerifiedAt != nil && t.vouches(t.now) {
-		found.VerifiedAt = new(closed.UTC())
+		found.VerifiedAt = new(visibleBefore.UTC())
 	} else {
 		found.VerifiedAt = nil
 	}
@@ -167,7 +193,7 @@ func (t *turn) reportRecent(ctx context.Context, tally *reconcile.Tally, at, clo
 // vouches reports whether a clean pass over the new rows extends the time up to which all rows are verified. After a
 // sign of trouble the older rows are in question, until the sweep has seen them or the operator has turned it off.
 func (a *Auditor) vouches(now *facts) bool {
-	awaitsSweep := a.position.sweepDue() && a.SweepRate >= 0
+	awaitsSweep := a.position.hasUnsweptSign() && a.SweepRate >= 0
 	return now.searchable() && !a.localTime && !awaitsSweep
 }
 
@@ -176,20 +202,22 @@ func (a *Auditor) vouches(now *facts) bool {
 // that are backdated. In a large table without an index, or a table that the check has not seen, it selects nothing.
 func (f *facts) filter(of rowset.Table, spans []ledger.Span, xmin uint64) string {
 	i := slices.IndexFunc(f.tables, func(t table) bool { return t.Catalog.OID == of.Catalog.OID })
-	var conditions []string
-	switch {
-	case i < 0:
-	case f.tables[i].small():
+	if i < 0 {
+		return "false"
+	}
+	if f.tables[i].small() {
 		h := f.horizon()
 		h.Xmin = xmin
 		return h.Unverified(of)
-	case f.tables[i].indexed:
-		for _, s := range spans {
-			conditions = append(conditions, of.CreatedIn(s))
-		}
-		return strings.Join(conditions, " OR ")
 	}
-	return "false"
+	if !f.tables[i].indexed {
+		return "false"
+	}
+	var conditions []string
+	for _, s := range spans {
+		conditions = append(conditions, of.CreatedIn(s))
+	}
+	return strings.Join(conditions, " OR ")
 }
 
 // accountRecent records in the ledger that the sequences since the last pass which have no receipt were taken by other
@@ -197,23 +225,20 @@ func (f *facts) filter(of rowset.Table, spans []ledger.Span, xmin uint64) string
 // missing rows unknown.
 //
 // It reads those sequences first. If one has a message of this slot, an orphan, it records nothing and leaves the
-// position. Orphans in two passes in a row set a.unexplained, which calls for a sweep from a snapshot.
+// position.
 func (a *Auditor) accountRecent(
 	ctx context.Context, c *reconcile.Comparison, now *facts, tally *reconcile.Tally,
 ) error {
 	recent := ledger.Range{First: a.position.Sequence + 1, Last: now.stream.Observed.LastSeq}
 	if open := c.Unaccounted(recent); now.hasLedger && !open.Empty() {
 		found, err := c.ReadUnaccounted(ctx, open)
-		if found.Orphans && a.orphans { // the first time, a publisher may be about to write their receipts
-			a.unexplained = true
-		}
-		a.orphans = found.Orphans
+		a.noteOrphans(found.Orphans)
 		if found.Orphans || err != nil {
 			return err
 		}
 		// After a sign of trouble, a message that is gone may have been this slot's. The sweep then closes that hole.
 		summary := tally.Summary(now.At)
-		troubled := a.position.sweepDue() || summary.Faulty()
+		troubled := a.position.hasUnsweptSign() || summary.Faulty()
 		mayBeOwn := found.Holes && troubled
 		if !mayBeOwn {
 			// This accounts for all of recent, and not only for open. The ranges of successive passes then adjoin, and
@@ -224,8 +249,17 @@ func (a *Auditor) accountRecent(
 		}
 	}
 	a.position.accountThrough(recent.Last)
-	a.orphans = false
+	a.lastPassOrphans = false
 	return nil
+}
+
+// noteOrphans notes whether a pass has found orphans. The first time, a publisher may be about to write their receipts.
+// Orphans in two passes in a row call for a sweep from a snapshot.
+func (a *Auditor) noteOrphans(found bool) {
+	if found && a.lastPassOrphans {
+		a.snapshotDue = true
+	}
+	a.lastPassOrphans = found
 }
 
 // Bounds of the search for messages that were deleted from the middle of the stream. The sweep finds the others.
@@ -238,19 +272,15 @@ const (
 // created_at to a.suspects. The next pass compares those rows too, and so reports them without waiting for the sweep.
 func (a *Auditor) findSuspects(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, now *facts) error {
 	history := now.header.History(ledger.IDOf(now.stream.Observed.Created))
-	var gone []ledger.Loss
-	// The recorder may have found a loss before the check did, so the new losses are those that the last check's header
-	// did not have.
-	if now.header.Unrepaired {
-		gone = slices.DeleteFunc(slices.Clone(history.Losses), func(l ledger.Loss) bool {
-			return slices.Contains(a.last.header.History(history.Stream).Losses, l)
-		})
+	var losses []ledger.Loss
+	if now.header.Unrepaired { // otherwise no row depends on any of the header's losses
+		losses = a.lossesSinceLastCheck(&history)
 	}
 	deleted, err := a.newlyDeleted(ctx, nc, now)
 	if err != nil {
 		return err
 	}
-	gone = append(gone, deleted...)
+	losses = append(losses, deleted...)
 
 	// Receipts.Last skips the receipts that a loss voids, but here those are the ones to find.
 	history.Losses = nil
@@ -258,8 +288,8 @@ func (a *Auditor) findSuspects(ctx context.Context, conn *pgx.Conn, nc *nats.Con
 		Ledger: ledger.Ledger{Conn: conn, Slot: a.Slot.Slot}, Index: now.view.Index, History: history,
 	}
 	// This takes only the newest losses, and the last receipt of each. The sweep finds the other rows.
-	for _, loss := range gone[max(0, len(gone)-mostSuspects):] {
-		receipts.Through = loss.Chunk
+	for _, loss := range losses[max(0, len(losses)-mostSuspects):] {
+		receipts.Through = loss.Chunk // the newest chunk to search; a deleted message has 0, which means all
 		found, err := receipts.Last(ctx, loss.Range)
 		if err != nil {
 			return err
@@ -269,6 +299,14 @@ func (a *Auditor) findSuspects(ctx context.Context, conn *pgx.Conn, nc *nats.Con
 		}
 	}
 	return nil
+}
+
+// lossesSinceLastCheck returns the losses of a stream that the last check's header did not have. The recorder may have
+// found them before this check did.
+func (a *Auditor) lossesSinceLastCheck(history *ledger.StreamHistory) []ledger.Loss {
+	return slices.DeleteFunc(slices.Clone(history.Losses), func(l ledger.Loss) bool {
+		return slices.Contains(a.last.header.History(history.Stream).Losses, l)
+	})
 }
 
 // newlyDeleted returns the messages that were deleted from the middle of the stream since its last listing, which it

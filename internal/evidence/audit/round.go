@@ -27,5 +27,5 @@ func (r *round) begin(old ledger.Index, activity string) {
 // awaits reports whether the round has yet to examine a segment.
 func (r *round) awaits(s ledger.Segment) bool { return r.after < s.Through && s.Through <= r.through }
 
-// pass notes that the round has examined a segment.
-func (r *round) pass(s ledger.Segment) { r.after = s.Through }
+// markExamined notes that the round has examined a segment.
+func (r *round) markExamined(s ledger.Segment) { r.after = s.Through }

@@ -36,7 +36,7 @@ func TestRoundReturnsToTheOldestSegment(t *testing.T) {
 			for _, s := range old {
 				if r.awaits(s) && len(examined) < 2 {
 					examined = append(examined, s.Through)
-					r.pass(s)
+					r.markExamined(s)
 				}
 			}
 			if !slices.Equal(examined, turn.examined) {

@@ -142,22 +142,32 @@ func (t *turn) sweepSlice(ctx context.Context, p *Progress) (pending bool, err e
 	}
 	found := s.Summary(t.now.At)
 	p.Walk = rest
-	p.Rows += s.rows
-	p.Blocks += s.blocks
-	p.Found = faults{Missing: p.Found.Missing + found.Missing, Unknown: p.Found.Unknown + found.Unknown}
-	if s.wholeLedger {
-		p.Rereads++
-	}
+	p.count(&s, &found)
 	if !found.Faulty() {
 		return false, nil
 	}
-	// A fault is reported at once, with the counts of all slices so far.
+	return false, t.reportSlices(ctx, &found, p.Found)
+}
+
+// count adds a slice and the faults that it has found to the progress.
+func (p *Progress) count(s *sliced, found *diagnosis.Summary) {
+	p.Rows += s.rows
+	p.Blocks += s.blocks
+	p.Found.Missing += found.Missing
+	p.Found.Unknown += found.Unknown
+	if s.wholeLedger {
+		p.Rereads++
+	}
+}
+
+// reportSlices reports the summary of the latest slice, after giving it the counts of all slices so far.
+func (t *turn) reportSlices(ctx context.Context, latest *diagnosis.Summary, soFar faults) error {
 	previous := t.summary.Load()
-	found.Missing = p.Found.Missing
-	found.Unknown = p.Found.Unknown
-	found.Partial = true
-	found.SweptAt = previous.Swept()
-	return false, t.report(ctx, t.conn, t.now, diagnosis.Latest(previous, &found))
+	latest.Missing = soFar.Missing
+	latest.Unknown = soFar.Unknown
+	latest.Partial = true
+	latest.SweptAt = previous.Swept()
+	return t.report(ctx, t.conn, t.now, diagnosis.Latest(previous, latest))
 }
 
 // endOfSlices returns the last step of a sweep in slices. It compares no row, and reads the whole ledger for its holes.

@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/diagnosis"
 	"github.com/relay/relay/internal/evidence/ledger"
 	"github.com/relay/relay/internal/evidence/reconcile"
 	"github.com/relay/relay/internal/evidence/rowset"
@@ -46,12 +47,12 @@ type origin struct {
 // passes over the new rows.
 type sweep struct {
 	origin
-	start facts // the check that it follows
-	named bool  // rolled-back events are logged, even by a comparison without a snapshot
-	// snapshot means that the rows are read at full speed from one snapshot. Only that can begin the ledger or close
-	// its holes.
-	snapshot bool
-	quiet    ledger.Range // the sequences in which every receipt is known to be written
+	start         facts // the check that it follows
+	logsRollbacks bool  // even by a comparison without a snapshot
+	// needsSnapshot means that the rows are read at full speed from one snapshot. Only that can begin the ledger or
+	// close its holes.
+	needsSnapshot bool
+	allReceipted  ledger.Range // the sequences in which every receipt is known to be written
 
 	afterSlices bool   // it is the last step of a sweep in slices, which have compared the rows
 	found       faults // by the slices
@@ -84,8 +85,8 @@ func (a *Auditor) sweepDue(now *facts) bool {
 		auditOff: a.Every < 0,
 		unprobed: now.expiryNeedsSweeps(),
 		cheap:    now.readWhole(),
-		changed:  now.fingerprint() != a.compared || now.awaitsSecondSweep(),
-		sign:     a.position.sweepDue(),
+		changed:  now.fingerprint() != a.settledFingerprint || now.awaitsSecondSweep(),
+		sign:     a.position.hasUnsweptSign(),
 		faulty:   latest.Faulty(),
 	}.due()
 }
@@ -94,7 +95,7 @@ func (a *Auditor) sweepDue(now *facts) bool {
 // every turn would read the others in vain.
 func (a *Auditor) needsSnapshot(now *facts) bool {
 	mayBegin := now.hasLedger && now.header.UnrecordedThrough != 0 && !now.unlisted
-	return mayBegin || a.unexplained
+	return mayBegin || a.snapshotDue
 }
 
 // beginSweep returns a sweep that compares all rows at once, for the caller to run. It resets the position's count of
@@ -102,14 +103,14 @@ func (a *Auditor) needsSnapshot(now *facts) bool {
 func (a *Auditor) beginSweep(now *facts) *sweep {
 	s := &sweep{
 		origin: a.position.beginSweep(now), start: *now,
-		// named logs rolled-back events even without a snapshot. Without the ledger nothing keeps them from being
-		// logged twice, so they are logged only after a sign of trouble.
-		named:    !now.hasLedger && a.position.sweepDue(),
-		snapshot: a.needsSnapshot(now),
+		// Without the ledger nothing keeps rolled-back events from being logged twice, so they are logged only after a
+		// sign of trouble.
+		logsRollbacks: !now.hasLedger && a.position.hasUnsweptSign(),
+		needsSnapshot: a.needsSnapshot(now),
 	}
 	// A dropped receipt is a sign of trouble. So without a sign, the sequences since the last pass lack no receipt.
-	if !a.position.sweepDue() {
-		s.quiet = ledger.Range{First: a.position.Sequence + 1, Last: now.stream.Observed.LastSeq}
+	if !a.position.hasUnsweptSign() {
+		s.allReceipted = ledger.Range{First: a.position.Sequence + 1, Last: now.stream.Observed.LastSeq}
 	}
 	return s
 }
@@ -142,18 +143,20 @@ func (a *Auditor) startSweep(ctx context.Context, s *sweep) {
 // runSweep runs a sweep in up to two comparisons, and leaves the result in s.
 //
 // The first has no snapshot. It scans the rows, or only searches the ledger for holes if slices have compared the rows
-// already. The second reads all rows from one snapshot, and runs only if s.snapshot is set: from the start, which skips
-// the first, or by the first (see examineHoles).
+// already. The second reads all rows from one snapshot, and runs only if s.needsSnapshot is set: from the start, which
+// skips the first, or by the first (see examineHoles).
 func (a *Auditor) runSweep(ctx context.Context, s *sweep) {
-	if !s.snapshot {
+	if !s.needsSnapshot {
 		if s.afterSlices {
 			s.err = a.compareAll(ctx, s, reconcile.Accounts())
 		} else {
 			s.err = a.scanAndCompare(ctx, s)
 		}
-		s.snapshot = s.snapshot && !s.start.unlisted // without all tables, a snapshot could close no hole
+		if s.start.unlisted { // without all tables, a snapshot could close no hole
+			s.needsSnapshot = false
+		}
 	}
-	if s.snapshot && s.err == nil {
+	if s.needsSnapshot && s.err == nil {
 		s.found = faults{} // the snapshot counts the faults of the slices again
 		s.err = a.compareAll(ctx, s, reconcile.Sweep(nil))
 	}
@@ -173,13 +176,7 @@ func (a *Auditor) stopSweep() {
 func (a *Auditor) scanAndCompare(ctx context.Context, s *sweep) error {
 	var scan *rowset.Scan
 	defer func() { scan.Close() }()
-	// A small table is read in one piece, without a pause.
-	piece := int64(mostPiece)
-	rate := int64(math.MaxInt64)
-	if !s.start.small() {
-		piece = min(max(1, a.SweepRate*pieceSeconds/rowset.BlockBytes), mostPiece)
-		rate = max(a.SweepRate, 1)
-	}
+	piece, rate := a.scanPace(&s.start)
 	// The first piece has a pause before it too, so a sweep is never ahead of its rate.
 	for read := piece; scan == nil || !scan.Done(); {
 		if err := servers.Pause(ctx, readingTime(read, rate)); err != nil {
@@ -203,43 +200,62 @@ func (a *Auditor) scanAndCompare(ctx context.Context, s *sweep) error {
 	return a.compareAll(ctx, s, reconcile.Sweep(scan))
 }
 
+// scanPace returns the blocks of one piece of a scan, and the bytes that it may read in a second. A small table is read
+// in one piece, without a pause.
+func (a *Auditor) scanPace(start *facts) (piece, rate int64) {
+	if start.small() {
+		return mostPiece, math.MaxInt64
+	}
+	piece = min(max(1, a.SweepRate*pieceSeconds/rowset.BlockBytes), mostPiece)
+	return piece, max(a.SweepRate, 1)
+}
+
 // readingTime returns how long blocks take at a rate in bytes a second.
 func readingTime(blocks, rate int64) time.Duration {
 	return time.Duration(float64(blocks*rowset.BlockBytes) / float64(rate) * float64(time.Second))
 }
 
 // compareAll runs one comparison of a sweep, which reads the whole ledger, and leaves its tally and its point in s. It
-// sets s.snapshot if a comparison from a snapshot must follow. It is cancelled if it makes no progress for
+// sets s.needsSnapshot if a comparison from a snapshot must follow. It is cancelled if it makes no progress for
 // stalledAfter.
 func (a *Auditor) compareAll(ctx context.Context, s *sweep, selected reconcile.Selection) error {
 	return watched(ctx, stalledAfter, func(ctx context.Context, alive func()) error {
-		p := pass{began: &s.start, selected: selected, duty: s.Duty}
-		p.progress = func(step string, done, of uint64) {
-			alive()
-			s.progress.Report(step, done, of)
-		}
-		// The comparison of a large table rests between its steps, unless it holds a snapshot.
-		if !selected.Consistent() && !s.start.small() {
-			p.progress = resting(ctx, alive)
-		}
-		return s.withNATS(ctx, func(ctx context.Context, nc *nats.Conn) error {
-			return s.withPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
-				p.learn = func(ctx context.Context, c *reconcile.Comparison) (reconcile.Tally, error) {
-					err := a.conclude(ctx, conn, c, s)
-					s.point = c.Point()
-					return s.tally, err
-				}
-				s.tally, err = a.run(ctx, conn, nc, p)
-				return err
-			})
+		p := pass{began: &s.start, selected: selected, duty: s.Duty, progress: s.progressOf(ctx, &selected, alive)}
+		return s.connected(ctx, func(ctx context.Context, conn *pgx.Conn, nc *nats.Conn) (err error) {
+			p.learn = func(ctx context.Context, c *reconcile.Comparison) (reconcile.Tally, error) {
+				err := a.conclude(ctx, conn, c, s)
+				s.point = c.Point()
+				return s.tally, err
+			}
+			s.tally, err = a.run(ctx, conn, nc, p)
+			return err
 		})
+	})
+}
+
+// progressOf returns what a comparison of the sweep calls between its steps, which also calls alive. The comparison of
+// a large table rests there, unless it holds a snapshot.
+func (s *sweep) progressOf(ctx context.Context, selected *reconcile.Selection, alive func()) rowset.Progress {
+	if !selected.Consistent() && !s.start.small() {
+		return resting(ctx, alive)
+	}
+	return func(step string, done, of uint64) {
+		alive()
+		s.progress.Report(step, done, of)
+	}
+}
+
+// connected calls do with the sweep's connections to both servers.
+func (s *sweep) connected(ctx context.Context, do func(context.Context, *pgx.Conn, *nats.Conn) error) error {
+	return s.withNATS(ctx, func(ctx context.Context, nc *nats.Conn) error {
+		return s.withPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error { return do(ctx, conn, nc) })
 	})
 }
 
 // conclude records a sweep's comparison, and leaves its counts in s. After a comparison without a snapshot it also
 // decides whether one from a snapshot must follow.
 func (a *Auditor) conclude(ctx context.Context, conn *pgx.Conn, c *reconcile.Comparison, s *sweep) error {
-	if c.Selection.Consistent() || s.named {
+	if c.Selection.Consistent() || s.logsRollbacks {
 		if err := c.LogRollbacks(ctx, a.Log); err != nil {
 			return err
 		}
@@ -249,34 +265,33 @@ func (a *Auditor) conclude(ctx context.Context, conn *pgx.Conn, c *reconcile.Com
 		return err
 	}
 	xmin := s.start.Xmin
-	// If some rows were not seen, an xmin of 0 keeps the sweep from counting any segment as unneeded.
 	if s.start.partial || detaching || !c.Complete() {
-		xmin = 0
+		xmin = notAllRows
 	}
 	s.tally, err = record(ctx, c, xmin)
 	if err != nil {
 		return err
 	}
-	if c.Selection.Consistent() || c.NoLedger != nil {
+	if c.Selection.Consistent() || !c.HasLedger() {
 		return nil
 	}
 	return s.examineHoles(ctx, c)
 }
 
 // examineHoles follows a comparison without a snapshot. It accounts for the sequences that other publishers have
-// taken. It sets s.snapshot instead if the ledger lacks its baseline, if a message of this slot has no receipt, or if
-// a hole may hide one of this slot's events.
+// taken. It sets s.needsSnapshot instead if the ledger lacks its baseline, if a message of this slot has no receipt, or
+// if a hole may hide one of this slot's events. While a row is pending, it checks only the baseline.
 func (s *sweep) examineHoles(ctx context.Context, c *reconcile.Comparison) error {
 	open := c.Unaccounted(ledger.Range{First: 1, Last: s.Horizon.Sequence})
-	s.snapshot = c.LacksBaseline()
-	if s.snapshot || open.Empty() || s.tally.Counts[verdict.Pending] > 0 {
+	s.needsSnapshot = c.LacksBaseline()
+	if s.needsSnapshot || open.Empty() || s.tally.Counts[verdict.Pending] > 0 {
 		return nil
 	}
 	found, err := c.ReadUnaccounted(ctx, open)
 	// A message that is gone may have been this slot's, unless all receipts of that range are known to be written.
-	mayBeOwn := found.Holes && !s.quiet.Has(open.First)
-	s.snapshot = found.Orphans || mayBeOwn
-	if s.snapshot || err != nil {
+	mayBeOwn := found.Holes && !s.allReceipted.Has(open.First)
+	s.needsSnapshot = found.Orphans || mayBeOwn
+	if s.needsSnapshot || err != nil {
 		return err
 	}
 	return c.Account(ctx, open) // the messages of other publishers
@@ -315,58 +330,71 @@ func (a *Auditor) finishSweep(ctx context.Context, conn *pgx.Conn, now *facts, s
 		return s.err
 	}
 	if s.tally.Counts[verdict.Pending] == 0 {
-		if err := a.passSweep(ctx, conn, now, s); err != nil {
+		if err := a.acceptSweep(ctx, conn, now, s); err != nil {
 			return err
 		}
 	}
 	a.position.dropSlices()
-	summary := s.tally.Summary(s.At)
-	// The counts are at least those of the sweep's slices, and those of the passes over the new rows since it began,
-	// which may have read rows that the sweep has not.
-	if found := s.found.atLeast(a.position.SinceSweep); found.any() {
-		summary.Missing = max(summary.Missing, found.Missing)
-		summary.Unknown = max(summary.Unknown, found.Unknown)
-		summary.VerifiedAt = nil
-	}
+	summary := s.summary(a.position.SinceSweep)
 	if now.hasLedger && summary.VerifiedAt != nil {
 		if err := a.saveHorizon(ctx, conn, now, s); err != nil {
 			return err
 		}
 	}
-	sawAllRows := s.snapshot || !s.afterSlices
+	sawAllRows := s.needsSnapshot || !s.afterSlices
 	if sawAllRows {
 		a.tidyParked(ctx, conn, &s.tally)
 	}
 	err := a.report(ctx, conn, now, &summary)
-	a.Log.Debug("audit pass", "full", true, "snapshot", s.snapshot, "sliced", s.afterSlices,
+	a.Log.Debug("audit pass", "full", true, "snapshot", s.needsSnapshot, "sliced", s.afterSlices,
 		"took", time.Since(s.At).Round(time.Millisecond))
 	return err
 }
 
-// passSweep notes in the position that a sweep has left nothing pending: the signs of trouble from before its start are
-// dealt with, and the ledger accounts for the stream up to its horizon. It also ends the duty under which the sweep
-// began (I13).
-func (a *Auditor) passSweep(ctx context.Context, conn *pgx.Conn, now *facts, s *sweep) error {
-	// If --table lacks one of the slot's tables, the late events of that table are still unsent, so the duty stays.
-	if !s.start.unlisted {
-		if err := s.Duty.End(ctx, conn, a.Slot.Slot); err != nil {
-			return err
-		}
-		if now.duty == s.Duty {
-			now.duty = 0
-		}
+// summary returns the result of a sweep. Its counts are at least those of the sweep's slices, and those of the passes
+// over the new rows since it began (byPasses), which may have read rows that the sweep has not.
+func (s *sweep) summary(byPasses faults) diagnosis.Summary {
+	summary := s.tally.Summary(s.At)
+	if found := s.found.atLeast(byPasses); found.any() {
+		summary.Missing = max(summary.Missing, found.Missing)
+		summary.Unknown = max(summary.Unknown, found.Unknown)
+		summary.VerifiedAt = nil
 	}
-	a.position.Swept = s.Signs
-	if s.snapshot { // it has closed the holes of the ledger
-		a.unexplained = false
+	return summary
+}
+
+// acceptSweep moves the position on after a sweep that has left nothing pending: the signs of trouble from before its
+// start are dealt with, and the ledger accounts for the stream up to its horizon.
+func (a *Auditor) acceptSweep(ctx context.Context, conn *pgx.Conn, now *facts, s *sweep) error {
+	if err := a.endDuty(ctx, conn, now, s); err != nil {
+		return err
+	}
+	a.position.settleSignsBefore(&s.origin)
+	if s.needsSnapshot { // it has closed the holes of the ledger
+		a.snapshotDue = false
 		a.position.AccountedChecked = true
 	}
 	a.position.accountThrough(min(s.Horizon.Sequence, now.stream.Observed.LastSeq))
 	// A small table's sweep also takes the place of a pass over the new rows.
 	if s.start.small() {
 		_, a.position.Moments = passStart(a.position.Moments, s.start.moment)
-		a.compared = s.start.fingerprint()
+		a.settledFingerprint = s.start.fingerprint()
 		a.suspects = nil
+	}
+	return nil
+}
+
+// endDuty ends the duty under which a sweep began (I13), in relay_state and in now. If --table lacks one of the slot's
+// tables, the late events of that table are still unsent, so the duty stays.
+func (a *Auditor) endDuty(ctx context.Context, conn *pgx.Conn, now *facts, s *sweep) error {
+	if s.start.unlisted {
+		return nil
+	}
+	if err := s.Duty.End(ctx, conn, a.Slot.Slot); err != nil {
+		return err
+	}
+	if now.duty == s.Duty {
+		now.duty = 0
 	}
 	return nil
 }
@@ -374,7 +402,7 @@ func (a *Auditor) passSweep(ctx context.Context, conn *pgx.Conn, now *facts, s *
 // saveHorizon stores the horizon of a clean sweep. The sweep also establishes the point, unless there has been trouble
 // since it began.
 func (a *Auditor) saveHorizon(ctx context.Context, conn *pgx.Conn, now *facts, s *sweep) error {
-	if !a.position.sweepDue() && s.point.Sequence >= s.Horizon.Sequence {
+	if !a.position.hasUnsweptSign() && s.point.Sequence >= s.Horizon.Sequence {
 		now.point = a.pointAt(s.point, now)
 		a.position.recheckAfter(s.point.Sequence)
 	}

@@ -25,9 +25,9 @@ type term struct {
 	last     facts // of the last check
 	position position
 	session  session
-	// compared is the fingerprint of the check before the last pass that left nothing pending. While later checks have
+	// settledFingerprint is that of the check before the last pass that left nothing pending. While later checks have
 	// the same one, no pass is needed.
-	compared string
+	settledFingerprint string
 
 	due       time.Time // of the next pass
 	postponed time.Time // since when a backlog has kept it waiting; zero if none has
@@ -87,16 +87,13 @@ func (t *turn) compare(ctx, term context.Context) error {
 		return err
 	}
 	// A verdict can have changed if the facts differ from those of the last complete pass, or if messages were lost.
-	changed := t.now.fingerprint() != t.compared || len(t.suspects) > 0
+	changed := t.now.fingerprint() != t.settledFingerprint || len(t.suspects) > 0
 	if time.Now().Before(t.due) {
 		return nil
 	}
 	hasWork := changed || t.sweepDue(t.now)
-	if hasWork && t.hasBacklog() { // delivery comes first, but only for so long
-		t.postponed = cmp.Or(t.postponed, time.Now())
-		if time.Since(t.postponed) < yieldMost {
-			return nil
-		}
+	if hasWork && t.yieldToBacklog() {
+		return nil
 	}
 
 	// A pass that fails keeps neither a sweep from beginning nor the next pass from being scheduled.
@@ -109,6 +106,16 @@ func (t *turn) compare(ctx, term context.Context) error {
 	}
 	t.working.Store(time.Now().UnixNano()) // so that Summary does not call the audit overdue
 	return nil
+}
+
+// yieldToBacklog reports whether the audit must wait because delivery has a backlog. It notes when the wait began, and
+// ends it after yieldMost.
+func (t *turn) yieldToBacklog() bool {
+	if !t.hasBacklog() {
+		return false
+	}
+	t.postponed = cmp.Or(t.postponed, time.Now())
+	return time.Since(t.postponed) < yieldMost
 }
 
 // collectSweep finishes the sweep in the background, if there is one and it has ended.
