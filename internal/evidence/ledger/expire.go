@@ -77,16 +77,7 @@ func (l Ledger) Expire(ctx context.Context, e *Expiry, h *Header) error {
 	for _, table := range baselines {
 		kept = append(kept, l.inserts([]Chunk{{Baseline: table}})...)
 	}
-	// The placeholders reuse the ids of the deleted chunks, so there can be no more of them. A loss voids the chunks up
-	// to an id, so the highest sequences get the highest ids. e.chunks descends, and the placeholders ascend.
-	placeholders := widest(e.accounted, min(len(e.chunks), mostPlaceholders))
-	for i, r := range placeholders {
-		kept = append(kept, state.Statement{
-			SQL: `INSERT INTO relay_state.ledger (slot, id, version, acked, stream, first_seq, last_seq, baseline, entries)
-			VALUES ($1, $2, 1, false, $3, $4, $5, '', '')`,
-			Args: []any{l.Slot, e.chunks[len(placeholders)-1-i], e.Stream, r.First, r.Last},
-		})
-	}
+	kept = append(kept, l.insertsOfPlaceholders(e)...)
 	// The header's ForgottenThrough is a sequence of the stream that was observed last.
 	if n := len(h.Streams); n > 0 && h.Streams[n-1].Stream == e.Stream {
 		h.ForgottenThrough = max(h.ForgottenThrough, e.Last)
@@ -95,6 +86,22 @@ func (l Ledger) Expire(ctx context.Context, e *Expiry, h *Header) error {
 		_, err = state.Send(ctx, l.Conn, kept...)
 	}
 	return err
+}
+
+// insertsOfPlaceholders returns an INSERT for each placeholder that an expiry leaves. The placeholders reuse the ids of
+// the deleted chunks, so there can be no more of them. A loss voids the chunks up to an id, so the highest sequences
+// get the highest ids.
+func (l Ledger) insertsOfPlaceholders(e *Expiry) (inserts []state.Statement) {
+	placeholders := widest(e.accounted, min(len(e.chunks), mostPlaceholders))
+	for i, r := range placeholders {
+		id := e.chunks[len(placeholders)-1-i] // e.chunks descends, and the placeholders ascend
+		inserts = append(inserts, state.Statement{
+			SQL: `INSERT INTO relay_state.ledger (slot, id, version, acked, stream, first_seq, last_seq, baseline, entries)
+			VALUES ($1, $2, 1, false, $3, $4, $5, '', '')`,
+			Args: []any{l.Slot, id, e.Stream, r.First, r.Last},
+		})
+	}
+	return inserts
 }
 
 // widest returns the n ranges with the most sequences. A sequence that it omits only counts as unaccounted for.

@@ -85,29 +85,36 @@ func (f Found) Around() Span {
 
 // Last returns the receipt with the highest sequence in a range that no loss voids. Its Sequence is 0 if there is none.
 //
-// It searches the tail, and then the segments from the newest to the oldest, skipping those that cannot have a higher
-// sequence than the best receipt so far.
-func (r Receipts) Last(ctx context.Context, in Range) (last Found, err error) {
+// It searches the tail, and then the segments from the newest to the oldest, skipping those that end before the
+// sequence of the best receipt so far.
+func (r Receipts) Last(ctx context.Context, in Range) (best Found, err error) {
 	if in.Empty() {
-		return last, nil
+		return best, nil
 	}
 	tail := r.Index.Tail()
-	tail.Through = cmp.Or(r.Through, tail.Through) // r.Through, unless 0, is the newest chunk to look at
-	err = r.improve(ctx, tail, in, &last)
-	for i := len(r.Index) - 1; i >= 0 && err == nil; i-- {
+	newestChunk := cmp.Or(r.Through, tail.Through) // an r.Through of 0 sets no limit
+	if err := r.improve(ctx, IDs{After: tail.After, Through: newestChunk}, in, &best); err != nil {
+		return best, err
+	}
+	for i := range slices.Backward(r.Index) {
 		s := &r.Index[i]
-		overlaps := s.Stream == r.History.Stream && s.First <= in.Last && s.Last >= max(in.First, last.Sequence)
-		if overlaps && !r.History.voids(s) {
-			err = r.improve(ctx, IDs{s.After, min(s.Through, tail.Through)}, in, &last)
+		inRange := s.Stream == r.History.Stream && s.First <= in.Last && s.Last >= in.First
+		mayBeBetter := s.Last >= best.Sequence
+		if !inRange || !mayBeBetter || r.History.voids(s) {
+			continue
+		}
+		chunks := IDs{After: s.After, Through: min(s.Through, newestChunk)}
+		if err := r.improve(ctx, chunks, in, &best); err != nil {
+			return best, err
 		}
 	}
-	return last, err
+	return best, nil
 }
 
-// improve searches the chunks ids for the receipt with the highest sequence in the range in, and puts it into last
-// unless that has a better one. Receipts that a loss voids, and those of duplicate acks, do not count. It reads one
-// chunk at a time, since the first is usually right, and none that a loss voids as a whole.
-func (r Receipts) improve(ctx context.Context, ids IDs, in Range, last *Found) error {
+// improve searches the chunks ids for the receipt with the highest sequence in the range in, and puts it into best
+// unless that has a better one. It reads one chunk at a time, since the first is usually right, and none that a loss
+// voids as a whole.
+func (r Receipts) improve(ctx context.Context, ids IDs, in Range, best *Found) error {
 	// The query takes the losses as three parallel arrays.
 	var lostChunks, lostFrom, lostTo []int64
 	for _, l := range r.History.Losses {
@@ -124,16 +131,7 @@ func (r Receipts) improve(ctx context.Context, ids IDs, in Range, last *Found) e
 		err := r.read(ctx, func(c *Chunk) error {
 			beforeSequence = c.Last
 			beforeID = c.ID
-			for e := range c.Entries() {
-				stands := e.Kind == Receipt && !e.Duplicate && !r.History.Lost(c.ID, e.Sequence)
-				// An event that is inserted again gets a second receipt for the same sequence. The earlier receipt is
-				// better, because it tells the age of the message.
-				firstAck := e.Sequence == last.Sequence && e.Key == last.Key && e.Committed < last.Committed
-				better := e.Sequence > last.Sequence || firstAck
-				if stands && in.Has(e.Sequence) && better {
-					*last = Found{e, c.Created}
-				}
-			}
+			*best = r.bestOf(c, in, *best)
 			found = true
 			return nil
 		}, `entries`+ofSlot+` AND id > $2 AND id <= $3 AND stream = $4 AND first_seq <= $5 AND last_seq >= $6
@@ -141,13 +139,29 @@ func (r Receipts) improve(ctx context.Context, ids IDs, in Range, last *Found) e
 			AND NOT EXISTS (SELECT FROM unnest($9::bigint[], $10::bigint[], $11::bigint[]) AS lost (chunk, first, last)
 				WHERE id <= chunk AND first <= first_seq AND last_seq <= last)
 			ORDER BY last_seq DESC, id DESC LIMIT 1`,
-			ids.After, ids.Through, r.History.Stream, in.Last, max(in.First, last.Sequence), beforeSequence, beforeID,
+			ids.After, ids.Through, r.History.Stream, in.Last, max(in.First, best.Sequence), beforeSequence, beforeID,
 			lostChunks, lostFrom, lostTo)
 		if err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// bestOf returns the receipt with the highest sequence, among best and those of a chunk that lie in the range in.
+// Receipts that a loss voids, and those of duplicate acks, do not count.
+func (r Receipts) bestOf(c *Chunk, in Range, best Found) Found {
+	for e := range c.Entries() {
+		stands := e.Kind == Receipt && !e.Duplicate && !r.History.Lost(c.ID, e.Sequence)
+		// An event that is inserted again gets a second receipt for the same sequence. The earlier receipt is better,
+		// because it tells the age of the message.
+		firstAck := e.Sequence == best.Sequence && e.Key == best.Key && e.Committed < best.Committed
+		better := e.Sequence > best.Sequence || firstAck
+		if stands && in.Has(e.Sequence) && better {
+			best = Found{e, c.Created}
+		}
+	}
+	return best
 }
 
 // Suffix returns the receipts at the end of a range for which a condition holds, as a range that is empty if it does

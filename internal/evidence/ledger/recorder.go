@@ -204,23 +204,7 @@ func (r *Recorder) Start(ctx context.Context, log *slog.Logger) (stop func()) {
 	var owner sync.WaitGroup
 	owner.Go(func() {
 		defer r.disconnect(ctx)
-		for running, failures := true, 0; running; {
-			running = r.awaitWork(ctx, stopped)
-			pause := retryEvery
-			if err := r.flush(ctx); err == nil {
-				pause = writeEvery
-				failures = 0
-			} else {
-				failures++
-				if failures == persistent {
-					log.Warn("receipts cannot be written, trying again", "code", finding.AuditUnavailable, "reason", err)
-				}
-			}
-			select {
-			case <-stopped:
-			case <-time.After(pause):
-			}
-		}
+		r.writeUntil(ctx, stopped, log)
 		if r.Repair {
 			r.flushRest(ctx, log)
 		}
@@ -228,6 +212,29 @@ func (r *Recorder) Start(ctx context.Context, log *slog.Logger) (stop func()) {
 	return func() {
 		close(stopped)
 		owner.Wait()
+	}
+}
+
+// writeUntil flushes whenever there are chunks, with a pause after each time, and once more when stopped is closed. It
+// warns if the failures persist.
+func (r *Recorder) writeUntil(ctx context.Context, stopped <-chan struct{}, log *slog.Logger) {
+	failures := 0
+	for running := true; running; {
+		running = r.awaitWork(ctx, stopped)
+		pause := writeEvery
+		if err := r.flush(ctx); err != nil {
+			pause = retryEvery
+			failures++
+			if failures == persistent {
+				log.Warn("receipts cannot be written, trying again", "code", finding.AuditUnavailable, "reason", err)
+			}
+		} else {
+			failures = 0
+		}
+		select {
+		case <-stopped:
+		case <-time.After(pause):
+		}
 	}
 }
 
@@ -306,20 +313,25 @@ func (r *Recorder) flush(ctx context.Context) (err error) {
 		err = nil
 		r.off.Store(true)
 	}
-	defer r.release(taken, err != nil)
+	failed := err != nil
+	defer r.release(taken, failed)
+	r.endFlush(receipts, chunks, failed)
+	return err
+}
+
+// endFlush takes the receipts of a flush out of the buffer's count. If the flush has failed, its unwritten chunks go
+// back to the front of the buffer. Otherwise there are some only if the recorder is off, and they are dropped.
+func (r *Recorder) endFlush(receipts int, unwritten []buffered, failed bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	// chunks now has what was not written. Without an error the recorder is off, and drops them. After an error they go
-	// back to the front of the buffer.
 	r.buffered -= receipts
-	if err == nil {
-		r.dropped.Add(uint64(entriesOf(chunks)))
-	} else {
-		r.chunks = slices.Concat(chunks, r.chunks)
-		r.buffered += entriesOf(chunks)
-		r.signal()
+	if !failed {
+		r.dropped.Add(uint64(entriesOf(unwritten)))
+		return
 	}
-	return err
+	r.chunks = slices.Concat(unwritten, r.chunks)
+	r.buffered += entriesOf(unwritten)
+	r.signal()
 }
 
 func entriesOf(chunks []buffered) (n int) {

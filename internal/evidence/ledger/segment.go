@@ -192,23 +192,28 @@ func (l Ledger) seal(ctx context.Context, x Index) (_ Index, done bool, _ error)
 		if err != nil || !full {
 			return x, err == nil, err
 		}
-		err = l.Read(ctx, s.IDs(), nil, func(c *Chunk) error {
-			s.describe(c)
-			return nil
-		})
-		if err == nil {
-			err = state.Write(ctx, l.Conn, func(tx pgx.Tx) error {
-				err := tx.QueryRow(ctx, `SELECT now(), pg_current_xact_id()`).Scan(&s.SealedAt, &s.SealedBy)
-				s.SealedAt = s.SealedAt.UTC()
-				return cmp.Or(err, l.put(ctx, &s))
-			})
-		}
-		if err != nil {
+		if err := l.sealSegment(ctx, &s); err != nil {
 			return x, false, err
 		}
 		x = append(x, s)
 	}
 	return x, false, nil
+}
+
+// sealSegment completes a segment that has only its bounds, from its chunks and the sealing transaction, and stores it.
+func (l Ledger) sealSegment(ctx context.Context, s *Segment) error {
+	err := l.Read(ctx, s.IDs(), nil, func(c *Chunk) error {
+		s.describe(c)
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return state.Write(ctx, l.Conn, func(tx pgx.Tx) error {
+		err := tx.QueryRow(ctx, `SELECT now(), pg_current_xact_id()`).Scan(&s.SealedAt, &s.SealedBy)
+		s.SealedAt = s.SealedAt.UTC()
+		return cmp.Or(err, l.put(ctx, s))
+	})
 }
 
 // errFull ends the loop over the chunks in nextSegment, which does not return it.

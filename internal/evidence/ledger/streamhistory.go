@@ -102,24 +102,21 @@ func (h StreamHistory) continuedBy(o Observation) bool {
 }
 
 // observe returns the history with the observation o added. stale means that observations were lost in between.
-//
-// It first classifies the messages that have left since the last observation. They count as expired if the limits
-// explain their absence, or if the limits have changed and no observation was lost. They are doubtful if the limits
-// only may explain it. It then makes o the last observation.
 func (h StreamHistory) observe(o Observation, stale bool) StreamHistory {
+	h.explainRemovals(o, stale)
+	h.setLastObservation(o)
+	return h
+}
+
+// explainRemovals classifies the messages that have left between the last observation and o. They count as expired if
+// the limits explain their absence, or if the limits have changed and no observation was lost (stale). They are
+// doubtful if the limits only may explain it. It also notes in Limited whether limits may ever have removed a message.
+func (h *StreamHistory) explainRemovals(o Observation, stale bool) {
 	limits := LimitsOf(o.State)
 	head := o.Head() // every message up to this sequence is gone
 	changed := h.Stream != 0 && limits != h.Limits
 	moved := head+1 > max(h.FirstSeq, 1) // messages have left the start of the stream
-	const overhead = 2048                // of a stored message, with its subject
-	largest := uint64(o.MaxPayload) + overhead
-	bySize := limits.DiscardOld && limits.Bytes > 0
-
-	// A stream counts as full if the largest message would not fit. It may have been full in between if the messages
-	// that were added since the last observation could have filled it.
-	added := o.LastSeq - min(h.LastSeq, o.LastSeq) // 0 if the broker has gone back
-	isFull := bySize && o.Messages > 0 && o.Bytes+largest > limits.Bytes
-	mayHaveBeenFull := bySize && h.Bytes+added*largest > limits.Bytes
+	isFull, mayHaveBeenFull := h.fullness(o, limits)
 	removesAnywhere := limits.Anywhere || h.Limits.Anywhere && !stale
 	switch {
 	case removesAnywhere: // such limits explain every absence
@@ -140,20 +137,38 @@ func (h StreamHistory) observe(o Observation, stale bool) StreamHistory {
 	// Messages are gone at the first observation, or observations were lost: the limits of that time are not known.
 	unknownLimits := h.Stream == 0 && head > 0 || stale
 	h.Limited = h.Limited || unknownLimits || changed || limits.Remove()
+}
+
+// fullness reports whether a stream that discards old messages by size is too full for the largest message, and whether
+// the messages that were added since the last observation could have made it so.
+func (h *StreamHistory) fullness(o Observation, limits Limits) (isFull, mayHaveBeenFull bool) {
+	if bySize := limits.DiscardOld && limits.Bytes > 0; !bySize {
+		return false, false
+	}
+	const overhead = 2048 // of a stored message, with its subject
+	largest := uint64(o.MaxPayload) + overhead
+	added := o.LastSeq - min(h.LastSeq, o.LastSeq) // 0 if the broker has gone back
+	isFull = o.Messages > 0 && o.Bytes+largest > limits.Bytes
+	mayHaveBeenFull = h.Bytes+added*largest > limits.Bytes
+	return isFull, mayHaveBeenFull
+}
+
+// setLastObservation makes o the last observation. If the stream has a new id, the old one joins Former.
+func (h *StreamHistory) setLastObservation(o Observation) {
+	limits := LimitsOf(o.State)
 	hasNewID := h.Stream != 0 && h.Stream != IDOf(o.Created)
 	if hasNewID && !slices.Contains(h.Former, h.Stream) {
 		h.Former = slices.Concat(h.Former, []StreamID{h.Stream})
 	}
 	h.Stream = IDOf(o.Created)
 	h.Limits = limits
-	h.FirstSeq = head + 1
+	h.FirstSeq = o.Head() + 1
 	h.LastSeq = o.LastSeq
 	h.Bytes = o.Bytes
 	h.Deleted = 0
 	if !limits.Anywhere {
 		h.Deleted = o.Deleted()
 	}
-	return h
 }
 
 // Expired reports whether the stream's own rules explain the absence of a receipt's message.
