@@ -24,38 +24,47 @@ type Skipped struct {
 // Readable returns the tables of a slot, or the reason why this role cannot read them as outbox tables. Tables under
 // row level security, and tables that do not exist, are returned in skipped instead.
 func Readable(ctx context.Context, conn *pgx.Conn, cfg slot.Config, s slot.State) (tables []Table, skipped []Skipped, err error) {
-	// The codes below keep the tables from being compared. Failed ignores the level, so this first reduces the slot's
-	// findings to its failures, and the finding that it is unfinished.
+	if err := whyUnreadable(cfg, s); err != nil {
+		return nil, nil, err
+	}
+	for one, ofTable := range s.Each(cfg) {
+		if ofTable.Table == nil {
+			skipped = append(skipped, Skipped{Text: fmt.Sprintf("what became of the events of %s: the table does not exist", one.Table)})
+			continue
+		}
+		t := TableOf(one, ofTable)
+		if t.Joined, err = joinedBy(ctx, conn, ofTable.Table.OID, one.Publication); err != nil {
+			return nil, nil, fmt.Errorf("inspect table %s: %w", one.Table, err)
+		}
+		if ofTable.Table.Rights.RowSecurity {
+			skipped = append(skipped, RowSecurity(ofTable.Table, ofTable.Role))
+			continue
+		}
+		tables = append(tables, t)
+	}
+	return tables, skipped, nil
+}
+
+// whyUnreadable returns the failure of the slot or the role that keeps the tables from being compared, nil if there is
+// none.
+func whyUnreadable(cfg slot.Config, s slot.State) error {
+	// Failed goes by the codes and ignores the level, so this first reduces the slot's findings to its failures, and
+	// the finding that it is unfinished.
 	found := slices.DeleteFunc(s.Bearable(cfg, s.Findings(cfg)), func(f finding.Finding) bool {
 		return f.Level != finding.Fail && f.Code != finding.SlotUnfinished
 	})
-	err = diagnosis.Failed(append(found, s.JudgeRights(cfg)...), finding.InRecovery,
+	return diagnosis.Failed(append(found, s.JudgeRights(cfg)...), finding.InRecovery,
 		finding.TableMissing, finding.TableUnfit, finding.TableNotReadable, finding.ColumnMissing, finding.ColumnType, finding.IDNotUUID,
 		finding.SlotPhysical, finding.SlotWrongPlugin, finding.SlotWrongDatabase, finding.SlotUnfinished)
-	if err != nil {
-		return nil, nil, err
-	}
-	for cfg, s := range s.Each(cfg) {
-		if s.Table == nil {
-			skipped = append(skipped, Skipped{Text: fmt.Sprintf("what became of the events of %s: the table does not exist", cfg.Table)})
-			continue
-		}
-		t := TableOf(cfg, s)
-		// The transaction that put the table into the publication is the xmin of its row in pg_publication_rel. For a
-		// table without such a row, it is that of the publication itself.
-		err := conn.QueryRow(ctx, `SELECT coalesce((SELECT coalesce(r.xmin, p.xmin) FROM pg_publication p
+}
+
+// joinedBy returns the transaction that put a table into a publication: the xmin of its row in pg_publication_rel, or
+// without such a row that of the publication itself. It returns 0 if there is no publication.
+func joinedBy(ctx context.Context, conn *pgx.Conn, table uint32, publication string) (xid uint32, err error) {
+	err = conn.QueryRow(ctx, `SELECT coalesce((SELECT coalesce(r.xmin, p.xmin) FROM pg_publication p
 			LEFT JOIN pg_publication_rel r ON r.prpubid = p.oid AND r.prrelid = $1::oid WHERE p.pubname = $2), '0')`,
-			pgx.QueryExecModeExec, s.Table.OID, cfg.Publication).Scan(&t.Joined)
-		switch {
-		case err != nil:
-			return nil, nil, fmt.Errorf("inspect table %s: %w", cfg.Table, err)
-		case s.Table.Rights.RowSecurity:
-			skipped = append(skipped, RowSecurity(s.Table, s.Role))
-		default:
-			tables = append(tables, t)
-		}
-	}
-	return tables, skipped, nil
+		pgx.QueryExecModeExec, table, publication).Scan(&xid)
+	return xid, err
 }
 
 // RowSecurity describes a table whose policies apply to a role.

@@ -64,17 +64,7 @@ func (s *Set) lookUpSameIDs(ctx context.Context) error {
 			wanted[r.Key] = !asked
 		}
 		previous = wanted
-		ids, err := s.spell(ctx, batch)
-		if err != nil {
-			return err
-		}
-		where := map[outbox.Table]string{}
-		for from, search := range searches {
-			if where[from], err = search.condition(ctx, s.conn, batch, ids); err != nil {
-				return fmt.Errorf("read table %s: %w", from, err)
-			}
-		}
-		return s.readTables(ctx, func(t Table) string { return where[t.From] }, func(r Row) {
+		return s.searchBatch(ctx, searches, batch, func(r Row) {
 			r.OnlySameID = true
 			if wanted[r.Key] {
 				found.Add(r)
@@ -91,9 +81,26 @@ func (s *Set) lookUpSameIDs(ctx context.Context) error {
 	return sorted.Err()
 }
 
-// spell returns the ids of rows as text. The key of a uuid column is the id itself. Any other key can be a hash, so
+// searchBatch passes to visit the rows outside the filter that each table's search finds for the ids of a batch.
+func (s *Set) searchBatch(
+	ctx context.Context, searches map[outbox.Table]*idSearch, batch []Row, visit func(Row),
+) error {
+	ids, err := s.idTexts(ctx, batch)
+	if err != nil {
+		return err
+	}
+	where := map[outbox.Table]string{}
+	for from, search := range searches {
+		if where[from], err = search.condition(ctx, s.conn, batch, ids); err != nil {
+			return fmt.Errorf("read table %s: %w", from, err)
+		}
+	}
+	return s.readTables(ctx, func(t Table) string { return where[t.From] }, visit)
+}
+
+// idTexts returns the ids of rows as text. The key of a uuid column is the id itself. Any other key can be a hash, so
 // those ids are read from the table, which can omit that of a row which has changed since it was read.
-func (s *Set) spell(ctx context.Context, rows []Row) (ids []string, err error) {
+func (s *Set) idTexts(ctx context.Context, rows []Row) (ids []string, err error) {
 	var hashed []Row
 	for _, r := range rows {
 		if s.Tables[r.Source].idColumn().Is("uuid") {

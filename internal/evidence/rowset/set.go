@@ -167,25 +167,34 @@ func (s *Set) read(ctx context.Context) (err error) {
 	if s.query.Scan != nil {
 		err = s.takeScan(ctx, s.query.Scan)
 	} else {
-		var blocks blockCounter
-		err = s.readTables(ctx, s.filter, func(r Row) {
-			s.add(r)
-			s.Created = s.Created.With(r.Created)
-			s.Undated = s.Undated || r.Created == 0
-			blocks.add(r)
-		})
-		s.Blocks = blocks.count
-	}
-	if err == nil && s.rows.Len() > 0 {
-		if s.Unique, err = s.uniqueIDs(ctx); err == nil {
-			err = s.readSameIDs(ctx)
-		}
+		err = s.readSelected(ctx)
 	}
 	if err != nil {
 		return err
 	}
+	if s.rows.Len() > 0 {
+		if s.Unique, err = s.uniqueIDs(ctx); err != nil {
+			return err
+		}
+		if err := s.readSameIDs(ctx); err != nil {
+			return err
+		}
+	}
 	return s.conn.QueryRow(ctx, `SELECT pg_current_wal_insert_lsn()::text, pg_snapshot_xmax(pg_current_snapshot())::xid`, pgx.QueryExecModeExec).
 		Scan(&s.End, &s.nextXID)
+}
+
+// readSelected adds the rows that meet the query's filter, and notes the span of their created_at and their blocks.
+func (s *Set) readSelected(ctx context.Context) error {
+	var blocks blockCounter
+	err := s.readTables(ctx, s.filter, func(r Row) {
+		s.add(r)
+		s.Created = s.Created.With(r.Created)
+		s.Undated = s.Undated || r.Created == 0
+		blocks.add(r)
+	})
+	s.Blocks = blocks.count
+	return err
 }
 
 func (s *Set) add(r Row) {
