@@ -108,8 +108,8 @@ func (a *Auditor) check(ctx context.Context, conn *pgx.Conn, nc *nats.Conn) (now
 	return now, err
 }
 
-// noteIndicators adds to now the facts whose change is a sign of trouble, and that need no query. now must have the
-// stream already.
+// noteIndicators adds to now the facts whose change is a sign of trouble, and that need no query. now.stream must be
+// set already.
 func (a *Auditor) noteIndicators(s slot.State, now *facts) {
 	now.slotHistory = a.slotHistory(s)
 	now.history = fmt.Sprint(now.slotHistory, " ", ledger.IDOf(now.stream.Observed.Created))

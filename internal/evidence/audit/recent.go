@@ -179,7 +179,8 @@ func (t *turn) reportRecent(ctx context.Context, tally *reconcile.Tally, at, vis
 	}
 	t.lastPassFaulty = found.Faulty()
 	t.position.SinceSweep = t.position.SinceSweep.atLeast(faults{found.Missing, found.Unknown})
-	// A row that was written later may not have been visible yet, so a clean pass verifies only up to there.
+	// A row that was written after visibleBefore may not have been visible yet, so a clean pass verifies only up to
+	// that time.
 	if found.VerifiedAt != nil && t.vouches(t.now) {
 		found.VerifiedAt = new(visibleBefore.UTC())
 	} else {

@@ -48,7 +48,7 @@ type origin struct {
 type sweep struct {
 	origin
 	start         facts // the check that it follows
-	logsRollbacks bool  // even by a comparison without a snapshot
+	logsRollbacks bool  // even without a snapshot; a comparison from a snapshot always logs them
 	// needsSnapshot means that the rows are read at full speed from one snapshot. Only that can begin the ledger or
 	// close its holes.
 	needsSnapshot bool

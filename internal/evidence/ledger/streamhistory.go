@@ -109,8 +109,9 @@ func (h StreamHistory) observe(o Observation, stale bool) StreamHistory {
 }
 
 // explainRemovals classifies the messages that have left between the last observation and o. They count as expired if
-// the limits explain their absence, or if the limits have changed and no observation was lost (stale). They are
-// doubtful if the limits only may explain it. It also notes in Limited whether limits may ever have removed a message.
+// the limits explain their absence, or if the limits have changed and no observation was lost. They are doubtful if the
+// limits only may explain it. It also notes in Limited whether limits may ever have removed a message. stale means that
+// observations were lost.
 func (h *StreamHistory) explainRemovals(o Observation, stale bool) {
 	limits := LimitsOf(o.State)
 	head := o.Head() // every message up to this sequence is gone

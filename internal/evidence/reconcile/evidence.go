@@ -55,7 +55,7 @@ type look struct {
 	fromStream
 	slotRule
 	history history.Facts // set by collectHistory
-	past    verdict.Past  // set by conclude; wantedSequences sets a provisional one before the stream is read
+	past    verdict.Past  // set by conclude; verdictsWithoutStream sets a provisional one
 }
 
 // fromLedger is what readLedger has found.

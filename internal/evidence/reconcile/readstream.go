@@ -117,6 +117,9 @@ func (c *Comparison) wantedSequences(ctx context.Context) (needed ledger.Ranges,
 		return ledger.Ranges{all}, nil
 	}
 	draft, err := c.verdictsWithoutStream(ctx)
+	if err != nil {
+		return nil, err
+	}
 	needed.Add(ledger.Range{First: c.Selection.hint, Last: c.Selection.hint}) // empty without a hint
 	draft.disputed.addTo(&needed)
 	if c.checksAllReceipts() {
@@ -129,11 +132,14 @@ func (c *Comparison) wantedSequences(ctx context.Context) (needed ledger.Ranges,
 	case draft.needsSearch && c.Selection.after != nil:
 		needed.Add(c.accounted.Lacks(ledger.Range{First: *c.Selection.after + 1, Last: all.Last}))
 	}
-	if err == nil && c.Selection.ReadsStream() {
-		all.First, err = c.Reader().Since(ctx, c.Selection.since.Add(-history.ClockSkew))
-		needed.Add(all)
+	if c.Selection.ReadsStream() {
+		first, err := c.Reader().Since(ctx, c.Selection.since.Add(-history.ClockSkew))
+		if err != nil {
+			return nil, err
+		}
+		needed.Add(ledger.Range{First: first, Last: all.Last})
 	}
-	return needed, err
+	return needed, nil
 }
 
 // checksAllReceipts reports whether the messages of settled rows must be read, too. If none was deleted from the middle

@@ -64,8 +64,8 @@ func (c *Comparison) Account(ctx context.Context, r ledger.Range) error {
 }
 
 // writeLedger judges every row, and writes the entries that the ledger lacks. It returns the tally, with what has
-// become of the parked ids. final means that the comparison has seen every row in one snapshot, and so may also close
-// the holes.
+// become of the parked ids, and leaves in c.needed the segments that rows need. final means that the comparison has
+// seen every row in one snapshot, and so may also close the holes.
 func (c *Comparison) writeLedger(ctx context.Context, final bool) (Tally, error) {
 	found := c.newCollector(final)
 	defer found.additions.Close()
