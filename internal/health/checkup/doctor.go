@@ -57,17 +57,7 @@ func Examine(ctx context.Context, c servers.Config, o DoctorOptions) (*DoctorRep
 		report.add(onPostgres, finding.Of("connection", postgresErr))
 	} else {
 		nats.Restore = s.restoreLostStream(ctx)
-		var connection finding.List
-		connection.OK("connection", "%s as %s", pg.Where, pg.Role)
-		report.add(onPostgres, append(connection,
-			encryption(pg.TLS, pg.Address, "add sslmode=verify-full and sslrootcert to --database-url"))...)
-		// The automatic repair is checked early and reported late: checkTables needs RepairsFailover to judge the slot.
-		repair, heals := s.checkHealing(ctx)
-		repair = append(repair, s.checkRepairPath(ctx, !o.Leader.NoSweep)...)
-		pg.RepairsFailover = heals && o.Leader.RepairLostSlot
-		report.add(onPostgres, s.withFailedRepair(report.checkTables(ctx, s, &pg, nats, o))...)
-		report.add(onPostgres, s.checkPartitions(ctx, o)...)
-		report.add(onPostgres, slices.Concat(s.checkExposure(ctx), s.checkState(ctx), s.checkEvidence(ctx), repair, s.checkNextEvent(ctx))...)
+		report.addPostgres(ctx, s, &pg, nats, o)
 	}
 	report.add(onNATS, nats.Findings()...)
 	if nats.ConnectErr == nil {
@@ -75,6 +65,26 @@ func Examine(ctx context.Context, c servers.Config, o DoctorOptions) (*DoctorRep
 	}
 	report.add(onNATS, nats.JudgeRetention(o.Retention)...)
 	return report, postgresErr
+}
+
+// addPostgres runs the checks of a PostgreSQL that has answered, and adds their findings. It sets pg.RepairsFailover,
+// and checkTables can replace pg's facts about the tables.
+func (r *DoctorReport) addPostgres(ctx context.Context, s *inspection, pg *Postgres, nats NATS, o DoctorOptions) {
+	var connection finding.List
+	connection.OK("connection", "%s as %s", pg.Where, pg.Role)
+	r.add(onPostgres, connection...)
+	r.add(onPostgres, encryption(pg.TLS, pg.Address, "add sslmode=verify-full and sslrootcert to --database-url"))
+
+	// The automatic repair is checked early and reported late: checkTables needs RepairsFailover to judge the slot.
+	repair, heals := s.checkHealing(ctx)
+	repair = append(repair, s.checkRepairPath(ctx, !o.Leader.NoSweep)...)
+	pg.RepairsFailover = heals && o.Leader.RepairLostSlot
+
+	tables := r.checkTables(ctx, s, pg, nats, o)
+	r.add(onPostgres, s.withFailedRepair(tables)...)
+	r.add(onPostgres, s.checkPartitions(ctx, o)...)
+	others := slices.Concat(s.checkExposure(ctx), s.checkState(ctx), s.checkEvidence(ctx), repair, s.checkNextEvent(ctx))
+	r.add(onPostgres, others...)
 }
 
 // add appends findings about a server to the report, at the level that they have for doctor, and with the flags of this

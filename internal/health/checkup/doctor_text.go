@@ -51,12 +51,11 @@ func textOfChecks(p human.OutputStyle, c servers.Config, checks []DoctorCheck) s
 	if len(checks) == 0 {
 		return ""
 	}
-	names := 0 // the width of the column with the checks' names
+	nameWidth := 0
 	for _, check := range checks {
-		names = max(names, len(check.About))
+		nameWidth = max(nameWidth, len(check.About))
 	}
 	b := &strings.Builder{}
-	width := min(doctorWidth, cmp.Or(p.Width, doctorWidth))
 	server := ""
 	for i, check := range checks {
 		if check.Server != server {
@@ -66,10 +65,7 @@ func textOfChecks(p human.OutputStyle, c servers.Config, checks []DoctorCheck) s
 			server = check.Server
 			b.WriteString(doctorHeading(c, server))
 		}
-		name := fmt.Sprintf("  %-*s  ", names, check.About)
-		indent := len("  FAIL") + len(name)
-		b.WriteString("  " + mark(p, check.Level) + name)
-		b.WriteString(strings.Join(human.Wrap(check.Text, width-indent), "\n"+strings.Repeat(" ", indent)) + "\n")
+		b.WriteString(checkText(p, check, nameWidth))
 		if i+1 < len(checks) && checks[i+1].Fix == check.Fix {
 			continue // the next check prints the same fix
 		}
@@ -78,6 +74,15 @@ func textOfChecks(p human.OutputStyle, c servers.Config, checks []DoctorCheck) s
 		}
 	}
 	return b.String() + "\n"
+}
+
+// checkText returns a check's level, its name in a column of nameWidth, and its text, which is wrapped beside them.
+func checkText(p human.OutputStyle, check DoctorCheck, nameWidth int) string {
+	name := fmt.Sprintf("  %-*s  ", nameWidth, check.About)
+	indent := len("  FAIL") + len(name)
+	width := min(doctorWidth, cmp.Or(p.Width, doctorWidth))
+	lines := human.Wrap(check.Text, width-indent)
+	return "  " + mark(p, check.Level) + name + strings.Join(lines, "\n"+strings.Repeat(" ", indent)) + "\n"
 }
 
 func doctorHeading(c servers.Config, server string) string {

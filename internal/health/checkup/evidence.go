@@ -35,25 +35,28 @@ func (s *inspection) checkEvidence(ctx context.Context) (l finding.List) {
 		if err != nil && !errors.Is(err, state.ErrUnavailable) {
 			return err
 		}
-		// For events that were stored before a leader wrote receipts, retention can go by the slot's position. distrust
-		// is the reason why it may not, from the slot's record or from the ledger.
-		_, distrust := s.seen.Continuity(s.Slot)
-		distrust = cmp.Or(distrust, header.Distrust())
-		switch {
-		case header.UnrecordedThrough == 0: // no event was stored before the receipts began
-			l.OK("retention_rule", "evidence: a row is deleted only with a message or a receipt")
-		case distrust == "":
-			l.OK("retention_rule", "slot: until a leader writes receipts, the slot's position counts for messages that are gone")
-		default:
-			l.OK("retention_rule", "evidence: the slot's position does not count, because %s", distrust)
-		}
+		l.OK("retention_rule", "%s", s.retentionRule(header))
 		l = append(l, s.audit.Findings()...)
 		return nil
 	})
-	if err != nil && !errors.As(err, new(*finding.UnfitError)) { // other checks report that
+	if err != nil && !errors.As(err, new(*finding.UnfitError)) { // other checks report why a table cannot be compared
 		l.Unknown("retention_rule", "not checked: %s", slot.Explain(err))
 	}
 	return l
+}
+
+// retentionRule names the rule by which retention deletes. For events that were stored before a leader wrote receipts,
+// it can go by the slot's position, unless the slot's record or the ledger has a reason to distrust that.
+func (s *inspection) retentionRule(header ledger.Header) string {
+	_, recordDistrust := s.seen.Continuity(s.Slot)
+	distrust := cmp.Or(recordDistrust, header.Distrust())
+	switch {
+	case header.UnrecordedThrough == 0: // no event was stored before the receipts began
+		return "evidence: a row is deleted only with a message or a receipt"
+	case distrust == "":
+		return "slot: until a leader writes receipts, the slot's position counts for messages that are gone"
+	}
+	return "evidence: the slot's position does not count, because " + distrust
 }
 
 func verifiedText(s *diagnosis.Summary) string {

@@ -25,30 +25,35 @@ func (s *inspection) checkHealing(ctx context.Context) (l finding.List, heals bo
 		return nil, false
 	}
 	facts := healing.Standing(s.seen, s.Slot) // as they would be once the slot is gone
-	ids := healing.Random
 	if s.audit != nil {
 		// Count the missing events as lost by the stream. Any that were never stored have opened a gap, which the
 		// facts show already.
 		facts.Removed = s.audit.Missing
 	}
-	var err error
-	if healing.Judge(facts).Rule == "" { // the kind of ids matters only if no rule refuses the repair anyway
-		err = s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
-			ids, err = kindOfIDs(ctx, conn, s.Slot, *s.state)
-			return err
-		})
+	ids, err := s.idsForPrediction(ctx, facts)
+	if errors.As(err, new(*finding.UnfitError)) { // other checks report why a table cannot be compared
+		return nil, false
 	}
-	switch {
-	case errors.As(err, new(*finding.UnfitError)): // other checks report why a table cannot be compared
-	case err != nil:
+	if err != nil {
 		l.Unknown(about, "not checked: %s", slot.Explain(err))
-	default:
-		lossless, lossy := healing.Predict(facts, ids)
-		l.OK(about, "would --on-slot-lost repair heal a failover? %s", predictionText(lossless, lossy))
-		// Rule names the rule that would refuse the repair, and is empty if none would.
-		heals = lossless.Rule == "" && lossy.Rule == ""
+		return l, false
 	}
-	return l, heals
+	lossless, lossy := healing.Predict(facts, ids)
+	l.OK(about, "would --on-slot-lost repair heal a failover? %s", predictionText(lossless, lossy))
+	return l, lossless.Rule == "" && lossy.Rule == "" // Rule names the rule that would refuse the repair
+}
+
+// idsForPrediction asks for the kind of the events' ids. If a rule refuses the repair anyway, the kind does not matter,
+// and it returns Random without asking.
+func (s *inspection) idsForPrediction(ctx context.Context, facts healing.Facts) (ids healing.IDs, err error) {
+	if healing.Judge(facts).Rule != "" {
+		return healing.Random, nil
+	}
+	err = s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+		ids, err = kindOfIDs(ctx, conn, s.Slot, *s.state)
+		return err
+	})
+	return ids, err
 }
 
 // checkRepairPath predicts what an automatic repair would read before delivery resumes: the whole table, or only the

@@ -40,10 +40,10 @@ type NATS struct {
 
 // Tail tells who wrote the last messages of the stream.
 type Tail struct {
-	Read      int    // messages
-	Foreign   int    // messages that no relay of this slot wrote
-	Last      uint64 // sequence of the last foreign one
-	LastWrote string // the origin in that message, "" if it has none
+	Read              int    // messages
+	Foreign           int    // messages that no relay of this slot wrote
+	LastForeignSeq    uint64 // sequence of the last foreign one
+	LastForeignOrigin string // the origin in that message, "" if it has none
 
 	others []stream.Message // the foreign ones, the oldest first
 }
@@ -80,20 +80,25 @@ func (s *inspection) examineNATS(ctx context.Context, origin outbox.Origin) NATS
 	}
 	n.Account, n.AccountErr = stream.AskAccount(ctx, s.nc, n.Domain)
 	if n.Stream != nil && origin.System != "" {
-		// Under a subject fence the stream is shared, and only another writer on relay's own subjects matters.
-		subjects := ">"
-		if own, err := stream.Pattern(n.Template); err == nil && n.Stream.Fence(n.Fence, n.Template) == stream.FenceSubject {
-			subjects = own
-		}
-		reader := &stream.Reader{Conn: s.nc, Domain: n.Domain, Stream: *n.Stream, Subjects: subjects}
+		reader := &stream.Reader{Conn: s.nc, Domain: n.Domain, Stream: *n.Stream, Subjects: n.tailSubjects()}
 		n.Tail, n.TailErr = readTail(ctx, reader, origin)
 	}
 	return n
 }
 
+// tailSubjects returns the filter for the messages whose writers matter. Under a subject fence the stream is shared,
+// and those are only the ones on relay's own subjects.
+func (e NATS) tailSubjects() string {
+	own, err := stream.Pattern(e.Template)
+	if err == nil && e.Stream.Fence(e.Fence, e.Template) == stream.FenceSubject {
+		return own
+	}
+	return ">"
+}
+
 // readTail reads the messages on r's subjects among the stream's last tailMessages sequences. It counts them, and
-// collects the foreign ones, which are those of another origin. Last and LastWrote describe the newest foreign message.
-// It reads one by one, because doctor changes nothing, and so creates no consumer.
+// collects the foreign ones, which are those of another origin. It reads one by one, because doctor changes nothing,
+// and so creates no consumer.
 func readTail(ctx context.Context, r *stream.Reader, origin outbox.Origin) (*Tail, error) {
 	t := &Tail{}
 	first := uint64(1)
@@ -110,16 +115,20 @@ func readTail(ctx context.Context, r *stream.Reader, origin outbox.Origin) (*Tai
 		}
 		seq = m.Sequence + 1
 		t.Read++
-		if m.From(origin) {
-			continue
-		}
-		t.Foreign++
-		t.others = append(t.others, m)
-		t.Last = m.Sequence
-		t.LastWrote = ""
-		if m.FromRelay() {
-			t.LastWrote = m.Origin.String()
+		if !m.From(origin) {
+			t.addForeign(m)
 		}
 	}
 	return t, nil
+}
+
+// addForeign records a foreign message, which is newer than those before.
+func (t *Tail) addForeign(m stream.Message) {
+	t.Foreign++
+	t.others = append(t.others, m)
+	t.LastForeignSeq = m.Sequence
+	t.LastForeignOrigin = ""
+	if m.FromRelay() {
+		t.LastForeignOrigin = m.Origin.String()
+	}
 }

@@ -80,21 +80,24 @@ func (j *natsJudge) account(a *stream.Account) {
 			"give the stream the replicas of a tier that the account has (nats account info)", "the account has no tier %s", q.Tier)
 		return
 	}
-	used := q.Used
-	limit := q.Limit
-	what := "file storage"
-	if s.Storage == "memory" {
-		what = "memory"
-	}
-	if q.Tier != "" {
-		what += " in tier " + q.Tier
-	}
-	text := fmt.Sprintf("%s of %s of %s are used", human.Size(used), human.Size(limit), what)
 	if q.MaxBytesRequired && errors.Is(j.StreamErr, stream.ErrStreamMissing) {
 		j.Add(finding.Fail, "account_storage", finding.AccountStorage, "add --max-bytes to relay setup, for example --max-bytes 1GiB",
 			"the account requires a size limit for each stream")
 	}
+	storage := "file storage"
+	if s.Storage == "memory" {
+		storage = "memory"
+	}
+	if q.Tier != "" {
+		storage += " in tier " + q.Tier
+	}
+	j.storageUse(storage, q.Used, q.Limit)
+}
+
+// storageUse judges how near the account is to its limit on a kind of storage.
+func (j *natsJudge) storageUse(storage string, used, limit int64) {
 	const fix = "raise the account's limit, or remove streams and messages"
+	text := fmt.Sprintf("%s of %s of %s are used", human.Size(used), human.Size(limit), storage)
 	switch {
 	case limit <= 0:
 		j.OK("account_storage", "no limit")
@@ -177,19 +180,10 @@ func (j *natsJudge) writers() {
 		j.OK("writers", "without a fence other publishers do not delay relay")
 	case j.TailErr != nil:
 		j.Unknown("writers", "not checked: %v", j.TailErr)
-	case t == nil: // without that identifier the messages were not read
+	case t == nil: // examineNATS reads the messages only with the system identifier
 		j.Unknown("writers", "not checked: PostgreSQL's system identifier is not known")
 	case t.Foreign > 0:
-		from := "has no origin"
-		fix := "find who else publishes to " + strings.Join(j.Stream.Subjects, ", ") + ", or use a stream of this relay's own; " +
-			"if an application must publish to relay's subjects: --fence none"
-		if t.LastWrote != "" { // the origin of the newest foreign message, whose sequence is t.Last
-			from = "was written by the relay of slot " + t.LastWrote
-			fix = stream.OwnStream
-		}
-		j.Add(finding.Warn, "writers", finding.StreamForeign, fix,
-			"%d of the last %d messages are not of this slot (sequence %d %s): they cost the relay time, and can cost order",
-			t.Foreign, t.Read, t.Last, from)
+		j.foreignWriters(t)
 	case t.Read == 0 && j.Stream.Messages > 0:
 		j.OK("writers", "the last messages are all on other subjects")
 	case t.Read == 0:
@@ -197,6 +191,20 @@ func (j *natsJudge) writers() {
 	default:
 		j.OK("writers", "the last messages (%d) are all of this slot", t.Read)
 	}
+}
+
+// foreignWriters warns of the foreign messages in the tail, and names the origin of the newest one.
+func (j *natsJudge) foreignWriters(t *Tail) {
+	from := "has no origin"
+	fix := "find who else publishes to " + strings.Join(j.Stream.Subjects, ", ") + ", or use a stream of this relay's own; " +
+		"if an application must publish to relay's subjects: --fence none"
+	if t.LastForeignOrigin != "" {
+		from = "was written by the relay of slot " + t.LastForeignOrigin
+		fix = stream.OwnStream
+	}
+	j.Add(finding.Warn, "writers", finding.StreamForeign, fix,
+		"%d of the last %d messages are not of this slot (sequence %d %s): they cost the relay time, and can cost order",
+		t.Foreign, t.Read, t.LastForeignSeq, from)
 }
 
 // JudgePayload compares the largest known payload, plus room for headers, with the lower of the server's and the

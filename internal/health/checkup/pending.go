@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -61,24 +62,34 @@ func (s *inspection) estimateRows(ctx context.Context, conn *pgx.Conn) (all rowE
 	return all
 }
 
-// estimateTable counts the rows of one table that were created after the commit of last, the newest message on relay's
+// estimateTable counts the rows of one table that were created after the commit of newest, the last message on relay's
 // subjects. If that would be wrong or slow, it returns the reason instead.
-func estimateTable(ctx context.Context, conn *pgx.Conn, state slot.State, cfg slot.Config, last *stream.Message) rowEstimate {
-	name := cfg.Layout.Column(outbox.ColumnCreatedAt)
-	switch created := state.Table.Column(name); {
-	case state.Table.Rights.RowSecurity:
+func estimateTable(ctx context.Context, conn *pgx.Conn, state slot.State, cfg slot.Config, newest *stream.Message) rowEstimate {
+	if state.Table.Rights.RowSecurity {
 		hidden := rowset.RowSecurity(state.Table, state.Role)
 		return rowEstimate{reason: hidden.Text, fix: hidden.Fix}
-	case created == nil || !created.Is("timestamp with time zone"):
+	}
+	created := state.Table.Column(cfg.Layout.Column(outbox.ColumnCreatedAt))
+	if created == nil || !created.Is("timestamp with time zone") {
 		return rowEstimate{reason: fmt.Sprintf("%s has no timestamptz column created_at", cfg.Table)}
-	case last == nil:
+	}
+	if newest == nil {
 		return rowEstimate{reason: "the stream has no message to count from"}
-	// If the server's system identifier is not known, only the slot's name is compared.
-	case !last.From(outbox.Origin{Slot: cfg.Slot, System: cmp.Or(state.SystemID, last.Origin.System)}):
+	}
+	system := cmp.Or(state.SystemID, newest.Origin.System) // if the server's is not known, only the slot's name counts
+	if !newest.From(outbox.Origin{Slot: cfg.Slot, System: system}) {
 		return rowEstimate{reason: "the newest message of the stream is not of this slot"}
-	case last.Repaired || last.CommittedAt.IsZero(): // later events may have been stored before it
+	}
+	if newest.Repaired || newest.CommittedAt.IsZero() { // later events may have been stored before it
 		return rowEstimate{reason: "the newest message of the stream was sent by a repair"}
 	}
+	return countRowsAfter(ctx, conn, state, cfg, newest.CommittedAt)
+}
+
+// countRowsAfter counts, up to EstimateMost, the rows of one table that were created between after and now. Without an
+// index on created_at, or if the query fails, it returns the reason instead.
+func countRowsAfter(ctx context.Context, conn *pgx.Conn, state slot.State, cfg slot.Config, after time.Time) rowEstimate {
+	name := cfg.Layout.Column(outbox.ColumnCreatedAt)
 	// The query returns NULL unless an index begins with created_at. It counts one row beyond the limit, which shows
 	// that there are more.
 	text, err := askOne(ctx, conn, fmt.Sprintf(`
@@ -89,7 +100,7 @@ func estimateTable(ctx context.Context, conn *pgx.Conn, state slot.State, cfg sl
 		THEN (SELECT count(*) FROM (
 			SELECT FROM %s WHERE %[4]s > '%[5]s' AND %[4]s <= now() ORDER BY %[4]s LIMIT %[6]d) newer) END`,
 		state.Table.OID, quote.SQL(name), cfg.Table.SQL(), cfg.Column(outbox.ColumnCreatedAt),
-		last.CommittedAt.UTC().Format("2006-01-02 15:04:05.999999+00"), EstimateMost+1))
+		after.UTC().Format("2006-01-02 15:04:05.999999+00"), EstimateMost+1))
 	if err != nil {
 		return rowEstimate{reason: human.OneLine(slot.Explain(err).Error())}
 	}

@@ -135,49 +135,62 @@ func (j *postgresJudge) leastPrivilege() string {
 	return strings.Join(lines, "\n")
 }
 
-// replication judges doctor's attempt at a replication connection, whose error is j.Replication. It explains a failure,
-// and otherwise checks that the connection has reached the same cluster, and no pooler is in between. A pooler that
-// does not know such connections answers with a protocol violation. j.direct is set if the address is that of a
-// provider's pooler, and is the address to use instead.
+// replication judges doctor's attempt at a replication connection. It explains a failure, and otherwise checks that the
+// connection has reached the same cluster, and no pooler is in between.
 func (j *postgresJudge) replication() {
-	const tooManyConnections, protocolViolation = "53300", "08P01" // SQLSTATEs
-	poolerFix := "give --database-url the server's own host and port, not the pooler's"
-	pooler := "a pooler between relay and server"
-	if j.direct != "" {
-		poolerFix = "give --database-url " + j.direct
-		pooler = "the pooler of " + string(j.Provider) + " at this address"
-	}
-	sqlState := ""
-	if pgErr, is := errors.AsType[*pgconn.PgError](j.Replication); is {
-		sqlState = pgErr.Code
-	}
-	switch err := j.Replication; {
+	switch {
 	case !j.ReplicationTried:
 		j.Unknown("replication_connection", "not tried: %s may not replicate", j.Role)
+	case j.Replication != nil:
+		j.replicationFailed(j.Replication)
+	case j.SystemID != "" && j.SystemID != j.ReplicationSystemID:
+		j.Add(finding.Fail, "replication_connection", finding.ReplicationElsewhere,
+			"give --database-url the servers' own addresses, not a load balancer's",
+			"it reached another cluster (%s) than the normal connection (%s)", j.ReplicationSystemID, j.SystemID)
+	case j.Pooled:
+		_, fix := j.pooler()
+		j.Add(finding.Warn, "replication_connection", finding.Pooled, fix,
+			"it works, but something between relay and server answers for the server")
+	default:
+		j.OK("replication_connection", "direct; %d of %d walsenders at work", j.Senders, j.MaxWALSenders)
+	}
+}
+
+// replicationFailed explains the error of a replication connection. A pooler that does not know such connections
+// answers with a protocol violation.
+func (j *postgresJudge) replicationFailed(err error) {
+	const tooManyConnections, protocolViolation = "53300", "08P01" // SQLSTATEs
+	sqlState := ""
+	if pgErr, is := errors.AsType[*pgconn.PgError](err); is {
+		sqlState = pgErr.Code
+	}
+	atProvidersPooler := j.direct != ""
+	switch {
 	case sqlState == tooManyConnections:
 		j.Add(finding.Fail, "replication_connection", finding.SendersExhausted,
 			j.Provider.Set("max_wal_senders", strconv.Itoa(j.MaxWALSenders+5)),
 			"no walsender is free (%d of max_wal_senders = %d are at work): %s", j.Senders, j.MaxWALSenders, slot.Explain(err))
-	case sqlState == protocolViolation, err != nil && j.direct != "":
-		j.Add(finding.Fail, "replication_connection", finding.Pooled, poolerFix,
+	case sqlState == protocolViolation, atProvidersPooler:
+		pooler, fix := j.pooler()
+		j.Add(finding.Fail, "replication_connection", finding.Pooled, fix,
 			"%s does not support replication: %s", pooler, slot.Explain(err))
-	case err != nil:
+	default:
 		advice := slot.Explain(err).Fix
 		if step := j.Provider.LetTokensReplicate(); step != "" && slot.IsRefused(err) {
 			advice = step + "\n" + advice
 		}
 		j.Add(finding.Fail, "replication_connection", finding.ReplicationRefused, advice,
 			"normal connections work, replication connections do not: %s", slot.Explain(err))
-	case j.SystemID != "" && j.SystemID != j.ReplicationSystemID:
-		j.Add(finding.Fail, "replication_connection", finding.ReplicationElsewhere,
-			"give --database-url the servers' own addresses, not a load balancer's",
-			"it reached another cluster (%s) than the normal connection (%s)", j.ReplicationSystemID, j.SystemID)
-	case j.Pooled:
-		j.Add(finding.Warn, "replication_connection", finding.Pooled, poolerFix,
-			"it works, but something between relay and server answers for the server")
-	default:
-		j.OK("replication_connection", "direct; %d of %d walsenders at work", j.Senders, j.MaxWALSenders)
 	}
+}
+
+// pooler returns what to call a pooler in front of the server, and the fix that avoids it. For a provider's pooler,
+// j.direct has the address to use instead.
+func (j *postgresJudge) pooler() (name, fix string) {
+	if j.direct != "" {
+		return "the pooler of " + string(j.Provider) + " at this address", "give --database-url " + j.direct
+	}
+	return "a pooler between relay and server", "give --database-url the server's own host and port, not the pooler's"
 }
 
 // firstWALLimit returns the limit to suggest to a server that has none. That is the checklist's value, unless the slot

@@ -25,32 +25,57 @@ const undumpableSQL = `SELECT coalesce(string_agg(DISTINCT c.relowner::regrole::
 // checkState reports whether the role can use the schema relay_state, whether the slot's set-up is stored there, and
 // whether the database's owner can dump it.
 func (s *inspection) checkState(ctx context.Context) (l finding.List) {
-	const about, effect = "state", "relay delivers, but stores neither its set-up nor evidence of delivery"
-	var access state.Access
-	var stored setup.Stored
-	var undumpableOwners string
+	var facts stateFacts
 	err := s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
-		if access, err = state.CheckAccess(ctx, conn); err != nil {
-			return err
-		}
-		if access.Read {
-			if stored, err = setup.Load(ctx, conn, s.Slot.Slot); err != nil {
-				return err
-			}
-		}
-		if err = conn.QueryRow(ctx, undumpableSQL, pgx.QueryExecModeExec).Scan(&undumpableOwners); err != nil {
-			return err
-		}
-		if access.Write && !s.state.InRecovery { // would a leader refuse to write the ledger, because it is a copy?
-			if err = (ledger.Ledger{Conn: conn, Slot: s.Slot.Slot}).CheckSequence(ctx); err != nil {
-				return err
-			}
-		}
-		if !access.Exists { // the error tells if a publication keeps relay from creating the schema
-			_, err = state.Probe(ctx, conn, s.Slot.Publication)
-		}
+		facts, err = s.askState(ctx, conn)
 		return err
 	})
+	l = s.judgeState(facts, err)
+	if facts.undumpableOwners != "" {
+		fix := sqlfix.Noted(state.DumpSQL, "run all three as "+facts.undumpableOwners)
+		l.Add(finding.Warn, "backup", finding.StateUndumpable, fix,
+			"the database's owner cannot read relay_state, so its pg_dump fails")
+	}
+	return l
+}
+
+// stateFacts is what doctor finds out about the schema relay_state.
+type stateFacts struct {
+	access           state.Access
+	stored           setup.Stored // zero unless the role may read it
+	undumpableOwners string       // as undumpableSQL returns them
+}
+
+// askState reads the facts about relay_state. With an error it returns those that it has read so far. It is an error,
+// too, if a leader would refuse to write the ledger or to create the schema.
+func (s *inspection) askState(ctx context.Context, conn *pgx.Conn) (facts stateFacts, err error) {
+	if facts.access, err = state.CheckAccess(ctx, conn); err != nil {
+		return facts, err
+	}
+	if facts.access.Read {
+		if facts.stored, err = setup.Load(ctx, conn, s.Slot.Slot); err != nil {
+			return facts, err
+		}
+	}
+	if err = conn.QueryRow(ctx, undumpableSQL, pgx.QueryExecModeExec).Scan(&facts.undumpableOwners); err != nil {
+		return facts, err
+	}
+	if facts.access.Write && !s.state.InRecovery { // a leader does not write a ledger that is a copy
+		if err = (ledger.Ledger{Conn: conn, Slot: s.Slot.Slot}).CheckSequence(ctx); err != nil {
+			return facts, err
+		}
+	}
+	if !facts.access.Exists { // a publication can keep relay from creating the schema
+		_, err = state.Probe(ctx, conn, s.Slot.Publication)
+	}
+	return facts, err
+}
+
+// judgeState returns the finding on whether relay can use relay_state. err is why the facts may be incomplete, or why a
+// leader would refuse the schema.
+func (s *inspection) judgeState(facts stateFacts, err error) (l finding.List) {
+	const about, effect = "state", "relay delivers, but stores neither its set-up nor evidence of delivery"
+	access := facts.access
 	published, wouldBePublished := errors.AsType[*state.PublishedError](err)
 	switch {
 	case wouldBePublished:
@@ -66,15 +91,10 @@ func (s *inspection) checkState(ctx context.Context) (l finding.List) {
 		l.Add(finding.Warn, about, finding.StateUnavailable, access.Fix(), "schema relay_state does not exist: without it %s", effect)
 	case !access.Write:
 		l.Add(finding.Warn, about, finding.StateUnavailable, access.Fix(), "role %s lacks privileges on relay_state: %s", access.Role, effect)
-	case !stored.Complete:
+	case !facts.stored.Complete:
 		l.OK(about, "available in relay_state; the next leader stores its set-up")
 	default:
 		l.OK(about, "available in relay_state; the set-up is stored")
-	}
-	if undumpableOwners != "" {
-		fix := sqlfix.Noted(state.DumpSQL, "run all three as "+undumpableOwners)
-		l.Add(finding.Warn, "backup", finding.StateUndumpable, fix,
-			"the database's owner cannot read relay_state, so its pg_dump fails")
 	}
 	return l
 }

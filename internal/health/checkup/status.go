@@ -40,22 +40,22 @@ func (q StatusQuery) watching() bool { return q.rates != nil }
 // answers has the inspection, and the answers to the questions that only status has. A missing answer is nil.
 type answers struct {
 	*inspection
-	view      *stream.View         // the stream with its consumers
-	accepted  setup.StreamSettings // zero if there are none
-	wal       serverWAL
-	leader    *monitor.Self // the answer of the relay that holds the slot
-	leaderErr error         // why there is none, although the slot is held
-	standby   *monitor.Self // of a relay that runs while there is no leader
-	rows      *rowEstimate  // of the pending events; only if WAL is unconfirmed and no leader has answered
-	sweep     *sweepReport  // of the audit, while it sweeps in slices
-	next      finding.List  // a poison event at which the next relay would halt
-	standbys  finding.List  // standbys for which PostgreSQL holds events back
-	rollback  finding.List  // stored events that a failover or a restore has rolled back
-	waiting   finding.List  // unpublished tables that have rows
-	hosts     finding.List  // hosts of the database URL that are writable at once
-	ending    finding.List  // partitioned tables that run out of partitions
-	overdue   bool          // WAL from before the inspection was still unconfirmed after Limits.Lag
-	still     time.Duration // for so long nothing has moved; 0 if something has, or if it was not checked
+	view          *stream.View         // the stream with its consumers
+	accepted      setup.StreamSettings // zero if there are none
+	wal           serverWAL
+	leader        *monitor.Self // the answer of the relay that holds the slot
+	leaderErr     error         // why there is none, although the slot is held
+	standby       *monitor.Self // of a relay that runs while there is no leader
+	rows          *rowEstimate  // of the pending events; only if WAL is unconfirmed and no leader has answered
+	sweep         *sweepReport  // of the audit, while it sweeps in slices
+	nextEvent     finding.List  // a poison event at which the next relay would halt
+	standbys      finding.List  // standbys for which PostgreSQL holds events back
+	rollback      finding.List  // stored events that a failover or a restore has rolled back
+	waitingRows   finding.List  // unpublished tables that have rows
+	hosts         finding.List  // hosts of the database URL that are writable at once
+	partitionsEnd finding.List  // partitioned tables that run out of partitions
+	overdue       bool          // WAL from before the inspection was still unconfirmed after Limits.Lag
+	still         time.Duration // for so long nothing has moved; 0 if something has, or if it was not checked
 }
 
 // Look runs relay status once: it asks both servers and the leader, and returns the report and PostgreSQL's state,
@@ -73,9 +73,9 @@ func (q StatusQuery) Look(ctx context.Context) (*StatusReport, *slot.State, erro
 		a.stateErr = a.askStandbysAgain(ctx)
 	}
 	if a.stateErr == nil {
-		a.next = a.checkNextEvent(ctx)
-		a.waiting = a.checkWaitingRows(ctx)
-		a.ending = a.checkPartitionsEnd(ctx)
+		a.nextEvent = a.checkNextEvent(ctx)
+		a.waitingRows = a.checkWaitingRows(ctx)
+		a.partitionsEnd = a.checkPartitionsEnd(ctx)
 	}
 	return q.judge(a), a.state, a.stateErr
 }
@@ -95,8 +95,7 @@ func (a *answers) askConsumers(ctx context.Context) {
 	reader.FindCutOff(ctx, a.view.Consumers, a.Slot.Slot, a.Subject.String())
 }
 
-// askDelivery fills in the answers about delivery. It first reads from PostgreSQL the WAL's figures, rolled-back
-// events, the stream's accepted settings and the audit's sweep. Then it asks the leader, whose answer thus covers the
+// askDelivery fills in the answers about delivery. It asks PostgreSQL before the leader, whose answer thus covers the
 // end of WAL that the inspection has seen. If WAL is unconfirmed and no leader has answered, it estimates the pending
 // rows, and watches whether the slot moves.
 func (q StatusQuery) askDelivery(ctx context.Context, conn *pgx.Conn, a *answers) (err error) {
@@ -104,35 +103,47 @@ func (q StatusQuery) askDelivery(ctx context.Context, conn *pgx.Conn, a *answers
 	defer cancel()
 	a.standbys = a.state.JudgeStandbySlots(0) // with LSN 0, only disconnected standbys count
 	a.wal = lookAtWAL(limited, conn, *a.state)
-	if a.rollback, err = reconcile.CheckRollback(limited, conn, q.Slot, *a.state); err != nil {
-		return servers.Explain("cannot read the ledger", err)
-	}
-	if silent := servers.Unanswered(q.Config); silent != nil && a.rollback != nil {
-		a.rollback[0].Text += fmt.Sprintf("; that is false if %s is a former primary, and the application writes to %s, which does not answer",
-			a.state.Where, strings.Join(silent, " or "))
-	}
-	if a.accepted, err = setup.Accepted(limited, conn, q.Slot.Slot); err != nil {
-		return servers.Explain("cannot read the accepted settings of the stream", err)
-	}
-	if a.sweep, err = askSweep(limited, conn, q.Slot.Slot); err != nil {
-		return servers.Explain("cannot read the position of the audit", err)
+	if err := q.askStored(limited, conn, a); err != nil {
+		return err
 	}
 	q.askRelay(limited, a)
 	if a.leader != nil || !unconfirmed(a.state.Slot) {
 		return nil
 	}
 	a.rows = new(a.estimateRows(limited, conn))
+	if !a.state.Slot.Active || a.state.InRecovery { // no relay reads the slot here
+		return nil
+	}
 	// With --confirm-delay the slot always lags by that delay, so it cannot show whether a shorter limit is kept.
-	limitTestable := q.Limits.Lag != nil && *q.Limits.Lag >= q.Leader.ConfirmDelay
-	switch {
-	case !a.state.Slot.Active || a.state.InRecovery: // no relay reads the slot here
-	case limitTestable:
-		a.overdue, err = waitForLag(ctx, conn, a.state, *q.Limits.Lag)
-	case q.Leader.ConfirmDelay > 0 && a.rows.events == 0: // the slot stands still on purpose, and no row is known to wait
-	case !q.watching(): // --watch shows by itself that nothing moves
+	if limit := q.Limits.Lag; limit != nil && *limit >= q.Leader.ConfirmDelay {
+		a.overdue, err = waitForLag(ctx, conn, a.state, *limit) // this wait may outlast the limited context
+		return err
+	}
+	// With that delay the slot stands still on purpose, so it is watched only if a row is known to wait. --watch shows
+	// by itself that nothing moves.
+	stillOnPurpose := q.Leader.ConfirmDelay > 0 && a.rows.events == 0
+	if !stillOnPurpose && !q.watching() {
 		a.still = a.askProgress(limited, conn)
 	}
-	return err
+	return nil
+}
+
+// askStored fills in the rolled-back events, the stream's accepted settings and the position of the audit's sweep.
+func (q StatusQuery) askStored(ctx context.Context, conn *pgx.Conn, a *answers) (err error) {
+	if a.rollback, err = reconcile.CheckRollback(ctx, conn, q.Slot, *a.state); err != nil {
+		return servers.Explain("cannot read the ledger", err)
+	}
+	if silent := servers.Unanswered(q.Config); silent != nil && a.rollback != nil {
+		a.rollback[0].Text += fmt.Sprintf("; that is false if %s is a former primary, and the application writes to %s, which does not answer",
+			a.state.Where, strings.Join(silent, " or "))
+	}
+	if a.accepted, err = setup.Accepted(ctx, conn, q.Slot.Slot); err != nil {
+		return servers.Explain("cannot read the accepted settings of the stream", err)
+	}
+	if a.sweep, err = askSweep(ctx, conn, q.Slot.Slot); err != nil {
+		return servers.Explain("cannot read the position of the audit", err)
+	}
+	return nil
 }
 
 // askRelay asks the relay at q.Relay for its status. It sets a.leader if that relay holds the slot, a.leaderErr if the

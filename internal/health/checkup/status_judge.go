@@ -13,6 +13,7 @@ import (
 	"github.com/relay/relay/internal/setup"
 	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/slot"
+	"github.com/relay/relay/stream"
 )
 
 // judge makes the report from the answers: the figures, then the faults of both servers in the order of their causes,
@@ -25,21 +26,14 @@ func (q StatusQuery) judge(a *answers) *StatusReport {
 		Subject: q.Subject.String(), Fence: q.Fence, StallLimit: q.Limits.Consumer,
 	}
 	if a.stateErr == nil {
-		r.Audit = a.audit
+		r.Audit = a.latestAudit()
 		r.Sweep = a.sweep
-		if a.leader != nil {
-			r.Audit = diagnosis.Latest(a.audit, a.leader.Audit)
-		}
-		catalog := a.withFailedRepair(withWaitingRows(a.state.Findings(q.Slot), a.waiting))
-		facts.Catalog = slices.Concat(catalog, a.state.JudgeServed(q.Slot),
-			a.next, a.standbys, a.rollback, a.hosts, a.ending)
+		facts.Catalog = a.postgresFindings(q.Slot)
 		facts.Audit = r.Audit
 		q.addState(r, a)
 	}
 	if a.view != nil {
-		r.Stream = reportStream(a.view.State)
-		r.Reasons = append(r.Reasons, setup.SettingsOf(a.view.State).Findings(a.accepted)...)
-		r.addConsumers(a.view)
+		r.addStream(a.view, a.accepted)
 	}
 	r.Reasons = diagnosis.Diagnose(append(facts.Faults(), r.Reasons...))
 	fixes := human.Fixes{Complete: q.Typed}
@@ -48,6 +42,27 @@ func (q StatusQuery) judge(a *answers) *StatusReport {
 	}
 	r.Verdict = verdictOf(r.Reasons.Worst())
 	return r
+}
+
+// latestAudit returns the audit's stored summary, combined with the leader's if that has answered.
+func (a *answers) latestAudit() *diagnosis.Summary {
+	if a.leader == nil {
+		return a.audit
+	}
+	return diagnosis.Latest(a.audit, a.leader.Audit)
+}
+
+// postgresFindings returns the findings of the catalog, followed by those of status's further questions to PostgreSQL.
+func (a *answers) postgresFindings(cfg slot.Config) finding.List {
+	catalog := a.withFailedRepair(withWaitingRows(a.state.Findings(cfg), a.waitingRows))
+	return slices.Concat(catalog, a.state.JudgeServed(cfg), a.nextEvent, a.standbys, a.rollback, a.hosts, a.partitionsEnd)
+}
+
+// addStream reports the stream, the findings about its settings given the accepted ones, and its consumers.
+func (r *StatusReport) addStream(v *stream.View, accepted setup.StreamSettings) {
+	r.Stream = reportStream(v.State)
+	r.Reasons = append(r.Reasons, setup.SettingsOf(v.State).Findings(accepted)...)
+	r.addConsumers(v)
 }
 
 func verdictOf(worst finding.Level) string {
@@ -87,9 +102,8 @@ func vacant(s *slot.Slot) bool {
 	return usable && !s.Active && s.ActivePID == nil
 }
 
-// addLag reports the lag, and whether it exceeds the limits. Only the leader knows the lag in seconds, unless nothing
-// is pending. overdue means that status has itself waited limits.Lag in vain for the slot to catch up.
-func (r *StatusReport) addLag(s *slot.Slot, leader *monitor.Self, limits Limits, overdue bool) {
+// addLag reports the lag. Only the leader knows it in seconds, unless nothing is pending.
+func (r *StatusReport) addLag(s *slot.Slot, leader *monitor.Self) {
 	r.Lag.Bytes = s.UnconfirmedBytes
 	switch {
 	case leader != nil && leader.LagSeconds != nil:
@@ -105,6 +119,11 @@ func (r *StatusReport) addLag(s *slot.Slot, leader *monitor.Self, limits Limits,
 		r.Reasons.Add(finding.Unknown, "lag", finding.LagSecondsUnknown, "",
 			"only the leader knows the age of the oldest pending event (--relay)")
 	}
+}
+
+// judgeLag adds a reason for each limit that r.Lag exceeds. overdue means that status has itself waited limits.Lag in
+// vain for the slot to catch up.
+func (r *StatusReport) judgeLag(limits Limits, overdue bool) {
 	if limits.LagBytes != nil && r.Lag.Bytes != nil && *r.Lag.Bytes > *limits.LagBytes {
 		r.Reasons.Add(finding.Behind, "lag", finding.LagBytesExceeded, "",
 			"%s of WAL are unconfirmed, over the limit of %s", human.Size(*r.Lag.Bytes), human.Size(*limits.LagBytes))
@@ -199,7 +218,8 @@ func (q StatusQuery) addState(r *StatusReport, a *answers) {
 		r.addStandby(q.Relay, a.standby, a.dialErr)
 	}
 	r.addPending(a.state, a.wal, a.leader, a.rows)
-	r.addLag(s, a.leader, q.Limits, a.overdue)
+	r.addLag(s, a.leader)
+	r.judgeLag(q.Limits, a.overdue)
 	r.addProgress(s, a.still)
 }
 
@@ -224,9 +244,9 @@ func (q StatusQuery) walRates(a *answers) monitor.WALRates {
 // addPending reports how many events are pending, from the best source: the confirmed LSN, the leader, or an estimate.
 func (r *StatusReport) addPending(state *slot.State, wal serverWAL, leader *monitor.Self, rows *rowEstimate) {
 	s := state.Slot
-	ask := "" // without a leader there is nobody to ask
+	flagHint := "" // without a leader there is nobody to ask
 	if s.Active {
-		ask = " (--relay)"
+		flagHint = " (--relay)"
 	}
 	switch {
 	case s.Lost():
@@ -239,28 +259,33 @@ func (r *StatusReport) addPending(state *slot.State, wal serverWAL, leader *moni
 			OldestAgeSeconds: new(0.0),
 		}
 	case leader != nil:
-		// The leader counts only the events in its memory. More can wait in the WAL, or behind a full window.
-		allSent := wal.sent != nil && state.FlushLSN != nil && *wal.sent >= *state.FlushLSN
-		// A leader that does not know its lag has not yet heard that PostgreSQL has nothing more to send.
-		exact := allSent && !leader.Full && leader.LagSeconds != nil
-		r.Pending = pendingReport{
-			Events: new(int64(leader.Events)), Exact: new(exact), AtLeast: new(!exact), Source: new(PendingLeader),
-			OldestAgeSeconds: leader.LagSeconds,
-		}
+		r.Pending = pendingAtLeader(state, wal, leader)
 	case rows != nil && rows.known:
 		r.Pending = pendingReport{
 			Events: new(rows.events), Exact: new(false), AtLeast: new(rows.atLeast), Source: new(PendingRows),
 		}
 		r.Reasons.Add(finding.Unknown, "pending", finding.PendingEstimated, "",
-			"WAL is unconfirmed: the number of pending events is estimated from created_at; only a leader knows it%s", ask)
+			"WAL is unconfirmed: the number of pending events is estimated from created_at; only a leader knows it%s", flagHint)
 	default:
-		why := "only a leader knows how many events are pending" + ask
+		why := "only a leader knows how many events are pending" + flagHint
 		fix := ""
 		if rows != nil && rows.reason != "" {
 			why += ", and the table gives no estimate: " + rows.reason
 			fix = rows.fix
 		}
 		r.Reasons.Add(finding.Unknown, "pending", finding.PendingUnknown, fix, "WAL is unconfirmed: %s", why)
+	}
+}
+
+// pendingAtLeader returns the leader's count of the pending events. It counts only those in its memory, so the number
+// is a lower bound if more can wait in the WAL, or behind a full window.
+func pendingAtLeader(state *slot.State, wal serverWAL, leader *monitor.Self) pendingReport {
+	allSent := wal.sent != nil && state.FlushLSN != nil && *wal.sent >= *state.FlushLSN
+	// A leader that does not know its lag has not yet heard that PostgreSQL has nothing more to send.
+	exact := allSent && !leader.Full && leader.LagSeconds != nil
+	return pendingReport{
+		Events: new(int64(leader.Events)), Exact: new(exact), AtLeast: new(!exact), Source: new(PendingLeader),
+		OldestAgeSeconds: leader.LagSeconds,
 	}
 }
 

@@ -26,25 +26,7 @@ const (
 // each problem with its fix. state is nil if PostgreSQL could not be asked.
 func PrintStatus(w io.Writer, p human.OutputStyle, c servers.Config, r *StatusReport, state *slot.State) error {
 	b := &strings.Builder{}
-	headline := c.Slot.Slot + "   " + leaderText(r, state)
-	verdict := strings.ToUpper(r.Verdict)
-	width := statusWidth
-	if p.Width > 0 {
-		width = min(width, p.Width)
-	}
-	const minGap = 3
-	// The text about the leader moves to a row of its own if the first line has no room for it.
-	leaderRow := ""
-	if !p.Holds(headline + strings.Repeat(" ", minGap) + verdict) { // the verdict stays whole, in the first line
-		headline = c.Slot.Slot
-		leaderRow = leaderText(r, state)
-	}
-	gap := max(minGap, width-utf8.RuneCountInString(headline)-len(verdict))
-	colour := map[string]int{VerdictOK: human.Green, VerdictBehind: human.Yellow, VerdictBroken: human.Red}[r.Verdict]
-	fmt.Fprintf(b, "%s%s%s\n", headline, strings.Repeat(" ", gap), p.Paint(colour, verdict))
-	if leaderRow != "" {
-		statusRow(b, p, "leader", leaderRow, "")
-	}
+	printHeadline(b, p, c.Slot.Slot, leaderText(r, state), r.Verdict)
 	if r.Slot != nil {
 		statusRow(b, p, "pending", pendingText(r), "lag "+lagText(r))
 		statusRow(b, p, "WAL held", heldText(r, state), walText(r))
@@ -52,13 +34,8 @@ func PrintStatus(w io.Writer, p human.OutputStyle, c servers.Config, r *StatusRe
 			statusRow(b, p, "room", text, "")
 		}
 	}
-	if s := r.Stream; s != nil {
-		messages := human.Plural(int(min(s.Messages, 1<<60)), "message", "messages")
-		if s.LastStoredAt != nil {
-			messages += ", the last " + human.Span(time.Since(*s.LastStoredAt)) + " ago"
-		}
-		statusRow(b, p, "stream", fmt.Sprintf("%s, %s, %s", s.Name, s.Storage, human.Plural(s.Replicas, "replica", "replicas")+behindText(s.ReplicasBehind)),
-			messages)
+	if r.Stream != nil {
+		printStreamRow(b, p, r.Stream)
 	}
 	if r.Audit != nil {
 		statusRow(b, p, "verified", verifiedText(r.Audit), "")
@@ -78,6 +55,38 @@ func PrintStatus(w io.Writer, p human.OutputStyle, c servers.Config, r *StatusRe
 	printReasons(b, p, r)
 	_, err := io.WriteString(w, p.Flow(b.String()))
 	return err
+}
+
+// printHeadline writes the slot's name, the text about the leader and, on the right, the verdict. The text about the
+// leader moves to a row of its own if the line has no room for it.
+func printHeadline(b *strings.Builder, p human.OutputStyle, slotName, leader, verdict string) {
+	const minGap = 3
+	colour := map[string]int{VerdictOK: human.Green, VerdictBehind: human.Yellow, VerdictBroken: human.Red}[verdict]
+	right := strings.ToUpper(verdict)
+	left := slotName + "   " + leader
+	leaderFits := p.Holds(left + strings.Repeat(" ", minGap) + right)
+	if !leaderFits {
+		left = slotName
+	}
+	width := statusWidth
+	if p.Width > 0 {
+		width = min(width, p.Width)
+	}
+	gap := max(minGap, width-utf8.RuneCountInString(left)-len(right))
+	fmt.Fprintf(b, "%s%s%s\n", left, strings.Repeat(" ", gap), p.Paint(colour, right))
+	if !leaderFits {
+		statusRow(b, p, "leader", leader, "")
+	}
+}
+
+// printStreamRow writes the row with the stream's name, storage, replicas and messages.
+func printStreamRow(b *strings.Builder, p human.OutputStyle, s *streamReport) {
+	messages := human.Plural(int(min(s.Messages, 1<<60)), "message", "messages")
+	if s.LastStoredAt != nil {
+		messages += ", the last " + human.Span(time.Since(*s.LastStoredAt)) + " ago"
+	}
+	replicas := human.Plural(s.Replicas, "replica", "replicas") + behindText(s.ReplicasBehind)
+	statusRow(b, p, "stream", fmt.Sprintf("%s, %s, %s", s.Name, s.Storage, replicas), messages)
 }
 
 // statusRow writes one or two cells after a name. On a terminal, a first cell that overflows its column pushes the

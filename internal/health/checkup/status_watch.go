@@ -133,23 +133,21 @@ func (w *statusWatch) storedRates() []*float64 {
 // lags returns the lag at each look, and the function that formats such a value. The unit is seconds if any look knew
 // them, and otherwise bytes of WAL.
 func (w *statusWatch) lags() (values []*float64, write func(float64) string) {
-	inSeconds := false
+	var inSeconds, inBytes []*float64
+	secondsKnown := false
 	for _, l := range w.looks {
-		values = append(values, l.lag)
-		inSeconds = inSeconds || l.lag != nil
-	}
-	if inSeconds {
-		return values, human.ShortSpan
-	}
-	values = values[:0]
-	for _, l := range w.looks {
-		var v *float64
+		secondsKnown = secondsKnown || l.lag != nil
+		inSeconds = append(inSeconds, l.lag)
+		var size *float64
 		if l.bytes != nil {
-			v = new(float64(*l.bytes))
+			size = new(float64(*l.bytes))
 		}
-		values = append(values, v)
+		inBytes = append(inBytes, size)
 	}
-	return values, func(n float64) string { return human.Size(int64(n)) }
+	if secondsKnown {
+		return inSeconds, human.ShortSpan
+	}
+	return inBytes, func(n float64) string { return human.Size(int64(n)) }
 }
 
 // draw writes one screen: the status, and charts of rate and lag.

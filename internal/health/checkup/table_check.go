@@ -22,27 +22,34 @@ const aboutCheck = "table_check"
 // whether its limit on payloads suits NATS. The fix adds or replaces the constraint. Partitions, and tables that cannot
 // have the constraint, are left out.
 func (e Postgres) checkConstraint(ctx context.Context, conn *pgx.Conn, cfg slot.Config, want outbox.DDLOptions) (l finding.List) {
-	o := want.Check
-	for cfg, e := range e.each(cfg) { // both now describe one table
-		if !canHaveConstraint(e.Table, o) || e.Table.IsPartition {
-			continue
-		}
-		defect, err := e.checkDefect(ctx, conn, want)
-		var limit fit.Limit
-		if err == nil && defect == "" {
-			limit, err = fit.ReadLimit(ctx, conn, cfg.Table)
-		}
-		switch {
-		case err != nil:
-			l.Unknown(aboutCheck, "%s of %s was not tested: %s", outbox.CheckName, cfg.Table, slot.Explain(err))
-		case defect != "":
-			fix, remark := fit.Recommend(ctx, conn, e.Table, o, e.constraintSQL(want)...)
-			l.Add(finding.Warn, aboutCheck, finding.TableUnchecked, fix, "%s %s%s", cfg.Table, defect, remark)
-		default:
-			l = append(l, e.checkLimit(ctx, conn, limit, o)...)
+	for tableCfg, one := range e.each(cfg) {
+		if canHaveConstraint(one.Table, want.Check) && !one.Table.IsPartition {
+			l = append(l, one.checkTableConstraint(ctx, conn, tableCfg.Table, want)...)
 		}
 	}
 	return l
+}
+
+// checkTableConstraint judges the constraint of the one table that e describes: its defect, or else its limit.
+func (e Postgres) checkTableConstraint(ctx context.Context, conn *pgx.Conn, table outbox.Table, want outbox.DDLOptions) (l finding.List) {
+	untested := func(err error) finding.List {
+		l.Unknown(aboutCheck, "%s of %s was not tested: %s", outbox.CheckName, table, slot.Explain(err))
+		return l
+	}
+	defect, err := e.checkDefect(ctx, conn, want)
+	if err != nil {
+		return untested(err)
+	}
+	if defect != "" {
+		fix, remark := fit.Recommend(ctx, conn, e.Table, want.Check, e.constraintSQL(want)...)
+		l.Add(finding.Warn, aboutCheck, finding.TableUnchecked, fix, "%s %s%s", table, defect, remark)
+		return l
+	}
+	limit, err := fit.ReadLimit(ctx, conn, table)
+	if err != nil {
+		return untested(err)
+	}
+	return e.checkLimit(ctx, conn, limit, want.Check)
 }
 
 // fileMessageBytes is the largest message that a stream in files stores, whatever max_payload is.

@@ -9,6 +9,7 @@ import (
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/setup/fit"
 	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/slot"
 )
 
 // checkTables returns the findings of pg together with those that need the tables' rows: whether the layout fits them,
@@ -18,49 +19,84 @@ import (
 // replaces every relay setup among the report's fixes (r.fixes.Setup), and pg is asked and judged again for the columns
 // of that layout.
 func (r *DoctorReport) checkTables(ctx context.Context, s *inspection, pg *Postgres, nats NATS, o DoctorOptions) finding.List {
-	c := s.Config
-	l := pg.Findings(c.Slot)
+	t := tablesCheck{pg: pg, cfg: s.Slot, found: pg.Findings(s.Slot)}
 	if pg.InRecovery {
-		return l
+		return t.found
 	}
 	err := s.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		examined := fit.Examine(ctx, conn, c.Slot, s.seen)
-		l = append(examined.Amend(l), examined.Findings...)
-		indexOf := func(code finding.Code) int {
-			return slices.IndexFunc(l, func(f finding.Finding) bool { return f.Code == code })
-		}
-		if o.Retention > 0 && examined.AgeFix != "" && indexOf(finding.TimeMissing) < 0 {
-			l.Add(finding.Warn, outbox.ColumnCreatedAt, finding.TimeMissing, examined.AgeFix,
-				"retention needs a column that tells the age of rows")
-		}
-		if slices.ContainsFunc(l, func(f finding.Finding) bool { return f.Fix == fit.MapByHand }) {
+		examined := fit.Examine(ctx, conn, t.cfg, s.seen)
+		t.addFit(examined, o)
+		if t.needsMappingByHand() {
 			r.fixes.Setup = fit.MapByHand // setup would refuse the table
 		}
 		if examined.Fresh && examined.Setup != "" { // a constraint has to wait until the layout is settled
 			r.fixes.Setup = examined.Setup
-			outdated := pg.judgeColumns(c.Slot)
-			c.Slot.Layout = examined.Layout
-			if err := pg.askTables(ctx, conn, c.Slot); err != nil {
-				return err
-			}
-			l = replaceFindings(l, outdated, pg.judgeColumns(c.Slot))
-			return nil
+			return t.switchLayout(ctx, conn, examined.Layout)
 		}
-		check := outbox.CheckOptions{Layout: c.Slot.Layout, MessageBytes: int(nats.MessageBytes())}
-		l = append(l, pg.checkConstraint(ctx, conn, c.Slot, outbox.DDLOptions{Check: check, CheckFunction: o.CheckFunction})...)
-		// Before the first set-up, a single missing table may only be misnamed, so name similar ones.
-		if i := indexOf(finding.TableMissing); i >= 0 && examined.Fresh && len(c.Slot.Tables) == 1 {
-			hint, err := fit.Similar(ctx, conn, c.Slot.Tables[0])
-			l[i].Text += hint
-			return err
+		t.addConstraint(ctx, conn, nats, o)
+		if examined.Fresh { // before the first set-up, a missing table may only be misnamed
+			return t.nameSimilarTables(ctx, conn)
 		}
 		return nil
 	})
 	if err != nil {
-		l.Unknown("rows", "not checked: %s", err)
-		return l
+		t.found.Unknown("rows", "not checked: %s", err)
+		return t.found
 	}
-	return append(l, s.checkPredecessor(ctx, c.Slot, nats.Tail, o)...)
+	return append(t.found, s.checkPredecessor(ctx, t.cfg, nats.Tail, o)...)
+}
+
+// tablesCheck is the state of one call of checkTables.
+type tablesCheck struct {
+	pg    *Postgres
+	cfg   slot.Config  // has the given layout until switchLayout
+	found finding.List // so far
+}
+
+// addFit adds what the examination of the rows has found, and warns if retention could not tell their age.
+func (t *tablesCheck) addFit(examined fit.Report, o DoctorOptions) {
+	t.found = append(examined.Amend(t.found), examined.Findings...)
+	reported := slices.ContainsFunc(t.found, func(f finding.Finding) bool { return f.Code == finding.TimeMissing })
+	if o.Retention > 0 && examined.AgeFix != "" && !reported {
+		t.found.Add(finding.Warn, outbox.ColumnCreatedAt, finding.TimeMissing, examined.AgeFix,
+			"retention needs a column that tells the age of rows")
+	}
+}
+
+// needsMappingByHand reports whether a finding asks the operator to map the columns.
+func (t *tablesCheck) needsMappingByHand() bool {
+	return slices.ContainsFunc(t.found, func(f finding.Finding) bool { return f.Fix == fit.MapByHand })
+}
+
+// switchLayout continues the check under the proposed layout. It asks for the tables' facts again, which replaces those
+// in t.pg, and exchanges the findings about the columns.
+func (t *tablesCheck) switchLayout(ctx context.Context, conn *pgx.Conn, proposed outbox.Layout) error {
+	underGiven := t.pg.judgeColumns(t.cfg)
+	t.cfg.Layout = proposed
+	if err := t.pg.askTables(ctx, conn, t.cfg); err != nil {
+		return err
+	}
+	underProposed := t.pg.judgeColumns(t.cfg)
+	t.found = replaceFindings(t.found, underGiven, underProposed)
+	return nil
+}
+
+// addConstraint adds the findings about the tables' check constraints.
+func (t *tablesCheck) addConstraint(ctx context.Context, conn *pgx.Conn, nats NATS, o DoctorOptions) {
+	check := outbox.CheckOptions{Layout: t.cfg.Layout, MessageBytes: int(nats.MessageBytes())}
+	want := outbox.DDLOptions{Check: check, CheckFunction: o.CheckFunction}
+	t.found = append(t.found, t.pg.checkConstraint(ctx, conn, t.cfg, want)...)
+}
+
+// nameSimilarTables adds the names of similar tables to the finding about a missing table, if only one is configured.
+func (t *tablesCheck) nameSimilarTables(ctx context.Context, conn *pgx.Conn) error {
+	missing := slices.IndexFunc(t.found, func(f finding.Finding) bool { return f.Code == finding.TableMissing })
+	if missing < 0 || len(t.cfg.Tables) != 1 {
+		return nil
+	}
+	hint, err := fit.Similar(ctx, conn, t.cfg.Tables[0])
+	t.found[missing].Text += hint
+	return err
 }
 
 // replaceFindings exchanges the findings about the given layout's columns for those about the proposed layout's. The

@@ -20,20 +20,20 @@ func checkTimeIndex(ctx context.Context, conn *pgx.Conn, tables []rowset.Table) 
 		if err == nil && !indexed {
 			err = t.FindHeaps(ctx, conn) // for the size that Blocks returns
 		}
-		level := finding.Warn
-		code := finding.AuditNoIndex
-		if t.Blocks() <= rowset.SmallBlocks {
-			level = finding.OK
-			code = ""
-		}
 		const consequence = "beyond 8 MiB, only the daily sweep finds a missing event"
 		switch {
 		case err != nil:
 			l.Unknown("audit_index", "not checked: %s", slot.Explain(err))
-		case indexed:
+		case indexed: // nothing to report
 		case !t.Timestamped():
 			l.OK("audit_index", "table %s has no timestamp for the audit: %s", t.Table, consequence)
 		default:
+			level := finding.Warn
+			code := finding.AuditNoIndex
+			if t.Blocks() <= rowset.SmallBlocks {
+				level = finding.OK
+				code = ""
+			}
 			fix := timeIndexSQL(t.Table, t.Catalog.Kind, t.Column(outbox.ColumnCreatedAt))
 			l.Add(level, "audit_index", code, fix, "table %s has no index on %s: %s",
 				t.Table, t.Layout.Column(outbox.ColumnCreatedAt), consequence)
