@@ -43,33 +43,7 @@ type failures struct {
 // same code and fix are of one kind and share an entry, which counts them and keeps the time of the first. Beyond
 // maxFailures, the kind that has been quiet longest is dropped.
 func (f *failures) add(r slog.Record) {
-	next := Failure{Level: "warn", Message: r.Message, First: r.Time, Last: r.Time, Times: 1}
-	if r.Level >= slog.LevelError {
-		next.Level = "error"
-	}
-	event := "" // stands in for a missing reason
-	r.Attrs(func(a slog.Attr) bool {
-		text := a.Value.Resolve().String()
-		if text == "" {
-			return true
-		}
-		switch a.Key {
-		case "code":
-			next.Code = &text
-			next.Runbook = new(finding.Code(text).Section())
-		case "reason":
-			text = human.OneLine(text)
-			next.Reason = &text
-		case "fix":
-			next.Fix = &text
-		case "event_id":
-			event = "event " + text
-		}
-		return true
-	})
-	if next.Reason == nil {
-		next.Reason = human.OrNil(event)
-	}
+	next := failureOf(r)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	same := slices.IndexFunc(f.all, func(old Failure) bool { return old.kind() == next.kind() })
@@ -80,6 +54,38 @@ func (f *failures) add(r slog.Record) {
 	}
 	f.all = slices.Insert(f.all, 0, next)
 	f.all = f.all[:min(len(f.all), maxFailures)]
+}
+
+// failureOf returns a logged warning or error as a failure that has occurred once.
+func failureOf(r slog.Record) Failure {
+	f := Failure{Level: "warn", Message: r.Message, First: r.Time, Last: r.Time, Times: 1}
+	if r.Level >= slog.LevelError {
+		f.Level = "error"
+	}
+	event := "" // stands in for a missing reason
+	r.Attrs(func(a slog.Attr) bool {
+		text := a.Value.Resolve().String()
+		if text == "" {
+			return true
+		}
+		switch a.Key {
+		case "code":
+			f.Code = &text
+			f.Runbook = new(finding.Code(text).Section())
+		case "reason":
+			text = human.OneLine(text)
+			f.Reason = &text
+		case "fix":
+			f.Fix = &text
+		case "event_id":
+			event = "event " + text
+		}
+		return true
+	})
+	if f.Reason == nil {
+		f.Reason = human.OrNil(event)
+	}
+	return f
 }
 
 func (f *failures) list() []Failure {

@@ -31,40 +31,52 @@ type verdict struct {
 const behindAfter = 10 * time.Second
 
 // judgeSelf returns the verdict on a relay's own state: the headline of the page, and why the readiness probe fails, if
-// it does. The first case that applies decides. The cases that make a relay unready come first, so that a series of
-// short pauses cannot hide a stall.
-//
-// WaitingFor is the fault that keeps the relay from working, Untried means that it has not yet found out whether it
-// could lead, and UnreadSince is set once flushed WAL has stayed unread from one check to the next.
+// it does. What makes a relay unready comes first, so that a series of short pauses cannot hide a stall.
 func judgeSelf(s pump.Status, now time.Time) verdict {
+	if v, found := judgeUnready(s, now); found {
+		return v
+	}
+	return judgeReady(s, now)
+}
+
+// judgeUnready returns the verdict for the first reason why a relay is not ready, if there is one. WaitingFor is the
+// fault that keeps the relay from working, and Untried means that it has not yet found out whether it could lead.
+func judgeUnready(s pump.Status, now time.Time) (v verdict, found bool) {
 	since := func(t time.Time) time.Duration { return now.Sub(t).Round(time.Second) }
-	lag, lagKnown := s.Lag(now)
 	// A stall counts from the last stored event, but not from before the oldest pending event or the present state.
 	quietSince := latest(s.LastStored, s.Oldest, s.Since)
 	switch {
 	case s.State == pump.StateStopped || s.State == pump.StateDraining:
-		return stopping(s, now).notReady("the relay is stopping")
+		return stopping(s, now).notReady("the relay is stopping"), true
 	case s.Untried && s.WaitingFor == "":
-		v := verdict{Level: finding.Warn, Text: "Starting", Since: &s.Since, Detail: "It checks PostgreSQL and NATS."}
-		return v.notReady("starting: PostgreSQL and NATS were not checked yet")
+		v = verdict{Level: finding.Warn, Text: "Starting", Since: &s.Since, Detail: "It checks PostgreSQL and NATS."}
+		return v.notReady("starting: PostgreSQL and NATS were not checked yet"), true
 	case s.WaitingFor != "" && (s.Untried || now.Sub(s.WaitingSince) >= unreadyAfter):
 		// A fault is tolerated for unreadyAfter, but not in a relay that was never able to lead: if that were ready,
 		// an orchestrator would end a good relay in its favour.
-		return paused(s, now).notReady(fmt.Sprintf("waiting for %s: %s", since(s.WaitingSince), s.WaitingFor))
+		return paused(s, now).notReady(fmt.Sprintf("waiting for %s: %s", since(s.WaitingSince), s.WaitingFor)), true
 	case s.State == pump.StateResuming && now.Sub(s.Since) >= unreadyAfter:
-		return resuming(s).notReady(fmt.Sprintf("has been reading the stream back for %s", since(s.Since)))
+		return resuming(s).notReady(fmt.Sprintf("has been reading the stream back for %s", since(s.Since))), true
 	case heldBack(s, now) != "":
 		return verdict{
 			Level: finding.Fail, Text: "Held back", Since: &s.UnreadSince, Reason: heldBack(s, now),
 			Detail: "Restore the standby, or remove its slot from the setting.",
-		}.notReady(heldBack(s, now))
+		}.notReady(heldBack(s, now)), true
 	case s.Events > 0 && now.Sub(quietSince) >= stalledAfter:
 		return verdict{
 			Level: finding.Fail, Text: "Stalled", Since: &quietSince,
 			Reason: cmp.Or(s.WaitingFor, "events are pending and nothing is stored"),
 			Detail: pending(s, now),
-		}.notReady(fmt.Sprintf("%d events are pending, and nothing was stored for %s", s.Events, since(quietSince)))
+		}.notReady(fmt.Sprintf("%d events are pending, and nothing was stored for %s", s.Events, since(quietSince))), true
+	}
+	return verdict{}, false
+}
 
+// judgeReady returns the verdict on a relay that is ready; the first case that applies decides. UnreadSince is set once
+// flushed WAL has stayed unread from one check to the next.
+func judgeReady(s pump.Status, now time.Time) verdict {
+	lag, lagKnown := s.Lag(now)
+	switch {
 	case s.WaitingFor != "":
 		return paused(s, now)
 	case !s.DecodingSince.IsZero():

@@ -142,21 +142,8 @@ type route struct {
 
 // routes lists the HTTP routes, for the handler and for the reference.
 func (m *Monitor) routes() []route {
-	// A probe answers 503 with the text of fault, or, if that is empty, 200 with the text of well.
-	probe := func(fault, well func() string) http.HandlerFunc {
-		return func(rw http.ResponseWriter, _ *http.Request) {
-			rw.Header().Set("Content-Type", "text/plain; charset=utf-8")
-			text := fault()
-			if text == "" {
-				text = well()
-			} else {
-				rw.WriteHeader(http.StatusServiceUnavailable)
-			}
-			_, _ = fmt.Fprintln(rw, text) // the client may be gone
-		}
-	}
-	live := probe(func() string { return hung(m.relay.Turned(), m.now()) }, func() string { return "ok" })
-	ready := probe(func() string { return unready(m.relay.Status(), m.now()) }, m.ready)
+	live := probeHandler(func() string { return hung(m.relay.Turned(), m.now()) }, func() string { return "ok" })
+	ready := probeHandler(func() string { return unready(m.relay.Status(), m.now()) }, m.ready)
 	status := func(rw http.ResponseWriter, _ *http.Request) {
 		rw.Header().Set("Content-Type", "application/json")
 		_ = human.PrintJSON(rw, m.self(m.now())) // the client may be gone
@@ -172,6 +159,20 @@ func (m *Monitor) routes() []route {
 		{"/status", status, "the state of this process, as JSON"},
 		{"/status/history", page.serveJSON, "the verdict, recent failures and the samples of the last " + human.Span(historySpan) + ", as JSON"},
 		{"/metrics", metrics.ServeHTTP, "metrics in the Prometheus or OpenMetrics text format"},
+	}
+}
+
+// probeHandler answers 503 with the text of fault, or, if that is empty, 200 with the text of well.
+func probeHandler(fault, well func() string) http.HandlerFunc {
+	return func(rw http.ResponseWriter, _ *http.Request) {
+		rw.Header().Set("Content-Type", "text/plain; charset=utf-8")
+		text := fault()
+		if text == "" {
+			text = well()
+		} else {
+			rw.WriteHeader(http.StatusServiceUnavailable)
+		}
+		_, _ = fmt.Fprintln(rw, text) // the client may be gone
 	}
 }
 

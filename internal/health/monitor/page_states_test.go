@@ -284,8 +284,8 @@ func (s scene) page(t testing.TB, now time.Time) http.Handler {
 	var stop func()
 	m.stream, stop = newStreamWatch(t.Context(), nil)
 	stop()
-	m.stream.tell(&stream.View{State: s.stream, Consumers: s.consumers, Newest: lastEvents(now)}, s.streamErr)
-	m.stream.askedAt = now
+	m.stream.storeAnswer(&stream.View{State: s.stream, Consumers: s.consumers, Newest: lastEvents(now)}, s.streamErr)
+	m.stream.answeredAt = now
 	return m.Handler()
 }
 

@@ -47,32 +47,43 @@ func (v pageView) path(judged verdict, seen overview) []station {
 		atConsumers: {Kind: "consumers", Name: "unknown", Figure: human.Unknown, Level: stuck.Worst(), Cut: len(stuck) > 0},
 	}
 	if lag, known := shownLag(s, v.Now); known {
-		p[atTable].Figure = human.ShortSpan(lag.Seconds())
-		if lag == 0 {
-			p[atTable].Figure = "0"
-			p[atTable].Unit = "pending"
-		}
+		p[atTable].showLag(lag)
 	}
 	if s.Slot != nil {
 		p[atSlot].Figure = human.SizeOr(s.Slot.RetainedBytes)
 	}
-	p[atRelay].relay(s, judged.Level)
+	p[atRelay].showRelay(s, judged.Level)
 	if v.Live != nil {
 		p[atStream].Figure = human.Count(v.Live.Messages)
-		p[atConsumers].consumers(v.Live)
+		p[atConsumers].showConsumers(v.Live)
 	}
 	if cut := cutAt(s, judged.Level); cut != notCut {
 		p[cut].Cut = true
 		if cut == atStream && s.WaitingFor != "" {
-			// The relay waits for NATS, so the stream takes the verdict's level, and the relay shows only a warning.
-			p[atStream].Level = max(p[atStream].Level, judged.Level)
-			p[atRelay].Level = finding.Warn
-			if s.State == pump.StateResuming {
-				p[atRelay].Name = "paused"
-			}
+			blameStream(p, s.State, judged.Level)
 		}
 	}
 	return p
+}
+
+// blameStream adjusts the path of a relay that waits for NATS: the stream takes the level of the verdict, and the relay
+// shows only a warning.
+func blameStream(p []station, state pump.State, level finding.Level) {
+	p[atStream].Level = max(p[atStream].Level, level)
+	p[atRelay].Level = finding.Warn
+	if state == pump.StateResuming {
+		p[atRelay].Name = "paused"
+	}
+}
+
+// showLag fills in the table's box: the age of the oldest pending event, or that none is pending.
+func (s *station) showLag(lag time.Duration) {
+	if lag == 0 {
+		s.Figure = "0"
+		s.Unit = "pending"
+		return
+	}
+	s.Figure = human.ShortSpan(lag.Seconds())
 }
 
 // streamLevel colours the stream by what limits delivery, not by advice about its settings.
@@ -99,10 +110,10 @@ func cutAt(s pump.Status, level finding.Level) int {
 	return atRelay
 }
 
-// relay adjusts the relay's box in the diagram, which shows the rate by default. A leader with a warning or worse shows
-// its pending events instead, if it has any, and a relay that does not lead shows why it has no rate. level is that of
-// the verdict on the relay.
-func (s *station) relay(status pump.Status, level finding.Level) {
+// showRelay adjusts the relay's box in the diagram, which shows the rate by default. A leader with a warning or worse
+// shows its pending events instead, if it has any, and a relay that does not lead shows why it has no rate. level is
+// that of the verdict on the relay.
+func (s *station) showRelay(status pump.Status, level finding.Level) {
 	switch {
 	case status.Leading() && status.Events > 0 && level >= finding.Warn:
 		s.Figure = human.Count(uint64(status.Events))
@@ -117,8 +128,8 @@ func (s *station) relay(status pump.Status, level finding.Level) {
 	}
 }
 
-// consumers fills in the last station: the number of consumers, and the largest backlog among them.
-func (s *station) consumers(live *stream.View) {
+// showConsumers fills in the last station: the number of consumers, and the largest backlog among them.
+func (s *station) showConsumers(live *stream.View) {
 	s.Name = fmt.Sprint(len(live.Consumers))
 	switch {
 	case live.Unknown != nil:

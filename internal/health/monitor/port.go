@@ -77,13 +77,8 @@ func (p *port) Serve(ctx context.Context, h http.Handler) (stop func()) {
 	}
 	var owner sync.WaitGroup
 	owner.Go(func() {
-		for p.listener == nil {
-			select {
-			case <-ctx.Done():
-				return
-			case <-time.After(portRetry):
-				_ = p.listen(ctx) // after an error the listener stays nil, and the loop tries again
-			}
+		if !p.awaitListener(ctx) {
+			return
 		}
 		server.Handler = guarded(h, p.listener.Addr())
 		p.log.Info("health and metrics", "url", "http://"+p.listener.Addr().String())
@@ -96,6 +91,19 @@ func (p *port) Serve(ctx context.Context, h http.Handler) (stop func()) {
 		_ = server.Close() // a relay that has stopped answers nobody
 		owner.Wait()
 	}
+}
+
+// awaitListener tries to listen every portRetry until the port has a listener. It reports false if ctx ends first.
+func (p *port) awaitListener(ctx context.Context) bool {
+	for p.listener == nil {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-time.After(portRetry):
+			_ = p.listen(ctx) // after an error the listener stays nil, and the loop tries again
+		}
+	}
+	return true
 }
 
 // portLog logs the errors of the HTTP server.

@@ -23,15 +23,15 @@ type streamWatch struct {
 	recoveredAt func() time.Time
 
 	// One goroutine at most runs look. wanted starts it, and it ends after an error or after streamIdle.
-	mu        sync.Mutex
-	looking   bool           // that goroutine runs
-	request   chan int       // holds at most one waiting request: the number of messages that the next look reads
-	answered  chan struct{}  // closed and replaced at each answer or error
-	dialledAt time.Time      // when the goroutine was last started, and so began to connect
-	askedAt   time.Time      // when the last answer or error came; zero if there is none
-	answer    *stream.View   // of the last look; nil if that has failed
-	err       error          // of the last look or attempt to connect
-	owner     sync.WaitGroup // waits for the goroutine
+	mu         sync.Mutex
+	looking    bool           // that goroutine runs
+	request    chan int       // holds at most one waiting request: the number of messages that the next look reads
+	answered   chan struct{}  // closed and replaced at each answer or error
+	dialledAt  time.Time      // when the goroutine was last started, and so began to connect
+	answeredAt time.Time      // when the last answer or error came; zero if there is none
+	answer     *stream.View   // of the last look; nil if that has failed
+	err        error          // of the last look or attempt to connect
+	owner      sync.WaitGroup // waits for the goroutine
 }
 
 const (
@@ -64,20 +64,15 @@ func newStreamWatch(ctx context.Context, open func(context.Context) (Viewer, err
 func (w *streamWatch) wanted(newest int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	select { // a request that still waits is merged with this one
-	case before := <-w.request:
-		newest = max(newest, before)
-	default:
-	}
-	w.request <- newest // it has room: only this function fills it
+	w.queueRequest(newest)
 	if w.looking || w.open == nil || w.ctx.Err() != nil {
 		return
 	}
 	if w.outdated() { // the error is that of a connection from before the relay's recovery
 		w.err = nil
-		w.askedAt = time.Time{}
+		w.answeredAt = time.Time{}
 	}
-	backingOff := w.err != nil && time.Since(w.askedAt) < streamAgain // askedAt is the time of the error
+	backingOff := w.err != nil && time.Since(w.answeredAt) < streamAgain
 	if !backingOff {
 		w.looking = true
 		w.dialledAt = time.Now()
@@ -85,13 +80,22 @@ func (w *streamWatch) wanted(newest int) {
 	}
 }
 
+// queueRequest puts a request into w.request, merged with one that still waits there. The caller holds mu.
+func (w *streamWatch) queueRequest(newest int) {
+	select {
+	case waiting := <-w.request:
+		newest = max(newest, waiting)
+	default:
+	}
+	w.request <- newest // it has room: only this function fills it
+}
+
 // outdated reports whether the error is that of a connection from before the relay last got over a fault, and so says
 // nothing about the present. The caller holds mu.
 func (w *streamWatch) outdated() bool { return w.err != nil && w.dialledAt.Before(w.recoveredAt()) }
 
 // look is the watch's goroutine. It connects to NATS, and then inspects the stream once for each request, with a pause
-// of streamEvery in between. tell stores each result. look ends at the first error, when requests stop coming, or with
-// the watch.
+// of streamEvery in between. It ends at the first error, when requests stop coming, or with the watch.
 func (w *streamWatch) look() {
 	var viewer Viewer
 	err := w.withTimeout(func(ctx context.Context) (err error) {
@@ -99,17 +103,21 @@ func (w *streamWatch) look() {
 		return err
 	})
 	if err != nil {
-		w.tell(nil, err)
+		w.storeAnswer(nil, err)
 		return
 	}
 	defer viewer.Close()
-	for newest, more := w.next(); more; newest, more = w.next() {
+	for {
+		newest, more := w.next()
+		if !more {
+			return
+		}
 		var view stream.View
 		err := w.withTimeout(func(ctx context.Context) (err error) {
 			view, err = viewer.Look(ctx, newest)
 			return err
 		})
-		w.tell(&view, err)
+		w.storeAnswer(&view, err)
 		if err != nil {
 			return
 		}
@@ -150,12 +158,12 @@ func (w *streamWatch) next() (newest int, more bool) {
 	}
 }
 
-// tell stores the result of an inspection of the stream with its time, and wakes those who wait for it. An error also
-// discards the view and marks the goroutine as ended, so the caller must then return.
-func (w *streamWatch) tell(view *stream.View, err error) {
+// storeAnswer stores the result of an inspection of the stream with its time, and wakes those who wait for it. An error
+// also discards the view and marks the goroutine as ended, so the caller must then return.
+func (w *streamWatch) storeAnswer(view *stream.View, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.askedAt = time.Now()
+	w.answeredAt = time.Now()
 	w.answer = view
 	w.err = err
 	close(w.answered)
@@ -171,7 +179,7 @@ func (w *streamWatch) tell(view *stream.View, err error) {
 func (w *streamWatch) awaitFresh(ctx context.Context) {
 	w.mu.Lock()
 	answered := w.answered
-	worthWaiting := w.looking && time.Since(w.askedAt) > streamFresh
+	worthWaiting := w.looking && time.Since(w.answeredAt) > streamFresh
 	w.mu.Unlock()
 	if worthWaiting {
 		select {
@@ -189,5 +197,5 @@ func (w *streamWatch) last() (view *stream.View, at time.Time, err error) {
 	if w.outdated() {
 		return nil, time.Time{}, nil
 	}
-	return w.answer, w.askedAt, w.err
+	return w.answer, w.answeredAt, w.err
 }

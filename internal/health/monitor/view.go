@@ -78,11 +78,7 @@ func (p *page) view(now time.Time) pageView {
 
 	objections := append(slices.Clone(v.Trouble), v.Danger.Finding)
 	if seen.viewErr != nil {
-		v.LiveError = human.OneLine(seen.viewErr.Error())
-		v.LiveFix = finding.Fix(seen.viewErr)
-		if s.WaitingFor != "" { // the headline has the cause and its fix
-			v.LiveFix = ""
-		}
+		v.addLiveError(seen.viewErr)
 		objections.Add(finding.Warn, aboutView, "", "", "") // only a marker: objectionOf supplies the headline's text
 	}
 	v.Verdict = own.with(diagnosis.Diagnose(objections), s.Leading())
@@ -90,6 +86,15 @@ func (p *page) view(now time.Time) pageView {
 		v.Leader = leaderPage(s.Slot, p.facts.Listen)
 	}
 	return v
+}
+
+// addLiveError shows why the page cannot look at the stream. It leaves out the fix while the relay is paused, because
+// the headline then has the cause and its fix.
+func (v *pageView) addLiveError(err error) {
+	v.LiveError = human.OneLine(err.Error())
+	if v.Status.WaitingFor == "" {
+		v.LiveFix = finding.Fix(err)
+	}
 }
 
 // addFaults sorts the faults of the servers into the page's three lists. Warnings about the catalog go to SlotAdvice,
@@ -111,13 +116,17 @@ func (v *pageView) addFaults(seen overview) {
 		case mild && slices.Contains(settings, f) && !slices.Contains(limits, f):
 			v.LiveAdvice = append(v.LiveAdvice, f)
 		default:
-			// Two findings in a row with the same fix show it once, below the second.
-			if last := len(v.Trouble) - 1; last >= 0 && v.Trouble[last].Fix == f.Fix {
-				v.Trouble[last].Fix = ""
-			}
-			v.Trouble = append(v.Trouble, f)
+			v.addTroubleSharingFix(f)
 		}
 	}
+}
+
+// addTroubleSharingFix appends f to Trouble. If the finding before it has the same fix, that is shown once, below f.
+func (v *pageView) addTroubleSharingFix(f finding.Finding) {
+	if last := len(v.Trouble) - 1; last >= 0 && v.Trouble[last].Fix == f.Fix {
+		v.Trouble[last].Fix = ""
+	}
+	v.Trouble = append(v.Trouble, f)
 }
 
 // fixSince returns the fix of the latest failure, unless that is older than a time.
@@ -145,36 +154,15 @@ func shownLag(s pump.Status, now time.Time) (time.Duration, bool) {
 	return s.Lag(now)
 }
 
-// figuresOf returns the page's four figures that have a chart: rate, lag, latency and pending events. Rate and latency
-// are the newest values in the samples of the last minute; samples has the oldest first. The method path relies on the
-// rate coming first.
+// figuresOf returns the page's four figures that have a chart: rate, lag, latency and pending events. The method path
+// relies on the rate coming first.
 func figuresOf(s pump.Status, samples []sample, now time.Time) []figure {
-	rate := human.Unknown
-	latency := human.Unknown
-	const recent = 12 // samples: a minute
-	for _, sample := range samples[max(0, len(samples)-recent):] {
-		if sample.Rate != nil {
-			rate = human.PerSecond(*sample.Rate)
-		}
-		if sample.LatencyMean != nil {
-			latency = human.ShortSpan(*sample.LatencyMean)
-		}
-	}
+	rate, latency := recentRateAndLatency(samples)
 	lagText := human.Unknown
 	if lag, known := shownLag(s, now); known {
 		lagText = human.ShortSpan(lag.Seconds())
 	}
-	eventsSuffix := "events"
-	if s.Events == 1 {
-		eventsSuffix = "event"
-	}
-	events := human.Unknown // a standby reads none
-	if s.Leading() {
-		events = human.Count(uint64(s.Events))
-	} else if yieldedStillPending(s) { // it has given up the slot for want of NATS, and its events still wait
-		events = human.Count(uint64(s.Yielded.Events))
-		eventsSuffix = "or more"
-	}
+	events, eventsSuffix := pendingFigure(s)
 	return []figure{
 		{
 			Title: "Rate", Series: "events_per_second", Unit: "count", Now: rate, Suffix: "events/s",
@@ -193,6 +181,37 @@ func figuresOf(s pump.Status, samples []sample, now time.Time) []figure {
 			Help: "Events that relay has read and not yet stored. PostgreSQL may have more.",
 		},
 	}
+}
+
+// recentRateAndLatency returns the newest known values in the samples of the last minute; samples has the oldest first.
+func recentRateAndLatency(samples []sample) (rate, latency string) {
+	rate = human.Unknown
+	latency = human.Unknown
+	const recent = 12 // samples: a minute
+	for _, one := range samples[max(0, len(samples)-recent):] {
+		if one.Rate != nil {
+			rate = human.PerSecond(*one.Rate)
+		}
+		if one.LatencyMean != nil {
+			latency = human.ShortSpan(*one.LatencyMean)
+		}
+	}
+	return rate, latency
+}
+
+// pendingFigure returns the number of pending events for the page, and the words that follow it.
+func pendingFigure(s pump.Status) (number, suffix string) {
+	suffix = "events"
+	if s.Events == 1 {
+		suffix = "event"
+	}
+	switch {
+	case s.Leading():
+		return human.Count(uint64(s.Events)), suffix
+	case yieldedStillPending(s): // it has given up the slot for want of NATS, and its events still wait
+		return human.Count(uint64(s.Yielded.Events)), "or more"
+	}
+	return human.Unknown, suffix // a standby reads none
 }
 
 // LostIn returns how long the slot is safe if nothing is confirmed from now on.
