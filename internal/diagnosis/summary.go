@@ -41,21 +41,15 @@ func (s *Summary) Swept() time.Time {
 	return s.ComparedAt
 }
 
-// Latest combines two summaries of the audit, either of which may be nil, into a copy of the newer one. That is the one
-// with the later sweep (a comparison of all rows), or, after the same sweep, with the later comparison.
+// Latest combines two summaries of the audit, either of which may be nil, into a copy of the newer one.
 //
-// A later sweep replaces the older counts. After the same sweep, a comparison of only some rows (Partial) can raise the
-// counts but not lower them, and a reason for restarts in either summary is kept.
+// A later sweep (a comparison of all rows) replaces the older counts. After the same sweep, a comparison of only some
+// rows (Partial) can raise the counts but not lower them, and a reason for restarts in either summary is kept.
 func Latest(a, b *Summary) *Summary {
 	if a == nil || b == nil {
 		return cmp.Or(a, b)
 	}
-	newer, older := a, b
-	bySweep := b.Swept().Compare(a.Swept())
-	byComparison := b.ComparedAt.Compare(a.ComparedAt)
-	if cmp.Or(bySweep, byComparison) >= 0 { // b is later, or wins the tie
-		newer, older = b, a
-	}
+	older, newer := byAge(a, b)
 	latest := *newer
 	sameSweep := newer.Swept().Equal(older.Swept()) // no sweep has ended in between
 	if sameSweep && newer.Partial {
@@ -70,6 +64,15 @@ func Latest(a, b *Summary) *Summary {
 		latest.VerifiedAt = cmp.Or(older.VerifiedAt, newer.VerifiedAt)
 	}
 	return &latest
+}
+
+// byAge orders two summaries. The newer is the one with the later sweep (a comparison of all rows), or, after the same
+// sweep, with the later comparison. In a tie it is b.
+func byAge(a, b *Summary) (older, newer *Summary) {
+	if cmp.Or(a.Swept().Compare(b.Swept()), a.ComparedAt.Compare(b.ComparedAt)) > 0 {
+		return b, a
+	}
+	return a, b
 }
 
 // LatestWithStored combines the summary that relay_state has with another one, as [Latest] does, except for Restarts
