@@ -58,23 +58,26 @@ func hangOf(line string) int {
 // moveComment keeps a command or a statement whole, and wraps its trailing comment onto the lines below. Each of them
 // begins with the comment's sign, # or --, so that all can be pasted. lead is the indent and label before the command.
 func (p OutputStyle) moveComment(lead, typed string) string {
-	command := typed
-	comment := ""
-	if calls := Invocations(typed); calls != nil {
-		end := calls[len(calls)-1].End
-		command = typed[:end]
-		comment = strings.TrimSpace(typed[end:])
-	} else if m := sqlComment.FindStringSubmatch(typed); m != nil {
-		command = m[1]
-		comment = m[2]
-	}
+	command, comment := cutComment(typed)
 	if comment == "" {
 		return lead + typed
 	}
-	sign, comment, _ := strings.Cut(comment, " ")
+	sign, words, _ := strings.Cut(comment, " ")
 	margin := "\n" + strings.Repeat(" ", len(lead)) + sign + " "
 	room := p.Width - (len(margin) - len("\n"))
-	return lead + command + margin + strings.Join(Wrap(comment, max(room, leastWidth)), margin)
+	return lead + command + margin + strings.Join(Wrap(words, max(room, leastWidth)), margin)
+}
+
+// cutComment splits a relay command or an SQL statement from its trailing comment, which keeps its sign; "" for none.
+func cutComment(typed string) (command, comment string) {
+	if calls := Invocations(typed); calls != nil {
+		end := calls[len(calls)-1].End
+		return typed[:end], strings.TrimSpace(typed[end:])
+	}
+	if m := sqlComment.FindStringSubmatch(typed); m != nil {
+		return m[1], m[2]
+	}
+	return typed, ""
 }
 
 // leastWidth is the room that a text gets however far it is indented.

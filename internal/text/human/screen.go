@@ -54,17 +54,18 @@ func folded(text string, width int) []string {
 		used := 0
 		inColourCode := false // from an ESC to the next m
 		for _, r := range strings.TrimSuffix(line, "\n") {
-			inColourCode = inColourCode || r == '\x1b'
-			if !inColourCode && used == width {
+			if inColourCode || r == '\x1b' {
+				b.WriteRune(r)
+				inColourCode = r != 'm'
+				continue
+			}
+			if used == width {
 				all = append(all, b.String())
 				used = 0
 				b.Reset()
 			}
 			b.WriteRune(r)
-			if !inColourCode {
-				used++
-			}
-			inColourCode = inColourCode && r != 'm'
+			used++
 		}
 		all = append(all, b.String())
 	}
