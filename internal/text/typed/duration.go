@@ -37,10 +37,20 @@ func Duration(s string) (time.Duration, error) {
 		beforeT, afterT := m[1], m[2]
 		s = strings.ReplaceAll(beforeT, "m", "mo") + afterT
 	}
-	// Each round takes one number with its unit off the front. The first always runs, so an empty text is an error.
-	var sum time.Duration
-	for more := true; more; more = s != "" {
-		m := term.FindStringSubmatch(s)
+	sum, err := sumTerms(s)
+	if err != nil {
+		return 0, err
+	}
+	if negative {
+		return -sum, nil
+	}
+	return sum, nil
+}
+
+// sumTerms adds up the terms of a text such as 1d2h, each a number with its unit. An empty text is an error.
+func sumTerms(s string) (sum time.Duration, err error) {
+	for {
+		m := term.FindStringSubmatch(s) // the first term
 		if m == nil {
 			return 0, ErrDuration
 		}
@@ -58,11 +68,10 @@ func Duration(s string) (time.Duration, error) {
 		}
 		sum += d * times
 		s = s[len(matched):]
+		if s == "" {
+			return sum, nil
+		}
 	}
-	if negative {
-		return -sum, nil
-	}
-	return sum, nil
 }
 
 // unitOf returns a unit as a multiple of one that package time knows.
