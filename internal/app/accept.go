@@ -56,7 +56,7 @@ func (a *app) accept(ctx context.Context, c common, request balance.Accept, yes 
 	progress := a.progress()
 	request.Progress = progress
 	request.Agree = func(before *balance.Report, events int) (bool, error) {
-		progress("", 0, 0) // removes the progress line
+		clearProgress(progress)
 		if !c.json {
 			if err := a.print(balanceText(style, c, before, false) + acceptPlanText(style, before, events)); err != nil {
 				return false, err
@@ -68,7 +68,7 @@ func (a *app) accept(ctx context.Context, c common, request balance.Accept, yes 
 		return a.confirm(ctx)
 	}
 	report, n, err := c.pipeline().Accept(ctx, request)
-	progress("", 0, 0)
+	clearProgress(progress)
 	switch {
 	case err != nil:
 		return err

@@ -93,33 +93,40 @@ func wrongFlag(c *cli.Context, err error, _ bool) error {
 }
 
 // argument returns the argument of a command that takes one, which its ArgsUsage names, and complains of a missing or a
-// surplus one. The library stops reading flags at the first argument, so those behind it, as in relay trace ID --json,
-// are parsed here.
+// surplus one.
 func (a *app) argument(c *cli.Context) (string, error) {
 	args := c.Args()
-	wanted := c.Command.ArgsUsage
-	if wanted == "" || !args.Present() {
-		unwanted := wanted == "" && args.Present()
-		missing := wanted != "" && !args.Present()
-		if len(a.shared.help.given) == 0 && (unwanted || missing) {
-			a.reader.complain(wrongArgument(c, args.First()))
+	takesOne := c.Command.ArgsUsage != ""
+	if takesOne && args.Present() {
+		if err := a.parseTrailingFlags(c); err != nil {
+			return "", err
 		}
-		return "", nil
+		return args.First(), nil
 	}
+	missingOrUnwanted := takesOne || args.Present()
+	if missingOrUnwanted && len(a.shared.help.given) == 0 {
+		a.reader.complain(wrongArgument(c, args.First()))
+	}
+	return "", nil
+}
+
+// parseTrailingFlags parses the flags behind a command's argument, as in relay trace ID --json, because the library
+// stops at the first argument. It complains of a further argument.
+func (a *app) parseTrailingFlags(c *cli.Context) error {
 	behind := flag.NewFlagSet("", flag.ContinueOnError)
 	behind.SetOutput(io.Discard)
 	for _, f := range c.Command.Flags {
 		if err := f.Apply(behind); err != nil {
-			return "", err
+			return err
 		}
 	}
-	if err := behind.Parse(args.Tail()); err != nil {
-		return "", wrongFlag(c, err, false)
+	if err := behind.Parse(c.Args().Tail()); err != nil {
+		return wrongFlag(c, err, false)
 	}
 	if behind.NArg() > 0 {
 		a.reader.complain(wrongArgument(c, behind.Arg(0)))
 	}
-	return args.First(), nil
+	return nil
 }
 
 // wrongArgument complains about an argument too many, or about one that is missing.

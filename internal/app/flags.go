@@ -121,39 +121,49 @@ func newSharedSettings() *sharedSettings {
 			"by default people on a terminal, otherwise text"),
 	}
 	s.all = all
-	s.layout.optional = true
-	s.layout.choices = []string{setup.Debezium, setup.DefaultLayout}
-	s.fence.choices = []string{string(stream.FenceAuto), string(stream.FenceStream), string(stream.FenceSubject), string(stream.FenceNone), string(stream.FencePlain)}
-	s.table.repeat = true
-	s.table.syntax = tableSyntax
-	s.publication.syntax = nameSyntax
-	s.column.syntax = columnSyntax
-	s.header.syntax = headerSyntax
-	s.databaseURL.syntax = literalSyntax
-	s.natsPassword.syntax = literalSyntax
-	s.natsToken.syntax = literalSyntax
-	s.logLevel.aliases = map[string]string{"warning": "warn", "information": "info"}
-	s.column.repeat = true
-	s.column.optional = true
-	s.header.repeat = true
-	s.header.optional = true
 	s.help = &setting{name: "help", names: []string{"help", "h"}, help: "show this help", group: groupLog, bool: true}
-	s.passwordCommand.syntax = literalSyntax
-	s.passwordCommand.optional = true
-	s.passwordCommand.secret = true
+	s.refineConnections()
+	s.refineSetup()
+	s.refineOutput()
+	return s
+}
+
+// refineConnections sets what the settings of both servers' connections need beyond their declarations.
+func (s *sharedSettings) refineConnections() {
+	for _, credential := range []*setting{s.databaseURL, s.passwordCommand, s.natsPassword, s.natsToken} {
+		credential.syntax = literalSyntax
+		credential.optional = true
+		credential.secret = true
+	}
 	s.databaseURL.env = append(s.databaseURL.env, "DATABASE_URL")
-	s.databaseURL.optional = true
-	s.databaseURL.secret = true
 	s.natsURL.def = stream.DefaultURL
 	s.natsURL.optional = false
 	s.natsURL.secret = true
-	s.natsPassword.secret = true
-	s.natsToken.secret = true
-	s.logLevel.choices = []string{"debug", "info", "warn", "error"}
-	s.logFormat.choices = []string{logPeople, logText, logJSON}
-	s.json.bool = true
 	s.natsTLSFirst.bool = true
-	return s
+}
+
+// refineSetup sets what the settings of the set-up need beyond their declarations.
+func (s *sharedSettings) refineSetup() {
+	s.table.repeat = true
+	s.table.syntax = tableSyntax
+	s.layout.optional = true
+	s.layout.choices = []string{setup.Debezium, setup.DefaultLayout}
+	s.column.repeat = true
+	s.column.optional = true
+	s.column.syntax = columnSyntax
+	s.header.repeat = true
+	s.header.optional = true
+	s.header.syntax = headerSyntax
+	s.publication.syntax = nameSyntax
+	s.fence.choices = []string{string(stream.FenceAuto), string(stream.FenceStream), string(stream.FenceSubject), string(stream.FenceNone), string(stream.FencePlain)}
+}
+
+// refineOutput sets what the settings of output and log need beyond their declarations.
+func (s *sharedSettings) refineOutput() {
+	s.json.bool = true
+	s.logLevel.choices = []string{"debug", "info", "warn", "error"}
+	s.logLevel.aliases = map[string]string{"warning": "warn", "information": "info"}
+	s.logFormat.choices = []string{logPeople, logText, logJSON}
 }
 
 // envName returns the name of a flag's variable: RELAY_DATABASE_URL for database-url.

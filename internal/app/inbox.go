@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 	"time"
 
@@ -139,7 +140,7 @@ func (i consumerInbox) withoutTimeout(ctx context.Context, do func(ctx context.C
 	if err != nil {
 		return servers.Explain("cannot connect to the consumer's database at "+where, err)
 	}
-	stop := pgtext.KeepAlive(conn.PgConn()) // it is silent while the stream is read
+	stop := pgtext.KeepAlive(conn.PgConn()) // the connection can be idle for long, while do reads the stream
 	defer stop()
 	defer conn.Close(context.WithoutCancel(ctx)) //nolint:errcheck // the work is done
 	err = do(ctx, conn)
@@ -176,66 +177,102 @@ func deadReportOf(e inbox.DeadEvent) deadReport {
 // then the command for a retry. It begins with a summary only on a terminal, because a script may read the list by its
 // lines.
 func (a *app) inboxDead(ctx context.Context, i consumerInbox, most int, onTerminal bool) error {
-	var dead, others []inbox.DeadEvent // others has one of each consumer, if the named one has none
-	var summaries []deadSummary
-	var held []int64 // for each of dead; nil if inbox_held was not read
-	err := i.with(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
-		if dead, err = listDead(ctx, conn, i.consumer, most+1); err != nil { // one more shows that the list is cut
-			return err
-		}
-		if mayBeMisspelt := i.consumer != "" && len(dead) == 0; mayBeMisspelt && !i.json {
-			if others, err = listDead(ctx, conn, "", 1); err != nil {
-				return err
-			}
-		}
-		if held, err = countHeld(ctx, conn, dead); err != nil {
-			return err
-		}
-		if onTerminal && !i.json {
-			summaries, err = summarizeDead(ctx, conn, i.consumer)
-		}
-		return err
-	})
+	list := deadList{most: most}
+	err := i.with(ctx, func(ctx context.Context, conn *pgx.Conn) error { return list.read(ctx, conn, i, onTerminal) })
 	if err != nil {
 		return err
 	}
-	report := []deadReport{}
-	text := &strings.Builder{}
-	for _, s := range summaries {
-		text.WriteString(s.text())
+	if i.json {
+		return human.PrintJSON(a.stdout, list.reports())
 	}
-	for n, e := range dead {
-		// The list is sorted by consumer, so this finds the one extra dead letter that was read for a consumer.
-		overLimit := n >= most && dead[n-most].Consumer == e.Consumer
-		if overLimit {
-			fmt.Fprintf(text, "there are more than %d: raise --limit to see them\n", most)
+	return a.print(list.text(i) + list.closingText(i))
+}
+
+// deadList is what inbox dead reads from the consumer's database.
+type deadList struct {
+	most      int               // dead letters to show for each consumer
+	dead      []inbox.DeadEvent // sorted by consumer; up to most+1 of each, since one more shows that the list is cut
+	held      []int64           // for each of dead, the events behind it; nil if inbox_held was not read
+	others    []inbox.DeadEvent // one of each consumer, if the named one has none; not for JSON
+	summaries []deadSummary     // only for text on a terminal
+}
+
+// read fills the list with the dead letters of i.consumer, or of every consumer if that is "".
+func (l *deadList) read(ctx context.Context, conn *pgx.Conn, i consumerInbox, onTerminal bool) (err error) {
+	if l.dead, err = listDead(ctx, conn, i.consumer, l.most+1); err != nil {
+		return err
+	}
+	if mayBeMisspelt := i.consumer != "" && len(l.dead) == 0; mayBeMisspelt && !i.json {
+		if l.others, err = listDead(ctx, conn, "", 1); err != nil {
+			return err
+		}
+	}
+	if l.held, err = countHeld(ctx, conn, l.dead); err != nil {
+		return err
+	}
+	if onTerminal && !i.json {
+		l.summaries, err = summarizeDead(ctx, conn, i.consumer)
+	}
+	return err
+}
+
+// overLimit reports whether l.dead[n] is the one extra dead letter that was read for its consumer.
+func (l *deadList) overLimit(n int) bool {
+	return n >= l.most && l.dead[n-l.most].Consumer == l.dead[n].Consumer
+}
+
+// reports returns the dead letters within the limit, for JSON.
+func (l *deadList) reports() []deadReport {
+	all := []deadReport{}
+	for n, e := range l.dead {
+		if l.overLimit(n) {
 			continue
 		}
-		report = append(report, deadReportOf(e))
-		firstOfConsumer := n == 0 || dead[n-1].Consumer != e.Consumer
+		one := deadReportOf(e)
+		if l.held != nil {
+			one.Held = &l.held[n]
+		}
+		all = append(all, one)
+	}
+	return all
+}
+
+// text returns the summaries and the dead letters for people. Each consumer gets a heading, unless i names one.
+func (l *deadList) text(i consumerInbox) string {
+	b := &strings.Builder{}
+	for _, s := range l.summaries {
+		b.WriteString(s.text())
+	}
+	for n, e := range l.dead {
+		if l.overLimit(n) {
+			fmt.Fprintf(b, "there are more than %d: raise --limit to see them\n", l.most)
+			continue
+		}
+		firstOfConsumer := n == 0 || l.dead[n-1].Consumer != e.Consumer
 		if i.consumer == "" && firstOfConsumer {
-			fmt.Fprintf(text, "consumer %s:\n", human.Printable(e.Consumer))
+			fmt.Fprintf(b, "consumer %s:\n", human.Printable(e.Consumer))
 		}
 		var heldBehind int64
-		if held != nil {
-			heldBehind = held[n]
-			report[len(report)-1].Held = &held[n]
+		if l.held != nil {
+			heldBehind = l.held[n]
 		}
-		text.WriteString(deadLetterText(e, heldBehind))
+		b.WriteString(deadLetterText(e, heldBehind))
 	}
-	switch {
-	case i.json:
-		return human.PrintJSON(a.stdout, report)
-	case len(dead) == 0:
-		text.WriteString(noDeadText(i.consumer, others))
-	case len(summaries) > 0 && summaries[0].Total > 1:
-		i.consumer = summaries[0].Consumer
-		fmt.Fprintf(text, "  next: %s\n", i.retryWith("--all"))
-	default:
-		i.consumer = dead[0].Consumer
-		fmt.Fprintf(text, "  next: %s\n", i.retry(dead[0].ID))
+	return b.String()
+}
+
+// closingText says that there are no dead letters, or gives the command for a retry: of all that the first consumer
+// has if its summary shows several, and otherwise of the first one.
+func (l *deadList) closingText(i consumerInbox) string {
+	if len(l.dead) == 0 {
+		return noDeadText(i.consumer, l.others)
 	}
-	return a.print(text.String())
+	if len(l.summaries) > 0 && l.summaries[0].Total > 1 {
+		i.consumer = l.summaries[0].Consumer
+		return "  next: " + i.retryWith("--all") + "\n"
+	}
+	i.consumer = l.dead[0].Consumer
+	return "  next: " + i.retry(l.dead[0].ID) + "\n"
 }
 
 // deadLetterText returns the two lines of a dead letter in the list. held is the number of events that wait behind it.
@@ -301,22 +338,12 @@ func (a *app) inboxRetry(ctx context.Context, i consumerInbox, ids []string) err
 	if i.json {
 		_, _ = out.WriteString("{\n  \"retry_asked\": [")
 	}
-	var quoted bytes.Buffer
 	each := func(id string) error {
 		asked++
 		if !i.json {
 			return nil
 		}
-		quoted.Reset()
-		if asked > 1 {
-			quoted.WriteString(",")
-		}
-		quoted.WriteString("\n    ")
-		if err := human.PrintJSON(&quoted, id); err != nil {
-			return err
-		}
-		_, err := out.Write(bytes.TrimSuffix(quoted.Bytes(), []byte("\n")))
-		return err
+		return writeListedID(out, id, asked == 1)
 	}
 	if err := i.askRetry(ctx, ids, each); err != nil {
 		return err
@@ -328,6 +355,20 @@ func (a *app) inboxRetry(ctx context.Context, i consumerInbox, ids []string) err
 			"  next: relay inbox dead%s  # what failed again is still there\n", human.Plural(asked, "event", "events"), i.flags())
 	}
 	return out.Flush()
+}
+
+// writeListedID writes an id as an element of the JSON list of inbox retry, behind a comma unless it is the first.
+func writeListedID(out io.Writer, id string, first bool) error {
+	var element bytes.Buffer
+	if !first {
+		element.WriteString(",")
+	}
+	element.WriteString("\n    ")
+	if err := human.PrintJSON(&element, id); err != nil {
+		return err
+	}
+	_, err := out.Write(bytes.TrimSuffix(element.Bytes(), []byte("\n"))) // the next comma belongs on this line
+	return err
 }
 
 // askRetry marks the dead letters with these ids for a retry, or all if there are no ids, and calls each for every one.

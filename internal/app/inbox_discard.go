@@ -33,14 +33,7 @@ func (a *app) inboxDiscard(ctx context.Context, i consumerInbox, ids []string) e
 	const undefinedTable = "42P01"
 	var fix string // set below for an error that has one
 	err := i.with(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		err := pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
-			for _, id := range ids {
-				if err := inbox.Discard(ctx, tx, i.consumer, id); err != nil {
-					return err
-				}
-			}
-			return nil
-		})
+		err := discardAll(ctx, conn, i.consumer, ids)
 		if refused, ok := errors.AsType[*pgconn.PgError](err); ok && refused.Code == undefinedTable {
 			// The error is not wrapped, because i.with would then blame a missing inbox_dead.
 			fix = "relay outbox ddl --inbox  # prints what to run in the consumer's database"
@@ -60,4 +53,16 @@ func (a *app) inboxDiscard(ctx context.Context, i consumerInbox, ids []string) e
 		return human.PrintJSON(a.stdout, map[string][]string{"discarded": ids})
 	}
 	return a.printf("discarded %s\n", human.Plural(len(ids), "event", "events"))
+}
+
+// discardAll discards a consumer's dead letters with these ids in one transaction.
+func discardAll(ctx context.Context, conn *pgx.Conn, consumer string, ids []string) error {
+	return pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
+		for _, id := range ids {
+			if err := inbox.Discard(ctx, tx, consumer, id); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
 }

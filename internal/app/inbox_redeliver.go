@@ -83,11 +83,7 @@ func (a *app) redeliver(ctx context.Context, e *effectCheck, dryRun bool) error 
 	case e.options.Redeliver || nothingToDo:
 		return a.print(discardedText(b) + e.redeliveredText(b))
 	}
-	plan := fmt.Sprintf("consumer %s would handle %s\n%s", human.Printable(b.Name),
-		human.Plural(int(b.Counts[effects.Lost]), "lost event", "lost events"), lostBySubject(human.StyleOf(a.stdout, a.reader.env), b))
-	if n := b.Counts[effects.RolledBack]; n > 0 {
-		plan += rolledBackEvents(n) + " would be discarded\n"
-	}
+	plan := redeliveryPlanText(human.StyleOf(a.stdout, a.reader.env), b)
 	if dryRun {
 		return a.print(plan + e.afterDryRun(b) + unknownText(b))
 	}
@@ -97,12 +93,28 @@ func (a *app) redeliver(ctx context.Context, e *effectCheck, dryRun bool) error 
 	if _, err := a.confirm(ctx); err != nil { // a no is an error, too
 		return err
 	}
+	return a.redeliverPlanned(ctx, e, b)
+}
+
+// redeliveryPlanText says how many events the consumer would handle, by subject, and how many would be discarded.
+func redeliveryPlanText(p human.OutputStyle, b *effects.Balance) string {
+	plan := fmt.Sprintf("consumer %s would handle %s\n%s", human.Printable(b.Name),
+		human.Plural(int(b.Counts[effects.Lost]), "lost event", "lost events"), lostBySubject(p, b))
+	if n := b.Counts[effects.RolledBack]; n > 0 {
+		plan += rolledBackEvents(n) + " would be discarded\n"
+	}
+	return plan
+}
+
+// redeliverPlanned runs the second comparison, which acts on the confirmed plan, and prints its result.
+func (a *app) redeliverPlanned(ctx context.Context, e *effectCheck, planned *effects.Balance) error {
 	e.options.Redeliver = true
-	e.options.Through = b.LastToChange // the highest sequence in the plan: later events were not shown
-	if report, err = e.reconcile(ctx, a.progress()); err != nil {
+	e.options.Through = planned.LastToChange // the highest sequence in the plan: later events were not shown
+	report, err := e.reconcile(ctx, a.progress())
+	if err != nil {
 		return err
 	}
-	b = report.Consumers[0]
+	b := report.Consumers[0]
 	return a.print(discardedText(b) + e.redeliveredText(b))
 }
 

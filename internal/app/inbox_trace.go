@@ -38,18 +38,17 @@ func (t *traced) findEffects(ctx context.Context, i consumerInbox) error {
 			if !c.delivered() {
 				continue
 			}
-			var id string // of the event in the consumer's record; "" if none was read
-			i.consumer = c.Name
+			name := c.Name // until readRecord finds its name in the database
+			recordedID := ""
 			if mayReadRecords {
-				i.consumer, id, err = c.readRecord(ctx, db, t.stored)
-				switch {
-				case lacksPrivilege(err):
-					mayReadRecords = false
-				case err != nil:
+				name, recordedID, err = c.readRecord(ctx, db, t.stored)
+				if err != nil && !lacksPrivilege(err) {
 					return err
 				}
+				mayReadRecords = err == nil
 			}
-			if err := c.readDead(ctx, conn, i, cmp.Or(id, t.ID)); err != nil {
+			i.consumer = name
+			if err := c.readDead(ctx, conn, i, cmp.Or(recordedID, t.ID)); err != nil {
 				return err
 			}
 		}

@@ -83,7 +83,7 @@ func (a *app) readVerifyEffects(s effectSettings, asked *setting) *effectCheck {
 // reconcile compares what the consumers have acked with what their database has recorded, and adds a fix to the errors
 // that have one.
 func (e *effectCheck) reconcile(ctx context.Context, progress func(doing string, done, of uint64)) (report *effects.Report, err error) {
-	defer progress("", 0, 0)
+	defer clearProgress(progress)
 	// The consumers' filters are checked against relay's subject, except by inbox redeliver, which has no --subject.
 	if !e.redelivers {
 		e.options.Subject = e.Subject.String()
@@ -114,40 +114,8 @@ var effectTexts = map[effects.State]string{ //nolint:gochecknoglobals // constan
 // text writes the balance of each consumer for people, with what to type next.
 func (e *effectCheck) text(p human.OutputStyle, r *effects.Report) string {
 	var out strings.Builder
-	row := func(n uint64, name, text string) {
-		if n == 0 {
-			text = ""
-		}
-		out.WriteString(balanceRow(p, n, name, text))
-	}
 	for _, b := range r.Consumers {
-		verdict := p.Paint(human.Green, "BALANCED")
-		if b.Faulty() {
-			verdict = p.Paint(human.Red, "NOT BALANCED")
-		}
-		fmt.Fprintf(&out, "stream %s and consumer %s   %s\n", e.Stream, human.Printable(b.Name), verdict)
-		for _, state := range effects.States() {
-			text := effectTexts[state]
-			if ids := b.Examples[state]; len(ids) > 0 {
-				text += fmt.Sprintf("; for example %.100s", human.Printable(ids[0]))
-			}
-			keepsZero := p.Width == 0 && (state == effects.Handled || state == effects.Lost) // a script may look for these lines
-			if b.Counts[state] > 0 || keepsZero {
-				row(b.Counts[state], string(state), text)
-			}
-		}
-		out.WriteString(lostBySubject(p, b))
-		if b.BeforeStart > 0 {
-			row(b.BeforeStart, "before_start", "stored before the consumer's start, so not judged")
-		}
-		if b.Expired > 0 {
-			row(b.Expired, "expired", "left the stream before they were handled; at most so many")
-		}
-		for _, misfit := range b.Misfits {
-			fmt.Fprintf(&out, "  %s\n", p.Fit(misfit, 2))
-		}
-		out.WriteString(missingPartitionsText(b))
-		out.WriteString(e.nextFor(b))
+		out.WriteString(e.consumerText(p, b))
 	}
 	for _, name := range r.Gone {
 		out.WriteString(e.goneText(p, name))
@@ -156,6 +124,48 @@ func (e *effectCheck) text(p human.OutputStyle, r *effects.Report) string {
 		fmt.Fprintf(&out, "  without records in this database: %s\n", human.Printable(strings.Join(r.Others, ", ")))
 	}
 	return out.String()
+}
+
+// consumerText writes one consumer's verdict, its counts and its faults, with what to type next.
+func (e *effectCheck) consumerText(p human.OutputStyle, b *effects.Balance) string {
+	var out strings.Builder
+	verdict := p.Paint(human.Green, "BALANCED")
+	if b.Faulty() {
+		verdict = p.Paint(human.Red, "NOT BALANCED")
+	}
+	fmt.Fprintf(&out, "stream %s and consumer %s   %s\n", e.Stream, human.Printable(b.Name), verdict)
+	for _, state := range effects.States() {
+		out.WriteString(effectRow(p, b, state))
+	}
+	out.WriteString(lostBySubject(p, b))
+	if b.BeforeStart > 0 {
+		out.WriteString(balanceRow(p, b.BeforeStart, "before_start", "stored before the consumer's start, so not judged"))
+	}
+	if b.Expired > 0 {
+		out.WriteString(balanceRow(p, b.Expired, "expired", "left the stream before they were handled; at most so many"))
+	}
+	for _, misfit := range b.Misfits {
+		fmt.Fprintf(&out, "  %s\n", p.Fit(misfit, 2))
+	}
+	out.WriteString(missingPartitionsText(b))
+	out.WriteString(e.nextFor(b))
+	return out.String()
+}
+
+// effectRow returns the line with a consumer's count of events in one state. A count of 0 gets no line, except for
+// handled and lost events outside a terminal: a script may look for those lines.
+func effectRow(p human.OutputStyle, b *effects.Balance, state effects.State) string {
+	if n := b.Counts[state]; n > 0 {
+		text := effectTexts[state]
+		if ids := b.Examples[state]; len(ids) > 0 {
+			text += fmt.Sprintf("; for example %.100s", human.Printable(ids[0]))
+		}
+		return balanceRow(p, n, string(state), text)
+	}
+	if p.Width == 0 && (state == effects.Handled || state == effects.Lost) {
+		return balanceRow(p, 0, string(state), "")
+	}
+	return ""
 }
 
 func missingPartitionsText(b *effects.Balance) string {

@@ -88,10 +88,28 @@ func newPeopleHandler(w io.Writer, style human.OutputStyle, level slog.Level) pe
 // Handle writes a record: the reason joins the message, the other attributes follow it, and the fix and the reference
 // to the runbook go on the lines below.
 func (h peopleHandler) Handle(ctx context.Context, r slog.Record) error {
-	text := human.Printable(r.Message)
-	below := ""
-	others := slog.NewRecord(r.Time, r.Level, "", 0)
-	r.Attrs(func(a slog.Attr) bool {
+	text, below, others := splitRecord(r)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.rest.Reset()
+	if err := h.Handler.Handle(ctx, others); err != nil { // formats them into h.rest
+		return err
+	}
+	var b strings.Builder
+	line := r.Time.Format("15:04:05 ") + h.paintLevel(r.Level) + " " + text + "  " + strings.TrimSpace(h.rest.String())
+	const indent = len("15:04:05 ERROR ")
+	b.WriteString(h.style.Hang(strings.TrimRight(line, " "), indent) + "\n")
+	printFix(&b, h.style, below, indent)
+	_, err := io.WriteString(h.out, b.String())
+	return err
+}
+
+// splitRecord divides a record into its message with the reason, the lines with the fix and the reference to the
+// runbook, and a record with the other attributes.
+func splitRecord(r slog.Record) (text, below string, others slog.Record) {
+	text = human.Printable(r.Message)
+	others = slog.NewRecord(r.Time, r.Level, "", 0)
+	for a := range r.Attrs {
 		switch value := a.Value.Resolve().String(); a.Key {
 		case "reason":
 			text += ": " + human.OneLine(value)
@@ -102,28 +120,20 @@ func (h peopleHandler) Handle(ctx context.Context, r slog.Record) error {
 		default:
 			others.AddAttrs(a)
 		}
-		return true
-	})
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.rest.Reset()
-	if err := h.Handler.Handle(ctx, others); err != nil {
-		return err
 	}
-	level := fmt.Sprintf("%-5s", r.Level)
+	return text, below, others
+}
+
+// paintLevel returns the name of a level, padded to five columns, and in colour for a warning or an error.
+func (h peopleHandler) paintLevel(level slog.Level) string {
+	name := fmt.Sprintf("%-5s", level)
 	switch {
-	case r.Level >= slog.LevelError:
-		level = h.style.Paint(human.Red, level)
-	case r.Level >= slog.LevelWarn:
-		level = h.style.Paint(human.Yellow, level)
+	case level >= slog.LevelError:
+		return h.style.Paint(human.Red, name)
+	case level >= slog.LevelWarn:
+		return h.style.Paint(human.Yellow, name)
 	}
-	var b strings.Builder
-	line := r.Time.Format("15:04:05 ") + level + " " + text + "  " + strings.TrimSpace(h.rest.String())
-	const indent = len("15:04:05 ERROR ")
-	b.WriteString(h.style.Hang(strings.TrimRight(line, " "), indent) + "\n")
-	printFix(&b, h.style, below, indent)
-	_, err := io.WriteString(h.out, b.String())
-	return err
+	return name
 }
 
 // WithAttrs returns a handler that adds attributes.

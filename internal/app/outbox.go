@@ -68,9 +68,10 @@ func newOrderedIDs() *setting {
 // eachTable calls create for each configured table, with that table in c.Slot.Table. It refuses a pattern such as
 // *.outbox, which has no schema to create the table in.
 func (c common) eachTable(create func(common) error) error {
-	for _, c.Slot.Table = range c.Slot.Tables {
-		if c.Slot.Table.Schema == "" {
-			return usage([]complaint{{key: "--table", value: c.Slot.Table.String(), text: "want the name of one table to create"}})
+	for _, table := range c.Slot.Tables {
+		c.Slot.Table = table
+		if table.Schema == "" {
+			return usage([]complaint{{key: "--table", value: table.String(), text: "want the name of one table to create"}})
 		}
 		if err := create(c); err != nil {
 			return err

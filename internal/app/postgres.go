@@ -10,15 +10,15 @@ import (
 // nil.
 func (s *sharedSettings) readDatabase(r *reader) *pgx.ConnConfig {
 	config, err := servers.ParseDatabase(r.text(s.databaseURL))
-	if err != nil {
-		// A setting that no variable has given has its flag as the source, even if that is absent, too.
-		noURL := r.sources[s.databaseURL.name] == "--database-url" && len(s.databaseURL.given) == 0
-		if noURL {
-			r.complain(complaint{text: "the PG* variables do not describe a connection: " + err.Error()})
-			return nil
-		}
-		r.wrong(s.databaseURL, "", err.Error())
-		return nil
+	if err == nil {
+		return config
 	}
-	return config
+	fromFlag := len(s.databaseURL.given) > 0
+	fromVariable := r.sources[s.databaseURL.name] != "--database-url" // without a variable, the source is the flag
+	if fromFlag || fromVariable {
+		r.wrong(s.databaseURL, "", err.Error())
+	} else {
+		r.complain(complaint{text: "the PG* variables do not describe a connection: " + err.Error()})
+	}
+	return nil
 }

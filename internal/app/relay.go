@@ -77,21 +77,28 @@ func runError(err error) error {
 	if err == nil {
 		return nil
 	}
-	code := exitFailed
-	unfit, checksFailed := errors.AsType[*finding.UnfitError](err)
+	return &exitError{code: runExitCode(err), err: err}
+}
+
+// runExitCode returns the exit code for the cause of an error of relay run.
+func runExitCode(err error) int {
 	switch {
 	case errors.Is(err, workflow.ErrSetupConflict):
-		code = exitUsage
+		return exitUsage
 	case errors.As(err, new(*pump.HaltError)):
-		code = exitPoison
+		return exitPoison
 	case errors.As(err, new(*outbox.TableError)):
-		code = exitTable
-	case !checksFailed: // any other error keeps exitFailed
-	case unfit.Findings.Has("wal_level"), unfit.Findings.Has("role"): // and so does an unfit server or role
-	case unfit.Findings.Has(slot.AboutSlot):
-		code = exitSlot
-	default: // any other failed check
-		code = exitTable
+		return exitTable
 	}
-	return &exitError{code: code, err: err}
+	unfit, checksFailed := errors.AsType[*finding.UnfitError](err)
+	if !checksFailed {
+		return exitFailed
+	}
+	switch {
+	case unfit.Findings.Has("wal_level"), unfit.Findings.Has("role"): // the server or the role is unfit
+		return exitFailed
+	case unfit.Findings.Has(slot.AboutSlot):
+		return exitSlot
+	}
+	return exitTable
 }

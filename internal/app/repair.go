@@ -76,40 +76,56 @@ type repaired struct {
 	Balance     map[string]any `json:"balance"`             // after the repair, as verify --json has it
 }
 
-// run carries out the repair, and prints the result. Its callbacks keep the progress line up to date, report pauses,
-// and ask for confirmation. After a repair that leaves a fault, the error has the exit code of the verdict.
+// run carries out the repair, and prints the result. After a repair that leaves a fault, the error has the exit code of
+// the verdict.
 func (r *repair) run(ctx context.Context) error {
 	progress := r.progress()
 	if r.watched() { // otherwise the repair logs its progress
 		r.Progress = progress
 	}
-	// A pause is logged once for each new reason. The progress line tells how long ago that reason came up.
-	pauseReason := ""
-	pausedAt := time.Time{}
-	r.Paused = func(reason string) {
-		if reason != pauseReason {
-			pauseReason = reason
-			pausedAt = time.Now()
-			progress("", 0, 0) // removes the progress line
+	r.Paused = r.pauseReporter(progress)
+	r.Agree = func(p balance.Plan) (bool, error) {
+		clearProgress(progress)
+		return r.agree(ctx, p)
+	}
+	report, done, err := r.c.pipeline().Repair(ctx, r.Repair)
+	clearProgress(progress)
+	if err != nil {
+		return repairError(r.c, err)
+	}
+	if err := r.printResult(report, done); err != nil {
+		return err
+	}
+	if r.DryRun || !report.Faulty() { // pending events are no fault: the relay stores them
+		return nil
+	}
+	return verdictOf(report)
+}
+
+// pauseReporter returns the callback for pauses in sending. It logs a pause once for each new reason, and shows in the
+// progress line how long ago that reason came up.
+func (r *repair) pauseReporter(progress func(doing string, done, of uint64)) func(reason string) {
+	var loggedReason string
+	var loggedAt time.Time
+	return func(reason string) {
+		if reason != loggedReason {
+			loggedReason = reason
+			loggedAt = time.Now()
+			clearProgress(progress)
 			r.c.log.Info("sending pauses, trying again", "reason", reason)
 		}
-		text := "sending pauses for " + human.Span(time.Since(pausedAt))
+		text := "sending pauses for " + human.Span(time.Since(loggedAt))
 		if r.plan.Window > 0 {
 			text += " of at most " + human.Span(r.plan.Window)
 		}
 		progress(text, 0, 0)
 	}
-	r.Agree = func(p balance.Plan) (bool, error) {
-		progress("", 0, 0)
-		return r.agree(ctx, p)
-	}
-	report, done, err := r.c.pipeline().Repair(ctx, r.Repair)
-	progress("", 0, 0)
-	switch {
-	case err != nil:
-		return repairError(r.c, err)
-	case r.c.json:
-		err = human.PrintJSON(r.stdout, repaired{
+}
+
+// printResult prints the comparison after the repair, and what was done. done is false if nothing was changed.
+func (r *repair) printResult(report *balance.Report, done bool) error {
+	if r.c.json {
+		return human.PrintJSON(r.stdout, repaired{
 			DryRun: r.DryRun, Sent: r.sent(report), Late: r.plan.Late, Undated: r.plan.Undated,
 			SlotCreated: r.plan.Slot,
 			AdvanceSQL:  human.OrNil(r.plan.AdvanceSQL), RenumberSQL: human.OrNil(r.plan.RenumberSQL),
@@ -117,15 +133,12 @@ func (r *repair) run(ctx context.Context) error {
 			VanishedIDs: append([]string{}, report.VanishedIDs...),
 			OrderLost:   report.OrderLost, Balance: balanceOf(report),
 		})
-	case r.DryRun && r.plan.Report != nil: // agree has printed the comparison and the plan, and nothing has changed
-	default:
-		text := balanceText(human.StyleOf(r.stdout, r.reader.env), r.c, report, false) + r.doneText(report, done)
-		err = r.print(text + noteText(r.c, report))
 	}
-	if err != nil || r.DryRun || !report.Faulty() { // pending events are no fault: the relay stores them
-		return err
+	if r.DryRun && r.plan.Report != nil { // agree has printed the comparison and the plan, and nothing has changed
+		return nil
 	}
-	return verdictOf(report)
+	text := balanceText(human.StyleOf(r.stdout, r.reader.env), r.c, report, false) + r.doneText(report, done)
+	return r.print(text + noteText(r.c, report))
 }
 
 // sent returns the number of events that were sent, or that would be.
@@ -219,17 +232,8 @@ func planText(style human.OutputStyle, c common, p balance.Plan) string {
 		fmt.Fprintf(&b, "  - %s\n", style.Fit(fmt.Sprintf(format, args...), 4))
 	}
 	b.WriteString("relay repair will:\n")
-	const jobOrder = "in a polling job's order, which can differ from that of the commits: by created_at, then by a serial id, " +
-		"then by the row's last update; the column sequence decides within an aggregate"
-	switch events := human.Plural(p.Send, "event", "events"); {
-	case p.Send == 0:
-	case p.Earlier == 0 || p.Send == 1:
-		line("send %s to stream %s, in the order of the commits", events, c.Stream)
-	case p.Earlier == p.Send:
-		line("send %s to stream %s, %s", events, c.Stream, jobOrder)
-	default:
-		line("send %s to stream %s: first %s from before relay's service, %s", events, c.Stream, human.Count(uint64(p.Earlier)), jobOrder)
-		line("send the other %s in the order of the commits", human.Count(uint64(p.Send-p.Earlier)))
+	for _, step := range sendingSteps(p, c.Stream) {
+		line("%s", step)
 	}
 	if p.Removed > 0 {
 		line("restore %s of them that the stream had before a purge, a deletion or a loss: exclude an erased one with --only, "+
@@ -276,36 +280,53 @@ func planText(style human.OutputStyle, c common, p balance.Plan) string {
 	return b.String()
 }
 
+// sendingSteps says how many events a repair will send, and in which order.
+func sendingSteps(p balance.Plan, streamName string) []string {
+	const jobOrder = "in a polling job's order, which can differ from that of the commits: by created_at, then by a serial id, " +
+		"then by the row's last update; the column sequence decides within an aggregate"
+	send := fmt.Sprintf("send %s to stream %s", human.Plural(p.Send, "event", "events"), streamName)
+	switch {
+	case p.Send == 0:
+		return nil
+	case p.Earlier == 0 || p.Send == 1:
+		return []string{send + ", in the order of the commits"}
+	case p.Earlier == p.Send:
+		return []string{send + ", " + jobOrder}
+	}
+	return []string{
+		fmt.Sprintf("%s: first %s from before relay's service, %s", send, human.Count(uint64(p.Earlier)), jobOrder),
+		fmt.Sprintf("send the other %s in the order of the commits", human.Count(uint64(p.Send-p.Earlier))),
+	}
+}
+
 // repairError returns the error of a failed or interrupted repair as the operator sees it: with a fix where there is
 // one, and with the number of events that were sent before the repair stopped.
 func repairError(c common, err error) error {
-	for cause, fix := range map[error]string{
-		balance.ErrBusy:    "wait for the other repair",
-		balance.ErrPending: "relay status",
-	} {
-		if errors.Is(err, cause) {
-			return &finding.Error{Err: err, Fix: fix}
-		}
+	if errors.Is(err, balance.ErrBusy) {
+		return &finding.Error{Err: err, Fix: "wait for the other repair"}
 	}
-	part, hasSent := errors.AsType[*balance.StoppedError](err)
+	if errors.Is(err, balance.ErrPending) {
+		return &finding.Error{Err: err, Fix: "relay status"}
+	}
+	stopped, wasStopped := errors.AsType[*balance.StoppedError](err)
 	declined := errors.Is(err, errDeclined)
-	if declined && !hasSent {
+	if declined && !wasStopped {
 		return err
 	}
 	if declined || errors.Is(err, context.Canceled) {
 		text := "stopped before any event was sent"
-		if hasSent {
-			text = fmt.Sprintf("stopped when %s of %s missing events were sent", human.Count(part.Sent), human.Count(part.Of))
+		if wasStopped {
+			text = fmt.Sprintf("stopped when %s of %s missing events were sent", human.Count(stopped.Sent), human.Count(stopped.Of))
 		}
 		return &finding.Error{Err: err, Text: text, Fix: "relay repair  # compares again, and sends what is missing"}
 	}
 	explained := servers.Explain("cannot repair stream "+c.Stream, err)
 	// A StoppedError's text begins with the count of the events sent. But Explain can reduce an error to its cause,
 	// such as a server's message, and then the count is added here.
-	hasCount := strings.Contains(explained.Error(), "missing events were sent")
-	if hasSent && part.Sent > 0 && !hasCount {
+	countShown := strings.Contains(explained.Error(), "missing events were sent")
+	if wasStopped && stopped.Sent > 0 && !countShown {
 		explained.Text = fmt.Sprintf("%s; %s of %s missing events were sent",
-			explained.Error(), human.Count(part.Sent), human.Count(part.Of))
+			explained.Error(), human.Count(stopped.Sent), human.Count(stopped.Of))
 	}
 	return explained
 }

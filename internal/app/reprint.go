@@ -13,18 +13,14 @@ import (
 // out passwords, and the flags of output and log.
 func (s *sharedSettings) given() (flags []servers.Flag) {
 	for _, set := range s.all {
-		values := set.given
 		aboutOutput := set.group&(groupOutput|groupLog) != 0
-		if len(values) == 0 || aboutOutput {
+		if len(set.given) == 0 || aboutOutput {
 			continue
 		}
-		if set.secret && holdsPassword(values[len(values)-1]) {
+		if set.secret && holdsPassword(set.given[len(set.given)-1]) {
 			continue
 		}
-		if !set.repeat {
-			values = values[len(values)-1:] // the last one counts
-		}
-		for _, value := range values {
+		for _, value := range set.effectiveFlags() {
 			flag := servers.Flag{Name: set.name, Value: value}
 			// A switch takes a value only in the form --name=value.
 			if set.bool {

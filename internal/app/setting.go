@@ -57,21 +57,31 @@ func (r *reader) quiet() *reader { return &reader{env: r.env, sources: map[strin
 // lookUp returns a setting's cleaned values, and the flag or variable that they come from. The flag takes precedence,
 // and then the first variable that is set. If neither is given, values is nil, and source is the flag.
 func (r *reader) lookUp(s *setting) (values []string, source string) {
-	for _, text := range s.given {
-		if !s.repeat {
-			values = nil // the last one counts
+	if len(s.given) > 0 {
+		for _, text := range s.effectiveFlags() {
+			values = append(values, s.fromFlag(text))
 		}
-		values = append(values, s.fromFlag(text))
+		return values, "--" + s.name
 	}
 	for _, name := range s.env {
-		if text, ok := r.env[name]; ok && values == nil {
-			// An empty RELAY_ variable is a value. An empty one of another program, such as NATS_URL, counts as unset.
-			if found := s.fromVariable(text); found[0] != "" || strings.HasPrefix(name, envPrefix) {
-				return found, name
-			}
+		text, isSet := r.env[name]
+		if !isSet {
+			continue
+		}
+		// An empty RELAY_ variable is a value. An empty one of another program, such as NATS_URL, counts as unset.
+		if found := s.fromVariable(text); found[0] != "" || strings.HasPrefix(name, envPrefix) {
+			return found, name
 		}
 	}
-	return values, "--" + s.name
+	return nil, "--" + s.name
+}
+
+// effectiveFlags returns the texts on the command line that count: all for a repeatable setting, else only the last.
+func (s *setting) effectiveFlags() []string {
+	if s.repeat || len(s.given) == 0 {
+		return s.given
+	}
+	return s.given[len(s.given)-1:]
 }
 
 // raw returns a setting's values, and whether a flag or a variable gave any; it does not apply the default. An empty

@@ -56,17 +56,21 @@ func (a *app) setupCommand() *cli.Command {
 				if err = cmp.Or(err, a.printSteps(c, done)); err != nil || c.json {
 					return err
 				}
-				next := "relay run"
-				if repair {
-					next += " --on-slot-lost repair"
-				}
-				// A slot that is older than the stream does not deliver again what it has confirmed.
-				if done.Stream.Created && (done.Slot == nil || done.Slot.Existed) {
-					next = "relay repair  # sends what the new stream lacks"
-				}
-				return a.print(c.reloaded(ctx).next(next))
+				return a.print(c.reloaded(ctx).next(afterSetup(done, repair)))
 			}
 		})
+}
+
+// afterSetup returns the command to type after a complete set-up. repair means that --on-slot-lost repair was given.
+func afterSetup(done workflow.Steps, repair bool) string {
+	// A slot that is older than the stream does not deliver again what it has confirmed.
+	if done.Stream.Created && (done.Slot == nil || done.Slot.Existed) {
+		return "relay repair  # sends what the new stream lacks"
+	}
+	if repair {
+		return "relay run --on-slot-lost repair"
+	}
+	return "relay run"
 }
 
 // printSteps prints each step of relay setup as the step's own command would, without a next command.

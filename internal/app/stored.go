@@ -9,6 +9,7 @@ import (
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/setup"
 	"github.com/relay/relay/internal/text/human"
+	"github.com/relay/relay/internal/workflow"
 )
 
 // newChangeSetup returns the confirmation of a change. It has no variable, which a copied environment would carry
@@ -46,16 +47,12 @@ func (s *sharedSettings) readSetup(r *reader, groups group) setup.Setup {
 	}
 	invalid := map[string]bool{}
 	values := func(name string) []string {
-		// For setup.Read, nil means that a setting is not specified.
-		switch set := s.named(name); {
-		case invalid[name], set == s.table && !uses(groups, set):
-			return nil
-		case set.repeat && set.optional && slices.Equal(set.given, []string{""}):
-			// A flag such as --header '' gives an empty list. An empty variable does not: it is too often an accident.
-			return []string{}
-		default:
-			return readerOf(set).texts(set)
+		set := s.named(name)
+		unusedTable := set == s.table && !uses(groups, set)
+		if invalid[name] || unusedTable {
+			return nil // for setup.Read, the setting is not specified
 		}
+		return readerOf(set).setupValues(set)
 	}
 	_, err := setup.Read(values).Apply(servers.Config{})
 	for _, one := range unjoin(err) {
@@ -66,6 +63,15 @@ func (s *sharedSettings) readSetup(r *reader, groups group) setup.Setup {
 		}
 	}
 	return setup.Read(values)
+}
+
+// setupValues is texts, except that an empty flag of an optional list, such as --header "", gives an empty list instead
+// of nil. An empty variable does not: it is too often an accident.
+func (r *reader) setupValues(s *setting) []string {
+	if s.repeat && s.optional && slices.Equal(s.given, []string{""}) {
+		return []string{}
+	}
+	return r.texts(s)
 }
 
 // uses reports whether a command with these groups depends on a setting. Table and subject make one layout.
@@ -83,9 +89,6 @@ func (s *sharedSettings) named(name string) *setting {
 
 // resolve completes a command's settings with the stored set-up, which it reads from PostgreSQL. It skips a command
 // that needs no set-up, or that reads it by itself (followsSetup).
-//
-// A command that only talks to NATS, such as tail, still takes stream and subject from the stored set-up if a database
-// is given. It goes on with a warning if that database cannot be read.
 func (a *app) resolve(ctx context.Context, groups group, c common) (common, error) {
 	hasSetup := groups&(groupTable|groupStream) != 0
 	connects := groups&(groupPostgres|groupNATS) != 0
@@ -97,37 +100,53 @@ func (a *app) resolve(ctx context.Context, groups group, c common) (common, erro
 	// quiet reader discards complaints.
 	quiet := a.reader.quiet()
 	p.Slot.Slot = quiet.text(a.shared.slot)
-	natsOnly := groups&groupPostgres == 0
-	if natsOnly {
-		db := a.shared.read(quiet, groupPostgres)
-		hasDatabase := db.DatabaseGiven && db.Database != nil
-		allGiven := c.given.Stream != "" && c.given.Subject != ""
-		if !hasDatabase || allGiven {
-			return c, nil
+	if groups&groupPostgres == 0 {
+		if resolved, ok := a.resolveForNATS(ctx, c, p, quiet); ok {
+			return c.adopt(ctx, resolved, groups)
 		}
-		p.Database = db.Database
-		p.DatabaseURL = db.DatabaseURL
-		p.DatabaseGiven = true
-		p.BeforeConnect = db.BeforeConnect
+		return c, nil
 	}
-	p, err := p.Resolve(ctx)
-	switch {
-	case err == nil:
-	case natsOnly:
-		c.log.Warn("the stored set-up cannot be read: using the given settings and the defaults",
-			"code", finding.PostgresUnreachable, "reason", human.OneLine(err.Error()))
+	resolved, err := p.Resolve(ctx)
+	if err != nil && groups&reportsOutages != 0 { // the command itself reports that PostgreSQL cannot be asked
 		return c, nil
-	case groups&reportsOutages != 0: // the command itself reports that PostgreSQL cannot be asked
-		return c, nil
-	default:
+	}
+	if err != nil {
 		return c, err
 	}
+	return c.adopt(ctx, resolved, groups)
+}
+
+// adopt returns c with the settings of the resolved pipeline p.
+func (c common) adopt(ctx context.Context, p workflow.Pipeline, groups group) (common, error) {
 	c.Config = p.Config
 	c.stored = p.Stored
 	if groups&checksSetup != 0 { // its work is permanent, so it refuses settings that contradict the stored ones
-		err = p.CheckSetup(ctx)
+		return c, p.CheckSetup(ctx)
 	}
-	return c, err
+	return c, nil
+}
+
+// resolveForNATS resolves p for a command that only talks to NATS, such as tail: that still takes stream and subject
+// from the stored set-up. It reports false if no database is given, if stream and subject both are, or, with a warning,
+// if the set-up cannot be read.
+func (a *app) resolveForNATS(ctx context.Context, c common, p workflow.Pipeline, quiet *reader) (workflow.Pipeline, bool) {
+	db := a.shared.read(quiet, groupPostgres)
+	hasDatabase := db.DatabaseGiven && db.Database != nil
+	allGiven := c.given.Stream != "" && c.given.Subject != ""
+	if !hasDatabase || allGiven {
+		return p, false
+	}
+	p.Database = db.Database
+	p.DatabaseURL = db.DatabaseURL
+	p.DatabaseGiven = true
+	p.BeforeConnect = db.BeforeConnect
+	p, err := p.Resolve(ctx)
+	if err != nil {
+		c.log.Warn("the stored set-up cannot be read: using the given settings and the defaults",
+			"code", finding.PostgresUnreachable, "reason", human.OneLine(err.Error()))
+		return p, false
+	}
+	return p, true
 }
 
 // reloaded returns c with what the command has just stored. After an error, printed commands merely keep their flags.

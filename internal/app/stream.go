@@ -90,46 +90,52 @@ func (a *app) checkPrefix(subject outbox.Template) {
 
 // printStream prints the result of stream create, which is also a step of relay setup. For an existing stream that
 // differs from the request, stream create prints no text: its error names the differences.
-func (a *app) printStream(c common, made workflow.Stream) (err error) {
-	created := made.Created
-	s := made.State
-	newest := made.Newest
-	diff := made.Differences
-	writer := "" // the origin of the stream's newest message, if a relay wrote it
-	if newest != nil && newest.FromRelay() {
-		writer = newest.Origin.String()
-	}
+func (a *app) printStream(c common, made workflow.Stream) error {
 	if c.json {
-		err = human.PrintJSON(a.stdout, createdStream{
-			Stream: s.Name, Subjects: s.Subjects, Created: created, Writer: writer,
-			Diff: append([]string{}, diff...), Warnings: append(finding.List{}, made.Warnings...),
+		return human.PrintJSON(a.stdout, createdStream{
+			Stream: made.State.Name, Subjects: made.State.Subjects, Created: made.Created, Writer: newestWriter(made),
+			Diff: append([]string{}, made.Differences...), Warnings: append(finding.List{}, made.Warnings...),
 		})
-	} else if len(diff) == 0 || c.setup {
-		what := "exists and fits"
-		if created {
-			what = "created"
-		} else if len(diff) > 0 {
-			what = "exists"
-		}
-		text := fmt.Sprintf("stream %s %s: %s\n", s.Name, what, describeStream(s))
-		for _, d := range diff {
-			text += "  left as it is: " + d + "\n"
-		}
-		for _, f := range made.Warnings {
-			text += "  warning: " + f.Text + "\n"
-			for line := range strings.Lines(f.Fix) {
-				text += "    " + strings.TrimSpace(line) + "\n"
-			}
-		}
-		if writer != "" && !newest.Of(c.Slot.Slot) {
-			text += fmt.Sprintf("  the relay of slot %s wrote its newest message; if yours is another, %s\n", writer, stream.OwnStream)
-		}
-		if created {
-			text += c.next("relay setup  # or relay repair, if there was such a stream before: it sends the events again")
-		}
-		err = a.print(text)
 	}
-	return err
+	if len(made.Differences) > 0 && !c.setup {
+		return nil
+	}
+	return a.print(streamText(c, made))
+}
+
+// newestWriter returns the origin of the stream's newest message if a relay wrote it, and otherwise "".
+func newestWriter(made workflow.Stream) string {
+	if made.Newest == nil || !made.Newest.FromRelay() {
+		return ""
+	}
+	return made.Newest.Origin.String()
+}
+
+// streamText describes the stream that was created or found, with its differences from the request and its warnings.
+func streamText(c common, made workflow.Stream) string {
+	what := "exists and fits"
+	if made.Created {
+		what = "created"
+	} else if len(made.Differences) > 0 {
+		what = "exists"
+	}
+	text := fmt.Sprintf("stream %s %s: %s\n", made.State.Name, what, describeStream(made.State))
+	for _, d := range made.Differences {
+		text += "  left as it is: " + d + "\n"
+	}
+	for _, f := range made.Warnings {
+		text += "  warning: " + f.Text + "\n"
+		for line := range strings.Lines(f.Fix) {
+			text += "    " + strings.TrimSpace(line) + "\n"
+		}
+	}
+	if writer := newestWriter(made); writer != "" && !made.Newest.Of(c.Slot.Slot) {
+		text += fmt.Sprintf("  the relay of slot %s wrote its newest message; if yours is another, %s\n", writer, stream.OwnStream)
+	}
+	if made.Created {
+		text += c.next("relay setup  # or relay repair, if there was such a stream before: it sends the events again")
+	}
+	return text
 }
 
 func describeStream(s stream.State) string {

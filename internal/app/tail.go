@@ -47,16 +47,24 @@ func (a *app) tailCommand() *cli.Command {
 				defer stop()
 				t.c = c
 				t.cfg.Stream = c.Stream
-				if width := human.StyleOf(a.stdout, a.reader.env).Width; width > 0 && !t.c.json { // programs get no heading
-					t.narrow = width < tailWidth
-					heading := tailRow{"DAY", "STORED AT", "SEQUENCE", "AGE", "SIZE", "POSITION", "EVENT", "SUBJECT"}
-					if _, err := io.WriteString(a.stdout, heading.line(t.narrow)); err != nil {
-						return err
-					}
+				if err := t.beginTable(human.StyleOf(a.stdout, a.reader.env).Width); err != nil {
+					return err
 				}
 				return t.run(ctx)
 			}
 		})
+}
+
+// beginTable chooses the columns for a terminal of this width, and writes their heading. Programs get neither: it does
+// nothing for JSON, or for a width of 0, which means that there is no terminal.
+func (t *tail) beginTable(width int) error {
+	if width <= 0 || t.c.json {
+		return nil
+	}
+	t.narrow = width < tailWidth
+	heading := tailRow{"DAY", "STORED AT", "SEQUENCE", "AGE", "SIZE", "POSITION", "EVENT", "SUBJECT"}
+	_, err := io.WriteString(t.out, heading.line(t.narrow))
+	return err
 }
 
 // readSince sets in cfg where tail begins, if --since is given: at a stream sequence for a bare number, and at an age
@@ -124,21 +132,7 @@ func (t *tail) show(m stream.Message) error {
 	t.cfg.From = m.Sequence + 1
 	t.cfg.Since = time.Time{}
 	t.cfg.Last = 0
-	if t.c.json {
-		e := tailEventOf(m, t.c.Slot.Slot)
-		if t.cfg.Bodies && utf8.Valid(m.Payload) {
-			e.Body = new(string(m.Payload))
-		} else if t.cfg.Bodies {
-			e.BodyBase64 = m.Payload
-		}
-		t.writeErr = json.NewEncoder(t.out).Encode(e)
-	} else {
-		text := tailRowOf(m, t.c.Slot.Slot).line(t.narrow)
-		if t.cfg.Bodies {
-			text += "  " + human.Printable(string(m.Payload)) + "\n"
-		}
-		_, t.writeErr = io.WriteString(t.out, text)
-	}
+	t.writeErr = t.write(m)
 	if t.writeErr != nil {
 		return t.writeErr
 	}
@@ -147,6 +141,25 @@ func (t *tail) show(m stream.Message) error {
 		return errTailEnough
 	}
 	return nil
+}
+
+// write prints a message as JSON or as a line for people, with its payload if that is asked for.
+func (t *tail) write(m stream.Message) error {
+	if t.c.json {
+		e := tailEventOf(m, t.c.Slot.Slot)
+		if t.cfg.Bodies && utf8.Valid(m.Payload) {
+			e.Body = new(string(m.Payload))
+		} else if t.cfg.Bodies {
+			e.BodyBase64 = m.Payload
+		}
+		return json.NewEncoder(t.out).Encode(e)
+	}
+	text := tailRowOf(m, t.c.Slot.Slot).line(t.narrow)
+	if t.cfg.Bodies {
+		text += "  " + human.Printable(string(m.Payload)) + "\n"
+	}
+	_, err := io.WriteString(t.out, text)
+	return err
 }
 
 // tailRow is one line for people.

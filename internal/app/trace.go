@@ -81,7 +81,7 @@ func (a *app) trace(
 ) error {
 	cfg.Progress = a.progress()
 	t, searchErr := findEvent(ctx, cfg, c.argument)
-	cfg.Progress("", 0, 0)
+	clearProgress(cfg.Progress)
 	if searchErr != nil && t.Table == nil && t.Message == nil {
 		return searchErr
 	}
@@ -89,10 +89,7 @@ func (a *app) trace(
 		searchErr = errors.Join(searchErr, t.findEffects(ctx, records))
 	}
 	if t.State == balance.Pending.String() {
-		// A lag limit of 0 keeps status from watching for seconds whether the slot moves.
-		status := checkup.StatusQuery{Config: c.Config, Relay: leader, Limits: checkup.Limits{Lag: new(time.Duration)}}
-		report, _, _ := status.Look(ctx) // the error is among the reasons
-		t.Findings = report.Reasons.From(finding.Fail)
+		t.Findings = whyPending(ctx, c, leader)
 	}
 	var err error
 	if c.json {
@@ -109,6 +106,14 @@ func (a *app) trace(
 		return &exitError{code: exitVerdict}
 	}
 	return nil
+}
+
+// whyPending runs relay status, and returns its failures.
+func whyPending(ctx context.Context, c common, leader checkup.Relay) finding.List {
+	// A lag limit of 0 keeps status from watching for seconds whether the slot moves.
+	status := checkup.StatusQuery{Config: c.Config, Relay: leader, Limits: checkup.Limits{Lag: new(time.Duration)}}
+	report, _, _ := status.Look(ctx) // the error is among the reasons
+	return report.Reasons.From(finding.Fail)
 }
 
 // findEvent looks for an event in the tables and the stream, and returns the answer of relay trace, which the status

@@ -20,15 +20,37 @@ import (
 func (t *traced) lines(c common) (l finding.List) {
 	level, name := t.headline()
 	l.Add(level, t.ID, "", "", "%s", name)
-	written := t.writtenText()
+	t.addTableLine(&l, c)
+	t.addStreamLine(&l, c)
+	if t.Rule != nil {
+		l.OK("rule", "%s: %s", *t.Rule, t.ruleReason)
+	}
+	label := "consumers" // only the first of their lines has it
+	for _, one := range t.Consumers {
+		text, fix := one.line()
+		l.Add(finding.OK, label, "", fix, "%s", text)
+		label = ""
+	}
+	for _, f := range t.Findings {
+		l.Add(f.Level, "because", f.Code, f.Fix, "%s", f.Text)
+	}
+	return l
+}
+
+// addTableLine appends the line that tells which table has the event's row, and when it was written.
+func (t *traced) addTableLine(l *finding.List, c common) {
 	switch {
 	case t.Table != nil:
-		l.OK("table", "in %s%s", *t.Table, written)
+		l.OK("table", "in %s%s", *t.Table, t.writtenText())
 	case t.read:
-		l.OK("table", "no row in %s%s", c.Slot.TableNames(), written)
+		l.OK("table", "no row in %s%s", c.Slot.TableNames(), t.writtenText())
 	default:
 		l.Unknown("table", "not known")
 	}
+}
+
+// addStreamLine appends the line that tells where the stream has the event, or why it does not.
+func (t *traced) addStreamLine(l *finding.List, c common) {
 	switch m := t.Message; {
 	case m != nil:
 		text := fmt.Sprintf("%s, sequence %d, subject %s", c.Stream, m.Sequence, m.Subject)
@@ -41,54 +63,54 @@ func (t *traced) lines(c common) (l finding.List) {
 	default:
 		l.Unknown("stream", "not known")
 	}
-	if t.Rule != nil {
-		l.OK("rule", "%s: %s", *t.Rule, t.ruleReason)
+}
+
+// line returns the consumer's line in a trace: its progress, or its dead letter with the command for a retry.
+func (c tracedConsumer) line() (text, fix string) {
+	d := c.Dead
+	if d == nil {
+		return c.Name + ": " + c.text(), ""
 	}
-	for i, one := range t.Consumers {
-		text := one.Name + ": " + one.text()
-		fix := ""
-		if d := one.Dead; d != nil {
-			text = fmt.Sprintf("%s: dead since %s, after %s: %s", one.Name, d.FailedAt.Format(time.RFC3339),
-				human.Plural(d.Attempts, "attempt", "attempts"), firstLine(d.Reason))
-			fix = one.Retry
-			if fix == "" { // Retry is left empty if one is asked for already
-				text += "; a retry is asked for"
-			}
-		}
-		label := ""
-		if i == 0 {
-			label = "consumers"
-		}
-		l.Add(finding.OK, label, "", fix, "%s", text)
+	text = fmt.Sprintf("%s: dead since %s, after %s: %s", c.Name, d.FailedAt.Format(time.RFC3339),
+		human.Plural(d.Attempts, "attempt", "attempts"), firstLine(d.Reason))
+	if c.Retry == "" { // Retry is left empty if one is asked for already
+		text += "; a retry is asked for"
 	}
-	for _, f := range t.Findings {
-		l.Add(f.Level, "because", f.Code, f.Fix, "%s", f.Text)
-	}
-	return l
+	return text, c.Retry
 }
 
 // headline returns the level and the name of the event's state, which is the name that verify gives it. But the state
 // unknown has three names: "unknown" for a row without evidence, "not found" if neither table nor stream has the event,
 // and "not known" if the search was incomplete.
 func (t *traced) headline() (level finding.Level, name string) {
-	level = finding.Fail
-	name = "not found"
-	incomplete := !t.read || t.Reason == nil // the tables were not read, or the search of the stream did not end
-	switch {
-	case t.State == balance.Stored.String():
-		level = finding.OK
-	case t.State == balance.Pending.String():
-		level = finding.Warn
-	case t.State == balance.Unknown.String() && incomplete:
-		level = finding.Unknown
-		name = "not known"
+	switch t.State {
+	case balance.Stored.String():
+		return finding.OK, kindName(t.State)
+	case balance.Pending.String():
+		return finding.Warn, kindName(t.State)
+	case balance.Unknown.String():
+		level = finding.Fail
+		name = "not found"
+		if !t.read || t.Reason == nil { // the tables were not read, or the search of the stream did not end
+			level = finding.Unknown
+			name = "not known"
+		}
+		if t.rowWithoutEvidence() {
+			name = kindName(t.State)
+		}
+		return level, name
 	}
+	return finding.Fail, kindName(t.State)
+}
+
+// kindName returns the name that the text of verify has for a state, or "not found" if it has none.
+func kindName(state string) string {
 	for _, line := range balanceLines {
-		if line.kind.String() == t.State && (line.kind != balance.Unknown || t.rowWithoutEvidence()) {
-			name = line.name
+		if line.kind.String() == state {
+			return line.name
 		}
 	}
-	return level, name
+	return "not found"
 }
 
 // writtenText returns the clause that tells when the event was written, "" if that is not known.

@@ -64,7 +64,7 @@ func (a *app) verify(ctx context.Context, c common, cfg balance.Config, check *e
 		check.options.Transaction = outcomes.of
 	}
 	report, err := c.pipeline().Verify(ctx, cfg)
-	cfg.Progress("", 0, 0)
+	clearProgress(cfg.Progress)
 	if err != nil {
 		return err
 	}
@@ -129,7 +129,6 @@ func (a *app) watched() bool {
 
 // progress returns a function that keeps one line on stderr up to date, and does nothing unless that is a terminal. The
 // line shows the text doing, and then how much is done: as a percentage, or as a count if the total (of) is 0.
-// A call with ("", 0, 0) removes the line.
 func (a *app) progress() func(doing string, done, of uint64) {
 	if !a.watched() {
 		return func(string, uint64, uint64) {}
@@ -142,6 +141,11 @@ func (a *app) progress() func(doing string, done, of uint64) {
 		}
 		_, _ = io.WriteString(a.stderr, "\r\x1b[K"+doing)
 	}
+}
+
+// clearProgress removes the line that progress keeps up to date.
+func clearProgress(progress func(doing string, done, of uint64)) {
+	progress("", 0, 0)
 }
 
 // balanceOf returns the answer of verify --json. Its keys are stable: those below, and the names of the kinds.
@@ -168,38 +172,15 @@ func balanceOf(r *balance.Report) map[string]any {
 // that no event has.
 func balanceText(p human.OutputStyle, c common, r *balance.Report, all bool) string {
 	var b strings.Builder
-	verdict := "BALANCED"
-	colour := human.Green
-	switch {
-	case r.Faulty():
-		verdict = "NOT BALANCED"
-		colour = human.Red
-	case r.Counts[balance.Pending] > 0:
-		verdict = "EVENTS ARE PENDING"
-		colour = human.Yellow
-	}
-	fmt.Fprintf(&b, "table %s and stream %s   %s\n", c.Slot.TableNames(), c.Stream, p.Paint(colour, verdict))
-	row := func(n uint64, name, text string) {
-		b.WriteString(balanceRow(p, n, name, text))
-	}
-	row(r.Rows, "in the table", "")
+	fmt.Fprintf(&b, "table %s and stream %s   %s\n", c.Slot.TableNames(), c.Stream, paintedVerdict(p, r))
+	b.WriteString(balanceRow(p, r.Rows, "in the table", ""))
 	for _, line := range balanceLines {
 		listsZero := all && line.kind <= balance.Unknown // never for Accepted and Presumed, the kinds after Unknown
-		if r.Count(line.kind) == 0 && !listsZero {
-			continue
+		if n := r.Count(line.kind); n > 0 {
+			b.WriteString(balanceRow(p, n, line.name, line.text+kindDetails(r, line.kind)))
+		} else if listsZero {
+			b.WriteString(balanceRow(p, 0, line.name, ""))
 		}
-		text := line.text
-		if line.kind == balance.Pending {
-			text += ", from " + human.Size(r.WaitingWAL) + " of WAL"
-		}
-		if examples := r.ExamplesOf(line.kind); len(examples) > 0 {
-			first := examples[0]
-			text += fmt.Sprintf("; for example %.100s: %.300s", first.ID, first.Reason)
-		}
-		if r.Count(line.kind) == 0 {
-			text = ""
-		}
-		row(r.Count(line.kind), line.name, text)
 	}
 	for _, interval := range r.MayBeLost {
 		text := fmt.Sprintf("events committed %s may be lost: there was no slot, and the table did not keep its rows", interval)
@@ -209,6 +190,28 @@ func balanceText(p human.OutputStyle, c common, r *balance.Report, all bool) str
 		fmt.Fprintf(&b, "  not known: %s\n", p.Fit(text, len("  not known: ")))
 	}
 	return b.String()
+}
+
+// paintedVerdict returns the verdict of a comparison in its colour.
+func paintedVerdict(p human.OutputStyle, r *balance.Report) string {
+	switch {
+	case r.Faulty():
+		return p.Paint(human.Red, "NOT BALANCED")
+	case r.Counts[balance.Pending] > 0:
+		return p.Paint(human.Yellow, "EVENTS ARE PENDING")
+	}
+	return p.Paint(human.Green, "BALANCED")
+}
+
+// kindDetails returns what follows the explanation of a kind: the WAL of pending events, and the first example.
+func kindDetails(r *balance.Report, kind balance.Kind) (text string) {
+	if kind == balance.Pending {
+		text = ", from " + human.Size(r.WaitingWAL) + " of WAL"
+	}
+	if examples := r.ExamplesOf(kind); len(examples) > 0 {
+		text += fmt.Sprintf("; for example %.100s: %.300s", examples[0].ID, examples[0].Reason)
+	}
+	return text
 }
 
 // balanceRow returns one line of a balance: a count, its name, and an explanation that wraps within its column.
