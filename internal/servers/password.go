@@ -95,17 +95,23 @@ func (p *passwords) get(ctx context.Context, l login) (string, error) {
 		cached = &password{}
 		p.cache[l] = cached
 	}
-	age := now.Sub(cached.issued) // beyond all limits if issued is zero: never fetched, or refused
-	if cached.running == nil && age >= renewAfter && now.Sub(cached.ran) >= rerunAfter {
+	if cached.renewalDue(now) {
 		cached.running = make(chan struct{})
 		go p.renew(context.WithoutCancel(ctx), l, cached) // others share the run, so it outlasts a caller that gives up
 	}
 	value := cached.value
+	valid := cached.age(now) < expireAfter
 	running := cached.running
 	p.mu.Unlock()
-	if age < expireAfter {
+	if valid {
 		return value, nil
 	}
+	return p.await(ctx, cached, running)
+}
+
+// await waits until running, which is nil if the command does not run, is closed. It returns the cached password, and
+// the error of the command's last run.
+func (p *passwords) await(ctx context.Context, cached *password, running <-chan struct{}) (string, error) {
 	if running != nil {
 		select {
 		case <-running:
@@ -116,6 +122,14 @@ func (p *passwords) get(ctx context.Context, l login) (string, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return cached.value, cached.err
+}
+
+// age is beyond all limits for a password that has never been fetched, or was refused.
+func (p *password) age(now time.Time) time.Duration { return now.Sub(p.issued) }
+
+// renewalDue reports whether the command must be started: the password is old, and no run is under way or just over.
+func (p *password) renewalDue(now time.Time) bool {
+	return p.running == nil && p.age(now) >= renewAfter && now.Sub(p.ran) >= rerunAfter
 }
 
 // renew runs the command, caches its result, and wakes the callers of get that wait for it. After a failure the old
@@ -139,11 +153,7 @@ func (p *passwords) renew(ctx context.Context, l login, cached *password) {
 func runPasswordCommand(ctx context.Context, command string, l login) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
-	args := strings.Fields(command) // plain words need no shell, and the image has none
-	// Only shell syntax, or a variable's assignment before the command, needs a shell.
-	if strings.ContainsAny(command, "|&;<>()$`\\\"'*?[#~\n") || strings.Contains(args[0], "=") {
-		args = []string{"sh", "-c", command}
-	}
+	args := commandLine(command)
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	cmd.Env = append(os.Environ(), "PGHOST="+l.host, "PGPORT="+strconv.Itoa(int(l.port)), "PGUSER="+l.user, "PGDATABASE="+l.database)
 	var stdout, stderr head // each keeps at most maxOutput bytes
@@ -156,6 +166,21 @@ func runPasswordCommand(ctx context.Context, command string, l login) (string, e
 		}
 		return "", err
 	}
+	return passwordIn(stdout)
+}
+
+// commandLine returns the program and the arguments for a command. The image has no shell, so only shell syntax, or a
+// variable's assignment before the command, makes it use one.
+func commandLine(command string) []string {
+	words := strings.Fields(command)
+	if strings.ContainsAny(command, "|&;<>()$`\\\"'*?[#~\n") || strings.Contains(words[0], "=") {
+		return []string{"sh", "-c", command}
+	}
+	return words
+}
+
+// passwordIn returns the one line that the command has printed, without its line end.
+func passwordIn(stdout head) (string, error) {
 	switch value := strings.TrimRight(string(stdout), "\r\n"); {
 	case value == "":
 		return "", errors.New("it printed nothing")

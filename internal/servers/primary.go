@@ -50,14 +50,17 @@ func roleOf(conn *pgx.Conn) role {
 // candidate is one host in the search for the primary.
 type candidate struct {
 	address
-	last bool // it was the primary at the last search
-	role role
-	conn *pgx.Conn
-	err  error
+	wasPrimary bool // it was the primary at the last search
+	role       role
+	conn       *pgx.Conn
+	err        error
 }
 
 // candidates are in the order of preference: the last primary, then as in the URL.
 type candidates []candidate
+
+// noHost stands for an index of candidates where no host qualifies.
+const noHost = -1
 
 // connectPrimary connects to the primary among several hosts. The driver would try one after the other, so that a
 // silent host uses up the caller's time, and would settle for a standby.
@@ -69,38 +72,47 @@ func (s Config) connectPrimary(ctx context.Context, all *pgx.ConnConfig) (*pgx.C
 	if hostSurvey != nil && hostSurvey.outOfTouch() {
 		hostSurvey.ask(ctx, s, all)
 	}
-	last, _ := lastPrimary.Load(where(all))
-	var hosts candidates
+	hosts := candidatesOf(all)
+	chosen := hosts.search(ctx, func(ctx context.Context, at address) (*pgx.Conn, error) {
+		return hostSurvey.dial(ctx, s, all, at)
+	})
+	if chosen == noHost {
+		hosts.hangUpExcept(ctx, noHost)
+		return nil, hosts.noPrimary()
+	}
+	preferred := hosts[0]
+	if passedOver := chosen != 0; passedOver && s.onlyFull(ctx, all, preferred) {
+		hosts.hangUpExcept(ctx, noHost)
+		return nil, preferred.err // it is still the primary, so no other host may take its place
+	}
+	hosts.hangUpExcept(ctx, chosen)
+	host := hosts[chosen]
+	if host.role == writable && !host.wasPrimary {
+		lastPrimary.Store(where(all), host.address)
+	}
+	return host.conn, nil
+}
+
+// candidatesOf returns the hosts of the database URL in its order, but with the last primary first.
+func candidatesOf(all *pgx.ConnConfig) (hosts candidates) {
+	primary, _ := lastPrimary.Load(where(all))
 	for _, at := range addresses(all) {
-		if at == last {
-			hosts = slices.Insert(hosts, 0, candidate{address: at, last: true})
+		if at == primary {
+			hosts = slices.Insert(hosts, 0, candidate{address: at, wasPrimary: true})
 		} else {
 			hosts = append(hosts, candidate{address: at})
 		}
 	}
-	chosen := hosts.search(ctx, func(ctx context.Context, at address) (*pgx.Conn, error) {
-		return hostSurvey.dial(ctx, s, all, at)
-	})
-	// The search has passed over the preferred host. If that is still the primary and merely full, its error stands.
-	full := chosen > 0 && s.onlyFull(ctx, all, hosts[0])
-	if full {
-		chosen = -1
-	}
+	return hosts
+}
+
+// hangUpExcept closes the connections that search has opened, but for that of the host at index keep.
+func (hosts candidates) hangUpExcept(ctx context.Context, keep int) {
 	for i, h := range hosts {
-		if i != chosen && h.conn != nil {
+		if i != keep && h.conn != nil {
 			HangUp(ctx, h.conn)
 		}
 	}
-	if full {
-		return nil, hosts[0].err
-	}
-	if chosen < 0 {
-		return nil, hosts.noPrimary()
-	}
-	if h := hosts[chosen]; h.role == writable && !h.last {
-		lastPrimary.Store(where(all), h.address)
-	}
-	return hosts[chosen].conn, nil
 }
 
 // onlyFull reports whether h is the last primary, still is writable, and has failed merely for lack of a free
@@ -108,7 +120,7 @@ func (s Config) connectPrimary(ctx context.Context, all *pgx.ConnConfig) (*pgx.C
 // limit of its own.
 func (s Config) onlyFull(ctx context.Context, all *pgx.ConnConfig, h candidate) bool {
 	_, superseded := s.survey(all).successor(h.address)
-	fullLastPrimary := h.last && NoFreeConnection(h.err)
+	fullLastPrimary := h.wasPrimary && NoFreeConnection(h.err)
 	if superseded || !fullLastPrimary {
 		return false
 	}
@@ -122,8 +134,8 @@ func (s Config) onlyFull(ctx context.Context, all *pgx.ConnConfig, h candidate) 
 	return roleOf(conn) == writable
 }
 
-// search dials until a host can be chosen, and returns its index, or -1. It leaves each result in the host's conn, err
-// and role, and the caller closes the connections. No dial outlasts it.
+// search dials until a host can be chosen, and returns its index, or noHost. It leaves each result in the host's conn,
+// err and role, and the caller closes the connections. No dial outlasts it.
 //
 // The first host gets a head start, and the others are dialled once it has given an unusable answer or that time is
 // over. While patience lasts, a host that has not answered yet (silent) keeps those after it from being chosen.
@@ -148,7 +160,8 @@ func (hosts candidates) search(ctx context.Context, dial func(context.Context, a
 	startRest := sync.OnceFunc(func() { start(hosts[1:]) })
 	headStartOver := time.After(min(headStart, patience))
 	patienceOver := time.After(patience)
-	for patient := true; hosts.first(silent) >= 0; startRest() {
+	patient := true
+	for hosts.has(silent) {
 		select {
 		case h := <-answered:
 			h.role = failed
@@ -159,11 +172,12 @@ func (hosts candidates) search(ctx context.Context, dial func(context.Context, a
 		case <-patienceOver:
 			patient = false
 		}
-		if i := hosts.choose(patient); i >= 0 {
+		if i := hosts.choose(patient); i != noHost {
 			return i
 		}
+		startRest()
 	}
-	return -1
+	return noHost
 }
 
 // patienceWithin returns how long a silent host is waited for. It leaves the caller half of its time.
@@ -174,40 +188,45 @@ func patienceWithin(ctx context.Context) time.Duration {
 	return precedence
 }
 
-// first returns the index of the first host with one of the roles, or -1.
+// first returns the index of the first host with one of the roles, or noHost.
 func (hosts candidates) first(roles ...role) int {
 	for i := range hosts { // no copy: a dial may be writing the other fields
 		if slices.Contains(roles, hosts[i].role) {
 			return i
 		}
 	}
-	return -1
+	return noHost
 }
 
-// choose returns the index of the host to use, or -1 if there is none so far. The hosts are in the order of preference,
-// so the last primary, if one is known, comes first.
+// has reports whether a host has one of the roles.
+func (hosts candidates) has(roles ...role) bool { return hosts.first(roles...) != noHost }
+
+// choose returns the index of the host to use, or noHost if there is none so far. The hosts are in the order of
+// preference, so the last primary, if one is known, comes first.
 //
 // The first writable host wins, but while patient is set, not before all earlier hosts have answered. Without a
 // writable host it falls back on a read-only one, and if all are standbys, on the first.
 func (hosts candidates) choose(patient bool) int {
-	if i := hosts.first(silent, writable); patient && i >= 0 && hosts[i].role == silent {
-		return -1
+	firstWritable := hosts.first(writable)
+	awaitsAnswer := hosts.first(silent, writable) != firstWritable // a silent host comes before any writable one
+	if patient && awaitsAnswer {
+		return noHost
 	}
-	if i := hosts.first(writable); i >= 0 {
-		return i
+	if firstWritable != noHost {
+		return firstWritable
 	}
 	// relay's role may be read-only by default on every host, so a read-only host can be the primary. But it can also
 	// be a retired one, so it is not chosen in place of a known primary that is away.
-	i := hosts.first(readOnly)
-	displacesLastPrimary := i > 0 && hosts[0].last
-	if i >= 0 && !displacesLastPrimary {
-		return i
+	if firstReadOnly := hosts.first(readOnly); firstReadOnly != noHost {
+		if displacesPrimary := firstReadOnly != 0 && hosts[0].wasPrimary; displacesPrimary {
+			return noHost
+		}
+		return firstReadOnly
 	}
-	onlyStandbys := hosts.first(silent, failed, readOnly) < 0
-	if onlyStandbys {
-		return 0 // the caller reports that as it does a single standby
+	if hosts.has(silent, failed) {
+		return noHost
 	}
-	return -1
+	return 0 // all are standbys, which the caller reports as it does a single standby
 }
 
 // noPrimary returns the error of a search without a result, which names the answer of each host. It wraps one host's
@@ -225,7 +244,7 @@ func (hosts candidates) noPrimary() error {
 		default:
 			explained := slot.Explain(h.err)
 			answers[i] = h.String() + ": " + explained.Error()
-			takesPrecedence := !hosts[0].last && slot.Permanent(h.err)
+			takesPrecedence := !hosts[0].wasPrimary && slot.Permanent(h.err)
 			if e.Err == nil || takesPrecedence {
 				e.Err = h.err
 				e.Fix = explained.Fix

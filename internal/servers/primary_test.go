@@ -26,8 +26,8 @@ func TestChoose(t *testing.T) {
 		"standby first":        {candidates{{role: standby}, {role: writable}, {role: silent}}, 1, 1},
 		"silent first":         {candidates{{role: silent}, {role: writable}}, none, 1},
 		"two primaries":        {candidates{{role: failed}, {role: writable}, {role: writable}}, 1, 1},
-		"cut over":             {candidates{{role: readOnly, last: true}, {role: writable}}, 1, 1},
-		"retired primary":      {candidates{{role: failed, last: true}, {role: readOnly}}, none, none},
+		"cut over":             {candidates{{role: readOnly, wasPrimary: true}, {role: writable}}, 1, 1},
+		"retired primary":      {candidates{{role: failed, wasPrimary: true}, {role: readOnly}}, none, none},
 		"read-only role":       {candidates{{role: standby}, {role: readOnly}, {role: silent}}, none, 1},
 		"before the promotion": {candidates{{role: failed}, {role: standby}}, none, none},
 		"slow primary":         {candidates{{role: standby}, {role: silent}}, none, none},
@@ -50,7 +50,7 @@ func TestNoPrimary(t *testing.T) {
 	if err := hosts.noPrimary(); !strings.HasSuffix(err.Error(), want) || !slot.IsRefused(err) {
 		t.Errorf("got %v, want a refusal with %q", err, want)
 	}
-	if hosts[0].last = true; slot.IsRefused(hosts.noPrimary()) {
+	if hosts[0].wasPrimary = true; slot.IsRefused(hosts.noPrimary()) {
 		t.Error("another host's refusal is taken for the primary's")
 	}
 }

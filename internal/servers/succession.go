@@ -41,6 +41,9 @@ func factsOf(h Host, cfg slot.Config, from, to time.Time) hostFacts {
 	return s
 }
 
+// ofPrimary reports whether there are any facts: they are zero for a standby, and for a host that has never answered.
+func (s hostFacts) ofPrimary() bool { return !s.to.IsZero() }
+
 // sameServer tells two addresses of one server from two servers.
 func (s hostFacts) sameServer(other hostFacts) bool {
 	return s.system == other.system && s.timeline == other.timeline && s.started.Equal(other.started)
@@ -72,24 +75,27 @@ func formerPrimary(successor address) error {
 	}
 }
 
-// judgeWritableHosts warns of each pair of hosts that are writable at once. If delivery has moved from one to the
-// other, the warning names the former primary last.
+// judgeWritableHosts warns of each pair of hosts that are writable at once.
 func judgeWritableHosts(hosts []*surveyed) (l finding.List) {
-	for i, first := range hosts {
+	for i, a := range hosts {
 		for _, b := range hosts[i+1:] {
-			a := first
-			if !a.writable() || !b.writable() || !a.seen.writableBeside(b.seen) {
-				continue
+			if a.writable() && b.writable() && a.seen.writableBeside(b.seen) {
+				l.Add(finding.Warn, "hosts", finding.SecondPrimary, RetireFix, "%s", describeWritable(a, b))
 			}
-			if b.seen.supersedes(a.seen) {
-				a, b = b, a
-			}
-			effect := "relay delivers the events of only one"
-			if a.seen.supersedes(b.seen) {
-				effect = b.String() + " is a former primary, whose events relay does not deliver"
-			}
-			l.Add(finding.Warn, "hosts", finding.SecondPrimary, RetireFix, "%s and %s are both writable: %s", a, b, effect)
 		}
 	}
 	return l
+}
+
+// describeWritable says what it means that two hosts are writable. If delivery has moved from one to the other, it
+// names the former primary last.
+func describeWritable(a, b *surveyed) string {
+	const moved = "%s and %s are both writable: %[2]s is a former primary, whose events relay does not deliver"
+	switch {
+	case b.seen.supersedes(a.seen):
+		return fmt.Sprintf(moved, b, a)
+	case a.seen.supersedes(b.seen):
+		return fmt.Sprintf(moved, a, b)
+	}
+	return fmt.Sprintf("%s and %s are both writable: relay delivers the events of only one", a, b)
 }

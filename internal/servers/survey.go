@@ -40,7 +40,7 @@ type surveyed struct {
 	due    time.Time // when it may be asked again
 }
 
-func (h *surveyed) writable() bool { return !h.failed && !h.seen.to.IsZero() && !h.seen.readOnly }
+func (h *surveyed) writable() bool { return !h.failed && h.seen.ofPrimary() && !h.seen.readOnly }
 
 // survey returns the process's survey of these hosts and this slot, which it creates at the first call. It returns nil
 // if there is nothing to compare: only one host, or no slot, as in a consumer's database.
@@ -114,22 +114,25 @@ func (v *survey) ask(ctx context.Context, s Config, all *pgx.ConnConfig) {
 		return
 	}
 	began := time.Now()
-	patience := patienceWithin(ctx)
-	ctx, cancel := context.WithTimeout(ctx, patience+patience/2) // a host that has let us in is worth a little more
+	loginLimit := patienceWithin(ctx)
+	inspectionLimit := loginLimit + loginLimit/2 // a host that has let us in is worth a little more
+	ctx, cancel := context.WithTimeout(ctx, inspectionLimit)
 	defer cancel()
-	login, cancelLogin := context.WithTimeout(ctx, patience)
+	login, cancelLogin := context.WithTimeout(ctx, loginLimit)
 	defer cancelLogin()
-	due := v.dueAt(began)
-	answers := s.inspectHosts(ctx, login, all, due)
-	for i, h := range answers {
-		v.note(due[i], h, s.Slot, began)
+
+	asked := v.dueAt(began)
+	anyResponded := false
+	for i, answer := range s.inspectHosts(ctx, login, all, asked) {
+		v.note(asked[i], answer, s.Slot, began)
+		anyResponded = anyResponded || !answer.unreached
 	}
 	if at, found := v.preferred(); found { // so connectPrimary does not wait for a silent host again
 		lastPrimary.LoadOrStore(where(all), at)
 	}
 	// This comes last: until the contact is noted, other connections call ask, too, and so wait for all answers.
-	if slices.ContainsFunc(answers, func(h Host) bool { return !h.unreached }) {
-		v.heard()
+	if anyResponded {
+		v.noteContact()
 	}
 }
 
@@ -153,20 +156,32 @@ func (v *survey) note(at address, answer Host, cfg slot.Config, began time.Time)
 	h := v.host(at)
 	now := time.Now()
 	h.failed = answer.Err != nil
-	h.due = now.Add(surveyEvery)
-	switch {
-	case answer.unreached, NoFreeConnection(answer.Err), replication.ServerStopping(answer.Err):
-		h.due = now.Add(redialAfter)
-	case h.failed:
-	case answer.State.InRecovery:
-		h.seen = hostFacts{}
-	default:
-		seen := factsOf(answer, cfg, began, now)
-		if seen.sameServer(h.seen) && seen.readOnly == h.seen.readOnly {
-			seen.from = h.seen.from // it has been this primary since the earlier answer
-		}
-		h.seen = seen
+	h.due = now.Add(pauseAfter(answer))
+	if h.failed {
+		return
 	}
+	if answer.State.InRecovery {
+		h.seen = hostFacts{}
+		return
+	}
+	h.seenAsPrimary(factsOf(answer, cfg, began, now))
+}
+
+// pauseAfter returns how long a host is left alone after an answer.
+func pauseAfter(answer Host) time.Duration {
+	if answer.unreached || NoFreeConnection(answer.Err) || replication.ServerStopping(answer.Err) {
+		return redialAfter
+	}
+	return surveyEvery
+}
+
+// seenAsPrimary replaces the host's facts. If they show the same primary as before, the time through which it was seen
+// still begins at the earlier answer.
+func (h *surveyed) seenAsPrimary(facts hostFacts) {
+	if facts.sameServer(h.seen) && facts.readOnly == h.seen.readOnly {
+		facts.from = h.seen.from
+	}
+	h.seen = facts
 }
 
 // host returns the entry of an address, or a throwaway one if BeforeConnect has changed the address. The caller holds
@@ -185,20 +200,20 @@ func (v *survey) preferred() (at address, found bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for _, h := range v.hosts {
-		switch {
-		case !h.writable():
-		case h.seen.active:
+		if h.writable() && h.seen.active {
 			return h.address, true
-		case !found:
-			at = h.address
-			found = true
 		}
 	}
-	return at, found
+	for _, h := range v.hosts {
+		if h.writable() {
+			return h.address, true
+		}
+	}
+	return address{}, false
 }
 
-// heard notes that a server has responded, if only to say that it is full or starting.
-func (v *survey) heard() {
+// noteContact notes that a server has responded, if only to say that it is full or starting.
+func (v *survey) noteContact() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.contact = time.Now()
@@ -221,25 +236,25 @@ func (v *survey) successor(of address) (at address, found bool) {
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	own := v.host(of).seen // zero unless the host was a primary at its last answer
+	own := v.host(of).seen
+	nothingToCompare := !own.ofPrimary()
 	for _, h := range v.hosts {
-		otherPrimary := h.address != of && !h.seen.to.IsZero()
-		if otherPrimary && (own.to.IsZero() || h.seen.supersedes(own)) {
+		otherPrimary := h.address != of && h.seen.ofPrimary()
+		if otherPrimary && (nothingToCompare || h.seen.supersedes(own)) {
 			return h.address, true
 		}
 	}
 	return at, false
 }
 
-// dial connects to one host, and refuses it if it is a former primary, which another host has superseded. It refuses
-// only after a fresh inspection, because the host may have been rewound and promoted since the last one. A nil survey
-// refuses no host.
+// dial connects to one host, and notes in the survey what it learns. It refuses a former primary, which another host
+// has superseded. A nil survey refuses no host.
 func (v *survey) dial(ctx context.Context, s Config, all *pgx.ConnConfig, at address) (*pgx.Conn, error) {
 	conn, err := s.dial(ctx, narrow(all, at))
 	if v == nil || unreached(err) {
 		return conn, err
 	}
-	v.heard()
+	v.noteContact()
 	if err != nil {
 		return nil, err
 	}
@@ -247,19 +262,26 @@ func (v *survey) dial(ctx context.Context, s Config, all *pgx.ConnConfig, at add
 		v.note(at, Host{State: slot.State{InRecovery: true}}, s.Slot, time.Now())
 		return conn, nil
 	}
-	if _, suspect := v.successor(at); !suspect {
-		return conn, nil
-	}
-	state, err := slot.Inspect(ctx, conn, s.Slot)
-	if err == nil {
-		v.note(at, Host{Writable: roleOf(conn) == writable, State: state}, s.Slot, time.Now())
-		if successor, found := v.successor(at); found {
-			err = formerPrimary(successor)
-		}
-	}
-	if err != nil {
+	if err := v.checkSuperseded(ctx, conn, s.Slot, at); err != nil {
 		HangUp(ctx, conn)
 		return nil, err
 	}
 	return conn, nil
+}
+
+// checkSuperseded returns an error if the host of conn is a former primary. If the survey suggests that, it inspects
+// the host again first, because the host may have been rewound and promoted since its last answer.
+func (v *survey) checkSuperseded(ctx context.Context, conn *pgx.Conn, cfg slot.Config, at address) error {
+	if _, suspect := v.successor(at); !suspect {
+		return nil
+	}
+	state, err := slot.Inspect(ctx, conn, cfg)
+	if err != nil {
+		return err
+	}
+	v.note(at, Host{Writable: roleOf(conn) == writable, State: state}, cfg, time.Now())
+	if successor, found := v.successor(at); found {
+		return formerPrimary(successor)
+	}
+	return nil
 }
