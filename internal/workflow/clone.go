@@ -49,36 +49,44 @@ func (p Pipeline) checkClone(ctx context.Context, last history.LeaderServer, cat
 	return l.Err(), nil
 }
 
-// lastDelivery returns the commit time of the stream's newest event, if a relay of this slot's name and system
-// identifier has delivered it, and else zero. In a shared stream it looks under relay's subjects. If an unshared stream
-// no longer has its newest message, it returns when that message was stored. Its error is worded for checkClone.
+// lastDelivery is readLastDelivery on a new connection, with an error that is worded for checkClone.
 func (p Pipeline) lastDelivery(ctx context.Context, system string) (at time.Time, err error) {
 	ctx, cancel := context.WithTimeout(ctx, servers.QuestionTimeout)
 	defer cancel()
 	err = p.WithNATS(ctx, func(ctx context.Context, nc *nats.Conn) error {
-		s, err := stream.Inspect(ctx, nc, p.NATS.JSDomain, p.Stream)
-		if err != nil {
-			return err
-		}
-		reader := stream.Reader{Conn: nc, Domain: p.NATS.JSDomain, Stream: s, Subjects: ">"}
-		shared := s.Shared(p.Subject.String())
-		if shared && !s.SubjectTransform {
-			reader.Subjects, _ = stream.Pattern(p.Subject.String()) // "" only for a template that no relay runs with
-		}
-		switch m, err := reader.Last(ctx); {
-		case err != nil && !errors.Is(err, stream.ErrNoMessage):
-			return err
-		case !shared && m.Sequence < s.LastSeq: // a work queue keeps only the time of its last message
-			at = s.LastTime
-		case m.Of(p.Slot.Slot) && m.Origin.System == system && !m.Repaired:
-			at = m.CommittedAt
-		}
-		return nil
+		at, err = p.readLastDelivery(ctx, nc, system)
+		return err
 	})
 	if err == nil || errors.Is(err, stream.ErrStreamMissing) { // the pump reports a missing stream
 		return at, nil
 	}
 	return at, fmt.Errorf("the database has another address, and NATS must show that it is no clone: %w", err)
+}
+
+// readLastDelivery returns the commit time of the stream's newest event, if a relay of this slot's name and system
+// identifier has delivered it, and else zero. In a shared stream it looks under relay's subjects. If an unshared stream
+// no longer has its newest message, it returns when that message was stored.
+func (p Pipeline) readLastDelivery(ctx context.Context, nc *nats.Conn, system string) (time.Time, error) {
+	s, err := stream.Inspect(ctx, nc, p.NATS.JSDomain, p.Stream)
+	if err != nil {
+		return time.Time{}, err
+	}
+	reader := stream.Reader{Conn: nc, Domain: p.NATS.JSDomain, Stream: s, Subjects: ">"}
+	shared := s.Shared(p.Subject.String())
+	if shared && !s.SubjectTransform {
+		reader.Subjects, _ = stream.Pattern(p.Subject.String()) // "" only for a template that no relay runs with
+	}
+	m, err := reader.Last(ctx)
+	if err != nil && !errors.Is(err, stream.ErrNoMessage) {
+		return time.Time{}, err
+	}
+	if newestIsGone := !shared && m.Sequence < s.LastSeq; newestIsGone { // as in a work queue
+		return s.LastTime, nil
+	}
+	if m.Of(p.Slot.Slot) && m.Origin.System == system && !m.Repaired {
+		return m.CommittedAt, nil
+	}
+	return time.Time{}, nil
 }
 
 // noteTakeOver stores the server's start time after an operator has repaired the stream with --take-over, so that

@@ -33,9 +33,9 @@ type follower struct {
 	options  setup.Leader            // to record if this relay leads
 
 	mu sync.Mutex // guards the following fields, because inspections can overlap
-	// known is the set-up that was last read or saved. It stays if the state is erased or its privileges are revoked,
-	// so that the relay does not fall back on defaults.
-	known setup.Stored
+	// lastStored is the set-up that was last read or saved. It stays if the state is erased or its privileges are
+	// revoked, so that the relay does not fall back on defaults.
+	lastStored setup.Stored
 	// joined has the tables that the slot serves, but that the stored set-up does not name yet. It is emptied once they
 	// are stored.
 	joined []outbox.Table
@@ -52,9 +52,8 @@ type follower struct {
 }
 
 // inspected is for pump.Config.Inspected, and so follows each inspection of the catalog. It rereads the stored set-up,
-// and stops the relay if its own set-up is outdated, in conflict with the stored one or only a guess, or if the server
-// is a clone. Otherwise a leader saves a set-up that is not completely stored yet. And any relay that sees that the
-// slot has just been taken stores the start time of a restarted server.
+// and stops the relay if reasonToStop finds a reason. Otherwise a leader saves a set-up that is not completely stored
+// yet. And any relay that sees that the slot has just been taken stores the start time of a restarted server.
 func (f *follower) inspected(ctx context.Context, conn *pgx.Conn, catalog slot.State) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -67,19 +66,13 @@ func (f *follower) inspected(ctx context.Context, conn *pgx.Conn, catalog slot.S
 	}
 	f.server = f.leaderServerOf(catalog)
 	f.failover = catalog.Slot != nil && catalog.Slot.Failover != nil && *catalog.Slot.Failover
-	unfit := f.judge(catalog)
-	if unfit == nil && f.wouldUseGuess(ctx, catalog) {
-		unfit = errSetupLost
+	reason, err := f.reasonToStop(ctx, catalog)
+	if err != nil {
+		return err
 	}
-	if unfit == nil {
-		last := f.start.lastLeaderServer(f.known.LastLeaderServer, f.server)
-		if unfit, err = f.checkClone(ctx, last, catalog); err != nil {
-			return err
-		}
-	}
-	if unfit != nil {
-		f.stop(unfit)
-		return unfit
+	if reason != nil {
+		f.stop(reason)
+		return reason
 	}
 	unsaved := f.saveErr != nil || !stored.Complete
 	if s := f.status(); s.Leading() && unsaved {
@@ -89,8 +82,21 @@ func (f *follower) inspected(ctx context.Context, conn *pgx.Conn, catalog slot.S
 	return nil
 }
 
+// reasonToStop returns why the relay must not go on, or nil: its set-up is outdated, in conflict with the stored one or
+// only a guess, or the server is a clone. err means that NATS could not be asked about the last.
+func (f *follower) reasonToStop(ctx context.Context, catalog slot.State) (reason, err error) {
+	if reason := f.checkOwnSetup(catalog); reason != nil {
+		return reason, nil
+	}
+	if f.wouldUseGuess(ctx, catalog) {
+		return errSetupLost, nil
+	}
+	lastLedOn := f.start.lastLeaderServer(f.lastStored.LastLeaderServer, f.server)
+	return f.checkClone(ctx, lastLedOn, catalog)
+}
+
 // reload reads the stored set-up, and returns it; zero if there is none, or if it is unreadable, which f.unreadable
-// then tells. A set-up that is found replaces f.known, and empties f.joined if it names all of those tables.
+// then tells. A set-up that is found replaces f.lastStored, and empties f.joined if it names all of those tables.
 func (f *follower) reload(ctx context.Context, conn *pgx.Conn, catalog slot.State) (setup.Stored, error) {
 	load := setup.Load
 	if catalog.KeepsLedger() { // the inspection has checked the privileges already
@@ -104,7 +110,7 @@ func (f *follower) reload(ctx context.Context, conn *pgx.Conn, catalog slot.Stat
 	if !stored.Found() {
 		return stored, nil
 	}
-	f.known = stored
+	f.lastStored = stored
 	// f.joined has the tables that the slot has begun to serve, until the stored set-up names them. A standby that kept
 	// them longer would bring back one that the operator removes later. With adds only missing tables.
 	joinedAreStored := slices.Equal(stored.With(f.joined).Tables, stored.Tables)
@@ -146,7 +152,7 @@ func (f *follower) wouldUseGuess(ctx context.Context, catalog slot.State) bool {
 	if f.lossJudged {
 		return false
 	}
-	verdict := judgeLoss(catalog, f.Slot, f.known, f.unreadable)
+	verdict := judgeLoss(catalog, f.Slot, f.lastStored, f.unreadable)
 	if verdict == askStream {
 		verdict = f.askStream(ctx)
 		f.lossJudged = verdict == notLost // or else a standby would ask NATS at each inspection
@@ -154,38 +160,46 @@ func (f *follower) wouldUseGuess(ctx context.Context, catalog slot.State) bool {
 	return verdict == lost
 }
 
-// judge returns the reason why the relay must not go on as it is, or nil. That is errSetupChanged, on which Run
-// restarts the relay, if the stored set-up has changed, or if the slot serves further tables; judge adds these to
-// f.joined, from which the next relay gets them. It is a conflict if the given settings name another stream or id
-// column, without --change-setup.
-func (f *follower) judge(catalog slot.State) error {
-	next, err := f.next()
+// checkOwnSetup compares the set-up of the running relay with the one that a relay would get now. It returns
+// errSetupChanged, on which Run restarts the relay, if they differ or if the slot serves further tables. Otherwise it
+// returns a conflict of the given settings, or nil.
+func (f *follower) checkOwnSetup(catalog slot.State) error {
+	updated, err := f.updated()
 	if err != nil {
 		return err
 	}
-	if setup.Diff(f.effective(), next.effective()) != nil {
+	if outdated := setup.Diff(f.effective(), updated.effective()) != nil; outdated {
 		return errSetupChanged
 	}
-	unsafe := f.known.Changes(f.Given).Unsafe()
-	if len(unsafe) == 0 {
-		unsafe = next.otherStream(catalog) // without a complete set-up, the slot's record names the stream
-	}
-	if len(unsafe) > 0 && !f.ChangeSetup {
-		return conflict("check the settings and the database URL; if the change is intended:\nrelay run --change-setup",
-			"slot %q has another set-up: events would be lost or duplicated with %s", f.Slot.Slot, unsafe)
+	if err := f.checkGiven(updated, catalog); err != nil {
+		return err
 	}
 	if tables := f.unlisted(catalog); tables != nil {
-		f.joined = append(f.joined, tables...)
+		f.joined = append(f.joined, tables...) // the next relay gets them from there
 		return errSetupChanged
 	}
 	return nil
+}
+
+// checkGiven returns a conflict if the given settings name another stream or id column than the slot's set-up, unless
+// --change-setup allows that.
+func (f *follower) checkGiven(updated Pipeline, catalog slot.State) error {
+	unsafe := f.lastStored.Changes(f.Given).Unsafe()
+	if len(unsafe) == 0 {
+		unsafe = updated.otherStream(catalog) // without a complete set-up, the slot's record names the stream
+	}
+	if len(unsafe) == 0 || f.ChangeSetup {
+		return nil
+	}
+	return conflict("check the settings and the database URL; if the change is intended:\nrelay run --change-setup",
+		"slot %q has another set-up: events would be lost or duplicated with %s", f.Slot.Slot, unsafe)
 }
 
 // unlisted returns the tables that the slot serves, and that neither the running relay nor f.joined has yet. Their rows
 // can arrive before the stored set-up names them. A relay that was given its tables does not adopt others, and gets
 // nil.
 func (f *follower) unlisted(catalog slot.State) (tables []outbox.Table) {
-	tablesAreStoredOnes := f.Given.Tables == nil && f.known.Found()
+	tablesAreStoredOnes := f.Given.Tables == nil && f.lastStored.Found()
 	if !tablesAreStoredOnes {
 		return nil
 	}
@@ -202,9 +216,9 @@ func (f *follower) unlisted(catalog slot.State) (tables []outbox.Table) {
 	return tables
 }
 
-// next returns the pipeline with all that is known by now.
-func (f *follower) next() (Pipeline, error) {
-	stored := f.known
+// updated returns the pipeline with all that is known by now.
+func (f *follower) updated() (Pipeline, error) {
+	stored := f.lastStored
 	if f.joined != nil {
 		stored.Setup = stored.With(f.joined)
 	}
@@ -215,7 +229,7 @@ func (f *follower) next() (Pipeline, error) {
 func (f *follower) wantsFailover() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return human.ValueOr(f.Given.Over(f.known.Setup).Failover, false)
+	return human.ValueOr(f.Given.Over(f.lastStored.Setup).Failover, false)
 }
 
 // leading is for pump.Config.Leading. The relay has just taken the slot, so its settings become the stored set-up,
@@ -235,8 +249,8 @@ func (f *follower) leading(ctx context.Context) (timeline string) {
 	return f.server.Timeline
 }
 
-// save stores the leader's settings, tables, options and server as the slot's set-up, which then becomes f.known. A
-// failure does not stop delivery: it stays in f.saveErr, and a later inspection tries again. The caller holds f.mu.
+// save stores the leader's settings, tables, options and server as the slot's set-up, which then becomes f.lastStored.
+// A failure does not stop delivery: it stays in f.saveErr, and a later inspection tries again. The caller holds f.mu.
 func (f *follower) save(ctx context.Context) {
 	var saved setup.Stored
 	err := f.store(ctx, func(s *setup.Stored) {
@@ -254,7 +268,7 @@ func (f *follower) save(ctx context.Context) {
 	f.lossJudged = true
 	switch {
 	case err == nil:
-		f.known = saved
+		f.lastStored = saved
 		f.joined = nil
 	case errors.Is(err, state.ErrUnavailable) && !errors.Is(f.saveErr, state.ErrUnavailable): // warn only once
 		f.warnUnstored(err)

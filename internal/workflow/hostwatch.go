@@ -37,7 +37,8 @@ func (w hostWatch) start(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var owner sync.WaitGroup
 	owner.Go(func() {
-		for logged := finding.List(nil); ; {
+		var previous finding.List // of the last survey
+		for {
 			select {
 			case <-ctx.Done():
 				return
@@ -46,11 +47,11 @@ func (w hostWatch) start(ctx context.Context) (stop func()) {
 			servers.Survey(ctx, w.Config)
 			found := w.findings()
 			for _, f := range found {
-				if !slices.Contains(logged, f) {
+				if !slices.Contains(previous, f) {
 					w.Log.Warn("PostgreSQL has two primaries", "code", f.Code, "reason", f.Text, "fix", f.Fix)
 				}
 			}
-			logged = found
+			previous = found
 		}
 	})
 	return func() {

@@ -44,13 +44,13 @@ func (p Pipeline) isNewDatabase(ctx context.Context, conn *pgx.Conn, catalog slo
 			return false, err
 		}
 	}
-	unwritten := false
 	for _, table := range catalog.Tables {
+		var unwritten bool
 		if err := conn.QueryRow(ctx, unwrittenSQL, pgx.QueryExecModeExec, table.OID).Scan(&unwritten); err != nil || !unwritten {
 			return false, err
 		}
 	}
-	return unwritten, nil
+	return len(catalog.Tables) > 0, nil // without any table there is no evidence
 }
 
 // otherSlots returns the other slots of this database that use the publication.
@@ -91,27 +91,16 @@ func (p Pipeline) warnRepeatedIDs(ctx context.Context, newest *stream.Message) {
 	if err != nil {
 		return
 	}
-	var issued *int64 // the last value of the id's sequence
-	// A sequence that stands exactly at the stream's id is the normal state. It has begun again only if the database
-	// has no trace of the set-up that sent this id: no publication, and nothing stored.
-	forgotten := false
-	err = p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		catalog, err := slot.Inspect(ctx, conn, p.Slot)
-		if err != nil || len(catalog.Tables) != 1 { // several tables need UUIDs
-			return err
-		}
-		forgotten = catalog.Publication == nil && !p.Stored.Found()
-		return conn.QueryRow(ctx, `SELECT max(coalesce(pg_sequence_last_value(name::regclass), 0))
-			FROM pg_get_serial_sequence($1, $2) AS name WHERE has_sequence_privilege(name, 'SELECT, USAGE')`,
-			pgx.QueryExecModeExec, catalog.Tables[0].Name.SQL(), p.Slot.Layout.Column(outbox.ColumnID)).Scan(&issued)
-	})
+	issued, forgotten, err := p.readIDSequence(ctx)
 	if err != nil {
 		p.Log.Debug("the id's sequence could not be checked", "err", err)
 		return
 	}
-	if issued == nil { // there are several tables, or no sequence that the role can read
+	if issued == nil {
 		return
 	}
+	// A sequence that stands exactly at the stream's id is the normal state, unless the database has forgotten the
+	// set-up that sent this id.
 	begunAgain := *issued < newestID || *issued == newestID && forgotten
 	if !begunAgain {
 		return
@@ -122,4 +111,21 @@ func (p Pipeline) warnRepeatedIDs(ctx context.Context, newest *stream.Message) {
 	}
 	p.Log.Warn("serial ids may have begun again: new events would be taken for the stream's old ones", "code", finding.IDNotUUID,
 		"reason", fmt.Sprintf("the sequence is at %d, and stream %s already has an event with id %d", *issued, p.Stream, newestID), "fix", fix)
+}
+
+// readIDSequence returns the last value of the id column's sequence; nil unless there is one table, with a sequence
+// that the role can read. forgotten means that the database has no trace of a set-up: no publication, and nothing
+// stored.
+func (p Pipeline) readIDSequence(ctx context.Context) (issued *int64, forgotten bool, err error) {
+	err = p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		catalog, err := slot.Inspect(ctx, conn, p.Slot)
+		if err != nil || len(catalog.Tables) != 1 { // several tables need UUIDs
+			return err
+		}
+		forgotten = catalog.Publication == nil && !p.Stored.Found()
+		return conn.QueryRow(ctx, `SELECT max(coalesce(pg_sequence_last_value(name::regclass), 0))
+			FROM pg_get_serial_sequence($1, $2) AS name WHERE has_sequence_privilege(name, 'SELECT, USAGE')`,
+			pgx.QueryExecModeExec, catalog.Tables[0].Name.SQL(), p.Slot.Layout.Column(outbox.ColumnID)).Scan(&issued)
+	})
+	return issued, forgotten, err
 }

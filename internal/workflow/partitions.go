@@ -15,33 +15,41 @@ import (
 	"github.com/relay/relay/outbox"
 )
 
-// addPartitions is the step of CreateTable that adds the partitions of the coming days, and returns their names. A
-// table that is not partitioned by created_at is an error if byDay, the user's request for partitions, is set, and is
-// else left alone. comment marks the new partitions as a repeated job's, so they get it only if the table had some
-// before.
-func (p Pipeline) addPartitions(ctx context.Context, conn *pgx.Conn, table outbox.Table, byDay bool, comment string) (added []string, err error) {
+// addPartitions is the step of CreateTable that adds the partitions of the coming days, and returns their names. It
+// leaves a table alone that is not partitioned by created_at, which is an error if the user has requested partitions.
+// jobMark is the comment that marks new partitions as those of a repeated job.
+func (p Pipeline) addPartitions(ctx context.Context, conn *pgx.Conn, table outbox.Table, requested bool, jobMark string) ([]string, error) {
 	t, err := partition.Inspect(ctx, conn, table, "")
 	doing := fmt.Sprintf("cannot make the partitions of table %s on %s", table, p.Where())
-	switch plain := errors.Is(err, partition.ErrNotByTime); {
-	case plain && byDay:
-		return nil, &finding.Error{
-			Err: fmt.Errorf("table %s exists on %s and is not partitioned by created_at", table, p.Where()),
-			Fix: "convert it as docs/retention.md describes, choose another name with --table, or leave --partition-by out",
+	if errors.Is(err, partition.ErrNotByTime) {
+		if requested {
+			return nil, p.notPartitionedError(table)
 		}
-	case plain:
 		return nil, nil
-	case err != nil:
+	}
+	if err != nil {
 		return nil, servers.Explain(doing, err)
-	case byDay && t.Foreign() != "": // another tool adds the partitions, and Add does nothing
+	}
+	if requested && t.Foreign() != "" { // another tool adds the partitions, and Add does nothing
 		p.Log.Warn("relay will add no partition to this table", "code", finding.PartitionsEnd, "table", table.String(),
 			"reason", foreignReason(t), "fix", partition.AddYourself)
-	case len(t.Partitions) == 0: // the first partitions do not show that a job repeats the command
-		comment = ""
 	}
-	if added, err = t.Add(ctx, conn, time.Now(), comment); err != nil {
+	if len(t.Partitions) == 0 { // the first partitions do not show that a job repeats the command
+		jobMark = ""
+	}
+	added, err := t.Add(ctx, conn, time.Now(), jobMark)
+	if err != nil {
 		return added, withGrants(servers.Explain(doing, err), t)
 	}
 	return added, nil
+}
+
+// notPartitionedError refuses --partition-by for a table that exists without such partitions.
+func (p Pipeline) notPartitionedError(table outbox.Table) error {
+	return &finding.Error{
+		Err: fmt.Errorf("table %s exists on %s and is not partitioned by created_at", table, p.Where()),
+		Fix: "convert it as docs/retention.md describes, choose another name with --table, or leave --partition-by out",
+	}
 }
 
 func foreignReason(t *partition.Table) string {

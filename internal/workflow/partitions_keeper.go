@@ -190,32 +190,38 @@ func (k *partitionKeeper) keepTable(ctx context.Context, conn *pgx.Conn, table o
 // the table after the attempt to add them, nil if it is unknown or not partitioned by created_at. failed is the error
 // of that attempt.
 func (k *partitionKeeper) warnAhead(table outbox.Table, t *partition.Table, failed error, now time.Time) {
+	inspected := t != nil
+	var until time.Time
+	if inspected {
+		until = t.End(now)
+	}
+	reason, fix := whyNotAdded(t, failed)
+	attrs := []any{"code", finding.PartitionsEnd, "table", table.String(), "until", until, "reason", reason, "fix", fix}
+	switch {
+	case inspected && t.RefusesInserts(now):
+		k.Log.Error("the partitions have ended: inserts fail", attrs...)
+	case inspected && until.Sub(now) < partition.Notice:
+		k.Log.Error("the partitions end soon: rows of a later day will be refused", attrs...)
+	case inspected && partition.Denied(failed) && t.AddedByJob():
+		// The role may not add partitions, but a job that repeats relay outbox create does.
+	case failed != nil:
+		k.Log.Warn("partitions could not be made, trying again later", attrs...)
+	}
+}
+
+// whyNotAdded returns the reason and the fix for partitions that are missing after an attempt to add them. failed is
+// the error of that attempt, and t may be nil.
+func whyNotAdded(t *partition.Table, failed error) (reason, fix string) {
 	// Unless the attempt has failed, or another tool adds the partitions, only this reason is left.
-	reason := "the next partition's name, or a part of its day, is taken"
-	fix := partition.AddYourself
-	until := time.Time{}
+	reason = "the next partition's name, or a part of its day, is taken"
+	fix = partition.AddYourself
 	if failed != nil {
 		explained := withGrants(servers.Explain("cannot maintain the partitions", failed), t)
 		reason = human.OneLine(explained.Error())
 		fix = explained.Fix
 	}
-	soon := false
-	leftToJob := false // the role may not add partitions, but a job that repeats relay outbox create does
-	if t != nil {
-		until = t.End(now)
-		soon = until.Sub(now) < partition.Notice
-		leftToJob = partition.Denied(failed) && t.AddedByJob()
-		if t.Foreign() != "" {
-			reason = "relay adds none to this table: " + foreignReason(t)
-		}
+	if t != nil && t.Foreign() != "" {
+		reason = "relay adds none to this table: " + foreignReason(t)
 	}
-	attrs := []any{"code", finding.PartitionsEnd, "table", table.String(), "until", until, "reason", reason, "fix", fix}
-	switch {
-	case t != nil && t.RefusesInserts(now):
-		k.Log.Error("the partitions have ended: inserts fail", attrs...)
-	case soon:
-		k.Log.Error("the partitions end soon: rows of a later day will be refused", attrs...)
-	case failed != nil && !leftToJob:
-		k.Log.Warn("partitions could not be made, trying again later", attrs...)
-	}
+	return reason, fix
 }

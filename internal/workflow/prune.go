@@ -25,19 +25,19 @@ func (p Pipeline) Prune(ctx context.Context, cfg retention.Config) (result reten
 	if err := p.longEnough(ctx, cfg.OlderThan); err != nil {
 		return result, err
 	}
-	var failed *partition.Table // the partitioned table on which a privilege was missing, or nil
+	var denied *partition.Table // the partitioned table on which a privilege was missing, or nil
 	err = p.WithNATS(ctx, func(ctx context.Context, nc *nats.Conn) error {
 		cfg.Slot, cfg.NATS, cfg.Stream, cfg.JSDomain = p.Slot, nc, p.Stream, p.NATS.JSDomain
 		return p.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
 			result, err = retention.Prune(ctx, conn, cfg)
 			if partition.Denied(err) {
-				failed, _ = partition.Inspect(ctx, conn, result.Failed, "") // without it, the fix is that for a plain table
+				denied, _ = partition.Inspect(ctx, conn, result.Failed, "") // without it, the fix is that for a plain table
 			}
 			return p.adviseAge(ctx, conn, err)
 		})
 	})
 	if err != nil {
-		return result, withGrants(p.pruneError(result.Failed, err), failed)
+		return result, withGrants(p.pruneError(result.Failed, err), denied)
 	}
 	return result, nil
 }
@@ -70,13 +70,14 @@ func (p Pipeline) pruneError(table outbox.Table, err error) *finding.Error {
 			Fix: "GRANT SELECT, DELETE ON " + table.SQL() + " TO " + pgx.Identifier{p.Database.User}.Sanitize() + ";",
 		}
 	}
-	for cause, fix := range map[error]string{
-		retention.ErrNotConfirmed: "relay status",
-		retention.ErrNoCreatedAt:  cmp.Or(finding.Fix(err), "relay doctor"),
-	} {
-		if errors.Is(err, cause) {
-			return &finding.Error{Code: finding.RetentionFailed, Err: fmt.Errorf("%s: %w", doing, err), Fix: fix}
-		}
+	var fix string
+	switch {
+	case errors.Is(err, retention.ErrNotConfirmed):
+		fix = "relay status"
+	case errors.Is(err, retention.ErrNoCreatedAt):
+		fix = cmp.Or(finding.Fix(err), "relay doctor")
+	default:
+		return servers.Explain(doing, err)
 	}
-	return servers.Explain(doing, err)
+	return &finding.Error{Code: finding.RetentionFailed, Err: fmt.Errorf("%s: %w", doing, err), Fix: fix}
 }

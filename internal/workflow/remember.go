@@ -31,37 +31,42 @@ func (p Pipeline) replace(s *setup.Stored) {
 }
 
 // remember stores the set-up after a slot was created, or was found to exist. With --change-setup the given settings
-// replace the stored ones. Otherwise they do so only in an incomplete set-up. In a complete one, a relay with other
-// settings may be leading, so only the tables, the failover property and a new slot's publication change.
-//
-// whole means that the caller has also set up the stream, so that a new slot's set-up is complete: what it leaves
-// unspecified has its default.
+// replace the stored ones. Otherwise they are merged into those, and the ones that have no effect yet are logged. whole
+// means that the caller has also set up the stream.
 func (p Pipeline) remember(ctx context.Context, made slot.Created, whole bool) error {
 	if p.ChangeSetup {
 		return p.warnIfUnavailable(p.storeSetup(ctx))
 	}
 	var ignored setup.Changes
 	err := p.store(ctx, func(s *setup.Stored) {
-		// A new slot on another publication does not inherit the tables of the former one.
-		otherPublication := cmp.Or(s.Publication, slot.DefaultPublication) != p.Slot.Publication
-		if !made.Existed && otherPublication {
-			s.Publication = p.Slot.Publication
-			s.Tables = p.effective().Tables
-		}
-		if !s.Complete {
-			// The given settings win, except for the tables: the stored ones stay, and With adds the others.
-			tables := setup.Setup{Tables: s.Tables}
-			s.Setup = tables.Over(p.Given.Over(s.Setup))
-			s.Complete = whole && !made.Existed
-		}
-		s.Setup = s.With(p.Slot.Tables)
-		s.Failover = cmp.Or(p.Given.Failover, s.Failover)
+		p.mergeInto(s, !made.Existed, whole)
 		ignored = s.Contradictions(p.Given)
 	})
 	if ignored != nil {
 		p.Log.Info("the stored set-up stays until a relay leads with these settings", "differences", ignored.String())
 	}
 	return p.warnIfUnavailable(err)
+}
+
+// mergeInto puts the given settings into an incomplete stored set-up. With a complete one, a relay with other settings
+// may be leading, so only the tables, the failover property and a new slot's publication change.
+//
+// The set-up of a new slot becomes complete if whole is set: what it leaves unspecified then has its default.
+func (p Pipeline) mergeInto(s *setup.Stored, newSlot, whole bool) {
+	// A new slot on another publication does not inherit the tables of the former one.
+	otherPublication := cmp.Or(s.Publication, slot.DefaultPublication) != p.Slot.Publication
+	if newSlot && otherPublication {
+		s.Publication = p.Slot.Publication
+		s.Tables = p.effective().Tables
+	}
+	if !s.Complete {
+		// The given settings win, except for the tables: the stored ones stay, and With adds the others.
+		tables := setup.Setup{Tables: s.Tables}
+		s.Setup = tables.Over(p.Given.Over(s.Setup))
+		s.Complete = whole && newSlot
+	}
+	s.Setup = s.With(p.Slot.Tables)
+	s.Failover = cmp.Or(p.Given.Failover, s.Failover)
 }
 
 // warnIfUnavailable turns the error of an unavailable state into a warning.

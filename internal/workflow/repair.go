@@ -31,11 +31,8 @@ func (p Pipeline) Repair(ctx context.Context, r balance.Repair) (report *balance
 	if !p.Stored.Found() {
 		var isNew bool
 		establishes, isNew = p.repairEstablishesSetup(ctx, newest)
-		// The repair sends the id header if the stream's messages have it, or if it begins a new set-up. A relay sends
-		// that header only if the stored set-up says so, so the repair must not begin to unless it can store one.
-		canStoreSetup := func() bool { return r.DryRun || p.prepareState(ctx) }
-		p.Given.IDHeader = hasIDHeader(newest) || isNew && canStoreSetup()
-		if p, err = p.with(p.Stored); err != nil {
+		p.Given.IDHeader = p.repairSendsIDHeader(ctx, newest, isNew, r.DryRun)
+		if p, err = p.with(p.Stored); err != nil { // puts that into effect
 			return nil, false, err
 		}
 	}
@@ -91,6 +88,16 @@ func (p Pipeline) repairEstablishesSetup(ctx context.Context, newest *stream.Mes
 	// would have noted its ledger in the comment.
 	neverStored := r.catalog.Publication.MayComment && !r.catalog.HadLedger(p.Slot)
 	return neverStored, false
+}
+
+// repairSendsIDHeader reports whether a repair without a stored set-up sends the id header: if the stream's newest
+// message has it, or if the repair begins a new set-up (isNew). A relay sends that header only if the stored set-up
+// says so, so the repair must not begin to unless it can store one. To find that out, it may create relay_state.
+func (p Pipeline) repairSendsIDHeader(ctx context.Context, newest *stream.Message, isNew, dryRun bool) bool {
+	if hasIDHeader(newest) {
+		return true
+	}
+	return isNew && (dryRun || p.prepareState(ctx))
 }
 
 // prepareState creates relay_state if the role may, and reports whether a set-up can be stored there.

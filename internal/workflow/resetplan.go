@@ -104,24 +104,8 @@ func (p Pipeline) planSlotReset(ctx context.Context, conn *pgx.Conn, plan *Reset
 	plan.Slot = catalog.Slot != nil
 	plan.Publication = catalog.Publication != nil
 	plan.origin = outbox.Origin{Slot: p.Slot.Slot, System: catalog.SystemID}
-	const failoverVersion = 170000 // the first with failover slots
-	switch {
-	case plan.Slot && catalog.Slot.Database != catalog.Database:
-		return refuseReset("choose another name with --slot", "slot %q does not belong to this database", p.Slot.Slot)
-	case plan.Slot && catalog.Slot.Active:
-		return refuseReset("stop all relays of the slot first", "slot %q is in use by %s", p.Slot.Slot, catalog.Slot.HeldBy())
-	case others != nil:
-		return refuseReset("drop those slots first", "publication %q also serves %s", p.Slot.Publication, strings.Join(others, ", "))
-	case plan.Publication && !catalog.Publication.MayComment:
-		return refuseReset("connect as its owner", "publication %q belongs to another role", p.Slot.Publication)
-	case access.Exists && !access.Write:
-		return refuseReset(access.Fix(), "role %s lacks the privileges to erase the slot's state in relay_state", access.Role)
-	case catalog.SystemID == "":
-		return refuseReset("relay doctor", "the system identifier cannot be read, so nothing shows which messages are this cluster's")
-	case !plan.Slot && catalog.Slots >= catalog.MaxSlots:
-		return refuseReset("relay slot list", "all %d replication slots are taken", catalog.MaxSlots)
-	case p.Failover && catalog.ServerVersion < failoverVersion:
-		return refuseReset("add --failover=false --change-setup, or upgrade the server", "%w", slot.ErrFailoverVersion)
+	if err := p.judgeSlotReset(catalog, others, access); err != nil {
+		return err
 	}
 	if err := p.checkMissingTables(ctx, conn, catalog); err != nil {
 		return err
@@ -130,6 +114,32 @@ func (p Pipeline) planSlotReset(ctx context.Context, conn *pgx.Conn, plan *Reset
 		if pending, err := catalog.Pending(ctx, conn, p.Slot); err == nil { // a slot that cannot be read is a reason to reset
 			plan.Pending = &pending
 		}
+	}
+	return nil
+}
+
+// judgeSlotReset returns the first reason why slot, publication and state cannot be dropped, or the slot cannot be
+// created again; nil if there is none. others are the other slots that use the publication.
+func (p Pipeline) judgeSlotReset(catalog slot.State, others []string, access state.Access) error {
+	const failoverVersion = 170000 // the first with failover slots
+	hasSlot := catalog.Slot != nil
+	switch {
+	case hasSlot && catalog.Slot.Database != catalog.Database:
+		return refuseReset("choose another name with --slot", "slot %q does not belong to this database", p.Slot.Slot)
+	case hasSlot && catalog.Slot.Active:
+		return refuseReset("stop all relays of the slot first", "slot %q is in use by %s", p.Slot.Slot, catalog.Slot.HeldBy())
+	case others != nil:
+		return refuseReset("drop those slots first", "publication %q also serves %s", p.Slot.Publication, strings.Join(others, ", "))
+	case catalog.Publication != nil && !catalog.Publication.MayComment:
+		return refuseReset("connect as its owner", "publication %q belongs to another role", p.Slot.Publication)
+	case access.Exists && !access.Write:
+		return refuseReset(access.Fix(), "role %s lacks the privileges to erase the slot's state in relay_state", access.Role)
+	case catalog.SystemID == "":
+		return refuseReset("relay doctor", "the system identifier cannot be read, so nothing shows which messages are this cluster's")
+	case !hasSlot && catalog.Slots >= catalog.MaxSlots:
+		return refuseReset("relay slot list", "all %d replication slots are taken", catalog.MaxSlots)
+	case p.Failover && catalog.ServerVersion < failoverVersion:
+		return refuseReset("add --failover=false --change-setup, or upgrade the server", "%w", slot.ErrFailoverVersion)
 	}
 	return nil
 }
@@ -161,9 +171,11 @@ func (p Pipeline) judgeAfterReset(catalog slot.State) finding.List {
 	}
 	catalog.Slot = nil
 	catalog.Publication = nil
-	found := slices.DeleteFunc(slices.Concat(catalog.JudgeRole(), catalog.JudgeOutbox(p.Slot), catalog.JudgeRights(p.Slot)), func(f finding.Finding) bool {
-		return f.Code == finding.SlotMissing || f.Code == finding.PublicationMissing || f.Code == finding.TableMissing // Setup creates them
-	})
+	found := slices.Concat(catalog.JudgeRole(), catalog.JudgeOutbox(p.Slot), catalog.JudgeRights(p.Slot))
+	createdBySetup := func(f finding.Finding) bool {
+		return f.Code == finding.SlotMissing || f.Code == finding.PublicationMissing || f.Code == finding.TableMissing
+	}
+	found = slices.DeleteFunc(found, createdBySetup)
 	for i, f := range found {
 		// This is usually a warning, but a reset would drop a publication that the role cannot create again.
 		if f.Code == finding.RoleCannotPublish {
@@ -191,35 +203,48 @@ func (p Pipeline) planStreamReset(ctx context.Context, nc *nats.Conn, plan *Rese
 	if plan.Shared {
 		plan.subjects, _ = stream.Pattern(p.Subject.String()) // "" only for a template that no relay runs with
 	}
-	var foreign error
-	err = p.scan(ctx, nc, s, func(m stream.Message) bool {
-		otherCluster := m.Of(p.Slot.Slot) && !m.From(plan.origin) // whose slot has the same name
-		switch {
-		case otherCluster && !takeOver:
-			foreign = &otherClusterError{p.Stream, m.Origin, plan.origin.System}
-		case !plan.deletes(m):
-			plan.Shared = true
-		case otherCluster:
-			plan.TakenOver++
-			plan.Messages++
-		default:
-			plan.Messages++
-		}
-		return foreign == nil
-	})
-	switch deletesSingly := plan.Shared && plan.Messages > 0; {
-	case foreign != nil:
-		return refuseReset(checkEnvironment+
-			"\nonly if that cluster is gone for good, as a replaced development container is, add --take-over", "%w", foreign)
-	case err != nil:
+	if err := p.countMessages(ctx, nc, s, plan, takeOver); err != nil {
 		return err
-	case deletesSingly && s.DenyDelete:
+	}
+	if deletesSingly := plan.Shared && plan.Messages > 0; deletesSingly && s.DenyDelete {
 		return refuseReset("", "stream %s is shared, and does not allow deleting messages (deny_delete)", s.Name)
 	}
 	if err := p.judgeStream(s).Err(); err != nil { // the new stream has the same settings
 		return err
 	}
 	return p.checkResetPermissions(ctx, nc, *plan)
+}
+
+// countMessages scans the stream, and counts each message in the plan. Without takeOver, it refuses the reset at the
+// first message that a slot of this name has sent from another PostgreSQL cluster.
+func (p Pipeline) countMessages(ctx context.Context, nc *nats.Conn, s stream.State, plan *ResetPlan, takeOver bool) error {
+	var foreign error
+	err := p.scan(ctx, nc, s, func(m stream.Message) (goOn bool) {
+		otherCluster := m.Of(p.Slot.Slot) && !m.From(plan.origin)
+		if otherCluster && !takeOver {
+			foreign = &otherClusterError{p.Stream, m.Origin, plan.origin.System}
+		} else {
+			plan.count(m, otherCluster)
+		}
+		return foreign == nil
+	})
+	if foreign != nil {
+		return refuseReset(checkEnvironment+
+			"\nonly if that cluster is gone for good, as a replaced development container is, add --take-over", "%w", foreign)
+	}
+	return err
+}
+
+// count adds a message to those that the reset deletes. A message that must stay makes the stream a shared one instead.
+func (plan *ResetPlan) count(m stream.Message, otherCluster bool) {
+	if !plan.deletes(m) {
+		plan.Shared = true
+		return
+	}
+	plan.Messages++
+	if otherCluster {
+		plan.TakenOver++
+	}
 }
 
 // checkResetPermissions refuses if the NATS user may not make the requests that the plan needs. It passes if the server

@@ -13,6 +13,7 @@ import (
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/evidence/audit"
 	"github.com/relay/relay/internal/evidence/history"
+	"github.com/relay/relay/internal/evidence/ledger"
 	"github.com/relay/relay/internal/evidence/reconcile"
 	"github.com/relay/relay/internal/health/monitor"
 	"github.com/relay/relay/internal/servers"
@@ -59,57 +60,74 @@ func (p Pipeline) Run(ctx context.Context, o RunOptions) error {
 	p, _ = p.Resolve(quick)
 	cancel()
 
-	// The caller serves one handler for the whole run, from the first relay on. Each relay puts its own behind that.
-	var handler Switch
-	serve := o.Serve
-	unserve := func() {}
-	defer func() { unserve() }()
-	begin := sync.OnceFunc(func() { unserve = serve(&handler) })
-	o.Serve = func(h http.Handler) func() {
-		handler.Serve(h)
-		begin()
-		return func() {} // probes are answered between two relays, too
-	}
-	options := setup.Leader{ConfirmDelay: o.Pump.ConfirmDelay, RepairLostSlot: p.RepairLostSlot, NoSweep: !o.sweeps(), Retention: o.Retention > 0}
-	start := serverStart{patience: cmp.Or(o.Pump.SessionTimeout, replication.DefaultTimeout) / 3, unstored: make(chan history.LeaderServer, 1)}
-	defer p.retryStarts(ctx, start.unstored)()
-	for f := (&follower{Pipeline: p, known: p.Stored, options: options, start: start}); ; {
-		running, stop := context.WithCancelCause(ctx)
-		f.stop = stop
-		err := f.relay(running, o, f)
-		cause := context.Cause(running)
-		stop(nil)
-		if ctx.Err() != nil {
+	var stopServing func()
+	o.Serve, stopServing = serveAcrossRelays(o.Serve)
+	defer stopServing()
+	f := p.newFollower(o)
+	defer p.retryStarts(ctx, f.start.unstored)()
+	for {
+		stoppedFor, err := f.runRelay(ctx, o)
+		switch {
+		case ctx.Err() != nil:
 			return err
-		}
-		if errors.Is(cause, errSetupLost) {
+		case errors.Is(stoppedFor, errSetupLost):
 			if f.Pipeline, err = f.awaitLostSetup(ctx, f.unreadable); err != nil || ctx.Err() != nil {
 				return err
 			}
 			f.lossJudged = true
-			continue
+		case errors.Is(stoppedFor, errSetupChanged):
+			updated, err := f.updated()
+			if err != nil {
+				return err
+			}
+			p.Log.Info("restarting with the stored set-up", "changes", setup.Diff(f.effective(), updated.effective()).String())
+			f.Pipeline = updated
+		default:
+			return cmp.Or(stoppedFor, err)
 		}
-		if !errors.Is(cause, errSetupChanged) {
-			return cmp.Or(cause, err)
-		}
-		next, err := f.next()
-		if err != nil {
-			return err
-		}
-		p.Log.Info("restarting with the stored set-up", "changes", setup.Diff(f.effective(), next.effective()).String())
-		f.Pipeline = next
 	}
+}
+
+// serveFunc is the type of RunOptions.Serve.
+type serveFunc = func(http.Handler) (stop func())
+
+// serveAcrossRelays lets the relays of one run share a single call of the caller's serve, so that probes are answered
+// between two relays, too. Each relay passes its handler to perRelay, and stop ends the serving for good.
+func serveAcrossRelays(serve serveFunc) (perRelay serveFunc, stop func()) {
+	var current Switch
+	unserve := func() {} // until the first relay has a handler
+	begin := sync.OnceFunc(func() { unserve = serve(&current) })
+	perRelay = func(h http.Handler) func() {
+		current.Serve(h)
+		begin()
+		return func() {} // h stays until the next relay replaces it
+	}
+	return perRelay, func() { unserve() }
+}
+
+// newFollower returns the follower for all relays of a run.
+func (p Pipeline) newFollower(o RunOptions) *follower {
+	options := setup.Leader{ConfirmDelay: o.Pump.ConfirmDelay, RepairLostSlot: p.RepairLostSlot, NoSweep: !o.sweeps(), Retention: o.Retention > 0}
+	start := serverStart{patience: cmp.Or(o.Pump.SessionTimeout, replication.DefaultTimeout) / 3, unstored: make(chan history.LeaderServer, 1)}
+	return &follower{Pipeline: p, lastStored: p.Stored, options: options, start: start}
+}
+
+// runRelay runs one relay to its end, and returns its error. stoppedFor is the cause with which the follower or ctx has
+// stopped it, or nil.
+func (f *follower) runRelay(ctx context.Context, o RunOptions) (stoppedFor, err error) {
+	running, stop := context.WithCancelCause(ctx)
+	f.stop = stop
+	err = f.relay(running, o, f)
+	stoppedFor = context.Cause(running)
+	stop(nil)
+	return stoppedFor, err
 }
 
 // relay assembles and runs a relay for one set-up: the pump, its monitor, and the workers beside it. Those ask for the
 // pump's status, and the pump calls their hooks, so they are created first and get the status afterwards.
 func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 	config := p.pumpConfig(o)
-	facts := monitor.Facts{
-		Version: o.Version, Slot: p.Slot.Slot, Table: p.Slot.TableNames(), Postgres: p.Where(),
-		Stream: p.Stream, Subject: p.Subject.String(), Fence: p.Fence, NATS: p.NATS.Servers(), Listen: o.Listen, Payloads: o.Payloads,
-		Complete: p.Typed, Window: config.Publisher.Window, WindowBytes: config.Publisher.WindowBytes,
-	}
+	facts := p.monitorFacts(o, config.Publisher)
 	m := monitor.New(facts, p.Log)
 	p.Log = m.Log
 	config.Observe = m.Observe
@@ -119,12 +137,8 @@ func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 	}
 	draining := context.WithoutCancel(ctx) // a relay that drains still connects, and still answers
 	recorder := reconcile.NewRecorder(p.Config)
-	config.Publisher.Stored = recorder.Stored
-	config.Publisher.Duplicate = recorder.Duplicate
-	config.Receipts = recorder
-	config.LastCommit = func(ctx context.Context, conn *pgx.Conn, of slot.Stream) (time.Time, error) {
-		return reconcile.LastCommit(ctx, conn, p.Slot, of)
-	}
+	config = p.withLedger(config, recorder)
+
 	keeper := &partitionKeeper{Pipeline: p, every: retentionPause(o.Retention), began: make(chan struct{}, 1)}
 	keeper.register(m.Metrics.Registry)
 	config.Leading = func(ctx context.Context) {
@@ -145,6 +159,7 @@ func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 		keeper.inspected(catalog)
 		return f.inspected(ctx, conn, catalog)
 	}
+
 	relay := pump.New(config, func() (*pgx.ConnConfig, error) { return p.DatabaseFor(draining) }, p.Log)
 	f.status = relay.Status
 	watch.status = relay.Status
@@ -158,6 +173,7 @@ func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 	m.Hosts = hosts.findings
 	worker := &retentionWorker{Pipeline: p, age: o.Retention, status: relay.Status, partitions: keeper}
 	worker.register(m.Metrics.Registry)
+
 	// Each of these calls starts its work now, and returns the function that stops it.
 	defer m.Watch(draining, relay, watch.open)()
 	defer o.Serve(m.Handler())()
@@ -169,6 +185,26 @@ func (p Pipeline) relay(ctx context.Context, o RunOptions, f *follower) error {
 	defer worker.start(ctx)()
 	defer hosts.start(ctx)()
 	return relay.Run(ctx)
+}
+
+// monitorFacts returns what the monitor shows of a relay's settings.
+func (p Pipeline) monitorFacts(o RunOptions, publishing publisher.Config) monitor.Facts {
+	return monitor.Facts{
+		Version: o.Version, Slot: p.Slot.Slot, Table: p.Slot.TableNames(), Postgres: p.Where(),
+		Stream: p.Stream, Subject: p.Subject.String(), Fence: p.Fence, NATS: p.NATS.Servers(), Listen: o.Listen, Payloads: o.Payloads,
+		Complete: p.Typed, Window: publishing.Window, WindowBytes: publishing.WindowBytes,
+	}
+}
+
+// withLedger returns config with the hooks by which the pump writes receipts, and asks for the last commit.
+func (p Pipeline) withLedger(config pump.Config, recorder *ledger.Recorder) pump.Config {
+	config.Publisher.Stored = recorder.Stored
+	config.Publisher.Duplicate = recorder.Duplicate
+	config.Receipts = recorder
+	config.LastCommit = func(ctx context.Context, conn *pgx.Conn, of slot.Stream) (time.Time, error) {
+		return reconcile.LastCommit(ctx, conn, p.Slot, of)
+	}
+	return config
 }
 
 // pumpConfig returns the caller's options for the pump, with the pipeline's names, connections and hooks for parked

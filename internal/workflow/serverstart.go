@@ -50,6 +50,16 @@ type serverStart struct {
 // attempted reports whether the last inspection has tried to store the start time, and so has used up some patience.
 func (s *serverStart) attempted() bool { return !s.deadline.IsZero() }
 
+// noteInspection keeps what the next inspection needs to see a takeover, and clears the deadline of the previous one.
+func (s *serverStart) noteInspection(slotHeld bool, started time.Time) {
+	s.deadline = time.Time{}
+	if slotHeld {
+		s.idleServerStart = time.Time{}
+	} else {
+		s.idleServerStart = started
+	}
+}
+
 // lastLeaderServer returns the stored server, but with the present start time if this process has led there since that
 // start. So a relay whose write has failed does not take its own server for a clone.
 func (s *serverStart) lastLeaderServer(stored, now history.LeaderServer) history.LeaderServer {
@@ -66,15 +76,10 @@ func (s *serverStart) lastLeaderServer(stored, now history.LeaderServer) history
 // previous one, and is held now, under the same start of the server.
 func (f *follower) storeStart(ctx context.Context, conn *pgx.Conn, catalog slot.State) {
 	s := &f.start
-	active := catalog.Slot != nil && catalog.Slot.Active
-	justTaken := active && s.idleServerStart.Equal(f.server.Started)
-	// For the next inspection, idleServerStart is the server's start time if the slot is idle now, and else zero.
-	s.idleServerStart = time.Time{}
-	s.deadline = time.Time{}
-	if !active {
-		s.idleServerStart = f.server.Started
-	}
-	outdated := !f.unreadable && f.known.LastLeaderServer.Restarted(f.server)
+	slotHeld := catalog.Slot != nil && catalog.Slot.Active
+	justTaken := slotHeld && s.idleServerStart.Equal(f.server.Started)
+	s.noteInspection(slotHeld, f.server.Started)
+	outdated := !f.unreadable && f.lastStored.LastLeaderServer.Restarted(f.server)
 	if !justTaken || !outdated {
 		return
 	}
@@ -85,7 +90,7 @@ func (f *follower) storeStart(ctx context.Context, conn *pgx.Conn, catalog slot.
 		f.Log.Debug("the server's start could not be stored, trying again", "err", err)
 		return
 	}
-	f.known.LastLeaderServer.Started = f.server.Started
+	f.lastStored.LastLeaderServer.Started = f.server.Started
 }
 
 // ensureStartStored ends a takeover. It remembers that this process leads on the inspected server, under its present
@@ -95,7 +100,7 @@ func (f *follower) ensureStartStored() {
 	s := &f.start
 	s.leaderServerStart = f.server.Started
 	s.deadline = time.Time{}
-	if !f.known.LastLeaderServer.Restarted(f.server) {
+	if !f.lastStored.LastLeaderServer.Restarted(f.server) {
 		return
 	}
 	// Replace a server that retryStarts has not taken yet. Only the holder of f.mu sends, so the send cannot block.

@@ -31,10 +31,10 @@ type settingsWatch struct {
 
 	mu sync.Mutex
 	// observe sets these three each time that it compares the stream's settings with the accepted ones.
-	seen      setup.StreamSettings
-	republish bool                 // the stream republishes its messages
-	judged    time.Time            // when that was; the warnings are repeated remindEvery later
-	misfits   map[string]time.Time // when each consumer that does not fit the subject was logged
+	seen       setup.StreamSettings
+	republish  bool                 // the stream republishes its messages
+	comparedAt time.Time            // when that was; the warnings are repeated remindEvery later
+	misfits    map[string]time.Time // when each consumer that does not fit the subject was logged
 
 	changed atomic.Bool               // seen differs from the accepted settings
 	settled atomic.Pointer[time.Time] // when the two were last found equal
@@ -69,23 +69,23 @@ func (v watchedViewer) Look(ctx context.Context, newest int) (stream.View, error
 func (w *settingsWatch) observe(ctx context.Context, s stream.State) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	now := setup.SettingsOf(s)
-	unchanged := now == w.seen && s.Republish == w.republish
-	if unchanged && time.Since(w.judged) < remindEvery {
+	present := setup.SettingsOf(s)
+	unchanged := present == w.seen && s.Republish == w.republish
+	if unchanged && time.Since(w.comparedAt) < remindEvery {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second) // the status page may be waiting
 	defer cancel()
-	accepted, err := w.acceptedOr(ctx, now)
+	accepted, err := w.readOrAccept(ctx, present)
 	if err != nil {
 		w.Log.Debug("the accepted settings of the stream could not be read, trying again", "err", err)
 		return
 	}
-	w.seen = now
+	w.seen = present
 	w.republish = s.Republish
-	w.judged = time.Now()
+	w.comparedAt = time.Now()
 	w.compare(accepted) // sets w.changed and w.settled
-	for _, f := range append(now.Findings(accepted), s.JudgeRepublish(w.Fence, w.Subject.String())...) {
+	for _, f := range append(present.Findings(accepted), s.JudgeRepublish(w.Fence, w.Subject.String())...) {
 		w.Log.Warn("check the stream's settings", "code", f.Code, "reason", f.Text, "fix", f.Fix)
 	}
 }
@@ -131,21 +131,22 @@ func (w *settingsWatch) observeConsumers(all []stream.Consumer) {
 	w.misfits = logged
 }
 
-// acceptedOr returns the accepted settings of the stream, which are stored with the slot; zero if none can be read. If
-// none are stored for a stream of this name, it stores now as the accepted ones, provided that the role may, but still
-// returns what it has read.
-func (p Pipeline) acceptedOr(ctx context.Context, now setup.StreamSettings) (accepted setup.StreamSettings, err error) {
+// readOrAccept returns the accepted settings of the stream, which are stored with the slot; zero if none can be read.
+// If none are stored for a stream of this name, it stores present as the accepted ones, provided that the role may, but
+// still returns what it has read.
+func (p Pipeline) readOrAccept(ctx context.Context, present setup.StreamSettings) (accepted setup.StreamSettings, err error) {
 	err = p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		access, err := state.CheckAccess(ctx, conn) // a refused query would be a line in the server's log
 		if err != nil || !access.Read {
 			return err
 		}
-		if accepted, err = setup.Accepted(ctx, conn, p.Slot.Slot); err != nil || accepted.Name == now.Name {
+		if accepted, err = setup.Accepted(ctx, conn, p.Slot.Slot); err != nil {
 			return err
 		}
-		if access.Write {
-			_, err = setup.Accept(ctx, conn, p.Slot.Slot, now)
+		if ofThisStream := accepted.Name == present.Name; ofThisStream || !access.Write {
+			return nil
 		}
+		_, err = setup.Accept(ctx, conn, p.Slot.Slot, present)
 		return err
 	})
 	if errors.Is(err, state.ErrUnavailable) {
@@ -172,7 +173,7 @@ func (p Pipeline) AcceptStream(ctx context.Context) (changes setup.Changes, err 
 		return err
 	})
 	if errors.Is(err, state.ErrUnavailable) {
-		return nil, &finding.Error{Code: finding.StateUnavailable, Err: err, Fix: "relay doctor  # prints the statements that make it available"}
+		return nil, unavailableError(err)
 	}
 	return changes, err
 }

@@ -44,16 +44,8 @@ func (p Pipeline) Setup(ctx context.Context) (done Steps, err error) {
 	if err := p.checkTables(ctx); err != nil {
 		return done, err
 	}
-	for _, name := range p.Slot.Tables {
-		if name.Schema == "" { // a pattern stands for the tables that exist
-			continue
-		}
-		check := outbox.CheckOptions{Layout: p.Slot.Layout, MessageBytes: limit}
-		table, err := p.createTable(ctx, name, outbox.DDLOptions{Check: check, CheckFunction: p.CheckFunction, OrderedIDs: p.OrderedIDs}, "")
-		if err != nil {
-			return done, err
-		}
-		done.Tables = append(done.Tables, table)
+	if done.Tables, err = p.createTables(ctx, limit); err != nil {
+		return done, err
 	}
 	wanted := p.NewStream
 	wanted.Name, wanted.SubjectTemplate = p.Stream, p.Subject.String()
@@ -71,6 +63,24 @@ func (p Pipeline) Setup(ctx context.Context) (done Steps, err error) {
 	p.warnExposedTables(ctx)
 	err = p.setUpSlot(ctx, s, &done)
 	return done, err
+}
+
+// createTables creates the named tables that are missing, with a constraint for messages of up to messageBytes. It
+// returns those that it has created or found, also with an error.
+func (p Pipeline) createTables(ctx context.Context, messageBytes int) (tables []Table, err error) {
+	check := outbox.CheckOptions{Layout: p.Slot.Layout, MessageBytes: messageBytes}
+	opts := outbox.DDLOptions{Check: check, CheckFunction: p.CheckFunction, OrderedIDs: p.OrderedIDs}
+	for _, name := range p.Slot.Tables {
+		if name.Schema == "" { // a pattern stands for the tables that exist
+			continue
+		}
+		table, err := p.createTable(ctx, name, opts, "")
+		if err != nil {
+			return tables, err
+		}
+		tables = append(tables, table)
+	}
+	return tables, nil
 }
 
 // newestOwn returns the message by which the leader will judge the slot: the stream's newest, or in a shared stream the
@@ -95,73 +105,97 @@ func (p Pipeline) newestOwn(ctx context.Context, s Stream) (newest *stream.Messa
 // automatic repair if that is on and would accept it. Otherwise it is recreated only on evidence that no event is
 // missing.
 func (p Pipeline) setUpSlot(ctx context.Context, s Stream, done *Steps) error {
-	var catalog slot.State
-	var accessBefore state.Access
-	err := p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
-		if catalog, err = slot.Inspect(ctx, conn, p.Slot); err == nil {
-			accessBefore, err = state.CheckAccess(ctx, conn)
-		}
-		return err
-	})
+	catalog, stateExisted, err := p.inspectBeforeSetup(ctx)
 	if err != nil {
 		return err
 	}
-	if s.Newest, err = p.newestOwn(ctx, s); err != nil {
+	newest, err := p.newestOwn(ctx, s)
+	if err != nil {
 		return err
 	}
-	seen := servers.WithStream(catalog, p.Slot, s.State, s.Newest)
-	if catalog.Slot == nil {
-		p.warnRepeatedIDs(ctx, s.Newest)
+	seen := servers.WithStream(catalog, p.Slot, s.State, newest)
+	slotExisted := catalog.Slot != nil
+	if !slotExisted {
+		p.warnRepeatedIDs(ctx, newest)
 	}
 	var refusal healing.Refusal // why the automatic repair would not recreate the slot; zero if it was not asked
 	if p.RepairLostSlot && p.slotIsGone(seen) {
 		refusal = healing.Judge(healing.Standing(seen, p.Slot))
-		if refusal.Rule == "" {
+		if repairAccepts := refusal.Rule == ""; repairAccepts {
 			p.Log.Info("the slot is lost, and left to the relay's repair", "slot", p.Slot.Slot)
 			return nil
 		}
-		if catalog.Slot != nil { // it is invalidated or stale, and only a repair replaces such a slot
-			return &finding.Error{
-				Code: finding.RepairRefused, Fix: refusal.Fix,
-				Err: fmt.Errorf("slot %q is lost, and a relay would not recreate it: %s", p.Slot.Slot, refusal.Text),
-			}
+		if slotExisted { // it is invalidated or stale, and only a repair replaces such a slot
+			return p.repairRefusedError(refusal)
 		}
 	}
-	isNew := p.isNewSlot(catalog, s.Newest)
-	if catalog.Slot == nil && seen.Served(p.Slot) {
-		switch safe, err := p.prepareSuccessor(ctx, catalog, s.Newest); {
-		case err != nil:
+	beginsSetup := p.isNewSlot(catalog, newest)
+	if hadEarlierSlot := !slotExisted && seen.Served(p.Slot); hadEarlierSlot {
+		safe, err := p.prepareSuccessor(ctx, catalog, newest)
+		if err != nil {
 			return err
-		case !safe:
+		}
+		if !safe {
 			return p.missingSlotError(ctx, seen.State, refusal)
 		}
 		// The signs of an earlier slot came from another database, or were left by a clean-up.
-		isNew = !p.Stored.Found()
+		beginsSetup = !p.Stored.Found()
 	}
+
 	made, err := p.createSlot(ctx, 0)
-	if err == nil {
-		err = p.checkReadable(ctx, catalog, s.State)
-	}
 	if err != nil {
 		return err
 	}
-	p.Given.IDHeader = p.Given.IDHeader || isNew
+	if err := p.checkReadable(ctx, catalog, s.State); err != nil {
+		return err
+	}
 	// createSlot also reports a slot as existing that prepareSuccessor has only just created.
-	made.Existed = catalog.Slot != nil && made.Existed
+	made.Existed = slotExisted && made.Existed
 	done.Slot = &made
+
+	p.Given.IDHeader = p.Given.IDHeader || beginsSetup
 	if err := p.remember(ctx, made, true); err != nil {
 		return err
 	}
-	return p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		accessAfter, err := state.CheckAccess(ctx, conn)
-		done.StateCreated = accessAfter.Exists && !accessBefore.Exists
-		if err != nil || !accessAfter.Write || made.Existed {
+	stateExists, err := p.acceptStreamOfNewSlot(ctx, made, s.State)
+	done.StateCreated = stateExists && !stateExisted
+	return err
+}
+
+// inspectBeforeSetup returns the catalog, and whether relay_state exists.
+func (p Pipeline) inspectBeforeSetup(ctx context.Context) (catalog slot.State, stateExists bool, err error) {
+	err = p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+		if catalog, err = slot.Inspect(ctx, conn, p.Slot); err != nil {
 			return err
 		}
-		// The stream's settings at the creation of the slot are the first accepted ones.
-		_, err = setup.Accept(ctx, conn, p.Slot.Slot, setup.SettingsOf(s.State))
+		access, err := state.CheckAccess(ctx, conn)
+		stateExists = access.Exists
 		return err
 	})
+	return catalog, stateExists, err
+}
+
+// repairRefusedError reports a lost slot that the automatic repair would not recreate.
+func (p Pipeline) repairRefusedError(refusal healing.Refusal) error {
+	return &finding.Error{
+		Code: finding.RepairRefused, Fix: refusal.Fix,
+		Err: fmt.Errorf("slot %q is lost, and a relay would not recreate it: %s", p.Slot.Slot, refusal.Text),
+	}
+}
+
+// acceptStreamOfNewSlot stores the stream's settings as the first accepted ones, if the slot is new and the role may.
+// It also reports whether it has found relay_state.
+func (p Pipeline) acceptStreamOfNewSlot(ctx context.Context, made slot.Created, s stream.State) (stateExists bool, err error) {
+	err = p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		access, err := state.CheckAccess(ctx, conn)
+		stateExists = access.Exists
+		if err != nil || !access.Write || made.Existed {
+			return err
+		}
+		_, err = setup.Accept(ctx, conn, p.Slot.Slot, setup.SettingsOf(s))
+		return err
+	})
+	return stateExists, err
 }
 
 // peekTimeout bounds the look at a slot's pending WAL.
@@ -216,11 +250,13 @@ func (p Pipeline) prepareSuccessor(ctx context.Context, catalog slot.State, newe
 		}
 		return p.forgetDumpedMark(ctx, conn, catalog)
 	})
-	cleanedUp := catalog.Publication == nil && newest != nil
-	if err == nil && !safe && cleanedUp {
+	if err != nil || safe {
+		return safe, err
+	}
+	if cleanedUp := catalog.Publication == nil && newest != nil; cleanedUp {
 		return p.resumeAfterCleanUp(ctx, catalog, newest)
 	}
-	return safe, err
+	return false, nil
 }
 
 // missingSlotError explains why Setup does not recreate the slot. refusal is why the automatic repair would not do so
@@ -249,21 +285,7 @@ func (p Pipeline) missingSlotError(ctx context.Context, catalog slot.State, refu
 // runs a repair, and agrees to that only if all rows are in the stream. A table must still have the row of the newest
 // message: one that loses its rows cannot show what was committed meanwhile.
 func (p Pipeline) resumeAfterCleanUp(ctx context.Context, catalog slot.State, newest *stream.Message) (done bool, err error) {
-	hasNewestRow := false
-	err = p.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		// A new database with the same seed ids has such a row too, but no state.
-		if access, err := state.CheckAccess(ctx, conn); err != nil || !access.Exists {
-			return err
-		}
-		for _, table := range catalog.Tables {
-			events, err := p.candidates(ctx, conn, table, newest.EventID)
-			if err != nil {
-				return err
-			}
-			hasNewestRow = hasNewestRow || len(events) > 0 && events[0].ID == newest.EventID
-		}
-		return nil
-	})
+	hasNewestRow, err := p.hasStateAndRow(ctx, catalog, newest.EventID)
 	if err != nil || !hasNewestRow {
 		return false, err
 	}
@@ -272,4 +294,25 @@ func (p Pipeline) resumeAfterCleanUp(ctx context.Context, catalog slot.State, ne
 		return nothingMissing && plan.Report.Count(balance.Stored) == plan.Report.Rows, nil
 	}})
 	return done, err
+}
+
+// hasStateAndRow reports whether relay_state exists, and a table has a row with this id. The row alone could be that of
+// a new database with the same seed ids.
+func (p Pipeline) hasStateAndRow(ctx context.Context, catalog slot.State, id string) (found bool, err error) {
+	err = p.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		if access, err := state.CheckAccess(ctx, conn); err != nil || !access.Exists {
+			return err
+		}
+		for _, table := range catalog.Tables {
+			events, err := p.candidates(ctx, conn, table, id)
+			if err != nil {
+				return err
+			}
+			if len(events) > 0 && events[0].ID == id { // rows with the id in the id column come first
+				found = true
+			}
+		}
+		return nil
+	})
+	return found, err
 }
