@@ -63,19 +63,16 @@ func Examine(ctx context.Context, conn *pgx.Conn, cfg slot.Config, seen servers.
 	}
 	samples := make([]*sample, len(tables))
 	trials := make([]trial, len(tables))
-	lead := 0 // the table that a proposal is derived from: of those with rows, the one with the most failures
 	for i, t := range tables {
 		samples[i] = newSample(ctx, conn, t, max(fewestPages, samplePages/len(tables)))
 		trials[i] = samples[i].try(ctx, cfg.Layout)
-		if trials[i].failed > trials[lead].failed || samples[lead].rows == 0 {
-			lead = i
-		}
 	}
+	worst := worstSample(samples, trials)
 	// Another mapping changes all messages. It is proposed for a first set-up, or if most rows fail and the stream has
 	// no event of this slot. Where events have been delivered, odd rows are no reason for it.
-	mostRowsFail := 2*trials[lead].failed > trials[lead].rows
+	mostRowsFail := 2*trials[worst].failed > trials[worst].rows
 	mayRemap := r.Fresh || !seen.Streamed && mostRowsFail
-	p := &proposal{sample: samples[lead], given: cfg.Layout, layout: cfg.Layout, live: !r.Fresh}
+	p := &proposal{sample: samples[worst], given: cfg.Layout, layout: cfg.Layout, live: !r.Fresh}
 	if mayRemap {
 		p.all(ctx, subjectName(cfg))
 	}
@@ -88,14 +85,30 @@ func Examine(ctx context.Context, conn *pgx.Conn, cfg slot.Config, seen servers.
 		r.age(ctx, cfg, s)
 		r.unsent(ctx, cfg, s)
 		r.largeObjects(ctx, cfg, s)
-		if s.Rights.RowSecurity {
-			hidden := rowset.RowSecurity(s.Table, seen.Role)
-			r.Findings.Add(finding.Warn, "row_security", finding.RowSecurity, hidden.Fix,
-				"%s: events are delivered, but not audited, repaired or pruned", hidden.Text)
-		}
+		r.rowSecurity(s.Table, seen.Role)
 		r.moves(ctx, conn, cfg, s.Table)
 	}
 	return r
+}
+
+// worstSample returns the index of the sample from which a proposal is derived: of those with rows, the one whose trial
+// has the most failures.
+func worstSample(samples []*sample, trials []trial) (worst int) {
+	for i := range samples {
+		if trials[i].failed > trials[worst].failed || samples[worst].rows == 0 {
+			worst = i
+		}
+	}
+	return worst
+}
+
+// rowSecurity warns if row level security hides rows of the table from the role.
+func (r *Report) rowSecurity(t *slot.Table, role string) {
+	if t.Rights.RowSecurity {
+		hidden := rowset.RowSecurity(t, role)
+		r.Findings.Add(finding.Warn, "row_security", finding.RowSecurity, hidden.Fix,
+			"%s: events are delivered, but not audited, repaired or pruned", hidden.Text)
+	}
 }
 
 // largeObjects adds a finding if the payload column holds only the OIDs of large objects, not the bodies. It checks a
@@ -130,27 +143,16 @@ func existing(cfg slot.Config, state slot.State) (tables []*slot.Table) {
 	return tables
 }
 
-// adopt sets r.Layout to the proposed layout, and r.Setup to the command for it, if it works for all tables: each has
-// its columns, none loses its created_at, and the sampled rows can be stored. Without mayRemap the proposal changes
-// only the column of created_at and no message, so the rows need no trial.
+// adopt sets r.Layout to the proposed layout, and r.Setup to the command for it, if it suits all tables.
 func (r *Report) adopt(ctx context.Context, p *proposal, samples []*sample, mayRemap bool) {
 	tested := 0
 	for _, s := range samples {
-		hadTime := s.Column(p.given.Column(outbox.ColumnCreatedAt)) != nil
-		losesTime := hadTime && s.Column(p.layout.Column(outbox.ColumnCreatedAt)) == nil
-		if !s.has(p.layout) || losesTime {
+		if !p.suitsColumns(s) {
 			return
 		}
-		if mayRemap {
-			t := s.try(ctx, p.layout)
-			// The given layout could not be tried on this table, so only this trial can tell what is wrong with its
-			// rows.
-			if !t.passed() && !s.has(p.given) {
-				r.rows(s, t, true)
-			}
-			if !t.passed() {
-				return
-			}
+		// Without mayRemap the proposal changes only the column of created_at and no message, so rows need no trial.
+		if mayRemap && !r.tryProposal(ctx, p, s) {
+			return
 		}
 		tested += s.rows
 	}
@@ -165,6 +167,16 @@ func (r *Report) adopt(ctx context.Context, p *proposal, samples []*sample, mayR
 	} else {
 		r.Setup += "tested on " + human.Plural(tested, "row", "rows")
 	}
+}
+
+// tryProposal reports whether the proposed layout passes the trial on a sample. If it fails on a table that lacks the
+// columns of the given layout, it adds the finding, because no other trial can tell what is wrong with those rows.
+func (r *Report) tryProposal(ctx context.Context, p *proposal, s *sample) (passed bool) {
+	t := s.try(ctx, p.layout)
+	if !t.passed() && !s.has(p.given) {
+		r.rows(s, t, true)
+	}
+	return t.passed()
 }
 
 // rows adds the finding for the trial of a layout on a table's sample. Rows that cannot be stored are a failure if the
@@ -183,9 +195,9 @@ func (r *Report) rows(s *sample, t trial, mayRemap bool) {
 		unstorable("correct such rows and their writer, or map other columns with --column and --subject",
 			"%d of %d sampled rows of %s cannot be stored, and a new one like them halts the relay: id %.80q, subject %.120q: %s",
 			t.failed, t.rows, s.Name, t.first.ID, t.first.Subject, t.first.Reason)
-	case t.bad != nil:
-		unstorable(t.bad.fix(), "a row of %s with the default of column %s cannot be stored, and halts the relay: %s",
-			s.Name, t.bad.column, t.bad.reason)
+	case t.badDefault != nil:
+		unstorable(t.badDefault.fix(), "a row of %s with the default of column %s cannot be stored, and halts the relay: %s",
+			s.Name, t.badDefault.column, t.badDefault.reason)
 	case s.err != nil:
 		r.Findings.Unknown("rows", "the rows of %s were not checked: %s", s.Name, s.err)
 	case t.rows > 0:

@@ -38,37 +38,53 @@ func Probe(ctx context.Context, conn *pgx.Conn, t *slot.Table, o outbox.CheckOpt
 		return "", nil
 	}
 	err = brief(ctx, conn, func(tx pgx.Tx) error {
-		var condition string
-		var safe bool
-		source := outbox.NewCheckFunction(t.Name, t.Types(), o).Source
-		if err := tx.QueryRow(ctx, constraintSQL, pgx.QueryExecModeExec, t.OID, outbox.CheckName, source).Scan(&condition, &safe); err != nil {
+		condition, err := readCondition(ctx, tx, t, o)
+		if err != nil {
 			return err
 		}
-		if !safe {
-			return ErrForeignCode
-		}
-		// The query tells whether relay's rules reject probe $1 while the table's constraint accepts it. A constraint's
-		// function rejects by raising an error, which a DO block catches before it reaches the server's log. Such a
-		// block returns nothing, so it leaves the index in a setting, and counts down so that the lowest one stays.
+		// The query tells whether relay's rules reject probe $1 while the table's constraint accepts it.
 		query := fmt.Sprintf("SELECT CASE WHEN NOT (%s) THEN (%s) IS NOT FALSE END FROM (SELECT * FROM %s OFFSET $1 LIMIT 1) AS probe",
 			outbox.CheckSQL(t.Types(), o), condition, probeRows(t, o.Layout, all))
-		block := fmt.Sprintf(`DECLARE accepted boolean; BEGIN
-			PERFORM set_config('relay.probe', '-1', true);
-			FOR i IN REVERSE %d..0 LOOP BEGIN
-				EXECUTE %s INTO accepted USING i;
-				IF accepted THEN PERFORM set_config('relay.probe', i::text, true); END IF;
-			EXCEPTION WHEN check_violation THEN NULL; END; END LOOP; END`, len(all)-1, quote.SQL(query))
-		if _, err := tx.Exec(ctx, "DO "+quote.SQL(block)); err != nil {
-			return err
-		}
-		var first int
-		err := tx.QueryRow(ctx, "SELECT current_setting('relay.probe')::int", pgx.QueryExecModeExec).Scan(&first)
-		if err == nil && first >= 0 {
-			accepted = fmt.Sprintf("%s = %q", all[first].column, all[first].value)
+		i, found, err := firstAccepted(ctx, tx, query, len(all))
+		if found {
+			accepted = fmt.Sprintf("%s = %q", all[i].column, all[i].value)
 		}
 		return err
 	})
 	return accepted, err
+}
+
+// readCondition returns the condition of the table's constraint, or ErrForeignCode if it is not safe to evaluate.
+func readCondition(ctx context.Context, tx pgx.Tx, t *slot.Table, o outbox.CheckOptions) (condition string, err error) {
+	var safe bool
+	source := outbox.NewCheckFunction(t.Name, t.Types(), o).Source
+	if err := tx.QueryRow(ctx, constraintSQL, pgx.QueryExecModeExec, t.OID, outbox.CheckName, source).Scan(&condition, &safe); err != nil {
+		return "", err
+	}
+	if !safe {
+		return "", ErrForeignCode
+	}
+	return condition, nil
+}
+
+// firstAccepted runs a query with each index below n as its $1, and returns the lowest for which the result is true.
+//
+// A constraint's function rejects by raising an error, which a DO block catches before it reaches the server's log.
+// Such a block returns nothing, so it leaves the index in a setting, and counts down so that the lowest one stays.
+func firstAccepted(ctx context.Context, tx pgx.Tx, query string, n int) (index int, found bool, err error) {
+	block := fmt.Sprintf(`DECLARE accepted boolean; BEGIN
+			PERFORM set_config('relay.probe', '-1', true);
+			FOR i IN REVERSE %d..0 LOOP BEGIN
+				EXECUTE %s INTO accepted USING i;
+				IF accepted THEN PERFORM set_config('relay.probe', i::text, true); END IF;
+			EXCEPTION WHEN check_violation THEN NULL; END; END LOOP; END`, n-1, quote.SQL(query))
+	if _, err := tx.Exec(ctx, "DO "+quote.SQL(block)); err != nil {
+		return 0, false, err
+	}
+	if err := tx.QueryRow(ctx, "SELECT current_setting('relay.probe')::int", pgx.QueryExecModeExec).Scan(&index); err != nil {
+		return 0, false, err
+	}
+	return index, index >= 0, nil
 }
 
 // probes returns the test values for the table's constraint, each with a text or header column that the layout reads. A
@@ -96,8 +112,7 @@ func probes(t *slot.Table, l outbox.Layout) (all []probe) {
 }
 
 // probeRows returns a VALUES list with t's columns, and a row for each probe: the probe's value in its column, and
-// harmless values in the others. A column has the type text, as which the rules read it, unless it is json, jsonb or
-// bytea.
+// harmless values in the others.
 func probeRows(t *slot.Table, l outbox.Layout, all []probe) string {
 	var names, rows []string
 	for _, c := range t.Columns {
@@ -106,22 +121,31 @@ func probeRows(t *slot.Table, l outbox.Layout, all []probe) string {
 	for _, p := range all {
 		var values []string
 		for _, c := range t.Columns {
-			value := "1"
-			typ := "text"
-			if c.Name == l.Column(outbox.ColumnHeaders) {
-				value = "{}"
-			}
-			for _, own := range []string{"jsonb", "json", "bytea"} {
-				if c.Is(own) {
-					typ = own
-				}
-			}
-			if c.Name == p.column {
-				value = p.value
-			}
-			values = append(values, quote.SQL(value)+"::"+typ)
+			values = append(values, quote.SQL(p.valueIn(c, l))+"::"+probeType(c))
 		}
 		rows = append(rows, "("+strings.Join(values, ", ")+")")
 	}
 	return "(VALUES " + strings.Join(rows, ", ") + ") AS probes (" + strings.Join(names, ", ") + ")"
+}
+
+// valueIn returns what the probe's row has in a column.
+func (p probe) valueIn(c slot.Column, l outbox.Layout) string {
+	switch c.Name {
+	case p.column:
+		return p.value
+	case l.Column(outbox.ColumnHeaders):
+		return "{}"
+	}
+	return "1"
+}
+
+// probeType returns the type of a column in the probes: text, as which the rules read it, unless it is json, jsonb or
+// bytea.
+func probeType(c slot.Column) string {
+	for _, own := range []string{"bytea", "json", "jsonb"} {
+		if c.Is(own) {
+			return own
+		}
+	}
+	return "text"
 }

@@ -36,21 +36,11 @@ func with(l outbox.Layout, part, column string) outbox.Layout {
 // table has those columns, and lacks the given ones. If consumers may depend on the messages (p.live), it keeps the id
 // and the payload of the layout that it starts from, and adds no optional part to that. name replaces {topic} in the
 // subject if no column works as the topic.
-//
-// A part that nobody has mapped has the column of its own name: Column(part) == part.
 func (p *proposal) all(ctx context.Context, name string) {
 	debezium := outbox.DebeziumLayout()
 	isDebeziumTable := p.has(debezium) && p.Column(debezium.Column(outbox.ColumnAggregateID)) != nil
 	if !p.has(p.given) && isDebeziumTable {
-		p.debezium = true
-		if p.layout.Subject.String() == outbox.DefaultTemplate {
-			p.layout.Subject = debezium.Subject
-		}
-		for _, part := range outbox.Parts() {
-			if p.layout.Column(part) == part {
-				p.layout = with(p.layout, part, debezium.Column(part))
-			}
-		}
+		p.startFromDebezium(debezium)
 	}
 	if !p.live {
 		p.id(ctx)
@@ -58,22 +48,64 @@ func (p *proposal) all(ctx context.Context, name string) {
 	}
 	p.topic(ctx, name)
 	for _, part := range outbox.OptionalColumns() {
-		notSentSoFar := p.layout.Column(part) == part && p.Column(part) == nil
-		if p.live && notSentSoFar {
+		if p.live && p.leftOutByDefault(part) {
 			continue
 		}
-		columns := p.candidates(part)
-		chosen := p.choose(part, columns, func(c string) bool {
-			// A column that only its name suggests for headers must have values that the trial can test.
-			guessed := part == outbox.ColumnHeaders && c != p.given.Column(part) && !p.Column(c).Is("json", "jsonb")
-			return (!guessed || p.filled(ctx, identifier(c))) && p.works(ctx, part, c)
-		})
-		// Headers in another format often carry the event's type. A layout that works without them stays as it is.
-		unusableHeaders := part == outbox.ColumnHeaders && !chosen && len(columns) > 0
-		if unusableHeaders && p.changed() && p.filled(ctx, identifier(columns[0])) {
-			p.header(ctx, "Headers", columns[0])
+		if part == outbox.ColumnHeaders {
+			p.headers(ctx)
+		} else {
+			p.choose(part, p.candidates(part), func(c string) bool { return p.works(ctx, part, c) })
 		}
 	}
+}
+
+// unmapped reports whether a part still has its default in p.layout, which is the column of the part's own name.
+func (p *proposal) unmapped(part string) bool { return p.layout.Column(part) == part }
+
+// leftOutByDefault reports whether a part is unmapped, and the table has no column of its name.
+func (p *proposal) leftOutByDefault(part string) bool {
+	return p.unmapped(part) && p.Column(part) == nil
+}
+
+// startFromDebezium replaces the default subject and the unmapped parts by those of Debezium's layout.
+func (p *proposal) startFromDebezium(debezium outbox.Layout) {
+	p.debezium = true
+	if p.layout.Subject.String() == outbox.DefaultTemplate {
+		p.layout.Subject = debezium.Subject
+	}
+	for _, part := range outbox.Parts() {
+		if p.unmapped(part) {
+			p.layout = with(p.layout, part, debezium.Column(part))
+		}
+	}
+}
+
+// headers chooses the column for the headers. If none works, it tries to send the likeliest one whole as a single
+// header, because headers in another format often carry the event's type.
+func (p *proposal) headers(ctx context.Context) {
+	const part = outbox.ColumnHeaders
+	columns := p.candidates(part)
+	chosen := p.choose(part, columns, func(c string) bool {
+		// A column that only its name suggests for headers must have values that the trial can test.
+		guessed := c != p.given.Column(part) && !p.Column(c).Is("json", "jsonb")
+		if guessed && !p.filled(ctx, identifier(c)) {
+			return false
+		}
+		return p.works(ctx, part, c)
+	})
+	if chosen || len(columns) == 0 {
+		return
+	}
+	if p.changed() && p.filled(ctx, identifier(columns[0])) { // a layout that works without them stays as it is
+		p.header(ctx, "Headers", columns[0])
+	}
+}
+
+// suitsColumns reports whether a table has the columns of the proposed layout, and would not lose its created_at.
+func (p *proposal) suitsColumns(s *sample) bool {
+	hadTime := s.Column(p.given.Column(outbox.ColumnCreatedAt)) != nil
+	losesTime := hadTime && s.Column(p.layout.Column(outbox.ColumnCreatedAt)) == nil
+	return s.has(p.layout) && !losesTime
 }
 
 // candidates returns the columns to try for a part, the best first: the layout's own column, those with usual names,
@@ -85,8 +117,7 @@ func (p *proposal) candidates(part string, others ...string) []string {
 	if given == "" {
 		return nil
 	}
-	mapped := given != part // an unmapped part has the column of its own name
-	if mapped && p.Column(given) == nil {
+	if !p.unmapped(part) && p.Column(given) == nil {
 		given = p.Nearest(given)
 	}
 	types := map[string]string{}
@@ -110,17 +141,17 @@ func (p *proposal) candidates(part string, others ...string) []string {
 // choose maps a part to the first column that works, marks that as taken, and reports whether there is one. Otherwise
 // it leaves an optional part out, by mapping it to no column.
 func (p *proposal) choose(part string, columns []string, works func(string) bool) bool {
-	i := slices.IndexFunc(columns, works)
-	// An unmapped part has the column of its own name, so it is left out already if the table has no such column.
-	leftOutByDefault := p.layout.Column(part) == part && p.Column(part) == nil
-	switch {
-	case i >= 0:
-		p.layout = with(p.layout, part, columns[i])
-		p.taken = append(p.taken, columns[i])
-	case !leftOutByDefault:
+	for _, column := range columns {
+		if works(column) {
+			p.layout = with(p.layout, part, column)
+			p.taken = append(p.taken, column)
+			return true
+		}
+	}
+	if !p.leftOutByDefault(part) {
 		p.layout = with(p.layout, part, "")
 	}
-	return i >= 0
+	return false
 }
 
 // works reports whether all sampled rows and the defaults can be stored with a column as this part. It tries a minimal
@@ -134,7 +165,9 @@ func (p *proposal) works(ctx context.Context, part, column string) bool {
 		l.Subject, _ = outbox.ParseTemplate("constant")
 	}
 	// A layout needs a payload, and the column under trial is known to exist.
-	return p.try(ctx, with(with(l, outbox.ColumnPayload, column), part, column)).passed()
+	l = with(l, outbox.ColumnPayload, column)
+	l = with(l, part, column)
+	return p.try(ctx, l).passed()
 }
 
 // id chooses the column for the id: the first candidate whose sampled values are distinct and can be stored. Unless the
@@ -142,23 +175,26 @@ func (p *proposal) works(ctx context.Context, part, column string) bool {
 // then a column that PostgreSQL keeps unique. Any unique column is the fallback.
 func (p *proposal) id(ctx context.Context) {
 	columns := p.candidates(outbox.ColumnID)
-	// The lowest rank is the best. Each criterion is one bit, so it outweighs all that follow it.
-	rank := func(name string) (n int) {
-		c := p.Column(name)
-		for _, good := range []bool{c.NotNull || p.rows > 0, c.HoldsUUIDs(), slices.Contains(p.unique, name)} {
-			n *= 2
-			if !good {
-				n++
-			}
-		}
-		return n
-	}
-	unmapped := p.layout.Column(outbox.ColumnID) == outbox.ColumnID
-	if !p.has(p.layout) && unmapped {
-		slices.SortStableFunc(columns, func(a, b string) int { return rank(a) - rank(b) })
+	if !p.has(p.layout) && p.unmapped(outbox.ColumnID) {
+		slices.SortStableFunc(columns, func(a, b string) int { return p.idPenalty(a) - p.idPenalty(b) })
 	}
 	columns = append(columns, p.unique...)
 	p.choose(outbox.ColumnID, columns, func(c string) bool { return p.distinct(ctx, c) && p.works(ctx, outbox.ColumnID, c) })
+}
+
+// idPenalty is lowest for the best candidate for the id. Each drawback outweighs all those after it together.
+func (p *proposal) idPenalty(column string) (penalty int) {
+	c := p.Column(column)
+	if !c.NotNull && p.rows == 0 { // no sampled row can show that it always has a value
+		penalty += 4
+	}
+	if !c.HoldsUUIDs() {
+		penalty += 2
+	}
+	if !slices.Contains(p.unique, column) {
+		penalty++
+	}
+	return penalty
 }
 
 // priorState matches the name of a column with a record's state before the event, which is NULL when the record is
@@ -168,52 +204,72 @@ var priorState = regexp.MustCompile(`(?i)^(old|prev|before)|(_old|previous|befor
 // noBody matches the name of a text column for a key, or in which a polling job notes how it fared.
 var noBody = regexp.MustCompile(`(?i)(id|key)$|err(or|$|_)|exception|fail|reason|trace|status`)
 
-// payload chooses the column for the payload. It prefers the given column, and those with usual names. It falls back on
-// any column of documents that is not for headers, and in an empty table on a text of any length.
-//
-// Of these it takes the first that the user has mapped or that has values, or else the first. A column that is named
-// for a record's earlier state, such as old_data, counts only if it is given, or there is no other.
+// payload chooses the column for the payload: the first candidate that the user has mapped or that has values, or else
+// the first.
 func (p *proposal) payload(ctx context.Context) {
-	var documents []string
-	headers := outbox.Candidates(p.Types(), outbox.ColumnHeaders)
-	for _, c := range p.Columns {
-		if !slices.Contains(headers, c.Name) && p.documents(ctx, c) {
-			documents = append(documents, c.Name)
-		}
-	}
-	// An empty table has no values that could show documents, so each unbounded text counts, the NOT NULL ones first.
-	topics := outbox.Candidates(p.Types(), outbox.ColumnTopic)
-	var optional []string
-	for _, c := range p.Columns {
-		unbounded := c.Is("text") || cmp.Or(c.Base, c.Type) == "character varying"
-		likeliestTopic := slices.Index(topics, c.Name) == 0
-		hasOtherPurpose := slices.Contains(headers, c.Name) || likeliestTopic || noBody.MatchString(c.Name)
-		switch {
-		case p.rows > 0 || !unbounded || hasOtherPurpose:
-		case c.NotNull:
-			documents = append(documents, c.Name)
-		default:
-			optional = append(optional, c.Name)
-		}
-	}
-	documents = append(documents, optional...)
-	// Applications erase delivered payloads, so an empty column with a usual name beats any other name.
-	named := p.candidates(outbox.ColumnPayload)
-	part := outbox.ColumnPayload
-	if len(named) == 0 {
-		named = p.candidates(part, documents...)
-	}
-	prior := func(c string) bool { return c != p.given.Column(part) && priorState.MatchString(c) }
-	if current := slices.DeleteFunc(slices.Clone(named), prior); len(current) > 0 {
-		named = current
-	}
+	const part = outbox.ColumnPayload
+	columns := p.payloadCandidates(ctx)
 	mappedOrFilled := func(c string) bool {
 		mappedByUser := c != part && c == p.given.Column(part)
 		return mappedByUser || p.filled(ctx, identifier(c))
 	}
-	if !p.choose(part, named, mappedOrFilled) {
-		p.choose(part, named, func(string) bool { return true })
+	if !p.choose(part, columns, mappedOrFilled) {
+		p.choose(part, columns, func(string) bool { return true })
 	}
+}
+
+// payloadCandidates returns the given column and those with usual names. It falls back on the columns of documents, and
+// in an empty table also on texts of any length. A column that is named for a record's earlier state, such as old_data,
+// counts only if it is given, or there is no other.
+func (p *proposal) payloadCandidates(ctx context.Context) []string {
+	const part = outbox.ColumnPayload
+	fallbacks := p.documentColumns(ctx)
+	if p.rows == 0 { // no values could show documents
+		fallbacks = append(fallbacks, p.unboundedTexts()...)
+	}
+	// Applications erase delivered payloads, so an empty column with a usual name beats any other name.
+	columns := p.candidates(part)
+	if len(columns) == 0 {
+		columns = p.candidates(part, fallbacks...)
+	}
+	prior := func(c string) bool { return c != p.given.Column(part) && priorState.MatchString(c) }
+	if current := slices.DeleteFunc(slices.Clone(columns), prior); len(current) > 0 {
+		return current
+	}
+	return columns
+}
+
+// documentColumns returns the columns that can hold bodies, except those that are named for headers.
+func (p *proposal) documentColumns(ctx context.Context) (names []string) {
+	headers := outbox.Candidates(p.Types(), outbox.ColumnHeaders)
+	for _, c := range p.Columns {
+		if !slices.Contains(headers, c.Name) && p.documents(ctx, c) {
+			names = append(names, c.Name)
+		}
+	}
+	return names
+}
+
+// unboundedTexts returns the text columns without a length limit whose names suggest no other purpose than a body, the
+// NOT NULL ones first.
+func (p *proposal) unboundedTexts() []string {
+	headers := outbox.Candidates(p.Types(), outbox.ColumnHeaders)
+	topics := outbox.Candidates(p.Types(), outbox.ColumnTopic)
+	var notNull, nullable []string
+	for _, c := range p.Columns {
+		unbounded := c.Is("text") || cmp.Or(c.Base, c.Type) == "character varying"
+		likeliestTopic := slices.Index(topics, c.Name) == 0
+		hasOtherPurpose := slices.Contains(headers, c.Name) || likeliestTopic || noBody.MatchString(c.Name)
+		if !unbounded || hasOtherPurpose {
+			continue
+		}
+		if c.NotNull {
+			notNull = append(notNull, c.Name)
+		} else {
+			nullable = append(nullable, c.Name)
+		}
+	}
+	return append(notNull, nullable...)
 }
 
 // topic chooses the column for {topic} in the subject. If none works, the text name replaces {topic}. If the likeliest

@@ -65,23 +65,33 @@ const shapeSQL = `WITH RECURSIVE tree (relid) AS (SELECT $1::oid UNION SELECT in
 func newSample(ctx context.Context, conn *pgx.Conn, t *slot.Table, pages int) *sample {
 	all := "SELECT * FROM " + t.Name.SQL()
 	s := &sample{Table: t, conn: conn, query: all}
-	var size int // in pages, with partitions and children
-	s.ask(ctx, func(tx pgx.Tx) error {
-		err := tx.QueryRow(ctx, shapeSQL, pgx.QueryExecModeExec, t.OID).Scan(&size, &s.unique)
-		if err == nil {
-			s.defaults, err = readDefaults(ctx, tx, t)
-		}
-		return cmp.Or(err, unreadable(t))
-	})
-	if size > pages {
-		s.query += fmt.Sprintf(" TABLESAMPLE SYSTEM (%g) REPEATABLE (0)", 100*float64(pages)/float64(size))
+	tablePages := s.readShape(ctx)
+	tooLarge := tablePages > pages
+	if tooLarge {
+		percent := 100 * float64(pages) / float64(tablePages)
+		s.query += fmt.Sprintf(" TABLESAMPLE SYSTEM (%g) REPEATABLE (0)", percent)
 	}
 	s.rows = s.number(ctx, "count(*)")
-	if s.rows == 0 && size > pages { // the sampled pages are empty, as in a bloated table
+	if tooLarge && s.rows == 0 { // the sampled pages are empty, as in a bloated table
 		s.query = fmt.Sprintf("%s LIMIT %d", all, firstRows)
 		s.rows = s.number(ctx, "count(*)")
 	}
 	return s
+}
+
+// readShape sets s.unique and s.defaults, and returns the table's size with its partitions and children. It sets s.err
+// if that fails, or if the role cannot see all rows.
+func (s *sample) readShape(ctx context.Context) (pages int) {
+	s.ask(ctx, func(tx pgx.Tx) (err error) {
+		if err := tx.QueryRow(ctx, shapeSQL, pgx.QueryExecModeExec, s.OID).Scan(&pages, &s.unique); err != nil {
+			return err
+		}
+		if s.defaults, err = readDefaults(ctx, tx, s.Table); err != nil {
+			return err
+		}
+		return unreadable(s.Table)
+	})
+	return pages
 }
 
 func (s *sample) ask(ctx context.Context, do func(pgx.Tx) error) {
@@ -143,10 +153,19 @@ func (s *sample) has(l outbox.Layout) bool {
 type trial struct {
 	rows, failed int
 	first        *outbox.PoisonError // of the first row that has failed
-	bad          *badDefault         // the first default that cannot be stored
+	badDefault   *badDefault         // the first default that cannot be stored
 }
 
-func (t trial) passed() bool { return t.failed == 0 && t.bad == nil }
+func (t trial) passed() bool { return t.failed == 0 && t.badDefault == nil }
+
+// countRow adds a decoded row. poison is why it cannot be stored, or nil.
+func (t *trial) countRow(poison *outbox.PoisonError) {
+	t.rows++
+	if poison != nil {
+		t.failed++
+		t.first = cmp.Or(t.first, poison)
+	}
+}
 
 // try decodes the sampled rows and the constant defaults with a layout, and returns what cannot be stored. The result
 // is zero if there is nothing to decode, or if the table lacks a column that the layout requires. An error stays in
@@ -157,16 +176,13 @@ func (s *sample) try(ctx context.Context, l outbox.Layout) (result trial) {
 		return result
 	}
 	s.ask(ctx, func(tx pgx.Tx) (err error) {
-		if result.bad, err = s.defaults.try(ctx, tx, s.Table, l); err != nil || s.rows == 0 {
+		if result.badDefault, err = s.defaults.try(ctx, tx, s.Table, l); err != nil {
 			return err
 		}
-		return decode(ctx, tx, s.Table, l, s.query, func(poison *outbox.PoisonError) {
-			result.rows++
-			if poison != nil {
-				result.failed++
-				result.first = cmp.Or(result.first, poison)
-			}
-		})
+		if s.rows == 0 {
+			return nil
+		}
+		return decode(ctx, tx, s.Table, l, s.query, result.countRow)
 	})
 	return result
 }

@@ -19,7 +19,7 @@ func (r *Report) unsent(ctx context.Context, cfg slot.Config, s *sample) {
 	const part = outbox.ColumnHeaders
 	sent := append(r.Layout.Required(), r.Layout.Optional()...)
 	headers := outbox.Candidates(s.Types(), part)
-	vacant := s.Column(r.Layout.Column(part)) == nil // no column supplies the headers yet
+	lacksHeaders := s.Column(r.Layout.Column(part)) == nil
 	for _, c := range s.Columns {
 		forHeaders := slices.Contains(headers, c.Name)
 		declined := forHeaders && cfg.Layout.Column(part) == "" // the user has mapped the headers to no column
@@ -30,19 +30,26 @@ func (r *Report) unsent(ctx context.Context, cfg slot.Config, s *sample) {
 		switch {
 		case (forHeaders || s.documents(ctx, c)) && s.filled(ctx, identifier(c.Name)):
 			holds = "holds data"
-		case forHeaders && vacant && s.rows == 0 && s.err == nil:
+		case forHeaders && lacksHeaders && s.rows == 0 && s.err == nil:
 			holds = "may get headers"
 		default:
 			continue
 		}
 		fix := "if consumers need it, map it with --column, or send short single-line values with --header " + quote.Shell("NAME={"+c.Name+"}")
-		if l := with(r.Layout, part, c.Name); forHeaders && vacant && s.try(ctx, l).passed() {
-			fix = "if it is for JSON objects that consumers need, add --column " + quote.Shell(part+"="+c.Name)
-			if mapped := (proposal{given: cfg.Layout, layout: l}); !r.Fresh {
-				fix += ":\n" + r.command(&mapped) + " --change-setup"
-			}
+		if asHeaders := with(r.Layout, part, c.Name); forHeaders && lacksHeaders && s.try(ctx, asHeaders).passed() {
+			fix = r.headersFix(c.Name, &proposal{given: cfg.Layout, layout: asHeaders})
 		}
 		r.Findings.Add(finding.Warn, "unsent", finding.ColumnUnsent, fix, "column %s of %s %s that relay does not send; the body is %s",
 			c.Name, s.Name, holds, r.Layout.Column(outbox.ColumnPayload))
 	}
+}
+
+// headersFix advises to map a column as the headers. For a set-up that exists, it adds the command for the proposal,
+// which has that mapping.
+func (r *Report) headersFix(column string, mapped *proposal) string {
+	fix := "if it is for JSON objects that consumers need, add --column " + quote.Shell(outbox.ColumnHeaders+"="+column)
+	if r.Fresh {
+		return fix
+	}
+	return fix + ":\n" + r.command(mapped) + " --change-setup"
 }
