@@ -32,8 +32,8 @@ func Parse(text string) (*pgx.ConnConfig, error) {
 	}
 	// pgx does not know these parameters, so they are taken out and applied to its result.
 	addresses := s.take("hostaddr")
-	least := s.take("ssl_min_protocol_version")
-	most := s.take("ssl_max_protocol_version")
+	minTLS := s.take("ssl_min_protocol_version")
+	maxTLS := s.take("ssl_max_protocol_version")
 	// Without any host name, hostaddr is the host.
 	if addresses != "" && !s.hasHost() && s.setting("host", "PGHOST") == "" {
 		s.params = append(s.params, param{"host", addresses})
@@ -52,7 +52,7 @@ func Parse(text string) (*pgx.ConnConfig, error) {
 			return nil, errSyntax // part of a password, which an error of the resolver would show
 		}
 	}
-	if err := errors.Join(pinAddresses(config, hosts, addresses), boundTLS(hosts, least, most)); err != nil {
+	if err := errors.Join(pinAddresses(config, hosts, addresses), boundTLS(hosts, minTLS, maxTLS)); err != nil {
 		return nil, err
 	}
 	config.Password = Password(config)
@@ -68,22 +68,9 @@ func (s source) diagnose(err error) error {
 	if mode := s.setting("sslmode", "PGSSLMODE"); mode != "" && !slices.Contains(sslModes, mode) {
 		return errors.New("sslmode is not one of " + strings.Join(sslModes, ", "))
 	}
-	const pem = "PEM, saved as UTF-8 without a byte order mark"
 	for _, p := range s.params {
-		without := source{base: s.base, params: slices.Clone(s.params)}
-		want := "its value is invalid"
-		switch without.take(p.key); p.key {
-		case "sslcert", "sslkey":
-			without.take("sslcert")
-			without.take("sslkey")
-			want = "want sslcert and sslkey together, as " + pem + "; a CA certificate belongs in sslrootcert"
-		case "sslrootcert":
-			want = "want a certificate as " + pem
-		case "service":
-			want = "want a valid section of the service file, saved as UTF-8 without a byte order mark"
-		}
-		if _, err := pgx.ParseConfig(without.String()); err == nil {
-			return fmt.Errorf("parameter %s: %s", p.key, want)
+		if _, err := pgx.ParseConfig(s.without(p.key).String()); err == nil {
+			return fmt.Errorf("parameter %s: %s", p.key, adviceOn(p.key))
 		}
 	}
 	// No single parameter is at fault. The environment is, if even a plain string fails, or if the string is empty.
@@ -91,6 +78,31 @@ func (s source) diagnose(err error) error {
 		return errors.New("check PGPORT, PGSSLMODE, PGSERVICE and the files they name")
 	}
 	return errSyntax
+}
+
+// without returns a copy of s that lacks a parameter. sslcert and sslkey go together, since pgx refuses either alone.
+func (s source) without(key string) source {
+	rest := source{base: s.base, params: slices.Clone(s.params)}
+	rest.take(key)
+	if key == "sslcert" || key == "sslkey" {
+		rest.take("sslcert")
+		rest.take("sslkey")
+	}
+	return rest
+}
+
+// adviceOn says what is wrong with a parameter that pgx rejects, without its value.
+func adviceOn(key string) string {
+	const pem = "PEM, saved as UTF-8 without a byte order mark"
+	switch key {
+	case "sslcert", "sslkey":
+		return "want sslcert and sslkey together, as " + pem + "; a CA certificate belongs in sslrootcert"
+	case "sslrootcert":
+		return "want a certificate as " + pem
+	case "service":
+		return "want a valid section of the service file, saved as UTF-8 without a byte order mark"
+	}
+	return "its value is invalid"
 }
 
 // pinAddresses implements hostaddr: it replaces the DNS lookup, and the host name still counts for TLS and the
@@ -122,10 +134,10 @@ func pinAddresses(config *pgx.ConnConfig, hosts []*pgconn.FallbackConfig, list s
 }
 
 // boundTLS implements ssl_min_protocol_version and ssl_max_protocol_version. It never enables a version before 1.2.
-func boundTLS(hosts []*pgconn.FallbackConfig, least, most string) error {
+func boundTLS(hosts []*pgconn.FallbackConfig, minTLS, maxTLS string) error {
 	versions := map[string]uint16{"": 0, "tlsv1": tls.VersionTLS10, "tlsv1.1": tls.VersionTLS11, "tlsv1.2": tls.VersionTLS12, "tlsv1.3": tls.VersionTLS13}
-	low, lowKnown := versions[strings.ToLower(least)]
-	high, highKnown := versions[strings.ToLower(most)]
+	low, lowKnown := versions[strings.ToLower(minTLS)]
+	high, highKnown := versions[strings.ToLower(maxTLS)]
 	if !lowKnown || !highKnown {
 		return errors.New("parameters ssl_min_protocol_version and ssl_max_protocol_version: want TLSv1.2 or TLSv1.3")
 	}

@@ -64,58 +64,93 @@ func fold(name string) string { return strings.ToLower(separators.Replace(name))
 // refuses it.
 func (s *source) translate() error {
 	given := s.params
-	impliedMode := "" // the sslmode that ssl or requiressl stands for, unless one is given
-	verify := false   // Prisma's sslaccept asks for a valid certificate
 	s.params = nil
+	var wanted tlsOptions
 	for i, p := range given {
-		on, notBool := typed.Bool(p.value)
-		off := notBool == nil && !on
 		switch key := fold(p.key); {
 		case canonical[key] != "":
 			s.add(canonical[key], p.value)
-		case key == "schema": // Prisma's is one case-sensitive name
-			if p.value != "public" && p.value != "" { // a pooler would refuse even the default
-				s.add("search_path", pgx.Identifier{p.value}.Sanitize())
-			}
+		case key == "schema":
+			s.addSchema(p.value)
 		case key == "sslaccept":
-			verify = fold(p.value) != "acceptinvalidcerts"
+			wanted.verify = fold(p.value) != "acceptinvalidcerts"
+		case p == param{"ssl", "true"} && s.dialect != jdbc: // libpq's alias overrides an sslmode before it
+			s.add("sslmode", "require")
 		case key == "ssl", key == "requiressl":
-			switch {
-			case off:
-			case s.dialect == jdbc:
-				impliedMode = "verify-full"
-			case p == param{"ssl", "true"}: // libpq's alias overrides an sslmode before it
-				s.add("sslmode", "require")
-			case on:
-				impliedMode = "require"
-			default:
-				impliedMode = p.value
-			}
+			wanted.noteSSL(p.value, s.dialect)
 		case protective.MatchString(key):
-			demandsProtection := !off && !slices.Contains([]string{"", "disable", "allow", "prefer"}, fold(p.value))
-			if demandsProtection {
+			if demandsProtection(p.value) {
 				return fmt.Errorf("parameter %s is not supported: remove it, and secure the connection with sslmode and sslrootcert", p.key)
 			}
 		case clientOnly.MatchString(key), s.dialect == jdbc: // JDBC sends no parameter of its URL to the server
-		// An unknown keyword after a password may be the rest of that password, so the error must not show it.
-		case s.dialect == npgsql && i > 0 && strings.HasSuffix(canonical[fold(given[i-1].key)], "password"):
-			return fmt.Errorf("the Npgsql keyword after %s is unknown: remove it, or quote a password that contains a semicolon", given[i-1].key)
 		case s.dialect == npgsql:
-			return fmt.Errorf("the Npgsql keyword %q is unknown: correct or remove it", p.key)
+			return unknownKeyword(given, i)
 		default:
 			s.add(p.key, p.value)
 		}
 	}
-	switch mode, explicit := s.get("sslmode"); {
-	case verify && mode != "disable":
-		s.add("sslmode", "verify-full")
-	case impliedMode != "" && !explicit:
-		s.add("sslmode", impliedMode)
-	}
+	s.addSSLMode(wanted)
 	if s.dialect == npgsql {
 		s.splitPorts()
 	}
 	return nil
+}
+
+// tlsOptions are what the parameters of other drivers say about TLS.
+type tlsOptions struct {
+	impliedMode string // the sslmode that ssl or requiressl stands for
+	verify      bool   // Prisma's sslaccept asks for a valid certificate
+}
+
+// noteSSL takes the value of ssl or requiressl. One that says false changes nothing.
+func (o *tlsOptions) noteSSL(value string, d dialect) {
+	switch on, _ := typed.Bool(value); {
+	case saysFalse(value):
+	case d == jdbc:
+		o.impliedMode = "verify-full"
+	case on:
+		o.impliedMode = "require"
+	default: // no boolean, so it may be the name of a mode
+		o.impliedMode = value
+	}
+}
+
+// addSSLMode adds the sslmode for the options. verify overrides any given sslmode but disable, and an implied mode
+// overrides none.
+func (s *source) addSSLMode(wanted tlsOptions) {
+	switch mode, explicit := s.get("sslmode"); {
+	case wanted.verify && mode != "disable":
+		s.add("sslmode", "verify-full")
+	case wanted.impliedMode != "" && !explicit:
+		s.add("sslmode", wanted.impliedMode)
+	}
+}
+
+// addSchema translates Prisma's schema, which is one case-sensitive name.
+func (s *source) addSchema(name string) {
+	if name != "public" && name != "" { // a pooler would refuse even the default
+		s.add("search_path", pgx.Identifier{name}.Sanitize())
+	}
+}
+
+// saysFalse reports whether a value is a boolean, and false.
+func saysFalse(value string) bool {
+	on, err := typed.Bool(value)
+	return err == nil && !on
+}
+
+// demandsProtection reports whether the value of a protective parameter insists on the protection.
+func demandsProtection(value string) bool {
+	return !saysFalse(value) && !slices.Contains([]string{"", "disable", "allow", "prefer"}, fold(value))
+}
+
+// unknownKeyword returns the error for params[i], which Npgsql does not know. After a password the keyword may be the
+// rest of that password, so there the error does not show it.
+func unknownKeyword(params []param, i int) error {
+	if i > 0 && strings.HasSuffix(canonical[fold(params[i-1].key)], "password") {
+		return fmt.Errorf("the Npgsql keyword after %s is unknown: remove it, or quote a password that contains a semicolon", params[i-1].key)
+	}
+	return fmt.Errorf("the Npgsql keyword %q is unknown: correct or remove it", params[i].key)
 }
 
 // add appends a parameter. If its value is one of a fixed set, such as an sslmode, it gets libpq's spelling.

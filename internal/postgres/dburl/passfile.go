@@ -49,10 +49,16 @@ func lookUp(config *pgx.ConnConfig) (password, advice string) {
 	if named == "" && errors.Is(err, fs.ErrNotExist) {
 		return config.Password, "" // on Windows pgx has looked elsewhere
 	}
-	var file *pgpassfile.Passfile
-	if err == nil {
-		file, err = pgpassfile.ParsePassfile(bytes.NewReader(text))
+	if err != nil {
+		return "", "cannot use the passfile: " + err.Error()
 	}
+	return searchPassfile(text, path, config)
+}
+
+// searchPassfile returns the password that a passfile has for a configuration's host, and the advice of lookUp. text is
+// the content of the file at path.
+func searchPassfile(text []byte, path string, config *pgx.ConnConfig) (password, advice string) {
+	file, err := pgpassfile.ParsePassfile(bytes.NewReader(text))
 	if err != nil {
 		return "", "cannot use the passfile: " + err.Error()
 	}

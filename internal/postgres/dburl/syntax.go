@@ -120,44 +120,63 @@ func splitList(text string) (source, error) {
 	if strings.HasPrefix(strings.ToLower(text), "jdbc:") {
 		return source{}, errors.New("the JDBC connection string names no host: want jdbc:postgresql://host:5432/database")
 	}
-	params, ok := scan(keywordPair, text, func(m []string) string {
-		quoted := m[2]
-		bare := m[3]
-		return escaped.ReplaceAllString(quoted+bare, "$1") // at most one is set
-	})
-	isNpgsql := !ok && strings.Contains(text, ";")
-	if ok && len(params) > 0 {
-		first := params[0]
-		// A line of an environment file, such as DATABASE_URL=postgres://..., was pasted whole. A key with a dot is a
-		// custom setting of the server.
-		unknownKey := canonical[fold(first.key)] == "" && !strings.Contains(first.key, ".")
-		if unknownKey && urlForm.MatchString(typed.Unquote(first.value)) {
-			return source{}, fmt.Errorf("the URL is preceded by %s=: remove that", first.key)
+	params, ok := scan(keywordPair, text, libpqValue)
+	if !ok {
+		if strings.Contains(text, ";") {
+			return splitNpgsql(text)
 		}
-		plainHost := slices.ContainsFunc(params, func(p param) bool { return p.key == "host" && !strings.Contains(p.value, ";") })
-		// libpq reads Host=a;Port=1 as one pair, whose value has a semicolon. Its own keywords are in lower case.
-		hasCapitals := first.key != strings.ToLower(first.key)
-		hasNpgsqlKeys := !plainHost && npgsqlSign.MatchString(text)
-		isNpgsql = strings.Contains(first.value, ";") && (hasCapitals || hasNpgsqlKeys)
+		return source{dialect: libpq}, errSyntax
 	}
-	s := source{dialect: libpq, params: params}
-	if isNpgsql {
-		s.dialect = npgsql
-		s.params, ok = scan(npgsqlPair, text, func(m []string) string {
-			doubleQuoted := strings.ReplaceAll(m[2], `""`, `"`)
-			singleQuoted := strings.ReplaceAll(m[3], "''", "'")
-			bare := m[4]
-			return doubleQuoted + singleQuoted + bare // at most one is set
-		})
+	if len(params) > 0 && assignsURL(params[0]) {
+		return source{}, fmt.Errorf("the URL is preceded by %s=: remove that", params[0].key)
 	}
-	switch {
-	case ok:
-		return s, nil
-	case isNpgsql:
-		return s, errors.New(`cannot be read as an Npgsql connection string (not shown, it may hold a password): ` +
+	if len(params) > 0 && misreadNpgsql(text, params) {
+		return splitNpgsql(text)
+	}
+	return source{dialect: libpq, params: params}, nil
+}
+
+// libpqValue decodes the value in a match of keywordPair.
+func libpqValue(match []string) string {
+	quoted := match[2]
+	bare := match[3]
+	return escaped.ReplaceAllString(quoted+bare, "$1") // at most one is set
+}
+
+// assignsURL reports whether a pair is a line of an environment file, such as DATABASE_URL=postgres://..., that was
+// pasted whole.
+func assignsURL(p param) bool {
+	customSetting := strings.Contains(p.key, ".") // of the server
+	unknownKey := canonical[fold(p.key)] == "" && !customSetting
+	return unknownKey && urlForm.MatchString(typed.Unquote(p.value))
+}
+
+// misreadNpgsql reports whether a text is Npgsql's, although libpq's syntax has split it into params, at least one.
+// libpq reads Host=a;Port=1 as one pair, whose value has a semicolon.
+func misreadNpgsql(text string, params []param) bool {
+	first := params[0]
+	if !strings.Contains(first.value, ";") {
+		return false
+	}
+	hasCapitals := first.key != strings.ToLower(first.key) // libpq's keywords have none
+	plainHost := slices.ContainsFunc(params, func(p param) bool { return p.key == "host" && !strings.Contains(p.value, ";") })
+	hasNpgsqlKeys := !plainHost && npgsqlSign.MatchString(text)
+	return hasCapitals || hasNpgsqlKeys
+}
+
+// splitNpgsql parses Npgsql's list of keywords and values.
+func splitNpgsql(text string) (source, error) {
+	params, ok := scan(npgsqlPair, text, func(m []string) string {
+		doubleQuoted := strings.ReplaceAll(m[2], `""`, `"`)
+		singleQuoted := strings.ReplaceAll(m[3], "''", "'")
+		bare := m[4]
+		return doubleQuoted + singleQuoted + bare // at most one is set
+	})
+	if !ok {
+		return source{dialect: npgsql}, errors.New(`cannot be read as an Npgsql connection string (not shown, it may hold a password): ` +
 			`want Host=...;Database=...;Username=...;Password="..."`)
 	}
-	return s, errSyntax
+	return source{dialect: npgsql, params: params}, nil
 }
 
 // scan splits a text into parameters, and reports whether it consists of pairs and nothing else. pair matches one pair

@@ -45,15 +45,14 @@ func (t *Table) Add(ctx context.Context, conn *pgx.Conn, now time.Time, comment 
 		}
 		name := t.Name.Partition(from).String()
 		const duplicateTable, invalidObjectDefinition = "42P07", "42P17"
-		switch err := t.create(ctx, conn, from, comment); sqlState(err) {
-		case duplicateTable, invalidObjectDefinition:
-			// Somebody has just created it, or another partition that overlaps the day.
-		default:
-			if err != nil {
-				return added, fmt.Errorf("add partition %s: %w", name, err)
-			}
-			added = append(added, name)
+		err := t.create(ctx, conn, from, comment)
+		if code := sqlState(err); code == duplicateTable || code == invalidObjectDefinition {
+			continue // somebody has just created it, or another partition that overlaps the day
 		}
+		if err != nil {
+			return added, fmt.Errorf("add partition %s: %w", name, err)
+		}
+		added = append(added, name)
 	}
 	return added, nil
 }

@@ -37,10 +37,10 @@ type localSettings struct {
 
 	mu   sync.Mutex // keepAlive holds it while it uses the connection between two transactions
 	idle bool       // the next request begins a transaction
-	// show and hide count the statements of the present request. The driver gets the responses to the first show
-	// statements (its BEGIN, if any), and not those to the next hide statements, which are the settings. withSettings
-	// sets both, and each CommandComplete counts one down.
-	show, hide int
+	// These count the statements of the present request that are not complete yet. withSettings sets both, and each
+	// CommandComplete counts one down.
+	beforeAdded int // the driver's statements before the added ones: its BEGIN, if any
+	added       int // the statements for the settings, whose responses the driver must not get
 }
 
 const localKey = "relay.local"
@@ -103,32 +103,37 @@ func (l *localSettings) Write(request []byte) (int, error) {
 	return min(n, len(request)), err // the driver must not count the added bytes
 }
 
-// withSettings returns the first request of a transaction with statements that apply the settings. They go first, but
-// after a BEGIN of the extended protocol. For the responses it sets l.show to the number of the driver's statements
-// before the added ones, and l.hide to the number of the added ones.
+// withSettings returns the first request of a transaction with statements that apply the settings. It notes their place
+// and number, so that their responses can be hidden.
 func (l *localSettings) withSettings(request []byte) ([]byte, error) {
-	// Q is a simple Query, and P and B (Parse and Bind) begin a request of the extended protocol.
 	switch kind, body, rest := cutMessage(request); kind {
-	case 'Q': // the statements of one Query are one transaction, which a BEGIN among them continues
-		l.hide = len(l.settings)
-		out, err := (&pgproto3.Query{String: setLocal(l.settings) + string(body[:len(body)-1])}).Encode(nil)
+	case 'Q': // the statements of one simple Query are one transaction, which a BEGIN among them continues
+		l.added = len(l.settings)
+		sql := string(body[:len(body)-1]) // without its final NUL
+		out, err := (&pgproto3.Query{String: setLocal(l.settings) + sql}).Encode(nil)
 		return append(out, rest...), err
-	case 'P', 'B': // all messages up to Sync are one transaction, but SET LOCAL would log a warning there
-		at := afterBegin(request)
-		l.show = min(at, 1) // 1 if there is a BEGIN
-		l.hide = 1
-		out := slices.Clone(request[:at])
-		for _, m := range []pgproto3.FrontendMessage{
-			&pgproto3.Parse{Query: selectSetConfig(l.settings, true)}, &pgproto3.Bind{}, &pgproto3.Execute{},
-		} {
-			var err error
-			if out, err = m.Encode(out); err != nil {
-				return nil, err
-			}
-		}
-		return append(out, request[at:]...), nil
+	case 'P', 'B': // Parse or Bind
+		return l.extendedWithSettings(request)
 	}
 	return request, nil
+}
+
+// extendedWithSettings is withSettings for the extended protocol. All messages up to Sync are one transaction, but SET
+// LOCAL would log a warning there, so it adds one SELECT: at the start, or after the request's BEGIN.
+func (l *localSettings) extendedWithSettings(request []byte) ([]byte, error) {
+	at := afterBegin(request)
+	l.beforeAdded = min(at, 1) // 1 if there is a BEGIN
+	l.added = 1
+	out := slices.Clone(request[:at])
+	for _, m := range []pgproto3.FrontendMessage{
+		&pgproto3.Parse{Query: selectSetConfig(l.settings, true)}, &pgproto3.Bind{}, &pgproto3.Execute{},
+	} {
+		var err error
+		if out, err = m.Encode(out); err != nil {
+			return nil, err
+		}
+	}
+	return append(out, request[at:]...), nil
 }
 
 // afterBegin returns the offset at which the settings go into a request of the extended protocol: behind its first
@@ -172,7 +177,9 @@ func (l *localSettings) Read(p []byte) (int, error) {
 func (l *localSettings) pass(response pgproto3.BackendMessage) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.hides(response) {
+	hidden := l.answersAdded(response)
+	l.advance(response)
+	if hidden {
 		return nil
 	}
 	encoded, err := response.Encode(l.unread.AvailableBuffer())
@@ -183,28 +190,30 @@ func (l *localSettings) pass(response pgproto3.BackendMessage) error {
 	return nil
 }
 
-// hides reports whether a response answers a statement that Write has added for the settings, so that the driver must
-// not see it. An error is shown, since the server then skips the whole request.
-//
-// It also follows the request's progress: first come l.show statements of the driver, then l.hide added ones, and each
-// CommandComplete counts one down. ReadyForQuery ends the request, and sets l.idle.
-func (l *localSettings) hides(response pgproto3.BackendMessage) bool {
-	added := l.show == 0 && l.hide > 0
-	switch response := response.(type) {
-	case *pgproto3.ParseComplete, *pgproto3.BindComplete, *pgproto3.DataRow:
-		return added
-	case *pgproto3.CommandComplete:
-		if added {
-			l.hide--
-		}
-		l.show = max(0, l.show-1)
-		return added
-	case *pgproto3.ReadyForQuery:
-		l.idle = response.TxStatus == 'I'
-		l.show = 0
-		l.hide = 0
+// answersAdded reports whether a response answers a statement that Write has added for the settings, so that the driver
+// must not see it. An error does not count, since the server then skips the whole request.
+func (l *localSettings) answersAdded(response pgproto3.BackendMessage) bool {
+	switch response.(type) {
+	case *pgproto3.ParseComplete, *pgproto3.BindComplete, *pgproto3.DataRow, *pgproto3.CommandComplete:
+		return l.beforeAdded == 0 && l.added > 0
 	}
 	return false
+}
+
+// advance follows the request's progress: CommandComplete ends a statement, and ReadyForQuery ends the request.
+func (l *localSettings) advance(response pgproto3.BackendMessage) {
+	switch response := response.(type) {
+	case *pgproto3.CommandComplete:
+		if l.beforeAdded > 0 {
+			l.beforeAdded--
+		} else if l.added > 0 {
+			l.added--
+		}
+	case *pgproto3.ReadyForQuery:
+		l.idle = response.TxStatus == 'I'
+		l.beforeAdded = 0
+		l.added = 0
+	}
 }
 
 // ErrTimeout is the error of a statement that [ExecOutsideTransaction] has cancelled.
@@ -220,24 +229,33 @@ func ExecOutsideTransaction(ctx context.Context, conn *pgconn.PgConn, sql string
 	settings := l.settings
 	l.settings = nil // so Write adds nothing
 	result := conn.Exec(ctx, sql)
-	done := make(chan struct{})
 	l.settings = settings
-	var cancelling sync.WaitGroup
-	cancelling.Go(func() {
-		for { // a pooler ignores the request while the statement waits for a server connection
-			select {
-			case <-done:
-				return
-			case <-time.After(lockTimeout):
-				_ = conn.CancelRequest(ctx) // the next turn tries again
-			}
-		}
-	})
+	stop := cancelEvery(ctx, conn, lockTimeout)
 	err := result.Close()
-	close(done)
-	cancelling.Wait()
+	stop()
 	if refusal, is := errors.AsType[*pgconn.PgError](err); is && refusal.Code == "57014" { // query_canceled
 		return fmt.Errorf("%w: %w", ErrTimeout, err)
 	}
 	return err
+}
+
+// cancelEvery requests the cancellation of the connection's statement after each pause, until stop is called. One
+// request is not enough: a pooler ignores it while the statement waits for a server connection.
+func cancelEvery(ctx context.Context, conn *pgconn.PgConn, pause time.Duration) (stop func()) {
+	done := make(chan struct{})
+	var cancelling sync.WaitGroup
+	cancelling.Go(func() {
+		for {
+			select {
+			case <-done:
+				return
+			case <-time.After(pause):
+				_ = conn.CancelRequest(ctx) // the next turn tries again
+			}
+		}
+	})
+	return func() {
+		close(done)
+		cancelling.Wait()
+	}
 }

@@ -55,31 +55,49 @@ func end(ctx context.Context, conn *pgx.Conn, err error) error {
 func Send(ctx context.Context, conn *pgx.Conn, statements ...Statement) ([][][]byte, error) {
 	pipeline := conn.PgConn().StartPipeline(ctx) // behind a pooler, ExecBatch would run without the connection's settings
 	for _, s := range statements {
-		values := make([][]byte, len(s.Args))
-		formats := make([]int16, len(s.Args))
-		for i, arg := range s.Args {
-			if raw, is := arg.([]byte); is {
-				values[i] = raw
-				formats[i] = pgx.BinaryFormatCode
-			} else {
-				values[i] = fmt.Append([]byte{}, arg)
-			}
-		}
+		values, formats := encodeArgs(s.Args)
 		pipeline.SendQueryParams(s.SQL, values, nil, formats, nil)
 	}
-	var rows [][][]byte
-	err := pipeline.Sync()
-	for i := 0; i < len(statements) && err == nil; i++ {
-		var next any
-		next, err = pipeline.GetResults()
-		if reader, is := next.(*pgconn.ResultReader); is && err == nil {
-			result := reader.Read()
-			rows = result.Rows
-			err = result.Err
+	rows, err := syncAndRead(pipeline, len(statements))
+	closeErr := pipeline.Close() // also after an error, or the connection would stay busy
+	if err = cmp.Or(err, closeErr); err != nil {
+		return nil, err
+	}
+	return rows, nil
+}
+
+// encodeArgs returns the parameters of a statement: a []byte in the binary format, and anything else as text.
+func encodeArgs(args []any) (values [][]byte, formats []int16) {
+	values = make([][]byte, len(args))
+	formats = make([]int16, len(args))
+	for i, arg := range args {
+		if raw, is := arg.([]byte); is {
+			values[i] = raw
+			formats[i] = pgx.BinaryFormatCode
+		} else {
+			values[i] = fmt.Append([]byte{}, arg)
 		}
 	}
-	if err = cmp.Or(err, pipeline.Close()); err != nil {
+	return values, formats
+}
+
+// syncAndRead sends a pipeline of n statements, and returns the rows of the last. It stops at the first error.
+func syncAndRead(pipeline *pgconn.Pipeline, n int) (rows [][][]byte, err error) {
+	if err := pipeline.Sync(); err != nil {
 		return nil, err
+	}
+	for range n {
+		next, err := pipeline.GetResults()
+		if err != nil {
+			return nil, err
+		}
+		if reader, is := next.(*pgconn.ResultReader); is {
+			result := reader.Read()
+			if result.Err != nil {
+				return nil, result.Err
+			}
+			rows = result.Rows
+		}
 	}
 	return rows, nil
 }

@@ -101,18 +101,23 @@ func (s Section[T]) Update(ctx context.Context, conn *pgx.Conn, slot string, cha
 	var write []Statement // stays empty for an unchanged document
 	// A restored row is written even if it is unchanged, so that it no longer counts as restored.
 	if !r.Found || r.Restored || !bytes.Equal(before, after) {
-		version := s.Version
-		if document, is := any(r.Value).(versioned); is { // the version that it needs depends on its content
-			version = document.ReaderVersion()
-		}
-		write = append(write, Statement{
-			`INSERT INTO relay_state.slots VALUES ($1, $2, $3, $4::jsonb, pg_current_xact_id())
-			ON CONFLICT (slot, section) DO UPDATE SET version = excluded.version, value = excluded.value, written_by = excluded.written_by`,
-			[]any{slot, s.Name, version, string(after)},
-		})
+		write = append(write, s.upsert(slot, r.Value, after))
 	}
 	_, err = Send(ctx, conn, append(write, Statement{SQL: "COMMIT"})...)
 	return err
+}
+
+// upsert returns the statement that stores a slot's document, which is given as a value and as its JSON.
+func (s Section[T]) upsert(slot string, value T, encoded []byte) Statement {
+	version := s.Version
+	if document, is := any(value).(versioned); is { // the version that it needs depends on its content
+		version = document.ReaderVersion()
+	}
+	return Statement{
+		`INSERT INTO relay_state.slots VALUES ($1, $2, $3, $4::jsonb, pg_current_xact_id())
+			ON CONFLICT (slot, section) DO UPDATE SET version = excluded.version, value = excluded.value, written_by = excluded.written_by`,
+		[]any{slot, s.Name, version, string(encoded)},
+	}
 }
 
 // Write runs a transaction that changes the state.
