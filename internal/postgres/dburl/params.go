@@ -104,8 +104,11 @@ type tlsOptions struct {
 
 // noteSSL takes the value of ssl or requiressl. One that says false changes nothing.
 func (o *tlsOptions) noteSSL(value string, d dialect) {
-	switch on, _ := typed.Bool(value); {
-	case saysFalse(value):
+	if saysFalse(value) {
+		return
+	}
+	on, _ := typed.Bool(value)
+	switch {
 	case d == jdbc:
 		o.impliedMode = "verify-full"
 	case on:
