@@ -83,7 +83,7 @@ func (f *follower) inspected(ctx context.Context, conn *pgx.Conn, catalog slot.S
 }
 
 // reasonToStop returns why the relay must not go on, or nil: its set-up is outdated, in conflict with the stored one or
-// only a guess, or the server is a clone. err means that NATS could not be asked about the last.
+// only a guess, or the server is a clone. err means that NATS could not be asked whether it is one.
 func (f *follower) reasonToStop(ctx context.Context, catalog slot.State) (reason, err error) {
 	if reason := f.checkOwnSetup(catalog); reason != nil {
 		return reason, nil
@@ -160,9 +160,9 @@ func (f *follower) wouldUseGuess(ctx context.Context, catalog slot.State) bool {
 	return verdict == lost
 }
 
-// checkOwnSetup compares the set-up of the running relay with the one that a relay would get now. It returns
-// errSetupChanged, on which Run restarts the relay, if they differ or if the slot serves further tables. Otherwise it
-// returns a conflict of the given settings, or nil.
+// checkOwnSetup returns errSetupChanged, on which Run restarts the relay, if a new relay would get another set-up than
+// the running one. Otherwise it returns a conflict of the given settings. Without one, it adds any further tables that
+// the slot serves to f.joined, and returns errSetupChanged for those, too.
 func (f *follower) checkOwnSetup(catalog slot.State) error {
 	updated, err := f.updated()
 	if err != nil {
