@@ -20,32 +20,44 @@ import (
 func Ahead(
 	ctx context.Context, database *pgx.ConnConfig, cfg slot.Config, end pglogrepl.LSN, rules stream.Rules,
 ) (halts *finding.Error, err error) {
-	events := 0
-	var halt HaltError
+	next := &nextTransaction{slot: cfg.Slot, end: end, rules: rules}
 	decoder := outbox.NewDecoder(cfg.Tables, cfg.Layout)
-	visit := func(s *replication.Session, m replication.Message, ev *outbox.Event) (more bool) {
-		if m.Kind == replication.Event {
-			events++
-			if poison, is := errors.AsType[*outbox.PoisonError](rules.Judge(ev)); is {
-				halt.Origin = outbox.Origin{Slot: cfg.Slot, System: s.System()}
-				halt.Transaction = outbox.FormatTransaction(halt.Origin, ev.Position, ev.CommitTime)
-				halt.add(poison)
-			}
-		}
-		transactionRead := m.Kind == replication.Commit && events > 0
-		walRead := max(m.EndLSN, m.WALEnd) >= end // only a Commit has EndLSN, and only a Keepalive WALEnd
-		return !transactionRead && !walRead
-	}
 	// Read a copy, because the slot's statistics must still show the next relay whether the slot was recreated.
 	ofCopy := replication.Config{Slot: cfg.Slot, Publication: cfg.Publication, Copy: true}
-	err = replication.Peek(ctx, &database.Config, ofCopy, decoder, visit)
+	err = replication.Peek(ctx, &database.Config, ofCopy, decoder, next.visit)
 	if errors.Is(err, replication.ErrPublicationUnknown) {
 		fix := cfg.Command("relay repair")
 		return &finding.Error{Code: finding.PublicationMaybeYounger, Err: slot.TooOld(cfg), Fix: fix}, nil
 	}
+	halt := &next.halt
 	if err != nil || halt.Count == 0 {
 		return nil, err
 	}
 	text := "a relay halts at " + halt.events()
-	return &finding.Error{Code: finding.PoisonWaits, Err: &halt, Text: text, Fix: halt.fix()}, nil
+	return &finding.Error{Code: finding.PoisonWaits, Err: halt, Text: text, Fix: halt.fix()}, nil
+}
+
+// nextTransaction collects the poison events of a slot's first pending transaction with events.
+type nextTransaction struct {
+	slot  string
+	end   pglogrepl.LSN // of the WAL
+	rules stream.Rules
+
+	events int // read so far
+	halt   HaltError
+}
+
+// visit takes one message, and adds a poison event to n.halt. It reports whether more messages must be read.
+func (n *nextTransaction) visit(s *replication.Session, m replication.Message, ev *outbox.Event) (more bool) {
+	if m.Kind == replication.Event {
+		n.events++
+		if poison, is := errors.AsType[*outbox.PoisonError](n.rules.Judge(ev)); is {
+			n.halt.Origin = outbox.Origin{Slot: n.slot, System: s.System()}
+			n.halt.Transaction = outbox.FormatTransaction(n.halt.Origin, ev.Position, ev.CommitTime)
+			n.halt.add(poison)
+		}
+	}
+	transactionRead := m.Kind == replication.Commit && n.events > 0
+	walRead := max(m.EndLSN, m.WALEnd) >= n.end // only a Commit has EndLSN, and only a Keepalive WALEnd
+	return !transactionRead && !walRead
 }

@@ -133,32 +133,21 @@ func (p *Pump) warnIfShared(own outbox.Origin) {
 // applyInspection makes an inspection the current one (p.catalogue), judges it, and puts its findings into the status
 // and the log. If the publication has withheld rows, it sets p.gap, for noteGap to record.
 //
-// It returns an error if the server, the slot, the publication or the tables cannot be used. Pump.server decides
+// It returns an error if the server, the slot, the publication or the tables cannot be used. serverError decides
 // whether an error about the server is a *FinalError. Any other is one, unless Config.Heal may remove its cause.
 func (p *Pump) applyInspection(state slot.State) error {
 	p.catalogue = state
 	p.fallback.observe(state)
 	p.knowTables()
-	// The stream is left out here, because its last probe may be old; noteGap judges it. But if the slot or the
-	// publication is missing, only the stream can tell whether there was a slot before.
-	seen := servers.WithoutStream(state)
-	if state.Slot == nil || state.Publication == nil {
-		seen = p.observe(state)
-	}
-	// A table that is gone or unpublished is only a warning while the relay has others.
-	found := state.Bearable(p.cfg.Slot, seen.JudgeOutbox(p.cfg.Slot))
+	found := p.outboxFindings(state)
 	p.noteInspection(state, found)
-	if err := p.server(state.JudgeServer()); err != nil {
+	if err := p.serverError(state.JudgeServer()); err != nil {
 		return err
 	}
 	if state.Unpublished(p.cfg.Slot) {
 		p.gap = "the publication withheld rows of the table for some time"
 	}
-	gapOpen := slices.ContainsFunc(found, func(f finding.Finding) bool { return f.Code == finding.SlotGap })
-	if !gapOpen {
-		// Forget that warn has logged a gap, so that it logs the next. Its key is the finding's code and fix.
-		delete(p.warned, string(finding.SlotGap)+p.cfg.Slot.Command("relay repair"))
-	}
+	p.forgetClosedGap(found)
 	if p.cfg.Publisher.Park {
 		found = append(found, state.JudgePark(p.cfg.Slot, p.established)...)
 	}
@@ -167,6 +156,24 @@ func (p *Pump) applyInspection(state slot.State) error {
 			p.warn(f)
 		}
 	}
+	return p.outboxError(found)
+}
+
+// outboxFindings judges the slot, the publication and the tables of an inspection.
+func (p *Pump) outboxFindings(state slot.State) finding.List {
+	// The stream is left out here, because its last probe may be old; noteGap judges it. But if the slot or the
+	// publication is missing, only the stream can tell whether there was a slot before.
+	seen := servers.WithoutStream(state)
+	if state.Slot == nil || state.Publication == nil {
+		seen = p.observe(state)
+	}
+	// A table that is gone or unpublished is only a warning while the relay has others.
+	return state.Bearable(p.cfg.Slot, seen.JudgeOutbox(p.cfg.Slot))
+}
+
+// outboxError turns the findings about slot, publication and tables into an error, if one of them fails. The error is
+// final, unless Config.Heal may remove its cause.
+func (p *Pump) outboxError(found finding.List) error {
 	err := found.Err()
 	if err == nil {
 		return nil
@@ -177,13 +184,18 @@ func (p *Pump) applyInspection(state slot.State) error {
 	return &FinalError{err}
 }
 
+// forgetClosedGap lets warn log the next gap, once the findings no longer show one.
+func (p *Pump) forgetClosedGap(found finding.List) {
+	gapOpen := slices.ContainsFunc(found, func(f finding.Finding) bool { return f.Code == finding.SlotGap })
+	if !gapOpen {
+		delete(p.warned, string(finding.SlotGap)+p.cfg.Slot.Command("relay repair")) // the key is code and fix
+	}
+}
+
 // noteInspection puts an inspection and its findings into the status. It also forgets a gap that this process could not
 // record, once the slot's record has been renewed.
 func (p *Pump) noteInspection(state slot.State, found finding.List) {
-	// The record has the LSN at which the slot begins, and recording a gap moves that LSN. p.outdated is the LSN that
-	// the record had when this process failed to write its gap, so another one shows a renewal.
-	begin, recorded := state.Begin(p.cfg.Slot)
-	renewed := p.Status().UnrecordedGap != "" && recorded && begin.LSN != p.outdated
+	renewed := p.renewedSinceFailure(state)
 	if renewed {
 		p.gap = ""
 	}
@@ -198,6 +210,13 @@ func (p *Pump) noteInspection(state slot.State, found finding.List) {
 			s.GapSQL = ""
 		}
 	})
+}
+
+// renewedSinceFailure reports whether this process has failed to record a gap, and the slot's record has been renewed
+// since. The record has the LSN at which the slot begins, and recording a gap moves that LSN.
+func (p *Pump) renewedSinceFailure(state slot.State) bool {
+	begin, recorded := state.Begin(p.cfg.Slot)
+	return p.Status().UnrecordedGap != "" && recorded && begin.LSN != p.oldBegin
 }
 
 // knowTables tells the decoder the OIDs of the last inspection.
@@ -227,19 +246,19 @@ func (p *Pump) warn(f finding.Finding) {
 	}
 }
 
-// server turns the findings about the server into an error, if one of them fails. For a relay that has neither led nor
-// stood by, the error is final, unless each failure can pass while the server runs: a standby is promoted, or
+// serverError turns the findings about the server into an error, if one of them fails. For a relay that has neither led
+// nor stood by, the error is final, unless each failure can pass while the server runs: a standby is promoted, or
 // synchronous_standby_names is loaded again.
-func (p *Pump) server(found finding.List) error {
+func (p *Pump) serverError(found finding.List) error {
 	err := found.Err()
-	stays := func(f finding.Finding) bool {
-		return f.Code != finding.InRecovery && f.Code != finding.SynchronousStandby
-	}
 	if err == nil || p.established {
 		return err
 	}
-	if slices.ContainsFunc(found.From(finding.Fail), stays) {
-		return &FinalError{err}
+	for _, f := range found.From(finding.Fail) {
+		canPass := f.Code == finding.InRecovery || f.Code == finding.SynchronousStandby
+		if !canPass {
+			return &FinalError{err}
+		}
 	}
 	return err
 }
@@ -284,7 +303,7 @@ func (l *leader) checkCatalogue(work context.Context, now time.Time) error {
 // startCheck begins an inspection beside the loop. If this session still holds the slot, the task also brings the
 // slot's record up to date.
 func (l *leader) startCheck(work context.Context, now time.Time) {
-	l.checkedAt = now
+	l.checkBeganAt = now
 	l.checkAt = now.Add(checkEvery)
 	sender := l.walsender(l.session)
 	l.check = startTask(work, l.wake, func(ctx context.Context) (slot.State, error) {
@@ -308,12 +327,7 @@ func (l *leader) checked(work context.Context, state slot.State, now time.Time) 
 		l.loginRefused = false
 		l.log.Info("the catalogue can be read again")
 	}
-	// The slot may have come to serve a table that --table lacks. The leader only warns, and delivers up to the first
-	// row of that table. Resolve discards the decoder's earlier decisions, so that this row is not skipped.
-	for _, f := range state.JudgeServed(l.cfg.Slot) {
-		l.warn(f)
-		l.decoder.Resolve(l.resolve)
-	}
+	l.warnOfUnlistedTables(state)
 	l.rowAwaitsCheck = false // the loop reads on, and resolve decides about that row with the new inspection
 	unfit := l.applyInspection(state)
 	// A gap that this process could not record is written as soon as its role may do that.
@@ -323,6 +337,15 @@ func (l *leader) checked(work context.Context, state slot.State, now time.Time) 
 	l.watchWalsender(state, now)
 	l.publishStatus()
 	return unfit
+}
+
+// warnOfUnlistedTables warns if the slot has come to serve a table that --table lacks. The leader still delivers up to
+// the first row of that table.
+func (l *leader) warnOfUnlistedTables(state slot.State) {
+	for _, f := range state.JudgeServed(l.cfg.Slot) {
+		l.warn(f)
+		l.decoder.Resolve(l.resolve) // discards the decoder's earlier decisions, so that this row is not skipped
+	}
 }
 
 // checkFailed decides whether a failed check of the catalogue ends the session. It returns an error if PostgreSQL is

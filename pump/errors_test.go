@@ -48,7 +48,7 @@ func TestServerFaultsThatPass(t *testing.T) {
 			found.Add(finding.Fail, "server", code, "", "a fault")
 		}
 		p := &Pump{established: c.established}
-		if err := p.server(found); err == nil || final(err) != c.final {
+		if err := p.serverError(found); err == nil || final(err) != c.final {
 			t.Errorf("%v, established %v: %v", c.codes, c.established, err)
 		}
 	}

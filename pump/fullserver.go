@@ -96,27 +96,27 @@ var errStillHeld = errors.New("the session still holds the slot")
 func (p *Pump) inspectBeside(ctx context.Context, w walsender) (slot.State, error) {
 	state, err := p.inspect(ctx)
 	if servers.NoFreeConnection(err) {
-		if _, unheld := p.heldBy(ctx, w); unheld == nil {
+		if _, holdErr := p.heldBy(ctx, w); holdErr == nil {
 			err = fmt.Errorf("%w: %w", errStillHeld, err)
 		}
 	}
 	return state, err
 }
 
-// tryOrRetake is try, with one exception. If the last session has ended only to change the protocol (p.left), and the
-// server has no ordinary connection free, it takes the slot again without an inspection.
+// tryOrRetake is try, with one exception. If the last session has changed the protocol (p.toRetake), and the server has
+// no ordinary connection free, it takes the slot again without an inspection.
 func (p *Pump) tryOrRetake(ctx context.Context) (*lease, error) {
 	held, err := p.try(ctx)
-	if p.left == nil || !servers.NoFreeConnection(err) {
-		p.left = nil
+	if p.toRetake == nil || !servers.NoFreeConnection(err) {
+		p.toRetake = nil
 		return held, err
 	}
-	held, retakeErr := p.retake(ctx, p.left)
+	held, retakeErr := p.retake(ctx, p.toRetake)
 	if retakeErr != nil {
 		p.log.Debug("the slot could not be taken without an ordinary connection", "err", retakeErr)
-		return nil, err // p.left stays for the next attempt
+		return nil, err // p.toRetake stays for the next attempt
 	}
-	p.left = nil
+	p.toRetake = nil
 	return held, nil
 }
 
@@ -124,27 +124,17 @@ func (p *Pump) tryOrRetake(ctx context.Context) (*lease, error) {
 // The last inspection stands in for a new one. That is as safe as the last session was, as long as the server has not
 // restarted, and nobody else has moved the slot; retake checks both over replication connections.
 func (p *Pump) retake(ctx context.Context, last *lease) (*lease, error) {
-	untouched := func(w walsender) (positions, error) {
-		at, err := p.heldBy(ctx, w)
-		if err != nil {
-			return at, err
-		}
-		if at.confirmed > last.session.Confirmed() {
-			return at, errors.New("somebody else has advanced the slot")
-		}
-		return at, nil
-	}
 	// Check before the session, while the slot must be free, and again once the session holds it and nobody can move
 	// it.
 	nobody := walsender{slot: p.cfg.Slot.Slot, serverStarted: p.catalogue.Started}
-	if _, err := untouched(nobody); err != nil {
+	if _, err := p.unmovedSince(ctx, last, nobody); err != nil {
 		return nil, err
 	}
 	session, err := p.open(ctx)
 	if err != nil {
 		return nil, err
 	}
-	at, err := untouched(p.walsender(session))
+	at, err := p.unmovedSince(ctx, last, p.walsender(session))
 	if err != nil {
 		return nil, errors.Join(err, p.closeSession(ctx, session))
 	}
@@ -152,4 +142,16 @@ func (p *Pump) retake(ctx context.Context, last *lease) (*lease, error) {
 	held := &lease{session: session, holder: last.holder, confirmed: at.confirmed, end: at.end, visit: last.visit}
 	held.holder.pid = int32(session.PID())
 	return held, nil
+}
+
+// unmovedSince is heldBy, and also fails if the slot has advanced beyond what the lease last has confirmed.
+func (p *Pump) unmovedSince(ctx context.Context, last *lease, w walsender) (positions, error) {
+	at, err := p.heldBy(ctx, w)
+	if err != nil {
+		return at, err
+	}
+	if at.confirmed > last.session.Confirmed() {
+		return at, errors.New("somebody else has advanced the slot")
+	}
+	return at, nil
 }

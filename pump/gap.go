@@ -48,24 +48,43 @@ func (p *Pump) noteGap(ctx context.Context, state slot.State) {
 	if gap == "" { // there is no gap, so a failure to write the record loses no evidence of one
 		return
 	}
-	fix := p.cfg.Slot.Command("relay repair")
-	statement := ""
-	p.gap = ""
 	if err != nil {
-		begin, _ := state.Begin(p.cfg.Slot)
-		p.gap = gap
-		p.outdated = begin.LSN                // lets noteInspection see that the record has been renewed since
-		statement = seen.RenewSQL(p.cfg.Slot) //nolint:staticcheck // for Status.GapSQL
+		p.rememberGap(gap, state, seen)
+	} else {
+		p.forgetGap()
 	}
+	p.logGap(gap, state, err == nil)
+}
+
+// rememberGap keeps a gap that could not be recorded in p.gap and the status.
+func (p *Pump) rememberGap(gap string, state slot.State, seen servers.Observation) {
+	begin, _ := state.Begin(p.cfg.Slot)
+	p.gap = gap
+	p.oldBegin = begin.LSN
+	statement := seen.RenewSQL(p.cfg.Slot) //nolint:staticcheck // for Status.GapSQL
+	p.note(func(s *Status) {
+		s.UnrecordedGap = gap
+		s.GapSQL = statement
+	})
+}
+
+// forgetGap removes a gap that is now recorded from p.gap and the status.
+func (p *Pump) forgetGap() {
+	p.gap = ""
+	p.note(func(s *Status) {
+		s.UnrecordedGap = ""
+		s.GapSQL = ""
+	})
+}
+
+// logGap logs a gap with its fix, which begins with a grant if relay's role may not write the slot's record.
+func (p *Pump) logGap(gap string, state slot.State, recorded bool) {
+	fix := p.cfg.Slot.Command("relay repair")
 	if !state.Publication.MayRecord() {
 		fix = state.GrantAdvice(p.cfg.Slot) + "\n" + fix
 	}
-	p.note(func(s *Status) {
-		s.UnrecordedGap = p.gap
-		s.GapSQL = statement
-	})
 	p.log.Error("events may be in the table only", "code", finding.SlotGap, "reason", gap, "slot", p.cfg.Slot.Slot,
-		"slot_begins_at", state.Slot.ConfirmedFlushLSN, "recorded", err == nil, "fix", fix)
+		"slot_begins_at", state.Slot.ConfirmedFlushLSN, "recorded", recorded, "fix", fix)
 }
 
 // lastCommit returns the commit time of the last event that has a receipt for the stream. It returns zero if that is
@@ -93,7 +112,7 @@ func (p *Pump) record(ctx context.Context, seen servers.Observation, gap string)
 	if seen.Publication == nil {
 		return nil
 	}
-	if _, write := seen.Recorded(p.cfg.Slot, gap); !write && gap == "" {
+	if _, changed := seen.Recorded(p.cfg.Slot, gap); !changed && gap == "" {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, p.cfg.SessionTimeout/3)

@@ -24,7 +24,7 @@ type HaltError struct {
 }
 
 // namedEvents is how many poison events of one transaction an error or the log names. The others are only counted,
-// unless their rows are gone: see tellParked.
+// unless their rows are gone: see logLeftOut.
 const namedEvents = 10
 
 func (e *HaltError) Error() string { return "halted at " + e.events() }
@@ -106,7 +106,7 @@ func (e *HaltError) add(event *outbox.PoisonError) {
 
 // refused handles an error of Publish. At a poison event it begins to park the event, or else to halt at it, and
 // returns nil. It returns any other error. While the relay halts, each Publish fails at that event again, and refused
-// sets l.blocked once the events before it are acked, which lets the drain end.
+// sets l.atPoison once the events before it are acked, which lets the drain end.
 func (l *leader) refused(work context.Context, err error, now time.Time) error {
 	poison, is := errors.AsType[*outbox.PoisonError](err)
 	if !is {
@@ -118,20 +118,20 @@ func (l *leader) refused(work context.Context, err error, now time.Time) error {
 		}
 		l.haltAt(poison, nil, now)
 	}
-	l.blocked = l.publisher.Flight() == 0
+	l.atPoison = l.publisher.Flight() == 0
 	return nil
 }
 
 // haltAt begins to halt at a poison event: it builds the HaltError, with the later poison events of that transaction
 // that are in the window, and starts to drain. The relay ends once it has stored the events before, and has read the
-// rest of the transaction. unparked is why parking the event failed, nil if the relay was not to park it.
-func (l *leader) haltAt(poison *outbox.PoisonError, unparked error, now time.Time) {
+// rest of the transaction. parkErr is why parking the event failed, nil if the relay was not to park it.
+func (l *leader) haltAt(poison *outbox.PoisonError, parkErr error, now time.Time) {
 	commit := poison.Position.CommitLSN
 	halt := &HaltError{
 		Origin:      l.origin,
 		Transaction: outbox.FormatTransaction(l.origin, poison.Position, poison.CommitTime),
 		Partly:      l.session.Transaction() == commit, // the session has not read its commit yet
-		Unparked:    unparked,
+		Unparked:    parkErr,
 	}
 	halt.add(poison)
 	for _, event := range l.publisher.Poison(commit) {

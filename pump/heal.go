@@ -29,23 +29,28 @@ func (p *Pump) heal(ctx context.Context, state slot.State) (slot.State, error) {
 	if held || !healable(slices.Concat(state.JudgeServer(), found)) {
 		return state, nil
 	}
-	roleErr := p.server(state.JudgeRole())
-	unfit := p.applyInspectionToLead(state) // also after roleErr, because it puts the inspection into the status
-	if err := cmp.Or(roleErr, unfit); final(err) {
+	roleErr := p.serverError(state.JudgeRole())
+	inspectionErr := p.applyInspectionToLead(state) // also after roleErr: it puts the inspection into the status
+	if err := cmp.Or(roleErr, inspectionErr); final(err) {
 		return state, err
 	}
 	// A slot that somebody has recreated counts as lost, although it could be read: a session on it would record a gap,
 	// which no automatic repair closes.
 	lost := found.Err() != nil || servers.WithoutStream(state).Recreated(cfg)
-	// A repair needs the broker. Without one, a slot that is not lost is left as it is.
-	if err := p.publishable(ctx, true); err != nil {
+	return p.healWithBroker(ctx, state, lost)
+}
+
+// healWithBroker probes the broker, runs the automatic repair, and returns a new inspection. Without a broker it
+// returns state as it is, with a *brokerError if the slot is lost: a new slot would only retain WAL.
+func (p *Pump) healWithBroker(ctx context.Context, state slot.State, lost bool) (slot.State, error) {
+	if err := p.probeBroker(ctx); err != nil {
 		if lost {
-			return state, &brokerError{err} // a new slot would only retain WAL
+			return state, &brokerError{err}
 		}
 		return state, nil
 	}
 	p.established = true
-	state = p.observe(state).State // with the facts of the probe that publishable has just made
+	state = p.observe(state).State // with the facts of that probe
 	busy, err := p.awaitHeal(ctx, state)
 	if err != nil {
 		return state, err

@@ -18,21 +18,21 @@ import (
 // wake.
 type leader struct {
 	*Pump
-	session   *replication.Session
-	holder    holder // this session's walsender; a check that shows another one ends the session
-	watermark *checkpoint.Watermark
-	delay     *checkpoint.Delay
-	gate      receiptGate
-	gated     bool // at the last confirm, receipts held back the confirmation
-	commits   commitGate
-	origin    outbox.Origin
-	start     pglogrepl.LSN // the slot's confirmed LSN when the session began
-	end       pglogrepl.LSN // the end of the WAL at that time
-	awake     chan struct{} // has a value after a call of wake, until the loop takes it
-	reading   atomic.Bool   // the loop waits for the session, not for awake
-	gather    gather
+	session    *replication.Session
+	holder     holder // this session's walsender; a check that shows another one ends the session
+	watermark  *checkpoint.Watermark
+	delay      *checkpoint.Delay
+	gate       receiptGate
+	gated      bool // at the last confirm, receipts held back the confirmation
+	commits    commitGate
+	origin     outbox.Origin
+	start      pglogrepl.LSN // the slot's confirmed LSN when the session began
+	endAtStart pglogrepl.LSN // the end of the WAL at that time
+	awake      chan struct{} // has a value after a call of wake, until the loop takes it
+	reading    atomic.Bool   // the loop waits for the session, not for awake
+	gather     gather
 
-	visit        time.Time // the latest end of a session that cannot publish; zero: this session can
+	visitUntil   time.Time // the latest end of a session that cannot publish; zero: this session can
 	resume       resume
 	check        *task[slot.State] // reads the catalogue; nil if no check runs
 	checkAt      time.Time         // when the next check is due
@@ -44,21 +44,22 @@ type leader struct {
 	readTo pglogrepl.LSN // the server has sent everything up to here
 	behind finding.Code  // why the walsender is behind, as logged; empty once it has caught up
 
-	checkedAt      time.Time // when the last check began
+	checkBeganAt   time.Time // when the last check began
 	checkErr       error     // of the last check that has ended
 	rowAwaitsCheck bool      // a row's table is unknown, so nothing is read until a check succeeds: see resolve
 
 	halt       error     // the fault that the relay ends with; nil: somebody asked it to stop
-	drain      time.Time // the end of the drain timeout; zero: the relay does not drain
+	drainUntil time.Time // the end of the drain timeout; zero: the relay does not drain
 	reconnects bool      // it drains only to change the protocol, and goes on leading
-	blocked    bool      // the relay halts, its next event is poison, and all events before that are stored
+	atPoison   bool      // the relay halts, its next event is poison, and all events before that are stored
 
-	reportAt  time.Time // when the next status update for PostgreSQL is due
-	paused    bool      // the loop does not read the socket, because the window is full or the relay drains
-	publishAt time.Time // when the public status was last updated
-	storedAt  time.Time // when an event was last stored in this session
-	caughtUp  bool      // a keepalive has said that the server had nothing more to send; see awaitCatalogue
-	short     bool      // the stream may have removed events of an earlier session, and the log does not say so yet
+	reportAt time.Time // when the next status update for PostgreSQL is due
+	paused   bool      // the loop does not read the socket, because the window is full or the relay drains
+	statusAt time.Time // when the public status was last updated
+	storedAt time.Time // when an event was last stored in this session
+	caughtUp bool      // a keepalive has said that the server had nothing more to send; see awaitCatalogue
+
+	mayStoreAgain bool // the stream may have removed events of an earlier session, and the log does not say so yet
 }
 
 // checkEvery is the time between two checks of the catalogue. It bounds the wait of a COMMIT after somebody has made a
@@ -77,10 +78,7 @@ func (p *Pump) lead(ctx context.Context, held *lease) error {
 	p.decoder.Resolve(l.resolve)
 	p.publisher.Begin(l.origin, l.wake)
 	if held.visit {
-		// This relay cannot publish, and holds the slot only to confirm WAL without events, until l.visit at the
-		// latest. It does not try the broker before then, and its status stays that of a standby.
-		l.visit = now.Add(visitMost)
-		l.resume.at = l.visit
+		l.beginVisit(now)
 	} else {
 		l.announce()
 	}
@@ -92,16 +90,22 @@ func (p *Pump) lead(ctx context.Context, held *lease) error {
 		p.passed.Store(0)
 		unhook()
 		cancel()
-		l.endTasks()
-		l.commits.conn.close(ctx)
-		l.verifier.conn.close(ctx)
-		p.publisher.Idle()
-		_ = p.closeSession(ctx, l.session) // logs its error
+		l.release(ctx)
 	}()
 	p.noteAlive(now)
 	l.watchWalsender(p.catalogue, now)
+	err := l.loop(ctx, work)
 	// blame and unreadable only add a cause to the error: a standstill of this process, or the publication.
-	return p.unreadable(ctx, l.blame(l.loop(ctx, work)))
+	return p.unreadable(ctx, l.blame(err))
+}
+
+// release ends the leader's tasks, closes their connections, lets the publisher idle, and closes the session.
+func (l *leader) release(ctx context.Context) {
+	l.endTasks()
+	l.commits.conn.close(ctx)
+	l.verifier.conn.close(ctx)
+	l.publisher.Idle()
+	_ = l.closeSession(ctx, l.session) // logs its error
 }
 
 // newLeader returns the leader for a lease. The watermark and both gates start at the slot's confirmed LSN, and the
@@ -109,20 +113,20 @@ func (p *Pump) lead(ctx context.Context, held *lease) error {
 func (p *Pump) newLeader(held *lease, now time.Time) *leader {
 	confirmed := held.confirmed
 	return &leader{
-		Pump:      p,
-		session:   held.session,
-		holder:    held.holder,
-		watermark: checkpoint.New(confirmed),
-		delay:     checkpoint.NewDelay(p.cfg.ConfirmDelay),
-		gate:      receiptGate{receipts: p.cfg.Receipts, open: confirmed, held: confirmed},
-		commits:   commitGate{open: confirmed, pollAt: now},
-		origin:    outbox.Origin{Slot: p.cfg.Slot.Slot, System: held.session.System()},
-		start:     confirmed,
-		end:       held.end,
-		awake:     make(chan struct{}, 1),
-		resume:    resume{retry: newRetry(p.cfg.Random), at: now},
-		checkAt:   now.Add(checkEvery),
-		readTo:    confirmed,
+		Pump:       p,
+		session:    held.session,
+		holder:     held.holder,
+		watermark:  checkpoint.New(confirmed),
+		delay:      checkpoint.NewDelay(p.cfg.ConfirmDelay),
+		gate:       receiptGate{receipts: p.cfg.Receipts, open: confirmed, held: confirmed},
+		commits:    commitGate{open: confirmed, pollAt: now},
+		origin:     outbox.Origin{Slot: p.cfg.Slot.Slot, System: held.session.System()},
+		start:      confirmed,
+		endAtStart: held.end,
+		awake:      make(chan struct{}, 1),
+		resume:     resume{retry: newRetry(p.cfg.Random), at: now},
+		checkAt:    now.Add(checkEvery),
+		readTo:     confirmed,
 	}
 }
 
@@ -249,8 +253,8 @@ func (l *leader) confirm(now time.Time) error {
 		return err
 	}
 	l.reportAt = due
-	if now.Sub(l.publishAt) >= statusPace || settled {
-		l.publishAt = now
+	if now.Sub(l.statusAt) >= statusPace || settled {
+		l.statusAt = now
 		l.publishStatus()
 	}
 	return nil
@@ -266,16 +270,16 @@ const statusPace = 100 * time.Millisecond
 // publishStatus copies the leader's figures into the public status, if they have changed.
 func (l *leader) publishStatus() {
 	events, bytes := l.publisher.Pending()
-	last := l.status.Load()
+	shown := l.status.Load()
 	confirmed := l.session.Confirmed()
 	counts := l.publisher.Counts()
-	due := l.overdue() // the oldest end of the WAL that this session should have read by now; zero if there is none
+	unread := l.overdue() // the oldest end of the WAL that this session should have read by now, or zero
 	heldBackBy := ""
-	if due.lsn > 0 {
-		heldBackBy = l.catalogue.HeldBackBy(due.lsn)
+	if unread.lsn > 0 {
+		heldBackBy = l.catalogue.HeldBackBy(unread.lsn)
 	}
-	sameProgress := last.Events == events && last.Confirmed == confirmed && last.Counts == counts
-	sameLag := last.CaughtUp == l.caughtUp && last.UnreadSince.Equal(due.at) && last.HeldBackBy == heldBackBy
+	sameProgress := shown.Events == events && shown.Confirmed == confirmed && shown.Counts == counts
+	sameLag := shown.CaughtUp == l.caughtUp && shown.UnreadSince.Equal(unread.at) && shown.HeldBackBy == heldBackBy
 	if sameProgress && sameLag {
 		return
 	}
@@ -286,7 +290,7 @@ func (l *leader) publishStatus() {
 		s.Confirmed = confirmed
 		s.Counts = counts
 		s.CaughtUp = l.caughtUp
-		s.UnreadSince = due.at
+		s.UnreadSince = unread.at
 		s.HeldBackBy = heldBackBy
 		if !l.storedAt.IsZero() {
 			s.LastStored = l.storedAt

@@ -30,6 +30,14 @@ type leftOut struct {
 	lost   map[string]bool // the ids that are known to have no row
 }
 
+// code returns the code with which the log reports these events.
+func (all leftOut) code() finding.Code {
+	if all.told {
+		return finding.EventLeftOut
+	}
+	return finding.EventsParked
+}
+
 // park begins to leave out the poison event next, and with it the other pending ones that are left out for the same
 // reason: --skip-event, or --on-poison park. It starts a task that writes their ids to the slot's record; parked then
 // lets the publisher pass over them. Until then, each Publish stops at next and comes here again. park reports false if
@@ -60,12 +68,12 @@ func (p *Pump) keep(ctx context.Context, events []*outbox.PoisonError) error {
 	if p.cfg.Keep == nil {
 		return nil
 	}
-	for logged := false; ; logged = true {
+	for attempt := 1; ; attempt++ {
 		err := p.noteIDs(ctx, events)
 		if _, refused := errors.AsType[*slot.ParkError](err); err == nil || refused {
 			return err
 		}
-		if !logged && ctx.Err() == nil {
+		if attempt == 1 && ctx.Err() == nil {
 			p.log.Warn("events are to be left out, and PostgreSQL does not take the note: trying again",
 				"code", finding.PostgresUnreachable, "reason", slot.Explain(err))
 		}
@@ -99,14 +107,8 @@ func (p *Pump) noteIDs(ctx context.Context, events []*outbox.PoisonError) error 
 func (p *Pump) rowless(
 	ctx context.Context, catalogue slot.State, xid uint32, events []*outbox.PoisonError,
 ) map[string]bool {
-	byTable := map[outbox.Table][]string{}
 	lost := map[string]bool{}
-	for _, event := range events {
-		if event.ID != "" {
-			byTable[*event.Table] = append(byTable[*event.Table], event.ID)
-		}
-	}
-	for table, ids := range byTable {
+	for table, ids := range idsByTable(events) {
 		cfg, state := catalogue.Of(p.cfg.Slot, table)
 		if state.Table == nil || !state.Table.Rights.Select {
 			continue
@@ -123,6 +125,17 @@ func (p *Pump) rowless(
 		}
 	}
 	return lost
+}
+
+// idsByTable groups the ids of events by their tables, and leaves out empty ones.
+func idsByTable(events []*outbox.PoisonError) map[outbox.Table][]string {
+	ids := map[outbox.Table][]string{}
+	for _, event := range events {
+		if event.ID != "" {
+			ids[*event.Table] = append(ids[*event.Table], event.ID)
+		}
+	}
+	return ids
 }
 
 // parked finishes what park began, once the task that records the poison events' ids has ended: it lets the publisher
@@ -142,54 +155,65 @@ func (l *leader) parked(now time.Time) {
 		return
 	}
 	l.publisher.LeaveOut(all.events)
-	l.tellParked(all)
+	l.logLeftOut(all)
 	if refused, is := errors.AsType[*slot.ParkError](err); is {
 		l.log.Error("the skipped events are not recorded as parked: status does not count them",
 			"code", finding.EventLeftOut, "reason", refused, "fix", l.cfg.Slot.Command("relay verify"))
 	}
 }
 
-// tellParked logs the events that are left out, whether parked or named by --skip-event (told). It names the first
-// namedEvents of each transaction, and counts the others. l.parking carries the count of a transaction from call to
-// call.
-func (l *leader) tellParked(all leftOut) {
-	code := finding.EventsParked
-	if all.told {
-		code = finding.EventLeftOut
-	}
-	more := 0
+// logLeftOut logs the events that are left out. It names the first namedEvents of each transaction, and counts the
+// others. It names each event whose row is gone, because the log is all that is left of it.
+func (l *leader) logLeftOut(all leftOut) {
+	unnamed := 0
 	for _, event := range all.events {
-		// Without its row, the log is all that is left of an event, so namedEvents does not limit these lines.
-		if all.lost[event.ID] {
-			l.log.Error("event lost: it can never be stored as it is, and its row is no longer in the table",
-				"code", finding.EventLeftOut, "event_id", event.ID, "subject", event.Subject,
-				"position", outbox.FormatPosition(l.origin, event.Position), "reason", event.Reason,
-				"fix", "write the event again")
-			continue
-		}
-		if commit := event.Position.CommitLSN; commit != l.parking.commit {
-			l.parking.commit = commit
-			l.parking.named = 0
-		}
-		if l.parking.named == namedEvents {
-			more++
-			continue
-		}
-		l.parking.named++
-		cfg, state := l.catalogue.Of(l.cfg.Slot, *event.Table)
-		attrs := []any{
-			"code", code, "event_id", event.ID, "subject", event.Subject,
-			"position", outbox.FormatPosition(l.origin, event.Position),
-			"reason", event.Reason, "fix", cfg.CorrectSQL(state.Table, event),
-		}
-		if all.told {
-			l.log.Error("event skipped as told: it will not be in the stream, and its row stays in the table", attrs...)
-		} else {
-			l.log.Error("event parked: it can never be stored as it is, and its row stays in the table", attrs...)
+		switch {
+		case all.lost[event.ID]:
+			l.logLost(event)
+		case l.parking.takeLogLine(event.Position.CommitLSN):
+			l.logKept(event, all)
+		default:
+			unnamed++
 		}
 	}
-	if more > 0 {
+	if unnamed > 0 {
 		l.log.Error("more events of the same transactions are left out",
-			"code", code, "events", more, "fix", "relay repair")
+			"code", all.code(), "events", unnamed, "fix", "relay repair")
+	}
+}
+
+// takeLogLine reports whether the log may name one more event of a transaction, and counts it if so.
+func (p *parking) takeLogLine(commit pglogrepl.LSN) bool {
+	if commit != p.commit {
+		p.commit = commit
+		p.named = 0
+	}
+	if p.named == namedEvents {
+		return false
+	}
+	p.named++
+	return true
+}
+
+// logLost logs an event that is left out, and whose row is gone.
+func (l *leader) logLost(event *outbox.PoisonError) {
+	l.log.Error("event lost: it can never be stored as it is, and its row is no longer in the table",
+		"code", finding.EventLeftOut, "event_id", event.ID, "subject", event.Subject,
+		"position", outbox.FormatPosition(l.origin, event.Position), "reason", event.Reason,
+		"fix", "write the event again")
+}
+
+// logKept logs one of the events that are left out, with the statement that corrects its row.
+func (l *leader) logKept(event *outbox.PoisonError, all leftOut) {
+	cfg, state := l.catalogue.Of(l.cfg.Slot, *event.Table)
+	attrs := []any{
+		"code", all.code(), "event_id", event.ID, "subject", event.Subject,
+		"position", outbox.FormatPosition(l.origin, event.Position),
+		"reason", event.Reason, "fix", cfg.CorrectSQL(state.Table, event),
+	}
+	if all.told {
+		l.log.Error("event skipped as told: it will not be in the stream, and its row stays in the table", attrs...)
+	} else {
+		l.log.Error("event parked: it can never be stored as it is, and its row stays in the table", attrs...)
 	}
 }

@@ -11,13 +11,13 @@ import (
 // collect lets the publisher process the broker's responses. It calls stored if more events are stored than before, and
 // pauses publishing if a fault has ended the epoch. No pause follows a duplicate or a routine refusal.
 func (l *leader) collect(now time.Time) {
-	before := l.publisher.Stored()
+	storedBefore := l.publisher.Stored()
 	var oldest outbox.Event // the oldest pending event; a copy, because Collect frees its place in the window
 	if ev := l.publisher.Oldest(); ev != nil {
 		oldest = *ev
 	}
 	err := l.publisher.Collect(now)
-	if l.publisher.Stored() > before {
+	if l.publisher.Stored() > storedBefore {
 		l.stored(&oldest, now)
 	}
 	if err != nil {
@@ -37,15 +37,19 @@ func (l *leader) stored(oldest *outbox.Event, now time.Time) {
 	if l.cfg.Observe != nil {
 		l.cfg.Observe(latency)
 	}
-	// l.short means that the stream has removed messages which the slot's confirmed LSN may not cover. An event that
-	// was committed before this session began (l.end) may then be stored for the second time. The log says so once.
-	if l.short && oldest.Position.CommitLSN < l.end {
-		l.short = false
+	l.warnIfStoredAgain(oldest)
+	l.progressed()
+}
+
+// warnIfStoredAgain warns once if an event may have been stored for the second time: it was committed before this
+// session began, and the stream has removed messages which the slot's confirmed LSN may not cover.
+func (l *leader) warnIfStoredAgain(ev *outbox.Event) {
+	if l.mayStoreAgain && ev.Position.CommitLSN < l.endAtStart {
+		l.mayStoreAgain = false
 		l.log.Warn("the stream does not reach back to the slot's confirmed LSN: events that it had and has removed may be stored again",
 			"code", finding.StoredAgain, "confirmed_lsn", l.start,
-			"position", outbox.FormatPosition(l.origin, oldest.Position))
+			"position", outbox.FormatPosition(l.origin, ev.Position))
 	}
-	l.progressed()
 }
 
 // publishing sends pending events while an epoch runs.

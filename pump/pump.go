@@ -41,21 +41,21 @@ type Pump struct {
 	visitAt time.Time   // when a relay that cannot publish may hold a free slot for a moment
 
 	// The last probe of the broker.
-	broker   error           // why this relay could not publish; nil: it could
-	newest   *stream.Message // the stream's newest message
-	stream   stream.State    // zero: not known
-	brokerAt time.Time       // when the next probe is due, unless the slot becomes free earlier
+	brokerErr error           // why this relay could not publish; nil: it could
+	newest    *stream.Message // the stream's newest message
+	stream    stream.State    // zero: not known
+	brokerAt  time.Time       // when the next probe is due, unless the slot becomes free earlier
 
 	// What inspections have shown.
 	catalogue slot.State      // from the last inspection
 	gap       string          // why events may be in the table only, if the slot's record does not say so yet
-	outdated  slot.JSONLSN    // the slot's begin in the record when writing the gap failed: see noteInspection
+	oldBegin  slot.JSONLSN    // the slot's begin in the record when writing the gap failed
 	warned    map[string]bool // the findings that are logged already, each as its code and its fix
 	unread    unread
 
 	// Changes of the protocol.
 	fallback *fallback // nil: sessions stream, if the configuration asks for that
-	left     *lease    // the last lease, if it ended to change the protocol, until tryOrRetake drops it
+	toRetake *lease    // the last lease, if it ended to change the protocol, until tryOrRetake drops it
 
 	// What other goroutines read.
 	status atomic.Pointer[Status]
@@ -93,19 +93,9 @@ func (p *Pump) Run(ctx context.Context) error {
 		if err != nil {
 			return p.stopped(ctx, err)
 		}
-		if p.cfg.Leading != nil && !held.visit {
-			brief, cancel := context.WithTimeout(ctx, p.cfg.SessionTimeout/6)
-			p.cfg.Leading(brief)
-			cancel()
-		}
+		p.callLeading(ctx, held)
 		began := time.Now()
-		protocol := p.protocol()
-		err = p.lead(ctx, held)
-		// This may switch the next session to protocol 1. It ignores nil.
-		p.sessionFailed(err)
-		if p.protocol() != protocol { // the session has begun or ended a fallback to protocol 1
-			p.left = held // lets tryOrRetake take the slot again on a server without a free connection
-		}
+		err = p.leadAndChooseProtocol(ctx, held)
 		// These sessions end on purpose, so no backoff follows: one has held the slot only to confirm WAL without
 		// events, the other changes the protocol.
 		if errors.Is(err, errVisited) || errors.Is(err, errReconnect) {
@@ -119,6 +109,29 @@ func (p *Pump) Run(ctx context.Context) error {
 			return p.stopped(ctx, nil)
 		}
 	}
+}
+
+// callLeading calls Config.Leading with its time limit, unless the lease is only for a visit.
+func (p *Pump) callLeading(ctx context.Context, held *lease) {
+	if p.cfg.Leading == nil || held.visit {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, p.cfg.SessionTimeout/6)
+	defer cancel()
+	p.cfg.Leading(ctx)
+}
+
+// leadAndChooseProtocol leads for one session, and returns its error, which may switch the next session to protocol 1.
+// If the protocol has changed, it keeps the lease, so that tryOrRetake can take the slot again on a server without a
+// free connection.
+func (p *Pump) leadAndChooseProtocol(ctx context.Context, held *lease) error {
+	protocolBefore := p.protocol()
+	err := p.lead(ctx, held)
+	p.sessionFailed(err) // ignores nil
+	if p.protocol() != protocolBefore {
+		p.toRetake = held
+	}
+	return err
 }
 
 // backOff reports a session that has ended with an error, and returns the time to wait before the next attempt.

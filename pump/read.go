@@ -12,7 +12,8 @@ import (
 // wait ends a turn of the loop: it reads from PostgreSQL until a message arrives, the loop is woken, or its next
 // deadline has come. While no event may be read, it only waits.
 func (l *leader) wait(now time.Time) error {
-	if !l.publisher.WakeWhen() { // asks for a wake-up by the broker's responses
+	maySleep := l.publisher.WakeWhen() // asks for a wake-up by the broker's responses
+	if !maySleep {
 		return nil // there are some to collect already
 	}
 	until := l.deadline(now)
@@ -21,19 +22,28 @@ func (l *leader) wait(now time.Time) error {
 		l.idle(until)
 		return nil
 	}
-	// Let more rows arrive before the next read, if that saves wake-ups: while many arrive, or none can be sent.
-	if at := l.gather.next(l.publisher.Blocked()); now.Before(at) && !l.session.Buffered() {
-		if l.idle(at) {
-			return nil
-		}
-		now = at
+	if woken := l.gatherRows(now); woken {
+		return nil
 	}
-	l.gather.begin(now)
 	if l.paused {
 		l.paused = false
 		l.session.Resumed() // the pause was no silence of the server
 	}
 	return l.read(until)
+}
+
+// gatherRows lets more rows arrive before the next read, if that saves wake-ups: while many arrive, or none can be
+// sent. It reports true if somebody wakes the loop meanwhile; otherwise it notes that the read begins.
+func (l *leader) gatherRows(now time.Time) (woken bool) {
+	readAt := l.gather.next(l.publisher.Blocked())
+	if now.Before(readAt) && !l.session.Buffered() {
+		if l.idle(readAt) {
+			return true
+		}
+		now = readAt
+	}
+	l.gather.begin(now)
+	return false
 }
 
 // mustPause reports whether the session must stay unread for now.
@@ -67,21 +77,22 @@ func (l *leader) deadline(now time.Time) time.Time {
 	if l.check == nil && l.checkAt.Before(at) { // the end of a running check wakes the loop
 		at = l.checkAt
 	}
-	// The end of the confirm delay is no deadline while nothing may be confirmed.
-	delayed := l.delay.Next()
-	if !l.confirmable() {
-		delayed = time.Time{}
+	if l.confirmable() { // otherwise the end of the confirm delay changes nothing
+		at = soonerIfSet(at, l.delay.Next())
 	}
-	for _, t := range []time.Time{delayed, l.publisher.AckDeadline(), l.drain, l.nextPoll()} {
-		if !t.IsZero() && t.Before(at) {
-			at = t
-		}
-	}
+	at = soonerIfSet(at, l.publisher.AckDeadline())
+	at = soonerIfSet(at, l.drainUntil)
+	at = soonerIfSet(at, l.nextPoll())
 	if l.awaitsAttempt() && l.resume.at.Before(at) {
 		at = l.resume.at
 	}
-	if y := l.yieldAt(); !y.IsZero() && y.Before(at) {
-		at = y
+	return soonerIfSet(at, l.yieldAt())
+}
+
+// soonerIfSet returns other if it is not zero and comes before at, and otherwise at.
+func soonerIfSet(at, other time.Time) time.Time {
+	if !other.IsZero() && other.Before(at) {
+		return other
 	}
 	return at
 }
@@ -157,19 +168,24 @@ func (l *leader) readFailed(err error) error {
 		l.reconnect(time.Now())
 		return nil
 	}
-	if _, unfit := errors.AsType[*outbox.TableError](err); !unfit {
+	if _, undecodable := errors.AsType[*outbox.TableError](err); undecodable {
+		if l.halt == nil {
+			l.halted(withColumnFix(err), time.Now())
+		}
+		return nil
+	}
+	return err
+}
+
+// withColumnFix adds the code and the fix for a missing column to the error of a table, unless it has its own.
+func withColumnFix(err error) error {
+	if _, explained := errors.AsType[*finding.Error](err); explained {
 		return err
 	}
-	if _, explained := errors.AsType[*finding.Error](err); !explained {
-		err = &finding.Error{
-			Code: finding.ColumnMissing,
-			Err:  err,
-			Fix: "give the column its old name back; then relay repair makes a new slot, " +
-				"and sends the rows that were written meanwhile",
-		}
+	return &finding.Error{
+		Code: finding.ColumnMissing,
+		Err:  err,
+		Fix: "give the column its old name back; then relay repair makes a new slot, " +
+			"and sends the rows that were written meanwhile",
 	}
-	if l.halt == nil {
-		l.halted(err, time.Now())
-	}
-	return nil
 }

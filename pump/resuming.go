@@ -104,20 +104,27 @@ func (l *leader) resumed(now time.Time) error {
 	if errors.Is(attempt.err, publisher.ErrReplay) {
 		return attempt.err
 	}
-	before := l.publisher.Stored()
+	storedBefore := l.publisher.Stored()
 	if err := l.beginEpoch(attempt); err != nil {
 		l.resume.unreachable = true
 		l.interrupted(err, now)
 		return nil
 	}
+	l.epochBegan(attempt.value, storedBefore)
+	return nil
+}
+
+// epochBegan updates the leader and its status for a new epoch. A pause in publishing ends if no event is pending, or
+// the attempt has found events in the stream, so that more than storedBefore are stored.
+func (l *leader) epochBegan(found *publisher.Resumed, storedBefore uint64) {
 	l.resume.unreachable = false
-	// Short means that the stream has removed messages which the confirmed LSN may not cover; stored warns of that.
-	l.short = l.short || attempt.value.Short()
+	if found.Short() { // the stream has removed messages which the confirmed LSN may not cover
+		l.mayStoreAgain = true
+	}
 	l.setState(l.stateOr(StatePublishing), l.Status().WaitingFor)
-	if events, _ := l.publisher.Pending(); events == 0 || l.publisher.Stored() > before {
+	if events, _ := l.publisher.Pending(); events == 0 || l.publisher.Stored() > storedBefore {
 		l.progressed()
 	}
-	return nil
 }
 
 // beginEpoch gives the publisher what an attempt has read from the stream. It returns the error of either step.

@@ -37,21 +37,30 @@ func (p *Pump) start(ctx context.Context, session *replication.Session) error {
 				continue
 			}
 		}
-		state, err := p.inspectBeside(ctx, p.walsender(session))
-		switch {
-		case errors.Is(err, errStillHeld):
-			// The walsender holds the slot, but there is no inspection for the status.
-		case err == nil && uint32(holderIn(state).pid) == pid:
-			p.note(func(s *Status) { s.Slot = state.Slot })
-		default:
-			starting.stop()
-			if starting.err == nil {
-				return nil // Start succeeded before it was cancelled
-			}
-			return fmt.Errorf("start replication: %w", replication.ErrSilent)
+		if p.showsHolder(ctx, session) {
+			p.busy(began, pid)
+			continue
 		}
-		p.busy(began, pid)
+		starting.stop()
+		if starting.err == nil {
+			return nil // Start succeeded before it was cancelled
+		}
+		return fmt.Errorf("start replication: %w", replication.ErrSilent)
 	}
+}
+
+// showsHolder asks PostgreSQL, and reports whether that shows the session's walsender holding the slot. If a whole
+// inspection shows it, the status gets the slot's state.
+func (p *Pump) showsHolder(ctx context.Context, session *replication.Session) bool {
+	state, err := p.inspectBeside(ctx, p.walsender(session))
+	if errors.Is(err, errStillHeld) {
+		return true
+	}
+	if err != nil || uint32(holderIn(state).pid) != session.PID() {
+		return false
+	}
+	p.note(func(s *Status) { s.Slot = state.Slot })
+	return true
 }
 
 // silent is called after a read that brought nothing. Beyond the session timeout the session lasts only while the
@@ -64,7 +73,7 @@ func (l *leader) silent(now time.Time) error {
 	case l.checkErr != nil && !errors.Is(l.checkErr, errStillHeld):
 		// The last check has failed as well, so nothing shows that the walsender is alive.
 		return fmt.Errorf("%w (%s)", replication.ErrSilent, now.Sub(heard).Round(time.Millisecond))
-	case l.checkedAt.Before(heard):
+	case l.checkBeganAt.Before(heard):
 		// The last check began before the silence, and says nothing about it. Check again at once.
 		l.checkAt = now
 	case l.check == nil:

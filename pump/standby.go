@@ -98,21 +98,11 @@ func (p *Pump) standsBy(reason error) (time.Duration, error) {
 	brokerErr, noBroker := errors.AsType[*brokerError](reason)
 	p.note(func(s *Status) { s.NoBroker = noBroker })
 	if taken, is := errors.AsType[*takenError](reason); is {
-		p.established = true
-		p.setState(StateStandby, "")
-		if p.news(taken.holder) {
-			p.log.Info("standing by: the slot is held", "slot", p.cfg.Slot.Slot, "holder", taken.holder)
-		}
+		p.standByForHolder(taken)
 		return standbyLook, nil
 	}
 	if noBroker {
-		p.established = true
-		p.setState(StateStandby, brokerErr.Error())
-		// Compare the fix, because the text of the error may contain a port that changes each time.
-		if p.news("NATS: " + finding.Fix(brokerErr)) {
-			p.log.Warn("this relay could not publish: it leaves the slot to others",
-				"code", finding.StandbyNotReady, "reason", brokerErr, "fix", finding.Fix(brokerErr))
-		}
+		p.standByForBroker(brokerErr)
 		return standbyLook, nil
 	}
 	// A permanent error before this process has ever led or stood by is a wrong setting, and should fail the
@@ -124,6 +114,26 @@ func (p *Pump) standsBy(reason error) (time.Duration, error) {
 		return 0, &FinalError{explained}
 	}
 	return p.retryLater(reason), nil
+}
+
+// standByForHolder notes that somebody else holds the slot, and logs it unless the last reason was the same.
+func (p *Pump) standByForHolder(taken *takenError) {
+	p.established = true
+	p.setState(StateStandby, "")
+	if p.updateReason(taken.holder) {
+		p.log.Info("standing by: the slot is held", "slot", p.cfg.Slot.Slot, "holder", taken.holder)
+	}
+}
+
+// standByForBroker notes that this relay could not publish, and logs it unless the last reason was the same.
+func (p *Pump) standByForBroker(err *brokerError) {
+	p.established = true
+	p.setState(StateStandby, err.Error())
+	// Compare the fix, because the text of the error may contain a port that changes each time.
+	if p.updateReason("NATS: " + finding.Fix(err)) {
+		p.log.Warn("this relay could not publish: it leaves the slot to others",
+			"code", finding.StandbyNotReady, "reason", err, "fix", finding.Fix(err))
+	}
 }
 
 // retryLater puts a failure of PostgreSQL, or of an automatic repair, into the status and the log. It returns the time
@@ -154,8 +164,8 @@ func (p *Pump) retryLater(reason error) time.Duration {
 	return wait
 }
 
-// news reports whether the reason for standing by has changed since the last call.
-func (p *Pump) news(why string) bool {
+// updateReason keeps the reason for standing by in p.said, and reports whether it has changed.
+func (p *Pump) updateReason(why string) (changed bool) {
 	before := p.said
 	p.said = why
 	return why != before
@@ -181,28 +191,38 @@ func (p *Pump) try(ctx context.Context) (*lease, error) {
 	if taken {
 		p.visitAt = time.Now().Add(p.cfg.VisitEvery)
 	}
-	// If the slot is free, probe the broker afresh.
-	brokerErr := p.publishable(ctx, !taken)
-	switch {
-	case brokerErr != nil && !p.visitDue(time.Now()):
+	afresh := !taken // a relay that is about to take the slot needs a new response
+	brokerErr := p.publishable(ctx, afresh)
+	if brokerErr != nil && !p.visitDue(time.Now()) {
 		return nil, &brokerError{brokerErr}
-	case taken:
-		p.taken = &takenError{holder: state.Slot.HeldBy()}
-		if state.Slot.ActivePID != nil {
-			p.taken.pid = *state.Slot.ActivePID
-		}
+	}
+	if taken {
+		p.taken = takenIn(state)
 		return nil, p.taken
 	}
 	p.noteGap(ctx, state)
+	if brokerErr != nil {
+		return p.acquireForVisit(ctx, brokerErr)
+	}
+	return p.acquire(ctx)
+}
+
+// takenIn returns the error that names the holder of the slot in an inspection.
+func takenIn(state slot.State) *takenError {
+	return &takenError{holder: state.Slot.HeldBy(), pid: holderIn(state).pid}
+}
+
+// acquireForVisit is acquire for a relay that cannot publish because of brokerErr. If another relay was faster, this
+// relay's reason for standing by is still the broker.
+func (p *Pump) acquireForVisit(ctx context.Context, brokerErr error) (*lease, error) {
 	held, err := p.acquire(ctx)
-	if _, overtaken := errors.AsType[*takenError](err); overtaken && brokerErr != nil {
-		// Another relay was faster than this visit. This relay's reason for standing by is still the broker.
+	if _, overtaken := errors.AsType[*takenError](err); overtaken {
 		return nil, &brokerError{brokerErr}
 	}
 	if err != nil {
 		return nil, err
 	}
-	held.visit = brokerErr != nil
+	held.visit = true
 	return held, nil
 }
 
@@ -227,27 +247,33 @@ func (p *Pump) inspectToLead(ctx context.Context) (slot.State, error) {
 	if err := p.applyInspectionToLead(state); err != nil {
 		return state, err
 	}
-	return state, p.server(state.JudgeRole())
+	return state, p.serverError(state.JudgeRole())
 }
 
 // publishable returns the reason why this relay could not publish, nil if it could. With afresh it asks the broker
 // again; otherwise the last response counts until the next probe is due.
 func (p *Pump) publishable(ctx context.Context, afresh bool) error {
 	if !afresh && time.Now().Before(p.brokerAt) {
-		return p.broker
+		return p.brokerErr
 	}
+	return p.probeBroker(ctx)
+}
+
+// probeBroker asks the broker, and returns the reason why this relay could not publish, nil if it could. It keeps that
+// and the facts about the stream, and schedules the next probe.
+func (p *Pump) probeBroker(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, brokerPatience)
 	defer cancel()
-	p.stream, p.newest, p.broker = p.publisher.Probe(ctx)
+	p.stream, p.newest, p.brokerErr = p.publisher.Probe(ctx)
 	every := brokerLook
-	if p.broker != nil {
+	if p.brokerErr != nil {
 		every = brokerLookAgain
 	}
 	p.brokerAt = time.Now().Add(every)
-	if p.broker == nil {
+	if p.brokerErr == nil {
 		p.note(func(s *Status) { s.Untried = false })
 	}
-	return p.broker
+	return p.brokerErr
 }
 
 // acquire opens a session that holds the slot, and returns it as a lease, with the slot's confirmed LSN from a new
@@ -258,16 +284,7 @@ func (p *Pump) acquire(ctx context.Context) (*lease, error) {
 		return nil, &takenError{holder: "another relay, just now"}
 	}
 	if err != nil {
-		// The slot may have been lost since the last inspection, and a new one then explains more than err does. If the
-		// inspection fails as well, err proves nothing about the slot.
-		state, inspectErr := p.inspect(ctx)
-		if inspectErr != nil {
-			return nil, inspectErr
-		}
-		if unfit := p.applyInspection(state); final(unfit) {
-			err = unfit
-		}
-		return nil, err
+		return nil, p.explainOpenFailure(ctx, err)
 	}
 	// Nobody else can move the slot now: its confirmed LSN is the start of this session.
 	state, err := p.inspectOwn(ctx, session)
@@ -281,6 +298,20 @@ func (p *Pump) acquire(ctx context.Context) (*lease, error) {
 		held.end = *state.FlushLSN
 	}
 	return held, nil
+}
+
+// explainOpenFailure inspects the catalogue after a session could not be opened, because the slot may have been lost
+// since the last inspection. It returns the final error that the inspection shows, and otherwise openErr. If the
+// inspection itself fails, openErr proves nothing about the slot, and that failure is returned.
+func (p *Pump) explainOpenFailure(ctx context.Context, openErr error) error {
+	state, err := p.inspect(ctx)
+	if err != nil {
+		return err
+	}
+	if err := p.applyInspection(state); final(err) {
+		return err
+	}
+	return openErr
 }
 
 // inspectOwn inspects the catalogue for a session that has just started. It returns an error unless this relay is fit

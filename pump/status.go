@@ -149,15 +149,20 @@ func (p *Pump) setState(state State, waitingFor string) {
 		next.WaitingSince = now
 	}
 	next.WaitingFor = waitingFor
-	if !next.Leading() { // these figures describe a session
-		next.Events = 0
-		next.Bytes = 0
-		next.Oldest = time.Time{}
-		next.CaughtUp = false
-		next.Protocol = 0
-		next.UnreadSince = time.Time{}
-		next.HeldBackBy = ""
-		next.DecodingSince = time.Time{}
+	if !next.Leading() {
+		next.clearSession()
 	}
 	p.status.Store(&next)
+}
+
+// clearSession clears the figures that describe a session.
+func (s *Status) clearSession() {
+	s.Events = 0
+	s.Bytes = 0
+	s.Oldest = time.Time{}
+	s.CaughtUp = false
+	s.Protocol = 0
+	s.UnreadSince = time.Time{}
+	s.HeldBackBy = ""
+	s.DecodingSince = time.Time{}
 }

@@ -49,26 +49,13 @@ func (l *leader) verify(work context.Context, now time.Time) {
 // error makes the relay fall back to protocol 1, and PostgreSQL must then decode the transaction again. That is costly,
 // so a query that fails is repeated for up to the session timeout.
 func (v *verifier) noneRolledBack(ctx context.Context, p *Pump, sender walsender, xids []uint32) error {
-	array := strings.ReplaceAll(fmt.Sprint(xids), " ", ",") // such as [7,8]
-	// doubt is the xid and the status of a subtransaction that is not known to have survived.
-	var doubt [][]byte
-	question := func(ctx context.Context, conn *pgx.Conn) (err error) {
-		if _, err := sender.holds(ctx, conn); err != nil { // after a failover, another server reuses the xids
-			return err
-		}
-		doubt, err = simpleRow(ctx, conn, fmt.Sprintf(rolledBackSQL, array))
-		return err
-	}
 	began := time.Now()
 	for {
-		err := v.conn.ask(ctx, p, question)
-		if servers.NoFreeConnection(err) {
-			err = p.askAsWalsender(ctx, question)
-		}
-		switch {
-		case err == nil && doubt != nil:
+		doubt, err := v.firstInDoubt(ctx, p, sender, xids)
+		if err == nil && doubt != nil {
 			return fmt.Errorf("subtransaction %s is %s, and PostgreSQL has sent no Stream Abort", doubt[0], doubt[1])
-		case err == nil:
+		}
+		if err == nil {
 			return nil
 		}
 		hopeless := slot.Permanent(err) || time.Since(began) >= p.cfg.SessionTimeout
@@ -77,6 +64,25 @@ func (v *verifier) noneRolledBack(ctx context.Context, p *Pump, sender walsender
 		}
 		p.log.Debug("the subtransactions could not be checked, trying again", "err", err)
 	}
+}
+
+// firstInDoubt returns the xid and the status of a subtransaction that is not known to have survived, nil if there is
+// none. If the server has no ordinary connection free, it asks over a replication connection.
+func (v *verifier) firstInDoubt(ctx context.Context, p *Pump, sender walsender, xids []uint32) ([][]byte, error) {
+	array := strings.ReplaceAll(fmt.Sprint(xids), " ", ",") // such as [7,8]
+	var row [][]byte
+	question := func(ctx context.Context, conn *pgx.Conn) (err error) {
+		if _, err := sender.holds(ctx, conn); err != nil { // after a failover, another server reuses the xids
+			return err
+		}
+		row, err = simpleRow(ctx, conn, fmt.Sprintf(rolledBackSQL, array))
+		return err
+	}
+	err := v.conn.ask(ctx, p, question)
+	if servers.NoFreeConnection(err) {
+		err = p.askAsWalsender(ctx, question)
+	}
+	return row, err
 }
 
 // rolledBackSQL finds a subtransaction that is not known to have survived. An xid gets the epoch that puts it nearest

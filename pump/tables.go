@@ -27,5 +27,5 @@ const resolvePace = 50 * time.Millisecond
 func (l *leader) awaitCatalogue() {
 	l.rowAwaitsCheck = true
 	l.caughtUp = false
-	l.checkAt = l.checkedAt.Add(resolvePace)
+	l.checkAt = l.checkBeganAt.Add(resolvePace)
 }

@@ -34,20 +34,30 @@ const (
 func (u *unread) sample(end pglogrepl.LSN, now time.Time) {
 	u.sampled = now
 	u.ends = slices.DeleteFunc(u.ends, func(e walEnd) bool { return e.lsn > end }) // lost in a failover
-	// The WAL writer flushes whole pages, so the flushed WAL can end inside a record, which nobody can read yet.
-	// An end at a page boundary is therefore moved back by longRecord, though not below 0.
-	if end%walPage == 0 {
-		end -= min(end, longRecord)
+	if len(u.ends) == maxEnds {
+		u.halve()
 	}
-	if len(u.ends) == maxEnds { // keep every second sample
-		for i := range maxEnds / 2 {
-			u.ends[i] = u.ends[2*i]
-		}
-		u.ends = u.ends[:maxEnds/2]
-	}
+	end = readableEnd(end)
 	if n := len(u.ends); n == 0 || u.ends[n-1].lsn < end {
 		u.ends = append(u.ends, walEnd{end, now})
 	}
+}
+
+// halve keeps every second one of maxEnds samples.
+func (u *unread) halve() {
+	for i := range maxEnds / 2 {
+		u.ends[i] = u.ends[2*i]
+	}
+	u.ends = u.ends[:maxEnds/2]
+}
+
+// readableEnd moves an end of the flushed WAL at a page boundary back by longRecord, though not below 0. The WAL writer
+// flushes whole pages, so such an end can lie inside a record, which nobody can read yet.
+func readableEnd(flushed pglogrepl.LSN) pglogrepl.LSN {
+	if flushed%walPage == 0 {
+		return flushed - min(flushed, longRecord)
+	}
+	return flushed
 }
 
 // read notes that all WAL up to lsn was read.
@@ -78,8 +88,6 @@ func (l *leader) overdue() walEnd {
 const slowAfter = time.Minute
 
 // watchWalsender samples the end of the WAL from an inspection, and logs when the walsender falls behind or catches up.
-// It is behind if it has not yet sent the WAL up to an earlier sample. l.behind is the code of the cause that was
-// logged last, and empty once the walsender has caught up.
 func (l *leader) watchWalsender(state slot.State, now time.Time) {
 	// A row of an unknown table brings the next check forward. A sample so soon after the last would make WAL count as
 	// overdue that is merely on its way.
@@ -88,7 +96,13 @@ func (l *leader) watchWalsender(state slot.State, now time.Time) {
 		return
 	}
 	l.unread.sample(*state.FlushLSN, now)
-	// Each cause is logged once. A standby that holds the walsender back is a known cause, and replaces an unknown one.
+	l.logWalsenderLag(state, now)
+}
+
+// logWalsenderLag logs when the walsender falls behind or catches up. It is behind if it has not yet sent the WAL up to
+// an earlier sample. Each cause is logged once, and kept in l.behind. A standby that holds the walsender back is a
+// known cause, and replaces an unknown one.
+func (l *leader) logWalsenderLag(state slot.State, now time.Time) {
 	switch due := l.overdue(); {
 	case due.at.IsZero():
 		if l.behind != "" {

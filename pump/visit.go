@@ -21,18 +21,25 @@ var errVisited = errors.New("the slot was held for a moment only")
 func (p *Pump) visitDue(now time.Time) bool { return p.cfg.ConfirmDelay == 0 && !now.Before(p.visitAt) }
 
 // visiting reports whether this session is a visit, and so cannot publish.
-func (l *leader) visiting() bool { return !l.visit.IsZero() }
+func (l *leader) visiting() bool { return !l.visitUntil.IsZero() }
+
+// beginVisit makes this session a visit, and sets its deadline. The relay does not try the broker before then, and its
+// status stays that of a standby.
+func (l *leader) beginVisit(now time.Time) {
+	l.visitUntil = now.Add(visitMost)
+	l.resume.at = l.visitUntil
+}
 
 // endVisit ends a visit: a session in which a relay that cannot publish only confirms WAL without events. The visit is
-// over at the first event, at the end of the WAL that was there when it began (l.end), or at its deadline (l.visit).
-// endVisit then sends the confirmation, and returns errVisited. It returns nil while the session is to go on.
+// over at the first event, at the end of the WAL that was there when it began, or at its deadline. endVisit then sends
+// the confirmation, and returns errVisited. It returns nil while the session is to go on.
 func (l *leader) endVisit(now time.Time) error {
 	if !l.visiting() {
 		return nil
 	}
 	events, _ := l.publisher.Pending()
-	moreToConfirm := l.readTo < l.end || l.awaitsPoll(l.end)
-	if events == 0 && moreToConfirm && now.Before(l.visit) {
+	moreToConfirm := l.readTo < l.endAtStart || l.awaitsPoll(l.endAtStart)
+	if events == 0 && moreToConfirm && now.Before(l.visitUntil) {
 		return nil
 	}
 	if err := l.session.Flush(now); err != nil {
