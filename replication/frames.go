@@ -99,7 +99,7 @@ func (f *frames) nextLarge() (kind byte, body []byte, err error) {
 }
 
 // begin starts on a message of size bytes, which is larger than the read buffer. It copies the fixed part into f.row,
-// and plans what fill does with the f.rest bytes after it: discard them, keep them (f.want), or leave them to
+// and plans what fill does with the f.rest bytes after it: discard them, keep them, or leave them to
 // nextColumn. It returns errNoRoom for a row of a streamed transaction that is larger than f.room.
 func (f *frames) begin(size int) error {
 	head, err := f.Peek(frameHeader + rowHeader)
@@ -125,15 +125,27 @@ func (f *frames) begin(size int) error {
 		return errNoRoom
 	default: // a streamed row is kept whole
 		f.row = slices.Grow(f.row, f.rest)
-		f.want = f.rest
-		f.rest = 0
+		f.keep(f.rest)
 	}
 	return nil
+}
+
+// skipLargeRows makes next treat each further large row as a streamed one that has no room: it returns errNoRoom, and
+// skips the row unparsed, whichever format it has.
+func (f *frames) skipLargeRows() {
+	f.streamed = true
+	f.room = 0
 }
 
 // discard marks the next n bytes of the message as not needed. It reads nothing: fill does.
 func (f *frames) discard(n int) {
 	f.skip += n
+	f.rest -= n
+}
+
+// keep marks the next n bytes of the message for f.row, which must have the capacity. It reads nothing: fill does.
+func (f *frames) keep(n int) {
+	f.want = n
 	f.rest -= n
 }
 
@@ -155,7 +167,7 @@ func (f *frames) fill() error {
 }
 
 // nextColumn reads the header of a large row's next column, and appends a header to f.row. It plans whether fill then
-// discards the value, or appends it too (f.want). A value is kept only if an event needs it, and it is short enough.
+// discards the value, or appends it too. A value is kept only if an event needs it, and it is short enough.
 func (f *frames) nextColumn() error {
 	head, err := f.Peek(1)
 	if err != nil {
@@ -178,6 +190,13 @@ func (f *frames) nextColumn() error {
 	most := f.decoder.MostBytes(relation, f.column)
 	f.column++
 	f.discard(columnHeader)
+	f.planValue(head, length, most)
+	return nil
+}
+
+// planValue appends a header for a column of text to f.row, and plans whether fill discards the value's length bytes or
+// keeps them. head is the server's header, and most the longest value that an event can use.
+func (f *frames) planValue(head []byte, length, most int) {
 	switch {
 	case most == 0: // no event needs the column, so it becomes a NULL
 		f.row = append(f.row, columnNull)
@@ -189,10 +208,8 @@ func (f *frames) nextColumn() error {
 		// Reserve room for the other columns too, so that the row is not copied again.
 		const others = 1 << 20 // more than all columns but the payload
 		f.row = append(slices.Grow(f.row, min(f.rest, length+others)+columnHeader), head...)
-		f.want = length
-		f.rest -= length
+		f.keep(length)
 	}
-	return nil
 }
 
 // progress changes with each byte of an incomplete message.

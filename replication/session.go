@@ -60,19 +60,19 @@ type Session struct {
 	system  string
 	pid     uint32
 
-	woken      atomic.Bool // Wake was called, and Next has not yet returned for it
-	deadline   time.Time   // the connection's read deadline; zero if Wake may have moved it
-	lastRead   time.Time   // when something was last received, or reading began again
-	partial    int         // a mark of the bytes that had arrived at the last checkSilence, which looks for more
-	status     status
-	stopping   stopDetector
-	tx         transaction
-	streaming  *streaming // nil for protocol 1
-	held       []byte     // the Insert message for which Next returned ErrUnresolved; valid until frames reads on
-	lowWater   lowWater
-	keepalives int  // in a row, since the last Begin, request for an answer or timeout: see setLowWater
-	backlog    bool // the last rows were late or uncommitted, so the next ones may wait: see setLowWater
-	broken     bool // the connection failed, or the server ended the stream
+	woken       atomic.Bool // Wake was called, and Next has not yet returned for it
+	deadline    time.Time   // the connection's read deadline; zero if Wake may have moved it
+	lastRead    time.Time   // when something was last received, or reading began again
+	arrivalMark int         // a mark of the bytes that had arrived at the last checkSilence, which looks for more
+	status      status
+	stopping    stopDetector
+	tx          transaction
+	streaming   *streaming // nil for protocol 1
+	held        []byte     // the Insert message for which Next returned ErrUnresolved; valid until frames reads on
+	lowWater    lowWater
+	keepalives  int  // in a row, since the last Begin, request for an answer or timeout: see setLowWater
+	backlog     bool // the last rows were late or uncommitted, so the next ones may wait: see setLowWater
+	broken      bool // the connection failed, or the server ended the stream
 }
 
 // transaction is the state of the transaction that is being read.
@@ -105,14 +105,7 @@ func Open(ctx context.Context, base *pgconn.Config, cfg Config, decoder *outbox.
 func Connect(ctx context.Context, base *pgconn.Config, cfg Config, decoder *outbox.Decoder) (*Session, error) {
 	s := &Session{cfg: cfg, decoder: decoder, timeout: cmp.Or(cfg.Timeout, DefaultTimeout)}
 	s.silence = cmp.Or(cfg.Patience, s.timeout)
-	pg := base.Copy()
-	pg.RuntimeParams["replication"] = "database"
-	pg.RuntimeParams["client_encoding"] = "UTF8"
-	// The text formats and the timeout are set again after the login, because some proxies drop startup parameters.
-	pgtext.Startup(pg.RuntimeParams)
-	pg.RuntimeParams["wal_sender_timeout"] = strconv.FormatInt(s.timeout.Milliseconds(), 10)
-	pgtext.SetOnConnect(pg, pgtext.Baseline+pgtext.LongTransactions)
-	pgtext.SetOnConnect(pg, pgtext.Set()+pgtext.SetTimeout("wal_sender_timeout", s.timeout))
+	pg := walsenderConfig(base, s.timeout)
 	// The driver reads the login and the first commands, and frames reads the stream, both from one buffer. The driver
 	// gets one byte at a time, so that it takes none of the stream's.
 	pg.BuildFrontend = func(r io.Reader, w io.Writer) *pgproto3.Frontend {
@@ -137,6 +130,19 @@ func Connect(ctx context.Context, base *pgconn.Config, cfg Config, decoder *outb
 		return nil, fmt.Errorf("identify system: %w", err)
 	}
 	return s, nil
+}
+
+// walsenderConfig returns a copy of base for a replication connection, with timeout as its wal_sender_timeout.
+func walsenderConfig(base *pgconn.Config, timeout time.Duration) *pgconn.Config {
+	pg := base.Copy()
+	pg.RuntimeParams["replication"] = "database"
+	pg.RuntimeParams["client_encoding"] = "UTF8"
+	// The text formats and the timeout are set again after the login, because some proxies drop startup parameters.
+	pgtext.Startup(pg.RuntimeParams)
+	pg.RuntimeParams["wal_sender_timeout"] = strconv.FormatInt(timeout.Milliseconds(), 10)
+	pgtext.SetOnConnect(pg, pgtext.Baseline+pgtext.LongTransactions)
+	pgtext.SetOnConnect(pg, pgtext.Set()+pgtext.SetTimeout("wal_sender_timeout", timeout))
+	return pg
 }
 
 // identify asks for the cluster's system identifier and the walsender's process id.
@@ -265,17 +271,23 @@ func (s *Session) Next(deadline time.Time, ev *outbox.Event) (Message, error) {
 		return s.replay(ev) // returns the *StreamingError
 	}
 	if err != nil {
-		if timedOut(err) {
-			s.deadline = time.Time{} // Wake may have moved it
-			// Remove the reasons for a low-water mark, so that any byte ends the next read.
-			s.keepalives = 0
-			s.backlog = false
-			return Message{}, s.checkSilence()
-		}
-		s.broken = true
-		return Message{}, fmt.Errorf("receive: %w", err)
+		return Message{}, s.readFailed(err)
 	}
 	return s.decoded(s.dispatch(kind, body, ev))
+}
+
+// readFailed handles the error of a read. A timeout is no error, unless the server has been silent for too long. Any
+// other error breaks the session.
+func (s *Session) readFailed(err error) error {
+	if !timedOut(err) {
+		s.broken = true
+		return fmt.Errorf("receive: %w", err)
+	}
+	s.deadline = time.Time{} // Wake may have moved it
+	// Remove the reasons for a low-water mark, so that any byte ends the next read.
+	s.keepalives = 0
+	s.backlog = false
+	return s.checkSilence()
 }
 
 // decoded passes on the result of decoding a message. An error breaks the session, unless it is about a row's table:
@@ -307,18 +319,24 @@ func (s *Session) Heard() time.Time { return s.lastRead }
 // checkSilence is called after a read that has ended without a message. It ends the session if the server has sent
 // nothing for too long. A part of a message counts as well, because a large row can take long to arrive.
 func (s *Session) checkSilence() error {
-	// The sum is only a mark, which changes when bytes arrive. s.partial is its value at the last call.
-	if arrived := s.frames.progress() + s.records.buffered(); arrived != s.partial {
-		s.partial = arrived
-		if s.Buffered() || s.frames.row != nil { // a part of a long message has arrived
-			s.lastRead = time.Now()
-		}
-	}
+	s.notePartialMessage()
 	if silent := time.Since(s.lastRead); silent > s.silence {
 		s.broken = true
 		return fmt.Errorf("%w (%s)", ErrSilent, silent.Round(time.Millisecond))
 	}
 	return nil
+}
+
+// notePartialMessage sets s.lastRead if more of an incomplete message has arrived since the last call.
+func (s *Session) notePartialMessage() {
+	mark := s.frames.progress() + s.records.buffered() // changes when bytes arrive
+	if mark == s.arrivalMark {
+		return
+	}
+	s.arrivalMark = mark
+	if incomplete := s.Buffered() || s.frames.row != nil; incomplete {
+		s.lastRead = time.Now()
+	}
 }
 
 // dispatch takes one message of PostgreSQL's wire protocol. The replication stream arrives in CopyData messages.
@@ -357,18 +375,13 @@ func (s *Session) finish(ctx context.Context) error {
 	if err := s.front.Flush(); err != nil {
 		return fmt.Errorf("end the stream: %w", err)
 	}
-	// The server has sent messages before it saw the end. With these settings, frames treats each large row as a
-	// streamed one that has no room: it returns errNoRoom, and skips the row unparsed, whichever format it has.
-	s.frames.streamed = true
-	s.frames.room = 0
+	s.frames.skipLargeRows() // the server has sent messages before it saw the end
 	for {
 		kind, body, err := s.frames.next()
 		if errors.Is(err, errNoRoom) {
 			continue
 		}
-		// A timeout comes from Wake, which is ignored here, or from the end of ctx. Clear the deadline before looking
-		// at ctx: ctx ends before it sets its deadline, so a deadline of ctx cannot be cleared unnoticed.
-		if timedOut(err) && s.net.SetReadDeadline(time.Time{}) == nil && ctx.Err() == nil {
+		if s.clearWake(ctx, err) {
 			continue
 		}
 		if err != nil {
@@ -381,6 +394,20 @@ func (s *Session) finish(ctx context.Context) error {
 			return fmt.Errorf("end the stream: %w", errorResponse(body))
 		}
 	}
+}
+
+// clearWake reports whether a read has failed only because of Wake, and can be repeated. After a timeout, which comes
+// from Wake or from the end of ctx, it clears the read deadline.
+func (s *Session) clearWake(ctx context.Context, readErr error) bool {
+	if !timedOut(readErr) {
+		return false
+	}
+	// Clear the deadline before looking at ctx: ctx ends before it sets its deadline, so a deadline of ctx cannot be
+	// cleared unnoticed.
+	if err := s.net.SetReadDeadline(time.Time{}); err != nil {
+		return false
+	}
+	return ctx.Err() == nil
 }
 
 func timedOut(err error) bool {

@@ -56,15 +56,6 @@ func (s *Session) reportDue(settled bool) time.Time {
 // Flush sends a status update now. Write, Flush and Apply always have the same value, the confirmed LSN (I2): the
 // server takes a zero Flush for "unknown", and a Write beyond Flush for a promise.
 func (s *Session) Flush(now time.Time) error {
-	// A server that gets updates unasked has no reason to send anything, and then a dead server looks like an idle one.
-	// So an update that is no answer asks for one, unless the confirmed LSN moves and the server has sent something
-	// lately.
-	moves := s.status.confirmed > s.status.sent
-	heardLately := now.Sub(s.lastRead) < s.timeout/3
-	ask := byte(1)
-	if s.status.requested || (moves && heardLately) {
-		ask = 0
-	}
 	// The fields are the type, the Write, Flush and Apply LSNs, the client's clock, and the request for an answer.
 	var b [1 + 8 + 8 + 8 + 8 + 1]byte
 	b[0] = pglogrepl.StandbyStatusUpdateByteID
@@ -72,7 +63,9 @@ func (s *Session) Flush(now time.Time) error {
 		binary.BigEndian.PutUint64(b[1+8*i:], uint64(s.status.confirmed))
 	}
 	binary.BigEndian.PutUint64(b[25:], uint64(now.UnixMicro()-pgEpoch))
-	b[33] = ask
+	if s.needsAnswer(now) {
+		b[33] = 1
+	}
 
 	if err := s.send(b[:], now.Add(s.timeout/3)); err != nil {
 		s.broken = true
@@ -82,6 +75,17 @@ func (s *Session) Flush(now time.Time) error {
 	s.status.sentAt = now
 	s.status.requested = false
 	return nil
+}
+
+// needsAnswer reports whether a status update asks the server for an answer. A server that gets updates unasked has no
+// reason to send anything, and then a dead server looks like an idle one.
+func (s *Session) needsAnswer(now time.Time) bool {
+	if s.status.requested { // the update is an answer itself
+		return false
+	}
+	moves := s.status.confirmed > s.status.sent
+	heardLately := now.Sub(s.lastRead) < s.timeout/3
+	return !moves || !heardLately
 }
 
 // send writes one CopyData message.

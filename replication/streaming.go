@@ -53,6 +53,14 @@ type streamed struct {
 	tainted   bool            // a subtransaction was aborted: see abort
 }
 
+// takeChange removes the oldest change, and returns it.
+func (t *streamed) takeChange() change {
+	c := t.changes[0]
+	t.changes[0] = change{} // so that its memory can be freed
+	t.changes = t.changes[1:]
+	return c
+}
+
 // change is a Relation or Insert message, in the format of protocol 1. It is not decoded before the commit, because its
 // relation may have columns that no other transaction sees.
 type change struct {
@@ -81,11 +89,7 @@ func (s *Session) streamData(data []byte, ev *outbox.Event) (Message, error) {
 	case inBlock && (kind == msgRelation || kind == msgInsert):
 		st.hold(data)
 	case kind == msgRelation && len(data) > 1+4: // it has a type and an OID
-		// Outside a block the message applies at once. Keep a copy, because the replay of a streamed transaction can
-		// bring an older description of the relation, after which this one must be restored.
-		st.arrivals++
-		c := change{data: bytes.Clone(data), arrival: st.arrivals}
-		st.described[c.relation()] = c
+		st.rememberRelation(data)
 		return s.walData(data, ev)
 	case kind == msgStreamStart, kind == msgStreamAbort, kind == msgStreamCommit:
 		if err := st.control(data); err != nil {
@@ -94,11 +98,24 @@ func (s *Session) streamData(data []byte, ev *outbox.Event) (Message, error) {
 	default:
 		return s.walData(data, ev)
 	}
-	// A block may have begun, grown or ended, which decides how the next message is read.
+	s.adaptReading()
+	return Message{Kind: Other}, nil
+}
+
+// adaptReading sets how the next message is read, after a block may have begun, grown or ended.
+func (s *Session) adaptReading() {
+	st := s.streaming
 	s.frames.streamed = st.block != nil
 	s.frames.room = MaxHeldBytes - st.held
 	s.backlog = st.block != nil && st.block.bytes > backlogBytes // nobody waits for uncommitted rows
-	return Message{Kind: Other}, nil
+}
+
+// rememberRelation keeps a copy of a Relation message from outside a block, which applies at once. The replay of a
+// streamed transaction can bring an older description of the relation, after which this one must be restored.
+func (st *streaming) rememberRelation(data []byte) {
+	st.arrivals++
+	c := change{data: bytes.Clone(data), arrival: st.arrivals}
+	st.described[c.relation()] = c
 }
 
 // wouldNest reports whether a message of this kind breaks the rule that blocks and ordinary transactions follow each
@@ -163,14 +180,7 @@ func (st *streaming) hold(data []byte) {
 	}
 	st.arrivals++
 	c := change{arrival: st.arrivals, xid: binary.BigEndian.Uint32(data[1:])}
-	// Cut out the xid, to get the format of protocol 1: drop xidLength bytes in front, and write the type over the last
-	// byte of the xid. A message that fits the read buffer still lies in it and must be copied. A larger one has memory
-	// of its own.
-	c.data = data[xidLength:]
-	if len(data) <= readBuffer {
-		c.data = bytes.Clone(c.data)
-	}
-	c.data[0] = data[0]
+	c.data = withoutXID(data) // after the xid is read, which this may overwrite
 	if data[0] == msgRelation {
 		t.relations[c.relation()] = true
 	} else if !t.relations[c.relation()] { // the decoder would skip it
@@ -182,6 +192,17 @@ func (st *streaming) hold(data []byte) {
 	}
 	t.changes = append(t.changes, c)
 	st.grow(c.size())
+}
+
+// withoutXID returns a message of a block in the format of protocol 1, in memory that outlasts the next read. A message
+// that fits the read buffer still lies in it, and is copied. A larger one has memory of its own, and is changed.
+func withoutXID(data []byte) []byte {
+	shorter := data[xidLength:] // begins at the last byte of the xid
+	if len(data) <= readBuffer {
+		shorter = bytes.Clone(shorter)
+	}
+	shorter[0] = data[0] // the type
+	return shorter
 }
 
 // grow counts memory for the transaction of the current block. Beyond MaxHeldBytes, streaming fails.
@@ -272,16 +293,21 @@ func (s *Session) replay(ev *outbox.Event) (Message, error) {
 		s.tx.open = true
 		return Message{Kind: Begin}, nil
 	case len(t.changes) > 0:
-		c := t.changes[0]
-		t.changes[0] = change{} // so that its memory can be freed
-		t.changes = t.changes[1:]
+		c := t.takeChange()
 		if c.data[0] == msgRelation {
 			st.describe(t, c)
 		}
 		return s.decoded(s.walData(c.data, ev))
 	}
-	// All changes are replayed. A Relation message among them may be older than one that the server has sent since, and
-	// relies on for later rows. Give the decoder the newest one again.
+	return s.endReplay()
+}
+
+// endReplay returns the Commit of a streamed transaction whose changes are all replayed. A Relation message among them
+// may be older than one that the server has sent since, and relies on for later rows. So the decoder first gets the
+// newest one again.
+func (s *Session) endReplay() (Message, error) {
+	st := s.streaming
+	t := st.commit
 	for _, oid := range t.outdated {
 		if err := s.decoder.Relation(st.described[oid].data); err != nil {
 			return s.decoded(Message{}, err)
