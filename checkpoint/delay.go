@@ -33,15 +33,23 @@ func (d *Delay) Put(low pglogrepl.LSN, now time.Time) {
 		d.out = max(d.out, low)
 		return
 	}
-	n := len(d.samples)
-	switch {
-	case n > 0 && low <= d.samples[n-1].lsn, n == 0 && low <= d.out: // low has not risen
-	case n > 1 && now.Sub(d.samples[n-2].at) < sampling:
+	if low <= d.latest() {
+		return
+	}
+	if n := len(d.samples); n > 1 && now.Sub(d.samples[n-2].at) < sampling {
 		// Replace the last sample. Its LSN then waits longer than the delay, by less than sampling.
 		d.samples[n-1] = sample{at: now, lsn: low}
-	default:
-		d.samples = append(d.samples, sample{at: now, lsn: low})
+		return
 	}
+	d.samples = append(d.samples, sample{at: now, lsn: low})
+}
+
+// latest returns the highest LSN that Put has taken.
+func (d *Delay) latest() pglogrepl.LSN {
+	if n := len(d.samples); n > 0 {
+		return d.samples[n-1].lsn
+	}
+	return d.out
 }
 
 // Low returns the LSN that may be confirmed now.
