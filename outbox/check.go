@@ -82,39 +82,54 @@ type conditions struct {
 	columns []string // that the rules read
 }
 
-// collect adds all rules of the table's constraint to c.rules: for the columns and templates that become header values,
-// the subject, the column of headers, and the payload's size. maxPayload is an SQL expression. Only a column that can
-// hold any text (c.free) needs rules about its characters; a number or a UUID cannot break them.
+// collect adds all rules of the table's constraint to c.rules. maxPayload is an SQL expression.
 func (c *conditions) collect(maxPayload string) {
-	l := c.layout
-	id := l.Column(ColumnID)
-	c.require(id)
-	if c.free(id) {
-		c.add(id+" is empty", "%s <> ''", c.text(id))
-	}
-	for _, part := range []string{ColumnID, ColumnAggregateID, ColumnSequence} {
-		if column := l.Column(part); c.free(column) {
-			c.value(column, c.text(column))
-		}
-	}
-	for _, h := range l.headers.all() { // HeaderID repeats the id, which has its rules already
-		if h.name != HeaderID && slices.ContainsFunc(h.parts, func(p templatePart) bool { return c.free(l.named(p.column)) }) {
-			c.value("the header "+h.name, c.render(h.parts))
-		}
-	}
-	c.subject(l.Subject.orDefault())
+	c.identifiers()
+	c.headerTemplates()
+	c.subject(c.layout.Subject.orDefault())
 	// Mark the rules that c.headers adds: a CheckFunction skips them for a row without headers.
 	first := len(c.rules)
-	c.headers(l.Column(ColumnHeaders))
+	c.headers(c.layout.Column(ColumnHeaders))
 	for i := first; i < len(c.rules); i++ {
 		c.rules[i].headers = true
 	}
-	column := l.Column(ColumnPayload)
+	c.payloadSize(maxPayload)
+}
+
+// identifiers adds the rules for id, aggregate id and sequence, which become header values. Only a column that can hold
+// any text needs rules about its characters; a number or a UUID cannot break them.
+func (c *conditions) identifiers() {
+	id := c.layout.Column(ColumnID)
+	c.require(id)
+	if c.holdsAnyText(id) {
+		c.add(id+" is empty", "%s <> ''", c.text(id))
+	}
+	for _, part := range []string{ColumnID, ColumnAggregateID, ColumnSequence} {
+		if column := c.layout.Column(part); c.holdsAnyText(column) {
+			c.value(column, c.text(column))
+		}
+	}
+}
+
+// headerTemplates adds the rules for each header of the layout whose template has a column that can hold any text.
+func (c *conditions) headerTemplates() {
+	canBeAnyText := func(p templatePart) bool { return c.holdsAnyText(c.layout.named(p.column)) }
+	for _, h := range c.layout.headers.all() {
+		repeatsID := h.name == HeaderID // which has its rules already
+		if !repeatsID && slices.ContainsFunc(h.parts, canBeAnyText) {
+			c.value("the header "+h.name, c.render(h.parts))
+		}
+	}
+}
+
+// payloadSize adds the rule for the payload's size. limit is an SQL expression.
+func (c *conditions) payloadSize(limit string) {
+	column := c.layout.Column(ColumnPayload)
 	payload := c.text(column)
 	if c.typeOf(column) == "bytea" {
 		payload = c.name(column)
 	}
-	c.add(column+" is too large for a message", "octet_length(%s) <= %s", payload, maxPayload)
+	c.add(column+" is too large for a message", "octet_length(%s) <= %s", payload, limit)
 }
 
 func (c *conditions) require(column string) {
@@ -145,8 +160,8 @@ func (c *conditions) typeOf(column string) string {
 	return name
 }
 
-// free reports whether the column exists and can hold any text.
-func (c *conditions) free(column string) bool {
+// holdsAnyText reports whether the column exists and can hold any text.
+func (c *conditions) holdsAnyText(column string) bool {
 	return !slices.Contains([]string{"", "uuid", "smallint", "integer", "bigint", "numeric"}, c.typeOf(column))
 }
 
@@ -158,45 +173,55 @@ func (c *conditions) text(column string) string {
 	return c.name(column) + "::text"
 }
 
-// own reports whether a name in a template stands for the table's own schema or name.
-func (c *conditions) own(column string) bool {
+// isOwnName reports whether a name in a template stands for the table's own schema or name.
+func (c *conditions) isOwnName(column string) bool {
 	return slices.Contains(ownNames(), column) && c.types[column] == ""
 }
 
 // subject adds the constraint's rules for the columns of the subject's template, and for the subject that they make.
-// {schema} and {table} need none where they stand for the table's own names (c.own).
 func (c *conditions) subject(t Template) {
 	if len(t.Columns()) == 0 {
 		return
 	}
 	parts := t.parts.all()
-	// Compact rules are as short as possible, and have no fault text. In a template like "outbox.{topic}" only the one
-	// column can be at fault, so they test it directly.
-	if prefix, last, ok := splitAtLast(parts); ok && c.compact && !c.own(c.layout.named(last)) {
-		column := c.layout.named(last)
-		c.require(column)
-		c.add("", "%s !~ %s", c.text(column), literal(whiteSpace+`|(^|[.])[*>]?([.]|$)`)) // or an empty token, or a wildcard
-		c.add("", "octet_length(%s) <= %d", c.text(column), MaxSubjectBytes-len(prefix))
+	prefix, last, endsWithOnlyColumn := splitAtLast(parts)
+	if column := c.layout.named(last); endsWithOnlyColumn && c.compact && !c.isOwnName(column) {
+		c.subjectEnd(prefix, column)
 		return
 	}
 	for _, name := range t.Columns() {
-		column := c.layout.named(name)
-		if c.own(column) {
-			continue
-		}
-		c.require(column)
-		// Only the topic, and a column that occurs only at the template's end, may have dots; see tokenFault.
-		inner := slices.ContainsFunc(parts[:len(parts)-1], func(p templatePart) bool { return p.column == name })
-		if name == ColumnTopic || !inner {
-			c.add(column+" is empty", "%s <> ''", c.text(column))
-		} else {
-			c.add(column+" is empty or has a dot, and must be one token of the subject", "%s ~ '^[^.]+$'", c.text(column))
-		}
+		c.subjectColumn(name, parts)
 	}
 	subject := c.render(parts)
 	c.add("the subject "+t.String()+" has white space, an empty token, a wildcard or a reserved prefix",
 		"%s !~ %s", subject, literal(whiteSpace+`|^[$]|^_INBOX([.]|$)|^[.]|[.][.]|[.]$|(^|[.])[*>]([.]|$)`))
 	c.add(fmt.Sprintf("the subject has more than %d bytes", MaxSubjectBytes), "octet_length%s <= %d", subject, MaxSubjectBytes)
+}
+
+// subjectEnd adds compact rules, without a fault text, for a template like "outbox.{topic}". Only its one column can be
+// at fault, so they test that directly.
+func (c *conditions) subjectEnd(prefix, column string) {
+	const emptyOrWildcard = `(^|[.])[*>]?([.]|$)` // as a token
+	c.require(column)
+	c.add("", "%s !~ %s", c.text(column), literal(whiteSpace+"|"+emptyOrWildcard))
+	c.add("", "octet_length(%s) <= %d", c.text(column), MaxSubjectBytes-len(prefix))
+}
+
+// subjectColumn adds the rules for one column of the subject's template. {schema} and {table} need none where they
+// stand for the table's own names.
+func (c *conditions) subjectColumn(name string, template []templatePart) {
+	column := c.layout.named(name)
+	if c.isOwnName(column) {
+		return
+	}
+	c.require(column)
+	beforeEnd := slices.ContainsFunc(template[:len(template)-1], func(p templatePart) bool { return p.column == name })
+	mayHaveDots := name == ColumnTopic || !beforeEnd // as in tokenFault
+	if mayHaveDots {
+		c.add(column+" is empty", "%s <> ''", c.text(column))
+	} else {
+		c.add(column+" is empty or has a dot, and must be one token of the subject", "%s ~ '^[^.]+$'", c.text(column))
+	}
 }
 
 // splitAtLast reports whether a template is constant tokens and then one column, like the default. ParseTemplate has
@@ -224,7 +249,7 @@ func (c *conditions) render(template []templatePart) string {
 		switch column := c.layout.named(p.column); {
 		case p.column == "":
 			parts = append(parts, literal(p.text))
-		case c.own(column):
+		case c.isOwnName(column):
 			parts = append(parts, "'x'") // {schema} or {table}: the shortest possible name stands in
 		default:
 			parts = append(parts, c.text(column))

@@ -39,10 +39,7 @@ func NewCheckFunction(t Table, types map[string]string, o CheckOptions) CheckFun
 	if t.Schema != "" {
 		name = pgx.Identifier{t.Schema}.Sanitize() + "." + name
 	}
-	tag := "$relay$" // quotes the body, so it must not occur there
-	for strings.Contains(source, tag) {
-		tag = strings.TrimSuffix(tag, "$") + "_$"
-	}
+	tag := dollarQuote(source)
 	return CheckFunction{
 		Create: "CREATE OR REPLACE FUNCTION " + name + signature + "\nRETURNS boolean LANGUAGE plpgsql IMMUTABLE PARALLEL SAFE AS " +
 			tag + source + tag + ";",
@@ -50,6 +47,15 @@ func NewCheckFunction(t Table, types map[string]string, o CheckOptions) CheckFun
 		Call:   name + "(" + strings.Join(append(arguments, strconv.Itoa(o.maxPayload())), ", ") + ")",
 		Source: source,
 	}
+}
+
+// dollarQuote returns a tag that can quote source, because it does not occur there.
+func dollarQuote(source string) string {
+	tag := "$relay$"
+	for strings.Contains(source, tag) {
+		tag = strings.TrimSuffix(tag, "$") + "_$"
+	}
+	return tag
 }
 
 // parameter returns the type as which the function takes a column, and the expression that passes it. Id and payload
@@ -73,14 +79,19 @@ func (c *conditions) parameter(column string) (typ, argument string) {
 // second has the rules for the headers, so that a row without headers does not pay for them. No line ends with a
 // semicolon: some migration tools would split the statement there.
 func (c *conditions) source(t Table) string {
-	cases := map[bool]string{} // the WHEN clauses, by whether they are about the headers
+	var rowCases, headerCases string // the WHEN clauses
 	for _, r := range c.rules {
-		cases[r.headers] += "\n    WHEN NOT (" + r.holds + ")\n    THEN " + literal(r.fault)
+		when := "\n    WHEN NOT (" + r.holds + ")\n    THEN " + literal(r.fault)
+		if r.headers {
+			headerCases += when
+		} else {
+			rowCases += when
+		}
 	}
-	source := "\nDECLARE relay_fault text := CASE" + cases[false] + "\n  END; BEGIN\n"
-	if cases[true] != "" {
-		source += "  IF " + c.name(c.layout.Column(ColumnHeaders)) + " IS NOT NULL THEN relay_fault := CASE" + cases[true] +
-			"\n    ELSE relay_fault\n  END; END IF; "
+	source := "\nDECLARE relay_fault text := CASE" + rowCases + "\n  END; BEGIN\n"
+	if headerCases != "" {
+		source += "  IF " + c.name(c.layout.Column(ColumnHeaders)) + " IS NOT NULL THEN relay_fault := CASE" +
+			headerCases + "\n    ELSE relay_fault\n  END; END IF; "
 	}
 	violation := `new row for relation "` + t.Name + `" violates check constraint "` + CheckName + `": `
 	return source + "IF relay_fault IS NULL THEN RETURN true; END IF; RAISE check_violation USING\n" +

@@ -56,18 +56,11 @@ func DDL(t Table, o DDLOptions) (string, error) {
 	if !slices.Contains(PayloadTypes(), payload) {
 		return "", fmt.Errorf("payload type %q: %w", payload, ErrPayloadType)
 	}
-	idConstraint := "PRIMARY KEY"
 	partitionBy := ""
 	var constraints []string // of the table; they follow the columns
 	if o.PartitionByDay {
-		idConstraint = "NOT NULL"
 		partitionBy = " PARTITION BY RANGE (" + ColumnCreatedAt + ")"
 		constraints = append(constraints, "  PRIMARY KEY ("+ColumnID+", "+ColumnCreatedAt+")")
-	}
-	if o.OrderedIDs {
-		idConstraint += "\n    DEFAULT " + OrderedIDDefault
-	} else {
-		idConstraint += " DEFAULT gen_random_uuid()"
 	}
 	types := map[string]string{
 		ColumnID: "uuid", ColumnTopic: "text", ColumnPayload: payload, ColumnAggregateID: "text", ColumnSequence: "bigint", ColumnHeaders: "jsonb",
@@ -77,27 +70,7 @@ func DDL(t Table, o DDLOptions) (string, error) {
 	if !o.CheckFunction {
 		constraints = append(constraints, "  CONSTRAINT "+CheckName+" CHECK (     "+why+"\n        "+checkSQL(types, o.Check, ColumnID, ColumnTopic)+")")
 	}
-	ddl := "CREATE TABLE " + t.statementName() + " (\n"
-	for _, c := range []struct{ name, constraint, comment string }{
-		{ColumnID, idConstraint, "the event's id, never used twice"},
-		{ColumnTopic, "NOT NULL", "what happened, 'order.created', and part of the subject"},
-		{ColumnPayload, "NOT NULL", "the message's body, sent as it is stored"},
-		{ColumnAggregateID, "", "scope of ordering, for example the order's id"},
-		{ColumnSequence, "", "number inside the aggregate, if the application numbers its events"},
-		{ColumnHeaders, "", "further message headers: a JSON object"},
-		{ColumnCreatedAt, "NOT NULL DEFAULT clock_timestamp()", "when the application wrote the event"},
-	} {
-		definition := strings.TrimSpace(fmt.Sprintf("%-11s %s", types[c.name], c.constraint))
-		if c.name != ColumnCreatedAt || constraints != nil { // more follows: created_at is the last column
-			definition += ","
-		}
-		// The default of ordered ids has a line of its own, which comes after the column's comment.
-		definition, secondLine, hasSecondLine := strings.Cut(definition, "\n")
-		ddl += fmt.Sprintf("  %-12s %-51s -- %s\n", c.name, definition, c.comment)
-		if hasSecondLine {
-			ddl += secondLine + "\n"
-		}
-	}
+	ddl := "CREATE TABLE " + t.statementName() + " (\n" + columnLines(types, o.idConstraint(), constraints != nil)
 	if constraints != nil {
 		ddl += strings.Join(constraints, ",\n") + "\n"
 	}
@@ -110,6 +83,44 @@ func DDL(t Table, o DDLOptions) (string, error) {
 	f := NewCheckFunction(t, types, o.Check)
 	return ddl + fmt.Sprintf("\n%s\n%s\nALTER TABLE %s ADD CONSTRAINT %s   %s\n  CHECK (%s);\n",
 		f.Create, f.Grant, t.statementName(), CheckName, why, f.Call), nil
+}
+
+// idConstraint returns what follows the type in the definition of the column id. A long default has a line of its own.
+func (o DDLOptions) idConstraint() string {
+	constraint := "PRIMARY KEY"
+	if o.PartitionByDay { // the key is then a constraint of the table
+		constraint = "NOT NULL"
+	}
+	if o.OrderedIDs {
+		return constraint + "\n    DEFAULT " + OrderedIDDefault
+	}
+	return constraint + " DEFAULT gen_random_uuid()"
+}
+
+// columnLines returns the definitions of a new outbox's columns, each with its comment. If constraints of the table
+// follow, the last definition ends with a comma, too.
+func columnLines(types map[string]string, idConstraint string, constraintsFollow bool) (lines string) {
+	for _, c := range []struct{ name, constraint, comment string }{
+		{ColumnID, idConstraint, "the event's id, never used twice"},
+		{ColumnTopic, "NOT NULL", "what happened, 'order.created', and part of the subject"},
+		{ColumnPayload, "NOT NULL", "the message's body, sent as it is stored"},
+		{ColumnAggregateID, "", "scope of ordering, for example the order's id"},
+		{ColumnSequence, "", "number inside the aggregate, if the application numbers its events"},
+		{ColumnHeaders, "", "further message headers: a JSON object"},
+		{ColumnCreatedAt, "NOT NULL DEFAULT clock_timestamp()", "when the application wrote the event"},
+	} {
+		definition := strings.TrimSpace(fmt.Sprintf("%-11s %s", types[c.name], c.constraint))
+		if c.name != ColumnCreatedAt || constraintsFollow { // created_at is the last column
+			definition += ","
+		}
+		// The default of ordered ids has a line of its own, which comes after the column's comment.
+		definition, secondLine, hasSecondLine := strings.Cut(definition, "\n")
+		lines += fmt.Sprintf("  %-12s %-51s -- %s\n", c.name, definition, c.comment)
+		if hasSecondLine {
+			lines += secondLine + "\n"
+		}
+	}
+	return lines
 }
 
 // Create creates the outbox table t, in a schema that exists. It leaves an existing table with the required columns as

@@ -163,7 +163,6 @@ func (d *Decoder) Relation(data []byte) error {
 		d.relations[oid] = &relation{fault: &TableError{Table: old, Reason: fmt.Sprintf("it was renamed to %s", table)}}
 		return nil
 	}
-	// rel.fields and rel.stamp hold an index plus 1, so that 0 means none.
 	rel := &relation{fields: make([]uint16, columns)}
 	missing := d.layout.Required()
 	for i := range columns {
@@ -171,19 +170,7 @@ func (d *Decoder) Relation(data []byte) error {
 		column := r.string()
 		typ := r.uint32()
 		r.bytes(4) // type modifier
-		if field := slices.Index(d.names, column); field >= 0 {
-			rel.fields[i] = uint16(field + 1)
-			isPayload := field == d.event[fieldPayload]
-			if isPayload && typ == byteaOID {
-				rel.bytea = true
-			}
-			if isPayload && typ == oidOID {
-				rel.poison = "its payload is a large object, of which PostgreSQL publishes only the OID"
-			}
-		}
-		if column == d.layout.Column(ColumnCreatedAt) {
-			rel.stamp = i + 1
-		}
+		d.noteColumn(rel, i, column, typ)
 		missing = slices.DeleteFunc(missing, func(m string) bool { return m == column })
 	}
 	if r.bad {
@@ -199,6 +186,28 @@ func (d *Decoder) Relation(data []byte) error {
 	d.assign(rel, table)
 	d.relations[oid] = rel
 	return nil
+}
+
+// noteColumn notes in rel what events need of its column with index i, which has the given name and type.
+func (d *Decoder) noteColumn(rel *relation, i int, name string, typ uint32) {
+	// rel.fields and rel.stamp hold an index plus 1, so that 0 means none.
+	if name == d.layout.Column(ColumnCreatedAt) {
+		rel.stamp = i + 1
+	}
+	field := slices.Index(d.names, name)
+	if field < 0 {
+		return
+	}
+	rel.fields[i] = uint16(field + 1)
+	if field != d.event[fieldPayload] {
+		return
+	}
+	switch typ {
+	case byteaOID:
+		rel.bytea = true
+	case oidOID:
+		rel.poison = "its payload is a large object, of which PostgreSQL publishes only the OID"
+	}
 }
 
 // assign makes the rows of a relation events of a table.
@@ -233,15 +242,24 @@ func (d *Decoder) Insert(data []byte, ev *Event) (bool, error) {
 	if rel.fault != nil {
 		return false, rel.fault
 	}
+	createdAt, fault, ok := d.readCells(&r, rel)
+	if !ok {
+		return false, fmt.Errorf("insert into %s: %w", rel.table, ErrMessage)
+	}
+	return true, d.fill(rel, ev, fault, createdAt)
+}
+
+// readCells reads the columns of an Insert message into d.cells, and returns the text of created_at. fault is why the
+// event can never be stored, if the relation or a column's size shows that. ok is false for a malformed message.
+func (d *Decoder) readCells(r *reader, rel *relation) (createdAt []byte, fault string, ok bool) {
 	clear(d.cells)
 	for _, own := range rel.own { // the values of {schema} and {table}
 		d.cells[own.field] = own.value
 	}
-	fault := rel.poison
-	createdAt := []byte(nil)
+	fault = rel.poison
 	r.bytes(1) // 'N'
 	if int(r.uint16()) != len(rel.fields) {
-		return false, fmt.Errorf("insert into %s: %w", rel.table, ErrMessage)
+		return nil, "", false
 	}
 	// field is 1 + the column's index in d.cells, or 0 if no event needs it. rel.stamp is 1 + the index of created_at.
 	for i, field := range rel.fields {
@@ -263,10 +281,10 @@ func (d *Decoder) Insert(data []byte, ev *Event) (bool, error) {
 			r.bad = true
 		}
 		if r.bad {
-			return false, fmt.Errorf("insert into %s: %w", rel.table, ErrMessage)
+			return nil, "", false
 		}
 	}
-	return true, d.fill(rel, ev, fault, createdAt)
+	return createdAt, fault, true
 }
 
 // MostBytes returns the longest text that a column can have if the event can be stored, so that the reader of a large
@@ -310,6 +328,11 @@ func (d *Decoder) fill(rel *relation, ev *Event, fault string, createdAt []byte)
 		ev.Payload = append(d.raw.take(len(payload)), payload...)
 		return nil
 	}
+	return d.decodeBytea(ev, payload)
+}
+
+// decodeBytea sets ev.Payload from the hexadecimal text of a bytea. NULL gives an empty payload.
+func (d *Decoder) decodeBytea(ev *Event, payload []byte) error {
 	digits, ok := bytes.CutPrefix(payload, []byte(`\x`)) // the session asks for this format
 	if !ok && len(payload) > 0 {
 		return fmt.Errorf("bytea: %w", ErrMessage)

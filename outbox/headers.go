@@ -26,11 +26,7 @@ func parseHeaders(data []byte) (headers []Header, fault string) {
 	}
 	var object map[string]json.RawMessage
 	if err := json.Unmarshal(data, &object); err != nil && compact(data) != "[]" {
-		const maxDepth = 10_000 // of encoding/json, whose error for it has no type
-		if bytes.Count(data, []byte("["))+bytes.Count(data, []byte("{")) > maxDepth {
-			return nil, fmt.Sprintf("its headers are not a JSON object of at most %d levels", maxDepth)
-		}
-		return nil, "its headers are not a JSON object"
+		return nil, noObjectFault(data)
 	}
 	headers = make([]Header, 0, len(object))
 	for _, name := range slices.Sorted(maps.Keys(object)) {
@@ -45,6 +41,16 @@ func parseHeaders(data []byte) (headers []Header, fault string) {
 		}
 	}
 	return headers, ""
+}
+
+// noObjectFault returns the fault for headers that encoding/json does not read as an object. It mentions the limit on
+// nesting if the text has enough brackets to exceed it.
+func noObjectFault(data []byte) string {
+	const maxDepth = 10_000 // of encoding/json, whose error for it has no type
+	if bytes.Count(data, []byte("["))+bytes.Count(data, []byte("{")) > maxDepth {
+		return fmt.Sprintf("its headers are not a JSON object of at most %d levels", maxDepth)
+	}
+	return "its headers are not a JSON object"
 }
 
 // appendHeader adds the lines for a valid JSON value: none for null, one for each element of an array of strings, and
@@ -86,7 +92,7 @@ func compact(value []byte) string {
 func (d *Decoder) header(ev *Event, h headerTemplate) {
 	d.scratch = d.scratch[:0]
 	for _, p := range h.parts {
-		if p.field < 0 { // constant text
+		if p.isConstant() {
 			d.scratch = append(d.scratch, p.text...)
 			continue
 		}

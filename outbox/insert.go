@@ -137,22 +137,11 @@ type sqlTx interface {
 	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
 }
 
-// insertSQL is Insert for database/sql, which has no batches: it runs the statements one by one. It reads the ids that
-// a statement returns if the table gives them (s.ids is not nil).
+// insertSQL is Insert for database/sql, which has no batches: it runs the statements one by one.
 func (w *Writer) insertSQL(ctx context.Context, tx sqlTx, events []Draft) ([]string, error) {
 	return w.insert(ctx, events, func(all []statement) error {
 		for _, s := range all {
-			if s.ids == nil {
-				if _, err := tx.ExecContext(ctx, s.sql, s.args...); err != nil {
-					return err
-				}
-				continue
-			}
-			rows, err := tx.QueryContext(ctx, s.sql, s.args...)
-			if err == nil {
-				err = errors.Join(s.read(rows), rows.Close())
-			}
-			if err != nil {
+			if err := s.runSQL(ctx, tx); err != nil {
 				return err
 			}
 		}
@@ -165,6 +154,19 @@ type statement struct {
 	sql  string
 	args []any
 	ids  []string // to be filled with those that the table gives; nil if the events have theirs
+}
+
+// runSQL runs the statement through database/sql, and reads the ids if the table gives them.
+func (s *statement) runSQL(ctx context.Context, tx sqlTx) error {
+	if s.ids == nil {
+		_, err := tx.ExecContext(ctx, s.sql, s.args...)
+		return err
+	}
+	rows, err := tx.QueryContext(ctx, s.sql, s.args...)
+	if err != nil {
+		return err
+	}
+	return errors.Join(s.read(rows), rows.Close())
 }
 
 var errIDs = errors.New("the table has not returned an id for each event: does a trigger or a rule leave out rows?")
@@ -277,48 +279,69 @@ func (w *Writer) tableSQL() string {
 // probe, which the driver sends like the others, and whose size the statement checks; see payloadguard.go.
 func (w *Writer) statement(rows []written, ids []string, guarded bool) statement {
 	args := make([]any, 0, len(rows)*len(rows[0].columns)+1)
-	text := fmt.Appendf(make([]byte, 0, 128+8*cap(args)), "INSERT INTO %s (", w.tableSQL())
-	for i, column := range rows[0].columns {
+	text := w.appendInsertInto(make([]byte, 0, 128+8*cap(args)), rows[0].columns)
+	if guarded {
+		args = append(args, w.payloadArgument([]byte(payloadProbe)))
+	}
+	text = w.appendValues(text, rows, guarded)
+	for i := range rows {
+		args = append(args, rows[i].values...)
+	}
+	if ids[0] != "" { // the rows fill the same columns, so all of them have an id, or none has
+		return statement{sql: string(text), args: args}
+	}
+	id := pgx.Identifier{w.Layout.Column(ColumnID)}.Sanitize()
+	return statement{sql: string(text) + " RETURNING " + id + "::text", args: args, ids: ids}
+}
+
+// appendInsertInto appends "INSERT INTO table (columns)" to text.
+func (w *Writer) appendInsertInto(text []byte, columns []string) []byte {
+	text = fmt.Appendf(text, "INSERT INTO %s (", w.tableSQL())
+	for i, column := range columns {
 		if i > 0 {
 			text = append(text, ", "...)
 		}
 		text = append(text, pgx.Identifier{column}.Sanitize()...)
 	}
-	// With the guard, typedSQL gives each payload's parameter the column's type, by a NULL of that type, and the first
-	// row's payload also checks the probe.
-	guardedColumn := -1 // the payload's index among the columns; -1 without the guard
-	null := ""
+	return append(text, ')')
+}
+
+// appendValues appends " VALUES ($1, $2), ($3, $4)" to text, with a parameter for each value of the rows. In a guarded
+// statement they begin with $2, after the probe, and guardedPayloadSQL stands for each payload.
+func (w *Writer) appendValues(text []byte, rows []written, guarded bool) []byte {
+	var parameter, payloadColumn int
+	var null string
 	if guarded {
-		guardedColumn = slices.Index(rows[0].columns, w.Layout.Column(ColumnPayload))
+		parameter = 1
+		payloadColumn = slices.Index(rows[0].columns, w.Layout.Column(ColumnPayload))
 		null = w.nullPayloadSQL()
-		args = append(args, w.payloadArgument([]byte(payloadProbe)))
 	}
+	text = append(text, " VALUES ("...)
 	for i := range rows {
-		for j, value := range rows[i].values {
-			args = append(args, value)
-			switch {
-			case j > 0:
+		if i > 0 {
+			text = append(text, "), ("...)
+		}
+		for column := range rows[i].values {
+			if column > 0 {
 				text = append(text, ", "...)
-			case i > 0:
-				text = append(text, "), ("...)
-			default:
-				text = append(text, ") VALUES ("...)
 			}
-			if j != guardedColumn {
-				text = append(text, '$')
-				text = strconv.AppendInt(text, int64(len(args)), 10)
-				continue
+			parameter++
+			if guarded && column == payloadColumn {
+				text = append(text, guardedPayloadSQL(null, parameter, i == 0)...)
+			} else {
+				text = strconv.AppendInt(append(text, '$'), int64(parameter), 10)
 			}
-			payload := typedSQL(null, "$"+strconv.Itoa(len(args)))
-			if i == 0 {
-				payload = guardedSQL(payload, typedSQL(null, "$1"))
-			}
-			text = append(text, payload...)
 		}
 	}
-	text = append(text, ')')
-	if ids[0] != "" { // the rows fill the same columns, so all of them have an id, or none has
-		return statement{sql: string(text), args: args}
+	return append(text, ')')
+}
+
+// guardedPayloadSQL returns the expression for a payload's parameter in a guarded statement. It has the column's type,
+// by null, a NULL of that type. That of the first row also checks the probe.
+func guardedPayloadSQL(null string, parameter int, firstRow bool) string {
+	payload := typedSQL(null, "$"+strconv.Itoa(parameter))
+	if firstRow {
+		return guardedSQL(payload, typedSQL(null, "$1"))
 	}
-	return statement{sql: string(text) + " RETURNING " + pgx.Identifier{w.Layout.Column(ColumnID)}.Sanitize() + "::text", args: args, ids: ids}
+	return payload
 }

@@ -62,19 +62,26 @@ func Candidates(types map[string]string, part string) (columns []string) {
 	names := slices.Sorted(maps.Keys(types))
 	for pattern := range strings.FieldsSeq(patterns) {
 		for _, column := range names {
-			name := strings.ToLower(strings.ReplaceAll(column, "_", ""))
-			matches := func(pattern string) bool {
-				matched, _ := path.Match(pattern, name) // the patterns are well-formed
-				return matched
-			}
-			// A pattern in except rules a name out, unless the name is listed literally.
-			likely := name == pattern || matches(pattern) && !slices.ContainsFunc(strings.Fields(except), matches)
-			if likely && suits(part, types[column]) && !slices.Contains(columns, column) {
+			if nameFits(column, pattern, except) && suits(part, types[column]) && !slices.Contains(columns, column) {
 				columns = append(columns, column)
 			}
 		}
 	}
 	return columns
+}
+
+// nameFits reports whether a column's name, without case and underscores, is pattern itself, or else matches it and
+// none of the patterns in except.
+func nameFits(column, pattern, except string) bool {
+	name := strings.ToLower(strings.ReplaceAll(column, "_", ""))
+	if name == pattern {
+		return true
+	}
+	matches := func(p string) bool {
+		matched, _ := path.Match(p, name) // the patterns are well-formed
+		return matched
+	}
+	return matches(pattern) && !slices.ContainsFunc(strings.Fields(except), matches)
 }
 
 // Propose returns the flags of relay for a table of another program, each with its value, judged by the names and types
@@ -85,16 +92,8 @@ func Propose(types map[string]string) (flags [][2]string) {
 	if types["aggregatetype"] != "" && types["aggregateid"] != "" && types[ColumnPayload] != "" && types[ColumnID] != "" {
 		return [][2]string{{"--layout", "debezium"}}
 	}
-	// For these parts, the column's type must begin so: whether another type works, only a sample of rows could tell.
-	// Any other part has the empty prefix, which every type has.
-	typePrefix := map[string]string{ColumnHeaders: "json", ColumnCreatedAt: "timestamp"}
 	for _, part := range Parts() {
-		otherType := func(column string) bool { return !strings.HasPrefix(types[column], typePrefix[part]) }
-		columns := slices.DeleteFunc(Candidates(types, part), otherType)
-		firstUUID := slices.IndexFunc(columns, func(column string) bool { return types[column] == "uuid" })
-		if part == ColumnID && firstUUID > 0 {
-			columns = columns[firstUUID:] // prefer a UUID as the id, because a number may come twice
-		}
+		columns := safeCandidates(types, part)
 		switch {
 		case len(columns) == 0 && slices.Contains(RequiredColumns(), part):
 			return nil
@@ -103,4 +102,24 @@ func Propose(types map[string]string) (flags [][2]string) {
 		}
 	}
 	return flags
+}
+
+// safeCandidates returns the Candidates for a part, the best first. For headers and created_at it keeps only the usual
+// types: whether another type works, only a sample of rows could tell.
+func safeCandidates(types map[string]string, part string) []string {
+	columns := Candidates(types, part)
+	lacksType := func(prefix string) func(string) bool {
+		return func(column string) bool { return !strings.HasPrefix(types[column], prefix) }
+	}
+	switch part {
+	case ColumnHeaders:
+		return slices.DeleteFunc(columns, lacksType("json"))
+	case ColumnCreatedAt:
+		return slices.DeleteFunc(columns, lacksType("timestamp"))
+	case ColumnID: // prefer a UUID, because a number may come twice
+		if i := slices.IndexFunc(columns, func(column string) bool { return types[column] == "uuid" }); i >= 0 {
+			return columns[i:]
+		}
+	}
+	return columns
 }

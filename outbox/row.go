@@ -27,7 +27,7 @@ func (r *written) add(column string, value any) {
 	r.values = append(r.values, value)
 }
 
-// encoder turns the drafts of one call into rows. It checks them with the relay's decoder, so the two cannot disagree.
+// encoder turns the drafts of one call into rows. It checks them with the relay's decoder, and so by its rules.
 type encoder struct {
 	Writer  // with its defaults filled in
 	decoder *Decoder
@@ -84,14 +84,7 @@ func (e *encoder) row(ctx context.Context, d *Draft) (written, error) {
 // addFields adds the draft's payload to the row r, and its id, topic, aggregate id, sequence and headers unless they
 // are empty. It also puts each into the decoder's cell for its column, as the text that the relay will read, for check.
 func (e *encoder) addFields(r *written, d *Draft) error {
-	texts := [fieldHeaders + 1]string{fieldID: d.ID, fieldTopic: d.Topic, fieldAggregateID: d.AggregateID}
-	if d.Sequence != 0 {
-		texts[fieldSequence] = strconv.FormatInt(d.Sequence, 10)
-	}
-	if len(d.Headers) > 0 {
-		headers, _ := json.Marshal(d.Headers) // a map of strings has no error
-		texts[fieldHeaders] = string(headers)
-	}
+	texts := fieldTexts(d)
 	cells := e.decoder.cells
 	for field, at := range e.decoder.event { // at is the index of the field's column, in names and in cells
 		switch column, text := e.decoder.names[at], texts[field]; {
@@ -108,10 +101,23 @@ func (e *encoder) addFields(r *written, d *Draft) error {
 			return fmt.Errorf("column %q cannot hold both %q and its %s %q", column, cells[at], eventColumns()[field], text)
 		}
 	}
-	if id := &cells[e.decoder.event[fieldID]]; *id == nil {
-		*id = []byte(uuid.Max.String()) // the table will give the id; the check needs one in its place
+	if at := e.decoder.event[fieldID]; cells[at] == nil {
+		cells[at] = []byte(uuid.Max.String()) // the table will give the id; the check needs one in its place
 	}
 	return nil
+}
+
+// fieldTexts returns the text of each field of a draft but the payload, "" for one that is not set.
+func fieldTexts(d *Draft) [fieldHeaders + 1]string {
+	texts := [fieldHeaders + 1]string{fieldID: d.ID, fieldTopic: d.Topic, fieldAggregateID: d.AggregateID}
+	if d.Sequence != 0 {
+		texts[fieldSequence] = strconv.FormatInt(d.Sequence, 10)
+	}
+	if len(d.Headers) > 0 {
+		headers, _ := json.Marshal(d.Headers) // a map of strings has no error
+		texts[fieldHeaders] = string(headers)
+	}
+	return texts
 }
 
 // addColumns adds Draft.Columns to the row r, except for a column that a field of the draft has set already. If the
@@ -162,39 +168,63 @@ func (e unsetColumnError) Error() string {
 func (unsetColumnError) Unwrap() error { return ErrTemplate }
 
 // check returns a *PoisonError if the relay could never store the draft, whose values addFields and addColumns have put
-// into the decoder's cells. It builds the event as the relay will, and checks its size, with room for what jsonb adds
-// to the payload. If the subject needs a column that the draft does not set, the error is an unsetColumnError.
+// into the decoder's cells. Its limit on the size leaves room for what jsonb adds to the payload. If the subject needs
+// a column that the draft does not set, the error is an unsetColumnError.
 func (e *encoder) check(d *Draft) error {
-	dec := e.decoder
-	// A template can use a column that neither Draft.Columns nor a part of the event fills. {schema} and {table} then
-	// stand for the table's own names. Any other is an error in the subject, and counts as NULL in a header.
-	for at, column := range dec.names {
-		_, given := d.Columns[column]
-		switch {
-		case given, slices.Contains(dec.event[:], at): // the cell is filled, or NULL
-		case slices.Contains(ownNames(), column):
-			dec.cells[at] = []byte(cmp.Or(e.Table.own(column), "public")) // only the server knows the search_path
-		case slices.ContainsFunc(dec.parts, func(p templatePart) bool { return p.field == at }):
-			return unsetColumnError(column)
-		}
+	if err := e.completeCells(d); err != nil {
+		return err
 	}
-	text := func(field int) string { return string(dec.cells[dec.event[field]]) }
-	ev := Event{ID: text(fieldID), AggregateID: text(fieldAggregateID), Sequence: text(fieldSequence), Payload: d.Payload}
-	for name, value := range d.Headers {
-		if !utf8.ValidString(name + value) { // JSON has replaced the bad bytes
-			ev.fault = fmt.Sprintf("the header %q is not UTF-8", name)
-		}
-	}
-	ev.judge(dec.subject(&ev), dec.cells[dec.event[fieldHeaders]])
-	for _, h := range dec.headers {
-		dec.header(&ev, h)
-	}
+	ev := e.event(d)
 	most := e.MaxBytes
 	if e.PayloadType == "jsonb" {
 		most -= jsonbGrowth(d.Payload)
 	}
 	// The limit is at least 1, because 0 would mean that there is none.
 	return ev.Check(Limits{MessageBytes: max(most, 1), OriginBytes: maxOriginBytes})
+}
+
+// completeCells handles the columns that a template uses, and that neither Draft.Columns nor a part of the event fills.
+// {schema} and {table} get the table's own names. Any other is an error in the subject, and stays NULL in a header.
+func (e *encoder) completeCells(d *Draft) error {
+	dec := e.decoder
+	for at, column := range dec.names {
+		_, given := d.Columns[column]
+		if given || slices.Contains(dec.event[:], at) { // the cell is filled, or NULL
+			continue
+		}
+		if slices.Contains(ownNames(), column) {
+			dec.cells[at] = []byte(cmp.Or(e.Table.own(column), "public")) // only the server knows the search_path
+			continue
+		}
+		inSubject := slices.ContainsFunc(dec.parts, func(p templatePart) bool { return p.field == at })
+		if inSubject {
+			return unsetColumnError(column)
+		}
+	}
+	return nil
+}
+
+// event builds the draft's event from the decoder's cells, as the relay will, with a fault if it has any.
+func (e *encoder) event(d *Draft) Event {
+	dec := e.decoder
+	cell := func(field int) []byte { return dec.cells[dec.event[field]] }
+	ev := Event{
+		ID:          string(cell(fieldID)),
+		AggregateID: string(cell(fieldAggregateID)),
+		Sequence:    string(cell(fieldSequence)),
+		Payload:     d.Payload,
+	}
+	for name, value := range d.Headers {
+		if !utf8.ValidString(name + value) { // JSON has replaced the bad bytes
+			ev.fault = fmt.Sprintf("the header %q is not UTF-8", name)
+		}
+	}
+	subjectFault := dec.subject(&ev) // also sets ev.Subject
+	ev.judge(subjectFault, cell(fieldHeaders))
+	for _, h := range dec.headers {
+		dec.header(&ev, h)
+	}
+	return ev
 }
 
 // jsonbGrowth returns by how many bytes a JSON text may grow in a column of type jsonb. PostgreSQL adds a blank after
@@ -207,15 +237,20 @@ func jsonbGrowth(text []byte) (n int) {
 		case c == ':', c == ',':
 			n++
 		case (c == 'e' || c == 'E') && i > 0 && text[i-1] >= '0' && text[i-1] <= '9': // a number's exponent
-			exponent := 0
-			for _, d := range bytes.TrimLeft(text[i+1:], "+-") {
-				if d < '0' || d > '9' || exponent > 1<<20 { // against an overflow; PostgreSQL accepts less
-					break
-				}
-				exponent = 10*exponent + int(d-'0')
-			}
-			n += exponent
+			n += exponent(text[i+1:])
 		}
+	}
+	return n
+}
+
+// exponent reads the digits at the beginning of a text, after any sign. Against an overflow it stops once the number
+// exceeds 2^20; PostgreSQL accepts less.
+func exponent(text []byte) (n int) {
+	for _, d := range bytes.TrimLeft(text, "+-") {
+		if d < '0' || d > '9' || n > 1<<20 {
+			break
+		}
+		n = 10*n + int(d-'0')
 	}
 	return n
 }

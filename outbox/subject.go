@@ -34,6 +34,9 @@ type templatePart struct {
 	partitions int // if not 0, the part is the event's partition among so many, and text is an example
 }
 
+// isConstant reports whether a part of a Decoder's template reads no column.
+func (p templatePart) isConstant() bool { return p.field < 0 }
+
 // ParseTemplate reads a template like "orders.{topic}.{aggregate_id}". Its constant text must be legal in a subject.
 // It needs no column. {partition:16} stands for one of 16 numbers, which is the same for all events of an aggregate
 // ([PartitionOf]); {partition} is a column like any other.
@@ -167,7 +170,7 @@ func (d *Decoder) subject(ev *Event) string {
 			d.scratch = strconv.AppendInt(d.scratch, int64(PartitionOf(cmp.Or(ev.AggregateID, ev.ID), p.partitions)), 10)
 			continue
 		}
-		if p.field < 0 { // constant text
+		if p.isConstant() {
 			d.scratch = append(d.scratch, p.text...)
 			continue
 		}

@@ -50,32 +50,9 @@ func readPartitions(parts []templatePart) (fault string) {
 // one token, and becomes *; the first column after it becomes >, and ends the filter. Constant tokens and wildcards
 // stay as they are. The error wraps ErrTemplate.
 func PartitionFilters(template string) ([]string, error) {
-	tokens := strings.Split(template, ".")
-	at := -1 // the index of the partition's token, once it is found
-	partitions := 0
-	for i := 0; i < len(tokens); i++ {
-		parts, ok := parseParts(tokens[i])
-		fault := readPartitions(parts)
-		switch {
-		case !ok || len(parts) == 0:
-			fault = "it has an empty token or an unmatched brace"
-		case fault != "", !strings.Contains(tokens[i], "{"): // the fault is returned below, and a constant token stays
-		case at >= 0: // the first column after the partition ends the filter, and the loop
-			tokens = append(tokens[:i], ">")
-		case len(parts) == 1 && parts[0].partitions > 0:
-			at = i
-			partitions = parts[0].partitions
-		case strings.Contains(tokens[i], "{"+ColumnTopic+"}"):
-			fault = "a topic can have several tokens, so the partition must come before it"
-		default: // a column before the partition
-			tokens[i] = "*"
-		}
-		if fault != "" {
-			return nil, fmt.Errorf("subject template %q: %s: %w", template, fault, ErrTemplate)
-		}
-	}
-	if at < 0 {
-		return nil, fmt.Errorf("subject template %q: none of its tokens is a partition like {partition:16}: %w", template, ErrTemplate)
+	tokens, at, partitions, fault := filterTokens(template)
+	if fault != "" {
+		return nil, fmt.Errorf("subject template %q: %s: %w", template, fault, ErrTemplate)
 	}
 	filters := make([]string, partitions)
 	for i := range filters {
@@ -83,4 +60,44 @@ func PartitionFilters(template string) ([]string, error) {
 		filters[i] = strings.Join(tokens, ".")
 	}
 	return filters, nil
+}
+
+// filterTokens returns a template's tokens with wildcards for its columns, as PartitionFilters describes. at is the
+// index of the token {partition:N}, and partitions its N. fault is what is wrong with the template, or "".
+func filterTokens(template string) (tokens []string, at, partitions int, fault string) {
+	for token := range strings.SplitSeq(template, ".") {
+		parts, fault := parseToken(token)
+		if fault != "" {
+			return nil, 0, 0, fault
+		}
+		afterPartition := partitions > 0
+		switch {
+		case !strings.Contains(token, "{"): // a constant
+			tokens = append(tokens, token)
+		case afterPartition:
+			return append(tokens, ">"), at, partitions, ""
+		case len(parts) == 1 && parts[0].partitions > 0: // {partition:N}
+			at = len(tokens)
+			partitions = parts[0].partitions
+			tokens = append(tokens, token)
+		case strings.Contains(token, "{"+ColumnTopic+"}"):
+			return nil, 0, 0, "a topic can have several tokens, so the partition must come before it"
+		default:
+			tokens = append(tokens, "*")
+		}
+	}
+	if partitions == 0 {
+		return nil, 0, 0, "none of its tokens is a partition like {partition:16}"
+	}
+	return tokens, at, partitions, ""
+}
+
+// parseToken returns the parts of one token of a template, and what is wrong with it, or "".
+func parseToken(token string) (parts []templatePart, fault string) {
+	parts, ok := parseParts(token)
+	if !ok || len(parts) == 0 {
+		return nil, "it has an empty token or an unmatched brace"
+	}
+	fault = readPartitions(parts)
+	return parts, fault
 }
