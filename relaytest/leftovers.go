@@ -48,17 +48,22 @@ func (r *Relay) reserveSlot(ctx context.Context, t testing.TB) {
 	watcher := r.session(ctx, t, r.slot+"_reaper")
 	watching, stop := context.WithCancel(context.WithoutCancel(ctx))
 	var reaping sync.WaitGroup
-	// Clean-ups run in reverse order: owner closes, this one waits for the reaper, up to timeout, and watcher closes.
-	t.Cleanup(func() {
-		defer stop()
-		defer time.AfterFunc(timeout, stop).Stop()
-		reaping.Wait()
-	})
+	// Each session registers a clean-up, and they run in reverse order: owner closes, the reaper ends, watcher closes.
+	t.Cleanup(func() { awaitReaper(&reaping, stop) })
 	owner := r.session(ctx, t, r.slot)
 	must(t, "remove what a killed test has left", dropAbandoned(ctx, owner))
 	sent := watcher.PgConn().Exec(watching, fmt.Sprintf(reaper, r.slot))
 	// Close waits for the reaper's end. Its error does not matter: a test that is not killed drops both itself.
 	reaping.Go(func() { _ = sent.Close() })
+}
+
+// awaitReaper waits until the reaper statement has ended. It calls stop, which cancels the statement, after timeout at
+// the latest.
+func awaitReaper(reaping *sync.WaitGroup, stop context.CancelFunc) {
+	defer stop()
+	limit := time.AfterFunc(timeout, stop)
+	defer limit.Stop()
+	reaping.Wait()
 }
 
 // session opens a connection that lasts until the test ends.
@@ -86,25 +91,29 @@ func dropAbandoned(ctx context.Context, conn *pgx.Conn) error {
 		return err
 	}
 	for _, name := range names {
-		var running bool
-		if err := conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_stat_activity WHERE application_name = $1)`, name).Scan(&running); err != nil {
-			return err
-		}
-		if running {
-			continue
-		}
-		_, err := conn.Exec(ctx, `SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = '`+name+`';
-			DROP PUBLICATION IF EXISTS `+name)
-		// Another test is removing the same slot, or has just done so.
-		const objectInUse, undefinedObject = "55006", "42704"
-		if e, is := errors.AsType[*pgconn.PgError](err); is && (e.Code == objectInUse || e.Code == undefinedObject) {
-			continue
-		}
-		if err != nil {
+		if err := dropUnlessRunning(ctx, conn, name); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// dropUnlessRunning drops the slot and the publication of this name, unless a session has it as its application_name.
+func dropUnlessRunning(ctx context.Context, conn *pgx.Conn, name string) error {
+	var running bool
+	if err := conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_stat_activity WHERE application_name = $1)`, name).Scan(&running); err != nil {
+		return err
+	}
+	if running {
+		return nil
+	}
+	_, err := conn.Exec(ctx, `SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = '`+name+`';
+			DROP PUBLICATION IF EXISTS `+name)
+	const objectInUse, undefinedObject = "55006", "42704"
+	if e, is := errors.AsType[*pgconn.PgError](err); is && (e.Code == objectInUse || e.Code == undefinedObject) {
+		return nil // another test is removing the same slot, or has just done so
+	}
+	return err
 }
 
 // freeStream deletes the stream if a killed test has left it. Any other stream of that name is an error. A test's

@@ -74,7 +74,14 @@ func Start(t testing.TB, cfg pipeline.Config) *Relay {
 	t.Cleanup(func() { must(t, "remove slot, publication and stream", r.remove(context.WithoutCancel(ctx))) })
 	must(t, "set up the pipeline", p.Setup(ctx))
 	must(t, "mark the stream", r.reserveStream(ctx, cfg.NATS))
+	r.run(ctx, t, p)
+	return r
+}
 
+// run runs the pipeline until the test ends. A clean-up waits for it, and reports its error unless the test has failed
+// already.
+func (r *Relay) run(ctx context.Context, t testing.TB, p *pipeline.Pipeline) {
+	t.Helper()
 	// running ends when Run has returned. Its cause is the error of Run, or context.Canceled for nil.
 	running, ended := context.WithCancelCause(context.WithoutCancel(ctx))
 	r.running = running
@@ -85,7 +92,6 @@ func Start(t testing.TB, cfg pipeline.Config) *Relay {
 			must(t, "run the pipeline", err)
 		}
 	})
-	return r
 }
 
 // connect returns JetStream on a connection to NATS that lasts until the test ends.
@@ -108,14 +114,7 @@ func (r *Relay) Published(t testing.TB) []inbox.Message {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(r.running, timeout)
 	defer cancel()
-	err := r.postgres.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		// The transaction id makes this a commit, which PostgreSQL flushes together with all WAL before it.
-		var end string
-		if err := conn.QueryRow(ctx, `SELECT pg_current_wal_insert_lsn()::text FROM pg_current_xact_id()`).Scan(&end); err != nil {
-			return err
-		}
-		return poll(ctx, conn, `SELECT confirmed_flush_lsn >= $2::text::pg_lsn FROM pg_replication_slots WHERE slot_name = $1`, r.slot, end)
-	})
+	err := r.postgres.WithPostgres(ctx, r.awaitConfirmed)
 	must(t, "wait until the outbox is published", cmp.Or(context.Cause(ctx), err))
 	s, err := r.js.Stream(ctx, r.stream)
 	must(t, "read the stream", err)
@@ -129,6 +128,16 @@ func (r *Relay) Published(t testing.TB) []inbox.Message {
 		messages = append(messages, r.message(raw))
 		r.read = raw.Sequence
 	}
+}
+
+// awaitConfirmed waits until the slot has confirmed all WAL that was written before the call.
+func (r *Relay) awaitConfirmed(ctx context.Context, conn *pgx.Conn) error {
+	// The transaction id makes this a commit, which PostgreSQL flushes together with all WAL before it.
+	var end string
+	if err := conn.QueryRow(ctx, `SELECT pg_current_wal_insert_lsn()::text FROM pg_current_xact_id()`).Scan(&end); err != nil {
+		return err
+	}
+	return poll(ctx, conn, `SELECT confirmed_flush_lsn >= $2::text::pg_lsn FROM pg_replication_slots WHERE slot_name = $1`, r.slot, end)
 }
 
 // message returns a message of the stream as the inbox would pass it to a handler.
