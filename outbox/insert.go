@@ -336,8 +336,8 @@ func (w *Writer) appendValues(text []byte, rows []written, guarded bool) []byte 
 	return append(text, ')')
 }
 
-// guardedPayloadSQL returns the expression for a payload's parameter in a guarded statement. It has the column's type,
-// by null, a NULL of that type. That of the first row also checks the probe.
+// guardedPayloadSQL returns the expression for a payload's parameter in a guarded statement. null is a NULL of the
+// column's type, and gives the parameter that type. The first row's expression also checks the probe.
 func guardedPayloadSQL(null string, parameter int, firstRow bool) string {
 	payload := typedSQL(null, "$"+strconv.Itoa(parameter))
 	if firstRow {

@@ -66,9 +66,9 @@ func PartitionFilters(template string) ([]string, error) {
 // index of the token {partition:N}, and partitions its N. fault is what is wrong with the template, or "".
 func filterTokens(template string) (tokens []string, at, partitions int, fault string) {
 	for token := range strings.SplitSeq(template, ".") {
-		parts, fault := parseToken(token)
-		if fault != "" {
-			return nil, 0, 0, fault
+		parts, malformed := parseToken(token)
+		if malformed != "" {
+			return nil, 0, 0, malformed
 		}
 		afterPartition := partitions > 0
 		switch {

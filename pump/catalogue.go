@@ -327,7 +327,7 @@ func (l *leader) checked(work context.Context, state slot.State, now time.Time) 
 		l.loginRefused = false
 		l.log.Info("the catalogue can be read again")
 	}
-	l.warnOfUnlistedTables(state)
+	l.noteUnlistedTables(state)
 	l.rowAwaitsCheck = false // the loop reads on, and resolve decides about that row with the new inspection
 	unfit := l.applyInspection(state)
 	// A gap that this process could not record is written as soon as its role may do that.
@@ -339,12 +339,13 @@ func (l *leader) checked(work context.Context, state slot.State, now time.Time) 
 	return unfit
 }
 
-// warnOfUnlistedTables warns if the slot has come to serve a table that --table lacks. The leader still delivers up to
-// the first row of that table.
-func (l *leader) warnOfUnlistedTables(state slot.State) {
+// noteUnlistedTables handles a slot that has come to serve a table that --table lacks. The leader only warns, and
+// delivers up to the first row of that table. It discards the decoder's earlier decisions, so that this row is not
+// skipped.
+func (l *leader) noteUnlistedTables(state slot.State) {
 	for _, f := range state.JudgeServed(l.cfg.Slot) {
 		l.warn(f)
-		l.decoder.Resolve(l.resolve) // discards the decoder's earlier decisions, so that this row is not skipped
+		l.decoder.Resolve(l.resolve)
 	}
 }
 

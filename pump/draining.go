@@ -56,7 +56,8 @@ func (l *leader) draining(now time.Time) (bool, error) {
 	return true, &FinalError{l.halt}
 }
 
-// confirmLast sends the session's last confirmation, without waiting for the confirm delay. It only logs a failure.
+// confirmLast sends the session's last confirmation, without waiting for the confirm delay; the next session reads the
+// rest from the slot. It only logs a failure.
 func (l *leader) confirmLast(now time.Time) {
 	if l.confirmable() {
 		l.delay.Flush()

@@ -144,7 +144,7 @@ func (p *Pump) retake(ctx context.Context, last *lease) (*lease, error) {
 	return held, nil
 }
 
-// unmovedSince is heldBy, and also fails if the slot has advanced beyond what the lease last has confirmed.
+// unmovedSince is heldBy, and also fails if the slot has advanced beyond what the last session has confirmed.
 func (p *Pump) unmovedSince(ctx context.Context, last *lease, w walsender) (positions, error) {
 	at, err := p.heldBy(ctx, w)
 	if err != nil {
