@@ -74,16 +74,16 @@ func Start(t testing.TB, cfg pipeline.Config) *Relay {
 	t.Cleanup(func() { must(t, "remove slot, publication and stream", r.remove(context.WithoutCancel(ctx))) })
 	must(t, "set up the pipeline", p.Setup(ctx))
 	must(t, "mark the stream", r.reserveStream(ctx, cfg.NATS))
-	r.run(ctx, t, p)
+	r.run(t, p)
 	return r
 }
 
 // run runs the pipeline until the test ends. A clean-up waits for it, and reports its error unless the test has failed
 // already.
-func (r *Relay) run(ctx context.Context, t testing.TB, p *pipeline.Pipeline) {
+func (r *Relay) run(t testing.TB, p *pipeline.Pipeline) {
 	t.Helper()
 	// running ends when Run has returned. Its cause is the error of Run, or context.Canceled for nil.
-	running, ended := context.WithCancelCause(context.WithoutCancel(ctx))
+	running, ended := context.WithCancelCause(context.WithoutCancel(t.Context()))
 	r.running = running
 	go func() { ended(p.Run(t.Context())) }()
 	t.Cleanup(func() {
