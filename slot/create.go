@@ -73,7 +73,7 @@ type Created struct {
 // what is left. Of concurrent calls for the same names one creates the slot; the others find it, or are refused while
 // it is being created.
 func Create(ctx context.Context, cc *pgx.ConnConfig, cfg Config, o CreateOptions) (Created, error) {
-	c, bounded, done, err := begin(ctx, cc, cfg, o)
+	c, bounded, done, err := startCreation(ctx, cc, cfg, o)
 	if err != nil {
 		return Created{}, err
 	}
@@ -82,23 +82,24 @@ func Create(ctx context.Context, cc *pgx.ConnConfig, cfg Config, o CreateOptions
 	if err != nil {
 		return created, err
 	}
-	if created.Existed {
-		if o.Failover {
-			if err := c.setFailover(bounded); err != nil {
-				return created, err
-			}
-		}
-		err := c.join(ctx, bounded, &created)
-		return created, err
+	if !created.Existed {
+		return c.createNew(ctx, bounded)
 	}
+	if o.Failover {
+		if err := c.setFailover(bounded); err != nil {
+			return created, err
+		}
+	}
+	err = c.join(ctx, bounded, &created)
+	return created, err
+}
+
+// createNew is Create for a slot that does not exist yet. bounded limits the steps until the slot is ready and
+// inspected.
+func (c *creation) createNew(ctx, bounded context.Context) (created Created, err error) {
 	if created.PublicationCreated, err = c.ensurePublication(bounded); err != nil {
 		return Created{}, err
 	}
-	// If a relay has served the tables before, the new slot begins after a gap.
-	afterGap := c.state.Served(cfg)
-	started := c.state.At
-	all, _ := c.state.names(cfg)
-	c.unserved = c.state.unserved(all)
 	ready, err := c.makeSlot(bounded)
 	if sqlState(err) == codeDuplicateObject {
 		return c.overtaken(bounded, created.PublicationCreated)
@@ -108,35 +109,58 @@ func Create(ctx context.Context, cc *pgx.ConnConfig, cfg Config, o CreateOptions
 	}
 	defer ready.release()
 	created.StartLSN = ready.consistent
-	if c.state, err = Inspect(bounded, c.conn, cfg); err != nil {
+	begin, err := c.inspectNewSlot(bounded, ready.consistent)
+	if err != nil {
 		// The slot stays. A later call of Create finds it, and records its begin.
 		return created, fmt.Errorf("note where the new slot begins: %w", err)
+	}
+	err = c.recordAndCount(ctx, &created, begin, ready.snapshot)
+	return created, err
+}
+
+// inspectNewSlot renews c.state after the slot's creation, and returns the begin to record for its consistent point.
+// That begin has a gap if a relay has served the tables before. c.unserved gets the tables that none has served.
+func (c *creation) inspectNewSlot(ctx context.Context, consistent pglogrepl.LSN) (begin Begin, err error) {
+	servedBefore := c.state.Served(c.cfg)
+	firstInspected := c.state.At
+	tables, _ := c.state.names(c.cfg)
+	c.unserved = c.state.unserved(tables)
+
+	if c.state, err = Inspect(ctx, c.conn, c.cfg); err != nil {
+		return Begin{}, err
 	}
 	c.state.accounted = true // the rows of children that were published late count as rows from before the slot
 	// The record's copy in relay_state can outlive a dropped publication. It is read only while there is a publication,
 	// so the first inspection has not seen it.
-	if since := c.state.ServedSince(cfg); !since.IsZero() && since.Before(started) {
-		afterGap = true
-		c.unserved = c.state.unserved(all)
+	if since := c.state.ServedSince(c.cfg); !since.IsZero() && since.Before(firstInspected) {
+		servedBefore = true
+		c.unserved = c.state.unserved(tables)
 	}
-	begin := c.state.beginAt(ready.consistent, afterGap)
+	begin = c.state.beginAt(consistent, servedBefore)
 	begin.Start = begin.LSN
 	begin.StartPublication = c.publication
+	return begin, nil
+}
+
+// recordAndCount records the begin of a new slot, and counts the earlier rows in its snapshot. If there are none and no
+// gap either, nobody has to look after them, so it then records the begin as settled. The results go into created.
+func (c *creation) recordAndCount(ctx context.Context, created *Created, begin Begin, snapshot string) error {
 	// The begin is recorded before the count, which can take long. Until then the record may describe an earlier slot.
-	if err := c.changeRecord(ctx, &created, func(m *Mark) { c.state.setBegin(cfg, m, begin) }); err != nil {
-		return created, err
+	if err := c.changeRecord(ctx, created, func(m *Mark) { c.state.setBegin(c.cfg, m, begin) }); err != nil {
+		return err
 	}
-	c.countEarlier(ctx, ready.snapshot, &created)
-	// A first slot on empty tables has no earlier rows to look after, unless a gap was recorded during the count.
-	begin.Settled = !afterGap && created.EarlierRows != nil && *created.EarlierRows == 0
-	if begin.Settled {
-		err = c.changeRecord(ctx, &created, func(m *Mark) {
-			if !m.Slots[cfg.Slot].open() {
-				c.state.setBegin(cfg, m, begin)
-			}
-		})
+	c.countEarlier(ctx, snapshot, created)
+	empty := created.EarlierRows != nil && *created.EarlierRows == 0
+	if begin.Gap || !empty {
+		return nil
 	}
-	return created, err
+	begin.Settled = true
+	return c.changeRecord(ctx, created, func(m *Mark) {
+		gapDuringCount := m.Slots[c.cfg.Slot].open()
+		if !gapDuringCount {
+			c.state.setBegin(c.cfg, m, begin)
+		}
+	})
 }
 
 // changeRecord applies a change. If the role may not write it, it says so in created.
@@ -163,9 +187,11 @@ type creation struct {
 	publication uint32 // the OID that ensurePublication has waited for
 }
 
-// begin connects, and inspects the server. bounded ends after the timeout of the options, and done closes the
+// startCreation connects, and inspects the server. bounded ends after the timeout of the options, and done closes the
 // connection.
-func begin(ctx context.Context, cc *pgx.ConnConfig, cfg Config, o CreateOptions) (c *creation, bounded context.Context, done func(), err error) {
+func startCreation(
+	ctx context.Context, cc *pgx.ConnConfig, cfg Config, o CreateOptions,
+) (c *creation, bounded context.Context, done func(), err error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, nil, nil, err
 	}
@@ -222,13 +248,10 @@ func (c *creation) precheck() (Created, error) {
 	}
 	var unfit finding.List
 	for _, f := range append(s.Findings(c.cfg), s.JudgeRights(c.cfg)...) {
-		switch {
-		case f.Code == finding.RoleCannotPublish:
-			f.Level = finding.Fail
-			unfit = append(unfit, f)
-		case f.Code == finding.SlotMissing, f.Code == finding.PublicationMissing && s.Slot == nil: // to be created
-		case f.Code == finding.TableNotPublished: // Create adds the table
-		case f.Level == finding.Fail, f.Code == finding.SlotUnfinished:
+		mendedByCreate := f.Code == finding.SlotMissing || f.Code == finding.TableNotPublished ||
+			f.Code == finding.PublicationMissing && s.Slot == nil
+		blocks := f.Level == finding.Fail || f.Code == finding.RoleCannotPublish || f.Code == finding.SlotUnfinished
+		if blocks && !mendedByCreate {
 			f.Level = finding.Fail
 			unfit = append(unfit, f)
 		}
@@ -246,40 +269,48 @@ func (c *creation) precheck() (Created, error) {
 // transactions that are older than the publication have ended, and sets c.publication to its OID. The new slot would
 // wait for them anyway. Because of the wait here, the slot's catalog_xmin proves that the publication is older.
 func (c *creation) ensurePublication(ctx context.Context) (made bool, err error) {
-	name := pgx.Identifier{c.cfg.Publication}.Sanitize()
-	if c.state.Publication != nil {
-		if _, err := c.publish(ctx); err != nil {
-			return false, err
-		}
+	if c.state.Publication == nil {
+		made, err = c.createPublication(ctx)
 	} else {
-		_, err := c.conn.Exec(ctx, c.state.publicationSQL(c.cfg))
-		const uniqueViolation = "23505" // on the catalog, if the other CREATE PUBLICATION had not committed yet
-		anotherCallWasFaster := sqlState(err) == codeDuplicateObject || sqlState(err) == uniqueViolation
-		switch {
-		case err == nil:
-			made = true
-		case anotherCallWasFaster:
-			if c.state, err = Inspect(ctx, c.conn, c.cfg); err != nil {
-				return false, err
-			}
-			if _, err := c.precheck(); err != nil {
-				return false, err
-			}
-		default:
-			return false, fmt.Errorf("create publication %s: %w", name, err)
-		}
+		_, err = c.publish(ctx)
 	}
-	err = c.poll(ctx, func() (bool, error) {
+	if err != nil {
+		return false, err
+	}
+	if err := c.outlastPublication(ctx); err != nil {
+		return false, c.undo(ctx, made, c.failed(ctx, "wait for older transactions", err))
+	}
+	return made, nil
+}
+
+// createPublication creates the publication. If another call was faster, it renews c.state and checks that instead.
+func (c *creation) createPublication(ctx context.Context) (made bool, err error) {
+	_, err = c.conn.Exec(ctx, c.state.publicationSQL(c.cfg))
+	if err == nil {
+		return true, nil
+	}
+	const uniqueViolation = "23505" // on the catalog, if the other CREATE PUBLICATION had not committed yet
+	anotherCallWasFaster := sqlState(err) == codeDuplicateObject || sqlState(err) == uniqueViolation
+	if !anotherCallWasFaster {
+		return false, fmt.Errorf("create publication %s: %w", pgx.Identifier{c.cfg.Publication}.Sanitize(), err)
+	}
+	if c.state, err = Inspect(ctx, c.conn, c.cfg); err != nil {
+		return false, err
+	}
+	_, err = c.precheck()
+	return false, err
+}
+
+// outlastPublication waits until the publication is older than all running transactions, and sets c.publication to its
+// OID.
+func (c *creation) outlastPublication(ctx context.Context) error {
+	return c.poll(ctx, func() (bool, error) {
 		var older *bool
 		err := c.conn.QueryRow(ctx, `
 			SELECT p.oid, `+publicationOlder("pg_snapshot_xmin(pg_current_snapshot())::xid")+`
 			FROM pg_publication p WHERE p.pubname = $1::name`, pgx.QueryExecModeExec, c.cfg.Publication).Scan(&c.publication, &older)
 		return older != nil && *older, err
 	})
-	if err != nil {
-		return false, c.undo(ctx, made, c.failed(ctx, "wait for older transactions", err))
-	}
-	return made, nil
 }
 
 // overtaken returns the result of Create when somebody else has created the slot at the same moment. That slot counts

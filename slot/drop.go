@@ -55,19 +55,8 @@ func drop(ctx context.Context, conn *pgx.Conn, cfg Config, o DropOptions, decide
 		return missing(state, cfg)
 	}
 	if state.Slot != nil {
-		if err := refuseDrop(state); err != nil {
+		if err := dropSlot(ctx, conn, cfg, state, o.Force, decided); err != nil {
 			return err
-		}
-		if !o.Force {
-			if err := refuseLoss(ctx, conn, cfg, state); err != nil {
-				return err
-			}
-		}
-		if err := decided(state); err != nil {
-			return err
-		}
-		if _, err := conn.Exec(ctx, `SELECT pg_drop_replication_slot($1::name)`, pgx.QueryExecModeExec, cfg.Slot); err != nil {
-			return dropFailed(ctx, conn, cfg, err)
 		}
 	}
 	if dropPublication {
@@ -76,6 +65,28 @@ func drop(ctx context.Context, conn *pgx.Conn, cfg Config, o DropOptions, decide
 			return fmt.Errorf("drop publication %s (the slot is dropped): %w", name, err)
 		}
 		return deleteStateCopy(ctx, conn, cfg, state.Publication)
+	}
+	return nil
+}
+
+// dropSlot drops the slot that state has, unless a refusal applies. force lets it drop one that has events to deliver.
+// It calls decided just before the drop.
+func dropSlot(
+	ctx context.Context, conn *pgx.Conn, cfg Config, state State, force bool, decided func(State) error,
+) error {
+	if err := refuseDrop(state); err != nil {
+		return err
+	}
+	if !force {
+		if err := refuseLoss(ctx, conn, cfg, state); err != nil {
+			return err
+		}
+	}
+	if err := decided(state); err != nil {
+		return err
+	}
+	if _, err := conn.Exec(ctx, `SELECT pg_drop_replication_slot($1::name)`, pgx.QueryExecModeExec, cfg.Slot); err != nil {
+		return dropFailed(ctx, conn, cfg, err)
 	}
 	return nil
 }
@@ -170,17 +181,18 @@ func refuseLoss(ctx context.Context, conn *pgx.Conn, cfg Config, state State) er
 		return nil
 	}
 	pending, err := state.Pending(ctx, conn, cfg)
-	number := fmt.Sprintf("%d events", pending.Events)
-	switch code := sqlState(err); {
-	case code == codeObjectInUse:
+	if sqlState(err) == codeObjectInUse {
 		return refuse(state, ErrSlotActive, stopFirst, "is in use")
-	case code == codeUndefinedObject && state.Publication != nil: // the publication is younger than the slot's WAL
+	}
+	publicationTooYoung := sqlState(err) == codeUndefinedObject && state.Publication != nil // for the slot's WAL
+	nonePending := err == nil && pending == Pending{}
+	if publicationTooYoung || nonePending {
 		return nil
-	case err == nil && pending == Pending{}:
-		return nil
-	case err != nil:
+	}
+	number := fmt.Sprintf("%d events", pending.Events)
+	if err != nil {
 		number = "an unknown number of events"
-	case pending.AtLeast:
+	} else if pending.AtLeast {
 		number += " or more"
 	}
 	return refuse(state, ErrSlotUndelivered,

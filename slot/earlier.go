@@ -82,18 +82,22 @@ func (c *creation) countTable(ctx context.Context, table outbox.Table) (rows int
 		tag, err := c.conn.Exec(ctx, statement)
 		return tag.RowsAffected(), err
 	}
-	_, err = step("DECLARE earlier NO SCROLL CURSOR FOR SELECT FROM " + table.SQL())
-	for more := true; err == nil && more; {
-		if rows > 0 && c.opts.OnCount != nil {
+	if _, err := step("DECLARE earlier NO SCROLL CURSOR FOR SELECT FROM " + table.SQL()); err != nil {
+		return 0, err
+	}
+	for {
+		moved, err := step(fmt.Sprintf("MOVE %d IN earlier", countStep))
+		rows += moved
+		if err != nil {
+			return rows, err
+		}
+		if moved != countStep {
+			break
+		}
+		if c.opts.OnCount != nil {
 			c.opts.OnCount(table, rows)
 		}
-		var moved int64
-		moved, err = step(fmt.Sprintf("MOVE %d IN earlier", countStep))
-		rows += moved
-		more = moved == countStep
 	}
-	if err == nil {
-		_, err = step("CLOSE earlier")
-	}
+	_, err = step("CLOSE earlier")
 	return rows, err
 }

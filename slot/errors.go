@@ -95,13 +95,13 @@ func reason(err error) string {
 		return "no answer in time"
 	}
 	if _, ok := errors.AsType[*pgconn.ConnectError](err); ok {
-		err = last(err)
+		err = innermost(err)
 	}
 	return strings.Join(strings.Fields(err.Error()), " ")
 }
 
-// last returns the innermost error. Of joined errors it takes the last one, which is that of the last attempt.
-func last(err error) error {
+// innermost unwraps an error to its end. Of joined errors it takes the last one, which is that of the last attempt.
+func innermost(err error) error {
 	for {
 		switch e := err.(type) { //nolint:errorlint // this walks the chain itself
 		case interface{ Unwrap() error }:

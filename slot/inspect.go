@@ -184,26 +184,30 @@ func inspectOnce(ctx context.Context, conn *pgx.Conn, cfg Config) (s State, err 
 	}
 	err = conn.QueryRow(ctx, inspectSQL, pgx.QueryExecModeExec, cfg.Slot, cfg.Publication, schemas, names, cfg.Layout.Required(),
 		temporaryName(cfg.Slot)).Scan(&doc)
+	if err != nil {
+		return s, err
+	}
 	// The document also has the values of unexported fields, which package json cannot set.
 	all := struct {
 		*State
 		Catalog      *catalog          `json:"catalog"`
 		ForeignSlots map[string]string `json:"foreign_slots"`
 	}{State: &s}
-	if err == nil {
-		err = json.Unmarshal(doc, &all)
-		s.foreignSlots = all.ForeignSlots
-	}
-	if err == nil && s.Publication != nil {
-		s.Publication.details = all.Catalog
-		err = s.Publication.load(ctx, conn, cfg)
-	}
-	if err != nil || s.Slot == nil {
+	if err := json.Unmarshal(doc, &all); err != nil {
 		return s, err
 	}
-	s.Slot.measure(s.FlushLSN)
-	if s.Slot.Holder != nil {
-		s.Synchronous.Application = s.Slot.Holder.ApplicationName
+	s.foreignSlots = all.ForeignSlots
+	if s.Publication != nil {
+		s.Publication.details = all.Catalog
+		if err := s.Publication.load(ctx, conn, cfg); err != nil {
+			return s, err
+		}
+	}
+	if s.Slot != nil {
+		s.Slot.measure(s.FlushLSN)
+		if s.Slot.Holder != nil {
+			s.Synchronous.Application = s.Slot.Holder.ApplicationName
+		}
 	}
 	return s, nil
 }

@@ -30,24 +30,33 @@ func (c *creation) publish(ctx context.Context) (added []outbox.Table, err error
 		}
 		statement := "ALTER PUBLICATION " + pgx.Identifier{c.cfg.Publication}.Sanitize() + " ADD TABLE " + cfg.Table.SQL()
 		_, err := c.conn.Exec(ctx, statement)
-		if err != nil && sqlState(err) != codeDuplicateObject { // else another call was faster
-			failed := &finding.Error{
-				Code: finding.TableNotPublished, Err: err,
-				Text: fmt.Sprintf("cannot add table %s to publication %q: %s", cfg.Table, c.cfg.Publication, reason(err)),
-			}
-			if sqlState(err) == codeInsufficientPrivilege {
-				failed.Fix = statement + ";  -- as the owner of both\n" + c.cfg.Command("relay slot create")
-				// A leader must find the table in the record before its first row. This role could not record it, so
-				// the owner must do both steps.
-				if !c.state.Publication.MayRecord() {
-					failed.Fix = c.cfg.Command("relay slot create") + "  # as the owner of both"
-				}
-			}
-			return nil, failed
+		anotherCallWasFaster := sqlState(err) == codeDuplicateObject
+		if err != nil && !anotherCallWasFaster {
+			return nil, c.publishFailed(cfg.Table, statement, err)
 		}
 		added = append(added, cfg.Table)
 	}
 	return added, nil
+}
+
+// publishFailed explains the error of the statement that adds a table to the publication. Only a missing privilege has
+// a fix.
+func (c *creation) publishFailed(table outbox.Table, statement string, err error) error {
+	failed := &finding.Error{
+		Code: finding.TableNotPublished, Err: err,
+		Text: fmt.Sprintf("cannot add table %s to publication %q: %s", table, c.cfg.Publication, reason(err)),
+	}
+	if sqlState(err) != codeInsufficientPrivilege {
+		return failed
+	}
+	if c.state.Publication.MayRecord() {
+		failed.Fix = statement + ";  -- as the owner of both\n" + c.cfg.Command("relay slot create")
+	} else {
+		// A leader must find the table in the record before its first row. This role could not record it, so the owner
+		// must do both steps.
+		failed.Fix = c.cfg.Command("relay slot create") + "  # as the owner of both"
+	}
+	return failed
 }
 
 // join lets an existing slot deliver the tables that it does not deliver yet. It announces and publishes them, counts
@@ -64,27 +73,14 @@ func (c *creation) join(ctx, bounded context.Context, created *Created) error {
 	if err != nil {
 		return err
 	}
-	record := c.state.Publication.Mark()
 	begin, recorded := c.state.Begin(c.cfg)
-	for cfg := range c.state.Each(c.cfg) {
-		_, served := record.Tables[cfg.Table.String()]
-		newToRecord := recorded && !served
-		if newToRecord || slices.Contains(added, cfg.Table) {
-			created.Joined = append(created.Joined, cfg.Table)
-		}
-	}
-	c.unserved = c.state.unserved(created.Joined)
-	// A slot without a record, whose publication has more than INSERT, was another program's, so relay has served none
-	// of its tables. With a publication like relay's own, the slot may only have lost its record.
-	if !recorded && c.state.Publication.moreOperations() != "" {
-		all, _ := c.state.names(c.cfg)
-		c.unserved = c.state.unserved(all)
-	}
-	switch {
-	case !recorded: // somebody else created the slot: present rows may be older
-		begin = c.state.beginAt(created.StartLSN, c.state.Served(c.cfg))
-	case len(created.Joined) == 0:
+	created.Joined = c.joiningTables(added, recorded)
+	c.unserved = c.neverServed(created.Joined, recorded)
+	if recorded && len(created.Joined) == 0 {
 		return nil
+	}
+	if !recorded { // somebody else created the slot: present rows may be older
+		begin = c.state.beginAt(created.StartLSN, c.state.Served(c.cfg))
 	}
 	// A transaction that is still running may have inserted rows before they were published. The count must see them.
 	if len(added) > 0 {
@@ -95,50 +91,93 @@ func (c *creation) join(ctx, bounded context.Context, created *Created) error {
 	if c.state, err = Inspect(bounded, c.conn, c.cfg); err != nil {
 		return err
 	}
-	var rows int64
-	options := pgx.TxOptions{BeginQuery: "BEGIN; SET LOCAL row_security = off"} // a policy must not hide rows from the count
-	errCount := pgx.BeginTxFunc(ctx, c.conn, options, func(pgx.Tx) (err error) {
-		rows, err = c.countRows(ctx, created.Joined)
-		return err
-	})
-	empty := errCount == nil && rows == 0
-	err = c.changeRecord(ctx, created, func(m *Mark) {
-		b, has := m.Slots[c.cfg.Slot]
-		switch {
-		case !has:
-			b = begin
-		case !recorded:
-			return // the slot's creator was faster
-		}
-		// The begin's time moves to the present, since earlier rows of the new tables may not come through the slot. It
-		// stays settled only if they have none. A gap that was settled is cleared first, or it would open again when
-		// Settled becomes false.
-		b.Gap = b.open()
-		b.At = c.state.At
-		b.Settled = b.Settled && empty
-		for _, table := range added {
-			if empty { // a table that returns without rows leaves no gap
-				delete(b.Identity.Members, table.String())
-			}
-		}
-		c.state.setBegin(c.cfg, m, b)
-	})
+	rows, errCount := c.countJoined(ctx, created.Joined)
+	outcome := joinOutcome{begin: begin, wasRecorded: recorded, added: added, empty: errCount == nil && rows == 0}
+	err = c.changeRecord(ctx, created, func(m *Mark) { c.recordJoin(m, outcome) })
 	if err != nil || len(created.Joined) == 0 {
 		return err
 	}
-	// The owner's statement must also make a running leader decide again about the tables.
-	if created.MarkSQL != "" {
-		statement := invalidateSQL(c.cfg, c.state.Publication)
-		if c.state.ignoresInvalidation() {
-			statement = c.state.invalidateTablesSQL(created.Joined)
-		}
-		created.MarkSQL += "\n" + statement
+	if created.MarkSQL != "" { // the owner's statement must also make a running leader decide again about the tables
+		created.MarkSQL += "\n" + c.resendRelationsSQL(created.Joined)
 	}
 	created.EarlierUnknown = errCount
 	if errCount == nil {
 		created.EarlierRows = &rows
 	}
 	return nil
+}
+
+// joiningTables returns the tables that the slot delivers only from now on: those that were just added to the
+// publication and, if the slot's begin is recorded, those that the record lacks.
+func (c *creation) joiningTables(added []outbox.Table, recorded bool) (tables []outbox.Table) {
+	record := c.state.Publication.Mark()
+	for cfg := range c.state.Each(c.cfg) {
+		_, served := record.Tables[cfg.Table.String()]
+		newToRecord := recorded && !served
+		if newToRecord || slices.Contains(added, cfg.Table) {
+			tables = append(tables, cfg.Table)
+		}
+	}
+	return tables
+}
+
+// neverServed returns those of the joining tables that no relay has served. recorded tells whether the slot's begin is
+// recorded. If the slot was another program's, it considers all tables.
+func (c *creation) neverServed(joining []outbox.Table, recorded bool) []outbox.Table {
+	// With a publication like relay's own, which has only INSERT, the slot may only have lost its record.
+	ofAnotherProgram := !recorded && c.state.Publication.moreOperations() != ""
+	if ofAnotherProgram {
+		all, _ := c.state.names(c.cfg)
+		return c.state.unserved(all)
+	}
+	return c.state.unserved(joining)
+}
+
+// countJoined counts the present rows of the tables, and fails if a row security policy would hide some.
+func (c *creation) countJoined(ctx context.Context, tables []outbox.Table) (rows int64, err error) {
+	options := pgx.TxOptions{BeginQuery: "BEGIN; SET LOCAL row_security = off"}
+	err = pgx.BeginTxFunc(ctx, c.conn, options, func(pgx.Tx) (err error) {
+		rows, err = c.countRows(ctx, tables)
+		return err
+	})
+	return rows, err
+}
+
+// joinOutcome is what join has done and found before it changes the record.
+type joinOutcome struct {
+	begin       Begin          // to use if the record has none
+	wasRecorded bool           // the record had a begin when join started
+	added       []outbox.Table // to the publication
+	empty       bool           // the joining tables were counted, and have no rows
+}
+
+// recordJoin records in m that tables have joined the slot. Their earlier rows may not come through the slot, so the
+// time of its begin moves to the present, and the begin stays settled only if there are no such rows.
+func (c *creation) recordJoin(m *Mark, o joinOutcome) {
+	b, isRecorded := m.Slots[c.cfg.Slot]
+	if isRecorded && !o.wasRecorded { // the slot's creator was faster
+		return
+	}
+	if !isRecorded {
+		b = o.begin
+	}
+	b.Gap = b.open() // a settled gap must not open again if Settled becomes false
+	b.At = c.state.At
+	b.Settled = b.Settled && o.empty
+	if o.empty { // a table that returns without rows leaves no gap, so its former catalog row is forgotten
+		for _, table := range o.added {
+			delete(b.Identity.Members, table.String())
+		}
+	}
+	c.state.setBegin(c.cfg, m, b)
+}
+
+// resendRelationsSQL returns the statement that makes this server's pgoutput resend the tables' Relation messages.
+func (c *creation) resendRelationsSQL(tables []outbox.Table) string {
+	if c.state.ignoresInvalidation() {
+		return c.state.invalidateTablesSQL(tables)
+	}
+	return invalidateSQL(c.cfg, c.state.Publication)
 }
 
 // announce adds the tables to the slot's record before they are published, so that a running leader finds them there at
@@ -148,20 +187,7 @@ func (c *creation) announce(ctx context.Context) error {
 	if !c.state.Publication.MayRecord() {
 		return nil
 	}
-	record := c.state.Publication.Mark()
-	served, _ := record.serves(c.cfg.Slot)
-	var skipped []outbox.Table // published but not yet served, so a leader may be passing over their rows
-	for _, t := range c.state.Tables {
-		_, announced := served[t.Name.String()]     // the first step of a join records this
-		_, joined := record.Tables[t.Name.String()] // and the last step this
-		// An earlier call may have ended after it had announced the table, and before it had told the leader. The
-		// publication's owner can tell the leader again without harm. Any other role would have to record a gap,
-		// although it may only have waited for the owner to publish the announced table.
-		tellAgain := !joined && c.state.Publication.MayComment
-		if t.Published && (!announced || tellAgain) {
-			skipped = append(skipped, t.Name)
-		}
-	}
+	skipped := c.maybeSkipped()
 	if err := c.state.Record(ctx, c.conn, c.cfg, ""); err != nil || len(skipped) == 0 {
 		return err
 	}
@@ -175,21 +201,43 @@ func (c *creation) announce(ctx context.Context) error {
 	return nil
 }
 
+// maybeSkipped returns the tables that are published but not yet served, so that a leader may be passing over their
+// rows.
+func (c *creation) maybeSkipped() (skipped []outbox.Table) {
+	record := c.state.Publication.Mark()
+	served, _ := record.serves(c.cfg.Slot)
+	for _, t := range c.state.Tables {
+		_, announced := served[t.Name.String()]     // the first step of a join records this
+		_, joined := record.Tables[t.Name.String()] // and the last step this
+		// An earlier call may have ended after it had announced the table, and before it had told the leader. The
+		// publication's owner can tell the leader again without harm. Any other role would have to record a gap,
+		// although it may only have waited for the owner to publish the announced table.
+		tellAgain := !joined && c.state.Publication.MayComment
+		if t.Published && (!announced || tellAgain) {
+			skipped = append(skipped, t.Name)
+		}
+	}
+	return skipped
+}
+
 // endSkipping makes the leader decide again whether to skip the rows of the tables, by having pgoutput resend their
 // Relation messages. A role without the privileges for that records a gap instead, because the leader then goes on
 // skipping the rows until its next check of the catalog.
 func (c *creation) endSkipping(ctx context.Context, tables []outbox.Table) error {
-	switch {
-	case !c.state.Publication.MayComment: // the role does not own the publication, so it records the gap below
-	case c.state.ignoresInvalidation():
-		// This can wait for a VACUUM, so it must not hold the record's lock.
-		if _, err := c.conn.Exec(ctx, c.state.invalidateTablesSQL(tables)); sqlState(err) != codeInsufficientPrivilege {
-			return err
-		}
-	default:
+	const gap = "a table joined while the leader was skipping its rows"
+	ownsPublication := c.state.Publication.MayComment
+	if !ownsPublication {
+		return c.state.Record(ctx, c.conn, c.cfg, gap)
+	}
+	if !c.state.ignoresInvalidation() {
 		return updateRecord(ctx, c.conn, c.cfg, func(p *Publication, m *Mark) error { return c.invalidate(ctx, p, m) })
 	}
-	return c.state.Record(ctx, c.conn, c.cfg, "a table joined while the leader was skipping its rows")
+	// Each table must be altered instead. That can wait for a VACUUM, so it must not hold the record's lock.
+	_, err := c.conn.Exec(ctx, c.state.invalidateTablesSQL(tables))
+	if sqlState(err) == codeInsufficientPrivilege {
+		return c.state.Record(ctx, c.conn, c.cfg, gap)
+	}
+	return err
 }
 
 // invalidate makes pgoutput resend its Relation messages, by an ALTER PUBLICATION that changes no option. That gives

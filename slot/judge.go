@@ -1,6 +1,7 @@
 package slot
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -96,136 +97,182 @@ const writersSQL = "SELECT pid, datname, usename, xact_start FROM pg_stat_activi
 // slot judges the slot. A fault that makes it useless is the only finding; lesser ones are all listed.
 func (j *judge) slot() {
 	s := j.Slot
-	name := fmt.Sprintf("slot %q%s", j.cfg.Slot, j.on)
-	add := func(level finding.Level, code finding.Code, fix, text string, args ...any) {
-		j.Add(level, AboutSlot, code, fix, "%s %s", name, fmt.Sprintf(text, args...))
+	fail := func(code finding.Code, fix, text string, args ...any) {
+		j.addSlot(finding.Fail, code, fix, text, args...)
 	}
 	createFix := j.creationFix(j.cfg) // it proposes another name if something else has this one
 	switch {
 	case j.Replacing && (s == nil || s.Lost()):
-		code := finding.SlotMissing
-		if s != nil {
-			code = finding.SlotLost
-		}
-		if j.Refilling {
-			add(finding.Fail, code, "wait: the log of the repair shows its progress", "is being recreated: a repair finds and sends the missing events")
-			return
-		}
-		add(finding.Fail, code, "wait, or end the transactions that this lists:\n"+writersSQL,
-			"is being recreated: a repair waits for the running write transactions of all databases, and then sends the missing events")
-		return
+		j.slotBeingRecreated()
 	case s == nil:
-		hint := ""
-		if _, existed := j.Begin(j.cfg); existed && j.Provider == "" {
-			hint = " (a failover can lose it, and Patroni drops it unless ignore_slots or slots lists it)"
-		}
-		fix := createFix
-		if j.Publication != nil && j.Fresh(j.cfg) { // it may be all that is left of an earlier set-up
-			fix += "\n" + j.cfg.repair() + "  # instead, if a relay has used this publication before"
-		}
-		add(finding.Fail, finding.SlotMissing, fix, "does not exist%s", hint)
-		return
+		j.missingSlot(createFix)
 	case s.Type != "logical":
-		add(finding.Fail, finding.SlotPhysical, createFix, "is a physical slot: it belongs to a standby or a backup")
-		return
+		fail(finding.SlotPhysical, createFix, "is a physical slot: it belongs to a standby or a backup")
 	case s.Plugin != "pgoutput":
-		add(finding.Fail, finding.SlotWrongPlugin, createFix, "is of plugin %s, not pgoutput: it belongs to another program", s.Plugin)
-		return
+		fail(finding.SlotWrongPlugin, createFix, "is of plugin %s, not pgoutput: it belongs to another program", s.Plugin)
 	case s.Database != j.Database:
-		add(finding.Fail, finding.SlotWrongDatabase, createFix, "belongs to database %q", s.Database)
-		return
+		fail(finding.SlotWrongDatabase, createFix, "belongs to database %q", s.Database)
 	case s.Lost():
-		reason := ""
-		confirmed := "unknown"
-		if s.InvalidationReason != nil {
-			reason = " (" + *s.InvalidationReason + ")"
-		}
-		if s.ConfirmedFlushLSN != nil {
-			confirmed = s.ConfirmedFlushLSN.String()
-		}
-		add(finding.Fail, finding.SlotLost, j.cfg.repair(), "is lost: PostgreSQL invalidated it%s; the last confirmed LSN is %s, "+
-			"and later events are only in the table until a repair sends them", reason, confirmed)
-		return
+		j.lostSlot()
 	case j.Stale(j.cfg):
-		add(finding.Fail, finding.SlotStale, j.cfg.repair(), "is stale: a later slot of this name has taken over, and this one would "+
+		fail(finding.SlotStale, j.cfg.repair(), "is stale: a later slot of this name has taken over, and this one would "+
 			"replay events from %s on", s.ConfirmedFlushLSN)
+	default:
+		findingsBefore := len(j.List)
+		j.lesserSlotFaults()
+		if len(j.List) == findingsBefore {
+			j.OK(AboutSlot, "%s, %s; held by %s", s.Name, s.WALStatus, cmp.Or(s.HeldBy(), "nobody"))
+		}
+	}
+}
+
+// addSlot adds a finding whose text begins with the slot's name.
+func (j *judge) addSlot(level finding.Level, code finding.Code, fix, text string, args ...any) {
+	j.Add(level, AboutSlot, code, fix, "slot %q%s %s", j.cfg.Slot, j.on, fmt.Sprintf(text, args...))
+}
+
+// slotBeingRecreated reports a missing or lost slot that a repair is replacing, and how far that has come.
+func (j *judge) slotBeingRecreated() {
+	code := finding.SlotMissing
+	if j.Slot != nil {
+		code = finding.SlotLost
+	}
+	if j.Refilling {
+		j.addSlot(finding.Fail, code, "wait: the log of the repair shows its progress",
+			"is being recreated: a repair finds and sends the missing events")
 		return
 	}
-	before := len(j.List)
+	j.addSlot(finding.Fail, code, "wait, or end the transactions that this lists:\n"+writersSQL,
+		"is being recreated: a repair waits for the running write transactions of all databases, and then sends the missing events")
+}
+
+// missingSlot reports that the slot does not exist. fix is how to create it.
+func (j *judge) missingSlot(fix string) {
+	hint := ""
+	if _, existed := j.Begin(j.cfg); existed && j.Provider == "" {
+		hint = " (a failover can lose it, and Patroni drops it unless ignore_slots or slots lists it)"
+	}
+	if j.Publication != nil && j.Fresh(j.cfg) { // it may be all that is left of an earlier set-up
+		fix += "\n" + j.cfg.repair() + "  # instead, if a relay has used this publication before"
+	}
+	j.addSlot(finding.Fail, finding.SlotMissing, fix, "does not exist%s", hint)
+}
+
+// lostSlot reports that PostgreSQL has invalidated the slot.
+func (j *judge) lostSlot() {
+	s := j.Slot
+	reason := ""
+	confirmed := "unknown"
+	if s.InvalidationReason != nil {
+		reason = " (" + *s.InvalidationReason + ")"
+	}
+	if s.ConfirmedFlushLSN != nil {
+		confirmed = s.ConfirmedFlushLSN.String()
+	}
+	j.addSlot(finding.Fail, finding.SlotLost, j.cfg.repair(), "is lost: PostgreSQL invalidated it%s; the last confirmed LSN is %s, "+
+		"and later events are only in the table until a repair sends them", reason, confirmed)
+}
+
+// lesserSlotFaults lists what is wrong with a slot that exists, is a relay's, and is neither lost nor stale.
+func (j *judge) lesserSlotFaults() {
+	s := j.Slot
 	if s.TwoPhase {
-		add(finding.Fail, finding.SlotTwoPhase, j.cfg.Command("relay slot drop --force")+" && "+j.cfg.repair(), "sends prepared transactions (two_phase), which relay does not read")
+		j.addSlot(finding.Fail, finding.SlotTwoPhase, j.cfg.Command("relay slot drop --force")+" && "+j.cfg.repair(), "sends prepared transactions (two_phase), which relay does not read")
 	}
 	if s.Temporary {
-		add(finding.Fail, finding.SlotTemporary, j.creationFix(j.cfg.renamed(j.Database)), "is temporary: it ends with the session that made it")
+		j.addSlot(finding.Fail, finding.SlotTemporary, j.creationFix(j.cfg.renamed(j.Database)), "is temporary: it ends with the session that made it")
 	}
 	if s.Unfinished() {
-		add(finding.Warn, finding.SlotUnfinished, "", "is being made: it waits for running transactions")
+		j.addSlot(finding.Warn, finding.SlotUnfinished, "", "is being made: it waits for running transactions")
 	} else {
-		j.begin(add)
+		j.begin()
 	}
 	if s.WALStatus == "unreserved" {
 		limit := sqlfix.HigherWALLimit(s.RetainedBytes, s.SafeWALBytes)
-		add(finding.Warn, finding.SlotUnreserved, j.Provider.Set("max_slot_wal_keep_size", limit),
+		j.addSlot(finding.Warn, finding.SlotUnreserved, j.Provider.Set("max_slot_wal_keep_size", limit),
 			"holds more WAL than max_slot_wal_keep_size: it is lost at the next checkpoint unless it moves")
 	}
 	if s.CatalogAge != nil && *s.CatalogAge >= oldCatalog {
-		add(finding.Warn, finding.SlotCatalogOld, "", "has not moved for %d million transactions: VACUUM cannot remove what they "+
+		j.addSlot(finding.Warn, finding.SlotCatalogOld, "", "has not moved for %d million transactions: VACUUM cannot remove what they "+
 			"deleted in the catalogues of all databases, and after 2000 million PostgreSQL refuses to write", *s.CatalogAge/1e6)
-	}
-	if len(j.List) == before {
-		holder := s.HeldBy()
-		if holder == "" {
-			holder = "nobody"
-		}
-		j.OK(AboutSlot, "%s, %s; held by %s", s.Name, s.WALStatus, holder)
 	}
 }
 
 // begin judges the record of the slot's begin.
-func (j *judge) begin(add func(finding.Level, finding.Code, string, string, ...any)) {
+func (j *judge) begin() {
 	if _, recorded := j.Begin(j.cfg); !recorded && j.Publication != nil {
-		add(finding.Warn, finding.SlotUnmarked, j.cfg.repair(), "has no record of its begin: events from before it may be missing in the stream")
+		j.addSlot(finding.Warn, finding.SlotUnmarked, j.cfg.repair(), "has no record of its begin: events from before it may be missing in the stream")
 	}
 	if why := j.Gap(j.cfg); why != "" {
-		add(finding.Warn, finding.SlotGap, j.cfg.repair(), "has a gap, so events may be missing in the stream: %s", why)
+		j.addSlot(finding.Warn, finding.SlotGap, j.cfg.repair(), "has a gap, so events may be missing in the stream: %s", why)
 	}
 }
 
 // publication judges the publication: its age beside the slot, its operations, its other tables, and then each outbox
 // table in it.
 func (j *judge) publication() {
-	p := j.Publication
-	quoted := pgx.Identifier{j.cfg.Publication}.Sanitize()
-	alter := "ALTER PUBLICATION " + quoted
-	name := fmt.Sprintf("publication %s%s", quoted, j.on)
-	add := func(about string, level finding.Level, code finding.Code, fix, text string, args ...any) {
-		j.Add(level, about, code, fix, "%s %s", name, fmt.Sprintf(text, args...))
+	if j.Publication == nil {
+		j.missingPublication()
+		return
 	}
-	own := j.ownSlot()
-	switch usable := own && !j.Slot.Unfinished() && !j.Slot.Lost(); {
-	case p == nil && !own:
-		add("publication", finding.Fail, finding.PublicationMissing, j.creationFix(j.cfg), "does not exist")
+	alter := "ALTER PUBLICATION " + pgx.Identifier{j.cfg.Publication}.Sanitize()
+	j.publicationAge()
+	j.publicationOperations(alter)
+	j.publicationWidth()
+	name := j.publicationName()
+	j.each(func(j *judge) {
+		if j.Table.HoldsRows() {
+			j.membership(alter, name)
+		}
+	})
+}
+
+// publicationName names the publication in a message.
+func (j *judge) publicationName() string {
+	return fmt.Sprintf("publication %s%s", pgx.Identifier{j.cfg.Publication}.Sanitize(), j.on)
+}
+
+// addPublication adds a finding whose text begins with the publication's name.
+func (j *judge) addPublication(about string, level finding.Level, code finding.Code, fix, text string, args ...any) {
+	j.Add(level, about, code, fix, "%s %s", j.publicationName(), fmt.Sprintf(text, args...))
+}
+
+// missingPublication reports that the publication does not exist.
+func (j *judge) missingPublication() {
+	if !j.ownSlot() {
+		j.addPublication("publication", finding.Fail, finding.PublicationMissing, j.creationFix(j.cfg), "does not exist")
 		return
-	case p == nil:
-		add("publication", finding.Fail, finding.PublicationMissing, j.cfg.repair(),
-			"does not exist although the slot does: creating it now does not help, since this slot can never deliver earlier rows")
-		return
-	case usable && !p.OlderThanSlot:
+	}
+	j.addPublication("publication", finding.Fail, finding.PublicationMissing, j.cfg.repair(),
+		"does not exist although the slot does: creating it now does not help, since this slot can never deliver earlier rows")
+}
+
+// publicationAge warns if there is a usable slot, and the publication is not proven to be older.
+func (j *judge) publicationAge() {
+	usableSlot := j.ownSlot() && !j.Slot.Unfinished() && !j.Slot.Lost()
+	switch {
+	case !usableSlot:
+		j.OK("publication", "%s exists", j.cfg.Publication)
+	case j.Publication.OlderThanSlot:
+		j.OK("publication", "%s exists, older than the slot", j.cfg.Publication)
+	default:
 		consequence := "reading such WAL fails"
 		if j.ServerVersion >= 180000 {
 			consequence = "this version skips such events without an error"
 		}
-		add("publication", finding.Warn, finding.PublicationMaybeYounger, "", "is not proven to be older than the slot: "+
+		j.addPublication("publication", finding.Warn, finding.PublicationMaybeYounger, "", "is not proven to be older than the slot: "+
 			"if events were written between slot and publication, the slot cannot deliver them (%s)", consequence)
-	case usable:
-		j.OK("publication", "%s exists, older than the slot", j.cfg.Publication)
-	default:
-		j.OK("publication", "%s exists", j.cfg.Publication)
 	}
+}
+
+// publicationOperations fails if INSERT is not published, and warns of any other operation that is. alter begins an
+// ALTER PUBLICATION.
+func (j *judge) publicationOperations(alter string) {
+	p := j.Publication
 	more := p.moreOperations()
 	insertOnly := alter + " SET (publish = 'insert');"
 	if !p.Insert {
-		add("publication_operations", finding.Fail, finding.PublicationWithoutInsert, insertOnly, "does not publish INSERT")
+		j.addPublication("publication_operations", finding.Fail, finding.PublicationWithoutInsert, insertOnly, "does not publish INSERT")
 	} else if more == "" {
 		j.OK("publication_operations", "INSERT only")
 	}
@@ -236,27 +283,27 @@ func (j *judge) publication() {
 				consequence = fmt.Sprintf("they fail in the application, since %s has no replica identity", cfg.Table)
 			}
 		}
-		add("publication_operations", finding.Warn, finding.PublicationMoreOperations, insertOnly,
+		j.addPublication("publication_operations", finding.Warn, finding.PublicationMoreOperations, insertOnly,
 			"also publishes %s: %s", more, consequence)
 	}
-	if p.AllTables || p.OtherTables > 0 {
-		tables := fmt.Sprintf("%d other tables", p.OtherTables)
-		if p.OtherTables == 1 {
-			tables = "another table"
-		}
-		if p.AllTables {
-			tables = "all tables"
-		}
-		add("publication_width", finding.Warn, finding.PublicationWider, "",
-			"publishes %s: the server sends their rows, and relay throws them away", tables)
-	} else {
+}
+
+// publicationWidth warns if the publication has other tables than the relay's.
+func (j *judge) publicationWidth() {
+	var tables string
+	switch p := j.Publication; {
+	case p.AllTables:
+		tables = "all tables"
+	case p.OtherTables > 1:
+		tables = fmt.Sprintf("%d other tables", p.OtherTables)
+	case p.OtherTables == 1:
+		tables = "another table"
+	default:
 		j.OK("publication_width", "no other table")
+		return
 	}
-	j.each(func(j *judge) {
-		if j.Table.HoldsRows() {
-			j.membership(alter, name)
-		}
-	})
+	j.addPublication("publication_width", finding.Warn, finding.PublicationWider, "",
+		"publishes %s: the server sends their rows, and relay throws them away", tables)
 }
 
 // membership judges whether the publication sends all rows and the needed columns of j.Table, under that table's name.

@@ -113,49 +113,61 @@ func (t *Table) LargeObjects(payload *Column) finding.Finding {
 // table judges whether j.Table exists, is logged, and has the layout's columns.
 func (j *judge) table() {
 	t := j.Table
-	name := fmt.Sprintf("table %s%s", j.cfg.Table, j.on)
-	add := func(about string, level finding.Level, code finding.Code, fix, text string, args ...any) {
-		j.Add(level, about, code, fix, "%s %s", name, fmt.Sprintf(text, args...))
-	}
 	switch {
 	case t == nil:
-		fix := j.SetupCommand(j.cfg)
-		if j.Publication != nil { // an existing publication does not get the new table by itself
-			create := j.cfg.Table
-			create.Schema = cmp.Or(create.Schema, "public") // in any schema would do
-			fix = "relay outbox create --table " + quote.Shell(create.String())
-		}
-		switch other := j.otherTable(); {
-		case len(j.cfg.Tables) == 1 && other != "":
-			fix = "" // --table is probably wrong, as the text says
-		case len(j.cfg.Tables) > 1:
-			fix += "  # or leave the table out of --table"
-		}
-		add("table", finding.Fail, finding.TableMissing, fix, "does not exist%s", j.otherTable())
+		j.addTable("table", finding.Fail, finding.TableMissing, j.missingTableFix(), "does not exist%s", j.otherTable())
 		return
 	case !t.HoldsRows():
-		add("table", finding.Fail, finding.TableUnfit, "", "is no table (pg_class.relkind is %s)", t.Kind)
+		j.addTable("table", finding.Fail, finding.TableUnfit, "", "is no table (pg_class.relkind is %s)", t.Kind)
 		return
 	case t.Unlogged:
 		fix := sqlfix.Noted(sqlfix.Locking("ALTER TABLE "+j.cfg.Table.SQL()+" SET LOGGED;"), sqlfix.Rewrites)
-		add("table", finding.Fail, finding.TableUnfit, fix, "is unlogged: its rows are never in the WAL")
+		j.addTable("table", finding.Fail, finding.TableUnfit, fix, "is unlogged: its rows are never in the WAL")
 	case t.Kind == "p":
 		j.OK("table", "%s is a partitioned table", j.cfg.Table)
 	default:
 		j.OK("table", "%s is a table", j.cfg.Table)
 	}
-	var there, missing []string
+	j.tableColumns()
+}
+
+// addTable adds a finding whose text begins with the table's name.
+func (j *judge) addTable(about string, level finding.Level, code finding.Code, fix, text string, args ...any) {
+	j.Add(level, about, code, fix, "table %s%s %s", j.cfg.Table, j.on, fmt.Sprintf(text, args...))
+}
+
+// missingTableFix returns the fix for a table that does not exist.
+func (j *judge) missingTableFix() string {
+	if len(j.cfg.Tables) == 1 && j.otherTable() != "" {
+		return "" // --table is probably wrong, as the finding's text says
+	}
+	fix := j.SetupCommand(j.cfg)
+	if j.Publication != nil { // an existing publication does not get the new table by itself
+		create := j.cfg.Table
+		create.Schema = cmp.Or(create.Schema, "public") // in any schema would do
+		fix = "relay outbox create --table " + quote.Shell(create.String())
+	}
+	if len(j.cfg.Tables) > 1 {
+		fix += "  # or leave the table out of --table"
+	}
+	return fix
+}
+
+// tableColumns judges whether j.Table has the layout's columns, in a form that PostgreSQL publishes.
+func (j *judge) tableColumns() {
+	t := j.Table
+	var usable, missing []string
 	for column, level := range columns(j.cfg.Layout) {
 		switch c := t.Column(column); {
 		case c == nil && level == finding.Fail:
 			missing = append(missing, column)
-		case c == nil:
+		case c == nil: // an optional column
 		case c.Generated && !j.publishesGenerated(column):
-			add("columns", level, finding.ColumnGenerated, "", "generates the column %s, so PostgreSQL does not publish it", column)
+			j.addTable("columns", level, finding.ColumnGenerated, "", "generates the column %s, so PostgreSQL does not publish it", column)
 		case c.Is("oid") && column == j.cfg.Layout.Column(outbox.ColumnPayload):
 			j.List = append(j.List, t.LargeObjects(c))
 		default:
-			there = append(there, column+" "+c.Type)
+			usable = append(usable, column+" "+c.Type)
 		}
 	}
 	if len(missing) > 0 {
@@ -165,10 +177,10 @@ func (j *judge) table() {
 		if j.Fresh(j.cfg) {
 			fix = j.cfg.Command("relay doctor") + "  # prints the flags for this table"
 		}
-		add("columns", finding.Fail, finding.ColumnMissing, fix, "%s", t.lacks(missing...))
+		j.addTable("columns", finding.Fail, finding.ColumnMissing, fix, "%s", t.lacks(missing...))
 	}
 	if !j.Has("columns") {
-		j.OK("columns", "%s", strings.Join(there, ", "))
+		j.OK("columns", "%s", strings.Join(usable, ", "))
 	}
 }
 

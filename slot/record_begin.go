@@ -70,35 +70,47 @@ func (s State) Recorded(cfg Config, gap string) (m Mark, write bool) {
 // one: its stream, the slot's last known position, and Dropped.
 func (s State) learn(cfg Config, m *Mark, gap string) {
 	s.recordTables(cfg, m)
-	b, recorded := m.Slots[cfg.Slot]
-	switch {
-	case gap != "":
-		next := s.beginAt(*s.Slot.ConfirmedFlushLSN, true)
-		// If the gap includes a time without a slot, the new begin records when that time started, because nothing will
-		// show it afterwards.
-		if outage := s.outageBy(cfg, *m); outage.Gap {
-			next.GapFrom = cmp.Or(outage.From, s.At)
-		}
-		next.Reason = gap
-		if recorded { // only a repair vouches for a changed publication
-			next.Identity = b.Identity
-			next.Identity.System = s.SystemID
-		}
-		s.setBegin(cfg, m, next)
-	case recorded:
-		past := s.pastBy(cfg, *m)
-		if s.Stream.Name != "" && past.assess().sameStream {
-			b.Stream = s.Stream
-			b.Identity.System = cmp.Or(b.Identity.System, s.SystemID)
-		}
-		// A recreated slot shows by being past the recorded position, so that must stay until a gap or a repair is
-		// recorded.
-		if !past.recreated() {
-			s.renewPosition(&b)
-		}
-		b.Dropped = b.Dropped && (s.Slot == nil || !s.Slot.Active) // a slot in use no longer counts as dropped
-		m.Slots[cfg.Slot] = b
+	if gap != "" {
+		s.setBegin(cfg, m, s.beginAfterGap(cfg, *m, gap))
+	} else if _, recorded := m.Slots[cfg.Slot]; recorded {
+		m.Slots[cfg.Slot] = s.updatedBegin(cfg, *m)
 	}
+}
+
+// beginAfterGap returns a begin at the slot's present position, with an open gap for a reason. m is the record so far.
+func (s State) beginAfterGap(cfg Config, m Mark, reason string) Begin {
+	b := s.beginAt(*s.Slot.ConfirmedFlushLSN, true)
+	// If the gap includes a time without a slot, the new begin records when that time started, because nothing will
+	// show it afterwards.
+	if outage := s.outageBy(cfg, m); outage.Gap {
+		b.GapFrom = cmp.Or(outage.From, s.At)
+	}
+	b.Reason = reason
+	if old, recorded := m.Slots[cfg.Slot]; recorded { // only a repair vouches for a changed publication
+		b.Identity = old.Identity
+		b.Identity.System = s.SystemID
+	}
+	return b
+}
+
+// updatedBegin returns the slot's begin in the record m, with the stream, the position and Dropped as s shows them. It
+// leaves a field as it is where the update would erase the sign of a gap.
+func (s State) updatedBegin(cfg Config, m Mark) Begin {
+	b := m.Slots[cfg.Slot]
+	past := s.pastBy(cfg, m)
+	if s.Stream.Name != "" && past.assess().sameStream {
+		b.Stream = s.Stream
+		b.Identity.System = cmp.Or(b.Identity.System, s.SystemID)
+	}
+	// A recreated slot shows by being past the recorded position, so that must stay until a gap or a repair is
+	// recorded.
+	if !past.recreated() {
+		s.renewPosition(&b)
+	}
+	if s.Slot != nil && s.Slot.Active { // a slot in use no longer counts as dropped
+		b.Dropped = false
+	}
+	return b
 }
 
 // RecordExamined records that a comparison has found no row which a recreated slot has skipped. It records the slot's

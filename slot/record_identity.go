@@ -60,39 +60,53 @@ func (c catalog) entry(table outbox.Table) (found entry) {
 }
 
 // migrate fills in the Identity of each slot in m for which an earlier release recorded none. That release wrote the
-// record into the comment, so a catalog row that is older than the comment has not changed since, and a younger one is
-// recorded as changed (0). The next write of the comment destroys this evidence, so every write stores the result.
-//
-// An age is that of a row's xmin: the row with the smaller age was written later.
+// record into the comment, so a catalog row has changed since then only if it was written after the comment. The next
+// write of the comment destroys this evidence, so every write stores the result.
 func (c catalog) migrate(m *Mark) {
 	for slot, b := range m.Slots {
-		id := &b.Identity
-		if id.Publication != 0 || c.OID == 0 {
+		hasIdentity := b.Identity.Publication != 0
+		if hasIdentity || c.OID == 0 {
 			continue
 		}
-		id.Publication = c.OID
-		id.Members = map[string]uint32{}
-		if c.Age >= c.CommentAge {
-			id.Options = c.Xmin
+		b.Identity.Publication = c.OID
+		if !writtenAfter(c.Age, c.CommentAge) { // otherwise Options stays 0, which means changed
+			b.Identity.Options = c.Xmin
 		}
-		served, _ := m.serves(slot)
-		for name := range served {
-			table, err := outbox.ParseTable(name)
-			switch e := c.entry(table); {
-			case err != nil || e.OID == 0:
-			case e.Age < c.CommentAge:
-				id.Members[name] = 0
-			default: // the comment may have been rewritten or restored after the table came back
-				id.Members[name] = e.OID
-				// A table that was added after the publication's last change either joined later, as the record would
-				// show, or has left and returned.
-				mayHaveReturned := e.Age < c.Age && !m.joinedLater(name)
-				id.Unproven = id.Unproven || mayHaveReturned
-			}
-		}
+		members, unproven := c.membersAtComment(*m, slot)
+		b.Identity.Members = members
+		b.Identity.Unproven = b.Identity.Unproven || unproven
 		m.Slots[slot] = b
 	}
 }
+
+// membersAtComment returns [Identity.Members] for a slot in the record m, as of the time when the comment was written.
+// unproven means that a table may have left the publication and returned before that.
+func (c catalog) membersAtComment(m Mark, slot string) (members map[string]uint32, unproven bool) {
+	const changed = 0 // in place of an OID
+	members = map[string]uint32{}
+	served, _ := m.serves(slot)
+	for name := range served {
+		table, err := outbox.ParseTable(name)
+		row := c.entry(table)
+		if err != nil || row.OID == 0 { // no catalog row publishes the table
+			continue
+		}
+		if writtenAfter(row.Age, c.CommentAge) {
+			members[name] = changed
+			continue
+		}
+		members[name] = row.OID
+		// The comment may have been rewritten or restored after the table came back. A table that was added after the
+		// publication's last change either joined later, as the record would show, or has left and returned.
+		if writtenAfter(row.Age, c.Age) && !m.joinedLater(name) {
+			unproven = true
+		}
+	}
+	return members, unproven
+}
+
+// writtenAfter reports whether one catalog row was written after another, given the ages of their xmins.
+func writtenAfter(age, otherAge uint32) bool { return age < otherAge }
 
 // joinedLater reports whether relay has served another table before this one.
 func (m Mark) joinedLater(table string) bool {

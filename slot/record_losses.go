@@ -151,32 +151,37 @@ func (s State) Outage(cfg Config) Outage {
 	return s.outageBy(cfg, s.Publication.record())
 }
 
-// outageBy returns the time without a slot that no repair has looked at, according to the record m. If a new slot has
-// ended that time, Gap is set, and Before is the commit time up to which delivered events are older than the outage.
-// Otherwise the result is the outage that there is if the slot is gone, which lasts until now.
+// outageBy is [State.Outage] according to the record m.
 func (s State) outageBy(cfg Config, m Mark) Outage {
-	begin := m.Slots[cfg.Slot]
+	o := s.wholeOutage(cfg, m)
 	losses := m.Losses[cfg.Slot]
 	// If the last recorded loss follows the slot's present begin, an interrupted repair has recorded a part of this
 	// very outage.
-	o := Outage{Interval: Interval{To: s.At}, Continued: len(losses.Intervals) > 0 && losses.After == begin.LSN}
-	switch rule := s.pastBy(cfg, m).assess().newGap.rule; {
-	case begin.withoutSlot(): // the record has both ends
-		o.Gap = true
-		o.From = begin.GapFrom
-		o.To = begin.At
-		o.Before = cmp.Or(begin.GapFrom, begin.At.Add(-creationSkew))
-	case rule == slotRecreated && s.Newest.CommittedAt.IsZero(): // nothing tells what the old slot delivered last
-		o.Gap = true
-		o.Unread = true
-	case rule == slotRecreated, rule == otherCluster: // the stream's newest event is the old slot's last one
-		o.Gap = true
-		o.From = s.Newest.CommittedAt
-		o.Before = s.Newest.CommittedAt
-	}
+	o.Continued = len(losses.Intervals) > 0 && losses.After == m.Slots[cfg.Slot].LSN
 	// The outage cannot begin before relay served a table, and what earlier losses cover does not count twice.
 	o.From = latest(latest(o.From, m.firstServed()), losses.end())
 	return o
+}
+
+// wholeOutage returns the time without a slot that no repair has looked at, whatever losses the record m has already.
+// Its From is zero if nothing tells when it began.
+func (s State) wholeOutage(cfg Config, m Mark) Outage {
+	begin := m.Slots[cfg.Slot]
+	if begin.withoutSlot() { // a new slot has ended the outage, and the record has that
+		before := cmp.Or(begin.GapFrom, begin.At.Add(-creationSkew))
+		return Outage{Interval: Interval{From: begin.GapFrom, To: begin.At}, Gap: true, Before: before}
+	}
+	unrecordedGap := s.pastBy(cfg, m).assess().newGap.rule
+	if unrecordedGap != slotRecreated && unrecordedGap != otherCluster {
+		return Outage{Interval: Interval{To: s.At}} // no new slot: if the old one is gone, the outage lasts until now
+	}
+	// A new slot has ended the outage, and no relay has recorded that. So the stream's newest event, if there is one,
+	// is the old slot's last one.
+	lastDelivered := s.Newest.CommittedAt
+	if unrecordedGap == slotRecreated && lastDelivered.IsZero() {
+		return Outage{Interval: Interval{To: s.At}, Gap: true, Unread: true}
+	}
+	return Outage{Interval: Interval{From: lastDelivered, To: s.At}, Gap: true, Before: lastDelivered}
 }
 
 // withoutSlot reports whether the begin follows a time without a slot, which no repair has looked at. A gap without a

@@ -82,31 +82,38 @@ func (m *Mark) absorb(other Mark) {
 	m.Released = unite(m.Released, other.Released)
 	// Only a write to relay_state raises the revision. With equal revisions, m is the comment, both copies stem from
 	// the same write, and whoever has changed the comment since had seen all that other has.
-	knew := m.Revision == other.Revision && m.Revision != 0
+	sameWrite := m.Revision == other.Revision && m.Revision != 0
 	for slot, theirs := range other.Slots {
-		b, has := m.Slots[slot]
-		switch {
-		case !has:
-			b = theirs
-		case knew && (b.Settled || !b.At.Equal(theirs.At)):
-			// A writer of the comment has settled or replaced the begin on top of the same revision. It knew the other
-			// copy's gap, so it has closed that on purpose.
-		case theirs.open() && !b.open():
-			// Only the other copy has a gap, and nothing shows that this one's writer knew it.
-			b.Gap = true
-			b.Settled = false
-			b.Reason = theirs.Reason
-			b.At = theirs.At
-			b.GapFrom = theirs.GapFrom
-		case theirs.At.After(b.At):
-			// A table has joined in the other copy. Its rows from before that time may never have come through the
-			// slot.
-			b.Gap = b.open() // a settled gap must not open again if Settled becomes false
-			b.Settled = b.Settled && theirs.Settled
-			b.At = theirs.At
+		if own, has := m.Slots[slot]; has {
+			m.Slots[slot] = mergeBegins(own, theirs, sameWrite)
+		} else {
+			m.Slots[slot] = theirs
 		}
-		m.Slots[slot] = b
 	}
+}
+
+// mergeBegins returns a slot's begin own, with the gap or the later time that the record's other copy has for it.
+// sawTheirs means that whoever wrote own had seen theirs.
+func mergeBegins(own, theirs Begin, sawTheirs bool) Begin {
+	changedOnPurpose := sawTheirs && (own.Settled || !own.At.Equal(theirs.At))
+	if changedOnPurpose { // the writer has settled or replaced the begin, and so closed any gap of theirs
+		return own
+	}
+	if theirs.open() && !own.open() { // only the other copy has a gap, and nothing shows that it was closed
+		own.Gap = true
+		own.Settled = false
+		own.Reason = theirs.Reason
+		own.At = theirs.At
+		own.GapFrom = theirs.GapFrom
+		return own
+	}
+	if theirs.At.After(own.At) {
+		// A table has joined in the other copy. Its rows from before that time may never have come through the slot.
+		own.Gap = own.open() // a settled gap must not open again if Settled becomes false
+		own.Settled = own.Settled && theirs.Settled
+		own.At = theirs.At
+	}
+	return own
 }
 
 // unite adds the tables and OIDs of other to own, which may be nil.
@@ -134,27 +141,37 @@ const recordPrefix = "relay: "
 // It cuts out one record after the other, and merges them. Text that only looks like the start of one stays.
 func parseComment(comment string) (m Mark, others string) {
 	m.init()
-	for at := 0; ; {
-		next := strings.Index(comment[at:], recordPrefix+"{")
-		if next < 0 {
+	for searched := 0; ; {
+		offset := strings.Index(comment[searched:], recordPrefix+"{")
+		if offset < 0 {
 			return m, comment
 		}
-		at += next + len(recordPrefix)
-		var found Mark
-		decoder := json.NewDecoder(strings.NewReader(comment[at:]))
-		if decoder.Decode(&found) != nil {
+		start := searched + offset
+		body := start + len(recordPrefix)
+		found, length, isRecord := decodeRecord(comment[body:])
+		if !isRecord {
+			searched = body
 			continue
 		}
-		end := at + int(decoder.InputOffset())
-		isRecord := strings.Contains(comment[at:end], `"slots"`) // other JSON can decode too; a record has this key
-		if isRecord {
-			found.init()
-			found.absorb(m)
-			m = found
-			comment = comment[:at-len(recordPrefix)] + comment[end:]
-			at = 0
-		}
+		found.absorb(m)
+		m = found
+		comment = comment[:start] + comment[body+length:]
+		searched = 0 // the text around the cut may form another prefix
 	}
+}
+
+// decodeRecord decodes the record with which a text begins, and returns the length of its JSON.
+func decodeRecord(text string) (m Mark, length int, isRecord bool) {
+	decoder := json.NewDecoder(strings.NewReader(text))
+	if decoder.Decode(&m) != nil {
+		return Mark{}, 0, false
+	}
+	length = int(decoder.InputOffset())
+	if !strings.Contains(text[:length], `"slots"`) { // other JSON can decode too; a record has this key
+		return Mark{}, 0, false
+	}
+	m.init()
+	return m, length, true
 }
 
 // commentWith returns the comment with m at its end, where earlier releases expect it.

@@ -101,16 +101,7 @@ func ReadMark(ctx context.Context, conn *pgx.Conn, cfg Config) (Mark, error) {
 // the two copies, in the publication's comment and in relay_state, lets change edit the result, and writes each copy
 // that the role can write.
 func updateRecord(ctx context.Context, conn *pgx.Conn, cfg Config, change func(*Publication, *Mark) error) error {
-	p, err := readPublication(ctx, conn, cfg)
-	// A role that cannot write the comment needs the copy in relay_state, so it tries to create the schema.
-	if err == nil && !p.MayComment && !p.details.Access.Exists {
-		switch err = state.Ensure(ctx, conn, cfg.Publication); {
-		case err == nil:
-			p, err = readPublication(ctx, conn, cfg)
-		case errors.Is(err, state.ErrUnavailable), refusedForGood(err):
-			err = nil // the write of the comment reports the missing privilege
-		}
-	}
+	p, err := prepareWrite(ctx, conn, cfg)
 	if err != nil {
 		return err
 	}
@@ -124,6 +115,26 @@ func updateRecord(ctx context.Context, conn *pgx.Conn, cfg Config, change func(*
 	}
 	// The copy in relay_state cannot be written, so only the comment is changed.
 	return state.Write(ctx, conn, func(pgx.Tx) error { return rewrite(ctx, conn, cfg, nil, change) })
+}
+
+// prepareWrite reads the publication, to learn which copies of the record the role can write. A role that cannot write
+// the comment needs the copy in relay_state, so prepareWrite tries to create that schema if it is missing.
+func prepareWrite(ctx context.Context, conn *pgx.Conn, cfg Config) (*Publication, error) {
+	p, err := readPublication(ctx, conn, cfg)
+	if err != nil {
+		return nil, err
+	}
+	if p.MayComment || p.details.Access.Exists {
+		return p, nil
+	}
+	err = state.Ensure(ctx, conn, cfg.Publication)
+	if err == nil {
+		return readPublication(ctx, conn, cfg)
+	}
+	if errors.Is(err, state.ErrUnavailable) || refusedForGood(err) {
+		return p, nil // the write of the comment reports the missing privilege
+	}
+	return nil, err
 }
 
 // changeRecord applies a change to the slot's record. If the server refuses the write for good, as for a missing
@@ -175,16 +186,30 @@ func rewrite(ctx context.Context, conn *pgx.Conn, cfg Config, section *json.RawM
 	if m.String() == before && p.inStep(m) { // there is nothing to write
 		return nil
 	}
-	if section != nil { // the clock keeps revisions apart even after both copies were erased
-		m.Revision = max(m.Revision+1, time.Now().UnixMicro())
-	}
-	if p.MayComment || section == nil {
+	return p.writeCopies(ctx, conn, cfg, m, section)
+}
+
+// writeCopies puts the record m, with a new revision, into section, which is its copy for relay_state. It also writes
+// m into the publication's comment if the role may. With a nil section it writes only the comment, permitted or not.
+func (p *Publication) writeCopies(
+	ctx context.Context, conn *pgx.Conn, cfg Config, m Mark, section *json.RawMessage,
+) (err error) {
+	writeComment := func() error {
 		p.Comment = p.commentWith(m)
-		_, err = conn.Exec(ctx, commentSQL(cfg, p.Comment))
+		_, err := conn.Exec(ctx, commentSQL(cfg, p.Comment))
+		return err
 	}
-	if err == nil && section != nil {
-		*section, err = json.Marshal(stateCopy{Mark: m, Comment: digest(p.Comment)})
+	if section == nil { // the copy in relay_state cannot be written
+		return writeComment()
 	}
+	// The clock keeps revisions apart even after both copies were erased.
+	m.Revision = max(m.Revision+1, time.Now().UnixMicro())
+	if p.MayComment {
+		if err := writeComment(); err != nil {
+			return err
+		}
+	}
+	*section, err = json.Marshal(stateCopy{Mark: m, Comment: digest(p.Comment)})
 	return err
 }
 

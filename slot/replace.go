@@ -51,67 +51,96 @@ type Filled struct {
 func Replace(
 	ctx context.Context, cc *pgx.ConnConfig, cfg Config, o CreateOptions, fill func(context.Context, Before) (Filled, error),
 ) (created Created, err error) {
-	c, bounded, done, err := begin(ctx, cc, cfg, o)
+	c, bounded, done, err := startCreation(ctx, cc, cfg, o)
 	if err != nil {
 		return created, err
 	}
 	defer done()
-	old := c.state.Slot
-	if err := c.state.RoomToReplace(); err != nil {
+	if err := c.prepareReplacement(bounded); err != nil {
 		return created, err
-	}
-	c.opts.Failover = o.Failover || old.isFailover()
-	c.state.Slot = nil // judge as for a new slot
-	if _, err := c.precheck(); err != nil {
-		return created, err
-	}
-	if lacking := c.state.lacking(cfg); len(lacking) > 0 { // the new slot would begin behind the unsent rows of the other tables
-		return created, c.state.unlisted(cfg, "relay repair", lacking...)
-	}
-	if old != nil && c.state.Publication == nil {
-		// Version 18 lets a relay lead with an old slot and a new publication. It would store events beside fill, and
-		// hold the slot.
-		if err := c.dropOld(bounded); err != nil {
-			return created, err
-		}
 	}
 	if created.PublicationCreated, err = c.ensurePublication(bounded); err != nil {
 		return created, err
 	}
-	// first creates the temporary slot, with the same connection and options.
-	first := *c
-	first.cfg.Slot = temporaryName(cfg.Slot)
-	first.temporary = true
-	ready, err := first.makeSlot(bounded)
+	temporary := c.forTemporarySlot()
+	ready, err := temporary.makeSlot(bounded)
 	if sqlState(err) == codeDuplicateObject {
-		err = &finding.Error{
-			Err: err, Text: fmt.Sprintf("slot %q on %s exists: another repair runs, or one was killed, and PostgreSQL still waits for "+
-				"running transactions on its behalf", first.cfg.Slot, c.state.Where),
-			Fix: "wait a moment; or end it: SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = " +
-				quote.SQL(first.cfg.Slot) + ";  -- as the role of that repair, or with pg_signal_backend",
-		}
+		err = temporary.anotherRepairRuns(err)
 	}
 	if err != nil {
-		return created, first.undo(ctx, created.PublicationCreated, err)
+		return created, temporary.undo(ctx, created.PublicationCreated, err)
 	}
-	var filled Filled
-	c.state, err = Inspect(ctx, c.conn, cfg) // before fill, which does not cover a later change of the publication
-	if err == nil {
-		filled, err = fill(ctx, Before{Begin: ready.consistent, Snapshot: ready.snapshot, System: ready.system, State: new(c.state)})
-	}
-	if err == nil {
-		// The record comes first: a relay can take the slot as soon as it exists, and would find a gap.
-		err = c.recordFilled(ctx, &created, ready.consistent, filled)
-	}
-	if err == nil {
-		err = c.explainLostCopy(ctx, first.cfg.Slot, c.copySlot(ctx, first.cfg.Slot))
-	}
+	err = c.fillAndCopy(ctx, &created, temporary.cfg.Slot, ready, fill)
 	ready.release()
 	if err != nil {
-		return created, first.undo(ctx, created.PublicationCreated, err)
+		return created, temporary.undo(ctx, created.PublicationCreated, err)
 	}
 	created.StartLSN = ready.consistent
 	return created, nil
+}
+
+// prepareReplacement checks that Replace can create its slots, and lets the new slot inherit the old one's failover
+// property. It drops the old slot if that has no publication. From here on c.state has no slot.
+func (c *creation) prepareReplacement(ctx context.Context) error {
+	old := c.state.Slot
+	if err := c.state.RoomToReplace(); err != nil {
+		return err
+	}
+	c.opts.Failover = c.opts.Failover || old.isFailover()
+	c.state.Slot = nil // judge as for a new slot
+	if _, err := c.precheck(); err != nil {
+		return err
+	}
+	// The new slot would begin behind the unsent rows of the served tables that the configuration lacks.
+	if lacking := c.state.lacking(c.cfg); len(lacking) > 0 {
+		return c.state.unlisted(c.cfg, "relay repair", lacking...)
+	}
+	if old != nil && c.state.Publication == nil {
+		// Version 18 lets a relay lead with an old slot and a new publication. It would store events beside the repair,
+		// and hold the slot.
+		return c.dropOld(ctx)
+	}
+	return nil
+}
+
+// forTemporarySlot returns a copy of c that creates Replace's temporary slot, with the same connection and options.
+func (c *creation) forTemporarySlot() *creation {
+	temporary := *c
+	temporary.cfg.Slot = temporaryName(c.cfg.Slot)
+	temporary.temporary = true
+	return &temporary
+}
+
+// anotherRepairRuns explains the error that the temporary slot of c exists already.
+func (c *creation) anotherRepairRuns(err error) error {
+	return &finding.Error{
+		Err: err, Text: fmt.Sprintf("slot %q on %s exists: another repair runs, or one was killed, and PostgreSQL still waits for "+
+			"running transactions on its behalf", c.cfg.Slot, c.state.Where),
+		Fix: "wait a moment; or end it: SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = " +
+			quote.SQL(c.cfg.Slot) + ";  -- as the role of that repair, or with pg_signal_backend",
+	}
+}
+
+// fillAndCopy is the part of Replace that needs the temporary slot: it calls fill with that slot's snapshot, records
+// the outcome, and copies the slot to the lasting one.
+func (c *creation) fillAndCopy(
+	ctx context.Context, created *Created, temporary string, ready readySlot,
+	fill func(context.Context, Before) (Filled, error),
+) (err error) {
+	c.state, err = Inspect(ctx, c.conn, c.cfg) // before fill, which does not cover a later change of the publication
+	if err != nil {
+		return err
+	}
+	before := Before{Begin: ready.consistent, Snapshot: ready.snapshot, System: ready.system, State: new(c.state)}
+	filled, err := fill(ctx, before)
+	if err != nil {
+		return err
+	}
+	// The record comes first: a relay can take the slot as soon as it exists, and would find a gap.
+	if err := c.recordFilled(ctx, created, ready.consistent, filled); err != nil {
+		return err
+	}
+	return c.explainLostCopy(ctx, temporary, c.copySlot(ctx, temporary))
 }
 
 // recordFilled records the outcome f of Replace's repair, before the lasting slot exists: the slot's begin at start,
@@ -119,7 +148,7 @@ func Replace(
 func (c *creation) recordFilled(ctx context.Context, created *Created, start pglogrepl.LSN, f Filled) error {
 	c.state.accounted = true // the repair has compared the rows of children that were published late
 	c.state.Stream = f.Stream
-	b, err := c.state.filled(ctx, c.conn, c.cfg, start, f)
+	b, err := c.state.beginAfterRepair(ctx, c.conn, c.cfg, start, f)
 	if err != nil {
 		return err
 	}
@@ -131,22 +160,19 @@ func (c *creation) recordFilled(ctx context.Context, created *Created, start pgl
 	})
 }
 
-// filled returns the Begin to record after a repair with the outcome f, for a slot that delivers from the LSN begin on.
-// It first parks the events that can never be stored. If events may still be missing, the Begin has a gap and is not
-// settled. A refusal to park is no error, but also leaves it unsettled. Otherwise it is settled if no row from before
-// relay's service is left unsent, or if the former begin was settled.
-func (s State) filled(ctx context.Context, conn *pgx.Conn, cfg Config, begin pglogrepl.LSN, f Filled) (Begin, error) {
-	b := s.beginAt(begin, f.Incomplete)
-	var err error
-	if len(f.Unsent) > 0 {
-		err = Park(ctx, conn, cfg, f.Unsent)
-	}
-	if _, refused := errors.AsType[*ParkError](err); err != nil && !refused {
+// beginAfterRepair parks the events that can never be stored, and returns the Begin to record after a repair with the
+// outcome f, for a slot that delivers from start on. If events may still be missing, the Begin has a gap.
+func (s State) beginAfterRepair(
+	ctx context.Context, conn *pgx.Conn, cfg Config, start pglogrepl.LSN, f Filled,
+) (Begin, error) {
+	b := s.beginAt(start, f.Incomplete)
+	parked, err := tryPark(ctx, conn, cfg, f.Unsent)
+	if err != nil {
 		return b, fmt.Errorf("park the events that can never be stored: %w", err)
 	}
-	// Events are still missing, or could not be parked. The begin stays unsettled and keeps the present time, so that
-	// the slot's position proves nothing about any row that exists now.
-	if err != nil || f.Incomplete {
+	if !parked || f.Incomplete {
+		// The begin stays unsettled and keeps the present time, so that the slot's position proves nothing about any
+		// row that exists now.
 		return b, nil
 	}
 	old, _ := s.Begin(cfg)
@@ -163,23 +189,36 @@ func (s State) filled(ctx context.Context, conn *pgx.Conn, cfg Config, begin pgl
 	return b, nil
 }
 
+// tryPark parks the ids, if there are any. parked is false if that fails, and a *ParkError counts as no error.
+func tryPark(ctx context.Context, conn *pgx.Conn, cfg Config, ids []string) (parked bool, err error) {
+	if len(ids) == 0 {
+		return true, nil
+	}
+	err = Park(ctx, conn, cfg, ids)
+	if _, refused := errors.AsType[*ParkError](err); refused {
+		return false, nil
+	}
+	return err == nil, err
+}
+
 // RecordRepair records that the stream has every event that relay had to send. s must predate the comparison: a later
 // gap stays. If the role may not write the record, RecordRepair returns a statement for the publication's owner; prefer
 // [State.GrantAdvice].
 func (s State) RecordRepair(ctx context.Context, conn *pgx.Conn, cfg Config, f Filled) (ownerSQL string, err error) {
-	next, err := s.filled(ctx, conn, cfg, s.repairedFrom(cfg, f), f)
+	next, err := s.beginAfterRepair(ctx, conn, cfg, s.repairedFrom(cfg, f), f)
 	if err != nil {
 		return "", err
 	}
-	return s.changeRecord(ctx, conn, cfg, s.repair(cfg, f, next))
+	return s.changeRecord(ctx, conn, cfg, s.changeAfterRepair(cfg, f, next))
 }
 
 // Repaired is [State.RecordRepair], but returns the statement for the publication's owner after every failure.
 //
 // Deprecated: Use [State.RecordRepair], which tells a missing privilege from a lost connection.
 func (s State) Repaired(ctx context.Context, conn *pgx.Conn, cfg Config, f Filled) (ownerSQL string) {
-	next, _ := s.filled(ctx, conn, cfg, s.repairedFrom(cfg, f), f) // after an error, next vouches for no existing row
-	change := s.repair(cfg, f, next)
+	// After an error, next vouches for no existing row.
+	next, _ := s.beginAfterRepair(ctx, conn, cfg, s.repairedFrom(cfg, f), f)
+	change := s.changeAfterRepair(cfg, f, next)
 	ownerSQL, err := s.changeRecord(ctx, conn, cfg, change)
 	if err != nil {
 		return s.statementFor(cfg, change)
@@ -198,31 +237,47 @@ func (s State) repairedFrom(cfg Config, f Filled) pglogrepl.LSN {
 	return pglogrepl.LSN(begin.LSN)
 }
 
-// repair returns the change of the record that follows a repair beside an existing slot. The change unparks f.Stored,
-// and adds the intervals that may be lost. It also makes next the slot's begin, provided that there is something to
-// correct, that no gap has opened since the comparison, and that the repair has covered all of the slot's tables.
-func (s State) repair(cfg Config, f Filled, next Begin) func(*Mark) {
-	begin, recorded := s.Begin(cfg)
-	_, broken := s.Continuity(cfg)
-	troubled := broken != "" || f.Replaced || begin.Gap
-	differs := !next.Stream.Is(begin.Stream) || next.Settled != begin.Settled || next.At.After(begin.At)
-	whole := len(s.lacking(cfg)) == 0 // the slot's begin stands for all of its tables
+// changeAfterRepair returns the change of the record that follows a repair beside an existing slot. s is the state
+// before the repair's comparison. The change unparks f.Stored, adds the intervals that may be lost, and makes next the
+// slot's begin where that is needed and safe.
+func (s State) changeAfterRepair(cfg Config, f Filled, next Begin) func(*Mark) {
+	compared, recorded := s.Begin(cfg)
+	needed := s.needsNewBegin(cfg, f, next)
+	coversAllTables := len(s.lacking(cfg)) == 0 // the slot's begin stands for all of its tables
 	// The repair has compared the rows of inheritance children that were published late, so the change may record them.
 	s.accounted = true
 	return func(m *Mark) {
 		m.unpark(f.Stored)
 		m.lose(cfg.Slot, f.MayBeLost)
-		now := m.Slots[cfg.Slot]
-		gapSinceComparison := !now.At.Equal(begin.At) || now.open() && !begin.open()
-		switch {
-		case !troubled && !differs: // the recorded begin is right as it is
-		case gapSinceComparison: // the repair has not seen that gap, so it must not close it
-		case whole:
+		// The repair must not close a gap that it has not seen.
+		if !needed || m.Slots[cfg.Slot].hasGapSince(compared) {
+			return
+		}
+		if coversAllTables {
 			s.setBegin(cfg, m, next)
-		case recorded: // the begin stays for the other tables, but the children of these are accounted for
+		} else if recorded { // the begin stays for the other tables, but the children of these are accounted for
 			s.recordTables(cfg, m)
 		}
 	}
+}
+
+// needsNewBegin reports whether the recorded begin must give way to next, the one after a repair with the outcome f.
+func (s State) needsNewBegin(cfg Config, f Filled, next Begin) bool {
+	begin, _ := s.Begin(cfg)
+	_, broken := s.Continuity(cfg)
+	if broken != "" || f.Replaced || begin.Gap { // Gap counts even if it is settled
+		return true
+	}
+	// A begin vouches for the rows from its At on. So a recorded At that is later than that of next claims nothing
+	// wrong, while an earlier one claims too much.
+	claimsTooMuch := next.At.After(begin.At)
+	return !next.Stream.Is(begin.Stream) || next.Settled != begin.Settled || claimsTooMuch
+}
+
+// hasGapSince reports whether a gap may have been recorded since the record had the begin earlier: the begin's time has
+// changed, or its gap has opened.
+func (b Begin) hasGapSince(earlier Begin) bool {
+	return !b.At.Equal(earlier.At) || b.open() && !earlier.open()
 }
 
 // temporaryName returns the name of the temporary slot. Two calls for the same slot meet there, and the second fails.

@@ -44,37 +44,45 @@ func (s State) names(cfg Config) (served, waiting []outbox.Table) {
 			served = append(served, given)
 			continue
 		}
-		var published, others []outbox.Table
-		for _, t := range s.Tables {
-			switch {
-			case !given.Includes(t.Name):
-			case t.Member:
-				published = append(published, t.Name)
-			case t.fits(cfg.Layout):
-				others = append(others, t.Name)
-			}
-		}
-		published = append(published, s.renamed(given)...)
-		if len(published) == 0 || s.joining {
-			published = append(published, others...)
-			others = nil
-		}
-		if len(published) == 0 {
-			published = []outbox.Table{given} // nothing matches, so the pattern is reported as a missing table
-		}
-		served = append(served, published...)
-		waiting = append(waiting, others...)
-	}
-	unique := func(names []outbox.Table, except ...outbox.Table) (all []outbox.Table) {
-		for _, name := range names {
-			if !slices.Contains(all, name) && !slices.Contains(except, name) {
-				all = append(all, name)
-			}
-		}
-		return all
+		servedMatches, waitingMatches := s.matches(given, cfg.Layout)
+		served = append(served, servedMatches...)
+		waiting = append(waiting, waitingMatches...)
 	}
 	served = unique(served)
 	return served, unique(waiting, served...)
+}
+
+// matches returns the tables that a pattern stands for: the served ones, and those that wait to be published.
+func (s State) matches(pattern outbox.Table, layout outbox.Layout) (served, waiting []outbox.Table) {
+	for _, t := range s.Tables {
+		if !pattern.Includes(t.Name) {
+			continue
+		}
+		if t.Member {
+			served = append(served, t.Name)
+		} else if t.fits(layout) {
+			waiting = append(waiting, t.Name)
+		}
+	}
+	served = append(served, s.renamed(pattern)...)
+	if len(served) == 0 || s.joining { // none is published yet, or Create is about to publish them all
+		served = append(served, waiting...)
+		waiting = nil
+	}
+	if len(served) == 0 {
+		served = []outbox.Table{pattern} // nothing matches, so the pattern is reported as a missing table
+	}
+	return served, waiting
+}
+
+// unique returns each of the names once, and leaves out those in except.
+func unique(names []outbox.Table, except ...outbox.Table) (all []outbox.Table) {
+	for _, name := range names {
+		if !slices.Contains(all, name) && !slices.Contains(except, name) {
+			all = append(all, name)
+		}
+	}
+	return all
 }
 
 // renamed returns the recorded tables that match the pattern given and no longer exist under their names, if they may

@@ -103,13 +103,12 @@ func (c *creation) poll(ctx context.Context, done func() (bool, error)) error {
 // of the backend except, keeps them in c.waiting, and passes them to OnWait. It does so for the first time after two
 // polls, and then once in reportEvery.
 func (c *creation) reporter(except uint32) func(context.Context) error {
-	// The last report is backdated, so that the first one is due after two polls.
-	last := time.Now().Add(2*pollEvery - reportEvery)
+	due := time.Now().Add(2 * pollEvery)
 	return func(ctx context.Context) error {
-		if time.Since(last) < reportEvery {
+		if time.Now().Before(due) {
 			return nil
 		}
-		last = time.Now()
+		due = time.Now().Add(reportEvery)
 		waiting, err := transactions(ctx, c.conn, except)
 		if err != nil {
 			return err // c.waiting keeps the last list, for the error of a timeout
@@ -161,50 +160,66 @@ func (c *creation) makeSlot(ctx context.Context) (readySlot, error) {
 		release()
 		return readySlot{}, c.failed(ctx, "open a replication connection", err)
 	}
-	type result struct {
-		ready readySlot
-		err   error
-	}
-	done := make(chan result, 1)
+	done := make(chan slotResult, 1)
 	go func() {
 		ready, err := createSlot(context.WithoutCancel(ctx), repl, c.command())
-		done <- result{ready, err}
+		done <- slotResult{ready, err}
 	}()
+	result, stop := c.awaitCommand(ctx, walsender, done)
+	if stop != nil {
+		cancelCommand(ctx, repl, done)
+		release()
+		return readySlot{}, c.removeCancelled(ctx, walsender, stop)
+	}
+	if result.err != nil {
+		release()
+		return readySlot{}, c.failed(ctx, fmt.Sprintf("create slot %q", c.cfg.Slot), result.err)
+	}
+	result.ready.release = release
+	return result.ready, nil
+}
+
+// slotResult is how CREATE_REPLICATION_SLOT has ended.
+type slotResult struct {
+	ready readySlot
+	err   error
+}
+
+// awaitCommand waits for the result of the command that a walsender runs, and meanwhile reports the transactions that
+// it waits for. If ctx ends or a report fails, the command is still running, and stop is the reason to cancel it.
+func (c *creation) awaitCommand(
+	ctx context.Context, walsender uint32, done <-chan slotResult,
+) (result slotResult, stop error) {
 	ticker := time.NewTicker(pollEvery)
 	defer ticker.Stop()
 	report := c.reporter(walsender)
-	var stop error // the reason to cancel the command
-	for stop == nil {
+	for {
 		select {
-		case r := <-done:
-			if r.err != nil {
-				release()
-				return readySlot{}, c.failed(ctx, fmt.Sprintf("create slot %q", c.cfg.Slot), r.err)
-			}
-			r.ready.release = release
-			return r.ready, nil
+		case result = <-done:
+			return result, nil
 		case <-ctx.Done():
-			stop = c.failed(ctx, "", nil)
+			return slotResult{}, c.failed(ctx, "", nil)
 		case <-ticker.C:
 			if err := report(ctx); err != nil {
-				stop = c.failed(ctx, fmt.Sprintf("create slot %q", c.cfg.Slot), err)
+				return slotResult{}, c.failed(ctx, fmt.Sprintf("create slot %q", c.cfg.Slot), err)
 			}
 		}
 	}
-	// The command is still running: cancel it, wait for its goroutine, and remove what it has left.
-	cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+}
+
+// cancelCommand cancels the command that runs on repl, even if ctx has ended, and waits until done has its result.
+func cancelCommand(ctx context.Context, repl *pgconn.PgConn, done <-chan slotResult) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
 	// A proxy can also drop the request without an error, so removeCancelled does not rely on it.
-	_ = repl.CancelRequest(cleanup)
+	_ = repl.CancelRequest(ctx)
 	select {
 	case <-done:
-	case <-cleanup.Done():
+	case <-ctx.Done():
 		// The server does not answer. Closing the socket ends the command on this side; the server may still wait.
 		_ = repl.Conn().Close()
 		<-done
 	}
-	release()
-	return readySlot{}, c.removeCancelled(ctx, walsender, stop)
 }
 
 // command returns the replication command. The slot's name is valid, so it needs no quotes.
