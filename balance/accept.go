@@ -28,44 +28,52 @@ type Accept struct {
 // events and intervals as abandoned. If it has changed anything, it compares again and stores the result. It returns
 // the report of the last comparison, and the number of events that it has abandoned.
 func (a Accept) Run(ctx context.Context) (report *Report, accepted int, err error) {
-	// An error of Agree ends the run, even if the comparison has given way to a migration during the question. The
-	// comparison would then report only the migration, and be repeated. So the error is kept here.
-	var errAgree error
-	agree := a.Agree
-	a.Agree = func(before *Report, events int) (agreed bool, err error) {
-		agreed, errAgree = agree(before, events)
-		return agreed, errAgree
-	}
-	all := reconcile.Everything(a.Since)
+	run := &acceptance{Accept: a, all: reconcile.Everything(a.Since)}
 	err = a.exclusively(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		var changed bool
-		err := a.persist(ctx, conn, nil, func() error {
-			err := compare(ctx, conn, all, a.options(), func(ctx context.Context, c *comparison) (err error) {
-				report = c.report
-				accepted, changed, err = a.accept(ctx, conn, c)
-				return err
-			})
-			return cmp.Or(errAgree, err)
-		})
-		if err != nil || !changed {
+		err := a.persist(ctx, conn, nil, func() error { return run.compareAndAccept(ctx, conn) })
+		if err != nil || !run.changed {
 			return err
 		}
-
-		// A second comparison finds and records what is left.
-		after := a.options()
-		after.NoLeader = true // read an idle slot at once, without waiting again for a standby to take it
-		return a.persist(ctx, conn, nil, func() error {
-			return compare(ctx, conn, all, after, func(ctx context.Context, c *comparison) error {
-				report = c.report
-				return c.storeResult(ctx, conn)
-			})
-		})
+		return a.persist(ctx, conn, nil, func() error { return run.compareAndStore(ctx, conn) })
 	})
-	return report, accepted, err
+	return run.report, run.events, err
+}
+
+// acceptance is one call of [Accept.Run].
+type acceptance struct {
+	Accept
+	all reconcile.Selection
+
+	report   *Report // of the last comparison
+	events   int     // that were abandoned
+	changed  bool    // events or intervals were abandoned
+	errAgree error   // of the last call of Agree
+}
+
+// compareAndAccept makes one comparison, and abandons what the operator agrees to.
+func (a *acceptance) compareAndAccept(ctx context.Context, conn *pgx.Conn) error {
+	err := compare(ctx, conn, a.all, a.options(), func(ctx context.Context, c *comparison) (err error) {
+		a.report = c.report
+		a.events, a.changed, err = a.accept(ctx, conn, c)
+		return err
+	})
+	// An error of Agree ends the run, even if the comparison has given way to a migration during the question. The
+	// comparison would then report only the migration, and be repeated.
+	return cmp.Or(a.errAgree, err)
+}
+
+// compareAndStore makes a comparison that finds and records what is left.
+func (a *acceptance) compareAndStore(ctx context.Context, conn *pgx.Conn) error {
+	options := a.options()
+	options.NoLeader = true // read an idle slot at once, without waiting again for a standby to take it
+	return compare(ctx, conn, a.all, options, func(ctx context.Context, c *comparison) error {
+		a.report = c.report
+		return c.storeResult(ctx, conn)
+	})
 }
 
 // accept selects the events and the intervals, asks the operator, and records that they are abandoned.
-func (a Accept) accept(ctx context.Context, conn *pgx.Conn, c *comparison) (events int, changed bool, err error) {
+func (a *acceptance) accept(ctx context.Context, conn *pgx.Conn, c *comparison) (events int, changed bool, err error) {
 	if err := c.Rows.CheckCondition(ctx, a.Only); err != nil {
 		return 0, false, err
 	}
@@ -85,7 +93,9 @@ func (a Accept) accept(ctx context.Context, conn *pgx.Conn, c *comparison) (even
 	if err != nil || rows.Len()+len(intervals) == 0 {
 		return 0, false, err
 	}
-	if agreed, err := a.Agree(c.report, rows.Len()); err != nil || !agreed {
+	agreed, err := a.Agree(c.report, rows.Len())
+	a.errAgree = err
+	if err != nil || !agreed {
 		return 0, false, err
 	}
 	// Nothing can be taken back afterwards. If a migration has run during the question, the operator decides anew.

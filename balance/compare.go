@@ -114,7 +114,7 @@ func compare(
 			if err := diagnosis.Failed(failures, finding.StreamSubjects); err != nil {
 				return err
 			}
-			if c.Unreadable != nil && c.NoLedger != nil { // neither stream nor ledger can give evidence
+			if c.Unreadable != nil && !c.hasLedger() { // neither stream nor ledger can give evidence
 				return c.Unreadable
 			}
 			if err := c.reportRows(ctx); err != nil {
@@ -142,6 +142,9 @@ func newComparison(base *reconcile.Comparison) *comparison {
 		parkedAlone: map[stream.Key]bool{},
 	}
 }
+
+// hasLedger reports whether the ledger is available to the comparison.
+func (c *comparison) hasLedger() bool { return c.NoLedger == nil }
 
 func byLocation(a, b reconcile.Verdict) int { return rowset.ByLocation(a.Row, b.Row) }
 

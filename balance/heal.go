@@ -140,29 +140,35 @@ func (h *healer) run(ctx context.Context) (done *Plan, err error) {
 		return nil, err
 	}
 	done, err = h.replaceIfNeeded(ctx)
-	refused := errors.Is(asRefusal(err), ErrRefused)
-	if err != nil && !refused {
-		return nil, err
-	}
-
-	// From here on, err is nil or a refusal. A refusal must not skip these steps.
-	if refused {
-		if err := h.endDuty(ctx); err != nil {
-			return nil, err
+	if err == nil {
+		if !h.journal.Open {
+			return nil, nil
 		}
+		return done, h.closeJournal(ctx, done != nil)
 	}
-	if !h.journal.Open {
+	if !errors.Is(asRefusal(err), ErrRefused) {
 		return nil, err
 	}
-	errClose := h.note(ctx, func(j *journal) {
+	refusal := err
+	if err := h.endDuty(ctx); err != nil {
+		return nil, err
+	}
+	if h.journal.Open {
+		_ = h.closeJournal(ctx, false) // the refusal is the error that counts
+	}
+	return nil, refusal
+}
+
+// closeJournal notes that the examination or replacement of the slot has ended, and the time if it was replaced.
+func (h *healer) closeJournal(ctx context.Context, replaced bool) error {
+	return h.note(ctx, func(j *journal) {
 		j.Open = false
 		j.Sending = false
 		j.Recent = false
-		if done != nil {
+		if replaced {
 			j.Healed = append(j.Healed, h.state.At)
 		}
 	})
-	return done, cmp.Or(err, errClose)
 }
 
 // replaceIfNeeded replaces the slot if the inspection shows that it cannot stay, or else if a comparison does. It
@@ -239,7 +245,7 @@ func (h *healer) admit(ctx context.Context, c *comparison) error {
 	if err != nil {
 		return err
 	}
-	if err := h.leaveRest(ctx, c); err != nil {
+	if err := h.leaveOlderToSweep(ctx, c); err != nil {
 		return err
 	}
 	err = h.note(ctx, func(j *journal) {

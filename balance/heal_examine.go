@@ -41,21 +41,21 @@ func (h *healer) showsSkippedEvents(c *comparison) bool {
 // letSlotStay stores what must precede delivery from a slot that has skipped none of the compared rows: after the
 // short path the duty to sweep the older rows, and for a recreated slot the note that it was examined.
 func (h *healer) letSlotStay(ctx context.Context, c *comparison) error {
-	if err := h.mayLeaveRest(ctx, c); err != nil {
+	if err := h.checkShortPath(ctx, c); err != nil {
 		return err
 	}
-	if err := h.leaveRest(ctx, c); err != nil {
+	if err := h.leaveOlderToSweep(ctx, c); err != nil {
 		return err
 	}
 	if !h.state.Recreated(h.Slot) {
 		return nil
 	}
-	return h.keep(ctx, c)
+	return h.recordExamined(ctx, c)
 }
 
-// keep records that a recreated slot has skipped no row, so that it leaves no gap. The slot is not replaced, because
-// only it has the events whose rows were deleted since it began.
-func (h *healer) keep(ctx context.Context, c *comparison) error {
+// recordExamined records that a recreated slot has skipped no row, so that it leaves no gap. The slot is not replaced,
+// because only it has the events whose rows were deleted since it began.
+func (h *healer) recordExamined(ctx context.Context, c *comparison) error {
 	begin, _ := h.state.Begin(h.Slot)
 	if begin.Gap && !begin.Settled { // the record has an open gap already, which the relay will extend by this outage
 		return nil

@@ -27,10 +27,10 @@ func (h *healer) selection(ctx context.Context) (reconcile.Selection, error) {
 // The examination is then repeated on the long path.
 var errWouldRefuse = errors.New("relay would refuse to send a skipped event")
 
-// mayLeaveRest returns errWouldRefuse if the comparison took the short path, and the older rows must not be left to the
-// sweep. A slot that stays may have skipped some of them, and the sweep would send those without applying the refusals,
-// so they are applied now.
-func (h *healer) mayLeaveRest(ctx context.Context, c *comparison) error {
+// checkShortPath returns errWouldRefuse if the comparison took the short path, and the older rows must not be left to
+// the sweep. A slot that stays may have skipped some of them, and the sweep would send those without applying the
+// refusals, so they are applied now.
+func (h *healer) checkShortPath(ctx context.Context, c *comparison) error {
 	if !c.Selection.OnShortPath() {
 		return nil
 	}
@@ -41,10 +41,10 @@ func (h *healer) mayLeaveRest(ctx context.Context, c *comparison) error {
 	return err
 }
 
-// leaveRest leaves the older rows to the audit's sweep, by storing the duty to send them, if the comparison took the
-// short path and so has seen only the recent rows. It has selected those by created_at, which does not prove that the
-// older ones were delivered (I13). On the long path leaveRest only logs.
-func (h *healer) leaveRest(ctx context.Context, c *comparison) error {
+// leaveOlderToSweep stores the duty of the audit's sweep to send the older rows, if the comparison took the short path
+// and so has seen only the recent rows. It has selected those by created_at, which does not prove that the older ones
+// were delivered (I13). On the long path it only logs.
+func (h *healer) leaveOlderToSweep(ctx context.Context, c *comparison) error {
 	if !c.Selection.OnShortPath() {
 		h.Log.Info("compared all rows that no sweep has verified",
 			"compared", "unverified", "reason", c.Selection.Obstacle())

@@ -23,28 +23,10 @@ import (
 func (h Heal) SendLate(ctx context.Context, rows rowset.Slice, o reconcile.Options) (sent, left uint64, err error) {
 	r := Repair{Config: h.Config, Log: h.Log, Paused: h.paused, unattended: true, planned: &reconcile.Planned{}}
 	defer r.closePlan()
-	var missing uint64 // the events that earlier attempts have sent, and those that the last one has found
-	attempt := func(ctx context.Context, conn *pgx.Conn) error {
-		return r.compare(ctx, conn, reconcile.Unsent(rows), o, func(ctx context.Context, c *comparison) error {
-			if c.SlotGone {
-				return errors.New("the slot is gone")
-			}
-			// After a rewrite every row can count as pending. Such rows are neither sent nor left, so the audit
-			// would take them for delivered. Therefore its pass must fail, and is repeated.
-			if c.report.Undecided {
-				return errLeaderBehind
-			}
-			duty, err := audit.LoadDuty(ctx, conn, h.Slot.Slot)
-			missing = r.sending.sent + uint64(c.absent.Len())
-			if err != nil || duty == 0 { // without a duty the rows are only counted (I12)
-				return err
-			}
-			return r.sendNeverStored(ctx, conn, c)
-		})
-	}
+	late := &lateSending{Repair: &r, rows: rows, opts: o}
 	err = h.leased(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		h.Starved = func(reason string) { audit.Starved(ctx, conn, h.Slot.Slot, h.Log, reason) }
-		err := h.persist(ctx, conn, nil, func() error { return attempt(ctx, conn) })
+		err := h.persist(ctx, conn, nil, func() error { return late.attempt(ctx, conn) })
 		if err != nil {
 			return err
 		}
@@ -52,10 +34,39 @@ func (h Heal) SendLate(ctx context.Context, rows rowset.Slice, o reconcile.Optio
 		return reconcile.ClearRestarts(ctx, conn, h.Slot.Slot)
 	})
 	sent = r.sending.sent
-	if missing > sent {
-		left = missing - sent
+	if late.missing > sent {
+		left = late.missing - sent
 	}
 	return sent, left, err
+}
+
+// lateSending is one call of [Heal.SendLate].
+type lateSending struct {
+	*Repair
+	rows    rowset.Slice
+	opts    reconcile.Options
+	missing uint64 // the events that earlier attempts have sent, and those that the last one has found
+}
+
+// attempt compares the rows once, and counts those that lack their events. Under a duty it also sends those that were
+// never stored.
+func (l *lateSending) attempt(ctx context.Context, conn *pgx.Conn) error {
+	return l.compare(ctx, conn, reconcile.Unsent(l.rows), l.opts, func(ctx context.Context, c *comparison) error {
+		if c.SlotGone {
+			return errors.New("the slot is gone")
+		}
+		// After a rewrite every row can count as pending. Such rows are neither sent nor left, so the audit would take
+		// them for delivered. Therefore its pass must fail, and is repeated.
+		if c.report.Undecided {
+			return errLeaderBehind
+		}
+		duty, err := audit.LoadDuty(ctx, conn, l.Slot.Slot)
+		l.missing = l.sending.sent + uint64(c.absent.Len())
+		if err != nil || duty == 0 { // without a duty the rows are only counted (I12)
+			return err
+		}
+		return l.sendNeverStored(ctx, conn, c)
+	})
 }
 
 // sendNeverStored narrows the comparison's absent rows to those that were never stored and are not parked, and sends
@@ -78,7 +89,7 @@ func (r *Repair) sendNeverStored(ctx context.Context, conn *pgx.Conn, c *compari
 		return err
 	}
 	defer chosen.events.Close()
-	if err := r.expect(chosen, 0); err != nil {
+	if err := r.rememberUnsent(chosen, 0); err != nil {
 		return err
 	}
 	if _, err := c.WriteLedger(ctx); err != nil { // sending can push the evidence about other rows out of the stream

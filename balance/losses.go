@@ -33,25 +33,26 @@ func (c *comparison) reportLosses(ctx context.Context, retention time.Duration) 
 	if c.NeverServed || partial || noOutage {
 		return nil
 	}
-	rows, lastCommit, err := c.KeepsRows(ctx)
+	return c.reportOutage(ctx, losses, outage, retention)
+}
+
+// reportOutage sets the report's MayBeLost to the recorded losses and the outage, if rows of that time may have been
+// deleted. retention is the age at which relay deletes delivered rows, or 0.
+func (c *comparison) reportOutage(
+	ctx context.Context, losses slot.Losses, outage slot.Outage, retention time.Duration,
+) error {
+	rows, lastCommit, err := c.keptRows(ctx, retention)
 	if err != nil {
 		return err
 	}
-	if retention > 0 {
-		// A last delivered event that is older than the retention may have been pruned by a release that left no note.
-		pastRetention := !lastCommit.IsZero() && c.Rows.Now.Sub(lastCommit) > retention
-		rows.Prunes = true
-		rows.LastPruned = rows.LastPruned || pastRetention
-	}
-	deliveredUntil := lastCommit.Add(-commitSkew)
-	switch {
-	case outage.Gap && !outage.Unread: // a new slot may have delivered since the outage
+	newSlotMayHaveDelivered := outage.Gap && !outage.Unread
+	if newSlotMayHaveDelivered {
 		rows.Resumed = lastCommit.After(outage.Before)
 		if rows.OlderKept, err = c.keepsDelivered(ctx, outage.Before); err != nil {
 			return err
 		}
-	case !outage.Continued && deliveredUntil.After(outage.From): // the outage began later than the record shows
-		outage.From = deliveredUntil
+	} else if deliveredUntil := lastCommit.Add(-commitSkew); !outage.Continued && deliveredUntil.After(outage.From) {
+		outage.From = deliveredUntil // the outage began later than the record shows
 	}
 	// If an interrupted repair has recorded the outage's first part as a loss, the rest is one too: what that repair
 	// has sent says nothing about the rows that it could not send.
@@ -61,6 +62,22 @@ func (c *comparison) reportLosses(ctx context.Context, retention time.Duration) 
 		c.report.MayBeLost = losses.With(slot.Interval{From: outage.From.UTC(), To: outage.To.UTC()}).Intervals
 	}
 	return nil
+}
+
+// keptRows returns the evidence on whether rows stay in the tables, and the commit time of the last delivered event,
+// zero if that is not known. retention is the age at which relay deletes delivered rows, or 0.
+func (c *comparison) keptRows(
+	ctx context.Context, retention time.Duration,
+) (rows verdict.KeptRows, lastCommit time.Time, err error) {
+	rows, lastCommit, err = c.KeepsRows(ctx)
+	if err != nil || retention <= 0 {
+		return rows, lastCommit, err
+	}
+	// A last delivered event that is older than the retention may have been pruned by a release that left no note.
+	pastRetention := !lastCommit.IsZero() && c.Rows.Now.Sub(lastCommit) > retention
+	rows.Prunes = true
+	rows.LastPruned = rows.LastPruned || pastRetention
+	return rows, lastCommit, nil
 }
 
 // keepsDelivered reports whether a table has the row of a delivered event that was committed by a time.

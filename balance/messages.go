@@ -16,50 +16,70 @@ import (
 // reportMessages adds the stream's anomalies to the report: messages that are duplicates, out of order, without a row,
 // or rolled back. It counts them, and reads the newest of each kind as examples. conn is outside the snapshot.
 func (c *comparison) reportMessages(ctx context.Context, conn *pgx.Conn) error {
-	const anomalies = reconcile.RolledBack + 1
-	kinds := [anomalies]Kind{
-		reconcile.Duplicate:  Doubled,
-		reconcile.OutOfOrder: OutOfOrder,
-		reconcile.WithoutRow: WithoutRow,
-		reconcile.RolledBack: WithoutRow,
-	}
-	reasons := [anomalies]string{
-		reconcile.Duplicate:  "again at sequence %d",
-		reconcile.OutOfOrder: "at sequence %d, behind a later event",
-		reconcile.WithoutRow: "its row was deleted; sequence %d",
-		reconcile.RolledBack: "a failover or a restore rolled back its transaction; sequence %d",
-	}
-	var newest [anomalies][]uint64 // the highest sequences of each anomaly, ascending
+	var newest [reconcile.RolledBack + 1][]uint64 // the highest sequences of each anomaly, ascending
 	err := c.Anomalies(ctx, func(a reconcile.Anomaly, sequence uint64) {
-		c.report.count(kinds[a])
+		kind, _ := describeAnomaly(a)
+		c.report.count(kind)
 		if a == reconcile.RolledBack {
 			c.report.RolledBack++
 		}
-		at, _ := slices.BinarySearch(newest[a], sequence)
-		newest[a] = slices.Insert(newest[a], at, sequence)
-		if len(newest[a]) > mostExamples {
-			newest[a] = newest[a][1:]
-		}
+		newest[a] = keepHighest(newest[a], sequence)
 	})
 	if err != nil {
 		return err
 	}
 	// Backward, so that rolled-back events come first among the examples of WithoutRow, whose number is limited.
 	for a, sequences := range slices.Backward(newest[:]) {
-		messages, err := c.messagesAt(ctx, sequences)
+		if err := c.reportAnomalyExamples(ctx, conn, reconcile.Anomaly(a), sequences); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// describeAnomaly returns the kind under which the report lists an anomaly, and the format of its reason, which takes
+// the message's sequence.
+func describeAnomaly(a reconcile.Anomaly) (kind Kind, reason string) {
+	switch a {
+	case reconcile.Duplicate:
+		return Doubled, "again at sequence %d"
+	case reconcile.OutOfOrder:
+		return OutOfOrder, "at sequence %d, behind a later event"
+	case reconcile.WithoutRow:
+		return WithoutRow, "its row was deleted; sequence %d"
+	default: // reconcile.RolledBack
+		return WithoutRow, "a failover or a restore rolled back its transaction; sequence %d"
+	}
+}
+
+// keepHighest inserts a sequence into an ascending list, and drops the lowest if there are more than mostExamples.
+func keepHighest(sequences []uint64, sequence uint64) []uint64 {
+	at, _ := slices.BinarySearch(sequences, sequence)
+	sequences = slices.Insert(sequences, at, sequence)
+	if len(sequences) > mostExamples {
+		return sequences[1:]
+	}
+	return sequences
+}
+
+// reportAnomalyExamples adds the messages that the stream still has at the sequences to the report, as examples of an
+// anomaly. conn is outside the snapshot.
+func (c *comparison) reportAnomalyExamples(
+	ctx context.Context, conn *pgx.Conn, a reconcile.Anomaly, sequences []uint64,
+) error {
+	messages, err := c.messagesAt(ctx, sequences)
+	if err != nil {
+		return err
+	}
+	if a == reconcile.WithoutRow {
+		messages, err = c.stillWithoutRow(ctx, conn, messages)
 		if err != nil {
 			return err
 		}
-		if reconcile.Anomaly(a) == reconcile.WithoutRow {
-			messages, err = c.stillWithoutRow(ctx, conn, messages)
-			if err != nil {
-				return err
-			}
-		}
-		for _, m := range messages {
-			reason := fmt.Sprintf(reasons[a], m.Sequence)
-			c.report.example(kinds[a], Example{ID: m.EventID, Subject: m.Subject, Reason: reason})
-		}
+	}
+	kind, reason := describeAnomaly(a)
+	for _, m := range messages {
+		c.report.example(kind, Example{ID: m.EventID, Subject: m.Subject, Reason: fmt.Sprintf(reason, m.Sequence)})
 	}
 	return nil
 }

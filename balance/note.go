@@ -30,11 +30,13 @@ func (c *comparison) filled(earlier, open uint64) slot.Filled {
 // parkReused parks the rows whose id another event has, if there is no ledger to note that. Otherwise nothing would
 // show it once the other event's message is gone.
 func (c *comparison) parkReused(ctx context.Context, conn *pgx.Conn) error {
-	if c.NoLedger == nil || len(c.reused) == 0 {
+	if c.hasLedger() || len(c.reused) == 0 {
 		return nil
 	}
 	err := slot.ParkReused(ctx, conn, c.Slot, c.reused)
-	if errors.As(err, new(*slot.ParkError)) { // the repair's record then fails to park them too, and leaves a gap
+	// A refusal to park is no error here. These ids are in c.unsent too, so a recorded repair tries to park them
+	// again, and leaves the slot's begin unsettled if that is refused.
+	if errors.As(err, new(*slot.ParkError)) {
 		return nil
 	}
 	return err
@@ -54,34 +56,41 @@ func (c *comparison) storeResult(ctx context.Context, conn *pgx.Conn) error {
 	if err := c.Rows.Release(ctx); err != nil { // recordRepair may inspect, and so lock, the tables on conn
 		return err
 	}
-	r := c.report
 	if len(tally.Lost) > 0 {
-		r.Untold = append(r.Untold, fmt.Sprintf("what became of %d parked events whose rows were deleted, such as %q: "+
+		c.report.Untold = append(c.report.Untold, fmt.Sprintf("what became of %d parked events whose rows were deleted, such as %q: "+
 			"they are lost, unless they were inserted again with new ids",
 			len(tally.Lost), tally.Lost[0]))
 	}
+	if err := c.updateSlotRecord(ctx, conn, slices.Concat(tally.Resolved, tally.Lost)); err != nil {
+		return err
+	}
+	if !c.Complete() { // the summary stands for all rows that the slot is responsible for, and some were not selected
+		return nil
+	}
+	summary := tally.Summary(c.Rows.Now)
+	summary.Missing = min(summary.Missing, c.report.Counts[Missing]) // the unstorable ones count as parked
+	return reconcile.SaveSummary(ctx, conn, c.Slot.Slot, &summary)
+}
+
+// updateSlotRecord updates the parked ids, of which those in obsolete need not stay. If the slot exists and no event
+// can be missing, it also records the repair.
+func (c *comparison) updateSlotRecord(ctx context.Context, conn *pgx.Conn, obsolete []string) error {
+	r := c.report
 	f := c.filled(r.Counts[Earlier], r.Counts[Missing]+r.Count(Unknown))
-	f.Stored = slices.Concat(tally.Resolved, tally.Lost) // none of these ids need stay parked
+	f.Stored = obsolete
 	// Unparking comes first, to make room in the list for f.Unsent. A missing privilege is left for RecordRepair to
 	// report.
-	if err := slot.Unpark(ctx, conn, c.Slot, f.Stored); err != nil && !errors.Is(err, state.ErrUnavailable) {
+	if err := slot.Unpark(ctx, conn, c.Slot, obsolete); err != nil && !errors.Is(err, state.ErrUnavailable) {
 		return err
 	}
 	if err := c.parkReused(ctx, conn); err != nil {
 		return err
 	}
-	nothingMissing := !f.Incomplete && !r.Undecided
-	if nothingMissing && !c.SlotGone {
-		if err := c.recordRepair(ctx, conn, f); err != nil {
-			return err
-		}
-	}
-	if !c.Complete() {
+	mayBeMissing := f.Incomplete || r.Undecided // Undecided: the slot has not caught up, so rows may only look pending
+	if mayBeMissing || c.SlotGone {
 		return nil
 	}
-	summary := tally.Summary(c.Rows.Now)
-	summary.Missing = min(summary.Missing, r.Counts[Missing]) // the unstorable ones count as parked
-	return reconcile.SaveSummary(ctx, conn, c.Slot.Slot, &summary)
+	return c.recordRepair(ctx, conn, f)
 }
 
 // recordRepair records with the slot that nothing is missing. If the role may not, the report's NoteSQL gets the

@@ -10,12 +10,12 @@ import (
 	"github.com/relay/relay/internal/evidence/rowset"
 )
 
-// expect remembers the chosen events in r.planned, in place of the earlier ones, so that the next comparison can report
-// those whose rows have vanished. It leaves out the first done events, which are dealt with.
+// rememberUnsent puts the chosen events into r.planned, in place of the earlier ones, so that the next comparison can
+// report those whose rows have vanished. It leaves out the first done events, which are dealt with.
 //
 // An event of the earlier plan that is not chosen again can be forgotten, because the review has just found its row.
 // Either the comparison has selected that row and has a verdict on it, or the sweep will compare it.
-func (r *Repair) expect(chosen *outgoing, done uint64) error {
+func (r *Repair) rememberUnsent(chosen *outgoing, done uint64) error {
 	return r.planned.Set(func(add func(rowset.Row)) error {
 		events := chosen.events.Sorted()
 		for i := uint64(0); events.Peek() != nil; i++ {

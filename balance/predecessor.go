@@ -34,10 +34,10 @@ func (r *Repair) startOver(c *comparison) string {
 		"stop that publisher; then, if the table has every unsent event, undo the set-up and repeat the repair:",
 		r.Slot.Command("relay slot drop --force --drop-publication"),
 	}
-	if c.NoLedger == nil {
+	if c.hasLedger() {
 		steps = append(steps, fmt.Sprintf(eraseLedgerSQL, quote.SQL(r.Slot.Slot)))
 	}
-	if r.Failover { // a repair has no such flag
+	if r.Failover { // the command relay repair has no flag --failover
 		steps = append(steps, r.Typed("relay slot create --failover"))
 	}
 	again := "relay repair --where " + quote.Shell(cmp.Or(r.Where, "CONDITION"))

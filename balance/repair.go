@@ -41,7 +41,7 @@ type Repair struct {
 	// These pass from one attempt to the next.
 	consent    consent
 	sending    sending
-	planned    *reconcile.Planned // the events that are chosen and not sent yet; set by expect
+	planned    *reconcile.Planned // the events that are chosen and not sent yet; set by rememberUnsent
 	unreviewed bool               // it has given way, and no comparison has looked for the planned events since
 }
 
@@ -234,20 +234,9 @@ func (r *Repair) planAndSend(ctx context.Context, conn *pgx.Conn, c *comparison)
 		return false, err
 	}
 	defer chosen.events.Close()
-	if err := r.checkPredecessor(ctx, c); err != nil {
+	plan, err := r.checkedPlan(ctx, conn, c, chosen, j.hasSent())
+	if err != nil {
 		return false, err
-	}
-	plan := c.plan(chosen)
-	if err := r.checkHistory(ctx, conn, c, j.hasSent(), &plan); err != nil {
-		return false, err
-	}
-	if err := c.LogRollbacks(ctx, r.Log); err != nil {
-		return false, err
-	}
-	if c.SlotGone {
-		if err := c.replaceable(ctx, conn); err != nil {
-			return false, err
-		}
 	}
 	// An attempt after a migration can find fewer events than are left of the agreed plan. If the slot has not caught
 	// up, the others may only look pending, so the caller must wait for it.
@@ -265,19 +254,49 @@ func (r *Repair) planAndSend(ctx context.Context, conn *pgx.Conn, c *comparison)
 	if err != nil || !agreed || r.DryRun {
 		return agreed, err
 	}
-	if err := r.expect(chosen, 0); err != nil {
-		return true, err
+	return true, r.carryOut(ctx, conn, c, chosen)
+}
+
+// checkedPlan returns the plan for the chosen events, unless a refusal applies or a slot that is gone cannot be
+// replaced. On the way it logs the rolled-back events. hasSent means that an earlier repair from this server may have
+// stored events.
+func (r *Repair) checkedPlan(
+	ctx context.Context, conn *pgx.Conn, c *comparison, chosen *outgoing, hasSent bool,
+) (Plan, error) {
+	if err := r.checkPredecessor(ctx, c); err != nil {
+		return Plan{}, err
 	}
-	if c.SlotGone { // its replacement sends
-		return true, nil
+	plan := c.plan(chosen)
+	if err := r.checkHistory(ctx, conn, c, hasSent, &plan); err != nil {
+		return Plan{}, err
+	}
+	if err := c.LogRollbacks(ctx, r.Log); err != nil {
+		return Plan{}, err
+	}
+	if c.SlotGone {
+		if err := c.replaceable(ctx, conn); err != nil {
+			return Plan{}, err
+		}
+	}
+	return plan, nil
+}
+
+// carryOut remembers the chosen events, and sends them beside a living slot. If the slot is gone, its replacement sends
+// them.
+func (r *Repair) carryOut(ctx context.Context, conn *pgx.Conn, c *comparison, chosen *outgoing) error {
+	if err := r.rememberUnsent(chosen, 0); err != nil {
+		return err
+	}
+	if c.SlotGone {
+		return nil
 	}
 	if err := c.recordLosses(ctx, conn); err != nil {
-		return true, err
+		return err
 	}
 	if err := c.preserveEvidence(ctx, conn); err != nil {
-		return true, err
+		return err
 	}
-	return true, r.send(ctx, conn, c, chosen, repairOrigin(c.Comparison), c.Rows.End)
+	return r.send(ctx, conn, c, chosen, repairOrigin(c.Comparison), c.Rows.End)
 }
 
 // endWithoutSending ends a repair that has nothing to send, and stores the comparison's result unless it is a dry run.

@@ -56,7 +56,7 @@ func (r *Repair) fill(
 		return Plan{}, slot.Filled{}, err
 	}
 	defer chosen.events.Close()
-	if err := r.expect(chosen, 0); err != nil {
+	if err := r.rememberUnsent(chosen, 0); err != nil {
 		return Plan{}, slot.Filled{}, err
 	}
 	if err := c.recordLosses(ctx, conn); err != nil {

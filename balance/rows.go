@@ -37,17 +37,7 @@ func (c *comparison) reportRows(ctx context.Context) error {
 	r := c.report
 	var examples []reconcile.Verdict
 	err := c.Each(ctx, func(v reconcile.Verdict) {
-		c.writers.add(v)
-		c.doubts.Add(v.Rule, v.RandomID(), v.BeforeFork)
-		if v.Parked && !v.Shared {
-			c.parkedAlone[v.Key] = true
-		}
-		if !v.Kind.Settled() && v.Kind != verdict.Pending {
-			c.absent.Add(v)
-		}
-		if v.Created != 0 && (c.oldest == 0 || v.Created < c.oldest) {
-			c.oldest = v.Created
-		}
+		c.noteForRepair(v)
 		if owed(v) { // reportOwed counts it, once its content shows whether it is unstorable
 			return
 		}
@@ -67,6 +57,34 @@ func (c *comparison) reportRows(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	c.reportLimits()
+	if err := c.reportExamples(ctx, examples); err != nil {
+		return err
+	}
+	err = c.fetch(ctx, owed, "", c.reportOwed)
+	r.RenumberSQL = c.renumberSQL()
+	return err
+}
+
+// noteForRepair collects in c what a repair needs to know about a row.
+func (c *comparison) noteForRepair(v reconcile.Verdict) {
+	c.writers.add(v)
+	c.doubts.Add(v.Rule, v.RandomID(), v.BeforeFork)
+	if v.Parked && !v.Shared {
+		c.parkedAlone[v.Key] = true
+	}
+	if !v.Kind.Settled() && v.Kind != verdict.Pending {
+		c.absent.Add(v)
+	}
+	if v.Created != 0 && (c.oldest == 0 || v.Created < c.oldest) { // 0 stands for no time in both
+		c.oldest = v.Created
+	}
+}
+
+// reportLimits puts into the report what the comparison cannot tell: the fate of pending rows while the slot is behind,
+// the tables that it has skipped, and what only a readable stream would show.
+func (c *comparison) reportLimits() {
+	r := c.report
 	r.Undecided = c.Late && r.Counts[Pending] > 0
 	for _, s := range c.Skipped {
 		r.Untold = append(r.Untold, s.Text)
@@ -77,12 +95,6 @@ func (c *comparison) reportRows(ctx context.Context) error {
 	if c.Unreadable != nil {
 		r.Untold = append(r.Untold, "whether single messages were deleted, since only receipts were compared: "+c.Unreadable.Error())
 	}
-	if err := c.reportExamples(ctx, examples); err != nil {
-		return err
-	}
-	err = c.fetch(ctx, owed, "", c.reportOwed)
-	r.RenumberSQL = c.renumberSQL()
-	return err
 }
 
 // reportExamples reads the rows of the examples, and adds them to the report. A row that has changed since the snapshot

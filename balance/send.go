@@ -35,56 +35,67 @@ func (r *Repair) send(
 	}
 	plan := c.plan(s)
 	r.checkOrder(plan)
-	from := newSupply(c, s)
+	events := newSupply(c, s)
 	recorder := c.NewRecorder()
 	stopRecorder := recorder.Start(ctx, r.Log)
 	defer stopRecorder()
-	began := time.Now()
-	var unparked []string
-	var done uint64 // the events are stored in their order, so these are the first ones
-	duplicate := func(ev *outbox.Event, in *stream.State, sequence uint64) {
-		done++
-		recorder.Duplicate(ev, in, sequence)
-	}
-	stored := func(ev *outbox.Event, in *stream.State, sequence uint64) {
-		done++
-		sent := *ev
-		// The receipt gets the time at which the sending began, because the message's age counts from about then. With
-		// the time of its ack, the message would seem too young to have expired.
-		sent.CommitTime = began
-		recorder.Stored(&sent, in, sequence)
-		// Without a receipt, only the list of parked ids can tell the next repair not to send the event again.
-		if c.NoLedger != nil && c.parkedAlone[stream.KeyOf(ev.ID)] {
-			unparked = append(unparked, ev.ID)
-		}
-	}
+	acked := &ackedEvents{from: c, recorder: recorder, began: time.Now()}
 	p := publisher.New(publisher.Config{
 		Conn: r.NATS, Stream: r.Stream, Template: r.Subject, Fence: r.Fence,
-		Stored: stored, Duplicate: duplicate,
+		Stored: acked.stored, Duplicate: acked.duplicate,
 	}, r.Log)
 	defer p.Close()
 
 	errStore := p.Store(ctx, publisher.Supply{
 		Origin: origin, Before: before, Behind: c.ReadThrough(), Created: c.Observed.Created,
-		Paused: r.Paused, Next: from.next,
-		Doubtful: func() bool { return from.last.doubtful },
+		Paused: r.Paused, Next: events.next,
+		Doubtful: func() bool { return events.last.doubtful },
 		Passed:   func(*outbox.PoisonError) {}, // the comparison after this names the event
 		Yield:    func(ctx context.Context) error { return yield(ctx, conn, r.Slot.Slot) },
 	})
 	if errStore == nil {
-		done = from.read // with the poison events that were passed
+		acked.count = events.read // all that were read, including the poison events that were passed
 		errStore = c.awaitReceipts(ctx, recorder)
 	}
 	// Also after an error, the events that were stored are unparked, taken off the plan, and counted.
-	errUnpark := r.unpark(ctx, conn, unparked)
-	errExpect := r.expect(s, done)
+	errUnpark := r.unpark(ctx, conn, acked.toUnpark)
+	errRemember := r.rememberUnsent(s, acked.count)
 	counts := p.Counts()
 	sent := counts.Published + counts.Skipped // an ack can get lost when the relay stores events in between
-	r.sending.add(plan, sent, c.doubts.MayRepeat(from.unknown, counts.Duplicates))
-	if err := cmp.Or(errStore, errUnpark, errExpect, from.interrupted); err != nil {
+	r.sending.add(plan, sent, c.doubts.MayRepeat(events.unknown, counts.Duplicates))
+	if err := cmp.Or(errStore, errUnpark, errRemember, events.interrupted); err != nil {
 		return r.sending.stopped(err)
 	}
 	return nil
+}
+
+// ackedEvents follows the events of one send as the publisher reports them, and passes them to the recorder.
+type ackedEvents struct {
+	from     *comparison
+	recorder *ledger.Recorder
+	began    time.Time // when the sending began
+
+	count    uint64   // the events are stored in their order, so these are the first ones
+	toUnpark []string // the ids of the parked ones that get no receipt
+}
+
+func (a *ackedEvents) duplicate(ev *outbox.Event, in *stream.State, sequence uint64) {
+	a.count++
+	a.recorder.Duplicate(ev, in, sequence)
+}
+
+// stored counts an event that the stream has stored, and hands the recorder its receipt.
+func (a *ackedEvents) stored(ev *outbox.Event, in *stream.State, sequence uint64) {
+	a.count++
+	sent := *ev
+	// The receipt gets the time at which the sending began, because the message's age counts from about then. With the
+	// time of its ack, the message would seem too young to have expired.
+	sent.CommitTime = a.began
+	a.recorder.Stored(&sent, in, sequence)
+	// Without a receipt, only the list of parked ids can tell the next repair not to send the event again.
+	if !a.from.hasLedger() && a.from.parkedAlone[stream.KeyOf(ev.ID)] {
+		a.toUnpark = append(a.toUnpark, ev.ID)
+	}
 }
 
 // awaitReceipts waits until the recorder has written the receipts, for which it may need a free connection. Once a

@@ -118,21 +118,7 @@ type idRange struct{ first, last int64 }
 // lost describes the ids of the rolled-back events, of which lost.unseen are no longer in the stream. rows describes
 // the ids of the unsent rows.
 func reissuable(s serial, lost rolledBackIDs, rows unsentIDs) (r idRange, possible bool) {
-	issued := max(s.last, rows.highest)
-	if s.cached { // the ids are not issued in order, so no id tells which others have been issued
-		issued = 0
-		rows = unsentIDs{}
-	}
-	// The range begins at the lowest of these: the next id, the ids of rows from after the fork, and the rolled-back
-	// ids that a row has got already.
-	if issued != 0 {
-		r.first = least(issued+1, rows.afterFork)
-	}
-	for _, id := range rows.reused {
-		if n, _ := strconv.ParseInt(id, 10, 64); lost.lowest <= n && n <= lost.highest {
-			r.first = least(r.first, n)
-		}
-	}
+	r.first = firstReissuable(s, lost, rows)
 	switch {
 	case lost.unseen == 0: // the stream shows every rolled-back id
 		r.last = lost.highest
@@ -146,6 +132,24 @@ func reissuable(s serial, lost rolledBackIDs, rows unsentIDs) (r idRange, possib
 	// The range can be empty even if nobody has advanced the sequence. PostgreSQL logs a sequence ahead of its use, so
 	// a promotion skips up to 32 ids.
 	return r, r.first <= r.last
+}
+
+// firstReissuable returns the id at which the range of [reissuable] begins, 0 if it is not known. That is the lowest of
+// these: the sequence's next id, the ids of rows from after the fork, and the rolled-back ids that a row has got
+// already.
+func firstReissuable(s serial, lost rolledBackIDs, rows unsentIDs) (first int64) {
+	if s.cached { // the ids are not issued in order, so no id tells which others have been issued
+		return 0
+	}
+	if issued := max(s.last, rows.highest); issued != 0 {
+		first = least(issued+1, rows.afterFork)
+	}
+	for _, id := range rows.reused {
+		if n, _ := strconv.ParseInt(id, 10, 64); lost.lowest <= n && n <= lost.highest {
+			first = least(first, n)
+		}
+	}
+	return first
 }
 
 // reissue finds out whether the id column's sequence can give the id of a rolled-back event to a new one. If so, it

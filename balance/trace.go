@@ -145,22 +145,32 @@ func (cfg Config) traceRow(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, t
 	}
 	selected := reconcile.Event(id, hint, cfg.Most)
 	return reconcile.Run(ctx, conn, nc, selected, o, func(ctx context.Context, base *reconcile.Comparison) error {
-		var worst *reconcile.Verdict // several rows can have the id: an unsettled verdict goes before a settled one
-		err := base.Each(ctx, func(v reconcile.Verdict) {
-			if worst == nil || !v.Kind.Settled() {
-				worst = &v
-			}
-		})
+		worst, err := worstVerdict(ctx, base)
 		if err != nil {
 			return err
 		}
-		if worst == nil {
-			return errors.New("its row was deleted during the search: try again")
-		}
 		c := newComparison(base)
 		defer c.absent.Close()
-		return c.describe(ctx, t, *worst)
+		return c.describe(ctx, t, worst)
 	})
+}
+
+// worstVerdict returns the verdict on a traced id. Several rows can have the id: an unsettled verdict goes before a
+// settled one.
+func worstVerdict(ctx context.Context, c *reconcile.Comparison) (reconcile.Verdict, error) {
+	var worst *reconcile.Verdict
+	err := c.Each(ctx, func(v reconcile.Verdict) {
+		if worst == nil || !v.Kind.Settled() {
+			worst = &v
+		}
+	})
+	if err != nil {
+		return reconcile.Verdict{}, err
+	}
+	if worst == nil {
+		return reconcile.Verdict{}, errors.New("its row was deleted during the search: try again")
+	}
+	return *worst, nil
 }
 
 // describe puts the verdict on a row into the trace: its rule, its kind, and either the event's message or the reason

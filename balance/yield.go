@@ -23,22 +23,31 @@ const (
 // has nothing pending, for mostYield at most. A fixed pause would not do: before the leader can store an event, it must
 // read back all that the repair has just sent, which on a slow machine can outlast any pause.
 func yield(ctx context.Context, conn *pgx.Conn, slot string) error {
-	var first pglogrepl.LSN // the confirmed LSN when the wait began
+	var atStart pglogrepl.LSN
 	for began := time.Now(); time.Since(began) < mostYield; {
-		var confirmed uint64 // 0 if no relay holds the slot, or if it has confirmed all WAL
-		err := conn.QueryRow(ctx, `SELECT coalesce(max(confirmed_flush_lsn - '0/0'::pg_lsn), 0) FROM pg_replication_slots
-			WHERE slot_name = $1::name AND active AND confirmed_flush_lsn < pg_current_wal_flush_lsn()`, pgx.QueryExecModeExec, slot).Scan(&confirmed)
-		if first == 0 {
-			first = pglogrepl.LSN(confirmed)
-		}
-		if err != nil || confirmed == 0 || pglogrepl.LSN(confirmed) > first {
+		confirmed, busy, err := leaderProgress(ctx, conn, slot)
+		if err != nil || !busy {
 			return err
+		}
+		if atStart == 0 { // the first poll
+			atStart = confirmed
+		}
+		if confirmed > atStart {
+			return nil
 		}
 		if err := servers.Pause(ctx, yieldPoll); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// leaderProgress reports whether a relay holds the slot and has WAL left to confirm, and if so, its confirmed LSN.
+func leaderProgress(ctx context.Context, conn *pgx.Conn, slot string) (confirmed pglogrepl.LSN, busy bool, err error) {
+	var lsn uint64
+	err = conn.QueryRow(ctx, `SELECT coalesce(max(confirmed_flush_lsn - '0/0'::pg_lsn), 0) FROM pg_replication_slots
+			WHERE slot_name = $1::name AND active AND confirmed_flush_lsn < pg_current_wal_flush_lsn()`, pgx.QueryExecModeExec, slot).Scan(&lsn)
+	return pglogrepl.LSN(lsn), lsn != 0, err
 }
 
 // logProgress returns a Config.Progress for a repair that nobody watches on a terminal.
