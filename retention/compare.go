@@ -153,24 +153,10 @@ func (j *judged) count(v reconcile.Verdict) {
 // collectVerdicts fills j with the verdicts of a comparison. A row that may go is added to the digest of its partition,
 // if that is dropped as a whole, and else to j.rows.
 //
-// An unproved verdict rests on a part of the ledger, and never lets a row go (I10). It sets j.needsWholeLedger if
-// the row might go, or if it is unsettled and the memo does not know why.
+// An unproved verdict rests on a part of the ledger, and never lets a row go (I10). If the row might go, it sets
+// j.needsWholeLedger instead.
 func (p *pruner) collectVerdicts(ctx context.Context, c *reconcile.Comparison, j *judged) error {
-	count := func(v reconcile.Verdict) {
-		switch {
-		case !v.Unproved: // no unread evidence can change the verdict
-			p.Memo.learn(c, v)
-		case v.Kind.Settled(): // it needs proof only if the row may go, which is decided below
-		case c.NoLedger != nil:
-			// Without a ledger a repair leaves no receipt, so the memo would go on keeping a row that was repaired.
-			j.needsWholeLedger = true
-		default: // unsettled so far: the memo may know what the whole ledger said in an earlier pass
-			kind, known := p.Memo.recall(v)
-			v.Kind = kind
-			j.needsWholeLedger = j.needsWholeLedger || !known
-		}
-		j.count(v)
-	}
+	count := func(v reconcile.Verdict) { j.count(p.consultMemo(c, j, v)) }
 	return eachDeletable(ctx, c, count, func(v reconcile.Verdict) {
 		j.newest = max(j.newest, v.Sequence())
 		// A created_at without a time zone is read as UTC, so a local time west of UTC looks older than it is.
@@ -188,11 +174,35 @@ func (p *pruner) collectVerdicts(ctx context.Context, c *reconcile.Comparison, j
 	})
 }
 
+// consultMemo returns the verdict to count for a row. The memo learns a proved verdict. One that is unproved and
+// unsettled gets the kind that the whole ledger gave in an earlier pass. If the memo cannot tell that, consultMemo sets
+// j.needsWholeLedger.
+func (p *pruner) consultMemo(c *reconcile.Comparison, j *judged, v reconcile.Verdict) reconcile.Verdict {
+	if !v.Unproved { // no unread evidence can change the verdict
+		p.Memo.learn(c, v)
+		return v
+	}
+	if v.Kind.Settled() { // it needs proof only if the row may go, which collectVerdicts decides
+		return v
+	}
+	if c.NoLedger != nil {
+		// Without a ledger a repair leaves no receipt, so the memo would go on keeping a row that was repaired.
+		j.needsWholeLedger = true
+		return v
+	}
+	kind, known := p.Memo.recall(v)
+	if !known {
+		j.needsWholeLedger = true
+	}
+	v.Kind = kind
+	return v
+}
+
 // apply acts on the verdicts j of a comparison. It adds their counts to the pass, records the highest stream sequence
 // among the rows that may go, and deletes the rows that go one by one. The rows that go with their partition are only
 // added to its digest.
 func (p *pruner) apply(ctx context.Context, c *reconcile.Comparison, j *judged) error {
-	if err := p.noteKept(j); err != nil {
+	if err := p.tallyKept(j); err != nil {
 		return err
 	}
 	p.pending += j.pending

@@ -48,11 +48,8 @@ func (p *pruner) deleteRows(ctx context.Context, c *reconcile.Comparison, rows *
 	sorted := rows.Sorted()
 	piece := make([]rowset.Row, 0, pieceRows)
 	for sorted.Peek() != nil {
-		first := *sorted.Peek()
-		piece = piece[:0]
-		for len(piece) < pieceRows && sorted.Peek() != nil && sorted.Peek().Heap == first.Heap {
-			piece = append(piece, sorted.Pop())
-		}
+		piece = appendPiece(piece[:0], sorted)
+		first := piece[0]
 		t := c.Rows.Tables[first.Source]
 		i := slices.IndexFunc(t.Heaps, func(h rowset.Heap) bool { return h.OID == first.Heap })
 		attachedMeanwhile := i < 0 // such a partition waits for the next pass
@@ -70,6 +67,15 @@ func (p *pruner) deleteRows(ctx context.Context, c *reconcile.Comparison, rows *
 		}
 	}
 	return sorted.Err()
+}
+
+// appendPiece moves the next rows of one heap from sorted to piece, until that has pieceRows. sorted must have a row.
+func appendPiece(piece []rowset.Row, sorted *extsort.Cursor[rowset.Row]) []rowset.Row {
+	heap := sorted.Peek().Heap
+	for len(piece) < pieceRows && sorted.Peek() != nil && sorted.Peek().Heap == heap {
+		piece = append(piece, sorted.Pop())
+	}
+	return piece
 }
 
 // deletePiece deletes exactly the row versions that were compared: another row at the same ctid has another xmin,

@@ -10,23 +10,22 @@ import (
 
 func byLocation(a, b reconcile.Verdict) int { return rowset.ByLocation(a.Row, b.Row) }
 
-// noteKept adds the rows that a comparison keeps to the tally p.kept. A row whose id another row has can turn up in
-// several slices, so it goes to p.shared instead, and countShared counts it once at the end. An unknown row also gives
-// the result its Doubt.
-func (p *pruner) noteKept(j *judged) error {
-	kept := j.kept.Sorted()
-	for kept.Peek() != nil {
-		v := kept.Pop()
+// tallyKept adds the rows that a comparison keeps to p.keptTally. A row whose id another row has can turn up in several
+// slices, so it goes to p.shared instead, and countShared counts it once at the end.
+func (p *pruner) tallyKept(j *judged) error {
+	rows := j.kept.Sorted()
+	for rows.Peek() != nil {
+		v := rows.Pop()
 		if v.Kind == verdict.Unknown && !v.Parked {
-			p.result.Doubt = p.Memo.doubt
+			p.result.Doubt = p.Memo.lastDoubt // of the unknown row that the memo has seen last, which may be another
 		}
 		if v.Shared {
 			p.shared.Add(v)
 		} else {
-			p.kept.Add(v)
+			p.keptTally.Add(v)
 		}
 	}
-	return kept.Err()
+	return rows.Err()
 }
 
 // countShared counts the rows that stay and share their id, each once, however many slices have met it.
@@ -37,7 +36,7 @@ func (p *pruner) countShared() error {
 		next := shared.Peek()
 		comesAgain := next != nil && byLocation(v, *next) == 0
 		if !comesAgain {
-			p.kept.Add(v)
+			p.keptTally.Add(v)
 		}
 	}
 	return shared.Err()
@@ -47,9 +46,9 @@ func (p *pruner) countShared() error {
 func (p *pruner) report() error {
 	err := p.countShared()
 	r := &p.result
-	summary := p.kept.Summary(p.before)
-	r.Earlier = int64(p.kept.Counts[verdict.Earlier])
-	r.Parked = int64(p.kept.Parked)
+	summary := p.keptTally.Summary(p.before)
+	r.Earlier = int64(p.keptTally.Counts[verdict.Earlier])
+	r.Parked = int64(p.keptTally.Parked)
 	r.Missing = int64(summary.Missing)
 	r.Unknown = int64(summary.Unknown)
 	r.Rule = cmp.Or(r.Rule, RuleEvidence)

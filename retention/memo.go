@@ -12,9 +12,9 @@ import (
 // that again. It can only keep a row, never delete one. The zero value is empty. Passes that share a Memo must not
 // overlap.
 type Memo struct {
-	since time.Time
-	kinds map[rowVersion]verdict.Kind // Pending until the whole ledger has been read for the row
-	doubt string                      // why the last unknown row is unknown
+	since     time.Time
+	kinds     map[rowVersion]verdict.Kind // Pending until the whole ledger has been read for the row
+	lastDoubt string                      // why the last unknown row is unknown
 }
 
 type rowVersion struct {
@@ -48,10 +48,10 @@ func (m *Memo) recall(v reconcile.Verdict) (kind verdict.Kind, known bool) {
 
 // learn remembers a verdict that no unread evidence can change, so that later passes need not read the whole ledger for
 // its row. It does so only for an unsettled row for which recall has reserved a place, and forgets a settled row. For
-// any unknown row that is not parked, it also keeps the reason in m.doubt.
+// any unknown row that is not parked, it also keeps the reason in m.lastDoubt.
 func (m *Memo) learn(c *reconcile.Comparison, v reconcile.Verdict) {
 	if v.Kind == verdict.Unknown && !v.Parked {
-		m.doubt = c.Doubt(v.Rule)
+		m.lastDoubt = c.Doubt(v.Rule)
 	}
 	if _, listed := m.kinds[versionOf(v)]; listed && !v.Kind.Settled() {
 		m.kinds[versionOf(v)] = v.Kind

@@ -28,10 +28,10 @@ type partition struct {
 	bound         string // FOR VALUES ...; empty once it is detached
 	from, until   int64  // its range in Unix microseconds, if it has a bound
 	young         bool   // its range reaches past pruner.before, so it cannot be dropped yet
-	pending       bool   // it is half detached
+	halfDetached  bool   // a concurrent detach has begun, and not ended
 	besideDefault bool   // a default partition forbids detaching it concurrently
 	settled       digest // of the rows that may go
-	done          bool   // this pass has tried to drop it
+	tried         bool   // this pass has tried to drop it
 }
 
 // digest stands for a set of row versions. An insert or an update changes it.
@@ -45,6 +45,10 @@ func (d digest) plus(other digest) digest { return digest{d.rows + other.rows, d
 // that somebody has renamed or copied is not relay's. An earlier release wrote only this part: on a detached table that
 // counts only with a name that relay gives.
 const detaching = rowset.Detaching
+
+// detachedEarlier reports whether an earlier pass has wholly detached the partition. PostgreSQL has then forgotten its
+// range.
+func (q *partition) detachedEarlier() bool { return q.bound == "" }
 
 func (q *partition) comment() string {
 	return detaching + ": " + q.parent.String() + " " + q.table.Name
@@ -84,14 +88,14 @@ func (p *pruner) findPartitions(ctx context.Context, t rowset.Table) error {
 	q := partition{parent: t.Table}
 	var from, until pgtype.Timestamptz
 	columns := []any{
-		&oid, &q.table.Schema, &q.table.Name, &q.bound, &q.young, &q.pending, &q.besideDefault, &from, &until,
+		&oid, &q.table.Schema, &q.table.Name, &q.bound, &q.young, &q.halfDetached, &q.besideDefault, &from, &until,
 	}
 	_, err := pgx.ForEachRow(rows, columns, func() error {
 		q.from = microsecondsOr(from, rowset.Earliest)
 		q.until = microsecondsOr(until, rowset.Latest)
 		p.partitions[oid] = new(q)
 		t.From = q.table
-		if q.pending || q.bound == "" {
+		if q.halfDetached || q.detachedEarlier() {
 			p.leftovers = append(p.leftovers, t)
 		}
 		return nil
@@ -115,12 +119,19 @@ var errNeeded = errors.New("the partition is still needed")
 func (p *pruner) dropPartitions(ctx context.Context, compared func(*partition) bool) {
 	byBound := func(a, b *partition) int { return cmp.Compare(a.bound, b.bound) }
 	all := slices.SortedFunc(maps.Values(p.partitions), byBound)
-	for _, halfDetached := range []bool{true, false} {
-		for _, q := range all {
-			due := q.pending == halfDetached && !q.young && !q.done
-			if due && compared(q) {
-				p.dropOrKeep(ctx, q)
-			}
+	dropIfDue := func(q *partition) {
+		if !q.young && !q.tried && compared(q) {
+			p.dropOrKeep(ctx, q)
+		}
+	}
+	for _, q := range all {
+		if q.halfDetached {
+			dropIfDue(q)
+		}
+	}
+	for _, q := range all {
+		if !q.halfDetached {
+			dropIfDue(q)
 		}
 	}
 }
@@ -128,7 +139,7 @@ func (p *pruner) dropPartitions(ctx context.Context, compared func(*partition) b
 // dropOrKeep drops a partition, or keeps it in the outbox if one of its rows must stay. It adds the outcome to the
 // pass.
 func (p *pruner) dropOrKeep(ctx context.Context, q *partition) {
-	q.done = true
+	q.tried = true
 	switch err := p.drop(ctx, q); {
 	case err == nil:
 		p.result.Partitions = append(p.result.Partitions, q.table.String())
@@ -172,7 +183,7 @@ func (p *pruner) drop(ctx context.Context, q *partition) error {
 		return nil
 	}
 	patience := 100 * time.Millisecond
-	if !q.besideDefault || q.pending {
+	if !q.besideDefault || q.halfDetached {
 		if err := p.detach(ctx, q); err != nil {
 			return err
 		}
@@ -205,7 +216,7 @@ func (p *pruner) membership(ctx context.Context, q *partition) (member, pending 
 // outbox. It first writes the comment by which a later pass finds the partition, should this one die. If the partition
 // stays attached, detach removes the comment again.
 func (p *pruner) detach(ctx context.Context, q *partition) error {
-	if q.bound == "" { // an earlier pass has detached it
+	if q.detachedEarlier() {
 		return nil
 	}
 	if _, err := p.conn.Exec(ctx, "COMMENT ON TABLE "+q.table.SQL()+" IS "+quote.SQL(q.comment())); err != nil {
@@ -249,7 +260,7 @@ func (p *pruner) restore(ctx context.Context, q *partition) error {
 		return err
 	}
 	attached := member && !pending
-	boundLost := q.bound == "" // an earlier pass has detached it, and PostgreSQL has forgotten its range
+	boundLost := q.detachedEarlier()
 	if p.DryRun || attached || boundLost {
 		return nil
 	}

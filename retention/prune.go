@@ -84,13 +84,13 @@ type pruner struct {
 	leftovers  []rowset.Table        // the partitions that an earlier pass began to detach, each as a table of its own
 
 	// Each comparison of the pass adds to these.
-	result  Result
-	kept    reconcile.Tally                    // the rows that stay
-	shared  *extsort.Sorter[reconcile.Verdict] // the rows that stay and share their id, until countShared
-	pending int64                              // the old rows whose events the slot has still to deliver
-	failed  map[uint32]bool                    // the heaps in which a deletion has failed
-	skipped error                              // about the hidden tables
-	err     error                              // of the last table that failed
+	result    Result
+	keptTally reconcile.Tally                    // the rows that stay
+	shared    *extsort.Sorter[reconcile.Verdict] // the rows that stay and share their id, until countShared
+	pending   int64                              // the old rows whose events the slot has still to deliver
+	failed    map[uint32]bool                    // the heaps in which a deletion has failed
+	skipped   error                              // about the hidden tables
+	err       error                              // of the last table that failed
 }
 
 // lockTimeout bounds the wait of a statement for a lock. Others wait behind the statement.
@@ -114,23 +114,14 @@ func Prune(ctx context.Context, conn *pgx.Conn, cfg Config) (Result, error) {
 	if err != nil {
 		return Result{}, wrap("prepare the session", err)
 	}
-	if cfg.Progress == nil {
-		cfg.Progress = func() {}
-	}
-	cfg.Memo = cmp.Or(cfg.Memo, &Memo{})
-	cfg.Memo.expire(time.Now())
-	// err starts as the failure of the tables that are dropped or unpublished, if any. The pass goes on with the
-	// others, and reports it at the end.
-	p := &pruner{
-		Config: cfg, conn: conn, before: state.At.Add(-cfg.OlderThan), err: found.Err(),
-		shared: extsort.New(byLocation, false),
-		hidden: map[outbox.Table]bool{}, partitions: map[uint32]*partition{}, failed: map[uint32]bool{},
-	}
+	// found.Err is the failure of the tables that are dropped or unpublished, if any. The pass goes on with the others,
+	// and reports it at the end.
+	p := newPruner(conn, cfg, state.At, found.Err())
 	defer p.shared.Close()
 	p.Slot.Tables = nil // include adds those that can be pruned
-	for one, state := range state.Each(cfg.Slot) {
-		if state.Table != nil && state.Table.Published {
-			p.fail(one.Table, p.include(ctx, one, state))
+	for tableCfg, tableState := range state.Each(cfg.Slot) {
+		if tableState.Table != nil && tableState.Table.Published {
+			p.fail(tableCfg.Table, p.include(ctx, tableCfg, tableState)) // a nil error is no failure
 		}
 	}
 	if len(p.Slot.Tables) == 0 {
@@ -140,6 +131,21 @@ func Prune(ctx context.Context, conn *pgx.Conn, cfg Config) (Result, error) {
 	walkErr := p.walk(ctx)
 	reportErr := p.report() // also after an error, since the result counts then, too
 	return p.result, cmp.Or(walkErr, reportErr, p.unconfirmed(), p.skipped, p.err)
+}
+
+// newPruner begins a pass at the server's time now, and empties a memo that is too old. err is a failure to report at
+// the end, or nil. The caller closes the sorter pruner.shared.
+func newPruner(conn *pgx.Conn, cfg Config, now time.Time, err error) *pruner {
+	if cfg.Progress == nil {
+		cfg.Progress = func() {}
+	}
+	cfg.Memo = cmp.Or(cfg.Memo, &Memo{})
+	cfg.Memo.expire(time.Now())
+	return &pruner{
+		Config: cfg, conn: conn, before: now.Add(-cfg.OlderThan), err: err,
+		shared: extsort.New(byLocation, false),
+		hidden: map[outbox.Table]bool{}, partitions: map[uint32]*partition{}, failed: map[uint32]bool{},
+	}
 }
 
 // forOthers undoes the settings for reading rows that would change what other statements do, such as a user's trigger.

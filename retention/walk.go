@@ -75,44 +75,60 @@ const indexAge = 10 * time.Second
 const sliceGrowth = 4
 
 // walkSlices prunes the rows that were created before cutoff, in Unix microseconds, slice by slice and oldest first.
-// Each comparison passes its list of the ledger's segments on to the next, until that list is older than indexAge.
 func (p *pruner) walkSlices(ctx context.Context, tables []rowset.Table, cutoff int64) error {
-	if cutoff == rowset.Earliest {
+	if cutoff == rowset.Earliest { // no row can be older
 		return nil
 	}
 	size := rowset.SliceRows
-	var index reconcile.LedgerIndex
-	var listed time.Time // when a comparison last had to list the ledger's segments itself
+	var segments segmentList
 	walk := rowset.Walk{Rest: rowset.Slice{From: rowset.Earliest, To: cutoff - 1}}
 	for !walk.Done() {
 		slice, rest, err := p.next(ctx, walk, tables, size)
 		if err != nil {
 			return err
 		}
-		if time.Since(listed) > indexAge {
-			index = nil
-			listed = time.Now()
-		}
+		segments.forgetIfOld()
 		filter := func(t rowset.Table) string { return slice.Filter(t) + " AND " + p.old(t) }
-		last, err := p.prune(ctx, reconcile.OldSlice(only(tables, filter), p.leftovers, index))
+		compared, err := p.prune(ctx, reconcile.OldSlice(only(tables, filter), p.leftovers, segments.index))
 		if err != nil {
 			return err
 		}
-		if last.lookedFurther {
+		segments.index = compared.index
+		if compared.lookedFurther {
 			size *= sliceGrowth
 		}
-		// A partition is dropped as soon as the slices have passed its end. With leftovers, all drops wait for the end
-		// of the pass: a half detached partition must go first, and no leftover can go while slices still read it.
-		if len(p.leftovers) == 0 {
-			p.dropPartitions(ctx, func(q *partition) bool {
-				inWalk := slices.ContainsFunc(tables, func(t rowset.Table) bool { return t.Table == q.parent })
-				return inWalk && q.until-1 <= slice.To // the partition excludes until, and the slice includes To
-			})
-		}
+		p.dropPassedPartitions(ctx, tables, slice)
 		walk = rest
-		index = last.index
 	}
 	return nil
+}
+
+// segmentList is the list of the ledger's segments that each comparison of a walk passes on to the next.
+type segmentList struct {
+	index  reconcile.LedgerIndex // nil makes the next comparison list the segments itself
+	listed time.Time             // when one last had to
+}
+
+// forgetIfOld makes the next comparison list the segments again if the list is older than indexAge.
+func (l *segmentList) forgetIfOld() {
+	if time.Since(l.listed) > indexAge {
+		l.index = nil
+		l.listed = time.Now()
+	}
+}
+
+// dropPassedPartitions tries to drop the old partitions of the tables whose end a walk has reached with this slice.
+//
+// With leftovers, all drops wait for the end of the pass: a half detached partition must go first, and no leftover can
+// go while slices still read it.
+func (p *pruner) dropPassedPartitions(ctx context.Context, tables []rowset.Table, slice rowset.Slice) {
+	if len(p.leftovers) > 0 {
+		return
+	}
+	p.dropPartitions(ctx, func(q *partition) bool {
+		inWalk := slices.ContainsFunc(tables, func(t rowset.Table) bool { return t.Table == q.parent })
+		return inWalk && q.until-1 <= slice.To // the partition excludes until, and the slice includes To
+	})
 }
 
 // next prepares the session for reading rows. It returns the walk's next slice, with about size rows of each table at
