@@ -46,13 +46,15 @@ func (c *comparison) reportOutage(
 		return err
 	}
 	newSlotMayHaveDelivered := outage.Gap && !outage.Unread
-	if newSlotMayHaveDelivered {
+	deliveredUntil := lastCommit.Add(-commitSkew)
+	switch {
+	case newSlotMayHaveDelivered:
 		rows.Resumed = lastCommit.After(outage.Before)
 		if rows.OlderKept, err = c.keepsDelivered(ctx, outage.Before); err != nil {
 			return err
 		}
-	} else if deliveredUntil := lastCommit.Add(-commitSkew); !outage.Continued && deliveredUntil.After(outage.From) {
-		outage.From = deliveredUntil // the outage began later than the record shows
+	case !outage.Continued && deliveredUntil.After(outage.From): // the outage began later than the record shows
+		outage.From = deliveredUntil
 	}
 	// If an interrupted repair has recorded the outage's first part as a loss, the rest is one too: what that repair
 	// has sent says nothing about the rows that it could not send.

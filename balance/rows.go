@@ -76,7 +76,7 @@ func (c *comparison) noteForRepair(v reconcile.Verdict) {
 	if !v.Kind.Settled() && v.Kind != verdict.Pending {
 		c.absent.Add(v)
 	}
-	if v.Created != 0 && (c.oldest == 0 || v.Created < c.oldest) { // 0 stands for no time in both
+	if v.Created != 0 && (c.oldest == 0 || v.Created < c.oldest) { // a time of 0 is not known
 		c.oldest = v.Created
 	}
 }
