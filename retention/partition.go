@@ -206,10 +206,10 @@ func (p *pruner) drop(ctx context.Context, q *partition) error {
 }
 
 // membership reports whether a partition is still in the outbox, and whether it is half detached.
-func (p *pruner) membership(ctx context.Context, q *partition) (member, pending bool, err error) {
+func (p *pruner) membership(ctx context.Context, q *partition) (member, halfDetached bool, err error) {
 	err = p.conn.QueryRow(ctx, `SELECT count(*) > 0, coalesce(bool_or(inhdetachpending), false) FROM pg_inherits
-		WHERE inhrelid = $1::text::regclass`, q.table.SQL()).Scan(&member, &pending)
-	return member, pending, err
+		WHERE inhrelid = $1::text::regclass`, q.table.SQL()).Scan(&member, &halfDetached)
+	return member, halfDetached, err
 }
 
 // detach takes a partition out of the outbox, for which PostgreSQL waits for all transactions that have used the
@@ -231,12 +231,12 @@ func (p *pruner) detach(ctx context.Context, q *partition) error {
 
 // tryDetach begins to detach a partition, or finishes that if an earlier attempt has left it half detached.
 func (p *pruner) tryDetach(ctx context.Context, q *partition) error {
-	_, pending, err := p.membership(ctx, q)
+	_, halfDetached, err := p.membership(ctx, q)
 	if err != nil {
 		return err
 	}
 	how := " CONCURRENTLY"
-	if pending {
+	if halfDetached {
 		how = " FINALIZE"
 	}
 	statement := "ALTER TABLE " + q.parent.SQL() + " DETACH PARTITION " + q.table.SQL() + how
@@ -245,8 +245,8 @@ func (p *pruner) tryDetach(ctx context.Context, q *partition) error {
 
 // uncomment removes the comment after a failed detach. A half detached partition keeps it, for the next pass.
 func (p *pruner) uncomment(ctx context.Context, q *partition) error {
-	_, pending, err := p.membership(ctx, q)
-	if err != nil || pending {
+	_, halfDetached, err := p.membership(ctx, q)
+	if err != nil || halfDetached {
 		return err
 	}
 	_, err = p.conn.Exec(ctx, "COMMENT ON TABLE "+q.table.SQL()+" IS NULL")
@@ -255,16 +255,16 @@ func (p *pruner) uncomment(ctx context.Context, q *partition) error {
 
 // restore puts a partition that is still needed back into the outbox, where verify and repair see its rows.
 func (p *pruner) restore(ctx context.Context, q *partition) error {
-	member, pending, err := p.membership(ctx, q)
+	member, halfDetached, err := p.membership(ctx, q)
 	if err != nil {
 		return err
 	}
-	attached := member && !pending
+	attached := member && !halfDetached
 	boundLost := q.detachedEarlier()
 	if p.DryRun || attached || boundLost {
 		return nil
 	}
-	if pending { // PostgreSQL cannot undo half a detach
+	if halfDetached { // PostgreSQL cannot undo half a detach
 		if err := p.detach(ctx, q); err != nil {
 			return err
 		}
