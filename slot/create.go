@@ -121,6 +121,7 @@ func (c *creation) createNew(ctx, bounded context.Context) (created Created, err
 // inspectNewSlot renews c.state after the slot's creation, and returns the begin to record for its consistent point.
 // That begin has a gap if a relay has served the tables before. c.unserved gets the tables that none has served.
 func (c *creation) inspectNewSlot(ctx context.Context, consistent pglogrepl.LSN) (begin Begin, err error) {
+	// c.state is still the inspection from before the slot's creation.
 	servedBefore := c.state.Served(c.cfg)
 	firstInspected := c.state.At
 	tables, _ := c.state.names(c.cfg)
