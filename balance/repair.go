@@ -290,6 +290,7 @@ func (r *Repair) carryOut(ctx context.Context, conn *pgx.Conn, c *comparison, ch
 	if c.SlotGone {
 		return nil
 	}
+	// Sending can destroy the evidence of lost and of delivered events, so both are stored first.
 	if err := c.recordLosses(ctx, conn); err != nil {
 		return err
 	}

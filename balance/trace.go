@@ -133,15 +133,15 @@ func (cfg Config) traceStream(ctx context.Context, conn *pgx.Conn, t *Trace, row
 	})
 }
 
-// traceRow compares the rows with the event's id, and puts the verdict into the trace. It never takes the slot, since
-// anybody may start a trace on the status page.
+// traceRow compares the rows with the event's id, and puts the verdict into the trace. It leaves Options.Peek
+// unset, and so never takes the slot, since anybody may start a trace on the status page.
 func (cfg Config) traceRow(ctx context.Context, conn *pgx.Conn, nc *nats.Conn, t *Trace, id string) error {
 	o := reconcile.Options{Config: cfg.Config, Wait: time.Second, Progress: cfg.Progress}
 	hint := uint64(0)
 	o.Slot.Tables = []outbox.Table{*t.Table}
 	if t.Message != nil {
 		hint = t.Message.Sequence
-		o.Wait = 0
+		o.Wait = 0 // Wait gives the slot time to confirm a pending event, and this one is in the stream already
 	}
 	selected := reconcile.Event(id, hint, cfg.Most)
 	return reconcile.Run(ctx, conn, nc, selected, o, func(ctx context.Context, base *reconcile.Comparison) error {

@@ -175,7 +175,8 @@ func (c Config) CorrectSQL(t *Table, poison *outbox.PoisonError) string {
 		plain(c.Table.Schema)+"."+plain(c.Table.Name), quote.SQL(id), list, overriding, column, c.culprit(poison))
 }
 
-// culprit names the columns that make an event poison, in words for a comment inside an SQL statement.
+// culprit names the columns that make an event poison, in words for a comment inside an SQL statement that tells
+// the operator what to correct. Where it cannot name them, it says "the wrong column".
 func (c Config) culprit(poison *outbox.PoisonError) string {
 	var columns []string
 	switch poison.Part {

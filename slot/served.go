@@ -86,9 +86,9 @@ func (m Mark) recordsTable(table string) bool {
 	return false
 }
 
-// recordTables adds the tables of cfg to those that the slot serves in m, each with its OID and those of its
-// inheritance children. It leaves out a table that is neither published nor about to be, and removes none. If m has
-// the slot's begin, the catalog rows that publish the new tables are added to that begin's identity.
+// recordTables adds the tables of cfg to those that the slot serves in m, each with its OID and those of the
+// inheritance children whose rows the slot sends. It leaves out a table that is neither published nor about to be, and
+// removes none. If m has the slot's begin, the catalog rows that publish the new tables join that begin's identity.
 func (s State) recordTables(cfg Config, m *Mark) {
 	all := map[string]Relations{}
 	maps.Copy(all, m.Serves)

@@ -43,6 +43,7 @@ func (p *peers) watch(nc *nats.Conn, seed string) {
 		seed = hostOf(nc.ConnectedUrl())
 	}
 	_, tlsErr := nc.TLSConnectionState()
+	// Each announced server is like this connection: it has the same seed, cluster and encryption.
 	like := peer{seed: seed, cluster: nc.ConnectedClusterName(), encrypted: tlsErr == nil}
 	if !nc.IsConnected() { // a closed connection may have given empty values above
 		return

@@ -113,6 +113,7 @@ func (a *app) argument(c *cli.Context) (string, error) {
 // parseTrailingFlags parses the flags behind a command's argument, as in relay trace ID --json, because the library
 // stops at the first argument. It complains of a further argument.
 func (a *app) parseTrailingFlags(c *cli.Context) error {
+	// The set is only the parser. Each flag writes its values into its own setting, as for those before the argument.
 	behind := flag.NewFlagSet("", flag.ContinueOnError)
 	behind.SetOutput(io.Discard)
 	for _, f := range c.Command.Flags {

@@ -16,7 +16,7 @@ import (
 type Database struct {
 	conn     *pgx.Conn
 	stream   string
-	extended bool // it has the tables that came after the first three
+	extended bool // it has the optional tables, such as inbox_consumers
 	history  bool // inbox_consumers has that column
 }
 

@@ -26,7 +26,7 @@ const goneSelect = `SELECT consumer FROM inbox_consumers WHERE stream = $1 AND $
 
 // gone returns the registered services of which none of the stream's consumers is left. only is a name, or "" for all.
 func (db *Database) gone(ctx context.Context, all []stream.Consumer, only string) ([]string, error) {
-	if !db.extended {
+	if !db.extended { // without inbox_consumers no service is registered
 		return []string{}, nil
 	}
 	durables := []string{} // nil would be NULL

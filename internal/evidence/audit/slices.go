@@ -42,7 +42,7 @@ type Progress struct {
 // LoadProgress returns the stored progress, nil unless a sweep in slices is under way.
 func LoadProgress(ctx context.Context, conn *pgx.Conn, slot string) (*Progress, error) {
 	r, err := positionSection().Load(ctx, conn, slot)
-	if r.Restored {
+	if r.Restored { // a dump has brought this progress back, so it may be stale
 		r.Value.Sweep = nil
 	}
 	if errors.Is(err, state.ErrUnavailable) {

@@ -98,6 +98,7 @@ func CheckFailedRepair(ctx context.Context, conn *pgx.Conn, cfg slot.Config, s s
 		return nil, nil
 	}
 	r, err := failedRepairSection().Load(ctx, conn, cfg.Slot)
+	// The stored failure holds while the slot is as the repair has left it. One from a restored dump may be stale.
 	if f := r.Value; r.Found && !r.Restored && f.Slot == positionOf(s, cfg) {
 		fix := "remove that cause, on which the relay's log may have advice; a running relay keeps trying"
 		if f.NoSpace {

@@ -87,7 +87,8 @@ func (s *subject) testFor(e *Evidence) Test {
 	c := candidate{subject: s, Evidence: e}
 	for i := range s.all {
 		r := &s.all[i]
-		// Among the receipts of one message, that of this row counts most, and one without a stamp least.
+		// Among the receipts of one message, one with this row's stamp replaces any other, and any replaces one without
+		// a stamp.
 		better := c.receipt == nil || r.Stamp == s.Row.Stamp || c.receipt.Stamp == 0
 		if r.describes(e) && better {
 			c.receipt = r

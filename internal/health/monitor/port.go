@@ -119,12 +119,12 @@ func (l portLog) Write(line []byte) (int, error) {
 // probe out.
 type connLimiter struct {
 	mu  sync.Mutex
-	all []net.Conn // the connection that has been idle longest first
+	all []net.Conn // ordered by their last change of state, the oldest first
 }
 
 // changed is the hook for http.Server.ConnState that limits the open connections to portConnections. Each change of
-// state moves a connection to the end of the list, so the first has been idle longest, and is closed if there are too
-// many.
+// state moves a connection to the end of the list, so the first has gone longest without one, and is closed if there
+// are too many.
 func (c *connLimiter) changed(conn net.Conn, state http.ConnState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -200,7 +200,8 @@ func (l *localSettings) answersAdded(response pgproto3.BackendMessage) bool {
 	return false
 }
 
-// advance follows the request's progress: CommandComplete ends a statement, and ReadyForQuery ends the request.
+// advance follows the request's progress: CommandComplete ends a statement, and ReadyForQuery ends the request. The
+// driver's BEGIN, if there is one, completes first, and then the statements that were added for the settings.
 func (l *localSettings) advance(response pgproto3.BackendMessage) {
 	switch response := response.(type) {
 	case *pgproto3.CommandComplete:
