@@ -1,7 +1,6 @@
 package publisher
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"testing"
@@ -28,6 +27,10 @@ type driver struct {
 	lose   bool // the test cuts the connection again and again
 	paused bool
 }
+
+// requestLimit bounds the test's own requests to JetStream. With the race detector on a busy machine, the answer for a
+// message of 1 MiB takes seconds.
+const requestLimit = time.Minute
 
 var testOrigin = outbox.Origin{Slot: "outbox_relay", System: "7412345678901234567"}
 
@@ -71,7 +74,7 @@ func newDriverOn(t *testing.T, opts *server.Options, change func(*jetstream.Stre
 func newDriverAt(t *testing.T, url string, change func(*jetstream.StreamConfig)) *driver {
 	t.Helper()
 	nc := dial(t, stream.ConnConfig{URL: url})
-	js, err := jetstream.New(nc)
+	js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(requestLimit))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -228,9 +231,7 @@ func (d *driver) forge(id, body string) {
 	if id != "" {
 		m.Header.Set("Nats-Msg-Id", id)
 	}
-	ctx, cancel := context.WithTimeout(d.t.Context(), 5*time.Second)
-	defer cancel()
-	if _, err := d.js.PublishMsg(ctx, m); err != nil {
+	if _, err := d.js.PublishMsg(d.t.Context(), m); err != nil {
 		d.t.Fatal(err)
 	}
 }

@@ -61,13 +61,16 @@ func newAcrossLeaf(t *testing.T, servers int, change func(*jetstream.StreamConfi
 	d.leaf = sandbox.NATSServer(t, leaf)
 	cfg := jetstream.StreamConfig{Name: "S", Subjects: []string{"s.>"}, Replicas: servers, AllowBatchPublish: true}
 	change(&cfg)
-	if d.js, err = jetstream.New(dial(t, stream.ConnConfig{URL: first.ClientURL()}), jetstream.WithDefaultTimeout(time.Second)); err != nil {
+	if d.js, err = jetstream.New(dial(t, stream.ConnConfig{URL: first.ClientURL()}), jetstream.WithDefaultTimeout(requestLimit)); err != nil {
 		t.Fatal(err)
 	}
 	d.start(d.leaf.ClientURL())
 	d.p.cfg.Conn.JSDomain = "hub"
 	sandbox.WaitFor(t, 20*time.Second, "the leaf reaches the stream", func() (bool, error) {
-		if d.stream, err = d.js.CreateStream(t.Context(), cfg); err == nil {
+		// A cluster drops the request while it elects its meta leader, so an attempt does not wait long.
+		attempt, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if d.stream, err = d.js.CreateStream(attempt, cfg); err == nil {
 			_, _, err = d.p.Probe(t.Context())
 		}
 		return err == nil, err
@@ -227,10 +230,8 @@ func TestPermissionsOfTheLeafNodeAreNotTheUsers(t *testing.T) {
 func largeRead(t *testing.T, hook func(*sandbox.Proxy, sandbox.NATSMessage) sandbox.Action) func(context.Context) error {
 	t.Helper()
 	d := newAcrossLeaf(t, 1, func(*jetstream.StreamConfig) {})
-	patient, cancel := context.WithTimeout(t.Context(), time.Minute) // instead of the driver's one second
-	defer cancel()
 	for range 2 {
-		if _, err := d.js.Publish(patient, "s.a", make([]byte, largeMessage)); err != nil {
+		if _, err := d.js.Publish(t.Context(), "s.a", make([]byte, largeMessage)); err != nil {
 			t.Fatal(err)
 		}
 	}
