@@ -1,0 +1,57 @@
+package effects
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strconv"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/relay/relay/internal/consumer/inboxrow"
+	"github.com/relay/relay/outbox"
+	"github.com/relay/relay/stream"
+)
+
+// redeliver copies messages into inbox_dead, where the running service finds them. Unlike a reset of the JetStream
+// consumer, that works with every server and start position, and cannot reach an event whose record was pruned.
+func (b *Balance) redeliver(ctx context.Context, reader *stream.Reader, db *Database, sequences []uint64) error {
+	if len(sequences) == 0 {
+		return nil
+	}
+	var copied uint64
+	err := pgx.BeginFunc(ctx, db.conn, func(tx pgx.Tx) error {
+		for _, sequence := range sequences {
+			rows, err := b.copyToDead(ctx, reader, db, tx, sequence)
+			if err != nil {
+				return fmt.Errorf("message %d: %w", sequence, err)
+			}
+			copied += rows
+		}
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("redeliver to consumer %q, after %d events: %w", b.Name, b.Redelivered, err)
+	}
+	b.Redelivered += copied
+	return nil
+}
+
+// copyToDead copies one message of the stream into inbox_dead, in tx, and returns the number of rows written.
+func (b *Balance) copyToDead(
+	ctx context.Context, reader *stream.Reader, db *Database, tx pgx.Tx, sequence uint64,
+) (uint64, error) {
+	m, err := reader.At(ctx, sequence)
+	if err != nil {
+		return 0, err
+	}
+	number, _ := strconv.ParseInt(m.Header.Get(outbox.HeaderSequence), 10, 64) // malformed: none
+	id := cmp.Or(plainID(&m), db.unnamedID(&m))
+	payload := append([]byte{}, m.Payload...) // nil would be NULL
+	tag, err := tx.Exec(ctx, requeueInsert, b.Name, id, db.stream, m.Sequence, inboxrow.Text(m.Subject),
+		inboxrow.Headers(m.Header), payload, inboxrow.Text(m.AggregateID), number)
+	if err != nil {
+		return 0, err
+	}
+	return uint64(tag.RowsAffected()), nil
+}
