@@ -28,11 +28,11 @@ type idCollision struct {
 // nextCollision returns an id collision if the stream has a message with the id of the oldest event that is still to be
 // sent, so that the two must be compared; otherwise nil. With a collision the next epoch begins without asking for L,
 // so nextCollision sets p.stream.LastSeq to the last sequence that relay knows.
-//
-// It also returns nil if the next Resume must read the tail anyway, because this is a new session, the connection is
-// lost, or it is not known what the last epoch has stored.
 func (p *Publisher) nextCollision() *idCollision {
-	if p.fresh || p.ended == nil || !p.ended.streamKnown() || p.link.dead.Load() {
+	// Resume reads the tail in a new session, after a lost connection, or if it is unknown what the last epoch has stored.
+	storedUnknown := p.ended == nil || !p.ended.streamKnown()
+	resumeReadsTail := p.fresh || storedUnknown || p.link.dead.Load()
+	if resumeReadsTail {
 		return nil
 	}
 	for i := p.window.stored + 1; i <= p.window.read; i++ {

@@ -211,8 +211,11 @@ func (l Ledger) sealSegment(ctx context.Context, s *Segment) error {
 	}
 	return state.Write(ctx, l.Conn, func(tx pgx.Tx) error {
 		err := tx.QueryRow(ctx, `SELECT now(), pg_current_xact_id()`).Scan(&s.SealedAt, &s.SealedBy)
+		if err != nil {
+			return err
+		}
 		s.SealedAt = s.SealedAt.UTC()
-		return cmp.Or(err, l.put(ctx, s))
+		return l.put(ctx, s)
 	})
 }
 

@@ -103,6 +103,9 @@ func (s *sample) ask(ctx context.Context, do func(pgx.Tx) error) {
 	}
 }
 
+// knownEmpty reports whether the table has no rows, as opposed to rows that could not be sampled.
+func (s *sample) knownEmpty() bool { return s.rows == 0 && s.err == nil }
+
 // number evaluates an aggregate over the rows.
 func (s *sample) number(ctx context.Context, aggregate string) (n int) {
 	s.ask(ctx, func(tx pgx.Tx) error {

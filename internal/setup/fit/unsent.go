@@ -30,7 +30,7 @@ func (r *Report) unsent(ctx context.Context, cfg slot.Config, s *sample) {
 		switch {
 		case (forHeaders || s.documents(ctx, c)) && s.filled(ctx, identifier(c.Name)):
 			holds = "holds data"
-		case forHeaders && lacksHeaders && s.rows == 0 && s.err == nil:
+		case forHeaders && lacksHeaders && s.knownEmpty():
 			holds = "may get headers"
 		default:
 			continue
