@@ -163,14 +163,19 @@ func (s Config) ConnectError(err error) error {
 
 // Where returns host:port/database, with all hosts, and never a user or a password.
 func (s Config) Where() string {
-	if s.Database != nil {
-		return where(s.Database)
-	}
-	config, err := s.reparse() // a Go program can set only DatabaseURL
+	config, err := s.parsed()
 	if err != nil {
 		return "the database URL"
 	}
 	return where(config)
+}
+
+// parsed returns Database, or parses the URL if that is nil: a Go program can set only DatabaseURL.
+func (s Config) parsed() (*pgx.ConnConfig, error) {
+	if s.Database != nil {
+		return s.Database, nil
+	}
+	return s.reparse()
 }
 
 func where(c *pgx.ConnConfig) string {

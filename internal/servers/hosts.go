@@ -36,7 +36,11 @@ func (s Config) Hosts(ctx context.Context) ([]Host, error) { return s.hostsExcep
 
 // OtherHosts is Hosts without the host of conn.
 func (s Config) OtherHosts(ctx context.Context, conn *pgx.Conn) ([]Host, error) {
-	if len(addresses(s.Database)) == 1 { // BeforeConnect may have given it another name
+	all, err := s.parsed()
+	if err != nil {
+		return nil, err
+	}
+	if len(addresses(all)) == 1 { // BeforeConnect may have given it another name
 		return nil, nil
 	}
 	return s.hostsExcept(ctx, addresses(conn.Config())[0])
