@@ -210,6 +210,17 @@ func scenes(now time.Time) []scene {
 			stream: goodStream(now),
 		},
 		{
+			name: "invalidated", level: finding.Fail, says: "Not relaying since", also: []string{
+				"Safe WAL size" + "none", "Time left if stalled" + "invalidated", // a term, and its value
+			},
+			status: at(leadingStatus(now), func(s *pump.Status) {
+				s.State, s.WaitingFor, s.WaitingSince = pump.StateStandby, "the slot is invalidated", now.Add(-time.Minute)
+				// PostgreSQL has cleared restart_lsn and safe_wal_size.
+				s.Slot = &slot.Slot{Name: "outbox_relay", Plugin: "pgoutput", Type: "logical", WALStatus: "lost"}
+			}),
+			past: func(time.Duration, *pump.Status) {}, stream: goodStream(now),
+		},
+		{
 			name: "unreachable", level: finding.Fail, says: "Not relaying since", also: []string{
 				"connection refused",
 				"PostgreSQL has not responded yet",

@@ -218,10 +218,10 @@ func pendingFigure(s pump.Status) (number, suffix string) {
 func (v pageView) LostIn() string {
 	s := v.Status.Slot
 	switch {
+	case s != nil && s.Lost(): // first, because PostgreSQL has cleared its restart_lsn
+		return "invalidated"
 	case s == nil || s.RetainedBytes == nil:
 		return "unknown"
-	case s.Lost():
-		return "invalidated"
 	case s.SafeWALBytes == nil:
 		return "until the disk is full"
 	case v.Rates.Written == nil:
