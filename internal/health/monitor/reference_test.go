@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/diagnosis"
 	"github.com/relay/relay/test/reference"
 )
@@ -20,6 +21,7 @@ func TestReferenceOfRoutes(t *testing.T) {
 	}
 	p.Elsewhere(Failure{}, "json.md", "relay status", "last_failure")
 	p.Elsewhere(diagnosis.Summary{}, "json.md", "relay status", "audit")
+	p.Elsewhere(finding.Finding{}, "json.md", "relay status", "reasons[]")
 	p.Keys("/status", Self{}, nil)
 	p.Keys("/status/history", historyReport{}, nil)
 	p.Check("http.md")
