@@ -73,10 +73,10 @@ func timeGauge(name, help string, at *atomic.Int64, value func(time.Time) float6
 func (w *retentionWorker) register(registry *prometheus.Registry) {
 	registry.MustRegister(
 		prometheus.NewCounterFunc(
-			prometheus.CounterOpts{Name: "relay_retention_deleted_rows_total", Help: "Rows of the outbox that --retention has deleted."},
+			prometheus.CounterOpts{Name: "relay_retention_deleted_rows_total", Help: "Rows of the outbox that --retention has deleted, without those of dropped partitions."},
 			func() float64 { return float64(w.deleted.Load()) }),
 		timeGauge("relay_retention_last_success_timestamp_seconds",
-			"Unix time of the last successful pass of --retention, or else of its first attempt; NaN without it.",
+			"Unix time of the last successful pass of --retention, or of the first attempt if no pass has succeeded. NaN before the first attempt, and without --retention.",
 			&w.lastSuccess, func(at time.Time) float64 { return float64(at.Unix()) }),
 	)
 }

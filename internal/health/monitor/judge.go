@@ -211,7 +211,7 @@ func standsBy(s *slot.Slot) string {
 // danger is the risk that PostgreSQL drops the slot.
 type danger struct {
 	finding.Finding
-	LostIn   *float64 `json:"lost_seconds"` // if nothing is confirmed from now on; null if never or not known
+	LostIn   *float64 `json:"lost_seconds"` // time until PostgreSQL can invalidate the slot, if relay confirms nothing from now on; null if never or not known
 	UsedPart *float64 `json:"used"`         // share of the WAL that the slot may retain, 0 to 1; null without a limit
 }
 

@@ -76,7 +76,7 @@ func (m *metrics) ofConsumers(consumers func() (all []stream.Consumer, known boo
 		"Longest current stall of a consumer (no acks while messages are pending); NaN while unknown.",
 		func(c stream.Consumer) float64 { return c.Still().Seconds() })
 	most("relay_consumer_expired_messages",
-		"Most messages that left the stream before a consumer had them, until that consumer moves on; NaN while unknown.",
+		"Messages that left the stream before a consumer got them, for the consumer that missed the most. Resets when that consumer gets messages again; NaN while unknown.",
 		func(c stream.Consumer) float64 { return float64(c.Expired) })
 }
 
@@ -214,7 +214,7 @@ func figures() []metric {
 			func(s pump.Status, _ time.Time) float64 { return float64(s.Events) }),
 		gauge("relay_window_bytes", "Bytes of the pending events in memory.",
 			func(s pump.Status, _ time.Time) float64 { return float64(s.Bytes) }),
-		gauge("relay_lag_seconds", "Age of the oldest pending event, or else of flushed WAL that is overdue; 0 without either, NaN while unknown.",
+		gauge("relay_lag_seconds", "Age of the oldest pending event. Without one, how long flushed WAL has waited for relay to read it. 0 if nothing waits, NaN while unknown.",
 			func(s pump.Status, now time.Time) float64 {
 				if lag, known := s.Lag(now); known {
 					return lag.Seconds()

@@ -71,7 +71,7 @@ type historyReport struct {
 	Verdict  verdict      `json:"verdict"`       // the headline of the status page
 	Danger   dangerReport `json:"slot_danger"`   // the risk that PostgreSQL invalidates the slot
 	Rates    WALRates     `json:"slot_rates"`    // averages over up to 5 minutes
-	Failures []Failure    `json:"failures"`      // the last kinds of failures, the newest first
+	Failures []Failure    `json:"failures"`      // recent warnings and errors, one entry for each kind, the newest first
 	Samples  []sample     `json:"samples"`       // oldest first
 }
 

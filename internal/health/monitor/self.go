@@ -26,7 +26,7 @@ type Self struct {
 	Skipped      uint64     `json:"skipped"`        // events found in the stream and not republished
 
 	Protocol      *int       `json:"protocol"`       // of pgoutput: 2 with streaming of transactions in progress, else 1; null on a standby
-	DecodingSince *time.Time `json:"decoding_since"` // since when its walsender, which holds the slot, has been silent
+	DecodingSince *time.Time `json:"decoding_since"` // when relay last heard from its walsender, if that still holds the slot and has been silent for longer than --session-timeout
 
 	Slot        string     `json:"slot"`
 	Holder      *Holder    `json:"holder"`       // the slot's walsender, as of the last poll
