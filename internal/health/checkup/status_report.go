@@ -46,7 +46,7 @@ type SlotReport struct {
 	ConfirmedFlushLSN  *string `json:"confirmed_flush_lsn"`
 	RestartLSN         *string `json:"restart_lsn"`
 	WALStatus          *string `json:"wal_status"`     // reserved, extended, unreserved or lost
-	SafeWALBytes       *int64  `json:"safe_wal_bytes"` // safe_wal_size: WAL left before invalidation; null without limit
+	SafeWALBytes       *int64  `json:"safe_wal_bytes"` // safe_wal_size: WAL left before invalidation; null without a limit, and once the slot is invalidated
 	RetainedBytes      *int64  `json:"retained_bytes"` // WAL since restart_lsn
 	Failover           *bool   `json:"failover"`       // it is a failover slot; null before PostgreSQL 17
 	InvalidationReason *string `json:"invalidation_reason"`

@@ -212,7 +212,7 @@ func standsBy(s *slot.Slot) string {
 type danger struct {
 	finding.Finding
 	LostIn   *float64 `json:"lost_seconds"` // time until PostgreSQL can invalidate the slot, if relay confirms nothing from now on; null if never or not known
-	UsedPart *float64 `json:"used"`         // share of the WAL that the slot may retain, 0 to 1; null without a limit
+	UsedPart *float64 `json:"used"`         // share of the WAL that the slot may retain, 0 to 1; null without a limit, and once the slot is invalidated
 }
 
 // The page and the alerts call a slot in danger from these values on.

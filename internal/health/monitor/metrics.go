@@ -214,7 +214,7 @@ func figures() []metric {
 			func(s pump.Status, _ time.Time) float64 { return float64(s.Events) }),
 		gauge("relay_window_bytes", "Bytes of the pending events in memory.",
 			func(s pump.Status, _ time.Time) float64 { return float64(s.Bytes) }),
-		gauge("relay_lag_seconds", "Age of the oldest pending event. Without one, how long flushed WAL has waited for relay to read it. 0 if nothing waits, NaN while unknown.",
+		gauge("relay_lag_seconds", "Age of the oldest pending event. Without one, how long flushed WAL has waited for relay to read it, once that exceeds a few seconds. Otherwise 0; NaN while unknown.",
 			func(s pump.Status, now time.Time) float64 {
 				if lag, known := s.Lag(now); known {
 					return lag.Seconds()
@@ -239,7 +239,7 @@ func figures() []metric {
 			ofSlot(func(s *slot.Slot) *int64 { return s.UnconfirmedBytes })),
 		gauge("relay_slot_retained_bytes", "WAL retained by the slot, as of the last poll.",
 			ofSlot(func(s *slot.Slot) *int64 { return s.RetainedBytes })),
-		gauge("relay_slot_safe_bytes", "WAL that can be written before the slot risks invalidation (safe_wal_size); NaN without a limit.",
+		gauge("relay_slot_safe_bytes", "WAL that can be written before the slot risks invalidation (safe_wal_size); NaN without a limit, and once the slot is invalidated.",
 			ofSlot(func(s *slot.Slot) *int64 { return s.SafeWALBytes })),
 		gauge("relay_slot_catalog_age_transactions",
 			"Age of the slot's catalog_xmin, which limits VACUUM of the system catalogs, as of the last poll.",
