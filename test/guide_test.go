@@ -129,10 +129,13 @@ func (g *guide) compare(line string, code, wantCode int, output string) error {
 	return nil
 }
 
-// notShown matches the line of status that appears only while the WAL grows, and the counts of zero that verify prints to a
-// pipe, as here, but not to the reader's terminal.
-var notShown = regexp.MustCompile(`(?m)^(  room .*| +0  (pending|missing|unknown|unstorable|id reused|doubled|out of order|` +
-	`expired|earlier|without a row))\n`)
+// notShown matches the lines that the guide leaves out.
+var notShown = regexp.MustCompile(`(?m)^(` + strings.Join([]string{
+	`  room .*`,                           // status prints it only while the WAL grows
+	`.* msg="the repair is under way" .*`, // a repair logs it only if the machine is slow
+	// verify prints counts of zero to a pipe, as here, but not to the reader's terminal.
+	` +0  (pending|missing|unknown|unstorable|id reused|doubled|out of order|expired|earlier|without a row)`,
+}, "|") + `)\n`)
 
 // variable matches what differs between two runs: ids, LSNs, times, addresses, process ids, sizes and durations. Counts stay.
 var variable = regexp.MustCompile(`[0-9a-f-]{36}|[0-9A-F]+/[0-9A-F]+|[\d-]+T[\d:.]+Z|(\d\d-\d\d )?\d\d:\d\d:[\d.]+|127\.0\.0\.1(:\d+)?|walsender \d+|` +
