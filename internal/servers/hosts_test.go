@@ -5,7 +5,7 @@ import "testing"
 // A Go program that calls balance.Heal can set only DatabaseURL.
 func TestOtherHostsNeedsOnlyTheURL(t *testing.T) {
 	t.Parallel()
-	s, hosts := twoHosts(t)
+	s, _ := twoHosts(t)
 	s.Database = nil
 	conn, err := s.Connect(t.Context())
 	if err != nil {
@@ -13,7 +13,8 @@ func TestOtherHostsNeedsOnlyTheURL(t *testing.T) {
 	}
 	defer conn.Close(t.Context())
 	others, err := s.OtherHosts(t.Context(), conn)
-	if err != nil || len(others) != 1 || others[0].Address != hosts[1].Addr() {
-		t.Errorf("the other hosts are %+v, want only %s: %v", others, hosts[1].Addr(), err)
+	own := addresses(conn.Config())[0].String() // the second host, if the first was slow to answer
+	if err != nil || len(others) != 1 || others[0].Address == own {
+		t.Errorf("the hosts other than %s are %+v: %v", own, others, err)
 	}
 }
