@@ -107,6 +107,19 @@ func (s *scene) awaitReceipts() {
 	s.await(`EXISTS (SELECT FROM relay_state.ledger WHERE last_seq = $1)`, s.lastSequence())
 }
 
+// awaitNoRowPending waits until the slot's catalog_xmin has passed all rows of the outbox. Until then, a comparison
+// that does not wait takes a row without evidence for pending whenever the slot is behind, by however little WAL.
+// advance must move the slot to the end of the WAL.
+func (s *scene) awaitNoRowPending(advance func()) {
+	s.t.Helper()
+	const passed = `SELECT age(catalog_xmin) < (SELECT min(age(xmin)) FROM outbox) FROM pg_replication_slots WHERE slot_name = $1`
+	sandbox.WaitFor(s.t, harness.Limit, "no row can be pending", func() (bool, error) {
+		s.Exec(`CHECKPOINT`) // logs the running transactions, without which catalog_xmin cannot move
+		advance()
+		return s.text(passed, s.Slot) == "true", nil
+	})
+}
+
 func (s *scene) awaitActive(want bool) {
 	s.t.Helper()
 	s.await(`EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1 AND active) = $2`, s.Slot, want)

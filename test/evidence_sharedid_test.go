@@ -41,6 +41,9 @@ func TestPruneKeepsALostEventThatSharesItsID(t *testing.T) {
 			s.createdAt = "now() - interval '10 d'"
 			s.deliver(1, "--audit-every=0")
 			s.awaitReceipts()
+			if c.lost == young { // a pass waits for the slot only on behalf of old rows
+				s.awaitNoRowPending(s.WaitConfirmed)
+			}
 
 			s.expect(0, reply{"rows": 1, "rows_missing": 1}, "outbox", "prune", "--older-than=7d")
 			s.MustDo(s.pruneAll()...)

@@ -77,11 +77,7 @@ func TestPruneReadsOnlyWhatHasExpired(t *testing.T) {
 		}
 		s.must(conn.Close(t.Context()))
 	}
-	sandbox.WaitFor(t, harness.Limit, "no old row can be pending", func() (bool, error) {
-		s.Exec(`CHECKPOINT`)
-		s.skipWAL()
-		return s.text(`SELECT age(catalog_xmin) < (SELECT min(age(xmin)) FROM outbox) FROM pg_replication_slots`) == "true", nil
-	})
+	s.awaitNoRowPending(s.skipWAL)
 	pass() // only this one reads the whole ledger
 	cost := func(rows, segments int) (table, receipts int) {
 		s.write(rows)
