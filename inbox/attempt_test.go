@@ -12,6 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/internal/sandbox"
 )
@@ -20,17 +21,17 @@ import (
 type wrappedPool struct{ *pgxpool.Pool }
 
 // onBothPools runs a test with a pool of pgx, and in a long run also with another DB.
-func onBothPools(t *testing.T, test func(t *testing.T, m *consumerWorld, db DB)) {
+func onBothPools(t *testing.T, test func(t *testing.T, m *consumerWorld, db DB), change ...func(*jetstream.ConsumerConfig)) {
 	t.Helper()
 	t.Run("pool", func(t *testing.T) {
 		t.Parallel()
-		m := openConsumerWorld(t)
+		m := openConsumerWorld(t, change...)
 		test(t, m, m.pool)
 	})
 	t.Run("wrapped pool", func(t *testing.T) {
 		t.Parallel()
 		sandbox.Long(t)
-		m := openConsumerWorld(t)
+		m := openConsumerWorld(t, change...)
 		test(t, m, wrappedPool{m.pool})
 	})
 }
@@ -118,7 +119,7 @@ func TestHandlerEndsTheTransactionOfOneEvent(t *testing.T) {
 				if n := retries.Load(); n != 2 {
 					t.Errorf("%d events were tried again, want the two that were rolled back", n)
 				}
-			})
+			}, noRedelivery)
 		})
 	}
 }
@@ -296,7 +297,7 @@ func TestEachAttemptGetsTheCommittedMessage(t *testing.T) {
 	garbleBatch := func(ctx context.Context, tx pgx.Tx, batch []Message) error { return garble(ctx, tx, batch[0]) }
 	for _, cfg := range []Config{{Attempts: 3, Handle: garble}, {Attempts: 3, HandleBatch: garbleBatch}} {
 		intact.Store(0)
-		m := openConsumerWorld(t)
+		m := openConsumerWorld(t, noRedelivery)
 		m.publish("e0", "a0", 0)
 		m.start(cfg)
 		m.settled()

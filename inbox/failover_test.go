@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -54,10 +55,12 @@ func TestFollowsASilentDatabase(t *testing.T) {
 				}
 			}
 			s := m.service(Service{ConfigurePool: leadToPrimary, Config: Config{Observe: noFailure(t), Concurrency: 2}})
+			vanish := sync.OnceFunc(func() {
+				m.pgProxy.Freeze()
+				vanished.Store(true)
+			})
 			s.Handle = func(ctx context.Context, tx pgx.Tx, msg Message) error {
-				if !vanished.Swap(true) {
-					m.pgProxy.Freeze()
-				}
+				vanish()
 				return effect(context.WithoutCancel(ctx), tx, msg)
 			}
 			if kind == "another DB" {

@@ -12,7 +12,7 @@ import (
 func TestFailingDependencyCausesFewLines(t *testing.T) {
 	t.Parallel()
 	const events, attempts = 100, 3
-	m := openConsumerWorld(t)
+	m := openConsumerWorld(t, noRedelivery)
 	m.publishMany(events, 1)
 	var observed atomic.Int64
 	began := time.Now()

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go/jetstream"
@@ -33,7 +34,10 @@ func (m *consumerWorld) untilAckFloor(sequence uint64) {
 // withoutDatabase returns a runner that has handled message 1 and then lost its database, on a stream that keeps four messages.
 func withoutDatabase(t *testing.T, filter string) (*consumerWorld, *running) {
 	t.Helper()
-	m := openConsumerWorld(t, quick, func(c *jetstream.ConsumerConfig) { c.MaxAckPending, c.FilterSubject = 4, filter })
+	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) {
+		c.MaxAckPending, c.FilterSubject = 4, filter
+		c.PinnedTTL = 20 * time.Second // a runner that loses its pin pulls nothing more until the database is back
+	})
 	m.changeStream(func(c *jetstream.StreamConfig) { c.MaxMsgs = 4 })
 	r := m.start(Config{Stream: m.stream, Concurrency: 1})
 	m.publishNumbered(0, 1)

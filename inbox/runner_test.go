@@ -161,17 +161,20 @@ func TestRunDeliveredTwice(t *testing.T) {
 	}
 	m := openConsumerWorld(t)
 	const aggregates = 50
-	for range 2 {
-		for i := range events {
+	publishFirst := func(n int) {
+		for i := range n {
 			_, err := m.js.PublishMsgAsync(m.message(fmt.Sprint("e", i), fmt.Sprint("a", i%aggregates), 1+i/aggregates), jetstream.WithStallWait(limit))
 			if err != nil {
 				t.Fatal(err)
 			}
 		}
 		<-m.js.PublishAsyncComplete()
-		published := time.Now()
-		sandbox.WaitFor(t, limit, "the duplicate window passes", func() (bool, error) { return time.Since(published) > 200*time.Millisecond, nil })
 	}
+	publishFirst(events)
+	// JetStream forgets the ids in order, so once it stores the last event again, it also stores the others.
+	last := events - 1
+	m.publishAgain(fmt.Sprint("e", last), fmt.Sprint("a", last%aggregates), 1+last/aggregates)
+	publishFirst(last)
 	if n := m.count(); n != uint64(2*events) {
 		t.Fatalf("%d messages", n)
 	}

@@ -43,16 +43,20 @@ func TestRefusedLoginsEndServe(t *testing.T) {
 		m = openConsumerWorld(t, quick)
 		return m, m.newRole(pg)
 	}
+	// A cut of the proxy also ends a login that has read the old password, and is not in pg_stat_activity yet.
+	throughProxy := func(m *consumerWorld, role string) string {
+		return strings.Replace(m.asUser(role, "old"), pg.Addr(), m.pgProxy.Addr(), 1)
+	}
 
 	waiting, role := withRole()
-	pool, err := pgxpool.New(t.Context(), waiting.asUser(role, "old"))
+	pool, err := pgxpool.New(t.Context(), throughProxy(waiting, role))
 	waiting.must(err)
 	t.Cleanup(pool.Close)
 	callers := waiting.serve(Service{Config: Config{DB: pool}})
 	waiting.publishNumbered(0, 1)
 	waiting.expect(1, 1)
 	waiting.must(pg.SetPassword(t.Context(), role, "new"))
-	waiting.endSessions(role)
+	waiting.pgProxy.Cut()
 	waiting.publishNumbered(1, 1)
 	callers.log.wait(t, "28P01")
 	waitingRole := role
@@ -70,13 +74,13 @@ func TestRefusedLoginsEndServe(t *testing.T) {
 	m, role := withRole()
 	ended := make(chan error, 1)
 	go func() {
-		ended <- Serve(t.Context(), m.service(Service{DatabaseURL: m.asUser(role, "old"), Config: Config{Log: sandbox.Logger(t)}}))
+		ended <- Serve(t.Context(), m.service(Service{DatabaseURL: throughProxy(m, role), Config: Config{Log: sandbox.Logger(t)}}))
 	}()
 	m.publishNumbered(0, 1)
 	m.expect(1, 1)
 	m.must(pg.SetPassword(t.Context(), role, "new"))
 	refused := time.Now()
-	m.endSessions(role)
+	m.pgProxy.Cut()
 	m.publishNumbered(1, 1)
 	m.serve(Service{DatabaseURL: m.asUser(role, "new"), Config: Config{Observe: noFailure(t)}})
 	select {
