@@ -69,6 +69,7 @@ type World struct {
 	NATSProxy *sandbox.Proxy // between relays and NATS
 	databaseV string         // URL through PGProxy
 	natsV     string         // URL through NATSProxy
+	watch     *Watch         // nil unless one is running
 }
 
 // New makes a world that lasts as long as the test.
@@ -247,7 +248,12 @@ func (w *World) LSN(sql string, args ...any) pglogrepl.LSN {
 func (w *World) WaitConfirmed() {
 	w.t.Helper()
 	now := w.LSN("SELECT pg_current_wal_flush_lsn()")
+	// While a repair replaces the slot, it is missing for a moment, and then has no position yet.
+	const confirmed = "coalesce((SELECT confirmed_flush_lsn FROM pg_replication_slots WHERE slot_name = $1), '0/0')"
 	sandbox.WaitFor(w.t, Limit, "confirmed LSN reaches "+now.String(), func() (bool, error) {
-		return w.ConfirmedLSN() >= now, nil
+		return w.LSN(confirmed, w.Slot) >= now, nil
 	})
+	if w.watch != nil { // a test may now end the session, before the watch has taken another sample
+		w.watch.readSlot(w.t.Context(), w.Conn)
+	}
 }

@@ -26,6 +26,8 @@ type Watch struct {
 	cancel context.CancelFunc
 	done   sync.WaitGroup
 
+	reading sync.Mutex // held from a query of the slot until its holder is noted, so that pids stays in order
+
 	mu      sync.Mutex
 	samples []sample
 	pids    []int32 // processes that have held the slot, in order
@@ -49,6 +51,7 @@ func (w *World) Watch() *Watch {
 	}
 	ctx, cancel := context.WithCancel(w.t.Context())
 	x := &Watch{w: w, conn: conn, cancel: cancel}
+	w.watch = x
 	x.done.Go(func() {
 		tick := time.NewTicker(sampling)
 		defer tick.Stop()
@@ -63,13 +66,28 @@ func (w *World) Watch() *Watch {
 	return x
 }
 
-func (x *Watch) look(ctx context.Context) {
-	var text *string
+// readSlot notes the slot's holder, and returns its confirmed LSN. That is nil if there is no slot, or it has none yet.
+func (x *Watch) readSlot(ctx context.Context, conn *pgx.Conn) (confirmed *string) {
+	x.reading.Lock()
+	defer x.reading.Unlock()
 	var pid *int32
-	err := x.conn.QueryRow(ctx, `SELECT confirmed_flush_lsn::text, active_pid FROM pg_replication_slots WHERE slot_name = $1`,
-		x.w.Slot).Scan(&text, &pid)
-	if err != nil || text == nil {
-		return // there is no slot, or it has no confirmed LSN yet
+	err := conn.QueryRow(ctx, `SELECT confirmed_flush_lsn::text, active_pid FROM pg_replication_slots WHERE slot_name = $1`,
+		x.w.Slot).Scan(&confirmed, &pid)
+	if err != nil || confirmed == nil {
+		return nil
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if pid != nil && (len(x.pids) == 0 || x.pids[len(x.pids)-1] != *pid) {
+		x.pids = append(x.pids, *pid)
+	}
+	return confirmed
+}
+
+func (x *Watch) look(ctx context.Context) {
+	text := x.readSlot(ctx, x.conn)
+	if text == nil {
+		return
 	}
 	lsn, err := pglogrepl.ParseLSN(*text)
 	if err != nil {
@@ -88,9 +106,6 @@ func (x *Watch) look(ctx context.Context) {
 	}
 	if x.limit != 0 && lsn >= x.limit {
 		x.faults = append(x.faults, fmt.Sprintf("%s is confirmed, although nothing from %s on may be", lsn, x.limit))
-	}
-	if pid != nil && (len(x.pids) == 0 || x.pids[len(x.pids)-1] != *pid) {
-		x.pids = append(x.pids, *pid)
 	}
 	if moved {
 		x.samples = append(x.samples, s)
@@ -158,6 +173,7 @@ func (x *Watch) end() bool {
 	}
 	_ = x.conn.Close(context.WithoutCancel(x.w.t.Context()))
 	x.conn = nil
+	x.w.watch = nil
 	return true
 }
 
