@@ -160,6 +160,7 @@ func TestDuplicateAckForAnotherEventIsNoEvidence(t *testing.T) {
 	s.consume(0)
 	s.Exec(restartNumbers)
 	s.run()
+	s.stop() // writes the receipt of the duplicate ack, which has the same sequence as the first
 	s.expect(3, reply{"id_reused": 1}, "verify")
 }
 

@@ -233,6 +233,7 @@ func TestParkedReusedIDIsNotSentOnceTheOtherMessageIsGone(t *testing.T) {
 	_, err := s.JS.UpdateStream(t.Context(), cfg)
 	s.must(err)
 	s.must(s.Stream().DeleteMsg(t.Context(), 2))
+	s.awaitNoRowPending(s.WaitConfirmed) // trace waits for the slot for only a second
 
 	s.expect(3, reply{"state": "unknown", "rule": "parked_as_reused"}, "trace", "--relay=", "2")
 	s.expect(3, reply{"sent": 0}, "repair", "--yes")

@@ -27,6 +27,7 @@ func TestVerifyAndTraceFindStoredEvents(t *testing.T) {
 			s.write(1)
 			s.createdAt = c.createdAt
 			s.deliver(1)
+			s.awaitReceipts()
 			s.Exec(`UPDATE outbox SET payload = ` + c.payload + ` WHERE payload <> ` + c.payload)
 			subject := "--subject=" + s.Subject(c.subject)
 			s.expect(0, reply{"stored": 2, "id_reused": 0}, "verify", subject)

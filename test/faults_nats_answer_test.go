@@ -78,7 +78,13 @@ func TestKnownEventsAreNoFault(t *testing.T) {
 		t.Fatal(err)
 	}
 	insert(w, events+1, events+1)
-	second := w.Start()
+	// A run of duplicates also ends when the window is empty, so no answer may come before the relay has read them all.
+	hook, _ := sandbox.HoldFirst(sandbox.IsPublish)
+	w.NATSProxy.OnNATS(hook)
+	second := w.Start("--listen=127.0.0.1:0", "--ack-timeout=1m")
+	awaitMetric(t, second, fmt.Sprint("relay_window_events ", events+1))
+	w.NATSProxy.OnNATS(nil)
+	w.NATSProxy.Release()
 	w.WaitCount(1)
 	w.WaitConfirmed()
 	stopped(t, second)

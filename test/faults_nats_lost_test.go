@@ -1,12 +1,15 @@
 package test
 
 import (
+	"errors"
 	"fmt"
 	"regexp"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
@@ -138,11 +141,16 @@ func TestPurgeOfWhatIsNotConfirmed(t *testing.T) {
 	insert(w, 1, 5)
 	w.WaitCount(5)
 	first.Crash()
+	// JetStream checks for a duplicate before it checks the last id, so the probe is never stored.
+	sandbox.WaitFor(t, harness.Limit, "the duplicate window passes", func() (bool, error) {
+		_, err := w.JS.Publish(t.Context(), w.Subject("probe"), nil, jetstream.WithMsgID(eventID(5)), jetstream.WithExpectLastMsgID("none"))
+		const wrongLastID = 10070
+		refusal, is := errors.AsType[*jetstream.APIError](err)
+		return is && refusal.ErrorCode == wrongLastID, err
+	})
 	if err := w.Stream().Purge(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	stored := time.Now()
-	sandbox.WaitFor(t, harness.Limit, "the duplicate window passes", func() (bool, error) { return time.Since(stored) > 200*time.Millisecond, nil })
 	second := w.Start()
 	w.WaitCount(5)
 	w.ExpectIDs(eventIDs(1, 5))

@@ -39,7 +39,7 @@ func TestRelayWaitsForPermissionOnSubject(t *testing.T) {
 	})
 	watch := w.Watch()
 	defer watch.Stop()
-	relay := w.Start(sessionTimeout(2*time.Second), "--ack-timeout=1s")
+	relay := w.Start(sessionTimeout(2 * time.Second))
 	insert(w, 1, 2)
 	w.WaitCount(2)
 	w.WaitConfirmed()

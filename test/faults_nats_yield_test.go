@@ -157,11 +157,11 @@ func TestLeaderWithoutNATSYieldsToStandby(t *testing.T) {
 		t.Errorf("the standby delivered after %s", took)
 	}
 	w.WaitConfirmed()
+	refuse(t, w.NATSProxy, false) // without a broker, it logs "could not publish" instead of "standing by"
 	a.WaitLog("standing by")
 	if n := strings.Count(a.Log(), `msg="session ended, a new one follows" code=session_ended reason="no broker`); n != 1 {
 		t.Errorf("the leader says %d times that it yields", n)
 	}
-	refuse(t, w.NATSProxy, false)
 	stopped(t, b)
 	insert(w, 11, 15)
 	w.ExpectIDs(eventIDs(1, 15)) // by the first one

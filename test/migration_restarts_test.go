@@ -83,6 +83,7 @@ func TestWorkThatKeepsRestartingSaysWhy(t *testing.T) {
 			job.end()
 			s.relay.WaitLog("code=slot_repaired")
 			s.awaitActive(true)
+			s.WaitConfirmed()
 			s.expect(0, nil, "status")
 		},
 		"sweep": func(s *scene) {

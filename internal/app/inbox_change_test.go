@@ -1,6 +1,7 @@
 package app
 
 import (
+	"errors"
 	"os"
 	"regexp"
 	"strings"
@@ -32,7 +33,14 @@ func (b *billing) filter(topics ...string) {
 func (b *billing) commit(topics ...string) {
 	b.t.Helper()
 	b.exec(`INSERT INTO outbox (topic, payload) SELECT unnest($1::text[]), '{}'`, topics)
-	b.must("verify")
+	// verify does not wait long for a relay that is still starting, and then reports the events as pending.
+	sandbox.WaitFor(b.t, time.Minute, "the events are stored", func() (bool, error) {
+		got := relay(b.t, b.env, "verify")
+		if got.code != exitOK && got.code != exitFailed {
+			b.t.Fatalf("relay verify: %+v", got)
+		}
+		return got.code == exitOK, errors.New(got.stdout + got.stderr)
+	})
 }
 
 // lose deletes the effect and the record of one of a topic's handled events.
