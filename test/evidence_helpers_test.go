@@ -109,7 +109,7 @@ func (s *scene) awaitReceipts() {
 
 // awaitNoRowPending waits until the slot's catalog_xmin has passed all rows of the outbox. Until then, a comparison
 // that does not wait takes a row without evidence for pending whenever the slot is behind, by however little WAL.
-// advance must move the slot to the end of the WAL.
+// advance must move the slot to the end of the WAL. The scene needs its own server: other tests hold catalog_xmin back.
 func (s *scene) awaitNoRowPending(advance func()) {
 	s.t.Helper()
 	const passed = `SELECT age(catalog_xmin) < (SELECT min(age(xmin)) FROM outbox) FROM pg_replication_slots WHERE slot_name = $1`

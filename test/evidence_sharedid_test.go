@@ -23,12 +23,16 @@ func TestPruneKeepsALostEventThatSharesItsID(t *testing.T) {
 	sandbox.Long(t)
 	const old, young = "now() - interval '45 d'", "now()"
 	const payload, topic = `'a', '"other"', `, `'b', '1', `
+	onOwnServer := func(t *testing.T) *scene {
+		t.Helper()
+		return partitionedSceneOn(t, ownPostgres(t, nil))
+	}
 	for name, c := range map[string]struct {
 		scene           func(*testing.T) *scene
 		lost, delivered string
 	}{
 		"older, in a partition":   {partitionedScene, old, payload + young},
-		"younger, in a partition": {partitionedScene, young, payload + old},
+		"younger, in a partition": {onOwnServer, young, payload + old},
 		"as old, without a key":   {keylessScene, old, payload + old},
 		"older, same payload":     {keylessScene, old, topic + young},
 	} {

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/test/harness"
 )
@@ -30,7 +31,12 @@ func twoPartitions(t *testing.T) *scene {
 // partitionedScene has an old partition and a DEFAULT partition. The next events go to the old one.
 func partitionedScene(t *testing.T) *scene {
 	t.Helper()
-	s := newScene(t, harness.Config{DDL: []string{
+	return partitionedSceneOn(t, sandbox.PG(t))
+}
+
+func partitionedSceneOn(t *testing.T, pg *sandbox.Postgres) *scene {
+	t.Helper()
+	s := newScene(t, harness.Config{Postgres: pg, DDL: []string{
 		`CREATE TABLE outbox (id uuid, topic text NOT NULL, payload jsonb NOT NULL, created_at timestamptz, PRIMARY KEY (id, created_at))
 			PARTITION BY RANGE (created_at)`,
 		`CREATE TABLE old_month PARTITION OF outbox FOR VALUES FROM (now() - interval '60 d') TO (now() - interval '30 d')`,
