@@ -36,10 +36,11 @@ func (b *billing) commit(topics ...string) {
 	// verify does not wait long for a relay that is still starting, and then reports the events as pending.
 	sandbox.WaitFor(b.t, time.Minute, "the events are stored", func() (bool, error) {
 		got := relay(b.t, b.env, "verify")
-		if got.code != exitOK && got.code != exitFailed {
+		pending := strings.Contains(got.stdout, "EVENTS ARE PENDING")
+		if got.code != exitOK && !pending {
 			b.t.Fatalf("relay verify: %+v", got)
 		}
-		return got.code == exitOK, errors.New(got.stdout + got.stderr)
+		return got.code == exitOK, errors.New(got.stdout)
 	})
 }
 
