@@ -30,12 +30,12 @@ func outboxByTopic() []string {
 	}
 }
 
-// lockMajors returns PostgreSQL 15 and the newest major of this run. From 16 on, an inspection of the slot locks plain tables, too.
+// lockMajors returns the oldest and the newest major of this run. From 16 on, an inspection of the slot locks plain tables, too.
 func lockMajors(t *testing.T) []int {
 	t.Helper()
 	all := sandbox.Majors(t)
-	newest := slices.Max(all)
-	return slices.DeleteFunc(all, func(major int) bool { return major != 15 && major != newest })
+	oldest, newest := slices.Min(all), slices.Max(all)
+	return slices.DeleteFunc(all, func(major int) bool { return major != oldest && major != newest })
 }
 
 // isTag reports whether a message is the CommandComplete of a statement. The proxy tells only its size.
