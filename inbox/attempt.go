@@ -5,10 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
@@ -49,7 +49,7 @@ type attempt struct {
 	failure error // of the handler
 	ended   bool  // the handler has left no open transaction
 	broken  bool  // its connection is closed, so the server may still be working on a commit
-	inDoubt bool  // the handler has called Commit, which got no answer
+	inDoubt bool  // the handler has called Commit, which has failed and may have succeeded all the same
 
 	committed bool // the database has the attempt's claim; set by settle
 }
@@ -71,11 +71,21 @@ func (a *attempt) call(ctx context.Context, tx pgx.Tx, handle func(pgx.Tx) error
 // watch returns the transaction for the handler. One of the program's own type is passed on as it is, because the
 // handler may assert that type.
 func (a *attempt) watch(tx pgx.Tx) pgx.Tx {
+	if ofProgram(tx) {
+		return tx
+	}
+	return watchedTx{tx, a}
+}
+
+// ofProgram reports whether a transaction has a type that neither this package nor pgx has defined.
+func ofProgram(tx pgx.Tx) bool {
 	switch tx.(type) {
 	case *pipelinedTx, *pgxpool.Tx:
-		return watchedTx{tx, a}
+		return false
 	}
-	return tx
+	// pgx does not export the type of a single connection's transaction.
+	t := reflect.TypeOf(tx)
+	return t.Kind() != reflect.Pointer || t.Elem().PkgPath() != reflect.TypeFor[pgx.Conn]().PkgPath()
 }
 
 // watchedTx notes a handler's commit that is in doubt. The handler's error cannot tell: it may be that of any server.
@@ -86,8 +96,8 @@ type watchedTx struct {
 
 func (tx watchedTx) Commit(ctx context.Context) error {
 	err := tx.Tx.Commit(ctx)
-	unsent := errors.Is(err, pgx.ErrTxClosed) || pgconn.SafeToRetry(err)
-	if err != nil && !unsent && !refusal(err) {
+	endedBefore := errors.Is(err, pgx.ErrTxClosed) // this call has sent nothing
+	if commitInDoubt(err) && !endedBefore {
 		tx.attempt.inDoubt = true
 	}
 	return err
@@ -99,9 +109,9 @@ func (a *attempt) unclear(err error) bool {
 	if !a.called || err == nil || a.inDoubt {
 		return false
 	}
-	// If the handler has neither failed nor ended its transaction, err is that of the inbox's own commit. If the server
-	// has refused that commit, the handler may still have committed the claim before, with COMMIT AND CHAIN.
-	return a.failure != nil || a.ended || refusal(err)
+	// If the handler has neither failed nor ended its transaction, err is that of the inbox's own commit. If that has
+	// been rolled back, the handler may still have committed the claim before, with COMMIT AND CHAIN.
+	return a.failure != nil || a.ended || !commitInDoubt(err)
 }
 
 // settle asks the database, in a later transaction tx, whether the attempt has committed its claim, as its handler may

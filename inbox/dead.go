@@ -45,25 +45,22 @@ const (
 		ON CONFLICT (consumer, event_id) DO UPDATE SET reason = excluded.reason, discarded_at = now()`
 )
 
-// bury sets an event aside: it moves to inbox_dead, and is not delivered again.
+// bury sets an event aside in inbox_dead. The outcome is DeadLettered, or Duplicate if the event has been processed
+// after all, as by a commit that was in doubt.
 //
 // The dead letter normally has the event's id. If that id belongs to an event of another source, it is qualified with
 // this event's source. If the event has no id, or the database cannot store it, stream and sequence replace the id.
-func (r *runner) bury(ctx context.Context, d *delivery, reason error) error {
+func (r *runner) bury(ctx context.Context, d *delivery, reason error) (Outcome, error) {
 	text := reasonText(reason)
 	unnamed := inboxrow.Unnamed(d.Stream, d.StreamSequence)
-	err := r.moveToDead(ctx, d, cmp.Or(d.ID, unnamed), text)
+	outcome, err := r.moveToDead(ctx, d, cmp.Or(d.ID, unnamed), text)
 	if collision, ok := errors.AsType[*collisionError](err); ok {
-		err = r.moveToDead(ctx, d, collision.qualified, reasonText(collision))
+		outcome, err = r.moveToDead(ctx, d, collision.qualified, reasonText(collision))
 	}
 	if unstorable(err) {
-		err = r.moveToDead(ctx, d, unnamed, text)
+		outcome, err = r.moveToDead(ctx, d, unnamed, text)
 	}
-	if err != nil {
-		return err
-	}
-	d.terminate(reason)
-	return nil
+	return outcome, err
 }
 
 // terminate tells JetStream that the event is in inbox_dead.
@@ -99,7 +96,7 @@ func reasonText(reason error) string {
 // counts as a duplicate, and is not dead.
 //
 // id is the event's own, or a substitute where that cannot be used: see bury.
-func (r *runner) moveToDead(ctx context.Context, d *delivery, id, reason string) error {
+func (r *runner) moveToDead(ctx context.Context, d *delivery, id, reason string) (Outcome, error) {
 	toClaim := d
 	if id != d.ID {
 		toClaim = &delivery{Message: Message{ID: id}}
@@ -117,11 +114,7 @@ func (r *runner) moveToDead(ctx context.Context, d *delivery, id, reason string)
 		_, err = tx.Exec(ctx, deadInsert, deadRow(r.Name, d, id, reason, d.attempts)...)
 		return err
 	})
-	if err != nil {
-		return err
-	}
-	r.Observe(d.Message, outcome)
-	return nil
+	return outcome, err
 }
 
 // deadRow returns the arguments of deadInsert.
@@ -178,6 +171,8 @@ func findDead(ctx context.Context, tx pgx.Tx, consumer, eventID, lock string) (e
 // Retry handles a dead event once more. The same transaction deletes it from inbox_dead and marks it as processed; if
 // handle fails, the event stays dead. The error wraps ErrNotDead if there is no such event, or if it has had its
 // effect.
+//
+// A commit can succeed and still report an error. Retry then returns that error, and the event is no longer dead.
 //
 // handle must not commit. If it does and then fails, Retry writes the dead letter again; should that fail too, the
 // error says so, and the event counts as handled.

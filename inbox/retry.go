@@ -193,7 +193,7 @@ func (r *runner) retryOne(ctx context.Context, asked request) bool {
 		return false
 	}
 	// An error here is that of the commit, so the request may be gone. The handler is not called, and the error is
-	// treated like one of the retry itself: after a lost connection, the request is put back.
+	// treated like one of the retry itself: the request is put back.
 	if err == nil {
 		defer r.warnIfSlow(&delivery{Message: Message{ID: id}}).Stop()
 		err = r.handleDead(ctx, d)
@@ -217,9 +217,14 @@ func (r *runner) finishRetry(ctx context.Context, id string, d *delivery, err er
 		r.restoreRequest(ctx, id)
 		return false
 	}
+	// Only the table tells whether the retry has failed, because its commit may have succeeded in spite of the error.
+	stillDead, unanswered := r.updateDead(ctx, retryFailed, id, reasonText(err))
+	if !stillDead && unanswered == nil {
+		r.Log.Info("a retry has reported an error, but the event is no longer dead", "event_id", id, "reason", err)
+		return true
+	}
 	r.Observe(d.Message, Failed)
 	r.repeatedLog().Error("a dead event failed once more", "event_id", id, "reason", err)
-	_, _ = r.updateDead(ctx, retryFailed, id, reasonText(err)) // it stays dead in any case
 	return true
 }
 

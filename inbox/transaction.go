@@ -5,7 +5,6 @@ import (
 	"errors"
 	"math"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -14,7 +13,7 @@ import (
 )
 
 // lostError means that the connection to the database broke, could not be made, or was of no use: it is read-only, or
-// an earlier handler has changed its settings.
+// an earlier handler has changed its settings. It is also the error of every commit that is in doubt.
 type lostError struct {
 	error
 	begun  bool      // a transaction had begun, so the event may be the cause
@@ -54,10 +53,10 @@ func (r *runner) opening(f *flight) *pgx.Batch {
 }
 
 // transact runs statements and then do, if it is not nil, in a transaction, and commits. It returns a *lostError if
-// there was no connection, if it broke, or if its session was read-only or had lost the inbox's tables to a handler's
-// SET. Unlike with the function transact, ctx needs no deadline: the transaction is marked, so that the next replica
-// can end it (evict.go), and it is listed in r.flights, so that it is interrupted when its server is replaced
-// (failover.go).
+// there was no connection, if it broke, if the commit is in doubt, or if the session was read-only or had lost the
+// inbox's tables to a handler's SET. Unlike with the function transact, ctx needs no deadline: the transaction is
+// marked, so that the next replica can end it (evict.go), and it is listed in r.flights, so that it is interrupted when
+// its server is replaced (failover.go).
 func (r *runner) transact(ctx context.Context, statements *pgx.Batch, do func(pgx.Tx) error) error {
 	beginning, f := r.flights.start(ctx)
 	opening := r.opening(f)
@@ -108,8 +107,8 @@ func transact(ctx context.Context, db DB, opening *pgx.Batch, do func(pgx.Tx) er
 }
 
 // complete runs the opening statements and then do, if it is not nil, in a transaction that begin has returned. It
-// commits, or rolls back after an error. The error is a *lostError if the connection is closed; if that happened during
-// the commit, the commit may have succeeded.
+// commits, or rolls back after an error. The error is a *lostError if the connection is closed, or if the commit is in
+// doubt.
 func complete(ctx context.Context, tx pgx.Tx, opening *pgx.Batch, do func(pgx.Tx) error) error {
 	if opening.Len() > 0 {
 		if err := tx.SendBatch(ctx, opening).Close(); err != nil {
@@ -122,11 +121,18 @@ func complete(ctx context.Context, tx pgx.Tx, opening *pgx.Batch, do func(pgx.Tx
 			return abort(ctx, tx, err, true)
 		}
 	}
-	err := tx.Commit(ctx) // the connection is back in the pool afterwards, so the error has to tell whether it broke
-	if err == nil || refusal(err) {
-		return err
+	err := tx.Commit(ctx)
+	if commitInDoubt(err) {
+		return &lostError{error: err, begun: true}
 	}
-	return &lostError{error: err, begun: true}
+	return err
+}
+
+// commitInDoubt reports whether a commit that has returned err may have succeeded all the same (I17). Only the command
+// tag ROLLBACK proves that it has not. No SQLSTATE does: a pooler reports a lost server with a code of its own, and
+// PostgreSQL raises a cancel request that it has held back during the commit as an ordinary error.
+func commitInDoubt(err error) bool {
+	return err != nil && !errors.Is(err, pgx.ErrTxCommitRollback)
 }
 
 // abort rolls back after err. It returns err, as a *lostError if the connection is closed. begun tells whether the
@@ -186,13 +192,6 @@ func closeIfReadOnly(ctx context.Context, tx pgx.Tx, err error) {
 	if errors.Is(err, errReadOnly) || sqlState(err) == readOnlyTransaction {
 		_ = tx.Conn().Close(ctx)
 	}
-}
-
-// refusal reports whether the error of a commit is the answer of a session that goes on.
-func refusal(err error) bool {
-	code := sqlState(err)
-	endsSession := strings.HasPrefix(code, "57P") // a shutdown, a crash or pg_terminate_backend, for example
-	return code != "" && !endsSession || errors.Is(err, pgx.ErrTxCommitRollback)
 }
 
 // begin returns a transaction whose first statements must be those of opening. With a pool of pgx it adds BEGIN to

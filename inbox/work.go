@@ -85,8 +85,9 @@ func (r *runner) work(ctx context.Context, batch []*delivery, givenUp map[string
 			}
 		}
 		r.work(ctx, batch, givenUp)
-	case batch[0].buried:
-		r.finishBuried(batch[0], err)
+	case batch[0].buried: // its handler has committed and then failed, so it is in inbox_dead already
+		batch[0].attempts++
+		r.finishDead(batch[0], err)
 	case len(batch) == 1:
 		dead := r.failed(ctx, batch[0], err, began)
 		givenUp[batch[0].lane] = !dead
@@ -95,15 +96,6 @@ func (r *runner) work(ctx context.Context, batch []*delivery, givenUp map[string
 			r.work(ctx, part, givenUp)
 		}
 	}
-}
-
-// finishBuried ends the work on an event whose handler has committed and then failed, so that it is in inbox_dead
-// already.
-func (r *runner) finishBuried(d *delivery, reason error) {
-	d.attempts++
-	r.Observe(d.Message, DeadLettered)
-	d.terminate(reason)
-	r.finishDead(d, reason)
 }
 
 // partSize reports a batch that has failed, and returns the size of its parts. Halving saves calls of HandleBatch, but
@@ -192,19 +184,28 @@ func (r *runner) logRetry(d *delivery, reason error, pause time.Duration) {
 
 // setAside moves an event to inbox_dead, and reports whether that worked. If not, the event is tried again.
 func (r *runner) setAside(ctx context.Context, d *delivery, reason error) bool {
-	if err := r.bury(ctx, d, reason); err != nil {
+	outcome, err := r.bury(ctx, d, reason)
+	if err != nil {
 		pause := r.nextPause(d)
 		r.Observe(d.Message, Failed)
 		r.failureLog(d, err).Warn("an event failed for good and could not be moved to inbox_dead, trying again", "reason", reason, "err", err, "pause", pause)
 		r.lanes.retry(d, pause)
 		return false
 	}
+	if outcome == Duplicate {
+		r.Observe(d.Message, Duplicate)
+		r.ack(ctx, []*delivery{d})
+		r.lanes.done(d)
+		return true
+	}
 	r.finishDead(d, reason)
 	return true
 }
 
-// finishDead reports an event that is in inbox_dead, and lets its lane go on.
+// finishDead reports an event that is in inbox_dead, also to JetStream, and lets its lane go on.
 func (r *runner) finishDead(d *delivery, reason error) {
+	r.Observe(d.Message, DeadLettered)
+	d.terminate(reason)
 	r.failureLog(d, reason).Error("an event failed for good: it is in inbox_dead", "reason", reason, "attempts", d.attempts)
 	r.lanes.done(d)
 }
