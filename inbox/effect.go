@@ -80,12 +80,13 @@ func (r *runner) handleClaimed(ctx context.Context, tx pgx.Tx, claimed *claims, 
 	if err != nil {
 		return err
 	}
+	// History waits its turn, too. It may be the repaired copy of a held event, whose claim it must not take.
+	if slices.ContainsFunc(fresh, func(d *delivery) bool { return held[d.AggregateID] }) {
+		return held
+	}
 	wanted, err := r.discardHistory(ctx, tx, fresh, claimed.last)
 	if err != nil {
 		return err
-	}
-	if slices.ContainsFunc(wanted, func(d *delivery) bool { return held[d.AggregateID] }) {
-		return held
 	}
 	if needsGuard(claimed.batch) {
 		return r.handleGuarded(ctx, tx, wanted, claimed.last)

@@ -268,3 +268,40 @@ func TestRepairedHistoryIsDiscarded(t *testing.T) {
 		})
 	}
 }
+
+// A service that an earlier release has run gets its start late, after the commits of the events that it holds. A lost
+// stream brings copies of those, and history that the service has never had.
+func TestRepairedCopyLeavesItsHeldOriginal(t *testing.T) {
+	t.Parallel()
+	for name, cfg := range map[string]Config{"Handle": {Hold: true}, "HandleBatch": {Hold: true, HandleBatch: effectOfBatch}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			sandbox.LongExcept(t, "Handle")
+			m := openConsumerWorld(t)
+			yesterday := time.Now().Add(-24 * time.Hour)
+			for number := 2; number <= 4; number++ {
+				m.publishCommitted(number, yesterday, false)
+			}
+			earlier := m.start(Config{Hold: true, Attempts: 1, Handle: failing(set(), "e2")})
+			m.settled()
+			m.must(earlier.stop())
+			s := Service{ConfigureConsumer: onlyNew, Config: cfg}
+			m.must(m.deploy(s).stop())
+
+			m.must(m.js.DeleteStream(t.Context(), m.name))
+			_, err := m.js.CreateStream(t.Context(), m.stream.CachedInfo().Config)
+			m.must(err)
+			for number := 1; number <= 4; number++ {
+				m.publishCommitted(number, yesterday, true)
+			}
+			m.deploy(s)
+			m.settled()
+			m.must(Retry(t.Context(), m.pool, m.name, "e2", effect))
+			m.untilRows(HeldTable, 0)
+			if got := m.effects(""); !slices.Equal(got, []string{"e2", "e3", "e4"}) {
+				t.Errorf("the effects are %q", got)
+			}
+			m.until(`SELECT array_agg(event_id) = '{e1}' FROM inbox_discarded`)
+		})
+	}
+}
