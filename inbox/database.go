@@ -68,8 +68,11 @@ func (s *service) openSpare(ctx context.Context) (closeSpare func(), err error) 
 	return spare.Close, nil
 }
 
-// abandonBroken makes a pool close the socket of a broken connection at once. Otherwise pgx waits 15 s for a vanished
-// server to hang up, and the connection keeps its place in the pool for so long. The cancel request is still sent.
+// abandonBroken makes a pool close the socket of a broken connection within a second. Otherwise pgx waits 15 s for a
+// vanished server to hang up, and the connection keeps its place in the pool for so long.
+//
+// That second is for pgx's cancel request, which PgBouncer passes on only while its client is connected. Without the
+// request, an interrupted statement would run on, and keep its locks.
 func abandonBroken(config *pgxpool.Config) {
 	callers := config.BeforeClose
 	config.BeforeClose = func(conn *pgx.Conn) {
@@ -77,6 +80,7 @@ func abandonBroken(config *pgxpool.Config) {
 			callers(conn)
 		}
 		if conn.IsClosed() {
+			wait(conn.PgConn().CleanupDone(), time.Second)
 			_ = socketBelow(conn).Close()
 		}
 	}
@@ -193,9 +197,10 @@ func (s *service) poolerFault(err error) bool {
 	return s.pooled && (code == duplicateStatement || code == unknownStatement)
 }
 
-// awaitDatabase waits until the database accepts writes, after an attempt that began at since has lost its connection.
-// Only one worker polls at a time. It reports whether the database was unreachable or replaced during the attempt. If
-// it was not, the event broke the connection: by a deadline of its handler, or by what it does to the server.
+// awaitDatabase waits until the database accepts writes, after an attempt that began at since has lost its connection
+// or failed in its commit. Only one worker polls at a time. It reports whether the database was unreachable or replaced
+// during the attempt. If it was not, the event is the cause: by a deadline of its handler, or by what it does to the
+// server.
 func (r *runner) awaitDatabase(ctx context.Context, lost *lostError, since time.Time) (unreachable bool) {
 	r.outage.Lock()
 	defer r.outage.Unlock()

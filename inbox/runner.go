@@ -125,9 +125,7 @@ const (
 // handOver frees the pin, so that the next replica need not wait until it expires.
 //
 // It also gives back the events of slow handlers, because the next replica handles nothing before it has all events
-// without an ack. That replica then waits in the database for the slow events alone. But if one of the events may have
-// a note (see suspect.go), they all stay here until their handlers return: the next replica would find the note, and
-// conclude that this process has crashed.
+// without an ack. That replica then waits in the database for the slow events alone.
 func (r *runner) handOver(ctx context.Context, finished <-chan struct{}) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), unpinTimeout)
 	defer cancel()
@@ -138,9 +136,7 @@ func (r *runner) handOver(ctx context.Context, finished <-chan struct{}) {
 	if holds, err := r.holdsPin(ctx); err != nil || !holds {
 		return
 	}
-	if inWork := r.lanes.all(); !slices.ContainsFunc(inWork, (*delivery).suspect) {
-		giveBack(inWork)
-	}
+	giveBack(r.lanes.all())
 	if err := r.Stream.UnpinConsumer(ctx, r.info.Name, r.info.Config.PriorityGroups[0]); err != nil {
 		r.Log.Warn("the pin was not freed, so the next replica waits until it expires: this NATS user needs CONSUMER.UNPIN", "reason", err)
 	}
