@@ -59,6 +59,15 @@ func (d *delivery) ownFingerprint() fingerprint {
 	return f
 }
 
+// collidesWith reports whether the claim of the event's id, which has this fingerprint, is that of a different event.
+// The zero value stands for no fingerprint.
+func (d *delivery) collidesWith(stored fingerprint) bool {
+	return d.mayCollide() && stored != fingerprint{} && stored.collides(d.ownFingerprint())
+}
+
+// qualifiedID returns the event_id under which the event is set aside if its id collides.
+func (d *delivery) qualifiedID() string { return inboxrow.Qualified(d.ID, d.origin()) }
+
 // fingerprint returns the value of the column, nil if the event needs none.
 func (d *delivery) fingerprint() []byte {
 	if !d.mayCollide() {
@@ -77,7 +86,11 @@ func hashOf(parts ...[]byte) uint64 {
 	return h.Sum64()
 }
 
-const fingerprintSelect = `SELECT event_id, fingerprint FROM processed_events WHERE consumer = $1 AND event_id = ANY ($2::text[])`
+const (
+	fingerprintSelect = `SELECT event_id, fingerprint FROM processed_events WHERE consumer = $1 AND event_id = ANY ($2::text[])`
+	// bareClaimsSelect replaces it for tables without that column.
+	bareClaimsSelect = `SELECT event_id, NULL::bytea FROM processed_events WHERE consumer = $1 AND event_id = ANY ($2::text[])`
+)
 
 // checkCollisions checks that events whose ids are in processed_events really are duplicates, by comparing their
 // fingerprints with the stored ones. It returns a *collisionError for the first event whose id another source has used
@@ -96,24 +109,23 @@ func checkCollisions(ctx context.Context, tx pgx.Tx, consumer string, processed 
 	}
 	storedByID, err := scanFingerprints(rows) // a collision among the rows that were read counts before an error
 	for _, d := range processed {
-		if f, ok := storedByID[d.ID]; ok && f.collides(d.ownFingerprint()) {
-			return &collisionError{id: d.ID, qualified: inboxrow.Qualified(d.ID, d.origin())}
+		if d.collidesWith(storedByID[d.ID]) {
+			return &collisionError{id: d.ID, qualified: d.qualifiedID()}
 		}
 	}
 	return err
 }
 
-// scanFingerprints reads the rows of fingerprintSelect, and returns the fingerprints by event id. After an error it
-// also returns those that it has read so far.
+// scanFingerprints reads the rows of fingerprintSelect, and returns the fingerprint of each claim by event id. After an
+// error it also returns those that it has read so far.
 func scanFingerprints(rows pgx.Rows) (map[string]fingerprint, error) {
 	var id string
 	var stored []byte
 	byID := map[string]fingerprint{}
 	_, err := pgx.ForEachRow(rows, []any{&id, &stored}, func() error {
 		var f fingerprint
-		if _, err := binary.Decode(stored, binary.BigEndian, &f); err == nil { // Once and earlier versions store none
-			byID[id] = f
-		}
+		_, _ = binary.Decode(stored, binary.BigEndian, &f) // it stays zero for Once and earlier versions, which store none
+		byID[id] = f
 		return nil
 	})
 	return byID, err

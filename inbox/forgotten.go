@@ -9,8 +9,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go/jetstream"
-
-	"github.com/relay/relay/internal/consumer/inboxrow"
 )
 
 // When a message expires after its delivery, JetStream forgets it as if it were acked, and delivers the next one. So
@@ -115,10 +113,7 @@ func (r *runner) recordForgotten(ctx context.Context, passed []*delivery) (lost 
 	defer cancel()
 	ids := make([]string, len(passed))
 	for i, d := range passed {
-		ids[i] = d.ID
-		if !storableID(d.ID) {
-			ids[i] = inboxrow.Unnamed(d.Stream, d.StreamSequence)
-		}
+		ids[i] = d.recordID()
 	}
 	query := unrecordedSelect
 	if r.extended {

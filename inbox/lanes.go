@@ -146,11 +146,8 @@ func (l *lanes) done(batch ...*delivery) {
 	defer l.mu.Unlock()
 	for _, d := range batch {
 		at := l.lanes[d.lane]
-		at.queue = slices.DeleteFunc(at.queue, func(q *delivery) bool { return q == d })
+		l.forget(at, d)
 		at.taken--
-		l.size--
-		l.count(-d.bytes)
-		l.removed++
 		switch {
 		case at.taken > 0: // the worker still has messages of this lane
 		case len(at.queue) == 0:
@@ -159,6 +156,14 @@ func (l *lanes) done(batch ...*delivery) {
 			l.offer(at)
 		}
 	}
+}
+
+// forget removes a message from the queue of its lane, and from the counts. The caller holds the mutex.
+func (l *lanes) forget(at *lane, d *delivery) {
+	at.queue = slices.DeleteFunc(at.queue, func(q *delivery) bool { return q == d })
+	l.size--
+	l.count(-d.bytes)
+	l.removed++
 }
 
 // retry takes back d, which is at the front of its lane, and the messages of that lane that were handed out behind it.
@@ -181,7 +186,9 @@ func (l *lanes) retry(d *delivery, pause time.Duration) {
 	at.timer = time.AfterFunc(pause, func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.offer(at)
+		if len(at.queue) > 0 { // otherwise remove has deleted the lane
+			l.offer(at)
+		}
 	})
 }
 
@@ -204,20 +211,29 @@ func (l *lanes) resume(n int) int {
 // countPauses returns how many pauses have not been ended.
 func (l *lanes) countPauses() int { return l.resume(0) }
 
-// idle counts the messages that wait in the lanes and are not handed out to a worker. The bounds make the count
-// comparable with the NumAckPending of one ConsumerInfo: lastDelivery is its Delivered.Consumer, and ackFloor its
-// AckFloor.Stream. Later deliveries do not count, and neither do messages that another process has acked since.
-func (l *lanes) idle(lastDelivery, ackFloor uint64) (n int) {
+// idle returns the messages that wait in the lanes, and are not handed out to a worker.
+func (l *lanes) idle() (idle []*delivery) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, at := range l.lanes {
-		for _, d := range at.queue[at.taken:] {
-			if d.number <= lastDelivery && d.StreamSequence > ackFloor {
-				n++
-			}
-		}
+		idle = append(idle, at.queue[at.taken:]...)
 	}
-	return n
+	return idle
+}
+
+// remove takes an idle message out of its lane. The lanes must have been paused since idle has returned it.
+func (l *lanes) remove(d *delivery) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.stopped { // which has removed all idle messages
+		return
+	}
+	at := l.lanes[d.lane]
+	l.forget(at, d)
+	if len(at.queue) == 0 {
+		delete(l.lanes, d.lane)
+		l.ready = slices.DeleteFunc(l.ready, func(other *lane) bool { return other == at })
+	}
 }
 
 func (l *lanes) len() int {

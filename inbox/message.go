@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/relay/relay/internal/consumer/inboxrow"
 	"github.com/relay/relay/outbox"
 )
 
@@ -102,6 +103,14 @@ func (m *Message) readHeaders() {
 
 // fromHeld reports whether the event was loaded from inbox_held.
 func (d *delivery) fromHeld() bool { return d.place != 0 }
+
+// recordID returns the event_id of the event's claim: its id, or else the substitute that bury gives it.
+func (d *delivery) recordID() string {
+	if storableID(d.ID) {
+		return d.ID
+	}
+	return inboxrow.Unnamed(d.Stream, d.StreamSequence)
+}
 
 // rank orders the events of a lane.
 func (d *delivery) rank() uint64 { return cmp.Or(uint64(d.place), d.StreamSequence) }

@@ -4,8 +4,6 @@ import (
 	"context"
 	"math"
 	"time"
-
-	"github.com/nats-io/nats.go/jetstream"
 )
 
 // missedDelivery notes that an event was delivered and did not arrive: it went to a process that has died or was
@@ -43,17 +41,16 @@ func (r *runner) resumeWhenComplete(ctx context.Context, ackWait time.Duration) 
 }
 
 // awaitUnacked waits until every event without an ack is here, or none of them has come for as long as the limit. It
-// adds up its pauses after each answer of JetStream instead of reading the clock: a process that was frozen or cut off
+// adds up its pauses after each successful count instead of reading the clock: a process that was frozen or cut off
 // could not have received the events in that time.
 func (r *runner) awaitUnacked(ctx context.Context, limit time.Duration) {
 	pauses := newPauses(serverFirstPause, time.Second)
 	fewestMissing := math.MaxInt // each new low restarts the wait
 	waited := time.Duration(0)
 	for firstRound := true; ; firstRound = false {
-		info, err := r.Consumer.Info(ctx)
+		missing, info, err := countMissing(ctx, r.lanes, r)
 		pause := pauses.NextBackOff()
 		if err == nil {
-			missing := r.countMissing(info)
 			switch {
 			case missing <= 0:
 				return
@@ -73,12 +70,4 @@ func (r *runner) awaitUnacked(ctx context.Context, limit time.Duration) {
 			return
 		}
 	}
-}
-
-// countMissing returns how many of the events that have no ack according to info do not wait in the lanes.
-//
-// The lanes are counted after JetStream's answer, so an event that is acked in between seems to be missing, and the
-// runner waits longer. Events that are delivered after the answer count on neither side.
-func (r *runner) countMissing(info *jetstream.ConsumerInfo) int {
-	return info.NumAckPending - r.lanes.idle(info.Delivered.Consumer, info.AckFloor.Stream)
 }
