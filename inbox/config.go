@@ -87,7 +87,7 @@ type Config struct {
 
 	// RefuseGaps sets aside an event whose number is not the next one of its aggregate: an event before it is missing,
 	// or it comes late. Without RefuseGaps the event is handled, and the log has a warning. An event that relay repair
-	// sent may come late, and is always handled.
+	// sent may come late, and is always handled. The consumer must read all subjects of its aggregates; see [Gap].
 	RefuseGaps bool
 	// OnGap also offers to wait for a missing event. GapFail is the same as RefuseGaps, and GapWait takes precedence
 	// over it.

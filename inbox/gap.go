@@ -13,8 +13,11 @@ type Gap uint8
 
 // The policies. An event whose number was passed already is a warning under GapAccept, and dead under the others. None
 // of them sets aside an event that relay repair sent.
+//
+// A consumer whose filter leaves out some numbered events of an aggregate sees their numbers as missing. So GapWait and
+// GapFail need a consumer that reads all subjects of its aggregates.
 const (
-	GapAccept Gap = iota // handle the event, and log a warning
+	GapAccept Gap = iota // handle the event; the log warns of the first missing number, and then counts them hourly
 	GapWait              // wait up to Config.GapPatience for the missing events; then the event is dead
 	GapFail              // the event is dead at once
 )
@@ -30,8 +33,11 @@ type GapError struct {
 func (e *GapError) Missing() bool { return e.Sequence > e.LastSequence }
 
 func (e *GapError) Error() string {
-	return fmt.Sprintf("aggregate %q: number %d comes after %d: an event before it is missing, or it comes late",
-		e.AggregateID, e.Sequence, e.LastSequence)
+	cause := "it comes late, or two entities have this aggregate id"
+	if e.Missing() {
+		cause = "an event before it is missing, or has a subject that this consumer's filter leaves out"
+	}
+	return fmt.Sprintf("aggregate %q: number %d comes after %d: %s", e.AggregateID, e.Sequence, e.LastSequence, cause)
 }
 
 // errEarly postpones an event under GapWait. It does not count as a failed attempt.
@@ -61,7 +67,11 @@ func (r *runner) checkNumber(d *delivery, last map[string]int64) error {
 	if r.OnGap != GapAccept {
 		return gap
 	}
-	r.eventLog(d).Warn("the numbers of an aggregate's events are not one after the other", "reason", gap)
+	log := r.eventLog(d)
+	if gap.Missing() { // a filter can cause that for every aggregate, although nothing is wrong
+		log = r.repeats.hourly(log)
+	}
+	log.Warn("the numbers of an aggregate's events are not one after the other", "reason", gap)
 	return nil
 }
 

@@ -14,13 +14,20 @@ const (
 	summaryEvery = time.Minute
 )
 
+// pace says how many lines of a kind are logged at first, and how often a summary follows.
+type pace struct {
+	firstLines   int
+	summaryEvery time.Duration
+}
+
 // lineKind identifies the lines that one summary can stand for.
 type lineKind struct {
 	message string
 	cause   string // keeps apart the lines that have one message and call for different actions
+	pace    pace
 }
 
-// lineRun counts the lines of one kind. It begins with the first line, and ends after a minute without an omitted one.
+// lineRun counts the lines of one kind. It begins with the first line, and ends after a period without an omitted one.
 type lineRun struct {
 	logged  int             // at their own level
 	omitted int             // since the last summary
@@ -36,23 +43,28 @@ type repeats struct {
 
 // of returns a logger whose repeated lines are summed up.
 func (r *repeats) of(log *slog.Logger, cause string) *slog.Logger {
-	return slog.New(repeatHandler{Handler: log.Handler(), repeats: r, cause: cause})
+	return slog.New(repeatHandler{Handler: log.Handler(), repeats: r, cause: cause, pace: pace{firstLines, summaryEvery}})
+}
+
+// hourly is of for a line that may be normal for a service: the log gets it once, and then one summary an hour.
+func (r *repeats) hourly(log *slog.Logger) *slog.Logger {
+	return slog.New(repeatHandler{Handler: log.Handler(), repeats: r, pace: pace{firstLines: 1, summaryEvery: time.Hour}})
 }
 
 // omits counts a line, and reports whether to omit it, as it does after the first few of a kind. For an omitted line it
-// keeps asSummary: the latest one is called at the end of the minute, with the number of omitted lines.
+// keeps asSummary: the latest one is called at the end of the period, with the number of omitted lines.
 func (r *repeats) omits(kind lineKind, asSummary func(times int)) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	run := r.runs[kind]
 	if run == nil {
-		run = &lineRun{timer: time.AfterFunc(summaryEvery, func() { r.endMinute(kind) })}
+		run = &lineRun{timer: time.AfterFunc(kind.pace.summaryEvery, func() { r.endPeriod(kind) })}
 		if r.runs == nil {
 			r.runs = map[lineKind]*lineRun{}
 		}
 		r.runs[kind] = run
 	}
-	if run.logged < firstLines {
+	if run.logged < kind.pace.firstLines {
 		run.logged++
 		return false
 	}
@@ -61,9 +73,9 @@ func (r *repeats) omits(kind lineKind, asSummary func(times int)) bool {
 	return true
 }
 
-// endMinute logs the summary of a kind's omitted lines. If there are none, it forgets the kind, so that its next lines
+// endPeriod logs the summary of a kind's omitted lines. If there are none, it forgets the kind, so that its next lines
 // are logged at their own level again.
-func (r *repeats) endMinute(kind lineKind) {
+func (r *repeats) endPeriod(kind lineKind) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	run := r.runs[kind]
@@ -72,7 +84,7 @@ func (r *repeats) endMinute(kind lineKind) {
 		return
 	}
 	run.sumUp()
-	run.timer.Reset(summaryEvery)
+	run.timer.Reset(kind.pace.summaryEvery)
 }
 
 // flush logs the summaries that are outstanding, and stops the timers.
@@ -98,6 +110,7 @@ type repeatHandler struct {
 	slog.Handler
 	repeats *repeats
 	cause   string
+	pace    pace
 }
 
 // Handle passes a line on, at the level DEBUG if it repeats too often. Such a line may be logged once more later, at
@@ -108,7 +121,7 @@ func (h repeatHandler) Handle(ctx context.Context, line slog.Record) error {
 		summary.AddAttrs(slog.Int("times", times))
 		_ = h.Handler.Handle(ctx, summary) // slog.Logger ignores this error, too
 	}
-	if h.repeats.omits(lineKind{line.Message, h.cause}, asSummary) {
+	if h.repeats.omits(lineKind{line.Message, h.cause, h.pace}, asSummary) {
 		line.Level = slog.LevelDebug
 	}
 	if !h.Enabled(ctx, line.Level) {

@@ -44,3 +44,20 @@ func TestRepeatedLinesAreSummedUpEachMinute(t *testing.T) {
 		expect("failed", firstLines+4)
 	})
 }
+
+func TestHourlyLineIsLoggedOnceAndThenCounted(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		log := &logBuffer{}
+		var r repeats
+		defer r.flush()
+		for range 150 {
+			r.hourly(log.logger()).Warn("skipped")
+			<-time.After(time.Minute)
+			synctest.Wait()
+		}
+		if log.count("skipped") != 3 || log.count("times=59") != 1 || log.count("times=60") != 1 {
+			t.Errorf("want the first line and two counts in two and a half hours:\n%s", log)
+		}
+	})
+}

@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -89,5 +90,48 @@ func TestRunGapLate(t *testing.T) {
 	}
 	if got := m.effects("a1"); !slices.Equal(got, []string{"x"}) {
 		t.Errorf("effects of %v", got)
+	}
+}
+
+// The producer numbers all events of an order, and this consumer's filter leaves the second one of each out.
+func TestFilterSkipsNumbers(t *testing.T) {
+	t.Parallel()
+	const orders, cause = 5, "filter leaves out"
+	open := func(t *testing.T) *consumerWorld {
+		t.Helper()
+		m := openConsumerWorld(t, noRedelivery)
+		for i := range orders {
+			m.publish(fmt.Sprint("placed ", i), fmt.Sprint("order-", i), 1)
+			m.publish(fmt.Sprint("cancelled ", i), fmt.Sprint("order-", i), 3)
+		}
+		return m
+	}
+	t.Run("GapAccept", func(t *testing.T) {
+		t.Parallel()
+		m := open(t)
+		for i := range orders {
+			m.publish(fmt.Sprint("late ", i), fmt.Sprint("order-", i), 2)
+		}
+		r := m.start(Config{})
+		m.settled()
+		if skipped, back := r.log.count("number 3 comes after 1"), r.log.count("number 2 comes after 3"); skipped != 1 || back != orders {
+			t.Errorf("%d warnings of a skipped number, and %d of one that goes back", skipped, back)
+		}
+		m.must(r.stop())
+		if r.log.count(cause) != 2 || r.log.count(fmt.Sprint("times=", orders-1)) != 1 {
+			t.Error("want the cause in the warning, and in a count of the other gaps")
+		}
+	})
+	for name, policy := range map[string]Gap{"GapWait": GapWait, "GapFail": GapFail} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			sandbox.Long(t)
+			m := open(t)
+			m.start(Config{OnGap: policy, GapPatience: time.Millisecond})
+			m.settled()
+			if dead := m.dead(); len(dead) != orders || !strings.Contains(dead[0].Reason, cause) {
+				t.Errorf("dead: %+v", dead)
+			}
+		})
 	}
 }
