@@ -40,6 +40,7 @@ func TestRollout(t *testing.T) {
 	t.Run("0.5.0", func(t *testing.T) { rollOut(t, "d06f5ec", inbox.DDL()) })
 	t.Run("0.7.0", func(t *testing.T) { rollOut(t, "ab73fee", inbox.DDL()) })
 	t.Run("0.8.0", func(t *testing.T) { rollOut(t, "e42558d", inbox.DDL()) })
+	t.Run("0.9.0", func(t *testing.T) { rollOut(t, "973987c", inbox.DDL()) })
 }
 
 func rollOut(t *testing.T, release, oldTables string) {
@@ -102,10 +103,7 @@ func TestRolloutKeepsTheStart(t *testing.T) {
 	sandbox.Long(t)
 	t.Parallel()
 	programs := buildBoth(t, "e42558d", "testdata/mail")
-	r := &rollout{t: t, World: harness.New(t, harness.Config{NoSlot: true, DDL: []string{
-		inbox.DDL(), `CREATE TABLE effects (aggregate_id text, sequence bigint, replica text)`,
-	}})}
-	r.publish() // the history
+	r := mailWithHistory(t)
 	stop := r.start(programs["old"], "old 0")
 	r.await(`SELECT count(*) = $1 FROM inbox_consumers`, rolloutPartitions)
 	r.awaitWork("old 0")
@@ -117,11 +115,7 @@ func TestRolloutKeepsTheStart(t *testing.T) {
 		stop()
 		stopNew()
 		r.publish() // a backlog
-		for partition := range rolloutPartitions {
-			if err := r.JS.DeleteConsumer(t.Context(), r.StreamName, fmt.Sprint("mail-", partition)); err != nil {
-				t.Fatal(err)
-			}
-		}
+		r.deleteMailConsumers()
 		stopNew = r.start(programs["new"], upgraded)
 		r.await(`SELECT count(*) >= $1 FROM effects`, (r.rounds-1)*rolloutAggregates)
 		stop = r.start(programs["old"], rolledBack)
@@ -130,7 +124,54 @@ func TestRolloutKeepsTheStart(t *testing.T) {
 	}
 	r.await(`SELECT count(*) >= $1 FROM effects`, (r.rounds-1)*rolloutAggregates)
 	stop()
-	r.await(`SELECT count(*) = count(DISTINCT (aggregate_id, sequence)) AND min(sequence) = 2 FROM effects`)
+	r.await(onceWithoutHistory)
+}
+
+// Release 0.9.0 is the first to record a service's start. The present version recreates the JetStream consumers from
+// that record, so it handles the backlog and not the history. A replica of 0.9.0 then works beside it.
+func TestRolloutInheritsTheStart(t *testing.T) {
+	sandbox.Long(t)
+	t.Parallel()
+	programs := buildBoth(t, "973987c", "testdata/mail")
+	r := mailWithHistory(t)
+	stopOld := r.start(programs["old"], "old 1")
+	r.await(`EXISTS (SELECT FROM inbox_consumers WHERE durable = 'mail start')`)
+	r.awaitWork("old 1")
+	r.await(`SELECT count(*) >= $1 FROM effects`, (r.rounds-1)*rolloutAggregates)
+	stopOld()
+	r.publish() // a backlog
+	r.deleteMailConsumers()
+
+	stopNew := r.start(programs["new"], "new")
+	r.await(`SELECT count(*) >= $1 FROM effects`, (r.rounds-1)*rolloutAggregates)
+	stopOld = r.start(programs["old"], "old 2")
+	r.awaitWork("new", "old 2")
+	r.await(`SELECT count(*) >= $1 FROM effects`, (r.rounds-1)*rolloutAggregates)
+	stopNew()
+	stopOld()
+	r.await(onceWithoutHistory)
+}
+
+// onceWithoutHistory holds if no event has had two effects, and the first round has had none.
+const onceWithoutHistory = `SELECT count(*) = count(DISTINCT (aggregate_id, sequence)) AND min(sequence) = 2 FROM effects`
+
+// mailWithHistory returns the world of testdata/mail, with one round of events from before the service's start.
+func mailWithHistory(t *testing.T) *rollout {
+	t.Helper()
+	r := &rollout{t: t, World: harness.New(t, harness.Config{NoSlot: true, DDL: []string{
+		inbox.DDL(), `CREATE TABLE effects (aggregate_id text, sequence bigint, replica text)`,
+	}})}
+	r.publish()
+	return r
+}
+
+func (r *rollout) deleteMailConsumers() {
+	r.t.Helper()
+	for partition := range rolloutPartitions {
+		if err := r.JS.DeleteConsumer(r.t.Context(), r.StreamName, fmt.Sprint("mail-", partition)); err != nil {
+			r.t.Fatal(err)
+		}
+	}
 }
 
 func (r *rollout) start(program, label string) (stop func()) {

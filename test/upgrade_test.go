@@ -50,7 +50,8 @@ func TestUpgrade(t *testing.T) {
 					inheritsAgedLedger(t, old.relay)
 				})
 			}
-			if release == "ab73fee" || release == "e42558d" { // those count a sweep's rows, and mark the partitions of a job
+			// Those count a sweep's rows, and mark the partitions of a job.
+			if release == "ab73fee" || release == "e42558d" || release == "973987c" {
 				t.Run("sweep", func(t *testing.T) {
 					t.Parallel()
 					inheritsSweep(t, old.relay)
@@ -60,7 +61,7 @@ func TestUpgrade(t *testing.T) {
 					inheritsPartitions(t, old.relay)
 				})
 			}
-			if release == "e42558d" { // the first whose manual repair notes its rows in doubt
+			if release == "e42558d" || release == "973987c" { // their manual repair notes its rows in doubt
 				t.Run("repair", func(t *testing.T) {
 					t.Parallel()
 					inheritsInterruptedRepair(t, old.relay)

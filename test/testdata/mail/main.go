@@ -1,4 +1,4 @@
-// Command mail is a service that starts without history. TestRolloutKeepsTheStart compiles it against release 0.8.0 and
+// Command mail is a service that starts without history. The tests in rollout_test.go compile it against a release and
 // against the working tree.
 //
 //	mail DATABASE_URL NATS_URL STREAM SUBJECT LABEL
