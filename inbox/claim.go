@@ -72,7 +72,7 @@ func (c *claims) scan(rows pgx.Rows) error {
 	var previous int64
 	columns := []any{&name, &previous}
 	if c.timed() {
-		columns = append(columns, &c.at)
+		columns = append(columns, intoTime(&c.at))
 	}
 	_, err := pgx.ForEachRow(rows, columns, func() error {
 		isEvent := previous < 0 // a claimed event has -1 in place of an aggregate's last number
@@ -100,7 +100,7 @@ func (c *claims) scan(rows pgx.Rows) error {
 func claimSQL(events, stored string, numbered, timed bool) string {
 	at := ""
 	if timed {
-		at = ", processed_at"
+		at = ", " + microsOf + "processed_at" + microsEnd
 	}
 	claimed := `WITH claimed AS (INSERT INTO processed_events (consumer, ` + stored + `) SELECT $1, ` + stored + ` FROM ` + events + `
 		ORDER BY event_id ON CONFLICT DO NOTHING RETURNING event_id, -1::bigint` + at + `),

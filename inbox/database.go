@@ -17,8 +17,9 @@ import (
 // questionTimeout bounds a transaction that runs no handler and waits for no claim.
 const questionTimeout = 5 * time.Second
 
-// unprepared is the mode of the statements that run before checkPooler has found that prepared ones work.
-const unprepared = pgx.QueryExecModeSimpleProtocol
+// unprepared is the mode of the statements that run before checkPooler has found that prepared ones work. The
+// simple protocol would do, too, but pgx refuses it in a session with standard_conforming_strings = off.
+const unprepared = pgx.QueryExecModeExec
 
 // The probes change nothing, and fail where a runner's own statements would.
 const (
@@ -101,7 +102,7 @@ func (s *service) checkDatabase(ctx context.Context) error {
 	for {
 		err := s.inspect(ctx)
 		switch {
-		case err == nil, errors.Is(err, ErrTables), errors.Is(err, ErrPooler):
+		case err == nil, errors.Is(err, ErrTables), errors.Is(err, ErrPooler), errors.Is(err, errUnfitSession):
 			return err
 		case ctx.Err() != nil:
 			return nil
@@ -146,16 +147,20 @@ func (s *service) inspect(ctx context.Context) error {
 	return s.register(ctx)
 }
 
-// runProbes fails if this role cannot write to the first three tables. Otherwise it records in s what else the database
-// has, which server it is, and the session's settings. It returns the process id of the transaction's backend.
+// runProbes fails if the session is unfit, or this role cannot write to the first three tables. Otherwise it records in
+// s what else the database has, which server it is, and the session's settings. It returns the process id of the
+// transaction's backend.
 func (s *service) runProbes(ctx context.Context, tx pgx.Tx) (backend uint32, err error) {
+	if err := checkSession(tx.Conn()); err != nil {
+		return 0, err
+	}
 	if _, err := tx.Exec(ctx, probe); err != nil {
 		return 0, err
 	}
-	const query = `SELECT pg_backend_pid(), (` + probeExtension + `), (` + probeHistory + `), pg_postmaster_start_time(), ` +
+	const query = `SELECT pg_backend_pid(), (` + probeExtension + `), (` + probeHistory + `), ` + serverStart + `, ` +
 		settingsColumns
-	row := tx.QueryRow(ctx, query, pgx.QueryExecModeSimpleProtocol)
-	err = row.Scan(&backend, &s.extended, &s.keepsHistory, &s.firstServer, &s.settings.searchPath, &s.settings.role)
+	row := tx.QueryRow(ctx, query, unprepared)
+	err = row.Scan(&backend, &s.extended, &s.keepsHistory, intoTime(&s.firstServer), &s.settings.searchPath, &s.settings.role)
 	return backend, err
 }
 

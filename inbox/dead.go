@@ -31,12 +31,13 @@ const (
 	deadInsert = `INSERT INTO inbox_dead (consumer, event_id, stream, stream_sequence, subject, headers, payload, reason, attempts)
 		VALUES ($1, $2, $3, $4, $5, $6::text::jsonb, $7, $8, $9)
 		ON CONFLICT (consumer, event_id) DO UPDATE SET reason = excluded.reason, attempts = excluded.attempts, failed_at = now()`
-	deadSelect = `SELECT event_id, stream, stream_sequence, subject, headers, payload, reason, attempts, failed_at, consumer
-		FROM inbox_dead `
+	deadSelect = `SELECT event_id, stream, stream_sequence, subject, headers, payload, reason, attempts,
+		` + microsOf + `failed_at` + microsEnd + ` AS failed_at, consumer FROM inbox_dead `
 	deadList = `SELECT d.* FROM (SELECT $1::text UNION SELECT DISTINCT consumer FROM inbox_dead WHERE $1 = '') c (name),
 		LATERAL (` + deadSelect + `WHERE consumer = c.name ORDER BY failed_at LIMIT $2) d ORDER BY consumer, failed_at`
 	deadDelete = `DELETE FROM inbox_dead d WHERE consumer = $1 AND event_id = $2`
-	claimRenew = `UPDATE processed_events SET processed_at = now() WHERE consumer = $1 AND event_id = $2 RETURNING processed_at`
+	claimRenew = `UPDATE processed_events SET processed_at = now() WHERE consumer = $1 AND event_id = $2
+		RETURNING ` + microsOf + `processed_at` + microsEnd
 
 	numberRaise = `INSERT INTO inbox_sequences AS s (consumer, aggregate_id, sequence) VALUES ($1, $2, $3)
 		ON CONFLICT (consumer, aggregate_id) DO UPDATE
@@ -223,7 +224,7 @@ func retryIn(ctx context.Context, tx pgx.Tx, a *attempt, handle func(pgx.Tx) err
 	// requested has been counted already, when its request was taken; see retryTake.
 	a.event.attempts = max(0, dead.Attempts-1)
 	// The claim gets this transaction's time, by which settle can tell whether the handler has committed it.
-	if err := tx.QueryRow(ctx, claimRenew, a.consumer, dead.ID).Scan(&a.claimedAt); err != nil {
+	if err := tx.QueryRow(ctx, claimRenew, a.consumer, dead.ID).Scan(intoTime(&a.claimedAt)); err != nil {
 		return err
 	}
 	originals := keepOriginals(a.event)
@@ -279,7 +280,7 @@ func Discard(ctx context.Context, db DB, consumer, eventID string) error {
 func scanDead(row pgx.CollectableRow) (e DeadEvent, err error) {
 	var id string
 	err = row.Scan(&id, &e.Stream, &e.StreamSequence, &e.Subject, &e.Header, &e.Data,
-		&e.Reason, &e.Attempts, &e.FailedAt, &e.Consumer)
+		&e.Reason, &e.Attempts, intoTime(&e.FailedAt), &e.Consumer)
 	e.readHeaders()
 	e.ID = id // the row's id can differ from the header; see bury
 	// A request for a retry is stored as a negative number of attempts; see retryAsk.

@@ -20,7 +20,8 @@ import (
 const (
 	askPrimaryEvery = 2 * time.Second
 
-	serverColumns = `pg_postmaster_start_time(), current_setting('transaction_read_only')::bool`
+	serverStart   = microsOf + `pg_postmaster_start_time()` + microsEnd
+	serverColumns = serverStart + `, current_setting('transaction_read_only')::bool`
 )
 
 var (
@@ -32,7 +33,7 @@ var (
 // errReadOnly if the session cannot write. ignored has a nil for each further column of the row.
 func scanServer(row pgx.Row, ignored ...any) (server time.Time, err error) {
 	var readOnly bool
-	if err := row.Scan(append([]any{&server, &readOnly}, ignored...)...); err != nil {
+	if err := row.Scan(append([]any{intoTime(&server), &readOnly}, ignored...)...); err != nil {
 		return server, err
 	}
 	if readOnly {

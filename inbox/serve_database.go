@@ -62,9 +62,9 @@ func (s Service) openPool(ctx context.Context, fail func(error)) (*pgxpool.Pool,
 	return pool, nil
 }
 
-// setPoolDefaults gives a pool room for all workers and short timeouts, and has it connect only to a host that accepts
-// writes. The URL can enlarge the pool, and set other timeouts or another kind of host; but connect_timeout=0 and
-// target_session_attrs=any count as not set.
+// setPoolDefaults gives a pool room for all workers, short timeouts and sessions in UTF-8, and has it connect only to a
+// host that accepts writes. The URL can enlarge the pool, and set other timeouts or another kind of host; but
+// connect_timeout=0 and target_session_attrs=any count as not set.
 func setPoolDefaults(config *pgxpool.Config, workers int) {
 	config.MaxConns = max(config.MaxConns, int32(workers)+extraConnections)
 	config.PingTimeout = cmp.Or(config.PingTimeout, pingTimeout)
@@ -76,6 +76,8 @@ func setPoolDefaults(config *pgxpool.Config, workers int) {
 	if conn.ValidateConnect == nil {
 		conn.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsReadWrite
 	}
+	// pgx sends UTF-8 without saying so, and PostgreSQL would expect the database's encoding.
+	conn.RuntimeParams["client_encoding"] = cmp.Or(conn.RuntimeParams["client_encoding"], "UTF8")
 }
 
 // prepareLogins makes the pool prepare each new connection: it rereads password and CA, has a refused login reported to
@@ -153,14 +155,14 @@ func ensureTables(ctx context.Context, db DB, log *slog.Logger) error {
 func createMissingTables(ctx context.Context, db DB) (hadFirstTable, wereUpToDate bool, err error) {
 	err = pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
 		var schema string
-		row := tx.QueryRow(ctx, tablesState, pgx.QueryExecModeSimpleProtocol)
+		row := tx.QueryRow(ctx, tablesState, unprepared)
 		if err := row.Scan(&hadFirstTable, &wereUpToDate, &schema); err != nil || wereUpToDate {
 			return err
 		}
 		// DDL must run in the schema of the tables that exist. In an earlier schema of the search_path it would create
 		// an empty processed_events, which would hide the real one.
 		if hadFirstTable {
-			if _, err := tx.Exec(ctx, tablesPrepare, pgx.QueryExecModeSimpleProtocol, schema); err != nil {
+			if _, err := tx.Exec(ctx, tablesPrepare, unprepared, schema); err != nil {
 				return err
 			}
 		}

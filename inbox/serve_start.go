@@ -19,14 +19,15 @@ import (
 const (
 	startInsert = `INSERT INTO inbox_consumers (stream, durable, consumer, history) VALUES ($1, $2, $3, $4::text::jsonb)
 		ON CONFLICT DO NOTHING`
-	startSelect = `SELECT history, (SELECT pruned_before FROM inbox_horizons h WHERE h.consumer = c.consumer)
+	startSelect = `SELECT history,
+			(SELECT ` + microsOf + `pruned_before` + microsEnd + ` FROM inbox_horizons h WHERE h.consumer = c.consumer)
 		FROM inbox_consumers c WHERE stream = $1 AND durable = $2`
 )
 
 // recordedStart is where the consumers of a service begin. The zero value changes no consumer.
 type recordedStart struct {
 	inboxrow.Start
-	prunedBefore *time.Time // the pruning horizon; nil: none
+	prunedBefore time.Time // the pruning horizon; zero: none
 }
 
 // decideStart returns the moment from which a service with DeliverNewPolicy gets messages. That is when it first ran
@@ -70,7 +71,7 @@ func (s Service) recordStart(ctx context.Context, db DB, stream *jetstream.Strea
 			return err
 		}
 		var column []byte
-		err = tx.QueryRow(ctx, startSelect, unprepared, stream.Config.Name, key).Scan(&column, &start.prunedBefore)
+		err = tx.QueryRow(ctx, startSelect, unprepared, stream.Config.Name, key).Scan(&column, intoTime(&start.prunedBefore))
 		if err != nil {
 			return err
 		}
@@ -87,7 +88,7 @@ func (s recordedStart) applyTo(c jetstream.ConsumerConfig) jetstream.ConsumerCon
 	}
 	from := s.At
 	// A message from before the horizon may have lost its record, and would take effect twice.
-	if s.prunedBefore != nil && s.prunedBefore.Add(pruneMargin).After(from) {
+	if s.prunedBefore.Add(pruneMargin).After(from) {
 		from = s.prunedBefore.Add(pruneMargin)
 	}
 	c.DeliverPolicy = jetstream.DeliverByStartTimePolicy
