@@ -134,8 +134,11 @@ func differ(ev *outbox.Event, m *stream.Message) string {
 func userHeaders(names []string) string {
 	names = slices.DeleteFunc(names, func(name string) bool { return strings.HasPrefix(name, "Nats-") || strings.HasPrefix(name, "Relay-") })
 	for i, name := range names {
-		if name == "status" { // the publisher's spelling if the payload is empty, and the row's payload may be erased by now
+		switch {
+		case name == "status": // the publisher's spelling if the payload is empty, and the row's payload may be erased by now
 			names[i] = "Status"
+		case strings.EqualFold(name, "traceparent"): // NATS 2.11 and 2.12 store this name in lower case
+			names[i] = "traceparent"
 		}
 	}
 	slices.Sort(names)
