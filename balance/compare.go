@@ -71,9 +71,31 @@ func Compare(ctx context.Context, cfg Config) (*Report, error) {
 		if cfg.KeepsSnapshot != nil {
 			cfg.KeepsSnapshot(err.Error())
 		}
+		cfg.warnOfForgetting(err)
 		return verify(reconcile.Everything(cfg.Since))
 	})
 	return report, err
+}
+
+// changedError is a [rowset.ErrChanged] with the events that the comparison had found missing by then.
+type changedError struct {
+	error
+	atStake reconcile.Vanished
+}
+
+func (e *changedError) Unwrap() error { return e.error }
+
+// warnOfForgetting names the events that a comparison had found missing when rows changed, because no later one finds
+// an event whose row is gone. Without such events the restart is routine: retention deletes delivered rows.
+func (cfg Config) warnOfForgetting(err error) {
+	changed, is := errors.AsType[*changedError](err)
+	if !is || changed.atStake.Events == 0 {
+		return
+	}
+	servers.LogOf(cfg.Config).Warn("events seemed to be missing before the comparison started again",
+		"code", finding.EventsVanished, "events", changed.atStake.Events,
+		"reason", "the report will lack those whose rows have left the outbox", "event_ids", changed.atStake.IDs,
+		"fix", "if the report has fewer missing events, keep this line, and check its events with relay trace")
 }
 
 // options are those of a command that an operator has started.
@@ -93,6 +115,7 @@ type comparison struct {
 	writers writers
 	doubts  verdict.Doubts
 	ids     unsentIDs
+	atStake reconcile.Vanished // the events that relay owes, which would vanish with their rows
 
 	parkedAlone map[stream.Key]bool // the parked ids that only one row has
 	// planRewritten is [reconcile.Planned.Rewritten]. It shows a rewrite also where no delivered row does.
@@ -109,28 +132,38 @@ func compare(
 		return reconcile.Run(ctx, conn, nc, s, o, func(ctx context.Context, base *reconcile.Comparison) error {
 			c := newComparison(base)
 			defer c.absent.Close()
-			// With the wrong subjects every missing event would look unstorable.
-			failures := c.Observed.Findings(c.Subject.String()).From(finding.Fail)
-			if err := diagnosis.Failed(failures, finding.StreamSubjects); err != nil {
+			err := c.fillReport(ctx, conn, s)
+			if errors.Is(err, rowset.ErrChanged) {
+				return &changedError{err, c.atStake}
+			}
+			if err != nil {
 				return err
-			}
-			if c.Unreadable != nil && !c.hasLedger() { // neither stream nor ledger can give evidence
-				return c.Unreadable
-			}
-			if err := c.reportRows(ctx); err != nil {
-				return err
-			}
-			if s.ReadsStream() {
-				if err := c.reportMessages(ctx, conn); err != nil {
-					return err
-				}
-				if err := c.reportLosses(ctx, 0); err != nil {
-					return err
-				}
 			}
 			return do(ctx, c)
 		})
 	})
+}
+
+// fillReport reports on the rows, and on the stream's messages and losses if the selection has them.
+func (c *comparison) fillReport(ctx context.Context, conn *pgx.Conn, s reconcile.Selection) error {
+	// With the wrong subjects every missing event would look unstorable.
+	failures := c.Observed.Findings(c.Subject.String()).From(finding.Fail)
+	if err := diagnosis.Failed(failures, finding.StreamSubjects); err != nil {
+		return err
+	}
+	if c.Unreadable != nil && !c.hasLedger() { // neither stream nor ledger can give evidence
+		return c.Unreadable
+	}
+	if err := c.reportRows(ctx); err != nil {
+		return err
+	}
+	if !s.ReadsStream() {
+		return nil
+	}
+	if err := c.reportMessages(ctx, conn); err != nil {
+		return err
+	}
+	return c.reportLosses(ctx, 0)
 }
 
 func newComparison(base *reconcile.Comparison) *comparison {

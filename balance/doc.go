@@ -59,7 +59,8 @@
 // comparison may also read the pending events from an idle slot, on a replication connection that it closes before
 // its callback.
 //
-// [Compare] ends its snapshot once it has read the tables, and only after rowset.ErrChanged keeps a second one.
+// [Compare] ends its snapshot once it has read the tables, and only after rowset.ErrChanged keeps a second one. The
+// second lacks the rows that are gone by then, so the command verify first names the events that seemed to be missing.
 //
 // # Attempts
 //

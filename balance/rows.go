@@ -39,6 +39,7 @@ func (c *comparison) reportRows(ctx context.Context) error {
 	err := c.Each(ctx, func(v reconcile.Verdict) {
 		c.noteForRepair(v)
 		if owed(v) { // reportOwed counts it, once its content shows whether it is unstorable
+			c.atStake.Add(v.Row)
 			return
 		}
 		count := r.count(kindOf(v.Kind))

@@ -53,7 +53,7 @@ const (
 	RepairRefused     Code = "repair_refused"        // sending the missing events could do harm
 	RepairFailed      Code = "repair_failed"         // the automatic repair has failed, and is tried again
 	RepairOrderLost   Code = "repair_order_lost"     // a repair can no longer keep the order that its plan has announced
-	EventsVanished    Code = "events_vanished"       // rows left the outbox before a repair could send their events
+	EventsVanished    Code = "events_vanished"       // rows left the outbox before a repair could send their events, or verify report them
 	SlotFailover      Code = "slot_without_failover" // the slot is not copied to the standbys
 	SlotUnfinished    Code = "slot_unfinished"       // somebody is making the slot right now
 	SlotUnreserved    Code = "slot_unreserved"       // the slot is lost at the next checkpoint unless it moves

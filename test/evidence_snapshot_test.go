@@ -2,6 +2,8 @@ package test
 
 import (
 	"fmt"
+	"log/slog"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -16,7 +18,24 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-// verify is held at its first request to NATS after it has locked the table.
+// holdAfterTheTable starts verify, and holds it at its first request to NATS after it has locked the table.
+func (s *scene) holdAfterTheTable(command ...string) *harness.Relay {
+	s.t.Helper()
+	var locked atomic.Bool
+	inSnapshot := afterLock()
+	s.PGProxy.OnPg(func(m sandbox.PgMessage) sandbox.Action {
+		if inSnapshot(m) {
+			locked.Store(true)
+		}
+		return sandbox.Forward
+	})
+	hook, held := sandbox.HoldFirst(func(m sandbox.NATSMessage) bool { return locked.Load() && m.ToServer && m.Subject != "" })
+	s.NATSProxy.OnNATS(hook)
+	verify := s.StartCommand(command...)
+	s.awaitHold(held)
+	return verify
+}
+
 func TestVerifyReleasesItsSnapshot(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"plain", "with an inbox", "without a slot"} {
@@ -40,18 +59,7 @@ func TestVerifyReleasesItsSnapshot(t *testing.T) {
 				s.loseSlot(0)
 			}
 
-			var locked atomic.Bool
-			inSnapshot := afterLock()
-			s.PGProxy.OnPg(func(m sandbox.PgMessage) sandbox.Action {
-				if inSnapshot(m) {
-					locked.Store(true)
-				}
-				return sandbox.Forward
-			})
-			hook, held := sandbox.HoldFirst(func(m sandbox.NATSMessage) bool { return locked.Load() && m.ToServer && m.Subject != "" })
-			s.NATSProxy.OnNATS(hook)
-			verify := s.StartCommand(command...)
-			s.awaitHold(held)
+			verify := s.holdAfterTheTable(command...)
 			s.Exec(`SET lock_timeout = '1s'`)
 			s.Exec(`CREATE INDEX CONCURRENTLY ON other (n)`) // it waits for every older snapshot
 			s.Exec(`BEGIN; LOCK outbox NOWAIT; COMMIT`)
@@ -61,22 +69,52 @@ func TestVerifyReleasesItsSnapshot(t *testing.T) {
 	}
 }
 
+// A row is deleted after verify has read it, so verify starts again and finds nothing wrong. If the row's event was
+// missing, a warning is the only trace of the loss. If it was delivered, the deletion is what retention does every day.
+func TestVerifyWarnsIfItMayForgetAMissingEvent(t *testing.T) {
+	t.Parallel()
+	for name, missing := range map[string]int{"missing": 1, "expired": 0} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			sandbox.LongExcept(t, "missing")
+			s := newScene(t, harness.Config{Stream: asInterest})
+			s.deliver(3, noAudit)
+			s.awaitReceipts()
+			s.writeUnpublished(missing)
+			s.WaitConfirmed()
+			s.stop()
+			newest := 3 + missing
+
+			verify := s.holdAfterTheTable("verify")
+			s.Exec(`DELETE FROM outbox WHERE ` + whereEvent("=", newest))
+			s.NATSProxy.Release()
+			s.endsWith(verify, 0, "starting again, and keeping the snapshot")
+			warnings := lines(verify.Log(), "level=WARN")
+			named := lines(verify.Log(), "level=WARN", "code=events_vanished", "events=1 ", eventID(newest))
+			if warnings != missing || named != missing {
+				t.Errorf("%d warnings, of which %d name the event, want %d:\n%s", warnings, named, missing, verify.Log())
+			}
+		})
+	}
+}
+
 // verifyBeside compares, and calls change when the table is read and the evidence is not. It returns how often the
-// table was read. No relay may run, so that the comparison waits for one.
-func (s *scene) verifyBeside(database string, change func()) (report *balance.Report, reads int) {
+// table was read, and the log. No relay may run, so that the comparison waits for one.
+func (s *scene) verifyBeside(database string, change func()) (report *balance.Report, reads int, log string) {
 	s.t.Helper()
 	s.Exec(`CREATE TABLE unconfirmed ()`)
 	subject, err := outbox.ParseTemplate(s.Subject("{topic}"))
 	s.must(err)
 	changed := false
+	var logged strings.Builder
 	report, err = balance.Compare(s.t.Context(), balance.Config{
-		Config: servers.Config{
+		Config: servers.Logging(servers.Config{
 			DatabaseURL: database, NATS: stream.ConnConfig{URL: s.NC.ConnectedUrl()}, Stream: s.StreamName, Subject: subject,
 			Slot: slot.Config{
 				Slot: s.Slot, Publication: s.Publication, Tables: []outbox.Table{{Schema: "public", Name: "outbox"}},
 				Layout: outbox.Layout{Subject: subject},
 			},
-		},
+		}, slog.New(slog.NewTextHandler(&logged, nil))),
 		Wait: sandbox.Stretch(2 * harness.Limit),
 		Progress: func(doing string, done, _ uint64) {
 			switch {
@@ -92,7 +130,7 @@ func (s *scene) verifyBeside(database string, change func()) (report *balance.Re
 	if !changed {
 		s.t.Fatal("the comparison has not waited for a relay, so nothing was changed beside it")
 	}
-	return report, reads
+	return report, reads, logged.String()
 }
 
 // The events 1 to 150 have expired, and 151 and 152 are missing. The partition outbox_b has 1 to 50.
@@ -129,7 +167,7 @@ func TestVerifyKeepsItsVerdicts(t *testing.T) {
 			if c.pooled {
 				database = sandbox.Pooled(t, database)
 			}
-			report, reads := s.verifyBeside(database, func() {
+			report, reads, log := s.verifyBeside(database, func() {
 				s.Exec(`SET lock_timeout = '1s'`)
 				s.Exec(c.statement)
 				s.run(noAudit)
@@ -140,6 +178,9 @@ func TestVerifyKeepsItsVerdicts(t *testing.T) {
 			}
 			if named := len(report.ExamplesOf(balance.Missing)); named != c.missing {
 				t.Errorf("%d missing events are named", named)
+			}
+			if restarts := c.reads - 1; lines(log, "code=events_vanished", "events=2 ") != restarts {
+				t.Errorf("the log after %d restarts: %s", restarts, log)
 			}
 		})
 	}
@@ -158,12 +199,15 @@ func TestVerifyBesideRetention(t *testing.T) {
 	s.deliver(2)
 	s.sealSegment()
 	s.stop()
-	report, reads := s.verifyBeside(s.Database, func() {
+	report, reads, log := s.verifyBeside(s.Database, func() {
 		s.run(auditOften)
 		s.expect(0, reply{"partitions": []string{"public.half"}}, "outbox", "prune", "--older-than="+(24*time.Hour).String())
 		s.awaitEntries(2)
 	})
 	if !report.Balanced() || reads != 2 || report.Count(balance.Expired) != 2 {
 		t.Errorf("after %d reads: %d unknown, and %v", reads, report.Count(balance.Unknown), report.Counts)
+	}
+	if log != "" {
+		t.Errorf("retention has caused a false alarm: %s", log)
 	}
 }

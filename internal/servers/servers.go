@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -41,7 +42,22 @@ type Config struct {
 
 	Flags []Flag // on the command line, for commands that relay prints; none with a secret
 
-	keepAlive bool // see KeptAlive
+	keepAlive bool         // see KeptAlive
+	log       *slog.Logger // see Logging
+}
+
+// Logging returns a configuration that carries a command's log into a function whose exported options have none.
+func Logging(s Config, log *slog.Logger) Config {
+	s.log = log
+	return s
+}
+
+// LogOf returns the log that [Logging] has set, or one that discards its lines.
+func LogOf(s Config) *slog.Logger {
+	if s.log == nil {
+		return slog.New(slog.DiscardHandler)
+	}
+	return s.log
 }
 
 // ParseDatabase parses a database URL, and adds the settings that all of relay's connections need. Its errors contain

@@ -13,6 +13,7 @@ import (
 // each restart of the comparison.
 func (p Pipeline) Verify(ctx context.Context, cfg balance.Config) (*balance.Report, error) {
 	cfg = p.comparing(cfg, "verify")
+	cfg.Config = servers.Logging(cfg.Config, p.Log)
 	cfg.KeepsSnapshot = func(reason string) {
 		clearProgress(cfg)
 		p.Log.Info("starting again, and keeping the snapshot", "work", "verify", "reason", reason)

@@ -36,7 +36,8 @@ type Vanished struct {
 
 const mostVanishedIDs = 100
 
-func (v *Vanished) add(r rowset.Row) {
+// Add counts the event of a row, and keeps its id if there is room.
+func (v *Vanished) Add(r rowset.Row) {
 	v.Events++
 	if r.UUID && len(v.IDs) < mostVanishedIDs {
 		v.IDs = append(v.IDs, uuid.UUID(r.Key).String())
@@ -60,7 +61,7 @@ func (p *Planned) Abandon(log *slog.Logger, reason string) {
 	}
 	var left Vanished // only collects the ids for the log
 	for planned := p.rows.Sorted(); planned.Peek() != nil && left.Events < mostVanishedIDs; {
-		left.add(planned.Pop())
+		left.Add(planned.Pop())
 	}
 	log.Warn("planned events are not accounted for", "code", finding.RepairFailed, "events", p.rows.Len(),
 		"reason", reason, "event_ids", left.IDs,
@@ -199,7 +200,7 @@ func (r *review) findUnselected(ctx context.Context, keep func(rowset.Row)) erro
 		if found.Peek() != nil && found.Peek().Key == event.Key {
 			keep(event)
 		} else {
-			r.vanished.add(event)
+			r.vanished.Add(event)
 		}
 	}
 	return cmp.Or(found.Err(), unseen.Err())
