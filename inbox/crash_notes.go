@@ -18,7 +18,8 @@ import (
 const (
 	notePatience  = 5 * time.Second
 	noteLookEvery = 250 * time.Millisecond
-	// A reader counts its looks instead of reading the clock, because a look can wait for the writer's whole transaction.
+	// A reader counts its looks instead of reading the clock, because a look can wait for the writer's whole
+	// transaction.
 	noteLooks = 1 + int(notePatience/noteLookEvery)
 )
 

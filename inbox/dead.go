@@ -236,8 +236,9 @@ func retryIn(ctx context.Context, tx pgx.Tx, a *attempt, handle func(pgx.Tx) err
 // takeDead claims an event and deletes its row from inbox_dead. open reports whether the event is still without its
 // effect.
 //
-// The row is either a dead letter or a note (see suspect.go). A dead letter is always open, although it has had a claim
-// since it was set aside. A note has no claim of its own, so an earlier claim means that the event has had its effect.
+// The row is either a dead letter or a note (see crash_suspects.go). A dead letter is always open, although it has had
+// a claim since it was set aside. A note has no claim of its own, so an earlier claim means that the event has had its
+// effect.
 func takeDead(ctx context.Context, tx pgx.Tx, consumer, eventID string) (dead DeadEvent, open bool, err error) {
 	inserted, err := tx.Exec(ctx, claim, consumer, eventID) // before the row is locked, as in every other transaction
 	if err != nil {

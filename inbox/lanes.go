@@ -9,7 +9,7 @@ import (
 
 // lanes holds the messages that were delivered and are not done, with a lane for each aggregate. Only the front of a
 // lane is handed out, and no more of the lane until that is done or given back. Its reader limits the number of
-// messages; see forgotten.go.
+// messages; see expiry_delivered.go.
 type lanes struct {
 	mu      sync.Mutex
 	cond    *sync.Cond

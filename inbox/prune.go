@@ -76,8 +76,8 @@ func Prune(ctx context.Context, cfg PruneConfig) (deleted int64, err error) {
 
 // prepare does what must precede the deletion of rows. It records the cut-off in inbox_horizons, by which relay verify
 // tells a pruned row from a lost one. It also deletes the crash notes of processed events from inbox_dead (see
-// suspect.go): without their rows of processed_events, those events would seem to have had no effect. It skips a step
-// if its table is missing, or if this role may not change inbox_dead.
+// crash_suspects.go): without their rows of processed_events, those events would seem to have had no effect. It skips a
+// step if its table is missing, or if this role may not change inbox_dead.
 func (cfg PruneConfig) prepare(ctx context.Context, before time.Time) error {
 	return pgx.BeginFunc(ctx, cfg.DB, func(tx pgx.Tx) error {
 		var hasHorizons, mayDeleteNotes bool

@@ -97,7 +97,7 @@ func (s recordedStart) applyTo(c jetstream.ConsumerConfig) jetstream.ConsumerCon
 }
 
 // historyEnd returns the start if the stream was lost and created again since then, and otherwise zero. Such a stream
-// can have events from before the start, which a repair has stored with new times; see discard.go.
+// can have events from before the start, which a repair has stored with new times; see beforestart.go.
 func (s recordedStart) historyEnd(stream *jetstream.StreamInfo) time.Time {
 	if stream.Created.After(s.At) {
 		return s.At

@@ -2,197 +2,182 @@ package inbox
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/internal/sandbox"
 )
 
-// useEncoding moves the world to a new database with an encoding. Its URL leaves client_encoding to the database.
-func (m *consumerWorld) useEncoding(encoding string) {
-	m.t.Helper()
-	admin := m.pool
-	name := sandbox.Name(m.t)
-	m.exec(`CREATE DATABASE ` + name + ` ENCODING '` + encoding + `' LC_COLLATE 'C' LC_CTYPE 'C' TEMPLATE template0`)
-	m.t.Cleanup(func() {
-		_, err := admin.Exec(context.WithoutCancel(m.t.Context()), `DROP DATABASE `+name+` WITH (FORCE)`)
-		m.must(err)
-	})
-	m.url = sandbox.PG(m.t).URL(name)
-	m.pool = m.poolOf(m.url + "&client_encoding=UTF8")
-	m.exec(`CREATE TABLE effects (n bigserial, event_id text, aggregate_id text, sequence bigint)`)
-}
-
-func (m *consumerWorld) poolOf(url string) *pgxpool.Pool {
-	m.t.Helper()
-	pool, err := pgxpool.New(m.t.Context(), url)
-	m.must(err)
-	m.t.Cleanup(pool.Close)
-	return pool
-}
-
-// setForDatabase gives a setting to the sessions that begin from now on.
-func (m *consumerWorld) setForDatabase(setting string) {
-	m.t.Helper()
-	m.exec(`ALTER DATABASE ` + m.pool.Config().ConnConfig.Database + ` SET ` + setting)
-}
-
-func TestServeInOtherEncodings(t *testing.T) {
+// If an ack is lost, the event is delivered again, without a second effect.
+func TestRunAckLost(t *testing.T) {
 	t.Parallel()
-	for _, c := range []struct {
-		encoding string
-		pooled   bool
-	}{{"LATIN1", false}, {"LATIN1", true}, {"SQL_ASCII", false}} {
-		t.Run(fmt.Sprint(c.encoding, " pooled=", c.pooled), func(t *testing.T) {
+	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.AckWait = time.Second })
+	m.publishMany(20, 4)
+	var lost atomic.Int64
+	m.natsProxy.OnNATS(func(msg sandbox.NATSMessage) sandbox.Action {
+		if msg.ToServer && strings.HasPrefix(msg.Subject, "$JS.ACK.") && msg.PayloadBytes > 0 && string(msg.Body) == "+ACK" && lost.Add(1) <= 3 {
+			return sandbox.Drop
+		}
+		return sandbox.Forward
+	})
+	m.start(Config{})
+	m.expect(20, 4)
+	if lost.Load() <= 3 {
+		t.Errorf("%d acks were seen", lost.Load())
+	}
+}
+
+// Two handlers get the same event at once, because it is in the stream twice. It has one effect.
+func TestRunSameEventAtOnce(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	m := openConsumerWorld(t)
+	m.publish("e0", "", 0)
+	began, release := make(chan string, 2), make(chan struct{})
+	m.start(Config{Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {
+		began <- msg.ID
+		select {
+		case <-release:
+		case <-ctx.Done():
+		}
+		return effect(ctx, tx, msg)
+	}})
+	<-began
+	m.publishAgain("e0", "", 0)
+	sandbox.WaitFor(t, limit, "the second waits for the first", func() (waits bool, err error) {
+		err = m.pool.QueryRow(t.Context(), `SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock')`).Scan(&waits)
+		return waits, err
+	})
+	close(release)
+	m.settled()
+	if got := m.effects(""); !slices.Equal(got, []string{"e0"}) {
+		t.Errorf("effects of %v", got)
+	}
+}
+
+// The database is unreachable for a while, also for events in work. That is no failure of an event. The runner continues as
+// soon as the database is back, however long the pauses after a failure are.
+func TestRunDatabaseAway(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	for _, batch := range []int{1, 10} {
+		t.Run(fmt.Sprint("batch ", batch), func(t *testing.T) {
 			t.Parallel()
-			m := openConsumerWorld(t)
-			m.useEncoding(c.encoding)
-			url := m.url
-			if c.pooled {
-				url = sandbox.Pooled(t, url) + "&default_query_exec_mode=cache_describe"
-			}
-			handle := func(ctx context.Context, tx pgx.Tx, msg Message) error {
-				if msg.ID == "refusé" {
-					return fmt.Errorf("no such street in Köln: %w", ErrPermanent)
+			m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.AckWait = time.Second })
+			const events, aggregates = 12, 4
+			var working atomic.Int64
+			away := make(chan struct{})
+			r := m.start(Config{Concurrency: aggregates, Batch: batch, Attempts: 1, FirstPause: time.Hour, Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {
+				working.Add(1)
+				select {
+				case <-away:
+				case <-ctx.Done():
 				}
 				return effect(ctx, tx, msg)
+			}})
+			m.publishMany(events, aggregates)
+			sandbox.WaitFor(t, limit, "events are in work", func() (bool, error) {
+				return working.Load() == aggregates || batch > 1 && working.Load() > 0, nil
+			})
+			if err := m.pgProxy.Refuse(t.Context(), true); err != nil {
+				t.Fatal(err)
 			}
-			m.publish("première", "Müller", 1)
-			m.publish("refusé", "Müller", 2)
-			m.serve(Service{DatabaseURL: url, Handle: handle})
-			m.until(`EXISTS (SELECT FROM effects WHERE event_id = 'première' AND aggregate_id = 'Müller')`)
-			m.untilRows("inbox_dead", 1)
-			dead, err := FindDead(t.Context(), m.pool, m.name, "refusé")
-			m.must(err)
-			if dead.AggregateID != "Müller" || !strings.Contains(dead.Reason, "Köln") {
-				t.Errorf("the dead letter has the aggregate %q and the reason %q", dead.AggregateID, dead.Reason)
+			m.pgProxy.Cut()
+			close(away)
+			since := time.Now()
+			sandbox.WaitFor(t, limit, "longer than the ack wait", func() (bool, error) { return time.Since(since) > 1500*time.Millisecond, nil })
+			r.log.wait(t, "the database is unreachable, trying again")
+			if err := m.pgProxy.Refuse(t.Context(), false); err != nil {
+				t.Fatal(err)
+			}
+			m.expect(events, aggregates)
+			if dead := m.dead(); len(dead) > 0 {
+				t.Errorf("dead: %+v", dead)
+			}
+			if n := strings.Count(r.log.String(), "the database is unreachable"); n > 20 {
+				t.Errorf("%d lines about one outage", n)
 			}
 		})
 	}
 }
 
-// LATIN1 has no euro sign. In a payload it makes an ordinary dead letter. In a header it also prevents the dead letter,
-// so the event stays in JetStream, and the log says why.
-func TestTextThatTheEncodingLacks(t *testing.T) {
+// The broker is unreachable for a while.
+func TestRunBrokerAway(t *testing.T) {
 	t.Parallel()
-	m := openConsumerWorld(t)
-	m.useEncoding("LATIN1")
+	sandbox.Long(t)
+	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.AckWait = time.Second })
+	m.start(Config{})
+	m.publish("e0", "a0", 1)
+	m.expect(1, 1)
+	if err := m.natsProxy.Refuse(t.Context(), true); err != nil {
+		t.Fatal(err)
+	}
+	m.natsProxy.Cut()
+	m.publish("e1", "a0", 2)
+	if err := m.natsProxy.Refuse(t.Context(), false); err != nil {
+		t.Fatal(err)
+	}
+	m.expect(2, 1)
+}
+
+// The runner extends the ack deadline during long work, so nobody else gets the event.
+func TestRunLongWork(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.AckWait = 500 * time.Millisecond })
+	m.publishMany(2, 1)
+	var handled atomic.Int64
+	began := time.Now()
 	handle := func(ctx context.Context, tx pgx.Tx, msg Message) error {
-		if _, err := tx.Exec(ctx, `SELECT $1::text`, string(msg.Data)); err != nil {
-			return err
+		handled.Add(1)
+		for time.Since(began) < 2*time.Second { // the second event waits behind the first
+			if _, err := tx.Exec(ctx, `SELECT pg_sleep(0.05)`); err != nil {
+				return err
+			}
 		}
 		return effect(ctx, tx, msg)
 	}
-	priced := m.message("priced", "a", 1)
-	priced.Data = []byte("5 €")
-	_, err := m.js.PublishMsg(t.Context(), priced)
-	m.must(err)
-	m.publish("unstorable", "€", 1)
-	m.publish("ordinary", "b", 1)
-
-	r := m.serve(Service{Handle: handle, Config: Config{Attempts: 1}})
-	m.until(`EXISTS (SELECT FROM inbox_dead WHERE payload = convert_to('5 ', 'UTF8') || '\xe282ac'::bytea)`)
-	m.until(`SELECT string_agg(event_id, ' ') = 'ordinary' FROM effects`)
-	r.log.wait(t, "could not be moved to inbox_dead")
-	r.log.wait(t, "has no equivalent in encoding")
-	consumer, err := m.stream.Consumer(t.Context(), m.name)
-	m.must(err)
-	if floor := consumer.CachedInfo().AckFloor.Stream; floor > 1 {
-		t.Errorf("JetStream has acks up to message %d, although message 2 is in no table", floor)
+	m.start(Config{Handle: handle})
+	m.start(Config{Handle: handle})
+	m.expect(2, 1)
+	if handled.Load() != 2 {
+		t.Errorf("2 events were handled %d times", handled.Load())
 	}
 }
 
-// A session in which pgx would garble text, or refuse every statement, is an error of the program, and no outage.
-func TestUnfitSessionIsRefused(t *testing.T) {
+// Many events are delivered twice, and each has one effect.
+func TestRunDeliveredTwice(t *testing.T) {
 	t.Parallel()
-	for parameters, advice := range map[string]string{
-		"&client_encoding=LATIN1": "client_encoding=UTF8",
-		"&standard_conforming_strings=off&default_query_exec_mode=simple_protocol": "default_query_exec_mode=exec",
-	} {
-		t.Run(advice, func(t *testing.T) {
-			t.Parallel()
-			m := openConsumerWorld(t)
-			pool := m.poolOf(m.url + parameters)
-			consumer, err := m.stream.Consumer(t.Context(), m.name)
-			m.must(err)
-			ctx, cancel := context.WithTimeout(t.Context(), sandbox.Stretch(limit/4))
-			defer cancel()
-			for caller, err := range map[string]error{
-				"Serve": Serve(ctx, m.service(Service{Config: Config{DB: pool}})),
-				"Run":   Run(ctx, Config{Name: m.name, DB: pool, Consumer: consumer, Handle: effect}),
-			} {
-				if err == nil || !strings.Contains(err.Error(), advice) {
-					t.Errorf("%s returns %v", caller, err)
-				}
-			}
-		})
+	events := 1000
+	if sandbox.Thorough() {
+		events = 10_000
 	}
-}
-
-// The modes exec and simple_protocol get results as text, in which a time follows the session's DateStyle.
-func TestServeWithAnyDateStyle(t *testing.T) {
-	t.Parallel()
-	for _, c := range []struct {
-		mode, setting string
-		pooled        bool
-		date          string // how the handler's session shows the date that it has read from 01/02/2026
-	}{
-		{"cache_statement", `DateStyle = 'ISO, DMY'`, false, "2026-02-01"},
-		{"cache_statement", `DateStyle = 'SQL, DMY'`, false, "01/02/2026"},
-		{"cache_statement", `standard_conforming_strings = off`, false, "2026-01-02"},
-		{"cache_describe", `DateStyle = 'SQL, DMY'`, true, "01/02/2026"},
-		{"exec", `DateStyle = 'German'`, true, "01.02.2026"},
-		{"simple_protocol", `DateStyle = 'Postgres, DMY'`, false, "01-02-2026"},
-	} {
-		t.Run(c.mode+" "+c.setting, func(t *testing.T) {
-			t.Parallel()
-			m := openConsumerWorld(t)
-			m.setForDatabase(c.setting)
-			m.setForDatabase(`TimeZone = 'Asia/Kolkata'`) // PostgreSQL reads its abbreviation, IST, as Israel's
-			m.deleteConsumers()
-			m.exec(horizonRaise, m.name, time.Now().Add(-time.Hour))
-			url := m.url
-			if c.pooled {
-				url = sandbox.Pooled(t, url)
+	m := openConsumerWorld(t)
+	const aggregates = 50
+	publishFirst := func(n int) {
+		for i := range n {
+			_, err := m.js.PublishMsgAsync(m.message(fmt.Sprint("e", i), fmt.Sprint("a", i%aggregates), 1+i/aggregates), jetstream.WithStallWait(limit))
+			if err != nil {
+				t.Fatal(err)
 			}
-			url += "&default_query_exec_mode=" + c.mode
-
-			// Only the time of its claim shows that this handler has committed before it fails.
-			commitAndFail := func(ctx context.Context, tx pgx.Tx, _ Message) error {
-				var date string
-				if err := tx.QueryRow(ctx, `SELECT '01/02/2026'::date::text`).Scan(&date); err != nil {
-					return err
-				}
-				if err := tx.Commit(ctx); err != nil {
-					return err
-				}
-				return errors.New("the date is " + date)
-			}
-			r := m.serve(Service{DatabaseURL: url, Handle: commitAndFail, ConfigureConsumer: onlyNew})
-			m.until(`EXISTS (SELECT FROM inbox_consumers WHERE durable <> consumer || ' start')`)
-			m.publishNumbered(0, 1)
-			m.untilRows("inbox_dead", 1)
-			m.must(r.stop())
-
-			pool := m.poolOf(url)
-			dead, err := Dead(t.Context(), pool, m.name, 10)
-			m.must(err)
-			var failedAt time.Time
-			m.must(m.pool.QueryRow(t.Context(), `SELECT failed_at FROM inbox_dead`).Scan(&failedAt))
-			if !strings.HasSuffix(dead[0].Reason, "the date is "+c.date) || !dead[0].FailedAt.Equal(failedAt) {
-				t.Errorf("the event has failed at %s, want %s, with the reason %q", dead[0].FailedAt, failedAt, dead[0].Reason)
-			}
-			if err := Retry(t.Context(), pool, m.name, "e0", commitAndFail); err == nil {
-				t.Error("the retry has succeeded")
-			}
-			m.must(Retry(t.Context(), pool, m.name, "e0", effect))
-			m.expect(1, 1)
-		})
+		}
+		<-m.js.PublishAsyncComplete()
 	}
+	publishFirst(events)
+	// JetStream forgets the ids in order, so once it stores the last event again, it also stores the others.
+	last := events - 1
+	m.publishAgain(fmt.Sprint("e", last), fmt.Sprint("a", last%aggregates), 1+last/aggregates)
+	publishFirst(last)
+	if n := m.count(); n != uint64(2*events) {
+		t.Fatalf("%d messages", n)
+	}
+	m.start(Config{Batch: 50})
+	m.expect(events, aggregates)
 }

@@ -55,8 +55,8 @@ func (r *runner) opening(f *flight) *pgx.Batch {
 // transact runs statements and then do, if it is not nil, in a transaction, and commits. It returns a *lostError if
 // there was no connection, if it broke, if the commit is in doubt, or if the session was read-only or had lost the
 // inbox's tables to a handler's SET. Unlike with the function transact, ctx needs no deadline: the transaction is
-// marked, so that the next replica can end it (evict.go), and it is listed in r.flights, so that it is interrupted when
-// its server is replaced (failover.go).
+// marked, so that the next replica can end it (takeover_evict.go), and it is listed in r.flights, so that it is
+// interrupted when its server is replaced (failover.go).
 func (r *runner) transact(ctx context.Context, statements *pgx.Batch, do func(pgx.Tx) error) error {
 	beginning, f := r.flights.start(ctx)
 	opening := r.opening(f)

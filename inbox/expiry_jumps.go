@@ -10,7 +10,7 @@ import (
 
 // JetStream moves a consumer past messages that have left the stream, without a word. A consumer of all subjects sees
 // that as a jump in its deliveries. One with a filter sees jumps all the time, and has to ask where the stream begins;
-// see expirywatch.go.
+// see expiry_watch.go.
 const (
 	expiredBacklog = 64 // spans that wait for the database; further ones are only logged
 

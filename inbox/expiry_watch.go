@@ -62,7 +62,7 @@ func startPosition(delivered jetstream.SequenceInfo, history inboxrow.History, s
 	return position{number: delivered.Consumer, sequence: next - 1, known: !filterJustChanged}
 }
 
-// identify tells the runner the consumer's present identity (see evict.go), and whether it has a filter.
+// identify tells the runner the consumer's present identity (see takeover_evict.go), and whether it has a filter.
 func (w *expiryWatch) identify(info *jetstream.ConsumerInfo) {
 	w.identity.Store(identityOf(info))
 	if filtered(info.Config) {

@@ -159,7 +159,7 @@ func (r *runner) loadQueues(ctx context.Context, tx pgx.Tx, aggregates []string)
 }
 
 // scanHeld makes a delivery of a row of heldLoad. The column loads serves as the number of deliveries, so that a held
-// event which keeps ending its process is suspected of that like any other; see suspect.go.
+// event which keeps ending its process is suspected of that like any other; see crash_suspects.go.
 func scanHeld(row pgx.CollectableRow) (*delivery, error) {
 	d := &delivery{}
 	id := ""

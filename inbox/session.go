@@ -23,7 +23,7 @@ type runner struct {
 	Log       *slog.Logger
 	info      *jetstream.ConsumerInfo // from before the session
 	pinned    bool                    // JetStream serves one process at a time
-	scope     int32                   // marks its transactions; see evict.go
+	scope     int32                   // marks its transactions; see takeover_evict.go
 	identity  atomic.Int32            // likewise; a restart of an older NATS server changes it
 	lanes     *lanes
 	ending    chan struct{}             // closed when the session ends
