@@ -48,6 +48,9 @@ func (r *runner) recorded(ctx context.Context, events []*delivery) (map[*deliver
 	}
 	found, err := r.readRecords(ctx, events)
 	if err != nil {
+		if ctx.Err() == nil { // the workers are paused, so nobody else tells of it
+			r.repeatedLog().Warn("the database does not tell which events are done, so the consumer keeps waiting", "reason", err)
+		}
 		return nil, err
 	}
 	for _, d := range events {
