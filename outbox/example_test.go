@@ -29,7 +29,7 @@ func ExampleInsert() {
 		}
 		_, err = outbox.Insert(ctx, tx, outbox.Draft{
 			Topic:       "order.created",
-			AggregateID: fmt.Sprint(order),
+			AggregateID: fmt.Sprint("order-", order), // not the bare number, which a customer can have, too
 			Payload:     fmt.Appendf(nil, `{"order": %d}`, order),
 		})
 		return err

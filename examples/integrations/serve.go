@@ -2,6 +2,8 @@ package integrations
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -23,7 +25,11 @@ func Serve(ctx context.Context, databaseURL, natsURL string) error {
 
 // Cancel takes a shipment back, and writes a follow-up event, which commits together with the effect.
 func Cancel(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
-	if _, err := tx.Exec(ctx, `DELETE FROM shipments WHERE order_id = $1`, m.AggregateID); err != nil {
+	var order Order
+	if err := json.Unmarshal(m.Data, &order); err != nil {
+		return errors.Join(err, inbox.ErrPermanent)
+	}
+	if _, err := tx.Exec(ctx, `DELETE FROM shipments WHERE order_id = $1`, order.ID); err != nil {
 		return err
 	}
 	_, err := outbox.Insert(ctx, tx, outbox.Draft{Topic: "shipment.cancelled", Payload: m.Data})

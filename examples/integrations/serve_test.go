@@ -46,7 +46,7 @@ func TestServe(t *testing.T) {
 	awaitShipments(t, db, 1)
 
 	check(t, pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
-		_, err := outbox.Insert(ctx, tx, outbox.Draft{Topic: "order.cancelled", AggregateID: "1", Payload: []byte(`{"id": 1}`)})
+		_, err := outbox.Insert(ctx, tx, outbox.Draft{Topic: "order.cancelled", AggregateID: "order-1", Payload: []byte(`{"id": 1}`)})
 		return err
 	}))
 	awaitShipments(t, db, 0)

@@ -25,7 +25,8 @@ type Order struct {
 }
 
 func placed(id int64) outbox.Draft {
-	return outbox.Draft{Topic: "order.placed", AggregateID: fmt.Sprint(id), Payload: fmt.Appendf(nil, `{"id": %d}`, id)}
+	aggregate := fmt.Sprint("order-", id) // not the bare number, which a customer can have, too
+	return outbox.Draft{Topic: "order.placed", AggregateID: aggregate, Payload: fmt.Appendf(nil, `{"id": %d}`, id)}
 }
 
 // Place writes an order and its event with pgx.

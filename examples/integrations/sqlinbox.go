@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/stdlib"
@@ -102,7 +103,7 @@ func ConsumeWithGORM(ctx context.Context, natsURL string, db *gorm.DB) error {
 	ship := func(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
 		session := db.WithContext(ctx)
 		session.Statement.ConnPool = SQLTx(tx)
-		return session.Create(&Shipment{OrderID: m.AggregateID}).Error
+		return session.Create(&Shipment{OrderID: strings.TrimPrefix(m.AggregateID, "order-")}).Error
 	}
 	return inbox.Serve(ctx, inbox.Service{
 		Name: "shipping", Handlers: inbox.Handlers{"outbox.order.placed": ship},

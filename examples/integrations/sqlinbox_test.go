@@ -37,7 +37,7 @@ func consumeOrders(t *testing.T, n int, service func(context.Context, jetstream.
 	defer func() { check(t, js.DeleteStream(t.Context(), "OUTBOX")) }()
 	for i := range n {
 		id := fmt.Sprint(i)
-		header := nats.Header{outbox.HeaderMsgID: {id}, outbox.HeaderAggregateID: {id}}
+		header := nats.Header{outbox.HeaderMsgID: {id}, outbox.HeaderAggregateID: {"order-" + id}}
 		_, err := js.PublishMsg(t.Context(), &nats.Msg{Subject: "outbox.order.placed", Header: header})
 		check(t, err)
 	}

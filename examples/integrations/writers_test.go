@@ -56,7 +56,7 @@ func TestWriters(t *testing.T) {
 	for _, m := range relay.Published(t) {
 		got = append(got, m.AggregateID)
 	}
-	if n := count(t, db, "orders"); n != 3 || !slices.Equal(got, []string{"1", "3", "7", "42"}) {
+	if n := count(t, db, "orders"); n != 3 || !slices.Equal(got, []string{"order-1", "order-3", "order-7", "order-42"}) {
 		t.Errorf("%d orders, events of %v", n, got)
 	}
 }
