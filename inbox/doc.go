@@ -45,22 +45,25 @@
 //
 // When JetStream delivers an event again, it does not hold back the events that follow. So a runner first waits until
 // all events that were delivered and not acked have arrived, or none has come for twice the consumer's ack wait. It
-// does so at its start, and whenever a delivery did not reach it.
+// does so at its start, and whenever a delivery did not reach it. After a wait in vain it warns, and the order can
+// break.
 //
 // # What counts as a failure
 //
-// These count: an error or a panic of the handler, a commit that the database refuses, and a lost connection while the
-// database accepts others, for example after a handler's own deadline. An event is dead after 20 failures, which take
+// These count: an error or a panic of the handler, and a failed commit or a lost connection while the database accepts
+// other connections, for example after a handler's own deadline. An event is dead after 20 failures, which take
 // ten minutes, or at once if the handler's error wraps [ErrPermanent]. While the database is unreachable or read-only
 // the runner waits, and nothing counts. A message without a Nats-Msg-Id is dead at once: nothing tells its second
 // delivery from its first. [Handlers] has the rules for an event without a handler.
+//
+// A commit can succeed and still report an error. The next attempt then finds a duplicate.
 //
 // A handler must leave its transaction open. If it rolls back, that is a failure, even if it returns nil. If it commits
 // and then fails, the event is dead at once, because its id is recorded and no further attempt would call the handler.
 //
 // An event whose handler ends the process is dead after five processes. From its third delivery on it is noted in
 // inbox_dead before it is handled. Events that were in work when a process ended are then handled alone, while all
-// others wait for at most Config.MaxPause.
+// others wait for at most Config.MaxPause. A clean stop leaves no such note, unless the database is unreachable.
 //
 // # Reading from a replica
 //

@@ -16,7 +16,7 @@ const (
 	Discarded    Outcome = "discarded"     // a repair has sent the event, which is from before the service's start; see [Serve]
 )
 
-// succeeded reports and acks events whose transaction has committed.
+// succeeded reports and acks events whose transaction has committed (I16).
 func (r *runner) succeeded(ctx context.Context, batch ...*delivery) {
 	for _, d := range batch {
 		switch {

@@ -123,7 +123,7 @@ func (r *runner) partSize(events int, reason error) int {
 func (r *runner) failed(ctx context.Context, d *delivery, err error, began time.Time) (dead bool) {
 	lost, isLost := errors.AsType[*lostError](err)
 	switch {
-	// In the first four cases the event is not at fault, and the attempt does not count.
+	// In the first four cases the event is not at fault, and the attempt does not count (I20).
 	case ctx.Err() != nil:
 		r.lanes.retry(d, 0)
 	case isLost && (r.awaitDatabase(ctx, lost, began) || r.replaced(ctx)):
