@@ -166,7 +166,7 @@ func TestDeletionOfANoteIsRepeated(t *testing.T) {
 	old := m.serve(Service{Config: Config{StopTimeout: time.Millisecond}, Handle: func(ctx context.Context, _ pgx.Tx, _ Message) error {
 		calls.Add(1)
 		<-ctx.Done()
-		_, err := m.pool.Exec(t.Context(), `SELECT setval('refusals', 1, false)`)
+		_, err := m.pool.Exec(context.WithoutCancel(ctx), `SELECT setval('refusals', 1, false)`)
 		return errors.Join(err, ctx.Err())
 	}})
 	waitCalls(t, &calls, 1)
