@@ -260,6 +260,7 @@ type census struct {
 	longest  int           // messages in the longest lane
 	front    *delivery     // of that lane
 	busy     time.Duration // the longest time for which messages have been handed out
+	paused   bool
 
 	removed        uint64 // messages that were done so far
 	withoutHandler int    // messages in the lanes whose fronts wait for a newer replica
@@ -274,6 +275,7 @@ func (l *lanes) census() (c census) {
 	defer l.mu.Unlock()
 	c.messages = l.size
 	c.removed = l.removed
+	c.paused = l.pauses > 0
 	for name, at := range l.lanes {
 		c.lanes = append(c.lanes, name)
 		if len(at.queue) > c.longest {

@@ -19,7 +19,8 @@ type witnesses interface {
 }
 
 // countMissing returns how many of the events that have no ack do not wait in the lanes, and the consumer's state at
-// that count. It never returns too few (I18). The lanes must be paused.
+// that count. It returns too few only if somebody has deleted a waiting event from the stream (I18). The lanes must be
+// paused.
 //
 // JetStream tells only how many events have no ack, and not which. An event in the lanes may not be among them: an
 // earlier session can have acked it since its delivery, and it would then hide a missing one. But every session records

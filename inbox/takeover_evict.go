@@ -49,7 +49,7 @@ func identityOf(info *jetstream.ConsumerInfo) int32 {
 func (s *service) tableScope() int32 { return scopeOf("tables", s.Name, "") }
 
 // watch looks at the lanes periodically until ctx ends, for two purposes. It warns, at most once a minute, if events
-// that are stuck use up MaxAckPending. And if a worker seems blocked after this replica has had the pin for EvictAfter,
+// that are stuck use up MaxAckPending. And if its work seems blocked after this replica has had the pin for EvictAfter,
 // it ends the transactions of the replicas that have lost the pin.
 func (r *runner) watch(ctx context.Context) {
 	var before census
@@ -59,8 +59,9 @@ func (r *runner) watch(ctx context.Context) {
 		if time.Since(reported) > time.Minute && r.reportMaxAckPending(before, now) {
 			reported = time.Now()
 		}
+		// A worker, or the count of a takeover, may be waiting for the locks of an earlier replica.
+		mayBeBlocked := now.busy >= watchEvery || before.paused && now.paused
 		before = now
-		mayBeBlocked := now.busy >= watchEvery // a worker may be waiting for the locks of an earlier replica
 		if r.pinned && mayBeBlocked && r.overdue() {
 			if holds, err := r.holdsPin(ctx); err == nil && holds { // a replaced replica must not evict its successor
 				r.evict(ctx, evictOthers, r.scope, r.replica, r.identity.Load())

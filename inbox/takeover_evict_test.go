@@ -38,8 +38,8 @@ func waitCalls(t *testing.T, calls *atomic.Int64, n int64) {
 	sandbox.WaitFor(t, limit, "the handlers have begun", func() (bool, error) { return calls.Load() >= n, nil })
 }
 
-// The successor of a frozen replica ends its transactions, though all of its own connections wait for them. The events are
-// not to blame for that.
+// The successor of a frozen replica ends its transactions, though all of its own connections wait for them. The events
+// are not to blame for that.
 func TestRunEvictsAFrozenReplica(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
@@ -126,8 +126,8 @@ func TestRunHandsOver(t *testing.T) {
 	m.expect(4, 2)
 }
 
-// Two sources can have the same names of stream and consumer. Neither takes the other for a replica that it has replaced, whether
-// they share the tables or not. Transactions of version 0.4.0 have only the mark with the names.
+// Two sources can have the same names of stream and consumer. Neither takes the other for a replica that it has
+// replaced, whether they share the tables or not. Transactions of version 0.4.0 have only the mark with the names.
 func TestRunEvictsNoOtherSource(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)

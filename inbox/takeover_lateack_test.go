@@ -4,6 +4,7 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -118,4 +119,43 @@ func TestTakeoverKeepsAnEventWhoseIDCollides(t *testing.T) {
 	if dead := m.dead(); len(dead) != 1 || dead[0].ID != "1 from billing@7" {
 		t.Errorf("dead: %+v", dead)
 	}
+}
+
+// The successor's question waits behind a migration, which waits for the transaction of a frozen replica.
+func TestTakeoverEvictsWhileItAsksTheDatabase(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	m := openConsumerWorld(t, quick, quickAcks)
+	handle, calls, release := hanging(t)
+	frozen := m.start(Config{Handle: handle})
+	m.publishMany(2, 1)
+	waitCalls(t, calls, 1)
+	m.direct = true
+	m.start(Config{EvictAfter: time.Millisecond}).log.wait(t, readyText)
+
+	migrated := make(chan error, 1)
+	go func() {
+		_, err := m.pool.Exec(t.Context(), `ALTER TABLE processed_events ADD COLUMN comment text`)
+		migrated <- err
+	}()
+	m.untilBackend(`wait_event_type = 'Lock' AND query LIKE 'ALTER%'`)
+	m.natsProxy.Freeze()
+	m.expect(2, 1)
+	m.must(<-migrated)
+	m.natsProxy.Thaw()
+	release()
+	m.must(frozen.stop())
+}
+
+// The database refuses a question about an id that its encoding lacks. That must block no other aggregate.
+func TestTakeoverWithAnIDThatTheEncodingLacks(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	m := openConsumerWorld(t)
+	m.useEncoding("LATIN1")
+	m.publish("€", "a", 0)
+	m.publish("e1", "b", 0)
+	m.redeliver(2, 1)
+	m.serve(Service{Config: Config{FirstPause: time.Minute}})
+	m.untilRows("effects", 1)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go/jetstream"
@@ -42,17 +43,15 @@ func (r *runner) consumerInfo(ctx context.Context) (*jetstream.ConsumerInfo, err
 }
 
 func (r *runner) recorded(ctx context.Context, events []*delivery) (map[*delivery]Outcome, error) {
-	outcomes := map[*delivery]Outcome{}
-	if len(events) == 0 {
-		return outcomes, nil
-	}
-	found, err := r.readRecords(ctx, events)
-	if err != nil {
-		if ctx.Err() == nil { // the workers are paused, so nobody else tells of it
-			r.repeatedLog().Warn("the database does not tell which events are done, so the consumer keeps waiting", "reason", err)
-		}
+	found := records{held: map[heldKey]bool{}, claims: map[string]fingerprint{}}
+	// The question has no deadline, which would cost it its place in the queue of a busy pool.
+	slow := time.AfterFunc(questionTimeout, func() { r.warnOfNoRecords(ctx, "the question waits for a connection or a lock") })
+	defer slow.Stop()
+	if err := r.findRecords(ctx, events, found); err != nil {
+		r.warnOfNoRecords(ctx, err.Error())
 		return nil, err
 	}
+	outcomes := map[*delivery]Outcome{}
 	for _, d := range events {
 		if outcome, finished := found.outcomeOf(d); finished {
 			outcomes[d] = outcome
@@ -61,8 +60,35 @@ func (r *runner) recorded(ctx context.Context, events []*delivery) (map[*deliver
 	return outcomes, nil
 }
 
+// warnOfNoRecords tells why a takeover stalls. The workers are paused, so no other line would.
+func (r *runner) warnOfNoRecords(ctx context.Context, reason string) {
+	if ctx.Err() == nil {
+		r.repeatedLog().Warn("the database does not tell which events are done, so the consumer keeps waiting", "reason", reason)
+	}
+}
+
+// findRecords adds the records of some events to found. The database refuses the whole question if its encoding lacks a
+// character of one id. Such an id has no record, so findRecords halves the events until that one is alone.
+func (r *runner) findRecords(ctx context.Context, events []*delivery, found records) error {
+	if len(events) == 0 {
+		return nil
+	}
+	err := r.readRecords(ctx, events, found)
+	if !unstorable(err) {
+		return err
+	}
+	if len(events) == 1 {
+		return nil
+	}
+	half := len(events) / 2
+	if err := r.findRecords(ctx, events[:half], found); err != nil {
+		return err
+	}
+	return r.findRecords(ctx, events[half:], found)
+}
+
 // readRecords reads inbox_held before processed_events, because that is the way in which an event moves.
-func (r *runner) readRecords(ctx context.Context, events []*delivery) (found records, err error) {
+func (r *runner) readRecords(ctx context.Context, events []*delivery, found records) error {
 	var ids []string
 	for _, d := range events {
 		ids = append(ids, d.recordID())
@@ -70,7 +96,6 @@ func (r *runner) readRecords(ctx context.Context, events []*delivery) (found rec
 			ids = append(ids, inboxrow.Text(d.qualifiedID()))
 		}
 	}
-	found.held = map[heldKey]bool{}
 	statements := &pgx.Batch{}
 	claimsQuery := bareClaimsSelect
 	if r.extended {
@@ -83,12 +108,12 @@ func (r *runner) readRecords(ctx context.Context, events []*delivery) (found rec
 			return err
 		})
 	}
-	statements.Queue(claimsQuery, r.Name, ids).Query(func(rows pgx.Rows) (err error) {
-		found.claims, err = scanFingerprints(rows)
+	statements.Queue(claimsQuery, r.Name, ids).Query(func(rows pgx.Rows) error {
+		claims, err := scanFingerprints(rows)
+		maps.Copy(found.claims, claims)
 		return err
 	})
-	err = r.transact(ctx, statements, nil)
-	return found, err
+	return r.transact(ctx, statements, nil)
 }
 
 func (r *runner) dismiss(ctx context.Context, recorded map[*delivery]Outcome) {
