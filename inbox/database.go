@@ -211,8 +211,12 @@ func (r *runner) awaitDatabase(ctx context.Context, lost *lostError, since time.
 	defer r.outage.Unlock()
 	pauses := newPauses(serverFirstPause, databaseMaxPause)
 	reason := error(lost)
+	db := r.DB
+	if lost.begun { // the answer decides whether the attempt counts, and a busy pool must not look like an outage
+		db = r.spare
+	}
 	for {
-		server, err := askPrimary(ctx, r.restored(r.DB))
+		server, err := askPrimary(ctx, r.restored(db))
 		if err == nil {
 			otherServer := !server.Equal(lost.server)
 			outageSeen := r.lastOutage.After(since) // by this worker or another one
