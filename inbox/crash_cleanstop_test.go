@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/relay/relay/internal/consumer/inboxrow"
 	"github.com/relay/relay/internal/sandbox"
 )
 
@@ -172,4 +173,22 @@ func TestDeletionOfANoteIsRepeated(t *testing.T) {
 	waitCalls(t, &calls, 1)
 	m.must(old.stop())
 	m.expectNoCrash(m.serve(Service{}), 1)
+}
+
+// A request for all retries that waited for one handler's note would keep those of other handlers locked meanwhile.
+func TestAskRetryAllSkipsNotesInWork(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	m := openWithSuspects(t, 1)
+	m.exec(`INSERT INTO inbox_dead SELECT $1, reason, 'S', 1, 's', '{}', '', reason, 1 FROM unnest($2::text[]) reason`,
+		m.name, []string{"out of stock", inboxrow.NoteMark + "of a crash"})
+	handle, calls, release := hanging(t)
+	defer release()
+	m.start(Config{Handle: handle})
+	waitCalls(t, calls, 1)
+	ctx, cancel := context.WithTimeout(t.Context(), sandbox.Stretch(limit))
+	defer cancel()
+	if asked, err := AskRetryAll(ctx, m.pool, m.name, nil); err != nil || asked != 2 {
+		t.Errorf("%d requests, want those of the dead letter and the abandoned note; error %v", asked, err)
+	}
 }

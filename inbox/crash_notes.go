@@ -14,7 +14,8 @@ import (
 
 // While a handler works, the event's claim keeps other processes from reading its crash note. But a live process has a
 // note without a claim at two moments: before its transaction begins, and after that has failed. So a writer takes at
-// most notePatience to delete its notes, and a reader keeps looking for so long before it counts a crash.
+// most notePatience to delete its notes, and a reader keeps looking for so long before it counts a crash. A writer that
+// gets no connection in that time cannot be told from one that has crashed.
 const (
 	notePatience  = 5 * time.Second
 	noteLookEvery = 250 * time.Millisecond
@@ -163,7 +164,7 @@ func (n *crashNotes) delete(ctx context.Context) {
 		}
 		if !wait(ctx.Done(), serverFirstPause) {
 			n.failureLog(n.batch[0], err).Warn("a crash note could not be deleted: "+
-				"it counts as a crash if another replica gets the event next", "reason", err)
+				"it counts as a crash if the event is delivered again", "reason", err)
 			return
 		}
 	}

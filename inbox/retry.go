@@ -25,7 +25,12 @@ const restoreTimeout = 15 * time.Second
 // A request for a retry is stored in the column attempts: retryAsk turns n attempts into -1-n. retryTake negates that
 // to n+1, which removes the request and counts the attempt in one step. retryRestore negates it once more.
 const (
-	retryAsk   = `UPDATE inbox_dead SET attempts = least(attempts, -1 - attempts) WHERE consumer = $1`
+	retryAsk = `UPDATE inbox_dead d SET attempts = least(attempts, -1 - attempts) WHERE consumer = $1`
+	// retryAskAll skips the crash notes of events in work. While it waited for one, it would keep others locked, and
+	// their writers could not delete them.
+	retryAskAll = retryAsk + ` AND (NOT ` + inboxrow.IsNote + ` OR event_id IN (
+		SELECT event_id FROM inbox_dead d WHERE consumer = $1 AND ` + inboxrow.IsNote + ` FOR UPDATE SKIP LOCKED))`
+
 	retryAsked = `SELECT event_id, coalesce(aggregate, ''), lane, strpos(reason, '` + endedText + `') > 0
 		FROM inbox_dead, nullif(headers #>> '{Relay-Aggregate-Id,0}', '') aggregate, coalesce(aggregate, event_id) lane
 		WHERE consumer = $1 AND attempts < 0 AND lane <> ALL ($2::text[]) ORDER BY stream_sequence LIMIT 1000`
@@ -63,7 +68,7 @@ func AskRetryAll(
 		each = func(string) error { return nil }
 	}
 	err = pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
-		rows, err := tx.Query(ctx, retryAsk+` RETURNING event_id`, consumer)
+		rows, err := tx.Query(ctx, retryAskAll+` RETURNING event_id`, consumer)
 		if err != nil {
 			return err
 		}
@@ -220,6 +225,7 @@ func (r *runner) finishRetry(ctx context.Context, id string, d *delivery, err er
 	// Only the table tells whether the retry has failed, because its commit may have succeeded in spite of the error.
 	stillDead, unanswered := r.updateDead(ctx, retryFailed, id, reasonText(err))
 	if !stillDead && unanswered == nil {
+		r.Observe(d.Message, Duplicate)
 		r.Log.Info("a retry has reported an error, but the event is no longer dead", "event_id", id, "reason", err)
 		return true
 	}
