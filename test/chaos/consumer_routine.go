@@ -86,13 +86,6 @@ func (m *market) doRoutine(ctx context.Context, opts options, out io.Writer) (er
 	return errors.Join(context.Cause(working), m.judge(ctx, out), m.checkLog())
 }
 
-func (m *market) awaitConsumers(ctx context.Context) error {
-	return sandbox.Until(ctx, time.Minute, "all services have started", func() (done bool, err error) {
-		err = m.db.QueryRow(ctx, `SELECT count(DISTINCT consumer) = $1 FROM inbox_consumers`, len(m.services)).Scan(&done)
-		return done, err
-	})
-}
-
 // drawChores does all chores in a random order, at least once, and again and again for so long.
 func (m *market) drawChores(ctx context.Context, random *rand.Rand, every, long time.Duration, out io.Writer) error {
 	chores := m.chores()
@@ -102,9 +95,9 @@ func (m *market) drawChores(ctx context.Context, random *rand.Rand, every, long 
 				return nil
 			}
 			s := m.services[random.IntN(len(m.services))]
-			_, _ = fmt.Fprintf(out, "%s: %s\n", s.name, chores[i].name)
+			_, _ = fmt.Fprintf(out, "%s: %s\n", s.Name, chores[i].name)
 			if err := errors.Join(chores[i].do(ctx, s), pause(ctx, time.Duration(random.Float64()*2*float64(every)))); err != nil {
-				return fmt.Errorf("%s of %s: %w", chores[i].name, s.name, err)
+				return fmt.Errorf("%s of %s: %w", chores[i].name, s.Name, err)
 			}
 		}
 	}
@@ -184,7 +177,7 @@ func (m *market) startBesideDump(ctx context.Context, s *service) error {
 func (m *market) awaitStart(ctx context.Context, s *service, since time.Time) error {
 	return sandbox.Until(ctx, time.Minute, "the replica has started", func() (done bool, err error) {
 		err = m.db.QueryRow(ctx, `SELECT EXISTS (SELECT FROM starts s, effects e WHERE s.service = $1 AND s.at > $2 AND e.service = $1 AND e.n > s.effects)`,
-			s.name, since).Scan(&done)
+			s.Name, since).Scan(&done)
 		return done, errors.Join(err, pause(ctx, 100*time.Millisecond))
 	})
 }
@@ -192,8 +185,8 @@ func (m *market) awaitStart(ctx context.Context, s *service, since time.Time) er
 // prune ages the records of events that have left the stream, since Prune allows a minute for the clocks, and deletes them.
 func (m *market) prune(ctx context.Context, s *service) error {
 	return m.withStream(ctx, func(stream jetstream.Stream) error {
-		durable := s.name
-		if s.partitions {
+		durable := s.Name
+		if s.Partitions {
 			durable += "-0"
 		}
 		consumer, err := stream.Consumer(ctx, durable)
@@ -201,16 +194,16 @@ func (m *market) prune(ctx context.Context, s *service) error {
 			return err
 		}
 		_, err = m.db.Exec(ctx, `UPDATE processed_events SET processed_at = processed_at - interval '1 hour' WHERE consumer = $1 AND processed_at < $2`,
-			s.name, stream.CachedInfo().State.FirstTime)
+			s.Name, stream.CachedInfo().State.FirstTime)
 		if err == nil {
-			_, err = inbox.Prune(ctx, inbox.PruneConfig{DB: m.db, Name: s.name, Stream: stream, Consumer: consumer, OlderThan: m.maxAge + time.Minute})
+			_, err = inbox.Prune(ctx, inbox.PruneConfig{DB: m.db, Name: s.Name, Stream: stream, Consumer: consumer, OlderThan: m.maxAge + time.Minute})
 		}
 		return err
 	})
 }
 
 func (m *market) withStream(ctx context.Context, do func(jetstream.Stream) error) error {
-	nc, err := nats.Connect(m.urls[1])
+	nc, err := nats.Connect(m.broker.url)
 	if err != nil {
 		return err
 	}
@@ -229,11 +222,11 @@ func (m *market) withStream(ctx context.Context, do func(jetstream.Stream) error
 // addSubject deploys a version of the filtered service that also takes refunds. It owes those that are committed afterwards.
 func (m *market) addSubject(ctx context.Context) error {
 	s := m.services[len(m.services)-1]
-	s.topics = append(s.topics, "refund")
+	s.Topics = append(s.Topics, "refund")
 	if err := m.roll(ctx, s); err != nil {
 		return err
 	}
-	if _, err := m.db.Exec(ctx, `INSERT INTO excused SELECT $1, id FROM outbox WHERE topic = 'refund'`, s.name); err != nil {
+	if _, err := m.db.Exec(ctx, `INSERT INTO excused SELECT $1, id FROM outbox WHERE topic = 'refund'`, s.Name); err != nil {
 		return err
 	}
 	return m.verify(ctx)

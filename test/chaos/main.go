@@ -3,7 +3,7 @@
 //
 //	go run ./test/chaos --seconds 60
 //	go run ./test/chaos --seconds 1200 --rate 2000 --every 5s --spare    a soak test: do relays leak?
-//	go run ./test/chaos --consumers --seconds 600 --rate 100 --every 5s  faults in consumers; the truth is a table of effects
+//	go run ./test/chaos --consumers --seconds 30                         faults in consumers; the truth is a table of effects
 //	go run ./test/chaos --routine --seconds 400 --max-age                no faults: routine work for 400 periods of retention
 //	go run ./test/chaos --logins --seconds 240                           no faults: how often do two relays log in?
 //
@@ -113,7 +113,11 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 			&cli.IntFlag{Name: "seconds", Value: 60, Usage: "cause faults for this `number` of seconds", Destination: &opts.seconds},
 			&cli.Uint64Flag{Name: "seed", Usage: "`number` that fixes the sequence of faults; 0 = random", Destination: &opts.seed},
 			&cli.DurationFlag{Name: "every", Value: 2 * time.Second, Usage: "mean `time` between two faults", Destination: &opts.every},
-			&cli.IntFlag{Name: "rate", Value: 500, Usage: "`number` of events that are written per second", Destination: &opts.rate},
+			&cli.IntFlag{
+				Name: "rate", Value: 500, Destination: &opts.rate,
+				Usage:       "`number` of events that are written per second",
+				DefaultText: fmt.Sprintf("500, or %d for the faults of --consumers", consumersRate),
+			},
 			&cli.StringFlag{Name: "only", Usage: "only faults whose name contains this `text`", Destination: &opts.only},
 			&cli.BoolFlag{
 				Name: "spare", Destination: &opts.spare,
@@ -160,7 +164,8 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 			},
 			&cli.BoolFlag{
 				Name: "consumers", Destination: &opts.consumers,
-				Usage: "instead kill, freeze and replace the replicas of services on inbox.Run, and check their effects",
+				Usage: "instead cause faults in services on inbox.Serve and in their servers, and check their effects, dead letters and crashes; " +
+					"the seed also draws the set-up, which may need PgBouncer",
 			},
 			&cli.BoolFlag{
 				Name: "routine", Destination: &opts.routine,
@@ -206,6 +211,9 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 			out := stdout
 			if opts.json {
 				out = stderr
+			}
+			if opts.consumers && !opts.routine && !c.IsSet("rate") {
+				opts.rate = consumersRate
 			}
 			if opts.consumers {
 				return wreakConsumers(c.Context, opts, out)
