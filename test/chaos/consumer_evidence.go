@@ -37,10 +37,11 @@ const (
 	placesSelect = `SELECT id::text, aggregate_id, sequence FROM outbox WHERE sequence IS NOT NULL`
 )
 
-// The judge looks for these warnings of package inbox in the log.
+// The judge looks for these messages in the log. The warnings are those of package inbox.
 const (
-	aloneWarning  = "an event is handled alone"
-	giveUpWarning = "events that another process got are still not done"
+	aloneWarning   = "an event is handled alone"
+	giveUpWarning  = "events that another process got are still not done"
+	stoppedMessage = "a replica has stopped"
 )
 
 // evidence is what is known about one service after a round, apart from its effects.
@@ -48,9 +49,12 @@ type evidence struct {
 	spared   bool
 	places   map[string]place // by event id
 	writes   []deadWrite      // the oldest first
-	alone    []countedCrash   // from the log
-	giveUps  []time.Time      // from the log
 	absences []span
+
+	// These come from the log.
+	alone   []countedCrash
+	giveUps []time.Time
+	stops   map[string]time.Time // by process
 }
 
 // place is where an event belongs in the order.
@@ -116,7 +120,7 @@ func (a *absences) of(service string) []span {
 
 // gatherEvidence reads the database and the log.
 func (m *market) gatherEvidence(ctx context.Context, s *service) (evidence, error) {
-	e := evidence{spared: s.Spared, absences: m.absences.of(s.Name)}
+	e := evidence{spared: s.Spared, absences: m.absences.of(s.Name), stops: map[string]time.Time{}}
 	rows, err := m.db.Query(ctx, deadWritesSelect, s.Name)
 	if err != nil {
 		return e, err
@@ -132,7 +136,7 @@ func (m *market) gatherEvidence(ctx context.Context, s *service) (evidence, erro
 		return e, err
 	}
 	for line := range strings.Lines(string(log)) {
-		if err := e.addWarning(line, s.Name); err != nil {
+		if err := e.addLine(line, s.Name); err != nil {
 			return e, fmt.Errorf("read the log's line %q: %w", line, err)
 		}
 	}
@@ -154,10 +158,10 @@ func (m *market) readPlaces(ctx context.Context) (map[string]place, error) {
 	return places, err
 }
 
-// addWarning adds a line of the log, if it is one of the two warnings and belongs to this service.
-func (e *evidence) addWarning(line, service string) error {
-	alone := strings.Contains(line, aloneWarning)
-	if !alone && !strings.Contains(line, giveUpWarning) {
+// addLine adds what a line of the log tells about this service.
+func (e *evidence) addLine(line, service string) error {
+	isIn := func(text string) bool { return strings.Contains(line, text) }
+	if !slices.ContainsFunc([]string{aloneWarning, giveUpWarning, stoppedMessage}, isIn) {
 		return nil
 	}
 	fields := logFields(line)
@@ -168,15 +172,18 @@ func (e *evidence) addWarning(line, service string) error {
 	if err != nil {
 		return err
 	}
-	if !alone {
+	switch {
+	case isIn(stoppedMessage):
+		e.stops[fields["process"]] = at
+	case isIn(giveUpWarning):
 		e.giveUps = append(e.giveUps, at)
-		return nil
+	default:
+		ends, err := strconv.Atoi(fields["ends"])
+		if err != nil {
+			return err
+		}
+		e.alone = append(e.alone, countedCrash{fields["event_id"], fields["process"], at, ends})
 	}
-	ends, err := strconv.Atoi(fields["ends"])
-	if err != nil {
-		return err
-	}
-	e.alone = append(e.alone, countedCrash{event: fields["event_id"], process: fields["process"], at: at, ends: ends})
 	return nil
 }
 

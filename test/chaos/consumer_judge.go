@@ -52,9 +52,10 @@ func (m *market) judge(ctx context.Context, out io.Writer) error {
 		}
 		_, _ = fmt.Fprintf(out, line, s.Name, s.faults, a.effects, a.lost, a.twice, len(a.overtaken),
 			a.dead, len(a.falseDead), len(a.falseCrashes), len(a.excused))
-		for _, excuse := range a.excused {
-			_, _ = fmt.Fprintf(&excuses, "excused in %s: %s\n", s.Name, excuse)
+		if len(a.excused) > 0 {
+			_, _ = fmt.Fprintln(&excuses, summary(s.Name, "excused", a.excused))
 		}
+		m.logAccount(s.Name, a)
 		wrong = append(wrong, a.verdict(s.Name), s.checkRunning())
 	}
 	_, _ = io.WriteString(out, excuses.String())
@@ -119,19 +120,36 @@ func (a account) verdict(service string) error {
 	}
 	return errors.Join(
 		wrongEffects,
-		withExamples(service, "out of order", a.overtaken),
-		withExamples(service, "false dead letters", a.falseDead),
-		withExamples(service, "false crashes", a.falseCrashes),
+		errorIfAny(service, "out of order", a.overtaken),
+		errorIfAny(service, "false dead letters", a.falseDead),
+		errorIfAny(service, "false crashes", a.falseCrashes),
 	)
 }
 
-// withExamples returns an error that counts the cases and shows the first few, or nil if there are none.
-func withExamples(service, kind string, cases []string) error {
+func errorIfAny(service, kind string, cases []string) error {
 	if len(cases) == 0 {
 		return nil
 	}
-	shown := cases[:min(len(cases), 5)]
-	return fmt.Errorf("%s: %d %s:\n  %s", service, len(cases), kind, strings.Join(shown, "\n  "))
+	return errors.New(summary(service, kind, cases))
+}
+
+// summary counts the cases, and shows the first few.
+func summary(service, kind string, cases []string) string {
+	shown := cases[:min(len(cases), 3)]
+	return fmt.Sprintf("%s: %d %s:\n  %s", service, len(cases), kind, strings.Join(shown, "\n  "))
+}
+
+// logAccount writes every case into the log, because the output shows only a few.
+func (m *market) logAccount(service string, a account) {
+	logAll := func(kind string, cases []string) {
+		for _, text := range cases {
+			m.diary.Info("the judge has found", "service", service, "kind", kind, "case", text)
+		}
+	}
+	logAll("out of order", a.overtaken)
+	logAll("false dead letter", a.falseDead)
+	logAll("false crash", a.falseCrashes)
+	logAll("excused", a.excused)
 }
 
 func (m *market) verify(ctx context.Context) error {

@@ -68,7 +68,7 @@ func (m *market) replace(ctx context.Context, s *service, i int) error {
 	if err := terminate(s.processes[i]); err != nil {
 		return err
 	}
-	diary.Info("a replica has stopped")
+	diary.Info(stoppedMessage)
 	stopped := time.Now()
 	if err := m.restart(ctx, s, i); err != nil {
 		return err

@@ -67,23 +67,27 @@ func (e evidence) absentSinceFirstNote(dead deadWrite) bool {
 // ruleOnCrashes is for a service that has had no crash. A crash note still stays behind if the database is away as the
 // note is to be deleted, and the next replica cannot tell that from a crash.
 func (e evidence) ruleOnCrashes(r *ruling) {
-	var explained []countedCrash
-	for _, c := range e.countedCrashes() {
-		text := fmt.Sprintf("%s process %s counted crash %d of event %s", c.at.Format(clockFormat), c.process, c.ends, c.event)
-		note, hasNote := e.noteBehind(c)
-		if hasNote {
-			text += fmt.Sprintf(", which process %s had noted at %s", note.Process, note.At.Format(clockFormat))
-		}
+	counts := e.countedCrashes()
+	for _, c := range counts {
+		standsForIt := func(other countedCrash) bool { return e.standsFor(other, c) && e.leftByOutage(other) }
 		switch {
-		case hasNote && e.absentDuring(span{note.At, c.at}):
-			explained = append(explained, c)
-			r.excused = append(r.excused, text+"; the database was away in between")
-		case slices.ContainsFunc(explained, func(earlier countedCrash) bool { return e.standsFor(earlier, c) }):
-			r.excused = append(r.excused, text+"; the excused note of an earlier event stands for it")
+		case e.leftByOutage(c):
+			r.excused = append(r.excused, e.describe(c)+"; the database was away while it was in work")
+		case slices.ContainsFunc(counts, standsForIt):
+			r.excused = append(r.excused, e.describe(c)+"; an excused note of its aggregate stands for it")
 		default:
-			r.falseCrashes = append(r.falseCrashes, text)
+			r.falseCrashes = append(r.falseCrashes, e.describe(c))
 		}
 	}
+}
+
+func (e evidence) describe(c countedCrash) string {
+	text := fmt.Sprintf("%s process %s counted crash %d of event %s", c.at.Format(clockFormat), c.process, c.ends, c.event)
+	note, found := e.noteBehind(c)
+	if !found {
+		return text
+	}
+	return fmt.Sprintf("%s, which process %s had noted at %s", text, note.Process, note.At.Format(clockFormat))
 }
 
 // countedCrashes returns the counts that the log or inbox_dead shows, the oldest first. A process repeats its count
@@ -121,13 +125,34 @@ func (e evidence) noteBehind(c countedCrash) (note deadWrite, found bool) {
 	return deadWrite{}, false
 }
 
-// standsFor reports whether the note behind one count also explains another. Only the first event of an aggregate in a
-// batch gets a note, and the process that finds the note counts one crash for the following events, too.
+// leftByOutage reports whether the database was away while the writer of a counted note had the event in work. That
+// work ends at the latest with the writer's stop: a later outage is not why the note was left behind.
+func (e evidence) leftByOutage(c countedCrash) bool {
+	note, found := e.noteBehind(c)
+	if !found {
+		return false
+	}
+	inWork := span{note.At, c.at}
+	if stop, stopped := e.stops[note.Process]; stopped && stop.Before(c.at) {
+		inWork.to = stop
+	}
+	return e.absentDuring(inWork)
+}
+
+// standsFor reports whether the note behind one count also explains another count. Only the first unprocessed event of
+// an aggregate gets a note, and a process that finds it counts one crash for the aggregate's other events, too. If that
+// process stops before it gets to the noted event, only a later process mentions that event.
 func (e evidence) standsFor(noted, other countedCrash) bool {
-	first := e.places[noted.event]
-	later := e.places[other.event]
-	follows := later.aggregate == first.aggregate && later.sequence > first.sequence
-	return follows && other.process == noted.process && other.ends == 1
+	sameAggregate := e.places[noted.event].aggregate == e.places[other.event].aggregate
+	if !sameAggregate || other.ends != 1 {
+		return false
+	}
+	note, found := e.noteBehind(noted)
+	if !found || note.At.After(other.at) {
+		return false
+	}
+	noteWasStillThere := noted.at.After(other.at)
+	return noted.process == other.process || noteWasStillThere
 }
 
 func (e evidence) absentDuring(p span) bool {
