@@ -1,6 +1,6 @@
 # CI runs a few fixed seeds of test/oracle. This runs new ones each night: 40 cover every pair of set-up values. With --short-path,
 # relay treats every table as a large one, as it does in production. With --migrations, it must give way to ALTER TABLE.
-# test/careless gets new seeds here, too.
+# test/careless and the consumers of test/chaos get new seeds here, too.
 name: oracle
 
 on:
@@ -56,3 +56,22 @@ jobs:
       - uses: ./.github/actions/go
       # A failed round prints the command that repeats it.
       - run: go test ./test/careless -v -timeout 50m -parallel 6 -duration 30m
+
+  consumers:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+      - uses: ./.github/actions/go
+      - run: sudo apt-get -qq update && sudo apt-get -qq install -y --no-install-recommends pgbouncer
+      - run: go build -o "$RUNNER_TEMP/chaos" ./test/chaos
+      # Each round prints its seed, and only a failed one leaves its logs.
+      - run: |
+          mkdir "$RUNNER_TEMP/logs"
+          while [ "$SECONDS" -lt 1800 ]; do
+            PATH=$PATH:/usr/sbin "$RUNNER_TEMP/chaos" --consumers --seconds 30 --logs "$RUNNER_TEMP/logs"
+          done
+        shell: bash # ends at the first failure
+      - name: The log of the failed round
+        if: failure()
+        run: cat "$RUNNER_TEMP"/logs/chaos-consumers-*[0-9].log

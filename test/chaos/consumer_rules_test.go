@@ -15,6 +15,10 @@ func noteOf(event, process string, second, ends int) deadWrite {
 	return deadWrite{Event: event, Process: process, At: secondOfRound(second), Note: true, Ends: ends}
 }
 
+func firstCount(event, process string, second int) []countedCrash {
+	return []countedCrash{{event: event, process: process, at: secondOfRound(second), ends: 1}}
+}
+
 func TestOnlyAnOutageDuringTheWorkExcusesACrash(t *testing.T) {
 	t.Parallel()
 	// In each case the old process notes a1 at second 10, and stops at 15. The new process counts a crash at 20.
@@ -24,34 +28,36 @@ func TestOnlyAnOutageDuringTheWorkExcusesACrash(t *testing.T) {
 		moreCounts     []countedCrash
 		wrong, excused int
 	}{
-		"no outage":                  {wrong: 1},
-		"an outage during the work":  {away: awayFor(12, 13), excused: 1},
-		"an outage just before":      {away: awayFor(8, 9), excused: 1},
-		"an outage long before":      {away: awayFor(5, 8), wrong: 1},
-		"an outage after the stop":   {away: awayFor(16, 18), wrong: 1},
-		"a new note since an outage": {away: awayFor(10, 11), moreNotes: []deadWrite{noteOf("a1", "old", 14, 1)}, wrong: 1},
-		"a count in log and note":    {moreNotes: []deadWrite{noteOf("a1", "new", 21, 2)}, wrong: 1},
+		"no outage":                 {wrong: 1},
+		"an outage during the work": {away: awayFor(12, 13), excused: 1},
+		"an outage just before":     {away: awayFor(8, 9), excused: 1},
+		"an outage long before":     {away: awayFor(5, 8), wrong: 1},
+		"an outage after the stop":  {away: awayFor(16, 18), wrong: 1},
+		"a new note since an outage": {
+			away: awayFor(10, 11), moreNotes: []deadWrite{noteOf("a1", "old", 14, 1)}, wrong: 1,
+		},
+		"a count in log and note": {moreNotes: []deadWrite{noteOf("a1", "new", 21, 2)}, wrong: 1},
 		"a second count, in a note only": {
 			away: awayFor(12, 13), excused: 1, wrong: 1,
 			moreNotes: []deadWrite{noteOf("a1", "new", 21, 2), noteOf("a1", "third", 30, 3)},
 		},
 		"the next event of the aggregate": {
-			away: awayFor(12, 13), moreCounts: []countedCrash{{"a2", "new", secondOfRound(21), 1}}, excused: 2,
+			away: awayFor(12, 13), moreCounts: firstCount("a2", "new", 21), excused: 2,
 		},
 		"the next event, without an outage": {
-			moreCounts: []countedCrash{{"a2", "new", secondOfRound(21), 1}}, wrong: 2,
+			moreCounts: firstCount("a2", "new", 21), wrong: 2,
 		},
 		"the next event, in another process": {
-			away: awayFor(12, 13), moreCounts: []countedCrash{{"a2", "third", secondOfRound(21), 1}}, excused: 1, wrong: 1,
+			away: awayFor(12, 13), moreCounts: firstCount("a2", "third", 21), excused: 1, wrong: 1,
 		},
 		"an event that is counted before the noted one": {
-			away: awayFor(12, 13), moreCounts: []countedCrash{{"a2", "third", secondOfRound(17), 1}}, excused: 2,
+			away: awayFor(12, 13), moreCounts: firstCount("a2", "third", 17), excused: 2,
 		},
 		"an event that is counted before the note": {
-			away: awayFor(12, 13), moreCounts: []countedCrash{{"a2", "new", secondOfRound(9), 1}}, excused: 1, wrong: 1,
+			away: awayFor(12, 13), moreCounts: firstCount("a2", "new", 9), excused: 1, wrong: 1,
 		},
 		"another aggregate": {
-			away: awayFor(12, 13), moreCounts: []countedCrash{{"b2", "new", secondOfRound(21), 1}}, excused: 1, wrong: 1,
+			away: awayFor(12, 13), moreCounts: firstCount("b2", "new", 21), excused: 1, wrong: 1,
 		},
 	} {
 		e := evidence{
@@ -59,7 +65,7 @@ func TestOnlyAnOutageDuringTheWorkExcusesACrash(t *testing.T) {
 			places:   map[string]place{"a1": {"a", 1}, "a2": {"a", 2}, "b2": {"b", 2}},
 			writes:   append([]deadWrite{noteOf("a1", "old", 10, 1)}, test.moreNotes...),
 			stops:    map[string]time.Time{"old": secondOfRound(15)},
-			alone:    append([]countedCrash{{"a1", "new", secondOfRound(20), 1}}, test.moreCounts...),
+			alone:    append(firstCount("a1", "new", 20), test.moreCounts...),
 			absences: test.away,
 		}
 		if r := e.rule(); len(r.falseCrashes) != test.wrong || len(r.excused) != test.excused {

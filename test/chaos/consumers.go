@@ -181,7 +181,8 @@ func (m *market) names() (all []string) {
 func (m *market) databaseURL() string { return m.pg.URL("postgres") }
 
 func (m *market) relayArgs(command ...string) []string {
-	return append(command, "--database-url", m.databaseURL(), "--nats-url", m.broker.url, "--subject", partitionedSubject)
+	return append(command,
+		"--database-url", m.databaseURL(), "--nats-url", m.broker.url, "--subject", partitionedSubject)
 }
 
 func (m *market) child(ctx context.Context, kind string, args []string) (*sandbox.Process, error) {
