@@ -31,9 +31,11 @@ const (
 	notesSelect  = `SELECT event_id, greatest(attempts, -1 - attempts) FROM inbox_dead WHERE consumer = $1 AND event_id = ANY ($2::text[])`
 	notesDelete  = `DELETE FROM inbox_dead d WHERE consumer = $1 AND event_id = ANY ($2::text[]) AND ` + inboxrow.IsNote
 
-	// notesChange precedes the writing and the deletion of notes. A note has to outlive only its process, so these
-	// commits wait for neither disk nor standby. The lock makes the deletion wait for a writing that is in doubt.
-	notesChange = `SELECT set_config('synchronous_commit', 'off', true), pg_advisory_xact_lock($1::bigint)`
+	// These precede the writing and the deletion of notes. A note has to outlive only its process, so neither commit
+	// waits for a standby. The deletion waits for the disk, or a crash of the database could bring the note back. The
+	// lock makes the deletion wait for a writing that is in doubt.
+	notesWriteBegin  = `SELECT set_config('synchronous_commit', 'off', true), pg_advisory_xact_lock($1::bigint)`
+	notesDeleteBegin = `SELECT set_config('synchronous_commit', 'local', true), pg_advisory_xact_lock($1::bigint)`
 
 	// A note is stale if its writer has died, and a process that knew nothing of it has given the event its effect.
 	staleNotesDelete = `DELETE FROM inbox_dead WHERE consumer = $1 AND event_id = ANY (ARRAY(
@@ -47,7 +49,7 @@ var errForeignNote = errors.New("an event has the crash note of a process that m
 type crashNotes struct {
 	*runner
 	batch []*delivery
-	lock  int64 // the key of notesChange
+	lock  int64 // the key of the advisory lock
 	sent  bool  // the database has got the notes, and may have committed them whatever it has answered
 }
 
@@ -113,7 +115,7 @@ func (n *crashNotes) lookAndWrite(ctx context.Context, lastLook bool) error {
 			return errCrashed
 		}
 		writes := &pgx.Batch{}
-		writes.Queue(notesChange, n.lock)
+		writes.Queue(notesWriteBegin, n.lock)
 		n.queueWrites(writes, unprocessed)
 		writes.Queue(claimsDelete, n.Name, claimedIDs) // the claims were only locks: the events have had no effect yet
 		n.sent = true
@@ -156,7 +158,7 @@ func (n *crashNotes) delete(ctx context.Context) {
 	defer cancel()
 	for {
 		statements := &pgx.Batch{}
-		statements.Queue(notesChange, n.lock)
+		statements.Queue(notesDeleteBegin, n.lock)
 		statements.Queue(notesDelete, n.Name, suspectIDs(n.batch))
 		err := n.transact(ctx, statements, nil)
 		if err == nil {
