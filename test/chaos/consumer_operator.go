@@ -38,7 +38,7 @@ func (m *market) askRetries(ctx context.Context, name string, spared bool) error
 	defer cancel()
 	if !spared {
 		_, err := inbox.AskRetryAll(ctx, m.db, name, nil)
-		return unlessDeadlock(err)
+		return err
 	}
 	listed, err := inbox.Dead(ctx, m.db, name, 1000)
 	if err != nil {
@@ -54,14 +54,4 @@ func (m *market) askRetries(ctx context.Context, name string, spared bool) error
 		}
 	}
 	return nil
-}
-
-// unlessDeadlock drops the error of a request that has locked several crash notes in another order than the batch that
-// deletes them. The operator asks again in the next turn.
-func unlessDeadlock(err error) error {
-	const deadlock = "40P01"
-	if sqlState(err) == deadlock {
-		return nil
-	}
-	return err
 }
