@@ -46,7 +46,8 @@ func (r *repeats) of(log *slog.Logger, cause string) *slog.Logger {
 	return slog.New(repeatHandler{Handler: log.Handler(), repeats: r, cause: cause, pace: pace{firstLines, summaryEvery}})
 }
 
-// hourly is of for a line that may be normal for a service: the log gets it once, and then one summary an hour.
+// hourly returns a logger for a line that may be normal for a service. The log gets it once, and then one summary an
+// hour.
 func (r *repeats) hourly(log *slog.Logger) *slog.Logger {
 	return slog.New(repeatHandler{Handler: log.Handler(), repeats: r, pace: pace{firstLines: 1, summaryEvery: time.Hour}})
 }
