@@ -69,10 +69,10 @@ func (s *service) openSpare(ctx context.Context) (closeSpare func(), err error) 
 	return spare.Close, nil
 }
 
-// abandonBroken makes a pool close the socket of a broken connection within a second. Otherwise pgx waits 15 s for a
-// vanished server to hang up, and the connection keeps its place in the pool for so long.
+// abandonBroken makes a pool close the socket of a broken connection within connectTimeout. Otherwise pgx waits 15 s
+// for a vanished server to hang up, and the connection keeps its place in the pool for so long.
 //
-// That second is for pgx's cancel request, which PgBouncer passes on only while its client is connected. Without the
+// That time is for pgx's cancel request, which PgBouncer passes on only while its client is connected. Without the
 // request, an interrupted statement would run on, and keep its locks.
 func abandonBroken(config *pgxpool.Config) {
 	callers := config.BeforeClose
@@ -81,7 +81,7 @@ func abandonBroken(config *pgxpool.Config) {
 			callers(conn)
 		}
 		if conn.IsClosed() {
-			wait(conn.PgConn().CleanupDone(), time.Second)
+			wait(conn.PgConn().CleanupDone(), connectTimeout)
 			_ = socketBelow(conn).Close()
 		}
 	}
@@ -230,6 +230,7 @@ func (r *runner) awaitDatabase(ctx context.Context, lost *lostError, since time.
 		pause := pauses.NextBackOff()
 		r.repeatedLog().Warn("the database is unreachable, trying again", "reason", reason, "pause", pause)
 		reason = err
+		db = r.DB // the attempt no longer counts, and the pool may work while the spare cannot log in
 		if !wait(r.ending, pause) {
 			return true
 		}

@@ -28,8 +28,8 @@ const (
 	retryAsk = `UPDATE inbox_dead d SET attempts = least(attempts, -1 - attempts) WHERE consumer = $1`
 	// retryAskAll skips the crash notes of events in work. While it waited for one, it would keep others locked, and
 	// their writers could not delete them.
-	retryAskAll = retryAsk + ` AND (NOT ` + inboxrow.IsNote + ` OR event_id IN (
-		SELECT event_id FROM inbox_dead d WHERE consumer = $1 AND ` + inboxrow.IsNote + ` FOR UPDATE SKIP LOCKED))`
+	retryAskAll = retryAsk + ` AND (NOT ` + inboxrow.IsNote + ` OR event_id = ANY (ARRAY(
+		SELECT event_id FROM inbox_dead d WHERE consumer = $1 AND ` + inboxrow.IsNote + ` FOR UPDATE SKIP LOCKED)))`
 
 	retryAsked = `SELECT event_id, coalesce(aggregate, ''), lane, strpos(reason, '` + endedText + `') > 0
 		FROM inbox_dead, nullif(headers #>> '{Relay-Aggregate-Id,0}', '') aggregate, coalesce(aggregate, event_id) lane

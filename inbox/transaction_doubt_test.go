@@ -79,7 +79,11 @@ func TestCommitLosesItsServerBehindPgBouncer(t *testing.T) {
 			bury(m)
 			_, err := AskRetryAll(m.t.Context(), m.pool, m.name, nil)
 			m.must(err)
-			r := m.deploy(Service{DatabaseURL: url, Handle: handle})
+			r := m.deploy(Service{DatabaseURL: url, Handle: handle, Config: Config{Observe: func(msg Message, outcome Outcome) {
+				if outcome != Duplicate {
+					m.t.Errorf("%s: the outcome is %s", msg.ID, outcome)
+				}
+			}}})
 			m.untilRows("effects", len(ids))
 			m.must(r.stop())
 			if r.log.count("level=ERROR") > 0 {
@@ -249,6 +253,7 @@ func TestFailedCommitBesideABusyPool(t *testing.T) {
 	m.configure = func(config *pgxpool.Config) { config.MaxConns = 1 }
 	var calls atomic.Int64
 	queued, counted := make(chan struct{}), make(chan struct{})
+	counts := sync.OnceFunc(func() { close(counted) })
 	r := m.start(Config{
 		Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {
 			switch calls.Add(1) {
@@ -262,7 +267,7 @@ func TestFailedCommitBesideABusyPool(t *testing.T) {
 		},
 		Observe: func(_ Message, outcome Outcome) {
 			if outcome == Failed {
-				close(counted)
+				counts()
 			}
 		},
 		MaxPause: 100 * time.Millisecond,
@@ -274,4 +279,21 @@ func TestFailedCommitBesideABusyPool(t *testing.T) {
 	close(queued)
 	sandbox.WaitFor(t, limit, "the attempt counts", func() (bool, error) { return ended(counted), nil })
 	m.expect(2, 2)
+}
+
+// A connection limit or a rotated password can lock the spare connection out, while the pool's sessions go on.
+func TestFailedCommitWithoutTheSpareConnection(t *testing.T) {
+	t.Parallel()
+	m := openConsumerWorld(t)
+	spare := m.poolOf(m.url)
+	spare.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), sandbox.Stretch(limit))
+	defer cancel()
+	r := &runner{service: &service{Config: Config{DB: m.pool}, spare: spare}, Log: (&logBuffer{}).logger(), ending: make(chan struct{})}
+	defer r.repeats.flush()
+	context.AfterFunc(ctx, func() { close(r.ending) })
+	r.awaitDatabase(ctx, &lostError{error: errors.New("a commit has failed"), begun: true}, time.Now())
+	if ctx.Err() != nil {
+		t.Error("the worker waits for the spare connection")
+	}
 }
