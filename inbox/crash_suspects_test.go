@@ -127,20 +127,15 @@ func killedBy(t *testing.T, killer string, aggregates int, batches string) {
 // redeliver raises the number of deliveries of all events, as handovers do.
 func (m *consumerWorld) redeliver(events, times int) {
 	m.t.Helper()
-	consumer, err := m.stream.Consumer(m.t.Context(), m.name)
-	m.must(err)
 	for range times {
-		batch, err := consumer.Fetch(events, jetstream.FetchPriorityGroup("run"))
-		m.must(err)
-		var all []jetstream.Msg
-		for msg := range batch.Messages() {
-			all = append(all, msg)
+		old := m.fetchAndLosePin(events)
+		if len(old.events) != events {
+			m.t.Fatalf("%d of %d events were delivered", len(old.events), events)
 		}
-		for _, msg := range all {
+		for _, msg := range old.events {
 			m.must(msg.Nak())
 		}
 	}
-	m.must(m.stream.UnpinConsumer(m.t.Context(), m.name, "run"))
 }
 
 // Events with several deliveries stay in their batch. A replica that stops while it handles them leaves no sign of a crash,

@@ -108,6 +108,13 @@ func TestTextThatTheEncodingLacks(t *testing.T) {
 	}
 }
 
+func skipIfStringsAreAlwaysStandard(t *testing.T, setting string) {
+	t.Helper()
+	if strings.Contains(setting, "standard_conforming_strings") && sandbox.PG(t).Major() >= 19 {
+		t.Skip("PostgreSQL 19 cannot turn standard_conforming_strings off")
+	}
+}
+
 // A session in which pgx would garble text, or refuse every statement, is an error of the program, and no outage.
 func TestUnfitSessionIsRefused(t *testing.T) {
 	t.Parallel()
@@ -117,6 +124,7 @@ func TestUnfitSessionIsRefused(t *testing.T) {
 	} {
 		t.Run(advice, func(t *testing.T) {
 			t.Parallel()
+			skipIfStringsAreAlwaysStandard(t, parameters)
 			m := openConsumerWorld(t)
 			pool := m.poolOf(m.url + parameters)
 			consumer, err := m.stream.Consumer(t.Context(), m.name)
@@ -152,6 +160,7 @@ func TestServeWithAnyDateStyle(t *testing.T) {
 	} {
 		t.Run(c.mode+" "+c.setting, func(t *testing.T) {
 			t.Parallel()
+			skipIfStringsAreAlwaysStandard(t, c.setting)
 			m := openConsumerWorld(t)
 			m.setForDatabase(c.setting)
 			m.setForDatabase(`TimeZone = 'Asia/Kolkata'`) // PostgreSQL reads its abbreviation, IST, as Israel's

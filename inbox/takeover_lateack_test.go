@@ -13,6 +13,9 @@ import (
 	"github.com/relay/relay/outbox"
 )
 
+// longPin keeps a stall from moving the pin before the test does.
+func longPin(c *jetstream.ConsumerConfig) { c.PinnedTTL = time.Hour }
+
 // oldSession is a plain client that plays a session which has lost the pin, and still works on its events.
 type oldSession struct {
 	*consumerWorld
@@ -109,9 +112,10 @@ func TestTakeoverKeepsAnEventWhoseIDCollides(t *testing.T) {
 		})
 	}
 	publish("orders")
-	first := m.start(Config{Stream: m.stream})
+	first := m.start(Config{})
 	m.settled()
 	m.must(first.stop())
+	m.must(m.stream.UnpinConsumer(t.Context(), m.name, "run"))
 
 	publish("billing")
 	m.start(Config{}) // its first delivery is not the consumer's first, so it counts
@@ -125,7 +129,7 @@ func TestTakeoverKeepsAnEventWhoseIDCollides(t *testing.T) {
 func TestTakeoverEvictsWhileItAsksTheDatabase(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	m := openConsumerWorld(t, quick, quickAcks)
+	m := openConsumerWorld(t, quickAcks, longPin)
 	handle, calls, release := hanging(t)
 	frozen := m.start(Config{Handle: handle})
 	m.publishMany(2, 1)
@@ -140,6 +144,7 @@ func TestTakeoverEvictsWhileItAsksTheDatabase(t *testing.T) {
 	}()
 	m.untilBackend(`wait_event_type = 'Lock' AND query LIKE 'ALTER%'`)
 	m.natsProxy.Freeze()
+	m.must(m.stream.UnpinConsumer(t.Context(), m.name, "run"))
 	m.expect(2, 1)
 	m.must(<-migrated)
 	m.natsProxy.Thaw()
