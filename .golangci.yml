@@ -55,7 +55,7 @@ linters:
         leaves:
           files: ["!$test", "${config-path}/{checkpoint,docs,finding,outbox,internal/sandbox}/**"]
           list-mode: lax
-          allow: [github.com/relay/relay/internal/text/runbook$] # for the section of a code
+          allow: [github.com/relay/relay/internal/limits$, github.com/relay/relay/internal/text/runbook$] # runbook: for the section of a code
           deny:
             - {pkg: github.com/relay/relay/, desc: this package imports no other of ours}
 
