@@ -1,5 +1,5 @@
-// Package balance reconciles the outbox with the stream: it reports what became of each event, traces one, sends those
-// that are missing, and records those that the operator abandons. Applications need not import it:
+// Package balance, which applications need not import, reconciles the outbox with the stream. It reports what became of
+// each event, traces one, sends those that are missing, and records those that the operator abandons.
 // [github.com/relay/relay/pipeline] verifies and repairs, and returns a [Report].
 //
 // Every verdict rests on a message in the stream or an entry in relay's ledger. Without either, an event is missing if

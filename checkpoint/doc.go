@@ -1,5 +1,5 @@
-// Package checkpoint decides which LSN may be confirmed to PostgreSQL, and so what PostgreSQL may forget.
-// Applications need not import it: [github.com/relay/relay/pipeline] runs relay in a Go program.
+// Package checkpoint, which applications need not import, decides which LSN may be confirmed to PostgreSQL, and so what
+// PostgreSQL may forget. [github.com/relay/relay/pipeline] runs relay in a Go program.
 //
 // A confirmed LSN promises that every event before it is stored. So one place computes it, without IO, clock or lock. A
 // Watermark is told what the replication stream brings (Begin, Event, Commit, Keepalive) and how many events are

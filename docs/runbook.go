@@ -1,5 +1,5 @@
-// Package docs has the runbook of this version, for the page of a relay and for relay explain.
-// Applications need not import it.
+// Package docs, which applications need not import, has the runbook of this version, for the page of a relay and for
+// relay explain.
 package docs
 
 import (

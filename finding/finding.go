@@ -1,7 +1,6 @@
-// Package finding has the one type for everything that relay finds out about PostgreSQL, NATS and itself: the code, the
-// level, the text and the fix.
-// Applications need not import it, except for [Fix] and to read the findings of
-// [github.com/relay/relay/pipeline].
+// Package finding, which applications import only for [Fix] and to read the findings of a pipeline, has the one type
+// for everything that relay finds out about PostgreSQL, NATS and itself. A finding has a code, a level, a text and a
+// fix. [github.com/relay/relay/pipeline] runs relay in a Go program.
 //
 // The package that knows the cause makes the finding: slot and stream judge the state of their servers, without asking
 // again. Status, doctor and the page add those that need both servers, or the running relay.

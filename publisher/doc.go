@@ -1,6 +1,6 @@
-// Package publisher stores events in a JetStream stream: in order, many in flight, each at its own place.
-// Package stream connects, inspects the stream and reads it.
-// Applications need not import this package: [github.com/relay/relay/pipeline] runs relay in a Go program.
+// Package publisher, which applications need not import, stores events in a JetStream stream: in order, many in flight,
+// each at its own place. Package stream connects, inspects the stream and reads it.
+// [github.com/relay/relay/pipeline] runs relay in a Go program.
 //
 // # Order and fence
 //

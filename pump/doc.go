@@ -1,5 +1,5 @@
-// Package pump runs one relay: it holds the slot, reads events, publishes them, and confirms what is stored.
-// Applications need not import it: [github.com/relay/relay/pipeline] runs relay in a Go program.
+// Package pump, which applications need not import, runs one relay: it holds the slot, reads events, publishes them,
+// and confirms what is stored. [github.com/relay/relay/pipeline] runs relay in a Go program.
 //
 // One goroutine owns the replication session, the watermark and the publisher. Work that can block for long, such as
 // reading the tail or the catalogue, runs beside it in a task. A task owns nothing and returns a result.

@@ -1,5 +1,5 @@
-// Package replication is one session with PostgreSQL: a replication connection from START_REPLICATION to its end.
-// Applications need not import it: [github.com/relay/relay/pipeline] runs relay in a Go program.
+// Package replication, which applications need not import, is one session with PostgreSQL: a replication connection
+// from START_REPLICATION to its end. [github.com/relay/relay/pipeline] runs relay in a Go program.
 //
 // A session turns the bytes of the stream into Begin, Event, Commit and Keepalive, and sends the confirmed LSN back.
 // One goroutine owns the session and its connection. Other goroutines may only call Wake, which ends a read early.

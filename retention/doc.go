@@ -1,5 +1,5 @@
-// Package retention deletes old rows from the outbox table, on evidence that their events were stored.
-// Applications need not import it: [github.com/relay/relay/pipeline] prunes, and returns a [Result].
+// Package retention, which applications need not import, deletes old rows from the outbox table, on evidence that their
+// events were stored. [github.com/relay/relay/pipeline] prunes, and returns a [Result].
 //
 // A pass compares the rows that are old by created_at with relay's ledger and the stream, as relay verify does. It
 // deletes those whose events are stored, have expired after being stored, or were abandoned by the operator. All others

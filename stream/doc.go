@@ -1,6 +1,6 @@
-// Package stream is the state of relay's stream in JetStream. Package publisher stores events in the stream.
-// Applications need not import this package, except for the [ConnConfig] and [Fence] that configure
-// [github.com/relay/relay/pipeline].
+// Package stream, which applications import only for the [ConnConfig] and [Fence] of a pipeline, is the state of
+// relay's stream in JetStream. Package publisher stores events in the stream. [github.com/relay/relay/pipeline]
+// runs relay in a Go program.
 //
 //	Dial    -> *nats.Conn   a connection that never reconnects by itself
 //	Inspect -> State        configuration and state of the stream, as its leader tells them
