@@ -18,5 +18,6 @@
 //	RELAY_TEST_MAJORS         for tests that run once per major version, for example 14,17,18 (default: the shared one)
 //	RELAY_TEST_NATS_SERVERS   older nats-server executables, separated as in PATH, for tests that run once per version
 //	RELAY_TEST_NATS_HOST      a program that calls [Main], to run NATS processes and the shared server without the race detector
-//	RELAY_TEST_LONG           set it to 1 to run the tests that take long as well, see [Long]
+//	RELAY_TEST_RUN            which tests run: quick (the default), long, race or full; see [Long], [Raced] and [Full]
+//	RELAY_TEST_LONG           1 is the same as RELAY_TEST_RUN=full
 package sandbox

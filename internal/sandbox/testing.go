@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
-	"flag"
 	"log/slog"
 	"os"
 	"slices"
@@ -21,7 +20,6 @@ const (
 	majorEnv  = "RELAY_TEST_POSTGRES_MAJOR"
 	majorsEnv = "RELAY_TEST_MAJORS"
 	hostEnv   = "RELAY_TEST_NATS_HOST"
-	longEnv   = "RELAY_TEST_LONG"
 
 	testLimit = 30 * time.Second // of one administrative step of a helper
 	nameBytes = 40
@@ -180,30 +178,3 @@ func Majors(t testing.TB) []int {
 	slices.Sort(majors)
 	return slices.Compact(majors)
 }
-
-// Long skips a test that takes long, unless [Thorough] or -run has selected it.
-func Long(t testing.TB) {
-	t.Helper()
-	if !Thorough() && flag.Lookup("test.run").Value.String() == "" {
-		t.Skipf("takes long: run it with %s=1", longEnv)
-	}
-}
-
-// LongExcept is [Long] for the cases of a table test, except for the subtests with these names.
-func LongExcept(t testing.TB, quick ...string) {
-	t.Helper()
-	if !slices.ContainsFunc(quick, func(name string) bool { return strings.HasSuffix(t.Name(), "/"+strings.ReplaceAll(name, " ", "_")) }) {
-		Long(t)
-	}
-}
-
-// Scale returns the size of a test: thorough if [Thorough], otherwise quick.
-func Scale[T any](quick, thorough T) T {
-	if Thorough() {
-		return thorough
-	}
-	return quick
-}
-
-// Thorough reports whether RELAY_TEST_LONG asks for the tests that take long, as .ci/run does.
-func Thorough() bool { return os.Getenv(longEnv) != "" }
