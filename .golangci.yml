@@ -151,7 +151,7 @@ linters:
         main:
           files: ["${config-path}/main.go"]
           list-mode: strict
-          allow: [os$, github.com/relay/relay/internal/app$]
+          allow: [context$, os$, github.com/relay/relay/internal/app$]
 
     # A case that is left out must be a decision: a default counts as one.
     exhaustive:

@@ -1,11 +1,12 @@
 package main
 
 import (
+	"context"
 	"os"
 
 	"github.com/relay/relay/internal/app"
 )
 
 func main() {
-	os.Exit(app.Main(os.Args, os.Stdout, os.Stderr, os.Environ()))
+	os.Exit(app.Main(context.Background(), os.Args, os.Stdout, os.Stderr, os.Environ()))
 }

@@ -56,7 +56,7 @@ func program(args []string, stdout, stderr io.Writer) int {
 	}
 	switch os.Getenv(childEnv) {
 	case childRelay:
-		return app.Main(append([]string{"relay"}, args[1:]...), stdout, stderr, nil)
+		return app.Main(context.Background(), append([]string{"relay"}, args[1:]...), stdout, stderr, nil)
 	case childShipping:
 		return runShipping(args[1:])
 	}

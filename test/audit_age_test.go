@@ -85,7 +85,6 @@ func TestIdleCheckDoesNotReadAnOldLedger(t *testing.T) {
 		SELECT $1, 1, false, 0, 0, 0, '', '' FROM generate_series(1, 500)`, s.Slot)
 	s.Exec(`ANALYZE relay_state.ledger`)
 	s.deliver(1, auditOften, "--audit-sweep-rate=1GB")
-	s.awaitReceipts()
 	s.await(`EXISTS (SELECT FROM relay_state.slots WHERE section = 'position' AND value -> 'signs' = value -> 'swept')`)
 
 	var connections atomic.Int64 // each check has its own
@@ -160,7 +159,6 @@ func TestVerifiedTimeAdvancesOnlyWhereNewRowsAreRead(t *testing.T) {
 			s := largeScene(t, `ALTER TABLE outbox ALTER created_at TYPE timestamp`, `CREATE INDEX ON outbox (created_at)`)
 			s.createdAt = "now() AT TIME ZONE '" + zone + "'"
 			s.deliver(1, auditOften, noSweep)
-			s.awaitReceipts()
 			since := s.text(`now()`)
 			// The verified time stays before the start of any transaction that is still running, in whatever database.
 			s.await(`pg_snapshot_xmin(pg_current_snapshot()) > $1::text::xid8`, s.text(`pg_current_xact_id()`))

@@ -42,7 +42,6 @@ func TestAutomaticRepairOnAurora(t *testing.T) {
 	insert(tr.World, 1, 2)
 	tr.WaitConfirmed()
 	stopped(t, relay)
-	tr.awaitFreeSlot()
 	tr.Exec(`SELECT pg_drop_replication_slot($1)`, tr.Slot)
 	insert(tr.World, 3, 4)
 	tr.Start("--on-slot-lost=repair").WaitLog("slot_repaired")

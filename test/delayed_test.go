@@ -22,7 +22,7 @@ func TestDelayedEvents(t *testing.T) {
 		t.Fatalf("%d statements", len(blocks))
 	}
 	create, schedule, move := blocks[0][1], blocks[1][1], blocks[2][1]
-	w := harness.New(t, harness.Config{})
+	w := harness.New(t, harness.Config{ProductionTimeouts: true})
 	w.Exec(create)
 	w.Start()
 	w.Exec(schedule)

@@ -18,7 +18,7 @@ func TestDisasterPurgeRemembered(t *testing.T) {
 	for _, name := range variants("in batches", "one by one") {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := harness.New(t, harness.Config{Stream: func(c *jetstream.StreamConfig) {
+			w := harness.New(t, harness.Config{ProductionTimeouts: true, Stream: func(c *jetstream.StreamConfig) {
 				c.Duplicates, c.AllowBatchPublish = 2*time.Second, name == "in batches"
 			}})
 			d := startDisaster(t, w)
@@ -38,7 +38,7 @@ func TestDisasterPurgeRemembered(t *testing.T) {
 func TestDisasterPoisonParked(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	d := startDisaster(t, harness.New(t, harness.Config{Stream: batched}), parks)
+	d := startDisaster(t, harness.New(t, harness.Config{ProductionTimeouts: true, Stream: batched}), parks)
 	defer d.stop()
 	d.Exec(takeAnything)
 	for i := range 20 {

@@ -13,7 +13,7 @@ import (
 func TestVerifyUnderLoad(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	d := startDisaster(t, harness.New(t, harness.Config{Stream: batched}))
+	d := startDisaster(t, harness.New(t, harness.Config{ProductionTimeouts: true, Stream: batched}))
 	defer d.stop()
 	kills := 0
 	stop := repeat(0, func() {

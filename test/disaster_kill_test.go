@@ -37,7 +37,7 @@ func TestRepairKilledBesideNoSlot(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	pg := ownPostgres(t, map[string]string{"max_slot_wal_keep_size": "16MB"})
-	d := startDisaster(t, harness.New(t, harness.Config{Postgres: pg, Stream: batched}))
+	d := startDisaster(t, harness.New(t, harness.Config{ProductionTimeouts: true, Postgres: pg, Stream: batched}))
 	defer d.stop()
 	d.WaitCount(100)
 	d.relays.stop()
@@ -62,7 +62,7 @@ func TestRepairKilledBesideTheRelay(t *testing.T) {
 	for _, batches := range variants("in batches", "one by one") {
 		t.Run(batches, func(t *testing.T) {
 			t.Parallel()
-			cfg := harness.Config{Stream: window100ms}
+			cfg := harness.Config{ProductionTimeouts: true, Stream: window100ms}
 			if batches == "in batches" {
 				cfg.Stream = batched
 			}
@@ -88,7 +88,7 @@ func TestRepairTwiceAtOnce(t *testing.T) {
 	for _, slot := range variants("without the slot", "with the slot") {
 		t.Run(slot, func(t *testing.T) {
 			t.Parallel()
-			d := startDisaster(t, harness.New(t, harness.Config{Stream: batched}))
+			d := startDisaster(t, harness.New(t, harness.Config{ProductionTimeouts: true, Stream: batched}))
 			defer d.stop()
 			d.more(200)
 			d.WaitConfirmed()
@@ -117,7 +117,7 @@ func TestRepairTwiceAtOnce(t *testing.T) {
 func TestRepairKilledWhileItWaits(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	w := harness.New(t, harness.Config{Stream: batched})
+	w := harness.New(t, harness.Config{ProductionTimeouts: true, Stream: batched})
 	w.Exec(`SELECT pg_drop_replication_slot($1)`, w.Slot)
 	insert(w, 1, 10)
 	other := connect(t, w)
@@ -156,7 +156,7 @@ func TestRepairCut(t *testing.T) {
 	for _, slot := range variants("with the slot", "without the slot") {
 		t.Run(slot, func(t *testing.T) {
 			t.Parallel()
-			d := startDisaster(t, harness.New(t, harness.Config{Stream: batched}))
+			d := startDisaster(t, harness.New(t, harness.Config{ProductionTimeouts: true, Stream: batched}))
 			defer d.stop()
 			d.more(300)
 			d.WaitConfirmed()
@@ -193,7 +193,7 @@ func TestRepairBesideSlowRelays(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	const slow = "--confirm-delay=1h"
-	d := startDisaster(t, harness.New(t, harness.Config{Stream: batched}), slow)
+	d := startDisaster(t, harness.New(t, harness.Config{ProductionTimeouts: true, Stream: batched}), slow)
 	defer d.stop()
 	for range 3 {
 		defer supervise(t, d.World, slow).stop()

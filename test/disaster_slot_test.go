@@ -56,7 +56,9 @@ func TestDisaster(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			d := startDisaster(t, harness.New(t, harness.Config{Postgres: pg, Stream: batched}))
+			d := startDisaster(t, harness.New(t, harness.Config{
+				ProductionTimeouts: true, Postgres: pg, Stream: batched,
+			}))
 			defer d.stop()
 			d.WaitCount(100)
 			d.WaitConfirmed()
@@ -78,7 +80,7 @@ func TestDisaster(t *testing.T) {
 func TestDisasterNothingLeft(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	d := startDisaster(t, harness.New(t, harness.Config{Stream: batched}))
+	d := startDisaster(t, harness.New(t, harness.Config{ProductionTimeouts: true, Stream: batched}))
 	defer d.stop()
 	d.WaitCount(100)
 	d.Exec(`DROP PUBLICATION ` + ident(d.Publication))
@@ -98,7 +100,7 @@ func TestDisasterNothingLeftInPostgres(t *testing.T) {
 	for _, name := range variants("as printed", "by hand") {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			d := startDisaster(t, harness.New(t, harness.Config{Stream: batched}))
+			d := startDisaster(t, harness.New(t, harness.Config{ProductionTimeouts: true, Stream: batched}))
 			defer d.stop()
 			d.WaitCount(100)
 			d.dropSlot()
@@ -131,7 +133,7 @@ func TestDisasterNothingLeftInPostgres(t *testing.T) {
 func TestSetupRefusesAGap(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	d := startDisaster(t, harness.New(t, harness.Config{}))
+	d := startDisaster(t, harness.New(t, harness.Config{ProductionTimeouts: true}))
 	defer d.stop()
 	d.WaitCount(100)
 	d.MustDo("setup")

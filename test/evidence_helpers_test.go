@@ -90,21 +90,18 @@ func (s *scene) run(flags ...string) {
 	s.t.Helper()
 	if s.relay == nil {
 		s.relay = s.Start(flags...)
-		s.awaitActive(true)
+		s.awaitActive()
 	}
 	s.WaitConfirmed()
 }
 
+// deliver writes n events, and returns once they are stored, confirmed and, if there is a ledger, recorded.
+// A test in which they cannot be all that calls write and run.
 func (s *scene) deliver(n int, flags ...string) {
 	s.t.Helper()
 	s.write(n)
 	s.run(flags...)
-}
-
-// awaitReceipts waits until the ledger has the stream's last sequence. A slow write holds back a confirmation for 2 s only.
-func (s *scene) awaitReceipts() {
-	s.t.Helper()
-	s.await(`EXISTS (SELECT FROM relay_state.ledger WHERE last_seq = $1)`, s.lastSequence())
+	s.WaitRecorded()
 }
 
 // awaitNoRowPending waits until the slot's catalog_xmin has passed all rows of the outbox. Until then, a comparison
@@ -120,18 +117,19 @@ func (s *scene) awaitNoRowPending(advance func()) {
 	})
 }
 
-func (s *scene) awaitActive(want bool) {
+func (s *scene) awaitActive() {
 	s.t.Helper()
-	s.await(`EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1 AND active) = $2`, s.Slot, want)
+	s.await(`EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1 AND active)`, s.Slot)
 }
 
+// stop returns once the slot is free, even if the relay has crashed or has ended by itself.
 func (s *scene) stop() {
 	s.t.Helper()
 	if s.relay != nil && s.relay.Running() {
 		s.relay.Stop()
 	}
 	s.relay = nil
-	s.awaitActive(false)
+	s.WaitSlotFree()
 }
 
 // loseSlot drops the slot with n events pending.
@@ -289,7 +287,6 @@ func eachForgetfulStream(t *testing.T, test func(*scene)) {
 			s := newScene(t, harness.Config{Stream: c.stream})
 			s.consume(0) // an interest stream stores only what a consumer waits for
 			s.deliver(5)
-			s.awaitReceipts()
 			s.consume(c.left)
 			test(s)
 		})

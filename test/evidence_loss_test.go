@@ -159,7 +159,6 @@ func TestRepairAfterALostStreamGoesByItsLimits(t *testing.T) {
 			s := newScene(t, harness.Config{Stream: c.limits})
 			s.MustDo("repair", "--yes") // records the stream's limits
 			s.deliver(5, noAudit)
-			s.awaitReceipts()
 			s.stop()
 			lost := s.Stream().CachedInfo().Config
 			s.must(s.JS.DeleteStream(t.Context(), s.StreamName))
@@ -275,7 +274,6 @@ func TestRestoredCommentDoesNotVouchForAnErasedLedger(t *testing.T) {
 	s.consume(0)
 	s.Exec(`DROP SCHEMA relay_state CASCADE; COMMENT ON PUBLICATION ` + s.Publication + ` IS NULL`)
 	s.deliver(1, noAudit)
-	s.awaitReceipts()
 	s.Exec(comment)
 	s.expect(0, reply{"rows": 1, "rows_unknown": 4}, s.pruneAll()...)
 	expectKept(t, s.World, eventIDs(1, 4)...)
@@ -306,7 +304,6 @@ func TestLossRecordedDuringAComparisonStaysUnrepaired(t *testing.T) {
 			t.Parallel()
 			s := newScene(t, harness.Config{})
 			s.deliver(1, noAudit)
-			s.awaitReceipts()
 			s.stop()
 			l := ledger.Ledger{Conn: s.Conn, Slot: s.Slot}
 			sequence := uint64(100) // beyond the only event, which these losses therefore do not concern

@@ -91,7 +91,7 @@ func TestRepairLeavesWhatMaxBytesRemoved(t *testing.T) {
 	s := newScene(t, harness.Config{Stream: func(c *jetstream.StreamConfig) { c.MaxBytes = 100_000 }})
 	s.Exec(`INSERT INTO outbox (topic, payload) SELECT 'a', to_jsonb(repeat('x', 21000)) FROM generate_series(1, 20)`)
 	s.run()
-	s.awaitReceipts()
+	s.WaitRecorded()
 	s.expect(0, reply{"stored": 4, "expired": 16}, "verify")
 	s.repairs(0)
 }
@@ -101,7 +101,6 @@ func TestRepairLeavesWhatAnEarlierLimitRemoved(t *testing.T) {
 	sandbox.Long(t)
 	s := newScene(t, harness.Config{Stream: limitMessages(10)})
 	s.deliver(100)
-	s.awaitReceipts()
 	cfg := s.Stream().CachedInfo().Config
 	cfg.MaxMsgs = 20
 	_, err := s.JS.UpdateStream(t.Context(), cfg)

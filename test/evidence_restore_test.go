@@ -256,11 +256,9 @@ func TestSecondPromotionRollsBackOnlyWhatFollowsIt(t *testing.T) {
 	s.loseSlot(0)
 	s.MustDo("repair", "--yes")
 	s.deliver(1, noAudit)
-	s.awaitReceipts()
 	s.must(s.Stream().Purge(t.Context()))
 	newest := s.text(`SELECT max(id) FROM relay_state.ledger`)
 	s.deliver(2)
-	s.awaitReceipts()
 	s.stop()
 	s.Exec(`DELETE FROM outbox; DELETE FROM relay_state.ledger WHERE id > ` + newest) // as if the standby lacked the last receipts
 	pg.keep(s.World)

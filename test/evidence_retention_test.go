@@ -30,7 +30,6 @@ func TestPruneWorksForAUserThatCannotReadTheStream(t *testing.T) {
 	}})
 	s := sceneOf(t, w)
 	s.deliver(5)
-	s.awaitReceipts()
 	s.writeUnpublished(2)
 	s.expect(0, reply{"rows": 5}, s.pruneAll("--nats-url=nats://"+w.NATSProxy.Addr(), "--nats-user=pruner", "--nats-password=pw")...)
 	expectKept(t, w, eventIDs(6, 7)...)

@@ -67,7 +67,7 @@ func TestUpdatedRowKeepsItsReceipt(t *testing.T) {
 	s.createdAt = "now() + interval '1 h'"
 	s.writeSerial("relayed")
 	s.run()
-	s.awaitReceipts()
+	s.WaitRecorded()
 	s.stop()
 	s.writeSerial("repaired")
 	s.Exec(`SELECT pg_drop_replication_slot($1)`, s.Slot)
@@ -83,7 +83,6 @@ func TestRecentRowInheritsNoReceiptOfAnOlderOne(t *testing.T) {
 	s := keylessScene(t)
 	s.createdAt = "now() - interval '2 h'"
 	s.deliver(1, "--audit-every=0")
-	s.awaitReceipts()
 	s.written, s.createdAt = 0, "now()"
 	s.Exec(`BEGIN`)
 	s.alterPublication("DROP")

@@ -43,7 +43,6 @@ func TestReceiptsFallWithTheBrokersHistory(t *testing.T) {
 		},
 		"the next receipt": func(s *scene) {
 			s.deliver(1, noAudit)
-			s.awaitReceipts()
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -89,7 +88,7 @@ func TestLostHistoryShowsBelowAMessageThatIsGone(t *testing.T) {
 			t.Parallel()
 			s := rewoundScene(t)
 			takeSequences(s)
-			s.awaitReceipts()
+			s.WaitRecorded()
 			s.stop()
 			// Only this record outlasts the newer receipts for those sequences.
 			if losses := s.text(`SELECT jsonb_path_query_array(value, '$.**.rewound') FROM relay_state.slots WHERE section = 'ledger'`); losses == "[]" {
@@ -107,7 +106,6 @@ func TestPurgeStaysALoss(t *testing.T) {
 	sandbox.Long(t)
 	s := newScene(t, harness.Config{})
 	s.deliver(50, auditOften)
-	s.awaitReceipts()
 	s.relay.WaitLog("audit pass")
 	s.stop() // a comparison that a purge overtakes notes each message
 	const entries = `SELECT sum(length(entries)) FROM relay_state.ledger`

@@ -44,7 +44,6 @@ func TestPruneKeepsALostEventThatSharesItsID(t *testing.T) {
 			s.Exec(`INSERT INTO outbox VALUES ($1, `+c.delivered+`)`, eventID(1))
 			s.createdAt = "now() - interval '10 d'"
 			s.deliver(1, "--audit-every=0")
-			s.awaitReceipts()
 			if c.lost == young { // a pass waits for the slot only on behalf of old rows
 				s.awaitNoRowPending(s.WaitConfirmed)
 			}

@@ -79,7 +79,6 @@ func TestVerifyWarnsIfItMayForgetAMissingEvent(t *testing.T) {
 			sandbox.LongExcept(t, "missing")
 			s := newScene(t, harness.Config{Stream: asInterest})
 			s.deliver(3, noAudit)
-			s.awaitReceipts()
 			s.writeUnpublished(missing)
 			s.WaitConfirmed()
 			s.stop()
@@ -160,7 +159,6 @@ func TestVerifyKeepsItsVerdicts(t *testing.T) {
 			s := newScene(t, harness.Config{Stream: asInterest, DDL: append(outboxByTopic(), `ALTER TABLE outbox ADD headers jsonb`)})
 			s.writeTo("outbox", "b", 50)
 			s.deliver(100, noAudit)
-			s.awaitReceipts()
 			s.unpublished(func() { s.write(2) })
 			s.stop()
 			database := s.Database

@@ -27,7 +27,6 @@ func TestVerifyAndTraceFindStoredEvents(t *testing.T) {
 			s.write(1)
 			s.createdAt = c.createdAt
 			s.deliver(1)
-			s.awaitReceipts()
 			s.Exec(`UPDATE outbox SET payload = ` + c.payload + ` WHERE payload <> ` + c.payload)
 			subject := "--subject=" + s.Subject(c.subject)
 			s.expect(0, reply{"stored": 2, "id_reused": 0}, "verify", subject)
@@ -141,7 +140,6 @@ func TestVerifyOnAnIdleServer(t *testing.T) {
 	s := newScene(t, harness.Config{Postgres: ownPostgres(t, map[string]string{"autovacuum": "off"})})
 	s.Exec(`CREATE TABLE other (n int)`)
 	s.deliver(3, noAudit)
-	s.awaitReceipts()
 	open := connect(t, s.World)
 	write := func(statement string) {
 		_, err := open.Exec(t.Context(), statement)

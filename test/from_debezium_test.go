@@ -79,6 +79,7 @@ func TestFromDebezium(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	w := harness.New(t, harness.Config{
+		ProductionTimeouts: true,
 		DDL: []string{`CREATE TABLE outboxevent (id uuid NOT NULL PRIMARY KEY, aggregatetype varchar(255) NOT NULL, aggregateid varchar(255) NOT NULL,
 			type varchar(255) NOT NULL, payload jsonb, created_at timestamptz NOT NULL DEFAULT now())`},
 		Table: "outboxevent", NoSlot: true, Flags: []string{"--layout=debezium"},

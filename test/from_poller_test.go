@@ -158,10 +158,7 @@ func (n *existingOutbox) startRelay() (stop func()) {
 		if cancel(); <-done != 0 || strings.Contains(log.String(), string(finding.SetupLost)) {
 			n.t.Errorf("relay run:\n%s", &log)
 		}
-		sandbox.WaitFor(n.t, harness.Limit, "the slot is released", func() (free bool, err error) {
-			err = n.Conn.QueryRow(n.t.Context(), `SELECT NOT active FROM pg_replication_slots WHERE slot_name = $1`, n.Slot).Scan(&free)
-			return free, err
-		})
+		n.WaitSlotFree()
 	})
 }
 

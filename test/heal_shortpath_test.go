@@ -117,7 +117,6 @@ func TestShortPath(t *testing.T) {
 	s.createdAt = longAgo
 	s.deliver(1, "--audit-every=1h")
 	s.createdAt = "now()"
-	s.awaitReceipts()
 	s.loseSlot(1)
 	s.Exec(`DELETE FROM relay_state.ledger WHERE id > $1::text::bigint`, state)
 	s.resumesShort()

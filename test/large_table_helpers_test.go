@@ -54,7 +54,6 @@ func (s *scene) addHistory(rows int) {
 	s.createdAt = "now() - interval '3 d' + i * interval '1 s'"
 	s.deliver(rows, noAudit)
 	s.createdAt = "now()"
-	s.awaitReceipts()
 	s.stop()
 	s.Exec(`DELETE FROM relay_state.slots WHERE section IN ('audit', 'position', 'horizon')`) // they show the rows as backdated
 	s.Exec(`ANALYZE outbox`)

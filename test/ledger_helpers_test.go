@@ -8,19 +8,18 @@ import (
 // sealSegment fills the ledger's tail with empty chunks, and waits until the leader has sealed it.
 func (s *scene) sealSegment() {
 	s.t.Helper()
-	s.awaitReceipts()
+	s.WaitRecorded()
 	s.Exec(`INSERT INTO relay_state.ledger (slot, version, acked, stream, first_seq, last_seq, baseline, entries)
 		SELECT $1, 1, false, 0, 0, 0, '', '' FROM generate_series(1, 512)`, s.Slot)
 	s.await(`NOT EXISTS (SELECT FROM relay_state.ledger WHERE acked AND id > (SELECT coalesce(-min(id), 0) FROM relay_state.ledger))`)
 }
 
-// deliverBeforeAudit starts the audit only when the ledger has the receipts of n new events. A leader confirms after 2 s
-// without them, and its first write includes a login. An audit in between would add entries of its own for those rows.
+// deliverBeforeAudit starts the audit only when the ledger has the receipts of n new events. An earlier audit would add
+// entries of its own for those rows.
 func (s *scene) deliverBeforeAudit(n int) {
 	s.t.Helper()
 	s.stop()
 	s.deliver(n, noAudit)
-	s.awaitReceipts()
 	s.stop()
 	s.run(auditOften)
 }

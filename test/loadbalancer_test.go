@@ -69,6 +69,6 @@ func TestRepairsBehindAnIdleTimeout(t *testing.T) {
 	automatic.hasRecordedNoFailure()
 	says(t, "the log", automatic.relay.Log(), "sent=2 ")
 	creating.endsWith(waiting, 0, "3 events were sent")
-	creating.deliver(1, noAudit, "--session-timeout=30s")
+	creating.deliver(1, noAudit)
 	creating.ExpectIDs(eventIDs(1, 7))
 }

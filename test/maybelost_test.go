@@ -80,24 +80,22 @@ func TestEventsMayBeLost(t *testing.T) {
 				fmt.Sprintf(`CREATE TABLE outbox (id %s PRIMARY KEY, topic text NOT NULL, payload jsonb NOT NULL, created_at timestamptz)`, id),
 			}})
 			s.deliver(1)
-			s.awaitReceipts()
 			s.consume(0)
 			s.loseSlot(0)
 			s.expect(0, nil, "repair", "--yes") // the row of the consumed event is there
 			began := deliverFleeting(s)
-			s.awaitReceipts()
+			s.WaitRecorded()
 			s.consume(0)
 			lost := s.loseEvents()
 			s.relay = s.Start(healing)
 			s.relay.WaitLog("code=events_may_be_lost")
-			s.awaitActive(true)
+			s.awaitActive()
 			s.reportsLoss(lost, began)
 		})
 	}
 	t.Run("a cleanup job overtakes an interrupted repair of a work queue", func(t *testing.T) {
 		s := newScene(t, harness.Config{Postgres: pg, Stream: asWorkQueue})
 		s.deliver(1)
-		s.awaitReceipts()
 		lost := slot.Interval{From: s.clock()}
 		s.loseSlot(20)
 		lost.To = s.clock()
@@ -111,7 +109,7 @@ func TestEventsMayBeLost(t *testing.T) {
 		s.Exec(`DELETE FROM outbox`)
 		s.relay = s.Start(healing)
 		s.relay.WaitLog("code=events_may_be_lost")
-		s.awaitActive(true)
+		s.awaitActive()
 		s.reportsLoss(lost, time.Time{})
 	})
 	t.Run("a slot that was recreated by hand", func(t *testing.T) {
@@ -133,7 +131,6 @@ func TestEventsMayBeLost(t *testing.T) {
 		needsSightings(t)
 		s := newScene(t, harness.Config{Postgres: pg, Stream: asWorkQueue})
 		s.deliver(2)
-		s.awaitReceipts()
 		s.consume(0)
 		s.Exec(`DELETE FROM outbox WHERE payload::text = '1'`) // a cleanup job, which has not reached the last delivered row
 		s.loseSlot(1)
@@ -141,7 +138,6 @@ func TestEventsMayBeLost(t *testing.T) {
 		s.expect(0, nil, "repair", "--yes")
 
 		s.deliver(1)
-		s.awaitReceipts()
 		s.consume(0)
 		s.loseSlot(1)
 		s.createSlotBySQL()
@@ -151,7 +147,7 @@ func TestEventsMayBeLost(t *testing.T) {
 		s.Exec(`SELECT pg_stat_reset_shared('bgwriter')`) // which relay cannot tell from a crash
 		s.stop()
 		began := deliverFleeting(s)
-		s.awaitReceipts()
+		s.WaitRecorded()
 		s.consume(0)
 		lost := s.loseEvents()
 		s.createSlotBySQL()
@@ -177,7 +173,7 @@ func TestEventsMayBeLost(t *testing.T) {
 		t.Run("pruned by relay, "+name, func(t *testing.T) {
 			s := newScene(t, harness.Config{Postgres: pg, Stream: stream})
 			s.deliver(2)
-			if s.awaitReceipts(); stream != nil {
+			if stream != nil {
 				s.consume(0)
 			}
 			s.MustDo(s.pruneAll()...)
@@ -185,7 +181,7 @@ func TestEventsMayBeLost(t *testing.T) {
 			s.loseSlot(1)
 			s.relay = s.Start(healing)
 			s.relay.WaitLog("sent=1")
-			s.awaitActive(true)
+			s.awaitActive()
 			s.expect(0, reply{"may_be_lost": []any{}}, "verify")
 		})
 	}

@@ -20,7 +20,6 @@ func topicScene(t *testing.T, cfg harness.Config) *scene {
 	s := newScene(t, cfg)
 	s.createdAt = "now() + i * interval '1 us'"
 	s.deliver(3, noAudit)
-	s.awaitReceipts()
 	return s
 }
 
@@ -48,7 +47,7 @@ func TestRepairReportsVanishedEvents(t *testing.T) {
 		if lines(s.relay.Log(), "level=ERROR", "code=events_vanished", fmt.Sprintf("events=%d ", droppedRows)) != 1 {
 			s.t.Error("the relay does not report the vanished events once")
 		}
-		s.awaitActive(true)
+		s.awaitActive()
 		return s.relay.Log()
 	}
 	for name, repair := range map[string]func(*scene) (output string){

@@ -82,7 +82,7 @@ func TestWorkThatKeepsRestartingSaysWhy(t *testing.T) {
 			s.expect(1, nil, "repair", "--yes") // the relay still has the repair's lock
 			job.end()
 			s.relay.WaitLog("code=slot_repaired")
-			s.awaitActive(true)
+			s.awaitActive()
 			s.WaitConfirmed()
 			s.expect(0, nil, "status")
 		},

@@ -62,7 +62,6 @@ func TestInterruptedRepairOnAWorkQueue(t *testing.T) {
 			s.createdAt = "now() + i * interval '1 us'" // it orders the rows of one statement
 			worker := s.startWorker()
 			s.deliver(3, noAudit)
-			s.awaitReceipts()
 			interrupt(s)
 			s.hasReceived(worker, eventIDs(1, s.written))
 			s.expect(0, reply{"unknown": 0, "missing": 0}, "verify")

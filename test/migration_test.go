@@ -147,7 +147,7 @@ func blockedRepairBesideMigration(s *scene) {
 	var running sync.WaitGroup
 	running.Go(func() {
 		defer stdout.Close()
-		code = app.Run(s.t.Context(), append([]string{"relay"}, s.Args("repair", "--yes")...), stdout, logFile, nil)
+		code = app.Run(s.Context(), append([]string{"relay"}, s.Args("repair", "--yes")...), stdout, logFile, nil)
 	})
 	s.t.Cleanup(func() {
 		_ = output.Close()

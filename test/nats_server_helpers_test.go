@@ -35,7 +35,9 @@ func startNATSWithUsers(t *testing.T, users ...*server.User) (*natsWithUsers, *h
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = s.server.Close() })
-	w := harness.New(t, harness.Config{NATSURL: "nats://owner:owner@" + s.server.Addr(), NATSAddr: s.server.Addr(), Stream: window100ms})
+	w := harness.New(t, harness.Config{
+		ProductionTimeouts: true, NATSURL: "nats://owner:owner@" + s.server.Addr(), NATSAddr: s.server.Addr(), Stream: window100ms,
+	})
 	return s, w
 }
 
@@ -58,7 +60,9 @@ func ownNATS(t *testing.T, cfg sandbox.NATSConfig, stream func(*jetstream.Stream
 			t.Error(err)
 		}
 	})
-	return server, harness.New(t, harness.Config{NATSURL: server.URL(), NATSAddr: server.Addr(), Stream: stream})
+	return server, harness.New(t, harness.Config{
+		ProductionTimeouts: true, NATSURL: server.URL(), NATSAddr: server.Addr(), Stream: stream,
+	})
 }
 
 // startCluster starts three NATS servers that keep streams together.
@@ -127,7 +131,9 @@ func startRestorableNATS(t *testing.T) *restorableNATS {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = f.server.Close() })
-	f.w = harness.New(t, harness.Config{NATSURL: f.server.URL(), NATSAddr: f.server.Addr(), Stream: window100ms})
+	f.w = harness.New(t, harness.Config{
+		ProductionTimeouts: true, NATSURL: f.server.URL(), NATSAddr: f.server.Addr(), Stream: window100ms,
+	})
 	return f
 }
 

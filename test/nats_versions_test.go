@@ -114,7 +114,7 @@ func (s *scene) killBeforeConfirm(n int) {
 	s.write(n)
 	s.WaitCount(s.written)
 	relay.Crash()
-	s.awaitActive(false)
+	s.WaitSlotFree()
 	s.awaitAge(200 * time.Millisecond)
 	s.deliver(1)
 }

@@ -25,7 +25,9 @@ func BenchmarkPartition(b *testing.B) {
 func dropPartition(b *testing.B, id string, rows int) {
 	const others, transaction = 100_000, 20_000
 	today := time.Now().UTC()
-	w := harness.New(b, harness.Config{Stream: window100ms, DDL: []string{partitionedOutbox, daysDDL(b, today, -4, 14)}})
+	w := harness.New(b, harness.Config{
+		ProductionTimeouts: true, Stream: window100ms, DDL: []string{partitionedOutbox, daysDDL(b, today, -4, 14)},
+	})
 	relay, written := w.Start("--log-level=info", noAudit), 0
 	for day, n := range []int{rows, others, others, others, others} {
 		for first := 1; first <= n; first += transaction {

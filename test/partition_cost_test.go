@@ -31,7 +31,7 @@ func TestDroppingAPartitionReadsLittle(t *testing.T) {
 			})
 			s.Exec(fillDaySQL(today.AddDate(0, 0, -4), c.id, 1, old, old))
 			s.run(noAudit)
-			s.awaitReceipts()
+			s.WaitRecorded()
 			s.stop()
 			for day := -3; day <= 0; day++ {
 				s.Exec(fillDaySQL(today.AddDate(0, 0, day), c.id, 1, c.others, c.others))

@@ -94,7 +94,9 @@ func appendTo(t *testing.T, path, text string) {
 // world is one on the primary, without a slot.
 func (p standbyPair) world(t *testing.T) *harness.World {
 	t.Helper()
-	w := harness.New(t, harness.Config{Postgres: p.primary, Stream: window100ms, NoSlot: true})
+	w := harness.New(t, harness.Config{
+		ProductionTimeouts: true, Postgres: p.primary, Stream: window100ms, NoSlot: true,
+	})
 	t.Cleanup(func() { // for what tidies up after the world
 		if err := p.primary.Start(context.Background()); err != nil {
 			t.Error(err)

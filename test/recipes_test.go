@@ -14,12 +14,11 @@ import (
 func TestRecipeSendsExpiredEventsAgain(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	s := newScene(t, harness.Config{})
+	s := newScene(t, harness.Config{ProductionTimeouts: true})
 	s.createdAt = "'2026-03-02 12:00'::timestamptz + i * interval '1 s'"
 	s.deliver(3)
 	s.createdAt = "now()"
 	s.deliver(1)
-	s.awaitReceipts()
 	s.expireAll()
 	s.repairs(0, "--where", "true")
 
@@ -45,7 +44,7 @@ func TestRecipeSendsExpiredEventsAgain(t *testing.T) {
 func TestRecipeFindsAPersonsMessagesWithoutTheirRows(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	s := newScene(t, harness.Config{})
+	s := newScene(t, harness.Config{ProductionTimeouts: true})
 	s.Exec(`INSERT INTO outbox (topic, payload, aggregate_id) SELECT 'a', '{}', 'customer-' || n FROM unnest(ARRAY[17, 170, 17, 1]) n`)
 	s.run()
 	s.Exec(`DELETE FROM outbox`)
@@ -92,7 +91,7 @@ func TestRecipeRaisesTheWALLimit(t *testing.T) {
 
 func TestRecipeEmptiesEveryTableOfTheInbox(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, harness.Config{NoSlot: true, DDL: []string{}})
+	s := newScene(t, harness.Config{ProductionTimeouts: true, NoSlot: true, DDL: []string{}})
 	s.Exec(s.MustDo("outbox", "ddl", "--inbox"))
 	s.Exec(s.recipe("development.md", "TRUNCATE"))
 	// TRUNCATE gives a table a new file.

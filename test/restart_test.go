@@ -35,7 +35,7 @@ func TestSlowLinkMakesNoClone(t *testing.T) {
 	s.WaitCount(2)
 	slow.Crash()
 	s.PGProxy.Cut()
-	s.awaitActive(false)
+	s.WaitSlotFree()
 
 	s.write(1)
 	leads(t, s.Start(noAudit, "--database-url="+s.Database))

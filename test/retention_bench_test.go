@@ -11,7 +11,7 @@ import (
 // percentile of an insert in both: go test ./test -run '^$' -bench Retention -benchtime 1x
 func BenchmarkRetention(b *testing.B) {
 	const old, alone = 1_000_000, 15 * time.Second
-	w := harness.New(b, harness.Config{Stream: window100ms})
+	w := harness.New(b, harness.Config{ProductionTimeouts: true, Stream: window100ms})
 	w.Start("--log-level=info")
 	w.Exec(`INSERT INTO outbox (id, topic, payload, created_at) SELECT gen_random_uuid(), 'order.created', jsonb_build_object('fill', repeat('x', 200)), now() - interval '3 days'
 		FROM generate_series(1, $1)`, old)

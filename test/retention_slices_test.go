@@ -57,7 +57,6 @@ func TestPruneReadsOnlyWhatHasExpired(t *testing.T) {
 	s.writeUnpublished(1)
 	s.createdAt = twoDaysAgo
 	s.deliver(old, noAudit)
-	s.awaitReceipts()
 	s.stop()
 	s.createdAt = "now()"
 	cfg := retention.Config{
@@ -108,7 +107,6 @@ func TestPruneFindsReceiptsAnywhere(t *testing.T) {
 	s := newScene(t, harness.Config{})
 	s.writeUnpublished(1)
 	s.deliver(1, noAudit)
-	s.awaitReceipts()
 	s.stop()
 	s.addSegments(20, time.Hour)
 	s.Exec(`UPDATE outbox SET created_at = ` + twoDaysAgo)
@@ -149,14 +147,14 @@ func TestPruneLooksNamesakesUp(t *testing.T) {
 				old++
 			}
 			s.WaitCount(old)
-			s.awaitReceipts()
+			s.WaitRecorded()
 			s.stop()
 			s.addSegments(20, 12*time.Hour)
 			s.awaitAge(200 * time.Millisecond) // the duplicate window
 			s.Exec(`INSERT INTO `+c.second+insert, eventID(1))
 			s.run(noAudit)
 			s.WaitCount(old + 1)
-			s.awaitReceipts()
+			s.WaitRecorded()
 			s.stop()
 			s.addSegments(1, 12*time.Hour)
 			s.Exec(`INSERT INTO `+c.second+insert, eventID(2))
@@ -184,7 +182,6 @@ func TestPruneDeletesAsItGoes(t *testing.T) {
 	s.createdAt = twoDaysAgo + " + i * interval '1 ms'"
 	s.writeUnpublished(1)
 	s.deliver(rowset.SliceRows+rest-1, noAudit)
-	s.awaitReceipts()
 	s.expect(0, reply{"rows": s.written - 1, "rows_missing": 1}, "outbox", "prune", pruneAge, "--dry-run")
 
 	s.Exec(`BEGIN; SELECT FROM outbox WHERE id = '` + eventID(s.written) + `' FOR UPDATE`)

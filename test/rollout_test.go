@@ -47,7 +47,7 @@ func rollOut(t *testing.T, release, oldTables string) {
 	t.Helper()
 	t.Parallel()
 	programs := buildBoth(t, release, "testdata/replica")
-	r := &rollout{t: t, World: harness.New(t, harness.Config{NoSlot: true, DDL: []string{
+	r := &rollout{t: t, World: harness.New(t, harness.Config{ProductionTimeouts: true, NoSlot: true, DDL: []string{
 		oldTables, `CREATE TABLE effects (n bigserial, aggregate_id text, sequence bigint, replica text); CREATE TABLE refused (event_id text)`,
 	}})}
 
@@ -158,7 +158,7 @@ const onceWithoutHistory = `SELECT count(*) = count(DISTINCT (aggregate_id, sequ
 // mailWithHistory returns the world of testdata/mail, with one round of events from before the service's start.
 func mailWithHistory(t *testing.T) *rollout {
 	t.Helper()
-	r := &rollout{t: t, World: harness.New(t, harness.Config{NoSlot: true, DDL: []string{
+	r := &rollout{t: t, World: harness.New(t, harness.Config{ProductionTimeouts: true, NoSlot: true, DDL: []string{
 		inbox.DDL(), `CREATE TABLE effects (aggregate_id text, sequence bigint, replica text)`,
 	}})}
 	r.publish()

@@ -19,7 +19,7 @@ func BenchmarkSlots(b *testing.B) {
 	b.Cleanup(func() { _ = pg.Close() })
 	var worlds [8]*harness.World
 	for i := range worlds {
-		worlds[i] = harness.New(b, harness.Config{Postgres: pg, NoSlot: true})
+		worlds[i] = harness.New(b, harness.Config{ProductionTimeouts: true, Postgres: pg, NoSlot: true})
 	}
 	path := program(b)
 	b.ResetTimer()

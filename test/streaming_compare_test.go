@@ -150,7 +150,7 @@ type drawnWriter struct {
 }
 
 func (d *drawnWork) start() {
-	d.relay = d.w.Start("--audit-every=0", sessionTimeout(10*time.Second))
+	d.relay = d.w.Start("--audit-every=0")
 	leads(d.t, d.relay)
 }
 

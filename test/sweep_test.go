@@ -43,7 +43,7 @@ func TestSweepIsChargedWhatItReads(t *testing.T) {
 			c.fill(s)
 			s.Exec(`ANALYZE outbox`)
 			s.run(noAudit)
-			s.awaitReceipts()
+			s.WaitRecorded()
 			s.stop()
 			s.Exec(`DELETE FROM relay_state.slots WHERE section IN ('audit', 'position')`) // a sweep is due
 			s.run(auditOften, slowSweep)

@@ -110,10 +110,7 @@ func (n *existingOutbox) deliver() {
 		if stop(); <-done != 0 {
 			n.t.Fatalf("relay run:\n%s", &log)
 		}
-		sandbox.WaitFor(n.t, harness.Limit, "the slot is released", func() (free bool, err error) {
-			err = n.Conn.QueryRow(n.t.Context(), `SELECT NOT active FROM pg_replication_slots WHERE slot_name = $1`, n.Slot).Scan(&free)
-			return free, err
-		})
+		n.WaitSlotFree()
 	}()
 	n.WaitConfirmed()
 }

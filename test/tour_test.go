@@ -49,7 +49,7 @@ func (tr *tour) trap(text, sqlstate string) string {
 
 func (tr *tour) run(database, line string) (code int, output string) {
 	var out, errs bytes.Buffer
-	code = app.Run(tr.t.Context(), append([]string{"relay"}, strings.Fields(line)...), &out, &errs, []string{
+	code = app.Run(tr.Context(), append([]string{"relay"}, strings.Fields(line)...), &out, &errs, []string{
 		"DATABASE_URL=" + database, "RELAY_INBOX_URL=" + database, "RELAY_CONSUMER=shipping", "NATS_URL=" + tr.NC.ConnectedUrl(),
 		"RELAY_SLOT=" + tr.Slot, "RELAY_PUBLICATION=" + tr.Publication, "RELAY_STREAM=" + tr.StreamName,
 		"RELAY_SUBJECT=" + tr.Subject("{topic}"), "RELAY_HEADER=At={created_at}",
@@ -193,12 +193,7 @@ func (tr *tour) consume() {
 	tr.do("inbox discard --event="+eventID(1), 0, "")
 }
 
-func (tr *tour) awaitFreeSlot() {
-	tr.await("the slot is free", `NOT active FROM pg_replication_slots WHERE slot_name = '`+tr.Slot+`'`)
-}
-
 func (tr *tour) loseSlot() {
-	tr.awaitFreeSlot()
 	tr.insertOld(4, 5)
 	tr.do("slot drop", 1, "2 events")
 	tr.Exec(`SELECT pg_drop_replication_slot($1)`, tr.Slot)
@@ -213,7 +208,6 @@ func (tr *tour) prune() {
 }
 
 func (tr *tour) tearDown() {
-	tr.awaitFreeSlot()
 	tr.do("outbox create --table=second", 0, "")
 	tr.do("slot create --table=outbox --table=second", 0, "second")
 	tr.do("slot release --relation=second", 0, "")

@@ -24,7 +24,9 @@ type agedScene struct {
 // retention. The table keeps the last two events, and no relay runs.
 func damagedLedger(t *testing.T, old string, limits func(*jetstream.StreamConfig)) agedScene {
 	pg := ownPostgres(t, nil)
-	s := agedScene{newScene(t, harness.Config{Postgres: pg, DDL: []string{}, NoSlot: true, Stream: limits}), pg}
+	s := agedScene{newScene(t, harness.Config{
+		ProductionTimeouts: true, Postgres: pg, DDL: []string{}, NoSlot: true, Stream: limits,
+	}), pg}
 	output(t, s.World, old, "outbox", "create")
 	// Dead rows make the table a large one, whose sweep is daily. Each sweep would close the holes.
 	s.Exec(`ALTER TABLE outbox SET (autovacuum_enabled = false, fillfactor = 10)`)

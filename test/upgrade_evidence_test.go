@@ -18,7 +18,9 @@ import (
 //	9        skipped by a slot that somebody has advanced
 //	10, 11   delivered by the release, and by the present version
 func inheritsEvidence(t *testing.T, release, old string) {
-	s := newScene(t, harness.Config{Postgres: ownPostgres(t, nil), DDL: []string{}, NoSlot: true, Stream: asWorkQueue})
+	s := newScene(t, harness.Config{
+		ProductionTimeouts: true, Postgres: ownPostgres(t, nil), DDL: []string{}, NoSlot: true, Stream: asWorkQueue,
+	})
 	w := s.World
 	output(t, w, old, "outbox", "create")
 	output(t, w, old, "slot", "create")
@@ -27,7 +29,6 @@ func inheritsEvidence(t *testing.T, release, old string) {
 	}
 	s.relay = startOld()
 	s.deliver(4)
-	s.awaitReceipts()
 	s.stop()
 	if release == "be3f051" { // later ones do not compact
 		s.Exec(`DELETE FROM relay_state.ledger WHERE acked`) // so the comparison learns something, and rewrites the ledger
@@ -36,7 +37,6 @@ func inheritsEvidence(t *testing.T, release, old string) {
 	}
 	s.relay = startOld()
 	s.deliver(2)
-	s.awaitReceipts()
 	s.stop()
 	s.relay = startOld("--audit-every=100ms")
 	s.await(`EXISTS (SELECT FROM relay_state.slots WHERE section = 'horizon' AND (value->>'sequence')::int = 6)`)
@@ -81,7 +81,7 @@ func inheritsEvidence(t *testing.T, release, old string) {
 // holes of the failover, so only the journal tells the present version to send the rest unasked.
 func inheritsInterruptedRepair(t *testing.T, old string) {
 	pg := ownPostgres(t, map[string]string{"track_commit_timestamp": "on"})
-	s := newScene(t, harness.Config{Postgres: pg, Stream: asWorkQueue})
+	s := newScene(t, harness.Config{ProductionTimeouts: true, Postgres: pg, Stream: asWorkQueue})
 	s.deliver(3, noAudit)
 	s.stop()
 	s.createdAt = "now() - interval '1 s' + i * interval '1 us'"

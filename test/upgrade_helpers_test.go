@@ -17,7 +17,7 @@ import (
 // oldWorld has a table and a slot that an old version has made.
 func oldWorld(t *testing.T, old string, stream func(*jetstream.StreamConfig)) *harness.World {
 	t.Helper()
-	w := harness.New(t, harness.Config{DDL: []string{}, NoSlot: true, Stream: stream})
+	w := harness.New(t, harness.Config{ProductionTimeouts: true, DDL: []string{}, NoSlot: true, Stream: stream})
 	output(t, w, old, "outbox", "create")
 	output(t, w, old, "slot", "create")
 	return w

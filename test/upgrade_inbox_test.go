@@ -22,7 +22,7 @@ import (
 // holdAndBack follows the steps of docs/consuming.md from a replica of release 0.3.0 to Config.Hold, and back. The first
 // letter of an event's id is its aggregate.
 func holdAndBack(t *testing.T, old programs) {
-	w := harness.New(t, harness.Config{DDL: []string{}, NoSlot: true})
+	w := harness.New(t, harness.Config{ProductionTimeouts: true, DDL: []string{}, NoSlot: true})
 	publish := func(topic string, ids ...string) {
 		for _, id := range ids {
 			header := nats.Header{outbox.HeaderMsgID: {id}, outbox.HeaderAggregateID: {id[:1]}}

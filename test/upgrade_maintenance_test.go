@@ -14,7 +14,9 @@ import (
 // inheritsPartitions has a release leave both comments that relay writes on partitions: that of a repeated
 // relay outbox create, and that of a prune which could not finish its detach.
 func inheritsPartitions(t *testing.T, old string) {
-	s := newScene(t, harness.Config{Postgres: ownPostgres(t, nil), DDL: []string{}, NoSlot: true})
+	s := newScene(t, harness.Config{
+		ProductionTimeouts: true, Postgres: ownPostgres(t, nil), DDL: []string{}, NoSlot: true,
+	})
 	output(t, s.World, old, "outbox", "create", "--partition-by=day")
 	output(t, s.World, old, "slot", "create")
 	_, as := leastRole(t, s.World)
@@ -35,7 +37,7 @@ func inheritsPartitions(t *testing.T, old string) {
 // inheritsSweep has the leaders of a release and of the present version take turns at one sweep in slices. Each goes
 // on where the other has stopped, and both report the same progress.
 func inheritsSweep(t *testing.T, old string) {
-	s := newScene(t, harness.Config{NoSlot: true, DDL: []string{
+	s := newScene(t, harness.Config{ProductionTimeouts: true, NoSlot: true, DDL: []string{
 		`CREATE TABLE outbox (id uuid PRIMARY KEY, ` + paddedColumns + `)`, indexOnTime,
 	}})
 	output(t, s.World, old, "slot", "create")
@@ -44,7 +46,7 @@ func inheritsSweep(t *testing.T, old string) {
 	s.Exec(`ANALYZE outbox`)
 	s.relay = s.StartProgram(old, "run", "--listen=", noAudit)
 	s.WaitConfirmed()
-	s.awaitReceipts()
+	s.WaitRecorded()
 	s.stop()
 	s.Exec(`DELETE FROM relay_state.slots WHERE section IN ('audit', 'position')`) // a sweep is due
 

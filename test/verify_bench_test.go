@@ -11,7 +11,7 @@ import (
 // pg_stat_activity shows it every 20 ms: go test ./test -run '^$' -bench VerifySnapshot -benchtime 3x
 func BenchmarkVerifySnapshot(b *testing.B) {
 	const rows = 1_000_000
-	w := harness.New(b, harness.Config{Stream: batched})
+	w := harness.New(b, harness.Config{ProductionTimeouts: true, Stream: batched})
 	w.Start("--log-level=info", noAudit)
 	w.Exec(`INSERT INTO outbox (id, topic, payload) SELECT gen_random_uuid(), 'order.created', jsonb_build_object('fill', repeat('x', 200))
 		FROM generate_series(1, $1)`, rows)

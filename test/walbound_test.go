@@ -13,7 +13,9 @@ import (
 // is stuck, and the automatic repair sends the gap.
 func TestRecipeBoundsTheWAL(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, harness.Config{Postgres: ownPostgres(t, map[string]string{"track_commit_timestamp": "on"})})
+	s := newScene(t, harness.Config{
+		ProductionTimeouts: true, Postgres: ownPostgres(t, map[string]string{"track_commit_timestamp": "on"}),
+	})
 	statement := strings.NewReplacer("outbox_relay", s.Slot, "50GB", "1MB").Replace(s.recipe("postgres-providers.md", "SELECT CASE WHEN"))
 	const twoMB = `INSERT INTO neighbour SELECT repeat('x', 1000) FROM generate_series(1, 2000)`
 	write, migration := neighbours(s.World), inSession(t, s.World)

@@ -75,7 +75,7 @@ func columnsOf(t *testing.T, conn *pgx.Conn, table string) []string {
 
 func TestManualShowsTheColumns(t *testing.T) {
 	t.Parallel()
-	w := harness.New(t, harness.Config{NoSlot: true})
+	w := harness.New(t, harness.Config{ProductionTimeouts: true, NoSlot: true})
 
 	var definitions []string
 	for _, row := range readPage(t, "producing.md").table(t, "| column | definition |") {

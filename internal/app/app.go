@@ -13,14 +13,13 @@ import (
 )
 
 // Main runs the program with the arguments (the first is its own name) and returns its exit code. stdout gets the
-// answer, stderr the log and the errors; environ is as of os.Environ.
-func Main(args []string, stdout, stderr io.Writer, environ []string) int {
+// answer, stderr the log and the errors; environ is as of os.Environ. When ctx ends, a command stops as at a signal.
+func Main(ctx context.Context, args []string, stdout, stderr io.Writer, environ []string) int {
 	crashBySignal(parseEnviron(environ))
-	return start(context.Background(), args, stdout, stderr, environ, true)
+	return start(ctx, args, stdout, stderr, environ, true)
 }
 
-// Run is Main with a context: when the context ends, a command stops as at a signal. Invocations share nothing, so a
-// test can run several at a time.
+// Run is Main without its changes to the whole process. Invocations share nothing, so a test can run several at a time.
 func Run(ctx context.Context, args []string, stdout, stderr io.Writer, environ []string) int {
 	return start(ctx, args, stdout, stderr, environ, false)
 }

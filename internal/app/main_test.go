@@ -1,6 +1,7 @@
 package app
 
 import (
+	"context"
 	"os"
 	"path/filepath"
 	"testing"
@@ -10,7 +11,8 @@ import (
 
 func TestMain(m *testing.M) {
 	if filepath.Base(os.Args[0]) == "relay" { // a shell of TestCompletion asks for candidates
-		os.Exit(Main(os.Args, os.Stdout, os.Stderr, os.Environ())) //nolint:forbidigo // it is relay's own main
+		code := Main(context.Background(), os.Args, os.Stdout, os.Stderr, os.Environ())
+		os.Exit(code) //nolint:forbidigo // it is relay's own main
 	}
 	sandbox.MoreParallel()
 	os.Exit(sandbox.Run(m))

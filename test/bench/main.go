@@ -71,7 +71,7 @@ func relay() int {
 		}
 		defer pprof.StopCPUProfile()
 	}
-	return app.Main(append([]string{"relay"}, os.Args[1:]...), os.Stdout, os.Stderr, os.Environ())
+	return app.Main(context.Background(), append([]string{"relay"}, os.Args[1:]...), os.Stdout, os.Stderr, os.Environ())
 }
 
 // config are the values of the flags.

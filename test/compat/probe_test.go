@@ -37,7 +37,7 @@ type prober struct {
 
 // probe takes a binary through the life of an outbox, chosen so that the optional parts of its answers appear.
 func probe(t *testing.T, binary string) surface {
-	w := harness.New(t, harness.Config{DDL: []string{inbox.DDL()}, NoSlot: true})
+	w := harness.New(t, harness.Config{ProductionTimeouts: true, DDL: []string{inbox.DDL()}, NoSlot: true})
 	p := &prober{World: w, t: t, binary: binary, found: surface{}, env: []string{
 		"DATABASE_URL=" + w.Database, "NATS_URL=" + w.NC.ConnectedUrl(), "RELAY_INBOX_URL=" + w.Database, "RELAY_CONSUMER=shipping",
 		"RELAY_SLOT=" + w.Slot, "RELAY_PUBLICATION=" + w.Publication, "RELAY_STREAM=" + w.StreamName,
@@ -129,7 +129,6 @@ func (p *prober) leading() {
 }
 
 func (p *prober) stopped() {
-	p.waitSlotFree()
 	p.insert(pending, "order.created", "{}")
 	p.do("without a leader", "status", "--json", "--relay=")
 	p.do("with a pending event", "trace", pending, "--json", "--relay=")
@@ -141,19 +140,11 @@ func (p *prober) stopped() {
 	p.do("with an unpublished table", "run", "--listen=")
 
 	p.Exec(`ALTER PUBLICATION ` + p.Publication + ` ADD TABLE outbox`)
-	p.waitSlotFree()
+	p.WaitSlotFree()
 	p.Exec(`SELECT pg_replication_slot_advance($1, pg_current_wal_lsn())`, p.Slot)
 	p.do("", "slot drop", "--json")
 	log := strings.TrimSpace(p.do("without a slot", "run", "--listen=", "--log-format=json"))
 	p.found.addJSON(p.t, "keys of the last log line", log[strings.LastIndex(log, "\n")+1:])
-}
-
-// waitSlotFree waits for the walsender, which can outlive its relay.
-func (p *prober) waitSlotFree() {
-	sandbox.WaitFor(p.t, harness.Limit, "the slot is free", func() (free bool, err error) {
-		err = p.Conn.QueryRow(p.t.Context(), `SELECT NOT active FROM pg_replication_slots WHERE slot_name = $1`, p.Slot).Scan(&free)
-		return free, err
-	})
 }
 
 func (p *prober) routes(url string) {

@@ -12,12 +12,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/internal/app"
+	"github.com/relay/relay/internal/limits"
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/rig"
 )
@@ -48,6 +48,10 @@ type Config struct {
 	Flags  []string // additional flags for every relay command
 
 	StreamName string // for a test with a NATS server of its own; "": a unique name
+
+	// ProductionTimeouts is for tests of outages, takeovers, upgrades and the manual's commands. Other worlds have
+	// patient timeouts, so that a stall of the machine changes no result. A flag overrides both.
+	ProductionTimeouts bool
 }
 
 // World has everything that a relay needs: a database, a stream, a slot, and the proxies to both servers.
@@ -63,6 +67,10 @@ type World struct {
 	Table       string
 	StreamName  string
 	flags       []string
+
+	// Limits are those of the commands and relays that start from now on. A test of one limit changes its field.
+	Limits limits.Set
+	env    []string // of relays
 
 	password  string         // must not appear in any output
 	PGProxy   *sandbox.Proxy // between relays and PostgreSQL
@@ -94,10 +102,23 @@ func New(t testing.TB, cfg Config) *World {
 	w.PGProxy, w.NATSProxy = Proxy(t, pg.Addr()), Proxy(t, cfg.NATSAddr)
 	w.databaseV = strings.Replace(w.Database, pg.Addr(), w.PGProxy.Addr(), 1)
 	w.natsV = strings.Replace(cfg.NATSURL, cfg.NATSAddr, w.NATSProxy.Addr(), 1)
+	if !cfg.ProductionTimeouts {
+		w.Limits = sandbox.PatientLimits()
+		w.env = patientEnv()
+	}
 	w.connect(cfg.NATSURL)
 	w.setUp(cfg)
 	return w
 }
+
+// patientEnv returns the variables that make a relay patient. Unlike flags, they suit every command.
+func patientEnv() []string {
+	patience := sandbox.Patience.String()
+	return []string{"RELAY_SESSION_TIMEOUT=" + patience, "RELAY_ACK_TIMEOUT=" + patience}
+}
+
+// Context returns the test's context with the world's Limits, for relay's code that runs in the test's process.
+func (w *World) Context() context.Context { return limits.With(w.t.Context(), w.Limits) }
 
 // Proxy starts a proxy that ends with the test.
 func Proxy(t testing.TB, target string) *sandbox.Proxy {
@@ -117,7 +138,9 @@ func (w *World) connect(natsURL string) {
 		w.t.Fatal(err)
 	}
 	w.t.Cleanup(func() { _ = w.Conn.Close(context.Background()) })
-	if w.NC, err = nats.Connect(natsURL, nats.MaxReconnects(-1), nats.ReconnectWait(50*time.Millisecond)); err != nil {
+	timeout := nats.Timeout(cmp.Or(w.Limits.Connect, nats.DefaultTimeout))
+	w.NC, err = nats.Connect(natsURL, timeout, nats.MaxReconnects(-1), nats.ReconnectWait(50*time.Millisecond))
+	if err != nil {
 		w.t.Fatal(err)
 	}
 	w.t.Cleanup(w.NC.Close)
@@ -199,7 +222,7 @@ func (w *World) Do(command ...string) (code int, stdout, stderr string) {
 	if command[0] == "status" || command[0] == "trace" { // the default port belongs to no test
 		args = slices.Insert(args, 2, "--relay=")
 	}
-	code = app.Run(w.t.Context(), args, &out, &errs, nil)
+	code = app.Run(w.Context(), args, &out, &errs, nil)
 	if strings.Contains(out.String()+errs.String(), w.password) {
 		w.t.Errorf("relay %s showed the password", strings.Join(command, " "))
 	}
@@ -221,39 +244,5 @@ func (w *World) Exec(sql string, args ...any) {
 	w.t.Helper()
 	if _, err := w.Conn.Exec(w.t.Context(), sql, args...); err != nil {
 		w.t.Fatalf("%s: %v", sql, err)
-	}
-}
-
-// ConfirmedLSN returns the slot's confirmed LSN.
-func (w *World) ConfirmedLSN() pglogrepl.LSN {
-	w.t.Helper()
-	return w.LSN("SELECT confirmed_flush_lsn FROM pg_replication_slots WHERE slot_name = $1", w.Slot)
-}
-
-// LSN returns the result of a query for one LSN.
-func (w *World) LSN(sql string, args ...any) pglogrepl.LSN {
-	w.t.Helper()
-	var text string
-	if err := w.Conn.QueryRow(w.t.Context(), "SELECT ("+sql+")::text", args...).Scan(&text); err != nil {
-		w.t.Fatalf("%s: %v", sql, err)
-	}
-	lsn, err := pglogrepl.ParseLSN(text)
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	return lsn
-}
-
-// WaitConfirmed waits until everything is confirmed that PostgreSQL has flushed by now.
-func (w *World) WaitConfirmed() {
-	w.t.Helper()
-	now := w.LSN("SELECT pg_current_wal_flush_lsn()")
-	// While a repair replaces the slot, it is missing for a moment, and then has no position yet.
-	const confirmed = "coalesce((SELECT confirmed_flush_lsn FROM pg_replication_slots WHERE slot_name = $1), '0/0')"
-	sandbox.WaitFor(w.t, Limit, "confirmed LSN reaches "+now.String(), func() (bool, error) {
-		return w.LSN(confirmed, w.Slot) >= now, nil
-	})
-	if w.watch != nil { // a test may now end the session, before the watch has taken another sample
-		w.watch.readSlot(w.t.Context(), w.Conn)
 	}
 }

@@ -2,9 +2,13 @@ package harness
 
 import (
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
+	"regexp"
+	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/relay/relay/internal/sandbox"
@@ -38,7 +42,7 @@ func (w *World) StartProgram(path string, command ...string) *Relay {
 		w.t.Fatal(err)
 	}
 	defer func() { _ = log.Close() }()
-	p, err := rig.Relay{Path: path}.Start(w.t.Context(), log, w.Args(command...)...)
+	p, err := rig.Relay{Path: path, Env: w.env, Limits: w.Limits}.Start(w.t.Context(), log, w.Args(command...)...)
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -74,13 +78,47 @@ func (r *Relay) WaitLog(text string) {
 	sandbox.WaitFor(r.t, Limit, "relay prints "+text, func() (bool, error) { return strings.Contains(r.Log(), text), nil })
 }
 
-// Stop asks the relay to stop, waits for its end, and returns its exit code.
+// Stop sends SIGINT, and returns the exit code once the relay and its walsender have gone, so that the slot is free.
+// Behind a frozen proxy the walsender stays: such a test calls Signal and Exit instead.
 func (r *Relay) Stop() int {
 	r.t.Helper()
-	if err := r.Signal(os.Interrupt); err != nil {
+	return r.stopBy(os.Interrupt)
+}
+
+// Terminate is Stop with SIGTERM.
+func (r *Relay) Terminate() int {
+	r.t.Helper()
+	return r.stopBy(syscall.SIGTERM)
+}
+
+func (r *Relay) stopBy(signal os.Signal) int {
+	r.t.Helper()
+	if err := r.Signal(signal); err != nil {
 		r.t.Fatal(err)
 	}
-	return r.Exit()
+	code := r.Exit()
+	r.waitForWalsender()
+	return code
+}
+
+// walsenderPID matches the field of the log line "leading", in text and in JSON.
+var walsenderPID = regexp.MustCompile(`walsender_pid"?[=:](\d+)`)
+
+// waitForWalsender waits for the end of the relay's last walsender, if it has ever led. It asks the system, because
+// the test may have stopped the server, or given the relay another one.
+func (r *Relay) waitForWalsender() {
+	r.t.Helper()
+	sessions := walsenderPID.FindAllStringSubmatch(r.Log(), -1)
+	if len(sessions) == 0 {
+		return
+	}
+	pid, err := strconv.Atoi(sessions[len(sessions)-1][1])
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	sandbox.WaitFor(r.t, Limit, "the relay's walsender ends", func() (bool, error) {
+		return errors.Is(syscall.Kill(pid, 0), syscall.ESRCH), nil
+	})
 }
 
 // Exit waits for the relay's end and returns its exit code.

@@ -3,7 +3,9 @@
 package rig
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -11,18 +13,27 @@ import (
 	"time"
 
 	"github.com/relay/relay/internal/app"
+	"github.com/relay/relay/internal/limits"
 	"github.com/relay/relay/internal/sandbox"
 )
 
 // ChildEnv is the variable that tells an executable which child process it is.
 const ChildEnv = "RELAY_TEST_CHILD"
 
+// limitsEnv passes [Relay.Limits] to [Main], as JSON.
+const limitsEnv = "RELAY_TEST_LIMITS"
+
 // IsRelay reports whether this process was started as relay. Its main function then exits with the code of [Main].
 func IsRelay() bool { return os.Getenv(ChildEnv) == "relay" }
 
 // Main runs relay with the arguments and the environment of this process.
 func Main() int {
-	return app.Main(append([]string{"relay"}, os.Args[1:]...), os.Stdout, os.Stderr, os.Environ())
+	var set limits.Set
+	if err := json.Unmarshal([]byte(cmp.Or(os.Getenv(limitsEnv), "{}")), &set); err != nil {
+		panic(err) // Command has written it
+	}
+	ctx := limits.With(context.Background(), set)
+	return app.Main(ctx, append([]string{"relay"}, os.Args[1:]...), os.Stdout, os.Stderr, os.Environ())
 }
 
 // Isolate removes the variables that could point a child process at one of the user's own servers.
@@ -41,13 +52,19 @@ func Isolate() (err error) {
 
 // Relay is a binary with its environment.
 type Relay struct {
-	Path string // empty: this executable
-	Env  []string
+	Path   string // empty: this executable
+	Env    []string
+	Limits limits.Set // only this executable obeys them
 }
 
 // Command describes the process of a command.
 func (r Relay) Command(args ...string) sandbox.ProcessConfig {
-	return sandbox.ProcessConfig{Path: r.Path, Args: args, Env: append([]string{ChildEnv + "=relay"}, r.Env...)}
+	env := append([]string{ChildEnv + "=relay"}, r.Env...)
+	if r.Path == "" {
+		set, _ := json.Marshal(r.Limits) // numbers cannot fail
+		env = append(env, limitsEnv+"="+string(set))
+	}
+	return sandbox.ProcessConfig{Path: r.Path, Args: args, Env: env}
 }
 
 // Start starts a command that writes all its output to a log. A file, unlike a pipe, never lags behind the process.
