@@ -62,7 +62,7 @@ linters:
         inbox:
           files: ["!$test", "${config-path}/{inbox,internal/consumer/inboxrow,internal/postgres/exposure,internal/text/sqlfix}/**"]
           list-mode: lax
-          allow: [github.com/relay/relay/internal/consumer/inboxrow$, github.com/relay/relay/internal/postgres/exposure$, github.com/relay/relay/internal/text/sqlfix$, github.com/relay/relay/outbox$]
+          allow: [github.com/relay/relay/internal/consumer/inboxrow$, github.com/relay/relay/internal/limits$, github.com/relay/relay/internal/postgres/exposure$, github.com/relay/relay/internal/text/sqlfix$, github.com/relay/relay/outbox$]
           deny:
             - {pkg: github.com/relay/relay/, desc: a consumer links nothing of the relay}
 
@@ -78,7 +78,7 @@ linters:
         nats:
           files: ["!$test", "${config-path}/{publisher,stream}/**"]
           list-mode: lax
-          allow: [github.com/relay/relay/finding$, github.com/relay/relay/internal/text/, github.com/relay/relay/outbox$, github.com/relay/relay/stream$]
+          allow: [github.com/relay/relay/finding$, github.com/relay/relay/internal/limits$, github.com/relay/relay/internal/text/, github.com/relay/relay/outbox$, github.com/relay/relay/stream$]
           deny:
             - {pkg: github.com/relay/relay/, desc: the packages of NATS import only the basics}
             - {pkg: github.com/jackc/pgx/, desc: the packages of NATS do not know PostgreSQL}
@@ -172,6 +172,9 @@ linters:
           msg: "behind a pooler it runs without the connection's settings: use state.Send"
         - pattern: ^slot\.State\.(Gap|NewGap|Continuity|Recreated|Replaced|Outage|Served|Fresh|Record|Recorded|RecordRepair)$
           msg: "the answer depends on the stream: ask a servers.Observation"
+        - pattern: ^limits\.With$
+          pkg: /internal/limits$
+          msg: "only tests replace a limit"
         - pattern: ^fmt\.Print(|f|ln)$
           pkg: ^fmt$
           msg: "write to the writer that was handed in: stdout is the answer, stderr is the log"
@@ -237,6 +240,10 @@ linters:
       - linters: [forbidigo]
         path: ^slot/|^test/|_test\.go$
         text: ask a servers.Observation
+      # The binary and the packages that applications link always have the limits of production.
+      - linters: [forbidigo]
+        path: ^internal/sandbox/|^test/|_test\.go$
+        text: only tests replace a limit
       # TestMain: the sandbox (or the harness, which calls it) stops its servers first, then the code of the run is handed over.
       - linters: [forbidigo]
         path: _test\.go$

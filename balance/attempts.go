@@ -32,7 +32,7 @@ func (cfg Config) persist(
 			return err
 		}
 		restarts.Spend(gaveWay.Worked)
-		if reason := restarts.Add(gaveWay); reason != "" && cfg.Starved != nil {
+		if reason := restarts.Add(ctx, gaveWay); reason != "" && cfg.Starved != nil {
 			cfg.Starved(reason)
 		}
 		if ready == nil {

@@ -194,8 +194,8 @@ func (h *healer) note(ctx context.Context, change func(*journal)) error {
 	return h.journal.save(ctx, h.conn, h.Slot.Slot)
 }
 
-func (h *healer) options() reconcile.Options {
-	return reconcile.Options{Config: h.Config.Config, Progress: logProgress(h.Log, logProgressEvery)}
+func (h *healer) options(ctx context.Context) reconcile.Options {
+	return reconcile.Options{Config: h.Config.Config, Progress: logProgress(h.Log, progressInterval(ctx))}
 }
 
 func (h Heal) paused(reason string) { h.Log.Info("sending pauses, trying again", "reason", reason) }
@@ -216,7 +216,7 @@ func (h *healer) replace(ctx context.Context) (*Plan, error) {
 			return nil, err
 		}
 	}
-	done, err := h.sender.replaceSlot(ctx, h.conn, selected, h.options(), h.admit)
+	done, err := h.sender.replaceSlot(ctx, h.conn, selected, h.options(ctx), h.admit)
 	if err != nil {
 		return nil, err
 	}

@@ -13,7 +13,7 @@ func (h *healer) skipsEvents(ctx context.Context) (skips bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	o := h.options()
+	o := h.options(ctx)
 	o.Peek = true
 	o.NoLeader = true
 	examine := func(ctx context.Context, c *comparison) error {

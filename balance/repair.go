@@ -94,7 +94,7 @@ var (
 // If the process dies, the stream has a part of the events, in their order. The next repair sends the rest.
 func (r Repair) Run(ctx context.Context) (report *Report, done bool, err error) {
 	if r.Progress == nil {
-		r.Progress = logProgress(r.Log, logProgressEvery)
+		r.Progress = logProgress(r.Log, progressInterval(ctx))
 	}
 	if r.Log == nil {
 		r.Log = slog.New(slog.DiscardHandler)

@@ -1,6 +1,7 @@
 package balance
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/relay/relay/internal/limits"
 	"github.com/relay/relay/internal/servers"
 )
 
@@ -48,6 +50,11 @@ func leaderProgress(ctx context.Context, conn *pgx.Conn, slot string) (confirmed
 	err = conn.QueryRow(ctx, `SELECT coalesce(max(confirmed_flush_lsn - '0/0'::pg_lsn), 0) FROM pg_replication_slots
 			WHERE slot_name = $1::name AND active AND confirmed_flush_lsn < pg_current_wal_flush_lsn()`, pgx.QueryExecModeExec, slot).Scan(&lsn)
 	return pglogrepl.LSN(lsn), lsn != 0, err
+}
+
+// progressInterval returns the pause between two lines that log a repair's progress.
+func progressInterval(ctx context.Context) time.Duration {
+	return cmp.Or(limits.Of(ctx).ProgressLog, logProgressEvery)
 }
 
 // logProgress returns a Config.Progress for a repair that nobody watches on a terminal.

@@ -5,10 +5,11 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/internal/limits"
 )
 
 // When a message expires after its delivery, JetStream forgets it as if it were acked, and delivers the next one. So
@@ -88,7 +89,7 @@ func upToAckFloor(events []*delivery, info *jetstream.ConsumerInfo) []*delivery 
 
 // lastLook returns the consumer's state, or nil. It hardly delays a stop.
 func (r *runner) lastLook(ctx context.Context) *jetstream.ConsumerInfo {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cmp.Or(limits.Of(ctx).Glance, lastLookTimeout))
 	defer cancel()
 	info, _ := r.Consumer.Info(ctx)
 	return info

@@ -1,12 +1,14 @@
 package inbox
 
 import (
+	"cmp"
 	"context"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/relay/relay/internal/consumer/inboxrow"
+	"github.com/relay/relay/internal/limits"
 )
 
 // The intervals at which an expiryWatch compares the consumer with its stream, and saves what it has seen. It shortens
@@ -14,6 +16,8 @@ import (
 const (
 	lookEvery = 10 * time.Second
 	saveEvery = time.Minute
+
+	lastLookTimeout = time.Second // for a look at the consumer while the replica stops
 )
 
 // expiryWatch follows a consumer during one session: it reports messages that have expired before their delivery,
@@ -80,7 +84,7 @@ func (w *expiryWatch) run(ctx context.Context) {
 		case <-time.After(w.within(lookEvery)):
 			w.lookAndSave(ctx, questionTimeout, w.within(saveEvery))
 		case <-ctx.Done():
-			w.lookAndSave(context.WithoutCancel(ctx), time.Second, 0)
+			w.lookAndSave(context.WithoutCancel(ctx), cmp.Or(limits.Of(ctx).Glance, lastLookTimeout), 0)
 			if w.undecided != nil {
 				w.logUndecided(*w.undecided)
 			}

@@ -112,7 +112,7 @@ func (s Service) serve(ctx context.Context, fail func(error)) error {
 	defer natsErrors.flush()
 	var nc *nats.Conn
 	err = untilUp(ctx, log, "NATS", brokerDown, func() (err error) {
-		nc, err = s.connect(log, natsErrors.of(log, ""))
+		nc, err = s.connect(ctx, log, natsErrors.of(log, ""))
 		return err
 	})
 	if err != nil {

@@ -1,6 +1,8 @@
 package inbox
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -11,6 +13,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/internal/limits"
 )
 
 // A silent server is left after 4 to 6 s. The client's defaults take as many minutes.
@@ -23,9 +27,10 @@ const (
 
 // connect opens a NATS connection that notices a silent server within seconds, and reconnects for ever. NATSOptions can
 // override that. The connection's asynchronous errors go to errorLog.
-func (s Service) connect(log, errorLog *slog.Logger) (*nats.Conn, error) {
+func (s Service) connect(ctx context.Context, log, errorLog *slog.Logger) (*nats.Conn, error) {
 	options := []nats.Option{
 		nats.Name(s.Name), nats.MaxReconnects(-1), nats.ReconnectWait(reconnectWait),
+		nats.Timeout(cmp.Or(limits.Of(ctx).Connect, nats.DefaultTimeout)),
 		nats.PingInterval(pingInterval), nats.MaxPingsOutstanding(maxPings),
 		nats.FlusherTimeout(writeTimeout), nats.ReconnectOnFlusherError(), nats.NoCallbacksAfterClientClose(),
 		nats.DisconnectErrHandler(func(_ *nats.Conn, err error) {

@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/relay/relay/internal/consumer/inboxrow"
+	"github.com/relay/relay/internal/limits"
 )
 
 const (
@@ -40,7 +41,7 @@ func (s Service) openPool(ctx context.Context, fail func(error)) (*pgxpool.Pool,
 	}
 	s.Config.Name = s.Name
 	cfg := s.Config.withDefaults()
-	setPoolDefaults(config, cfg.Concurrency)
+	setPoolDefaults(ctx, config, cfg.Concurrency)
 	files := newCredentials(config.ConnConfig, cfg.Log)
 	if s.ConfigurePool != nil {
 		s.ConfigurePool(config)
@@ -48,7 +49,7 @@ func (s Service) openPool(ctx context.Context, fail func(error)) (*pgxpool.Pool,
 	abandonBroken(config)
 
 	var opened atomic.Pointer[pgxpool.Pool] // with pool_min_conns, logins begin before NewWithConfig returns
-	var refusals lockout
+	refusals := newLockout(ctx)
 	prepareLogins(config, files, func(refusal error) {
 		if pool := opened.Load(); pool != nil && refusals.refused(time.Now(), pool.Stat().AcquireCount()) {
 			stopWith(ctx, fail, cfg.Log, fmt.Errorf("PostgreSQL has refused every login for a minute: %w", refusal))
@@ -65,13 +66,13 @@ func (s Service) openPool(ctx context.Context, fail func(error)) (*pgxpool.Pool,
 // setPoolDefaults gives a pool room for all workers, short timeouts and sessions in UTF-8, and has it connect only to a
 // host that accepts writes. The URL can enlarge the pool, and set other timeouts or another kind of host; but
 // connect_timeout=0 and target_session_attrs=any count as not set.
-func setPoolDefaults(config *pgxpool.Config, workers int) {
+func setPoolDefaults(ctx context.Context, config *pgxpool.Config, workers int) {
 	config.MaxConns = max(config.MaxConns, int32(workers)+extraConnections)
-	config.PingTimeout = cmp.Or(config.PingTimeout, pingTimeout)
+	config.PingTimeout = cmp.Or(config.PingTimeout, limits.Of(ctx).Connect, pingTimeout)
 	conn := config.ConnConfig
 	if conn.ConnectTimeout == 0 { // connect_timeout sets both
-		conn.ConnectTimeout = connectTimeout
-		conn.DialFunc = (&net.Dialer{Timeout: connectTimeout}).DialContext
+		conn.ConnectTimeout = cmp.Or(limits.Of(ctx).Connect, connectTimeout)
+		conn.DialFunc = (&net.Dialer{Timeout: conn.ConnectTimeout}).DialContext
 	}
 	if conn.ValidateConnect == nil {
 		conn.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsReadWrite

@@ -1,12 +1,16 @@
 package inbox
 
 import (
+	"cmp"
+	"context"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/relay/relay/internal/limits"
 )
 
 // A password in the URL or the environment changes only with a new process, and a replica that cannot log in still
@@ -20,12 +24,18 @@ const (
 
 // lockout is a series of refused logins. It is safe for concurrent use.
 type lockout struct {
+	limit time.Duration // the length of a series that locks Serve out
+
 	mu          sync.Mutex
 	first, last time.Time
 	acquired    int64 // the pool's count at first
 }
 
-// refused records a refused login, and reports whether Serve is locked out: logins have been refused for refusedFor
+func newLockout(ctx context.Context) *lockout {
+	return &lockout{limit: cmp.Or(limits.Of(ctx).LockedOut, refusedFor)}
+}
+
+// refused records a refused login, and reports whether Serve is locked out: logins have been refused for l.limit
 // without a break. acquired is how many connections the pool has handed out so far. If it has grown, the replica still
 // works with its older sessions, and the series begins anew, as it does after a long gap.
 func (l *lockout) refused(now time.Time, acquired int64) bool {
@@ -36,7 +46,7 @@ func (l *lockout) refused(now time.Time, acquired int64) bool {
 		l.acquired = acquired
 	}
 	l.last = now
-	return now.Sub(l.first) >= refusedFor
+	return now.Sub(l.first) >= l.limit
 }
 
 // onRefusal calls refused if a server refuses the credentials of this one connection. Only the first error counts: with

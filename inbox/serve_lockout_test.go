@@ -25,7 +25,7 @@ func TestLockout(t *testing.T) {
 		"an outage in between":  {[]int{0, 15, 50, 60, 70}, []int64{7, 7, 7, 7, 7}, false},
 		"an older session goes": {[]int{0, 15, 30, 45, 60}, []int64{7, 7, 8, 8, 8}, false},
 	} {
-		var l lockout
+		l := newLockout(t.Context())
 		for i, second := range c.seconds {
 			if got, last := l.refused(time.Unix(int64(second), 0), c.acquired[i]), i == len(c.seconds)-1; got != (last && c.want) {
 				t.Errorf("%s: after %d s: %t", name, second, got)

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/net/proxy"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/limits"
 )
 
 const (
@@ -79,7 +80,8 @@ func DialAPI(ctx context.Context, cfg ConnConfig) (*nats.Conn, error) {
 
 // connect connects to one of urls. address, unless it is empty, is dialled in place of their hosts.
 func (c ConnConfig) connect(ctx context.Context, urls, address string, extra []nats.Option) (*nats.Conn, error) {
-	dialer, err := newDialer(ctx, c.socksProxy)
+	timeout := cmp.Or(limits.Of(ctx).Connect, dialTimeout)
+	dialer, err := newDialer(ctx, c.socksProxy, timeout)
 	if err != nil {
 		return nil, c.unreachable(err, "")
 	}
@@ -91,7 +93,7 @@ func (c ConnConfig) connect(ctx context.Context, urls, address string, extra []n
 	if err != nil {
 		return nil, c.unreachable(err, c.loginFix())
 	}
-	opts = append(opts, nats.SetCustomDialer(dialer), nats.SkipHostLookup())
+	opts = append(opts, nats.Timeout(timeout), nats.SetCustomDialer(dialer), nats.SkipHostLookup())
 	nc, err := nats.Connect(urls, append(opts, extra...)...)
 	dialer.release() // from here on, the end of ctx no longer closes the connection
 	if cause := context.Cause(ctx); cause != nil {
@@ -101,7 +103,7 @@ func (c ConnConfig) connect(ctx context.Context, urls, address string, extra []n
 		return nil, c.unreachable(cause, "")
 	}
 	if err != nil {
-		return nil, c.explain(err, dialer.lastErr())
+		return nil, c.explain(err, dialer.lastErr(), timeout)
 	}
 	return nc, nil
 }
@@ -109,7 +111,7 @@ func (c ConnConfig) connect(ctx context.Context, urls, address string, extra []n
 // options returns the options of nats.go for a connection that never reconnects, with the configured login and TLS.
 func (c ConnConfig) options() ([]nats.Option, error) {
 	opts := []nats.Option{
-		nats.Name(c.Name), nats.NoReconnect(), nats.RetryOnFailedConnect(false), nats.Timeout(dialTimeout),
+		nats.Name(c.Name), nats.NoReconnect(), nats.RetryOnFailedConnect(false),
 		nats.FlusherTimeout(cmp.Or(c.WriteTimeout, writeTimeout)), nats.PingInterval(pingInterval), nats.MaxPingsOutstanding(maxPings),
 		nats.PermissionErrOnSubscribe(true),
 		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}), // the default writes to stderr
@@ -150,8 +152,9 @@ func (c ConnConfig) unreachable(err error, fix string) error {
 }
 
 // explain turns the error of a failed connect into a *finding.Error with a fix for its cause. nats.go replaces the
-// error of a refused connection by "no servers available"; dialErr is the original error.
-func (c ConnConfig) explain(err, dialErr error) error {
+// error of a refused connection by "no servers available"; dialErr is the original error. timeout is the time that each
+// server had to answer.
+func (c ConnConfig) explain(err, dialErr error, timeout time.Duration) error {
 	fix := "check --nats-url"
 	if system, ok := errors.AsType[*os.SyscallError](dialErr); ok {
 		dialErr = system.Err // without the address, which unreachable adds
@@ -169,7 +172,7 @@ func (c ConnConfig) explain(err, dialErr error) error {
 	case errors.As(err, new(*net.DNSError)):
 		fix = "check the host in --nats-url"
 	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, nats.ErrTimeout):
-		err = &silentError{err}
+		err = &silentError{cause: err, waited: timeout}
 		fix = "is this the port of a NATS server (4222 by default), and is it alive? check --nats-url; " +
 			"a server with handshake_first needs --nats-tls-first"
 	}
@@ -192,9 +195,12 @@ func isTLSError(err error) bool {
 
 // silentError is the error of a server that accepts a connection and sends nothing. The text of the cause contains a
 // local port that changes each time, which would make each line of the log different.
-type silentError struct{ cause error }
+type silentError struct {
+	cause  error
+	waited time.Duration
+}
 
-func (e *silentError) Error() string { return "no answer within " + dialTimeout.String() }
+func (e *silentError) Error() string { return "no answer within " + e.waited.String() }
 
 func (e *silentError) Unwrap() error { return e.cause }
 
@@ -212,8 +218,8 @@ type dialer struct {
 
 // newDialer returns a dialer that connects directly, or through socksProxy, a URL from a context of the nats CLI,
 // unless that is empty.
-func newDialer(ctx context.Context, socksProxy string) (*dialer, error) {
-	direct := &net.Dialer{Timeout: dialTimeout}
+func newDialer(ctx context.Context, socksProxy string, timeout time.Duration) (*dialer, error) {
+	direct := &net.Dialer{Timeout: timeout}
 	d := &dialer{ctx: ctx, dial: direct.DialContext}
 	if socksProxy == "" {
 		return d, nil
@@ -227,7 +233,7 @@ func newDialer(ctx context.Context, socksProxy string) (*dialer, error) {
 		return nil, fmt.Errorf("socks_proxy of the context: %w", err)
 	}
 	d.dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
-		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		if cd, ok := through.(proxy.ContextDialer); ok {
 			return cd.DialContext(ctx, network, addr)

@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/limits"
 )
 
 // User is what the server tells a user about this user.
@@ -46,7 +47,7 @@ var errUserHidden = errors.New("this user may not ask the server about itself ($
 // AskUser asks the server for the permissions of this user. The user needs the right to ask, and the server a system
 // account. ErrNoPermission means that the user may not subscribe to the subjects for answers.
 func AskUser(ctx context.Context, nc *nats.Conn) (*User, error) {
-	ctx, cancel := context.WithTimeout(ctx, userPatience)
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(limits.Of(ctx).Glance, userPatience))
 	defer cancel()
 	// The server refuses a subscription and a request in the same way, so wait for its refusal after each of them.
 	inbox := nc.NewInbox()

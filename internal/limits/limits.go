@@ -10,9 +10,32 @@ import (
 	"time"
 )
 
-// Set has the limits that a test has replaced. A zero field keeps the limit of production.
+// Set has the limits that a test has replaced. A zero field keeps the limit of production. A Set can be passed to
+// another process as JSON.
 type Set struct {
-	Connect time.Duration // for a connection to one host of PostgreSQL or NATS
+	// Connect bounds a connection to one host of PostgreSQL or NATS, and a consumer's ping of an idle connection to
+	// PostgreSQL. A connect_timeout in a database URL still applies.
+	Connect time.Duration
+	// Precedence is how long a silent host of a database URL keeps a later one from being chosen.
+	Precedence time.Duration
+	// Receipts bounds a write to the ledger, and the time for which that write holds back a confirmation.
+	Receipts time.Duration
+	// Glance bounds the questions that are soon given up, because the work can do without their answers: a consumer's
+	// last look at its stop, status's count of pending rows, the question to a running relay for its status, and the
+	// question for the NATS user's rights.
+	Glance time.Duration
+	// ProgressLog is the pause between two lines that log the progress of a repair.
+	ProgressLog time.Duration
+
+	// The remaining limits pass in a healthy run, too, or are what a test waits for.
+
+	// FirstAudit is the pause before the audit's first turn, whatever --audit-every says. A relay that does not lead by
+	// then pauses for as long again.
+	FirstAudit time.Duration
+	// Starved is how long work must have kept giving way to migrations before relay warns of that.
+	Starved time.Duration
+	// LockedOut is how long PostgreSQL must have refused a consumer's logins before inbox.Serve returns.
+	LockedOut time.Duration
 }
 
 type key struct{}

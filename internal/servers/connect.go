@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/relay/relay/internal/limits"
 	"github.com/relay/relay/internal/postgres/dburl"
 	"github.com/relay/relay/internal/postgres/pgtext"
 	"github.com/relay/relay/slot"
@@ -19,7 +20,7 @@ import (
 
 // Connect connects to PostgreSQL: to the primary, if the database URL has several hosts.
 func (s Config) Connect(ctx context.Context) (*pgx.Conn, error) {
-	config, err := s.reparse()
+	config, err := s.reparse(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -36,7 +37,7 @@ func (s Config) CurrentDatabase() (*pgx.ConnConfig, error) {
 
 // DatabaseFor returns the settings of the one host that Connect would use, for a caller that connects by itself.
 func (s Config) DatabaseFor(ctx context.Context) (*pgx.ConnConfig, error) {
-	config, err := s.reparse()
+	config, err := s.reparse(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -97,8 +98,13 @@ func (s Config) WithPostgres(ctx context.Context, do func(ctx context.Context, c
 
 // reparse parses the database URL again. Each connection needs that, because a password file, a service file or
 // a certificate may have changed since the start.
-func (s Config) reparse() (*pgx.ConnConfig, error) {
-	config, err := ParseDatabase(s.DatabaseURL)
+func (s Config) reparse(ctx context.Context) (*pgx.ConnConfig, error) {
+	return s.parse(cmp.Or(limits.Of(ctx).Connect, connectTimeout))
+}
+
+// parse is parseDatabase for a URL that was valid at the start, and explains an error accordingly.
+func (s Config) parse(timeout time.Duration) (*pgx.ConnConfig, error) {
+	config, err := parseDatabase(s.DatabaseURL, timeout)
 	if fault, ok := errors.AsType[*fs.PathError](err); ok {
 		return nil, fmt.Errorf("a file that the database URL names can no longer be read: %w", fault)
 	}
@@ -175,7 +181,7 @@ func (s Config) parsed() (*pgx.ConnConfig, error) {
 	if s.Database != nil {
 		return s.Database, nil
 	}
-	return s.reparse()
+	return s.parse(connectTimeout)
 }
 
 func where(c *pgx.ConnConfig) string {

@@ -47,7 +47,7 @@ func (s Config) OtherHosts(ctx context.Context, conn *pgx.Conn) ([]Host, error) 
 }
 
 func (s Config) hostsExcept(ctx context.Context, known address) ([]Host, error) {
-	all, err := s.reparse()
+	all, err := s.reparse(ctx)
 	if err != nil {
 		return nil, err
 	}

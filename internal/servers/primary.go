@@ -1,6 +1,7 @@
 package servers
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/finding"
+	"github.com/relay/relay/internal/limits"
 	"github.com/relay/relay/slot"
 )
 
@@ -182,10 +184,11 @@ func (hosts candidates) search(ctx context.Context, dial func(context.Context, a
 
 // patienceWithin returns how long a silent host is waited for. It leaves the caller half of its time.
 func patienceWithin(ctx context.Context) time.Duration {
+	patience := cmp.Or(limits.Of(ctx).Precedence, precedence)
 	if deadline, ok := ctx.Deadline(); ok {
-		return min(precedence, time.Until(deadline)/2)
+		return min(patience, time.Until(deadline)/2)
 	}
-	return precedence
+	return patience
 }
 
 // first returns the index of the first host with one of the roles, or noHost.

@@ -63,6 +63,11 @@ func LogOf(s Config) *slog.Logger {
 // ParseDatabase parses a database URL, and adds the settings that all of relay's connections need. Its errors contain
 // no password.
 func ParseDatabase(text string) (*pgx.ConnConfig, error) {
+	return parseDatabase(text, connectTimeout)
+}
+
+// parseDatabase is ParseDatabase with the timeout for a URL that has no connect_timeout.
+func parseDatabase(text string, timeout time.Duration) (*pgx.ConnConfig, error) {
 	config, err := dburl.Parse(text)
 	if err != nil {
 		return nil, err
@@ -80,7 +85,7 @@ func ParseDatabase(text string) (*pgx.ConnConfig, error) {
 		config.DescriptionCacheCapacity = max(1, config.DescriptionCacheCapacity)
 	}
 	if config.ConnectTimeout == 0 || config.ConnectTimeout == 2*time.Minute { // the driver's own default
-		config.ConnectTimeout = connectTimeout
+		config.ConnectTimeout = timeout
 	}
 	return config, nil
 }

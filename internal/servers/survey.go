@@ -62,7 +62,7 @@ func Survey(ctx context.Context, s Config) {
 	if s.survey(s.Database) == nil {
 		return
 	}
-	if all, err := s.reparse(); err == nil { // the next connection reports the error
+	if all, err := s.reparse(ctx); err == nil { // the next connection reports the error
 		s.survey(all).ask(ctx, s, all)
 	}
 }

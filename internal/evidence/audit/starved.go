@@ -17,7 +17,7 @@ func (a *Auditor) noteRestart(ctx context.Context, conn *pgx.Conn, s *sweep, gav
 	if s.done == nil { // it has run inside a turn; the pauses between the turns count a sweep in the background
 		a.restarts.Spend(gaveWay.Worked)
 	}
-	if reason := a.restarts.Add(gaveWay); reason != "" {
+	if reason := a.restarts.Add(ctx, gaveWay); reason != "" {
 		Starved(ctx, conn, a.Slot.Slot, a.Log, reason)
 	}
 }

@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/evidence/history"
+	"github.com/relay/relay/internal/limits"
 	"github.com/relay/relay/internal/postgres/pgtext"
 	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/outbox"
@@ -302,7 +304,8 @@ func (r *Recorder) flush(ctx context.Context) (err error) {
 	r.chunks = nil
 	r.mu.Unlock()
 	// A slow write must not stall the slot, so after holdMost the receipts are released although they are not written.
-	slow := time.AfterFunc(holdMost, func() { r.release(taken, true) })
+	hold := cmp.Or(limits.Of(ctx).Receipts, holdMost)
+	slow := time.AfterFunc(hold, func() { r.release(taken, true) })
 	for len(chunks) > 0 && !r.off.Load() && err == nil {
 		chunks, err = r.write(ctx, chunks)
 	}
@@ -364,7 +367,7 @@ func (r *Recorder) write(ctx context.Context, chunks []buffered) (rest []buffere
 	if err := r.prepare(ctx, chunks); err != nil {
 		return chunks, err
 	}
-	writing, cancel := context.WithTimeout(ctx, writeTimeout)
+	writing, cancel := context.WithTimeout(ctx, cmp.Or(limits.Of(ctx).Receipts, writeTimeout))
 	defer cancel()
 	n := oneTransaction(chunks)
 	written, err := r.surviving(writing, chunks[:n])
@@ -438,7 +441,8 @@ func (r *Recorder) connect(ctx context.Context) error {
 	if r.conn != nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	timeout := cmp.Or(limits.Of(ctx).Receipts, writeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	config, err := r.database(ctx)
 	if err != nil {
@@ -447,7 +451,7 @@ func (r *Recorder) connect(ctx context.Context) error {
 	// A frozen relay's transaction would block the creation of a slot, and its session a smart shutdown.
 	config = config.Copy()
 	pgtext.SetOnConnect(&config.Config,
-		pgtext.SetTimeout("idle_in_transaction_session_timeout", writeTimeout)+pgtext.SetTimeout("idle_session_timeout", writeTimeout))
+		pgtext.SetTimeout("idle_in_transaction_session_timeout", timeout)+pgtext.SetTimeout("idle_session_timeout", timeout))
 	r.conn, err = pgx.ConnectConfig(ctx, config)
 	return err
 }

@@ -2,8 +2,11 @@ package rowset
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"time"
+
+	"github.com/relay/relay/internal/limits"
 )
 
 // Work is starved when it has given way so often, and still restarts so long after the first time. Three migrations of
@@ -29,10 +32,10 @@ func (r *Restarts) Spend(d time.Duration) {
 
 // Add counts a restart. Once the work has restarted starvedAfter times and has spent starvedFor, it returns the reason
 // for a warning, and counts that time anew. Otherwise it returns "".
-func (r *Restarts) Add(e *GaveWayError) (reason string) {
+func (r *Restarts) Add(ctx context.Context, e *GaveWayError) (reason string) {
 	r.count++
 	r.session = cmp.Or(e.Session, r.session)
-	if r.count < starvedAfter || r.spent < starvedFor {
+	if r.count < starvedAfter || r.spent < cmp.Or(limits.Of(ctx).Starved, starvedFor) {
 		return ""
 	}
 	r.spent = 0

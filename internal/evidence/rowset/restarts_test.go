@@ -27,7 +27,7 @@ func TestRestarts(t *testing.T) {
 				gaveWay.Session = "process 7"
 			}
 			r.Spend(seconds * time.Second)
-			if strings.HasSuffix(r.Add(gaveWay), "last to process 7") {
+			if strings.HasSuffix(r.Add(t.Context(), gaveWay), "last to process 7") {
 				got = append(got, i+1)
 			}
 		}

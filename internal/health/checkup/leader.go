@@ -1,6 +1,7 @@
 package checkup
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/relay/relay/internal/health/monitor"
+	"github.com/relay/relay/internal/limits"
 	"github.com/relay/relay/pump"
 	"github.com/relay/relay/slot"
 )
@@ -31,7 +33,7 @@ var errNotLeader = errors.New("does not hold the slot")
 // the slot, not by the name of the slot alone: a relay of another database can use the same name. Any other relay's
 // status comes with errNotLeader.
 func (r Relay) ask(ctx context.Context, held *slot.Slot) (*monitor.Self, error) {
-	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(limits.Of(ctx).Glance, leaderTimeout))
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, r.URL.JoinPath("status").String(), http.NoBody)
 	if err != nil {

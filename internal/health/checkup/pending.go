@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/internal/evidence/rowset"
+	"github.com/relay/relay/internal/limits"
 	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/internal/text/quote"
 	"github.com/relay/relay/outbox"
@@ -35,6 +36,9 @@ type rowEstimate struct {
 
 // EstimateMost is the largest number of rows to count.
 const EstimateMost = 10_000
+
+// countTimeout bounds the count of one table's rows.
+const countTimeout = time.Second
 
 // estimateRows estimates the pending events: it counts, up to EstimateMost, the rows of all tables that were created
 // after the commit of the newest stored event. It does not count without an index on created_at, because it would read
@@ -90,17 +94,18 @@ func estimateTable(ctx context.Context, conn *pgx.Conn, state slot.State, cfg sl
 // index on created_at, or if the query fails, it returns the reason instead.
 func countRowsAfter(ctx context.Context, conn *pgx.Conn, state slot.State, cfg slot.Config, after time.Time) rowEstimate {
 	name := cfg.Layout.Column(outbox.ColumnCreatedAt)
+	timeout := cmp.Or(limits.Of(ctx).Glance, countTimeout)
 	// The query returns NULL unless an index begins with created_at. It counts one row beyond the limit, which shows
 	// that there are more.
 	text, err := askOne(ctx, conn, fmt.Sprintf(`
-		SET LOCAL statement_timeout = '1s'; SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL jit = off;
+		SET LOCAL statement_timeout = %[7]d; SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL jit = off;
 		SELECT CASE WHEN EXISTS (
 			SELECT FROM pg_index i JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = i.indkey[0]
-			WHERE i.indrelid = %d AND i.indisvalid AND i.indpred IS NULL AND a.attname = %s)
+			WHERE i.indrelid = %[1]d AND i.indisvalid AND i.indpred IS NULL AND a.attname = %s)
 		THEN (SELECT count(*) FROM (
 			SELECT FROM %s WHERE %[4]s > '%[5]s' AND %[4]s <= now() ORDER BY %[4]s LIMIT %[6]d) newer) END`,
 		state.Table.OID, quote.SQL(name), cfg.Table.SQL(), cfg.Column(outbox.ColumnCreatedAt),
-		after.UTC().Format("2006-01-02 15:04:05.999999+00"), EstimateMost+1))
+		after.UTC().Format("2006-01-02 15:04:05.999999+00"), EstimateMost+1, timeout.Milliseconds()))
 	if err != nil {
 		return rowEstimate{reason: human.OneLine(slot.Explain(err).Error())}
 	}
