@@ -167,7 +167,7 @@ func TestHalfDetachedPartitionWithoutReceiptsIsUnknown(t *testing.T) {
 			t.Parallel()
 			s := twoPartitions(t)
 			_, as := leastRole(t, s.World)
-			s.deliver(3, as)
+			s.deliverUnrecorded(3, as)
 			s.stop()
 			halfDetach(t, s.World, "half")
 			s.createdAt = "now()"

@@ -96,12 +96,17 @@ func (s *scene) run(flags ...string) {
 }
 
 // deliver writes n events, and returns once they are stored, confirmed and, if there is a ledger, recorded.
-// A test in which they cannot be all that calls write and run.
 func (s *scene) deliver(n int, flags ...string) {
+	s.t.Helper()
+	s.deliverUnrecorded(n, flags...)
+	s.WaitRecorded()
+}
+
+// deliverUnrecorded is deliver for a relay that cannot write the ledger.
+func (s *scene) deliverUnrecorded(n int, flags ...string) {
 	s.t.Helper()
 	s.write(n)
 	s.run(flags...)
-	s.WaitRecorded()
 }
 
 // awaitNoRowPending waits until the slot's catalog_xmin has passed all rows of the outbox. Until then, a comparison

@@ -40,7 +40,7 @@ func TestPruneWithoutStateTrustsOnlyAnUnchangedSlot(t *testing.T) {
 	sandbox.Long(t)
 	s := newScene(t, harness.Config{Stream: limitMessages(1)})
 	_, as := leastRole(t, s.World)
-	s.deliver(5, as)
+	s.deliverUnrecorded(5, as)
 	s.expect(0, reply{"rows": 5, "rule": "slot"}, s.pruneAll(as)...)
 	expectKept(t, s.World)
 
@@ -75,7 +75,7 @@ func TestPruneWithoutStateSeesARecreatedSlotInASharedStream(t *testing.T) {
 			}})
 			_, as := leastRole(t, s.World)
 			s.createdAt = "'" + s.text("now()") + "'"
-			s.deliver(5, as)
+			s.deliverUnrecorded(5, as)
 			s.loseSlot(1)
 			s.createSlotBySQL()
 			_, err := s.JS.PublishMsg(t.Context(), &nats.Msg{Subject: foreign, Header: header(s)})

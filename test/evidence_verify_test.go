@@ -127,7 +127,7 @@ func TestUnknownNamesItsCause(t *testing.T) {
 	sandbox.Long(t)
 	s := newScene(t, harness.Config{Stream: limitMessages(1)}) // so two of the three messages are gone
 	role, as := leastRole(t, s.World)                          // it may not write the ledger, so its relay leaves no receipts
-	s.deliver(3, as)
+	s.deliverUnrecorded(3, as)
 	s.stop()
 	s.Exec(`ALTER PUBLICATION ` + s.Publication + ` OWNER TO ` + role)
 	says(t, "verify", answer(s.World, "verify"), "predates the ledger", "the publication was altered", "duplicate")

@@ -169,7 +169,7 @@ func TestHealAfterFailover(t *testing.T) {
 	t.Parallel()
 	majors := sandbox.Majors(t)
 	pg := &restorablePostgres{Postgres: postgresOf(t, majors[len(majors)-1], nil), t: t}
-	s := newScene(t, harness.Config{Postgres: pg.Postgres})
+	s := newScene(t, harness.Config{ProductionTimeouts: true, Postgres: pg.Postgres})
 	failover := pg.Major() >= 17
 	s.MustDo("slot", "create", fmt.Sprint("--failover=", failover))
 	s.deliverAudited(3)
@@ -178,7 +178,7 @@ func TestHealAfterFailover(t *testing.T) {
 	s.Exec(`SELECT pg_switch_wal()`) // the next commits lie beyond the fork
 	_, err := connect(t, s.World).Exec(t.Context(), `BEGIN; LOCK relay_state.ledger IN SHARE MODE`)
 	s.must(err)
-	s.deliver(2, healing)
+	s.deliverUnrecorded(2, healing)
 	old := s.relay // it still has the receipts, and must not write them to the new primary
 	s.must(old.Freeze(s.t.Context()))
 	pg.change(s.World, pg.Restore)
