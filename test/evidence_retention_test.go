@@ -45,7 +45,7 @@ func TestPruneWithoutStateTrustsOnlyAnUnchangedSlot(t *testing.T) {
 	expectKept(t, s.World)
 
 	s.writeUnpublished(2)
-	s.deliver(2)
+	s.deliverUnrecorded(2)
 	s.pruneKeeps(6, 7, as)
 }
 

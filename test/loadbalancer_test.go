@@ -46,12 +46,13 @@ func TestRepairsBehindAnIdleTimeout(t *testing.T) {
 	manual, automatic, creating := lostSlot(nil), lostSlot(nil), lostSlot(pg)
 
 	var repair *harness.Relay
-	manual.holdAcks(1, func() { repair = manual.StartCommand("repair", "--yes") })
-	automatic.holdAcks(1, func() { automatic.relay = automatic.Start(healing, noAudit) })
-	for _, s := range []*scene{manual, automatic} {
+	pause := func(s *scene, start func()) { // at once, or else the held acks time out and the repair reads them back
+		s.holdAcks(1, start)
 		s.must(s.NATSProxy.Refuse(t.Context(), true))
 		s.NATSProxy.Cut()
 	}
+	pause(manual, func() { repair = manual.StartCommand("repair", "--yes") })
+	pause(automatic, func() { automatic.relay = automatic.Start(healing, noAudit) })
 	creating.Exec(`BEGIN`)
 	creating.write(1)
 	waiting := creating.StartCommand("repair", "--yes")
