@@ -29,6 +29,7 @@ type options struct {
 	show      uint64
 	shrink    uint64
 	play      string
+	deadlines bool
 	mutants   bool
 	only      string
 	worker    bool
@@ -45,6 +46,7 @@ func main() {
 	flag.Uint64Var(&o.show, "show", 0, "run the schedule of this `seed` and print its history")
 	flag.Uint64Var(&o.shrink, "shrink", 0, "reduce the failing schedule of this `seed` to the steps that matter")
 	flag.StringVar(&o.play, "play", "", "run the plan in a `file`, for example from the corpus, and print its history")
+	flag.BoolVar(&o.deadlines, "deadlines", false, "check the promises about time, and print the outcome as JSON")
 	flag.BoolVar(&o.mutants, "mutants", false, "put deliberate bugs into relay, one at a time, and show which check finds each")
 	flag.StringVar(&o.only, "only", "", "with --mutants: only the bug with this `name`")
 	flag.BoolVar(&o.worker, "worker", false, "only for this program itself")
@@ -103,6 +105,8 @@ func (o options) task() (task func(*testing.T) bool, err error) {
 		task = func(t *testing.T) bool { return play(t, os.Stdout, draw(o.show), false) }
 	case o.shrink != 0:
 		task = func(t *testing.T) bool { return shrink(t, os.Stdout, o.shrink) }
+	case o.deadlines:
+		task = func(t *testing.T) bool { return playDeadlines(t, os.Stdout) }
 	case o.play != "":
 		var plan Plan
 		plan, err = readPlan(o.play)

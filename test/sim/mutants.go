@@ -77,7 +77,10 @@ func (o options) try(ctx context.Context, m mutant.Mutant, root, dir string) (ca
 		c.Caught, c.Rule, c.Text, c.Seed = true, string(f.Rule), f.Text, f.Seed
 		return c, nil
 	}
-	return c, c.playCorpus(ctx, program, root)
+	if err := c.playCorpus(ctx, program, root); err != nil || c.Caught {
+		return c, err
+	}
+	return c, c.play(ctx, program, "--deadlines")
 }
 
 // playCorpus tries the plans of the corpus, for combinations that random plans produce too rarely.
@@ -87,16 +90,27 @@ func (c *catch) playCorpus(ctx context.Context, program, root string) error {
 		return err
 	}
 	for _, path := range paths {
-		out, err := exec.CommandContext(ctx, program, "--play", path, "--json").Output() //nolint:gosec // just built
-		var one outcome
-		if broken := json.Unmarshal(out, &one); broken != nil {
-			return errors.Join(fmt.Errorf("play %s: %w", path, broken), err)
+		if err := c.play(ctx, program, "--play", path, "--json"); err != nil {
+			return err
 		}
-		if one.Rule != "" {
-			c.Caught, c.Rule, c.Text, c.Plan = true, string(one.Rule), one.Text, filepath.Base(path)
+		if c.Caught {
+			c.Plan = filepath.Base(path)
 			return nil
 		}
 	}
+	return nil
+}
+
+// play runs the mutant's program with flags that make it print one outcome, and notes a violation.
+func (c *catch) play(ctx context.Context, program string, flags ...string) error {
+	out, err := exec.CommandContext(ctx, program, flags...).Output() //nolint:gosec // just built
+	var one outcome
+	if broken := json.Unmarshal(out, &one); broken != nil {
+		return errors.Join(fmt.Errorf("run with %s: %w", flags, broken), err)
+	}
+	c.Caught = one.Rule != ""
+	c.Rule = string(one.Rule)
+	c.Text = one.Text
 	return nil
 }
 

@@ -26,6 +26,7 @@ type Set struct {
 	Tail         int           `json:"tail"` // event ids from the tail that a relay keeps in memory at once; 0: all
 	AckTimeout   time.Duration `json:"ack_timeout"`
 	Session      time.Duration `json:"session_timeout"`
+	Drain        time.Duration `json:"drain_timeout,omitempty"`
 	Yield        time.Duration `json:"yield_after"`
 	ConfirmDelay time.Duration `json:"confirm_delay"`
 	Visit        time.Duration `json:"visit_every"`

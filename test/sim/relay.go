@@ -132,6 +132,7 @@ func (w *world) pumpConfig(r *relay, number int) pump.Config {
 			return w.pg.Record(ctx, r.proc, state, gap)
 		},
 		SessionTimeout: set.Session, YieldAfter: set.Yield, VisitEvery: set.Visit, ConfirmDelay: set.ConfirmDelay,
+		DrainTimeout: set.Drain,
 	}
 }
 
@@ -183,14 +184,23 @@ func (w *world) present() []*relay {
 }
 
 // running reports whether the relay was neither killed nor asked to stop, and has not ended.
-func (r *relay) running() bool {
+func (r *relay) running() bool { return !r.ended() && !r.muted.Load() && !r.stopping.Load() }
+
+// ended reports whether Run has returned.
+func (r *relay) ended() bool {
 	select {
 	case <-r.done:
-		return false
+		return true
 	default:
-		return !r.muted.Load() && !r.stopping.Load()
+		return false
 	}
 }
+
+// leads reports whether the relay runs and believes that it holds the slot.
+func (r *relay) leads() bool { return r.running() && !r.standsBy() }
+
+// standsBy reports whether the relay has no session.
+func (r *relay) standsBy() bool { return r.pump.Status().State == pump.StateStandby }
 
 // revive starts relay number i again, unless it runs.
 func (w *world) revive(i int) {

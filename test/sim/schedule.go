@@ -22,7 +22,10 @@ type result struct {
 const settleTime = 3 * time.Minute
 
 // run plays a plan in a bubble of its own.
-func run(t *testing.T, plan Plan) result {
+func run(t *testing.T, plan Plan) result { return runWith(t, plan, func(*world) {}) }
+
+// runWith is run with a script that follows the plan's steps.
+func runWith(t *testing.T, plan Plan, script func(*world)) result {
 	var res result
 	synctest.Test(t, func(*testing.T) {
 		began := time.Now()
@@ -36,6 +39,7 @@ func run(t *testing.T, plan Plan) result {
 			w.do(step)
 			res.steps++
 		}
+		script(w)
 		w.settle()
 		w.lastRepair()
 		w.end()

@@ -195,13 +195,16 @@ func (w *world) postgresFault(s Step) bool {
 	case "failover":
 		w.pg.Failover(s.N)
 		w.later(s.For, w.pg.Start)
-	case "slot-lost", "slot-missing", "column-dropped":
+	case "slot-lost", "slot-missing", "column-dropped", "unpublished":
 		w.trapMu.Lock()
 		w.ended = true
 		w.trapMu.Unlock()
-		if s.Kind == "column-dropped" {
+		switch s.Kind {
+		case "column-dropped":
 			w.pg.DropColumn()
-		} else {
+		case "unpublished":
+			w.pg.Unpublish()
+		default:
 			w.pg.LoseSlot(s.Kind == "slot-missing")
 		}
 	default:

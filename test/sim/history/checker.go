@@ -23,6 +23,7 @@ const (
 	Delayed      Rule = "confirm delay: only what was stored for so long is confirmed"
 	SameMessage  Rule = "I6, I7: every writer stores the same message for a row"
 	Orderly      Rule = "a relay ends as it should"
+	InTime       Rule = "a deadline is kept"
 )
 
 // Violation is one broken rule.

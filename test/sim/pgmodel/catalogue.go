@@ -32,6 +32,12 @@ func (s *Server) catalogue() slot.State {
 	for _, name := range shapes[s.shape] {
 		table.Columns, table.Sent = append(table.Columns, slot.Column{Name: name, Type: "text"}), append(table.Sent, name)
 	}
+	if s.unpublished {
+		table.Member = false
+		table.Published = false
+		table.Sent = nil
+	}
+	st.Synchronous.Names = s.standbyNames
 	st.Tables = []slot.Table{table}
 	if s.missing {
 		return st

@@ -100,6 +100,32 @@ func (s *Server) DropColumn() {
 	s.shape = unfit
 }
 
+// Unpublish lets the catalog show that the outbox table has left the publication. A session still gets its rows.
+func (s *Server) Unpublish() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.unpublished = true
+}
+
+// SetStandbyNames sets synchronous_standby_names in the catalog. No commit waits because of it.
+func (s *Server) SetStandbyNames(names string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.standbyNames = names
+}
+
+// Refuse makes new connections and inspections fail, or work again. The present sessions go on.
+func (s *Server) Refuse(on bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.refuses = on
+	mode := simnet.Accept
+	if on {
+		mode = simnet.Refuse
+	}
+	s.Proc.SetDials(mode)
+}
+
 // EndSession ends the session that holds the slot: with an error code like an administrator, or
 // without one like a lost connection.
 func (s *Server) EndSession(code string) bool {

@@ -75,6 +75,10 @@ type Server struct {
 	sessions []*session
 	nextPID  uint32
 
+	refuses      bool // new connections and inspections fail
+	unpublished  bool
+	standbyNames string
+
 	missing, lost bool
 	comment       string // of the publication
 	confirmed     pglogrepl.LSN
@@ -204,7 +208,7 @@ func (s *Server) Inspect(ctx context.Context, p *simnet.Process) (slot.State, er
 	if s.state == stopping {
 		return slot.State{}, pgError("57P03", "the database system is shutting down")
 	}
-	if s.state == down {
+	if s.state == down || s.refuses {
 		return slot.State{}, errUnreachable
 	}
 	return s.catalogue(), nil
