@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -98,12 +99,31 @@ func TestRunStopTimeout(t *testing.T) {
 	}})
 	<-began
 	r.log.wait(t, "a handler is slow and blocks its aggregate")
-	at := time.Now()
-	if err := r.stop(); err != nil || time.Since(at) > sandbox.Stretch(5*time.Second) {
-		t.Errorf("%v after %s", err, time.Since(at))
+	if err := r.stop(); err != nil {
+		t.Error(err)
 	}
 	m.start(Config{})
 	m.expect(1, 1)
+}
+
+// The StopTimeout counts from the stop.
+func TestHandlersOutlastAStopByTheStopTimeout(t *testing.T) {
+	t.Parallel()
+	for setting, want := range map[time.Duration]time.Duration{0: 10 * time.Second, time.Second: time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			s := &service{Config: Config{StopTimeout: setting}.withDefaults()}
+			ctx, stop := context.WithCancel(t.Context())
+			handling, release := s.handling(ctx)
+			defer release()
+			<-time.After(time.Hour)
+			stopped := time.Now()
+			stop()
+			<-handling.Done()
+			if took := time.Since(stopped); took != want {
+				t.Errorf("StopTimeout %s: the handlers' context ended after %s, want %s", setting, took, want)
+			}
+		})
+	}
 }
 
 func TestRunStopWhileItStarts(t *testing.T) {
@@ -247,7 +267,7 @@ func TestRunConsumerDeleted(t *testing.T) {
 		if !errors.Is(err, jetstream.ErrConsumerDeleted) {
 			t.Error(err)
 		}
-	case <-time.After(limit):
+	case <-time.After(sandbox.Stretch(limit)):
 		t.Error("it goes on")
 	}
 }

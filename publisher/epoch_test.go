@@ -2,7 +2,9 @@ package publisher
 
 import (
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
@@ -41,7 +43,7 @@ func TestSettleTakesTheAnswersThatAreOut(t *testing.T) {
 		if err := e.protocol.send(outgoing{event: &ev}); err != nil {
 			t.Fatal(err)
 		}
-		if messages[i], err = requests.NextMsg(5 * time.Second); err != nil {
+		if messages[i], err = requests.NextMsg(sandbox.Patience); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -53,12 +55,35 @@ func TestSettleTakesTheAnswersThatAreOut(t *testing.T) {
 	respond(1, `{"error":{"code":400,"err_code":10071,"description":"wrong last sequence: 0"},"stream":"S","seq":0}`)
 	<-woken
 	e.end() // as the loop does when it sees the failure
-	respond(0, `{"error":{"code":503,"err_code":10077,"description":"maximum messages exceeded"},"stream":"S","seq":0}`)
-	began := time.Now()
-	e.settle(t.Context())
-	if took := time.Since(began); e.answered.Load() != 2 || took >= settleTimeout {
-		t.Errorf("%d of 2 answers after %s", e.answered.Load(), took)
-	}
+
+	// The second answer arrives in the middle of settle. Simulated time stands still during the wait for answered,
+	// because that channel is from outside the bubble.
+	const answerAfter = settleTimeout / 2
+	due := make(chan struct{})
+	answered := make(chan error, 1)
+	go func() {
+		<-due
+		respond(0, `{"error":{"code":503,"err_code":10077,"description":"maximum messages exceeded"},"stream":"S","seq":0}`)
+		answered <- sandbox.Until(t.Context(), sandbox.Patience, "the epoch takes the answer", func() (bool, error) {
+			return e.answered.Load() == 2, nil
+		})
+	}()
+	synctest.Test(t, func(t *testing.T) {
+		var answering sync.WaitGroup
+		defer answering.Wait()
+		answering.Go(func() {
+			<-time.After(answerAfter)
+			close(due)
+			if err := <-answered; err != nil {
+				t.Error(err)
+			}
+		})
+		began := time.Now()
+		e.settle(t.Context())
+		if took := time.Since(began); took < answerAfter || took >= settleTimeout {
+			t.Errorf("waited for %s, the last answer came after %s", took, answerAfter)
+		}
+	})
 	if e.alone() {
 		t.Error("one of two refused messages counts as alone")
 	}
@@ -92,13 +117,15 @@ func TestSettleWaitsOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	e.end()
-	began := time.Now()
-	for range 3 {
-		e.settle(t.Context())
-	}
-	if took := time.Since(began); took < settleTimeout || took > sandbox.Stretch(2*settleTimeout) {
-		t.Errorf("waited for %s, want %s", took, settleTimeout)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		for range 3 {
+			e.settle(t.Context())
+		}
+		if took := time.Since(began); took != settleTimeout {
+			t.Errorf("waited for %s, want %s", took, settleTimeout)
+		}
+	})
 }
 
 // A pending event that the next epoch finds in the tail counts as stored as soon as the epoch begins.

@@ -2,7 +2,6 @@ package replication
 
 import (
 	"net"
-	"slices"
 	"testing"
 	"time"
 
@@ -58,7 +57,6 @@ func TestLowWater_TransactionWakes(t *testing.T) {
 	}
 	next(Begin)
 	next(Commit)
-	var took []time.Duration
 	for i := range 21 {
 		at := pglogrepl.LSN(10 * (i + 1))
 		for range 3 {
@@ -67,7 +65,8 @@ func TestLowWater_TransactionWakes(t *testing.T) {
 		}
 		transaction := encode(t, walDataAt(at, beginMessage(at, time.Now())), walDataAt(at, insertMessage(outboxOID, "1", "t", "")),
 			walDataAt(at, commitMessage(at, at+1)))
-		start := time.Now()
+		// A read with a low-water mark also ends by itself, soon after the last one. Here only the bytes can end it.
+		s.lastRead = time.Now().Add(time.Hour)
 		if i%2 == 1 { // a session that waits is given the rest alone
 			srv.writes <- transaction[:30]
 			transaction = transaction[30:]
@@ -75,12 +74,7 @@ func TestLowWater_TransactionWakes(t *testing.T) {
 		srv.writes <- transaction
 		next(Begin)
 		next(Event)
-		took = append(took, time.Since(start))
 		next(Commit)
-	}
-	slices.Sort(took)
-	if median := took[len(took)/2]; median > settledPace/2 {
-		t.Errorf("a transaction is read after %s", median)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
@@ -40,8 +41,8 @@ func closeAndWait(t *testing.T, nc *nats.Conn) {
 	nc.Close()
 	select {
 	case <-closed:
-	case <-time.After(5 * time.Second):
-		t.Error("the connection did not close within 5 s")
+	case <-time.After(sandbox.Patience):
+		t.Error("the connection did not close")
 	}
 }
 
@@ -197,18 +198,31 @@ func TestDialErrors(t *testing.T) {
 		t.Errorf("nobody listens: %v", err)
 	}
 
-	silent := silentListener(t)
-	ctx, cancel := context.WithTimeoutCause(t.Context(), 100*time.Millisecond, errors.New("the test's own limit"))
-	defer cancel()
-	start := time.Now()
-	_, err = Dial(ctx, ConnConfig{URL: silent})
-	if err == nil || !strings.Contains(err.Error(), "the test's own limit") || time.Since(start) > sandbox.Stretch(time.Second) {
-		t.Errorf("a dead dial was bounded by ctx after %v with %v", time.Since(start), err)
-	}
-	_, err = Dial(t.Context(), ConnConfig{URL: silent})
+	_, err = Dial(t.Context(), ConnConfig{URL: silentListener(t)})
 	if !strings.Contains(finding.Fix(err), "is it alive") {
 		t.Errorf("a silent server: %v", err)
 	}
+}
+
+// The server accepts the connection and says nothing.
+func TestDialEndsWithItsContext(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const limit = 100 * time.Millisecond
+		near, far := net.Pipe()
+		defer far.Close()
+		accept := func(context.Context, string, string) (net.Conn, error) { return near, nil }
+		ctx, cancel := context.WithTimeoutCause(t.Context(), limit, errors.New("the test's own limit"))
+		defer cancel()
+		start := time.Now()
+		_, err := Dial(ctx, ConnConfig{Dial: accept})
+		if err == nil || !strings.Contains(err.Error(), "the test's own limit") {
+			t.Errorf("the error does not name the context's cause: %v", err)
+		}
+		if took := time.Since(start); took != limit {
+			t.Errorf("it ended after %s, its context after %s", took, limit)
+		}
+	})
 }
 
 func TestDialTLS(t *testing.T) {
@@ -256,7 +270,7 @@ func TestDialOutlivesItsContext(t *testing.T) {
 	srv.Shutdown()
 	select {
 	case <-closed: // it does not reconnect
-	case <-time.After(5 * time.Second):
+	case <-time.After(sandbox.Patience): // a client that reconnects gives up only after two minutes
 		t.Errorf("status %v after the server's shutdown", nc.Status())
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -80,10 +81,17 @@ func TestNewcomer(t *testing.T) {
 	}
 }
 
+// Status waits for nothing if both servers refuse the connection. Simulated time passes only in a wait for a timer.
 func TestStatusWithoutServers(t *testing.T) {
 	t.Parallel()
-	start := time.Now()
-	got := relay(t, nowhere, "status --json --max-lag-seconds 1")
+	var got result
+	synctest.Test(t, func(t *testing.T) {
+		start := time.Now()
+		got = relay(t, nowhere, "status --json --max-lag-seconds 1 --relay=") // the default port belongs to no test
+		if waited := time.Since(start); waited > 0 {
+			t.Errorf("it has waited for %s", waited)
+		}
+	})
 	var report map[string]any
 	if err := json.Unmarshal([]byte(got.stdout), &report); err != nil || got.code != exitFailed {
 		t.Fatalf("%v: %+v", err, got)
@@ -101,9 +109,6 @@ func TestStatusWithoutServers(t *testing.T) {
 		if !strings.Contains(got.stdout, string(code)) {
 			t.Errorf("no %s in %s", code, got.stdout)
 		}
-	}
-	if time.Since(start) > sandbox.Stretch(10*time.Second) {
-		t.Errorf("took %v", time.Since(start))
 	}
 }
 
@@ -182,8 +187,8 @@ func TestSignals(t *testing.T) {
 	}
 	select {
 	case <-forced:
-	case <-time.After(5 * time.Second):
-		t.Error("the second signal was not noticed within 5 s")
+	case <-time.After(sandbox.Patience):
+		t.Error("the second signal was not noticed")
 	}
 }
 
