@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -15,7 +16,8 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-// Relay is stopped repeatedly while events are written. Each stop takes at most 5 s, and no event is lost or doubled.
+// Relay is stopped repeatedly while events are written. No stop waits for the drain timeout, and no event is lost or
+// doubled.
 func TestStopsUnderLoadLoseNothing(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
@@ -23,18 +25,12 @@ func TestStopsUnderLoadLoseNothing(t *testing.T) {
 	watch := w.Watch()
 	defer watch.Stop()
 	halt := pace(t, w, 1)
-	var slowest time.Duration
 	stops := sandbox.Scale(5, 20)
 	for range stops {
-		relay := w.Start()
+		relay := w.Start("--drain-timeout=1h")
 		leads(t, relay)
 		moment(t, 0, 300*time.Millisecond)
-		began := time.Now()
 		stopped(t, relay)
-		slowest = max(slowest, time.Since(began))
-	}
-	if slowest > sandbox.Stretch(5*time.Second) {
-		t.Errorf("a stop took %s", slowest)
 	}
 	last := halt()
 	relay := w.Start()
@@ -46,54 +42,98 @@ func TestStopsUnderLoadLoseNothing(t *testing.T) {
 	}
 }
 
+// unanswered commits the events from first to last, and returns once the relay has sent the first. They never reach
+// NATS, but the connection stays alive.
+func unanswered(t *testing.T, w *harness.World, first, last int) {
+	t.Helper()
+	var sent atomic.Bool
+	w.NATSProxy.OnNATS(func(m sandbox.NATSMessage) sandbox.Action {
+		if m.Op != "HPUB" {
+			return sandbox.Forward
+		}
+		sent.Store(true)
+		return sandbox.Drop
+	})
+	insertAtOnce(w, first, last)
+	sandbox.WaitFor(t, harness.Limit, "the relay sends an event", func() (bool, error) { return sent.Load(), nil })
+}
+
+// noteTurns notes the turns of a relay's loop that send a status update. after counts those that began after a time.
+// It reads the relay's own clock in the updates, so a stall of the machine can only lower the count.
+func noteTurns(w *harness.World) (after func(time.Time) int) {
+	var mu sync.Mutex
+	turns := map[time.Time]bool{}
+	w.PGProxy.OnPg(func(m sandbox.PgMessage) sandbox.Action {
+		if m.IsStatusUpdate() {
+			mu.Lock()
+			defer mu.Unlock()
+			turns[m.Clock] = true
+		}
+		return sandbox.Forward
+	})
+	return func(from time.Time) (n int) {
+		mu.Lock()
+		defer mu.Unlock()
+		for at := range turns {
+			if at.After(from) {
+				n++
+			}
+		}
+		return n
+	}
+}
+
 // While NATS does not answer, a stop ends after the drain timeout and leaves the events to the next relay. A second
 // signal ends relay at once.
 func TestStopWhileNATSIsFrozen(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
+	const drain = time.Second
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()
-	relay := w.Start("--drain-timeout=2s", "--ack-timeout=500ms")
-	insert(w, 1, 1)
-	w.WaitCount(1)
-	w.WaitConfirmed()
-	w.NATSProxy.Freeze()
-	insertAtOnce(w, 2, 6)
-	watch.Limit(walLSN(w))
-	relay.WaitLog("events_waiting=5 ") // they are read
-	began := time.Now()
-	stopped(t, relay)
-	if took := time.Since(began); took < 1500*time.Millisecond || took > sandbox.Stretch(5*time.Second) {
-		t.Errorf("it stopped after %s, its drain timeout is 2 s", took)
-	}
-	if !strings.Contains(relay.Log(), "level=WARN msg=\"the drain timeout has passed") || !strings.Contains(relay.Log(), "events_left=5") {
-		t.Error("no warning tells that 5 events are left")
-	}
-
-	watch.Limit(0)
-	w.NATSProxy.Thaw()
-	relay = w.Start("--drain-timeout=1h", "--ack-timeout=500ms")
-	w.WaitCount(6)
-	w.WaitConfirmed()
-	w.NATSProxy.Freeze()
-	insert(w, 7, 7)
-	relay.WaitLog("event_id=" + eventID(7))
+	// With this session timeout a status update is due every 3.3 s, so three fit into the default drain timeout.
+	relay := w.Start("--session-timeout=10s", "--drain-timeout="+drain.String(), "--ack-timeout=1h",
+		"--listen=127.0.0.1:0")
 	signal := func() {
 		if err := relay.Signal(syscall.SIGTERM); err != nil {
 			t.Fatal(err)
 		}
 	}
+	insert(w, 1, 1)
+	w.WaitCount(1)
+	w.WaitConfirmed()
+	unanswered(t, w, 2, 6)
+	awaitMetric(t, relay, "relay_window_events 5")
+	watch.Limit(walLSN(w))
+	turnsAfter := noteTurns(w)
+	began := time.Now()
+	signal()
+	relay.WaitLog("stopping: storing the pending events")
+	drainEnd := time.Now().Add(drain) // at the latest
+	exits(t, relay, 0, `level=WARN msg="the drain timeout has passed`, "events_left=5")
+	if took := time.Since(began); took < drain {
+		t.Errorf("it stopped after %s, its drain timeout is %s", took, drain)
+	}
+	if n := turnsAfter(drainEnd); n > 1 {
+		t.Errorf("its loop turned %d times after the drain timeout, want the first turn to be the last", n)
+	}
+
+	watch.Limit(0)
+	w.NATSProxy.OnNATS(nil)
+	relay = w.Start("--drain-timeout=1h", "--ack-timeout=1h")
+	w.WaitCount(6)
+	w.WaitConfirmed()
+	unanswered(t, w, 7, 7)
 	signal()
 	relay.WaitLog("stopping: storing the pending events")
 	signal()
-	began = time.Now()
-	if code := relay.Exit(); code != 1 || time.Since(began) > sandbox.Stretch(2*time.Second) {
-		t.Errorf("second signal: exit %d after %s, want 1 at once", code, time.Since(began))
+	exits(t, relay, 1, "a second signal: ending at once")
+	if strings.Contains(relay.Log(), "msg=stopped") {
+		t.Error("it has drained to the end in spite of the second signal")
 	}
-	says(t, "the relay", relay.Log(), "a second signal: ending at once")
 
-	w.NATSProxy.Thaw()
+	w.NATSProxy.OnNATS(nil)
 	relay = w.Start()
 	w.ExpectIDs(eventIDs(1, 7))
 	w.WaitConfirmed()
@@ -114,11 +154,7 @@ func TestStopWithoutBroker(t *testing.T) {
 	insert(w, 2, 6)
 	waitPause(t, relay, "no connection", attempt(2, "connect to NATS at "))
 	relay.WaitLog("events_waiting=5 ")
-	began := time.Now()
 	stopped(t, relay)
-	if took := time.Since(began); took > sandbox.Stretch(3*time.Second) {
-		t.Errorf("it stopped after %s", took)
-	}
 	says(t, "the relay", relay.Log(), `msg="no broker: the next relay sends the pending events" code=events_left events_left=5`)
 	refuse(t, w.NATSProxy, false)
 	relay = w.Start()
@@ -207,13 +243,12 @@ func TestConfirmDelay(t *testing.T) {
 	began := time.Now()
 	insert(w, 1, 1)
 	w.WaitCount(1)
-	stored := time.Now()
 	first := committed(t, w, eventID(1))
 	sandbox.WaitFor(t, harness.Limit, "the event is confirmed", func() (bool, error) { return w.ConfirmedLSN() > first, nil })
 	mu.Lock()
 	i := slices.IndexFunc(updates, func(u update) bool { return u.lsn > first })
-	if at := updates[i].at; at.Sub(began) < delay || at.Sub(stored) > delay+sandbox.Stretch(2*time.Second) {
-		t.Errorf("confirmed %s after the insert and %s after it was seen stored, the delay is %s", at.Sub(began), at.Sub(stored), delay)
+	if after := updates[i].at.Sub(began); after < delay {
+		t.Errorf("confirmed %s after the insert, the delay is %s", after, delay)
 	}
 	mu.Unlock()
 	w.PGProxy.OnPg(nil)
@@ -226,14 +261,10 @@ func TestConfirmDelay(t *testing.T) {
 		t.Errorf("%s is confirmed in spite of the delay: the event at %s too", now, second)
 	}
 	relay.Crash() // everything that waited for its delay comes again, and is found in the stream
-	relay = w.Start("--confirm-delay=1h")
+	relay = w.Start("--confirm-delay=1h", "--drain-timeout=1h")
 	insert(w, 12, 12)
 	w.ExpectIDs(eventIDs(1, 12))
-	began = time.Now()
 	stopped(t, relay)
-	if took := time.Since(began); took > sandbox.Stretch(5*time.Second) {
-		t.Errorf("it stopped after %s", took)
-	}
 	if now, last := w.ConfirmedLSN(), committed(t, w, eventID(12)); now <= last {
 		t.Errorf("after the stop %s is confirmed, not the event at %s", now, last)
 	}

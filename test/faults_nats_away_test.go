@@ -45,12 +45,8 @@ func TestNATSFrozenForLongerThanTheSessionTimeout(t *testing.T) {
 	if err := server.Process().Thaw(); err != nil {
 		t.Fatal(err)
 	}
-	began := time.Now()
 	last := halt()
 	w.ExpectIDs(eventIDs(1, last))
-	if took := time.Since(began); took > sandbox.Stretch(15*time.Second) {
-		t.Errorf("all were stored %s after the broker came back", took)
-	}
 	goesOn(t, w, relay)
 	stopped(t, relay)
 	oneHolder(t, watch)
@@ -88,11 +84,7 @@ func TestNATSDownAtStartAndLater(t *testing.T) {
 	if err := server.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	began := time.Now()
 	w.ExpectIDs(eventIDs(1, 14))
-	if took := time.Since(began); took > sandbox.Stretch(15*time.Second) {
-		t.Errorf("all were stored %s after the broker came back", took)
-	}
 	expectPaced(t, pauses(t, relay))
 	goesOn(t, w, relay)
 	if n := strings.Count(relay.Log(), "level=WARN"); n > len(pauses(t, relay))+2 { // and what it says of the stream

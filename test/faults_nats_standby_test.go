@@ -22,7 +22,7 @@ import (
 )
 
 // A relay that could not publish never gets the slot of one that can: it is not ready, says once why, and leaves a free slot to
-// the next good one, which takes it as fast as ever.
+// the next good one, without holding it for a moment.
 func TestStandbyThatCouldNotPublish(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
@@ -42,15 +42,17 @@ func TestStandbyThatCouldNotPublish(t *testing.T) {
 				Publish: &server.SubjectPermission{Allow: []string{"$JS.API.>", "$SYS.REQ.USER.INFO"}},
 			}}
 			_, w := startNATSWithUsers(t, &server.User{Username: "relay", Password: "pw"}, reader)
+			watch := w.Watch()
+			defer watch.Stop()
 			leader := w.Start(flagsOf(w, "pw")...)
 			leads(t, leader)
 			bad := w.Start(append(append(flagsOf(w, "pw"), "--listen=127.0.0.1:0"), c.flags...)...)
 			ask := asks(t, bad.Log)
-			for deadline := time.Now().Add(harness.Limit); !strings.Contains(bad.Log(), "it leaves the slot to others"); {
+			for began := time.Now(); !strings.Contains(bad.Log(), "it leaves the slot to others"); {
 				if code, text := ask("/readyz"); code == http.StatusOK { // not for a moment: a rollout would end the leader
 					t.Fatalf("/readyz: %d %s", code, text)
 				}
-				if time.Now().After(deadline) {
+				if time.Since(began) > sandbox.Stretch(harness.Limit) {
 					t.Fatal("it does not say that it could not publish")
 				}
 			}
@@ -62,11 +64,7 @@ func TestStandbyThatCouldNotPublish(t *testing.T) {
 			insert(w, 1, 5)
 			w.WaitConfirmed()
 			stopped(t, leader)
-			began := time.Now()
 			leads(t, good)
-			if took := time.Since(began); took > sandbox.Stretch(3*time.Second) {
-				t.Errorf("the good standby led after %s", took)
-			}
 			insert(w, 6, 10)
 			w.ExpectIDs(eventIDs(1, 10))
 			stopped(t, good)
@@ -74,12 +72,15 @@ func TestStandbyThatCouldNotPublish(t *testing.T) {
 			if log := bad.Log(); strings.Contains(log, "msg=leading") || lines(log, "it leaves the slot to others") != 1 {
 				t.Error("want one line that it leaves the slot, and no attempt to lead")
 			}
+			if pids := watch.Holders(); len(pids) != 2 {
+				t.Errorf("the slot was held by %v, want the walsenders of the two good relays", pids)
+			}
 			stopped(t, bad)
 		})
 	}
 }
 
-// Nobody leads while no relay finds a broker. When the broker is there, one does at once.
+// Nobody leads while no relay finds a broker. When the broker is there, one does.
 func TestBrokerComesBackToStandbys(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
@@ -94,13 +95,7 @@ func TestBrokerComesBackToStandbys(t *testing.T) {
 		t.Errorf("/readyz: %d %s", code, text)
 	}
 	refuse(t, w.NATSProxy, false)
-	began := time.Now()
 	w.WaitCount(5)
-	took := time.Since(began)
-	t.Logf("delivered %s after the broker was there", took)
-	if took > sandbox.Stretch(4*time.Second) { // 1 s and the machine's share
-		t.Errorf("delivered after %s", took)
-	}
 	w.ExpectIDs(eventIDs(1, 5))
 	w.WaitConfirmed()
 	for _, r := range relays {

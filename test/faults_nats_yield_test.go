@@ -114,11 +114,7 @@ func TestNATSFrozenWithFullBuffers(t *testing.T) {
 			if err := server.Process().Thaw(); err != nil {
 				t.Fatal(err)
 			}
-			thawed := time.Now()
 			w.ExpectIDs(eventIDs(1, 5000+c.events))
-			if took := time.Since(thawed); took > sandbox.Stretch(15*time.Second) {
-				t.Errorf("stored %s after the broker went on", took)
-			}
 			goesOn(t, w, relay)
 			stopped(t, relay)
 			oneHolder(t, watch)
@@ -150,11 +146,11 @@ func TestLeaderWithoutNATSYieldsToStandby(t *testing.T) {
 	b.WaitLog("standing by")
 	refuse(t, w.NATSProxy, true)
 	insert(w, 6, 10)
-	cut := time.Now()
 	leads(t, b)
 	w.ExpectIDs(eventIDs(1, 10))
-	if took := time.Since(cut); took > sandbox.Stretch(10*time.Second) {
-		t.Errorf("the standby delivered after %s", took)
+	// The first five pauses last for more than 2 s together. A stall of the machine can only lower the count.
+	if all := pauses(t, a); len(all) > 6 {
+		t.Errorf("the leader yielded after %d attempts, want at most the 6 that fit into --yield-after", len(all))
 	}
 	w.WaitConfirmed()
 	refuse(t, w.NATSProxy, false) // without a broker, it logs "could not publish" instead of "standing by"

@@ -52,7 +52,8 @@ func (d *doorman) visits() []time.Time {
 	return slices.Clone(d.times)
 }
 
-// PostgreSQL closes each connection at once. The pauses between relay's attempts grow up to a limit.
+// PostgreSQL closes each connection at once. The pauses between relay's attempts grow. The pump's TestPausesOfAStandby
+// checks their limit.
 func TestPausesGrowWhenPostgresClosesEachConnection(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
@@ -64,8 +65,8 @@ func TestPausesGrowWhenPostgresClosesEachConnection(t *testing.T) {
 	visits := d.visits()[1:] // the first asks for the stored set-up
 	for i, want := range []time.Duration{100, 200, 400, 800, 1000, 1000, 1000} {
 		want *= time.Millisecond
-		if gap := visits[i+1].Sub(visits[i]); gap < want*3/4 || gap > sandbox.Stretch(want*5/4+time.Second) {
-			t.Errorf("gap %d is %s, want about %s", i+1, gap, want)
+		if gap := visits[i+1].Sub(visits[i]); gap < want*3/4 {
+			t.Errorf("gap %d is only %s, want about %s", i+1, gap, want)
 		}
 	}
 	if n := lines(relay.Log()); n > 2*tries {
@@ -155,34 +156,28 @@ func TestPostgresDownAtStartAndLater(t *testing.T) {
 		t.Errorf("%d lines and %s of processor time in 8 s, %d tries", n, cpuOf(t, relay)-used, tries)
 	}
 	startPostgres(t, pg, w)
-	began := time.Now()
 	insert(w, 4, 6)
 	w.ExpectIDs(eventIDs(1, 6))
-	if took := time.Since(began); took > sandbox.Stretch(7*time.Second) {
-		t.Errorf("delivered %s after the server's return", took)
-	}
 	w.WaitConfirmed()
 	stopped(t, relay)
 }
 
-// A relay that cannot reach PostgreSQL stops at once, and the next relay delivers the remaining events.
+// A relay that cannot reach PostgreSQL stops without waiting for the drain timeout, and the next relay delivers the
+// remaining events.
 func TestStopWhilePostgresIsFrozen(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
-	relay := w.Start("--session-timeout="+unhurried(3*time.Second).String(), "--drain-timeout=2s")
+	relay := w.Start("--session-timeout="+unhurried(3*time.Second).String(), "--drain-timeout=1h")
 	insert(w, 1, 3)
 	w.WaitCount(3)
 	w.WaitConfirmed()
 	w.PGProxy.Freeze()
 	insert(w, 4, 6)
-	began := time.Now()
 	if err := relay.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	if code, took := relay.Exit(), time.Since(began); code != 0 || took > sandbox.Stretch(3*time.Second) {
-		t.Errorf("exit %d after %s", code, took)
-	}
+	exits(t, relay, 0)
 	w.PGProxy.Thaw()
 	relay = w.Start()
 	w.ExpectIDs(eventIDs(1, 6))

@@ -41,7 +41,7 @@ func postgresOf(t *testing.T, major int, settings map[string]string) *sandbox.Po
 // stopPostgres shuts a server down and returns how long that took. The test fails when it takes longer than limit.
 func stopPostgres(t *testing.T, pg *sandbox.Postgres, mode sandbox.StopMode, limit time.Duration) time.Duration {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), harness.Limit)
+	ctx, cancel := context.WithTimeout(t.Context(), sandbox.Stretch(harness.Limit))
 	defer cancel()
 	began := time.Now()
 	if err := pg.Stop(ctx, mode); err != nil {
@@ -79,16 +79,13 @@ func catalogue(t *testing.T, conn *pgx.Conn, slot string) string {
 	return text
 }
 
-// refuses fails the test unless a new relay refuses to stream: within 5 s, with this exit code and these texts, and with
-// the catalogue left as it is.
+// refuses fails the test unless a new relay refuses to stream: at its first attempt, with this exit code and these
+// texts, and with the catalogue left as it is.
 func refuses(t *testing.T, w *harness.World, code int, texts ...string) {
 	t.Helper()
-	before, began := catalogue(t, w.Conn, w.Slot), time.Now()
+	before := catalogue(t, w.Conn, w.Slot)
 	relay := w.Start()
 	exits(t, relay, code, texts...)
-	if took := time.Since(began); took > sandbox.Stretch(5*time.Second) {
-		t.Errorf("it ended after %s", took)
-	}
 	if after := catalogue(t, w.Conn, w.Slot); after != before {
 		t.Errorf("the catalogue was\n%s\nand is\n%s", before, after)
 	}

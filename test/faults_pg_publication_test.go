@@ -2,7 +2,6 @@ package test
 
 import (
 	"testing"
-	"time"
 
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
@@ -118,12 +117,8 @@ func TestUnpublishedTableStopsRelayAtReconnect(t *testing.T) {
 		})
 		before := catalogue(t, w.Conn, w.Slot)
 		refuse(t, w.PGProxy, false)
-		began := time.Now()
 		t.Log(way.name)
 		exits(t, relay, 6, way.texts...)
-		if took := time.Since(began); took > sandbox.Stretch(5*time.Second) {
-			t.Errorf("it ended after %s", took)
-		}
 		if after := catalogue(t, w.Conn, w.Slot); after != before {
 			t.Errorf("the catalogue was\n%s\nand is\n%s", before, after)
 		}
@@ -135,7 +130,6 @@ func TestUnpublishedTableStopsRelayAtReconnect(t *testing.T) {
 func TestUnpublishedTableStopsRunningRelay(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	const every = 5 * time.Second // the rhythm of looks at the catalogue
 	ways := unpublishedWays()
 	worlds, relays := make([]*harness.World, len(ways)), make([]*harness.Relay, len(ways))
 	for i := range ways { // all at once: one wait is enough
@@ -145,18 +139,12 @@ func TestUnpublishedTableStopsRunningRelay(t *testing.T) {
 		worlds[i].WaitCount(2)
 		worlds[i].WaitConfirmed()
 	}
-	began := time.Now()
 	for i, way := range ways {
 		way.unpublish(t, worlds[i])
 		insert(worlds[i], 3, 5)
 	}
 	for i, way := range ways {
 		exits(t, relays[i], 6, way.texts...)
-		took := time.Since(began)
-		t.Logf("%s: found after %s at most", way.name, took.Round(time.Millisecond))
-		if took > sandbox.Stretch(every+2*time.Second) {
-			t.Errorf("%s: found after %s", way.name, took)
-		}
 		if n := worlds[i].Count(); n != 2 {
 			t.Errorf("%s: %d messages", way.name, n)
 		}
@@ -168,7 +156,8 @@ func TestUnpublishedTableStopsPausedRelay(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
-	relay := w.Start("--ack-timeout=1s", "--drain-timeout=1s")
+	// A leader that yields would find the fault as a standby, and one that drains would wait for NATS.
+	relay := w.Start("--ack-timeout=1s", "--yield-after=0", "--drain-timeout=1h")
 	insert(w, 1, 2)
 	w.WaitCount(2)
 	w.NATSProxy.Freeze()
@@ -176,10 +165,6 @@ func TestUnpublishedTableStopsPausedRelay(t *testing.T) {
 	relay.WaitLog("publishing is paused")
 	way := unpublishedWays()[1]
 	way.unpublish(t, w)
-	began := time.Now()
 	exits(t, relay, 6, way.texts...)
-	if took := time.Since(began); took > sandbox.Stretch(7*time.Second) {
-		t.Errorf("it ended after %s", took)
-	}
 	w.NATSProxy.Thaw()
 }

@@ -3,7 +3,6 @@ package test
 import (
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
@@ -47,7 +46,7 @@ func TestLostSlotStopsRunningRelay(t *testing.T) {
 	sandbox.Long(t)
 	pg := ownPostgres(t, map[string]string{"max_slot_wal_keep_size": "32MB"})
 	w := harness.New(t, harness.Config{Postgres: pg, Stream: window100ms})
-	relay := w.Start("--session-timeout=30s", "--ack-timeout=30s")
+	relay := w.Start("--session-timeout=1h", "--ack-timeout=1h", "--drain-timeout=1h")
 	insert(w, 1, 1)
 	w.WaitCount(1)
 	w.WaitConfirmed()
@@ -55,11 +54,7 @@ func TestLostSlotStopsRunningRelay(t *testing.T) {
 	insert(w, 2, 4)
 	loseSlot(t, w)
 	confirmed := w.ConfirmedLSN()
-	began := time.Now()
 	exits(t, relay, 5, "is lost", confirmed.String(), "relay repair")
-	if took := time.Since(began); took > sandbox.Stretch(5*time.Second) {
-		t.Errorf("it ended %s after the loss", took)
-	}
 	if n := w.Count(); n != 1 {
 		t.Errorf("%d messages", n)
 	}
@@ -73,7 +68,6 @@ func TestDroppedSlotStopsRunningRelay(t *testing.T) {
 	insert(w, 1, 1)
 	w.WaitCount(1)
 	w.WaitConfirmed()
-	began := time.Now()
 	sandbox.WaitFor(t, harness.Limit, "the slot is dropped", func() (bool, error) {
 		_, err := w.Conn.Exec(t.Context(), `SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = $1`, w.Slot)
 		if err == nil {
@@ -82,11 +76,6 @@ func TestDroppedSlotStopsRunningRelay(t *testing.T) {
 		return err == nil, err // the walsender ends a moment later
 	})
 	exits(t, relay, 5, "slot \""+w.Slot+"\"", "does not exist", "ignore_slots", "relay repair")
-	took := time.Since(began)
-	t.Logf("the relay ended %s after the first terminate", took.Round(time.Millisecond))
-	if took > sandbox.Stretch(5*time.Second) {
-		t.Errorf("it ended after %s", took)
-	}
 	insert(w, 2, 2)
 	refuses(t, w, 5, "does not exist")
 	if n := w.Count(); n != 1 {

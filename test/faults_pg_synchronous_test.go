@@ -21,7 +21,7 @@ func TestSynchronousStandbyNames(t *testing.T) {
 
 	// Of standbys that are equal in rank PostgreSQL takes the one that connected first: that is the relay here.
 	stopPostgres(t, p.standby, sandbox.Fast, 10*time.Second)
-	relay := w.Start()
+	relay := w.Start("--yield-after=0") // only its check of the setting may end the session
 	insert(w, 1, 10)
 	w.WaitCount(10)
 	if err := p.standby.Start(t.Context()); err != nil {
@@ -40,16 +40,10 @@ func TestSynchronousStandbyNames(t *testing.T) {
 	insert(w, 21, 21) // waits for NATS
 	relay.WaitLog("publishing is paused")
 	setStandbyNames(t, p, "*")
-	began := time.Now()
-	ctx, cancel := context.WithTimeout(t.Context(), harness.Limit)
+	ctx, cancel := context.WithTimeout(t.Context(), sandbox.Stretch(harness.Limit))
 	defer cancel()
 	if _, err := w.Conn.Exec(ctx, `INSERT INTO orders VALUES (1)`); err != nil {
-		t.Fatalf("an order was not committed for %s: %v", time.Since(began).Round(time.Millisecond), err)
-	}
-	took := time.Since(began)
-	t.Logf("the first order was committed after %s", took.Round(time.Millisecond))
-	if took > sandbox.Stretch(15*time.Second) {
-		t.Errorf("the first order was committed after %s", took)
+		t.Fatalf("an order was not committed: %v", err)
 	}
 	relay.WaitLog("ALTER SYSTEM SET synchronous_standby_names")
 	says(t, "the relay", relay.Log(), `ALTER SYSTEM SET synchronous_standby_names = '"`+standbySlot+`"'`)

@@ -3,7 +3,6 @@ package test
 import (
 	"net/http"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -11,12 +10,11 @@ import (
 	"github.com/relay/relay/test/harness"
 )
 
-// A standby takes over: soon after an orderly stop and after a kill -9, and after the leader's machine has vanished within the
-// session timeout and a little more. No event waits longer than that. On a quiet machine the little more is about 1 s.
+// A standby takes over after an orderly stop, after a kill -9, and after the leader's machine has vanished. The
+// deadlines of test/sim check how soon, and the part pauses of test/bench measures it.
 func TestTakeover(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	const grace = 3 * time.Second
 	timeout := unhurried(2 * time.Second)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()
@@ -27,14 +25,13 @@ func TestTakeover(t *testing.T) {
 	leader := w.Start(elsewhere...)
 	leads(t, leader)
 	for _, c := range []struct {
-		name  string
-		end   func(leader *harness.Relay)
-		next  []string
-		limit time.Duration
+		name string
+		end  func(leader *harness.Relay)
+		next []string
 	}{
-		{"SIGTERM", func(l *harness.Relay) { stopped(t, l) }, elsewhere, grace},
-		{"kill -9", func(l *harness.Relay) { l.Crash() }, []string{flag}, grace},
-		{"machine vanished", func(*harness.Relay) { w.PGProxy.Freeze(); w.NATSProxy.Freeze() }, elsewhere, timeout + grace},
+		{"SIGTERM", func(l *harness.Relay) { stopped(t, l) }, elsewhere},
+		{"kill -9", func(l *harness.Relay) { l.Crash() }, []string{flag}},
+		{"machine vanished", func(*harness.Relay) { w.PGProxy.Freeze(); w.NATSProxy.Freeze() }, elsewhere},
 	} {
 		standby := w.Start(c.next...)
 		standby.WaitLog("standing by")
@@ -48,9 +45,6 @@ func TestTakeover(t *testing.T) {
 		waited := longestWait(t, w, from)
 		t.Logf("%s: the standby led after %s, the event that waited longest was stored after %s", c.name,
 			took.Round(time.Millisecond), waited.Round(time.Millisecond))
-		if took > sandbox.Stretch(c.limit) || waited > sandbox.Stretch(c.limit) {
-			t.Errorf("%s: want both within %s", c.name, c.limit)
-		}
 		if c.name != "machine vanished" {
 			leader = standby
 			continue
@@ -77,9 +71,9 @@ func TestStandbyIsCalm(t *testing.T) {
 	sandbox.Long(t)
 	const period = 5 * time.Second
 	w := harness.New(t, harness.Config{Stream: window100ms})
-	leader := w.Start()
+	leader := w.Start("--drain-timeout=1h") // no stop may wait for that
 	leads(t, leader)
-	standby := w.Start("--listen=127.0.0.1:0")
+	standby := w.Start("--listen=127.0.0.1:0", "--drain-timeout=1h")
 	standby.WaitLog("standing by")
 	ask := asks(t, standby.Log)
 	before, said := cpuOf(t, standby), lines(standby.Log())
@@ -110,13 +104,6 @@ func TestStandbyIsCalm(t *testing.T) {
 		}
 	}
 	w.ExpectIDs(eventIDs(1, 10))
-	for _, relay := range []*harness.Relay{standby, leader} {
-		began := time.Now()
-		if err := relay.Signal(syscall.SIGTERM); err != nil {
-			t.Fatal(err)
-		}
-		if code, took := relay.Exit(), time.Since(began); code != 0 || took > sandbox.Stretch(2*time.Second) {
-			t.Errorf("exit %d after %s", code, took)
-		}
-	}
+	stopped(t, standby)
+	stopped(t, leader)
 }

@@ -3,9 +3,7 @@ package test
 import (
 	"regexp"
 	"testing"
-	"time"
 
-	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/test/harness"
 )
@@ -46,17 +44,13 @@ func (r *rows) flags() []string {
 	return flags
 }
 
-// halt runs a relay that has to stop at the event of that id: within 10 s, with exit code 4, the reason, the limit, and the
-// line to type. What comes before it is stored and confirmed, it and what comes after it is not. The next relay gets that
-// line.
+// halt runs a relay that has to stop at the event of that id: without waiting for the drain timeout, with exit code 4,
+// the reason, the limit, and the line to type. What comes before it is stored and confirmed, it and what comes after it
+// is not. The next relay gets that line.
 func (r *rows) halt(id string, texts ...string) {
 	r.t.Helper()
-	began := time.Now()
-	relay := r.w.Start(append(r.flags(), "--log-level=info")...)
+	relay := r.w.Start(append(r.flags(), "--log-level=info", "--drain-timeout=1h")...)
 	r.halted(relay, id, texts...)
-	if took := time.Since(began); took > sandbox.Stretch(10*time.Second) {
-		r.t.Errorf("it halted after %s", took)
-	}
 }
 
 func (r *rows) halted(relay *harness.Relay, id string, texts ...string) {

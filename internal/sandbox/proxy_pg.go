@@ -3,6 +3,7 @@ package sandbox
 import (
 	"encoding/binary"
 	"sync/atomic"
+	"time"
 
 	"github.com/jackc/pglogrepl"
 )
@@ -20,6 +21,7 @@ type PgMessage struct {
 	ReplyRequested bool // in 'r' and 'k'
 
 	Write, Flush, Apply pglogrepl.LSN // in 'r'
+	Clock               time.Time     // in 'r': what the client's clock showed
 	WALStart            pglogrepl.LSN // in 'w'
 	WALEnd              pglogrepl.LSN // in 'w' and 'k'
 	Pgoutput            byte          // in 'w': the type of the pgoutput message, for example 'B', 'I' or 'C'
@@ -38,6 +40,8 @@ const (
 	codeGSS    = 80877104
 
 	copyData = 'd'
+
+	pgEpoch = 946_684_800_000_000 // the year 2000, in Unix microseconds
 )
 
 // pgShared is the state that the two directions of a connection share.
@@ -118,6 +122,7 @@ func (m *PgMessage) readCopy(b []byte) {
 	case m.ToServer && b[0] == 'r' && len(b) >= statusBytes:
 		m.Copy = 'r'
 		m.Write, m.Flush, m.Apply = lsn(0), lsn(1), lsn(2)
+		m.Clock = time.UnixMicro(pgEpoch + int64(lsn(3))) //nolint:gosec // the field is signed
 		m.ReplyRequested = b[statusBytes-1] != 0
 	case !m.ToServer && b[0] == 'w' && len(b) >= walBytes:
 		m.Copy = 'w'
