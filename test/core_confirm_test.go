@@ -96,7 +96,7 @@ func TestKeepaliveDoesNotConfirmUnackedEvent(t *testing.T) {
 	watch.Limit(0)
 	limit.Store(0)
 	w.NATSProxy.Thaw()
-	relay = w.Start(sessionTimeout(2 * time.Second))
+	relay = w.Start()
 	insert(w, 3, 3)
 	w.ExpectIDs(eventIDs(1, 3))
 	w.WaitConfirmed()

@@ -23,7 +23,7 @@ import (
 func TestI7_FreezeTakeoverThaw(t *testing.T) {
 	t.Parallel()
 	timeout := unhurried(2 * time.Second)
-	w := harness.New(t, harness.Config{Stream: window100ms})
+	w := harness.New(t, harness.Config{ProductionTimeouts: true, Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()
 	halt := pace(t, w, 1)
@@ -70,7 +70,7 @@ func TestI7_FreezeTakeoverThaw(t *testing.T) {
 func TestSecondRunWaitsAndTakesOver(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	w := harness.New(t, harness.Config{Stream: window100ms})
+	w := harness.New(t, harness.Config{ProductionTimeouts: true, Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()
 	halt := pace(t, w, 1)
@@ -104,11 +104,13 @@ func TestI4_BrokerRestartAndCutUnderLoad(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { server.Close() })
-	w := harness.New(t, harness.Config{NATSURL: server.URL(), NATSAddr: server.Addr(), Stream: window100ms})
+	w := harness.New(t, harness.Config{
+		ProductionTimeouts: true, NATSURL: server.URL(), NATSAddr: server.Addr(), Stream: window100ms,
+	})
 	watch := w.Watch()
 	defer watch.Stop()
 	truth := newTruth(w)
-	relay := w.Start(sessionTimeout(3*time.Second), "--ack-timeout=2s", "--window=512")
+	relay := w.Start("--ack-timeout=2s", "--window=512")
 	leads(t, relay)
 
 	var enough atomic.Bool

@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -87,16 +86,13 @@ func sessionTimeout(d time.Duration) string {
 // terminate asks a relay to stop and returns its exit code.
 func terminate(t *testing.T, r *harness.Relay) int {
 	t.Helper()
-	if err := r.Signal(syscall.SIGTERM); err != nil {
-		t.Fatal(err)
-	}
-	return r.Exit()
+	return r.Terminate()
 }
 
 // stopped fails the test unless the relay stops with exit code 0.
 func stopped(t *testing.T, r *harness.Relay) {
 	t.Helper()
-	if code := terminate(t, r); code != 0 {
+	if code := r.Terminate(); code != 0 {
 		t.Errorf("exit %d", code)
 	}
 }

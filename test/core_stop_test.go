@@ -144,7 +144,7 @@ func TestStopWhileNATSIsFrozen(t *testing.T) {
 func TestStopWithoutBroker(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	w := harness.New(t, harness.Config{Stream: window100ms})
+	w := harness.New(t, harness.Config{ProductionTimeouts: true, Stream: window100ms})
 	relay := w.Start("--drain-timeout=1h")
 	leads(t, relay)
 	insert(w, 1, 1)

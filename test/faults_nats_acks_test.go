@@ -31,7 +31,7 @@ func TestCutBetweenPublishAndAck(t *testing.T) {
 		n, next = 0, 2+cut*3%17 // at least one comes through: so the pause stays short
 		return sandbox.CutConnection
 	})
-	relay := w.Start(sessionTimeout(2 * time.Second))
+	relay := w.Start()
 	leads(t, relay)
 	insertAtOnce(w, 1, 500)
 	w.ExpectIDs(eventIDs(1, 500))
@@ -67,7 +67,7 @@ func TestEventsAreStoredAlthoughNoAckArrives(t *testing.T) {
 		}
 		return sandbox.Forward
 	})
-	relay := w.Start(sessionTimeout(2*time.Second), "--ack-timeout=1s")
+	relay := w.Start()
 	leads(t, relay)
 	insertAtOnce(w, 1, 4)
 	w.ExpectIDs(eventIDs(1, 4))
@@ -90,7 +90,7 @@ func TestBrokenConnectionsCostNoMemory(t *testing.T) {
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()
-	relay := w.Start(sessionTimeout(3*time.Second), "--ack-timeout=2s", "--window=2048", "--audit-every=0") // a pass has its own memory
+	relay := w.Start("--window=2048", "--audit-every=0") // a pass has its own memory
 	leads(t, relay)
 	insertAtOnce(w, 1, events)
 	w.WaitCount(events)

@@ -43,7 +43,7 @@ func TestForgottenByDesign(t *testing.T) {
 				window100ms(s)
 				c.limit(s)
 			}})
-			relay := w.Start(sessionTimeout(3*time.Second), "--ack-timeout=1s", noAudit) // it reports purged events
+			relay := w.Start(noAudit) // it reports purged events
 			insert(w, 1, 10)
 			w.WaitConfirmed()
 			c.forget(t, w)
@@ -72,7 +72,7 @@ func TestBrokerForgetsWhatHadExpired(t *testing.T) {
 	f := startRestorableNATS(t)
 	w := f.w
 	reconfigure(t, w, func(c *jetstream.StreamConfig) { c.MaxAge = time.Second })
-	relay := w.Start(sessionTimeout(3*time.Second), "--ack-timeout=1s", noAudit) // it reports receipts beyond the stream's end
+	relay := w.Start(noAudit) // it reports receipts beyond the stream's end
 	insert(w, 1, 10)
 	w.WaitConfirmed()
 	f.keep()

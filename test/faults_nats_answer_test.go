@@ -38,7 +38,7 @@ func TestDuplicateCountsAsStored(t *testing.T) {
 		want = append(want, eventID(i))
 	}
 	insertAtOnce(w, 1, 1000)
-	relay := w.Start(sessionTimeout(2 * time.Second))
+	relay := w.Start()
 	w.ExpectIDs(want)
 	w.WaitConfirmed()
 	stopped(t, relay)
@@ -81,7 +81,7 @@ func TestKnownEventsAreNoFault(t *testing.T) {
 	// A run of duplicates also ends when the window is empty, so no answer may come before the relay has read them all.
 	hook, _ := sandbox.HoldFirst(sandbox.IsPublish)
 	w.NATSProxy.OnNATS(hook)
-	second := w.Start("--listen=127.0.0.1:0", "--ack-timeout=1m")
+	second := w.Start("--listen=127.0.0.1:0")
 	awaitMetric(t, second, fmt.Sprint("relay_window_events ", events+1))
 	w.NATSProxy.OnNATS(nil)
 	w.NATSProxy.Release()
@@ -150,7 +150,7 @@ func TestWrongAnswersConfirmNothing(t *testing.T) {
 			}
 			defer account.RemoveMapping(w.Subject("taken.x"))
 			halt := answers(t, w, elsewhere, strings.ReplaceAll(c.text, "STREAM", w.StreamName))
-			relay := w.Start(sessionTimeout(2 * time.Second))
+			relay := w.Start()
 			insert(w, 1, 1)
 			w.WaitCount(1)
 			w.WaitConfirmed()

@@ -21,7 +21,9 @@ func natsProcess(t *testing.T, cfg sandbox.NATSConfig) (*sandbox.NATSProcess, *h
 			t.Error(err)
 		}
 	})
-	return server, harness.New(t, harness.Config{NATSURL: server.URL(), NATSAddr: server.Addr(), Stream: window100ms})
+	return server, harness.New(t, harness.Config{
+		ProductionTimeouts: true, NATSURL: server.URL(), NATSAddr: server.Addr(), Stream: window100ms,
+	})
 }
 
 // NATS is frozen for longer than the session timeout. Relay keeps its session with PostgreSQL.
@@ -67,7 +69,7 @@ func TestNATSDownAtStartAndLater(t *testing.T) {
 	defer watch.Stop()
 	server.Stop()
 	insert(w, 1, 3)
-	relay := w.Start(sessionTimeout(2*time.Second), "--ack-timeout=1s")
+	relay := w.Start()
 	leavesSlot(t, relay, "connect to NATS at nats://"+w.NATSProxy.Addr())
 	expectReason(t, w, "broken", "nats_unreachable")
 	if err := server.Start(t.Context()); err != nil {

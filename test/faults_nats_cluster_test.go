@@ -39,14 +39,17 @@ func TestStreamLeaderChanges(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	cluster := startCluster(t)
-	w := harness.New(t, harness.Config{NATSURL: cluster.URL(), NATSAddr: cluster.Nodes()[0].Addr(), Stream: func(c *jetstream.StreamConfig) {
-		window100ms(c)
-		c.Replicas = 3
-	}})
+	w := harness.New(t, harness.Config{
+		ProductionTimeouts: true, NATSURL: cluster.URL(), NATSAddr: cluster.Nodes()[0].Addr(),
+		Stream: func(c *jetstream.StreamConfig) {
+			window100ms(c)
+			c.Replicas = 3
+		},
+	})
 	watch := w.Watch()
 	defer watch.StopWith(nil) // of a test that fails early
 	halt := pace(t, w, 1)
-	relay := w.Start(sessionTimeout(3*time.Second), "--ack-timeout=1s")
+	relay := w.Start("--ack-timeout=1s")
 	leads(t, relay)
 	w.WaitCount(50)
 	for range sandbox.Scale(1, 2) {

@@ -2,7 +2,6 @@ package test
 
 import (
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
 
@@ -36,7 +35,7 @@ func TestCutsInsideLargeTransaction(t *testing.T) {
 		cut++
 		return sandbox.CutConnection
 	})
-	relay := w.Start(sessionTimeout(3*time.Second), "--window=1024")
+	relay := w.Start("--window=1024")
 	leads(t, relay)
 	insertAtOnce(w, 1, events)
 	w.ExpectIDs(eventIDs(1, events))
@@ -80,7 +79,7 @@ func TestRelayWaitsForJetStream(t *testing.T) {
 	again(false)
 	insert(w, 1, 3)
 	watch.Limit(w.ConfirmedLSN() + 1)
-	relay := w.Start(sessionTimeout(2*time.Second), "--ack-timeout=1s")
+	relay := w.Start()
 	leavesSlot(t, relay, "JetStream is not enabled here")
 	expectReason(t, w, "broken", "jetstream_off")
 	watch.Limit(0)
@@ -145,7 +144,7 @@ func outOfSpace(t *testing.T, w *harness.World, raise func()) {
 	t.Helper()
 	watch := w.Watch()
 	defer watch.Stop()
-	relay := w.Start(sessionTimeout(2*time.Second), "--ack-timeout=1s")
+	relay := w.Start()
 	leads(t, relay)
 	insertAtOnce(w, 1, 3000)
 	watch.Limit(walLSN(w))

@@ -7,7 +7,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -54,7 +53,7 @@ func TestBrokerLosesWhatIsConfirmed(t *testing.T) {
 	sandbox.Long(t)
 	f := startRestorableNATS(t)
 	w := f.w
-	relay := w.Start(sessionTimeout(3*time.Second), "--ack-timeout=1s")
+	relay := w.Start()
 	insert(w, 1, 10)
 	w.WaitCount(10)
 	w.WaitConfirmed()
@@ -76,7 +75,7 @@ func TestBrokerLosesWhatIsNotConfirmed(t *testing.T) {
 	t.Parallel()
 	f := startRestorableNATS(t)
 	w := f.w
-	relay := w.Start("--listen=127.0.0.1:0", "--session-timeout=20s", "--ack-timeout=1s")
+	relay := w.Start("--listen=127.0.0.1:0", "--session-timeout=20s")
 	insert(w, 1, 10)
 	w.WaitCount(10)
 	w.WaitConfirmed()
@@ -109,7 +108,7 @@ func TestBrokerLosesLessThanTheConfirmDelay(t *testing.T) {
 	w := f.w
 	watch := w.Watch()
 	defer watch.Stop()
-	relay := w.Start("--listen=127.0.0.1:0", sessionTimeout(3*time.Second), "--ack-timeout=1s", "--confirm-delay=1h")
+	relay := w.Start("--listen=127.0.0.1:0", "--confirm-delay=1h")
 	insert(w, 1, 10)
 	w.WaitCount(10)
 	f.keep()

@@ -3,7 +3,6 @@ package test
 import (
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -22,7 +21,7 @@ func TestSubjectOutsideTheStreamStopsRelay(t *testing.T) {
 	}})
 	watch := w.Watch()
 	defer watch.Stop()
-	relay := w.Start(sessionTimeout(2 * time.Second))
+	relay := w.Start()
 	insertTopic(w, 1, "orders.a")
 	w.ExpectIDs(eventIDs(1, 1))
 	w.WaitConfirmed()
@@ -33,7 +32,7 @@ func TestSubjectOutsideTheStreamStopsRelay(t *testing.T) {
 	w.ExpectIDs(eventIDs(1, 1))
 	watch.Limit(0)
 	reconfigure(t, w, func(c *jetstream.StreamConfig) { c.Subjects = append(c.Subjects, w.Subject("billing.>")) })
-	relay = w.Start(sessionTimeout(2 * time.Second))
+	relay = w.Start()
 	w.ExpectIDs(eventIDs(1, 3))
 	w.WaitConfirmed()
 	stopped(t, relay)
@@ -91,7 +90,7 @@ func TestRelayWaitsWhileStreamIsFull(t *testing.T) {
 			}})
 			watch := w.Watch()
 			defer watch.StopWith(nil) // of a test that fails early
-			relay := w.Start(sessionTimeout(2 * time.Second))
+			relay := w.Start()
 			leads(t, relay)
 			insertAtOnce(w, 1, 100)
 			watch.Limit(walLSN(w))

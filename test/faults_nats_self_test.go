@@ -29,7 +29,7 @@ func TestStatusNamesWhatRelayWaitsFor(t *testing.T) {
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()
-	relay := w.Start("--listen=127.0.0.1:0", sessionTimeout(2*time.Second), "--ack-timeout=1s")
+	relay := w.Start("--listen=127.0.0.1:0")
 	ask := asks(t, relay.Log)
 	leads(t, relay)
 	began := time.Now()

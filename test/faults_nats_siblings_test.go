@@ -3,7 +3,6 @@ package test
 import (
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go/jetstream"
@@ -39,7 +38,7 @@ func TestRelayWaitsForPermissionOnSubject(t *testing.T) {
 	})
 	watch := w.Watch()
 	defer watch.Stop()
-	relay := w.Start(sessionTimeout(2 * time.Second))
+	relay := w.Start()
 	insert(w, 1, 2)
 	w.WaitCount(2)
 	w.WaitConfirmed()
@@ -75,7 +74,7 @@ func TestRelayWaitsWhileStreamSendsNoAcks(t *testing.T) {
 	defer watch.Stop()
 	insert(w, 1, 3)
 	watch.Limit(w.ConfirmedLSN() + 1)
-	relay := w.Start(sessionTimeout(2*time.Second), "--ack-timeout=1s")
+	relay := w.Start("--ack-timeout=1s")
 	leavesSlot(t, relay, "no_ack")
 	expectReason(t, w, "broken", "stream_no_ack")
 	if n := w.Count(); n != 0 {
@@ -111,7 +110,7 @@ func TestAnswersOfAnotherProgramAreNoAcks(t *testing.T) {
 	watch := w.Watch()
 	defer watch.Stop()
 	halt := answers(t, w, w.Subjects(), "not an acknowledgement")
-	relay := w.Start(sessionTimeout(2*time.Second), "--ack-timeout=1s")
+	relay := w.Start()
 	leads(t, relay)
 	insertAtOnce(w, 1, 5)
 	waitPause(t, relay, "another one answers", func(p pause) bool { return p.code == "answer" })

@@ -84,7 +84,7 @@ func TestStandbyThatCouldNotPublish(t *testing.T) {
 func TestBrokerComesBackToStandbys(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	w := harness.New(t, harness.Config{Stream: window100ms})
+	w := harness.New(t, harness.Config{ProductionTimeouts: true, Stream: window100ms})
 	refuse(t, w.NATSProxy, true)
 	insert(w, 1, 5)
 	relays := []*harness.Relay{w.Start(), w.Start("--listen=127.0.0.1:0")}

@@ -3,7 +3,6 @@ package test
 import (
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -39,7 +38,7 @@ func TestRelayWaitsForMissingStream(t *testing.T) {
 	defer watch.Stop()
 	insert(w, 1, 3)
 	watch.Limit(w.ConfirmedLSN() + 1)
-	relay := w.Start(sessionTimeout(2 * time.Second))
+	relay := w.Start()
 	leavesSlot(t, relay, "stream not found")
 	expectReason(t, w, "broken", "stream_missing")
 	watch.Limit(0)
@@ -70,7 +69,7 @@ func TestStreamDeletedAndCreatedAgain(t *testing.T) {
 			w := harness.New(t, harness.Config{Stream: window100ms})
 			watch := w.Watch()
 			defer watch.StopWith(nil) // of a test that fails early
-			relay := w.Start(sessionTimeout(2 * time.Second))
+			relay := w.Start()
 			insert(w, 1, 5)
 			w.WaitCount(5)
 			w.WaitConfirmed()

@@ -25,10 +25,10 @@ func TestPausesGrowWhenNATSClosesEachConnection(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := harness.New(t, harness.Config{Stream: window100ms})
+			w := harness.New(t, harness.Config{ProductionTimeouts: true, Stream: window100ms})
 			watch := w.Watch()
 			defer watch.Stop()
-			relay := w.Start(sessionTimeout(2 * time.Second))
+			relay := w.Start()
 			insert(w, 1, 1)
 			w.WaitConfirmed()
 			var connections atomic.Int32
@@ -91,7 +91,9 @@ func TestNATSFrozenWithFullBuffers(t *testing.T) {
 				t.Fatal(err)
 			}
 			t.Cleanup(func() { _ = server.Close() })
-			w := harness.New(t, harness.Config{NATSURL: server.URL(), NATSAddr: server.Addr(), Stream: window100ms})
+			w := harness.New(t, harness.Config{
+				ProductionTimeouts: true, NATSURL: server.URL(), NATSAddr: server.Addr(), Stream: window100ms,
+			})
 			watch := w.Watch()
 			defer watch.Stop()
 			timeout := unhurried(3 * time.Second)
@@ -133,16 +135,16 @@ func TestNATSFrozenWithFullBuffers(t *testing.T) {
 func TestLeaderWithoutNATSYieldsToStandby(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	w := harness.New(t, harness.Config{Stream: window100ms})
+	w := harness.New(t, harness.Config{ProductionTimeouts: true, Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()
 	other := harness.Proxy(t, sandbox.JetStream(t).Addr())
-	a := w.Start(sessionTimeout(2*time.Second), "--yield-after=2s")
+	a := w.Start("--yield-after=2s")
 	leads(t, a)
 	insert(w, 1, 5)
 	w.WaitCount(5)
 	w.WaitConfirmed()
-	b := w.Start(sessionTimeout(2*time.Second), "--yield-after=2s", "--nats-url=nats://"+other.Addr())
+	b := w.Start("--yield-after=2s", "--nats-url=nats://"+other.Addr())
 	b.WaitLog("standing by")
 	refuse(t, w.NATSProxy, true)
 	insert(w, 6, 10)
@@ -172,10 +174,10 @@ func TestLeaderWithoutNATSYieldsToStandby(t *testing.T) {
 func TestLoneRelayTakesItsSlotBack(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	w := harness.New(t, harness.Config{Stream: window100ms})
+	w := harness.New(t, harness.Config{ProductionTimeouts: true, Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()
-	relay := w.Start(sessionTimeout(2*time.Second), "--yield-after=1s")
+	relay := w.Start("--yield-after=1s")
 	leads(t, relay)
 	refuse(t, w.NATSProxy, true)
 	insert(w, 1, 5)

@@ -58,7 +58,7 @@ func TestPausesGrowWhenPostgresClosesEachConnection(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	const tries = 8 // 0.1 s, 0.2 s, ... 0.8 s, 1 s: the cap is reached
-	w := harness.New(t, harness.Config{Stream: window100ms})
+	w := harness.New(t, harness.Config{ProductionTimeouts: true, Stream: window100ms})
 	d := startDoorman(t)
 	relay := w.Start("--database-url=postgres://someone:secret@"+d.listener.Addr().String()+"/shop?sslmode=disable", "--log-level=info")
 	sandbox.WaitFor(t, harness.Limit, "the relay has tried often enough", func() (bool, error) { return len(d.visits()) > tries, nil })
@@ -85,7 +85,7 @@ func TestPausesGrowWhenPostgresClosesEachConnection(t *testing.T) {
 func TestPausesGrowWhenSessionsEndAtOnce(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	w := harness.New(t, harness.Config{Stream: window100ms})
+	w := harness.New(t, harness.Config{ProductionTimeouts: true, Stream: window100ms})
 	relay := w.Start()
 	insert(w, 1, 1)
 	w.WaitCount(1)
@@ -123,8 +123,8 @@ func TestPostgresDownAtStartAndLater(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	pg := ownPostgres(t, nil)
-	w := harness.New(t, harness.Config{Postgres: pg, Stream: window100ms})
-	relay := w.Start("--database-url="+strings.Replace(w.Database, pg.Password(), "not-the-password", 1), sessionTimeout(2*time.Second))
+	w := harness.New(t, harness.Config{ProductionTimeouts: true, Postgres: pg, Stream: window100ms})
+	relay := w.Start("--database-url=" + strings.Replace(w.Database, pg.Password(), "not-the-password", 1))
 	exits(t, relay, 1, "check user and password")
 	if strings.Contains(relay.Log(), "not-the-password") {
 		t.Error("it shows the password")
@@ -139,9 +139,7 @@ func TestPostgresDownAtStartAndLater(t *testing.T) {
 	says(t, "the relay", relay.Log(), "connection refused", "check host, port and network")
 	standby := w.Start("--database-url=" + w.Database)
 	standby.WaitLog("PostgreSQL cannot be used, trying again")
-	if code := terminate(t, standby); code != 0 { // a stop needs no server
-		t.Errorf("exit %d", code)
-	}
+	stopped(t, standby) // a stop needs no server
 	startPostgres(t, pg, w)
 	w.ExpectIDs(eventIDs(1, 3))
 	w.WaitConfirmed()
@@ -167,7 +165,7 @@ func TestPostgresDownAtStartAndLater(t *testing.T) {
 func TestStopWhilePostgresIsFrozen(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	w := harness.New(t, harness.Config{Stream: window100ms})
+	w := harness.New(t, harness.Config{ProductionTimeouts: true, Stream: window100ms})
 	relay := w.Start("--session-timeout="+unhurried(3*time.Second).String(), "--drain-timeout=1h")
 	insert(w, 1, 3)
 	w.WaitCount(3)

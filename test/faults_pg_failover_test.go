@@ -19,7 +19,7 @@ func TestFailoverSlot(t *testing.T) {
 		t.Fatal(err)
 	}
 	standby := p.connect(t, w.Database)
-	relay := w.Start(sessionTimeout(2 * time.Second))
+	relay := w.Start()
 	insert(w, 1, 50)
 	w.WaitCount(50)
 	p.waitSynced(t, w, standby)
@@ -46,7 +46,7 @@ func TestFailoverThatLostTransactions(t *testing.T) {
 	w := p.world(t)
 	w.MustDo("slot", "create", "--failover") // synchronized_standby_slots is not set: what allows it
 	standby := p.connect(t, w.Database)
-	relay := w.Start(sessionTimeout(2 * time.Second))
+	relay := w.Start()
 	insert(w, 1, 50)
 	w.WaitCount(50)
 	p.waitSynced(t, w, standby)

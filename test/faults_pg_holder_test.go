@@ -40,7 +40,7 @@ func TestHalfOpenConnectionIsReplaced(t *testing.T) {
 	const ended, silent = "session ended, a new one follows", "PostgreSQL did not answer in time"
 	timeout := unhurried(2 * time.Second)
 	for _, busy := range []bool{false, true} {
-		w := harness.New(t, harness.Config{Stream: window100ms})
+		w := harness.New(t, harness.Config{ProductionTimeouts: true, Stream: window100ms})
 		watch := w.Watch()
 		defer watch.Stop()
 		relay := w.Start("--session-timeout=" + timeout.String())
@@ -80,7 +80,7 @@ func TestHalfOpenConnectionIsReplaced(t *testing.T) {
 func TestRelayWaitsForSlotHeldByAnotherProgram(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	w := harness.New(t, harness.Config{Stream: window100ms})
+	w := harness.New(t, harness.Config{ProductionTimeouts: true, Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()
 	holder := hold(t, w)
@@ -138,7 +138,7 @@ func TestNewRelayReplacesFrozenRelay(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	timeout := unhurried(3 * time.Second)
-	w := harness.New(t, harness.Config{Stream: window100ms})
+	w := harness.New(t, harness.Config{ProductionTimeouts: true, Stream: window100ms})
 	w.Exec(`ALTER DATABASE ` + ident(databaseName(w)) + ` SET log_statement = 'all'`)
 	old := w.Start("--session-timeout=" + timeout.String())
 	insert(w, 1, 1)

@@ -111,10 +111,7 @@ func TestUnpublishedTableStopsRelayAtReconnect(t *testing.T) {
 		w.WaitConfirmed()
 		way.unpublish(t, w)
 		refuse(t, w.PGProxy, true)
-		sandbox.WaitFor(t, harness.Limit, "the session has ended", func() (ended bool, err error) { // until then the slot may move
-			err = w.Conn.QueryRow(t.Context(), `SELECT NOT active FROM pg_replication_slots WHERE slot_name = $1`, w.Slot).Scan(&ended)
-			return ended, err
-		})
+		w.WaitSlotFree() // until then the slot may move
 		before := catalogue(t, w.Conn, w.Slot)
 		refuse(t, w.PGProxy, false)
 		t.Log(way.name)
@@ -155,7 +152,7 @@ func TestUnpublishedTableStopsRunningRelay(t *testing.T) {
 func TestUnpublishedTableStopsPausedRelay(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	w := harness.New(t, harness.Config{Stream: window100ms})
+	w := harness.New(t, harness.Config{ProductionTimeouts: true, Stream: window100ms})
 	// A leader that yields would find the fault as a standby, and one that drains would wait for NATS.
 	relay := w.Start("--ack-timeout=1s", "--yield-after=0", "--drain-timeout=1h")
 	insert(w, 1, 2)

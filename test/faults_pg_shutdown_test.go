@@ -54,7 +54,7 @@ func TestPostgresStopsWhileEventsAreUnacked(t *testing.T) {
 func shutdowns(t *testing.T, cases []shutdown) {
 	t.Helper()
 	pg := ownPostgres(t, nil)
-	w := harness.New(t, harness.Config{Postgres: pg, Stream: window100ms})
+	w := harness.New(t, harness.Config{ProductionTimeouts: true, Postgres: pg, Stream: window100ms})
 	noise := neighbours(w)
 	last := 0
 	for _, c := range sandbox.Scale(cases[:2], cases) {

@@ -16,7 +16,7 @@ func TestTakeover(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	timeout := unhurried(2 * time.Second)
-	w := harness.New(t, harness.Config{Stream: window100ms})
+	w := harness.New(t, harness.Config{ProductionTimeouts: true, Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()
 	flag := "--session-timeout=" + timeout.String()
