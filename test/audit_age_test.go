@@ -34,7 +34,7 @@ func TestExpiredReceiptsAreNoRollback(t *testing.T) {
 	s.dropClaims()
 	// Only a slot that has changed is saved. Otherwise it sends the events again after the restart, and they get new receipts.
 	s.Exec(`SELECT pg_replication_slot_advance($1, pg_current_wal_flush_lsn())`, s.Slot)
-	stopPostgres(t, pg, sandbox.Fast, harness.Limit)
+	stopPostgres(t, pg, sandbox.Fast)
 	startPostgres(t, pg, s.World)
 	s.expect(0, reply{"rolled_back": 0}, "verify")
 	s.auditNewRow("outbox")

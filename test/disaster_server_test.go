@@ -7,7 +7,6 @@ import (
 	"net/url"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
@@ -37,7 +36,7 @@ func TestDisasterFailover(t *testing.T) {
 					d.load.start(t)
 				}
 				d.more(50)
-				stopPostgres(t, p.primary, sandbox.Immediate, 5*time.Second)
+				stopPostgres(t, p.primary, sandbox.Immediate)
 				p.promote(t, w, standby)
 				url := strings.Replace(w.Database, p.primary.Addr(), p.standby.Addr(), 1)
 				d.load.url.Store(&url)

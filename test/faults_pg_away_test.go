@@ -131,7 +131,7 @@ func TestPostgresDownAtStartAndLater(t *testing.T) {
 	}
 	insert(w, 1, 3)
 	_ = w.Conn.Close(context.Background())
-	stopPostgres(t, pg, sandbox.Fast, 5*time.Second)
+	stopPostgres(t, pg, sandbox.Fast)
 
 	// Straight to the server, where nothing listens: a proxy would accept.
 	relay = w.Start("--database-url="+w.Database, "--log-level=info")
@@ -146,7 +146,7 @@ func TestPostgresDownAtStartAndLater(t *testing.T) {
 
 	before, used := lines(relay.Log()), cpuOf(t, relay)
 	_ = w.Conn.Close(context.Background())
-	stopPostgres(t, pg, sandbox.Immediate, 5*time.Second)
+	stopPostgres(t, pg, sandbox.Immediate)
 	passes(t, 8*time.Second)
 	tries := lines(relay.Log(), "trying again")
 	t.Logf("%d lines and %s of processor time in 8 s", lines(relay.Log())-before, cpuOf(t, relay)-used)

@@ -26,7 +26,7 @@ func TestFailoverSlot(t *testing.T) {
 	insert(w, 51, 100) // the copy is behind now
 	w.WaitCount(100)
 
-	stopPostgres(t, p.primary, sandbox.Immediate, 5*time.Second)
+	stopPostgres(t, p.primary, sandbox.Immediate)
 	w.PGProxy.SetTarget(p.standby.Addr())
 	relay.WaitLog("is a standby in recovery")
 	began := time.Now()
@@ -51,12 +51,12 @@ func TestFailoverThatLostTransactions(t *testing.T) {
 	w.WaitCount(50)
 	p.waitSynced(t, w, standby)
 	_ = standby.Close(t.Context())
-	stopPostgres(t, p.standby, sandbox.Fast, 10*time.Second)
+	stopPostgres(t, p.standby, sandbox.Fast)
 	insert(w, 51, 100)
 	w.WaitCount(100)
 	w.WaitConfirmed()
 
-	stopPostgres(t, p.primary, sandbox.Immediate, 5*time.Second)
+	stopPostgres(t, p.primary, sandbox.Immediate)
 	if err := p.standby.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}

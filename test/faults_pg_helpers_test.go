@@ -38,8 +38,9 @@ func postgresOf(t *testing.T, major int, settings map[string]string) *sandbox.Po
 	return pg
 }
 
-// stopPostgres shuts a server down and returns how long that took. The test fails when it takes longer than limit.
-func stopPostgres(t *testing.T, pg *sandbox.Postgres, mode sandbox.StopMode, limit time.Duration) time.Duration {
+// stopPostgres shuts a server down and returns how long that took. A relay that holds up a shutdown does so for as
+// long as it runs, so the end of the shutdown is the proof. The deadlines of test/sim check how soon it ends.
+func stopPostgres(t *testing.T, pg *sandbox.Postgres, mode sandbox.StopMode) time.Duration {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), sandbox.Stretch(harness.Limit))
 	defer cancel()
@@ -47,11 +48,7 @@ func stopPostgres(t *testing.T, pg *sandbox.Postgres, mode sandbox.StopMode, lim
 	if err := pg.Stop(ctx, mode); err != nil {
 		t.Fatalf("it hangs: %v", err)
 	}
-	took := time.Since(began)
-	if took > sandbox.Stretch(limit) {
-		t.Errorf("PostgreSQL stopped after %s, want at most %s", took, limit)
-	}
-	return took
+	return time.Since(began)
 }
 
 // startPostgres starts a server again and connects the world to it anew.

@@ -32,7 +32,7 @@ func TestTwoHosts(t *testing.T) {
 	p.waitSynced(t, w, standby)
 	says(t, "doctor", w.MustDo("doctor", "--json", both), p.standby.Addr()+" has a synchronized copy")
 
-	stopPostgres(t, p.standby, sandbox.Fast, harness.Limit)
+	stopPostgres(t, p.standby, sandbox.Fast)
 	insert(w, 11, 20)
 	began := time.Now()
 	relay.WaitLog("synchronized_standby_slots names " + standbySlot)

@@ -43,7 +43,7 @@ func TestFormerPrimaryIsAvoided(t *testing.T) {
 	s.deliver(2, flags...)
 	s.stop()
 	standby := p.replayed(s)
-	stopPostgres(t, p.primary, sandbox.Fast, harness.Limit)
+	stopPostgres(t, p.primary, sandbox.Fast)
 	p.promote(t, s.World, standby)
 	s.relay = s.Start(flags...)
 	leads(t, s.relay)
@@ -87,7 +87,7 @@ func TestPromotionAloneMovesNoRelay(t *testing.T) {
 	sandbox.Long(t)
 	s, p := pairScene(t)
 	s.Exec(`ALTER SYSTEM SET superuser_reserved_connections = ` + s.text(`current_setting('max_connections')::int - $1`, freeConnections))
-	stopPostgres(t, p.primary, sandbox.Fast, harness.Limit)
+	stopPostgres(t, p.primary, sandbox.Fast)
 	startPostgres(t, p.primary, s.World)
 	s.Exec(relayRoleSQL)
 	both := p.hosts(s, p.standby.Addr(), p.primary.Addr()) + asRelayRole

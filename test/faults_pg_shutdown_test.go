@@ -18,7 +18,6 @@ type shutdown struct {
 	delay  time.Duration // of the network between relay and PostgreSQL
 	flags  []string
 	frozen bool // the broker, while three events wait
-	limit  time.Duration
 }
 
 // PostgreSQL can shut down in every mode while relay is connected, and relay continues after the restart. A shutdown
@@ -26,13 +25,12 @@ type shutdown struct {
 func TestPostgresStopsWhileRelayIsCaughtUp(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	const limit = 5 * time.Second
 	shutdowns(t, []shutdown{
-		{name: "fast", mode: sandbox.Fast, limit: limit},
-		{name: "smart", mode: sandbox.Smart, limit: limit},
-		{name: "immediate", mode: sandbox.Immediate, limit: limit},
-		{name: "fast, 10 ms away", mode: sandbox.Fast, delay: 10 * time.Millisecond, limit: limit},
-		{name: "fast, confirm delay", mode: sandbox.Fast, flags: []string{"--confirm-delay=1h"}, limit: limit},
+		{name: "fast", mode: sandbox.Fast},
+		{name: "smart", mode: sandbox.Smart},
+		{name: "immediate", mode: sandbox.Immediate},
+		{name: "fast, 10 ms away", mode: sandbox.Fast, delay: 10 * time.Millisecond},
+		{name: "fast, confirm delay", mode: sandbox.Fast, flags: []string{"--confirm-delay=1h"}},
 	})
 }
 
@@ -40,13 +38,12 @@ func TestPostgresStopsWhileRelayIsCaughtUp(t *testing.T) {
 func TestPostgresStopsWhileEventsAreUnacked(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
-	const limit = 10 * time.Second
 	full := []string{"--window=2"} // nothing is read, so the server's questions are not seen
 	shutdowns(t, []shutdown{
-		{name: "fast", mode: sandbox.Fast, frozen: true, limit: limit},
-		{name: "smart", mode: sandbox.Smart, frozen: true, limit: limit},
-		{name: "fast, 10 ms away", mode: sandbox.Fast, delay: 10 * time.Millisecond, frozen: true, limit: limit},
-		{name: "fast, window full", mode: sandbox.Fast, flags: full, frozen: true, limit: limit},
+		{name: "fast", mode: sandbox.Fast, frozen: true},
+		{name: "smart", mode: sandbox.Smart, frozen: true},
+		{name: "fast, 10 ms away", mode: sandbox.Fast, delay: 10 * time.Millisecond, frozen: true},
+		{name: "fast, window full", mode: sandbox.Fast, flags: full, frozen: true},
 	})
 }
 
@@ -59,7 +56,8 @@ func shutdowns(t *testing.T, cases []shutdown) {
 	last := 0
 	for _, c := range sandbox.Scale(cases[:2], cases) {
 		w.PGProxy.Delay(c.delay)
-		relay := w.Start(append([]string{"--ack-timeout=1s"}, c.flags...)...)
+		// A leader that yields would end its session for another reason than the shutdown.
+		relay := w.Start(append([]string{"--ack-timeout=1s", "--yield-after=0"}, c.flags...)...)
 		leads(t, relay)
 		last++
 		insert(w, last, last)
@@ -77,7 +75,7 @@ func shutdowns(t *testing.T, cases []shutdown) {
 			noise()
 		}
 		_ = w.Conn.Close(context.Background()) // a smart shutdown waits for it
-		took := stopPostgres(t, pg, c.mode, c.limit)
+		took := stopPostgres(t, pg, c.mode)
 		t.Logf("%s: PostgreSQL stopped after %s", c.name, took.Round(time.Millisecond))
 		relay.WaitLog("PostgreSQL cannot be used, trying again")
 		startPostgres(t, pg, w)

@@ -3,7 +3,6 @@ package test
 import (
 	"context"
 	"testing"
-	"time"
 
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
@@ -20,7 +19,7 @@ func TestSynchronousStandbyNames(t *testing.T) {
 	w.Exec(`CREATE TABLE orders (id int)`)
 
 	// Of standbys that are equal in rank PostgreSQL takes the one that connected first: that is the relay here.
-	stopPostgres(t, p.standby, sandbox.Fast, 10*time.Second)
+	stopPostgres(t, p.standby, sandbox.Fast)
 	relay := w.Start("--yield-after=0") // only its check of the setting may end the session
 	insert(w, 1, 10)
 	w.WaitCount(10)

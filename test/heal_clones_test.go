@@ -39,7 +39,7 @@ func TestSecondPrimaryIsRefused(t *testing.T) {
 	clone := queue.exits5("this is a clone or a second primary", healing, there)
 	queue.expect(1, nil, "repair", "--yes", there)
 
-	stopPostgres(t, p.primary, sandbox.Fast, harness.Limit)
+	stopPostgres(t, p.primary, sandbox.Fast)
 	says(t, "the refusal", rival, "stop or demote the other primary", "try: relay run")
 	idle.Start(healing, both).WaitLog("leading")
 	idle.write(1)
@@ -96,7 +96,7 @@ func TestSnapshotIsKeptFromTheStream(t *testing.T) {
 		queue.consume(0)
 	}
 	deliver()
-	stopPostgres(t, pg, sandbox.Fast, harness.Limit)
+	stopPostgres(t, pg, sandbox.Fast)
 	snapshot, err := pg.StartCopy(t.Context(), sandbox.PostgresConfig{})
 	s.must(err)
 	t.Cleanup(func() { s.must(snapshot.Close()) })
@@ -117,7 +117,7 @@ func TestSnapshotIsKeptFromTheStream(t *testing.T) {
 
 	// Production goes on, although it now has all that gave the clone away.
 	s.Conn = production
-	stopPostgres(t, pg, sandbox.Fast, harness.Limit)
+	stopPostgres(t, pg, sandbox.Fast)
 	changeFor(t, pg.Start, s, queue)
 	production, s.Conn = s.Conn, clone
 	s.deliver(1)

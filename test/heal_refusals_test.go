@@ -114,7 +114,7 @@ func TestHealRefuses(t *testing.T) {
 		s.resumes(eventIDs(1, s.written))
 		s.loseSlot(1)
 		s.exits5("was recreated 10 times", healing)
-		stopPostgres(t, pg, sandbox.Fast, harness.Limit)
+		stopPostgres(t, pg, sandbox.Fast)
 		startPostgres(t, pg, s.World)
 		s.heals()
 	})

@@ -199,7 +199,7 @@ func TestBackdatingWidensTheWindow(t *testing.T) {
 	s.Exec(`SELECT pg_replication_slot_advance(slot_name, confirmed_flush_lsn) FROM pg_replication_slots`)
 	s.Exec(`CHECKPOINT`)
 	s.write(1)
-	stopPostgres(t, pg, sandbox.Immediate, harness.Limit)
+	stopPostgres(t, pg, sandbox.Immediate)
 	startPostgres(t, pg, s.World)
 	s.resumesShort()
 	s.await(hasDuty)

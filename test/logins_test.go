@@ -36,6 +36,6 @@ func TestStandbyReusesItsConnection(t *testing.T) {
 	}
 
 	_ = w.Conn.Close(context.Background())
-	t.Log("a smart shutdown just after a login took", stopPostgres(t, pg, sandbox.Smart, 8*time.Second))
+	t.Log("a smart shutdown just after a login took", stopPostgres(t, pg, sandbox.Smart))
 	startPostgres(t, pg, w)
 }

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/test/harness"
@@ -30,7 +29,7 @@ func startRestorablePostgres(t *testing.T) *restorablePostgres {
 func (r *restorablePostgres) keep(w *harness.World) {
 	r.t.Helper()
 	r.awaitLedger(w)
-	stopPostgres(r.t, r.Postgres, sandbox.Fast, 10*time.Second)
+	stopPostgres(r.t, r.Postgres, sandbox.Fast)
 	copyFolder(r.t, dataFolder(r.Postgres), r.kept)
 	startPostgres(r.t, r.Postgres, w)
 }
@@ -47,7 +46,7 @@ func (r *restorablePostgres) awaitLedger(w *harness.World) {
 // restore has the server begin again with the copy.
 func (r *restorablePostgres) restore(w *harness.World) {
 	r.t.Helper()
-	stopPostgres(r.t, r.Postgres, sandbox.Immediate, 5*time.Second)
+	stopPostgres(r.t, r.Postgres, sandbox.Immediate)
 	if err := os.RemoveAll(dataFolder(r.Postgres)); err != nil {
 		r.t.Fatal(err)
 	}

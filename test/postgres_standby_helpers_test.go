@@ -8,7 +8,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -44,7 +43,7 @@ func startStandbyPair(t *testing.T, major int) standbyPair {
 		t.Fatal(err)
 	}
 	for _, pg := range []*sandbox.Postgres{p.standby, p.primary} {
-		stopPostgres(t, pg, sandbox.Fast, 5*time.Second)
+		stopPostgres(t, pg, sandbox.Fast)
 	}
 	from, to := dataFolder(p.primary), dataFolder(p.standby)
 	if err := os.RemoveAll(to); err != nil {

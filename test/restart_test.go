@@ -16,7 +16,7 @@ func restartedScene(t *testing.T) *scene {
 	s.deliver(1, noAudit)
 	s.await(startIsStored)
 	s.stop()
-	stopPostgres(t, pg, sandbox.Fast, harness.Limit)
+	stopPostgres(t, pg, sandbox.Fast)
 	changeFor(t, pg.Start, s)
 	s.write(1)
 	return s

@@ -87,7 +87,7 @@ func inheritsAgedLedger(t *testing.T, old string) {
 		s := damagedLedger(t, old, nil)
 		// Only a slot that has changed is saved. Otherwise it sends the events again, and they get new receipts.
 		s.Exec(`SELECT pg_replication_slot_advance($1, pg_current_wal_flush_lsn())`, s.Slot)
-		stopPostgres(t, s.pg, sandbox.Fast, harness.Limit)
+		stopPostgres(t, s.pg, sandbox.Fast)
 		startPostgres(t, s.pg, s.World)
 		s.expect(0, reply{"rolled_back": 0}, "verify")
 		s.lead("")
