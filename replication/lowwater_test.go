@@ -34,7 +34,7 @@ func tcpPair(t *testing.T) (near, far net.Conn) {
 	return near, far
 }
 
-// After many keepalives the smallest transaction still wakes the session at once, also if it comes in pieces.
+// After many keepalives the smallest transaction still wakes the session. It is also read if it comes in pieces.
 func TestLowWater_TransactionWakes(t *testing.T) {
 	t.Parallel()
 	s, srv := openTCP(t)
@@ -59,17 +59,17 @@ func TestLowWater_TransactionWakes(t *testing.T) {
 	next(Commit)
 	for i := range 21 {
 		at := pglogrepl.LSN(10 * (i + 1))
-		for range 3 {
+		for !s.onlyKeepalivesCome() { // one more would end a read by its time, which removes the mark
 			srv.send(t, keepaliveAt(at, false))
 			next(Keepalive)
 		}
 		transaction := encode(t, walDataAt(at, beginMessage(at, time.Now())), walDataAt(at, insertMessage(outboxOID, "1", "t", "")),
 			walDataAt(at, commitMessage(at, at+1)))
-		// A read with a low-water mark also ends by itself, soon after the last one. Here only the bytes can end it.
-		s.lastRead = time.Now().Add(time.Hour)
-		if i%2 == 1 { // a session that waits is given the rest alone
+		if i%2 == 1 { // a read that takes the first piece alone may get the rest only after settledPace
 			srv.writes <- transaction[:30]
 			transaction = transaction[30:]
+		} else { // the read does not end after settledPace, so the bytes must wake it
+			s.lastRead = time.Now().Add(time.Hour)
 		}
 		srv.writes <- transaction
 		next(Begin)
