@@ -33,7 +33,8 @@ func TestRunMayNotAck(t *testing.T) {
 	t.Cleanup(func() { _ = broker.Close() })
 	as := func(user string) jetstream.JetStream {
 		t.Helper()
-		nc, err := nats.Connect(broker.URL(), nats.UserInfo(user, "x"), nats.MaxReconnects(-1), nats.ReconnectWait(50*time.Millisecond))
+		nc, err := nats.Connect(broker.URL(), nats.UserInfo(user, "x"), nats.Timeout(sandbox.Patience),
+			nats.MaxReconnects(-1), nats.ReconnectWait(50*time.Millisecond))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -60,7 +61,7 @@ func TestRunMayNotAck(t *testing.T) {
 		t.Fatal(err)
 	}
 	log, ended := &logBuffer{}, make(chan error, 1)
-	ctx, cancel := context.WithCancel(t.Context())
+	ctx, cancel := context.WithCancel(sandbox.Patient(t))
 	go func() {
 		ended <- Run(ctx, Config{Consumer: consumer, DB: pool, Name: "c", Log: log.logger(), Handle: func(context.Context, pgx.Tx, Message) error { return nil }})
 	}()

@@ -156,7 +156,7 @@ func TestRunUsesTheBeginOfItsDB(t *testing.T) {
 	m.publishMany(3, 1)
 	consumer, err := m.stream.Consumer(t.Context(), m.name)
 	m.must(err)
-	ctx, stop := context.WithCancel(t.Context())
+	ctx, stop := context.WithCancel(m.consumerContext())
 	ended := make(chan error, 1)
 	go func() {
 		ended <- Run(ctx, Config{Consumer: consumer, DB: tenant{m.pool}, Name: m.name, Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {

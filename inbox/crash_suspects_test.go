@@ -16,6 +16,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/relay/relay/internal/limits"
 	"github.com/relay/relay/internal/sandbox"
 )
 
@@ -26,7 +27,7 @@ const mortal = "INBOX_TEST_MORTAL"
 const inBatches = "INBOX_TEST_BATCHES"
 
 func consumeAndDie(name string) int {
-	ctx := context.Background()
+	ctx := limits.With(context.Background(), sandbox.PatientLimits())
 	fail := func(err error) {
 		if err != nil {
 			panic(err)
@@ -34,7 +35,7 @@ func consumeAndDie(name string) int {
 	}
 	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
 	fail(err)
-	nc, err := nats.Connect(os.Getenv("NATS_URL"))
+	nc, err := nats.Connect(os.Getenv("NATS_URL"), nats.Timeout(sandbox.Patience))
 	fail(err)
 	js, err := jetstream.New(nc)
 	fail(err)

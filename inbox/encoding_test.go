@@ -129,7 +129,7 @@ func TestUnfitSessionIsRefused(t *testing.T) {
 			pool := m.poolOf(m.url + parameters)
 			consumer, err := m.stream.Consumer(t.Context(), m.name)
 			m.must(err)
-			ctx, cancel := context.WithTimeout(t.Context(), sandbox.Stretch(limit/4))
+			ctx, cancel := context.WithTimeout(m.consumerContext(), sandbox.Stretch(limit/4))
 			defer cancel()
 			for caller, err := range map[string]error{
 				"Serve": Serve(ctx, m.service(Service{Config: Config{DB: pool}})),

@@ -42,7 +42,7 @@ func TestExamples(t *testing.T) {
 	if _, err := conn.Exec(t.Context(), inbox.DDL()+`CREATE TABLE shipments (order_id bigint); CREATE TABLE mails (text text); CREATE TABLE bills (text text)`); err != nil {
 		t.Fatal(err)
 	}
-	nc, err := nats.Connect(server.URL())
+	nc, err := nats.Connect(server.URL(), nats.Timeout(sandbox.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}

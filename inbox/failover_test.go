@@ -35,6 +35,7 @@ func TestFollowsASilentDatabase(t *testing.T) {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			m := openConsumerWorld(t)
+			m.keepProductionLimits()
 			next, err := sandbox.StartPostgres(t.Context(), sandbox.PostgresConfig{})
 			m.must(err)
 			t.Cleanup(func() { _ = next.Close() })
@@ -112,6 +113,7 @@ func TestFollowsAReadOnlyDatabase(t *testing.T) {
 		t.Run(when, func(t *testing.T) {
 			t.Parallel()
 			m := openConsumerWorld(t)
+			m.keepProductionLimits()
 			admin, err := pgx.Connect(t.Context(), m.url)
 			m.must(err)
 			defer admin.Close(t.Context())

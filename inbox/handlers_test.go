@@ -66,7 +66,7 @@ func (m *consumerWorld) expectEffects(want ...string) {
 // refused returns the error with which Serve ends by itself.
 func (m *consumerWorld) refused(s Service) error {
 	m.t.Helper()
-	ctx, cancel := context.WithTimeout(m.t.Context(), limit)
+	ctx, cancel := context.WithTimeout(m.consumerContext(), limit)
 	defer cancel()
 	s.Config.Log = sandbox.Logger(m.t)
 	err := Serve(ctx, m.service(s))

@@ -26,7 +26,7 @@ func TestHeadersOnlyByAnEdit(t *testing.T) {
 	t.Parallel()
 	m := openConsumerWorld(t, quick)
 	log := &logBuffer{}
-	ctx, cancel := context.WithTimeout(t.Context(), limit)
+	ctx, cancel := context.WithTimeout(m.consumerContext(), limit)
 	defer cancel()
 	ended := make(chan error, 1)
 	serve := func() { ended <- Serve(ctx, m.service(Service{Config: Config{Log: log.logger()}})) }

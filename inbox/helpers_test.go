@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/relay/relay/internal/limits"
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/outbox"
 )
@@ -36,6 +38,17 @@ type consumerWorld struct {
 	direct             bool           // runners of start do without
 	subject            string         // if set, runners of start consume its partitions
 	configure          func(*pgxpool.Config)
+
+	limits limits.Set // of the consumers that begin from now on; patient at first
+}
+
+// keepProductionLimits is for a test of an outage, a silent host or a takeover. Such a test would wait for patient
+// limits, or is about the real ones.
+func (m *consumerWorld) keepProductionLimits() { m.limits = limits.Set{} }
+
+// consumerContext returns the context for a call of Run or Serve.
+func (m *consumerWorld) consumerContext() context.Context {
+	return limits.With(m.t.Context(), m.limits)
 }
 
 func openConsumerWorld(t testing.TB, change ...func(*jetstream.ConsumerConfig)) *consumerWorld {
@@ -63,7 +76,7 @@ func openConsumerWorldOn(t testing.TB, natsAddr string, change ...func(*jetstrea
 // connectConsumerWorld returns a consumerWorld without stream and consumer.
 func connectConsumerWorld(t testing.TB, natsAddr string) *consumerWorld {
 	t.Helper()
-	m := &consumerWorld{t: t, name: sandbox.Name(t), url: sandbox.Database(t)}
+	m := &consumerWorld{t: t, name: sandbox.Name(t), url: sandbox.Database(t), limits: sandbox.PatientLimits()}
 	ok := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -71,7 +84,7 @@ func connectConsumerWorld(t testing.TB, natsAddr string) *consumerWorld {
 		}
 	}
 	var err error
-	m.nc, err = nats.Connect(natsAddr)
+	m.nc, err = nats.Connect(natsAddr, nats.Timeout(sandbox.Patience))
 	ok(err)
 	t.Cleanup(m.nc.Close)
 	m.js, err = jetstream.New(m.nc)
@@ -166,7 +179,8 @@ func (m *consumerWorld) start(cfg Config) *running {
 	if m.direct {
 		natsURL, pgURL = m.nc.ConnectedUrl(), m.url
 	}
-	nc, err := nats.Connect(natsURL, nats.MaxReconnects(-1), nats.ReconnectWait(50*time.Millisecond))
+	timeout := nats.Timeout(cmp.Or(m.limits.Connect, nats.DefaultTimeout))
+	nc, err := nats.Connect(natsURL, nats.MaxReconnects(-1), nats.ReconnectWait(50*time.Millisecond), timeout)
 	if err != nil {
 		m.t.Fatal(err)
 	}
@@ -204,7 +218,7 @@ func (m *consumerWorld) start(cfg Config) *running {
 	}
 	r := &running{log: &logBuffer{}}
 	cfg.Log = r.log.logger()
-	ctx, cancel := context.WithCancel(m.t.Context())
+	ctx, cancel := context.WithCancel(m.consumerContext())
 	done := make(chan error, 1)
 	go func() { done <- Run(ctx, cfg) }()
 	r.stop = sync.OnceValue(func() error {

@@ -21,7 +21,7 @@ func TestHungHandlerHidesNoError(t *testing.T) {
 	release := sync.OnceFunc(func() { close(released) })
 	defer release()
 	go func() {
-		ended <- Serve(t.Context(), m.service(Service{Config: Config{Log: log.logger()}, Handle: func(context.Context, pgx.Tx, Message) error {
+		ended <- Serve(m.consumerContext(), m.service(Service{Config: Config{Log: log.logger()}, Handle: func(context.Context, pgx.Tx, Message) error {
 			hangs.Store(true)
 			<-released
 			return nil

@@ -42,6 +42,7 @@ func TestServeLeavesASilentHost(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	m := openConsumerWorld(t)
+	m.keepProductionLimits()
 	defer m.pgProxy.Cut()
 	var logins, inWork atomic.Int32 // at the silent host; handlers
 	together := make(chan struct{})
@@ -89,6 +90,7 @@ func TestServeKeepsATransactionThatWaitsForALock(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	m := openConsumerWorld(t)
+	m.keepProductionLimits()
 	lock, err := m.pool.Begin(t.Context())
 	m.must(err)
 	defer lock.Rollback(t.Context()) //nolint:errcheck // in case the test fails earlier
@@ -130,6 +132,7 @@ func TestServeStopsBesideASilentDatabase(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	m := openConsumerWorld(t)
+	m.keepProductionLimits()
 	var frozen atomic.Bool
 	r := m.serve(Service{Config: Config{StopTimeout: time.Millisecond}, Handle: func(ctx context.Context, _ pgx.Tx, _ Message) error {
 		m.pgProxy.Freeze()
@@ -147,6 +150,7 @@ func TestServeFollowsAFailoverWhileItStops(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	m := openConsumerWorld(t)
+	m.keepProductionLimits()
 	first := m.service(Service{}).DatabaseURL
 	m.moveTo(sandbox.PostgresConfig{})
 	var frozen, promoted atomic.Bool

@@ -39,8 +39,12 @@ func TestRefusedLoginsEndServe(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	pg := sandbox.PG(t)
+	// An idle consumer shows that its older sessions work only by its look for retries, so the limit spans several.
+	// TestLockout checks the minute of production.
+	const lockedOutAfter = 3 * retryEvery
 	withRole := func() (m *consumerWorld, role string) {
 		m = openConsumerWorld(t, quick)
+		m.limits.LockedOut = lockedOutAfter
 		return m, m.newRole(pg)
 	}
 	// A cut of the proxy also ends a login that has read the old password, and is not in pg_stat_activity yet.
@@ -74,7 +78,7 @@ func TestRefusedLoginsEndServe(t *testing.T) {
 	m, role := withRole()
 	ended := make(chan error, 1)
 	go func() {
-		ended <- Serve(t.Context(), m.service(Service{DatabaseURL: throughProxy(m, role), Config: Config{Log: sandbox.Logger(t)}}))
+		ended <- Serve(m.consumerContext(), m.service(Service{DatabaseURL: throughProxy(m, role), Config: Config{Log: sandbox.Logger(t)}}))
 	}()
 	m.publishNumbered(0, 1)
 	m.expect(1, 1)
@@ -85,10 +89,11 @@ func TestRefusedLoginsEndServe(t *testing.T) {
 	m.serve(Service{DatabaseURL: m.asUser(role, "new"), Config: Config{Observe: noFailure(t)}})
 	select {
 	case err := <-ended:
-		if took := time.Since(refused); sqlState(err) != "28P01" || !strings.Contains(err.Error(), "for a minute") || took < time.Minute {
+		took := time.Since(refused)
+		if sqlState(err) != "28P01" || !strings.Contains(err.Error(), "for a minute") || took < lockedOutAfter {
 			t.Errorf("after %s Serve returns %v", took, err)
 		}
-	case <-time.After(time.Minute + sandbox.Stretch(limit/2)):
+	case <-time.After(lockedOutAfter + sandbox.Stretch(limit/2)):
 		t.Fatal("Serve goes on")
 	}
 	m.expect(2, 1)

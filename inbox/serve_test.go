@@ -38,7 +38,7 @@ func (m *consumerWorld) service(s Service) Service {
 func (m *consumerWorld) serve(s Service) *running {
 	r := &running{log: &logBuffer{}}
 	s.Config.Log = r.log.logger()
-	ctx, cancel := context.WithCancel(m.t.Context())
+	ctx, cancel := context.WithCancel(m.consumerContext())
 	done := make(chan error, 1)
 	go func() { done <- Serve(ctx, m.service(s)) }()
 	r.stop = sync.OnceValue(func() error {
@@ -81,6 +81,7 @@ func (m *consumerWorld) asUser(name, password string) string {
 func TestServeWaitsAndCreatesWhatIsMissing(t *testing.T) {
 	t.Parallel()
 	m := openConsumerWorld(t)
+	m.keepProductionLimits()
 	m.exec(dropTables)
 	m.must(m.stream.DeleteConsumer(t.Context(), m.name))
 	m.publishMany(10, 2)
@@ -101,6 +102,7 @@ func TestServeWaitsAndCreatesWhatIsMissing(t *testing.T) {
 func TestServeStopsWhileItWaits(t *testing.T) {
 	t.Parallel()
 	m := openConsumerWorld(t)
+	m.keepProductionLimits()
 	m.must(m.natsProxy.Refuse(t.Context(), true))
 	r := m.serve(Service{})
 	r.log.wait(t, "server=NATS")
@@ -111,6 +113,7 @@ func TestServeLeavesASilentBroker(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	m := openConsumerWorld(t)
+	m.keepProductionLimits()
 	other, err := sandbox.StartProxy(t.Context(), sandbox.JetStream(t).Addr())
 	m.must(err)
 	t.Cleanup(func() { _ = other.Close() })
@@ -212,7 +215,7 @@ func TestServeNamesWhatIsWrong(t *testing.T) {
 			if want == "Permissions Violation" { // the request has to time out
 				sandbox.Long(t)
 			}
-			ctx, cancel := context.WithTimeout(t.Context(), limit)
+			ctx, cancel := context.WithTimeout(m.consumerContext(), limit)
 			defer cancel()
 			s.Config.Log = sandbox.Logger(t)
 			if err := Serve(ctx, m.service(s)); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hunter2") {

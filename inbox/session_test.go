@@ -71,6 +71,7 @@ func TestRunDatabaseAway(t *testing.T) {
 		t.Run(fmt.Sprint("batch ", batch), func(t *testing.T) {
 			t.Parallel()
 			m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.AckWait = time.Second })
+			m.keepProductionLimits()
 			const events, aggregates = 12, 4
 			var working atomic.Int64
 			away := make(chan struct{})
@@ -113,6 +114,7 @@ func TestRunBrokerAway(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.AckWait = time.Second })
+	m.keepProductionLimits()
 	m.start(Config{})
 	m.publish("e0", "a0", 1)
 	m.expect(1, 1)

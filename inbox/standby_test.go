@@ -29,6 +29,7 @@ func TestRunStandby(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			m := openConsumerWorld(t)
+			m.keepProductionLimits()
 			const events, aggregates = 400, 8
 			m.publishMany(events/2, aggregates)
 			handle := func(who *atomic.Int64) func(context.Context, pgx.Tx, Message) error {
@@ -66,6 +67,7 @@ func TestRunReplacedKeepsOrder(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	m := openConsumerWorld(t, quick, func(c *jetstream.ConsumerConfig) { c.AckWait = 6 * time.Second })
+	m.keepProductionLimits()
 	var tries atomic.Int64
 	first := m.start(Config{FirstPause: time.Hour, MaxPause: time.Hour, Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {
 		if tries.Add(1) == 1 {
@@ -101,6 +103,7 @@ func TestRunReplacedWhileAHandlerHangs(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.AckWait = time.Second })
+	m.keepProductionLimits()
 	hangs, release := make(chan struct{}, 1), make(chan struct{})
 	r := m.start(Config{Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {
 		if msg.ID == "e0" {

@@ -44,6 +44,7 @@ func TestRunEvictsAFrozenReplica(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	m := openConsumerWorld(t, quick, quickAcks)
+	m.keepProductionLimits()
 	m.oldTables()
 	m.configure = func(c *pgxpool.Config) { c.MaxConns = 2 }
 	handle, calls, release := hanging(t)

@@ -130,6 +130,7 @@ func TestTakeoverEvictsWhileItAsksTheDatabase(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	m := openConsumerWorld(t, quickAcks, longPin)
+	m.keepProductionLimits()
 	handle, calls, release := hanging(t)
 	frozen := m.start(Config{Handle: handle})
 	m.publishMany(2, 1)

@@ -72,7 +72,7 @@ func TestJumpWaitsForAnAnswer(t *testing.T) {
 	m.must(err)
 	silent := &atomic.Int64{}
 	log := &logBuffer{}
-	ctx, stop := context.WithCancel(t.Context())
+	ctx, stop := context.WithCancel(m.consumerContext())
 	defer stop()
 	done := make(chan error, 1)
 	go func() {
