@@ -26,11 +26,19 @@ func TestReportsAfterTheSlotIsYielded(t *testing.T) {
 	running, address := w.startRelay("--yield-after=1s")
 	w.insert(1)
 	running.waitFor(t, running.log, "the first event is stored")
+
+	// A relay that has been without NATS for --yield-after yields at the first event that it reads, and never counts
+	// the others. So it reads all three behind a frozen proxy, where no attempt to connect fails.
+	proxy.Freeze()
+	w.insert(3)
+	sandbox.WaitFor(t, 30*time.Second, "the relay has read the events", func() (bool, error) {
+		text, err := pageText(t, address)
+		return strings.Contains(text, "Pending 3 events"), errors.Join(err, errors.New(text))
+	})
 	if err := proxy.Refuse(t.Context(), true); err != nil {
 		t.Fatal(err)
 	}
 	proxy.Cut()
-	w.insert(3)
 
 	shown := regexp.MustCompile(`(?s)Lag \d.* Pending 3 or more`)
 	sandbox.WaitFor(t, 30*time.Second, "the page of the waiting relay has lag and pending events", func() (bool, error) {
