@@ -65,7 +65,7 @@ func everyByte() (texts []string) {
 
 // natsVerdict returns a function that reports whether a draft passes through client library and server unchanged.
 func natsVerdict(t *testing.T) func(*Draft) bool {
-	nc, err := nats.Connect(sandbox.JetStream(t).URL())
+	nc, err := nats.Connect(sandbox.JetStream(t).URL(), nats.Timeout(sandbox.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -112,6 +112,7 @@ func (cfg *NATSConfig) run(ctx context.Context) (*server.Server, error) {
 		Host: loopback, Port: cfg.Port, NoSigs: true, MaxPayload: cfg.MaxPayload,
 		JetStream: !cfg.NoJetStream, StoreDir: cfg.StoreDir, SyncAlways: cfg.SyncAlways, SyncInterval: cfg.SyncEvery,
 		Username: cfg.Username, Password: cfg.Password,
+		AuthTimeout: Patience.Seconds(), TLSTimeout: Patience.Seconds(), // by default a client has 2 s for each
 	}
 	if cfg.Node != nil {
 		if err := cfg.Node.configure(opts); err != nil {

@@ -17,7 +17,7 @@ import (
 
 func jetStreamOf(t *testing.T, url string) (*nats.Conn, jetstream.JetStream) {
 	t.Helper()
-	nc, err := nats.Connect(url, nats.NoReconnect())
+	nc, err := nats.Connect(url, nats.NoReconnect(), nats.Timeout(sandbox.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}
