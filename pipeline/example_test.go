@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/relay/relay/balance"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/pipeline"
 	"github.com/relay/relay/stream"
@@ -29,7 +30,10 @@ func Example() {
 
 		ctx, stop := context.WithCancel(ctx)
 		stopped := make(chan error, 1)
-		go func() { stopped <- p.Run(ctx) }()
+		go func() {
+			stopped <- p.Run(ctx)
+			stop() // if Run has failed, nothing must wait for it
+		}()
 		defer func() {
 			stop() // Run stores the pending events, and returns
 			err = errors.Join(err, <-stopped)
@@ -49,12 +53,17 @@ func Example() {
 			return err
 		}
 
-		report, err := p.Verify(ctx, pipeline.VerifyOptions{}) // waits for pending events
-		if err != nil {
-			return err
+		// Verify waits for pending events, but not for a relay that is slow to start.
+		for {
+			report, err := p.Verify(ctx, pipeline.VerifyOptions{})
+			if err != nil {
+				return err
+			}
+			if report.Count(balance.Pending) == 0 {
+				fmt.Printf("rows: %d, all delivered: %t\n", report.Rows, report.Balanced())
+				return nil
+			}
 		}
-		fmt.Printf("rows: %d, all delivered: %t\n", report.Rows, report.Balanced())
-		return nil
 	}
 	if err := run(context.Background()); err != nil {
 		log.Fatal(err)

@@ -63,7 +63,7 @@ func TestSetupCreatesTheStreamWithItsLimits(t *testing.T) {
 		MaxAge: time.Hour, MaxBytes: 1 << 20, DuplicateWindow: 5 * time.Minute,
 	})
 	if err == nil {
-		err = p.Setup(t.Context())
+		err = p.Setup(sandbox.Patient(t))
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -109,7 +109,8 @@ func TestNoInternalTypeIsExposed(t *testing.T) {
 // The URL has no password, so each step also proves that its connections go through BeforeConnect.
 func TestLifecycleWithRotatingCredentials(t *testing.T) {
 	t.Parallel()
-	ctx, w := t.Context(), harness.New(t, harness.Config{DDL: []string{}, NoSlot: true})
+	ctx := sandbox.Patient(t)
+	w := harness.New(t, harness.Config{DDL: []string{}, NoSlot: true})
 	check := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -212,13 +213,13 @@ func TestRunRepairsALostSlot(t *testing.T) {
 		Slot: w.Slot, Stream: w.StreamName, Subject: w.Subject("{topic}"), Log: sandbox.Logger(t), RepairLostSlot: true,
 	})
 	if err == nil {
-		err = p.Setup(t.Context())
+		err = p.Setup(sandbox.Patient(t))
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
 	ended := make(chan error, 1)
-	go func() { ended <- p.Run(t.Context()) }()
+	go func() { ended <- p.Run(sandbox.Patient(t)) }()
 	t.Cleanup(func() {
 		if err := <-ended; err != nil {
 			t.Error(err)
@@ -240,7 +241,7 @@ func TestRunRepairsALostSlot(t *testing.T) {
 
 func TestExampleDeliversItsEvent(t *testing.T) {
 	broker := sandbox.NATSServer(t, &server.Options{JetStream: true})
-	t.Setenv("DATABASE_URL", sandbox.Database(t))
+	t.Setenv("DATABASE_URL", sandbox.Database(t)+"&connect_timeout=60") // the example's context has no patient limits
 	t.Setenv("NATS_URL", broker.ClientURL())
 	Example()
 	if stored, err := broker.Jsz(nil); err != nil || stored.Messages != 1 {
