@@ -1,6 +1,8 @@
 package careless
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -138,6 +140,9 @@ func (r *round) idle() bool {
 		if info.NumWaiting == 0 || info.NumPending > 0 || info.NumAckPending > 0 {
 			return false
 		}
+		if r.hasUndelivered(info) {
+			return false
+		}
 	}
 	seen := r.observe()
 	for id := range seen.held {
@@ -146,6 +151,23 @@ func (r *round) idle() bool {
 		}
 	}
 	return true
+}
+
+// hasUndelivered reports whether the stream has a message for a consumer beyond its last delivery. NumPending can miss
+// such a message, because the server tells its consumers of a new one only after it has stored it.
+func (r *round) hasUndelivered(info *jetstream.ConsumerInfo) bool {
+	filters := info.Config.FilterSubjects
+	if len(filters) == 0 {
+		filters = []string{cmp.Or(info.Config.FilterSubject, ">")}
+	}
+	for _, filter := range filters {
+		_, err := r.stream.GetMsg(r.t.Context(), info.Delivered.Stream+1, jetstream.WithGetMsgSubject(filter))
+		if !errors.Is(err, jetstream.ErrMsgNotFound) {
+			r.check(err)
+			return true
+		}
+	}
+	return false
 }
 
 func (r *round) describeBacklog() string {

@@ -43,7 +43,7 @@ func (r *round) startService() {
 	if r.supervisor.stop != nil {
 		return
 	}
-	ctx, stop := context.WithCancel(r.t.Context())
+	ctx, stop := context.WithCancel(sandbox.Patient(r.t))
 	r.supervisor.stop = stop
 	for replica := range r.service.replicas {
 		r.supervisor.replicas.Go(func() { r.supervise(ctx, r.log.With("replica", replica)) })
@@ -85,7 +85,7 @@ func (r *round) supervise(ctx context.Context, log *slog.Logger) {
 
 // deployWithMaxDeliver runs a version of the service that Serve must refuse.
 func (r *round) deployWithMaxDeliver() {
-	ctx, cancel := context.WithTimeout(r.t.Context(), sandbox.Stretch(harness.Limit))
+	ctx, cancel := context.WithTimeout(sandbox.Patient(r.t), sandbox.Stretch(harness.Limit))
 	defer cancel()
 	err := r.serve(ctx, r.log, func(c *jetstream.ConsumerConfig) {
 		r.configureConsumer(c)
