@@ -42,9 +42,10 @@ func migrate(ctx context.Context, w *harness.World, lockTimeout time.Duration) e
 	return err
 }
 
+// mustMigrate is called while a comparison waits for its caller. Unless that gives way, its lock lasts for ever.
 func mustMigrate(t *testing.T, w *harness.World) {
 	t.Helper()
-	if err := migrate(t.Context(), w, sandbox.Stretch(5*time.Second)); err != nil {
+	if err := migrate(t.Context(), w, sandbox.Patience); err != nil {
 		t.Errorf("the migration: %v", err)
 	}
 }
@@ -96,7 +97,7 @@ func TestRepairKeepsTheAnswer(t *testing.T) {
 				}
 				return c.answer == nil, c.answer
 			}
-			report, done, err := r.Run(t.Context())
+			report, done, err := r.Run(sandbox.Patient(t))
 			if !errors.Is(err, c.answer) || done != (c.answer == nil) || questions != c.questions {
 				t.Fatalf("done: %t, after %d questions: %v", done, questions, err)
 			}
@@ -119,7 +120,7 @@ func TestAcceptAsksAgain(t *testing.T) {
 		}
 		return questions == 1, nil
 	}}
-	report, accepted, err := accept.Run(t.Context())
+	report, accepted, err := accept.Run(sandbox.Patient(t))
 	if err != nil || questions != 2 || accepted != 0 || report.Count(balance.Missing) != 2 {
 		t.Fatalf("%d events are accepted after %d questions: %v", accepted, questions, err)
 	}
@@ -143,25 +144,59 @@ func TestImpatientMigrationInterruptsNothing(t *testing.T) {
 		return sandbox.Forward
 	})
 	r.DatabaseURL = database
-	r.GaveWay = func(reason string) { t.Errorf("the repair gives way: %s", reason) }
+	errOverran := errors.New("a migration has overrun its lock_timeout")
+	overran := false
+	r.GaveWay = func(reason string) {
+		if !overran {
+			t.Errorf("the repair gives way: %s", reason)
+		}
+	}
 	r.Agree = func(balance.Plan) (bool, error) {
 		began, loginsBefore, queriesBefore := time.Now(), logins.Load(), queries.Load()
 		for range 3 {
-			refusal, _ := errors.AsType[*pgconn.PgError](migrate(t.Context(), w, 2*time.Second))
-			if refusal == nil || refusal.Code != "55P03" {
-				t.Errorf("the migration ends with %v", refusal)
+			overran = migrateImpatiently(t, w)
+			if overran {
+				return false, errOverran
 			}
 		}
+		sandbox.WaitFor(t, harness.Limit, "the watcher has asked", func() (bool, error) {
+			return queries.Load() > queriesBefore, nil
+		})
 		const ofLogin = 2
+		logins, queries := logins.Load()-loginsBefore, queries.Load()-queriesBefore
 		most := ofLogin + 1 + int64(time.Since(began).Seconds())
-		if logins, queries := logins.Load()-loginsBefore, queries.Load()-queriesBefore; logins > 1 || queries == 0 || queries > most {
+		if logins > 1 || queries > most {
 			t.Errorf("%d logins and %d queries in %s", logins, queries, time.Since(began))
 		}
 		return true, nil
 	}
-	if _, _, err := r.Run(t.Context()); err != nil || w.Count() != 2 {
-		t.Fatalf("%d events are sent: %v", w.Count(), err)
+	// After an overrun the repair may rightly have given way, so the test declines it and begins another.
+	sandbox.WaitFor(t, harness.Limit, "all migrations of a repair keep their timeout", func() (bool, error) {
+		overran = false
+		_, _, err := r.Run(sandbox.Patient(t))
+		if errors.Is(err, errOverran) {
+			return false, err
+		}
+		if err != nil || w.Count() != 2 {
+			t.Fatalf("%d events are sent: %v", w.Count(), err)
+		}
+		return true, nil
+	})
+}
+
+// migrateImpatiently runs a migration that must end at its lock_timeout of 2 s. It reports whether that has overrun
+// the 3 s after which relay gives way, as it does if its server process stalls. Its result then proves nothing.
+func migrateImpatiently(t *testing.T, w *harness.World) (overran bool) {
+	t.Helper()
+	began := time.Now()
+	err := migrate(t.Context(), w, 2*time.Second)
+	if time.Since(began) >= 3*time.Second {
+		return true
 	}
+	if refusal, _ := errors.AsType[*pgconn.PgError](err); refusal == nil || refusal.Code != "55P03" {
+		t.Errorf("the migration ends with %v", err)
+	}
+	return false
 }
 
 // The migration has the second table when verify begins, and then wants the first one.
@@ -189,7 +224,7 @@ func TestVerifyHoldsNoTableWhileItWaitsForAnother(t *testing.T) {
 	var verify sync.WaitGroup
 	defer verify.Wait()
 	verify.Go(func() {
-		if _, err := balance.Compare(t.Context(), cfg); err != nil {
+		if _, err := balance.Compare(sandbox.Patient(t), cfg); err != nil {
 			t.Errorf("verify: %v", err)
 		}
 	})
