@@ -19,6 +19,10 @@ type lockingJob struct {
 	held <-chan struct{} // closed when the next snapshot is held
 }
 
+// starvedFor replaces the minute after which work that keeps giving way warns; TestRestarts of rowset checks the minute.
+// It exceeds the 10 s or so of the first three restarts, so that the time decides, and not their number.
+const starvedFor = 15 * time.Second
+
 const jobSession = "(role 'postgres', application 'nightly job')"
 
 func (s *scene) newLockingJob() *lockingJob {
@@ -43,19 +47,21 @@ func (j *lockingJob) interrupt(lockFor time.Duration) {
 	j.must(err)
 }
 
-// starve interrupts a process until it warns with a code, which must take a minute. The next comparison stays held.
+// starve interrupts a process until it warns with a code, which must take starvedFor. The next comparison stays
+// held.
 func (j *lockingJob) starve(process *harness.Relay, code string) {
 	j.t.Helper()
-	j.interrupt(0)
+	j.awaitHold(j.held)
 	began := time.Now()
+	j.interrupt(0)
 	for lines(process.Log(), "level=WARN", "code="+code, "keeps restarting", jobSession) == 0 {
-		if time.Since(began) > sandbox.Stretch(90*time.Second) {
+		if time.Since(began) > starvedFor+sandbox.Stretch(30*time.Second) {
 			j.t.Fatalf("no warning after %d restarts in %s", strings.Count(process.Log(), givingWay), time.Since(began))
 		}
 		j.interrupt(0)
 		j.awaitHold(j.held)
 	}
-	if took := time.Since(began); took < 55*time.Second {
+	if took := time.Since(began); took < starvedFor {
 		j.t.Errorf("the warning comes after %s", took)
 	}
 }
@@ -109,8 +115,11 @@ func TestWorkThatKeepsRestartingSaysWhy(t *testing.T) {
 		"three long migrations": func(s *scene) {
 			s.loseSlot(2)
 			job := s.newLockingJob()
+			// The migrations outlast the limit together. The work between them takes about 8 s, and must stay far below it.
+			const migration = 16 * time.Second
+			s.Limits.Starved = 2*migration - time.Second
 			s.relay = s.Start(healing, noAudit)
-			for _, lockFor := range []time.Duration{31 * time.Second, 31 * time.Second, 0} {
+			for _, lockFor := range []time.Duration{migration, migration, 0} {
 				job.interrupt(lockFor)
 			}
 			job.end()
@@ -122,6 +131,7 @@ func TestWorkThatKeepsRestartingSaysWhy(t *testing.T) {
 			t.Parallel()
 			s := newScene(t, harness.Config{Postgres: ownPostgres(t, nil)})
 			s.deliver(3, noAudit)
+			s.Limits.Starved = starvedFor
 			work(s)
 			s.ExpectIDs(eventIDs(1, s.written))
 		})
