@@ -29,7 +29,7 @@ func TestBrokenConnectionIsNoChangeOfRows(t *testing.T) {
 		return nil
 	}
 	o := reconcile.Options{Config: r.Config.Config}
-	if err := reconcile.Run(t.Context(), w.Conn, w.NC, reconcile.Briefly(time.Time{}), o, query); err != nil {
+	if err := reconcile.Run(sandbox.Patient(t), w.Conn, w.NC, reconcile.Briefly(time.Time{}), o, query); err != nil {
 		t.Error(err)
 	}
 }

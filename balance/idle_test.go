@@ -35,7 +35,7 @@ func TestVerifyBehindAnIdleTimeout(t *testing.T) {
 			slow := sync.OnceFunc(func() { w.Exec(`SELECT pg_sleep($1)`, idleTimeout.Seconds()+2) })
 			began := time.Now()
 			cfg.Progress = func(string, uint64, uint64) { slow() }
-			report, err := balance.Compare(t.Context(), cfg)
+			report, err := balance.Compare(sandbox.Patient(t), cfg)
 			if err != nil {
 				t.Fatal(err)
 			}

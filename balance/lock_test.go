@@ -28,7 +28,7 @@ func TestRepairsExcludeEachOtherBehindAPooler(t *testing.T) {
 	nothing := func(context.Context, *pgx.Conn) error { return nil }
 	const holder = ` FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE locktype = 'advisory' AND datname = current_database()`
 
-	err := at(pooled).exclusively(t.Context(), func(ctx context.Context, conn *pgx.Conn) error {
+	err := at(pooled).exclusively(sandbox.Patient(t), func(ctx context.Context, conn *pgx.Conn) error {
 		for _, url := range []string{pooled, direct} {
 			if err := at(url).exclusively(ctx, nothing); !errors.Is(err, ErrBusy) {
 				t.Errorf("a second repair: %v", err)
@@ -41,11 +41,11 @@ func TestRepairsExcludeEachOtherBehindAPooler(t *testing.T) {
 		}
 		return err
 	})
-	if err = errors.Join(err, at(direct).exclusively(t.Context(), nothing)); err != nil {
+	if err = errors.Join(err, at(direct).exclusively(sandbox.Patient(t), nothing)); err != nil {
 		t.Fatal(err)
 	}
 
-	err = at(pooled).exclusively(t.Context(), func(ctx context.Context, conn *pgx.Conn) error {
+	err = at(pooled).exclusively(sandbox.Patient(t), func(ctx context.Context, conn *pgx.Conn) error {
 		if _, err := conn.Exec(ctx, `SELECT pg_terminate_backend(pid)`+holder); err != nil {
 			t.Error(err)
 			return err

@@ -36,7 +36,7 @@ func TestRepairGivesUpReceiptsThatItCannotWrite(t *testing.T) {
 		refusing.Store(true)
 		return true, nil
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), sandbox.Stretch(90*time.Second))
+	ctx, cancel := context.WithTimeout(sandbox.Patient(t), sandbox.Stretch(90*time.Second))
 	defer cancel()
 	if _, _, err := r.Run(ctx); !errors.Is(err, errRefused) || w.Count() != 2 { // of the comparison that follows
 		t.Errorf("%d events are stored: %v", w.Count(), err)

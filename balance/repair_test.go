@@ -66,7 +66,7 @@ func TestRepairStopsIfTheStreamWasRecreated(t *testing.T) {
 		publish("2")
 		return true, nil
 	}
-	if _, _, err := r.Run(t.Context()); !errors.As(err, new(*balance.StoppedError)) || !strings.Contains(err.Error(), "recreated") {
+	if _, _, err := r.Run(sandbox.Patient(t)); !errors.As(err, new(*balance.StoppedError)) || !strings.Contains(err.Error(), "recreated") {
 		t.Errorf("the repair ended with %v", err)
 	}
 	w.ExpectIDs([]string{"2"})
@@ -83,7 +83,7 @@ func TestRepairOfRecentRowsLeavesAGap(t *testing.T) {
 	w.MustDo("slot", "drop", "--force")
 	r := repairOf(t, w)
 	r.Since = time.Now().Add(-24 * time.Hour)
-	if _, _, err := r.Run(t.Context()); err != nil || w.Count() != 1 {
+	if _, _, err := r.Run(sandbox.Patient(t)); err != nil || w.Count() != 1 {
 		t.Fatalf("%d messages, %v", w.Count(), err)
 	}
 	if s, err := slot.Inspect(t.Context(), w.Conn, r.Slot); err != nil || s.Gap(r.Slot) == "" {
@@ -130,7 +130,7 @@ func TestSettledSQLReleasesEarlierRows(t *testing.T) {
 	w.MustDo("slot", "create")
 	w.Start()
 	w.WaitConfirmed()
-	report, _, err := repairOf(t, w).Run(t.Context())
+	report, _, err := repairOf(t, w).Run(sandbox.Patient(t))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -238,7 +238,7 @@ func TestFindReadsLittle(t *testing.T) {
 			Layout: outbox.Layout{Subject: subject},
 		},
 	}}
-	if found, err := balance.Find(t.Context(), cfg, id); err != nil || found.Kind != balance.Stored {
+	if found, err := balance.Find(sandbox.Patient(t), cfg, id); err != nil || found.Kind != balance.Stored {
 		t.Errorf("%v %+v", err, found)
 	}
 	// A leader would recreate the ledger, and behind a slot that lags a row without a receipt is only pending.
@@ -250,11 +250,11 @@ func TestFindReadsLittle(t *testing.T) {
 	if err := w.Stream().DeleteMsg(t.Context(), 51); err != nil {
 		t.Fatal(err)
 	}
-	if found, err := balance.Find(t.Context(), cfg, id); err != nil || found.Kind != balance.Missing {
+	if found, err := balance.Find(sandbox.Patient(t), cfg, id); err != nil || found.Kind != balance.Missing {
 		t.Errorf("the receipt tells where to look: %v %+v", err, found)
 	}
 	w.Exec(`DROP SCHEMA relay_state CASCADE`)
-	if found, err := balance.Find(t.Context(), cfg, id); !errors.Is(err, balance.ErrMost) || found.Kind != balance.Unknown || found.Table == nil {
+	if found, err := balance.Find(sandbox.Patient(t), cfg, id); !errors.Is(err, balance.ErrMost) || found.Kind != balance.Unknown || found.Table == nil {
 		t.Errorf("the message is gone: %v %+v", err, found)
 	}
 }

@@ -12,7 +12,6 @@ import (
 
 	"github.com/relay/relay/internal/sandbox"
 	"github.com/relay/relay/pipeline"
-	"github.com/relay/relay/relaytest"
 	"github.com/relay/relay/stream"
 )
 
@@ -26,7 +25,7 @@ func TestKilledTestBlocksNoLaterOne(t *testing.T) {
 		return pipeline.Config{DatabaseURL: words[0], NATS: stream.ConnConfig{URL: words[1]}, Stream: words[2], Subject: words[2] + ".{topic}"}
 	}
 	if text := os.Getenv(victimEnv); text != "" {
-		relaytest.Start(t, configOf(text)).Published(t)
+		start(t, configOf(text)).Published(t)
 		if _, err := fmt.Fprintln(os.Stdout, "running"); err != nil {
 			t.Fatal(err)
 		}
@@ -50,7 +49,7 @@ func TestKilledTestBlocksNoLaterOne(t *testing.T) {
 	if line, err := bufio.NewReader(out).ReadString('\n'); line != "running\n" {
 		t.Fatalf("%q, %v", line, err)
 	}
-	fails(t, "it exists", func(t testing.TB) { relaytest.Start(t, config) })
+	fails(t, "it exists", func(t testing.TB) { start(t, config) })
 	db := connect(t, config.DatabaseURL)
 	const ofSlots = " FROM pg_replication_slots WHERE database = current_database()"
 	var left string
@@ -68,7 +67,7 @@ func TestKilledTestBlocksNoLaterOne(t *testing.T) {
 	exec(t, db, "CREATE PUBLICATION "+left)
 	exec(t, db, "SELECT pg_create_logical_replication_slot('"+left+"', 'pgoutput')")
 
-	relay := relaytest.Start(t, config)
+	relay := start(t, config)
 	exec(t, db, `INSERT INTO outbox (topic, payload) VALUES ('a', '{}')`)
 	if published := relay.Published(t); len(published) != 1 {
 		t.Errorf("%d messages", len(published))

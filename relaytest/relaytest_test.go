@@ -23,6 +23,17 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(sandbox.Run(m)) }
 
+// patientTest is a test whose context has patient limits.
+type patientTest struct{ testing.TB }
+
+func (p patientTest) Context() context.Context { return sandbox.Patient(p.TB) }
+
+// start is relaytest.Start for a relay with patient limits.
+func start(t testing.TB, cfg pipeline.Config) *relaytest.Relay {
+	t.Helper()
+	return relaytest.Start(patientTest{t}, cfg)
+}
+
 // failingTest is a test that is meant to fail.
 type failingTest struct {
 	testing.TB
@@ -104,8 +115,8 @@ func TestStart(t *testing.T) {
 	cfg := pipeline.Config{DatabaseURL: sandbox.Database(t), NATS: stream.ConnConfig{URL: sandbox.JetStream(t).URL()}}
 	conn := connect(t, cfg.DatabaseURL)
 	t.Run("publishes what has committed", func(t *testing.T) {
-		relay := relaytest.Start(t, cfg)
-		t.Run("and does not share its stream", func(t *testing.T) { fails(t, "it exists", func(t testing.TB) { relaytest.Start(t, cfg) }) })
+		relay := start(t, cfg)
+		t.Run("and does not share its stream", func(t *testing.T) { fails(t, "it exists", func(t testing.TB) { start(t, cfg) }) })
 		for _, events := range []int{30, 0, 1} {
 			exec(t, conn, fmt.Sprintf(`SET synchronous_commit = off;
 				INSERT INTO outbox (topic, payload, aggregate_id, sequence) SELECT 't', to_jsonb(n), 'a', n FROM generate_series(1, %d) n`, events))
@@ -122,7 +133,7 @@ func TestStart(t *testing.T) {
 	})
 	t.Run("starts afresh, and reports a poison event", func(t *testing.T) {
 		fails(t, "can never be stored", func(d testing.TB) {
-			relay := relaytest.Start(d, cfg)
+			relay := start(d, cfg)
 			if old := relay.Published(d); len(old) > 0 {
 				t.Errorf("%d messages of the test before", len(old))
 			}

@@ -46,7 +46,7 @@ func TestCredentialsAsEditorsSaveThem(t *testing.T) {
 		{ConnConfig{URL: url, Creds: file}, string(seed), "no user JWT"},
 	} {
 		writeFile(t, file, c.text)
-		_, err := Dial(t.Context(), c.cfg)
+		_, err := Dial(sandbox.Patient(t), c.cfg)
 		if fix := finding.Fix(err); !strings.Contains(fix, file) || !strings.Contains(err.Error()+fix, c.cause) || strings.Contains(fix, "s3cr3t") {
 			t.Errorf("%v, %q; want %q", err, fix, c.cause)
 		}

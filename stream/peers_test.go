@@ -42,7 +42,7 @@ func TestDialUsesAnnouncedServers(t *testing.T) {
 	port := last.Server().Addr().(*net.TCPAddr).Port
 	last.Stop()
 	start("other", port, nil)
-	if nc, err := Dial(t.Context(), cfg); err == nil {
+	if nc, err := Dial(sandbox.Patient(t), cfg); err == nil {
 		nc.Close()
 		t.Error("connected to another cluster at a remembered address")
 	}

@@ -25,7 +25,7 @@ func relay(t *testing.T, environ []string, args string, more ...string) result {
 	t.Helper()
 	var stdout, stderr bytes.Buffer
 	all := append(append([]string{"relay"}, strings.Fields(args)...), more...)
-	code := Run(t.Context(), all, &stdout, &stderr, environ)
+	code := Run(sandbox.Patient(t), all, &stdout, &stderr, environ)
 	return result{code, stdout.String(), stderr.String()}
 }
 

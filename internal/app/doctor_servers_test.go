@@ -127,7 +127,7 @@ func TestDoctorOfALeader(t *testing.T) {
 	sandbox.Long(t)
 	role := newRole(t, sandbox.PG(t), "REPLICATION")
 	p := newDoctorWorld(t, sandbox.Database(t), role).settle()
-	ctx, cancel := context.WithCancelCause(t.Context())
+	ctx, cancel := context.WithCancelCause(sandbox.Patient(t))
 	ended := make(chan int, 1)
 	go func() {
 		ended <- Run(ctx, []string{"relay", "run", "--listen="}, io.Discard, io.Discard, p.environ(p.as(role)))

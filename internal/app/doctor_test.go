@@ -68,7 +68,7 @@ func superuser(t *testing.T, database string) *pgx.Conn {
 
 func jetStream(t *testing.T, address string, options ...nats.Option) jetstream.JetStream {
 	t.Helper()
-	nc, err := nats.Connect(address, options...)
+	nc, err := nats.Connect(address, append(options, nats.Timeout(sandbox.Patience))...)
 	if err != nil {
 		t.Fatal(err)
 	}

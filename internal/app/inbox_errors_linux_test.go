@@ -32,7 +32,7 @@ func relayOnTerminal(t *testing.T, environ []string, args string) string {
 	terminal, err := os.OpenFile(fmt.Sprint("/dev/pts/", number), os.O_WRONLY|unix.O_NOCTTY, 0)
 	check(err)
 	var stderr bytes.Buffer
-	code := Run(t.Context(), strings.Fields("relay "+args), terminal, &stderr, environ)
+	code := Run(sandbox.Patient(t), strings.Fields("relay "+args), terminal, &stderr, environ)
 	check(terminal.Close())
 	if code != exitOK {
 		t.Fatalf("relay %s: exit code %d: %s", args, code, &stderr)

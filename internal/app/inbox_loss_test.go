@@ -54,7 +54,7 @@ func (b *billing) check(err error) {
 
 // serve runs the service, which gives up the event with this id.
 func (b *billing) serve(refused string) (stop func()) {
-	ctx, cancel := context.WithCancel(b.t.Context())
+	ctx, cancel := context.WithCancel(sandbox.Patient(b.t))
 	var running sync.WaitGroup
 	b.t.Cleanup(running.Wait)
 	running.Go(func() {

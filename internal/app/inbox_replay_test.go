@@ -17,7 +17,7 @@ import (
 
 // project runs a service that writes the events' ids into a table, and gives up those for which refused holds.
 func (b *billing) project(name, table string, refused func(inbox.Message) bool) (stop func()) {
-	ctx, cancel := context.WithCancel(b.t.Context())
+	ctx, cancel := context.WithCancel(sandbox.Patient(b.t))
 	var running sync.WaitGroup
 	b.t.Cleanup(running.Wait)
 	service := inbox.Service{
@@ -85,7 +85,7 @@ func TestVerifyReportsExpiryAfterDelivery(t *testing.T) {
 	b := newBilling(w, w.database, inbox.ConsumerConfig("billing"))
 	b.startRelay()
 	b.exec(`INSERT INTO outbox (topic, aggregate_id, payload) SELECT 'order', 'a', '{}' FROM generate_series(1, 5)`)
-	ctx, stop := context.WithCancel(t.Context())
+	ctx, stop := context.WithCancel(sandbox.Patient(t))
 	ended := make(chan error, 1)
 	go func() {
 		ended <- inbox.Run(ctx, inbox.Config{

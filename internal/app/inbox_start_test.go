@@ -81,7 +81,7 @@ func TestVerifyCountsMessagesBeforeTheStart(t *testing.T) {
 func (b *billing) serveNew(database string) (stop func()) {
 	b.t.Helper()
 	broker := b.js().Conn().ConnectedUrl()
-	ctx, cancel := context.WithCancel(b.t.Context())
+	ctx, cancel := context.WithCancel(sandbox.Patient(b.t))
 	var running sync.WaitGroup
 	b.t.Cleanup(running.Wait)
 	running.Go(func() {

@@ -34,7 +34,7 @@ func TestInboxRetry(t *testing.T) {
 	}
 	defer pool.Close()
 	var mended atomic.Bool
-	ctx, stop := context.WithCancel(t.Context())
+	ctx, stop := context.WithCancel(sandbox.Patient(t))
 	ended := make(chan error, 1)
 	go func() {
 		ended <- inbox.Run(ctx, inbox.Config{

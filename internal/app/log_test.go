@@ -69,7 +69,7 @@ func TestLogForPeople(t *testing.T) {
 	t.Parallel()
 	sandbox.Long(t)
 	w := newWorld(t)
-	nc, err := nats.Connect(sandbox.JetStream(t).URL())
+	nc, err := nats.Connect(sandbox.JetStream(t).URL(), nats.Timeout(sandbox.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -169,7 +169,8 @@ func (w *restricted) connect(u restrictedUser, log *restrictedLog) *nats.Conn {
 	w.Helper()
 	password, _ := u.role.Password()
 	nc, err := nats.Connect(w.broker.URL(), nats.UserInfo(u.role.Username(), password), nats.RootCAs(w.ca), nats.TLSHandshakeFirst(),
-		nats.CustomInboxPrefix("_INBOX_relay"), nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { log.say(err) }))
+		nats.Timeout(sandbox.Patience), nats.CustomInboxPrefix("_INBOX_relay"),
+		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { log.say(err) }))
 	if err != nil {
 		w.Fatal(err)
 	}
@@ -181,7 +182,7 @@ func (w *restricted) connect(u restrictedUser, log *restrictedLog) *nats.Conn {
 func (w *restricted) start(command string, u restrictedUser) (log *restrictedLog, ended <-chan struct{}, stop func() int) {
 	w.Helper()
 	log = &restrictedLog{}
-	ctx, cancel := context.WithCancel(w.Context())
+	ctx, cancel := context.WithCancel(sandbox.Patient(w))
 	done, code := make(chan struct{}), 0
 	go func() {
 		defer close(done)

@@ -19,7 +19,7 @@ func TestSetupAppliesStreamFlagsOnlyToANewStream(t *testing.T) {
 		"DATABASE_URL=" + sandbox.Database(t), "NATS_URL=" + url, "RELAY_SLOT=" + sandbox.Name(t),
 		"RELAY_STREAM=" + name, "RELAY_SUBJECT=" + strings.ToLower(name) + ".{topic}",
 	}
-	nc, err := nats.Connect(url)
+	nc, err := nats.Connect(url, nats.Timeout(sandbox.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -50,7 +50,7 @@ func has(r checkup.StatusReport, code finding.Code) bool {
 
 func (w *world) js() jetstream.JetStream {
 	w.t.Helper()
-	nc, err := nats.Connect(sandbox.JetStream(w.t).URL())
+	nc, err := nats.Connect(sandbox.JetStream(w.t).URL(), nats.Timeout(sandbox.Patience))
 	if err != nil {
 		w.t.Fatal(err)
 	}

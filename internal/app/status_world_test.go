@@ -93,7 +93,7 @@ type background struct {
 // start runs a command until its stop is called.
 func (w *world) start(args ...string) *background {
 	w.t.Helper()
-	ctx, cancel := context.WithCancelCause(w.t.Context())
+	ctx, cancel := context.WithCancelCause(sandbox.Patient(w.t))
 	b := &background{out: &syncBuffer{}, log: &syncBuffer{}}
 	ended := make(chan int, 1)
 	go func() { ended <- Run(ctx, append([]string{"relay"}, args...), b.out, b.log, w.env) }()

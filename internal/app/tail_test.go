@@ -23,7 +23,7 @@ func TestTail(t *testing.T) {
 	relaying, _ := w.startRelay()
 	w.insert(15)
 	follower.waitFor(t, follower.out, `"sequence":15`)
-	nc, err := nats.Connect(sandbox.JetStream(t).URL())
+	nc, err := nats.Connect(sandbox.JetStream(t).URL(), nats.Timeout(sandbox.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -103,7 +103,7 @@ func TestTail(t *testing.T) {
 // A work queue allows no second consumer: tail reads it by single requests, and takes nothing out.
 func TestTailOfAWorkQueue(t *testing.T) {
 	t.Parallel()
-	nc, err := nats.Connect(sandbox.JetStream(t).URL())
+	nc, err := nats.Connect(sandbox.JetStream(t).URL(), nats.Timeout(sandbox.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -30,7 +30,7 @@ func TestRunListens(t *testing.T) {
 			t.Fatalf("%s: %+v", args, got)
 		}
 	}
-	ctx, stop := context.WithCancel(t.Context())
+	ctx, stop := context.WithCancel(sandbox.Patient(t))
 	defer stop()
 	logs, w := io.Pipe()
 	code := make(chan int, 1)

@@ -1,13 +1,17 @@
 package servers
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/relay/relay/internal/sandbox"
+)
 
 // A Go program that calls balance.Heal can set only DatabaseURL.
 func TestOtherHostsNeedsOnlyTheURL(t *testing.T) {
 	t.Parallel()
 	s, _ := twoHosts(t)
 	s.Database = nil
-	conn, err := s.Connect(t.Context())
+	conn, err := s.Connect(sandbox.Patient(t))
 	if err != nil {
 		t.Fatal(err)
 	}

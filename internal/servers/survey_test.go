@@ -30,11 +30,11 @@ func TestSurveyLogsInOnceAMinute(t *testing.T) {
 	}
 	v, began := s.survey(s.Database), time.Now()
 	sandbox.WaitFor(t, 30*time.Second, "both hosts have answered", func() (bool, error) {
-		Survey(t.Context(), s)
+		Survey(sandbox.Patient(t), s)
 		return v.dueAt(began.Add(time.Minute)) == nil, nil
 	})
 	before := logins.Load()
-	if Survey(t.Context(), s); logins.Load() != before || len(v.dueAt(time.Now().Add(time.Minute))) != 2 {
+	if Survey(sandbox.Patient(t), s); logins.Load() != before || len(v.dueAt(time.Now().Add(time.Minute))) != 2 {
 		t.Errorf("%d more logins at once, or none after a minute", logins.Load()-before)
 	}
 	if found := JudgeHosts(s); found != nil {

@@ -48,7 +48,7 @@ type command struct {
 }
 
 func (s *shop) start(line string) *command {
-	ctx, cancel := context.WithTimeout(s.t.Context(), sandbox.Stretch(3*harness.Limit))
+	ctx, cancel := context.WithTimeout(sandbox.Patient(s.t), sandbox.Stretch(3*harness.Limit))
 	code := make(chan int, 1)
 	c := &command{t: s.t, cancel: cancel, wait: sync.OnceValue(func() int { return <-code })}
 	env := []string{"DATABASE_URL=" + s.url, "NATS_URL=" + s.NC.Opts.Servers[0], "RELAY_SLOT=" + s.Slot, "RELAY_LISTEN=", "RELAY_RELAY="}

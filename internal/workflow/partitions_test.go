@@ -23,7 +23,7 @@ func TestLeaderLeavesPartitionsToAJob(t *testing.T) {
 	leadersLog := func() *command {
 		log := &command{t: t}
 		w.Exec(`ALTER DATABASE ` + w.Conn.Config().Database + ` SET role = pg_monitor`)
-		workflow.KeepAhead(t.Context(), pipelineOf(w, log))
+		workflow.KeepAhead(sandbox.Patient(t), pipelineOf(w, log))
 		w.Exec(`ALTER DATABASE ` + w.Conn.Config().Database + ` RESET role`)
 		return log
 	}
@@ -49,11 +49,11 @@ func TestFailedCheckOfPartitionsIsRepeated(t *testing.T) {
 	w := harness.New(t, harness.Config{NoSlot: true, DDL: []string{"SELECT"}})
 	w.MustDo("outbox", "create", "--partition-by=day")
 	p := pipelineOf(w, &command{t: t})
-	if retry := workflow.KeepAhead(t.Context(), p); !retry.IsZero() {
+	if retry := workflow.KeepAhead(sandbox.Patient(t), p); !retry.IsZero() {
 		t.Errorf("a successful check is to be repeated by %s", retry)
 	}
 	p.BeforeConnect = func(context.Context, *pgx.ConnConfig) error { return errors.New("no token") }
-	if retry := workflow.KeepAhead(t.Context(), p); retry.IsZero() || retry.After(time.Now()) {
+	if retry := workflow.KeepAhead(sandbox.Patient(t), p); retry.IsZero() || retry.After(time.Now()) {
 		t.Errorf("a failed check is to be repeated by %s, want now", retry)
 	}
 }
