@@ -1,4 +1,4 @@
-// Package balance, which applications need not import, reconciles the outbox with the stream. It reports what became of
+// Package balance (which applications need not import) reconciles the outbox with the stream. It reports what became of
 // each event, traces one, sends those that are missing, and records those that the operator abandons.
 // [github.com/relay/relay/pipeline] verifies and repairs, and returns a [Report].
 //

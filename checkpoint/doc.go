@@ -1,4 +1,4 @@
-// Package checkpoint, which applications need not import, decides which LSN may be confirmed to PostgreSQL, and so what
+// Package checkpoint (which applications need not import) decides which LSN may be confirmed to PostgreSQL, and so what
 // PostgreSQL may forget. [github.com/relay/relay/pipeline] runs relay in a Go program.
 //
 // A confirmed LSN promises that every event before it is stored. So one place computes it, without IO, clock or lock. A

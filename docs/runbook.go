@@ -1,4 +1,4 @@
-// Package docs, which applications need not import, has the runbook of this version, for the page of a relay and for
+// Package docs (which applications need not import) has the runbook of this version, for the page of a relay and for
 // relay explain.
 package docs
 

@@ -1,4 +1,4 @@
-// Package finding, which applications import only for [Fix] and to read the findings of a pipeline, has the one type
+// Package finding (which applications import only for [Fix] and to read the findings of a pipeline) has the one type
 // for everything that relay finds out about PostgreSQL, NATS and itself. A finding has a code, a level, a text and a
 // fix. [github.com/relay/relay/pipeline] runs relay in a Go program.
 //

@@ -1,4 +1,4 @@
-// Package publisher, which applications need not import, stores events in a JetStream stream: in order, many in flight,
+// Package publisher (which applications need not import) stores events in a JetStream stream: in order, many in flight,
 // each at its own place. Package stream connects, inspects the stream and reads it.
 // [github.com/relay/relay/pipeline] runs relay in a Go program.
 //

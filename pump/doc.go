@@ -1,4 +1,4 @@
-// Package pump, which applications need not import, runs one relay: it holds the slot, reads events, publishes them,
+// Package pump (which applications need not import) runs one relay: it holds the slot, reads events, publishes them,
 // and confirms what is stored. [github.com/relay/relay/pipeline] runs relay in a Go program.
 //
 // One goroutine owns the replication session, the watermark and the publisher. Work that can block for long, such as

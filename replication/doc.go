@@ -1,4 +1,4 @@
-// Package replication, which applications need not import, is one session with PostgreSQL: a replication connection
+// Package replication (which applications need not import) is one session with PostgreSQL: a replication connection
 // from START_REPLICATION to its end. [github.com/relay/relay/pipeline] runs relay in a Go program.
 //
 // A session turns the bytes of the stream into Begin, Event, Commit and Keepalive, and sends the confirmed LSN back.

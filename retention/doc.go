@@ -1,4 +1,4 @@
-// Package retention, which applications need not import, deletes old rows from the outbox table, on evidence that their
+// Package retention (which applications need not import) deletes old rows from the outbox table, on evidence that their
 // events were stored. [github.com/relay/relay/pipeline] prunes, and returns a [Result].
 //
 // A pass compares the rows that are old by created_at with relay's ledger and the stream, as relay verify does. It

@@ -1,6 +1,6 @@
-// Package slot, which applications need not import, is the state of relay in PostgreSQL: its replication slot, its
-// publication, and the outbox table. Package replication reads from the slot.
-// [github.com/relay/relay/pipeline] runs relay in a Go program.
+// Package slot (which applications need not import) is the state of relay in PostgreSQL: its replication slot, its
+// publication, and the outbox table. Package replication reads from the slot. [github.com/relay/relay/pipeline]
+// runs relay in a Go program.
 //
 //	Inspect  -> State           slot, publication, table and server, as they are now
 //	State.Findings              what is wrong with them

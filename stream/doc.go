@@ -1,4 +1,4 @@
-// Package stream, which applications import only for the [ConnConfig] and [Fence] of a pipeline, is the state of
+// Package stream (which applications import only for the [ConnConfig] and [Fence] of a pipeline) is the state of
 // relay's stream in JetStream. Package publisher stores events in the stream. [github.com/relay/relay/pipeline]
 // runs relay in a Go program.
 //
