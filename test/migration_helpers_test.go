@@ -145,11 +145,12 @@ func (s *scene) startMigration(statement string) (wait func()) {
 	}
 }
 
-// migrateAndWrite writes an event behind a migration that waits for relay. PostgreSQL itself measures how long the insert waits.
+// migrateAndWrite writes an event behind a migration that waits for relay. The test holds relay's work up,
+// so unless relay gives way, its lock lasts for ever.
 func (s *scene) migrateAndWrite() {
 	s.t.Helper()
 	wait := s.startMigration(addColumn)
-	s.Exec(fmt.Sprintf(`SET lock_timeout = %d`, sandbox.Stretch(5*time.Second).Milliseconds()))
+	s.Exec(fmt.Sprintf(`SET lock_timeout = %d`, sandbox.Patience.Milliseconds()))
 	s.write(1)
 	s.Exec(`RESET lock_timeout`)
 	wait()

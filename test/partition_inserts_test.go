@@ -132,7 +132,8 @@ func TestSilentRelayReleasesThePartitionedOutbox(t *testing.T) {
 			s.PGProxy.Freeze()
 			defer s.PGProxy.Thaw()
 			s.Exec(`INSERT INTO released DEFAULT VALUES`)
-			s.Exec(fmt.Sprintf(`SET lock_timeout = %d`, sandbox.Stretch(15*time.Second).Milliseconds()))
+			// The proxy stays frozen, so without a timeout on the server the command's lock would last for ever.
+			s.Exec(fmt.Sprintf(`SET lock_timeout = %d`, sandbox.Patience.Milliseconds()))
 			s.Exec(c.blocked)
 		})
 	}
