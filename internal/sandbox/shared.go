@@ -58,12 +58,18 @@ func (s *sharedServers) close() error {
 	return errors.Join(err, s.templates.close())
 }
 
-// parallelTests stops growing with the processors, because go test also runs one package for each of them.
-func parallelTests() int { return Scale(8, 5) * min(runtime.GOMAXPROCS(0), 3) }
+// parallelTests stops growing with the processors, because go test also runs one package for each of them. The quick
+// run is bound by the processors, so more tests at a time would only raise the load. Many of the other tests wait.
+func parallelTests() int {
+	perProcessor := 5
+	if thisRun() == quickRun {
+		perProcessor = 2
+	}
+	return perProcessor * min(runtime.GOMAXPROCS(0), 3)
+}
 
-// MoreParallel runs eight parallel tests at a time for each of up to three processors, or five if [Thorough]: those need more
-// CPU. It is for packages whose tests mostly wait for servers, and do not mind what others do on the shared ones.
-// Call it before [Run]. The flag -parallel overrides it.
+// MoreParallel runs several parallel tests at a time for each processor. It is for packages whose tests wait for
+// servers, and do not mind what others do on the shared ones. Call it before [Run]. The flag -parallel overrides it.
 func MoreParallel() {
 	if err := flag.Set("test.parallel", strconv.Itoa(parallelTests())); err != nil {
 		panic(err)
