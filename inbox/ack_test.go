@@ -18,7 +18,7 @@ import (
 // gets events and cannot ack them. The log names the subject to allow, and allowing it is enough.
 func TestRunMayNotAck(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	pool, _ := shop(t)
 	allowed := []string{"$JS.API.CONSUMER.INFO.S.c", "$JS.API.CONSUMER.MSG.NEXT.S.c", "$JS.ACK.S.c.>"}
 	broker, err := sandbox.StartNATS(t.Context(), sandbox.NATSConfig{Configure: func(o *server.Options) {

@@ -30,7 +30,7 @@ func onBothPools(t *testing.T, test func(t *testing.T, m *consumerWorld, db DB),
 	})
 	t.Run("wrapped pool", func(t *testing.T) {
 		t.Parallel()
-		sandbox.Long(t)
+		sandbox.Raced(t)
 		m := openConsumerWorld(t, change...)
 		test(t, m, wrappedPool{m.pool})
 	})
@@ -127,7 +127,7 @@ func TestHandlerEndsTheTransactionOfOneEvent(t *testing.T) {
 // With Hold, the dead letter of a handler that has committed holds its aggregate like any other.
 func TestCommitAndFailureHoldTheAggregate(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	m.publish("commit", "a", 0)
 	m.publish("commit by method", "a", 0)
@@ -141,7 +141,7 @@ func TestCommitAndFailureHoldTheAggregate(t *testing.T) {
 // The transaction of a retry deletes the dead letter, so a handler that commits it and fails must leave a new one.
 func TestHandlerEndsTheTransactionOfARetry(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	for name, result := range map[string]error{"and returns nil": nil, "and fails": errors.New("no mail was sent")} {
 		openDead := func(t *testing.T) *consumerWorld {
 			t.Helper()
@@ -184,7 +184,7 @@ func TestHandlerEndsTheTransactionOfARetry(t *testing.T) {
 // tried again, and is a duplicate then.
 func TestHandlersCommitInDoubt(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	onBothPools(t, func(t *testing.T, m *consumerWorld, db DB) {
 		m.publish("e0", "a0", 0)
 		var calls atomic.Int64
@@ -218,7 +218,7 @@ func TestHandlersCommitInDoubt(t *testing.T) {
 // A helper has committed the claim. What fails afterwards looks like a commit in doubt, or like an ordinary refusal.
 func TestFailuresAfterAHelpersCommit(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	const terminate = `SELECT pg_terminate_backend(pg_backend_pid())`
 	afterwards := map[string]string{
 		"the connection breaks":                    terminate,
@@ -252,7 +252,7 @@ func TestFailuresAfterAHelpersCommit(t *testing.T) {
 // A helper's commit is still running on the server when the handler's connection breaks.
 func TestHelpersCommitOutlastsItsConnection(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	// The commit ignores pgx's cancel request, and goes on until another transaction waits for it.
 	m.exec(`CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN

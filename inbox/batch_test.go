@@ -55,7 +55,7 @@ func TestHandleBatch(t *testing.T) {
 
 func TestBatchNamesADeadlock(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	all := make(chan struct{})
 	r := m.start(Config{Concurrency: 1, HandleBatch: func(ctx context.Context, tx pgx.Tx, batch []Message) error {
@@ -85,7 +85,7 @@ func (c counted) Write(p []byte) (int, error) {
 // A numbered event takes three round trips: claim, the handler's statement, commit.
 func TestRoundTrips(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t, noRedelivery)
 	var writes atomic.Int64
 	m.configure = func(c *pgxpool.Config) {
@@ -151,7 +151,7 @@ func (db tenant) Begin(ctx context.Context) (pgx.Tx, error) {
 
 func TestRunUsesTheBeginOfItsDB(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	m.publishMany(3, 1)
 	consumer, err := m.stream.Consumer(t.Context(), m.name)

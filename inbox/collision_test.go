@@ -14,7 +14,7 @@ import (
 // event is a duplicate, whichever slot sends it.
 func TestSameIDOfTwoSources(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	const uuid = "0192f3a1-7c0e-7b1c-9d4e-000000000001"
 	publish := func(id, slot, payload string, second int64) {

@@ -13,7 +13,7 @@ import (
 // However a handler ends its transaction, each event has its effect once and in order.
 func TestHandlerThatEndsItsTransaction(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	statement := func(sql string) func(context.Context, pgx.Tx) error {
 		return func(ctx context.Context, tx pgx.Tx) error {
 			_, err := tx.Exec(ctx, sql)
@@ -59,7 +59,7 @@ func TestHandlerThatEndsItsTransaction(t *testing.T) {
 // error must still count as the event's failure, and not as the loss of the database.
 func TestAbortIgnoresAReleasedConnection(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	errHandler := errors.New("the handler fails")
 	failAfter := func(db DB, steps func(pgx.Tx)) (lost bool) {

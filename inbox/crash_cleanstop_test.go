@@ -90,7 +90,7 @@ func await(t *testing.T, closed <-chan struct{}) {
 // While the synchronous standby is away, each stop interrupts a commit, which has succeeded all the same.
 func TestStopsWhileCommitsWaitForAStandby(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	const events = 8
 	m := openWithSuspects(t, events)
 	m.moveTo(sandbox.PostgresConfig{
@@ -115,7 +115,7 @@ func TestStopsWhileCommitsWaitForAStandby(t *testing.T) {
 // A stop interrupts the commit of a note, which goes on on the server. The note's deletion must not overtake it.
 func TestStopDuringTheCommitOfANote(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openWithSuspects(t, 1)
 	// The first commit ignores pgx's cancel request, and goes on until another transaction waits for it.
 	m.exec(`CREATE SEQUENCE commits;
@@ -139,7 +139,7 @@ func TestStopDuringTheCommitOfANote(t *testing.T) {
 // locked, and the stopping replica could not delete it.
 func TestStopCancelsAStatementBehindPgBouncer(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openWithSuspects(t, 1)
 	url := sandbox.Pooled(t, m.url) + "&default_query_exec_mode=cache_describe"
 	old := m.serve(Service{DatabaseURL: url, Config: Config{StopTimeout: time.Millisecond}, Handle: faultless(`SELECT pg_sleep(3600)`)})
@@ -154,7 +154,7 @@ func TestStopCancelsAStatementBehindPgBouncer(t *testing.T) {
 // A single error, such as a cancel request of an operator, does not leave a note behind.
 func TestDeletionOfANoteIsRepeated(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openWithSuspects(t, 1)
 	// The trigger fails one deletion, after the handler has reset the sequence.
 	m.exec(`CREATE SEQUENCE refusals; SELECT setval('refusals', 100);
@@ -178,7 +178,7 @@ func TestDeletionOfANoteIsRepeated(t *testing.T) {
 // A request for all retries that waited for one handler's note would keep those of other handlers locked meanwhile.
 func TestAskRetryAllSkipsNotesInWork(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openWithSuspects(t, 1)
 	m.exec(`INSERT INTO inbox_dead SELECT $1, reason, 'S', 1, 's', '{}', '', reason, 1 FROM unnest($2::text[]) reason`,
 		m.name, []string{"out of stock", inboxrow.NoteMark + "of a crash"})

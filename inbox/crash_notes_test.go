@@ -18,7 +18,7 @@ import (
 // apply again, also with the tables of release 0.3.0.
 func TestRollingDeployLeavesNothingToRetry(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) {
 		c.MaxAckPending, c.PriorityPolicy, c.PriorityGroups, c.PinnedTTL = 1, jetstream.PriorityPolicyNone, nil, 0
 	})
@@ -47,7 +47,7 @@ func TestRollingDeployLeavesNothingToRetry(t *testing.T) {
 // A note can outlive its event's effect. A retry tells it from a dead letter, whose event is claimed as well.
 func TestRetryOfANote(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	for _, c := range []struct {
 		id, reason       string
@@ -77,7 +77,7 @@ func TestRetryOfANote(t *testing.T) {
 // A retry beside a hung handler stops no other aggregate.
 func TestRetryBesideAHungHandler(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	m.exec(`INSERT INTO inbox_dead VALUES ($1, 'dead', 'S', 1, 's', '{}', '', 'r', 1)`, m.name)
 	var hangs atomic.Bool
@@ -99,7 +99,7 @@ func TestRetryBesideAHungHandler(t *testing.T) {
 // A note, unlike a dead letter, has not raised the last number of its aggregate. Whatever settles it does.
 func TestSettledNoteLeavesNoGap(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	m.exec(`INSERT INTO inbox_sequences (consumer, aggregate_id, sequence) VALUES ($1, 'retried', 1), ($1, 'discarded', 1)`, m.name)
 	m.exec(`INSERT INTO inbox_dead SELECT $1, a, 'S', 1, 's', jsonb_build_object('Relay-Aggregate-Id', ARRAY[a], 'Relay-Sequence', ARRAY['2']),

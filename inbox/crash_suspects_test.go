@@ -68,7 +68,7 @@ func consumeAndDie(name string) int {
 // their effect.
 func TestRunEventThatKills(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	t.Run("alone in its aggregate", func(t *testing.T) {
 		t.Parallel()
 		killedBy(t, "e3", 12, "")
@@ -143,7 +143,7 @@ func (m *consumerWorld) redeliver(events, times int) {
 // whether its handler finishes or is cancelled.
 func TestHandoverIsNoCrash(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	const events, aggregates = 40, 4
 	for name, result := range map[string]error{"finishes": nil, "is cancelled": context.Canceled} {
 		t.Run(name, func(t *testing.T) {

@@ -35,7 +35,7 @@ func execAll(t *testing.T, pool *pgxpool.Pool, statements ...string) {
 // Statements that need no lock on a table wait for no dump, and block no handler.
 func TestDDLLocksNoCurrentTable(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	pool := emptyDatabase(t)
 	execAll(t, pool, DDL())
 	err := pgx.BeginFunc(t.Context(), pool, func(tx pgx.Tx) error {
@@ -52,7 +52,7 @@ func TestDDLLocksNoCurrentTable(t *testing.T) {
 // Concurrent replicas and migration tools arrive at the same tables, from none and from those of each release.
 func TestDDLReachesCurrentTables(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	pool := emptyDatabase(t)
 	execAll(t, pool, DDL())
 	describe := func(t *testing.T, pool *pgxpool.Pool) (all []string) {

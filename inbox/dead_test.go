@@ -31,7 +31,7 @@ func (m *consumerWorld) dead() []DeadEvent {
 // An event that fails each time is dead after its last attempt, whatever the failure. It has a reason, and no effect.
 func TestRunSetsAside(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	for name, c := range map[string]struct {
 		handle func(context.Context, pgx.Tx) error
 		reason []string
@@ -117,7 +117,7 @@ func TestRunSetsAside(t *testing.T) {
 // An event is not dead if another delivery has processed it meanwhile: a retry would give it a second effect.
 func TestRunSetsAsideWhatIsDone(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	m.publish("e0", "a0", 1)
 	m.start(Config{Attempts: 1, Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {
@@ -139,7 +139,7 @@ func TestRunSetsAsideWhatIsDone(t *testing.T) {
 // Other publishers can store messages that the database cannot hold. They are dead, and block nothing.
 func TestRunUnfitMessages(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	for name, header := range map[string]nats.Header{
 		"no headers":         nil,
 		"id is no text":      {outbox.HeaderMsgID: {"\xff\xfe"}},
@@ -232,7 +232,7 @@ func TestRunDead(t *testing.T) {
 // is handled if it has an id.
 func TestRunForeignMessages(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	m.publish("", "", 0)
 	m.publish("e1", "", 0)
@@ -287,7 +287,7 @@ func TestReplayRemovesDeadLetters(t *testing.T) {
 // With Hold the old dead letter holds its replayed aggregate, so its retry comes first, and its own replay is the duplicate.
 func TestReplayBehindADeadLetter(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m, broken := openConsumerWorld(t), set()
 	cfg := Config{Hold: true, Attempts: 1, Handle: failing(broken, "e1")}
 	m.publishMany(2, 1)

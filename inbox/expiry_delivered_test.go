@@ -77,7 +77,7 @@ func TestExpiryAfterDelivery(t *testing.T) {
 
 func TestExpiredMessagesInMemory(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	behind := func(t *testing.T) (*consumerWorld, *running) {
 		t.Helper()
 		t.Parallel()
@@ -126,7 +126,7 @@ func TestStopRecordsExpiredMessages(t *testing.T) {
 
 func TestRaisedMaxAckPendingIsNoOverflow(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.MaxAckPending = 2 })
 	broken := set()
 	r := m.start(Config{Concurrency: 1, Attempts: 1000, MaxPause: DefaultFirstPause, Handle: failing(broken)})

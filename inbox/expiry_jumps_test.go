@@ -13,7 +13,7 @@ import (
 // Messages that expire while the consumer is stopped are logged and recorded. With a filter that takes Config.Stream.
 func TestRunReportsExpiredMessages(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	for name, filter := range map[string]string{"all subjects": "", "a filter": "*.x"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -65,7 +65,7 @@ func openQuietConsumerWorld(t *testing.T) (*consumerWorld, *running) {
 // message that expires while it is stopped is one.
 func TestQuietSubject(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m, first := openQuietConsumerWorld(t)
 	m.expectNoExpiry(first)
 
@@ -113,7 +113,7 @@ func (m *consumerWorld) idleRunner() (*runner, source) {
 // the other replicas have come, before it reports a loss.
 func TestStopDuringTheFirstLook(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m, first := openQuietConsumerWorld(t)
 	m.must(first.stop())
 	// A replica that stops has only a second to save that it was caught up, which a busy machine can exceed.
@@ -156,7 +156,7 @@ func (c *countsPulls) Messages(...jetstream.PullMessagesOpt) (jetstream.Messages
 // notice that loss afterwards.
 func TestStopBeforeTheFirstLook(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	r, from := openConsumerWorld(t).idleRunner()
 	consumer := &countsPulls{Consumer: r.Consumer}
 	r.Consumer = consumer
@@ -170,7 +170,7 @@ func TestStopBeforeTheFirstLook(t *testing.T) {
 // A newer replica adds a filter, and this one is stopped when its deliveries jump for the first time.
 func TestStopDuringAJump(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	r, _ := m.idleRunner()
 	m.setFilter("*.x")
@@ -184,7 +184,7 @@ func TestStopDuringAJump(t *testing.T) {
 // A running consumer needs no history to know that a quiet subject has missed nothing.
 func TestQuietSubjectWithOldTables(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.FilterSubject = "*.x" })
 	m.changeStream(func(c *jetstream.StreamConfig) { c.MaxMsgs = 1 })
 	m.oldTables()
@@ -207,7 +207,7 @@ func TestQuietSubjectWithOldTables(t *testing.T) {
 // The oldest messages expire between the creation of a consumer and its first delivery.
 func TestFirstStartAtTheEdge(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	for name, withStream := range map[string]bool{"with Stream": true, "without": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -231,7 +231,7 @@ func TestFirstStartAtTheEdge(t *testing.T) {
 // Deliveries jump when a newer replica adds a filter, and once more after the filter is removed.
 func TestChangedFilterIsNoExpiry(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	first := m.start(Config{Stream: m.stream})
 	m.publish("e0", "", 0)

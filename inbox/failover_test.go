@@ -86,7 +86,7 @@ func TestFollowsASilentDatabase(t *testing.T) {
 // After a restart, the transactions that have begun on the new server before Run notices it go on.
 func TestSlowHandlerIsNotInterrupted(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	log := &logBuffer{}
 	s := &service{Config: Config{DB: m.pool, Log: log.logger()}, spare: m.pool}

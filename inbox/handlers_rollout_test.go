@@ -119,7 +119,7 @@ func TestAbortedRolloutAdvisesARestart(t *testing.T) {
 // JetStream keeps delivering the events that were pending at the edit. They wait for nobody.
 func TestEditedFilterEndsTheStall(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	for name, s := range shapes() {
 		for _, restarts := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s, restart %t", name, restarts), func(t *testing.T) {
@@ -146,7 +146,7 @@ func TestEditedFilterEndsTheStall(t *testing.T) {
 // without it.
 func TestSecondRolloutKeepsTheOrder(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	for name, attempts := range map[string]int{"after a restart": 0, "after the last attempt": 75} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -114,7 +114,7 @@ func TestHandlersInARollout(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			if name != "plain" {
-				sandbox.Long(t)
+				sandbox.Raced(t)
 			}
 			m := openUndeployed(t)
 			old := m.deploy(Service{Handlers: m.handlers("a.*"), Config: cfg})
@@ -136,7 +136,7 @@ func TestHandlersAfterARollback(t *testing.T) {
 	for name, partition := range map[string][2]string{"one consumer": {}, "partitions": {"{partition:2}.", "1."}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			sandbox.Long(t)
+			sandbox.Raced(t)
 			m := openUndeployed(t)
 			key, subject := partition[0], partition[1]
 			newer := Service{Handlers: m.handlers(key+"a", key+"b")}
@@ -159,7 +159,7 @@ func TestHandlersAfterARollback(t *testing.T) {
 // its attempts.
 func TestHandlersAfterAnAbortedRollout(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	const window, attempts, foreign = 4, 3, 40
 	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.FilterSubject, c.MaxAckPending = c.Durable+".a", window })
 	m.must(m.deploy(Service{Handlers: m.handlers("a", "removed")}).stop())
@@ -190,7 +190,7 @@ func TestSubjectsWarnOfOtherEvents(t *testing.T) {
 	for name, cfg := range map[string]Config{"Handle": {}, "HandleBatch": {HandleBatch: inBatches}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			sandbox.Long(t)
+			sandbox.Raced(t)
 			m := openConsumerWorld(t) // its consumer has no filter
 			r := m.deploy(Service{Subjects: []string{m.name + ".a.*"}, Config: cfg})
 			for _, subject := range []string{"a.x", "b", "c"} {
@@ -206,7 +206,7 @@ func TestSubjectsWarnOfOtherEvents(t *testing.T) {
 
 func TestServeChecksItsSubjects(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openUndeployed(t)
 	m.publishOn("a", "order")
 	err := m.refused(Service{Handlers: Handlers{"a": effect, "b": effect}})
@@ -226,7 +226,7 @@ func TestServeChecksItsSubjects(t *testing.T) {
 // These are the manual's steps: the corrected service starts without its JetStream consumer.
 func TestServeFetchesWhatAMisspeltSubjectHasSkipped(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openUndeployed(t)
 	misspelt := m.deploy(Service{Handlers: m.handlers("plcaed", "paid")})
 	m.publishOn("placed", "order")
@@ -243,7 +243,7 @@ func TestServeFetchesWhatAMisspeltSubjectHasSkipped(t *testing.T) {
 // A correction that is deployed with Hold keeps new events behind the dead letters of the bad release.
 func TestHoldLeadsBackFromABadRelease(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openUndeployed(t)
 	bad := m.deploy(Service{Handlers: Handlers{m.name + ".a": failing(set())}, Config: Config{Attempts: 1}})
 	m.publishOn("a", "order")
@@ -266,7 +266,7 @@ func TestServeWithATooLowPruneOlderThan(t *testing.T) {
 	for want, maxAge := range map[string]time.Duration{"PruneOlderThan must be at least 3h1m0s": 3 * time.Hour, "without a max age": 0} {
 		t.Run(want, func(t *testing.T) {
 			t.Parallel()
-			sandbox.Long(t)
+			sandbox.Raced(t)
 			m := openUndeployed(t)
 			s := Service{PruneOlderThan: 2 * time.Hour}
 			first := m.deploy(s)

@@ -52,7 +52,7 @@ func TestHeadersOnlyByAnEdit(t *testing.T) {
 
 func TestHeadersOnlyOnPurpose(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openUndeployed(t)
 	served := m.deploy(Service{ConfigureConsumer: withoutPayloads})
 	m.publishNumbered(0, 1)

@@ -19,7 +19,7 @@ func smallWindow(c *jetstream.ConsumerConfig) { c.MaxAckPending = 10 }
 
 func TestRunNamesTheAggregateThatFillsMaxAckPending(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t, smallWindow)
 	m.publishMany(12, 1)
 	r := m.start(Config{FirstPause: time.Hour, Handle: failing(set())})
@@ -31,7 +31,7 @@ func TestRunNamesTheAggregateThatFillsMaxAckPending(t *testing.T) {
 // succeeded.
 func TestHoldFreesMaxAckPending(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	for _, batch := range []int{1, 10} {
 		t.Run(fmt.Sprint("batch ", batch), func(t *testing.T) {
 			t.Parallel()
@@ -56,7 +56,7 @@ func TestHoldFreesMaxAckPending(t *testing.T) {
 // that order and drains the table, after which release 0.3.0 can take over. The tables begin as that release made them.
 func TestHoldRolloutAndDrain(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	m.oldTables()
 	const events, aggregates = 60, 3
@@ -99,7 +99,7 @@ func TestHoldRolloutAndDrain(t *testing.T) {
 // A discarded event never has an effect, and releases those behind it. Ids that the table cannot take hold up nothing else.
 func TestDiscard(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	long := noise(4000)
 	m.publish("e0", long, 0)
@@ -131,7 +131,7 @@ func TestDiscard(t *testing.T) {
 
 func TestRunRefusesSettingsThatExcludeEachOther(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	consumer, err := m.stream.Consumer(t.Context(), m.name)
 	m.must(err)

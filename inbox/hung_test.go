@@ -14,7 +14,7 @@ import (
 
 func TestHungHandlerHidesNoError(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t, quick)
 	var hangs atomic.Bool
 	released, ended, log := make(chan struct{}), make(chan error, 1), &logBuffer{}

@@ -15,7 +15,7 @@ import (
 // The server copies its max_request_batch into each consumer.
 func TestRunWithinRequestLimits(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t, noRedelivery, func(c *jetstream.ConsumerConfig) { c.MaxRequestBatch, c.MaxRequestExpires = 3, 5*time.Second })
 	m.publishMany(20, 2)
 	m.start(Config{})
@@ -25,7 +25,7 @@ func TestRunWithinRequestLimits(t *testing.T) {
 // One event in flight keeps the order among several processes without a pin.
 func TestRunUnpinnedWithOneInFlight(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t, shared, func(c *jetstream.ConsumerConfig) { c.MaxAckPending = 1 })
 	m.start(Config{})
 	m.start(Config{})

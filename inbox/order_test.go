@@ -100,7 +100,7 @@ func TestRunOrderAfterDeath(t *testing.T) {
 // The order also holds when deliveries are lost with a connection.
 func TestRunOrderAfterCut(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.AckWait = 3 * time.Second })
 	var lost atomic.Int64
 	m.natsProxy.OnNATS(func(msg sandbox.NATSMessage) sandbox.Action {

@@ -20,7 +20,7 @@ func noRedelivery(c *jetstream.ConsumerConfig) { c.AckWait, c.PinnedTTL = time.H
 
 func TestObserve(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	for _, batch := range []int{1, 10} {
 		t.Run(fmt.Sprint("batch of ", batch), func(t *testing.T) {
 			t.Parallel()

@@ -26,7 +26,7 @@ func (m *consumerWorld) publishPartitioned(i, aggregates, partitions int) {
 // Replicas share the partitions when they come, and take over when one goes. Each aggregate keeps its order meanwhile.
 func TestPartitions(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	m.subject = m.name + ".{partition:4}.{topic}"
 	const aggregates = 16
@@ -74,7 +74,7 @@ func TestPartitions(t *testing.T) {
 // A replica leaves no partition to one that does not have it, and both say that they differ.
 func TestReplicasWithDifferentPartitions(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	var replicas []*running
 	for _, partitions := range []int{1, 3} {

@@ -54,7 +54,7 @@ func (m *consumerWorld) behindPgBouncer() string {
 // Each mode of pgx that needs no session can do all that Run does: claims, batches, held events, dead letters and retries.
 func TestRunBehindPgBouncer(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	for _, mode := range []string{"cache_describe", "exec", "simple_protocol"} {
 		t.Run(mode, func(t *testing.T) {
 			t.Parallel()
@@ -75,7 +75,7 @@ func TestRunBehindPgBouncer(t *testing.T) {
 
 func TestRunRefusesPreparedStatementsBehindPgBouncer(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	pool, err := pgxpool.New(t.Context(), m.behindPgBouncer())
 	m.must(err)

@@ -39,7 +39,7 @@ func (m *consumerWorld) age(by time.Duration) {
 // Prune refuses an age at which an event can still be delivered again.
 func TestPruneRefuses(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	m.publishMany(3, 1)
 	first := m.start(Config{})
@@ -85,7 +85,7 @@ func TestPruneRefuses(t *testing.T) {
 // Prune refuses another stream: its max age is of no use.
 func TestPruneOtherStream(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m, other := openConsumerWorld(t), openConsumerWorld(t)
 	if _, err := m.prune(PruneConfig{Stream: other.stream, OlderThan: 2 * time.Hour}); !errors.Is(err, ErrOtherStream) {
 		t.Error(err)
@@ -95,7 +95,7 @@ func TestPruneOtherStream(t *testing.T) {
 // The rows of a transaction whose commit has failed are still there, so they do not count.
 func TestPruneCountsOnlyWhatItHasCommitted(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	_, err := m.pool.Exec(t.Context(), claim, m.name, "e1")
 	m.must(err)
@@ -164,7 +164,7 @@ func TestPruneKeepsWhatIsNotAcked(t *testing.T) {
 // Prune deletes old rows piece by piece while a runner consumes.
 func TestPruneWhileConsuming(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	const old = 50_000
 	_, err := m.pool.Exec(t.Context(), `INSERT INTO processed_events (consumer, event_id, processed_at)

@@ -65,7 +65,7 @@ func TestAskRetry(t *testing.T) {
 // A stop uses up neither the request that it interrupts nor those that wait.
 func TestRetryRequestsSurviveARestart(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	_, err := m.pool.Exec(t.Context(), `INSERT INTO inbox_dead SELECT c, 'e' || n, 'S', n, 's', '{"Relay-Aggregate-Id": ["a"]}', '', 'r', 7
 		FROM generate_series(11, 8, -1) n, unnest(ARRAY[$1, 'other']) c`, m.name)
@@ -128,7 +128,7 @@ func hangingAt(release <-chan struct{}, hung *atomic.Int64, ids ...string) func(
 
 func TestHungRetryDelaysOnlyItsAggregate(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	m.askRetries("a1", "a2", "b1", "b2")
 	release := make(chan struct{})
@@ -144,7 +144,7 @@ func TestHungRetryDelaysOnlyItsAggregate(t *testing.T) {
 // Retries count against Concurrency, and hung ones leave half of it to new events.
 func TestRetriesShareTheConcurrency(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	m.askRetries("a1", "b1")
 	release, hung := make(chan struct{}), &atomic.Int64{}

@@ -15,7 +15,7 @@ import (
 // is handled.
 func TestRunGap(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	for name, c := range map[string]struct {
 		cfg    Config
 		stored []string // id:number, and ! if a repair sent the event
@@ -76,7 +76,7 @@ func TestRunGap(t *testing.T) {
 // An event that waits for another one holds up nobody else, and goes on when the other one comes much later.
 func TestRunGapLate(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	r := m.start(Config{OnGap: GapWait, FirstPause: time.Minute, MaxPause: time.Minute, GapPatience: time.Hour})
 	m.publish("a", "a0", 1)
@@ -125,7 +125,7 @@ func TestFilterSkipsNumbers(t *testing.T) {
 	for name, policy := range map[string]Gap{"GapWait": GapWait, "GapFail": GapFail} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			sandbox.Long(t)
+			sandbox.Raced(t)
 			m := open(t)
 			m.start(Config{OnGap: policy, GapPatience: time.Millisecond})
 			m.settled()

@@ -68,7 +68,7 @@ func (m *consumerWorld) expectRunRefuses(change func(*jetstream.ConsumerConfig))
 
 func TestServeRefusesWhatTheStreamWouldAdd(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openUndeployed(t)
 	m.changeStream(func(c *jetstream.StreamConfig) { c.ConsumerLimits.InactiveThreshold = time.Hour })
 	if err := m.refused(Service{}); !strings.Contains(err.Error(), "inactive_threshold") {
@@ -79,7 +79,7 @@ func TestServeRefusesWhatTheStreamWouldAdd(t *testing.T) {
 // The wanted settings do not matter while the consumer exists, because it keeps its own.
 func TestServeAcceptsBadSettingsBesideAGoodConsumer(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	openConsumerWorld(t).deploy(Service{ConfigureConsumer: func(c *jetstream.ConsumerConfig) { c.MaxDeliver = 5 }})
 }
 

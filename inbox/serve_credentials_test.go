@@ -46,7 +46,7 @@ func (m *consumerWorld) endSessions(role string) {
 
 func TestServeFollowsARotation(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	for _, mode := range []string{"verify-full", "verify-ca"} {
 		t.Run(mode, func(t *testing.T) {
 			t.Parallel()

@@ -40,7 +40,7 @@ func (m *consumerWorld) expectStop(r *running) {
 // Both hosts lead to one server, so no change of the primary frees a worker that pings an idle connection.
 func TestServeLeavesASilentHost(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	m.keepProductionLimits()
 	defer m.pgProxy.Cut()
@@ -88,7 +88,7 @@ func TestServeLeavesASilentHost(t *testing.T) {
 // The database is silent for longer than all limits of the pool, and no other server replaces it.
 func TestServeKeepsATransactionThatWaitsForALock(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	m.keepProductionLimits()
 	lock, err := m.pool.Begin(t.Context())
@@ -116,7 +116,7 @@ func TestServeKeepsATransactionThatWaitsForALock(t *testing.T) {
 // Without the cancel request, the backend would go on although its client is gone.
 func TestServeCancelsAStatementAtTheTimeout(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	m.serve(Service{Config: Config{Attempts: 1, Timeout: time.Second}, Handle: func(ctx context.Context, tx pgx.Tx, _ Message) error {
 		_, err := tx.Exec(ctx, `SELECT pg_sleep(3600)`)
@@ -130,7 +130,7 @@ func TestServeCancelsAStatementAtTheTimeout(t *testing.T) {
 // The handler leaves its connection intact, so only the rollback meets the silence.
 func TestServeStopsBesideASilentDatabase(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	m.keepProductionLimits()
 	var frozen atomic.Bool
@@ -148,7 +148,7 @@ func TestServeStopsBesideASilentDatabase(t *testing.T) {
 // The handler has a context of its own, so only the news of another primary interrupts it.
 func TestServeFollowsAFailoverWhileItStops(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	m.keepProductionLimits()
 	first := m.service(Service{}).DatabaseURL

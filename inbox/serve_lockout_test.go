@@ -37,7 +37,7 @@ func TestLockout(t *testing.T) {
 // The replica with the old password has the pin. Two consumers whose logins are refused before its own must outlast it.
 func TestRefusedLoginsEndServe(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	pg := sandbox.PG(t)
 	// An idle consumer shows that its older sessions work only by its look for retries, so the limit spans several.
 	// TestLockout checks the minute of production.

@@ -93,7 +93,7 @@ func TestRecreatedConsumerBeginsAtTheStart(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			if name != "several subjects" {
-				sandbox.Long(t)
+				sandbox.Raced(t)
 			}
 			s.ConfigureConsumer = func(c *jetstream.ConsumerConfig) {
 				onlyNew(c)
@@ -136,7 +136,7 @@ func TestStartTimeWithSeveralSubjects(t *testing.T) {
 // find.
 func TestStartOnOlderServers(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	for _, binary := range sandbox.NATSBinaries() {
 		t.Run(filepath.Base(filepath.Dir(binary)), func(t *testing.T) {
 			t.Parallel()
@@ -165,7 +165,7 @@ func TestStartOnOlderServers(t *testing.T) {
 // The records of the events before the horizon are gone, so those events must not come again.
 func TestRecreatedConsumerBeginsAfterTheHorizon(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openUndeployed(t)
 	s := Service{ConfigureConsumer: onlyNew}
 	first := m.deploy(s)
@@ -182,7 +182,7 @@ func TestRecreatedConsumerBeginsAfterTheHorizon(t *testing.T) {
 // A Name that takes over a JetStream consumer has no records, so it must not begin where that consumer did.
 func TestNewNameGetsItsOwnStart(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openUndeployed(t)
 	s := Service{ConfigureConsumer: func(c *jetstream.ConsumerConfig) {
 		onlyNew(c)
@@ -206,7 +206,7 @@ func TestNewNameGetsItsOwnStart(t *testing.T) {
 // A service that no longer asks for new messages gets what it asks for, such as the whole stream for a read model.
 func TestOtherPoliciesIgnoreTheStart(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openUndeployed(t)
 	m.publishOn("a", "")
 	m.must(m.deploy(Service{ConfigureConsumer: onlyNew}).stop())
@@ -217,7 +217,7 @@ func TestOtherPoliciesIgnoreTheStart(t *testing.T) {
 
 func TestStartNeedsCurrentTables(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openUndeployed(t)
 	m.oldTables()
 	m.publishOn("a", "")
@@ -276,7 +276,9 @@ func TestRepairedCopyLeavesItsHeldOriginal(t *testing.T) {
 	for name, cfg := range map[string]Config{"Handle": {Hold: true}, "HandleBatch": {Hold: true, HandleBatch: effectOfBatch}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			sandbox.LongExcept(t, "Handle")
+			if name != "Handle" {
+				sandbox.Raced(t)
+			}
 			m := openConsumerWorld(t)
 			yesterday := time.Now().Add(-24 * time.Hour)
 			for number := 2; number <= 4; number++ {

@@ -128,7 +128,7 @@ func TestServeLeavesASilentBroker(t *testing.T) {
 // An old replica must not take away the subjects that a new one has added.
 func TestServeOnlyAddsSubjects(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.FilterSubject, c.MaxAckPending = c.Durable+".old", 77 })
 	both := []string{m.name + ".old", m.name + ".x"}
 	newer := m.serve(Service{Subjects: both})
@@ -166,7 +166,7 @@ func TestServePartitions(t *testing.T) {
 
 func TestServeBesideOlderTables(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	t.Run("a role that may not add the others", func(t *testing.T) {
 		t.Parallel()
 		m := openConsumerWorld(t)

@@ -37,7 +37,7 @@ func TestRunAckLost(t *testing.T) {
 // Two handlers get the same event at once, because it is in the stream twice. It has one effect.
 func TestRunSameEventAtOnce(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	m.publish("e0", "", 0)
 	began, release := make(chan string, 2), make(chan struct{})
@@ -66,7 +66,7 @@ func TestRunSameEventAtOnce(t *testing.T) {
 // soon as the database is back, however long the pauses after a failure are.
 func TestRunDatabaseAway(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	for _, batch := range []int{1, 10} {
 		t.Run(fmt.Sprint("batch ", batch), func(t *testing.T) {
 			t.Parallel()
@@ -112,7 +112,7 @@ func TestRunDatabaseAway(t *testing.T) {
 // The broker is unreachable for a while.
 func TestRunBrokerAway(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.AckWait = time.Second })
 	m.keepProductionLimits()
 	m.start(Config{})
@@ -132,7 +132,7 @@ func TestRunBrokerAway(t *testing.T) {
 // The runner extends the ack deadline during long work, so nobody else gets the event.
 func TestRunLongWork(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.AckWait = 500 * time.Millisecond })
 	m.publishMany(2, 1)
 	var handled atomic.Int64

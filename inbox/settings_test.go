@@ -48,7 +48,7 @@ func TestHandlersSetWithoutLocal(t *testing.T) {
 // Behind a pooler the setting stays in the server's session, which closing the client's connection does not end.
 func TestSetWithoutLocalBehindPgBouncer(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	m.publishMany(30, 3)
 	m.serve(Service{
@@ -62,7 +62,7 @@ func TestSetWithoutLocalBehindPgBouncer(t *testing.T) {
 // handler's commit calls for.
 func TestSetWithoutLocalAndDeadLetters(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	onBothPools(t, func(t *testing.T, m *consumerWorld, db DB) {
 		observer := m.withOwnPool()
 		m.publishMany(4, 1)

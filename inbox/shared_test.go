@@ -45,7 +45,7 @@ func TestRunShared(t *testing.T) {
 // the consumer may have begun in the middle.
 func TestRunGapAtTheBegin(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t, shared)
 	m.publishMany(3, 1)
 	consumer, err := m.stream.Consumer(t.Context(), m.name)
@@ -78,7 +78,7 @@ func TestRunGapAtTheBegin(t *testing.T) {
 // A pinned consumer cannot be shared.
 func TestRunSharedAndPinned(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	consumer, err := m.js.Consumer(t.Context(), m.name, m.name)
 	if err != nil {
@@ -93,7 +93,7 @@ func TestRunSharedAndPinned(t *testing.T) {
 // Long work moves its ack deadline: nobody else gets the event meanwhile.
 func TestRunSharedLongWork(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.AckWait = 500 * time.Millisecond }, shared)
 	m.publishMany(2, 1)
 	var handled atomic.Int64

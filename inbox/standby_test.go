@@ -18,7 +18,7 @@ import (
 // works, the next one takes over. The order holds.
 func TestRunStandby(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	for name, end := range map[string]func(*consumerWorld, *running) error{
 		"stops": func(_ *consumerWorld, r *running) error { return r.stop() },
 		"is cut off": func(m *consumerWorld, _ *running) error {
@@ -65,7 +65,7 @@ func TestRunStandby(t *testing.T) {
 // runner gives it back when it is connected again, and the next runner handles it before the events that follow.
 func TestRunReplacedKeepsOrder(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t, quick, func(c *jetstream.ConsumerConfig) { c.AckWait = 6 * time.Second })
 	m.keepProductionLimits()
 	var tries atomic.Int64
@@ -101,7 +101,7 @@ func TestRunReplacedKeepsOrder(t *testing.T) {
 // A runner that was replaced for a moment continues at once, even if one of its handlers hangs.
 func TestRunReplacedWhileAHandlerHangs(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.AckWait = time.Second })
 	m.keepProductionLimits()
 	hangs, release := make(chan struct{}, 1), make(chan struct{})

@@ -53,7 +53,7 @@ func TestRunStop(t *testing.T) {
 // deadline.
 func TestRunStopGivesBackAll(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t, func(c *jetstream.ConsumerConfig) { c.AckWait = time.Hour }, quick)
 	m.publishMany(40, 4)
 	var sent atomic.Int64
@@ -88,7 +88,7 @@ func TestRunStopGivesBackAll(t *testing.T) {
 // The context of a handler that does not end is cancelled after the StopTimeout.
 func TestRunStopTimeout(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t, quick)
 	m.publish("e0", "a0", 1)
 	began := make(chan struct{})
@@ -128,7 +128,7 @@ func TestHandlersOutlastAStopByTheStopTimeout(t *testing.T) {
 
 func TestRunStopWhileItStarts(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t, quick)
 	questions := 0 // start asks first, and then Run
 	hook, asked := sandbox.HoldFirst(func(msg sandbox.NATSMessage) bool {
@@ -148,7 +148,7 @@ func TestRunStopWhileItStarts(t *testing.T) {
 // Run refuses a consumer that would lose events without a word.
 func TestRunRefuses(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	for name, change := range map[string]func(*jetstream.ConsumerConfig){
 		"max_deliver":     func(c *jetstream.ConsumerConfig) { c.MaxDeliver = 5 },
 		"ack policy":      func(c *jetstream.ConsumerConfig) { c.AckPolicy = jetstream.AckAllPolicy },
@@ -183,7 +183,7 @@ func TestRunRefuses(t *testing.T) {
 // error says.
 func TestRunRefusesLimitOfStream(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	m.publish("e0", "a0", 1)
 	cfg := m.stream.CachedInfo().Config
@@ -213,7 +213,7 @@ func TestRunRefusesLimitOfStream(t *testing.T) {
 // Without its tables, or the right to use them, a runner would set one event after the other aside.
 func TestRunWithoutTables(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	m.publish("e0", "a0", 1)
 	consumer, err := m.js.Consumer(t.Context(), m.name, m.name)
@@ -247,7 +247,7 @@ func TestRunWithoutTables(t *testing.T) {
 // A consumer that is deleted ends the runner with an error.
 func TestRunConsumerDeleted(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t, noRedelivery)
 	consumer, err := m.js.Consumer(t.Context(), m.name, m.name)
 	if err != nil {

@@ -42,7 +42,7 @@ func waitCalls(t *testing.T, calls *atomic.Int64, n int64) {
 // are not to blame for that.
 func TestRunEvictsAFrozenReplica(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t, quick, quickAcks)
 	m.keepProductionLimits()
 	m.oldTables()
@@ -68,7 +68,7 @@ func TestRunEvictsAFrozenReplica(t *testing.T) {
 // The replica that has the pin keeps its transactions, however impatient a standby is.
 func TestRunKeepsALiveHandler(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	handle, calls, release := hanging(t)
 	m.start(Config{Handle: handle, EvictAfter: time.Millisecond})
@@ -86,7 +86,7 @@ func TestRunKeepsALiveHandler(t *testing.T) {
 // Timeout ends the handler's context, and then the transaction of a handler that ignores it.
 func TestRunTimeout(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t, noRedelivery)
 	deaf, calls, release := hanging(t)
 	m.start(Config{Timeout: 200 * time.Millisecond, Attempts: 1, Handle: func(ctx context.Context, tx pgx.Tx, msg Message) error {
@@ -131,7 +131,7 @@ func TestRunHandsOver(t *testing.T) {
 // replaced, whether they share the tables or not. Transactions of version 0.4.0 have only the mark with the names.
 func TestRunEvictsNoOtherSource(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t, quickAcks)
 	m.exec(`CREATE SCHEMA tenant; SET LOCAL search_path = tenant;` + DDL())
 	info, err := m.stream.Consumer(t.Context(), m.name)

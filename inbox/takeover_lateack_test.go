@@ -69,7 +69,9 @@ func TestLateAckHidesNoMissingEvent(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			sandbox.LongExcept(t, "handled")
+			if name != "handled" {
+				sandbox.Raced(t)
+			}
 			m := openConsumerWorld(t, noRedelivery)
 			m.publish("a1", "a", 0)
 			m.publish(c.id, "b", 0)
@@ -100,7 +102,7 @@ func TestLateAckHidesNoMissingEvent(t *testing.T) {
 // A takeover acks the events that the database has recorded. An event whose id another source has used is none of them.
 func TestTakeoverKeepsAnEventWhoseIDCollides(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t, noRedelivery)
 	publish := func(slot string) {
 		msg := m.message("1", slot, 0)
@@ -128,7 +130,7 @@ func TestTakeoverKeepsAnEventWhoseIDCollides(t *testing.T) {
 // The successor's question waits behind a migration, which waits for the transaction of a frozen replica.
 func TestTakeoverEvictsWhileItAsksTheDatabase(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t, quickAcks, longPin)
 	m.keepProductionLimits()
 	handle, calls, release := hanging(t)
@@ -156,7 +158,7 @@ func TestTakeoverEvictsWhileItAsksTheDatabase(t *testing.T) {
 // The database refuses a question about an id that its encoding lacks. That must block no other aggregate.
 func TestTakeoverWithAnIDThatTheEncodingLacks(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	m.useEncoding("LATIN1")
 	m.publish("€", "a", 0)

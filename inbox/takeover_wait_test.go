@@ -15,7 +15,7 @@ import (
 // A session that ends while it waits for earlier events lets no worker have the later ones.
 func TestEndOfASessionDoesNotResume(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t, noRedelivery)
 	m.publishMany(1, 1)
 	consumer, err := m.stream.Consumer(t.Context(), m.name)

@@ -102,7 +102,9 @@ func TestCommitLosesItsServerBehindPgBouncer(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			sandbox.LongExcept(t, "delivery")
+			if name != "delivery" {
+				sandbox.Raced(t)
+			}
 			m := openConsumerWorld(t)
 			m.moveTo(sandbox.PostgresConfig{
 				Settings: map[string]string{"synchronous_standby_names": "absent", "synchronous_commit": "local"},
@@ -140,7 +142,7 @@ const delayCommit = `SET LOCAL commit_delay = 100000`
 
 func TestCancelledCommitHasSucceeded(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t, noRedelivery)
 	m.moveTo(slowDisk())
 	m.keepSignalling(`pg_cancel_backend`, `state = 'active' AND query = 'commit' AND clock_timestamp() > query_start + '20 ms'`)
@@ -247,7 +249,7 @@ func (tx *unansweredTx) Commit(ctx context.Context) error {
 // outage.
 func TestFailedCommitBesideABusyPool(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t, noRedelivery)
 	m.exec(`CREATE TABLE keys (k int UNIQUE INITIALLY DEFERRED)`)
 	m.configure = func(config *pgxpool.Config) { config.MaxConns = 1 }

@@ -15,7 +15,7 @@ import (
 // A replica takes a quiet subject over while it cannot read the history. It waits, and then reports only a real loss.
 func TestFirstLookWaitsForTheHistory(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	for name, want := range map[string]string{"nothing was missed": "", "a message was missed": "4-4"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -66,7 +66,7 @@ func (c timesOut) Info(ctx context.Context) (*jetstream.ConsumerInfo, error) {
 // A newer replica adds a filter, and JetStream does not answer when this one's deliveries jump for the first time.
 func TestJumpWaitsForAnAnswer(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	m := openConsumerWorld(t)
 	consumer, err := m.stream.Consumer(t.Context(), m.name)
 	m.must(err)

@@ -27,7 +27,7 @@ func TestAuditFindsMissingEvents(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			if name != "unpublished" {
-				sandbox.Long(t)
+				sandbox.Raced(t)
 			}
 			s := newScene(t, harness.Config{Stream: func(c *jetstream.StreamConfig) { c.MaxAge = time.Hour }, DDL: []string{
 				`CREATE TABLE outbox (id uuid, topic text, payload jsonb, created_at timestamptz) PARTITION BY LIST (topic)`,
@@ -51,7 +51,7 @@ func TestAuditFindsMissingEvents(t *testing.T) {
 // PostgreSQL's statistics of blocks are the record of whether the table was read.
 func TestAuditLeavesAnIdleOutboxAlone(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	s := newScene(t, harness.Config{})
 	s.write(5)
 	s.must(s.Conn.Close(t.Context())) // reports its counters
@@ -71,7 +71,7 @@ func TestAuditLeavesAnIdleOutboxAlone(t *testing.T) {
 
 func TestAuditWithoutPrivilegeSaysSoOnce(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	s := newScene(t, harness.Config{})
 	role, as := leastRole(t, s.World)
 	s.Exec(`REVOKE SELECT ON outbox FROM ` + role)
@@ -90,7 +90,7 @@ func TestAuditWithoutPrivilegeSaysSoOnce(t *testing.T) {
 // A locked ledger holds a confirmation back only briefly, and an event not at all. The receipts follow.
 func TestDeliveryDoesNotDependOnTheLedger(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	s := newScene(t, harness.Config{Stream: asInterest})
 	s.Limits.Receipts = 0
 	lock, err := connect(t, s.World).Begin(t.Context())
@@ -106,7 +106,7 @@ func TestDeliveryDoesNotDependOnTheLedger(t *testing.T) {
 // The promoted server is past the LSNs of the lost transactions before its first event, so no position goes back.
 func TestRolledBackEventsAreNamed(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	pg := startRestorablePostgres(t)
 	s := newScene(t, harness.Config{Postgres: pg.Postgres})
 	s.deliver(2)
@@ -126,7 +126,7 @@ func TestRolledBackEventsAreNamed(t *testing.T) {
 // A row that reuses the number of a delivered and pruned event is not covered by that event's receipt.
 func TestReusedIDIsNoEvidence(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	s := newScene(t, harness.Config{DDL: []string{serialOutbox}})
 	s.Exec(`INSERT INTO outbox (topic, payload) VALUES ('a', 'first')`)
 	s.run()
@@ -141,7 +141,7 @@ func TestReusedIDIsNoEvidence(t *testing.T) {
 
 func TestAcceptedNumberDoesNotCoverALaterRow(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	s := newScene(t, harness.Config{NoSlot: true, DDL: []string{serialOutbox, `INSERT INTO outbox (topic, payload) VALUES ('a', 'first')`}})
 	s.MustDo("slot", "create")
 	s.expect(0, reply{"accepted": 1}, "accept", "--yes", "--wait=0s")
@@ -153,7 +153,7 @@ func TestAcceptedNumberDoesNotCoverALaterRow(t *testing.T) {
 // The first message is consumed, so relay cannot compare the two, and takes the duplicate ack for its own.
 func TestDuplicateAckForAnotherEventIsNoEvidence(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	s := sceneOf(t, harness.New(t, harness.Config{DDL: []string{serialOutbox}, Stream: asWorkQueue}))
 	s.Exec(`INSERT INTO outbox (topic, payload) VALUES ('a', 'first')`)
 	s.run()
@@ -168,7 +168,7 @@ func TestDuplicateAckForAnotherEventIsNoEvidence(t *testing.T) {
 // A role that cannot read the ledger has only the slot rule, which the leader's audit ends.
 func TestAuditEndsTheSlotRule(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	s := newScene(t, harness.Config{Stream: asInterest})
 	_, as := leastRole(t, s.World)
 	s.write(2)
@@ -182,7 +182,7 @@ func TestAuditEndsTheSlotRule(t *testing.T) {
 
 func TestAuditDoesNotWaitForAConfirmDelay(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	s := newScene(t, harness.Config{})
 	s.writeUnpublished(2)
 	s.Start(auditOften, "--confirm-delay=1h").WaitLog("code=events_missing events=2")
@@ -191,7 +191,7 @@ func TestAuditDoesNotWaitForAConfirmDelay(t *testing.T) {
 // A leader that shows no result cannot show that its audit is overdue.
 func TestBlockedAuditShowsTheLastResult(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	s := newScene(t, harness.Config{Postgres: ownPostgres(t, nil)}) // the lock would hold up other tests' new slots
 	s.deliver(1, auditOften)
 	s.await(`EXISTS (SELECT FROM relay_state.slots WHERE section = 'audit')`)

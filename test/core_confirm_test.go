@@ -107,7 +107,7 @@ func TestKeepaliveDoesNotConfirmUnackedEvent(t *testing.T) {
 // after a restart.
 func TestConfirmedTransactionIsNotSentAgain(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	write := neighbours(w)
 	watch := w.Watch()
@@ -150,7 +150,7 @@ func TestConfirmedTransactionIsNotSentAgain(t *testing.T) {
 // are always one value (I2).
 func TestConfirmedLSNAdvancesWhileCatchingUp(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	const events = 1500
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	insertPaced(t, w.Conn, 1, events, 0)

@@ -69,7 +69,7 @@ func TestI7_FreezeTakeoverThaw(t *testing.T) {
 // A second relay waits while the first one leads, and takes over after its death.
 func TestSecondRunWaitsAndTakesOver(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	w := harness.New(t, harness.Config{ProductionTimeouts: true, Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()

@@ -22,7 +22,7 @@ import (
 // same.
 func TestRowInsertedEarlyAndCommittedLate(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()
@@ -96,8 +96,8 @@ func TestI5_KillsLoseAndDoubleNothing(t *testing.T) {
 // A full stream refuses an event. The events behind the refused event wait, so the order stays.
 func TestRefusedEventIsNotOvertaken(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
-	events := sandbox.Scale(20, 100)
+	sandbox.Raced(t)
+	events := 100
 	w := harness.New(t, harness.Config{Stream: func(c *jetstream.StreamConfig) { c.MaxMsgs = 2; window100ms(c) }})
 	watch := w.Watch()
 	relay := w.Start()
@@ -156,7 +156,7 @@ func takeOldest(t *testing.T, stream jetstream.Stream) (harness.Message, bool) {
 // All rows of one COPY or INSERT share an LSN. A relay that resumes between two such rows leaves none out.
 func TestResumeBetweenRowsWithTheSameLSN(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	w := harness.New(t, harness.Config{Stream: func(c *jetstream.StreamConfig) { c.MaxMsgs = 200; window100ms(c) }})
 	watch := w.Watch()
 	defer watch.Stop()

@@ -15,7 +15,7 @@ import (
 // A json or jsonb payload reaches the stream as PostgreSQL prints it, byte for byte.
 func TestJSONPayloadIsUnchanged(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	values := []string{
 		`12345678901234567890`, `0.1000000000000000055511151231257827`, `1e400`, `-0`, `1.10`, `true`, `null`, `""`,
 		`{"b":1,"a":2,"a":3}`, `{ "b" :1,` + "\n\t" + `"a":  [ ] }`, `"<&>"`, `"\u003c\u0026"`, `"😀"`, `"\ud83d\ude00"`,
@@ -57,7 +57,7 @@ func TestJSONPayloadIsUnchanged(t *testing.T) {
 // A bytea payload reaches the stream byte for byte, whatever bytea_output is set to.
 func TestByteaPayloadIsUnchanged(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	random := make([]byte, 100_000)
 	for i := range random {
 		random[i] = byte(rand.Uint32())
@@ -92,7 +92,7 @@ func TestByteaPayloadIsUnchanged(t *testing.T) {
 // A session that is idle for several session timeouts stays open, logs no warning, and delivers the next event.
 func TestIdleSessionStaysOpen(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()

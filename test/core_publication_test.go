@@ -13,7 +13,7 @@ import (
 // the cause.
 func TestPublicationYoungerThanSlotStopsRelay(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	w := harness.New(t, harness.Config{NoSlot: true, Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()
@@ -89,7 +89,7 @@ func TestUpdateDeleteAndTruncateAreIgnored(t *testing.T) {
 // table without a primary key.
 func TestOwnPublicationAllowsUpdateAndDelete(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	w := harness.New(t, harness.Config{Stream: window100ms, DDL: []string{
 		`CREATE TABLE outbox (id uuid, topic text, payload jsonb)`, // no primary key: no replica identity
 	}})
@@ -112,7 +112,7 @@ func TestOwnPublicationAllowsUpdateAndDelete(t *testing.T) {
 // Schema, table and publication may have names that need quotes in SQL.
 func TestNamesThatNeedQuotes(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	w := harness.New(t, harness.Config{
 		NoSlot: true, Stream: window100ms, Table: `"My-App"."Outbox"`,
 		DDL: []string{
@@ -153,7 +153,7 @@ func TestNamesThatNeedQuotes(t *testing.T) {
 // other tables.
 func TestPublicationForAllTables(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	w := harness.New(t, harness.Config{NoSlot: true, Stream: window100ms})
 	w.Exec(`CREATE PUBLICATION ` + ident(w.Publication) + ` FOR ALL TABLES`)
 	w.MustDo("slot", "create")
@@ -183,7 +183,7 @@ func TestPublicationForAllTables(t *testing.T) {
 // Relay ignores replication messages that it does not need: types, origins and logical messages.
 func TestUnneededReplicationMessagesAreIgnored(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	w := harness.New(t, harness.Config{Stream: window100ms, DDL: []string{
 		`CREATE TYPE kind AS ENUM ('order.created', 'order.paid')`,
 		`CREATE DOMAIN note AS text CHECK (length(VALUE) < 100)`,
@@ -227,7 +227,7 @@ func TestUnneededReplicationMessagesAreIgnored(t *testing.T) {
 // repair has sent them.
 func TestWithheldRowsLeaveAGap(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	ways := [][2]string{{`SET (publish = 'update')`, `SET (publish = 'insert')`}}
 	if sandbox.PG(t).Major() >= 15 {
 		ways = append(ways, [2]string{`SET TABLE outbox WHERE (topic = 'none')`, `SET TABLE outbox`})

@@ -20,12 +20,12 @@ import (
 // doubled.
 func TestStopsUnderLoadLoseNothing(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()
 	halt := pace(t, w, 1)
-	stops := sandbox.Scale(5, 20)
+	stops := 20
 	for range stops {
 		relay := w.Start("--drain-timeout=1h")
 		leads(t, relay)
@@ -87,7 +87,7 @@ func noteTurns(w *harness.World) (after func(time.Time) int) {
 // signal ends relay at once.
 func TestStopWhileNATSIsFrozen(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	const drain = time.Second
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()
@@ -143,7 +143,7 @@ func TestStopWhileNATSIsFrozen(t *testing.T) {
 // A relay that knows of no broker does not wait for one when it is asked to stop: the next relay may start.
 func TestStopWithoutBroker(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	w := harness.New(t, harness.Config{ProductionTimeouts: true, Stream: window100ms})
 	relay := w.Start("--drain-timeout=1h")
 	leads(t, relay)
@@ -166,7 +166,7 @@ func TestStopWithoutBroker(t *testing.T) {
 // After a restart relay continues at the slot's LSN, not at the server's current one.
 func TestRestartContinuesAtTheSlotsLSN(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()
@@ -186,7 +186,7 @@ func TestRestartContinuesAtTheSlotsLSN(t *testing.T) {
 // The slot survives SIGTERM, SIGINT and SIGKILL, and the next relay delivers what was committed in between.
 func TestSlotSurvivesEveryKindOfExit(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()
@@ -219,7 +219,7 @@ func TestSlotSurvivesEveryKindOfExit(t *testing.T) {
 // The confirmed LSN stays behind by the delay; a stop does not wait for it.
 func TestConfirmDelay(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	const delay = 1500 * time.Millisecond
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()

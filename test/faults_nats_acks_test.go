@@ -57,7 +57,7 @@ func TestCutBetweenPublishAndAck(t *testing.T) {
 // No ack ever reaches relay. Each attempt stores one event, and relay then finds the event in the stream.
 func TestEventsAreStoredAlthoughNoAckArrives(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()
@@ -85,7 +85,7 @@ func TestEventsAreStoredAlthoughNoAckArrives(t *testing.T) {
 // breaks, and no event stays in flight.
 func TestBrokenConnectionsCostNoMemory(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	const events, cuts = 20_000, 5
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()
@@ -130,7 +130,7 @@ func TestBrokenConnectionsCostNoMemory(t *testing.T) {
 // them until the first batch is read back.
 func TestDeliveryGoesOnWithoutReadBacks(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	const events = 200
 	w := harness.New(t, harness.Config{Stream: func(c *jetstream.StreamConfig) { c.AllowBatchPublish = true }})
 	relay := w.Start("--window=50", "--ack-timeout="+sandbox.Stretch(2*time.Second).String())

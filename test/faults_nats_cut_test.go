@@ -13,9 +13,9 @@ import (
 // once and in order.
 func TestCutsInsideLargeTransaction(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	const every = 1500
-	events, cuts := sandbox.Scale(6000, 20_000), sandbox.Scale(2, 5)
+	events, cuts := 20_000, 5
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()
@@ -59,7 +59,7 @@ func TestCutsInsideLargeTransaction(t *testing.T) {
 // The NATS server runs without JetStream, when relay starts and again later. Relay waits until JetStream is enabled.
 func TestRelayWaitsForJetStream(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	on := true
 	broker, w := ownNATS(t, sandbox.NATSConfig{
 		NoJetStream: true, StoreDir: t.TempDir(), Configure: func(o *server.Options) { o.JetStream = on },
@@ -102,7 +102,7 @@ func TestRelayWaitsForJetStream(t *testing.T) {
 // The account or the server has reached its storage limit. Relay waits, and continues once the limit is raised.
 func TestRelayWaitsForStorage(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	const little, much = 256 << 10, 64 << 20
 	t.Run("account", func(t *testing.T) {
 		t.Parallel()

@@ -18,7 +18,7 @@ import (
 // line.
 func TestPausesGrowWhenNATSClosesEachConnection(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	for name, hello := range map[string]string{
 		"at once":     "",
 		"after hello": "INFO {\"server_id\":\"x\",\"version\":\"2.15.3\",\"headers\":true,\"max_payload\":1048576}\r\n",
@@ -82,7 +82,7 @@ func closesAtOnce(t *testing.T, hello string, connections *atomic.Int32) (addr s
 // of the connection to NATS.
 func TestNATSFrozenWithFullBuffers(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	for name, c := range map[string]struct{ events, bytes int }{"few": {10, 10}, "more than the buffers hold": {1500, 10_000}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -134,7 +134,7 @@ func TestNATSFrozenWithFullBuffers(t *testing.T) {
 // Only the leader cannot reach NATS. The leader gives the slot to a standby that can, and becomes a standby itself.
 func TestLeaderWithoutNATSYieldsToStandby(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	w := harness.New(t, harness.Config{ProductionTimeouts: true, Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()
@@ -173,7 +173,7 @@ func TestLeaderWithoutNATSYieldsToStandby(t *testing.T) {
 // A relay without NATS gives up its slot, and no standby takes it. The relay takes the slot again once NATS is back.
 func TestLoneRelayTakesItsSlotBack(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	w := harness.New(t, harness.Config{ProductionTimeouts: true, Stream: window100ms})
 	watch := w.Watch()
 	defer watch.Stop()

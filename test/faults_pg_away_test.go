@@ -56,7 +56,7 @@ func (d *doorman) visits() []time.Time {
 // checks their limit.
 func TestPausesGrowWhenPostgresClosesEachConnection(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	const tries = 8 // 0.1 s, 0.2 s, ... 0.8 s, 1 s: the cap is reached
 	w := harness.New(t, harness.Config{ProductionTimeouts: true, Stream: window100ms})
 	d := startDoorman(t)
@@ -84,7 +84,7 @@ func TestPausesGrowWhenPostgresClosesEachConnection(t *testing.T) {
 // grow.
 func TestPausesGrowWhenSessionsEndAtOnce(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	w := harness.New(t, harness.Config{ProductionTimeouts: true, Stream: window100ms})
 	relay := w.Start()
 	insert(w, 1, 1)
@@ -121,7 +121,7 @@ func TestPausesGrowWhenSessionsEndAtOnce(t *testing.T) {
 // password ends relay at once.
 func TestPostgresDownAtStartAndLater(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	pg := ownPostgres(t, nil)
 	w := harness.New(t, harness.Config{ProductionTimeouts: true, Postgres: pg, Stream: window100ms})
 	relay := w.Start("--database-url=" + strings.Replace(w.Database, pg.Password(), "not-the-password", 1))
@@ -164,7 +164,7 @@ func TestPostgresDownAtStartAndLater(t *testing.T) {
 // remaining events.
 func TestStopWhilePostgresIsFrozen(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	w := harness.New(t, harness.Config{ProductionTimeouts: true, Stream: window100ms})
 	relay := w.Start("--session-timeout="+unhurried(3*time.Second).String(), "--drain-timeout=1h")
 	insert(w, 1, 3)

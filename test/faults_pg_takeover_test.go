@@ -14,7 +14,7 @@ import (
 // deadlines of test/sim check how soon, and the part pauses of test/bench measures it.
 func TestTakeover(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	timeout := unhurried(2 * time.Second)
 	w := harness.New(t, harness.Config{ProductionTimeouts: true, Stream: window100ms})
 	watch := w.Watch()
@@ -68,7 +68,7 @@ func TestTakeover(t *testing.T) {
 // be stopped at any time.
 func TestStandbyIsCalm(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	const period = 5 * time.Second
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	leader := w.Start("--drain-timeout=1h") // no stop may wait for that

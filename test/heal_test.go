@@ -147,7 +147,7 @@ func TestHeal(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			if name != "beyond the horizon" {
-				sandbox.Long(t)
+				sandbox.Raced(t)
 			}
 			play(newScene(t, harness.Config{Postgres: pg}))
 		})
@@ -201,7 +201,7 @@ func TestHealAfterFailover(t *testing.T) {
 
 func TestHealWithSerialIDs(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	pg := &restorablePostgres{Postgres: ownPostgres(t, map[string]string{"track_commit_timestamp": "on"}), t: t}
 	s := numberedScene(t, pg.Postgres, nil)
 	s.Exec(`SELECT pg_drop_replication_slot($1)`, s.Slot)

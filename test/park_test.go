@@ -56,7 +56,7 @@ func TestPark(t *testing.T) {
 // Half of a large transaction can never be stored, and the relay is killed in between.
 func TestPark_LargeTransaction(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	w.Exec(takeAnything)
 	const n = 2000
@@ -136,7 +136,7 @@ func TestPark_RetentionKeepsTheRow(t *testing.T) {
 // A partition with a parked row stays, and prune says what to do.
 func TestPark_PartitionStays(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	w.Exec(`DROP TABLE outbox`)
 	w.MustDo("slot", "drop", "--force")
@@ -162,7 +162,7 @@ func TestPark_PartitionStays(t *testing.T) {
 // halts instead.
 func TestPark_NeedsAGrant(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	w.Exec(takeAnything)
 	role, as := leastRole(t, w)
@@ -188,7 +188,7 @@ func TestPark_NeedsAGrant(t *testing.T) {
 // While PostgreSQL takes no connection for the note, relay passes over nothing.
 func TestPark_WaitsForTheNote(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	w.Exec(takeAnything)
 	role, as := leastRole(t, w)
@@ -211,7 +211,7 @@ func TestPark_WaitsForTheNote(t *testing.T) {
 // The rows of skipped events stay, too, also if the role may not record them.
 func TestSkipEvent_RowStays(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	w.Exec(takeAnything)
 	_, as := leastRole(t, w)
@@ -239,7 +239,7 @@ func TestSkipEvent_RowStays(t *testing.T) {
 // An application can delete the row in the transaction that inserts it.
 func TestPark_EventWithoutRowIsLost(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	w.Exec(takeAnything)
 	w.Exec(`BEGIN`)

@@ -12,7 +12,7 @@ import (
 // A relay with --retention deletes by itself.
 func TestRunRetention(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	insertOld(w, 1, 5, 48)
 	insert(w, 6, 6)
@@ -25,7 +25,7 @@ func TestRunRetention(t *testing.T) {
 // that no slot has sent.
 func TestRetentionKeepsAGapThatItCannotRecord(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	_, as := leastRole(t, w)
 	first := w.Start()
@@ -44,7 +44,7 @@ func TestRetentionKeepsAGapThatItCannotRecord(t *testing.T) {
 // A repair cannot send a poison event that no relay has seen. Its row stays, as if a relay had parked it.
 func TestPruneKeepsWhatARepairCannotSend(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	w := harness.New(t, harness.Config{Stream: window100ms})
 	w.Exec(takeAnything)
 	relay := w.Start()
@@ -67,7 +67,7 @@ func TestPruneKeepsWhatARepairCannotSend(t *testing.T) {
 // A rewrite of the table fails a pass once, and so does this trigger. A sequence counts across the rollback.
 func TestRetentionWarnsOnlyOfAPassThatFailsAgain(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Raced(t)
 	for failures, logged := range map[int]string{1: `msg="old events are deleted" rows=5`, 2: "code=retention_failed"} {
 		t.Run(strconv.Itoa(failures), func(t *testing.T) {
 			t.Parallel()

@@ -38,7 +38,10 @@ func TestRollout(t *testing.T) {
 	}
 	t.Run("0.4.0", func(t *testing.T) { rollOut(t, "da115ac", string(oldTables)) })
 	t.Run("0.5.0", func(t *testing.T) { rollOut(t, "d06f5ec", inbox.DDL()) })
-	t.Run("0.7.0", func(t *testing.T) { rollOut(t, "ab73fee", inbox.DDL()) })
+	t.Run("0.7.0", func(t *testing.T) {
+		sandbox.Full(t) // later releases have the same tables
+		rollOut(t, "ab73fee", inbox.DDL())
+	})
 	t.Run("0.8.0", func(t *testing.T) { rollOut(t, "e42558d", inbox.DDL()) })
 	t.Run("0.9.0", func(t *testing.T) { rollOut(t, "973987c", inbox.DDL()) })
 }

@@ -31,6 +31,9 @@ func TestUpgrade(t *testing.T) {
 			for name, stream := range map[string]func(*jetstream.StreamConfig){"in batches": batched, "one by one": window100ms} {
 				t.Run(name, func(t *testing.T) {
 					t.Parallel()
+					if name == "one by one" {
+						sandbox.Full(t)
+					}
 					upgradeAndBack(t, oldWorld(t, old.relay, stream), old.relay)
 				})
 			}
@@ -54,16 +57,19 @@ func TestUpgrade(t *testing.T) {
 			if release == "ab73fee" || release == "e42558d" || release == "973987c" {
 				t.Run("sweep", func(t *testing.T) {
 					t.Parallel()
+					fullIfRepeated(t, release)
 					inheritsSweep(t, old.relay)
 				})
 				t.Run("partitions", func(t *testing.T) {
 					t.Parallel()
+					fullIfRepeated(t, release)
 					inheritsPartitions(t, old.relay)
 				})
 			}
 			if release == "e42558d" || release == "973987c" { // their manual repair notes its rows in doubt
 				t.Run("repair", func(t *testing.T) {
 					t.Parallel()
+					fullIfRepeated(t, release)
 					inheritsInterruptedRepair(t, old.relay)
 				})
 			}
@@ -74,6 +80,14 @@ func TestUpgrade(t *testing.T) {
 				})
 			}
 		})
+	}
+}
+
+// fullIfRepeated leaves a case of 0.8.0 to the full run, because a later release has the same case in every long run.
+func fullIfRepeated(t *testing.T, release string) {
+	t.Helper()
+	if release == "e42558d" {
+		sandbox.Full(t)
 	}
 }
 

@@ -101,3 +101,7 @@ func Scale[T any](quick, thorough T) T {
 
 // Thorough reports whether tests have their larger sizes. The race detector makes them slow enough without.
 func Thorough() bool { return thisRun().includes(longRun) }
+
+// FreshSeeds reports whether tests draw seeds that nobody has run before. Only a full run does, so that elsewhere an
+// old and rare bug does not fail an unrelated change.
+func FreshSeeds() bool { return thisRun() == fullRun }

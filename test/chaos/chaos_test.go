@@ -140,7 +140,7 @@ func TestFrozenRelayMeetsEveryServerFaultButASmartShutdown(t *testing.T) {
 // With a deliberate fault in the relay a run must fail, and by the right check.
 func TestChaosSeesMutants(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	for _, s := range scripts() {
 		t.Run(s.mutant, func(t *testing.T) {
 			t.Parallel()

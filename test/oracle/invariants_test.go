@@ -19,7 +19,7 @@ const noAudit = "0"
 // Each script passes with relay as it is, and fails with the faults of testdata/mutants/invariants.txt that break its invariant.
 func TestInvariantsCatchMutants(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	bugs, err := mutant.ReadDir("testdata/mutants", "invariants")
 	if err != nil {
 		t.Fatal(err)

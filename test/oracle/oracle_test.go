@@ -55,7 +55,7 @@ func keepOneMessage(r *round) {
 // Each check catches a fault of testdata/mutants/switched.txt, whatever the timing.
 func TestOracleCatchesMutants(t *testing.T) {
 	t.Parallel()
-	sandbox.Long(t)
+	sandbox.Full(t)
 	root, err := mutant.Repository(t.Context())
 	if err != nil {
 		t.Fatal(err)

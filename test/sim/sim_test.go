@@ -15,32 +15,33 @@ import (
 // fixedSeeds is how many schedules are the same in each run.
 const fixedSeeds = 400
 
-// budget returns how long the fixed schedules and the fresh ones may take.
-func budget() (fixed, fresh time.Duration) {
-	if sandbox.Thorough() {
-		return 12 * time.Second, 8 * time.Second
-	}
-	return 2 * time.Second, time.Second
-}
+const (
+	quickTime = 3 * time.Second // for the fixed schedules, unless all of them must run
+	freshTime = 8 * time.Second
+)
 
-// TestSeeds runs the same schedules each time, then some that nobody has run before. A long run has all fixed schedules, however
-// slow the machine is. A quick run has as many as its budget allows, and so has the race detector, which makes each ten times as slow.
+// TestSeeds runs the same schedules each time, and in a full run also some that nobody has run before. A long run has all
+// fixed schedules, however slow the machine is.
+// A quick run has as many as its budget allows, and so has the race detector, which makes each ten times as slow.
 func TestSeeds(t *testing.T) {
 	defer oneCore()()
-	fixedTime, freshTime := budget()
 	runsAll := sandbox.Thorough() && !harness.Race
 	began := time.Now()
 	n := uint64(0)
-	for n < fixedSeeds && (runsAll || time.Since(began) < fixedTime) {
+	for n < fixedSeeds && (runsAll || time.Since(began) < quickTime) {
 		n++
 		try(t, draw(n))
+	}
+	t.Logf("seeds 1 to %d", n)
+	if !sandbox.FreshSeeds() {
+		return
 	}
 	first := uint64(time.Now().Unix()) * 1_000_000 //nolint:gosec // positive
 	fresh := uint64(0)
 	for began = time.Now(); time.Since(began) < freshTime; fresh++ {
 		try(t, draw(first+fresh))
 	}
-	t.Logf("seeds 1 to %d and %d fresh ones from %d", n, fresh, first)
+	t.Logf("%d fresh seeds from %d", fresh, first)
 }
 
 // TestCorpus runs every schedule that has ever failed, cut down to the steps that mattered.
