@@ -38,7 +38,6 @@ func withoutDatabase(t *testing.T, filter string) (*consumerWorld, *running) {
 		c.MaxAckPending, c.FilterSubject = 4, filter
 		c.PinnedTTL = 20 * time.Second // a runner that loses its pin pulls nothing more until the database is back
 	})
-	m.keepProductionLimits()
 	m.changeStream(func(c *jetstream.StreamConfig) { c.MaxMsgs = 4 })
 	r := m.start(Config{Stream: m.stream, Concurrency: 1})
 	m.publishNumbered(0, 1)
