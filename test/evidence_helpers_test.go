@@ -102,7 +102,8 @@ func (s *scene) deliver(n int, flags ...string) {
 	s.WaitRecorded()
 }
 
-// deliverUnrecorded is deliver for a relay that cannot write the ledger.
+// deliverUnrecorded is deliver for a relay that cannot write the ledger, or whose stream ends with another publisher's
+// message, which gets no receipt.
 func (s *scene) deliverUnrecorded(n int, flags ...string) {
 	s.t.Helper()
 	s.write(n)

@@ -74,10 +74,10 @@ func TestSubjectFenceOnOlderNATS(t *testing.T) {
 			}})
 			defer repeat(10*time.Millisecond, func() { _ = s.NC.Publish(s.Subject("foreign"), nil) })()
 			flags := []string{"--fence=subject", "--subject=" + s.Subject("own.{topic}")}
-			s.deliver(30, flags...)
+			s.deliverUnrecorded(30, flags...)
 			s.relay.Crash()
 			s.stop()
-			s.deliver(30, flags...)
+			s.deliverUnrecorded(30, flags...)
 
 			var ids []string
 			for _, m := range s.Messages() {
