@@ -29,9 +29,6 @@ type Set struct {
 
 	// The remaining limits pass in a healthy run, too, or are what a test waits for.
 
-	// FirstAudit is the pause before the audit's first turn, whatever --audit-every says. A relay that does not lead by
-	// then pauses for as long again.
-	FirstAudit time.Duration
 	// Starved is how long work must have kept giving way to migrations before relay warns of that.
 	Starved time.Duration
 	// LockedOut is how long PostgreSQL must have refused a consumer's logins before inbox.Serve returns.

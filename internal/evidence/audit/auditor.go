@@ -18,7 +18,6 @@ import (
 	"github.com/relay/relay/internal/evidence/ledger"
 	"github.com/relay/relay/internal/evidence/reconcile"
 	"github.com/relay/relay/internal/evidence/rowset"
-	"github.com/relay/relay/internal/limits"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/pump"
@@ -87,14 +86,12 @@ func (a *Auditor) Start(ctx context.Context) (stop func()) {
 	var owner sync.WaitGroup
 	owner.Go(func() {
 		defer a.stopSweep()
-		pause := cmp.Or(limits.Of(ctx).FirstAudit, a.tick())
-		for servers.Pause(ctx, pause) == nil {
+		for servers.Pause(ctx, a.tick()) == nil {
 			status := a.Relay.Status()
 			if !status.Leading() {
 				a.endTerm()
 				continue
 			}
-			pause = a.tick()
 			a.working.CompareAndSwap(0, time.Now().UnixNano())
 			err := a.takeTurn(ctx, status.Sessions)
 			if ctx.Err() == nil {
