@@ -194,10 +194,7 @@ func TestTraceTellsWhyNot(t *testing.T) {
 	w.Exec(`INSERT INTO outbox (id, topic, payload) VALUES ($1, 'a b', '{}'), ($2, 'x', '{}')`, parked, old)
 	relay.WaitLog("the first event is stored")
 	w.WaitConfirmed()
-	sandbox.WaitFor(t, harness.Limit, "the receipt is written", func() (written bool, err error) {
-		err = w.Conn.QueryRow(t.Context(), `SELECT EXISTS (SELECT FROM relay_state.ledger WHERE last_seq = 1)`).Scan(&written)
-		return written, err
-	})
+	w.WaitRecorded()
 	sandbox.WaitFor(t, harness.Limit, "the message expires", func() (bool, error) { return w.Count() == 0, nil })
 	trace(t, w, old, "expired", 3)
 	trace(t, w, parked, "unstorable", 3)

@@ -83,12 +83,6 @@ func sessionTimeout(d time.Duration) string {
 	return "--session-timeout=" + max(sandbox.Stretch(d), d+3*time.Second).String()
 }
 
-// terminate asks a relay to stop and returns its exit code.
-func terminate(t *testing.T, r *harness.Relay) int {
-	t.Helper()
-	return r.Terminate()
-}
-
 // stopped fails the test unless the relay stops with exit code 0.
 func stopped(t *testing.T, r *harness.Relay) {
 	t.Helper()

@@ -46,7 +46,7 @@ func TestInterruptedRepairOnAWorkQueue(t *testing.T) {
 			s.holdAcks(heldAfter, func() { repair = s.StartCommand("repair", "--yes") })
 			s.NATSProxy.Delay(300 * time.Millisecond) // so events are in flight whenever the signal arrives
 			s.NATSProxy.Release()
-			if code := terminate(s.t, repair); code != 1 {
+			if code := repair.Terminate(); code != 1 {
 				s.t.Fatalf("exit code %d", code)
 			}
 			s.NATSProxy.Delay(0)

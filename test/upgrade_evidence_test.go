@@ -97,7 +97,7 @@ func inheritsInterruptedRepair(t *testing.T, old string) {
 
 	var repair *harness.Relay
 	s.holdSupply(heldAfter, func() { repair = s.StartProgram(old, "repair", "--yes") })
-	if code := terminate(t, repair); code != 1 {
+	if code := repair.Terminate(); code != 1 {
 		t.Fatalf("the release's repair: exit %d", code)
 	}
 	s.PGProxy.Release()
