@@ -250,9 +250,10 @@ func TestRunForeignMessages(t *testing.T) {
 // noise is text that does not compress.
 func noise(bytes int) string {
 	const letters = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ-_"
+	random := rand.New(rand.NewPCG(1, 0))
 	text := make([]byte, bytes)
 	for i := range text {
-		text[i] = letters[rand.IntN(len(letters))]
+		text[i] = letters[random.IntN(len(letters))]
 	}
 	return string(text)
 }

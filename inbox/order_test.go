@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -50,7 +49,7 @@ func TestRunOrder(t *testing.T) {
 				if try > 2 {
 					return nil
 				}
-				switch rand.IntN(12) {
+				switch sandbox.Random(t).IntN(12) {
 				case 0:
 					return errors.New("out of stock")
 				case 1:

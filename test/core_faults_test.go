@@ -3,7 +3,6 @@ package test
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"regexp"
 	"strings"
 	"sync"
@@ -123,7 +122,8 @@ func TestI4_BrokerRestartAndCutUnderLoad(t *testing.T) {
 		conn := connect(t, w)
 		writers.Go(func() {
 			for i := 1; !enough.Load(); i++ {
-				if err := writeGroup(t.Context(), conn, (writer+1)*1_000_000+10*i); err != nil {
+				first := (writer+1)*1_000_000 + 10*i
+				if err := writeGroup(t.Context(), conn, first, first+sandbox.Random(t).IntN(9)); err != nil {
 					t.Error(err)
 					return
 				}
@@ -163,10 +163,10 @@ func TestI4_BrokerRestartAndCutUnderLoad(t *testing.T) {
 	}
 }
 
-// writeGroup commits 1 to 9 events with the ids that follow first.
-func writeGroup(ctx context.Context, conn *pgx.Conn, first int) error {
+// writeGroup commits the events from first to last.
+func writeGroup(ctx context.Context, conn *pgx.Conn, first, last int) error {
 	_, err := conn.Exec(ctx, `INSERT INTO outbox (id, topic, payload) SELECT `+idSQL+`, 'order.created', jsonb_build_object('n', i)
-		FROM generate_series($1::int, $2::int) i`, first, first+rand.N(9))
+		FROM generate_series($1::int, $2::int) i`, first, last)
 	if err == nil {
 		_, err = conn.Exec(ctx, `SELECT pg_sleep(random() * 0.01)`)
 	}

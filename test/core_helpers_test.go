@@ -3,7 +3,6 @@ package test
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"strings"
 	"sync"
 	"testing"
@@ -107,7 +106,7 @@ func neighbourCommit(w *harness.World, write func()) {
 // moment waits for a random time: of a fault whose moment has to be any.
 func moment(t testing.TB, least, most time.Duration) {
 	t.Helper()
-	timer := time.NewTimer(least + rand.N(most-least))
+	timer := time.NewTimer(least + time.Duration(sandbox.Random(t).Int64N(int64(most-least))))
 	defer timer.Stop()
 	select {
 	case <-timer.C:

@@ -3,7 +3,6 @@ package test
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"testing"
@@ -216,7 +215,7 @@ func TestConcurrentWritersKeepCommitOrder(t *testing.T) {
 		conn := connect(t, w)
 		writers.Go(func() {
 			for range 60 {
-				if err := writeSlowly(t.Context(), conn); err != nil {
+				if err := writeSlowly(t.Context(), conn, 1+sandbox.Random(t).IntN(8)); err != nil {
 					t.Error(err)
 					return
 				}
@@ -256,12 +255,12 @@ func TestConcurrentWritersKeepCommitOrder(t *testing.T) {
 }
 
 // writeSlowly commits a transaction of some events whose ids were taken before others committed.
-func writeSlowly(ctx context.Context, conn *pgx.Conn) error {
+func writeSlowly(ctx context.Context, conn *pgx.Conn, events int) error {
 	tx, err := conn.Begin(ctx)
 	if err != nil {
 		return err
 	}
-	for range 1 + rand.N(8) {
+	for range events {
 		_, err = tx.Exec(ctx, `INSERT INTO outbox (id, topic, payload) SELECT `+idSQL+`, 'order.created', '{}' FROM (SELECT nextval('numbers') AS i) n`)
 		if err == nil {
 			_, err = tx.Exec(ctx, `SELECT pg_sleep(random() * 0.004)`)

@@ -2,7 +2,6 @@ package test
 
 import (
 	"bytes"
-	"math/rand/v2"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -58,9 +57,10 @@ func TestJSONPayloadIsUnchanged(t *testing.T) {
 func TestByteaPayloadIsUnchanged(t *testing.T) {
 	t.Parallel()
 	sandbox.Raced(t)
+	draw := sandbox.Random(t)
 	random := make([]byte, 100_000)
 	for i := range random {
-		random[i] = byte(rand.Uint32())
+		random[i] = byte(draw.Uint32())
 	}
 	payloads := [][]byte{{0x00, 0xff, 0x0a, 0x0d}, {}, random, []byte(`\x00`), []byte(`\\001'"`)}
 	for _, output := range []string{"hex", "escape"} {

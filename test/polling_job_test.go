@@ -2,7 +2,6 @@ package test
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"strings"
 	"sync"
 	"testing"
@@ -10,6 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/relay/relay/internal/sandbox"
 )
 
 // classicTable is the outbox of most polling jobs. Nothing but created_at orders its rows.
@@ -49,8 +50,8 @@ const (
 	diesBeforeMarking
 )
 
-func randomFate() fate {
-	if f := fate(rand.N(20)); f <= diesBeforeMarking {
+func (j pollingJob) randomFate() fate {
+	if f := fate(sandbox.Random(j.t).IntN(20)); f <= diesBeforeMarking {
 		return f
 	}
 	return succeeds
@@ -67,7 +68,7 @@ func (j pollingJob) start() (stop func()) {
 	var stops []func()
 	for range 2 {
 		conn := connectTo(j.t, j.Database)
-		stops = append(stops, repeat(30*time.Millisecond, func() { j.work(conn, 5, randomFate) }))
+		stops = append(stops, repeat(30*time.Millisecond, func() { j.work(conn, 5, j.randomFate) }))
 	}
 	return sync.OnceFunc(func() {
 		for _, stop := range stops {
