@@ -54,7 +54,7 @@ func TestRepairAccountsForItsPlan(t *testing.T) {
 				migrate()
 				return true, nil
 			}
-			report, _, err := r.Run(t.Context())
+			report, _, err := r.Run(sandbox.Patient(t))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -85,7 +85,7 @@ func TestUnselectedRowsHaveNotVanished(t *testing.T) {
 			t.Parallel()
 			w, r := withMissingEvents(t, harness.Config{})
 			run := func(s reconcile.Selection, do func(context.Context, *reconcile.Comparison) error) {
-				if err := reconcile.Run(t.Context(), w.Conn, w.NC, s, reconcile.Options{Config: r.Config.Config}, do); err != nil {
+				if err := reconcile.Run(sandbox.Patient(t), w.Conn, w.NC, s, reconcile.Options{Config: r.Config.Config}, do); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -135,7 +135,7 @@ func TestLateEventsThatVanishAreReported(t *testing.T) {
 		}
 	}
 	o := reconcile.Options{Config: heal.Config.Config, Peek: true, Progress: truncate}
-	sent, left, err := heal.SendLate(t.Context(), rowset.AllRows(), o)
+	sent, left, err := heal.SendLate(sandbox.Patient(t), rowset.AllRows(), o)
 	if err != nil || sent != read || left != 0 || w.Count() != read {
 		t.Errorf("%d events are sent, %d stored and %d left: %v", sent, w.Count(), left, err)
 	}
@@ -155,7 +155,7 @@ func TestLateEventsFailWhileTheLeaderIsBehind(t *testing.T) {
 	w.Exec(`ALTER TABLE outbox ALTER topic TYPE varchar(200)`)
 	heal := balance.Heal{Config: r.Config, Timeout: harness.Limit, Log: slog.New(slog.DiscardHandler)}
 	o := reconcile.Options{Config: heal.Config.Config}
-	if sent, left, err := heal.SendLate(t.Context(), rowset.AllRows(), o); err == nil {
+	if sent, left, err := heal.SendLate(sandbox.Patient(t), rowset.AllRows(), o); err == nil {
 		t.Fatalf("%d events are sent and %d left, so the audit takes the others for delivered", sent, left)
 	}
 	catchUp := func(doing string, _, _ uint64) {
@@ -165,7 +165,7 @@ func TestLateEventsFailWhileTheLeaderIsBehind(t *testing.T) {
 	}
 	o.Progress = catchUp
 	o.Wait = sandbox.Stretch(harness.Limit)
-	sent, left, err := heal.SendLate(t.Context(), rowset.AllRows(), o)
+	sent, left, err := heal.SendLate(sandbox.Patient(t), rowset.AllRows(), o)
 	if err != nil || sent != 2 || left != 0 || w.Count() != 2 {
 		t.Errorf("%d events are sent, %d stored and %d left: %v", sent, w.Count(), left, err)
 	}
@@ -181,7 +181,7 @@ func TestEventsWithReceiptsHaveNotVanished(t *testing.T) {
 	o := reconcile.Options{Config: other.Config.Config}
 	o.Planned = &planned
 	run := func(do func(context.Context, *reconcile.Comparison) error) {
-		if err := reconcile.Run(t.Context(), w.Conn, w.NC, reconcile.Unsent(rowset.Slice{From: 1, To: rowset.Latest}), o, do); err != nil {
+		if err := reconcile.Run(sandbox.Patient(t), w.Conn, w.NC, reconcile.Unsent(rowset.Slice{From: 1, To: rowset.Latest}), o, do); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -194,7 +194,7 @@ func TestEventsWithReceiptsHaveNotVanished(t *testing.T) {
 		})
 	})
 	other.Agree = func(balance.Plan) (bool, error) { return true, nil }
-	if _, _, err := other.Run(t.Context()); err != nil || w.Count() != 2 {
+	if _, _, err := other.Run(sandbox.Patient(t)); err != nil || w.Count() != 2 {
 		t.Fatalf("%d events are stored: %v", w.Count(), err)
 	}
 	w.Exec(`TRUNCATE public.outbox`)
@@ -219,7 +219,7 @@ func TestSentLateEventsEndTheWarningOfRestarts(t *testing.T) {
 	}
 	heal := balance.Heal{Config: r.Config, Timeout: harness.Limit, Log: slog.New(slog.DiscardHandler)}
 	o := reconcile.Options{Config: heal.Config.Config, Peek: true}
-	if sent, _, err := heal.SendLate(t.Context(), rowset.AllRows(), o); err != nil || sent != 2 {
+	if sent, _, err := heal.SendLate(sandbox.Patient(t), rowset.AllRows(), o); err != nil || sent != 2 {
 		t.Fatalf("%d events are sent: %v", sent, err)
 	}
 	if s, err := reconcile.LoadSummary(t.Context(), w.Conn, w.Slot); err != nil || s == nil || s.Restarts != "" {
@@ -238,7 +238,7 @@ func TestStoppedRepairNamesWhatItCouldNotAccountFor(t *testing.T) {
 	}
 	var log bytes.Buffer
 	r.Log = slog.New(slog.NewTextHandler(&log, nil))
-	ctx, cancel := context.WithCancel(t.Context())
+	ctx, cancel := context.WithCancel(sandbox.Patient(t))
 	defer cancel()
 	r.GaveWay = func(string) { cancel() }
 	r.Agree = func(balance.Plan) (bool, error) {
@@ -271,7 +271,7 @@ func TestHiddenRowsHaveNotVanished(t *testing.T) {
 		hide()
 		return true, nil
 	}
-	report, _, err := r.Run(t.Context())
+	report, _, err := r.Run(sandbox.Patient(t))
 	if err != nil || report.Vanished != 0 || len(report.Uncompared) == 0 || report.Balanced() {
 		t.Errorf("%+v: %v", report, err)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/internal/evidence/ledger"
+	"github.com/relay/relay/internal/limits"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/publisher"
 	"github.com/relay/relay/slot"
@@ -42,7 +43,7 @@ func (r *Repair) send(
 	acked := &ackedEvents{from: c, recorder: recorder, began: time.Now()}
 	p := publisher.New(publisher.Config{
 		Conn: r.NATS, Stream: r.Stream, Template: r.Subject, Fence: r.Fence,
-		Stored: acked.stored, Duplicate: acked.duplicate,
+		Stored: acked.stored, Duplicate: acked.duplicate, AckTimeout: limits.Of(ctx).RepairAck,
 	}, r.Log)
 	defer p.Close()
 

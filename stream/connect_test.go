@@ -22,7 +22,7 @@ import (
 
 func dial(t *testing.T, cfg ConnConfig) *nats.Conn {
 	t.Helper()
-	nc, err := Dial(t.Context(), cfg)
+	nc, err := Dial(sandbox.Patient(t), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -184,7 +184,7 @@ func TestDialSignsIn(t *testing.T) {
 		{URL: byUser.ClientURL(), User: "relay", Password: "wrong-s3cr3t"},
 		{URL: byToken.ClientURL(), Token: "wrong-s3cr3t"},
 	} {
-		_, err := Dial(t.Context(), cfg)
+		_, err := Dial(sandbox.Patient(t), cfg)
 		if !errors.Is(err, nats.ErrAuthorization) || finding.Fix(err) != signInFix || strings.Contains(err.Error(), "s3cr3t") {
 			t.Errorf("signing in wrongly: %v (%T)", err, err)
 		}

@@ -99,10 +99,10 @@ func (n *existingOutbox) fixes(want int, doctor string) map[finding.Code]string 
 	return all
 }
 
-// deliver runs a relay until it has confirmed all that is committed.
+// deliver runs a relay until it has confirmed all that is committed. Its stop writes the last receipts.
 func (n *existingOutbox) deliver() {
 	n.t.Helper()
-	ctx, stop := context.WithCancel(n.t.Context())
+	ctx, stop := context.WithCancel(n.Context())
 	var log bytes.Buffer
 	done := make(chan int)
 	go func() { done <- app.Run(ctx, []string{"relay", "run", "--listen="}, &log, &log, n.env) }()

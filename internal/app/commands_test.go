@@ -125,7 +125,7 @@ func TestStatusOfALeader(t *testing.T) {
 			t.Fatalf("relay %s: %+v", args, got)
 		}
 	}
-	ctx, cancel := context.WithCancelCause(t.Context())
+	ctx, cancel := context.WithCancelCause(sandbox.Patient(t))
 	ended := make(chan int, 1)
 	var log bytes.Buffer
 	go func() { ended <- Run(ctx, []string{"relay", "run", "--listen="}, &bytes.Buffer{}, &log, env) }()

@@ -20,6 +20,8 @@ type Set struct {
 	Precedence time.Duration
 	// Receipts bounds a write to the ledger, and the time for which that write holds back a confirmation.
 	Receipts time.Duration
+	// RepairAck is how long a repair waits for an ack of NATS. A relay has a flag for its own.
+	RepairAck time.Duration
 	// Glance bounds the questions that are soon given up, because the work can do without their answers: a consumer's
 	// last look at its stop, status's count of pending rows, the question to a running relay for its status, and the
 	// question for the NATS user's rights.

@@ -18,6 +18,7 @@ func PatientLimits() limits.Set {
 		Connect:     Patience,
 		Precedence:  Patience,
 		Receipts:    Patience,
+		RepairAck:   Patience,
 		Glance:      Patience,
 		ProgressLog: time.Hour, // it counts from the start of a repair, which has many steps
 	}

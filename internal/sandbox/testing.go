@@ -2,6 +2,7 @@ package sandbox
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"log/slog"
@@ -50,6 +51,8 @@ func JetStream(t testing.TB) SharedNATS {
 func NATSServer(t testing.TB, opts *server.Options) *server.Server {
 	t.Helper()
 	opts.Host, opts.Port, opts.NoSigs, opts.NoLog = "127.0.0.1", server.RANDOM_PORT, true, true
+	opts.AuthTimeout = cmp.Or(opts.AuthTimeout, Patience.Seconds())
+	opts.TLSTimeout = cmp.Or(opts.TLSTimeout, Patience.Seconds())
 	if opts.JetStream {
 		opts.StoreDir = t.TempDir()
 	}
@@ -62,8 +65,8 @@ func NATSServer(t testing.TB, opts *server.Options) *server.Server {
 		srv.Shutdown()
 		srv.WaitForShutdown()
 	})
-	if !srv.ReadyForConnections(10 * time.Second) {
-		t.Fatal("the server did not start within 10 s")
+	if !srv.ReadyForConnections(Patience) {
+		t.Fatalf("the server did not start within %s", Patience)
 	}
 	return srv
 }

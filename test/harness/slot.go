@@ -5,6 +5,7 @@ import (
 
 	"github.com/jackc/pglogrepl"
 
+	"github.com/relay/relay/internal/evidence/ledger"
 	"github.com/relay/relay/internal/sandbox"
 )
 
@@ -49,9 +50,11 @@ func (w *World) WaitRecorded() {
 	if !w.holds(`to_regclass('relay_state.ledger') IS NOT NULL`) {
 		return
 	}
-	last := w.Stream().CachedInfo().State.LastSeq
+	const recorded = `EXISTS (SELECT FROM relay_state.ledger WHERE slot = $1 AND stream = $2 AND last_seq = $3)`
+	info := w.Stream().CachedInfo()
+	last := info.State.LastSeq
 	sandbox.WaitFor(w.t, Limit, fmt.Sprintf("the ledger has sequence %d", last), func() (bool, error) {
-		return w.holds(`EXISTS (SELECT FROM relay_state.ledger WHERE last_seq = $1)`, last), nil
+		return w.holds(recorded, w.Slot, int64(ledger.IDOf(info.Created)), last), nil
 	})
 }
 
