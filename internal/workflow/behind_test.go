@@ -52,7 +52,7 @@ func TestRetentionWarnsThatItFallsBehind(t *testing.T) {
 // until table released has a row. Together they last for several times the limit.
 func slowDeletions(t *testing.T) (w *harness.World, rows int, limit time.Duration) {
 	t.Helper()
-	rows, limit = 40, sandbox.Stretch(5*time.Second)
+	rows, limit = 40, min(sandbox.Stretch(5*time.Second), 20*time.Second) // the tests sit the limit out
 	w = harness.New(t, harness.Config{DDL: []string{
 		`CREATE TABLE outbox (id uuid, topic text NOT NULL, payload jsonb NOT NULL, created_at timestamptz NOT NULL,
 			heap serial) PARTITION BY LIST (heap)`,
