@@ -1,6 +1,7 @@
 package test
 
 import (
+	"fmt"
 	"os"
 	"slices"
 	"strings"
@@ -40,6 +41,24 @@ func TestStopsUnderLoadLoseNothing(t *testing.T) {
 	if pids := watch.Holders(); len(pids) > stops+1 {
 		t.Errorf("%d sessions of %d relays", len(pids), stops+1)
 	}
+}
+
+// The deadlines of test/sim end with the pump. Here the workers beside it would outlast the test, unless the stop
+// interrupts them: the audit and the keeper of partitions pause for an hour, and a trigger holds retention up for ever.
+// BenchmarkStop measures the whole stop.
+func TestStopWaitsForNoWorker(t *testing.T) {
+	t.Parallel()
+	sandbox.Raced(t)
+	s := newScene(t, harness.Config{})
+	s.Exec(fmt.Sprintf(holdFunction, "trigger", "RETURN NULL;"))
+	s.Exec(`CREATE TRIGGER hold BEFORE DELETE ON outbox EXECUTE FUNCTION hold()`)
+	defer s.Exec(`INSERT INTO released DEFAULT VALUES`)
+	s.createdAt = twoDaysAgo
+	s.deliver(1)
+	s.stop()
+	s.run("--retention=24h", "--audit-every=1h", "--drain-timeout=1h", "--listen=127.0.0.1:0")
+	s.awaitHeld()
+	stopped(t, s.relay)
 }
 
 // unanswered commits the events from first to last, and returns once the relay has sent the first. They never reach
@@ -85,7 +104,7 @@ func noteTurns(w *harness.World) (after func(time.Time) int) {
 
 // While NATS does not answer, a stop ends after the drain timeout and leaves the events to the next relay. A second
 // signal ends relay at once.
-func TestStopWhileNATSIsFrozen(t *testing.T) {
+func TestStopWhileNATSDoesNotAnswer(t *testing.T) {
 	t.Parallel()
 	sandbox.Raced(t)
 	const drain = time.Second

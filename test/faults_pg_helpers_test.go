@@ -40,7 +40,7 @@ func postgresOf(t *testing.T, major int, settings map[string]string) *sandbox.Po
 
 // stopPostgres shuts a server down and returns how long that took. A walsender that holds up a shutdown does so for
 // as long as its relay runs, so the end of the shutdown is the proof. The deadlines of test/sim check how soon the
-// relay releases it, but not the idle connections for which a smart shutdown also waits.
+// relay releases it, and TestStandbyReusesItsConnection the idle connection for which a smart shutdown also waits.
 func stopPostgres(t *testing.T, pg *sandbox.Postgres, mode sandbox.StopMode) time.Duration {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), sandbox.Stretch(harness.Limit))

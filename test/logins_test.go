@@ -19,11 +19,16 @@ func TestStandbyReusesItsConnection(t *testing.T) {
 	w := harness.New(t, harness.Config{Postgres: pg})
 	leads(t, w.Start())
 
-	var logins atomic.Int64
+	var logins, mostPolls atomic.Int64
+	polls := map[int]int64{} // on each connection
 	proxy := harness.Proxy(t, pg.Addr())
 	proxy.OnPg(func(m sandbox.PgMessage) sandbox.Action {
 		if !m.ToServer && m.Type == 'K' { // BackendKeyData
 			logins.Add(1)
+		}
+		if answersPoll(m) {
+			polls[m.Connection]++
+			mostPolls.Store(max(mostPolls.Load(), polls[m.Connection]))
 		}
 		return sandbox.Forward
 	})
@@ -37,5 +42,15 @@ func TestStandbyReusesItsConnection(t *testing.T) {
 
 	_ = w.Conn.Close(context.Background())
 	t.Log("a smart shutdown just after a login took", stopPostgres(t, pg, sandbox.Smart))
+	// The shutdown waits for one connection, whose polls are a second apart. A stall can only lower their count.
+	if most := mostPolls.Load(); most == 0 || most > 4 {
+		t.Errorf("a connection stayed open for %d polls, want 1 to 4", most)
+	}
 	startPostgres(t, pg, w)
+}
+
+// answersPoll reports whether a message is the RowDescription of a standby's poll. The proxy tells only its size.
+func answersPoll(m sandbox.PgMessage) bool {
+	const framing, columnFields = 7, 19
+	return !m.ToServer && m.Type == 'T' && m.SizeBytes == framing+len("coalesce")+columnFields
 }

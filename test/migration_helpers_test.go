@@ -146,7 +146,7 @@ func (s *scene) startMigration(statement string) (wait func()) {
 }
 
 // migrateAndWrite writes an event behind a migration that waits for relay. The test holds relay's work up,
-// so unless relay gives way, its lock lasts for ever.
+// so unless relay gives way, its lock lasts for ever. The tests of rowset check how soon it does.
 func (s *scene) migrateAndWrite() {
 	s.t.Helper()
 	wait := s.startMigration(addColumn)

@@ -125,7 +125,11 @@ func TestSilentRelayReleasesThePartitionedOutbox(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newScene(t, harness.Config{DDL: []string{partitionedOutbox, c.partitions}})
-			s.Exec(fmt.Sprintf(holdFunction, "event_trigger", ""))
+			// A sequence keeps its value although the command's transaction is rolled back.
+			const noteTimeout = `PERFORM setval('public.timeout_ms', setting::int) FROM pg_settings
+				WHERE name = 'idle_in_transaction_session_timeout' AND source = 'session';`
+			s.Exec(`CREATE SEQUENCE timeout_ms MINVALUE 0`)
+			s.Exec(fmt.Sprintf(holdFunction, "event_trigger", noteTimeout))
 			s.Exec(`CREATE EVENT TRIGGER hold ON ddl_command_end WHEN TAG IN ('` + c.tag + `') EXECUTE FUNCTION hold()`)
 			s.StartCommand(c.command...)
 			s.awaitHeld()
@@ -135,6 +139,9 @@ func TestSilentRelayReleasesThePartitionedOutbox(t *testing.T) {
 			// The proxy stays frozen, so without a timeout on the server the command's lock would last for ever.
 			s.Exec(fmt.Sprintf(`SET lock_timeout = %d`, sandbox.Patience.Milliseconds()))
 			s.Exec(c.blocked)
+			if timeout := s.text(`SELECT last_value FROM timeout_ms`); timeout != "3000" {
+				t.Errorf("the server has ended the command's transaction after %s ms, want 3 s", timeout)
+			}
 		})
 	}
 }

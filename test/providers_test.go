@@ -121,6 +121,13 @@ func TestPollsShareAConnection(t *testing.T) {
 		return idle, err
 	}
 	sandbox.WaitFor(t, harness.Limit, "the idle relay closes the connection", disconnected)
+	log, err := pg.Log()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if strings.Contains(log, "idle-session timeout") {
+		t.Error("the connection stayed open until the server's timeout has ended it")
+	}
 }
 
 func TestSystemIdentifierWithoutPgControlSystem(t *testing.T) {

@@ -109,7 +109,7 @@ func watch(ctx context.Context, cfg servers.Config, holder *pgconn.PgConn, pid u
 			// Without a connection, as at max_connections, the comparison goes on unwatched until the next attempt.
 			var session string
 			err := cfg.WithPostgres(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
-				session, err = awaitBlocked(ctx, conn, pid)
+				session, err = awaitBlocked(ctx, func() (sighting, error) { return look(ctx, conn, pid) })
 				return err
 			})
 			if err == nil {
@@ -128,31 +128,38 @@ func (w *watcher) stop() {
 
 var errNoRoom = errors.New("the watcher's connection may be needed")
 
-// awaitBlocked polls until a statement has waited for a lock of the process pid as long as patience, and returns that
+// awaitBlocked polls until a statement has waited for the snapshot's locks as long as patience, and returns that
 // statement's session. While nobody waits and connections are scarce, it returns errNoRoom, so that the watcher frees
 // its own. It keeps that once somebody waits: behind a migration, the application's pools can take every connection.
-func awaitBlocked(ctx context.Context, conn *pgx.Conn, pid uint32) (session string, err error) {
+func awaitBlocked(ctx context.Context, look func() (sighting, error)) (session string, err error) {
 	for {
-		waited, session, free, err := look(ctx, conn, pid)
+		seen, err := look()
 		switch {
 		case err != nil:
 			return "", err
-		case waited >= patience:
-			return session, nil
-		case waited == 0 && free < spareConnections:
+		case seen.waited >= patience:
+			return seen.session, nil
+		case seen.waited == 0 && seen.free < spareConnections:
 			return "", errNoRoom
 		}
-		if err := servers.Pause(ctx, nextLook(waited)); err != nil {
+		if err := servers.Pause(ctx, nextLook(seen.waited)); err != nil {
 			return "", err
 		}
 	}
 }
 
-func look(ctx context.Context, conn *pgx.Conn, pid uint32) (waited time.Duration, session string, free int64, err error) {
+// sighting is the result of lookSQL.
+type sighting struct {
+	waited  time.Duration // 0 if no statement waits
+	session string
+	free    int64 // connections
+}
+
+func look(ctx context.Context, conn *pgx.Conn, pid uint32) (seen sighting, err error) {
 	ctx, cancel := context.WithTimeout(ctx, lookTimeout)
 	defer cancel()
-	err = conn.QueryRow(ctx, lookSQL, pgx.QueryExecModeExec, pid).Scan(&waited, &session, &free)
-	return waited, session, free, err
+	err = conn.QueryRow(ctx, lookSQL, pgx.QueryExecModeExec, pid).Scan(&seen.waited, &seen.session, &seen.free)
+	return seen, err
 }
 
 // nextLook returns the pause after a look. If a statement waits, the next look comes just when the patience with it
