@@ -166,8 +166,8 @@ func (d *demo) advice(ctx context.Context, r *relay) (command string, err error)
 	return command, nil
 }
 
-// obey runs the command that a relay has printed, as a person would: in a shell. The printed line has everything but the URL
-// of the database, which contains a password.
+// obey runs the command that a relay has printed, as a person would: in a shell. The printed line has a placeholder for
+// the URL of the database, which contains a password, and a later flag overrides it.
 func (d *demo) obey(ctx context.Context, command string) error {
 	command += " --yes"
 	d.story.say("%s", d.story.paint(bold, "$ "+command))

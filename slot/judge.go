@@ -306,6 +306,16 @@ func (j *judge) publicationWidth() {
 		"publishes %s: the server sends their rows, and relay throws them away", tables)
 }
 
+// parentFix returns the fix for a partition whose rows are published under its parent's name. A printed --table
+// replaces all others, so with several tables the fix is no command.
+func (j *judge) parentFix() string {
+	flag := "--table " + quote.Shell(j.Table.ViaParent)
+	if len(j.cfg.Tables) > 1 {
+		return "name the parent in place of the partition, and keep the other tables: " + flag
+	}
+	return "relay run " + flag
+}
+
 // membership judges whether the publication sends all rows and the needed columns of j.Table, under that table's name.
 // alter begins an ALTER PUBLICATION, and name is the publication in a message.
 func (j *judge) membership(alter, name string) {
@@ -316,7 +326,7 @@ func (j *judge) membership(alter, name string) {
 	}
 	switch {
 	case !t.Published && t.ViaParent != "":
-		add(about, finding.Fail, finding.PartitionUnderParent, "relay run --table "+quote.Shell(t.ViaParent),
+		add(about, finding.Fail, finding.PartitionUnderParent, j.parentFix(),
 			"publishes the rows of %s under the name of its parent %s", j.cfg.Table, t.ViaParent)
 		return
 	case !t.Published && t.Kind == "p" && t.Member:

@@ -60,7 +60,8 @@ func (s *scene) paste(output string, flags ...string) string {
 			typeInto(s.t, s.World, line[2])
 			continue
 		}
-		words := strings.Split(strings.TrimSpace(execute(s.t, ".", "sh", "-c", `printf '%s\n' `+line[2])), "\n")
+		command := withoutPlaceholder(line[2])
+		words := strings.Split(strings.TrimSpace(execute(s.t, ".", "sh", "-c", `printf '%s\n' `+command)), "\n")
 		if words[1] == "run" { // the caller's next step
 			return ""
 		}

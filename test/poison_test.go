@@ -84,7 +84,9 @@ func TestSkipEvent_WholeTransaction(t *testing.T) {
 		if line == nil {
 			t.Fatal("no line to type")
 		}
-		typed, err := exec.CommandContext(t.Context(), "sh", "-c", `printf '%s\0' `+line[1]).Output() //nolint:gosec // that is the test
+		// The check below wants a word for each flag's value.
+		pairs := strings.Replace(withoutPlaceholder(line[1]), " --listen=", "", 1)
+		typed, err := exec.CommandContext(t.Context(), "sh", "-c", `printf '%s\0' `+pairs).Output() //nolint:gosec // that is the test
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -37,7 +37,7 @@ func TestShortTableListIsRefused(t *testing.T) {
 	}
 	_, release, _ := strings.Cut(out, "relay slot release ")
 	release, _, _ = strings.Cut(release, "\n")
-	w.MustDo(strings.Fields("slot release " + release)...)
+	w.MustDo(strings.Fields("slot release " + withoutPlaceholder(release))...)
 	if code, _, errs := w.Do("slot", "release", "--relation=billing.typo"); code != 1 || !strings.Contains(errs, "does not serve") {
 		t.Errorf("a table that is not served: exit %d, %s", code, errs)
 	}

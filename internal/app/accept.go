@@ -11,12 +11,11 @@ import (
 )
 
 func (a *app) acceptCommand() *cli.Command {
-	yes := newSwitch("yes", "skip the confirmation prompt")
+	yes := newConfirmation("yes", "skip the confirmation prompt")
 	only := newSetting("only", "", "SQL `condition`: abandon matching undelivered events, missing ones included; "+
 		"by default the unknown and pre-existing (earlier) ones, and the intervals in which events may be lost")
-	// Neither has a variable, which would apply to every later call, too.
-	yes.env = nil
-	only.env = nil
+	only.env = nil             // a variable would apply to every later call, too
+	only.reprint = toNoCommand // a printed accept is for the events that this one has left, and its text names them
 	only.syntax = textSyntax
 	wait := newSetting("wait", "30s", "maximum `time` to wait for pending events")
 	return a.command("accept", "abandon undelivered events permanently: repair skips them, and retention may delete their rows",

@@ -30,7 +30,7 @@ func start(ctx context.Context, args []string, stdout, stderr io.Writer, environ
 		reader: &reader{env: parseEnviron(environ), sources: map[string]string{}},
 	}
 	err := a.run(ctx, args)
-	return report(stderr, human.StyleOf(stderr, a.reader.env), err, servers.Config{Flags: a.shared.given()}.Typed)
+	return report(stderr, human.StyleOf(stderr, a.reader.env), err, servers.Config{Flags: a.reprinted()}.Typed)
 }
 
 // app is one invocation.
@@ -40,7 +40,8 @@ type app struct {
 	shared         *sharedSettings
 	reader         *reader
 	args           []string   // the command line as the library gets it: run rewrites relay help and relay --version
-	own            []*setting // of all commands; command collects them for the names of their variables
+	own            []*setting // of all commands; command collects them
+	tree           []*cli.Command
 }
 
 // run builds the tree of commands, and runs the one that args name. It leaves the printing of an error to its caller.
@@ -52,9 +53,10 @@ func (a *app) run(ctx context.Context, args []string) error {
 	case len(args) == 2 && (args[1] == "--version" || args[1] == "-v"):
 		a.args[1] = "version"
 	}
+	a.tree = a.commands()
 	root := &cli.App{
 		Name: "relay", Usage: "publish a PostgreSQL transactional outbox to NATS JetStream, in commit order",
-		Commands: a.commands(),
+		Commands: a.tree,
 		Flags:    a.flags(nil, 0), Action: a.noCommand, OnUsageError: wrongFlag, BashComplete: a.complete, EnableBashCompletion: true,
 		Writer: a.stdout, ErrWriter: a.stderr, HideVersion: true,
 		HideHelp:       true, // the library's own flag is a global variable, which invocations would share
@@ -82,7 +84,11 @@ type work func(ctx context.Context, c common) error
 // set-up that flags and variables give, and read may add to it. If nothing was wrong, the stored set-up is then filled
 // in, and the work runs.
 func (a *app) command(name, usageText string, groups group, own []*setting, read func(given *common) work) *cli.Command {
-	a.own = append(a.own, own...)
+	for _, s := range own {
+		if !slices.Contains(a.own, s) { // the commands of a family can share a setting
+			a.own = append(a.own, s)
+		}
+	}
 	groups |= groupLog
 	return a.node(name, usageText, a.flags(own, groups), func(c *cli.Context) error {
 		argument, err := a.argument(c)
@@ -123,7 +129,7 @@ func (a *app) readShared(groups group) common {
 	if format == "" && onTerminal {
 		format = logPeople
 	}
-	flags := a.shared.given() // printed commands repeat them
+	flags := a.reprinted()
 	log := newLogger(a.stderr, style, level, format, servers.Config{Flags: flags}.Typed)
 	warnUnknown(log, a.reader.env, a.envNames())
 	c := a.shared.read(a.reader, groups)

@@ -161,10 +161,19 @@ func (a *app) noCommand(c *cli.Context) error {
 		_, below, _ := strings.Cut(path+" "+name, " ") // the words after "relay"
 		wrong := complaint{text: fmt.Sprintf("there is no command %q", below), try: path + " --help"}
 		if near := nearest(name, names); near != "" {
-			wrong.try = path + " " + near
+			wrong.try = correctedCommand(path, name, near, a.args)
 		}
 		return usage([]complaint{wrong})
 	}
+}
+
+// correctedCommand returns the fix for a misspelt name of a command below path. The arguments behind that name are not
+// parsed, and may hold a secret. So the fix is a command only if there are none.
+func correctedCommand(path, misspelt, meant string, args []string) string {
+	if args[len(args)-1] == misspelt {
+		return path + " " + meant
+	}
+	return fmt.Sprintf("run the same command with %q in place of %q", meant, misspelt)
 }
 
 // nearest returns the candidate that is most likely meant by a misspelt word, or "".

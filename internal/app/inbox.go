@@ -56,10 +56,7 @@ func (a *app) readInbox(address *setting) consumerInbox {
 		return nil
 	}}
 	if len(address.given) > 0 {
-		if holdsPassword(text) {
-			text = "URL"
-		}
-		i.address = " --inbox-url " + quote.Shell(text)
+		i.address = human.Arguments(address.flagFor(text))
 	}
 	return i
 }

@@ -19,6 +19,7 @@ import (
 func (a *app) redeliverCommand() *cli.Command {
 	s := newEffectSettings("`URL` of the consumer's database")
 	dry := newSwitch("dry-run", "count the lost events by subject and change nothing")
+	dry.reprint = toNoCommand // the command that a dry run prints carries its plan out
 	rolledBack := newSetting("rolled-back", "", "`range` of stream sequences, as verify prints it, "+
 		"whose events were rolled back: they are discarded instead of handled; repeatable")
 	rolledBack.repeat = true
@@ -121,7 +122,12 @@ func (a *app) redeliverPlanned(ctx context.Context, e *effectCheck, planned *eff
 func (e *effectCheck) redeliverLine(b *effects.Balance) string {
 	i := e.consumerInbox
 	i.consumer = b.Name
-	return "relay inbox redeliver" + i.flags() + e.extra
+	line := "relay inbox redeliver" + i.flags() + e.extra
+	// That command finds the stored stream only through a database URL, and not through libpq's variables.
+	if !e.DatabaseGiven && e.stored.Found() {
+		line += " --stream " + quote.Shell(e.Stream)
+	}
+	return line
 }
 
 // afterDryRun prints no command that could replay messages which were never meant for the consumer.

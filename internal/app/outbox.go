@@ -57,12 +57,12 @@ func (a *app) outboxCommand() *cli.Command {
 
 func newCheckFunction() *setting {
 	return newSwitch("check-function", "have the table's constraint call a function: an insert costs less and its error names the rule, "+
-		"but schema tools must copy the function, too")
+		"but schema tools must copy the function, too").forAnyCommand()
 }
 
 func newOrderedIDs() *setting {
 	return newSwitch("ordered-ids", "let the id of a new table default to a UUID of version 7: a large table writes far less WAL, "+
-		"and the id shows its time")
+		"and the id shows its time").forAnyCommand()
 }
 
 // eachTable calls create for each configured table, with that table in c.Slot.Table. It refuses a pattern such as

@@ -18,8 +18,8 @@ import (
 
 func (a *app) repairCommand() *cli.Command {
 	dry := newSwitch("dry-run", "print the plan and change nothing")
-	yes := newSwitch("yes", "skip the confirmation prompt")
-	yes.env = nil // each repair needs its own --yes
+	dry.reprint = toNoCommand // a printed repair shows its plan, too, and asks
+	yes := newConfirmation("yes", "skip the confirmation prompt")
 	where := newSetting("where", "", "SQL `condition`: also publish matching pre-existing (earlier) and unknown events, for example "+
 		`"status = 'pending'"`)
 	only := newSetting("only", "", "SQL `condition`: publish only matching events")
@@ -29,8 +29,7 @@ func (a *app) repairCommand() *cli.Command {
 	where.syntax = textSyntax
 	only.syntax = textSyntax
 	wait := newSetting("wait", "30s", "maximum `time` to wait for pending events")
-	takeOver := newSwitch("take-over", "repair although another copy of this database has delivered to the stream; stop its relays first")
-	takeOver.env = nil
+	takeOver := newConfirmation("take-over", "repair although another copy of this database has delivered to the stream; stop its relays first")
 	change := newChangeSetup("override the stored set-up with these flags, and store them")
 	return a.command("repair", "republish events missing from the stream, and recreate a dropped or invalidated slot",
 		groupPostgres|groupTable|groupSlot|groupNATS|groupStream|groupSubject|groupOutput,
@@ -177,7 +176,7 @@ func (r *repair) agree(ctx context.Context, p balance.Plan) (bool, error) {
 // is false if the repair has changed nothing.
 func (r *repair) doneText(report *balance.Report, done bool) string {
 	if !done {
-		return "  there is nothing to send\n" + nextText(r.c, report)
+		return "  there is nothing to send\n" + r.nextText(report)
 	}
 	text := fmt.Sprintf("  %s sent\n", human.Plural(r.sent(report), "event was", "events were"))
 	if report.Repeated > 0 {
@@ -191,7 +190,16 @@ func (r *repair) doneText(report *balance.Report, done bool) string {
 		return text + fmt.Sprintf("  slot %q is made\n%s", r.c.Slot.Slot, r.c.next("relay run  # unless a supervisor starts it")) +
 			openText(r.c, report)
 	}
-	return text + nextText(r.c, report)
+	return text + r.nextText(report)
+}
+
+// nextText tells what to type after a repair. A printed repair repeats --only, so it could not send the missing events
+// that this condition has left out.
+func (r *repair) nextText(report *balance.Report) string {
+	if r.Only == "" || report.Counts[balance.Missing] == 0 {
+		return nextText(r.c, report)
+	}
+	return "  to send all missing events, run the same command without --only\n" + openText(r.c, report)
 }
 
 // vanishedText names the events that the repair had planned, and whose rows left the table before it could send them.

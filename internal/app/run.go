@@ -103,7 +103,7 @@ func (a *app) runCommand() *cli.Command {
 func newOnSlotLost(usage string) *setting {
 	s := newSetting("on-slot-lost", "halt", usage)
 	s.choices = []string{"halt", "repair"}
-	return s
+	return s.forAnyCommand()
 }
 
 // readListen reads an address. An empty one means that relay does not listen.

@@ -27,6 +27,7 @@ type setting struct {
 	secret   bool  // the value is never shown
 	bool     bool
 	repeat   bool // can be given several times; a variable has commas between the values
+	reprint  reprint
 
 	given []string // from the command line
 }
@@ -40,6 +41,21 @@ func newSetting(name, def, help string) *setting {
 func newSwitch(name, help string) *setting {
 	s := newSetting(name, "", help)
 	s.bool = true
+	return s
+}
+
+// newConfirmation returns a switch that confirms what one call is about to do. So it has no variable, which would apply
+// to every later call, and no printed command repeats it.
+func newConfirmation(name, help string) *setting {
+	s := newSwitch(name, help)
+	s.env = nil
+	s.reprint = toNoCommand
+	return s
+}
+
+// forAnyCommand lets each printed command that has a flag of this name repeat the setting's flag, and returns s.
+func (s *setting) forAnyCommand() *setting {
+	s.reprint = toAnyCommand
 	return s
 }
 

@@ -16,13 +16,9 @@ func (a *app) setupCommand() *cli.Command {
 	ordered := newOrderedIDs()
 	onSlotLost := newOnSlotLost("`action` of relay run on a lost slot: with halt, setup fails on such a slot; with repair, it leaves it to run")
 	change := newChangeSetup("replace the stored set-up with these flags now; running relays without such flags follow")
-	reset := newSwitch("reset", "start over, in development: destroy the slot, the publication, the slot's state and its messages first")
-	yes := newSwitch("yes", "skip the confirmation prompt of --reset")
-	takeOver := newSwitch("take-over", "let --reset also delete the messages that a slot of this name has sent from another PostgreSQL cluster")
-	// None of these has a variable, which would apply to every later call, too.
-	reset.env = nil
-	yes.env = nil
-	takeOver.env = nil
+	reset := newConfirmation("reset", "start over, in development: destroy the slot, the publication, the slot's state and its messages first")
+	yes := newConfirmation("yes", "skip the confirmation prompt of --reset")
+	takeOver := newConfirmation("take-over", "let --reset also delete the messages that a slot of this name has sent from another PostgreSQL cluster")
 	groups := groupPostgres | groupTable | groupSlot | groupNATS | groupStream | groupSubject | groupOutput
 	return a.command("setup", "create the table, stream, publication and slot if missing; idempotent", groups,
 		append(newStream.all(), failover, function, ordered, onSlotLost, change, reset, yes, takeOver), func(given *common) work {
@@ -56,19 +52,16 @@ func (a *app) setupCommand() *cli.Command {
 				if err = cmp.Or(err, a.printSteps(c, done)); err != nil || c.json {
 					return err
 				}
-				return a.print(c.reloaded(ctx).next(afterSetup(done, repair)))
+				return a.print(c.reloaded(ctx).next(afterSetup(done)))
 			}
 		})
 }
 
-// afterSetup returns the command to type after a complete set-up. repair means that --on-slot-lost repair was given.
-func afterSetup(done workflow.Steps, repair bool) string {
+// afterSetup returns the command to type after a complete set-up.
+func afterSetup(done workflow.Steps) string {
 	// A slot that is older than the stream does not deliver again what it has confirmed.
 	if done.Stream.Created && (done.Slot == nil || done.Slot.Existed) {
 		return "relay repair  # sends what the new stream lacks"
-	}
-	if repair {
-		return "relay run --on-slot-lost repair"
 	}
 	return "relay run"
 }

@@ -21,8 +21,7 @@ func (a *app) slotCommand() *cli.Command {
 	timeout := newSetting("timeout", fmt.Sprintf("%.0fs", slot.DefaultCreateTimeout.Seconds()),
 		"maximum `time` to wait for running write transactions")
 	publication := newSwitch("drop-publication", "drop the publication too")
-	force := newSwitch("force", "drop the slot even if it has undelivered events")
-	force.env = nil // each drop needs its own --force
+	force := newConfirmation("force", "drop the slot even if it has undelivered events")
 	return a.family("slot", "manage the replication slot and its publication",
 		a.command("create", "create the publication and the slot, unless they exist", groupPostgres|groupTable|groupSlot|groupOutput,
 			[]*setting{failover, timeout}, func(given *common) work {

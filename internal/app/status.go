@@ -17,9 +17,7 @@ import (
 )
 
 func (a *app) statusCommand() *cli.Command {
-	relay := newSetting("relay", "http://"+monitor.DefaultListen, "`URL` of the leader's HTTP listener. "+
-		"An unreachable default is ignored; empty = do not query")
-	relay.optional = true
+	relay := newRelayURL("`URL` of the leader's HTTP listener. An unreachable default is ignored; empty = do not query")
 	watch := newSwitch("watch",
 		"repeat until stopped: a live view on a terminal, otherwise a line (with --json a document) each time")
 	interval := newSetting("interval", "2s", "`time` between updates of --watch")
@@ -72,6 +70,12 @@ func (a *app) readSeconds(s *setting, text string) *time.Duration {
 		a.reader.wrong(s, text, "want a number of seconds, 0 or more")
 	}
 	return &d
+}
+
+func newRelayURL(help string) *setting {
+	s := newSetting("relay", "http://"+monitor.DefaultListen, help)
+	s.optional = true
+	return s.forAnyCommand()
 }
 
 // readRelay reads the address of the leader's listener; the scheme is optional. An empty value means not to ask it.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/servers"
@@ -12,16 +13,10 @@ import (
 	"github.com/relay/relay/internal/workflow"
 )
 
-// newChangeSetup returns the confirmation of a change. It has no variable, which a copied environment would carry
-// along.
-func newChangeSetup(help string) *setting {
-	s := newSwitch("change-setup", help)
-	s.env = nil
-	return s
-}
+func newChangeSetup(help string) *setting { return newConfirmation("change-setup", help) }
 
 func newFailover() *setting {
-	return newSwitch("failover", "create a failover slot, which PostgreSQL 17 and later synchronize to standbys; repair preserves this")
+	return newSwitch("failover", "create a failover slot, which PostgreSQL 17 and later synchronize to standbys; repair preserves this").forAnyCommand()
 }
 
 // readFailover adds the flag to the set-up if it is given.
@@ -162,5 +157,8 @@ func (c common) neededFlags() []servers.Flag {
 	if !c.pipeline().Remembered() {
 		return c.Flags
 	}
-	return slices.DeleteFunc(slices.Clone(c.Flags), func(f servers.Flag) bool { return setup.Has(f.Name) })
+	return slices.DeleteFunc(slices.Clone(c.Flags), func(f servers.Flag) bool {
+		name, _, _ := strings.Cut(f.Name, "=")
+		return setup.Has(name)
+	})
 }

@@ -21,12 +21,16 @@ import (
 type streamSettings struct{ replicas, maxAge, maxBytes, duplicateWindow *setting }
 
 func newStreamSettings() streamSettings {
-	return streamSettings{
+	s := streamSettings{
 		replicas:        newSetting("replicas", "", "`number` of replicas of a new stream, 1 to 5; 1 by default"),
 		maxAge:          newSetting("max-age", "", "maximum `age` of messages in a new stream, for example 7d; unlimited by default"),
 		maxBytes:        newSetting("max-bytes", "", "maximum `size` of a new stream, for example 10GiB; a full stream pauses delivery; unlimited by default"),
 		duplicateWindow: newSetting("duplicate-window", "", "`time` for which a new stream deduplicates by message id; 2m by default"),
 	}
+	for _, one := range s.all() {
+		one.reprint = toAnyCommand
+	}
+	return s
 }
 
 func (s streamSettings) all() []*setting {

@@ -12,7 +12,6 @@ import (
 	"github.com/relay/relay/finding"
 	"github.com/relay/relay/internal/consumer/effects"
 	"github.com/relay/relay/internal/health/checkup"
-	"github.com/relay/relay/internal/health/monitor"
 	"github.com/relay/relay/internal/servers"
 	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/stream"
@@ -21,9 +20,7 @@ import (
 func (a *app) traceCommand() *cli.Command {
 	since := newSetting("since", "", "`age or time` to search from, for example 24h or 2006-01-02T15:04:05Z, "+
 		"if the row was deleted and the id has no timestamp (a UUIDv7 has one)")
-	relay := newSetting("relay", "http://"+monitor.DefaultListen, "`URL` of the leader's HTTP listener, which reports why an event is pending; "+
-		"empty = do not query")
-	relay.optional = true
+	relay := newRelayURL("`URL` of the leader's HTTP listener, which reports why an event is pending; empty = do not query")
 	address := newInboxURL("`URL` of a consumer's database, whose records tell whether the event was handled")
 	c := a.command("trace", "locate an event in the table, the stream and each consumer; "+
 		"exit code 1 while it is pending, 3 when the stream does not have it",

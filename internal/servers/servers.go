@@ -40,7 +40,7 @@ type Config struct {
 	Fence    stream.Fence
 	Failover bool // a slot is created as a failover slot
 
-	Flags []Flag // on the command line, for commands that relay prints; none with a secret
+	Flags []Flag // on the command line, for commands that relay prints; a placeholder stands for a secret
 
 	keepAlive bool         // see KeptAlive
 	log       *slog.Logger // see Logging

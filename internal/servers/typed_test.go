@@ -9,7 +9,7 @@ import (
 
 func TestTyped(t *testing.T) {
 	t.Parallel()
-	c := Config{Flags: []Flag{{"slot", "s"}, {"subject", "a.{topic}"}}}
+	c := Config{Flags: []Flag{{Name: "slot", Value: "s"}, {Name: "subject", Value: "a.{topic}"}}}
 	for fix, want := range map[string]string{
 		"relay status": "relay status --slot s --subject 'a.{topic}'",
 		"relay slot drop --force --slot s && relay repair\nor wait": "relay slot drop --force --slot s --subject 'a.{topic}' && " +
@@ -26,7 +26,7 @@ func TestTyped(t *testing.T) {
 
 func TestTypedKeepsQuotedValues(t *testing.T) {
 	t.Parallel()
-	c := Config{Flags: []Flag{{"slot", "s"}}}
+	c := Config{Flags: []Flag{{Name: "slot", Value: "s"}}}
 	for _, value := range []string{"a  # b", "a && b", "a --slot b", `it's "a" \`, "a\tb\n", ""} {
 		line := c.Typed("relay run --table " + quote.Shell(value) + " && relay status # it's a comment")
 		got, err := exec.CommandContext(t.Context(), "bash", "-c", `relay() { printf '%s|' "$@"; }; `+line).Output()

@@ -8,7 +8,19 @@ import (
 )
 
 // Flag is a flag for a printed command. The value is empty if the name is all.
-type Flag struct{ Name, Value string }
+type Flag struct {
+	Name, Value string
+	Command     string // the only command that takes the flag, such as "slot create"; "": every command does
+}
+
+// suits reports whether a call takes the flag, and lacks it.
+func (f Flag) suits(call Invocation) bool {
+	if f.Command != "" && !call.Is(f.Command) {
+		return false
+	}
+	name, _, _ := strings.Cut(f.Name, "=")
+	return !slices.Contains(call.Flags, "--"+name)
+}
 
 // Arguments returns flags as they follow a command, quoted for a shell.
 func Arguments(flags ...Flag) (text string) {
@@ -21,14 +33,13 @@ func Arguments(flags ...Flag) (text string) {
 	return text
 }
 
-// Complete adds flags to each relay command in a fix that lacks them, so that a person can paste it. All commands take
-// the same flags.
+// Complete adds flags to each relay command in a fix that takes and lacks them, so that a person can paste it.
 func Complete(fix string, flags []Flag) string {
 	lines := strings.Split(fix, "\n")
 	for i, line := range lines {
 		// The last command of a line comes first, so that an insertion does not shift the offsets of the others.
 		for _, call := range slices.Backward(Invocations(line)) {
-			lacking := slices.DeleteFunc(slices.Clone(flags), func(f Flag) bool { return slices.Contains(call.Flags, "--"+f.Name) })
+			lacking := slices.DeleteFunc(slices.Clone(flags), func(f Flag) bool { return !f.suits(call) })
 			lines[i] = lines[i][:call.End] + Arguments(lacking...) + lines[i][call.End:]
 		}
 	}

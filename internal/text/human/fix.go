@@ -14,8 +14,14 @@ func Typed(line string) bool {
 // Invocation is one call of relay in a shell line.
 type Invocation struct {
 	Command string   // the first argument
+	Operand string   // the second one, if that is a subcommand or the command's argument
 	Flags   []string // with their dashes
 	End     int      // the offset in the line after the last argument
+}
+
+// Is reports whether the call is of a command, such as "trace" or "slot create".
+func (c Invocation) Is(command string) bool {
+	return command == c.Command || command == c.Command+" "+c.Operand
 }
 
 var shellWord = regexp.MustCompile(`(?:'[^']*'|"[^"]*"|\\.|\S)+`)
@@ -69,10 +75,13 @@ func invocation(words []string, end int) (call Invocation, ok bool) {
 	}
 	for _, word := range words[2:] {
 		isFlag := word[0] == '-'
-		if isFlag {
+		switch {
+		case isFlag:
 			call.Flags = append(call.Flags, word)
-		} else if !takesWord {
+		case !takesWord:
 			return call, false
+		case call.Flags == nil:
+			call.Operand = word
 		}
 		takesWord = isFlag
 	}
