@@ -46,6 +46,9 @@ func (a *app) readInbox(address *setting) consumerInbox {
 	if text == "" {
 		return i
 	}
+	if n := len(address.given); n > 1 {
+		a.reader.warn(address, "", fmt.Sprintf("given %d times, and only the last counts: run the command once for each database", n))
+	}
 	config, err := servers.ParseDatabase(text)
 	if err != nil {
 		a.reader.wrong(address, "", err.Error())
