@@ -49,6 +49,7 @@ const OrderedIDDefault = `coalesce((lpad(to_hex((date_part('epoch', clock_timest
 func PayloadTypes() []string { return []string{"jsonb", "json", "text", "bytea"} }
 
 // DDL returns the statements that create an outbox table, its index and its constraint, with a comment on each column.
+// A further column that the subject uses gets the type text, and is NOT NULL.
 // Some migration tools split a script at each semicolon, so one stands only at the end of a statement, and in the body
 // of a [CheckFunction].
 func DDL(t Table, o DDLOptions) (string, error) {
@@ -66,11 +67,16 @@ func DDL(t Table, o DDLOptions) (string, error) {
 		ColumnID: "uuid", ColumnTopic: "text", ColumnPayload: payload, ColumnAggregateID: "text", ColumnSequence: "bigint", ColumnHeaders: "jsonb",
 		ColumnCreatedAt: "timestamptz",
 	}
+	further := o.Check.Layout.furtherSubjectColumns()
+	for _, name := range further {
+		types[name] = "text"
+	}
 	const why = "-- an event that can never be stored would stop the relay"
 	if !o.CheckFunction {
 		constraints = append(constraints, "  CONSTRAINT "+CheckName+" CHECK (     "+why+"\n        "+checkSQL(types, o.Check, ColumnID, ColumnTopic)+")")
 	}
-	ddl := "CREATE TABLE " + t.statementName() + " (\n" + columnLines(types, o.idConstraint(), constraints != nil)
+	ddl := "CREATE TABLE " + t.statementName() + " (\n"
+	ddl += columnLines(types, o.idConstraint(), further, constraints != nil)
 	if constraints != nil {
 		ddl += strings.Join(constraints, ",\n") + "\n"
 	}
@@ -97,10 +103,13 @@ func (o DDLOptions) idConstraint() string {
 	return constraint + " DEFAULT gen_random_uuid()"
 }
 
-// columnLines returns the definitions of a new outbox's columns, each with its comment. If constraints of the table
-// follow, the last definition ends with a comma, too.
-func columnLines(types map[string]string, idConstraint string, constraintsFollow bool) (lines string) {
-	for _, c := range []struct{ name, constraint, comment string }{
+// columnLines returns the definitions of a new outbox's columns, each with its comment: relay's own, and then the
+// further ones of the subject. If constraints of the table follow, the last definition ends with a comma, too.
+func columnLines(
+	types map[string]string, idConstraint string, further []string, constraintsFollow bool,
+) (lines string) {
+	type column struct{ name, constraint, comment string }
+	columns := []column{
 		{ColumnID, idConstraint, "the event's id, never used twice"},
 		{ColumnTopic, "NOT NULL", "what happened, 'order.created', and part of the subject"},
 		{ColumnPayload, "NOT NULL", "the message's body, sent as it is stored"},
@@ -108,14 +117,22 @@ func columnLines(types map[string]string, idConstraint string, constraintsFollow
 		{ColumnSequence, "", "number inside the aggregate, if the application numbers its events"},
 		{ColumnHeaders, "", "further message headers: a JSON object"},
 		{ColumnCreatedAt, "NOT NULL DEFAULT clock_timestamp()", "when the application wrote the event"},
-	} {
+	}
+	for _, name := range further {
+		columns = append(columns, column{name, "NOT NULL", "part of the subject"})
+	}
+	for i, c := range columns {
 		definition := strings.TrimSpace(fmt.Sprintf("%-11s %s", types[c.name], c.constraint))
-		if c.name != ColumnCreatedAt || constraintsFollow { // created_at is the last column
+		if i < len(columns)-1 || constraintsFollow {
 			definition += ","
+		}
+		name := c.name
+		if slices.Contains(further, name) { // it can be a keyword, or have capitals
+			name = pgx.Identifier{name}.Sanitize()
 		}
 		// The default of ordered ids has a line of its own, which comes after the column's comment.
 		definition, secondLine, hasSecondLine := strings.Cut(definition, "\n")
-		lines += fmt.Sprintf("  %-12s %-51s -- %s\n", c.name, definition, c.comment)
+		lines += fmt.Sprintf("  %-12s %-51s -- %s\n", name, definition, c.comment)
 		if hasSecondLine {
 			lines += secondLine + "\n"
 		}

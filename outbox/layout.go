@@ -141,6 +141,13 @@ func (l Layout) fitsOwnTable() bool {
 	return len(l.columns.all()) == 0 && !slices.ContainsFunc(l.Required(), further)
 }
 
+// furtherSubjectColumns returns the columns that the subject requires, and that are no part of an event.
+func (l Layout) furtherSubjectColumns() []string {
+	return slices.DeleteFunc(l.Subject.Columns(), func(name string) bool {
+		return slices.Contains(Parts(), name) || slices.Contains(ownNames(), name)
+	})
+}
+
 // Optional returns the columns that go into the message if the table has them: those of an event's parts that are not
 // [Layout.Required], and schema and table if a template uses them. Without such a column, {schema} and {table} stand
 // for the table's own names.

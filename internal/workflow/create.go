@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 	"github.com/relay/relay/internal/postgres/partition"
 	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/internal/text/quote"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
@@ -42,7 +44,7 @@ func (p Pipeline) createTable(ctx context.Context, table outbox.Table, opts outb
 	err := p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
 		t.Existed, err = outbox.Create(ctx, conn, table, opts)
 		if errors.Is(err, outbox.ErrNotOutbox) {
-			return &finding.Error{Err: err, Fix: "choose another name with --table, or compare with: relay outbox ddl"}
+			return &finding.Error{Err: err, Fix: unfitTableFix(table, opts.Check)}
 		}
 		if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok && pgErr.Code == "3F000" { // invalid_schema_name
 			return &finding.Error{
@@ -57,6 +59,20 @@ func (p Pipeline) createTable(ctx context.Context, table outbox.Table, opts outb
 		return err
 	})
 	return t, err
+}
+
+// unfitTableFix returns the fix for a table that relay can neither use nor create. The command that it names reads no
+// stored set-up and asks no server, so it gets the table, the subject and the limit as flags.
+func unfitTableFix(table outbox.Table, o outbox.CheckOptions) string {
+	flags := []human.Flag{
+		{Name: "table", Value: table.String()},
+		{Name: "subject", Value: cmp.Or(o.Layout.Subject.String(), outbox.DefaultTemplate)},
+	}
+	if o.MessageBytes > 0 {
+		flags = append(flags, human.Flag{Name: "message-bytes", Value: strconv.Itoa(o.MessageBytes)})
+	}
+	return "choose another name with --table, or create the table yourself; this prints the SQL, with the subject's columns:\n" +
+		"relay outbox ddl" + human.Arguments(flags...)
 }
 
 // Stream is the result of EnsureStream.

@@ -57,9 +57,7 @@ func (p Pipeline) Setup(ctx context.Context) (done Steps, err error) {
 	if err := p.judgeStream(s.State).Err(); err != nil {
 		return done, err
 	}
-	if err := p.warnLooseTables(ctx, limit); err != nil {
-		return done, err
-	}
+	p.warnUncheckedTables(ctx, limit)
 	p.warnExposedTables(ctx)
 	err = p.setUpSlot(ctx, s, &done)
 	return done, err

@@ -3,7 +3,6 @@ package checkup
 import (
 	"context"
 	"errors"
-	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -23,7 +22,7 @@ const aboutCheck = "table_check"
 // have the constraint, are left out.
 func (e Postgres) checkConstraint(ctx context.Context, conn *pgx.Conn, cfg slot.Config, want outbox.DDLOptions) (l finding.List) {
 	for tableCfg, one := range e.each(cfg) {
-		if canHaveConstraint(one.Table, want.Check) && !one.Table.IsPartition {
+		if fit.NeedsConstraint(one.Table, want.Check.Layout) {
 			l = append(l, one.checkTableConstraint(ctx, conn, tableCfg.Table, want)...)
 		}
 	}
@@ -83,19 +82,16 @@ func (e Postgres) checkLimit(ctx context.Context, conn *pgx.Conn, limit fit.Limi
 // rows.
 func (e Postgres) checkDefect(ctx context.Context, conn *pgx.Conn, want outbox.DDLOptions) (string, error) {
 	const has = "has a " + outbox.CheckName
-	switch {
-	case !e.Check: // there is no constraint
-		return "takes rows that can never be stored, and one of them halts the relay for all", nil
-	case e.CheckOutdated:
+	if e.CheckOutdated {
 		return "has the " + outbox.CheckName + " of an earlier release, which refuses JSON null and numbers in headers and may accept " +
 			"names like @type: update it once all relays are upgraded", nil
 	}
-	accepted, err := fit.Probe(ctx, conn, e.Table, want.Check)
+	defect, err := fit.NewDefects(want.Check).Find(ctx, conn, e.Table)
 	switch {
 	case errors.Is(err, fit.ErrForeignCode):
 		return has + " that doctor does not test, because " + err.Error(), nil
-	case accepted != "":
-		return has + " that accepts " + accepted + ", which would halt the relay: it was altered, or is for another set-up", nil
+	case defect != "":
+		return defect, nil
 	case e.CheckRaw:
 		return has + " of an earlier release, which works, but slows each INSERT and has control characters that git and schema tools alter", nil
 	case want.CheckFunction && !e.CheckCalls:
@@ -121,9 +117,4 @@ func (e Postgres) constraintSQL(want outbox.DDLOptions) (statements []string) {
 		alter += " DROP CONSTRAINT " + outbox.CheckName + ","
 	}
 	return append(statements, alter+add)
-}
-
-// canHaveConstraint reports whether the table has all columns that the check constraint needs.
-func canHaveConstraint(t *slot.Table, o outbox.CheckOptions) bool {
-	return t.HoldsRows() && !slices.ContainsFunc(o.Layout.Required(), func(name string) bool { return t.Column(name) == nil })
 }

@@ -28,7 +28,17 @@ const constraintSQL = `SELECT pg_get_expr(k.conbin, k.conrelid), k.conbin::text 
 	FROM pg_constraint k WHERE k.conrelid = $1::oid AND k.conname = $2::name AND k.contype = 'c'`
 
 // probe is a row with a suspect value in one column.
-type probe struct{ column, value string }
+type probe struct {
+	column, value string
+	null          bool // the column has NULL in place of the value
+}
+
+func (p probe) String() string {
+	if p.null {
+		return p.column + " = NULL"
+	}
+	return fmt.Sprintf("%s = %q", p.column, p.value)
+}
 
 // Probe evaluates the table's constraint on made-up rows, without writing any. It describes the first poison row that
 // the constraint accepts, or returns "".
@@ -47,7 +57,7 @@ func Probe(ctx context.Context, conn *pgx.Conn, t *slot.Table, o outbox.CheckOpt
 			outbox.CheckSQL(t.Types(), o), condition, probeRows(t, o.Layout, all))
 		i, found, err := firstAccepted(ctx, tx, query, len(all))
 		if found {
-			accepted = fmt.Sprintf("%s = %q", all[i].column, all[i].value)
+			accepted = all[i].String()
 		}
 		return err
 	})
@@ -87,10 +97,11 @@ func firstAccepted(ctx context.Context, tx pgx.Tx, query string, n int) (index i
 	return index, index >= 0, nil
 }
 
-// probes returns the test values for the table's constraint, each with a text or header column that the layout reads. A
-// value breaks one of relay's rules, or none in some columns: Probe lets the rules decide which are poison.
+// probes returns the test values for the table's constraint: some for each text or header column that the layout reads,
+// and NULL for each required column that admits it. A value breaks one of relay's rules, or none in some columns: Probe
+// lets the rules decide which are poison.
 func probes(t *slot.Table, l outbox.Layout) (all []probe) {
-	texts := []string{"", "a b", " a", "a\t", "a\v", "a\f", "a\rb", "a\nb", "a..b", "a.", "*", "a.>"}
+	texts := []string{"", "a b", " a", "a\t", "a\v", "a\f", "a\rb", "a\nb", "a..b", "a.", "*", "a.>", "a.b"}
 	headers := []string{
 		`1`, `{"Nats-Msg-Id": "a"}`, `{"relay-position": "a"}`, `{"a b": "a"}`, `{"@type": "a"}`,
 		`{"a": " a"}`, `{"a": "a\t"}`, `{"a": "a\u000b"}`, `{"a": "a\f"}`, `{"a": "a\rb"}`, `{"a": ["a\nb"]}`,
@@ -105,7 +116,16 @@ func probes(t *slot.Table, l outbox.Layout) (all []probe) {
 			values = texts
 		}
 		for _, value := range values {
-			all = append(all, probe{name, value})
+			all = append(all, probe{column: name, value: value})
+		}
+	}
+	for _, name := range l.Required() {
+		// The constraint leaves a NULL in these two to NOT NULL, whose absence is a finding of its own.
+		if name == l.Column(outbox.ColumnID) || name == l.Column(outbox.ColumnTopic) {
+			continue
+		}
+		if c := t.Column(name); c != nil && !c.NotNull {
+			all = append(all, probe{column: name, null: true})
 		}
 	}
 	return all
@@ -121,22 +141,24 @@ func probeRows(t *slot.Table, l outbox.Layout, all []probe) string {
 	for _, p := range all {
 		var values []string
 		for _, c := range t.Columns {
-			values = append(values, quote.SQL(p.valueIn(c, l))+"::"+probeType(c))
+			values = append(values, p.valueIn(c, l)+"::"+probeType(c))
 		}
 		rows = append(rows, "("+strings.Join(values, ", ")+")")
 	}
 	return "(VALUES " + strings.Join(rows, ", ") + ") AS probes (" + strings.Join(names, ", ") + ")"
 }
 
-// valueIn returns what the probe's row has in a column.
+// valueIn returns what the probe's row has in a column, as an SQL literal.
 func (p probe) valueIn(c slot.Column, l outbox.Layout) string {
-	switch c.Name {
-	case p.column:
-		return p.value
-	case l.Column(outbox.ColumnHeaders):
-		return "{}"
+	switch {
+	case c.Name == p.column && p.null:
+		return "NULL"
+	case c.Name == p.column:
+		return quote.SQL(p.value)
+	case c.Name == l.Column(outbox.ColumnHeaders):
+		return "'{}'"
 	}
-	return "1"
+	return "'1'"
 }
 
 // probeType returns the type of a column in the probes: text, as which the rules read it, unless it is json, jsonb or
