@@ -139,6 +139,9 @@ func (p Pipeline) setUpSlot(ctx context.Context, s Stream, done *Steps) error {
 		// The signs of an earlier slot came from another database, or were left by a clean-up.
 		beginsSetup = !p.Stored.Found()
 	}
+	if !slotExisted {
+		p.warnOfOtherRelay(s.State, newest, catalog.SystemID)
+	}
 
 	made, err := p.createSlot(ctx, 0)
 	if err != nil {
