@@ -65,6 +65,9 @@ func (q StatusQuery) Look(ctx context.Context) (*StatusReport, *slot.State, erro
 	servers.Survey(ctx, q.Config) // asks the hosts of the database URL, so that the connections avoid a former primary
 	a := &answers{inspection: inspectServers(ctx, q.Config), hosts: servers.JudgeHosts(q.Config)}
 	defer a.close(ctx)
+	if slotIsElsewhere(a.state) {
+		return q.judgeElsewhere(a, a.askOwnSlots(ctx)), a.state, nil
+	}
 	a.askConsumers(ctx)
 	if a.stateErr == nil {
 		a.stateErr = a.askUntimed(ctx, func(ctx context.Context, conn *pgx.Conn) error { return q.askDelivery(ctx, conn, a) })

@@ -35,13 +35,19 @@ func (q StatusQuery) judge(a *answers) *StatusReport {
 	if a.view != nil {
 		r.addStream(a.view, a.accepted)
 	}
+	q.conclude(r, facts)
+	return r
+}
+
+// conclude adds the faults among the facts to the report's reasons, orders all by their causes, completes their fixes,
+// and sets the verdict.
+func (q StatusQuery) conclude(r *StatusReport, facts diagnosis.Facts) {
 	r.Reasons = diagnosis.Diagnose(append(facts.Faults(), r.Reasons...))
 	fixes := human.Fixes{Complete: q.Typed}
 	for i := range r.Reasons {
 		r.Reasons[i].Fix = fixes.Of(r.Reasons[i].Fix)
 	}
 	r.Verdict = verdictOf(r.Reasons.Worst())
-	return r
 }
 
 // latestAudit returns the audit's stored summary, combined with the leader's if that has answered.
