@@ -42,17 +42,29 @@ func (a *app) tailCommand() *cli.Command {
 				t.cfg.Last = uint64(t.limit)
 			}
 			a.readSince(since, &t.cfg)
+			t.ownSlot = a.readGivenSlot()
 			return func(ctx context.Context, c common) error {
 				ctx, stop := a.untilSignal(ctx)
 				defer stop()
 				t.c = c
 				t.cfg.Stream = c.Stream
+				if !c.json { // the name goes to the log, because scripts take each line of the output for a message
+					c.log.Info("reading", "stream", c.Stream)
+				}
 				if err := t.beginTable(human.StyleOf(a.stdout, a.reader.env).Width); err != nil {
 					return err
 				}
 				return t.run(ctx)
 			}
 		})
+}
+
+// readGivenSlot returns the slot that a flag or a variable names, and "" instead of the default.
+func (a *app) readGivenSlot() string {
+	if _, given := a.reader.raw(a.shared.slot); !given {
+		return ""
+	}
+	return a.reader.text(a.shared.slot)
 }
 
 // beginTable chooses the columns for a terminal of this width, and writes their heading. Programs get neither: it does
@@ -92,6 +104,9 @@ type tail struct {
 	out   io.Writer
 	cfg   stream.FollowConfig // show moves its start behind each message, so that a new connection continues there
 	limit int                 // 0: none
+	// ownSlot is the slot beside which the text calls the events of other relays foreign. It is empty unless the
+	// operator has named one, because the default may well be the slot of another service.
+	ownSlot string
 
 	narrow   bool  // the terminal has no room for all columns
 	shown    int   // messages so far, over all connections
@@ -154,7 +169,7 @@ func (t *tail) write(m stream.Message) error {
 		}
 		return json.NewEncoder(t.out).Encode(e)
 	}
-	text := tailRowOf(m, t.c.Slot.Slot).line(t.narrow)
+	text := tailRowOf(m, t.ownSlot).line(t.narrow)
 	if t.cfg.Bodies {
 		text += "  " + human.Printable(string(m.Payload)) + "\n"
 	}
@@ -179,7 +194,7 @@ func (r tailRow) line(narrow bool) string {
 }
 
 // tailRowOf returns the columns of tail's line for a message, with "-" for an age, a position or an id that it lacks. A
-// message that no relay of the given slot wrote is marked as foreign.
+// message is marked as foreign if no relay wrote it, or if slot is not empty and the relay of another slot did.
 func tailRowOf(m stream.Message, slot string) tailRow {
 	stored := m.StoredAt.Local()
 	r := tailRow{
@@ -195,7 +210,7 @@ func tailRowOf(m stream.Message, slot string) tailRow {
 	switch {
 	case !m.FromRelay():
 		r.subject += "  (foreign: no relay wrote it)"
-	case !m.Of(slot):
+	case slot != "" && !m.Of(slot):
 		r.subject += "  (foreign: of slot " + m.Origin.String() + ")"
 	}
 	if m.FromRelay() {
