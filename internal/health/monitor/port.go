@@ -43,17 +43,18 @@ func OpenPort(ctx context.Context, address string, chosen bool, log *slog.Logger
 	if address == "" {
 		return p, nil
 	}
+	const fix = "choose another address with --listen, or none: --listen ''"
 	err := p.listen(ctx)
 	switch {
 	case err == nil:
 	case chosen:
 		return nil, &finding.Error{
 			Code: finding.PortTaken, Err: fmt.Errorf("cannot listen on %s: %w", address, err),
-			Fix: "choose another address with --listen, or none: --listen ''",
+			Fix: fix,
 		}
 	default:
 		log.Warn("no health and no metrics from this relay yet: the default port is taken, trying again",
-			"code", finding.PortTaken, "address", address, "reason", err)
+			"code", finding.PortTaken, "address", address, "reason", err, "fix", fix)
 	}
 	return p, nil
 }
