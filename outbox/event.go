@@ -213,9 +213,14 @@ func headerNameFault(name string) string {
 			return fmt.Sprintf("the header name %q has a byte that is not allowed: %q", name, name[i:i+1])
 		}
 	}
-	prefix := strings.ToLower(name[:min(len("relay-"), len(name))]) // as long as the longer reserved prefix
-	if strings.HasPrefix(prefix, "nats-") || prefix == "relay-" {
+	if reservedHeader(name) {
 		return fmt.Sprintf("the header %q is reserved: names that start with Nats- or Relay- steer the stream", name)
 	}
 	return ""
+}
+
+// reservedHeader reports whether a header's name begins with Nats- or Relay-, in any case.
+func reservedHeader(name string) bool {
+	prefix := strings.ToLower(name[:min(len("relay-"), len(name))]) // as long as the longer reserved prefix
+	return strings.HasPrefix(prefix, "nats-") || prefix == "relay-"
 }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"database/sql/driver"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -180,7 +181,21 @@ func (e *encoder) check(d *Draft) error {
 		most -= jsonbGrowth(d.Payload)
 	}
 	// The limit is at least 1, because 0 would mean that there is none.
-	return ev.Check(Limits{MessageBytes: max(most, 1), OriginBytes: maxOriginBytes})
+	if err := ev.Check(Limits{MessageBytes: max(most, 1), OriginBytes: maxOriginBytes}); err != nil {
+		return adviseOnCopiedHeaders(err, d.Headers)
+	}
+	return nil
+}
+
+// adviseOnCopiedHeaders says what to write instead if err refuses headers with a reserved name. A handler gets such
+// headers when it copies all those of a consumed message into its follow-up event.
+func adviseOnCopiedHeaders(err error, headers Carrier) error {
+	poison, is := errors.AsType[*PoisonError](err)
+	if !is || poison.Part != ColumnHeaders || !slices.ContainsFunc(headers.Keys(), reservedHeader) {
+		return err
+	}
+	return fmt.Errorf("%w; copy only your own headers from a consumed message, as in "+
+		`outbox.Carrier{"Correlation-Id": m.Header.Get("Correlation-Id")}, and let Writer.Inject add the trace`, err)
 }
 
 // completeCells handles the columns that a template uses, and that neither Draft.Columns nor a part of the event fills.
