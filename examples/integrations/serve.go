@@ -32,7 +32,9 @@ func Cancel(ctx context.Context, tx pgx.Tx, m inbox.Message) error {
 	if _, err := tx.Exec(ctx, `DELETE FROM shipments WHERE order_id = $1`, order.ID); err != nil {
 		return err
 	}
-	_, err := outbox.Insert(ctx, tx, outbox.Draft{Topic: "shipment.cancelled", Payload: m.Data})
+	_, err := outbox.Insert(ctx, tx, outbox.Draft{
+		Topic: "shipment.cancelled", AggregateID: m.AggregateID, Payload: m.Data,
+	})
 	return err
 }
 
