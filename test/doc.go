@@ -15,6 +15,7 @@
 //	gap, maybelost what the commands report when events were or may have been lost
 //	checklist_     the fixture of the production checklist: its reader, roles, shop and judge
 //	procedure_     the manual's procedures, on the set-up of the production checklist
+//	several_       docs/several-services.md on its example, with the recipes for replays and late consumers
 //	disaster_      dropped slots and publications, failovers and killed repairs, under load
 //	heal           the automatic repair, and when it refuses; heal_shortpath has its lookback, the window of recent rows
 //	migration      the application's inserts while a migration waits for relay's lock
