@@ -24,6 +24,8 @@ func (c complaint) Error() string {
 		return c.text
 	case c.value == "":
 		return c.key + ": " + c.text
+	case hasCredentials(c.value): // the text can quote the value, too
+		return c.key + ": the value is invalid, and looks like a server's address (not shown, it may hold a secret)"
 	}
 	return fmt.Sprintf("%s %.200q: %s", c.key, c.value, c.text)
 }
@@ -70,6 +72,10 @@ func (g given) IsBoolFlag() bool { return g.bool }
 // it suggests the nearest name. Its signature is that of cli.OnUsageErrorFunc.
 func wrongFlag(c *cli.Context, err error, _ bool) error {
 	name, unknown := strings.CutPrefix(err.Error(), "flag provided but not defined: -") // the error has no type
+	if _, word, _ := strings.Cut(err.Error(), ": "); mayHoldSecret(word) {
+		text := fmt.Sprintf("%q has no such flag: write a flag and its value as --name=value, or as two words", c.Command.HelpName)
+		return usage([]complaint{{key: hiddenWord("a flag"), text: text}})
+	}
 	if !unknown {
 		return usage([]complaint{{text: err.Error()}})
 	}
@@ -136,8 +142,8 @@ func wrongArgument(c *cli.Context, argument string) complaint {
 	if wanted := c.Command.ArgsUsage; wanted != "" {
 		wrong.text = fmt.Sprintf("%q takes one argument: %s", c.Command.HelpName, wanted)
 	}
-	if strings.Contains(argument, "://") || strings.Contains(argument, "=") {
-		wrong.key = "an argument that looks like a URL or a setting (not shown, it may hold a secret)"
+	if mayHoldSecret(argument) {
+		wrong.key = hiddenWord("an argument")
 		wrong.value = ""
 	}
 	return wrong
@@ -153,6 +159,8 @@ func (a *app) noCommand(c *cli.Context) error {
 	case name == "":
 		printHelp(a.stderr, c.Command)
 		return &exitError{code: exitUsage, err: fmt.Errorf("a command is missing after %q", path)}
+	case mayHoldSecret(name):
+		return usage([]complaint{{key: hiddenWord("an argument"), text: "there is no such command", try: path + " --help"}})
 	default:
 		var names []string
 		for _, sub := range c.Command.Subcommands {

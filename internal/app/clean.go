@@ -113,7 +113,7 @@ func (s *setting) items(list string) (items []string) {
 func (s *setting) doubt(value string) string {
 	quoted := typed.Unquote(value) != typed.Trim(value)
 	switch {
-	case s.secret, s.env == nil, s.syntax == literalSyntax:
+	case s.hides(value), s.env == nil, s.syntax == literalSyntax:
 	case strings.Contains(value, " #") && s.given == nil: // it is from a variable, perhaps out of an env file
 		return "the # and what follows are part of the value: put a comment on a line of its own"
 	case strings.Contains(value, "${"):

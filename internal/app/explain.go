@@ -37,6 +37,10 @@ func unknownCode(code string) error {
 		key: "code", value: code, text: "want one code, as the log and relay status --json have it, an alert, or a section's title",
 		try: "relay explain slot_danger",
 	}
+	if mayHoldSecret(code) {
+		wrong.key = hiddenWord("a code")
+		wrong.value = ""
+	}
 	if near := nearest(code, runbook.Names()); code != "" && near != "" {
 		wrong.try = "relay explain " + near
 	}

@@ -133,12 +133,13 @@ func (s *sharedSettings) refineConnections() {
 	for _, credential := range []*setting{s.databaseURL, s.passwordCommand, s.natsPassword, s.natsToken} {
 		credential.syntax = literalSyntax
 		credential.optional = true
-		credential.secret = true
+		credential.secrecy = secretValue
 	}
+	s.databaseURL.secrecy = addressValue
 	s.databaseURL.env = append(s.databaseURL.env, "DATABASE_URL")
 	s.natsURL.def = stream.DefaultURL
 	s.natsURL.optional = false
-	s.natsURL.secret = true
+	s.natsURL.secrecy = addressValue
 	s.natsTLSFirst.bool = true
 }
 

@@ -32,14 +32,13 @@ type consumerInbox struct {
 
 func newInboxURL(help string) *setting {
 	s := newSetting("inbox-url", "", help)
-	s.secret = true
+	s.secrecy = addressValue
 	s.syntax = literalSyntax
 	return s
 }
 
 // readInbox parses --inbox-url, and returns the inbox in that database; its config is nil without a valid URL. If the
-// URL came from the flag, the inbox keeps it for the commands that are printed, with a placeholder if it may hold a
-// password.
+// URL came from the flag, the inbox keeps that flag for the commands that are printed.
 func (a *app) readInbox(address *setting) consumerInbox {
 	i := consumerInbox{}
 	text := a.reader.text(address)
@@ -58,9 +57,7 @@ func (a *app) readInbox(address *setting) consumerInbox {
 		servers.KeepSearchPath(c) // the tables are where the search_path finds them
 		return nil
 	}}
-	if len(address.given) > 0 {
-		i.address = human.Arguments(address.flagFor(text))
-	}
+	i.address = human.Arguments(a.reader.printable(address, "")...)
 	return i
 }
 

@@ -1,8 +1,6 @@
 package app
 
 import (
-	"net/url"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -76,22 +74,14 @@ func (r *reader) printable(s *setting, command string) (flags []servers.Flag) {
 // flagFor returns the flag that gives the setting a value, with a placeholder for a secret.
 func (s *setting) flagFor(value string) servers.Flag {
 	switch {
+	case value != "" && s.hides(value):
+		return servers.Flag{Name: s.name, Value: s.placeholder()}
 	case s.bool && value == "true":
 		return servers.Flag{Name: s.name}
 	case s.bool, value == "": // a switch takes a value only in this form, and an empty value stays visible in it
 		return servers.Flag{Name: s.name + "=" + value}
-	case s.hides(value):
-		return servers.Flag{Name: s.name, Value: s.placeholder()}
 	}
 	return servers.Flag{Name: s.name, Value: value}
-}
-
-// hides reports whether a value of the setting must not be printed.
-func (s *setting) hides(value string) bool {
-	if s.placeholder() == "URL" {
-		return holdsPassword(value)
-	}
-	return s.secret
 }
 
 // placeholder returns the word by which the help refers to the setting's value, such as PASSWORD.
@@ -107,24 +97,4 @@ func (r *reader) variableHas(s *setting, text string) bool {
 	withoutFlag.given = nil
 	values, _ := r.lookUp(&withoutFlag)
 	return slices.Equal(values, []string{s.fromFlag(text)})
-}
-
-// secretQuery matches a password parameter.
-var secretQuery = regexp.MustCompile(`(?i)(password|pwd|psw) *=`)
-
-// holdsPassword reports whether a server's address may hold a password: all may but a URL without one. An @ can end a
-// password wherever it stands, as in a list of URLs or after an unencoded slash, and in a NATS URL a user alone is a
-// token.
-func holdsPassword(text string) bool {
-	u, err := url.Parse(text)
-	if err != nil || u.Host == "" || secretQuery.MatchString(u.RawQuery+"#"+u.Fragment) {
-		return true
-	}
-	_, hasPassword := u.User.Password()
-	isPostgres := u.Scheme == "postgres" || u.Scheme == "postgresql"
-	harmlessAts := 0
-	if isPostgres && u.User != nil && !hasPassword { // postgres://user@host
-		harmlessAts = 1
-	}
-	return strings.Count(text, "@") > harmlessAts
 }

@@ -24,7 +24,7 @@ type setting struct {
 	syntax   syntax
 	group    group // 0: a setting of one command
 	optional bool  // an empty value counts as not given
-	secret   bool  // the value is never shown
+	secrecy  secrecy
 	bool     bool
 	repeat   bool // can be given several times; a variable has commas between the values
 	reprint  reprint
@@ -153,7 +153,7 @@ func (r *reader) warn(s *setting, value, text string) {
 
 // wrong adds a mistake in a setting's value.
 func (r *reader) wrong(s *setting, value, text string) {
-	if s.secret {
+	if s.secrecy != publicValue {
 		value = ""
 	}
 	r.complain(complaint{key: r.sources[s.name], value: value, text: text})

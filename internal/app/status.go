@@ -75,6 +75,7 @@ func (a *app) readSeconds(s *setting, text string) *time.Duration {
 func newRelayURL(help string) *setting {
 	s := newSetting("relay", "http://"+monitor.DefaultListen, help)
 	s.optional = true
+	s.secrecy = addressValue
 	return s.forAnyCommand()
 }
 
@@ -89,7 +90,7 @@ func (a *app) readRelay(s *setting) checkup.Relay {
 	}
 	u, err := url.Parse(text)
 	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Hostname() == "" {
-		a.reader.wrong(s, "", "want http://host:port, as the relay's log names it") // not shown: it may hold a password
+		a.reader.wrong(s, text, "want http://host:port, as the relay's log names it")
 		return checkup.Relay{}
 	}
 	return checkup.Relay{URL: u, Given: given}
