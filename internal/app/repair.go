@@ -137,7 +137,7 @@ func (r *repair) printResult(report *balance.Report, done bool) error {
 		return nil
 	}
 	text := balanceText(human.StyleOf(r.stdout, r.reader.env), r.c, report, false) + r.doneText(report, done)
-	return r.print(text + noteText(r.c, report))
+	return r.print(text + r.noteText(report))
 }
 
 // sent returns the number of events that were sent, or that would be.
@@ -188,18 +188,9 @@ func (r *repair) doneText(report *balance.Report, done bool) string {
 	text += vanishedText(report)
 	if r.plan.Slot {
 		return text + fmt.Sprintf("  slot %q is made\n%s", r.c.Slot.Slot, r.c.next("relay run  # unless a supervisor starts it")) +
-			openText(r.c, report)
+			r.openText(report)
 	}
 	return text + r.nextText(report)
-}
-
-// nextText tells what to type after a repair. A printed repair repeats --only, so it could not send the missing events
-// that this condition has left out.
-func (r *repair) nextText(report *balance.Report) string {
-	if r.Only == "" || report.Counts[balance.Missing] == 0 {
-		return nextText(r.c, report)
-	}
-	return "  to send all missing events, run the same command without --only\n" + openText(r.c, report)
 }
 
 // vanishedText names the events that the repair had planned, and whose rows left the table before it could send them.
@@ -219,18 +210,6 @@ func vanishedText(r *balance.Report) string {
 	}
 	lines = append(lines, "  keep this output: relay verify cannot find such events (relay explain "+string(finding.EventsVanished)+")")
 	return strings.Join(lines, "\n") + "\n"
-}
-
-// noteText tells what remains after a repair: a result that the role could not record, or pre-existing rows.
-func noteText(c common, r *balance.Report) string {
-	switch {
-	case r.NoteSQL != "": // set if the role could not record that nothing is missing
-		return "  this role cannot record the result, so relay status may still warn\n" + c.next("relay doctor  # prints the GRANT")
-	case r.Counts[balance.Earlier] > 0:
-		return fmt.Sprintf("  %s from before relay's service, and retention keeps them. To send them, or to abandon them:\n    %s\n    %s\n",
-			human.Plural(int(r.Counts[balance.Earlier]), "row is", "rows are"), c.complete("relay repair --where true"), c.complete("relay accept"))
-	}
-	return ""
 }
 
 // planText lists what a repair will do, and what can happen to the order of the events.

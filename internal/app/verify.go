@@ -221,24 +221,34 @@ func balanceRow(p human.OutputStyle, n uint64, name, text string) string {
 }
 
 // nextText tells what to type after a comparison.
-func nextText(c common, r *balance.Report) (text string) {
+func nextText(c common, r *balance.Report) string {
+	return nextStepText(c, r) + openText(c, r, sendOrAbandonText(c))
+}
+
+// nextStepText names the command for missing or pending events, if there are any.
+func nextStepText(c common, r *balance.Report) string {
 	switch {
 	case r.Counts[balance.Missing] > 0:
-		text = c.next("relay repair  # sends what is missing")
+		return c.next("relay repair  # sends what is missing")
 	case r.Undecided:
-		text = c.next("relay status  # says why events are pending; beside --confirm-delay, compare with a longer --wait")
+		return c.next("relay status  # says why events are pending; beside --confirm-delay, compare with a longer --wait")
 	case r.Counts[balance.Pending] > 0:
-		text = c.next("relay status  # says why events are pending")
+		return c.next("relay status  # says why events are pending")
 	}
-	return text + openText(c, r)
+	return ""
+}
+
+// sendOrAbandonText names the commands that send the unknown and the earlier events, and that abandon them.
+func sendOrAbandonText(c common) string {
+	return "  to send the unknown and the earlier events, so that consumers get a duplicate of each that was in fact delivered:\n    " +
+		c.complete("relay repair --where true") + "\n  or to abandon them:\n    " + c.complete("relay accept") + "\n"
 }
 
 // openText tells what to do about the faults that a plain repair leaves: unknown events, intervals that may be lost,
-// tables that were not compared, reused ids and unstorable events.
-func openText(c common, r *balance.Report) (text string) {
+// tables that were not compared, reused ids and unstorable events. forUnknown is the advice for unknown events.
+func openText(c common, r *balance.Report, forUnknown string) (text string) {
 	if r.Count(balance.Unknown) > 0 {
-		text += "  to send the unknown and the earlier events, so that consumers get a duplicate of each that was in fact delivered:\n    " +
-			c.complete("relay repair --where true") + "\n  or to abandon them:\n    " + c.complete("relay accept") + "\n"
+		text += forUnknown
 	}
 	if len(r.MayBeLost) > 0 {
 		text += "  once the slot exists again, and the application has made up for the events that may be lost:\n    " + c.complete("relay accept") + "\n"
