@@ -99,3 +99,60 @@ func TestDDLHasTheColumnsOfTheSubject(t *testing.T) {
 		w.script(w.must("outbox ddl " + flags).stdout)
 	}
 }
+
+// relay outbox ddl prints a CREATE TABLE with relay's columns and those of the subject, which helps with no other table.
+func TestFixForAnUnfitTableSuitsTheTable(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	w := newBareWorld(t, sandbox.Database(t), sandbox.JetStream(t).URL())
+	w.exec("CREATE TABLE narrow (id uuid)")
+	w.exec("CREATE VIEW shown AS SELECT 1 AS id")
+	for _, command := range []string{"outbox create --table narrow", "outbox create --table shown"} {
+		got := relay(t, w.env, command)
+		shows(t, got, "choose another name with --table, or compare")
+		omits(t, got, "create the table yourself")
+		shows(t, paste(t, w.env, printed(t, got, "relay outbox ddl")), "CREATE TABLE")
+	}
+	for _, flags := range []string{"--column payload=body", "--header Tenant={tenant}", "--layout debezium"} {
+		got := relay(t, w.env, "setup --table missing "+flags)
+		shows(t, got, "does not exist", "create the table yourself")
+		omits(t, got, "relay outbox ddl")
+	}
+}
+
+// doctor prints no statement while a row would violate the constraint, and a relay can park a poison event.
+func TestWarningOfAMissingConstraintPromisesNoMoreThanHolds(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	w := newWorld(t)
+	w.exec("ALTER TABLE outbox DROP CONSTRAINT relay_can_store")
+	w.exec("INSERT INTO outbox (topic, payload) VALUES ('a b', '{}')")
+	got := w.must("setup")
+	shows(t, got, "code=table_unchecked", "by default")
+	omits(t, got, "prints the statement")
+	shows(t, result{stdout: w.constraintFix(printed(t, got, "relay doctor"))}, "correct or delete such rows")
+}
+
+// Relays of an earlier release may still run, and they depend on the old rules.
+func TestSetupCallsAnOutdatedConstraintOutdated(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	w := newWorld(t)
+	w.exec(`ALTER TABLE outbox DROP CONSTRAINT relay_can_store, ADD CONSTRAINT relay_can_store
+		CHECK (NOT jsonb_path_exists(headers, '$.keyvalue() ? (@.key like_regex "^(nats|relay)-" flag "i")'))`)
+	got := w.must("setup")
+	shows(t, got, "code=table_unchecked", "of an earlier release", "once all relays are upgraded")
+	omits(t, got, "it was altered")
+}
+
+func TestSetupTestsTheTablesBehindOneThatItCannotTest(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	w := newBareWorld(t, sandbox.Database(t), sandbox.JetStream(t).URL())
+	const tables = " --table a --table b"
+	w.must("outbox create" + tables)
+	// The made-up rows have topics that are no numbers.
+	w.exec("ALTER TABLE a DROP CONSTRAINT relay_can_store, ADD CONSTRAINT relay_can_store CHECK (topic::int > 0)")
+	w.exec("ALTER TABLE b DROP CONSTRAINT relay_can_store")
+	shows(t, w.must("setup"+tables), "table=public.a", "public.b takes rows")
+}

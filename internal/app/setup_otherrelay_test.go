@@ -37,8 +37,13 @@ func TestSetupWarnsOnlyOfAnotherRelaysEvents(t *testing.T) {
 	first.deliver("first")
 	second := newBareWorld(t, sandbox.Database(t), sandbox.JetStream(t).URL())
 	same := " --stream " + first.stream + " --subject " + first.slot + ".{topic}"
-	shows(t, second.must("setup"+same), "code=stream_foreign_messages")
-	omits(t, second.must("setup"+same), "stream_foreign_messages") // it creates no slot
+	const remark = "wrote its newest message"
+	creating := second.must("setup" + same)
+	shows(t, creating, "code=stream_foreign_messages")
+	omits(t, creating, remark)
+	again := second.must("setup" + same) // it creates no slot
+	shows(t, again, remark)
+	omits(t, again, "stream_foreign_messages")
 
 	// The stream's events are those of the slot that is created again.
 	omits(t, first.must("setup"), "stream_foreign_messages")

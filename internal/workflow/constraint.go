@@ -22,17 +22,20 @@ func (p Pipeline) warnUncheckedTables(ctx context.Context, messageBytes int) {
 			return err
 		}
 		for _, table := range catalog.Tables {
-			if err := p.warnOfLimit(ctx, conn, table.Name, messageBytes); err != nil {
+			limitErr := p.warnOfLimit(ctx, conn, table.Name, messageBytes)
+			err := errors.Join(limitErr, p.warnOfDefect(ctx, conn, &table, defects))
+			if err == nil {
+				continue
+			}
+			if conn.IsClosed() || ctx.Err() != nil { // no further table can be tested
 				return err
 			}
-			if err := p.warnOfDefect(ctx, conn, &table, defects); err != nil {
-				return err
-			}
+			p.Log.Info("the table's constraint is not tested", "table", table.Name, "reason", err)
 		}
 		return nil
 	})
 	if err != nil && ctx.Err() == nil {
-		p.Log.Info("could not test the table's constraint; relay doctor tests it, too", "err", err)
+		p.Log.Info("could not test the constraints of all tables; relay doctor tests them, too", "err", err)
 	}
 }
 
@@ -44,25 +47,21 @@ func (p Pipeline) warnOfLimit(ctx context.Context, conn *pgx.Conn, table outbox.
 	}
 	if excess := limit.Excess(messageBytes); excess != "" {
 		p.Log.Warn("the table admits events that are too large for NATS", "code", finding.TableUnchecked,
-			"reason", table.String()+" "+excess, "fix", "relay doctor  # prints the statement that lowers the limit")
+			"reason", table.String()+" "+excess, "fix", "relay doctor  # says how to lower the limit")
 	}
 	return nil
 }
 
-// warnOfDefect warns if the table's constraint is missing, or does not cover the layout.
+// warnOfDefect warns if the table's constraint is missing or outdated, or does not cover the layout.
 func (p Pipeline) warnOfDefect(ctx context.Context, conn *pgx.Conn, t *slot.Table, defects fit.Defects) error {
 	if !fit.NeedsConstraint(t, p.Slot.Layout) {
 		return nil
 	}
 	defect, err := defects.Find(ctx, conn, t)
-	if errors.Is(err, fit.ErrForeignCode) { // nothing shows that it is wrong, and other tables may be testable
-		p.Log.Info("the table's constraint is not tested", "table", t.Name, "reason", err)
-		return nil
-	}
 	if err != nil || defect == "" {
 		return err
 	}
 	p.Log.Warn("the table admits events that relay cannot publish", "code", finding.TableUnchecked,
-		"reason", t.Name.String()+" "+defect, "fix", "relay doctor  # prints the statement that sets the constraint")
+		"reason", t.Name.String()+" "+defect, "fix", "relay doctor  # says how to set the constraint")
 	return nil
 }

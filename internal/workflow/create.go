@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -17,7 +16,6 @@ import (
 	"github.com/relay/relay/internal/postgres/partition"
 	"github.com/relay/relay/internal/postgres/state"
 	"github.com/relay/relay/internal/servers"
-	"github.com/relay/relay/internal/text/human"
 	"github.com/relay/relay/internal/text/quote"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
@@ -44,7 +42,7 @@ func (p Pipeline) createTable(ctx context.Context, table outbox.Table, opts outb
 	err := p.ask(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
 		t.Existed, err = outbox.Create(ctx, conn, table, opts)
 		if errors.Is(err, outbox.ErrNotOutbox) {
-			return &finding.Error{Err: err, Fix: unfitTableFix(table, opts.Check)}
+			return explainUnfitTable(ctx, conn, table, opts.Check, err)
 		}
 		if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok && pgErr.Code == "3F000" { // invalid_schema_name
 			return &finding.Error{
@@ -61,20 +59,6 @@ func (p Pipeline) createTable(ctx context.Context, table outbox.Table, opts outb
 	return t, err
 }
 
-// unfitTableFix returns the fix for a table that relay can neither use nor create. The command that it names reads no
-// stored set-up and asks no server, so it gets the table, the subject and the limit as flags.
-func unfitTableFix(table outbox.Table, o outbox.CheckOptions) string {
-	flags := []human.Flag{
-		{Name: "table", Value: table.String()},
-		{Name: "subject", Value: cmp.Or(o.Layout.Subject.String(), outbox.DefaultTemplate)},
-	}
-	if o.MessageBytes > 0 {
-		flags = append(flags, human.Flag{Name: "message-bytes", Value: strconv.Itoa(o.MessageBytes)})
-	}
-	return "choose another name with --table, or create the table yourself; this prints the SQL, with the subject's columns:\n" +
-		"relay outbox ddl" + human.Arguments(flags...)
-}
-
 // Stream is the result of EnsureStream.
 type Stream struct {
 	State       stream.State
@@ -82,6 +66,8 @@ type Stream struct {
 	Newest      *stream.Message // of an existing stream, or nil
 	Differences []string        // between an existing stream and the options
 	Warnings    finding.List    // what a relay can run with; that includes a full stream, for which it waits
+
+	WarnedOfWriter bool // Setup has logged that the stream holds the events of another relay
 }
 
 // EnsureStream creates the stream unless it exists, and returns it with the warnings about its settings. It never

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/relay/relay/internal/servers"
+	"github.com/relay/relay/internal/setup/fit"
 	"github.com/relay/relay/outbox"
 	"github.com/relay/relay/slot"
 )
@@ -94,8 +95,7 @@ SELECT jsonb_build_object(
 	'patroni', (SELECT source = 'command line' FROM pg_settings WHERE name = 'cluster_name'),
 	'check', EXISTS (SELECT FROM t JOIN pg_constraint k ON k.conrelid = t.oid
 		WHERE k.contype = 'c' AND k.conname = '` + outbox.CheckName + `'),
-	'check_outdated', (SELECT coalesce(bool_or(pg_get_constraintdef(k.oid) ~ 'json_typeof|jsonb_path_exists'
-			AND pg_get_constraintdef(k.oid) !~ '''null'''), false)
+	'check_outdated', (SELECT coalesce(bool_or(` + fit.OutdatedSQL + `), false)
 		FROM t JOIN pg_constraint k ON k.conrelid = t.oid WHERE k.conname = '` + outbox.CheckName + `'),
 	'check_raw', (SELECT coalesce(bool_or(pg_get_constraintdef(k.oid) ~ '[[.LF.][.CR.]]'), false)
 		FROM t JOIN pg_constraint k ON k.conrelid = t.oid WHERE k.conname = '` + outbox.CheckName + `'),

@@ -82,10 +82,6 @@ func (e Postgres) checkLimit(ctx context.Context, conn *pgx.Conn, limit fit.Limi
 // rows.
 func (e Postgres) checkDefect(ctx context.Context, conn *pgx.Conn, want outbox.DDLOptions) (string, error) {
 	const has = "has a " + outbox.CheckName
-	if e.CheckOutdated {
-		return "has the " + outbox.CheckName + " of an earlier release, which refuses JSON null and numbers in headers and may accept " +
-			"names like @type: update it once all relays are upgraded", nil
-	}
 	defect, err := fit.NewDefects(want.Check).Find(ctx, conn, e.Table)
 	switch {
 	case errors.Is(err, fit.ErrForeignCode):

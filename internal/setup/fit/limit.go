@@ -29,6 +29,6 @@ func (l Limit) Excess(messageBytes int) string {
 	if messageBytes == 0 || int(l) <= messageBytes {
 		return ""
 	}
-	return fmt.Sprintf("admits payloads of up to %s, over the message limit of %s, and one of them halts the relay for all",
+	return fmt.Sprintf("admits payloads of up to %s, over the message limit of %s, and by default one of them halts the relay for all",
 		human.Size(int64(l)), human.Size(int64(messageBytes)))
 }
