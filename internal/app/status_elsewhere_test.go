@@ -40,3 +40,16 @@ func TestStatusShowsNothingOfAnotherDatabasesSlot(t *testing.T) {
 		}
 	}
 }
+
+func TestDoctorShowsNothingOfTheStreamOfAnotherDatabasesSlot(t *testing.T) {
+	t.Parallel()
+	sandbox.Long(t)
+	first := newWorld(t)
+	first.deliver("first")
+	got := relay(t, append(first.without("DATABASE_URL"), "DATABASE_URL="+sandbox.Database(t)), "doctor")
+	shows(t, got, "belongs to database", "not checked: its newest event is from")
+	omits(t, got, "takes_messages", "replicas", "writers")
+	if got.code != exitVerdict {
+		t.Errorf("%+v", got)
+	}
+}

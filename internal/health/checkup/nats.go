@@ -48,6 +48,9 @@ type Tail struct {
 	others []stream.Message // the foreign ones, the oldest first
 }
 
+// errOtherDatabasesStream is why doctor does not judge a stream: its findings and fixes would be about another service.
+var errOtherDatabasesStream = errors.New("its newest event is from the slot of another database")
+
 // tailMessages is the largest number of messages to read back, with one request each.
 const tailMessages = 20
 
@@ -79,6 +82,10 @@ func (s *inspection) examineNATS(ctx context.Context, origin outbox.Origin) NATS
 		return n
 	}
 	n.Account, n.AccountErr = stream.AskAccount(ctx, s.nc, n.Domain)
+	if s.state != nil && s.state.SlotOfOtherDatabase() && s.state.Streamed {
+		n.Stream = nil
+		n.StreamErr = errOtherDatabasesStream
+	}
 	if n.Stream != nil && origin.System != "" {
 		reader := &stream.Reader{Conn: s.nc, Domain: n.Domain, Stream: *n.Stream, Subjects: n.tailSubjects()}
 		n.Tail, n.TailErr = readTail(ctx, reader, origin)

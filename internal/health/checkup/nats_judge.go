@@ -115,6 +115,8 @@ func (j *natsJudge) noStream() {
 	switch err := j.StreamErr; {
 	case errors.Is(err, stream.ErrNoJetStream): // reported already
 	case errors.Is(err, stream.ErrNoPermission) && j.From(finding.Warn).Has("permissions"): // reported already
+	case errors.Is(err, errOtherDatabasesStream):
+		j.Unknown("stream", "not checked: %v", err)
 	case errors.Is(err, stream.ErrStreamMissing):
 		j.Add(finding.Fail, "stream", finding.StreamMissing,
 			cmp.Or(j.Restore, "relay setup"), "stream %s does not exist", j.StreamName)
