@@ -90,6 +90,9 @@ func TestDemoDisaster(t *testing.T) {
 			if code := command(t.Context(), []string{"demo", "--events", "60", "--crash", s.name}, &stdout, &stderr); code != exitOK {
 				t.Fatalf("exit %d\n%s%s", code, stdout.String(), stderr.String())
 			}
+			if strings.Contains(stdout.String(), "--database-url URL") {
+				t.Errorf("a command has a placeholder\n%s", stdout.String())
+			}
 			for _, text := range []string{
 				"A shop, " + s.title, "ended by itself, with exit code 5", "try: relay repair", "$ relay repair", "missing",
 				`slot "outbox_relay" is made`, "Nothing lost, nothing doubled, nothing reordered",

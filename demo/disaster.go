@@ -166,8 +166,7 @@ func (d *demo) advice(ctx context.Context, r *relay) (command string, err error)
 	return command, nil
 }
 
-// obey runs the command that a relay has printed, as a person would: in a shell. The printed line has a placeholder for
-// the URL of the database, which contains a password, and a later flag overrides it.
+// obey runs the command that a relay has printed, as a person would: in a shell.
 func (d *demo) obey(ctx context.Context, command string) error {
 	command += " --yes"
 	d.story.say("%s", d.story.paint(bold, "$ "+command))
@@ -177,8 +176,8 @@ func (d *demo) obey(ctx context.Context, command string) error {
 	}
 	var answer strings.Builder
 	shell, err := sandbox.StartProcess(ctx, sandbox.ProcessConfig{
-		Path: "/bin/sh", Args: []string{"-c", `self=$0 url=$1; relay() { "$self" "$@" --database-url="$url"; }; ` + command, self, d.world.url()},
-		Env: []string{childEnv + "=" + childRelay}, Stdout: &answer,
+		Path: "/bin/sh", Args: []string{"-c", `self=$0; relay() { "$self" "$@"; }; ` + command, self},
+		Env: []string{childEnv + "=" + childRelay, databaseEnv + "=" + d.world.url()}, Stdout: &answer,
 	})
 	if err != nil {
 		return err

@@ -56,7 +56,9 @@ func program(args []string, stdout, stderr io.Writer) int {
 	}
 	switch os.Getenv(childEnv) {
 	case childRelay:
-		return app.Main(context.Background(), append([]string{"relay"}, args[1:]...), stdout, stderr, nil)
+		// The URL has a password, so as a flag it would leave a placeholder in the commands that relay prints.
+		environ := []string{databaseEnv + "=" + os.Getenv(databaseEnv)}
+		return app.Main(context.Background(), append([]string{"relay"}, args[1:]...), stdout, stderr, environ)
 	case childShipping:
 		return runShipping(args[1:])
 	}

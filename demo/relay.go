@@ -21,6 +21,9 @@ type relay struct {
 
 const leadLimit = 30 * time.Second
 
+// databaseEnv is the only variable of its environment that a relay of the demo gets to see.
+const databaseEnv = "RELAY_DATABASE_URL"
+
 // startRelay starts a relay and waits until it holds the slot. A relay that ends by itself ends the demo.
 func (d *demo) startRelay(ctx context.Context) (*relay, error) {
 	r, err := d.launch(ctx, false)
@@ -32,13 +35,13 @@ func (d *demo) startRelay(ctx context.Context) (*relay, error) {
 
 // launch starts a relay. expected means that the relay may end by itself.
 func (d *demo) launch(ctx context.Context, expected bool) (*relay, error) {
-	args := []string{"run", "--listen=", "--database-url=" + d.world.proxied(), "--nats-url=" + d.world.proxiedNATS()}
+	args := []string{"run", "--listen=", "--nats-url=" + d.world.proxiedNATS()}
 	if d.step.standby {
 		args = append(args, "--on-slot-lost=repair")
 	}
 	process, err := sandbox.StartProcess(ctx, sandbox.ProcessConfig{
 		Args: args,
-		Env:  []string{childEnv + "=" + childRelay},
+		Env:  []string{childEnv + "=" + childRelay, databaseEnv + "=" + d.world.proxied()},
 	})
 	if err != nil {
 		return nil, err
