@@ -48,10 +48,12 @@ func (c *pollConn) ask(ctx context.Context, p *Pump, question func(context.Conte
 }
 
 func (c *pollConn) closeIfIdle(ctx context.Context, now time.Time) {
-	if now.Sub(c.usedAt) >= pollConnIdle {
+	if c.idle(now) {
 		c.close(ctx)
 	}
 }
+
+func (c *pollConn) idle(now time.Time) bool { return now.Sub(c.usedAt) >= pollConnIdle }
 
 func (c *pollConn) close(ctx context.Context) {
 	if c.conn != nil {

@@ -24,16 +24,16 @@ func (s State) ownSlot() bool {
 // nameTaken reports whether something else has the slot's name: a standby, another program or another database.
 func (s State) nameTaken() bool { return s.Slot != nil && !s.ownSlot() }
 
-// SlotOfOtherDatabase reports whether the name belongs to a logical slot of another database. All databases of a
+// slotOfOtherDatabase reports whether the name belongs to a logical slot of another database. All databases of a
 // cluster share one namespace for slots.
-func (s State) SlotOfOtherDatabase() bool {
+func (s State) slotOfOtherDatabase() bool {
 	return s.Slot != nil && s.Slot.Type == "logical" && s.Slot.Database != s.Database
 }
 
 // Fresh reports whether the tables await their first set-up. A slot that only has the same name does not count, nor do
 // the events of another database's slot.
 func (s State) Fresh(cfg Config) bool {
-	if s.SlotOfOtherDatabase() {
+	if s.slotOfOtherDatabase() {
 		s.Streamed = false // the stream's events with this slot's name are that database's
 	}
 	return !s.ownSlot() && !s.Served(cfg)

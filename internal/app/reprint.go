@@ -84,8 +84,12 @@ func (s *setting) flagFor(value string) servers.Flag {
 	return servers.Flag{Name: s.name, Value: value}
 }
 
-// placeholder returns the word by which the help refers to the setting's value, such as PASSWORD.
+// placeholder returns the word by which the help refers to a secret, such as PASSWORD. The help of another setting can
+// have a pattern that would pass for a value, such as NAME=TEXT.
 func (s *setting) placeholder() string {
+	if s.secrecy == publicValue {
+		return "VALUE"
+	}
 	synopsis, _ := s.usage()
 	_, word, _ := strings.Cut(synopsis, " ")
 	return word

@@ -30,9 +30,10 @@ func (s *setting) hides(value string) bool {
 var (
 	// secretQuery matches a password parameter.
 	secretQuery = regexp.MustCompile(`(?i)(password|pwd|psw) *=`)
-	// credentials matches a URL with a user, a text that begins like user:password@, and a password parameter. It
-	// spares SQL such as payload::jsonb@>'{}' and has_password=true.
-	credentials = regexp.MustCompile(`(?is)://\S*@|^\W*[\w+.=-]+:[^:].*@|\b(ssl|pg)?(password|pwd|psw) *=`)
+	// credentials matches a URL with a user, a text that begins like user:password@, a password parameter, and a flag
+	// with its value, which an empty variable in a script makes the value of the flag before it. It spares SQL such as
+	// payload::jsonb@>'{}' and has_password=true, and headers such as Reply-To=mailto:ops@example.com.
+	credentials = regexp.MustCompile(`(?is)://([^/\s]*|[^/\s]*:\S*)@|^\W*[\w+.-]+:[^:].*@|\b(ssl|pg)?(password|pwd|psw) *=|^--?[a-z][\w-]*=`)
 )
 
 // hasCredentials reports whether a text of any kind looks like a server's address with a password or a token.

@@ -14,7 +14,13 @@ func withPassword() []string {
 		"postgres://u:hunter2@127.0.0.1:1/db", "nats://hunter2@127.0.0.1:1", "u:hunter2@127.0.0.1:1",
 		"postgres://127.0.0.1:1/db?password=hunter2", "host=127.0.0.1 port=1 password=hunter2",
 		`"postgres://u:hunter2@127.0.0.1:1/${db}"`, "DATABASE_URL=postgres://u:hunter2@127.0.0.1:1/db",
+		"postgres://u:a/hunter2@127.0.0.1:1/db",
 	}
+}
+
+// misplacedSecrets returns what can become the value of any flag when an empty variable shifts the words of a script.
+func misplacedSecrets() []string {
+	return append(withPassword(), "--nats-token=hunter2", "--nats-url=hunter2@127.0.0.1:1")
 }
 
 // allSettings returns the settings of all commands. They have no help, so no decision can rest on its wording.
@@ -39,7 +45,7 @@ func TestNoFlagIsReprintedWithASecret(t *testing.T) {
 		for _, value := range []string{"plain", "host:9464", "host:9464/relay", "[::1]:9464", "http://host:9464"} {
 			shown[value] = !slices.Contains(secrets, s.name)
 		}
-		for _, value := range withPassword() {
+		for _, value := range misplacedSecrets() {
 			shown[value] = false
 		}
 		for value, want := range shown {
@@ -55,7 +61,7 @@ func TestValuesThatOnlyResembleAnAddressAreReprinted(t *testing.T) {
 	s := newSetting("only", "", "")
 	for _, value := range []string{
 		`payload::jsonb@>'{"email":"ann@example.com"}'`, "has_password=true", "Source=urn:shop:orders",
-		"outbox_relay@1 0/1A2B 2026-12-17T15:04:05Z",
+		"outbox_relay@1 0/1A2B 2026-12-17T15:04:05Z", "Reply-To=mailto:ops@example.com", "Source=https://example.com/@shop",
 	} {
 		if s.hides(value) {
 			t.Errorf("%s is hidden", value)
@@ -63,7 +69,15 @@ func TestValuesThatOnlyResembleAnAddressAreReprinted(t *testing.T) {
 	}
 }
 
-// An empty variable in a script shifts the words, so that a URL can become the value of any flag.
+// The help's NAME=TEXT would be accepted if it were pasted, and then be stored as a header of every event.
+func TestPlaceholderOfAHeaderIsNoHeader(t *testing.T) {
+	t.Parallel()
+	flag := newSetting("header", "", "adds `NAME=TEXT`").flagFor("Callback=https://u:hunter2@example.com")
+	if strings.Contains(flag.Value, "=") {
+		t.Errorf("the placeholder is %s", flag.Value)
+	}
+}
+
 func TestNoComplaintAboutAValueShowsAPassword(t *testing.T) {
 	t.Parallel()
 	tested := map[*setting]bool{}
@@ -74,7 +88,7 @@ func TestNoComplaintAboutAValueShowsAPassword(t *testing.T) {
 				continue
 			}
 			tested[s.setting] = true
-			for _, value := range withPassword() {
+			for _, value := range misplacedSecrets() {
 				// The surplus arguments end each command before it connects.
 				args := []string{"--" + s.name + "=" + value, "surplus", "surplus"}
 				if got := relay(t, nowhere, name, args...); strings.Contains(got.stdout+got.stderr, "hunter2") {

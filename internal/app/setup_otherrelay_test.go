@@ -39,8 +39,7 @@ func TestSetupWarnsOnlyOfAnotherRelaysEvents(t *testing.T) {
 	same := " --stream " + first.stream + " --subject " + first.slot + ".{topic}"
 	const remark = "wrote its newest message"
 	creating := second.must("setup" + same)
-	shows(t, creating, "code=stream_foreign_messages")
-	omits(t, creating, remark)
+	shows(t, creating, "code=stream_foreign_messages", remark)
 	again := second.must("setup" + same) // it creates no slot
 	shows(t, again, remark)
 	omits(t, again, "stream_foreign_messages")

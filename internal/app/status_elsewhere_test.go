@@ -48,7 +48,7 @@ func TestDoctorShowsNothingOfTheStreamOfAnotherDatabasesSlot(t *testing.T) {
 	first.deliver("first")
 	got := relay(t, append(first.without("DATABASE_URL"), "DATABASE_URL="+sandbox.Database(t)), "doctor")
 	shows(t, got, "belongs to database", "not checked: its newest event is from")
-	omits(t, got, "takes_messages", "replicas", "writers")
+	omits(t, got, "account_storage", "takes_messages", "replicas", "writers")
 	if got.code != exitVerdict {
 		t.Errorf("%+v", got)
 	}

@@ -133,8 +133,7 @@ func streamText(c common, made workflow.Stream) string {
 			text += "    " + strings.TrimSpace(line) + "\n"
 		}
 	}
-	writer := newestWriter(made)
-	if byOtherSlot := writer != "" && !made.Newest.Of(c.Slot.Slot); byOtherSlot && !made.WarnedOfWriter {
+	if writer := newestWriter(made); writer != "" && !made.Newest.Of(c.Slot.Slot) {
 		text += fmt.Sprintf("  the relay of slot %s wrote its newest message; if yours is another, %s\n", writer, stream.OwnStream)
 	}
 	if made.Created {

@@ -58,6 +58,12 @@ func (p Pipeline) warnOfDefect(ctx context.Context, conn *pgx.Conn, t *slot.Tabl
 		return nil
 	}
 	defect, err := defects.Find(ctx, conn, t)
+	if errors.Is(err, fit.ErrForeignCode) { // as when the function was made for another subject
+		p.Log.Warn("the table may admit events that relay cannot publish", "code", finding.TableUnchecked,
+			"reason", t.Name.String()+" has a constraint that is not tested, because "+err.Error(),
+			"fix", "relay doctor  # says how to set the constraint")
+		return nil
+	}
 	if err != nil || defect == "" {
 		return err
 	}

@@ -71,6 +71,9 @@ func TestDoctorTestsTheConstraint(t *testing.T) {
 		if !strings.Contains(found.Text, step.want) {
 			t.Fatalf("want %s, got %+v", step.want, found)
 		}
+		if step.want == "does not test" { // setup cannot tell either whether the constraint covers the subject
+			s.do("setup", 0, "has a constraint that is not tested")
+		}
 		for statement := range strings.Lines(found.Fix) {
 			s.Exec(statement)
 		}

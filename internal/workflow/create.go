@@ -66,8 +66,6 @@ type Stream struct {
 	Newest      *stream.Message // of an existing stream, or nil
 	Differences []string        // between an existing stream and the options
 	Warnings    finding.List    // what a relay can run with; that includes a full stream, for which it waits
-
-	WarnedOfWriter bool // Setup has logged that the stream holds the events of another relay
 }
 
 // EnsureStream creates the stream unless it exists, and returns it with the warnings about its settings. It never

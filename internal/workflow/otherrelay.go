@@ -10,19 +10,18 @@ import (
 
 // warnOfOtherRelay warns if the stream for a new slot holds the events of another relay, as when a second service is
 // set up with the defaults. That is no error, because the other relay may be this one's predecessor. newest is the
-// result of newestOwn, and system the cluster's identifier. It reports whether it has warned.
-func (p Pipeline) warnOfOtherRelay(s stream.State, newest *stream.Message, system string) bool {
+// result of newestOwn, and system the cluster's identifier.
+func (p Pipeline) warnOfOtherRelay(s stream.State, newest *stream.Message, system string) {
 	if !byOtherRelay(newest, outbox.Origin{Slot: p.Slot.Slot, System: system}) {
-		return false
+		return
 	}
 	if sharesInPeace(s, p.Fence, p.Subject.String(), newest.Subject) {
-		return false
+		return
 	}
 	p.Log.Warn("the stream holds the events of another relay", "code", finding.StreamForeign,
 		"reason", fmt.Sprintf("message %d of stream %s is from slot %s", newest.Sequence, s.Name, newest.Origin),
 		"fix", "unless this relay replaces that one, give it a stream and subjects of its own before it starts: "+
 			"run the same command with --change-setup --stream NAME --subject 'PREFIX.{topic}'")
-	return true
 }
 
 // byOtherRelay reports whether a message, which may be nil, is from a relay of another slot or another cluster. If the

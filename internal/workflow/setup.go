@@ -97,7 +97,7 @@ func (p Pipeline) newestOwn(ctx context.Context, s Stream) (newest *stream.Messa
 }
 
 // setUpSlot creates the slot, stores the set-up, and for a new slot stores the stream's settings as the accepted ones.
-// It sets done.Slot, done.StateCreated and done.Stream.WarnedOfWriter.
+// It sets done.Slot and done.StateCreated.
 //
 // A lost slot is not simply recreated, because the new one would skip the events in between. It is left to the
 // automatic repair if that is on and would accept it. Otherwise it is recreated only on evidence that no event is
@@ -140,7 +140,7 @@ func (p Pipeline) setUpSlot(ctx context.Context, s Stream, done *Steps) error {
 		beginsSetup = !p.Stored.Found()
 	}
 	if !slotExisted {
-		done.Stream.WarnedOfWriter = p.warnOfOtherRelay(s.State, newest, catalog.SystemID)
+		p.warnOfOtherRelay(s.State, newest, catalog.SystemID)
 	}
 
 	made, err := p.createSlot(ctx, 0)

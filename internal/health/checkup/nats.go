@@ -82,7 +82,7 @@ func (s *inspection) examineNATS(ctx context.Context, origin outbox.Origin) NATS
 		return n
 	}
 	n.Account, n.AccountErr = stream.AskAccount(ctx, s.nc, n.Domain)
-	if s.state != nil && s.state.SlotOfOtherDatabase() && s.state.Streamed {
+	if slotIsElsewhere(s.state) && s.state.Streamed {
 		n.Stream = nil
 		n.StreamErr = errOtherDatabasesStream
 	}

@@ -70,6 +70,9 @@ func (j *natsJudge) server() {
 
 // account judges how much the account has used of the storage that the stream needs.
 func (j *natsJudge) account(a *stream.Account) {
+	if errors.Is(j.StreamErr, errOtherDatabasesStream) { // the tier of this service's stream is not known
+		return
+	}
 	var s stream.State // without a stream, this stands for what relay setup would create: one replica in files
 	if j.Stream != nil {
 		s = *j.Stream

@@ -65,7 +65,7 @@ func (q StatusQuery) Look(ctx context.Context) (*StatusReport, *slot.State, erro
 	servers.Survey(ctx, q.Config) // asks the hosts of the database URL, so that the connections avoid a former primary
 	a := &answers{inspection: inspectServers(ctx, q.Config), hosts: servers.JudgeHosts(q.Config)}
 	defer a.close(ctx)
-	if a.state != nil && a.state.SlotOfOtherDatabase() { // as when the operator of a second service omits --slot
+	if slotIsElsewhere(a.state) { // as when the operator of a second service omits --slot
 		return q.judgeElsewhere(a, a.askOwnSlots(ctx)), a.state, nil
 	}
 	a.askConsumers(ctx)

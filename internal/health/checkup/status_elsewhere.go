@@ -12,6 +12,12 @@ import (
 	"github.com/relay/relay/slot"
 )
 
+// slotIsElsewhere reports whether the slot belongs to another database of the cluster. state is nil if PostgreSQL could
+// not be asked.
+func slotIsElsewhere(state *slot.State) bool {
+	return state != nil && state.Slot != nil && state.Slot.Type == "logical" && state.Slot.Database != state.Database
+}
+
 // askOwnSlots returns the slots of this database that have a stored set-up, and thus are a relay's. They only improve
 // a fix, so a failure gives none.
 func (a *answers) askOwnSlots(ctx context.Context) (names []string) {

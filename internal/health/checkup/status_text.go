@@ -133,7 +133,7 @@ func leaderText(r *StatusReport, state *slot.State) string {
 		return "not known: PostgreSQL could not be asked"
 	case state.InRecovery:
 		return state.Where + " is a standby"
-	case state.SlotOfOtherDatabase():
+	case slotIsElsewhere(state):
 		return "is the slot of another database"
 	case r.Slot == nil:
 		return "no such slot on " + state.Where
