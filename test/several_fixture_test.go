@@ -32,6 +32,8 @@ type several struct {
 	broker    *sandbox.NATS
 	js        jetstream.JetStream         // of the user admin
 	processes map[string]*sandbox.Process // by the line that has started them
+
+	natsOptions *server.Options // with which the broker has started
 }
 
 // followSeveral sets the three services up, and starts all processes but overview.
@@ -54,7 +56,7 @@ func followSeveral(t *testing.T, program string, twoClusters bool) *several {
 
 	for _, service := range []string{"orders", "payments", "overview"} {
 		s.createDatabase(service)
-		s.paste(loadFile(service), s.quoted(`psql "${APP_DATABASE_URL`))
+		s.paste(loadFile(service), s.block("sh"))
 		if service != "overview" {
 			s.createOutbox(service)
 		}
@@ -84,13 +86,12 @@ func (s *several) startCluster() *sandbox.Postgres {
 	return pg
 }
 
-// startBroker starts NATS with the users of nats.conf. Each restart reads that file again.
+// startBroker starts NATS with the users of nats.conf.
 func (s *several) startBroker() {
 	s.t.Helper()
 	configure := func(o *server.Options) {
-		var parsed server.Options
-		s.must(parsed.ProcessConfigString(s.readFile("nats.conf")))
-		o.Users = parsed.Users
+		o.Users = s.natsUsers()
+		s.natsOptions = o
 	}
 	broker, err := sandbox.StartNATS(s.t.Context(), sandbox.NATSConfig{Configure: configure})
 	s.must(err)
@@ -101,6 +102,21 @@ func (s *several) startBroker() {
 	s.t.Cleanup(nc.Close)
 	s.js, err = jetstream.New(nc)
 	s.must(err)
+}
+
+func (s *several) natsUsers() []*server.User {
+	s.t.Helper()
+	var parsed server.Options
+	s.must(parsed.ProcessConfigString(s.readFile("nats.conf")))
+	return parsed.Users
+}
+
+// reloadBroker stands in for the page's signal, because the broker runs in the test's process.
+func (s *several) reloadBroker() {
+	s.t.Helper()
+	options := s.natsOptions.Clone()
+	options.Users = s.natsUsers()
+	s.must(s.broker.Server().ReloadOptions(options))
 }
 
 func (s *several) natsAdmin() string { return "nats://admin:secret@" + s.broker.Addr() }
@@ -126,7 +142,7 @@ func (s *several) createOutbox(service string) {
 		s.t.Errorf("the set-up of %s warns", service)
 	}
 	superuser := "ADMIN_DATABASE_URL='" + s.servers[service].URL(service) + "'"
-	s.paste(loadFile(service), superuser, s.quoted("psql"))
+	s.paste(loadFile(service), superuser, s.block("sh"))
 }
 
 func (s *several) start(lines ...string) {

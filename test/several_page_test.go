@@ -42,13 +42,17 @@ func TestSeveralServicesHasTheChecklistsPermissions(t *testing.T) {
 		quoted := regexp.MustCompile(`"[^"]+"`).FindAllString(permissions, -1)
 		return slices.Compact(slices.Sorted(slices.Values(quoted)))
 	}
+	page := &guide{t: t}
+	page.open(severalPage, "Add a producer")
+	conf := exampleFile(t, "nats.conf") + page.block("text")
 	for user, permissions := range map[string]string{
 		"orders_relay":   relay("ORDERS", "orders"),
 		"payments_relay": relay("PAYMENTS", "payments"),
+		"shipping_relay": relay("SHIPPING", "shipping"),
 		"payments":       consumer("ORDERS", "payments"),
 		"overview":       consumer("ORDERS", "overview_orders") + consumer("PAYMENTS", "overview_payments"),
 	} {
-		got := subjects(natsEntry(t, exampleFile(t, "nats.conf"), user))
+		got := subjects(natsEntry(t, conf, user))
 		if want := subjects(permissions); !slices.Equal(got, want) {
 			t.Errorf("%s has the subjects %v, want %v", user, got, want)
 		}

@@ -73,28 +73,27 @@ func (s *several) killEachProcess() {
 	s.check()
 }
 
-// addProducer adds shipping on the server of payments. The sandbox's NATS rereads its users by a restart.
+// addProducer adds shipping on the server of payments.
 func (s *several) addProducer() {
 	s.t.Helper()
 	steps := &guide{t: s.t}
 	steps.open(severalPage, "Add a producer")
-	listener := regexp.MustCompile(`RELAY_LISTEN=\S+`)
-	s.edit("payments.env", listener.FindString(s.readFile("payments.env")), "RELAY_LISTEN=127.0.0.1:9465")
 	s.paste(steps.block("sh"))
 	s.edit("shipping.env", "127.0.0.1:9466", s.freeAddr())
 	s.servers["shipping"] = s.servers["payments"]
 
-	entry := natsEntry(s.t, s.readFile("nats.conf"), "payments_relay")
-	renamed := strings.NewReplacer("payments", "shipping", "PAYMENTS", "SHIPPING").Replace(entry)
-	s.edit("nats.conf", entry, entry+"\n"+renamed)
-	s.broker.Stop()
-	s.must(s.broker.Start(s.t.Context()))
+	const admin = "{user: admin, password: secret}\n"
+	s.edit("nats.conf", admin, admin+steps.block("text")+"\n")
+	if signal := steps.block("sh"); signal != `kill -HUP "$(cat nats.pid)"` {
+		s.t.Fatalf("the page reloads NATS with %s", signal)
+	}
+	s.reloadBroker()
 
 	s.createDatabase("shipping")
 	s.createOutbox("shipping")
-	s.start(steps.quoted(loadFile("shipping") + " &&"))
+	s.start(steps.block("sh"))
 	s.eventually(loadFile("shipping"), "relay status")
-	s.paste(loadFile("shipping"), shortWait(), steps.block("sh"))
+	s.paste(shortWait(), steps.block("sh"))
 	s.isHealthy("shipping", "SHIPPING")
 	if n := s.stream("SHIPPING").CachedInfo().State.Msgs; n != 1 {
 		s.t.Errorf("SHIPPING has %d messages, want 1", n)
