@@ -1,7 +1,6 @@
 package test
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -21,9 +20,12 @@ type terminal struct {
 	dir string
 }
 
-// newTerminal puts relay, psql and the example's program into the shell's PATH.
+// newTerminal puts relay and the example's program into the shell's PATH.
 func newTerminal(t *testing.T, services string) *terminal {
 	t.Helper()
+	if _, err := exec.LookPath("psql"); err != nil {
+		t.Fatalf("install psql (apt install postgresql-client, brew install libpq): %v", err)
+	}
 	s := &terminal{guide: &guide{t: t}, dir: t.TempDir()}
 	s.must(os.CopyFS(s.dir, os.DirFS("../examples/services")))
 	self, err := os.Executable()
@@ -32,12 +34,7 @@ func newTerminal(t *testing.T, services string) *terminal {
 	script := fmt.Sprintf("#!/bin/sh\n%s=relay exec '%s' \"$@\"\n", rig.ChildEnv, self)
 	s.must(os.WriteFile(filepath.Join(bin, "relay"), []byte(script), 0o700))
 	s.must(os.Symlink(services, filepath.Join(bin, "services")))
-	postgres, _, err := sandbox.FullPostgres(t.Context(), 0)
-	if errors.Is(err, sandbox.ErrNoPostgres) {
-		t.Skip("no PostgreSQL is installed, and a downloaded one lacks psql")
-	}
-	s.must(err)
-	s.env = []string{"PATH=" + strings.Join([]string{bin, postgres, os.Getenv("PATH")}, ":")}
+	s.env = []string{"PATH=" + bin + ":" + os.Getenv("PATH")}
 	return s
 }
 
